@@ -8,10 +8,12 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 )
@@ -49,7 +51,7 @@ func (c *cluster) handler() http.Handler {
 
 // pods returns the collection of pods in one form.
 func (c *cluster) pods(apiVersion, kind string, form func(*corev1.Pod) message) *collection {
-	all := newCollection(apiVersion, kind, len(c.kubelets)*podsPerNode, func(i int) message { return form(c.pod(i)) })
+	all := newCollection(apiVersion, kind, len(c.kubelets)*podsPerNode, func(i int) message { return form(c.pod(i/podsPerNode, i%podsPerNode, 0)) })
 	all.changes = c.changes
 	all.encode = func(p *corev1.Pod) []byte {
 		item := marshal(form(p))
@@ -69,19 +71,20 @@ func marshal(m message) []byte {
 // A collection serves objects as a list, or as a watch with initial events, in protobuf.
 type collection struct {
 	apiVersion, kind string
-	items            [][]byte
-	changes          <-chan *corev1.Pod // nil if nothing changes
+	items            func() [][]byte
+	changes          <-chan change // nil if nothing changes
 	encode           func(*corev1.Pod) []byte
 }
 
-// newCollection encodes the objects in advance, so that encoding does not count toward a server's
-// startup time.
+// newCollection encodes the objects once, when a server first lists them.
 func newCollection(apiVersion, kind string, count int, item func(int) message) *collection {
-	c := &collection{apiVersion: apiVersion, kind: kind, items: make([][]byte, count)}
-	for i := range count {
-		c.items[i] = marshal(item(i))
-	}
-	return c
+	return &collection{apiVersion: apiVersion, kind: kind, items: sync.OnceValue(func() [][]byte {
+		items := make([][]byte, count)
+		for i := range count {
+			items[i] = marshal(item(i))
+		}
+		return items
+	})}
 }
 
 func (c *collection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -94,7 +97,7 @@ func (c *collection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", runtime.ContentTypeProtobuf+";stream=watch")
 	if r.FormValue("sendInitialEvents") == "true" {
-		for _, item := range c.items {
+		for _, item := range c.items() {
 			c.event(out, watch.Added, item)
 		}
 		// Metadata is the first field of every kind.
@@ -102,13 +105,29 @@ func (c *collection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			ResourceVersion: resourceVersion, Annotations: map[string]string{metav1.InitialEventsAnnotationKey: "true"},
 		}}))
 	}
-	for out.Flush() == nil && http.NewResponseController(w).Flush() == nil {
+	selector, err := fields.ParseSelector(r.FormValue("fieldSelector"))
+	for err == nil && out.Flush() == nil && http.NewResponseController(w).Flush() == nil {
 		select {
-		case pod := <-c.changes:
-			c.event(out, watch.Modified, c.encode(pod))
+		case change := <-c.changes:
+			c.send(out, change, selector)
 		case <-r.Context().Done():
 			return
 		}
+	}
+}
+
+// send writes the event, if any, by which a watch with a selector sees a change.
+func (c *collection) send(out io.Writer, change change, selector fields.Selector) {
+	selected := func(p *corev1.Pod) bool {
+		return p != nil && selector.Matches(fields.Set{"spec.nodeName": p.Spec.NodeName, "status.phase": string(p.Status.Phase)})
+	}
+	switch before, after := selected(change.before), selected(change.after); {
+	case before && after:
+		c.event(out, watch.Modified, c.encode(change.after))
+	case after:
+		c.event(out, watch.Added, c.encode(change.after))
+	case before:
+		c.event(out, watch.Deleted, c.encode(change.before))
 	}
 }
 
@@ -126,11 +145,11 @@ func (c *collection) envelope(kind string, size int) []byte {
 func (c *collection) list(out io.Writer) {
 	meta := marshal(&metav1.List{ListMeta: metav1.ListMeta{ResourceVersion: resourceVersion}})
 	size := len(meta)
-	for _, item := range c.items {
+	for _, item := range c.items() {
 		size += len(field(2, len(item))) + len(item)
 	}
 	fmt.Fprintf(out, "%s%s", c.envelope(c.kind+"List", size), meta)
-	for _, item := range c.items {
+	for _, item := range c.items() {
 		fmt.Fprintf(out, "%s%s", field(2, len(item)), item)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -21,10 +22,9 @@ import (
 
 // The shape of the cluster: a namespace holds 30 Deployments of 10 replicas.
 const (
-	podsPerNode      = 30
-	containersPerPod = 2
-	replicas         = 10
-	token            = "benchmark"
+	podsPerNode = 30
+	replicas    = 10
+	token       = "benchmark"
 )
 
 // A cluster consists of simulated kubelets and an API server that lists their nodes and pods.
@@ -34,22 +34,22 @@ type cluster struct {
 	api      *httptest.Server
 	created  metav1.Time
 
-	changes     chan *corev1.Pod // consumed by the single pod watch
-	changeBytes atomic.Int64     // total size of the pods sent for those changes
+	changes     chan change  // consumed by the single pod watch
+	changeBytes atomic.Int64 // total size of the pods sent for those changes
+	replaced    atomic.Int64 // pods
 }
 
-func startCluster(ctx context.Context, nodes int) (*cluster, error) {
+// startCluster starts upstream's kubelets, or Holdfast's if compact is set.
+func startCluster(ctx context.Context, nodes int, compact bool) (*cluster, error) {
 	c := &cluster{ca: kubeletsim.NewAuthority(), kubelets: make([]*kubeletsim.Kubelet, nodes), created: metav1.NewTime(time.Now().Add(-time.Hour))}
-	c.changes = make(chan *corev1.Pod)
+	c.changes = make(chan change)
 	var starts errgroup.Group
 	starts.SetLimit(runtime.GOMAXPROCS(0))
 	for node := range nodes {
 		starts.Go(func() (err error) {
-			cfg := kubeletsim.Config{Name: nodeName(node), Token: token, Certificate: c.ca.Issue(nodeName(node), "127.0.0.1")}
-			for app := range podsPerNode {
-				cfg.Pods = append(cfg.Pods, simulatedPod(node, app))
-			}
-			c.kubelets[node], err = kubeletsim.Start(ctx, cfg)
+			c.kubelets[node], err = kubeletsim.Start(ctx, kubeletsim.Config{
+				Name: nodeName(node), Token: token, Certificate: c.ca.Issue(nodeName(node), "127.0.0.1"), Pods: simulatedPods(node), Compact: compact,
+			})
 			return err
 		})
 	}
@@ -87,13 +87,21 @@ func nodeName(node int) string { return fmt.Sprintf("node-%05d", node) }
 
 func appName(app int) string { return fmt.Sprintf("service-%02d", app) }
 
-func simulatedPod(node, app int) kubeletsim.Pod {
+func simulatedPods(node int) (pods []kubeletsim.Pod) {
+	for app := range podsPerNode {
+		pods = append(pods, simulatedPod(node, app, 0))
+	}
+	return pods
+}
+
+// simulatedPod returns a node's pod of an app, after that has been replaced generation times.
+func simulatedPod(node, app, generation int) kubeletsim.Pod {
 	p := kubeletsim.Pod{
-		Namespace: fmt.Sprintf("team-%04d", node/replicas), Name: fmt.Sprintf("%s-5d4f8c7b9d-%05d", appName(app), node),
+		Namespace: fmt.Sprintf("team-%04d", node/replicas), Name: fmt.Sprintf("%s-5d4f8c7b9d-%c%04d", appName(app), 'a'+generation%26, node),
 		Containers: []string{"app", "proxy"},
 	}
 	if app%10 == 0 {
-		p.Claim = "data-" + p.Name
+		p.Claim = fmt.Sprintf("data-%s-%05d", appName(app), node)
 	}
 	return p
 }
@@ -121,12 +129,17 @@ func (c *cluster) node(i int) *corev1.Node {
 
 func image(app int) string { return fmt.Sprintf("registry.example/%s@sha256:%064d", appName(app), app) }
 
-func (c *cluster) pod(i int) *corev1.Pod {
-	node, app := i/podsPerNode, i%podsPerNode
-	simulated, owner, image := simulatedPod(node, app), appName(app)+"-5d4f8c7b9d", image(app)
+var resources = corev1.ResourceRequirements{
+	Requests: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("250m"), corev1.ResourceMemory: resource.MustParse("128Mi")},
+	Limits:   corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("256Mi")},
+}
+
+// pod returns the ready Pod of a simulatedPod.
+func (c *cluster) pod(node, app, generation int) *corev1.Pod {
+	simulated, owner, image := simulatedPod(node, app, generation), appName(app)+"-5d4f8c7b9d", image(app)
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace: simulated.Namespace, Name: simulated.Name, GenerateName: owner + "-", UID: uid(i),
+			Namespace: simulated.Namespace, Name: simulated.Name, GenerateName: owner + "-", UID: uid((generation*len(c.kubelets)+node)*podsPerNode + app),
 			ResourceVersion: resourceVersion, CreationTimestamp: c.created, ManagedFields: managedFields,
 			Labels:          map[string]string{"app": appName(app), "pod-template-hash": "5d4f8c7b9d", "team": simulated.Namespace},
 			OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: owner, UID: uid(app), Controller: new(true)}},
@@ -135,8 +148,13 @@ func (c *cluster) pod(i int) *corev1.Pod {
 		Status: corev1.PodStatus{Phase: corev1.PodRunning},
 	}
 	for _, name := range simulated.Containers {
-		p.Spec.Containers = append(p.Spec.Containers, corev1.Container{Name: name, Image: image})
-		p.Status.ContainerStatuses = append(p.Status.ContainerStatuses, corev1.ContainerStatus{Name: name, Image: image, ImageID: image, Ready: true})
+		p.Spec.Containers = append(p.Spec.Containers, corev1.Container{Name: name, Image: image, Resources: resources})
+		p.Status.ContainerStatuses = append(p.Status.ContainerStatuses, corev1.ContainerStatus{
+			Name: name, Image: image, ImageID: image, Ready: true, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: c.created}},
+		})
+	}
+	for _, kind := range [...]corev1.PodConditionType{corev1.PodScheduled, corev1.PodReadyToStartContainers, corev1.PodInitialized, corev1.ContainersReady, corev1.PodReady} {
+		p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{Type: kind, Status: corev1.ConditionTrue, LastTransitionTime: c.created})
 	}
 	return p
 }

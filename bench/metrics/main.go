@@ -1,10 +1,15 @@
 // Command metrics compares Holdfast's metrics server with upstream's. Each runs as a separate
-// process, alternately and several times, against the same simulated kubelets and API server, with
-// the same flags and requests. `bench/run metrics` builds both.
+// process with default flags, against simulated kubelets and a simulated API server.
+//
+// By default it measures the cost of collecting while pods are replaced. With -requests it measures
+// requests instead, starting the servers alternately and several times. `bench/run metrics` builds
+// both servers.
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -21,21 +26,23 @@ import (
 // options are the flags.
 type options struct {
 	holdfast, upstream, page string
+	requests                 bool
 	sizes                    []int
 	resolution, load         time.Duration
 	runs, rounds             int
 }
 
 func main() {
-	o := options{sizes: []int{100, 1000, 5000}}
+	var o options
 	flag.StringVar(&o.holdfast, "holdfast", "bin/bench/holdfast-metrics-server", "our `program`")
 	flag.StringVar(&o.upstream, "upstream", "bin/bench/metrics-server", "upstream's `program`")
 	flag.StringVar(&o.page, "page", "", "the `file` whose section is replaced; if empty, only print the results")
-	flag.DurationVar(&o.resolution, "resolution", 10*time.Second, "the servers' --metric-resolution")
-	flag.IntVar(&o.rounds, "rounds", 2, "periods over which scraping is measured")
-	flag.DurationVar(&o.load, "load", 400*time.Millisecond, "how long each request is repeated")
-	flag.IntVar(&o.runs, "runs", 3, "how often each server is started and measured at each size")
-	flag.Func("nodes", "cluster `sizes`, ascending (default 100,1000,5000)", func(list string) error {
+	flag.BoolVar(&o.requests, "requests", false, "measure requests instead of collecting")
+	flag.DurationVar(&o.resolution, "resolution", 0, "the servers' --metric-resolution (default 1m, as theirs; 10s with -requests)")
+	flag.IntVar(&o.rounds, "rounds", 0, "periods over which collecting is measured (default 4; 2 with -requests)")
+	flag.DurationVar(&o.load, "load", 400*time.Millisecond, "with -requests, how long each request is repeated")
+	flag.IntVar(&o.runs, "runs", 3, "with -requests, how often each server is started and measured at each size")
+	flag.Func("nodes", "cluster `sizes`, ascending (default 1000; 100,1000,5000 with -requests)", func(list string) error {
 		o.sizes = nil
 		for text := range strings.SplitSeq(list, ",") {
 			n, err := strconv.Atoi(text)
@@ -54,28 +61,61 @@ func main() {
 }
 
 func run(o *options) error {
-	if o.runs < 1 {
-		return fmt.Errorf("-runs is %d, and must be at least 1", o.runs)
+	if o.runs < 1 || o.rounds < 0 {
+		return errors.New("-runs and -rounds must be positive")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	head, err := page.Head("metrics", fmt.Sprintf("Scraping every %s; medians of %d runs, each of %d", o.resolution, o.runs, o.rounds))
+	part, measure := "metrics", runCosts
+	if o.requests {
+		part, measure = "metrics-requests", runRequests
+	}
+	text, err := measure(ctx, o, slog.New(slog.NewTextHandler(os.Stderr, nil)))
 	if err != nil {
 		return err
 	}
-	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
-	var all []comparison
-	for _, nodes := range o.sizes {
-		c, err := compare(ctx, o, nodes, log.With("count", nodes))
-		if err != nil {
-			return fmt.Errorf("%d nodes: %w", nodes, err)
-		}
-		all = append(all, c)
-	}
-	text := head + tables(all)
 	fmt.Print(text)
 	if o.page == "" {
 		return nil
 	}
-	return page.Replace(o.page, "metrics", text)
+	return page.Replace(o.page, part, text)
+}
+
+func runCosts(ctx context.Context, o *options, log *slog.Logger) (string, error) {
+	o.resolution, o.rounds = cmp.Or(o.resolution, time.Minute), cmp.Or(o.rounds, 4)
+	if o.sizes == nil {
+		o.sizes = []int{1000}
+	}
+	text, err := page.Head("metrics", fmt.Sprintf("Scraping every %s; means of %d", o.resolution, o.rounds))
+	if err != nil {
+		return "", err
+	}
+	for _, nodes := range o.sizes {
+		all, err := measureCosts(ctx, o, nodes, log.With("count", nodes))
+		if err != nil {
+			return "", fmt.Errorf("%d nodes: %w", nodes, err)
+		}
+		text += costTable(nodes, all) + "\n"
+	}
+	return text, nil
+}
+
+func runRequests(ctx context.Context, o *options, log *slog.Logger) (string, error) {
+	o.resolution, o.rounds = cmp.Or(o.resolution, 10*time.Second), cmp.Or(o.rounds, 2)
+	if o.sizes == nil {
+		o.sizes = []int{100, 1000, 5000}
+	}
+	head, err := page.Head("metrics-requests", fmt.Sprintf("Scraping every %s; medians of %d runs, each of %d", o.resolution, o.runs, o.rounds))
+	if err != nil {
+		return "", err
+	}
+	var all []comparison
+	for _, nodes := range o.sizes {
+		c, err := compare(ctx, o, nodes, log.With("count", nodes))
+		if err != nil {
+			return "", fmt.Errorf("%d nodes: %w", nodes, err)
+		}
+		all = append(all, c)
+	}
+	return head + tables(all), nil
 }

@@ -3,14 +3,10 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
-	"math"
-	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -18,7 +14,6 @@ import (
 	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
-	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 )
 
 const (
@@ -36,7 +31,7 @@ type query struct {
 
 // queries begins with the list of all pods in JSON, by one client.
 func queries(nodes int) []query {
-	pod := simulatedPod(0, 0)
+	pod := simulatedPod(0, 0, 0)
 	all, namespace := group+"/pods", group+"/namespaces/"+pod.Namespace+"/pods"
 	var list []query
 	for _, q := range []query{
@@ -63,20 +58,17 @@ func queries(nodes int) []query {
 type comparison struct {
 	nodes          int
 	ours, upstream runs
-	volumes        runs // Holdfast, with volumes collected at every scrape
 }
 
 // A result holds the measurements of one server.
 type result struct {
 	nodes               int
 	ready, cpuPerScrape time.Duration
-	steady, peak        int64         // resident bytes
-	listMemory          int64         // how far resident bytes rise while all pods are listed
-	busyScrapes         float64       // in a period, while requests are measured
-	readyNodes          int           // served once the server reported ready
-	correct             int           // containers served with the simulated usage
-	cpuPerChange        time.Duration // of a pod
-	bytesPerChange      int64
+	peak                int64   // resident bytes
+	listMemory          int64   // how far resident bytes rise while all pods are listed
+	busyScrapes         float64 // in a period, while requests are measured
+	readyNodes          int     // served once the server reported ready
+	correct             int     // containers served with the simulated usage
 	loads               []load
 }
 
@@ -90,7 +82,7 @@ type load struct {
 
 func compare(ctx context.Context, o *options, nodes int, log *slog.Logger) (comparison, error) {
 	log.Info("starting kubelets")
-	cluster, err := startCluster(ctx, nodes)
+	cluster, err := startCluster(ctx, nodes, false)
 	if err != nil {
 		return comparison{}, err
 	}
@@ -98,16 +90,11 @@ func compare(ctx context.Context, o *options, nodes int, log *slog.Logger) (comp
 	c, t := comparison{nodes: nodes}, trial{options: o, cluster: cluster, log: log, result: result{nodes: nodes}}
 	servers := []struct {
 		results *runs
-		queries []query
-		command []string
-	}{
-		{&c.volumes, nil, []string{o.holdfast, "--volume-metric-resolution=" + o.resolution.String()}},
-		{&c.ours, queries(nodes), []string{o.holdfast, "--volume-metric-resolution=0"}},
-		{&c.upstream, queries(nodes), []string{o.upstream}},
-	}
+		program string
+	}{{&c.ours, o.holdfast}, {&c.upstream, o.upstream}}
 	for range o.runs {
 		for _, s := range servers {
-			r, err := t.run(ctx, s.queries, s.command...)
+			r, err := t.run(ctx, s.program)
 			if err != nil {
 				return c, err
 			}
@@ -127,25 +114,12 @@ type trial struct {
 	result  result
 }
 
-func (t trial) run(ctx context.Context, queries []query, command ...string) (*result, error) {
-	dir, err := os.MkdirTemp("", "bench-metrics-")
-	if err != nil {
-		return nil, err
-	}
-	output, err := os.Create(filepath.Join(dir, "log"))
-	if err != nil {
-		return nil, err
-	}
-	defer output.Close()
-	if t.server, err = startServer(ctx, t.cluster, t.resolution, output, command); err != nil {
-		return nil, errors.Join(err, os.RemoveAll(dir))
-	}
-	defer t.server.stop()
-	t.log = t.log.With("file", filepath.Base(command[0]))
-	if err := t.measure(ctx, queries); err != nil {
-		return nil, fmt.Errorf("%s, whose output is in %s: %w", command[0], output.Name(), err)
-	}
-	return &t.result, os.RemoveAll(dir)
+func (t trial) run(ctx context.Context, program string) (*result, error) {
+	t.log = t.log.With("file", filepath.Base(program))
+	return &t.result, withServer(ctx, t.cluster, t.resolution, program, func(s *server) error {
+		t.server = s
+		return t.measure(ctx, queries(t.result.nodes))
+	})
 }
 
 func (t *trial) measure(ctx context.Context, queries []query) (err error) {
@@ -164,17 +138,8 @@ func (t *trial) measure(ctx context.Context, queries []query) (err error) {
 	if err := t.measureScrapes(ctx); err != nil {
 		return err
 	}
-	if t.result.correct, err = t.countCorrect(ctx); err != nil {
+	if t.result.correct, err = t.server.countCorrect(ctx); err != nil {
 		return err
-	}
-	if len(queries) == 0 {
-		return t.checkVolumes(ctx)
-	}
-	if t.result.nodes <= maxChangingNodes {
-		t.log.Info("measuring changes of pods")
-		if err := t.measureChanges(ctx); err != nil {
-			return err
-		}
 	}
 	t.log.Info("measuring requests")
 	return t.measureRequests(ctx, queries)
@@ -224,17 +189,10 @@ func (t *trial) during(f func() error) (cpu time.Duration, scrapes int, err erro
 	return after - before, t.cluster.scrapes() - scrapes, err
 }
 
+// measureScrapes finds the CPU time to subtract from that of requests.
 func (t *trial) measureScrapes(ctx context.Context) error {
-	const samples = 20
 	cpu, scrapes, err := t.during(func() error {
-		for range samples {
-			retry.Sleep(ctx, time.Duration(t.rounds)*t.resolution/samples)
-			resident, err := t.server.memory("VmRSS")
-			if err != nil {
-				return err
-			}
-			t.result.steady += resident / samples
-		}
+		retry.Sleep(ctx, time.Duration(t.rounds)*t.resolution)
 		return ctx.Err()
 	})
 	if err != nil {
@@ -244,34 +202,6 @@ func (t *trial) measureScrapes(ctx context.Context) error {
 		return errors.New("no node was scraped")
 	}
 	t.result.cpuPerScrape = cpu / time.Duration(scrapes)
-	return nil
-}
-
-// countCorrect verifies the work: a server that drops samples would look cheap.
-func (t *trial) countCorrect(ctx context.Context) (n int, err error) {
-	var list v1beta1.PodMetricsList
-	if err := t.server.decode(ctx, group+"/pods", &list); err != nil {
-		return 0, err
-	}
-	for i := range list.Items {
-		for _, c := range list.Items[i].Containers {
-			if math.Abs(c.Usage.Cpu().AsApproximateFloat64()/kubeletsim.ContainerCores-1) < 0.001 && c.Usage.Memory().Value() == kubeletsim.ContainerMemory {
-				n++
-			}
-		}
-	}
-	return n, nil
-}
-
-// checkVolumes verifies the work of a server that is measured only for its volumes.
-func (t *trial) checkVolumes(ctx context.Context) error {
-	var page strings.Builder
-	if _, err := t.server.get(ctx, query{path: "/metrics/storage"}, &page); err != nil {
-		return err
-	}
-	if got, want := strings.Count(page.String(), "pod_ephemeral_storage_used_bytes{"), t.result.nodes*podsPerNode; got != want {
-		return fmt.Errorf("the storage of %d pods is served, not of %d", got, want)
-	}
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"os"
@@ -19,12 +20,14 @@ import (
 
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 )
 
 const (
-	readyTimeout = 2 * time.Minute
+	readyTimeout = 3 * time.Minute
 	kubeconfig   = `apiVersion: v1
 kind: Config
 clusters: [{name: c, cluster: {server: %q, certificate-authority-data: %s}}]
@@ -41,8 +44,30 @@ type server struct {
 	client *http.Client
 }
 
-// startServer starts command, with its output in log and its files in the same directory.
-func startServer(ctx context.Context, c *cluster, resolution time.Duration, log *os.File, command []string) (*server, error) {
+// withServer runs a program for the duration of use. After an error, its output is retained.
+func withServer(ctx context.Context, c *cluster, resolution time.Duration, program string, use func(*server) error) error {
+	dir, err := os.MkdirTemp("", "bench-metrics-")
+	if err != nil {
+		return err
+	}
+	output, err := os.Create(filepath.Join(dir, "log"))
+	if err != nil {
+		return err
+	}
+	defer output.Close()
+	s, err := startServer(ctx, c, resolution, output, program)
+	if err != nil {
+		return errors.Join(err, os.RemoveAll(dir))
+	}
+	defer s.stop()
+	if err := use(s); err != nil {
+		return fmt.Errorf("%s, whose output is in %s: %w", program, output.Name(), err)
+	}
+	return os.RemoveAll(dir)
+}
+
+// startServer starts a program, with its output in log and its files in the same directory.
+func startServer(ctx context.Context, c *cluster, resolution time.Duration, log *os.File, program string) (*server, error) {
 	dir := filepath.Dir(log.Name())
 	config := filepath.Join(dir, "kubeconfig")
 	if err := os.WriteFile(config, fmt.Appendf(nil, kubeconfig, c.api.URL, base64.StdEncoding.EncodeToString(c.ca.PEM()), token), 0o600); err != nil {
@@ -58,7 +83,7 @@ func startServer(ctx context.Context, c *cluster, resolution time.Duration, log 
 		return nil, err
 	}
 	s := &server{
-		cmd: exec.CommandContext(ctx, command[0], command[1:]...),
+		cmd: exec.CommandContext(ctx, program),
 		url: "https://" + address.String(),
 		// HTTP/2 and an unverified certificate, like the aggregation layer.
 		client: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true, DisableCompression: true}},
@@ -161,4 +186,37 @@ func (s *server) takePeak() (int64, error) {
 		return 0, err
 	}
 	return peak, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", s.cmd.Process.Pid), []byte("5"), 0)
+}
+
+// meanResident returns the mean resident bytes over the next d.
+func (s *server) meanResident(ctx context.Context, d time.Duration) (mean int64, err error) {
+	const samples = 40
+	began := time.Now()
+	for i := range time.Duration(samples) {
+		if !retry.Sleep(ctx, time.Until(began.Add((i+1)*d/samples))) {
+			return 0, context.Cause(ctx)
+		}
+		resident, err := s.memory("VmRSS")
+		if err != nil {
+			return 0, err
+		}
+		mean += resident / samples
+	}
+	return mean, nil
+}
+
+// countCorrect verifies the work: a server that drops samples would look cheap.
+func (s *server) countCorrect(ctx context.Context) (n int, err error) {
+	var list v1beta1.PodMetricsList
+	if err := s.decode(ctx, group+"/pods", &list); err != nil {
+		return 0, err
+	}
+	for i := range list.Items {
+		for _, c := range list.Items[i].Containers {
+			if math.Abs(c.Usage.Cpu().AsApproximateFloat64()/kubeletsim.ContainerCores-1) < 0.001 && c.Usage.Memory().Value() == kubeletsim.ContainerMemory {
+				n++
+			}
+		}
+	}
+	return n, nil
 }

@@ -7,11 +7,6 @@ import (
 	"strings"
 )
 
-const (
-	containersPerNode = podsPerNode * containersPerPod
-	extrapolatedNodes = 15_000
-)
-
 // runs are the results of one server at one size.
 type runs []*result
 
@@ -31,37 +26,21 @@ type figure struct {
 	format func(float64) string
 }
 
-var (
-	cpuPerRound  = figure{"CPU per round", func(r *result) float64 { return float64(r.cpuPerScrape) * float64(r.nodes) }, duration}
-	steadyMemory = figure{"steady memory", func(r *result) float64 { return float64(r.steady) }, size}
-	cpuPerList   = figure{"CPU per list of all pods", func(r *result) float64 { return float64(r.loads[0].cpu) }, duration}
-	overview     = []figure{
-		cpuPerRound,
-		{"CPU per container", func(r *result) float64 { return float64(r.cpuPerScrape) / containersPerNode }, duration},
-		{"time to ready", func(r *result) float64 { return float64(r.ready) }, duration},
-		{"nodes served when ready", func(r *result) float64 { return float64(r.readyNodes) }, count},
-		steadyMemory,
-		{"peak memory", func(r *result) float64 { return float64(r.peak) }, size},
-		cpuPerList,
-		{"rise of memory during those lists", func(r *result) float64 { return float64(r.listMemory) }, size},
-		{"scrapes a period, under requests", func(r *result) float64 { return r.busyScrapes }, count},
-		{"containers served correctly", func(r *result) float64 { return float64(r.correct) }, count},
-	}
-	ofChanges = []figure{
-		{"CPU per change of a pod", func(r *result) float64 { return float64(r.cpuPerChange) }, duration},
-		{"traffic per change of a pod", func(r *result) float64 { return float64(r.bytesPerChange) }, size},
-	}
-)
+var overview = []figure{
+	{"time to ready", func(r *result) float64 { return float64(r.ready) }, duration},
+	{"nodes served when ready", func(r *result) float64 { return float64(r.readyNodes) }, count},
+	{"peak memory", func(r *result) float64 { return float64(r.peak) }, size},
+	{"CPU per list of all pods", func(r *result) float64 { return float64(r.loads[0].cpu) }, duration},
+	{"rise of memory during those lists", func(r *result) float64 { return float64(r.listMemory) }, size},
+	{"scrapes a period, under requests", func(r *result) float64 { return r.busyScrapes }, count},
+	{"containers served correctly", func(r *result) float64 { return float64(r.correct) }, count},
+}
 
 func tables(all []comparison) string {
 	var b strings.Builder
 	b.WriteString("| nodes | measured | Holdfast | upstream | upstream ÷ Holdfast | in each run |\n|--:|---|--:|--:|--:|--:|\n")
 	for _, c := range all {
-		figures := overview
-		if c.nodes <= maxChangingNodes {
-			figures = slices.Concat(overview, ofChanges)
-		}
-		for _, f := range figures {
+		for _, f := range overview {
 			var each []string
 			for i := range c.ours {
 				each = append(each, ratio(f.of(c.upstream[i]), f.of(c.ours[i])))
@@ -70,34 +49,10 @@ func tables(all []comparison) string {
 			fmt.Fprintf(&b, "| %d | %s | %s | %s | %s | %s |\n", c.nodes, f.name, f.format(ours), f.format(theirs), ratio(theirs, ours), strings.Join(each, ", "))
 		}
 	}
-	volumes(&b, all)
-	if n := len(all); n > 1 {
-		extrapolate(&b, all[n-2], all[n-1])
-	}
 	for _, c := range all {
 		requests(&b, c)
 	}
 	return b.String()
-}
-
-func volumes(w io.Writer, all []comparison) {
-	fmt.Fprint(w, "\nVolumes and ephemeral storage, which upstream lacks, are off above. Here they are collected every period (by default: once a minute).\n\n",
-		"| nodes | CPU per node and collection | steady memory | upstream's memory ÷ that |\n|--:|--:|--:|--:|\n")
-	for _, c := range all {
-		cpu, memory := c.volumes.median(cpuPerRound.of)-c.ours.median(cpuPerRound.of), c.volumes.median(steadyMemory.of)
-		fmt.Fprintf(w, "| %d | %s | %s | %s |\n", c.nodes, duration(cpu/float64(c.nodes)), size(memory), ratio(c.upstream.median(steadyMemory.of), memory))
-	}
-}
-
-func extrapolate(w io.Writer, small, large comparison) {
-	fmt.Fprintf(w, "\n**Not measured:** %d nodes, on the line through %d and %d.\n\n| extrapolated | Holdfast | upstream |\n|---|--:|--:|\n", extrapolatedNodes, small.nodes, large.nodes)
-	for _, f := range []figure{cpuPerRound, steadyMemory, cpuPerList} {
-		line := func(a, b runs) string {
-			from, to := a.median(f.of), b.median(f.of)
-			return f.format(from + (to-from)*float64(extrapolatedNodes-small.nodes)/float64(large.nodes-small.nodes))
-		}
-		fmt.Fprintf(w, "| %s | %s | %s |\n", f.name, line(small.ours, large.ours), line(small.upstream, large.upstream))
-	}
 }
 
 func requests(w io.Writer, c comparison) {

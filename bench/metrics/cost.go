@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+// A scenario is a server with default flags in a cluster of its own, and what it costs a minute.
+type scenario struct {
+	program  string
+	compact  bool // the kubelets are Holdfast's
+	reader   bool // a client lists all volumes once a minute
+	upstream bool // the program is upstream's
+
+	cluster *cluster
+	counters
+	resident         int64 // the mean, in bytes
+	correct, volumes int   // served at the end
+}
+
+// counters are cumulative, until measure converts them to rates a minute.
+type counters struct{ cpu, kubeletBytes, watchBytes, replaced float64 }
+
+// measureCosts runs all scenarios at once, so that they see the same host. Upstream's is the first.
+func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) ([]*scenario, error) {
+	all := []*scenario{
+		{program: o.upstream, upstream: true},
+		{program: o.holdfast, compact: true}, {program: o.holdfast, compact: true, reader: true},
+		{program: o.holdfast}, {program: o.holdfast, reader: true},
+	}
+	log.Info("starting kubelets")
+	for _, s := range all {
+		var err error
+		if s.cluster, err = startCluster(ctx, nodes, s.compact); err != nil {
+			return nil, err
+		}
+		defer s.cluster.close()
+	}
+	// By then each server has had a rate from every node, and pods have been replaced for a while.
+	begin := time.Now().Add(2*o.resolution + 10*time.Second)
+	log.Info("starting servers", "wait", time.Until(begin)+time.Duration(o.rounds)*o.resolution)
+	running, ctx := errgroup.WithContext(ctx)
+	for _, s := range all {
+		running.Go(func() error {
+			return withServer(ctx, s.cluster, o.resolution, s.program, func(server *server) error {
+				return s.run(ctx, server, begin, time.Duration(o.rounds)*o.resolution)
+			})
+		})
+	}
+	return all, running.Wait()
+}
+
+func (s *scenario) run(ctx context.Context, server *server, begin time.Time, lasts time.Duration) (err error) {
+	if err := server.awaitReady(ctx); err != nil {
+		return err
+	}
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	clients.Go(func() { s.cluster.churn(ctx) })
+	if s.reader {
+		clients.Go(func() { cancel(readVolumes(ctx, server)) })
+	}
+	retry.Sleep(ctx, time.Until(begin))
+	if err := s.measure(ctx, server, lasts); err != nil {
+		return err
+	}
+	if s.correct, err = server.countCorrect(ctx); err != nil || s.upstream {
+		return err
+	}
+	var body strings.Builder
+	if _, err := server.get(ctx, volumesQuery, &body); err != nil {
+		return err
+	}
+	var list struct{ Items []struct{} }
+	err = json.Unmarshal([]byte(body.String()), &list)
+	s.volumes = len(list.Items)
+	return err
+}
+
+var volumesQuery = query{path: v1alpha1.Path + "/" + v1alpha1.Volumes}
+
+// readVolumes lists all volumes once a minute, until that fails or ctx is done.
+func readVolumes(ctx context.Context, server *server) error {
+	for {
+		if _, err := server.get(ctx, volumesQuery, io.Discard); err != nil || !retry.Sleep(ctx, time.Minute) {
+			return err
+		}
+	}
+}
+
+func (s *scenario) read(server *server) (counters, error) {
+	cpu, err := server.cpu()
+	c := counters{cpu: float64(cpu), watchBytes: float64(s.cluster.changeBytes.Load()), replaced: float64(s.cluster.replaced.Load())}
+	for _, k := range s.cluster.kubelets {
+		c.kubeletBytes += float64(k.BytesSent())
+	}
+	return c, err
+}
+
+func (s *scenario) measure(ctx context.Context, server *server, lasts time.Duration) error {
+	before, err := s.read(server)
+	if err != nil {
+		return err
+	}
+	if s.resident, err = server.meanResident(ctx, lasts); err != nil {
+		return err
+	}
+	after, err := s.read(server)
+	minutes := lasts.Minutes()
+	s.counters = counters{
+		(after.cpu - before.cpu) / minutes, (after.kubeletBytes - before.kubeletBytes) / minutes,
+		(after.watchBytes - before.watchBytes) / minutes, (after.replaced - before.replaced) / minutes,
+	}
+	return err
+}
+
+// costTable shows each cost with its ratio to upstream's, and the work that was done for it.
+func costTable(nodes int, all []*scenario) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%d nodes; CPU, traffic and replaced pods are per minute.\n\n", nodes)
+	b.WriteString("| server | kubelets | volume reader | CPU | memory | from kubelets | from the pod watch | pods replaced | containers served | volumes served |\n")
+	b.WriteString("|---|---|---|--:|--:|--:|--:|--:|--:|--:|\n")
+	whose, yes := map[bool]string{false: "upstream", true: "Holdfast"}, map[bool]string{false: "no", true: "yes"}
+	for _, s := range all {
+		cell := func(format func(float64) string, value, upstream float64) string {
+			if s.upstream {
+				return format(value)
+			}
+			return fmt.Sprintf("%s (%.2f)", format(value), value/upstream)
+		}
+		base := all[0]
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %.0f | %d | %d |\n", whose[!s.upstream], whose[s.compact], yes[s.reader],
+			cell(duration, s.cpu, base.cpu), cell(size, float64(s.resident), float64(base.resident)),
+			cell(size, s.kubeletBytes, base.kubeletBytes), cell(size, s.watchBytes, base.watchBytes), s.replaced, s.correct, s.volumes)
+	}
+	return b.String()
+}
