@@ -22,7 +22,7 @@ func list[T any](ctx context.Context, s *Source, path, namespace, resource, sele
 	case apierrors.IsNotFound(err):
 		return nil, fmt.Errorf("list %s: %w: this needs Holdfast's metrics server and the APIService %s.%s", resource, result.Error(), v1alpha1.Version, v1alpha1.Group)
 	case apierrors.IsServiceUnavailable(err):
-		return nil, fmt.Errorf(`list %s: %w: the metrics server is down or not ready, see "kubectl describe apiservice v1beta1.metrics.k8s.io"`, resource, result.Error())
+		return nil, fmt.Errorf("list %s: %w: %s", resource, result.Error(), s.whyUnavailable(ctx))
 	case err != nil:
 		return nil, fmt.Errorf("list %s: %w", resource, result.Error())
 	}

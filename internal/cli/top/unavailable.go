@@ -1,0 +1,28 @@
+package top
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// whyUnavailable explains a 503 from the aggregator. If the metrics server rejects the aggregator,
+// it is ready and cannot be asked, but the APIService records the status of its probes.
+func (s *Source) whyUnavailable(ctx context.Context) string {
+	const name = "v1beta1.metrics.k8s.io"
+	var service struct {
+		Status struct{ Conditions []metav1.Condition }
+	}
+	data, err := s.api.RESTClient().Get().AbsPath("/apis/apiregistration.k8s.io/v1/apiservices", name).SetHeader("Accept", "application/json").DoRaw(ctx)
+	if err == nil && json.Unmarshal(data, &service) == nil {
+		for _, c := range service.Status.Conditions {
+			if c.Reason == "FailedDiscoveryCheck" && strings.HasSuffix(c.Message, ": 401") {
+				return "the metrics server rejects the certificate of the API server's front proxy; see its log, and check that " +
+					"kube-apiserver's --proxy-client-cert-file is valid for --requestheader-client-ca-file and --requestheader-allowed-names"
+			}
+		}
+	}
+	return `the metrics server is down or not ready, see "kubectl describe apiservice ` + name + `"`
+}
