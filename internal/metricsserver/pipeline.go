@@ -69,6 +69,7 @@ type Pipeline struct {
 
 	cfg     PipelineConfig
 	cluster apiclient.Client
+	watches apiclient.Client
 	store   *store.Store
 	pods    *apiwatch.Watcher[inventory.PartialPod, *inventory.PartialPod]
 	nodes   *apiwatch.Watcher[corev1.Node, *corev1.Node]
@@ -84,6 +85,10 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	if err != nil {
 		return nil, err
 	}
+	watches, err := apiclient.NewBatching(cfg.API)
+	if err != nil {
+		return nil, err
+	}
 	if cfg.Kubelets.Log = cfg.Log; cfg.Kubelets.REST == nil {
 		cfg.Kubelets.REST = cfg.API
 	}
@@ -91,7 +96,7 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Pipeline{cfg: cfg, cluster: cluster, events: scrape.NewEventRecorder(cluster, cfg.Log)}
+	p := &Pipeline{cfg: cfg, cluster: cluster, watches: watches, events: scrape.NewEventRecorder(cluster, cfg.Log)}
 	pods := new(inventory.Pods)
 	samples := store.Config{Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, MaxAge: cfg.MaxAge}
 	var recorder *history.Recorder
@@ -117,8 +122,8 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 		Owns: owns, Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
 	})
 	nodes := inventory.NewNodes(func(node *corev1.Node) { p.scraper.Set(target(node, cfg.Nodes)) }, p.scraper.Remove)
-	p.pods = apiwatch.New(apiwatch.Config{API: cluster, Path: "/api/v1/pods", FieldSelector: inventory.PodSelector, Log: cfg.Log}, pods)
-	p.nodes = apiwatch.New(apiwatch.Config{API: cluster, Path: "/api/v1/nodes", Log: cfg.Log}, nodes)
+	p.pods = apiwatch.New(apiwatch.Config{API: cluster, WatchAPI: watches, Path: "/api/v1/pods", FieldSelector: inventory.PodSelector, Log: cfg.Log}, pods)
+	p.nodes = apiwatch.New(apiwatch.Config{API: cluster, WatchAPI: watches, Path: "/api/v1/nodes", Log: cfg.Log}, nodes)
 	p.API = api.New(api.Config{
 		Pods: pods, Nodes: nodes, Store: p.store, History: recorder, WatchInterval: cfg.Resolution / watchChecks,
 		EphemeralStorage: cfg.EphemeralStorage, Registerer: cfg.Registry,
@@ -130,6 +135,7 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 // Run collects until ctx is done. It may be called once.
 func (p *Pipeline) Run(ctx context.Context) error {
 	defer p.cluster.CloseIdleConnections()
+	defer p.watches.CloseIdleConnections()
 	var components rungroup.Group
 	components.Add("events", p.events.Run)
 	components.Add("pods", p.pods.Run)

@@ -10,6 +10,7 @@
 package apiwatch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,8 +68,10 @@ type Sink[P any] interface {
 
 // Config names a collection.
 type Config struct {
-	API  apiclient.Client
-	Path string // such as /api/v1/pods
+	API apiclient.Client
+	// WatchAPI is the client for watches, if not API.
+	WatchAPI apiclient.Client
+	Path     string // such as /api/v1/pods
 	// FieldSelector narrows the collection. Default: everything.
 	FieldSelector string
 	Log           *slog.Logger
@@ -165,7 +168,7 @@ func (w *Watcher[T, P]) list(ctx context.Context) error {
 	w.sink.BeginList()
 	for {
 		var page metav1.ListMeta
-		err := w.get(ctx, query, listTimeout, func(d decoder) error {
+		err := w.get(ctx, w.cfg.API, query, listTimeout, func(d decoder) error {
 			return d.list(&page, func(data []byte) error {
 				object := P(new(T))
 				if err := d.object(data, object); err != nil {
@@ -198,7 +201,7 @@ func (w *Watcher[T, P]) watch(ctx context.Context) error {
 		"watch": {"true"}, "allowWatchBookmarks": {"true"}, "resourceVersion": {w.version},
 		"timeoutSeconds": {strconv.Itoa(int(timeout.Seconds()))},
 	}
-	return w.get(ctx, query, timeout+watchGrace, func(d decoder) error {
+	return w.get(ctx, cmp.Or(w.cfg.WatchAPI, w.cfg.API), query, timeout+watchGrace, func(d decoder) error {
 		if w.failure.Swap(nil) != nil {
 			w.cfg.Log.Info("watching the API server again", "resource", w.resource)
 		}
@@ -242,18 +245,18 @@ func (w *Watcher[T, P]) apply(d decoder, event metav1.WatchEvent) error {
 }
 
 // get requests the collection and calls read to decode the response.
-func (w *Watcher[T, P]) get(ctx context.Context, query url.Values, timeout time.Duration, read func(decoder) error) error {
+func (w *Watcher[T, P]) get(ctx context.Context, api apiclient.Client, query url.Values, timeout time.Duration, read func(decoder) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if w.cfg.FieldSelector != "" {
 		query.Set("fieldSelector", w.cfg.FieldSelector)
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, w.cfg.API.URL+w.cfg.Path+"?"+query.Encode(), nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, api.URL+w.cfg.Path+"?"+query.Encode(), nil)
 	if err != nil {
 		return err
 	}
 	req.Header.Set("Accept", runtime.ContentTypeProtobuf+","+runtime.ContentTypeJSON)
-	resp, err := w.cfg.API.HTTP.Do(req)
+	resp, err := api.HTTP.Do(req)
 	if err != nil {
 		return err
 	}

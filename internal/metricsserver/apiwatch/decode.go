@@ -43,7 +43,7 @@ type decoder interface {
 	// list calls item for each list item; the bytes are valid only during that call. A truncated
 	// list is an error.
 	list(meta *metav1.ListMeta, item func([]byte) error) error
-	// event returns the next event of a watch, or io.EOF.
+	// event returns the next event of a watch, or io.EOF. It is valid until the next call.
 	event() (metav1.WatchEvent, error)
 	// object decodes an item, or the object of an event.
 	object(data []byte, into message) error
@@ -74,11 +74,14 @@ type protoDecoder struct {
 	buf bytes.Buffer
 }
 
-// Field numbers, of runtime.Unknown and of every list.
+// Field numbers, of runtime.Unknown, every list, WatchEvent and RawExtension.
 const (
-	envelopeRaw = 2
-	listMeta    = 1
-	listItems   = 2
+	envelopeRaw  = 2
+	listMeta     = 1
+	listItems    = 2
+	eventType    = 1
+	eventObject  = 2
+	extensionRaw = 1
 )
 
 func (d *protoDecoder) list(meta *metav1.ListMeta, item func([]byte) error) error {
@@ -157,19 +160,43 @@ func (d *protoDecoder) event() (event metav1.WatchEvent, err error) {
 	if err == nil {
 		data, err = d.read(uint64(binary.BigEndian.Uint32(data)))
 	}
-	if err == nil {
-		err = malformed(event.Unmarshal(data))
+	if err != nil {
+		return event, err
 	}
-	return event, err
+	kind, err := bytesField(data, eventType)
+	if err != nil {
+		return event, err
+	}
+	if data, err = bytesField(data, eventObject); err == nil {
+		data, err = bytesField(data, extensionRaw)
+	}
+	return metav1.WatchEvent{Type: string(kind), Object: runtime.RawExtension{Raw: data}}, err
+}
+
+// bytesField returns a length-delimited field of a message, or nil. The generated code would copy
+// it, which for an event is the whole object, twice.
+func bytesField(data []byte, want protowire.Number) ([]byte, error) {
+	for len(data) > 0 {
+		number, kind, size := protowire.ConsumeField(data)
+		if size < 0 {
+			return nil, malformed(protowire.ParseError(size))
+		}
+		if number == want && kind == protowire.BytesType {
+			_, _, tagSize := protowire.ConsumeTag(data)
+			value, _ := protowire.ConsumeBytes(data[tagSize:])
+			return value, nil
+		}
+		data = data[size:]
+	}
+	return nil, nil
 }
 
 func (*protoDecoder) object(data []byte, into message) error {
 	if wrapped, ok := bytes.CutPrefix(data, []byte(magic)); ok { // list items have no envelope
-		var envelope runtime.Unknown
-		if err := envelope.Unmarshal(wrapped); err != nil {
-			return malformed(err)
+		var err error
+		if data, err = bytesField(wrapped, envelopeRaw); err != nil {
+			return err
 		}
-		data = envelope.Raw
 	}
 	return malformed(into.Unmarshal(data))
 }
