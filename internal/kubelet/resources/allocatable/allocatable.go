@@ -1,10 +1,12 @@
 // Package allocatable computes and enforces Node Allocatable, the limit on the CPU, memory and
-// process IDs of all pods together.
+// process IDs of all pods together, and enforces the reservations of the host's daemons.
 package allocatable
 
 import (
 	"context"
+	"log/slog"
 	goruntime "runtime"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -52,20 +54,24 @@ type cgroups interface {
 	Resolve(ctx context.Context) error
 	// EnforceAllocatable writes the limits.
 	EnforceAllocatable(ctx context.Context) error
+	// EnforceReserved writes the limits of a daemons' cgroup.
+	EnforceReserved(ctx context.Context, r podcgroup.Reserved) error
 	// AllPods returns the cgroup's name.
 	AllPods() string
 }
 
-// An Enforcer applies the limits to the parent cgroup of all pods.
+// An Enforcer applies the limits to the parent cgroup of all pods and to the reserved cgroups.
 type Enforcer struct {
 	Enabled  bool // if false, Run does nothing
+	Reserved []podcgroup.Reserved
 	Cgroups  cgroups
 	Recorder record.EventRecorder
 	Node     *v1.ObjectReference
+	Log      *slog.Logger
 }
 
-// Run applies the limits, then waits until ctx is done. The pods may already use more than the
-// limits allow, so it retries every minute. Each attempt emits upstream's event.
+// Run applies the limits, then waits until ctx is done. A cgroup may already use more than its
+// limits allow, or not exist yet, so it retries every minute. Each attempt emits upstream's event.
 func (e *Enforcer) Run(ctx context.Context) error {
 	if e.Enabled {
 		e.enforce(ctx)
@@ -82,16 +88,38 @@ func (e *Enforcer) enforce(ctx context.Context) {
 			return
 		}
 	}
+	podsLimited, pending := false, slices.Clone(e.Reserved)
 	for {
-		err := e.Cgroups.EnforceAllocatable(ctx)
-		if err == nil {
-			e.Recorder.Eventf(e.Node, v1.EventTypeNormal, "NodeAllocatableEnforced", "Updated Node Allocatable limit across pods")
-			return
-		}
-		e.Recorder.Eventf(e.Node, v1.EventTypeWarning, "FailedNodeAllocatableEnforcement",
-			"Failed to update Node Allocatable Limits %q: %v", e.Cgroups.AllPods(), err)
-		if !retry.Sleep(ctx, time.Minute) {
+		podsLimited = podsLimited || e.limitPods(ctx)
+		pending = slices.DeleteFunc(pending, func(r podcgroup.Reserved) bool { return e.limitReserved(ctx, r) })
+		if podsLimited && len(pending) == 0 || !retry.Sleep(ctx, time.Minute) {
 			return
 		}
 	}
+}
+
+// Upstream's event reasons.
+const (
+	reasonEnforced = "NodeAllocatableEnforced"
+	reasonFailed   = "FailedNodeAllocatableEnforcement"
+)
+
+func (e *Enforcer) limitPods(ctx context.Context) (ok bool) {
+	if err := e.Cgroups.EnforceAllocatable(ctx); err != nil {
+		e.Recorder.Eventf(e.Node, v1.EventTypeWarning, reasonFailed, "Failed to update Node Allocatable Limits %q: %v", e.Cgroups.AllPods(), err)
+		return false
+	}
+	e.Recorder.Eventf(e.Node, v1.EventTypeNormal, reasonEnforced, "Updated Node Allocatable limit across pods")
+	return true
+}
+
+// limitReserved also logs a failure, because the upstream kubelet would exit.
+func (e *Enforcer) limitReserved(ctx context.Context, r podcgroup.Reserved) (ok bool) {
+	if err := e.Cgroups.EnforceReserved(ctx, r); err != nil {
+		e.Log.Warn("cannot limit a reserved cgroup; will retry", "path", r.Cgroup, "err", err)
+		e.Recorder.Eventf(e.Node, v1.EventTypeWarning, reasonFailed, "Failed to enforce %s cgroup limits on %q: %v", r.Kind, r.Cgroup, err)
+		return false
+	}
+	e.Recorder.Eventf(e.Node, v1.EventTypeNormal, reasonEnforced, "Updated limits on %s cgroup %s", r.Kind, r.Cgroup)
+	return true
 }

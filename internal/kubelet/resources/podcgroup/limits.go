@@ -1,6 +1,7 @@
 package podcgroup
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -10,19 +11,20 @@ import (
 	"k8s.io/kubectl/pkg/util/qos"
 )
 
-// The kernel's range of cpu.shares, and the CPU quota's period and minimum.
+// The kernel's range of cpu.shares, and the CPU quota's default period and minimum.
 const (
-	minShares   = 2
-	maxShares   = 262144
-	quotaPeriod = 100_000 // microseconds
-	minQuota    = 1_000   // microseconds
+	minShares     = 2
+	maxShares     = 262144
+	defaultPeriod = 100_000 // microseconds
+	minQuota      = 1_000   // microseconds
 )
 
 // limits holds the settings of a pod's cgroup.
 type limits struct {
 	class     v1.PodQOSClass
 	milliCPU  int64            // CPU request
-	quota     int64            // microseconds of CPU time per quotaPeriod; 0 means unlimited
+	quota     int64            // microseconds of CPU time per period; 0 means unlimited
+	period    int64            // microseconds
 	memory    int64            // bytes; 0 means unlimited
 	pids      int64            // 0 means unlimited
 	hugePages map[string]int64 // bytes by the kernel's name for the page size, such as 2MB
@@ -31,14 +33,17 @@ type limits struct {
 
 // limitsOf computes a pod's cgroup limits like upstream's ResourceConfigForPod: the pod is limited
 // only if it has a pod-level limit or every container has a limit.
-func limitsOf(pod *v1.Pod, pids int64) limits {
-	l := limits{class: qos.GetPodQOS(pod), pids: max(pids, 0), hugePages: map[string]int64{}}
+func limitsOf(pod *v1.Pod, cfg *Config) limits {
+	l := limits{
+		class: qos.GetPodQOS(pod), period: cmp.Or(cfg.CPUPeriod.Microseconds(), defaultPeriod),
+		pids: max(cfg.PidsLimit, 0), hugePages: map[string]int64{},
+	}
 	requests := componentresource.PodRequests(pod, componentresource.PodResourcesOptions{})
 	bound := componentresource.PodLimits(pod, componentresource.PodResourcesOptions{})
 	if l.class != v1.PodQOSBestEffort {
 		l.milliCPU = requests.Cpu().MilliValue()
-		if everyContainerLimits(pod, v1.ResourceCPU) {
-			l.quota = cpuQuota(bound.Cpu().MilliValue())
+		if !cfg.NoCPUQuota && everyContainerLimits(pod, v1.ResourceCPU) {
+			l.quota = cpuQuota(bound.Cpu().MilliValue(), l.period)
 		}
 		if everyContainerLimits(pod, v1.ResourceMemory) {
 			l.memory = bound.Memory().Value()
@@ -95,10 +100,10 @@ func cpuWeight(shares int64) int64 {
 	return 1 + (shares-minShares)*9999/(maxShares-minShares)
 }
 
-// cpuQuota converts millicores to microseconds per quotaPeriod. 0, meaning unlimited, is preserved.
-func cpuQuota(milli int64) int64 {
+// cpuQuota converts millicores to microseconds per period. 0, meaning unlimited, is preserved.
+func cpuQuota(milli, period int64) int64 {
 	if milli == 0 {
 		return 0
 	}
-	return max(milli*quotaPeriod/1000, minQuota)
+	return max(milli*period/1000, minQuota)
 }

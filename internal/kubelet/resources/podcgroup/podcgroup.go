@@ -1,6 +1,6 @@
 // Package podcgroup manages the cgroups above containers: one for all pods, one for each of the two
 // lower QoS classes, and one per pod. It also computes the node allocatable limits from the
-// configured Reservation.
+// configured Reservation, and applies the reserved amounts to the cgroups of the host's daemons.
 //
 //	<parent>/kubepods                      all pods; Guaranteed pods directly below
 //	<parent>/kubepods/burstable/pod<UID>
@@ -68,6 +68,10 @@ type Config struct {
 	AllocatableMemory, AllocatablePIDs int64
 	// PidsLimit is the maximum number of processes per pod. 0 or less means unlimited.
 	PidsLimit int64
+	// NoCPUQuota leaves the pods' CPU limits unenforced.
+	NoCPUQuota bool
+	// CPUPeriod is the CFS quota period. Default: 100ms.
+	CPUPeriod time.Duration
 	// NoSwap prevents pods from using swap. Like upstream's swapBehavior NoSwap, it requires cgroup
 	// v2.
 	NoSwap bool
@@ -167,7 +171,7 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	}
 	defer m.took.observe(operation, time.Now())
 	m.present[pod.UID] = true
-	want := limitsOf(pod, m.cfg.PidsLimit)
+	want := limitsOf(pod, &m.cfg)
 	want.noSwap = m.cfg.NoSwap
 	group := m.layout.Load().pod(want.class, pod.UID)
 	if err := m.createLocked(ctx, group, podProperties(m.V2(), want)); err != nil {

@@ -67,22 +67,22 @@ func TestLimitsOf(t *testing.T) {
 		pod  *v1.Pod
 		want limits
 	}{
-		{"guaranteed", podWith("u", guaranteed, guaranteed), limits{v1.PodQOSGuaranteed, 1000, 100_000, 128 << 20, 99, none, false}},
-		{"burstable without limits", podWith("u", asksOnly), limits{v1.PodQOSBurstable, 250, 0, 0, 99, none, false}},
-		{"burstable, every container bound", podWith("u", bound, bound), limits{v1.PodQOSBurstable, 200, 400_000, 2 << 30, 99, none, false}},
-		{"burstable, one container unbound", podWith("u", bound, nothing), limits{v1.PodQOSBurstable, 100, 0, 0, 99, none, false}},
-		{"best effort", podWith("u", nothing), limits{v1.PodQOSBestEffort, 0, 0, 0, 99, none, false}},
-		{"tiny CPU limit", podWith("u", v1.ResourceRequirements{Limits: list("1m", "")}), limits{v1.PodQOSBurstable, 0, 1000, 0, 99, none, false}},
-		{"huge pages", huge, limits{v1.PodQOSBurstable, 1000, 0, 0, 99, map[string]int64{"2MB": 4 << 20}, false}},
-		{"overhead", heavy, limits{v1.PodQOSGuaranteed, 1200, 120_000, 268 << 20, 99, none, false}},
-		{"overhead, one container unbound", halfBound, limits{v1.PodQOSBurstable, 300, 0, 0, 99, none, false}},
-		{"overhead and limits of the pod", wholeHeavy, limits{v1.PodQOSBurstable, 1200, 220_000, 268 << 20, 99, none, false}},
-		{"overhead of a best effort pod", onlyOverhead, limits{v1.PodQOSBestEffort, 0, 0, 0, 99, none, false}},
-		{"limits of the pod", whole, limits{v1.PodQOSBurstable, 1000, 200_000, 128 << 20, 99, none, false}},
+		{"guaranteed", podWith("u", guaranteed, guaranteed), limits{v1.PodQOSGuaranteed, 1000, 100_000, defaultPeriod, 128 << 20, 99, none, false}},
+		{"burstable without limits", podWith("u", asksOnly), limits{v1.PodQOSBurstable, 250, 0, defaultPeriod, 0, 99, none, false}},
+		{"burstable, every container bound", podWith("u", bound, bound), limits{v1.PodQOSBurstable, 200, 400_000, defaultPeriod, 2 << 30, 99, none, false}},
+		{"burstable, one container unbound", podWith("u", bound, nothing), limits{v1.PodQOSBurstable, 100, 0, defaultPeriod, 0, 99, none, false}},
+		{"best effort", podWith("u", nothing), limits{v1.PodQOSBestEffort, 0, 0, defaultPeriod, 0, 99, none, false}},
+		{"tiny CPU limit", podWith("u", v1.ResourceRequirements{Limits: list("1m", "")}), limits{v1.PodQOSBurstable, 0, 1000, defaultPeriod, 0, 99, none, false}},
+		{"huge pages", huge, limits{v1.PodQOSBurstable, 1000, 0, defaultPeriod, 0, 99, map[string]int64{"2MB": 4 << 20}, false}},
+		{"overhead", heavy, limits{v1.PodQOSGuaranteed, 1200, 120_000, defaultPeriod, 268 << 20, 99, none, false}},
+		{"overhead, one container unbound", halfBound, limits{v1.PodQOSBurstable, 300, 0, defaultPeriod, 0, 99, none, false}},
+		{"overhead and limits of the pod", wholeHeavy, limits{v1.PodQOSBurstable, 1200, 220_000, defaultPeriod, 268 << 20, 99, none, false}},
+		{"overhead of a best effort pod", onlyOverhead, limits{v1.PodQOSBestEffort, 0, 0, defaultPeriod, 0, 99, none, false}},
+		{"limits of the pod", whole, limits{v1.PodQOSBurstable, 1000, 200_000, defaultPeriod, 128 << 20, 99, none, false}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got := limitsOf(tt.pod, 99)
+			got := limitsOf(tt.pod, &Config{PidsLimit: 99})
 			if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(limits{})); diff != "" {
 				t.Errorf("limits (-want +got):\n%s", diff)
 			}

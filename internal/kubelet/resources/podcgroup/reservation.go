@@ -9,17 +9,20 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
+	"k8s.io/utils/cpuset"
 )
 
 // pids is the key for process IDs in kubeReserved and systemReserved.
 const pids v1.ResourceName = "pid"
 
 // A Reservation is the part of the host's resources that pods may not use. It combines
-// kubeReserved, systemReserved and enforceNodeAllocatable.
+// kubeReserved, systemReserved, reservedSystemCPUs and enforceNodeAllocatable.
 type Reservation struct {
 	Resources v1.ResourceList // cpu, memory, ephemeral-storage, pid
 	// Enforced limits the cgroup of all pods, in addition to what can be scheduled.
 	Enforced bool
+	// Cgroups lists the daemons' cgroups that are limited to their reservation.
+	Cgroups []Reserved
 }
 
 // ReservationOf returns the reservation in a configuration. The error lists every invalid quantity.
@@ -27,21 +30,46 @@ func ReservationOf(k *kubeletconfig.KubeletConfiguration) (Reservation, error) {
 	r := Reservation{Resources: v1.ResourceList{}, Enforced: slices.Contains(k.EnforceNodeAllocatable, "pods")}
 	var errs []error
 	for _, of := range []struct {
-		field   string
-		amounts map[string]string
-	}{{"kubeReserved", k.KubeReserved}, {"systemReserved", k.SystemReserved}} {
-		for _, name := range slices.Sorted(maps.Keys(of.amounts)) {
-			amount, err := resource.ParseQuantity(of.amounts[name])
-			if err != nil {
-				errs = append(errs, fmt.Errorf("%s: %s: %q is not a quantity, such as 500m or 1Gi: %w", of.field, name, of.amounts[name], err))
-				continue
-			}
-			sum := r.Resources[v1.ResourceName(name)]
+		kind, cgroup string
+		amounts      map[string]string
+	}{{"kube", k.KubeReservedCgroup, k.KubeReserved}, {"system", k.SystemReservedCgroup, k.SystemReserved}} {
+		amounts, err := parseAmounts(of.kind+"Reserved", of.amounts)
+		errs = append(errs, err)
+		for name, amount := range amounts {
+			sum := r.Resources[name]
 			sum.Add(amount)
-			r.Resources[v1.ResourceName(name)] = sum
+			r.Resources[name] = sum
+		}
+		reserved := Reserved{Kind: of.kind + " reserved", Cgroup: of.cgroup, MilliCPU: amounts.Cpu().MilliValue()}
+		switch {
+		case slices.Contains(k.EnforceNodeAllocatable, of.kind+"-reserved"):
+			reserved.Memory, reserved.PIDs = amounts.Memory().Value(), amounts.Name(pids, resource.DecimalSI).Value()
+			r.Cgroups = append(r.Cgroups, reserved)
+		case slices.Contains(k.EnforceNodeAllocatable, of.kind+"-reserved-compressible"):
+			r.Cgroups = append(r.Cgroups, reserved)
 		}
 	}
+	// As upstream, the number of reserved CPUs replaces both CPU reservations.
+	if cpus, err := cpuset.Parse(k.ReservedSystemCPUs); err != nil {
+		errs = append(errs, fmt.Errorf("reservedSystemCPUs: %w", err))
+	} else if !cpus.IsEmpty() {
+		r.Resources[v1.ResourceCPU] = *resource.NewQuantity(int64(cpus.Size()), resource.DecimalSI)
+	}
 	return r, errors.Join(errs...)
+}
+
+func parseAmounts(field string, amounts map[string]string) (v1.ResourceList, error) {
+	list := v1.ResourceList{}
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(amounts)) {
+		amount, err := resource.ParseQuantity(amounts[name])
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %s: %q is not a quantity, such as 500m or 1Gi: %w", field, name, amounts[name], err))
+			continue
+		}
+		list[v1.ResourceName(name)] = amount
+	}
+	return list, errors.Join(errs...)
 }
 
 // Check returns upstream's error for each resource whose capacity is less than the reservation plus

@@ -19,6 +19,14 @@ const systemdTimeout = 30 * time.Second
 // properties are unit properties, named as in org.freedesktop.systemd1(5).
 type properties map[string]uint64
 
+func (p properties) list() []systemd.Property {
+	var list []systemd.Property
+	for name, value := range p {
+		list = append(list, systemd.Property{Name: name, Value: dbus.MakeVariant(value)})
+	}
+	return list
+}
+
 // units manages one transient systemd slice per cgroup.
 //
 // Writing limits to the cgroup filesystem is not enough, because systemd overwrites them whenever
@@ -45,9 +53,7 @@ func (u *units) ensure(ctx context.Context, group string, want properties) error
 	for _, name := range []string{"CPUAccounting", "MemoryAccounting", "TasksAccounting", "IOAccounting"} {
 		list = append(list, systemd.Property{Name: name, Value: dbus.MakeVariant(true)})
 	}
-	for name, value := range all {
-		list = append(list, systemd.Property{Name: name, Value: dbus.MakeVariant(value)})
-	}
+	list = append(list, all.list()...)
 	unit := path.Base(group)
 	err := runJob(ctx, func(ctx context.Context, conn *systemd.Conn, done chan<- string) error {
 		// Without default dependencies, a host shutdown does not stop the slice while the kubelet
@@ -84,6 +90,17 @@ func stopSlice(ctx context.Context, group string) error {
 	return nil
 }
 
+// setProperties sets properties of an existing unit until the host reboots.
+func setProperties(ctx context.Context, unit string, p properties) error {
+	return runJob(ctx, func(ctx context.Context, conn *systemd.Conn, done chan<- string) error {
+		done <- jobDone // the call queues no job
+		return conn.SetUnitPropertiesContext(ctx, unit, true, p.list()...)
+	})
+}
+
+// jobDone is the result of a successful systemd job.
+const jobDone = "done"
+
 // runJob calls queue to submit one systemd job, and waits for the job to finish.
 func runJob(ctx context.Context, queue func(ctx context.Context, conn *systemd.Conn, done chan<- string) error) error {
 	ctx, cancel := context.WithTimeout(ctx, systemdTimeout)
@@ -99,7 +116,7 @@ func runJob(ctx context.Context, queue func(ctx context.Context, conn *systemd.C
 	}
 	select {
 	case result := <-done:
-		if result != "done" {
+		if result != jobDone {
 			return fmt.Errorf("systemd job finished with result %q", result)
 		}
 		return nil
@@ -141,8 +158,11 @@ func podProperties(unified bool, l limits) properties {
 	// systemd preserves only whole percents of a CPU across a reload. Round up, because cgroup v1
 	// rejects a pod quota below that of its containers.
 	const percent = 10_000 // microseconds per second
-	perSecond := l.quota * time.Second.Microseconds() / quotaPeriod
+	perSecond := l.quota * time.Second.Microseconds() / l.period
 	p["CPUQuotaPerSecUSec"] = orInfinity((perSecond + percent - 1) / percent * percent)
+	if l.period != defaultPeriod { // systemd before version 242 lacks the property
+		p["CPUQuotaPeriodUSec"] = uint64(l.period)
+	}
 	return p
 }
 

@@ -66,8 +66,17 @@ func (t tree) has(group string) bool {
 	})
 }
 
-// create creates a cgroup and its parents in every hierarchy.
+// create creates a cgroup for child cgroups, and its parents, in every hierarchy.
 func (t tree) create(group string) error {
+	if err := t.createLeaf(group); err != nil || !t.unified {
+		return err
+	}
+	return delegate(filepath.Join(t.dirs[""], group))
+}
+
+// createLeaf is create for a cgroup that holds processes, which under v2 must not delegate
+// controllers.
+func (t tree) createLeaf(group string) error {
 	for _, mount := range t.mounts() {
 		if !t.unified && mount == t.dirs[""] {
 			continue // a hybrid host's v2 hierarchy has no limits and matters only for removal
@@ -91,11 +100,6 @@ func (t tree) create(group string) error {
 				if err := inheritCPUSet(parent, dir); err != nil {
 					return err
 				}
-			}
-		}
-		if t.unified {
-			if err := delegate(dir); err != nil {
-				return err
 			}
 		}
 	}
@@ -192,12 +196,21 @@ func (t tree) bound(group string, memory, pids int64) error {
 
 func (t tree) setV1(group string, l limits) error {
 	return errors.Join(
-		t.write("cpu", group, "cpu.cfs_period_us", number(quotaPeriod)),
+		t.setPeriodV1(group, l.period),
 		t.write("cpu", group, "cpu.cfs_quota_us", orElse(l.quota, "-1")),
 		t.write("memory", group, "memory.limit_in_bytes", orElse(l.memory, "-1")),
 		t.write("pids", group, "pids.max", orElse(l.pids, "max")),
 		t.setHugePages("hugetlb", group, ".limit_in_bytes", l.hugePages),
 	)
+}
+
+// setPeriodV1 changes the CFS period. It lifts the quota first, because the kernel rejects a ratio
+// of the two that is below a child's.
+func (t tree) setPeriodV1(group string, period int64) error {
+	if have, err := t.number("cpu", group, "cpu.cfs_period_us"); err == nil && have == uint64(period) {
+		return nil
+	}
+	return errors.Join(t.write("cpu", group, "cpu.cfs_quota_us", "-1"), t.write("cpu", group, "cpu.cfs_period_us", number(period)))
 }
 
 func (t tree) setV2(group string, l limits) error {
@@ -207,7 +220,7 @@ func (t tree) setV2(group string, l limits) error {
 		}
 	}
 	return errors.Join(
-		t.write("", group, "cpu.max", fmt.Sprintf("%s %d", orElse(l.quota, "max"), quotaPeriod)),
+		t.write("", group, "cpu.max", fmt.Sprintf("%s %d", orElse(l.quota, "max"), l.period)),
 		t.write("", group, "memory.max", orElse(l.memory, "max")),
 		t.write("", group, "pids.max", orElse(l.pids, "max")),
 		t.setHugePages("", group, ".max", l.hugePages),
