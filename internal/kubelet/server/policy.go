@@ -26,6 +26,8 @@ type Policy struct {
 	// configuration. NoSystemLogs, NoProfiling and NoDebugFlags disable /logs, /debug/pprof and
 	// /debug/flags. Disabled routes respond with 405 or 404.
 	NoDebugging, NoSystemLogs, NoProfiling, NoDebugFlags bool
+	// LogQuery lets /logs search the journal and select log files by the parameter query.
+	LogQuery bool
 	// ContentionProfiling enables the process-wide block profile for /debug/pprof/block, at some
 	// CPU cost.
 	ContentionProfiling bool
@@ -52,6 +54,7 @@ func PolicyOf(c *kubeletconfig.KubeletConfiguration) Policy {
 		NoProfiling:  off(c.EnableProfilingHandler),
 		NoDebugFlags: off(c.EnableDebugFlagsHandler),
 
+		LogQuery:            on(c.EnableSystemLogQuery),
 		ContentionProfiling: c.EnableContentionProfiling,
 		StreamIdle:          c.StreamingConnectionIdleTimeout.Duration,
 	}

@@ -105,6 +105,8 @@ type Config struct {
 	LogDir   string // container logs are read only below this directory
 	// SystemLogs is the directory that /logs serves; nothing outside it is read. Default: /var/log.
 	SystemLogs string
+	// Journalctl is the binary that reads the journal for log queries. Default: journalctl in PATH.
+	Journalctl string
 	// CheckpointDir holds container checkpoints. It is created on first use.
 	CheckpointDir string
 	Checkpoints   checkpoints
@@ -139,6 +141,7 @@ type Server struct {
 // New returns a Server. It does nothing until Run is called.
 func New(cfg Config) *Server {
 	cfg.SystemLogs = cmp.Or(cfg.SystemLogs, "/var/log")
+	cfg.Journalctl = cmp.Or(cfg.Journalctl, "journalctl")
 	policy := cfg.Policy.withDefaults()
 	return &Server{
 		cfg:       cfg,

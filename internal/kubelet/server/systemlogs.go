@@ -18,6 +18,10 @@ func (s *Server) serveSystemLogs(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer func() { _ = root.Close() }() // read-only
+	if s.policy.LogQuery && isLogQuery(r.URL.Query()) {
+		s.serveLogQuery(w, r, logFS{root})
+		return
+	}
 	http.StripPrefix("/logs", http.FileServerFS(logFS{root})).ServeHTTP(w, r)
 }
 
