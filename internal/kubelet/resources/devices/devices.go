@@ -15,7 +15,7 @@
 //	                                           ▼
 //	                       nothing is allocatable; capacity is retained for 5 minutes
 //
-// Goroutines: Run starts one that serves registrations, one that performs all allocations in order,
+// Goroutines: Run starts one per registration socket, one that performs all allocations in order,
 // and one per plugin that watches its devices. All stop with Run's context. All methods are safe
 // for concurrent use.
 package devices
@@ -46,6 +46,9 @@ type Config struct {
 	// Dir holds the registration socket, kubelet.sock, and the plugins' sockets. It is created with
 	// mode 0750 if needed.
 	Dir string
+	// ExtraDir is a second such directory, for plugins that ignore the kubelet's root directory. It
+	// is not used while another kubelet listens there. Optional.
+	ExtraDir string
 	// Holders returns the pods that may still use devices in addition to those passed to Admit, and
 	// whether that set is complete. Optional.
 	Holders func() (pods sets.Set[types.UID], known bool)
@@ -157,7 +160,9 @@ func (m *Manager) Decided() <-chan struct{} { return m.decided }
 func (m *Manager) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { m.serve(ctx) })
+	for _, dir := range m.socketDirs(ctx) {
+		wg.Go(func() { m.serve(ctx, dir) })
+	}
 	wg.Go(func() { m.allocate(ctx) })
 	for {
 		select {

@@ -17,16 +17,42 @@ import (
 // maxRegistration limits a registration request, which holds only a few names, in bytes.
 const maxRegistration = 64 << 10
 
-// serve serves registrations until ctx is done and all have finished. A failure to listen is only
-// logged, because pods without devices can still run.
-func (m *Manager) serve(ctx context.Context) {
-	listener, err := m.listener(ctx)
+// socketName is the name of the registration socket.
+const socketName = "kubelet.sock"
+
+// socketDirs returns the directories in which to serve registrations.
+func (m *Manager) socketDirs(ctx context.Context) []string {
+	dir, extra := m.cfg.Dir, m.cfg.ExtraDir
+	if extra == "" || sameDir(dir, extra) {
+		return []string{dir}
+	}
+	if conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(extra, socketName)); err == nil {
+		_ = conn.Close() // nothing was sent
+		m.cfg.Log.Warn("another kubelet serves the default device plugin directory; plugins must use this node's", "path", dir)
+		return []string{dir}
+	}
+	return []string{dir, extra}
+}
+
+// sameDir reports whether b is the directory a, also through a symlink or a bind mount. It creates
+// a if needed.
+func sameDir(a, b string) bool {
+	_ = os.MkdirAll(a, 0o750) // listen reports a failure
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return a == b || errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
+
+// serve serves registrations in dir until ctx is done and all have finished. A failure to listen is
+// only logged, because pods without devices can still run.
+func (m *Manager) serve(ctx context.Context, dir string) {
+	listener, err := listen(ctx, dir)
 	if err != nil {
-		m.cfg.Log.Error("cannot listen for device plugin registrations", "path", m.cfg.Dir, "err", err)
+		m.cfg.Log.Error("cannot listen for device plugin registrations", "path", dir, "err", err)
 		return
 	}
 	server := grpc.NewServer(grpc.MaxRecvMsgSize(maxRegistration))
-	pluginapi.RegisterRegistrationServer(server, registration{m: m})
+	pluginapi.RegisterRegistrationServer(server, registration{m: m, dir: dir})
 	var stopping sync.WaitGroup
 	defer stopping.Wait()
 	ctx, stop := context.WithCancel(ctx)
@@ -36,17 +62,17 @@ func (m *Manager) serve(ctx context.Context) {
 		server.Stop()
 	})
 	if err := server.Serve(listener); err != nil && ctx.Err() == nil {
-		m.cfg.Log.Error("device plugin registration server failed", "path", m.cfg.Dir, "err", err)
+		m.cfg.Log.Error("device plugin registration server failed", "path", dir, "err", err)
 	}
 }
 
-// listener removes the plugins' sockets and then listens on kubelet.sock. As with the upstream
+// listen removes the plugins' sockets and then listens on kubelet.sock. As with the upstream
 // kubelet, losing its socket makes a plugin register again.
-func (m *Manager) listener(ctx context.Context) (net.Listener, error) {
-	if err := os.MkdirAll(m.cfg.Dir, 0o750); err != nil {
+func listen(ctx context.Context, dir string) (net.Listener, error) {
+	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, fmt.Errorf("device plugin directory: %w", err)
 	}
-	entries, err := os.ReadDir(m.cfg.Dir)
+	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("device plugin directory: %w", err)
 	}
@@ -54,12 +80,12 @@ func (m *Manager) listener(ctx context.Context) (net.Listener, error) {
 		if e.Type() != fs.ModeSocket {
 			continue
 		}
-		if err := os.Remove(filepath.Join(m.cfg.Dir, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := os.Remove(filepath.Join(dir, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("remove an old socket: %w", err)
 		}
 	}
 	var config net.ListenConfig
-	path := filepath.Join(m.cfg.Dir, "kubelet.sock")
+	path := filepath.Join(dir, socketName)
 	listener, err := config.Listen(ctx, "unix", path)
 	if err != nil {
 		return nil, err
@@ -73,15 +99,16 @@ func (m *Manager) listener(ctx context.Context) (net.Listener, error) {
 // registration implements the Registration service.
 type registration struct {
 	pluginapi.UnimplementedRegistrationServer
-	m *Manager
+	m   *Manager
+	dir string
 }
 
-// Register registers a plugin whose socket is in Config.Dir.
+// Register registers a plugin whose socket is beside the registration socket.
 func (r registration) Register(ctx context.Context, req *pluginapi.RegisterRequest) (*pluginapi.Empty, error) {
 	if name := req.GetEndpoint(); name == "" || name != filepath.Base(name) {
-		return nil, fmt.Errorf("endpoint %q is not the name of a socket in %s", name, r.m.cfg.Dir)
+		return nil, fmt.Errorf("endpoint %q is not the name of a socket in %s", name, r.dir)
 	}
-	err := r.m.Register(ctx, req.GetResourceName(), filepath.Join(r.m.cfg.Dir, req.GetEndpoint()), []string{req.GetVersion()})
+	err := r.m.Register(ctx, req.GetResourceName(), filepath.Join(r.dir, req.GetEndpoint()), []string{req.GetVersion()})
 	if err != nil {
 		return nil, err
 	}
