@@ -1,5 +1,5 @@
 // Package clusternode wires `holdfast kubelet`: a replacement for the upstream kubelet that joins a
-// Kubernetes cluster and uses an existing container runtime.
+// Kubernetes cluster, or runs only static pods, and uses an existing container runtime.
 //
 // It reads the static pod directory and URL, a kubeconfig and certificates. It writes under its
 // root directory and the log directories. An agent that exits leaves its pods running, and the next
@@ -21,6 +21,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager"
 	"github.com/holdfast-dev/holdfast/internal/clusternode/preflight"
+	"github.com/holdfast-dev/holdfast/internal/clusternode/utilchains"
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
@@ -29,6 +30,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/heapkeeper"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
 )
 
 // Config configures a Node.
@@ -36,7 +38,8 @@ type Config struct {
 	// Kubelet is upstream's configuration, defaulted and valid, as kubeletconfig.Load returns it.
 	// Port 0 selects a free port. It must not be modified afterwards.
 	Kubelet *kubeletconfig.KubeletConfiguration
-	// Kubeconfig is the path of the kubeconfig for the cluster's API.
+	// Kubeconfig is the path of the kubeconfig for the cluster's API. If it is empty, only static
+	// pods run.
 	Kubeconfig string
 	// Bootstrap is the kubeconfig used to request a client certificate while the node has no valid
 	// one. Optional.
@@ -48,6 +51,11 @@ type Config struct {
 	// LogLinks is the directory that gets a symlink to each container's log, for log shippers.
 	// Optional.
 	LogLinks string
+	// DevicePluginDir serves device plugin registrations in addition to the directory in Root.
+	// Optional.
+	DevicePluginDir string
+	// RuntimeCgroup is the cgroup whose usage is reported as the runtime's. Optional.
+	RuntimeCgroup string
 	// Name is the name of the Node object.
 	Name string
 	// NodeIP is the value of --node-ip: one address, or a comma-separated dual-stack pair. Default:
@@ -64,6 +72,10 @@ type Config struct {
 	ProviderConfig, ProviderBinDir string
 	// Checkpoint persists the cluster's pods for a start without the API. Nil disables it.
 	Checkpoint *kubelet.Checkpoint
+
+	// Notify holds the service manager's socket and watchdog interval. The zero value disables
+	// notifications.
+	Notify sdnotify.Config
 
 	// Flags are the command's flag values by name, for /flagz.
 	Flags map[string]string
@@ -98,6 +110,9 @@ func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 			err = errors.Join(err, n.Close())
 		}
 	}()
+	if err := n.checkMode(); err != nil {
+		return nil, err
+	}
 	if err := n.createDirs(); err != nil {
 		return nil, err
 	}
@@ -127,7 +142,7 @@ func (n *Node) kubeletConfig() (kubelet.Config, error) {
 		Listeners: n.sockets.api, HealthListener: n.sockets.health, ReadOnlyListeners: n.sockets.readOnly, Certificate: n.identity.Certificate, ClientCAs: n.clients,
 		CgroupDriver: n.cfg.Kubelet.CgroupDriver, LogLinks: n.cfg.LogLinks, ImageCredentials: n.imageCredentials,
 		NoSwap: true, PollClaims: true, Flags: n.cfg.Flags, SetVerbosity: n.cfg.SetVerbosity,
-		Checkpoint: n.cfg.Checkpoint, Metrics: n.metrics, Log: n.log,
+		DevicePluginDir: n.cfg.DevicePluginDir, RuntimeCgroup: n.cfg.RuntimeCgroup, Metrics: n.metrics, Log: n.log,
 	}
 	if err := cfg.Configure(n.cfg.Kubelet); err != nil {
 		return cfg, err
@@ -149,6 +164,10 @@ func (n *Node) kubeletConfig() (kubelet.Config, error) {
 			return cfg, fmt.Errorf("remove the logind configuration: %w", err)
 		}
 	}
+	if n.cfg.Kubeconfig == "" {
+		return cfg, nil
+	}
+	cfg.Checkpoint = n.cfg.Checkpoint
 	requests := componentmetrics.NewRequests(n.metrics)
 	if cfg.Client, err = newClient(requests, n.identity.Client(), n.cfg.Kubelet.KubeAPIQPS, n.cfg.Kubelet.KubeAPIBurst); err != nil {
 		return cfg, err
@@ -197,6 +216,10 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.url != nil {
 		components.Add("static pod URL", n.url.Run)
 	}
+	if *n.cfg.Kubelet.MakeIPTablesUtilChains {
+		components.Add("iptables", func(ctx context.Context) error { return utilchains.Run(ctx, n.log.With("part", "iptables")) })
+	}
+	components.Add("service manager", n.notifier().Run)
 	return errors.Join(components.Run(ctx), n.kubelet.Close(), n.release())
 }
 

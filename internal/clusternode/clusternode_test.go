@@ -22,7 +22,7 @@ func TestNewRejects(t *testing.T) {
 		change func(*Config)
 		want   string
 	}{
-		"no API":                            {func(c *Config) { c.Kubeconfig = "" }, "--kubeconfig is missing"},
+		"no source of pods":                 {func(c *Config) { c.Kubeconfig = "" }, "--kubeconfig is missing"},
 		"no file of the API":                {func(*Config) {}, "no such kubeconfig"},
 		"no file to bootstrap by":           {func(c *Config) { c.Bootstrap = c.Kubeconfig + ".bootstrap" }, "--bootstrap-kubeconfig: kubeconfig"},
 		"providers without a bin directory": {func(c *Config) { c.ProviderConfig = "/etc/providers.yaml" }, "go together"},
@@ -37,7 +37,7 @@ func TestNewRejects(t *testing.T) {
 			_, errSettings := n.nodeSettings()
 			_, errProviders := providers(cfg)
 			errIdentity := n.openIdentity()
-			for _, err := range []error{errSettings, errProviders, errIdentity} {
+			for _, err := range []error{n.checkMode(), errSettings, errProviders, errIdentity} {
 				if err != nil && strings.Contains(err.Error(), test.want) {
 					return
 				}
@@ -59,11 +59,13 @@ func TestSockets(t *testing.T) {
 		change func(*kubeletconfig.KubeletConfiguration)
 		want   string // a substring of the error; empty for none
 	}{
-		"the API alone":        {func(*kubeletconfig.KubeletConfiguration) {}, ""},
-		"a port that is taken": {func(k *kubeletconfig.KubeletConfiguration) { k.Port = port }, "port"},
-		"health is taken":      {func(k *kubeletconfig.KubeletConfiguration) { k.HealthzPort = &port }, "healthzPort"},
-		"read-only is taken":   {func(k *kubeletconfig.KubeletConfiguration) { k.ReadOnlyPort = port }, "readOnlyPort"},
-		"no address":           {func(k *kubeletconfig.KubeletConfiguration) { k.Address = "here" }, `address "here" is not an IP address`},
+		"the API alone":         {func(*kubeletconfig.KubeletConfiguration) {}, ""},
+		"a port that is taken":  {func(k *kubeletconfig.KubeletConfiguration) { k.Port = port }, "port"},
+		"health is taken":       {func(k *kubeletconfig.KubeletConfiguration) { k.HealthzPort = &port }, "healthzPort"},
+		"read-only is taken":    {func(k *kubeletconfig.KubeletConfiguration) { k.ReadOnlyPort = port }, "readOnlyPort"},
+		"no server":             {func(k *kubeletconfig.KubeletConfiguration) { k.EnableServer, k.Port = new(false), port }, ""},
+		"health on a host name": {func(k *kubeletconfig.KubeletConfiguration) { k.HealthzBindAddress, k.HealthzPort = "localhost", &port }, "of 127.0.0.1"},
+		"no address":            {func(k *kubeletconfig.KubeletConfiguration) { k.Address = "here" }, `address "here" is not an IP address`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := defaults.Default()

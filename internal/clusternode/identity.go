@@ -2,7 +2,6 @@ package clusternode
 
 import (
 	"cmp"
-	"errors"
 	"net/netip"
 	"path/filepath"
 
@@ -13,16 +12,14 @@ import (
 // openIdentity loads the node's client and serving credentials, and the client CAs.
 func (n *Node) openIdentity() (err error) {
 	k := n.cfg.Kubelet
-	if n.cfg.Kubeconfig == "" {
-		return errors.New("--kubeconfig is missing: give the kubeconfig of the cluster's API; \"holdfast up\" runs static pods without a cluster")
-	}
 	if ca := k.Authentication.X509.ClientCAFile; ca != "" {
 		n.clients = certfile.NewPool(ca, nil, certmanager.LogReload(n.log, ca)).CertPool
 	}
 	n.identity, err = certmanager.New(certmanager.Config{
 		Node: n.cfg.Name, Kubeconfig: n.cfg.Kubeconfig, Bootstrap: n.cfg.Bootstrap,
 		Dir:    cmp.Or(n.cfg.CertDir, filepath.Join(n.cfg.Root, "pki")),
-		Rotate: k.RotateCertificates, ServerBootstrap: k.ServerTLSBootstrap, ServingCert: k.TLSCertFile, ServingKey: k.TLSPrivateKeyFile,
+		Rotate: k.RotateCertificates, ServerBootstrap: k.ServerTLSBootstrap && n.cfg.Kubeconfig != "",
+		ServingCert: k.TLSCertFile, ServingKey: k.TLSPrivateKeyFile,
 		Addresses: n.addresses, Metrics: n.metrics, Log: n.log,
 	})
 	return err

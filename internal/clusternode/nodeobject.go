@@ -1,7 +1,9 @@
 package clusternode
 
 import (
+	"errors"
 	"fmt"
+	"net/netip"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
@@ -17,22 +19,19 @@ func (n *Node) nodeSettings() (kubelet.NodeSettings, error) {
 		MaxPods: int64(k.MaxPods), PodsPerCore: int64(k.PodsPerCore), MaxImages: new(int(*k.NodeStatusMaxImages)),
 		StatusFrequency: k.NodeStatusUpdateFrequency.Duration, ReportFrequency: k.NodeStatusReportFrequency.Duration,
 	}
-	if err := nodestatus.CheckLabels(n.cfg.Labels); err != nil {
-		return s, err
-	}
-	if n.cfg.NodeIP == "" {
-		return s, nil
-	}
-	ips, ignored, err := nodestatus.ParseIPs(n.cfg.NodeIP)
-	if err != nil {
-		return s, err
-	}
-	if len(ips) == 0 {
-		return s, fmt.Errorf("--node-ip %q: no valid IP address", n.cfg.NodeIP)
-	}
+	ips, ignored, err := nodeIPs(n.cfg.NodeIP)
 	for _, text := range ignored {
 		n.log.Warn("--node-ip is not a valid IP address", "address", text)
 	}
-	s.IPs = ips
-	return s, nil
+	s.IPs, s.PodCIDR = ips, k.PodCIDR
+	return s, errors.Join(nodestatus.CheckLabels(n.cfg.Labels), err)
+}
+
+// nodeIPs parses --node-ip. Invalid entries are ignored if a valid one remains.
+func nodeIPs(text string) (ips []netip.Addr, ignored []string, err error) {
+	ips, ignored, err = nodestatus.ParseIPs(text)
+	if err == nil && text != "" && len(ips) == 0 {
+		return nil, nil, fmt.Errorf("--node-ip %q: no valid IP address: give one such as 10.0.0.5, or omit the flag", text)
+	}
+	return ips, ignored, err
 }

@@ -15,18 +15,20 @@ import (
 
 // sockets are the node's listeners.
 type sockets struct {
-	api      []net.Listener // the kubelet API
+	api      []net.Listener // the kubelet API; empty if disabled
 	health   net.Listener   // /healthz; nil if disabled
 	readOnly []net.Listener // the read-only port; empty if disabled
 }
 
 // listen binds the configured ports.
 func (s *sockets) listen(ctx context.Context, k *kubeletconfig.KubeletConfiguration) error {
-	api, err := listen(ctx, "address", k.Address, "port", k.Port)
-	if err != nil {
-		return err
+	if *k.EnableServer {
+		api, err := listen(ctx, "address", k.Address, "port", k.Port)
+		if err != nil {
+			return err
+		}
+		s.api = []net.Listener{api}
 	}
-	s.api = []net.Listener{api}
 	if k.ReadOnlyPort != 0 {
 		readOnly, err := listen(ctx, "address", k.Address, "readOnlyPort", k.ReadOnlyPort)
 		if err != nil {
@@ -34,10 +36,29 @@ func (s *sockets) listen(ctx context.Context, k *kubeletconfig.KubeletConfigurat
 		}
 		s.readOnly = []net.Listener{readOnly}
 	}
-	if *k.HealthzPort != 0 {
-		s.health, err = listen(ctx, "healthzBindAddress", k.HealthzBindAddress, "healthzPort", *k.HealthzPort)
+	if *k.HealthzPort == 0 {
+		return nil
 	}
+	address, err := resolve(ctx, k.HealthzBindAddress)
+	if err != nil {
+		return fmt.Errorf("healthzBindAddress: %w", err)
+	}
+	s.health, err = listen(ctx, "healthzBindAddress", address, "healthzPort", *k.HealthzPort)
 	return err
+}
+
+// resolve returns the address of a host name, preferring IPv4 as net.Listen does. An address is
+// returned unchanged.
+func resolve(ctx context.Context, host string) (string, error) {
+	if _, err := netip.ParseAddr(host); err == nil {
+		return host, nil
+	}
+	all, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if err != nil {
+		return "", err
+	}
+	first := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Unmap().Is4() })
+	return all[max(0, first)].Unmap().String(), nil
 }
 
 // listen listens on an address that the host may not have yet: a pod bridge is created with the

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"path/filepath"
 
+	kubeletconfig "k8s.io/kubelet/config/v1beta1"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
@@ -32,7 +34,7 @@ func (n *Node) wireSources() (err error) {
 		return nil
 	}
 	n.url, err = manifesturl.New(manifesturl.Config{
-		Source: manifesturl.Source{URL: k.StaticPodURL, Headers: k.StaticPodURLHeader, Period: k.HTTPCheckFrequency},
+		Source: urlSource(k),
 		Node:   n.cfg.Name, StateFile: filepath.Join(n.cfg.Root, stateDir, "manifest-url.json"),
 		Parser: parser, Check: n.kubelet.CheckURLManifest, Log: n.log.With("part", "manifest URL"), Metrics: n.metrics,
 		Publish: func(_ context.Context, set manifesturl.Set) {
@@ -45,6 +47,10 @@ func (n *Node) wireSources() (err error) {
 		return fmt.Errorf("staticPodURL: %w", err)
 	}
 	return nil
+}
+
+func urlSource(k *kubeletconfig.KubeletConfiguration) manifesturl.Source {
+	return manifesturl.Source{URL: k.StaticPodURL, Headers: k.StaticPodURLHeader, Period: k.HTTPCheckFrequency}
 }
 
 // providers loads the configuration of the image credential provider plugins. It returns nil if

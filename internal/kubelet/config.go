@@ -58,6 +58,9 @@ type Config struct {
 	LogDir string
 	// LogLinks, if not empty, gets a symlink to each container's log, for log shippers.
 	LogLinks string
+	// DevicePluginDir, if not empty, serves device plugin registrations in addition to the directory
+	// device-plugins in Dir.
+	DevicePluginDir string
 
 	// The container runtime.
 
@@ -68,7 +71,8 @@ type Config struct {
 
 	// The API server and the pod sources.
 
-	// Client has the kubelet's credentials.
+	// Client has the kubelet's credentials. If it is nil, only static pods run, no Node is
+	// registered, and events are logged.
 	Client *kubeapi.Client
 	// EventClient sends events, so that they have their own rate limit, as upstream. Default: Client.
 	EventClient *kubeapi.Client
@@ -141,6 +145,8 @@ type Config struct {
 
 	// Containers.
 
+	// SyncFrequency is the interval between syncs of a pod that does not change. Default: 1m.
+	SyncFrequency time.Duration
 	// MaxRestartPeriod is the maximum crash loop backoff. Default: 5m.
 	MaxRestartPeriod time.Duration
 	// UserIDsPerPod is the size of a pod's user namespace, a multiple of 65536. Default: 65536.
@@ -164,7 +170,7 @@ type Config struct {
 
 	// The kubelet's HTTP API. Run closes the listeners.
 
-	// Listeners serve the API over TLS. The first one's port is published in the Node's status.
+	// Listeners, if any, serve the API over TLS. The first one's port is published in the Node's status.
 	Listeners []net.Listener
 	// HealthListener, if not nil, serves /healthz without TLS or authentication.
 	HealthListener net.Listener
@@ -197,6 +203,7 @@ type NodeSettings struct {
 	Registration nodestatus.Registration
 	Hostname     string       // --hostname-override; default: the node's name
 	IPs          []netip.Addr // --node-ip, as parsed by nodestatus.ParseIPs
+	PodCIDR      string       // for the runtime, while the Node has none; optional
 
 	MaxPods     int64 // default: 110
 	PodsPerCore int64 // default: no limit

@@ -42,6 +42,8 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	c.ImagePulls = imagePulls(k)
 	c.MaxRestartPeriod = k.CrashLoopBackOff.MaxContainerRestartPeriod.Duration
 	c.VolumeStatsPeriod = k.VolumeStatsAggPeriod.Duration
+	c.SyncFrequency = k.SyncFrequency.Duration
+	c.KubeletCgroup, c.SystemCgroup = k.KubeletCgroups, k.SystemCgroups
 	c.PodPidsLimit = *k.PodPidsLimit
 	c.NoCPUQuota, c.CPUPeriod = !*k.CPUCFSQuota, k.CPUCFSQuotaPeriod.Duration
 	c.SeccompDefault, c.UnsafeSysctls = *k.SeccompDefault, k.AllowedUnsafeSysctls
@@ -51,15 +53,21 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	c.Shutdown = shutdownPeriods(k)
 
 	logs, errLogs := logRotation(k)
-	evictions, errEvictions := eviction.Parse(eviction.Settings{
-		Hard: k.EvictionHard, Soft: k.EvictionSoft, SoftGracePeriod: k.EvictionSoftGracePeriod, MinimumReclaim: k.EvictionMinimumReclaim,
-		TransitionPeriod: k.EvictionPressureTransitionPeriod.Duration, MaxPodGracePeriod: int64(k.EvictionMaxPodGracePeriod),
-		PodsUnbounded: !slices.Contains(k.EnforceNodeAllocatable, "pods"),
-	})
+	evictions, errEvictions := EvictionPolicy(k)
 	c.LogRotation, c.Eviction = logs, evictions
 	tlsConfig, _, errTLS := kubeletconfig.ParseTLS(kubeletconfig.TLSSettingsOf(k))
 	c.TLS = tlsConfig
 	return errors.Join(errLogs, errEvictions, errTLS)
+}
+
+// EvictionPolicy returns the eviction thresholds of k. Each line of the error starts with a field's
+// name.
+func EvictionPolicy(k *v1beta1.KubeletConfiguration) (eviction.Policy, error) {
+	return eviction.Parse(eviction.Settings{
+		Hard: k.EvictionHard, Soft: k.EvictionSoft, SoftGracePeriod: k.EvictionSoftGracePeriod, MinimumReclaim: k.EvictionMinimumReclaim,
+		TransitionPeriod: k.EvictionPressureTransitionPeriod.Duration, MaxPodGracePeriod: int64(k.EvictionMaxPodGracePeriod),
+		PodsUnbounded: !slices.Contains(k.EnforceNodeAllocatable, "pods"),
+	})
 }
 
 // imagePulls returns the image pull settings of k.

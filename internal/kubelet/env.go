@@ -13,6 +13,8 @@ import (
 type env struct {
 	Config
 
+	noAPI bool // Client was nil, and now fails every request
+
 	events       *eventRecorder
 	runtime      *runtimeGroup
 	checkpointer *checkpoint.Checkpointer // nil if Config.Checkpoint is
@@ -24,13 +26,20 @@ type env struct {
 	objectView *objectView
 }
 
-func newEnv(cfg Config) (*env, error) {
+func newEnv(cfg Config) (_ *env, err error) {
+	noAPI := cfg.Client == nil
+	if noAPI {
+		if cfg.Client, err = newFailingClient(); err != nil {
+			return nil, err
+		}
+	}
 	runtime, err := newRuntimeGroup(&cfg)
 	if err != nil {
 		return nil, err
 	}
 	e := &env{
 		Config:     cfg,
+		noAPI:      noAPI,
 		events:     newEventRecorder(cmp.Or(cfg.EventClient, cfg.Client), cfg.NodeName),
 		runtime:    runtime,
 		nodeState:  nodestatus.NewState(),

@@ -90,7 +90,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 
 	// These stop last, to record what the others do while stopping. The checkpointer saves once
 	// more before it returns.
-	components.Add("events", k.env.events.run)
+	components.Add("events", k.env.runEvents)
 	if k.env.checkpointer != nil {
 		components.Add("checkpoint", k.env.checkpointer.Run)
 	}
@@ -102,7 +102,9 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	components.Add("pod certificates", k.objects.certificates.Run)
 	components.Add("node status", k.node.reporter.Run)
 	components.Add("pod status", k.pods.statuses.Run)
-	components.Add("mirror pods", k.pods.mirrors.Run)
+	if !k.env.noAPI {
+		components.Add("mirror pods", k.pods.mirrors.Run)
+	}
 	components.Add("node registration", k.pods.triggerMirrorsOn(k.env.nodeState.Registered()))
 	components.Add("CSI node", k.volumes.csiNode.Run)
 	components.Add("volumes", k.volumes.manager.Run)

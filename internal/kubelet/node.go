@@ -45,6 +45,10 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 	if e.Reservation != nil {
 		reserved = e.Reservation.Resources
 	}
+	port := 0
+	if len(e.Listeners) > 0 {
+		port = e.Listeners[0].Addr().(*net.TCPAddr).Port
+	}
 	reporter := nodestatus.New(nodestatus.Config{
 		State:           e.nodeState,
 		Node:            e.NodeName,
@@ -53,7 +57,9 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 		Registration:    e.Node.Registration,
 		Hostname:        hostname,
 		Addresses:       newAddressFinder(e, hostname),
-		KubeletPort:     e.Listeners[0].Addr().(*net.TCPAddr).Port,
+		KubeletPort:     port,
+		PodCIDR:         e.Node.PodCIDR,
+		Local:           e.noAPI,
 		Version:         version.Kubernetes,
 		Features:        declaredFeatures,
 		Runtime:         e.runtime.client,

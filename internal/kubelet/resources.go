@@ -38,6 +38,8 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		PidsLimit:         e.PodPidsLimit,
 		Metrics:           e.Metrics,
 		NoSwap:            e.NoSwap && !e.LimitedSwap,
+		NoCPUQuota:        e.NoCPUQuota,
+		CPUPeriod:         e.CPUPeriod,
 		Log:               e.logger("podcgroup"),
 	})
 	if err != nil {
@@ -51,12 +53,17 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		Cgroups:  cgroups,
 		Recorder: e.events,
 		Node:     e.nodeInfo.Reference(),
+		Log:      e.logger("allocatable"),
+	}
+	if e.Reservation != nil {
+		enforcer.Reserved = e.Reservation.Cgroups
 	}
 
 	healthChanged := new(podTopic)
 	deviceManager, err := devices.New(devices.Config{
-		Dir:     filepath.Join(e.Dir, "device-plugins"),
-		Holders: e.podView.deviceHolders,
+		Dir:      filepath.Join(e.Dir, "device-plugins"),
+		ExtraDir: e.DevicePluginDir,
+		Holders:  e.podView.deviceHolders,
 		Changed: func(affected []types.UID) {
 			e.nodeState.Trigger()
 			for _, uid := range affected {

@@ -63,8 +63,12 @@ func newSourceGroup(e *env, objects *objectGroup, pods *podGroup) *sourceGroup {
 
 // sourceNames returns the sources that must all have delivered before any pod is removed.
 func sourceNames(e *env) []string {
+	names := []string{staticpod.SourceFile}
 	if e.ManifestURL {
-		return []string{staticpod.SourceFile, staticpod.SourceHTTP, staticpod.SourceAPI}
+		names = append(names, staticpod.SourceHTTP)
 	}
-	return []string{staticpod.SourceFile, staticpod.SourceAPI}
+	if !e.noAPI {
+		names = append(names, staticpod.SourceAPI)
+	}
+	return names
 }

@@ -1,18 +1,16 @@
 package kubeletcmd
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
 )
 
-// newConfig returns the config subcommands. flags are the kubelet's persistent flags.
-func newConfig(typed string, flags *kubeletconfig.Flags) *cobra.Command {
+// newConfig returns the config subcommands. opts are the kubelet's persistent flags.
+func newConfig(typed string, opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "config",
 		Short: "Validate or print a kubelet's configuration",
@@ -23,7 +21,7 @@ directory and the flags. It needs neither a node nor root, and changes nothing.`
 		Args: cli.NoCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(newPrint(typed+" print", flags), newValidate(typed+" validate", flags))
+	cmd.AddCommand(newPrint(typed+" print", &opts.Flags), newValidate(typed+" validate", opts))
 	return cmd
 }
 
@@ -43,8 +41,8 @@ staticPodURLHeader are not masked.`,
 			if err != nil {
 				return err
 			}
-			printWarnings(cmd, loaded)
-			done, err := format.Data(cmd.OutOrStdout(), loaded.Kubelet)
+			printWarnings(cmd, loaded.Warnings())
+			done, err := format.Data(cmd.OutOrStdout(), kubeletconfig.Document(&loaded.Kubelet))
 			if err == nil && !done {
 				err = fmt.Errorf("-o %s: a configuration is printed as yaml or json", format)
 			}
@@ -55,45 +53,8 @@ staticPodURLHeader are not masked.`,
 	return cmd
 }
 
-func newValidate(typed string, flags *kubeletconfig.Flags) *cobra.Command {
-	return &cobra.Command{
-		Use:   "validate [FILE ...]",
-		Short: "Report all errors in a configuration",
-		Long: `Prints each error that would prevent a kubelet from starting, one per line, with
-its file and line or flag, the field, and the remedy. Each file is treated as the
-value of --config, combined with the given drop-ins and flags.
-
-The exit code is 0 if the configuration is valid, and 1 if it is not.`,
-		Example: "  " + typed + ` /var/lib/kubelet/config.yaml
-  ` + typed + ` --config config.yaml --config-dir conf.d --max-pods 50`,
-		RunE: func(cmd *cobra.Command, files []string) error {
-			sources := flags.Sources()
-			if len(files) == 0 {
-				files = []string{sources.File}
-			}
-			var errs []error
-			for _, file := range files {
-				sources.File = file
-				loaded, err := kubeletconfig.Load(sources)
-				if err == nil {
-					printWarnings(cmd, loaded)
-					err = new(kubelet.Config).Configure(&loaded.Kubelet)
-				}
-				errs = append(errs, err)
-			}
-			if err := errors.Join(errs...); err != nil {
-				fmt.Fprintln(cmd.ErrOrStderr(), err)
-				return ErrReported
-			}
-			return nil
-		},
-		ValidArgsFunction: cli.CompleteManifests,
-	}
-}
-
-// printWarnings prints the settings that were given and have no effect.
-func printWarnings(cmd *cobra.Command, loaded *kubeletconfig.Loaded) {
-	for _, warning := range loaded.Warnings() {
+func printWarnings(cmd *cobra.Command, warnings []string) {
+	for _, warning := range warnings {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: "+warning)
 	}
 }

@@ -3,18 +3,20 @@
 package kubeletcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"os/signal"
-	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
+	utilversion "k8s.io/apimachinery/pkg/util/version"
+	apiversion "k8s.io/apimachinery/pkg/version"
 	"k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
@@ -22,6 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/clusternode/preflight"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
+	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
@@ -31,81 +34,85 @@ var ErrReported = errors.New("errors were already reported")
 // New returns the command. typed is how a user invokes it, such as "holdfast kubelet"; the last
 // word is its name.
 func New(typed string) *cobra.Command {
-	flags, checkpointing := new(kubeletconfig.Flags), new(checkpointFlags)
-	var printVersion bool
+	opts := new(options)
+	var printVersion string
 	cmd := &cobra.Command{
 		Use:   typed[strings.LastIndex(typed, " ")+1:],
 		Short: "Run this host as a node of a Kubernetes cluster",
 		Long: `Runs the node agent of a Kubernetes cluster as a replacement for the upstream
 kubelet, with the same configuration file, flags and ports, on this host's
-container runtime. It stays in the foreground; SIGTERM leaves the pods running.`,
+container runtime. It stays in the foreground; SIGTERM leaves the pods running.
+Without --kubeconfig it runs only static pods.`,
 		Example: "  " + typed + ` --config /var/lib/kubelet/config.yaml --kubeconfig /etc/kubernetes/kubelet.conf
   ` + typed + ` config validate /var/lib/kubelet/config.yaml`,
 		Args: cli.NoCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if printVersion { // kubeadm parses this format and compares the version with the cluster's
-				_, err := fmt.Fprintln(cmd.OutOrStdout(), "Kubernetes", version.Kubernetes)
+			if done, err := handleVersion(cmd, printVersion); done {
 				return err
 			}
-			loaded, err := kubeletconfig.Load(flags.Sources())
+			cfg, warnings, err := opts.load(opts.Sources())
+			printWarnings(cmd, warnings)
 			if err == nil {
 				err = cli.NeedRoot(cmd)
 			}
 			if err != nil {
 				return err
 			}
-			printWarnings(cmd, loaded)
-			return runKubelet(cmd, flags, checkpointing, loaded)
+			return runKubelet(cmd, cfg)
 		},
 	}
-	flags.AddTo(cmd.PersistentFlags())
-	checkpointing.addTo(cmd.Flags())
+	cmd.SetGlobalNormalizationFunc(kubeletconfig.NormalizeName)
+	opts.AddTo(cmd.PersistentFlags())
+	opts.checkpoint.addTo(cmd.PersistentFlags())
 	// Not cobra's version flag, which uses a template: text/template makes the linker retain every
 	// exported method of every type.
-	cmd.Flags().BoolVar(&printVersion, "version", false, "print the version of Kubernetes")
-	cmd.AddCommand(newConfig(typed+" config", flags))
+	cmd.Flags().StringVar(&printVersion, "version", "", "print the version of Kubernetes; with =raw, in detail")
+	cmd.Flags().Lookup("version").NoOptDefVal = "true"
+	cmd.AddCommand(newConfig(typed+" config", opts))
 	return cmd
 }
 
-// logLinks is where log shippers expect container logs, regardless of podLogsDir.
-const logLinks = "/var/log/containers"
+// handleVersion implements upstream's values of --version, and reports whether the command is done.
+func handleVersion(cmd *cobra.Command, value string) (done bool, err error) {
+	switch on, errBool := strconv.ParseBool(cmp.Or(value, "false")); {
+	case on: // kubeadm parses this format and compares the version with the cluster's
+		_, err = fmt.Fprintln(cmd.OutOrStdout(), "Kubernetes", version.Kubernetes)
+	case errBool == nil:
+		return false, nil
+	case value == "raw":
+		v := utilversion.MustParse(version.Kubernetes)
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%#v\n", apiversion.Info{
+			Major: utilversion.Itoa(v.Major()), Minor: utilversion.Itoa(v.Minor()), GitVersion: version.Kubernetes,
+			GoVersion: runtime.Version(), Compiler: runtime.Compiler, Platform: runtime.GOOS + "/" + runtime.GOARCH,
+		})
+	case strings.HasPrefix(value, "v"):
+		printWarnings(cmd, []string{"--version=" + value + " has no effect: the node reports " + version.Kubernetes})
+		return false, nil
+	default:
+		err = fmt.Errorf("--version: %q is unknown: use true, false or raw", value)
+	}
+	return true, err
+}
 
 // runKubelet runs the node in this process until a signal.
-func runKubelet(cmd *cobra.Command, flags *kubeletconfig.Flags, checkpointing *checkpointFlags, loaded *kubeletconfig.Loaded) error {
+func runKubelet(cmd *cobra.Command, cfg clusternode.Config) (err error) {
 	ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
 	defer stop()
-	k := &loaded.Kubelet
+	k := cfg.Kubelet
 	var logLevel slog.LevelVar
 	logLevel.Set(level(int(k.Logging.Verbosity)))
 	newLog := logging.New
 	if k.Logging.Format == "json" {
 		newLog = logging.NewJSON
 	}
-	log := newLog(cmd.ErrOrStderr(), &logLevel)
-	if c := flags.CloudProvider; c != "" && c != "external" {
-		return fmt.Errorf("--cloud-provider %q is unknown: use external, or omit the flag", c)
+	cfg.Log, cfg.Flags, cfg.SetVerbosity = newLog(cmd.ErrOrStderr(), &logLevel), flagValues(cmd), verbosity(&logLevel)
+	if cfg.Notify, err = sdnotify.FromEnvironment(); err != nil {
+		return fmt.Errorf("read the service manager's variables: %w", err)
 	}
-	if err := prepareHost(k, log); err != nil {
+	if err := prepareHost(k, cfg.Log); err != nil {
 		return err
 	}
-	name, err := nodeName(flags.HostnameOverride)
-	if err != nil {
-		return err
-	}
-	root, err := filepath.Abs(flags.RootDir)
-	if err != nil {
-		return fmt.Errorf("--root-dir: %w", err)
-	}
-	checkpoint, err := checkpointing.config(root)
-	if err != nil {
-		return err
-	}
-	node, err := clusternode.New(ctx, clusternode.Config{
-		Kubelet: k, Kubeconfig: flags.Kubeconfig, Bootstrap: flags.BootstrapKubeconfig, Root: root, CertDir: flags.CertDir, Name: name, NodeIP: flags.NodeIP,
-		Labels: flags.NodeLabels, ExternalCloud: flags.CloudProvider == "external", LogLinks: logLinks, Checkpoint: checkpoint,
-		ProviderConfig: flags.CredentialProviderConfig, ProviderBinDir: flags.CredentialProviderBinDir,
-		Flags: flagValues(cmd), SetVerbosity: verbosity(&logLevel), Log: log,
-	})
+	node, err := clusternode.New(ctx, cfg)
 	if err != nil {
 		return err
 	}
@@ -156,19 +163,4 @@ func flagValues(cmd *cobra.Command) map[string]string {
 	all := map[string]string{}
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { all[f.Name] = f.Value.String() })
 	return all
-}
-
-// nodeName returns the override or else the host name, normalized as upstream does.
-func nodeName(override string) (string, error) {
-	name := override
-	if name == "" {
-		var err error
-		if name, err = os.Hostname(); err != nil {
-			return "", fmt.Errorf("node name: %w (set one with --hostname-override)", err)
-		}
-	}
-	if name = strings.ToLower(strings.TrimSpace(name)); name == "" {
-		return "", fmt.Errorf("node name: %q is empty (set one with --hostname-override)", override)
-	}
-	return name, nil
 }

@@ -33,6 +33,7 @@ import (
 type Config struct {
 	Node string
 	// Kubeconfig is the path of the node's kubeconfig. The file may be missing if Bootstrap is set.
+	// If it is empty, the Identity has only a serving certificate.
 	Kubeconfig string
 	// Bootstrap is the kubeconfig used to request the first certificate. It is read at each
 	// attempt. Optional.
@@ -70,8 +71,10 @@ func New(cfg Config) (*Identity, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o755); err != nil {
 		return nil, fmt.Errorf("create the certificate directory: %w", err)
 	}
-	if err := i.openClient(); err != nil {
-		return nil, err
+	if cfg.Kubeconfig != "" {
+		if err := i.openClient(); err != nil {
+			return nil, err
+		}
 	}
 	return i, i.openServing()
 }

@@ -18,6 +18,8 @@ import (
 
 	"github.com/opencontainers/cgroups"
 	"k8s.io/kubelet/config/v1beta1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 )
 
 // Host holds the facts about a host that the checks need.
@@ -116,10 +118,15 @@ func (h Host) tune() string {
 	return fmt.Sprintf("kernel settings differ from those of other Kubernetes nodes: write %s into a file in /etc/sysctl.d, and run sysctl --system", strings.Join(h.Untuned, ", "))
 }
 
-// ApplyProcessLimits sets this process's OOM score and open file limit. It returns one error per
-// setting that fails, usually for lack of CAP_SYS_RESOURCE; the kubelet works regardless.
+// ApplyProcessLimits sets this process's cgroup, OOM score and open file limit. It returns one error
+// per setting that fails, usually for lack of CAP_SYS_RESOURCE; the kubelet works regardless.
 func ApplyProcessLimits(k *v1beta1.KubeletConfiguration) []error {
 	var errs []error
+	if k.KubeletCgroups != "" {
+		if err := podcgroup.Join(k.KubeletCgroups); err != nil {
+			errs = append(errs, fmt.Errorf("kubeletCgroups: %w", err))
+		}
+	}
 	if err := setOOMScore("/proc/self/oom_score_adj", int(*k.OOMScoreAdj)); err != nil {
 		errs = append(errs, fmt.Errorf("oomScoreAdj %d: %w", *k.OOMScoreAdj, err))
 	}

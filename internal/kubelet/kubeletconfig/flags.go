@@ -1,6 +1,7 @@
 package kubeletconfig
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -8,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/kubelet/config/v1beta1"
 )
 
@@ -30,52 +32,81 @@ type Flags struct {
 	CredentialProviderConfig string // configuration of the image credential providers
 	CredentialProviderBinDir string // directory of the credential provider binaries
 
-	fields map[string]fieldFlag // the flags that were set, by field
-	others []otherFlag
+	RuntimeCgroups string // the runtime's cgroup, for the Summary; optional
+
+	// Origin, as FILE:LINE, is recorded with the flags that are parsed next. It is empty for the
+	// command line.
+	Origin string
+
+	fields   map[string]fieldFlag // the flags that were set, by field
+	warnings []string
+	errs     []error // malformed values, which Load reports together with all other problems
 }
 
 // A fieldFlag is a flag that was set for a configuration field.
 type fieldFlag struct {
-	name  string
-	value any // as encoding/json would decode it
+	place string // as --FLAG, after its origin
+	value any    // as encoding/json would decode it
 }
 
-// An otherFlag is a flag that has no field and no effect.
-type otherFlag struct {
-	name, value string
+// An unusedFlag has no field and no effect.
+type unusedFlag struct {
+	reason    string
+	byDefault string // the value that draws no warning
+	boolean   bool
 }
 
-// unusedFlags lists the unsupported flags that have no field. A flag with a remedy accepts only its
-// default value. The others come from upstream's libraries and are accepted with a warning.
-var unusedFlags = map[string]struct {
-	only, instead string
-	boolean       bool
-}{
-	"lock-file":                             {instead: "remove it; the root directory has its own lock"},
-	"exit-on-lock-contention":               {only: "false", boolean: true, instead: "remove it; the root directory has its own lock"},
-	"minimum-container-ttl-duration":        {only: "0s", instead: "use evictionHard or evictionSoft"},
-	"maximum-dead-containers-per-container": {only: "1", instead: "use evictionHard or evictionSoft"},
-	"maximum-dead-containers":               {only: "-1", instead: "use evictionHard or evictionSoft"},
-	"experimental-mounter-path":             {instead: "remove it; no external mounter is used"},
-	"experimental-allocatable-ignore-eviction": {
-		only: "false", boolean: true, instead: "remove it; evictionHard is always subtracted from allocatable",
-	},
-	"runtime-cgroups":       {instead: "remove it; the runtime's usage is not reported separately"},
-	"housekeeping-interval": {only: "10s"},
+// Reasons shared by several flags.
+const (
+	ownLock       = "the root directory has its own lock"
+	deadRetention = "the last exited instance of each container is retained"
+	removedFlag   = "Kubernetes has removed it"
+)
+
+// unusedFlags lists the flags that are accepted with a warning. It includes removed flags that
+// distributions and older kubeadm environment files still pass.
+var unusedFlags = map[string]unusedFlag{
+	"lock-file":                                {reason: ownLock},
+	"exit-on-lock-contention":                  {reason: ownLock, byDefault: "false", boolean: true},
+	"minimum-container-ttl-duration":           {reason: deadRetention, byDefault: "0s"},
+	"maximum-dead-containers-per-container":    {reason: deadRetention, byDefault: "1"},
+	"maximum-dead-containers":                  {reason: deadRetention, byDefault: "-1"},
+	"experimental-mounter-path":                {reason: "no external mounter is used"},
+	"experimental-allocatable-ignore-eviction": {reason: "evictionHard is always subtracted from allocatable", byDefault: "false", boolean: true},
+	"housekeeping-interval":                    {reason: "it belongs to cAdvisor, which Holdfast does not use", byDefault: "10s"},
+
+	"alsologtostderr":             {reason: removedFlag, boolean: true},
+	"cloud-config":                {reason: removedFlag},
+	"container-runtime":           {reason: removedFlag},
+	"containerd":                  {reason: removedFlag},
+	"keep-terminated-pod-volumes": {reason: removedFlag, boolean: true},
+	"log-dir":                     {reason: removedFlag},
+	"log-file":                    {reason: removedFlag},
+	"log-file-max-size":           {reason: removedFlag},
+	"logtostderr":                 {reason: removedFlag, boolean: true},
+	"pod-infra-container-image":   {reason: removedFlag},
+	"stderrthreshold":             {reason: removedFlag},
+}
+
+// NormalizeName lets underscores stand for dashes in flag names, as upstream does. It is a
+// normalization function for pflag.
+func NormalizeName(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+	return pflag.NormalizedName(strings.ReplaceAll(name, "_", "-"))
 }
 
 // AddTo registers the flags in fs.
 func (f *Flags) AddTo(fs *pflag.FlagSet) {
 	fs.StringVar(&f.ConfigFile, "config", f.ConfigFile, "file with a KubeletConfiguration")
 	fs.StringVar(&f.ConfigDir, "config-dir", f.ConfigDir, "directory of *.conf drop-in files that override --config")
-	fs.StringVar(&f.Kubeconfig, "kubeconfig", f.Kubeconfig, "kubeconfig file for connecting to the API server")
+	fs.StringVar(&f.Kubeconfig, "kubeconfig", f.Kubeconfig, "kubeconfig file for connecting to the API server; without it, only static pods run")
 	fs.StringVar(&f.BootstrapKubeconfig, "bootstrap-kubeconfig", f.BootstrapKubeconfig, "kubeconfig file for requesting a client certificate if the --kubeconfig file does not exist")
 	fs.StringVar(&f.CertDir, "cert-dir", f.CertDir, "directory of the node's certificates (default pki under --root-dir)")
 	fs.StringVar(&f.RootDir, "root-dir", "/var/lib/kubelet", "directory of pod volumes and node state")
 	fs.StringVar(&f.HostnameOverride, "hostname-override", f.HostnameOverride, "name of the Node (default the host name)")
 	fs.StringVar(&f.NodeIP, "node-ip", f.NodeIP, "IP address of the Node, or a comma-separated dual-stack pair (default by the default route)")
 	fs.StringVar(&f.CloudProvider, "cloud-provider", f.CloudProvider, "set to external if a cloud controller initializes the Node")
-	fs.StringToStringVar(&f.NodeLabels, "node-labels", f.NodeLabels, "labels to register the Node with")
+	fs.Var((*labelsValue)(&f.NodeLabels), "node-labels", "labels to register the Node with")
+	fs.StringVar(&f.RuntimeCgroups, "runtime-cgroups", f.RuntimeCgroups, "cgroup whose usage is reported as the container runtime's")
 	fs.StringVar(&f.CredentialProviderConfig, "image-credential-provider-config", f.CredentialProviderConfig, "file or directory that configures the image credential providers")
 	fs.StringVar(&f.CredentialProviderBinDir, "image-credential-provider-bin-dir", f.CredentialProviderBinDir, "directory of the image credential provider binaries")
 	for _, r := range rules {
@@ -105,40 +136,48 @@ func (f *Flags) addField(fs *pflag.FlagSet, r rule) {
 		shorthand = "v"
 	}
 	added := fs.VarPF(value, r.flag, shorthand, "field "+r.field+" of the configuration")
-	added.Hidden = r.instead != ""
+	added.Hidden = !r.supported()
 	if value.typ.Kind() == reflect.Bool {
 		added.NoOptDefVal = "true"
 	}
 }
 
-// setting returns the name of the flag that set a field or one of its parents, or "".
-func (f *Flags) setting(field string) string {
+// place returns the flag that set a field or one of its parents, or "".
+func (f *Flags) place(field string) string {
 	if f == nil {
 		return ""
 	}
+	if gate, ok := strings.CutPrefix(field, "featureGates."); ok { // the flag adds to the files' gates
+		if gates, _ := f.fields["featureGates"].value.(map[string]any); gates[gate] == nil {
+			return ""
+		}
+	}
 	for name, given := range f.fields {
 		if field == name || strings.HasPrefix(field, name+".") || strings.HasPrefix(field, name+"[") {
-			return given.name
+			return given.place
 		}
 	}
 	return ""
 }
 
-// apply writes the flags' values into document. As upstream, a list or map replaces the file's,
-// except that feature gates are merged.
-func (f *Flags) apply(document map[string]any) {
+// apply writes the flags' values into document, and returns the errors of the malformed ones. As
+// upstream, a list or map replaces the file's, except that feature gates are merged.
+func (f *Flags) apply(document map[string]any) error {
 	if f == nil {
-		return
+		return nil
 	}
 	for name, given := range f.fields {
-		value := given.value
-		if name == "featureGates" {
-			if before, ok := document[name].(map[string]any); ok {
-				value = merged(before, value.(map[string]any))
-			}
+		switch value := given.value; {
+		case name == "featureGates":
+			before, _ := document[name].(map[string]any)
+			document[name] = merged(before, value.(map[string]any))
+		case name == "seccompDefault" && value == false: // upstream's flag can only enable it
+		case (name == "address" || name == "healthzBindAddress") && value == "":
+		default:
+			store(document, name, value)
 		}
-		store(document, name, value)
 	}
+	return errors.Join(f.errs...)
 }
 
 // Warnings returns one line for each flag that was set and has no effect.
@@ -146,13 +185,7 @@ func (f *Flags) Warnings() []string {
 	if f == nil {
 		return nil
 	}
-	var warnings []string
-	for _, o := range f.others {
-		if unusedFlags[o.name].instead == "" {
-			warnings = append(warnings, fmt.Sprintf("--%s has no effect: it belongs to an upstream library that Holdfast does not use", o.name))
-		}
-	}
-	return warnings
+	return slices.Compact(slices.Sorted(slices.Values(f.warnings)))
 }
 
 // A fieldValue is the pflag.Value of a configuration field.
@@ -161,7 +194,6 @@ type fieldValue struct {
 	rule  rule
 	typ   reflect.Type
 	text  string // as given, for String
-	given bool
 }
 
 func (v *fieldValue) String() string { return v.text }
@@ -169,37 +201,65 @@ func (v *fieldValue) String() string { return v.text }
 // Type implements pflag.Value.
 func (v *fieldValue) Type() string { return typeName(v.typ) }
 
-// Set implements pflag.Value. Lists and maps accumulate when the flag is repeated.
+// Set implements pflag.Value. It defers the error of a malformed value to Load, because pflag stops
+// at the first. As upstream, a repeated flag adds to a list or map, except to the taints.
 func (v *fieldValue) Set(text string) error {
+	f, field := v.flags, v.rule.field
+	place := prefix(f.Origin) + "--" + v.rule.flag
 	value, err := parse(v.typ, v.rule, text)
 	if err != nil {
-		return err
+		f.errs = append(f.errs, fmt.Errorf("%s: %w", place, err))
+		return nil
 	}
-	if v.given {
-		value = joined(v.flags.fields[v.rule.field].value, value)
+	if before, repeated := f.fields[field]; repeated && field != "registerWithTaints" {
+		value = joined(before.value, value)
 	}
-	if v.flags.fields == nil {
-		v.flags.fields = map[string]fieldFlag{}
+	if f.fields == nil {
+		f.fields = map[string]fieldFlag{}
 	}
-	v.flags.fields[v.rule.field] = fieldFlag{name: v.rule.flag, value: value}
-	v.text, v.given = text, true
-	if v.rule.field == "staticPodURLHeader" { // may hold a password
+	f.fields[field], v.text = fieldFlag{place, value}, text
+	if field == "staticPodURLHeader" { // may hold a password
 		v.text = "<masked>"
 	}
 	return nil
 }
 
-// joined combines two values of a repeated flag. Lists and maps are merged; otherwise the later
-// value wins.
+// joined combines two values of a repeated flag. Lists are concatenated, also within maps;
+// otherwise the later value wins.
 func joined(before, after any) any {
 	switch after := after.(type) {
 	case []any:
-		return append(slices.Clone(before.([]any)), after...)
+		list, _ := before.([]any)
+		return append(slices.Clip(list), after...)
 	case map[string]any:
-		return merged(before.(map[string]any), after)
+		all := maps.Clone(before.(map[string]any))
+		for name, value := range after {
+			all[name] = joined(all[name], value)
+		}
+		return all
 	default:
 		return after
 	}
+}
+
+// labelsValue is the pflag.Value of --node-labels.
+type labelsValue map[string]string
+
+func (v *labelsValue) String() string { return labels.Set(*v).String() }
+
+// Type implements pflag.Value.
+func (*labelsValue) Type() string { return "mapping" }
+
+// Set implements pflag.Value. A label without "=" has an empty value.
+func (v *labelsValue) Set(text string) error {
+	if *v == nil {
+		*v = labelsValue{}
+	}
+	for _, item := range split(text, ",") {
+		name, value, _ := strings.Cut(item, "=")
+		(*v)[strings.TrimSpace(name)] = strings.TrimSpace(value)
+	}
+	return nil
 }
 
 // An unusedValue is the pflag.Value of a flag in unusedFlags.
@@ -218,13 +278,11 @@ func (v *unusedValue) Type() string {
 	return "string"
 }
 
-// Set implements pflag.Value. It rejects a value that would have an effect upstream.
+// Set implements pflag.Value.
 func (v *unusedValue) Set(text string) error {
-	u := unusedFlags[v.name]
-	if u.instead != "" && text != u.only {
-		return fmt.Errorf("not supported: %s", u.instead)
+	if u := unusedFlags[v.name]; text != u.byDefault {
+		v.flags.warnings = append(v.flags.warnings, fmt.Sprintf("%s--%s %s%s", prefix(v.flags.Origin), v.name, noEffect, u.reason))
 	}
-	v.flags.others = append(v.flags.others, otherFlag{v.name, text})
 	v.text = text
 	return nil
 }

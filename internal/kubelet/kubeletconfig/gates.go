@@ -1,50 +1,90 @@
 package kubeletconfig
 
 import (
+	"fmt"
+	"maps"
+	"path"
 	"slices"
 	"strings"
 
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/component-base/featuregate"
+	logsapi "k8s.io/component-base/logs/api/v1"
+	"k8s.io/kubelet/config/v1beta1"
 	_ "k8s.io/kubernetes/pkg/features" // makes the gates known
 )
-
-// checkGates reports feature gates that are unknown or differ from their default. Holdfast switches
-// nothing by feature gates.
-func checkGates(gates map[string]bool, serverTLSBootstrap bool, report reportFunc) {
-	if len(gates) == 0 {
-		return
-	}
-	known := utilfeature.DefaultMutableFeatureGate.GetAll()
-	for name, on := range gates {
-		field := "featureGates." + name
-		gate, ok := known[featuregate.Feature(name)]
-		switch {
-		case name == "AllAlpha" && !on: // the default
-		case name == "RotateKubeletServerCertificate" && !serverTLSBootstrap: // has no effect without serverTLSBootstrap
-		case name == "AllAlpha" || name == "AllBeta":
-			report(field, "%t is not supported: remove it; feature gates cannot be changed", on)
-		case !ok:
-			report(field, "unknown feature gate in Kubernetes %s: remove it%s", upstreamVersion, suggestGate(name, known))
-		case on != gate.Default:
-			report(field, "%t is not supported: remove it; feature gates cannot be changed, and this one is %t", on, gate.Default)
-		}
-	}
-}
 
 // upstreamVersion is the Kubernetes version whose configuration this package reads.
 const upstreamVersion = "1.37"
 
-// suggestGate returns a hint if a known gate differs from name only in case.
-func suggestGate(name string, known map[featuregate.Feature]featuregate.FeatureSpec) string {
-	var names []string
-	for gate := range known {
-		if strings.EqualFold(string(gate), name) {
-			names = append(names, string(gate))
+// gatePullRecords is the only gate that has an effect: false stands for the policy NeverVerify.
+const gatePullRecords = "KubeletEnsureSecretPulledImages"
+
+// missingFeatures are the gates, off by default, of features that pods would rely on and that
+// Holdfast lacks.
+var missingFeatures = []string{
+	"AllAlpha", "H2CContainerProbe", "InPlacePodVerticalScalingMemoryBackedVolumes", "QOSReserved", "RuntimeClassInImageCriAPI", "VolumeBindMountOptions",
+}
+
+// removedGates are patterns of the gates that distributions have set and that Kubernetes has since
+// removed.
+var removedGates = []string{
+	"APIPriorityAndFairness", "CSIMigration*", "CloudDualStackNodeIPs", "DevicePlugins", "Disable*CloudProviders", "DisableKubeletCloudCredentialProviders",
+	"DownwardAPIHugePages", "EphemeralContainers", "Expand*Volumes", "InTreePlugin*Unregister", "KubeletCredentialProviders", "KubeletPodResources",
+	"SeccompDefault", "SidecarContainers", "SupportPodPidsLimit", "TopologyManager",
+}
+
+// checkGates reports the feature gates that differ from their default, or are unknown.
+func checkGates(k *v1beta1.KubeletConfiguration, reject, warn, unknown reportFunc) error {
+	if len(k.FeatureGates) == 0 {
+		return nil
+	}
+	gates := utilfeature.DefaultMutableFeatureGate.DeepCopy()
+	if err := logsapi.AddFeatureGates(gates); err != nil {
+		return fmt.Errorf("add the logging feature gates: %w", err)
+	}
+	known := gates.GetAll()
+	needed := map[string]bool{
+		"RotateKubeletServerCertificate":         k.ServerTLSBootstrap,
+		"GracefulNodeShutdown":                   k.ShutdownGracePeriod.Duration > 0,
+		"GracefulNodeShutdownBasedOnPodPriority": len(k.ShutdownGracePeriodByPodPriority) > 0,
+	}
+	for _, name := range slices.Sorted(maps.Keys(k.FeatureGates)) {
+		field, on := "featureGates."+name, k.FeatureGates[name]
+		gate, ok := known[featuregate.Feature(name)]
+		isNeeded, governsField := needed[name]
+		switch {
+		case !ok && isRemoved(name):
+			warn(field, noEffect+"Kubernetes has removed it")
+		case !ok:
+			unknown(field, "is not a feature gate of Kubernetes %s: remove it%s", upstreamVersion, suggestGate(name, known))
+		case on == gate.Default && name != "AllBeta", name == gatePullRecords:
+		case gate.LockToDefault:
+			reject(field, "is locked to %t in Kubernetes %s: remove it", gate.Default, upstreamVersion)
+		case on && slices.Contains(missingFeatures, name):
+			reject(field, "true is not supported: remove it; run the pods that need it on other nodes")
+		case isNeeded:
+			reject(field, "false disables a feature that other fields configure: remove the gate or those fields")
+		case !governsField:
+			warn(field, noEffect+"Holdfast's features are not switched by gates")
 		}
 	}
-	if len(names) == 0 {
-		return ""
+	return nil
+}
+
+func isRemoved(gate string) bool {
+	return slices.ContainsFunc(removedGates, func(pattern string) bool {
+		matches, _ := path.Match(pattern, gate) // the patterns are valid
+		return matches
+	})
+}
+
+// suggestGate returns a hint if a known gate differs from name only in case.
+func suggestGate(name string, known map[featuregate.Feature]featuregate.FeatureSpec) string {
+	for gate := range known {
+		if strings.EqualFold(string(gate), name) {
+			return "; did you mean " + string(gate) + "?"
+		}
 	}
-	return "; did you mean " + slices.Min(names) + "?"
+	return ""
 }

@@ -23,7 +23,7 @@ func TestHonouredFieldsAreRead(t *testing.T) {
 	}
 	for _, r := range rules {
 		switch {
-		case r.instead != "":
+		case !r.supported():
 			continue
 		case r.field == "featureGates" || r.field == "mergeDefaultEvictionSettings":
 			continue // Load implements these
@@ -41,7 +41,7 @@ func TestHonouredFieldsAreRead(t *testing.T) {
 		}
 	}
 	for f := range reflect.TypeFor[Flags]().Fields() {
-		if f.IsExported() && f.Name != "ConfigFile" && f.Name != "ConfigDir" && !read[f.Name] {
+		if f.IsExported() && f.Name != "ConfigFile" && f.Name != "ConfigDir" && f.Name != "Origin" && !read[f.Name] {
 			t.Errorf("no code reads Flags.%s: implement it, or add the flag to unusedFlags", f.Name)
 		}
 	}

@@ -1,27 +1,27 @@
 // Package kubeletconfig loads the kubelet's configuration: upstream's KubeletConfiguration
 // (kubelet.config.k8s.io/v1beta1) from a file and a drop-in directory, and upstream's flags.
 //
-// Every field has a rule: it is either supported, or rejected unless it has its default value. No
-// field is accepted and ignored. In order of precedence, a value comes from a flag, the last
-// drop-in that sets it, the file, or the default.
+// Nothing is ignored silently. A setting that Holdfast lacks is rejected if a workload would depend
+// on it, and otherwise accepted with one warning. In order of precedence, a value comes from a flag,
+// the last drop-in that sets it, the file, or the default.
 //
 // The package has no state, and reads only the files that the caller names.
 package kubeletconfig
 
 import (
-	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
+	"net"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	utiljson "k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/kubelet/config/v1beta1"
+	netutils "k8s.io/utils/net"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -34,6 +34,9 @@ type Sources struct {
 	File  string // --config
 	Dir   string // --config-dir: *.conf files in the tree, in path order
 	Flags *Flags
+	// Strict rejects what a starting kubelet only warns about: unknown fields and feature gates,
+	// duplicate keys, and documents after the first.
+	Strict bool
 }
 
 // Loaded is a configuration together with the origin of each field.
@@ -41,8 +44,10 @@ type Loaded struct {
 	// Kubelet has all defaults applied.
 	Kubelet v1beta1.KubeletConfiguration
 
-	layers []layer // later ones win
-	flags  *Flags
+	layers   []layer // later ones win
+	flags    *Flags
+	strict   bool
+	warnings []string
 }
 
 // A layer is one configuration file.
@@ -54,8 +59,8 @@ type layer struct {
 // Place returns where a field such as `authentication.x509.clientCAFile` was set, as FILE:LINE or
 // --FLAG. It returns "" for a defaulted field.
 func (l *Loaded) Place(field string) string {
-	if flag := l.flags.setting(field); flag != "" {
-		return "--" + flag
+	if place := l.flags.place(field); place != "" {
+		return place
 	}
 	for _, layer := range slices.Backward(l.layers) {
 		if layer.settings.Has(field) {
@@ -65,82 +70,90 @@ func (l *Loaded) Place(field string) string {
 	return ""
 }
 
+// Locate prefixes each line of err, which must start with a field's name, with the field's place.
+func (l *Loaded) Locate(err error) error {
+	var errs []error
+	for line := range strings.SplitSeq(err.Error(), "\n") {
+		field, _, _ := strings.Cut(line, " ")
+		errs = append(errs, errors.New(prefix(l.Place(strings.TrimSuffix(field, ":")))+line))
+	}
+	return errors.Join(errs...)
+}
+
 // Load reads a configuration, applies upstream's defaults and validates it. The error lists every
-// problem, one per line.
+// problem, one per line. So that the caller can find further problems, the result is never nil: it
+// lacks the values that could not be read.
 func Load(s Sources) (*Loaded, error) {
-	l := &Loaded{flags: s.Flags}
-	written := map[string]any{}
+	l := &Loaded{Kubelet: Default(), flags: s.Flags, strict: s.Strict}
+	// Upstream derives this default from nodeStatusUpdateFrequency only in the main file.
+	written := map[string]any{"nodeStatusReportFrequency": "5m"}
 	var errs []error
 	if s.File != "" {
-		err := l.add(s.File, &written)
-		if err == nil {
-			// As upstream, defaults that depend on other fields are derived from the file, before
-			// the drop-ins apply.
-			err = complete(&written, true)
-		}
-		errs = append(errs, err)
+		var err error
+		written, err = l.read(s.File)
+		// As upstream, defaults that depend on other fields are derived from the file, and its
+		// paths are resolved, before the drop-ins apply.
+		errs = append(errs, err, resolvePaths(written, filepath.Dir(s.File), pathFields...), complete(&written, true))
 	}
 	dropIns, err := dropIns(s.Dir)
 	errs = append(errs, err)
 	for _, file := range dropIns {
-		errs = append(errs, l.add(file, &written))
+		patch, err := l.read(file)
+		written, errs = merged(written, patch), append(errs, err)
 	}
-	if err := errors.Join(errs...); err != nil {
-		return nil, err
+	errs = append(errs, complete(&written, false), s.Flags.apply(written), resolvePaths(written, ".", pathFields[1:]...))
+	var k v1beta1.KubeletConfiguration
+	if err := convert(written, &k); err != nil {
+		return l, errors.Join(append(errs, err)...)
 	}
-	if err := complete(&written, false); err != nil {
-		return nil, err
-	}
-	s.Flags.apply(written)
-	if err := convert(written, &l.Kubelet); err != nil {
-		return nil, err
-	}
-	if err := l.check(); err != nil {
-		return nil, err
-	}
-	return l, nil
+	normalize(&k)
+	l.Kubelet = k
+	return l, errors.Join(append(errs, l.check())...)
 }
 
 // Warnings returns one line for each setting that is ineffective or discouraged.
 func (l *Loaded) Warnings() []string {
-	_, notes, _ := ParseTLS(TLSSettingsOf(&l.Kubelet)) // Load has validated it
-	return append(l.flags.Warnings(), notes...)
+	_, notes, _ := ParseTLS(TLSSettingsOf(&l.Kubelet)) // Load has reported the errors
+	return slices.Concat(l.flags.Warnings(), l.warnings, notes)
 }
 
-// add reads a file and merges it into written.
-func (l *Loaded) add(file string, written *map[string]any) error {
-	data, err := os.ReadFile(file)
-	if err != nil {
-		return fmt.Errorf("kubelet configuration: %w", err)
+// pathFields are the fields that may hold a relative path. The first may do so only in the main
+// file.
+var pathFields = []string{"podLogsDir", "staticPodPath", "authentication.x509.clientCAFile", "tlsCertFile", "tlsPrivateKeyFile", "resolvConf", "volumePluginDir"}
+
+// resolvePaths makes the relative paths in fields of document absolute, starting at dir.
+func resolvePaths(document map[string]any, dir string, fields ...string) error {
+	for _, field := range fields {
+		value, _ := lookup(document, field)
+		if path, _ := value.(string); path != "" && !filepath.IsAbs(path) {
+			absolute, err := filepath.Abs(filepath.Join(dir, path))
+			if err != nil {
+				return fmt.Errorf("%s: %w", field, err)
+			}
+			store(document, field, absolute)
+		}
 	}
-	settings, err := read(file, data)
-	if err != nil {
-		return err
-	}
-	patch, err := generic(settings.Written)
-	if err != nil {
-		return fmt.Errorf("%s: %w", file, err)
-	}
-	l.layers = append(l.layers, layer{file, settings})
-	*written = merged(*written, patch)
 	return nil
 }
 
-// read parses the content of one file.
-func read(file string, data []byte) (manifest.Settings, error) {
-	settings, problems := manifest.ReadSettings[v1beta1.KubeletConfiguration](file, data)
-	var errs []error
-	for _, f := range problems {
-		errs = append(errs, errors.New(f.String()))
+// normalize rewrites the values that upstream interprets when it uses them.
+func normalize(k *v1beta1.KubeletConfiguration) {
+	k.Address, k.HealthzBindAddress = canonicalIP(k.Address), canonicalIP(k.HealthzBindAddress)
+	k.ClusterDNS = slices.DeleteFunc(k.ClusterDNS, func(server string) bool { return server == "" })
+	for i, server := range k.ClusterDNS {
+		k.ClusterDNS[i] = canonicalIP(server)
 	}
-	if len(errs) > 0 {
-		return settings, errors.Join(errs...)
+	if on, set := k.FeatureGates[gatePullRecords]; set && !on {
+		k.ImagePullCredentialsVerificationPolicy = v1beta1.NeverVerify
 	}
-	if v := v1beta1.SchemeGroupVersion.String(); settings.APIVersion != v || settings.Kind != Kind {
-		return settings, fmt.Errorf("%s:%d: apiVersion is %q and kind is %q: set apiVersion: %s and kind: %s",
-			file, settings.Line("kind"), settings.APIVersion, settings.Kind, v, Kind)
+}
+
+// canonicalIP removes the leading zeros that upstream allows in an IPv4 address.
+func canonicalIP(text string) string {
+	if ip := netutils.ParseIPSloppy(text); ip != nil && net.ParseIP(text) == nil {
+		return ip.String()
 	}
-	return settings, nil
+	return text
 }
 
 // complete applies the defaults to written. With first, which is for the main file, it also merges
@@ -155,11 +168,21 @@ func complete(written *map[string]any, first bool) error {
 		k.EvictionHard = hardEvictions(&k)
 	}
 	var out map[string]any
-	if err := convert(k, &out); err != nil {
+	if err := convert(Document(&k), &out); err != nil {
 		return err
 	}
 	*written = out
 	return nil
+}
+
+// Document returns k for encoding as a file. Unlike k itself, it retains the two collections that
+// differ in meaning from their absence when they are empty.
+func Document(k *v1beta1.KubeletConfiguration) any {
+	return struct {
+		*v1beta1.KubeletConfiguration `json:",inline"`
+		EvictionHard                  map[string]string `json:"evictionHard"`
+		EnforceNodeAllocatable        []string          `json:"enforceNodeAllocatable"`
+	}{k, k.EvictionHard, k.EnforceNodeAllocatable}
 }
 
 // dropIns returns the drop-in files under dir, in path order.
@@ -199,11 +222,12 @@ func merged(document, patch map[string]any) map[string]any {
 	return out
 }
 
-// convert converts a configuration between representations through JSON.
+// convert converts a configuration between representations through JSON. As upstream, field names
+// are case-sensitive.
 func convert(from, to any) error {
 	data, err := json.Marshal(from)
 	if err == nil {
-		err = json.Unmarshal(data, to)
+		err = utiljson.Unmarshal(data, to)
 	}
 	if err != nil {
 		return fmt.Errorf("kubelet configuration: %w", err)
@@ -211,28 +235,26 @@ func convert(from, to any) error {
 	return nil
 }
 
-// generic decodes a JSON object, preserving numbers exactly.
-func generic(data []byte) (map[string]any, error) {
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.UseNumber()
-	var out map[string]any
-	err := dec.Decode(&out)
-	return out, err
-}
-
-// check applies the field rules and upstream's validation. Each error names where the field was
+// check applies the field rules and upstream's validation. Each message names where the field was
 // set.
 func (l *Loaded) check() error {
-	var errs []error
-	report := func(field, format string, args ...any) {
-		errs = append(errs, fmt.Errorf("%s%s: %s", prefix(l.Place(field)), field, fmt.Sprintf(format, args...)))
+	var problems, warnings []string
+	line := func(field, separator, format string, args []any) string {
+		return prefix(l.Place(field)) + field + separator + fmt.Sprintf(format, args...)
 	}
-	if err := checkRules(&l.Kubelet, report); err != nil {
-		return err
+	reject := func(field, format string, args ...any) { problems = append(problems, line(field, ": ", format, args)) }
+	warn := func(field, format string, args ...any) { warnings = append(warnings, line(field, " ", format, args)) }
+	unknown := warn
+	if l.strict {
+		unknown = reject
 	}
-	checkGates(l.Kubelet.FeatureGates, l.Kubelet.ServerTLSBootstrap, report)
-	validate(&l.Kubelet, report)
-	slices.SortFunc(errs, func(a, b error) int { return cmp.Compare(a.Error(), b.Error()) })
+	errs := []error{checkRules(&l.Kubelet, reject, warn), checkGates(&l.Kubelet, reject, warn, unknown)}
+	validate(&l.Kubelet, reject)
+	l.warnings = append(l.warnings, warnings...)
+	slices.Sort(problems)
+	for _, problem := range problems {
+		errs = append(errs, errors.New(problem))
+	}
 	return errors.Join(errs...)
 }
 

@@ -38,7 +38,7 @@ func load(t *testing.T, fields string, args ...string) (*Loaded, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := Sources{Flags: flags}
+	s := Sources{Flags: flags, Strict: true}
 	if fields != "" {
 		s.File = write(t, filepath.Join(t.TempDir(), "config.yaml"), head+fields)
 	}
@@ -49,6 +49,7 @@ func load(t *testing.T, fields string, args ...string) (*Loaded, error) {
 func parsed(args ...string) (*Flags, error) {
 	flags := new(Flags)
 	fs := pflag.NewFlagSet("kubelet", pflag.ContinueOnError)
+	fs.SetNormalizeFunc(NormalizeName)
 	flags.AddTo(fs)
 	return flags, fs.Parse(args)
 }
@@ -199,10 +200,11 @@ func TestRejected(t *testing.T) {
 	}{
 		"a policy":             {fields: "cpuManagerPolicy: static\n", want: `config.yaml:3: cpuManagerPolicy: "static" is not supported: remove it`},
 		"a policy by a flag":   {args: []string{"--cpu-manager-policy=static"}, want: `--cpu-manager-policy: cpuManagerPolicy: "static" is not supported: remove it`},
-		"a type without text":  {args: []string{"--reserved-memory=0:memory=1Gi"}, want: "not supported: remove it"},
+		"a type without text":  {args: []string{"--reserved-memory=memory=1Gi"}, want: "is not a reservation such as 0:memory=1Gi"},
 		"below another":        {fields: "memorySwap:\n  swapBehavior: LimitedSwap\n", want: `config.yaml:4: memorySwap.swapBehavior: "LimitedSwap" is not supported`},
-		"all of one":           {fields: "tracing:\n  samplingRatePerMillion: 100\n", want: "config.yaml:3: tracing: "},
-		"a gate":               {fields: "featureGates:\n  MemoryQoS: false\n", want: "config.yaml:4: featureGates.MemoryQoS: false is not supported"},
+		"a gate":               {fields: "featureGates:\n  QOSReserved: true\n", args: []string{"--feature-gates=MemoryQoS=true"}, want: "config.yaml:4: featureGates.QOSReserved: true is not supported"},
+		"a locked gate":        {fields: "featureGates: {NodeSwap: false}\n", want: "featureGates.NodeSwap: is locked to true"},
+		"a needed gate":        {fields: "featureGates: {RotateKubeletServerCertificate: false}\nserverTLSBootstrap: true\n", want: "remove the gate or those fields"},
 		"all gates":            {fields: "featureGates:\n  AllAlpha: true\n", want: "featureGates.AllAlpha: true is not supported"},
 		"no gate":              {fields: "featureGates:\n  memoryqos: true\n", want: "remove it; did you mean MemoryQoS?"},
 		"an unknown field":     {fields: "maxPod: 1\n", want: `config.yaml:3: maxPod: unknown field; did you mean "maxPods"?`},
@@ -210,7 +212,6 @@ func TestRejected(t *testing.T) {
 		"not a duration":       {fields: "syncFrequency: 10\n", want: "config.yaml:3: syncFrequency: expected a duration"},
 		"twice":                {fields: "maxPods: 1\nmaxPods: 2\n", want: "config.yaml:4: maxPods: duplicate key, first written at line 3"},
 		"two documents":        {fields: "---\nmaxPods: 1\n", want: "a second document"},
-		"another flag":         {args: []string{"--maximum-dead-containers=5"}, want: "use evictionHard or evictionSoft"},
 		"a flag of no kind":    {args: []string{"--node-status-update-frequency=soon"}, want: "not a duration"},
 		"an amount":            {args: []string{"--eviction-hard=memory.available=1Gi"}, want: `is not of the form name<value`},
 		"a taint":              {args: []string{"--register-with-taints=a=b"}, want: "is not a taint"},
@@ -222,14 +223,14 @@ func TestRejected(t *testing.T) {
 		"negative":             {fields: "imageMinimumGCAge: -1s\n", want: "imageMinimumGCAge: -1s must not be negative"},
 		"a mode":               {fields: "authorization: {mode: RBAC}\n", want: `authorization.mode: "RBAC" is unknown: use one of AlwaysAllow, Webhook`},
 		"an address":           {fields: "clusterDNS: [dns]\n", want: `clusterDNS: "dns" is not an IP address`},
-		"a relative path":      {fields: "staticPodPath: manifests\n", want: `staticPodPath: "manifests" must be an absolute path`},
+		"a relative path":      {fields: "podLogsDir: /var/../logs\n", want: `podLogsDir: "/var/../logs" must be an absolute path`},
 		"half of a pair":       {fields: "tlsCertFile: /a\n", want: "tlsCertFile: must be set together with tlsPrivateKeyFile"},
 		"low over high":        {fields: "imageGCLowThresholdPercent: 90\n", want: "90 must be less than imageGCHighThresholdPercent, which is 85"},
 		"pulls":                {fields: "maxParallelImagePulls: 3\nserializeImagePulls: true\n", want: "set serializeImagePulls: false"},
 		"a shutdown":           {fields: "shutdownGracePeriodCriticalPods: 5s\n", want: "5s must not exceed shutdownGracePeriod"},
 		"a reservation":        {fields: "kubeReserved: {gpu: 1}\n", want: "kubeReserved.gpu"},
 		"a reserved thing":     {fields: "kubeReserved: {gpu: \"1\"}\n", want: `kubeReserved: "gpu" cannot be reserved`},
-		"an enforcement":       {fields: "enforceNodeAllocatable: [pods, kube-reserved]\n", want: `"kube-reserved" is not supported`},
+		"an enforcement":       {fields: "enforceNodeAllocatable: [pods, kube-reserved]\n", want: `"kube-reserved" needs a cgroup: set kubeReservedCgroup`},
 		"user IDs":             {fields: "userNamespaces: {idsPerPod: 1000}\n", want: "1000 must be a multiple of 65536"},
 		"a size":               {fields: "containerLogMaxSize: big\n", want: `containerLogMaxSize: "big" is not a size`},
 		"a strategy":           {fields: "configMapAndSecretChangeDetectionStrategy: Poll\n", want: "Get, Cache, Watch"},
@@ -245,9 +246,9 @@ func TestRejected(t *testing.T) {
 		})
 	}
 	t.Run("all at once", func(t *testing.T) {
-		_, err := load(t, "maxPods: -1\nport: -1\nrunOnce: true\n")
-		if err == nil || strings.Count(err.Error(), "\n") != 2 {
-			t.Errorf("got %v, want three lines", err)
+		_, err := load(t, "maxPods: -1\nport: many\nrunOnce: true\nmaxPod: 1\n", "--event-qps=x", "--fail-swap-on=y")
+		if err == nil || strings.Count(err.Error(), "\n") != 5 {
+			t.Errorf("got %v, want six lines", err)
 		}
 	})
 	t.Run("of another kind", func(t *testing.T) {
@@ -295,19 +296,21 @@ func TestFlags(t *testing.T) {
 // FuzzRead checks that every accepted file is accepted again after re-encoding.
 func FuzzRead(f *testing.F) {
 	f.Add([]byte(kubeadm))
+	f.Add([]byte(head + "maxPod: 1\nport: 1\nport: 2\n---\nkind: Other\n"))
 	f.Add([]byte(head + "evictionHard: {memory.available: 1Gi}\n"))
 	f.Add([]byte(`{"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration", "logging": {"vmodule": [{}]}}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		first, err := read("config.yaml", data)
+		dir := t.TempDir()
+		first, err := Load(Sources{File: write(t, filepath.Join(dir, "config.yaml"), string(data))})
 		if err != nil {
 			return
 		}
-		var k v1beta1.KubeletConfiguration
-		if err := json.Unmarshal(first.Written, &k); err != nil {
-			t.Fatalf("was read, and is no configuration: %v", err)
+		printed, err := json.Marshal(Document(&first.Kubelet))
+		if err != nil {
+			t.Fatal(err)
 		}
-		if _, err := read("again.json", first.Written); err != nil {
-			t.Fatalf("what was read is not read again: %v\n%s", err, first.Written)
+		if _, err := Load(Sources{File: write(t, filepath.Join(dir, "again.json"), string(printed))}); err != nil {
+			t.Fatalf("an accepted configuration is rejected after encoding: %v\n%s", err, printed)
 		}
 	})
 }
@@ -351,7 +354,11 @@ func TestFlagsAreUpstreams(t *testing.T) {
 	got := map[string]string{}
 	fs := pflag.NewFlagSet("kubelet", pflag.ContinueOnError)
 	new(Flags).AddTo(fs)
-	fs.VisitAll(func(f *pflag.Flag) { got[f.Name] = f.NoOptDefVal })
+	fs.VisitAll(func(f *pflag.Flag) {
+		if unusedFlags[f.Name].reason != removedFlag {
+			got[f.Name] = f.NoOptDefVal
+		}
+	})
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("Holdfast (-), upstream (+):\n%s", diff)
 	}

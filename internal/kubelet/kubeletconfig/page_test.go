@@ -22,8 +22,22 @@ const pageHead = `<!-- Generated from the rules by "go generate ./internal/kubel
 # Kubelet configuration
 
 ` + "`holdfast kubelet`" + ` reads upstream's ` + "`KubeletConfiguration`" + ` (` + "`kubelet.config.k8s.io/v1beta1`" + `) and upstream's flags:
-[Cluster kubelet](../cluster/kubelet.md). A supported field behaves as in the upstream kubelet. An unsupported field may have its
-default value; any other value is rejected with its file and line.
+[Cluster kubelet](../cluster/kubelet.md). A supported field behaves as in the upstream kubelet. Any other setting may have its
+default value. Otherwise it is rejected if a workload would depend on it, and accepted with one warning if none does.
+`
+
+const pageGates = `
+## Feature gates
+
+| gate | treatment |
+|---|---|
+| at its default | accepted |
+| ` + "`%s: false`" + ` | sets ` + "`imagePullCredentialsVerificationPolicy: NeverVerify`" + ` |
+| changed although Kubernetes has locked it, or off while a field configures its feature | rejected, as upstream |
+| on: %s | rejected: pods would rely on a missing feature |
+| removed from Kubernetes: %s | a warning |
+| unknown | a warning at the start, and an error in ` + "`config validate`" + ` |
+| any other change | a warning |
 `
 
 // TestPage checks that docs/reference/kubelet-configuration.md matches the rules.
@@ -46,11 +60,17 @@ func TestPage(t *testing.T) {
 	}
 	b.WriteString("\n## Supported fields\n\n| field | flag | default |\n|---|---|---|\n")
 	for _, r := range rules {
-		if r.instead == "" {
+		if r.supported() {
 			row(r, "")
 		}
 	}
-	b.WriteString("\n## Unsupported fields\n\n| field | flag | default | what to do |\n|---|---|---|---|\n")
+	b.WriteString("\n## Fields accepted with a warning\n\n| field | flag | default | warning |\n|---|---|---|---|\n")
+	for _, r := range rules {
+		if r.warning != "" {
+			row(r, " "+r.warning+" |")
+		}
+	}
+	b.WriteString("\n## Rejected fields\n\n| field | flag | default | what to do |\n|---|---|---|---|\n")
 	for _, r := range rules {
 		if r.instead == "" {
 			continue
@@ -61,14 +81,12 @@ func TestPage(t *testing.T) {
 		}
 		row(r, " "+strings.ReplaceAll(rest, "|", `\|`)+" |")
 	}
-	b.WriteString("\n## Unsupported flags without a field\n\nA flag with a remedy is rejected unless it has its default value. The others are accepted with a warning.\n\n| flag | what to do |\n|---|---|\n")
+	b.WriteString("\n## Flags accepted with a warning\n\n| flag | why it has no effect |\n|---|---|\n")
 	for _, name := range slices.Sorted(maps.Keys(unusedFlags)) {
-		rest := unusedFlags[name].instead
-		if rest == "" {
-			rest = "nothing: it belongs to an upstream library that Holdfast does not use"
-		}
-		fmt.Fprintf(&b, "| `--%s` | %s |\n", name, rest)
+		fmt.Fprintf(&b, "| `--%s` | %s |\n", name, unusedFlags[name].reason)
 	}
+	code := func(names []string) string { return "`" + strings.Join(names, "`, `") + "`" }
+	fmt.Fprintf(&b, pageGates, gatePullRecords, code(missingFeatures), code(removedGates))
 
 	path := filepath.Join("..", "..", "..", "docs", "reference", "kubelet-configuration.md")
 	if *update {

@@ -1,6 +1,7 @@
 package kubeletconfig
 
 import (
+	"encoding/csv"
 	"errors"
 	"fmt"
 	"reflect"
@@ -9,8 +10,10 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	logsapi "k8s.io/component-base/logs/api/v1"
+	"k8s.io/kubelet/config/v1beta1"
 )
 
 // parse converts a flag's text, in upstream's syntax for type t, to the value that encoding/json
@@ -27,6 +30,15 @@ func parse(t reflect.Type, r rule, text string) (any, error) {
 		return parseTaints(text)
 	case reflect.TypeFor[map[string][]string]():
 		return parseHeaders(text)
+	case reflect.TypeFor[logsapi.VModuleConfiguration]():
+		return parseVModule(text)
+	case reflect.TypeFor[[]v1beta1.MemoryReservation]():
+		return parseReservedMemory(text)
+	case reflect.TypeFor[resource.QuantityValue]():
+		if _, err := resource.ParseQuantity(text); err != nil {
+			return nil, fmt.Errorf("%q is not a size such as 1Mi", text)
+		}
+		return text, nil
 	}
 	switch t.Kind() {
 	case reflect.Bool:
@@ -45,13 +57,9 @@ func parse(t reflect.Type, r rule, text string) (any, error) {
 		return text, nil
 	case reflect.Map:
 		return parseMap(t, r, text)
-	case reflect.Slice:
-		if t.Elem().Kind() == reflect.String {
-			return parseList(text), nil
-		}
 	default:
+		return parseList(text)
 	}
-	return nil, fmt.Errorf("not supported: %s", r.instead) // no supported field has another type
 }
 
 // typeName returns the name of t in the help text.
@@ -72,15 +80,67 @@ func typeName(t reflect.Type) string {
 	}
 }
 
-// parseList parses `a,b`.
-func parseList(text string) []any {
+// split returns the items between separators, without surrounding spaces and without empty items.
+func split(text, separator string) []string {
+	var items []string
+	for item := range strings.SplitSeq(text, separator) {
+		if item = strings.TrimSpace(item); item != "" {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+// parseList parses `a,b`, where an item may be in double quotes.
+func parseList(text string) ([]any, error) {
 	list := []any{}
-	for item := range strings.SplitSeq(text, ",") {
+	if text == "" {
+		return list, nil
+	}
+	items, err := csv.NewReader(strings.NewReader(text)).Read()
+	if err != nil {
+		return nil, fmt.Errorf("%q is not a list such as a,b: %w", text, err)
+	}
+	for _, item := range items {
 		if item = strings.TrimSpace(item); item != "" {
 			list = append(list, item)
 		}
 	}
-	return list
+	return list, nil
+}
+
+// parseVModule parses `pattern=4,pattern=2`.
+func parseVModule(text string) ([]any, error) {
+	list := []any{}
+	for _, item := range split(text, ",") {
+		pattern, level, _ := strings.Cut(item, "=")
+		n, err := strconv.ParseUint(level, 10, 31)
+		if err != nil {
+			return nil, fmt.Errorf("%q is not of the form pattern=4", item)
+		}
+		list = append(list, logsapi.VModuleItem{FilePattern: pattern, Verbosity: logsapi.VerbosityLevel(n)})
+	}
+	return list, nil
+}
+
+// parseReservedMemory parses `0:memory=1Gi,hugepages-2Mi=4Mi;1:memory=1Gi`.
+func parseReservedMemory(text string) ([]any, error) {
+	list := []any{}
+	for _, item := range split(text, ";") {
+		node, amounts, _ := strings.Cut(item, ":")
+		n, err := strconv.ParseInt(node, 10, 32)
+		limits := v1.ResourceList{}
+		for _, amount := range split(amounts, ",") {
+			name, value, _ := strings.Cut(amount, "=")
+			quantity, errQuantity := resource.ParseQuantity(value)
+			limits[v1.ResourceName(name)], err = quantity, errors.Join(err, errQuantity)
+		}
+		if err != nil || len(limits) == 0 {
+			return nil, fmt.Errorf("%q is not a reservation such as 0:memory=1Gi", item)
+		}
+		list = append(list, v1beta1.MemoryReservation{NumaNode: int32(n), Limits: limits})
+	}
+	return list, nil
 }
 
 // parseMap parses `a=b,c=d`, or `a<b,c<d` for eviction thresholds.
@@ -90,8 +150,8 @@ func parseMap(t reflect.Type, r rule, text string) (map[string]any, error) {
 		separator = "<"
 	}
 	all := map[string]any{}
-	for _, item := range parseList(text) {
-		name, value, ok := strings.Cut(item.(string), separator)
+	for _, item := range split(text, ",") {
+		name, value, ok := strings.Cut(item, separator)
 		if name, value = strings.TrimSpace(name), strings.TrimSpace(value); !ok || name == "" {
 			return nil, fmt.Errorf("%q is not of the form name%svalue", item, separator)
 		}
@@ -111,13 +171,13 @@ func parseMap(t reflect.Type, r rule, text string) (map[string]any, error) {
 // parseHeaders parses `Name:value,Name:value`.
 func parseHeaders(text string) (map[string]any, error) {
 	all := map[string]any{}
-	for _, item := range parseList(text) {
-		name, value, ok := strings.Cut(item.(string), ":")
-		if !ok || name == "" {
+	for _, item := range split(text, ",") {
+		name, value, ok := strings.Cut(item, ":")
+		if name = strings.TrimSpace(name); !ok || name == "" {
 			return nil, errors.New("a header is not of the form Name:value") // omit the value, which may be secret
 		}
 		before, _ := all[name].([]any)
-		all[name] = append(before, value)
+		all[name] = append(before, strings.TrimSpace(value))
 	}
 	return all, nil
 }
@@ -125,8 +185,11 @@ func parseHeaders(text string) (map[string]any, error) {
 // parseTaints parses `key=value:effect,key:effect`.
 func parseTaints(text string) ([]any, error) {
 	taints := []any{}
-	for _, item := range parseList(text) {
-		rest, effect, ok := strings.Cut(item.(string), ":")
+	for _, item := range split(text, ",") {
+		if strings.HasSuffix(item, "-") {
+			continue // kubectl's syntax for a removal, which upstream skips
+		}
+		rest, effect, ok := strings.Cut(item, ":")
 		if !ok || rest == "" || effect == "" {
 			return nil, fmt.Errorf("%q is not a taint such as dedicated=gpu:NoSchedule", item)
 		}

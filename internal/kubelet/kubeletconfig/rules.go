@@ -8,35 +8,41 @@ import (
 	"k8s.io/kubelet/config/v1beta1"
 )
 
-// A rule says whether a configuration field, including its subfields, is supported.
+// A rule says how a configuration field, including its subfields, is treated if it differs from its
+// default. A field with neither a warning nor instead is supported.
 type rule struct {
 	field string // `authentication.x509.clientCAFile`
 	flag  string // upstream's flag for the field, without dashes; may be empty
 
-	// instead explains why the field is unsupported and what to do. It is empty for a supported
-	// field.
+	// warning follows the field's name. It is for a field that is not implemented and on which no
+	// workload depends.
+	warning string
+	// instead rejects the field, and says why and what to do. It is for a field that is not
+	// implemented and on which a workload would depend.
 	instead string
-	// also lists, as JSON, the values other than the default that an unsupported field may have.
+	// also lists, as JSON, further values that count as the default.
 	also []string
 }
+
+func (r rule) supported() bool { return r.warning == "" && r.instead == "" }
 
 // Explanations shared by several rules.
 const (
 	removeIt     = "remove it; "
 	noPinning    = removeIt + "CPU, memory and NUMA pinning are not implemented: run such pods on other nodes"
-	noExporter   = removeIt + "tracing is not implemented"
-	noLogOptions = removeIt + "logs are written to standard error unbuffered"
+	noEffect     = "has no effect: "
+	noManagers   = noEffect + "there is no CPU, memory or topology manager"
+	noLogOptions = noEffect + "logs are written to standard error unbuffered"
 	noSwap       = removeIt + "under cgroup v2 pods never use swap"
-	noMemoryQoS  = removeIt + "containers get no memory.high or memory.min"
 )
 
 // rules covers every field of KubeletConfiguration except apiVersion and kind, in declaration
 // order.
 var rules = []rule{
-	{field: "enableServer", flag: "enable-server", instead: removeIt + "the cluster needs the server for logs, exec and metrics"},
+	{field: "enableServer", flag: "enable-server"},
 	{field: "staticPodPath", flag: "pod-manifest-path"},
 	{field: "podLogsDir"},
-	{field: "syncFrequency", flag: "sync-frequency", instead: removeIt + "pods are synced on every change and once a minute"},
+	{field: "syncFrequency", flag: "sync-frequency"},
 	{field: "fileCheckFrequency", flag: "file-check-frequency"},
 	{field: "httpCheckFrequency", flag: "http-check-frequency"},
 	{field: "staticPodURL", flag: "manifest-url"},
@@ -80,24 +86,24 @@ var rules = []rule{
 	{field: "imageGCHighThresholdPercent", flag: "image-gc-high-threshold"},
 	{field: "imageGCLowThresholdPercent", flag: "image-gc-low-threshold"},
 	{field: "volumeStatsAggPeriod", flag: "volume-stats-agg-period"},
-	{field: "kubeletCgroups", flag: "kubelet-cgroups", instead: "remove it; set Slice= in the systemd unit"},
-	{field: "systemCgroups", flag: "system-cgroups", instead: removeIt + "system processes are not moved between cgroups"},
+	{field: "kubeletCgroups", flag: "kubelet-cgroups"},
+	{field: "systemCgroups", flag: "system-cgroups", warning: "only selects the cgroup of the system container misc: no process is moved into it"},
 	{field: "cgroupRoot", flag: "cgroup-root"},
-	{field: "cgroupsPerQOS", flag: "cgroups-per-qos", instead: removeIt + "pods always have cgroups of their own"},
+	{field: "cgroupsPerQOS", flag: "cgroups-per-qos", warning: noEffect + "pods always have cgroups of their own"},
 	{field: "cgroupDriver", flag: "cgroup-driver"},
 	{field: "cpuManagerPolicy", flag: "cpu-manager-policy", instead: noPinning},
 	{field: "singleProcessOOMKill"},
 	{field: "cpuManagerPolicyOptions", flag: "cpu-manager-policy-options", instead: noPinning},
-	{field: "cpuManagerReconcilePeriod", flag: "cpu-manager-reconcile-period", instead: noPinning},
+	{field: "cpuManagerReconcilePeriod", flag: "cpu-manager-reconcile-period", warning: noManagers},
 	{field: "memoryManagerPolicy", flag: "memory-manager-policy", instead: noPinning},
 	{field: "topologyManagerPolicy", flag: "topology-manager-policy", instead: noPinning},
-	{field: "topologyManagerScope", flag: "topology-manager-scope", instead: noPinning},
-	{field: "topologyManagerPolicyOptions", flag: "topology-manager-policy-options", instead: noPinning},
-	{field: "qosReserved", flag: "qos-reserved", instead: removeIt + "no resources are reserved per QoS class"},
+	{field: "topologyManagerScope", flag: "topology-manager-scope", warning: noManagers},
+	{field: "topologyManagerPolicyOptions", flag: "topology-manager-policy-options", warning: noManagers},
+	{field: "qosReserved", flag: "qos-reserved", warning: noEffect + "it needs the feature gate QOSReserved, which is not supported"},
 	{field: "runtimeRequestTimeout", flag: "runtime-request-timeout"},
-	{field: "hairpinMode", flag: "hairpin-mode", instead: removeIt + "the runtime manages the pod network: set hairpinMode in its CNI configuration"},
+	{field: "hairpinMode", flag: "hairpin-mode", warning: noEffect + "as upstream, the runtime's CNI configuration decides"},
 	{field: "maxPods", flag: "max-pods"},
-	{field: "podCIDR", flag: "pod-cidr", instead: removeIt + "pod addresses come from the Node, or from the runtime's CNI configuration"},
+	{field: "podCIDR", flag: "pod-cidr"},
 	{field: "podPidsLimit", flag: "pod-max-pids"},
 	{field: "resolvConf", flag: "resolv-conf"},
 	{field: "runOnce", flag: "runonce", instead: removeIt + "use `holdfast run` to run one pod to completion"},
@@ -105,7 +111,7 @@ var rules = []rule{
 	{field: "cpuCFSQuotaPeriod", flag: "cpu-cfs-quota-period"},
 	{field: "nodeStatusMaxImages", flag: "node-status-max-images"},
 	{field: "maxOpenFiles", flag: "max-open-files"},
-	{field: "contentType", flag: "kube-api-content-type", instead: removeIt + "protobuf is used wherever the API supports it"},
+	{field: "contentType", flag: "kube-api-content-type", warning: noEffect + "protobuf is used wherever the API supports it"},
 	{field: "kubeAPIQPS", flag: "kube-api-qps"},
 	{field: "kubeAPIBurst", flag: "kube-api-burst"},
 	{field: "serializeImagePulls", flag: "serialize-image-pulls"},
@@ -118,11 +124,11 @@ var rules = []rule{
 	{field: "evictionMinimumReclaim", flag: "eviction-minimum-reclaim"},
 	{field: "mergeDefaultEvictionSettings"},
 	{field: "podsPerCore", flag: "pods-per-core"},
-	{field: "enableControllerAttachDetach", flag: "enable-controller-attach-detach", instead: removeIt + "volumes are attached by the cluster's controller"},
+	{field: "enableControllerAttachDetach", flag: "enable-controller-attach-detach", warning: noEffect + "volumes are attached by the cluster's controller"},
 	{field: "protectKernelDefaults", flag: "protect-kernel-defaults"},
-	{field: "makeIPTablesUtilChains", flag: "make-iptables-util-chains", instead: removeIt + "no iptables utility chains are created", also: []string{"false"}},
-	{field: "iptablesMasqueradeBit", instead: removeIt + "the upstream kubelet ignores it too: kube-proxy has a field of that name"},
-	{field: "iptablesDropBit", instead: removeIt + "the upstream kubelet ignores it too"},
+	{field: "makeIPTablesUtilChains", flag: "make-iptables-util-chains"},
+	{field: "iptablesMasqueradeBit", warning: noEffect + "the upstream kubelet ignores it too; kube-proxy has a field of that name"},
+	{field: "iptablesDropBit", warning: noEffect + "the upstream kubelet ignores it too"},
 	{field: "featureGates", flag: "feature-gates"},
 	{field: "failSwapOn", flag: "fail-swap-on"},
 	{field: "memorySwap.swapBehavior", instead: noSwap, also: []string{`"NoSwap"`}},
@@ -133,40 +139,40 @@ var rules = []rule{
 	{field: "configMapAndSecretChangeDetectionStrategy"},
 	{field: "systemReserved", flag: "system-reserved"},
 	{field: "kubeReserved", flag: "kube-reserved"},
-	{field: "reservedSystemCPUs", flag: "reserved-cpus", instead: noPinning},
-	{field: "showHiddenMetricsForVersion", instead: removeIt + "no metrics are hidden"},
-	{field: "systemReservedCgroup", flag: "system-reserved-cgroup", instead: removeIt + "systemd limits the system cgroup: set MemoryMax= and CPUQuota= on its slice"},
-	{field: "kubeReservedCgroup", flag: "kube-reserved-cgroup", instead: removeIt + "systemd limits the kubelet's cgroup: set MemoryMax= and CPUQuota= in its unit"},
+	{field: "reservedSystemCPUs", flag: "reserved-cpus"},
+	{field: "showHiddenMetricsForVersion", warning: noEffect + "no metrics are hidden"},
+	{field: "systemReservedCgroup", flag: "system-reserved-cgroup"},
+	{field: "kubeReservedCgroup", flag: "kube-reserved-cgroup"},
 	{field: "enforceNodeAllocatable", flag: "enforce-node-allocatable"},
 	{field: "allowedUnsafeSysctls", flag: "allowed-unsafe-sysctls"},
 	{field: "defaultPodSysctls", instead: removeIt + "set securityContext.sysctls in the pods"},
-	{field: "volumePluginDir", flag: "volume-plugin-dir", instead: removeIt + "FlexVolume is not supported: use a CSI driver"},
+	{field: "volumePluginDir", flag: "volume-plugin-dir", warning: noEffect + "FlexVolume is not supported, and a pod that uses it does not start"},
 	{field: "providerID", flag: "provider-id"},
-	{field: "kernelMemcgNotification", flag: "kernel-memcg-notification", instead: removeIt + "memory is measured every ten seconds"},
+	{field: "kernelMemcgNotification", flag: "kernel-memcg-notification", warning: noEffect + "memory is measured every ten seconds"},
 	{field: "logging.format", flag: "logging-format"},
-	{field: "logging.flushFrequency", flag: "log-flush-frequency", instead: noLogOptions},
+	{field: "logging.flushFrequency", flag: "log-flush-frequency", warning: noLogOptions, also: []string{"5000000000"}},
 	{field: "logging.verbosity", flag: "v"},
-	{field: "logging.vmodule", flag: "vmodule", instead: removeIt + "use logging.verbosity, which applies to all components"},
-	{field: "logging.options.text.splitStream", flag: "log-text-split-stream", instead: noLogOptions},
-	{field: "logging.options.text.infoBufferSize", flag: "log-text-info-buffer-size", instead: noLogOptions},
-	{field: "logging.options.json.splitStream", flag: "log-json-split-stream", instead: noLogOptions},
-	{field: "logging.options.json.infoBufferSize", flag: "log-json-info-buffer-size", instead: noLogOptions},
+	{field: "logging.vmodule", flag: "vmodule", warning: noEffect + "logging.verbosity applies to all components"},
+	{field: "logging.options.text.splitStream", flag: "log-text-split-stream", warning: noLogOptions},
+	{field: "logging.options.text.infoBufferSize", flag: "log-text-info-buffer-size", warning: noLogOptions},
+	{field: "logging.options.json.splitStream", flag: "log-json-split-stream", warning: noLogOptions},
+	{field: "logging.options.json.infoBufferSize", flag: "log-json-info-buffer-size", warning: noLogOptions},
 	{field: "enableSystemLogHandler"},
-	{field: "enableSystemLogQuery", instead: removeIt + "only whole log files are served", also: []string{"false"}},
+	{field: "enableSystemLogQuery"},
 	{field: "shutdownGracePeriod"},
 	{field: "shutdownGracePeriodCriticalPods"},
 	{field: "shutdownGracePeriodByPodPriority"},
 	{field: "crashLoopBackOff.maxContainerRestartPeriod"},
-	{field: "reservedMemory", flag: "reserved-memory", instead: noPinning},
+	{field: "reservedMemory", flag: "reserved-memory", warning: noManagers},
 	{field: "enableProfilingHandler"},
 	{field: "enableDebugFlagsHandler"},
 	{field: "seccompDefault", flag: "seccomp-default"},
-	{field: "memoryThrottlingFactor", instead: noMemoryQoS, also: []string{"0.9"}},
-	{field: "memoryReservationPolicy", instead: noMemoryQoS},
+	{field: "memoryThrottlingFactor", warning: noEffect + "containers get no memory.high"},
+	{field: "memoryReservationPolicy", instead: removeIt + "containers get no memory.min or memory.low"},
 	{field: "registerWithTaints", flag: "register-with-taints"},
 	{field: "registerNode", flag: "register-node"},
-	{field: "tracing", instead: noExporter},
-	{field: "localStorageCapacityIsolation", flag: "local-storage-capacity-isolation", instead: removeIt + "ephemeral storage is always accounted"},
+	{field: "tracing", warning: noEffect + "no traces are exported"},
+	{field: "localStorageCapacityIsolation", flag: "local-storage-capacity-isolation", warning: noEffect + "ephemeral storage is always accounted"},
 	{field: "containerRuntimeEndpoint", flag: "container-runtime-endpoint"},
 	{field: "imageServiceEndpoint", flag: "image-service-endpoint"},
 	{field: "failCgroupV1", flag: "fail-cgroupv1"},
@@ -176,8 +182,8 @@ var rules = []rule{
 // A reportFunc records one problem with a field.
 type reportFunc func(field, format string, args ...any)
 
-// checkRules reports the unsupported fields that are set.
-func checkRules(k *v1beta1.KubeletConfiguration, report reportFunc) error {
+// checkRules rejects or warns about the unimplemented fields that are set.
+func checkRules(k *v1beta1.KubeletConfiguration, reject, warn reportFunc) error {
 	var actual, byDefault map[string]any
 	standard := Default()
 	if err := convert(k, &actual); err != nil {
@@ -187,7 +193,7 @@ func checkRules(k *v1beta1.KubeletConfiguration, report reportFunc) error {
 		return err
 	}
 	for _, r := range rules {
-		if r.instead == "" {
+		if r.supported() {
 			continue
 		}
 		got, err := r.value(actual)
@@ -198,8 +204,12 @@ func checkRules(k *v1beta1.KubeletConfiguration, report reportFunc) error {
 		if err != nil {
 			return err
 		}
-		if got != want && !slices.Contains(r.also, got) {
-			report(r.field, "%s is not supported: %s", got, r.instead)
+		switch {
+		case got == want || slices.Contains(r.also, got):
+		case r.instead != "":
+			reject(r.field, "%s is not supported: %s", got, r.instead)
+		default:
+			warn(r.field, "%s", r.warning)
 		}
 	}
 	return nil

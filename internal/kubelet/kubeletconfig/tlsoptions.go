@@ -48,11 +48,12 @@ func ParseTLS(s TLSSettings) (c *tls.Config, notes []string, err error) {
 		}
 	}
 	suites, insecure := cipherSuites()
+	var tls13 []string
 	for _, name := range s.CipherSuites {
 		id, known := suites[name]
 		switch {
 		case !known && isTLS13(name):
-			errs = append(errs, fmt.Errorf("tlsCipherSuites: %s belongs to TLS 1.3, whose suites are not configurable: remove it", name))
+			tls13 = append(tls13, name)
 		case !known:
 			errs = append(errs, fmt.Errorf("tlsCipherSuites: %q is unknown: use one of %s", name, strings.Join(slices.Sorted(maps.Keys(suites)), ", ")))
 		default:
@@ -62,8 +63,14 @@ func ParseTLS(s TLSSettings) (c *tls.Config, notes []string, err error) {
 			notes = append(notes, "tlsCipherSuites: "+name+" is not secure")
 		}
 	}
-	if c.MinVersion == tls.VersionTLS13 && len(s.CipherSuites) > 0 {
+	switch {
+	case c.MinVersion == tls.VersionTLS13 && len(s.CipherSuites) > 0:
 		notes = append(notes, "tlsCipherSuites has no effect with tlsMinVersion VersionTLS13: TLS 1.3 suites are not configurable")
+	case len(tls13) > 0:
+		notes = append(notes, "tlsCipherSuites: listing "+strings.Join(tls13, ", ")+" has no effect: TLS 1.3 suites are not configurable")
+		if len(tls13) == len(s.CipherSuites) { // no suite is left for earlier versions
+			c.MinVersion = tls.VersionTLS13
+		}
 	}
 	curves, err := curves(s.CurvePreferences)
 	c.CurvePreferences = curves

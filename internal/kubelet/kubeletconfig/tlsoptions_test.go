@@ -52,8 +52,7 @@ func TestParseRejects(t *testing.T) {
 			TLSSettings{"TLS1.2", []string{"AES"}, []int32{1, 0, 29, 29}},
 			[]string{`tlsMinVersion "TLS1.2" is unknown: use one of VersionTLS10,`, `tlsCipherSuites: "AES" is unknown: use one of TLS_`, "tlsCurvePreferences: 1 ", "tlsCurvePreferences: 0 ", "29 is listed twice"},
 		},
-		"a suite of TLS 1.3": {TLSSettings{CipherSuites: []string{"TLS_AES_128_GCM_SHA256"}}, []string{"belongs to TLS 1.3"}},
-		"too large":          {TLSSettings{CurvePreferences: []int32{65536 + 29}}, []string{"65565 is unknown"}},
+		"too large": {TLSSettings{CurvePreferences: []int32{65536 + 29}}, []string{"65565 is unknown"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, _, err := ParseTLS(test.settings)

@@ -1,6 +1,7 @@
 package kubeletconfig
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"net/netip"
@@ -13,6 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/kubelet/config/v1beta1"
+	"k8s.io/utils/cpuset"
+	netutils "k8s.io/utils/net"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
@@ -46,6 +49,7 @@ func validate(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	validateShutdown(k, report)
 	validateTaints(k.RegisterWithTaints, report)
 	validateReserved(k, report)
+	validateEnforcement(k, report)
 }
 
 func validateNumbers(k *v1beta1.KubeletConfiguration, report reportFunc) {
@@ -69,7 +73,8 @@ func validateNumbers(k *v1beta1.KubeletConfiguration, report reportFunc) {
 		{"maxOpenFiles", k.MaxOpenFiles, 0, most},
 		{"oomScoreAdj", int64(*k.OOMScoreAdj), -1000, 1000},
 		{"podsPerCore", int64(k.PodsPerCore), 0, most},
-		{"podPidsLimit", *k.PodPidsLimit, -1, most},
+		{"iptablesMasqueradeBit", int64(*k.IPTablesMasqueradeBit), 0, 31},
+		{"iptablesDropBit", int64(*k.IPTablesDropBit), 0, 31},
 		{"imageGCHighThresholdPercent", int64(*k.ImageGCHighThresholdPercent), 0, 100},
 		{"imageGCLowThresholdPercent", int64(*k.ImageGCLowThresholdPercent), 0, 100},
 		{"containerLogMaxFiles", int64(*k.ContainerLogMaxFiles), 2, most},
@@ -97,6 +102,8 @@ func validateChoices(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	}{
 		{"authorization.mode", string(k.Authorization.Mode), []string{"AlwaysAllow", "Webhook"}},
 		{"cgroupDriver", k.CgroupDriver, []string{"cgroupfs", "systemd"}},
+		{"hairpinMode", k.HairpinMode, []string{"promiscuous-bridge", "hairpin-veth", "none"}},
+		{"topologyManagerScope", k.TopologyManagerScope, []string{"container", "pod"}},
 		{"logging.format", k.Logging.Format, []string{"json", "text"}},
 		{"configMapAndSecretChangeDetectionStrategy", string(k.ConfigMapAndSecretChangeDetectionStrategy), []string{"Get", "Cache", "Watch"}},
 	} {
@@ -104,8 +111,11 @@ func validateChoices(k *v1beta1.KubeletConfiguration, report reportFunc) {
 			report(c.field, "%q is unknown: use one of %s", c.value, strings.Join(c.choices, ", "))
 		}
 	}
-	if k.ContainerRuntimeEndpoint == "" {
-		report("containerRuntimeEndpoint", "is empty: name the runtime's socket, such as unix:///run/containerd/containerd.sock")
+	if on := k.EnableSystemLogQuery; on != nil && *on && !*k.EnableSystemLogHandler {
+		report("enableSystemLogQuery", "needs enableSystemLogHandler: true")
+	}
+	if factor := k.MemoryThrottlingFactor; factor != nil && (*factor <= 0 || *factor > 1) {
+		report("memoryThrottlingFactor", "%v must be more than 0 and at most 1", *factor)
 	}
 	if size, err := resource.ParseQuantity(k.ContainerLogMaxSize); err != nil {
 		report("containerLogMaxSize", "%q is not a size such as 10Mi", k.ContainerLogMaxSize)
@@ -119,11 +129,12 @@ func validateTimes(k *v1beta1.KubeletConfiguration, report reportFunc) {
 		field            string
 		value, low, high time.Duration // high 0 means unbounded
 	}{
-		{"fileCheckFrequency", k.FileCheckFrequency.Duration, time.Second, 0},
+		{"syncFrequency", k.SyncFrequency.Duration, 100 * time.Millisecond, 0},
+		{"fileCheckFrequency", k.FileCheckFrequency.Duration, 100 * time.Millisecond, 0},
 		{"httpCheckFrequency", k.HTTPCheckFrequency.Duration, time.Second, 0},
 		{"runtimeRequestTimeout", k.RuntimeRequestTimeout.Duration, time.Second, 0},
-		{"nodeStatusUpdateFrequency", k.NodeStatusUpdateFrequency.Duration, time.Second, 0},
-		{"nodeStatusReportFrequency", k.NodeStatusReportFrequency.Duration, time.Second, 0},
+		{"nodeStatusUpdateFrequency", k.NodeStatusUpdateFrequency.Duration, 100 * time.Millisecond, 0},
+		{"nodeStatusReportFrequency", k.NodeStatusReportFrequency.Duration, 100 * time.Millisecond, 0},
 		{"streamingConnectionIdleTimeout", k.StreamingConnectionIdleTimeout.Duration, 0, 0},
 		{"authentication.webhook.cacheTTL", k.Authentication.Webhook.CacheTTL.Duration, 0, 0},
 		{"authorization.webhook.cacheAuthorizedTTL", k.Authorization.Webhook.CacheAuthorizedTTL.Duration, 0, 0},
@@ -152,12 +163,26 @@ func validateAddresses(k *v1beta1.KubeletConfiguration, report reportFunc) {
 		}
 	}
 	address("address", k.Address)
-	address("healthzBindAddress", k.HealthzBindAddress)
+	if len(validation.IsDNS1123Subdomain(strings.ToLower(k.HealthzBindAddress))) > 0 { // it may be a host name
+		address("healthzBindAddress", k.HealthzBindAddress)
+	}
+	for field, endpoint := range map[string]string{
+		"containerRuntimeEndpoint": k.ContainerRuntimeEndpoint, "imageServiceEndpoint": cmp.Or(k.ImageServiceEndpoint, "/"),
+	} {
+		if !strings.HasPrefix(strings.TrimPrefix(strings.TrimPrefix(endpoint, "unix://"), "unix:"), "/") {
+			report(field, "%q is not a socket such as unix:///run/containerd/containerd.sock", endpoint)
+		}
+	}
+	for _, cidr := range split(k.PodCIDR, ",") {
+		if _, _, err := netutils.ParseCIDRSloppy(cidr); err != nil {
+			report("podCIDR", "%q is not a network such as 10.244.0.0/24", cidr)
+		}
+	}
 	for _, server := range k.ClusterDNS {
 		address("clusterDNS", server)
 	}
 	if k.ClusterDomain != "" {
-		for _, msg := range validation.IsDNS1123Subdomain(k.ClusterDomain) {
+		for _, msg := range validation.IsDNS1123Subdomain(strings.ToLower(strings.TrimSuffix(k.ClusterDomain, "."))) {
 			report("clusterDomain", "%q is not a valid domain name: %s", k.ClusterDomain, msg)
 		}
 	}
@@ -168,7 +193,9 @@ func validatePaths(k *v1beta1.KubeletConfiguration, report reportFunc) {
 		"staticPodPath": k.StaticPodPath, "podLogsDir": k.PodLogsDir, "tlsCertFile": k.TLSCertFile, "tlsPrivateKeyFile": k.TLSPrivateKeyFile,
 		"authentication.x509.clientCAFile": k.Authentication.X509.ClientCAFile, "resolvConf": *k.ResolverConfig,
 	} {
-		if path != "" && (!filepath.IsAbs(path) || filepath.Clean(path) != strings.TrimRight(path, "/")) {
+		// Log paths are compared with those that the runtime reports.
+		unclean := field == "podLogsDir" && filepath.Clean(path) != strings.TrimRight(path, "/")
+		if path != "" && (!filepath.IsAbs(path) || unclean) {
 			report(field, "%q must be an absolute path without . and ..", path)
 		}
 	}
@@ -277,19 +304,35 @@ func validateReserved(k *v1beta1.KubeletConfiguration, report reportFunc) {
 			}
 		}
 	}
-	seen := map[string]bool{}
-	for _, part := range k.EnforceNodeAllocatable {
+	if _, err := cpuset.Parse(k.ReservedSystemCPUs); err != nil {
+		report("reservedSystemCPUs", "%q is not a list of CPUs such as 0-1,4", k.ReservedSystemCPUs)
+	}
+	if k.ReservedSystemCPUs != "" && k.KubeReservedCgroup+k.SystemReservedCgroup != "" {
+		report("reservedSystemCPUs", "cannot be combined with kubeReservedCgroup or systemReservedCgroup")
+	}
+}
+
+func validateEnforcement(k *v1beta1.KubeletConfiguration, report reportFunc) {
+	const field = "enforceNodeAllocatable"
+	cgroups := map[string]string{"kube-reserved": k.KubeReservedCgroup, "system-reserved": k.SystemReservedCgroup}
+	for i, part := range k.EnforceNodeAllocatable {
+		whole, compressible := strings.CutSuffix(part, "-compressible")
+		cgroup, reserved := cgroups[whole]
 		switch {
-		case seen[part]:
-			report("enforceNodeAllocatable", "%q is listed twice", part)
+		case slices.Contains(k.EnforceNodeAllocatable[:i], part):
+			report(field, "%q is listed twice", part)
 		case part == "none" && len(k.EnforceNodeAllocatable) > 1:
-			report("enforceNodeAllocatable", `"none" cannot be combined with other values`)
+			report(field, `"none" cannot be combined with other values`)
 		case part == "pods", part == "none":
-		case slices.Contains([]string{"kube-reserved", "system-reserved", "kube-reserved-compressible", "system-reserved-compressible"}, part):
-			report("enforceNodeAllocatable", "%q is not supported: systemd limits the node's own processes; set MemoryMax= and CPUQuota= for them", part)
-		default:
-			report("enforceNodeAllocatable", "%q is unknown: use one of pods, none", part)
+		case !reserved:
+			report(field, "%q is unknown: use one of pods, kube-reserved, system-reserved, kube-reserved-compressible, system-reserved-compressible, none", part)
+		case compressible && slices.Contains(k.EnforceNodeAllocatable, whole):
+			report(field, "%q cannot be combined with %q", part, whole)
+		case cgroup == "":
+			report(field, "%q needs a cgroup: set %sReservedCgroup", part, strings.TrimSuffix(whole, "-reserved"))
 		}
-		seen[part] = true
+	}
+	if k.SystemCgroups == "/" {
+		report("systemCgroups", "must not be the root cgroup")
 	}
 }

@@ -125,6 +125,7 @@ func configuration(cfg agentConfig, in *instance.Instance, endpoint string) *v1b
 	k.ContainerRuntimeEndpoint, k.CgroupRoot = endpoint, in.CgroupParent()
 	k.StaticPodPath, k.PodLogsDir = in.ManifestDir(), in.Path("logs", "pods")
 	k.Address, k.Port, k.HealthzPort = in.Gateway().String(), 0, new(int32(0))
+	k.MakeIPTablesUtilChains = new(false) // the firewall is the test host's
 	k.TLSCertFile, k.TLSPrivateKeyFile, k.Authentication.X509.ClientCAFile = cfg.Cert, cfg.Key, cfg.ClientCA
 	if cfg.Options.Bootstrap {
 		k.TLSCertFile, k.TLSPrivateKeyFile = "", ""

@@ -114,6 +114,11 @@ type Config struct {
 	Version     string // the Kubernetes version to report as kubeletVersion
 
 	Registration Registration
+	// Local maintains the Node only in State, for a kubelet without an API server. The Node is never
+	// registered, and Nodes and Leases are not used.
+	Local bool
+	// PodCIDR is passed to the runtime while the Node has no pod CIDRs. Default: none.
+	PodCIDR string
 
 	MaxPods     int64           // default: 110
 	PodsPerCore int64           // lowers MaxPods on a host with few CPUs; default: no limit
@@ -207,6 +212,10 @@ func New(cfg Config) *Reporter {
 func (r *Reporter) Run(ctx context.Context) error {
 	r.cfg.Events.Eventf(r.reference(), v1.EventTypeNormal, "Starting", "Starting kubelet.")
 	r.pollRuntime(ctx)
+	if r.cfg.Local {
+		r.reportLoop(ctx)
+		return nil
+	}
 	if err := r.register(ctx); err != nil {
 		return err
 	}
@@ -285,6 +294,9 @@ func (r *Reporter) report(ctx context.Context) bool {
 func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	callCtx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
+	if r.cfg.Local {
+		return r.reportLocally(callCtx), nil
+	}
 	// As upstream, read from the API server's cache.
 	node, err := r.cfg.Nodes.Get(callCtx, r.cfg.Node, metav1.GetOptions{ResourceVersion: "0"})
 	if isNotFound(err) && !r.cfg.Registration.Never {
@@ -327,6 +339,19 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	return isReady(node), nil
 }
 
+// reportLocally updates the Node in State and returns whether it is ready.
+func (r *Reporter) reportLocally(ctx context.Context) bool {
+	node := r.Node().DeepCopy()
+	if node == nil {
+		node = r.newNode()
+	}
+	r.syncPodCIDR(ctx, node)
+	reasons := r.fill(ctx, node)
+	r.setNode(node)
+	r.emitEvents(node, reasons)
+	return isReady(node)
+}
+
 // emitEvents emits an event for each reason, and for a change of spec.unschedulable.
 func (r *Reporter) emitEvents(node *v1.Node, reasons []string) {
 	if node.Spec.Unschedulable != r.unschedulable {
@@ -346,7 +371,7 @@ func (r *Reporter) emitEvents(node *v1.Node, reasons []string) {
 // syncPodCIDR passes changed pod CIDRs to the runtime, which may derive its network configuration
 // from them.
 func (r *Reporter) syncPodCIDR(ctx context.Context, node *v1.Node) {
-	cidrs := strings.Join(node.Spec.PodCIDRs, ",")
+	cidrs := cmp.Or(strings.Join(node.Spec.PodCIDRs, ","), r.cfg.PodCIDR)
 	if cidrs == "" || cidrs == r.podCIDRs {
 		return
 	}

@@ -1,0 +1,74 @@
+package kubeletcmd
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
+
+	"github.com/holdfast-dev/holdfast/internal/clusternode"
+	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
+)
+
+// logLinks is where log shippers expect container logs, regardless of podLogsDir.
+const logLinks = "/var/log/containers"
+
+// options are the flags of the kubelet and of its config subcommands.
+type options struct {
+	kubeletconfig.Flags
+	checkpoint checkpointFlags
+}
+
+// load returns the node's configuration. The error lists every problem that does not depend on the
+// host. Starting and validating both use it, so that they reject the same.
+func (o *options) load(sources kubeletconfig.Sources) (cfg clusternode.Config, warnings []string, err error) {
+	loaded, errLoad := kubeletconfig.Load(sources)
+	errs := []error{errLoad}
+	if _, err := kubelet.EvictionPolicy(&loaded.Kubelet); err != nil {
+		errs = append(errs, loaded.Locate(err))
+	}
+	absolute := func(path string) string {
+		if path == "" {
+			return ""
+		}
+		path, err := filepath.Abs(path)
+		errs = append(errs, err)
+		return path
+	}
+	cfg = clusternode.Config{
+		Kubelet: &loaded.Kubelet, Kubeconfig: o.Kubeconfig, Bootstrap: o.BootstrapKubeconfig, Root: absolute(o.RootDir), CertDir: absolute(o.CertDir),
+		LogLinks: logLinks, DevicePluginDir: filepath.Clean(pluginapi.DevicePluginPath), RuntimeCgroup: o.RuntimeCgroups,
+		NodeIP: o.NodeIP, Labels: o.NodeLabels, ExternalCloud: o.CloudProvider == "external",
+		ProviderConfig: o.CredentialProviderConfig, ProviderBinDir: absolute(o.CredentialProviderBinDir),
+	}
+	if o.RootDir == "" {
+		errs = append(errs, errors.New("--root-dir is empty: name a directory, or omit the flag"))
+	}
+	if o.CloudProvider != "" && !cfg.ExternalCloud {
+		errs = append(errs, fmt.Errorf("--cloud-provider %q is unknown: use external, or omit the flag", o.CloudProvider))
+	}
+	var errName, errCheckpoint error
+	cfg.Name, errName = nodeName(o.HostnameOverride)
+	cfg.Checkpoint, errCheckpoint = o.checkpoint.config(cfg.Root)
+	return cfg, loaded.Warnings(), errors.Join(slices.Concat(errs, []error{errName, errCheckpoint, cfg.Validate()})...)
+}
+
+// nodeName returns the override or else the host name, normalized as upstream does.
+func nodeName(override string) (string, error) {
+	name := override
+	if name == "" {
+		var err error
+		if name, err = os.Hostname(); err != nil {
+			return "", fmt.Errorf("node name: %w (set one with --hostname-override)", err)
+		}
+	}
+	if name = strings.ToLower(strings.TrimSpace(name)); name == "" {
+		return "", fmt.Errorf("node name: %q is empty (set one with --hostname-override)", override)
+	}
+	return name, nil
+}

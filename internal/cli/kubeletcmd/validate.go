@@ -1,0 +1,211 @@
+package kubeletcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
+)
+
+// The files of a kubeadm node.
+const (
+	kubeadmConfig      = "/var/lib/kubelet/config.yaml"
+	kubeadmEnvironment = "kubeadm-flags.env" // beside the configuration
+)
+
+// kubeadmFlags are the flags that kubeadm's unit passes before those of its environment files.
+var kubeadmFlags = kubeletconfig.Variable{
+	Name:  "KUBELET_KUBECONFIG_ARGS",
+	Value: "--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf --kubeconfig=/etc/kubernetes/kubelet.conf",
+}
+
+// operatorEnvironments are the operator's environment files, from the deb and the rpm package.
+var operatorEnvironments = []string{"/etc/default/kubelet", "/etc/sysconfig/kubelet"}
+
+func newValidate(typed string, opts *options) *cobra.Command {
+	return &cobra.Command{
+		Use:   "validate [FILE ...]",
+		Short: "Report all errors in a configuration",
+		Long: `Prints each error that would prevent a kubelet from starting, one per line, with
+its file and line or flag, the field, and the remedy. An unknown field is an error
+too. A file that is missing on this host is a warning. So, if --kubeconfig is set,
+is a host that does not suit the configuration.
+
+A FILE is either a value for --config, or a systemd environment file whose
+variables hold flags. Given neither flags nor an environment file, the command
+reads a kubeadm node's: kubeadm-flags.env beside the configuration, which defaults
+to /var/lib/kubelet/config.yaml, and with it /etc/default/kubelet and
+/etc/sysconfig/kubelet.
+
+The exit code is 0 if the configuration is valid, and 1 if it is not.`,
+		Example: "  " + typed + `
+  ` + typed + ` config.yaml kubeadm-flags.env
+  ` + typed + ` --config config.yaml --config-dir conf.d --max-pods 50`,
+		RunE: func(cmd *cobra.Command, files []string) error {
+			warnings, err := validate(cmd.Flags(), opts, files)
+			printWarnings(cmd, unique(warnings))
+			if err != nil {
+				fmt.Fprintln(cmd.ErrOrStderr(), strings.Join(unique(strings.Split(err.Error(), "\n")), "\n"))
+				return ErrReported
+			}
+			return nil
+		},
+		ValidArgsFunction: cli.CompleteManifests,
+	}
+}
+
+// validate checks each configuration among files, combined with the flags of the command line and
+// of the environment files.
+func validate(flags *pflag.FlagSet, opts *options, files []string) (warnings []string, err error) {
+	configs, environments := classify(files)
+	var variables []kubeletconfig.Variable
+	if len(environments) == 0 && len(configs) <= 1 && !anyKubeletFlag(flags) {
+		configs, environments = kubeadmFiles(configs)
+		if len(environments) > 0 {
+			variables = append(variables, kubeadmFlags)
+		}
+	}
+	errs := []error{applyEnvironments(flags, opts, variables, environments)}
+
+	sources := opts.Sources()
+	sources.Strict = true
+	if _, err := os.Stat(sources.Dir); sources.Dir != "" && errors.Is(err, fs.ErrNotExist) {
+		warnings, sources.Dir = append(warnings, fmt.Sprintf("--config-dir: not usable on this host: %v", err)), ""
+	}
+	if len(configs) == 0 {
+		configs = []string{sources.File}
+	}
+	for _, sources.File = range configs {
+		cfg, ignored, errLoad := opts.load(sources)
+		missing, errFiles := cfg.CheckFiles()
+		warnings, errs = slices.Concat(warnings, ignored, missing), append(errs, errLoad, errFiles)
+		if cfg.Kubeconfig != "" { // otherwise this is not a node's whole command line
+			warnings = append(warnings, cfg.CheckHost()...)
+		}
+	}
+	return warnings, errors.Join(errs...)
+}
+
+// classify separates configuration files from environment files. An unreadable file counts as a
+// configuration, whose loader reports it.
+func classify(files []string) (configs, environments []string) {
+	for _, file := range files {
+		if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() { // a pipe can be read only once
+			if data, _ := os.ReadFile(file); slices.Contains(operatorEnvironments, file) || kubeletconfig.IsEnvironmentFile(file, data) {
+				environments = append(environments, file)
+				continue
+			}
+		}
+		configs = append(configs, file)
+	}
+	return configs, environments
+}
+
+func anyKubeletFlag(flags *pflag.FlagSet) bool {
+	own := pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(options).AddTo(own)
+	found := false
+	flags.Visit(func(f *pflag.Flag) { found = found || own.Lookup(f.Name) != nil })
+	return found
+}
+
+// kubeadmFiles returns the existing files of a kubeadm node. given holds its configuration file, or
+// is empty for the default.
+func kubeadmFiles(given []string) (configs, environments []string) {
+	missing := func(file string) bool {
+		_, err := os.Stat(file)
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	if configs = given; len(configs) == 0 {
+		if missing(kubeadmConfig) {
+			return nil, nil
+		}
+		configs = []string{kubeadmConfig}
+	}
+	written := filepath.Join(filepath.Dir(configs[0]), kubeadmEnvironment)
+	if missing(written) && configs[0] != kubeadmConfig {
+		return configs, nil
+	}
+	return configs, slices.DeleteFunc(append([]string{written}, operatorEnvironments...), missing)
+}
+
+// applyEnvironments sets the flags in variables and in the variables of files, unless the command
+// line has set them.
+func applyEnvironments(flags *pflag.FlagSet, opts *options, variables []kubeletconfig.Variable, files []string) error {
+	var errs []error
+	for _, file := range files {
+		data, errRead := os.ReadFile(file)
+		assigned, errParse := kubeletconfig.ParseEnvironmentFile(file, data)
+		errs = append(errs, errRead, errParse)
+		for _, v := range assigned { // the last assignment wins
+			variables = append(slices.DeleteFunc(variables, func(old kubeletconfig.Variable) bool { return old.Name == v.Name }), v)
+		}
+	}
+	// The order of kubeadm's command line. Other variables come first.
+	order := []string{"KUBELET_KUBEADM_ARGS", "KUBELET_EXTRA_ARGS"}
+	slices.SortStableFunc(variables, func(a, b kubeletconfig.Variable) int {
+		return cmp.Compare(slices.Index(order, a.Name), slices.Index(order, b.Name))
+	})
+	given := map[string]bool{}
+	flags.Visit(func(f *pflag.Flag) { given[f.Name] = true })
+	for _, v := range variables {
+		if args := v.Args(); slices.Contains(order, v.Name) || len(args) > 0 && strings.HasPrefix(args[0], "-") {
+			opts.Origin = v.Place
+			errs = append(errs, setFlags(flags, given, v.Place, args))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// setFlags sets the flags in args that are not given. Unlike pflag it continues after an error.
+func setFlags(flags *pflag.FlagSet, given map[string]bool, place string, args []string) error {
+	var errs []error
+	for i := 0; i < len(args); i++ {
+		name, value, hasValue := strings.Cut(args[i], "=")
+		if level, ok := strings.CutPrefix(name, "-v"); ok { // the only shorthand: -v4, -v=4 or -v 4
+			name, value, hasValue = "--v", level+value, hasValue || level != ""
+		}
+		flag := flags.Lookup(strings.TrimPrefix(name, "--"))
+		switch {
+		case flag == nil || !strings.HasPrefix(name, "--"):
+			errs = append(errs, fmt.Errorf("%s: %q is not a flag of the kubelet: remove it", place, name))
+			continue
+		case hasValue:
+		case flag.NoOptDefVal != "":
+			value = flag.NoOptDefVal
+		case i+1 < len(args):
+			i++
+			value = args[i]
+		default:
+			errs = append(errs, fmt.Errorf("%s: %s needs a value", place, name))
+			continue
+		}
+		if given[flag.Name] {
+			continue
+		}
+		if err := flags.Set(flag.Name, value); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", place, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// unique returns lines without repetitions, which arise when several files share the flags.
+func unique(lines []string) []string {
+	seen := map[string]bool{}
+	return slices.DeleteFunc(lines, func(line string) bool {
+		repeated := seen[line]
+		seen[line] = true
+		return repeated
+	})
+}

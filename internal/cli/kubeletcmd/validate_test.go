@@ -1,0 +1,144 @@
+package kubeletcmd
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/version"
+	"github.com/holdfast-dev/holdfast/test/harness/distros"
+)
+
+const configHead = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n"
+
+func writeFile(t *testing.T, dir, name, text string) string {
+	t.Helper()
+	file := filepath.Join(dir, name)
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+func wantLines(t *testing.T, got string, want ...string) {
+	t.Helper()
+	for _, text := range want {
+		if strings.Count(got, text) != 1 {
+			t.Errorf("got:\n%s\nwant %q once", got, text)
+		}
+	}
+}
+
+func TestDistributionsValidate(t *testing.T) {
+	for _, d := range distros.All() {
+		t.Run(d.Name, func(t *testing.T) {
+			args, err := d.Args(t.TempDir())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, stderr, err := runConfig(append([]string{"validate"}, args...)...); err != nil {
+				t.Errorf("%v:\n%s", err, stderr)
+			}
+		})
+	}
+}
+
+// Starting and validating report the same problems, all at once.
+func TestValidateLikeStart(t *testing.T) {
+	config := writeFile(t, t.TempDir(), "config.yaml", configHead+"port: many\nevictionHard: {memory.available: much}\nstaticPodURL: ftp://host\n")
+	args := []string{
+		"--config", config, "--node-ip=banana", "--cloud-provider=aws", "--node-labels=node-role.kubernetes.io/worker", "--max_pods=x",
+		"--bootstrap-kubeconfig=b", "--image-credential-provider-bin-dir=/bin", "--pod-checkpoint-max-age=1h", "--hostname-override= ",
+	}
+	want := []string{
+		config + ":3: port: ", config + ":4: evictionHard", "staticPodURL", `--node-ip "banana"`, `--cloud-provider "aws"`, "[node-role.kubernetes.io/worker]",
+		`--max-pods: "x"`, "--bootstrap-kubeconfig needs", "go together", "add --pod-checkpoint", "node name: ",
+	}
+	_, stderr, err := runConfig(append([]string{"validate"}, args...)...)
+	if !errors.Is(err, ErrReported) {
+		t.Errorf("validate: got %v, want %v", err, ErrReported)
+	}
+	wantLines(t, stderr, want...)
+
+	_, err = runKubeletCommand(args...)
+	if err == nil {
+		t.Fatal("the kubelet started")
+	}
+	wantLines(t, err.Error(), want...)
+}
+
+func runKubeletCommand(args ...string) (string, error) {
+	cmd := New("kubelet")
+	var out strings.Builder
+	cmd.SetOut(&out)
+	cmd.SetArgs(args)
+	cmd.SilenceUsage, cmd.SilenceErrors = true, true
+	err := cmd.Execute()
+	return out.String(), err
+}
+
+// A missing file is a warning, and an invalid one an error.
+func TestValidateFiles(t *testing.T) {
+	dir := t.TempDir()
+	args := func(file string) []string {
+		return []string{
+			"validate", "--kubeconfig", file, "--tls-cert-file", file, "--tls-private-key-file", file, "--config-dir", filepath.Join(dir, "none"),
+			"--image-credential-provider-config", file, "--image-credential-provider-bin-dir", dir,
+		}
+	}
+	settings := []string{"--kubeconfig: ", "tlsCertFile: ", "--image-credential-provider-config: "}
+	_, stderr, err := runConfig(args(filepath.Join(dir, "none"))...)
+	if err != nil {
+		t.Errorf("missing files: %v\n%s", err, stderr)
+	}
+	for _, setting := range append(settings, "--config-dir: ") {
+		wantLines(t, stderr, "Warning: "+setting+"not usable on this host")
+	}
+	_, stderr, err = runConfig(args(writeFile(t, dir, "junk", "junk"))...)
+	if err == nil {
+		t.Error("invalid files are accepted")
+	}
+	for _, setting := range settings {
+		wantLines(t, stderr, "\n"+setting)
+	}
+}
+
+func TestValidateEnvironmentFiles(t *testing.T) {
+	dir := t.TempDir()
+	config := writeFile(t, dir, "config.yaml", configHead)
+	written := writeFile(t, dir, "kubeadm-flags.env", `KUBELET_KUBEADM_ARGS="--pod-infra-container-image=pause --max-pods -1 -v4 --network-plugin=cni"`+"\n")
+	extra := writeFile(t, dir, "kubelet", "# the operator's\nHTTP_PROXY=http://proxy\nKUBELET_EXTRA_ARGS=--pod-checkpoint --max_pods=5 --port=0\n")
+
+	_, stderr, err := runConfig("validate", config) // finds the file beside it
+	if err == nil {
+		t.Error("invalid flags in kubeadm-flags.env are accepted")
+	}
+	wantLines(t, stderr, "Warning: "+written+":1: --pod-infra-container-image has no effect", written+":1: --max-pods: maxPods: -1", `"--network-plugin" is not a flag`)
+
+	_, stderr, _ = runConfig("validate", extra, config, written)
+	wantLines(t, stderr, extra+":3: --port: port: 0")
+	if strings.Contains(stderr, "maxPods") {
+		t.Errorf("KUBELET_EXTRA_ARGS does not override KUBELET_KUBEADM_ARGS:\n%s", stderr)
+	}
+
+	if _, stderr, err := runConfig("validate", config, extra, "--port=10250"); err != nil {
+		t.Errorf("the command line does not override an environment file: %v\n%s", err, stderr)
+	}
+}
+
+func TestVersion(t *testing.T) {
+	for arg, want := range map[string]string{
+		"--version":      "Kubernetes " + version.Kubernetes + "\n",
+		"--version=true": "Kubernetes " + version.Kubernetes + "\n",
+		"--version=raw":  `GitVersion:"` + version.Kubernetes + `"`,
+	} {
+		if got, err := runKubeletCommand(arg); err != nil || !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, %v, want %q", arg, got, err, want)
+		}
+	}
+	if _, err := runKubeletCommand("--version=long"); err == nil {
+		t.Error("--version=long is accepted")
+	}
+}

@@ -1,0 +1,27 @@
+package clusternode
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
+)
+
+// notifier returns the component that reports to systemd. As upstream, the node is ready at once:
+// the API server may be a static pod, or be started by a unit that waits for this one.
+func (n *Node) notifier() *sdnotify.Notifier {
+	ready := make(chan struct{})
+	close(ready)
+	started := false // the sync loop has run; only the notifier's goroutine uses it
+	cfg := n.cfg.Notify
+	cfg.Ready, cfg.Log = ready, n.log.With("part", "servicemanager")
+	cfg.Status = func(context.Context) string { return fmt.Sprintf("%d pods", len(n.kubelet.Pods())) }
+	cfg.Healthy = func(context.Context) error {
+		err := n.kubelet.Healthy()
+		if started = started || err == nil; !started {
+			return nil // the runtime has not responded yet, which a restart would not change
+		}
+		return err
+	}
+	return sdnotify.New(cfg)
+}

@@ -1,0 +1,94 @@
+// Package utilchains maintains the iptables chains of makeIPTablesUtilChains, under upstream's names:
+//
+//	KUBE-IPTABLES-HINT    empty; shows containers whether the host uses the legacy or the nft backend
+//	KUBE-FIREWALL         drops packets from outside to 127.0.0.0/8, which route_localnet would admit
+//	KUBE-KUBELET-CANARY   empty; disappears when a firewall manager flushes the tables
+//
+// The chains are IPv4 only, and are retained when the kubelet stops. The package starts no
+// goroutines.
+package utilchains
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os/exec"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
+)
+
+const (
+	hint     = "KUBE-IPTABLES-HINT"
+	firewall = "KUBE-FIREWALL"
+	canary   = "KUBE-KUBELET-CANARY"
+)
+
+// localnetRule must equal the rule that kube-proxy adds to the same chain, or there would be two.
+var localnetRule = []string{
+	"-m", "comment", "--comment", "block incoming localnet connections", "--dst", "127.0.0.0/8", "!", "--src", "127.0.0.0/8",
+	"-m", "conntrack", "!", "--ctstate", "RELATED,ESTABLISHED,DNAT", "-j", "DROP",
+}
+
+// checkInterval is how often the canary is checked, as upstream. It also bounds one attempt.
+const checkInterval = time.Minute
+
+// Run creates the chains, and again after each flush, until ctx is done. A failure is only logged,
+// because the kubelet itself does not need them.
+func Run(ctx context.Context, log *slog.Logger) error {
+	for complete, logged := false, false; ctx.Err() == nil; retry.Sleep(ctx, checkInterval) {
+		err := reconcile(ctx, complete)
+		switch {
+		case err == nil || logged || ctx.Err() != nil:
+		case errors.Is(err, exec.ErrNotFound):
+			log.Info("iptables is not installed; not creating its utility chains")
+		default:
+			log.Warn("cannot create the iptables utility chains; will retry", "err", err)
+		}
+		complete, logged = err == nil, err != nil
+	}
+	return nil
+}
+
+// reconcile adds the missing chains and rules. If they were complete before, it first checks only
+// the canary in the mangle table, which is cheap to read even on a node with many Services.
+func reconcile(ctx context.Context, complete bool) error {
+	ctx, cancel := context.WithTimeout(ctx, checkInterval)
+	defer cancel()
+	if complete && hasChain(ctx, "mangle", canary) {
+		return nil
+	}
+	return errors.Join(
+		ensureChain(ctx, "mangle", canary), // first, so that a flush during the other steps is noticed
+		ensureChain(ctx, "nat", canary),
+		ensureChain(ctx, "filter", canary),
+		ensureChain(ctx, "mangle", hint),
+		ensureChain(ctx, "filter", firewall),
+		ensureRule(ctx, "-A", firewall, localnetRule...),
+		ensureRule(ctx, "-I", "INPUT", "-j", firewall),
+		ensureRule(ctx, "-I", "OUTPUT", "-j", firewall),
+	)
+}
+
+func hasChain(ctx context.Context, table, chain string) bool {
+	_, err := iptables.Run(ctx, table, "-S", chain)
+	return err == nil
+}
+
+func ensureChain(ctx context.Context, table, chain string) error {
+	if _, err := iptables.Run(ctx, table, "-N", chain); err != nil && !hasChain(ctx, table, chain) {
+		return err
+	}
+	return nil
+}
+
+// ensureRule adds a rule to the filter table with the command add, unless the chain has it.
+func ensureRule(ctx context.Context, add, chain string, rule ...string) error {
+	if _, err := iptables.Run(ctx, "filter", slices.Concat([]string{"-C", chain}, rule)...); err == nil {
+		return nil
+	}
+	_, err := iptables.Run(ctx, "filter", slices.Concat([]string{add, chain}, rule)...)
+	return err
+}

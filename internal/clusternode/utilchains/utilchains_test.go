@@ -1,0 +1,62 @@
+//go:build full
+
+package utilchains
+
+import (
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+// The chains are created once, ahead of the host's rules, and again after a flush.
+func TestReconcile(t *testing.T) {
+	testenv.Need(t, "root", "iptables")
+	runtime.LockOSThread() // never unlocked: the thread and its namespace end with the test
+	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+		t.Fatal(err)
+	}
+	run := func(table string, args ...string) string {
+		t.Helper()
+		out, err := iptables.Run(t.Context(), table, args...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return out
+	}
+	check := func(complete bool) {
+		t.Helper()
+		if err := reconcile(t.Context(), complete); err != nil {
+			t.Fatal(err)
+		}
+		for table, want := range map[string][]string{
+			"mangle": {"-N KUBE-IPTABLES-HINT", "-N KUBE-KUBELET-CANARY"},
+			"nat":    {"-N KUBE-KUBELET-CANARY"},
+			"filter": {
+				"-N KUBE-FIREWALL", "-N KUBE-KUBELET-CANARY", "-A INPUT -j KUBE-FIREWALL", "-A INPUT -j ACCEPT", "-A OUTPUT -j KUBE-FIREWALL",
+				`-A KUBE-FIREWALL ! -s 127.0.0.0/8 -d 127.0.0.0/8 -m comment --comment "block incoming localnet connections" -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP`,
+			},
+		} {
+			got := slices.DeleteFunc(strings.Split(run(table, "-S"), "\n"), func(line string) bool { return line == "" || strings.HasPrefix(line, "-P") })
+			if diff := cmp.Diff(got, want); diff != "" {
+				t.Errorf("table %s: got (-), want (+):\n%s", table, diff)
+			}
+		}
+	}
+	run("filter", "-A", "INPUT", "-j", "ACCEPT")
+	check(false)
+	check(false) // as after a restart of the kubelet
+
+	for _, table := range []string{"mangle", "nat", "filter"} {
+		run(table, "-F")
+		run(table, "-X")
+	}
+	run("filter", "-A", "INPUT", "-j", "ACCEPT")
+	check(true)
+}

@@ -1,0 +1,79 @@
+package kubeletconfig
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	utiljson "k8s.io/apimachinery/pkg/util/json"
+	"k8s.io/kubelet/config/v1beta1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
+)
+
+// read adds a file as a layer and returns its content, less the fields that cannot be read.
+func (l *Loaded) read(file string) (map[string]any, error) {
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("kubelet configuration: %w", err)
+	}
+	settings, problems := manifest.ReadSettings[v1beta1.KubeletConfiguration](file, data)
+	var errs []error
+	for _, p := range problems {
+		if tolerated(p) && !l.strict {
+			l.warnings = append(l.warnings, p.String())
+		} else {
+			errs = append(errs, errors.New(p.String()))
+		}
+	}
+	content, err := decode(settings.Written, data, problems)
+	switch {
+	case err != nil && len(errs) > 0: // they explain it better
+		return nil, errors.Join(errs...)
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	l.layers = append(l.layers, layer{file, settings})
+	version, _ := content["apiVersion"].(string)
+	kind, _ := content["kind"].(string)
+	if want := v1beta1.SchemeGroupVersion.String(); version != want || kind != Kind {
+		return nil, errors.Join(append(errs, fmt.Errorf("%s:%d: apiVersion is %q and kind is %q: set apiVersion: %s and kind: %s",
+			file, settings.Line("kind"), version, kind, want, Kind))...)
+	}
+	return content, errors.Join(errs...)
+}
+
+// tolerated reports whether the upstream kubelet starts despite a problem.
+func tolerated(p manifest.Problem) bool {
+	return p.Reason == manifest.ReasonUnknownField || p.Reason == manifest.ReasonDuplicateKey || p.Reason == manifest.ReasonDuplicate
+}
+
+// decode returns the fields of a file. written is its JSON form, which exists only if there are no
+// problems. Otherwise data is read as upstream does: the first document, and the last of duplicate
+// keys. Top-level fields that contain a wrong type are left out.
+func decode(written, data []byte, problems []manifest.Problem) (content map[string]any, err error) {
+	if len(problems) > 0 {
+		if data, err = textfile.DecodeConfig(data); err != nil {
+			return nil, err
+		}
+		if written, err = yaml.YAMLToJSON(data); err != nil {
+			return nil, err
+		}
+	}
+	if err := utiljson.Unmarshal(written, &content); err != nil {
+		return nil, err
+	}
+	for _, p := range problems {
+		switch {
+		case p.Reason == manifest.ReasonWrongType:
+			top, _, _ := strings.Cut(strings.ReplaceAll(p.Field, "[", "."), ".")
+			delete(content, top)
+		case !tolerated(p):
+			return nil, errors.New(p.Text())
+		}
+	}
+	return content, convert(content, new(v1beta1.KubeletConfiguration))
+}
