@@ -75,8 +75,11 @@ runtime: ## build containerd, its shim, runc and the CNI plugins into bin/runtim
 images: $(addons) ## build the container images as OCI archives in bin/images (REGISTRY=, TAG=)
 	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -out '$(BIN)/images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG)'
 
+# Other distributions have the build's dependencies under other names and paths.
+DEPS_WITH_APT := $(if $(shell command -v apt-get),deps)
+
 # BUILT=1 installs or packages what is in bin/ as it is.
-install: $(if $(BUILT),,deps build) ## install programs, runtime, units, completions, man pages and examples (DESTDIR=, PREFIX=/usr)
+install: $(if $(BUILT),,$(if $(DESTDIR),,$(DEPS_WITH_APT)) build) ## install programs, runtime, units, completions, man pages and examples (DESTDIR=, PREFIX=/usr)
 	@DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX:%/=%)' UNITDIR='$(UNITDIR)' ./hack/install $(BIN) $(notdir $(programs))
 	@$(if $(DESTDIR),,$(unlink))
 	@echo "Installed in $(DESTDIR)$(PREFIX). To start a node: systemctl daemon-reload && systemctl enable --now holdfast"
@@ -84,7 +87,7 @@ install: $(if $(BUILT),,deps build) ## install programs, runtime, units, complet
 # Removes the link of "make up", which would shadow an installed binary.
 unlink = [[ $$(readlink $(LINK)) != $(abspath $(BIN))/holdfast ]] || rm -f $(LINK) || true
 
-packages: $(if $(BUILT),,deps $(BIN)/holdfast $(BIN)/holdfast-kubelet runtime) $(NFPM) ## build a deb, an rpm and a tarball for this machine in dist/ (FORMATS=)
+packages: $(if $(BUILT),,$(DEPS_WITH_APT) $(BIN)/holdfast $(BIN)/holdfast-kubelet runtime) $(NFPM) ## build a deb, an rpm and a tarball for this machine in dist/ (FORMATS=)
 	@$(RELEASE) ./hack/package $(BIN) $(HOST_ARCH) $(DIST) $(FORMATS)
 
 # A release is reproducible, and its images are tagged with its version.

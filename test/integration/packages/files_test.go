@@ -102,6 +102,19 @@ func TestInstallPrefix(t *testing.T) {
 	h.sh(`make -C ../../.. install BUILT=1 PREFIX=/usr/local UNITDIR=/etc/units; systemctl restart holdfast`)
 }
 
+func TestMakeUp(t *testing.T) {
+	testenv.Need(t, "runtime", "make")
+	if plan := run(t, nil, "make", "--dry-run", "up"); strings.Contains(plan, "cmd/holdfast-") {
+		t.Errorf("a standalone node needs only cmd/holdfast, but the plan is:\n%s", plan)
+	}
+	h := newHost(t)
+	out := h.sh("make -C ../../.. -o deps -o bin/holdfast -o runtime up")
+	if !strings.Contains(out, "\n  holdfast status\n") {
+		t.Errorf("no hint to run holdfast status in:\n%s", out)
+	}
+	h.sh("cd /; holdfast kubectl get nodes")
+}
+
 func TestCharts(t *testing.T) {
 	testenv.Need(t, "helm")
 	out := t.TempDir()

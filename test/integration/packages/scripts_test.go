@@ -36,7 +36,7 @@ func newHost(t *testing.T) host {
 	h.sh(`mkdir "$1/usr" "$1/usr.work"
 		mount -t overlay -o "lowerdir=/usr,upperdir=$1/usr,workdir=$1/usr.work" usr /usr
 		mount --bind /etc/units /usr/lib/systemd/system
-		rm -f /usr/sbin/policy-rc.d
+		rm -f /usr/sbin/policy-rc.d /usr/bin/holdfast /usr/local/bin/holdfast
 		mkdir -p /var/lib/dpkg/info /var/lib/dpkg/updates; touch /var/lib/dpkg/status`, h.Dir)
 	return h
 }
