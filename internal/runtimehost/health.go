@@ -67,7 +67,7 @@ func (c Config) diskFullHint() string {
 			continue
 		}
 		switch {
-		case int64(st.Bavail)*st.Bsize < lowDiskBytes:
+		case int64(st.Bavail*uint64(st.Bsize)) < lowDiskBytes:
 			return fmt.Sprintf("; there is no space left in %s", dir)
 		case st.Files > 0 && st.Ffree == 0:
 			return fmt.Sprintf("; there are no inodes left in %s", dir)

@@ -83,7 +83,7 @@ func (v *view) identifyMount(dir *os.File, m *mount, stat *unix.Statfs_t) (Ident
 	if err != nil {
 		return Identity{}, err
 	}
-	id.Kind, id.Size = Filesystem, int64(stat.Blocks)*stat.Bsize
+	id.Kind, id.Size = Filesystem, int64(stat.Blocks*uint64(stat.Bsize))
 	id.Boot, id.Superblock = v.boot, m.superblock
 	id.FSType, id.Root = escape(m.fsType), escape(m.root)
 	id.Volatile = id.Volatile || m.fsType == "tmpfs"

@@ -17,14 +17,14 @@ type stamp struct {
 	changed              unix.StatxTimestamp
 	fsid                 unix.Fsid
 	blocks               uint64
-	flags                int64
+	flags                uint64
 }
 
 func newStamp(stat *unix.Statx_t, fs *unix.Statfs_t) stamp {
 	if stat.Mask&stampMask != stampMask {
 		return stamp{}
 	}
-	return stamp{stat.Mnt_id, unix.Mkdev(stat.Dev_major, stat.Dev_minor), stat.Ino, stat.Btime, stat.Ctime, fs.Fsid, fs.Blocks, fs.Flags}
+	return stamp{stat.Mnt_id, unix.Mkdev(stat.Dev_major, stat.Dev_minor), stat.Ino, stat.Btime, stat.Ctime, fs.Fsid, fs.Blocks, uint64(fs.Flags)}
 }
 
 const stampMask = unix.STATX_MNT_ID | unix.STATX_INO | unix.STATX_BTIME | unix.STATX_CTIME

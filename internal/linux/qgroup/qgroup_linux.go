@@ -66,7 +66,7 @@ func openDir(dir string) (*os.File, error) {
 		f.Close()
 		return nil, fmt.Errorf("statfs: %w", err)
 	}
-	if disk.Type != unix.BTRFS_SUPER_MAGIC {
+	if uint32(disk.Type) != unix.BTRFS_SUPER_MAGIC {
 		f.Close()
 		return nil, ErrNone
 	}

@@ -103,7 +103,7 @@ func queryRuntime(ctx context.Context, endpoint string) (e Endpoint) {
 }
 
 // filesystems maps statfs(2) magic numbers to names.
-var filesystems = map[int64]string{
+var filesystems = map[uint32]string{
 	unix.EXT4_SUPER_MAGIC: "ext4", unix.XFS_SUPER_MAGIC: "xfs", unix.BTRFS_SUPER_MAGIC: "btrfs", 0x2fc12fc1: "zfs",
 	unix.F2FS_SUPER_MAGIC: "f2fs", unix.TMPFS_MAGIC: "tmpfs", unix.RAMFS_MAGIC: "ramfs", unix.OVERLAYFS_SUPER_MAGIC: "overlay",
 	unix.NFS_SUPER_MAGIC: "nfs", unix.SMB2_SUPER_MAGIC: "cifs", unix.CIFS_SUPER_MAGIC: "cifs", unix.FUSE_SUPER_MAGIC: "fuse",
@@ -124,7 +124,7 @@ func disk(path string) Disk {
 		path = filepath.Dir(path)
 	}
 	d := Disk{
-		Path: path, Type: filesystems[st.Type], Free: int64(st.Bfree) * st.Bsize, FreeFiles: int64(st.Ffree),
+		Path: path, Type: filesystems[uint32(st.Type)], Free: int64(st.Bfree * uint64(st.Bsize)), FreeFiles: int64(st.Ffree),
 		ReadOnly: st.Flags&unix.ST_RDONLY != 0, NoExec: st.Flags&unix.ST_NOEXEC != 0,
 		NoSUID: st.Flags&unix.ST_NOSUID != 0, NoDev: st.Flags&unix.ST_NODEV != 0,
 	}

@@ -49,7 +49,7 @@ func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 	capacity := v1.ResourceList{
 		v1.ResourceCPU:              *resource.NewQuantity(h.cpus(), resource.DecimalSI),
 		v1.ResourceMemory:           *resource.NewQuantity(meminfo["MemTotal"], resource.BinarySI),
-		v1.ResourceEphemeralStorage: *resource.NewQuantity(int64(disk.Blocks)*disk.Frsize, resource.BinarySI),
+		v1.ResourceEphemeralStorage: *resource.NewQuantity(int64(disk.Blocks*uint64(disk.Frsize)), resource.BinarySI),
 	}
 	if err := h.hugePages(capacity); err != nil {
 		return nil, v1.NodeSystemInfo{}, err

@@ -59,7 +59,7 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 			return byQuota(usage, quota), nil
 		}
 	}
-	if disk.Type == unix.BTRFS_SUPER_MAGIC {
+	if uint32(disk.Type) == unix.BTRFS_SUPER_MAGIC {
 		if group, err := qgroup.Read(path); err == nil {
 			return bySubvolume(usage, group), nil
 		}
