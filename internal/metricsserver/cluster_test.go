@@ -162,6 +162,7 @@ func TestCluster(t *testing.T) {
 		{"events and series", c.testObservability},
 		{"API server gone and back with watches expired", c.testOutage},
 		{"certificate replaced", c.testCertificate},
+		{"aggregator rejected", c.testRejectedAggregator},
 	} {
 		if !t.Run(step.name, step.run) {
 			return // each step builds on the previous ones
@@ -338,4 +339,18 @@ func (c *cluster) testCertificate(t *testing.T) {
 	awaitText(t, page(strict, "/livez"), "200 OK")
 	c.register(t, "metrics.k8s.io", "v1", ca.CertPEM())
 	c.kubectl(t, "top pod late", "m 200Mi")
+}
+
+// testRejectedAggregator routes the API to a server that trusts the wrong CA for the front proxy.
+func (c *cluster) testRejectedAggregator(t *testing.T) {
+	cfg := testConfig(t, c.admin, kubeletsim.NewAuthority())
+	cfg.Trust.FrontProxyCAFile = cfg.Kubelets.CAFile
+	cfg.Serving.Certificates.Dir = t.TempDir()
+	port := startServer(t, cfg).Port()
+	for _, name := range []string{"v1beta1.metrics.k8s.io", "v1alpha1.metrics.holdfast.dev"} {
+		const patch = `patch apiservice %s --type=merge -p {"spec":{"caBundle":null,"insecureSkipTLSVerify":true,"service":{"port":%d}}}`
+		c.kubectl(t, fmt.Sprintf(patch, name, port), "patched")
+		c.kubectl(t, "get apiservice "+name, "FailedDiscoveryCheck")
+	}
+	awaitText(t, c.status(t), "rejects the certificate of the API server's front proxy")
 }
