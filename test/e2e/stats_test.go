@@ -556,7 +556,7 @@ func testTop(t *testing.T, n *node, _ *v1.Pod) {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		out = strings.Join(strings.Fields(out), " ")
-		if err := containsAll(out, "CLAIM NODE default figures scratch emptyDir 3.0Mi "); err != nil {
+		if err := containsAll(out, "CLAIM NODE GROWTH FULL-IN default figures scratch emptyDir 3.0Mi "); err != nil {
 			return err // sorted by size, largest first
 		}
 		for i := range 9 {
@@ -597,7 +597,7 @@ func testTop(t *testing.T, n *node, _ *v1.Pod) {
 	})
 	n.eventually("the container that holds memory comes first", func() error {
 		out, err := n.try("top", "pods", "figures", "--containers", "--sort-by", "memory")
-		return errors.Join(err, containsAll(strings.Join(strings.Fields(out), " "), "STORAGE default figures memory ", " figures cpu ", " figures disk "))
+		return errors.Join(err, containsAll(strings.Join(strings.Fields(out), " "), "MEM/LIM default figures memory ", " figures cpu ", " figures disk "))
 	})
 	// As in a cluster, any kubeconfig works; this one is for a read-only account.
 	file := filepath.Join(t.TempDir(), "kubeconfig")

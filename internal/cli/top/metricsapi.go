@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -14,9 +15,12 @@ import (
 )
 
 // list fetches the items of a resource under path from the metrics server.
-func list[T any](ctx context.Context, s *Source, path, namespace, resource, selector string) ([]T, error) {
-	result := s.api.RESTClient().Get().AbsPath(path).NamespaceIfScoped(namespace, namespace != "").Resource(resource).
-		Param("labelSelector", selector).SetHeader("Accept", "application/json").Do(ctx)
+func list[T any](ctx context.Context, s *Source, path, namespace, resource string, params url.Values) ([]T, error) {
+	request := s.api.RESTClient().Get().AbsPath(path).NamespaceIfScoped(namespace, namespace != "").Resource(resource).SetHeader("Accept", "application/json")
+	for name := range params {
+		request.Param(name, params.Get(name))
+	}
+	result := request.Do(ctx)
 	data, err := result.Raw()
 	switch {
 	case apierrors.IsNotFound(err):
@@ -35,9 +39,10 @@ func list[T any](ctx context.Context, s *Source, path, namespace, resource, sele
 
 // Scrapes returns the metrics server's scrape status of the nodes that match a label selector.
 func (s *Source) Scrapes(ctx context.Context, selector string) ([]v1alpha1.ScrapeStatus, error) {
-	items, err := list[v1alpha1.NodeScrape](ctx, s, v1alpha1.Path, "", v1alpha1.NodeScrapes, selector)
+	params := url.Values{"labelSelector": {selector}}
+	items, err := list[v1alpha1.NodeScrape](ctx, s, v1alpha1.Path, "", v1alpha1.NodeScrapes, params)
 	if apierrors.IsNotFound(err) { // upstream's manifests route one version of one group
-		items, err = list[v1alpha1.NodeScrape](ctx, s, "/apis/metrics.k8s.io/v1beta1", "", v1alpha1.NodeScrapes, selector)
+		items, err = list[v1alpha1.NodeScrape](ctx, s, "/apis/metrics.k8s.io/v1beta1", "", v1alpha1.NodeScrapes, params)
 	}
 	nodes := make([]v1alpha1.ScrapeStatus, len(items))
 	for i := range items {
@@ -49,7 +54,7 @@ func (s *Source) Scrapes(ctx context.Context, selector string) ([]v1alpha1.Scrap
 // Claims fetches the usage of persistent volumes from the metrics server, in one request. The
 // report has only volumes.
 func (s *Source) Claims(ctx context.Context, scope Scope) (*Report, error) {
-	items, err := list[v1alpha1.VolumeMetrics](ctx, s, v1alpha1.Path, scope.Namespace, v1alpha1.Volumes, "")
+	items, err := list[v1alpha1.VolumeMetrics](ctx, s, v1alpha1.Path, scope.Namespace, v1alpha1.Volumes, scope.params("", ""))
 	if err != nil {
 		return nil, err
 	}
@@ -58,6 +63,7 @@ func (s *Source) Claims(ctx context.Context, scope Scope) (*Report, error) {
 		for _, m := range items[i].Mounts {
 			if (scope.Node == "" || scope.Node == m.NodeName) && (scope.Pod == "" || scope.Pod == m.PodName) {
 				r.Volumes = append(r.Volumes, claimVolume(&items[i], m))
+				r.note(items[i].Absent)
 			}
 		}
 	}
@@ -83,14 +89,9 @@ func (s *Source) Volumes(ctx context.Context, scope Scope) (*Report, error) {
 }
 
 func claimVolume(v *v1alpha1.VolumeMetrics, m v1alpha1.Mount) Volume {
-	unsigned := func(n *int64) *uint64 {
-		if n == nil {
-			return nil
-		}
-		return new(uint64(*n))
-	}
 	return Volume{
 		NodeName: m.NodeName, PodRef: statsapi.PodReference{Namespace: v.Namespace, Name: m.PodName}, Kind: "persistentVolumeClaim",
+		Growth: v.Growth, History: v.History,
 		VolumeStats: statsapi.VolumeStats{
 			Name: m.VolumeName, PVCRef: &statsapi.PVCReference{Namespace: v.Namespace, Name: v.Name},
 			FsStats: statsapi.FsStats{

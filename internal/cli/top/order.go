@@ -14,7 +14,7 @@ import (
 var (
 	NodeOrders   = []string{"name", "cpu", "memory", "disk"}
 	PodOrders    = []string{"name", "cpu", "memory", "storage"}
-	VolumeOrders = []string{"name", "used", "size", "full", "inodes", "age"}
+	VolumeOrders = []string{"name", "used", "size", "full", "inodes", "age", "full-in"}
 )
 
 // value is a number that may be unknown.
@@ -120,6 +120,9 @@ func SortVolumes(all []Volume, by string) {
 			return of(v.InodesUsed)
 		case "age":
 			return value{-float64(v.Time.UnixNano()), !v.Time.IsZero()}
+		case "full-in": // soonest first
+			left := orZero(v.Growth).TimeUntilFull
+			return value{-orZero(left).Seconds(), left != nil}
 		default:
 			return value{}
 		}

@@ -25,10 +25,10 @@ func PrintNodes(w io.Writer, all []Node, format cli.Format) error {
 	if format == cli.Wide {
 		headers = append(headers, "inodes", "images", "processes", "swap")
 	}
-	grid := cli.NewGrid(w, headers...)
+	t := table{headers: headers}
 	for i := range all {
 		n := &all[i]
-		disk := orNone(n.Fs)
+		disk := orZero(n.Fs)
 		row := []any{
 			n.NodeName,
 			milli(cores(n.CPU)), share(cores(n.CPU), float64(n.Allocatable.Cpu().MilliValue())*1e6),
@@ -46,9 +46,10 @@ func PrintNodes(w io.Writer, all []Node, format cli.Format) error {
 			}
 			row = append(row, count(disk.InodesUsed), size(usedBytes(images)), processes, size(swap(n.Swap)))
 		}
-		grid.Row(row...)
+		m := orZero(n.Metrics)
+		t.add(row, growthCells(orZero(m.Filesystem).Growth), detailCells(m.Details, format), networkCells(m.Network, format), usageHistoryCells(m.History))
 	}
-	return grid.Flush()
+	return t.write(w)
 }
 
 // PrintPods writes pods in their order.
@@ -63,10 +64,10 @@ func PrintPods(w io.Writer, all []Pod, format cli.Format) error {
 	if format == cli.Wide {
 		headers = append(headers, "inodes", "swap", "processes", "received", "sent", "node")
 	}
-	grid := cli.NewGrid(w, headers...)
+	t := table{headers: headers}
 	for i := range all {
 		p := &all[i]
-		storage := orNone(p.EphemeralStorage)
+		storage := orZero(p.EphemeralStorage)
 		row := []any{p.PodRef.Namespace, p.PodRef.Name, milli(cores(p.CPU)), size(workingSet(p.Memory)), size(storage.UsedBytes)}
 		if format == cli.Wide {
 			processes := ""
@@ -79,9 +80,11 @@ func PrintPods(w io.Writer, all []Pod, format cli.Format) error {
 			}
 			row = append(row, count(storage.InodesUsed), size(swap(p.Swap)), processes, size(network.RxBytes), size(network.TxBytes), p.NodeName)
 		}
-		grid.Row(row...)
+		m := orZero(p.Metrics)
+		t.add(row, shareCells(cores(p.CPU), workingSet(p.Memory), m.Requests, m.Limits),
+			detailCells(m.Details, format), networkCells(m.Network, format), usageHistoryCells(m.History))
 	}
-	return grid.Flush()
+	return t.write(w)
 }
 
 // PrintContainers writes containers in their order.
@@ -96,16 +99,17 @@ func PrintContainers(w io.Writer, all []Container, format cli.Format) error {
 	if format == cli.Wide {
 		headers = append(headers, "swap", "node")
 	}
-	grid := cli.NewGrid(w, headers...)
+	t := table{headers: headers}
 	for i := range all {
 		c := &all[i]
 		row := []any{c.PodRef.Namespace, c.PodRef.Name, c.Name, milli(cores(c.CPU)), size(workingSet(c.Memory)), size(c.storage())}
 		if format == cli.Wide {
 			row = append(row, size(swap(c.Swap)), c.NodeName)
 		}
-		grid.Row(row...)
+		m := orZero(c.Metrics)
+		t.add(row, shareCells(cores(c.CPU), workingSet(c.Memory), m.Requests, m.Limits), detailCells(m.Details, format), usageHistoryCells(m.History))
 	}
-	return grid.Flush()
+	return t.write(w)
 }
 
 // PrintVolumes writes volumes in their order.
@@ -120,7 +124,7 @@ func PrintVolumes(w io.Writer, all []Volume, format cli.Format, now time.Time) e
 	if format == cli.Wide {
 		headers = append(headers, "available", "inodes free", "claim", "node")
 	}
-	grid := cli.NewGrid(w, headers...)
+	t := table{headers: headers}
 	for i := range all {
 		v := &all[i]
 		age := cli.Age(v.Time.Time, now)
@@ -137,21 +141,14 @@ func PrintVolumes(w io.Writer, all []Volume, format cli.Format, now time.Time) e
 			}
 			row = append(row, size(v.AvailableBytes), count(v.InodesFree), claim, v.NodeName)
 		}
-		grid.Row(row...)
+		t.add(row, growthCells(v.Growth), seriesCells("used", orZero(v.History).Used, size))
 	}
-	return grid.Flush()
+	return t.write(w)
 }
 
 func none(w io.Writer, what string) error {
 	_, err := fmt.Fprintf(cli.Escape(w), "No stats for %s.\n", what)
 	return err
-}
-
-func orNone(f *statsapi.FsStats) *statsapi.FsStats {
-	if f == nil {
-		return &statsapi.FsStats{}
-	}
-	return f
 }
 
 func swap(s *statsapi.SwapStats) *uint64 {

@@ -2,8 +2,9 @@
 //
 // The stats are each kubelet's Summary, fetched through the API server's node proxy, so any kubelet
 // works. A volume's kind and measurement method have no Summary field; they come from a metric of
-// Holdfast's kubelet and are empty for others. Persistent volume usage and scrape status are
-// available from the metrics server in one request.
+// Holdfast's kubelet and are empty for others. Holdfast's metrics server, where there is one, adds
+// requests, limits, rates and history. It also serves totals, persistent volumes and scrape status,
+// each in one request.
 //
 // An unresponsive node loses only its own rows. The sorting and printing functions are pure.
 package top
@@ -13,6 +14,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,6 +23,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 // A Node is the usage of one node.
@@ -28,12 +32,16 @@ type Node struct {
 	statsapi.NodeStats
 	// Allocatable is the capacity available to pods.
 	Allocatable v1.ResourceList `json:"allocatable,omitempty"`
+	// Metrics is from the metrics server, and may be nil.
+	Metrics *v1alpha1.NodeStats `json:"metrics,omitempty"`
 }
 
 // A Pod is the usage of one pod.
 type Pod struct {
 	NodeName string `json:"nodeName"`
 	statsapi.PodStats
+	// Metrics is from the metrics server, and may be nil.
+	Metrics *v1alpha1.PodStats `json:"metrics,omitempty"`
 }
 
 // A Container is the usage of one container.
@@ -41,14 +49,21 @@ type Container struct {
 	NodeName string                `json:"nodeName"`
 	PodRef   statsapi.PodReference `json:"podRef"`
 	statsapi.ContainerStats
+	// Metrics is from the metrics server, and may be nil.
+	Metrics *v1alpha1.ContainerStats `json:"metrics,omitempty"`
 }
 
 // Containers returns the containers of pods, in order.
 func Containers(pods []Pod) []Container {
 	all := []Container{} // encode as [] rather than null
 	for i := range pods {
+		served := orZero(pods[i].Metrics).Containers
 		for _, c := range pods[i].Containers {
-			all = append(all, Container{pods[i].NodeName, pods[i].PodRef, c})
+			container := Container{NodeName: pods[i].NodeName, PodRef: pods[i].PodRef, ContainerStats: c}
+			if j := slices.IndexFunc(served, func(s v1alpha1.ContainerStats) bool { return s.Name == c.Name }); j >= 0 {
+				container.Metrics = &served[j]
+			}
+			all = append(all, container)
 		}
 	}
 	return all
@@ -67,6 +82,9 @@ type Volume struct {
 	// Stale is set if the last measurement failed or is hanging.
 	Stale bool `json:"stale,omitempty"`
 	statsapi.VolumeStats
+	// Growth and History are from the metrics server, which has them only for persistent volumes.
+	Growth  *v1alpha1.Growth  `json:"growth,omitempty"`
+	History *v1alpha1.History `json:"history,omitempty"`
 }
 
 // A Report combines the stats of several nodes, each sampled at its own time.
@@ -78,6 +96,8 @@ type Report struct {
 	Failed []error
 	// ClaimsOnly is set if the report is from the metrics server and has only persistent volumes.
 	ClaimsOnly bool
+	// NoHistory has the distinct reasons why a requested history is absent.
+	NoHistory []string
 }
 
 const (
@@ -102,6 +122,10 @@ type Scope struct {
 	Namespace string // empty for all namespaces
 	Pod       string // empty for all pods
 	Volumes   bool   // also query how volumes were measured
+	// Details and Window select more from the metrics server: the details and containers of pods,
+	// and the history of that long.
+	Details bool
+	Window  time.Duration
 }
 
 // Report queries the nodes. It returns an error only if they cannot be listed, or if the scope
@@ -197,7 +221,7 @@ func (r *Report) add(node *v1.Node, a *response, scope Scope) {
 		if scope.Namespace != "" && scope.Namespace != p.PodRef.Namespace || scope.Pod != "" && scope.Pod != p.PodRef.Name {
 			continue
 		}
-		r.Pods = append(r.Pods, Pod{node.Name, *p})
+		r.Pods = append(r.Pods, Pod{NodeName: node.Name, PodStats: *p})
 		for _, v := range p.VolumeStats {
 			how := a.how[volumeKey{p.PodRef.Namespace, p.PodRef.Name, v.Name}]
 			if how.kind == "" && v.PVCRef != nil {

@@ -1,0 +1,66 @@
+package top
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+// The values of --by, and those of --sort-by with it.
+var (
+	Groupings   = []string{"namespace", "workload"}
+	TotalOrders = []string{"name", "cpu", "memory"}
+)
+
+// A Total is the usage of the pods of one namespace or workload.
+type Total struct {
+	Namespace string `json:"namespace"`
+	v1alpha1.Totals
+}
+
+// Totals fetches the totals by one of Groupings from the metrics server, sorted by one of
+// TotalOrders.
+func (s *Source) Totals(ctx context.Context, scope Scope, by, order string) ([]Total, error) {
+	resource, params := v1alpha1.NamespaceUsages, scope.params("spec.nodeName", scope.Node)
+	if by == "workload" {
+		resource = v1alpha1.WorkloadUsages
+	}
+	if order != "name" {
+		params.Set(v1alpha1.ParamSortBy, order)
+	}
+	items, err := list[v1alpha1.WorkloadUsage](ctx, s, v1alpha1.Path, scope.Namespace, resource, params) // both kinds have these fields
+	totals := make([]Total, len(items))
+	for i := range items {
+		totals[i] = Total{items[i].Namespace, items[i].Totals}
+	}
+	return totals, err
+}
+
+// PrintTotals writes totals in their order.
+func PrintTotals(w io.Writer, all []Total, format cli.Format) error {
+	if done, err := format.Data(w, all); done {
+		return err
+	}
+	if len(all) == 0 {
+		return none(w, "pods")
+	}
+	t := table{headers: []string{"namespace"}}
+	for i := range all {
+		total := &all[i]
+		var cpu, memory *uint64
+		if u := total.Usage; u != nil {
+			cpu, memory = unsigned(&u.CPU), unsigned(&u.Memory)
+		}
+		workload := ""
+		if total.Workload.Kind != "" {
+			workload = total.Workload.String()
+		}
+		t.add([]any{total.Namespace}, []cell{{"workload", workload}},
+			[]cell{{"measured", fmt.Sprintf("%d/%d", total.MeasuredPods, total.Pods)}, {"cpu", milli(cpu)}, {"memory", size(memory)}},
+			shareCells(cpu, memory, total.Requests, total.Limits))
+	}
+	return t.write(w)
+}
