@@ -137,7 +137,7 @@ func TestCluster(t *testing.T) {
 	})
 	ca := kubeletsim.NewAuthority()
 	cfg := testConfig(t, api, ca)
-	cfg.Kubelets.REST = &rest.Config{}
+	cfg.Kubelets.REST, cfg.History = &rest.Config{}, true
 	certFile, keyFile, err := c.Serving("metrics-serving", "metrics", serviceName)
 	must(t, err)
 	cfg.Serving.Certificates = serving.Certificates{CertFile: certFile, KeyFile: keyFile}
@@ -156,6 +156,7 @@ func TestCluster(t *testing.T) {
 		{"upstream's one APIService", c.testUpstreamManifests},
 		{"kubectl", c.testKubectl},
 		{"discovery and OpenAPI", c.testDiscovery},
+		{"usage, history and watch", c.testUsage},
 		{"the queries of autoscalers", c.testAutoscalers},
 		{"the VPA's recommender", c.testRecommender},
 		{"authorization", c.testAccess},
