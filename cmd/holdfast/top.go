@@ -288,7 +288,7 @@ func (f *topFlags) report(cmd *cobra.Command, source *top.Source, scope top.Scop
 		fmt.Fprintf(cmd.ErrOrStderr(), "Omitting the columns from the metrics server: %s\n", cli.Visible(err.Error()))
 	}
 	for _, why := range report.NoHistory {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Missing history: %s.\n", cli.Visible(why))
+		fmt.Fprintf(cmd.ErrOrStderr(), "Some history is missing: %s.\n", cli.Visible(why))
 	}
 	return report, nil
 }

@@ -165,6 +165,20 @@ func TestPodWithAnUnmeasuredContainer(t *testing.T) {
 			t.Errorf("got %+v, want no usage and no new history while a running container has none", got)
 		}
 		expect(t, "with a finished container", list[1].Measurement, measured(300, 30*mi))
+
+		why := func(p *inventory.PartialPod) string {
+			s.Pods.Put(p)
+			return decode[v1alpha1.PodUsage](t, s.get(t, extended+"/namespaces/shop/podusages/"+p.Metadata.Name, "")).Absent["usage"]
+		}
+		omitted := shopPod("shop", "web-2", "n1", "", "")
+		omitted.Spec.Containers = append(omitted.Spec.Containers, inventory.PartialContainer{Name: "proxy"})
+		if got := why(omitted); !strings.HasPrefix(got, "container proxy: ") {
+			t.Errorf("a container that the kubelet omits: got %q", got)
+		}
+		crashed := shopPod("shop", "crashed", "n1", "", "")
+		crashed.Status.Containers = []inventory.PartialStatus{{Name: "app"}}
+		crashed.Status.Containers[0].State.Waiting = &struct{}{}
+		expect(t, "in a crash loop", why(crashed), "none of its containers is running")
 	})
 }
 

@@ -21,6 +21,12 @@ type sampledPod struct {
 	sampled  *store.Pod      // may be nil
 }
 
+// total returns the pod's usage, and false if a running container has none.
+func (p sampledPod) total() (store.Usage, bool) {
+	u, ok := p.sampled.Total()
+	return u, ok && p.Unmeasured(p.sampled.Has) == ""
+}
+
 // sampler returns a function that finds the samples of pods. It is fastest for pods in order.
 func (h *Handler) sampler(q *query) func(*inventory.Object) sampledPod {
 	samplesOf := pinned(func(node string) *samples { return &samples{Snapshot: h.cfg.Store.Snapshot(node)} })
@@ -53,7 +59,7 @@ func (h *Handler) podUsages() resource {
 			sample := h.sampler(q)
 			all := join(q.selected(h.pods(q)...), func(pod *inventory.Object) (sampledPod, bool) { return sample(pod), true })
 			return ranked(q, all, func(p sampledPod) *v1alpha1.Usage {
-				if u, ok := p.sampled.Total(); ok {
+				if u, ok := p.total(); ok {
 					return &v1alpha1.Usage{CPU: u.CPU, Memory: u.Memory}
 				}
 				return nil
@@ -81,12 +87,8 @@ func (h *Handler) podStats(p sampledPod) *v1alpha1.PodStats {
 	if p.Pending {
 		s.Phase = corev1.PodPending
 	}
-	if total, ok := p.sampled.Total(); !ok {
-		why := h.cfg.Store.WhyNoPod(s.NodeName, p.Namespace, p.Name)
-		if p.Pending {
-			why = "the pod is pending; " + why
-		}
-		explain(&s.Absent, "usage", why)
+	if total, ok := p.total(); !ok {
+		explain(&s.Absent, "usage", h.whyNoTotal(p.Object))
 	} else if s.Measurement = measurement(total); p.q.details {
 		s.Details = details(p.snapshot, podDetail(p.sampled), &p.sampled.Network, &s.Absent)
 	}
@@ -97,6 +99,16 @@ func (h *Handler) podStats(p sampledPod) *v1alpha1.PodStats {
 		}
 	}
 	return s
+}
+
+func (h *Handler) whyNoTotal(pod *inventory.Object) string {
+	switch {
+	case pod.Pending:
+		return "the pod is pending; " + h.whyNoPod(pod)
+	case len(slices.Collect(pod.Running)) == 0:
+		return "none of its containers is running"
+	}
+	return h.whyNoPod(pod)
 }
 
 // podDetail combines a pod's containers: the sum of their RSS, if all have one, and their highest

@@ -94,7 +94,7 @@ func groups(q *query, pods []inventory.Object, groupOf grouping, sample func(*in
 
 func (g *group) add(pod sampledPod) {
 	g.Pods++
-	u, ok := pod.sampled.Total()
+	u, ok := pod.total()
 	if !ok {
 		return
 	}

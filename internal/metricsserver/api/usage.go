@@ -274,21 +274,10 @@ func appendPodProto(b []byte, p podUsage) []byte {
 	return b
 }
 
-// unmeasured returns a running container that has no usage, or "". Such a pod is not served: an
-// autoscaler would divide the usage of the other containers by the requests of all.
-func unmeasured(pod *inventory.Object, sampled *store.Pod) string {
-	for name := range pod.Running {
-		if !sampled.Has(name) {
-			return name
-		}
-	}
-	return ""
-}
-
 func (h *Handler) whyNoPod(pod *inventory.Object) string {
 	node := pod.Node.Value()
 	if sampled := h.cfg.Store.Snapshot(node).Pod(pod.Namespace, pod.Name); sampled != nil {
-		if name := unmeasured(pod, sampled); name != "" {
+		if name := pod.Unmeasured(sampled.Has); name != "" {
 			return sampled.WhyNo(name)
 		}
 	}
@@ -302,7 +291,8 @@ func (h *Handler) podMetrics() resource {
 			return join(q.selected(h.cfg.Pods.View(q.namespace, q.name)...), func(pod *inventory.Object) (podUsage, bool) {
 				s := samplesOf(pod)
 				item := podUsage{s.pod(pod.Namespace, pod.Name), s.disk.Pod(pod.Namespace, pod.Name)}
-				return item, item.Pod != nil && unmeasured(pod, item.Pod) == ""
+				// An autoscaler would divide the usage of some containers by the requests of all.
+				return item, item.Pod != nil && pod.Unmeasured(item.Has) == ""
 			})
 		},
 		missing: func(q *query) error {

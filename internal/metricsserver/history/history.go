@@ -101,7 +101,7 @@ func (r *Recorder) addPodLocked(node string, sampled *store.Pod) {
 		p = newPod(&o)
 		r.pods[k] = p
 	}
-	p.add(sampled)
+	p.add(&o, sampled)
 }
 
 func (r *Recorder) addVolumesLocked(reporter *node, p *store.PodDisk, received time.Time) {

@@ -119,6 +119,7 @@ func TestPeakOfAPodIsNotTheSumOfPeaks(t *testing.T) {
 		r.known.Put(partial("web", "1", "a", "b"))
 		r.scrape("n1", map[string]int64{"a": 100, "b": 10})
 		r.scrape("n1", map[string]int64{"a": 20, "b": 50})
+		r.scrape("n1", map[string]int64{"a": 60}) // b runs too, so this is no total
 		r.expect(t, "", "90/110")
 		r.expect(t, "a", "60/100")
 		r.expect(t, "b", "30/50")

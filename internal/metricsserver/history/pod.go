@@ -48,13 +48,13 @@ func (p *pod) find(name string) *container {
 	return nil
 }
 
-func (p *pod) add(sampled *store.Pod) {
+func (p *pod) add(o *inventory.Object, sampled *store.Pod) {
 	if len(p.containers) == 1 && p.containers[0].usage == p.total {
 		if only := &p.containers[0]; len(sampled.Containers) > 1 || sampled.Containers[0].Name != only.name {
 			only.usage = new(*p.total) // an ephemeral container counts only in the total
 		}
 	}
-	if total, ok := sampled.Total(); ok {
+	if total, ok := sampled.Total(); ok && o.Unmeasured(sampled.Has) == "" {
 		p.total.add(total)
 	}
 	for i := range sampled.Containers {

@@ -60,6 +60,17 @@ func (o *Object) Running(yield func(name string) bool) {
 	}
 }
 
+// Unmeasured returns the first Running container that is not measured, or "". A pending pod has none,
+// because it may have no status yet.
+func (o *Object) Unmeasured(measured func(container string) bool) string {
+	for name := range o.Running {
+		if !o.Pending && !measured(name) {
+			return name
+		}
+	}
+	return ""
+}
+
 // A Container is a container in a pod's spec.
 type Container struct {
 	Name             string
