@@ -181,11 +181,17 @@ func (h *Host) start(hash string) (*process, error) {
 		return nil, err
 	}
 	p, err := openProcess(started.Pid)
-	return p, errors.Join(err, started.Release())
+	if err != nil { // it could be neither supervised nor adopted
+		errKill := started.Kill()
+		_, errWait := started.Wait()
+		return nil, errors.Join(err, errKill, errWait)
+	}
+	return p, started.Release()
 }
 
 // environ derives containerd's environment from base. It adds the proxy settings, removes the
-// service manager's variables, and extends PATH so that the CNI plugins find iptables.
+// variables of the service manager and of the login session, which containerd outlives, and extends
+// PATH so that the CNI plugins find iptables.
 func (c Config) environ(base []string) []string {
 	base = c.Proxy.Environ(base)
 	path := "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -193,7 +199,7 @@ func (c Config) environ(base []string) []string {
 	for _, entry := range base {
 		name, value, _ := strings.Cut(entry, "=")
 		switch name {
-		case "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_FDS", "LISTEN_PID", "LISTEN_FDNAMES", hashVariable:
+		case "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_FDS", "LISTEN_PID", "LISTEN_FDNAMES", "XDG_RUNTIME_DIR", hashVariable:
 		case "PATH":
 			path = value + ":" + path
 		default:
@@ -234,12 +240,17 @@ func find(match func(argv []string) bool) ([]*process, error) {
 			continue
 		}
 		p, err := openProcess(pid)
-		if err != nil {
-			continue // exited
-		}
-		if !matches(pid, match) { // the PID was reused before it was opened
-			_ = p.close()
+		if !matches(pid, match) { // it has exited or called exec, or the PID was reused
+			if err == nil {
+				_ = p.close()
+			}
 			continue
+		}
+		if err != nil {
+			for _, p := range found {
+				_ = p.close()
+			}
+			return nil, err
 		}
 		found = append(found, p)
 	}
@@ -251,7 +262,21 @@ func matches(pid int, match func(argv []string) bool) bool {
 	if err != nil || len(data) == 0 { // exited, or a zombie
 		return false
 	}
-	return match(strings.Split(strings.TrimRight(string(data), "\x00"), "\x00")) && sameNamespace(pid)
+	return match(strings.Split(strings.TrimRight(string(data), "\x00"), "\x00")) && sameNamespace(pid) && hasExeced(pid)
+}
+
+// hasExeced reports whether a process has called exec since it was forked. Until then it shows the
+// arguments of its parent.
+func hasExeced(pid int) bool {
+	const flagsField, forkNoExec = 6, 0x40 // counted from the state; PF_FORKNOEXEC
+	stat, err := os.ReadFile(procPath(pid, "stat"))
+	_, rest, _ := cutLast(string(stat), ")")
+	fields := strings.Fields(rest)
+	if err != nil || len(fields) <= flagsField {
+		return false // exited
+	}
+	flags, err := strconv.ParseUint(fields[flagsField], 10, 64)
+	return err == nil && flags&forkNoExec == 0
 }
 
 func sameNamespace(pid int) bool {

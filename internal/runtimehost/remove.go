@@ -102,14 +102,27 @@ func (h *Host) HasProcesses() (bool, error) {
 	if err := h.cfg.validate(); err != nil {
 		return false, err
 	}
-	containerd, err1 := h.cfg.findContainerd()
-	shims, err2 := h.cfg.findShims()
-	errs := []error{err1, err2}
-	for _, p := range slices.Concat(containerd, shims) {
-		errs = append(errs, p.close())
+	containerd, err1 := exists(h.cfg.findContainerd())
+	pods, err2 := h.HasPods()
+	return containerd || pods, errors.Join(err1, err2)
+}
+
+// HasPods reports whether any of the instance's shims or containers is running.
+func (h *Host) HasPods() (bool, error) {
+	if err := h.cfg.validate(); err != nil {
+		return false, err
 	}
-	inside, err := cgroupProcesses(h.cfg.cgroups())
-	return len(containerd)+len(shims)+len(inside) > 0, errors.Join(append(errs, err)...)
+	shims, err1 := exists(h.cfg.findShims())
+	inside, err2 := cgroupProcesses(h.cfg.cgroups())
+	return shims || len(inside) > 0, errors.Join(err1, err2)
+}
+
+// exists closes the result of a search for processes and reports whether it had any.
+func exists(found []*process, err error) (bool, error) {
+	for _, p := range found {
+		err = errors.Join(err, p.close())
+	}
+	return len(found) > 0, err
 }
 
 // killRemaining kills the processes in the instance's cgroups, the shims and their children, until
