@@ -8,10 +8,13 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // Config configures a Notifier.
@@ -73,6 +76,20 @@ func (n *Notifier) Run(ctx context.Context) error {
 			n.notify(daemon.SdNotifyStopping)
 			return nil
 		}
+	}
+}
+
+// stopExtension is how far each message of ExtendStop moves the deadline.
+const stopExtension = 30 * time.Second
+
+// ExtendStop keeps the service manager's stop timeout from expiring until ctx is done. Call it after
+// Run, during a shutdown that has its own deadlines.
+func (n *Notifier) ExtendStop(ctx context.Context) {
+	if n.cfg.Socket == "" {
+		return
+	}
+	for more := true; more; more = retry.Sleep(ctx, stopExtension/3) {
+		n.notify("EXTEND_TIMEOUT_USEC=" + strconv.FormatInt(stopExtension.Microseconds(), 10))
 	}
 }
 

@@ -1,0 +1,96 @@
+// Package systemdunit finds the systemd service that runs a process, and stops or restarts it
+// through systemctl(1). On a host without systemd no process has a unit.
+package systemdunit
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"strconv"
+	"strings"
+)
+
+// A Unit is the name of a service of the system's manager, such as "holdfast.service".
+type Unit string
+
+// Of returns the service whose main process is pid, or "" if there is none. A process that merely
+// runs inside a service, such as an SSH server or a CI runner, has no unit.
+func Of(ctx context.Context, pid int) Unit {
+	cgroups, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
+	if err != nil {
+		return "" // the process has exited
+	}
+	unit := enclosing(string(cgroups))
+	if main, ok := unit.MainPID(ctx); !ok || main != pid {
+		return ""
+	}
+	return unit
+}
+
+// enclosing returns the service that contains a process, given its /proc/PID/cgroup.
+func enclosing(cgroups string) Unit {
+	for line := range strings.Lines(cgroups) {
+		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
+		if len(fields) < 3 || fields[1] != "" && fields[1] != "name=systemd" {
+			continue
+		}
+		if name := path.Base(fields[2]); strings.HasSuffix(name, ".service") {
+			return Unit(name)
+		}
+	}
+	return ""
+}
+
+// MainPID returns the unit's main process, or 0 if none runs. ok is false if systemd does not run
+// or does not know the unit.
+func (u Unit) MainPID(ctx context.Context) (pid int, ok bool) {
+	if u == "" {
+		return 0, false
+	}
+	out, err := u.systemctl(ctx, "show", "--property=LoadState,MainPID")
+	if err != nil || strings.Contains(out, "LoadState=not-found") {
+		return 0, false
+	}
+	for line := range strings.Lines(out) {
+		if value, found := strings.CutPrefix(line, "MainPID="); found {
+			pid, err := strconv.Atoi(strings.TrimSpace(value))
+			return pid, err == nil
+		}
+	}
+	return 0, false
+}
+
+// Stop stops the unit, which also cancels an automatic restart, and waits until it has stopped.
+func (u Unit) Stop(ctx context.Context) error {
+	_, err := u.systemctl(ctx, "stop")
+	return err
+}
+
+// RequestStop is like Stop, but does not wait, so the unit's own process may call it.
+func (u Unit) RequestStop(ctx context.Context) error {
+	_, err := u.systemctl(ctx, "stop", "--no-block")
+	return err
+}
+
+// RequestRestart restarts or starts the unit, without waiting for it.
+func (u Unit) RequestRestart(ctx context.Context) error {
+	_, err := u.systemctl(ctx, "restart", "--no-block")
+	return err
+}
+
+// Disable keeps the unit from starting at boot.
+func (u Unit) Disable(ctx context.Context) error {
+	_, err := u.systemctl(ctx, "disable")
+	return err
+}
+
+func (u Unit) systemctl(ctx context.Context, args ...string) (string, error) {
+	out, err := exec.CommandContext(ctx, "systemctl", append(args, "--", string(u))...).CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("systemctl %s %s: %w: %s", args[0], u, err, bytes.TrimSpace(out))
+	}
+	return string(out), nil
+}
