@@ -82,6 +82,9 @@ type Config struct {
 	PollClaims bool
 	// AllowAPIReferences lets static pods refer to API objects.
 	AllowAPIReferences bool
+	// LocalImageFallback lets containers start from a local image when their pull fails; see
+	// podsync.Config.
+	LocalImageFallback bool
 	// ManifestURL enables the source "http". No running pod is removed as undesired until
 	// SetURLManifests has been called.
 	ManifestURL bool

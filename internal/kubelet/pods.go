@@ -166,6 +166,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 
 // newSyncer adds the optional dependencies to cfg and returns its Syncer.
 func newSyncer(e *env, objects *objectGroup, cfg podsync.Config) *podsync.Syncer {
+	cfg.LocalImageFallback = e.LocalImageFallback
 	if e.checkpointer != nil {
 		cfg.Offline = e.checkpointer.Restored
 	}

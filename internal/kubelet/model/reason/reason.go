@@ -53,6 +53,7 @@ const (
 	BackOff                          = "BackOff"
 	Pulling                          = "Pulling"
 	Pulled                           = "Pulled"
+	UsingLocalImage                  = "UsingLocalImage" // specific to Holdfast
 	InspectFailed                    = "InspectFailed"
 	FailedToRetrieveImagePullSecret  = "FailedToRetrieveImagePullSecret"
 	VolumePermissionChangeInProgress = "VolumePermissionChangeInProgress"

@@ -28,6 +28,7 @@ type run struct {
 	id      string                       // the sandbox ID
 
 	restartAll bool             // the status has the condition AllContainersRestarting
+	newSandbox bool             // Restart was called
 	finished   sets.Set[string] // the containers that the status shows as exited for good
 
 	imageVolumes map[string]imageVolume // pulled so far, by volume name
@@ -45,7 +46,7 @@ func (r *run) do(ctx context.Context) error {
 	}
 	acts := plan(planInput{
 		pod: r.pod, status: r.status, probes: r.s.cfg.Probes, backoffs: podBackoffs{r.s.crash, r.pod}, sizes: r.sizes, now: time.Now(),
-		restartAll: r.restartAll, finished: r.finished,
+		restartAll: r.restartAll, newSandbox: r.newSandbox, finished: r.finished,
 	})
 	if len(acts.resets) > 0 {
 		return r.reset(ctx, acts.resets) // the resulting runtime events trigger the next sync
@@ -296,10 +297,11 @@ func (r *run) startOne(ctx context.Context, st start) error {
 		}
 		return &startError{wait: st.wait, retryAt: st.until}
 	}
-	if err := r.pullVolumes(ctx, st.container); err != nil {
+	past := r.history(st)
+	if err := r.pullVolumes(ctx, st.container, past.ran); err != nil {
 		return err
 	}
-	image, err := r.s.puller.ensure(ctx, r.pod, st.container, r.sandbox)
+	image, err := r.s.puller.ensureAgain(ctx, r.pod, st.container, r.sandbox, past)
 	if err != nil {
 		return err
 	}

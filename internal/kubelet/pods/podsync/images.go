@@ -40,6 +40,7 @@ type puller struct {
 	metrics    imageMetrics
 	starts     *startMetrics
 	offline    func(types.UID) bool // whether a pod was restored from the checkpoint
+	fallback   bool                 // Config.LocalImageFallback
 
 	mu struct {
 		sync.Mutex
@@ -61,7 +62,7 @@ type failure struct {
 
 func newPuller(cfg Config, events events, starts *startMetrics) *puller {
 	p := &puller{
-		runtime: cfg.Runtime, events: events, offline: cfg.Offline,
+		runtime: cfg.Runtime, events: events, offline: cfg.Offline, fallback: cfg.LocalImageFallback,
 		backoff: newBackoff(cfg.PullBackoff, cfg.MaxPullBackoff, 2*cfg.MaxPullBackoff),
 		keyring: keyring{events: events, objects: cfg.Objects, node: cfg.ImageCredentials, providers: cfg.Providers},
 		gate:    newGate(cfg.Pulls), metrics: newImageMetrics(cfg.Metrics), starts: starts,
@@ -79,6 +80,7 @@ type request struct {
 	ref     string // the reference passed to the runtime
 	policy  v1.PullPolicy
 	sandbox *runtimeapi.PodSandboxConfig
+	past    history
 
 	// credentials returns the credentials to pull with. They are resolved lazily, because that may
 	// run a plugin or call the API server.
@@ -90,7 +92,12 @@ type request struct {
 // ensure returns a container's image, pulling it if the pull policy or the credential verification
 // requires that. It returns a *startError or ctx's error.
 func (p *puller) ensure(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *runtimeapi.PodSandboxConfig) (pulled, error) {
-	q := &request{pod: pod, c: c, policy: criconfig.PullPolicy(c), sandbox: sandbox}
+	return p.ensureAgain(ctx, pod, c, sandbox, history{})
+}
+
+// ensureAgain is ensure for a container that may have run before.
+func (p *puller) ensureAgain(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *runtimeapi.PodSandboxConfig, past history) (pulled, error) {
+	q := &request{pod: pod, c: c, policy: criconfig.PullPolicy(c), sandbox: sandbox, past: past}
 	defer p.metrics.count(q)
 	var err error
 	if q.ref, err = criconfig.Image(c.Image); err != nil {
@@ -108,6 +115,9 @@ func (p *puller) ensure(ctx context.Context, pod *v1.Pod, c *v1.Container, sandb
 	q.required = "true"
 	if err := p.checkBackoff(pod, c); err != nil {
 		return pulled{}, err
+	}
+	if criconfig.IsLocal(q.ref) {
+		return pulled{}, p.recordFailure(pod, c, errNoRegistry)
 	}
 	waited, release, err := p.lockImage(ctx, q.ref)
 	if err != nil {

@@ -18,8 +18,8 @@ type imageVolume struct {
 }
 
 // pullVolumes pulls the images that a container mounts as volumes, each at most once per sync. A
-// container does not wait for image volumes that it does not mount.
-func (r *run) pullVolumes(ctx context.Context, c *v1.Container) error {
+// container does not wait for image volumes that it does not mount. ran is whether it has run before.
+func (r *run) pullVolumes(ctx context.Context, c *v1.Container, ran bool) error {
 	for i := range c.VolumeMounts {
 		source := r.imageSource(c.VolumeMounts[i].Name)
 		if source == nil {
@@ -33,7 +33,7 @@ func (r *run) pullVolumes(ctx context.Context, c *v1.Container) error {
 		}
 		v, pulled := r.imageVolumes[c.VolumeMounts[i].Name]
 		if !pulled {
-			v = r.pullVolume(ctx, source)
+			v = r.pullVolume(ctx, source, history{ran: ran})
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
@@ -59,12 +59,12 @@ func (r *run) imageSource(volume string) *v1.ImageVolumeSource {
 }
 
 // pullVolume pulls like a container without a name, so that events refer to the pod.
-func (r *run) pullVolume(ctx context.Context, source *v1.ImageVolumeSource) imageVolume {
+func (r *run) pullVolume(ctx context.Context, source *v1.ImageVolumeSource, past history) imageVolume {
 	handler, err := r.handler(ctx)
 	if err != nil {
 		return imageVolume{err: err}
 	}
-	image, err := r.s.puller.ensure(ctx, r.pod, &v1.Container{Image: source.Reference, ImagePullPolicy: source.PullPolicy}, r.sandbox)
+	image, err := r.s.puller.ensureAgain(ctx, r.pod, &v1.Container{Image: source.Reference, ImagePullPolicy: source.PullPolicy}, r.sandbox, past)
 	if err != nil {
 		return imageVolume{err: err}
 	}

@@ -77,7 +77,7 @@ func plan(in planInput) actions {
 		return actions{resets: resets(in.pod, in.status)}
 	}
 	p := planner{pod: in.pod, status: in.status, probes: in.probes, sizes: in.sizes, finished: in.finished}
-	p.sandbox()
+	p.sandbox(in.newSandbox)
 	if p.out.createSandbox || p.out.killPod {
 		p.fresh()
 	} else {
@@ -105,6 +105,7 @@ type planInput struct {
 	finished sets.Set[string] // the containers that have run and must not run again
 
 	restartAll bool // restart all containers in the existing sandbox
+	newSandbox bool // replace the sandbox, even if it is healthy
 }
 
 // finished returns the regular and ephemeral containers that have exited for good. The pod's status
@@ -136,8 +137,8 @@ type planner struct {
 }
 
 // sandbox decides whether the pod needs a new sandbox: it has no ready sandbox or several, or the
-// sandbox is in the wrong network namespace or has lost its IP.
-func (p *planner) sandbox() {
+// sandbox is in the wrong network namespace or has lost its IP, or replace is set.
+func (p *planner) sandbox(replace bool) {
 	all := p.status.Sandboxes
 	if len(all) == 0 {
 		p.out.createSandbox = true
@@ -155,7 +156,7 @@ func (p *planner) sandbox() {
 		network = runtimeapi.NamespaceMode_NODE
 	}
 	switch {
-	case ready > 1,
+	case replace, ready > 1,
 		newest.GetState() != runtimeapi.PodSandboxState_SANDBOX_READY,
 		newest.GetLinux().GetNamespaces().GetOptions().GetNetwork() != network,
 		!p.pod.Spec.HostNetwork && newest.GetNetwork() != nil && newest.GetNetwork().GetIp() == "":

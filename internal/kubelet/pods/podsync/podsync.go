@@ -216,6 +216,9 @@ type Config struct {
 	// Offline reports whether a pod was restored from the checkpoint and runs without the API
 	// server. Such a pod may reuse an image it ran with even if the pull fails. Optional.
 	Offline func(uid types.UID) bool
+	// LocalImageFallback lets a container with the pull policy Always start from a local image when
+	// the pull fails, under the conditions in fallback.go. Upstream never does.
+	LocalImageFallback bool
 	// Services returns the services for the environment of pods in a namespace. If nil, only the
 	// API server's variables are set.
 	Services func(ctx context.Context, namespace string) ([]*v1.Service, error)
@@ -341,6 +344,8 @@ type podState struct {
 	retryAt time.Time              // when to sync again without an event; zero for never
 	hooked  map[string]bool        // container IDs whose preStop hook has run
 
+	restarts []chan<- error // the calls of Restart that the next sync serves
+
 	allocated *v1.Pod                                        // the pod as of the last step
 	progress  *allocation.Progress                           // the resize in progress
 	reported  *allocation.Progress                           // the progress last reported
@@ -418,6 +423,7 @@ func (s *Syncer) stateLocked(uid types.UID) *podState {
 }
 
 func (s *Syncer) forget(pod types.UID) {
+	s.takeRestarts(pod).finish(errTerminated)
 	s.mu.Lock()
 	delete(s.mu.pods, pod)
 	s.mu.Unlock()

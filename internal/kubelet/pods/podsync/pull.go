@@ -144,6 +144,12 @@ func (p *puller) tryCredentials(ctx context.Context, q *request) (ref string, wi
 // the failure.
 func (p *puller) fallBack(ctx context.Context, q *request, failed error) (pulled, error) {
 	image, _ := p.runtime.Image(ctx, q.ref) // a second error adds no information
+	if local := p.substitute(ctx, q, image, failed); local != nil {
+		p.clearFailure(q.pod, q.c)
+		p.events.container(q.pod, q.c.Name, v1.EventTypeWarning, reason.UsingLocalImage,
+			fmt.Sprintf("Cannot pull image %q; starting from the local image %s: %v", q.c.Image, local.GetId(), failed))
+		return found(local), nil
+	}
 	if image == nil {
 		return pulled{}, p.recordFailure(q.pod, q.c, failed)
 	}

@@ -31,7 +31,13 @@ func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.S
 		return true, nil
 	}
 	r.restartAll, r.finished = restartsAll(&api), finished(pod, &api)
+	restarts := s.takeRestarts(pod.UID)
+	if r.newSandbox = len(restarts) > 0; r.newSandbox {
+		s.crash.forget(pod.UID)
+		s.puller.forget(pod.UID)
+	}
 	err = r.do(ctx)
+	restarts.finish(err)
 	if ctx.Err() != nil {
 		return false, ctx.Err()
 	}

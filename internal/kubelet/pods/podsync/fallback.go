@@ -1,0 +1,70 @@
+package podsync
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+)
+
+// errNoRegistry takes the place of a pull from holdfast.local, a name that any host on the local
+// network could claim through multicast DNS.
+var errNoRegistry = errors.New("the image is not on this node, and images under holdfast.local are never pulled: import its archive")
+
+// history is what is known about a container's earlier runs in its pod.
+type history struct {
+	ran   bool
+	image string // the runtime's reference to the last run's image; empty if unknown or if the spec has changed
+}
+
+func (r *run) history(st start) history {
+	if st.previous == nil {
+		// Init containers are removed with their sandbox, but a regular one proves that they ran. Of
+		// a container that the runtime has lost, the logs remain.
+		initialized := slices.ContainsFunc(r.pod.Spec.Containers, func(c v1.Container) bool { return r.status.Container(c.Name) != nil })
+		return history{ran: st.init && initialized || r.attempt(st) > 0}
+	}
+	if st.previous.Hash != criconfig.Hash(st.container) {
+		return history{}
+	}
+	return history{ran: true, image: cmp.Or(st.previous.ImageRef, st.previous.ImageID)}
+}
+
+// substitute returns the local image that replaces a failed pull under the policy Always, or nil.
+// named is the image that has the requested name, or nil.
+//
+// A container that has run gets the image of its last run. Otherwise the pod must be authorized to
+// use the named image, and one of these must hold: the container has run; the image is pinned, as
+// those from archives are; or the registry is unreachable and the pod has a controller, which
+// replaces pods at a reboot.
+func (p *puller) substitute(ctx context.Context, q *request, named *runtimeapi.Image, failed error) *runtimeapi.Image {
+	if !p.fallback || q.policy != v1.PullAlways || errors.Is(failed, errQPS) || errors.Is(failed, observed.ErrSignatureValidation) {
+		return nil
+	}
+	if q.past.image != "" {
+		if last, _ := p.runtime.Image(ctx, q.past.image); last != nil { // a second error adds no information
+			return last
+		}
+	}
+	replacement := metav1.GetControllerOfNoCopy(q.pod) != nil && unreachable(failed)
+	if named != nil && (q.past.ran || named.GetPinned() || replacement) && p.authorizer.allows(q, named) {
+		return named
+	}
+	return nil
+}
+
+// unreachable reports whether a pull failed without a verdict from the registry. The CRI carries
+// only the runtime's message.
+func unreachable(err error) bool {
+	symptoms := []string{"failed to do request", "dial tcp", "502 Bad Gateway", "503 Service Unavailable", "504 Gateway"}
+	return errors.Is(err, observed.ErrRegistryUnavailable) ||
+		slices.ContainsFunc(symptoms, func(s string) bool { return strings.Contains(err.Error(), s) })
+}

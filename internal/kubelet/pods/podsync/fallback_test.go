@@ -1,0 +1,98 @@
+package podsync
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+	kubeletconfig "k8s.io/kubelet/config/v1beta1"
+)
+
+const latest = "reg.example/app:latest"
+
+var errNoRoute = errors.New(`failed to do request: Head "https://reg.example/v2/app/manifests/latest": dial tcp: no route to host`)
+
+// rebooted returns a world whose pod ran the image latest and has lost its sandbox and its registry.
+func rebooted(t *testing.T, fallback bool) *world {
+	t.Helper()
+	w := newWorld(t, func(c *Config) { c.LocalImageFallback = fallback })
+	w.fake.OfferImage(latest)
+	w.main().Image = latest
+	w.mustSync()
+	if err := errors.Join(w.fake.Exit(w.newest("main").ID, 255), w.fake.KillSandbox(w.inspect().Sandboxes[0].GetId())); err != nil {
+		t.Fatal(err)
+	}
+	w.fake.Fail("PullImage", errNoRoute)
+	return w
+}
+
+func TestFallbackToTheLastImage(t *testing.T) {
+	w := rebooted(t, true)
+	ran := w.newest("main").ImageID
+	// The tag has since moved to another image.
+	w.fake.AddImage(latest, func(i *runtimeapi.Image) { i.RepoTags = nil })
+	w.fake.AddImage(latest, func(i *runtimeapi.Image) { i.Id, i.RepoDigests = "sha256:newer", nil })
+	w.mustSync()
+	w.wantRunning("main")
+	if events := strings.Join(w.eventsSoFar(), "\n"); !strings.Contains(events, "Warning UsingLocalImage Cannot pull image") {
+		t.Errorf("got the events:\n%s", events)
+	}
+	if got := w.newest("main").ImageID; got != ran {
+		t.Errorf("got image %s, want %s", got, ran)
+	}
+}
+
+func TestNoFallbackByDefault(t *testing.T) {
+	w := rebooted(t, false)
+	w.mustSync()
+	w.wantWait("main", "ErrImagePull", "no route to host")
+}
+
+func TestFallbackOfANewPod(t *testing.T) {
+	denied := errors.New("401 Unauthorized")
+	for name, test := range map[string]struct {
+		pinned, owned, verify bool
+		err                   error
+		starts                bool
+	}{
+		"a bare pod":                     {err: errNoRoute},
+		"an archive's image":             {pinned: true, err: denied, starts: true},
+		"a controller's pod":             {owned: true, err: errNoRoute, starts: true},
+		"a controller's pod, denied":     {owned: true, err: denied},
+		"a controller's pod, unverified": {owned: true, verify: true, err: errNoRoute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, func(c *Config) {
+				c.LocalImageFallback = true
+				if test.verify {
+					c.Pulls.Verify.Kind = kubeletconfig.AlwaysVerify
+				}
+			})
+			w.fake.AddImage(latest, func(i *runtimeapi.Image) { i.Pinned = test.pinned })
+			w.fake.Fail("PullImage", test.err)
+			w.main().Image = latest
+			w.pod.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Controller: &test.owned}}
+			w.mustSync()
+			if test.starts {
+				w.wantRunning("main")
+			} else {
+				w.wantWait("main", "ErrImagePull", test.err.Error())
+			}
+		})
+	}
+}
+
+func TestLocalImageIsNeverPulled(t *testing.T) {
+	for _, policy := range []v1.PullPolicy{v1.PullAlways, v1.PullIfNotPresent} {
+		w := newWorld(t, nil)
+		w.main().Image, w.main().ImagePullPolicy = "holdfast.local/absent:1", policy
+		w.mustSync()
+		w.wantWait("main", "ErrImagePull", "never pulled")
+		if n := len(w.fake.Calls("PullImage")); n != 0 {
+			t.Errorf("%s: got %d pulls", policy, n)
+		}
+	}
+}
