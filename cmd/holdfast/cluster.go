@@ -6,12 +6,14 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // clusterFlags select the API that a command queries.
@@ -51,8 +53,8 @@ func (f *clusterFlags) config(g *global) (*rest.Config, string, error) {
 		if err != nil {
 			return nil, "", err
 		}
-		if _, running := in.Running(); !running {
-			return nil, "", &exitError{exitNotRunning, fmt.Errorf("the node in %s is not running: start it with \"holdfast up --detach%s\", or name a cluster with --kubeconfig", in.Root, rootDirFlag(in))}
+		if err := checkAPI(in); err != nil {
+			return nil, "", &exitError{exitNotRunning, fmt.Errorf("%w, or name a cluster with --kubeconfig", err)}
 		}
 		rules.ExplicitPath = in.Kubeconfig()
 	}
@@ -72,4 +74,18 @@ func (f *clusterFlags) config(g *global) (*rest.Config, string, error) {
 		return nil, "", fmt.Errorf("kubeconfig: %w", err)
 	}
 	return config, namespace, nil
+}
+
+// checkAPI returns why this user cannot use the API of this host's node.
+func checkAPI(in *instance.Instance) error {
+	if err := in.CheckAccess(); err != nil {
+		if unix.Access(in.Kubeconfig(), unix.R_OK) == nil {
+			return nil // the administrator has shared the credentials
+		}
+		return err
+	}
+	if _, running := in.Running(); !running {
+		return fmt.Errorf("the node in %s is not running: start it with \"holdfast up --detach%s\"", in.Root, rootDirFlag(in))
+	}
+	return nil
 }

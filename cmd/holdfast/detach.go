@@ -8,38 +8,27 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// detach re-executes this command without --detach in a new session, shows its progress, and
-// returns when the node is ready or has failed. The node's output goes to <root-dir>/logs/up.out
-// and its log to <root-dir>/logs/holdfast.log.
-func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
+// detach runs "holdfast up" with f's flags and the environment env in a new session, shows its
+// progress, and returns when the node is ready or has failed. The node's output goes to
+// <root-dir>/logs/up.out and its log to <root-dir>/logs/holdfast.log. cfg must be complete.
+func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags, env []string) error {
 	start := time.Now()
-	cfg, err := cfg.Complete()
-	if err != nil {
+	if err := doctor.Preflight(inspect.HostConfig(cfg)); err != nil { // before anything is created
 		return err
 	}
-	if in, err := instance.Open(cfg.RootDir); err == nil {
-		if pid, running := in.Running(); running {
-			fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "The node in %s is already running as process %s.\n", in.Root, pid)
-			different, err := nodeconfig.Differences(in, cfg)
-			for _, d := range different {
-				fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "It continues with %s: settings are read only at startup.\n", d)
-			}
-			return err
-		}
-	}
+	unix.Umask(0o022)
 	logs := filepath.Join(cfg.RootDir, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {
 		return fmt.Errorf("create the log directory: %w", err)
@@ -58,21 +47,21 @@ func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
 	if err != nil {
 		return err
 	}
-	args, err := childArgs(cfg, f)
-	if err != nil {
-		return err
+	args := append([]string{"up", "--detached", "--root-dir", cfg.RootDir}, f.given()...)
+	if f.verbose {
+		args = append(args, "--verbose")
 	}
 	// The child outlives this command, so it must not inherit its cancellation.
 	child := exec.CommandContext(context.WithoutCancel(cmd.Context()), self, args...)
 	child.Stdout, child.Stderr = out, log
-	child.Dir = "/"
+	child.Env = env
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := child.Start(); err != nil {
 		return fmt.Errorf("start the node: %w", err)
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- child.Wait() }()
-	if err := follow(cmd, cfg.RootDir, out.Name(), ended); err != nil {
+	if err := follow(cmd, cfg.RootDir, out.Name(), child.Process.Pid, ended); err != nil {
 		return err
 	}
 	in, err := instance.Open(cfg.RootDir)
@@ -86,49 +75,8 @@ func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
 // logPath is the log of a node that runs in the background.
 func logPath(root string) string { return filepath.Join(root, "logs", "holdfast.log") }
 
-// childArgs returns the arguments of the background process. Paths are absolute because it runs in
-// /. It reads settings that have no flag from the configuration file.
-func childArgs(cfg nodeconfig.Config, f *upFlags) ([]string, error) {
-	args := []string{
-		"up", "--detached", "--root-dir", cfg.RootDir, "--manifest-dir", cfg.ManifestDir, "--node-name", cfg.NodeName,
-		"--api-port", strconv.Itoa(*cfg.APIPort), "--kubelet-port", strconv.Itoa(*cfg.KubeletPort),
-	}
-	if f.manifestURL != "" {
-		args = append(args, "--manifest-url", f.manifestURL)
-	}
-	if len(cfg.BindAddress) > 0 {
-		args = append(args, "--bind-address", strings.Join(cfg.BindAddress, ","))
-	}
-	if len(cfg.APINames) > 0 {
-		args = append(args, "--api-name", strings.Join(cfg.APINames, ","))
-	}
-	if cfg.ContainerRuntimeEndpoint != "" {
-		args = append(args, "--container-runtime-endpoint", cfg.ContainerRuntimeEndpoint)
-	}
-	if cfg.PodCIDR != "" {
-		args = append(args, "--pod-cidr", cfg.PodCIDR)
-	}
-	if cfg.ImageCredentialProviderConfig != "" {
-		args = append(args, "--image-credential-provider-config", cfg.ImageCredentialProviderConfig)
-	}
-	if cfg.ImageCredentialProviderBinDir != "" {
-		args = append(args, "--image-credential-provider-bin-dir", cfg.ImageCredentialProviderBinDir)
-	}
-	if f.config != "" {
-		path, err := filepath.Abs(f.config)
-		if err != nil {
-			return nil, err
-		}
-		args = append(args, "--config", path)
-	}
-	if f.verbose {
-		args = append(args, "--verbose")
-	}
-	return args, nil
-}
-
 // follow copies the child's output until the node is ready or the child exits.
-func follow(cmd *cobra.Command, root, output string, ended <-chan error) error {
+func follow(cmd *cobra.Command, root, output string, pid int, ended <-chan error) error {
 	shown, err := os.Open(output)
 	if err != nil {
 		return err
@@ -146,7 +94,7 @@ func follow(cmd *cobra.Command, root, output string, ended <-chan error) error {
 		case <-cmd.Context().Done():
 			return cmd.Context().Err()
 		}
-		ready := isReady(cmd.Context(), root) // before the copy, so that no step is lost
+		ready := isReady(cmd.Context(), root, pid) // before the copy, so that no step is lost
 		if _, err := io.Copy(cmd.OutOrStdout(), shown); err != nil {
 			return err
 		}
@@ -156,16 +104,14 @@ func follow(cmd *cobra.Command, root, output string, ended <-chan error) error {
 	}
 }
 
-// isReady reports whether the node in root reports itself ready.
-func isReady(ctx context.Context, root string) bool {
+// isReady reports whether the process pid runs the node in root and is ready.
+func isReady(ctx context.Context, root string, pid int) bool {
 	in, err := instance.Open(root)
 	if err != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	report, err := control.NewClient(in.ControlSocket()).Report(ctx)
-	return err == nil && report.Ready
+	report, err := queryAgent(ctx, in)
+	return err == nil && report.Ready && report.PID == pid
 }
 
 // tail returns about the last n bytes of a file.

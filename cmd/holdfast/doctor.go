@@ -29,10 +29,7 @@ warning also gives 4.`,
   sudo holdfast doctor -o json | jq '.[] | select(.level == "error")'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := f.settings(cmd, g)
-			if err == nil {
-				cfg, err = cfg.Complete()
-			}
+			cfg, err := f.resolve(cmd, g, "")
 			if err != nil {
 				return err
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
+	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
@@ -23,6 +24,7 @@ func newDown(g *global) *cobra.Command {
 		Short: "Stop the node's pods, then the node",
 		Long: `Stops every pod, honouring its grace period, then the node and its private
 container runtime. Nothing is deleted: "holdfast up" starts the same pods again.
+A systemd unit that runs the node is stopped too, but remains enabled.
 
 (SIGTERM to "holdfast up" stops only the agent; its pods keep running.)`,
 		Example: "  holdfast down\n  holdfast down --root-dir /srv/node",
@@ -36,13 +38,33 @@ container runtime. Nothing is deleted: "holdfast up" starts the same pods again.
 				return err
 			}
 			step := func(s string) { fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), s) }
-			if err := stopNode(cmd.Context(), in, step); err != nil {
+			unit, err := stopNodeAndUnit(cmd.Context(), in, step)
+			if err != nil {
 				return err
+			}
+			if unit != "" {
+				step(fmt.Sprintf(`"systemctl start %s" starts the node again, and so does a reboot if the unit is enabled.`, unit))
 			}
 			step("The node is down.")
 			return nil
 		},
 	}
+}
+
+// stopNodeAndUnit is like stopNode, and also stops and returns the instance's unit, if it has one.
+func stopNodeAndUnit(ctx context.Context, in *instance.Instance, step func(string)) (systemdunit.Unit, error) {
+	unit := unitOf(ctx, in)
+	err := stopNode(ctx, in, step)
+	if unit == "" || err != nil {
+		return unit, err
+	}
+	// A running agent stops its own unit. One that had crashed, or of an earlier release, does not,
+	// and its successor may have started pods by now.
+	step("stopping " + string(unit))
+	if err := unit.Stop(ctx); err != nil {
+		return unit, err
+	}
+	return unit, stopNode(ctx, in, func(string) {})
 }
 
 // stopNode stops an instance's pods and then the instance. It delegates to the running agent or, if

@@ -32,8 +32,8 @@ holdfast itself go before "kubectl".`,
 				if err != nil {
 					return err
 				}
-				if _, running := in.Running(); !running { // help and other offline commands still work
-					fmt.Fprintf(c.ErrOrStderr(), "Note: the node in %s is not running: start it with \"holdfast up --detach%s\"\n", in.Root, rootDirFlag(in))
+				if err := checkAPI(in); err != nil { // help and other offline commands still work
+					fmt.Fprintf(c.ErrOrStderr(), "Note: %v\n", err)
 				}
 				if err := os.Setenv("KUBECONFIG", in.Kubeconfig()); err != nil {
 					return err

@@ -118,7 +118,7 @@ containers and the real Kubernetes API, and no control plane to install.`,
 		root = instance.DefaultRoot
 	}
 	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "directory that holds all of the node's state; HOLDFAST_ROOT_DIR sets the default")
-	cmd.AddCommand(newUp(g), newDown(g), newStatus(g), newTop(g), newDashboard(g), provisionercmd.NewDisks(g.open), newSources(g), newDiff(g), newCheck(), newDoctor(g), newBackup(g), newRestore(g), newUninstall(g), newRun(g), newExportImage(), newKubectl(g), newKubeconfig(g), kubeletcmd.New("holdfast kubelet"), provisionercmd.New("holdfast provisioner"), nodecleanupcmd.New("holdfast node-cleanup"), newVersion())
+	cmd.AddCommand(newUp(g), newDown(g), newRestart(g), newStatus(g), newTop(g), newDashboard(g), provisionercmd.NewDisks(g.open), newSources(g), newDiff(g), newCheck(), newDoctor(g), newBackup(g), newRestore(g), newUninstall(g), newRun(g), newExportImage(), newKubectl(g), newKubeconfig(g), kubeletcmd.New("holdfast kubelet"), provisionercmd.New("holdfast provisioner"), nodecleanupcmd.New("holdfast node-cleanup"), newVersion())
 	cmd.AddCommand(metricscmd.New("holdfast metrics-server"), newMetrics(g), newManPages())
 	return cmd
 }

@@ -19,7 +19,8 @@ func newUninstall(g *global) *cobra.Command {
 		Short: "Stop the node and remove everything that it created on this host",
 		Long: `Stops the node and its pods, then removes what the node created: containers,
 images, ephemeral volumes, the store, credentials, logs, the bridge, firewall
-chains and cgroups. It retains manifests and the data of claims, and lists them.`,
+chains and cgroups. It retains manifests and the data of claims, and lists them.
+A systemd unit that runs the node is stopped and disabled.`,
 		Example: "  holdfast uninstall\n  holdfast uninstall --yes --root-dir /srv/node",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -39,7 +40,12 @@ chains and cgroups. It retains manifests and the data of claims, and lists them.
 				}
 			}
 			step := func(s string) { fmt.Fprintln(out, s) }
-			if err := stopNode(cmd.Context(), in, step); err != nil {
+			unit, err := stopNodeAndUnit(cmd.Context(), in, step)
+			if err == nil && unit != "" { // the next boot would create a new node
+				step("disabling " + string(unit))
+				err = unit.Disable(cmd.Context())
+			}
+			if err != nil {
 				return err
 			}
 			kept, notes, err := teardown.Uninstall(cmd.Context(), in, step)

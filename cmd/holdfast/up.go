@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
+	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -35,6 +37,8 @@ type upFlags struct {
 	detach      bool
 	detached    bool // this is the background process
 	verbose     bool
+
+	set *pflag.FlagSet // the flags that configure the node
 }
 
 func newUp(g *global) *cobra.Command {
@@ -47,7 +51,10 @@ runs the pods in the manifest directory. It stays in the foreground unless
 --detach is given.
 
 Pods keep running through SIGTERM, a crash or an upgrade; the next "holdfast up"
-adopts them. "holdfast down" stops them.`,
+adopts them. "holdfast down" stops them.
+
+Without any flag that configures the node, the flags of its last start apply;
+--config "" selects the defaults. The node's name is fixed at its first start.`,
 		Example: `  holdfast up --detach
   holdfast up --root-dir /srv/node --manifest-dir /srv/pods
   holdfast up --manifest-url https://config.example.com/edge-1.yaml
@@ -56,17 +63,23 @@ adopts them. "holdfast down" stops them.`,
   holdfast up --config node.yaml`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := f.settings(cmd, g)
+			cfg, err := f.resolve(cmd, g, systemdunit.Of(cmd.Context(), os.Getpid()))
 			if err == nil {
 				err = cli.NeedRoot(cmd)
 			}
 			if err != nil {
 				return err
 			}
-			if f.detach {
-				return detach(cmd, cfg, &f)
+			running, err := awaitPredecessor(cmd, cfg.RootDir)
+			switch {
+			case err != nil:
+				return err
+			case !f.detach:
+				return runNode(cmd, cfg, &f)
+			case running != nil:
+				return confirmRunning(cmd, cfg, running)
 			}
-			return runNode(cmd, cfg, &f)
+			return detach(cmd, cfg, &f, os.Environ())
 		},
 	}
 	f.bindSettings(cmd)
@@ -80,11 +93,13 @@ adopts them. "holdfast down" stops them.`,
 
 // bindSettings adds the flags that configure the node.
 func (f *upFlags) bindSettings(cmd *cobra.Command) {
-	flags := cmd.Flags()
+	flags := pflag.NewFlagSet("settings", pflag.ContinueOnError)
+	f.set = flags
+	defer cmd.Flags().AddFlagSet(flags)
 	flags.StringVar(&f.config, "config", "", "configuration file (kind NodeConfiguration); flags override it")
 	flags.StringVar(&f.manifestDir, "manifest-dir", "", `directory to read manifests from (default "<root-dir>/manifests")`)
 	flags.StringVar(&f.manifestURL, "manifest-url", "", "additional URL to read pods from: https://, http:// or unix:///path/of/socket:/path (default none)")
-	flags.StringVar(&f.nodeName, "node-name", "", "name of the node (default the host name)")
+	flags.StringVar(&f.nodeName, "node-name", "", "name of the node, fixed at its first start (default the host name)")
 	flags.IntVar(&f.apiPort, "api-port", nodeconfig.DefaultAPIPort, "port of the Kubernetes API, 0 for any free one")
 	flags.StringSliceVar(&f.bindAddress, "bind-address", nil, "host addresses on which to expose the API to other hosts, 0.0.0.0 for all IPv4 addresses, :: for all (default none: loopback and pods)")
 	flags.StringSliceVar(&f.apiNames, "api-name", nil, "additional names and addresses for the API's certificate")
@@ -104,8 +119,8 @@ func (f *upFlags) settings(cmd *cobra.Command, g *global) (nodeconfig.Config, er
 			return cfg, err
 		}
 	}
-	given := cmd.Flags().Changed
-	if given("root-dir") || cfg.RootDir == "" {
+	given := f.set.Changed
+	if cmd.Flags().Changed("root-dir") || cfg.RootDir == "" {
 		cfg.RootDir = g.rootDir
 	}
 	if given("manifest-dir") {
@@ -144,7 +159,7 @@ func (f *upFlags) settings(cmd *cobra.Command, g *global) (nodeconfig.Config, er
 	return cfg, nil
 }
 
-// runNode runs the node in this process until a signal or "holdfast down".
+// runNode runs the node in this process until a signal or "holdfast down". cfg must be complete.
 func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
 	ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
 	defer stop()
@@ -158,10 +173,6 @@ func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
 	cfg.Progress = func(step string) {
 		fmt.Fprintf(out, "%6.1fs  %s\n", time.Since(start).Seconds(), step)
 	}
-	cfg, err := cfg.Complete()
-	if err != nil {
-		return err
-	}
 	cfg.Ready = func(in *instance.Instance) {
 		if !f.detached { // otherwise the foreground process prints it
 			printWelcome(out, in, cfg.ManifestDir, time.Since(start))
@@ -169,6 +180,9 @@ func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
 	}
 	if f.detached {
 		cfg.LogFile = logPath(cfg.RootDir)
+		if err := os.Chdir("/"); err != nil { // a working directory would keep its filesystem busy
+			return err
+		}
 	}
 	return standalone.Run(ctx, cfg)
 }

@@ -246,5 +246,6 @@ func proxyTransport() *http.Transport {
 	return utilnet.SetTransportDefaults(&http.Transport{
 		DialContext:     (&net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}).DialContext,
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+		Proxy:           http.ProxyURL(nil), // the pods are on this host
 	})
 }

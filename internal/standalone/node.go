@@ -38,6 +38,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/diskconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/logfile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -62,6 +64,8 @@ type node struct {
 	started time.Time
 	status  *control.StatusRegistry
 	address netip.Addr // the address at which pods reach the node
+
+	omittedFlags []string // of the last start
 
 	serviceRange netip.Prefix
 	services     *serviceNetwork // nil with an external runtime
@@ -95,6 +99,10 @@ type node struct {
 // Run runs the node described by cfg, which must be complete, until ctx is done or `holdfast down`
 // is requested. It returns nil after a requested stop.
 func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
+	isolateProcess()
+	if err := doctor.Preflight(inspect.HostConfig(cfg)); err != nil {
+		return err
+	}
 	in, release, err := openInstance(ctx, cfg)
 	if err != nil {
 		return err
@@ -133,14 +141,20 @@ func (n *node) serve(ctx context.Context) error {
 	var down sync.WaitGroup
 	server := control.NewServer(control.ServerConfig{
 		Socket: n.in.ControlSocket(),
-		Report: n.fullReport, Store: n.snapshot, Disks: n.serveDisks,
+		Report: func(ctx context.Context) control.Report {
+			r := n.fullReport(ctx)
+			r.Stopping = running.Err() != nil
+			r.Ready = r.Ready && !r.Stopping
+			return r
+		},
+		Store: n.snapshot, Disks: n.serveDisks, RestartPod: n.restartPod,
 		Down: func(ctx context.Context, step func(string)) error {
 			down.Add(1) // before stop, because serve waits once the node has returned
 			defer down.Done()
 			step("stopping the agent")
 			stop()
 			<-ended
-			return n.stopPods(ctx, step)
+			return n.down(ctx, step)
 		},
 	})
 	controlCtx, stopControl := context.WithCancel(context.WithoutCancel(ctx))
@@ -152,6 +166,9 @@ func (n *node) serve(ctx context.Context) error {
 		controlErr <- err
 	}()
 	err := n.run(running)
+	if err != nil && n.host != nil {
+		err = errors.Join(err, teardown.StopIdle(context.WithoutCancel(ctx), n.in, n.log))
+	}
 	close(ended)
 	down.Wait()
 	stopControl()
@@ -230,6 +247,22 @@ func (n *node) createManifestDir() error {
 		return fmt.Errorf("create the manifest directory: %w", err)
 	}
 	return nil
+}
+
+// down stops the pods, and the node's unit, which would otherwise start them again.
+func (n *node) down(ctx context.Context, step func(string)) error {
+	if n.notifier != nil { // the pods' grace periods may exceed the unit's stop timeout
+		stopping, stopped := context.WithCancel(ctx)
+		var extend sync.WaitGroup
+		extend.Go(func() { n.notifier.ExtendStop(stopping) })
+		defer extend.Wait()
+		defer stopped()
+	}
+	err := n.stopPods(ctx, step)
+	if unit := n.cfg.Invocation.Unit; unit != "" {
+		err = errors.Join(err, unit.RequestStop(ctx))
+	}
+	return err
 }
 
 // stopPods stops the pods and the private containerd after the node's components have returned.

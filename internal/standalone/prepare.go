@@ -30,11 +30,17 @@ func (n *node) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := n.compareWith(last); err != nil {
+		return err
+	}
 	if n.serviceRange, err = nodeconfig.LoadServiceRange(n.in); err != nil {
 		return err
 	}
 	endpoint, err := n.prepareRuntime()
 	if err != nil {
+		return err
+	}
+	if err := bypassProxy(netip.PrefixFrom(n.address, n.address.BitLen()), n.in.Subnet, n.serviceRange); err != nil {
 		return err
 	}
 	n.metrics = prometheus.NewRegistry()
@@ -199,7 +205,7 @@ func (n *node) prepareKubelet(ctx context.Context, last nodeconfig.Config, endpo
 	}
 	agent := kubelet.Config{
 		ImageCredentials: n.cfg.Images.Secrets, CredentialProviders: providers,
-		NodeName: n.cfg.NodeName, Addresses: []netip.Addr{n.address}, Dir: n.in.Path("kubelet"), PLEGThreshold: n.cfg.RelistThreshold(),
+		NodeName: n.cfg.NodeName, Addresses: []netip.Addr{n.address}, Dir: n.in.KubeletDir(), PLEGThreshold: n.cfg.RelistThreshold(),
 		Client: client, ServiceHost: n.address.String(), ServicePort: strconv.Itoa(n.api.Port()), AllowAPIReferences: true,
 		Listeners: listeners, HealthListener: health, ClientCAs: n.kubeletTLS.clientCAs, Certificate: n.kubeletTLS.certificate,
 		HostPorts: n.hostPorts(), PressureTaints: true, ShutdownName: n.in.ID, Metrics: n.metrics, Log: n.log,
@@ -214,6 +220,10 @@ func (n *node) prepareKubelet(ctx context.Context, last nodeconfig.Config, endpo
 	if err != nil {
 		return err
 	}
+	if n.host == nil { // the driver that an external runtime reports takes precedence
+		agent.CgroupDriver = configuration.CgroupDriver
+	}
+	agent.LocalImageFallback = true
 	if len(agent.Shutdown) == 0 { // an earlier configuration may have enabled graceful shutdown
 		if err := kubelet.RemoveLogindOverride(n.in.ID); err != nil {
 			return fmt.Errorf("remove the logind configuration: %w", err)

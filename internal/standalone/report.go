@@ -39,6 +39,7 @@ func (n *node) report(context.Context) control.Report {
 		r.Ready = true
 	default:
 	}
+	r.Warnings = append(r.Warnings, n.omittedFlagWarnings()...)
 	r.API = "https://" + n.api.Address()
 	r.APIOutside = n.externalEndpoints()
 	r.Problems = append(r.Problems, n.bindProblems()...)
@@ -78,6 +79,7 @@ const workloadsTimeout = 3 * time.Second
 // fullReport adds the workloads and Services to report, at the cost of requests to the API.
 func (n *node) fullReport(ctx context.Context) control.Report {
 	r := n.report(ctx)
+	r.Warnings = append(r.Warnings, n.hostWarnings()...)
 	if !r.Ready {
 		return r
 	}

@@ -41,7 +41,7 @@ func TestImageArchives(t *testing.T) {
 	n.dropImage("app.tar", demoArchive(t, never, pulls))
 	n.running("never")
 	n.running("pulls")
-	n.waitForStatus("app.tar", "imported", never+" "+pulls, "Nothing is wrong.")
+	n.waitForStatus("app.tar", "imported", never+" "+pulls, "Nothing is wrong")
 
 	// A corrupt archive is reported as one problem, which clears when the file is replaced.
 	whole := demoArchive(t, wrong)
@@ -51,7 +51,7 @@ func TestImageArchives(t *testing.T) {
 		return containsAll(n.kubectl("get", "events"), "InvalidImageArchive")
 	})
 	n.dropImage("broken.tar", whole)
-	n.waitForStatus(wrong, "Nothing is wrong.")
+	n.waitForStatus(wrong, "Nothing is wrong")
 	n.eventually("an event reports the recovery", func() error {
 		return containsAll(n.kubectl("get", "events"), "ImageArchiveHealed")
 	})

@@ -53,7 +53,7 @@ func TestStartOrder(t *testing.T) {
 	if started := web.Status.ContainerStatuses[0].State.Running.StartedAt.Time; started.Before(readySince(t, db)) {
 		t.Errorf("web started at %v, before db was ready at %v", started, readySince(t, db))
 	}
-	n.waitForStatus("Nothing is wrong.")
+	n.waitForStatus("Nothing is wrong")
 	n.eventually("the event", func() error { return containsAll(n.kubectl("get", "events"), "WaitingForPod") })
 
 	// A running pod is adopted even if its dependency is not ready.

@@ -21,6 +21,8 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 	switch {
 	case r.PID == 0:
 		fmt.Fprintf(w, "Node %s is not running (root directory %s).\n", r.Node, r.RootDir)
+	case r.Stopping:
+		fmt.Fprintf(w, "Node %s is stopping: process %d.\n", r.Node, r.PID)
 	case r.Ready:
 		fmt.Fprintf(w, "Node %s is ready: process %d, up %s.\n", r.Node, r.PID, cli.Age(r.Started, now))
 	default:
@@ -78,7 +80,12 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 			printProblem(w, warning, now)
 		}
 	}
-	printProblems(w, r.Problems, now)
+	switch {
+	case len(r.Problems) > 0, r.Ready && len(r.Warnings) == 0:
+		printProblems(w, r.Problems, now)
+	case r.Ready:
+		fmt.Fprintln(w, "\nNothing is wrong apart from these warnings.")
+	}
 	return nil
 }
 

@@ -64,8 +64,6 @@ Problems:
 `},
 		"not running": {edit: func(r *control.Report) { *r = control.Report{Node: "edge-1", RootDir: "/srv/node"} }, want: `
 Node edge-1 is not running (root directory /srv/node).
-
-Nothing is wrong.
 `},
 		"certificates": {format: cli.Wide, edit: func(r *control.Report) {
 			r.Pods, r.Problems, r.Components, r.Sources, r.Images = nil, nil, nil, nil, nil

@@ -133,6 +133,9 @@ func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
 	var running bool
 	in, err := m.open()
 	if err == nil {
+		err = in.CheckAccess()
+	}
+	if err == nil {
 		_, running = in.Running()
 		m.inventory = diskprobe.NewWithConfig(diskprobe.Config{PodsDir: in.PodsDir()})
 	} else if !errors.Is(err, instance.ErrNone) {

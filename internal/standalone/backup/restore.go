@@ -149,6 +149,7 @@ func relocate(stage *Stage, root string) error {
 	}
 	if last.RootDir != "" {
 		last.RootDir, last.ManifestDir = root, here.ManifestDir()
+		last.Invocation = nodeconfig.Invocation{Flags: []string{}} // the flags name files and addresses of another host
 		if err := nodeconfig.Save(staged, last); err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@
 //	GET  /report  a Report
 //	GET  /store   a snapshot of the store
 //	POST /down    stops the pods and the node; streams one Progress per line
+//	POST /restart restarts the pod that the parameters namespace and name select
 package control
 
 import (
@@ -20,6 +21,7 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
+	"net/url"
 	"syscall"
 	"time"
 )
@@ -34,6 +36,7 @@ type Report struct {
 	Version     string      `json:"version,omitempty"`
 	Started     time.Time   `json:"started,omitzero"`
 	Ready       bool        `json:"ready"`
+	Stopping    bool        `json:"stopping,omitempty"`
 	API         string      `json:"api,omitempty"`        // https://address:port
 	APIOutside  []string    `json:"apiOutside,omitempty"` // address:port for other hosts, in order of preference
 	Kubeconfig  string      `json:"kubeconfig"`
@@ -190,6 +193,23 @@ func (c *Client) Down(ctx context.Context, step func(string)) error {
 		}
 	}
 	return errors.Join(lines.Err(), errors.New("the node exited before it finished stopping; see \"holdfast status\""))
+}
+
+// RestartPod replaces a pod's sandbox and containers, and returns when the new ones are starting.
+func (c *Client) RestartPod(ctx context.Context, namespace, name string) error {
+	body, err := c.do(ctx, http.MethodPost, "/restart?"+url.Values{"namespace": {namespace}, "name": {name}}.Encode())
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	var p Progress
+	if err := json.NewDecoder(body).Decode(&p); err != nil {
+		return fmt.Errorf("read the node's response: %w", err)
+	}
+	if p.Error != "" {
+		return errors.New(p.Error)
+	}
+	return nil
 }
 
 func (c *Client) do(ctx context.Context, method, path string) (io.ReadCloser, error) {

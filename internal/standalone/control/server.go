@@ -27,6 +27,9 @@ type ServerConfig struct {
 	// Disks serves the provisioner's requests (package controlsocket). It may be nil.
 	Disks http.HandlerFunc
 
+	// RestartPod restarts a pod. It is called concurrently.
+	RestartPod func(ctx context.Context, namespace, name string) error
+
 	// Down stops the pods and the node, calling step to report progress, and returns when both have
 	// stopped. Calls do not overlap.
 	Down func(ctx context.Context, step func(string)) error
@@ -66,6 +69,7 @@ func (s *Server) Run(ctx context.Context) error {
 	mux.HandleFunc("GET /report", s.report)
 	mux.HandleFunc("GET /store", s.store)
 	mux.HandleFunc("POST /down", s.stop)
+	mux.HandleFunc("POST /restart", s.restartPod)
 	if s.cfg.Disks != nil {
 		mux.Handle("/entries", s.cfg.Disks)
 		mux.Handle("/wipe", s.cfg.Disks)
@@ -91,6 +95,14 @@ func (s *Server) Run(ctx context.Context) error {
 func (s *Server) report(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(s.cfg.Report(r.Context())) // fails only if the client has disconnected
+}
+
+func (s *Server) restartPod(w http.ResponseWriter, r *http.Request) {
+	result := Progress{Done: true}
+	if err := s.cfg.RestartPod(r.Context(), r.FormValue("namespace"), r.FormValue("name")); err != nil {
+		result = Progress{Error: err.Error()}
+	}
+	_ = json.NewEncoder(w).Encode(result) // fails only if the client has disconnected
 }
 
 // store sends a snapshot of the store. After a failure midway it aborts the connection, so that the

@@ -10,7 +10,7 @@ import (
 
 // checks run in this order, hard requirements first.
 var checks = []func(Host) Finding{
-	root, privileges, oomScores, programs, endpoint, network, controllers, storage, inodes, overlay,
+	root, kernel, privileges, oomScores, programs, endpoint, network, controllers, storage, inodes, overlay,
 	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, seccomp, appArmor, userNamespaces,
 	memorySize, swap, inotify, pids, openFileLimit, dns, otherRuntimes,
 }
@@ -122,7 +122,7 @@ func programs(h Host) Finding {
 
 func endpoint(h Host) Finding {
 	switch {
-	case h.Endpoint == "":
+	case h.Endpoint == "", h.Runtime == Endpoint{}:
 		return Finding{}
 	case h.Runtime.Err != nil:
 		return Finding{
@@ -185,7 +185,7 @@ func controllers(h Host) Finding {
 		return Finding{
 			"cgroups", Error, fmt.Sprintf("cgroup %s lacks %s", mode, strings.Join(missing, ", ")),
 			"these controllers enforce the requests and limits of pods",
-			"boot with cgroup_enable=memory (some boards), or delegate the controllers to the container or unit that this runs in (Delegate=yes)",
+			"add cgroup_enable=memory to the kernel's command line (on a Raspberry Pi, in /boot/firmware/cmdline.txt) and reboot, or delegate the controllers to the container or unit that this runs in (Delegate=yes)",
 		}
 	case mode != "v2":
 		return Finding{"cgroups", Note, found, "cgroup v1 works, and gets no new features upstream", "boot with systemd.unified_cgroup_hierarchy=1"}

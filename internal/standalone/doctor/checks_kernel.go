@@ -1,7 +1,9 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -59,13 +61,14 @@ func overlay(h Host) Finding {
 	if h.Endpoint != "" {
 		return Finding{} // an external runtime stores its images elsewhere
 	}
-	for _, kind := range noUpper {
-		if h.Disk.Type == kind {
-			return Finding{"overlay", Error, fmt.Sprintf("%s is %s", h.Disk.Path, kind), "overlayfs does not support it as an upper directory", "--root-dir on ext4, xfs or btrfs"}
-		}
+	if kind := cmp.Or(h.ImageFS, h.Disk.Type); slices.Contains(noUpper, kind) {
+		return Finding{"overlay", Error, fmt.Sprintf("%s is %s", h.Disk.Path, kind), "overlayfs does not support it as an upper directory", "--root-dir on ext4, xfs or btrfs"}
 	}
 	if strings.Contains(h.Filesystems, "\toverlay\n") || hasModule(h.Modules, "overlay") {
 		return ok("overlay", "the kernel has it")
+	}
+	if h.Modules == "" {
+		return Finding{} // the module may be loaded on demand
 	}
 	return Finding{"overlay", Error, "the kernel has no overlay filesystem", "a container's root filesystem is an overlay on its image", "modprobe overlay, or a kernel that has it"}
 }

@@ -177,7 +177,8 @@ func TestPrograms(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got := runtimePrograms(t.Context(), dir, []string{"runc", "ctr", "shim", "gone"})
+	got := runtimePrograms(dir, []string{"runc", "ctr", "shim", "gone"})
+	queryVersions(t.Context(), got)
 	if p := got[0]; p.Err != nil || p.Version != "runc version 1.5.3" {
 		t.Errorf("runc: %+v", p)
 	}

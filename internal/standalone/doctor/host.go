@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 )
@@ -17,6 +18,7 @@ type Host struct {
 	Programs     []Program
 	Runtime      Endpoint // of Config.Endpoint
 
+	Kernel  Kernel
 	Cgroups Cgroups
 	Memory  int64 // bytes
 	Swap    int64 // bytes
@@ -24,8 +26,9 @@ type Host struct {
 	Now      time.Time
 	Unsynced bool // no time service synchronizes the clock
 
-	Disk  Disk
-	Ports []Port
+	Disk    Disk
+	ImageFS string // the filesystem type of containerd's directory, which may be a mount point
+	Ports   []Port
 
 	Forwarding    string // /proc/sys/net/ipv4/ip_forward
 	Iptables      Program
@@ -92,17 +95,11 @@ type Port struct {
 // Read inspects the host. Each subprocess and the runtime get five seconds to respond, or until ctx
 // is done.
 func Read(ctx context.Context, cfg Config, now time.Time) Host {
-	h := Host{Config: cfg, EUID: os.Geteuid(), Now: now}
-	h.Capabilities = capabilities(text("/proc/self/status"))
-	if cfg.Endpoint == "" {
-		h.Programs = runtimePrograms(ctx, cfg.RuntimeDir, cfg.Programs)
-	} else {
+	h := ReadFiles(cfg, now)
+	if cfg.Endpoint != "" {
 		h.Runtime = queryRuntime(ctx, cfg.Endpoint)
 	}
-	h.Cgroups = cgroups(text("/proc/self/mountinfo"), text("/proc/cgroups"), text("/sys/fs/cgroup/cgroup.controllers"))
-	h.Memory, h.Swap = memory(text("/proc/meminfo"))
-	h.Unsynced = unsynced()
-	h.Disk = disk(cfg.Root)
+	queryVersions(ctx, h.Programs)
 	listeners := listening()
 	for _, p := range []Port{{Name: "--api-port", Number: cfg.APIPort}, {Name: "--kubelet-port", Number: cfg.KubeletPort}} {
 		if p.Number == 0 {
@@ -113,12 +110,29 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 		}
 		h.Ports = append(h.Ports, p)
 	}
-	h.Forwarding = strings.TrimSpace(text("/proc/sys/net/ipv4/ip_forward"))
-	h.Iptables, h.ForwardPolicy = firewall(ctx)
+	h.Iptables, h.ForwardPolicy = firewall(ctx, h.Iptables)
 	if cfg.Endpoint == "" {
 		h.Firewall = readFirewall(ctx, cfg)
 	}
 	h.Neighbours = neighbours(cfg.Root)
+	return h
+}
+
+// ReadFiles is the part of Read that takes only milliseconds. It runs no subprocess, scans no
+// process, and leaves an external runtime and the ports unchecked.
+func ReadFiles(cfg Config, now time.Time) Host {
+	h := Host{Config: cfg, EUID: os.Geteuid(), Now: now}
+	h.Capabilities = capabilities(text("/proc/self/status"))
+	if cfg.Endpoint == "" {
+		h.Programs = runtimePrograms(cfg.RuntimeDir, cfg.Programs)
+	}
+	h.Kernel = probeKernel()
+	h.Cgroups = cgroups(text("/proc/self/mountinfo"), text("/proc/cgroups"), text("/sys/fs/cgroup/cgroup.controllers"))
+	h.Memory, h.Swap = memory(text("/proc/meminfo"))
+	h.Unsynced = unsynced()
+	h.Disk, h.ImageFS = disk(cfg.Root), disk(filepath.Join(cfg.Root, "containerd")).Type
+	h.Forwarding = strings.TrimSpace(text("/proc/sys/net/ipv4/ip_forward"))
+	h.Iptables = findIptables()
 	h.Filesystems = text("/proc/filesystems")
 	h.Modules = modules()
 	h.Seccomp = text("/proc/sys/kernel/seccomp/actions_avail") != ""

@@ -25,21 +25,26 @@ const probeTimeout = 5 * time.Second
 var versionFlags = map[string]string{"containerd": "--version", "runc": "--version", "containerd-shim-runc-v2": "-v"}
 
 // runtimePrograms checks the binaries of the private container runtime.
-func runtimePrograms(ctx context.Context, dir string, names []string) []Program {
+func runtimePrograms(dir string, names []string) []Program {
 	if dir == "" {
 		return nil
 	}
 	var list []Program
 	for _, name := range names {
-		p := Program{Name: name, Path: filepath.Join(dir, name)}
-		if flag, ok := versionFlags[name]; ok {
-			p.Version, p.Err = output(ctx, p.Path, flag)
-		} else {
-			p.Err = executable(p.Path)
-		}
-		list = append(list, p)
+		path := filepath.Join(dir, name)
+		list = append(list, Program{Name: name, Path: path, Err: executable(path)})
 	}
 	return list
+}
+
+// queryVersions runs those of programs that print a version.
+func queryVersions(ctx context.Context, programs []Program) {
+	for i := range programs {
+		p := &programs[i]
+		if flag, ok := versionFlags[p.Name]; ok && p.Err == nil {
+			p.Version, p.Err = output(ctx, p.Path, flag)
+		}
+	}
 }
 
 func executable(path string) error {
@@ -59,9 +64,8 @@ func output(ctx context.Context, path string, args ...string) (string, error) {
 	return strings.TrimRight(line, ":"), err
 }
 
-// firewall finds iptables, checks that it works, and reads the FORWARD policy.
-func firewall(ctx context.Context) (p Program, policy string) {
-	p.Name = "iptables"
+func findIptables() Program {
+	p := Program{Name: "iptables"}
 	if p.Path, p.Err = exec.LookPath("iptables"); p.Err != nil {
 		for _, path := range []string{"/usr/sbin/iptables", "/sbin/iptables"} {
 			if executable(path) == nil {
@@ -70,6 +74,11 @@ func firewall(ctx context.Context) (p Program, policy string) {
 			}
 		}
 	}
+	return p
+}
+
+// firewall checks that p, which is iptables, works, and reads the FORWARD policy.
+func firewall(ctx context.Context, p Program) (_ Program, policy string) {
 	if p.Err != nil {
 		return p, ""
 	}

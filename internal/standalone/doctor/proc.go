@@ -196,7 +196,11 @@ func modules() string {
 		return ""
 	}
 	dir := filepath.Join("/lib/modules", unix.ByteSliceToString(release.Release[:]))
-	return text(filepath.Join(dir, "modules.builtin")) + text(filepath.Join(dir, "modules.dep")) + text("/proc/modules")
+	builtin := text(filepath.Join(dir, "modules.builtin"))
+	if builtin == "" {
+		return "" // the loaded modules alone prove nothing
+	}
+	return builtin + text(filepath.Join(dir, "modules.dep")) + text("/proc/modules")
 }
 
 func openFiles() uint64 {

@@ -15,11 +15,7 @@ import (
 // Host checks whether this host can run the node described by cfg, which must be complete. The node
 // may already be running.
 func Host(ctx context.Context, cfg nodeconfig.Config) []doctor.Finding {
-	c := doctor.Config{
-		Root: cfg.RootDir, Endpoint: cfg.ContainerRuntimeEndpoint, Programs: append(runtimehost.Programs(), clusterdns.BinaryName),
-		APIPort: *cfg.APIPort, KubeletPort: *cfg.KubeletPort,
-	}
-	c.RuntimeDir, c.RuntimeErr = runtimehost.FindRuntimeDir()
+	c := HostConfig(cfg)
 	if in, err := instance.Open(cfg.RootDir); err == nil {
 		// Only a node that responds is treated as the owner of its ports.
 		if r, err := control.NewClient(in.ControlSocket()).Report(ctx); err == nil {
@@ -27,4 +23,14 @@ func Host(ctx context.Context, cfg nodeconfig.Config) []doctor.Finding {
 		}
 	}
 	return doctor.Examine(ctx, c, time.Now())
+}
+
+// HostConfig returns what the node described by cfg, which must be complete, needs from its host.
+func HostConfig(cfg nodeconfig.Config) doctor.Config {
+	c := doctor.Config{
+		Root: cfg.RootDir, Endpoint: cfg.ContainerRuntimeEndpoint, Programs: append(runtimehost.Programs(), clusterdns.BinaryName),
+		APIPort: *cfg.APIPort, KubeletPort: *cfg.KubeletPort,
+	}
+	c.RuntimeDir, c.RuntimeErr = runtimehost.FindRuntimeDir()
+	return c
 }

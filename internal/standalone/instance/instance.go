@@ -49,7 +49,7 @@ type record struct {
 // Open returns the instance in the directory root. It returns ErrNone if there is none, and
 // ErrNewer if its format is too new.
 func Open(root string) (*Instance, error) {
-	root, err := filepath.Abs(root)
+	root, err := DefaultRegistry.Resolve(root)
 	if err != nil {
 		return nil, fmt.Errorf("root directory: %w", err)
 	}
@@ -57,6 +57,9 @@ func Open(root string) (*Instance, error) {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s: %w (start one with \"holdfast up --root-dir %s\")", root, ErrNone, root)
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, errNeedsRoot(root)
 	}
 	if err != nil {
 		return nil, err
@@ -166,5 +169,20 @@ func (in *Instance) CgroupParent() string { return "/holdfast-" + in.ID }
 // Gateway is the node's address on the pod bridge.
 func (in *Instance) Gateway() netip.Addr { return in.Subnet.Masked().Addr().Next() }
 
+// KubeletDir returns the kubelet's directory. It has no symlinks, because the kubelet looks up its
+// volumes in the mount table.
+func (in *Instance) KubeletDir() string { return RealPath(in.Path("kubelet")) }
+
 // PodsDir returns the directory in which the kubelet sets up the volumes of pods.
-func (in *Instance) PodsDir() string { return in.Path("kubelet", "pods") }
+func (in *Instance) PodsDir() string { return filepath.Join(in.KubeletDir(), "pods") }
+
+// RealPath resolves the symlinks in the part of an absolute path that exists.
+func RealPath(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	if parent := filepath.Dir(path); parent != path {
+		return filepath.Join(RealPath(parent), filepath.Base(path))
+	}
+	return path
+}

@@ -3,8 +3,11 @@ package instance
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 )
@@ -42,6 +45,19 @@ func (in *Instance) Running() (pid string, running bool) {
 		return in.holder(), true
 	}
 	return "", false
+}
+
+// CheckAccess returns an error if this user may not inspect the instance, in which case Running
+// reports false whatever the state.
+func (in *Instance) CheckAccess() error {
+	if err := unix.Access(in.Path("up.lock"), unix.R_OK); errors.Is(err, fs.ErrPermission) {
+		return errNeedsRoot(in.Root)
+	}
+	return nil
+}
+
+func errNeedsRoot(root string) error {
+	return fmt.Errorf("the node in %s belongs to root: use sudo (%w)", root, fs.ErrPermission)
 }
 
 func (in *Instance) holder() string {

@@ -102,6 +102,24 @@ func (r Registry) Remove(in *Instance) (err error) {
 	return nil
 }
 
+// Resolve returns the absolute path of a root directory. If symlinks give it several, the registered
+// one is used, because it is part of containerd's command line and of the paths of volumes.
+func (r Registry) Resolve(root string) (string, error) {
+	root, err := filepath.Abs(root)
+	if err != nil {
+		return "", err
+	}
+	resolved, _ := filepath.EvalSymlinks(root) // empty if it does not exist yet
+	entries, _ := os.ReadDir(string(r))        // the registry is optional
+	for _, e := range entries {
+		registered, _ := os.Readlink(filepath.Join(string(r), e.Name()))
+		if other, err := filepath.EvalSymlinks(registered); err == nil && other == resolved {
+			return registered, nil
+		}
+	}
+	return root, nil
+}
+
 // Others returns the registered instances except the one in root. It skips those that cannot be
 // read, for example on an unmounted disk.
 func (r Registry) Others(root string) ([]*Instance, error) {

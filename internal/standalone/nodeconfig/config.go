@@ -41,8 +41,8 @@ type Config struct {
 	// ManifestURL is an additional source of pods. Default: none.
 	ManifestURL manifesturl.Source `json:"manifestURL,omitzero"`
 
-	// NodeName is the name of the Node object. Default: the host name in lower case. An invalid
-	// name fails the start.
+	// NodeName is the name of the Node object. Default: the name of the last start, and at the
+	// first start the host name in lower case. An invalid or changed name fails the start.
 	NodeName string `json:"nodeName,omitempty"`
 
 	// APIPort is the port of the embedded API, on loopback and on the pod bridge. Default 6443; an
@@ -100,6 +100,10 @@ type Config struct {
 	ImageCredentialProviderConfig string `json:"imageCredentialProviderConfig,omitempty"`
 	ImageCredentialProviderBinDir string `json:"imageCredentialProviderBinDir,omitempty"`
 
+	// Invocation is how the node was started. It is saved with the configuration, but is not a key of
+	// the file.
+	Invocation Invocation `json:"-"`
+
 	// LogFile is the file that standard error is redirected to, if the node owns it. The node
 	// limits it and one older copy to 16 MiB each. Default: standard error is left alone.
 	LogFile string `json:"-"`
@@ -141,7 +145,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.RootDir == "" {
 		c.RootDir = instance.DefaultRoot
 	}
-	root, err := filepath.Abs(c.RootDir)
+	root, err := instance.DefaultRegistry.Resolve(c.RootDir)
 	if err != nil {
 		return c, fmt.Errorf("root directory: %w", err)
 	}
@@ -189,6 +193,7 @@ func (c Config) validate() error {
 	if filepath.Dir(c.RootDir) == "/" {
 		errs = append(errs, fmt.Errorf("rootDir %q: want a dedicated directory at least two levels deep, such as %s", c.RootDir, instance.DefaultRoot))
 	}
+	errs = append(errs, c.checkRootDir())
 	for _, problem := range validation.IsDNS1123Subdomain(c.NodeName) {
 		errs = append(errs, fmt.Errorf("nodeName %q: %s (set one with --node-name)", c.NodeName, problem))
 	}
@@ -221,6 +226,9 @@ func (c Config) validate() error {
 	errs = append(errs, runtimehost.CheckHandlers("runtimeHandlers", c.RuntimeHandlers))
 	if len(c.RuntimeHandlers) > 0 && c.ContainerRuntimeEndpoint != "" {
 		errs = append(errs, fmt.Errorf("runtimeHandlers: applies only to the private containerd; configure the runtime at %s directly", c.ContainerRuntimeEndpoint))
+	}
+	if c.Kubelet.CgroupDriver == "systemd" && c.ContainerRuntimeEndpoint == "" {
+		errs = append(errs, errors.New(`kubelet.cgroupDriver: "systemd" is not supported by the private containerd: remove the field, or set containerRuntimeEndpoint`))
 	}
 	if _, err := c.CredentialProviders(); err != nil {
 		errs = append(errs, err)

@@ -2,7 +2,6 @@ package nodeconfig
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,7 +14,8 @@ import (
 // that a standalone node supports, with upstream's names, units and defaults. Setting any other
 // field is an error.
 type KubeletSettings struct {
-	// CgroupDriver must be cgroupfs, the default.
+	// CgroupDriver applies to an external runtime that does not report its driver. Default cgroupfs,
+	// which is the only one of the private containerd.
 	CgroupDriver string `json:"cgroupDriver,omitempty"`
 
 	// FileCheckFrequency is the interval at which the manifest directory is rescanned in the
@@ -135,9 +135,6 @@ func (k *KubeletSettings) validate() []error {
 		return []error{err}
 	}
 	var errs []error
-	if k.CgroupDriver == "systemd" {
-		errs = append(errs, errors.New(`kubelet.cgroupDriver: "systemd" is not supported: a standalone node manages pod cgroups without systemd; remove the field`))
-	}
 	if k.PodPidsLimit != nil && *k.PodPidsLimit < -1 {
 		errs = append(errs, fmt.Errorf("kubelet.podPidsLimit: %d is invalid: want a positive number, or -1 for no limit", *k.PodPidsLimit))
 	}

@@ -1,6 +1,7 @@
 package nodeconfig
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,8 +9,6 @@ import (
 	"os"
 	"reflect"
 	"strings"
-
-	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -23,6 +22,8 @@ const savedVersion = 1
 type saved struct {
 	Version int `json:"version"`
 	Config      // with the ports that were in use
+
+	Started Invocation `json:"invocation,omitzero"`
 }
 
 func savedPath(in *instance.Instance) string { return in.Path("state", "node.json") }
@@ -45,61 +46,56 @@ func LoadSaved(in *instance.Instance) (Config, error) {
 	if s.Version > savedVersion {
 		return Config{}, fmt.Errorf("%s has format %d and this binary reads up to %d: %w", path, s.Version, savedVersion, instance.ErrNewer)
 	}
+	s.Invocation = s.Started
 	return s.Config, nil
 }
 
 // Save persists cfg for LoadSaved.
 func Save(in *instance.Instance, cfg Config) error {
-	data, err := json.MarshalIndent(saved{savedVersion, cfg}, "", "  ")
+	data, err := json.MarshalIndent(saved{savedVersion, cfg, cfg.Invocation}, "", "  ")
 	if err != nil {
 		return err
 	}
 	return atomicfile.Write(savedPath(in), append(data, '\n'), 0o600)
 }
 
-// Differences lists the settings in which cfg differs from the instance's last start. Port 0
+// Differences lists the settings in which next differs from last, a saved configuration. Port 0
 // matches any port.
-func Differences(in *instance.Instance, cfg Config) ([]string, error) {
-	last, err := LoadSaved(in)
-	if err != nil || last.RootDir == "" {
-		return nil, err // the start failed before saving its configuration
+func Differences(last, next Config) ([]string, error) {
+	if last.RootDir == "" {
+		return nil, nil // no start has saved its configuration
+	}
+	next.RootDir = last.RootDir
+	if next.APIPort != nil && *next.APIPort == 0 {
+		next.APIPort = last.APIPort
+	}
+	if next.KubeletPort != nil && *next.KubeletPort == 0 {
+		next.KubeletPort = last.KubeletPort
+	}
+	was, errLast := fieldsOf(last)
+	is, errNext := fieldsOf(next)
+	if err := errors.Join(errLast, errNext); err != nil {
+		return nil, err
 	}
 	var out []string
-	for _, s := range []struct{ name, last, now string }{
-		{"manifestDir", last.ManifestDir, cfg.ManifestDir},
-		{"manifestURL", last.ManifestURL.Address(), cfg.ManifestURL.Address()},
-		{"nodeName", last.NodeName, cfg.NodeName},
-		{"bindAddress", strings.Join(last.BindAddress, ","), strings.Join(cfg.BindAddress, ",")},
-		{"apiNames", strings.Join(last.APINames, ","), strings.Join(cfg.APINames, ",")},
-		{"containerRuntimeEndpoint", last.ContainerRuntimeEndpoint, cfg.ContainerRuntimeEndpoint},
-		{"imageCredentialProviderConfig", last.ImageCredentialProviderConfig, cfg.ImageCredentialProviderConfig},
-		{"imageCredentialProviderBinDir", last.ImageCredentialProviderBinDir, cfg.ImageCredentialProviderBinDir},
-		{"podCIDR", last.PodCIDR, cfg.PodCIDR},
-		{"serviceCIDR", last.ServiceCIDR, cfg.ServiceCIDR},
-	} {
-		if s.last != s.now {
-			out = append(out, fmt.Sprintf("%s %q, not %q", s.name, s.last, s.now))
+	for _, name := range jsonFields(reflect.TypeFor[Config]()) {
+		a, b := cmp.Or(string(was[name]), "unset"), cmp.Or(string(is[name]), "unset")
+		switch {
+		case a == b:
+		case strings.Contains(a+b, "{"): // a section is long, and may hold credentials
+			out = append(out, "different settings in the section "+name)
+		default:
+			out = append(out, fmt.Sprintf("%s %s, not %s", name, a, b))
 		}
-	}
-	for _, p := range []struct {
-		name      string
-		last, now *int
-	}{{"apiPort", last.APIPort, cfg.APIPort}, {"kubeletPort", last.KubeletPort, cfg.KubeletPort}} {
-		if p.last != nil && p.now != nil && *p.now != 0 && *p.last != *p.now {
-			out = append(out, fmt.Sprintf("%s %d, not %d", p.name, *p.last, *p.now))
-		}
-	}
-	if !reflect.DeepEqual(last.Kubelet, cfg.Kubelet) {
-		out = append(out, "different settings in the section kubelet")
-	}
-	if last.ManifestURL.Address() == cfg.ManifestURL.Address() && !last.ManifestURL.Equal(cfg.ManifestURL) {
-		out = append(out, "different settings in the section manifestURL")
-	}
-	if !reflect.DeepEqual(last.Images, cfg.Images) {
-		out = append(out, "different settings in the section images")
-	}
-	if !equality.Semantic.DeepEqual(last.Disks, cfg.Disks) {
-		out = append(out, "different settings in the section disks")
 	}
 	return out, nil
+}
+
+// fieldsOf returns the encoded value of each field that is set.
+func fieldsOf(cfg Config) (fields map[string]json.RawMessage, err error) {
+	data, err := json.Marshal(cfg)
+	if err == nil {
+		err = json.Unmarshal(data, &fields)
+	}
+	return fields, err
 }

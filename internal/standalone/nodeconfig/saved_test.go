@@ -97,7 +97,7 @@ func TestFormat1RootDir(t *testing.T) {
 }
 
 func TestDifferences(t *testing.T) {
-	in := stopped(t, Config{NodeName: "a", ManifestDir: "/m", APIPort: new(1), KubeletPort: new(2)})
+	last := savedAndLoaded(t, Config{NodeName: "a", ManifestDir: "/m", APIPort: new(1), KubeletPort: new(2)})
 	for name, test := range map[string]struct {
 		cfg  Config
 		want []string
@@ -106,11 +106,11 @@ func TestDifferences(t *testing.T) {
 		"any ports": {Config{NodeName: "a", ManifestDir: "/m", APIPort: new(0), KubeletPort: new(0)}, nil},
 		"others": {
 			Config{NodeName: "b", ManifestDir: "/n", APIPort: new(3), KubeletPort: new(2), ContainerRuntimeEndpoint: "unix:///x"},
-			[]string{`manifestDir "/m", not "/n"`, `nodeName "a", not "b"`, `containerRuntimeEndpoint "", not "unix:///x"`, "apiPort 1, not 3"},
+			[]string{`manifestDir "/m", not "/n"`, `nodeName "a", not "b"`, "apiPort 1, not 3", `containerRuntimeEndpoint unset, not "unix:///x"`},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := Differences(in, test.cfg)
+			got, err := Differences(last, test.cfg)
 			if diff := cmp.Diff(got, test.want); diff != "" || err != nil {
 				t.Errorf("%v (-got +want):\n%s", err, diff)
 			}
@@ -127,15 +127,25 @@ func TestDifferencesOfTheKubelet(t *testing.T) {
 			ContainerLogMonitorInterval: &metav1.Duration{Duration: 5 * time.Second},
 		}}
 	}
-	in := stopped(t, settings())
-	if got, err := Differences(in, settings()); got != nil || err != nil {
+	last := savedAndLoaded(t, settings())
+	if got, err := Differences(last, settings()); got != nil || err != nil {
 		t.Errorf("the same: %q, %v", got, err)
 	}
 	changed := settings()
 	*changed.Kubelet.ContainerLogMaxFiles = 4
-	if got, err := Differences(in, changed); len(got) != 1 || !strings.Contains(got[0], "kubelet") || err != nil {
+	if got, err := Differences(last, changed); len(got) != 1 || !strings.Contains(got[0], "kubelet") || err != nil {
 		t.Errorf("changed: %q, %v", got, err)
 	}
+}
+
+// savedAndLoaded returns cfg as the next start reads it.
+func savedAndLoaded(t *testing.T, cfg Config) Config {
+	t.Helper()
+	last, err := LoadSaved(stopped(t, cfg))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return last
 }
 
 // stopped returns a stopped instance that was last started with cfg.

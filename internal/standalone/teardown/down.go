@@ -55,6 +55,16 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 	return errors.Join(err, host.Stop(ctx), stopServices(ctx, in))
 }
 
+// StopIdle stops a private containerd that has no pods, and the Service network, so that an agent
+// that fails leaves no process behind without need.
+func StopIdle(ctx context.Context, in *instance.Instance, log *slog.Logger) error {
+	host := runtimehost.New(nodeconfig.RuntimeHost(in, log, nil))
+	if busy, err := host.HasPods(); busy || err != nil {
+		return err
+	}
+	return errors.Join(host.Stop(ctx), stopServices(ctx, in))
+}
+
 // stopServices stops the DNS server and releases the Service range and the host ports of Services.
 func stopServices(ctx context.Context, in *instance.Instance) error {
 	return errors.Join(clusterdns.Stop(ctx, in.DNSDir()), serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge()}))

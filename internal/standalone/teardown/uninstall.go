@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -30,7 +31,7 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 		}
 	}
 	step("removing network, mounts and cgroups")
-	if err := stopServices(ctx, in); err != nil {
+	if err := errors.Join(stopServices(ctx, in), removeSlices(ctx, in, last)); err != nil {
 		return nil, nil, err
 	}
 	notes, err = runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), step)).Remove(ctx)
@@ -72,6 +73,21 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 	}
 	more, err := leftovers(in.Root)
 	return append(kept, more...), notes, err
+}
+
+// removeSlices removes the cgroups that pods have on an external runtime with the systemd driver.
+func removeSlices(ctx context.Context, in *instance.Instance, last nodeconfig.Config) error {
+	if last.ContainerRuntimeEndpoint == "" {
+		return nil
+	}
+	cgroups, err := podcgroup.New(podcgroup.Config{
+		Parent: in.CgroupParent(),
+		Driver: func(context.Context) (podcgroup.Driver, error) { return podcgroup.Driver{Systemd: true}, nil },
+	})
+	if err != nil {
+		return err
+	}
+	return cgroups.RemoveAll(ctx)
 }
 
 // leftovers removes empty directories from root and returns the remaining entries.

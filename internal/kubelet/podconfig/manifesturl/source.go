@@ -1,9 +1,7 @@
 package manifesturl
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -91,13 +89,6 @@ func (s Source) Address() string {
 	default:
 		return t.address
 	}
-}
-
-// Equal reports whether two sources are equivalent.
-func (s Source) Equal(o Source) bool {
-	a, errA := json.Marshal(s)
-	b, errB := json.Marshal(o)
-	return errA == nil && errB == nil && bytes.Equal(a, b)
 }
 
 // Check validates s and the files that it names, and returns all errors. field is the prefix for

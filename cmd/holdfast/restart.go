@@ -1,0 +1,171 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+func newRestart(g *global) *cobra.Command {
+	var (
+		f         upFlags
+		namespace string
+	)
+	cmd := &cobra.Command{
+		Use:   "restart [POD]",
+		Short: "Restart the agent, or a pod",
+		Long: `Replaces the agent with this binary and returns when the node is ready. Pods keep
+running. The new agent runs in the background, with the environment and flags of
+the old one, and reads the configuration file again. Flags that configure the
+node replace all earlier ones. If the settings are invalid, the old agent keeps
+running. An agent that systemd runs is restarted through its unit instead.
+
+With a pod's name, it stops that pod's containers gracefully and starts them
+again, init containers first. The pod retains its UID and its volumes.`,
+		Example: `  holdfast restart                      # after an upgrade or an edit of the configuration
+  holdfast restart --config node.yaml
+  holdfast restart web -n shop`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case len(args) == 0 && cmd.Flags().Changed("namespace"):
+				return errors.New("--namespace needs the name of a pod")
+			case len(args) > 0 && len(f.given()) > 0:
+				return fmt.Errorf("%s: applies to the agent, not to a pod", flagNames(f.given()))
+			}
+			if err := cli.NeedRoot(cmd); err != nil {
+				return err
+			}
+			if len(args) > 0 {
+				return restartPod(cmd, g, namespace, strings.TrimPrefix(args[0], "pod/"))
+			}
+			return restartAgent(cmd, g, &f)
+		},
+	}
+	f.bindSettings(cmd)
+	cmd.Flags().BoolVarP(&f.verbose, "verbose", "v", false, "enable debug logging")
+	cmd.Flags().StringVarP(&namespace, "namespace", "n", "default", "namespace of the pod")
+	return cmd
+}
+
+func restartPod(cmd *cobra.Command, g *global, namespace, name string) error {
+	in, err := g.open()
+	if err == nil {
+		err = checkAPI(in)
+	}
+	if err != nil {
+		return err
+	}
+	if err := control.NewClient(in.ControlSocket()).RestartPod(cmd.Context(), namespace, name); err != nil {
+		return fmt.Errorf("restart pod %s/%s: %w", namespace, name, err)
+	}
+	fmt.Fprintf(cmd.OutOrStdout(), "Pod %s/%s was restarted.\n", namespace, name)
+	return nil
+}
+
+func restartAgent(cmd *cobra.Command, g *global, f *upFlags) error {
+	cfg, err := f.settings(cmd, g) // the file may name the root directory
+	if err != nil {
+		return err
+	}
+	in, err := instance.Open(cfg.RootDir)
+	if err != nil {
+		return err
+	}
+	if unit := unitOf(cmd.Context(), in); unit != "" {
+		if len(f.given()) > 0 || f.verbose {
+			return fmt.Errorf("the node in %s takes its flags from %s: set HOLDFAST_ARGS in /etc/default/holdfast instead", in.Root, unit)
+		}
+		return restartUnit(cmd, in, unit)
+	}
+	if cfg, err = f.resolve(cmd, g, ""); err == nil {
+		err = doctor.Preflight(inspect.HostConfig(cfg))
+	}
+	if err != nil {
+		return err
+	}
+	env := os.Environ()
+	if pid := agentPID(in); pid != 0 {
+		// sudo drops variables that the agent was started with, such as its proxy.
+		if old, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ"); len(old) > 0 {
+			env = strings.Split(strings.TrimRight(string(old), "\x00"), "\x00")
+		}
+		if err := stopAgent(cmd, in, pid); err != nil {
+			return err
+		}
+	}
+	return detach(cmd, cfg, f, env)
+}
+
+// agentStopTimeout is how long an agent may take to exit before it is killed, as under the unit.
+const agentStopTimeout = 30 * time.Second
+
+// stopAgent terminates the process pid and waits until it has released the instance.
+func stopAgent(cmd *cobra.Command, in *instance.Instance, pid int) error {
+	fmt.Fprintf(cmd.OutOrStdout(), "stopping process %d; pods keep running\n", pid)
+	for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
+		if err := unix.Kill(pid, signal); err != nil && !errors.Is(err, unix.ESRCH) {
+			return fmt.Errorf("stop process %d: %w", pid, err)
+		}
+		if awaitRelease(cmd.Context(), in, pid) {
+			return nil
+		}
+	}
+	return fmt.Errorf("process %d still holds the node in %s after SIGKILL: see dmesg for a disk that hangs", pid, in.Root)
+}
+
+// awaitRelease reports whether the process pid releases the instance within agentStopTimeout.
+func awaitRelease(ctx context.Context, in *instance.Instance, pid int) bool {
+	ctx, cancel := context.WithTimeout(ctx, agentStopTimeout)
+	defer cancel()
+	for agentPID(in) == pid {
+		if !retry.Sleep(ctx, agentPollInterval) {
+			return false
+		}
+	}
+	return true
+}
+
+// restartUnit restarts the node's unit and waits until the new agent is ready. systemctl would wait
+// for as long as the unit retries a start that fails.
+func restartUnit(cmd *cobra.Command, in *instance.Instance, unit systemdunit.Unit) error {
+	ctx := cmd.Context()
+	old, _ := unit.MainPID(ctx)
+	fmt.Fprintf(cmd.OutOrStdout(), "restarting %s; pods keep running\n", unit)
+	if err := unit.RequestRestart(ctx); err != nil {
+		return err
+	}
+	for started, seen := 0, time.Now(); retry.Sleep(ctx, agentPollInterval); {
+		pid, _ := unit.MainPID(ctx)
+		if pid != 0 {
+			seen = time.Now()
+		}
+		switch {
+		case started != 0 && pid != started, time.Since(seen) > agentStopTimeout:
+			return fmt.Errorf(`the node exited during startup: see "journalctl -u %s"`, unit)
+		case pid == 0 || pid == old:
+		case isReady(ctx, in.Root, pid):
+			fmt.Fprintln(cmd.OutOrStdout(), "The node is ready.")
+			return nil
+		default:
+			started = pid
+		}
+	}
+	return ctx.Err()
+}

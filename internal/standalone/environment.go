@@ -1,0 +1,41 @@
+package standalone
+
+import (
+	"cmp"
+	"errors"
+	"net/netip"
+	"os"
+	"os/signal"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
+)
+
+// isolateProcess resets the process attributes that would pass from the caller's shell through
+// containerd to the pods.
+func isolateProcess() {
+	unix.Umask(0o022)
+	// An ignored signal, as under nohup, stays ignored across exec. A caught one does not.
+	if signal.Ignored(unix.SIGHUP) {
+		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
+	}
+}
+
+// bypassProxy exempts the node's own networks from any proxy in the environment. The API server's
+// clients of the kubelet and of aggregated APIs offer no other way to do that.
+func bypassProxy(networks ...netip.Prefix) error {
+	if len(registries.ProxyOf(os.Environ())) == 0 {
+		return nil
+	}
+	var exempt []string
+	if configured := cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")); configured != "" {
+		exempt = append(exempt, configured)
+	}
+	for _, network := range networks {
+		exempt = append(exempt, network.Masked().String())
+	}
+	list := strings.Join(exempt, ",")
+	return errors.Join(os.Setenv("NO_PROXY", list), os.Setenv("no_proxy", list))
+}

@@ -1,0 +1,25 @@
+package instance
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestRootDirBehindSymlink(t *testing.T) {
+	dir := RealPath(t.TempDir())
+	target, link, registry := filepath.Join(dir, "target"), filepath.Join(dir, "link"), Registry(filepath.Join(dir, "registry"))
+	in := &Instance{Root: link, ID: "abc123"}
+	if err := errors.Join(os.Mkdir(target, 0o700), os.Symlink(target, link), os.Mkdir(string(registry), 0o700), registry.Add(in)); err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]string{link: link, target: link, dir: dir, dir + "/new": dir + "/new"} {
+		if got, err := registry.Resolve(path); got != want || err != nil {
+			t.Errorf("Resolve(%s) = %s, %v; want %s", path, got, err, want)
+		}
+	}
+	if got, want := in.PodsDir(), filepath.Join(target, "kubelet", "pods"); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

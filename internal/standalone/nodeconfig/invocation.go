@@ -1,0 +1,47 @@
+package nodeconfig
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// An Invocation records how a node was started, so that a later start can repeat it.
+type Invocation struct {
+	// Flags are the flags of `holdfast up` that configure the node, as --name=value. Nil means
+	// unknown: earlier releases saved only the resulting settings.
+	Flags []string `json:"flags,omitzero"`
+	// Dir is the working directory, at which relative paths start.
+	Dir string `json:"dir,omitempty"`
+	// Unit is the systemd service that runs the node, if any.
+	Unit systemdunit.Unit `json:"unit,omitempty"`
+}
+
+// Omitted returns the flags of last that i lacks, whatever their values.
+func (i Invocation) Omitted(last Invocation) []string {
+	if i.Flags == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(last.Flags), func(flag string) bool {
+		name, _, _ := strings.Cut(flag, "=")
+		// The name is retained without its flag.
+		return name == "--node-name" || slices.ContainsFunc(i.Flags, func(f string) bool { return strings.HasPrefix(f, name+"=") })
+	})
+}
+
+// CheckName rejects a start under another name than the last one. Pods and volumes in the store are
+// bound to the Node of that name.
+func CheckName(in *instance.Instance, last, next Config) error {
+	if last.NodeName == "" || last.NodeName == next.NodeName {
+		return nil
+	}
+	if _, err := os.Stat(in.Path("etcd")); os.IsNotExist(err) {
+		return nil
+	}
+	return fmt.Errorf(`nodeName %q: the node in %s is named %q, and its pods and volumes are bound to that name: omit --node-name and nodeName, or run "holdfast uninstall" first`,
+		next.NodeName, in.Root, last.NodeName)
+}

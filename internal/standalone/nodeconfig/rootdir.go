@@ -1,0 +1,28 @@
+package nodeconfig
+
+import (
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// checkRootDir rejects a root directory in which the node could not work.
+func (c Config) checkRootDir() error {
+	special := `\[` // in file name patterns
+	if c.ContainerRuntimeEndpoint == "" {
+		special += `,:"` // in the mount options of overlayfs
+	}
+	for _, path := range []string{c.RootDir, instance.RealPath(c.RootDir)} {
+		i := strings.IndexFunc(path, func(r rune) bool {
+			return strings.ContainsRune(special, r) || unicode.IsControl(r) || r == utf8.RuneError
+		})
+		if i >= 0 {
+			r, _ := utf8.DecodeRuneInString(path[i:])
+			return fmt.Errorf("rootDir %q: containers cannot be mounted from a path that contains %q: choose another with --root-dir", path, r)
+		}
+	}
+	return nil
+}

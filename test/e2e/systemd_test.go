@@ -1,0 +1,162 @@
+//go:build full
+
+package e2e
+
+import (
+	"errors"
+	"net/netip"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+// A bootedHost is a host with systemd, the shipped unit, and the manifest of the pod web.
+type bootedHost struct {
+	*systemdhost.Host
+	t *testing.T
+}
+
+// bootHost boots a host, after setUp has configured it. The unit is neither enabled nor started.
+func bootHost(t *testing.T, args string, setUp func(*systemdhost.Host) error) bootedHost {
+	t.Helper()
+	testenv.Need(t, "root", systemdhost.Systemd)
+	h := bootedHost{&systemdhost.Host{Dir: t.TempDir()}, t}
+	// The limits need CAP_SYS_RESOURCE.
+	unit := regexp.MustCompile(`(?m)^(Limit|OOMScoreAdjust).*\n`).ReplaceAllString(read(t, "../../deploy/systemd/holdfast.service"), "")
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(h.Logs())
+		}
+		if err := h.CutPower(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := errors.Join(
+		h.Write("/etc/units/holdfast.service", strings.ReplaceAll(unit, "/usr/bin/holdfast", holdfastBin)),
+		h.Write("/etc/default/holdfast", `HOLDFAST_ARGS="--node-name edge-1 `+args+`"`),
+		h.Write("/var/lib/holdfast/manifests/web.yaml", demoPod("web", "sleep, forever", "")),
+		setUp(h.Host),
+		h.Boot(t.Context()),
+	); err != nil {
+		t.Fatal(err)
+	}
+	return h
+}
+
+// sh runs a shell command, in which "holdfast" is the binary under test.
+func (h bootedHost) sh(command string) (string, error) {
+	return h.Run(h.t.Context(), "sh", "-ec", "PATH="+filepath.Dir(holdfastBin)+":$PATH KUBECACHEDIR=/run/kube; export KUBECACHEDIR; "+command)
+}
+
+func (h bootedHost) must(command string) string {
+	h.t.Helper()
+	out, err := h.sh(command)
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return out
+}
+
+// container waits for the process of the pod web, and returns its PID.
+func (h bootedHost) container() (pid string) {
+	h.t.Helper()
+	if err := await(func() (err error) {
+		pid, err = h.sh(findContainer)
+		return err
+	}); err != nil {
+		h.t.Fatal(err)
+	}
+	return pid
+}
+
+const findContainer = "pgrep -fx '/demo sleep forever'"
+
+// isDown checks that the pod is stopped and that systemd has no restart pending.
+func (h bootedHost) isDown() {
+	h.t.Helper()
+	if state := h.must("systemctl show --value -p SubState holdfast"); state != "dead" && state != "failed" {
+		h.t.Errorf("the unit is %s", state)
+	}
+	if pid, err := h.sh(findContainer); err == nil {
+		h.t.Errorf("the container still runs as process %s", pid)
+	}
+}
+
+func TestUnderTheUnit(t *testing.T) {
+	t.Parallel()
+	h := bootHost(t, "", func(*systemdhost.Host) error { return nil })
+	h.must("systemctl enable --now holdfast")
+	container := h.container()
+	const mainPID = "systemctl show --value -p MainPID holdfast"
+	for _, restart := range []string{"systemctl restart holdfast", "holdfast restart"} {
+		old := h.must(mainPID)
+		h.must(restart)
+		if got := h.must(mainPID); got == old || got != h.must("cat /var/lib/holdfast/up.lock") {
+			t.Errorf("%s: the unit runs process %s, before %s", restart, got, old)
+		}
+		if got := h.container(); got != container {
+			t.Errorf("%s: the container is process %s, want %s", restart, got, container)
+		}
+	}
+	h.must("holdfast down")
+	h.isDown()
+
+	// The unit retries a start that fails. A restart reports that, and down ends it.
+	h.must("systemctl start holdfast")
+	h.container()
+	if out, err := h.sh("echo HOLDFAST_ARGS=--config=/none >/etc/default/holdfast; holdfast restart"); err == nil || !strings.Contains(out, "journalctl") {
+		t.Errorf("restart with invalid settings: %v: %s", err, out)
+	}
+	h.must("holdfast down")
+	h.isDown()
+
+	h.must("rm /etc/default/holdfast; systemctl start holdfast; holdfast uninstall --yes")
+	h.isDown()
+	if out, _ := h.sh("systemctl is-enabled holdfast"); out != "disabled" {
+		t.Errorf("after uninstall the unit is %s", out)
+	}
+}
+
+// down lets a pod use a grace period that exceeds the unit's stop timeout.
+func TestDownOutlastsStopTimeout(t *testing.T) {
+	t.Parallel()
+	h := bootHost(t, "", func(h *systemdhost.Host) error {
+		pod := demoPod("web", "sleep, forever", "    lifecycle: {preStop: {sleep: {seconds: 25}}}\n")
+		return errors.Join(
+			h.Write("/etc/units/holdfast.service.d/stop.conf", "[Service]\nTimeoutStopSec=20\n"),
+			h.Write("/var/lib/holdfast/manifests/web.yaml", strings.Replace(pod, "GracePeriodSeconds: 2", "GracePeriodSeconds: 26", 1)),
+		)
+	})
+	h.must("systemctl start holdfast")
+	h.container()
+	h.must("holdfast down")
+	h.isDown()
+}
+
+func TestExternalRuntimeWithSystemdCgroups(t *testing.T) {
+	t.Parallel()
+	h := bootHost(t, "--container-runtime-endpoint unix:///run/containerd/containerd.sock", func(h *systemdhost.Host) error {
+		return h.InstallContainerd(filepath.Dir(ctrBin), "holdfast.local/pause:1", netip.MustParsePrefix("10.88.0.0/24"))
+	})
+	h.must("ip link add eth0 type veth peer name far; ip addr add 192.0.2.2/24 dev eth0; ip link set eth0 up; ip link set far up")
+	h.must("for image in pause demo; do holdfast export-image $image | " + ctrBin + " --namespace k8s.io images import -; done")
+	h.must("systemctl start holdfast")
+	if err := containsAll(h.must("cat /proc/"+h.container()+"/cgroup"), "-kubepods-besteffort.slice/", ".scope"); err != nil {
+		t.Error(err)
+	}
+	if err := await(func() error {
+		_, err := h.sh("holdfast top pods | grep web-edge-1")
+		return err
+	}); err != nil {
+		t.Error(err)
+	}
+	h.must("holdfast uninstall --yes")
+	h.isDown()
+	if left := h.must("systemctl list-units --no-legend 'holdfast_*'; find /sys/fs/cgroup -name 'holdfast[-_]*'"); left != "" {
+		t.Errorf("uninstall left %s", left)
+	}
+}
