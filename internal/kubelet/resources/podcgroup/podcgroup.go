@@ -143,14 +143,15 @@ func (m *Manager) resolveLocked(ctx context.Context) error {
 // V2 reports whether the host has only the unified hierarchy, as opposed to a v1 or hybrid setup.
 func (m *Manager) V2() bool { return m.tree.unified }
 
-// LimitsSwap reports whether cgroups can have a swap limit, which takes v2 and swap accounting. It
-// inspects the root's children, because the root has no limit files.
-func (m *Manager) LimitsSwap() bool {
-	if !m.V2() {
-		return false
-	}
-	files, err := fs.Glob(os.DirFS(m.tree.dirs[""]), "*/memory.swap.max")
-	return err == nil && len(files) > 0
+// LimitsSwap reports whether cgroups can have a swap limit, which takes v2 and swap accounting.
+func (m *Manager) LimitsSwap() bool { return m.V2() && accountsSwap(os.DirFS(m.tree.dirs[""])) }
+
+// accountsSwap inspects the root's children, because the root has no limit files. If none has the
+// memory controller yet, as after a boot without systemd, it assumes the kernel's default.
+func accountsSwap(hierarchy fs.FS) bool {
+	memory, _ := fs.Glob(hierarchy, "*/memory.max") // the patterns are valid
+	swap, _ := fs.Glob(hierarchy, "*/memory.swap.max")
+	return len(memory) == 0 || len(swap) > 0
 }
 
 // Ensure creates a pod's cgroup and its parents, sets its limits, and returns the path to use as
