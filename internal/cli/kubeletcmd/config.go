@@ -55,6 +55,6 @@ staticPodURLHeader are not masked.`,
 
 func printWarnings(cmd *cobra.Command, warnings []string) {
 	for _, warning := range warnings {
-		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: "+warning)
+		fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), "Warning: "+warning)
 	}
 }

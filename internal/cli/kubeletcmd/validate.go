@@ -55,7 +55,7 @@ The exit code is 0 if the configuration is valid, and 1 if it is not.`,
 			warnings, err := validate(cmd.Flags(), opts, files)
 			printWarnings(cmd, unique(warnings))
 			if err != nil {
-				fmt.Fprintln(cmd.ErrOrStderr(), strings.Join(unique(strings.Split(err.Error(), "\n")), "\n"))
+				fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), strings.Join(unique(strings.Split(err.Error(), "\n")), "\n"))
 				return ErrReported
 			}
 			return nil
