@@ -201,7 +201,7 @@ func TestRejected(t *testing.T) {
 		"a policy":             {fields: "cpuManagerPolicy: static\n", want: `config.yaml:3: cpuManagerPolicy: "static" is not supported: remove it`},
 		"a policy by a flag":   {args: []string{"--cpu-manager-policy=static"}, want: `--cpu-manager-policy: cpuManagerPolicy: "static" is not supported: remove it`},
 		"a type without text":  {args: []string{"--reserved-memory=memory=1Gi"}, want: "is not a reservation such as 0:memory=1Gi"},
-		"below another":        {fields: "memorySwap:\n  swapBehavior: LimitedSwap\n", want: `config.yaml:4: memorySwap.swapBehavior: "LimitedSwap" is not supported`},
+		"below another":        {fields: "memorySwap:\n  swapBehavior: UnlimitedSwap\n", want: `config.yaml:4: memorySwap.swapBehavior: "UnlimitedSwap" is unknown`},
 		"a gate":               {fields: "featureGates:\n  QOSReserved: true\n", args: []string{"--feature-gates=MemoryQoS=true"}, want: "config.yaml:4: featureGates.QOSReserved: true is not supported"},
 		"a locked gate":        {fields: "featureGates: {NodeSwap: false}\n", want: "featureGates.NodeSwap: is locked to true"},
 		"a needed gate":        {fields: "featureGates: {RotateKubeletServerCertificate: false}\nserverTLSBootstrap: true\n", want: "remove the gate or those fields"},

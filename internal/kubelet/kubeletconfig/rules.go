@@ -33,7 +33,6 @@ const (
 	noEffect     = "has no effect: "
 	noManagers   = noEffect + "there is no CPU, memory or topology manager"
 	noLogOptions = noEffect + "logs are written to standard error unbuffered"
-	noSwap       = removeIt + "under cgroup v2 pods never use swap"
 )
 
 // rules covers every field of KubeletConfiguration except apiVersion and kind, in declaration
@@ -131,7 +130,7 @@ var rules = []rule{
 	{field: "iptablesDropBit", warning: noEffect + "the upstream kubelet ignores it too"},
 	{field: "featureGates", flag: "feature-gates"},
 	{field: "failSwapOn", flag: "fail-swap-on"},
-	{field: "memorySwap.swapBehavior", instead: noSwap, also: []string{`"NoSwap"`}},
+	{field: "memorySwap.swapBehavior"},
 	{field: "containerLogMaxSize", flag: "container-log-max-size"},
 	{field: "containerLogMaxFiles", flag: "container-log-max-files"},
 	{field: "containerLogMaxWorkers"},

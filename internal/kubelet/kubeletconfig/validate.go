@@ -104,6 +104,7 @@ func validateChoices(k *v1beta1.KubeletConfiguration, report reportFunc) {
 		{"cgroupDriver", k.CgroupDriver, []string{"cgroupfs", "systemd"}},
 		{"hairpinMode", k.HairpinMode, []string{"promiscuous-bridge", "hairpin-veth", "none"}},
 		{"topologyManagerScope", k.TopologyManagerScope, []string{"container", "pod"}},
+		{"memorySwap.swapBehavior", cmp.Or(k.MemorySwap.SwapBehavior, "NoSwap"), []string{"NoSwap", "LimitedSwap"}},
 		{"logging.format", k.Logging.Format, []string{"json", "text"}},
 		{"configMapAndSecretChangeDetectionStrategy", string(k.ConfigMapAndSecretChangeDetectionStrategy), []string{"Get", "Cache", "Watch"}},
 	} {
