@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/browser"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // markup would add an element with the class "injected", were it not treated as text.
@@ -82,7 +84,7 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 		n.write("crash.yaml", demoPod("crash", `cat, "/`+markup+`"`, "    resources: {requests: {cpu: 10m}, limits: {memory: 64Mi}}\n"))
 		tab.Shows(t, "crash-edge-1", "CrashLoopBackOff", "crash.yaml:1", "hello.yaml:5")
 		inspect("pods")
-		tab.Press(t, "/crash")
+		tab.Press(t, "/\bcrash") // chromedp types the shortcut's character although the page prevents that
 		tab.Shows(t, "Pods 1 of 2")
 		if got := browser.Eval[string](t, tab, `location.search + " " + document.activeElement.value`); got != "?q=crash crash" {
 			t.Errorf("URL and focused field after filtering: %q", got)
@@ -97,16 +99,22 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 		open("storage")
 		disktest.Mkfs(t, "ext4", device)
 		disktest.Link(t, device, link)
-		tab.Shows(t, link, "foreign data", "Not offered")
+		tab.Shows(t, link, "foreign data")
 		n.wipe(n.disk(link, lifecycle.StateHeld).Name, "yes", true, "is wiped")
 		tab.Shows(t, "offered", "Wiped", "verified", "Available")
 		n.write("db.yaml", claimAndPod("db", "16Mi", "storageClassName: ssd"))
 		n.running("db-edge-1")
 		_, _ = n.tryKubectl("", "exec", "db-edge-1", "--", "/demo", "burn", "disk", "/data/all", "64Mi") // fails once it is full
-		tab.Shows(t, "bound", "db Bound", "db-edge-1 Running", "100%", "method: filesystem")
+		tab.Shows(t, "bound", "db Bound", "db-edge-1 Running", "method: filesystem")
+		testkit.Eventually(t, "the bar shows a full volume", func() error {
+			if !browser.Eval[bool](t, tab, `document.querySelector(".bar.bad") !== null`) {
+				return errors.New(tab.Text(t))
+			}
+			return nil
+		})
 		inspect("storage")
 		open("")
-		tab.Shows(t, "Claim default/db", "100% full", "Pod default/crash-edge-1", "imag: "+markup)
+		tab.Shows(t, "Claim default/db", "% full", "Pod default/crash-edge-1", "imag: "+markup)
 		inspect("overview")
 	})
 

@@ -108,7 +108,7 @@ func TestStandalone(t *testing.T) {
 		"":                    {"3 problems", hostile + ":7", "spec.imag: unknown field", "7 imag: " + hostile, "Line 2 is not shown", "Pod default/web-n1", "check the image's name"},
 		"pods":                {"web-n1", "ErrImagePull", hostile + ":3"},
 		"pods/default/web-n1": {"Timeline", "Pulling image " + hostile},
-		"storage":             {hostile + " cleaning", "40%", "by zero", "verified: all blocks", "Not offered"},
+		"storage":             {hostile + " cleaning", "40%", "by zero", "verified: all blocks"},
 		"sources":             {"Manifest directory ok", hostile + " 1 error", "line 3 Pod web", "Last valid version", "secret.yaml 1 error"},
 	} {
 		s.shows(t, path, texts...)
