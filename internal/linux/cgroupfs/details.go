@@ -19,6 +19,7 @@ type Details struct {
 	LimitHits             Value // times the memory limit was reached
 	HighHits              Value // times throttled by memory.high; v2 only
 	MemoryReservation     Value // bytes protected from reclaim; unknown if unset
+	MemoryAndSwapLimit    Value // bytes; v1 only, and unknown if unlimited
 	OOMKills              Value // processes killed by the OOM killer
 
 	ActiveFile, InactiveFile Value // bytes of page cache on each LRU list
@@ -90,6 +91,7 @@ func (t *Tree) detailsV1(s *scratch, group string, d *Details) {
 	d.MaxMemory = s.number(memory, group, "memory.max_usage_in_bytes")
 	d.LimitHits = s.number(memory, group, "memory.failcnt")
 	d.MemoryReservation = bounded(s.number(memory, group, "memory.soft_limit_in_bytes"))
+	d.MemoryAndSwapLimit = bounded(s.number(memory, group, "memory.memsw.limit_in_bytes"))
 	if control := s.file(memory, group, "memory.oom_control"); control != nil {
 		d.OOMKills = s.stat(control, v1OOMNames)[0]
 	}

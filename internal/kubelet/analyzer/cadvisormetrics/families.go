@@ -1,6 +1,7 @@
 package cadvisormetrics
 
 import (
+	"cmp"
 	"strconv"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
@@ -146,9 +147,9 @@ var families = []family{
 			w.value(limit(g.Details.MemoryReservation))
 		}
 	}),
-	fixed("container_spec_memory_swap_limit_bytes", "Swap limit in bytes; 0 means unlimited", func(w *writer, g *Group) {
+	fixed("container_spec_memory_swap_limit_bytes", "Swap limit in bytes, including memory with cgroup v1; 0 means unlimited", func(w *writer, g *Group) {
 		if g.Reading.Swap.Known {
-			w.value(limit(g.Reading.SwapLimit))
+			w.value(limit(cmp.Or(g.Details.MemoryAndSwapLimit, g.Reading.SwapLimit)))
 		}
 	}),
 	fixed("container_start_time_seconds", "Start time in seconds since the Unix epoch", func(w *writer, g *Group) { w.time(g.Start) }),
