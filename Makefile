@@ -19,7 +19,7 @@ GOBUILD     := CGO_ENABLED=0 $(GO) build
 LINT        := $(BIN)/tools/golangci-lint
 # Third-party programs that the tests run: in the smoke set, and in the full tier.
 SMOKE_PEERS := $(addprefix $(BIN)/tools/,kubectl controlplane)
-PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm vpa-recommender)
+PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubelet vpa-recommender)
 AS_ROOT     := $(filter 0,$(shell id -u))
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
@@ -191,6 +191,10 @@ $(BIN)/tools/helm: test/peers/helm/go.mod
 $(BIN)/tools/vpa-recommender: test/peers/vpa/go.mod
 	@echo "Building the Vertical Pod Autoscaler's recommender for the tests (once; about 2 minutes)"
 	@cd test/peers/vpa && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) k8s.io/autoscaler/vertical-pod-autoscaler/pkg/recommender
+
+$(BIN)/tools/upstream-kubelet: bench/upstreamkubelet/go.mod
+	@echo "Building the upstream kubelet for the tests (once; about 2 minutes)"
+	@cd bench/upstreamkubelet && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) ./kubelet
 
 # The version is that of the image in examples/ingress/traefik.yaml.
 $(BIN)/tools/traefik: examples/ingress/traefik.yaml
