@@ -445,7 +445,11 @@ func testNodeStats(t *testing.T, n *node, _ *v1.Pod) {
 	})
 	_, total, _ := strings.Cut(read(t, "/proc/meminfo"), "MemTotal:")
 	total, _, _ = strings.Cut(total, "kB")
-	if got, want := *node.Memory.AvailableBytes+*node.Memory.WorkingSetBytes, number(t, total)<<10; got != want {
+	reserved := uint64(0)
+	if _, rest, ok := strings.Cut(read(t, "/proc/meminfo"), "Hugetlb:"); ok {
+		reserved = number(t, strings.Fields(rest)[0])
+	}
+	if got, want := *node.Memory.AvailableBytes+*node.Memory.WorkingSetBytes, (number(t, total)-reserved)<<10; got != want {
 		t.Errorf("available and used memory add up to %d, the host has %d", got, want)
 	}
 	pid := n.report().PID
