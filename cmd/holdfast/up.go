@@ -105,7 +105,7 @@ func (f *upFlags) bindSettings(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.apiNames, "api-name", nil, "additional names and addresses for the API's certificate")
 	flags.IntVar(&f.kubeletPort, "kubelet-port", nodeconfig.DefaultKubeletPort, "port of the kubelet's API, 0 for any free one")
 	flags.StringVar(&f.runtime, "container-runtime-endpoint", "", "socket of an external runtime, such as unix:///run/containerd/containerd.sock (default a private containerd)")
-	flags.StringVar(&f.podCIDR, "pod-cidr", "", "subnet of the pods' addresses, such as 10.99.0.0/24 (default a free /24, chosen once)")
+	flags.StringVar(&f.podCIDR, "pod-cidr", "", "subnet of the pods' addresses, such as 10.99.0.0/24, or 10.99.0.0/24,fd00:99::/64 for dual-stack (default a free /24, chosen once)")
 	flags.StringVar(&f.providers, "image-credential-provider-config", "", "file or directory with the CredentialProviderConfig of image credential provider plugins (default none)")
 	flags.StringVar(&f.providerBin, "image-credential-provider-bin-dir", "", "directory of the image credential provider plugins (default none)")
 }

@@ -74,7 +74,7 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core generi
 	if err != nil {
 		return fmt.Errorf("service CIDR: %w", err)
 	}
-	cidr := defaultservicecidr.NewController(*services, net.IPNet{}, a.client)
+	cidr := defaultservicecidr.NewController(*services, s.cfg.secondaryRange(), a.client)
 	return errors.Join(
 		server.AddPostStartHook(name, hook),
 		server.AddPostStartHook("start-default-service-cidr", func(ctx genericapiserver.PostStartHookContext) error {

@@ -209,7 +209,8 @@ func (s *Server) coreProvider(cfg *genericapiserver.Config, factory serverstorag
 		},
 		Proxy: corerest.ProxyConfig{Transport: proxyTransport(), KubeletClientConfig: s.kubeletClient()},
 		Services: corerest.ServicesConfig{
-			ClusterIPRange: *services, NodePortRange: nodePorts, IPRepairInterval: repairInterval,
+			ClusterIPRange: *services, SecondaryClusterIPRange: s.cfg.secondaryRange(),
+			NodePortRange: nodePorts, IPRepairInterval: repairInterval,
 		},
 		EndpointSliceGetter: a.endpointSlices,
 		Authorizer:          cfg.Authorization.Authorizer,

@@ -63,6 +63,9 @@ type Config struct {
 	// ServiceCIDR is the range of cluster IPs. It cannot be changed once the store exists. Default:
 	// DefaultServiceCIDR.
 	ServiceCIDR string
+	// ServiceCIDRIPv6 is the secondary range of cluster IPs. It can be added to an existing store,
+	// but not changed or removed. Default: none.
+	ServiceCIDRIPv6 netip.Prefix
 	// AdvertiseAddress is the IPv4 address at which pods reach the API, on the port of
 	// the first listener; the caller serves it (see Serve). It is the endpoint of the
 	// Service "kubernetes". If it is unset or loopback, that Service has no endpoint.
@@ -114,6 +117,14 @@ func (c Config) validate() error {
 		errs = append(errs, fmt.Errorf("service CIDR: %w", err))
 	}
 	return errors.Join(errs...)
+}
+
+// secondaryRange returns ServiceCIDRIPv6 in upstream's form, where the zero value means none.
+func (c Config) secondaryRange() net.IPNet {
+	if !c.ServiceCIDRIPv6.IsValid() {
+		return net.IPNet{}
+	}
+	return net.IPNet{IP: c.ServiceCIDRIPv6.Addr().AsSlice(), Mask: net.CIDRMask(c.ServiceCIDRIPv6.Bits(), 128)}
 }
 
 // A Server is one embedded API.

@@ -168,3 +168,8 @@ func (r *networkReconciler) report(problems []NetworkProblem) {
 	r.problems = problems
 	r.cfg.ReportNetwork(problems)
 }
+
+// RemoveIPv6 removes the IPv6 part of the pod network. It must not overlap with Run.
+func (h *Host) RemoveIPv6(ctx context.Context) (note string, err error) {
+	return h.net().RemoveIPv6(ctx)
+}

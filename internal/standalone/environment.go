@@ -34,7 +34,9 @@ func bypassProxy(networks ...netip.Prefix) error {
 		exempt = append(exempt, configured)
 	}
 	for _, network := range networks {
-		exempt = append(exempt, network.Masked().String())
+		if network.IsValid() { // IPv6 is optional
+			exempt = append(exempt, network.Masked().String())
+		}
 	}
 	list := strings.Join(exempt, ",")
 	return errors.Join(os.Setenv("NO_PROXY", list), os.Setenv("no_proxy", list))

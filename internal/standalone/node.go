@@ -67,7 +67,7 @@ type node struct {
 
 	omittedFlags []string // of the last start
 
-	serviceRange netip.Prefix
+	serviceRange nodeconfig.CIDRs
 	services     *serviceNetwork // nil with an external runtime
 
 	host          *runtimehost.Host // nil with an external runtime

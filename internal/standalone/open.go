@@ -3,11 +3,9 @@ package standalone
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/netip"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
-	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -26,10 +24,11 @@ func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Inst
 	if err != nil {
 		return nil, nil, err
 	}
-	choice := podnet.Choice{Claims: claimedRanges(others)}
-	if choice.Configured, err = cfg.PodSubnet(); err != nil {
+	subnets, err := cfg.PodSubnets()
+	if err != nil {
 		return nil, nil, err
 	}
+	choice := podnet.Choice{Configured: subnets.IPv4, Claims: claimedRanges(others)}
 	in, err = instance.OpenOrCreate(cfg.RootDir, func() (p netip.Prefix, err error) {
 		if choice.Routes, err = podnet.UsedSubnets(""); err != nil {
 			return p, err
@@ -46,7 +45,7 @@ func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Inst
 		return nil, nil, errors.Join(err, release())
 	}
 	if cfg.ContainerRuntimeEndpoint == "" {
-		in, err = settleSubnet(cfg, in, choice)
+		in, err = settleSubnets(ctx, cfg, in, choice, subnets.IPv6)
 	}
 	if err == nil {
 		err = settleServiceRange(ctx, cfg, in, others)
@@ -55,27 +54,6 @@ func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Inst
 		return nil, nil, errors.Join(err, release())
 	}
 	return in, release, nil
-}
-
-// settleSubnet moves an existing instance to another subnet if that is necessary and possible.
-func settleSubnet(cfg nodeconfig.Config, in *instance.Instance, choice podnet.Choice) (*instance.Instance, error) {
-	var err error
-	if choice.Routes, err = podnet.UsedSubnets(in.Bridge()); err != nil {
-		return in, err
-	}
-	if choice.Running, err = runtimehost.New(nodeconfig.RuntimeHost(in, cfg.Log, nil)).HasProcesses(); err != nil {
-		return in, err
-	}
-	choice.Current = in.Subnet
-	subnet, err := choice.Choose()
-	if err != nil {
-		return in, fmt.Errorf("choose a subnet for the pods: %w", err)
-	}
-	if subnet == in.Subnet {
-		return in, nil
-	}
-	cfg.Log.Warn("pod subnet changed", "from", in.Subnet, "to", subnet)
-	return in.Move(subnet)
 }
 
 // finishRestore completes any committed restore that was interrupted, and returns the resulting

@@ -40,7 +40,7 @@ func (n *node) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := bypassProxy(netip.PrefixFrom(n.address, n.address.BitLen()), n.in.Subnet, n.serviceRange); err != nil {
+	if err := bypassProxy(netip.PrefixFrom(n.address, n.address.BitLen()), n.in.Subnet, n.in.SubnetIPv6, n.serviceRange.IPv4, n.serviceRange.IPv6); err != nil {
 		return err
 	}
 	n.metrics = prometheus.NewRegistry()
@@ -137,7 +137,7 @@ func (n *node) newAPI(ports []int) (api *localapi.Server, err error) {
 	}
 	for _, port := range ports {
 		api, err = localapi.New(localapi.Config{
-			DataDir: n.in.Path("etcd"), PKIDir: n.in.Path("pki"), RunDir: n.in.Run(), ServiceCIDR: n.serviceRange.String(),
+			DataDir: n.in.Path("etcd"), PKIDir: n.in.Path("pki"), RunDir: n.in.Run(), ServiceCIDR: n.serviceRange.IPv4.String(), ServiceCIDRIPv6: n.serviceRange.IPv6,
 			Listen: []string{net.JoinHostPort(host, strconv.Itoa(port))}, Names: n.apiNames(), MoreNames: n.dynamicAPINames,
 			AdvertiseAddress: n.address, NodeName: n.cfg.NodeName, DialKubelet: n.dialKubelet, StaticPods: n.staticPods,
 			AdminRenewed: n.writeKubeconfig, Metrics: n.metrics, Log: n.log.With("part", componentAPI),
@@ -205,17 +205,20 @@ func (n *node) prepareKubelet(ctx context.Context, last nodeconfig.Config, endpo
 	}
 	agent := kubelet.Config{
 		ImageCredentials: n.cfg.Images.Secrets, CredentialProviders: providers,
-		NodeName: n.cfg.NodeName, Addresses: []netip.Addr{n.address}, Dir: n.in.KubeletDir(), PLEGThreshold: n.cfg.RelistThreshold(),
+		NodeName: n.cfg.NodeName, Addresses: n.addresses(), Dir: n.in.KubeletDir(), PLEGThreshold: n.cfg.RelistThreshold(),
 		Client: client, ServiceHost: n.address.String(), ServicePort: strconv.Itoa(n.api.Port()), AllowAPIReferences: true,
 		Listeners: listeners, HealthListener: health, ClientCAs: n.kubeletTLS.clientCAs, Certificate: n.kubeletTLS.certificate,
 		HostPorts: n.hostPorts(), PressureTaints: true, ShutdownName: n.in.ID, Metrics: n.metrics, Log: n.log,
 	}
 	if n.services != nil {
-		agent.WaitDrained, agent.Forwarder = n.services.proxy.WaitDrained, n.address
+		agent.WaitDrained, agent.Forwarder = n.services.waitDrained, n.address
 	}
 	configuration, err := nodeconfig.EffectiveKubelet(n.cfg, n.in, endpoint, n.kubeletPort())
 	if err == nil {
 		err = agent.Configure(configuration)
+	}
+	if err == nil {
+		err = n.limitPods(&agent, configuration)
 	}
 	if err != nil {
 		return err
@@ -266,7 +269,7 @@ func (n *node) hostPorts() *podnet.HostPorts {
 	if n.host == nil {
 		return nil
 	}
-	return &podnet.HostPorts{Net: podnet.Net{ID: n.in.ID, AgentPorts: n.nodePorts()}}
+	return &podnet.HostPorts{Net: podnet.Net{ID: n.in.ID, Subnet: n.in.Subnet, SubnetIPv6: n.in.SubnetIPv6, AgentPorts: n.nodePorts()}}
 }
 
 func (n *node) kubeletPort() int { return n.kubeletListener.Addr().(*net.TCPAddr).Port }

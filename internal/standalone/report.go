@@ -92,7 +92,7 @@ func (n *node) fullReport(ctx context.Context) control.Report {
 	}
 	hostIP := n.address
 	if n.services != nil {
-		hostIP = cmp.Or(n.services.proxy.HostAddress(), hostIP)
+		hostIP = cmp.Or(n.services.proxies[0].HostAddress(), hostIP)
 	}
 	var stuck []control.Problem
 	r.Workloads, stuck = objects.SummarizeWorkloads(time.Now())

@@ -15,7 +15,7 @@ import (
 // settleServiceRange gives a new instance its Service range, and checks the configuration against
 // the range of an existing one. The registry must be locked.
 func settleServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance) error {
-	configured, err := cfg.ServiceRange()
+	configured, err := cfg.ServiceRanges()
 	if err != nil {
 		return err
 	}
@@ -23,33 +23,66 @@ func settleServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance
 	if err != nil {
 		return err
 	}
+	if current.IPv6.IsValid() && configured.IPv4.IsValid() && configured != current && nodeconfig.HasStore(in) {
+		return errRangeChanged(configured, current)
+	}
+	next := configured
+	if !configured.IPv4.IsValid() {
+		next.IPv6 = current.IPv6
+	}
+	if next.IPv4, err = chooseIPv4Range(ctx, cfg, in, others, configured, current); err != nil {
+		return err
+	}
+	if next.IPv6.Overlaps(in.SubnetIPv6) {
+		return fmt.Errorf("the pod subnet %s overlaps the node's Service range %s: set another podCIDR", in.SubnetIPv6, next.IPv6)
+	}
+	if next == current {
+		return nil
+	}
+	if next.IPv6 != current.IPv6 && cfg.ContainerRuntimeEndpoint == "" {
+		used, err := podnet.UsedSubnets(in.Bridge())
+		if err != nil {
+			return err
+		}
+		if u := serviceproxy.Overlap(next.IPv6, append(used, claimedRanges(others)...)); u != nil {
+			return fmt.Errorf("serviceCIDR %s overlaps %s of %s: choose another", next.IPv6, u.Prefix, u.By)
+		}
+	}
+	return nodeconfig.SaveServiceRange(in, next)
+}
+
+func errRangeChanged(configured, current nodeconfig.CIDRs) error {
+	return fmt.Errorf("serviceCIDR is %s, but the node's Services have addresses from %s: remove the setting, or uninstall the node to change its range", configured, current)
+}
+
+func chooseIPv4Range(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance, setting, stored nodeconfig.CIDRs) (netip.Prefix, error) {
+	configured, current := setting.IPv4, stored.IPv4
 	switch {
 	case current.IsValid() && (!configured.IsValid() || configured == current):
 		if current.Overlaps(in.Subnet) {
-			return fmt.Errorf("the pod subnet %s overlaps the node's Service range %s: set another podCIDR", in.Subnet, current)
+			return current, fmt.Errorf("the pod subnet %s overlaps the node's Service range %s: set another podCIDR", in.Subnet, current)
 		}
-		return nil
+		return current, nil
 	case nodeconfig.HasStore(in):
-		return fmt.Errorf("serviceCIDR is %s, but the node's Services have addresses from %s: remove the setting, or uninstall the node to change its range", configured, current)
+		return current, errRangeChanged(setting, stored)
 	}
 	used := []podnet.Used{{Prefix: in.Subnet, By: "this node's pods"}}
 	if cfg.ContainerRuntimeEndpoint == "" { // otherwise the range is not routed
 		onHost, err := serviceproxy.UsedRanges(ctx, in.Bridge())
 		if err != nil {
-			return fmt.Errorf("choose a Service range: %w", err)
+			return current, fmt.Errorf("choose a Service range: %w", err)
 		}
 		used = append(append(used, onHost...), claimedRanges(others)...)
 	} else if !configured.IsValid() {
 		configured = netip.MustParsePrefix(localapi.DefaultServiceCIDR)
 	}
 	if !configured.IsValid() {
-		if configured, err = serviceproxy.FreeRange(used); err != nil {
-			return err
-		}
-	} else if u := serviceproxy.Overlap(configured, used); u != nil {
-		return fmt.Errorf("serviceCIDR %s overlaps %s of %s: choose another", configured, u.Prefix, u.By)
+		return serviceproxy.FreeRange(used)
 	}
-	return nodeconfig.SaveServiceRange(in, configured)
+	if u := serviceproxy.Overlap(configured, used); u != nil {
+		return current, fmt.Errorf("serviceCIDR %s overlaps %s of %s: choose another", configured, u.Prefix, u.By)
+	}
+	return configured, nil
 }
 
 // claimedRanges returns the subnets and Service ranges of other instances, which may be down.
@@ -57,9 +90,11 @@ func claimedRanges(others []*instance.Instance) []podnet.Used {
 	var used []podnet.Used
 	for _, other := range others {
 		by := "the node in " + other.Root
-		used = append(used, podnet.Used{Prefix: other.Subnet, By: by})
-		if r, err := nodeconfig.LoadServiceRange(other); err == nil && r.IsValid() {
-			used = append(used, podnet.Used{Prefix: r, By: by})
+		ranges, _ := nodeconfig.LoadServiceRange(other) // a damaged file claims nothing
+		for _, p := range []netip.Prefix{other.Subnet, other.SubnetIPv6, ranges.IPv4, ranges.IPv6} {
+			if p.IsValid() {
+				used = append(used, podnet.Used{Prefix: p, By: by})
+			}
 		}
 	}
 	return used

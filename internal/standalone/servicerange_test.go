@@ -1,6 +1,7 @@
 package standalone
 
 import (
+	"errors"
 	"net/netip"
 	"os"
 	"strings"
@@ -22,12 +23,17 @@ func TestSettleServiceRange(t *testing.T) {
 		{"recorded", "10.78.0.0/20", "", true, "10.78.0.0/20"},
 		{"changed", "10.78.0.0/20", "10.200.0.0/20", true, "have addresses from 10.78.0.0/20"},
 		{"changed before the first start", "10.78.0.0/20", "10.200.0.0/20", false, "10.200.0.0/20"},
+		{"IPv6 is added", "10.78.0.0/20", "10.78.0.0/20,fd00:96::/112", true, "10.78.0.0/20,fd00:96::/112"},
+		{"IPv6 is retained", "10.78.0.0/20,fd00:96::/112", "", true, "10.78.0.0/20,fd00:96::/112"},
+		{"IPv6 is removed", "10.78.0.0/20,fd00:96::/112", "10.78.0.0/20", true, "have addresses from 10.78.0.0/20,fd00:96::/112"},
+		{"IPv6 is changed", "10.78.0.0/20,fd00:96::/112", "10.78.0.0/20,fd00:97::/112", true, "have addresses from 10.78.0.0/20,fd00:96::/112"},
 		{"pods moved into it", "10.77.0.0/20", "", true, "set another podCIDR"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			in := &instance.Instance{Root: t.TempDir(), ID: "abc123", Subnet: netip.MustParsePrefix("10.77.0.0/24")}
 			if tc.recorded != "" {
-				if err := nodeconfig.SaveServiceRange(in, netip.MustParsePrefix(tc.recorded)); err != nil {
+				recorded, err := nodeconfig.Config{ServiceCIDR: tc.recorded}.ServiceRanges()
+				if err := errors.Join(err, nodeconfig.SaveServiceRange(in, recorded)); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -39,7 +45,7 @@ func TestSettleServiceRange(t *testing.T) {
 			// With an external runtime the host's routes and rules play no part.
 			cfg := nodeconfig.Config{ServiceCIDR: tc.configured, ContainerRuntimeEndpoint: "unix:///unused"}
 			if err := settleServiceRange(t.Context(), cfg, in, nil); err != nil {
-				if _, errParse := netip.ParsePrefix(tc.want); errParse == nil || !strings.Contains(err.Error(), tc.want) {
+				if _, errParse := (nodeconfig.Config{ServiceCIDR: tc.want}).ServiceRanges(); errParse == nil || !strings.Contains(err.Error(), tc.want) {
 					t.Errorf("got %v, want %s", err, tc.want)
 				}
 				return

@@ -3,6 +3,7 @@ package standalone
 import (
 	"cmp"
 	"context"
+	"net/netip"
 	"path/filepath"
 	"slices"
 	"time"
@@ -21,7 +22,7 @@ import (
 // serviceNetwork holds the components that route Services and resolve their names.
 type serviceNetwork struct {
 	informers informers.SharedInformerFactory
-	proxy     *serviceproxy.Proxy
+	proxies   []*serviceproxy.Proxy // one for each IP family, IPv4 first
 	dns       *clusterdns.Supervisor
 	records   *clusterdns.Publisher
 }
@@ -42,19 +43,25 @@ func (n *node) prepareServices() error {
 	}
 	s := &serviceNetwork{informers: informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(dropManagedFields))}
 	services, endpointSlices := s.informers.Core().V1().Services(), s.informers.Discovery().V1().EndpointSlices()
-	s.proxy, err = serviceproxy.New(serviceproxy.Config{
-		Network:  serviceproxy.Network{ID: n.in.ID, Bridge: n.in.Bridge(), PodSubnet: n.in.Subnet, ServiceRange: n.serviceRange},
-		NodeName: n.cfg.NodeName, Services: services, EndpointSlices: endpointSlices, Client: client.CoreV1(),
-		Report: n.proxyReporter("service proxy"), Log: n.log.With("part", "serviceproxy"),
-	})
-	if err != nil {
-		return err
+	networks := []serviceproxy.Network{{ID: n.in.ID, Bridge: n.in.Bridge(), PodSubnet: n.in.Subnet, ServiceRange: n.serviceRange.IPv4}}
+	if n.serviceRange.IPv6.IsValid() {
+		networks = append(networks, serviceproxy.Network{ID: n.in.ID, Bridge: n.in.Bridge(), PodSubnet: n.in.SubnetIPv6, ServiceRange: n.serviceRange.IPv6})
+	}
+	for _, network := range networks {
+		proxy, err := serviceproxy.New(serviceproxy.Config{
+			Network: network, NodeName: n.cfg.NodeName, Services: services, EndpointSlices: endpointSlices, Client: client.CoreV1(),
+			Report: n.proxyReporter("service proxy for " + network.ServiceRange.String()), Log: n.log.With("part", "serviceproxy"),
+		})
+		if err != nil {
+			return err
+		}
+		s.proxies = append(s.proxies, proxy)
 	}
 	log := n.log.With("part", "clusterdns")
 	s.dns = clusterdns.NewSupervisor(clusterdns.SupervisorConfig{
 		Binary: filepath.Join(runtimeDir, clusterdns.BinaryName), Dir: n.in.DNSDir(), LogFile: n.in.Path("logs", "dns.log"),
-		Address: n.address, PodSubnet: n.in.Subnet, ServiceRange: n.serviceRange, ResolvConf: cmp.Or(n.cfg.Kubelet.ResolvConf, "/etc/resolv.conf"),
-		OnListen: s.proxy.SetDNS, Report: n.errorReporter("DNS server", "pods cannot resolve names until it has restarted"), Log: log,
+		Address: n.address, PodSubnet: n.in.Subnet, ServiceRange: n.serviceRange.IPv4, ResolvConf: cmp.Or(n.cfg.Kubelet.ResolvConf, "/etc/resolv.conf"),
+		OnListen: s.proxies[0].SetDNS, Report: n.errorReporter("DNS server", "pods cannot resolve names until it has restarted"), Log: log,
 	})
 	s.records, err = clusterdns.NewPublisher(clusterdns.PublisherConfig{
 		Dir: n.in.DNSDir(), Server: n.address, Services: services, EndpointSlices: endpointSlices,
@@ -74,16 +81,33 @@ func dropManagedFields(obj any) (any, error) {
 // addEarly adds the components that do not need the API. They do not delay its start.
 func (s *serviceNetwork) addEarly(g *rungroup.Group, bridgeReady <-chan struct{}) {
 	g.Add("DNS server", s.dns.Run)
-	g.Add("service proxy", func(ctx context.Context) error {
-		for _, ready := range []<-chan struct{}{bridgeReady, s.dns.Attempted()} {
-			select {
-			case <-ready:
-			case <-ctx.Done():
-				return nil
+	for i, proxy := range s.proxies {
+		g.Add([]string{"service proxy", "IPv6 service proxy"}[i], func(ctx context.Context) error {
+			for _, ready := range []<-chan struct{}{bridgeReady, s.dns.Attempted()} {
+				select {
+				case <-ready:
+				case <-ctx.Done():
+					return nil
+				}
 			}
-		}
-		return s.proxy.Run(ctx)
-	})
+			return proxy.Run(ctx)
+		})
+	}
+}
+
+// waitDrained waits until no Service sends new connections to a pod's address.
+func (s *serviceNetwork) waitDrained(ctx context.Context, pod netip.Addr) {
+	for _, proxy := range s.proxies {
+		proxy.WaitDrained(ctx, pod)
+	}
+}
+
+// addresses returns the node's address in each IP family.
+func (n *node) addresses() []netip.Addr {
+	if n.host != nil && n.in.SubnetIPv6.IsValid() {
+		return []netip.Addr{n.address, n.in.SubnetIPv6.Addr().Next()}
+	}
+	return []netip.Addr{n.address}
 }
 
 // addLate adds the components that need the API. Those added after it start once pods can reach
@@ -95,7 +119,7 @@ func (s *serviceNetwork) addLate(g *rungroup.Group) {
 		<-ctx.Done()
 		s.informers.Shutdown()
 		return nil
-	}, s.proxy.Attempted())
+	}, s.proxies[0].Attempted())
 }
 
 // errorReporter returns a function that shows an error as a problem of the node until it is called

@@ -82,14 +82,26 @@ func (w *isolatedHost) setResolver(t *testing.T, address string) {
 // its configuration file.
 func (w *isolatedHost) newNode(t *testing.T, settings ...string) *node {
 	t.Helper()
+	n := newNode(t)
+	n.netns, n.flags = filepath.Base(string(w.host)), w.configFlags(t, settings...)
+	return n
+}
+
+// configFlags adds the host's resolver to the settings.
+func (w *isolatedHost) configFlags(t *testing.T, settings ...string) []string {
+	t.Helper()
+	return configFlags(t, append(settings, "kubelet: {resolvConf: "+w.resolvConf+"}")...)
+}
+
+// configFlags returns the flags for a configuration file with the given lines.
+func configFlags(t *testing.T, settings ...string) []string {
+	t.Helper()
 	config := filepath.Join(t.TempDir(), "node.yaml")
-	content := "apiVersion: holdfast.dev/v1alpha1\nkind: NodeConfiguration\nkubelet: {resolvConf: " + w.resolvConf + "}\n" + strings.Join(settings, "\n")
+	content := "apiVersion: holdfast.dev/v1alpha1\nkind: NodeConfiguration\n" + strings.Join(settings, "\n")
 	if err := os.WriteFile(config, []byte(content), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	n := newNode(t)
-	n.netns, n.flags = filepath.Base(string(w.host)), []string{"--config", config}
-	return n
+	return []string{"--config", config}
 }
 
 // startNode returns a node on the host that is ready.
@@ -214,7 +226,11 @@ func (ns netns) serveHTTP(t *testing.T, address, text string) (stop func()) {
 	t.Helper()
 	var listener net.Listener
 	ns.do(t, func() (err error) {
-		listener, err = net.Listen("tcp4", address)
+		network := "tcp4"
+		if strings.HasPrefix(address, "[") {
+			network = "tcp6"
+		}
+		listener, err = net.Listen(network, address)
 		return err
 	})
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprintln(w, text, r.RemoteAddr) })}

@@ -64,7 +64,7 @@ func (d *decoder) list(root *value) (items []*value, inherit typeMeta, ok bool) 
 	d.key.Kind = name
 	for _, f := range root.fields {
 		if !slices.Contains([]string{"apiVersion", "kind", "metadata", "items"}, f.name) {
-			d.report(f.line, f.col, ReasonUnknownField, f.name, "unknown field", nearest(f.name, []string{"metadata", "items"}), "")
+			d.report(f.line, f.col, ReasonUnknownField, f.name, "unknown field", Nearest(f.name, []string{"metadata", "items"}), "")
 		}
 	}
 	d.duplicates(root, "")
@@ -285,7 +285,7 @@ func advise(e *field.Error) (suggestion, hint string) {
 	bad := fmt.Sprint(e.BadValue)
 	switch e.Type {
 	case field.ErrorTypeNotSupported:
-		return nearest(bad, quoted(e.Detail)), ""
+		return Nearest(bad, quoted(e.Detail)), ""
 	case field.ErrorTypeRequired:
 		return "", "add this field"
 	case field.ErrorTypeForbidden:

@@ -187,8 +187,8 @@ func (p *Parser) resolve(apiVersion, name string) (Kind, *Problem) {
 		problem.Message = fmt.Sprintf("%s is not a version of %s", quoteOr(apiVersion, "an empty value"), name)
 	case name == "List" && apiVersion == "v1": // a top-level list does not get here
 		problem.Message, problem.Hint = "a list in a list", "put its items into the outer list"
-	case nearest(name, names) != "":
-		problem.Suggestion = nearest(name, names)
+	case Nearest(name, names) != "":
+		problem.Suggestion = Nearest(name, names)
 	case p.more != nil || len(content.IsCIdentifier(name)) > 0:
 		problem.Hint = "`kubectl api-resources` lists the served kinds"
 	default:

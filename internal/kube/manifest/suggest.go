@@ -43,8 +43,8 @@ func deref(t reflect.Type) reflect.Type {
 	return t
 }
 
-// nearest returns the candidate that name most plausibly misspells, or "".
-func nearest(name string, candidates []string) string {
+// Nearest returns the candidate that name most plausibly misspells, or "".
+func Nearest(name string, candidates []string) string {
 	best, bestDistance := "", -1
 	lower := strings.ToLower(name)
 	for _, c := range candidates {
@@ -102,7 +102,7 @@ var foreign = map[string]string{
 // the place where the field belongs.
 func (c *checker) advise(m member, t reflect.Type, path string) (suggestion, hint string) {
 	names := fieldsOf(t).names
-	near := nearest(m.name, names)
+	near := Nearest(m.name, names)
 	if near != "" && distance(strings.ToLower(near), strings.ToLower(m.name)) <= 1 {
 		return near, ""
 	}

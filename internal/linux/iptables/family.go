@@ -39,9 +39,3 @@ func (f Family) Restore(ctx context.Context, input string) error {
 	_, err := run(ctx, string(f)+"-restore", input, "-w", "--noflush")
 	return err
 }
-
-// Usable reports whether the host has the family's command and its nat table.
-func (f Family) Usable(ctx context.Context) bool {
-	_, err := f.Run(ctx, "nat", "-S", "OUTPUT")
-	return err == nil
-}

@@ -18,6 +18,12 @@ const (
 	acceptRAAlways           = "2"
 )
 
+// HasIPv6 reports whether the kernel has IPv6.
+func HasIPv6() bool {
+	_, err := os.Stat(ipv6Conf)
+	return err == nil
+}
+
 func readIPv6Conf(link, name string) (string, error) {
 	data, err := os.ReadFile(filepath.Join(ipv6Conf, link, name))
 	return strings.TrimSpace(string(data)), err

@@ -21,8 +21,6 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
-
-	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // A Net is the pod network of one instance.
@@ -140,8 +138,8 @@ func (n Net) Remove(ctx context.Context) (notes []string, err error) {
 // RemoveIPv6 removes the IPv6 chains and restores IPv6 forwarding, for a network that no longer
 // needs them. note explains what was deliberately left in place.
 func (n Net) RemoveIPv6(ctx context.Context) (note string, err error) {
-	if !iptables.IPv6.Usable(ctx) {
-		return n.restoreIPv6Forwarding() // Ensure failed before it created a chain
+	if !HasIPv6() {
+		return "", nil // the host has been booted without IPv6
 	}
 	others, err := n.removeFirewall(ctx, n.SubnetIPv6)
 	if err == nil && !others {

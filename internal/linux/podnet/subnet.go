@@ -1,6 +1,7 @@
 package podnet
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"iter"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // ErrNoSubnet is returned by FreeSubnet when every candidate is in use.
@@ -55,6 +58,31 @@ func CheckSubnet(p netip.Prefix) error {
 		return errors.New("pods cannot use these addresses: choose from 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 or 100.64.0.0/10")
 	}
 	return nil
+}
+
+// CheckIPv6 returns an error if p cannot be the IPv6 pod subnet or Service range of any node.
+func CheckIPv6(p netip.Prefix) error {
+	switch addr := p.Addr(); {
+	case !addr.Is6() || addr.Is4In6() || !addr.IsGlobalUnicast():
+		return errors.New("not a unicast IPv6 network: choose one within fd00::/8")
+	case p.Masked() != p:
+		return fmt.Errorf("host bits are set: write %s", p.Masked())
+	case p.Bits() < 64 || p.Bits() > 120:
+		return errors.New("the prefix length must be between 64 and 120")
+	}
+	return nil
+}
+
+// SupportsIPv6 returns an error if the host cannot have an IPv6 pod network.
+func SupportsIPv6(ctx context.Context) error {
+	if !HasIPv6() {
+		return errors.New("the kernel has no IPv6: remove ipv6.disable=1 from its command line")
+	}
+	if disabled, _ := readIPv6Conf("all", "disable_ipv6"); disabled == "1" { // the directory exists
+		return errors.New("IPv6 is disabled: sysctl net.ipv6.conf.all.disable_ipv6=0")
+	}
+	_, err := iptables.IPv6.Run(ctx, "nat", "-S", "OUTPUT")
+	return err
 }
 
 // A Choice holds the inputs for choosing an instance's subnet at startup.

@@ -64,11 +64,14 @@ func serviceName(service types.NamespacedName) string {
 }
 
 func clusterIPRecords(name string, service *v1.Service) []zonefile.Record {
-	addr, err := netip.ParseAddr(service.Spec.ClusterIP)
-	if err != nil {
-		return nil
+	var out []zonefile.Record
+	for _, ip := range append([]string{service.Spec.ClusterIP}, service.Spec.ClusterIPs...) { // the caller removes duplicates
+		addr, err := netip.ParseAddr(ip)
+		if err != nil {
+			return nil
+		}
+		out = append(out, addressRecord(name, addr), pointerRecord(addr, name))
 	}
-	out := []zonefile.Record{addressRecord(name, addr), pointerRecord(addr, name)}
 	for _, port := range service.Spec.Ports {
 		if port.Name != "" {
 			out = append(out, srvRecord(name, port.Name, port.Protocol, port.Port, name))

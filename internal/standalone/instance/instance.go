@@ -37,13 +37,16 @@ type Instance struct {
 	Root   string       // absolute
 	ID     string       // six hexadecimal digits
 	Subnet netip.Prefix // the pod subnet
+	// SubnetIPv6 is the second pod subnet of a dual-stack node, and otherwise the zero value.
+	SubnetIPv6 netip.Prefix
 }
 
 // record is the content of instance.json.
 type record struct {
-	Version int          `json:"version"`
-	ID      string       `json:"id"`
-	Subnet  netip.Prefix `json:"subnet"`
+	Version    int          `json:"version"`
+	ID         string       `json:"id"`
+	Subnet     netip.Prefix `json:"subnet"`
+	SubnetIPv6 netip.Prefix `json:"subnetIPv6,omitzero"`
 }
 
 // Open returns the instance in the directory root. It returns ErrNone if there is none, and
@@ -74,7 +77,7 @@ func Open(root string) (*Instance, error) {
 	if r.ID == "" || !r.Subnet.IsValid() {
 		return nil, fmt.Errorf("%s is damaged: it lacks an id or a subnet (restore it from a backup)", path)
 	}
-	return &Instance{Root: root, ID: r.ID, Subnet: r.Subnet}, nil
+	return &Instance{Root: root, ID: r.ID, Subnet: r.Subnet, SubnetIPv6: r.SubnetIPv6}, nil
 }
 
 // OpenOrCreate is like Open, but creates the instance if there is none. pick chooses a new
@@ -101,12 +104,20 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 
 // Move persists another subnet and returns the updated instance. No pod may be running.
 func (in *Instance) Move(subnet netip.Prefix) (*Instance, error) {
-	moved := &Instance{Root: in.Root, ID: in.ID, Subnet: subnet}
-	return moved, moved.write()
+	moved := *in
+	moved.Subnet = subnet
+	return &moved, moved.write()
+}
+
+// MoveIPv6 is Move for the IPv6 subnet. The zero value removes it.
+func (in *Instance) MoveIPv6(subnet netip.Prefix) (*Instance, error) {
+	moved := *in
+	moved.SubnetIPv6 = subnet
+	return &moved, moved.write()
 }
 
 func (in *Instance) write() error {
-	data, err := json.MarshalIndent(record{formatVersion, in.ID, in.Subnet}, "", "  ")
+	data, err := json.MarshalIndent(record{formatVersion, in.ID, in.Subnet, in.SubnetIPv6}, "", "  ")
 	if err != nil {
 		return err
 	}

@@ -67,12 +67,14 @@ type Config struct {
 
 	// PodCIDR is the IPv4 subnet of pod addresses. Default: a /24 that is unused on this host,
 	// chosen once. The start fails if it overlaps a route or changes while pods run. It cannot be
-	// set with an external runtime, whose own network configuration applies.
+	// set with an external runtime, whose own network configuration applies. An IPv6 subnet after
+	// a comma makes pods dual-stack.
 	PodCIDR string `json:"podCIDR,omitempty"`
 
 	// ServiceCIDR is the IPv4 range of cluster IPs, from /12 to /28. Default: a range that is unused
 	// on this host, chosen once. The start fails if a new node's range overlaps a route, or if it
-	// differs from the range of an existing node.
+	// differs from the range of an existing node. An IPv6 range after a comma, from /64 to /120,
+	// enables IPv6 Services; it may be added later, and needs an IPv6 subnet in PodCIDR.
 	ServiceCIDR string `json:"serviceCIDR,omitempty"`
 
 	// PLEGThreshold is how long relisting may fail before the node becomes not ready ("PLEG is not
@@ -211,10 +213,10 @@ func (c Config) validate() error {
 	if t := c.PLEGThreshold; t != nil && t.Duration < minPLEGThreshold {
 		errs = append(errs, fmt.Errorf("plegThreshold: %v is too short: at least %v", t.Duration, minPLEGThreshold))
 	}
-	if _, err := c.ServiceRange(); err != nil {
+	if _, err := c.ServiceRanges(); err != nil {
 		errs = append(errs, err)
 	}
-	if _, err := c.PodSubnet(); err != nil {
+	if _, err := c.PodSubnets(); err != nil {
 		errs = append(errs, err)
 	}
 	if err := c.ManifestURL.Check("manifestURL"); err != nil {

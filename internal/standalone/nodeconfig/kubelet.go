@@ -3,6 +3,7 @@ package nodeconfig
 import (
 	"encoding/json"
 	"fmt"
+	"net/netip"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
@@ -111,6 +112,19 @@ type KubeletSettings struct {
 	// 1m. If negative, volumes are measured only to enforce pod limits and under disk pressure.
 	VolumeStatsAggPeriod metav1.Duration `json:"volumeStatsAggPeriod,omitzero"`
 
+	// MaxPods limits the pods on the node. 0 means the default, 110. It must not exceed the
+	// addresses of the pod subnet.
+	MaxPods int32 `json:"maxPods,omitempty"`
+	// PodsPerCore lowers MaxPods on a host with few CPUs. Default 0: no limit.
+	PodsPerCore int32 `json:"podsPerCore,omitempty"`
+	// KubeReserved and SystemReserved are the amounts of cpu, memory, ephemeral-storage and pid that
+	// pods may not use. Default: none. Their sum must not exceed the host's capacity.
+	KubeReserved   map[string]string `json:"kubeReserved,omitempty"`
+	SystemReserved map[string]string `json:"systemReserved,omitempty"`
+	// EnforceNodeAllocatable is [pods] to limit the cgroup of all pods to what is not reserved, or
+	// [none]. Default: [pods] if anything is reserved.
+	EnforceNodeAllocatable []string `json:"enforceNodeAllocatable,omitzero"`
+
 	EvictionSettings
 	TLSSettings
 
@@ -142,6 +156,15 @@ func (k *KubeletSettings) validate() []error {
 		errs = append(errs, fmt.Errorf("kubelet.%s: %s", w.Field, w.Message))
 	}
 	return append(errs, k.EvictionSettings.validate()...)
+}
+
+// CheckMaxPods rejects a MaxPods for which a pod subnet has too few addresses.
+func (k *KubeletSettings) CheckMaxPods(subnet netip.Prefix) error {
+	const reserved = 3 // the network, the gateway and the broadcast address
+	if free := 1<<min(subnet.Addr().BitLen()-subnet.Bits(), 30) - reserved; int(k.MaxPods) > free {
+		return fmt.Errorf("kubelet.maxPods is %d, but the pod subnet %s has addresses for %d pods: set a larger podCIDR", k.MaxPods, subnet, free)
+	}
+	return nil
 }
 
 // complete returns the settings as a full KubeletConfiguration with upstream's defaults.

@@ -80,7 +80,7 @@ func checkShape(data []byte) error {
 			return checkDuration(name, value)
 		}
 		if !slices.Contains(fileFields, name) {
-			return fmt.Errorf("unknown field %q (valid fields: %s)", name, strings.Join(fileFields, ", "))
+			return unknownTopField(name)
 		}
 		return nil
 	})
@@ -90,6 +90,10 @@ func checkShape(data []byte) error {
 			errs = append(errs, checkKubelet(keys[1])...)
 		case "manifestURL":
 			errs = append(errs, checkManifestURL(keys[1])...)
+		default:
+			if t, ok := fieldTypes(reflect.TypeFor[Config]())[keys[0].Value]; ok {
+				errs = append(errs, checkNested(keys[1], t, keys[0].Value)...)
+			}
 		}
 	}
 	return errors.Join(errs...)
@@ -137,7 +141,7 @@ func checkManifestURL(section *yamlv3.Node) []error {
 	fields := jsonFields(reflect.TypeFor[manifesturl.Source]())
 	return checkFields(section, "manifestURL.", func(name string, value *yamlv3.Node) error {
 		if !slices.Contains(fields, name) {
-			return fmt.Errorf("unknown field \"manifestURL.%s\" (valid fields: %s)", name, strings.Join(fields, ", "))
+			return unknownField("manifestURL.", name, fields)
 		}
 		return decodeField[manifesturl.Source]("manifestURL", name, value)
 	})
@@ -165,7 +169,7 @@ func checkKubelet(section *yamlv3.Node) []error {
 			return fmt.Errorf("kubelet.%s is a field of KubeletConfiguration that this version does not support; remove it (supported fields: %s)",
 				name, strings.Join(supported, ", "))
 		default:
-			return fmt.Errorf("unknown field \"kubelet.%s\" (valid fields: %s)", name, strings.Join(supported, ", "))
+			return unknownField("kubelet.", name, supported)
 		}
 	})
 }
@@ -173,6 +177,9 @@ func checkKubelet(section *yamlv3.Node) []error {
 // decodeField decodes one value of a section of type T, so that an error names the field. Decoding
 // the whole file does not always do that.
 func decodeField[T any](section, name string, value *yamlv3.Node) error {
+	if errs := checkNested(value, fieldTypes(reflect.TypeFor[T]())[name], section+"."+name); len(errs) > 0 {
+		return errors.Unwrap(errs[0]) // the caller adds a line number
+	}
 	text, err := yamlv3.Marshal(map[string]*yamlv3.Node{name: value})
 	if err != nil {
 		return err

@@ -45,7 +45,7 @@ func TestManifestURLSection(t *testing.T) {
 
 func TestManifestURLErrors(t *testing.T) {
 	for name, test := range map[string]struct{ sections, want string }{
-		"a misspelt field":   {"manifestURL:\n  url: https://h\n  header: {}\n", `line 5: unknown field "manifestURL.header" (valid fields: url, headers, `},
+		"a misspelt field":   {"manifestURL:\n  url: https://h\n  header: {}\n", `line 5: unknown field "manifestURL.header" (did you mean "headers"?)`},
 		"a text":             {"manifestURL: https://h\n", `line 3: manifestURL must be a mapping (beginning with "url:")`},
 		"no URL":             {"manifestURL: {period: 1s}\n", "manifestURL.url: required"},
 		"a bad URL":          {"manifestURL: {url: pods.example}\n", "manifestURL.url: "},

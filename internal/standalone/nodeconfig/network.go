@@ -1,11 +1,11 @@
 package nodeconfig
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -52,25 +52,59 @@ func (c Config) BindAddresses() (addresses []netip.Addr, wildcard netip.Addr) {
 	return addresses, wildcard
 }
 
-// PodSubnet parses PodCIDR. It returns the zero Prefix if PodCIDR is unset.
-func (c Config) PodSubnet() (netip.Prefix, error) {
+// CIDRs are a network of each IP family. Either may be the zero Prefix.
+type CIDRs struct{ IPv4, IPv6 netip.Prefix }
+
+// String returns the form of the configuration file.
+func (c CIDRs) String() string {
+	if c.IPv6.IsValid() {
+		return c.IPv4.String() + "," + c.IPv6.String()
+	}
+	return c.IPv4.String()
+}
+
+// parseCIDRs parses an IPv4 network that an IPv6 network may follow after a comma, as in upstream's
+// flags. check validates the first.
+func parseCIDRs(text, example string, check func(netip.Prefix) error) (CIDRs, error) {
+	first, second, dual := strings.Cut(text, ",")
+	ipv4, err := netip.ParsePrefix(strings.TrimSpace(first))
+	if err != nil {
+		return CIDRs{}, fmt.Errorf("not a subnet, such as %s", example)
+	}
+	if !ipv4.Addr().Is4() {
+		return CIDRs{}, fmt.Errorf("not an IPv4 subnet: IPv6 comes second, as in %s,%s", example, ipv4)
+	}
+	if err := check(ipv4); err != nil || !dual {
+		return CIDRs{IPv4: ipv4}, err
+	}
+	ipv6, err := netip.ParsePrefix(strings.TrimSpace(second))
+	if err != nil || !ipv6.Addr().Is6() {
+		return CIDRs{}, fmt.Errorf("%q after the comma is not an IPv6 subnet, such as fd00:77::/112", second)
+	}
+	if err := podnet.CheckIPv6(ipv6); err != nil {
+		return CIDRs{}, fmt.Errorf("%s: %w", ipv6, err)
+	}
+	return CIDRs{ipv4, ipv6}, nil
+}
+
+// PodSubnets parses PodCIDR. It returns the zero value if PodCIDR is unset.
+func (c Config) PodSubnets() (CIDRs, error) {
 	if c.PodCIDR == "" {
-		return netip.Prefix{}, nil
+		return CIDRs{}, nil
 	}
 	if c.ContainerRuntimeEndpoint != "" {
-		return netip.Prefix{}, errors.New("podCIDR cannot be used with containerRuntimeEndpoint: that runtime's network configuration assigns pod addresses")
+		return CIDRs{}, errors.New("podCIDR cannot be used with containerRuntimeEndpoint: that runtime's network configuration assigns pod addresses")
 	}
-	p, err := netip.ParsePrefix(c.PodCIDR)
-	if err != nil {
-		return netip.Prefix{}, fmt.Errorf("podCIDR %q: not a subnet, such as 10.77.0.0/24", c.PodCIDR)
+	pods, err := parseCIDRs(c.PodCIDR, "10.77.0.0/24", podnet.CheckSubnet)
+	services, _ := c.ServiceRanges() // validate reports an error
+	if c.ServiceCIDR == "" {
+		services.IPv4 = netip.MustParsePrefix(localapi.DefaultServiceCIDR)
 	}
-	err = podnet.CheckSubnet(p)
-	services, _ := netip.ParsePrefix(cmp.Or(c.ServiceCIDR, localapi.DefaultServiceCIDR)) // ServiceRange reports an error
-	if err == nil && p.Overlaps(services) {
+	if err == nil && (pods.IPv4.Overlaps(services.IPv4) || pods.IPv6.Overlaps(services.IPv6)) {
 		err = fmt.Errorf("it overlaps %s, the Service range", services)
 	}
 	if err != nil {
-		return netip.Prefix{}, fmt.Errorf("podCIDR %q: %w", c.PodCIDR, err)
+		return CIDRs{}, fmt.Errorf("podCIDR %q: %w", c.PodCIDR, err)
 	}
-	return p, nil
+	return pods, nil
 }

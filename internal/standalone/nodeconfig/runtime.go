@@ -12,7 +12,7 @@ import (
 func RuntimeHost(in *instance.Instance, log *slog.Logger, progress func(string)) runtimehost.Config {
 	return runtimehost.Config{
 		RootDir: in.Root, RunDir: in.Run(), InstanceID: in.ID,
-		Bridge: in.Bridge(), Subnet: in.Subnet, CgroupParent: in.CgroupParent(),
+		Bridge: in.Bridge(), Subnet: in.Subnet, SubnetIPv6: in.SubnetIPv6, CgroupParent: in.CgroupParent(),
 		Progress: progress, Log: log,
 	}
 }

@@ -10,21 +10,22 @@ import (
 	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serviceproxy"
 )
 
-// ServiceRange parses ServiceCIDR. It returns the zero Prefix if ServiceCIDR is unset.
-func (c Config) ServiceRange() (netip.Prefix, error) {
+// ServiceRanges parses ServiceCIDR. It returns the zero value if ServiceCIDR is unset.
+func (c Config) ServiceRanges() (CIDRs, error) {
 	if c.ServiceCIDR == "" {
-		return netip.Prefix{}, nil
+		return CIDRs{}, nil
 	}
-	p, _ := netip.ParsePrefix(c.ServiceCIDR) // CheckRange rejects the zero Prefix
-	if err := serviceproxy.CheckRange(p); err != nil {
-		return netip.Prefix{}, fmt.Errorf("serviceCIDR %q: %w", c.ServiceCIDR, err)
+	ranges, err := parseCIDRs(c.ServiceCIDR, localapi.DefaultServiceCIDR, serviceproxy.CheckRange)
+	if err != nil {
+		return CIDRs{}, fmt.Errorf("serviceCIDR %q: %w", c.ServiceCIDR, err)
 	}
-	return p, nil
+	return ranges, nil
 }
 
 const serviceRangeVersion = 1
@@ -34,41 +35,45 @@ const serviceRangeVersion = 1
 type serviceRangeFile struct {
 	Version int          `json:"version"`
 	Range   netip.Prefix `json:"range"`
+	IPv6    netip.Prefix `json:"rangeIPv6,omitzero"`
 }
 
 func serviceRangePath(in *instance.Instance) string { return in.Path("state", "services.json") }
 
-// LoadServiceRange returns the Service range of an instance, or the zero Prefix if it has none yet.
+// LoadServiceRange returns the Service range of an instance, or the zero value if it has none yet.
 // A store without the file has the API's default range.
-func LoadServiceRange(in *instance.Instance) (netip.Prefix, error) {
+func LoadServiceRange(in *instance.Instance) (CIDRs, error) {
 	path := serviceRangePath(in)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if HasStore(in) {
-			return netip.MustParsePrefix(localapi.DefaultServiceCIDR), nil
+			return CIDRs{IPv4: netip.MustParsePrefix(localapi.DefaultServiceCIDR)}, nil
 		}
-		return netip.Prefix{}, nil
+		return CIDRs{}, nil
 	}
 	if err != nil {
-		return netip.Prefix{}, err
+		return CIDRs{}, err
 	}
 	var f serviceRangeFile
 	err = json.Unmarshal(data, &f)
 	if f.Version > serviceRangeVersion {
-		return netip.Prefix{}, fmt.Errorf("%s has format %d and this version reads up to %d: %w", path, f.Version, serviceRangeVersion, instance.ErrNewer)
+		return CIDRs{}, fmt.Errorf("%s has format %d and this version reads up to %d: %w", path, f.Version, serviceRangeVersion, instance.ErrNewer)
 	}
 	if err == nil {
 		err = serviceproxy.CheckRange(f.Range)
 	}
-	if err != nil {
-		return netip.Prefix{}, fmt.Errorf("%s is damaged: %w (restore it from a backup)", path, err)
+	if err == nil && f.IPv6.IsValid() {
+		err = podnet.CheckIPv6(f.IPv6)
 	}
-	return f.Range, nil
+	if err != nil {
+		return CIDRs{}, fmt.Errorf("%s is damaged: %w (restore it from a backup)", path, err)
+	}
+	return CIDRs{f.Range, f.IPv6}, nil
 }
 
 // SaveServiceRange records the Service range of an instance. It must precede the store's creation.
-func SaveServiceRange(in *instance.Instance, r netip.Prefix) error {
-	data, err := json.MarshalIndent(serviceRangeFile{serviceRangeVersion, r}, "", "  ")
+func SaveServiceRange(in *instance.Instance, r CIDRs) error {
+	data, err := json.MarshalIndent(serviceRangeFile{serviceRangeVersion, r.IPv4, r.IPv6}, "", "  ")
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -67,7 +68,11 @@ func StopIdle(ctx context.Context, in *instance.Instance, log *slog.Logger) erro
 
 // stopServices stops the DNS server and releases the Service range and the host ports of Services.
 func stopServices(ctx context.Context, in *instance.Instance) error {
-	return errors.Join(clusterdns.Stop(ctx, in.DNSDir()), serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge()}))
+	errs := []error{clusterdns.Stop(ctx, in.DNSDir()), serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.Subnet})}
+	if in.SubnetIPv6.IsValid() && podnet.HasIPv6() {
+		errs = append(errs, serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.SubnetIPv6}))
+	}
+	return errors.Join(errs...)
 }
 
 // defaultGrace is the grace period of containers whose own cannot be read.

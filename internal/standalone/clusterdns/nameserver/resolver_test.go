@@ -136,6 +136,7 @@ func TestResolve(t *testing.T) {
 		"cycle.ns.svc.cluster.local. A":            "SERVFAIL",
 		"10-77-0-9.ns.pod.cluster.local. A":        "NOERROR 10.77.0.9",
 		"10-77-0.ns.pod.cluster.local. A":          "NXDOMAIN +SOA",
+		"fd00--9.ns.pod.cluster.local. AAAA":       "NOERROR fd00::9",
 		"ns.pod.cluster.local. A":                  "NOERROR +SOA",
 		"dns-version.cluster.local. TXT":           `NOERROR "1.1.0"`,
 		"cluster.local. NS":                        "NOERROR ns.dns.cluster.local.",

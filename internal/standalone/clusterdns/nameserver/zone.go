@@ -82,11 +82,13 @@ func (z zone) lookup(name string) (records []zonefile.Record, exists bool) {
 	if len(labels) != 2 {
 		return nil, len(labels) < 2
 	}
-	addr, err := netip.ParseAddr(strings.ReplaceAll(labels[0], "-", "."))
-	if err != nil || !addr.Is4() {
-		return nil, false
+	if addr, err := netip.ParseAddr(strings.ReplaceAll(labels[0], "-", ".")); err == nil && addr.Is4() {
+		return []zonefile.Record{{Name: name, Type: zonefile.A, Value: addr.String()}}, true
 	}
-	return []zonefile.Record{{Name: name, Type: zonefile.A, Value: addr.String()}}, true
+	if addr, err := netip.ParseAddr(strings.ReplaceAll(labels[0], "-", ":")); err == nil && addr.Zone() == "" && addr.Is6() {
+		return []zonefile.Record{{Name: name, Type: zonefile.AAAA, Value: addr.String()}}, true
+	}
+	return nil, false
 }
 
 // targetAddresses returns the address records of the targets of SRV answers.
