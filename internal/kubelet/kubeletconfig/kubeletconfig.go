@@ -148,6 +148,28 @@ func normalize(k *v1beta1.KubeletConfiguration) {
 	}
 }
 
+// dropUnusedEvictions removes the eviction settings that upstream ignores. They typically remain in
+// a distribution's file when a flag or drop-in replaces the thresholds.
+func dropUnusedEvictions(k *v1beta1.KubeletConfiguration, warn reportFunc) {
+	enabled := func(amount string) bool { return amount != "" && amount != "0%" && amount != "100%" }
+	for _, signal := range slices.Sorted(maps.Keys(k.EvictionMinimumReclaim)) {
+		if !enabled(k.EvictionHard[signal]) && !enabled(k.EvictionSoft[signal]) {
+			warn("evictionMinimumReclaim["+signal+"]", noEffect+"the signal has no threshold")
+			delete(k.EvictionMinimumReclaim, signal)
+		}
+	}
+	for _, signal := range slices.Sorted(maps.Keys(k.EvictionSoftGracePeriod)) {
+		if _, ok := k.EvictionSoft[signal]; !ok {
+			warn("evictionSoftGracePeriod["+signal+"]", noEffect+"the signal has no soft threshold")
+			delete(k.EvictionSoftGracePeriod, signal)
+		}
+	}
+	if k.EvictionMaxPodGracePeriod < 0 {
+		warn("evictionMaxPodGracePeriod", "is negative, which means the shortest grace period, as 0 does")
+		k.EvictionMaxPodGracePeriod = 0
+	}
+}
+
 // canonicalIP removes the leading zeros that upstream allows in an IPv4 address.
 func canonicalIP(text string) string {
 	if ip := netutils.ParseIPSloppy(text); ip != nil && net.ParseIP(text) == nil {
@@ -249,6 +271,7 @@ func (l *Loaded) check() error {
 		unknown = reject
 	}
 	errs := []error{checkRules(&l.Kubelet, reject, warn), checkGates(&l.Kubelet, reject, warn, unknown)}
+	dropUnusedEvictions(&l.Kubelet, warn)
 	validate(&l.Kubelet, reject)
 	l.warnings = append(l.warnings, warnings...)
 	slices.Sort(problems)

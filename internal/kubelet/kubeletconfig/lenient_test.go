@@ -12,25 +12,29 @@ import (
 // A setting on which no workload depends draws one warning, with its place.
 func TestWarnings(t *testing.T) {
 	for setting, want := range map[string]string{
-		"hairpinMode: hairpin-veth":                 "config.yaml:3: hairpinMode has no effect: ",
-		"volumePluginDir: /opt/plugins":             "config.yaml:3: volumePluginDir has no effect: ",
-		"tracing: {samplingRatePerMillion: 100}":    "config.yaml:3: tracing has no effect: ",
-		"systemCgroups: /system.slice":              "no process is moved",
-		"featureGates: {ContextualLogging: false}":  "featureGates.ContextualLogging has no effect: ",
-		"featureGates: {CSIMigrationAWS: true}":     "Kubernetes has removed it",
-		"featureGates: {AllBeta: true}":             "featureGates.AllBeta has no effect",
-		"tlsCipherSuites: [TLS_AES_128_GCM_SHA256]": "TLS 1.3 suites are not configurable",
-		"--kernel-memcg-notification":               "--kernel-memcg-notification: kernelMemcgNotification has no effect: ",
-		"--vmodule=kubelet*=4":                      "--vmodule: logging.vmodule has no effect: ",
-		"--reserved-memory=0:memory=1Gi":            "reservedMemory has no effect: ",
-		"--log-text-info-buffer-size=1Mi":           "infoBufferSize has no effect: ",
-		"--maximum-dead-containers=5":               "--maximum-dead-containers has no effect: ",
-		"--pod-infra-container-image=pause":         "Kubernetes has removed it",
+		"hairpinMode: hairpin-veth":                     "config.yaml:3: hairpinMode has no effect: ",
+		"volumePluginDir: /opt/plugins":                 "config.yaml:3: volumePluginDir has no effect: ",
+		"tracing: {samplingRatePerMillion: 100}":        "config.yaml:3: tracing has no effect: ",
+		"systemCgroups: /system.slice":                  "no process is moved",
+		"featureGates: {ContextualLogging: false}":      "featureGates.ContextualLogging has no effect: ",
+		"featureGates: {CSIMigrationAWS: true}":         "Kubernetes has removed it",
+		"featureGates: {AllBeta: true}":                 "featureGates.AllBeta has no effect",
+		"tlsCipherSuites: [TLS_AES_128_GCM_SHA256]":     "TLS 1.3 suites are not configurable",
+		"--kernel-memcg-notification":                   "--kernel-memcg-notification: kernelMemcgNotification has no effect: ",
+		"--vmodule=kubelet*=4":                          "--vmodule: logging.vmodule has no effect: ",
+		"--reserved-memory=0:memory=1Gi":                "reservedMemory has no effect: ",
+		"--log-text-info-buffer-size=1Mi":               "infoBufferSize has no effect: ",
+		"--maximum-dead-containers=5":                   "--maximum-dead-containers has no effect: ",
+		"--pod-infra-container-image=pause":             "Kubernetes has removed it",
+		"evictionMinimumReclaim: {pid.available: 1%}":   "config.yaml:3: evictionMinimumReclaim[pid.available] has no effect",
+		"--eviction-soft-grace-period=pid.available=1m": "the signal has no soft threshold",
+		"evictionMaxPodGracePeriod: -1":                 "is negative",
 
-		"--maximum-dead-containers=-1":             "",
-		"syncFrequency: 30s":                       "",
-		"featureGates: {LoggingBetaOptions: true}": "",
-		"logging: {flushFrequency: 5000000000}":    "",
+		"evictionMinimumReclaim: {nodefs.available: 1%}": "",
+		"--maximum-dead-containers=-1":                   "",
+		"syncFrequency: 30s":                             "",
+		"featureGates: {LoggingBetaOptions: true}":       "",
+		"logging: {flushFrequency: 5000000000}":          "",
 	} {
 		fields, args := setting+"\n", []string(nil)
 		if strings.HasPrefix(setting, "--") {
@@ -64,6 +68,16 @@ func TestLenient(t *testing.T) {
 		}
 		if _, err := Load(Sources{File: file, Strict: true}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q, strict: got %v, want %q", fields, err, want)
+		}
+	}
+}
+
+// The content decides between JSON and YAML, whatever the file's name is.
+func TestFormatByContent(t *testing.T) {
+	const asJSON = "{\n\t\"apiVersion\": \"kubelet.config.k8s.io/v1beta1\",\n\t\"kind\": \"KubeletConfiguration\",\n\t\"maxPods\": 7\n}\n"
+	for name, text := range map[string]string{"yaml.json": head + "maxPods: 7\n", "json.conf": asJSON, "comment.json": "# generated\n" + asJSON} {
+		if l, err := Load(Sources{File: write(t, filepath.Join(t.TempDir(), name), text), Strict: true}); err != nil || l.Kubelet.MaxPods != 7 {
+			t.Errorf("%s: got maxPods %d, %v, want 7", name, l.Kubelet.MaxPods, err)
 		}
 	}
 }

@@ -20,10 +20,11 @@ func (l *Loaded) read(file string) (map[string]any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("kubelet configuration: %w", err)
 	}
-	settings, problems := manifest.ReadSettings[v1beta1.KubeletConfiguration](file, data)
+	// Without a name, the content selects JSON or YAML, as upstream.
+	settings, problems := manifest.ReadSettings[v1beta1.KubeletConfiguration]("", data)
 	var errs []error
 	for _, p := range problems {
-		if tolerated(p) && !l.strict {
+		if p.File = file; tolerated(p) && !l.strict {
 			l.warnings = append(l.warnings, p.String())
 		} else {
 			errs = append(errs, errors.New(p.String()))
