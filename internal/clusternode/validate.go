@@ -89,7 +89,10 @@ func (c *Config) CheckFiles() (warnings []string, err error) {
 		_, err := providers(*c)
 		record("--image-credential-provider-config", errors.Unwrap(err))
 	}
-	// The node starts without these two.
+	// The node starts despite the following.
+	if info, err := os.Stat(k.StaticPodPath); err == nil && !info.IsDir() {
+		warnings = append(warnings, "staticPodPath: "+k.StaticPodPath+" is a file, so its pod does not run: name a directory")
+	}
 	if ca := k.Authentication.X509.ClientCAFile; ca != "" {
 		if err := certfile.NewPool(ca, nil, func(error) {}).Err(); err != nil {
 			warnings = append(warnings, fmt.Sprintf("authentication.x509.clientCAFile: not usable on this host: %v", err))
@@ -128,7 +131,7 @@ func (c *Config) CheckHost() []string {
 
 // flatten returns the errors that err joins, at any depth.
 func flatten(err error) []error {
-	joined, ok := err.(interface{ Unwrap() []error })
+	joined, ok := err.(interface{ Unwrap() []error }) //nolint:errorlint // a wrapped join stays one error
 	switch {
 	case err == nil:
 		return nil
