@@ -206,9 +206,10 @@ func (l *Loop) admit(p *v1.Pod) bool {
 
 // held reports whether an API pod was rejected for an unsupported feature. Such a pod stays Pending
 // and gets no worker until it must terminate. The scheduler does not know the limitation, so each
-// replacement of a failed pod would fail too, without end.
+// replacement of a failed pod would fail too, without end. A pod that has run under another kubelet
+// fails instead: it cannot return to Pending, and must stop being ready.
 func (l *Loop) held(p *v1.Pod) bool {
-	return l.rejected[p.UID].reason == reason.UnsupportedField && !staticpod.IsStatic(p)
+	return l.rejected[p.UID].reason == reason.UnsupportedField && !staticpod.IsStatic(p) && p.Status.Phase != v1.PodRunning
 }
 
 // retryPendingAdmissions retries the undecided admissions. A pod that must terminate by now skips

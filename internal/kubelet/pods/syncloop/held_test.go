@@ -58,3 +58,22 @@ func TestUnsupportedPodStaysPending(t *testing.T) {
 		}
 	})
 }
+
+// Holding a pod that ran before a reboot would leave it ready, and so in its Services.
+func TestUnsupportedPodThatHasRunFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.rejections["gpu"] = reason.UnsupportedField
+		w.Deliver(t.Context(), "api", []*v1.Pod{{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "gpu", UID: "gpu"},
+			Spec:       v1.PodSpec{Containers: []v1.Container{{Name: "c"}}},
+			Status:     v1.PodStatus{Phase: v1.PodRunning},
+		}})
+		synctest.Wait()
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if slices.Contains(w.log, "hold gpu UnsupportedField") || !slices.Contains(w.log, "reject gpu UnsupportedField") {
+			t.Errorf("calls: %q, want a rejection", w.log)
+		}
+	})
+}
