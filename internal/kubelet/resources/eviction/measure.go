@@ -3,6 +3,7 @@ package eviction
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -12,6 +13,7 @@ import (
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 )
 
@@ -99,10 +101,10 @@ func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, containers []con
 	if err != nil {
 		return podUsage{}, err
 	}
-	other := m.cfg.Files.Usage(pod.UID)
-	if time.Since(other.Time) >= staleAfter {
-		other = ephemeral.Usage{}
-	}
+	volumes := slices.DeleteFunc(slices.Clone(m.cfg.Volumes.Volumes(pod)), func(v podvolumes.Measurement) bool {
+		return !v.Ephemeral || v.Source != emptyDir || v.Stale
+	})
+	other := current(m.cfg.Files.Usage(pod.UID), containers, volumes)
 	usage := podUsage{files: other.Files}
 	for _, c := range containers {
 		if c.Rootfs != nil {
@@ -110,13 +112,11 @@ func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, containers []con
 		}
 		usage.Containers = append(usage.Containers, c.ContainerStats)
 	}
-	for _, v := range m.cfg.Volumes.Volumes(pod) {
-		if v.Ephemeral && v.Source == emptyDir && !v.Stale {
-			v = other.Volume(v)
-			usage.VolumeStats = append(usage.VolumeStats, stats.VolumeStats{Name: v.Name, FsStats: stats.FsStats{
-				Time: metav1.NewTime(v.Time), UsedBytes: v.UsedBytes, InodesUsed: v.InodesUsed,
-			}})
-		}
+	for _, v := range volumes {
+		v = other.Volume(v)
+		usage.VolumeStats = append(usage.VolumeStats, stats.VolumeStats{Name: v.Name, FsStats: stats.FsStats{
+			Time: metav1.NewTime(v.Time), UsedBytes: v.UsedBytes, InodesUsed: v.InodesUsed,
+		}})
 	}
 	for name, fs := range logs {
 		found := false
@@ -130,6 +130,20 @@ func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, containers []con
 		}
 	}
 	return usage, nil
+}
+
+// current returns the part of a measurement that may be added to a pod's layers and volumes. A slow
+// measurement is not repeated in every round. If a layer or volume was measured after it, a deleted
+// file may have been closed since, and its space reused.
+func current(other ephemeral.Usage, containers []container, volumes []podvolumes.Measurement) ephemeral.Usage {
+	if time.Since(other.Time) >= staleAfter {
+		return ephemeral.Usage{}
+	}
+	if slices.ContainsFunc(containers, func(c container) bool { return c.Rootfs != nil && c.Rootfs.Time.After(other.Time) }) ||
+		slices.ContainsFunc(volumes, func(v podvolumes.Measurement) bool { return v.Time.After(other.Time) }) {
+		other.Deleted = nil
+	}
+	return other
 }
 
 // containers returns the runtime's stats of running containers, by pod. As upstream, the layer of a

@@ -22,7 +22,9 @@ func (otherFiles) Refresh(context.Context, ...*v1.Pod) {}
 
 func (o otherFiles) Usage(uid types.UID) (u ephemeral.Usage) {
 	o.do(func() { u = o.pods[uid].other })
-	u.Time = time.Now()
+	if u.Time.IsZero() {
+		u.Time = time.Now()
+	}
 	return u
 }
 
@@ -49,6 +51,19 @@ func TestWhatCountsTowardLimits(t *testing.T) {
 					want = []string{"Evicted p disrupted=false", "kill p in 1s"}
 				}
 				start(t, h, hard()).after(time.Minute, "", want...)
+			})
+		})
+	}
+}
+
+// The layer or volume may hold the data that replaced a file which was open at an earlier time.
+func TestDeletedFileOfAnEarlierMeasurement(t *testing.T) {
+	for name, file := range map[string]ephemeral.DeletedFile{"layer": {ContainerID: "c", Bytes: 60}, "emptyDir": {Volume: "v", Bytes: 20}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := newHost(subjectOf("p", mayHave(100), layer(60, 1), volume(1, 1), emptyDirOf("v", 20, "")))
+				h.pods["p"].other = ephemeral.Usage{Time: time.Now().Add(-20 * time.Second), Deleted: []ephemeral.DeletedFile{file}}
+				start(t, h, hard()).after(time.Minute, "")
 			})
 		})
 	}
