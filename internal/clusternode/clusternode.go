@@ -30,6 +30,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/heapkeeper"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
 )
 
@@ -217,7 +218,9 @@ func (n *Node) Run(ctx context.Context) error {
 		components.Add("static pod URL", n.url.Run)
 	}
 	if *n.cfg.Kubelet.MakeIPTablesUtilChains {
-		components.Add("iptables", func(ctx context.Context) error { return utilchains.Run(ctx, n.log.With("part", "iptables")) })
+		for _, family := range []iptables.Family{iptables.IPv4, iptables.IPv6} {
+			components.Add(string(family), func(ctx context.Context) error { return utilchains.Run(ctx, family, n.log.With("part", family)) })
+		}
 	}
 	components.Add("service manager", n.notifier().Run)
 	return errors.Join(components.Run(ctx), n.kubelet.Close(), n.release())

@@ -1,11 +1,10 @@
 // Package utilchains maintains the iptables chains of makeIPTablesUtilChains, under upstream's names:
 //
 //	KUBE-IPTABLES-HINT    empty; shows containers whether the host uses the legacy or the nft backend
-//	KUBE-FIREWALL         drops packets from outside to 127.0.0.0/8, which route_localnet would admit
+//	KUBE-FIREWALL         drops packets from outside to 127.0.0.0/8, which route_localnet would admit; IPv4 only
 //	KUBE-KUBELET-CANARY   empty; disappears when a firewall manager flushes the tables
 //
-// The chains are IPv4 only, and are retained when the kubelet stops. The package starts no
-// goroutines.
+// The chains are retained when the kubelet stops. The package starts no goroutines.
 package utilchains
 
 import (
@@ -35,15 +34,15 @@ var localnetRule = []string{
 // checkInterval is how often the canary is checked, as upstream. It also bounds one attempt.
 const checkInterval = time.Minute
 
-// Run creates the chains, and again after each flush, until ctx is done. A failure is only logged,
-// because the kubelet itself does not need them.
-func Run(ctx context.Context, log *slog.Logger) error {
+// Run creates the chains of one family, and again after each flush, until ctx is done. A failure is
+// only logged, because the kubelet itself does not need them.
+func Run(ctx context.Context, family iptables.Family, log *slog.Logger) error {
 	for complete, logged := false, false; ctx.Err() == nil; retry.Sleep(ctx, checkInterval) {
-		err := reconcile(ctx, complete)
+		err := reconcile(ctx, family, complete)
 		switch {
 		case err == nil || logged || ctx.Err() != nil:
-		case errors.Is(err, exec.ErrNotFound):
-			log.Info("iptables is not installed; not creating its utility chains")
+		case errors.Is(err, exec.ErrNotFound) || family == iptables.IPv6: // a host may lack either
+			log.Info("not creating the iptables utility chains", "err", err)
 		default:
 			log.Warn("cannot create the iptables utility chains; will retry", "err", err)
 		}
@@ -54,37 +53,42 @@ func Run(ctx context.Context, log *slog.Logger) error {
 
 // reconcile adds the missing chains and rules. If they were complete before, it first checks only
 // the canary in the mangle table, which is cheap to read even on a node with many Services.
-func reconcile(ctx context.Context, complete bool) error {
+func reconcile(ctx context.Context, family iptables.Family, complete bool) error {
 	ctx, cancel := context.WithTimeout(ctx, checkInterval)
 	defer cancel()
-	if complete && hasChain(ctx, "mangle", canary) {
+	if complete && hasChain(ctx, family, "mangle", canary) {
 		return nil
 	}
+	// The canary comes first, so that a flush during the other steps is noticed.
+	if err := ensureChain(ctx, family, "mangle", canary); err != nil {
+		return err
+	}
+	err := errors.Join(ensureChain(ctx, family, "nat", canary), ensureChain(ctx, family, "filter", canary), ensureChain(ctx, family, "mangle", hint))
+	if family == iptables.IPv6 {
+		return err
+	}
 	return errors.Join(
-		ensureChain(ctx, "mangle", canary), // first, so that a flush during the other steps is noticed
-		ensureChain(ctx, "nat", canary),
-		ensureChain(ctx, "filter", canary),
-		ensureChain(ctx, "mangle", hint),
-		ensureChain(ctx, "filter", firewall),
+		err,
+		ensureChain(ctx, family, "filter", firewall),
 		ensureRule(ctx, "-A", firewall, localnetRule...),
 		ensureRule(ctx, "-I", "INPUT", "-j", firewall),
 		ensureRule(ctx, "-I", "OUTPUT", "-j", firewall),
 	)
 }
 
-func hasChain(ctx context.Context, table, chain string) bool {
-	_, err := iptables.Run(ctx, table, "-S", chain)
+func hasChain(ctx context.Context, family iptables.Family, table, chain string) bool {
+	_, err := family.Run(ctx, table, "-S", chain)
 	return err == nil
 }
 
-func ensureChain(ctx context.Context, table, chain string) error {
-	if _, err := iptables.Run(ctx, table, "-N", chain); err != nil && !hasChain(ctx, table, chain) {
+func ensureChain(ctx context.Context, family iptables.Family, table, chain string) error {
+	if _, err := family.Run(ctx, table, "-N", chain); err != nil && !hasChain(ctx, family, table, chain) {
 		return err
 	}
 	return nil
 }
 
-// ensureRule adds a rule to the filter table with the command add, unless the chain has it.
+// ensureRule adds a rule to the IPv4 filter table with the command add, unless the chain has it.
 func ensureRule(ctx context.Context, add, chain string, rule ...string) error {
 	if _, err := iptables.Run(ctx, "filter", slices.Concat([]string{"-C", chain}, rule)...); err == nil {
 		return nil

@@ -32,7 +32,7 @@ func TestReconcile(t *testing.T) {
 	}
 	check := func(complete bool) {
 		t.Helper()
-		if err := reconcile(t.Context(), complete); err != nil {
+		if err := reconcile(t.Context(), iptables.IPv4, complete); err != nil {
 			t.Fatal(err)
 		}
 		for table, want := range map[string][]string{
@@ -59,4 +59,11 @@ func TestReconcile(t *testing.T) {
 	}
 	run("filter", "-A", "INPUT", "-j", "ACCEPT")
 	check(true)
+
+	if err := reconcile(t.Context(), iptables.IPv6, false); err != nil {
+		t.Fatal(err)
+	}
+	if !hasChain(t.Context(), iptables.IPv6, "mangle", hint) || hasChain(t.Context(), iptables.IPv6, "filter", firewall) {
+		t.Errorf("IPv6 must have %s and no %s", hint, firewall)
+	}
 }
