@@ -132,6 +132,7 @@ func prepareHost(k *v1beta1.KubeletConfiguration, log *slog.Logger) error {
 	for _, warning := range host.Warnings() {
 		log.Warn("host is not configured as recommended", "reason", warning)
 	}
+	unix.Umask(0o022) // the caller's would apply to the files that pods mount
 	for _, err := range preflight.ApplyProcessLimits(k) {
 		log.Warn("cannot apply process limits", "err", err)
 	}
