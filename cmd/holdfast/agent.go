@@ -145,3 +145,16 @@ func unitOf(ctx context.Context, in *instance.Instance) systemdunit.Unit {
 	}
 	return last.Invocation.Unit
 }
+
+// checkUnitStopped returns an error if systemd is about to start the node in root, and would compete
+// with another agent for it.
+func checkUnitStopped(ctx context.Context, root string) error {
+	in, last, err := lastStart(root)
+	if err != nil || last.Invocation.Unit == "" {
+		return err
+	}
+	if unit := unitOf(ctx, in); unit != "" && !unit.Stopped(ctx) {
+		return fmt.Errorf(`%s is restarting the node in %s: see "systemctl status %[1]s", or stop that unit first`, unit, in.Root)
+	}
+	return nil
+}

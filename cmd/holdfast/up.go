@@ -79,6 +79,9 @@ Without any flag that configures the node, the flags of its last start apply;
 			case running != nil:
 				return confirmRunning(cmd, cfg, running)
 			}
+			if err := checkUnitStopped(cmd.Context(), cfg.RootDir); err != nil {
+				return err
+			}
 			return detach(cmd, cfg, &f, os.Environ())
 		},
 	}

@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
 	"path/filepath"
 	"regexp"
@@ -111,6 +112,9 @@ func TestUnderTheUnit(t *testing.T) {
 	if out, err := h.sh("echo HOLDFAST_ARGS=--config=/none >/etc/default/holdfast; holdfast restart"); err == nil || !strings.Contains(out, "journalctl") {
 		t.Errorf("restart with invalid settings: %v: %s", err, out)
 	}
+	if out, err := h.sh("holdfast up --detach"); err == nil || !strings.Contains(out, "holdfast.service") {
+		t.Errorf("up beside the unit: %v: %s", err, out)
+	}
 	h.must("holdfast down")
 	h.isDown()
 
@@ -137,13 +141,39 @@ func TestDownOutlastsStopTimeout(t *testing.T) {
 	h.isDown()
 }
 
+// distributionContainerd configures containerd 1.x, which does not report its cgroup driver.
+const distributionContainerd = `version = 2
+disabled_plugins = ["io.containerd.internal.v1.opt"]
+[plugins."io.containerd.grpc.v1.cri"]
+  restrict_oom_score_adj = true
+  sandbox_image = "holdfast.local/pause:1"
+  cni.bin_dir = %q
+  containerd.runtimes.runc = {runtime_type = "io.containerd.runc.v2", options = {SystemdCgroup = true}}
+`
+
 func TestExternalRuntimeWithSystemdCgroups(t *testing.T) {
 	t.Parallel()
-	h := bootHost(t, "--container-runtime-endpoint unix:///run/containerd/containerd.sock", func(h *systemdhost.Host) error {
-		return h.InstallContainerd(filepath.Dir(ctrBin), "holdfast.local/pause:1", netip.MustParsePrefix("10.88.0.0/24"))
+	runtimeDir := filepath.Dir(ctrBin)
+	install := func(h *systemdhost.Host) error {
+		return h.InstallContainerd(runtimeDir, "holdfast.local/pause:1", netip.MustParsePrefix("10.88.0.0/24"))
+	}
+	t.Run("bundled containerd", func(t *testing.T) { testSystemdCgroups(t, install) })
+	t.Run("distribution's containerd", func(t *testing.T) {
+		testenv.Need(t, "containerd", "runc")
+		testSystemdCgroups(t, func(h *systemdhost.Host) error {
+			return errors.Join(
+				install(h),
+				h.Write("/etc/containerd/config.toml", fmt.Sprintf(distributionContainerd, filepath.Join(runtimeDir, "cni"))),
+				h.Write("/etc/units/containerd.service", "[Service]\nType=notify\nExecStart=containerd --log-level=warn\nDelegate=yes\nKillMode=process\n"),
+			)
+		})
 	})
+}
+
+func testSystemdCgroups(t *testing.T, installRuntime func(*systemdhost.Host) error) {
+	h := bootHost(t, "--container-runtime-endpoint unix:///run/containerd/containerd.sock", installRuntime)
 	h.must("ip link add eth0 type veth peer name far; ip addr add 192.0.2.2/24 dev eth0; ip link set eth0 up; ip link set far up")
-	h.must("for image in pause demo; do holdfast export-image $image | " + ctrBin + " --namespace k8s.io images import -; done")
+	h.must("for image in pause demo; do holdfast export-image $image | " + ctrBin + " --namespace k8s.io images import --local -; done")
 	h.must("systemctl start holdfast")
 	if err := containsAll(h.must("cat /proc/"+h.container()+"/cgroup"), "-kubepods-besteffort.slice/", ".scope"); err != nil {
 		t.Error(err)

@@ -63,6 +63,12 @@ func (u Unit) MainPID(ctx context.Context) (pid int, ok bool) {
 	return 0, false
 }
 
+// Stopped reports whether the unit neither runs nor is about to be restarted.
+func (u Unit) Stopped(ctx context.Context) bool {
+	out, err := u.systemctl(ctx, "show", "--property=ActiveState")
+	return err != nil || strings.Contains(out, "=inactive") || strings.Contains(out, "=failed")
+}
+
 // Stop stops the unit, which also cancels an automatic restart, and waits until it has stopped.
 func (u Unit) Stop(ctx context.Context) error {
 	_, err := u.systemctl(ctx, "stop")
