@@ -53,7 +53,7 @@ func (c *cluster) churn(ctx context.Context) {
 		simulated[node] = simulatedPods(node)
 	}
 	for i := 0; ; i++ {
-		node, app, generation := i%nodes, i/nodes%podsPerNode, i/nodes/podsPerNode
+		node, app, generation := i%nodes, (i/nodes+i%nodes)%podsPerNode, i/nodes/podsPerNode
 		simulated[node] = slices.Clone(simulated[node])
 		simulated[node][app] = simulatedPod(node, app, generation+1)
 		simulated[node][app].Started = time.Now()
