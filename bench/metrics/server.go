@@ -111,7 +111,7 @@ func (s *server) awaitReady(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		if _, gone := s.memory("VmRSS"); gone != nil || !retry.Sleep(ctx, 100*time.Millisecond) {
+		if _, gone := s.memory("VmRSS"); gone != nil || !retry.Sleep(ctx, 250*time.Millisecond) {
 			return fmt.Errorf("never ready: %w", err)
 		}
 	}

@@ -1,9 +1,12 @@
 package apiclient
 
 import (
+	"bufio"
 	"context"
 	"errors"
+	"io"
 	"net"
+	"net/http"
 	"os"
 	"time"
 
@@ -15,11 +18,14 @@ const (
 	// A busy connection is read when it holds batchBytes, or after batchDelay.
 	batchBytes = 256 << 10
 	batchDelay = 250 * time.Millisecond
+	// settleDelay is long enough to demultiplex a batch.
+	settleDelay = 50 * time.Millisecond
+	readAhead   = 64 << 10
 	// dialTimeout is client-go's, and so is its period for TCP keepalives.
 	dialTimeout = 30 * time.Second
 )
 
-// NewBatching returns a Client for watches, which delays events by up to a quarter of a second to
+// NewBatching returns a Client for watches, which delays events by up to 0.3 s to
 // receive them in batches. Waking the process for an event costs several times more than decoding it.
 func NewBatching(config *rest.Config) (Client, error) {
 	config = rest.CopyConfig(config)
@@ -30,41 +36,82 @@ func NewBatching(config *rest.Config) (Client, error) {
 	config.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dial(ctx, network, address)
 		if tcp, ok := conn.(*net.TCPConn); ok {
-			return &batchConn{Conn: tcp, tcp: tcp}, err
+			return batchConn{tcp, bufio.NewReaderSize(&lowWaterReader{conn: tcp}, readAhead)}, err
 		}
 		return conn, err
 	}
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return batchTransport{next} })
 	return New(config)
 }
 
-// A batchConn has the kernel hold back small amounts of data (SO_RCVLOWAT). Unlike a sleep between
-// reads, that does not limit throughput. An idle connection has no timer, and delivers its next
-// byte at once. The read deadline is not available to callers.
-type batchConn struct {
-	net.Conn
-	tcp  *net.TCPConn
-	busy bool // data has arrived in the last batchDelay
+// A batchTransport returns batchBodies for HTTP/2, whose flow control window buffers megabytes.
+type batchTransport struct{ next http.RoundTripper }
+
+func (t batchTransport) WrappedRoundTripper() http.RoundTripper { return t.next }
+
+func (t batchTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	response, err := t.next.RoundTrip(request)
+	if err == nil && response.ProtoMajor == 2 {
+		response.Body = &batchBody{ReadCloser: response.Body, done: request.Context().Done()}
+	}
+	return response, err
 }
 
-func (c *batchConn) Read(p []byte) (int, error) {
-	if c.busy {
-		if err := c.SetReadDeadline(time.Now().Add(batchDelay)); err != nil {
-			return 0, err
-		}
-		if n, err := c.Conn.Read(p); !errors.Is(err, os.ErrDeadlineExceeded) {
-			return n, err
-		}
-		if err := errors.Join(c.setLowWater(1), c.SetReadDeadline(time.Time{})); err != nil {
-			return 0, err
+// A batchBody lets the rest of a batch arrive after its first frame. Otherwise each frame would wake
+// the reader, and each read would send a window update.
+type batchBody struct {
+	io.ReadCloser
+	done    <-chan struct{}
+	drained bool
+}
+
+func (b *batchBody) Read(p []byte) (int, error) {
+	if b.drained {
+		select {
+		case <-time.After(settleDelay):
+		case <-b.done:
 		}
 	}
-	n, err := c.Conn.Read(p)
-	c.busy = err == nil && c.setLowWater(batchBytes) == nil // batching is optional
+	n, err := b.ReadCloser.Read(p)
+	b.drained = n < len(p)
 	return n, err
 }
 
-func (c *batchConn) setLowWater(bytes int) error {
-	raw, err := c.tcp.SyscallConn()
+// A batchConn reads a batch with few system calls. crypto/tls would make one for each record.
+type batchConn struct {
+	net.Conn
+	reader *bufio.Reader
+}
+
+func (c batchConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
+
+// A lowWaterReader has the kernel hold back small amounts of data (SO_RCVLOWAT). Unlike a sleep between
+// reads, that does not limit throughput. An idle connection has no timer, and delivers its next
+// byte at once. It owns the connection's read deadline.
+type lowWaterReader struct {
+	conn *net.TCPConn
+	busy bool // data has arrived in the last batchDelay
+}
+
+func (r *lowWaterReader) Read(p []byte) (int, error) {
+	if r.busy {
+		if err := r.conn.SetReadDeadline(time.Now().Add(batchDelay)); err != nil {
+			return 0, err
+		}
+		if n, err := r.conn.Read(p); !errors.Is(err, os.ErrDeadlineExceeded) {
+			return n, err
+		}
+		if err := errors.Join(r.setLowWater(1), r.conn.SetReadDeadline(time.Time{})); err != nil {
+			return 0, err
+		}
+	}
+	n, err := r.conn.Read(p)
+	r.busy = err == nil && r.setLowWater(batchBytes) == nil // batching is optional
+	return n, err
+}
+
+func (r *lowWaterReader) setLowWater(bytes int) error {
+	raw, err := r.conn.SyscallConn()
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 // hangs the test.
 func TestBatchingDeliversEverything(t *testing.T) {
 	sizes, arrived := []int{1, 1, 5 * batchBytes, 100}, make(chan struct{})
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		for _, size := range sizes {
 			if _, err := w.Write(make([]byte, size)); err != nil || http.NewResponseController(w).Flush() != nil {
 				t.Errorf("cannot send %d bytes: %v", size, err)
@@ -21,9 +21,11 @@ func TestBatchingDeliversEverything(t *testing.T) {
 			<-arrived
 		}
 	}))
+	server.EnableHTTP2 = true
+	server.StartTLS()
 	defer server.Close()
 	defer close(arrived)
-	client, err := NewBatching(&rest.Config{Host: server.URL})
+	client, err := NewBatching(&rest.Config{Host: server.URL, TLSClientConfig: rest.TLSClientConfig{Insecure: true}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,6 +35,9 @@ func TestBatchingDeliversEverything(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer response.Body.Close()
+	if response.ProtoMajor != 2 {
+		t.Errorf("got %s, which has no health checks", response.Proto)
+	}
 	for _, size := range sizes {
 		if _, err := io.CopyN(io.Discard, response.Body, int64(size)); err != nil {
 			t.Fatal(err)

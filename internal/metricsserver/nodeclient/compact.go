@@ -1,10 +1,10 @@
 package nodeclient
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
@@ -18,13 +18,14 @@ var errLongName = errors.New("a name is longer than Kubernetes allows")
 
 // readCompact reads the compact form. It is sorted and has each name once, so it needs no roster.
 func readCompact(body io.Reader, b *reportBuilder) error {
-	var text strings.Builder
-	if _, err := io.CopyBuffer(&text, body, b.text[:]); err != nil {
+	buffer := bytes.NewBuffer(b.text[:0])
+	if _, err := buffer.ReadFrom(body); err != nil {
 		return err
 	}
+	text := buffer.String() // all names share it
 	*b.roster, b.Containers = roster{}, b.Containers[:0]
 	var size diskSize
-	node, err := resourcemetrics.DecodeCompact(text.String(), maxItems, func(pod *resourcemetrics.Pod) error {
+	node, err := resourcemetrics.DecodeCompact(text, maxItems, func(pod *resourcemetrics.Pod) error {
 		size = diskSize{size.pods + 1, size.containers + len(pod.Containers), size.volumes + len(pod.Volumes)}
 		if size.pods+size.containers+size.volumes > maxItems {
 			return tooManyItems()
@@ -36,7 +37,7 @@ func readCompact(body io.Reader, b *reportBuilder) error {
 	}
 	b.Detailed, b.scrapeError = true, node.Failed
 	b.Node, b.Traffic = compactSample(&node.Usage, 0, b.now), compactTraffic(node.Traffic, 0)
-	b.Disk = func() *store.Disk { return compactDisk(text.String(), size, time.Now()) }
+	b.Disk = func() *store.Disk { return compactDisk(text, size, time.Now()) }
 	return nil
 }
 
