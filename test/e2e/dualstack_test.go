@@ -31,6 +31,16 @@ func TestDualStack(t *testing.T) {
 	if out, err := n.tryUp(); err == nil || !strings.Contains(out, "its pods need an IPv6 subnet too") {
 		t.Fatalf("IPv6 Services without IPv6 pods: got %v\n%s", err, out)
 	}
+	n.flags = w.configFlags(t, "podCIDR: "+ipv4+",fd00:78::/64")
+	n.up()
+	n.holdfast("down")
+	n.flags = w.configFlags(t, "podCIDR: "+ipv4)
+	n.up()
+	// The node's own bridge is the only one, so forwarding is turned off again.
+	if after := hostState(); after != before {
+		t.Errorf("after IPv6 was removed from podCIDR:\n%s\nwant:\n%s", after, before)
+	}
+	n.holdfast("down")
 	n.flags = dualStack
 	n.up()
 	if got := w.host.run(t, "cat /proc/sys/net/ipv6/conf/eth0/accept_ra"); strings.TrimSpace(got) != "2" {

@@ -1,6 +1,7 @@
-// Package podnet creates and removes the host side of one instance's pod network: a bridge with the
-// gateway address, three firewall chains with one jump each, and IP forwarding, for IPv4 and
-// optionally IPv6. It also reports the host's subnets, addresses and listening sockets.
+// Package podnet creates and removes the host side of one instance's pod network, for IPv4 and
+// optionally IPv6: a bridge with the gateway address, three firewall chains with one jump each, IP
+// forwarding, and a routing rule if a VPN makes one necessary. It also audits the rules of host
+// ports, and reports the host's subnets, addresses, MTU and listening sockets.
 //
 // It uses netlink and the iptables command. Marker files in SharedDir record whether forwarding was
 // disabled and whether the host port chains were absent before the first instance started. Like the
