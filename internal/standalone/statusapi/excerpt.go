@@ -1,8 +1,10 @@
 package statusapi
 
 import (
+	"math"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -22,6 +24,8 @@ var (
 	anyKind    = regexp.MustCompile(`(?m)^kind:`)
 	// envValue matches a line with a literal environment variable, which is often a password.
 	envValue = regexp.MustCompile(`(?i)\bvalue\b`)
+	// processKey matches the key of a container's environment or command line.
+	processKey = regexp.MustCompile(`(?i)\b(envs?|environment|args?|commands?|cmd)["']?\s*:`)
 )
 
 // ReadFile returns the text of a file in the manifest directory, or "" if it cannot be read.
@@ -61,7 +65,7 @@ func excerpt(text string, line int) (_ string, withheld bool) {
 		document = text // a separator may be missing or misplaced
 	}
 	public := kinds == 1 && publicKind.MatchString(document)
-	if !public && secretMark.MatchString(document) || envValue.MatchString(lines[line-1]) {
+	if !public && secretMark.MatchString(document) || envValue.MatchString(lines[line-1]) || underProcessKey(lines[first:line]) {
 		return "", true
 	}
 	shown := lines[line-1]
@@ -69,4 +73,21 @@ func excerpt(text string, line int) (_ string, withheld bool) {
 		shown = strings.ToValidUTF8(shown[:maxExcerpt], "") + "…"
 	}
 	return shown, false
+}
+
+// underProcessKey reports whether the last of lines has a processKey, or is indented below one. The
+// dash of a list item counts as indentation, since it may be in the column of the list's key.
+func underProcessKey(lines []string) bool {
+	depth := math.MaxInt
+	for i, line := range slices.Backward(lines) {
+		content := strings.TrimLeft(line, " \t-")
+		blank := content == "" || content[0] == '#'
+		if indent := len(line) - len(content); i == len(lines)-1 || indent < depth && !blank {
+			if processKey.MatchString(content) {
+				return true
+			}
+			depth = indent
+		}
+	}
+	return false
 }

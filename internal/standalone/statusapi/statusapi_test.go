@@ -33,6 +33,12 @@ func TestExcerpt(t *testing.T) {
 		"a Secret in a List":        {"kind: List\nitems:\n- {kind: Secret, data: {a: b}}\n", 3, withheld},
 		"a generated Secret":        {"kind: Kustomization\nsecretGenerator:\n- literals: [a=b]\n", 3, withheld},
 		"an environment variable":   {"kind: Pod\nenv: [{name: PIN, value: 1234}]\n", 2, withheld},
+		"a misspelled value":        {"env:\n- name: PIN\n\n# note\n  valeu: 1234\n", 5, withheld},
+		"env as a mapping":          {"- name: a\n  env:\n    PIN: 1234\n", 3, withheld},
+		"env as strings":            {"- env:\n  - A=1\n  - PIN=1234\n", 3, withheld},
+		"arguments":                 {"args: [--pin, 1234]\n", 1, withheld},
+		"a script":                  {"command:\n- |\n  login 1234\n", 3, withheld},
+		"a field after env":         {"- env:\n  - name: A\n  imag: web\n", 3, "  imag: web"},
 		"the file has become short": {pod, 9, ""},
 		"a long line":               {strings.Repeat("x", 1000), 1, strings.Repeat("x", maxExcerpt) + "…"},
 	} {
