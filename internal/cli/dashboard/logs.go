@@ -17,6 +17,7 @@ import (
 
 const (
 	logTail    = 200      // lines from before the page was opened
+	resumeTail = 2000     // lines from while it was disconnected: as many as the script retains
 	maxLogLine = 16 << 10 // bytes; the rest of a line is dropped
 )
 
@@ -33,7 +34,7 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) {
 	options := &v1.PodLogOptions{Container: r.PathValue("container"), Follow: true, Timestamps: true, TailLines: new(int64(logTail))}
 	seen, err := time.Parse(time.RFC3339Nano, r.Header.Get("Last-Event-ID"))
 	if err == nil {
-		options.SinceTime = new(metav1.NewTime(seen))
+		options.SinceTime, options.TailLines = new(metav1.NewTime(seen)), new(int64(resumeTail))
 	}
 	events := startStream(w)
 	log, err := s.cluster.client.CoreV1().Pods(r.PathValue("namespace")).GetLogs(r.PathValue("name"), options).Stream(r.Context())

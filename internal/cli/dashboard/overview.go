@@ -6,7 +6,6 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -36,8 +35,8 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 	var o overview
 	objects, status := c.workloadObjects(p), c.standaloneStatus(ctx, p)
 	nodes := list(p, "nodes", c.nodes)
-	volumes := claimRows(listMetrics[v1alpha1.VolumeMetrics](ctx, c, p, c.namespace, v1alpha1.Volumes, nil))
-	if sortByUrgency(volumes); len(volumes) > 0 {
+	volumes := c.volumeRows(ctx, p, nodes, "")
+	if len(volumes) > 0 {
 		o.FillsNext = &volumes[0]
 	}
 
@@ -77,9 +76,12 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 	o.Workloads = paginate(p, "workloads", workloads, shortPage)
 	o.Services = paginate(p, "services", objects.SummarizeServices(nodeAddress(nodes)), shortPage)
 
-	problems := slices.Concat(nodeProblems(rows), podProblems(objects.Pods, p.now), volumeProblems(volumes))
+	problems := slices.Concat(nodeProblems(rows), podProblems(objects.Pods, p.now), jobProblems(objects.Jobs), volumeProblems(volumes))
 	for _, s := range stuck {
 		problems = append(problems, problem{Level: bad, Object: s.Object, Message: s.Message, Remedy: s.Hint})
+	}
+	for _, w := range objects.Warnings() {
+		problems = append(problems, problem{Level: warning, Object: w.Object, Message: w.Message, Remedy: w.Hint})
 	}
 	if status != nil {
 		problems = withStandaloneProblems(problems, status)

@@ -40,7 +40,11 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	if p.note("pods", err); pod == nil {
 		return nil
 	}
-	d := podDetail{podRow: c.newPodRow(pod, manifestPlaces(c.standaloneStatus(ctx, p))), Problems: podProblems([]*v1.Pod{pod}, p.now)}
+	status := c.standaloneStatus(ctx, p)
+	d := podDetail{podRow: c.newPodRow(pod, manifestPlaces(status)), Problems: podProblems([]*v1.Pod{pod}, p.now)}
+	if status != nil {
+		d.Problems = slices.DeleteFunc(withStandaloneProblems(d.Problems, status), func(q problem) bool { return q.Object != "Pod "+name.String() })
+	}
 	if owner := c.controllerOf(pod); owner.kind != "Pod" {
 		d.Controller = owner.kind + " " + owner.name
 	}

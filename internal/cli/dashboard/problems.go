@@ -8,8 +8,10 @@ import (
 	"strings"
 	"time"
 
+	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -18,13 +20,20 @@ import (
 )
 
 const (
-	// startGrace is how long a pod may be unready for no stated reason before that is a problem.
+	// startGrace is how long a pod may be unready for no stated reason, or outlast its termination
+	// grace period, before that is a problem.
 	startGrace = 2 * time.Minute
-	// recent is how long an OOM kill remains a problem after the container has recovered.
+	// recent is how long an OOM kill or a crash loop remains a problem after the container has
+	// recovered.
 	recent = 10 * time.Minute
+	// loopRestarts is the number of restarts from which a short run counts as part of a crash loop.
+	loopRestarts = 3
 	// fullSoon is the time until full from which a volume is a problem.
 	fullSoon = 24 * time.Hour
 )
+
+// startError is containerd's reason for a container whose process it could not start.
+const startError = "StartError"
 
 // A problem is something to act on.
 type problem struct {
@@ -83,7 +92,10 @@ func podProblems(pods []*v1.Pod, now time.Time) []problem {
 func podProblem(pod *v1.Pod, now time.Time) (_ problem, found bool) {
 	owner := metav1.GetControllerOfNoCopy(pod)
 	switch replaced := owner != nil && owner.Kind != "Node"; {
-	case pod.Status.Phase == v1.PodSucceeded, pod.DeletionTimestamp != nil, pod.Status.Phase == v1.PodFailed && replaced:
+	case pod.DeletionTimestamp != nil: // the end of its grace period
+		p := problem{Level: warning, Message: "its termination is overdue", Remedy: "check its finalizers, its events and its node", Since: pod.DeletionTimestamp.Time}
+		return p, now.Sub(p.Since) > startGrace
+	case pod.Status.Phase == v1.PodSucceeded, pod.Status.Phase == v1.PodFailed && replaced:
 		return problem{}, false
 	case pod.Status.Phase == v1.PodFailed && pod.Status.Message != "":
 		return problem{Level: bad, Message: pod.Status.Reason + ": " + pod.Status.Message, Remedy: "remove the cause, then create the pod again"}, true
@@ -119,14 +131,22 @@ func containerProblem(s *v1.ContainerStatus, now time.Time) (_ problem, found bo
 	switch {
 	case waiting != nil && waiting.Reason != reason.CrashLoopBackOff && waitRemedy(waiting.Reason) != "":
 		p.Message, p.Remedy = waiting.Reason+": "+waiting.Message, waitRemedy(waiting.Reason)
-	case exit == nil, s.State.Running != nil && (exit.Reason != reason.OOMKilled || now.Sub(exit.FinishedAt.Time) > recent):
+	case exit == nil, s.State.Running != nil && now.Sub(exit.FinishedAt.Time) > recent:
 		return p, false
 	case exit.Reason == reason.OOMKilled:
 		p.Message, p.Remedy = "killed for lack of memory", "raise resources.limits.memory, or find what uses the memory"
+	case s.State.Running != nil:
+		if s.RestartCount < loopRestarts || exit.FinishedAt.Sub(exit.StartedAt.Time) > recent {
+			return p, false
+		}
+		p.Message = fmt.Sprintf("keeps restarting, last with exit code %d", exit.ExitCode)
+		p.Remedy = `see the pod's events for a failed probe, and "kubectl logs --previous"`
+	case exit.Reason == startError: // there is no log
+		p.Message, p.Remedy = "cannot start: "+exit.Message, "check its command, working directory and mounts against the image"
 	case exit.ExitCode != 0:
 		p.Message, p.Remedy = fmt.Sprintf("exited with code %d", exit.ExitCode), "see the container's log"
 	case waiting != nil && waiting.Reason == reason.CrashLoopBackOff:
-		p.Message, p.Remedy = "keeps exiting with code 0", "run a command that finishes as a Job"
+		p.Message, p.Remedy = "keeps exiting with code 0", "see the pod's events for a failed probe; a command that finishes belongs in a Job"
 	default:
 		return p, false
 	}
@@ -156,13 +176,49 @@ func waitRemedy(waiting string) string {
 	}
 }
 
+// jobProblems reports failed Jobs. Of a CronJob's, only the last one that has finished counts.
+func jobProblems(jobs []*batchv1.Job) []problem {
+	jobs = slices.Clone(jobs)
+	sortDescending(jobs, func(j *batchv1.Job) int64 { return j.CreationTimestamp.Unix() })
+	var problems []problem
+	superseded := map[types.UID]bool{} // by CronJob
+	for _, job := range jobs {
+		i := slices.IndexFunc(job.Status.Conditions, func(c batchv1.JobCondition) bool {
+			return c.Status == v1.ConditionTrue && (c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed)
+		})
+		if i < 0 {
+			continue
+		}
+		if owner := metav1.GetControllerOfNoCopy(job); owner != nil && owner.Kind == "CronJob" {
+			if superseded[owner.UID] {
+				continue
+			}
+			superseded[owner.UID] = true
+		}
+		if c := job.Status.Conditions[i]; c.Type == batchv1.JobFailed {
+			problems = append(problems, problem{
+				Level: bad, Object: "Job " + job.Namespace + "/" + job.Name, URL: "pods?" + url.Values{"namespace": {job.Namespace}, "q": {job.Name}}.Encode(),
+				Message: joinNonEmpty(": ", c.Reason, c.Message), Remedy: "see its pods' logs, then delete the Job", Since: c.LastTransitionTime.Time,
+			})
+		}
+	}
+	return problems
+}
+
 func volumeProblems(rows []volumeRow) []problem {
 	var problems []problem
 	for _, v := range rows {
 		p := problem{Level: warning, Object: "Claim " + v.Namespace + "/" + v.Name, URL: "storage", Remedy: "delete data, or enlarge the claim"}
+		if v.Kind == "emptyDir" {
+			p.Object, p.Remedy = "emptyDir "+v.Name+" of Pod "+v.Namespace+"/"+v.Pod, "delete data, or raise its sizeLimit"
+		} else if v.Kind != "" {
+			continue // it may be read-only, and so always full
+		}
 		switch {
 		case v.Fill.share() >= fullPercent:
 			p.Level, p.Message = bad, fmt.Sprintf("the volume is %d%% full", v.Fill.Percent)
+		case v.untilFull < fullSoon && v.crowded:
+			p.Message, p.Remedy = "other data will fill the volume's filesystem in "+v.FullIn, "free space on the disk that it shares"
 		case v.untilFull < fullSoon:
 			p.Message = "the volume will be full in " + v.FullIn + " at " + v.Growth
 		default:
@@ -189,21 +245,27 @@ func persistentVolumeProblems(volumes []*v1.PersistentVolume) []problem {
 	return problems
 }
 
-// withStandaloneProblems adds what "holdfast status" reports, except about pods that already have a
-// problem.
+// withStandaloneProblems adds the node's own problems. A pod is reported once: the node's report
+// replaces a warning, such as "not ready", but not an error, which has the better remedy.
 func withStandaloneProblems(problems []problem, status *statusapi.Status) []problem {
 	var own []problem
 	for _, p := range status.Problems {
-		known := slices.ContainsFunc(problems, func(q problem) bool { return q.Object == p.Object })
-		if p.File != "" || !known || !strings.HasPrefix(p.Object, "Pod ") {
-			own = append(own, fromStatus(p, bad))
+		if i := slices.IndexFunc(problems, func(q problem) bool { return q.Object == p.Object }); i >= 0 && isAboutPod(p) {
+			if problems[i].Level == bad {
+				continue
+			}
+			problems = slices.Delete(problems, i, i+1)
 		}
+		own = append(own, fromStatus(p, bad))
 	}
 	for _, w := range status.Warnings {
 		own = append(own, fromStatus(statusapi.Problem{Problem: w}, warning))
 	}
 	return append(own, problems...)
 }
+
+// isAboutPod reports whether a problem is that of a pod, rather than of its manifest.
+func isAboutPod(p statusapi.Problem) bool { return p.File == "" && strings.HasPrefix(p.Object, "Pod ") }
 
 func fromStatus(s statusapi.Problem, l level) problem {
 	p := problem{
@@ -213,7 +275,10 @@ func fromStatus(s statusapi.Problem, l level) problem {
 	switch {
 	case s.Reason != "":
 		p.URL = "sources"
-		p.Remedy = cmp.Or(p.Remedy, "correct the file; its last valid version remains applied")
+		p.Remedy = cmp.Or(p.Remedy, "correct the file; what was applied from it before is left unchanged")
+	case isAboutPod(s):
+		namespace, name, _ := strings.Cut(strings.TrimPrefix(s.Object, "Pod "), "/")
+		p.URL, p.Remedy = podURL(namespace, name), cmp.Or(p.Remedy, "see the pod's events")
 	case strings.HasPrefix(s.Object, "PersistentVolume"), strings.HasPrefix(s.Object, "StorageClass"):
 		p.URL = "storage"
 	}

@@ -206,6 +206,9 @@ func TestLogs(t *testing.T) {
 		if got := r.URL.Query().Get("sinceTime"); got != "2026-01-01T00:00:01Z" {
 			t.Errorf("sinceTime = %q", got)
 		}
+		if got := r.URL.Query().Get("tailLines"); got != "2000" {
+			t.Errorf("tailLines = %q, which would leave a gap in what the page retains", got)
+		}
 		for i, text := range []string{"already seen", "\x1b[31mred\x1b[0m\tbell\a", "a\rdata: forged", strings.Repeat("x", 3*maxLogLine), "last"} {
 			fmt.Fprintf(w, "2026-01-01T00:00:01.%dZ %s\n", i+1, text)
 		}

@@ -46,11 +46,15 @@ func sourceViews(status *statusapi.Status) []sourceView {
 	views := make([]sourceView, len(status.Sources))
 	for i, s := range status.Sources {
 		views[i] = sourceView{Source: s, Title: cmp.Or(titles[s.Name], s.Name), Status: state{good, string(s.State)}}
+		var problems []statusapi.Problem
+		if s.Name != staticpod.SourceAPI {
+			problems = problemsOf(s, status)
+			views[i].Files = manifestFiles(s, problems)
+		}
 		if s.State != control.SourceOK {
 			views[i].Status.Level = bad
-		}
-		if s.Name != staticpod.SourceAPI {
-			views[i].Files = manifestFiles(s, problemsOf(s, status))
+		} else if len(problems) > 0 { // "ok" only means that the source can be read
+			views[i].Status = state{bad, plural(len(problems), "error")}
 		}
 	}
 	return views

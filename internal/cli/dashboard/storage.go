@@ -49,13 +49,7 @@ type disk struct {
 func (c *cluster) storage(ctx context.Context, p *page) any {
 	nodes, _ := c.nodes.List() // only to choose one
 	s, node := storage{ShowNodes: len(nodes) != 1}, p.Param("node")
-	rows := claimRows(listMetrics[v1alpha1.VolumeMetrics](ctx, c, p, c.namespace, v1alpha1.Volumes, nil))
-	rows = slices.DeleteFunc(rows, func(r volumeRow) bool { return node != "" && r.Node != node })
-	if i := slices.IndexFunc(nodes, func(n *v1.Node) bool { return n.Name == node || len(nodes) == 1 }); i >= 0 {
-		rows = withKubeletVolumes(rows, c.kubeletVolumes(ctx, p, nodes[i].Name))
-	}
-	sortByUrgency(rows)
-	s.Volumes = paginate(p, "page", rows, pageSize/2)
+	s.Volumes = paginate(p, "page", c.volumeRows(ctx, p, nodes, node), pageSize/2)
 
 	var entries []lifecycle.Status
 	var events []v1.Event
@@ -70,6 +64,18 @@ func (c *cluster) storage(ctx context.Context, p *page) any {
 	sortDescending(chains, chain.severity)
 	s.Chains = paginate(p, "chains", chains, pageSize/2)
 	return s
+}
+
+// volumeRows returns the volumes of a node, or of all if it is "", the most urgent first. Ephemeral
+// volumes are included if that selects one node.
+func (c *cluster) volumeRows(ctx context.Context, p *page, nodes []*v1.Node, node string) []volumeRow {
+	rows := claimRows(listMetrics[v1alpha1.VolumeMetrics](ctx, c, p, c.namespace, v1alpha1.Volumes, nil))
+	rows = slices.DeleteFunc(rows, func(r volumeRow) bool { return node != "" && r.Node != node })
+	if i := slices.IndexFunc(nodes, func(n *v1.Node) bool { return n.Name == node || len(nodes) == 1 }); i >= 0 {
+		rows = withKubeletVolumes(rows, c.kubeletVolumes(ctx, p, nodes[i].Name))
+	}
+	sortByUrgency(rows)
+	return rows
 }
 
 // joinChains connects disks, volumes, claims and pods. A standalone node's provisioner reports its
@@ -97,9 +103,12 @@ func joinChains(entries []lifecycle.Status, events []v1.Event, volumes []*v1.Per
 	for _, e := range entries {
 		if i, ok := byVolume[e.PV]; ok {
 			chains[i].Disk = diskOfEntry(e)
-		} else {
-			chains = append(chains, chain{Disk: diskOfEntry(e)})
+			continue
 		}
+		// A directory volume that is not provisioned yet, or cannot be, is known by its claim.
+		name, _ := cache.ParseObjectName(e.Claim) // no claim has the zero name
+		chains = append(chains, chain{Disk: diskOfEntry(e), Claim: unjoined[name]})
+		delete(unjoined, name)
 	}
 	for _, claim := range claims {
 		if unjoined[cache.MetaObjectToName(claim)] != nil {

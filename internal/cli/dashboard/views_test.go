@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -109,7 +110,7 @@ func TestStandalone(t *testing.T) {
 		"pods":                {"web-n1", "ErrImagePull", hostile + ":3"},
 		"pods/default/web-n1": {"Timeline", "Pulling image " + hostile},
 		"storage":             {hostile + " cleaning", "40%", "by zero", "verified: all blocks"},
-		"sources":             {"Manifest directory ok", hostile + " 1 error", "line 3 Pod web", "Last valid version", "secret.yaml 1 error"},
+		"sources":             {"Manifest directory 2 errors", hostile + " 1 error", "line 3 Pod web", "Last valid version", "secret.yaml 1 error"},
 	} {
 		s.shows(t, path, texts...)
 		if markup := s.markup(t, path); strings.Contains(markup, "<img src=x") || strings.Contains(markup, "hunter2") {
@@ -128,6 +129,10 @@ func TestPodProblem(t *testing.T) {
 	oom := func(at string) string {
 		return ready + ", " + container(`restartCount: 1, state: {running: {}}, lastState: {terminated: {reason: OOMKilled, exitCode: 137, finishedAt: "2026-01-01T`+at+`:00Z"}}`)
 	}
+	restarted := func(count int, started string) string {
+		return ready + ", " + container(fmt.Sprintf(
+			`restartCount: %d, state: {running: {}}, lastState: {terminated: {startedAt: "2026-01-01T%s:00Z", finishedAt: "2026-01-01T11:59:00Z"}}`, count, started))
+	}
 	unready := func(at string) string {
 		return `conditions: [{type: Ready, status: "False", message: probe, lastTransitionTime: "2026-01-01T` + at + `:00Z"}]`
 	}
@@ -142,6 +147,12 @@ func TestPodProblem(t *testing.T) {
 		"exits normally":    {"", container("lastState: {terminated: {}}, " + backoff), "bad container c: keeps exiting with code 0"},
 		"recent OOM kill":   {"", oom("11:55"), "warning container c: killed for lack of memory, 1 restart"},
 		"old OOM kill":      {"", oom("11:00"), ""},
+		"restart loop":      {"", restarted(3, "11:58"), "warning container c: keeps restarting, last with exit code 0, 3 restarts"},
+		"one restart":       {"", restarted(1, "11:58"), ""},
+		"after a long run":  {"", restarted(3, "01:00"), ""},
+		"cannot start":      {"", container("lastState: {terminated: {reason: StartError, exitCode: 128, message: no file}}, " + backoff), "bad container c: cannot start: no file"},
+		"terminating":       {`deletionTimestamp: "2026-01-01T11:59:00Z"`, "", ""},
+		"stuck terminating": {`deletionTimestamp: "2026-01-01T11:00:00Z"`, "", "warning its termination is overdue"},
 		"finished init":     {"", ready + ", initContainerStatuses: [{name: i, state: {terminated: {}}}]", ""},
 		"evicted":           {"", "phase: Failed, reason: Evicted, message: disk", "bad Evicted: disk"},
 		"evicted, replaced": {"ownerReferences: [{kind: ReplicaSet, controller: true}]", "phase: Failed, reason: Evicted, message: disk", ""},

@@ -28,6 +28,7 @@ type volumeRow struct {
 	Measured        time.Time
 
 	untilFull time.Duration
+	crowded   bool // mostly other data fills its filesystem
 }
 
 // setUsage fills in what is known. The fill is used / (used + available), as in df.
@@ -51,6 +52,7 @@ func claimRows(volumes []v1alpha1.VolumeMetrics) []volumeRow {
 			row.Growth = formatGrowth(g.BytesPerSecond)
 			if g.TimeUntilFull != nil {
 				row.untilFull, row.FullIn = g.TimeUntilFull.Duration, formatSpan(g.TimeUntilFull.Duration)
+				row.crowded = v.AvailableBytes != nil && g.BytesPerSecond*row.untilFull.Seconds() < float64(*v.AvailableBytes)/2
 			}
 		}
 		rows[i] = row
