@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"regexp"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -58,10 +59,13 @@ func (c *checker) wrongType(v *value, path, want, hint string) {
 	c.report(v.line, v.col, ReasonWrongType, path, fmt.Sprintf("expected %s, got %s", want, is), "", hint)
 }
 
+// envPath matches a container's environment, one of its items, or an item's value.
+var envPath = regexp.MustCompile(`\.env(\[\d+\](\.value)?)?$`)
+
 // private reports whether the value at path may be a secret. Problems end up in logs and events,
 // which more users can read than Secrets.
 func (c *checker) private(path string) bool {
-	return c.key.Kind == "Secret" || strings.HasSuffix(path, ".value") && strings.Contains(path, ".env[")
+	return c.key.Kind == "Secret" || envPath.MatchString(path)
 }
 
 // duplicates reports the keys that a mapping has more than once.

@@ -143,7 +143,10 @@ func (p chunk) explain(problems []Problem) []Problem {
 	return problems
 }
 
-var yamlLine = regexp.MustCompile(`^line (\d+): `)
+var (
+	yamlLine      = regexp.MustCompile(`^line (\d+): `)
+	unknownAnchor = regexp.MustCompile(`^unknown anchor '(.*)' referenced`)
+)
 
 // syntaxHints holds remedies for the YAML parser's most frequent errors.
 var syntaxHints = []struct{ message, hint string }{
@@ -153,7 +156,7 @@ var syntaxHints = []struct{ message, hint string }{
 	{"did not find expected '-' indicator", "the items of a list begin with \"- \" at the same column"},
 	{"found character that cannot start any token", "a value that begins with @, ` or % needs quotes"},
 	{"found unexpected end of stream", "a quote is not closed, or the file is cut off"},
-	{"unknown anchor", "an alias (*name) needs its anchor (&name) in the same document"},
+	{"unknown anchor", "an alias (*name) needs its anchor (&name) in the same document; a value that begins with * needs quotes"},
 }
 
 // syntax translates an error of the YAML parser.
@@ -163,6 +166,11 @@ func (p chunk) syntax(err error) Problem {
 	if m := yamlLine.FindStringSubmatch(msg); m != nil {
 		n, _ := strconv.Atoi(m[1])
 		f.Line, msg = p.line+n, msg[len(m[0]):]
+	}
+	if m := unknownAnchor.FindStringSubmatch(msg); m != nil {
+		// The name may be an unquoted password, so the alias is identified by its line.
+		before, _, _ := bytes.Cut(p.data, []byte("*"+m[1]))
+		f.Line, msg = p.line+1+bytes.Count(before, []byte("\n")), "unknown anchor"
 	}
 	f.Message = "not valid YAML: " + msg
 	for _, h := range syntaxHints {
@@ -304,12 +312,13 @@ func (b *yamlBuilder) scalar(v *value, n *yaml.Node) {
 	case "!!bool", "!!int", "!!float":
 		var data any
 		if err := n.Decode(&data); err != nil {
-			b.report(n, "not valid YAML: "+strings.TrimPrefix(err.Error(), "yaml: "), "")
+			b.report(n, "not valid YAML: the value is not a "+tag, "remove the tag")
 			return
 		}
 		v.data = b.exact(n, data)
 	default:
-		b.report(n, "the tag "+tag+" is not supported", "write a plain value")
+		// The tag may be an unquoted password.
+		b.report(n, "this tag (!name) is not supported", "write a plain value; one that begins with ! needs quotes")
 	}
 }
 
