@@ -1,6 +1,6 @@
 // Package iptables runs the host's iptables commands and parses their listings.
-// It works with both the nf_tables and the legacy backend. The functions are for
-// IPv4; a Family has the same methods for either IP version.
+// It works with both the nf_tables and the legacy backend. A Family selects the
+// IP version.
 package iptables
 
 import (
@@ -20,9 +20,6 @@ func Run(ctx context.Context, table string, args ...string) (string, error) {
 
 // List is IPv4.List.
 func List(ctx context.Context, table string) (Table, error) { return IPv4.List(ctx, table) }
-
-// Restore is IPv4.Restore.
-func Restore(ctx context.Context, input string) error { return IPv4.Restore(ctx, input) }
 
 // NFT runs the nft command and returns its output.
 func NFT(ctx context.Context, args ...string) (string, error) { return run(ctx, "nft", "", args...) }

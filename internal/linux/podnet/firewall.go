@@ -63,7 +63,7 @@ const (
 	forwardSuffix = "-FWD"
 )
 
-// restoreInput returns the input for iptables.Restore that replaces c's rules atomically.
+// restoreInput returns the input for iptables-restore that replaces c's rules atomically.
 func (c chain) restoreInput() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "*%s\n:%s - [0:0]\n", c.table, c.name)

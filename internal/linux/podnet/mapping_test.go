@@ -37,7 +37,7 @@ COMMIT
 
 func TestMappings(t *testing.T) {
 	enterNewNamespace(t)
-	if err := iptables.Restore(t.Context(), natTable); err != nil {
+	if err := iptables.IPv4.Restore(t.Context(), natTable); err != nil {
 		t.Fatal(err)
 	}
 	listing, err := iptables.Run(t.Context(), "nat", "-S")
@@ -72,7 +72,7 @@ func TestMappings(t *testing.T) {
 
 func TestHostPorts(t *testing.T) {
 	enterNewNamespace(t)
-	if err := iptables.Restore(t.Context(), natTable); err != nil {
+	if err := iptables.IPv4.Restore(t.Context(), natTable); err != nil {
 		t.Fatal(err)
 	}
 	tcp := func(port int32, ip string) []*runtimeapi.PortMapping {

@@ -375,7 +375,7 @@ func TestExistingHostPortChainsAreRetained(t *testing.T) {
 			enterNewNamespace(t)
 			n := Net{ID: "test", Bridge: "hf-test", Subnet: netip.MustParsePrefix("10.77.0.0/24"), SharedDir: t.TempDir()}
 			add := func() {
-				if err := iptables.Restore(t.Context(), makeChain); err != nil {
+				if err := iptables.IPv4.Restore(t.Context(), makeChain); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -248,7 +248,7 @@ func TestAnotherClusterWithTheSameRange(t *testing.T) {
 	ctx, f := t.Context(), newFixture()
 	must(t, f.inspect(ctx))
 	must(t, f.apply(ctx, testDNS))
-	must(t, iptables.Restore(ctx, "*nat\n:KUBE-SERVICES -\n:KUBE-SVC-X -\n-I PREROUTING -j KUBE-SERVICES\n-A KUBE-SERVICES -d 10.96.0.1/32 -j KUBE-SVC-X\nCOMMIT\n"))
+	must(t, iptables.IPv4.Restore(ctx, "*nat\n:KUBE-SERVICES -\n:KUBE-SVC-X -\n-I PREROUTING -j KUBE-SERVICES\n-A KUBE-SERVICES -d 10.96.0.1/32 -j KUBE-SVC-X\nCOMMIT\n"))
 	must(t, f.inspect(ctx))
 	must(t, f.apply(ctx, testDNS))
 
