@@ -192,8 +192,8 @@ func (s *server) takePeak() (int64, error) {
 func (s *server) meanResident(ctx context.Context, d time.Duration) (mean int64, err error) {
 	const samples = 40
 	began := time.Now()
-	for i := range time.Duration(samples) {
-		if !retry.Sleep(ctx, time.Until(began.Add((i+1)*d/samples))) {
+	for i := range samples {
+		if !retry.Sleep(ctx, time.Until(began.Add(d/samples*time.Duration(i+1)))) {
 			return 0, context.Cause(ctx)
 		}
 		resident, err := s.memory("VmRSS")

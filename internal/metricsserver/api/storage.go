@@ -19,6 +19,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
+// retryHint allows for the first read after a pause, which only triggers the next Summary.
+const retryHint = "; try again after the next scrape, and see `holdfast metrics status`"
+
 // A volume is a VolumeMetrics.
 type volume struct {
 	meta  inventory.Meta
@@ -87,7 +90,7 @@ func (h *Handler) volumeMetrics() resource {
 		items: h.volumes,
 		missing: func(q *query) error {
 			return notFound(v1alpha1.Group, v1alpha1.Volumes, q.name,
-				"no running pod has that claim mounted, or its node has not reported it; see `holdfast metrics status`")
+				"no running pod has that claim mounted, or its node has not reported it"+retryHint)
 		},
 		json: func(b []byte, v *volume) []byte { return appendMembers(b, h.volumeUsage(v)) },
 		// The last column was added later, and scripts select columns by position.
@@ -135,7 +138,7 @@ func (h *Handler) podStorage() resource {
 		missing: func(q *query) error {
 			for pod := range q.selected(h.cfg.Pods.View(q.namespace, q.name)...) {
 				return notFound(v1alpha1.Group, v1alpha1.PodStorage, q.name,
-					fmt.Sprintf("node %s has not reported the pod's storage; see `holdfast metrics status`", pod.Node.Value()))
+					fmt.Sprintf("node %s has not reported the pod's storage"+retryHint, pod.Node.Value()))
 			}
 			return noSuchPod(q)
 		},
