@@ -108,8 +108,11 @@ func TestUnhealthy(t *testing.T) {
 	n := New(Config{
 		Socket: socket, Watchdog: 2 * time.Millisecond, Ready: ready, Log: slog.New(slog.DiscardHandler),
 		Status: func(context.Context) string { return "" },
-		Healthy: func(context.Context) error {
-			checked <- struct{}{}
+		Healthy: func(ctx context.Context) error {
+			select {
+			case checked <- struct{}{}:
+			case <-ctx.Done():
+			}
 			return errors.New("stuck")
 		},
 	})
