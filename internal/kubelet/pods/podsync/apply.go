@@ -317,9 +317,9 @@ func (r *run) startOne(ctx context.Context, st start) error {
 		return &startError{wait: reason.Wait{Reason: reason.CreateContainerError, Message: err.Error()}, event: err.Error(), err: err}
 	}
 	r.s.rememberSize(r.pod.UID, id, config.GetLinux().GetResources())
-	if st.previous != nil && st.previous.State == observed.Exited {
+	if !st.failed.IsZero() {
 		// Only after creation: an attempt that fails earlier is not a run that could crash.
-		r.s.crash.lengthen(r.pod.UID, backoffKey(st.container), st.previous.FinishedAt, time.Now())
+		r.s.crash.lengthen(r.pod.UID, backoffKey(st.container), st.failed, time.Now())
 	}
 	r.s.events.container(r.pod, st.container.Name, v1.EventTypeNormal, reason.Created, "Container created")
 	// Link before starting, so that a running container has its link even if the kubelet crashes.

@@ -47,6 +47,24 @@ func (p *liveProbes) AddPod(*v1.Pod)      { p.w.recordFailure("add probes") }
 func (p *liveProbes) Terminate(types.UID) { p.w.recordFailure("end liveness") }
 func (p *liveProbes) RemovePod(types.UID) { p.w.recordFailure("remove probes") }
 
+func TestFailingLivenessBacksOff(t *testing.T) {
+	probes := &liveProbes{planProbes: planProbes{results: map[string]string{}}}
+	w := newWorld(t, func(c *Config) { c.Probes, c.CrashBackoff, c.MaxCrashBackoff = probes, time.Hour, time.Hour })
+	probes.w = w
+	w.main().LivenessProbe = &v1.Probe{}
+	w.mustSync()
+	fail := func() {
+		probes.results[w.newest("main").ID] = "dead"
+		w.mustSync()
+	}
+	fail()
+	w.wantRunning("main")
+	fail()
+	w.wantWait("main", "CrashLoopBackOff", "back-off 1h0m0s")
+	w.mustSync()
+	w.wantWait("main", "CrashLoopBackOff", "back-off 1h0m0s")
+}
+
 func TestLiveness(t *testing.T) {
 	probes := &liveProbes{planProbes: planProbes{results: map[string]string{}}}
 	w := newWorld(t, func(c *Config) { c.Probes = probes })

@@ -55,8 +55,9 @@ type start struct {
 	target    string
 	previous  *observed.ContainerStatus // the newest container with that name, or nil
 
-	until time.Time // end of the backoff; zero if none
-	wait  reason.Wait
+	failed time.Time // when previous exited, or now if it is killed for a probe; zero otherwise
+	until  time.Time // end of the backoff; zero if none
+	wait   reason.Wait
 }
 
 // removals are the dead containers and sandboxes that are no longer needed.
@@ -88,7 +89,7 @@ func plan(in planInput) actions {
 	}
 	p.out.removals = planRemovals(in.pod, in.status, p.out)
 	for i := range p.out.starts {
-		applyBackoff(in.pod, &p.out.starts[i], in.backoffs, in.now)
+		p.applyBackoff(&p.out.starts[i], in.backoffs, in.now)
 	}
 	sortResizes(p.out.resizes)
 	return p.out
@@ -402,18 +403,33 @@ func (p *planner) active(name string) *observed.ContainerStatus {
 }
 
 // applyBackoff delays a start if the container is in crash backoff.
-func applyBackoff(pod *v1.Pod, s *start, backoffs backoffs, now time.Time) {
-	if s.previous == nil || s.previous.State != observed.Exited {
+func (p *planner) applyBackoff(s *start, backoffs backoffs, now time.Time) {
+	var lastExit time.Time
+	switch {
+	case s.previous == nil:
+		return
+	case s.previous.State == observed.Exited:
+		s.failed, lastExit = s.previous.FinishedAt, s.previous.FinishedAt
+	case slices.ContainsFunc(p.out.kills, func(k kill) bool { return k.id == s.previous.ID && k.probe != nil }):
+		// As upstream, the time since the exit before counts towards the backoff. So a container
+		// that fails its probe restarts at once, until the backoff is longer than it runs.
+		s.failed = now
+		if i := slices.IndexFunc(p.status.Containers, func(c observed.ContainerStatus) bool {
+			return c.Name == s.container.Name && c.State == observed.Exited
+		}); i >= 0 {
+			lastExit = p.status.Containers[i].FinishedAt
+		}
+	default:
 		return
 	}
-	until, length := backoffs.until(backoffKey(s.container), s.previous.FinishedAt)
+	until, length := backoffs.until(backoffKey(s.container), lastExit)
 	if !now.Before(until) {
 		return
 	}
 	s.until = until
 	s.wait = reason.Wait{
 		Reason:  reason.CrashLoopBackOff,
-		Message: fmt.Sprintf("back-off %s restarting failed container=%s pod=%s", length, s.container.Name, describe(pod)),
+		Message: fmt.Sprintf("back-off %s restarting failed container=%s pod=%s", length, s.container.Name, describe(p.pod)),
 	}
 }
 
