@@ -24,7 +24,13 @@ func listMetrics[T any](ctx context.Context, c *cluster, p *page, namespace, res
 	if namespace != "" {
 		scope = "namespaces/" + namespace
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if p.metricsTimedOut {
+		cancel() // use the cache: a hung server costs a page one timeout
+	}
 	all, err := get[v1alpha1.List[T]](ctx, c, max(usageAge, 3*c.refreshPeriod()), query, v1alpha1.Path, scope, resource)
+	p.metricsTimedOut = p.metricsTimedOut || errors.Is(err, context.DeadlineExceeded)
 	if apierrors.IsNotFound(err) {
 		err = errNoMetricsServer
 	}

@@ -104,13 +104,13 @@ func nodeState(node *v1.Node) state {
 func nodeCharts(node *v1.Node, s v1alpha1.NodeStats, config *kubeletv1beta1.KubeletConfiguration) []graph {
 	cpu, memory := usagePlots(s.Usage, s.History, s.Absent)
 	cpu.whole, memory.whole = cpuCapacity(node), node.Status.Capacity.Memory().Value()
-	memory.rules = evictionRules(config, "memory.available", memory.whole, memory.whole)
+	memory.rules = evictionRules(config, "memory.available", memory.whole)
 
 	disk := plot{title: "Disk", unit: byteUnit(), absent: s.Absent}
 	if fs := s.Filesystem; fs != nil {
-		// Reserved blocks are neither used nor available, as in df.
+		// Reserved blocks count neither in df's percentage nor in the thresholds of Holdfast's kubelet.
 		disk.current, disk.whole = &fs.UsedBytes, fs.UsedBytes+fs.AvailableBytes
-		disk.rules = evictionRules(config, "nodefs.available", fs.CapacityBytes, disk.whole)
+		disk.rules = evictionRules(config, "nodefs.available", disk.whole)
 	}
 	if s.History != nil {
 		disk.start, disk.series = s.History.Start.Time, s.History.Used
@@ -118,9 +118,9 @@ func nodeCharts(node *v1.Node, s v1alpha1.NodeStats, config *kubeletv1beta1.Kube
 	return []graph{cpu.chart(nil), memory.chart(nil), disk.chart(nil)}
 }
 
-// evictionRules returns the usage at which pods are evicted. A threshold is the amount that must
-// remain of usable; as a percentage it refers to capacity.
-func evictionRules(config *kubeletv1beta1.KubeletConfiguration, signal string, capacity, usable int64) []rule {
+// evictionRules returns the usage at which pods are evicted. A threshold is the amount of the
+// capacity that must remain.
+func evictionRules(config *kubeletv1beta1.KubeletConfiguration, signal string, capacity int64) []rule {
 	level := func(threshold string) int64 {
 		var reserve int64
 		if number, ok := strings.CutSuffix(threshold, "%"); ok {
@@ -133,7 +133,7 @@ func evictionRules(config *kubeletv1beta1.KubeletConfiguration, signal string, c
 		if reserve <= 0 {
 			return 0
 		}
-		return max(usable-reserve, 1)
+		return max(capacity-reserve, 1)
 	}
 	return []rule{
 		{Class: "request", Label: "soft eviction at", value: level(config.EvictionSoft[signal])},

@@ -41,6 +41,8 @@ type page struct {
 	request *http.Request
 	query   url.Values
 	now     time.Time
+
+	metricsTimedOut bool
 }
 
 // Path returns the page's URL, relative to Root and without the query.
