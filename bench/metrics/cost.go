@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +16,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
+
+// Measuring begins one period and settleTime after the last server is ready.
+const settleTime = 5 * time.Second
 
 // A scenario is a server with default flags in a cluster of its own, and what it costs a minute.
 type scenario struct {
@@ -30,7 +34,7 @@ type scenario struct {
 }
 
 // counters are cumulative, until measure converts them to rates a minute.
-type counters struct{ cpu, kubeletBytes, watchBytes, replaced float64 }
+type counters struct{ cpu, kubeletBytes, watchBytes, replaced, connections float64 }
 
 // measureCosts runs all scenarios at once, so that they see the same host. Upstream's is the first.
 func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) ([]*scenario, error) {
@@ -47,21 +51,28 @@ func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) 
 		}
 		defer s.cluster.close()
 	}
-	// By then each server has had a rate from every node, and pods have been replaced for a while.
-	begin := time.Now().Add(2*o.resolution + 10*time.Second)
-	log.Info("starting servers", "wait", time.Until(begin)+time.Duration(o.rounds)*o.resolution)
+	log.Info("starting servers", "wait", time.Duration(2+o.rounds)*o.resolution+settleTime)
+	var starting sync.WaitGroup
+	starting.Add(len(all))
 	running, ctx := errgroup.WithContext(ctx)
 	for _, s := range all {
 		running.Go(func() error {
+			started := sync.OnceFunc(starting.Done)
+			defer started()
 			return withServer(ctx, s.cluster, o.resolution, s.program, func(server *server) error {
-				return s.run(ctx, server, begin, time.Duration(o.rounds)*o.resolution)
+				return s.run(ctx, server, time.Duration(o.rounds)*o.resolution, func(ctx context.Context) {
+					started()
+					starting.Wait()
+					retry.Sleep(ctx, o.resolution+settleTime)
+				})
 			})
 		})
 	}
 	return all, running.Wait()
 }
 
-func (s *scenario) run(ctx context.Context, server *server, begin time.Time, lasts time.Duration) (err error) {
+// run starts the churn once the server is ready, and measures when settle returns.
+func (s *scenario) run(ctx context.Context, server *server, lasts time.Duration, settle func(context.Context)) (err error) {
 	if err := server.awaitReady(ctx); err != nil {
 		return err
 	}
@@ -73,7 +84,7 @@ func (s *scenario) run(ctx context.Context, server *server, begin time.Time, las
 	if s.reader {
 		clients.Go(func() { cancel(readVolumes(ctx, server)) })
 	}
-	retry.Sleep(ctx, time.Until(begin))
+	settle(ctx)
 	if err := s.measure(ctx, server, lasts); err != nil {
 		return err
 	}
@@ -106,6 +117,8 @@ func (s *scenario) read(server *server) (counters, error) {
 	c := counters{cpu: float64(cpu), watchBytes: float64(s.cluster.changeBytes.Load()), replaced: float64(s.cluster.replaced.Load())}
 	for _, k := range s.cluster.kubelets {
 		c.kubeletBytes += float64(k.BytesSent())
+		accepted, _ := k.Connections()
+		c.connections += float64(accepted)
 	}
 	return c, err
 }
@@ -122,7 +135,7 @@ func (s *scenario) measure(ctx context.Context, server *server, lasts time.Durat
 	minutes := lasts.Minutes()
 	s.counters = counters{
 		(after.cpu - before.cpu) / minutes, (after.kubeletBytes - before.kubeletBytes) / minutes,
-		(after.watchBytes - before.watchBytes) / minutes, (after.replaced - before.replaced) / minutes,
+		(after.watchBytes - before.watchBytes) / minutes, (after.replaced - before.replaced) / minutes, (after.connections - before.connections) / minutes,
 	}
 	return err
 }
@@ -145,6 +158,9 @@ func costTable(nodes int, all []*scenario) string {
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %.0f | %d | %d |\n", whose[!s.upstream], whose[s.compact], yes[s.reader],
 			cell(duration, s.cpu, base.cpu), cell(size, float64(s.resident), float64(base.resident)),
 			cell(size, s.kubeletBytes, base.kubeletBytes), cell(size, s.watchBytes, base.watchBytes), s.replaced, s.correct, s.volumes)
+	}
+	if slices.ContainsFunc(all, func(s *scenario) bool { return s.connections > float64(nodes)/100 }) {
+		b.WriteString("\n**Invalid:** scrapes timed out and reconnected, so the host was too busy for the simulated kubelets.\n")
 	}
 	return b.String()
 }
