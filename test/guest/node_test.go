@@ -128,7 +128,7 @@ func (n *node) eventually(what string, argv []string, wanted func(stdout string)
 	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); {
 		began := time.Now()
 		var err error
-		if last, err = n.m.Run(n.t.Context(), guest.Command{Argv: argv}); err != nil {
+		if last, err = n.m.Run(n.t.Context(), guest.Command{Argv: argv, Timeout: waitTimeout}); err != nil {
 			n.t.Fatal(err)
 		}
 		if last.Code == 0 && wanted(last.Stdout) {
