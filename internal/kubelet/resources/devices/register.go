@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"sync"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 )
@@ -26,12 +27,16 @@ func (m *Manager) socketDirs(ctx context.Context) []string {
 	if extra == "" || sameDir(dir, extra) {
 		return []string{dir}
 	}
-	if conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(extra, socketName)); err == nil {
+	switch conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(extra, socketName)); {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ECONNREFUSED):
+		return []string{dir, extra}
+	case err == nil:
 		_ = conn.Close() // nothing was sent
 		m.cfg.Log.Warn("another kubelet serves the default device plugin directory; plugins must use this node's", "path", dir)
-		return []string{dir}
+	case ctx.Err() == nil:
+		m.cfg.Log.Warn("cannot check that the default device plugin directory is unused; plugins must use this node's", "path", dir, "err", err)
 	}
-	return []string{dir, extra}
+	return []string{dir}
 }
 
 // sameDir reports whether b is the directory a, also through a symlink or a bind mount. It creates
@@ -46,7 +51,7 @@ func sameDir(a, b string) bool {
 // serve serves registrations in dir until ctx is done and all have finished. A failure to listen is
 // only logged, because pods without devices can still run.
 func (m *Manager) serve(ctx context.Context, dir string) {
-	listener, err := listen(ctx, dir)
+	listener, err := listen(dir)
 	if err != nil {
 		m.cfg.Log.Error("cannot listen for device plugin registrations", "path", dir, "err", err)
 		return
@@ -68,7 +73,7 @@ func (m *Manager) serve(ctx context.Context, dir string) {
 
 // listen removes the plugins' sockets and then listens on kubelet.sock. As with the upstream
 // kubelet, losing its socket makes a plugin register again.
-func listen(ctx context.Context, dir string) (net.Listener, error) {
+func listen(dir string) (net.Listener, error) {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, fmt.Errorf("device plugin directory: %w", err)
 	}
@@ -84,16 +89,29 @@ func listen(ctx context.Context, dir string) (net.Listener, error) {
 			return nil, fmt.Errorf("remove an old socket: %w", err)
 		}
 	}
-	var config net.ListenConfig
 	path := filepath.Join(dir, socketName)
-	listener, err := config.Listen(ctx, "unix", path)
+	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: path})
 	if err != nil {
 		return nil, err
 	}
-	if err := os.Chmod(path, 0o600); err != nil {
+	file, err := os.Stat(path)
+	if err := errors.Join(err, os.Chmod(path, 0o600)); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
-	return listener, nil
+	return socket{listener, file}, nil
+}
+
+// A socket is a listener whose path another kubelet may take over.
+type socket struct {
+	*net.UnixListener
+	file fs.FileInfo
+}
+
+// Close removes the path only if it still names this socket.
+func (s socket) Close() error {
+	current, err := os.Stat(s.Addr().String())
+	s.SetUnlinkOnClose(err == nil && os.SameFile(current, s.file))
+	return s.UnixListener.Close()
 }
 
 // registration implements the Registration service.
