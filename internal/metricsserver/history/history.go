@@ -9,6 +9,7 @@ package history
 
 import (
 	"maps"
+	"strings"
 	"sync"
 	"time"
 
@@ -114,7 +115,7 @@ func (r *Recorder) addVolumesLocked(reporter *node, p *store.PodDisk, received t
 				continue
 			}
 			v = &volume{reporter: reporter}
-			r.volumes[k] = v
+			r.volumes[key{strings.Clone(k.namespace), strings.Clone(k.name)}] = v // see store.Observer
 			reporter.volumes++
 		}
 		at := measured.Timestamp

@@ -5,6 +5,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"runtime"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -258,6 +259,18 @@ func TestVolumesAreBounded(t *testing.T) {
 			t.Errorf("%d volumes an hour later, want 2", len(r.volumes))
 		}
 	})
+}
+
+func TestVolumeDoesNotRetainTheResponse(t *testing.T) {
+	r := newRig()
+	r.known.Put(partial("db", "1"))
+	const size = 8 << 20
+	before := heap()
+	r.measure("db", strings.Repeat("x", size)[:4], 1, 1)
+	if grown := heap() - before; grown > size/2 || len(r.volumes) != 1 {
+		t.Errorf("%d volumes retain %d bytes, want one without its response", len(r.volumes), grown)
+	}
+	runtime.KeepAlive(r)
 }
 
 func heap() int {
