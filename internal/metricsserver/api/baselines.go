@@ -1,6 +1,7 @@
 package api
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"sync"
@@ -38,12 +39,13 @@ type baseline struct {
 
 // A baselineKey includes the selection, so that a client learns only names that it may list.
 type baselineKey struct {
-	selection string
+	selection [sha256.Size]byte // a digest, because the budget does not count long selectors
 	version   uint64
 }
 
 func keyOf(q *query, version uint64) baselineKey {
-	return baselineKey{fmt.Sprintf("%q %q %q %q %q %#v", q.kind.Kind, q.namespace, q.name, q.labels, q.fields, q.names), version}
+	selection := fmt.Appendf(nil, "%q %q %q %q %q %t %q", q.kind.Kind, q.namespace, q.name, q.labels, q.fields, q.names == nil, q.names)
+	return baselineKey{sha256.Sum256(selection), version}
 }
 
 func newBaselines() *baselines {

@@ -85,6 +85,10 @@ func TestWatchWithoutItsBaselineIsGone(t *testing.T) {
 			expect(t, what, w.Code, http.StatusGone)
 		}
 		gone("the list of another user", "/namespaces/tools/podusages")
+		for _, names := range []string{"", "shop/db"} {
+			w := s.do(newRequest(t, http.MethodGet, extended+"/podusages?watch=true&names="+names+"&resourceVersion="+version, ""))
+			expect(t, "the list of other names", w.Code, http.StatusGone)
+		}
 		time.Sleep(baselineAge + time.Second)
 		gone("an old list", "/podusages")
 	})
