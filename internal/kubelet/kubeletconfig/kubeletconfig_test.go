@@ -231,6 +231,7 @@ func TestRejected(t *testing.T) {
 		"a reservation":        {fields: "kubeReserved: {gpu: 1}\n", want: "kubeReserved.gpu"},
 		"a reserved thing":     {fields: "kubeReserved: {gpu: \"1\"}\n", want: `kubeReserved: "gpu" cannot be reserved`},
 		"an enforcement":       {fields: "enforceNodeAllocatable: [pods, kube-reserved]\n", want: `"kube-reserved" needs a cgroup: set kubeReservedCgroup`},
+		"a reserved root":      {fields: "enforceNodeAllocatable: [kube-reserved]\nkubeReservedCgroup: /\n", want: "kubeReservedCgroup: the root cgroup cannot be limited"},
 		"user IDs":             {fields: "userNamespaces: {idsPerPod: 1000}\n", want: "1000 must be a multiple of 65536"},
 		"a size":               {fields: "containerLogMaxSize: big\n", want: `containerLogMaxSize: "big" is not a size`},
 		"a strategy":           {fields: "configMapAndSecretChangeDetectionStrategy: Poll\n", want: "Get, Cache, Watch"},

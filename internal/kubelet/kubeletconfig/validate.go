@@ -331,6 +331,8 @@ func validateEnforcement(k *v1beta1.KubeletConfiguration, report reportFunc) {
 			report(field, "%q cannot be combined with %q", part, whole)
 		case cgroup == "":
 			report(field, "%q needs a cgroup: set %sReservedCgroup", part, strings.TrimSuffix(whole, "-reserved"))
+		case filepath.Join("/", cgroup) == "/":
+			report(strings.TrimSuffix(whole, "-reserved")+"ReservedCgroup", "the root cgroup cannot be limited: name one such as /system.slice")
 		}
 	}
 	if k.SystemCgroups == "/" {
