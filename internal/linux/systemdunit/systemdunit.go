@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -69,16 +70,20 @@ func (u Unit) Stopped(ctx context.Context) bool {
 	return err != nil || strings.Contains(out, "=inactive") || strings.Contains(out, "=failed")
 }
 
-// Stop stops the unit, which also cancels an automatic restart, and waits until it has stopped.
-func (u Unit) Stop(ctx context.Context) error {
-	_, err := u.systemctl(ctx, "stop")
-	return err
-}
+// Stop stops the unit, which also cancels an automatic restart, and waits until it has stopped. It
+// does nothing while the unit's ExecStop command runs: that may be the caller, which would wait for
+// itself, and would turn a restart into a stop.
+func (u Unit) Stop(ctx context.Context) error { return u.stop(ctx) }
 
 // RequestStop is like Stop, but does not wait, so the unit's own process may call it.
-func (u Unit) RequestStop(ctx context.Context) error {
-	_, err := u.systemctl(ctx, "stop", "--no-block")
-	return err
+func (u Unit) RequestStop(ctx context.Context) error { return u.stop(ctx, "--no-block") }
+
+func (u Unit) stop(ctx context.Context, flags ...string) error {
+	if u.has(ctx, "SubState", "stop") {
+		return nil
+	}
+	_, err := u.systemctl(ctx, append([]string{"stop"}, flags...)...)
+	return u.unlessRemoved(ctx, err)
 }
 
 // RequestRestart restarts or starts the unit, without waiting for it.
@@ -90,7 +95,21 @@ func (u Unit) RequestRestart(ctx context.Context) error {
 // Disable keeps the unit from starting at boot.
 func (u Unit) Disable(ctx context.Context) error {
 	_, err := u.systemctl(ctx, "disable")
+	return u.unlessRemoved(ctx, err)
+}
+
+// unlessRemoved returns err if the unit still exists. A transient unit is removed when it stops.
+func (u Unit) unlessRemoved(ctx context.Context, err error) error {
+	if err != nil && u.has(ctx, "LoadState", "not-found") {
+		return nil
+	}
 	return err
+}
+
+// has reports whether a property of the unit is known to have the value.
+func (u Unit) has(ctx context.Context, property, value string) bool {
+	out, err := u.systemctl(ctx, "show", "--property="+property)
+	return err == nil && slices.Contains(strings.Fields(out), property+"="+value)
 }
 
 func (u Unit) systemctl(ctx context.Context, args ...string) (string, error) {
