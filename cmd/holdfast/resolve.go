@@ -33,8 +33,12 @@ func (f *upFlags) resolve(cmd *cobra.Command, g *global, unit systemdunit.Unit) 
 		if cfg, err = repeat(in, last); err != nil {
 			return cfg, fmt.Errorf(`%w (from the flags of the last start; give other flags, or --config "" for none)`, err)
 		}
-		if flags := flagNames(cfg.Invocation.Flags); flags != "" && !f.detached {
-			fmt.Fprintf(cmd.ErrOrStderr(), "Using the flags of the last start: %s.\n", flags)
+		switch flags := cfg.Invocation.Flags; {
+		case f.detached:
+		case flags == nil:
+			fmt.Fprintln(cmd.ErrOrStderr(), `Using the settings of the last start. Its flags were not recorded, so no configuration file is read: give them once more, or --config "" for none.`)
+		case len(flags) > 0:
+			fmt.Fprintf(cmd.ErrOrStderr(), "Using the flags of the last start: %s.\n", flagNames(flags))
 		}
 	}
 	cfg.NodeName = cmp.Or(cfg.NodeName, last.NodeName)

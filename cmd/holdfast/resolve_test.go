@@ -1,7 +1,6 @@
 package main
 
 import (
-	"io"
 	"net/netip"
 	"os"
 	"strings"
@@ -47,7 +46,8 @@ func TestResolve(t *testing.T) {
 			}
 			var f upFlags
 			cmd := new(cobra.Command)
-			cmd.SetErr(io.Discard)
+			var notice strings.Builder
+			cmd.SetErr(&notice)
 			f.bindSettings(cmd)
 			if err := cmd.ParseFlags(test.args); err != nil {
 				t.Fatal(err)
@@ -55,6 +55,9 @@ func TestResolve(t *testing.T) {
 			cfg, err := f.resolve(cmd, &global{rootDir: in.Root}, test.unit)
 			if err != nil || cfg.NodeName != "first" || !strings.HasSuffix(cfg.ManifestDir, test.want) {
 				t.Errorf("got node %q with manifests in %s, %v; want first and %s", cfg.NodeName, cfg.ManifestDir, err, test.want)
+			}
+			if strings.Contains(notice.String(), "no configuration file is read") != (test.last.Flags == nil) {
+				t.Errorf("after a start with the flags %q, the notice is %q", test.last.Flags, &notice)
 			}
 		})
 	}
