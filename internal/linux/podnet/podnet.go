@@ -189,6 +189,10 @@ func (n Net) ensureBridge() (changed bool, err error) {
 		}
 	}
 	for _, subnet := range n.Subnets() {
+		restored, err := ensureRoute(link, subnet)
+		if changed = changed || restored; err != nil {
+			return changed, fmt.Errorf("add the route to %s: %w", subnet, err)
+		}
 		routed, err := ensureRouting(link, subnet)
 		if changed = changed || routed; err != nil {
 			return changed, fmt.Errorf("add a routing rule for %s: %w", subnet, err)

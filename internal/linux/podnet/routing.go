@@ -11,6 +11,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// ensureRoute restores the route that the kernel creates with the bridge's address. A flush of the
+// routing table removes the route and leaves the address.
+func ensureRoute(bridge netlink.Link, subnet netip.Prefix) (changed bool, err error) {
+	const ipv6Metric = 256 // the kernel's, for the prefix of an address
+	route := &netlink.Route{LinkIndex: bridge.Attrs().Index, Dst: ipNet(subnet), Protocol: unix.RTPROT_KERNEL}
+	if subnet.Addr().Is6() {
+		route.Priority = ipv6Metric
+	} else {
+		route.Scope, route.Src = netlink.SCOPE_LINK, gateway(subnet).AsSlice()
+	}
+	if err := netlink.RouteAdd(route); !errors.Is(err, unix.EEXIST) {
+		return err == nil, err
+	}
+	return false, nil
+}
+
 // ensureRouting keeps packets for a subnet on the bridge. A VPN that routes everything by a policy
 // rule, as a Tailscale exit node does, would otherwise take the replies to pods.
 func ensureRouting(bridge netlink.Link, subnet netip.Prefix) (changed bool, err error) {
