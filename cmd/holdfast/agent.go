@@ -96,7 +96,7 @@ func terminationPending(pid string) bool {
 }
 
 // confirmRunning completes "up --detach" for a node that already runs. It succeeds once that node
-// is ready, if it has the requested settings.
+// is ready, as scripts expect, and warns if it has other settings.
 func confirmRunning(cmd *cobra.Command, cfg nodeconfig.Config, r *control.Report) error {
 	out := cli.Escape(cmd.OutOrStdout())
 	fmt.Fprintf(out, "The node in %s is already running as process %d.\n", cfg.RootDir, r.PID)
@@ -126,7 +126,8 @@ func confirmRunning(cmd *cobra.Command, cfg nodeconfig.Config, r *control.Report
 	for _, d := range different {
 		fmt.Fprintf(out, "It continues with %s: settings are read only at startup.\n", d)
 	}
-	return fmt.Errorf(`the settings were not applied: "holdfast restart%s" reads the configuration file again, and takes new flags`, rootDirFlag(in))
+	fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the settings were not applied: \"holdfast restart%s\" reads the configuration file again, and takes new flags\n", rootDirFlag(in))
+	return nil
 }
 
 // unitOf returns the systemd service that runs the instance or, if no agent runs, the one that ran

@@ -32,8 +32,9 @@ func newRestart(g *global) *cobra.Command {
 		Long: `Replaces the agent with this binary and returns when the node is ready. Pods keep
 running. The new agent runs in the background, with the environment and flags of
 the old one, and reads the configuration file again. Flags that configure the
-node replace all earlier ones. If the settings are invalid, the old agent keeps
-running. An agent that systemd runs is restarted through its unit instead.
+node replace all earlier ones. If the settings do not validate, the old agent
+keeps running; if the new one fails later, run the command again with other
+settings. An agent that systemd runs is restarted through its unit instead.
 
 With a pod's name, it stops that pod's containers gracefully and starts them
 again, init containers first. The pod retains its UID and its volumes.`,

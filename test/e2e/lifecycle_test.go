@@ -68,10 +68,10 @@ func TestRestart(t *testing.T) {
 			replaced(old, "500")
 		}
 	})
-	n.subtest("up fails unless the running agent has its settings", func(*testing.T) {
+	n.subtest("up warns unless the running agent has its settings", func(*testing.T) {
 		n.contains(n.up(), "already running")
 		edit("500", "600")
-		n.contains(n.exits(1, "up", "--detach"), "section kubelet", "holdfast restart")
+		n.contains(n.exits(0, "up", "--detach"), "section kubelet", "were not applied", "holdfast restart")
 	})
 	n.subtest("restart reads the file again", func(*testing.T) {
 		old := n.report().PID
