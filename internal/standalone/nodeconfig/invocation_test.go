@@ -1,12 +1,15 @@
 package nodeconfig
 
 import (
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // No flags and unknown flags must remain distinct.
@@ -59,5 +62,12 @@ func TestRootDir(t *testing.T) {
 		if (err == nil) != valid {
 			t.Errorf("%q: got %v, want valid = %v", name, err, valid)
 		}
+	}
+	existing := filepath.Join(dir, "old[1]")
+	if _, err := instance.OpenOrCreate(existing, func() (netip.Prefix, error) { return netip.ParsePrefix("10.77.0.0/24") }); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := (Config{RootDir: existing, NodeName: "n"}).Complete(); err != nil {
+		t.Errorf("an existing node: %v", err)
 	}
 }

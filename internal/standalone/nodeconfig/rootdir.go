@@ -11,7 +11,10 @@ import (
 
 // checkRootDir rejects a root directory in which the node could not work.
 func (c Config) checkRootDir() error {
-	special := `\[` // in file name patterns
+	var special string
+	if _, err := instance.Open(c.RootDir); err != nil { // an existing node stays usable: few features need them
+		special = `\[` // in file name patterns
+	}
 	if c.ContainerRuntimeEndpoint == "" {
 		special += `,:"` // in the mount options of overlayfs
 	}
