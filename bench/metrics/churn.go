@@ -38,8 +38,14 @@ func replacement(old, ready *corev1.Pod) []change {
 	terminating := edit(old, func(p *corev1.Pod) { p.DeletionTimestamp = new(metav1.Now()) })
 	terminated := edit(terminating, func(p *corev1.Pod) { p.Status.Phase = corev1.PodSucceeded })
 	return []change{
-		{nil, created}, {created, bound}, {bound, creating}, {creating, running}, {running, ready},
-		{old, terminating}, {terminating, terminated}, {terminated, nil},
+		{nil, created},
+		{created, bound},
+		{bound, creating},
+		{creating, running},
+		{running, ready},
+		{old, terminating},
+		{terminating, terminated},
+		{terminated, nil},
 	}
 }
 

@@ -40,8 +40,10 @@ type counters struct{ cpu, kubeletBytes, watchBytes, replaced, connections float
 func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) ([]*scenario, error) {
 	all := []*scenario{
 		{program: o.upstream, upstream: true},
-		{program: o.holdfast, compact: true}, {program: o.holdfast, compact: true, reader: true},
-		{program: o.holdfast}, {program: o.holdfast, reader: true},
+		{program: o.holdfast, compact: true},
+		{program: o.holdfast, compact: true, reader: true},
+		{program: o.holdfast},
+		{program: o.holdfast, reader: true},
 	}
 	log.Info("starting kubelets")
 	for _, s := range all {

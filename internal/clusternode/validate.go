@@ -131,7 +131,7 @@ func (c *Config) CheckHost() []string {
 
 // flatten returns the errors that err joins, at any depth.
 func flatten(err error) []error {
-	joined, ok := err.(interface{ Unwrap() []error }) //nolint:errorlint // a wrapped join stays one error
+	joined, ok := err.(interface{ Unwrap() []error }) // a wrapped join stays one error
 	switch {
 	case err == nil:
 		return nil

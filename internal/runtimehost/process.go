@@ -270,7 +270,7 @@ func matches(pid int, match func(argv []string) bool) bool {
 func hasExeced(pid int) bool {
 	const flagsField, forkNoExec = 6, 0x40 // counted from the state; PF_FORKNOEXEC
 	stat, err := os.ReadFile(procPath(pid, "stat"))
-	_, rest, _ := cutLast(string(stat), ")")
+	rest, _ := afterLast(string(stat), ")")
 	fields := strings.Fields(rest)
 	if err != nil || len(fields) <= flagsField {
 		return false // exited

@@ -206,7 +206,7 @@ func childrenOf(parents ...int) ([]int, error) {
 // parseStat returns the state and parent PID from /proc/PID/stat. The command that precedes them
 // may contain spaces and parentheses.
 func parseStat(stat string) (state string, parent int, ok bool) {
-	_, rest, found := cutLast(stat, ")")
+	rest, found := afterLast(stat, ")")
 	fields := strings.Fields(rest)
 	if !found || len(fields) < 2 {
 		return "", 0, false
@@ -215,12 +215,12 @@ func parseStat(stat string) (state string, parent int, ok bool) {
 	return fields[0], parent, err == nil
 }
 
-func cutLast(s, sep string) (before, after string, found bool) {
+func afterLast(s, sep string) (after string, found bool) {
 	i := strings.LastIndex(s, sep)
 	if i < 0 {
-		return s, "", false
+		return "", false
 	}
-	return s[:i], s[i+len(sep):], true
+	return s[i+len(sep):], true
 }
 
 // Remove stops all processes and removes everything that Run and containerd created: the instance's

@@ -93,7 +93,7 @@ func TestRestart(t *testing.T) {
 		replaced(old, "-1")
 		n.waitForStatus("the last start had --config=" + config)
 	})
-	n.subtest("a pod", func(t *testing.T) {
+	n.subtest("a pod", func(*testing.T) {
 		n.kubectl("exec", "web-edge-1", "--", "/demo", "write", "/v/note", "retained")
 		n.holdfast("restart", "web")
 		n.eventually("the pod has a new container", func() error {

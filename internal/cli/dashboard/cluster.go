@@ -217,7 +217,8 @@ func (c *cluster) events(ctx context.Context, p *page, kind, namespace, name str
 			return c.client.CoreV1().Events(namespace).List(ctx, metav1.ListOptions{FieldSelector: selector.AsSelector().String()})
 		},
 	})
-	if p.note("events", err); events == nil {
+	p.note("events", err)
+	if events == nil {
 		return nil
 	}
 	return events.Items

@@ -62,25 +62,24 @@ func (p *page) With(pairs ...string) string {
 	return strings.TrimSuffix(p.Path()+"?"+query.Encode(), "?")
 }
 
-// note adds a notice for an error in reading what, and reports whether there was none.
-func (p *page) note(what string, err error) (ok bool) {
+// note adds a notice for an error in reading what.
+func (p *page) note(what string, err error) {
 	var notice string
 	switch {
 	case err == nil:
-		return true
+		return
 	case apierrors.IsForbidden(err):
 		notice = "You are not authorized to read " + what + "."
 	case errors.Is(err, errNoMetricsServer):
 		notice = "Usage is not shown: " + err.Error() + "."
 	case p.Outage != "":
-		return false // it explains every error
+		return // it explains every error
 	default:
 		notice = fmt.Sprintf("Cannot read %s, so what is shown may be out of date: %v.", what, err)
 	}
 	if !slices.Contains(p.Notices, notice) {
 		p.Notices = append(p.Notices, notice)
 	}
-	return false
 }
 
 // render builds a view, and executes the named template with it.

@@ -37,7 +37,8 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	name := cache.NewObjectName(p.request.PathValue("namespace"), p.request.PathValue("name"))
 	p.Title = name.Name
 	pod, err := c.pods.Get(name.Namespace, name.Name)
-	if p.note("pods", err); pod == nil {
+	p.note("pods", err)
+	if pod == nil {
 		return nil
 	}
 	status := c.standaloneStatus(ctx, p)

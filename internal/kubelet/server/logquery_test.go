@@ -4,6 +4,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -82,7 +83,7 @@ func FuzzLogQuery(f *testing.F) {
 			return
 		}
 		for _, arg := range q.filters() {
-			if option, _, _ := strings.Cut(arg, "="); !strings.Contains("--since --until --boot --lines --grep ", option+" ") {
+			if option, _, _ := strings.Cut(arg, "="); !slices.Contains([]string{"--since", "--until", "--boot", "--lines", "--grep"}, option) {
 				t.Errorf("%q yields the argument %q", raw, arg)
 			}
 		}

@@ -82,7 +82,7 @@ func (p *PartialPod) GetResourceVersion() string { return p.Metadata.ResourceVer
 // k8s.io/api/core/v1 and k8s.io/apimachinery/pkg/apis/meta/v1.
 func (p *PartialPod) Unmarshal(data []byte) error {
 	p.Metadata.Labels = map[string]string{}
-	return eachField(data, func(number protowire.Number, value []byte) error {
+	return eachField(data, func(number int, value []byte) error {
 		switch number {
 		case 1:
 			return eachField(value, p.setMetadata)
@@ -95,7 +95,7 @@ func (p *PartialPod) Unmarshal(data []byte) error {
 	})
 }
 
-func (p *PartialPod) setMetadata(number protowire.Number, value []byte) (err error) {
+func (p *PartialPod) setMetadata(number int, value []byte) (err error) {
 	switch m := &p.Metadata; number {
 	case 1:
 		m.Name = string(value)
@@ -117,7 +117,7 @@ func (p *PartialPod) setMetadata(number protowire.Number, value []byte) (err err
 	return err
 }
 
-func (p *PartialPod) setSpec(number protowire.Number, value []byte) (err error) {
+func (p *PartialPod) setSpec(number int, value []byte) (err error) {
 	var c PartialContainer
 	switch s := &p.Spec; number {
 	case 2:
@@ -136,7 +136,7 @@ func (p *PartialPod) setSpec(number protowire.Number, value []byte) (err error) 
 	return err
 }
 
-func (p *PartialPod) setStatus(number protowire.Number, value []byte) (err error) {
+func (p *PartialPod) setStatus(number int, value []byte) (err error) {
 	var c PartialStatus
 	switch s := &p.Status; number {
 	case 1:
@@ -151,7 +151,7 @@ func (p *PartialPod) setStatus(number protowire.Number, value []byte) (err error
 	return err
 }
 
-func (s *PartialStatus) set(number protowire.Number, value []byte) error {
+func (s *PartialStatus) set(number int, value []byte) error {
 	switch number {
 	case 1:
 		s.Name = string(value)
@@ -161,7 +161,7 @@ func (s *PartialStatus) set(number protowire.Number, value []byte) error {
 	return nil
 }
 
-func (s *PartialStatus) setState(number protowire.Number, _ []byte) error {
+func (s *PartialStatus) setState(number int, _ []byte) error {
 	switch number {
 	case 1:
 		s.State.Waiting = &struct{}{}
@@ -171,7 +171,7 @@ func (s *PartialStatus) setState(number protowire.Number, _ []byte) error {
 	return nil
 }
 
-func (o *PartialOwner) set(number protowire.Number, value []byte) error {
+func (o *PartialOwner) set(number int, value []byte) error {
 	switch number {
 	case 1:
 		o.Kind = string(value)
@@ -183,7 +183,7 @@ func (o *PartialOwner) set(number protowire.Number, value []byte) error {
 	return nil
 }
 
-func (c *PartialContainer) set(number protowire.Number, value []byte) error {
+func (c *PartialContainer) set(number int, value []byte) error {
 	switch number {
 	case 1:
 		c.Name = string(value)
@@ -195,7 +195,7 @@ func (c *PartialContainer) set(number protowire.Number, value []byte) error {
 	return nil
 }
 
-func (r *Requirements) set(number protowire.Number, value []byte) error {
+func (r *Requirements) set(number int, value []byte) error {
 	switch number {
 	case 1:
 		return r.Limits.add(value)
@@ -222,7 +222,7 @@ func (q *Quantities) add(data []byte) error {
 }
 
 // eachField calls visit for each field of a protobuf message, without its tag and length.
-func eachField(data []byte, visit func(protowire.Number, []byte) error) error {
+func eachField(data []byte, visit func(int, []byte) error) error {
 	for len(data) > 0 {
 		number, kind, tagSize := protowire.ConsumeTag(data)
 		if tagSize < 0 {
@@ -239,7 +239,7 @@ func eachField(data []byte, visit func(protowire.Number, []byte) error) error {
 		if size < 0 {
 			return protowire.ParseError(size)
 		}
-		if err := visit(number, value); err != nil {
+		if err := visit(int(number), value); err != nil {
 			return err
 		}
 		data = data[size:]
@@ -248,8 +248,8 @@ func eachField(data []byte, visit func(protowire.Number, []byte) error) error {
 }
 
 // field returns one field of a message, or nil.
-func field(data []byte, want protowire.Number) (found []byte, err error) {
-	err = eachField(data, func(number protowire.Number, value []byte) error {
+func field(data []byte, want int) (found []byte, err error) {
+	err = eachField(data, func(number int, value []byte) error {
 		if number == want {
 			found = value
 		}

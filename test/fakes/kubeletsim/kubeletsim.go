@@ -44,8 +44,9 @@ const (
 	ContainerRootfs = 3 << 20
 	ContainerLogs   = 1 << 20
 
-	// The bytes per second that the node and each pod receive and send.
-	ReceiveRate, TransmitRate = 123_456, 23_456
+	// ReceiveRate and TransmitRate are the traffic of the node and each pod, in bytes per second.
+	ReceiveRate  = 123_456
+	TransmitRate = 23_456
 	// StallPercent is the CPU pressure of the node and each container.
 	StallPercent = 1.25
 

@@ -69,12 +69,12 @@ func (s Scale) Paths(values []*int64) (line, area string) {
 			continue
 		}
 		start := s.X(float64(i))
-		run := point(start, s.Y(*values[i]))
+		points := []string{point(start, s.Y(*values[i]))}
 		for ; i < len(values) && values[i] != nil; i++ {
-			run += " " + point(s.X(float64(i)+0.5), s.Y(*values[i]))
+			points = append(points, point(s.X(float64(i)+0.5), s.Y(*values[i])))
 		}
 		end := s.X(float64(i))
-		run += " " + point(end, s.Y(*values[i-1]))
+		run := strings.Join(points, " ") + " " + point(end, s.Y(*values[i-1]))
 		lines.WriteString("M" + run)
 		areas.WriteString("M" + run + " " + point(end, Height) + " " + point(start, Height) + "Z")
 	}

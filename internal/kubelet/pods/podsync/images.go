@@ -91,11 +91,11 @@ type request struct {
 
 // ensure returns a container's image, pulling it if the pull policy or the credential verification
 // requires that. It returns a *startError or ctx's error.
-func (p *puller) ensure(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *runtimeapi.PodSandboxConfig) (pulled, error) {
-	return p.ensureAgain(ctx, pod, c, sandbox, history{})
+func (p *puller) ensure(ctx context.Context, pod *v1.Pod, c *v1.Container) (pulled, error) {
+	return p.ensureAgain(ctx, pod, c, nil, history{})
 }
 
-// ensureAgain is ensure for a container that may have run before.
+// ensureAgain is ensure for a container in a sandbox, which may have run before.
 func (p *puller) ensureAgain(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *runtimeapi.PodSandboxConfig, past history) (pulled, error) {
 	q := &request{pod: pod, c: c, policy: criconfig.PullPolicy(c), sandbox: sandbox, past: past}
 	defer p.metrics.count(q)

@@ -15,7 +15,7 @@ func (s *Syncer) Prefetch(ctx context.Context, pod *v1.Pod, c *v1.Container) err
 	candidate.UID += "-prefetch"
 	defer s.puller.forget(candidate.UID)
 	defer s.starts.forget(candidate.UID)
-	_, err := s.puller.ensure(ctx, &candidate, c, nil)
+	_, err := s.puller.ensure(ctx, &candidate, c)
 	if failed, ok := errors.AsType[*startError](err); ok {
 		return errors.New(failed.wait.Message)
 	}
