@@ -54,7 +54,7 @@ func TestExtraDir(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() {
-			defer listener.Close()
+			defer func() { _ = listener.Close() }()
 			if _, err := os.Stat(path); err != nil {
 				t.Errorf("the other kubelet lost its socket: %v", err)
 			}
