@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
-	"syscall"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
 	podresourcesv1 "k8s.io/kubelet/pkg/apis/podresources/v1"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // diskResource is the extended resource of the test's device plugin.
@@ -77,10 +77,7 @@ func TestDevices(t *testing.T) {
 func (n *node) startPlugin(program string) *exec.Cmd {
 	n.t.Helper()
 	cmd := exec.Command(program, "-dir", filepath.Join(n.root, "kubelet", "device-plugins"), "-resource", diskResource, "-devices", "disk1,disk2,disk3")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		n.t.Fatal(err)
-	}
+	testkit.StartChild(n.t, cmd)
 	n.t.Cleanup(func() { n.endPlugin(cmd) })
 	return cmd
 }

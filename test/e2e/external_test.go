@@ -18,6 +18,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A hostRuntime is the distribution's containerd, set up as an administrator would: with its own
@@ -112,10 +113,7 @@ func (r hostRuntime) start(t *testing.T) {
 	var log bytes.Buffer
 	cmd := exec.Command("containerd", "--config", filepath.Join(r.dir, "config.toml"))
 	cmd.Stdout, cmd.Stderr = &log, &log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.StartChild(t, cmd)
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill() // the test may have stopped it
 		err := cmd.Wait()
