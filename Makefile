@@ -104,9 +104,13 @@ dist: deps-dist $(NFPM) ## build a release in dist/: packages, images, charts, c
 	@cd $(DIST) && sha256sum -- * >SHA256SUMS
 
 # Builds one architecture in bin/linux-ARCH, beside the Debian packages that runc and the images take files from.
+# Go's build cache ignores the output of pkg-config: without CGO_LDFLAGS, runc would be linked with
+# the sysroot of an earlier build.
+build-linux-%: sysroot = $(abspath $(BIN))/linux-$*/sysroot
 build-linux-%:
-	@./hack/sysroot $* $(BIN)/linux-$*/sysroot libseccomp-dev $$(CGO_ENABLED=0 $(GO) run ./hack/images -packages)
-	@GOARCH=$* CC=$(triplet-$*)-gcc SYSROOT=$(abspath $(BIN))/linux-$*/sysroot $(MAKE) --no-print-directory BIN=$(BIN)/linux-$* build
+	@./hack/sysroot $* $(sysroot) libseccomp-dev $$(CGO_ENABLED=0 $(GO) run ./hack/images -packages)
+	@GOARCH=$* CC=$(triplet-$*)-gcc SYSROOT=$(sysroot) CGO_LDFLAGS=-L$(sysroot)/usr/lib/$(triplet-$*) \
+		$(MAKE) --no-print-directory BIN=$(BIN)/linux-$* build
 
 triplet-amd64 := x86_64-linux-gnu
 triplet-arm64 := aarch64-linux-gnu
