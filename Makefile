@@ -87,13 +87,13 @@ install: $(if $(BUILT),,$(if $(DESTDIR),,$(DEPS_WITH_APT)) build) ## install pro
 # Removes the link of "make up", which would shadow an installed binary.
 unlink = [[ $$(readlink $(LINK)) != $(abspath $(BIN))/holdfast ]] || rm -f $(LINK) || true
 
-packages: $(if $(BUILT),,$(DEPS_WITH_APT) $(BIN)/holdfast $(BIN)/holdfast-kubelet runtime) $(NFPM) ## build a deb, an rpm and a tarball for this machine in dist/ (FORMATS=)
+packages: $(if $(BUILT),,$(DEPS_WITH_APT) $(BIN)/holdfast $(BIN)/holdfast-kubelet runtime) $(NFPM) ## build a deb, an rpm and a tarball for this machine in dist/ (FORMATS=, MAINTAINER=)
 	@$(RELEASE) ./hack/package $(BIN) $(HOST_ARCH) $(DIST) $(FORMATS)
 
 # A release is reproducible, and its images are tagged with its version.
 dist: TAG := $(VERSION)
 dist: export GOFLAGS += -trimpath -buildvcs=false
-dist: deps-dist $(NFPM) ## build a release in dist/: packages, images, charts, checksums (ARCHES=, REGISTRY=)
+dist: deps-dist $(NFPM) ## build a release in dist/: packages, images, charts, checksums (ARCHES=, REGISTRY=, MAINTAINER=)
 	@rm -rf $(DIST)
 	@for arch in $(sort $(ARCHES) $(HOST_ARCH)); do $(MAKE) --no-print-directory VERSION='$(VERSION)' build-linux-$$arch || exit; done
 	@for arch in $(ARCHES); do \

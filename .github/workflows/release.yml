@@ -24,7 +24,12 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: |
+      - name: Check that the tag is a version
+        run: test "v$(hack/version "$GITHUB_REF_NAME")" = "$GITHUB_REF_NAME"
+      - name: make dist
+        env:
+          MAINTAINER: ${{ vars.PACKAGE_MAINTAINER }}
+        run: |
           git config --global --add safe.directory "$PWD"
           apt-get update -qq
           make dist VERSION="$GITHUB_REF_NAME" REGISTRY="ghcr.io/${GITHUB_REPOSITORY_OWNER,,}"

@@ -4,7 +4,7 @@ arch: ${ARCH}
 version: ${PACKAGE_VERSION}
 version_schema: none
 section: admin
-maintainer: The Holdfast maintainers <maintainers@users.noreply.github.com>
+maintainer: ${MAINTAINER}
 homepage: https://github.com/holdfast-dev/holdfast
 license: Apache-2.0
 description: |-
