@@ -1,0 +1,180 @@
+// Command node measures a whole node beside its peers: `holdfast up`, the upstream stack and
+// `podman kube play`, one after the other and with the same pods. docs/performance.md describes
+// the method.
+//
+// Each contender runs on an isolated host (host.go), where a second copy of this command starts and
+// measures it (measure.go). The results are one JSON document, from which the tables and the chart
+// are generated.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/bench/procfs"
+)
+
+func main() {
+	if err := run(context.Background()); err != nil {
+		fmt.Fprintln(os.Stderr, "bench/node:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context) error {
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	if encoded, ok := os.LookupEnv(jobVariable); ok {
+		return work(ctx, encoded)
+	}
+
+	j := job{Method: method{Sizes: sizes{0, 10, 30, 50, 110, 250}, IdleAt: sizes{0, 50, 110}}}
+	flag.StringVar(&j.Holdfast, "bin", "bin/holdfast", "the `binary` to measure, with its runtime directory beside it")
+	flag.StringVar(&j.Upstream, "upstream", "bin/bench/upstream", "the `directory` that build.sh has filled")
+	flag.Var(&j.Method.Sizes, "sizes", "ascending pod `counts` at which memory is measured")
+	flag.Var(&j.Method.IdleAt, "idle-at", "those of the `counts` at which idle CPU and disk writes are measured too")
+	flag.IntVar(&j.Method.Starts, "starts", 3, "number of cold starts")
+	flag.DurationVar(&j.Method.Settle, "settle", 15*time.Second, "delay between the last pod's start and a measurement")
+	flag.DurationVar(&j.Method.Idle, "idle", time.Minute, "how long an idle node is observed")
+	names := flag.String("contenders", "holdfast,upstream,podman", "what to measure, in this order")
+	output := flag.String("json", "", "write the raw results to this `file`")
+	input := flag.String("from", "", "measure nothing, and read the raw results from this `file`")
+	docs := flag.Bool("docs", false, "write the tables and the chart into the documentation")
+	flag.Parse()
+	if flag.NArg() > 0 {
+		return fmt.Errorf("%q is not a flag (-help lists them)", flag.Arg(0))
+	}
+
+	var r *results
+	var err error
+	if *input != "" {
+		r, err = readResults(*input)
+	} else {
+		r, err = compare(ctx, j, strings.Split(*names, ","), *output)
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Print(r.comparison(), "\n", r.processes())
+	if *docs {
+		return r.writeDocs()
+	}
+	return nil
+}
+
+// compare measures the contenders in turn, and saves the results after each one if file is set.
+func compare(ctx context.Context, j job, names []string, file string) (*results, error) {
+	for _, name := range names {
+		if titles[name] == "" {
+			return nil, fmt.Errorf("-contenders: unknown name %q: choose from holdfast, upstream and podman", name)
+		}
+	}
+	if j.Method.Starts < 0 || j.Method.Idle <= 0 {
+		return nil, errors.New("-starts must not be negative, and -idle must be positive")
+	}
+	r := &results{Date: time.Now().UTC().Truncate(time.Second), Method: j.Method}
+	var errs [3]error
+	j.Holdfast, errs[0] = filepath.Abs(j.Holdfast)
+	j.Upstream, errs[1] = filepath.Abs(j.Upstream)
+	r.Machine, errs[2] = procfs.ReadMachine(runtime.NumCPU())
+	if err := errors.Join(errs[:]...); err != nil {
+		return nil, err
+	}
+	// Report a missing binary before the long part of the run.
+	for _, name := range names {
+		version, err := j.version(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		r.Contenders = append(r.Contenders, result{Name: name, Version: version})
+	}
+	for i := range r.Contenders {
+		if err := r.Contenders[i].measure(ctx, j); err != nil {
+			return nil, err
+		}
+		if file == "" {
+			continue
+		}
+		if err := r.save(file); err != nil {
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+// measure runs a contender's cold starts and then its growth, each on a new host. A failure of the
+// contender is part of the result, not an error.
+func (r *result) measure(ctx context.Context, j job) error {
+	j.Contender = r.Name
+	for i := range j.Method.Starts + 1 {
+		j.Grow = i == j.Method.Starts
+		out, err := runOnNewHost(ctx, j)
+		if err != nil {
+			return fmt.Errorf("measure %s: %w", r.Name, err)
+		}
+		var part result
+		if err := json.Unmarshal(out, &part); err != nil {
+			return fmt.Errorf("decode the result of %s: %w", r.Name, err)
+		}
+		r.Starts = append(r.Starts, part.Starts...)
+		r.Bursts = append(r.Bursts, part.Bursts...)
+		r.Samples = append(r.Samples, part.Samples...)
+		r.Failures = append(r.Failures, part.Failures...)
+	}
+	return nil
+}
+
+// version returns the version of a contender's main binary.
+func (j job) version(ctx context.Context, name string) (string, error) {
+	command := map[string][]string{
+		"holdfast": {j.Holdfast, "version"},
+		"upstream": {filepath.Join(j.Upstream, "kube-apiserver"), "--version"},
+		"podman":   {"podman", "--version"},
+	}[name]
+	out, err := exec.CommandContext(ctx, command[0], command[1:]...).Output()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w (`make bench` builds and installs the contenders)", strings.Join(command, " "), err)
+	}
+	line, _, _ := strings.Cut(string(out), "\n")
+	return strings.Join(strings.Fields(line), " "), nil
+}
+
+// sizes is a flag with ascending pod counts.
+type sizes []int
+
+func (s *sizes) String() string {
+	var texts []string
+	for _, n := range *s {
+		texts = append(texts, strconv.Itoa(n))
+	}
+	return strings.Join(texts, ",")
+}
+
+func (s *sizes) Set(list string) error {
+	var parsed sizes
+	for text := range strings.SplitSeq(list, ",") {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < 0 {
+			return fmt.Errorf("%q is not a number of pods", text)
+		}
+		if len(parsed) > 0 && n <= slices.Max(parsed) {
+			return errors.New("the counts must ascend")
+		}
+		parsed = append(parsed, n)
+	}
+	*s = parsed
+	return nil
+}

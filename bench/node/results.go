@@ -1,0 +1,127 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/bench/procfs"
+)
+
+const (
+	// defaultMaxPods is the capacity of a node with default settings.
+	defaultMaxPods = 110
+	// burstSize is the largest number of pods that are created at once.
+	burstSize = 20
+)
+
+// titles are the contenders' names in tables and in the chart.
+var titles = map[string]string{"holdfast": "Holdfast", "upstream": "upstream", "podman": "Podman"}
+
+// results are the raw results of a run. Sizes are in bytes, and durations in nanoseconds.
+type results struct {
+	Date       time.Time      `json:"date"`
+	Machine    procfs.Machine `json:"machine"`
+	Method     method         `json:"method"`
+	Contenders []result       `json:"contenders"`
+}
+
+// A method holds the parameters of a run; the flags describe them.
+type method struct {
+	Sizes  sizes         `json:"sizes"`
+	IdleAt sizes         `json:"idleAt"`
+	Starts int           `json:"starts"`
+	Settle time.Duration `json:"settle"`
+	Idle   time.Duration `json:"idle"`
+}
+
+func (m method) maxPods() int { return max(defaultMaxPods, slices.Max(m.Sizes)) }
+
+// A result holds the measurements of one contender.
+type result struct {
+	Name     string      `json:"name"`
+	Version  string      `json:"version"`
+	Starts   []coldStart `json:"starts"`
+	Bursts   []burst     `json:"bursts"`
+	Samples  []sample    `json:"samples"`
+	Failures []string    `json:"failures,omitempty"`
+}
+
+// A coldStart holds times since the start of the contender's first process on an empty host.
+type coldStart struct {
+	Ready    time.Duration `json:"ready"`
+	Response time.Duration `json:"response"` // from a pod, through its host port
+}
+
+// A burst is the start of several pods at once.
+type burst struct {
+	From    int           `json:"from"` // pods before
+	To      int           `json:"to"`
+	Took    time.Duration `json:"took"`
+	HostCPU time.Duration `json:"hostCPU"`
+}
+
+// A sample is the usage of a contender that runs a number of pods.
+type sample struct {
+	Pods       int              `json:"pods"`
+	Idle       time.Duration    `json:"idle,omitempty"` // the period of CPU and Written; 0 if they were not measured
+	Components map[string]usage `json:"components"`
+}
+
+// usage is the resource usage of a group of processes.
+type usage struct {
+	Processes int           `json:"processes"`
+	Memory    int64         `json:"memory"` // anonymous memory and page tables
+	PSS       int64         `json:"pss"`
+	CPU       time.Duration `json:"cpu,omitempty"` // including reaped children
+	Written   int64         `json:"written,omitempty"`
+}
+
+func (u usage) plus(v usage) usage {
+	return usage{u.Processes + v.Processes, u.Memory + v.Memory, u.PSS + v.PSS, u.CPU + v.CPU, u.Written + v.Written}
+}
+
+// total is the usage of the contender, which excludes the workload.
+func (s sample) total() usage {
+	var sum usage
+	for name, u := range s.Components {
+		if name != workload {
+			sum = sum.plus(u)
+		}
+	}
+	return sum
+}
+
+// at returns the sample with a number of pods.
+func (r *result) at(pods int) (sample, bool) {
+	i := slices.IndexFunc(r.Samples, func(s sample) bool { return s.Pods == pods })
+	if i < 0 {
+		return sample{}, false
+	}
+	return r.Samples[i], true
+}
+
+func (r *results) save(file string) error {
+	data, err := json.MarshalIndent(r, "", "\t")
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, append(data, '\n'), 0o644)
+}
+
+func readResults(file string) (*results, error) {
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	var r results
+	if err := json.Unmarshal(data, &r); err != nil {
+		return nil, fmt.Errorf("decode %s: %w", file, err)
+	}
+	if len(r.Contenders) == 0 || len(r.Method.Sizes) == 0 {
+		return nil, fmt.Errorf("%s has no results: write it with -json", file)
+	}
+	return &r, nil
+}

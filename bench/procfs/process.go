@@ -1,0 +1,108 @@
+package procfs
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// tick is the unit of times in /proc (USER_HZ).
+const tick = 10 * time.Millisecond
+
+// A Process is one process and its resource usage. Sizes are in bytes.
+type Process struct {
+	Usage
+	PID        int
+	Name       string // base name of the first argument
+	PageTables int64
+	PSS        int64
+	ChildCPU   time.Duration // of the children that it has reaped
+}
+
+// Processes reads all processes of the caller's PID namespace, except kernel threads and zombies.
+func Processes() ([]Process, error) {
+	dirs, err := filepath.Glob("/proc/[0-9]*")
+	if err != nil {
+		return nil, err
+	}
+	var all []Process
+	for _, dir := range dirs {
+		p, err := readProcess(dir)
+		if err == nil {
+			all = append(all, p)
+		} else if hasMemory(dir) {
+			return nil, fmt.Errorf("read %s: %w", dir, err)
+		}
+	}
+	return all, nil
+}
+
+// hasMemory reports whether a process still has an address space.
+func hasMemory(dir string) bool {
+	_, err := os.Readlink(filepath.Join(dir, "exe"))
+	return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH)
+}
+
+func readProcess(dir string) (p Process, err error) {
+	text := map[string]string{}
+	for _, name := range []string{"cmdline", "stat", "status", "smaps_rollup"} {
+		data, err := os.ReadFile(filepath.Join(dir, name))
+		if err != nil {
+			return p, err
+		}
+		text[name] = string(data)
+	}
+	command, _, _ := strings.Cut(text["cmdline"], "\x00")
+	p.Name = filepath.Base(command)
+	var errs [5]error
+	p.PID, errs[0] = strconv.Atoi(filepath.Base(dir))
+	p.Usage, errs[1] = ReadUsage(p.PID)
+	p.PageTables, errs[2] = kibField(text["status"], "VmPTE:")
+	p.PSS, errs[3] = kibField(text["smaps_rollup"], "Pss:")
+	p.ChildCPU, errs[4] = childCPU(text["stat"])
+	return p, errors.Join(errs[:]...)
+}
+
+// childCPU returns the sum of cutime and cstime in the text of /proc/PID/stat.
+func childCPU(stat string) (time.Duration, error) {
+	// The command name may contain spaces and parentheses.
+	return sumTicks(stat[strings.LastIndexByte(stat, ')')+1:], 13, 14)
+}
+
+// HostCPU returns how long the host's CPUs have been busy, including kernel threads and interrupts.
+func HostCPU() (time.Duration, error) {
+	stat, err := os.ReadFile("/proc/stat")
+	if err != nil {
+		return 0, err
+	}
+	return busyTime(string(stat))
+}
+
+// busyTime returns the sum of user, nice, system, irq and softirq in the text of /proc/stat.
+func busyTime(stat string) (time.Duration, error) {
+	total, _, _ := strings.Cut(stat, "\n")
+	return sumTicks(total, 1, 2, 3, 6, 7)
+}
+
+// sumTicks adds up the fields of a line that have the given indexes.
+func sumTicks(line string, indexes ...int) (time.Duration, error) {
+	fields := strings.Fields(line)
+	var sum time.Duration
+	for _, i := range indexes {
+		if i >= len(fields) {
+			return 0, fmt.Errorf("no field %d in %q", i+1, line)
+		}
+		ticks, err := strconv.ParseInt(fields[i], 10, 64)
+		if err != nil {
+			return 0, fmt.Errorf("field %d: %w", i+1, err)
+		}
+		sum += time.Duration(ticks) * tick
+	}
+	return sum, nil
+}
