@@ -52,7 +52,7 @@ test: $(if $(AS_ROOT),deps-smoke build $(SMOKE_PEERS),deps-unit) ## unit tests a
 deps: ## install the packages that a build and a node need
 	@./hack/deps
 
-deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64:
+deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-bench:
 	@./hack/deps $(@:deps-%=%)
 
 addons   := $(BIN)/holdfast-provisioner $(BIN)/holdfast-node-cleanup $(BIN)/holdfast-metrics-server
@@ -160,8 +160,8 @@ controlplane: $(BIN)/tools/controlplane $(BIN)/tools/kubectl ## a real control p
 fuzz: ## every fuzz target for 30 s
 	@./test/runner/run fuzz
 
-bench: build $(BIN)/tools/controlplane ## measure, and write docs/performance.md
-	@./bench/run
+bench: deps-bench build $(BIN)/tools/controlplane ## measure, and write the tables in the docs: hours (root; PART=docs: 45 minutes)
+	@./bench/run $(PART)
 
 fmt: $(LINT) ## format the code
 	@$(LINT) fmt ./...
@@ -234,4 +234,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-soak faults deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-soak faults deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean

@@ -34,8 +34,8 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.holdfast, "holdfast", "bin/bench/holdfast-metrics-server", "our `program`")
-	flag.StringVar(&o.upstream, "upstream", "bin/bench/metrics-server", "upstream's `program`")
+	flag.StringVar(&o.holdfast, "holdfast", "bin/bench/holdfast-metrics-server", "Holdfast's `binary`")
+	flag.StringVar(&o.upstream, "upstream", "bin/bench/upstream/metrics-server", "upstream's `binary`")
 	flag.StringVar(&o.page, "page", "", "the `file` whose section is replaced; if empty, only print the results")
 	flag.BoolVar(&o.requests, "requests", false, "measure requests instead of collecting")
 	flag.DurationVar(&o.resolution, "resolution", 0, "the servers' --metric-resolution (default 1m, as theirs; 10s with -requests)")

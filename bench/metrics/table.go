@@ -19,14 +19,14 @@ func (rs runs) median(of func(*result) float64) float64 {
 	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
 
-// A figure is one row of the overview.
-type figure struct {
+// A quantity is one row of the overview.
+type quantity struct {
 	name   string
 	of     func(*result) float64
 	format func(float64) string
 }
 
-var overview = []figure{
+var overview = []quantity{
 	{"time to ready", func(r *result) float64 { return float64(r.ready) }, duration},
 	{"nodes served when ready", func(r *result) float64 { return float64(r.readyNodes) }, count},
 	{"peak memory", func(r *result) float64 { return float64(r.peak) }, size},
@@ -59,7 +59,7 @@ func requests(w io.Writer, c comparison) {
 	fmt.Fprintf(w, "\nRequests at %d nodes, Holdfast / upstream:\n\n| request | clients | p50 | p99 | CPU | size | requests |\n|---|--:|--:|--:|--:|--:|--:|\n", c.nodes)
 	for i, l := range c.ours[0].loads {
 		fmt.Fprintf(w, "| %s | %d |", l.name, l.clients)
-		for _, f := range []figure{
+		for _, f := range []quantity{
 			{of: func(r *result) float64 { return float64(r.loads[i].p50) }, format: duration},
 			{of: func(r *result) float64 { return float64(r.loads[i].p99) }, format: duration},
 			{of: func(r *result) float64 { return float64(r.loads[i].cpu) }, format: duration},

@@ -1,14 +1,18 @@
 #!/usr/bin/env bash
 # Builds the upstream stack in OUTDIR: one binary for each component. Only the versions are
 # shared with Holdfast's runtime, so that no change to that reaches the peer.
+#
+# Usage: build.sh OUTDIR [NAME]    with NAME, only that binary
 set -euo pipefail
-out=$(realpath -m "${1:?usage: build.sh OUTDIR}")
+out=$(realpath -m "${1:?usage: build.sh OUTDIR [NAME]}")
+only=${2:-}
 cd "$(dirname "$0")/../.."
 mkdir -p "$out/cni"
 export CGO_ENABLED=0
 
 # build MODULE-DIR NAME PACKAGE [TAGS [LDFLAGS]]
 build() {
+	[[ -z $only || $only == "$2" ]] || return 0
 	echo "build $2" >&2
 	go build -C "$1" -tags "${4:-}" -ldflags "-s -w ${5:-}" -o "$out/$2" "$3"
 }
@@ -36,5 +40,5 @@ CGO_ENABLED=1 build runtime runc github.com/opencontainers/runc seccomp,netgo,os
 for plugin in main/bridge main/loopback ipam/host-local meta/portmap; do
 	build runtime "cni/${plugin#*/}" "github.com/containernetworking/plugins/plugins/$plugin"
 done
-gcc -Os -static -s -o "$out/pause" "$source/build/pause/linux/pause.c"
+[[ $only && $only != pause ]] || gcc -Os -static -s -o "$out/pause" "$source/build/pause/linux/pause.c"
 build bench/upstreamkubelet kubelet ./kubelet selinux,notest,grpcnotrace "$stamp"

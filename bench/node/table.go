@@ -47,13 +47,17 @@ func pssRow(pods int) row {
 	return sampleRow("PSS", "MiB", pods, func(s sample) float64 { return mib(s.total().PSS) })
 }
 
-func cpuRow(pods int) row {
-	return sampleRow("idle CPU", "%", pods, func(s sample) float64 { return percent(s.total().CPU, s.Idle) })
+// idleRow is a rate over a sample's idle period.
+func idleRow(label, unit string, pods int, rate func(usage, time.Duration) float64) row {
+	return row{fmt.Sprintf("idle %s, %d pods", label, pods), unit, func(r *result) (float64, bool) {
+		s, _ := r.at(pods)
+		return rate(s.total(), s.Idle), s.Idle > 0
+	}}
 }
 
-func writesRow(pods int) row {
-	return sampleRow("idle disk writes", "KiB/min", pods, func(s sample) float64 { return kibPerMinute(s.total().Written, s.Idle) })
-}
+func cpuRow(pods int) row { return idleRow("CPU", "%", pods, cpuPercent) }
+
+func writesRow(pods int) row { return idleRow("disk writes", "KiB/min", pods, kibPerMinute) }
 
 func growthRow(from, to int) row {
 	return row{fmt.Sprintf("each further pod, %d → %d", from, to), "MiB", func(r *result) (float64, bool) {
@@ -218,7 +222,7 @@ func (r *result) breakdown(withCPU bool) string {
 			u := s.Components[name]
 			b.WriteString(" " + number(mib(u.Memory)))
 			if withCPU && s.Idle > 0 {
-				fmt.Fprintf(&b, " (%s %%)", number(percent(u.CPU, s.Idle)))
+				fmt.Fprintf(&b, " (%s %%)", number(cpuPercent(u, s.Idle)))
 			}
 			b.WriteString(" |")
 		}
@@ -243,8 +247,8 @@ func number(v float64) string {
 
 func mib(bytes int64) float64 { return float64(bytes) / (1 << 20) }
 
-func percent(used, of time.Duration) float64 { return 100 * used.Seconds() / of.Seconds() }
+func cpuPercent(u usage, over time.Duration) float64 { return 100 * u.CPU.Seconds() / over.Seconds() }
 
-func kibPerMinute(bytes int64, over time.Duration) float64 {
-	return float64(bytes) / (1 << 10) / over.Minutes()
+func kibPerMinute(u usage, over time.Duration) float64 {
+	return float64(u.Written) / (1 << 10) / over.Minutes()
 }

@@ -6,17 +6,18 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/bench/procfs"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// Sizes are the pod counts at which the agent is measured. The last is a node's capacity.
-var Sizes = [...]int{0, 10, 50, 110}
+// Sizes are the pod counts at which the agent is measured: an empty node and a full one.
+var Sizes = [...]int{0, 110}
 
 const (
 	// settle is the delay between the last pod running and the start of the measurement.
 	settle = 20 * time.Second
 	// idle is how long the idle agent is observed.
 	idle = time.Minute
-	// restarts is how often the agent is restarted, with restartSize pods.
+	// restarts is how often the agent is restarted, with restartSize pods, between the two Sizes.
 	restarts, restartSize = 5, 50
 )
 
@@ -36,31 +37,35 @@ func MeasureFootprint(ctx context.Context, n Node, stop func() error, start func
 	defer func() { w.Stop() }() // whichever watch is open by then
 	f := &Footprint{}
 	var pods []string
-	for i, size := range Sizes {
-		n.Say("%d pods, and an idle minute", size)
-		if more := crowd(fmt.Sprintf("idle-%d", i), size-len(pods)); len(more) > 0 {
-			if _, err := n.start(ctx, w, more); err != nil {
-				return nil, err
-			}
-			pods = append(pods, more...)
-		}
-		if f.Idle[i], err = idleMinute(ctx, n.Agent); err != nil {
+	grow := func(size int) error {
+		n.Say("%d pods", size)
+		more := crowd(fmt.Sprint("idle-", size), size-len(pods))
+		pods = append(pods, more...)
+		_, err := n.start(ctx, w, more)
+		return err
+	}
+	if f.Idle[0], err = idleMinute(ctx, n.Agent); err != nil {
+		return nil, err
+	}
+	if err := grow(restartSize); err != nil {
+		return nil, err
+	}
+	for i := range restarts {
+		n.Say("restart %d of %d", i+1, restarts)
+		if err := stop(); err != nil {
 			return nil, err
 		}
-		if size != restartSize {
-			continue
+		took, err := n.comeBack(ctx, w, fmt.Sprint("after-restart-", i), start)
+		if err != nil {
+			return nil, err
 		}
-		for k := range restarts {
-			n.Say("restart %d of %d", k+1, restarts)
-			if err := stop(); err != nil {
-				return nil, err
-			}
-			took, err := n.comeBack(ctx, w, fmt.Sprintf("after-restart-%d", k), start)
-			if err != nil {
-				return nil, err
-			}
-			f.Restart = append(f.Restart, took)
-		}
+		f.Restart = append(f.Restart, took)
+	}
+	if err := grow(Sizes[1]); err != nil {
+		return nil, err
+	}
+	if f.Idle[1], err = idleMinute(ctx, n.Agent); err != nil {
+		return nil, err
 	}
 	_, err = n.remove(ctx, w, pods)
 	return f, err
@@ -88,29 +93,20 @@ func (n *Node) comeBack(ctx context.Context, w *follower, pod string, start func
 
 // idleMinute waits until the agent has settled, and returns its idle usage.
 func idleMinute(ctx context.Context, agent int) (u procfs.Usage, err error) {
-	if err := pause(ctx, settle); err != nil {
-		return u, err
+	if !retry.Sleep(ctx, settle) {
+		return u, ctx.Err()
 	}
 	before, err := procfs.ReadUsage(agent)
 	if err != nil {
 		return u, err
 	}
-	if err := pause(ctx, idle); err != nil {
-		return u, err
+	if !retry.Sleep(ctx, idle) {
+		return u, ctx.Err()
 	}
 	u, err = procfs.ReadUsage(agent)
 	u.CPU -= before.CPU
 	u.Written -= before.Written
 	return u, err
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // FootprintTable formats the results as Markdown: Holdfast's alone, or next to upstream's.
@@ -125,7 +121,7 @@ func FootprintTable(ours, upstream *Footprint) string {
 	for i, size := range Sizes {
 		t.ms(fmt.Sprintf("CPU per idle minute, %d pods", size), func(f *Footprint) time.Duration { return f.Idle[i].CPU })
 	}
-	t.ms(fmt.Sprintf("start of the agent → a waiting pod runs, %d others, median of %d", restartSize, restarts),
+	t.ms(fmt.Sprintf("restart with %d pods → a pending pod runs, median of %d", restartSize, restarts),
 		func(f *Footprint) time.Duration { return f.Restart.Quantile(0.5) })
 	return t.String()
 }

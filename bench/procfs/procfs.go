@@ -3,16 +3,13 @@
 package procfs
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 )
 
@@ -115,16 +112,6 @@ func FindContainerd(root string) (int, error) {
 		}
 	}
 	return 0, fmt.Errorf("no containerd runs for %s", root)
-}
-
-// PeakRSS runs the binary's version command and returns its peak resident size in bytes: the
-// binary's baseline memory usage.
-func PeakRSS(ctx context.Context, bin string) (int64, error) {
-	cmd := exec.CommandContext(ctx, bin, "version")
-	if err := cmd.Run(); err != nil {
-		return 0, err
-	}
-	return cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss << 10, nil
 }
 
 // A Machine describes the host on which a benchmark ran.

@@ -5,13 +5,12 @@ package provisioner
 import (
 	"flag"
 	"fmt"
-	"math"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/bench/page"
+	"github.com/holdfast-dev/holdfast/bench/podlife"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -26,15 +25,8 @@ var (
 	idle     = flag.Duration("idle", time.Minute, "how long the idle provisioners are watched")
 )
 
-// sizes include the results of the upstream provisioner v2.9.0 from an earlier, separate run.
-var sizes = []struct {
-	volumes                   int
-	start, mount, cpu, memory string
-}{
-	{10, "0.6 s", "mean 7.4 s, max 9.9 s", "20 ms", "42 MB"},
-	{100, "18.5 s", "mean 5.9 s, max 8.7 s", "20 ms", "45 MB"},
-	{1000, "199 s", "mean 5.0 s, max 7.7 s", "110 ms", "50–54 MB"},
-}
+// sizes are the numbers of volumes on a node.
+var sizes = []int{10, 100, 1000}
 
 func TestMain(m *testing.M) {
 	disktest.Isolate()
@@ -47,22 +39,14 @@ func BenchmarkProvisioner(b *testing.B) {
 	must(b, err)
 	c := controlplane.Start(b, controlplane.Config{})
 
-	var text strings.Builder
-	text.WriteString(head + "| | volumes | Holdfast | upstream v2.9.0 (not of this run) |\n|---|---|---|---|\n")
-	row := func(what string, volumes int, ours, upstream string) {
-		line := fmt.Sprintf("| %s | %d | %s | %s |\n", what, volumes, ours, upstream)
-		text.WriteString(line)
-		fmt.Print(line)
-	}
-
 	var nodes []*node
+	var starts, offers, withdrawals []string
+	var turnarounds []time.Duration
 	for i, size := range sizes {
-		n := newNode(b, c, fmt.Sprint("node-", size.volumes), size.volumes)
-		row("start → all PVs", size.volumes, fmt.Sprintf("%.2f s", n.start().Seconds()), size.start)
+		n := newNode(b, c, fmt.Sprint("node-", size), size)
+		starts = append(starts, fmt.Sprintf("%.2f s", n.start().Seconds()))
 		if i == 0 {
-			took := sample(*claims, n.turnaround)
-			row("claim deleted → PV available again", size.volumes, fmt.Sprintf("p50 %s, max %s", quantile(took, 0.5), quantile(took, 1)), "mean 21.2 s, max 26.0 s")
-			row("resident memory, no foreign PVs", size.volumes, megabytes(n.usage().RSS), size.memory)
+			turnarounds = sample(*claims, n.turnaround)
 			c.Stop(controlplane.Scheduler, controlplane.ControllerManager) // they would go through every PV, on the same cores
 		}
 		var withdrawn []time.Duration
@@ -71,31 +55,45 @@ func BenchmarkProvisioner(b *testing.B) {
 			withdrawn = append(withdrawn, withdrawal)
 			return offer
 		})
-		row("mount → PV visible", size.volumes, spread(offered), size.mount)
-		row("unmount → PV withdrawn", size.volumes, spread(withdrawn), "never")
+		offers, withdrawals = append(offers, spread(offered, 0.99)), append(withdrawals, spread(withdrawn, 0.99))
 		nodes = append(nodes, n)
 	}
 
 	createForeignPVs(b, c, *foreign)
-	late := newNode(b, c, "node-late", sizes[0].volumes)
-	among := fmt.Sprintf(", %d foreign PVs", *foreign)
-	row("start → all PVs"+among, sizes[0].volumes, fmt.Sprintf("%.2f s", late.start().Seconds()), "–")
-	row("resident memory after that start", sizes[0].volumes, megabytes(late.usage().RSS), "121 MB with 10,000")
+	lateStart := newNode(b, c, "node-late", sizes[0]).start()
 
 	var before []time.Duration
 	for _, n := range nodes {
 		before = append(before, n.usage().CPU)
 	}
 	time.Sleep(*idle)
-	for i, size := range sizes {
-		now := nodes[i].usage()
-		perMinute := float64((now.CPU - before[i]).Milliseconds()) / idle.Minutes()
-		row("CPU per idle minute"+among, size.volumes, fmt.Sprintf("%.0f ms", perMinute), size.cpu+" with none")
-		row("resident memory"+among, size.volumes, megabytes(now.RSS), size.memory+" with none")
+	var columns, cpu, memory []string
+	for i, n := range nodes {
+		now := n.usage()
+		columns = append(columns, fmt.Sprint(n.volumes, " volumes"))
+		cpu = append(cpu, fmt.Sprintf("%.0f ms", float64((now.CPU-before[i]).Milliseconds())/idle.Minutes()))
+		memory = append(memory, fmt.Sprintf("%.0f MB", float64(now.RSS)/1e6))
 	}
+
+	among := fmt.Sprintf(", %d foreign PVs", *foreign)
+	text := head + row("", columns...) + "|---|" + strings.Repeat("--:|", len(sizes)) + "\n" +
+		row("start → all PVs", starts...) +
+		row("start → all PVs"+among, fmt.Sprintf("%.2f s", lateStart.Seconds())) +
+		row("mount → PV visible, p50 / p99", offers...) +
+		row("unmount → PV withdrawn, p50 / p99", withdrawals...) +
+		row("claim deleted → PV available, p50 / max", spread(turnarounds, 1)) +
+		row("CPU per idle minute"+among, cpu...) +
+		row("resident memory"+among, memory...)
+	fmt.Print(text)
 	if *pageFile != "" {
-		must(b, page.Replace(*pageFile, "provisioner", text.String()))
+		must(b, page.Replace(*pageFile, "provisioner", text))
 	}
+}
+
+// row formats a table row. Sizes without a cell are left empty.
+func row(label string, cells ...string) string {
+	cells = append(cells, make([]string, len(sizes)-len(cells))...)
+	return "| " + label + " | " + strings.Join(cells, " | ") + " |\n"
 }
 
 func sample(n int, measure func() time.Duration) []time.Duration {
@@ -106,17 +104,10 @@ func sample(n int, measure func() time.Duration) []time.Duration {
 	return samples
 }
 
-// quantile is by nearest rank.
-func quantile(samples []time.Duration, q float64) string {
-	slices.Sort(samples)
-	return fmt.Sprintf("%.0f ms", 1000*samples[int(math.Ceil(q*float64(len(samples))))-1].Seconds())
+// spread formats the median and the quantile q.
+func spread(samples podlife.Series, q float64) string {
+	return fmt.Sprintf("%.0f / %.0f ms", 1000*samples.Quantile(0.5).Seconds(), 1000*samples.Quantile(q).Seconds())
 }
-
-func spread(samples []time.Duration) string {
-	return fmt.Sprintf("p50 %s, p99 %s, max %s", quantile(samples, 0.5), quantile(samples, 0.99), quantile(samples, 1))
-}
-
-func megabytes(bytes int64) string { return fmt.Sprintf("%.0f MB", float64(bytes)/1e6) }
 
 func must(b *testing.B, err error) {
 	b.Helper()

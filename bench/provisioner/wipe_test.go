@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/bench/page"
+	"github.com/holdfast-dev/holdfast/bench/podlife"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -74,7 +75,7 @@ func BenchmarkWipe(b *testing.B) {
 	var text strings.Builder
 	text.WriteString(head + "| | device that offloads zeroing | device that does not |\n|---|---|---|\n")
 	for w, wiper := range wipers {
-		fmt.Fprintf(&text, "| %s | %s | %s |\n", wiper.name, quantile(times[w][0], 0.5), quantile(times[w][1], 0.5))
+		fmt.Fprintf(&text, "| %s | %s | %s |\n", wiper.name, median(times[w][0]), median(times[w][1]))
 	}
 	fmt.Print(text.String())
 	if *pageFile != "" {
@@ -93,4 +94,8 @@ func fill(b *testing.B, path string) {
 		must(b, err)
 	}
 	must(b, file.Sync())
+}
+
+func median(samples podlife.Series) string {
+	return fmt.Sprintf("%.0f ms", 1000*samples.Quantile(0.5).Seconds())
 }

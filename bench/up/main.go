@@ -1,5 +1,5 @@
-// Command up measures a node from outside: how long `holdfast up` takes, what an idle node costs,
-// and how soon a pod runs.
+// Command up measures a node from outside: how long `holdfast up` takes to restart, and how soon a
+// pod runs. bench/node measures cold starts and resource usage.
 //
 // It runs the built binary in a temporary directory on free ports, uses only the API, the control
 // socket and /proc, and removes the node when it is done. It prints a table and writes it between
@@ -16,7 +16,6 @@ import (
 	"os/signal"
 	"path/filepath"
 	"syscall"
-	"time"
 
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/bench/podlife"
@@ -38,8 +37,6 @@ type options struct {
 	pods   int
 	bursts int
 	build  bool
-	settle time.Duration
-	idle   time.Duration
 	events bool
 	life   bool
 
@@ -52,21 +49,19 @@ func run(ctx context.Context) error {
 	defer stop()
 	var o options
 	flag.StringVar(&o.bin, "bin", "bin/holdfast", "the binary to measure")
-	flag.StringVar(&o.out, "out", "docs/performance.md", "Markdown file to put the table into; empty: none")
+	flag.StringVar(&o.out, "out", "bench/results.md", "Markdown file to put the table into; empty: none")
 	flag.StringVar(&o.json, "json", "", "file to write every single number to, as JSON")
-	flag.IntVar(&o.starts, "starts", 5, "how many starts of each kind")
+	flag.IntVar(&o.starts, "starts", 5, "how many restarts of each kind")
 	flag.IntVar(&o.pods, "pods", 20, "how many pods to start, one at a time")
 	flag.IntVar(&o.bursts, "bursts", 3, fmt.Sprintf("how often to start %d pods at once", manyPods))
 	flag.BoolVar(&o.build, "build", true, "time builds of the binary too, the first with an empty cache: about eight minutes")
-	flag.DurationVar(&o.settle, "settle", 30*time.Second, "how long to leave a node alone before it counts as idle")
-	flag.DurationVar(&o.idle, "idle", time.Minute, "how long to watch an idle node")
 	flag.BoolVar(&o.events, "events", false, "measure only how soon the API reports a terminated container, -pods times")
-	flag.BoolVar(&o.life, "podlife", false, "measure only the pod lifecycle: one at a time, bursts, a full node")
+	flag.BoolVar(&o.life, "podlife", false, "only print measurements of the pod lifecycle: one at a time, bursts, a full node")
 	flag.IntVar(&o.updates, "updates", 0, "measure only how soon a changed ConfigMap reaches a pod, this many times")
 	flag.IntVar(&o.deployments, "deployments", 0, "measure only how soon a new Deployment responds through its Service, this many times")
 	flag.Parse()
-	if o.starts < 1 || o.pods < 1 || o.bursts < 1 || o.idle < time.Second {
-		return errors.New("-starts, -pods and -bursts must be at least 1, -idle at least 1s")
+	if o.starts < 1 || o.pods < 1 || o.bursts < 1 {
+		return errors.New("-starts, -pods and -bursts must be at least 1")
 	}
 	var err error
 	if o.bin, err = filepath.Abs(o.bin); err != nil {
@@ -102,9 +97,8 @@ func run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		text := podlife.Table(l, nil)
-		fmt.Fprint(os.Stdout, text)
-		return writePage(o.out, "podlife-up", text)
+		fmt.Fprint(os.Stdout, podlife.Table(l, nil))
+		return nil
 	}
 	r, err := measure(ctx, o)
 	if err != nil {
@@ -120,7 +114,7 @@ func run(ctx context.Context) error {
 			return err
 		}
 	}
-	return writePage(o.out, "measured", r.markdown())
+	return writePage(o.out, "up", r.markdown())
 }
 
 // writePage writes text into a section of a Markdown file, if one is given.

@@ -21,16 +21,12 @@ type report struct {
 	Version    string         `json:"version"`
 	Machine    procfs.Machine `json:"machine"`
 	BinarySize int64          `json:"binarySize"` // bytes
-	VersionRSS int64          `json:"versionRSS"` // bytes
-	Cold       starts         `json:"cold"`
 	Warm       starts         `json:"warm"`
 	WarmMany   starts         `json:"warmMany"` // with manyPods
 	Burst      podlife.Series `json:"burst"`    // manyPods manifests appear at once → all Ready
 	Build      *builds        `json:"build,omitempty"`
-	Idle       []idle         `json:"idle"`
 	PodStart   podlife.Series `json:"podStart"`
 	PodDelete  podlife.Series `json:"podDelete"`
-	AfterPods  procfs.Usage   `json:"afterPods"` // the node, once the pods are gone
 }
 
 // starts are the times of several starts, each from the process's start.
@@ -38,14 +34,6 @@ type starts struct {
 	API   podlife.Series `json:"api"`
 	Ready podlife.Series `json:"ready"`
 	Pod   podlife.Series `json:"pod"` // first pod Ready
-}
-
-// idle is the resource usage of an idle node with some pods.
-type idle struct {
-	Pods       int           `json:"pods"`
-	Over       time.Duration `json:"over"`
-	Node       procfs.Usage  `json:"node"` // CPU and Written: during that time
-	Containerd procfs.Usage  `json:"containerd"`
 }
 
 // podYAML returns a pod that serves until it is stopped.
@@ -81,15 +69,6 @@ func measure(ctx context.Context, o options) (*report, error) {
 	if fields := strings.Fields(string(version)); len(fields) > 1 {
 		r.Version = fields[1]
 	}
-	if r.VersionRSS, err = procfs.PeakRSS(ctx, o.bin); err != nil {
-		return nil, err
-	}
-	for i := range o.starts {
-		say("cold start %d of %d", i+1, o.starts)
-		if err := r.coldStart(ctx, o.bin); err != nil {
-			return nil, err
-		}
-	}
 	if err := r.longRun(ctx, o); err != nil {
 		return nil, err
 	}
@@ -99,26 +78,13 @@ func measure(ctx context.Context, o options) (*report, error) {
 	return r, err
 }
 
-// coldStart measures the first start of a new node with one manifest.
-func (r *report) coldStart(ctx context.Context, bin string) (err error) {
-	n, err := newNode(bin)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, n.remove(ctx)) }()
-	if err := n.write("first.yaml", podYAML("first")); err != nil {
-		return err
-	}
-	return r.Cold.measure(ctx, n, 1)
-}
-
 // measure starts a node that has a number of pods.
 func (s *starts) measure(ctx context.Context, n *node, pods int) error {
 	began, err := n.start(ctx)
 	if err != nil {
 		return err
 	}
-	api, err := n.await(ctx, began, "the API answers", n.apiReady)
+	api, err := n.await(ctx, began, "the API responds", n.apiReady)
 	if err != nil {
 		return err
 	}
@@ -148,14 +114,10 @@ func (s *starts) restart(ctx context.Context, o options, n *node, pods int) erro
 	return nil
 }
 
-// manyPods is the pod count of a busy node, fullNode that of a node at capacity.
-const (
-	manyPods = 50
-	fullNode = 110
-)
+// manyPods is the pod count of a busy node.
+const manyPods = 50
 
-// longRun measures one node: idle with more and more pods, many pods at once,
-// pods through the API, and its restarts.
+// longRun measures one node: pods through the API, many pods at once, and its restarts.
 func (r *report) longRun(ctx context.Context, o options) (err error) {
 	n, err := newNode(o.bin)
 	if err != nil {
@@ -168,11 +130,6 @@ func (r *report) longRun(ctx context.Context, o options) (err error) {
 	}
 	if _, err := n.await(ctx, began, "the node is ready", n.reportsReady); err != nil {
 		return err
-	}
-	for _, pods := range []int{0, 1, 10} {
-		if err := r.idle(ctx, o, n, pods); err != nil {
-			return err
-		}
 	}
 	if _, err := n.setPods(ctx, 1); err != nil {
 		return err
@@ -199,13 +156,7 @@ func (r *report) longRun(ctx context.Context, o options) (err error) {
 		}
 		r.Burst = append(r.Burst, took)
 	}
-	if err := r.idle(ctx, o, n, manyPods); err != nil {
-		return err
-	}
-	if err := r.WarmMany.restart(ctx, o, n, manyPods); err != nil {
-		return err
-	}
-	return r.idle(ctx, o, n, fullNode)
+	return r.WarmMany.restart(ctx, o, n, manyPods)
 }
 
 func podFile(i int) string { return fmt.Sprintf("idle-%d.yaml", i) }
@@ -233,50 +184,4 @@ func (n *node) setPods(ctx context.Context, pods int) (time.Duration, error) {
 		}
 	}
 	return n.await(ctx, began, fmt.Sprintf("%d pods run", pods), n.podsRun(pods))
-}
-
-// idle scales the node to a number of pods and then leaves it idle.
-func (r *report) idle(ctx context.Context, o options, n *node, pods int) error {
-	if _, err := n.setPods(ctx, pods); err != nil {
-		return err
-	}
-	say("idle with %d pods", pods)
-	if err := pause(ctx, o.settle); err != nil {
-		return err
-	}
-	containerd, err := procfs.FindContainerd(n.root)
-	if err != nil {
-		return err
-	}
-	pids := []int{n.cmd.Process.Pid, containerd}
-	var used [2]procfs.Usage
-	for i, pid := range pids {
-		if used[i], err = procfs.ReadUsage(pid); err != nil {
-			return err
-		}
-	}
-	if err := pause(ctx, o.idle); err != nil {
-		return err
-	}
-	for i, pid := range pids {
-		now, err := procfs.ReadUsage(pid)
-		if err != nil {
-			return err
-		}
-		now.CPU -= used[i].CPU
-		now.Written -= used[i].Written
-		used[i] = now
-	}
-	r.Idle = append(r.Idle, idle{Pods: pods, Over: o.idle, Node: used[0], Containerd: used[1]})
-	return nil
-}
-
-// pause waits without querying the node.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -10,8 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/yaml"
-
-	"github.com/holdfast-dev/holdfast/bench/procfs"
 )
 
 // warmUp is the number of initial pods that are not counted.
@@ -34,8 +32,7 @@ func (r *report) pods(ctx context.Context, o options, n *node) error {
 			r.PodStart, r.PodDelete = append(r.PodStart, started), append(r.PodDelete, deleted)
 		}
 	}
-	r.AfterPods, err = procfs.ReadUsage(n.cmd.Process.Pid)
-	return err
+	return nil
 }
 
 // onePod measures the time from a pod's create request to the watch event that reports it Ready,

@@ -48,7 +48,7 @@ func run(ctx context.Context) error {
 	var o options
 	var files string
 	flag.StringVar(&o.page, "page", "", "Markdown page to write the tables into; empty: none")
-	flag.StringVar(&o.dir, "dir", "/var/tmp", "folder on the disk to measure on; a file takes 4 KiB of it")
+	flag.StringVar(&o.dir, "dir", "/var/tmp", "directory on the disk to measure on; a file takes 4 KiB of it")
 	flag.IntVar(&o.rounds, "rounds", 5, "how often each is measured; the median counts")
 	flag.StringVar(&files, "files", "100000,1000000", "how many files there are, one table row for each number")
 	flag.IntVar(&o.minutes, "minutes", 3, "how long the analyzers of a full node are watched, each")

@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
 )
 
-const perFolder = 100
+const perDir = 100
 
 // A side counts the files in a directory and returns their allocated bytes.
 type side struct {
@@ -100,13 +100,13 @@ func walk(ctx context.Context, to io.Writer, o options, files int) (err error) {
 // fill creates one-byte files.
 func fill(dir string, files int) error {
 	for i := range files {
-		folder := filepath.Join(dir, strconv.Itoa(i/perFolder/perFolder), strconv.Itoa(i/perFolder))
-		if i%perFolder == 0 {
-			if err := os.MkdirAll(folder, 0o755); err != nil {
+		subdir := filepath.Join(dir, strconv.Itoa(i/perDir/perDir), strconv.Itoa(i/perDir))
+		if i%perDir == 0 {
+			if err := os.MkdirAll(subdir, 0o755); err != nil {
 				return err
 			}
 		}
-		if err := os.WriteFile(filepath.Join(folder, strconv.Itoa(i)), []byte("x"), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(subdir, strconv.Itoa(i)), []byte("x"), 0o644); err != nil {
 			return err
 		}
 	}

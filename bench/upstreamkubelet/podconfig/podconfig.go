@@ -22,7 +22,6 @@ type workload struct {
 	relist bool            // those pods are unchanged but decoded again
 	spec   bool            // change their spec instead of their status
 	want   string          // the update that each step produces; "" for none
-	aim    float64         // share of upstream's time and allocations; 0: none
 }
 
 func none(int) int  { return 0 }
@@ -41,9 +40,9 @@ func perRound(w workload, n int) int {
 var workloads = []workload{
 	{name: "unchanged", pods: none},
 	{name: "unchanged, relisted", pods: all, relist: true},
-	{name: "one spec changed", pods: one, spec: true, want: "UPDATE", aim: 1. / 10},
-	{name: "one status changed", pods: one, want: "RECONCILE", aim: 1. / 10},
-	{name: "all statuses changed", pods: all, want: "RECONCILE", aim: 1. / 3},
+	{name: "one spec changed", pods: one, spec: true, want: "UPDATE"},
+	{name: "one status changed", pods: one, want: "RECONCILE"},
+	{name: "all statuses changed", pods: all, want: "RECONCILE"},
 }
 
 // A cost is the cost of one step.
@@ -60,7 +59,7 @@ func run(ctx context.Context, file string, rounds int) error {
 	}
 	var b strings.Builder
 	b.WriteString(head)
-	b.WriteString("| pods | a set with | upstream | Holdfast | share of time, allocations | Holdfast, as a delta | share of time, allocations | aim |\n|---|---|---|---|---|---|---|---|\n")
+	b.WriteString("| pods | a set with | upstream | Holdfast | share of time, allocations | Holdfast, as a delta | share of time, allocations |\n|---|---|---|---|---|---|---|\n")
 	for _, n := range sizes {
 		for _, w := range workloads {
 			up, err := measure(newUpstream(ctx), w, n, rounds)
@@ -69,18 +68,17 @@ func run(ctx context.Context, file string, rounds int) error {
 			}
 			full, err := measure(newOurs(false), w, n, rounds)
 			if err != nil {
-				return fmt.Errorf("%d pods, %s, ours: %w", n, w.name, err)
+				return fmt.Errorf("%d pods, %s, Holdfast: %w", n, w.name, err)
 			}
-			delta, deltaShare, aim := "", "", ""
+			delta, deltaShare := "", ""
 			if w.want != "" {
 				c, err := measure(newOurs(true), w, n, rounds)
 				if err != nil {
-					return fmt.Errorf("%d pods, %s, ours as a delta: %w", n, w.name, err)
+					return fmt.Errorf("%d pods, %s, Holdfast as a delta: %w", n, w.name, err)
 				}
 				delta, deltaShare = c.String(), share(c, up)
-				aim = fmt.Sprintf("1/%.0f", 1/w.aim)
 			}
-			line := fmt.Sprintf("| %d | %s | %s | %s | %s | %s | %s | %s |\n", n, w.name, up, full, share(full, up), delta, deltaShare, aim)
+			line := fmt.Sprintf("| %d | %s | %s | %s | %s | %s | %s |\n", n, w.name, up, full, share(full, up), delta, deltaShare)
 			b.WriteString(line)
 			fmt.Fprint(os.Stderr, line)
 		}

@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	perFolder = 1000
-	group     = 5000
+	perDir = 1000
+	group  = 5000
 )
 
 // A tree describes the files before the fsGroup is applied.
 type tree struct {
-	name   string
-	uid    int
-	folder fs.FileMode
+	name    string
+	uid     int
+	dirMode fs.FileMode
 }
 
 // trees are the cases that are measured.
@@ -32,13 +32,13 @@ var trees = []tree{{"root's", 0, 0o755}, {"a pod's", 1000, 0o775}}
 // makeFiles creates empty files, a thousand per directory.
 func makeFiles(dir string, files int) error {
 	for i := range files {
-		folder := filepath.Join(dir, fmt.Sprintf("folder-%d", i/perFolder))
-		if i%perFolder == 0 {
-			if err := os.Mkdir(folder, 0o755); err != nil {
+		subdir := filepath.Join(dir, fmt.Sprintf("dir-%d", i/perDir))
+		if i%perDir == 0 {
+			if err := os.Mkdir(subdir, 0o755); err != nil {
 				return err
 			}
 		}
-		if err := os.WriteFile(filepath.Join(folder, fmt.Sprintf("file-%d", i)), nil, 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(subdir, fmt.Sprintf("file-%d", i)), nil, 0o644); err != nil {
 			return err
 		}
 	}
@@ -70,7 +70,7 @@ func groups(ctx context.Context, to *strings.Builder, o options) (err error) {
 	if err := makeFiles(dir, o.files); err != nil {
 		return err
 	}
-	fmt.Fprintf(to, head, fmt.Sprintf("fsGroup, %d files in %d folders", o.files, (o.files+perFolder-1)/perFolder))
+	fmt.Fprintf(to, head, fmt.Sprintf("fsGroup, %d files in %d directories", o.files, (o.files+perDir-1)/perDir))
 	for _, kind := range trees {
 		all, none := map[string]costs{}, map[string]costs{}
 		for round := range o.rounds {
@@ -102,7 +102,7 @@ func (k tree) reset(dir string) error {
 		}
 		mode := fs.FileMode(0o644)
 		if entry.IsDir() {
-			mode = k.folder
+			mode = k.dirMode
 		}
 		return errors.Join(os.Lchown(path, k.uid, k.uid), os.Chmod(path, mode))
 	})

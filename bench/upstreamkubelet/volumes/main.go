@@ -47,7 +47,7 @@ type options struct {
 func run(ctx context.Context) (err error) {
 	var o options
 	flag.StringVar(&o.page, "page", "", "Markdown page to write the tables into; empty: none")
-	flag.StringVar(&o.dir, "dir", "/var/tmp", "folder on the disk to measure on")
+	flag.StringVar(&o.dir, "dir", "/var/tmp", "directory on the disk to measure on")
 	flag.IntVar(&o.rounds, "rounds", 5, "how often each is measured; the median counts")
 	flag.IntVar(&o.pods, "pods", 110, "how many pods have volumes")
 	flag.IntVar(&o.files, "files", 100_000, "how many files are given to a group")

@@ -1,4 +1,4 @@
-// Command figures compares the cost of serving stats with upstream's: the Summary and
+// Command stats compares the cost of serving stats with upstream's: the Summary and
 // /metrics/resource of a full node. Both serve the same stats.
 //
 // Upstream's handlers get them precomputed. Its kubelet's work of querying the runtime and cAdvisor
@@ -29,11 +29,11 @@ func main() {
 	if err == nil {
 		fmt.Print(text)
 		if *out != "" {
-			err = page.Replace(*out, "figures", text)
+			err = page.Replace(*out, "stats", text)
 		}
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "bench/figures:", err)
+		fmt.Fprintln(os.Stderr, "bench/stats:", err)
 		os.Exit(1)
 	}
 }

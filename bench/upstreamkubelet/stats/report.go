@@ -40,7 +40,7 @@ func (n *nobody) Write(data []byte) (int, error) {
 }
 
 func report() (string, error) {
-	head, err := page.Head("figures", fmt.Sprintf("Best of %d", rounds))
+	head, err := page.Head("stats", fmt.Sprintf("Best of %d", rounds))
 	if err != nil {
 		return "", err
 	}
