@@ -19,6 +19,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -85,14 +86,19 @@ func (h *Host) Boot(ctx context.Context) error {
 	)...)
 	cmd.Stdout, cmd.Stderr = console, console
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Setsid: true, Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
+	started, ended := make(chan error), make(chan struct{})
+	go func() { // CutPower waits for it
+		defer close(ended)
+		// Pdeathsig is sent when this thread exits, which a goroutine that locks it later could cause.
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		started <- cmd.Start()
+		_ = cmd.Wait() // it exits only when killed
+	}()
+	if err := <-started; err != nil {
 		return fmt.Errorf("boot the host: %w", err)
 	}
-	h.first, h.pid, h.ended = cmd, strconv.Itoa(cmd.Process.Pid), make(chan struct{})
-	go func() { // CutPower waits for it
-		_ = cmd.Wait() // it exits only when killed
-		close(h.ended)
-	}()
+	h.first, h.pid, h.ended = cmd, strconv.Itoa(cmd.Process.Pid), ended
 	if err := h.awaitSystemd(ctx); err != nil {
 		return fmt.Errorf("boot the host: %w\n%s", err, h.Logs())
 	}
