@@ -222,3 +222,22 @@ func TestFirewalld(t *testing.T) {
 		t.Errorf("after uninstall:\n%s", zones)
 	}
 }
+
+func TestIPTablesOutputPolicy(t *testing.T) {
+	t.Parallel()
+	w := newIsolatedHost(t)
+	n := w.startNode(t)
+	connected := w.deployEveryPath(t, n)
+	w.host.run(t, `iptables -A OUTPUT -o lo -j ACCEPT; iptables -A OUTPUT -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+		iptables -A OUTPUT -p udp --dport 53 -j ACCEPT; iptables -A OUTPUT -p tcp -m multiport --dports 53,443 -j ACCEPT; iptables -P OUTPUT DROP`)
+	const remedy = "iptables -I OUTPUT -o hf-+ -j ACCEPT"
+	n.eventually("a problem has the rule to add", n.hasProblem("the iptables chain OUTPUT drops connections from the host to pods", remedy))
+	if out, _ := n.try("doctor"); !strings.Contains(out, remedy) {
+		t.Errorf("the doctor does not give the rule:\n%s", out)
+	}
+	w.host.run(t, remedy)
+	n.eventually("every path works", connected)
+	n.eventually("the Services' rules come first again", func() error {
+		return containsAll(w.host.run(t, "iptables -S OUTPUT 1"), "-j HOLDFAST-")
+	})
+}

@@ -23,16 +23,25 @@ type flow struct {
 // ephemeralPort stands for the port of a client, and for the one to which DNS queries are redirected.
 const ephemeralPort = 49152
 
+// podPort stands for the ports of probes and webhooks. A firewall that lets the host reach only a
+// few well-known ports cuts it off from most pods.
+const podPort = 9443
+
+// familyOf returns the nftables family of an address.
+func familyOf(addr netip.Addr) string {
+	if addr.Is6() {
+		return "ip6"
+	}
+	return "ip"
+}
+
 func (n Network) flows() []flow {
 	var flows []flow
 	for _, subnet := range n.Subnets {
 		gateway := subnet.Masked().Addr().Next()
 		pod := gateway.Next()
 		add := func(hook, traffic string, p packet) {
-			p.bridge, p.network = n.Bridge, "ip"
-			if gateway.Is6() {
-				p.network = "ip6"
-			}
+			p.bridge, p.network = n.Bridge, familyOf(gateway)
 			if p.protocol == "" {
 				p.protocol = "tcp"
 			}
@@ -42,7 +51,7 @@ func (n Network) flows() []flow {
 			add("input", "connections from pods to the API", packet{in: n.Bridge, source: pod, destination: gateway, port: n.APIPort})
 			add("input", "DNS queries of pods", packet{in: n.Bridge, protocol: "udp", source: pod, destination: gateway, port: ephemeralPort, dnat: true})
 		}
-		add("output", "connections from the host to pods", packet{out: n.Bridge, source: gateway, destination: pod})
+		add("output", "connections from the host to pods", packet{out: n.Bridge, source: gateway, destination: pod, port: podPort})
 		add("forward", "connections between pods", packet{in: n.Bridge, out: n.Bridge, source: pod, destination: pod.Next()})
 		if n.Uplink != "" {
 			const outbound = "connections from pods to other hosts"

@@ -1,9 +1,9 @@
-// Package hostfirewall deals with firewalls that have nftables tables of their own.
+// Package hostfirewall deals with the firewall rules that Holdfast's own chains do not override.
 //
-// A packet must be accepted by every table, so Holdfast's iptables rules cannot override them.
-// firewalld has an API, through which the pods' bridge joins a zone. Other tables belong to the
-// administrator: Check evaluates them for the pods' traffic, without sending a packet, and returns
-// the rules to add.
+// A packet must be accepted by every table, so Holdfast's iptables rules do not affect other
+// nftables tables. firewalld has an API, through which the pods' bridge joins a zone. Other tables,
+// and the OUTPUT chain of iptables, belong to the administrator: Check evaluates them for the pods'
+// traffic, without sending a packet, and returns the rules to add.
 //
 // The package has no state and starts no goroutine that outlives a call.
 package hostfirewall
@@ -29,6 +29,7 @@ type Chain struct {
 	Family, Table, Name string
 	hook                string // input, forward or output
 	dropsByDefault      bool
+	command             iptables.Family // empty unless the chain belongs to iptables
 }
 
 func (c Chain) String() string { return c.Family + " " + c.Table + " " + c.Name }
@@ -51,7 +52,10 @@ func filterChains() []Chain {
 		if c.Hooknum == nil || c.Type != nftables.ChainTypeFilter || isDormant(c.Table, tables) {
 			continue
 		}
-		chain := Chain{families[c.Table.Family], c.Table.Name, c.Name, hooks[*c.Hooknum], c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop}
+		chain := Chain{
+			Family: families[c.Table.Family], Table: c.Table.Name, Name: c.Name,
+			hook: hooks[*c.Hooknum], dropsByDefault: c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop,
+		}
 		if chain.Family != "" && chain.hook != "" && !chain.isIPTables() {
 			chains = append(chains, chain)
 		}
@@ -88,27 +92,34 @@ type Block struct {
 	Chain Chain
 	// Traffic describes what is dropped.
 	Traffic []string
-	// Rules accept it, in the syntax of nft.
+	// Rules accept it, in the syntax of the chain's command.
 	Rules []string
 }
 
 func (b Block) String() string {
+	if c := b.Chain; c.command != "" {
+		return fmt.Sprintf("the %s chain %s drops %s", c.command, c.Name, strings.Join(b.Traffic, ", "))
+	}
 	return fmt.Sprintf("the nftables chain %q drops %s", b.Chain, strings.Join(b.Traffic, ", "))
 }
 
 // Remedy returns the commands that add the rules.
 func (b Block) Remedy() string {
+	const persist = ", and add the same to the firewall's configuration"
+	if c := b.Chain; c.command != "" {
+		return fmt.Sprintf(`run "%s -I %s %s"`, c.command, c.Name, b.Rules[0]) + persist
+	}
 	var commands []string
 	for _, rule := range b.Rules {
 		commands = append(commands, "insert rule "+b.Chain.String()+" "+rule)
 	}
-	return "run nft '" + strings.Join(commands, "; ") + "', and add the same to the firewall's configuration"
+	return "run nft '" + strings.Join(commands, "; ") + "'" + persist
 }
 
 // Check returns the chains that certainly drop traffic of the network. A rule that names the bridge
 // is taken to drop its traffic on purpose.
 func Check(ctx context.Context, network Network) ([]Block, error) {
-	var blocks []Block
+	blocks := checkIPTables(ctx, network)
 	var errs []error
 	tables := map[[2]string]*table{}
 	for _, c := range filterChains() {

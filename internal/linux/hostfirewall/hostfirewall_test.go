@@ -46,6 +46,7 @@ func TestCheck(t *testing.T) {
 		{"on purpose", "inet t { " + open + ` iifname "hf-*" drop; }; }`, ""},
 		{"no forwarding", "inet t { " + forward + " }; }", "connections between pods, connections from pods to other hosts, connections to host ports and Services"},
 		{"no replies", "inet t { " + forward + ` iifname "hf-*" accept; ct status dnat ct state new accept; }; }`, "connections from pods to other hosts"},
+		{"only well-known ports", "inet t { chain c { type filter hook output priority 0; policy drop; tcp dport { 53, 443 } accept; }; }", "connections from the host to pods"},
 		{"a VPN's kill switch", "inet t { chain c { type filter hook output priority 0; policy drop; oifname { lo, wg0 } accept; }; }", "connections from the host to pods"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

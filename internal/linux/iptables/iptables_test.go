@@ -15,7 +15,7 @@ import (
 
 func TestParse(t *testing.T) {
 	got := Parse("-P INPUT ACCEPT\n-N X\n-A X ! -d 10.0.0.1/32 -m comment --comment \"a \\\"b\\\"\" -j\n")
-	want := Table{Chains: []string{"X"}, Rules: []Rule{{"X", []string{"!", "-d", "10.0.0.1/32", "-m", "comment", "--comment", `a "b"`, "-j"}}}}
+	want := Table{Chains: []string{"X"}, Policies: map[string]string{"INPUT": "ACCEPT"}, Rules: []Rule{{"X", []string{"!", "-d", "10.0.0.1/32", "-m", "comment", "--comment", `a "b"`, "-j"}}}}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Fatalf("table (-got +want):\n%s", diff)
 	}

@@ -10,6 +10,8 @@ import (
 type Table struct {
 	// Chains are the names of the user-defined chains.
 	Chains []string
+	// Policies has the policy of each built-in chain, such as ACCEPT.
+	Policies map[string]string
 	// Rules are the rules of all chains, those of each chain in their order.
 	Rules []Rule
 }
@@ -70,10 +72,12 @@ func (r Rule) network(option string) netip.Prefix {
 
 // Parse parses the output of iptables -S.
 func Parse(listing string) Table {
-	var t Table
+	t := Table{Policies: map[string]string{}}
 	for line := range strings.Lines(listing) {
 		switch args := splitArgs(line); {
 		case len(args) < 2:
+		case args[0] == "-P" && len(args) > 2:
+			t.Policies[args[1]] = args[2]
 		case args[0] == "-N":
 			t.Chains = append(t.Chains, args[1])
 		case args[0] == "-A":

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// Firewall describes the firewalls that have nftables tables of their own.
+// Firewall describes the firewall rules that a node's own do not override.
 type Firewall struct {
 	Blocks []hostfirewall.Block
 	// JoinsZone is whether firewalld runs and a node will add its bridge to a zone.
@@ -38,7 +38,7 @@ func readFirewall(ctx context.Context, cfg Config) Firewall {
 }
 
 func hostFirewall(h Host) Finding {
-	const id, why = "host-firewall", "a node's own rules cannot override another nftables table"
+	const id, why = "host-firewall", "a node's own rules do not override that chain"
 	var found, remedies []string
 	for _, b := range h.Firewall.Blocks {
 		found, remedies = append(found, b.String()), append(remedies, b.Remedy())

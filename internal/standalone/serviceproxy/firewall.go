@@ -82,8 +82,9 @@ func (f *firewall) observe(tables map[string]iptables.Table) (damaged bool) {
 }
 
 // findHook counts the jumps to target and reports whether a rule before them would
-// take their packets: podnet accepts all that pods send, kube-proxy may have the
-// same range, and a published port 53 would capture cluster DNS.
+// take their packets: podnet accepts all that pods send, an administrator may accept
+// all that the host sends to the bridge, kube-proxy may have the same range, and a
+// published port 53 would capture cluster DNS.
 func (f *firewall) findHook(table iptables.Table, builtin string, target chain) (count int, shadowed bool) {
 	shadows := []string{instancePrefix + f.network.ID + "-FWD"}
 	if target.table == "nat" {
@@ -95,7 +96,7 @@ func (f *firewall) findHook(table iptables.Table, builtin string, target chain) 
 		}
 		if to := rule.Value("-j"); to == f.network.chainPrefix()+target.name && len(rule.Args) == 2 {
 			count++
-		} else if count == 0 && slices.Contains(shadows, to) {
+		} else if count == 0 && (slices.Contains(shadows, to) || target == filterOutput && rule.Value("-o") == "hf-+") {
 			shadowed = true
 		}
 	}
