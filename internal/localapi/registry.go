@@ -125,6 +125,7 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 	if err != nil {
 		return fmt.Errorf("create the storage of the core group: %w", err)
 	}
+	s.cfg.allowOwnKubelet(info.VersionedResourcesStorageMap[corev1.SchemeGroupVersion.Version])
 	if err := server.InstallLegacyAPIGroup(genericapiserver.DefaultLegacyAPIPrefix, &info); err != nil {
 		return fmt.Errorf("install the core group: %w", err)
 	}
