@@ -15,7 +15,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
-	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -127,35 +126,5 @@ func confirmRunning(cmd *cobra.Command, cfg nodeconfig.Config, r *control.Report
 		fmt.Fprintf(out, "It continues with %s: settings are read only at startup.\n", d)
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the settings were not applied: \"holdfast restart%s\" reads the configuration file again, and takes new flags\n", rootDirFlag(in))
-	return nil
-}
-
-// unitOf returns the systemd service that runs the instance or, if no agent runs, the one that ran
-// it last. It returns "" if there is none.
-func unitOf(ctx context.Context, in *instance.Instance) systemdunit.Unit {
-	if unit := systemdunit.Of(ctx, agentPID(in)); unit != "" {
-		return unit
-	}
-	// Damaged settings are reported by the operation that needs them.
-	last, _ := nodeconfig.LoadSaved(in)
-	main, ok := last.Invocation.Unit.MainPID(ctx)
-	others, _ := instance.DefaultRegistry.Others(in.Root)
-	reassigned := main != 0 && slices.ContainsFunc(others, func(other *instance.Instance) bool { return agentPID(other) == main })
-	if !ok || reassigned {
-		return ""
-	}
-	return last.Invocation.Unit
-}
-
-// checkUnitStopped returns an error if systemd is about to start the node in root, and would compete
-// with another agent for it.
-func checkUnitStopped(ctx context.Context, root string) error {
-	in, last, err := lastStart(root)
-	if err != nil || last.Invocation.Unit == "" {
-		return err
-	}
-	if unit := unitOf(ctx, in); unit != "" && !unit.Stopped(ctx) {
-		return fmt.Errorf(`%s is restarting the node in %s: see "systemctl status %[1]s", or stop that unit first`, unit, in.Root)
-	}
 	return nil
 }

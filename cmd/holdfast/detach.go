@@ -48,6 +48,9 @@ func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags, env []string)
 		return err
 	}
 	args := append([]string{"up", "--detached", "--root-dir", cfg.RootDir}, f.given()...)
+	if f.rollback {
+		args = append(args, "--rollback")
+	}
 	if f.verbose {
 		args = append(args, "--verbose")
 	}
@@ -68,7 +71,9 @@ func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags, env []string)
 	if err != nil {
 		return err
 	}
-	printWelcome(cmd.OutOrStdout(), in, cfg.ManifestDir, time.Since(start))
+	if !f.rollback {
+		printWelcome(cmd.OutOrStdout(), in, cfg.ManifestDir, time.Since(start))
+	}
 	return nil
 }
 

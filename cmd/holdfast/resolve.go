@@ -29,6 +29,10 @@ func (f *upFlags) resolve(cmd *cobra.Command, g *global, unit systemdunit.Unit) 
 	if err != nil {
 		return cfg, err
 	}
+	if f.rollback {
+		last.RootDir = cfg.RootDir
+		return last.Complete()
+	}
 	if last.RootDir != "" && len(cfg.Invocation.Flags) == 0 && unit == "" {
 		if cfg, err = repeat(in, last); err != nil {
 			return cfg, fmt.Errorf(`%w (from the flags of the last start; give other flags, or --config "" for none)`, err)

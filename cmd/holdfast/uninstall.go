@@ -20,7 +20,8 @@ func newUninstall(g *global) *cobra.Command {
 		Long: `Stops the node and its pods, then removes what the node created: containers,
 images, ephemeral volumes, the store, credentials, logs, the bridge, firewall
 chains and cgroups. It retains manifests and the data of claims, and lists them.
-A systemd unit that runs the node is stopped and disabled.`,
+A systemd unit that runs the node is stopped, and disabled unless its settings
+now select another root directory.`,
 		Example: "  holdfast uninstall\n  holdfast uninstall --yes --root-dir /srv/node",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -41,7 +42,7 @@ A systemd unit that runs the node is stopped and disabled.`,
 			}
 			step := func(s string) { fmt.Fprintln(out, s) }
 			unit, err := stopNodeAndUnit(cmd.Context(), in, step)
-			if err == nil && unit != "" { // the next boot would create a new node
+			if err == nil && unit != "" && !startsOtherNode(cmd.Context(), unit, in) { // the next boot would create a new node
 				step("disabling " + string(unit))
 				err = unit.Disable(cmd.Context())
 			}

@@ -36,6 +36,7 @@ type upFlags struct {
 	providerBin string
 	detach      bool
 	detached    bool // this is the background process
+	rollback    bool // use the saved settings, without reading the configuration file
 	verbose     bool
 
 	set *pflag.FlagSet // the flags that configure the node
@@ -85,13 +86,20 @@ Without any flag that configures the node, the flags of its last start apply;
 			return detach(cmd, cfg, &f, os.Environ())
 		},
 	}
+	f.bind(cmd)
+	return cmd
+}
+
+// bind adds all flags.
+func (f *upFlags) bind(cmd *cobra.Command) {
 	f.bindSettings(cmd)
 	flags := cmd.Flags()
 	flags.BoolVar(&f.detach, "detach", false, "run in the background, and return when the node is ready")
 	flags.BoolVar(&f.detached, "detached", false, "")
 	flags.Lookup("detached").Hidden = true
+	flags.BoolVar(&f.rollback, "rollback", false, "")
+	flags.Lookup("rollback").Hidden = true
 	flags.BoolVarP(&f.verbose, "verbose", "v", false, "enable debug logging")
-	return cmd
 }
 
 // bindSettings adds the flags that configure the node.

@@ -15,38 +15,20 @@ import (
 // settleSubnets moves an existing instance to other subnets if that is necessary and possible.
 // choice has the configured IPv4 subnet, and ipv6 is the other.
 func settleSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, choice podnet.Choice, ipv6 netip.Prefix) (*instance.Instance, error) {
-	var err error
-	if choice.Routes, err = podnet.UsedSubnets(in.Bridge()); err != nil {
-		return in, err
-	}
-	if choice.Running, err = runtimehost.New(nodeconfig.RuntimeHost(in, cfg.Log, nil)).HasProcesses(); err != nil {
-		return in, err
-	}
-	choice.Current = in.Subnet
-	subnet, err := choice.Choose()
+	next, err := chooseSubnets(ctx, cfg, in, choice, ipv6)
 	if err != nil {
-		return in, fmt.Errorf("choose a subnet for the pods: %w", err)
-	}
-	if err := cfg.Kubelet.CheckMaxPods(subnet); err != nil {
 		return in, err
 	}
-	if subnet != in.Subnet {
-		cfg.Log.Warn("pod subnet changed", "from", in.Subnet, "to", subnet)
-		if in, err = in.Move(subnet); err != nil {
+	if next.IPv4 != in.Subnet {
+		cfg.Log.Warn("pod subnet changed", "from", in.Subnet, "to", next.IPv4)
+		if in, err = in.Move(next.IPv4); err != nil {
 			return in, err
 		}
 	}
-	choice.Configured, choice.Current = ipv6, in.SubnetIPv6
-	if cfg.PodCIDR == "" {
-		choice.Configured = in.SubnetIPv6
-	}
-	if err := checkIPv6Subnet(ctx, cfg, in, choice); err != nil {
-		return in, fmt.Errorf("podCIDR: %w", err)
-	}
-	if choice.Configured == in.SubnetIPv6 {
+	if next.IPv6 == in.SubnetIPv6 {
 		return in, nil
 	}
-	if !choice.Configured.IsValid() {
+	if !next.IPv6.IsValid() {
 		note, err := runtimehost.New(nodeconfig.RuntimeHost(in, cfg.Log, nil)).RemoveIPv6(ctx)
 		if err != nil {
 			return in, err
@@ -55,7 +37,33 @@ func settleSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Inst
 			cfg.Progress(note)
 		}
 	}
-	return in.MoveIPv6(choice.Configured)
+	return in.MoveIPv6(next.IPv6)
+}
+
+// chooseSubnets returns the subnets for settleSubnets, and changes nothing.
+func chooseSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, choice podnet.Choice, ipv6 netip.Prefix) (next nodeconfig.CIDRs, err error) {
+	if choice.Routes, err = podnet.UsedSubnets(in.Bridge()); err != nil {
+		return next, err
+	}
+	if choice.Running, err = runtimehost.New(nodeconfig.RuntimeHost(in, cfg.Log, nil)).HasProcesses(); err != nil {
+		return next, err
+	}
+	choice.Current = in.Subnet
+	if next.IPv4, err = choice.Choose(); err != nil {
+		return next, fmt.Errorf("choose a subnet for the pods: %w", err)
+	}
+	if err := cfg.Kubelet.CheckMaxPods(next.IPv4); err != nil {
+		return next, err
+	}
+	next.IPv6 = ipv6
+	if cfg.PodCIDR == "" {
+		next.IPv6 = in.SubnetIPv6
+	}
+	choice.Configured, choice.Current = next.IPv6, in.SubnetIPv6
+	if err := checkIPv6Subnet(ctx, cfg, in, choice); err != nil {
+		return next, fmt.Errorf("podCIDR: %w", err)
+	}
+	return next, nil
 }
 
 // checkIPv6Subnet returns an error if the instance cannot start with the configured IPv6 subnet,

@@ -15,40 +15,46 @@ import (
 // settleServiceRange gives a new instance its Service range, and checks the configuration against
 // the range of an existing one. The registry must be locked.
 func settleServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance) error {
+	current, next, err := chooseServiceRange(ctx, cfg, in, others)
+	if err != nil || next == current {
+		return err
+	}
+	return nodeconfig.SaveServiceRange(in, next)
+}
+
+// chooseServiceRange returns the instance's stored range and the one to use, and changes nothing.
+func chooseServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance) (current, next nodeconfig.CIDRs, err error) {
 	configured, err := cfg.ServiceRanges()
 	if err != nil {
-		return err
+		return current, next, err
 	}
-	current, err := nodeconfig.LoadServiceRange(in)
+	current, err = nodeconfig.LoadServiceRange(in)
 	if err != nil {
-		return err
+		return current, next, err
 	}
 	if current.IPv6.IsValid() && configured.IPv4.IsValid() && configured != current && nodeconfig.HasStore(in) {
-		return errRangeChanged(configured, current)
+		return current, next, errRangeChanged(configured, current)
 	}
-	next := configured
+	next = configured
 	if !configured.IPv4.IsValid() {
 		next.IPv6 = current.IPv6
 	}
 	if next.IPv4, err = chooseIPv4Range(ctx, cfg, in, others, configured, current); err != nil {
-		return err
+		return current, next, err
 	}
 	if next.IPv6.Overlaps(in.SubnetIPv6) {
-		return fmt.Errorf("the pod subnet %s overlaps the node's Service range %s: set another podCIDR", in.SubnetIPv6, next.IPv6)
-	}
-	if next == current {
-		return nil
+		return current, next, fmt.Errorf("the pod subnet %s overlaps the node's Service range %s: set another podCIDR", in.SubnetIPv6, next.IPv6)
 	}
 	if next.IPv6 != current.IPv6 && cfg.ContainerRuntimeEndpoint == "" {
 		used, err := podnet.UsedSubnets(in.Bridge())
 		if err != nil {
-			return err
+			return current, next, err
 		}
 		if u := serviceproxy.Overlap(next.IPv6, append(used, claimedRanges(others)...)); u != nil {
-			return fmt.Errorf("serviceCIDR %s overlaps %s of %s: choose another", next.IPv6, u.Prefix, u.By)
+			return current, next, fmt.Errorf("serviceCIDR %s overlaps %s of %s: choose another", next.IPv6, u.Prefix, u.By)
 		}
 	}
-	return nodeconfig.SaveServiceRange(in, next)
+	return current, next, nil
 }
 
 func errRangeChanged(configured, current nodeconfig.CIDRs) error {

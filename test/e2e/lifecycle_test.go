@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -31,6 +33,17 @@ func (n *node) upAfter(unshare, prelude string, flags ...string) (string, error)
 	n.t.Helper()
 	argv := []string{unshare, "sh", "-ec", prelude + `; exec "$@"`, "sh", holdfastBin, "up", "--detach", "--root-dir", n.root}
 	return n.run("", "unshare", append(argv, flags...)...)
+}
+
+// takenPort returns a port of the loopback address that is in use until the test ends.
+func takenPort(t *testing.T) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	return strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
 }
 
 func TestRestart(t *testing.T) {
@@ -86,6 +99,26 @@ func TestRestart(t *testing.T) {
 		if got := n.report().PID; got != old {
 			t.Errorf("got process %d, want %d", got, old)
 		}
+	})
+	n.subtest("settings that conflict with the host leave the agent running", func(t *testing.T) {
+		old := n.report().PID
+		edit("many", "600")
+		n.contains(n.exits(1, "restart", "--api-port", takenPort(t)), "was not restarted", "address already in use", "--api-port")
+		n.contains(n.exits(1, "restart", "--pod-cidr", "10.213.0.0/24"), "was not restarted", "holdfast down")
+		n.contains(n.exits(1, "restart", "--container-runtime-endpoint", "unix://"+n.root+"/none.sock"), "was not restarted", "old runtime")
+		n.contains(n.exits(1, append([]string{"restart"}, configFlags(t, "serviceCIDR: 10.214.0.0/24")...)...), "was not restarted", "serviceCIDR")
+		if got := n.report().PID; got != old {
+			t.Errorf("got process %d, want %d", got, old)
+		}
+	})
+	n.subtest("the previous settings return after a start that fails", func(t *testing.T) {
+		old, invalid := n.report().PID, "700\n  healthzPort: "+takenPort(t)
+		edit("600", invalid)
+		n.contains(n.exits(1, "restart"), "address already in use", "runs with its previous settings")
+		replaced(old, "600")
+		edit(invalid, "800")
+		n.holdfast("restart") // still with the flags of the first start
+		replaced(old, "800")
 	})
 	n.subtest("an omitted flag is reported", func(*testing.T) {
 		old := n.report().PID

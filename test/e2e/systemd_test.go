@@ -106,11 +106,19 @@ func TestUnderTheUnit(t *testing.T) {
 	h.must("holdfast down")
 	h.isDown()
 
-	// The unit retries a start that fails. A restart reports that, and down ends it.
+	// A restart rejects what it can foresee. The unit retries any other start that fails: a restart
+	// reports that, and down ends it.
 	h.must("systemctl start holdfast")
 	h.container()
-	if out, err := h.sh("echo HOLDFAST_ARGS=--config=/none >/etc/default/holdfast; holdfast restart"); err == nil || !strings.Contains(out, "journalctl") {
-		t.Errorf("restart with invalid settings: %v: %s", err, out)
+	old := h.must(mainPID)
+	for args, want := range map[string]string{"--config=/none": "/none", "--confg=/none": "--confg", "--pod-cidr 10.213.0.0/24": "holdfast down"} {
+		out, err := h.sh("echo HOLDFAST_ARGS=" + args + " >/etc/default/holdfast; holdfast restart")
+		if err == nil || containsAll(out, "was not restarted", want) != nil || h.must(mainPID) != old {
+			t.Errorf("restart with %s: %v: %s", args, err, out)
+		}
+	}
+	if out, err := h.sh("echo HOLDFAST_RUNTIME_DIR=/none >/etc/default/holdfast; holdfast restart"); err == nil || containsAll(out, "journalctl", "Pods keep running") != nil {
+		t.Errorf("restart without a runtime: %v: %s", err, out)
 	}
 	if out, err := h.sh("holdfast up --detach"); err == nil || !strings.Contains(out, "holdfast.service") {
 		t.Errorf("up beside the unit: %v: %s", err, out)
@@ -157,10 +165,10 @@ func TestExternalRuntimeWithSystemdCgroups(t *testing.T) {
 	install := func(h *systemdhost.Host) error {
 		return h.InstallContainerd(runtimeDir, "holdfast.local/pause:1", netip.MustParsePrefix("10.88.0.0/24"))
 	}
-	t.Run("bundled containerd", func(t *testing.T) { testSystemdCgroups(t, install) })
+	t.Run("bundled containerd without an uplink", func(t *testing.T) { testSystemdCgroups(t, "127.0.0.1", install) })
 	t.Run("distribution's containerd", func(t *testing.T) {
 		testenv.Need(t, "containerd", "runc")
-		testSystemdCgroups(t, func(h *systemdhost.Host) error {
+		testSystemdCgroups(t, "192.0.2.2", func(h *systemdhost.Host) error {
 			return errors.Join(
 				install(h),
 				h.Write("/etc/containerd/config.toml", fmt.Sprintf(distributionContainerd, filepath.Join(runtimeDir, "cni"))),
@@ -170,19 +178,28 @@ func TestExternalRuntimeWithSystemdCgroups(t *testing.T) {
 	})
 }
 
-func testSystemdCgroups(t *testing.T, installRuntime func(*systemdhost.Host) error) {
+func testSystemdCgroups(t *testing.T, nodeAddress string, installRuntime func(*systemdhost.Host) error) {
 	h := bootHost(t, "--container-runtime-endpoint unix:///run/containerd/containerd.sock", installRuntime)
-	h.must("ip link add eth0 type veth peer name far; ip addr add 192.0.2.2/24 dev eth0; ip link set eth0 up; ip link set far up")
+	if !netip.MustParseAddr(nodeAddress).IsLoopback() {
+		h.must("ip link add eth0 type veth peer name far; ip addr add " + nodeAddress + "/24 dev eth0; ip link set eth0 up; ip link set far up")
+	}
 	h.must("for image in pause demo; do holdfast export-image $image | " + ctrBin + " --namespace k8s.io images import --local -; done")
 	h.must("systemctl start holdfast")
 	if err := containsAll(h.must("cat /proc/"+h.container()+"/cgroup"), "-kubepods-besteffort.slice/", ".scope"); err != nil {
 		t.Error(err)
 	}
 	if err := await(func() error {
-		_, err := h.sh("holdfast top pods | grep web-edge-1")
+		_, err := h.sh("holdfast top pods | grep web-edge-1; holdfast kubectl top node edge-1")
 		return err
 	}); err != nil {
 		t.Error(err)
+	}
+	h.must("holdfast kubectl get nodes -o wide | grep -F " + nodeAddress + "; holdfast kubectl logs web-edge-1; holdfast status")
+	if nodeAddress == "127.0.0.1" { // the exception is for the kubelet alone
+		out, _ := h.sh("holdfast kubectl get --raw /api/v1/nodes/https:edge-1:6443/proxy/healthz")
+		if err := containsAll(out, "address not allowed"); err != nil {
+			t.Error(err)
+		}
 	}
 	h.must("holdfast uninstall --yes")
 	h.isDown()

@@ -35,3 +35,23 @@ func TestUninstallUnderTransientUnit(t *testing.T) {
 	h.container()
 	h.must("holdfast uninstall --yes; test ! -e /var/lib/holdfast/instance.json")
 }
+
+// A unit that has been given another root directory no longer belongs to the node that it ran.
+func TestUninstallLeavesReassignedUnit(t *testing.T) {
+	t.Parallel()
+	h := bootHost(t, "", func(h *systemdhost.Host) error {
+		return h.Write("/etc/edge.yaml", "{apiVersion: holdfast.dev/v1alpha1, kind: NodeConfiguration, rootDir: /var/lib/edge}")
+	})
+	for _, c := range []struct{ before, setting string }{
+		{"holdfast down", "HOLDFAST_ROOT_DIR=/var/lib/edge"},
+		{"holdfast down", "HOLDFAST_ARGS=--root-dir /var/lib/edge"},
+		{"true", "HOLDFAST_ARGS=--config etc/edge.yaml"},
+	} {
+		h.must("rm /etc/default/holdfast; systemctl enable --now holdfast; " + c.before)
+		out := h.must("echo " + c.setting + " >/etc/default/holdfast; holdfast uninstall --yes")
+		h.isDown()
+		if state, _ := h.sh("systemctl is-enabled holdfast"); state != "enabled" {
+			t.Errorf("with %s the unit is %s after:\n%s", c.setting, state, out)
+		}
+	}
+}
