@@ -18,6 +18,7 @@ concurrency:
 
 jobs:
   test:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
@@ -30,14 +31,41 @@ jobs:
           cache-dependency-path: "**/go.sum"
       # The tests on real parts need root. -E keeps HOME, and with it Go's caches.
       - name: Lint, verify and make test
-        if: github.event_name == 'push' || github.event_name == 'pull_request'
         run: sudo -E env "PATH=$PATH" .ci/run
-      - name: make test-full
-        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-        run: sudo -E env "PATH=$PATH" GOFLAGS="-buildvcs=false -trimpath" make test-full
       - name: Hand the caches back for saving
         if: always()
         run: sudo chown -R "$USER" "$(go env GOCACHE)" "$(go env GOMODCACHE)"
+
+  # The full tier needs Debian: the guest's kernel and root file system, the images' tools and
+  # Chromium come from the host's release.
+  full:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --cgroupns=host --init --tmpfs /run:exec
+      volumes:
+        - /tmp # overlayfs cannot be written to another overlay
+        - /var/tmp
+        - /dev:/dev # new loop devices must appear
+        - /lib/modules:/lib/modules:ro
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2 # for Traefik
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - name: make test-full
+        env:
+          GOFLAGS: -buildvcs=false -trimpath
+        run: |
+          git config --global --add safe.directory "$PWD"
+          apt-get update -qq
+          apt-get install -y -qq --no-install-recommends kmod
+          make test-full
 
   arm:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
