@@ -39,6 +39,7 @@ func TestDebian(t *testing.T) {
 
 	t.Log("install")
 	// apt would first compute four checksums of the file, which takes minutes under emulation.
+	// TestApt in test/integration/packages covers it.
 	sh(t, m, "dpkg --install /srv/first.deb; cd /usr/share/holdfast/examples; cp hello.yaml storage.yaml /var/lib/holdfast/manifests")
 	n.await("holdfast kubectl exec notes-guest -- /demo write /data/note retained", "")
 	n.expectServing()
