@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"encoding/json"
@@ -12,6 +13,10 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/bench/procfs"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 const (
@@ -68,9 +73,24 @@ func runOnNewHost(ctx context.Context, j job) (out []byte, err error) {
 		Setpgid:    true,
 	}
 	if out, err = cmd.Output(); err != nil {
-		return nil, fmt.Errorf("run on an isolated host: %w", errors.Join(ctx.Err(), err))
+		return nil, fmt.Errorf("run on an isolated host: %w", cmp.Or(ctx.Err(), err))
 	}
 	return out, nil
+}
+
+// awaitQuiet waits a few seconds at most for the CPUs to be nearly idle. The kernel removes the
+// network namespaces and cgroups of the previous host in the background.
+func awaitQuiet(ctx context.Context) error {
+	const period, attempts = 500 * time.Millisecond, 10
+	for range attempts {
+		before, errBefore := procfs.HostCPU()
+		retry.Sleep(ctx, period)
+		after, errAfter := procfs.HostCPU()
+		if err := errors.Join(errBefore, errAfter, ctx.Err()); err != nil || after-before < period/10 {
+			return err
+		}
+	}
+	return nil
 }
 
 // createCgroups creates a cgroup in every hierarchy. It returns their directories, also with an

@@ -70,7 +70,12 @@ func run(ctx context.Context) error {
 	}
 	fmt.Print(r.comparison(), "\n", r.processes())
 	if *docs {
-		return r.writeDocs()
+		if err := r.writeDocs(); err != nil {
+			return err
+		}
+	}
+	if *input == "" && slices.ContainsFunc(r.Contenders, func(c result) bool { return len(c.Failures) > 0 }) {
+		return errors.New("a contender failed, so the results are incomplete")
 	}
 	return nil
 }
@@ -121,6 +126,9 @@ func (r *result) measure(ctx context.Context, j job) error {
 	j.Contender = r.Name
 	for i := range j.Method.Starts + 1 {
 		j.Grow = i == j.Method.Starts
+		if err := awaitQuiet(ctx); err != nil {
+			return err
+		}
 		out, err := runOnNewHost(ctx, j)
 		if err != nil {
 			return fmt.Errorf("measure %s: %w", r.Name, err)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -67,11 +68,7 @@ func work(ctx context.Context, encoded string) error {
 		measure = m.grow
 	}
 	if err := measure(ctx, fail); err != nil {
-		if cause := context.Cause(ctx); cause != nil {
-			err = fmt.Errorf("%s: %w", m.step, cause)
-		} else {
-			err = fmt.Errorf("%s: %w", m.step, err)
-		}
+		err = fmt.Errorf("%s: %w", m.step, cmp.Or(context.Cause(ctx), err))
 		fmt.Fprintf(os.Stderr, "%s FAILED: %v\n%s", j.Contender, err, logTails())
 		m.Failures = append(m.Failures, err.Error())
 	}
