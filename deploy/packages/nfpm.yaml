@@ -13,6 +13,8 @@ description: |-
   directory of manifests or with kubectl, without a control plane to install.
 depends: [iptables]
 recommends: [ca-certificates]
+deb: {compression: gzip}
+rpm: {compression: gzip, buildhost: localhost} # the real name would make builds differ
 contents:
   - {src: root/usr, dst: /usr, type: tree}
   - {src: holdfast.default, dst: /etc/default/holdfast, type: config|noreplace, file_info: {mode: 0644}}

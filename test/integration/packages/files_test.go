@@ -115,6 +115,12 @@ func TestMakeUp(t *testing.T) {
 	h.sh("cd /; holdfast kubectl get nodes")
 }
 
+func TestPackagesAreReproducible(t *testing.T) {
+	for _, format := range []string{"deb", "rpm"} {
+		run(t, nil, "cmp", release.Package(t, "1.0.0", format), release.Package(t, "1.0.0", format))
+	}
+}
+
 func TestCharts(t *testing.T) {
 	testenv.Need(t, "helm")
 	out := t.TempDir()
