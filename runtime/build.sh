@@ -2,13 +2,14 @@
 # Builds the binaries that Holdfast runs pods with, from the modules pinned in
 # this directory's go.mod:
 #
-#   OUTDIR/{containerd,containerd-shim-runc-v2,ctr,runc,runc.libraries,demo,holdfast-dns}
+#   OUTDIR/{containerd,containerd-shim-runc-v2,ctr,runc,pause,demo,holdfast-dns}
+#   OUTDIR/{runc,pause}.libraries
 #   OUTDIR/cni/{bridge,host-local,loopback,portmap}
 #
 # Usage: runtime/build.sh OUTDIR
 #
-# go build is incremental, so a second run takes seconds. runc is the only one
-# that needs C: it enters namespaces before the Go runtime starts. It is linked
+# go build is incremental, so a second run takes seconds. pause and runc need
+# C; runc enters namespaces before the Go runtime starts. They are linked
 # statically so that all of these run on any distribution; libseccomp's headers
 # and its static library (Debian: libseccomp-dev) must be installed.
 #
@@ -34,16 +35,17 @@ if ! seccomp=$(pkg-config --modversion libseccomp); then
 	exit 1
 fi
 
-# Replace each file atomically: the old binary may be running.
+# replace NAME moves NAME.new into place, atomically: the old binary may be running.
+# An identical binary is retained, since a new file makes the next agent restart it.
+replace() {
+	if cmp -s "$out/$1.new" "$out/$1"; then rm -f "$out/$1.new"; else mv -f "$out/$1.new" "$out/$1"; fi
+}
+
 # build CGO TAGS LDFLAGS NAME PACKAGE
 build() {
 	echo "build $4"
 	CGO_ENABLED=$1 go build -C "$here" -trimpath -tags "$2" -ldflags "-s -w $3" -o "$out/$4.new" "$5"
-	if cmp -s "$out/$4.new" "$out/$4"; then
-		rm -f "$out/$4.new"
-	else
-		mv -f "$out/$4.new" "$out/$4"
-	fi
+	replace "$4"
 }
 
 # version MODULE prints the pinned version, stamped into the binaries.
@@ -55,17 +57,21 @@ stamp="-X $containerd/version.Version=$(version $containerd)"
 trim="no_aufs no_btrfs no_devmapper no_zfs no_erofs no_tracing urfave_cli_no_docs"
 
 build 0 "$trim" "$stamp" containerd "$containerd/cmd/containerd"
-build 0 "$trim" "$stamp" containerd-shim-runc-v2 "$containerd/cmd/containerd-shim-runc-v2"
+build 0 "$trim no_grpc" "$stamp" containerd-shim-runc-v2 "$containerd/cmd/containerd-shim-runc-v2"
 build 0 "$trim" "$stamp" ctr "$containerd/cmd/ctr"
 
 build 1 "seccomp netgo osusergo urfave_cli_no_docs" \
-	"-extldflags -static -X main.version=$(version github.com/opencontainers/runc)" \
+	"-buildid= -extldflags -static -X main.version=$(version github.com/opencontainers/runc)" \
 	runc github.com/opencontainers/runc
+
+echo "build pause"
+${CC:-cc} -Os -Wall -Wextra -static -s -o "$out/pause.new" "$here/pause/pause.c"
+replace pause
+
 # For the bill of materials: Go's build information omits C libraries.
-{
-	echo "libseccomp $seccomp"
-	echo 'glibc __GLIBC__ __GLIBC_MINOR__' | ${CC:-cc} -E -P -include features.h - | sed -n 's/^\(glibc [0-9]*\) /\1./p'
-} >"$out/runc.libraries"
+echo 'glibc __GLIBC__ __GLIBC_MINOR__' | ${CC:-cc} -E -P -include features.h - |
+	sed -n 's/^\(glibc [0-9]*\) /\1./p' >"$out/pause.libraries"
+echo "libseccomp $seccomp" | cat - "$out/pause.libraries" >"$out/runc.libraries"
 
 mkdir -p "$out/cni"
 plugins=github.com/containernetworking/plugins
@@ -81,5 +87,5 @@ for name in demo holdfast-dns; do
 	[ -d "$here/../cmd/$name" ] || continue
 	echo "build $name"
 	CGO_ENABLED=0 go build -C "$here/.." -trimpath -buildvcs=false -ldflags "-s -w -buildid=" -o "$out/$name.new" "./cmd/$name"
-	if cmp -s "$out/$name.new" "$out/$name"; then rm -f "$out/$name.new"; else mv -f "$out/$name.new" "$out/$name"; fi
+	replace "$name"
 done

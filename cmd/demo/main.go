@@ -1,4 +1,4 @@
-// Command demo is the entrypoint of the image holdfast.local/demo and of the pause image.
+// Command demo is the entrypoint of the image holdfast.local/demo.
 //
 // Each subcommand does one small thing, so that a manifest can demonstrate probes, volumes, limits
 // and exit codes on a host that cannot pull images. The binary is static and needs nothing else in

@@ -75,13 +75,18 @@ func scan(tree fs.FS) ([]binary, error) {
 		if err != nil || !bytes.HasPrefix(content, []byte(elf.ELFMAG)) {
 			return err
 		}
-		info, err := buildinfo.Read(bytes.NewReader(content))
+		libraries, err := cLibraries(tree, path+".libraries")
 		if err != nil {
+			return err
+		}
+		switch info, err := buildinfo.Read(bytes.NewReader(content)); {
+		case err == nil:
+			libraries = append(goModules(info), libraries...)
+		case libraries == nil: // a C program has at least its C library
 			return fmt.Errorf("%s: %w", path, err)
 		}
-		static, err := cLibraries(tree, path+".libraries")
-		binaries = append(binaries, binary{path, fmt.Sprintf("%x", sha256.Sum256(content)), append(goModules(info), static...)})
-		return err
+		binaries = append(binaries, binary{path, fmt.Sprintf("%x", sha256.Sum256(content)), libraries})
+		return nil
 	})
 	return binaries, err
 }

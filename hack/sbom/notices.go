@@ -32,7 +32,7 @@ func notices(ctx context.Context, doc document) ([]byte, error) {
 		switch {
 		case strings.HasPrefix(c.PURL, "pkg:"+cLibrary):
 			// Both glibc and libseccomp have this licence.
-			out.WriteString("\nLinked statically into runc, unmodified, under the GNU Lesser General Public License 2.1:\nhttps://www.gnu.org/licenses/old-licenses/lgpl-2.1.txt\n")
+			out.WriteString("\nLinked statically, unmodified, under the GNU Lesser General Public License 2.1:\nhttps://www.gnu.org/licenses/old-licenses/lgpl-2.1.txt\n")
 		case c.Name == "stdlib":
 			err = copyLicences(out, goroot)
 		default:

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/kubelet/config/v1beta1"
 
@@ -68,6 +69,8 @@ type Config struct {
 	ImageEndpoint   string        // of the image service; default: RuntimeEndpoint
 	RuntimeTimeout  time.Duration // for one call; default: 2m
 	PLEGThreshold   time.Duration // age of the last relist at which the node becomes NotReady; default: 3m
+	// RuntimeInterceptors wrap each call of the runtime.
+	RuntimeInterceptors []grpc.UnaryClientInterceptor
 
 	// The API server and the pod sources.
 

@@ -29,7 +29,7 @@ type runtimeGroup struct {
 }
 
 func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
-	conn, err := cri.Dial(cfg.RuntimeEndpoint, cri.NewOperations(cfg.Metrics).Option())
+	conn, err := cri.Dial(cfg.RuntimeEndpoint, cri.NewOperations(cfg.Metrics).Option(), grpc.WithChainUnaryInterceptor(cfg.RuntimeInterceptors...))
 	if err != nil {
 		return nil, fmt.Errorf("container runtime %s: %w", cfg.RuntimeEndpoint, err)
 	}

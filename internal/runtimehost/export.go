@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
@@ -16,11 +15,11 @@ func ExportImage(w io.Writer, runtimeDir, name string) error {
 	if ref == "" {
 		return fmt.Errorf("unknown image %q: choose pause or demo", name)
 	}
-	binary, err := os.ReadFile(filepath.Join(runtimeDir, "demo"))
+	images, err := bundledImages(os.DirFS(runtimeDir))
 	if err != nil {
-		return err
+		return fmt.Errorf("runtime directory %s: %w", runtimeDir, err)
 	}
-	for _, img := range bundledImages(binary) {
+	for _, img := range images {
 		if img.Refs[0] == ref {
 			_, err = ociimage.Build(w, img)
 		}

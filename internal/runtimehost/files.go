@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/shimgroup"
 )
 
 func (c Config) containerdDir() string { return filepath.Join(c.RootDir, "containerd") }
@@ -27,11 +28,15 @@ func (c Config) configFile() string    { return filepath.Join(c.containerdDir(),
 func (c Config) conflistFile() string {
 	return filepath.Join(c.cniDir(), "net.d", "10-holdfast.conflist")
 }
-func (c Config) certsDir() string { return filepath.Join(c.containerdDir(), "certs.d") }
-func (c Config) logFile() string  { return filepath.Join(c.RootDir, "logs", "containerd.log") }
-func (c Config) socket() string   { return filepath.Join(c.RunDir, "containerd.sock") }
-func (c Config) stateDir() string { return filepath.Join(c.RunDir, "containerd") }
-func (c Config) runcRoot() string { return filepath.Join(c.RunDir, "runc") }
+func (c Config) pauseSeccompFile() string {
+	return filepath.Join(c.containerdDir(), "pause-seccomp.json")
+}
+func (c Config) certsDir() string    { return filepath.Join(c.containerdDir(), "certs.d") }
+func (c Config) logFile() string     { return filepath.Join(c.RootDir, "logs", "containerd.log") }
+func (c Config) socket() string      { return filepath.Join(c.RunDir, "containerd.sock") }
+func (c Config) stateDir() string    { return filepath.Join(c.RunDir, "containerd") }
+func (c Config) shimSockets() string { return filepath.Join(c.RunDir, "s") }
+func (c Config) runcRoot() string    { return filepath.Join(c.RunDir, "runc") }
 func (c Config) binary(name string) string {
 	return filepath.Join(c.RuntimeDir, name)
 }
@@ -57,7 +62,7 @@ func (c Config) leases() string { return filepath.Join(c.RunDir, "leases") }
 
 // binaries lists the files of the bundled runtime.
 var binaries = []string{
-	"containerd", "containerd-shim-runc-v2", "ctr", "runc", "demo",
+	"containerd", "containerd-shim-runc-v2", "ctr", "runc", "pause", "demo",
 	"cni/bridge", "cni/host-local", "cni/portmap",
 }
 
@@ -106,7 +111,7 @@ func (c Config) render(restrict bool) ([]byte, error) {
 		"Root":       filepath.Join(c.containerdDir(), "root"),
 		"State":      c.stateDir(),
 		"Socket":     c.socket(),
-		"ShimDir":    filepath.Join(c.RunDir, "s"),
+		"ShimDir":    c.shimSockets(),
 		"RuncRoot":   c.runcRoot(),
 		"Runc":       c.binary("runc"),
 		"Shim":       c.binary("containerd-shim-runc-v2"),
@@ -118,6 +123,8 @@ func (c Config) render(restrict bool) ([]byte, error) {
 		"Restrict":   restrict,
 		"SELinux":    c.selinux,
 		"Handlers":   c.Handlers,
+
+		"GroupAnnotation": shimgroup.Annotation,
 	})
 	return buf.Bytes(), err
 }
@@ -187,20 +194,21 @@ func (c Config) write() (hash string, err error) {
 	}
 	netDir := filepath.Join(c.cniDir(), "net.d")
 	for dir, mode := range map[string]os.FileMode{
-		c.containerdDir():            0o711,
-		c.certsDir():                 0o755,
-		netDir:                       0o755,
-		filepath.Dir(c.logFile()):    0o750,
-		c.RunDir:                     0o711,
-		filepath.Join(c.RunDir, "s"): 0o700,
+		c.containerdDir():         0o711,
+		c.certsDir():              0o755,
+		netDir:                    0o755,
+		filepath.Dir(c.logFile()): 0o750,
+		c.RunDir:                  0o711,
+		c.shimSockets():           0o700,
 	} {
 		if err := os.MkdirAll(dir, mode); err != nil {
 			return "", err
 		}
 	}
 	for path, data := range map[string][]byte{
-		c.configFile():   config,
-		c.conflistFile(): conflist,
+		c.configFile():       config,
+		c.conflistFile():     conflist,
+		c.pauseSeccompFile(): pauseSeccomp,
 	} {
 		if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
 			continue // skipping the write and sync keeps a warm start fast

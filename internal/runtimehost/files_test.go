@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -244,11 +245,14 @@ func TestFindRuntimeDir(t *testing.T) {
 }
 
 func TestBundledImages(t *testing.T) {
-	images := bundledImages([]byte("program"))
+	images, err := bundledImages(fstest.MapFS{"pause": {Data: []byte("/pause")}, "demo": {Data: []byte("/demo")}})
+	if err != nil {
+		t.Fatal(err)
+	}
 	var refs []string
 	for _, img := range images {
 		refs = append(refs, img.Refs...)
-		if got := string(img.Files[img.Entrypoint[0]].Content); got != "program" {
+		if got := string(img.Files[img.Entrypoint[0]].Content); got != img.Entrypoint[0] {
 			t.Errorf("%v: the entry point's content is %q", img.Refs, got)
 		}
 	}

@@ -84,11 +84,11 @@ func unready(reported *runtimeapi.RuntimeStatus) error {
 
 // ensureImages imports the pause and demo images unless identical ones are present.
 func (h *Host) ensureImages(ctx context.Context, conn *grpc.ClientConn) error {
-	binary, err := os.ReadFile(h.cfg.binary("demo"))
+	images, err := bundledImages(os.DirFS(h.cfg.RuntimeDir))
 	if err != nil {
-		return err
+		return fmt.Errorf("runtime directory %s: %w", h.cfg.RuntimeDir, err)
 	}
-	for _, img := range bundledImages(binary) {
+	for _, img := range images {
 		if err := h.ensureImage(ctx, runtimeapi.NewImageServiceClient(conn), img); err != nil {
 			return fmt.Errorf("import %s: %w", img.Refs[0], err)
 		}
@@ -96,20 +96,25 @@ func (h *Host) ensureImages(ctx context.Context, conn *grpc.ClientConn) error {
 	return nil
 }
 
-// bundledImages returns the images that are built from the demo binary. Their content determines
-// their digests.
-func bundledImages(binary []byte) []ociimage.Image {
+// bundledImages returns the images that are built from binaries of the runtime directory. Their
+// content determines their digests.
+func bundledImages(runtimeDir fs.FS) ([]ociimage.Image, error) {
+	pause, errPause := fs.ReadFile(runtimeDir, "pause")
+	demo, errDemo := fs.ReadFile(runtimeDir, "demo")
+	if err := errors.Join(errPause, errDemo); err != nil {
+		return nil, err
+	}
 	dir := func(mode fs.FileMode) ociimage.File { return ociimage.File{Mode: fs.ModeDir | mode} }
 	return []ociimage.Image{
 		{
 			Refs:       []string{PauseImage},
-			Files:      map[string]ociimage.File{"/pause": {Mode: 0o755, Content: binary}},
-			Entrypoint: []string{"/pause", "pause"},
+			Files:      map[string]ociimage.File{"/pause": {Mode: 0o755, Content: pause}},
+			Entrypoint: []string{"/pause"},
 		},
 		{
 			Refs: []string{DemoImage},
 			Files: map[string]ociimage.File{
-				"/demo": {Mode: 0o755, Content: binary},
+				"/demo": {Mode: 0o755, Content: demo},
 				"/etc":  dir(0o755),
 				"/tmp":  dir(0o777 | fs.ModeSticky),
 			},
@@ -117,7 +122,7 @@ func bundledImages(binary []byte) []ociimage.Image {
 			Cmd:        []string{"serve"},
 			Env:        []string{"PATH=/"},
 		},
-	}
+	}, nil
 }
 
 func (h *Host) ensureImage(ctx context.Context, client runtimeapi.ImageServiceClient, img ociimage.Image) error {

@@ -18,6 +18,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
@@ -100,9 +101,9 @@ type node struct {
 	handler string // for new pods; empty means the default
 }
 
-func dial(t *testing.T, h *Host) node {
+func dial(t *testing.T, h *Host, options ...grpc.DialOption) node {
 	t.Helper()
-	conn, err := h.connect()
+	conn, err := grpc.NewClient(h.Endpoint(), append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 	if err != nil {
 		t.Fatal(err)
 	}

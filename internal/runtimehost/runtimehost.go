@@ -93,6 +93,8 @@ type Config struct {
 	CgroupParent string
 	// Handlers are runtime handlers in addition to the bundled runc. Default: none.
 	Handlers []Handler
+	// PodsPerShim is how many pods may share a shim; see Interceptors. Default: DefaultPodsPerShim.
+	PodsPerShim int
 	// Mirrors and Proxy control access to registries. Default: direct, or through the proxy in the
 	// environment.
 	Mirrors []registries.Mirror

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -43,9 +44,9 @@ func (r *shimReaper) scan() (ended []string, err error) {
 	return ended, errors.Join(errs...)
 }
 
-// orphaned reports whether a shim has neither containers nor a bundle through which containerd
-// could find it. A sandbox whose pause process was killed also has no bundle, but its containers
-// still run under the shim.
+// orphaned reports whether a shim has neither containers nor the bundle of the sandbox that started
+// it. The bundle alone says little: the shim may be shared, or the pause process was killed and the
+// pod's containers still run.
 func (r *shimReaper) orphaned(pid int) (sandbox string, orphaned bool, err error) {
 	cmdline, err := os.ReadFile(procPath(pid, "cmdline"))
 	if err != nil {
@@ -61,6 +62,31 @@ func (r *shimReaper) orphaned(pid int) (sandbox string, orphaned bool, err error
 	}
 	below, err := childrenOf(pid)
 	return id, len(below) == 0, err
+}
+
+// A socketReaper removes the sockets of shims that have exited. A shared shim never removes its own.
+type socketReaper struct {
+	dir      string
+	suspects []string // the sockets that refused a connection in the last scan
+}
+
+// scan removes the sockets that refuse connections in two consecutive scans; a new one does so until
+// its shim listens.
+func (r *socketReaper) scan() error {
+	previous := r.suspects
+	r.suspects = nil
+	sockets, err := names(r.dir)
+	errs := []error{err}
+	for _, name := range sockets {
+		switch path := filepath.Join(r.dir, name); {
+		case !errors.Is(knock(path), syscall.ECONNREFUSED):
+		case slices.Contains(previous, name):
+			errs = append(errs, os.RemoveAll(path))
+		default:
+			r.suspects = append(r.suspects, name)
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // flagOf returns the argument that follows name, or "".

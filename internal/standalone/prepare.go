@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
@@ -87,7 +88,7 @@ func (n *node) prepareRuntime() (endpoint string, err error) {
 	cfg.NodePorts = n.nodePorts // the ports are bound before anything runs
 	cfg.ReportProblem, cfg.ReportNetwork = n.onRuntimeProblem, n.networkReporter()
 	cfg.Mirrors, cfg.Proxy = n.cfg.Images.Mirrors, n.cfg.Images.Proxy
-	cfg.Handlers = n.cfg.RuntimeHandlers
+	cfg.Handlers, cfg.PodsPerShim = n.cfg.RuntimeHandlers, ptr.Deref(n.cfg.PodsPerShim, 0)
 	n.address = n.in.Gateway()
 	n.host = runtimehost.New(cfg)
 	return n.host.Endpoint(), nil
@@ -225,6 +226,8 @@ func (n *node) prepareKubelet(ctx context.Context, last nodeconfig.Config, endpo
 	}
 	if n.host == nil { // the driver that an external runtime reports takes precedence
 		agent.CgroupDriver = configuration.CgroupDriver
+	} else {
+		agent.RuntimeInterceptors = n.host.Interceptors()
 	}
 	agent.LocalImageFallback = true
 	if len(agent.Shutdown) == 0 { // an earlier configuration may have enabled graceful shutdown

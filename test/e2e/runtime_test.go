@@ -164,31 +164,6 @@ func TestRuntimeFailures(t *testing.T) {
 		same(t)
 	})
 
-	step(t, "a shim is killed", func(t *testing.T) {
-		n.t = t
-		late := n.running("late-edge-1")
-		sandbox := n.sandbox("late")
-		var shim []int
-		for _, pid := range pidsOf(t, sandbox) {
-			if exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid)); err == nil && strings.Contains(exe, "containerd-shim") {
-				shim = append(shim, pid)
-			}
-		}
-		if len(shim) != 1 {
-			t.Fatalf("shims of %s: %v", sandbox, shim)
-		}
-		kill(t, shim[0])
-		n.eventually("the pod starts again", func() error {
-			pod := n.pod("late-edge-1")
-			if got := containers(pod); got == containers(late) {
-				return errors.New(got)
-			}
-			return nil
-		})
-		n.running("late-edge-1")
-		same(t)
-	})
-
 	note := filepath.Join(t.TempDir(), "note")
 	step(t, "down with everything dead but the containers", func(t *testing.T) {
 		n.t = t
@@ -252,23 +227,4 @@ spec:
 		}
 	})
 	n.t = t
-}
-
-// sandbox returns the ID of a static pod's running sandbox, which it finds through the shim.
-func (n *node) sandbox(pod string) string {
-	n.t.Helper()
-	in, err := instance.Open(n.root)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	out, err := run(n.t, "", ctrBin, "--address", in.Run("containerd.sock"), "--namespace", "k8s.io", "containers", "list",
-		"-q", `labels."io.kubernetes.pod.name"==`+pod+"-"+n.name+`,labels."io.cri-containerd.kind"==sandbox`)
-	if err != nil {
-		n.t.Fatal(out)
-	}
-	ids := strings.Fields(out)
-	if len(ids) == 0 {
-		n.t.Fatalf("pod %s has no sandbox", pod)
-	}
-	return ids[len(ids)-1]
 }

@@ -43,7 +43,7 @@ var parts = []part{
 	{pkg: "internal/kubelet"},
 	{pkg: "internal/kubelet/volumes/volumeplugin", run: "TestNFS|TestParseNFS|TestHugePages|TestMeasure|TestWholeMount|TestQuota|TestGrowExt4"},
 	{pkg: "internal/linux/podnet"},
-	{pkg: "internal/runtimehost", run: "TestLife|TestTwoInstances|TestEverythingKilled|TestOrphanedShims|TestInterruptedStarts|TestRemoveFindsNothing"},
+	{pkg: "internal/runtimehost", run: "TestLife|TestTwoInstances|TestEverythingKilled|TestOrphanedShims|TestSharedShims|TestPause|TestInterruptedStarts|TestRemoveFindsNothing"},
 	{pkg: "internal/kubelet/cri/critest", run: "TestBundledContainerd"},
 }
 

@@ -96,6 +96,10 @@ type Config struct {
 	// Default: none. They cannot be set with an external runtime.
 	RuntimeHandlers []runtimehost.Handler `json:"runtimeHandlers,omitempty"`
 
+	// PodsPerShim is how many pods may share a containerd shim, and restart if it is killed. Default
+	// 10; 1 gives each pod its own. It applies to new pods, and cannot be set with an external runtime.
+	PodsPerShim *int `json:"podsPerShim,omitempty"`
+
 	// ImageCredentialProviderConfig is a file or directory with upstream's
 	// CredentialProviderConfig, and ImageCredentialProviderBinDir the directory of the plugins that
 	// it names. Set both or neither. Default: neither.
@@ -225,13 +229,7 @@ func (c Config) validate() error {
 	if err := c.checkImages(); err != nil {
 		errs = append(errs, err)
 	}
-	errs = append(errs, runtimehost.CheckHandlers("runtimeHandlers", c.RuntimeHandlers))
-	if len(c.RuntimeHandlers) > 0 && c.ContainerRuntimeEndpoint != "" {
-		errs = append(errs, fmt.Errorf("runtimeHandlers: applies only to the private containerd; configure the runtime at %s directly", c.ContainerRuntimeEndpoint))
-	}
-	if c.Kubelet.CgroupDriver == "systemd" && c.ContainerRuntimeEndpoint == "" {
-		errs = append(errs, errors.New(`kubelet.cgroupDriver: "systemd" is not supported by the private containerd: remove the field, or set containerRuntimeEndpoint`))
-	}
+	errs = append(errs, c.checkRuntime())
 	if _, err := c.CredentialProviders(); err != nil {
 		errs = append(errs, err)
 	}

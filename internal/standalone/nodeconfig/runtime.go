@@ -1,6 +1,8 @@
 package nodeconfig
 
 import (
+	"errors"
+	"fmt"
 	"log/slog"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
@@ -15,4 +17,28 @@ func RuntimeHost(in *instance.Instance, log *slog.Logger, progress func(string))
 		Bridge: in.Bridge(), Subnet: in.Subnet, SubnetIPv6: in.SubnetIPv6, CgroupParent: in.CgroupParent(),
 		Progress: progress, Log: log,
 	}
+}
+
+// checkRuntime validates the settings that depend on whether the runtime is external.
+func (c Config) checkRuntime() error {
+	errs := []error{runtimehost.CheckHandlers("runtimeHandlers", c.RuntimeHandlers)}
+	if c.PodsPerShim != nil && *c.PodsPerShim < 1 {
+		errs = append(errs, fmt.Errorf("podsPerShim: %d is too small: want 1, for no sharing, or more", *c.PodsPerShim))
+	}
+	if c.ContainerRuntimeEndpoint == "" {
+		if c.Kubelet.CgroupDriver == "systemd" {
+			errs = append(errs, errors.New(`kubelet.cgroupDriver: "systemd" is not supported by the private containerd: remove the field, or set containerRuntimeEndpoint`))
+		}
+		return errors.Join(errs...)
+	}
+	private := func(field string) error {
+		return fmt.Errorf("%s: applies only to the private containerd; configure the runtime at %s directly", field, c.ContainerRuntimeEndpoint)
+	}
+	if len(c.RuntimeHandlers) > 0 {
+		errs = append(errs, private("runtimeHandlers"))
+	}
+	if c.PodsPerShim != nil {
+		errs = append(errs, private("podsPerShim"))
+	}
+	return errors.Join(errs...)
 }

@@ -195,17 +195,31 @@ func cgroupRoots(in *instance.Instance) []string {
 	return append(v1, v2...)
 }
 
-// processes checks for leaked shims. Each shim is named after its sandbox and exits with it.
+// processes checks for leaked shims. A shim is named after its first sandbox, and exits with its last.
 func (l *scan) processes() {
+	inUse := map[int]bool{}
+	for sandbox := range l.owners.ready {
+		inUse[Shim(l.node.Instance, sandbox)] = true
+	}
 	for pid, fields := range commands() {
 		i := slices.Index(fields, "-id")
 		if i < 0 || i+1 >= len(fields) || !slices.Contains(fields, l.node.Instance.Run("containerd.sock")) {
 			continue
 		}
-		if !l.owners.ready[fields[i+1]] {
-			l.leak("process %d: a shim of %s, which does not run", pid, fields[i+1])
+		if !l.owners.ready[fields[i+1]] && !inUse[pid] {
+			l.leak("process %d: a shim of %s, in which no sandbox runs", pid, fields[i+1])
 		}
 	}
+}
+
+// Shim returns the PID of a sandbox's shim, or 0 if the sandbox is not running.
+func Shim(in *instance.Instance, sandbox string) (pid int) {
+	pause, _ := os.ReadFile(in.Run("containerd", "io.containerd.runtime.v2.task", "k8s.io", sandbox, "init.pid"))
+	status, _ := os.ReadFile("/proc/" + string(pause) + "/status")
+	if _, rest, found := strings.Cut(string(status), "\nPPid:"); found {
+		pid, _ = strconv.Atoi(strings.Fields(rest)[0])
+	}
+	return pid
 }
 
 // files checks the open files of the agent and its containerd.

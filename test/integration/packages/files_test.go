@@ -73,7 +73,7 @@ func checkSBOM(t *testing.T, dir string) {
 	for _, want := range []string{
 		"holdfast bin/holdfast", "bin/holdfast pkg:golang/k8s.io/kubernetes", "bin/holdfast pkg:golang/stdlib",
 		"libexec/holdfast/containerd pkg:golang/github.com/containerd/containerd/v2",
-		"libexec/holdfast/runc pkg:generic/libseccomp", "libexec/holdfast/runc pkg:generic/glibc",
+		"libexec/holdfast/runc pkg:generic/libseccomp", "libexec/holdfast/runc pkg:generic/glibc", "libexec/holdfast/pause pkg:generic/glibc",
 	} {
 		if !slices.Contains(links, want) {
 			t.Errorf("the bill of materials lacks the dependency %q", want)

@@ -1,0 +1,250 @@
+package shimgroup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// A model is containerd with its shims. It fails the test on each race that Groups must prevent.
+type model struct {
+	t      *testing.T
+	groups *Groups
+
+	mu      sync.Mutex
+	shims   map[string]*shim // by group
+	groupOf map[string]string
+}
+
+type shim struct {
+	running, starting int
+	exited            bool
+}
+
+func newModel(t *testing.T, size int) *model {
+	m := &model{t: t, shims: map[string]*shim{}, groupOf: map[string]string{}}
+	m.groups = New(Config{Size: size, Applies: func(handler string) bool { return handler == "" }, HasShim: m.hasShim})
+	return m
+}
+
+func (m *model) hasShim(id string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !m.shims[m.groupOf[id]].exited
+}
+
+// run starts a sandbox, which takes a while and ends with result. It returns the sandbox's group.
+func (m *model) run(ctx context.Context, id string, takes time.Duration, result error) (group string, err error) {
+	req := &runtimeapi.RunPodSandboxRequest{Config: &runtimeapi.PodSandboxConfig{}}
+	reply := &runtimeapi.RunPodSandboxResponse{}
+	err = m.groups.Intercept(ctx, "", req, reply, nil, func(_ context.Context, _ string, req, _ any, _ *grpc.ClientConn, _ ...grpc.CallOption) error {
+		group = req.(*runtimeapi.RunPodSandboxRequest).GetConfig().GetAnnotations()[Annotation]
+		s := m.connect(id, group)
+		time.Sleep(takes)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if s.starting--; result == nil {
+			s.running++
+			reply.PodSandboxId = id
+		}
+		m.exitIfEmptyLocked(s)
+		return result
+	})
+	return group, err
+}
+
+func (m *model) connect(id, group string) *shim {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.shims[group]
+	switch {
+	case s == nil:
+		s = &shim{}
+		m.shims[group] = s
+	case s.exited:
+		m.t.Errorf("%s takes over the socket of a shim that has exited", id)
+	case s.running == 0:
+		m.t.Errorf("%s starts beside the first sandbox of its group", id)
+	}
+	s.starting++
+	m.groupOf[id] = group
+	return s
+}
+
+func (m *model) exitIfEmptyLocked(s *shim) {
+	if s.running > 0 {
+		return
+	}
+	if s.exited = true; s.starting > 0 {
+		m.t.Error("a shim exits while a sandbox starts in it")
+	}
+}
+
+func (m *model) stop(id string) {
+	err := m.groups.Intercept(m.t.Context(), "", &runtimeapi.StopPodSandboxRequest{PodSandboxId: id}, nil, nil,
+		func(context.Context, string, any, any, *grpc.ClientConn, ...grpc.CallOption) error {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			s := m.shims[m.groupOf[id]]
+			s.running--
+			m.exitIfEmptyLocked(s)
+			return nil
+		})
+	if err != nil {
+		m.t.Error(err)
+	}
+}
+
+// mustRun starts a sandbox at once and returns its group.
+func (m *model) mustRun(id string) string {
+	m.t.Helper()
+	group, err := m.run(m.t.Context(), id, 0, nil)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	return group
+}
+
+var errStart = errors.New("the start failed")
+
+// TestModel overlaps starts, failed starts, canceled starts and stops.
+func TestModel(t *testing.T) {
+	random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
+	upTo := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
+	for range 200 {
+		synctest.Test(t, func(t *testing.T) {
+			m := newModel(t, 1+random.IntN(5))
+			var pods sync.WaitGroup
+			for i := range 30 {
+				id, begins, takes, lives, patience := fmt.Sprint("sandbox-", i), upTo(10*time.Second), upTo(time.Second), upTo(time.Second), upTo(3*time.Second)
+				var result error
+				if random.IntN(10) == 0 {
+					result = errStart
+				}
+				pods.Go(func() {
+					time.Sleep(begins)
+					ctx, cancel := context.WithTimeout(t.Context(), patience)
+					defer cancel()
+					if _, err := m.run(ctx, id, takes, result); err == nil {
+						time.Sleep(lives)
+						m.stop(id)
+					}
+				})
+			}
+			pods.Wait()
+			if left := len(m.groups.all); left > 0 {
+				t.Errorf("%d groups outlive their sandboxes", left)
+			}
+		})
+	}
+}
+
+func TestBurstFillsGroups(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newModel(t, 10)
+		var pods sync.WaitGroup
+		for i := range 25 {
+			pods.Go(func() {
+				if _, err := m.run(t.Context(), fmt.Sprint(i), time.Second, nil); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		pods.Wait()
+		var sizes []int
+		for _, s := range m.shims {
+			sizes = append(sizes, s.running)
+		}
+		if slices.Sort(sizes); !slices.Equal(sizes, []int{5, 10, 10}) {
+			t.Errorf("sizes of the groups: %v", sizes)
+		}
+	})
+}
+
+func TestVacancyIsFilled(t *testing.T) {
+	m := newModel(t, 2)
+	first := m.mustRun("a")
+	m.mustRun("b")
+	m.mustRun("c")
+	m.stop("a")
+	if got := m.mustRun("d"); got != first {
+		t.Errorf("got group %s, want the oldest, %s", got, first)
+	}
+}
+
+func TestSuspectGroupIsNotJoined(t *testing.T) {
+	for name, spoil := range map[string]func(m *model, group string){
+		"its shim was killed": func(m *model, group string) { m.shims[group].exited = true },
+		"a start in it failed": func(m *model, _ string) {
+			if _, err := m.run(m.t.Context(), "failing", 0, errStart); !errors.Is(err, errStart) {
+				m.t.Errorf("got %v", err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newModel(t, 10)
+			first := m.mustRun("a")
+			spoil(m, first)
+			if m.mustRun("b") == first {
+				t.Error("the group was joined")
+			}
+		})
+	}
+}
+
+// TestHungStartBlocksNoOtherPod has a start hang, as the first of its group and as a later one.
+func TestHungStartBlocksNoOtherPod(t *testing.T) {
+	hang := func(m *model) {
+		go m.run(m.t.Context(), "hung", time.Hour, errStart) //nolint:errcheck // fails as requested
+		synctest.Wait()
+	}
+	synctest.Test(t, func(t *testing.T) {
+		m, began := newModel(t, 10), time.Now()
+		hang(m)
+		if m.mustRun("a"); time.Since(began) != firstTimeout {
+			t.Errorf("a start took %v", time.Since(began))
+		}
+		time.Sleep(time.Hour)
+	})
+	synctest.Test(t, func(t *testing.T) {
+		m, began := newModel(t, 10), time.Now()
+		m.mustRun("a")
+		hang(m)
+		if m.groups.leave(t.Context(), "a"); time.Since(began) != lastTimeout {
+			t.Errorf("a stop took %v", time.Since(began))
+		}
+		time.Sleep(time.Hour)
+	})
+}
+
+func TestAnnotations(t *testing.T) {
+	for handler, grouped := range map[string]bool{"": true, "kata": false} {
+		req := &runtimeapi.RunPodSandboxRequest{
+			RuntimeHandler: handler,
+			Config:         &runtimeapi.PodSandboxConfig{Annotations: map[string]string{Annotation: "mine", "team": "web"}},
+		}
+		var sent map[string]string
+		err := newModel(t, 10).groups.Intercept(t.Context(), "", req, &runtimeapi.RunPodSandboxResponse{}, nil,
+			func(_ context.Context, _ string, req, _ any, _ *grpc.ClientConn, _ ...grpc.CallOption) error {
+				sent = req.(*runtimeapi.RunPodSandboxRequest).GetConfig().GetAnnotations()
+				return nil
+			})
+		if err != nil || sent["team"] != "web" || (sent[Annotation] != "mine") != grouped {
+			t.Errorf("handler %q: sent %v, %v", handler, sent, err)
+		}
+		if req.GetConfig().GetAnnotations()[Annotation] != "mine" {
+			t.Errorf("handler %q: the caller's request was modified", handler)
+		}
+	}
+}
