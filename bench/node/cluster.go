@@ -80,7 +80,7 @@ func (c *cluster) run(ctx context.Context, pods []*v1.Pod) error {
 		if pod.Status.Phase == v1.PodFailed {
 			return fmt.Errorf("pod %s failed: %s", pod.Name, pod.Status.Message)
 		}
-		if pod.Status.Phase == v1.PodRunning && pod.Status.PodIP != "" {
+		if pod.Status.Phase == v1.PodRunning {
 			c.podIPs[pod.Name] = pod.Status.PodIP
 		}
 	}
@@ -90,7 +90,11 @@ func (c *cluster) run(ctx context.Context, pods []*v1.Pod) error {
 func (c *cluster) addresses(_ context.Context, pods []*v1.Pod) ([]string, error) {
 	var addresses []string
 	for _, pod := range pods {
-		addresses = append(addresses, c.podIPs[pod.Name])
+		address := c.podIPs[pod.Name]
+		if address == "" {
+			return nil, fmt.Errorf("pod %s is running without an address", pod.Name)
+		}
+		addresses = append(addresses, address)
 	}
 	return addresses, nil
 }

@@ -84,7 +84,7 @@ func prepare(ctx context.Context, j job) (contender, error) {
 	case "upstream":
 		return newUpstream(ctx, j)
 	default:
-		return newPodman(ctx, j)
+		return podman{}, exportDemo(ctx, j.Holdfast)
 	}
 }
 

@@ -16,10 +16,6 @@ import (
 // podman is `podman kube play` as the distribution configures it. It has no daemon.
 type podman struct{}
 
-func newPodman(ctx context.Context, j job) (podman, error) {
-	return podman{}, exportDemo(ctx, j.Holdfast)
-}
-
 func (podman) start(ctx context.Context, _ context.CancelCauseFunc) error {
 	_, err := output(ctx, "podman", "load", "--input", demoArchive)
 	return err
