@@ -23,7 +23,7 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 	collection := &Collection{
 		Summary: s, Volumes: make([][]podvolumes.Measurement, 0, len(pods)), pods: make([]source, 0, len(pods)), host: c.host, layers: c.images[1].path,
 	}
-	c.updateContainers(ctx)
+	c.updateContainers(ctx, pods)
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	for _, pod := range pods {

@@ -2,28 +2,70 @@ package stats
 
 import (
 	"context"
+	"slices"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
-// updateContainers queries the runtime for the usage of containers. On failure it retains the
-// previous values and their timestamps.
-func (c *Collector) updateContainers(ctx context.Context) {
+// maxLayerAge is how long the usage of writable layers is reused while nothing suggests a change.
+const maxLayerAge = time.Minute
+
+// A query is a successful request for the usage of containers.
+type query struct {
+	at   time.Time
+	disk disk // the filesystem of writable layers, just before
+}
+
+// updateContainers queries the runtime for the usage of containers, unless the last response still
+// serves: the runtime reads every container's cgroups for it, which would be half of an idle node's
+// CPU. On failure it retains the previous values and their timestamps.
+func (c *Collector) updateContainers(ctx context.Context, pods []*v1.Pod) {
+	now := query{time.Now(), c.images[1]}
+	if now.at.Sub(c.queried.at) < maxLayerAge && now.disk.sameUsage(c.queried.disk) && !slices.ContainsFunc(pods, c.needsRuntime) {
+		return
+	}
+	c.queried = query{}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	list, err := c.cfg.Runtime.ContainerStats(ctx)
 	if !c.check("writable layers", "", err) {
 		return
 	}
+	c.queried = now
 	clear(c.containers)
 	for _, s := range list {
 		c.containers[s.GetAttributes().GetId()] = s
 	}
+}
+
+// needsRuntime reports whether a pod needs new stats from the runtime in every collection: it has a
+// limit that they enforce, or a container that is new or runs on another kernel.
+func (c *Collector) needsRuntime(pod *v1.Pod) bool {
+	limited := func(c v1.Container) bool { return !c.Resources.Limits.StorageEphemeral().IsZero() }
+	if slices.ContainsFunc(pod.Spec.Containers, limited) || slices.ContainsFunc(pod.Spec.InitContainers, limited) {
+		return true
+	}
+	status, err := c.cfg.Statuses.Get(pod.UID)
+	return err == nil && status != nil && slices.ContainsFunc(status.Containers, func(s observed.ContainerStatus) bool {
+		if s.State != observed.Running || status.Container(s.Name).ID != s.ID {
+			return false
+		}
+		pids, _ := c.cfg.Groups.Processes(c.cfg.PodGroups.Container(c.cfg.PodGroups.Group(pod), s.ID))
+		return len(pids) == 0 || c.containers[s.ID] == nil
+	})
+}
+
+// sameUsage reports whether the runtime has reported the same usage for d and other.
+func (d disk) sameUsage(other disk) bool {
+	return d.used != nil && ptr.Equal(d.used, other.used) && ptr.Equal(d.inodes, other.inodes)
 }
 
 // layerOf returns the usage of a container's writable layer, if the runtime has measured it.

@@ -138,6 +138,7 @@ type Collector struct {
 	// Owned by Run, without a lock.
 	cpu           map[string]cpuReading                 // by cgroup path
 	containers    map[string]*runtimeapi.ContainerStats // as last reported by the runtime, by ID
+	queried       query                                 // from which containers comes; zero after a failure
 	images        [2]disk                               // image and container filesystems, likewise
 	sandboxImages map[string]string                     // by sandbox ID
 	failures      map[failure]string                    // errors of the current collection

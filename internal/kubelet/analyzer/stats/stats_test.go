@@ -261,7 +261,7 @@ func TestRuntimeHangs(t *testing.T) {
 		defer stop()
 		last(t, c)
 		hang := make(chan struct{})
-		w.set(func() { w.hang = hang })
+		w.set(func() { w.hang, w.written = hang, 1 })
 		time.Sleep(12 * time.Second)
 		synctest.Wait()
 		began := time.Now()

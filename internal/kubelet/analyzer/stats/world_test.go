@@ -34,6 +34,7 @@ type world struct {
 	broken       map[string]error
 	hang         chan struct{} // runtime calls block until it is closed
 	runtimeCalls int           // number of runtime calls
+	written      uint64        // bytes in writable layers
 	down         bool          // no container runs, and there is no cgroup
 	nanos        uint64        // the pod's CPU time
 	lookups      int           // number of lookups of the runtime's PID
@@ -195,8 +196,10 @@ func (w *world) ReadDetails(group string, d *cgroupfs.Details) error {
 }
 
 func (w *world) ImageFS(context.Context) (*runtimeapi.ImageFsInfoResponse, error) {
+	var written uint64
+	w.set(func() { written = w.written })
 	return &runtimeapi.ImageFsInfoResponse{ImageFilesystems: []*runtimeapi.FilesystemUsage{
-		{FsId: &runtimeapi.FilesystemIdentifier{Mountpoint: "/images"}, UsedBytes: &runtimeapi.UInt64Value{Value: 33}},
+		{FsId: &runtimeapi.FilesystemIdentifier{Mountpoint: "/images"}, UsedBytes: &runtimeapi.UInt64Value{Value: 33 + written}},
 	}}, w.err("images")
 }
 
