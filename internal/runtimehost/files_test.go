@@ -179,11 +179,15 @@ func TestEnviron(t *testing.T) {
 		"HTTPS_PROXY=http://proxy", "NOTIFY_SOCKET=/run/notify", "LISTEN_FDS=1", "PATH=/usr/bin", hashVariable + "=old",
 	})
 	want := []string{
+		"GOGC=50",
 		"HTTPS_PROXY=http://proxy",
 		`PATH=/opt/hold "fast"/runtime:/usr/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin`,
 	}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("environment (-got +want):\n%s", diff)
+	}
+	if got := sampleConfig().environ([]string{"GOGC=200"}); got[0] != "GOGC=200" || len(got) != 2 {
+		t.Errorf("with an explicit GOGC: %q", got)
 	}
 }
 

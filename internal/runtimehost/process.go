@@ -191,11 +191,14 @@ func (h *Host) start(hash string) (*process, error) {
 
 // environ derives containerd's environment from base. It adds the proxy settings, removes the
 // variables of the service manager and of the login session, which containerd outlives, and extends
-// PATH so that the CNI plugins find iptables.
+// PATH so that the CNI plugins find iptables. Unless GOGC is set, it halves the heap's headroom.
 func (c Config) environ(base []string) []string {
 	base = c.Proxy.Environ(base)
 	path := "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 	var env []string
+	if !slices.ContainsFunc(base, func(entry string) bool { return strings.HasPrefix(entry, "GOGC=") }) {
+		env = append(env, "GOGC=50")
+	}
 	for _, entry := range base {
 		name, value, _ := strings.Cut(entry, "=")
 		switch name {
