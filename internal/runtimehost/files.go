@@ -28,9 +28,6 @@ func (c Config) configFile() string    { return filepath.Join(c.containerdDir(),
 func (c Config) conflistFile() string {
 	return filepath.Join(c.cniDir(), "net.d", "10-holdfast.conflist")
 }
-func (c Config) pauseSeccompFile() string {
-	return filepath.Join(c.containerdDir(), "pause-seccomp.json")
-}
 func (c Config) certsDir() string    { return filepath.Join(c.containerdDir(), "certs.d") }
 func (c Config) logFile() string     { return filepath.Join(c.RootDir, "logs", "containerd.log") }
 func (c Config) socket() string      { return filepath.Join(c.RunDir, "containerd.sock") }
@@ -39,6 +36,11 @@ func (c Config) shimSockets() string { return filepath.Join(c.RunDir, "s") }
 func (c Config) runcRoot() string    { return filepath.Join(c.RunDir, "runc") }
 func (c Config) binary(name string) string {
 	return filepath.Join(c.RuntimeDir, name)
+}
+
+// pauseSeccompFile returns the path at which containerd reads pauseSeccomp.
+func (c Config) pauseSeccompFile() string {
+	return filepath.Join(c.containerdDir(), "pause-seccomp.json")
 }
 
 // criNamespace is the containerd namespace of pods.
