@@ -132,8 +132,15 @@ func (h *Host) ensureImage(ctx context.Context, client runtimeapi.ImageServiceCl
 		return err
 	}
 	ref := img.Refs[0]
-	if has, isPinned, err := image(ctx, client, ref); has == id && isPinned || err != nil {
+	has, isPinned, err := image(ctx, client, ref)
+	if has == id && isPinned || err != nil {
 		return err
+	}
+	if has != "" && has != id {
+		// containerd has pinned the pause image under its ID too, where it would stay forever.
+		if err := h.Pin(ctx, has, false); err != nil {
+			h.cfg.Log.Warn("cannot unpin a replaced image", "image", has, "err", err)
+		}
 	}
 	h.cfg.Progress("importing the image " + ref)
 	return h.importArchive(ctx, client, &archive, []ociimage.Named{{Ref: ref, Written: ref, IDs: []string{id}}})

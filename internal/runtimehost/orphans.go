@@ -34,7 +34,7 @@ func (h *Host) reapOrphans(ctx context.Context, cri runtimeapi.RuntimeServiceCli
 		for _, sandbox := range ended {
 			h.cfg.Log.Info("killed an orphaned shim", "object", sandbox)
 		}
-		if err := sockets.scan(); err != nil {
+		if err := sockets.scan(ctx); err != nil {
 			h.cfg.Log.Warn("cannot remove the sockets of exited shims; will retry", "err", err)
 		}
 	}

@@ -132,8 +132,9 @@ func (h *Host) killRemaining(ctx context.Context) error {
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for {
-		left, err := h.killOnce()
+	for began := time.Now(); ; {
+		// A PID namespace cannot end until its zombies are reaped, which a hung shim never does.
+		left, err := h.killOnce(time.Since(began) > killTimeout/2)
 		if len(left) == 0 || err != nil {
 			return err
 		}
@@ -146,8 +147,9 @@ func (h *Host) killRemaining(ctx context.Context) error {
 }
 
 // killOnce sends SIGKILL to the remaining processes and returns their PIDs. It kills containers
-// before shims, because a container may be identifiable only as a shim's child.
-func (h *Host) killOnce() (left []int, err error) {
+// before shims, unless allAtOnce is set, because a container may be identifiable only as a shim's
+// child.
+func (h *Host) killOnce(allAtOnce bool) (left []int, err error) {
 	shims, err := h.cfg.findShims()
 	if err != nil {
 		return nil, err
@@ -176,7 +178,7 @@ func (h *Host) killOnce() (left []int, err error) {
 			errs = append(errs, fmt.Errorf("kill %d: %w", pid, err))
 		}
 	}
-	if len(containers) > 0 {
+	if len(containers) > 0 && !allAtOnce {
 		return containers, errors.Join(errs...)
 	}
 	for _, p := range shims {
@@ -184,7 +186,7 @@ func (h *Host) killOnce() (left []int, err error) {
 		reap(p.pid)
 		left = append(left, p.pid)
 	}
-	return left, errors.Join(errs...)
+	return append(left, containers...), errors.Join(errs...)
 }
 
 // childrenOf returns the live direct children of parents. It scans every process on the host.

@@ -274,6 +274,9 @@ func (h *Host) supervise(ctx context.Context, hash string) (err error) {
 		if previous, err = h.cfg.networkState(); err != nil { // before the new containerd creates more
 			h.cfg.Log.Warn("cannot scan for leaked pod networks", "err", err)
 		}
+		if err := h.cfg.killHungShims(ctx); err != nil {
+			h.cfg.Log.Warn("cannot check for hung shims", "err", err)
+		}
 		if p, err = h.start(hash); err != nil {
 			return fmt.Errorf("start containerd: %w", err)
 		}

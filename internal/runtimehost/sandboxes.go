@@ -4,13 +4,7 @@ import (
 	"cmp"
 	"context"
 	_ "embed" // the seccomp profile
-	"encoding/json"
-	"errors"
-	"os"
-	"path/filepath"
-	"strings"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -26,7 +20,7 @@ const DefaultPodsPerShim = 10
 // sandboxes of the default handler cheaper: these share shims, and get a small seccomp profile.
 func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 	groups := shimgroup.New(shimgroup.Config{
-		Size: cmp.Or(h.cfg.PodsPerShim, DefaultPodsPerShim), Applies: isDefaultHandler, HasShim: h.cfg.hasShim,
+		Size: cmp.Or(h.cfg.PodsPerShim, DefaultPodsPerShim), Applies: isDefaultHandler, Responds: h.cfg.shimResponds,
 	})
 	return []grpc.UnaryClientInterceptor{h.cfg.confinePause, groups.Intercept}
 }
@@ -51,20 +45,4 @@ func (c Config) confinePause(ctx context.Context, method string, req, reply any,
 		req = run
 	}
 	return invoke(ctx, method, req, reply, conn, opts...)
-}
-
-// hasShim reports whether the shim of a sandbox accepts connections.
-func (c Config) hasShim(sandbox string) bool {
-	var bootstrap struct{ Address string }
-	data, err := os.ReadFile(filepath.Join(c.bundle(criNamespace, sandbox), "bootstrap.json"))
-	return err == nil && json.Unmarshal(data, &bootstrap) == nil && knock(strings.TrimPrefix(bootstrap.Address, "unix://")) == nil
-}
-
-// knock connects to a Unix socket and disconnects. It does not block.
-func knock(path string) error {
-	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	return errors.Join(unix.Connect(fd, &unix.SockaddrUnix{Name: path}), unix.Close(fd))
 }

@@ -3,6 +3,7 @@
 package runtimehost
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -33,14 +35,10 @@ func initOf(t *testing.T, cfg Config, id string) (pid, shim int) {
 	if err == nil {
 		pid, err = strconv.Atoi(string(data))
 	}
-	if err == nil {
-		data, err = os.ReadFile(procPath(pid, "stat"))
-	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, shim, _ = parseStat(string(data))
-	return pid, shim
+	return pid, cfg.shimPID(id)
 }
 
 func awaitExit(t *testing.T, pid int) {
@@ -155,6 +153,62 @@ func TestSharedShimOutlivesItsLastPod(t *testing.T) {
 		}
 		last = got.GetPodSandboxId()
 	}
+}
+
+// TestHungShim checks that a hung shim blocks neither new pods, nor the start of containerd, nor
+// the removal of the instance.
+func TestHungShim(t *testing.T) {
+	cfg := testConfig(t, "hung")
+	h := New(cfg)
+	h.reapPeriod = 100 * time.Millisecond
+	defer start(t, h)()
+	n := dialAsKubelet(t, h)
+	sandbox, container, _ := n.pod("stuck", nil, "serve")
+	pid, hung := initOf(t, cfg, container)
+	if !cfg.shimResponds(t.Context(), []string{"gone", sandbox}) {
+		t.Error("a healthy shim does not respond")
+	}
+	if err := syscall.Kill(hung, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	_, healthy, _ := n.pod("healthy", nil, "serve")
+	_, other := initOf(t, cfg, healthy)
+
+	old := containerdPID(t, cfg)
+	if err := syscall.Kill(old, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	awaitExit(t, old)
+	n.running(t, healthy)
+	awaitExit(t, pid)
+	awaitExit(t, hung)
+	if log, err := os.ReadFile(cfg.logFile()); err != nil || strings.Contains(string(log), "deadline exceeded") {
+		t.Errorf("containerd waited for the shim: %v\n%s", err, log)
+	}
+
+	if err := syscall.Kill(other, syscall.SIGSTOP); err != nil { // for testConfig's cleanup
+		t.Fatal(err)
+	}
+}
+
+// TestReplacedPauseImageIsUnpinned starts with the pause image of another release.
+func TestReplacedPauseImageIsUnpinned(t *testing.T) {
+	cfg := testConfig(t, "repause")
+	h, stop := run(t, cfg)
+	archive := archiveOf(t, PauseImage, "another release", nil)
+	old, err := ociimage.ReadArchive(bytes.NewReader(archive), "")
+	if err == nil {
+		err = h.Import(t.Context(), bytes.NewReader(archive), old.Images)
+	}
+	if stop(); err != nil {
+		t.Fatal(err)
+	}
+	h, stop = run(t, cfg)
+	defer stop()
+	testkit.Until(t, "the old image can be collected", func() bool {
+		id, pinned, err := h.Image(t.Context(), old.Images[0].IDs[0])
+		return err == nil && id != "" && !pinned
+	})
 }
 
 // TestPause checks that the pause process runs under its seccomp profile, reaps orphans, and exits

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -62,31 +61,6 @@ func (r *shimReaper) orphaned(pid int) (sandbox string, orphaned bool, err error
 	}
 	below, err := childrenOf(pid)
 	return id, len(below) == 0, err
-}
-
-// A socketReaper removes the sockets of shims that have exited. A shared shim never removes its own.
-type socketReaper struct {
-	dir      string
-	suspects []string // the sockets that refused a connection in the last scan
-}
-
-// scan removes the sockets that refuse connections in two consecutive scans; a new one does so until
-// its shim listens.
-func (r *socketReaper) scan() error {
-	previous := r.suspects
-	r.suspects = nil
-	sockets, err := names(r.dir)
-	errs := []error{err}
-	for _, name := range sockets {
-		switch path := filepath.Join(r.dir, name); {
-		case !errors.Is(knock(path), syscall.ECONNREFUSED):
-		case slices.Contains(previous, name):
-			errs = append(errs, os.RemoveAll(path))
-		default:
-			r.suspects = append(r.suspects, name)
-		}
-	}
-	return errors.Join(errs...)
 }
 
 // flagOf returns the argument that follows name, or "".

@@ -8,7 +8,9 @@
 //
 //   - A group's first sandbox starts alone.
 //   - Its last sandbox stops only when no other is starting.
-//   - Once its shim may have exited, nothing joins it, and its name is not used again.
+//   - Once its shim may have exited or hung, nothing joins it, and its name is not used again.
+//
+// A pod that failed to start in a group is retried in another, in case the shim was the cause.
 //
 // Groups are not stored. A new agent starts new ones, so that after an upgrade new pods get the new
 // shim. The package starts no goroutines, and its methods are safe for concurrent use.
@@ -40,8 +42,8 @@ type Config struct {
 	Size int
 	// Applies reports whether the sandboxes of a runtime handler are grouped.
 	Applies func(handler string) bool
-	// HasShim reports whether a sandbox's shim is running. It must not block.
-	HasShim func(sandboxID string) bool
+	// Responds reports whether the shim of some sandboxes responds. It must return within seconds.
+	Responds func(ctx context.Context, sandboxIDs []string) bool
 }
 
 // Groups assigns sandboxes to shims.
@@ -57,6 +59,7 @@ type group struct {
 	name     string
 	running  []string      // IDs of the sandboxes that keep the shim alive
 	starting int           // sandboxes that have a place but do not run yet
+	failed   []string      // UIDs of the pods whose start failed
 	closed   bool          // no more sandboxes may join
 	started  chan struct{} // closed when the start of the first sandbox has ended
 	idle     chan struct{} // if not nil, closed when starting drops to zero
@@ -65,9 +68,9 @@ type group struct {
 // New returns Groups without sandboxes.
 func New(cfg Config) *Groups { return &Groups{cfg: cfg} }
 
-// start calls run, which starts a sandbox in the named group and returns its ID.
-func (gs *Groups) start(ctx context.Context, run func(group string) (string, error)) error {
-	g, err := gs.join(ctx)
+// start calls run, which starts a pod's sandbox in the named group and returns its ID.
+func (gs *Groups) start(ctx context.Context, podUID string, run func(group string) (string, error)) error {
+	g, err := gs.join(ctx, podUID)
 	if err != nil {
 		return err
 	}
@@ -78,7 +81,8 @@ func (gs *Groups) start(ctx context.Context, run func(group string) (string, err
 	if err == nil {
 		g.running = append(g.running, id)
 	} else {
-		g.closed = true // the shim may be the cause
+		g.failed = append(g.failed, podUID)
+		g.closed = g.closed || len(g.failed) >= gs.cfg.Size
 	}
 	select {
 	case <-g.started:
@@ -90,9 +94,9 @@ func (gs *Groups) start(ctx context.Context, run func(group string) (string, err
 }
 
 // join returns a group in which a sandbox may start now, and counts that sandbox as starting.
-func (gs *Groups) join(ctx context.Context) (*group, error) {
+func (gs *Groups) join(ctx context.Context, podUID string) (*group, error) {
 	for {
-		g, first := gs.reserve()
+		g, first := gs.reserve(podUID)
 		if first {
 			return g, nil
 		}
@@ -111,11 +115,11 @@ func (gs *Groups) join(ctx context.Context) (*group, error) {
 }
 
 // reserve takes a place in the oldest group that has one, or the first place of a new group.
-func (gs *Groups) reserve() (g *group, first bool) {
+func (gs *Groups) reserve(podUID string) (g *group, first bool) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	for _, g := range gs.all {
-		if !g.closed && len(g.running)+g.starting < gs.cfg.Size {
+		if !g.closed && len(g.running)+g.starting < gs.cfg.Size && !slices.Contains(g.failed, podUID) {
 			g.starting++
 			return g, false
 		}
@@ -128,12 +132,16 @@ func (gs *Groups) reserve() (g *group, first bool) {
 // confirm reports whether a reserved place can be used, and gives it up if not.
 func (gs *Groups) confirm(ctx context.Context, g *group) bool {
 	gs.mu.Lock()
-	defer gs.mu.Unlock()
-	if ctx.Err() == nil {
-		if g.closed = g.closed || !slices.ContainsFunc(g.running, gs.cfg.HasShim); !g.closed {
-			return true
-		}
+	running, closed := slices.Clone(g.running), g.closed
+	gs.mu.Unlock()
+	// The last of these does not stop meanwhile, since the place is reserved.
+	if ctx.Err() == nil && !closed && len(running) > 0 && gs.cfg.Responds(ctx, running) {
+		return true
 	}
+
+	gs.mu.Lock()
+	defer gs.mu.Unlock()
+	g.closed = g.closed || ctx.Err() == nil
 	gs.releaseLocked(g)
 	return false
 }

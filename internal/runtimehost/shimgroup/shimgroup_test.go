@@ -34,19 +34,19 @@ type shim struct {
 
 func newModel(t *testing.T, size int) *model {
 	m := &model{t: t, shims: map[string]*shim{}, groupOf: map[string]string{}}
-	m.groups = New(Config{Size: size, Applies: func(handler string) bool { return handler == "" }, HasShim: m.hasShim})
+	m.groups = New(Config{Size: size, Applies: func(handler string) bool { return handler == "" }, Responds: m.responds})
 	return m
 }
 
-func (m *model) hasShim(id string) bool {
+func (m *model) responds(_ context.Context, ids []string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return !m.shims[m.groupOf[id]].exited
+	return !m.shims[m.groupOf[ids[0]]].exited
 }
 
 // run starts a sandbox, which takes a while and ends with result. It returns the sandbox's group.
 func (m *model) run(ctx context.Context, id string, takes time.Duration, result error) (group string, err error) {
-	req := &runtimeapi.RunPodSandboxRequest{Config: &runtimeapi.PodSandboxConfig{}}
+	req := &runtimeapi.RunPodSandboxRequest{Config: &runtimeapi.PodSandboxConfig{Metadata: &runtimeapi.PodSandboxMetadata{Uid: id}}}
 	reply := &runtimeapi.RunPodSandboxResponse{}
 	err = m.groups.Intercept(ctx, "", req, reply, nil, func(_ context.Context, _ string, req, _ any, _ *grpc.ClientConn, _ ...grpc.CallOption) error {
 		group = req.(*runtimeapi.RunPodSandboxRequest).GetConfig().GetAnnotations()[Annotation]
@@ -183,23 +183,26 @@ func TestVacancyIsFilled(t *testing.T) {
 	}
 }
 
-func TestSuspectGroupIsNotJoined(t *testing.T) {
-	for name, spoil := range map[string]func(m *model, group string){
-		"its shim was killed": func(m *model, group string) { m.shims[group].exited = true },
-		"a start in it failed": func(m *model, _ string) {
-			if _, err := m.run(m.t.Context(), "failing", 0, errStart); !errors.Is(err, errStart) {
-				m.t.Errorf("got %v", err)
-			}
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			m := newModel(t, 10)
-			first := m.mustRun("a")
-			spoil(m, first)
-			if m.mustRun("b") == first {
-				t.Error("the group was joined")
-			}
-		})
+func TestDeadShimIsNotJoined(t *testing.T) {
+	m := newModel(t, 10)
+	first := m.mustRun("a")
+	m.shims[first].exited = true
+	if m.mustRun("b") == first {
+		t.Error("the group was joined")
+	}
+}
+
+// A pod that cannot start avoids the groups that it has tried, and does not spoil them for others.
+func TestFailedStart(t *testing.T) {
+	m := newModel(t, 10)
+	first := m.mustRun("a")
+	for attempt := range 3 {
+		if group, err := m.run(t.Context(), "failing", 0, errStart); !errors.Is(err, errStart) || (group == first) != (attempt == 0) {
+			t.Errorf("attempt %d: group %s, %v; the first group is %s", attempt, group, err, first)
+		}
+	}
+	if got := m.mustRun("b"); got != first {
+		t.Errorf("got group %s, want %s", got, first)
 	}
 }
 
