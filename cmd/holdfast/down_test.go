@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // The test holds the lock, like a concurrent "holdfast down", until stopNode
 // reports that it is waiting.
 func TestDownWaitsForAnother(t *testing.T) {
+	testenv.Need(t, "root", "iptables")
 	in, err := instance.OpenOrCreate(t.TempDir(), func() (netip.Prefix, error) { return netip.MustParsePrefix("10.77.0.0/24"), nil })
 	if err != nil {
 		t.Fatal(err)

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
+	"regexp"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -70,7 +70,7 @@ func (n *node) shim(pod string) int {
 	}
 	out, err := run(n.t, "", ctrBin, "--address", in.Run("containerd.sock"), "--namespace", "k8s.io", "containers", "list",
 		"-q", `labels."io.kubernetes.pod.name"==`+pod+"-"+n.name+`,labels."io.cri-containerd.kind"==sandbox`)
-	pid := leaks.Shim(in, strings.TrimSpace(out))
+	pid := leaks.Shim(in, regexp.MustCompile(`[0-9a-f]{64}`).FindString(out)) // ctr also prints warnings
 	if err != nil || pid == 0 {
 		n.t.Fatalf("pod %s has no shim: %v: %s", pod, err, out)
 	}
