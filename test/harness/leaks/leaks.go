@@ -45,6 +45,9 @@ var imageVolume = regexp.MustCompile(`(/image-volumes/[0-9a-f]{64})/[0-9a-f]{64}
 // wholeID matches a full container or sandbox ID.
 var wholeID = regexp.MustCompile(`\b[0-9a-f]{64}\b`)
 
+// leadingID matches such an ID at the start of a line. The names of image layers have a prefix.
+var leadingID = regexp.MustCompile(`(?m)^[0-9a-f]{64}\b`)
+
 // podOf matches the pod UID in the path of a pod's directory or cgroup.
 var podOf = regexp.MustCompile(`(?:/kubelet/pods/|/kubepods/(?:burstable/|besteffort/)?pod)([^/]+)`)
 
@@ -293,16 +296,21 @@ func (l *scan) rules(ctx context.Context, text string) []string {
 // snapshots checks containerd's own snapshots and containers, which may include some that CRI does
 // not list.
 func (l *scan) snapshots(ctx context.Context) {
-	ctr := []string{"--address", l.node.Instance.Run("containerd.sock"), "--namespace", "k8s.io"}
-	for what, args := range map[string][]string{"snapshot": {"snapshots", "list"}, "containerd's container": {"containers", "list", "-q"}} {
-		out, err := l.run(ctx, l.node.Ctr, append(slices.Clone(ctr), args...)...)
+	ctr := func(args ...string) string {
+		out, err := l.run(ctx, l.node.Ctr, append([]string{"--address", l.node.Instance.Run("containerd.sock"), "--namespace", "k8s.io"}, args...)...)
 		l.errs = append(l.errs, err)
-		for line := range strings.Lines(out) {
-			if fields := strings.Fields(line); len(fields) > 0 { // image layers have a colon in their names
-				if id := fields[0]; wholeID.FindString(id) == id {
-					l.check(what, id)
-				}
-			}
+		return out
+	}
+	for _, id := range leadingID.FindAllString(ctr("containers", "list", "-q"), -1) {
+		l.check("containerd's container", id)
+	}
+	// A containerd that is killed while it creates a container leaves an empty snapshot under a
+	// lease, and collects both when that expires.
+	expiring := strings.Count(ctr("leases", "list"), "containerd.io/gc.expire=")
+	orphans := slices.DeleteFunc(leadingID.FindAllString(ctr("snapshots", "list"), -1), func(id string) bool { return l.owners.ids[id] })
+	if len(orphans) > expiring {
+		for _, id := range orphans {
+			l.check("snapshot", id)
 		}
 	}
 }
