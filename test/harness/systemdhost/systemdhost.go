@@ -45,6 +45,9 @@ type Host struct {
 	Dir string
 	// NetNS is the name of the network namespace to use. Default: a new one with only loopback.
 	NetNS string
+	// JoinCgroup runs commands in systemd's own cgroup under cgroup v2, where a process from outside
+	// cannot move itself into one of the host's cgroups.
+	JoinCgroup bool
 
 	cgroups []string      // one directory in each hierarchy
 	first   *exec.Cmd     // PID 1; nil while the host is off
@@ -143,7 +146,11 @@ func (h *Host) awaitSystemd(ctx context.Context) error {
 // Command returns a command that runs in the host, in this process's working directory.
 func (h *Host) Command(ctx context.Context, argv ...string) *exec.Cmd {
 	dir, _ := os.Getwd() // on failure, nsenter reports the error
-	return exec.CommandContext(ctx, "nsenter", append([]string{"--target", h.pid, "--all", "--wdns=" + dir, "--"}, argv...)...)
+	argv = append([]string{"nsenter", "--target", h.pid, "--all", "--wdns=" + dir, "--"}, argv...)
+	if h.JoinCgroup && len(h.cgroups) == 1 {
+		argv = append([]string{"sh", "-ec", `echo $$ >"$0/init.scope/cgroup.procs"; exec "$@"`, h.cgroups[0]}, argv...)
+	}
+	return exec.CommandContext(ctx, argv[0], argv[1:]...)
 }
 
 // Run runs a command in the host and returns its output, which any error also includes.

@@ -27,7 +27,7 @@ func underSystemd(t *testing.T) bool {
 		return true
 	}
 	testenv.Need(t, "root", systemdhost.Systemd)
-	host := &systemdhost.Host{Dir: t.TempDir()}
+	host := &systemdhost.Host{Dir: t.TempDir(), JoinCgroup: true}
 	err := host.Boot(t.Context())
 	if err == nil {
 		_, err = host.Run(t.Context(), "env", mark+"=1", os.Args[0], "-test.run=^"+t.Name()+"$")

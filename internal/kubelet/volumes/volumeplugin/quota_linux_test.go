@@ -149,7 +149,7 @@ func TestQuotaOfNonEmptyDir(t *testing.T) {
 		if u, err := h.Measure(t.Context(), path); err != nil || u.Method != podvolumes.ByWalk {
 			t.Errorf("measured %+v, %v", u, err)
 		}
-		if !strings.Contains(log.String(), "the directory is not empty") {
+		if !strings.Contains(log.String(), "directory is not empty") {
 			t.Errorf("told %s", log)
 		}
 	})
