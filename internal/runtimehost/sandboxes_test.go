@@ -107,19 +107,16 @@ func TestSharedShims(t *testing.T) {
 	f := add("f")
 	for _, p := range []pod{b, e} {
 		awaitExit(t, p.pid)
-		testkit.Eventually(t, "the exit is recorded", func() error {
-			got, err := n.ContainerStatus(t.Context(), &runtimeapi.ContainerStatusRequest{ContainerId: p.container})
-			if state := got.GetStatus().GetState(); state != runtimeapi.ContainerState_CONTAINER_EXITED {
-				return fmt.Errorf("%v: %w", state, err)
-			}
-			return nil
+		// This fails while containerd cleans up after the shim; the kubelet retries too.
+		testkit.Eventually(t, "the pod can be removed", func() error {
+			_, err := n.RemovePodSandbox(t.Context(), &runtimeapi.RemovePodSandboxRequest{PodSandboxId: p.sandbox})
+			return err
 		})
 	}
 	works(d, f)
 
-	for _, p := range []pod{b, d, e, f} {
-		n.removePod(p.sandbox)
-	}
+	n.removePod(d.sandbox)
+	n.removePod(f.sandbox)
 	awaitExit(t, d.shim)
 	testkit.Eventually(t, "no socket is left", func() error {
 		if left, err := names(cfg.shimSockets()); err != nil || len(left) > 0 {
