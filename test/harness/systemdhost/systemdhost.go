@@ -146,11 +146,13 @@ func (h *Host) awaitSystemd(ctx context.Context) error {
 // Command returns a command that runs in the host, in this process's working directory.
 func (h *Host) Command(ctx context.Context, argv ...string) *exec.Cmd {
 	dir, _ := os.Getwd() // on failure, nsenter reports the error
-	argv = append([]string{"nsenter", "--target", h.pid, "--all", "--wdns=" + dir, "--"}, argv...)
-	if h.JoinCgroup && len(h.cgroups) == 1 {
-		argv = append([]string{"sh", "-ec", `echo $$ >"$0/init.scope/cgroup.procs"; exec "$@"`, h.cgroups[0]}, argv...)
+	cmd := exec.CommandContext(ctx, "nsenter", append([]string{"--target", h.pid, "--all", "--wdns=" + dir, "--"}, argv...)...)
+	if !h.JoinCgroup || len(h.cgroups) != 1 {
+		return cmd
 	}
-	return exec.CommandContext(ctx, argv[0], argv[1:]...)
+	// With a bare name, BusyBox's shell would run its own nsenter.
+	const join = `echo $$ >"$0/init.scope/cgroup.procs"; exec "$@"`
+	return exec.CommandContext(ctx, "sh", append([]string{"-ec", join, h.cgroups[0], cmd.Path}, cmd.Args[1:]...)...)
 }
 
 // Run runs a command in the host and returns its output, which any error also includes.
