@@ -127,14 +127,14 @@ func TestModel(t *testing.T) {
 			m := newModel(t, 1+random.IntN(5))
 			var pods sync.WaitGroup
 			for i := range 30 {
-				id, begins, takes, lives, patience := fmt.Sprint("sandbox-", i), upTo(10*time.Second), upTo(time.Second), upTo(time.Second), upTo(3*time.Second)
+				id, begins, takes, lives, timeout := fmt.Sprint("sandbox-", i), upTo(10*time.Second), upTo(time.Second), upTo(time.Second), upTo(3*time.Second)
 				var result error
 				if random.IntN(10) == 0 {
 					result = errStart
 				}
 				pods.Go(func() {
 					time.Sleep(begins)
-					ctx, cancel := context.WithTimeout(t.Context(), patience)
+					ctx, cancel := context.WithTimeout(t.Context(), timeout)
 					defer cancel()
 					if _, err := m.run(ctx, id, takes, result); err == nil {
 						time.Sleep(lives)
