@@ -23,6 +23,9 @@ const (
 	// Compiling the API server and upstream's registries a second time, for the race
 	// detector, would double the time and the disk space that a first run takes.
 	registries = "k8s.io/kubernetes/pkg/registry/core/pod"
+	// In Go 1.26 all timers of a bubble share one context of the race detector, which crashes when
+	// two threads fire timers at once (go.dev/issue/78156). Such packages run with -cpu 1.
+	synctest = "testing/synctest"
 )
 
 // A layer is one invocation of go test by test/runner/run.
@@ -32,7 +35,8 @@ type layer struct {
 }
 
 var layers = map[string]layer{
-	"race":        {"", func(p pkg) bool { return !p.links(registries) }},
+	"race":        {"", func(p pkg) bool { return !p.links(registries) && !p.links(synctest) }},
+	"synctest":    {"", func(p pkg) bool { return !p.links(registries) && p.links(synctest) }},
 	"norace":      {"", func(p pkg) bool { return p.links(registries) }},
 	"integration": {"full", func(p pkg) bool { return p.links(testenv) && p.path != e2e && !p.inGuest() }},
 	"e2e":         {"full", func(p pkg) bool { return p.path == e2e }},
@@ -51,7 +55,7 @@ func (p pkg) inGuest() bool          { return strings.HasPrefix(p.path+"/", gues
 func main() {
 	l, ok := layers[os.Args[len(os.Args)-1]]
 	if !ok {
-		fmt.Fprintln(os.Stderr, "usage: packages race|norace|integration|e2e|guest")
+		fmt.Fprintln(os.Stderr, "usage: packages race|synctest|norace|integration|e2e|guest")
 		os.Exit(2)
 	}
 	paths, err := l.packages(context.Background())

@@ -56,3 +56,23 @@ func TestEveryTestIsInATier(t *testing.T) {
 		t.Errorf("found %d test files: %v", files, err)
 	}
 }
+
+// TestUnitLayers checks that a package that uses synctest stays out of the layer in which the race
+// detector runs on several threads.
+func TestUnitLayers(t *testing.T) {
+	for want, deps := range map[string][]string{
+		"race":     {"testing"},
+		"synctest": {"testing", "testing/synctest"},
+		"norace":   {"testing", "testing/synctest", registries},
+	} {
+		var got []string
+		for name, l := range layers {
+			if l.selects(pkg{module + "internal/example", deps}) {
+				got = append(got, name)
+			}
+		}
+		if !slices.Equal(got, []string{want}) {
+			t.Errorf("a package that links %v is in the layers %v, want %s", deps, got, want)
+		}
+	}
+}
