@@ -71,12 +71,18 @@ func (h *Host) Terminate(ctx context.Context, grace time.Duration) error {
 	if err := h.cfg.validate(); err != nil {
 		return fmt.Errorf("stop containers: %w", err)
 	}
+	return terminate(ctx, grace, func() ([]int, error) { return cgroupProcesses(h.cfg.cgroups()) })
+}
+
+// terminate sends SIGTERM once to each process that list returns, until it returns none or grace
+// expires.
+func terminate(ctx context.Context, grace time.Duration, list func() ([]int, error)) error {
 	limit := time.After(grace)
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	signaled := map[int]bool{}
 	for {
-		pids, err := cgroupProcesses(h.cfg.cgroups())
+		pids, err := list()
 		if err != nil || len(pids) == 0 {
 			return err
 		}

@@ -1,7 +1,6 @@
 package runtimehost
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,17 +11,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 )
 
-const (
-	// joinTimeout is how long a shim may be silent before new pods avoid it.
-	joinTimeout = 5 * time.Second
-	// hungTimeout is how long it may be silent before it is killed: twice what containerd allows.
-	hungTimeout = 10 * time.Second
-)
+// joinTimeout is how long a shim may be silent before new pods avoid it.
+const joinTimeout = 5 * time.Second
 
 // ping waits for the shim at a socket to respond to a request. Connecting would not suffice: the
 // kernel accepts connections for a stopped process.
@@ -73,33 +67,6 @@ func (c Config) shimResponds(ctx context.Context, sandboxes []string) bool {
 		}
 	}
 	return false
-}
-
-// killHungShims kills the bundled shims that do not respond. A starting containerd kills the
-// containers of such a shim anyway, but first waits for each of them, which for a shared shim takes
-// minutes.
-func (c Config) killHungShims(ctx context.Context) error {
-	tasks, errTasks := names(c.bundle(criNamespace, ""))
-	shims, errShims := c.findShims()
-	sockets := map[int]string{}
-	for _, task := range tasks {
-		sockets[c.shimPID(task)] = c.shimSocket(task)
-	}
-	errs := make([]error, len(shims))
-	var pings sync.WaitGroup
-	for i, p := range shims {
-		pings.Go(func() {
-			cmdline, _ := os.ReadFile(procPath(p.pid, "cmdline"))
-			bundled := bytes.Contains(cmdline, []byte("/containerd-shim-runc-v2\x00")) // others need not speak ttrpc
-			if bundled && errors.Is(ping(ctx, sockets[p.pid], hungTimeout), context.DeadlineExceeded) && ctx.Err() == nil {
-				c.Log.Warn("killing a shim that is not responding; its pods will restart", "pid", p.pid)
-				errs[i] = p.signal(syscall.SIGKILL)
-			}
-			errs[i] = errors.Join(errs[i], p.close())
-		})
-	}
-	pings.Wait()
-	return errors.Join(append(errs, errTasks, errShims)...)
 }
 
 // A socketReaper removes the sockets of shims that have exited. A shared shim never removes its own.

@@ -4,9 +4,11 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
+	"syscall"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -59,6 +61,50 @@ func TestShimIsKilled(t *testing.T) {
 	restarts("alone-1")
 	kill(t, n.shim("shared-1"))
 	restarts("shared-1", "shared-2")
+}
+
+// TestDownWithHungShim checks that down succeeds, and that every container gets SIGTERM, whether
+// or not its shim responds.
+func TestDownWithHungShim(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	n.importBusybox()
+	out := t.TempDir()
+	add := func(pod string) {
+		n.write(pod+".yaml", fmt.Sprintf(`apiVersion: v1
+kind: Pod
+metadata: {name: %[1]s}
+spec:
+  containers:
+    - name: main
+      image: %[2]s
+      command: [sh, -c, 'trap "sleep 1; touch /out/%[1]s.stopped; exit 0" TERM; touch /out/%[1]s.began; while :; do sleep 0.1; done']
+      volumeMounts: [{name: out, mountPath: /out}]
+  volumes: [{name: out, hostPath: {path: %[3]s}}]
+`, pod, busyboxImage, out))
+		n.running(pod + "-edge-1")
+		n.eventually("the trap is set", func() error {
+			_, err := os.Stat(filepath.Join(out, pod+".began"))
+			return err
+		})
+	}
+	add("stuck-1")
+	add("stuck-2")
+	if err := syscall.Kill(n.shim("stuck-1"), syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	add("healthy")
+
+	if err := containsAll(n.holdfast("down"), "a shim is not responding"); err != nil {
+		t.Error(err)
+	}
+	for _, pod := range []string{"stuck-1", "stuck-2", "healthy"} {
+		if _, err := os.Stat(filepath.Join(out, pod+".stopped")); err != nil {
+			t.Errorf("%s was not stopped gracefully: %v", pod, err)
+		}
+	}
+	n.up()
+	n.running("stuck-1-edge-1")
 }
 
 // shim returns the PID of the shim of a static pod that has one sandbox.

@@ -38,7 +38,9 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 	if err != nil {
 		return err
 	}
+	var errHung error
 	if left {
+		errHung = host.StopHungShims(ctx, defaultGrace)
 		err = errFind
 		started := false
 		if err == nil {
@@ -53,7 +55,7 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 		}
 	}
 	step("stopping containerd")
-	return errors.Join(err, host.Stop(ctx), stopServices(ctx, in))
+	return errors.Join(errHung, err, host.Stop(ctx), stopServices(ctx, in))
 }
 
 // StopIdle stops a private containerd that has no pods, and the Service network, so that an agent
