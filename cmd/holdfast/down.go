@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
@@ -73,6 +74,12 @@ func stopNodeAndUnit(ctx context.Context, in *instance.Instance, step func(strin
 func stopNode(ctx context.Context, in *instance.Instance, step func(string)) error {
 	for reported := false; ; reported = true {
 		err := control.NewClient(in.ControlSocket()).Down(ctx, step)
+		if errors.Is(err, control.ErrStopping) {
+			if err := awaitAgentExit(ctx, in, step); err != nil {
+				return err
+			}
+			continue // its stop may have failed
+		}
 		if errors.Is(err, control.ErrNotRunning) {
 			// Silence library logs: the steps and the error are the command's whole output.
 			logging.New(io.Discard, slog.LevelError)
@@ -93,4 +100,14 @@ func stopNode(ctx context.Context, in *instance.Instance, step func(string)) err
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
+}
+
+// awaitAgentExit waits until the process that now holds the instance's lock has released it.
+func awaitAgentExit(ctx context.Context, in *instance.Instance, step func(string)) error {
+	step("the node is already stopping; waiting for it")
+	agent, _ := in.Running()
+	return wait.PollUntilContextCancel(ctx, 200*time.Millisecond, false, func(context.Context) (bool, error) {
+		pid, running := in.Running()
+		return !running || pid != agent, nil
+	})
 }

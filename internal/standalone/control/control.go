@@ -126,6 +126,9 @@ type Progress struct {
 // ErrNotRunning is returned when no process listens on the control socket.
 var ErrNotRunning = errors.New("the node is not running")
 
+// ErrStopping is returned by Down while the node carries out an earlier request to stop.
+var ErrStopping = errors.New("the node is already stopping")
+
 // A Client talks to one control socket. Its methods may be called concurrently.
 type Client struct {
 	http http.Client
@@ -231,6 +234,9 @@ func (c *Client) do(ctx context.Context, method, path string) (io.ReadCloser, er
 	}
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, nil
+	}
+	if path == "/down" && resp.StatusCode == http.StatusConflict {
+		return nil, errors.Join(ErrStopping, resp.Body.Close())
 	}
 	text, err := io.ReadAll(io.LimitReader(resp.Body, 4096))
 	return nil, errors.Join(fmt.Errorf("%s %s: %s: %s", method, path, resp.Status, bytes.TrimSpace(text)), err, resp.Body.Close())

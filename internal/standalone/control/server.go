@@ -139,7 +139,7 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) {
 	case <-s.down:
 		defer func() { s.down <- struct{}{} }()
 	default:
-		http.Error(w, "the node is already stopping", http.StatusConflict)
+		http.Error(w, ErrStopping.Error(), http.StatusConflict)
 		return
 	}
 	out := json.NewEncoder(w)
