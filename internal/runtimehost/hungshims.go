@@ -20,10 +20,12 @@ func (h *Host) StopHungShims(ctx context.Context, grace time.Duration) error {
 	if err := h.cfg.validate(); err != nil {
 		return fmt.Errorf("stop hung shims: %w", err)
 	}
-	announce := sync.OnceFunc(func() { h.cfg.Progress("a shim is not responding; signalling its containers directly") })
+	announce := sync.OnceFunc(func() {
+		h.cfg.Progress(fmt.Sprintf("a shim is not responding; signalling its containers directly and waiting up to %s", grace))
+	})
 	err := h.cfg.forEachHungShim(ctx, func(shim *process) error {
 		announce()
-		if err := terminate(ctx, grace, func() ([]int, error) { return childrenOf(shim.pid) }); err != nil {
+		if err := h.cfg.terminate(ctx, grace, func() ([]int, error) { return childrenOf(shim.pid) }); err != nil {
 			return err
 		}
 		return shim.signal(syscall.SIGKILL)

@@ -66,42 +66,6 @@ func (h *Host) WithRunning(ctx context.Context, use func(context.Context) error)
 	}
 }
 
-// Terminate sends SIGTERM to all container processes and waits until they exit or grace expires.
-func (h *Host) Terminate(ctx context.Context, grace time.Duration) error {
-	if err := h.cfg.validate(); err != nil {
-		return fmt.Errorf("stop containers: %w", err)
-	}
-	return terminate(ctx, grace, func() ([]int, error) { return cgroupProcesses(h.cfg.cgroups()) })
-}
-
-// terminate sends SIGTERM once to each process that list returns, until it returns none or grace
-// expires.
-func terminate(ctx context.Context, grace time.Duration, list func() ([]int, error)) error {
-	limit := time.After(grace)
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	signaled := map[int]bool{}
-	for {
-		pids, err := list()
-		if err != nil || len(pids) == 0 {
-			return err
-		}
-		for _, pid := range pids {
-			if !signaled[pid] {
-				signaled[pid] = true
-				_ = syscall.Kill(pid, syscall.SIGTERM) // it may have exited
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-limit:
-			return nil // the caller kills them next
-		case <-tick.C:
-		}
-	}
-}
-
 // HasProcesses reports whether the instance's containerd, or any of its shims or containers, is
 // running.
 func (h *Host) HasProcesses() (bool, error) {

@@ -50,11 +50,16 @@ func (c Config) shimSocket(task string) string {
 	return strings.TrimPrefix(bootstrap.Address, "unix://")
 }
 
-// shimPID returns the parent of a task's first process, which is its shim while that lives, or 0.
-func (c Config) shimPID(task string) int {
+// initPID returns a task's first process, or 0.
+func (c Config) initPID(task string) int {
 	data, _ := os.ReadFile(filepath.Join(c.bundle(criNamespace, task), "init.pid"))
 	pid, _ := strconv.Atoi(string(data))
-	stat, _ := os.ReadFile(procPath(pid, "stat"))
+	return pid
+}
+
+// shimPID returns the parent of a task's first process, which is its shim while that lives, or 0.
+func (c Config) shimPID(task string) int {
+	stat, _ := os.ReadFile(procPath(c.initPID(task), "stat"))
 	_, parent, _ := parseStat(string(stat))
 	return parent
 }

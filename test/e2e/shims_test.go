@@ -70,30 +70,31 @@ func TestDownWithHungShim(t *testing.T) {
 	n := startNode(t)
 	n.importBusybox()
 	out := t.TempDir()
-	add := func(pod string) {
+	add := func(pod string, sharePIDs bool) {
 		n.write(pod+".yaml", fmt.Sprintf(`apiVersion: v1
 kind: Pod
 metadata: {name: %[1]s}
 spec:
+  shareProcessNamespace: %[4]t
   containers:
     - name: main
       image: %[2]s
       command: [sh, -c, 'trap "sleep 1; touch /out/%[1]s.stopped; exit 0" TERM; touch /out/%[1]s.began; while :; do sleep 0.1; done']
       volumeMounts: [{name: out, mountPath: /out}]
   volumes: [{name: out, hostPath: {path: %[3]s}}]
-`, pod, busyboxImage, out))
+`, pod, busyboxImage, out, sharePIDs))
 		n.running(pod + "-edge-1")
 		n.eventually("the trap is set", func() error {
 			_, err := os.Stat(filepath.Join(out, pod+".began"))
 			return err
 		})
 	}
-	add("stuck-1")
-	add("stuck-2")
+	add("stuck-1", false)
+	add("stuck-2", true)
 	if err := syscall.Kill(n.shim("stuck-1"), syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	add("healthy")
+	add("healthy", false)
 
 	if err := containsAll(n.holdfast("down"), "a shim is not responding"); err != nil {
 		t.Error(err)
