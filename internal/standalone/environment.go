@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"strings"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -20,6 +21,29 @@ func isolateProcess() {
 	// An ignored signal, as under nohup, stays ignored across exec. A caught one does not.
 	if signal.Ignored(unix.SIGHUP) {
 		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
+	}
+	resetIgnoredSignals()
+}
+
+// resetIgnoredSignals restores the default action of the ignored signals that Go leaves alone: those
+// of job control, and those of libc, which glibc's posix_spawn ignores in every child of make.
+// Package signal can neither query nor reset them.
+func resetIgnoredSignals() {
+	const signals, ignore = 64, 1 // _NSIG, SIG_IGN
+	// sigaction has room for the kernel's struct. The zero value is the default action.
+	type sigaction struct {
+		handler uintptr
+		_       [3]uint64
+	}
+	swap := func(sig uintptr, action *sigaction) (old sigaction) {
+		//nolint:gosec // x/sys has no wrapper; the call fails only for an invalid signal
+		_, _, _ = unix.RawSyscall6(unix.SYS_RT_SIGACTION, sig, uintptr(unsafe.Pointer(action)), uintptr(unsafe.Pointer(&old)), signals/8, 0, 0)
+		return old
+	}
+	for sig := uintptr(1); sig <= signals; sig++ {
+		if swap(sig, nil).handler == ignore {
+			swap(sig, &sigaction{})
+		}
 	}
 }
 

@@ -156,7 +156,7 @@ func TestRestart(t *testing.T) {
 	})
 }
 
-// The node is started from a shell with a strict umask, an ignored SIGHUP and a dead proxy, and
+// The node is started from a shell with a strict umask, ignored signals and a dead proxy, and
 // later under another host name.
 func TestCallersEnvironment(t *testing.T) {
 	t.Parallel()
@@ -165,7 +165,7 @@ func TestCallersEnvironment(t *testing.T) {
 	t.Cleanup(dead.Close)
 	up := func(hostname string) {
 		t.Helper()
-		prelude := "hostname " + hostname + "; umask 077; trap '' HUP; unset NO_PROXY no_proxy; export HTTPS_PROXY=" + dead.URL + " HTTP_PROXY=" + dead.URL
+		prelude := "hostname " + hostname + "; umask 077; trap '' HUP TSTP TTOU; unset NO_PROXY no_proxy; export HTTPS_PROXY=" + dead.URL + " HTTP_PROXY=" + dead.URL
 		if out, err := n.upAfter("--uts", prelude, "--api-port", "0", "--kubelet-port", "0"); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
