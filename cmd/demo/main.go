@@ -17,7 +17,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/rawstdio"
+	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot/rawstdio"
 )
 
 const usage = `demo: small things to run in a container

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )

@@ -5,8 +5,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
-	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 )
 
 func newDoctor(g *global) *cobra.Command {

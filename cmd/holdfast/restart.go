@@ -18,8 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )

@@ -23,10 +23,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
-	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot"
-	"github.com/holdfast-dev/holdfast/internal/standalone/podrun"
+	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot/podrun"
 )
 
 // Exit codes of run that are not a container's own; package podrun has more.

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/diskconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
 )
 
 // prepareDisks creates the provisioner and the installer of its StorageClasses.

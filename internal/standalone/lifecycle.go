@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 

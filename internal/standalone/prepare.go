@@ -21,8 +21,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
-	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
 )
 
 // prepare creates all components and binds their ports, but starts none.

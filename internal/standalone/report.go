@@ -16,9 +16,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
-	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
-	"github.com/holdfast-dev/holdfast/internal/standalone/workloads"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 

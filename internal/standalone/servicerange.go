@@ -8,8 +8,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
-	"github.com/holdfast-dev/holdfast/internal/standalone/serviceproxy"
 )
 
 // settleServiceRange gives a new instance its Service range, and checks the configuration against

@@ -14,9 +14,9 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/serviceproxy"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
 )
 
 // serviceNetwork holds the components that route Services and resolve their names.

@@ -10,10 +10,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
-	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
-	"github.com/holdfast-dev/holdfast/internal/standalone/kustomize"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
 )
 
 // sources describes every pod source, in order of precedence.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
-	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 )
 
 // check fails if text, a manifest, has a problem or a pod that a node rejects.

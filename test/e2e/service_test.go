@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 	"github.com/holdfast-dev/holdfast/internal/version"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )

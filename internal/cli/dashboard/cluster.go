@@ -24,8 +24,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli/dashboard/apicache"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
-	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
-	"github.com/holdfast-dev/holdfast/internal/standalone/workloads"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
 // How long responses are cached, by how fast their content changes.

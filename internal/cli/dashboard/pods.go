@@ -14,7 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
-	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 )
 
 type podList struct {

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 )
 
 const (

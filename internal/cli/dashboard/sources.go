@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 )
 
 type sourceView struct {

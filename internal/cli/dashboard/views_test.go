@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/test/fakes/clustersim"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
 )
 
 // PrintDiff writes each changed object with its fields, then the documents that would be rejected.

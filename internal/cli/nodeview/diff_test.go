@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
 )
 
 func TestPrintDiff(t *testing.T) {

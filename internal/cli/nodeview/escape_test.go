@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 )
 
 // colored returns a T in which every string, at any depth, holds an escape sequence.

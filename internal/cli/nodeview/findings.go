@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 )
 
 // PrintFindings writes a table of all findings, then the reason and remedy of each warning and

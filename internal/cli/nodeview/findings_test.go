@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 )
 
 func TestPrintFindings(t *testing.T) {

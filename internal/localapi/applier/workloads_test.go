@@ -17,7 +17,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
-	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 

@@ -1,6 +1,6 @@
 package control
 
-import "github.com/holdfast-dev/holdfast/internal/standalone/manifestdiff"
+import "github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
 
 // A Check is the result of validating manifests without a node.
 type Check struct {

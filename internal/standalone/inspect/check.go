@@ -11,9 +11,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
-	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/kustomize"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
-	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 )
 
 // corpus writes manifests with one error each, and a few valid ones, into a new

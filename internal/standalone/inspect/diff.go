@@ -16,11 +16,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
-	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/kustomize"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 

@@ -8,9 +8,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
-	"github.com/holdfast-dev/holdfast/internal/standalone/diskconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
 )
 
 // APIVersion and Kind identify a configuration file.

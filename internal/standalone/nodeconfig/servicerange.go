@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/serviceproxy"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
 )
 
 // ServiceRanges parses ServiceCIDR. It returns the zero value if ServiceCIDR is unset.

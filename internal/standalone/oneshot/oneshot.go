@@ -21,7 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
-	"github.com/holdfast-dev/holdfast/internal/standalone/podrun"
+	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot/podrun"
 )
 
 // Config describes one run.

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
-	"github.com/holdfast-dev/holdfast/internal/standalone/podrun"
+	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot/podrun"
 )
 
 // newRawHost locates the helper and the container runtime of a running node.

@@ -15,10 +15,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
-	"github.com/holdfast-dev/holdfast/internal/standalone/serviceproxy"
 )
 
 // StopRuntime stops the pods of a private containerd by calling stop, and then containerd and the

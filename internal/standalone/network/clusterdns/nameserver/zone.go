@@ -9,7 +9,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns/zonefile"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns/zonefile"
 )
 
 const (

@@ -22,7 +22,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns/handover"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns/handover"
 )
 
 // ownerCheckInterval is how often the server checks that the control socket is

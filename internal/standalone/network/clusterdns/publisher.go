@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
-	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns/zonefile"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns/zonefile"
 )
 
 // minPublishInterval batches a burst of changes, since each write costs both

@@ -10,7 +10,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/rawstdio"
+	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot/rawstdio"
 )
 
 // Paths in the main container of a raw run.

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns/zonefile"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns/zonefile"
 )
 
 // kubeDNS is the Service by whose name charts refer to the cluster's resolver, for

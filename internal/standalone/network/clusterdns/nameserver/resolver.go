@@ -8,7 +8,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns/zonefile"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns/zonefile"
 )
 
 // maxAliases bounds a chain of ExternalName Services, which may be a cycle.

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns/handover"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns/handover"
 )
 
 // A process is a name server, held by a pidfd because it need not be a child.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
-	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns/handover"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns/handover"
 )
 
 // BinaryName is the name of the server's binary in the runtime directory.
