@@ -1,0 +1,130 @@
+package holdfastcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/version"
+)
+
+const (
+	// agentPollInterval is the interval for polling an agent that is starting or stopping.
+	agentPollInterval = 100 * time.Millisecond
+	// unresponsiveTimeout is how long a process may hold a node's lock without responding.
+	unresponsiveTimeout = 2 * time.Minute
+)
+
+// agentPID returns the process that holds the instance's lock, or 0.
+func agentPID(in *instance.Instance) int {
+	holder, _ := in.Running()
+	pid, _ := strconv.Atoi(holder) // 0 on error
+	return pid
+}
+
+func queryAgent(ctx context.Context, in *instance.Instance) (*control.Report, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	return control.NewClient(in.ControlSocket()).Report(ctx)
+}
+
+// awaitPredecessor waits while the agent of the node in root is exiting. It returns the report of
+// an agent that keeps running, or nil if there is none.
+func awaitPredecessor(cmd *cobra.Command, root string) (*control.Report, error) {
+	in, err := instance.Open(root)
+	if errors.Is(err, instance.ErrNone) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	for lastResponse, reported := time.Now(), false; ; reported = true {
+		holder, running := in.Running()
+		if !running {
+			return nil, nil
+		}
+		signaled := terminationPending(holder) // first: once the signal is delivered, the report shows it
+		report, err := queryAgent(cmd.Context(), in)
+		switch {
+		case err == nil && !signaled && !isStopping(report):
+			return report, nil
+		case err == nil:
+			lastResponse = time.Now()
+		case time.Since(lastResponse) > unresponsiveTimeout:
+			return nil, fmt.Errorf(`process %s holds the node in %s and does not respond (replace it with "holdfast restart%s"): %w`, holder, in.Root, rootDirFlag(in), err)
+		}
+		if !reported {
+			fmt.Fprintf(cmd.OutOrStdout(), "waiting for process %s, which is starting or stopping the node\n", holder)
+		}
+		if !retry.Sleep(cmd.Context(), agentPollInterval) {
+			return nil, cmd.Context().Err()
+		}
+	}
+}
+
+// isStopping reports whether an agent is exiting. Earlier releases show that only in their
+// components.
+func isStopping(r *control.Report) bool {
+	return r.Stopping || slices.ContainsFunc(r.Components, func(c control.Component) bool { return c.State == control.Stopped })
+}
+
+// terminationPending reports whether a process has yet to receive a signal that ends an agent.
+func terminationPending(pid string) bool {
+	const fatal = 1<<(unix.SIGINT-1) | 1<<(unix.SIGKILL-1) | 1<<(unix.SIGTERM-1)
+	status, _ := os.ReadFile("/proc/" + pid + "/status") // empty if the process has exited
+	for line := range strings.Lines(string(status)) {
+		if mask, ok := strings.CutPrefix(line, "ShdPnd:"); ok {
+			pending, err := strconv.ParseUint(strings.TrimSpace(mask), 16, 64)
+			return err == nil && pending&fatal != 0
+		}
+	}
+	return false
+}
+
+// confirmRunning completes "up --detach" for a node that already runs. It succeeds once that node
+// is ready, as scripts expect, and warns if it has other settings.
+func confirmRunning(cmd *cobra.Command, cfg nodeconfig.Config, r *control.Report) error {
+	out := cli.Escape(cmd.OutOrStdout())
+	fmt.Fprintf(out, "The node in %s is already running as process %d.\n", cfg.RootDir, r.PID)
+	for pid := r.PID; !r.Ready; {
+		if !retry.Sleep(cmd.Context(), agentPollInterval) {
+			return cmd.Context().Err()
+		}
+		var err error
+		if r, err = awaitPredecessor(cmd, cfg.RootDir); err != nil {
+			return err
+		}
+		if r == nil {
+			return fmt.Errorf("process %d exited before the node was ready: run this command again", pid)
+		}
+	}
+	in, last, err := lastStart(cfg.RootDir)
+	if err != nil {
+		return err
+	}
+	if r.Version != version.Version {
+		fmt.Fprintf(out, "It is version %s; \"holdfast restart%s\" replaces it with %s.\n", r.Version, rootDirFlag(in), version.Version)
+	}
+	different, err := nodeconfig.Differences(last, cfg)
+	if len(different) == 0 {
+		return err
+	}
+	for _, d := range different {
+		fmt.Fprintf(out, "It continues with %s: settings are read only at startup.\n", d)
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the settings were not applied: \"holdfast restart%s\" reads the configuration file again, and takes new flags\n", rootDirFlag(in))
+	return nil
+}

@@ -1,0 +1,91 @@
+package holdfastcmd
+
+import (
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/holdfast-dev/holdfast/internal/cli/top"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// clusterFlags select the API that a command queries.
+type clusterFlags struct {
+	kubeconfig, context string
+	namespace           string // bound only by commands about pods
+}
+
+func (f *clusterFlags) addTo(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig of the cluster to query (default $KUBECONFIG, else this host's node)")
+	flags.StringVar(&f.context, "context", "", "context of the kubeconfig to use")
+}
+
+// source returns a source of usage stats for the cluster that config selects.
+func (f *clusterFlags) source(g *global) (_ *top.Source, namespace string, err error) {
+	config, namespace, err := f.config(g)
+	if err != nil {
+		return nil, "", err
+	}
+	config.QPS = -1 // each node is queried only once or twice
+	api, err := corev1.NewForConfig(config)
+	if err != nil {
+		return nil, "", fmt.Errorf("create the API client: %w", err)
+	}
+	return top.New(api), namespace, nil
+}
+
+// config returns the client configuration and namespace of the cluster that the user selected, or
+// else of this host's node.
+func (f *clusterFlags) config(g *global) (*rest.Config, string, error) {
+	rules := &clientcmd.ClientConfigLoadingRules{ExplicitPath: f.kubeconfig}
+	if f.kubeconfig == "" && os.Getenv(clientcmd.RecommendedConfigPathEnvVar) != "" {
+		rules = clientcmd.NewDefaultClientConfigLoadingRules()
+	} else if f.kubeconfig == "" {
+		in, err := g.open()
+		if err != nil {
+			return nil, "", err
+		}
+		if err := checkAPI(in); err != nil {
+			return nil, "", &exitError{exitNotRunning, fmt.Errorf("%w, or name a cluster with --kubeconfig", err)}
+		}
+		rules.ExplicitPath = in.Kubeconfig()
+	}
+	overrides := &clientcmd.ConfigOverrides{CurrentContext: f.context, Context: clientcmdapi.Context{Namespace: f.namespace}}
+	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides)
+	config, err := loader.ClientConfig()
+	switch {
+	case clientcmd.IsEmptyConfig(err) && rules.ExplicitPath == "":
+		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s, which KUBECONFIG names: correct it, or unset it for this host's node", strings.Join(rules.GetLoadingPrecedence(), ", "))
+	case clientcmd.IsEmptyConfig(err):
+		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s", rules.ExplicitPath)
+	case err != nil:
+		return nil, "", fmt.Errorf("kubeconfig: %w", err)
+	}
+	namespace, _, err := loader.Namespace()
+	if err != nil {
+		return nil, "", fmt.Errorf("kubeconfig: %w", err)
+	}
+	return config, namespace, nil
+}
+
+// checkAPI returns why this user cannot use the API of this host's node.
+func checkAPI(in *instance.Instance) error {
+	if err := in.CheckAccess(); err != nil {
+		if unix.Access(in.Kubeconfig(), unix.R_OK) == nil {
+			return nil // the administrator has shared the credentials
+		}
+		return err
+	}
+	if _, running := in.Running(); !running {
+		return fmt.Errorf("the node in %s is not running: start it with \"holdfast up --detach%s\"", in.Root, rootDirFlag(in))
+	}
+	return nil
+}

@@ -1,0 +1,139 @@
+package holdfastcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// detach runs "holdfast up" with f's flags and the environment env in a new session, shows its
+// progress, and returns when the node is ready or has failed. The node's output goes to
+// <root-dir>/logs/up.out and its log to <root-dir>/logs/holdfast.log. cfg must be complete.
+func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags, env []string) error {
+	start := time.Now()
+	if err := doctor.Preflight(inspect.HostConfig(cfg)); err != nil { // before anything is created
+		return err
+	}
+	unix.Umask(0o022)
+	logs := filepath.Join(cfg.RootDir, "logs")
+	if err := os.MkdirAll(logs, 0o755); err != nil {
+		return fmt.Errorf("create the log directory: %w", err)
+	}
+	out, err := os.Create(filepath.Join(logs, "up.out"))
+	if err != nil {
+		return err
+	}
+	defer out.Close()
+	log, err := os.OpenFile(logPath(cfg.RootDir), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	args := append([]string{"up", "--detached", "--root-dir", cfg.RootDir}, f.given()...)
+	if f.rollback {
+		args = append(args, "--rollback")
+	}
+	if f.verbose {
+		args = append(args, "--verbose")
+	}
+	// The child outlives this command, so it must not inherit its cancellation.
+	child := exec.CommandContext(context.WithoutCancel(cmd.Context()), self, args...)
+	child.Stdout, child.Stderr = out, log
+	child.Env = env
+	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := child.Start(); err != nil {
+		return fmt.Errorf("start the node: %w", err)
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- child.Wait() }()
+	if err := follow(cmd, cfg.RootDir, out.Name(), child.Process.Pid, ended); err != nil {
+		return err
+	}
+	in, err := instance.Open(cfg.RootDir)
+	if err != nil {
+		return err
+	}
+	if !f.rollback {
+		printWelcome(cmd.OutOrStdout(), in, cfg.ManifestDir, time.Since(start))
+	}
+	return nil
+}
+
+// logPath is the log of a node that runs in the background.
+func logPath(root string) string { return filepath.Join(root, "logs", "holdfast.log") }
+
+// follow copies the child's output until the node is ready or the child exits.
+func follow(cmd *cobra.Command, root, output string, pid int, ended <-chan error) error {
+	shown, err := os.Open(output)
+	if err != nil {
+		return err
+	}
+	defer shown.Close()
+	tick := time.NewTicker(50 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case err := <-ended:
+			_, copied := io.Copy(cmd.OutOrStdout(), shown)
+			return errors.Join(fmt.Errorf("the node exited during startup: %w; the last lines of its log:\n%s",
+				err, tail(logPath(root), 2048)), copied)
+		case <-cmd.Context().Done():
+			return cmd.Context().Err()
+		}
+		ready := isReady(cmd.Context(), root, pid) // before the copy, so that no step is lost
+		if _, err := io.Copy(cmd.OutOrStdout(), shown); err != nil {
+			return err
+		}
+		if ready {
+			return nil
+		}
+	}
+}
+
+// isReady reports whether the process pid runs the node in root and is ready.
+func isReady(ctx context.Context, root string, pid int) bool {
+	in, err := instance.Open(root)
+	if err != nil {
+		return false
+	}
+	report, err := queryAgent(ctx, in)
+	return err == nil && report.Ready && report.PID == pid
+}
+
+// tail returns about the last n bytes of a file.
+func tail(path string, n int64) string {
+	f, err := os.Open(path)
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	if info, err := f.Stat(); err == nil && info.Size() > n {
+		if _, err := f.Seek(-n, io.SeekEnd); err != nil {
+			return ""
+		}
+	}
+	text, err := io.ReadAll(f)
+	if err != nil {
+		return ""
+	}
+	return string(text)
+}

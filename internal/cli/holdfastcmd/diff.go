@@ -1,0 +1,64 @@
+package holdfastcmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+)
+
+func newDiff(g *global) *cobra.Command {
+	var format cli.Format
+	cmd := &cobra.Command{
+		Use:   "diff [DIR|FILE...]",
+		Short: "Show what manifests would change on the node",
+		Long: `Compares manifests with the node's applied state, and changes nothing. It shows
+each object that would be added, updated or removed, with the changed fields and
+the effect on its pod. A static pod whose content changes is a new pod unless
+the manifest sets its UID, so the old pod terminates before the new one starts.
+Values of Secrets are masked.
+
+A directory stands for the whole manifest directory: objects that it lacks are
+removed, and those in an invalid file are retained. Files replace the documents
+that define the same objects, and remove nothing else. Without arguments it
+compares the node's own manifest directory, showing edits that are not applied.
+
+The applied state is read from the root directory, so the node need not be
+running. If it is, diff also reports new pods whose name conflicts with a pod
+from another source.
+
+The exit code is 0 if there is no difference, 1 if there is one or a document
+would be rejected, and 2 if the comparison failed.`,
+		Example: `  holdfast diff                     # edits that are not applied
+  holdfast diff ~/new-manifests
+  holdfast diff web.yaml
+  holdfast diff -o json | jq '.changes[] | select(.action == "remove")'`,
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			in, err := g.open()
+			if err != nil {
+				return &exitError{exitUsage, err}
+			}
+			report, err := fetchReport(cmd.Context(), in)
+			if err != nil {
+				return &exitError{exitUsage, err}
+			}
+			found, err := inspect.Diff(in, args, report.Sources)
+			if err == nil {
+				err = nodeview.PrintDiff(cmd.OutOrStdout(), found, format)
+			}
+			if err != nil {
+				return &exitError{exitUsage, err}
+			}
+			if !found.None() {
+				return &exitError{code: exitFailed}
+			}
+			return nil
+		},
+		ValidArgsFunction: cli.CompleteManifests,
+	}
+	cmd.Flags().VarP(&format, "output", "o", "output format")
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &exitError{exitUsage, err} })
+	return cmd
+}

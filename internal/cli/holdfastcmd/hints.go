@@ -1,0 +1,32 @@
+package holdfastcmd
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+)
+
+// commandName returns the shell word that runs the binary at exe: "holdfast" if PATH leads to it,
+// and its path otherwise.
+func commandName(exe string) string {
+	found, err := exec.LookPath("holdfast")
+	if err == nil {
+		found, err = filepath.EvalSymlinks(found)
+	}
+	if exe == "" || err == nil && found == exe {
+		return "holdfast"
+	}
+	return shellWord(exe)
+}
+
+// firstExample returns the path of hello.yaml in the installation or the checkout that the binary
+// at exe belongs to, or a placeholder.
+func firstExample(exe string) string {
+	for _, dir := range []string{"share/holdfast/examples", "examples"} {
+		path := filepath.Join(exe, "..", "..", dir, "hello.yaml")
+		if _, err := os.Stat(path); err == nil {
+			return shellWord(path)
+		}
+	}
+	return "MANIFEST.yaml"
+}

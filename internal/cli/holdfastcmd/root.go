@@ -1,0 +1,170 @@
+// Package holdfastcmd is the command line of holdfast: one file for each command that acts on a
+// standalone node, and root.go, which joins them with the commands of the cluster components.
+package holdfastcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
+	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
+	"github.com/holdfast-dev/holdfast/internal/cli/metricscmd"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
+	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// Exit codes.
+const (
+	exitFailed     = 1
+	exitUsage      = 2 // check and diff could not run; their 1 is a result
+	exitNotRunning = 3 // status and sources: as systemctl's code for an inactive unit
+	exitProblems   = 4 // status, sources and doctor found problems
+)
+
+// exitError is an error with a specific exit code.
+type exitError struct {
+	code int
+	err  error // nil if there is nothing more to print
+}
+
+func (e *exitError) Error() string {
+	if e.err == nil {
+		return fmt.Sprintf("exit code %d", e.code)
+	}
+	return e.err.Error()
+}
+
+// Run runs the command that args, as in os.Args, select, and returns its exit code.
+func Run(ctx context.Context, args []string) int {
+	switch name := filepath.Base(args[0]); name {
+	case "kubectl", "kubelet", "metrics-server": // invoked through a link of that name
+		args = append([]string{args[0], name}, args[1:]...)
+	case nodecleanupcmd.UpstreamName:
+		args = append([]string{args[0], "node-cleanup"}, args[1:]...)
+	case "local-provisioner", "local-volume-provisioner":
+		args = append([]string{args[0], "provisioner"}, args[1:]...)
+	}
+	cmd := newCommand()
+	if len(args) > 1 && (args[1] == "provisioner" || args[1] == "node-cleanup") {
+		sub, _, _ := cmd.Find(args[1:2]) // both exist
+		args = goflags.Normalize(args, sub.LocalFlags())
+	}
+	cmd.SetArgs(args[1:])
+	err := cmd.ExecuteContext(ctx)
+	code := exitCode(err)
+	if e, ok := errors.AsType[*exitError](err); ok {
+		err = e.err
+	}
+	if err != nil && !errors.Is(err, kubeletcmd.ErrReported) {
+		cli.PrintError(cmd.ErrOrStderr(), err)
+	}
+	return code
+}
+
+// exitCode returns the exit code of a command that returned err.
+func exitCode(err error) int {
+	if err == nil {
+		return 0
+	}
+	if e, ok := errors.AsType[*exitError](err); ok {
+		return e.code
+	}
+	return exitFailed
+}
+
+// global holds the flags that every command shares.
+type global struct {
+	rootDir string
+}
+
+func newCommand() *cobra.Command {
+	g := &global{}
+	cmd := &cobra.Command{
+		Use:   "holdfast",
+		Short: "A Kubernetes node in one binary",
+		Long: `Holdfast runs pods on this host from a directory of manifests, with real
+containers and the real Kubernetes API, and no control plane to install.`,
+		Example: `  holdfast up --detach                     # start a node
+  cp web.yaml /var/lib/holdfast/manifests  # run a pod
+  holdfast status                          # pods and problems
+  holdfast kubectl get pods -A             # the standard Kubernetes API`,
+		TraverseChildren: true, // flags before "kubectl" belong to holdfast
+		SilenceUsage:     true,
+		SilenceErrors:    true,
+		Args:             cli.NoCommand,
+		PersistentPreRunE: func(*cobra.Command, []string) error {
+			if g.rootDir == "" { // most likely an unset shell variable
+				return errors.New("--root-dir is empty: give the node's directory, or omit the flag")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+
+		SuggestionsMinimumDistance: 2,
+	}
+	root := os.Getenv("HOLDFAST_ROOT_DIR")
+	if root == "" {
+		root = instance.DefaultRoot
+	}
+	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "directory that holds all of the node's state; HOLDFAST_ROOT_DIR sets the default")
+	cmd.AddCommand(
+		newUp(g),
+		newDown(g),
+		newRestart(g),
+		newStatus(g),
+		newTop(g),
+		newDashboard(g),
+		provisionercmd.NewDisks(g.open),
+		newSources(g),
+		newDiff(g),
+		newCheck(),
+		newDoctor(g),
+		newBackup(g),
+		newRestore(g),
+		newUninstall(g),
+		newRun(g),
+		newExportImage(),
+		newKubectl(g),
+		newKubeconfig(g),
+		kubeletcmd.New("holdfast kubelet"),
+		provisionercmd.New("holdfast provisioner"),
+		nodecleanupcmd.New("holdfast node-cleanup"),
+		newVersion(),
+		metricscmd.New("holdfast metrics-server"),
+		newMetrics(g),
+		newManPages(),
+	)
+	return cmd
+}
+
+// open returns the instance that the command acts on.
+func (g *global) open() (*instance.Instance, error) {
+	return instance.Open(g.rootDir)
+}
+
+// rootDirFlag returns the flag that makes a suggested command act on the same instance.
+func rootDirFlag(in *instance.Instance) string {
+	if in.Root == instance.DefaultRoot {
+		return ""
+	}
+	return " --root-dir " + shellWord(in.Root)
+}
+
+var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// shellWord quotes s as one shell word.
+func shellWord(s string) string {
+	if plainWord.MatchString(s) {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}

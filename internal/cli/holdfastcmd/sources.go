@@ -1,0 +1,60 @@
+package holdfastcmd
+
+import (
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+func newSources(g *global) *cobra.Command {
+	var format cli.Format
+	cmd := &cobra.Command{
+		Use:   "sources",
+		Short: "Show where the node's pods come from",
+		Long: `Shows each source of pods: its state, its last successful read, the objects that
+it provides with file and line, problems in its documents, and ignored files.
+
+An unavailable source removes nothing: its last valid content remains applied.
+The states are:
+
+  ok         the last read succeeded
+  failing    a read has succeeded, but the last one failed
+  restored   no read has succeeded since the node started; the content is from disk
+  silent     no read has ever succeeded
+
+The exit code is 0 if every source is ok and has no problems, 4 if not, and 3 if
+the node is not running; the saved state is then shown.`,
+		Example: `  holdfast sources
+  holdfast sources -o wide
+  holdfast sources -o json | jq '.[].faults[]'`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			in, err := g.open()
+			if err != nil {
+				return &exitError{exitNotRunning, err}
+			}
+			report, err := fetchReport(cmd.Context(), in)
+			if err != nil {
+				return err
+			}
+			if err := nodeview.PrintSources(cmd.OutOrStdout(), report.Sources, format, time.Now()); err != nil {
+				return err
+			}
+			switch {
+			case report.PID == 0:
+				return &exitError{code: exitNotRunning}
+			case slices.ContainsFunc(report.Sources, control.Source.Unhealthy):
+				return &exitError{code: exitProblems}
+			default:
+				return nil
+			}
+		},
+	}
+	cmd.Flags().VarP(&format, "output", "o", "output format")
+	return cmd
+}

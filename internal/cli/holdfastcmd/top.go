@@ -1,0 +1,358 @@
+package holdfastcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/top"
+)
+
+// topFlags are the flags of the `holdfast top` subcommands.
+type topFlags struct {
+	clusterFlags
+	node     string
+	all      bool
+	sortBy   string
+	watch    bool
+	interval time.Duration
+	format   cli.Format
+	window   top.Window
+
+	nodes   bool // the argument names a node
+	volumes bool // also query how volumes were measured
+	claims  bool // query the metrics server
+
+	containers bool
+	by         string // the grouping of totals; empty for pods
+}
+
+// showReport sorts and writes a report.
+type showReport func(io.Writer, *top.Report) error
+
+func newTop(g *global) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "top",
+		Short: "Show the resource usage of nodes, pods and volumes",
+		Long: `Shows the current usage of nodes, pods and volumes, as their kubelets report it.
+No add-on is needed. Holdfast's metrics server, which "holdfast up" includes,
+adds the columns for requests, limits, growth and history.
+
+It queries this host's node, or the cluster that --kubeconfig or $KUBECONFIG
+selects. A cluster's nodes are queried through the API, which requires the
+permission "get" on "nodes/proxy".`,
+		Example: `  holdfast top nodes
+  holdfast top pods -A --sort-by memory --window 1h
+  holdfast top pods -A --by namespace
+  holdfast top volumes -A --sort-by full --watch`,
+		Args: cli.NoCommand,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(newTopNodes(g), newTopPods(g), newTopVolumes(g))
+	return cmd
+}
+
+func newTopNodes(g *global) *cobra.Command {
+	f := topFlags{nodes: true}
+	cmd := &cobra.Command{
+		Use:   "nodes [NAME]",
+		Short: "Show the resource usage of nodes",
+		Long: `Shows each node's CPU usage, also as a percentage of its allocatable CPU; its
+memory working set; and the usage of the filesystem of its kubelet directory,
+with its growth and the time until it is full.
+
+Exit code 1 means that a node did not respond; the others are shown.`,
+		Example: `  holdfast top nodes
+  holdfast top nodes --sort-by disk -o wide
+  holdfast top nodes -o json | jq '.[].memory.workingSetBytes'`,
+		Aliases: []string{"node"},
+	}
+	f.add(g, cmd, top.NodeOrders, func(w io.Writer, r *top.Report) error {
+		top.SortNodes(r.Nodes, f.sortBy)
+		return top.PrintNodes(w, r.Nodes, f.format)
+	})
+	return cmd
+}
+
+func newTopPods(g *global) *cobra.Command {
+	var f topFlags
+	cmd := &cobra.Command{
+		Use:   "pods [NAME]",
+		Short: "Show the resource usage of pods",
+		Long: `Shows each pod's CPU usage, memory working set and ephemeral storage: its
+containers' writable layers and logs, and its ephemeral volumes. CPU/REQ, CPU/LIM,
+MEM/REQ and MEM/LIM are usage as a percentage of the request and the limit.
+
+With --by it shows totals from the metrics server instead, which the role "view"
+allows. MEASURED is how many of the pods a total covers.
+
+Exit code 1 means that a node did not respond; the other nodes' pods are shown.`,
+		Example: `  holdfast top pods
+  holdfast top pods -A --sort-by cpu --watch
+  holdfast top pods web-edge-1 --containers --window 15m
+  holdfast top pods -A --by workload --sort-by cpu
+  holdfast top pods -n web -o json | jq '.[].cpu.usageNanoCores'`,
+		Aliases: []string{"pod"},
+	}
+	f.add(g, cmd, top.PodOrders, func(w io.Writer, r *top.Report) error {
+		if f.containers {
+			all := top.Containers(r.Pods)
+			top.SortContainers(all, f.sortBy)
+			return top.PrintContainers(w, all, f.format)
+		}
+		top.SortPods(r.Pods, f.sortBy)
+		return top.PrintPods(w, r.Pods, f.format)
+	})
+	f.addNamespace(cmd)
+	cmd.Flags().BoolVar(&f.containers, "containers", false, "show each container; its storage is its writable layer and its logs")
+	cmd.Flags().StringVar(&f.by, "by", "", "show totals by "+strings.Join(top.Groupings, " or "))
+	completeWords(cmd, "by", top.Groupings...)
+	cmd.MarkFlagsMutuallyExclusive("by", "containers")
+	cmd.MarkFlagsMutuallyExclusive("by", "window")
+	return cmd
+}
+
+func newTopVolumes(g *global) *cobra.Command {
+	f := topFlags{volumes: true}
+	cmd := &cobra.Command{
+		Use:   "volumes [POD]",
+		Short: "Show the disk usage of volumes",
+		Long: `Shows the usage of each volume of each pod. For a directory on a shared
+filesystem, usage is that of its content, and size is the filesystem's unless the
+volume has a limit. FULL is used / (used + available), as in df. The method is
+how usage was measured:
+
+  quota        from the filesystem's quota accounting
+  filesystem   the volume is a filesystem of its own
+  walk         by walking its files
+  device       a block device; only its size is known
+  driver       reported by its CSI driver
+
+The age is that of the measurement; "stale" means that the last attempt failed
+or is hanging. Kind and method are unknown on nodes that run another kubelet.
+
+For a persistent volume, GROWTH is its change over the last 15 minutes or the
+--window, and FULL-IN is how long its available space lasts at that rate.
+
+With --claims, or for a user who is not authorized to query kubelets, it shows
+the persistent volumes known to Holdfast's metrics server. That is one request
+for a cluster of any size, and the role "view" allows it.
+
+Exit code 1 means that a node did not respond; the other nodes' volumes are shown.`,
+		Example: `  holdfast top volumes -A
+  holdfast top volumes db-0 --window 1h
+  holdfast top volumes -A --claims --kubeconfig ~/.kube/config
+  holdfast top volumes -A --sort-by full --watch
+  holdfast top volumes -A -o json | jq '.[] | [.podRef.name, .name, .usedBytes, .inodesUsed]'`,
+		Aliases: []string{"volume"},
+	}
+	f.add(g, cmd, top.VolumeOrders, func(w io.Writer, r *top.Report) error {
+		top.SortVolumes(r.Volumes, f.sortBy)
+		return top.PrintVolumes(w, r.Volumes, f.format, time.Now())
+	})
+	f.addNamespace(cmd)
+	cmd.Flags().BoolVar(&f.claims, "claims", false, "show persistent volumes only, from the metrics server")
+	return cmd
+}
+
+// add gives cmd the common flags and a RunE that queries the stats and calls show.
+func (f *topFlags) add(g *global, cmd *cobra.Command, orders []string, show showReport) {
+	flags := cmd.Flags()
+	f.addTo(cmd)
+	if !f.nodes {
+		flags.StringVar(&f.node, "node", "", "query only this node")
+	}
+	flags.StringVar(&f.sortBy, "sort-by", orders[0], "sort key: "+strings.Join(orders, ", "))
+	flags.BoolVarP(&f.watch, "watch", "w", false, "refresh until interrupted")
+	flags.DurationVar(&f.interval, "interval", 10*time.Second, "refresh interval of --watch; kubelets update their stats every ten seconds")
+	flags.VarP(&f.format, "output", "o", "output format")
+	flags.Var(&f.window, "window", "add the mean, peak and trend of this many minutes, from 1m to 1h")
+	completeWords(cmd, "sort-by", orders...)
+	completeWords(cmd, "output", string(cli.JSON), string(cli.YAML), string(cli.Wide))
+	cmd.Args = cobra.MaximumNArgs(1)
+	cmd.ValidArgsFunction = cobra.NoFileCompletions
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := f.check(orders, args); err != nil {
+			return err
+		}
+		return f.run(g, cmd, args, show)
+	}
+}
+
+func completeWords(cmd *cobra.Command, flag string, words ...string) {
+	// This cannot fail: the flag exists.
+	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
+}
+
+func (f *topFlags) check(orders, args []string) error {
+	switch {
+	case f.interval <= 0:
+		return fmt.Errorf("--interval %v: must be positive", f.interval)
+	case f.by == "":
+		return top.CheckOrder(f.sortBy, orders)
+	case !slices.Contains(top.Groupings, f.by):
+		return fmt.Errorf("--by %q: want %s", f.by, strings.Join(top.Groupings, " or "))
+	case len(args) > 0:
+		return fmt.Errorf("--by shows totals of many pods: omit the name %q", args[0])
+	}
+	return top.CheckOrder(f.sortBy, top.TotalOrders)
+}
+
+// addNamespace adds the namespace flags.
+func (f *topFlags) addNamespace(cmd *cobra.Command) {
+	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "", "namespace of the pods (default the kubeconfig's)")
+	cmd.Flags().BoolVarP(&f.all, "all-namespaces", "A", false, "pods of all namespaces")
+	cmd.MarkFlagsMutuallyExclusive("namespace", "all-namespaces")
+}
+
+func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showReport) error {
+	source, namespace, err := f.source(g)
+	if err != nil {
+		return err
+	}
+	scope := top.Scope{Node: f.node, Volumes: f.volumes, Details: f.containers || f.format == cli.Wide, Window: time.Duration(f.window)}
+	if !f.all && !f.nodes {
+		scope.Namespace = namespace
+	}
+	switch {
+	case len(args) > 0 && f.nodes:
+		scope.Node = args[0]
+	case len(args) > 0:
+		scope.Pod = args[0]
+	}
+	refresh := func(w io.Writer) error {
+		if f.by != "" {
+			return f.showTotals(cmd.Context(), w, source, scope)
+		}
+		report, err := f.report(cmd, source, scope)
+		if err != nil {
+			return err
+		}
+		err = show(w, report)
+		if err == nil && len(report.Pods)+len(report.Volumes) == 0 && f.tabular() {
+			_, err = io.WriteString(w, whyNone(scope))
+		}
+		return errors.Join(append([]error{err}, report.Failed...)...)
+	}
+	if f.watch {
+		return f.repeat(cmd, refresh)
+	}
+	return refresh(cmd.OutOrStdout())
+}
+
+func (f *topFlags) tabular() bool { return f.format != cli.JSON && f.format != cli.YAML }
+
+func (f *topFlags) showTotals(ctx context.Context, w io.Writer, source *top.Source, scope top.Scope) error {
+	totals, err := source.Totals(ctx, scope, f.by, f.sortBy)
+	if err == nil {
+		err = top.PrintTotals(w, totals, f.format)
+	}
+	if err == nil && len(totals) == 0 && f.tabular() {
+		_, err = io.WriteString(w, whyNone(scope))
+	}
+	return err
+}
+
+// report queries the kubelets and the metrics server, and explains on stderr what is missing.
+func (f *topFlags) report(cmd *cobra.Command, source *top.Source, scope top.Scope) (*top.Report, error) {
+	query, annotate := source.Report, source.AnnotatePods
+	switch {
+	case f.nodes:
+		annotate = source.AnnotateNodes
+	case f.claims:
+		query, annotate = source.Claims, source.AnnotateVolumes
+	case f.volumes:
+		query, annotate = source.Volumes, source.AnnotateVolumes
+	}
+	report, err := query(cmd.Context(), scope)
+	if err != nil {
+		return nil, err
+	}
+	if report.ClaimsOnly && !f.claims {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Showing persistent volumes only, from the metrics server: you are not authorized to query the kubelets.")
+	}
+	switch err := annotate(cmd.Context(), report, scope); {
+	case err != nil && scope.Window > 0:
+		return nil, fmt.Errorf("--window: %w", err)
+	case err != nil && f.tabular() && !apierrors.IsNotFound(err): // most clusters have another metrics server
+		fmt.Fprintf(cmd.ErrOrStderr(), "Omitting the columns from the metrics server: %s\n", cli.Visible(err.Error()))
+	}
+	for _, why := range report.NoHistory {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Some history is missing: %s.\n", cli.Visible(why))
+	}
+	return report, nil
+}
+
+// whyNone explains an empty report.
+func whyNone(scope top.Scope) string {
+	switch {
+	case scope.Namespace == "":
+		return ""
+	case scope.Pod != "":
+		return "If the pod is running, its stats appear within ten seconds.\n"
+	}
+	return fmt.Sprintf("Only namespace %s was queried: -A shows all.\n", scope.Namespace)
+}
+
+// clearScreen clears a terminal and its scrollback.
+const clearScreen = "\x1b[H\x1b[2J\x1b[3J"
+
+// repeat calls refresh at each interval until the command's context is done. Errors are printed and
+// retried, except at the first attempt, when the command line is a likelier cause than the cluster.
+func (f *topFlags) repeat(cmd *cobra.Command, refresh func(io.Writer) error) error {
+	out, terminal := cmd.OutOrStdout(), isTerminal(cmd.OutOrStdout())
+	tick := time.NewTicker(f.interval)
+	defer tick.Stop()
+	for first := true; ; first = false {
+		var page strings.Builder // buffered to avoid flicker
+		err := refresh(&page)
+		if err != nil && page.Len() == 0 && first {
+			return err
+		}
+		if terminal {
+			fmt.Fprintf(out, "%s%s\n\n", clearScreen, time.Now().Format(time.DateTime))
+		}
+		if _, err := io.WriteString(out, page.String()); err != nil {
+			return err // the reader has gone away
+		}
+		if err != nil {
+			cli.PrintError(cmd.ErrOrStderr(), err)
+		}
+		select {
+		case <-cmd.Context().Done():
+			return nil
+		case <-tick.C:
+		}
+		if !terminal && f.format != cli.JSON {
+			fmt.Fprintln(out, f.separator())
+		}
+	}
+}
+
+// separator returns the line between two reports in a file.
+func (f *topFlags) separator() string {
+	if f.format == cli.YAML {
+		return "---"
+	}
+	return ""
+}
+
+// isTerminal reports whether w is a terminal.
+func isTerminal(w io.Writer) bool {
+	file, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+	_, err := unix.IoctlGetTermios(int(file.Fd()), unix.TCGETS)
+	return err == nil
+}

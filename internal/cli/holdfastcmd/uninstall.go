@@ -1,0 +1,68 @@
+package holdfastcmd
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
+)
+
+func newUninstall(g *global) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "uninstall",
+		Short: "Stop the node and remove everything that it created on this host",
+		Long: `Stops the node and its pods, then removes what the node created: containers,
+images, ephemeral volumes, the store, credentials, logs, the bridge, firewall
+chains and cgroups. It retains manifests and the data of claims, and lists them.
+A systemd unit that runs the node is stopped, and disabled unless its settings
+now select another root directory.`,
+		Example: "  holdfast uninstall\n  holdfast uninstall --yes --root-dir /srv/node",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			in, err := g.open()
+			if err == nil {
+				err = cli.NeedRoot(cmd)
+			}
+			if err != nil {
+				return err
+			}
+			out := cli.Escape(cmd.OutOrStdout())
+			if !yes {
+				fmt.Fprintf(out, "This stops all pods of the node in %s and removes their ephemeral volumes, images, logs and the API's objects.\nManifests and the data of claims are kept. Type \"yes\" to continue: ", in.Root)
+				answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
+				if strings.TrimSpace(answer) != "yes" {
+					return errors.New("nothing was removed (--yes skips the confirmation)")
+				}
+			}
+			step := func(s string) { fmt.Fprintln(out, s) }
+			unit, err := stopNodeAndUnit(cmd.Context(), in, step)
+			if err == nil && unit != "" && !startsOtherNode(cmd.Context(), unit, in) { // the next boot would create a new node
+				step("disabling " + string(unit))
+				err = unit.Disable(cmd.Context())
+			}
+			if err != nil {
+				return err
+			}
+			kept, notes, err := teardown.Uninstall(cmd.Context(), in, step)
+			if err != nil {
+				return fmt.Errorf("remove the node in %s: %w", in.Root, err)
+			}
+			step("The node is gone.")
+			for _, path := range kept {
+				step("Kept: " + path)
+			}
+			for _, note := range notes {
+				step("Note: " + note)
+			}
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
