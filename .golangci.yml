@@ -131,23 +131,27 @@ linters:
       # One word for one thing, in every line. Kubernetes writes podUID so.
       allowed-keys:
         - address
-        - answered
+        - backoff
         - bridge
-        - by
         - bytes
         - check
+        - claim
+        - code
+        - command
+        - component
         - conditions
         - container
         - count
+        - detail
+        - dir
+        - duration
         - err
         - exitCode
         - expires
         - failures
-        - fault
         - file
-        - flags
         - flag
-        - folder
+        - flags
         - freed
         - from
         - fsGroup
@@ -155,38 +159,40 @@ linters:
         - healthy
         - image
         - images
+        - key
+        - lastContact
+        - name
         - namespace
         - networkErr
         - node
         - object
         - op
         - output
-        - part
+        - owner
         - path
         - pid
         - pod
-        - podUID
         - pods
+        - podUID
+        - preemptor
         - probe
+        - problem
         - reason
-        - refused
+        - rejected
         - resource
         - runtime
         - runtimeErr
-        - said
         - secret
+        - service
         - serviceAccount
         - signal
         - source
         - state
         - to
-        - took
         - url
         - user
         - verb
         - volume
-        - wait
-        - why
   exclusions:
     generated: strict
     warn-unused: true

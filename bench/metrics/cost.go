@@ -53,7 +53,7 @@ func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) 
 		}
 		defer s.cluster.close()
 	}
-	log.Info("starting servers", "wait", time.Duration(2+o.rounds)*o.resolution+settleTime)
+	log.Info("starting servers", "duration", time.Duration(2+o.rounds)*o.resolution+settleTime)
 	var starting sync.WaitGroup
 	starting.Add(len(all))
 	running, ctx := errgroup.WithContext(ctx)

@@ -133,7 +133,7 @@ func (t *trial) measure(ctx context.Context, queries []query) (err error) {
 		return err
 	}
 	t.result.readyNodes = len(nodes.Items)
-	t.log.Info("ready; measuring scrapes", "took", t.result.ready, "url", t.server.url)
+	t.log.Info("ready; measuring scrapes", "duration", t.result.ready, "url", t.server.url)
 	retry.Sleep(ctx, t.resolution) // to settle
 	if err := t.measureScrapes(ctx); err != nil {
 		return err

@@ -210,7 +210,7 @@ func (n *Node) Run(ctx context.Context) error {
 	var components rungroup.Group
 	components.Add("certificates", n.identity.Run)
 	components.Add("kubelet", n.kubelet.Run)
-	components.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.kubelet.Synced(), Log: n.log.With("part", "heap")}).Run)
+	components.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.kubelet.Synced(), Log: n.log.With("component", "heap")}).Run)
 	if n.manifests != nil {
 		components.Add("static pod directory", n.manifests.Run)
 	}
@@ -219,7 +219,7 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	if *n.cfg.Kubelet.MakeIPTablesUtilChains {
 		for _, family := range []iptables.Family{iptables.IPv4, iptables.IPv6} {
-			components.Add(string(family), func(ctx context.Context) error { return utilchains.Run(ctx, family, n.log.With("part", family)) })
+			components.Add(string(family), func(ctx context.Context) error { return utilchains.Run(ctx, family, n.log.With("component", family)) })
 		}
 	}
 	components.Add("service manager", n.notifier().Run)

@@ -22,7 +22,7 @@ func (n *Node) wireSources() (err error) {
 	} else {
 		n.manifests = manifestdir.New(manifestdir.Config{
 			Dir: k.StaticPodPath, Optional: true, Period: k.FileCheckFrequency.Duration, StateFile: filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
-			Parser: parser, Check: n.kubelet.CheckManifest, Log: n.log.With("part", "manifests"), Metrics: n.metrics,
+			Parser: parser, Check: n.kubelet.CheckManifest, Log: n.log.With("component", "manifests"), Metrics: n.metrics,
 			Publish: func(_ context.Context, set manifestdir.Set) {
 				if set.Known {
 					n.kubelet.SetManifests(set.Documents)
@@ -36,7 +36,7 @@ func (n *Node) wireSources() (err error) {
 	n.url, err = manifesturl.New(manifesturl.Config{
 		Source: urlSource(k),
 		Node:   n.cfg.Name, StateFile: filepath.Join(n.cfg.Root, stateDir, "manifest-url.json"),
-		Parser: parser, Check: n.kubelet.CheckURLManifest, Log: n.log.With("part", "manifest URL"), Metrics: n.metrics,
+		Parser: parser, Check: n.kubelet.CheckURLManifest, Log: n.log.With("component", "manifest URL"), Metrics: n.metrics,
 		Publish: func(_ context.Context, set manifesturl.Set) {
 			if set.Known {
 				n.kubelet.SetURLManifests(set.Documents)

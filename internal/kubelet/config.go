@@ -202,7 +202,7 @@ type Config struct {
 }
 
 // logger returns the logger of the named component.
-func (c *Config) logger(component string) *slog.Logger { return c.Log.With("part", component) }
+func (c *Config) logger(component string) *slog.Logger { return c.Log.With("component", component) }
 
 // NodeSettings configures how the Node object is created and updated.
 type NodeSettings struct {

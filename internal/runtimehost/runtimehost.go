@@ -225,7 +225,7 @@ func (h *Host) Run(ctx context.Context) error {
 		if time.Since(began) > stableUptime {
 			backoff = firstBackoff
 		}
-		h.cfg.Log.Warn("the container runtime is down; restarting it", "err", err, "wait", backoff)
+		h.cfg.Log.Warn("the container runtime is down; restarting it", "err", err, "backoff", backoff)
 		h.cfg.ReportProblem(strings.ReplaceAll(err.Error(), "\n", " | ") + "; restarting it")
 		select {
 		case <-ctx.Done():

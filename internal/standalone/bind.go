@@ -61,7 +61,7 @@ func (n *node) logExternalAccess() {
 	}
 	for _, f := range n.bindProblems() {
 		n.cfg.Progress(f.Field + ": " + f.Message + " (" + f.Hint + ")")
-		n.log.Warn("API is not reachable at a bind address", "address", f.Field, "why", f.Message)
+		n.log.Warn("API is not reachable at a bind address", "address", f.Field, "detail", f.Message)
 	}
 }
 

@@ -29,7 +29,7 @@ func (n *node) prepareDisks() error {
 	if err != nil {
 		return err
 	}
-	log := n.log.With("part", "provisioner")
+	log := n.log.With("component", "provisioner")
 	n.classes = diskconfig.NewInstaller(diskconfig.InstallerConfig{
 		Client: client.StorageV1().StorageClasses(), Classes: n.cfg.Disks.StorageClasses(), Default: n.cfg.Disks.Default(), Log: log,
 	})

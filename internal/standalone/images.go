@@ -16,7 +16,7 @@ func (n *node) prepareArchives() {
 	cfg := imagedir.Config{
 		Dir: n.in.Path(imagesDir), StateFile: n.in.Path("state", "images.json"),
 		Report:   func(problems []manifest.Problem) { n.setProblems("images", problems) },
-		Imported: n.kubelet.OnImagesImported, Metrics: n.metrics, Log: n.log.With("part", "images"),
+		Imported: n.kubelet.OnImagesImported, Metrics: n.metrics, Log: n.log.With("component", "images"),
 	}
 	if n.host != nil {
 		cfg.Runtime = n.host

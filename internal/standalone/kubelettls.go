@@ -32,7 +32,7 @@ func newKubeletTLS(s nodeconfig.TLSSettings, own *pki.Leaf, caCert []byte, log *
 	k := &kubeletTLS{own: own, ownClients: x509.NewCertPool()}
 	k.ownClients.AppendCertsFromPEM(caCert)
 	reported := func(file string) func(error) {
-		log := log.With("part", componentKubelet, "file", file)
+		log := log.With("component", componentKubelet, "file", file)
 		return func(err error) {
 			if err != nil {
 				log.Warn("cannot reload certificates; keeping the previous ones", "err", err)

@@ -25,7 +25,7 @@ func (n *node) prepareMetricsAPI() (err error) {
 		},
 		Nodes:      inventory.Selection{Fields: fields.OneTermEqualSelector("metadata.name", n.cfg.NodeName)},
 		Resolution: 15 * time.Second, Timeout: 10 * time.Second, VolumeResolution: 30 * time.Second, History: true,
-		Registry: n.metrics, Log: n.log.With("part", "metrics"),
+		Registry: n.metrics, Log: n.log.With("component", "metrics"),
 	})
 	if err != nil {
 		return fmt.Errorf("metrics API: %w", err)

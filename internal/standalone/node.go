@@ -210,10 +210,10 @@ func (n *node) run(ctx context.Context) error {
 	}
 	components.Add("readiness", n.announceReady)
 	if n.cfg.LogFile != "" {
-		components.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.log.With("part", "logfile")}).Run)
+		components.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.log.With("component", "logfile")}).Run)
 	}
 	components.Add("service manager", n.notifier.Run)
-	components.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.ready, Log: n.log.With("part", "heap")}).Run)
+	components.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.ready, Log: n.log.With("component", "heap")}).Run)
 	return components.Run(ctx)
 }
 

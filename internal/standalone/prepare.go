@@ -81,7 +81,7 @@ func (n *node) prepareRuntime() (endpoint string, err error) {
 		n.address, err = uplink()
 		return n.cfg.ContainerRuntimeEndpoint, err
 	}
-	cfg := nodeconfig.RuntimeHost(n.in, n.log.With("part", componentRuntime), n.cfg.Progress)
+	cfg := nodeconfig.RuntimeHost(n.in, n.log.With("component", componentRuntime), n.cfg.Progress)
 	if cfg.RuntimeDir, err = runtimehost.FindRuntimeDir(); err != nil {
 		return "", err
 	}
@@ -141,7 +141,7 @@ func (n *node) newAPI(ports []int) (api *localapi.Server, err error) {
 			DataDir: n.in.Path("etcd"), PKIDir: n.in.Path("pki"), RunDir: n.in.Run(), ServiceCIDR: n.serviceRange.IPv4.String(), ServiceCIDRIPv6: n.serviceRange.IPv6,
 			Listen: []string{net.JoinHostPort(host, strconv.Itoa(port))}, Names: n.apiNames(), MoreNames: n.dynamicAPINames,
 			AdvertiseAddress: n.address, NodeName: n.cfg.NodeName, DialKubelet: n.dialKubelet, StaticPods: n.staticPods,
-			AdminRenewed: n.writeKubeconfig, Metrics: n.metrics, Log: n.log.With("part", componentAPI),
+			AdminRenewed: n.writeKubeconfig, Metrics: n.metrics, Log: n.log.With("component", componentAPI),
 		})
 		if !errors.Is(err, syscall.EADDRINUSE) {
 			return api, err

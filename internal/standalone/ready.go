@@ -60,7 +60,7 @@ func (n *node) prepareNotifier() error {
 	if err != nil {
 		return err
 	}
-	cfg.Ready, cfg.Healthy, cfg.Status, cfg.Log = n.ready, n.healthy, n.statusLine, n.log.With("part", "servicemanager")
+	cfg.Ready, cfg.Healthy, cfg.Status, cfg.Log = n.ready, n.healthy, n.statusLine, n.log.With("component", "servicemanager")
 	n.notifier = sdnotify.New(cfg)
 	return nil
 }

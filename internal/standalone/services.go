@@ -50,14 +50,14 @@ func (n *node) prepareServices() error {
 	for _, network := range networks {
 		proxy, err := serviceproxy.New(serviceproxy.Config{
 			Network: network, NodeName: n.cfg.NodeName, Services: services, EndpointSlices: endpointSlices, Client: client.CoreV1(),
-			Report: n.proxyReporter("service proxy for " + network.ServiceRange.String()), Log: n.log.With("part", "serviceproxy"),
+			Report: n.proxyReporter("service proxy for " + network.ServiceRange.String()), Log: n.log.With("component", "serviceproxy"),
 		})
 		if err != nil {
 			return err
 		}
 		s.proxies = append(s.proxies, proxy)
 	}
-	log := n.log.With("part", "clusterdns")
+	log := n.log.With("component", "clusterdns")
 	s.dns = clusterdns.NewSupervisor(clusterdns.SupervisorConfig{
 		Binary: filepath.Join(runtimeDir, clusterdns.BinaryName), Dir: n.in.DNSDir(), LogFile: n.in.Path("logs", "dns.log"),
 		Address: n.address, PodSubnet: n.in.Subnet, ServiceRange: n.serviceRange.IPv4, ResolvConf: cmp.Or(n.cfg.Kubelet.ResolvConf, "/etc/resolv.conf"),

@@ -45,7 +45,7 @@ func (n *node) prepareManifestURL(parser *manifest.Parser) (err error) {
 	}
 	n.manifestURL, err = manifesturl.New(manifesturl.Config{
 		Source: n.cfg.ManifestURL, Node: n.cfg.NodeName, StateFile: n.in.ManifestURLState(),
-		Parser: parser, Check: n.kubelet.CheckURLManifest, Log: n.log.With("part", componentManifestURL), Metrics: n.metrics, Publish: n.publishURL,
+		Parser: parser, Check: n.kubelet.CheckURLManifest, Log: n.log.With("component", componentManifestURL), Metrics: n.metrics, Publish: n.publishURL,
 	})
 	return err
 }
@@ -75,10 +75,10 @@ func (n *node) prepareManifests() error {
 		return err
 	}
 	n.problemEvents = applier.NewRecorder(applier.RecorderConfig{
-		Node: n.cfg.NodeName, Events: events.CoreV1().Events(metav1.NamespaceDefault), Log: n.log.With("part", "faultevents"),
+		Node: n.cfg.NodeName, Events: events.CoreV1().Events(metav1.NamespaceDefault), Log: n.log.With("component", "problemevents"),
 	})
 	n.objects, err = applier.New(applier.Config{
-		API: n.api.AdminConfig(), StateFile: n.in.AppliedState(), Log: n.log.With("part", "objects"),
+		API: n.api.AdminConfig(), StateFile: n.in.AppliedState(), Log: n.log.With("component", "objects"),
 		Report: func(problems []manifest.Problem) { n.setProblems("objects", problems) },
 	})
 	if err != nil {
@@ -88,7 +88,7 @@ func (n *node) prepareManifests() error {
 	n.manifests = manifestdir.New(manifestdir.Config{
 		Dir: n.cfg.ManifestDir, Recursive: true, StateFile: n.in.ManifestState(), Period: n.cfg.Kubelet.FileCheckFrequency.Duration,
 		Parser: parser, Check: n.kubelet.CheckManifest, Gate: n.kubelet.ImageGate(), Kustomize: kustomize.Build,
-		Log: n.log.With("part", componentManifests), Metrics: n.metrics, Publish: n.publish,
+		Log: n.log.With("component", componentManifests), Metrics: n.metrics, Publish: n.publish,
 	})
 	return n.prepareManifestURL(parser.CoreKinds())
 }

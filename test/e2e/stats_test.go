@@ -453,7 +453,7 @@ func testNodeStats(t *testing.T, n *node, _ *v1.Pod) {
 		t.Errorf("available and used memory add up to %d, the host has %d", got, want)
 	}
 	pid := n.report().PID
-	_, containerd, _ := strings.Cut(read(t, filepath.Join(n.root, "logs", "holdfast.log")), "part=containerd pid=")
+	_, containerd, _ := strings.Cut(read(t, filepath.Join(n.root, "logs", "holdfast.log")), "component=containerd pid=")
 	containerd, _, _ = strings.Cut(containerd, "\n")
 	for name, process := range map[string]string{"kubelet": strconv.Itoa(pid), "runtime": containerd} {
 		got := system[name]

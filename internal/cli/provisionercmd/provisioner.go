@@ -113,7 +113,7 @@ func (o *options) run(ctx context.Context, log *slog.Logger) (err error) {
 		return err
 	}
 	components.Add("provisioner", p.Run)
-	log.Info("provisioner started", "node", o.NodeName, "folder", o.ConfigDir)
+	log.Info("provisioner started", "node", o.NodeName, "dir", o.ConfigDir)
 	return components.Run(ctx)
 }
 

@@ -67,7 +67,7 @@ type Identity struct {
 
 // New loads the node's credentials and generates those that need no signer. It starts nothing.
 func New(cfg Config) (*Identity, error) {
-	i := &Identity{cfg: cfg, log: cfg.Log.With("part", "certificates"), stopped: make(chan struct{})}
+	i := &Identity{cfg: cfg, log: cfg.Log.With("component", "certificates"), stopped: make(chan struct{})}
 	if err := os.MkdirAll(cfg.Dir, 0o755); err != nil {
 		return nil, fmt.Errorf("create the certificate directory: %w", err)
 	}
@@ -111,7 +111,7 @@ func (i *Identity) openClient() error {
 	store := NewStore(i.cfg.Dir, "kubelet-client")
 	config, note, err := LoadKubeconfig(i.cfg.Kubeconfig)
 	if note != "" {
-		i.log.Warn("kubeconfig is readable by other users", "said", note)
+		i.log.Warn("kubeconfig is readable by other users", "detail", note)
 	}
 	unfinished := errors.Is(err, ErrNoKubeconfig) || errors.Is(err, ErrNoCertificate)
 	if unfinished && i.cfg.Bootstrap != "" {
@@ -166,7 +166,7 @@ func (i *Identity) firstBootstrap(store *Store) error {
 		return fmt.Errorf("--bootstrap-kubeconfig: %w", err)
 	}
 	if note != "" {
-		i.log.Warn("kubeconfig is readable by other users", "said", note)
+		i.log.Warn("kubeconfig is readable by other users", "detail", note)
 	}
 	// Removing the kubeconfig asks for a new identity, possibly in another cluster.
 	if err := store.Clear(); err != nil {
@@ -323,7 +323,7 @@ func (i *Identity) manageServing() error {
 
 // LogReload returns a callback for package certfile that logs each reload of file.
 func LogReload(log *slog.Logger, file string) func(error) {
-	log = log.With("part", "certificates", "file", file)
+	log = log.With("component", "certificates", "file", file)
 	return func(err error) {
 		if err != nil {
 			log.Warn("cannot reload certificates; keeping the previous ones", "err", err)

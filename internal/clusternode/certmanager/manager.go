@@ -206,7 +206,7 @@ func (m *manager) backoff(err error, failures int) time.Duration {
 	m.lastErr = err
 	m.mu.Unlock()
 	if changed {
-		m.log.Warn("cannot obtain a certificate; retrying", "err", err, "wait", wait)
+		m.log.Warn("cannot obtain a certificate; retrying", "err", err, "backoff", wait)
 	}
 	return wait
 }

@@ -177,7 +177,7 @@ func (m *manager) await(ctx context.Context, client kubeapi.CertificateSigningRe
 		m.lastErr = waiting
 		m.mu.Unlock()
 		if changed {
-			m.log.Warn("a certificate request waits for approval", "object", name, "said", "kubectl certificate approve "+name)
+			m.log.Warn("a certificate request waits for approval", "object", name, "command", "kubectl certificate approve "+name)
 		}
 	})
 	defer warn.Stop()

@@ -36,7 +36,7 @@ func newLogger(handler slog.Handler) *slog.Logger {
 		if text := lastMessage.Load(); text != nil {
 			last = *text
 		}
-		log.Error("fatal error in a library; exiting", "exitCode", code, "said", last)
+		log.Error("fatal error in a library; exiting", "exitCode", code, "output", last)
 		exit(code)
 	}
 	return log

@@ -55,7 +55,7 @@ func TestKlogFatal(t *testing.T) {
 	if code := cmd.ProcessState.ExitCode(); code != 255 {
 		t.Errorf("exit code %d (%v), want klog's 255", code, err)
 	}
-	if want := `level=ERROR msg="fatal error in a library; exiting" exitCode=255 said="PostStartHook \"x\" failed"`; !strings.Contains(string(out), want) {
+	if want := `level=ERROR msg="fatal error in a library; exiting" exitCode=255 output="PostStartHook \"x\" failed"`; !strings.Contains(string(out), want) {
 		t.Errorf("no %s in:\n%s", want, out)
 	}
 }

@@ -176,7 +176,7 @@ func (a *Applier) report(problems []manifest.Problem) {
 			continue
 		}
 		problems[i].Since = time.Now()
-		a.cfg.Log.Warn("cannot apply a manifest", "fault", p.String())
+		a.cfg.Log.Warn("cannot apply a manifest", "problem", p.String())
 	}
 	if !slices.Equal(a.problems, problems) {
 		a.problems = problems

@@ -28,13 +28,13 @@ func NewReporter(recorder record.EventRecorder, nodeName string, log *slog.Logge
 // Normal reports on the volume at a host path. The event goes to its PV or, if
 // that is nil, to the Node.
 func (r *Reporter) Normal(pv *v1.PersistentVolume, path, reason, message string) {
-	r.log.Info("volume changed", "path", path, "reason", reason, "why", message)
+	r.log.Info("volume changed", "path", path, "reason", reason, "detail", message)
 	r.event(pv, path, v1.EventTypeNormal, reason, message)
 }
 
 // Warning is like Normal, for problems.
 func (r *Reporter) Warning(pv *v1.PersistentVolume, path, reason, message string) {
-	r.log.Warn("volume needs attention", "path", path, "reason", reason, "why", message)
+	r.log.Warn("volume needs attention", "path", path, "reason", reason, "detail", message)
 	r.event(pv, path, v1.EventTypeWarning, reason, message)
 }
 
@@ -48,7 +48,7 @@ func (r *Reporter) ClaimWarning(pv *v1.PersistentVolume, reason, message string)
 
 // NodeWarning reports a problem that is not specific to one volume.
 func (r *Reporter) NodeWarning(reason, message string) {
-	r.log.Warn("provisioner needs attention", "reason", reason, "why", message)
+	r.log.Warn("provisioner needs attention", "reason", reason, "detail", message)
 	r.recorder.Event(r.node, v1.EventTypeWarning, reason, message)
 }
 

@@ -122,7 +122,7 @@ type Dir struct {
 // New returns a watcher of cfg.Dir. It starts nothing.
 func New(cfg Config) *Dir {
 	return &Dir{
-		cfg: cfg, log: cfg.Log.With("folder", cfg.Dir), metrics: newMetrics(cfg.Metrics), watch: watch{open: fsnotify.NewWatcher}, period: period,
+		cfg: cfg, log: cfg.Log.With("dir", cfg.Dir), metrics: newMetrics(cfg.Metrics), watch: watch{open: fsnotify.NewWatcher}, period: period,
 		files: map[string]fileState{}, records: map[string]record{}, problems: map[string]manifest.Problem{}, ignored: map[string]bool{},
 	}
 }

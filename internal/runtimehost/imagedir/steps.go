@@ -99,7 +99,7 @@ func (d *Dir) importFile(ctx context.Context, file string, f *os.File, now stamp
 	before := d.records[file].Images
 	d.records[file] = r
 	d.unpin(ctx, before)
-	d.log.Info("imported images", "file", file, "images", strings.Join(refs, " "), "took", time.Since(began).Round(time.Millisecond))
+	d.log.Info("imported images", "file", file, "images", strings.Join(refs, " "), "duration", time.Since(began).Round(time.Millisecond))
 	if archive.Unnamed > 0 {
 		d.log.Warn("an archive holds images without a full name, which no pod can use", "file", file, "count", archive.Unnamed)
 	}
@@ -173,7 +173,7 @@ func (d *Dir) setProblem(file string, err error, hint string) {
 	old, had := d.problems[file]
 	if err == nil {
 		if had {
-			d.log.Info("image archive problem resolved", "fault", old.String())
+			d.log.Info("image archive problem resolved", "problem", old.String())
 			delete(d.problems, file)
 		}
 		return
@@ -185,7 +185,7 @@ func (d *Dir) setProblem(file string, err error, hint string) {
 		return
 	}
 	d.problems[file] = f
-	d.log.Warn("invalid image archive; keeping its earlier images", "fault", f.String())
+	d.log.Warn("invalid image archive; keeping its earlier images", "problem", f.String())
 }
 
 // hint returns the remedy for an error.

@@ -206,7 +206,7 @@ func (c *Cluster) waitHealthy(ctx context.Context, name Component) error {
 	for {
 		err := c.healthy(ctx, client, name)
 		if err == nil {
-			c.cfg.Log.Debug("Component is healthy", "part", string(name))
+			c.cfg.Log.Debug("Component is healthy", "component", string(name))
 			return nil
 		}
 		select {

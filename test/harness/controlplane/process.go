@@ -110,13 +110,13 @@ func (c *Cluster) stopProcess(name Component, sig syscall.Signal) error {
 	select {
 	case <-p.done:
 	case <-timer.C:
-		c.cfg.Log.Debug("Component did not exit in time; killing it", "part", string(name))
+		c.cfg.Log.Debug("Component did not exit in time; killing it", "component", string(name))
 		_ = p.cmd.Process.Kill()
 		<-p.done
 	}
 	c.mu.Lock()
 	delete(c.processes, name)
 	c.mu.Unlock()
-	c.cfg.Log.Debug("Component exited", "part", string(name))
+	c.cfg.Log.Debug("Component exited", "component", string(name))
 	return nil
 }

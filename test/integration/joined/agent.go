@@ -99,7 +99,7 @@ func newAgent(ctx context.Context, cfg agentConfig, in *instance.Instance) (*age
 		level = slog.LevelDebug
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
-	hostCfg := hostConfig(in, log.With("part", "runtime"))
+	hostCfg := hostConfig(in, log.With("component", "runtime"))
 	hostCfg.RuntimeDir = cfg.RuntimeDir
 	a := &agent{host: runtimehost.New(hostCfg)}
 	if kept := cfg.Options.Checkpoint; kept != nil {

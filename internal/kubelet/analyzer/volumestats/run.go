@@ -286,7 +286,7 @@ func (a *Analyzer) recordLocked(v *volume, r result, now time.Time) {
 
 // reportAbnormal logs a new or changed abnormal volume condition and emits upstream's event for it.
 func (a *Analyzer) reportAbnormal(uid types.UID, name, why string) {
-	a.cfg.Log.Warn("CSI driver reports an abnormal volume condition", "podUID", uid, "volume", name, "why", why)
+	a.cfg.Log.Warn("CSI driver reports an abnormal volume condition", "podUID", uid, "volume", name, "detail", why)
 	if a.cfg.Events == nil {
 		return
 	}

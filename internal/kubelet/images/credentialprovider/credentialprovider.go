@@ -210,7 +210,7 @@ func (p *provider) identify(ctx context.Context, pod *v1.Pod) (*identity, error)
 		value, ok := account.Annotations[key]
 		if !ok {
 			// A service account opts in to the provider through these annotations.
-			p.plugins.cfg.Log.Debug("service account lacks an annotation that the provider requires", "serviceAccount", pod.Namespace+"/"+name, "why", key)
+			p.plugins.cfg.Log.Debug("service account lacks an annotation that the provider requires", "serviceAccount", pod.Namespace+"/"+name, "key", key)
 			return nil, nil
 		}
 		id.annotations[key] = value

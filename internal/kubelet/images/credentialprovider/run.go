@@ -77,7 +77,7 @@ func (p *provider) execute(ctx context.Context, request []byte) ([]byte, error) 
 		if message := strings.TrimSpace(stderr.buf.String()); message != "" {
 			// Standard error may contain the node's secrets, so it is logged but left out of the
 			// error, which the pod's owner can read.
-			cfg.Log.Warn("image credential provider wrote to standard error", "object", p.Name, "said", message)
+			cfg.Log.Warn("image credential provider wrote to standard error", "object", p.Name, "output", message)
 			err = fmt.Errorf("%w (see the node's log for the plugin's output)", err)
 		}
 		return nil, err

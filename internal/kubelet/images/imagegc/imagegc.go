@@ -129,7 +129,7 @@ func (c *Collector) Run(ctx context.Context) error {
 			c.cfg.Events.Event(c.cfg.Node, v1.EventTypeWarning, reason.ImageGCFailed, err.Error())
 			c.setErr(err)
 		case err != nil:
-			c.cfg.Log.Warn("image garbage collection failed; retrying", "err", err, "wait", wait)
+			c.cfg.Log.Warn("image garbage collection failed; retrying", "err", err, "backoff", wait)
 			failing = true
 		}
 		timer := time.NewTimer(wait)

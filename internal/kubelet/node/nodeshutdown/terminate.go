@@ -22,7 +22,7 @@ func (m *Manager) terminatePods(ctx context.Context) (terminated []*v1.Pod) {
 	m.save(state{StartTime: start})
 	defer func() {
 		m.save(state{StartTime: start, EndTime: time.Now()})
-		m.cfg.Log.Info("terminated pods for host shutdown", "count", len(terminated), "took", time.Since(start).Round(time.Millisecond))
+		m.cfg.Log.Info("terminated pods for host shutdown", "count", len(terminated), "duration", time.Since(start).Round(time.Millisecond))
 	}()
 	for _, g := range plan(m.cfg.Periods, m.cfg.Pods.Active()) {
 		until := time.Now().Add(g.Grace)

@@ -86,7 +86,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 		return skip
 	})
 	if len(pods)+len(r.skipped) > 0 {
-		c.cfg.Log.Warn("API server is unreachable; running pods from the checkpoint", "pods", len(pods), "refused", len(r.skipped), "answered", r.contact.LastContact)
+		c.cfg.Log.Warn("API server is unreachable; running pods from the checkpoint", "pods", len(pods), "rejected", len(r.skipped), "lastContact", r.contact.LastContact)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

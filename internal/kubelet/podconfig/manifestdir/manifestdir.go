@@ -118,7 +118,7 @@ func New(cfg Config) *Dir {
 	if abs, err := filepath.Abs(cfg.Dir); err == nil {
 		cfg.Dir = abs // file events carry absolute paths
 	}
-	log := cfg.Log.With("folder", cfg.Dir)
+	log := cfg.Log.With("dir", cfg.Dir)
 	return &Dir{
 		cfg:     cfg,
 		log:     log,
@@ -239,12 +239,12 @@ func (d *Dir) report(before, now Set) {
 	old, current := identities(before.Problems), identities(now.Problems)
 	for _, f := range now.Problems {
 		if !old[f.Identity()] {
-			d.log.Warn("invalid manifest; keeping the last valid version", "fault", f.String())
+			d.log.Warn("invalid manifest; keeping the last valid version", "problem", f.String())
 		}
 	}
 	for _, f := range before.Problems {
 		if !current[f.Identity()] {
-			d.log.Info("manifest problem resolved", "fault", f.String())
+			d.log.Info("manifest problem resolved", "problem", f.String())
 		}
 	}
 	for _, name := range now.Ignored {

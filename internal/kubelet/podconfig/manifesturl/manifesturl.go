@@ -281,12 +281,12 @@ func (u *URL) updateState() {
 func (u *URL) report(before, now Set) {
 	for _, f := range now.Problems {
 		if !slices.ContainsFunc(before.Problems, f.Same) {
-			u.log.Warn("invalid manifest URL response; keeping the last valid version", "fault", f.String())
+			u.log.Warn("invalid manifest URL response; keeping the last valid version", "problem", f.String())
 		}
 	}
 	for _, f := range before.Problems {
 		if !slices.ContainsFunc(now.Problems, f.Same) {
-			u.log.Info("manifest URL problem resolved", "fault", f.String())
+			u.log.Info("manifest URL problem resolved", "problem", f.String())
 		}
 	}
 }

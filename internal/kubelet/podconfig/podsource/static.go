@@ -94,7 +94,7 @@ func (s *Static) delivery(docs []manifest.Document) desired.Delivery {
 		if text := staticpod.PriorityWarning(pod, priorities); text != "" {
 			warned[static.UID] = true
 			if !s.warned[static.UID] {
-				s.cfg.Log.Warn("static pod has a priority problem", "pod", d.Key.String(), "file", d.File, "fault", text)
+				s.cfg.Log.Warn("static pod has a priority problem", "pod", d.Key.String(), "file", d.File, "problem", text)
 			}
 		}
 		all.Pods = append(all.Pods, static)

@@ -191,7 +191,7 @@ func (l *Loop) admit(p *v1.Pod) bool {
 	if before && was == now {
 		return false
 	}
-	l.cfg.Log.Warn("pod rejected", "pod", fullName(p), "podUID", p.UID, "reason", v.Reason, "why", v.Message)
+	l.cfg.Log.Warn("pod rejected", "pod", fullName(p), "podUID", p.UID, "reason", v.Reason, "detail", v.Message)
 	l.cfg.Recorder.Event(p, v1.EventTypeWarning, v.Reason, v.Message)
 	if l.held(p) {
 		l.cfg.Statuses.Hold(p, v.Reason, v.Message)
@@ -330,7 +330,7 @@ func (l *Loop) emitProblemEvents() {
 		since, emitted := l.emitted[key]
 		if !emitted {
 			since = time.Now()
-			l.cfg.Log.Warn("ignoring conflicting pod", "pod", fullName(f.Pod), "source", f.Source, "why", f.Message)
+			l.cfg.Log.Warn("ignoring conflicting pod", "pod", fullName(f.Pod), "source", f.Source, "detail", f.Message)
 			l.cfg.Recorder.Event(f.Pod, v1.EventTypeWarning, reason.FailedValidation, f.Message)
 		}
 		now[key] = since

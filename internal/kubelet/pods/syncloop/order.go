@@ -89,7 +89,7 @@ func (l *Loop) reportDependencyWait(p *v1.Pod, why startorder.Wait) {
 	if why.Invalid {
 		kind = v1.EventTypeWarning
 	}
-	l.cfg.Log.Info("pod is waiting for its dependencies", "pod", fullName(p), "podUID", p.UID, "why", why.Message)
+	l.cfg.Log.Info("pod is waiting for its dependencies", "pod", fullName(p), "podUID", p.UID, "detail", why.Message)
 	l.cfg.Recorder.Event(p, kind, reason.WaitingForPod, why.Message)
 }
 

@@ -54,7 +54,7 @@ func (l *Loop) preempt(p, victim *v1.Pod, info lifecycle.Info, resourceName stri
 	if info.State >= lifecycle.Terminating {
 		return // already terminating
 	}
-	l.cfg.Log.Warn("preempting pod to admit a critical pod", "pod", fullName(victim), "podUID", victim.UID, "by", fullName(p), "why", resourceName)
+	l.cfg.Log.Warn("preempting pod to admit a critical pod", "pod", fullName(victim), "podUID", victim.UID, "preemptor", fullName(p), "resource", resourceName)
 	l.cfg.Recorder.Event(victim, v1.EventTypeWarning, reason.Preempting, preemptMessage)
 	l.cfg.Preempted(resourceName)
 	delete(l.awaitingDependencies, victim.UID)

@@ -140,7 +140,7 @@ func (l *Loop) admitResize(uid types.UID, r *resize) {
 		return
 	}
 	if r.pending.Generation != now.Generation || r.pending.Reason != now.Reason {
-		l.cfg.Log.Warn("pod resize deferred", "pod", fullName(p), "podUID", uid, "why", v.Message)
+		l.cfg.Log.Warn("pod resize deferred", "pod", fullName(p), "podUID", uid, "detail", v.Message)
 		l.cfg.Recorder.Event(p, v1.EventTypeWarning, reason.ResizeDeferred, allocation.EventMessage(now.Reason, p, v.Message))
 	}
 	emitted := r.pending.Generation

@@ -141,7 +141,7 @@ type eviction struct {
 }
 
 func (m *Manager) evict(pod *v1.Pod, e eviction) evicted {
-	m.cfg.Log.Warn("evicting pod", "pod", pod.Namespace+"/"+pod.Name, "podUID", pod.UID, "signal", e.signal, "why", strings.TrimSpace(e.message))
+	m.cfg.Log.Warn("evicting pod", "pod", pod.Namespace+"/"+pod.Name, "podUID", pod.UID, "signal", e.signal, "detail", strings.TrimSpace(e.message))
 	m.cfg.Recorder.AnnotatedEventf(pod, e.annotations, v1.EventTypeWarning, reason.Evicted, "%s", e.message)
 	m.cfg.Statuses.SetKillReason(pod.UID, reason.Evicted, e.message, e.disrupted)
 	m.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: pod, Grace: &e.grace})
@@ -231,7 +231,7 @@ func (m *Manager) publish(now []v1.NodeConditionType, seen observations) {
 	m.mu.conditions, m.mu.low = now, why
 	m.mu.Unlock()
 	if !slices.Equal(before, now) {
-		m.cfg.Log.Warn("node pressure conditions changed", "conditions", now, "why", strings.Join(why, "; "))
+		m.cfg.Log.Warn("node pressure conditions changed", "conditions", now, "detail", strings.Join(why, "; "))
 		m.cfg.Changed()
 	}
 }
@@ -242,6 +242,6 @@ func (m *Manager) setUnrelieved(text string) {
 	m.mu.unrelieved = text
 	m.mu.Unlock()
 	if text != "" && before == "" {
-		m.cfg.Log.Error("cannot relieve node pressure", "why", text)
+		m.cfg.Log.Error("cannot relieve node pressure", "detail", text)
 	}
 }

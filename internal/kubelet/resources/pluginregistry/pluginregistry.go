@@ -132,7 +132,7 @@ func (r *Registry) Run(ctx context.Context) error {
 			return nil
 		case <-watcher.Events:
 		case err := <-watcher.Errors: // harmless, since a full scan follows
-			r.cfg.Log.Debug("lost file events in the plugin socket directory", "folder", r.cfg.Dir, "err", err)
+			r.cfg.Log.Debug("lost file events in the plugin socket directory", "dir", r.cfg.Dir, "err", err)
 		case <-r.wake:
 		case <-timer.C:
 		}
@@ -146,11 +146,11 @@ func (r *Registry) Run(ctx context.Context) error {
 func (r *Registry) list(watcher *fsnotify.Watcher) {
 	found, dirs, err := scan(r.cfg.Dir)
 	if err != nil {
-		r.cfg.Log.Warn("cannot list the plugin socket directory; retrying", "folder", r.cfg.Dir, "err", err)
+		r.cfg.Log.Warn("cannot list the plugin socket directory; retrying", "dir", r.cfg.Dir, "err", err)
 	}
 	for _, dir := range dirs {
 		if err := watcher.Add(dir); err != nil && !errors.Is(err, os.ErrNotExist) {
-			r.cfg.Log.Debug("cannot watch directory; polling it", "folder", dir, "err", err)
+			r.cfg.Log.Debug("cannot watch directory; polling it", "dir", dir, "err", err)
 		}
 	}
 	r.mu.Lock()

@@ -74,7 +74,7 @@ func (e *Expander) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	e.cfg.Events.Eventf(claim, v1.EventTypeWarning, reason.VolumeResizeFailed, "volume %s cannot grow to %s: %v", v.PV.Name, size.String(), growErr)
 	_, err := e.patch(ctx, claim, markFailed(claim, growErr, infeasible, time.Now()))
 	if later && err == nil {
-		log.Info("deferring volume expansion until the next mount", "why", growErr)
+		log.Info("deferring volume expansion until the next mount", "err", growErr)
 		return nil
 	}
 	return fmt.Errorf("grow %s: %w", podvolumes.Describe(v.Name), errors.Join(growErr, err))

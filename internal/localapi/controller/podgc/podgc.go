@@ -220,6 +220,6 @@ func (c *Collector) delete(ctx context.Context, pod *corev1.Pod, why string) err
 	if err != nil {
 		return fmt.Errorf("delete pod %s: %w", name, err)
 	}
-	c.cfg.Log.Info("pod deleted", "pod", name, "node", pod.Spec.NodeName, "why", why)
+	c.cfg.Log.Info("pod deleted", "pod", name, "node", pod.Spec.NodeName, "detail", why)
 	return nil
 }

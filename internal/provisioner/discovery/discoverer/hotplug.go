@@ -181,7 +181,7 @@ func (f *dirWatches) set(dirs []string) {
 	for _, dir := range dirs {
 		err := f.add(filepath.Clean(dir), "")
 		if failed[dir] = err != nil && !missing(err); failed[dir] && !f.failed[dir] {
-			f.log.Warn("new entries of a directory will be found by the periodic scan only", "folder", dir, "err", err)
+			f.log.Warn("new entries of a directory will be found by the periodic scan only", "dir", dir, "err", err)
 		}
 	}
 	f.failed = failed

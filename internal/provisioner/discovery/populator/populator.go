@@ -118,7 +118,7 @@ func (p *Populator) retryUntilDone(ctx context.Context, attempt func(context.Con
 			break
 		}
 		backoff := wait.Jitter(retry.Backoff(failures, initialBackoff, maxBackoff), 0.2)
-		p.log.Warn("cannot read from the API", "err", err, "wait", backoff.Round(time.Millisecond))
+		p.log.Warn("cannot read from the API", "err", err, "backoff", backoff.Round(time.Millisecond))
 		retry.Sleep(ctx, backoff)
 	}
 	return ctx.Err() == nil

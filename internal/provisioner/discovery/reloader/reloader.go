@@ -69,7 +69,7 @@ func (r *Reloader) reload() {
 		valid, problems = 0, []string{"keeping the last valid configuration: " + err.Error()}
 	} else if !reflect.DeepEqual(s, r.Settings()) {
 		r.current.Store(s)
-		r.cfg.Log.Info("configuration reloaded", "folder", r.cfg.Dir)
+		r.cfg.Log.Info("configuration reloaded", "dir", r.cfg.Dir)
 		r.cfg.Changed()
 	}
 	r.cfg.Valid.Set(valid)

@@ -210,6 +210,6 @@ func (c *Collector) liveNodes(ctx context.Context) (nodeSet, error) {
 
 func (c *Collector) warn(ctx context.Context, err error) {
 	if err != nil && ctx.Err() == nil {
-		c.cfg.Log.Warn("cleanup will be retried", "err", err, "wait", c.cfg.Interval)
+		c.cfg.Log.Warn("cleanup will be retried", "err", err, "backoff", c.cfg.Interval)
 	}
 }

@@ -89,7 +89,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		if err != nil {
 			failures++
 			delay = retry.Backoff(failures, time.Second, 30*time.Second)
-			p.cfg.Log.Warn("cannot publish DNS records", "err", err, "wait", delay)
+			p.cfg.Log.Warn("cannot publish DNS records", "err", err, "backoff", delay)
 			p.changed.Notify()
 		} else {
 			failures = 0

@@ -93,7 +93,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		}
 		failures++
 		delay := retry.Backoff(failures, 100*time.Millisecond, 30*time.Second)
-		s.cfg.Log.Warn("DNS server is down; restarting it", "err", err, "wait", delay)
+		s.cfg.Log.Warn("DNS server is down; restarting it", "err", err, "backoff", delay)
 		s.cfg.Report(err)
 		if !retry.Sleep(ctx, delay) {
 			return nil

@@ -189,7 +189,7 @@ func (p *Proxy) syncLoop(ctx context.Context, hostChanged <-chan struct{}) {
 		if err != nil {
 			failures++
 			delay := retry.Backoff(failures, 100*time.Millisecond, 30*time.Second)
-			p.cfg.Log.Warn("cannot sync the rules of Services", "err", err, "wait", delay)
+			p.cfg.Log.Warn("cannot sync the rules of Services", "err", err, "backoff", delay)
 			if inspect = true; !retry.Sleep(ctx, delay) {
 				return
 			}

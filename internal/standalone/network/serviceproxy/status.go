@@ -81,7 +81,7 @@ func (w *statusWriter) run(ctx context.Context) {
 		}
 		failures++
 		delay := retry.Backoff(failures, 200*time.Millisecond, time.Minute)
-		w.cfg.Log.Warn("cannot update the status of Services", "err", err, "wait", delay)
+		w.cfg.Log.Warn("cannot update the status of Services", "err", err, "backoff", delay)
 		retry.Sleep(ctx, delay)
 		w.changed.Notify()
 	}

@@ -80,7 +80,7 @@ func (s *syncer) inspect(ctx context.Context) error {
 	}
 	overlap := Overlap(network.ServiceRange, used)
 	if overlap != nil && s.host.overlap == nil {
-		s.cfg.Log.Warn("the Service range overlaps a network of the host; routing only this node's pods", "address", overlap.Prefix, "by", overlap.By)
+		s.cfg.Log.Warn("the Service range overlaps a network of the host; routing only this node's pods", "address", overlap.Prefix, "owner", overlap.By)
 	}
 	s.host.overlap, s.loopback = overlap, false
 	if err := s.enableBridgeNetfilter(); err != nil {
