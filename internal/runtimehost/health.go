@@ -31,7 +31,7 @@ func (h *Host) watchHealth(ctx context.Context, conn *grpc.ClientConn) error {
 			return nil
 		case err == nil:
 			if !healthy {
-				h.cfg.Log.Info("the container runtime is responding again", "backoff", silent)
+				h.cfg.Log.Info("the container runtime is responding again", "duration", silent)
 				h.cfg.ReportProblem("")
 			}
 			lastResponse, healthy = start, true

@@ -132,7 +132,7 @@ func (l *scan) mounts() {
 // directories checks the per-pod and per-container directories.
 func (l *scan) directories() {
 	in := l.node.Instance
-	l.entries("folder", in.Path("kubelet", "pods"))
+	l.entries("directory", in.Path("kubelet", "pods"))
 	for _, name := range l.names(in.Path("logs", "pods")) {
 		uid := types.UID(name[strings.LastIndex(name, "_")+1:])
 		if !l.owners.pods[uid] {
@@ -144,10 +144,10 @@ func (l *scan) directories() {
 	}
 	for _, base := range []string{in.Run("containerd"), in.Path("containerd")} {
 		for _, dir := range []string{"io.containerd.runtime.v2.task/k8s.io", "io.containerd.grpc.v1.cri/containers", "io.containerd.grpc.v1.cri/sandboxes"} {
-			l.entries("folder", filepath.Join(base, dir))
+			l.entries("directory", filepath.Join(base, dir))
 		}
 	}
-	l.entries("folder", in.Run("runc", "k8s.io"))
+	l.entries("directory", in.Run("runc", "k8s.io"))
 }
 
 func (l *scan) entries(what, dir string) {

@@ -117,7 +117,7 @@ func (h *Host) quota(ctx context.Context, path string) (used projectquota.Usage,
 	faked = isFaked(used, counted)
 	if faked {
 		h.log.Warn("volume has files outside its project quota; measuring it by walking from now on",
-			"path", path, "count", counted.Bytes, "said", used.Bytes)
+			"path", path, "count", counted.Bytes, "bytes", used.Bytes)
 	}
 	h.checks.put(path, check{time.Now(), faked})
 	return used, !faked

@@ -63,7 +63,7 @@ func (c *Collector) announce(ctx context.Context, o *orphan) {
 	}
 	ref, node, now := o.pv.Spec.ClaimRef, strings.Join(hosts(o.pv), ", "), metav1.Now()
 	log := c.cfg.Log.With("namespace", ref.Namespace, "object", ref.Name, "volume", o.pv.Name, "node", node)
-	log.Info("the node of a claim is gone", "backoff", c.cfg.ClaimDelay)
+	log.Info("the node of a claim is gone", "duration", c.cfg.ClaimDelay)
 	_, err := c.cfg.Client.CoreV1().Events(ref.Namespace).Create(ctx, &v1.Event{
 		ObjectMeta:     metav1.ObjectMeta{Name: recordutil.GenerateEventName(ref.Name, now.UnixNano()), Namespace: ref.Namespace},
 		InvolvedObject: v1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: ref.Namespace, Name: ref.Name, UID: ref.UID},
