@@ -7,6 +7,9 @@
 package health
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -26,6 +29,109 @@ type Problem struct {
 	Message string    `json:"message"`        // the cause, in one line
 	Hint    string    `json:"hint,omitempty"` // the remedy; it says so if it erases data
 	Since   time.Time `json:"since,omitzero"` // zero if unknown
+
+	// Source names the source of pods whose content has the problem: file, http or api.
+	Source string `json:"source,omitempty"`
+	// Pod names one of the affected pods, in the namespace of Object.
+	Pod string `json:"pod,omitempty"`
+
+	// Log and Text may hold secrets. A view fills them in, if its user may read them.
+	Log      Log    `json:"log,omitzero"`
+	Text     string `json:"text,omitempty"`     // the content of Line
+	Withheld bool   `json:"withheld,omitempty"` // set instead of Text if the line looks secret
+}
+
+// A Log refers to the run of a container, in a problem's Pod, whose output explains the problem.
+type Log struct {
+	Container string `json:"container"`
+	Previous  bool   `json:"previous,omitempty"` // as in "kubectl logs --previous"
+	Tail      string `json:"tail,omitempty"`     // the last lines
+}
+
+// IsError reports whether something is broken now. A problem without a severity is an error.
+func (p Problem) IsError() bool { return p.Severity != Warning }
+
+// Place returns the file and line, as far as they are known: "web.yaml:7".
+func (p Problem) Place() string {
+	if p.File != "" && p.Line > 0 {
+		return fmt.Sprintf("%s:%d", p.File, p.Line)
+	}
+	return p.File
+}
+
+// String formats the problem as one line: place, object, field and cause.
+func (p Problem) String() string {
+	return joinKnown(": ", p.Place(), p.Object.String(), p.Field, p.Message)
+}
+
+func joinKnown(separator string, parts ...string) string {
+	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), separator)
+}
+
+// A Key identifies a problem over time, while its message and severity change. Problems that are
+// reported together may share a key.
+type Key struct {
+	Code        Code
+	Object      Object
+	File, Field string
+}
+
+// Key returns the problem's identity.
+func (p Problem) Key() Key { return Key{p.Code, p.Object, p.File, p.Field} }
+
+func (k Key) String() string {
+	return joinKnown(" ", string(k.Code), k.Object.String(), k.File, k.Field)
+}
+
+// Sort puts errors before warnings, and orders each by file and object. Problems of the node thus
+// come before those in namespaces, which they may have caused.
+func Sort(problems []Problem) {
+	slices.SortStableFunc(problems, func(a, b Problem) int {
+		if a.IsError() != b.IsError() {
+			if a.IsError() {
+				return -1
+			}
+			return 1
+		}
+		return cmp.Or(
+			cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line),
+			cmp.Compare(a.Object.Namespace, b.Object.Namespace), cmp.Compare(a.Object.Name, b.Object.Name),
+			cmp.Compare(a.Object.Kind, b.Object.Kind), cmp.Compare(a.Message, b.Message),
+		)
+	})
+}
+
+// Split separates errors from warnings, and keeps their order. errors is never nil.
+func Split(problems []Problem) (errors, warnings []Problem) {
+	errors = []Problem{}
+	for _, p := range problems {
+		if p.IsError() {
+			errors = append(errors, p)
+		} else {
+			warnings = append(warnings, p)
+		}
+	}
+	return errors, warnings
+}
+
+// Join merges the lists of components that pass errors on to each other. It drops a problem whose
+// message is contained in another about the same object; of equal ones, the first is retained.
+func Join(lists ...[]Problem) []Problem {
+	all := slices.Concat(lists...)
+	var joined []Problem
+	for i, p := range all {
+		repeated := false
+		for j, other := range all {
+			if other.Object == p.Object && strings.Contains(other.Message, p.Message) && (other.Message != p.Message || j < i) {
+				repeated = true
+			}
+		}
+		if !repeated {
+			joined = append(joined, p)
+		}
+	}
+	Sort(joined)
+	return joined
 }
 
 // A Code identifies a kind of problem. Codes are a public interface.
@@ -52,6 +158,15 @@ func Node(name string) Object { return Object{Kind: "Node", Name: name} }
 // Pod refers to a pod.
 func Pod(namespace, name string) Object { return Object{"Pod", namespace, name} }
 
+// ParseObject is the inverse of String. It accepts any text.
+func ParseObject(text string) Object {
+	kind, name, _ := strings.Cut(text, " ")
+	if namespace, name, _ := strings.Cut(name, "/"); namespace != "" && name != "" {
+		return Object{kind, namespace, name}
+	}
+	return Object{Kind: kind, Name: name}
+}
+
 func (o Object) String() string {
 	name := o.Name
 	if o.Namespace != "" && name != "" {
@@ -63,12 +178,8 @@ func (o Object) String() string {
 // MarshalText implements [encoding.TextMarshaler].
 func (o Object) MarshalText() ([]byte, error) { return []byte(o.String()), nil }
 
-// UnmarshalText implements [encoding.TextUnmarshaler]. It accepts any text, and String returns it.
+// UnmarshalText implements [encoding.TextUnmarshaler].
 func (o *Object) UnmarshalText(text []byte) error {
-	kind, name, _ := strings.Cut(string(text), " ")
-	*o = Object{Kind: kind, Name: name}
-	if namespace, name, _ := strings.Cut(name, "/"); namespace != "" && name != "" {
-		o.Namespace, o.Name = namespace, name
-	}
+	*o = ParseObject(string(text))
 	return nil
 }
