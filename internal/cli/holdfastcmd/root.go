@@ -1,5 +1,5 @@
 // Package holdfastcmd is the command line of holdfast: one file for each command that acts on a
-// standalone node, and root.go, which joins them with the commands of the cluster components.
+// standalone node, and groups.go, which joins them with the commands of the cluster components.
 package holdfastcmd
 
 import (
@@ -16,9 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
-	"github.com/holdfast-dev/holdfast/internal/cli/metricscmd"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
-	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -116,33 +114,7 @@ containers and the real Kubernetes API, and no control plane to install.`,
 		root = instance.DefaultRoot
 	}
 	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "directory that holds all of the node's state; HOLDFAST_ROOT_DIR sets the default")
-	cmd.AddCommand(
-		newUp(g),
-		newDown(g),
-		newRestart(g),
-		newStatus(g),
-		newTop(g),
-		newDashboard(g),
-		provisionercmd.NewDisks(g.open),
-		newSources(g),
-		newDiff(g),
-		newCheck(),
-		newDoctor(g),
-		newBackup(g),
-		newRestore(g),
-		newUninstall(g),
-		newRun(g),
-		newExportImage(),
-		newKubectl(g),
-		newKubeconfig(g),
-		kubeletcmd.New("holdfast kubelet"),
-		provisionercmd.New("holdfast provisioner"),
-		nodecleanupcmd.New("holdfast node-cleanup"),
-		newVersion(),
-		metricscmd.New("holdfast metrics-server"),
-		newMetrics(g),
-		newManPages(),
-	)
+	addCommands(cmd, g)
 	return cmd
 }
 

@@ -1,0 +1,62 @@
+package holdfastcmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
+	"github.com/holdfast-dev/holdfast/internal/cli/metricscmd"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
+	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
+)
+
+// addCommands adds every command to root, in the group in which --help lists it.
+func addCommands(root *cobra.Command, g *global) {
+	addGroup(root, "Run a node:",
+		newUp(g),
+		newDown(g),
+		newRestart(g),
+		newUninstall(g),
+	)
+	addGroup(root, "Deploy workloads:",
+		newCheck(),
+		newDiff(g),
+		newSources(g),
+		newRun(g),
+		newKubectl(g),
+		newKubeconfig(g),
+		newExportImage(),
+	)
+	addGroup(root, "Monitor and troubleshoot:",
+		newStatus(g),
+		newTop(g),
+		newDashboard(g),
+		newDoctor(g),
+		newMetrics(g),
+	)
+	addGroup(root, "Manage data:",
+		provisionercmd.NewDisks(g.open),
+		newBackup(g),
+		newRestore(g),
+	)
+	addGroup(root, "Run in a cluster:",
+		kubeletcmd.New("holdfast kubelet"),
+		provisionercmd.New("holdfast provisioner"),
+		nodecleanupcmd.New("holdfast node-cleanup"),
+		metricscmd.New("holdfast metrics-server"),
+	)
+	const other = "Other commands:"
+	addGroup(root, other,
+		newVersion(),
+		newManPages(),
+	)
+	root.SetHelpCommandGroupID(other)
+	root.SetCompletionCommandGroupID(other)
+}
+
+func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: title, Title: title})
+	for _, cmd := range commands {
+		cmd.GroupID = title
+		root.AddCommand(cmd)
+	}
+}
