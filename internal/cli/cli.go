@@ -6,14 +6,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math"
-	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/duration"
 	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
 )
 
 // A Format is the value of a command's -o flag. It is a pflag.Value.
@@ -90,24 +90,8 @@ func (g *Grid) Row(cells ...any) {
 // Flush writes the table.
 func (g *Grid) Flush() error { return g.tab.Flush() }
 
-// Size formats n bytes with at least two significant digits: 512, 4.0Ki, 37Mi.
-func Size(n uint64) string {
-	value, unit := float64(n), ""
-	for _, next := range []string{"Ki", "Mi", "Gi", "Ti", "Pi", "Ei"} {
-		if value < 1024 {
-			break
-		}
-		value, unit = value/1024, next
-	}
-	switch {
-	case unit == "":
-		return strconv.FormatUint(n, 10)
-	case value < 10:
-		return strconv.FormatFloat(math.Floor(value*10)/10, 'f', 1, 64) + unit
-	default:
-		return strconv.FormatFloat(math.Floor(value), 'f', 0, 64) + unit
-	}
-}
+// Size formats n bytes as every view does: 512, 4.0Ki, 37Mi.
+func Size(n uint64) string { return units.Size(n) }
 
 // Age formats the time since t as kubectl does, or returns "" if t is zero.
 func Age(t, now time.Time) string {
