@@ -123,7 +123,7 @@ func (s *Server) KubeletConfig() *rest.Config { return s.clientConfig(s.certs.ku
 func (s *Server) KubeletClientConfig() *rest.Config {
 	pair := s.certs.toKubelet.Pair()
 	return &rest.Config{
-		Dial:            s.cfg.DialKubelet,
+		Dial:            s.dialKubelet,
 		TLSClientConfig: rest.TLSClientConfig{CAData: s.pki.CertPEM(), CertFile: pair.CertFile, KeyFile: pair.KeyFile},
 	}
 }

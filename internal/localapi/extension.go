@@ -5,7 +5,10 @@ import (
 
 	apidiscoveryv2 "k8s.io/api/apidiscovery/v2"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	genericapiserver "k8s.io/apiserver/pkg/server"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
 )
 
 // An Extension serves additional API groups in this process, as an aggregated
@@ -23,6 +26,13 @@ type Extension interface {
 
 // Extend adds the groups of e. It must be called before Run.
 func (s *Server) Extend(e Extension) { s.extensions = append(s.extensions, e) }
+
+// ConnectKubelet gives the server its dialer for kubelets, and the node's static pods, whose claims
+// it protects from deletion even while they have no mirror pod. It must be called before Run and
+// KubeletClientConfig.
+func (s *Server) ConnectKubelet(dial utilnet.DialFunc, staticPods claimprotection.StaticPods) {
+	s.dialKubelet, s.staticPods = dial, staticPods
+}
 
 // Handle serves a path outside the API groups. RBAC authorizes it as a non-resource URL. It must
 // be called before Run.

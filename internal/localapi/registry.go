@@ -227,8 +227,8 @@ func (s *Server) coreProvider(cfg *genericapiserver.Config, factory serverstorag
 func (s *Server) kubeletClient() kubeletclient.KubeletClientConfig {
 	toKubelet := s.certs.toKubelet.Pair()
 	var lookup egressselector.Lookup
-	if s.cfg.DialKubelet != nil {
-		lookup = func(egressselector.NetworkContext) (utilnet.DialFunc, error) { return s.cfg.DialKubelet, nil }
+	if s.dialKubelet != nil {
+		lookup = func(egressselector.NetworkContext) (utilnet.DialFunc, error) { return s.dialKubelet, nil }
 	}
 	return kubeletclient.KubeletClientConfig{
 		Port: 10250,

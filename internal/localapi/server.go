@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/client-go/util/connrotation"
 
@@ -55,11 +56,6 @@ type Config struct {
 	// NodeName is the only node. Unscheduled pods are bound to it, and only its kubelet may create
 	// mirror pods that refer to other objects. Required.
 	NodeName string
-	// StaticPods returns the node's static pods, whose claims are protected from
-	// deletion even while they have no mirror pod. May be nil.
-	StaticPods claimprotection.StaticPods
-	// DialKubelet connects to the address of a node's kubelet. Default: a plain dialer.
-	DialKubelet func(ctx context.Context, network, address string) (net.Conn, error)
 	// ServiceCIDR is the range of cluster IPs. It cannot be changed once the store exists. Default:
 	// DefaultServiceCIDR.
 	ServiceCIDR string
@@ -129,6 +125,10 @@ func (c Config) secondaryRange() net.IPNet {
 
 // A Server is one embedded API.
 type Server struct {
+	// Set by ConnectKubelet; both may be nil.
+	dialKubelet utilnet.DialFunc
+	staticPods  claimprotection.StaticPods
+
 	cfg       Config
 	log       *slog.Logger
 	pki       *pki.Authority
@@ -261,7 +261,7 @@ func (s *Server) newControllerManager(a *api) (*manager.Manager, error) {
 	return manager.New(manager.Config{
 		Client: a.client, REST: a.loopback, Informers: a.informers, Mapper: a.mapper,
 		Served: resources().ResourceEnabled, Usage: a,
-		Node: s.cfg.NodeName, StaticPods: s.cfg.StaticPods, CA: s.pki, TokenKey: s.certs.tokenKey, Log: s.log,
+		Node: s.cfg.NodeName, StaticPods: s.staticPods, CA: s.pki, TokenKey: s.certs.tokenKey, Log: s.log,
 		APIService: kubernetesservice.Endpoint{
 			ClusterIP: s.ServiceIP(), Target: netip.AddrPortFrom(s.cfg.AdvertiseAddress, uint16(s.Port())),
 		},

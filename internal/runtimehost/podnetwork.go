@@ -13,21 +13,19 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
 	"github.com/holdfast-dev/holdfast/internal/linux/netwatch"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
 
-// A NetworkProblem is something on the host that cuts pods off.
-type NetworkProblem struct{ Message, Hint string }
-
 // A networkReconciler repairs the pod network after other software has changed the host's, and
 // reports what it cannot repair. One goroutine at a time uses it.
 type networkReconciler struct {
 	cfg      Config
 	net      podnet.Net
-	problems []NetworkProblem // last reported
+	problems []health.Problem // last reported
 	// detached is whether pods may have lost the bridge since they were last attached.
 	detached bool
 	// failed is whether the last reconciliation had an error. A single one is not reported: it is
@@ -72,12 +70,17 @@ func (r *networkReconciler) run(ctx context.Context, changed <-chan struct{}, do
 
 // reconcile reports false if it must be repeated even without a change.
 func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
-	var problems []NetworkProblem
+	var problems []health.Problem
 	failed := false
 	check := func(operation string, err error) {
 		failed = failed || err != nil
 		if err != nil && r.failed {
-			problems = append(problems, NetworkProblem{"cannot " + operation + ": " + err.Error(), "pods may be cut off; the operation is retried"})
+			problems = append(problems, health.Problem{
+				Code:     health.PodNetworkFailed,
+				Severity: health.Error,
+				Message:  "cannot " + operation + ": " + err.Error(),
+				Hint:     "pods may be cut off; the operation is retried",
+			})
 		}
 	}
 	changed, err := r.net.Ensure(ctx)
@@ -135,11 +138,16 @@ func (r *networkReconciler) updatePods() error {
 }
 
 // diagnose finds the routes and firewall rules of other software that cut pods off.
-func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]NetworkProblem, error) {
-	var problems []NetworkProblem
+func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]health.Problem, error) {
+	var problems []health.Problem
 	conflicts, errConflicts := r.net.Conflicts()
 	for _, conflict := range conflicts {
-		problems = append(problems, NetworkProblem{conflict, `run "holdfast down" and start the node with another podCIDR, or with none for a free one`})
+		problems = append(problems, health.Problem{
+			Code:     health.PodNetworkBlocked,
+			Severity: health.Error,
+			Message:  conflict,
+			Hint:     `run "holdfast down" and start the node with another podCIDR, or with none for a free one`,
+		})
 	}
 	network := hostfirewall.Network{Bridge: r.cfg.Bridge, Subnets: r.net.Subnets(), Uplink: podnet.Uplink()}
 	if len(r.net.AgentPorts) > 0 {
@@ -151,12 +159,12 @@ func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]Networ
 		if b.Chain.IsFirewalld() && inZone {
 			hint = fmt.Sprintf("check the zone of %s: firewall-cmd --zone %s --change-interface %[1]s", r.cfg.Bridge, hostfirewall.Zone)
 		}
-		problems = append(problems, NetworkProblem{b.String(), hint})
+		problems = append(problems, health.Problem{Code: health.PodNetworkBlocked, Severity: health.Error, Message: b.String(), Hint: hint})
 	}
 	return problems, errors.Join(errConflicts, errBlocks)
 }
 
-func (r *networkReconciler) report(problems []NetworkProblem) {
+func (r *networkReconciler) report(problems []health.Problem) {
 	if slices.Equal(problems, r.problems) {
 		return
 	}

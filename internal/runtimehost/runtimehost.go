@@ -36,6 +36,7 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 )
@@ -85,9 +86,9 @@ type Config struct {
 	Subnet netip.Prefix
 	// SubnetIPv6 is the IPv6 range for pods. Default: none.
 	SubnetIPv6 netip.Prefix
-	// NodePorts returns the TCP ports on the gateway address that pods may reach, the API's first.
-	// It is called from Run, since they may not be known earlier. Default: none.
-	NodePorts func() []int
+	// NodePorts are the TCP ports on the gateway address that pods may reach, the API's first.
+	// Default: none.
+	NodePorts []int
 	// CgroupParent is the parent cgroup of all pods ("/holdfast-ID"). It is used only to find and
 	// kill remaining processes.
 	CgroupParent string
@@ -106,7 +107,7 @@ type Config struct {
 	// on recovery. Only Run calls it.
 	ReportProblem func(problem string)
 	// ReportNetwork, if not nil, receives the pod network's problems whenever they change.
-	ReportNetwork func([]NetworkProblem)
+	ReportNetwork func([]health.Problem)
 	// Log receives containerd's state changes.
 	Log *slog.Logger
 
@@ -121,10 +122,7 @@ func (c Config) withDefaults() Config {
 		c.ReportProblem = func(string) {}
 	}
 	if c.ReportNetwork == nil {
-		c.ReportNetwork = func([]NetworkProblem) {}
-	}
-	if c.NodePorts == nil {
-		c.NodePorts = func() []int { return nil }
+		c.ReportNetwork = func([]health.Problem) {}
 	}
 	return c
 }
@@ -190,7 +188,7 @@ func (h *Host) net() podnet.Net {
 		Bridge:     h.cfg.Bridge,
 		Subnet:     h.cfg.Subnet,
 		SubnetIPv6: h.cfg.SubnetIPv6,
-		AgentPorts: h.cfg.NodePorts(),
+		AgentPorts: h.cfg.NodePorts,
 		SharedDir:  filepath.Join(filepath.Dir(h.cfg.RunDir), "host"),
 	}
 }

@@ -1,67 +1,138 @@
 package standalone
 
 import (
-	"cmp"
-	"errors"
+	"fmt"
+	"log/slog"
 	"net/netip"
 	"os"
-	"os/signal"
 	"strings"
-	"unsafe"
+	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
+	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
 )
 
-// isolateProcess resets the process attributes that would pass from the caller's shell through
-// containerd to the pods.
-func isolateProcess() {
-	unix.Umask(0o022)
-	// An ignored signal, as under nohup, stays ignored across exec. A caught one does not.
-	if signal.Ignored(unix.SIGHUP) {
-		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
-	}
-	resetIgnoredSignals()
+// Component names, as they appear in the status report.
+const (
+	componentRuntime   = "containerd"
+	componentAPI       = "api"
+	componentManifests = "manifests"
+	componentKubelet   = "kubelet"
+
+	componentManifestURL = "manifest URL" // only if configured
+)
+
+// An environment is what all groups of a node are created from. Its fields do not change.
+type environment struct {
+	cfg  nodeconfig.Config
+	last nodeconfig.Config // of the last start
+	in   *instance.Instance
+
+	address      netip.Addr // at which pods reach the node
+	serviceRange nodeconfig.CIDRs
+	started      time.Time
+
+	status  *control.StatusRegistry
+	metrics *prometheus.Registry
+	log     *slog.Logger
 }
 
-// resetIgnoredSignals restores the default action of the ignored signals that Go leaves alone: those
-// of job control, and those of libc, which glibc's posix_spawn ignores in every child of make.
-// Package signal can neither query nor reset them.
-func resetIgnoredSignals() {
-	const signals, ignore = 64, 1 // _NSIG, SIG_IGN
-	// sigaction has room for the kernel's struct. The zero value is the default action.
-	type sigaction struct {
-		handler uintptr
-		_       [3]uint64
+// newEnvironment prepares the root directory and the process for a start with cfg.
+func newEnvironment(cfg nodeconfig.Config, in *instance.Instance) (*environment, error) {
+	if err := createDirs(cfg, in); err != nil {
+		return nil, err
 	}
-	swap := func(sig uintptr, action *sigaction) (old sigaction) {
-		//nolint:gosec // x/sys has no wrapper; the call fails only for an invalid signal
-		_, _, _ = unix.RawSyscall6(unix.SYS_RT_SIGACTION, sig, uintptr(unsafe.Pointer(action)), uintptr(unsafe.Pointer(&old)), signals/8, 0, 0)
-		return old
+	last, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return nil, err
 	}
-	for sig := uintptr(1); sig <= signals; sig++ {
-		if swap(sig, nil).handler == ignore {
-			swap(sig, &sigaction{})
-		}
+	if err := nodeconfig.CheckName(in, last, cfg); err != nil {
+		return nil, err
 	}
+	serviceRange, err := nodeconfig.LoadServiceRange(in)
+	if err != nil {
+		return nil, err
+	}
+	components := []string{componentRuntime, componentAPI, componentManifests, componentKubelet}
+	if cfg.ManifestURL.IsSet() {
+		components = append(components, componentManifestURL)
+	}
+	e := &environment{
+		cfg:          cfg,
+		last:         last,
+		in:           in,
+		address:      in.Gateway(),
+		serviceRange: serviceRange,
+		started:      time.Now(),
+		status:       control.NewStatusRegistry(components...),
+		metrics:      prometheus.NewRegistry(),
+		log:          cfg.Log,
+	}
+	if e.externalRuntime() { // there is no bridge
+		e.address = serving.Uplink()
+	}
+	componentmetrics.Register(e.metrics)
+	if err := e.reportChangedSettings(); err != nil {
+		return nil, err
+	}
+	own := netip.PrefixFrom(e.address, e.address.BitLen())
+	return e, bypassProxy(own, in.Subnet, in.SubnetIPv6, serviceRange.IPv4, serviceRange.IPv6)
 }
 
-// bypassProxy exempts the node's own networks from any proxy in the environment. The API server's
-// clients of the kubelet and of aggregated APIs offer no other way to do that.
-func bypassProxy(networks ...netip.Prefix) error {
-	if len(registries.ProxyOf(os.Environ())) == 0 {
-		return nil
-	}
-	var exempt []string
-	if configured := cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")); configured != "" {
-		exempt = append(exempt, configured)
-	}
-	for _, network := range networks {
-		if network.IsValid() { // IPv6 is optional
-			exempt = append(exempt, network.Masked().String())
+// externalRuntime reports whether the user manages the container runtime, and with it the pod
+// network.
+func (e *environment) externalRuntime() bool { return e.cfg.ContainerRuntimeEndpoint != "" }
+
+// logger returns the logger of a component.
+func (e *environment) logger(component string) *slog.Logger {
+	return e.log.With("component", component)
+}
+
+func createDirs(cfg nodeconfig.Config, in *instance.Instance) error {
+	for path, mode := range map[string]os.FileMode{
+		in.Path("logs", "pods"): 0o755,
+		in.PodsDir():            0o750,
+		in.Path("state"):        0o700,
+		in.Run():                0o711,
+		in.Path(imagesDir):      0o755,
+	} {
+		if err := os.MkdirAll(path, mode); err != nil {
+			return fmt.Errorf("create the node's directories: %w", err)
 		}
 	}
-	list := strings.Join(exempt, ",")
-	return errors.Join(os.Setenv("NO_PROXY", list), os.Setenv("no_proxy", list))
+	return createManifestDir(cfg.ManifestDir, in)
+}
+
+// reportChangedSettings reports the differences from the last start, and warns of flags that this
+// start may have lost by accident.
+func (e *environment) reportChangedSettings() error {
+	different, err := nodeconfig.Differences(e.last, e.cfg)
+	if err != nil || len(different) == 0 {
+		return err
+	}
+	for _, d := range different {
+		e.cfg.Progress("a setting has changed: the last start had " + d)
+	}
+	e.log.Info("settings changed since the last start", "from", strings.Join(different, "; "))
+
+	var warnings []health.Problem
+	for _, flag := range e.cfg.Invocation.Omitted(e.last.Invocation) {
+		if strings.HasPrefix(flag, "--manifest-url=") {
+			flag = "--manifest-url" // the value may hold credentials
+		}
+		warnings = append(warnings, health.Problem{
+			Code:     health.FlagOmitted,
+			Severity: health.Warning,
+			Message:  "the last start had " + flag + ", and this one does not",
+			Hint:     `start the node with that flag again; if the change is intended, "holdfast restart" clears this warning`,
+		})
+	}
+	e.status.SetProblems("settings", warnings)
+	return nil
 }

@@ -1,220 +1,118 @@
-// Package standalone wires and runs a whole node, `holdfast up`: the private container runtime, the
-// embedded API, the manifest sources, the kubelet, the provisioner and the metrics server.
-//
-// An agent that exits leaves its pods, containerd, the DNS server and the rules of Services in
-// place, and adopts them at the next start. Only `holdfast down` stops pods.
-//
-// Start with node.go, which lists the components in start order; prepare.go creates them. The
-// configuration is in package nodeconfig, and operations on a stopped node are in packages inspect,
-// backup and teardown.
 package standalone
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"log/slog"
-	"net"
-	"net/netip"
 	"os"
-	"sync"
-	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"k8s.io/client-go/kubernetes"
-
-	"github.com/holdfast-dev/holdfast/internal/kubelet"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/lib/heapkeeper"
 	"github.com/holdfast-dev/holdfast/internal/lib/logfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
-	"github.com/holdfast-dev/holdfast/internal/localapi"
-	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
-	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
-	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
-	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 
-// Component names, as they appear in the status report.
-const (
-	componentRuntime   = "containerd"
-	componentAPI       = "api"
-	componentManifests = "manifests"
-	componentKubelet   = "kubelet"
-
-	componentManifestURL = "manifest URL" // only if configured
-)
-
-// A node holds the components of a running node.
+// A node holds the groups of components of a running node.
 type node struct {
-	cfg     nodeconfig.Config
-	in      *instance.Instance
-	log     *slog.Logger
-	started time.Time
-	status  *control.StatusRegistry
-	address netip.Addr // the address at which pods reach the node
+	*environment
 
-	omittedFlags []string // of the last start
+	api        *apiServer
+	runtime    *runtimehost.Host // nil with an external runtime
+	services   *network.Services // nil with an external runtime
+	kubelet    *nodeKubelet
+	metricsAPI *metricsserver.Pipeline
+	sources    *sources
+	storage    *storage
+	archives   *imagedir.Dir
 
-	serviceRange nodeconfig.CIDRs
-	services     *serviceNetwork // nil with an external runtime
-
-	host          *runtimehost.Host // nil with an external runtime
-	api           *localapi.Server
-	kubelet       *kubelet.Kubelet
-	manifests     *manifestdir.Dir
-	manifestURL   *manifesturl.URL // nil unless configured
-	provisioner   *provisioner.Provisioner
-	classes       *diskconfig.Installer
-	archives      *imagedir.Dir
-	objects       *applier.Applier
-	problemEvents *applier.Recorder
-	notifier      *sdnotify.Notifier
-	metrics       *prometheus.Registry
-	metricsAPI    *metricsserver.Pipeline
-
-	apiListeners    []net.Listener // in addition to the API's own loopback listener
-	kubeletListener net.Listener   // the kubelet API's loopback listener
-	kubeletTLS      *kubeletTLS
-
-	admin kubernetes.Interface // the administrator's client of the API
-
-	prepared chan struct{} // closed once all components exist
-	read     chan bool     // receives once whether the manifest directory's content is known
-	readURL  chan bool     // the same for the manifest URL; nil unless configured
-	ready    chan struct{} // closed by announceReady
+	serviceManager *sdnotify.Notifier
+	ready          chan struct{} // closed by announceReady
 }
 
-// Run runs the node described by cfg, which must be complete, until ctx is done or `holdfast down`
-// is requested. It returns nil after a requested stop.
-func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
-	isolateProcess()
-	if err := doctor.Preflight(inspect.HostConfig(cfg)); err != nil {
-		return err
+// newNode creates all components and binds their ports, but starts none. Each group is created from
+// those before it.
+func newNode(ctx context.Context, env *environment) (_ *node, err error) {
+	n := &node{environment: env, ready: make(chan struct{})}
+	if n.api, err = newAPIServer(ctx, env); err != nil {
+		return nil, err
 	}
-	in, release, err := openInstance(ctx, cfg)
+	endpoint, err := newKubeletEndpoint(ctx, env, n.api)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer func() { err = errors.Join(err, release()) }()
-	n := &node{
-		cfg: cfg, in: in, log: cfg.Log, started: time.Now(), prepared: make(chan struct{}), read: make(chan bool, 1), ready: make(chan struct{}),
-		status: control.NewStatusRegistry(componentNames(cfg)...),
+	ports := []int{n.api.Port(), endpoint.Port()}
+	if env.externalRuntime() {
+		env.status.SetComponent(componentRuntime, control.External, env.cfg.ContainerRuntimeEndpoint)
+	} else {
+		if n.runtime, err = newRuntime(env, ports); err != nil {
+			return nil, err
+		}
+		if n.services, err = newServices(env, n.api); err != nil {
+			return nil, err
+		}
 	}
-	if cfg.ManifestURL.IsSet() {
-		n.readURL = make(chan bool, 1)
+	if n.kubelet, err = newKubelet(env, n.api, endpoint, n.runtime, n.services); err != nil {
+		return nil, err
 	}
-	if err := n.createDirs(); err != nil {
-		return err
+	n.api.ConnectKubelet(endpoint.Dial, n.kubelet.staticPods)
+	if n.metricsAPI, err = newMetricsAPI(env, n.api, endpoint.Port()); err != nil {
+		return nil, err
 	}
-	cfg.Progress(fmt.Sprintf("starting node %s in %s", cfg.NodeName, in.Root))
+	if n.sources, err = newSources(env, n.api, n.kubelet.Kubelet); err != nil {
+		return nil, err
+	}
+	if n.storage, err = newStorage(env, n.api); err != nil {
+		return nil, err
+	}
+	n.archives = newArchives(env, n.runtime, n.kubelet.Kubelet, n.sources)
 
-	return n.serve(ctx)
+	// These report on the whole node.
+	n.api.Handle(statusapi.Path, statusapi.Handler(n.apiStatus))
+	if n.serviceManager, err = n.newServiceManager(); err != nil {
+		return nil, err
+	}
+
+	running := env.cfg
+	running.APIPort, running.KubeletPort = new(n.api.Port()), new(endpoint.Port())
+	return n, nodeconfig.Save(env.in, running)
 }
 
-// componentNames returns the components that the status report lists.
-func componentNames(cfg nodeconfig.Config) []string {
-	all := []string{componentRuntime, componentAPI, componentManifests, componentKubelet}
-	if cfg.ManifestURL.IsSet() {
-		all = append(all, componentManifestURL)
-	}
-	return all
-}
-
-// serve runs the node and its control socket. The socket opens before the components start and
-// closes after they stop, so that it can report the progress of both.
-func (n *node) serve(ctx context.Context) error {
-	running, stop := context.WithCancel(ctx)
-	defer stop()
-	ended := make(chan struct{})
-	var down sync.WaitGroup
-	server := control.NewServer(control.ServerConfig{
-		Socket: n.in.ControlSocket(),
-		Report: func(ctx context.Context) control.Report {
-			r := n.fullReport(ctx)
-			r.Stopping = running.Err() != nil
-			r.Ready = r.Ready && !r.Stopping
-			return r
-		},
-		Store: n.snapshot, Disks: n.serveDisks, RestartPod: n.restartPod,
-		Down: func(ctx context.Context, step func(string)) error {
-			down.Add(1) // before stop, because serve waits once the node has returned
-			defer down.Done()
-			step("stopping the agent")
-			stop()
-			<-ended
-			return n.down(ctx, step)
-		},
-	})
-	controlCtx, stopControl := context.WithCancel(context.WithoutCancel(ctx))
-	defer stopControl()
-	controlErr := make(chan error, 1)
-	go func() {
-		err := server.Run(controlCtx)
-		stop()
-		controlErr <- err
-	}()
-	err := n.run(running)
-	if err != nil && n.host != nil {
-		err = errors.Join(err, teardown.StopIdle(context.WithoutCancel(ctx), n.in, n.log))
-	}
-	close(ended)
-	down.Wait()
-	stopControl()
-	return errors.Join(err, <-controlErr)
-}
-
-// run creates the components and runs them until ctx is done or one of them fails.
+// run runs the components until ctx is done or one of them fails. They stop in reverse order.
 func (n *node) run(ctx context.Context) error {
-	if err := n.prepare(ctx); err != nil {
-		return err
+	var g rungroup.Group
+	if n.runtime != nil {
+		g.Add(componentRuntime, n.status.Track(componentRuntime, n.runtime.Run, n.runtime.Ready()))
+		n.services.AddEarly(&g, n.runtime.Ready())
 	}
-	close(n.prepared)
-	var components rungroup.Group
-	if n.host != nil {
-		components.Add(componentRuntime, trackState(n.status, componentRuntime, n.host.Run, n.host.Ready()))
-		n.services.addEarly(&components, n.host.Ready())
-	}
-	components.AddReady(componentAPI, trackState(n.status, componentAPI, n.api.Run, n.api.Ready()), n.api.Ready())
-	for _, l := range n.apiListeners {
-		components.Add("api on "+l.Addr().String(), func(ctx context.Context) error { return n.api.Serve(ctx, l) })
-	}
-	components.Add("problem events", n.problemEvents.Run)
+	n.api.add(&g, n.status)
+	g.Add("problem events", n.sources.events.Run)
 	// Before manifests are applied: a claim gets the default class at creation.
-	components.AddReady("storage classes", n.classes.Run, n.classes.Tried())
-	components.Add("objects", n.objects.Run)
-	if n.host != nil {
+	g.AddReady("storage classes", n.storage.classes.Run, n.storage.classes.Tried())
+	g.Add("objects", n.sources.objects.Run)
+	if n.runtime != nil {
 		// A pod that starts before the pause image is imported fails, and its backoff is much
 		// longer than the import.
-		components.AddReady("images", idle, n.host.Ready())
-		n.services.addLate(&components)
+		g.AddReady("images", idle, n.runtime.Ready())
+		n.services.AddLate(&g)
 	}
-	components.Add(componentKubelet, trackState(n.status, componentKubelet, n.kubelet.Run, n.kubelet.Ready()))
-	components.Add("metrics API", n.runMetricsAPI)
-	components.Add("provisioner", n.runProvisioner)
-	components.Add("image archives", n.archives.Run)
-	components.Add(componentManifests, trackState(n.status, componentManifests, n.manifests.Run, nil))
-	if n.manifestURL != nil {
-		components.Add(componentManifestURL, trackState(n.status, componentManifestURL, n.manifestURL.Run, nil))
-	}
-	components.Add("readiness", n.announceReady)
+	g.Add(componentKubelet, n.status.Track(componentKubelet, n.kubelet.Run, n.kubelet.Ready()))
+	// Until the kubelet is ready, the Node is missing or left over from the previous run.
+	g.Add("metrics API", after(n.kubelet.Ready(), n.metricsAPI.Run))
+	g.Add("provisioner", after(n.kubelet.Ready(), n.storage.provisioner.Run))
+	g.Add("image archives", n.archives.Run)
+	n.sources.addReaders(&g)
+	g.Add("readiness", n.announceReady)
 	if n.cfg.LogFile != "" {
-		components.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.log.With("component", "logfile")}).Run)
+		g.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.logger("logfile")}).Run)
 	}
-	components.Add("service manager", n.notifier.Run)
-	components.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.ready, Log: n.log.With("component", "heap")}).Run)
-	return components.Run(ctx)
+	g.Add("service manager", n.serviceManager.Run)
+	g.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.ready, Log: n.logger("heap")}).Run)
+	return g.Run(ctx)
 }
 
 // idle is a component that only carries a readiness gate.
@@ -223,56 +121,14 @@ func idle(ctx context.Context) error {
 	return nil
 }
 
-func (n *node) createDirs() error {
-	for path, mode := range map[string]os.FileMode{
-		n.in.Path("logs", "pods"): 0o755, n.in.PodsDir(): 0o750, n.in.Path("state"): 0o700, n.in.Run(): 0o711,
-		n.in.Path(imagesDir): 0o755,
-	} {
-		if err := os.MkdirAll(path, mode); err != nil {
-			return fmt.Errorf("create the node's directories: %w", err)
+// after delays run until ready is closed, without delaying later components.
+func after(ready <-chan struct{}, run func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		select {
+		case <-ready:
+			return run(ctx)
+		case <-ctx.Done():
+			return nil
 		}
 	}
-	return n.createManifestDir()
-}
-
-// createManifestDir creates the default manifest directory at the first start.
-func (n *node) createManifestDir() error {
-	if n.cfg.ManifestDir != n.in.ManifestDir() {
-		return nil // a user's directory may appear later, for example as a mount
-	}
-	if docs, _ := manifestdir.Saved(n.in.ManifestState(), apikinds.NewParser()); len(docs) > 0 {
-		return nil // it has gone missing, and an empty replacement would remove the running pods
-	}
-	if err := os.MkdirAll(n.cfg.ManifestDir, 0o755); err != nil {
-		return fmt.Errorf("create the manifest directory: %w", err)
-	}
-	return nil
-}
-
-// down stops the pods, and the node's unit, which would otherwise start them again.
-func (n *node) down(ctx context.Context, step func(string)) error {
-	if n.notifier != nil { // the pods' grace periods may exceed the unit's stop timeout
-		stopping, stopped := context.WithCancel(ctx)
-		var extend sync.WaitGroup
-		extend.Go(func() { n.notifier.ExtendStop(stopping) })
-		defer extend.Wait()
-		defer stopped()
-	}
-	err := n.stopPods(ctx, step)
-	if unit := n.cfg.Invocation.Unit; unit != "" {
-		err = errors.Join(err, unit.RequestStop(ctx))
-	}
-	return err
-}
-
-// stopPods stops the pods and the private containerd after the node's components have returned.
-func (n *node) stopPods(ctx context.Context, step func(string)) error {
-	stop := func(ctx context.Context) error { return n.kubelet.StopPods(ctx, step) }
-	if n.kubelet == nil {
-		stop = func(context.Context) error { return nil } // startup failed before the kubelet was created
-	}
-	if n.host == nil {
-		return stop(ctx)
-	}
-	return teardown.StopRuntime(ctx, n.in, n.log, step, stop)
 }

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"net/netip"
 
-	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -24,17 +24,7 @@ func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Inst
 	if err != nil {
 		return nil, nil, err
 	}
-	subnets, err := cfg.PodSubnets()
-	if err != nil {
-		return nil, nil, err
-	}
-	choice := podnet.Choice{Configured: subnets.IPv4, Claims: claimedRanges(others)}
-	in, err = instance.OpenOrCreate(cfg.RootDir, func() (p netip.Prefix, err error) {
-		if choice.Routes, err = podnet.UsedSubnets(""); err != nil {
-			return p, err
-		}
-		return choice.Choose()
-	})
+	in, err = instance.OpenOrCreate(cfg.RootDir, func() (netip.Prefix, error) { return network.FirstSubnet(cfg, others) })
 	if err != nil {
 		return nil, nil, err
 	}
@@ -44,12 +34,7 @@ func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Inst
 	if in, err = finishRestore(in); err != nil {
 		return nil, nil, errors.Join(err, release())
 	}
-	if cfg.ContainerRuntimeEndpoint == "" {
-		in, err = settleSubnets(ctx, cfg, in, choice, subnets.IPv6)
-	}
-	if err == nil {
-		err = settleServiceRange(ctx, cfg, in, others)
-	}
+	in, err = network.SettleRanges(ctx, cfg, in, others)
 	if err = errors.Join(err, instance.DefaultRegistry.Add(in)); err != nil {
 		return nil, nil, errors.Join(err, release())
 	}

@@ -16,13 +16,10 @@ const progressInterval = 10 * time.Second
 // which time it has adopted the pods that were already running.
 func (n *node) announceReady(ctx context.Context) error {
 	waits := []<-chan struct{}{n.kubelet.Ready()}
-	if n.host != nil {
-		waits = append(waits, n.host.Ready())
+	if n.runtime != nil {
+		waits = append(waits, n.runtime.Ready())
 	}
-	unread, known := []chan bool{n.read}, true
-	if n.readURL != nil {
-		unread = append(unread, n.readURL)
-	}
+	unread, known := n.sources.firstReads(), true
 	tick := time.NewTicker(progressInterval)
 	defer tick.Stop()
 	for len(waits)+len(unread) > 0 {
@@ -54,15 +51,26 @@ func (n *node) announceReady(ctx context.Context) error {
 	return nil
 }
 
-// prepareNotifier creates the systemd notifier.
-func (n *node) prepareNotifier() error {
+func (n *node) isReady() bool {
+	select {
+	case <-n.ready:
+		return true
+	default:
+		return false
+	}
+}
+
+// newServiceManager creates the notifier of systemd.
+func (n *node) newServiceManager() (*sdnotify.Notifier, error) {
 	cfg, err := sdnotify.FromEnvironment()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	cfg.Ready, cfg.Healthy, cfg.Status, cfg.Log = n.ready, n.healthy, n.statusLine, n.log.With("component", "servicemanager")
-	n.notifier = sdnotify.New(cfg)
-	return nil
+	cfg.Ready = n.ready
+	cfg.Healthy = n.healthy
+	cfg.Status = n.statusLine
+	cfg.Log = n.logger("servicemanager")
+	return sdnotify.New(cfg), nil
 }
 
 // healthy returns an error if the agent is stuck and a restart may help. A hanging runtime does not
@@ -71,7 +79,7 @@ func (n *node) healthy(ctx context.Context) error {
 	if err := n.kubelet.Healthy(); err != nil {
 		return err
 	}
-	if err := n.admin.CoreV1().RESTClient().Get().AbsPath("/livez").Do(ctx).Error(); err != nil {
+	if err := n.api.admin.CoreV1().RESTClient().Get().AbsPath("/livez").Do(ctx).Error(); err != nil {
 		return fmt.Errorf("the API is unhealthy: %w", err)
 	}
 	return nil

@@ -3,7 +3,6 @@ package standalone
 import (
 	"cmp"
 	"context"
-	"io"
 	"os"
 	"slices"
 	"strings"
@@ -11,66 +10,87 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
-	"github.com/holdfast-dev/holdfast/internal/localapi"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
+// baseReport returns the part of the status that is known before the node is created.
+func (e *environment) baseReport() control.Report {
+	r := control.Report{
+		Node:        e.cfg.NodeName,
+		RootDir:     e.in.Root,
+		ID:          e.in.ID,
+		PID:         os.Getpid(),
+		Version:     version.Version,
+		Started:     e.started,
+		Kubeconfig:  e.in.Kubeconfig(),
+		ManifestDir: e.cfg.ManifestDir,
+		Components:  e.status.Components(),
+		Sources:     []control.Source{},
+		Pods:        []control.Pod{},
+		Images:      []control.Image{},
+		Problems:    []health.Problem{},
+	}
+	r.AddProblems(e.status.Problems()...)
+	return r
+}
+
 // report returns the node's current status.
 func (n *node) report(context.Context) control.Report {
-	r := control.Report{
-		Node: n.cfg.NodeName, RootDir: n.in.Root, ID: n.in.ID, PID: os.Getpid(), Version: version.Version, Started: n.started,
-		Kubeconfig: n.in.Kubeconfig(), ManifestDir: n.cfg.ManifestDir,
-		Components: n.status.Components(), Problems: n.status.Problems(), Sources: []control.Source{}, Pods: []control.Pod{}, Images: []control.Image{},
-	}
-	select {
-	case <-n.prepared:
-	default:
-		return r // the components do not exist yet
-	}
-	select {
-	case <-n.ready:
-		r.Ready = true
-	default:
-	}
-	r.Warnings = append(r.Warnings, n.omittedFlagWarnings()...)
+	r := n.baseReport()
+	r.Ready = n.isReady()
 	r.API = "https://" + n.api.Address()
-	r.APIOutside = n.externalEndpoints()
-	r.Problems = append(r.Problems, n.bindProblems()...)
+	r.APIOutside = n.api.addresses.External(n.api.Port())
 	for _, c := range n.api.Certificates() {
 		r.Certificates = append(r.Certificates, control.Certificate{Name: c.Name, File: c.File, Expires: c.Expires, Names: c.Names})
 	}
-	for _, err := range n.api.CertificateProblems() {
-		r.Problems = append(r.Problems, control.Problem{Message: err.Error()})
+	for _, a := range n.archives.Archives() {
+		r.Images = append(r.Images, control.Image{File: a.File, State: string(a.State), Names: append([]string{}, a.Images...)})
 	}
-	r.Problems = append(r.Problems, n.kubeletTLS.problems()...)
+	r.AddProblems(n.api.problems(n.cfg.NodeName)...)
+	r.AddProblems(n.kubelet.endpoint.Problems()...)
 	for _, pod := range n.kubelet.Pods() {
 		p := reportPod(pod, n.kubelet.IsTerminating(pod.UID))
 		r.Pods = append(r.Pods, p)
 		if p.Reason != "" && p.Message != "" {
-			r.Problems = append(r.Problems, control.Problem{Object: "Pod " + p.Namespace + "/" + p.Name, Message: p.Reason + ": " + p.Message})
+			r.AddProblems(health.Problem{Object: health.Pod(p.Namespace, p.Name), Message: p.Reason + ": " + p.Message})
 		}
 	}
-	if shortage := n.api.Shortage(); shortage != "" {
-		r.Problems = append(r.Problems, control.Problem{Object: "Node " + n.cfg.NodeName, Message: shortage})
-	}
 	problems := n.kubelet.Problems()
-	for _, f := range problems {
-		r.Problems = append(r.Problems, control.Problem{Object: f.Object, Message: f.Message, Since: f.Since})
+	for _, p := range problems {
+		r.AddProblems(health.Problem{Object: health.ParseObject(p.Object), Message: p.Message, Since: p.Since})
 	}
-	r.Problems = append(r.Problems, diskProblems(n.provisioner.Entries())...)
-	r.Images = n.reportArchives()
-	r.Sources = inspect.AddSourceProblems(n.sources(), problems)
+	r.AddProblems(n.storage.problems()...)
+	r.Sources = inspect.AddSourceProblems(n.sources.describe(n.api.Address()), problems)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	return r
+}
+
+// hostWarnings reports the doctor's current warnings and errors.
+func (e *environment) hostWarnings() []health.Problem {
+	var warnings []health.Problem
+	for _, f := range doctor.Evaluate(doctor.ReadFiles(inspect.HostConfig(e.cfg), time.Now())) {
+		if f.Level == doctor.Warning || f.Level == doctor.Error {
+			warnings = append(warnings, health.Problem{
+				Code:     health.HostUnfit,
+				Severity: health.Warning,
+				Object:   health.Object{Kind: "Host"},
+				Field:    f.ID,
+				Message:  f.Found + ": " + f.Why,
+				Hint:     f.Remedy,
+			})
+		}
+	}
+	return warnings
 }
 
 // workloadsTimeout bounds the API's share of a report, so that a hung API leaves the rest readable.
@@ -85,16 +105,16 @@ func (n *node) fullReport(ctx context.Context) control.Report {
 	}
 	ctx, cancel := context.WithTimeout(ctx, workloadsTimeout)
 	defer cancel()
-	objects, err := workloads.List(ctx, n.admin)
+	objects, err := workloads.List(ctx, n.api.admin)
 	if err != nil {
-		r.Warnings = append(r.Warnings, control.Problem{Message: err.Error()})
+		r.Warnings = append(r.Warnings, health.Problem{Message: err.Error()})
 		return r
 	}
 	hostIP := n.address
 	if n.services != nil {
-		hostIP = cmp.Or(n.services.proxies[0].HostAddress(), hostIP)
+		hostIP = cmp.Or(n.services.HostAddress(), hostIP)
 	}
-	var stuck []control.Problem
+	var stuck []health.Problem
 	r.Workloads, stuck = objects.SummarizeWorkloads(time.Now())
 	r.Problems = append(r.Problems, stuck...)
 	r.Services, r.Warnings = objects.SummarizeServices(hostIP.String()), append(r.Warnings, objects.Warnings()...)
@@ -106,7 +126,7 @@ func (n *node) apiStatus(ctx context.Context) statusapi.Status {
 	r := n.report(ctx)
 	var disks []lifecycle.Status
 	if r.Ready {
-		disks = n.provisioner.Entries()
+		disks = n.storage.provisioner.Entries()
 	}
 	return statusapi.New(r, disks, statusapi.ReadFile)
 }
@@ -140,31 +160,11 @@ func reportPod(pod *v1.Pod, terminating bool) control.Pod {
 	return p
 }
 
-// onRuntimeProblem records a problem of the private containerd; "" clears it.
-func (n *node) onRuntimeProblem(problem string) {
-	if problem == "" {
-		n.status.SetComponent(componentRuntime, control.Running, "")
-		n.status.SetProblems(componentRuntime, nil)
-		return
-	}
-	n.status.SetComponent(componentRuntime, control.Failing, problem)
-	n.status.SetProblems(componentRuntime, []control.Problem{{
-		Object: "Node " + n.cfg.NodeName, Message: "containerd: " + problem, Since: time.Now(),
-		Hint: "pods keep running, but cannot be started, stopped or exec-probed until containerd recovers",
-	}})
-}
-
-// setProblems publishes one reporter's problems in the status report and as events.
-func (n *node) setProblems(reporter string, problems []manifest.Problem) {
-	n.status.SetProblems(reporter, inspect.ManifestProblems(problems))
-	n.problemEvents.Update(reporter, problems)
-}
-
 // blocker returns why a node is not ready: a problem of the Node itself, or else the first
 // component that is not running.
 func blocker(r control.Report) string {
 	for _, f := range r.Problems {
-		if f.Object == "Node "+r.Node {
+		if f.Object == health.Node(r.Node) {
 			return f.Message
 		}
 	}
@@ -174,14 +174,4 @@ func blocker(r control.Report) string {
 		}
 	}
 	return "all components are running"
-}
-
-// snapshot writes a snapshot of the running node's store.
-func (n *node) snapshot(w io.Writer) error {
-	select {
-	case <-n.prepared:
-		return n.api.Snapshot(w)
-	default:
-		return localapi.ErrNoStore
-	}
 }

@@ -5,6 +5,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -35,8 +36,8 @@ func TestBlocker(t *testing.T) {
 		report control.Report
 		want   string
 	}{
-		"the node's own fault": {control.Report{Node: "a", Components: parts, Problems: []control.Problem{{Object: "Pod x", Message: "no"}, {Object: "Node a", Message: "no network"}}}, "no network"},
-		"a part":               {control.Report{Node: "a", Components: parts, Problems: []control.Problem{{Object: "Pod x", Message: "no"}}}, "kubelet is starting"},
+		"the node's own fault": {control.Report{Node: "a", Components: parts, Problems: []health.Problem{{Object: health.Pod("default", "x"), Message: "no"}, {Object: health.Node("a"), Message: "no network"}}}, "no network"},
+		"a part":               {control.Report{Node: "a", Components: parts, Problems: []health.Problem{{Object: health.Pod("default", "x"), Message: "no"}}}, "kubelet is starting"},
 		"nothing known":        {control.Report{Node: "a", Components: parts[:1]}, "all components are running"},
 	} {
 		t.Run(name, func(t *testing.T) {

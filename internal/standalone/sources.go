@@ -2,93 +2,157 @@ package standalone
 
 import (
 	"context"
+	"fmt"
+	"os"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
 )
 
-// sources describes every pod source, in order of precedence.
-func (n *node) sources() []control.Source {
-	all := []control.Source{inspect.DirSource(n.cfg.ManifestDir, n.cfg.NodeName, n.manifests.State())}
-	if n.manifestURL != nil {
-		all = append(all, inspect.URLSource(n.cfg.NodeName, n.manifestURL.State()))
-	}
-	return append(all, inspect.APISource(n.api.Address(), n.kubelet.Pods(), n.kubelet.APISource()))
+// sources reads the manifest directory and the manifest URL, and passes their pods to the kubelet
+// and their other objects to the API.
+type sources struct {
+	env     *environment
+	kubelet *kubelet.Kubelet
+
+	dir     *manifestdir.Dir
+	url     *manifesturl.URL // nil unless configured
+	objects *applier.Applier
+	events  *applier.Recorder
+
+	// Each receives once whether the source's content is known after its first read.
+	dirRead, urlRead chan bool
 }
 
-// publish passes the manifest directory's documents to the kubelet and the applier.
-func (n *node) publish(_ context.Context, set manifestdir.Set) {
-	n.setProblems("manifests", set.Problems)
+func newSources(env *environment, api *apiServer, k *kubelet.Kubelet) (*sources, error) {
+	limited, err := kubernetes.NewForConfig(api.AdminConfig())
+	if err != nil {
+		return nil, err
+	}
+	s := &sources{env: env, kubelet: k, dirRead: make(chan bool, 1), urlRead: make(chan bool, 1)}
+	s.events = applier.NewRecorder(applier.RecorderConfig{
+		Node:   env.cfg.NodeName,
+		Events: limited.CoreV1().Events(metav1.NamespaceDefault),
+		Log:    env.logger("problemevents"),
+	})
+	s.objects, err = applier.New(applier.Config{
+		API:       api.AdminConfig(),
+		StateFile: env.in.AppliedState(),
+		Report:    func(problems []manifest.Problem) { s.setProblems("objects", problems) },
+		Log:       env.logger("objects"),
+	})
+	if err != nil {
+		return nil, err
+	}
+	parser := apikinds.NewParser()
+	s.dir = manifestdir.New(manifestdir.Config{
+		Dir:       env.cfg.ManifestDir,
+		Recursive: true,
+		StateFile: env.in.ManifestState(),
+		Period:    env.cfg.Kubelet.FileCheckFrequency.Duration,
+		Parser:    parser,
+		Check:     k.CheckManifest,
+		Gate:      k.ImageGate(),
+		Kustomize: kustomize.Build,
+		Publish:   s.publishDir,
+		Metrics:   env.metrics,
+		Log:       env.logger(componentManifests),
+	})
+	if !env.cfg.ManifestURL.IsSet() {
+		return s, nil
+	}
+	s.url, err = manifesturl.New(manifesturl.Config{
+		Source:    env.cfg.ManifestURL,
+		Node:      env.cfg.NodeName,
+		StateFile: env.in.ManifestURLState(),
+		Parser:    parser.CoreKinds(),
+		Check:     k.CheckURLManifest,
+		Publish:   s.publishURL,
+		Metrics:   env.metrics,
+		Log:       env.logger(componentManifestURL),
+	})
+	return s, err
+}
+
+// addReaders adds the components that read the sources.
+func (s *sources) addReaders(g *rungroup.Group) {
+	g.Add(componentManifests, s.env.status.Track(componentManifests, s.dir.Run, nil))
+	if s.url != nil {
+		g.Add(componentManifestURL, s.env.status.Track(componentManifestURL, s.url.Run, nil))
+	}
+}
+
+// firstReads returns a channel for each source, which receives once whether its content is known.
+func (s *sources) firstReads() []chan bool {
+	if s.url == nil {
+		return []chan bool{s.dirRead}
+	}
+	return []chan bool{s.dirRead, s.urlRead}
+}
+
+// publishDir passes the manifest directory's documents to the kubelet and the applier.
+func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
+	s.setProblems("manifests", set.Problems)
 	if set.Known {
-		n.kubelet.SetManifests(set.Documents)
-		n.objects.Update(set.Documents)
+		s.kubelet.SetManifests(set.Documents)
+		s.objects.Update(set.Documents)
 	}
 	select {
-	case n.read <- set.Known:
+	case s.dirRead <- set.Known:
 	default: // only the first read is awaited
 	}
-}
-
-// prepareManifestURL creates the poller of the manifest URL, if one is configured.
-func (n *node) prepareManifestURL(parser *manifest.Parser) (err error) {
-	if !n.cfg.ManifestURL.IsSet() {
-		return nil
-	}
-	n.manifestURL, err = manifesturl.New(manifesturl.Config{
-		Source: n.cfg.ManifestURL, Node: n.cfg.NodeName, StateFile: n.in.ManifestURLState(),
-		Parser: parser, Check: n.kubelet.CheckURLManifest, Log: n.log.With("component", componentManifestURL), Metrics: n.metrics, Publish: n.publishURL,
-	})
-	return err
 }
 
 // publishURL passes the manifest URL's documents to the kubelet.
-func (n *node) publishURL(_ context.Context, set manifesturl.Set) {
-	n.setProblems("manifest URL", set.Problems)
+func (s *sources) publishURL(_ context.Context, set manifesturl.Set) {
+	s.setProblems("manifest URL", set.Problems)
 	if set.Known {
-		n.kubelet.SetURLManifests(set.Documents)
+		s.kubelet.SetURLManifests(set.Documents)
 	}
 	select {
-	case n.readURL <- set.Known:
+	case s.urlRead <- set.Known:
 	default: // only the first read is awaited
 	}
 }
 
-// prepareManifests creates the manifest directory's reader, the applier of its objects, and the
-// recorder of events for its problems.
-func (n *node) prepareManifests() error {
-	events, err := kubernetes.NewForConfig(n.api.AdminConfig())
-	if err != nil {
-		return err
+// setProblems publishes one reporter's problems in the status report and as events.
+func (s *sources) setProblems(reporter string, problems []manifest.Problem) {
+	s.env.status.SetProblems(reporter, inspect.ManifestProblems(problems))
+	s.events.Update(reporter, problems)
+}
+
+// describe describes every pod source, in order of precedence.
+func (s *sources) describe(apiAddress string) []control.Source {
+	cfg := &s.env.cfg
+	all := []control.Source{inspect.DirSource(cfg.ManifestDir, cfg.NodeName, s.dir.State())}
+	if s.url != nil {
+		all = append(all, inspect.URLSource(cfg.NodeName, s.url.State()))
 	}
-	unlimited := n.api.AdminConfig()
-	unlimited.QPS = -1 // one report makes more requests than client-go's default burst
-	if n.admin, err = kubernetes.NewForConfig(unlimited); err != nil {
-		return err
+	return append(all, inspect.APISource(apiAddress, s.kubelet.Pods(), s.kubelet.APISource()))
+}
+
+// createManifestDir creates the default manifest directory at the first start.
+func createManifestDir(dir string, in *instance.Instance) error {
+	if dir != in.ManifestDir() {
+		return nil // a user's directory may appear later, for example as a mount
 	}
-	n.problemEvents = applier.NewRecorder(applier.RecorderConfig{
-		Node: n.cfg.NodeName, Events: events.CoreV1().Events(metav1.NamespaceDefault), Log: n.log.With("component", "problemevents"),
-	})
-	n.objects, err = applier.New(applier.Config{
-		API: n.api.AdminConfig(), StateFile: n.in.AppliedState(), Log: n.log.With("component", "objects"),
-		Report: func(problems []manifest.Problem) { n.setProblems("objects", problems) },
-	})
-	if err != nil {
-		return err
+	if docs, _ := manifestdir.Saved(in.ManifestState(), apikinds.NewParser()); len(docs) > 0 {
+		return nil // it has gone missing, and an empty replacement would remove the running pods
 	}
-	parser := apikinds.NewParser()
-	n.manifests = manifestdir.New(manifestdir.Config{
-		Dir: n.cfg.ManifestDir, Recursive: true, StateFile: n.in.ManifestState(), Period: n.cfg.Kubelet.FileCheckFrequency.Duration,
-		Parser: parser, Check: n.kubelet.CheckManifest, Gate: n.kubelet.ImageGate(), Kustomize: kustomize.Build,
-		Log: n.log.With("component", componentManifests), Metrics: n.metrics, Publish: n.publish,
-	})
-	return n.prepareManifestURL(parser.CoreKinds())
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return fmt.Errorf("create the manifest directory: %w", err)
+	}
+	return nil
 }

@@ -58,8 +58,8 @@ func TestLeaksAreFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := containsAll(strings.Join(found, "\n"), "mount "+volume, "folder "+filepath.Dir(filepath.Dir(volume)), "cgroup "+group,
-		"folder "+task, "lease 10.0.0.99", "folder "+logs, "firewall: -A OUTPUT"); err != nil {
+	if err := containsAll(strings.Join(found, "\n"), "mount "+volume, "directory "+filepath.Dir(filepath.Dir(volume)), "cgroup "+group,
+		"directory "+task, "lease 10.0.0.99", "directory "+logs, "firewall: -A OUTPUT"); err != nil {
 		t.Error(err)
 	}
 	iptables("-D")
@@ -73,7 +73,7 @@ func TestLeaksAreFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := containsAll(strings.Join(found, "\n"), "sandbox ", "container ", "folder ", "cgroup ", "mount ", "lease ", "firewall: ", "a shim of",
+	if err := containsAll(strings.Join(found, "\n"), "sandbox ", "container ", "directory ", "cgroup ", "mount ", "lease ", "firewall: ", "a shim of",
 		"network namespaces: 1 for 0", "links of the bridge: 1 for 0", "snapshot ", "containerd's container "); err != nil {
 		t.Error(err)
 	}

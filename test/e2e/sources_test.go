@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -146,7 +147,7 @@ func TestSources(t *testing.T) {
 		if err := json.Unmarshal([]byte(out), &checked); err != nil {
 			t.Fatal(err)
 		}
-		lines := func(problems []control.Problem) []string {
+		lines := func(problems []health.Problem) []string {
 			var all []string
 			for _, f := range problems {
 				all = append(all, fmt.Sprintf("%s:%d: %s: %s: %s; %s", strings.TrimPrefix(f.File, dir+"/"), f.Line, f.Object, f.Field, f.Message, f.Hint))
@@ -158,10 +159,10 @@ func TestSources(t *testing.T) {
 		for i := range checked.Problems { // on a copy, because only history decides which duplicate wins
 			checked.Problems[i].Message = strings.ReplaceAll(checked.Problems[i].Message, dir+"/", "")
 		}
-		if !slices.ContainsFunc(checked.Problems, func(f control.Problem) bool { return f.Reason == "Duplicate" }) {
+		if !slices.ContainsFunc(checked.Problems, func(f health.Problem) bool { return f.Reason == "Duplicate" }) {
 			t.Errorf("check found no duplicate: %s", out)
 		}
-		notCopy := func(f control.Problem) bool { return f.Reason == "Duplicate" }
+		notCopy := func(f health.Problem) bool { return f.Reason == "Duplicate" }
 		if diff := cmp.Diff(lines(slices.DeleteFunc(checked.Problems, notCopy)), lines(slices.DeleteFunc(shown, notCopy))); diff != "" {
 			t.Errorf("check (-), node (+):\n%s", diff)
 		}

@@ -78,10 +78,10 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 
 	problems := slices.Concat(nodeProblems(rows), podProblems(objects.Pods, p.now), jobProblems(objects.Jobs), volumeProblems(volumes))
 	for _, s := range stuck {
-		problems = append(problems, problem{Level: bad, Object: s.Object, Message: s.Message, Remedy: s.Hint})
+		problems = append(problems, problem{Level: bad, Object: s.Object.String(), Message: s.Message, Remedy: s.Hint})
 	}
 	for _, w := range objects.Warnings() {
-		problems = append(problems, problem{Level: warning, Object: w.Object, Message: w.Message, Remedy: w.Hint})
+		problems = append(problems, problem{Level: warning, Object: w.Object.String(), Message: w.Message, Remedy: w.Hint})
 	}
 	if status != nil {
 		problems = withStandaloneProblems(problems, status)

@@ -14,8 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 )
 
@@ -250,7 +250,7 @@ func persistentVolumeProblems(volumes []*v1.PersistentVolume) []problem {
 func withStandaloneProblems(problems []problem, status *statusapi.Status) []problem {
 	var own []problem
 	for _, p := range status.Problems {
-		if i := slices.IndexFunc(problems, func(q problem) bool { return q.Object == p.Object }); i >= 0 && isAboutPod(p) {
+		if i := slices.IndexFunc(problems, func(q problem) bool { return q.Object == p.Object.String() }); i >= 0 && isAboutPod(p) {
 			if problems[i].Level == bad {
 				continue
 			}
@@ -265,11 +265,11 @@ func withStandaloneProblems(problems []problem, status *statusapi.Status) []prob
 }
 
 // isAboutPod reports whether a problem is that of a pod, rather than of its manifest.
-func isAboutPod(p statusapi.Problem) bool { return p.File == "" && strings.HasPrefix(p.Object, "Pod ") }
+func isAboutPod(p statusapi.Problem) bool { return p.File == "" && p.Object.Kind == "Pod" }
 
 func fromStatus(s statusapi.Problem, l level) problem {
 	p := problem{
-		Level: l, Object: joinNonEmpty(", ", place(s.Problem), s.Object), Message: joinNonEmpty(": ", s.Field, s.Message),
+		Level: l, Object: joinNonEmpty(", ", place(s.Problem), s.Object.String()), Message: joinNonEmpty(": ", s.Field, s.Message),
 		Remedy: s.Hint, Since: s.Since, Line: s.Line, Text: s.Text, Withheld: s.Withheld,
 	}
 	switch {
@@ -277,15 +277,14 @@ func fromStatus(s statusapi.Problem, l level) problem {
 		p.URL = "sources"
 		p.Remedy = cmp.Or(p.Remedy, "correct the file; what was applied from it before is left unchanged")
 	case isAboutPod(s):
-		namespace, name, _ := strings.Cut(strings.TrimPrefix(s.Object, "Pod "), "/")
-		p.URL, p.Remedy = podURL(namespace, name), cmp.Or(p.Remedy, "see the pod's events")
-	case strings.HasPrefix(s.Object, "PersistentVolume"), strings.HasPrefix(s.Object, "StorageClass"):
+		p.URL, p.Remedy = podURL(s.Object.Namespace, s.Object.Name), cmp.Or(p.Remedy, "see the pod's events")
+	case strings.HasPrefix(s.Object.Kind, "PersistentVolume"), s.Object.Kind == "StorageClass":
 		p.URL = "storage"
 	}
 	return p
 }
 
-func place(p control.Problem) string {
+func place(p health.Problem) string {
 	if p.Line > 0 {
 		return fmt.Sprintf("%s:%d", p.File, p.Line)
 	}

@@ -8,9 +8,9 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/test/fakes/clustersim"
 )
@@ -66,8 +66,8 @@ func TestNodeExplainsAnUnreadyPod(t *testing.T) {
 	api.Set("pods", decode[v1.PodList](t, `items:
 - {metadata: {namespace: a, name: web}, spec: {containers: [{name: main}]}, status: {conditions: [{type: Ready, status: "False"}]}}`))
 	api.Set("status", statusapi.Status{Problems: []statusapi.Problem{
-		{Problem: control.Problem{Object: "Pod a/other", Message: "unrelated"}},
-		{Problem: control.Problem{Object: "Pod a/web", Message: "waiting for Secret a/db"}},
+		{Problem: health.Problem{Object: health.Pod("a", "other"), Message: "unrelated"}},
+		{Problem: health.Problem{Object: health.Pod("a", "web"), Message: "waiting for Secret a/db"}},
 	}})
 	s := start(t, api)
 	s.shows(t, "", "2 problems", "Pod a/web waiting for Secret a/db see the pod's events")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 )
@@ -64,7 +65,7 @@ func sourceViews(status *statusapi.Status) []sourceView {
 // rejected, which the source itself does not know.
 func problemsOf(source control.Source, status *statusapi.Status) []statusapi.Problem {
 	listedBy := func(p statusapi.Problem, s control.Source) bool {
-		return slices.ContainsFunc(s.Problems, func(q control.Problem) bool { return q.File == p.File && q.Message == p.Message })
+		return slices.ContainsFunc(s.Problems, func(q health.Problem) bool { return q.File == p.File && q.Message == p.Message })
 	}
 	return slices.DeleteFunc(slices.Clone(status.Problems), func(p statusapi.Problem) bool {
 		ofOther := slices.ContainsFunc(status.Sources, func(s control.Source) bool { return s.Name != source.Name && listedBy(p, s) })

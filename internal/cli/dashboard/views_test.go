@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
@@ -83,16 +84,16 @@ func TestEmptyAndForbidden(t *testing.T) {
 func TestStandalone(t *testing.T) {
 	t.Parallel()
 	const hostile = `"><img src=x>`
-	broken := control.Problem{File: hostile, Line: 7, Reason: "UnknownField", Field: "spec.imag", Message: "unknown field", Hint: hostile}
+	broken := health.Problem{File: hostile, Line: 7, Reason: "UnknownField", Field: "spec.imag", Message: "unknown field", Hint: hostile}
 	api := clustersim.Generate(1, 1)
 	api.Set("status", statusapi.Status{
 		Problems: []statusapi.Problem{
 			{Problem: broken, Text: "imag: " + hostile},
-			{Problem: control.Problem{File: "secret.yaml", Line: 2, Reason: "NotApplied", Message: "rejected"}, Withheld: true},
-			{Problem: control.Problem{Object: "Pod default/web-n1", Message: "a second report"}},
+			{Problem: health.Problem{File: "secret.yaml", Line: 2, Reason: "NotApplied", Message: "rejected"}, Withheld: true},
+			{Problem: health.Problem{Object: health.Pod("default", "web-n1"), Message: "a second report"}},
 		},
 		Sources: []control.Source{{
-			Name: "file", State: control.SourceOK, Problems: []control.Problem{broken},
+			Name: "file", State: control.SourceOK, Problems: []health.Problem{broken},
 			Objects: []control.SourceObject{{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-n1", Place: hostile + ":3", Kept: true}},
 		}},
 		Disks: []lifecycle.Status{{Path: hostile, State: lifecycle.StateCleaning, Progress: "zeroing: 40%", LastWipe: &lifecycle.Proof{Method: "zero", Verified: "all blocks"}}},

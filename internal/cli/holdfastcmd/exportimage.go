@@ -3,12 +3,13 @@ package holdfastcmd
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
 
 func newExportImage() *cobra.Command {
@@ -38,7 +39,7 @@ or from this command.`,
 			if isTerminal(out) {
 				return errors.New("cannot write an archive to a terminal: name a file")
 			}
-			return standalone.ExportImage(out, args[0])
+			return exportImage(out, args[0])
 		},
 	}
 }
@@ -51,12 +52,24 @@ func exportFile(name, path string) error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(standalone.ExportImage(f, name), f.Chmod(0o644), f.Close())
+	err = errors.Join(exportImage(f, name), f.Chmod(0o644), f.Close())
 	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return nil
+}
+
+// exportImage writes the pause or the demo image as an OCI archive.
+func exportImage(w io.Writer, name string) error {
+	dir, err := runtimehost.FindRuntimeDir()
+	if err != nil {
+		return err
+	}
+	if err := runtimehost.ExportImage(w, dir, name); err != nil {
+		return fmt.Errorf("export an image: %w", err)
 	}
 	return nil
 }

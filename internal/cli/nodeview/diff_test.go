@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
 )
@@ -25,7 +26,7 @@ func TestPrintDiff(t *testing.T) {
 				{Path: "spec.containers[0].image", Before: "a<b", After: "b"}, {Path: "spec.hostNetwork", After: true},
 			}},
 		},
-		Problems: []control.Problem{{File: "bad.yaml", Line: 2, Message: "not good", Hint: "mend it"}},
+		Problems: []health.Problem{{File: "bad.yaml", Line: 2, Message: "not good", Hint: "mend it"}},
 		Ignored:  []control.IgnoredFile{{File: "x.txt", Reason: "no manifest"}},
 	}
 	const body = `

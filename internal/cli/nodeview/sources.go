@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -123,7 +124,7 @@ func note(s control.Source, o control.SourceObject) string {
 }
 
 // printProblem writes a problem with its remedy, reason and age.
-func printProblem(w io.Writer, f control.Problem, now time.Time) {
+func printProblem(w io.Writer, f health.Problem, now time.Time) {
 	fmt.Fprintf(w, "  %s\n", ProblemLine(f))
 	if f.Hint != "" {
 		fmt.Fprintf(w, "      %s\n", f.Hint)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -20,8 +21,8 @@ func TestPrintSources(t *testing.T) {
 				{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-edge-1", Place: "web.yaml:1", Kept: true},
 				{Kind: "StorageClass", Name: "fast", Place: "a/class.yaml:4"},
 			},
-			Problems: []control.Problem{{
-				File: "web.yaml", Line: 7, Reason: "UnknownField", Object: "Pod default/web", Field: "spec.argz", Message: "unknown field", Hint: `did you mean "args"?`, Since: now.Add(-5 * time.Minute),
+			Problems: []health.Problem{{
+				File: "web.yaml", Line: 7, Reason: "UnknownField", Object: health.Pod("default", "web"), Field: "spec.argz", Message: "unknown field", Hint: `did you mean "args"?`, Since: now.Add(-5 * time.Minute),
 			}},
 			Ignored: []control.IgnoredFile{{File: "web.yaml.bak\x1b", Reason: "no manifest"}},
 		},
@@ -59,7 +60,7 @@ Ignored in source file:
 					{Kind: "Pod", Namespace: "default", Name: "db", Pod: "db-edge-1", Place: "db.yaml:1", LeftOut: true},
 					{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-edge-1", Place: "web.yaml:1", Kept: true},
 				},
-				Problems: []control.Problem{{File: "web.yaml", Line: 7, Message: "unknown field"}},
+				Problems: []health.Problem{{File: "web.yaml", Line: 7, Message: "unknown field"}},
 			},
 			{Name: "http", Place: "https://h/pods", State: control.SourceSilent, Message: "has never answered", Since: now.Add(-time.Minute)},
 		}, cli.Table, `
@@ -83,7 +84,7 @@ file     ok      -              0      0        0          /srv/pods
 
 Nothing is wrong.
 `},
-		"yaml": {[]control.Source{{Name: "file", Place: "/srv/pods", State: control.SourceSilent, Objects: []control.SourceObject{}, Problems: []control.Problem{}}}, cli.YAML, `
+		"yaml": {[]control.Source{{Name: "file", Place: "/srv/pods", State: control.SourceSilent, Objects: []control.SourceObject{}, Problems: []health.Problem{}}}, cli.YAML, `
 - faults: []
   name: file
   objects: []

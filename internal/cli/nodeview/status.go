@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -137,7 +138,7 @@ func printImages(w io.Writer, images []control.Image) error {
 	return grid.Flush()
 }
 
-func printProblems(w io.Writer, problems []control.Problem, now time.Time) {
+func printProblems(w io.Writer, problems []health.Problem, now time.Time) {
 	if len(problems) == 0 {
 		fmt.Fprintln(w, "\nNothing is wrong.")
 		return
@@ -149,7 +150,7 @@ func printProblems(w io.Writer, problems []control.Problem, now time.Time) {
 }
 
 // ProblemLine formats a problem on one line: location, object, field, message.
-func ProblemLine(f control.Problem) string {
+func ProblemLine(f health.Problem) string {
 	var parts []string
 	switch {
 	case f.File != "" && f.Line > 0:
@@ -157,7 +158,7 @@ func ProblemLine(f control.Problem) string {
 	case f.File != "":
 		parts = append(parts, f.File)
 	}
-	for _, s := range []string{f.Object, f.Field, f.Message} {
+	for _, s := range []string{f.Object.String(), f.Field, f.Message} {
 		if s != "" {
 			parts = append(parts, s)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -27,8 +28,8 @@ func report() *control.Report {
 			{File: "app.tar", State: "imported", Names: []string{"reg.example/app:1", "reg.example/app:2"}},
 			{File: "new.tar", State: "waiting"},
 		},
-		Problems: []control.Problem{{
-			File: "web.yaml", Line: 7, Object: "Pod default/web", Field: "spec.containers[0].imag",
+		Problems: []health.Problem{{
+			File: "web.yaml", Line: 7, Object: health.Pod("default", "web"), Field: "spec.containers[0].imag",
 			Message: "unknown field", Hint: `did you mean "image"?`, Since: now.Add(-5 * time.Minute),
 		}},
 	}
@@ -124,7 +125,7 @@ Nothing is wrong.
 func TestControlCharactersAreEscaped(t *testing.T) {
 	report := &control.Report{
 		Node: "edge-1", PID: 1, Images: []control.Image{{File: "a\nb\x1b[2J.tar", State: "wrong"}},
-		Problems: []control.Problem{{File: "c\nd \"e\".yaml", Line: 3, Message: "not good"}},
+		Problems: []health.Problem{{File: "c\nd \"e\".yaml", Line: 3, Message: "not good"}},
 	}
 	var out strings.Builder
 	if err := nodeview.PrintReport(&out, report, cli.Table, time.Now()); err != nil {

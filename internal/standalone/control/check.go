@@ -1,13 +1,16 @@
 package control
 
-import "github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
+import (
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
+)
 
 // A Check is the result of validating manifests without a node.
 type Check struct {
-	Documents int           `json:"documents"` // number of valid documents
-	Files     int           `json:"files"`     // number of files read
-	Problems  []Problem     `json:"faults"`
-	Ignored   []IgnoredFile `json:"ignored"`
+	Documents int              `json:"documents"` // number of valid documents
+	Files     int              `json:"files"`     // number of files read
+	Problems  []health.Problem `json:"faults"`
+	Ignored   []IgnoredFile    `json:"ignored"`
 }
 
 // A Difference compares manifests with a node's applied state.
@@ -15,7 +18,7 @@ type Difference struct {
 	Node     string                `json:"node"`
 	Running  bool                  `json:"running"` // whether the node is running
 	Changes  []manifestdiff.Change `json:"changes"` // sorted by object
-	Problems []Problem             `json:"faults"`  // of documents that would be rejected
+	Problems []health.Problem      `json:"faults"`  // of documents that would be rejected
 	Ignored  []IgnoredFile         `json:"ignored"`
 }
 

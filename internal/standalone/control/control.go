@@ -24,33 +24,46 @@ import (
 	"net/url"
 	"syscall"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // A Report is a node's status, as printed by "holdfast status". Its JSON names are a stable
 // interface for scripts.
 type Report struct {
-	Node        string      `json:"node"`
-	RootDir     string      `json:"rootDir"`
-	ID          string      `json:"id"`
-	PID         int         `json:"pid,omitempty"` // 0 if the node is not running
-	Version     string      `json:"version,omitempty"`
-	Started     time.Time   `json:"started,omitzero"`
-	Ready       bool        `json:"ready"`
-	Stopping    bool        `json:"stopping,omitempty"`
-	API         string      `json:"api,omitempty"`        // https://address:port
-	APIOutside  []string    `json:"apiOutside,omitempty"` // address:port for other hosts, in order of preference
-	Kubeconfig  string      `json:"kubeconfig"`
-	ManifestDir string      `json:"manifestDir"`
-	Components  []Component `json:"parts"`
-	Sources     []Source    `json:"sources"`
-	Pods        []Pod       `json:"pods"`
-	Images      []Image     `json:"images"`
-	Problems    []Problem   `json:"faults"`
+	Node        string           `json:"node"`
+	RootDir     string           `json:"rootDir"`
+	ID          string           `json:"id"`
+	PID         int              `json:"pid,omitempty"` // 0 if the node is not running
+	Version     string           `json:"version,omitempty"`
+	Started     time.Time        `json:"started,omitzero"`
+	Ready       bool             `json:"ready"`
+	Stopping    bool             `json:"stopping,omitempty"`
+	API         string           `json:"api,omitempty"`        // https://address:port
+	APIOutside  []string         `json:"apiOutside,omitempty"` // address:port for other hosts, in order of preference
+	Kubeconfig  string           `json:"kubeconfig"`
+	ManifestDir string           `json:"manifestDir"`
+	Components  []Component      `json:"parts"`
+	Sources     []Source         `json:"sources"`
+	Pods        []Pod            `json:"pods"`
+	Images      []Image          `json:"images"`
+	Problems    []health.Problem `json:"faults"`
 
-	Workloads    []Workload    `json:"workloads,omitempty"`
-	Services     []Service     `json:"services,omitempty"`
-	Warnings     []Problem     `json:"warnings,omitempty"`     // they do not change the exit code
-	Certificates []Certificate `json:"certificates,omitempty"` // the CA first
+	Workloads    []Workload       `json:"workloads,omitempty"`
+	Services     []Service        `json:"services,omitempty"`
+	Warnings     []health.Problem `json:"warnings,omitempty"`     // they do not change the exit code
+	Certificates []Certificate    `json:"certificates,omitempty"` // the CA first
+}
+
+// AddProblems adds each problem to Problems or to Warnings, by its severity.
+func (r *Report) AddProblems(problems ...health.Problem) {
+	for _, p := range problems {
+		if p.Severity == health.Warning {
+			r.Warnings = append(r.Warnings, p)
+		} else {
+			r.Problems = append(r.Problems, p)
+		}
+	}
 }
 
 // A Certificate describes one of the node's certificates.
@@ -102,18 +115,6 @@ type Image struct {
 	File  string   `json:"file"`
 	State string   `json:"state"` // waiting, importing, imported or wrong
 	Names []string `json:"names"` // the images imported from it
-}
-
-// A Problem is an error that an operator can fix, and its location.
-type Problem struct {
-	File    string    `json:"file,omitempty"`
-	Line    int       `json:"line,omitempty"`   // 1-based; 0 for the whole file
-	Reason  string    `json:"reason,omitempty"` // for manifests, such as "UnknownField"
-	Object  string    `json:"object,omitempty"` // "Pod default/web"
-	Field   string    `json:"field,omitempty"`  // "spec.containers[0].image"
-	Message string    `json:"message"`
-	Hint    string    `json:"hint,omitempty"` // the remedy
-	Since   time.Time `json:"since,omitzero"`
 }
 
 // Progress is one line of a streamed response. The last line has Done or Error set.

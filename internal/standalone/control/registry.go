@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // A StatusRegistry collects component states and problems for the node's report. Each component
@@ -12,12 +14,12 @@ import (
 type StatusRegistry struct {
 	mu         sync.Mutex // guards the fields below
 	components []Component
-	problems   map[string][]Problem // by reporter
+	problems   map[string][]health.Problem // by reporter
 }
 
 // NewStatusRegistry returns a registry of the named components, in start order, all Waiting.
 func NewStatusRegistry(components ...string) *StatusRegistry {
-	r := &StatusRegistry{problems: map[string][]Problem{}}
+	r := &StatusRegistry{problems: map[string][]health.Problem{}}
 	for _, name := range components {
 		r.components = append(r.components, Component{Name: name, State: Waiting})
 	}
@@ -36,11 +38,31 @@ func (r *StatusRegistry) SetComponent(name string, state ComponentState, message
 	}
 }
 
-// SetProblems replaces all problems of one reporter.
-func (r *StatusRegistry) SetProblems(reporter string, problems []Problem) {
+// SetProblems replaces all problems of one reporter. A problem without Since gets the time at which
+// it was first reported.
+func (r *StatusRegistry) SetProblems(reporter string, problems []health.Problem) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	problems, before := slices.Clone(problems), r.problems[reporter]
+	for i, p := range problems {
+		since := time.Now()
+		if j := slices.IndexFunc(before, func(b health.Problem) bool { return b.Object == p.Object && b.Message == p.Message }); j >= 0 {
+			since = before[j].Since
+		}
+		problems[i].Since = cmp.Or(p.Since, since)
+	}
 	r.problems[reporter] = problems
+}
+
+// Reporter returns a function that calls SetProblems. Problems that name no object are about object.
+func (r *StatusRegistry) Reporter(reporter string, object health.Object) func([]health.Problem) {
+	return func(problems []health.Problem) {
+		problems = slices.Clone(problems)
+		for i, p := range problems {
+			problems[i].Object = cmp.Or(p.Object, object)
+		}
+		r.SetProblems(reporter, problems)
+	}
 }
 
 // Components returns all components in start order.
@@ -51,15 +73,15 @@ func (r *StatusRegistry) Components() []Component {
 }
 
 // Problems returns all problems, sorted by file and line. The result is never nil.
-func (r *StatusRegistry) Problems() []Problem {
+func (r *StatusRegistry) Problems() []health.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := []Problem{}
+	all := []health.Problem{}
 	for _, problems := range r.problems {
 		all = append(all, problems...)
 	}
-	slices.SortFunc(all, func(x, y Problem) int {
-		return cmp.Or(cmp.Compare(x.File, y.File), cmp.Compare(x.Line, y.Line), cmp.Compare(x.Object, y.Object), cmp.Compare(x.Message, y.Message))
+	slices.SortFunc(all, func(x, y health.Problem) int {
+		return cmp.Or(cmp.Compare(x.File, y.File), cmp.Compare(x.Line, y.Line), cmp.Compare(x.Object.String(), y.Object.String()), cmp.Compare(x.Message, y.Message))
 	})
 	return all
 }

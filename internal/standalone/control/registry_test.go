@@ -3,14 +3,15 @@ package control_test
 import (
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
 func TestProblemsAreReplacedByReporter(t *testing.T) {
 	b := control.NewStatusRegistry()
-	b.SetProblems("folder", []control.Problem{{File: "b.yaml", Message: "one"}, {File: "a.yaml", Line: 2, Message: "two"}})
-	b.SetProblems("objects", []control.Problem{{File: "a.yaml", Line: 1, Message: "three"}})
-	b.SetProblems("folder", []control.Problem{{File: "c.yaml", Message: "four"}})
+	b.SetProblems("folder", []health.Problem{{File: "b.yaml", Message: "one"}, {File: "a.yaml", Line: 2, Message: "two"}})
+	b.SetProblems("objects", []health.Problem{{File: "a.yaml", Line: 1, Message: "three"}})
+	b.SetProblems("folder", []health.Problem{{File: "c.yaml", Message: "four"}})
 	var got []string
 	for _, f := range b.Problems() {
 		got = append(got, f.Message)

@@ -1,6 +1,10 @@
 package control
 
-import "time"
+import (
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
 
 // A Source is a source of the node's pods.
 type Source struct {
@@ -16,9 +20,9 @@ type Source struct {
 	Message string    `json:"message,omitempty"`
 	Since   time.Time `json:"since,omitzero"`
 
-	Objects  []SourceObject `json:"objects"`
-	Problems []Problem      `json:"faults"` // of its documents
-	Ignored  []IgnoredFile  `json:"ignored,omitempty"`
+	Objects  []SourceObject   `json:"objects"`
+	Problems []health.Problem `json:"faults"` // of its documents
+	Ignored  []IgnoredFile    `json:"ignored,omitempty"`
 }
 
 // SourceState is the health of a source. In every state, its last valid content remains applied.

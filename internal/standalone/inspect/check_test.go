@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 )
@@ -81,7 +82,7 @@ func TestCheckMatchesNode(t *testing.T) {
 		t.Errorf("%d good documents in %d files, ignored: %v", got.Documents, got.Files, got.Ignored)
 	}
 	for _, name := range []string{"pod-unsupported.yaml", "pod-sysctl.yaml", "pod-volume.yaml", "pod-elsewhere.yaml", "sub/copy.yaml", "kind-crd.yaml", "job-unsupported.yaml"} {
-		if !slices.ContainsFunc(got.Problems, func(f control.Problem) bool { return f.File == name }) {
+		if !slices.ContainsFunc(got.Problems, func(f health.Problem) bool { return f.File == name }) {
 			t.Errorf("no fault in %s", name)
 		}
 	}
@@ -90,10 +91,10 @@ func TestCheckMatchesNode(t *testing.T) {
 func TestCheckNamesTheField(t *testing.T) {
 	dir := corpus(t)
 	t.Chdir(dir)
-	for file, want := range map[string]control.Problem{
-		"pod-unsupported.yaml": {File: "pod-unsupported.yaml", Line: 5, Reason: "Refused", Object: "Pod default/u", Field: "spec.resourceClaims", Message: "this version does not support it", Hint: "remove the field"},
-		"pod-volume.yaml":      {File: "pod-volume.yaml", Line: 6, Reason: "Refused", Object: "Pod default/v", Field: "spec.volumes[0]", Message: "iscsi: this version cannot mount such volumes", Hint: "remove the field"},
-		"pod-sysctl.yaml":      {File: "pod-sysctl.yaml", Line: 1, Reason: "Refused", Object: "Pod default/s", Message: `forbidden sysctl: "net.core.somaxconn" not allowlisted`},
+	for file, want := range map[string]health.Problem{
+		"pod-unsupported.yaml": {File: "pod-unsupported.yaml", Line: 5, Reason: "Refused", Object: health.Pod("default", "u"), Field: "spec.resourceClaims", Message: "this version does not support it", Hint: "remove the field"},
+		"pod-volume.yaml":      {File: "pod-volume.yaml", Line: 6, Reason: "Refused", Object: health.Pod("default", "v"), Field: "spec.volumes[0]", Message: "iscsi: this version cannot mount such volumes", Hint: "remove the field"},
+		"pod-sysctl.yaml":      {File: "pod-sysctl.yaml", Line: 1, Reason: "Refused", Object: health.Pod("default", "s"), Message: `forbidden sysctl: "net.core.somaxconn" not allowlisted`},
 	} {
 		got, err := Check(CheckConfig{NodeName: "edge-1", Paths: []string{file}})
 		if err != nil || len(got.Problems) != 1 {

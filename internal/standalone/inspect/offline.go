@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -36,7 +37,7 @@ func Offline(in *instance.Instance) (*control.Report, error) {
 	return &control.Report{
 		Node: name, RootDir: in.Root, ID: in.ID, Kubeconfig: in.Kubeconfig(), ManifestDir: dir,
 		Sources:    append(offlineSources(in, dir, name), offlineURL(in, last.ManifestURL, name)...),
-		Components: []control.Component{}, Pods: []control.Pod{}, Images: []control.Image{}, Problems: []control.Problem{{Message: message}},
+		Components: []control.Component{}, Pods: []control.Pod{}, Images: []control.Image{}, Problems: []health.Problem{{Message: message}},
 	}, nil
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -64,7 +65,7 @@ func APISource(address string, pods []*v1.Pod, s podsource.State) control.Source
 	source := control.Source{
 		Name: staticpod.SourceAPI, Place: "https://" + address, State: sourceState(s.LastGood, s.Failed, s.Restored),
 		LastGood: s.LastGood, Message: s.Failed, Since: s.Since,
-		Objects: []control.SourceObject{}, Problems: []control.Problem{},
+		Objects: []control.SourceObject{}, Problems: []health.Problem{},
 	}
 	if source.State == control.SourceRestored && !s.RestoredFrom.IsZero() {
 		source.Message = fmt.Sprintf("pods run from the checkpoint of %s: %s", s.RestoredFrom.UTC().Format(time.RFC3339), cmp.Or(s.Failed, "no response yet"))
@@ -87,8 +88,8 @@ func AddSourceProblems(sources []control.Source, problems []problem.Problem) []c
 		for _, f := range problems {
 			if f.Source == sources[i].Name {
 				markLeftOut(sources[i].Objects, f.Object)
-				sources[i].Problems = append(sources[i].Problems, control.Problem{
-					Reason: string(manifest.ReasonDuplicate), Object: f.Object, Message: f.Message, Since: f.Since,
+				sources[i].Problems = append(sources[i].Problems, health.Problem{
+					Reason: string(manifest.ReasonDuplicate), Object: health.ParseObject(f.Object), Message: f.Message, Since: f.Since,
 				})
 			}
 		}
@@ -122,15 +123,15 @@ func sourceState(lastGood time.Time, failed string, known bool) control.SourceSt
 }
 
 // ManifestProblems converts manifest problems for a report.
-func ManifestProblems(problems []manifest.Problem) []control.Problem {
-	shown := make([]control.Problem, len(problems))
+func ManifestProblems(problems []manifest.Problem) []health.Problem {
+	shown := make([]health.Problem, len(problems))
 	for i, f := range problems {
 		hint := f.Hint
 		if f.Suggestion != "" {
 			hint = strings.TrimSuffix(fmt.Sprintf("did you mean %q? %s", f.Suggestion, f.Hint), " ")
 		}
-		shown[i] = control.Problem{
-			File: f.File, Line: f.Line, Reason: string(f.Reason), Object: f.Object(), Field: f.Field, Message: f.Message, Hint: hint, Since: f.Since,
+		shown[i] = health.Problem{
+			File: f.File, Line: f.Line, Reason: string(f.Reason), Object: health.Object{Kind: f.Kind, Namespace: f.Namespace, Name: f.Name}, Field: f.Field, Message: f.Message, Hint: hint, Since: f.Since,
 		}
 	}
 	return shown

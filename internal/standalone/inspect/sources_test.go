@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -65,7 +66,7 @@ func TestDirSource(t *testing.T) {
 			{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-edge-1", Place: "a.yaml:1"},
 			{Kind: "ConfigMap", Namespace: "default", Name: "word", Place: "a.yaml:8", Kept: true},
 		},
-		Problems: []control.Problem{{File: "b.yaml", Line: 3, Reason: "UnknownField", Message: "unknown field", Hint: `did you mean "args"? mend it`}},
+		Problems: []health.Problem{{File: "b.yaml", Line: 3, Reason: "UnknownField", Message: "unknown field", Hint: `did you mean "args"? mend it`}},
 		Ignored: []control.IgnoredFile{
 			{File: "web.yaml.bak", Reason: "not a manifest: the name must end in .yaml, .yml or .json"},
 			{File: "more/", Reason: "subdirectories are not read"},
@@ -115,7 +116,7 @@ func TestAPISource(t *testing.T) {
 	want := control.Source{
 		Name: "api", Place: "https://127.0.0.1:6443", State: control.SourceFailing, LastGood: now, Message: "away", Since: now,
 		Objects:  []control.SourceObject{{Kind: "Pod", Namespace: "app", Name: "y"}, {Kind: "Pod", Namespace: "default", Name: "a"}, {Kind: "Pod", Namespace: "default", Name: "z"}},
-		Problems: []control.Problem{},
+		Problems: []health.Problem{},
 	}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("got (-), want (+):\n%s", diff)
@@ -165,8 +166,8 @@ func TestSourceProblems(t *testing.T) {
 	got := AddSourceProblems([]control.Source{{Name: "file"}, {Name: "api"}}, []problem.Problem{
 		{Object: "Pod default/web-edge-1", Message: "left out", Since: since, Source: "api"}, {Object: "Node edge-1", Message: "not well"},
 	})
-	want := []control.Source{{Name: "file"}, {Name: "api", Problems: []control.Problem{
-		{Reason: "Duplicate", Object: "Pod default/web-edge-1", Message: "left out", Since: since},
+	want := []control.Source{{Name: "file"}, {Name: "api", Problems: []health.Problem{
+		{Reason: "Duplicate", Object: health.Pod("default", "web-edge-1"), Message: "left out", Since: since},
 	}}}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("got (-), want (+):\n%s", diff)
@@ -182,7 +183,7 @@ func TestURLSource(t *testing.T) {
 	want := control.Source{
 		Name: "http", Place: "https://h/pods", State: control.SourceFailing, LastGood: now, Message: "away", Since: now,
 		Objects:  []control.SourceObject{{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-edge-1", Place: "https://h/pods:1", Kept: true}},
-		Problems: []control.Problem{},
+		Problems: []health.Problem{},
 	}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("got (-), want (+):\n%s", diff)

@@ -39,7 +39,16 @@ type Instance struct {
 	Subnet netip.Prefix // the pod subnet
 	// SubnetIPv6 is the second pod subnet of a dual-stack node, and otherwise the zero value.
 	SubnetIPv6 netip.Prefix
+	// Defaults is the generation of defaults that the instance was created with. An upgrade does not
+	// change it, so a stricter default never cuts off what already runs.
+	Defaults int
 }
+
+// StrictDefaults is the generation of defaults since 0.3.0. Instances of earlier versions have 0.
+const StrictDefaults = 1
+
+// HasStrictDefaults reports whether the instance was created by 0.3.0 or later.
+func (in *Instance) HasStrictDefaults() bool { return in.Defaults >= StrictDefaults }
 
 // record is the content of instance.json.
 type record struct {
@@ -47,6 +56,7 @@ type record struct {
 	ID         string       `json:"id"`
 	Subnet     netip.Prefix `json:"subnet"`
 	SubnetIPv6 netip.Prefix `json:"subnetIPv6,omitzero"`
+	Defaults   int          `json:"defaults,omitempty"`
 }
 
 // Open returns the instance in the directory root. It returns ErrNone if there is none, and
@@ -77,7 +87,7 @@ func Open(root string) (*Instance, error) {
 	if r.ID == "" || !r.Subnet.IsValid() {
 		return nil, fmt.Errorf("%s is damaged: it lacks an id or a subnet (restore it from a backup)", path)
 	}
-	return &Instance{Root: root, ID: r.ID, Subnet: r.Subnet, SubnetIPv6: r.SubnetIPv6}, nil
+	return &Instance{Root: root, ID: r.ID, Subnet: r.Subnet, SubnetIPv6: r.SubnetIPv6, Defaults: r.Defaults}, nil
 }
 
 // OpenOrCreate is like Open, but creates the instance if there is none. pick chooses a new
@@ -95,7 +105,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 	if err != nil {
 		return nil, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
-	in = &Instance{Root: root, ID: newID(), Subnet: subnet}
+	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: StrictDefaults}
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("create the root directory: %w", err)
 	}
@@ -117,7 +127,7 @@ func (in *Instance) MoveIPv6(subnet netip.Prefix) (*Instance, error) {
 }
 
 func (in *Instance) write() error {
-	data, err := json.MarshalIndent(record{formatVersion, in.ID, in.Subnet, in.SubnetIPv6}, "", "  ")
+	data, err := json.MarshalIndent(record{formatVersion, in.ID, in.Subnet, in.SubnetIPv6, in.Defaults}, "", "  ")
 	if err != nil {
 		return err
 	}

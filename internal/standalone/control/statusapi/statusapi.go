@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"net/http"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
@@ -20,14 +21,14 @@ type Status struct {
 	Node     string             `json:"node"`
 	Ready    bool               `json:"ready"`
 	Problems []Problem          `json:"problems"`
-	Warnings []control.Problem  `json:"warnings"`
+	Warnings []health.Problem   `json:"warnings"`
 	Sources  []control.Source   `json:"sources"`
 	Disks    []lifecycle.Status `json:"disks"`
 }
 
 // A Problem is a problem of the node, with the manifest line that it refers to.
 type Problem struct {
-	control.Problem
+	health.Problem
 	Text string `json:"text,omitempty"`
 	// Withheld is set instead of Text if the line may hold a secret.
 	Withheld bool `json:"withheld,omitempty"`

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -43,7 +44,7 @@ func TestExcerpt(t *testing.T) {
 		"a long line":               {strings.Repeat("x", 1000), 1, strings.Repeat("x", maxExcerpt) + "…"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			report := control.Report{Problems: []control.Problem{{File: "a.yaml", Line: tc.line}}}
+			report := control.Report{Problems: []health.Problem{{File: "a.yaml", Line: tc.line}}}
 			p := New(report, nil, func(string, string) string { return tc.text }).Problems[0]
 			got := p.Text
 			if p.Withheld {

@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
@@ -95,18 +96,18 @@ func (o *Objects) slicesByService() map[cache.ObjectName][]*discoveryv1.Endpoint
 }
 
 // missingPorts returns a warning for each named target port that none of a Service's pods has.
-func missingPorts(s *v1.Service, own []*discoveryv1.EndpointSlice) []control.Problem {
+func missingPorts(s *v1.Service, own []*discoveryv1.EndpointSlice) []health.Problem {
 	served := sets.New[string]()
 	for _, slice := range own {
 		for _, p := range slice.Ports {
 			served.Insert(ptr.Deref(p.Name, ""))
 		}
 	}
-	var warnings []control.Problem
+	var warnings []health.Problem
 	for i, p := range s.Spec.Ports {
 		if len(own) > 0 && p.TargetPort.StrVal != "" && !served.Has(p.Name) {
-			warnings = append(warnings, control.Problem{
-				Object: "Service " + s.Namespace + "/" + s.Name, Field: fmt.Sprintf("spec.ports[%d].targetPort", i),
+			warnings = append(warnings, health.Problem{
+				Object: health.Object{Kind: "Service", Namespace: s.Namespace, Name: s.Name}, Field: fmt.Sprintf("spec.ports[%d].targetPort", i),
 				Message: fmt.Sprintf("no selected pod has a port named %q", p.TargetPort.StrVal), Hint: "name the container's port, or use its number",
 			})
 		}
@@ -115,19 +116,19 @@ func missingPorts(s *v1.Service, own []*discoveryv1.EndpointSlice) []control.Pro
 }
 
 // Warnings returns the objects, and the ports of Services, that have no effect on this node.
-func (o *Objects) Warnings() []control.Problem {
-	var warnings []control.Problem
+func (o *Objects) Warnings() []health.Problem {
+	var warnings []health.Problem
 	var classes []networkingv1.IngressClass
 	for _, class := range o.IngressClasses {
 		classes = append(classes, *class)
 	}
 	for _, i := range o.Ingresses {
 		if message := advice.Ingress(i.Namespace+"/"+i.Name, i.Spec.IngressClassName, classes); message != "" {
-			warnings = append(warnings, control.Problem{Message: message})
+			warnings = append(warnings, health.Problem{Message: message})
 		}
 	}
 	for _, p := range o.NetworkPolicies {
-		warnings = append(warnings, control.Problem{Message: advice.NetworkPolicy(p.Namespace + "/" + p.Name)})
+		warnings = append(warnings, health.Problem{Message: advice.NetworkPolicy(p.Namespace + "/" + p.Name)})
 	}
 	endpoints := o.slicesByService()
 	for _, s := range o.Services {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -33,13 +34,13 @@ type workload struct {
 
 // SummarizeWorkloads returns the workloads that no other workload controls, sorted by namespace and
 // name, and a problem for each one that is stuck.
-func (o *Objects) SummarizeWorkloads(now time.Time) ([]control.Workload, []control.Problem) {
+func (o *Objects) SummarizeWorkloads(now time.Time) ([]control.Workload, []health.Problem) {
 	all := o.topLevel()
 	slices.SortStableFunc(all, func(a, b workload) int {
 		return cmp.Or(cmp.Compare(a.meta.Namespace, b.meta.Namespace), cmp.Compare(a.meta.Name, b.meta.Name))
 	})
 	var rows []control.Workload
-	var problems []control.Problem
+	var problems []health.Problem
 	pods := o.podsByWorkload()
 	for _, w := range all {
 		state, message := o.diagnose(w, pods[w.meta.UID], now)
@@ -47,8 +48,8 @@ func (o *Objects) SummarizeWorkloads(now time.Time) ([]control.Workload, []contr
 			Kind: w.kind, Namespace: w.meta.Namespace, Name: w.meta.Name, Ready: w.ready, Desired: w.desired, State: state, Message: message,
 		})
 		if state == control.WorkloadStuck {
-			problems = append(problems, control.Problem{
-				Object: w.kind + " " + w.meta.Namespace + "/" + w.meta.Name, Message: "the rollout is stuck: " + message,
+			problems = append(problems, health.Problem{
+				Object: health.Object{Kind: w.kind, Namespace: w.meta.Namespace, Name: w.meta.Name}, Message: "the rollout is stuck: " + message,
 				Hint: fmt.Sprintf("see \"holdfast kubectl describe -n %s %s %s\"", w.meta.Namespace, strings.ToLower(w.kind), w.meta.Name),
 			})
 		}

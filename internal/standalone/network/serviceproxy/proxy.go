@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/kubernetes/pkg/proxy"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/netwatch"
@@ -43,15 +44,8 @@ type Config struct {
 	// Client writes events and the status of LoadBalancer Services.
 	Client corev1client.CoreV1Interface
 	// Report receives the current problems each time they change.
-	Report func([]Problem)
+	Report func([]health.Problem)
 	Log    *slog.Logger
-}
-
-// A Problem is something that an operator should fix.
-type Problem struct {
-	// Service is namespace/name, or empty for a problem of the node.
-	Service       string
-	Message, Hint string
 }
 
 // A Proxy keeps the kernel's rules in line with the Services of the API.
@@ -63,7 +57,7 @@ type Proxy struct {
 	changed         notify.Signal
 	attempted       chan struct{}
 	status          *statusWriter
-	problems        []Problem // last reported; owned by the sync loop
+	problems        []health.Problem // last reported; owned by the sync loop
 
 	mu     sync.Mutex // guards the fields below
 	dns    netip.AddrPort
@@ -237,18 +231,31 @@ func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
 }
 
 func (p *Proxy) report(s *syncer, errSync error) {
-	var problems []Problem
+	var problems []health.Problem
 	if errSync != nil {
-		problems = append(problems, Problem{Message: "cannot sync the rules of Services: " + errSync.Error(), Hint: "the previous rules stay in effect, and the sync is retried"})
+		problems = append(problems, health.Problem{
+			Code:     health.ServiceRulesFailed,
+			Severity: health.Error,
+			Message:  "cannot sync the rules of Services: " + errSync.Error(),
+			Hint:     "the previous rules stay in effect, and the sync is retried",
+		})
 	}
 	if o := s.host.overlap; o != nil {
-		problems = append(problems, Problem{
-			Message: fmt.Sprintf("the Service range %s overlaps %s of %s; cluster IPs work only from this node's pods", p.cfg.Network.ServiceRange, o.Prefix, o.By),
-			Hint:    "from the host, use a NodePort or LoadBalancer Service, or free the range",
+		problems = append(problems, health.Problem{
+			Code:     health.ServiceRangeOverlaps,
+			Severity: health.Error,
+			Message:  fmt.Sprintf("the Service range %s overlaps %s of %s; cluster IPs work only from this node's pods", p.cfg.Network.ServiceRange, o.Prefix, o.By),
+			Hint:     "from the host, use a NodePort or LoadBalancer Service, or free the range",
 		})
 	}
 	for _, c := range s.conflicts {
-		problems = append(problems, Problem{Service: c.service.String(), Message: c.message, Hint: "free the port or choose another"})
+		problems = append(problems, health.Problem{
+			Code:     health.ServicePortInUse,
+			Severity: health.Error,
+			Object:   health.Object{Kind: "Service", Namespace: c.service.Namespace, Name: c.service.Name},
+			Message:  c.message,
+			Hint:     "free the port or choose another",
+		})
 	}
 	if !slices.Equal(problems, p.problems) {
 		p.problems = problems

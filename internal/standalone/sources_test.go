@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // An empty manifest directory would remove the applied pods, so one that has
@@ -28,7 +27,7 @@ func TestManifestDirIsCreatedOnce(t *testing.T) {
 			if err := os.WriteFile(in.ManifestState(), []byte(`{"version":1,"documents":[`+test.documents+`]}`), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if err := (&node{cfg: nodeconfig.Config{ManifestDir: in.ManifestDir()}, in: in}).createManifestDir(); err != nil {
+			if err := createManifestDir(in.ManifestDir(), in); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := os.Stat(in.ManifestDir()); (err == nil) != test.created {

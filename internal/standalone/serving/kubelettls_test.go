@@ -1,4 +1,4 @@
-package standalone
+package serving
 
 import (
 	"crypto/tls"
@@ -66,7 +66,7 @@ func TestKubeletTLS(t *testing.T) {
 			if network == "unix" {
 				local = &net.UnixAddr{Net: network}
 			}
-			got, err := k.certificate(&tls.ClientHelloInfo{Conn: at{local: local}})
+			got, err := k.Certificate(&tls.ClientHelloInfo{Conn: at{local: local}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -80,10 +80,10 @@ func TestKubeletTLS(t *testing.T) {
 		if bothCAs {
 			pool.AppendCertsFromPEM(others.CertPEM())
 		}
-		if !k.clientCAs().Equal(pool) {
+		if !k.ClientCAs().Equal(pool) {
 			t.Errorf("%s: other authorities than wanted", step)
 		}
-		got := k.problems()
+		got := k.Problems()
 		if len(got) != len(problems) {
 			t.Fatalf("%s: faults %v, want %q", step, got, problems)
 		}

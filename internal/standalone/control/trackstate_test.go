@@ -1,4 +1,4 @@
-package standalone
+package control_test
 
 import (
 	"context"
@@ -32,7 +32,7 @@ func TestTrackState(t *testing.T) {
 				ready, end := make(chan struct{}), make(chan error)
 				done := make(chan error)
 				go func() {
-					done <- trackState(b, "store", func(context.Context) error { return <-end }, ready)(t.Context())
+					done <- b.Track("store", func(context.Context) error { return <-end }, ready)(t.Context())
 				}()
 				is(control.Starting)
 				close(ready)

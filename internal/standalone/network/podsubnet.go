@@ -1,10 +1,9 @@
-package standalone
+package network
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
@@ -13,9 +12,8 @@ import (
 )
 
 // settleSubnets moves an existing instance to other subnets if that is necessary and possible.
-// choice has the configured IPv4 subnet, and ipv6 is the other.
-func settleSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, choice podnet.Choice, ipv6 netip.Prefix) (*instance.Instance, error) {
-	next, err := chooseSubnets(ctx, cfg, in, choice, ipv6)
+func settleSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance) (*instance.Instance, error) {
+	next, err := chooseSubnets(ctx, cfg, in, others)
 	if err != nil {
 		return in, err
 	}
@@ -41,7 +39,12 @@ func settleSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Inst
 }
 
 // chooseSubnets returns the subnets for settleSubnets, and changes nothing.
-func chooseSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, choice podnet.Choice, ipv6 netip.Prefix) (next nodeconfig.CIDRs, err error) {
+func chooseSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance) (next nodeconfig.CIDRs, err error) {
+	configured, err := cfg.PodSubnets()
+	if err != nil {
+		return next, err
+	}
+	choice := podnet.Choice{Configured: configured.IPv4, Claims: claimedRanges(others)}
 	if choice.Routes, err = podnet.UsedSubnets(in.Bridge()); err != nil {
 		return next, err
 	}
@@ -55,7 +58,7 @@ func chooseSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Inst
 	if err := cfg.Kubelet.CheckMaxPods(next.IPv4); err != nil {
 		return next, err
 	}
-	next.IPv6 = ipv6
+	next.IPv6 = configured.IPv6
 	if cfg.PodCIDR == "" {
 		next.IPv6 = in.SubnetIPv6
 	}

@@ -1,10 +1,9 @@
-package standalone
+package serving
 
 import (
 	"errors"
 	"log/slog"
 	"net"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,36 +16,30 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// idleNode returns a node whose API is created but not running.
-func idleNode(t *testing.T, cfg nodeconfig.Config) *node {
+// idleAPI returns the addresses for cfg, and an API server on them that is not running.
+func idleAPI(t *testing.T, cfg nodeconfig.Config) (*API, *localapi.Server) {
 	t.Helper()
-	cfg.Progress = func(string) {}
-	n := &node{cfg: cfg, log: slog.New(slog.DiscardHandler), address: netip.MustParseAddr("127.0.0.1")}
+	a := NewAPI(cfg, loopback, slog.New(slog.DiscardHandler))
 	dir := t.TempDir()
-	host := "127.0.0.1"
-	if _, wildcard := cfg.BindAddresses(); wildcard.IsValid() {
-		host = wildcard.String()
-	}
-	var err error
-	n.api, err = localapi.New(localapi.Config{
-		DataDir: dir, PKIDir: dir, RunDir: dir, NodeName: "n", Log: n.log,
-		Listen: []string{net.JoinHostPort(host, "0")}, Names: n.apiNames(), MoreNames: n.dynamicAPINames,
+	server, err := localapi.New(localapi.Config{
+		DataDir: dir, PKIDir: dir, RunDir: dir, NodeName: "n", Log: a.log,
+		Listen: []string{a.Primary(0)}, Names: a.Names(), MoreNames: a.DynamicNames,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := errors.Join(n.api.Close(), closeAll(n.apiListeners)); err != nil {
+		if err := server.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	return n
+	return a, server
 }
 
 // The certificate names the bind addresses, and every host address if the API
 // listens on a wildcard.
 func TestNamesInCertificate(t *testing.T) {
-	addresses := (&node{log: slog.New(slog.DiscardHandler)}).hostAddresses
+	addresses := (&API{log: slog.New(slog.DiscardHandler)}).hostAddresses
 	machine := addresses()
 	for name, test := range map[string]struct {
 		cfg  nodeconfig.Config
@@ -57,9 +50,9 @@ func TestNamesInCertificate(t *testing.T) {
 		"all":        {nodeconfig.Config{BindAddress: []string{"0.0.0.0"}}, machine},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := idleNode(t, test.cfg)
+			_, server := idleAPI(t, test.cfg)
 			names := map[string]bool{}
-			for _, c := range n.api.Certificates() {
+			for _, c := range server.Certificates() {
 				if c.Name == "apiserver" {
 					for _, name := range c.Names {
 						names[name] = true
@@ -73,8 +66,8 @@ func TestNamesInCertificate(t *testing.T) {
 					t.Errorf("no %q in %v", want, names)
 				}
 			}
-			if host, _, _ := net.SplitHostPort(n.api.Address()); host != "127.0.0.1" {
-				t.Errorf("the node's own clients are sent to %s", n.api.Address())
+			if host, _, _ := net.SplitHostPort(server.Address()); host != "127.0.0.1" {
+				t.Errorf("the node's own clients are sent to %s", server.Address())
 			}
 		})
 	}
@@ -83,33 +76,34 @@ func TestNamesInCertificate(t *testing.T) {
 // A port conflict names the address. An address that no interface has is reported
 // as a problem and does not fail the start.
 func TestListenOnExtraAddresses(t *testing.T) {
-	n := idleNode(t, nodeconfig.Config{BindAddress: []string{"127.0.0.7", "192.0.2.77"}})
-	taken, err := net.Listen("tcp", net.JoinHostPort("127.0.0.7", strconv.Itoa(n.api.Port())))
+	a, server := idleAPI(t, nodeconfig.Config{BindAddress: []string{"127.0.0.7", "192.0.2.77"}})
+	taken, err := net.Listen("tcp", net.JoinHostPort("127.0.0.7", strconv.Itoa(server.Port())))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.listenOnExtraAddresses(t.Context()); !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), "127.0.0.7") {
+	if _, err := a.ListenOnOthers(t.Context(), server.Port()); !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), "127.0.0.7") {
 		t.Errorf("got %v, want an error that names the address", err)
 	}
-	n.apiListeners = nil
 	if err := taken.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.listenOnExtraAddresses(t.Context()); err != nil {
+	listeners, err := a.ListenOnOthers(t.Context(), server.Port())
+	if err != nil {
 		t.Fatal(err)
 	}
 	var at []string
-	for _, l := range n.apiListeners {
+	for _, l := range listeners {
+		defer l.Close() //nolint:errcheck // nothing was accepted
 		at = append(at, l.Addr().(*net.TCPAddr).IP.String())
 	}
 	if diff := cmp.Diff(at, []string{"127.0.0.7", "192.0.2.77"}); diff != "" {
 		t.Error(diff)
 	}
-	problems := n.bindProblems()
+	problems := a.Problems()
 	if len(problems) != 1 || problems[0].Field != "bindAddress 192.0.2.77" {
 		t.Errorf("got %+v, want 192.0.2.77 alone", problems)
 	}
-	if diff := cmp.Diff(n.externalEndpoints(), []string{"192.0.2.77:" + strconv.Itoa(n.api.Port())}); diff != "" {
+	if diff := cmp.Diff(a.External(server.Port()), []string{"192.0.2.77:" + strconv.Itoa(server.Port())}); diff != "" {
 		t.Error(diff)
 	}
 }

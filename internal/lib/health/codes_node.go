@@ -1,0 +1,43 @@
+package health
+
+// Problems of the node and its host.
+const (
+	// No interface of the host has an address that the API is configured to listen on.
+	BindAddressMissing Code = "BindAddressMissing"
+
+	// A certificate cannot be renewed or loaded.
+	CertificateInvalid Code = "CertificateInvalid"
+
+	// The DNS server is not running, or cannot be given its records.
+	DNSDown Code = "DNSDown"
+
+	// This start lacks a flag that the last one had.
+	FlagOmitted Code = "FlagOmitted"
+
+	// A check of "holdfast doctor" fails.
+	HostUnfit Code = "HostUnfit"
+
+	// A route or a firewall rule of other software cuts pods off.
+	PodNetworkBlocked Code = "PodNetworkBlocked"
+
+	// The pod network cannot be set up or repaired.
+	PodNetworkFailed Code = "PodNetworkFailed"
+
+	// containerd is not running, or does not respond.
+	RuntimeDown Code = "RuntimeDown"
+
+	// A port of a Service is taken by a process or by an older Service.
+	ServicePortInUse Code = "ServicePortInUse"
+
+	// The range of cluster IPs overlaps a network of the host.
+	ServiceRangeOverlaps Code = "ServiceRangeOverlaps"
+
+	// The firewall rules of Services cannot be updated.
+	ServiceRulesFailed Code = "ServiceRulesFailed"
+
+	// The store has reached its size limit, or its disk is full.
+	StoreFull Code = "StoreFull"
+
+	// A local volume or its disk needs attention.
+	VolumeUnavailable Code = "VolumeUnavailable"
+)

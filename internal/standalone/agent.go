@@ -1,0 +1,179 @@
+package standalone
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
+)
+
+// Run runs the node described by cfg, which must be complete, until ctx is done or `holdfast down`
+// is requested. It returns nil after a requested stop.
+func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
+	isolateProcess()
+	if err := doctor.Preflight(inspect.HostConfig(cfg)); err != nil {
+		return err
+	}
+	in, release, err := openInstance(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, release()) }()
+	cfg.Progress(fmt.Sprintf("starting node %s in %s", cfg.NodeName, in.Root))
+	env, err := newEnvironment(cfg, in)
+	if err != nil {
+		return err
+	}
+	return (&agent{env: env}).serve(ctx)
+}
+
+// An agent is the process that runs a node. Its control socket opens before the node is created and
+// closes after the node has stopped, so that it can report the progress of both.
+type agent struct {
+	env  *environment
+	node atomic.Pointer[node] // nil until the node is created
+}
+
+// errNotReady is the response to requests that need a ready node.
+var errNotReady = errors.New(`the node is not ready: see "holdfast status"`)
+
+// serve runs the node and its control socket.
+func (a *agent) serve(ctx context.Context) error {
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	ended := make(chan struct{})
+	var down sync.WaitGroup
+	server := control.NewServer(control.ServerConfig{
+		Socket: a.env.in.ControlSocket(),
+		Report: func(ctx context.Context) control.Report {
+			r := a.report(ctx)
+			r.Stopping = running.Err() != nil
+			r.Ready = r.Ready && !r.Stopping
+			return r
+		},
+		Store:      a.snapshot,
+		Disks:      a.serveDisks,
+		RestartPod: a.restartPod,
+		Down: func(ctx context.Context, step func(string)) error {
+			down.Add(1) // before stop, because serve waits once the node has returned
+			defer down.Done()
+			step("stopping the agent")
+			stop()
+			<-ended
+			return a.down(ctx, step)
+		},
+	})
+	controlCtx, stopControl := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopControl()
+	controlErr := make(chan error, 1)
+	go func() {
+		err := server.Run(controlCtx)
+		stop()
+		controlErr <- err
+	}()
+	err := a.runNode(running)
+	if err != nil && !a.env.externalRuntime() {
+		err = errors.Join(err, teardown.StopIdle(context.WithoutCancel(ctx), a.env.in, a.env.log))
+	}
+	close(ended)
+	down.Wait()
+	stopControl()
+	return errors.Join(err, <-controlErr)
+}
+
+func (a *agent) runNode(ctx context.Context) error {
+	n, err := newNode(ctx, a.env)
+	if err != nil {
+		return err
+	}
+	a.node.Store(n)
+	return n.run(ctx)
+}
+
+// readyNode returns the node, or errNotReady.
+func (a *agent) readyNode() (*node, error) {
+	if n := a.node.Load(); n != nil && n.isReady() {
+		return n, nil
+	}
+	return nil, errNotReady
+}
+
+func (a *agent) report(ctx context.Context) control.Report {
+	if n := a.node.Load(); n != nil {
+		return n.fullReport(ctx)
+	}
+	return a.env.baseReport()
+}
+
+// snapshot writes a snapshot of the store.
+func (a *agent) snapshot(w io.Writer) error {
+	n := a.node.Load()
+	if n == nil {
+		return localapi.ErrNoStore
+	}
+	return n.api.Snapshot(w)
+}
+
+// serveDisks serves "holdfast disks".
+func (a *agent) serveDisks(w http.ResponseWriter, r *http.Request) {
+	n, err := a.readyNode()
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	controlsocket.Handler(n.storage.provisioner).ServeHTTP(w, r)
+}
+
+// restartPod restarts a pod. A static pod may also be named as in its manifest.
+func (a *agent) restartPod(ctx context.Context, namespace, name string) error {
+	n, err := a.readyNode()
+	if err != nil {
+		return err
+	}
+	nodeName := a.env.cfg.NodeName
+	for _, candidate := range []string{name, name + "-" + nodeName} {
+		for _, pod := range n.kubelet.Pods() {
+			if pod.Namespace == namespace && pod.Name == candidate {
+				return n.kubelet.RestartPod(ctx, pod)
+			}
+		}
+	}
+	return fmt.Errorf(`no such pod on node %s: "holdfast status" lists them`, nodeName)
+}
+
+// down stops the pods, and the node's unit, which would otherwise start them again. The node's
+// components must have returned.
+func (a *agent) down(ctx context.Context, step func(string)) error {
+	stopPods := func(context.Context) error { return nil } // without a kubelet, the runtime stops them
+	if n := a.node.Load(); n != nil {
+		stopPods = func(ctx context.Context) error { return n.kubelet.StopPods(ctx, step) }
+
+		// The pods' grace periods may exceed the unit's stop timeout.
+		stopping, stopped := context.WithCancel(ctx)
+		var extend sync.WaitGroup
+		extend.Go(func() { n.serviceManager.ExtendStop(stopping) })
+		defer extend.Wait()
+		defer stopped()
+	}
+	var err error
+	if a.env.externalRuntime() {
+		err = stopPods(ctx)
+	} else {
+		err = teardown.StopRuntime(ctx, a.env.in, a.env.log, step, stopPods)
+	}
+	if unit := a.env.cfg.Invocation.Unit; unit != "" {
+		err = errors.Join(err, unit.RequestStop(ctx))
+	}
+	return err
+}

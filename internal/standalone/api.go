@@ -1,0 +1,106 @@
+package standalone
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"syscall"
+
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/localapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
+)
+
+// An apiServer is the embedded API with its listeners.
+type apiServer struct {
+	*localapi.Server
+	addresses *serving.API
+	listeners []net.Listener // in addition to the server's own
+
+	// admin is the administrator's client. It has no rate limit: the server is in this process and
+	// limits its own load.
+	admin kubernetes.Interface
+}
+
+// newAPIServer creates the embedded API, binds its ports and writes the administrator's kubeconfig.
+func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err error) {
+	a := &apiServer{addresses: serving.NewAPI(env.cfg, env.address, env.log)}
+	writeKubeconfig := func() error {
+		kubeconfig, err := a.AdminKubeconfig()
+		if err != nil {
+			return err
+		}
+		return atomicfile.Write(env.in.Kubeconfig(), kubeconfig, 0o600)
+	}
+	cfg := localapi.Config{
+		NodeName:         env.cfg.NodeName,
+		DataDir:          env.in.Path("etcd"),
+		PKIDir:           env.in.Path("pki"),
+		RunDir:           env.in.Run(),
+		ServiceCIDR:      env.serviceRange.IPv4.String(),
+		ServiceCIDRIPv6:  env.serviceRange.IPv6,
+		AdvertiseAddress: env.address,
+		Names:            a.addresses.Names(),
+		MoreNames:        a.addresses.DynamicNames,
+		AdminRenewed:     writeKubeconfig,
+		Metrics:          env.metrics,
+		Log:              env.logger(componentAPI),
+	}
+	for _, port := range serving.CandidatePorts(*env.cfg.APIPort, env.last.APIPort) {
+		cfg.Listen = []string{a.addresses.Primary(port)}
+		if a.Server, err = localapi.New(cfg); !errors.Is(err, syscall.EADDRINUSE) {
+			break
+		}
+	}
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil, fmt.Errorf("%w (choose another with --api-port, 0 for any)", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, a.Close())
+		}
+	}()
+
+	if err := writeKubeconfig(); err != nil {
+		return nil, err
+	}
+	unlimited := a.AdminConfig()
+	unlimited.QPS = -1
+	if a.admin, err = kubernetes.NewForConfig(unlimited); err != nil {
+		return nil, err
+	}
+	if a.listeners, err = a.addresses.ListenOnOthers(ctx, a.Port()); err != nil {
+		return nil, err
+	}
+	a.addresses.Announce(a.Port())
+	return a, nil
+}
+
+// add adds the server and its listeners. Later components start once the API is ready.
+func (a *apiServer) add(g *rungroup.Group, status *control.StatusRegistry) {
+	g.AddReady(componentAPI, status.Track(componentAPI, a.Run, a.Ready()), a.Ready())
+	for _, l := range a.listeners {
+		g.Add("api on "+l.Addr().String(), func(ctx context.Context) error { return a.Serve(ctx, l) })
+	}
+}
+
+// problems returns the problems of the API's addresses, certificates and store.
+func (a *apiServer) problems(node string) []health.Problem {
+	problems := a.addresses.Problems()
+	for _, err := range a.CertificateProblems() {
+		problems = append(problems, health.Problem{Code: health.CertificateInvalid, Severity: health.Error, Message: err.Error()})
+	}
+	if shortage := a.Shortage(); shortage != "" {
+		problems = append(problems, health.Problem{Code: health.StoreFull, Severity: health.Error, Object: health.Node(node), Message: shortage})
+	}
+	return problems
+}

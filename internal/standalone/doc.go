@@ -1,0 +1,21 @@
+// Package standalone wires and runs a whole node, `holdfast up`: the private container runtime, the
+// embedded API, the manifest sources, the kubelet, the provisioner and the metrics server.
+//
+// An agent that exits leaves its pods, containerd, the DNS server and the rules of Services in
+// place, and adopts them at the next start. Only `holdfast down` stops pods.
+//
+// Start with node.go, which creates the node's groups of components and lists them in start order.
+// Each group has a file and is complete when its constructor returns. agent.go is the process
+// around the node. The directories are:
+//
+//	instance    the root directory, its identity and its lock
+//	nodeconfig  the configuration
+//	serving     the listeners and TLS of the API and the kubelet
+//	network     address ranges, Services and DNS
+//	manifests   what the manifest directory may hold beyond pods
+//	control     the control socket and the status report
+//	inspect     reports that need no running node: check, diff, doctor
+//	backup      backup and restore
+//	oneshot     holdfast run
+//	teardown    holdfast down and uninstall
+package standalone

@@ -1,0 +1,147 @@
+package standalone
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
+)
+
+// A nodeKubelet is the kubelet with the listeners and certificates of its API.
+type nodeKubelet struct {
+	*kubelet.Kubelet
+	endpoint *serving.Kubelet
+}
+
+// newKubeletEndpoint binds the kubelet's ports and issues its serving certificate.
+func newKubeletEndpoint(ctx context.Context, env *environment, api *apiServer) (*serving.Kubelet, error) {
+	certificate, err := api.KubeletServing(env.address.String())
+	if err != nil {
+		return nil, err
+	}
+	return serving.NewKubelet(ctx, serving.KubeletConfig{
+		Settings:    env.cfg.Kubelet,
+		Address:     env.address,
+		Ports:       serving.CandidatePorts(*env.cfg.KubeletPort, env.last.KubeletPort),
+		Socket:      env.in.Run("kubelet.sock"),
+		Certificate: certificate,
+		CACert:      api.CACert(),
+		Log:         env.logger(componentKubelet),
+	})
+}
+
+// newKubelet creates the kubelet. runtime and services are nil with an external runtime.
+func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, runtime *runtimehost.Host, services *network.Services) (*nodeKubelet, error) {
+	config := api.KubeletConfig()
+	config.QPS = -1 // the server is in this process and limits its own load
+	config.Wrap(componentmetrics.NewRequests(env.metrics).Wrap)
+	client, err := kubeapi.New(config)
+	if err != nil {
+		return nil, err
+	}
+	providers, err := env.cfg.CredentialProviders()
+	if err != nil {
+		return nil, err
+	}
+	cfg := kubelet.Config{
+		NodeName:       env.cfg.NodeName,
+		Addresses:      []netip.Addr{env.address},
+		Dir:            env.in.KubeletDir(),
+		PLEGThreshold:  env.cfg.RelistThreshold(),
+		PressureTaints: true,
+		ShutdownName:   env.in.ID,
+
+		Client:             client,
+		ServiceHost:        env.address.String(),
+		ServicePort:        strconv.Itoa(api.Port()),
+		AllowAPIReferences: true,
+
+		Listeners:      endpoint.Listeners(),
+		HealthListener: endpoint.HealthListener(),
+		ClientCAs:      endpoint.ClientCAs,
+		Certificate:    endpoint.Certificate,
+
+		ImageCredentials:    env.cfg.Images.Secrets,
+		CredentialProviders: providers,
+
+		Metrics: env.metrics,
+		Log:     env.log,
+	}
+	runtimeEndpoint := env.cfg.ContainerRuntimeEndpoint
+	if runtime != nil {
+		runtimeEndpoint = runtime.Endpoint()
+		if env.in.SubnetIPv6.IsValid() {
+			cfg.Addresses = append(cfg.Addresses, env.in.SubnetIPv6.Addr().Next())
+		}
+		cfg.HostPorts = &podnet.HostPorts{Net: podnet.Net{
+			ID:         env.in.ID,
+			Subnet:     env.in.Subnet,
+			SubnetIPv6: env.in.SubnetIPv6,
+			AgentPorts: []int{api.Port(), endpoint.Port()},
+		}}
+		cfg.RuntimeInterceptors = runtime.Interceptors()
+		cfg.WaitDrained = services.WaitDrained
+		cfg.Forwarder = env.address
+	}
+	if err := configureKubelet(&cfg, env, runtimeEndpoint, endpoint.Port()); err != nil {
+		return nil, err
+	}
+	if len(cfg.Shutdown) == 0 { // an earlier configuration may have enabled graceful shutdown
+		if err := kubelet.RemoveLogindOverride(env.in.ID); err != nil {
+			return nil, fmt.Errorf("remove the logind configuration: %w", err)
+		}
+	}
+	k, err := kubelet.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return &nodeKubelet{Kubelet: k, endpoint: endpoint}, nil
+}
+
+// configureKubelet applies the node's KubeletConfiguration to cfg.
+func configureKubelet(cfg *kubelet.Config, env *environment, runtimeEndpoint string, port int) error {
+	effective, err := nodeconfig.EffectiveKubelet(env.cfg, env.in, runtimeEndpoint, port)
+	if err != nil {
+		return err
+	}
+	if err := cfg.Configure(effective); err != nil {
+		return err
+	}
+	cfg.LocalImageFallback = true
+	cfg.Node.MaxPods = int64(effective.MaxPods)
+	cfg.Node.PodsPerCore = int64(effective.PodsPerCore)
+	if env.externalRuntime() { // the driver that the runtime reports takes precedence
+		cfg.CgroupDriver = effective.CgroupDriver
+	}
+	// Unless the user has set a reservation or its enforcement, pods have no common cgroup limit.
+	if set := env.cfg.Kubelet; len(set.KubeReserved)+len(set.SystemReserved)+len(set.EnforceNodeAllocatable) == 0 {
+		return nil
+	}
+	reservation, err := podcgroup.ReservationOf(effective)
+	cfg.Reservation = &reservation
+	return err
+}
+
+// staticPods returns the kubelet's static pods, once it has read all of its sources.
+func (k *nodeKubelet) staticPods() (pods []*v1.Pod, known bool) {
+	select {
+	case <-k.Synced():
+		return slices.DeleteFunc(k.Pods(), func(pod *v1.Pod) bool { return !staticpod.IsStatic(pod) }), true
+	default:
+		return nil, false
+	}
+}

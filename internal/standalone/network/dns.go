@@ -1,0 +1,66 @@
+package network
+
+import (
+	"cmp"
+	"path/filepath"
+	"time"
+
+	"k8s.io/client-go/informers"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
+)
+
+// newDNS creates the supervisor of the DNS server and the publisher of its records. proxy routes
+// the DNS Service.
+func newDNS(cfg ServicesConfig, factory informers.SharedInformerFactory, proxy *serviceproxy.Proxy) (*clusterdns.Supervisor, *clusterdns.Publisher, error) {
+	runtimeDir, err := runtimehost.FindRuntimeDir()
+	if err != nil {
+		return nil, nil, err
+	}
+	in, log := cfg.Instance, cfg.Log.With("component", "clusterdns")
+	server := clusterdns.NewSupervisor(clusterdns.SupervisorConfig{
+		Binary:       filepath.Join(runtimeDir, clusterdns.BinaryName),
+		Dir:          in.DNSDir(),
+		LogFile:      in.Path("logs", "dns.log"),
+		Address:      in.Gateway(),
+		PodSubnet:    in.Subnet,
+		ServiceRange: cfg.ServiceRange.IPv4,
+		ResolvConf:   cmp.Or(cfg.Node.Kubelet.ResolvConf, "/etc/resolv.conf"),
+		OnListen:     proxy.SetDNS,
+		Report:       dnsReporter(cfg, "DNS server", "pods cannot resolve names until it has restarted"),
+		Log:          log,
+	})
+	records, err := clusterdns.NewPublisher(clusterdns.PublisherConfig{
+		Dir:            in.DNSDir(),
+		Server:         in.Gateway(),
+		Services:       factory.Core().V1().Services(),
+		EndpointSlices: factory.Discovery().V1().EndpointSlices(),
+		Report:         dnsReporter(cfg, "DNS records", "the previous records stay in effect, and the write is retried"),
+		Log:            log,
+	})
+	return server, records, err
+}
+
+// dnsReporter returns a function that shows an error as a problem until it is called with nil.
+func dnsReporter(cfg ServicesConfig, component, hint string) func(error) {
+	var since time.Time
+	return func(err error) {
+		if err == nil {
+			since = time.Time{}
+			cfg.Status.SetProblems(component, nil)
+			return
+		}
+		since = cmp.Or(since, time.Now())
+		cfg.Status.SetProblems(component, []health.Problem{{
+			Code:     health.DNSDown,
+			Severity: health.Error,
+			Object:   health.Node(cfg.Node.NodeName),
+			Message:  component + ": " + err.Error(),
+			Hint:     hint,
+			Since:    since,
+		}})
+	}
+}

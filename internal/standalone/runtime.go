@@ -1,0 +1,88 @@
+package standalone
+
+import (
+	"strings"
+
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// imagesDir is the directory of image archives, relative to the root directory.
+const imagesDir = "images"
+
+// newRuntime configures the private containerd. Pods may reach the node on ports, the API's first.
+func newRuntime(env *environment, ports []int) (*runtimehost.Host, error) {
+	dir, err := runtimehost.FindRuntimeDir()
+	if err != nil {
+		return nil, err
+	}
+	cfg := nodeconfig.RuntimeHost(env.in, env.logger(componentRuntime), env.cfg.Progress)
+	cfg.RuntimeDir = dir
+	cfg.NodePorts = ports
+	cfg.Mirrors = env.cfg.Images.Mirrors
+	cfg.Proxy = env.cfg.Images.Proxy
+	cfg.Handlers = env.cfg.RuntimeHandlers
+	cfg.PodsPerShim = ptr.Deref(env.cfg.PodsPerShim, 0)
+	cfg.ReportProblem = env.reportRuntime
+	cfg.ReportNetwork = env.status.Reporter("pod network", health.Node(env.cfg.NodeName))
+	return runtimehost.New(cfg), nil
+}
+
+// reportRuntime records a problem of the private containerd; "" clears it.
+func (e *environment) reportRuntime(problem string) {
+	if problem == "" {
+		e.status.SetComponent(componentRuntime, control.Running, "")
+		e.status.SetProblems(componentRuntime, nil)
+		return
+	}
+	e.status.SetComponent(componentRuntime, control.Failing, problem)
+	e.status.SetProblems(componentRuntime, []health.Problem{{
+		Code:     health.RuntimeDown,
+		Severity: health.Error,
+		Object:   health.Node(e.cfg.NodeName),
+		Message:  "containerd: " + problem,
+		Hint:     "pods keep running, but cannot be started, stopped or exec-probed until containerd recovers",
+	}})
+}
+
+// newServices creates the components that route Services and resolve their names.
+func newServices(env *environment, api *apiServer) (*network.Services, error) {
+	return network.NewServices(network.ServicesConfig{
+		Node:         env.cfg,
+		Instance:     env.in,
+		ServiceRange: env.serviceRange,
+		API:          api.AdminConfig(),
+		Status:       env.status,
+		Log:          env.log,
+	})
+}
+
+// newArchives creates the importer of image archives. runtime is nil if it is external.
+func newArchives(env *environment, runtime *runtimehost.Host, k *kubelet.Kubelet, s *sources) *imagedir.Dir {
+	cfg := imagedir.Config{
+		Dir:       env.in.Path(imagesDir),
+		StateFile: env.in.Path("state", "images.json"),
+		Report:    func(problems []manifest.Problem) { s.setProblems("images", problems) },
+		Imported:  k.OnImagesImported,
+		Metrics:   env.metrics,
+		Log:       env.logger("images"),
+	}
+	if runtime != nil {
+		cfg.Runtime = runtime
+	} else {
+		socket := strings.TrimPrefix(env.cfg.ContainerRuntimeEndpoint, "unix://")
+		cfg.Unused = imagedir.Unused{
+			Message: "not imported: archives are imported only into the private containerd, and this node uses an external runtime",
+			Hint:    "import it manually; for containerd: ctr --address " + socket + " --namespace k8s.io images import",
+		}
+	}
+	return imagedir.New(cfg)
+}
