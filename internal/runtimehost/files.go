@@ -5,9 +5,7 @@ import (
 	"crypto/sha256"
 	_ "embed" // the template
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +15,7 @@ import (
 	"text/template"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/logfile"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/shimgroup"
@@ -269,49 +268,10 @@ func lacksSysResource(statusFile string) (bool, error) {
 	return false, fmt.Errorf("%s: no CapEff line", statusFile)
 }
 
-// maxLogSize limits containerd.log, in bytes. One rotated file is retained.
-const maxLogSize = 16 << 20
-
-// rotateLog moves the content of a log that exceeds limit to path.1. containerd holds the file open
-// for appending, so the log is copied and truncated instead of renamed. A line written between
-// those steps is lost.
-func rotateLog(path string, limit int64) error {
-	info, err := os.Stat(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	if err != nil || info.Size() <= limit {
-		return err
-	}
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	if err := atomicfile.Write(path+".1", data, 0o640); err != nil {
-		return err
-	}
-	return os.Truncate(path, 0)
-}
-
-// logProblems returns the last lines above level info in containerd's log, or the error from
-// reading it.
+// logProblems returns the last lines above level info in containerd's log.
 func logProblems(path string) string {
-	const size, most = 32 << 10, 5
-	f, err := os.Open(path)
-	if err != nil {
-		return err.Error()
-	}
-	defer f.Close()
-	if info, err := f.Stat(); err == nil && info.Size() > size {
-		if _, err := f.Seek(-size, io.SeekEnd); err != nil {
-			return err.Error()
-		}
-	}
-	data, err := io.ReadAll(f)
-	if err != nil {
-		return err.Error()
-	}
-	lines := slices.DeleteFunc(strings.Split(strings.TrimSpace(string(data)), "\n"), func(line string) bool {
+	const most = 5
+	lines := slices.DeleteFunc(strings.Split(logfile.Tail(path), "\n"), func(line string) bool {
 		return strings.Contains(line, " level=info ") || strings.Contains(line, " level=debug ")
 	})
 	return strings.Join(lines[max(0, len(lines)-most):], "\n")

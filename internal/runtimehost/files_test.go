@@ -191,39 +191,6 @@ func TestEnviron(t *testing.T) {
 	}
 }
 
-func TestRotateLog(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "log")
-	if err := rotateLog(path, 4); err != nil {
-		t.Errorf("no log: %v", err)
-	}
-	log, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer log.Close()
-	for _, step := range []struct{ line, now, older string }{
-		{"1234", "1234", ""},
-		{"5", "", "12345"},
-		{"67", "67", "12345"},
-		{"89a", "", "6789a"},
-	} {
-		if _, err := log.WriteString(step.line); err != nil {
-			t.Fatal(err)
-		}
-		if err := rotateLog(path, 4); err != nil {
-			t.Fatal(err)
-		}
-		now, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		older, _ := os.ReadFile(path + ".1") // absent at first
-		if string(now) != step.now || string(older) != step.older {
-			t.Errorf("after %q: got %q and %q, want %q and %q", step.line, now, older, step.now, step.older)
-		}
-	}
-}
-
 func TestLogProblems(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	if err := os.WriteFile(path, []byte(strings.Repeat("old\n", 50000)+"a\nb\ntime=1 level=info msg=i\nc\nd\ne\n"), 0o644); err != nil {

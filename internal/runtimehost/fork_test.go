@@ -26,7 +26,7 @@ func TestFindContainerdIgnoresForkedChild(t *testing.T) {
 		t.Fatal(err)
 	}
 	found, err := cfg.findContainerd()
-	if len(found) != 1 || found[0].pid != cmd.Process.Pid {
+	if len(found) != 1 || found[0].PID != cmd.Process.Pid {
 		t.Errorf("got %d processes, want only %d", len(found), cmd.Process.Pid)
 	}
 	if _, err := exists(found, err); err != nil {

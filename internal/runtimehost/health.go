@@ -2,6 +2,7 @@ package runtimehost
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"time"
@@ -10,6 +11,8 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
+
+var errHung = errors.New("containerd is not responding")
 
 // watchHealth probes containerd until ctx is done. It returns errHung once containerd has been
 // unresponsive for hungLimit.

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
 )
 
 // hungTimeout is how long a shim may be silent before it is killed: twice what containerd allows.
@@ -23,12 +25,12 @@ func (h *Host) StopHungShims(ctx context.Context, grace time.Duration) error {
 	announce := sync.OnceFunc(func() {
 		h.cfg.Progress(fmt.Sprintf("a shim is not responding; signalling its containers directly and waiting up to %s", grace))
 	})
-	err := h.cfg.forEachHungShim(ctx, func(shim *process) error {
+	err := h.cfg.forEachHungShim(ctx, func(shim *daemon.Process) error {
 		announce()
-		if err := h.cfg.terminate(ctx, grace, func() ([]int, error) { return childrenOf(shim.pid) }); err != nil {
+		if err := h.cfg.terminate(ctx, grace, func() ([]int, error) { return childrenOf(shim.PID) }); err != nil {
 			return err
 		}
-		return shim.signal(syscall.SIGKILL)
+		return shim.Signal(syscall.SIGKILL)
 	})
 	if err != nil {
 		return fmt.Errorf("stop hung shims: %w", err)
@@ -39,14 +41,14 @@ func (h *Host) StopHungShims(ctx context.Context, grace time.Duration) error {
 // killHungShims kills the shims that do not respond. A starting containerd kills the containers of
 // such a shim anyway, but first waits for each of them, which for a shared shim takes minutes.
 func (c Config) killHungShims(ctx context.Context) error {
-	return c.forEachHungShim(ctx, func(shim *process) error {
-		c.Log.Warn("killing a shim that is not responding; its pods will restart", "pid", shim.pid)
-		return shim.signal(syscall.SIGKILL)
+	return c.forEachHungShim(ctx, func(shim *daemon.Process) error {
+		c.Log.Warn("killing a shim that is not responding; its pods will restart", "pid", shim.PID)
+		return shim.Signal(syscall.SIGKILL)
 	})
 }
 
 // forEachHungShim calls f, concurrently, for each bundled shim that is silent for hungTimeout.
-func (c Config) forEachHungShim(ctx context.Context, f func(shim *process) error) error {
+func (c Config) forEachHungShim(ctx context.Context, f func(shim *daemon.Process) error) error {
 	tasks, errTasks := names(c.bundle(criNamespace, ""))
 	shims, errShims := c.findShims()
 	sockets := map[int]string{}
@@ -57,12 +59,12 @@ func (c Config) forEachHungShim(ctx context.Context, f func(shim *process) error
 	var pings sync.WaitGroup
 	for i, p := range shims {
 		pings.Go(func() {
-			cmdline, _ := os.ReadFile(procPath(p.pid, "cmdline"))
+			cmdline, _ := os.ReadFile(procPath(p.PID, "cmdline"))
 			bundled := bytes.Contains(cmdline, []byte("/containerd-shim-runc-v2\x00")) // others need not speak ttrpc
-			if bundled && errors.Is(ping(ctx, sockets[p.pid], hungTimeout), context.DeadlineExceeded) && ctx.Err() == nil {
+			if bundled && errors.Is(ping(ctx, sockets[p.PID], hungTimeout), context.DeadlineExceeded) && ctx.Err() == nil {
 				errs[i] = f(p)
 			}
-			errs[i] = errors.Join(errs[i], p.close())
+			p.Close()
 		})
 	}
 	pings.Wait()

@@ -242,10 +242,8 @@ func containerdPID(t *testing.T, cfg Config) int {
 	if err != nil || len(found) != 1 {
 		t.Fatalf("got %d containerds, %v; want 1", len(found), err)
 	}
-	if err := found[0].close(); err != nil {
-		t.Fatal(err)
-	}
-	return found[0].pid
+	found[0].Close()
+	return found[0].PID
 }
 
 // traces lists what an instance or containerd has left on the host.
@@ -285,8 +283,8 @@ func traces(t *testing.T, cfg Config) []string {
 		t.Fatal(err)
 	}
 	for _, p := range procs {
-		found = append(found, fmt.Sprint("process ", p.pid))
-		_ = p.close()
+		found = append(found, fmt.Sprint("process ", p.PID))
+		p.Close()
 	}
 	cache, err := filepath.Glob(filepath.Join(cniCache, "*"))
 	if err != nil {

@@ -255,14 +255,12 @@ func TestAgentDiedWhileStarting(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := p.close(); err != nil {
-		t.Fatal(err)
-	}
+	p.Close()
 	h := New(cfg)
 	h.probeTimeout = readyTimeout // a first start is slow on a busy host
 	defer start(t, h)()
-	if got := containerdPID(t, cfg); got != p.pid {
-		t.Errorf("containerd: got process %d, want the started one, %d", got, p.pid)
+	if got := containerdPID(t, cfg); got != p.PID {
+		t.Errorf("containerd: got process %d, want the started one, %d", got, p.PID)
 	}
 	dial(t, h).pod("web", nil, "serve")
 }

@@ -19,8 +19,8 @@ const inside = "HOLDFAST_TEST_INSIDE"
 // /var/lib/cni. That isolates them from the host and other tests, and exposes leaks. Without root,
 // the tests that need it are skipped.
 func TestMain(m *testing.M) {
-	if how := os.Getenv(behaviour); how != "" {
-		behave(how)
+	if os.Getenv(behaviour) != "" {
+		behave()
 		return
 	}
 	if os.Geteuid() != 0 {

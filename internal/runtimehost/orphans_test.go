@@ -113,12 +113,10 @@ func shimOf(t *testing.T, cfg Config, sandbox string) (pid int) {
 		t.Fatal(err)
 	}
 	for _, p := range shims {
-		if cmdline, _ := os.ReadFile(procPath(p.pid, "cmdline")); strings.Contains(string(cmdline), sandbox) {
-			pid = p.pid
+		if cmdline, _ := os.ReadFile(procPath(p.PID, "cmdline")); strings.Contains(string(cmdline), sandbox) {
+			pid = p.PID
 		}
-		if err := p.close(); err != nil {
-			t.Error(err)
-		}
+		p.Close()
 	}
 	return pid
 }

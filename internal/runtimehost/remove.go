@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
 	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
@@ -22,9 +23,6 @@ import (
 // cniCache is libcni's result cache, with one file per pod and network. Its path is not
 // configurable.
 const cniCache = "/var/lib/cni/results"
-
-// killTimeout is how long the kernel may take to tear down killed processes.
-const killTimeout = 10 * time.Second
 
 // Stop stops containerd and kills its remaining shims and containers. For a graceful shutdown, stop
 // the pods first. It succeeds if nothing is running.
@@ -38,8 +36,9 @@ func (h *Host) Stop(ctx context.Context) error {
 	errs = append(errs, err)
 	for _, p := range running {
 		h.cfg.Progress("stopping the container runtime")
-		errs = append(errs, p.stop(ctx, h.stopTimeout))
-		h.cfg.Log.Info("stopped the container runtime", "pid", p.pid)
+		errs = append(errs, p.Stop(ctx, h.stopTimeout))
+		p.Close()
+		h.cfg.Log.Info("stopped the container runtime", "pid", p.PID)
 	}
 	errs = append(errs, h.killRemaining(ctx))
 	if err := errors.Join(errs...); err != nil {
@@ -88,23 +87,21 @@ func (h *Host) HasPods() (bool, error) {
 }
 
 // exists closes the result of a search for processes and reports whether it had any.
-func exists(found []*process, err error) (bool, error) {
-	for _, p := range found {
-		err = errors.Join(err, p.close())
-	}
+func exists(found []*daemon.Process, err error) (bool, error) {
+	closeAll(found)
 	return len(found) > 0, err
 }
 
 // killRemaining kills the processes in the instance's cgroups, the shims and their children, until
 // none is left.
 func (h *Host) killRemaining(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, killTimeout, fmt.Errorf("still running %s after SIGKILL", killTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, daemon.KillTimeout, fmt.Errorf("still running %s after SIGKILL", daemon.KillTimeout))
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for began := time.Now(); ; {
 		// A PID namespace cannot end until its zombies are reaped, which a hung shim never does.
-		left, err := h.killOnce(time.Since(began) > killTimeout/2)
+		left, err := h.killOnce(time.Since(began) > daemon.KillTimeout/2)
 		if len(left) == 0 || err != nil {
 			return err
 		}
@@ -124,18 +121,14 @@ func (h *Host) killOnce(allAtOnce bool) (left []int, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() {
-		for _, p := range shims {
-			err = errors.Join(err, p.close())
-		}
-	}()
+	defer closeAll(shims)
 	containers, err := cgroupProcesses(h.cfg.cgroups())
 	if err != nil {
 		return nil, err
 	}
 	var parents []int
 	for _, p := range shims {
-		parents = append(parents, p.pid)
+		parents = append(parents, p.PID)
 	}
 	below, err := childrenOf(parents...)
 	if err != nil {
@@ -152,47 +145,11 @@ func (h *Host) killOnce(allAtOnce bool) (left []int, err error) {
 		return containers, errors.Join(errs...)
 	}
 	for _, p := range shims {
-		errs = append(errs, p.signal(syscall.SIGKILL))
-		reap(p.pid)
-		left = append(left, p.pid)
+		errs = append(errs, p.Signal(syscall.SIGKILL))
+		reap(p.PID)
+		left = append(left, p.PID)
 	}
 	return append(left, containers...), errors.Join(errs...)
-}
-
-// childrenOf returns the live direct children of parents. It scans every process on the host.
-func childrenOf(parents ...int) ([]int, error) {
-	pids, err := allPIDs()
-	if err != nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(pids, func(p int) bool {
-		stat, err := os.ReadFile(procPath(p, "stat"))
-		if err != nil {
-			return true
-		}
-		state, parent, ok := parseStat(string(stat))
-		return !ok || !slices.Contains(parents, parent) || state == "Z"
-	}), nil
-}
-
-// parseStat returns the state and parent PID from /proc/PID/stat. The command that precedes them
-// may contain spaces and parentheses.
-func parseStat(stat string) (state string, parent int, ok bool) {
-	rest, found := afterLast(stat, ")")
-	fields := strings.Fields(rest)
-	if !found || len(fields) < 2 {
-		return "", 0, false
-	}
-	parent, err := strconv.Atoi(fields[1])
-	return fields[0], parent, err == nil
-}
-
-func afterLast(s, sep string) (after string, found bool) {
-	i := strings.LastIndex(s, sep)
-	if i < 0 {
-		return "", false
-	}
-	return s[i+len(sep):], true
 }
 
 // Remove stops all processes and removes everything that Run and containerd created: the instance's

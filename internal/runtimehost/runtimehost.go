@@ -13,10 +13,9 @@
 // under their shims. It is identified by its command line and environment, so there is no PID file
 // to go stale.
 //
-// Run supervises containerd until its context is done. For each containerd process it starts four
-// goroutines and waits for them: one waits for the exit, one probes health, one rotates the log, and
-// one reaps orphaned containers and shims. Others, which outlast each containerd, watch the host's
-// network and repair the pods'.
+// Run supervises containerd with package daemon until its context is done. For each containerd
+// process it probes health and reaps orphaned containers and shims, in goroutines that it waits for.
+// Others, which outlast each containerd, watch the host's network and repair the pods'.
 //
 // Run may be called once. Stop and Remove do not need Run and must not overlap with it. Ready and
 // Endpoint may be called at any time.
@@ -31,12 +30,14 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 )
@@ -50,14 +51,11 @@ const (
 const (
 	firstBackoff = 500 * time.Millisecond
 	maxBackoff   = 30 * time.Second
-	// stableUptime is how long containerd must run for the restart backoff to reset.
-	stableUptime = time.Minute
 	// maxEarlyDeaths is how often containerd may exit before it was ever ready. After that, Run
 	// gives up.
 	maxEarlyDeaths = 3
 	// readyTimeout allows for a first start on a slow disk. A warm start takes 0.3s.
-	readyTimeout      = time.Minute
-	maintenancePeriod = 30 * time.Second
+	readyTimeout = time.Minute
 	// healthPeriod is how often containerd is probed.
 	healthPeriod = 10 * time.Second
 	// hungLimit is how long containerd may be unresponsive before it is killed and restarted. It
@@ -206,31 +204,34 @@ func (h *Host) Run(ctx context.Context) error {
 		return fmt.Errorf("pod network: %w", err)
 	}
 	defer stopWatching()
-	backoff := firstBackoff
-	for early := 0; ; {
-		began := time.Now()
-		err := h.supervise(ctx, hash)
-		if ctx.Err() != nil {
-			return nil
-		}
-		select {
-		case <-h.ready:
-		default:
-			if early++; early >= maxEarlyDeaths {
+	var previous networkState // from before the start of the current containerd
+	earlyDeaths := 0
+	return daemon.Supervisor{
+		Name:    "containerd",
+		LogFile: h.cfg.logFile(),
+		Backoff: firstBackoff,
+		Ensure: func(ctx context.Context) (p *daemon.Process, err error) {
+			p, previous, err = h.ensure(ctx, hash)
+			return p, err
+		},
+		Monitor: func(ctx context.Context, p *daemon.Process) error { return h.monitor(ctx, p, previous) },
+		Failed: func(err error) error {
+			if earlyDeaths++; !h.isReady() && earlyDeaths >= maxEarlyDeaths {
 				return fmt.Errorf("container runtime: %w", err)
 			}
-		}
-		if time.Since(began) > stableUptime {
-			backoff = firstBackoff
-		}
-		h.cfg.Log.Warn("the container runtime is down; restarting it", "err", err, "backoff", backoff)
-		h.cfg.ReportProblem(strings.ReplaceAll(err.Error(), "\n", " | ") + "; restarting it")
-		select {
-		case <-ctx.Done():
+			h.cfg.ReportProblem(strings.ReplaceAll(err.Error(), "\n", " | ") + "; restarting it")
 			return nil
-		case <-time.After(backoff):
-		}
-		backoff = min(2*backoff, maxBackoff)
+		},
+		Log: h.cfg.Log,
+	}.Run(ctx)
+}
+
+func (h *Host) isReady() bool {
+	select {
+	case <-h.ready:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -260,77 +261,51 @@ func (h *Host) prepare(ctx context.Context) (hash string, err error) {
 	return hash, err
 }
 
-// supervise adopts or starts containerd and makes it ready. It returns the cause when containerd
-// exits or hangs, or nil when ctx is done.
-func (h *Host) supervise(ctx context.Context, hash string) (err error) {
-	p, err := h.adopt(ctx, hash)
-	if err != nil {
-		return err
+// ensure adopts or starts containerd. After a start it also returns the pod networks that existed
+// before.
+func (h *Host) ensure(ctx context.Context, hash string) (p *daemon.Process, previous networkState, err error) {
+	if p, err = h.adopt(ctx, hash); p != nil || err != nil {
+		return p, previous, err
 	}
-	var previous networkState
-	if p == nil {
-		if previous, err = h.cfg.networkState(); err != nil { // before the new containerd creates more
-			h.cfg.Log.Warn("cannot scan for leaked pod networks", "err", err)
-		}
-		if err := h.cfg.killHungShims(ctx); err != nil {
-			h.cfg.Log.Warn("cannot check for hung shims", "err", err)
-		}
-		if p, err = h.start(hash); err != nil {
-			return fmt.Errorf("start containerd: %w", err)
-		}
-		h.cfg.Log.Info("started the container runtime", "pid", p.pid)
+	if previous, err = h.cfg.networkState(); err != nil {
+		h.cfg.Log.Warn("cannot scan for leaked pod networks", "err", err)
 	}
-	// The goroutine waits for containerd to exit. Closing p unblocks it.
-	ctx, died := context.WithCancelCause(ctx)
-	watched := make(chan struct{})
-	go func() {
-		defer close(watched)
-		_ = p.wait() // an error means that p was closed
-		died(errDied)
-	}()
-	defer func() {
-		died(nil)
-		err = errors.Join(err, p.close())
-		<-watched
-	}()
+	if err := h.cfg.killHungShims(ctx); err != nil {
+		h.cfg.Log.Warn("cannot check for hung shims", "err", err)
+	}
+	if p, err = h.start(hash); err != nil {
+		return nil, previous, fmt.Errorf("start containerd: %w", err)
+	}
+	h.cfg.Log.Info("started the container runtime", "pid", p.PID)
+	return p, previous, nil
+}
 
+// monitor makes containerd ready and maintains it until ctx is done. It kills a containerd that
+// hangs; pods keep running under their shims.
+func (h *Host) monitor(ctx context.Context, p *daemon.Process, previous networkState) (err error) {
 	conn, err := h.connect()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
 	if err = h.makeReady(ctx, conn, previous); err != nil {
-		if errors.Is(context.Cause(ctx), errDied) {
-			err = errDied
+		if cause := context.Cause(ctx); errors.Is(cause, daemon.ErrExited) {
+			err = cause
 		}
 		return fmt.Errorf("%w; the end of %s: %s%s", err, h.cfg.logFile(), logProblems(h.cfg.logFile()), h.cfg.diskFullHint())
 	}
 	h.cfg.ReportProblem("")
+
 	var work sync.WaitGroup
-	work.Go(func() { h.maintain(ctx) })
+	defer work.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	work.Go(func() { h.reapOrphans(ctx, runtimeapi.NewRuntimeServiceClient(conn)) })
-	work.Go(func() {
-		if err := h.watchHealth(ctx, conn); err != nil {
-			died(err)
-		}
-	})
-	work.Wait()
-	cause := context.Cause(ctx)
-	switch {
-	case errors.Is(cause, errHung):
-		// Pods keep running under their shims.
-		return errors.Join(cause, p.kill())
-	case errors.Is(cause, errDied):
-		return fmt.Errorf("%w (see %s)", errDied, h.cfg.logFile())
+	if err := h.watchHealth(ctx, conn); err != nil {
+		return errors.Join(err, p.Signal(syscall.SIGKILL))
 	}
 	return nil
 }
-
-// supervise returns errDied when containerd exits, and errHung when it is running but unresponsive.
-var (
-	errDied = errors.New("containerd exited")
-	errHung = errors.New("containerd is not responding")
-)
 
 // makeReady waits for containerd, releases the networks that an earlier one leaked, and imports the
 // bundled images.
@@ -344,26 +319,8 @@ func (h *Host) makeReady(ctx context.Context, conn *grpc.ClientConn, previous ne
 	if err := h.ensureImages(ctx, conn); err != nil {
 		return err
 	}
-	select {
-	case <-h.ready: // a restart
-	default:
+	if !h.isReady() {
 		close(h.ready)
 	}
 	return nil
-}
-
-// maintain periodically rotates the log until ctx is done.
-func (h *Host) maintain(ctx context.Context) {
-	tick := time.NewTicker(maintenancePeriod)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		if err := rotateLog(h.cfg.logFile(), maxLogSize); err != nil {
-			h.cfg.Log.Warn("cannot rotate the container runtime's log", "err", err)
-		}
-	}
 }

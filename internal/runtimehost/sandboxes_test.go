@@ -44,9 +44,8 @@ func initOf(t *testing.T, cfg Config, id string) (pid, shim int) {
 func awaitExit(t *testing.T, pid int) {
 	t.Helper()
 	testkit.Eventually(t, fmt.Sprint("process ", pid, " exits"), func() error {
-		stat, _ := os.ReadFile(procPath(pid, "stat"))
-		if state, _, ok := parseStat(string(stat)); ok && state != "Z" {
-			return errors.New("state " + state)
+		if stat, ok := statOf(pid); ok && stat.state != "Z" {
+			return errors.New("state " + stat.state)
 		}
 		return nil
 	})

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"slices"
 	"strings"
 	"syscall"
 )
@@ -27,18 +26,18 @@ func (r *shimReaper) scan() (ended []string, err error) {
 	r.suspects = map[int]string{}
 	var errs []error
 	for _, p := range shims {
-		id, orphaned, err := r.orphaned(p.pid)
+		id, orphaned, err := r.orphaned(p.PID)
 		switch {
 		case err != nil || !orphaned:
 			errs = append(errs, err)
-		case previous[p.pid] != id:
-			r.suspects[p.pid] = id
+		case previous[p.PID] != id:
+			r.suspects[p.PID] = id
 		default:
 			ended = append(ended, id)
-			errs = append(errs, p.signal(syscall.SIGKILL))
-			reap(p.pid)
+			errs = append(errs, p.Signal(syscall.SIGKILL))
+			reap(p.PID)
 		}
-		errs = append(errs, p.close())
+		p.Close()
 	}
 	return ended, errors.Join(errs...)
 }
@@ -61,12 +60,4 @@ func (r *shimReaper) orphaned(pid int) (sandbox string, orphaned bool, err error
 	}
 	below, err := childrenOf(pid)
 	return id, len(below) == 0, err
-}
-
-// flagOf returns the argument that follows name, or "".
-func flagOf(argv []string, name string) string {
-	if i := slices.Index(argv, name); i >= 0 && i+1 < len(argv) {
-		return argv[i+1]
-	}
-	return ""
 }

@@ -59,9 +59,8 @@ func (c Config) initPID(task string) int {
 
 // shimPID returns the parent of a task's first process, which is its shim while that lives, or 0.
 func (c Config) shimPID(task string) int {
-	stat, _ := os.ReadFile(procPath(c.initPID(task), "stat"))
-	_, parent, _ := parseStat(string(stat))
-	return parent
+	stat, _ := statOf(c.initPID(task))
+	return stat.parent
 }
 
 // shimResponds reports whether the shim of some sandboxes responds. Some of them may be gone.

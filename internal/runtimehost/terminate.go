@@ -7,8 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 )
@@ -62,21 +60,4 @@ func (c Config) pausePIDs() map[int]bool {
 		}
 	}
 	return pids
-}
-
-// isExiting reports whether a process is gone or inside exit(2). The first process of a PID
-// namespace stays there until the others are reaped, which a hung shim never does.
-func isExiting(pid int) bool {
-	const (
-		flagsField = 6   // of /proc/PID/stat, after the command
-		pfExiting  = 0x4 // include/linux/sched.h
-	)
-	stat, _ := os.ReadFile(procPath(pid, "stat"))
-	rest, _ := afterLast(string(stat), ")")
-	fields := strings.Fields(rest)
-	if len(fields) <= flagsField {
-		return true
-	}
-	flags, err := strconv.ParseUint(fields[flagsField], 10, 32)
-	return err == nil && flags&pfExiting != 0
 }

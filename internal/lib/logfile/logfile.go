@@ -1,8 +1,10 @@
-// Package logfile rotates the file that this process's standard error is redirected to.
+// Package logfile opens, rotates and reads the logs of the agent and of the processes that it
+// supervises.
 //
-// A file that exceeds its size limit is renamed with the suffix .1, replacing the previous one, and
-// a new file is installed under the same descriptor. No line is lost or split. Subprocesses started
-// later log to the new file.
+// The content of a log that exceeds its size limit moves to a file with the suffix .1, replacing the
+// previous one. This process's own log is renamed, and a new file is installed under the same
+// descriptor, so no line is lost or split. Another process's log is copied and truncated, which loses
+// what is written between those steps.
 package logfile
 
 import (
@@ -10,9 +12,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,7 +25,7 @@ import (
 // Config configures a Rotator. Fields without a default are required.
 type Config struct {
 	Path string   // absolute
-	File *os.File // the descriptor to redirect: standard error, except in tests
+	File *os.File // this process's descriptor of the log; default: another process appends to it
 	Log  *slog.Logger
 
 	MaxSize int64         // in bytes; default 16 MiB
@@ -57,8 +61,12 @@ func (r *Rotator) Run(ctx context.Context) error {
 	}
 }
 
-// check replaces the file if it is too large or is no longer at its path.
+// check rotates the file if it is too large. It also replaces this process's log if that is no longer
+// at its path.
 func (r *Rotator) check() error {
+	if r.cfg.File == nil {
+		return r.copyAndTruncate()
+	}
 	open, err := r.cfg.File.Stat()
 	if err != nil {
 		return err
@@ -82,7 +90,7 @@ func (r *Rotator) check() error {
 
 // replace redirects the descriptor to the file at the path, creating it if needed.
 func (r *Rotator) replace() error {
-	next, err := os.OpenFile(r.cfg.Path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
+	next, err := Open(r.cfg.Path)
 	if err != nil {
 		return err
 	}
@@ -91,4 +99,51 @@ func (r *Rotator) replace() error {
 		return fmt.Errorf("redirect the log to the new file: %w", err)
 	}
 	return nil
+}
+
+// copyAndTruncate empties the log if it is too large, even if a full disk prevents the copy.
+func (r *Rotator) copyAndTruncate() error {
+	info, err := os.Stat(r.cfg.Path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil || info.Size() <= r.cfg.MaxSize {
+		return err
+	}
+	return errors.Join(copyFile(r.cfg.Path, r.cfg.Path+".1"), os.Truncate(r.cfg.Path, 0))
+}
+
+func copyFile(from, to string) error {
+	src, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer src.Close()
+	dst, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(dst, src)
+	return errors.Join(err, dst.Close())
+}
+
+const mode = 0o640
+
+// Open opens a log for appending, and creates it if needed.
+func Open(path string) (*os.File, error) {
+	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, mode)
+}
+
+// Tail returns the last 32 KiB of a log, without surrounding white space. It serves to add detail to
+// another error, so it returns "" if the log cannot be read.
+func Tail(path string) string {
+	const size = 32 << 10
+	f, err := os.Open(path)
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	_, _ = f.Seek(-size, io.SeekEnd) // fails if the log is shorter
+	data, _ := io.ReadAll(io.LimitReader(f, size))
+	return strings.TrimSpace(string(data))
 }

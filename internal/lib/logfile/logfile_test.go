@@ -131,3 +131,30 @@ func TestNothingIsLost(t *testing.T) {
 		t.Errorf("%d lines, want %d", lines, 4*each)
 	}
 }
+
+func TestAnotherProcessesLog(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "log")
+	r := New(Config{Path: path, MaxSize: 4})
+	if err := r.check(); err != nil {
+		t.Errorf("without a log: %v", err)
+	}
+	log, err := Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	for _, step := range []struct{ text, now, older string }{
+		{"1234", "1234", ""},
+		{"56", "", "123456"},
+		{"78", "78", "123456"},
+		{"9ab", "", "789ab"},
+	} {
+		write(t, log, step.text)
+		if err := r.check(); err != nil {
+			t.Fatal(err)
+		}
+		if now, older := read(t, path), Tail(path+".1"); now != step.now || older != step.older {
+			t.Errorf("after %q: got %q and %q, want %q and %q", step.text, now, older, step.now, step.older)
+		}
+	}
+}

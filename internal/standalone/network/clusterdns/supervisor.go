@@ -1,7 +1,6 @@
 package clusterdns
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -11,11 +10,14 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/logfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns/handover"
 )
 
@@ -29,10 +31,8 @@ const (
 	startTimeout = 30 * time.Second
 	// stopTimeout is how long a server may drain before it is killed.
 	stopTimeout = 10 * time.Second
-	// stableAfter is how long a server must run to reset the restart backoff.
-	stableAfter = time.Minute
-	// maxLogSize is the size in bytes above which the log is emptied at a start.
-	maxLogSize = 1 << 20
+	// firstBackoff is short, because pods cannot resolve names meanwhile.
+	firstBackoff = 100 * time.Millisecond
 )
 
 // SupervisorConfig configures a Supervisor. All fields are required.
@@ -77,28 +77,21 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	if _, err := s.revision(); err != nil {
 		return fmt.Errorf("%w (install the runtime directory that belongs to this version of Holdfast)", err)
 	}
-	for failures := 0; ; {
-		began := time.Now()
-		p, err := s.ensure(ctx)
-		attempted()
-		if err == nil {
-			s.cfg.Report(nil)
-			err = errors.Join(s.watch(ctx, p), p.close())
-		}
-		if ctx.Err() != nil {
+	return daemon.Supervisor{
+		Name:    BinaryName,
+		LogFile: s.cfg.LogFile,
+		Backoff: firstBackoff,
+		Ensure: func(ctx context.Context) (*daemon.Process, error) {
+			defer attempted()
+			return s.ensure(ctx)
+		},
+		Monitor: s.monitor,
+		Failed: func(err error) error {
+			s.cfg.Report(err)
 			return nil
-		}
-		if time.Since(began) > stableAfter {
-			failures = 0
-		}
-		failures++
-		delay := retry.Backoff(failures, 100*time.Millisecond, 30*time.Second)
-		s.cfg.Log.Warn("DNS server is down; restarting it", "err", err, "backoff", delay)
-		s.cfg.Report(err)
-		if !retry.Sleep(ctx, delay) {
-			return nil
-		}
-	}
+		},
+		Log: s.cfg.Log,
+	}.Run(ctx)
 }
 
 // args returns the arguments that belong to the revision.
@@ -123,7 +116,7 @@ func (s *Supervisor) revision() (string, error) {
 
 // ensure adopts the running server if its revision is current, and otherwise
 // starts one, which takes over from the running one.
-func (s *Supervisor) ensure(ctx context.Context) (*process, error) {
+func (s *Supervisor) ensure(ctx context.Context) (*daemon.Process, error) {
 	revision, err := s.revision()
 	if err != nil {
 		return nil, err
@@ -136,7 +129,7 @@ func (s *Supervisor) ensure(ctx context.Context) (*process, error) {
 		previous := p
 		if previous != nil {
 			s.port = info.Address.Port()
-			defer func() { _ = previous.close() }()
+			defer previous.Close()
 		}
 		if err := s.start(ctx, revision); err != nil {
 			if previous != nil {
@@ -147,7 +140,7 @@ func (s *Supervisor) ensure(ctx context.Context) (*process, error) {
 		if p, info, err = probe(ctx, s.cfg.Dir); err != nil {
 			return nil, err
 		}
-		s.cfg.Log.Info("started the DNS server", "pid", p.pid, "address", info.Address)
+		s.cfg.Log.Info("started the DNS server", "pid", p.PID, "address", info.Address)
 	}
 	s.port = info.Address.Port()
 	s.cfg.OnListen(info.Address)
@@ -159,7 +152,10 @@ func (s *Supervisor) start(ctx context.Context, revision string) error {
 	if err := createDir(s.cfg.Dir); err != nil {
 		return err
 	}
-	log := s.openLog()
+	log, err := logfile.Open(s.cfg.LogFile)
+	if err != nil { // a full disk must not keep the server from starting
+		s.cfg.Log.Warn("cannot open the DNS server's log; discarding its output", "err", err)
+	}
 	defer log.Close()
 	ready, stdout, err := os.Pipe()
 	if err != nil {
@@ -167,25 +163,24 @@ func (s *Supervisor) start(ctx context.Context, revision string) error {
 	}
 	defer ready.Close()
 	argv := append([]string{s.cfg.Binary, "-address", netip.AddrPortFrom(s.cfg.Address, s.port).String(), "-revision", revision}, s.args()...)
-	child, err := os.StartProcess(s.cfg.Binary, argv, &os.ProcAttr{
-		Dir: "/", Env: []string{}, Files: []*os.File{nil, stdout, log}, Sys: &syscall.SysProcAttr{Setsid: true},
-	})
+	child, err := daemon.Start(argv, nil, stdout, log)
 	_ = stdout.Close()
 	if err != nil {
 		return err
 	}
-	defer func() { _ = child.Release() }()
+	defer child.Close()
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = ready.SetReadDeadline(time.Now()) })()
 	// The server closes its standard output when it listens, or by exiting.
 	_, err = io.Copy(io.Discard, ready)
-	if err == nil && s.listens(context.WithoutCancel(ctx), child.Pid) {
+	if err == nil && s.listens(context.WithoutCancel(ctx), child.PID) {
 		return nil
 	}
-	_ = child.Kill()
-	state, errWait := child.Wait()
-	return errors.Join(fmt.Errorf("%v: %s", state, lastLine(s.cfg.LogFile)), err, errWait)
+	err = errors.Join(err, child.Kill(ctx))
+	tail := logfile.Tail(s.cfg.LogFile)
+	lastLine := tail[strings.LastIndexByte(tail, '\n')+1:]
+	return errors.Join(fmt.Errorf("it did not begin to listen; the end of %s: %s", s.cfg.LogFile, lastLine), err)
 }
 
 // listens reports whether the control socket belongs to the process pid.
@@ -194,45 +189,23 @@ func (s *Supervisor) listens(ctx context.Context, pid int) bool {
 	return err == nil && client.Close() == nil && client.PID == pid
 }
 
-// openLog returns nil, which discards the output, if the log cannot be opened: a
-// full disk must not keep the server from starting.
-func (s *Supervisor) openLog() *os.File {
-	flags := os.O_CREATE | os.O_WRONLY | os.O_APPEND
-	if info, err := os.Stat(s.cfg.LogFile); err == nil && info.Size() > maxLogSize {
-		flags |= os.O_TRUNC
-	}
-	log, err := os.OpenFile(s.cfg.LogFile, flags, 0o640)
-	if err != nil {
-		s.cfg.Log.Warn("cannot open the DNS server's log", "err", err)
-	}
-	return log
-}
-
-func lastLine(path string) []byte {
-	data, _ := os.ReadFile(path) // only adds detail to an error
-	data = bytes.TrimSpace(data)
-	return data[bytes.LastIndexByte(data, '\n')+1:]
-}
-
-// watch returns when the server exits or hangs, or when ctx is done.
-func (s *Supervisor) watch(ctx context.Context, p *process) error {
-	for !p.wait(ctx, probeInterval) {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		current, _, err := probe(ctx, s.cfg.Dir)
-		if err != nil {
-			return err
-		}
-		if err := current.close(); err != nil {
+// monitor probes the server until ctx is done or it hangs.
+func (s *Supervisor) monitor(ctx context.Context, _ *daemon.Process) error {
+	s.cfg.Report(nil)
+	for retry.Sleep(ctx, probeInterval) {
+		p, _, err := probe(ctx, s.cfg.Dir)
+		switch {
+		case err == nil:
+			p.Close()
+		case ctx.Err() == nil:
 			return err
 		}
 	}
-	return fmt.Errorf("%s exited (see %s)", BinaryName, s.cfg.LogFile)
+	return nil
 }
 
 // probe returns the running server. It kills a server that does not respond.
-func probe(ctx context.Context, dir string) (*process, handover.Info, error) {
+func probe(ctx context.Context, dir string) (*daemon.Process, handover.Info, error) {
 	client, err := handover.Dial(ctx, dir)
 	if err != nil {
 		return nil, handover.Info{}, err
@@ -247,9 +220,10 @@ func probe(ctx context.Context, dir string) (*process, handover.Info, error) {
 		return p, info, nil
 	}
 	if ctx.Err() == nil {
-		err = errors.Join(err, p.stop(ctx, syscall.SIGKILL))
+		err = errors.Join(err, p.Kill(ctx))
 	}
-	return nil, handover.Info{}, errors.Join(err, p.close())
+	p.Close()
+	return nil, handover.Info{}, err
 }
 
 // Stop stops the server whose directory is dir, if one runs, and removes dir. It
@@ -271,8 +245,14 @@ func stopServer(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	if err = p.stop(ctx, syscall.SIGTERM); err != nil {
-		err = p.stop(ctx, syscall.SIGKILL)
+	defer p.Close()
+	return p.Stop(ctx, stopTimeout)
+}
+
+func openProcess(pid int) (*daemon.Process, error) {
+	p, err := daemon.Open(pid)
+	if errors.Is(err, syscall.ESRCH) {
+		return nil, handover.ErrNotRunning
 	}
-	return errors.Join(err, p.close())
+	return p, err
 }
