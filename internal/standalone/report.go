@@ -64,9 +64,7 @@ func (n *node) report(context.Context) control.Report {
 		}
 	}
 	problems := n.kubelet.Problems()
-	for _, p := range problems {
-		r.AddProblems(health.Problem{Object: health.ParseObject(p.Object), Message: p.Message, Since: p.Since})
-	}
+	r.AddProblems(problems...)
 	r.AddProblems(n.storage.problems()...)
 	r.Sources = inspect.AddSourceProblems(n.sources.describe(n.api.Address()), problems)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {

@@ -11,7 +11,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
@@ -83,14 +82,13 @@ func APISource(address string, pods []*v1.Pod, s podsource.State) control.Source
 
 // AddSourceProblems attaches to each source the kubelet's problems with its pods: those that are
 // skipped because another pod has their name.
-func AddSourceProblems(sources []control.Source, problems []problem.Problem) []control.Source {
+func AddSourceProblems(sources []control.Source, problems []health.Problem) []control.Source {
 	for i := range sources {
 		for _, f := range problems {
 			if f.Source == sources[i].Name {
 				markLeftOut(sources[i].Objects, f.Object)
-				sources[i].Problems = append(sources[i].Problems, health.Problem{
-					Reason: string(manifest.ReasonDuplicate), Object: health.ParseObject(f.Object), Message: f.Message, Since: f.Since,
-				})
+				f.Reason = string(manifest.ReasonDuplicate)
+				sources[i].Problems = append(sources[i].Problems, f)
 			}
 		}
 	}
@@ -99,9 +97,9 @@ func AddSourceProblems(sources []control.Source, problems []problem.Problem) []c
 
 // markLeftOut marks the static pod that a problem refers to. API pods are never marked: they run
 // beside the pod that they conflict with.
-func markLeftOut(objects []control.SourceObject, pod string) {
+func markLeftOut(objects []control.SourceObject, pod health.Object) {
 	for i, o := range objects {
-		if o.Pod != "" && pod == "Pod "+o.Namespace+"/"+o.Pod {
+		if o.Pod != "" && pod == health.Pod(o.Namespace, o.Pod) {
 			objects[i].LeftOut = true
 		}
 	}
@@ -131,10 +129,32 @@ func ManifestProblems(problems []manifest.Problem) []health.Problem {
 			hint = strings.TrimSuffix(fmt.Sprintf("did you mean %q? %s", f.Suggestion, f.Hint), " ")
 		}
 		shown[i] = health.Problem{
-			File: f.File, Line: f.Line, Reason: string(f.Reason), Object: health.Object{Kind: f.Kind, Namespace: f.Namespace, Name: f.Name}, Field: f.Field, Message: f.Message, Hint: hint, Since: f.Since,
+			Code:     manifestCode(f.Reason),
+			Severity: health.Error,
+			File:     f.File,
+			Line:     f.Line,
+			Reason:   string(f.Reason),
+			Object:   health.Object{Kind: f.Kind, Namespace: f.Namespace, Name: f.Name},
+			Field:    f.Field,
+			Message:  f.Message,
+			Hint:     hint,
+			Since:    f.Since,
 		}
 	}
 	return shown
+}
+
+func manifestCode(reason manifest.Reason) health.Code {
+	switch reason {
+	case manifest.ReasonUnreadable:
+		return health.SourceUnreadable
+	case manifest.ReasonNotApplied, manifest.ReasonImageUnavailable:
+		return health.ManifestNotApplied
+	case manifest.ReasonImageArchive:
+		return health.ImageArchiveInvalid
+	default:
+		return health.ManifestInvalid
+	}
 }
 
 // URLSource describes the manifest URL for a report.

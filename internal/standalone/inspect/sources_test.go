@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
@@ -149,7 +148,7 @@ func TestLeftOutIsMarked(t *testing.T) {
 		{Name: "http", Objects: []control.SourceObject{{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-edge-1"}}},
 		{Name: "api", Objects: []control.SourceObject{{Kind: "Pod", Namespace: "default", Name: "web-edge-1"}}},
 	}
-	problems := []problem.Problem{{Source: "file", Object: "Pod default/web-edge-1", Message: "a"}, {Source: "api", Object: "Pod default/web-edge-1", Message: "b"}}
+	problems := []health.Problem{{Source: "file", Object: health.Pod("default", "web-edge-1"), Message: "a"}, {Source: "api", Object: health.Pod("default", "web-edge-1"), Message: "b"}}
 	var got []bool
 	for _, s := range AddSourceProblems(sources, problems) {
 		for _, o := range s.Objects {
@@ -163,11 +162,11 @@ func TestLeftOutIsMarked(t *testing.T) {
 
 func TestSourceProblems(t *testing.T) {
 	since := time.Now()
-	got := AddSourceProblems([]control.Source{{Name: "file"}, {Name: "api"}}, []problem.Problem{
-		{Object: "Pod default/web-edge-1", Message: "left out", Since: since, Source: "api"}, {Object: "Node edge-1", Message: "not well"},
+	got := AddSourceProblems([]control.Source{{Name: "file"}, {Name: "api"}}, []health.Problem{
+		{Object: health.Pod("default", "web-edge-1"), Message: "left out", Since: since, Source: "api"}, {Object: health.Node("edge-1"), Message: "unhealthy"},
 	})
 	want := []control.Source{{Name: "file"}, {Name: "api", Problems: []health.Problem{
-		{Reason: "Duplicate", Object: health.Pod("default", "web-edge-1"), Message: "left out", Since: since},
+		{Reason: "Duplicate", Object: health.Pod("default", "web-edge-1"), Message: "left out", Since: since, Source: "api"},
 	}}}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("got (-), want (+):\n%s", diff)

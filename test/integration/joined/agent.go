@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/clusternode"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -156,7 +156,7 @@ type Report struct {
 	// Synced is true once the pods of every source have been applied.
 	Synced bool
 	// Faults are the current problems.
-	Faults []problem.Problem
+	Faults []health.Problem
 	// Pods are the node's pods, with their locally observed status.
 	Pods []*v1.Pod
 }

@@ -224,7 +224,7 @@ func readies(pods ...string) func(joined.Report) bool {
 // says reports whether a problem's object and message contain all of these strings.
 func says(r joined.Report, parts ...string) bool {
 	for _, f := range r.Faults {
-		line := f.Object + ": " + f.Message
+		line := f.Object.String() + ": " + f.Message
 		if !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(line, part) }) {
 			return true
 		}

@@ -93,7 +93,7 @@ func awaitOutage(n *joined.Node) {
 	n.Eventually("the agent reports the API outage", func(ctx context.Context) (bool, error) {
 		r, err := n.Report(ctx)
 		for _, f := range r.Faults {
-			if f.Object == "Pods" && !f.Since.IsZero() {
+			if f.Object.String() == "Pods" && !f.Since.IsZero() {
 				return true, nil
 			}
 		}

@@ -28,7 +28,7 @@ func container(name, image string) func(*v1.Pod) {
 func (w *world) problems() string {
 	var all []string
 	for _, f := range w.kubelet.loop.Problems() {
-		all = append(all, f.Object+" "+f.Message)
+		all = append(all, f.Object.String()+" "+f.Message)
 	}
 	return strings.Join(all, "\n")
 }

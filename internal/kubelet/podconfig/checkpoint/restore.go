@@ -12,8 +12,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -137,40 +137,63 @@ func (c *Checkpointer) Since() (lastContact time.Time, ok bool) {
 
 // Problems reports pods that run from the checkpoint, pods that were not started from it, and files
 // that cannot be read or written.
-func (c *Checkpointer) Problems() []problem.Problem {
+func (c *Checkpointer) Problems() []health.Problem {
 	if c == nil {
 		return nil
 	}
 	_, seen := c.cfg.Pods()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var problems []problem.Problem
+	var problems []health.Problem
 	if r := c.mu.restored; !seen {
 		problems = append(problems, c.restoredProblems(r)...)
 	}
 	for name, u := range c.mu.unusable {
-		problems = append(problems, problem.Problem{Object: cmp.Or(u.key.String(), "File "+name), Message: "cannot use its checkpoint: " + explain(u.err), Since: u.since})
+		problems = append(problems, health.Problem{
+			Code:     health.CheckpointFailed,
+			Severity: health.Error,
+			Object:   health.ParseObject(cmp.Or(u.key.String(), "File "+name)),
+			Message:  "cannot use its checkpoint: " + explain(u.err),
+			Since:    u.since,
+		})
 	}
 	if f := c.mu.failure; f.err != nil {
-		problems = append(problems, problem.Problem{Object: "Checkpoint", Message: "cannot be updated: " + f.err.Error(), Since: f.since})
+		problems = append(problems, health.Problem{
+			Code:     health.CheckpointFailed,
+			Severity: health.Error,
+			Object:   health.Object{Kind: "Checkpoint"},
+			Message:  "cannot be updated: " + f.err.Error(),
+			Since:    f.since,
+		})
 	}
 	return problems
 }
 
-func (c *Checkpointer) restoredProblems(r restored) []problem.Problem {
-	var problems []problem.Problem
+func (c *Checkpointer) restoredProblems(r restored) []health.Problem {
+	var problems []health.Problem
 	when := "an unknown time"
 	if !r.contact.LastContact.IsZero() {
 		when = r.contact.LastContact.UTC().Format(time.RFC3339)
 	}
 	if len(r.pods) > 0 {
-		problems = append(problems, problem.Problem{Object: "Pods", Since: r.at, Message: fmt.Sprintf(
-			"%d running from the checkpoint of %s because the API server has not responded since startup", len(r.pods), when)})
+		problems = append(problems, health.Problem{
+			Code:     health.RunningFromCheckpoint,
+			Severity: health.Error,
+			Object:   health.Object{Kind: "Pods"},
+			Since:    r.at,
+			Message:  fmt.Sprintf("%d running from the checkpoint of %s because the API server has not responded since startup", len(r.pods), when),
+		})
 	}
 	if len(r.skipped) > 0 {
-		problems = append(problems, problem.Problem{Object: "Checkpoint", Since: r.at, Message: fmt.Sprintf(
-			"taken at %s, %v old, which exceeds the limit of %v; not started: %s. They start when the API server responds, or with a longer maxAge",
-			when, r.age.Round(time.Minute), c.cfg.MaxAge, strings.Join(r.skipped, ", "))})
+		problems = append(problems, health.Problem{
+			Code:     health.RunningFromCheckpoint,
+			Severity: health.Error,
+			Object:   health.Object{Kind: "Checkpoint"},
+			Since:    r.at,
+			Message: fmt.Sprintf(
+				"taken at %s, %v old, which exceeds the limit of %v; not started: %s. They start when the API server responds, or with a longer maxAge",
+				when, r.age.Round(time.Minute), c.cfg.MaxAge, strings.Join(r.skipped, ", ")),
+		})
 	}
 	return problems
 }

@@ -228,7 +228,7 @@ func (w *world) sync(c *Checkpointer) []string {
 func problems(c *Checkpointer) []string {
 	var lines []string
 	for _, f := range c.Problems() {
-		lines = append(lines, f.Object+": "+f.Message)
+		lines = append(lines, f.Object.String()+": "+f.Message)
 	}
 	slices.Sort(lines)
 	return lines

@@ -361,7 +361,7 @@ func TestProblems(t *testing.T) {
 	p.Merge(full("http", pod("a/4")), now)
 	p.Merge(full("api", pod("a/5"), pod("m/6", mirror)), now)
 	problems := func() (got []string) {
-		for _, f := range p.Problems() {
+		for _, f := range p.Conflicts() {
 			got = append(got, f.Source+" "+string(f.Pod.UID)+" "+f.Message)
 		}
 		return got
@@ -535,12 +535,12 @@ func TestReserve(t *testing.T) {
 	p.Reserve(name, "http")
 	p.Merge(full("file", pod("a/1")), now)
 	want := `duplicate pod name "default/a": UID 1 (source "file") is waiting for source "http", which has a running pod of that name`
-	if got := p.Problems(); len(got) != 1 || got[0].Message != want {
+	if got := p.Conflicts(); len(got) != 1 || got[0].Message != want {
 		t.Errorf("problems while it waits: %v, want %q", got, want)
 	}
 	p.Merge(full("http"), now)
 	p.Reserve(name, "http") // too late: the source has reported
-	if got := p.Problems(); len(got) != 0 {
+	if got := p.Conflicts(); len(got) != 0 {
 		t.Errorf("problems: %v", got)
 	}
 	if got, want := show(p.Merge(delta("file", []types.UID{"1"}, pod("a/9")), now)), []string{"file REMOVE a/1", "file ADD a/9"}; !cmp.Equal(got, want) {

@@ -192,10 +192,10 @@ func compareAll(t *testing.T, when string, p, duplicate *Pods, m *model) {
 		t.Fatalf("%s: wanted pods (-got +want):\n%s", when, diff)
 	}
 	var got, other []string
-	for _, f := range p.Problems() {
+	for _, f := range p.Conflicts() {
 		got = append(got, f.Message)
 	}
-	for _, f := range duplicate.Problems() {
+	for _, f := range duplicate.Conflicts() {
 		other = append(other, f.Message)
 	}
 	// A duplicate UID can only come from a full set; the model's list has dropped it.

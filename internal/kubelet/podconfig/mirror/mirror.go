@@ -28,9 +28,9 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -86,7 +86,7 @@ type Manager struct {
 	mu        sync.Mutex // guards the fields below
 	snapshot  snapshot
 	triggered bool
-	problems  map[string]problem.Problem // by namespace/name: why the mirror pod is missing or outdated
+	problems  map[string]health.Problem // by namespace/name: why the mirror pod is missing or outdated
 
 	names    map[string]*progress // by namespace/name; accessed only by Run
 	reported map[string]string    // last reported error by namespace/name; accessed only by Run
@@ -104,7 +104,7 @@ type progress struct {
 func New(cfg Config) *Manager {
 	return &Manager{
 		cfg: cfg.withDefaults(), wake: notify.NewSignal(),
-		problems: map[string]problem.Problem{}, names: map[string]*progress{}, reported: map[string]string{},
+		problems: map[string]health.Problem{}, names: map[string]*progress{}, reported: map[string]string{},
 	}
 }
 
@@ -127,7 +127,7 @@ func (m *Manager) Trigger() {
 }
 
 // Problems returns the static pods whose mirror pod is missing or outdated because of an error.
-func (m *Manager) Problems() []problem.Problem {
+func (m *Manager) Problems() []health.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Collect(maps.Values(m.problems))
@@ -190,7 +190,7 @@ func (m *Manager) drop(actions []action) {
 	maps.DeleteFunc(m.reported, func(name, _ string) bool { return !due[name] })
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	maps.DeleteFunc(m.problems, func(name string, _ problem.Problem) bool { return !due[name] })
+	maps.DeleteFunc(m.problems, func(name string, _ health.Problem) bool { return !due[name] })
 }
 
 // attempt performs an action and returns the delay before its name is checked again.
@@ -233,7 +233,13 @@ func (m *Manager) setProblem(name string, err error) {
 	if before, ok := m.problems[name]; ok {
 		since = before.Since
 	}
-	m.problems[name] = problem.Problem{Object: "Pod " + name, Message: "cannot sync mirror pod: " + err.Error(), Since: since}
+	m.problems[name] = health.Problem{
+		Code:     health.MirrorPodFailed,
+		Severity: health.Error,
+		Object:   health.ParseObject("Pod " + name),
+		Message:  "cannot sync mirror pod: " + err.Error(),
+		Since:    since,
+	}
 }
 
 // report logs a failure and emits its event, unless it repeats the previous one.

@@ -269,7 +269,7 @@ func TestNodeNotRegistered(t *testing.T) {
 		}
 		time.Sleep(50 * time.Second)
 		w.wantCalls()
-		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/web" || !strings.Contains(got[0].Message, "not registered") {
+		if got := w.Problems(); len(got) != 1 || got[0].Object.String() != "Pod default/web" || !strings.Contains(got[0].Message, "not registered") {
 			t.Errorf("problems = %v", got)
 		}
 		if len(w.recorder.Events) != 1 {
@@ -343,7 +343,7 @@ func TestNameIsTaken(t *testing.T) {
 			`create web pods "web" already exists`, "delete web <nil>")
 		time.Sleep(250 * time.Millisecond)
 		w.wantCalls(`create db pods "db" already exists`, "create web <nil>")
-		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/db" || !strings.Contains(got[0].Message, "not a mirror pod") {
+		if got := w.Problems(); len(got) != 1 || got[0].Object.String() != "Pod default/db" || !strings.Contains(got[0].Message, "not a mirror pod") {
 			t.Errorf("problems = %v", got)
 		}
 	})

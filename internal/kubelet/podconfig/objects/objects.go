@@ -31,7 +31,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -301,13 +301,19 @@ func (s *Store) markKnownLocked(e *entry) {
 }
 
 // Problems returns the objects that cannot be watched and are served from the cache.
-func (s *Store) Problems() []problem.Problem {
+func (s *Store) Problems() []health.Problem {
 	problems := s.services.problems()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for ref, e := range s.mu.entries {
 		if e.outage != nil {
-			problems = append(problems, problem.Problem{Object: ref.String(), Message: e.outage.Error(), Since: e.failing})
+			problems = append(problems, health.Problem{
+				Code:     health.WatchFailing,
+				Severity: health.Error,
+				Object:   health.ParseObject(ref.String()),
+				Message:  e.outage.Error(),
+				Since:    e.failing,
+			})
 		}
 	}
 	return problems

@@ -137,7 +137,7 @@ func (w *world) wantProblems(want ...string) {
 	synctest.Wait()
 	var got []string
 	for _, f := range w.store.Problems() {
-		got = append(got, f.Object)
+		got = append(got, f.Object.String())
 		if f.Message == "" || f.Since.IsZero() {
 			w.t.Errorf("problem %+v", f)
 		}

@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -191,13 +191,19 @@ func (s *services) recordResult(err error) {
 	}
 }
 
-func (s *services) problems() []problem.Problem {
+func (s *services) problems() []health.Problem {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err == nil {
 		return nil
 	}
-	return []problem.Problem{{Object: "Services", Message: s.err.Error(), Since: s.since}}
+	return []health.Problem{{
+		Code:     health.WatchFailing,
+		Severity: health.Error,
+		Object:   health.Object{Kind: "Services"},
+		Message:  s.err.Error(),
+		Since:    s.since,
+	}}
 }
 
 // watch follows the services until ctx is done.

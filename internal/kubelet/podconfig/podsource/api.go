@@ -10,9 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -60,7 +60,7 @@ func NewAPI(cfg APIConfig) *API {
 }
 
 // Problems reports an ongoing failure to read pods from the API server.
-func (a *API) Problems() []problem.Problem { return a.state.problems() }
+func (a *API) Problems() []health.Problem { return a.state.problems() }
 
 // A State describes a source's health for status output.
 type State struct {

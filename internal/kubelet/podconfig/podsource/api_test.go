@@ -199,7 +199,7 @@ func TestAPIResumes(t *testing.T) {
 		s.remove("uid-a")
 		testkit.Until(t, "a problem", func() bool { return len(r.Problems()) > 0 })
 		f := r.Problems()[0]
-		if f.Object != "Pods" || f.Since.Before(began) || f.Since.After(time.Now()) || !strings.Contains(f.Message, "existing pods keep running") {
+		if f.Object.String() != "Pods" || f.Since.Before(began) || f.Since.After(time.Now()) || !strings.Contains(f.Message, "existing pods keep running") {
 			t.Errorf("problem: %+v", f)
 		}
 		if got := r.State(); got.Failed != f.Message || !got.Since.Equal(f.Since) || got.Pods != 2 {

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // An outage tracks a period in which the server is unavailable, and logs its start and end.
@@ -41,13 +41,19 @@ func (o *outage) end() {
 	}
 }
 
-func (o *outage) problems() []problem.Problem {
+func (o *outage) problems() []health.Problem {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.err == nil {
 		return nil
 	}
-	return []problem.Problem{{Object: "Pods", Message: o.messageLocked(), Since: o.since}}
+	return []health.Problem{{
+		Code:     health.WatchFailing,
+		Severity: health.Error,
+		Object:   health.Object{Kind: "Pods"},
+		Message:  o.messageLocked(),
+		Since:    o.since,
+	}}
 }
 
 func (o *outage) messageLocked() string {

@@ -17,8 +17,8 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -173,7 +173,7 @@ func TestProblems(t *testing.T) {
 		w.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: testPod("a", "job")})
 		w.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: testPod("b", "fine")})
 		synctest.Wait()
-		want := []problem.Problem{{Object: "Pod default/job", Message: "no cgroup", Since: began}}
+		want := []health.Problem{{Code: health.PodSyncFailed, Severity: health.Error, Object: health.Pod("default", "job"), Message: "no cgroup", Since: began}}
 		for range 3 {
 			if diff := cmp.Diff(w.Problems(), want); diff != "" {
 				t.Errorf("problems: got -, want +:\n%s", diff)

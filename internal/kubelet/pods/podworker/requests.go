@@ -7,8 +7,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -134,13 +134,19 @@ func (w *Workers) Snapshot() []lifecycle.Info {
 }
 
 // Problems returns the pods whose last step failed.
-func (w *Workers) Problems() []problem.Problem {
+func (w *Workers) Problems() []health.Problem {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var problems []problem.Problem
+	var problems []health.Problem
 	for _, k := range w.mu.workers {
 		if k.failure != "" {
-			problems = append(problems, problem.Problem{Object: "Pod " + k.fullName, Message: k.failure, Since: k.failingSince})
+			problems = append(problems, health.Problem{
+				Code:     health.PodSyncFailed,
+				Severity: health.Error,
+				Object:   health.ParseObject("Pod " + k.fullName),
+				Message:  k.failure,
+				Since:    k.failingSince,
+			})
 		}
 	}
 	return problems

@@ -148,7 +148,7 @@ func TestResize(t *testing.T) {
 		if got, want := w.pending(), "Deferred: beside other"; got != want {
 			t.Errorf("pending: got %q, want %q", got, want)
 		}
-		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/db" || got[0].Message != "resize deferred: beside other" {
+		if got := w.Problems(); len(got) != 1 || got[0].Object.String() != "Pod default/db" || got[0].Message != "resize deferred: beside other" {
 			t.Errorf("problems: %v", got)
 		}
 		give(sized("4", "2Gi", func(p *v1.Pod) { p.Generation, p.Status.Phase = 3, v1.PodRunning }), other)

@@ -9,10 +9,10 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // handleDelivery merges a delivery into the desired pods and dispatches the resulting updates.
@@ -309,14 +309,28 @@ func (l *Loop) setMirrors() {
 
 func (l *Loop) allSeen() bool { return l.cfg.Desired.SeenAllSources(l.seen) }
 
-func (l *Loop) problems() []problem.Problem {
-	var problems []problem.Problem
-	for _, f := range l.cfg.Desired.Problems() {
-		problems = append(problems, problem.Problem{Object: problem.Pod(f.Pod.Namespace, f.Pod.Name), Message: f.Message, Since: l.emitted[keyOf(f)], Source: f.Source})
+func (l *Loop) problems() []health.Problem {
+	var problems []health.Problem
+	for _, f := range l.cfg.Desired.Conflicts() {
+		problems = append(problems, health.Problem{
+			Code:     health.PodConflict,
+			Severity: health.Error,
+			Object:   health.Pod(f.Pod.Namespace, f.Pod.Name),
+			Message:  f.Message,
+			Since:    l.emitted[keyOf(f)],
+			Source:   f.Source,
+		})
 	}
 	for uid, r := range l.resizes {
 		if p := l.pods[uid]; p != nil && r.pending.Message != "" {
-			problems = append(problems, problem.Problem{Object: problem.Pod(p.Namespace, p.Name), Message: "resize deferred: " + r.pending.Message, Since: r.since})
+			problems = append(problems, health.Problem{
+				Code:     health.ResizeDeferred,
+				Severity: health.Error,
+				Object:   health.Pod(p.Namespace, p.Name),
+				Message:  "resize deferred: " + r.pending.Message,
+				Hint:     "stop or shrink another pod, and the resize continues",
+				Since:    r.since,
+			})
 		}
 	}
 	return append(problems, l.dependencyProblems()...)
@@ -325,7 +339,7 @@ func (l *Loop) problems() []problem.Problem {
 // emitProblemEvents emits an event for each new problem.
 func (l *Loop) emitProblemEvents() {
 	now := map[problemKey]time.Time{}
-	for _, f := range l.cfg.Desired.Problems() {
+	for _, f := range l.cfg.Desired.Conflicts() {
 		key := keyOf(f)
 		since, emitted := l.emitted[key]
 		if !emitted {
@@ -338,6 +352,6 @@ func (l *Loop) emitProblemEvents() {
 	l.emitted = now
 }
 
-func keyOf(f desired.Problem) problemKey { return problemKey{f.Source, f.Message, f.Pod.UID} }
+func keyOf(f desired.Conflict) problemKey { return problemKey{f.Source, f.Message, f.Pod.UID} }
 
 func fullName(p *v1.Pod) string { return p.Namespace + "/" + p.Name }

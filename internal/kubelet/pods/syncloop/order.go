@@ -8,10 +8,10 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/startorder"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // orderPeriod is the interval at which starts and stops that wait for other pods are rechecked. The
@@ -121,11 +121,17 @@ func (l *Loop) hasTerminatingDependents(p *v1.Pod) bool {
 	return false
 }
 
-func (l *Loop) dependencyProblems() []problem.Problem {
-	var problems []problem.Problem
+func (l *Loop) dependencyProblems() []health.Problem {
+	var problems []health.Problem
 	for uid, t := range l.awaitingDependencies {
 		if p := l.pods[uid]; p != nil && t.why.Message != "" {
-			problems = append(problems, problem.Problem{Object: problem.Pod(p.Namespace, p.Name), Message: t.why.Message, Since: t.since})
+			problems = append(problems, health.Problem{
+				Code:     health.DependencyNotReady,
+				Severity: health.Error,
+				Object:   health.Pod(p.Namespace, p.Name),
+				Message:  t.why.Message,
+				Since:    t.since,
+			})
 		}
 	}
 	return problems

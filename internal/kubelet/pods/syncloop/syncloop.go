@@ -40,9 +40,9 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/allocation"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -193,8 +193,8 @@ type Loop struct {
 		seen bool      // the API source has delivered its full set
 
 		rejected      map[types.UID]rejection
-		problems      []problem.Problem // as of the last publish
-		lastIteration time.Time         // zero before the first iteration
+		problems      []health.Problem // as of the last publish
+		lastIteration time.Time        // zero before the first iteration
 	}
 }
 
@@ -333,7 +333,7 @@ func (l *Loop) Healthy() error {
 
 // Problems returns the pods that are ignored, have a name conflict, or wait for a resize or a
 // dependency, as of the last publish.
-func (l *Loop) Problems() []problem.Problem {
+func (l *Loop) Problems() []health.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.mu.problems)

@@ -541,7 +541,7 @@ func TestDuplicatesAreReportedOnce(t *testing.T) {
 		if got := <-w.recorder.Events; got != want || len(w.recorder.Events) > 0 {
 			t.Errorf("events: %q and %d more, want %q", got, len(w.recorder.Events), want)
 		}
-		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/web" || !strings.HasPrefix(got[0].Message, "duplicate pod name") || got[0].Since.IsZero() {
+		if got := w.Problems(); len(got) != 1 || got[0].Object.String() != "Pod default/web" || !strings.HasPrefix(got[0].Message, "duplicate pod name") || got[0].Since.IsZero() {
 			t.Errorf("problems = %v", got)
 		}
 	})

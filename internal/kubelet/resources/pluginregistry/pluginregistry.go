@@ -28,7 +28,7 @@ import (
 
 	"github.com/fsnotify/fsnotify"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -248,13 +248,20 @@ func (r *Registry) settleLocked(ctx context.Context, s *socket, current identity
 }
 
 // Problems returns the sockets whose plugin could not be registered.
-func (r *Registry) Problems() []problem.Problem {
+func (r *Registry) Problems() []health.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var problems []problem.Problem
+	var problems []health.Problem
 	for path, s := range r.mu.sockets {
 		if s.err != nil {
-			problems = append(problems, problem.Problem{Object: "plugin " + path, Message: s.err.Error(), Since: s.failing})
+			problems = append(problems, health.Problem{
+				Code:     health.PluginNotRegistered,
+				Severity: health.Error,
+				Object:   health.Object{Kind: "plugin", Name: path},
+				Message:  s.err.Error(),
+				Hint:     "see the plugin's log",
+				Since:    s.failing,
+			})
 		}
 	}
 	return problems

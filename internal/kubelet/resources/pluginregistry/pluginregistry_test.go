@@ -170,7 +170,7 @@ func TestRejected(t *testing.T) {
 		t.Errorf("the plugin received %q, want %q", text, want)
 	}
 	testkit.Eventually(t, "registry state", func() error {
-		if problems := w.registry.Problems(); len(problems) != 1 || problems[0].Message != want || !strings.HasSuffix(problems[0].Object, "/gpu-reg.sock") {
+		if problems := w.registry.Problems(); len(problems) != 1 || problems[0].Message != want || !strings.HasSuffix(problems[0].Object.String(), "/gpu-reg.sock") {
 			return fmt.Errorf("faults: %v", problems)
 		}
 		return nil

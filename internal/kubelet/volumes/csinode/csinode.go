@@ -25,7 +25,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -155,13 +155,19 @@ func (p *Publisher) setErr(err error) {
 }
 
 // Problems returns the error that prevents publishing, if any.
-func (p *Publisher) Problems() []problem.Problem {
+func (p *Publisher) Problems() []health.Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.err == nil {
 		return nil
 	}
-	return []problem.Problem{{Object: "CSINode " + p.cfg.Node, Message: p.mu.err.Error(), Since: p.mu.failing}}
+	return []health.Problem{{
+		Code:     health.PluginNotRegistered,
+		Severity: health.Error,
+		Object:   health.Object{Kind: "CSINode", Name: p.cfg.Node},
+		Message:  p.mu.err.Error(),
+		Since:    p.mu.failing,
+	}}
 }
 
 // publish reconciles the Node and the CSINode.

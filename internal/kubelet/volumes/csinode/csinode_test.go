@@ -91,7 +91,7 @@ func TestPublish(t *testing.T) {
 	w.down.Store(true)
 	w.p.Set([]Driver{b})
 	testkit.Eventually(w.t, "published state", func() error {
-		if problems := w.p.Problems(); len(problems) != 1 || problems[0].Object != "CSINode n1" || !strings.Contains(problems[0].Message, "no route") {
+		if problems := w.p.Problems(); len(problems) != 1 || problems[0].Object.String() != "CSINode n1" || !strings.Contains(problems[0].Message, "no route") {
 			return fmt.Errorf("faults %v", problems)
 		}
 		return nil

@@ -113,7 +113,7 @@ func TestOrphanWithAMount(t *testing.T) {
 	}
 	n.until("a problem names the mount", func() error {
 		problems := n.Problems()
-		if len(problems) != 1 || problems[0].Object != "Pod with UID gone" || !strings.Contains(problems[0].Message, place) {
+		if len(problems) != 1 || problems[0].Object.String() != "Pod with UID gone" || !strings.Contains(problems[0].Message, place) {
 			return fmt.Errorf("faults: %v", problems)
 		}
 		return nil
@@ -232,7 +232,7 @@ func TestFullDisk(t *testing.T) {
 	n.put("settings", big)
 	n.until("a problem says that the disk is full", func() error {
 		for _, f := range n.Problems() {
-			if f.Object == "Pod ns/a" && strings.Contains(f.Message, "no space left on device") {
+			if f.Object.String() == "Pod ns/a" && strings.Contains(f.Message, "no space left on device") {
 				return nil
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // InUse returns the sorted value of Node.status.volumesInUse: the attachable volumes that the node
@@ -112,11 +112,11 @@ func (m *Manager) unblockLocked() {
 }
 
 // object names the pod in messages.
-func (st *podState) object() string {
+func (st *podState) object() health.Object {
 	if st.pod != nil {
-		return problem.Pod(st.pod.Namespace, st.pod.Name)
+		return health.Pod(st.pod.Namespace, st.pod.Name)
 	}
-	return "Pod with UID " + string(st.uid)
+	return health.Object{Kind: "Pod", Name: "with UID " + string(st.uid)}
 }
 
 // An unreportedError means that the Node's status does not list a volume as in use yet.

@@ -292,7 +292,7 @@ func TestLongOperations(t *testing.T) {
 		if err := w.mountWithin(pod, time.Second); err == nil || err.Error() != long {
 			t.Errorf("err = %v", err)
 		}
-		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod ns/pod-a" || got[0].Message != long || time.Since(got[0].Since) != 16*time.Second {
+		if got := w.Problems(); len(got) != 1 || got[0].Object.String() != "Pod ns/pod-a" || got[0].Message != long || time.Since(got[0].Since) != 16*time.Second {
 			t.Errorf("faults: %+v", got)
 		}
 		w.wantSteps("setUp a v")

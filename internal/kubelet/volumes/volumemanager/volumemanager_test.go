@@ -224,7 +224,7 @@ func TestFailuresAreRetried(t *testing.T) {
 		if err := w.mountWithin(pod, time.Minute); !errors.Is(err, full) || errors.Is(err, podvolumes.ErrWaiting) {
 			t.Errorf("err = %v", err)
 		}
-		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod ns/pod-a" || !strings.Contains(got[0].Message, "disk full") || time.Since(got[0].Since) != time.Minute {
+		if got := w.Problems(); len(got) != 1 || got[0].Object.String() != "Pod ns/pod-a" || !strings.Contains(got[0].Message, "disk full") || time.Since(got[0].Since) != time.Minute {
 			t.Errorf("faults: %+v", got)
 		}
 		tries := 0

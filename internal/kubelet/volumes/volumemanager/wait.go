@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // WaitForMount adds a pod to the desired state and waits until all of its volumes are mounted. If
@@ -120,18 +120,32 @@ func (m *Manager) Trigger(uid types.UID) {
 }
 
 // Problems returns the pods whose mount or unmount is failing, and the operations that are stuck.
-func (m *Manager) Problems() []problem.Problem {
+func (m *Manager) Problems() []health.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var problems []problem.Problem
+	var problems []health.Problem
 	for _, st := range m.mu.pods {
 		for _, d := range st.inFlightLocked() {
 			if time.Since(d.since) >= stuckAfter {
-				problems = append(problems, problem.Problem{Object: st.object(), Message: (&stuckError{d}).Error(), Since: d.since})
+				problems = append(problems, health.Problem{
+					Code:     health.MountFailed,
+					Severity: health.Error,
+					Object:   st.object(),
+					Message:  (&stuckError{d}).Error(),
+					Hint:     "repair the disk or server, and the operation continues",
+					Since:    d.since,
+				})
 			}
 		}
 		if st.err != nil {
-			problems = append(problems, problem.Problem{Object: st.object(), Message: st.err.Error(), Since: st.failing})
+			problems = append(problems, health.Problem{
+				Code:     health.MountFailed,
+				Severity: health.Error,
+				Object:   st.object(),
+				Message:  st.err.Error(),
+				Hint:     "remove the cause; the node keeps retrying",
+				Since:    st.failing,
+			})
 		}
 	}
 	return problems

@@ -11,65 +11,65 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// A Problem is a pod that is ignored or conflicts with another.
-type Problem struct {
+// A Conflict is a pod that has the name or UID of another.
+type Conflict struct {
 	Source  string
 	Pod     *corev1.Pod
 	Message string // names the pod and the locations of both definitions
 }
 
-// Problems returns the current conflicts, ordered by source and name. It is cheap when there are
+// Conflicts returns the current conflicts, ordered by source and name. It is cheap when there are
 // none.
-func (p *Pods) Problems() []Problem {
-	var problems []Problem
+func (p *Pods) Conflicts() []Conflict {
+	var conflicts []Conflict
 	for _, s := range p.ordered {
-		of := s.problems(p)
+		of := s.conflicts(p)
 		if !s.static {
-			of = append(of, p.clashProblems(s)...)
+			of = append(of, p.clashConflicts(s)...)
 		}
-		slices.SortFunc(of, func(a, b Problem) int { return byName(a.Pod, b.Pod) })
-		problems = append(problems, of...)
+		slices.SortFunc(of, func(a, b Conflict) int { return byName(a.Pod, b.Pod) })
+		conflicts = append(conflicts, of...)
 	}
-	return problems
+	return conflicts
 }
 
-// problems returns the source's pods that are ignored in favor of others.
-func (s *source) problems(p *Pods) []Problem {
-	var problems []Problem
+// conflicts returns the source's pods that are ignored in favor of others.
+func (s *source) conflicts(p *Pods) []Conflict {
+	var conflicts []Conflict
 	for name := range s.shared {
 		first := s.names[name]
 		for e := first.next; e != nil; e = e.next {
-			problems = append(problems, Problem{s.name, e.pod, fmt.Sprintf("duplicate pod name %q: %s is ignored because %s comes first; rename one of them",
+			conflicts = append(conflicts, Conflict{s.name, e.pod, fmt.Sprintf("duplicate pod name %q: %s is ignored because %s comes first; rename one of them",
 				name, s.where(e), s.where(first))})
 		}
 	}
 	for name := range s.waiting {
 		e, other := s.names[name], p.holders[name]
 		if other == nil {
-			problems = append(problems, Problem{s.name, e.pod, fmt.Sprintf("duplicate pod name %q: %s is waiting for source %q, which has a running pod of that name",
+			conflicts = append(conflicts, Conflict{s.name, e.pod, fmt.Sprintf("duplicate pod name %q: %s is waiting for source %q, which has a running pod of that name",
 				name, s.where(e), p.reserved[name].name)})
 			continue
 		}
-		problems = append(problems, Problem{s.name, e.pod, fmt.Sprintf("duplicate pod name %q: %s is ignored because %s is active; rename one of them",
+		conflicts = append(conflicts, Conflict{s.name, e.pod, fmt.Sprintf("duplicate pod name %q: %s is ignored because %s is active; rename one of them",
 			name, s.where(e), other.where(other.names[name]))})
 	}
 	for _, t := range s.duplicates {
 		e := s.entries[t.pod.UID]
-		problems = append(problems, Problem{s.name, t.pod, fmt.Sprintf("duplicate pod UID %q: %s is ignored because %s comes first; remove metadata.uid from one of them",
+		conflicts = append(conflicts, Conflict{s.name, t.pod, fmt.Sprintf("duplicate pod UID %q: %s is ignored because %s comes first; remove metadata.uid from one of them",
 			t.pod.UID, s.where(&entry{pod: t.pod, location: t.location}), s.where(e))})
 	}
-	return problems
+	return conflicts
 }
 
-// clashProblems returns the API pods that run alongside a static pod of the same name.
-func (p *Pods) clashProblems(api *source) []Problem {
-	var problems []Problem
+// clashConflicts returns the API pods that run alongside a static pod of the same name.
+func (p *Pods) clashConflicts(api *source) []Conflict {
+	var conflicts []Conflict
 	for name := range p.clashes {
 		e, other := api.names[name], p.holders[name]
-		problems = append(problems, Problem{api.name, e.stored, fmt.Sprintf("duplicate pod name %q: %s runs alongside %s, which therefore has no mirror pod; rename one of them",
+		conflicts = append(conflicts, Conflict{api.name, e.stored, fmt.Sprintf("duplicate pod name %q: %s runs alongside %s, which therefore has no mirror pod; rename one of them",
 			name, api.where(e), other.where(other.names[name]))})
 	}
-	return problems
+	return conflicts
 }
 
 // checkClash records whether a name belongs both to a static pod and to an API pod other than its

@@ -1,0 +1,13 @@
+package health
+
+// Problems of the files that a node reads.
+const (
+	// SourceUnreadable means that a manifest, its directory or its URL cannot be read; the last valid content remains applied.
+	SourceUnreadable Code = "SourceUnreadable"
+	// ManifestInvalid means that a document has an error; its last valid version remains applied.
+	ManifestInvalid Code = "ManifestInvalid"
+	// ManifestNotApplied means that the API rejects a valid document, or that an edit waits for its image.
+	ManifestNotApplied Code = "ManifestNotApplied"
+	// ImageArchiveInvalid means that a file in the images directory cannot be imported.
+	ImageArchiveInvalid Code = "ImageArchiveInvalid"
+)

@@ -1,0 +1,47 @@
+package health
+
+// Problems of workloads and the objects around them.
+const (
+	// CrashLoop means that a container keeps exiting; its log usually says why.
+	CrashLoop Code = "CrashLoop"
+	// OutOfMemory means that the kernel killed a container, or one of its processes, for lack of memory.
+	OutOfMemory Code = "OutOfMemory"
+	// ImagePullFailed means that a container's image is not on the node and cannot be pulled.
+	ImagePullFailed Code = "ImagePullFailed"
+	// ContainerCannotStart means that a container's command, configuration or start hook is invalid.
+	ContainerCannotStart Code = "ContainerCannotStart"
+	// PodUnschedulable means that no node can take a pod.
+	PodUnschedulable Code = "PodUnschedulable"
+	// PodNotReady means that a pod has not been ready for two minutes; after ten it is an error.
+	PodNotReady Code = "PodNotReady"
+	// PodEvicted means that the node stopped a pod that exceeded a limit, or to relieve a shortage.
+	PodEvicted Code = "PodEvicted"
+	// PodFailed means that a pod was rejected or has failed, and that no controller replaces it.
+	PodFailed Code = "PodFailed"
+	// PodStuckTerminating means that a deleted pod still exists two minutes after its grace period.
+	PodStuckTerminating Code = "PodStuckTerminating"
+	// PodCreateFailed means that the API rejects a workload's pods, for example because of a quota.
+	PodCreateFailed Code = "PodCreateFailed"
+	// RolloutStuck means that a Deployment has exceeded its progress deadline for no other known cause.
+	RolloutStuck Code = "RolloutStuck"
+	// JobFailed means that a Job, or the last run of a CronJob, has failed.
+	JobFailed Code = "JobFailed"
+	// ScheduleMissed means that a CronJob has not started a run that was due two minutes ago.
+	ScheduleMissed Code = "ScheduleMissed"
+	// AutoscalerFailing means that a HorizontalPodAutoscaler cannot read its metrics or scale its target.
+	AutoscalerFailing Code = "AutoscalerFailing"
+	// ServiceWithoutEndpoints means that a Service selects no pod and no workload, so connections to it fail.
+	ServiceWithoutEndpoints Code = "ServiceWithoutEndpoints"
+	// TargetPortMissing means that no pod of a Service has the port that its targetPort names.
+	TargetPortMissing Code = "TargetPortMissing"
+	// IngressWithoutController means that no ingress controller serves an Ingress.
+	IngressWithoutController Code = "IngressWithoutController"
+	// ClaimUnbound means that no volume can be provided for a claim, or that its volume is lost.
+	ClaimUnbound Code = "ClaimUnbound"
+	// PersistentVolumeFailed means that a cluster's volume cannot be used or reclaimed.
+	PersistentVolumeFailed Code = "PersistentVolumeFailed"
+	// NodeUnhealthy means that a cluster's node is not ready, or is short of memory, disk space or process IDs.
+	NodeUnhealthy Code = "NodeUnhealthy"
+	// StatusIncomplete means that the API does not respond, so the problems of workloads may be out of date.
+	StatusIncomplete Code = "StatusIncomplete"
+)
