@@ -41,8 +41,8 @@ type Config struct {
 	// LeaseDuration is the duration of the node's Lease, which is renewed every quarter of it.
 	// Default: 40s.
 	LeaseDuration time.Duration
-	// PressureTaints taints the Node while it is under pressure. Set it only where no node lifecycle
-	// controller does that.
+	// PressureTaints means that this is the only node and that no node lifecycle controller runs.
+	// The kubelet then taints the Node while pressure blocks new pods; see eviction.Manager.Blocking.
 	PressureTaints bool
 	// Shutdown holds the pods' grace periods, by priority, when the host shuts down. If empty,
 	// graceful node shutdown is disabled.
@@ -77,6 +77,9 @@ type Config struct {
 	// Client has the kubelet's credentials. If it is nil, only static pods run, no Node is
 	// registered, and events are logged.
 	Client *kubeapi.Client
+	// APIFailed, if not nil, reports whether the API will not serve during this run. Static pods
+	// then start without the environment variables of Services, instead of waiting for them.
+	APIFailed func() bool
 	// EventClient sends events, so that they have their own rate limit, as upstream. Default: Client.
 	EventClient *kubeapi.Client
 	// ChangeDetection selects how changes to ConfigMaps and Secrets are detected. Default: Watch.

@@ -69,7 +69,7 @@ func New(cfg Config) (_ *Kubelet, err error) {
 		podadmit.RecheckStaleNode(env.nodeState.Refresh, podadmit.NodeHandler(podadmit.NodeSource{
 			Node:          env.nodeInfo.Node,
 			Devices:       resources.devices,
-			Pressure:      reclaim.evictions.Conditions,
+			Pressure:      reclaim.evictions.Blocking,
 			AppArmor:      hoststats.AppArmor,
 			UnsafeSysctls: cfg.UnsafeSysctls,
 		})),

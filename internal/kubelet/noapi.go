@@ -34,10 +34,12 @@ func newFailingClient() (*kubeapi.Client, error) {
 
 // services returns the source of the Services that pods see in their environment.
 func (e *env) services(objects *objectGroup) func(ctx context.Context, namespace string) ([]*v1.Service, error) {
-	if e.noAPI {
-		return func(context.Context, string) ([]*v1.Service, error) { return nil, nil }
+	return func(ctx context.Context, namespace string) ([]*v1.Service, error) {
+		if e.noAPI || e.APIFailed != nil && e.APIFailed() {
+			return nil, nil
+		}
+		return objects.store.Services(ctx, namespace)
 	}
-	return objects.store.Services
 }
 
 // runEvents sends events to the API, or without one to the log, until ctx is done.

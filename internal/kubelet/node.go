@@ -49,6 +49,10 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 	if len(e.Listeners) > 0 {
 		port = e.Listeners[0].Addr().(*net.TCPAddr).Port
 	}
+	var pressureTaints func() []v1.NodeConditionType
+	if e.PressureTaints {
+		pressureTaints = reclaim.evictions.Blocking
+	}
 	reporter := nodestatus.New(nodestatus.Config{
 		State:           e.nodeState,
 		Node:            e.NodeName,
@@ -70,7 +74,7 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 		Reserved:        reserved,
 		EvictionReserve: e.Eviction.Reservation,
 		Pressure:        reclaim.evictions.Conditions,
-		PressureTaints:  e.PressureTaints,
+		PressureTaints:  pressureTaints,
 		Devices:         resources.devices.Resources,
 		VolumesInUse:    volumes.manager.InUse,
 		Checks:          []nodestatus.Check{{Name: "PLEG", Err: e.runtime.pleg.Healthy}, {Err: shutdown.Err}},

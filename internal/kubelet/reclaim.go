@@ -47,6 +47,7 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 
 	evictions := eviction.New(eviction.Config{
 		Policy:     e.Eviction,
+		SingleNode: e.PressureTaints,
 		Dir:        e.Dir,
 		Machine:    hoststats.New(e.Dir),
 		Runtime:    e.runtime.client,

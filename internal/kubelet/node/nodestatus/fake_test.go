@@ -37,6 +37,8 @@ type fakeAPI struct {
 	down bool
 	// mayNotCreate rejects the creation of nodes.
 	mayNotCreate bool
+	// readOnly rejects every write, as a webhook whose pod is down does.
+	readOnly bool
 
 	node   *v1.Node
 	lease  *coordinationv1.Lease
@@ -54,6 +56,10 @@ func (f *fakeAPI) enter(call string) (func(), error) {
 	if f.down {
 		f.mu.Unlock()
 		return nil, errDown
+	}
+	if f.readOnly && !strings.HasPrefix(call, "get ") {
+		f.mu.Unlock()
+		return nil, apierrors.NewInternalError(errors.New("failed calling webhook"))
 	}
 	return f.mu.Unlock, nil
 }

@@ -140,9 +140,9 @@ type Config struct {
 	// VolumesInUse returns, sorted, the volumes that must not be detached. It must not block.
 	// Default: none.
 	VolumesInUse func() []v1.UniqueVolumeName
-	// PressureTaints makes the Reporter taint the Node while it is under pressure. Set it only
-	// where no node lifecycle controller does that.
-	PressureTaints bool
+	// PressureTaints returns the conditions for which the Reporter taints the Node. It must not
+	// block. Set it only where no node lifecycle controller taints the Node. Default: no taints.
+	PressureTaints func() []v1.NodeConditionType
 
 	PollPeriod      time.Duration // between runtime polls; default: 5s
 	StartPeriod     time.Duration // replaces PollPeriod until the node is ready; default: 200ms
@@ -199,6 +199,7 @@ type Reporter struct {
 	podCIDRs       string    // as last passed to the runtime
 	unschedulable  bool      // as last announced by an event
 	rebootReported bool
+	adopted        bool // the Node already existed, and its labels have yet to be corrected
 }
 
 // New returns a Reporter. It does nothing until Run is called.
@@ -305,15 +306,27 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	} else if err != nil {
 		return false, fmt.Errorf("get node: %w", err)
 	}
-	if node, err = r.reconcileMetadata(callCtx, node); err != nil {
-		return false, err
-	}
-	if node, err = r.taint(callCtx, node); err != nil {
-		return false, err
-	}
 	r.syncPodCIDR(callCtx, node)
+	ready, err := r.write(callCtx, node)
+	r.setWriteErr(err)
+	if err != nil {
+		// The API responds but rejects writes. That does not keep the node from running pods.
+		r.setNode(node)
+		return r.notReady(nil) == nil, err
+	}
+	return ready, nil
+}
+
+// write updates the metadata, taints and status of node in the API, and returns whether it is ready.
+func (r *Reporter) write(ctx context.Context, node *v1.Node) (ready bool, err error) {
+	if node, err = r.reconcileMetadata(ctx, node); err != nil {
+		return false, err
+	}
+	if node, err = r.taint(ctx, node); err != nil {
+		return false, err
+	}
 	desired := node.DeepCopy()
-	reasons := r.fill(callCtx, desired)
+	reasons := r.fill(ctx, desired)
 	changed := !sameStatus(&node.Status, &desired.Status)
 	if !changed && time.Since(r.reportedAt) < r.cfg.ReportFrequency+r.delay {
 		r.setNode(node)
@@ -323,7 +336,7 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("compute the status patch: %w", err)
 	}
-	node, err = r.cfg.Nodes.Patch(callCtx, r.cfg.Node, types.StrategicMergePatchType, data, metav1.PatchOptions{}, "status")
+	node, err = r.cfg.Nodes.Patch(ctx, r.cfg.Node, types.StrategicMergePatchType, data, metav1.PatchOptions{}, "status")
 	if err != nil {
 		return false, fmt.Errorf("patch node status: %w", err)
 	}
@@ -389,6 +402,12 @@ func (r *Reporter) setNode(node *v1.Node) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.node, r.mu.lastContact = node, time.Now()
+}
+
+func (r *Reporter) setWriteErr(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.writeErr = err
 }
 
 // imagesPeriod is the maximum age of the image list, as upstream.

@@ -265,7 +265,10 @@ func TestPressureTaints(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				rig := newRig()
-				rig.cfg.Registration.Taints, rig.cfg.PressureTaints = []v1.Taint{theirs}, test.own
+				rig.cfg.Registration.Taints = []v1.Taint{theirs}
+				if test.own {
+					rig.cfg.PressureTaints = rig.machine.pressure
+				}
 				reporter := rig.start(t)
 				after(20 * time.Second)
 				patches := rig.api.count("patch node")

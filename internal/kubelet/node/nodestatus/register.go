@@ -3,7 +3,6 @@ package nodestatus
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -64,38 +63,29 @@ func (r *Reporter) pollPeriod() time.Duration {
 	return r.cfg.PollPeriod
 }
 
-// tryRegister creates the Node or adopts an existing one. Adoption corrects the standard labels and
-// the kubelet's annotations, and leaves taints and everything else unchanged. With
-// Registration.Never it only fetches the Node.
+// tryRegister adopts the existing Node, or creates it unless Registration.Never is set. Adoption
+// only reads, so a webhook or a full store that rejects writes cannot keep the node's pods from
+// starting.
 func (r *Reporter) tryRegister(ctx context.Context) error {
-	if r.cfg.Registration.Never {
-		existing, err := r.cfg.Nodes.Get(ctx, r.cfg.Node, metav1.GetOptions{})
-		if err != nil {
-			return fmt.Errorf("get node, which must be registered externally (registerNode: false): %w", err)
-		}
+	existing, err := r.cfg.Nodes.Get(ctx, r.cfg.Node, metav1.GetOptions{})
+	switch {
+	case err == nil:
+		r.adopted = true
 		r.setNode(existing)
 		return nil
+	case r.cfg.Registration.Never:
+		return fmt.Errorf("get node, which must be registered externally (registerNode: false): %w", err)
+	case !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err):
+		return fmt.Errorf("get node: %w", err)
 	}
 	node := r.newNode()
 	reasons := r.fill(ctx, node)
 	created, err := r.cfg.Nodes.Create(ctx, node, metav1.CreateOptions{})
-	if err == nil {
-		r.setNode(created)
-		r.emitEvents(created, reasons)
-		return nil
-	}
-	if !apierrors.IsAlreadyExists(err) && !apierrors.IsForbidden(err) {
+	if err != nil {
 		return fmt.Errorf("create node: %w", err)
 	}
-	// A kubelet that may not create a Node may still adopt one.
-	existing, errGet := r.cfg.Nodes.Get(ctx, r.cfg.Node, metav1.GetOptions{})
-	if errGet != nil {
-		return fmt.Errorf("get node: %w", errors.Join(errGet, err))
-	}
-	if existing, err = r.setMetadata(ctx, existing, ReconciledLabels(node.Labels)); err != nil {
-		return err
-	}
-	r.setNode(existing)
+	r.setNode(created)
+	r.emitEvents(created, reasons)
 	return nil
 }
 
@@ -130,23 +120,26 @@ func (r *Reporter) annotations() map[string]string {
 }
 
 // reconcileMetadata restores the platform labels and the kubelet's annotations if they were removed
-// or the host changed.
+// or the host changed. After an adoption it also corrects the other standard labels, once.
 func (r *Reporter) reconcileMetadata(ctx context.Context, node *v1.Node) (*v1.Node, error) {
 	if r.cfg.Registration.Never {
 		return node, nil
 	}
-	return r.setMetadata(ctx, node, PlatformLabels())
-}
-
-func (r *Reporter) setMetadata(ctx context.Context, node *v1.Node, labels map[string]string) (*v1.Node, error) {
+	labels := PlatformLabels()
+	if r.adopted {
+		labels = ReconciledLabels(r.newNode().Labels)
+	}
 	data, err := metadataPatch(node, labels, r.annotations())
-	if err != nil || data == nil {
-		return node, err
-	}
-	node, err = r.cfg.Nodes.Patch(ctx, r.cfg.Node, types.StrategicMergePatchType, data, metav1.PatchOptions{})
 	if err != nil {
-		return nil, fmt.Errorf("patch the node's labels and annotations: %w", err)
+		return nil, err
 	}
+	if data != nil {
+		node, err = r.cfg.Nodes.Patch(ctx, r.cfg.Node, types.StrategicMergePatchType, data, metav1.PatchOptions{})
+		if err != nil {
+			return nil, fmt.Errorf("patch the node's labels and annotations: %w", err)
+		}
+	}
+	r.adopted = false
 	return node, nil
 }
 

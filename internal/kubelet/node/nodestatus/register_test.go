@@ -195,6 +195,32 @@ func TestAdoptsWithoutCreatePermission(t *testing.T) {
 	})
 }
 
+// TestAdoptsWithoutWrites checks that an existing Node is adopted, and the node becomes ready,
+// while the API rejects every write.
+func TestAdoptsWithoutWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rig := newRig()
+		rig.api.readOnly = true
+		rig.api.node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "old"}}
+		reporter := rig.start(t)
+		<-reporter.Registered()
+		<-reporter.Ready()
+		if err := reporter.WriteErr(); err == nil || !strings.Contains(err.Error(), "failed calling webhook") {
+			t.Errorf("WriteErr() = %v, want the rejection", err)
+		}
+
+		rig.api.set(func() { rig.api.readOnly = false })
+		after(time.Minute)
+		node := rig.api.current()
+		if node.UID != "old" || node.Labels["kubernetes.io/hostname"] != "n1" || !isReady(node) {
+			t.Errorf("once writes succeed, the Node is %+v", node)
+		}
+		if err := reporter.WriteErr(); err != nil {
+			t.Errorf("once writes succeed, WriteErr() = %v", err)
+		}
+	})
+}
+
 // TestOtherResources checks that other owners' resources are preserved, and stale ones removed.
 func TestOtherResources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

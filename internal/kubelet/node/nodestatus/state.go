@@ -23,6 +23,7 @@ type State struct {
 		node         *v1.Node         // as last read or written; never modified
 		lastContact  time.Time        // of the API's last response; zero if there was none
 		found        []v1.NodeAddress // the addresses last found
+		writeErr     error            // of the last update of the Node
 		refresh      chan struct{}    // closed after the next report; nil if no Refresh is pending
 	}
 }
@@ -34,7 +35,8 @@ func NewState() *State {
 	return s
 }
 
-// Ready returns a channel that is closed when the node is first reported ready.
+// Ready returns a channel that is closed when the node is first ready, after an attempt to report
+// that.
 func (s *State) Ready() <-chan struct{} { return s.ready }
 
 // Registered returns a channel that is closed when the Node exists in the API, ready or not. From
@@ -53,6 +55,13 @@ func (s *State) NetworkErr() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.runtimeState.networkErr
+}
+
+// WriteErr returns why the last update of the Node failed although the Node could be read, or nil.
+func (s *State) WriteErr() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.writeErr
 }
 
 // Node returns the Node as last seen in the API, or nil before registration. The caller must not

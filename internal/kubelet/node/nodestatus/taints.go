@@ -22,10 +22,10 @@ var pressureTaints = map[v1.NodeConditionType]string{
 // taint reconciles the Node's pressure taints if PressureTaints is set. Other taints are left
 // unchanged.
 func (r *Reporter) taint(ctx context.Context, node *v1.Node) (*v1.Node, error) {
-	if !r.cfg.PressureTaints {
+	if r.cfg.PressureTaints == nil {
 		return node, nil
 	}
-	desired := withPressureTaints(node.Spec.Taints, r.cfg.Pressure())
+	desired := withPressureTaints(node.Spec.Taints, r.cfg.PressureTaints())
 	if len(desired) == len(node.Spec.Taints) && !slices.ContainsFunc(desired, func(t v1.Taint) bool { return !hasTaint(node.Spec.Taints, t) }) {
 		return node, nil
 	}

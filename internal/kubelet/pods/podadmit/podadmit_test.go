@@ -63,6 +63,10 @@ func TestAdmit(t *testing.T) {
 			node: under(v1.NodeMemoryPressure),
 			want: &Rejection{"Evicted", "The node had condition: [MemoryPressure]. "},
 		},
+		"disk pressure, but the pod ran before a reboot": {
+			pod:  func(p *v1.Pod) { p.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "c"}} },
+			node: under(v1.NodeDiskPressure),
+		},
 		"memory is low, some is requested": {pod: requesting("memory", "64Mi"), node: under(v1.NodeMemoryPressure)},
 		"memory is low, which is tolerated": {
 			pod: func(p *v1.Pod) {

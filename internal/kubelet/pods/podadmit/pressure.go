@@ -12,9 +12,10 @@ import (
 )
 
 // pressure rejects BestEffort pods under memory pressure, and all pods under any other pressure.
-// Static and critical pods are admitted, as by upstream's eviction manager.
+// Static and critical pods are admitted, as by upstream's eviction manager. Unlike upstream, so is a
+// pod that this node started before a reboot: the eviction manager evicts it if that helps.
 func pressure(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
-	if len(n.Pressure) == 0 || isStatic(pod) || staticpod.IsCritical(pod) {
+	if len(n.Pressure) == 0 || isStatic(pod) || staticpod.IsCritical(pod) || len(pod.Status.ContainerStatuses) > 0 {
 		return nil
 	}
 	if slices.Equal(n.Pressure, []v1.NodeConditionType{v1.NodeMemoryPressure}) {

@@ -12,8 +12,8 @@
 //
 // Without the last rule, a node that runs only static pods could never evict.
 //
-// Goroutines: Run observes and evicts on a timer, and starts no others. Conditions and Problems are
-// safe for concurrent use.
+// Goroutines: Run observes and evicts on a timer, and starts no others. Conditions, Blocking and
+// Problems are safe for concurrent use.
 package eviction
 
 import (
@@ -95,7 +95,10 @@ type statuses interface {
 
 // Config configures a Manager. Fields are required unless noted otherwise.
 type Config struct {
-	Policy  Policy
+	Policy Policy
+	// SingleNode means that pods have no other node to run on; see Blocking. Optional.
+	SingleNode bool
+
 	Dir     string // the kubelet's root directory, whose filesystem is nodefs
 	Machine machine
 	Runtime runtime
@@ -114,7 +117,7 @@ type Config struct {
 	// Images removes unused images and Containers removes exited containers. They may block, and
 	// are called from one goroutine.
 	Images, Containers func(ctx context.Context) error
-	// Changed is called after the conditions change. It must not block.
+	// Changed is called after Conditions or Blocking changes. It must not block.
 	Changed func()
 	// Known is closed once all running pods are known. Run only observes until then, but waits at
 	// most one Period, since a pod source may be down for long. Optional.
@@ -149,9 +152,13 @@ type Manager struct {
 	mounts     mounts            // as last reported by the runtime
 	lastErrors map[string]string // last error of each failing source
 
+	evictedForDisk bool // a pod was evicted for the current disk pressure, and that can relieve it
+	diskExhausted  bool // a filesystem under pressure has too little space to start a pod
+
 	mu struct {
 		sync.Mutex
 		conditions []v1.NodeConditionType
+		blocking   []v1.NodeConditionType
 		low        []string // descriptions of the crossed thresholds
 		unrelieved string   // why the pressure cannot be relieved, or ""
 	}

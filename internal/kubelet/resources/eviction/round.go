@@ -58,6 +58,7 @@ func (m *Manager) evaluate(ctx context.Context) (act []int, seen observations, l
 // block the next.
 func (m *Manager) act(ctx context.Context, act []int, seen observations, l layout) *evicted {
 	var unrelieved []string
+	diskUnrelieved := false
 	reported := map[v1.ResourceName]bool{}
 	for _, i := range act {
 		t := m.cfg.Policy.thresholds[i]
@@ -83,7 +84,11 @@ func (m *Manager) act(ctx context.Context, act []int, seen observations, l layou
 		}
 		if why != "" {
 			unrelieved = append(unrelieved, why)
+			diskUnrelieved = diskUnrelieved || t.signal.isDisk()
 		}
+	}
+	if diskUnrelieved {
+		m.setEvictedForDisk(false)
 	}
 	m.setUnrelieved(strings.Join(unrelieved, "; "))
 	return nil
@@ -116,6 +121,9 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 	})
 	if why := whyNotEvict(t, seen, order); why != "" {
 		return nil, fmt.Sprintf("%s: %s", describeCrossed(t, seen), why)
+	}
+	if t.signal.isDisk() {
+		m.setEvictedForDisk(true) // first, so that the pod's replacement waits
 	}
 	m.metrics.age.WithLabelValues(string(t.signal)).Observe(time.Since(seen[t.signal].at).Seconds())
 	first := order[0]
@@ -230,8 +238,13 @@ func (m *Manager) publish(now []v1.NodeConditionType, seen observations) {
 	before := m.mu.conditions
 	m.mu.conditions, m.mu.low = now, why
 	m.mu.Unlock()
-	if !slices.Equal(before, now) {
+	changed := !slices.Equal(before, now)
+	if changed {
 		m.cfg.Log.Warn("node pressure conditions changed", "conditions", now, "detail", strings.Join(why, "; "))
+	}
+	m.diskExhausted = m.cfg.Policy.exhaustsDisk(seen)
+	m.evictedForDisk = m.evictedForDisk && slices.Contains(now, v1.NodeDiskPressure)
+	if m.publishBlocking() || changed {
 		m.cfg.Changed()
 	}
 }

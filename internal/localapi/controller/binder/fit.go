@@ -76,9 +76,10 @@ func taints(pod *corev1.Pod, node *corev1.Node) []string {
 	return nil
 }
 
+// pressureTaints omits DiskPressure, which does not always block pods. The kubelet taints the Node
+// while it does.
 var pressureTaints = map[corev1.NodeConditionType]string{
 	corev1.NodeMemoryPressure: corev1.TaintNodeMemoryPressure,
-	corev1.NodeDiskPressure:   corev1.TaintNodeDiskPressure,
 	corev1.NodePIDPressure:    corev1.TaintNodePIDPressure,
 }
 

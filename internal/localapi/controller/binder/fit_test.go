@@ -157,7 +157,7 @@ func TestNodeConditions(t *testing.T) {
 	controlled := func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{{Controller: new(true)}} }
 	tolerant := func(p *corev1.Pod) {
 		controlled(p)
-		p.Spec.Tolerations = []corev1.Toleration{{Key: corev1.TaintNodeDiskPressure, Operator: corev1.TolerationOpExists}}
+		p.Spec.Tolerations = []corev1.Toleration{{Key: corev1.TaintNodePIDPressure, Operator: corev1.TolerationOpExists}}
 	}
 	for _, tc := range []struct {
 		name      string
@@ -169,9 +169,10 @@ func TestNodeConditions(t *testing.T) {
 		{"ready", corev1.NodeReady, corev1.ConditionTrue, controlled, nil},
 		{"no pressure", corev1.NodeMemoryPressure, corev1.ConditionFalse, controlled, nil},
 		{"shutting down", corev1.NodeReady, corev1.ConditionFalse, controlled, []string{"node(s) had untolerated taint(s) {node.kubernetes.io/not-ready: }"}},
-		{"disk pressure", corev1.NodeDiskPressure, corev1.ConditionTrue, controlled, []string{"node(s) had untolerated taint(s) {node.kubernetes.io/disk-pressure: }"}},
-		{"tolerated", corev1.NodeDiskPressure, corev1.ConditionTrue, tolerant, nil},
-		{"bare pod", corev1.NodeDiskPressure, corev1.ConditionTrue, nil, nil},
+		{"disk pressure without its taint", corev1.NodeDiskPressure, corev1.ConditionTrue, controlled, nil},
+		{"PID pressure", corev1.NodePIDPressure, corev1.ConditionTrue, controlled, []string{"node(s) had untolerated taint(s) {node.kubernetes.io/pid-pressure: }"}},
+		{"tolerated", corev1.NodePIDPressure, corev1.ConditionTrue, tolerant, nil},
+		{"bare pod", corev1.NodePIDPressure, corev1.ConditionTrue, nil, nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			node := testNode(func(n *corev1.Node) {
