@@ -36,6 +36,10 @@ const (
 // versions of such a pod, which all have the same [HashAnnotation].
 const RevisionAnnotation = "holdfast.dev/config.revision"
 
+// EmptyKeysAnnotation lists, on a mirror pod, the static pod's labels, annotations and node
+// selectors whose value is empty. The hash ignores those, so editing them restarts no pod.
+const EmptyKeysAnnotation = "holdfast.dev/config.empty-keys"
+
 // TimeFormat is RFC 3339 with fixed-width nanoseconds, the format of the upstream kubelet's
 // timestamps.
 const TimeFormat = "2006-01-02T15:04:05.000000000Z07:00"
@@ -87,7 +91,7 @@ func New(pod *corev1.Pod, written []byte, node, source string) (*corev1.Pod, err
 // isKubeletAnnotation reports whether the kubelet owns an annotation. Such an annotation in a
 // manifest was copied from a running pod, and could make the new pod look like a mirror.
 func isKubeletAnnotation(annotation string) bool {
-	return slices.Contains([]string{SourceAnnotation, HashAnnotation, SeenAnnotation, MirrorAnnotation, RevisionAnnotation}, annotation)
+	return slices.Contains([]string{SourceAnnotation, HashAnnotation, SeenAnnotation, MirrorAnnotation, RevisionAnnotation, EmptyKeysAnnotation}, annotation)
 }
 
 // tolerateAll prevents taint-based eviction, because no controller would recreate the pod.
@@ -123,6 +127,9 @@ func MirrorOf(pod *corev1.Pod, node string, nodeUID types.UID) *corev1.Pod {
 	m.UID = ""
 	m.ResourceVersion = ""
 	m.Annotations[MirrorAnnotation] = pod.Annotations[HashAnnotation]
+	if keys := emptyKeys(pod); len(keys) > 0 {
+		m.Annotations[EmptyKeysAnnotation] = strings.Join(keys, ",")
+	}
 	controller := true
 	m.OwnerReferences = []metav1.OwnerReference{{
 		APIVersion: corev1.SchemeGroupVersion.String(), Kind: "Node", Name: node, UID: nodeUID, Controller: &controller,
@@ -134,5 +141,33 @@ func MirrorOf(pod *corev1.Pod, node string, nodeUID types.UID) *corev1.Pod {
 func Mirrors(mirror, pod *corev1.Pod) bool {
 	hash, ok := mirror.Annotations[MirrorAnnotation]
 	return ok && hash == pod.Annotations[HashAnnotation] && mirror.Annotations[RevisionAnnotation] == pod.Annotations[RevisionAnnotation] &&
-		mirror.Name == pod.Name && mirror.Namespace == pod.Namespace
+		mirror.Name == pod.Name && mirror.Namespace == pod.Namespace && sameEmptyKeys(mirror, pod)
+}
+
+// sameEmptyKeys reports whether mirror was created with the empty values that pod has. The mirror's
+// own are no evidence of that, because other clients may add some.
+func sameEmptyKeys(mirror, pod *corev1.Pod) bool {
+	want := emptyKeys(pod)
+	if recorded, ok := mirror.Annotations[EmptyKeysAnnotation]; ok {
+		return recorded == strings.Join(want, ",")
+	}
+	have := emptyKeys(mirror) // the pod had none, or 0.2.0 created the mirror
+	return !slices.ContainsFunc(want, func(key string) bool { return !slices.Contains(have, key) })
+}
+
+// emptyKeys returns the sorted entries of [EmptyKeysAnnotation], such as "label:canary".
+func emptyKeys(pod *corev1.Pod) []string {
+	var keys []string
+	add := func(prefix string, entries map[string]string) {
+		for key, value := range entries {
+			if value == "" {
+				keys = append(keys, prefix+key)
+			}
+		}
+	}
+	add("label:", pod.Labels)
+	add("annotation:", pod.Annotations)
+	add("nodeSelector:", pod.Spec.NodeSelector)
+	slices.Sort(keys)
+	return keys
 }
