@@ -106,12 +106,16 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Cache:      e.runtime.cache,
 		BeforeSync: e.runtime.pleg.DeferInspection,
 		Refresh:    e.runtime.pleg.Trigger,
-		RetryAt:    func(pod *v1.Pod) (time.Time, bool) { return nextSync(pod, syncer, statuses) },
-		Resync:     e.SyncFrequency,
-		Finished:   statuses.SetTerminated,
-		Recorder:   e.events,
-		Metrics:    e.Metrics,
-		Log:        e.logger("podworker"),
+		Busy: func(uid types.UID) {
+			status, _ := e.runtime.cache.Get(uid) // after a failed inspection, the last known status
+			statuses.Refresh(uid, status)
+		},
+		RetryAt:  func(pod *v1.Pod) (time.Time, bool) { return nextSync(pod, syncer, statuses) },
+		Resync:   e.SyncFrequency,
+		Finished: statuses.SetTerminated,
+		Recorder: e.events,
+		Metrics:  e.Metrics,
+		Log:      e.logger("podworker"),
 	})
 	objects.store.Subscribe(workers.Trigger)
 	resources.deviceHealthChanged.subscribe(workers.Trigger)

@@ -41,6 +41,7 @@ const (
 	Preempting = "Preempting" // preempted by a critical pod; also an event reason
 
 	DeadlineExceeded         = "DeadlineExceeded"         // activeDeadlineSeconds elapsed; also an event reason
+	SandboxLost              = "SandboxLost"              // a pod that never restarts lost its sandbox while Pending; specific to Holdfast
 	UnexpectedAdmissionError = "UnexpectedAdmissionError" // preemption for a critical pod or device allocation failed
 )
 

@@ -34,6 +34,7 @@ type Input struct {
 	Progress   *allocation.Progress   // a resize in progress; nil if none
 	Others     []v1.PodCondition      // the API's conditions; those not owned by the kubelet are preserved
 	Ended      bool                   // nothing is running or will run again
+	Interim    bool                   // the worker is changing the pod, so the phase may only become Running
 	KillReason *KillReason            // why the node kills the pod; nil if it does not
 	Probes     prober                 // nil: a running container counts as started and ready
 	HostIPs    []string               // the node's addresses, primary first
@@ -107,6 +108,12 @@ func setPhase(s *v1.PodStatus, in *Input) {
 		}
 	}
 	in.KillReason.apply(s)
+	if s.Phase == v1.PodPending && lostSandbox(in) {
+		s.Phase, s.Reason, s.Message = v1.PodFailed, reason.SandboxLost, sandboxLostMessage
+	}
+	if in.Interim && s.Phase != v1.PodRunning {
+		s.Phase, s.Reason, s.Message = in.Previous.Phase, in.Previous.Reason, in.Previous.Message
+	}
 	for _, last := range []*v1.PodStatus{&in.Previous, &in.Pod.Status} {
 		if terminal(last) && (last == &in.Pod.Status || !in.KillReason.appliedTo(last)) {
 			s.Phase, s.Reason, s.Message = last.Phase, last.Reason, last.Message
@@ -117,6 +124,18 @@ func setPhase(s *v1.PodStatus, in *Input) {
 		s.Reason = cmp.Or(in.Previous.Reason, in.Pod.Status.Reason)
 		s.Message = cmp.Or(in.Previous.Message, in.Pod.Status.Message)
 	}
+}
+
+const sandboxLostMessage = "The pod's sandbox stopped before all of its containers had started, and its restart policy forbids running the others again"
+
+// lostSandbox reports whether a pod's sandbox has stopped and will not be replaced. A new sandbox
+// would repeat the containers that have run, which their restart policy forbids.
+func lostSandbox(in *Input) bool {
+	o := in.Observed
+	if o == nil || len(o.Sandboxes) == 0 || len(o.Containers) == 0 || o.Running() || in.Ended {
+		return false
+	}
+	return !slices.ContainsFunc(in.Pod.Spec.Containers, func(c v1.Container) bool { return podutil.IsContainerRestartable(in.Pod.Spec, c) })
 }
 
 // deadline returns when a pod's activeDeadlineSeconds expire.

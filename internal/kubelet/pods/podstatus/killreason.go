@@ -81,8 +81,3 @@ const rejectedText = "Pod was rejected: "
 func isRejection(s *v1.PodStatus) bool {
 	return s.Phase == v1.PodFailed && strings.HasPrefix(s.Message, rejectedText)
 }
-
-// failedByNode reports whether a pod is Failed because its node killed or rejected it.
-func failedByNode(s *v1.PodStatus) bool {
-	return isRejection(s) || s.Phase == v1.PodFailed && (s.Reason == reason.Evicted || slices.ContainsFunc(s.Conditions, isOwnDisruption))
-}

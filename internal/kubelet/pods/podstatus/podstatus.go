@@ -1,8 +1,10 @@
 // Package podstatus is the status manager: it computes each pod's API status from the observed
 // state and sends it to the API server.
 //
-// Its inputs are observations (Report), the API's version of each pod (Observe, ObserveMirror) and
-// the workers' lifecycle state. It patches the status subresource with a UID precondition, and
+// Its inputs are observations (Report, Refresh), the API's version of each pod (Observe,
+// ObserveMirror) and the workers' lifecycle state.
+//
+// It patches the status subresource with a UID precondition, and
 // deletes a pod that is marked for deletion once the node has cleaned it up. A static pod's status
 // is written to its mirror pod. The package guarantees:
 //
@@ -104,6 +106,11 @@ type entry struct {
 	// early is the input from which status was computed, retained while a static pod has no mirror.
 	early *Input
 
+	observedAt time.Time              // of the observation from which status was computed
+	waits      map[string]reason.Wait // as last reported
+	ended      bool                   // as of the last report, nothing runs or will run again
+	interim    *observed.Status       // the last observation passed to Refresh; nil once a report is as new
+
 	pending    *allocation.Pending  // a pending resize; nil if none
 	wanted     *v1.Pod              // with pending: the pod with the requested resources
 	progress   *allocation.Progress // a resize in progress; nil if none
@@ -129,16 +136,8 @@ func New(cfg Config) *Manager {
 // Report computes a pod's status from an observation, stores it and queues it for sending. waits is
 // keyed by container name.
 func (m *Manager) Report(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait) v1.PodStatus {
-	in := Input{
-		Pod: pod, Observed: status, Waits: waits,
-		Ended:   m.cfg.Terminating(pod.UID) && !status.Running(),
-		Probes:  m.cfg.Probes,
-		HostIPs: m.cfg.HostIPs(),
-		Now:     time.Now(),
-	}
-	if status != nil {
-		in.Runtime = status.Runtime
-	}
+	in := m.input(pod, status, waits)
+	in.Ended = m.cfg.Terminating(pod.UID) && !status.Running()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e := m.entryLocked(pod.UID)
@@ -154,6 +153,32 @@ func (m *Manager) Report(pod *v1.Pod, status *observed.Status, waits map[string]
 	if e.finished {
 		e.finished, e.fresh, e.pod, e.killReason = false, true, nil, nil
 	}
+	if predates(status, e.interim) && !in.Ended {
+		// The worker has completed a long step, and reports the observation that it began with.
+		in.Observed, in.Interim = withoutStarting(pod, e.interim, &e.status), true
+	} else {
+		e.interim = nil
+	}
+	e.waits, e.ended = waits, in.Ended
+	m.updateLocked(e, in)
+	return *e.status.DeepCopy()
+}
+
+// input returns the part of an Input that does not come from the pod's entry.
+func (m *Manager) input(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait) Input {
+	in := Input{Pod: pod, Observed: status, Waits: waits, Probes: m.cfg.Probes, HostIPs: m.cfg.HostIPs(), Now: time.Now()}
+	if status != nil {
+		in.Runtime = status.Runtime
+	}
+	return in
+}
+
+// updateLocked completes in from e, and computes e's status.
+func (m *Manager) updateLocked(e *entry, in Input) {
+	pod := in.Pod
+	if in.Observed != nil {
+		e.observedAt = in.Observed.Time
+	}
 	in.Previous = *e.previous(pod)
 	in.Others = pod.Status.Conditions
 	if e.api != nil {
@@ -164,7 +189,6 @@ func (m *Manager) Report(pod *v1.Pod, status *observed.Status, waits map[string]
 	}
 	in.Pending, in.Progress, in.KillReason = e.pending, e.progress, e.killReason
 	m.computeLocked(e, in)
-	return *e.status.DeepCopy()
 }
 
 func (m *Manager) computeLocked(e *entry, in Input) {
@@ -349,13 +373,14 @@ func (m *Manager) entryLocked(uid types.UID) *entry {
 }
 
 // previous returns the base for the next status: the last computed one, or else what a previous
-// kubelet process reported to the API. A static pod that a previous process killed starts afresh,
-// as it also does when its mirror arrives late. The result must not be modified.
+// kubelet process reported to the API. A terminal mirror is ignored, as if it had arrived late:
+// any client may have written it, and only the runtime says whether a static pod has completed. The
+// result must not be modified.
 func (e *entry) previous(pod *v1.Pod) *v1.PodStatus {
 	switch {
 	case e.pod != nil:
 		return &e.status
-	case e.api != nil && !e.fresh && (!staticpod.IsStatic(pod) || !failedByNode(&e.api.Status)):
+	case e.api != nil && !e.fresh && (!staticpod.IsStatic(pod) || !terminal(&e.api.Status)):
 		return &e.api.Status
 	default:
 		return &pod.Status

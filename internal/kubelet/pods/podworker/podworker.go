@@ -12,7 +12,7 @@
 //   - Cancelling the context stops the work and undoes nothing.
 //
 // Run starts one goroutine per pod UID, which exits when the pod has finished or the context is
-// done. All methods are safe for concurrent use.
+// done, and one more during each step. All methods are safe for concurrent use.
 package podworker
 
 import (
@@ -71,6 +71,9 @@ type Config struct {
 	// BeforeSync is called before a step changes a pod. Refresh follows when the step is done.
 	// Optional.
 	BeforeSync func(uid types.UID)
+	// Busy is called every BusyPeriod during a step that takes longer than that, so that the pod's
+	// status does not wait for the step. It must not block. Optional.
+	Busy func(uid types.UID)
 	// RetryAt returns when a pod must be synced even without an event: at the end of a container's
 	// backoff or of activeDeadlineSeconds. Optional.
 	RetryAt func(pod *v1.Pod) (at time.Time, ok bool)
@@ -79,6 +82,7 @@ type Config struct {
 	Finished func(pod *v1.Pod)
 
 	Resync        time.Duration // interval between syncs of an idle pod; default 1 min, plus up to 50% by UID
+	BusyPeriod    time.Duration // default 1 s
 	RetryMin      time.Duration // initial backoff after a failed step; default 100 ms, doubled with jitter
 	RetryMax      time.Duration // maximum backoff; default 10 s
 	StatusTimeout time.Duration // a step fails after waiting this long for a newer status; default 2 min
@@ -96,6 +100,9 @@ func (c Config) withDefaults() Config {
 	if c.BeforeSync == nil {
 		c.BeforeSync = func(types.UID) {}
 	}
+	if c.Busy == nil {
+		c.Busy = func(types.UID) {}
+	}
 	if c.RetryAt == nil {
 		c.RetryAt = func(*v1.Pod) (time.Time, bool) { return time.Time{}, false }
 	}
@@ -103,6 +110,7 @@ func (c Config) withDefaults() Config {
 		c.Finished = func(*v1.Pod) {}
 	}
 	c.Resync = cmp.Or(c.Resync, time.Minute)
+	c.BusyPeriod = cmp.Or(c.BusyPeriod, time.Second)
 	c.RetryMin = cmp.Or(c.RetryMin, 100*time.Millisecond)
 	c.RetryMax = cmp.Or(c.RetryMax, 10*time.Second)
 	c.StatusTimeout = cmp.Or(c.StatusTimeout, 2*time.Minute)
@@ -185,10 +193,34 @@ func (w *Workers) step(ctx context.Context, k *worker) (next delay, more bool) {
 	if j == nil {
 		return delay{time: w.cfg.Resync}, true // another pod of this name comes first
 	}
+	stop := w.whileBusy(k.uid)
 	terminal, err := w.sync(j)
+	stop()
 	next, more = w.advance(k, j, terminal, err)
 	w.cfg.Refresh(k.uid)
 	return next, more
+}
+
+// whileBusy calls Config.Busy periodically. No call is in progress once stop has returned.
+func (w *Workers) whileBusy(uid types.UID) (stop func()) {
+	done := make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		tick := time.NewTicker(w.cfg.BusyPeriod)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+				w.cfg.Busy(uid)
+			case <-done:
+				return
+			}
+		}
+	})
+	return func() {
+		close(done)
+		wg.Wait()
+	}
 }
 
 // sync calls the Syncer for j.

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -54,6 +55,23 @@ func (m *moments) GetNewerThan(ctx context.Context, uid types.UID, moment time.T
 	case <-time.After(time.Second):
 		return &observed.Status{UID: uid}, err
 	}
+}
+
+// A long step does not keep the pod's status from being refreshed, and an idle worker refreshes
+// nothing.
+func TestBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int32
+		w := start(t, Config{
+			Syncer: newFakeSyncer(t), Cache: &moments{}, BusyPeriod: 300 * time.Millisecond,
+			Busy: func(types.UID) { calls.Add(1) },
+		})
+		w.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: testPod("a", "web")})
+		time.Sleep(30 * time.Second)
+		if got := calls.Load(); got != 3 {
+			t.Errorf("Busy was called %d times for one step of a second, want 3", got)
+		}
+	})
 }
 
 func TestWaitsForNewerStatus(t *testing.T) {
