@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clientv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -98,8 +99,8 @@ func TestDiskFills(t *testing.T) {
 	for _, name := range []string{"changed", "deleted", "deleted-last"} {
 		createMap(t, maps, name)
 	}
-	if got := s.Shortage(); got != "" {
-		t.Errorf("with free space, Shortage() = %q", got)
+	if got := s.Shortage(); got != nil {
+		t.Errorf("with free space, Shortage() = %v", got)
 	}
 
 	fill(t, data, etcdstore.MinFreeToCreate-1)
@@ -107,16 +108,16 @@ func TestDiskFills(t *testing.T) {
 	if _, err := changeMap(t, maps, "changed", "once"); err != nil {
 		t.Errorf("a change is rejected too early: %v", err)
 	}
-	if got := s.Shortage(); !strings.Contains(got, "nearly full") {
-		t.Errorf("Shortage: got %q", got)
+	if got := s.Shortage(); got == nil || got.Code != health.StoreDiskFull {
+		t.Errorf("Shortage: got %v", got)
 	}
 	if err := maps.Delete(t.Context(), "deleted", metav1.DeleteOptions{}); err != nil {
 		t.Errorf("a deletion is rejected: %v", err)
 	}
 
 	fill(t, data, 0)
-	_, err := changeMap(t, maps, "changed", "twice")
-	wantFull(t, "change", err)
+	_, err := changeMap(t, maps, "changed", strings.Repeat("large", 1<<15))
+	wantFull(t, "enlarge", err)
 	if err := maps.Delete(t.Context(), "deleted-last", metav1.DeleteOptions{}); err != nil {
 		t.Errorf("a deletion is rejected: %v", err)
 	}
@@ -133,8 +134,8 @@ func TestDiskFills(t *testing.T) {
 	if _, err := changeMap(t, maps, "changed", "thrice"); err != nil {
 		t.Error(err)
 	}
-	if got := s.Shortage(); got != "" {
-		t.Errorf("after freeing space, Shortage() = %q", got)
+	if got := s.Shortage(); got != nil {
+		t.Errorf("after freeing space, Shortage() = %v", got)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
@@ -21,13 +22,12 @@ func (s *Server) Snapshot(w io.Writer) error {
 	return store.Snapshot(w)
 }
 
-// Shortage returns why the API rejects new objects and the remedy, or "" if it
-// accepts them.
-func (s *Server) Shortage() string {
+// Shortage returns why the API rejects new objects, or nil if it accepts them.
+func (s *Server) Shortage() *health.Problem {
 	if store := s.store.Load(); store != nil {
 		return store.Shortage()
 	}
-	return ""
+	return nil
 }
 
 // registerMetrics exports the store's sizes under etcd's metric names.

@@ -32,9 +32,32 @@ var ErrDamaged = errors.New("the store is damaged")
 // ErrDiskFull is returned when the store's filesystem has too little free space.
 var ErrDiskFull = errors.New("the disk is full")
 
+// A DamageError is an [ErrDamaged] from opening a store.
+type DamageError struct {
+	Dir   string
+	Cause error
+}
+
+func (e *DamageError) Error() string {
+	return fmt.Sprintf(`%v: open %s: %v (restore a backup with "holdfast restore FILE", or start with an empty store after "holdfast restore --empty": `+
+		"objects from the manifest directory are recreated, those created through the API are lost)", ErrDamaged, e.Dir, e.Cause)
+}
+
+func (e *DamageError) Unwrap() []error { return []error{ErrDamaged, e.Cause} }
+
+// Check reads the files of a store that is not open, and returns the damage that it finds. Opening
+// the store may find more.
+func Check(dir string) error {
+	if err := checkFormat(dir); err != nil {
+		return err
+	}
+	return checkFiles(dir)
+}
+
 // checkFreeSpace returns an error if there is too little space for the store in dir to start.
 func checkFreeSpace(dir string) error {
-	required := uint64(minFreeToUpdate)
+	(&reserve{dir: dir}).release(minFreeToWrite, 0)
+	required := uint64(minFreeToWrite)
 	if _, err := os.Stat(formatFile(dir)); errors.Is(err, fs.ErrNotExist) {
 		required = minFreeForNewStore
 	}
@@ -138,9 +161,7 @@ func openError(dir string, err error) error {
 	if noSpaceLeft(err) {
 		return fmt.Errorf("%w: the store in %s cannot start: %w (free some space and start again; nothing is lost)", ErrDiskFull, dir, err)
 	}
-	return fmt.Errorf(`%w: open %s: %w (restore a backup with "holdfast restore FILE", or start with an empty store after "holdfast restore --empty": `+
-		"objects from the manifest directory are recreated, those created through the API are lost)",
-		ErrDamaged, dir, err)
+	return &DamageError{Dir: dir, Cause: err}
 }
 
 // runError explains why a running store has stopped, with the remedy.

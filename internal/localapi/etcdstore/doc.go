@@ -7,7 +7,9 @@
 //
 //   - Corrupt or missing files, and etcd's fatal errors, become errors that name
 //     the remedy instead of crashing the process (damage.go, log.go).
-//   - Writes are rejected before the disk or the quota is full (guard.go).
+//   - New objects are rejected before the disk or the quota is full (guard.go).
+//     Deletions, and the updates that running workloads need, continue in
+//     reserved space (reserve.go).
 //   - Space is reclaimed, and writes resume by themselves (maintenance.go).
 //
 // Open starts etcd's goroutines and Close stops them. Run owns one more, for

@@ -25,8 +25,7 @@ import (
 const (
 	// maxSocketPath is the longest path in a sockaddr_un, without the final 0.
 	maxSocketPath = 107
-	// storeQuota is far above what one node's objects need. At the quota etcd rejects writes
-	// instead of filling the disk.
+	// storeQuota is far above what one node's objects need. The guard enforces it.
 	storeQuota = 256 << 20
 	// snapshotEntries bounds the log that etcd retains. The default of 10,000 serves followers, and
 	// there are none.
@@ -56,8 +55,15 @@ type Store struct {
 	guard  *guard
 	lock   io.Closer // of dir; nil unless opened by Open
 
-	allocated int64 // preallocated length of the database; owned by maintain
+	// The fields below are owned by maintain.
+	allocated     int64     // preallocated length of the database
+	compactedAt   time.Time // start of the last early compaction
+	compactedSize int64     // bytes in use after it
 }
+
+// etcdQuota returns etcd's own quota, which is only a backstop. It counts history and free pages,
+// and rejects every update, including those that deletions begin with.
+func etcdQuota(quota int64) int64 { return 2 * quota }
 
 // setLogSegment runs once per process, because the size is a global of etcd.
 var setLogSegment = sync.OnceFunc(func() { wal.SegmentSizeBytes = logSegment })
@@ -106,6 +112,16 @@ func startEtcd(ctx context.Context, cfg Config) (*Store, error) {
 	server.Server.Backend().ForceCommit()
 	s.guard = newGuard(s)
 	s.preallocate()
+	if len(server.Server.Alarms()) > 0 {
+		s.guard.alarm.Store(true)
+		// An alarm outlives the process, and 0.2.0 raised it at a lower size. The API's start needs
+		// it cleared; after a failure, maintenance retries.
+		client := s.Client()
+		defer func() { _ = client.Close() }() // returns only its own cancellation
+		if err := s.reclaim(ctx, client); err != nil {
+			s.log.Warn("store maintenance failed; will retry", "err", err)
+		}
+	}
 	return s, nil
 }
 
@@ -201,7 +217,7 @@ func etcdConfig(store Config, socket string, log *zap.Logger) *embed.Config {
 	cfg.ListenClientUrls = []url.URL{{Scheme: "unix", Path: socket}}
 	cfg.AdvertiseClientUrls = cfg.ListenClientUrls
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(log)
-	cfg.QuotaBackendBytes = store.quota
+	cfg.QuotaBackendBytes = etcdQuota(store.quota)
 	cfg.SnapshotCount, cfg.SnapshotCatchUpEntries = snapshotEntries, catchUpEntries
 	cfg.MaxSnapFiles, cfg.MaxWalFiles = 2, 2
 	cfg.BackendBatchInterval, cfg.BackendBatchLimit = batchInterval, batchLimit

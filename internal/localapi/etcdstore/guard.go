@@ -1,24 +1,38 @@
 package etcdstore
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
+	"strings"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/v3/kubernetes"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apiserver/pkg/endpoints/request"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 const (
-	// MinFreeToCreate is the free disk space required to create an object. etcd does not survive a
-	// failed write.
+	// MinFreeToCreate is the free disk space required to create an object.
 	MinFreeToCreate = 64 << 20
-	// minFreeToUpdate is the free disk space required to update an object. It is lower because
-	// deleting a pod, which may free the disk, begins with an update.
-	minFreeToUpdate = 16 << 20
+	// minFreeToGrow is the free disk space required to enlarge an object.
+	minFreeToGrow = 16 << 20
+	// minFreeToWrite is the free disk space required for any write: a segment of the log, and a
+	// margin. etcd does not survive a failed write.
+	minFreeToWrite = logSegment + 2<<20
+
+	// maxRoutineGrowth is how many bytes a routine write may add. A pod's first status fits.
+	maxRoutineGrowth = 32 << 10
+	// cleanupPeriod is how long after a deletion all routine writes count as part of it. The final
+	// status of a pod and the removal of finalizers follow only after the pod's grace period.
+	cleanupPeriod = 15 * time.Minute
 	// maxUncommitted bounds the bytes held in memory until the next commit to the database.
 	maxUncommitted = 1 << 20
 )
@@ -26,26 +40,49 @@ const (
 // reasonFull is the reason of status 507, for which Kubernetes defines none.
 const reasonFull metav1.StatusReason = "InsufficientStorage"
 
+// A writeClass says how long a write is accepted as space runs out:
+//
+//	class     free disk space                         data in the store
+//	creation  64 MiB                                  7/8 of the quota
+//	growth    16 MiB                                  the quota
+//	routine   6 MiB, drawing on half of the reserve   any
+//	cleanup   any, drawing on all of the reserve      any
+type writeClass int
+
+const (
+	creation writeClass = iota // of an object
+	growth                     // an update that enlarges an object
+	routine                    // keeps existing workloads running: statuses, endpoints, leases
+	cleanup                    // part of a deletion, or of scaling
+)
+
+// routinePrefixes are the keys whose creation is routine, because running workloads need them.
+var routinePrefixes = []string{
+	KeyPrefix + "/endpointslices/", KeyPrefix + "/services/endpoints/", KeyPrefix + "/leases/", KeyPrefix + "/minions/",
+}
+
 // A guard rejects writes for which there is no space before they reach etcd. Reads and deletions
 // always pass, and writes are accepted again as soon as there is space. Its methods may be called
 // concurrently.
 type guard struct {
-	dir           string
-	free          func(dir string) uint64 // free disk space in bytes
-	size          func() int64            // bytes in use in the database
-	limit         int64                   // size above which creations are rejected
-	commit        func()                  // commits the log to the database
-	ready         atomic.Bool             // the API has its default objects
-	uncommitted   atomic.Int64            // bytes written since commit
-	quotaExceeded atomic.Bool             // etcd reported that its quota is exhausted
-	rejected      chan struct{}           // signaled when a write was rejected
+	dir     string
+	quota   int64
+	size    func() int64 // bytes in use in the database
+	commit  func()       // commits the log to the database
+	reserve *reserve
+
+	ready       atomic.Bool               // the API has its default objects
+	uncommitted atomic.Int64              // bytes written since commit
+	alarm       atomic.Bool               // etcd reported that its own, higher quota is exhausted
+	lastCleanup atomic.Pointer[time.Time] // of the last deletion during a shortage; nil if none
+	short       chan struct{}             // signaled by a write during a shortage
 }
 
 func newGuard(s *Store) *guard {
 	backend := s.server.Server.Backend()
 	return &guard{
-		dir: s.dir, free: freeBytes, size: backend.SizeInUse, limit: s.maxSizeToCreate(), commit: backend.ForceCommit,
-		rejected: make(chan struct{}, 1),
+		dir: s.dir, quota: s.quota, size: backend.SizeInUse, commit: backend.ForceCommit,
+		reserve: &reserve{dir: s.dir}, short: make(chan struct{}, 1),
 	}
 }
 
@@ -55,63 +92,81 @@ func (s *Store) Guard(client kubernetes.Interface) kubernetes.Interface {
 	return guarded{client, s.guard}
 }
 
-// SetBootstrapped records that the API has created its default objects. From
-// then on, a creation needs more free space than an update.
+// SetBootstrapped records that the API has created its default objects. Until then a small
+// creation is routine, so that a release with new default objects starts on a full store.
 func (s *Store) SetBootstrapped() { s.guard.ready.Store(true) }
 
-// Shortage returns why new objects are rejected and the remedy, or "" if they are not.
-func (s *Store) Shortage() string { return s.guard.shortage(true) }
+// Shortage returns why new objects are rejected, or nil if they are not.
+func (s *Store) Shortage() *health.Problem { return s.guard.shortage(creation) }
 
-// maxSizeToCreate is the size above which creations are rejected. The rest of the quota is reserved
-// for the updates that deletions begin with.
-func (s *Store) maxSizeToCreate() int64 {
-	return s.quota / 8 * 7
+// maxSizeToCreate is the size above which creations are rejected.
+func (g *guard) maxSizeToCreate() int64 { return g.quota / 8 * 7 }
+
+// shortage returns why a write of that class is rejected, or nil.
+func (g *guard) shortage(class writeClass) *health.Problem {
+	var minFree uint64
+	maxSize := etcdQuota(g.quota)
+	switch class {
+	case creation:
+		minFree, maxSize = MinFreeToCreate, g.maxSizeToCreate()
+	case growth:
+		minFree, maxSize = minFreeToGrow, g.quota
+	case routine:
+		minFree = minFreeToWrite
+	case cleanup:
+	}
+	if free := freeBytes(g.dir); free < minFree {
+		return &health.Problem{
+			Code: health.StoreDiskFull, Severity: health.Error,
+			Message: fmt.Sprintf("the disk of %s is nearly full: %d MiB are free, and the API needs %d MiB to create objects", g.dir, free>>20, MinFreeToCreate>>20),
+			Hint:    `free some space; deleting objects and "kubectl scale" still work`,
+		}
+	}
+	if size := g.size(); size > maxSize || g.alarm.Load() {
+		return &health.Problem{
+			Code: health.StoreFull, Severity: health.Error,
+			Message: fmt.Sprintf("the store in %s is full: it holds %d MiB and accepts new objects up to %d MiB", g.dir, size>>20, g.maxSizeToCreate()>>20),
+			Hint:    "delete objects that are not needed, usually ConfigMaps, Secrets or events",
+		}
+	}
+	return nil
 }
 
-// shortage returns why a creation, or else an update, is rejected; "" if it is not. Until the API
-// is ready a creation counts as an update: a new release adds few default objects, and upstream's
-// server exits if it cannot create them.
-func (g *guard) shortage(create bool) string {
-	create = create && g.ready.Load()
-	required := uint64(minFreeToUpdate)
-	if create {
-		required = MinFreeToCreate
+// admit returns an API error if there is no space for a write of that class.
+func (g *guard) admit(class writeClass) error {
+	if class == routine && g.cleaningUp() {
+		class = cleanup
 	}
-	switch free := g.free(g.dir); {
-	case free < required:
-		return fmt.Sprintf("the disk of %s is nearly full: %d MiB are free; the API needs %d MiB to create objects and %d MiB to update them, and always accepts deletions: free some space",
-			g.dir, free>>20, MinFreeToCreate>>20, minFreeToUpdate>>20)
-	case g.quotaExceeded.Load():
-		return fmt.Sprintf("the store in %s is full: delete objects that are not needed", g.dir)
-	case create && g.size() > g.limit:
-		return fmt.Sprintf("the store in %s is nearly full: it holds %d MiB and accepts new objects up to %d MiB: delete some that are not needed",
-			g.dir, g.size()>>20, g.limit>>20)
+	switch class {
+	case routine:
+		g.reserve.release(minFreeToWrite, reserveSize/2)
+	case cleanup:
+		g.reserve.release(minFreeToWrite, 0)
+	default:
 	}
-	return ""
-}
-
-// admit returns an API error for a write that there is no space for.
-func (g *guard) admit(create bool) error {
-	message := g.shortage(create)
-	if message == "" {
+	problem := g.shortage(class)
+	if problem == nil {
 		return nil
 	}
-	g.requestMaintenance()
-	return insufficientStorage(message)
+	return &apierrors.StatusError{ErrStatus: metav1.Status{
+		Status: metav1.StatusFailure, Code: http.StatusInsufficientStorage, Reason: reasonFull,
+		Message: problem.Message + ": " + problem.Hint,
+	}}
+}
+
+func (g *guard) beginCleanup() { g.lastCleanup.Store(new(time.Now())) }
+
+func (g *guard) cleaningUp() bool {
+	last := g.lastCleanup.Load()
+	return last != nil && time.Since(*last) < cleanupPeriod
 }
 
 // requestMaintenance triggers a maintenance run at once.
 func (g *guard) requestMaintenance() {
 	select {
-	case g.rejected <- struct{}{}:
+	case g.short <- struct{}{}:
 	default:
 	}
-}
-
-func insufficientStorage(message string) error {
-	return &apierrors.StatusError{ErrStatus: metav1.Status{
-		Status: metav1.StatusFailure, Code: http.StatusInsufficientStorage, Reason: reasonFull, Message: message,
-	}}
 }
 
 // wrote commits when enough was written, to bound memory use.
@@ -130,16 +185,66 @@ type guarded struct {
 
 // OptimisticPut creates an object (expectedRevision is 0) or updates it.
 func (g guarded) OptimisticPut(ctx context.Context, key string, value []byte, expectedRevision int64, opts kubernetes.PutOptions) (kubernetes.PutResponse, error) {
-	if err := g.guard.admit(expectedRevision == 0); err != nil {
-		return kubernetes.PutResponse{}, err
+	if g.guard.shortage(creation) != nil {
+		if isCleanupRequest(ctx) {
+			g.guard.beginCleanup()
+		}
+		g.guard.requestMaintenance()
+		class, err := g.classify(ctx, key, len(value), expectedRevision == 0)
+		if err == nil {
+			err = g.guard.admit(class)
+		}
+		if err != nil {
+			return kubernetes.PutResponse{}, err
+		}
 	}
 	resp, err := g.Interface.OptimisticPut(ctx, key, value, expectedRevision, opts)
 	if err != nil && rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrNoSpace) {
-		g.guard.quotaExceeded.Store(true)
-		return resp, g.guard.admit(false)
+		g.guard.alarm.Store(true)
+		g.guard.requestMaintenance()
+		return resp, cmp.Or(g.guard.admit(creation), err)
 	}
 	if err == nil {
 		g.guard.wrote(len(value))
 	}
 	return resp, err
+}
+
+// OptimisticDelete deletes an object, however little space there is.
+func (g guarded) OptimisticDelete(ctx context.Context, key string, expectedRevision int64, opts kubernetes.DeleteOptions) (kubernetes.DeleteResponse, error) {
+	if g.guard.shortage(creation) != nil {
+		g.guard.beginCleanup()
+		g.guard.reserve.release(minFreeToWrite, 0)
+		defer g.guard.requestMaintenance()
+	}
+	return g.Interface.OptimisticDelete(ctx, key, expectedRevision, opts)
+}
+
+// classify returns the class of a write of size bytes.
+func (g guarded) classify(ctx context.Context, key string, size int, create bool) (writeClass, error) {
+	if create {
+		needed := slices.ContainsFunc(routinePrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+		if size <= maxRoutineGrowth && (needed || !g.guard.ready.Load()) {
+			return routine, nil
+		}
+		return creation, nil
+	}
+	if strings.HasPrefix(key, KeyPrefix+"/events/") {
+		return growth, nil // not worth the reserve
+	}
+	stored, err := g.Get(ctx, key, kubernetes.GetOptions{})
+	if err != nil {
+		return 0, err
+	}
+	if stored.KV != nil && size-len(stored.KV.Value) > maxRoutineGrowth {
+		return growth, nil
+	}
+	return routine, nil
+}
+
+// isCleanupRequest reports whether ctx belongs to an API request that deletes or scales. A deletion
+// begins with an update if the object has finalizers or a grace period.
+func isCleanupRequest(ctx context.Context) bool {
+	info, ok := request.RequestInfoFrom(ctx)
+	return ok && (info.Verb == "delete" || info.Verb == "deletecollection" || info.Subresource == "eviction" || info.Subresource == "scale")
 }

@@ -32,25 +32,25 @@ func (s *Store) maintain(ctx context.Context) {
 	client := s.Client()
 	tick := time.NewTicker(maintenanceInterval)
 	defer tick.Stop()
-	logged := ""
+	wasShort := false
 	for {
-		message := s.guard.shortage(true)
+		shortage := s.Shortage()
 		switch {
-		case message != "" && logged == "":
-			s.log.Warn("the store rejects new objects", "reason", message)
-		case message == "" && logged != "":
+		case shortage != nil && !wasShort:
+			s.log.Warn("the store rejects new objects", "reason", shortage.Message)
+		case shortage == nil && wasShort:
 			s.log.Info("the store accepts new objects again")
 		}
-		logged = message
-		if err := s.reclaim(ctx, client); err != nil && ctx.Err() == nil {
+		wasShort = shortage != nil
+		if err := errors.Join(s.reclaim(ctx, client), s.guard.reserve.refill()); err != nil && ctx.Err() == nil {
 			s.log.Warn("store maintenance failed; will retry", "err", err)
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-		case <-s.guard.rejected:
-			// One run covers all writes that are rejected in the meantime.
+		case <-s.guard.short:
+			// One run covers all writes in the meantime.
 			if !sleep(ctx, time.Second) {
 				return
 			}
@@ -73,17 +73,19 @@ func sleep(ctx context.Context, d time.Duration) bool {
 // reclaim compacts, defragments and clears the quota alarm, as far as needed.
 func (s *Store) reclaim(ctx context.Context, client *clientv3.Client) error {
 	backend := s.server.Server.Backend()
-	full := s.guard.quotaExceeded.Load()
-	if full || backend.SizeInUse() > s.maxSizeToCreate() {
+	full := s.guard.alarm.Load()
+	if full || s.compactionDue() {
+		began := time.Now()
 		if err := s.compact(ctx, client); err != nil {
 			return err
 		}
 		if err := s.refreshSizeInUse(ctx); err != nil {
 			return err
 		}
+		s.compactedAt, s.compactedSize = began, backend.SizeInUse()
 	}
 	gain := backend.Size() - backend.SizeInUse()
-	if (full || gain > backend.Size()/2) && gain > minDefragGain && freeBytes(s.dir) > uint64(backend.SizeInUse())+minFreeToUpdate {
+	if (full || gain > backend.Size()/2) && gain > minDefragGain && freeBytes(s.dir) > uint64(backend.SizeInUse())+minFreeToGrow {
 		before := backend.Size()
 		if err := backend.Defrag(); err != nil {
 			return fmt.Errorf("defragment the store: %w", err)
@@ -91,10 +93,22 @@ func (s *Store) reclaim(ctx context.Context, client *clientv3.Client) error {
 		s.log.Info("store defragmented", "freed", before-backend.Size())
 	}
 	s.preallocate()
-	if full && backend.Size() < s.maxSizeToCreate() {
+	if full && backend.Size() < etcdQuota(s.guard.maxSizeToCreate()) {
 		return s.clearAlarm(ctx, client)
 	}
 	return nil
+}
+
+// compactionDue reports whether dropping the history early may end a shortage, or must prevent
+// etcd's alarm. It makes watchers list again, so routine writes to a full store do not each cause it.
+func (s *Store) compactionDue() bool {
+	size := s.SizeInUse()
+	if size <= s.guard.maxSizeToCreate() {
+		return false
+	}
+	lastCleanup := s.guard.lastCleanup.Load()
+	deleted := lastCleanup != nil && lastCleanup.After(s.compactedAt)
+	return deleted || size-s.compactedSize > s.quota/16 || time.Since(s.compactedAt) >= maintenanceInterval
 }
 
 // refreshSizeInUse updates the reported size in use. The database counts the pages that a commit
@@ -137,7 +151,7 @@ func (s *Store) clearAlarm(ctx context.Context, client *clientv3.Client) error {
 	if err != nil {
 		return fmt.Errorf("clear the store's quota alarm: %w", err)
 	}
-	s.guard.quotaExceeded.Store(false)
+	s.guard.alarm.Store(false)
 	return nil
 }
 

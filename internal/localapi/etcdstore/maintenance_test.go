@@ -39,23 +39,19 @@ func putMany(t *testing.T, client *clientv3.Client, prefix string, count, size i
 	return nil
 }
 
-// At its quota etcd rejects writes until its alarm is cleared. Maintenance reclaims deleted data
+// At its own quota etcd rejects writes until its alarm is cleared. Maintenance reclaims deleted data
 // and clears it.
 func TestRecoversFromQuota(t *testing.T) {
-	s := startStore(t, 48<<20)
+	s := startStore(t, 24<<20)
 	client := s.Client()
 	full := guarded{kubernetes.Client{Client: client}, s.guard}
 	put := func(key string, size int) error {
 		_, err := full.OptimisticPut(t.Context(), key, make([]byte, size), 0, kubernetes.PutOptions{})
 		return err
 	}
-	for i := range 60 {
-		if err := put(fmt.Sprintf("/a/%d", i), 1<<20); err != nil {
-			break
-		}
-	}
+	fillPastGuard(t, s)
 	err := put("/b", 1)
-	if err == nil || !strings.Contains(err.Error(), "is full: delete objects") {
+	if err == nil || !strings.Contains(err.Error(), "delete objects") {
 		t.Fatalf("got %v, want the remedy", err)
 	}
 	if err := s.reclaim(t.Context(), client); err != nil {

@@ -46,6 +46,9 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err := writeFormat(cfg.Dir); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
+	if err := s.guard.reserve.refill(); err != nil {
+		s.log.Warn("store maintenance failed; will retry", "err", err)
+	}
 	return s, nil
 }
 
@@ -125,5 +128,9 @@ func checkFormat(dir string) error {
 // writeFormat records the format version once the store has served. A store that has this file and
 // lacks etcd's is damaged; one without it is new.
 func writeFormat(dir string) error {
-	return atomicfile.Write(formatFile(dir), []byte(strconv.Itoa(Format)+"\n"), 0o600)
+	text := strconv.Itoa(Format) + "\n"
+	if current, err := os.ReadFile(formatFile(dir)); err == nil && string(current) == text {
+		return nil // the disk may be full
+	}
+	return atomicfile.Write(formatFile(dir), []byte(text), 0o600)
 }
