@@ -99,8 +99,9 @@ func (a *apiServer) problems(node string) []health.Problem {
 	for _, err := range a.CertificateProblems() {
 		problems = append(problems, health.Problem{Code: health.CertificateInvalid, Severity: health.Error, Message: err.Error()})
 	}
-	if shortage := a.Shortage(); shortage != "" {
-		problems = append(problems, health.Problem{Code: health.StoreFull, Severity: health.Error, Object: health.Node(node), Message: shortage})
+	if shortage := a.Shortage(); shortage != nil {
+		shortage.Object = health.Node(node)
+		problems = append(problems, *shortage)
 	}
 	return problems
 }

@@ -35,9 +35,6 @@ const (
 	// The firewall rules of Services cannot be updated.
 	ServiceRulesFailed Code = "ServiceRulesFailed"
 
-	// The store has reached its size limit, or its disk is full.
-	StoreFull Code = "StoreFull"
-
 	// A local volume or its disk needs attention.
 	VolumeUnavailable Code = "VolumeUnavailable"
 )

@@ -18,16 +18,22 @@ import (
 // A library may exit the process with klog.Fatal, as the API server does when a post-start hook
 // fails. That is logged as an error together with the library's last message.
 func New(w io.Writer, level slog.Leveler) *slog.Logger {
-	return newLogger(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level}))
+	return NewWithFatalHook(w, level, func(string) {})
+}
+
+// NewWithFatalHook is like New, and passes a library's last message to onFatal before that library
+// exits the process.
+func NewWithFatalHook(w io.Writer, level slog.Leveler, onFatal func(message string)) *slog.Logger {
+	return newLogger(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level}), onFatal)
 }
 
 // NewJSON is like New but writes one JSON object per line.
 func NewJSON(w io.Writer, level slog.Leveler) *slog.Logger {
-	return newLogger(slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level}))
+	return newLogger(slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level}), func(string) {})
 }
 
 // newLogger returns a logger for handler and routes klog to it.
-func newLogger(handler slog.Handler) *slog.Logger {
+func newLogger(handler slog.Handler, onFatal func(message string)) *slog.Logger {
 	log := slog.New(handler)
 	lastMessage := new(atomic.Pointer[string])
 	klog.SetSlogLogger(slog.New(demotingHandler{handler, lastMessage}).With("from", "library"))
@@ -37,6 +43,7 @@ func newLogger(handler slog.Handler) *slog.Logger {
 			last = *text
 		}
 		log.Error("fatal error in a library; exiting", "exitCode", code, "output", last)
+		onFatal(last)
 		exit(code)
 	}
 	return log
