@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
@@ -29,6 +30,7 @@ type node struct {
 	sources    *sources
 	storage    *storage
 	archives   *imagedir.Dir
+	snapshots  *backup.Snapshotter
 
 	serviceManager *sdnotify.Notifier
 	ready          chan struct{} // closed by announceReady
@@ -70,6 +72,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		return nil, err
 	}
 	n.archives = newArchives(env, n.runtime, n.kubelet.Kubelet, n.sources)
+	n.snapshots = newSnapshotter(env, n.api)
 
 	// These report on the whole node.
 	n.api.Handle(statusapi.Path, statusapi.Handler(n.apiStatus))
@@ -107,6 +110,7 @@ func (n *node) run(ctx context.Context) error {
 	g.Add("image archives", n.archives.Run)
 	n.sources.addReaders(&g)
 	g.Add("readiness", n.announceReady)
+	g.Add("snapshots", after(n.ready, n.snapshots.Run))
 	if n.cfg.LogFile != "" {
 		g.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.logger("logfile")}).Run)
 	}

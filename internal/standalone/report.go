@@ -66,6 +66,7 @@ func (n *node) report(context.Context) control.Report {
 	problems := n.kubelet.Problems()
 	r.AddProblems(problems...)
 	r.AddProblems(n.storage.problems()...)
+	r.AddProblems(n.snapshots.Problems()...)
 	r.Sources = inspect.AddSourceProblems(n.sources.describe(n.api.Address()), problems)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))

@@ -68,7 +68,7 @@ func backupFile(in *instance.Instance, args []string, now time.Time) (string, er
 	info, err := os.Stat(path)
 	switch {
 	case err == nil && info.IsDir():
-		path = filepath.Join(path, fmt.Sprintf("holdfast-%s-%s.tar.gz", in.ID, now.UTC().Format("20060102T150405Z")))
+		path = filepath.Join(path, fmt.Sprintf("holdfast-%s-%s.tar.gz", in.ID, now.UTC().Format(backup.TimeLayout)))
 	case err == nil && !info.Mode().IsRegular():
 		return "", fmt.Errorf("%s is not a regular file or a directory", path)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):

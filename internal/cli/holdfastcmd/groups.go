@@ -36,6 +36,7 @@ func addCommands(root *cobra.Command, g *global) {
 	addGroup(root, "Manage data:",
 		provisionercmd.NewDisks(g.open),
 		newBackup(g),
+		newSnapshots(g),
 		newRestore(g),
 	)
 	addGroup(root, "Run in a cluster:",

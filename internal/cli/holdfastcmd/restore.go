@@ -1,15 +1,21 @@
 package holdfastcmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 func newRestore(g *global) *cobra.Command {
@@ -23,7 +29,8 @@ first; the state is then replaced atomically. The replaced files are moved to
 replaced-TIME in the root directory.
 
 A root directory that has an identity keeps it. An empty one gets the backup's,
-or with --new-identity a new one, for a second node on the same host.
+or with --new-identity a new one, for a second node on the same host. The last
+line of the output is the command that starts the node with its configuration.
 
 --empty needs no backup: it moves a damaged store aside. The next start creates
 an empty store and applies the manifest directory to it.`,
@@ -40,6 +47,9 @@ an empty store and applies the manifest directory to it.`,
 			if err := cli.NeedRoot(cmd); err != nil {
 				return err
 			}
+			if err := stopIfStoreDamaged(cmd, g); err != nil {
+				return err
+			}
 			if empty {
 				return emptyStore(cmd, g)
 			}
@@ -51,7 +61,7 @@ an empty store and applies the manifest directory to it.`,
 			if err != nil {
 				return fmt.Errorf("restore the node in %s: %w", g.rootDir, err)
 			}
-			printRestored(out, g, done)
+			printRestored(out, &instance.Instance{Root: done.Root}, done)
 			return nil
 		},
 	}
@@ -70,28 +80,56 @@ func emptyStore(cmd *cobra.Command, g *global) error {
 	if err != nil {
 		return fmt.Errorf("empty the store of %s: %w", in.Root, err)
 	}
-	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "The store is empty. The former one is in %s.\n%s", aside, upHint(in.Root, ""))
+	last, _ := nodeconfig.LoadSaved(in) // the start reports damaged settings
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "The store is empty. The former one is in %s.\n%s", aside, startHint(in, backup.Start{Unit: last.Invocation.Unit}))
 	return nil
 }
 
-func printRestored(out io.Writer, g *global, done backup.Restored) {
+// stopIfStoreDamaged stops an agent that runs without its store. Any other is the operator's to stop.
+func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
+	in, err := g.open()
+	if err != nil {
+		return nil //nolint:nilerr // no agent runs without an instance, and the restore reports other errors
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), apiTimeout)
+	defer cancel()
+	report, err := control.NewClient(in.ControlSocket()).Report(ctx)
+	if err != nil || !slices.ContainsFunc(report.Problems, func(p health.Problem) bool { return p.Code == "StoreDamaged" }) {
+		return nil //nolint:nilerr // the instance's lock shows whether an agent runs
+	}
+	_, err = stopNodeAndUnit(cmd.Context(), in, func(s string) { fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), s) })
+	if err != nil {
+		return err
+	}
+	return awaitAgentExit(cmd.Context(), in, func(string) {})
+}
+
+func printRestored(out io.Writer, in *instance.Instance, done backup.Restored) {
 	i := done.Index
-	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", i.Node, i.Created.Local().Format("2006-01-02 15:04:05"))
+	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", i.Node, i.Created.Local().Format(time.DateTime))
 	if done.Aside != "" {
 		fmt.Fprintf(out, "The replaced files are in %s; remove them once the node works.\n", done.Aside)
 	}
-	if i.ManifestDir != (&instance.Instance{Root: i.RootDir}).ManifestDir() {
-		fmt.Fprintf(out, "Its manifests came from %s and are in %s now: that is where \"holdfast up\" reads unless --manifest-dir says otherwise.\n",
-			i.ManifestDir, (&instance.Instance{Root: g.rootDir}).ManifestDir())
+	switch {
+	case done.Start.ManifestDir != in.ManifestDir():
+		fmt.Fprintf(out, "It reads its manifests from %s, which is unchanged. Those of the backup are in %s.\n", done.Start.ManifestDir, in.ManifestDir())
+	case i.ManifestDir != (&instance.Instance{Root: i.RootDir}).ManifestDir():
+		fmt.Fprintf(out, "Its manifests came from %s and are in %s now.\n", i.ManifestDir, in.ManifestDir())
 	}
-	fmt.Fprint(out, upHint(g.rootDir, i.Node))
+	fmt.Fprint(out, startHint(in, done.Start))
 }
 
-// upHint returns the command that starts the restored node.
-func upHint(root, name string) string {
-	command := "holdfast up --detach" + rootDirFlag(&instance.Instance{Root: root})
-	if name != "" {
-		command += " --node-name " + shellWord(name)
+// startHint returns the lines that say how to start a restored node with its configuration.
+func startHint(in *instance.Instance, start backup.Start) string {
+	const lead = "Start it with: "
+	switch {
+	case start.Unit != "" && start.Config != "":
+		return fmt.Sprintf("Set HOLDFAST_ARGS=\"--config %s\" in /etc/default/holdfast, for the backup's settings.\n%ssystemctl start %s\n", start.Config, lead, start.Unit)
+	case start.Unit != "":
+		return fmt.Sprintf("%ssystemctl start %s\n", lead, start.Unit)
+	case start.Config != "":
+		return lead + "holdfast up --detach" + rootDirFlag(in) + " --config " + shellWord(start.Config) + "\n"
+	default: // without flags, those of the last start apply
+		return lead + "holdfast up --detach" + rootDirFlag(in) + "\n"
 	}
-	return "Start it with: " + command + "\n"
 }

@@ -37,6 +37,19 @@ func writeBackup(t *testing.T) string {
 	return path
 }
 
+// extract unpacks a backup without volumes into dir.
+func extract(path, dir string) (Index, error) {
+	r, err := openBackup(path)
+	if err != nil {
+		return Index{}, err
+	}
+	defer r.close()
+	if err := r.extractFiles(dir); err != nil {
+		return r.Index, err
+	}
+	return r.Index, r.finish()
+}
+
 func TestRoundTrip(t *testing.T) {
 	path := writeBackup(t)
 	info, err := os.Stat(path)
@@ -44,7 +57,7 @@ func TestRoundTrip(t *testing.T) {
 		t.Errorf("mode %v, %v; want 0600", info.Mode(), err)
 	}
 	dir := t.TempDir()
-	index, err := Extract(path, dir)
+	index, err := extract(path, dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,25 +147,25 @@ func TestExtractRejects(t *testing.T) {
 			if err := os.WriteFile(path, test.data, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			_, err := Extract(path, t.TempDir())
+			_, err := extract(path, t.TempDir())
 			if !errors.Is(err, test.want) || !strings.Contains(err.Error(), test.says) {
 				t.Errorf("got %v, want %v with %q", err, test.want, test.says)
 			}
 		})
 	}
-	if _, err := Extract(filepath.Join(t.TempDir(), "a"), t.TempDir()); err == nil {
+	if _, err := extract(filepath.Join(t.TempDir(), "a"), t.TempDir()); err == nil {
 		t.Error("a missing file was read")
 	}
 	good := filepath.Join(t.TempDir(), "good")
 	if err := os.WriteFile(good, archived(t, index(1, "a"), map[string]string{"a": "x"}), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Extract(good, t.TempDir()); err != nil {
+	if _, err := extract(good, t.TempDir()); err != nil {
 		t.Errorf("the good one of these: %v", err)
 	}
 }
 
-// FuzzExtract checks that no archive makes Extract panic or write outside its directory.
+// FuzzExtract checks that no archive makes a reader panic or write outside its directory.
 func FuzzExtract(f *testing.F) {
 	f.Add([]byte("hello"))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -173,7 +186,7 @@ func FuzzExtract(f *testing.F) {
 		if err := os.WriteFile(path, b.Bytes(), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, _ = Extract(path, dir) // nearly always an error
+		_, _ = extract(path, dir) // nearly always an error
 		entries, err := os.ReadDir(outer)
 		if err != nil || len(entries) != 1 {
 			t.Errorf("outside: %v, %v", entries, err)

@@ -1,7 +1,10 @@
 package backup
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -9,9 +12,11 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/storefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -32,47 +37,87 @@ var backupDirs = []string{"pki", "state", filepath.Join("containerd", "certs.d")
 // Create writes a backup of the node to file, whether or not the node is running. The notes say
 // what was skipped, and why.
 func Create(ctx context.Context, in *instance.Instance, file string, step func(string)) (notes []string, err error) {
-	last, err := nodeconfig.LoadSaved(in)
-	if err != nil {
-		return nil, err
-	}
 	step("copying the store")
-	snapshot, err := os.CreateTemp(filepath.Dir(file), ".tmp-store-*") // mode 0600
+	store, err := newTempFile(filepath.Dir(file), 0)
 	if err != nil {
 		return nil, fmt.Errorf("copy the store: %w", err)
 	}
-	defer func() { err = errors.Join(err, os.Remove(snapshot.Name())) }()
-	if err := errors.Join(copyStore(ctx, in, snapshot), snapshot.Close()); err != nil {
-		return nil, err
-	}
-	if err := etcdstore.CheckSnapshot(snapshot.Name()); err != nil {
+	defer func() { err = errors.Join(err, store.remove()) }()
+	if err := copyStore(ctx, in, store); err != nil {
 		return nil, err
 	}
 	step("reading manifests, certificates and settings")
-	files := []File{{Name: backupStore, Mode: 0o600, Path: snapshot.Name()}}
-	manifests := last.ManifestDir
-	if manifests == "" {
-		manifests = in.ManifestDir()
+	s, err := readState(in, store.Name())
+	if err != nil {
+		return nil, err
 	}
+	step("writing " + file)
+	return append(s.notes, s.config.DataNotes(in)...), Write(file, s.index, s.files)
+}
+
+// A state is what every backup of a node holds.
+type state struct {
+	index  Index
+	files  []File
+	notes  []string // what was skipped, and why
+	config nodeconfig.Config
+}
+
+// readState reads the node's files, and checks the copy of its store in the file store.
+func readState(in *instance.Instance, store string) (*state, error) {
+	config, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return nil, err
+	}
+	if err := etcdstore.CheckSnapshot(store); err != nil {
+		return nil, err
+	}
+	contents, err := storefile.Read(store)
+	if err != nil {
+		return nil, err
+	}
+	s := &state{config: config, files: []File{{Name: backupStore, Mode: 0o600, Path: store}}}
+	manifests := cmp.Or(config.ManifestDir, in.ManifestDir())
 	for _, dir := range backupDirs {
-		if files, notes, err = addDir(files, notes, in.Path(dir), dir); err != nil {
+		if err := s.addDir(in.Path(dir), dir); err != nil {
 			return nil, err
 		}
 	}
-	if files, notes, err = addDir(files, notes, manifests, backupManifests); err != nil {
+	if err := s.addDir(manifests, backupManifests); err != nil {
 		return nil, err
 	}
 	identity, err := os.ReadFile(in.Path(backupInstance))
 	if err != nil {
 		return nil, err
 	}
-	files = append(files, File{Name: backupInstance, Mode: 0o644, Data: identity})
-	notes = append(notes, last.DataNotes(in)...)
-	step("writing " + file)
-	return notes, Write(file, Index{
-		Created: time.Now().UTC().Truncate(time.Second), Holdfast: version.Version, StoreFormat: etcdstore.Format,
-		Node: last.NodeName, ID: in.ID, RootDir: in.Root, ManifestDir: manifests,
-	}, files)
+	s.files = append(s.files, File{Name: backupInstance, Mode: 0o644, Data: identity})
+	s.index = Index{
+		Created:        time.Now().UTC().Truncate(time.Second),
+		Holdfast:       version.Version,
+		StoreFormat:    etcdstore.Format,
+		Node:           config.NodeName,
+		ID:             in.ID,
+		RootDir:        in.Root,
+		ManifestDir:    manifests,
+		StoreUID:       contents.UID,
+		Objects:        contents.Objects,
+		EncryptionKeys: contents.EncryptionKeys,
+		Digest:         digest(contents.Digest, s.files),
+	}
+	return s, nil
+}
+
+// digest combines the digest of the store with the files that are in memory. It omits git's own
+// files, which change with every fetch.
+func digest(store string, files []File) string {
+	hash := sha256.New()
+	fmt.Fprintln(hash, store)
+	for _, f := range files {
+		if !strings.Contains(f.Name, "/.git/") {
+			fmt.Fprintf(hash, "%q %v %x\n", f.Name, f.Mode, sha256.Sum256(f.Data))
+		}
+	}
+	return hex.EncodeToString(hash.Sum(nil))
 }
 
 // copyStore writes a snapshot of the store to w. It requests one from the running node, and opens
@@ -95,28 +140,31 @@ func copyStore(ctx context.Context, in *instance.Instance, w io.Writer) error {
 
 // addDir appends the files under dir, with the prefix name. It follows symlinks to files, as the
 // directory's consumers do.
-func addDir(files []File, notes []string, dir, name string) ([]File, []string, error) {
+func (s *state) addDir(dir, name string) error {
+	dir = instance.RealPath(dir) // the walk would not follow a link
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if path == dir && errors.Is(err, fs.ErrNotExist) {
-			return fs.SkipAll
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
 		}
 		if err != nil {
 			return err
 		}
 		info, err := os.Stat(path)
 		switch {
+		case errors.Is(err, fs.ErrNotExist) && d.Type()&fs.ModeSymlink == 0:
+			return nil // the temporary file of a concurrent write
 		case errors.Is(err, fs.ErrNotExist):
-			notes = append(notes, path+" is a dangling symlink")
+			s.notes = append(s.notes, path+" is a dangling symlink")
 			return nil
 		case err != nil:
 			return err
 		case info.IsDir() && d.Type()&fs.ModeSymlink != 0:
-			notes = append(notes, path+" is a symlink to a directory")
+			s.notes = append(s.notes, path+" is a symlink to a directory")
 			return nil
 		case info.IsDir():
 			return nil
 		case !info.Mode().IsRegular():
-			notes = append(notes, path+" is not a regular file")
+			s.notes = append(s.notes, path+" is not a regular file")
 			return nil
 		}
 		below, err := filepath.Rel(dir, path)
@@ -124,14 +172,17 @@ func addDir(files []File, notes []string, dir, name string) ([]File, []string, e
 			return err
 		}
 		data, err := os.ReadFile(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
 		if err != nil {
 			return err
 		}
-		files = append(files, File{Name: filepath.ToSlash(filepath.Join(name, below)), Mode: info.Mode(), Data: append([]byte{}, data...)})
+		s.files = append(s.files, File{Name: filepath.ToSlash(filepath.Join(name, below)), Mode: info.Mode(), Data: append([]byte{}, data...)})
 		return nil
 	})
 	if err != nil {
-		return nil, nil, fmt.Errorf("read %s: %w", dir, err)
+		return fmt.Errorf("read %s: %w", dir, err)
 	}
-	return files, notes, nil
+	return nil
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // RestoreConfig says which backup to restore, and where.
@@ -28,8 +27,10 @@ type RestoreConfig struct {
 // Restored is the result of Restore.
 type Restored struct {
 	Index Index
+	Root  string // the root directory, as an absolute path
 	ID    string // the node's ID; "" if its first start will choose one
 	Aside string // where the replaced files were moved; "" if there were none
+	Start Start
 }
 
 // ErrIdentityInUse is returned when another node on this host has the backup's identity.
@@ -48,22 +49,7 @@ func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
 	if err != nil {
 		return done, err
 	}
-	r.Progress("reading " + r.File)
-	if done.Index, err = Extract(r.File, stage.Path()); err == nil && done.Index.StoreFormat > etcdstore.Format {
-		err = fmt.Errorf("%w: format %d, this binary reads up to %d: restore it with that version, %s",
-			etcdstore.ErrNewerFormat, done.Index.StoreFormat, etcdstore.Format, done.Index.Holdfast)
-	}
-	if err == nil {
-		done.ID, err = chooseIdentity(stage, root, r.NewIdentity)
-	}
-	if err == nil {
-		err = relocate(stage, root)
-	}
-	if err == nil {
-		r.Progress("building the store")
-		err = buildStore(ctx, stage)
-	}
-	if err != nil {
+	if done, err = r.fill(ctx, stage); err != nil {
 		return done, errors.Join(err, stage.Discard())
 	}
 	r.Progress("replacing the contents of " + root)
@@ -73,6 +59,43 @@ func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
 		done.Aside = aside
 	}
 	return done, err
+}
+
+// fill assembles the restored node in the stage.
+func (r RestoreConfig) fill(ctx context.Context, stage *Stage) (done Restored, err error) {
+	r.Progress("reading " + r.File)
+	backup, err := openBackup(r.File)
+	if err != nil {
+		return done, err
+	}
+	defer backup.close()
+	done.Index, done.Root = backup.Index, stage.root
+	if backup.StoreFormat > etcdstore.Format {
+		return done, fmt.Errorf("%w: format %d, this binary reads up to %d: restore it with that version, %s",
+			etcdstore.ErrNewerFormat, backup.StoreFormat, etcdstore.Format, backup.Holdfast)
+	}
+	if err := backup.extractFiles(stage.Path()); err != nil {
+		return done, err
+	}
+	if done.ID, err = chooseIdentity(stage, stage.root, r.NewIdentity); err != nil {
+		return done, err
+	}
+	if done.Start, err = stageSettings(stage, done.Index, done.ID); err != nil {
+		return done, err
+	}
+	if err := backup.finish(); err != nil {
+		return done, err
+	}
+	// Images are not backed up, so the archives must be imported again.
+	if err := os.Remove(stage.Path("state", "images.json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return done, err
+	}
+	// Stage the directory even if it is empty, so that it replaces the existing one.
+	if err := os.MkdirAll(stage.Path(backupManifests), 0o755); err != nil {
+		return done, err
+	}
+	r.Progress("building the store")
+	return done, buildStore(ctx, stage)
 }
 
 // EmptyStore moves a stopped node's store aside and returns its new path. The next start creates an
@@ -137,29 +160,6 @@ func chooseIdentity(stage *Stage, root string, newIdentity bool) (id string, err
 		}
 	}
 	return saved.ID, nil
-}
-
-// relocate rewrites the staged settings for a node in root. Manifests are always restored to the
-// default manifest directory.
-func relocate(stage *Stage, root string) error {
-	staged, here := &instance.Instance{Root: stage.Path()}, &instance.Instance{Root: root}
-	last, err := nodeconfig.LoadSaved(staged)
-	if err != nil {
-		return err
-	}
-	if last.RootDir != "" {
-		last.RootDir, last.ManifestDir = root, here.ManifestDir()
-		last.Invocation = nodeconfig.Invocation{Flags: []string{}} // the flags name files and addresses of another host
-		if err := nodeconfig.Save(staged, last); err != nil {
-			return err
-		}
-	}
-	// Images are not backed up, so the archives must be imported again.
-	if err := os.Remove(stage.Path("state", "images.json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	// Stage the directory even if it is empty, so that it replaces the existing one.
-	return os.MkdirAll(stage.Path(backupManifests), 0o755)
 }
 
 // buildStore converts the staged snapshot into an etcd data directory.

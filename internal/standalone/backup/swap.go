@@ -68,7 +68,7 @@ func (s *Stage) Commit(paths []string, now time.Time) (aside string, err error) 
 	return filepath.Join(s.root, p.Aside), Finish(s.root)
 }
 
-func asideName(now time.Time) string { return "replaced-" + now.UTC().Format("20060102T150405Z") }
+func asideName(now time.Time) string { return "replaced-" + now.UTC().Format(TimeLayout) }
 
 // Finish completes a committed restore of root. It does nothing if there is none.
 func Finish(root string) error {

@@ -92,6 +92,10 @@ type Config struct {
 	// <rootDir>/volumes.
 	Disks diskconfig.Config `json:"disks,omitzero"`
 
+	// Snapshots configures the periodic backups of the node's state. Default: twice a day, five
+	// retained in <rootDir>/snapshots.
+	Snapshots Snapshots `json:"snapshots,omitzero"`
+
 	// RuntimeHandlers are OCI runtimes, besides the bundled runc, that RuntimeClasses can name.
 	// Default: none. They cannot be set with an external runtime.
 	RuntimeHandlers []runtimehost.Handler `json:"runtimeHandlers,omitempty"`
@@ -230,6 +234,7 @@ func (c Config) validate() error {
 		errs = append(errs, err)
 	}
 	errs = append(errs, c.checkRuntime())
+	errs = append(errs, c.checkSnapshots())
 	if _, err := c.CredentialProviders(); err != nil {
 		errs = append(errs, err)
 	}

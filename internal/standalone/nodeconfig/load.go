@@ -54,7 +54,7 @@ func Load(path string) (Config, error) {
 
 // fileFields are the top-level keys of a configuration file.
 var fileFields = []string{
-	"apiVersion", "kind", "rootDir", "manifestDir", "manifestURL", "nodeName", "apiPort", "bindAddress", "apiNames", "kubeletPort", "containerRuntimeEndpoint", "podCIDR", "serviceCIDR", "plegThreshold", "kubelet", "images", "disks", "runtimeHandlers", "podsPerShim",
+	"apiVersion", "kind", "rootDir", "manifestDir", "manifestURL", "nodeName", "apiPort", "bindAddress", "apiNames", "kubeletPort", "containerRuntimeEndpoint", "podCIDR", "serviceCIDR", "plegThreshold", "kubelet", "images", "disks", "snapshots", "runtimeHandlers", "podsPerShim",
 	"imageCredentialProviderConfig", "imageCredentialProviderBinDir",
 }
 
@@ -88,6 +88,8 @@ func checkShape(data []byte) error {
 		switch keys[0].Value {
 		case "kubelet":
 			errs = append(errs, checkKubelet(keys[1])...)
+		case "snapshots":
+			errs = append(errs, checkSection[Snapshots]("snapshots", keys[1])...)
 		case "manifestURL":
 			errs = append(errs, checkManifestURL(keys[1])...)
 		default:

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 
@@ -97,6 +98,7 @@ func (run *Config) lockDir(ctx context.Context) (release func() error, err error
 func (run *Config) startAndRun(ctx context.Context) (err error) {
 	cfg := run.Node
 	cfg.APIPort, cfg.KubeletPort = new(0), new(0)
+	cfg.Snapshots = nodeconfig.NoSnapshots()
 	logs := filepath.Join(cfg.RootDir, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {
 		return fmt.Errorf("create the log directory: %w", err)

@@ -1,0 +1,60 @@
+package backup
+
+import (
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+func TestRestoredSettings(t *testing.T) {
+	n := newTestNode(t, nodeconfig.Config{
+		APINames:   []string{"backed-up.example"},
+		Invocation: nodeconfig.Invocation{Flags: []string{"--config=/etc/lost.yaml"}},
+	})
+	n.snapshotter(nodeconfig.Snapshots{}).attempt()
+	snapshot, _ := NewestSnapshot(n.Instance)
+	restore := func(root string, newIdentity bool) (Start, nodeconfig.Config) {
+		t.Helper()
+		done, err := Restore(t.Context(), RestoreConfig{RootDir: root, File: snapshot.Path, NewIdentity: newIdentity, Progress: func(string) {}})
+		must(t, err)
+		saved, err := nodeconfig.LoadSaved(&instance.Instance{Root: root})
+		must(t, err)
+		return done.Start, saved
+	}
+
+	t.Run("the same node retains its current flags", func(t *testing.T) {
+		current, err := nodeconfig.LoadSaved(n.Instance)
+		must(t, err)
+		current.ManifestDir, current.Invocation = "/srv/git", nodeconfig.Invocation{Flags: []string{"--manifest-dir=/srv/git"}, Unit: "holdfast.service"}
+		must(t, nodeconfig.Save(n.Instance, current))
+		start, saved := restore(n.Root, false)
+		if want := (Start{Unit: "holdfast.service", ManifestDir: "/srv/git"}); start != want || !slices.Equal(saved.Invocation.Flags, current.Invocation.Flags) {
+			t.Errorf("got %+v with the flags %q, want %+v", start, saved.Invocation.Flags, want)
+		}
+	})
+	for name, test := range map[string]struct {
+		newIdentity bool
+		port        int
+	}{
+		"a new host gets a configuration file": {false, nodeconfig.DefaultAPIPort},
+		"a copy gets free ports":               {true, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			root := t.TempDir()
+			start, saved := restore(root, test.newIdentity)
+			cfg, err := nodeconfig.Load(start.Config)
+			must(t, err)
+			cfg, err = cfg.Complete()
+			must(t, err)
+			if cfg.NodeName != "edge-1" || !slices.Equal(cfg.APINames, []string{"backed-up.example"}) || *cfg.APIPort != test.port || cfg.ManifestDir != filepath.Join(root, "manifests") {
+				t.Errorf("got %+v", cfg)
+			}
+			if want := []string{"--config=" + start.Config}; !slices.Equal(saved.Invocation.Flags, want) {
+				t.Errorf("flags: got %q, want %q", saved.Invocation.Flags, want)
+			}
+		})
+	}
+}

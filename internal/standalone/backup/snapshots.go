@@ -1,0 +1,161 @@
+package backup
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// The name of a snapshot is snapshot-ID-TIME.tar.gz.
+const (
+	snapshotPrefix = "snapshot-"
+	snapshotSuffix = ".tar.gz"
+	// TimeLayout formats the time, in UTC, in the name of a file.
+	TimeLayout = "20060102T150405Z"
+)
+
+// A Snapshot is a backup that a node wrote by itself.
+type Snapshot struct {
+	Index // zero if it cannot be read
+	Path  string
+	Size  int64 // bytes
+	Err   error // the reason why it cannot be restored
+}
+
+// SnapshotDir returns the directory of the node's snapshots, as of its last start.
+func SnapshotDir(in *instance.Instance) string {
+	last, _ := nodeconfig.LoadSaved(in) // without readable settings, the default is the best guess
+	return last.Snapshots.Path(in)
+}
+
+// Snapshots reads and verifies the snapshots in the node's snapshot directory. The node's own come
+// first, from the newest to the oldest; those of other and earlier nodes follow.
+func Snapshots(in *instance.Instance) ([]Snapshot, error) {
+	return listSnapshots(SnapshotDir(in), in.ID)
+}
+
+func listSnapshots(dir, id string) ([]Snapshot, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("list the snapshots: %w", err)
+	}
+	var own, others []Snapshot
+	for _, e := range entries {
+		if !strings.HasPrefix(e.Name(), snapshotPrefix) || !strings.HasSuffix(e.Name(), snapshotSuffix) || !e.Type().IsRegular() {
+			continue
+		}
+		switch s := readSnapshot(filepath.Join(dir, e.Name())); {
+		case errors.Is(s.Err, fs.ErrNotExist): // it has just expired
+		case s.ID == id:
+			own = append(own, s)
+		default:
+			others = append(others, s)
+		}
+	}
+	slices.SortFunc(own, func(a, b Snapshot) int {
+		return cmp.Or(cmp.Compare(b.Sequence, a.Sequence), b.Created.Compare(a.Created))
+	})
+	slices.SortFunc(others, func(a, b Snapshot) int { return b.Created.Compare(a.Created) })
+	return append(own, others...), nil
+}
+
+func readSnapshot(path string) Snapshot {
+	s := Snapshot{Path: path}
+	if info, err := os.Stat(path); err == nil {
+		s.Size = info.Size()
+	}
+	r, err := openBackup(path)
+	if err != nil {
+		s.Err = err
+		return s
+	}
+	defer r.close()
+	s.Index = r.Index
+	if s.Err = r.skipFiles(); s.Err == nil {
+		s.Err = r.finish()
+	}
+	return s
+}
+
+// NewestSnapshot returns the node's newest snapshot that is intact, if there is one.
+func NewestSnapshot(in *instance.Instance) (Snapshot, bool) {
+	all, _ := Snapshots(in) // an unreadable directory offers none
+	return newest(all, in.ID)
+}
+
+func newest(sorted []Snapshot, id string) (Snapshot, bool) {
+	for _, s := range sorted {
+		if s.ID == id && s.Err == nil {
+			return s, true
+		}
+	}
+	return Snapshot{}, false
+}
+
+// SnapshotNotes returns a note that names the snapshots which an uninstall retains, if there are any.
+func SnapshotNotes(in *instance.Instance) []string {
+	all, err := Snapshots(in)
+	if err != nil {
+		return []string{err.Error()}
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	names := make([]string, len(all))
+	for i, s := range all {
+		names[i] = filepath.Base(s.Path)
+	}
+	return []string{fmt.Sprintf("the snapshots in %s are kept, and hold keys and Secrets; remove them manually if they are no longer needed: %s",
+		SnapshotDir(in), strings.Join(names, ", "))}
+}
+
+// RestoreCommand returns the shell command that restores the node from file.
+func RestoreCommand(in *instance.Instance, file string) string {
+	if in.Root == instance.DefaultRoot {
+		return "holdfast restore " + shellWord(file)
+	}
+	return "holdfast restore --root-dir " + shellWord(in.Root) + " " + shellWord(file)
+}
+
+var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// shellWord quotes s as one shell word.
+func shellWord(s string) string {
+	if plainWord.MatchString(s) {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
+
+// expired returns the snapshots of the node id that at least retain newer ones supersede. sorted is
+// in the order of Snapshots.
+func expired(sorted []Snapshot, id string, retain int) []Snapshot {
+	var out []Snapshot
+	for i, s := range sorted {
+		successors := 0
+		for _, newer := range sorted[:i] {
+			if newer.supersedes(s) {
+				successors++
+			}
+		}
+		if s.ID == id && successors >= retain {
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+// supersedes reports whether s can take the place of an older snapshot. That of a store which was
+// replaced by an empty one, or has lost more than half of its objects, cannot.
+func (s Snapshot) supersedes(older Snapshot) bool {
+	return s.Err == nil && s.ID == older.ID && s.StoreUID == older.StoreUID && 2*s.Objects >= older.Objects
+}

@@ -1,0 +1,182 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+const (
+	// startDelay keeps snapshots out of the boot, and of nodes that live for minutes.
+	startDelay = 10 * time.Minute
+	// retryInterval is the time between attempts after a failure.
+	retryInterval = 10 * time.Minute
+	// hangTimeout is how long an attempt may take before it is reported.
+	hangTimeout = 30 * time.Minute
+)
+
+// SnapshotterConfig configures a Snapshotter. All fields are required.
+type SnapshotterConfig struct {
+	Instance *instance.Instance
+	Settings nodeconfig.Snapshots
+	// Store writes a copy of the running store.
+	Store func(io.Writer) error
+	Log   *slog.Logger
+}
+
+// A Snapshotter writes a node's periodic snapshots and removes the expired ones. Its methods are
+// safe for concurrent use.
+type Snapshotter struct {
+	cfg SnapshotterConfig
+	dir string
+
+	mu      sync.Mutex // guards the fields below
+	overdue time.Time  // the start of the first attempt that has not succeeded; zero if there is none
+	err     error      // of the last attempt
+}
+
+// NewSnapshotter returns a Snapshotter. Call Run to start it.
+func NewSnapshotter(cfg SnapshotterConfig) *Snapshotter {
+	return &Snapshotter{cfg: cfg, dir: cfg.Settings.Path(cfg.Instance)}
+}
+
+// Run writes snapshots until ctx is done. It then abandons an attempt in progress, because the
+// directory may be on a network filesystem that hangs.
+func (s *Snapshotter) Run(ctx context.Context) error {
+	period := s.cfg.Settings.Period()
+	if period == 0 {
+		<-ctx.Done()
+		return nil
+	}
+	for delay := min(period, startDelay); retry.Sleep(ctx, delay); {
+		next := make(chan time.Duration, 1)
+		go func() { next <- s.attempt() }()
+		select {
+		case delay = <-next:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// attempt runs sync, records its result, and returns the delay before the next attempt.
+func (s *Snapshotter) attempt() time.Duration {
+	s.mu.Lock()
+	if s.overdue.IsZero() {
+		s.overdue = time.Now()
+	}
+	s.mu.Unlock()
+
+	delay, err := s.sync()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil && s.err == nil {
+		s.cfg.Log.Warn("cannot write a snapshot; will retry", "dir", s.dir, "err", err)
+	}
+	if s.err = err; err != nil {
+		return min(s.cfg.Settings.Period(), retryInterval)
+	}
+	s.overdue = time.Time{}
+	return delay
+}
+
+// sync writes a snapshot if one is due and something has changed, and returns the time until the
+// next is due.
+func (s *Snapshotter) sync() (time.Duration, error) {
+	id, period := s.cfg.Instance.ID, s.cfg.Settings.Period()
+	all, err := listSnapshots(s.dir, id)
+	if err != nil {
+		return 0, err
+	}
+	last, found := newest(all, id)
+	// A snapshot from the future says nothing about its age: the clock was set back.
+	if age := time.Since(last.Created); found && age >= 0 && age < period {
+		return period - age, nil
+	}
+	sequence := 1
+	if len(all) > 0 && all[0].ID == id {
+		sequence = all[0].Sequence + 1
+	}
+	if err := s.write(sequence, last.Digest); err != nil {
+		return 0, err
+	}
+	return period, s.removeExpired()
+}
+
+// write writes a snapshot, unless the state of the node still has the digest unchanged.
+func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
+	in := s.cfg.Instance
+	// The store cannot grow while it is being copied, so the copy must not depend on another disk.
+	store, err := newTempFile(in.Root, nodeReserve)
+	if err != nil {
+		return fmt.Errorf("copy the store: %w", err)
+	}
+	defer func() { err = errors.Join(err, store.remove()) }()
+	if err := s.cfg.Store(store.writer()); err != nil {
+		return err
+	}
+	state, err := readState(in, store.Name())
+	if err != nil || state.index.Digest == unchanged {
+		return err
+	}
+	// A missing parent is most likely a disk that is not mounted.
+	if err := os.Mkdir(s.dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+		return err
+	}
+	state.index.Sequence = sequence
+	path := filepath.Join(s.dir, snapshotPrefix+in.ID+"-"+state.index.Created.Format(TimeLayout)+snapshotSuffix)
+	err = writeAtomically(path, reserveFor(s.dir, in.Root), func(w io.Writer) error { return writeArchive(w, state.index, state.files) })
+	if err != nil {
+		return err
+	}
+	s.cfg.Log.Info("wrote a snapshot", "file", path)
+	return nil
+}
+
+// removeExpired reads the directory again, so that a new snapshot counts only once it has been verified.
+func (s *Snapshotter) removeExpired() error {
+	all, err := listSnapshots(s.dir, s.cfg.Instance.ID)
+	for _, old := range expired(all, s.cfg.Instance.ID, s.cfg.Settings.Count()) {
+		err = errors.Join(err, os.Remove(old.Path))
+	}
+	return err
+}
+
+// Problems reports a snapshot that is overdue. It does no I/O.
+func (s *Snapshotter) Problems() []health.Problem {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	problem := health.Problem{
+		Code:     health.SnapshotOverdue,
+		Severity: health.Warning,
+		Object:   health.Object{Kind: "Host"},
+		Since:    s.overdue,
+		Hint:     "check that " + s.dir + " is mounted, writable and has free space, or set snapshots.dir to another directory",
+	}
+	switch {
+	case errors.Is(s.err, etcdstore.ErrDamaged):
+		problem.Message = "a snapshot is overdue: " + s.err.Error()
+		problem.Hint = `check the kernel log for disk errors; the earlier snapshots are retained, and "holdfast snapshots" lists them`
+	case s.err != nil:
+		problem.Message = "a snapshot is overdue: " + strings.ReplaceAll(s.err.Error(), "\n", "; ")
+	case !s.overdue.IsZero() && time.Since(s.overdue) > hangTimeout:
+		problem.Message = "a snapshot is overdue: " + s.dir + " does not respond"
+	default:
+		return nil
+	}
+	return []health.Problem{problem}
+}

@@ -1,0 +1,172 @@
+// Package storefile reads and edits a copy of the store's database, without starting etcd or an
+// API server. The caller checks the file with etcdstore.CheckSnapshot first.
+package storefile
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+	"google.golang.org/protobuf/proto"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes/scheme"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+)
+
+// lockTimeout is for the file's lock, which no other process should hold.
+const lockTimeout = time.Second
+
+// Contents summarizes the current objects of a store.
+type Contents struct {
+	// UID identifies the store. It survives a restore, but not a start with an empty store.
+	UID types.UID
+	// Objects counts the workloads, and the objects that configure them, outside kube-system. It is
+	// 0 for a new node.
+	Objects int
+	// Digest changes with any object, but not with the heartbeats and events of an idle node.
+	Digest string
+	// EncryptionKeys are the sorted names of the keys that encrypted objects need.
+	EncryptionKeys []string
+}
+
+// Read summarizes the database at path.
+func Read(path string) (Contents, error) {
+	db, err := bolt.Open(path, 0o600, &bolt.Options{ReadOnly: true, Timeout: lockTimeout})
+	if err != nil {
+		return Contents{}, fmt.Errorf("open the copy of the store: %w", err)
+	}
+	var s summary
+	err = db.View(func(tx *bolt.Tx) error {
+		return forEachObject(tx, func(_ []byte, kv *mvccpb.KeyValue) error { return s.add(kv) })
+	})
+	if err := errors.Join(err, db.Close()); err != nil {
+		return Contents{}, fmt.Errorf("read the copy of the store: %w", err)
+	}
+	s.Digest = hex.EncodeToString(s.digest[:])
+	slices.Sort(s.EncryptionKeys)
+	return s.Contents, nil
+}
+
+// forEachObject calls visit with the latest revision of each object that is not deleted.
+func forEachObject(tx *bolt.Tx, visit func(revision []byte, kv *mvccpb.KeyValue) error) error {
+	bucket := tx.Bucket(schema.Key.Name())
+	if bucket == nil {
+		return errors.New("the database has no bucket of keys")
+	}
+	seen := map[string]bool{}
+	cursor := bucket.Cursor()
+	for revision, value := cursor.Last(); revision != nil; revision, value = cursor.Prev() {
+		kv := new(mvccpb.KeyValue)
+		if err := proto.Unmarshal(value, kv); err != nil {
+			return fmt.Errorf("revision %x: %w", revision, err)
+		}
+		key := string(kv.Key)
+		if seen[key] || !strings.HasPrefix(key, etcdstore.KeyPrefix+"/") {
+			continue
+		}
+		seen[key] = true
+		if mvcc.IsTombstone(revision) {
+			continue
+		}
+		if err := visit(revision, kv); err != nil {
+			return fmt.Errorf("%s: %w", key, err)
+		}
+	}
+	return nil
+}
+
+// splitKey splits the key of an object into its resource, which for a custom resource is the API
+// group, and the rest.
+func splitKey(key []byte) (resource, name string) {
+	resource, name, _ = strings.Cut(strings.TrimPrefix(string(key), etcdstore.KeyPrefix+"/"), "/")
+	return resource, name
+}
+
+// A summary accumulates Contents.
+type summary struct {
+	Contents
+	digest [sha256.Size]byte // the XOR of the objects' hashes, so that their order is irrelevant
+}
+
+func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
+	resource, name := splitKey(kv.Key)
+	if key := encryptionKey(kv.Value); key != "" && !slices.Contains(s.EncryptionKeys, key) {
+		s.EncryptionKeys = append(s.EncryptionKeys, key)
+	}
+	if isUserObject(resource, name) {
+		s.Objects++
+	}
+	content := kv.Value
+	switch resource {
+	case "events", "leases", "masterleases", "csistoragecapacities":
+		return nil
+	case "minions":
+		content, err = nodeSettings(kv.Value)
+	case "namespaces":
+		if name == "kube-system" {
+			var namespace corev1.Namespace
+			err = decode(kv.Value, &namespace)
+			s.UID = namespace.UID
+		}
+	}
+	hash := sha256.Sum256(slices.Concat(kv.Key, []byte{0}, content))
+	subtle.XORBytes(s.digest[:], s.digest[:], hash[:])
+	return err
+}
+
+// isUserObject reports whether an object counts towards Contents.Objects.
+func isUserObject(resource, name string) bool {
+	if strings.Contains("/"+name, "/kube-system/") {
+		return false
+	}
+	switch resource {
+	case "pods", "deployments", "statefulsets", "daemonsets", "jobs", "cronjobs", "secrets", "persistentvolumeclaims", "ingress":
+		return true
+	case "configmaps":
+		return !strings.HasSuffix(name, "/kube-root-ca.crt")
+	case "services":
+		return strings.HasPrefix(name, "specs/") && name != "specs/default/kubernetes"
+	default:
+		return strings.Contains(resource, ".") && !strings.HasSuffix(resource, ".k8s.io")
+	}
+}
+
+// nodeSettings returns the parts of an encoded Node that an operator sets.
+func nodeSettings(value []byte) ([]byte, error) {
+	var node corev1.Node
+	if err := decode(value, &node); err != nil {
+		return nil, err
+	}
+	return json.Marshal([]any{node.Labels, node.Annotations, node.Spec})
+}
+
+// encryptionKey returns the key name in a value of the form k8s:enc:PROVIDER:VERSION:KEY:DATA, or "".
+func encryptionKey(value []byte) string {
+	rest, encrypted := bytes.CutPrefix(value, []byte("k8s:enc:"))
+	if !encrypted {
+		return ""
+	}
+	fields := bytes.SplitN(rest, []byte(":"), 4)
+	if len(fields) < 4 {
+		return ""
+	}
+	return string(fields[2])
+}
+
+func decode(value []byte, into runtime.Object) error {
+	return runtime.DecodeInto(scheme.Codecs.UniversalDeserializer(), value, into)
+}
