@@ -2,6 +2,7 @@ package localapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apiserver/pkg/authentication/request/headerrequest"
 	genericapiserver "k8s.io/apiserver/pkg/server"
@@ -17,6 +19,7 @@ import (
 	aggregator "k8s.io/kube-aggregator/pkg/apiserver"
 	aggregatorscheme "k8s.io/kube-aggregator/pkg/apiserver/scheme"
 	apiregistrationclient "k8s.io/kube-aggregator/pkg/client/clientset_generated/clientset/typed/apiregistration/v1"
+	apiservicelisters "k8s.io/kube-aggregator/pkg/client/listers/apiregistration/v1"
 	"k8s.io/kube-aggregator/pkg/controllers/autoregister"
 	"k8s.io/kubernetes/pkg/controlplane/controller/clusterauthenticationtrust"
 	"k8s.io/kubernetes/pkg/controlplane/controller/crdregistration"
@@ -67,18 +70,28 @@ func (s *Server) newAggregator(
 
 	registration := autoregister.NewAutoRegisterController(apiServices, client)
 	local := s.localAPIServices(builtin)
+	names := sets.New[string]()
 	for _, service := range local {
+		names.Insert(service.Name)
 		registration.AddAPIServiceToSyncOnStart(service)
 		cfg.AggregatedDiscoveryGroupManager.SetGroupVersionPriority(metav1.GroupVersion{Group: service.Spec.Group, Version: service.Spec.Version},
 			int(service.Spec.GroupPriorityMinimum), versionPriority)
 	}
-	definitions := crdregistration.NewCRDRegistrationController(custom.Informers.Apiextensions().V1().CustomResourceDefinitions(), registration)
+	// Upstream could sync them continuously too, but would then undo a user's replacement.
+	defaults := newRestorer(s.log, func(ctx context.Context) error { return ensureAPIServices(ctx, client, a.apiServices, local) })
+	if err := defaults.watch(apiServices.Informer(), names); err != nil {
+		return nil, err
+	}
+	crds := custom.Informers.Apiextensions().V1().CustomResourceDefinitions()
+	definitions := crdregistration.NewCRDRegistrationController(crds, registration)
 	trust := clusterauthenticationtrust.NewClusterAuthenticationTrustController(authenticationInfo(a), a.client)
 
 	// Upstream's server owns the goroutines of post-start hooks and stops them
 	// through their context.
 	return server.GenericAPIServer, server.GenericAPIServer.AddPostStartHook("register-api-services", func(ctx genericapiserver.PostStartHookContext) error {
 		go trust.Run(ctx, 1)
+		go defaults.run(ctx)
+		go forgetDeletedCRDs(ctx, crds, s.log)
 		go definitions.Run(1, ctx.Done())
 		go func() {
 			// Started earlier, it would delete the APIServices of custom resources.
@@ -88,6 +101,9 @@ func (s *Server) newAggregator(
 		// Unaggregated discovery is incomplete until these exist. The only error is
 		// that the server stops, and a hook's error would end the process.
 		_ = wait.PollUntilContextCancel(ctx, readyPollInterval, true, func(context.Context) (bool, error) {
+			if s.Shortage() != nil && apiServices.Informer().HasSynced() {
+				return true, nil // the store may not accept those that a new release adds
+			}
 			return !slices.ContainsFunc(local, func(service *apiregistrationv1.APIService) bool {
 				_, err := a.apiServices.Get(service.Name)
 				return err != nil
@@ -95,6 +111,23 @@ func (s *Server) newAggregator(
 		})
 		return nil
 	})
+}
+
+// ensureAPIServices creates those of services that do not exist.
+func ensureAPIServices(
+	ctx context.Context, client apiregistrationclient.APIServicesGetter, existing apiservicelisters.APIServiceLister, services []*apiregistrationv1.APIService,
+) error {
+	var errs []error
+	for _, service := range services {
+		if _, err := existing.Get(service.Name); err == nil {
+			continue
+		}
+		service = service.DeepCopy()
+		service.Labels = map[string]string{autoregister.AutoRegisterManagedLabel: "onstart"}
+		_, err := client.APIServices().Create(ctx, service, metav1.CreateOptions{})
+		errs = append(errs, ignoreExists("APIService "+service.Name, err))
+	}
+	return errors.Join(errs...)
 }
 
 // localAPIServices returns an APIService for each group version that this

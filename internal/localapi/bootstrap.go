@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apiserver/pkg/authentication/user"
 	genericapiserver "k8s.io/apiserver/pkg/server"
@@ -75,14 +76,24 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core generi
 		return fmt.Errorf("service CIDR: %w", err)
 	}
 	cidr := defaultservicecidr.NewController(*services, s.cfg.secondaryRange(), a.client)
+	defaults := newRestorer(s.log, func(ctx context.Context) error { return bootstrap(ctx, a.client) })
+	rbac, names := a.informers.Rbac().V1(), defaultRBACNames()
 	return errors.Join(
-		server.AddPostStartHook(name, hook),
+		defaults.watch(rbac.ClusterRoles().Informer(), names),
+		defaults.watch(rbac.ClusterRoleBindings().Informer(), names),
+		defaults.watch(rbac.Roles().Informer(), names),
+		server.AddPostStartHook(name, s.unlessStoreIsFull(hook)),
 		server.AddPostStartHook("start-default-service-cidr", func(ctx genericapiserver.PostStartHookContext) error {
 			cidr.Start(ctx)
 			return nil
 		}),
 		server.AddPostStartHook("bootstrap-default-objects", func(ctx genericapiserver.PostStartHookContext) error {
+			go defaults.run(ctx)
 			err := bootstrap(ctx, a.client)
+			if err != nil && s.Shortage() != nil {
+				defaults.missing.Notify() // a server that exits would leave no way to delete anything
+				err = nil
+			}
 			if err == nil {
 				err = waitForRBAC(ctx, a.client, a.informers)
 			}
@@ -92,6 +103,34 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core generi
 			return err
 		}),
 	)
+}
+
+// unlessStoreIsFull makes a hook that writes optional while the store may reject writes: it then
+// runs in the background, and its failure does not end the process.
+func (s *Server) unlessStoreIsFull(hook genericapiserver.PostStartHookFunc) genericapiserver.PostStartHookFunc {
+	return func(ctx genericapiserver.PostStartHookContext) error {
+		if s.Shortage() == nil {
+			return hook(ctx)
+		}
+		go func() {
+			if err := hook(ctx); err != nil && ctx.Err() == nil {
+				s.log.Warn("cannot complete a startup step while the store is full", "err", err)
+			}
+		}()
+		return nil
+	}
+}
+
+// defaultRBACNames returns the names of the roles and bindings that bootstrap creates.
+func defaultRBACNames() sets.Set[string] {
+	names := sets.New(authenticationReaderRole)
+	for _, role := range clusterRoles() {
+		names.Insert(role.Name)
+	}
+	for _, binding := range clusterRoleBindings() {
+		names.Insert(binding.Name)
+	}
+	return names
 }
 
 // bootstrap creates the objects that every cluster has. A user's changes to them are retained,

@@ -25,7 +25,6 @@ import (
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/metadata"
-	"k8s.io/client-go/metadata/metadatainformer"
 	"k8s.io/client-go/rest"
 	"k8s.io/controller-manager/pkg/informerfactory"
 
@@ -106,7 +105,7 @@ func New(cfg Config) (*Manager, error) {
 	}
 	return &Manager{
 		cfg: cfg, metadata: client, ready: make(chan struct{}),
-		anyInformers: informerfactory.NewInformerFactory(cfg.Informers, metadatainformer.NewSharedInformerFactory(client, 0)),
+		anyInformers: newAnyInformers(cfg.Informers, client),
 	}, nil
 }
 

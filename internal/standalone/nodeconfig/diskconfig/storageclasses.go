@@ -20,6 +20,10 @@ import (
 // label marks the classes that an Installer manages.
 const label = "holdfast.dev/configured"
 
+// restoreDelay is the time from a change to the next reconciliation. A user can replace a class, or
+// move the default, with two commands in that time.
+const restoreDelay = 5 * time.Second
+
 // InstallerConfig configures an Installer. All fields but Default are required.
 type InstallerConfig struct {
 	Client  typedv1.StorageClassInterface
@@ -28,8 +32,8 @@ type InstallerConfig struct {
 	Log     *slog.Logger
 }
 
-// An Installer creates the configured StorageClasses at each start, and deletes those that were
-// removed from the configuration.
+// An Installer creates the configured StorageClasses, again after their deletion, and deletes those
+// that were removed from the configuration.
 //
 // It never modifies a class that it did not create, even one with a configured name. While such a
 // class is the default, no managed class is.
@@ -47,26 +51,51 @@ func NewInstaller(cfg InstallerConfig) *Installer {
 // prevent pods from starting.
 func (in *Installer) Tried() <-chan struct{} { return in.tried }
 
-// Run retries until the classes are installed, and returns nil when ctx is done.
+// Run maintains the classes, and returns nil when ctx is done.
 func (in *Installer) Run(ctx context.Context) error {
-	err := in.install(ctx)
+	version, err := in.install(ctx)
 	close(in.tried)
-	for failures := 1; err != nil && ctx.Err() == nil; failures++ {
-		in.cfg.Log.Warn("cannot install storage classes; retrying", "err", err)
-		if retry.Sleep(ctx, retry.Backoff(failures, time.Second, time.Minute)) {
-			err = in.install(ctx)
+	for failures := 0; ctx.Err() == nil; {
+		if err == nil {
+			err = in.waitForChange(ctx, version)
+		}
+		delay := restoreDelay
+		if err == nil {
+			failures = 0
+		} else if ctx.Err() == nil {
+			failures++
+			delay = retry.Backoff(failures, time.Second, time.Minute)
+			in.cfg.Log.Warn("cannot install storage classes; retrying", "err", err)
+		}
+		if retry.Sleep(ctx, delay) {
+			version, err = in.install(ctx)
 		}
 	}
-	<-ctx.Done()
 	return nil
 }
 
-func (in *Installer) install(ctx context.Context) error {
+// waitForChange returns once a class has changed since the given resource version, or the watch
+// has ended.
+func (in *Installer) waitForChange(ctx context.Context, version string) error {
+	w, err := in.cfg.Client.Watch(ctx, metav1.ListOptions{ResourceVersion: version})
+	if err != nil {
+		return fmt.Errorf("watch storage classes: %w", err)
+	}
+	defer w.Stop()
+	select {
+	case <-w.ResultChan():
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// install reconciles the classes, and returns the resource version that it read them at.
+func (in *Installer) install(ctx context.Context) (version string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	list, err := in.cfg.Client.List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("list storage classes: %w", err)
+		return "", fmt.Errorf("list storage classes: %w", err)
 	}
 	missing := in.desired(list.Items)
 	var errs []error
@@ -86,7 +115,7 @@ func (in *Installer) install(ctx context.Context) error {
 		_, err := in.cfg.Client.Create(ctx, want, metav1.CreateOptions{})
 		errs = append(errs, err)
 	}
-	return errors.Join(errs...)
+	return list.ResourceVersion, errors.Join(errs...)
 }
 
 // desired returns the desired classes by name, given the existing ones.

@@ -68,8 +68,9 @@ func TestInstall(t *testing.T) {
 				time.Sleep(time.Hour)
 				stop()
 
-				if writes := len(client.Actions()) - lists; lists != 2 || writes != tc.writes {
-					t.Errorf("%d lists and %d writes, want 2 and %d", lists, writes, tc.writes)
+				writes := slices.DeleteFunc(client.Actions(), func(a clienttesting.Action) bool { return a.GetVerb() == "list" || a.GetVerb() == "watch" })
+				if lists > 3 || len(writes) != tc.writes {
+					t.Errorf("%d lists and %d writes, want at most 3 and %d", lists, len(writes), tc.writes)
 				}
 				got, err := classes.List(t.Context(), metav1.ListOptions{})
 				if err != nil {
@@ -85,4 +86,32 @@ func TestInstall(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The default class returns after its deletion, and after a user's replacement is deleted.
+func TestClassReturns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		classes := fake.NewSimpleClientset().StorageV1().StorageClasses()
+		in := NewInstaller(InstallerConfig{Client: classes, Classes: []*storagev1.StorageClass{class("a Delete")}, Default: "a", Log: slog.New(slog.DiscardHandler)})
+		testkit.Run(t, in.Run)
+		replace := func(with, want string) {
+			t.Helper()
+			synctest.Wait()
+			err := classes.Delete(t.Context(), "a", metav1.DeleteOptions{})
+			if time.Sleep(time.Second); err == nil && with != "" {
+				_, err = classes.Create(t.Context(), class(with), metav1.CreateOptions{})
+			}
+			time.Sleep(time.Minute)
+			got, errGet := classes.Get(t.Context(), "a", metav1.GetOptions{})
+			if err := errors.Join(err, errGet); err != nil {
+				t.Fatal(err)
+			}
+			if diff := cmp.Diff(got, class(want)); diff != "" {
+				t.Errorf("-got +want:\n%s", diff)
+			}
+		}
+		replace("", "a Delete managed default")
+		replace("a Retain", "a Retain")
+		replace("", "a Delete managed default")
+	})
 }
