@@ -32,10 +32,12 @@ func newFailingClient() (*kubeapi.Client, error) {
 	return kubeapi.New(&rest.Config{Host: "https://no-api-server.invalid", Transport: failingTransport{}, QPS: -1})
 }
 
+func (e *env) apiFailed() bool { return e.APIFailed != nil && e.APIFailed() }
+
 // services returns the source of the Services that pods see in their environment.
 func (e *env) services(objects *objectGroup) func(ctx context.Context, namespace string) ([]*v1.Service, error) {
 	return func(ctx context.Context, namespace string) ([]*v1.Service, error) {
-		if e.noAPI || e.APIFailed != nil && e.APIFailed() {
+		if e.noAPI || e.apiFailed() {
 			return nil, nil
 		}
 		return objects.store.Services(ctx, namespace)

@@ -10,6 +10,10 @@ import (
 // Problems returns the current problems, sorted by object: those of the node, of the objects read
 // from the API, and those of pods that their status does not show.
 func (k *Kubelet) Problems() []health.Problem {
+	var mirrors []health.Problem
+	if !k.env.apiFailed() {
+		mirrors = k.pods.mirrors.Problems()
+	}
 	return health.Join(
 		k.nodeProblems(),
 		k.sources.api.Problems(),
@@ -19,30 +23,39 @@ func (k *Kubelet) Problems() []health.Problem {
 		k.pods.workers.Problems(),
 		k.volumes.plugins.Problems(),
 		k.volumes.csiNode.Problems(),
-		k.pods.mirrors.Problems(),
+		mirrors,
 		k.env.checkpointer.Problems(),
 	)
 }
 
+// Remedies for the problems of the node.
+const (
+	hintUpdateRejected = "pods keep running; repair or delete the webhook or policy that the message names, or free space for the API"
+	hintPressure       = "free what is short, or change the eviction thresholds in the kubelet's configuration"
+)
+
 // nodeProblems returns the problems that prevent the node from running pods, or soon will.
 func (k *Kubelet) nodeProblems() []health.Problem {
 	var problems []health.Problem
-	add := func(code health.Code, err error) {
+	add := func(code health.Code, err error, hint string) {
 		if err != nil {
-			problems = append(problems, health.Problem{Code: code, Severity: health.Error, Object: health.Node(k.env.NodeName), Message: err.Error()})
+			problems = append(problems, health.Problem{
+				Code: code, Severity: health.Error, Object: health.Node(k.env.NodeName), Message: err.Error(), Hint: hint,
+			})
 		}
 	}
-	add(health.NodeNotReady, k.env.nodeState.RuntimeErr())
-	add(health.NodeNotReady, k.env.nodeState.NetworkErr())
-	add(health.NodeNotReady, k.env.runtime.pleg.Healthy())
-	add(health.NodeNotReady, k.pods.loop.Healthy())
-	if k.env.nodeState.Node() == nil {
-		add(health.NodeNotReady, nodeinfo.ErrNotRegistered)
+	state := k.env.nodeState
+	for _, err := range []error{state.RuntimeErr(), state.NetworkErr(), k.env.runtime.pleg.Healthy(), k.pods.loop.Healthy()} {
+		add(health.NodeNotReady, err, "")
 	}
-	add(health.ImageCleanupFailed, k.reclaim.images.Err())
-	add(health.GracefulShutdownUnavailable, k.node.shutdown.Problem())
+	if state.Node() == nil && !k.env.apiFailed() {
+		add(health.NodeNotReady, nodeinfo.ErrNotRegistered, "")
+	}
+	add(health.NodeUpdateRejected, state.WriteErr(), hintUpdateRejected)
+	add(health.ImageCleanupFailed, k.reclaim.images.Err(), "")
+	add(health.GracefulShutdownUnavailable, k.node.shutdown.Problem(), "")
 	for _, message := range k.reclaim.evictions.Problems() {
-		add(health.ResourcePressure, errors.New(message))
+		add(health.ResourcePressure, errors.New(message), hintPressure)
 	}
 	return problems
 }

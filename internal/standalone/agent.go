@@ -6,14 +6,17 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi"
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
@@ -22,6 +25,7 @@ import (
 // is requested. It returns nil after a requested stop.
 func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
 	isolateProcess()
+	ReleaseReserve(cfg.RootDir)
 	if err := doctor.Preflight(inspect.HostConfig(cfg)); err != nil {
 		return err
 	}
@@ -30,19 +34,33 @@ func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, release()) }()
+	lastrun.Begin(in.Root)
+	a := new(agent)
+	defer func() {
+		end := lastrun.Signal
+		if a.wentDown.Load() {
+			end = lastrun.Down
+		}
+		lastrun.Finish(in.Root, end, err)
+	}()
 	cfg.Progress(fmt.Sprintf("starting node %s in %s", cfg.NodeName, in.Root))
-	env, err := newEnvironment(cfg, in)
-	if err != nil {
+	if a.env, err = newEnvironment(cfg, in); err != nil {
 		return err
 	}
-	return (&agent{env: env}).serve(ctx)
+	return a.serve(ctx)
 }
+
+// ReleaseReserve frees the disk space that the store of the node in root has reserved, as far as a
+// start needs it.
+func ReleaseReserve(root string) { etcdstore.ReleaseReserve(filepath.Join(root, "etcd")) }
 
 // An agent is the process that runs a node. Its control socket opens before the node is created and
 // closes after the node has stopped, so that it can report the progress of both.
 type agent struct {
 	env  *environment
 	node atomic.Pointer[node] // nil until the node is created
+
+	wentDown atomic.Bool // "holdfast down" was requested
 }
 
 // errNotReady is the response to requests that need a ready node.
@@ -68,6 +86,7 @@ func (a *agent) serve(ctx context.Context) error {
 		Down: func(ctx context.Context, step func(string)) error {
 			down.Add(1) // before stop, because serve waits once the node has returned
 			defer down.Done()
+			a.wentDown.Store(true)
 			step("stopping the agent")
 			stop()
 			<-ended

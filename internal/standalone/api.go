@@ -20,6 +20,7 @@ import (
 // An apiServer is the embedded API with its listeners.
 type apiServer struct {
 	*localapi.Server
+	store     *storeWatch
 	addresses *serving.API
 	listeners []net.Listener // in addition to the server's own
 
@@ -30,7 +31,7 @@ type apiServer struct {
 
 // newAPIServer creates the embedded API, binds its ports and writes the administrator's kubeconfig.
 func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err error) {
-	a := &apiServer{addresses: serving.NewAPI(env.cfg, env.address, env.log)}
+	a := &apiServer{store: newStoreWatch(env), addresses: serving.NewAPI(env.cfg, env.address, env.log)}
 	writeKubeconfig := func() error {
 		kubeconfig, err := a.AdminKubeconfig()
 		if err != nil {
@@ -85,11 +86,18 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 	return a, nil
 }
 
-// add adds the server and its listeners. Later components start once the API is ready.
+// add adds the server and its listeners. Later components start once the API is ready, or its store
+// is found damaged.
 func (a *apiServer) add(g *rungroup.Group, status *control.StatusRegistry) {
-	g.AddReady(componentAPI, status.Track(componentAPI, a.Run, a.Ready()), a.Ready())
+	run := status.Track(componentAPI, a.Run, a.Ready())
+	g.AddReady(componentAPI, func(ctx context.Context) error { return a.store.run(ctx, run, a.Ready()) }, a.store.settled)
 	for _, l := range a.listeners {
-		g.Add("api on "+l.Addr().String(), func(ctx context.Context) error { return a.Serve(ctx, l) })
+		g.Add("api on "+l.Addr().String(), func(ctx context.Context) error {
+			if a.store.isDamaged() {
+				return errors.Join(l.Close(), idle(ctx)) // clients fail at once instead of hanging
+			}
+			return a.Serve(ctx, l)
+		})
 	}
 }
 

@@ -69,6 +69,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, run
 		ServiceHost:        env.address.String(),
 		ServicePort:        strconv.Itoa(api.Port()),
 		AllowAPIReferences: true,
+		APIFailed:          api.store.isDamaged,
 
 		Listeners:      endpoint.Listeners(),
 		HealthListener: endpoint.HealthListener(),

@@ -39,6 +39,9 @@ func (n *node) announceReady(ctx context.Context) error {
 			if len(unread) == 0 && known { // otherwise the kubelet would never report Synced
 				waits = append(waits, n.kubelet.Synced())
 			}
+		case <-n.api.store.damaged:
+			n.cfg.Progress(`the store is damaged; starting only static pods`)
+			return idle(ctx)
 		case <-tick.C:
 			n.cfg.Progress("still waiting: " + blocker(n.report(ctx)))
 		case <-ctx.Done():
@@ -67,15 +70,19 @@ func (n *node) newServiceManager() (*sdnotify.Notifier, error) {
 		return nil, err
 	}
 	cfg.Ready = n.ready
+	cfg.Degraded = n.api.store.damaged
 	cfg.Healthy = n.healthy
 	cfg.Status = n.statusLine
 	cfg.Log = n.logger("servicemanager")
 	return sdnotify.New(cfg), nil
 }
 
-// healthy returns an error if the agent is stuck and a restart may help. A hanging runtime does not
-// count.
+// healthy returns an error if the agent is stuck and a restart may help. A hanging runtime and a
+// damaged store do not count.
 func (n *node) healthy(ctx context.Context) error {
+	if n.api.store.isDamaged() {
+		return nil
+	}
 	if err := n.kubelet.Healthy(); err != nil {
 		return err
 	}
@@ -88,6 +95,9 @@ func (n *node) healthy(ctx context.Context) error {
 // statusLine summarizes the report in one line, for systemd.
 func (n *node) statusLine(ctx context.Context) string {
 	r := n.report(ctx)
+	if n.api.store.isDamaged() {
+		return "the store is damaged, and only static pods start: see holdfast status"
+	}
 	if !r.Ready {
 		return "starting: " + blocker(r)
 	}

@@ -100,6 +100,9 @@ func confirmRunning(cmd *cobra.Command, cfg nodeconfig.Config, r *control.Report
 	out := cli.Escape(cmd.OutOrStdout())
 	fmt.Fprintf(out, "The node in %s is already running as process %d.\n", cfg.RootDir, r.PID)
 	for pid := r.PID; !r.Ready; {
+		if err := storeDamage(r); err != nil {
+			return err
+		}
 		if !retry.Sleep(cmd.Context(), agentPollInterval) {
 			return cmd.Context().Err()
 		}

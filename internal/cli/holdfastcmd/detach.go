@@ -14,9 +14,11 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -29,6 +31,7 @@ func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags, env []string)
 		return err
 	}
 	unix.Umask(0o022)
+	standalone.ReleaseReserve(cfg.RootDir) // for the files below
 	logs := filepath.Join(cfg.RootDir, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {
 		return fmt.Errorf("create the log directory: %w", err)
@@ -94,29 +97,40 @@ func follow(cmd *cobra.Command, root, output string, pid int, ended <-chan error
 		case <-tick.C:
 		case err := <-ended:
 			_, copied := io.Copy(cmd.OutOrStdout(), shown)
-			return errors.Join(fmt.Errorf("the node exited during startup: %w; the last lines of its log:\n%s",
-				err, tail(logPath(root), 2048)), copied)
+			return errors.Join(startupError(root, pid, err), copied)
 		case <-cmd.Context().Done():
 			return cmd.Context().Err()
 		}
-		ready := isReady(cmd.Context(), root, pid) // before the copy, so that no step is lost
+		ready, failure := checkReady(cmd.Context(), root, pid) // before the copy, so that no step is lost
 		if _, err := io.Copy(cmd.OutOrStdout(), shown); err != nil {
 			return err
 		}
-		if ready {
-			return nil
+		if ready || failure != nil {
+			return failure
 		}
 	}
 }
 
-// isReady reports whether the process pid runs the node in root and is ready.
-func isReady(ctx context.Context, root string, pid int) bool {
-	in, err := instance.Open(root)
-	if err != nil {
-		return false
+// startupError says why the process pid exited before the node in root was ready.
+func startupError(root string, pid int, exit error) error {
+	if r, ok := lastrun.Read(root); ok && r.PID == pid && r.End == lastrun.Failed {
+		return fmt.Errorf("the node exited during startup: %s\nIts log is %s", r.Error, logPath(root))
 	}
-	report, err := queryAgent(ctx, in)
-	return err == nil && report.Ready && report.PID == pid
+	if exit == nil {
+		return errors.New("the node was stopped during startup")
+	}
+	return fmt.Errorf("the node exited during startup: %w; the last lines of its log:\n%s", exit, tail(logPath(root), 2048))
+}
+
+// checkReady reports whether the process pid runs the node in root and is ready. It returns an error
+// if that process will never be.
+func checkReady(ctx context.Context, root string, pid int) (bool, error) {
+	if in, err := instance.Open(root); err == nil {
+		if report, err := queryAgent(ctx, in); err == nil && report.PID == pid {
+			return report.Ready, storeDamage(report)
+		}
+	}
+	return false, nil // the agent does not respond yet
 }
 
 // tail returns about the last n bytes of a file.

@@ -217,12 +217,15 @@ func restartUnit(cmd *cobra.Command, in *instance.Instance, unit systemdunit.Uni
 		if pid != 0 {
 			seen = time.Now()
 		}
+		ready, failure := checkReady(ctx, in.Root, pid)
 		switch {
 		case started != 0 && pid != started, time.Since(seen) > agentStopTimeout:
 			return fmt.Errorf("the node exited during startup: see \"journalctl -u %s\"\n"+
 				"Pods keep running, but without an agent or an API. The unit retries, so the node returns once you correct or revert its settings", unit)
 		case pid == 0 || pid == old:
-		case isReady(ctx, in.Root, pid):
+		case failure != nil:
+			return failure
+		case ready:
 			fmt.Fprintln(cmd.OutOrStdout(), "The node is ready.")
 			return nil
 		default:

@@ -60,7 +60,7 @@ func fetchReport(ctx context.Context, in *instance.Instance) (*control.Report, e
 	if !errors.Is(err, control.ErrNotRunning) {
 		return report, err
 	}
-	if report, err = inspect.Offline(in); err != nil {
+	if report, err = inspect.Offline(ctx, in); err != nil {
 		return nil, err
 	}
 	for i := range report.Problems {

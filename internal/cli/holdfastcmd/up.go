@@ -1,6 +1,8 @@
 package holdfastcmd
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -17,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -63,31 +66,56 @@ Without any flag that configures the node, the flags of its last start apply;
   holdfast up --bind-address 192.168.1.5           # kubectl from other hosts
   holdfast up --config node.yaml`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := f.resolve(cmd, g, systemdunit.Of(cmd.Context(), os.Getpid()))
-			if err == nil {
-				err = cli.NeedRoot(cmd)
-			}
-			if err != nil {
-				return err
-			}
-			running, err := awaitPredecessor(cmd, cfg.RootDir)
-			switch {
-			case err != nil:
-				return err
-			case !f.detach:
-				return runNode(cmd, cfg, &f)
-			case running != nil:
-				return confirmRunning(cmd, cfg, running)
-			}
-			if err := checkUnitStopped(cmd.Context(), cfg.RootDir); err != nil {
-				return err
-			}
-			return detach(cmd, cfg, &f, os.Environ())
-		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return up(cmd, g, &f) },
 	}
 	f.bind(cmd)
 	return cmd
+}
+
+func up(cmd *cobra.Command, g *global, f *upFlags) (err error) {
+	cfg, err := f.resolve(cmd, g, systemdunit.Of(cmd.Context(), os.Getpid()))
+	if !f.detach {
+		defer func() { recordFailure(cmp.Or(cfg.RootDir, g.rootDir), err) }()
+	}
+	if err == nil {
+		err = cli.NeedRoot(cmd)
+	}
+	if err != nil {
+		return err
+	}
+	running, err := awaitPredecessor(cmd, cfg.RootDir)
+	if err != nil {
+		return err
+	}
+	if running != nil && storeDamage(running) != nil && systemdunit.Of(cmd.Context(), running.PID) == "" {
+		// The store may have been repaired, and only a new agent opens it again.
+		in, err := instance.Open(cfg.RootDir)
+		if err == nil {
+			err = stopAgent(cmd, in, running.PID)
+		}
+		if err != nil {
+			return err
+		}
+		running = nil
+	}
+	switch {
+	case !f.detach:
+		return runNode(cmd, cfg, f)
+	case running != nil:
+		return confirmRunning(cmd, cfg, running)
+	}
+	if err := checkUnitStopped(cmd.Context(), cfg.RootDir); err != nil {
+		return err
+	}
+	return detach(cmd, cfg, f, os.Environ())
+}
+
+// recordFailure records an error that kept this process from running the existing node in root, such
+// as an invalid configuration file at boot.
+func recordFailure(root string, failure error) {
+	if in, err := instance.Open(root); failure != nil && err == nil && agentPID(in) == 0 {
+		lastrun.Finish(in.Root, lastrun.Failed, failure)
+	}
 }
 
 // bind adds all flags.
@@ -179,7 +207,9 @@ func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
 		level = slog.LevelDebug
 	}
 	out := cli.Escape(cmd.OutOrStdout())
-	cfg.Log = logging.New(cmd.ErrOrStderr(), level)
+	cfg.Log = logging.NewWithFatalHook(cmd.ErrOrStderr(), level, func(message string) {
+		lastrun.Finish(cfg.RootDir, lastrun.Failed, errors.New(message))
+	})
 	start := time.Now()
 	cfg.Progress = func(step string) {
 		fmt.Fprintf(out, "%6.1fs  %s\n", time.Since(start).Seconds(), step)

@@ -27,6 +27,9 @@ type Config struct {
 	Watchdog time.Duration
 	// Ready is closed when the node is ready. Required.
 	Ready <-chan struct{}
+	// Degraded is closed if the node runs but will never be ready without an operator. The service
+	// manager then stops waiting too, and shows Status. Optional.
+	Degraded <-chan struct{}
 	// Healthy is called before each ping, with a timeout of half of Watchdog. An error suppresses
 	// the ping. Required.
 	Healthy func(ctx context.Context) error
@@ -65,11 +68,17 @@ func (n *Notifier) Run(ctx context.Context) error {
 		defer tick.Stop()
 		live = tick.C
 	}
-	for ready := n.cfg.Ready; ; {
+	ready, degraded := n.cfg.Ready, n.cfg.Degraded
+	started := func() {
+		ready, degraded = nil, nil
+		n.notify(daemon.SdNotifyReady, "STATUS="+n.cfg.Status(ctx))
+	}
+	for {
 		select {
 		case <-ready:
-			ready = nil
-			n.notify(daemon.SdNotifyReady, "STATUS="+n.cfg.Status(ctx))
+			started()
+		case <-degraded:
+			started()
 		case <-live:
 			n.ping(ctx, ready == nil)
 		case <-ctx.Done():

@@ -2,13 +2,12 @@ package inspect
 
 import (
 	"cmp"
-	"log/slog"
+	"context"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
@@ -16,28 +15,21 @@ import (
 )
 
 // Offline builds the report of a stopped instance from its saved state. The report's only problem
-// says whether pods are still running.
-func Offline(in *instance.Instance) (*control.Report, error) {
+// says why the agent ended, and whether pods are still running.
+func Offline(ctx context.Context, in *instance.Instance) (*control.Report, error) {
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return nil, err
 	}
-	left, err := runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)).HasProcesses()
+	stopped, err := stoppedProblem(ctx, in, last.ContainerRuntimeEndpoint)
 	if err != nil {
 		return nil, err
-	}
-	message := "the node is not running, and neither are its pods"
-	switch {
-	case last.ContainerRuntimeEndpoint != "":
-		message = "the node is not running; its pods may still be running on " + last.ContainerRuntimeEndpoint
-	case left:
-		message = "the node is not running; its pods are still running"
 	}
 	name, dir := cmp.Or(last.NodeName, in.ID), cmp.Or(last.ManifestDir, in.ManifestDir())
 	return &control.Report{
 		Node: name, RootDir: in.Root, ID: in.ID, Kubeconfig: in.Kubeconfig(), ManifestDir: dir,
 		Sources:    append(offlineSources(in, dir, name), offlineURL(in, last.ManifestURL, name)...),
-		Components: []control.Component{}, Pods: []control.Pod{}, Images: []control.Image{}, Problems: []health.Problem{{Message: message}},
+		Components: []control.Component{}, Pods: []control.Pod{}, Images: []control.Image{}, Problems: []health.Problem{stopped},
 	}, nil
 }
 

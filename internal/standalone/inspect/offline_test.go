@@ -34,7 +34,7 @@ func TestOffline(t *testing.T) {
 		"never ready":        {nodeconfig.Config{}, "abc123", "manifests", "neither are its pods"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, err := Offline(stopped(t, test.cfg))
+			r, err := Offline(t.Context(), stopped(t, test.cfg))
 			if err != nil {
 				t.Fatal(err)
 			}

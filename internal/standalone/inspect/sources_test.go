@@ -80,7 +80,7 @@ func TestOfflineSources(t *testing.T) {
 	in := stopped(t, nodeconfig.Config{NodeName: "edge-1", ManifestDir: "/m"})
 	shown := func() control.Source {
 		t.Helper()
-		r, err := Offline(in)
+		r, err := Offline(t.Context(), in)
 		if err != nil || len(r.Sources) != 1 {
 			t.Fatalf("got %+v, %v", r, err)
 		}
@@ -203,7 +203,7 @@ func TestURLSource(t *testing.T) {
 
 func TestOfflineURL(t *testing.T) {
 	in := stopped(t, nodeconfig.Config{NodeName: "edge-1", ManifestDir: "/m", ManifestURL: manifesturl.Source{URL: "https://h/pods?token=secret"}})
-	r, err := Offline(in)
+	r, err := Offline(t.Context(), in)
 	if err != nil || len(r.Sources) != 2 {
 		t.Fatalf("got %+v, %v", r, err)
 	}
@@ -214,7 +214,7 @@ func TestOfflineURL(t *testing.T) {
 	if err := os.WriteFile(in.ManifestURLState(), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if r, err = Offline(in); err != nil {
+	if r, err = Offline(t.Context(), in); err != nil {
 		t.Fatal(err)
 	}
 	if s := r.Sources[1]; s.State != control.SourceRestored || s.LastGood.IsZero() || len(s.Objects) != 1 || s.Objects[0].Pod != "web-edge-1" {

@@ -24,6 +24,7 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	apiruntime "k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -308,7 +309,9 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	}
 	r.syncPodCIDR(callCtx, node)
 	ready, err := r.write(callCtx, node)
-	r.setWriteErr(err)
+	if !apierrors.IsConflict(err) { // a concurrent change, which the next report reads
+		r.setWriteErr(err)
+	}
 	if err != nil {
 		// The API responds but rejects writes. That does not keep the node from running pods.
 		r.setNode(node)

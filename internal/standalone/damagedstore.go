@@ -1,0 +1,96 @@
+package standalone
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// storeCheckInterval is the time between two checks of a damaged store under a service manager.
+const storeCheckInterval = time.Minute
+
+// A storeWatch keeps the agent running without the API if the store is damaged. Static pods then
+// start, and running pods are left alone. Only the operator replaces a store.
+type storeWatch struct {
+	env     *environment
+	settled chan struct{} // closed once the API is ready or the store is found damaged
+	damaged chan struct{} // closed, before settled, if it is damaged
+}
+
+func newStoreWatch(env *environment) *storeWatch {
+	return &storeWatch{env: env, settled: make(chan struct{}), damaged: make(chan struct{})}
+}
+
+func (w *storeWatch) isDamaged() bool {
+	select {
+	case <-w.damaged:
+		return true
+	default:
+		return false
+	}
+}
+
+// run calls runAPI, which closes ready once the API serves. If that fails for a damaged store, run
+// reports the damage and continues until ctx is done.
+func (w *storeWatch) run(ctx context.Context, runAPI func(context.Context) error, ready <-chan struct{}) error {
+	settle := sync.OnceFunc(func() { close(w.settled) })
+	returned := make(chan error, 1)
+	go func() { returned <- runAPI(ctx) }()
+	var err error
+	select {
+	case <-ready:
+		settle()
+		err = <-returned
+	case err = <-returned:
+	}
+	damage, ok := errors.AsType[*etcdstore.DamageError](err)
+	if !ok {
+		return err
+	}
+	problem := damageProblem(w.env.in, damage)
+	problem.Object = health.Node(w.env.cfg.NodeName)
+	w.env.log.Error("the store is damaged; running only static pods", "err", damage.Cause, "detail", problem.Hint)
+	w.env.status.SetProblems("store", []health.Problem{problem})
+	close(w.damaged)
+	settle()
+	return w.awaitRepair(ctx, damage.Dir)
+}
+
+// awaitRepair blocks until ctx is done. Under a service manager it returns an error, and so causes a
+// restart, once files that could not be read can be: the cause may have been a disk that was late.
+func (w *storeWatch) awaitRepair(ctx context.Context, dir string) error {
+	if w.env.cfg.Invocation.Unit == "" || etcdstore.Check(dir) == nil {
+		<-ctx.Done()
+		return nil
+	}
+	for retry.Sleep(ctx, storeCheckInterval) {
+		if etcdstore.Check(dir) == nil {
+			return errors.New("the store can be read again; restarting to open it")
+		}
+	}
+	return nil
+}
+
+// damageProblem names the damage and the command that replaces the store.
+func damageProblem(in *instance.Instance, damage *etcdstore.DamageError) health.Problem {
+	p := health.Problem{
+		Code:     health.StoreDamaged,
+		Severity: health.Error,
+		Message:  fmt.Sprintf("the store is damaged, so there is no API and only static pods start: %v", damage.Cause),
+		Hint: fmt.Sprintf(`there is no snapshot; restore a backup with holdfast restore FILE, or run "%s", which loses the objects that were created through the API`,
+			backup.RestoreCommand(in, "--empty")),
+	}
+	if snapshot, ok := backup.NewestSnapshot(in); ok {
+		p.Hint = fmt.Sprintf(`run "%s" to restore the newest snapshot; changes to objects and manifests since %s are lost`,
+			backup.RestoreCommand(in, snapshot.Path), snapshot.Created.UTC().Format("2006-01-02 15:04 MST"))
+	}
+	return p
+}

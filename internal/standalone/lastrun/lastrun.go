@@ -1,0 +1,107 @@
+// Package lastrun records how a node's agent ended, so that `holdfast status` can say why it is not
+// running. The end of the log cannot: components log while they stop, and a killed process logs
+// nothing.
+//
+// The record is a convenience. A failure to write it never stops an agent, so the functions that
+// write return no error.
+package lastrun
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"strings"
+	"time"
+)
+
+// An End says how an agent ended.
+type End string
+
+// The ends.
+const (
+	Unrecorded End = ""       // it still runs, or was killed, crashed or lost power
+	Down       End = "down"   // "holdfast down"
+	Signal     End = "signal" // SIGTERM or SIGINT
+	Failed     End = "error"
+)
+
+// maxError bounds the error text, in bytes, so that a record fits the disk block of the previous one.
+const maxError = 2048
+
+// A Record describes the last agent of a node.
+type Record struct {
+	PID    int       `json:"pid"`
+	BootID string    `json:"bootID"`
+	Time   time.Time `json:"time"` // of the end, or else of the start
+	End    End       `json:"end,omitempty"`
+	Error  string    `json:"error,omitempty"`
+
+	Crash    string `json:"-"` // the first line of a Go crash report
+	Rebooted bool   `json:"-"` // the host has restarted since
+}
+
+func recordFile(root string) string { return filepath.Join(root, "logs", "last-run.json") }
+
+// CrashFile returns the file that receives a copy of the agent's crash report.
+func CrashFile(root string) string { return filepath.Join(root, "logs", "crash.log") }
+
+// Begin records that this process runs the node in root, and copies its crash report, if it has one
+// later, to [CrashFile].
+func Begin(root string) {
+	write(root, Record{})
+	if crash, err := os.OpenFile(CrashFile(root), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err == nil {
+		defer crash.Close()
+		_ = debug.SetCrashOutput(crash, debug.CrashOptions{})
+	}
+}
+
+// Finish records that this process stops running the node in root. An error overrides end.
+func Finish(root string, end End, err error) {
+	_ = debug.SetCrashOutput(nil, debug.CrashOptions{})
+	r := Record{End: end}
+	if err != nil {
+		text := err.Error()
+		r = Record{End: Failed, Error: strings.ToValidUTF8(text[:min(len(text), maxError)], "")}
+	}
+	write(root, r)
+}
+
+// write overwrites the record in place, which unlike an atomic replacement works on a full disk.
+func write(root string, r Record) {
+	r.PID, r.BootID, r.Time = os.Getpid(), bootID(), time.Now()
+	data, err := json.Marshal(r)
+	if err != nil || os.MkdirAll(filepath.Dir(recordFile(root)), 0o755) != nil {
+		return
+	}
+	f, err := os.OpenFile(recordFile(root), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return
+	}
+	defer f.Close()
+	if _, err := f.Write(data); err != nil {
+		data = nil // no record is better than an outdated one
+	}
+	_ = f.Truncate(int64(len(data)))
+	_ = f.Sync()
+}
+
+// Read returns the record of the node in root, or false if it has no valid one.
+func Read(root string) (Record, bool) {
+	var r Record
+	data, err := os.ReadFile(recordFile(root))
+	if err != nil || json.Unmarshal(data, &r) != nil {
+		return Record{}, false
+	}
+	r.Rebooted = r.BootID != bootID()
+	if r.End == Unrecorded {
+		crash, _ := os.ReadFile(CrashFile(root)) // empty or missing without a crash
+		r.Crash, _, _ = strings.Cut(strings.TrimSpace(string(crash)), "\n")
+	}
+	return r, true
+}
+
+func bootID() string {
+	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it, reboots go unnoticed
+	return strings.TrimSpace(string(id))
+}
