@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -58,6 +59,7 @@ func (w *storeWatch) run(ctx context.Context, runAPI func(context.Context) error
 	problem := damageProblem(w.env.in, damage)
 	problem.Object = health.Node(w.env.cfg.NodeName)
 	w.env.log.Error("the store is damaged; running only static pods", "err", damage.Cause, "detail", problem.Hint)
+	w.env.status.SetComponent(componentAPI, control.Failing, etcdstore.ErrDamaged.Error())
 	w.env.status.SetProblems("store", []health.Problem{problem})
 	close(w.damaged)
 	settle()
