@@ -122,7 +122,7 @@ test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/traefik ## unit,
 
 test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds
-	@$(MAKE) -k -j1 faults fuzz conformance
+	@$(MAKE) -k -j1 faults ageing fuzz conformance
 
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
@@ -143,6 +143,9 @@ compile-arm: ## check that the programs compile for 32-bit arm
 
 faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## inject a crash or a runtime fault at every point: an hour (root)
 	@./test/runner/run faults
+
+ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts leave nothing in the node: hours (root; HOLDFAST_AGEING_PODS=5000)
+	@./test/runner/run ageing
 
 conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1)
 	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' $(if $(RESUME),-resume)
@@ -234,4 +237,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-soak faults deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-soak faults ageing deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean
