@@ -24,6 +24,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
+// TablePrefix starts the names of Holdfast's own nftables tables, which Check ignores.
+const TablePrefix = "holdfast-"
+
 // A Chain is a base chain that filters packets.
 type Chain struct {
 	Family, Table, Name string
@@ -51,6 +54,9 @@ func filterChains() []Chain {
 	for _, c := range all {
 		if c.Hooknum == nil || c.Type != nftables.ChainTypeFilter || isDormant(c.Table, tables) {
 			continue
+		}
+		if strings.HasPrefix(c.Table.Name, TablePrefix) {
+			continue // NetworkPolicies drop packets on purpose
 		}
 		chain := Chain{
 			Family: families[c.Table.Family], Table: c.Table.Name, Name: c.Name,

@@ -20,6 +20,9 @@ func checkIPTables(ctx context.Context, network Network) []Block {
 		if err != nil {
 			continue // a node cannot write its own rules either, and reports that
 		}
+		if len(filter.Opaque) > 0 {
+			continue // an unknown rule may accept anything
+		}
 		c := Chain{
 			Family: familyOf(subnet.Addr()), Table: "filter", Name: "OUTPUT",
 			hook: "output", dropsByDefault: filter.Policies["OUTPUT"] == "DROP", command: command,

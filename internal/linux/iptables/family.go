@@ -30,6 +30,9 @@ func (f Family) Run(ctx context.Context, table string, args ...string) (string, 
 // List returns the content of a table.
 func (f Family) List(ctx context.Context, table string) (Table, error) {
 	listing, err := f.Run(ctx, table, "-S")
+	if IsIncompatible(err) {
+		return f.listByChain(ctx, table)
+	}
 	return Parse(listing), err
 }
 

@@ -14,6 +14,10 @@ type Table struct {
 	Policies map[string]string
 	// Rules are the rules of all chains, those of each chain in their order.
 	Rules []Rule
+	// Opaque names the chains that hold a rule of nftables which iptables cannot express. Of their
+	// rules only the jumps are known, and "-m nftables" stands for any conditions. Rules can be
+	// inserted into them as usual, but only [Family.DeleteJumps] deletes one.
+	Opaque []string
 }
 
 // A Rule is one rule of a chain.

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	xtables "github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // probeTimeout bounds one subprocess or one request to a runtime.
@@ -86,6 +88,9 @@ func firewall(ctx context.Context, p Program) (_ Program, policy string) {
 		return p, ""
 	}
 	line, err := output(ctx, p.Path, "-w", "5", "-S", "FORWARD")
+	if err != nil && xtables.IsIncompatible(errors.New(line)) {
+		return p, "" // the chain has a native nftables rule, which does not stop the node
+	}
 	if err != nil {
 		p.Err = errors.Join(err, errors.New(line))
 		return p, ""
