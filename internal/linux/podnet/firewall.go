@@ -36,15 +36,12 @@ func (n Net) chains(subnet netip.Prefix) []chain {
 			table: "filter", name: chainPrefix + n.ID + "-IN", parent: "INPUT",
 			// A host firewall such as ufw would drop these. The host's other ports remain
 			// subject to it.
-			rules: input,
+			rules: append(input, n.restrictInput(subnet)...),
 		},
 		{
 			table: "filter", name: chainPrefix + n.ID + forwardSuffix, parent: "FORWARD",
 			// Docker and many hardened hosts set the FORWARD policy to DROP.
-			rules: []string{
-				"-i " + n.Bridge + " -j ACCEPT",
-				"-o " + n.Bridge + " -j ACCEPT",
-			},
+			rules: n.forwardRules(subnet),
 		},
 		{
 			table: "nat", name: chainPrefix + n.ID + "-NAT", parent: "POSTROUTING",
@@ -56,6 +53,33 @@ func (n Net) chains(subnet netip.Prefix) []chain {
 			},
 		},
 	}
+}
+
+// solicited matches replies, and connections to host ports and Services.
+const solicited = "-m conntrack --ctstate RELATED,ESTABLISHED,DNAT"
+
+func (n Net) forwardRules(subnet netip.Prefix) []string {
+	rules := []string{"-i " + n.Bridge + " -j ACCEPT"}
+	if !n.Access.Restricted {
+		return append(rules, "-o "+n.Bridge+" -j ACCEPT")
+	}
+	rules = append(rules, fmt.Sprintf("-o %s %s -j ACCEPT", n.Bridge, solicited))
+	for _, allowed := range n.Access.AllowedIn(iptables.FamilyOf(subnet.Addr())) {
+		rules = append(rules, fmt.Sprintf("-s %s -o %s -j ACCEPT", allowed, n.Bridge))
+	}
+	return append(rules, "-o "+n.Bridge+" -j DROP")
+}
+
+// restrictInput protects the bridge's address, which Linux answers for on every interface.
+func (n Net) restrictInput(subnet netip.Prefix) []string {
+	if !n.Access.Restricted {
+		return nil
+	}
+	rules := []string{"-i " + n.Bridge + " -j RETURN", "-i lo -j RETURN", solicited + " -j RETURN"}
+	for _, allowed := range n.Access.AllowedIn(iptables.FamilyOf(subnet.Addr())) {
+		rules = append(rules, fmt.Sprintf("-s %s -j RETURN", allowed))
+	}
+	return append(rules, fmt.Sprintf("-d %s -j DROP", subnet))
 }
 
 const (
@@ -129,6 +153,12 @@ func (n Net) removeFirewall(ctx context.Context, subnet netip.Prefix) (others bo
 		}
 		// Two racing agents may each have added a jump.
 		jumps := strings.Repeat("-D "+c.parent+" -j "+c.name+"\n", c.jumps(tables[c.table]))
+		if slices.Contains(tables[c.table].Opaque, c.parent) {
+			if err := family.DeleteJumps(c.table, c.parent, c.name); err != nil {
+				return false, err
+			}
+			jumps = ""
+		}
 		if err := family.Restore(ctx, fmt.Sprintf("*%s\n:%s - [0:0]\n%s-X %[2]s\nCOMMIT\n", c.table, c.name, jumps)); err != nil {
 			return false, err
 		}

@@ -106,7 +106,7 @@ func (n Net) removeHostPortChains(ctx context.Context, family iptables.Family) e
 }
 
 // removals returns the commands that remove the host port chains from the nat
-// table, or nil if a host port is in use.
+// table, or nil if a host port is in use or iptables cannot delete a jump to them.
 func removals(nat iptables.Table) [][]string {
 	var commands [][]string
 	for _, rule := range nat.Rules {
@@ -114,6 +114,9 @@ func removals(nat iptables.Table) [][]string {
 			return nil
 		}
 		if !slices.Contains(hostPortChains, rule.Chain) && slices.Contains(hostPortChains, rule.Value("-j")) {
+			if slices.Contains(nat.Opaque, rule.Chain) {
+				return nil
+			}
 			commands = append(commands, append([]string{"-D", rule.Chain}, rule.Args...))
 		}
 	}

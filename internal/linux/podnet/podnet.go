@@ -22,6 +22,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // A Net is the pod network of one instance.
@@ -37,8 +39,23 @@ type Net struct {
 	// AgentPorts are the TCP ports on the gateway address that pods can reach despite a host
 	// firewall. Remove ignores them.
 	AgentPorts []int
+	// Access limits the connections of other hosts to the subnets. Remove ignores it.
+	Access Access
 	// SharedDir is the directory of the marker files, below /run. Default /run/holdfast.
 	SharedDir string
+}
+
+// Access says which other hosts may connect to the addresses of pods and of the bridge, given a
+// route. It does not affect host ports and Services. The zero value admits all.
+type Access struct {
+	// Restricted drops the connections from all networks but Allowed.
+	Restricted bool
+	Allowed    []netip.Prefix
+}
+
+// AllowedIn returns the allowed networks of one family.
+func (a Access) AllowedIn(family iptables.Family) []netip.Prefix {
+	return slices.DeleteFunc(slices.Clone(a.Allowed), func(p netip.Prefix) bool { return iptables.FamilyOf(p.Addr()) != family })
 }
 
 // Gateway returns the node's address on the bridge: the first of the subnet, which host-local IPAM

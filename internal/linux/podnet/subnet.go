@@ -82,6 +82,9 @@ func SupportsIPv6(ctx context.Context) error {
 		return errors.New("IPv6 is disabled: sysctl net.ipv6.conf.all.disable_ipv6=0")
 	}
 	_, err := iptables.IPv6.Run(ctx, "nat", "-S", "OUTPUT")
+	if iptables.IsIncompatible(err) {
+		err = nil // the table exists
+	}
 	return err
 }
 
