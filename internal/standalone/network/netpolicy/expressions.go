@@ -1,0 +1,120 @@
+package netpolicy
+
+import (
+	"encoding/binary"
+	"net/netip"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+	v1 "k8s.io/api/core/v1"
+)
+
+// A clause is a part of an nftables rule: a match or a verdict. Matches load into register 1.
+type clause = []expr.Any
+
+// A side is one of the two addresses of a packet.
+type side int
+
+const (
+	source side = iota
+	destination
+)
+
+func verdict(kind expr.VerdictKind) clause { return clause{&expr.Verdict{Kind: kind}} }
+
+func jump(chain string) clause { return clause{&expr.Verdict{Kind: expr.VerdictJump, Chain: chain}} }
+
+func drop() clause { return clause{&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictDrop}} }
+
+func matchMeta(key expr.MetaKey, value ...byte) clause {
+	return clause{&expr.Meta{Key: key, Register: 1}, &expr.Cmp{Register: 1, Data: value}}
+}
+
+func matchInterface(key expr.MetaKey, name string) clause {
+	padded := make([]byte, unix.IFNAMSIZ)
+	copy(padded, name)
+	return matchMeta(key, padded...)
+}
+
+// matchFamily must precede the matches of addresses.
+func matchFamily(of netip.Addr) clause {
+	if of.Is4() {
+		return matchMeta(expr.MetaKeyNFPROTO, unix.NFPROTO_IPV4)
+	}
+	return matchMeta(expr.MetaKeyNFPROTO, unix.NFPROTO_IPV6)
+}
+
+func matchEstablished() clause {
+	mask, zero := binary.NativeEndian.AppendUint32(nil, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), make([]byte, 4)
+	return clause{
+		&expr.Ct{Key: expr.CtKeySTATE, Register: 1},
+		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: mask, Xor: zero},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: zero},
+	}
+}
+
+// matchNeighbourDiscovery matches the ICMPv6 types that do the work of ARP and IGMP.
+func matchNeighbourDiscovery() clause {
+	const listenerQuery, listenerReportV2 = 130, 143
+	return append(matchMeta(expr.MetaKeyL4PROTO, unix.IPPROTO_ICMPV6),
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Len: 1},
+		between([]byte{listenerQuery}, []byte{listenerReportV2}))
+}
+
+func matchPorts(r portRange) clause {
+	var protocol byte
+	switch r.protocol {
+	case "":
+		return nil
+	case v1.ProtocolTCP:
+		protocol = unix.IPPROTO_TCP
+	case v1.ProtocolUDP:
+		protocol = unix.IPPROTO_UDP
+	case v1.ProtocolSCTP:
+		protocol = unix.IPPROTO_SCTP
+	}
+	return append(matchMeta(expr.MetaKeyL4PROTO, protocol),
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
+		between(binary.BigEndian.AppendUint16(nil, r.first), binary.BigEndian.AppendUint16(nil, r.last)))
+}
+
+func matchRange(s side, r addrRange) clause {
+	return clause{loadAddress(s, r.first, 1), between(r.first.AsSlice(), r.last.AsSlice())}
+}
+
+func between(first, last []byte) expr.Any {
+	if string(first) == string(last) {
+		return &expr.Cmp{Register: 1, Data: first}
+	}
+	return &expr.Range{Register: 1, FromData: first, ToData: last}
+}
+
+// loadAddress loads an address from the header of like's family.
+func loadAddress(s side, like netip.Addr, register uint32) expr.Any {
+	offset, size := uint32(12), uint32(4)
+	if like.Is6() {
+		offset, size = 8, 16
+	}
+	return &expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: offset + uint32(s)*size, Len: size}
+}
+
+// loadBothAddresses loads the source, directly followed by the destination.
+func loadBothAddresses(like netip.Addr) clause {
+	second := uint32(unix.NFT_REG32_01)
+	if like.Is6() {
+		second = unix.NFT_REG_2
+	}
+	return clause{loadAddress(source, like, 1), loadAddress(destination, like, second)}
+}
+
+func lookup(set *nftables.Set) expr.Any {
+	return &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID}
+}
+
+func addressType(like netip.Addr) nftables.SetDatatype {
+	if like.Is4() {
+		return nftables.TypeIPAddr
+	}
+	return nftables.TypeIP6Addr
+}

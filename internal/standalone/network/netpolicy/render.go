@@ -1,0 +1,148 @@
+package netpolicy
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/google/nftables/userdata"
+)
+
+// The chains of the table. Only the first packet of a connection gets beyond the base chains:
+//
+//	forward ─┬─ bridged   from pod to pod: what cannot be attributed to one
+//	         ├─ egress    from the bridge
+//	         └─ ingress   to the bridge
+//	input ───── egress    from the bridge to the host
+//
+// Both hooks follow the translation of Services and precede masquerading, so rules see the pods'
+// own addresses. No chain hooks output: the host, and thus probes, reach every pod.
+const (
+	chainForward = "forward"
+	chainInput   = "input"
+	chainBridged = "bridged"
+	chainEgress  = "egress"
+	chainIngress = "ingress"
+)
+
+// maxComment is the longest comment, in bytes, that nft reads back from a saved ruleset.
+const maxComment = 128
+
+// content is what the table holds besides its chains.
+type content struct {
+	table *nftables.Table
+	rules map[string][]*nftables.Rule // by chain
+	sets  []addressSet
+	index map[string]*nftables.Set // by the concatenation of their keys
+}
+
+type addressSet struct {
+	*nftables.Set
+	elements []nftables.SetElement
+}
+
+// render translates the rulesets of all families. revision marks the result as the agent's latest.
+func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) *content {
+	c := &content{table: table, rules: map[string][]*nftables.Rule{}, index: map[string]*nftables.Set{}}
+	in, out := matchInterface(expr.MetaKeyIIFNAME, bridge), matchInterface(expr.MetaKeyOIFNAME, bridge)
+	for _, chain := range []string{chainForward, chainInput} {
+		c.add(chain, "revision "+revision, matchEstablished(), verdict(expr.VerdictAccept))
+		c.add(chain, "", in, matchNeighbourDiscovery(), verdict(expr.VerdictAccept))
+	}
+	c.add(chainForward, "", in, out, jump(chainBridged))
+	c.add(chainForward, "", in, jump(chainEgress))
+	c.add(chainForward, "", out, jump(chainIngress))
+	c.add(chainInput, "", in, jump(chainEgress))
+
+	for _, r := range rulesets {
+		c.addHairpin(r)
+		c.addDirection(chainEgress, r.egress, source, destination)
+		c.addDirection(chainIngress, r.ingress, destination, source)
+	}
+	// Every pod has a link-local address, also in an IPv4 network, and receives broadcasts.
+	// Neither kind of address identifies a pod, so both would get around its isolation.
+	const linkLocal = "fe80::/10"
+	if slices.ContainsFunc(rulesets, func(r ruleset) bool { return len(r.egress.isolated) > 0 }) {
+		c.dropNetwork(chainEgress, source, linkLocal)
+	}
+	if slices.ContainsFunc(rulesets, func(r ruleset) bool { return len(r.ingress.isolated) > 0 }) {
+		ipv4, _ := parseRange(rulesets[0].subnet.String())
+		for _, cidr := range []string{linkLocal, "ff00::/8", "224.0.0.0/3", ipv4.last.String() + "/32"} {
+			c.dropNetwork(chainBridged, destination, cidr)
+		}
+	}
+	return c
+}
+
+func (c *content) addDirection(chain string, d direction, own, other side) {
+	if len(d.isolated) == 0 {
+		return
+	}
+	family := matchFamily(d.isolated[0])
+	for _, r := range d.rules {
+		var peer clause
+		if r.peer.list != nil {
+			peer = c.matchList(other, r.peer.list)
+		} else if r.peer.first.IsValid() {
+			peer = matchRange(other, r.peer.addrRange)
+		}
+		c.add(chain, r.policy, family, c.matchList(own, r.pods), peer, matchPorts(r.ports), verdict(expr.VerdictReturn))
+	}
+	c.add(chain, "isolated pods", family, c.matchList(own, d.isolated), drop())
+}
+
+// addHairpin lets a pod reach itself through a Service.
+func (c *content) addHairpin(r ruleset) {
+	isolated := sortedSet(slices.Concat(r.ingress.isolated, r.egress.isolated))
+	if len(isolated) == 0 {
+		return
+	}
+	var pairs [][]byte
+	for _, addr := range isolated {
+		pairs = append(pairs, slices.Concat(addr.AsSlice(), addr.AsSlice()))
+	}
+	like := isolated[0]
+	set := c.set(nftables.MustConcatSetType(addressType(like), addressType(like)), pairs)
+	c.add(chainBridged, "a pod to itself", matchFamily(like), loadBothAddresses(like), clause{lookup(set)}, verdict(expr.VerdictAccept))
+}
+
+func (c *content) dropNetwork(chain string, s side, cidr string) {
+	r, _ := parseRange(cidr)
+	c.add(chain, "not the address of one pod", matchFamily(r.first), matchRange(s, r), drop())
+}
+
+func (c *content) matchList(s side, list []netip.Addr) clause {
+	if len(list) == 1 {
+		return matchRange(s, addrRange{list[0], list[0]})
+	}
+	keys := make([][]byte, len(list))
+	for i, addr := range list {
+		keys[i] = addr.AsSlice()
+	}
+	return clause{loadAddress(s, list[0], 1), lookup(c.set(addressType(list[0]), keys))}
+}
+
+// set returns one set for equal keys, however many rules use it.
+func (c *content) set(keyType nftables.SetDatatype, keys [][]byte) *nftables.Set {
+	identity := keyType.Name + string(slices.Concat(keys...))
+	if set, ok := c.index[identity]; ok {
+		return set
+	}
+	id := len(c.sets) + 1
+	s := addressSet{Set: &nftables.Set{Table: c.table, ID: uint32(id), Name: fmt.Sprint("pods", id), KeyType: keyType, Constant: true}}
+	for _, key := range keys {
+		s.elements = append(s.elements, nftables.SetElement{Key: key})
+	}
+	c.sets, c.index[identity] = append(c.sets, s), s.Set
+	return s.Set
+}
+
+func (c *content) add(chain, comment string, clauses ...clause) {
+	r := &nftables.Rule{Table: c.table, Chain: &nftables.Chain{Name: chain}, Exprs: slices.Concat(clauses...)}
+	if comment != "" {
+		r.UserData = userdata.AppendString(nil, userdata.TypeComment, comment[:min(len(comment), maxComment)])
+	}
+	c.rules[chain] = append(c.rules[chain], r)
+}

@@ -1,0 +1,68 @@
+package netpolicy
+
+import (
+	"net/netip"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+)
+
+// A server is a process of the node that is a pod in other clusters. Policies written for those
+// clusters must admit it.
+type server struct {
+	// socket is where connections arrive, after any translation.
+	socket netip.AddrPort
+	// pod is what selectors see. Its ports are the usual ones, whatever the socket's.
+	pod pod
+	// aliases are the addresses that an ipBlock may name.
+	aliases []netip.Addr
+}
+
+// dnsServer stands in for CoreDNS.
+func dnsServer(socket netip.AddrPort) server {
+	return server{socket: socket, aliases: []netip.Addr{socket.Addr()}, pod: pod{
+		namespace: metav1.NamespaceSystem,
+		labels:    labels.Set{"k8s-app": "kube-dns"},
+		ports: []v1.ContainerPort{
+			{Name: "dns", Protocol: v1.ProtocolUDP, ContainerPort: 53},
+			{Name: "dns-tcp", Protocol: v1.ProtocolTCP, ContainerPort: 53},
+		},
+	}}
+}
+
+// apiServer stands in for kubeadm's API server, which also has a cluster IP and the host's address.
+func apiServer(socket netip.AddrPort, aliases ...netip.Addr) server {
+	s := server{socket: socket, aliases: append([]netip.Addr{socket.Addr()}, aliases...), pod: pod{
+		namespace: metav1.NamespaceSystem,
+		labels:    labels.Set{"component": "kube-apiserver", "tier": "control-plane"},
+	}}
+	for _, port := range []uint16{443, 6443, socket.Port()} {
+		s.pod.ports = append(s.pod.ports, v1.ContainerPort{Protocol: v1.ProtocolTCP, ContainerPort: int32(port)})
+	}
+	return s
+}
+
+// protocolsTo returns the protocols over which an egress rule admits a server.
+func (s scope) protocolsTo(server server, written networkingv1.NetworkPolicyEgressRule) []v1.Protocol {
+	isServer := func(p networkingv1.NetworkPolicyPeer) bool {
+		if p.IPBlock == nil {
+			return s.matcher(s.policy.Namespace, p)(server.pod)
+		}
+		return slices.ContainsFunc(blockRanges(p.IPBlock), func(r addrRange) bool { return slices.ContainsFunc(server.aliases, r.contains) })
+	}
+	if len(written.To) > 0 && !slices.ContainsFunc(written.To, isServer) {
+		return nil
+	}
+	numbered, named := splitPorts(written.Ports)
+	var protocols []v1.Protocol
+	for _, port := range server.pod.ports {
+		if slices.ContainsFunc(numbered, func(r portRange) bool { return r.contains(port.Protocol, uint16(port.ContainerPort)) }) ||
+			slices.ContainsFunc(named, func(n portName) bool { return n.matches(port) }) {
+			protocols = append(protocols, port.Protocol)
+		}
+	}
+	return slices.Compact(protocols)
+}
