@@ -26,6 +26,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 
 	"github.com/holdfast-dev/holdfast/bench/page"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
 )
@@ -89,7 +90,7 @@ func measure(ctx context.Context, services, changes int) (first time.Duration, t
 	proxy, err := serviceproxy.New(serviceproxy.Config{
 		Network: network, NodeName: "node", Client: client.CoreV1(),
 		Services: factory.Core().V1().Services(), EndpointSlices: factory.Discovery().V1().EndpointSlices(),
-		Report: func([]serviceproxy.Problem) {}, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Report: func([]health.Problem) {}, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 	if err != nil {
 		return 0, nil, err

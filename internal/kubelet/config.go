@@ -36,6 +36,8 @@ type Config struct {
 	// Addresses are the node's IP addresses, primary first. If empty, they are discovered according
 	// to Node.
 	Addresses []netip.Addr
+	// ExternalAddresses, if not nil, returns the ExternalIPs that the Node lists before Addresses.
+	ExternalAddresses func() ([]netip.Addr, error)
 	// Node configures the Node object. The zero value means upstream's defaults.
 	Node NodeSettings
 	// LeaseDuration is the duration of the node's Lease, which is renewed every quarter of it.

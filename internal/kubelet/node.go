@@ -89,7 +89,7 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 
 func newAddressFinder(e *env, hostname string) *nodestatus.AddressFinder {
 	if len(e.Addresses) > 0 {
-		return nodestatus.FixedAddresses(hostname, e.Addresses...)
+		return nodestatus.FixedAddresses(hostname, e.ExternalAddresses, e.Addresses...)
 	}
 	return nodestatus.NewAddressFinder(nodestatus.AddressConfig{
 		Node:          e.NodeName,

@@ -87,6 +87,8 @@ type Config struct {
 	// NodePorts are the TCP ports on the gateway address that pods may reach, the API's first.
 	// Default: none.
 	NodePorts []int
+	// Access limits the connections of other hosts to pods. Default: no limit.
+	Access podnet.Access
 	// CgroupParent is the parent cgroup of all pods ("/holdfast-ID"). It is used only to find and
 	// kill remaining processes.
 	CgroupParent string
@@ -187,6 +189,7 @@ func (h *Host) net() podnet.Net {
 		Subnet:     h.cfg.Subnet,
 		SubnetIPv6: h.cfg.SubnetIPv6,
 		AgentPorts: h.cfg.NodePorts,
+		Access:     h.cfg.Access,
 		SharedDir:  filepath.Join(filepath.Dir(h.cfg.RunDir), "host"),
 	}
 }

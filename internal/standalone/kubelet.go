@@ -94,7 +94,8 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, run
 			SubnetIPv6: env.in.SubnetIPv6,
 			AgentPorts: []int{api.Port(), endpoint.Port()},
 		}}
-		cfg.RuntimeInterceptors = runtime.Interceptors()
+		cfg.RuntimeInterceptors = append(runtime.Interceptors(), services.Intercept)
+		cfg.ExternalAddresses = services.ExternalAddresses
 		cfg.WaitDrained = services.WaitDrained
 		cfg.Forwarder = env.address
 	}
@@ -123,6 +124,9 @@ func configureKubelet(cfg *kubelet.Config, env *environment, runtimeEndpoint str
 		return err
 	}
 	cfg.LocalImageFallback = true
+	if env.in.HasStrictDefaults() { // on an upgraded node, pods that avoid the label would become unschedulable
+		cfg.Node.Registration.Labels = map[string]string{"node-role.kubernetes.io/control-plane": "true"}
+	}
 	cfg.Node.MaxPods = int64(effective.MaxPods)
 	cfg.Node.PodsPerCore = int64(effective.PodsPerCore)
 	if env.externalRuntime() { // the driver that the runtime reports takes precedence

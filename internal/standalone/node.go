@@ -54,7 +54,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		if n.runtime, err = newRuntime(env, ports); err != nil {
 			return nil, err
 		}
-		if n.services, err = newServices(env, n.api); err != nil {
+		if n.services, err = newServices(env, n.api, n.runtime); err != nil {
 			return nil, err
 		}
 	}
@@ -65,7 +65,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if n.metricsAPI, err = newMetricsAPI(env, n.api, endpoint.Port()); err != nil {
 		return nil, err
 	}
-	if n.sources, err = newSources(env, n.api, n.kubelet.Kubelet); err != nil {
+	if n.sources, err = newSources(env, n.api, n.services, n.kubelet.Kubelet); err != nil {
 		return nil, err
 	}
 	if n.storage, err = newStorage(env, n.api); err != nil {
@@ -102,6 +102,8 @@ func (n *node) run(ctx context.Context) error {
 		// longer than the import.
 		g.AddReady("images", idle, n.runtime.Ready())
 		n.services.AddLate(&g)
+	} else {
+		g.Add("network policies", func(ctx context.Context) error { return network.ReportUnenforced(ctx, n.cfg, n.api.admin, n.status) })
 	}
 	g.Add(componentKubelet, n.status.Track(componentKubelet, n.kubelet.Run, n.kubelet.Ready()))
 	// Until the kubelet is ready, the Node is missing or left over from the previous run.

@@ -27,6 +27,7 @@ func newRuntime(env *environment, ports []int) (*runtimehost.Host, error) {
 	cfg := nodeconfig.RuntimeHost(env.in, env.logger(componentRuntime), env.cfg.Progress)
 	cfg.RuntimeDir = dir
 	cfg.NodePorts = ports
+	cfg.Access = env.cfg.Network.Access(env.in)
 	cfg.Mirrors = env.cfg.Images.Mirrors
 	cfg.Proxy = env.cfg.Images.Proxy
 	cfg.Handlers = env.cfg.RuntimeHandlers
@@ -53,15 +54,18 @@ func (e *environment) reportRuntime(problem string) {
 	}})
 }
 
-// newServices creates the components that route Services and resolve their names.
-func newServices(env *environment, api *apiServer) (*network.Services, error) {
+// newServices creates the components that route Services, resolve their names and enforce
+// NetworkPolicies.
+func newServices(env *environment, api *apiServer, runtime *runtimehost.Host) (*network.Services, error) {
 	return network.NewServices(network.ServicesConfig{
-		Node:         env.cfg,
-		Instance:     env.in,
-		ServiceRange: env.serviceRange,
-		API:          api.AdminConfig(),
-		Status:       env.status,
-		Log:          env.log,
+		Node:            env.cfg,
+		Instance:        env.in,
+		ServiceRange:    env.serviceRange,
+		API:             api.AdminConfig(),
+		APIPort:         api.Port(),
+		RuntimeEndpoint: runtime.Endpoint(),
+		Status:          env.status,
+		Log:             env.log,
 	})
 }
 

@@ -19,13 +19,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 )
 
 // sources reads the manifest directory and the manifest URL, and passes their pods to the kubelet
 // and their other objects to the API.
 type sources struct {
-	env     *environment
-	kubelet *kubelet.Kubelet
+	env      *environment
+	kubelet  *kubelet.Kubelet
+	services *network.Services // nil with an external runtime
 
 	dir     *manifestdir.Dir
 	url     *manifesturl.URL // nil unless configured
@@ -36,12 +38,12 @@ type sources struct {
 	dirRead, urlRead chan bool
 }
 
-func newSources(env *environment, api *apiServer, k *kubelet.Kubelet) (*sources, error) {
+func newSources(env *environment, api *apiServer, services *network.Services, k *kubelet.Kubelet) (*sources, error) {
 	limited, err := kubernetes.NewForConfig(api.AdminConfig())
 	if err != nil {
 		return nil, err
 	}
-	s := &sources{env: env, kubelet: k, dirRead: make(chan bool, 1), urlRead: make(chan bool, 1)}
+	s := &sources{env: env, kubelet: k, services: services, dirRead: make(chan bool, 1), urlRead: make(chan bool, 1)}
 	s.events = applier.NewRecorder(applier.RecorderConfig{
 		Node:   env.cfg.NodeName,
 		Events: limited.CoreV1().Events(metav1.NamespaceDefault),
@@ -106,6 +108,9 @@ func (s *sources) firstReads() []chan bool {
 func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 	s.setProblems("manifests", set.Problems)
 	if set.Known {
+		if s.services != nil {
+			s.services.SetManifests(set.Documents)
+		}
 		s.kubelet.SetManifests(set.Documents)
 		s.objects.Update(set.Documents)
 	}

@@ -17,23 +17,8 @@ const (
 	// A check of "holdfast doctor" fails.
 	HostUnfit Code = "HostUnfit"
 
-	// A route or a firewall rule of other software cuts pods off.
-	PodNetworkBlocked Code = "PodNetworkBlocked"
-
-	// The pod network cannot be set up or repaired.
-	PodNetworkFailed Code = "PodNetworkFailed"
-
 	// containerd is not running, or does not respond.
 	RuntimeDown Code = "RuntimeDown"
-
-	// A port of a Service is taken by a process or by an older Service.
-	ServicePortInUse Code = "ServicePortInUse"
-
-	// The range of cluster IPs overlaps a network of the host.
-	ServiceRangeOverlaps Code = "ServiceRangeOverlaps"
-
-	// The firewall rules of Services cannot be updated.
-	ServiceRulesFailed Code = "ServiceRulesFailed"
 
 	// A local volume or its disk needs attention.
 	VolumeUnavailable Code = "VolumeUnavailable"

@@ -2,6 +2,7 @@ package network
 
 import (
 	"cmp"
+	"net/netip"
 	"path/filepath"
 	"time"
 
@@ -10,12 +11,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
-	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
 )
 
-// newDNS creates the supervisor of the DNS server and the publisher of its records. proxy routes
-// the DNS Service.
-func newDNS(cfg ServicesConfig, factory informers.SharedInformerFactory, proxy *serviceproxy.Proxy) (*clusterdns.Supervisor, *clusterdns.Publisher, error) {
+// newDNS creates the supervisor of the DNS server and the publisher of its records. onListen
+// receives the server's socket.
+func newDNS(cfg ServicesConfig, factory informers.SharedInformerFactory, onListen func(netip.AddrPort)) (*clusterdns.Supervisor, *clusterdns.Publisher, error) {
 	runtimeDir, err := runtimehost.FindRuntimeDir()
 	if err != nil {
 		return nil, nil, err
@@ -29,7 +29,7 @@ func newDNS(cfg ServicesConfig, factory informers.SharedInformerFactory, proxy *
 		PodSubnet:    in.Subnet,
 		ServiceRange: cfg.ServiceRange.IPv4,
 		ResolvConf:   cmp.Or(cfg.Node.Kubelet.ResolvConf, "/etc/resolv.conf"),
-		OnListen:     proxy.SetDNS,
+		OnListen:     onListen,
 		Report:       dnsReporter(cfg, "DNS server", "pods cannot resolve names until it has restarted"),
 		Log:          log,
 	})

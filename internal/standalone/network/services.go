@@ -4,7 +4,9 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"sync/atomic"
 
+	"google.golang.org/grpc"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
@@ -12,9 +14,12 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/netpolicy"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -25,16 +30,28 @@ type ServicesConfig struct {
 	Instance     *instance.Instance
 	ServiceRange nodeconfig.CIDRs
 	API          *rest.Config
-	Status       *control.StatusRegistry
-	Log          *slog.Logger
+	// APIPort is the API's port on the bridge, and RuntimeEndpoint that of the private containerd.
+	APIPort         int
+	RuntimeEndpoint string
+	Status          *control.StatusRegistry
+	Log             *slog.Logger
 }
 
-// Services holds the components that route Services and resolve their names.
+// Services holds the components that route Services, resolve their names and enforce
+// NetworkPolicies.
 type Services struct {
+	cfg       ServicesConfig
+	client    kubernetes.Interface
 	informers informers.SharedInformerFactory
 	proxies   []*serviceproxy.Proxy // one for each IP family, IPv4 first
 	dns       *clusterdns.Supervisor
 	records   *clusterdns.Publisher
+	policies  *netpolicy.Enforcer
+	runtime   *grpc.ClientConn // the enforcer's
+
+	// state is that of the last start, which may be nil, until settled is closed.
+	state   atomic.Pointer[state]
+	settled chan struct{}
 }
 
 // NewServices creates the components, and starts none.
@@ -44,31 +61,47 @@ func NewServices(cfg ServicesConfig) (*Services, error) {
 		return nil, err
 	}
 	factory := informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(dropManagedFields))
-	proxies, err := newProxies(cfg, client, factory)
+	last, err := loadState(cfg.Instance)
 	if err != nil {
 		return nil, err
 	}
-	dns, records, err := newDNS(cfg, factory, proxies[0])
-	if err != nil {
+	s := &Services{cfg: cfg, client: client, informers: factory, settled: make(chan struct{})}
+	s.state.Store(last)
+	if s.proxies, err = s.newProxies(); err != nil {
 		return nil, err
 	}
-	return &Services{informers: factory, proxies: proxies, dns: dns, records: records}, nil
+	if s.policies, s.runtime, err = newEnforcer(cfg, client); err != nil {
+		return nil, err
+	}
+	if s.dns, s.records, err = newDNS(cfg, factory, s.setDNS); err != nil {
+		return nil, err
+	}
+	return s, nil
 }
 
-func newProxies(cfg ServicesConfig, client kubernetes.Interface, factory informers.SharedInformerFactory) ([]*serviceproxy.Proxy, error) {
-	in := cfg.Instance
+// setDNS routes the pods' DNS queries to a socket, and lets policies refer to it.
+func (s *Services) setDNS(socket netip.AddrPort) {
+	s.policies.SetDNS(socket)
+	s.proxies[0].SetDNS(socket)
+}
+
+func (s *Services) newProxies() ([]*serviceproxy.Proxy, error) {
+	cfg, in, factory := s.cfg, s.cfg.Instance, s.informers
 	networks := []serviceproxy.Network{{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.Subnet, ServiceRange: cfg.ServiceRange.IPv4}}
 	if cfg.ServiceRange.IPv6.IsValid() {
 		networks = append(networks, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.SubnetIPv6, ServiceRange: cfg.ServiceRange.IPv6})
 	}
 	var proxies []*serviceproxy.Proxy
 	for _, n := range networks {
+		n.Allowed = cfg.Node.Network.Access(in).AllowedIn(iptables.FamilyOf(n.PodSubnet.Addr()))
 		proxy, err := serviceproxy.New(serviceproxy.Config{
 			Network:        n,
 			NodeName:       cfg.Node.NodeName,
 			Services:       factory.Core().V1().Services(),
 			EndpointSlices: factory.Discovery().V1().EndpointSlices(),
-			Client:         client.CoreV1(),
+			Client:         s.client.CoreV1(),
+			NoLoadBalancer: !cfg.Node.Network.ServesLoadBalancers(),
+			Unpinned:       s.unpinned,
 			Report:         cfg.Status.Reporter("service proxy for "+n.ServiceRange.String(), health.Node(cfg.Node.NodeName)),
 			Log:            cfg.Log.With("component", "serviceproxy"),
 		})
@@ -105,8 +138,9 @@ func (s *Services) AddEarly(g *rungroup.Group, bridgeReady <-chan struct{}) {
 }
 
 // AddLate adds the components that need the API. Those added after it start once pods can reach
-// the DNS server.
+// the DNS server, and NetworkPolicies are known.
 func (s *Services) AddLate(g *rungroup.Group) {
+	g.AddReady("network state", s.settle, s.settled)
 	g.Add("DNS records", s.records.Run)
 	g.AddReady("service informers", func(ctx context.Context) error {
 		s.informers.Start(ctx.Done())
@@ -114,6 +148,8 @@ func (s *Services) AddLate(g *rungroup.Group) {
 		s.informers.Shutdown()
 		return nil
 	}, s.proxies[0].Attempted())
+	listed := make(chan struct{})
+	g.AddReady("network policies", func(ctx context.Context) error { return s.runPolicies(ctx, listed) }, listed)
 }
 
 // WaitDrained waits until no Service sends new connections to a pod's address.
@@ -125,3 +161,19 @@ func (s *Services) WaitDrained(ctx context.Context, pod netip.Addr) {
 
 // HostAddress returns the IPv4 address at which other hosts reach Services, if there is one.
 func (s *Services) HostAddress() netip.Addr { return s.proxies[0].HostAddress() }
+
+// ExternalAddresses returns, for each IP family of the pods, the first address at which other hosts
+// reach this one. It is empty without an uplink.
+func (s *Services) ExternalAddresses() ([]netip.Addr, error) {
+	var all []netip.Addr
+	for _, subnet := range (podnet.Net{Subnet: s.cfg.Instance.Subnet, SubnetIPv6: s.cfg.Instance.SubnetIPv6}).Subnets() {
+		_, external, err := podnet.HostAddresses(subnet.Addr().Is6())
+		if err != nil {
+			return nil, err
+		}
+		if len(external) > 0 {
+			all = append(all, external[0])
+		}
+	}
+	return all, nil
+}

@@ -77,6 +77,9 @@ type Config struct {
 	// enables IPv6 Services; it may be added later, and needs an IPv6 subnet in PodCIDR.
 	ServiceCIDR string `json:"serviceCIDR,omitempty"`
 
+	// Network configures NetworkPolicies, access from other hosts, and load balancers.
+	Network Network `json:"network,omitzero"`
+
 	// PLEGThreshold is how long relisting may fail before the node becomes not ready ("PLEG is not
 	// healthy"). Default 3m, upstream's fixed value; at least 10s. Too low a value makes a slow
 	// node flap.
@@ -242,5 +245,6 @@ func (c Config) validate() error {
 		errs = append(errs, err)
 	}
 	errs = append(errs, c.validateExternalAccess()...)
+	errs = append(errs, c.validateNetwork()...)
 	return errors.Join(append(errs, c.Kubelet.validate()...)...)
 }

@@ -11,7 +11,55 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
+
+// Network holds the settings of the pod network's firewall and of load balancers. None can be set
+// with an external runtime.
+type Network struct {
+	// EnforcePolicies turns the enforcement of NetworkPolicies on or off. Default: on, except on a
+	// node that had policies when it was upgraded to 0.3.0.
+	EnforcePolicies *bool `json:"enforcePolicies,omitempty"`
+
+	// AllowedNetworks are the CIDRs from which other hosts with a route may connect to pods, cluster
+	// IPs and the bridge's address. Default: none; a node created before 0.3.0 admits all to its
+	// pods until this is set, if only to an empty list.
+	AllowedNetworks []string `json:"allowedNetworks,omitzero"`
+
+	// LoadBalancer, if false, leaves LoadBalancer Services to another controller. Default true.
+	LoadBalancer *bool `json:"loadBalancer,omitempty"`
+}
+
+// ServesLoadBalancers returns LoadBalancer or its default.
+func (n Network) ServesLoadBalancers() bool { return n.LoadBalancer == nil || *n.LoadBalancer }
+
+// Access returns AllowedNetworks, or its default for an instance.
+func (n Network) Access(in *instance.Instance) podnet.Access {
+	access := podnet.Access{Restricted: n.AllowedNetworks != nil || in.HasStrictDefaults()}
+	for _, text := range n.AllowedNetworks {
+		if p, err := netip.ParsePrefix(text); err == nil { // validateNetwork reports an error
+			access.Allowed = append(access.Allowed, p)
+		}
+	}
+	return access
+}
+
+func (c Config) validateNetwork() []error {
+	var errs []error
+	n := c.Network
+	if c.ContainerRuntimeEndpoint != "" && (n.EnforcePolicies != nil || n.AllowedNetworks != nil || n.LoadBalancer != nil) {
+		errs = append(errs, errors.New("network cannot be used with containerRuntimeEndpoint: that runtime has its own pod network"))
+	}
+	for i, text := range n.AllowedNetworks {
+		switch p, err := netip.ParsePrefix(text); {
+		case err != nil || p.Addr().Is4In6():
+			errs = append(errs, fmt.Errorf("network.allowedNetworks[%d] %q: want a network such as 192.168.1.0/24, or 192.168.1.7/32 for one host", i, text))
+		case p != p.Masked():
+			errs = append(errs, fmt.Errorf("network.allowedNetworks[%d] %q: host bits are set: write %s", i, text, p.Masked()))
+		}
+	}
+	return errs
+}
 
 // validateExternalAccess checks BindAddress and APINames.
 func (c Config) validateExternalAccess() []error {

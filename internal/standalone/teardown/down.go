@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/netpolicy"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -31,6 +32,7 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 	}
 	cfg := nodeconfig.RuntimeHost(in, log, step)
 	cfg.Handlers = last.RuntimeHandlers // must match the configuration of a running containerd
+	cfg.Access = last.Network.Access(in)
 	var errFind error
 	cfg.RuntimeDir, errFind = runtimehost.FindRuntimeDir()
 	host := runtimehost.New(cfg)
@@ -68,9 +70,11 @@ func StopIdle(ctx context.Context, in *instance.Instance, log *slog.Logger) erro
 	return errors.Join(host.Stop(ctx), stopServices(ctx, in))
 }
 
-// stopServices stops the DNS server and releases the Service range and the host ports of Services.
+// stopServices stops the DNS server, releases the Service range and the host ports of Services, and
+// removes the rules of NetworkPolicies.
 func stopServices(ctx context.Context, in *instance.Instance) error {
 	errs := []error{clusterdns.Stop(ctx, in.DNSDir()), serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.Subnet})}
+	errs = append(errs, netpolicy.Remove(in.ID))
 	if in.SubnetIPv6.IsValid() && podnet.HasIPv6() {
 		errs = append(errs, serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.SubnetIPv6}))
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -42,6 +43,13 @@ func Gone(ctx context.Context, n Node) ([]string, error) {
 	for _, name := range []string{"holdfast-" + in.ID, "HOLDFAST-" + in.ID, in.Bridge()} {
 		for _, rule := range l.rules(ctx, name) {
 			l.leak("firewall: %s", rule)
+		}
+	}
+	if _, err := exec.LookPath("nft"); err == nil {
+		tables, err := l.run(ctx, "nft", "list", "tables")
+		l.errs = append(l.errs, err)
+		if strings.Contains(tables, "holdfast-"+in.ID) {
+			l.leak("nftables table holdfast-%s", in.ID)
 		}
 	}
 	links, err := l.run(ctx, "ip", "-o", "link")

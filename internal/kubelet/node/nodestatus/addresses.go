@@ -59,9 +59,10 @@ func ParseIPs(text string) (ips []netip.Addr, ignored []string, err error) {
 // following the upstream kubelet's rules for --node-ip, --hostname-override and --cloud-provider.
 // It is safe for concurrent use.
 type AddressFinder struct {
-	cfg   AddressConfig
-	host  host
-	fixed bool // report cfg.IPs without inspecting the host
+	cfg      AddressConfig
+	host     host
+	fixed    bool // report cfg.IPs without inspecting the host
+	external func() ([]netip.Addr, error)
 
 	mu    sync.Mutex // guards the fields below
 	found netip.Addr // cached result of discover
@@ -82,9 +83,10 @@ func NewAddressFinder(cfg AddressConfig) *AddressFinder {
 	}, route: utilnet.ResolveBindAddress}}
 }
 
-// FixedAddresses returns an AddressFinder that always reports ips, primary first.
-func FixedAddresses(hostname string, ips ...netip.Addr) *AddressFinder {
-	return &AddressFinder{cfg: AddressConfig{Hostname: hostname, IPs: ips}, fixed: true}
+// FixedAddresses returns an AddressFinder that always reports ips, primary first. If external
+// is not nil, its current result precedes them as ExternalIPs.
+func FixedAddresses(hostname string, external func() ([]netip.Addr, error), ips ...netip.Addr) *AddressFinder {
+	return &AddressFinder{cfg: AddressConfig{Hostname: hostname, IPs: ips}, fixed: true, external: external}
 }
 
 // Provided returns the value of ProvidedAnnotation, or "" if the node should not have it.
@@ -104,10 +106,10 @@ func (f *AddressFinder) specified() bool {
 }
 
 // Find returns the addresses to report, given those that the Node currently has. InternalIPs come
-// first, starting with the primary, then Hostname.
+// after any ExternalIPs, starting with the primary, then Hostname.
 func (f *AddressFinder) Find(ctx context.Context, have []v1.NodeAddress) ([]v1.NodeAddress, error) {
 	if f.fixed {
-		return f.report(f.cfg.IPs...), nil
+		return f.reportFixed()
 	}
 	if f.specified() {
 		if err := f.check(f.cfg.IPs); err != nil {
@@ -133,6 +135,19 @@ func (f *AddressFinder) Find(ctx context.Context, have []v1.NodeAddress) ([]v1.N
 		return nil, err
 	}
 	return f.report(ip), nil
+}
+
+func (f *AddressFinder) reportFixed() (all []v1.NodeAddress, err error) {
+	var external []netip.Addr
+	if f.external != nil {
+		if external, err = f.external(); err != nil {
+			return nil, err
+		}
+	}
+	for _, ip := range external {
+		all = append(all, v1.NodeAddress{Type: v1.NodeExternalIP, Address: ip.String()})
+	}
+	return append(all, f.report(f.cfg.IPs...)...), nil
 }
 
 func (f *AddressFinder) report(ips ...netip.Addr) []v1.NodeAddress {

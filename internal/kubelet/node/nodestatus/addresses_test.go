@@ -220,8 +220,19 @@ func TestHostIPs(t *testing.T) {
 }
 
 func TestFixed(t *testing.T) {
-	got, err := FixedAddresses("n1", netip.MustParseAddr("127.0.0.1")).Find(t.Context(), []v1.NodeAddress{{Type: v1.NodeHostName, Address: "old"}})
+	got, err := FixedAddresses("n1", nil, netip.MustParseAddr("127.0.0.1")).Find(t.Context(), []v1.NodeAddress{{Type: v1.NodeHostName, Address: "old"}})
 	if err != nil || flat(got) != "InternalIP=127.0.0.1 Hostname=n1" {
 		t.Errorf("got %s, %v", flat(got), err)
+	}
+}
+
+func TestExternalAddressesComeFirstButAreNoHostIPs(t *testing.T) {
+	external := func() ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr("192.0.2.2")}, nil }
+	got, err := FixedAddresses("n1", external, netip.MustParseAddr("10.77.0.1")).Find(t.Context(), nil)
+	if want := "[{ExternalIP 192.0.2.2} {InternalIP 10.77.0.1} {Hostname n1}]"; err != nil || fmt.Sprint(got) != want {
+		t.Errorf("got %v, %v; want %s", got, err, want)
+	}
+	if ips := HostIPs(got); fmt.Sprint(ips) != "[10.77.0.1]" {
+		t.Errorf("pods see %v, want the InternalIP", ips)
 	}
 }

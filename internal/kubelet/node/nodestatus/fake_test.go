@@ -320,7 +320,7 @@ func newRig() *rig {
 	r := &rig{api: api, runtime: &fakeRuntime{network: true}, machine: &fakeMachine{}, jitter: func() float64 { return 0.5 }}
 	r.cfg = Config{
 		Node: "n1", Nodes: api, Leases: fakeLeases{api}, Runtime: r.runtime, Machine: r.machine, Events: api,
-		Log: slog.New(slog.DiscardHandler), Addresses: FixedAddresses("n1", netip.MustParseAddr("10.0.0.1")),
+		Log: slog.New(slog.DiscardHandler), Addresses: FixedAddresses("n1", nil, netip.MustParseAddr("10.0.0.1")),
 		KubeletPort: 10250, Version: "v1.37.2", Pressure: r.machine.pressure, EvictionReserve: withheld,
 	}
 	return r

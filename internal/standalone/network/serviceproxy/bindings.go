@@ -22,15 +22,19 @@ type occupant struct {
 type binding struct {
 	exposure
 	target *servicePort
-	// except are the host's addresses on which an occupant has the port.
+	// except are the host's addresses on which an occupant or an older Service has the port.
 	except []netip.Addr
+	// onHost are those of the target's external endpoints that are pods or the host itself.
+	onHost []netip.AddrPort
 }
 
 // A conflict is an exposure that is not served.
 type conflict struct {
 	service      types.NamespacedName
 	loadBalancer bool
-	message      string
+	// noAddress is whether the host lacks a pinned address, rather than the port being taken.
+	noAddress bool
+	message   string
 }
 
 // bind decides which exposures are served. ports must be sorted by oldestFirst.
@@ -38,40 +42,74 @@ type conflict struct {
 // A nat rule would silently capture the traffic of whatever else uses the port, the
 // host's SSH server for example, so a Service yields to every occupant. If the
 // occupant has only an address that clients do not use, as systemd-resolved has
-// 127.0.0.53, the Service is served on the other addresses.
-func bind(ports []*servicePort, host *hostState, gateway netip.Addr) (bindings []binding, conflicts []conflict) {
+// 127.0.0.53, the Service is served on the other addresses. It also yields to older
+// Services, on each address that they are served on.
+func bind(ports []*servicePort, host *hostState, network Network) (bindings []binding, conflicts []conflict) {
 	occupants := map[frontend][]occupant{}
 	for _, o := range host.occupants {
 		key := frontend{protocol: o.protocol, port: o.port}
 		occupants[key] = append(occupants[key], o)
 	}
-	holders := map[frontend]*servicePort{}
+	bound := map[frontend][]binding{} // by protocol and port
 	for _, port := range ports {
 		for _, e := range port.exposures {
-			b := binding{exposure: e, target: port}
-			holder := holders[e.frontend]
-			if holder == port {
+			key := frontend{protocol: e.protocol, port: e.port}
+			if slices.ContainsFunc(bound[key], func(b binding) bool { return b.target == port && b.frontend == e.frontend }) {
 				continue
 			}
-			var owner string
-			if holder != nil {
-				owner = "Service " + holder.service.String()
-			} else {
-				owner, b.except = b.checkOccupants(occupants[frontend{protocol: e.protocol, port: e.port}], host, gateway)
+			if e.loadBalancer && e.addr.IsValid() && !slices.Contains(host.addresses, e.addr) {
+				conflicts = append(conflicts, conflict{port.service, true, true, fmt.Sprintf("the requested address %s is not an address of the host", e.addr)})
+				continue
+			}
+			b := binding{exposure: e, target: port, onHost: endpointsOnHost(port.external, host, network)}
+			owner, taken := b.checkServices(bound[key], host)
+			if owner == "" {
+				owner, b.except = b.checkOccupants(occupants[key], host, network.gateway())
 			}
 			if owner != "" {
 				message := fmt.Sprintf("%s is already used by %s", e.frontend, owner)
-				if gateway.Is6() {
+				if network.isIPv6() {
 					message = "IPv6: " + message
 				}
-				conflicts = append(conflicts, conflict{port.service, e.loadBalancer, message})
+				conflicts = append(conflicts, conflict{port.service, e.loadBalancer, false, message})
 				continue
 			}
-			holders[e.frontend] = port
-			bindings = append(bindings, b)
+			b.except = append(b.except, taken...)
+			bound[key], bindings = append(bound[key], b), append(bindings, b)
 		}
 	}
 	return bindings, conflicts
+}
+
+func endpointsOnHost(endpoints []netip.AddrPort, host *hostState, network Network) []netip.AddrPort {
+	return slices.DeleteFunc(slices.Clone(endpoints), func(e netip.AddrPort) bool {
+		return !network.PodSubnet.Contains(e.Addr()) && !slices.Contains(host.addresses, e.Addr())
+	})
+}
+
+// checkServices returns the Service that b must yield to, or else the addresses that b must leave
+// out. All older bindings have b's protocol and port.
+func (b binding) checkServices(older []binding, host *hostState) (owner string, taken []netip.Addr) {
+	for _, o := range older {
+		name := "Service " + o.target.service.String()
+		switch {
+		case o.target == b.target:
+		case o.addr == b.addr:
+			return name, nil
+		case !o.addr.IsValid() && slices.Contains(host.addresses, b.addr):
+			return name + " on all addresses", nil
+		case !b.addr.IsValid() && slices.Contains(host.addresses, o.addr):
+			taken = append(taken, o.addr)
+			if slices.Contains(host.published, o.addr) && len(without(host.published, taken)) == 0 {
+				return name, nil
+			}
+		}
+	}
+	return "", taken
+}
+
+func without(addresses, excluded []netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return slices.Contains(excluded, a) })
 }
 
 // checkOccupants returns the owner of an occupant that b must yield to, or else the

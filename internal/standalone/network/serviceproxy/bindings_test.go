@@ -38,7 +38,7 @@ func TestBind(t *testing.T) {
 			host := &hostState{addresses: addresses, published: addresses, occupants: []occupant{{tc.occupant, "daemon", true}}}
 			endpoint, _ := netip.ParseAddrPort(tc.endpoint)
 			port := &servicePort{exposures: []exposure{{frontend: tc.exposure}}, serving: []netip.AddrPort{endpoint}}
-			bindings, conflicts := bind([]*servicePort{port}, host, testNetwork.gateway())
+			bindings, conflicts := bind([]*servicePort{port}, host, testNetwork)
 			var got []string
 			for _, b := range bindings {
 				got = append(got, fmt.Sprint(b.except))

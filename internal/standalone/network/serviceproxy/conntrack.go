@@ -46,7 +46,7 @@ type staleFlows struct {
 // isStale takes a flow's client, the destination it sends to, and the source of the
 // replies, which is the endpoint.
 func (s staleFlows) isStale(client netip.Addr, destination, endpoint netip.AddrPort) bool {
-	if s.network.ServiceRange.Contains(destination.Addr()) && !s.network.PodSubnet.Contains(client) {
+	if s.network.ServiceRange.Contains(destination.Addr()) && !s.network.reachesClusterIPs(client) {
 		return false // a flow of another cluster with the same range
 	}
 	candidates := []frontend{{"udp", destination.Addr(), destination.Port()}}

@@ -38,6 +38,8 @@ type firewall struct {
 	// misplaced has the hooks that are missing or in the wrong place, with the
 	// number of jumps to delete before one is inserted.
 	misplaced map[chain]int
+	// opaque has the hooks whose jumps iptables cannot delete.
+	opaque map[chain]bool
 }
 
 func (n Network) listTables(ctx context.Context) (map[string]iptables.Table, error) {
@@ -70,8 +72,9 @@ func (f *firewall) observe(tables map[string]iptables.Table) (damaged bool) {
 			}
 		}
 	}
-	f.misplaced = map[chain]int{}
+	f.misplaced, f.opaque = map[chain]int{}, map[chain]bool{}
 	for _, hook := range hooks {
+		f.opaque[hook.target] = slices.Contains(tables[hook.target.table].Opaque, hook.builtin)
 		if count, shadowed := f.findHook(tables[hook.target.table], hook.builtin, hook.target); count != 1 || shadowed {
 			f.misplaced[hook.target] = count
 		}
@@ -106,13 +109,31 @@ func (f *firewall) findHook(table iptables.Table, builtin string, target chain) 
 // apply changes the kernel's chains to desired. An empty desired also removes the
 // hooks. After an error, observe must be called before the next apply.
 func (f *firewall) apply(ctx context.Context, desired ruleset) error {
+	if err := f.deleteOpaqueJumps(desired); err != nil {
+		return err
+	}
 	if input := f.plan(desired); input != "" {
 		if err := f.network.family().Restore(ctx, input); err != nil {
 			f.applied = nil
 			return err
 		}
 	}
-	f.applied, f.misplaced = desired, nil
+	f.applied, f.misplaced = desired, map[chain]int{}
+	return nil
+}
+
+// deleteOpaqueJumps deletes the jumps that the plan would delete but iptables cannot.
+func (f *firewall) deleteOpaqueJumps(desired ruleset) error {
+	for _, hook := range hooks {
+		_, misplaced := f.misplaced[hook.target]
+		if _, retained := desired[hook.target]; !f.opaque[hook.target] || retained && !misplaced {
+			continue
+		}
+		if err := f.network.family().DeleteJumps(hook.target.table, hook.builtin, f.network.chainPrefix()+hook.target.name); err != nil {
+			return err
+		}
+		f.misplaced[hook.target] = 0
+	}
 	return nil
 }
 

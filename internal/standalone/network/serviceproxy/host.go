@@ -20,7 +20,9 @@ type hostState struct {
 	overlap *podnet.Used
 	// bridgeNetfilter is whether packets between pods pass through iptables.
 	bridgeNetfilter bool
-	occupants       []occupant
+	// liberalConntrack is whether the host has nf_conntrack_tcp_be_liberal set.
+	liberalConntrack bool
+	occupants        []occupant
 }
 
 // natOccupants returns the ports that other nat rules translate: those of hostPort

@@ -1,18 +1,15 @@
 package serviceproxy
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
-
-	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // routeProtocol marks the route to the Service range among the bridge's routes.
@@ -65,44 +62,8 @@ func (n Network) allowLoopback() error {
 	return os.WriteFile(filepath.Join("/proc/sys/net/ipv4/conf", n.Bridge, "route_localnet"), []byte("1"), 0o644)
 }
 
-// bridgeSysctls exists while the br_netfilter module is loaded.
-const bridgeSysctls = "/proc/sys/net/bridge"
-
-// loadBridgeNetfilter loads br_netfilter if it is missing. The module starts to
-// filter every bridge of the host, which can cut off virtual machines, so its
-// global switches are then turned off again.
-func loadBridgeNetfilter(ctx context.Context) error {
-	if _, err := os.Stat(bridgeSysctls); err == nil {
-		return nil
-	}
-	if err := iptables.LoadModule(ctx, "br_netfilter"); err != nil {
-		return err
-	}
-	var errs []error
-	for _, family := range []string{"iptables", "ip6tables", "arptables"} {
-		errs = append(errs, os.WriteFile(filepath.Join(bridgeSysctls, "bridge-nf-call-"+family), []byte("0"), 0o644))
-	}
-	return errors.Join(errs...)
-}
-
-// enableBridgeNetfilter turns filtering on for the pods' bridge alone, and reports
-// whether that is possible.
-func (n Network) enableBridgeNetfilter() bool {
-	if _, err := os.Stat(bridgeSysctls); err != nil {
-		return false
-	}
-	// Not through sysfs, which may show another network namespace.
-	request := nl.NewNetlinkRequest(unix.RTM_NEWLINK, unix.NLM_F_ACK)
-	request.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
-	request.AddData(nl.NewRtAttr(unix.IFLA_IFNAME, nl.ZeroTerminated(n.Bridge)))
-	info := nl.NewRtAttr(unix.IFLA_LINKINFO, nil)
-	info.AddRtAttr(unix.IFLA_INFO_KIND, nl.NonZeroTerminated("bridge"))
-	option := unix.IFLA_BR_NF_CALL_IPTABLES
-	if n.isIPv6() {
-		option = unix.IFLA_BR_NF_CALL_IP6TABLES
-	}
-	info.AddRtAttr(unix.IFLA_INFO_DATA, nil).AddRtAttr(option, []byte{1})
-	request.AddData(info)
-	_, err := request.Execute(unix.NETLINK_ROUTE, 0)
-	return err == nil
+// conntrackIsLiberal reports whether conntrack accepts TCP packets outside their window.
+func conntrackIsLiberal() bool {
+	value, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal")
+	return err == nil && strings.TrimSpace(string(value)) != "0"
 }

@@ -2,7 +2,6 @@ package serviceproxy
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -21,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/netwatch"
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
 
 const (
@@ -34,7 +34,7 @@ const (
 // proxyNameLabel marks a Service that another proxy handles.
 const proxyNameLabel = "service.kubernetes.io/service-proxy-name"
 
-// Config configures a Proxy. All fields are required.
+// Config configures a Proxy. A field is required unless its comment gives a default.
 type Config struct {
 	Network  Network
 	NodeName string
@@ -43,6 +43,12 @@ type Config struct {
 	EndpointSlices discoveryinformers.EndpointSliceInformer
 	// Client writes events and the status of LoadBalancer Services.
 	Client corev1client.CoreV1Interface
+	// NoLoadBalancer leaves LoadBalancer Services to another controller. Default: the host serves
+	// those without a class.
+	NoLoadBalancer bool
+	// Unpinned returns the Services that are served on all addresses although they request one.
+	// Its result must not change once the informers have started. Default: none.
+	Unpinned func() Pins
 	// Report receives the current problems each time they change.
 	Report func([]health.Problem)
 	Log    *slog.Logger
@@ -69,7 +75,7 @@ type Proxy struct {
 func New(cfg Config) (*Proxy, error) {
 	p := &Proxy{
 		cfg:             cfg,
-		serviceChanges:  proxy.NewServiceChangeTracker(cfg.Network.ipFamily(), newPortInfo, nil),
+		serviceChanges:  proxy.NewServiceChangeTracker(cfg.Network.ipFamily(), cfg.newPortInfo, nil),
 		endpointChanges: proxy.NewEndpointsChangeTracker(cfg.Network.ipFamily(), cfg.NodeName, nil, nil),
 		changed:         notify.NewSignal(),
 		attempted:       make(chan struct{}),
@@ -107,8 +113,9 @@ func (p *Proxy) onService(previous, current *v1.Service) {
 	if p.serviceChanges.Update(handled(previous), handled(current)) {
 		p.changed.Notify()
 	}
-	if current != nil && isHostBalanced(current) {
+	if current != nil && p.cfg.isHostBalanced(current) {
 		p.status.changed.Notify()
+		p.changed.Notify() // its problems may have changed
 	}
 }
 
@@ -154,7 +161,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := loadBridgeNetfilter(ctx); err != nil {
+	if err := podnet.LoadBridgeNetfilter(ctx); err != nil {
 		p.cfg.Log.Warn("cannot load br_netfilter; a pod reached through a Service sees the node as its client", "err", err)
 	}
 	var wg sync.WaitGroup
@@ -231,32 +238,7 @@ func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
 }
 
 func (p *Proxy) report(s *syncer, errSync error) {
-	var problems []health.Problem
-	if errSync != nil {
-		problems = append(problems, health.Problem{
-			Code:     health.ServiceRulesFailed,
-			Severity: health.Error,
-			Message:  "cannot sync the rules of Services: " + errSync.Error(),
-			Hint:     "the previous rules stay in effect, and the sync is retried",
-		})
-	}
-	if o := s.host.overlap; o != nil {
-		problems = append(problems, health.Problem{
-			Code:     health.ServiceRangeOverlaps,
-			Severity: health.Error,
-			Message:  fmt.Sprintf("the Service range %s overlaps %s of %s; cluster IPs work only from this node's pods", p.cfg.Network.ServiceRange, o.Prefix, o.By),
-			Hint:     "from the host, use a NodePort or LoadBalancer Service, or free the range",
-		})
-	}
-	for _, c := range s.conflicts {
-		problems = append(problems, health.Problem{
-			Code:     health.ServicePortInUse,
-			Severity: health.Error,
-			Object:   health.Object{Kind: "Service", Namespace: c.service.Namespace, Name: c.service.Name},
-			Message:  c.message,
-			Hint:     "free the port or choose another",
-		})
-	}
+	problems := s.problems(errSync)
 	if !slices.Equal(problems, p.problems) {
 		p.problems = problems
 		p.cfg.Report(problems)

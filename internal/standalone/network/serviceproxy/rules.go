@@ -93,6 +93,12 @@ type Network struct {
 	PodSubnet netip.Prefix
 	// ServiceRange holds the cluster IPs.
 	ServiceRange netip.Prefix
+	// Allowed are the networks of other hosts that may connect to cluster IPs.
+	Allowed []netip.Prefix
+}
+
+func (n Network) reachesClusterIPs(client netip.Addr) bool {
+	return n.PodSubnet.Contains(client) || slices.ContainsFunc(n.Allowed, func(p netip.Prefix) bool { return p.Contains(client) })
 }
 
 func (n Network) gateway() netip.Addr { return n.PodSubnet.Masked().Addr().Next() }
@@ -135,6 +141,13 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 		}
 	}
 
+	if !host.liberalConntrack {
+		// Conntrack does not translate a packet outside its TCP window. The receiver would answer
+		// it with a reset, which ends the connection (kubernetes/kubernetes#74839).
+		r.add(filterForward, "-i %s -m conntrack --ctstate INVALID -j DROP", n.Bridge)
+		r.add(filterForward, "-o %s -m conntrack --ctstate INVALID -j DROP", n.Bridge)
+	}
+
 	fromPods := fmt.Sprintf("-i %s -d %s", n.Bridge, n.ServiceRange)
 	r.add(natPrerouting, "%s %s", fromPods, n.jump(clusterIPs))
 	for _, protocol := range []string{"udp", "tcp"} {
@@ -146,6 +159,14 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 		r.add(natOutput, "%s %s", toRange, n.jump(clusterIPs))
 		r.reject(filterOutput, toRange)
 		r.reject(filterForward, toRange)
+		for _, allowed := range n.Allowed {
+			r.add(natPrerouting, "-s %s %s %s", allowed, toRange, n.jump(clusterIPs))
+			// An endpoint outside the pod network would reply to the client directly.
+			outside := fmt.Sprintf("-s %s ! -o %s -m conntrack --ctstate DNAT --ctorigdst %s", allowed, n.Bridge, n.ServiceRange)
+			r.add(natPostrouting, "%s -j MASQUERADE", outside)
+			r.add(filterForward, "%s -j ACCEPT", outside)
+			r.add(filterForward, "-d %s -m conntrack --ctstate DNAT --ctorigdst %s -j ACCEPT", allowed, n.ServiceRange)
+		}
 	} else {
 		r.reject(filterForward, fromPods)
 	}
@@ -260,20 +281,31 @@ func (n Network) addBinding(r ruleset, b binding, target chain) {
 	from := hostPorts
 	if b.addr.IsValid() {
 		from = externalIPs
-		if len(b.target.external) == 0 || len(b.sources) > 0 {
+		if len(b.target.external) == 0 || b.clients.restricted {
 			r.add(deny, "%s -m conntrack ! --ctstate DNAT %s", b.match(), rejection(b.protocol))
 		}
 	}
 	for _, addr := range b.except {
 		r.add(from, "%s -j RETURN", frontend{b.protocol, addr, b.port}.match())
 	}
-	rule := fmt.Sprintf("%s %s %s", b.match(), b.target.comment(), n.jump(target))
-	if len(b.sources) == 0 {
-		r.add(from, "%s", rule)
+	admit := func(match string, target chain) {
+		rule := fmt.Sprintf("%s %s %s", match, b.target.comment(), n.jump(target))
+		if !b.clients.restricted {
+			r.add(from, "%s", rule)
+		}
+		for _, source := range b.clients.ranges {
+			r.add(from, "-s %s %s", source, rule)
+		}
 	}
-	for _, source := range b.sources {
-		r.add(from, "-s %s %s", source, rule)
+	if !b.addr.IsValid() && !n.isIPv6() && len(b.onHost) < len(b.target.external) {
+		// The kernel cannot route a packet from 127.0.0.1 to another host. If no endpoint is on this
+		// one, the closed port refuses the connection.
+		local, loopback := n.portChain(b.target, "loopback"), "-d 127.0.0.0/8 "+b.match()
+		r[local] = n.balance(b.target, b.onHost)
+		admit(loopback, local)
+		r.add(from, "%s -j RETURN", loopback)
 	}
+	admit(b.match(), target)
 	for _, endpoint := range b.target.external {
 		if n.PodSubnet.Contains(endpoint.Addr()) {
 			continue

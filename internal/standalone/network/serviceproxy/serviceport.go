@@ -19,16 +19,12 @@ type portInfo struct {
 	created time.Time
 	// hostBalanced is whether the host acts as the Service's load balancer.
 	hostBalanced bool
+	pin          pin
+	clients      clients
 }
 
-func newPortInfo(_ *v1.ServicePort, service *v1.Service, base *proxy.BaseServicePortInfo) proxy.ServicePort {
-	return &portInfo{base, service.CreationTimestamp.Time, isHostBalanced(service)}
-}
-
-// isHostBalanced excludes a Service with a load balancer class, which belongs to
-// the controller of that class.
-func isHostBalanced(service *v1.Service) bool {
-	return service.Spec.Type == v1.ServiceTypeLoadBalancer && service.Spec.LoadBalancerClass == nil
+func (c Config) newPortInfo(_ *v1.ServicePort, service *v1.Service, base *proxy.BaseServicePortInfo) proxy.ServicePort {
+	return &portInfo{base, service.CreationTimestamp.Time, c.isHostBalanced(service), c.pin(service), c.Network.clients(service)}
 }
 
 // UsesClusterEndpoints and UsesLocalEndpoints make proxy.CategorizeEndpoints return
@@ -48,8 +44,7 @@ type exposure struct {
 	frontend
 	// loadBalancer is whether the Service's load balancer status depends on it.
 	loadBalancer bool
-	// sources restricts the clients. Empty allows all.
-	sources []netip.Prefix
+	clients      clients
 }
 
 // A servicePort is one port of a Service with its endpoints. It is immutable.
@@ -59,6 +54,8 @@ type servicePort struct {
 	created   time.Time
 	clusterIP frontend
 	exposures []exposure
+	// hostBalanced is whether the host acts as the Service's load balancer.
+	hostBalanced bool
 	// affinity is the timeout of ClientIP session affinity in seconds, or 0.
 	affinity int
 	// internal and external are the endpoints for new connections to clusterIP and
@@ -76,21 +73,22 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 		service: name.NamespacedName, name: name.String(), created: info.created,
 		clusterIP: frontend{protocol, toAddr(info.ClusterIP()), port}, affinity: info.StickyMaxAgeSeconds(),
 	}
-	var sources []netip.Prefix
-	for _, source := range info.LoadBalancerSourceRanges() {
-		bits, _ := source.Mask.Size()
-		sources = append(sources, netip.PrefixFrom(toAddr(source.IP), bits))
-	}
 	if info.NodePort() != 0 {
 		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol: protocol, port: uint16(info.NodePort())}})
 	}
-	if info.hostBalanced {
-		s.exposures = append(s.exposures, exposure{frontend{protocol: protocol, port: port}, true, sources})
-	} else {
+	switch {
+	case !info.hostBalanced:
 		for _, ip := range info.LoadBalancerVIPs() {
-			s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, toAddr(ip), port}, sources: sources})
+			s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, toAddr(ip), port}, clients: info.clients})
+		}
+	case !info.pin.set:
+		s.exposures = append(s.exposures, exposure{frontend{protocol: protocol, port: port}, true, info.clients})
+	default:
+		for _, addr := range info.pin.addresses {
+			s.exposures = append(s.exposures, exposure{frontend{protocol, addr, port}, true, info.clients})
 		}
 	}
+	s.hostBalanced = info.hostBalanced
 	for _, ip := range info.ExternalIPs() {
 		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, toAddr(ip), port}})
 	}

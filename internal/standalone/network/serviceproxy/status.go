@@ -26,12 +26,19 @@ const (
 	reasonLoadBalancerIP = "LoadBalancerIPUnavailable"
 )
 
+func (c conflict) reason() string {
+	if c.noAddress {
+		return reasonLoadBalancerIP
+	}
+	return reasonPortConflict
+}
+
 // An outcome is the part of a sync's result that the API shows. It is immutable.
 type outcome struct {
 	addresses []netip.Addr
-	// balanced has the Services whose load balancer is the host, and whether all
-	// of their ports are served.
-	balanced  map[types.NamespacedName]bool
+	// balanced has the Services whose load balancer is the host, with the addresses
+	// at which all of their ports are served.
+	balanced  map[types.NamespacedName][]netip.Addr
 	conflicts []conflict
 }
 
@@ -58,7 +65,7 @@ func newStatusWriter(cfg Config) *statusWriter {
 func (w *statusWriter) set(o outcome) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !slices.Equal(o.addresses, w.outcome.addresses) || !maps.Equal(o.balanced, w.outcome.balanced) || !slices.Equal(o.conflicts, w.outcome.conflicts) {
+	if !slices.Equal(o.addresses, w.outcome.addresses) || !maps.EqualFunc(o.balanced, w.outcome.balanced, slices.Equal) || !slices.Equal(o.conflicts, w.outcome.conflicts) {
 		w.outcome = o
 		w.changed.Notify()
 	}
@@ -87,18 +94,14 @@ func (w *statusWriter) run(ctx context.Context) {
 	}
 }
 
-// writeStatus gives the host's addresses to each Service whose ports are all
+// writeStatus gives its addresses to each Service whose ports are all
 // served. The others stay pending.
 func (w *statusWriter) writeStatus(ctx context.Context, o outcome) error {
 	var errs []error
-	for name, served := range o.balanced {
+	for name, addresses := range o.balanced {
 		service := w.get(name)
-		if service == nil || !isHostBalanced(service) || len(service.Spec.IPFamilies) == 1 && service.Spec.IPFamilies[0] != w.cfg.Network.ipFamily() {
+		if service == nil || !w.cfg.isHostBalanced(service) || len(service.Spec.IPFamilies) == 1 && service.Spec.IPFamilies[0] != w.cfg.Network.ipFamily() {
 			continue
-		}
-		var addresses []netip.Addr
-		if served {
-			addresses = o.addresses
 		}
 		ingress := w.cfg.Network.ingress(service, addresses)
 		if equality.Semantic.DeepEqual(ingress, service.Status.LoadBalancer.Ingress) {
@@ -148,18 +151,7 @@ func (w *statusWriter) emitWarnings(ctx context.Context, o outcome) error {
 	}
 	for _, c := range o.conflicts {
 		if service := w.get(c.service); service != nil {
-			warn(service, reasonPortConflict, c.message)
-		}
-	}
-	for name := range o.balanced {
-		service := w.get(name)
-		if service == nil || service.Spec.LoadBalancerIP == "" {
-			continue
-		}
-		addr, _ := netip.ParseAddr(service.Spec.LoadBalancerIP)
-		otherProxy := len(service.Spec.IPFamilies) > 1 && addr.Is6() != w.cfg.Network.isIPv6()
-		if !otherProxy && !slices.Contains(o.addresses, addr) {
-			warn(service, reasonLoadBalancerIP, fmt.Sprintf("spec.loadBalancerIP %s is not an address of the host; the Service is served on the host's addresses", service.Spec.LoadBalancerIP))
+			warn(service, c.reason(), c.message)
 		}
 	}
 	w.emitted = current

@@ -82,7 +82,7 @@ func (s *syncer) inspect(ctx context.Context) error {
 	if overlap != nil && s.host.overlap == nil {
 		s.cfg.Log.Warn("the Service range overlaps a network of the host; routing only this node's pods", "address", overlap.Prefix, "owner", overlap.By)
 	}
-	s.host.overlap, s.loopback = overlap, false
+	s.host.overlap, s.host.liberalConntrack, s.loopback = overlap, conntrackIsLiberal(), false
 	if err := s.enableBridgeNetfilter(); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (s *syncer) enableBridgeNetfilter() error {
 		return fmt.Errorf("bridge %s: %w", s.cfg.Network.Bridge, err)
 	}
 	if index := bridge.Attrs().Index; index != s.bridgeIndex || !s.host.bridgeNetfilter {
-		s.bridgeIndex, s.host.bridgeNetfilter = index, s.cfg.Network.enableBridgeNetfilter()
+		s.bridgeIndex, s.host.bridgeNetfilter = index, podnet.FilterBridge(s.cfg.Network.Bridge, s.cfg.Network.family()) == nil
 	}
 	return nil
 }
@@ -172,7 +172,7 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 		s.sockets.at = time.Now()
 	}
 	s.host.occupants = slices.Concat(s.sockets.occupants, s.translated)
-	s.bindings, s.conflicts = bind(s.sorted, &s.host, network.gateway())
+	s.bindings, s.conflicts = bind(s.sorted, &s.host, network)
 	desired := network.serviceRules(s.sorted, s.rules, s.bindings)
 	maps.Copy(desired, network.baseRules(&s.host, dns))
 	if err := s.firewall.apply(ctx, desired); err != nil {
@@ -201,15 +201,26 @@ func (s *syncer) deleteStaleFlows(dns netip.AddrPort) error {
 }
 
 func (s *syncer) outcome() outcome {
-	o := outcome{addresses: s.host.published, conflicts: s.conflicts, balanced: map[types.NamespacedName]bool{}}
+	o := outcome{addresses: s.host.published, conflicts: s.conflicts, balanced: map[types.NamespacedName][]netip.Addr{}}
+	for _, port := range s.sorted {
+		if port.hostBalanced {
+			o.balanced[port.service] = nil
+		}
+	}
+	excepted := map[types.NamespacedName][]netip.Addr{}
 	for _, b := range s.bindings {
-		if b.loadBalancer {
-			o.balanced[b.target.service] = true
+		switch name := b.target.service; {
+		case !b.loadBalancer:
+		case !b.addr.IsValid():
+			excepted[name] = append(excepted[name], b.except...)
+			o.balanced[name] = without(s.host.published, excepted[name])
+		case !slices.Contains(o.balanced[name], b.addr):
+			o.balanced[name] = append(o.balanced[name], b.addr)
 		}
 	}
 	for _, c := range s.conflicts {
 		if c.loadBalancer {
-			o.balanced[c.service] = false
+			o.balanced[c.service] = nil
 		}
 	}
 	return o

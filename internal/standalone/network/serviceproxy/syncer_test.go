@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
+	"os"
 	"runtime"
 	"slices"
 	"strings"
@@ -55,12 +56,16 @@ type fixture struct {
 	log             strings.Builder
 }
 
-func newFixture() *fixture {
+func newFixture() *fixture { return newFixtureWith(Config{}) }
+
+func newFixtureWith(cfg Config) *fixture {
+	cfg.Network, cfg.NodeName = testNetwork, "node"
 	f := &fixture{
-		serviceChanges:  proxy.NewServiceChangeTracker(v1.IPv4Protocol, newPortInfo, nil),
+		serviceChanges:  proxy.NewServiceChangeTracker(v1.IPv4Protocol, cfg.newPortInfo, nil),
 		endpointChanges: proxy.NewEndpointsChangeTracker(v1.IPv4Protocol, "node", nil, nil),
 	}
-	f.syncer = newSyncer(Config{Network: testNetwork, NodeName: "node", Log: slog.New(slog.NewTextHandler(&f.log, nil))})
+	cfg.Log = slog.New(slog.NewTextHandler(&f.log, nil))
+	f.syncer = newSyncer(cfg)
 	return f
 }
 
@@ -272,5 +277,58 @@ func TestAnotherClusterWithTheSameRange(t *testing.T) {
 	}
 	if got, err := FreeRange(used); err != nil || got.String() != "10.78.0.0/20" {
 		t.Errorf("the range of a new node: got %v, %v", got, err)
+	}
+}
+
+func TestInvalidPacketsAreDroppedUnlessConntrackIsLiberal(t *testing.T) {
+	enterPodNetwork(t)
+	f := newFixture()
+	for value, want := range map[string]int{"0": 2, "1": 0} {
+		must(t, os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", []byte(value), 0o644))
+		must(t, f.inspect(t.Context()))
+		must(t, f.apply(t.Context(), testDNS))
+		if got := strings.Count(fmt.Sprint(kernelRules(t)), "--ctstate INVALID -j DROP"); got != want {
+			t.Errorf("with nf_conntrack_tcp_be_liberal=%s: got %d rules, want %d", value, got, want)
+		}
+	}
+}
+
+func TestNativeRulesInTheTablesOfIPTables(t *testing.T) {
+	testenv.Need(t, "nft")
+	enterPodNetwork(t)
+	if iptables.CurrentGeneration().Legacy() {
+		return // the legacy backend does not share its tables
+	}
+	ctx, f := t.Context(), newFixture()
+	nft := func(command string) string {
+		t.Helper()
+		out, err := iptables.NFT(ctx, command)
+		must(t, err)
+		return out
+	}
+	must(t, f.inspect(ctx))
+	must(t, f.apply(ctx, testDNS))
+	for _, chain := range []string{"filter INPUT", "filter FORWARD", "nat PREROUTING", "nat POSTROUTING"} {
+		nft("insert rule ip " + chain + " ct state established accept")
+	}
+	nft("add chain ip nat DOCKER; insert rule ip nat PREROUTING jump DOCKER") // the hook must move before it
+	f.set(nil, newService(1), newEndpoint("10.77.0.2", true, true, false))
+	for range 2 {
+		must(t, f.inspect(ctx))
+		must(t, f.apply(ctx, testDNS))
+	}
+	nat := kernelRules(t)["nat"]
+	if got, want := fmt.Sprint(nat.ByChain()["PREROUTING"]), "[{PREROUTING [-j HOLDFAST-abc123-S-PRE]} {PREROUTING [-j DOCKER]} {PREROUTING [-m nftables]}]"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	if !strings.Contains(fmt.Sprint(nat), "10.77.0.2:8080") {
+		t.Errorf("the new Service is missing: %v", nat)
+	}
+
+	must(t, Remove(ctx, testNetwork))
+	_, err := podnet.Net{ID: testNetwork.ID, Bridge: testNetwork.Bridge, Subnet: testNetwork.PodSubnet, SharedDir: t.TempDir()}.Remove(ctx)
+	must(t, err)
+	if left := nft("list ruleset"); strings.Contains(left, "HOLDFAST") || strings.Count(left, "ct state established accept") != 4 {
+		t.Errorf("after the removal, want only the native rules:\n%s", left)
 	}
 }

@@ -1,0 +1,27 @@
+package health
+
+// Problems of the pod network, Services and NetworkPolicies.
+const (
+	// PodNetworkFailed means that the pod network cannot be checked or repaired.
+	PodNetworkFailed Code = "PodNetworkFailed"
+	// PodNetworkBlocked means that a route or firewall rule of the host cuts pods off.
+	PodNetworkBlocked Code = "PodNetworkBlocked"
+	// PodNetworkOpen means that an upgraded node still admits every host that has a route to its pods.
+	PodNetworkOpen Code = "PodNetworkOpen"
+	// ServiceRulesFailed means that changes to Services do not reach the firewall.
+	ServiceRulesFailed Code = "ServiceRulesFailed"
+	// ServiceRangeOverlaps means that another network of the host uses part of the Service range.
+	ServiceRangeOverlaps Code = "ServiceRangeOverlaps"
+	// ServicePortInUse means that a process, a rule or an older Service has a Service's port.
+	ServicePortInUse Code = "ServicePortInUse"
+	// LoadBalancerIPUnavailable means that a LoadBalancer requests an address that the host does not have.
+	LoadBalancerIPUnavailable Code = "LoadBalancerIPUnavailable"
+	// LoadBalancerIPIgnored means that a LoadBalancer from before 0.3.0 is still served on all addresses.
+	LoadBalancerIPIgnored Code = "LoadBalancerIPIgnored"
+	// NodePortUnrestricted means that clients can bypass a LoadBalancer's source ranges through its node port.
+	NodePortUnrestricted Code = "NodePortUnrestricted"
+	// NetworkPolicyNotEnforced means that a NetworkPolicy has no effect, because enforcement is off.
+	NetworkPolicyNotEnforced Code = "NetworkPolicyNotEnforced"
+	// NetworkPolicyFailed means that the rules of NetworkPolicies cannot be applied, so the pods that they select do not start.
+	NetworkPolicyFailed Code = "NetworkPolicyFailed"
+)

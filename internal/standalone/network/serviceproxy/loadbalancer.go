@@ -1,0 +1,119 @@
+package serviceproxy
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	netutils "k8s.io/utils/net"
+)
+
+// MetalLB's annotations for the addresses of a Service, separated by commas.
+const (
+	addressesAnnotation       = "metallb.io/loadBalancerIPs"
+	legacyAddressesAnnotation = "metallb.universe.tf/loadBalancerIPs"
+)
+
+// pinnedAnnotation, if "true", applies the requested addresses of a Service in Config.Unpinned.
+const pinnedAnnotation = "holdfast.dev/pinned"
+
+// IsDefaultLoadBalancer reports whether a Service is a LoadBalancer without a class. One with a
+// class belongs to the controller of that class.
+func IsDefaultLoadBalancer(service *v1.Service) bool {
+	return service.Spec.Type == v1.ServiceTypeLoadBalancer && service.Spec.LoadBalancerClass == nil
+}
+
+func (c Config) isHostBalanced(service *v1.Service) bool {
+	return !c.NoLoadBalancer && IsDefaultLoadBalancer(service)
+}
+
+// Pins maps Services to the result of RequestedAddresses.
+type Pins map[types.UID]string
+
+// RequestedAddresses returns the addresses that a LoadBalancer requests, as written, or "".
+func RequestedAddresses(service *v1.Service) string {
+	return strings.TrimSpace(cmp.Or(service.Annotations[addressesAnnotation], service.Annotations[legacyAddressesAnnotation], service.Spec.LoadBalancerIP))
+}
+
+// A pin restricts a LoadBalancer to the addresses that it requests.
+type pin struct {
+	set bool
+	// addresses are those of the proxy's family. Without any, that family is not served.
+	addresses []netip.Addr
+	// unusable are the entries that are no address of one of the Service's families.
+	unusable []string
+}
+
+func (c Config) pin(service *v1.Service) pin {
+	requested := RequestedAddresses(service)
+	if requested == "" || c.isUnpinned(service) {
+		return pin{}
+	}
+	p := pin{set: true}
+	for text := range strings.SplitSeq(requested, ",") {
+		text = strings.TrimSpace(text)
+		switch addr := toAddr(netutils.ParseIPSloppy(text)); {
+		case !addr.IsGlobalUnicast():
+			p.unusable = append(p.unusable, text)
+		case addr.Is6() == c.Network.isIPv6():
+			p.addresses = append(p.addresses, addr)
+		case len(service.Spec.IPFamilies) < 2:
+			p.unusable = append(p.unusable, text)
+		}
+	}
+	return p
+}
+
+func (c Config) isUnpinned(service *v1.Service) bool {
+	if c.Unpinned == nil || service.Annotations[pinnedAnnotation] == "true" {
+		return false
+	}
+	recorded, ok := c.Unpinned()[service.UID]
+	return ok && recorded == RequestedAddresses(service)
+}
+
+// clients are those that a load balancer admits in one IP family. The zero value admits all.
+type clients struct {
+	restricted bool
+	// ranges may be empty although restricted is set, for example if all are of the other family.
+	ranges []netip.Prefix
+}
+
+// sourceRanges returns a Service's source ranges as written. As upstream, the field takes
+// precedence over the annotation.
+func sourceRanges(service *v1.Service) []string {
+	if ranges := service.Spec.LoadBalancerSourceRanges; len(ranges) > 0 {
+		return ranges
+	}
+	if text := strings.TrimSpace(service.Annotations[v1.AnnotationLoadBalancerSourceRangesKey]); text != "" {
+		return strings.Split(text, ",")
+	}
+	return nil
+}
+
+// clients accepts every form that the API has ever stored: padded, with host bits or leading zeros,
+// and IPv4 mapped into IPv6. A range that it cannot parse admits no client.
+func (n Network) clients(service *v1.Service) clients {
+	written := sourceRanges(service)
+	c := clients{restricted: len(written) > 0}
+	for _, text := range written {
+		_, network, err := netutils.ParseCIDRSloppy(strings.TrimSpace(text))
+		if err != nil {
+			continue
+		}
+		addr := toAddr(network.IP)
+		ones, size := network.Mask.Size()
+		r := netip.PrefixFrom(addr, ones-(size-addr.BitLen()))
+		switch {
+		case addr.Is6() != n.isIPv6() || slices.Contains(c.ranges, r):
+		case r.Bits() == 0:
+			return clients{}
+		default:
+			c.ranges = append(c.ranges, r)
+		}
+	}
+	return c
+}

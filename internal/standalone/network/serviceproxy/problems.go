@@ -1,0 +1,96 @@
+package serviceproxy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// problems returns the problems after a sync that ended with errSync.
+func (s *syncer) problems(errSync error) []health.Problem {
+	var problems []health.Problem
+	node := health.Node(s.cfg.NodeName)
+	if errSync != nil {
+		problems = append(problems, health.Problem{
+			Code: health.ServiceRulesFailed, Severity: health.Error, Object: node,
+			Message: "cannot sync the rules of Services: " + errSync.Error(),
+			Hint:    "the previous rules stay in effect, and the sync is retried",
+		})
+	}
+	if o := s.host.overlap; o != nil {
+		problems = append(problems, health.Problem{
+			Code: health.ServiceRangeOverlaps, Severity: health.Error, Object: node,
+			Message: fmt.Sprintf("the Service range %s overlaps %s of %s; cluster IPs work only from this node's pods", s.cfg.Network.ServiceRange, o.Prefix, o.By),
+			Hint:    "from the host, use a NodePort or LoadBalancer Service, or free the range",
+		})
+	}
+	for _, c := range s.conflicts {
+		if p := c.problem(); !slices.Contains(problems, p) {
+			problems = append(problems, p)
+		}
+	}
+	seen := map[types.NamespacedName]bool{}
+	for _, port := range s.sorted {
+		if !port.hostBalanced || seen[port.service] {
+			continue
+		}
+		seen[port.service] = true
+		// The proxy of a Service's first family reports what both have in common.
+		service, err := s.cfg.Services.Lister().Services(port.service.Namespace).Get(port.service.Name)
+		if err == nil && (len(service.Spec.IPFamilies) == 0 || service.Spec.IPFamilies[0] == s.cfg.Network.ipFamily()) {
+			problems = append(problems, s.cfg.loadBalancerProblems(service)...)
+		}
+	}
+	return problems
+}
+
+func (c conflict) problem() health.Problem {
+	p := health.Problem{
+		Code: health.ServicePortInUse, Severity: health.Error, Object: health.Object{Kind: "Service", Namespace: c.service.Namespace, Name: c.service.Name},
+		Message: c.message, Hint: "free the port or choose another",
+	}
+	if c.noAddress {
+		p.Code, p.Hint = health.LoadBalancerIPUnavailable, "add the address to an interface of the host, or remove it from the Service to use all addresses"
+	}
+	return p
+}
+
+// loadBalancerProblems returns the settings of a LoadBalancer that do not have their full effect.
+func (c Config) loadBalancerProblems(service *v1.Service) []health.Problem {
+	var problems []health.Problem
+	object := health.Object{Kind: "Service", Namespace: service.Namespace, Name: service.Name}
+	for _, text := range c.pin(service).unusable {
+		problems = append(problems, health.Problem{
+			Code: health.LoadBalancerIPUnavailable, Severity: health.Error, Object: object,
+			Message: fmt.Sprintf("the requested address %q is not a unicast address of one of the Service's IP families", text),
+			Hint:    "correct it, or remove it from the Service to use all addresses",
+		})
+	}
+	if c.isUnpinned(service) {
+		problems = append(problems, health.Problem{
+			Code: health.LoadBalancerIPIgnored, Severity: health.Warning, Object: object,
+			Message: fmt.Sprintf("served on all addresses, as before the upgrade to 0.3.0, although it requests %q", RequestedAddresses(service)),
+			Hint: fmt.Sprintf(`if the host has that address and clients use no other, run "holdfast kubectl annotate -n %s service %s %s=true"`,
+				service.Namespace, service.Name, pinnedAnnotation),
+		})
+	}
+	var open []string
+	for _, port := range service.Spec.Ports {
+		if port.NodePort != 0 {
+			open = append(open, fmt.Sprint(port.NodePort))
+		}
+	}
+	if len(open) > 0 && c.Network.clients(service).restricted {
+		problems = append(problems, health.Problem{
+			Code: health.NodePortUnrestricted, Severity: health.Warning, Object: object, Field: "spec.allocateLoadBalancerNodePorts",
+			Message: fmt.Sprintf("the source ranges do not apply to node port %s, which is open to all clients", strings.Join(open, ", ")),
+			Hint:    "set the field to false, remove any nodePort, and recreate the Service",
+		})
+	}
+	return problems
+}

@@ -1,0 +1,117 @@
+package network
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/serviceproxy"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// stateVersion is the format of state/network.json.
+const stateVersion = 1
+
+// A state is the content of state/network.json. A node that 0.3.0 or later created has no such file
+// until it differs from the zero value.
+type state struct {
+	Version int `json:"version"`
+	// IgnorePolicies and Unpinned exempt the objects that 0.2.0 stored without applying them, because
+	// applying them could cut running pods off.
+	IgnorePolicies bool              `json:"ignorePolicies,omitempty"`
+	Unpinned       serviceproxy.Pins `json:"unpinned,omitempty"`
+	// LoadBalancersReleased is whether the host's addresses have been removed from the status of
+	// LoadBalancers, which now belongs to another controller.
+	LoadBalancersReleased bool `json:"loadBalancersReleased,omitempty"`
+}
+
+func (s state) equal(o state) bool {
+	return s.IgnorePolicies == o.IgnorePolicies && maps.Equal(s.Unpinned, o.Unpinned) && s.LoadBalancersReleased == o.LoadBalancersReleased
+}
+
+func statePath(in *instance.Instance) string { return in.Path("state", "network.json") }
+
+// loadState returns nil at the first start after an upgrade from 0.2.0 or earlier.
+func loadState(in *instance.Instance) (*state, error) {
+	data, err := os.ReadFile(statePath(in))
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && in.HasStrictDefaults():
+		return &state{}, nil
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	var s state
+	if err := json.Unmarshal(data, &s); err != nil {
+		return nil, fmt.Errorf("%s is damaged: %w (remove it; the next start recreates it)", statePath(in), err)
+	}
+	if s.Version > stateVersion {
+		return nil, fmt.Errorf("%s has format %d and this binary reads up to %d: %w", statePath(in), s.Version, stateVersion, instance.ErrNewer)
+	}
+	return &s, nil
+}
+
+func saveState(in *instance.Instance, s state) error {
+	s.Version = stateVersion
+	data, err := json.MarshalIndent(s, "", "  ")
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(statePath(in), append(data, '\n'), 0o600)
+}
+
+// nextState returns the state for this start. Exemptions begin if last is nil, and each ends for
+// good once it is not needed. Without any, the API is not queried.
+func nextState(ctx context.Context, client kubernetes.Interface, settings nodeconfig.Network, last *state) (state, error) {
+	next := state{LoadBalancersReleased: last != nil && last.LoadBalancersReleased && !settings.ServesLoadBalancers()}
+	if enforced := settings.EnforcePolicies; (last == nil || last.IgnorePolicies) && (enforced == nil || !*enforced) {
+		policies, err := client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll).List(ctx, metav1.ListOptions{Limit: 1})
+		if err != nil {
+			return next, fmt.Errorf("list NetworkPolicies: %w", err)
+		}
+		next.IgnorePolicies = len(policies.Items) > 0
+	}
+	if last != nil && len(last.Unpinned) == 0 {
+		return next, nil
+	}
+	services, err := client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return next, fmt.Errorf("list Services: %w", err)
+	}
+	next.Unpinned = serviceproxy.Pins{}
+	for _, service := range services.Items {
+		requested := serviceproxy.RequestedAddresses(&service)
+		if requested != "" && serviceproxy.IsDefaultLoadBalancer(&service) && (last == nil || last.Unpinned[service.UID] == requested) {
+			next.Unpinned[service.UID] = requested
+		}
+	}
+	return next, nil
+}
+
+// releaseLoadBalancers clears the status that the Service proxy has written.
+func releaseLoadBalancers(ctx context.Context, client kubernetes.Interface) error {
+	services, err := client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("list Services: %w", err)
+	}
+	for _, service := range services.Items {
+		if !serviceproxy.IsDefaultLoadBalancer(&service) || len(service.Status.LoadBalancer.Ingress) == 0 {
+			continue
+		}
+		service.Status.LoadBalancer.Ingress = nil
+		if _, err := client.CoreV1().Services(service.Namespace).UpdateStatus(ctx, &service, metav1.UpdateOptions{}); err != nil {
+			return fmt.Errorf("clear the status of Service %s/%s: %w", service.Namespace, service.Name, err)
+		}
+	}
+	return nil
+}
