@@ -2,7 +2,11 @@ package provisioner
 
 import (
 	"context"
+	"fmt"
+	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
 )
 
@@ -11,6 +15,7 @@ func (p *Provisioner) addDirectories() (err error) {
 	p.directories, err = ondemand.New(ondemand.Config{
 		Client: p.cfg.Client, NodeName: p.cfg.NodeName, Namespace: p.cfg.Namespace, SingleNode: p.cfg.SingleNode,
 		PodName: p.cfg.PodName, PodUID: p.cfg.PodUID, PodsDir: p.cfg.PodsDir,
+		Pools: dirpool.Node{ID: p.cfg.NodeID, StateDir: p.cfg.StateDir, Root: p.cfg.RootDir, New: p.cfg.NewNode}, EvictionThreshold: p.cfg.EvictionThreshold,
 		Events: p.recorder, Registerer: p.cfg.Registerer, Log: p.cfg.Log,
 	})
 	if err != nil {
@@ -30,4 +35,17 @@ func (p *Provisioner) addDirectories() (err error) {
 		}
 	})
 	return nil
+}
+
+// Undelete takes a directory volume out of the trash, and describes the outcome.
+func (p *Provisioner) Undelete(ctx context.Context, u lifecycle.Undeletion) (string, error) {
+	if !slices.ContainsFunc(p.directories.Entries(), func(e lifecycle.Status) bool { return e.Path == u.Path }) {
+		return "", fmt.Errorf("%s is not in the trash", u.Path)
+	}
+	return p.directories.Undelete(ctx, u)
+}
+
+// Takeover makes the held directory of a class this node's. It erases nothing.
+func (p *Provisioner) Takeover(ctx context.Context, hostDir string) error {
+	return p.directories.Takeover(ctx, hostDir)
 }

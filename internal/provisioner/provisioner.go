@@ -67,6 +67,11 @@ type Config struct {
 	PodName, PodUID string
 	// SingleNode indicates that the cluster has no other node; see [ondemand.Config].
 	SingleNode bool
+	// NodeID, RootDir and NewNode describe a standalone node; see [dirpool.Node].
+	NodeID, RootDir string
+	NewNode         bool
+	// EvictionThreshold is optional; see [ondemand.Config].
+	EvictionThreshold func(size int64) int64
 	// Registerer registers the metrics. Default: they are not registered.
 	Registerer prometheus.Registerer
 	// Log defaults to a logger that discards everything.
@@ -114,6 +119,10 @@ func New(cfg Config) (*Provisioner, error) {
 	}
 	if cfg.Settings == nil || len(cfg.Settings.StorageClassMap) > 0 || p.ledger.HasState() {
 		p.addDiscovery()
+	}
+	if cfg.SingleNode {
+		// CheckMount and CheckClaim are called before Run, which reports a record that cannot be read.
+		_ = p.ledger.Load()
 	}
 	p.components.Add("taint remover", nodetaint.New(nodetaint.Config{
 		Nodes: cfg.Client.CoreV1().Nodes(), NodeName: cfg.NodeName, Settings: p.settings, Reloaded: p.onReload(), Log: cfg.Log,
@@ -172,7 +181,7 @@ func (p *Provisioner) addDiscovery() {
 		Changed: cache.Touch,
 	})
 	p.reconciler = reconciler.New(reconciler.Config{
-		Client: cfg.Client, Cache: cache, Inventory: disks, Ledger: p.ledger, Tracker: table, Jobs: jobs, ResetRoot: wiper.ResetRoot,
+		Client: cfg.Client, Node: p.node(), Cache: cache, Inventory: disks, Ledger: p.ledger, Tracker: table, Jobs: jobs, ResetRoot: wiper.ResetRoot,
 		Period: cfg.DiscoveryPeriod, Events: p.events, Metrics: p.metrics, Log: cfg.Log,
 	})
 	p.components.AddReady("populator", populate.Run, populate.Synced())

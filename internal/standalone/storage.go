@@ -1,12 +1,8 @@
 package standalone
 
 import (
-	"cmp"
-	"strings"
-
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
 )
 
@@ -22,6 +18,7 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 		return nil, err
 	}
 	log := env.logger("provisioner")
+	owner := env.cfg.PoolNode(env.in)
 	p, err := provisioner.New(provisioner.Config{
 		Client:     api.admin,
 		NodeName:   env.cfg.NodeName,
@@ -31,6 +28,11 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 		PodsDir:    env.in.PodsDir(),
 		Registerer: env.metrics,
 		Log:        log,
+
+		NodeID:            owner.ID,
+		RootDir:           owner.Root,
+		NewNode:           owner.New,
+		EvictionThreshold: env.cfg.DiskEvictionThreshold,
 	})
 	if err != nil {
 		return nil, err
@@ -44,29 +46,5 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 	return &storage{provisioner: p, classes: classes}, nil
 }
 
-// problems returns the volumes that need an operator's attention. A disk that was removed while it
-// had no PersistentVolume does not.
-func (s *storage) problems() []health.Problem {
-	var problems []health.Problem
-	for _, e := range s.provisioner.Entries() {
-		if e.Warning == "" && e.State != lifecycle.StateFailed && (e.State != lifecycle.StateVanished || e.PV == "") {
-			continue
-		}
-		p := health.Problem{
-			Code:     health.VolumeUnavailable,
-			Severity: health.Error,
-			Object:   health.Object{Kind: "StorageClass", Name: e.Class},
-			File:     e.Path,
-			Message:  cmp.Or(e.Warning, e.Reason),
-		}
-		switch {
-		case e.PV != "":
-			p.Object = health.Object{Kind: "PersistentVolume", Name: e.PV}
-		case e.Claim != "":
-			namespace, name, _ := strings.Cut(e.Claim, "/")
-			p.Object = health.Object{Kind: "PersistentVolumeClaim", Namespace: namespace, Name: name}
-		}
-		problems = append(problems, p)
-	}
-	return problems
-}
+// problems returns the volumes and pools that need an operator's attention.
+func (s *storage) problems() []health.Problem { return s.provisioner.Problems() }

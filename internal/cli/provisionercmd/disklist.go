@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -28,6 +29,8 @@ type DiskRow struct {
 	Model  string `json:"model,omitempty"`
 	// Managed indicates that the row is an entry of the provisioner.
 	Managed bool `json:"managed"`
+	// UsedAtLeast indicates that Used is a lower bound, because the volume has too many files to count.
+	UsedAtLeast bool `json:"usedAtLeast,omitempty"`
 }
 
 // joinDisks joins the host's block devices, the provisioner's entries and manually created
@@ -83,7 +86,9 @@ func (r DiskRow) unused() bool {
 // entries again, and the cleaner every device.
 func (r DiskRow) CheckWipe() error {
 	switch {
-	case r.State == lifecycle.StateHeld,
+	case r.Code == health.VolumeStale:
+		return fmt.Errorf("%q is not wiped: %s", r.Name, r.Explain())
+	case erasable(r.State),
 		r.State == lifecycle.StateFree && !r.Managed,                           // only its ends are known to be blank
 		r.State == lifecycle.StateFailed && r.Managed && r.Identity.Kind != "": // it may be released and unidentified
 		return nil
@@ -156,13 +161,13 @@ func printDisks(w io.Writer, rows []DiskRow, format cli.Format, now time.Time) e
 	if done, err := format.Data(w, append([]DiskRow{}, rows...)); done {
 		return err
 	}
-	heads := []string{"name", "size", "state", "class", "claim"}
+	heads := []string{"name", "size", "state", "class", "claim", "used"}
 	if format == cli.Wide {
 		heads = append(heads, "volume", "path", "model", "last wipe")
 	}
 	grid := cli.NewGrid(w, append(heads, "why")...)
 	for _, r := range rows {
-		cells := []any{r.Name, cli.Size(uint64(r.Bytes)), r.State, r.Class, r.Claim}
+		cells := []any{r.Name, cli.Size(uint64(r.Bytes)), r.State, r.Class, cmp.Or(r.Claim, r.Owner), r.usage()}
 		if format == cli.Wide {
 			var wipe string
 			if r.LastWipe != nil {
@@ -170,7 +175,7 @@ func printDisks(w io.Writer, rows []DiskRow, format cli.Format, now time.Time) e
 			}
 			cells = append(cells, r.PV, r.Path, r.Model, wipe)
 		}
-		grid.Row(append(cells, cmp.Or(r.Progress, r.Warning, r.Reason))...)
+		grid.Row(append(cells, r.Explain())...)
 	}
 	return grid.Flush()
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -48,6 +47,7 @@ and directory volumes. Without a running node it shows the disks alone.
   offered       has a PersistentVolume that waits for a claim
   bound         a claim has it
   released      its claim is gone, its data is not
+  trash         is a deleted directory volume; "holdfast disks undelete" brings it back
   cleaning      is being wiped or deleted
   failed        needs attention
   vanished      was a volume and is not there any more
@@ -68,12 +68,13 @@ and directory volumes. Without a running node it shows the disks alone.
 			if rows, err = selector.filter(rows, m.inventory); err != nil {
 				return err
 			}
+			measureUsage(cmd.Context(), rows)
 			return printDisks(cmd.OutOrStdout(), rows, format, time.Now())
 		},
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	cmd.Flags().Var(&selector, "selector", "show only the disks that this deviceSelector matches")
-	cmd.AddCommand(newDisksWipe(m))
+	cmd.AddCommand(newDisksWipe(m), newDisksUndelete(m), newDisksTakeover(m), newDisksMove(m))
 	return cmd
 }
 
@@ -82,7 +83,7 @@ func newDisksWipe(m *host) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wipe NAME",
 		Short: "Destroy the data on a disk or in a directory that no claim uses",
-		Long: `Destroys what "holdfast disks" shows as foreign data, after asking. NAME is a name
+		Long: `Destroys what "holdfast disks" shows as foreign data or trash, after asking. NAME is a name
 or a path of that table. What is mounted, part of the system, or used by a claim is rejected.
 
 An entry of a discovery directory is wiped by its class's cleaner and then offered, and
@@ -92,7 +93,7 @@ is zeroed and verified by this command.`,
 		Args:    cobra.ExactArgs(1),
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 			if rows, err := m.rows(cmd.Context()); err == nil && len(args) == 0 {
-				for _, row := range slices.DeleteFunc(rows, func(r DiskRow) bool { return r.State != lifecycle.StateHeld }) {
+				for _, row := range slices.DeleteFunc(rows, func(r DiskRow) bool { return !erasable(r.State) }) {
 					names = append(names, row.Name)
 				}
 			}

@@ -77,7 +77,7 @@ with MY_POD_UID, if both are set. Long flags may be written with one dash.`,
 		defer stop()
 		return o.run(ctx, logging.Logger(cmd.ErrOrStderr()))
 	}
-	cmd.AddCommand(newStatus(name, &o.control), newWipe(name, &o.control), newCheck(name, cmd, o))
+	cmd.AddCommand(newStatus(name, &o.control), newWipe(name, &o.control), newUndelete(name, &o.control), newTakeover(name, &o.control), newCheck(name, cmd, o))
 	return cmd
 }
 

@@ -56,9 +56,9 @@ func printEntries(w io.Writer, entries []lifecycle.Status, format cli.Format) er
 		}
 		row := []any{e.Path, e.Class, size, e.State, e.PV}
 		if format == cli.Wide {
-			row = append(row, e.Claim, wipe)
+			row = append(row, cmp.Or(e.Claim, e.Owner), wipe)
 		}
-		grid.Row(append(row, cmp.Or(e.Progress, e.Reason))...)
+		grid.Row(append(row, e.Explain())...)
 	}
 	return grid.Flush()
 }

@@ -31,7 +31,7 @@ that cannot be identified, is wiped. The wipe continues if this command is inter
 		ValidArgsFunction: func(cmd *cobra.Command, _ []string, _ string) (paths []string, _ cobra.ShellCompDirective) {
 			entries, _ := client.Entries(cmd.Context()) // no suggestions without a provisioner
 			for _, e := range entries {
-				if e.State == lifecycle.StateHeld {
+				if erasable(e.State) {
 					paths = append(paths, e.Path)
 				}
 			}
@@ -54,12 +54,15 @@ that cannot be identified, is wiped. The wipe continues if this command is inter
 	return cmd
 }
 
+// erasable reports whether a volume in that state has data that waits for an operator's decision.
+func erasable(s lifecycle.State) bool { return s == lifecycle.StateHeld || s == lifecycle.StateTrash }
+
 func confirm(cmd *cobra.Command, client *controlsocket.Client, path string) error {
 	shown, err := entryAt(cmd.Context(), client, path)
 	if err != nil {
 		return err
 	}
-	if shown.State != lifecycle.StateHeld && shown.State != lifecycle.StateFailed {
+	if !erasable(shown.State) && shown.State != lifecycle.StateFailed {
 		return fmt.Errorf("%q is not waiting to be wiped: its state is %q", path, shown.State)
 	}
 	if err := prompt(cmd, shown); err != nil {
@@ -77,6 +80,9 @@ func prompt(cmd *cobra.Command, shown lifecycle.Status) error {
 	what := "a directory volume"
 	if shown.Identity.Kind != "" {
 		what = shown.Identity.Describe()
+	}
+	if shown.Owner != "" {
+		what += " with the data of claim " + shown.Owner
 	}
 	fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, what, shown.Reason)
 	answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // EOF counts as no

@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"strconv"
 	"syscall"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -24,6 +25,8 @@ type provisioner interface {
 	Entries() []lifecycle.Status
 	Warnings() []string
 	Wipe(ctx context.Context, path string) error
+	Undelete(ctx context.Context, u lifecycle.Undeletion) (outcome string, _ error)
+	Takeover(ctx context.Context, hostDir string) error
 }
 
 // Listen opens the socket, replacing a stale one left by a crash.
@@ -62,6 +65,20 @@ func Handler(p provisioner) http.Handler {
 			http.Error(w, err.Error(), http.StatusConflict)
 		}
 	})
+	mux.HandleFunc("POST /undelete", func(w http.ResponseWriter, r *http.Request) {
+		query := r.URL.Query()
+		outcome, err := p.Undelete(r.Context(), lifecycle.Undeletion{Path: query.Get("path"), Claim: query.Get("claim"), Replace: query.Get("replace") == "true"})
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusConflict)
+			return
+		}
+		_ = json.NewEncoder(w).Encode(outcome)
+	})
+	mux.HandleFunc("POST /takeover", func(w http.ResponseWriter, r *http.Request) {
+		if err := p.Takeover(r.Context(), r.URL.Query().Get("path")); err != nil {
+			http.Error(w, err.Error(), http.StatusConflict)
+		}
+	})
 	return mux
 }
 
@@ -89,6 +106,22 @@ func (c Client) Warnings(ctx context.Context) (warnings []string, err error) {
 // Wipe requests the wipe of the entry at a host path.
 func (c Client) Wipe(ctx context.Context, path string) error {
 	_, err := c.do(ctx, http.MethodPost, "/wipe?path="+url.QueryEscape(path))
+	return err
+}
+
+// Undelete takes a directory volume out of the trash, and describes the outcome.
+func (c Client) Undelete(ctx context.Context, u lifecycle.Undeletion) (outcome string, err error) {
+	query := url.Values{"path": {u.Path}, "claim": {u.Claim}, "replace": {strconv.FormatBool(u.Replace)}}
+	body, err := c.do(ctx, http.MethodPost, "/undelete?"+query.Encode())
+	if err == nil {
+		err = json.Unmarshal(body, &outcome)
+	}
+	return outcome, err
+}
+
+// Takeover makes the held directory of a class the node's.
+func (c Client) Takeover(ctx context.Context, hostDir string) error {
+	_, err := c.do(ctx, http.MethodPost, "/takeover?path="+url.QueryEscape(hostDir))
 	return err
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
@@ -25,6 +26,9 @@ type Class struct {
 	Capacity *resource.Quantity `json:"capacity,omitempty"`
 	// Quota selects whether new volumes get an enforced size limit. Default: Auto.
 	Quota Quota `json:"quota,omitempty"`
+	// TrashPeriod is how long a deleted volume can be undeleted; 0 disables that. Default: 24h on a
+	// standalone node, and 0 in a cluster.
+	TrashPeriod *metav1.Duration `json:"trashPeriod,omitempty"`
 	// Aliases are the names of further StorageClasses that this class serves. Their volumes count
 	// against its Capacity.
 	Aliases []string `json:"aliases,omitempty"`
@@ -47,11 +51,12 @@ func (c Class) SharesPool(other Class) bool {
 
 // Overlaps reports whether the host path dir is the pool, is inside it or contains it.
 func (c Class) Overlaps(dir string) bool {
-	within := func(outer, inner string) bool {
-		rel, err := filepath.Rel(outer, inner)
-		return err == nil && filepath.IsLocal(rel)
-	}
-	return within(c.HostDir, dir) || within(dir, c.HostDir)
+	return c.contains(dir) || Class{HostDir: dir}.contains(c.HostDir)
+}
+
+func (c Class) contains(dir string) bool {
+	rel, err := filepath.Rel(c.HostDir, dir)
+	return err == nil && filepath.IsLocal(rel)
 }
 
 // CheckClasses returns all errors in classes, which are keyed by StorageClass name. field is their
@@ -84,8 +89,11 @@ func CheckClasses(field string, classes map[string]Class) error {
 		if c.Capacity != nil && c.Capacity.Sign() < 0 {
 			invalid(".capacity: %s: want a size, such as 100Gi", c.Capacity)
 		}
-		if !slices.Contains([]Quota{"", QuotaAuto, QuotaRequired, QuotaNever}, c.Quota) {
-			invalid(".quota: %q: want %s, %s or %s", c.Quota, QuotaAuto, QuotaRequired, QuotaNever)
+		if !slices.Contains([]Quota{"", QuotaAuto, QuotaRequired, QuotaImage, QuotaNever}, c.Quota) {
+			invalid(".quota: %q: want %s, %s, %s or %s", c.Quota, QuotaAuto, QuotaRequired, QuotaImage, QuotaNever)
+		}
+		if c.TrashPeriod != nil && c.TrashPeriod.Duration < 0 {
+			invalid(".trashPeriod: %s: want a duration, such as 24h, or 0s for no trash", c.TrashPeriod.Duration)
 		}
 		for _, alias := range c.Aliases {
 			if problems := validation.IsDNS1123Subdomain(alias); len(problems) > 0 {

@@ -17,6 +17,7 @@ type Contents struct {
 	// volumes were removed from the bare mount point of an unmounted disk.
 	Initialized bool
 	Volumes     map[string]*Volume // by name
+	Deleted     map[string]*Volume // by name
 	Trash       []string           // names
 	Filesystem  Filesystem
 }
@@ -27,7 +28,11 @@ type Volume struct {
 	Empty   bool  // it contains no file
 	Counted bool  // the filesystem accounts for its usage
 	Used    int64 // bytes, if Counted
-	Err     error // the reason why it cannot be read; other fields may then be unset
+	// Enforced indicates that the recorded Limit is in effect. A copy of a volume has lost its quota.
+	Enforced bool
+	// Detached indicates an image file that is not mounted, so that Empty and Used are unknown.
+	Detached bool
+	Err      error // the reason why it cannot be read; other fields may then be unset
 }
 
 // A Filesystem is the filesystem that holds a pool, or will once the pool is created.
@@ -35,6 +40,8 @@ type Filesystem struct {
 	Device uint64 // st_dev of stat(2)
 	// Size and Free are in bytes, and exclude the blocks reserved for root.
 	Size, Free int64
+	// Inodes and FreeInodes are 0 where their number is not limited.
+	Inodes, FreeInodes int64
 }
 
 // Read returns the contents of the pool, which are empty if it does not exist yet. It costs a few
@@ -52,16 +59,38 @@ func (p Pool) Read() (Contents, error) {
 	if err != nil {
 		return Contents{}, err
 	}
-	c := Contents{Initialized: hasTrash || len(names) > 0, Volumes: map[string]*Volume{}, Trash: trash, Filesystem: filesystem}
+	deleted, _, err := list(p.deleted(""))
+	if err != nil {
+		return Contents{}, err
+	}
+	_, errMarker := os.Lstat(p.markerFile())
+	c := Contents{
+		Initialized: hasTrash || len(names) > 0 || errMarker == nil,
+		Volumes:     map[string]*Volume{}, Deleted: map[string]*Volume{}, Trash: trash, Filesystem: filesystem,
+	}
 	for _, name := range names {
-		v := &Volume{}
-		if v.Record, v.Err = readRecord(p.volume(name)); v.Err == nil {
-			v.Used, v.Counted = v.used(p.Path(name))
-			v.Empty, v.Err = isEmpty(p.Path(name))
-		}
-		c.Volumes[name] = v
+		c.Volumes[name] = readVolume(p.volume(name))
+	}
+	for _, name := range deleted {
+		c.Deleted[name] = readVolume(p.deleted(name))
 	}
 	return c, nil
+}
+
+func readVolume(dir string) *Volume {
+	v, data := &Volume{}, filepath.Join(dir, dataDir)
+	if v.Record, v.Err = readRecord(dir); v.Err != nil {
+		return v
+	}
+	v.measure(data)
+	if v.Limit == ImageFile {
+		if v.Detached = !image(dir).mounted(); v.Detached {
+			return v
+		}
+		data = image(dir).data()
+	}
+	v.Empty, v.Err = isEmpty(data)
+	return v
 }
 
 // list returns the names of the volumes in dir, and whether dir exists.
@@ -109,5 +138,6 @@ func readFilesystem(dir string) (Filesystem, error) {
 		Device: file.Dev,
 		Size:   int64((disk.Blocks - disk.Bfree + disk.Bavail) * block),
 		Free:   int64(disk.Bavail * block),
+		Inodes: int64(disk.Files), FreeInodes: int64(disk.Ffree),
 	}, nil
 }

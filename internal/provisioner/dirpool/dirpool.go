@@ -1,11 +1,13 @@
 // Package dirpool stores volumes as subdirectories of one directory, a pool. Their size is
-// enforced where the filesystem supports it: by a project quota on ext4 and xfs, and by a
-// subvolume's quota group on btrfs.
+// enforced by a project quota on ext4 and xfs, by a subvolume's quota group on btrfs, or on any
+// filesystem by an image file.
 //
+//	POOL/.pool.json         the marker, which names the pool's Node
 //	POOL/NAME/              mode 0700, which keeps other users of the host out
 //	POOL/NAME/volume.json   the Record
 //	POOL/NAME/data/         the directory that pods mount
-//	POOL/.trash/NAME/       a volume that is being created or deleted
+//	POOL/.deleted/NAME/     a deleted volume that can still be undeleted
+//	POOL/.trash/NAME/       a volume that is being created or purged
 //
 // NAME is pvc-UID_NAMESPACE_CLAIM or just pvc-UID, where pvc-UID is the name of the
 // PersistentVolume. Methods identify a volume by NAME.
@@ -20,7 +22,6 @@ package dirpool
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -31,7 +32,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
@@ -44,11 +44,8 @@ const (
 	Prefix = "pvc-"
 
 	trashDir   = ".trash"
+	deletedDir = ".deleted"
 	dataDir    = "data"
-	recordFile = "volume.json"
-
-	// recordVersion is the format of recordFile; docs/reference/file-formats.md describes it.
-	recordVersion = 1
 )
 
 // ErrMounted is returned by Discard for a volume that is mounted.
@@ -56,19 +53,6 @@ var ErrMounted = errors.New("the volume is still mounted")
 
 // A Pool is the path of a directory of volumes. It is created with its first volume.
 type Pool string
-
-// A Record is the metadata stored beside a volume's data.
-type Record struct {
-	Version int    `json:"version"`
-	Claim   string `json:"claim"` // NAMESPACE/NAME of the claim that it was created for
-	Bytes   int64  `json:"bytes"` // the allocated size
-	Limit   Limit  `json:"limit,omitempty"`
-	Project uint32 `json:"project,omitempty"` // with ProjectQuota
-	// Pending is true from Create until Confirm, while a PersistentVolume may never have existed.
-	Pending bool `json:"pending,omitempty"`
-	// Kept is true from Keep until Confirm: the node was uninstalled along with the volume's claim.
-	Kept bool `json:"kept,omitempty"`
-}
 
 // DirName returns the name of the directory for a new volume. Neither a namespace nor a claim's name
 // can contain the separator.
@@ -95,6 +79,12 @@ func VolumeAt(path string) string {
 	return ""
 }
 
+// At splits the result of Path into the pool and the name. path must have that form.
+func At(path string) (_ Pool, name string) {
+	dir := filepath.Dir(path)
+	return Pool(filepath.Dir(dir)), filepath.Base(dir)
+}
+
 func (p Pool) volume(name string) string { return filepath.Join(string(p), name) }
 
 func (p Pool) trash(name string) string { return filepath.Join(string(p), trashDir, name) }
@@ -104,15 +94,35 @@ func (p Pool) trash(name string) string { return filepath.Join(string(p), trashD
 // be left in the trash, and cannot be used before it is purged.
 func (p Pool) Create(name, claim string, size int64, quota Quota) (Record, error) {
 	r := Record{Version: recordVersion, Claim: claim, Bytes: size, Pending: true}
-	if err := p.create(name, &r, quota); err != nil {
+	if err := p.create(name, &r, quota, nil); err != nil {
 		return Record{}, fmt.Errorf("create a volume in %s: %w", p, err)
 	}
 	return r, nil
 }
 
-func (p Pool) create(name string, r *Record, quota Quota) (err error) {
+// Import creates a volume from the record and the data of another, such as one in a backup. fill
+// writes the data into the given directory. The volume gets a new limit, and appears only once it is
+// complete and durable. The error matches fs.ErrExist if the pool has a volume of that name.
+func (p Pool) Import(ctx context.Context, name string, r Record, quota Quota, fill func(dir string) error) error {
+	if !strings.HasPrefix(name, Prefix) || name != filepath.Base(name) || r.Bytes <= 0 {
+		return fmt.Errorf("import a volume into %s: invalid name %q or size %d", p, name, r.Bytes)
+	}
+	if _, err := os.Lstat(p.volume(name)); err == nil {
+		return &fs.PathError{Op: "import", Path: p.volume(name), Err: fs.ErrExist}
+	}
+	if err := p.Purge(ctx, name); err != nil { // left by an interrupted import
+		return err
+	}
+	r.Version, r.Limit, r.Project = recordVersion, "", 0
+	if err := p.create(name, &r, quota, fill); err != nil {
+		return errors.Join(fmt.Errorf("import volume %s into %s: %w", VolumeName(name), p, err), p.Purge(context.WithoutCancel(ctx), name))
+	}
+	return nil
+}
+
+// create builds a volume in the trash and moves it into place. fill may be nil.
+func (p Pool) create(name string, r *Record, quota Quota, fill func(dir string) error) (err error) {
 	dir := p.trash(name)
-	data := filepath.Join(dir, dataDir)
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
 	}
@@ -124,12 +134,29 @@ func (p Pool) create(name string, r *Record, quota Quota) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, held.Close()) }()
-	if err := r.createDirectory(data, quota); err != nil {
+	if err := r.createStorage(dir, quota); err != nil {
+		return err
+	}
+	data, err := filepath.EvalSymlinks(filepath.Join(dir, dataDir))
+	if err != nil {
 		return err
 	}
 	// Like an emptyDir, it is writable by whichever user the pod runs as.
 	if err := os.Chmod(data, 0o777); err != nil {
 		return err
+	}
+	if fill != nil {
+		if err := fill(data); err != nil {
+			return err
+		}
+	}
+	if err := image(dir).unmount(); err != nil {
+		return err
+	}
+	if fill != nil {
+		if err := unix.Syncfs(int(held.Fd())); err != nil {
+			return &fs.PathError{Op: "sync", Path: dir, Err: err}
+		}
 	}
 	if err := r.write(dir); err != nil {
 		return err
@@ -137,37 +164,40 @@ func (p Pool) create(name string, r *Record, quota Quota) (err error) {
 	return p.rename(dir, p.volume(name))
 }
 
-// Confirm records that the volume has a PersistentVolume.
-func (p Pool) Confirm(name string) error {
-	r, err := readRecord(p.volume(name))
-	if err != nil {
-		return err
-	}
-	r.Pending, r.Kept = false, false
-	return r.write(p.volume(name))
-}
+// Record returns the record of a volume.
+func (p Pool) Record(name string) (Record, error) { return readRecord(p.volume(name)) }
 
-// Keep marks all volumes as Kept. It skips those whose record is unreadable.
+// Update replaces the record of a volume.
+func (p Pool) Update(name string, r Record) error { return r.write(p.volume(name)) }
+
+// Keep marks the volumes as Kept. It skips those whose claim was deleted, and those whose record is
+// unreadable.
 func (p Pool) Keep() error {
 	names, _, err := list(string(p))
 	for _, name := range names {
-		if r, errRecord := readRecord(p.volume(name)); errRecord == nil {
+		if r, errRecord := p.Record(name); errRecord == nil && !r.Released {
 			r.Kept = true
-			err = errors.Join(err, r.write(p.volume(name)))
+			err = errors.Join(err, p.Update(name, r))
 		}
 	}
 	return err
 }
 
-// Transfer renames a volume and assigns it to another claim, given as NAMESPACE/NAME. Its data and
-// limit are unchanged.
-func (p Pool) Transfer(from, to, claim string) error {
-	r, err := readRecord(p.volume(from))
-	if err != nil {
-		return err
+// DiscardEphemeral moves the generic ephemeral volumes to the trash, except those that their reclaim
+// policy has retained.
+func (p Pool) DiscardEphemeral() error {
+	names, _, err := list(string(p))
+	for _, name := range names {
+		if r, errRecord := p.Record(name); errRecord == nil && r.Ephemeral && !r.Released {
+			err = errors.Join(err, p.Discard(name))
+		}
 	}
-	r.Claim, r.Pending = claim, false
-	if err := r.write(p.volume(from)); err != nil {
+	return err
+}
+
+// Transfer renames a volume and replaces its record. Its data and limit are unchanged.
+func (p Pool) Transfer(from, to string, r Record) error {
+	if err := p.Update(from, r); err != nil {
 		return err
 	}
 	return p.rename(p.volume(from), p.volume(to))
@@ -179,7 +209,7 @@ func (p Pool) Resize(name string, size int64) error {
 	if err != nil {
 		return err
 	}
-	if err := r.setLimit(p.Path(name), size); err != nil {
+	if err := r.setLimit(p.volume(name), size); err != nil {
 		return err
 	}
 	r.Bytes = size
@@ -188,21 +218,38 @@ func (p Pool) Resize(name string, size int64) error {
 
 // Discard moves a volume to the trash. The error matches ErrMounted if this process can see a mount
 // of it or inside it.
-func (p Pool) Discard(name string) error {
+func (p Pool) Discard(name string) error { return p.remove(name, p.trash(name)) }
+
+// remove moves a volume out of the pool, unless it is mounted.
+func (p Pool) remove(name, to string) error {
+	if err := p.checkUnmounted(name); err != nil {
+		return err
+	}
+	if err := image(p.volume(name)).unmount(); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
+		return err
+	}
+	return p.rename(p.volume(name), to)
+}
+
+// checkUnmounted returns an error that matches ErrMounted if this process can see a mount of a volume
+// or inside it, other than that of its image file.
+func (p Pool) checkUnmounted(name string) error {
 	mounts, err := diskprobe.Mounts()
 	if err != nil {
 		return fmt.Errorf("read the mount table: %w", err)
 	}
 	data := "/" + name + "/" + dataDir + "/" // unique, because the name contains a UID
+	device := image(p.volume(name)).device()
 	for _, m := range mounts {
-		if strings.Contains(m.Root+"/", data) || strings.Contains(m.Mountpoint+"/", data) {
+		ofImage := unix.Mkdev(uint32(m.Major), uint32(m.Minor)) == device && m.Root != "/"
+		if ofImage || strings.Contains(m.Root+"/", data) || strings.Contains(m.Mountpoint+"/", data) {
 			return fmt.Errorf("%w at %s", ErrMounted, m.Mountpoint)
 		}
 	}
-	if err := os.MkdirAll(p.trash(""), 0o700); err != nil {
-		return err
-	}
-	return p.rename(p.volume(name), p.trash(name))
+	return nil
 }
 
 // Purge deletes a volume from the trash, without a timeout. It does not follow links or cross
@@ -217,11 +264,14 @@ func (p Pool) Purge(ctx context.Context, name string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, held.Close()) }()
+	if err := image(dir).unmount(); err != nil {
+		return err
+	}
 	// On btrfs even a deletion needs free space within the limit. A failure to lift the limit is
 	// not fatal: the limit has no effect once the data is deleted.
 	var errLimit error
 	if r, err := readRecord(dir); err == nil {
-		errLimit = r.setLimit(filepath.Join(dir, dataDir), 0)
+		errLimit = r.setLimit(dir, 0)
 	}
 	if err := cleaner.RemoveContents(ctx, held.File); err != nil {
 		return fmt.Errorf("delete %s: %w", dir, errors.Join(err, errLimit))
@@ -229,9 +279,12 @@ func (p Pool) Purge(ctx context.Context, name string) (err error) {
 	return os.Remove(dir)
 }
 
-// Tidy purges and removes the trash, so that an uninstalled provisioner leaves only complete
-// volumes.
+// Tidy purges the deleted volumes and the trash, so that an uninstalled provisioner leaves only
+// complete volumes.
 func (p Pool) Tidy(ctx context.Context) error {
+	if err := p.expireAll(); err != nil {
+		return err
+	}
 	names, exists, err := list(p.trash(""))
 	if err != nil || !exists {
 		return err
@@ -277,39 +330,4 @@ func (p Pool) rename(from, to string) error {
 	}
 	defer f.Close()
 	return f.Sync()
-}
-
-func (r *Record) write(dir string) error {
-	data, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(filepath.Join(dir, recordFile), append(data, '\n'), 0o600)
-}
-
-func readRecord(dir string) (Record, error) {
-	path := filepath.Join(dir, recordFile)
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return Record{}, err
-	}
-	r, err := parseRecord(data)
-	if err != nil {
-		return Record{}, fmt.Errorf("%s: %w", path, err)
-	}
-	return r, nil
-}
-
-func parseRecord(data []byte) (Record, error) {
-	var r Record
-	switch err := json.Unmarshal(data, &r); {
-	case err != nil:
-		return Record{}, err
-	case r.Version != recordVersion:
-		return Record{}, fmt.Errorf("format version %d is not supported, only %d (use the Holdfast version that wrote it)", r.Version, recordVersion)
-	case r.Bytes <= 0:
-		return Record{}, fmt.Errorf("bytes: %d is not a valid size", r.Bytes)
-	default:
-		return r, nil
-	}
 }

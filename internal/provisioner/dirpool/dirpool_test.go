@@ -8,8 +8,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -45,6 +47,15 @@ func create(t *testing.T, p Pool, size int64, quota Quota) Record {
 	return r
 }
 
+func confirm(p Pool) error {
+	r, err := p.Record(name)
+	if err != nil {
+		return err
+	}
+	r.Pending = false
+	return p.Update(name, r)
+}
+
 func TestLife(t *testing.T) {
 	p := Pool(filepath.Join(t.TempDir(), "not", "yet"))
 	if c := read(t, p); c.Initialized || len(c.Volumes) > 0 || c.Filesystem.Size == 0 {
@@ -52,7 +63,7 @@ func TestLife(t *testing.T) {
 	}
 	create(t, p, mib, QuotaNever)
 	want := Volume{Record: Record{Version: 1, Claim: "default/data", Bytes: mib, Pending: true}, Empty: true}
-	if got := *read(t, p).Volumes[name]; got != want {
+	if got := *read(t, p).Volumes[name]; !reflect.DeepEqual(got, want) {
 		t.Errorf("new: got %+v, want %+v", got, want)
 	}
 	for path, want := range map[string]os.FileMode{p.Path(name): 0o777, p.volume(name): 0o700} {
@@ -65,9 +76,9 @@ func TestLife(t *testing.T) {
 	must(t, os.Mkdir(filepath.Dir(outside), 0o700))
 	must(t, os.WriteFile(outside, nil, 0o600))
 	must(t, os.Symlink(filepath.Dir(outside), filepath.Join(p.Path(name), "link")))
-	must(t, errors.Join(p.Confirm(name), p.Resize(name, 2*mib), p.Tidy(t.Context())))
+	must(t, errors.Join(confirm(p), p.Resize(name, 2*mib), p.Tidy(t.Context())))
 	want.Pending, want.Empty, want.Bytes = false, false, 2*mib
-	if got := *read(t, p).Volumes[name]; got != want {
+	if got := *read(t, p).Volumes[name]; !reflect.DeepEqual(got, want) {
 		t.Errorf("in use: got %+v, want %+v", got, want)
 	}
 
@@ -147,7 +158,9 @@ func live(p Pool) error {
 	_, err := p.Create(name, "default/data", mib, QuotaNever)
 	return errors.Join(err,
 		os.Mkdir(filepath.Join(p.Path(name), "a"), 0o700), os.Mkdir(filepath.Join(p.Path(name), "b"), 0o700),
-		p.Confirm(name), p.Resize(name, 2*mib), p.Discard(name), p.Purge(context.Background(), name))
+		confirm(p), p.Resize(name, 2*mib),
+		p.Delete(name, name, time.Hour), p.Undelete(name, name, Record{Version: recordVersion, Bytes: mib}),
+		p.Discard(name), p.Purge(context.Background(), name))
 }
 
 func TestDiesAnywhere(t *testing.T) {
@@ -163,6 +176,9 @@ func TestDiesAnywhere(t *testing.T) {
 				t.Errorf("the whole lifecycle had only the steps %q", result.Steps)
 			}
 			return
+		}
+		if v := read(t, p).Deleted[name]; v != nil {
+			must(t, errors.Join(v.Err, p.Undelete(name, name, v.Record)))
 		}
 		if v := read(t, p).Volumes[name]; v != nil {
 			if files, _ := os.ReadDir(p.Path(name)); v.Err != nil || !v.Pending && len(files) != 2 {
@@ -209,7 +225,8 @@ func FuzzRecord(f *testing.F) {
 		}
 		var written bytes.Buffer
 		must(t, json.NewEncoder(&written).Encode(r))
-		if again, err := parseRecord(written.Bytes()); err != nil || again != r || r.Bytes <= 0 {
+		again, err := parseRecord(written.Bytes())
+		if rewritten, _ := json.Marshal(again); err != nil || !bytes.Equal(rewritten, bytes.TrimSpace(written.Bytes())) || r.Bytes <= 0 {
 			t.Errorf("%+v became %+v, %v", r, again, err)
 		}
 	})

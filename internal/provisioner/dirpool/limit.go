@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
@@ -20,6 +21,7 @@ const (
 	QuotaAuto     Quota = "Auto"     // if the filesystem supports it
 	QuotaRequired Quota = "Required" // fail if the filesystem does not
 	QuotaNever    Quota = "Never"
+	QuotaImage    Quota = "Image" // a filesystem in a file, whatever the pool's filesystem
 )
 
 // A Limit is the mechanism that enforces a volume's size. The zero value means none.
@@ -29,15 +31,22 @@ type Limit string
 const (
 	ProjectQuota Limit = "project quota"
 	QuotaGroup   Limit = "btrfs qgroup"
+	ImageFile    Limit = "image file"
 )
 
 // ErrNoQuota is returned by Create when a quota is required but unavailable.
-var ErrNoQuota = errors.New(`the filesystem enforces no quota (mount ext4 or xfs with prjquota, or run "btrfs quota enable")`)
+var ErrNoQuota = errors.New(`the filesystem enforces no quota (mount ext4 or xfs with prjquota, run "btrfs quota enable", or set quota to Image)`)
 
-// createDirectory creates the data directory of a volume, and records its limit in r.
-func (r *Record) createDirectory(dir string, quota Quota) error {
+// createStorage creates the data directory of the volume in the directory volume, and records its
+// limit in r.
+func (r *Record) createStorage(volume string, quota Quota) error {
+	dir := filepath.Join(volume, dataDir)
 	if quota == QuotaNever {
 		return os.Mkdir(dir, 0o700)
+	}
+	if quota == QuotaImage {
+		r.Limit = ImageFile
+		return image(volume).create(r.Bytes)
 	}
 	switch err := qgroup.Create(dir, uint64(r.Bytes)); {
 	case err == nil:
@@ -69,54 +78,72 @@ func unavailable(err error) bool {
 		errors.Is(err, projectquota.ErrForeign) || errors.Is(err, unix.EPERM)
 }
 
-// assignProject assigns dir a project with an enforced limit. A filesystem may accept limits and
-// only account for usage; statfs(2) reports the limit as the size only if it is enforced.
+// assignProject assigns dir a project with an enforced limit.
 func assignProject(dir string, size int64) (uint32, error) {
 	used, err := projectquota.Assign(dir, projectquota.Limit{Bytes: uint64(size)})
 	if err != nil {
 		return 0, err
 	}
-	var disk unix.Statfs_t
-	if err := unix.Statfs(dir, &disk); err != nil {
-		return 0, &fs.PathError{Op: "statfs", Path: dir, Err: err}
-	}
-	if disk.Blocks > used.Limit/uint64(disk.Bsize)+1 {
+	enforced, err := projectEnforced(dir, used)
+	if err == nil && !enforced {
 		return 0, errors.Join(projectquota.ErrNone, projectquota.Free(dir))
 	}
-	return used.Project, nil
+	return used.Project, err
 }
 
-// setLimit changes the limit of the volume's directory to size bytes; 0 lifts it.
-func (r *Record) setLimit(dir string, size int64) error {
-	switch r.Limit {
-	case QuotaGroup:
-		return qgroup.SetLimit(dir, uint64(size))
-	case ProjectQuota:
-		// Root in a pod can move its directory to another project, including a neighbour's.
-		used, err := projectquota.Read(dir)
-		if err != nil {
+// projectEnforced reports whether writes beyond the limit fail. A filesystem may accept limits and
+// only account for usage; statfs(2) reports the limit as the size only if it is enforced.
+func projectEnforced(dir string, used projectquota.Usage) (bool, error) {
+	var disk unix.Statfs_t
+	if err := unix.Statfs(dir, &disk); err != nil {
+		return false, &fs.PathError{Op: "statfs", Path: dir, Err: err}
+	}
+	return used.Limit > 0 && disk.Blocks <= used.Limit/uint64(disk.Bsize)+1, nil
+}
+
+// setLimit changes the limit of the volume in the directory volume to size bytes; 0 lifts it. A
+// volume that has lost its quota, as a copy does, has no limit to change.
+func (r *Record) setLimit(volume string, size int64) error {
+	dir := filepath.Join(volume, dataDir)
+	switch {
+	case r.Limit == ImageFile && size > 0:
+		return image(volume).grow(size)
+	case r.Limit == QuotaGroup:
+		if err := qgroup.SetLimit(dir, uint64(size)); !errors.Is(err, qgroup.ErrNone) {
 			return err
 		}
-		if used.Project != r.Project {
+	case r.Limit == ProjectQuota:
+		switch used, err := projectquota.Read(dir); {
+		case errors.Is(err, projectquota.ErrNone):
+		case err != nil:
+			return err
+		case used.Project != r.Project: // root in a pod can move its directory, even to a neighbour's project
 			return fmt.Errorf("%s was moved from project %d to %d (undo it with chattr -R -p)", dir, r.Project, used.Project)
+		default:
+			_, err = projectquota.Assign(dir, projectquota.Limit{Bytes: uint64(size)})
+			return err
 		}
-		_, err = projectquota.Assign(dir, projectquota.Limit{Bytes: uint64(size)})
-		return err
-	default:
-		return nil
 	}
+	return nil
 }
 
-// used returns the usage of the volume's directory in bytes, if the filesystem accounts for it.
-func (r *Record) used(dir string) (bytes int64, counted bool) {
-	switch r.Limit {
+// measure sets what the filesystem reports about the data directory: the usage, and whether the
+// recorded limit is in effect.
+func (v *Volume) measure(dir string) {
+	switch v.Limit {
 	case QuotaGroup:
-		used, err := qgroup.Read(dir)
-		return int64(used.Bytes), err == nil
+		if used, err := qgroup.Read(dir); err == nil {
+			v.Used, v.Counted, v.Enforced = int64(used.Bytes), true, used.Limit > 0
+		}
 	case ProjectQuota:
-		used, err := projectquota.Read(dir)
-		return int64(used.Bytes), err == nil && used.Project == r.Project
-	default:
-		return 0, false
+		if used, err := projectquota.Read(dir); err == nil && used.Project == v.Project {
+			v.Used, v.Counted = int64(used.Bytes), true
+			v.Enforced, _ = projectEnforced(dir, used) // false after an error
+		}
+	case ImageFile:
+		var disk unix.Statfs_t
+		if v.Enforced = true; unix.Statfs(dir, &disk) == nil {
+			v.Used, v.Counted = int64((disk.Blocks-disk.Bfree)*uint64(disk.Bsize)), true
+		}
 	}
 }

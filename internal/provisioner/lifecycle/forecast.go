@@ -32,6 +32,9 @@ type Forecast struct {
 
 // AtRelease returns what [Decide] would do if the claim of f.PV and its pods were deleted now.
 func AtRelease(f Facts) (Outcome, string) {
+	if why := Stale(f.PV, f.History, f.Node); why != nil {
+		return OutcomeRetained, why.Cause
+	}
 	policy := f.PV.Spec.PersistentVolumeReclaimPolicy
 	if policy != v1.PersistentVolumeReclaimDelete {
 		return OutcomeRetained, fmt.Sprintf("its reclaim policy is %s", policy)
@@ -50,7 +53,7 @@ func AtRelease(f Facts) (Outcome, string) {
 	}
 	step := Decide(f)
 	for ; step.Action == Save; step = Decide(f) {
-		f.Record = step.Record
+		f.Record, f.History = step.Record, step.Record
 	}
 	switch {
 	case step.State == StateHeld:

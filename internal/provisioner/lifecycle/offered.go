@@ -93,7 +93,8 @@ func rechecked(f Facts) Record {
 		if r.Offer == nil && r.Proof != nil && r.Proof.Digest == "" && r.Proof.Content == found.Content && !found.Empty {
 			why = preservedResidue
 		}
-		r.Phase, r.Proof, r.Offer, r.Preserve = PhaseUsed, nil, nil, why
+		r = r.used()
+		r.Offer, r.Preserve = nil, why
 		return r
 	}
 	policy := f.PV.Spec.PersistentVolumeReclaimPolicy
@@ -182,6 +183,7 @@ const (
 	preservedWritten = "was written to while no claim had it"
 	preservedResidue = "was left neither blank nor usable by its last wipe"
 	preservedInUse   = "was in use outside Kubernetes before any pod had it"
+	preservedForeign = "was offered by another node, whose data it may hold"
 	preservedClass   = "was claimed while its StorageClass had the reclaim policy Retain"
 )
 

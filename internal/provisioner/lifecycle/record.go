@@ -1,6 +1,9 @@
 // Package lifecycle is the state machine of a local volume: its persistent record, and the next
 // step that follows from the observed facts. All functions are pure; the reconciler gathers the
 // facts and executes the steps.
+//
+// Read record.go for the phases and the transitions between them, and then decide.go. tenancy.go
+// decides whose data a volume holds, and which API objects are not to be believed.
 package lifecycle
 
 import (
@@ -57,6 +60,14 @@ type Record struct {
 	PV       string    `json:"pv,omitempty"`
 	PVUID    types.UID `json:"pvUID,omitempty"`
 	ClaimUID types.UID `json:"claimUID,omitempty"`
+	// Claim is NAMESPACE/NAME of the claim with ClaimUID. 0.2.0 did not record it.
+	Claim string `json:"claim,omitempty"`
+	// Released is set once that claim's deletion was observed.
+	Released bool `json:"released,omitempty"`
+	// Ephemeral is set if that claim is a pod's generic ephemeral volume.
+	Ephemeral bool `json:"ephemeral,omitempty"`
+	// Stamped is set once the PV was observed to name that claim in [localpv.AnnLastClaim].
+	Stamped bool `json:"stamped,omitempty"`
 	// Retain is set if the last observed reclaim policy was not Delete.
 	Retain bool `json:"retain,omitempty"`
 	// Job names a cleanup Job that may exist.
@@ -145,23 +156,87 @@ func (r Record) Observe(pv *v1.PersistentVolume) Record {
 	case localpv.Reclaimable(pv) && r.Preserve == "":
 		r.Offer = nil
 		if r.Phase != PhaseWiped || r.ClaimUID != claim {
-			r.Phase, r.ClaimUID, r.Proof = PhaseWiping, claim, nil
+			r.Phase, r.Proof = PhaseWiping, nil
 		}
-	case claim != "", r.Phase == PhaseWiping && (r.Retain || !localpv.Unbound(pv)):
-		r.Phase, r.ClaimUID, r.Proof = PhaseUsed, claim, nil
+		return r.withClaimOf(pv)
+	case claim != "":
+		return r.used().withClaimOf(pv)
+	case r.Phase == PhaseWiping && (r.Retain || !localpv.Unbound(pv)): // an operator is rescuing the data
+		return r.used().withoutClaim()
 	case r.Phase != PhaseUsed && r.Phase != PhaseWiping:
-		r.Phase, r.ClaimUID = PhaseOffered, ""
+		r.Phase = PhaseOffered
+		return r.withoutClaim()
 	}
+	return r
+}
+
+func (r Record) withoutClaim() Record {
+	r.ClaimUID, r.Claim = "", ""
+	r.Released, r.Ephemeral, r.Stamped = false, false, false
+	return r
+}
+
+func (r Record) withClaimOf(pv *v1.PersistentVolume) Record {
+	if r.ClaimUID != localpv.ClaimUID(pv) {
+		r = r.withoutClaim()
+	}
+	r.ClaimUID, r.Claim = localpv.ClaimUID(pv), localpv.ClaimName(pv)
+	r.Released = localpv.Released(pv)
+	r.Stamped = pv.Annotations[localpv.AnnLastClaim] == string(r.ClaimUID)
+	return r
+}
+
+// used returns the record of a volume that may hold data.
+func (r Record) used() Record {
+	r.Phase, r.Proof = PhaseUsed, nil
+	return r
+}
+
+// preserving returns the record of a volume whose data only an operator may give up, for a reason.
+func (r Record) preserving(id diskprobe.Identity, reason string) Record {
+	r = r.used().withoutClaim()
+	r.Identity = id
+	r.Retain, r.Preserve = true, reason
+	return r
+}
+
+// wiping returns the record that permits the wipe of a volume without a PV. The volume's root
+// directory is not recorded: it may be a tenant's, like the files.
+func (r Record) wiping(id diskprobe.Identity) Record {
+	r.Phase, r.Identity = PhaseWiping, id
+	r.Proof, r.Preserve = nil, ""
+	return r
+}
+
+// emptied returns the record of a used mount point that was found without files.
+func (r Record) emptied() Record {
+	r.Phase, r.Preserve = PhaseClean, ""
+	return r
+}
+
+// offering returns the record that permits an offer, with the baseline for later checks.
+func (r Record) offering(id diskprobe.Identity, found *diskprobe.Findings, policy v1.PersistentVolumeReclaimPolicy) Record {
+	r = r.withoutClaim()
+	r.Phase, r.Identity = PhaseOffered, id
+	r.Offer = &Offer{Digest: found.Digest, Policy: policy}
+	r.Writes, r.Root = found.Writes, found.Root
+	return r
+}
+
+// surrendered returns the record of a released volume whose wipe an operator has requested.
+func (r Record) surrendered(id diskprobe.Identity) Record {
+	r.Identity = id
+	r.Preserve, r.Offer = "", nil
 	return r
 }
 
 // Detach returns the record after its PV was deleted. last is the PV's final state, or nil if the
 // deletion was not observed.
 func (r Record) Detach(last *v1.PersistentVolume) Record {
-	if last != nil {
-		r = r.Observe(last)
-	} else {
+	if last == nil {
 		r = r.WithoutProgress() // a claim may have been bound, and have written to the wiped part
+	} else if !r.isNewerThan(last) {
+		r = r.Observe(last)
 	}
 	if r.Phase == PhaseOffered || r.Phase == PhaseWiped {
 		r.Phase = PhaseClean
@@ -170,6 +245,7 @@ func (r Record) Detach(last *v1.PersistentVolume) Record {
 		}
 	}
 	r.PV, r.PVUID, r.Offer = "", "", nil
+	r.Stamped = false
 	return r
 }
 

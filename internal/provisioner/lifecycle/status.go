@@ -1,8 +1,13 @@
 package lifecycle
 
 import (
+	"cmp"
+	"strings"
+
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -22,6 +27,7 @@ const (
 	StateCleaning State = "cleaning"
 	StateFailed   State = "failed"
 	StateVanished State = "vanished"
+	StateTrash    State = "trash" // a deleted directory volume that can be undeleted
 )
 
 // Reasons of events. The first four are upstream's.
@@ -40,6 +46,7 @@ const (
 	ReasonReplaced       = "VolumeReplaced"
 	ReasonUnidentified   = "VolumeUnidentified"
 	ReasonLost           = "VolumeLost"
+	ReasonStale          = wellknown.VolumeStale
 	ReasonInUse          = "VolumeInUse"
 	ReasonPreserved      = "VolumePreserved"
 	ReasonWipeBlocked    = "VolumeWipeBlocked"
@@ -58,17 +65,72 @@ type Status struct {
 	// Path is the entry on the host.
 	Path string `json:"path"`
 	// Identity identifies the volume currently at Path; zero if there is none.
-	Identity diskprobe.Identity      `json:"identity,omitzero"`
-	Bytes    int64                   `json:"bytes,omitempty"`
-	Mode     v1.PersistentVolumeMode `json:"mode,omitempty"`
-	PV       string                  `json:"pv,omitempty"`
+	Identity diskprobe.Identity `json:"identity,omitzero"`
+	Bytes    int64              `json:"bytes,omitempty"`
+	// Limit is what enforces Bytes; empty if nothing does.
+	Limit string `json:"limit,omitempty"`
+	// Used is in bytes; 0 if unknown.
+	Used int64                   `json:"used,omitempty"`
+	Mode v1.PersistentVolumeMode `json:"mode,omitempty"`
+	PV   string                  `json:"pv,omitempty"`
 	// Claim is NAMESPACE/NAME.
 	Claim string `json:"claim,omitempty"`
+	// Owner is NAMESPACE/NAME of the claim whose data a volume without a claim holds.
+	Owner string `json:"owner,omitempty"`
 	State State  `json:"state"`
 	// Reason explains State and names the remedy, where one is needed.
 	Reason string `json:"reason,omitempty"`
 	// Warning is a problem that needs attention although the volume works.
-	Warning  string `json:"warning,omitempty"`
-	Progress string `json:"progress,omitempty"`
-	LastWipe *Proof `json:"lastWipe,omitempty"`
+	Warning string `json:"warning,omitempty"`
+	// Code is set for a problem that State does not imply, and Hint is then its remedy.
+	Code     health.Code `json:"code,omitempty"`
+	Hint     string      `json:"hint,omitempty"`
+	Progress string      `json:"progress,omitempty"`
+	LastWipe *Proof      `json:"lastWipe,omitempty"`
+}
+
+// LimitDisk is the Limit of a volume that is a whole device or filesystem.
+const LimitDisk = "disk"
+
+// Explain returns the progress, or else what there is to say about the state, with the remedy.
+func (s Status) Explain() string {
+	text := cmp.Or(s.Progress, s.Warning, s.Reason)
+	if s.Hint != "" {
+		text += "; " + s.Hint
+	}
+	return text
+}
+
+// Problem returns the problem of a volume, if it needs an operator's attention. A disk that was
+// removed while it had no PV does not, nor does a new one with data.
+func (s Status) Problem() (_ health.Problem, ok bool) {
+	p := health.Problem{Code: s.Code, Severity: health.Error, File: s.Path, Message: cmp.Or(s.Warning, s.Reason), Hint: s.Hint}
+	switch {
+	case s.Code == health.VolumeHeld, s.Code != "" && s.Warning != "":
+		p.Severity = health.Warning
+	case s.Code != "":
+	case s.State == StateFailed:
+		p.Code = health.VolumeFailed
+	case s.State == StateVanished && s.PV != "":
+		p.Code = health.VolumeVanished
+	default:
+		return health.Problem{}, false
+	}
+	p.Object = health.Object{Kind: "StorageClass", Name: s.Class}
+	if s.PV != "" {
+		p.Object = health.Object{Kind: "PersistentVolume", Name: s.PV}
+	} else if namespace, name, ok := strings.Cut(s.Claim, "/"); ok {
+		p.Object = health.Object{Kind: "PersistentVolumeClaim", Namespace: namespace, Name: name}
+	}
+	return p, true
+}
+
+// An Undeletion requests the data of a deleted directory volume for a claim.
+type Undeletion struct {
+	// Path is that of its [Status].
+	Path string
+	// Claim is NAMESPACE/NAME. Default: the claim that had the volume.
+	Claim string
+	// Replace permits deleting what the claim's present volume holds. That can be undeleted in turn.
+	Replace bool
 }

@@ -22,6 +22,7 @@ import (
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
@@ -42,10 +43,15 @@ const (
 	AnnLastWipe = "holdfast.dev/last-wipe"
 	// AnnCondition is the reason of the warning event about the PV's current problem. The status of
 	// a PV has no conditions field.
-	AnnCondition = "holdfast.dev/condition"
+	AnnCondition = wellknown.VolumeCondition
+	// AnnLastClaim is the UID of the last claim that the provisioner has seen on the PV. It outlasts
+	// the claimRef, and so distinguishes a PV whose data is being passed on from an older version.
+	AnnLastClaim = "holdfast.dev/last-claim"
+	// AnnNodeID is the ID of the standalone node that has the volume. A copy of the node has another.
+	AnnNodeID = "holdfast.dev/node-id"
 )
 
-const provisionerPrefix = "local-volume-provisioner-"
+const provisionerPrefix = wellknown.DiskProvisionerPrefix
 
 // Name returns the name of the PV for an entry of a discovery directory.
 func Name(entry, node, class string) string {
@@ -198,6 +204,29 @@ func ClaimUID(pv *v1.PersistentVolume) types.UID {
 		return ""
 	}
 	return pv.Spec.ClaimRef.UID
+}
+
+// ClaimName returns NAMESPACE/NAME of the claim that pv is bound to or reserved for, or "".
+func ClaimName(pv *v1.PersistentVolume) string {
+	if pv.Spec.ClaimRef == nil {
+		return ""
+	}
+	return pv.Spec.ClaimRef.Namespace + "/" + pv.Spec.ClaimRef.Name
+}
+
+// ClaimRef returns the reference that binds a PV to claim.
+func ClaimRef(claim *v1.PersistentVolumeClaim) *v1.ObjectReference {
+	return &v1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID}
+}
+
+// Bound reports whether the volume controller has seen the claim of pv.
+func Bound(pv *v1.PersistentVolume) bool {
+	return ClaimUID(pv) != "" && pv.Status.Phase == v1.VolumeBound
+}
+
+// Released reports whether the volume controller has found the claim of pv to be deleted.
+func Released(pv *v1.PersistentVolume) bool {
+	return ClaimUID(pv) != "" && (pv.Status.Phase == v1.VolumeReleased || pv.Status.Phase == v1.VolumeFailed)
 }
 
 // Unbound reports whether pv is neither bound nor reserved. The phase lags behind

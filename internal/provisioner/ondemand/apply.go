@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -14,6 +15,8 @@ import (
 	helpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
 // finalizer blocks the deletion of a PersistentVolume until its reclaim policy has been applied.
@@ -34,7 +37,15 @@ func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*poo
 	case provision:
 		return p.provision(ctx, v, pools)
 	case confirm:
-		return v.pool.Pool().Confirm(v.dirName)
+		return p.thenSync(v.pool.Pool().Update(v.dirName, v.observed()))
+	case attach:
+		return p.thenSync(v.pool.Pool().Attach(v.dirName))
+	case relocate:
+		return p.relocate(ctx, v)
+	case withhold:
+		return errors.Join(v.stale, p.setCondition(ctx, v.pv, lifecycle.ReasonStale))
+	case expire:
+		return p.expire(v)
 	case expand:
 		return p.expand(ctx, v, pools)
 	case discard:
@@ -46,8 +57,16 @@ func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*poo
 	case report:
 		return v.damage()
 	default:
-		return nil
+		return p.setCondition(ctx, v.pv, "")
 	}
+}
+
+// thenSync requests another sync after a successful step that no informer reports.
+func (p *Provisioner) thenSync(err error) error {
+	if err == nil {
+		p.changed.Notify()
+	}
+	return err
 }
 
 // damage returns the reason why a PersistentVolume has no usable directory.
@@ -57,6 +76,8 @@ func (v *volume) damage() error {
 		return fmt.Errorf("%s is not in the directory of any class: restore its class in directoryClassMap", v.pv.Spec.Local.Path)
 	case v.pool.err != nil:
 		return v.pool.err
+	case v.dir == nil && v.pool.hasDeleted(v.name):
+		return fmt.Errorf(`%s was deleted and is in the trash: undelete it, or delete the claim to start with an empty volume`, v.name)
 	case v.dir == nil:
 		return fmt.Errorf("%s is missing: restore it, or delete the claim to start with an empty volume", v.pv.Spec.Local.Path)
 	default:
@@ -81,7 +102,9 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	}
 	var adopt string
 	if v.dir == nil {
-		if adopt, err = p.allocate(ctx, v, pools); err != nil {
+		if adopt, err = p.allocate(ctx, v, pools); errors.Is(err, errStale) {
+			return err
+		} else if err != nil {
 			return errors.Join(err, p.reschedule(ctx, v.claim))
 		}
 	}
@@ -90,12 +113,15 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	switch {
 	case adopt != "":
 		pv, detail = asAdopted(pv, adopt), "adopted "+adopt
+		if id := p.tenancy.ID; id != "" { // there is no record to recognize a copy by
+			pv.Annotations[localpv.AnnNodeID] = id
+		}
 	case v.dir.Err != nil:
 		return v.dir.Err
 	case v.dir.Pending:
-		detail = describeLimit(v.dir.Limit)
+		detail = describeLimit(v.dir)
 	default:
-		detail = "with existing data; " + describeLimit(v.dir.Limit)
+		detail = "with existing data; " + describeLimit(v.dir)
 	}
 	_, err = p.cfg.Client.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
@@ -136,8 +162,17 @@ func (p *Provisioner) allocate(ctx context.Context, v *volume, pools []*pool) (a
 func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) error {
 	size := requested(v.claim)
 	errCapacity := checkCapacity(v.pool, pools, size)
-	if errCapacity != nil && !v.pool.overcommit {
+	isImage := v.pool.Quota == dirpool.QuotaImage
+	if errCapacity != nil && (!v.pool.overcommit || isImage) {
 		return errCapacity
+	}
+	if isImage {
+		if err := p.makeSpace(v.pool, pools, size); err != nil {
+			return err
+		}
+	}
+	if err := p.cfg.Pools.Register(v.pool.Pool()); err != nil {
+		return fmt.Errorf("register the pool: %w", err)
 	}
 	record, err := v.pool.Pool().Create(v.dirName, claimKey(v.claim), size, v.pool.Quota)
 	if err != nil {
@@ -147,7 +182,10 @@ func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) erro
 	if errCapacity != nil && record.Limit != "" {
 		return errors.Join(errCapacity, v.pool.Pool().Discard(v.dirName), v.pool.Pool().Purge(ctx, v.dirName))
 	}
-	v.dir = &dirpool.Volume{Record: record, Empty: true, Counted: record.Limit != ""}
+	if isImage {
+		v.pool.Filesystem.Free -= size
+	}
+	v.dir = &dirpool.Volume{Record: record, Empty: true, Counted: record.Limit != "", Enforced: record.Limit != ""}
 	v.pool.Volumes[v.dirName] = v.dir
 	return nil
 }
@@ -182,7 +220,7 @@ func (p *Provisioner) node(ctx context.Context) (*corev1.Node, error) {
 func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.PersistentVolume {
 	// A PV for existing data is retained, because the policy of its previous PV is unknown.
 	policy := corev1.PersistentVolumeReclaimRetain
-	if v.dir != nil && v.dir.Pending && v.dir.Empty && class.ReclaimPolicy != nil {
+	if v.dir != nil && v.dir.Pending && (v.dir.Empty || v.dir.Detached) && class.ReclaimPolicy != nil {
 		policy = *class.ReclaimPolicy
 	}
 	hostname := node.Labels[corev1.LabelHostname]
@@ -200,9 +238,7 @@ func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.
 			PersistentVolumeReclaimPolicy: policy,
 			StorageClassName:              class.Name,
 			MountOptions:                  class.MountOptions,
-			ClaimRef: &corev1.ObjectReference{
-				APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: v.claim.Namespace, Name: v.claim.Name, UID: v.claim.UID,
-			},
+			ClaimRef:                      localpv.ClaimRef(v.claim),
 			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
 				MatchExpressions: []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{hostname}}},
 			}}}},
@@ -223,7 +259,9 @@ func (v *volume) size() int64 {
 func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) error {
 	size := max(requested(v.claim), v.size())
 	if !adopted(v.pv) { // which has no limit
-		if err := resize(v.pool, pools, v.dirName, size); err != nil {
+		if err := p.resize(v.pool, pools, v.dirName, size); errors.Is(err, errStale) {
+			return err
+		} else if err != nil {
 			return errors.Join(err, p.setResizeError(ctx, v.claim, err.Error()))
 		}
 	}
@@ -241,15 +279,20 @@ func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) erro
 	return nil
 }
 
-// resize grows a volume of p to size bytes, if p has the capacity.
-func resize(p *pool, pools []*pool, name string, size int64) error {
-	dir := p.Volumes[name]
-	if !p.overcommit || dir.Limit != "" {
-		if err := checkCapacity(p, pools, size-dir.Bytes); err != nil {
+// resize grows a volume to size bytes, if its pool has the capacity.
+func (p *Provisioner) resize(in *pool, pools []*pool, name string, size int64) error {
+	dir := in.Volumes[name]
+	if !in.overcommit || dir.Enforced {
+		if err := checkCapacity(in, pools, size-dir.Bytes); err != nil {
 			return err
 		}
 	}
-	if err := p.Pool().Resize(name, size); err != nil {
+	if dir.Limit == dirpool.ImageFile {
+		if err := p.makeSpace(in, pools, size-dir.Bytes); err != nil {
+			return err
+		}
+	}
+	if err := in.Pool().Resize(name, size); err != nil {
 		return err
 	}
 	dir.Bytes = size
@@ -298,6 +341,12 @@ func (p *Provisioner) discard(ctx context.Context, v *volume, pools []*pool) err
 	}
 	if err := p.checkUnused(ctx, v.hostPath(), pools, func(pv *corev1.PersistentVolume) bool { return pv.Name == v.name }); err != nil {
 		return err
+	}
+	if period := p.trashPeriod(v); period > 0 {
+		// Without the space to record the deletion, there is none for a trash either.
+		if err := v.pool.Pool().Delete(v.dirName, v.dirName, period); !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
+			return p.thenSync(err)
+		}
 	}
 	if err := v.pool.Pool().Discard(v.dirName); err != nil {
 		return err

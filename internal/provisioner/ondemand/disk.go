@@ -3,6 +3,7 @@ package ondemand
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -11,9 +12,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
-// A reader reads pools with a timeout, so that a hung filesystem delays the other classes only
+// A reader reads the node's pools with a timeout, so that a hung filesystem delays the other classes only
 // once. Only Run's goroutine uses it.
 type reader struct {
+	node    dirpool.Node
+	log     *slog.Logger
 	timeout time.Duration
 	hung    map[dirpool.Pool]chan readResult // reads that timed out and may still be running
 }
@@ -28,7 +31,7 @@ func (r *reader) read(ctx context.Context, pool dirpool.Pool) (dirpool.Contents,
 		delete(r.hung, pool)
 		done := make(chan readResult, 1)
 		go func() { // a system call cannot be cancelled: this may outlive Run
-			contents, err := pool.Read()
+			contents, err := r.readOwn(pool)
 			done <- readResult{contents, err}
 		}()
 		select {
@@ -41,6 +44,21 @@ func (r *reader) read(ctx context.Context, pool dirpool.Pool) (dirpool.Contents,
 		}
 	}
 	return dirpool.Contents{}, fmt.Errorf("the filesystem of %s did not respond within %v", pool, r.timeout)
+}
+
+// readOwn returns no volumes of a pool that is held, so that no step can touch them.
+func (r *reader) readOwn(pool dirpool.Pool) (dirpool.Contents, error) {
+	if err := r.node.Check(pool); err != nil {
+		return dirpool.Contents{}, err
+	}
+	contents, err := pool.Read()
+	if err == nil && contents.Initialized {
+		// On a full disk this fails, and volumes must still be deleted.
+		if err := r.node.Register(pool); err != nil {
+			r.log.Warn("cannot register a pool", "dir", string(pool), "err", err)
+		}
+	}
+	return contents, err
 }
 
 // parallelPurges is the number of volumes that are deleted concurrently, so that a large one does
@@ -82,6 +100,13 @@ func (p *purger) busy(name string) bool {
 	defer p.mu.Unlock()
 	_, started := p.last[name]
 	return started
+}
+
+// failing reports whether the last attempt to purge the volume has failed.
+func (p *purger) failing(name string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.last[name] != nil
 }
 
 func (p *purger) attempt(ctx context.Context, pool dirpool.Pool, name string) (done bool) {

@@ -87,7 +87,7 @@ func TestRecovery(t *testing.T) {
 		marker, wantErr string
 	}{
 		"kept":                       {claims: []string{"default/other", "default/data"}, kept: true, marker: "pvc-1"},
-		"not kept":                   {claims: []string{"default/data"}},
+		"left by 0.2.0":              {claims: []string{"default/data"}, wantErr: "did not record whether it was deleted"},
 		"kept for another namespace": {claims: []string{"other/data"}, kept: true},
 		"declined":                   {claims: []string{"default/data"}, kept: true, annotation: "none"},
 		"ambiguous":                  {claims: []string{"default/data", "default/data"}, kept: true, wantErr: `one of ["pvc-0" "pvc-1"]`},
@@ -107,7 +107,7 @@ func TestRecovery(t *testing.T) {
 					must(t, class.Pool().Keep())
 				}
 				claim := assignedClaim("data", "2Mi")
-				claim.Annotations[annRecover] = tc.annotation
+				claim.Annotations[lifecycle.AnnRecover] = tc.annotation
 				startSingleNode(t, class, claim).check(t, tc.marker, tc.wantErr)
 
 				contents, err := class.Pool().Read()

@@ -29,6 +29,12 @@ func (p *Provisioner) checkUnused(ctx context.Context, path string, pools []*poo
 	if user != "" {
 		return fmt.Errorf("%w: %s", errInUse, user)
 	}
+	return p.checkUnshared(ctx, path, pools, exempt)
+}
+
+// checkUnshared is checkUnused without regard to containers.
+func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*pool, exempt func(*corev1.PersistentVolume) bool) error {
+	local, _ := translate(path, pools)
 	dir := p.inventory.Locate(ctx, local, false)
 	if dir.Err != nil {
 		return dir.Err

@@ -11,11 +11,13 @@
 package ondemand
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -26,6 +28,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -56,10 +59,15 @@ type Config struct {
 	// CSIStorageCapacity objects, so that they are deleted with it. Default: the Node owns them.
 	PodName, PodUID string
 	// PodsDir is the kubelet's pods directory, which shows the volumes that containers use.
-	PodsDir    string
-	Events     record.EventRecorder
-	Registerer prometheus.Registerer // nil: no metrics
-	Log        *slog.Logger
+	PodsDir string
+	// Pools identifies this node to its pools. Its ID defaults to NodeName.
+	Pools dirpool.Node
+	// EvictionThreshold returns the free bytes below which a filesystem of that size is under
+	// pressure. Default: the kubelet's.
+	EvictionThreshold func(size int64) int64
+	Events            record.EventRecorder
+	Registerer        prometheus.Registerer // nil: no metrics
+	Log               *slog.Logger
 }
 
 // A Provisioner serves the directory classes of one node. Its methods are safe for concurrent use.
@@ -68,7 +76,8 @@ type Provisioner struct {
 	pvs, claims    cache.SharedIndexInformer
 	storageClasses cache.SharedIndexInformer // nil unless SingleNode
 	changed        notify.Signal
-	wipes          chan wipe
+	tenancy        lifecycle.Node
+	requests       chan request
 	meter          meter
 	inventory      *diskprobe.Inventory
 	purges         purger
@@ -80,29 +89,34 @@ type Provisioner struct {
 	reported    map[string]string // last reported error, by volume
 	published   map[string]int64  // bytes by class
 	publishedAt time.Time
+	hasDeleted  bool // a pool has deleted volumes
 
 	mu      sync.Mutex // guards the fields below, whose values are replaced and never modified
 	classes map[string]dirpool.Class
 	entries []lifecycle.Status
+	orphans map[string]lifecycle.Tenant // of the directories without a PersistentVolume, by path
 	unready error
 }
 
-// A wipe is a request from Wipe to Run.
-type wipe struct {
-	path   string
+// A request is an operator's command, which Run executes between two syncs.
+type request struct {
+	do     func(ctx context.Context) error
 	result chan error // buffered
 }
 
 // New returns a Provisioner without classes.
 func New(cfg Config) (*Provisioner, error) {
 	changed := notify.NewSignal()
+	tenancy := lifecycle.Node{Standalone: cfg.SingleNode, ID: cfg.Pools.ID, New: cfg.Pools.New}
+	cfg.Pools.ID = cmp.Or(cfg.Pools.ID, cfg.NodeName)
 	p := &Provisioner{
-		cfg: cfg, changed: changed, wipes: make(chan wipe), metrics: newMetrics(cfg.Registerer),
+		cfg: cfg, changed: changed, requests: make(chan request), metrics: newMetrics(cfg.Registerer),
+		tenancy:   tenancy,
 		meter:     meter{measured: changed},
 		inventory: diskprobe.NewWithConfig(diskprobe.Config{PodsDir: cfg.PodsDir}),
 		placement: placement{reservations: map[string]hold{}, ceilings: map[string]hold{}},
 		purges:    purger{attempted: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
-		disk:      reader{timeout: diskTimeout, hung: map[dirpool.Pool]chan readResult{}},
+		disk:      reader{node: cfg.Pools, log: cfg.Log, timeout: diskTimeout, hung: map[dirpool.Pool]chan readResult{}},
 		unready:   errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
 	}
 	if err := p.createInformers(); err != nil {
@@ -144,17 +158,32 @@ func (p *Provisioner) Entries() []lifecycle.Status {
 	return slices.Clone(p.entries)
 }
 
-// Wipe deletes the volume at a path of Entries if it has neither a PersistentVolume nor a claim. It
+// Wipe erases the volume at a path of Entries if it has neither a PersistentVolume nor a claim. It
 // returns once the deletion is irrevocable; the entry remains until the data is removed.
 func (p *Provisioner) Wipe(ctx context.Context, path string) error {
-	w := wipe{path, make(chan error, 1)}
+	return p.execute(ctx, func(ctx context.Context) error { return p.wipe(ctx, path) })
+}
+
+// Takeover makes the pool at a host path this node's, as it is now. It erases nothing.
+func (p *Provisioner) Takeover(ctx context.Context, hostDir string) error {
+	for _, class := range p.currentClasses() {
+		if filepath.Clean(class.HostDir) == filepath.Clean(hostDir) {
+			return p.execute(ctx, func(context.Context) error { return p.cfg.Pools.Register(class.Pool()) })
+		}
+	}
+	return fmt.Errorf("%q is not the hostDir of a directory class", hostDir)
+}
+
+// execute has Run call do. When it returns, Entries reflects the result.
+func (p *Provisioner) execute(ctx context.Context, do func(context.Context) error) error {
+	r := request{do, make(chan error, 1)}
 	select {
-	case p.wipes <- w:
+	case p.requests <- r:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	select {
-	case err := <-w.result:
+	case err := <-r.result:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
@@ -194,14 +223,17 @@ func (p *Provisioner) Run(ctx context.Context) error {
 			failures++
 			backoff = retry.Backoff(failures, firstRetry, period)
 		}
+		if p.hasDeleted {
+			backoff = min(backoff, trashCheckPeriod)
+		}
 		select {
 		case <-p.changed:
 			failures = 0 // the next error may be a new one, and must not inherit a long backoff
 		case <-time.After(backoff):
-		case w := <-p.wipes:
-			err := p.wipe(ctx, w.path)
-			p.sync(ctx) // so that Entries reflects the wipe when Wipe returns
-			w.result <- err
+		case r := <-p.requests:
+			err := r.do(ctx)
+			p.sync(ctx)
+			r.result <- err
 		case <-ctx.Done():
 		}
 	}
@@ -212,13 +244,19 @@ func (p *Provisioner) Run(ctx context.Context) error {
 func (p *Provisioner) observe(ctx context.Context) ([]*pool, []*volume) {
 	pools := p.readPools(ctx)
 	pvs, claims := p.objects()
-	return pools, join(pools, pvs, claims)
+	volumes := join(pools, pvs, claims)
+	for _, v := range volumes {
+		if v.pv != nil && v.dir != nil && v.dir.Err == nil {
+			v.stale = checkPV(p.tenancy, v.pv, v.claim, v.dirName, v.dir.Record)
+		}
+	}
+	return pools, volumes
 }
 
 // sync executes the next step for every volume, and reports whether all succeeded.
 func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 	pools, volumes := p.observe(ctx)
-	ok = true
+	ok = p.relievePressure(pools)
 	reported := map[string]string{}
 	var entries []lifecycle.Status
 	warnings := p.spaceWarnings(ctx, volumes)
@@ -236,8 +274,10 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 				p.reportFailure(s, v, err)
 			}
 		}
-		status := v.status(s, err)
-		status.Warning = warnings[v]
+		status := v.status(s, err, p.tenancy)
+		if warning := warnings[v]; warning != "" && status.Code == "" && err == nil {
+			status.Code, status.Warning = health.VolumeFillsDisk, warning
+		}
 		entries = append(entries, status)
 	}
 	entries = append(entries, p.explainUnserved(reported)...)
@@ -248,7 +288,7 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 		for _, name := range append([]string{pool.class}, pool.Aliases...) {
 			publishable[name] = p.placement.publishable(pool.class, left[pool.class])
 		}
-		entries = append(entries, pool.status(left[pool.class]))
+		entries = append(entries, pool.status(left[pool.class], p.tenancy))
 	}
 	p.metrics.observe(pools, left)
 	err := p.publish(ctx, publishable)
@@ -257,7 +297,7 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.entries, p.unready = entries, err
+	p.entries, p.orphans, p.unready = entries, orphans(volumes), err
 	return ok && err == nil
 }
 
@@ -266,6 +306,8 @@ func (p *Provisioner) wipe(ctx context.Context, path string) error {
 	for _, v := range volumes {
 		switch {
 		case v.dir == nil || v.hostPath() != path:
+		case v.deleted:
+			return p.expire(v)
 		case v.pv != nil || v.claim != nil:
 			return fmt.Errorf("%s belongs to PersistentVolume %s: delete that and its claim first", path, v.name)
 		default:

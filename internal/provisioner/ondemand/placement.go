@@ -38,13 +38,13 @@ type hold struct {
 
 func newHold(class string, bytes int64) hold { return hold{class, bytes, time.Now().Add(period)} }
 
-func expire(holds map[string]hold) {
+func dropExpired(holds map[string]hold) {
 	maps.DeleteFunc(holds, func(_ string, h hold) bool { return !time.Now().Before(h.expires) })
 }
 
 // reservedIn returns the reserved bytes of a class by volume name.
 func (pl *placement) reservedIn(class string) map[string]int64 {
-	expire(pl.reservations)
+	dropExpired(pl.reservations)
 	reserved := map[string]int64{}
 	for name, h := range pl.reservations {
 		if h.class == class {
@@ -56,7 +56,7 @@ func (pl *placement) reservedIn(class string) map[string]int64 {
 
 // publishable returns how many of the available bytes of a class to publish.
 func (pl *placement) publishable(class string, available int64) int64 {
-	expire(pl.ceilings)
+	dropExpired(pl.ceilings)
 	if ceiling, ok := pl.ceilings[class]; ok {
 		return min(available, ceiling.bytes)
 	}

@@ -7,13 +7,16 @@ import (
 	"maps"
 	"math"
 	"path/filepath"
+	"reflect"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
 // A volume joins a directory with its PersistentVolume and claim. Any of them may be missing.
@@ -25,10 +28,22 @@ type volume struct {
 	trashed bool
 	pv      *corev1.PersistentVolume
 	claim   *corev1.PersistentVolumeClaim
+
+	// deleted indicates that dir can be undeleted, and is not in the pool.
+	deleted bool
+	// stale is set if pv contradicts the record of dir.
+	stale *lifecycle.StaleError
+	// moved indicates that the path of pv is where dir was before its pool was moved.
+	moved bool
 }
 
 // hostPath returns the path that pods mount. The volume must have a pool.
-func (v *volume) hostPath() string { return v.pool.HostPath(v.dirName) }
+func (v *volume) hostPath() string {
+	if v.deleted {
+		return dirpool.Pool(v.pool.HostDir).DeletedPath(v.dirName)
+	}
+	return v.pool.HostPath(v.dirName)
+}
 
 // volumeName returns the name that external provisioners give to the volume of a claim.
 func volumeName(claim *corev1.PersistentVolumeClaim) string {
@@ -46,25 +61,28 @@ func claimKey(claim *corev1.PersistentVolumeClaim) string { return claim.Namespa
 // error of pools whose disk is not mounted.
 func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.PersistentVolumeClaim) []*volume {
 	distribute(pools, pvs, claims)
-	withoutPV := map[string]*volume{} // by directory name
+	byDir := map[string]*volume{} // by directory name
 	for _, p := range pools {
 		for _, name := range p.Trash {
-			withoutPV[name] = &volume{name: dirpool.VolumeName(name), dirName: name, pool: p, trashed: true}
+			byDir[name] = &volume{name: dirpool.VolumeName(name), dirName: name, pool: p, trashed: true}
 		}
 		for name, dir := range p.Volumes {
-			withoutPV[name] = &volume{name: dirpool.VolumeName(name), dirName: name, pool: p, dir: dir}
+			byDir[name] = &volume{name: dirpool.VolumeName(name), dirName: name, pool: p, dir: dir}
 		}
 	}
-	withPV := map[string]*volume{} // by name
+	byPV := map[string]*volume{} // by name
 	for _, pv := range pvs {
 		v := volumeOf(pv, pools)
-		withPV[v.name] = v
-		delete(withoutPV, v.dirName)
+		byPV[v.name] = v
+		delete(byDir, v.dirName)
+		if v.dir != nil {
+			v.pool.withPV = append(v.pool.withPV, v)
+		}
 	}
 	for _, claim := range claims {
 		name := volumeName(claim)
-		existing := cmp.Or(withPV[name], withoutPV[dirName(claim)], withoutPV[name])
-		switch bound := withPV[claim.Spec.VolumeName]; {
+		existing := cmp.Or(byPV[name], byDir[dirName(claim)], byDir[name])
+		switch bound := byPV[claim.Spec.VolumeName]; {
 		case bound != nil:
 			if ref := bound.pv.Spec.ClaimRef; ref != nil && ref.UID == claim.UID {
 				bound.claim = claim
@@ -74,16 +92,21 @@ func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.Persis
 		case existing != nil:
 			existing.claim = claim
 		case claim.Spec.VolumeName == "":
-			withoutPV[dirName(claim)] = &volume{name: name, dirName: dirName(claim), claim: claim, pool: poolFor(pools, claim)}
+			byDir[dirName(claim)] = &volume{name: name, dirName: dirName(claim), claim: claim, pool: poolFor(pools, claim)}
 		}
 	}
-	volumes := slices.AppendSeq(slices.Collect(maps.Values(withPV)), maps.Values(withoutPV))
+	volumes := slices.AppendSeq(slices.Collect(maps.Values(byPV)), maps.Values(byDir))
+	for _, p := range pools {
+		for name, dir := range p.Deleted {
+			volumes = append(volumes, &volume{name: dirpool.VolumeName(name), dirName: name, pool: p, dir: dir, deleted: true})
+		}
+	}
 	slices.SortFunc(volumes, func(a, b *volume) int { return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.dirName, b.dirName)) })
 	return volumes
 }
 
 // volumeOf finds the directory of a PersistentVolume. It matches by path, because a class may have
-// been renamed or moved.
+// been renamed, and by name only if no pool has that path.
 func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
 	v, path := &volume{name: pv.Name, dirName: pv.Name, pv: pv}, pv.Spec.Local.Path
 	if dirpool.VolumeAt(path) == pv.Name {
@@ -100,6 +123,11 @@ func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
 			p.err = fmt.Errorf("%s has none of its volumes: mount its disk, or, if that is lost, delete their claims and PersistentVolumes", p.HostDir)
 		}
 	}
+	if v.pool == nil && dirpool.VolumeAt(path) == pv.Name && !adopted(pv) {
+		if p := find(pools, func(p *pool) bool { return p.err == nil && p.Volumes[v.dirName] != nil }); p != nil {
+			v.pool, v.dir, v.moved = p, p.Volumes[v.dirName], true
+		}
+	}
 	return v
 }
 
@@ -111,13 +139,20 @@ func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
 //	                                ▼                             removeFinalizer
 //	                              purge ─► deletePV ─► removeFinalizer
 //
+// With a trashPeriod, discard leaves the directory as a deleted volume, which is purged once it has
+// expired.
+//
 // The values are those of the step label of holdfast_directory_failures_total.
 type step string
 
 const (
 	keep            step = "keep"
 	provision       step = "provision" // create the directory and the PersistentVolume, as needed
-	confirm         step = "confirm"   // record on disk that the PersistentVolume exists
+	confirm         step = "confirm"   // record on disk what has become of the PersistentVolume
+	attach          step = "attach"    // mount the image file
+	relocate        step = "relocate"  // replace the PersistentVolume by one with the directory's new path
+	withhold        step = "hold"      // the PersistentVolume is stale
+	expire          step = "expire"    // move a deleted volume to the trash
 	expand          step = "expand"
 	discard         step = "discard" // move the directory to the trash
 	purge           step = "purge"   // delete it from the trash
@@ -126,32 +161,63 @@ const (
 	report          step = "report" // the PersistentVolume has no usable directory
 )
 
-// decide returns the next step. Only a released PersistentVolume authorizes the deletion of data; a
-// missing one, as after the restore of an older store, does not.
+// decide returns the next step. Only a released PersistentVolume that agrees with the record
+// authorizes the deletion of a claim's data; a missing one, as after the restore of an older store,
+// does not.
 func decide(v *volume) step {
 	switch {
 	case v.trashed:
 		return purge
-	case v.pv == nil && v.claim != nil:
-		return provision
-	case v.pv == nil && v.dir.Pending && v.dir.Empty:
-		return discard
-	case v.pv == nil:
+	case v.deleted && v.dir.Err == nil && !time.Now().Before(v.dir.Expires):
+		return expire
+	case v.deleted:
 		return keep
+	case v.pv == nil:
+		return withoutPV(v)
 	case adopted(v.pv) && v.claim != nil && needsExpansion(v.claim):
 		return expand
 	case adopted(v.pv):
 		return keep
-	case reclaimable(v.pv) && v.dir != nil:
+	default:
+		return withPV(v)
+	}
+}
+
+func withoutPV(v *volume) step {
+	switch {
+	case v.dir != nil && v.dir.Replacement != nil:
+		return relocate
+	case v.claim != nil:
+		return provision
+	case v.dir.Pending && v.dir.Empty, tenant(v.dirName, v.dir.Record).Abandoned():
 		return discard
-	case v.pv.DeletionTimestamp != nil && v.pv.Status.Phase != corev1.VolumeBound:
+	default:
+		return keep
+	}
+}
+
+func withPV(v *volume) step {
+	deleting := v.pv.DeletionTimestamp != nil && v.pv.Status.Phase != corev1.VolumeBound
+	readable := v.dir != nil && v.dir.Err == nil
+	switch {
+	case v.stale != nil && deleting:
 		return removeFinalizer
-	case reclaimable(v.pv) && v.pool != nil && v.pool.err == nil:
-		return deletePV
-	case v.dir == nil || v.dir.Err != nil:
-		return report
-	case v.dir.Pending || v.dir.Kept:
+	case v.stale != nil:
+		return withhold
+	case v.moved && readable:
+		return relocate
+	case reclaimable(v.pv) && v.dir != nil && !v.moved:
+		return discard
+	case readable && v.dir.Detached && !deleting: // before any write, which a full disk would prevent
+		return attach
+	case readable && !reflect.DeepEqual(v.observed(), v.dir.Record):
 		return confirm
+	case deleting:
+		return removeFinalizer
+	case reclaimable(v.pv) && v.pool != nil && v.pool.err == nil && !v.moved:
+		return deletePV
+	case !readable:
+		return report
 	case v.claim != nil && needsExpansion(v.claim):
 		return expand
 	default:

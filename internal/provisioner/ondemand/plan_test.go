@@ -42,6 +42,7 @@ func inUse() *volume {
 	v.claim.Status = corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimBound, Capacity: storage("1Mi")}
 	v.pv = newPV(v, &storagev1.StorageClass{}, &corev1.Node{})
 	v.pv.Status.Phase, v.pv.Spec.PersistentVolumeReclaimPolicy = corev1.VolumeBound, corev1.PersistentVolumeReclaimDelete
+	v.dir.Record = v.observed()
 	return v
 }
 
@@ -67,6 +68,11 @@ func TestDecide(t *testing.T) {
 		"released":        func(v *volume) { v.claim, v.pv.Status.Phase = nil, corev1.VolumeReleased },
 		"retained":        func(v *volume) { v.pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain },
 		"rescued":         func(v *volume) { v.pv.Spec.ClaimRef = nil },
+		"recorded":        func(v *volume) { v.dir.Record = v.observed() },
+		"ephemeral":       func(v *volume) { v.dir.Ephemeral = true },
+		"detached":        func(v *volume) { v.dir.Detached = true },
+		"pool moved":      func(v *volume) { v.pool.HostDir = "/new" },
+		"being moved":     func(v *volume) { v.dir.Replacement = []byte("{}") },
 		"PV deleted":      func(v *volume) { v.pv.DeletionTimestamp = new(metav1.Now()) },
 	}
 	for _, tc := range []struct {
@@ -105,8 +111,17 @@ func TestDecide(t *testing.T) {
 		{"released, trashed, PV deleted", purge},
 		{"released, no directory", deletePV},
 		{"released, no directory, PV deleted", removeFinalizer},
-		{"released, retained", keep},
-		{"released, retained, PV deleted", removeFinalizer},
+		{"released, retained", confirm},
+		{"released, retained, recorded", keep},
+		{"released, retained, PV deleted", confirm},
+		{"released, retained, recorded, PV deleted", removeFinalizer},
+		{"ephemeral, no PV, no claim", discard},
+		{"ephemeral, released, retained, recorded, no PV", keep},
+		{"detached", attach},
+		{"pool moved", relocate},
+		{"pool moved, released", relocate},
+		{"being moved, no PV, no claim", relocate},
+		{"being moved", confirm},
 	} {
 		t.Run(tc.changes, func(t *testing.T) {
 			v := inUse()

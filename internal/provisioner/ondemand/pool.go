@@ -23,6 +23,7 @@ type pool struct {
 	// size. Their sizes mean nothing to the filesystem, and there is no other node to try.
 	overcommit bool
 	reserved   map[string]int64 // bytes for claims that have no directory yet, by volume name
+	withPV     []*volume        // those of Volumes that have a PersistentVolume
 	err        error            // the reason why the pool is unusable
 }
 
@@ -85,7 +86,7 @@ func distribute(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.
 
 // available returns the bytes that p can still allocate. Without a configured capacity, that is the
 // free space of the filesystem once all its volumes are full. If the filesystem does not account
-// for a volume's usage, the result is an upper bound.
+// for a volume's usage, the result is an upper bound. Deleted volumes count as free space.
 func available(p *pool, pools []*pool) int64 {
 	if p.err != nil {
 		return 0
@@ -94,24 +95,49 @@ func available(p *pool, pools []*pool) int64 {
 	if p.Capacity != nil {
 		pools, unallocated, free = []*pool{p}, bytesOf(p.Capacity), math.MaxInt64
 	}
-	for _, other := range pools {
-		if other.Filesystem.Device != p.Filesystem.Device {
-			continue
+	for _, other := range sameFilesystem(p, pools) {
+		for _, v := range other.Deleted {
+			if p.Capacity == nil {
+				free = min(p.Filesystem.Size, free+footprint(v, p.Filesystem))
+			}
 		}
+	}
+	for _, other := range sameFilesystem(p, pools) {
 		for _, bytes := range other.reserved {
 			unallocated, free = max(0, unallocated-bytes), max(0, free-bytes)
 		}
 		for _, v := range other.Volumes {
-			if other.overcommit && v.Limit == "" {
+			if other.overcommit && !v.Enforced {
 				continue
 			}
-			unallocated = max(0, unallocated-v.Bytes)
-			if v.Counted {
-				free = max(0, free-max(0, v.Bytes-v.Used))
-			}
+			unallocated, free = max(0, unallocated-v.Bytes), max(0, free-promised(v))
 		}
 	}
 	return min(unallocated, free) / mebibyte * mebibyte
+}
+
+func sameFilesystem(p *pool, pools []*pool) []*pool {
+	return slices.DeleteFunc(slices.Clone(pools), func(other *pool) bool { return other.Filesystem.Device != p.Filesystem.Device })
+}
+
+// promised returns the free bytes that a volume is known to be still entitled to.
+func promised(v *dirpool.Volume) int64 {
+	if !v.Counted || v.Limit == dirpool.ImageFile {
+		return 0
+	}
+	return max(0, v.Bytes-v.Used)
+}
+
+// footprint returns the most bytes that a volume can be occupying.
+func footprint(v *dirpool.Volume, fs dirpool.Filesystem) int64 {
+	switch {
+	case v.Limit == dirpool.ImageFile:
+		return v.Bytes
+	case v.Counted:
+		return v.Used
+	default:
+		return fs.Size - fs.Free
+	}
 }
 
 // checkCapacity returns an error unless p can allocate that many more bytes.

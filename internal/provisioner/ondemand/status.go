@@ -3,13 +3,16 @@ package ondemand
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
 	helpers "k8s.io/component-helpers/storage/volume"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
 // Reasons of events on claims, as emitted by the CSI external-provisioner and external-resizer.
@@ -29,6 +32,8 @@ func (p *Provisioner) reportFailure(s step, v *volume, err error) {
 		p.cfg.Events.Event(v.claim, corev1.EventTypeWarning, reasonProvisionFailed, err.Error())
 	case s == expand:
 		p.cfg.Events.Event(v.claim, corev1.EventTypeWarning, reasonResizeFailed, err.Error())
+	case s == withhold:
+		p.cfg.Events.Event(v.pv, corev1.EventTypeWarning, lifecycle.ReasonStale, err.Error())
 	case s == report:
 		p.cfg.Events.Event(v.pv, corev1.EventTypeWarning, lifecycle.ReasonVanished, err.Error())
 	case v.pv != nil && reclaimable(v.pv):
@@ -37,7 +42,7 @@ func (p *Provisioner) reportFailure(s step, v *volume, err error) {
 }
 
 // status describes a volume after step s returned err.
-func (v *volume) status(s step, err error) lifecycle.Status {
+func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status {
 	status := lifecycle.Status{Mode: corev1.PersistentVolumeFilesystem}
 	status.State, status.Reason = v.state(s, err)
 	if v.claim != nil {
@@ -47,13 +52,27 @@ func (v *volume) status(s step, err error) lifecycle.Status {
 		status.Class, status.Path = v.pool.class, v.hostPath()
 	}
 	if v.dir != nil {
-		status.Bytes = v.dir.Bytes
+		status.Bytes, status.Used = v.dir.Bytes, v.dir.Used
+		if v.dir.Enforced {
+			status.Limit = string(v.dir.Limit)
+		}
 	}
 	if pv := v.pv; pv != nil {
 		status.PV, status.Class, status.Path, status.Bytes = pv.Name, pv.Spec.StorageClassName, pv.Spec.Local.Path, pv.Spec.Capacity.Storage().Value()
-		if ref := pv.Spec.ClaimRef; ref != nil {
-			status.Claim = ref.Namespace + "/" + ref.Name
-		}
+		status.Claim = localpv.ClaimName(pv)
+	}
+	switch {
+	case v.stale != nil:
+		status.Code, status.Reason, status.Hint = health.VolumeStale, v.stale.Cause, v.stale.Hint
+	case status.State == lifecycle.StateTrash:
+		status.Owner = v.dir.Claim
+	case status.State == lifecycle.StateHeld && v.dir.Err == nil:
+		status.Owner, status.Code = v.dir.Claim, health.VolumeHeld
+		status.Hint = node.RecoveryHint(tenant(v.dirName, v.dir.Record))
+	case status.State == lifecycle.StateBound && v.dir != nil && v.dir.Limit != "" && !v.dir.Enforced:
+		status.Code = health.VolumeQuotaLost
+		status.Warning = fmt.Sprintf("its %s is not in effect, so nothing enforces its size", v.dir.Limit)
+		status.Hint = "enable the filesystem's quotas again or, if the volume was copied, move its pool, which gives each volume a new quota"
 	}
 	return status
 }
@@ -71,16 +90,17 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 	case v.pv != nil && adopted(v.pv) && v.pv.Status.Phase == corev1.VolumeReleased:
 		return lifecycle.StateReleased, "adopted, and never deleted; remove the directory and the PersistentVolume manually"
 	case v.pv != nil && adopted(v.pv):
-		return lifecycle.StateBound, "adopted; " + describeLimit("")
-	case v.trashed || v.dir == nil:
+		return lifecycle.StateBound, "adopted; " + describeLimit(&dirpool.Volume{})
+	case v.trashed || v.dir == nil || s == discard:
 		return lifecycle.StateCleaning, "it is being deleted"
+	case v.deleted:
+		return lifecycle.StateTrash, "deleted; it can be undeleted until " + v.dir.Expires.Local().Format(time.DateTime)
+	case s == relocate:
+		return lifecycle.StateBound, "its PersistentVolume is being replaced by one with the new path"
 	case v.pv == nil && v.dir.Err != nil:
 		return lifecycle.StateHeld, v.dir.Err.Error()
-	case v.pv == nil && v.dir.Kept:
-		return lifecycle.StateHeld, fmt.Sprintf("uninstall kept it, and the next claim %s gets it back; wipe it to reclaim the space", v.dir.Claim)
 	case v.pv == nil:
-		return lifecycle.StateHeld, fmt.Sprintf("it was created for claim %s and has no PersistentVolume; wipe it, or recover it with the annotation %s=%s on a new claim",
-			v.dir.Claim, annRecover, v.name)
+		return lifecycle.StateHeld, fmt.Sprintf("it holds the data of claim %s, and has no PersistentVolume", v.dir.Claim)
 	case v.pv.Spec.ClaimRef == nil:
 		return lifecycle.StateOffered, "with the data of claim " + v.dir.Claim
 	case reclaimable(v.pv):
@@ -88,19 +108,29 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 	case v.pv.Status.Phase == corev1.VolumeReleased:
 		return lifecycle.StateReleased, "retained; set its reclaim policy to Delete to delete it"
 	default:
-		return lifecycle.StateBound, describeLimit(v.dir.Limit)
+		return lifecycle.StateBound, describeLimit(v.dir)
 	}
 }
 
-func describeLimit(limit dirpool.Limit) string {
-	if limit == "" {
+func describeLimit(dir *dirpool.Volume) string {
+	if !dir.Enforced {
 		return "no quota enforces its size"
 	}
-	return "limited by " + string(limit)
+	return "limited by " + string(dir.Limit)
 }
 
 // status describes a pool. Its size is the available capacity.
-func (p *pool) status(left int64) lifecycle.Status {
+func (p *pool) status(left int64, node lifecycle.Node) lifecycle.Status {
+	if held, ok := errors.AsType[*dirpool.HeldError](p.err); ok {
+		command := "holdfast provisioner takeover"
+		if node.Standalone {
+			command = "holdfast disks takeover"
+		}
+		return lifecycle.Status{
+			Class: p.class, Path: p.HostDir, State: lifecycle.StateFailed, Reason: held.Cause, Code: health.PoolHeld,
+			Hint: fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, run %q with its path", held.Remedy, command),
+		}
+	}
 	if p.err != nil {
 		return lifecycle.Status{Class: p.class, Path: p.HostDir, State: lifecycle.StateFailed, Reason: p.err.Error()}
 	}

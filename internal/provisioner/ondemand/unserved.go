@@ -39,7 +39,7 @@ func (p *Provisioner) explainUnserved(reported map[string]string) (entries []lif
 		if reported[v.name] = err.Error(); reported[v.name] != p.reported[v.name] {
 			p.reportFailure(provision, v, err)
 		}
-		entries = append(entries, v.status(provision, err))
+		entries = append(entries, v.status(provision, err, p.tenancy))
 	}
 	slices.SortFunc(entries, func(a, b lifecycle.Status) int { return cmp.Compare(a.Claim, b.Claim) })
 	return entries

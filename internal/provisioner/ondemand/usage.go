@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
 const (
@@ -62,7 +63,7 @@ func (p *Provisioner) spaceWarnings(ctx context.Context, volumes []*volume) map[
 	var suspects []*volume
 	var paths []string
 	for _, v := range volumes {
-		if v.dir == nil || v.pool.Filesystem.Free >= v.pool.Filesystem.Size/100*lowSpacePercent {
+		if v.dir == nil || v.deleted || v.dir.Limit == dirpool.ImageFile || v.pool.Filesystem.Free >= v.pool.Filesystem.Size/100*lowSpacePercent {
 			continue
 		}
 		suspects = append(suspects, v)

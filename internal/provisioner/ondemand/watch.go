@@ -13,6 +13,7 @@ import (
 	helpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
 // nodeLabel marks the objects that a node created, so that it can watch only those. Its value is a
@@ -59,9 +60,9 @@ func (p *Provisioner) trim(obj any) (any, error) {
 }
 
 // concerns reports whether this node may have to provision or expand the volume of a claim. A claim
-// that needs expansion may have been bound manually to one of this node's volumes.
+// that needs expansion or recovers data may have been bound manually to one of this node's volumes.
 func (p *Provisioner) concerns(claim *corev1.PersistentVolumeClaim) bool {
-	return p.selected(claim) || needsExpansion(claim)
+	return p.selected(claim) || needsExpansion(claim) || metav1.HasAnnotation(claim.ObjectMeta, lifecycle.AnnRecover) && !waiting(claim)
 }
 
 // waiting reports whether a claim still needs a volume.

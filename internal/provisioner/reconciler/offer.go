@@ -67,6 +67,13 @@ func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecy
 		node.UID = now.UID
 	}
 	pv := localpv.New(node, scan.Settings, f.StorageClass, f.Entry)
+	if id := r.cfg.Node.ID; id != "" {
+		pv.Annotations[localpv.AnnNodeID] = id
+	}
+	if step.Heir != nil {
+		pv.Spec.ClaimRef = localpv.ClaimRef(step.Heir)
+		pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain // as for all recovered data
+	}
 	if step.Record.Proof != nil {
 		proof, err := json.Marshal(step.Record.Proof)
 		if err != nil {
@@ -169,15 +176,34 @@ func (r *Reconciler) prune(ctx context.Context, f lifecycle.Facts) error {
 	return nil
 }
 
-// patch updates the identity, condition, capacity and reclaim policy of a PV. Safety does not depend on it, because
-// upstream's RBAC does not permit it.
+// recordAnnotations returns the annotations by which a PV repeats its record.
+func recordAnnotations(f lifecycle.Facts) map[string]string {
+	annotations := map[string]string{}
+	if id := f.Record.Identity; id.Kind != "" {
+		annotations[localpv.AnnIdentity] = id.String()
+	}
+	if f.Node.ID != "" {
+		annotations[localpv.AnnNodeID] = f.Node.ID
+	}
+	if localpv.Bound(f.PV) {
+		annotations[localpv.AnnLastClaim] = string(f.Record.ClaimUID)
+	}
+	return annotations
+}
+
+// patch updates the annotations, capacity and reclaim policy of a PV. Safety depends on it as little
+// as possible, because upstream's RBAC does not permit it.
 func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) error {
 	if f.PV == nil || f.PV.DeletionTimestamp != nil || r.patchDenied.Load() {
 		return nil
 	}
 	annotations, spec := map[string]any{}, map[string]any{}
-	if id := f.Record.Identity; id.Kind != "" && id.String() != f.PV.Annotations[localpv.AnnIdentity] {
-		annotations[localpv.AnnIdentity] = id.String()
+	if step.Reason != lifecycle.ReasonStale {
+		for key, value := range recordAnnotations(f) {
+			if value != f.PV.Annotations[key] {
+				annotations[key] = value
+			}
+		}
 	}
 	condition := step.Reason
 	if step.Capacity != nil {

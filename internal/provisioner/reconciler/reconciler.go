@@ -52,6 +52,7 @@ type jobs interface {
 // Config configures a Reconciler. All fields are required.
 type Config struct {
 	Client    kubernetes.Interface
+	Node      lifecycle.Node // optional
 	Cache     *volumecache.Cache
 	Inventory *diskprobe.Inventory
 	Ledger    ledger
@@ -74,7 +75,8 @@ type Reconciler struct {
 	// A sync locks its path first, and then the storage that the path leads to.
 	paths, storage storageLocks
 	resolved       resolvedPaths
-	patchDenied    atomic.Bool // until the next resync
+	// These are set until the next resync.
+	patchDenied, claimsDenied atomic.Bool
 
 	mu           sync.Mutex // guards the fields below
 	running      bool
@@ -123,6 +125,7 @@ func (r *Reconciler) Run(ctx context.Context) error {
 			r.enqueue(q)
 		case <-resync:
 			r.patchDenied.Store(false)
+			r.claimsDenied.Store(false)
 			r.cfg.Cache.TouchAll()
 			r.warnAboutPods()
 		}

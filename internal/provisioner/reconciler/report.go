@@ -24,16 +24,29 @@ type report struct {
 
 func newReport(f lifecycle.Facts, step lifecycle.Step) report {
 	s := lifecycle.Status{Class: f.ClassName, Path: f.Path, Mode: f.Class.VolumeMode, State: step.State, Reason: step.Message, LastWipe: f.Record.Proof}
+	s.Code, s.Hint = step.Code, step.Hint
 	if f.Entry.Err == nil {
-		s.Identity, s.Bytes = f.Entry.Identity, f.Entry.Size
+		s.Identity, s.Bytes, s.Limit = f.Entry.Identity, f.Entry.Size, lifecycle.LimitDisk
+	}
+	if f.PV == nil && f.Record.Recoverable() {
+		s.Owner = f.Record.Claim
 	}
 	if f.PV != nil {
-		s.PV, s.Mode = f.PV.Name, localpv.Mode(f.PV)
-		if claim := f.PV.Spec.ClaimRef; claim != nil {
-			s.Claim = claim.Namespace + "/" + claim.Name
-		}
+		s.PV, s.Mode, s.Claim = f.PV.Name, localpv.Mode(f.PV), localpv.ClaimName(f.PV)
 	}
 	return report{Status: s, event: step.Reason, pv: f.PV, record: f.Record}
+}
+
+// concernsClaim reports whether the claim's owner needs to see the event.
+func (r report) concernsClaim() bool {
+	switch r.event {
+	case lifecycle.ReasonStale:
+		return localpv.Bound(r.pv)
+	case lifecycle.ReasonPreserved:
+		return r.State == lifecycle.StateBound
+	default:
+		return r.event == lifecycle.ReasonLost
+	}
 }
 
 // publish stores an outcome. It emits an event only when the outcome has changed.
@@ -61,9 +74,9 @@ func (r *Reconciler) publish(path string, out outcome) {
 	case out.event == lifecycle.ReasonGrown:
 		r.cfg.Events.Normal(out.pv, path, out.event, out.Reason)
 	default:
-		r.cfg.Events.Warning(out.pv, path, out.event, out.Reason)
-		if out.event == lifecycle.ReasonLost || out.event == lifecycle.ReasonPreserved && out.State == lifecycle.StateBound {
-			r.cfg.Events.ClaimWarning(out.pv, out.event, out.Reason)
+		r.cfg.Events.Warning(out.pv, path, out.event, out.Explain())
+		if out.concernsClaim() {
+			r.cfg.Events.ClaimWarning(out.pv, out.event, out.Explain())
 		}
 		if out.pv != nil && localpv.Reclaimable(out.pv) && out.State != lifecycle.StateHeld && out.event != lifecycle.ReasonInUse && out.event != lifecycle.ReasonWithdrawn {
 			r.cfg.Metrics.DeleteFailed(out.record)

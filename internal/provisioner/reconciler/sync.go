@@ -120,6 +120,9 @@ func (r *Reconciler) advanceFrom(ctx context.Context, scan *volumecache.Scan, ga
 	if changed {
 		f = gather()
 	}
+	if f.Claim, err = r.claim(ctx, f); err != nil {
+		return failed(f, err)
+	}
 	return r.advance(ctx, scan, f)
 }
 
@@ -251,7 +254,9 @@ func (r *Reconciler) saveStep(ctx context.Context, f *lifecycle.Facts, step life
 			return fmt.Errorf("get PersistentVolume %s: %w", f.PV.Name, err)
 		}
 	}
-	f.Record, err = r.save(ctx, f.Record, step.Record)
+	if f.Record, err = r.save(ctx, f.Record, step.Record); err == nil {
+		f.History = f.Record
+	}
 	return err
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
@@ -12,6 +13,18 @@ import (
 func (c Config) DiskSettings() (*settings.Settings, error) {
 	in := instance.Instance{Root: c.RootDir}
 	return c.Disks.Settings(in.VolumesDir(), filepath.Join(in.DiskRecordsDir(), "selected"))
+}
+
+// PoolNode returns the owner of an instance's pools.
+func (Config) PoolNode(in *instance.Instance) dirpool.Node {
+	return dirpool.Node{ID: in.ID, StateDir: in.DiskRecordsDir(), Root: in.Root, New: in.HasStrictDefaults()}
+}
+
+// DiskEvictionThreshold returns the free bytes below which a filesystem of that size may be under
+// disk pressure.
+func (c Config) DiskEvictionThreshold(size int64) int64 {
+	policy, _ := c.Kubelet.policy() // it was validated
+	return policy.DiskThreshold(size)
 }
 
 // DataNotes returns a note for each pool that holds directory volumes or cannot be read.

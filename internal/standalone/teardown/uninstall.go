@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -111,11 +112,14 @@ func leftovers(root string) ([]string, error) {
 	return kept, nil
 }
 
-// releaseVolumes completes interrupted volume deletions and returns notes on the data that is
-// retained.
+// releaseVolumes empties the trash of the node's pools, frees them for the next node, and returns
+// notes on the data that is retained.
 func releaseVolumes(ctx context.Context, in *instance.Instance, last nodeconfig.Config) (notes []string) {
+	node := last.PoolNode(in)
 	for _, pool := range last.Disks.Pools(in.VolumesDir()) {
-		if err := errors.Join(pool.Tidy(ctx), pool.Keep()); err != nil {
+		if held, ok := errors.AsType[*dirpool.HeldError](node.Check(pool)); ok {
+			notes = append(notes, held.Cause+", and was left unchanged")
+		} else if err := errors.Join(pool.DetachAll(), pool.DiscardEphemeral(), pool.Tidy(ctx), pool.Keep(), node.Release(pool)); err != nil {
 			notes = append(notes, err.Error())
 		}
 	}

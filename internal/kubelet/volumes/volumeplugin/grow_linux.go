@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 
+	"golang.org/x/sys/unix"
 	"k8s.io/mount-utils"
 	utilexec "k8s.io/utils/exec"
 
@@ -15,8 +17,8 @@ import (
 )
 
 // Grow expands the mounted filesystem of a local PersistentVolume to fill its device. If the device
-// is smaller than v.GrowTo, the error matches podvolumes.ErrCannotGrow. As upstream, directories
-// and raw block volumes need no expansion.
+// or a directory's filesystem is smaller than v.GrowTo, the error matches podvolumes.ErrCannotGrow.
+// As upstream, directories and raw block volumes need no expansion.
 func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	if v.Kind != podvolumes.Local {
 		return fmt.Errorf("a volume of kind %s: %w", v.Kind, podvolumes.ErrCannotGrow)
@@ -24,7 +26,7 @@ func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	defer h.locks.lock(volumeKey(v.Dir))()
 	dev, err := blockdev.Open(v.HostPath)
 	if errors.Is(err, blockdev.ErrNoDevice) && !v.Block {
-		return nil
+		return checkFits(v.HostPath, v.GrowTo)
 	}
 	if err != nil {
 		return err
@@ -58,6 +60,18 @@ func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 		return nil
 	}
 	return fmt.Errorf("the filesystem on %s is not mounted", dev.Path)
+}
+
+// checkFits returns an error if the filesystem of dir is smaller than size.
+func checkFits(dir string, size int64) error {
+	var disk unix.Statfs_t
+	if err := unix.Statfs(dir, &disk); err != nil {
+		return &fs.PathError{Op: "statfs", Path: dir, Err: err}
+	}
+	if has := int64(disk.Blocks * uint64(disk.Bsize)); has > 0 && has < size { // some filesystems report no size
+		return fmt.Errorf("the filesystem of %s has %d bytes, but %d are required: %w", dir, has, size, podvolumes.ErrCannotGrow)
+	}
+	return nil
 }
 
 // explainResizeError returns a resize tool's output on one line. It names the missing capability,

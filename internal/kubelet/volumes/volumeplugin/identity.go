@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
@@ -21,6 +22,22 @@ func recordedIdentity(v *podvolumes.Volume) (_ diskprobe.Identity, ok bool) {
 	}
 	id, err := diskprobe.ParseIdentity(v.PV.Annotations[diskprobe.Annotation])
 	return id, err == nil
+}
+
+// checkCurrent fails for a local PersistentVolume that contradicts the provisioner's record of its
+// volume, as one from an older backup does: the pod would see another claim's data.
+func (h *Host) checkCurrent(v *podvolumes.Volume) (err error) {
+	switch {
+	case v.PV == nil:
+	case h.checkLocal != nil:
+		err = h.checkLocal(v.PV, v.Claim)
+	case v.PV.Annotations[wellknown.VolumeCondition] == wellknown.VolumeStale:
+		err = errors.New("the provisioner holds it as stale; its events give the reason and the remedy")
+	}
+	if err != nil {
+		return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
+	}
+	return nil
 }
 
 // checkIdentity fails if path is provably not the disk that a local PersistentVolume was created

@@ -10,9 +10,11 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
 // setUpLocal bind mounts a local PersistentVolume's directory, or the filesystem on its device,
@@ -118,4 +120,22 @@ func (h *Host) usedByPods(dir string) (bool, error) {
 		}
 	}
 	return false, nil
+}
+
+// UnmountLocal unmounts the local PersistentVolumes below a kubelet's root directory, and the
+// subPaths that may lead into them, as a reboot would. Its kubelet and containers must have stopped.
+func UnmountLocal(dir string) error {
+	layout := podvolumes.Layout(dir)
+	pods, err := os.ReadDir(layout.Pods())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	errs := []error{err}
+	for _, pod := range pods {
+		uid := types.UID(pod.Name())
+		if local := layout.Volume(uid, podvolumes.ID{Kind: podvolumes.Local}); exists(local) {
+			errs = append(errs, mounttree.Unmount(layout.SubPaths(uid)), mounttree.Unmount(local))
+		}
+	}
+	return errors.Join(append(errs, mounttree.Unmount(layout.Disk("")))...)
 }

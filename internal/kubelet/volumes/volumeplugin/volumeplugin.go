@@ -24,6 +24,7 @@ import (
 	"path/filepath"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/mount-utils"
@@ -40,6 +41,8 @@ type Config struct {
 	Dir    string // the kubelet's root directory; must be absolute
 	Log    *slog.Logger
 	Events recorder // receives events about slow setups; optional
+	// CheckLocal, if not nil, returns an error for a local PersistentVolume that no pod may use.
+	CheckLocal func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 }
 
 // recorder emits Kubernetes events. It must not block.
@@ -65,6 +68,8 @@ type Host struct {
 	checks  checks
 	disks   *diskprobe.Inventory
 
+	checkLocal func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error // may be nil
+
 	wholeMounts       *lru.Cache    // mountKey to bool; see ownFilesystem
 	nfsUnmountTimeout time.Duration // overridden in tests
 }
@@ -76,7 +81,7 @@ func New(cfg Config) *Host {
 	}
 	return &Host{
 		layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), disks: diskprobe.New(),
-		wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout,
+		checkLocal: cfg.CheckLocal, wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout,
 	}
 }
 
@@ -102,6 +107,9 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	case podvolumes.NFS:
 		err = h.setUpNFS(ctx, dir, v)
 	case podvolumes.Local:
+		if err = h.checkCurrent(v); err != nil {
+			break
+		}
 		if v.Block {
 			err = h.setUpBlock(ctx, dir, v)
 		} else {

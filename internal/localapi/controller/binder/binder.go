@@ -39,6 +39,9 @@ type Config struct {
 	Informers informers.SharedInformerFactory
 	// Node is the name of the only node. Required.
 	Node string
+	// CheckClaim returns an error for a pending claim that must not be given a volume yet, because
+	// data is kept for it. May be nil.
+	CheckClaim func(*corev1.PersistentVolumeClaim) error
 	// Log receives bindings (info) and failed writes (warn). Required.
 	Log *slog.Logger
 }
@@ -48,6 +51,7 @@ type Binder struct {
 	node   string
 	client kubernetes.Interface
 	log    *slog.Logger
+	gate   claimGate
 
 	pods       corelisters.PodLister
 	nodes      corelisters.NodeLister
@@ -69,7 +73,9 @@ type Binder struct {
 // New returns a Binder and registers its informers.
 func New(cfg Config) *Binder {
 	core, storage := cfg.Informers.Core().V1(), cfg.Informers.Storage().V1()
+	backoff := newRejectionBackoff()
 	return &Binder{
+		gate: claimGate{check: cfg.CheckClaim, retry: backoff.expired},
 		node: cfg.Node, client: cfg.Client, log: cfg.Log,
 		pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
@@ -78,7 +84,7 @@ func New(cfg Config) *Binder {
 			core.Pods().Informer(), core.Nodes().Informer(), core.PersistentVolumeClaims().Informer(),
 			core.PersistentVolumes().Informer(), core.Namespaces().Informer(), storage.StorageClasses().Informer(),
 		},
-		backoff:  newRejectionBackoff(),
+		backoff:  backoff,
 		assumed:  map[types.UID]*corev1.Pod{},
 		reported: map[types.UID]string{},
 	}
@@ -88,8 +94,10 @@ func New(cfg Config) *Binder {
 func (b *Binder) Run(ctx context.Context) error {
 	broadcaster := record.NewBroadcaster(record.WithContext(ctx))
 	defer broadcaster.Shutdown()
+	defer b.gate.stop()
 	broadcaster.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: b.client.CoreV1().Events("")})
 	b.events = broadcaster.NewRecorder(scheme.Scheme, corev1.EventSource{Component: corev1.DefaultSchedulerName})
+	b.gate.events = b.events
 
 	return controller.Loop{
 		Name: "bind pods", Log: b.log, Informers: b.informers, Trigger: b.backoff.expired, Reconcile: b.reconcile,

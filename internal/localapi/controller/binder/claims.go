@@ -99,6 +99,11 @@ func (snap *snapshot) unboundClaim(claim *corev1.PersistentVolumeClaim, chosen m
 		return nil // the volume controller is binding it
 	}
 	found, err := volume.FindMatchingVolume(claim, snap.volumes, snap.node, chosen, false, true)
+	if prebound := found != nil && volume.IsVolumeBoundToClaim(found, claim); !prebound && snap.mustWait != nil {
+		if reason := snap.mustWait(claim); reason != "" {
+			return []string{reason}
+		}
+	}
 	switch {
 	case err != nil:
 		return []string{err.Error()}

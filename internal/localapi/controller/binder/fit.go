@@ -39,6 +39,8 @@ type snapshot struct {
 	volumes    []*corev1.PersistentVolume
 	classes    map[string]bool // by class: binding waits for the first consumer
 	static     map[string]bool // by class: there is no provisioner
+	// mustWait returns why a pending claim gets no volume yet, or "". May be nil.
+	mustWait func(*corev1.PersistentVolumeClaim) string
 }
 
 // fit returns why pod cannot run on the node, apart from its volumes.

@@ -29,6 +29,7 @@ func (b *Binder) reconcile(ctx context.Context) error {
 		return fmt.Errorf("list pods: %w", err)
 	}
 	b.prune(pods)
+	defer b.gate.endRound()
 	pending := pendingPods(pods, b.assumed)
 	snap, err := b.takeSnapshot(pods)
 	if err != nil {
@@ -103,7 +104,7 @@ func (b *Binder) takeSnapshot(pods []*corev1.Pod) (*snapshot, error) {
 	}
 	snap := &snapshot{
 		node: node, volumes: volumes, namespaces: map[string]labels.Set{}, claims: map[string]*corev1.PersistentVolumeClaim{},
-		classes: map[string]bool{}, static: map[string]bool{},
+		classes: map[string]bool{}, static: map[string]bool{}, mustWait: b.gate.reason,
 	}
 	for _, pod := range pods {
 		if pod.Spec.NodeName == b.node && !terminal(pod) {

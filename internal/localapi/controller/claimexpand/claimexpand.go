@@ -4,7 +4,8 @@
 //
 // Upstream's expand controller does this for volumes that are expanded only on the node, but has no
 // plugin for local volumes. CSI volumes are left to their resizers, and directory volumes to their
-// provisioner.
+// provisioner. The capacity of a discovered disk is its true size, which only the provisioner raises;
+// a claim that requests more gets the condition ControllerResizeError until the disk has grown.
 //
 // All work is done by the goroutine of Run.
 package claimexpand
@@ -16,6 +17,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -77,11 +79,16 @@ func (c *Controller) reconcile(ctx context.Context) error {
 		if err != nil {
 			continue // unbound, or the volume is not cached yet
 		}
-		if size, ok := expansion(claim, pv); ok {
-			// A conflict means that the cache is behind; its update triggers a retry.
-			if err := c.expand(ctx, claim, pv, size); err != nil && !apierrors.IsConflict(err) {
-				errs = append(errs, fmt.Errorf("claim %s/%s: %w", claim.Namespace, claim.Name, err))
-			}
+		switch size, ok := expansion(claim, pv); {
+		case !ok:
+		case discovered(pv) && size.Cmp(*pv.Spec.Capacity.Storage()) > 0:
+			err = c.reject(ctx, claim, pv)
+		default:
+			err = c.expand(ctx, claim, pv, size)
+		}
+		// A conflict means that the cache is behind; its update triggers a retry.
+		if err != nil && !apierrors.IsConflict(err) {
+			errs = append(errs, fmt.Errorf("claim %s/%s: %w", claim.Namespace, claim.Name, err))
 		}
 	}
 	return errors.Join(errs...)
@@ -110,10 +117,33 @@ func expansion(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume)
 	}
 }
 
+// discovered reports whether pv is a whole disk or filesystem of the local volume provisioner.
+func discovered(pv *corev1.PersistentVolume) bool {
+	return strings.HasPrefix(pv.Annotations[volume.AnnDynamicallyProvisioned], wellknown.DiskProvisionerPrefix)
+}
+
+// reject tells a claim that its disk is too small.
+func (c *Controller) reject(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) error {
+	condition := corev1.PersistentVolumeClaimCondition{
+		Type: corev1.PersistentVolumeClaimControllerResizeError, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now(),
+		Message: fmt.Sprintf("the disk at %s has only %s: enlarge it, or request less", pv.Spec.Local.Path, pv.Spec.Capacity.Storage()),
+	}
+	sameType := func(c corev1.PersistentVolumeClaimCondition) bool { return c.Type == condition.Type }
+	if i := slices.IndexFunc(claim.Status.Conditions, sameType); i >= 0 && claim.Status.Conditions[i].Message == condition.Message {
+		return nil
+	}
+	claim = claim.DeepCopy()
+	claim.Status.Conditions = append(slices.DeleteFunc(claim.Status.Conditions, sameType), condition)
+	if _, err := c.client.CoreV1().PersistentVolumeClaims(claim.Namespace).UpdateStatus(ctx, claim, metav1.UpdateOptions{}); err != nil {
+		return fmt.Errorf("report that the disk is too small: %w", err)
+	}
+	return nil
+}
+
 // expand updates the volume and the claim. The node starts when it has seen both updates, in either
 // order.
 func (c *Controller) expand(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, size resource.Quantity) error {
-	if has := pv.Spec.Capacity[corev1.ResourceStorage]; has.Cmp(size) != 0 {
+	if has := pv.Spec.Capacity[corev1.ResourceStorage]; has.Cmp(size) != 0 && !discovered(pv) {
 		patch, err := json.Marshal(map[string]any{
 			"metadata": map[string]any{"resourceVersion": pv.ResourceVersion},
 			"spec":     map[string]any{"capacity": map[string]any{"storage": size.String()}},

@@ -98,7 +98,7 @@ func (l *Ledger) Acquire(dirs ...string) error {
 }
 
 // Load is a read-only Acquire: it loads the records without locking, creating or removing anything.
-// The ledger must not be written to afterwards.
+// The ledger must not be written to before Acquire.
 func (l *Ledger) Load(dirs ...string) error {
 	if l.stateDir != "" {
 		dirs = append([]string{l.stateDir}, dirs...)

@@ -124,6 +124,20 @@ func (c Config) Pools(pool string) []dirpool.Pool {
 	return slices.Compact(pools)
 }
 
+// ClassAt returns the first directory class whose hostDir is dir. pool is as for Settings.
+func (c Config) ClassAt(dir, pool string) (name string, _ dirpool.Class, _ error) {
+	classes := c.directoryClasses()
+	var known []string
+	for _, name := range slices.Sorted(maps.Keys(classes)) {
+		class := classes[name].Class
+		if class.HostDir = filepath.Clean(cmp.Or(class.HostDir, pool)); class.HostDir == dir {
+			return name, class, nil
+		}
+		known = append(known, class.HostDir)
+	}
+	return "", dirpool.Class{}, fmt.Errorf("%q is not the hostDir of a directory class: want one of %q", dir, known)
+}
+
 // StorageClasses returns a StorageClass for each class and each alias, sorted by name.
 func (c Config) StorageClasses() []*storagev1.StorageClass {
 	var all []*storagev1.StorageClass

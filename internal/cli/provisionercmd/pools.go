@@ -1,0 +1,131 @@
+package provisionercmd
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+func newTakeover(name string, client *controlsocket.Client) *cobra.Command {
+	return &cobra.Command{
+		Use:   "takeover DIR",
+		Short: "Let this node use a held directory of volumes as it is now",
+		Long: `The hostDir of a directory class is held if it belongs to another node, or if it is
+not on the filesystem where this node last saw it. This command makes it this node's,
+with whatever it holds now. It erases nothing.
+
+Use it after moving a disk here from a node that is gone, or when the directory's disk
+is lost for good. The other node, if it still exists, loses the directory.`,
+		Example: "  " + name + " takeover /srv/volumes",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return reportTakeover(cmd, args[0], client.Takeover(cmd.Context(), args[0]))
+		},
+	}
+}
+
+func reportTakeover(cmd *cobra.Command, dir string, err error) error {
+	if err == nil {
+		fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%q is this node's\n", dir)
+	}
+	return err
+}
+
+// newDisksTakeover also works on a stopped node, whose pool a restore may need.
+func newDisksTakeover(m *host) *cobra.Command {
+	cmd := newTakeover("holdfast disks", &m.node)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := cli.NeedRoot(cmd); err != nil {
+			return err
+		}
+		dir, err := filepath.Abs(args[0])
+		if err != nil {
+			return err
+		}
+		if err = m.connect(); err == nil {
+			err = m.node.Takeover(cmd.Context(), dir)
+		} else if errors.Is(err, errNodeDown) {
+			err = m.whileStopped(dir, func(node dirpool.Node, _ string, class dirpool.Class) error { return node.Register(class.Pool()) })
+		}
+		return reportTakeover(cmd, dir, err)
+	}
+	return cmd
+}
+
+// whileStopped calls do with the first class whose hostDir is dir. The node cannot start meanwhile.
+func (m *host) whileStopped(dir string, do func(node dirpool.Node, name string, class dirpool.Class) error) error {
+	in, err := m.open()
+	if err != nil {
+		return err
+	}
+	release, err := in.Lock()
+	if errors.Is(err, instance.ErrRunning) {
+		return fmt.Errorf(`%w: stop it first, with "holdfast down"`, err)
+	}
+	if err != nil {
+		return err
+	}
+	last, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return errors.Join(err, release())
+	}
+	name, class, err := last.Disks.ClassAt(dir, in.VolumesDir())
+	if err == nil {
+		err = do(last.PoolNode(in), name, class)
+	}
+	return errors.Join(err, release())
+}
+
+func newDisksMove(m *host) *cobra.Command {
+	return &cobra.Command{
+		Use:   "move DIR NEWDIR",
+		Short: "Copy a directory of volumes to another disk",
+		Long: `Copies the volumes in DIR, the hostDir of a directory class, to NEWDIR, and gives
+each the quota that its new filesystem supports. The node must be down. Afterwards
+set the class's hostDir to NEWDIR and start the node; claims keep their names.
+
+Nothing in DIR is erased, but the node no longer uses it. Repeat the command to resume
+an interrupted move, or run "holdfast disks takeover DIR" to abandon it.`,
+		Example: "  holdfast down\n  holdfast disks move /var/lib/holdfast/volumes /mnt/big/volumes",
+		Args:    cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := cli.NeedRoot(cmd); err != nil {
+				return err
+			}
+			from, errFrom := filepath.Abs(args[0])
+			to, errTo := filepath.Abs(args[1])
+			if err := errors.Join(errFrom, errTo); err != nil {
+				return err
+			}
+			return m.whileStopped(from, func(node dirpool.Node, name string, class dirpool.Class) error {
+				if err := movePool(cmd, node, class, to); err != nil {
+					return err
+				}
+				fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "The volumes are in %[1]s. Set disks.directoryClassMap.%[2]s.hostDir, and that of any other class in %[3]s, "+
+					"to that directory and start the node. Remove %[3]s once the applications work.\n", to, name, from)
+				return nil
+			})
+		},
+	}
+}
+
+func movePool(cmd *cobra.Command, node dirpool.Node, class dirpool.Class, to string) error {
+	if (dirpool.Class{HostDir: instance.RealPath(class.HostDir)}).Overlaps(instance.RealPath(to)) {
+		return fmt.Errorf("%s and %s overlap: choose a directory on the new disk", class.HostDir, to)
+	}
+	err := node.Move(cmd.Context(), class.Pool(), dirpool.Pool(to), class.Quota, func(name string, v *dirpool.Volume) {
+		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "copying %s of claim %s\n", dirpool.VolumeName(name), v.Claim)
+	})
+	if errors.Is(err, dirpool.ErrMounted) {
+		return fmt.Errorf(`%w: stop its pods with "holdfast down"`, err)
+	}
+	return err
+}

@@ -1,0 +1,106 @@
+package provisionercmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+)
+
+func newDisksUndelete(m *host) *cobra.Command {
+	cmd := newUndelete("holdfast disks", &m.node)
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
+		if err := cli.NeedRoot(cmd); err != nil {
+			return err
+		}
+		return m.connect()
+	}
+	complete := cmd.ValidArgsFunction
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		_ = m.connect() // no suggestions without a node
+		return complete(cmd, args, prefix)
+	}
+	return cmd
+}
+
+// connect points m.node at the running node.
+func (m *host) connect() error {
+	in, err := m.open()
+	if err != nil {
+		return err
+	}
+	if _, running := in.Running(); !running {
+		return errNodeDown
+	}
+	m.node.Socket = in.ControlSocket()
+	return nil
+}
+
+func newUndelete(name string, client *controlsocket.Client) *cobra.Command {
+	var u lifecycle.Undeletion
+	cmd := &cobra.Command{
+		Use:   "undelete NAME",
+		Short: "Give a deleted directory volume back to a claim",
+		Long: `Takes a directory volume out of the trash. NAME is its name, its path, or the
+NAMESPACE/NAME of the claim that had it.
+
+If the claim exists again and is bound, it gets the data at once; its pods must be
+stopped. Otherwise the data waits for the claim to be created.`,
+		Example: fmt.Sprintf("  %[1]s undelete default/db\n  %[1]s undelete default/db --claim default/db-yesterday", name),
+		Args:    cobra.ExactArgs(1),
+		ValidArgsFunction: func(cmd *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
+			deleted, _ := trash(cmd.Context(), client) // no suggestions without a provisioner
+			for _, e := range deleted {
+				names = append(names, dirpool.VolumeAt(e.Path)+"\t"+e.Owner)
+			}
+			return names, cobra.ShellCompDirectiveNoFileComp
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			deleted, err := trash(cmd.Context(), client)
+			if err != nil {
+				return err
+			}
+			if u.Path, err = findDeleted(deleted, args[0]); err != nil {
+				return err
+			}
+			outcome, err := client.Undelete(cmd.Context(), u)
+			if err == nil {
+				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), outcome)
+			}
+			return err
+		},
+	}
+	cmd.Flags().StringVar(&u.Claim, "claim", "", "give the data to this claim, as NAMESPACE/NAME (default: the one that had it)")
+	cmd.Flags().BoolVar(&u.Replace, "replace", false, "move the data that the claim has now to the trash")
+	return cmd
+}
+
+func trash(ctx context.Context, client *controlsocket.Client) ([]lifecycle.Status, error) {
+	entries, err := client.Entries(ctx)
+	return slices.DeleteFunc(entries, func(e lifecycle.Status) bool { return e.State != lifecycle.StateTrash }), err
+}
+
+// findDeleted returns the path of the one deleted volume that has name as its name, path or claim.
+func findDeleted(deleted []lifecycle.Status, name string) (path string, _ error) {
+	var found []string
+	for _, e := range deleted {
+		if slices.Contains([]string{dirpool.VolumeAt(e.Path), e.Path, e.Owner}, name) {
+			path, found = e.Path, append(found, fmt.Sprintf("%s (%s)", dirpool.VolumeAt(e.Path), e.Reason))
+		}
+	}
+	switch len(found) {
+	case 0:
+		return "", fmt.Errorf("the trash has no volume %q: it has expired, was erased to free space, or has another name", name)
+	case 1:
+		return path, nil
+	default:
+		return "", fmt.Errorf("the trash has several volumes of %q; name one of: %s", name, strings.Join(found, ", "))
+	}
+}

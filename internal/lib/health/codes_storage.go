@@ -1,0 +1,19 @@
+package health
+
+// The problems of local volumes.
+const (
+	// VolumeStale means that a PersistentVolume comes from an older backup, an export or another node, so its volume is neither mounted nor wiped.
+	VolumeStale Code = "VolumeStale"
+	// VolumeHeld means that a disk or directory holds the data of a claim that no longer has it, and waits to be recovered or wiped.
+	VolumeHeld Code = "VolumeHeld"
+	// VolumeVanished means that the disk or directory of a PersistentVolume is missing.
+	VolumeVanished Code = "VolumeVanished"
+	// VolumeFailed means that a volume cannot be created, expanded, identified or wiped.
+	VolumeFailed Code = "VolumeFailed"
+	// VolumeQuotaLost means that a volume was created with an enforced size, which its filesystem no longer enforces.
+	VolumeQuotaLost Code = "VolumeQuotaLost"
+	// VolumeFillsDisk means that a directory volume uses much of a filesystem that is nearly full.
+	VolumeFillsDisk Code = "VolumeFillsDisk"
+	// PoolHeld means that the directory of a storage class belongs to another node, or that its disk is not mounted.
+	PoolHeld Code = "PoolHeld"
+)

@@ -1,0 +1,62 @@
+package binder
+
+import (
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/record"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+)
+
+// gateRetryPeriod is how often a waiting claim is checked again. What it waits for is on the node's
+// disks, and may change without any API object doing so.
+const gateRetryPeriod = 5 * time.Second
+
+// A claimGate keeps a claim from getting an empty volume while data is kept for it.
+type claimGate struct {
+	check  func(*corev1.PersistentVolumeClaim) error // may be nil
+	retry  notify.Signal
+	events record.EventRecorder
+
+	timer         *time.Timer
+	waiting, last map[types.UID]string // reasons in this reconciliation, and in the previous one
+}
+
+// reason returns why a pending claim must wait, or "". It emits an event on the claim, because a
+// static pod has no scheduling condition.
+func (g *claimGate) reason(claim *corev1.PersistentVolumeClaim) string {
+	if g.check == nil {
+		return ""
+	}
+	err := g.check(claim)
+	if err == nil {
+		return ""
+	}
+	reason := fmt.Sprintf("persistentvolumeclaim %q %v", claim.Name, err)
+	if reason != g.last[claim.UID] && reason != g.waiting[claim.UID] {
+		g.events.Event(claim, corev1.EventTypeWarning, "FailedBinding", reason)
+	}
+	if g.waiting == nil {
+		g.waiting = map[types.UID]string{}
+	}
+	g.waiting[claim.UID] = reason
+	return reason
+}
+
+// endRound schedules another reconciliation if a claim had to wait in this one.
+func (g *claimGate) endRound() {
+	g.stop()
+	if len(g.waiting) > 0 {
+		g.timer = time.AfterFunc(gateRetryPeriod, g.retry.Notify)
+	}
+	g.last, g.waiting = g.waiting, nil
+}
+
+func (g *claimGate) stop() {
+	if g.timer != nil {
+		g.timer.Stop()
+	}
+}

@@ -1,0 +1,60 @@
+package dirpool
+
+import (
+	"os"
+	"path/filepath"
+	"time"
+)
+
+func (p Pool) deleted(name string) string { return filepath.Join(string(p), deletedDir, name) }
+
+// DeletedPath is Path for a deleted volume.
+func (p Pool) DeletedPath(name string) string { return filepath.Join(p.deleted(name), dataDir) }
+
+// Delete takes a volume out of the pool and retains it, under the name as, for Undelete. The error
+// matches ErrMounted as for Discard.
+func (p Pool) Delete(name, as string, period time.Duration) error {
+	r, err := p.Record(name)
+	if err != nil {
+		return err
+	}
+	r.Deleted = time.Now().UTC()
+	r.Expires = r.Deleted.Add(period)
+	if err := p.Update(name, r); err != nil {
+		return err
+	}
+	return p.remove(name, p.deleted(as))
+}
+
+// Undelete moves a deleted volume back into the pool, under the name as and with the record r.
+func (p Pool) Undelete(name, as string, r Record) error {
+	if err := r.write(p.deleted(name)); err != nil { // with its expiry, in case of a crash
+		return err
+	}
+	if err := p.rename(p.deleted(name), p.volume(as)); err != nil {
+		return err
+	}
+	r.Deleted, r.Expires = time.Time{}, time.Time{}
+	return p.Update(as, r)
+}
+
+// Expire moves a deleted volume to the trash.
+func (p Pool) Expire(name string) error {
+	if err := os.MkdirAll(p.trash(""), 0o700); err != nil {
+		return err
+	}
+	return p.rename(p.deleted(name), p.trash(name))
+}
+
+func (p Pool) expireAll() error {
+	names, exists, err := list(p.deleted(""))
+	if err != nil || !exists {
+		return err
+	}
+	for _, name := range names {
+		if err := p.Expire(name); err != nil {
+			return err
+		}
+	}
+	return os.Remove(p.deleted(""))
+}

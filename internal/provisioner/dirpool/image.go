@@ -1,0 +1,195 @@
+package dirpool
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
+)
+
+// An image is the directory of a volume whose data is in an ext4 filesystem in a file:
+//
+//	disk.img   the file, fully allocated
+//	fs/        where it is mounted
+//	data       a link to fs/data
+//
+// The link dangles while the file is not mounted, as after a reboot, so that no kubelet can give a
+// pod the bare mount point. It also hides lost+found.
+type image string
+
+func (i image) file() string  { return filepath.Join(string(i), "disk.img") }
+func (i image) point() string { return filepath.Join(string(i), "fs") }
+func (i image) data() string  { return filepath.Join(i.point(), dataDir) }
+
+// Attach mounts the image file of a volume. It does nothing for other volumes, or if it is mounted.
+func (p Pool) Attach(name string) error {
+	i := image(p.volume(name))
+	if _, err := os.Lstat(i.point()); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return i.mount()
+}
+
+// DetachAll unmounts the image files of all volumes. Pods that use one keep it.
+func (p Pool) DetachAll() error {
+	names, _, err := list(string(p))
+	for _, name := range names {
+		err = errors.Join(err, image(p.volume(name)).unmount())
+	}
+	return err
+}
+
+// create creates the image and leaves it mounted.
+func (i image) create(size int64) error {
+	if err := i.allocate(os.O_CREATE|os.O_EXCL, size); err != nil {
+		return err
+	}
+	// The usage type keeps a small volume from getting 1 KiB blocks, which it would keep as it grows.
+	// A discard, and the lazy zeroing of inode tables, would give the allocated space back.
+	options := "nodiscard,lazy_itable_init=0,lazy_journal_init=0"
+	if err := run("mkfs.ext4", "-q", "-F", "-T", "default", "-b", "4096", "-m", "0", "-E", options, i.file()); err != nil {
+		return err
+	}
+	if err := errors.Join(i.allocate(0, size), os.Mkdir(i.point(), 0o700)); err != nil {
+		return err
+	}
+	if err := i.mount(); err != nil {
+		return err
+	}
+	if err := os.Mkdir(i.data(), 0o700); err != nil {
+		return err
+	}
+	return os.Symlink(filepath.Join(filepath.Base(i.point()), dataDir), filepath.Join(string(i), dataDir))
+}
+
+// allocate extends the file to size bytes. It reserves them, because a filesystem whose device runs
+// out of space reports I/O errors.
+func (i image) allocate(flags int, size int64) error {
+	f, err := os.OpenFile(i.file(), os.O_RDWR|unix.O_NOFOLLOW|flags, 0o600)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	size = max(size, info.Size())
+	if err = unix.Fallocate(int(f.Fd()), 0, 0, size); errors.Is(err, unix.EOPNOTSUPP) {
+		err = f.Truncate(size)
+	}
+	if err != nil {
+		return errors.Join(&fs.PathError{Op: "allocate", Path: i.file(), Err: err}, f.Truncate(info.Size()))
+	}
+	return f.Sync()
+}
+
+// device returns the device that is mounted, or 0.
+func (i image) device() uint64 {
+	var outer, inner unix.Stat_t
+	if unix.Lstat(string(i), &outer) != nil || unix.Lstat(i.point(), &inner) != nil || outer.Dev == inner.Dev {
+		return 0
+	}
+	return inner.Dev
+}
+
+func (i image) mounted() bool { return i.device() != 0 }
+
+func (i image) mount() error {
+	if i.mounted() {
+		return nil
+	}
+	loop, err := blockdev.OpenLoop(i.file())
+	if err != nil {
+		return err
+	}
+	defer loop.Close()
+	if !loop.Reused {
+		if err := check(loop); err != nil {
+			return err
+		}
+	}
+	if err := unix.Mount(loop.Name(), i.point(), "ext4", 0, ""); err != nil {
+		return fmt.Errorf("mount %s from %s: %w", i.file(), loop.Name(), err)
+	}
+	return nil
+}
+
+// unmount does nothing for a volume without an image.
+func (i image) unmount() error {
+	if !i.mounted() {
+		return nil
+	}
+	err := unix.Unmount(i.point(), unix.UMOUNT_NOFOLLOW)
+	if errors.Is(err, unix.EBUSY) {
+		return fmt.Errorf("%w: a process has a file in %s open", ErrMounted, i.point())
+	}
+	if err != nil {
+		return &fs.PathError{Op: "unmount", Path: i.point(), Err: err}
+	}
+	return nil
+}
+
+// grow extends the file and its filesystem, and leaves it mounted.
+func (i image) grow(size int64) error {
+	if err := errors.Join(i.mount(), i.allocate(0, size)); err != nil {
+		return err
+	}
+	loop, err := blockdev.OpenLoop(i.file())
+	if err != nil {
+		return err
+	}
+	defer loop.Close()
+	if err := loop.Refresh(); err != nil {
+		return err
+	}
+	// A mounted filesystem grows only with CAP_SYS_RESOURCE. e2fsck fails while a pod has it.
+	if errOnline := run("resize2fs", loop.Name()); errOnline != nil {
+		if err := i.growOffline(loop); err != nil {
+			return fmt.Errorf("%w; stop the volume's pods so that it can grow unmounted", errOnline)
+		}
+	}
+	return i.allocate(0, size) // zeroing the new inode tables may have punched holes
+}
+
+func (i image) growOffline(loop blockdev.Loop) (err error) {
+	if err := i.unmount(); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, i.mount()) }()
+	if err := check(loop, "-f"); err != nil {
+		return err
+	}
+	return run("resize2fs", loop.Name())
+}
+
+// check repairs what is safe to repair. A filesystem of less than 8 MiB has no journal, and needs
+// that after a power cut.
+func check(loop blockdev.Loop, flags ...string) error {
+	const uncorrected = 4 // lower exit codes report repairs
+	err := run("e2fsck", append(flags, "-p", loop.Name())...)
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() > 0 && exit.ExitCode() < uncorrected {
+		return nil
+	}
+	return err
+}
+
+// run runs a program of e2fsprogs. It cannot be cancelled, which could damage the filesystem.
+func run(name string, args ...string) error {
+	output, err := exec.CommandContext(context.Background(), name, args...).CombinedOutput()
+	if errors.Is(err, exec.ErrNotFound) {
+		return fmt.Errorf("%w (quota: Image needs the package e2fsprogs)", err)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w: %s", name, err, strings.Join(strings.Fields(string(output)), " "))
+	}
+	return nil
+}

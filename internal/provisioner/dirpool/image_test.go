@@ -1,0 +1,93 @@
+package dirpool
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+func imagePool(t *testing.T) Pool {
+	t.Helper()
+	testenv.Need(t, "root")
+	p := Pool(t.TempDir())
+	t.Cleanup(func() { must(t, p.DetachAll()) })
+	return p
+}
+
+func TestImage(t *testing.T) {
+	p := imagePool(t)
+	create(t, p, mib, QuotaImage)
+	must(t, p.Attach(name))
+	if v := read(t, p).Volumes[name]; v.Err != nil || !v.Empty || !v.Enforced {
+		t.Errorf("got %+v, want an empty volume with a limit", v)
+	}
+	first := filepath.Join(p.Path(name), "first")
+	written := fill(t, first)
+	if written < mib/2 || written > mib {
+		t.Errorf("a volume of 1 MiB took %d bytes", written)
+	}
+
+	t.Log("after a reboot there is nothing to mount until it is attached")
+	must(t, p.DetachAll())
+	if _, err := os.Stat(p.Path(name)); !errors.Is(err, fs.ErrNotExist) || !read(t, p).Volumes[name].Detached {
+		t.Errorf("the data directory of a detached volume: %v", err)
+	}
+	must(t, p.Attach(name))
+	if info, err := os.Stat(first); err != nil || info.Size() < written {
+		t.Errorf("got %v, %v; want %d bytes", info, err, written)
+	}
+
+	must(t, p.Resize(name, 16*mib))
+	if written += fill(t, filepath.Join(p.Path(name), "second")); written < 12*mib || written > 16*mib {
+		t.Errorf("expanded to 16 MiB it took %d bytes", written)
+	}
+	must(t, errors.Join(p.Discard(name), p.Tidy(t.Context())))
+}
+
+// A restarted provisioner in a container must find the loop device that pods still use.
+func TestImageInUse(t *testing.T) {
+	p, pod := imagePool(t), t.TempDir()
+	create(t, p, mib, QuotaImage)
+	must(t, p.Attach(name))
+	disktest.Bind(t, p.Path(name), pod)
+	if err := p.Discard(name); !errors.Is(err, ErrMounted) {
+		t.Errorf("got %v, want ErrMounted", err)
+	}
+	must(t, errors.Join(p.DetachAll(), p.Attach(name)))
+	var used, attached unix.Stat_t
+	must(t, errors.Join(unix.Stat(pod, &used), unix.Stat(p.Path(name), &attached)))
+	if used.Dev != attached.Dev {
+		t.Error("the file has two loop devices")
+	}
+}
+
+func TestImageIsMoved(t *testing.T) {
+	from, to := imagePool(t), imagePool(t)
+	create(t, from, 2*mib, QuotaImage)
+	must(t, from.Attach(name))
+	must(t, os.WriteFile(filepath.Join(from.Path(name), "file"), nil, 0o600))
+	must(t, Node{ID: "a"}.Move(t.Context(), from, to, QuotaAuto, func(string, *Volume) {}))
+	must(t, to.Attach(name))
+	if v := read(t, to).Volumes[name]; v.Limit != ImageFile || v.Empty || v.Err != nil {
+		t.Errorf("got %+v, want an image with a file", v)
+	}
+}
+
+func TestCopyHasLostItsQuota(t *testing.T) {
+	for _, limit := range []Limit{ProjectQuota, QuotaGroup} {
+		p := Pool(t.TempDir())
+		r := create(t, p, mib, QuotaNever)
+		r.Limit = limit
+		must(t, errors.Join(p.Update(name, r), p.Resize(name, 2*mib)))
+		if v := read(t, p).Volumes[name]; v.Enforced || v.Bytes != 2*mib {
+			t.Errorf("%s: got %+v, want 2 MiB that nothing enforces", limit, v)
+		}
+	}
+}

@@ -1,0 +1,111 @@
+package dirpool
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
+)
+
+// Move copies the volumes of a pool to another directory, each with a new limit of the kind that
+// quota selects; an image file remains one. It calls started before each volume. The error matches
+// ErrMounted while a pod has one.
+//
+// The source is left complete, but is held from the start, and the target is held until the end. An
+// interrupted move is therefore resumed by the next call. Deleted volumes are not copied.
+func (n Node) Move(ctx context.Context, from, to Pool, quota Quota, started func(name string, v *Volume)) error {
+	source, err := from.Read()
+	if err != nil {
+		return err
+	}
+	for name := range source.Volumes {
+		if err := from.checkUnmounted(name); err != nil {
+			return fmt.Errorf("%s: %w", VolumeName(name), err)
+		}
+	}
+	m, err := n.beginMove(from, to)
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(source.Volumes)) {
+		v := source.Volumes[name]
+		started(name, v)
+		if v.Err != nil {
+			return v.Err
+		}
+		err := to.Import(ctx, name, v.Record, from.quotaOfCopy(ctx, name, v, quota), func(dir string) error { return from.copyData(ctx, name, dir) })
+		if err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	if err := errors.Join(from.DetachAll(), to.mark(m)); err != nil {
+		return err
+	}
+	return n.Register(to)
+}
+
+// quotaOfCopy returns the quota with which a copy of the volume fits. A volume without a limit may
+// have outgrown its size, or not leave the space that an image file's own filesystem needs.
+func (p Pool) quotaOfCopy(ctx context.Context, name string, v *Volume, class Quota) Quota {
+	if v.Limit == ImageFile {
+		return QuotaImage
+	}
+	if !v.Enforced {
+		usage, _ := diskusage.Measure(ctx, p.Path(name), diskusage.Options{}) // copying reports the error
+		if int64(usage.Bytes) > v.Bytes {
+			return QuotaNever
+		}
+	}
+	if class == QuotaImage {
+		return QuotaAuto
+	}
+	return class
+}
+
+// beginMove marks both pools, and returns the marker that the target gets at the end.
+func (n Node) beginMove(from, to Pool) (marker, error) {
+	source, errSource := n.read(from)
+	target, errTarget := n.read(to)
+	existing, _, errList := list(string(to))
+	if err := errors.Join(errSource, errTarget, errList); err != nil {
+		return marker{}, err
+	}
+	m := marker{Version: recordVersion, ID: cmp.Or(source.marker.ID, rand.Text()), Node: n.ID}
+	if source.marker.MovedTo == to && target.marker.MovingFrom == from {
+		return m, nil
+	}
+	if err := n.Check(from); err != nil {
+		return marker{}, err
+	}
+	if len(existing) > 0 || !slices.Contains([]string{"", n.ID}, target.marker.Node) {
+		return marker{}, fmt.Errorf("%s is already a pool: choose a new directory", to)
+	}
+	incomplete, moved := m, m
+	incomplete.MovingFrom, moved.MovedTo = from, to
+	if err := to.mark(incomplete); err != nil {
+		return marker{}, err
+	}
+	return m, from.mark(moved)
+}
+
+// copyData copies with cp, which preserves owners, modes, extended attributes, hard links and holes.
+func (p Pool) copyData(ctx context.Context, name, to string) error {
+	if err := p.Attach(name); err != nil {
+		return err
+	}
+	from := p.Path(name) + string(filepath.Separator) + "."
+	if output, err := exec.CommandContext(ctx, "cp", "-a", "--", from, to).CombinedOutput(); err != nil {
+		first, _, _ := strings.Cut(string(output), "\n")
+		return fmt.Errorf("%w: %s", cmp.Or(ctx.Err(), err), first)
+	}
+	return nil
+}

@@ -1,0 +1,222 @@
+package dirpool
+
+import (
+	"cmp"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+)
+
+// A Node is the owner of pools. Two files tie a pool to it. The marker in the pool names the node,
+// which keeps out a copy of the node. The registration in StateDir names the pool's filesystem,
+// which distinguishes a new pool from one whose disk is not mounted.
+type Node struct {
+	// ID differs between a node and a copy of it.
+	ID string
+	// StateDir holds the registrations. Without it there are none.
+	StateDir string
+	// Root, if set, is the node's root directory. A pool in it is the node's, whatever its marker says.
+	Root string
+	// New indicates that the node never ran 0.2.0, which wrote no markers, so that volumes in a pool
+	// without one are another node's.
+	New bool
+}
+
+// ErrHeld is matched by the error for a pool that the node must not use.
+var ErrHeld = errors.New("the pool is held")
+
+// A HeldError says why a pool is held.
+type HeldError struct {
+	Cause string
+	// Remedy is the way out other than taking the pool over.
+	Remedy string
+}
+
+func (e *HeldError) Error() string { return e.Cause + ": " + e.Remedy }
+
+// Is matches ErrHeld.
+func (*HeldError) Is(target error) bool { return target == ErrHeld }
+
+// A marker is the content of a pool's markerFile.
+type marker struct {
+	Version int    `json:"version"`
+	ID      string `json:"id"`
+	// Node is empty after the node was uninstalled.
+	Node string `json:"node"`
+	// MovedTo is set in the source of a move from its start, and MovingFrom in the target until its end.
+	MovedTo    Pool `json:"movedTo,omitempty"`
+	MovingFrom Pool `json:"movingFrom,omitempty"`
+}
+
+// A registration is what a node knows about the pool at a path.
+type registration struct {
+	Version int    `json:"version"`
+	Path    Pool   `json:"path"`
+	ID      string `json:"id"`
+	Node    string `json:"node"`
+	// Filesystem is from [Node.filesystem].
+	Filesystem string `json:"filesystem"`
+	// Former are the filesystems that the pool was copied from. They may still hold an outdated copy.
+	Former []string `json:"former,omitempty"`
+}
+
+func (p Pool) markerFile() string { return filepath.Join(string(p), ".pool.json") }
+
+func (n Node) registrationFile(p Pool) string {
+	sum := sha256.Sum256([]byte(p))
+	return filepath.Join(n.StateDir, "pools", fmt.Sprintf("%x.json", sum[:8]))
+}
+
+// readJSON leaves value unchanged if the file does not exist.
+func readJSON(path string, value any, version *int) error {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if err = json.Unmarshal(data, value); err == nil && *version != recordVersion {
+		err = errVersion(*version)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return nil
+}
+
+// filesystem names the filesystem of a pool. That of StateDir has no name of its own, so that the
+// two can be moved to another disk together.
+func (n Node) filesystem(p Pool) (string, error) {
+	name, err := diskprobe.FilesystemName(string(p))
+	if own, errOwn := diskprobe.FilesystemName(n.StateDir); errOwn == nil && own == name {
+		return "the node's own", err
+	}
+	return name, err
+}
+
+// ownership is what the files say about one pool.
+type ownership struct {
+	marker     marker
+	known      registration
+	filesystem string
+}
+
+func (n Node) read(p Pool) (o ownership, err error) {
+	err = readJSON(p.markerFile(), &o.marker, &o.marker.Version)
+	if n.StateDir == "" {
+		return o, err
+	}
+	var errFilesystem error
+	o.filesystem, errFilesystem = n.filesystem(p)
+	return o, errors.Join(err, errFilesystem, readJSON(n.registrationFile(p), &o.known, &o.known.Version))
+}
+
+// Check returns an error unless the node may use the pool. It writes nothing.
+func (n Node) Check(p Pool) error {
+	o, err := n.read(p)
+	if err != nil {
+		return err
+	}
+	held := func(remedy, format string, args ...any) error {
+		return &HeldError{Cause: string(p) + " " + fmt.Sprintf(format, args...), Remedy: remedy}
+	}
+	m, known := o.marker, o.known
+	marked, registered := m.ID != "", known.ID != ""
+	inRoot := n.Root != "" && Class{HostDir: n.Root}.contains(string(p))
+	elsewhere := registered && o.filesystem != known.Filesystem
+	switch {
+	case m.MovedTo != "":
+		return held("set the hostDir of its class to that directory", "was moved to %s", m.MovedTo)
+	case m.MovingFrom != "":
+		return held("stop the node and repeat the move", "is an incomplete copy of %s", m.MovingFrom)
+	case marked && !inRoot && !slices.Contains([]string{"", n.ID, known.Node}, m.Node):
+		return held("give its class another hostDir", "belongs to the node %s", m.Node)
+	case !marked && !registered && !inRoot && n.New && p.hasUnkeptVolume():
+		return held("give its class another hostDir", "belongs to a node that runs Holdfast 0.2.0 or older")
+	case elsewhere && m.ID != known.ID:
+		return held("mount its disk", "is not on its filesystem (%s)", known.Filesystem)
+	case elsewhere && slices.Contains(known.Former, o.filesystem):
+		return held("mount its disk", "is an outdated copy: the pool has moved to another filesystem (%s)", known.Filesystem)
+	}
+	return nil
+}
+
+func (p Pool) hasUnkeptVolume() bool {
+	names, _, _ := list(string(p)) // Read reports the error
+	return slices.ContainsFunc(names, func(name string) bool {
+		r, err := p.Record(name)
+		return err == nil && !r.Kept
+	})
+}
+
+// Register records that the pool, which it creates if necessary, is the node's and where it is now.
+// It overrides whatever Check objects to, and writes only what has changed.
+func (n Node) Register(p Pool) error {
+	o, _ := n.read(p) // a damaged file is replaced
+	return n.write(p, o, n.ID)
+}
+
+func (n Node) write(p Pool, o ownership, owner string) error {
+	m := marker{Version: recordVersion, ID: cmp.Or(o.marker.ID, rand.Text()), Node: owner}
+	if m != o.marker {
+		if err := p.mark(m); err != nil {
+			return err
+		}
+	}
+	if n.StateDir == "" {
+		return nil
+	}
+	next := registration{Version: recordVersion, Path: p, ID: m.ID, Node: n.ID, Filesystem: o.filesystem}
+	for _, former := range append(slices.Clone(o.known.Former), o.known.Filesystem) {
+		if o.known.ID == m.ID && former != o.filesystem {
+			next.Former = append(next.Former, former)
+		}
+	}
+	if reflect.DeepEqual(next, o.known) {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(n.registrationFile(p)), 0o700); err != nil {
+		return err
+	}
+	return writeJSON(n.registrationFile(p), next)
+}
+
+func (p Pool) mark(m marker) error {
+	if err := os.MkdirAll(string(p), 0o700); err != nil {
+		return err
+	}
+	return writeJSON(p.markerFile(), m)
+}
+
+// Release lets the next node take a pool that has passed Check. The registration remains as long as
+// the pool has volumes, so that a reinstalled node waits for its disk.
+func (n Node) Release(p Pool) error {
+	names, _, err := list(string(p))
+	if err != nil {
+		return err
+	}
+	if len(names) > 0 {
+		o, err := n.read(p)
+		if err != nil {
+			return err
+		}
+		return n.write(p, o, "")
+	}
+	for _, file := range []string{p.markerFile(), n.registrationFile(p)} {
+		if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	_ = os.Remove(filepath.Dir(n.registrationFile(p))) // fails if other pools are registered
+	return nil
+}

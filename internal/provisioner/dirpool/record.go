@@ -1,0 +1,92 @@
+package dirpool
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+)
+
+const (
+	recordFile = "volume.json"
+	// recordVersion is the format of the files in this package; docs/reference/file-formats.md
+	// describes them.
+	recordVersion = 1
+)
+
+// A Record is the metadata stored beside a volume's data. Where an API object disagrees with it,
+// the record is right.
+type Record struct {
+	Version int    `json:"version"`
+	Claim   string `json:"claim"` // NAMESPACE/NAME of its last claim
+	Bytes   int64  `json:"bytes"` // the allocated size
+	Limit   Limit  `json:"limit,omitempty"`
+	Project uint32 `json:"project,omitempty"` // with ProjectQuota
+	// Pending is true from Create until a PersistentVolume is observed.
+	Pending bool `json:"pending,omitempty"`
+	// Kept is true from Keep until a PersistentVolume is observed: the node was uninstalled along
+	// with the volume's claim.
+	Kept bool `json:"kept,omitempty"`
+
+	// ClaimUID and PVUID identify the last objects that had the volume. 0.2.0 recorded neither.
+	ClaimUID types.UID `json:"claimUID,omitempty"`
+	PVUID    types.UID `json:"pvUID,omitempty"`
+	// FormerClaims had the volume before an administrator passed it on.
+	FormerClaims []types.UID `json:"formerClaims,omitempty"`
+	// Released indicates that the claim's deletion was observed.
+	Released bool `json:"released,omitempty"`
+	// Ephemeral indicates that the claim was a pod's generic ephemeral volume.
+	Ephemeral bool `json:"ephemeral,omitempty"`
+	// Replacement is a PersistentVolume that is to be created, while the volume changes its path.
+	Replacement json.RawMessage `json:"replacement,omitempty"`
+
+	// Deleted and Expires are set for a volume that can be undeleted.
+	Deleted time.Time `json:"deleted,omitzero"`
+	Expires time.Time `json:"expires,omitzero"`
+}
+
+func (r *Record) write(dir string) error { return writeJSON(filepath.Join(dir, recordFile), r) }
+
+func writeJSON(path string, value any) error {
+	data, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(path, append(data, '\n'), 0o600)
+}
+
+func readRecord(dir string) (Record, error) {
+	path := filepath.Join(dir, recordFile)
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return Record{}, err
+	}
+	r, err := parseRecord(data)
+	if err != nil {
+		return Record{}, fmt.Errorf("%s: %w", path, err)
+	}
+	return r, nil
+}
+
+func parseRecord(data []byte) (Record, error) {
+	var r Record
+	switch err := json.Unmarshal(data, &r); {
+	case err != nil:
+		return Record{}, err
+	case r.Version != recordVersion:
+		return Record{}, errVersion(r.Version)
+	case r.Bytes <= 0:
+		return Record{}, fmt.Errorf("bytes: %d is not a valid size", r.Bytes)
+	default:
+		return r, nil
+	}
+}
+
+func errVersion(version int) error {
+	return fmt.Errorf("format version %d is not supported, only %d (use the Holdfast version that wrote it)", version, recordVersion)
+}

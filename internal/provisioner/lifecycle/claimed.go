@@ -1,0 +1,100 @@
+package lifecycle
+
+import (
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+// preserved changes the reclaim policy of a claimed PV to Retain. Where RBAC does not permit that,
+// the record alone prevents the wipe.
+func preserved(f Facts) Step {
+	step := rest(StateBound, ReasonPreserved, "%s, so its data is retained when the claim is deleted", f.Record.Preserve)
+	if stateOf(f.PV) == StateReleased {
+		step = rest(StateHeld, ReasonPreserved, "%s, so its data is retained; wipe it to have it offered", f.Record.Preserve)
+	}
+	step.Policy = v1.PersistentVolumeReclaimRetain
+	return step
+}
+
+func stateOf(pv *v1.PersistentVolume) State {
+	switch {
+	case localpv.ClaimUID(pv) == "":
+		return StateOffered
+	case localpv.Released(pv):
+		return StateReleased
+	}
+	return StateBound
+}
+
+// inService reports what needs attention on an offered or bound volume.
+func inService(f Facts) Step {
+	step := resized(f)
+	if err := lastingHazards(f); err != nil && step.Reason == "" && !f.Record.Retain {
+		return rest(step.State, ReasonWipeBlocked, "will not be wiped at its release: %v", err)
+	}
+	return step
+}
+
+// lastingHazards returns the hazards that would remain after the volume's pods have stopped.
+func lastingHazards(f Facts) error {
+	hazards := slices.DeleteFunc(slices.Clone(f.Usage.Hazards), func(h diskprobe.Hazard) bool { return h.Kind == diskprobe.InUse })
+	return diskprobe.Findings{Hazards: hazards}.Check(f.Class.Allow)
+}
+
+func resized(f Facts) Step {
+	state, was, now := stateOf(f.PV), f.PV.Spec.Capacity.Storage(), localpv.Capacity(f.Entry.Size)
+	switch {
+	case f.Entry.Size < was.Value():
+		return rest(state, ReasonShrunk, "has shrunk from %s to %s", was, now)
+	case now.Cmp(*was) <= 0:
+		return Step{Action: Rest, State: state}
+	case state == StateBound && (f.StorageClass == nil || !ptr.Deref(f.StorageClass.AllowVolumeExpansion, false)):
+		return rest(state, ReasonGrown, "has grown from %s to %s; set allowVolumeExpansion in StorageClass %q to raise its capacity", was, now, f.ClassName)
+	}
+	step := rest(state, ReasonGrown, "has grown from %s to %s", was, now)
+	step.Capacity = now
+	return step
+}
+
+func released(f Facts) Step {
+	switch policy := f.PV.Spec.PersistentVolumeReclaimPolicy; {
+	case policy == v1.PersistentVolumeReclaimRetain:
+		return rest(StateReleased, "", "retained; set its reclaim policy to Delete to have it wiped")
+	case policy == v1.PersistentVolumeReclaimRecycle:
+		return rest(StateReleased, ReasonUnsupportedPolicy, "Volume has unsupported PersistentVolumeReclaimPolicy: Recycle")
+	case policy != v1.PersistentVolumeReclaimDelete:
+		return rest(StateReleased, ReasonUnknownPolicy, "Volume has unrecognized PersistentVolumeReclaimPolicy")
+	case !localpv.Reclaimable(f.PV):
+		return rest(StateFailed, "", "its PersistentVolume has failed: %s", f.PV.Status.Message)
+	}
+	for _, c := range f.Conflicts {
+		if c.Pool || c.PV != nil && (!localpv.Reclaimable(c.PV) || !localpv.Discovered(c.PV)) {
+			return rest(StateFailed, ReasonFailedDelete, "not wiped: %s", c)
+		}
+	}
+	if f.SharedRetained {
+		return rest(StateHeld, ReasonPreserved, "may hold data of another PersistentVolume's claim that is to be retained; wipe it to have it offered")
+	}
+	return clean(f, StateReleased)
+}
+
+// clean starts the wipe once no pod has the volume. A pod's containers can outlive the Pod object
+// and the claim, for example after a forced deletion.
+func clean(f Facts, waiting State) Step {
+	switch i := slices.IndexFunc(f.Usage.Hazards, func(h diskprobe.Hazard) bool { return h.Pod }); {
+	case f.CheckErr != nil:
+		return poll(rest(waiting, "", "not wiped yet: %v", f.CheckErr))
+	case f.ConflictsErr != nil:
+		return poll(rest(waiting, "", "not wiped yet: %v", f.ConflictsErr))
+	case i >= 0:
+		return poll(rest(waiting, ReasonInUse, "not wiped yet: %s", f.Usage.Hazards[i].Detail))
+	case f.Usage.Pod != "":
+		return poll(rest(waiting, ReasonInUse, "not wiped yet: the kubelet still has it set up for the pod with UID %s", f.Usage.Pod))
+	}
+	return Step{Action: Clean, State: StateCleaning}
+}

@@ -1,0 +1,88 @@
+package lifecycle
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+// byContent decides about a volume that has no PV and no other user.
+func byContent(f Facts) Step {
+	r := f.record()
+	switch policy, why := evaluate(f); {
+	case policy == settings.Wipe, policy == settings.Hold && f.WipeRequested:
+		return save(r.wiping(f.Entry.Identity))
+	case policy == settings.Hold:
+		return held(f, why)
+	case r.dirty(): // an empty mount point
+		return Step{Action: ResetRoot, Record: r.emptied()}
+	case f.StorageClass == nil:
+		return rest(StateFree, ReasonNotOffered,
+			"StorageClass %q does not exist; create it with provisioner kubernetes.io/no-provisioner and volumeBindingMode WaitForFirstConsumer", f.ClassName)
+	default:
+		return Step{Action: Create, Record: r.offering(f.Entry.Identity, f.Findings, classPolicy(f)), State: StateOffered}
+	}
+}
+
+// held returns the step for a volume with data. It is a problem if the data may be a claim's.
+func held(f Facts, why string) Step {
+	step := rest(StateHeld, ReasonNotOffered, "%s", why)
+	if r := f.Record; r.dirty() || f.Lookalike != "" {
+		step.Code = health.VolumeHeld
+		if r.Recoverable() {
+			step.Hint = f.Node.RecoveryHint(r.Tenant())
+		}
+	}
+	return step
+}
+
+// evaluate decides from content and history whether a volume without a PV is offered, wiped first,
+// or held, and returns the reason for holding it.
+//
+// An empty filesystem is known to be empty. A device only appears empty, because only its ends are
+// read, so its record takes precedence over the probe.
+func evaluate(f Facts) (_ settings.Policy, why string) {
+	const wipeIt = "; wipe it to have it offered"
+	r, found, policy := f.Record, f.Findings, f.Class.DirtyVolumePolicy
+	device := f.Entry.Kind == diskprobe.Block
+	untouched := found.Empty || device && r.Proof.matches(found, f.Class.VolumeMode)
+	switch {
+	case !device && found.Empty, r.Phase == PhaseClean && untouched:
+		return settings.Offer, ""
+	case f.Lookalike != "":
+		return settings.Hold, fmt.Sprintf("is indistinguishable from the used volume that was at %q", f.Lookalike) + wipeIt
+	case r.Preserve != "":
+		return settings.Hold, r.Preserve + wipeIt
+
+	// A claim's data is wiped after the claim's deletion or on request, and never by the policy.
+	case r.Phase == PhaseUsed && r.Tenant().Abandoned():
+		return settings.Wipe, ""
+	case r.Retain && (r.dirty() || policy == settings.Wipe): // an adopted PV may have had a claim before
+		return settings.Hold, "may hold data that is to be retained" + wipeIt
+	case r.Phase == PhaseUnsure && untouched:
+		return settings.Wipe, ""
+	case r.dirty():
+		return settings.Hold, "may hold a claim's data" + wipeIt
+
+	// No claim has had it.
+	case found.Empty && policy != settings.Wipe:
+		return settings.Offer, ""
+	case device && !f.Class.AllowsSignatures(found.Signatures):
+		return settings.Hold, fmt.Sprintf("is not empty (%s); wipe it, or set dirtyVolumePolicy and allowedSignatures %q", found.Content, found.Signatures)
+	}
+	return policy, fmt.Sprintf("is not empty (%s); wipe it, or set dirtyVolumePolicy", found.Content)
+}
+
+// unusable distinguishes a stray entry from a broken disk.
+func unusable(err error) State {
+	for _, stray := range []error{fs.ErrNotExist, diskprobe.ErrNotMountPoint, diskprobe.ErrUnsupported, diskprobe.ErrNoCapacity, diskprobe.ErrBadName} {
+		if errors.Is(err, stray) {
+			return StateIgnored
+		}
+	}
+	return StateFailed
+}

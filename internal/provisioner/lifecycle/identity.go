@@ -1,0 +1,61 @@
+package lifecycle
+
+import (
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+// recreated reports whether a bound tmpfs or zram volume was recreated after a reboot. Such a
+// volume retains only its path, and its claim continues to use it.
+func recreated(f Facts) bool {
+	was, now := f.Record.Identity, f.Entry.Identity
+	return f.Entry.Err == nil && stateOf(f.PV) == StateBound && was.Volatile && now.Volatile && was.Kind == now.Kind && was.Boot != now.Boot
+}
+
+// Exposed reports whether the claim of f.PV may have accessed a volume other than its own: the
+// kubelet follows the path without checking where it leads.
+func Exposed(f Facts) bool {
+	r := f.Record
+	settled := localpv.Reclaimable(f.PV) && (r.Phase == PhaseWiping || r.Phase == PhaseWiped) // the claim was deleted earlier
+	return localpv.ClaimUID(f.PV) != "" && !settled && f.Entry.Err == nil && !recreated(f) &&
+		r.Identity.Kind != "" && r.Identity.Compare(f.Entry.Identity) != diskprobe.Same
+}
+
+// firstIdentity returns the identity of a PV that has no record. Upstream's PVs have no identity
+// annotation, so the volume at their path is trusted if it matches their mode and capacity;
+// otherwise the identity is zero.
+func firstIdentity(f Facts) diskprobe.Identity {
+	if text, ok := f.PV.Annotations[localpv.AnnIdentity]; ok {
+		if id, err := diskprobe.ParseIdentity(text); err == nil {
+			return id
+		}
+		return diskprobe.Identity{}
+	}
+	capacity := f.PV.Spec.Capacity.Storage()
+	switch {
+	case f.Entry.Err != nil,
+		f.Entry.Kind != diskprobe.Block && localpv.Mode(f.PV) == v1.PersistentVolumeBlock,
+		f.Entry.Kind == diskprobe.Block && f.Entry.Size < capacity.Value(),
+		f.Inherited && !localpv.Capacity(f.Entry.Size).Equal(*capacity):
+		return diskprobe.Identity{}
+	}
+	return f.Entry.Identity
+}
+
+// mismatch reports whether entry is not provably the recorded volume.
+func mismatch(entry diskprobe.Entry, recorded diskprobe.Identity) (Step, bool) {
+	if entry.Err != nil {
+		return rest(StateVanished, ReasonVanished, "%v", entry.Err), true
+	}
+	switch match := recorded.Compare(entry.Identity); {
+	case recorded == diskprobe.Identity{} || match == diskprobe.Unknown:
+		return rest(StateFailed, ReasonUnidentified,
+			"cannot determine whether %s is the volume that was offered; once released, it is wiped only on request", entry.Identity.Describe()), true
+	case match == diskprobe.Different:
+		return rest(StateFailed, ReasonReplaced,
+			"was %s and is now %s; put the volume back, or delete its PersistentVolume", recorded.Describe(), entry.Identity.Describe()), true
+	}
+	return Step{}, false
+}

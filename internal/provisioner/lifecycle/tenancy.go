@@ -1,0 +1,190 @@
+package lifecycle
+
+import (
+	"fmt"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	helpers "k8s.io/component-helpers/storage/volume"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+const (
+	// AnnRecover on a new claim names the data of an earlier claim in its namespace, as pvc-UID.
+	AnnRecover = "holdfast.dev/recover-volume"
+	// RecoverNone, as its value, requests an empty volume although data is kept for the claim's name.
+	RecoverNone = "none"
+)
+
+// A Node is the installation that the provisioner serves. The zero value is a node of a cluster.
+type Node struct {
+	// Standalone indicates that there is one tenant, so that a claim's name entitles it to data.
+	Standalone bool
+	// ID differs between a standalone node and a copy of it.
+	ID string
+	// New indicates that the node never ran 0.2.0, whose PVs have no [localpv.AnnNodeID].
+	New bool
+}
+
+// Foreign reports whether pv was created by another standalone node.
+func (n Node) Foreign(pv *v1.PersistentVolume) bool {
+	id := pv.Annotations[localpv.AnnNodeID]
+	return n.ID != "" && id != n.ID && (id != "" || n.New)
+}
+
+// A Tenant is the last claim that had a volume, disk or directory.
+type Tenant struct {
+	Claim     string // NAMESPACE/NAME
+	Volume    string // what AnnRecover calls its data
+	Released  bool   // its deletion was observed
+	Ephemeral bool
+}
+
+// Owns reports whether the data belongs to the claim's name.
+func (t Tenant) Owns() bool { return t.Claim != "" && !t.Released && !t.Ephemeral }
+
+// Abandoned reports whether the data is that of an ephemeral volume whose pod has disappeared along
+// with its API objects. The caller knows that it has no PV.
+func (t Tenant) Abandoned() bool { return t.Ephemeral && !t.Released }
+
+// Entitles reports whether a new claim is to get the data of t.
+func (n Node) Entitles(claim *v1.PersistentVolumeClaim, t Tenant) bool {
+	if named := claim.Annotations[AnnRecover]; named != "" {
+		return named == t.Volume && strings.HasPrefix(t.Claim, claim.Namespace+"/")
+	}
+	return n.Standalone && t.Owns() && t.Claim == claim.Namespace+"/"+claim.Name
+}
+
+// RecoveryHint says how a claim gets the data of t.
+func (n Node) RecoveryHint(t Tenant) string {
+	if n.Standalone && t.Owns() {
+		return fmt.Sprintf("to get the data back, create the claim %s again; a wipe erases it", t.Claim)
+	}
+	return fmt.Sprintf("to get the data of claim %s back, create a claim in its namespace with the annotation %s=%s; a wipe erases it", t.Claim, AnnRecover, t.Volume)
+}
+
+// Ephemeral reports whether claim is a pod's generic ephemeral volume.
+func Ephemeral(claim *v1.PersistentVolumeClaim) bool {
+	owner := metav1.GetControllerOfNoCopy(claim)
+	return owner != nil && owner.APIVersion == "v1" && owner.Kind == "Pod" && strings.HasPrefix(claim.Name, owner.Name+"-")
+}
+
+// Tenant returns the last claim of the volume.
+func (r Record) Tenant() Tenant {
+	return Tenant{Claim: r.Claim, Volume: "pvc-" + string(r.ClaimUID), Released: r.Released, Ephemeral: r.Ephemeral}
+}
+
+// Recoverable reports whether the volume holds the data of a known claim.
+func (r Record) Recoverable() bool { return r.Phase == PhaseUsed && r.Claim != "" }
+
+// inherit binds a volume without a PV to the claim that is entitled to its data.
+func inherit(f Facts) Step {
+	claim, capacity := f.Claim, localpv.Capacity(f.Entry.Size)
+	var misfit string
+	switch {
+	case f.StorageClass == nil, helpers.GetPersistentVolumeClaimClass(claim) != f.ClassName:
+		misfit = fmt.Sprintf("the storageClassName %q, which must exist", f.ClassName)
+	case claim.Spec.Resources.Requests.Storage().Cmp(*capacity) > 0:
+		misfit = fmt.Sprintf("a size of at most %s", capacity)
+	case ptr.Deref(claim.Spec.VolumeMode, v1.PersistentVolumeFilesystem) != f.Class.VolumeMode:
+		misfit = fmt.Sprintf("the volumeMode %s", f.Class.VolumeMode)
+	default:
+		return Step{Action: Create, Record: f.record(), State: StateBound, Heir: claim}
+	}
+	step := poll(rest(StateHeld, ReasonNotOffered, "holds the data that claim %s/%s waits for, but the claim does not fit", claim.Namespace, claim.Name))
+	step.Code = health.VolumeHeld
+	step.Hint = fmt.Sprintf("create the claim again with %s, or annotate it with %s=%s to get an empty volume", misfit, AnnRecover, RecoverNone)
+	return step
+}
+
+// A StaleError says why a PV is not to be believed. Such a PV permits no mount, offer or wipe.
+type StaleError struct{ Cause, Hint string }
+
+func (e *StaleError) Error() string { return e.Cause + "; " + e.Hint }
+
+// Stale returns nil if pv agrees with the record r. That is the PV's own record or, if it has none,
+// the record of the volume that it names, or zero.
+func Stale(pv *v1.PersistentVolume, r Record, node Node) *StaleError {
+	own := r.Describes(pv)
+	switch {
+	case own && !r.isNewerThan(pv):
+		return nil
+	case own:
+	case pv.Annotations[localpv.AnnIdentity] == "": // upstream's, which keeps no records
+		return nil
+	case r.Phase == "" || r.Preserve == preservedForeign:
+		return node.CheckOrigin(pv)
+	case r.Phase == PhaseUsed && localpv.Bound(pv) && (localpv.ClaimUID(pv) == r.ClaimUID || node.Keeps(r.Tenant(), pv)):
+		return nil
+	}
+	if r.Recoverable() {
+		return node.Outdated(pv, r.Tenant())
+	}
+	return node.Outdated(pv, Tenant{})
+}
+
+// Keeps reports whether the data of t is kept for the name of the claim that pv refers to.
+func (n Node) Keeps(t Tenant, pv *v1.PersistentVolume) bool {
+	return n.Standalone && t.Owns() && t.Claim == localpv.ClaimName(pv)
+}
+
+// CheckOrigin returns an error if pv, of which this node has no record, is another node's.
+func (n Node) CheckOrigin(pv *v1.PersistentVolume) *StaleError {
+	if !n.Foreign(pv) {
+		return nil
+	}
+	return &StaleError{
+		Cause: "its PersistentVolume was copied from another node, which may still use the volume",
+		Hint: fmt.Sprintf(`delete the claim and the PersistentVolume, which leaves the data alone; or, if that node is gone, run "holdfast kubectl annotate --overwrite pv %s %s=%s"`,
+			pv.Name, localpv.AnnNodeID, n.ID),
+	}
+}
+
+// Outdated returns the error for a PV that is older than its volume's record, or is a copy. t is
+// zero if the volume holds no known claim's data.
+func (n Node) Outdated(pv *v1.PersistentVolume, t Tenant) *StaleError {
+	e := &StaleError{
+		Cause: "its PersistentVolume comes from an older backup or an export, and the volume has been wiped or used since",
+		Hint:  fmt.Sprintf("delete the PersistentVolume %s and any claim that is bound to it, which erases nothing", pv.Name),
+	}
+	if t.Claim != "" {
+		e.Cause = "its PersistentVolume comes from an older backup or an export; the volume holds the data of claim " + t.Claim
+		e.Hint += "; then, " + n.RecoveryHint(t)
+	}
+	return e
+}
+
+// isNewerThan reports whether pv, the record's own PV, is in a state that it had left.
+func (r Record) isNewerThan(pv *v1.PersistentVolume) bool {
+	switch claim := localpv.ClaimUID(pv); {
+	case r.ClaimUID == "":
+		return false
+	case claim == r.ClaimUID: // a claim does not return from its deletion
+		return localpv.Bound(pv) && (r.Phase == PhaseWiping || r.Phase == PhaseWiped)
+	case r.Stamped:
+		return types.UID(pv.Annotations[localpv.AnnLastClaim]) != r.ClaimUID
+	default: // without the permission to stamp; an operator who passes data on leaves this annotation
+		return r.Phase == PhaseUsed && !r.Released && localpv.Unbound(pv) && !metav1.HasAnnotation(pv.ObjectMeta, helpers.AnnBoundByController)
+	}
+}
+
+// stale decides about a PV that is not to be believed. Nothing about it is recorded, except that
+// another node's volume must not be taken for a new one.
+func stale(f Facts, why *StaleError) Step {
+	present := f.Entry.Err == nil && firstIdentity(f).Compare(f.Entry.Identity) == diskprobe.Same
+	switch {
+	case f.History.Phase == "" && present:
+		return save(f.record().preserving(f.Entry.Identity, preservedForeign))
+	case localpv.Unbound(f.PV) && f.PV.DeletionTimestamp == nil:
+		return withdraw(why.Cause)
+	}
+	step := rest(StateFailed, ReasonStale, "%s", why.Cause)
+	step.Code, step.Hint = health.VolumeStale, why.Hint
+	return step
+}

@@ -1,0 +1,221 @@
+package ondemand
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+const (
+	// defaultTrashPeriod applies to a single node. In a cluster the data may be another tenant's.
+	defaultTrashPeriod = 24 * time.Hour
+	// trashCheckPeriod is how often the free space is checked while there are deleted volumes: twice
+	// as often as the kubelet does.
+	trashCheckPeriod = 5 * time.Second
+
+	// Deleted volumes are erased before the kubelet would notice a shortage. Percentages are of a
+	// filesystem's size, or of its inodes.
+	evictionPercent      = 15 // the kubelet's highest default threshold, for imagefs
+	marginPercent        = 3
+	minFreeInodesPercent = 10
+)
+
+// trashPeriod returns how long the data of a volume is retained after its deletion.
+func (p *Provisioner) trashPeriod(v *volume) time.Duration {
+	switch {
+	case v.pv == nil, v.dir.Err != nil, v.dir.Ephemeral, v.dir.Empty:
+		return 0
+	case v.pool.TrashPeriod != nil:
+		return v.pool.TrashPeriod.Duration
+	case p.cfg.SingleNode:
+		return defaultTrashPeriod
+	default:
+		return 0
+	}
+}
+
+func (p *pool) hasDeleted(volume string) bool {
+	for name := range p.Deleted {
+		if dirpool.VolumeName(name) == volume {
+			return true
+		}
+	}
+	return false
+}
+
+// expire starts erasing a deleted volume.
+func (p *Provisioner) expire(v *volume) error {
+	if err := v.pool.Pool().Expire(v.dirName); err != nil {
+		return err
+	}
+	p.cfg.Log.Info("erasing a deleted directory volume", "volume", v.name, "object", v.dir.Claim)
+	delete(v.pool.Deleted, v.dirName)
+	v.pool.Trash = append(v.pool.Trash, v.dirName)
+	v.trashed = true
+	p.changed.Notify()
+	return nil
+}
+
+// relievePressure erases the oldest deleted volume of each filesystem that is short of space or
+// inodes. It reports whether that succeeded.
+func (p *Provisioner) relievePressure(pools []*pool) (ok bool) {
+	ok, p.hasDeleted = true, false
+	for _, pool := range pools {
+		if len(pool.Deleted) == 0 {
+			continue
+		}
+		p.hasDeleted = true
+		if fs := pool.Filesystem; p.spare(pool, pools) < 0 || fs.FreeInodes < fs.Inodes/100*minFreeInodesPercent {
+			if _, err := p.expireOldest(pool, pools); err != nil {
+				p.cfg.Log.Warn("cannot erase a deleted directory volume", "dir", pool.HostDir, "err", err)
+				ok = false
+			}
+		}
+	}
+	return ok
+}
+
+// spare returns the free bytes of a pool's filesystem that neither the kubelet nor a volume needs.
+func (p *Provisioner) spare(in *pool, pools []*pool) int64 {
+	size := in.Filesystem.Size
+	threshold := size / 100 * evictionPercent
+	if p.cfg.EvictionThreshold != nil {
+		threshold = p.cfg.EvictionThreshold(size)
+	}
+	var owed int64
+	for _, other := range sameFilesystem(in, pools) {
+		for _, v := range other.Volumes {
+			owed = min(size, owed+promised(v))
+		}
+	}
+	return in.Filesystem.Free - max(owed, threshold+size/100*marginPercent)
+}
+
+// makeSpace returns errStale while deleted volumes are erased so that bytes can be allocated.
+func (p *Provisioner) makeSpace(in *pool, pools []*pool, bytes int64) error {
+	if p.spare(in, pools) >= bytes {
+		return nil
+	}
+	if erasing, err := p.expireOldest(in, pools); err != nil || !erasing {
+		return err
+	}
+	return errStale
+}
+
+// expireOldest starts erasing the oldest deleted volume on a pool's filesystem, unless an erasure is
+// under way there, which may free enough. It reports whether one is under way now.
+func (p *Provisioner) expireOldest(in *pool, pools []*pool) (erasing bool, _ error) {
+	var oldest *volume
+	for _, other := range sameFilesystem(in, pools) {
+		if slices.ContainsFunc(other.Trash, func(name string) bool { return !p.purges.failing(name) }) {
+			return true, nil
+		}
+		for name, dir := range other.Deleted {
+			if oldest == nil || dir.Deleted.Before(oldest.dir.Deleted) {
+				oldest = &volume{name: dirpool.VolumeName(name), dirName: name, pool: other, dir: dir, deleted: true}
+			}
+		}
+	}
+	if oldest == nil {
+		return false, nil
+	}
+	return true, p.expire(oldest)
+}
+
+// Undelete takes a volume out of the trash, and describes the outcome. A claim that is bound gets the
+// data at once, and any other when it is next provisioned.
+func (p *Provisioner) Undelete(ctx context.Context, u lifecycle.Undeletion) (string, error) {
+	namespace, name, _ := strings.Cut(u.Claim, "/")
+	if u.Claim != "" && len(validation.IsDNS1123Label(namespace))+len(validation.IsDNS1123Subdomain(name)) > 0 {
+		return "", fmt.Errorf("claim %q: want NAMESPACE/NAME", u.Claim)
+	}
+	outcomes := make(chan string, 1)
+	err := p.execute(ctx, func(ctx context.Context) error {
+		outcome, err := p.undelete(ctx, u)
+		outcomes <- outcome
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	return <-outcomes, nil
+}
+
+func (p *Provisioner) undelete(ctx context.Context, u lifecycle.Undeletion) (outcome string, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	pools, volumes := p.observe(ctx)
+	i := slices.IndexFunc(volumes, func(v *volume) bool { return v.deleted && v.hostPath() == u.Path })
+	if i < 0 {
+		return "", fmt.Errorf("%s is not in the trash", u.Path)
+	}
+	old := volumes[i]
+	if old.dir.Err != nil {
+		return "", old.dir.Err
+	}
+	if u.Claim == "" {
+		u.Claim = old.dir.Claim
+	}
+	for _, v := range volumes {
+		if v.pv != nil && localpv.ClaimName(v.pv) == u.Claim && !localpv.Released(v.pv) {
+			return fmt.Sprintf("claim %s has the data of %s", u.Claim, old.name), p.undeleteInto(ctx, old, v, pools, u.Replace)
+		}
+	}
+	if slices.ContainsFunc(volumes, func(v *volume) bool { return v.pv != nil && v.name == old.name }) {
+		return "", fmt.Errorf("the PersistentVolume %s still exists: try again once it is deleted", old.name)
+	}
+	r := reassigned(old.dir.Record, u.Claim)
+	r.Kept = true // so that no PersistentVolume of its past is believed
+	outcome = old.name + " is out of the trash; " + p.tenancy.RecoveryHint(lifecycle.Tenant{Claim: u.Claim, Volume: old.name})
+	return outcome, old.pool.Pool().Undelete(old.dirName, old.dirName, r)
+}
+
+// undeleteInto makes old the directory of the PersistentVolume of v.
+func (p *Provisioner) undeleteInto(ctx context.Context, old, v *volume, pools []*pool, replace bool) error {
+	claim := localpv.ClaimName(v.pv)
+	switch {
+	case v.pool == nil || v.moved || !v.pool.SharesPool(old.pool.Class):
+		return fmt.Errorf("the volume of claim %s is not in %s: name another claim", claim, old.pool.HostDir)
+	case v.stale != nil:
+		return v.stale
+	case v.dir != nil && !v.dir.Empty && !replace:
+		return fmt.Errorf("claim %s has a new volume that is not empty: pass --replace to move that to the trash, or name another claim with --claim", claim)
+	}
+	if v.dir != nil {
+		if err := p.checkUnused(ctx, v.hostPath(), pools, func(pv *corev1.PersistentVolume) bool { return pv.Name == v.name }); err != nil {
+			return fmt.Errorf("stop the pods of claim %s first: %w", claim, err)
+		}
+		if err := p.displace(v); err != nil {
+			return err
+		}
+	}
+	r := reassigned(old.dir.Record, claim)
+	r.ClaimUID, r.PVUID = localpv.ClaimUID(v.pv), v.pv.UID
+	if err := v.pool.Pool().Undelete(old.dirName, v.dirName, r); err != nil {
+		return err
+	}
+	if size := v.pv.Spec.Capacity.Storage().Value(); size > r.Bytes {
+		return v.pool.Pool().Resize(v.dirName, size)
+	}
+	return nil
+}
+
+// displace deletes the directory of a volume that is in use by a claim. It gets a name of its own,
+// because the volume may be deleted again.
+func (p *Provisioner) displace(v *volume) error {
+	name := fmt.Sprintf("%s-replaced-%d", v.name, time.Now().Unix())
+	period := max(p.trashPeriod(v), defaultTrashPeriod)
+	if v.dir.Empty {
+		period = 0
+	}
+	return v.pool.Pool().Delete(v.dirName, name, period)
+}
