@@ -178,11 +178,21 @@ func noSpaceLeft(err error) bool {
 	return errors.Is(err, unix.ENOSPC) || strings.Contains(err.Error(), unix.ENOSPC.Error())
 }
 
-// freeBytes returns the free space on the filesystem of dir, or a huge value if it is unknown.
+// ext4 retains a fiftieth of its blocks, and at most 4096, even from root.
+const ext4InternalShare, ext4InternalBlocks = 50, 4096
+
+// freeBytes returns the space that root can use on the filesystem of dir, or a huge value if it is
+// unknown.
 func freeBytes(dir string) uint64 {
 	var disk unix.Statfs_t
 	if unix.Statfs(dir, &disk) != nil {
 		return 1 << 62
 	}
-	return disk.Bfree * uint64(disk.Bsize)
+	blocks := disk.Bfree // including those reserved for root
+	if disk.Type == unix.EXT4_SUPER_MAGIC {
+		// ext4 counts as free the blocks that it retains for its own metadata.
+		internal := min(disk.Blocks/ext4InternalShare, ext4InternalBlocks, blocks)
+		blocks = max(blocks-internal, disk.Bavail)
+	}
+	return blocks * uint64(disk.Bsize)
 }
