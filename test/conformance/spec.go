@@ -26,9 +26,6 @@ func (s *Spec) Passed() bool { return s.State == "passed" }
 // Slow reports whether upstream marks the test as taking minutes.
 func (s *Spec) Slow() bool { return strings.Contains(s.Name, "[Slow]") }
 
-// Conformance reports whether the test is part of Kubernetes conformance.
-func (s *Spec) Conformance() bool { return strings.Contains(s.Name, "[Conformance]") }
-
 // A Report is the outcome of one Ginkgo run.
 type Report struct {
 	Specs []Spec

@@ -118,11 +118,11 @@ func CountTable(rows []*Row) string {
 	return text.String()
 }
 
-// Unlisted returns the [Conformance] tests that no row matches.
+// Unlisted returns the tests that no row matches.
 func Unlisted(rows []*Row, specs []Spec) []string {
 	var names []string
 	for _, s := range specs {
-		if s.Conformance() && !slices.ContainsFunc(rows, func(r *Row) bool { return r.Matches(s.Test) }) {
+		if !slices.ContainsFunc(rows, func(r *Row) bool { return r.Matches(s.Test) }) {
 			names = append(names, s.Test)
 		}
 	}

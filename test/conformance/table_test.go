@@ -63,7 +63,6 @@ func TestUnlisted(t *testing.T) {
 	got := Unlisted(rows, []Spec{
 		{Name: "listed [Conformance]", Test: "listed"},
 		{Name: "new [Conformance]", Test: "new"},
-		{Name: "optional [NodeConformance]", Test: "optional"},
 	})
 	if want := []string{"new"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -73,7 +72,7 @@ func TestUnlisted(t *testing.T) {
 // TestTable checks that the committed tables are complete and that the documentation
 // shows their counts.
 func TestTable(t *testing.T) {
-	for name, tests := range map[string]int{"tests.tsv": 499, "cluster.tsv": 462} {
+	for name, tests := range map[string]int{"tests.tsv": 499, "cluster.tsv": 462, "netpol.tsv": 49} {
 		t.Run(name, func(t *testing.T) { checkTable(t, name, tests) })
 	}
 }

@@ -72,7 +72,7 @@ func TestReadReport(t *testing.T) {
 	if diff := cmp.Diff(report.Specs, want); diff != "" {
 		t.Error(diff)
 	}
-	if spec := report.Specs[0]; !spec.Slow() || !spec.Conformance() {
+	if spec := report.Specs[0]; !spec.Slow() {
 		t.Error("the tags [Slow] and [Conformance] were not recognized")
 	}
 	if diff := cmp.Diff(report.SuiteErrors, []string{"interrupted", "SynchronizedBeforeSuite: no node"}); diff != "" {

@@ -21,10 +21,9 @@ import (
 
 const usage = `usage: go run ./test/conformance/cmd [flags]
 
-Runs upstream's node suite and cluster suite against temporary nodes, and fails
-if a test does not pass that test/conformance/tests.tsv or cluster.tsv lists as
-passing. Run it as root at the top of the checkout; "make conformance" builds
-what it needs.
+Runs upstream's suites against temporary nodes, and fails if a test does not pass
+that a table in test/conformance lists as passing. Run it as root at the top of
+the checkout; "make conformance" builds what it needs.
 
     go run ./test/conformance/cmd -groups 06,07
     go run ./test/conformance/cmd -suite cluster -resume
@@ -36,10 +35,14 @@ what it needs.
 const (
 	nodeSuite    = "node"
 	clusterSuite = "cluster"
+	netpolSuite  = "netpol"
 )
 
 // tables maps each suite to its table in test/conformance.
-var tables = map[string]string{nodeSuite: "tests.tsv", clusterSuite: "cluster.tsv"}
+var tables = map[string]string{nodeSuite: "tests.tsv", clusterSuite: "cluster.tsv", netpolSuite: "netpol.tsv"}
+
+// tags maps each suite of e2e.test to the tag of its tests.
+var tags = map[string]string{clusterSuite: "[Conformance]", netpolSuite: "[Feature:NetworkPolicy]"}
 
 type options struct {
 	suite, groups, focus, out, root          string
@@ -62,7 +65,7 @@ func main() {
 
 func parseFlags() options {
 	var o options
-	flag.StringVar(&o.suite, "suite", "", "node or cluster (default both)")
+	flag.StringVar(&o.suite, "suite", "", "node, cluster or netpol (default all)")
 	flag.StringVar(&o.groups, "groups", "", "group numbers, such as 05,06 (default all)")
 	flag.StringVar(&o.focus, "focus", "", "regular expression that selects tests by name or location (default all)")
 	flag.StringVar(&o.out, "out", filepath.Join("dist", "conformance"), "directory for reports and logs")
@@ -115,7 +118,7 @@ func run(ctx context.Context, o options) (err error) {
 		case suite == nodeSuite:
 			err = runNodeSuite(ctx, o, rows)
 		default:
-			err = runClusterSuite(ctx, o, table, rows)
+			err = runClusterSuite(ctx, o, suite, table, rows)
 		}
 		errs = append(errs, err)
 	}
@@ -130,15 +133,15 @@ func (o options) suites() ([]string, error) {
 	nodeOnly := o.joined || o.keep || o.root != ""
 	switch {
 	case o.suite != "" && tables[o.suite] == "":
-		return nil, fmt.Errorf("invalid -suite %q: want node or cluster", o.suite)
-	case o.suite == clusterSuite && nodeOnly:
+		return nil, fmt.Errorf("invalid -suite %q: want node, cluster or netpol", o.suite)
+	case tags[o.suite] != "" && nodeOnly:
 		return nil, errors.New("-joined, -keep and -root apply only to -suite node")
-	case o.suite == clusterSuite, conformance.InNetns():
-		return []string{clusterSuite}, nil
+	case tags[o.suite] != "":
+		return []string{o.suite}, nil
 	case o.suite == nodeSuite, nodeOnly, conformance.InHost():
 		return []string{nodeSuite}, nil
 	}
-	return []string{nodeSuite, clusterSuite}, nil
+	return []string{nodeSuite, clusterSuite, netpolSuite}, nil
 }
 
 func readTable(suite string) ([]*conformance.Row, error) {

@@ -61,26 +61,26 @@ func runNodeRows(ctx context.Context, o options, rows []*conformance.Row) error 
 	})
 }
 
-// runClusterSuite runs rows, a selection of table, on a standalone node. To do so it
+// runClusterSuite runs rows, a selection of a suite's table, on a standalone node. To do so it
 // runs this command again in a private network namespace.
-func runClusterSuite(ctx context.Context, o options, table, rows []*conformance.Row) (err error) {
+func runClusterSuite(ctx context.Context, o options, suite string, table, rows []*conformance.Row) (err error) {
 	if !conformance.InNetns() {
-		return conformance.RunInNetns(ctx, os.Args[1:])
+		return conformance.RunInNetns(ctx, slices.Concat(os.Args[1:], []string{"-suite", suite}))
 	}
 	network, err := conformance.SetUpNetwork(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, network.Close()) }()
-	o.out = filepath.Join(o.out, clusterSuite)
+	o.out = filepath.Join(o.out, suite)
 	runner, listed, err := listTests(ctx, o, "e2e.test", "--provider=skeleton")
 	if err != nil {
 		return err
 	}
+	listed = slices.DeleteFunc(listed, func(s conformance.Spec) bool { return !strings.Contains(s.Name, tags[suite]) })
 	if names := conformance.Unlisted(table, listed); len(names) > 0 {
-		return fmt.Errorf("add these tests to %s:\n%s", tables[clusterSuite], strings.Join(names, "\n"))
+		return fmt.Errorf("add these tests to %s:\n%s", tables[suite], strings.Join(names, "\n"))
 	}
-	listed = slices.DeleteFunc(listed, func(s conformance.Spec) bool { return !s.Conformance() })
 	return runRows(o, rows, listed, func(specs []conformance.Spec) (report conformance.Report, err error) {
 		images, err := conformance.ClusterImages(ctx, o.binaries())
 		if err != nil {
