@@ -1,0 +1,216 @@
+package keyring
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+)
+
+// A state file is a JSON object whose lists hold saved manifests. These members of an entry are
+// sealed, and the rest stays readable, so that pods can be restored without the key.
+const (
+	// documentMember holds an API object. It is sealed if that is a Secret.
+	documentMember = "written"
+	// bodyMember holds the response that documents came from. It is sealed if any is a Secret.
+	bodyMember = "body"
+)
+
+// ReadState reads a state file and decrypts its Secrets. It omits the entries that it cannot
+// decrypt, for example because the key file is missing.
+func ReadState(path string) ([]byte, error) {
+	data, err := os.ReadFile(path)
+	if err != nil || !bytes.Contains(data, []byte(Prefix)) {
+		return data, err
+	}
+	s, ok := decodeState(data)
+	if !ok {
+		return data, nil // the caller reports the damage
+	}
+	// The node reports an unusable key as a problem of its own.
+	settings, _ := ReadSettings(filepath.Dir(path))
+	keys, _ := Load(settings.KeyFile)
+	_ = s.open(keys)
+	return s.encode()
+}
+
+// WriteState replaces a state file atomically, with mode 0600, and encrypts its Secrets if the
+// settings of its directory say so. It then fails while the key file is unusable, even without a
+// Secret in data: the file may hold entries that ReadState omitted.
+func WriteState(path string, data []byte) error {
+	return withLock(filepath.Dir(path), func() error {
+		settings, err := ReadSettings(filepath.Dir(path))
+		if err != nil {
+			return err
+		}
+		if settings.Encrypts() {
+			keys, err := Load(settings.KeyFile)
+			if err != nil {
+				return fmt.Errorf("write %s: %w", path, err)
+			}
+			if s, ok := decodeState(data); ok && s.hasPlaintext() {
+				s.seal(keys)
+				if data, err = s.encode(); err != nil {
+					return err
+				}
+			}
+		}
+		return atomicfile.Write(path, data, 0o600)
+	})
+}
+
+// RewriteState encrypts the Secrets of a state file with the active key, or decrypts them if
+// encrypt is false. A file with an entry that cannot be decrypted is left unchanged.
+func (r *Keyring) RewriteState(path string, encrypt bool) error {
+	return withLock(filepath.Dir(path), func() error {
+		data, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		s, ok := decodeState(data)
+		if !ok {
+			return nil
+		}
+		if err := s.open(r); err != nil {
+			return fmt.Errorf("%s: %w", path, err)
+		}
+		if encrypt {
+			s.seal(r)
+		}
+		if data, err = s.encode(); err != nil {
+			return err
+		}
+		return atomicfile.Write(path, data, 0o600)
+	})
+}
+
+// HasPlaintext reports whether data is a state file with a Secret that is not encrypted.
+func HasPlaintext(data []byte) bool {
+	s, ok := decodeState(data)
+	return ok && s.hasPlaintext()
+}
+
+// SecretSources returns the manifest files, sorted, from which the Secrets in a state file came. It
+// needs no key.
+func SecretSources(data []byte) []string {
+	s, _ := decodeState(data)
+	files := map[string]bool{}
+	for _, e := range s.entries() {
+		var file string
+		if _, sealed := decodeSealed(e[documentMember]); (sealed || e.isSecret()) && json.Unmarshal(e["file"], &file) == nil {
+			files[file] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(files))
+}
+
+// A state is a state file, decoded only as far as its entries. Documents retain their bytes.
+type state struct {
+	members map[string]json.RawMessage
+	lists   map[string][]entry // the members that are lists of objects
+}
+
+type entry map[string]json.RawMessage
+
+func decodeState(data []byte) (s state, ok bool) {
+	if json.Unmarshal(data, &s.members) != nil {
+		return state{}, false
+	}
+	s.lists = map[string][]entry{}
+	for name, raw := range s.members {
+		var list []entry
+		if json.Unmarshal(raw, &list) == nil && len(list) > 0 {
+			s.lists[name] = list
+		}
+	}
+	return s, true
+}
+
+func (s state) encode() ([]byte, error) {
+	all := map[string]any{}
+	for name, raw := range s.members {
+		all[name] = raw
+	}
+	for name, list := range s.lists {
+		all[name] = list
+	}
+	var data bytes.Buffer
+	enc := json.NewEncoder(&data)
+	enc.SetEscapeHTML(false) // documents must round-trip byte for byte
+	err := enc.Encode(all)
+	return data.Bytes(), err
+}
+
+func (s state) entries() []entry { return slices.Concat(slices.Collect(maps.Values(s.lists))...) }
+
+func (s state) hasPlaintext() bool { return slices.ContainsFunc(s.entries(), entry.isSecret) }
+
+func (e entry) isSecret() bool {
+	var object struct {
+		APIVersion string `json:"apiVersion"`
+		Kind       string `json:"kind"`
+	}
+	return json.Unmarshal(e[documentMember], &object) == nil && object.APIVersion == "v1" && object.Kind == "Secret"
+}
+
+func (s state) seal(keys *Keyring) {
+	if !s.hasPlaintext() {
+		return
+	}
+	for _, e := range s.entries() {
+		if e.isSecret() {
+			e[documentMember] = encodeSealed(keys.Seal(e[documentMember]))
+		}
+		if body, ok := e[bodyMember]; ok {
+			e[bodyMember] = encodeSealed(keys.Seal(body))
+		}
+	}
+}
+
+// open decrypts the entries. It removes those that it cannot decrypt, and returns the reasons. keys
+// may be nil.
+func (s state) open(keys *Keyring) error {
+	var errs []error
+	for name, list := range s.lists {
+		s.lists[name] = slices.DeleteFunc(list, func(e entry) bool {
+			err := errors.Join(e.open(keys, documentMember), e.open(keys, bodyMember))
+			errs = append(errs, err)
+			return err != nil
+		})
+	}
+	return errors.Join(errs...)
+}
+
+func (e entry) open(keys *Keyring, member string) (err error) {
+	sealed, ok := decodeSealed(e[member])
+	if !ok {
+		return nil
+	}
+	if keys == nil {
+		return errors.New("no key")
+	}
+	e[member], err = keys.Open(sealed)
+	return err
+}
+
+// encodeSealed returns a sealed value as a JSON string. Its prefix and key ID stay readable.
+func encodeSealed(sealed []byte) json.RawMessage {
+	id, rest, _ := Cut(sealed)
+	return fmt.Appendf(nil, `"%s%s:%s"`, Prefix, id, base64.StdEncoding.EncodeToString(rest))
+}
+
+func decodeSealed(raw json.RawMessage) (sealed []byte, ok bool) {
+	id, text, ok := Cut(bytes.Trim(raw, `"`))
+	if !ok {
+		return nil, false
+	}
+	sealed, err := base64.StdEncoding.AppendDecode([]byte(Prefix+id+":"), text)
+	return sealed, err == nil
+}
