@@ -32,6 +32,7 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/admission/defaulttolerationseconds"
 	"k8s.io/kubernetes/plugin/pkg/admission/limitranger"
 	"k8s.io/kubernetes/plugin/pkg/admission/network/defaultingressclass"
+	"k8s.io/kubernetes/plugin/pkg/admission/network/denyserviceexternalips"
 	"k8s.io/kubernetes/plugin/pkg/admission/nodedeclaredfeatures"
 	"k8s.io/kubernetes/plugin/pkg/admission/podresize"
 	"k8s.io/kubernetes/plugin/pkg/admission/podtopologylabels"
@@ -53,8 +54,8 @@ type admissionPlugin struct {
 	trigger string
 }
 
-// admissionPlugins are upstream's default plugins, in its order. Two are left
-// out: TaintNodesByCondition, whose taint only the node lifecycle controller
+// admissionPlugins are upstream's default plugins and the optional DenyServiceExternalIPs, in its
+// order. Two are left out: TaintNodesByCondition, whose taint only the node lifecycle controller
 // would remove, and PodGroupProtection, whose resource is not served.
 func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 	own := func(name string, create func() (admission.Interface, error)) admissionPlugin {
@@ -82,6 +83,7 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		{ctbattest.PluginName, ctbattest.Register, ""},
 		{subjectrestriction.PluginName, subjectrestriction.Register, ""},
 		{defaultingressclass.PluginName, defaultingressclass.Register, "ingressclasses.networking.k8s.io"},
+		{denyserviceexternalips.PluginName, denyserviceexternalips.Register, ""},
 		{podtopologylabels.PluginName, podtopologylabels.Register, ""},
 		{nodedeclaredfeatures.PluginName, nodedeclaredfeatures.Register, ""},
 		{podresize.PluginName, podresize.Register, ""},
@@ -102,6 +104,9 @@ func (s *Server) configureAdmission(cfg *genericapiserver.Config, a *api) error 
 	chain, deferred := admission.NewPlugins(), admission.NewPlugins()
 	var order []string
 	for _, p := range s.admissionPlugins(a) {
+		if p.name == denyserviceexternalips.PluginName && !s.cfg.Security.DenyServiceExternalIPs {
+			continue
+		}
 		order = append(order, p.name)
 		if p.trigger == "" {
 			p.register(chain)
@@ -114,7 +119,8 @@ func (s *Server) configureAdmission(cfg *genericapiserver.Config, a *api) error 
 		})}
 		chain.Register(p.name, func(io.Reader) (admission.Interface, error) { return lazy, nil })
 	}
-	if cfg.AdmissionControl, err = chain.NewFromPlugins(order, defaultConfig{}, initializers, admission.Decorators{}); err != nil {
+	configs := admissionConfig{podSecurity: s.cfg.Security.PodSecurity, kubelet: NodeUser(s.cfg.NodeName)}
+	if cfg.AdmissionControl, err = chain.NewFromPlugins(order, configs, initializers, admission.Decorators{}); err != nil {
 		return fmt.Errorf("set up admission: %w", err)
 	}
 	return nil
@@ -136,11 +142,6 @@ func admissionInitializers(cfg *genericapiserver.Config, a *api) (admission.Plug
 		controlplaneadmission.NewPluginInitializer(quota, exclusion.Excluded()),
 	}, nil
 }
-
-// defaultConfig gives every plugin its default configuration.
-type defaultConfig struct{}
-
-func (defaultConfig) ConfigFor(string) (io.Reader, error) { return nil, nil }
 
 // A lazyPlugin creates a plugin with the first request after its trigger
 // resource came into use. The plugins have informers and pollers, and the one for

@@ -89,7 +89,7 @@ func (s *Server) newAPI(ctx context.Context, store *etcdstore.Store) (*api, erro
 		return nil, fmt.Errorf("index EndpointSlices: %w", err)
 	}
 	a.services = aggregator.NewEndpointServiceResolver(a.informers.Core().V1().Services().Lister(), a.endpointSlices)
-	a.storages = newStorages(store)
+	a.storages = newStorages(store, s.cfg.SecretTransformer)
 	if err := s.buildChain(a); err != nil {
 		return nil, errors.Join(err, a.storages.close())
 	}
@@ -147,6 +147,8 @@ func (s *Server) genericConfig(a *api) *genericapiserver.Config {
 	cfg.LoopbackClientConfig = a.loopback
 	cfg.ExternalAddress = s.Address()
 	cfg.EnableProfiling = false
+	cfg.BuildHandlerChainFunc = handlerChain
+	cfg.AuditBackend, cfg.AuditPolicyRuleEvaluator = s.cfg.Security.Audit, s.cfg.Security.AuditPolicy
 	cfg.ShutdownWatchTerminationGracePeriod = shutdownTimeout / 2
 	cfg.StorageObjectCountTracker = nil // feeds priority and fairness, which one node does not need
 	cfg.MergedResourceConfig = resources()
@@ -165,7 +167,13 @@ func (s *Server) secureServing() (*genericapiserver.SecureServingInfo, error) {
 	if err != nil {
 		return nil, fmt.Errorf("load the CA certificate: %w", err)
 	}
-	return &genericapiserver.SecureServingInfo{Listener: s.listeners[0], Cert: s.serving, ClientCA: ca}, nil
+	return &genericapiserver.SecureServingInfo{
+		Listener:      s.CloseOnRevocation(s.listeners[0]),
+		Cert:          s.serving,
+		ClientCA:      ca,
+		MinTLSVersion: s.cfg.Security.MinTLSVersion,
+		CipherSuites:  s.cfg.Security.CipherSuites,
+	}, nil
 }
 
 // loopbackConfig is the client configuration of the server's own components.

@@ -1,7 +1,6 @@
 package localapi
 
 import (
-	"crypto/ecdsa"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -28,7 +27,6 @@ type certificates struct {
 	kubelet    *pki.Leaf // presented by the kubelet to the API
 	toKubelet  *pki.Leaf // presented by the API to the kubelet
 	frontProxy *pki.Leaf // presented by the API to aggregated API servers
-	tokenKey   *ecdsa.PrivateKey
 }
 
 // NodeUser returns the user name of a node's kubelet.
@@ -42,7 +40,7 @@ func (s *Server) prepareCertificates() error {
 	if err := s.pki.ClockErr(); err != nil {
 		s.log.Warn("the clock is wrong", "err", err)
 	}
-	if s.certs.tokenKey, err = s.pki.TokenKey(); err != nil {
+	if err := s.prepareTokens(); err != nil {
 		return err
 	}
 	for leaf, request := range map[**pki.Leaf]pki.Request{

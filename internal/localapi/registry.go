@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"time"
+	_ "time/tzdata" // a CronJob's time zone must not depend on the host's database
 
 	admissionregistrationv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
@@ -144,7 +145,7 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 	for path, h := range s.paths {
 		server.Handler.NonGoRestfulMux.Handle(path, h)
 	}
-	if err := s.installIssuerDiscovery(server); err != nil {
+	if err := s.tokens.installDiscovery(server); err != nil {
 		return err
 	}
 	return s.addHooks(server, core, a)
@@ -189,7 +190,7 @@ type coreGroup interface {
 }
 
 func (s *Server) coreProvider(cfg *genericapiserver.Config, factory serverstorage.StorageFactory, a *api) (coreGroup, error) {
-	issuer, err := serviceaccount.JWTTokenGenerator(tokenIssuer, s.certs.tokenKey)
+	issuer, err := serviceaccount.JWTTokenGenerator(s.tokens.issuer, s.tokens.key)
 	if err != nil {
 		return nil, fmt.Errorf("create the token issuer: %w", err)
 	}

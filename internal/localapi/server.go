@@ -15,7 +15,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
+	"k8s.io/apiserver/pkg/storage/value"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/connrotation"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
@@ -66,6 +68,13 @@ type Config struct {
 	// the first listener; the caller serves it (see Serve). It is the endpoint of the
 	// Service "kubernetes". If it is unset or loopback, that Service has no endpoint.
 	AdvertiseAddress netip.Addr
+	// TokenIssuer is the issuer of service account tokens, an https URL. Tokens of earlier issuers
+	// stay valid. Default: the URL of the Service "kubernetes".
+	TokenIssuer string
+	// SecretTransformer encrypts and decrypts Secrets in the store. Default: none.
+	SecretTransformer value.Transformer
+	// Security holds optional restrictions.
+	Security Security
 	// Metrics receives the store's metrics. May be nil.
 	Metrics prometheus.Registerer
 	// Log receives messages for the operator. Required.
@@ -99,8 +108,8 @@ func (c Config) withDefaults() Config {
 
 func (c Config) validate() error {
 	var errs []error
-	for name, value := range map[string]string{"DataDir": c.DataDir, "PKIDir": c.PKIDir, "RunDir": c.RunDir, "NodeName": c.NodeName} {
-		if value == "" {
+	for name, field := range map[string]string{"DataDir": c.DataDir, "PKIDir": c.PKIDir, "RunDir": c.RunDir, "NodeName": c.NodeName} {
+		if field == "" {
 			errs = append(errs, fmt.Errorf("%s is empty", name))
 		}
 	}
@@ -142,6 +151,11 @@ type Server struct {
 
 	// connections tracks the connections of the clients that this Server configured.
 	connections *connrotation.Dialer
+	// accepted tracks the connections of all clients.
+	accepted *connrotation.ConnectionTracker
+
+	tokens     tokens
+	components componentAuth
 
 	api   atomic.Pointer[api]             // nil until Run has built it
 	store atomic.Pointer[etcdstore.Store] // nil while the store is closed
@@ -157,9 +171,12 @@ func New(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("embedded API: %w", err)
 	}
 	demoteRoutineErrors()
+	setBookmarkInterval()
 	s := &Server{
 		cfg: cfg, log: cfg.Log, ready: make(chan struct{}),
 		connections: connrotation.NewDialer((&net.Dialer{Timeout: dialTimeout, KeepAlive: dialTimeout}).DialContext),
+		accepted:    connrotation.NewConnectionTracker(),
+		components:  newComponentAuth(),
 	}
 	if err := s.listen(); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -259,9 +276,12 @@ func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 
 func (s *Server) newControllerManager(a *api) (*manager.Manager, error) {
 	return manager.New(manager.Config{
-		Client: a.client, REST: a.loopback, Informers: a.informers, Mapper: a.mapper,
+		As: func(program, username string) *rest.Config {
+			return s.components.clientConfig(a.loopback, program, username)
+		},
+		REST: a.loopback, Informers: a.informers, Mapper: a.mapper,
 		Served: resources().ResourceEnabled, Usage: a,
-		Node: s.cfg.NodeName, StaticPods: s.staticPods, CA: s.pki, TokenKey: s.certs.tokenKey, Log: s.log,
+		Node: s.cfg.NodeName, StaticPods: s.staticPods, CA: s.pki, TokenKey: s.tokens.key, Log: s.log,
 		APIService: kubernetesservice.Endpoint{
 			ClusterIP: s.ServiceIP(), Target: netip.AddrPortFrom(s.cfg.AdvertiseAddress, uint16(s.Port())),
 		},
@@ -295,7 +315,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		}
 	}
 	info := *a.secure
-	info.Listener = l
+	info.Listener = s.CloseOnRevocation(l)
 	done, _, err := info.Serve(a.handler, shutdownTimeout, ctx.Done())
 	if err != nil {
 		return errors.Join(fmt.Errorf("serve the API on %s: %w", l.Addr(), err), l.Close())

@@ -22,6 +22,7 @@ import (
 	"k8s.io/apiserver/pkg/storage/etcd3"
 	"k8s.io/apiserver/pkg/storage/storagebackend"
 	"k8s.io/apiserver/pkg/storage/storagebackend/factory"
+	"k8s.io/apiserver/pkg/storage/value"
 	"k8s.io/apiserver/pkg/storage/value/encrypt/identity"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/kubernetes/pkg/kubeapiserver"
@@ -45,6 +46,7 @@ type storages struct {
 	client    *kubernetes.Client
 	compactor compactor
 	usage     *usage
+	secrets   value.Transformer // nil unless Secrets are encrypted
 
 	mu sync.Mutex
 	// open are the storages that were not destroyed yet. Upstream's providers also
@@ -58,7 +60,7 @@ type compactor interface {
 	Stop()
 }
 
-func newStorages(store *etcdstore.Store) *storages {
+func newStorages(store *etcdstore.Store, secrets value.Transformer) *storages {
 	options := genericoptions.NewEtcdOptions(storagebackend.NewDefaultConfig(etcdstore.KeyPrefix, nil))
 	options.DefaultStorageMediaType = runtime.ContentTypeProtobuf
 	options.EnableWatchCache = false
@@ -74,7 +76,7 @@ func newStorages(store *etcdstore.Store) *storages {
 	shared := &kubernetes.Client{Client: client}
 	shared.Kubernetes = store.Guard(shared)
 	return &storages{
-		options: options, client: shared, usage: newUsage(client),
+		options: options, client: shared, usage: newUsage(client), secrets: secrets,
 		compactor: etcd3.NewCompactor(client, compactInterval, clock.RealClock{}, nil),
 		open:      map[*resourceStorage]struct{}{},
 	}
@@ -122,6 +124,9 @@ func (s *storages) newStorage(
 	newObject, newList func() runtime.Object, _ storage.AttrFunc, _ storage.IndexerFuncs, _ *cache.Indexers,
 ) (storage.Interface, factory.DestroyFunc, error) {
 	transformer := cfg.Transformer
+	if s.secrets != nil && cfg.GroupResource == (schema.GroupResource{Resource: "secrets"}) {
+		transformer = s.secrets
+	}
 	if transformer == nil {
 		transformer = identity.NewEncryptCheckTransformer()
 	}
@@ -179,5 +184,5 @@ func (r *resourceStorage) Watch(ctx context.Context, key string, opts storage.Li
 	ctx, cancel := context.WithCancel(ctx)
 	stop := r.afterDestroy(cancel)
 	context.AfterFunc(ctx, func() { stop() })
-	return r.Interface.Watch(ctx, key, opts)
+	return watchWithBookmarks(ctx, r.Interface, key, opts)
 }

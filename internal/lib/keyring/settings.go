@@ -16,6 +16,9 @@ const (
 	settingsVersion = 1
 )
 
+// ErrNewer is returned for settings that a newer release wrote.
+var ErrNewer = errors.New("run the release that wrote it")
+
 // Settings say how a node encrypts. The zero value is a node that has nothing encrypted.
 type Settings struct {
 	// KeyFile is the absolute path of the key file.
@@ -46,8 +49,8 @@ func ReadSettings(stateDir string) (Settings, error) {
 	if err := json.Unmarshal(data, &saved); err != nil {
 		return Settings{}, fmt.Errorf("%s is damaged: %w", path, err)
 	}
-	if saved.Version != settingsVersion {
-		return Settings{}, fmt.Errorf("%s has version %d, and this release reads %d", path, saved.Version, settingsVersion)
+	if saved.Version > settingsVersion {
+		return Settings{}, fmt.Errorf("%s has version %d, and this release reads %d: %w", path, saved.Version, settingsVersion, ErrNewer)
 	}
 	return saved.Settings, nil
 }

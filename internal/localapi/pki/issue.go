@@ -62,9 +62,13 @@ func (a *Authority) Issue(r Request) (*Leaf, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	leaf := &Leaf{request: r}
+	generation, err := a.readGeneration(r.File)
+	if err != nil {
+		return nil, err
+	}
 	cert, key, err := a.load(r.File)
-	if err != nil || !a.satisfies(cert, r.template()) {
-		return leaf, a.replaceLocked(leaf)
+	if err != nil || cert.Subject.SerialNumber != generation || !a.satisfies(cert, r.template()) {
+		return leaf, a.replaceLocked(leaf, generation)
 	}
 	keyPEM, err := encodeKey(key)
 	if err != nil {
@@ -80,10 +84,11 @@ func (a *Authority) Renew() (renewed []string, err error) {
 	defer a.mu.Unlock()
 	var errs []error
 	for _, leaf := range a.leaves {
-		if a.satisfies(leaf.current.Load().cert, leaf.request.template()) {
+		cert := leaf.current.Load().cert
+		if a.satisfies(cert, leaf.request.template()) {
 			continue
 		}
-		if err := a.replaceLocked(leaf); err != nil {
+		if err := a.replaceLocked(leaf, cert.Subject.SerialNumber); err != nil {
 			errs = append(errs, err)
 			continue
 		}
@@ -93,14 +98,24 @@ func (a *Authority) Renew() (renewed []string, err error) {
 }
 
 // replaceLocked issues a new certificate, with a new key.
-func (a *Authority) replaceLocked(leaf *Leaf) error {
-	file, template := leaf.request.File, leaf.request.template()
-	key, err := newKey()
+func (a *Authority) replaceLocked(leaf *Leaf, generation string) error {
+	certPEM, keyPEM, err := a.create(leaf.request, generation)
 	if err != nil {
 		return err
 	}
+	return a.activateLocked(leaf, certPEM, keyPEM)
+}
+
+// create signs and stores a certificate with a new key. For generation, see revoke.go.
+func (a *Authority) create(r Request, generation string) (certPEM, keyPEM []byte, err error) {
+	key, err := newKey()
+	if err != nil {
+		return nil, nil, err
+	}
+	template := r.template()
+	template.Subject.SerialNumber = generation
 	if template.SerialNumber, err = newSerial(); err != nil {
-		return err
+		return nil, nil, err
 	}
 	template.NotBefore, template.NotAfter = a.cert.NotBefore, a.now().Add(a.cfg.Lifetime)
 	if template.NotAfter.After(a.cert.NotAfter) {
@@ -108,17 +123,13 @@ func (a *Authority) replaceLocked(leaf *Leaf) error {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key.Public(), a.key)
 	if err != nil {
-		return fmt.Errorf("sign certificate %q: %w", file, err)
+		return nil, nil, fmt.Errorf("sign certificate %q: %w", r.File, err)
 	}
-	keyPEM, err := encodeKey(key)
-	if err != nil {
-		return err
+	if keyPEM, err = encodeKey(key); err != nil {
+		return nil, nil, err
 	}
-	certPEM := encode("CERTIFICATE", der)
-	if err := a.save(file, certPEM, key); err != nil {
-		return err
-	}
-	return a.activateLocked(leaf, certPEM, keyPEM)
+	certPEM = encode("CERTIFICATE", der)
+	return certPEM, keyPEM, a.save(r.File, certPEM, key)
 }
 
 // activateLocked makes a stored certificate the leaf's current one.

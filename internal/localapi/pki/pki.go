@@ -144,19 +144,6 @@ func (a *Authority) CertFile() string { return a.path("ca.crt") }
 // KeyFile returns the path of the CA's private key.
 func (a *Authority) KeyFile() string { return a.path("ca.key") }
 
-// TokenKey returns the key that signs service account tokens, creating it if needed. A corrupt key
-// is an error, because a new one would invalidate every pod's token.
-func (a *Authority) TokenKey() (*ecdsa.PrivateKey, error) {
-	key, err := readKey(a.path("sa.key"))
-	if errors.Is(err, fs.ErrNotExist) {
-		if key, err = newKey(); err != nil {
-			return nil, err
-		}
-		return key, a.saveKey("sa", key)
-	}
-	return key, err
-}
-
 // ClockErr returns the result of CheckClock for the configured clock.
 func (a *Authority) ClockErr() error { return CheckClock(a.cfg.Now()) }
 

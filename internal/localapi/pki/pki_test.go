@@ -163,32 +163,11 @@ func TestDamage(t *testing.T) {
 	})
 }
 
-func TestTokenKeyStays(t *testing.T) {
-	dir := t.TempDir()
-	first, err := open(t, dir).TokenKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	second, err := open(t, dir).TokenKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !first.Equal(second) {
-		t.Error("the key changed")
-	}
-	if err := os.WriteFile(filepath.Join(dir, "sa.key"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := open(t, dir).TokenKey(); err == nil {
-		t.Error("a damaged key was replaced")
-	}
-}
-
 func TestModes(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "pki")
 	a := open(t, dir)
 	issue(t, a, Request{File: "x", User: "u"})
-	if _, err := a.TokenKey(); err != nil {
+	if _, err := a.TokenKeys(); err != nil {
 		t.Fatal(err)
 	}
 	for file, want := range map[string]os.FileMode{

@@ -43,7 +43,7 @@ func (c *Cluster) prepareCredentials() error {
 	if c.creds.proxy, err = issue(proxyCA, pki.Request{File: "client", User: proxyUser}); err != nil {
 		return err
 	}
-	if _, err := c.ca.TokenKey(); err != nil {
+	if _, err := c.ca.TokenKeys(); err != nil {
 		return err
 	}
 	names, err := c.servingNames()

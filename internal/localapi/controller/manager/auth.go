@@ -27,51 +27,51 @@ const (
 
 func (m *Manager) authControllers() []descriptor {
 	return []descriptor{
-		{"serviceAccounts", nil, m.serviceAccounts},
-		{"rootCA", nil, m.rootCAPublisher},
-		{"clusterRoleAggregation", nil, m.clusterRoleAggregation},
-		{"serviceAccountTokens", on("secrets"), m.serviceAccountTokens},
-		{"certificateSigning", on("certificatesigningrequests.certificates.k8s.io"), m.certificateSigning},
-		{"podCertificateRequests", on("podcertificaterequests.certificates.k8s.io"), m.podCertificateRequestCleaner},
-		{"admissionPolicyStatus", on("validatingadmissionpolicies.admissionregistration.k8s.io"), m.admissionPolicyStatus},
+		{"serviceAccounts", account("service-account-controller"), nil, m.serviceAccounts},
+		{"rootCA", account("root-ca-cert-publisher"), nil, m.rootCAPublisher},
+		{"clusterRoleAggregation", account("clusterrole-aggregation-controller"), nil, m.clusterRoleAggregation},
+		{"serviceAccountTokens", controllerManager, on("secrets"), m.serviceAccountTokens},
+		{"certificateSigning", account("certificate-controller"), on("certificatesigningrequests.certificates.k8s.io"), m.certificateSigning},
+		{"podCertificateRequests", account("podcertificaterequestcleaner"), on("podcertificaterequests.certificates.k8s.io"), m.podCertificateRequestCleaner},
+		{"admissionPolicyStatus", account("validatingadmissionpolicy-status-controller"), on("validatingadmissionpolicies.admissionregistration.k8s.io"), m.admissionPolicyStatus},
 	}
 }
 
-func (m *Manager) serviceAccounts(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+func (m *Manager) serviceAccounts(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	c, err := serviceaccount.NewServiceAccountsController(klog.FromContext(ctx), f.Core().V1().ServiceAccounts(), f.Core().V1().Namespaces(),
-		m.cfg.Client, serviceaccount.DefaultServiceAccountsControllerOptions())
+		client.Clientset, serviceaccount.DefaultServiceAccountsControllerOptions())
 	if err != nil {
 		return nil, err
 	}
 	return loops(workers(c.Run, 1)), nil
 }
 
-func (m *Manager) rootCAPublisher(_ context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c, err := rootcacertpublisher.NewPublisher(f.Core().V1().ConfigMaps(), f.Core().V1().Namespaces(), m.cfg.Client, m.cfg.CA.CertPEM())
+func (m *Manager) rootCAPublisher(_ context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c, err := rootcacertpublisher.NewPublisher(f.Core().V1().ConfigMaps(), f.Core().V1().Namespaces(), client.Clientset, m.cfg.CA.CertPEM())
 	if err != nil {
 		return nil, err
 	}
 	return loops(workers(c.Run, 1)), nil
 }
 
-func (m *Manager) clusterRoleAggregation(_ context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c := clusterroleaggregation.NewClusterRoleAggregation(f.Rbac().V1().ClusterRoles(), m.cfg.Client.RbacV1())
+func (m *Manager) clusterRoleAggregation(_ context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c := clusterroleaggregation.NewClusterRoleAggregation(f.Rbac().V1().ClusterRoles(), client.RbacV1())
 	return loops(workers(c.Run, 1)), nil
 }
 
-func (m *Manager) podCertificateRequestCleaner(_ context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c := cleaner.NewPCRCleanerController(m.cfg.Client, f.Certificates().V1().PodCertificateRequests(), clock.RealClock{},
+func (m *Manager) podCertificateRequestCleaner(_ context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c := cleaner.NewPCRCleanerController(client.Clientset, f.Certificates().V1().PodCertificateRequests(), clock.RealClock{},
 		podCertificateRequestTTL, podCertificateRequestTTL/3)
 	return loops(workers(c.Run, 1)), nil
 }
 
 // serviceAccountTokens fills in Secrets of type kubernetes.io/service-account-token.
-func (m *Manager) serviceAccountTokens(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+func (m *Manager) serviceAccountTokens(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	generator, err := tokens.JWTTokenGenerator(tokens.LegacyIssuer, m.cfg.TokenKey)
 	if err != nil {
 		return nil, err
 	}
-	c, err := serviceaccount.NewTokensController(klog.FromContext(ctx), f.Core().V1().ServiceAccounts(), f.Core().V1().Secrets(), m.cfg.Client,
+	c, err := serviceaccount.NewTokensController(klog.FromContext(ctx), f.Core().V1().ServiceAccounts(), f.Core().V1().Secrets(), client.Clientset,
 		serviceaccount.TokensControllerOptions{TokenGenerator: generator, RootCA: m.cfg.CA.CertPEM()})
 	if err != nil {
 		return nil, err
@@ -81,21 +81,21 @@ func (m *Manager) serviceAccountTokens(ctx context.Context, f informers.SharedIn
 
 // certificateSigning issues the client certificates that an administrator has
 // approved, and deletes old requests. Nothing is approved automatically.
-func (m *Manager) certificateSigning(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+func (m *Manager) certificateSigning(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	requests := f.Certificates().V1().CertificateSigningRequests()
-	c, err := signer.NewKubeAPIServerClientCSRSigningController(ctx, m.cfg.Client, requests, m.cfg.CA.CertFile(), m.cfg.CA.KeyFile(), signedCertificateLifetime)
+	c, err := signer.NewKubeAPIServerClientCSRSigningController(ctx, client.Clientset, requests, m.cfg.CA.CertFile(), m.cfg.CA.KeyFile(), signedCertificateLifetime)
 	if err != nil {
 		return nil, err
 	}
-	cleanup := cleaner.NewCSRCleanerController(m.cfg.Client.CertificatesV1().CertificateSigningRequests(), requests)
+	cleanup := cleaner.NewCSRCleanerController(client.CertificatesV1().CertificateSigningRequests(), requests)
 	return loops(workers(c.Run, 1), workers(cleanup.Run, 1)), nil
 }
 
 // admissionPolicyStatus type-checks the expressions of ValidatingAdmissionPolicies.
-func (m *Manager) admissionPolicyStatus(_ context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+func (m *Manager) admissionPolicyStatus(_ context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	c, err := validatingadmissionpolicystatus.NewController(f.Admissionregistration().V1().ValidatingAdmissionPolicies(),
-		m.cfg.Client.AdmissionregistrationV1().ValidatingAdmissionPolicies(),
-		&validating.TypeChecker{SchemaResolver: &resolver.ClientDiscoveryResolver{Discovery: m.cfg.Client.Discovery()}, RestMapper: m.cfg.Mapper})
+		client.AdmissionregistrationV1().ValidatingAdmissionPolicies(),
+		&validating.TypeChecker{SchemaResolver: &resolver.ClientDiscoveryResolver{Discovery: client.Discovery()}, RestMapper: m.cfg.Mapper})
 	if err != nil {
 		return nil, err
 	}

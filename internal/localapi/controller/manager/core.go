@@ -27,58 +27,58 @@ const (
 
 func (m *Manager) coreControllers() []descriptor {
 	return []descriptor{
-		{"restMapper", nil, m.mapperReset},
-		{"namespaces", nil, m.namespaces},
-		{"garbageCollector", nil, m.garbageCollector},
-		{"binder", nil, m.binder},
-		{"podGC", on("pods"), m.podGC},
-		{"taintEviction", on("pods"), m.taintEviction},
-		{"resourceQuotas", on("resourcequotas"), m.resourceQuotas},
+		{"restMapper", controllerManager, nil, m.mapperReset},
+		{"namespaces", account("namespace-controller"), nil, m.namespaces},
+		{"garbageCollector", account("generic-garbage-collector"), nil, m.garbageCollector},
+		{"binder", scheduler, nil, m.binder},
+		{"podGC", account("pod-garbage-collector"), on("pods"), m.podGC},
+		{"taintEviction", account("node-controller"), on("pods"), m.taintEviction},
+		{"resourceQuotas", account("resourcequota-controller"), on("resourcequotas"), m.resourceQuotas},
 	}
 }
 
-func (m *Manager) mapperReset(context.Context, informers.SharedInformerFactory) (runFunc, error) {
+func (m *Manager) mapperReset(context.Context, client, informers.SharedInformerFactory) (runFunc, error) {
 	return loops(func(ctx context.Context) { wait.Until(m.cfg.Mapper.Reset, discoveryPeriod, ctx.Done()) }), nil
 }
 
-func (m *Manager) namespaces(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c := namespace.NewNamespaceController(ctx, m.cfg.Client, m.metadata, m.cfg.Client.Discovery().ServerPreferredNamespacedResources,
+func (m *Manager) namespaces(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c := namespace.NewNamespaceController(ctx, client.Clientset, client.metadata, client.Discovery().ServerPreferredNamespacedResources,
 		f.Core().V1().Namespaces(), namespaceResync, corev1.FinalizerKubernetes)
 	return loops(workers(c.Run, 2)), nil
 }
 
-func (m *Manager) binder(_ context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	return binder.New(binder.Config{Client: m.cfg.Client, Informers: f, Node: m.cfg.Node, Log: m.cfg.Log}).Run, nil
+func (m *Manager) binder(_ context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	return binder.New(binder.Config{Client: client.Clientset, Informers: f, Node: m.cfg.Node, Log: m.cfg.Log}).Run, nil
 }
 
-func (m *Manager) podGC(_ context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	return podgc.New(podgc.Config{Client: m.cfg.Client, Informers: f, Log: m.cfg.Log}).Run, nil
+func (m *Manager) podGC(_ context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	return podgc.New(podgc.Config{Client: client.Clientset, Informers: f, Log: m.cfg.Log}).Run, nil
 }
 
 // taintEviction deletes the pods that do not tolerate a NoExecute taint of their node.
-func (m *Manager) taintEviction(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+func (m *Manager) taintEviction(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	pods := f.Core().V1().Pods()
 	// Upstream's controller relies on this index without adding it.
 	if err := controller.AddPodNodeNameIndexer(pods.Informer()); err != nil {
 		return nil, err
 	}
-	c, err := tainteviction.New(ctx, m.cfg.Client, pods, f.Core().V1().Nodes(), "taint-eviction-controller")
+	c, err := tainteviction.New(ctx, client.Clientset, pods, f.Core().V1().Nodes(), "taint-eviction-controller")
 	if err != nil {
 		return nil, err
 	}
 	return loops(c.Run), nil
 }
 
-func (m *Manager) resourceQuotas(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+func (m *Manager) resourceQuotas(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	// Upstream's configuration for controllers assumes that resource.k8s.io is
 	// served, and would watch it forever.
 	evaluators, err := quotaevaluator.NewEvaluators(generic.ListerFuncForResourceFunc(f.ForResource), f, m.cfg.Served)
 	if err != nil {
 		return nil, err
 	}
-	discover := m.cfg.Client.Discovery().ServerPreferredNamespacedResources
+	discover := client.Discovery().ServerPreferredNamespacedResources
 	c, err := resourcequota.NewController(ctx, &resourcequota.ControllerOptions{
-		QuotaClient:               m.cfg.Client.CoreV1(),
+		QuotaClient:               client.CoreV1(),
 		ResourceQuotaInformer:     f.Core().V1().ResourceQuotas(),
 		ResyncPeriod:              func() time.Duration { return quotaResync },
 		InformerFactory:           m.anyInformers,

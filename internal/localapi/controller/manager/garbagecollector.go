@@ -21,22 +21,21 @@ const (
 
 // garbageCollector is upstream's, but it watches only the resources in use: a
 // resource without objects has neither owners nor dependents.
-func (m *Manager) garbageCollector(ctx context.Context, _ informers.SharedInformerFactory) (runFunc, error) {
-	gc, err := garbagecollector.NewGarbageCollector(ctx, m.cfg.Client, m.metadata, m.cfg.Mapper,
+func (m *Manager) garbageCollector(ctx context.Context, client client, _ informers.SharedInformerFactory) (runFunc, error) {
+	gc, err := garbagecollector.NewGarbageCollector(ctx, client.Clientset, client.metadata, m.cfg.Mapper,
 		garbagecollector.DefaultIgnoredResources(), m.anyInformers, m.ready)
 	if err != nil {
 		return nil, err
 	}
 	return loops(
 		func(ctx context.Context) { gc.Run(ctx, gcWorkers, gcSyncTimeout) },
-		func(ctx context.Context) { m.syncMonitors(ctx, gc) },
+		func(ctx context.Context) { m.syncMonitors(ctx, gc, client.Discovery()) },
 	), nil
 }
 
 // syncMonitors keeps the collector's set of watched resources current. Sync
 // only polls, so it is restarted whenever another resource comes into use.
-func (m *Manager) syncMonitors(ctx context.Context, gc *garbagecollector.GarbageCollector) {
-	client := m.cfg.Client.Discovery()
+func (m *Manager) syncMonitors(ctx context.Context, gc *garbagecollector.GarbageCollector, client discovery.DiscoveryInterface) {
 	used := preferredResources{client, func() ([]*metav1.APIResourceList, error) {
 		// Lists accompany an error if only some groups failed.
 		lists, discoveryErr := client.ServerPreferredResources()

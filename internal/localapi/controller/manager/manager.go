@@ -7,12 +7,12 @@
 // them. A started controller runs until the manager stops.
 //
 // Run owns one goroutine per started controller. All controllers share one
-// client and one informer factory.
+// informer factory, and each writes as the user that it is in a cluster.
 package manager
 
 import (
 	"context"
-	"crypto/ecdsa"
+	"crypto"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -23,7 +23,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/informers"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 	"k8s.io/controller-manager/pkg/informerfactory"
@@ -50,9 +49,10 @@ type Usage interface {
 
 // Config configures a Manager. All fields but StaticPods are required.
 type Config struct {
-	// Client and REST have full permissions.
-	Client kubernetes.Interface
-	REST   *rest.Config
+	// REST is the API server's own configuration. As returns one with full permissions that acts as a
+	// user; program is the name of its field manager.
+	REST *rest.Config
+	As   func(program, username string) *rest.Config
 	// Informers is shared with the API server. The manager starts the informers
 	// that it adds.
 	Informers informers.SharedInformerFactory
@@ -68,7 +68,7 @@ type Config struct {
 	// CA is published to pods and signs approved certificate requests.
 	CA *pki.Authority
 	// TokenKey signs service account tokens.
-	TokenKey *ecdsa.PrivateKey
+	TokenKey crypto.Signer
 	// APIService describes the Service "kubernetes".
 	APIService kubernetesservice.Endpoint
 	Log        *slog.Logger
@@ -76,8 +76,7 @@ type Config struct {
 
 // A Manager runs the controllers.
 type Manager struct {
-	cfg      Config
-	metadata metadata.Interface
+	cfg Config
 	// anyInformers serves every resource: built-in ones with full objects,
 	// others with metadata only.
 	anyInformers informerfactory.InformerFactory
@@ -86,12 +85,13 @@ type Manager struct {
 
 // A descriptor says when a controller starts and how it is constructed.
 type descriptor struct {
-	name string
+	name     string
+	identity identity
 	// triggers are the resources of which one must be in use for the controller
 	// to start. Without triggers it starts at once.
 	triggers []schema.GroupResource
 	// construct registers the controller's informers in f and starts nothing.
-	construct func(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error)
+	construct func(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error)
 }
 
 // A runFunc runs a controller until ctx is done. Returning earlier is an error.
@@ -104,7 +104,7 @@ func New(cfg Config) (*Manager, error) {
 		return nil, fmt.Errorf("create the metadata client: %w", err)
 	}
 	return &Manager{
-		cfg: cfg, metadata: client, ready: make(chan struct{}),
+		cfg: cfg, ready: make(chan struct{}),
 		anyInformers: newAnyInformers(cfg.Informers, client),
 	}, nil
 }
@@ -152,8 +152,12 @@ func (m *Manager) startTriggered(ctx context.Context, group *errgroup.Group, des
 			pending = append(pending, d)
 			continue
 		}
+		client, err := m.newClient(d.identity)
+		if err != nil {
+			return nil, fmt.Errorf("create the client of controller %s: %w", d.name, err)
+		}
 		constructed := make(chan struct{})
-		run, err := d.construct(ctx, gatedFactory{m.cfg.Informers, constructed})
+		run, err := d.construct(ctx, client, gatedFactory{m.cfg.Informers, constructed})
 		close(constructed)
 		if err != nil {
 			return nil, fmt.Errorf("create controller %s: %w", d.name, err)

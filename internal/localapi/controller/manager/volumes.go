@@ -23,22 +23,22 @@ const volumeResync = 5 * time.Second
 func (m *Manager) volumeControllers() []descriptor {
 	storage := on("persistentvolumeclaims", "persistentvolumes")
 	return []descriptor{
-		{"volumeBinding", storage, m.volumeBinding},
-		{"claimProtection", storage, m.claimProtection},
-		{"volumeProtection", storage, m.volumeProtection},
-		{"claimExpansion", storage, m.claimExpansion},
-		{"ephemeralVolumes", on("pods"), m.ephemeralVolumes},
-		{"attachDetach", on("pods", "persistentvolumes", "volumeattachments.storage.k8s.io"), m.attachDetach},
+		{"volumeBinding", account("persistent-volume-binder"), storage, m.volumeBinding},
+		{"claimProtection", account("pvc-protection-controller"), storage, m.claimProtection},
+		{"volumeProtection", account("pv-protection-controller"), storage, m.volumeProtection},
+		{"claimExpansion", account("expand-controller"), storage, m.claimExpansion},
+		{"ephemeralVolumes", account("ephemeral-volume-controller"), on("pods"), m.ephemeralVolumes},
+		{"attachDetach", account("attachdetach-controller"), on("pods", "persistentvolumes", "volumeattachments.storage.k8s.io"), m.attachDetach},
 	}
 }
 
 // volumeBinding has no volume plugins: provisioning, deleting and recycling are
 // a provisioner's work. A released volume whose policy is Delete is left to the
 // provisioner that created it.
-func (m *Manager) volumeBinding(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+func (m *Manager) volumeBinding(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	core := f.Core().V1()
 	c, err := persistentvolume.NewController(ctx, persistentvolume.ControllerParameters{
-		KubeClient:                m.cfg.Client,
+		KubeClient:                client.Clientset,
 		SyncPeriod:                volumeResync,
 		VolumeInformer:            core.PersistentVolumes(),
 		ClaimInformer:             core.PersistentVolumeClaims(),
@@ -53,34 +53,34 @@ func (m *Manager) volumeBinding(ctx context.Context, f informers.SharedInformerF
 	return loops(c.Run), nil
 }
 
-func (m *Manager) claimProtection(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c, err := claimprotection.New(ctx, m.cfg.Client, f, m.cfg.StaticPods)
+func (m *Manager) claimProtection(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c, err := claimprotection.New(ctx, client.Clientset, f, m.cfg.StaticPods)
 	if err != nil {
 		return nil, err
 	}
 	return loops(c.Run), nil
 }
 
-func (m *Manager) volumeProtection(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c, err := pvprotection.NewPVProtectionController(klog.FromContext(ctx), f.Core().V1().PersistentVolumes(), m.cfg.Client)
+func (m *Manager) volumeProtection(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c, err := pvprotection.NewPVProtectionController(klog.FromContext(ctx), f.Core().V1().PersistentVolumes(), client.Clientset)
 	if err != nil {
 		return nil, err
 	}
 	return loops(workers(c.Run, 1)), nil
 }
 
-func (m *Manager) claimExpansion(_ context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	return claimexpand.New(claimexpand.Config{Client: m.cfg.Client, Informers: f, Log: m.cfg.Log}).Run, nil
+func (m *Manager) claimExpansion(_ context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	return claimexpand.New(claimexpand.Config{Client: client.Clientset, Informers: f, Log: m.cfg.Log}).Run, nil
 }
 
-func (m *Manager) ephemeralVolumes(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c, err := ephemeral.NewController(ctx, m.cfg.Client, f.Core().V1().Pods(), f.Core().V1().PersistentVolumeClaims())
+func (m *Manager) ephemeralVolumes(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c, err := ephemeral.NewController(ctx, client.Clientset, f.Core().V1().Pods(), f.Core().V1().PersistentVolumeClaims())
 	if err != nil {
 		return nil, err
 	}
 	return loops(workers(c.Run, 1)), nil
 }
 
-func (m *Manager) attachDetach(_ context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	return attachdetach.New(attachdetach.Config{Client: m.cfg.Client, Informers: f, Log: m.cfg.Log}).Run, nil
+func (m *Manager) attachDetach(_ context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	return attachdetach.New(attachdetach.Config{Client: client.Clientset, Informers: f, Log: m.cfg.Log}).Run, nil
 }

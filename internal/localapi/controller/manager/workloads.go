@@ -42,91 +42,91 @@ const (
 
 func (m *Manager) workloadControllers() []descriptor {
 	return []descriptor{
-		{"deployments", on("deployments.apps"), m.deployments},
+		{"deployments", account("deployment-controller"), on("deployments.apps"), m.deployments},
 		// Starting with the first Deployment saves its first rollout a wait.
-		{"replicaSets", on("replicasets.apps", "deployments.apps"), m.replicaSets},
-		{"replicationControllers", on("replicationcontrollers"), m.replicationControllers},
-		{"statefulSets", on("statefulsets.apps"), m.statefulSets},
-		{"daemonSets", on("daemonsets.apps"), m.daemonSets},
+		{"replicaSets", account("replicaset-controller"), on("replicasets.apps", "deployments.apps"), m.replicaSets},
+		{"replicationControllers", account("replication-controller"), on("replicationcontrollers"), m.replicationControllers},
+		{"statefulSets", account("statefulset-controller"), on("statefulsets.apps"), m.statefulSets},
+		{"daemonSets", account("daemon-set-controller"), on("daemonsets.apps"), m.daemonSets},
 		// The pods of a deleted Job have a finalizer that only this controller removes.
-		{"jobs", on("jobs.batch", "pods"), m.jobs},
-		{"ttlAfterFinished", on("jobs.batch"), m.ttlAfterFinished},
-		{"cronJobs", on("cronjobs.batch"), m.cronJobs},
-		{"horizontalPodAutoscalers", on("horizontalpodautoscalers.autoscaling"), m.horizontalPodAutoscalers},
-		{"disruptionBudgets", on("poddisruptionbudgets.policy"), m.disruptionBudgets},
+		{"jobs", account("job-controller"), on("jobs.batch", "pods"), m.jobs},
+		{"ttlAfterFinished", account("ttl-after-finished-controller"), on("jobs.batch"), m.ttlAfterFinished},
+		{"cronJobs", account("cronjob-controller"), on("cronjobs.batch"), m.cronJobs},
+		{"horizontalPodAutoscalers", account("horizontal-pod-autoscaler"), on("horizontalpodautoscalers.autoscaling"), m.horizontalPodAutoscalers},
+		{"disruptionBudgets", account("disruption-controller"), on("poddisruptionbudgets.policy"), m.disruptionBudgets},
 	}
 }
 
-func (m *Manager) deployments(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c, err := deployment.NewDeploymentController(ctx, f.Apps().V1().Deployments(), f.Apps().V1().ReplicaSets(), f.Core().V1().Pods(), m.cfg.Client)
+func (m *Manager) deployments(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c, err := deployment.NewDeploymentController(ctx, f.Apps().V1().Deployments(), f.Apps().V1().ReplicaSets(), f.Core().V1().Pods(), client.Clientset)
 	if err != nil {
 		return nil, err
 	}
 	return loops(workers(c.Run, workloadWorkers)), nil
 }
 
-func (m *Manager) replicaSets(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c := replicaset.NewReplicaSetController(ctx, f.Apps().V1().ReplicaSets(), f.Core().V1().Pods(), m.cfg.Client, replicaset.BurstReplicas)
+func (m *Manager) replicaSets(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c := replicaset.NewReplicaSetController(ctx, f.Apps().V1().ReplicaSets(), f.Core().V1().Pods(), client.Clientset, replicaset.BurstReplicas)
 	return loops(workers(c.Run, workloadWorkers)), nil
 }
 
-func (m *Manager) replicationControllers(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c := replication.NewReplicationManager(ctx, f.Core().V1().Pods(), f.Core().V1().ReplicationControllers(), m.cfg.Client, replication.BurstReplicas)
+func (m *Manager) replicationControllers(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c := replication.NewReplicationManager(ctx, f.Core().V1().Pods(), f.Core().V1().ReplicationControllers(), client.Clientset, replication.BurstReplicas)
 	return loops(workers(c.Run, workloadWorkers)), nil
 }
 
-func (m *Manager) statefulSets(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+func (m *Manager) statefulSets(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	c := statefulset.NewStatefulSetController(ctx, f.Core().V1().Pods(), f.Apps().V1().StatefulSets(),
-		f.Core().V1().PersistentVolumeClaims(), f.Apps().V1().ControllerRevisions(), m.cfg.Client)
+		f.Core().V1().PersistentVolumeClaims(), f.Apps().V1().ControllerRevisions(), client.Clientset)
 	return loops(workers(c.Run, workloadWorkers)), nil
 }
 
-func (m *Manager) daemonSets(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+func (m *Manager) daemonSets(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	c, err := daemon.NewDaemonSetsController(ctx, f.Apps().V1().DaemonSets(), f.Apps().V1().ControllerRevisions(),
-		f.Core().V1().Pods(), f.Core().V1().Nodes(), m.cfg.Client, flowcontrol.NewBackOff(daemonPodBackoff, daemonPodMaxBackoff))
+		f.Core().V1().Pods(), f.Core().V1().Nodes(), client.Clientset, flowcontrol.NewBackOff(daemonPodBackoff, daemonPodMaxBackoff))
 	if err != nil {
 		return nil, err
 	}
 	return loops(workers(c.Run, workloadWorkers)), nil
 }
 
-func (m *Manager) jobs(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+func (m *Manager) jobs(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	// The last two informers are for an alpha feature that is off.
-	c, err := job.NewController(ctx, m.cfg.Client, f.Core().V1().Pods(), f.Batch().V1().Jobs(), nil, nil)
+	c, err := job.NewController(ctx, client.Clientset, f.Core().V1().Pods(), f.Batch().V1().Jobs(), nil, nil)
 	if err != nil {
 		return nil, err
 	}
 	return loops(workers(c.Run, workloadWorkers)), nil
 }
 
-func (m *Manager) ttlAfterFinished(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	return loops(workers(ttlafterfinished.New(ctx, f.Batch().V1().Jobs(), m.cfg.Client).Run, 1)), nil
+func (m *Manager) ttlAfterFinished(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	return loops(workers(ttlafterfinished.New(ctx, f.Batch().V1().Jobs(), client.Clientset).Run, 1)), nil
 }
 
-func (m *Manager) cronJobs(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c, err := cronjob.NewControllerV2(ctx, f.Batch().V1().Jobs(), f.Batch().V1().CronJobs(), m.cfg.Client)
+func (m *Manager) cronJobs(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c, err := cronjob.NewControllerV2(ctx, f.Batch().V1().Jobs(), f.Batch().V1().CronJobs(), client.Clientset)
 	if err != nil {
 		return nil, err
 	}
 	return loops(workers(c.Run, 1)), nil
 }
 
-func (m *Manager) horizontalPodAutoscalers(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	scales, err := m.scaleClient()
+func (m *Manager) horizontalPodAutoscalers(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	scales, err := m.scaleClient(client)
 	if err != nil {
 		return nil, err
 	}
-	resource, err := resourcemetrics.NewForConfig(m.cfg.REST)
+	resource, err := resourcemetrics.NewForConfig(client.config)
 	if err != nil {
 		return nil, err
 	}
-	external, err := external_metrics.NewForConfig(m.cfg.REST)
+	external, err := external_metrics.NewForConfig(client.config)
 	if err != nil {
 		return nil, err
 	}
-	customAPIs := custom_metrics.NewAvailableAPIsGetter(m.cfg.Client.Discovery())
-	c := podautoscaler.NewHorizontalController(ctx, m.cfg.Client.CoreV1(), scales, m.cfg.Client.AutoscalingV2(), m.cfg.Mapper,
-		metrics.NewRESTMetricsClient(resource, custom_metrics.NewForConfig(m.cfg.REST, m.cfg.Mapper, customAPIs), external),
+	customAPIs := custom_metrics.NewAvailableAPIsGetter(client.Discovery())
+	c := podautoscaler.NewHorizontalController(ctx, client.CoreV1(), scales, client.AutoscalingV2(), m.cfg.Mapper,
+		metrics.NewRESTMetricsClient(resource, custom_metrics.NewForConfig(client.config, m.cfg.Mapper, customAPIs), external),
 		f.Autoscaling().V2().HorizontalPodAutoscalers(), f.Core().V1().Pods(),
 		hpaSyncPeriod, hpaDownscaleStabilization, hpaTolerance, hpaCPUInitialization, hpaInitialReadinessDelay)
 	return loops(workers(c.Run, workloadWorkers), func(ctx context.Context) {
@@ -134,21 +134,21 @@ func (m *Manager) horizontalPodAutoscalers(ctx context.Context, f informers.Shar
 	}), nil
 }
 
-func (m *Manager) disruptionBudgets(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	scales, err := m.scaleClient()
+func (m *Manager) disruptionBudgets(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	scales, err := m.scaleClient(client)
 	if err != nil {
 		return nil, err
 	}
 	apps := f.Apps().V1()
 	c := disruption.NewDisruptionController(ctx, f.Core().V1().Pods(), f.Policy().V1().PodDisruptionBudgets(),
 		f.Core().V1().ReplicationControllers(), apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(),
-		m.cfg.Client, m.cfg.Mapper, scales, m.cfg.Client.Discovery())
+		client.Clientset, m.cfg.Mapper, scales, client.Discovery())
 	return loops(workers(c.Run, 1)), nil
 }
 
-func (m *Manager) scaleClient() (scale.ScalesGetter, error) {
+func (m *Manager) scaleClient(client client) (scale.ScalesGetter, error) {
 	// NewForConfig modifies its argument. Custom resources accept only JSON.
-	config := rest.CopyConfig(m.cfg.REST)
+	config := rest.CopyConfig(client.config)
 	config.ContentConfig = rest.ContentConfig{}
-	return scale.NewForConfig(config, m.cfg.Mapper, dynamic.LegacyAPIPathResolverFunc, scale.NewDiscoveryScaleKindResolver(m.cfg.Client.Discovery()))
+	return scale.NewForConfig(config, m.cfg.Mapper, dynamic.LegacyAPIPathResolverFunc, scale.NewDiscoveryScaleKindResolver(client.Discovery()))
 }

@@ -1,0 +1,121 @@
+// Package auditlog writes the embedded API's audit events to a file, one JSON object on each line,
+// in kube-apiserver's format. It rotates the file by size.
+//
+// A request is never rejected because its event cannot be written; the failure is reported instead.
+package auditlog
+
+import (
+	_ "embed"
+	"fmt"
+	"os"
+	"sync"
+
+	"gopkg.in/natefinch/lumberjack.v2"
+	auditv1 "k8s.io/apiserver/pkg/apis/audit/v1"
+	"k8s.io/apiserver/pkg/audit"
+	"k8s.io/apiserver/pkg/audit/policy"
+	logbackend "k8s.io/apiserver/plugin/pkg/audit/log"
+	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
+)
+
+//go:embed policy.yaml
+var defaultPolicy []byte
+
+// LoadPolicy reads a Policy of audit.k8s.io/v1 from a file, or returns the default one if file is "".
+func LoadPolicy(file string) (audit.PolicyRuleEvaluator, error) {
+	if file == "" {
+		return parsePolicy(defaultPolicy)
+	}
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	evaluator, err := parsePolicy(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return evaluator, nil
+}
+
+func parsePolicy(data []byte) (audit.PolicyRuleEvaluator, error) {
+	data, err := textfile.DecodeConfig(data)
+	if err != nil {
+		return nil, err
+	}
+	// Upstream ignores a misspelled field, which widens its rule.
+	if err := yaml.UnmarshalStrict(data, &auditv1.Policy{}); err != nil {
+		return nil, err
+	}
+	p, err := policy.LoadPolicyFromBytes(data)
+	if err != nil {
+		return nil, err
+	}
+	return policy.NewPolicyRuleEvaluator(p), nil
+}
+
+// Config configures a Log. Only MaxAge may be zero.
+type Config struct {
+	Path       string // its directory is created if needed
+	MaxSize    int    // in MiB, at which the file is rotated
+	MaxBackups int    // number of rotated files that are retained
+	MaxAge     int    // in days, after which a rotated file is removed; 0 for no limit
+	// Report receives the error of each write that fails after one that succeeded, and nil when
+	// writes succeed again. Calls do not overlap.
+	Report func(error)
+}
+
+// A Log is an audit log. Its methods may be called concurrently.
+type Log struct {
+	report func(error)
+
+	mu      sync.Mutex // guards the fields below
+	file    *lumberjack.Logger
+	failing bool
+	torn    bool // the file ends in an incomplete line
+}
+
+// New returns a Log. The file is opened by the first event.
+func New(cfg Config) *Log {
+	return &Log{
+		report: cfg.Report,
+		file:   &lumberjack.Logger{Filename: cfg.Path, MaxSize: cfg.MaxSize, MaxBackups: cfg.MaxBackups, MaxAge: cfg.MaxAge},
+	}
+}
+
+// Backend returns the Log as a backend of the API server, which closes the file when it stops.
+func (l *Log) Backend() audit.Backend {
+	return backend{logbackend.NewBackend(l, logbackend.FormatJson, auditv1.SchemeGroupVersion), l}
+}
+
+type backend struct {
+	audit.Backend
+
+	log *Log
+}
+
+func (b backend) Shutdown() {
+	b.log.mu.Lock()
+	defer b.log.mu.Unlock()
+	_ = b.log.file.Close() // writes are not buffered, and have reported their errors
+}
+
+// Write appends one line. It returns no error, which upstream would log with every lost event.
+func (l *Log) Write(line []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	data := line
+	if l.torn {
+		data = append([]byte{'\n'}, line...)
+	}
+	n, err := l.file.Write(data)
+	if n > 0 {
+		l.torn = err != nil
+	}
+	if failing := err != nil; failing != l.failing {
+		l.failing = failing
+		l.report(err)
+	}
+	return len(line), nil
+}

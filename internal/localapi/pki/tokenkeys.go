@@ -1,0 +1,85 @@
+package pki
+
+import (
+	"crypto"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"k8s.io/client-go/util/keyutil"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+)
+
+const (
+	tokenKeyFile         = "sa.key"
+	previousTokenKeyFile = "sa-previous.key"
+	tokenKeyBits         = 2048
+)
+
+// TokenKeys returns the keys of service account tokens, creating an RSA key if there is none. The
+// first signs, and all verify. A corrupt key is an error, because a new one would invalidate every
+// pod's token.
+func (a *Authority) TokenKeys() ([]crypto.Signer, error) {
+	current, err := readSigner(a.path(tokenKeyFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		current, err = a.createTokenKey()
+	}
+	if err != nil {
+		return nil, err
+	}
+	previous, err := readSigner(a.path(previousTokenKeyFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return []crypto.Signer{current}, nil
+	}
+	return []crypto.Signer{current, previous}, err
+}
+
+// UseRSATokenKey replaces the ECDSA token key of a node from 0.2.0 or earlier by an RSA key. The old
+// key is retained to verify the tokens that it signed.
+func (a *Authority) UseRSATokenKey() error {
+	keys, err := a.TokenKeys()
+	if err != nil {
+		return err
+	}
+	if _, ok := keys[0].(*rsa.PrivateKey); ok {
+		return nil
+	}
+	data, err := os.ReadFile(a.path(tokenKeyFile))
+	if err != nil {
+		return err
+	}
+	if err := atomicfile.Write(a.path(previousTokenKeyFile), data, 0o600); err != nil {
+		return err
+	}
+	_, err = a.createTokenKey()
+	return err
+}
+
+func (a *Authority) createTokenKey() (crypto.Signer, error) {
+	key, err := rsa.GenerateKey(rand.Reader, tokenKeyBits)
+	if err != nil {
+		return nil, fmt.Errorf("generate a key: %w", err)
+	}
+	return key, atomicfile.Write(a.path(tokenKeyFile), encode("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(key)), 0o600)
+}
+
+func readSigner(file string) (crypto.Signer, error) {
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("read key: %w", err)
+	}
+	key, err := keyutil.ParsePrivateKeyPEM(data)
+	if err != nil {
+		return nil, fmt.Errorf("read key %s: %w", file, err)
+	}
+	signer, ok := key.(crypto.Signer)
+	if !ok {
+		return nil, fmt.Errorf("read key %s: a %T cannot sign", file, key)
+	}
+	return signer, nil
+}
