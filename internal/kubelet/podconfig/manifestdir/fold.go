@@ -17,6 +17,7 @@ type scanResult struct {
 	files   map[string]file   // by path relative to the directory
 	lost    []string          // subdirectories whose contents are unknown
 	ignored []string          // files that are not manifests
+	git     GitOperation      // zero if none is in progress
 
 	again     time.Duration // when to rescan a possibly incomplete file; 0 if there is none
 	readError bool          // an existing path could not be read
@@ -59,7 +60,7 @@ type entry struct {
 }
 
 func (s state) equal(o state) bool {
-	return s.set.Known == o.set.Known &&
+	return s.set.Known == o.set.Known && s.set.Git == o.set.Git &&
 		slices.EqualFunc(s.set.Documents, o.set.Documents, manifest.Document.Equal) &&
 		slices.Equal(s.set.Problems, o.set.Problems) &&
 		slices.Equal(s.set.Kept, o.set.Kept) &&
@@ -74,7 +75,7 @@ func (s state) equal(o state) bool {
 //   - Among documents with the same key, the one in the active document's file wins, then one with
 //     the active content, then the first by file and line. The others are problems. A copy
 //     therefore never takes over, and moving a document to another file changes only its position.
-//   - A missing document is removed after the settle time.
+//   - A missing document is removed after the settle time, which begins only once git has finished.
 //   - A new document is held back while a document of the same kind is missing from the same file.
 //     It may be a rename, and the two must not run at once.
 //
@@ -90,12 +91,13 @@ func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state,
 	}
 	next.keepBroken(prev, r)
 	next.choose(prev, r)
-	wait := next.keepMissing(prev, now, settle)
+	wait := next.keepMissing(prev, now, settle, r.git != GitOperation{})
 	next.holdRenames(prev, r)
 	next.problems = withSince(next.problems, prev.set.Problems, now)
 	next.set = next.makeSet(next.problems)
 	next.set.Known = true
 	next.set.Ignored = r.ignored
+	next.set.Git = r.git
 	return next, wait
 }
 
@@ -110,6 +112,7 @@ func (s state) scanFailed(f manifest.Problem, now time.Time) state {
 	next.set = next.makeSet(withSince(problems, s.set.Problems, now))
 	next.set.Known = s.set.Known
 	next.set.Ignored = s.set.Ignored
+	next.set.Git = s.set.Git
 	return next
 }
 
@@ -173,14 +176,18 @@ func distance(d, active manifest.Document) int {
 	return n
 }
 
-// keepMissing retains missing documents for the settle time.
-func (s *state) keepMissing(prev state, now time.Time, settle time.Duration) (wait time.Duration) {
+// keepMissing retains missing documents for the settle time, or indefinitely if hold is true.
+func (s *state) keepMissing(prev state, now time.Time, settle time.Duration, hold bool) (wait time.Duration) {
 	for key, e := range prev.active {
 		if _, ok := s.active[key]; ok {
 			continue
 		}
+		if hold {
+			s.active[key] = entry{document: e.document, missingSince: now}
+			continue
+		}
 		gone := e.missingSince
-		if gone.IsZero() {
+		if gone.IsZero() || prev.set.Git != (GitOperation{}) {
 			gone = now
 		}
 		left := settle - now.Sub(gone)

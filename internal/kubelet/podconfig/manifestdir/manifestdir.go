@@ -43,6 +43,8 @@ type Set struct {
 	// Ignored lists the files that are neither manifests nor hidden, and the manifests
 	// that the kustomization beside them does not use, relative to the directory.
 	Ignored []string
+	// Git is the git operation that is in progress, if any. No document is removed meanwhile.
+	Git GitOperation
 }
 
 // Config configures a Dir.
@@ -54,6 +56,8 @@ type Config struct {
 	Optional bool
 	// Recursive also reads subdirectories, which upstream ignores.
 	Recursive bool
+	// WaitForGit removes no document while git is changing the work tree.
+	WaitForGit bool
 	// Period is the interval between scans in the absence of events. The default is 20 s, like
 	// upstream's fileCheckFrequency.
 	Period time.Duration

@@ -26,6 +26,7 @@ const racyWindow = 2 * time.Second
 type scanner struct {
 	dir       string
 	recursive bool
+	git       bool
 	settle    time.Duration
 	fsys      filesystem
 	parser    *manifest.Parser
@@ -41,7 +42,7 @@ type scanner struct {
 
 func newScanner(cfg Config) scanner {
 	return scanner{
-		dir: cfg.Dir, recursive: cfg.Recursive, settle: cfg.Settle, fsys: osFiles{},
+		dir: cfg.Dir, recursive: cfg.Recursive, git: cfg.WaitForGit, settle: cfg.Settle, fsys: osFiles{},
 		parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize,
 		cache: map[string]cached{}, cutOff: map[string]sighting{},
 	}
@@ -110,6 +111,9 @@ func (s *scanner) traverse() scanResult {
 		return r
 	}
 	w.resolveBuilds()
+	if s.git {
+		r.git = s.findGitOperation(&r)
+	}
 	s.buildCache = r.builds
 	maps.DeleteFunc(s.cache, func(name string, _ cached) bool { return !r.has(name) })
 	maps.DeleteFunc(s.cutOff, func(name string, _ sighting) bool { return !r.has(name) })

@@ -1,0 +1,71 @@
+package manifestdir
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// A GitOperation is a git command that has begun and not finished in a work tree with manifests.
+// Files may be missing until it has.
+type GitOperation struct {
+	Name   string // "checkout", "rebase" or "merge"
+	Marker string // the absolute path whose existence shows it
+}
+
+// gitMarkers are the entries of a git directory that exist only during an operation. The index is
+// locked during each step of the others too, so it comes last.
+var gitMarkers = []GitOperation{
+	{"rebase", "rebase-merge"},
+	{"rebase", "rebase-apply"},
+	{"merge", "MERGE_HEAD"},
+	{"checkout", "index.lock"},
+}
+
+// findGitOperation returns the first operation in any work tree that holds a scanned directory, or
+// zero. It tracks the markers, so that their creation and removal cause a scan.
+func (s *scanner) findGitOperation(r *scanResult) GitOperation {
+	var found GitOperation
+	visited := map[string]bool{}
+	for _, dir := range slices.Sorted(maps.Keys(r.watch)) {
+		gitDir := s.findGitDir(dir, visited)
+		if gitDir == "" {
+			continue
+		}
+		for _, op := range gitMarkers {
+			op.Marker = filepath.Join(gitDir, op.Marker)
+			r.track(op.Marker)
+			if r.paths[op.Marker] != (fingerprint{}) && found.Name == "" {
+				found = op
+			}
+		}
+	}
+	return found
+}
+
+// findGitDir returns the git directory of the work tree that holds dir. It returns "" if there is
+// none, or if the search reaches a directory that an earlier one visited.
+func (s *scanner) findGitDir(dir string, visited map[string]bool) string {
+	for ; !visited[dir]; dir = filepath.Dir(dir) {
+		visited[dir] = true
+		path := filepath.Join(dir, ".git")
+		info, err := os.Stat(path)
+		if err != nil {
+			continue
+		}
+		if info.IsDir() {
+			return path
+		}
+		// In a linked work tree or a submodule, a file names the directory.
+		data, _ := s.fsys.ReadRegular(path)
+		target, ok := strings.CutPrefix(strings.TrimSpace(string(data)), "gitdir: ")
+		if ok && !filepath.IsAbs(target) {
+			return filepath.Join(dir, target)
+		} else if ok {
+			return filepath.Clean(target)
+		}
+	}
+	return ""
+}
