@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
@@ -50,27 +51,30 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		Log:    env.logger("problemevents"),
 	})
 	s.objects, err = applier.New(applier.Config{
-		API:       api.AdminConfig(),
-		StateFile: env.in.AppliedState(),
-		Report:    func(problems []manifest.Problem) { s.setProblems("objects", problems) },
-		Log:       env.logger("objects"),
+		API:           api.AdminConfig(),
+		StateFile:     env.in.AppliedState(),
+		TombstoneFile: env.in.Path("state", "pruned.json"),
+		Warn:          func(warnings []health.Problem) { env.status.SetProblems("object warnings", warnings) },
+		Report:        func(problems []manifest.Problem) { s.setProblems("objects", problems) },
+		Log:           env.logger("objects"),
 	})
 	if err != nil {
 		return nil, err
 	}
 	parser := apikinds.NewParser()
 	s.dir = manifestdir.New(manifestdir.Config{
-		Dir:       env.cfg.ManifestDir,
-		Recursive: true,
-		StateFile: env.in.ManifestState(),
-		Period:    env.cfg.Kubelet.FileCheckFrequency.Duration,
-		Parser:    parser,
-		Check:     k.CheckManifest,
-		Gate:      k.ImageGate(),
-		Kustomize: kustomize.Build,
-		Publish:   s.publishDir,
-		Metrics:   env.metrics,
-		Log:       env.logger(componentManifests),
+		Dir:        env.cfg.ManifestDir,
+		Recursive:  true,
+		WaitForGit: true,
+		StateFile:  env.in.ManifestState(),
+		Period:     env.cfg.Kubelet.FileCheckFrequency.Duration,
+		Parser:     parser,
+		Check:      inspect.DocumentCheck(k.CheckManifest),
+		Gate:       k.ImageGate(),
+		Kustomize:  kustomize.Build,
+		Publish:    s.publishDir,
+		Metrics:    env.metrics,
+		Log:        env.logger(componentManifests),
 	})
 	if !env.cfg.ManifestURL.IsSet() {
 		return s, nil
@@ -107,17 +111,37 @@ func (s *sources) firstReads() []chan bool {
 // publishDir passes the manifest directory's documents to the kubelet and the applier.
 func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 	s.setProblems("manifests", set.Problems)
+	s.env.status.SetProblems("manifest warnings", dirWarnings(set))
 	if set.Known {
 		if s.services != nil {
 			s.services.SetManifests(set.Documents)
 		}
 		s.kubelet.SetManifests(set.Documents)
-		s.objects.Update(set.Documents)
+		s.objects.Update(set.Documents, set.Git.Name == "")
 	}
 	select {
 	case s.dirRead <- set.Known:
 	default: // only the first read is awaited
 	}
+}
+
+// dirWarnings returns the warnings about a directory's content that need no API.
+func dirWarnings(set manifestdir.Set) []health.Problem {
+	var warnings []health.Problem
+	if git := set.Git; git.Name != "" {
+		hint := fmt.Sprintf("finish it, or undo it with git %s --abort", git.Name)
+		if git.Name == "checkout" {
+			hint = "if no git command is running, remove " + git.Marker
+		}
+		warnings = append(warnings, health.Problem{
+			Code: health.GitInProgress, Severity: health.Warning, Hint: hint,
+			Message: fmt.Sprintf("git is in the middle of a %s in the manifest directory, so nothing is pruned", git.Name),
+		})
+	}
+	for _, d := range set.Documents {
+		warnings = append(warnings, manifest.CheckCapabilities(d)...)
+	}
+	return warnings
 }
 
 // publishURL passes the manifest URL's documents to the kubelet.

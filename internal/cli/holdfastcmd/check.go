@@ -1,19 +1,27 @@
 package holdfastcmd
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
+	apiextensionsclient "k8s.io/apiextensions-apiserver/pkg/client/clientset/clientset/typed/apiextensions/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
-func newCheck() *cobra.Command {
+func newCheck(g *global) *cobra.Command {
 	var (
-		nodeName string
+		cfg      inspect.CheckConfig
+		fromNode bool
 		format   cli.Format
 	)
 	cmd := &cobra.Command{
@@ -27,7 +35,8 @@ with other suffixes, which are listed. Two documents for the same object are a
 problem wherever they are in the input. A file given by name must be one that a
 manifest directory would read. "-" is standard input. A directory with a
 kustomization.yaml is built first. A custom resource is validated against its
-CustomResourceDefinition, which must be in the input.
+CustomResourceDefinition, which must be in the input. If a chart or kubectl
+installs it, use --crds-from-node or --skip-unknown-kinds.
 
 It does not check what depends on a host or a running node: whether the pods
 fit, whether their images and the objects that they refer to exist, and whether
@@ -37,12 +46,18 @@ The exit code is 0 if there are no problems, 1 if there are, and 2 if a path
 could not be read.`,
 		Example: `  holdfast check manifests/
   holdfast check web.yaml --node-name edge-1
+  holdfast check --skip-unknown-kinds manifests/
   helm template chart | holdfast check -
   holdfast check -o json manifests/ | jq -r '.faults[].file'`,
 		Args: usage(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			cfg := inspect.CheckConfig{NodeName: nodeName}
-			cfg.Paths, cfg.Stdin = args, nil
+			cfg.Paths = args
+			if fromNode {
+				var err error
+				if cfg.CRDs, err = installedCRDs(cmd.Context(), g); err != nil {
+					return &exitError{exitUsage, err}
+				}
+			}
 			if slices.Contains(args, "-") {
 				text, err := readInput(cmd.InOrStdin(), "-")
 				if err != nil {
@@ -65,10 +80,37 @@ could not be read.`,
 		},
 		ValidArgsFunction: cli.CompleteManifests,
 	}
-	cmd.Flags().StringVar(&nodeName, "node-name", "", "name of the node that the manifests are meant for (default the host name)")
+	cmd.Flags().StringVar(&cfg.NodeName, "node-name", "", "name of the node that the manifests are meant for (default the host name)")
+	cmd.Flags().BoolVar(&fromNode, "crds-from-node", false, "also use the CustomResourceDefinitions of the running node")
+	cmd.Flags().BoolVar(&cfg.SkipUnknownKinds, "skip-unknown-kinds", false, "skip custom resources whose definition is missing")
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &exitError{exitUsage, err} })
 	return cmd
+}
+
+// installedCRDs returns the CustomResourceDefinitions of the running node.
+func installedCRDs(ctx context.Context, g *global) ([]apiextensionsv1.CustomResourceDefinition, error) {
+	in, err := g.open()
+	if err != nil {
+		return nil, err
+	}
+	if err := checkAPI(in); err != nil {
+		return nil, err
+	}
+	api, err := clientcmd.BuildConfigFromFlags("", in.Kubeconfig())
+	if err != nil {
+		return nil, err
+	}
+	api.Timeout = time.Minute
+	client, err := apiextensionsclient.NewForConfig(api)
+	if err != nil {
+		return nil, err
+	}
+	list, err := client.CustomResourceDefinitions().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("list the node's CustomResourceDefinitions: %w", err)
+	}
+	return list.Items, nil
 }
 
 // usage makes the errors of an argument validator exit with exitUsage.

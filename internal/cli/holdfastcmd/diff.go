@@ -17,7 +17,7 @@ func newDiff(g *global) *cobra.Command {
 each object that would be added, updated or removed, with the changed fields and
 the effect on its pod. A static pod whose content changes is a new pod unless
 the manifest sets its UID, so the old pod terminates before the new one starts.
-Values of Secrets are masked.
+A change that erases data says so. Values of Secrets are masked.
 
 A directory stands for the whole manifest directory: objects that it lacks are
 removed, and those in an invalid file are retained. Files replace the documents
@@ -33,7 +33,7 @@ would be rejected, and 2 if the comparison failed.`,
 		Example: `  holdfast diff                     # edits that are not applied
   holdfast diff ~/new-manifests
   holdfast diff web.yaml
-  holdfast diff -o json | jq '.changes[] | select(.action == "remove")'`,
+  holdfast diff -o json | jq '.changes[] | select(.erasesData)'`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			in, err := g.open()
@@ -44,7 +44,7 @@ would be rejected, and 2 if the comparison failed.`,
 			if err != nil {
 				return &exitError{exitUsage, err}
 			}
-			found, err := inspect.Diff(in, args, report.Sources)
+			found, err := inspect.Diff(in, args, *report)
 			if err == nil {
 				err = nodeview.PrintDiff(cmd.OutOrStdout(), found, format)
 			}

@@ -18,7 +18,7 @@ func addCommands(root *cobra.Command, g *global) {
 		newUninstall(g),
 	)
 	addGroup(root, "Deploy workloads:",
-		newCheck(),
+		newCheck(g),
 		newDiff(g),
 		newSources(g),
 		newRun(g),

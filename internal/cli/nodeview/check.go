@@ -30,6 +30,9 @@ func PrintCheck(w io.Writer, c control.Check, format cli.Format) error {
 	} else {
 		sum += " are valid"
 	}
+	if c.Skipped > 0 {
+		sum += ", " + count(c.Skipped, "custom resource") + " skipped"
+	}
 	if len(c.Problems) > 0 {
 		sum += ", " + count(len(c.Problems), "problem")
 	}

@@ -18,8 +18,11 @@ func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 		return err
 	}
 	w = cli.Escape(w)
-	unchanged := 0
+	unchanged, erasing := 0, 0
 	for _, c := range d.Changes {
+		if c.ErasesData {
+			erasing++
+		}
 		if c.Action == manifestdiff.Unchanged {
 			unchanged++
 			if format != cli.Wide {
@@ -48,6 +51,9 @@ func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 		fmt.Fprintf(w, "%s: ignored: %s\n", cli.Visible(i.File), i.Reason)
 	}
 	line := count(unchanged, "object") + " unchanged"
+	if erasing > 0 {
+		line += "; data is erased by " + count(erasing, "change")
+	}
 	if !d.Running {
 		line += fmt.Sprintf("; node %s is not running, so this compares with its last applied state", d.Node)
 	}

@@ -6,8 +6,14 @@
 // A managed object carries [Label] and has [Manager] among its field managers.
 // Both are required, because any client can copy a label. An object that existed
 // before its document is adopted: pruning releases its fields instead of
-// deleting it. Pruning also retains every object whose deletion would destroy
-// data, since moving a file away and back is a common way to restart a pod.
+// deleting it.
+//
+// Files go missing by accident, so pruning can be undone. It never deletes a
+// claim that has a volume (guard.go, owners.go). It deletes at once what runs,
+// grants a permission or opens a port, and what its document would recreate
+// exactly. Other objects are deleted after [Config.Remember], and for that long
+// a deleted Service can return to its addresses (prune.go, tombstones.go). Helm's
+// deletions follow the same rules (helm.go).
 //
 // If the API server rejects an edit, the last accepted version stays under
 // management. A state file preserves it across restarts.
@@ -32,6 +38,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -47,6 +54,8 @@ const (
 	LabelAdopted = "adopted"
 	// FileAnnotation holds an object's file, relative to the manifest directory.
 	FileAnnotation = "holdfast.dev/manifest-file"
+	// PruneAnnotation exempts an object from pruning if its value is "false".
+	PruneAnnotation = "holdfast.dev/prune"
 )
 
 // Config configures an Applier.
@@ -56,6 +65,11 @@ type Config struct {
 	// StateFile, if set, persists the accepted documents. Its directory must
 	// exist. It is written with mode 0600 because it holds Secrets.
 	StateFile string
+	// TombstoneFile, if set, persists what is remembered of missing documents.
+	TombstoneFile string
+	// Remember is how long a missing document can return to find its object as it
+	// was. The default is 5 min.
+	Remember time.Duration
 	// Retry is the backoff after a failure, which doubles up to MaxRetry. The same
 	// backoff limits how often one object is reverted. The defaults are 250 ms and
 	// 1 min.
@@ -65,9 +79,14 @@ type Config struct {
 	// Report receives all problems whenever they change. It is called from Run.
 	// Required.
 	Report func(problems []manifest.Problem)
+	// Warn is like Report, for warnings. Required.
+	Warn func(warnings []health.Problem)
 }
 
 func (c Config) withDefaults() Config {
+	if c.Remember == 0 {
+		c.Remember = 5 * time.Minute
+	}
 	if c.Retry == 0 {
 		c.Retry = 250 * time.Millisecond
 	}
@@ -84,8 +103,10 @@ type Applier struct {
 	metadata  metadata.Interface
 	dynamic   dynamic.Interface
 
-	docs atomic.Pointer[[]manifest.Document]
-	wake notify.Signal
+	desired    atomic.Pointer[desiredState]
+	handedOver atomic.Bool // an object of an untracked kind may have become managed
+	wake       notify.Signal
+	tombstones *tombstones
 
 	// Owned by Run.
 	accepted *acceptedSet
@@ -95,6 +116,13 @@ type Applier struct {
 	tracked  map[schema.GroupKind]bool
 	retained map[manifest.Key]bool // already logged as not pruned
 	problems []manifest.Problem
+	warnings []health.Problem
+}
+
+// desiredState is the input of a reconcile.
+type desiredState struct {
+	docs  []manifest.Document
+	prune bool
 }
 
 // New returns an Applier. It starts nothing.
@@ -103,6 +131,7 @@ func New(cfg Config) (*Applier, error) {
 		cfg: cfg.withDefaults(), wake: notify.NewSignal(),
 		accepted: newAcceptedSet(cfg.StateFile), applied: map[manifest.Key]applied{},
 	}
+	a.tombstones = newTombstones(a.cfg)
 	api := rest.CopyConfig(cfg.API)
 	api.QPS = -1 // requests are sequential, which is limit enough
 	// Otherwise every list of a deprecated kind, such as Endpoints, is logged.
@@ -123,10 +152,10 @@ func New(cfg Config) (*Applier, error) {
 	return a, nil
 }
 
-// Update sets the desired documents. It never blocks. Objects that are not in
-// docs are pruned, so it must not be called while the documents are unknown.
-func (a *Applier) Update(docs []manifest.Document) {
-	a.docs.Store(&docs)
+// Update sets the desired documents. It never blocks. If prune is true, objects
+// that are not in docs are pruned, so docs must be complete.
+func (a *Applier) Update(docs []manifest.Document, prune bool) {
+	a.desired.Store(&desiredState{docs, prune})
 	a.wake.Notify()
 }
 
@@ -138,31 +167,40 @@ func (a *Applier) Run(ctx context.Context) error {
 	}
 	watches := watchSet{client: a.metadata, cfg: a.cfg, changed: a.wake}
 	defer watches.stop()
-	var due <-chan time.Time
+	var retryDue, deadline <-chan time.Time
 	for attempt := 1; ; attempt++ {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-a.wake:
 			attempt = 1
-		case <-due:
+		case <-retryDue:
+		case <-deadline:
 		}
-		r, err := a.reconcile(ctx, *a.docs.Load())
+		desired := a.desired.Load()
+		if desired == nil {
+			continue
+		}
+		r, err := a.reconcile(ctx, *desired)
 		if ctx.Err() != nil {
 			return nil
 		}
 		backoff := retry.Backoff(attempt, a.cfg.Retry, a.cfg.MaxRetry)
-		due = time.After(backoff)
+		retryDue, deadline = time.After(backoff), nil
 		if err != nil {
 			a.cfg.Log.Warn("cannot apply manifests", "err", err)
 			continue
 		}
 		watches.update(ctx, r.watches)
 		a.report(r.problems)
+		a.warn(r.warnings)
 		// A new CRD triggers a reconcile, but discovery may lag behind it. So a
 		// missing kind is retried for a while, and not forever.
 		if !r.retry && (!r.missingKind || backoff >= a.cfg.MaxRetry) {
-			due = nil
+			retryDue = nil
+		}
+		if r.next > 0 {
+			deadline = time.After(r.next)
 		}
 	}
 }
@@ -181,5 +219,22 @@ func (a *Applier) report(problems []manifest.Problem) {
 	if !slices.Equal(a.problems, problems) {
 		a.problems = problems
 		a.cfg.Report(slices.Clone(problems))
+	}
+}
+
+// warn is like report, for warnings.
+func (a *Applier) warn(warnings []health.Problem) {
+	health.Sort(warnings)
+	for i, w := range warnings {
+		if j := slices.IndexFunc(a.warnings, func(old health.Problem) bool { return old.Key() == w.Key() }); j >= 0 {
+			warnings[i].Since = a.warnings[j].Since
+			continue
+		}
+		warnings[i].Since = time.Now()
+		a.cfg.Log.Warn("a manifest needs attention", "problem", w.String())
+	}
+	if !slices.EqualFunc(a.warnings, warnings, func(a, b health.Problem) bool { return a.String() == b.String() }) {
+		a.warnings = warnings
+		a.cfg.Warn(slices.Clone(warnings))
 	}
 }

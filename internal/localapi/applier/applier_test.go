@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
@@ -80,7 +81,10 @@ type running struct {
 
 	mu       sync.Mutex
 	problems []string
+	warnings []string
 }
+
+func (r *running) update(docs []manifest.Document) { r.Update(docs, true) }
 
 const maxRetry = 100 * time.Millisecond
 
@@ -95,6 +99,12 @@ func (f roundTripper) RoundTrip(req *http.Request) (*http.Response, error) { ret
 
 func startWithState(t *testing.T, api *rest.Config, stateFile string) *running {
 	t.Helper()
+	return startWith(t, api, applier.Config{StateFile: stateFile, Remember: time.Nanosecond})
+}
+
+// startWith starts an Applier with the files, Remember and MaxRetry of cfg.
+func startWith(t *testing.T, api *rest.Config, cfg applier.Config) *running {
+	t.Helper()
 	r := &running{}
 	api = rest.CopyConfig(api)
 	api.Wrap(func(next http.RoundTripper) http.RoundTripper {
@@ -105,7 +115,16 @@ func startWithState(t *testing.T, api *rest.Config, stateFile string) *running {
 	})
 	var err error
 	r.Applier, err = applier.New(applier.Config{
-		API: api, StateFile: stateFile, Retry: 20 * time.Millisecond, MaxRetry: maxRetry,
+		API: api, StateFile: cfg.StateFile, TombstoneFile: cfg.TombstoneFile,
+		Remember: cfg.Remember, Retry: 20 * time.Millisecond, MaxRetry: max(cfg.MaxRetry, maxRetry),
+		Warn: func(warnings []health.Problem) {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.warnings = nil
+			for _, w := range warnings {
+				r.warnings = append(r.warnings, w.String()+"; "+w.Hint)
+			}
+		},
 		Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		Report: func(problems []manifest.Problem) {
 			r.mu.Lock()
@@ -127,6 +146,12 @@ func (r *running) reported() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return strings.Join(r.problems, "\n")
+}
+
+func (r *running) warned() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return strings.Join(r.warnings, "\n")
 }
 
 // awaitIdle waits until the Applier has sent no request for several retry
@@ -249,7 +274,7 @@ func TestApplier(t *testing.T) {
 
 	r := start(t, client)
 	t.Run("every kind except Pod is applied", func(t *testing.T) {
-		r.Update(docs(t, everyKind))
+		r.update(docs(t, everyKind))
 		eventually(t, func() string {
 			for _, get := range []func() error{
 				func() error { _, err := core.Namespaces().Get(ctx, "shop", metav1.GetOptions{}); return err },
@@ -319,7 +344,7 @@ func TestApplier(t *testing.T) {
 			t.Fatal(err)
 		}
 		edited := strings.NewReplacer(`, b: "2"`, "", `a: "1"`, `a: "3"`, "user: me, ", "").Replace(everyKind)
-		r.Update(docs(t, edited))
+		r.update(docs(t, edited))
 		eventually(t, func() string {
 			cm, err := core.ConfigMaps("shop").Get(ctx, "settings", metav1.GetOptions{})
 			if err != nil {
@@ -348,7 +373,7 @@ func TestApplier(t *testing.T) {
 	})
 
 	t.Run("a rejected edit is a problem until it is undone", func(t *testing.T) {
-		r.Update(docs(t, strings.Replace(everyKind, "accessModes: [ReadWriteOnce], storageClassName: fast", "accessModes: [ReadWriteMany], storageClassName: fast", 1)))
+		r.update(docs(t, strings.Replace(everyKind, "accessModes: [ReadWriteOnce], storageClassName: fast", "accessModes: [ReadWriteMany], storageClassName: fast", 1)))
 		eventually(t, func() string {
 			got := r.reported()
 			for _, want := range []string{"a.yaml:4: PersistentVolumeClaim shop/claim: spec: rejected by the API server: ", "immutable after creation except resources.requests and volumeAttributesClassName for bound claims; undo the edit"} {
@@ -358,13 +383,13 @@ func TestApplier(t *testing.T) {
 			}
 			return ""
 		})
-		r.Update(docs(t, everyKind))
+		r.update(docs(t, everyKind))
 		eventually(t, r.reported)
 	})
 
 	t.Run("a missing namespace appears", func(t *testing.T) {
 		const cm = "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: c, namespace: later}\n"
-		r.Update(docs(t, everyKind+cm))
+		r.update(docs(t, everyKind+cm))
 		eventually(t, func() string {
 			if got := r.reported(); !strings.HasSuffix(got, "; add a Namespace document of that name") {
 				return "got: " + got
@@ -388,7 +413,7 @@ func TestApplier(t *testing.T) {
 		r.stop()
 		r = start(outer, client)
 		_, fromNamespace, _ := strings.Cut(everyKind, "kind: Namespace\n")
-		r.Update(docs(t, "apiVersion: v1\nkind: Namespace\n"+fromNamespace))
+		r.update(docs(t, "apiVersion: v1\nkind: Namespace\n"+fromNamespace))
 		eventually(t, func() string {
 			_, err := core.ConfigMaps("later").Get(ctx, "c", metav1.GetOptions{})
 			return gone(err)
@@ -406,7 +431,7 @@ func TestApplier(t *testing.T) {
 	})
 
 	t.Run("an adopted object is released", func(t *testing.T) {
-		r.Update(docs(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: later, labels: {mine: \"1\"}}\n"))
+		r.update(docs(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: later, labels: {mine: \"1\"}}\n"))
 		eventually(t, func() string {
 			ns, err := core.Namespaces().Get(ctx, "later", metav1.GetOptions{})
 			if err != nil {
@@ -414,7 +439,7 @@ func TestApplier(t *testing.T) {
 			}
 			return cmp.Diff(ns.Labels, map[string]string{"kubernetes.io/metadata.name": "later", "mine": "1", applier.Label: applier.LabelAdopted})
 		})
-		r.Update(nil)
+		r.update(nil)
 		eventually(t, func() string {
 			ns, err := core.Namespaces().Get(ctx, "later", metav1.GetOptions{})
 			if err != nil {
@@ -444,14 +469,14 @@ func TestApplier(t *testing.T) {
 				return ""
 			})
 		}
-		slow.Update(docs(t, lost))
+		slow.update(docs(t, lost))
 		there("lost")
 		if err := maps.Delete(ctx, "lost", metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		slow.Update(docs(t, marker))
+		slow.update(docs(t, marker))
 		there("marker")
-		slow.Update(docs(t, lost))
+		slow.update(docs(t, lost))
 		there("lost")
 	})
 }
@@ -463,58 +488,4 @@ func TestNothingBeforeUpdate(t *testing.T) {
 	if n := r.requests.Load(); n != 0 {
 		t.Errorf("got %d requests", n)
 	}
-}
-
-func TestDataOutlivesItsManifest(t *testing.T) {
-	client, dyn := api(t)
-	ctx, core := t.Context(), client.CoreV1()
-	volume := func(policy string) string {
-		return `apiVersion: v1
-kind: PersistentVolume
-metadata: {name: disk, annotations: {pv.kubernetes.io/provisioned-by: example.com}}
-spec:
-  capacity: {storage: 1Gi}
-  accessModes: [ReadWriteOnce]
-  hostPath: {path: /srv/disk}
-  claimRef: {namespace: shop, name: claim}
-  persistentVolumeReclaimPolicy: ` + policy
-	}
-	deleted := func(obj metav1.Object, err error) bool {
-		return apierrors.IsNotFound(err) || err == nil && obj.GetDeletionTimestamp() != nil
-	}
-	await := func(want string) {
-		t.Helper()
-		eventually(t, func() string {
-			var left []string
-			if !deleted(core.Namespaces().Get(ctx, "unused", metav1.GetOptions{})) { // pruned last
-				left = append(left, "unused")
-			}
-			if !deleted(core.Namespaces().Get(ctx, "shop", metav1.GetOptions{})) {
-				left = append(left, "shop")
-			}
-			if !deleted(core.PersistentVolumeClaims("shop").Get(ctx, "claim", metav1.GetOptions{})) {
-				left = append(left, "claim")
-			}
-			if got := strings.Join(left, " "); got != want {
-				return "left: " + got + "; want: " + want
-			}
-			return ""
-		})
-	}
-	r := start(t, dyn)
-	r.Update(docs(t, volume("Delete")+`
----
-{apiVersion: v1, kind: Namespace, metadata: {name: shop}}
----
-{apiVersion: v1, kind: Namespace, metadata: {name: unused}}
----
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata: {name: claim, namespace: shop}
-spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}`))
-	await("unused shop claim")
-	r.Update(docs(t, volume("Delete")))
-	await("shop claim")
-	r.Update(docs(t, volume("Retain")))
-	await("")
 }

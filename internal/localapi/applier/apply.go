@@ -2,17 +2,16 @@ package applier
 
 import (
 	"bytes"
+	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/metadata"
 
@@ -20,8 +19,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// errDeleting is returned for a terminating object, which is pointless to update.
-var errDeleting = errors.New("the object is being deleted; it is created again once it is gone")
+var (
+	// errDeleting is returned for a terminating object, which is pointless to update.
+	errDeleting = errors.New("the object is being deleted; it is created again once it is gone")
+	// errPending is returned while a controller has yet to finish a step that must come first.
+	errPending = errors.New("waiting for a controller")
+)
 
 // applied records the last successful apply of an object.
 type applied struct {
@@ -29,17 +32,17 @@ type applied struct {
 	fields     string // see ownedFields
 	autoscaled bool
 	at         time.Time
-	reverts    int // recent applies of an unchanged document
+	reverts    int     // recent applies of an unchanged document
+	contest    contest // what the last of them reverted
 }
 
 // ensure applies a document unless its object is known to match it.
 func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Document) error {
-	last, reverts := r.applied[key], 0
+	last, live, reverts := r.applied[key], r.live[key], 0
 	if r.autoscaled[key] {
 		r.watch(autoscalerKind, deletion)
 	}
 	if bytes.Equal(last.doc.Written, d.Written) && last.doc.File == d.File && last.autoscaled == r.autoscaled[key] {
-		live := r.live[key]
 		if r.unlisted[kindOf(key)] || live != nil && live.DeletionTimestamp == nil && ownedFields(live) == last.fields {
 			return nil
 		}
@@ -49,7 +52,7 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 			r.retry = true
 			return nil
 		}
-		if reverts = 1; elapsed < 3*r.cfg.MaxRetry {
+		if reverts = 1; elapsed < r.revertWindow() {
 			reverts += last.reverts
 		}
 	}
@@ -57,58 +60,95 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 	if err != nil {
 		return err
 	}
-	r.applied[key] = applied{doc: d, fields: fields, autoscaled: r.autoscaled[key], at: time.Now(), reverts: reverts}
+	now := applied{doc: d, fields: fields, autoscaled: r.autoscaled[key], at: time.Now(), reverts: reverts}
+	if reverts > 0 && live != nil {
+		now.contest = findContest(live, fields)
+	}
+	r.applied[key] = now
 	return nil
 }
 
 // apply applies a document and returns the fields that Manager then owns.
 func (r *round) apply(ctx context.Context, key manifest.Key, d manifest.Document) (fields string, err error) {
 	gvr := d.GVK.GroupVersion().WithResource(r.resources[kindOf(key)].gvr.Resource)
-	client := r.metadata.Resource(gvr).Namespace(key.Namespace)
-	old, err := client.Get(ctx, key.Name, metav1.GetOptions{})
+	old, err := r.metadata.Resource(gvr).Namespace(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
-		old = nil
+		return r.create(ctx, gvr, key, d)
 	case err != nil:
 		return "", err
-	case old.DeletionTimestamp != nil:
+	case old.DeletionTimestamp == nil:
+		return r.update(ctx, gvr, key, d, old)
+	case slices.Contains(old.Finalizers, metav1.FinalizerDeleteDependents) && time.Since(old.DeletionTimestamp.Time) < stopTimeout:
+		return "", errPending // its pods are stopping
+	default:
 		return "", errDeleting
 	}
+}
+
+func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key manifest.Key, d manifest.Document) (fields string, err error) {
+	obj, err := configuration(key, d, LabelValue)
+	if err != nil {
+		return "", err
+	}
+	if expires(obj) && r.hasRun(key, d) {
+		return "", nil
+	}
+	client := r.metadata.Resource(gvr).Namespace(key.Namespace)
+	if err := r.awaitPredecessors(ctx, client, obj); err != nil {
+		return "", err
+	}
+	if err := r.restoreAddresses(ctx, client, obj); err != nil {
+		return "", err
+	}
+	now, err := serverSideApply(ctx, client, obj)
+	if err != nil {
+		return "", err
+	}
+	r.cfg.Log.Info("created an object from the manifest directory", "object", key.String(), "file", d.File)
+	return ownedFields(now), r.restoreCABundles(ctx, gvr, key)
+}
+
+func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key manifest.Key, d manifest.Document, old *object) (fields string, err error) {
 	obj, err := configuration(key, d, labelFor(old))
 	if err != nil {
 		return "", err
 	}
-	if old == nil && expires(obj) && bytes.Equal(r.accepted.docs[key].Written, d.Written) {
-		return "", nil
-	}
-	if old != nil && r.autoscaled[key] {
+	if r.autoscaled[key] {
 		if err := r.yieldReplicas(ctx, gvr, obj); err != nil {
 			return "", err
 		}
 	}
+	if err := r.retainTemplateSizes(ctx, key, obj); err != nil {
+		return "", err
+	}
+	yieldInjected(obj, old, r.accepted.docs[key])
+
+	client := r.metadata.Resource(gvr).Namespace(key.Namespace)
 	now, err := serverSideApply(ctx, client, obj)
 	if strategy := staleStrategy(obj, err); strategy != "" {
 		now, err = switchStrategy(ctx, client, obj, strategy)
 	}
+	if isImmutable(err) && r.isRemembered(key, old) {
+		// The document returned as another object, so there is nothing to preserve.
+		return "", cmp.Or(r.delete(ctx, key, old), errPending)
+	}
 	if err != nil {
 		return "", err
 	}
-	switch {
-	case old == nil:
-		r.cfg.Log.Info("created an object from the manifest directory", "object", key.String(), "file", d.File)
-	case old.ResourceVersion != now.ResourceVersion:
+	if old.ResourceVersion != now.ResourceVersion {
 		r.cfg.Log.Info("updated an object from the manifest directory", "object", key.String(), "file", d.File)
 	}
 	return ownedFields(now), nil
 }
 
-func serverSideApply(ctx context.Context, client metadata.ResourceInterface, obj *unstructured.Unstructured) (*object, error) {
+func serverSideApply(ctx context.Context, client metadata.ResourceInterface, obj *unstructured.Unstructured, dryRun ...string) (*object, error) {
 	patch, err := obj.MarshalJSON()
 	if err != nil {
 		return nil, err
 	}
 	return client.Patch(ctx, obj.GetName(), types.ApplyPatchType, patch,
-		metav1.PatchOptions{FieldManager: Manager, Force: new(true), FieldValidation: metav1.FieldValidationStrict})
+		metav1.PatchOptions{FieldManager: Manager, Force: new(true), FieldValidation: metav1.FieldValidationStrict, DryRun: dryRun})
 }
 
 // expires reports whether obj is a Job that is deleted after it finishes.
@@ -118,9 +158,9 @@ func expires(obj *unstructured.Unstructured) bool {
 	return obj.GroupVersionKind().GroupKind() == jobKind && ttl != nil
 }
 
-// labelFor returns the value of Label for an object, which is nil if it does not exist.
+// labelFor returns the value of Label for an existing object.
 func labelFor(old *object) string {
-	if old == nil || isManaged(old) && old.Labels[Label] == LabelValue {
+	if isManaged(old) && old.Labels[Label] == LabelValue {
 		return LabelValue
 	}
 	return LabelAdopted
@@ -141,89 +181,4 @@ func ownedFields(obj metav1.Object) string {
 		}
 	}
 	return ""
-}
-
-// configuration returns the object to apply for a document.
-func configuration(key manifest.Key, d manifest.Document, label string) (*unstructured.Unstructured, error) {
-	obj := &unstructured.Unstructured{}
-	if err := obj.UnmarshalJSON(d.Written); err != nil {
-		return nil, fmt.Errorf("decode %s: %w", key, err)
-	}
-	obj.SetNamespace(key.Namespace)
-	meta := mapping(obj.Object, "metadata")
-	mapping(meta, "labels")[Label] = label
-	mapping(meta, "annotations")[FileAnnotation] = d.File
-	switch kindOf(key) {
-	case secretKind:
-		moveStringData(obj.Object)
-	case clusterRoleKind:
-		if obj.Object["aggregationRule"] != nil {
-			delete(obj.Object, "rules") // the aggregation controller owns them
-		}
-	}
-	dropShadowedEnv(obj.Object["spec"])
-	return obj, nil
-}
-
-// mapping returns the mapping under a key, creating it if it is absent or null.
-func mapping(parent map[string]any, key string) map[string]any {
-	m, ok := parent[key].(map[string]any)
-	if !ok {
-		m = map[string]any{}
-		parent[key] = m
-	}
-	return m
-}
-
-// moveStringData moves a Secret's stringData to data. The API server would too,
-// but Manager would then not own the keys, and removed keys would remain.
-func moveStringData(secret map[string]any) {
-	plain, _ := secret["stringData"].(map[string]any)
-	delete(secret, "stringData")
-	for name, value := range plain {
-		text, _ := value.(string) // null is the empty string
-		mapping(secret, "data")[name] = base64.StdEncoding.EncodeToString([]byte(text))
-	}
-}
-
-// dropShadowedEnv removes the environment variables in a workload's pod template
-// that a later one with the same name overrides. Charts often render such
-// duplicates. They are valid, but server-side apply rejects them.
-func dropShadowedEnv(spec any) {
-	m, ok := spec.(map[string]any)
-	if !ok {
-		return
-	}
-	for _, key := range []string{"jobTemplate", "template", "spec"} {
-		dropShadowedEnv(m[key])
-	}
-	for _, key := range []string{"initContainers", "containers"} {
-		containers, _ := m[key].([]any)
-		for _, c := range containers {
-			container, _ := c.(map[string]any)
-			if env, ok := container["env"].([]any); ok {
-				container["env"] = withoutShadowed(env)
-			}
-		}
-	}
-}
-
-// withoutShadowed keeps an overridden variable only if a value refers to it as
-// $(NAME), because removing it would change that value.
-func withoutShadowed(env []any) []any {
-	field := func(variable any, key string) string {
-		m, _ := variable.(map[string]any)
-		s, _ := m[key].(string)
-		return s
-	}
-	kept := make([]any, 0, len(env))
-	for i, v := range env {
-		name, later := field(v, "name"), env[i+1:]
-		next := slices.IndexFunc(later, func(o any) bool { return field(o, "name") == name })
-		refers := func(o any) bool { return strings.Contains(field(o, "value"), "$("+name+")") }
-		if name == "" || next < 0 || slices.ContainsFunc(later[:next+1], refers) {
-			kept = append(kept, v)
-		}
-	}
-	return kept
 }

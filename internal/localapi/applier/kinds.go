@@ -15,21 +15,47 @@ import (
 
 // Kinds that need special handling.
 var (
-	apiServiceKind  = schema.GroupKind{Group: "apiregistration.k8s.io", Kind: "APIService"}
-	autoscalerKind  = schema.GroupKind{Group: "autoscaling", Kind: "HorizontalPodAutoscaler"}
-	claimKind       = schema.GroupKind{Kind: "PersistentVolumeClaim"}
-	clusterRoleKind = schema.GroupKind{Group: "rbac.authorization.k8s.io", Kind: "ClusterRole"}
-	crdKind         = schema.GroupKind{Group: "apiextensions.k8s.io", Kind: "CustomResourceDefinition"}
-	jobKind         = schema.GroupKind{Group: "batch", Kind: "Job"}
-	namespaceKind   = schema.GroupKind{Kind: "Namespace"}
-	podKind         = schema.GroupKind{Kind: "Pod"}
-	secretKind      = schema.GroupKind{Kind: "Secret"}
-	statefulSetKind = schema.GroupKind{Group: "apps", Kind: "StatefulSet"}
-	volumeKind      = schema.GroupKind{Kind: "PersistentVolume"}
+	apiServiceKind   = schema.GroupKind{Group: "apiregistration.k8s.io", Kind: "APIService"}
+	autoscalerKind   = schema.GroupKind{Group: "autoscaling", Kind: "HorizontalPodAutoscaler"}
+	claimKind        = schema.GroupKind{Kind: "PersistentVolumeClaim"}
+	clusterRoleKind  = schema.GroupKind{Group: "rbac.authorization.k8s.io", Kind: "ClusterRole"}
+	crdKind          = schema.GroupKind{Group: "apiextensions.k8s.io", Kind: "CustomResourceDefinition"}
+	jobKind          = schema.GroupKind{Group: "batch", Kind: "Job"}
+	namespaceKind    = schema.GroupKind{Kind: "Namespace"}
+	podKind          = schema.GroupKind{Kind: "Pod"}
+	serviceKind      = schema.GroupKind{Kind: "Service"}
+	bindingKind      = schema.GroupKind{Group: "rbac.authorization.k8s.io", Kind: "RoleBinding"}
+	secretKind       = schema.GroupKind{Kind: "Secret"}
+	statefulSetKind  = schema.GroupKind{Group: "apps", Kind: "StatefulSet"}
+	storageClassKind = schema.GroupKind{Group: "storage.k8s.io", Kind: "StorageClass"}
+	volumeKind       = schema.GroupKind{Kind: "PersistentVolume"}
 )
 
 func kindOf(key manifest.Key) schema.GroupKind {
 	return schema.GroupKind{Group: key.Group, Kind: key.Kind}
+}
+
+// isWorkload reports whether a kind is a built-in controller of pods.
+func isWorkload(kind schema.GroupKind) bool {
+	return kind.Group == "apps" || kind.Group == "batch" || kind == schema.GroupKind{Kind: "ReplicationController"}
+}
+
+// grantsAccess reports whether a kind grants a permission, or directs traffic to pods.
+func grantsAccess(kind schema.GroupKind) bool {
+	switch kind.Group {
+	case "":
+		return kind == serviceKind || kind.Kind == "Endpoints" || kind.Kind == "ServiceAccount"
+	case "rbac.authorization.k8s.io", "admissionregistration.k8s.io", "apiregistration.k8s.io",
+		"discovery.k8s.io", "networking.k8s.io", "gateway.networking.k8s.io":
+		return true
+	default:
+		return false
+	}
+}
+
+// holdsData reports whether deleting an object of a kind can destroy data by itself.
+func holdsData(kind schema.GroupKind) bool {
+	return kind == claimKind || kind == volumeKind || kind == namespaceKind || kind == crdKind
 }
 
 // dependencies are applied first, in this order. Retries make any order

@@ -1,6 +1,7 @@
 package applier
 
 import (
+	"context"
 	"errors"
 	"regexp"
 	"strings"
@@ -15,8 +16,12 @@ import (
 // immutable matches upstream's messages about fields that cannot be updated.
 var immutable = regexp.MustCompile(`immutable|may not change once set|updates to statefulset spec|cannot change roleRef`)
 
+func isImmutable(err error) bool {
+	return apierrors.IsInvalid(err) && immutable.MatchString(err.Error())
+}
+
 // problemsOf converts an apply error to one problem for each field that it names.
-func problemsOf(d manifest.Document, err error) []manifest.Problem {
+func (r *round) problemsOf(ctx context.Context, key manifest.Key, d manifest.Document, err error) []manifest.Problem {
 	causes := []metav1.StatusCause{{Message: err.Error()}}
 	if details := detailsOf(err); len(details.Causes) > 0 {
 		causes = details.Causes
@@ -25,7 +30,11 @@ func problemsOf(d manifest.Document, err error) []manifest.Problem {
 	for i, c := range causes {
 		// Some messages continue with a diff of the whole object.
 		message, _, _ := strings.Cut(c.Message, "\n")
-		problems[i] = d.Problem(manifest.ReasonNotApplied, c.Field, "rejected by the API server: "+message, hint(d, err, message))
+		remedy := hint(key, err)
+		if immutable.MatchString(message) {
+			remedy = r.recreateHint(ctx, key)
+		}
+		problems[i] = d.Problem(manifest.ReasonNotApplied, c.Field, "rejected by the API server: "+message, remedy)
 	}
 	return problems
 }
@@ -37,19 +46,15 @@ func detailsOf(err error) metav1.StatusDetails {
 	return metav1.StatusDetails{}
 }
 
-// hint returns the remedy for one message of an apply error.
-func hint(d manifest.Document, err error, message string) string {
+// hint returns the remedy for an apply error.
+func hint(key manifest.Key, err error) string {
 	switch {
+	case errors.Is(err, errDeleting) && kindOf(key) == claimKind:
+		return "its data is erased then, unless the reclaim policy of its volume is Retain"
+	case errors.Is(err, errDeleting) && kindOf(key) == namespaceKind, apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
+		return "it is applied once the namespace has been created again; the data of the namespace's claims is erased before that, unless their reclaim policy is Retain"
 	case errors.Is(err, errDeleting):
 		return ""
-	case apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
-		return "it is applied once the namespace has been created again"
-	case immutable.MatchString(message):
-		remedy := "undo the edit, or delete the object so that it is created again"
-		if kind := kindOf(d.Key); kind == claimKind || kind == volumeKind {
-			remedy += ", which may delete its data depending on the reclaim policy"
-		}
-		return remedy
 	case apierrors.IsNotFound(err) && detailsOf(err).Kind == "namespaces":
 		return "add a Namespace document of that name"
 	case apierrors.IsForbidden(err), apierrors.IsInvalid(err), apierrors.IsBadRequest(err):
@@ -57,4 +62,21 @@ func hint(d manifest.Document, err error, message string) string {
 	default:
 		return "retrying"
 	}
+}
+
+// recreateHint returns the remedy for the edit of an immutable field.
+func (r *round) recreateHint(ctx context.Context, key manifest.Key) string {
+	switch kindOf(key) {
+	case claimKind, volumeKind:
+		return "undo the edit; deleting the claim instead erases its data, unless the reclaim policy is Retain"
+	case crdKind:
+		return "undo the edit; deleting the definition instead deletes its objects, and erases the data of their claims"
+	}
+	if live := r.live[key]; live != nil {
+		if ownsClaims, err := r.ownsAny(ctx, live, claimKind); ownsClaims || err != nil {
+			return "undo the edit, or move the file out of the directory for a few seconds so that the object is created again; " +
+				"deleting it with kubectl instead erases the data of its claims"
+		}
+	}
+	return "undo the edit, or delete the object so that it is created again"
 }

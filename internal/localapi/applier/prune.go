@@ -8,13 +8,29 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
+	"time"
 
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
+
+// stopTimeout is how long the pods of a deleted workload may take to stop before that is a problem.
+const stopTimeout = 5 * time.Minute
+
+// Exempt reports whether [PruneAnnotation] exempts an object from pruning. A misspelled value does.
+func Exempt(obj metav1.Object) bool {
+	value, ok := obj.GetAnnotations()[PruneAnnotation]
+	return ok && value != "true"
+}
 
 // prune deletes or releases the managed objects that have no document.
 func (r *round) prune(ctx context.Context) {
@@ -26,11 +42,10 @@ func (r *round) prune(ctx context.Context) {
 		return cmp.Or(compareKinds(kindOf(b), kindOf(a)), cmp.Compare(a.String(), b.String()))
 	})
 	retained := map[manifest.Key]bool{}
-	guard := dataGuard{round: r}
 	for _, key := range keys {
-		reason, err := r.pruneOne(ctx, &guard, key, r.live[key])
+		reason, err := r.pruneOne(ctx, key, r.live[key])
 		switch {
-		case errors.Is(err, errNotObserved):
+		case errors.Is(err, errPending), apierrors.IsConflict(err):
 			r.retry = true
 		case err != nil:
 			r.failed(ctx, key.String(), err)
@@ -42,34 +57,151 @@ func (r *round) prune(ctx context.Context) {
 		}
 	}
 	r.retained = retained
+	exists := func(key manifest.Key) bool { return r.live[key] != nil || r.unlisted[kindOf(key)] }
+	if next := r.tombstones.expire(exists); next > 0 {
+		r.wakeAfter(next)
+	}
 }
 
 // pruneOne prunes an object, or returns the reason to retain it.
-func (r *round) pruneOne(ctx context.Context, guard *dataGuard, key manifest.Key, obj *object) (reason string, err error) {
-	if r.notCreated[origin{obj.Annotations[FileAnnotation], kindOf(key)}] {
+func (r *round) pruneOne(ctx context.Context, key manifest.Key, obj *object) (reason string, err error) {
+	switch {
+	case Exempt(obj):
+		return "it has the annotation " + PruneAnnotation, nil
+	case r.notCreated[origin{obj.Annotations[FileAnnotation], kindOf(key)}]:
 		return "the document that may replace it was rejected", nil
-	}
-	if obj.Labels[Label] == LabelAdopted {
+	case obj.Labels[Label] == LabelAdopted:
 		return "", r.release(ctx, key)
 	}
-	if reason, err := guard.check(ctx, key, obj); reason != "" || err != nil {
+	if reason, err := r.checkRelease(ctx, key, obj); reason != "" || err != nil {
 		return reason, err
 	}
-	err = r.metadata.Resource(r.resources[kindOf(key)].gvr).Namespace(key.Namespace).Delete(ctx, key.Name, metav1.DeleteOptions{
-		Preconditions: &metav1.Preconditions{UID: &obj.UID}, PropagationPolicy: new(metav1.DeletePropagationBackground),
-	})
-	if err != nil && !apierrors.IsNotFound(err) {
+	if reason, err := r.checkData(ctx, key, obj); reason != "" || err != nil {
+		return reason, err
+	}
+	stateful, err := r.hasState(ctx, key, obj)
+	if err != nil {
 		return "", err
 	}
-	r.cfg.Log.Info("deleted an object that was removed from the manifest directory", "object", key.String())
-	return "", nil
+	if stateful {
+		if left := r.tombstones.start(key); left > 0 {
+			r.wakeAfter(left)
+			return fmt.Sprintf("its document may return; it is deleted in %v", left.Round(time.Second)), nil
+		}
+	}
+	return "", r.delete(ctx, key, obj)
+}
+
+// hasState reports whether an object holds something that its document would not
+// recreate, and can stay without running a pod or granting access.
+func (r *round) hasState(ctx context.Context, key manifest.Key, obj *object) (bool, error) {
+	kind := kindOf(key)
+	switch {
+	case kind == jobKind:
+		return r.jobFinished(ctx, key)
+	case isWorkload(kind), grantsAccess(kind), isToken(kind, obj):
+		return false, nil
+	case !writtenByOthers(kind, obj):
+		return false, nil
+	}
+	active, err := r.ownsAny(ctx, obj, podKind, serviceKind, bindingKind)
+	return !active, err
+}
+
+// isToken reports whether an object is the Secret of a service account token.
+func isToken(kind schema.GroupKind, obj *object) bool {
+	return kind == secretKind && obj.Annotations[corev1.ServiceAccountNameKey] != ""
+}
+
+// writtenByOthers reports whether another client has set a field of an object. A
+// status counts only for a custom resource, where it shows that an operator acts on it.
+func writtenByOthers(kind schema.GroupKind, obj *object) bool {
+	custom := strings.Contains(kind.Group, ".") && !strings.HasSuffix(kind.Group, ".k8s.io")
+	return slices.ContainsFunc(obj.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
+		return m.Manager != Manager && (m.Subresource == "" || custom)
+	})
+}
+
+func (r *round) jobFinished(ctx context.Context, key manifest.Key) (bool, error) {
+	job, err := get[batchv1.Job](ctx, r.session, key)
+	if err != nil {
+		return false, err
+	}
+	return slices.ContainsFunc(job.Status.Conditions, func(c batchv1.JobCondition) bool {
+		return (c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed) && c.Status == corev1.ConditionTrue
+	}), nil
+}
+
+// delete deletes an object, but none of the claims that depend on it. A workload
+// remains until its pods have stopped, so that a successor can wait for them.
+func (s session) delete(ctx context.Context, key manifest.Key, obj *object) error {
+	if err := s.detachData(ctx, obj); err != nil {
+		return err
+	}
+	if err := s.rememberAllocations(ctx, key); err != nil {
+		return err
+	}
+	opts := metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &obj.UID}, PropagationPolicy: new(metav1.DeletePropagationBackground)}
+	if isWorkload(kindOf(key)) {
+		opts.PropagationPolicy = new(metav1.DeletePropagationForeground)
+	}
+	if holdsData(kindOf(key)) {
+		opts.Preconditions.ResourceVersion = &obj.ResourceVersion // it may have been bound since
+	}
+	if err := s.client(key).Delete(ctx, key.Name, opts); err != nil && !apierrors.IsNotFound(err) {
+		return err
+	}
+	s.cfg.Log.Info("deleted an object that was removed from the manifest directory", "object", key.String())
+	return nil
+}
+
+// awaitPredecessors returns errPending if a new workload shares a claim with one
+// that is being pruned, as after a rename.
+func (r *round) awaitPredecessors(ctx context.Context, client metadata.ResourceInterface, obj *unstructured.Unstructured) error {
+	claims := claimNames(obj)
+	if len(claims) == 0 {
+		return nil
+	}
+	for key, live := range r.live {
+		_, desired := r.desired[key]
+		pruned := !desired && !Exempt(live) && live.Labels[Label] == LabelValue
+		running := isWorkload(kindOf(key)) && !r.isRemembered(key, live)
+		if !pruned || !running || key.Namespace != obj.GetNamespace() {
+			continue
+		}
+		predecessor, err := r.getUnstructured(ctx, key)
+		if apierrors.IsNotFound(err) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(claimNames(predecessor), func(name string) bool { return slices.Contains(claims, name) }) {
+			// If the new workload is invalid, its predecessor must not be pruned.
+			_, err := serverSideApply(ctx, client, obj, metav1.DryRunAll)
+			return cmp.Or(err, errPending)
+		}
+	}
+	return nil
+}
+
+// claimNames returns the claims that the pods of a workload mount by name.
+func claimNames(workload *unstructured.Unstructured) []string {
+	var names []string
+	for _, spec := range podSpecs(workload.Object) {
+		for _, volume := range mappings(spec["volumes"]) {
+			if name, ok, _ := unstructured.NestedString(volume, "persistentVolumeClaim", "claimName"); ok {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
 }
 
 // release gives up the fields of an adopted object. If the object would be invalid
 // without them, it keeps them and loses only the label and annotation.
 func (r *round) release(ctx context.Context, key manifest.Key) error {
 	gvr := r.resources[kindOf(key)].gvr
-	client := r.metadata.Resource(gvr).Namespace(key.Namespace)
+	client := r.client(key)
 	empty, err := json.Marshal(map[string]any{
 		"apiVersion": gvr.GroupVersion().String(), "kind": key.Kind,
 		// With the UID, the apply cannot create the object if it was just deleted.

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // establishTimeout is how long a new CRD may take to be served before its
@@ -25,8 +26,7 @@ type object = metav1.PartialObjectMetadata
 
 // A round is one reconcile.
 type round struct {
-	*Applier
-	catalog
+	session
 	desired    map[manifest.Key]manifest.Document // including Pods
 	live       map[manifest.Key]*object           // the managed objects at the start
 	unlisted   map[schema.GroupKind]bool          // kinds missing from live after an error
@@ -35,9 +35,11 @@ type round struct {
 
 	// Results.
 	problems    []manifest.Problem
+	warnings    []health.Problem
 	watches     map[watchKey]bool
-	retry       bool // work is left
-	missingKind bool // a document's kind is not served
+	retry       bool          // work is left
+	missingKind bool          // a document's kind is not served
+	next        time.Duration // until the earliest deadline, or 0
 }
 
 // An origin groups the objects that may be renames of each other.
@@ -46,18 +48,18 @@ type origin struct {
 	kind schema.GroupKind
 }
 
-// reconcile applies docs and prunes everything else. An error means that it
+// reconcile applies the documents and prunes everything else. An error means that it
 // changed nothing.
-func (a *Applier) reconcile(ctx context.Context, docs []manifest.Document) (*round, error) {
-	c, err := discover(ctx, a.discovery)
+func (a *Applier) reconcile(ctx context.Context, desired desiredState) (*round, error) {
+	s, err := a.newSession(ctx)
 	if err != nil {
 		return nil, err
 	}
 	r := &round{
-		Applier: a, catalog: c, desired: map[manifest.Key]manifest.Document{}, live: map[manifest.Key]*object{},
+		session: s, desired: map[manifest.Key]manifest.Document{}, live: map[manifest.Key]*object{},
 		unlisted: map[schema.GroupKind]bool{}, notCreated: map[origin]bool{}, watches: map[watchKey]bool{},
 	}
-	keys := r.plan(docs)
+	keys := r.plan(desired.docs)
 	if len(keys) > 0 {
 		if r.autoscaled, err = r.autoscalerTargets(ctx); err != nil {
 			return nil, err
@@ -67,8 +69,12 @@ func (a *Applier) reconcile(ctx context.Context, docs []manifest.Document) (*rou
 	for _, key := range keys {
 		r.sync(ctx, key, r.desired[key])
 	}
-	for key := range a.accepted.docs {
+	if err := r.syncClaims(ctx); err != nil {
+		r.failed(ctx, claimKind.Kind, err)
+	}
+	for key, d := range a.accepted.docs {
 		if _, ok := r.desired[key]; !ok {
+			r.rememberJob(key, d)
 			a.accepted.remove(key)
 			delete(a.applied, key)
 		}
@@ -77,7 +83,9 @@ func (a *Applier) reconcile(ctx context.Context, docs []manifest.Document) (*rou
 		a.cfg.Log.Error("cannot save the applied manifests", "err", err)
 		r.retry = true
 	}
-	r.prune(ctx)
+	if desired.prune {
+		r.prune(ctx)
+	}
 	return r, nil
 }
 
@@ -103,7 +111,7 @@ func (r *round) plan(docs []manifest.Document) []manifest.Key {
 // documents or objects.
 func (r *round) listManaged(ctx context.Context, keys []manifest.Key) {
 	kinds := r.tracked
-	if kinds == nil {
+	if handedOver := r.handedOver.Swap(false); handedOver || kinds == nil {
 		kinds = map[schema.GroupKind]bool{}
 		for kind := range r.resources {
 			if kind != podKind && kind.Kind != "Event" {
@@ -150,13 +158,15 @@ func (r *round) sync(ctx context.Context, key manifest.Key, d manifest.Document)
 	err := r.ensure(ctx, key, d)
 	if err == nil {
 		r.accepted.put(key, d)
+		r.tombstones.forget(key)
+		r.warnContested(key, d)
 		return
 	}
 	r.retry = true
-	if apierrors.IsConflict(err) {
-		return // the object changed since it was read
+	if apierrors.IsConflict(err) || errors.Is(err, errPending) { // a conflict: the object changed since it was read
+		return
 	}
-	r.problems = append(r.problems, problemsOf(d, err)...)
+	r.problems = append(r.problems, r.problemsOf(ctx, key, d, err)...)
 	last, ok := r.accepted.docs[key]
 	if !ok && r.live[key] == nil {
 		r.notCreated[origin{d.File, kindOf(key)}] = true
@@ -190,6 +200,13 @@ func (r *round) notServed(d manifest.Document) {
 func (r *round) watch(kind schema.GroupKind, on trigger) {
 	if res, ok := r.resources[kind]; ok {
 		r.watches[watchKey{res.gvr, on}] = true
+	}
+}
+
+// wakeAfter requests a reconcile after a positive duration at the latest.
+func (r *round) wakeAfter(d time.Duration) {
+	if r.next == 0 || d < r.next {
+		r.next = d
 	}
 }
 

@@ -2,6 +2,7 @@ package applier
 
 import (
 	"context"
+	"fmt"
 	"sync"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -18,7 +19,7 @@ import (
 type trigger int
 
 const (
-	managedFields trigger = iota // a managed object is deleted or its owned fields change
+	managedFields trigger = iota // a managed object is deleted or its fingerprint changes
 	deletion                     // any object is deleted
 	anyChange
 )
@@ -98,9 +99,14 @@ func (s *watchSet) consume(w watch.Interface, on trigger) {
 		case event.Type == watch.Deleted || on == anyChange:
 			delete(fields, obj.UID)
 			s.changed.Notify()
-		case on == managedFields && fields[obj.UID] != ownedFields(obj):
-			fields[obj.UID] = ownedFields(obj)
+		case on == managedFields && fields[obj.UID] != fingerprint(obj):
+			fields[obj.UID] = fingerprint(obj)
 			s.changed.Notify()
 		}
 	}
+}
+
+// fingerprint changes with everything in a managed object that a reconcile acts on.
+func fingerprint(obj *object) string {
+	return fmt.Sprint(ownedFields(obj), obj.DeletionTimestamp != nil, Exempt(obj))
 }

@@ -56,7 +56,7 @@ func TestWorkloads(t *testing.T) {
 	apply := func(t *testing.T, r *running, text string) {
 		t.Helper()
 		version++
-		r.Update(docs(t, text+fmt.Sprintf(marker, version)))
+		r.update(docs(t, text+fmt.Sprintf(marker, version)))
 		testkit.Until(t, "the marker is applied", func() bool {
 			cm, err := kube.CoreV1().ConfigMaps("default").Get(ctx, "marker", get)
 			return err == nil && cm.Data["n0"] == fmt.Sprint(version)
@@ -141,12 +141,12 @@ func TestWorkloads(t *testing.T) {
 		r := startWithState(t, cfg, state)
 		apply(t, r, deployment("kept", "one", "replicas: 0"))
 		rejected := docs(t, strings.ReplaceAll(deployment("kept", "two", "replicas: 0"), "app: kept", "app: other"))
-		r.Update(rejected)
+		r.update(rejected)
 		wantProblem(t, r, "spec.selector")
 		r.stop()
 		scale("kept", 2)
 		r = startWithState(t, cfg, state)
-		r.Update(rejected)
+		r.update(rejected)
 		wantProblem(t, r, "spec.selector")
 		wantDeployment(t, "kept", "0 one")
 		if saved := must(applier.Accepted(state, parser)); len(saved) != 1 || !strings.Contains(string(saved[0].Written), `"one"`) {
@@ -157,7 +157,7 @@ func TestWorkloads(t *testing.T) {
 	t.Run("a rejected rename retains the old object", func(t *testing.T) {
 		r := start(t, cfg)
 		apply(t, r, deployment("old", "one", "replicas: 0"))
-		r.Update(docs(t, strings.Replace(deployment("new", "one", "replicas: 0"), "name: new", "name: new, namespace: absent", 1)))
+		r.update(docs(t, strings.Replace(deployment("new", "one", "replicas: 0"), "name: new", "name: new, namespace: absent", 1)))
 		wantProblem(t, r, "add a Namespace")
 		wantDeployment(t, "old", "0 one")
 		apply(t, r, deployment("new", "one", "replicas: 0"))

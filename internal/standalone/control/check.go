@@ -7,8 +7,9 @@ import (
 
 // A Check is the result of validating manifests without a node.
 type Check struct {
-	Documents int              `json:"documents"` // number of valid documents
-	Files     int              `json:"files"`     // number of files read
+	Documents int              `json:"documents"`         // number of valid documents
+	Files     int              `json:"files"`             // number of files read
+	Skipped   int              `json:"skipped,omitempty"` // number of custom resources without a definition
 	Problems  []health.Problem `json:"faults"`
 	Ignored   []IgnoredFile    `json:"ignored"`
 }

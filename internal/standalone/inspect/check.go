@@ -8,9 +8,13 @@ import (
 	"maps"
 	"slices"
 
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
@@ -22,6 +26,11 @@ type CheckConfig struct {
 	NodeName string   // the node they are meant for; defaults to the host name
 	Paths    []string // files, and directories to read like a manifest directory
 	Stdin    []byte   // if not nil, the content of one more file
+
+	// CRDs are definitions besides those in the manifests.
+	CRDs []apiextensionsv1.CustomResourceDefinition
+	// SkipUnknownKinds accepts the custom resources that have no definition.
+	SkipUnknownKinds bool
 }
 
 // Check validates manifests as a node would, without needing one. It returns an error only if a
@@ -33,16 +42,51 @@ func Check(cfg CheckConfig) (control.Check, error) {
 	}
 	set, files, err := manifestdir.Read(manifestdir.ReadConfig{
 		Paths: cfg.Paths, Stdin: cfg.Stdin, Recursive: true,
-		Parser: apikinds.NewParser(), Check: kubelet.NewCheck(complete.NodeName), Kustomize: kustomize.Build,
+		Parser: apikinds.NewParser(), Check: DocumentCheck(kubelet.NewCheck(complete.NodeName)), Kustomize: kustomize.Build,
 	})
 	if err != nil {
 		return control.Check{}, err
 	}
-	invalid := apikinds.CheckCustomResources(set.Documents)
-	return control.Check{
-		Documents: len(set.Documents) - len(invalid), Files: files,
+	invalid, skipped := checkApplicable(set.Documents, cfg.CRDs, cfg.SkipUnknownKinds)
+	result := control.Check{
+		Documents: len(set.Documents) - len(invalid) - skipped, Skipped: skipped, Files: files,
 		Problems: ManifestProblems(mergeProblems(set.Problems, invalid)), Ignored: ignoredFiles(set.Ignored),
-	}, nil
+	}
+	// A node only warns of these, because it must not stop what runs.
+	for _, d := range set.Documents {
+		ineffective := manifest.CheckCapabilities(d)
+		if len(ineffective) > 0 && invalid[d.Key] == nil {
+			result.Documents--
+		}
+		for _, p := range ineffective {
+			p.Severity = health.Error
+			result.Problems = append(result.Problems, p)
+		}
+	}
+	return result, nil
+}
+
+// DocumentCheck returns the check of each document in the manifest directory, given the kubelet's.
+func DocumentCheck(pods func(manifest.Document) []manifest.Problem) func(manifest.Document) []manifest.Problem {
+	return func(d manifest.Document) []manifest.Problem {
+		return slices.Concat(pods(d), applier.CheckAnnotations(d))
+	}
+}
+
+// checkApplicable returns the problems of valid documents that a node finds only when it applies
+// them, and the number of skipped documents.
+func checkApplicable(docs []manifest.Document, crds []apiextensionsv1.CustomResourceDefinition, skipUnknown bool) (invalid map[manifest.Key][]manifest.Problem, skipped int) {
+	invalid = apikinds.CheckCustomResources(docs, crds...)
+	for _, d := range docs {
+		if problems := invalid[d.Key]; skipUnknown && problems != nil && problems[0].Reason == manifest.ReasonUnsupported {
+			delete(invalid, d.Key)
+			skipped++
+		}
+		if problems := applier.CheckListKeys(d); problems != nil {
+			invalid[d.Key] = problems
+		}
+	}
+	return invalid, skipped
 }
 
 // mergeProblems returns all problems, ordered by file and line.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"slices"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -28,9 +28,9 @@ import (
 // files replaced the documents that define the same objects. Without paths it compares the manifest
 // directory itself.
 //
-// The applied state is read from disk, so the node need not be running. sources, from a running
-// node's report, are used to detect pods whose name conflicts with a pod from another source.
-func Diff(in *instance.Instance, paths []string, sources []control.Source) (control.Difference, error) {
+// The applied state is read from disk, so the node need not be running. A running node's report
+// adds the effects that depend on its state.
+func Diff(in *instance.Instance, paths []string, report control.Report) (control.Difference, error) {
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return control.Difference{}, err
@@ -52,7 +52,7 @@ func Diff(in *instance.Instance, paths []string, sources []control.Source) (cont
 	}
 	cfg := manifestdir.ReadConfig{
 		Recursive: true, Parser: parser, Kustomize: kustomize.Build,
-		Check: kubelet.NewCheck(complete.NodeName, last.Kubelet.AllowedUnsafeSysctls...),
+		Check: DocumentCheck(kubelet.NewCheck(complete.NodeName, last.Kubelet.AllowedUnsafeSysctls...)),
 	}
 	wholeDir, err := isSingleDir(paths)
 	if err != nil {
@@ -72,12 +72,12 @@ func Diff(in *instance.Instance, paths []string, sources []control.Source) (cont
 			return !slices.ContainsFunc(set.Documents, func(now manifest.Document) bool { return now.Key == d.Key })
 		})
 	}
-	invalid := apikinds.CheckCustomResources(set.Documents)
 	// The node may have a CRD from kubectl or Helm, which only its API knows.
-	maps.DeleteFunc(invalid, func(_ manifest.Key, p []manifest.Problem) bool { return p[0].Reason == manifest.ReasonUnsupported })
+	invalid, _ := checkApplicable(set.Documents, nil, true)
 	_, running := in.Running()
 	changes := manifestdiff.Compare(applied, set.Documents, set.Kept, complete.NodeName)
-	noteNameConflicts(changes, set.Documents, sources, complete.NodeName)
+	noteNameConflicts(changes, set.Documents, report.Sources, complete.NodeName)
+	noteDeletedClaims(changes, report.Warnings)
 	return control.Difference{
 		Node: complete.NodeName, Running: running, Changes: changes,
 		Problems: ManifestProblems(mergeProblems(set.Problems, invalid)), Ignored: ignoredFiles(set.Ignored),
@@ -144,6 +144,17 @@ func noteNameConflicts(changes []manifestdiff.Change, docs []manifest.Document, 
 			changes[i].Effect = fmt.Sprintf("the pod starts, but gets no mirror pod because the API already has a pod %s", names[c.Object])
 		default:
 			changes[i].Effect = fmt.Sprintf("the pod is skipped because source %s already provides a pod %s", owner, names[c.Object])
+		}
+	}
+}
+
+// noteDeletedClaims marks the changes that stop the last user of a claim that is being deleted.
+func noteDeletedClaims(changes []manifestdiff.Change, warnings []health.Problem) {
+	for i, c := range changes {
+		for _, w := range warnings {
+			if c.StopsPods && w.Code == health.ClaimDeleting && w.Object.String() == c.Object {
+				changes[i].Erases(w.Message)
+			}
 		}
 	}
 }

@@ -21,10 +21,14 @@ import (
 )
 
 // CheckCustomResources validates the custom resources among docs against the
-// CustomResourceDefinitions among docs, as the API server would. A resource
-// whose definition is missing has a problem with [manifest.ReasonUnsupported].
-func CheckCustomResources(docs []manifest.Document) map[manifest.Key][]manifest.Problem {
+// CustomResourceDefinitions among docs, or else the installed ones, as the API
+// server would. A resource whose definition is missing has a problem with
+// [manifest.ReasonUnsupported].
+func CheckCustomResources(docs []manifest.Document, installed ...apiextensionsv1.CustomResourceDefinition) map[manifest.Key][]manifest.Problem {
 	crds := map[schema.GroupKind]*apiextensionsv1.CustomResourceDefinition{}
+	for _, crd := range installed {
+		crds[schema.GroupKind{Group: crd.Spec.Group, Kind: crd.Spec.Names.Kind}] = &crd
+	}
 	for _, d := range docs {
 		if crd, ok := d.Object.(*apiextensionsv1.CustomResourceDefinition); ok {
 			crds[schema.GroupKind{Group: crd.Spec.Group, Kind: crd.Spec.Names.Kind}] = crd
@@ -44,7 +48,8 @@ func CheckCustomResources(docs []manifest.Document) map[manifest.Key][]manifest.
 func checkCustomResource(d manifest.Document, obj *unstructured.Unstructured, crd *apiextensionsv1.CustomResourceDefinition) []manifest.Problem {
 	if crd == nil {
 		return []manifest.Problem{d.Problem(manifest.ReasonUnsupported, "kind",
-			fmt.Sprintf("no CustomResourceDefinition for kind %q of %q", d.GVK.Kind, d.GVK.GroupVersion()), "add it to the manifests")}
+			fmt.Sprintf("no CustomResourceDefinition for kind %q of %q", d.GVK.Kind, d.GVK.GroupVersion()),
+			"add it to the manifests, or use --crds-from-node or --skip-unknown-kinds")}
 	}
 	if !apihelpers.HasServedCRDVersion(crd, d.GVK.Version) {
 		return []manifest.Problem{d.Problem(manifest.ReasonInvalid, "apiVersion",

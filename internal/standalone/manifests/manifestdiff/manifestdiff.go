@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 )
 
 // An Action is what would happen to an object.
@@ -42,6 +43,9 @@ type Change struct {
 	Place  string  `json:"place"`
 	Effect string  `json:"effect,omitempty"` // on running pods and stored data
 	Fields []Field `json:"fields,omitempty"` // of an update
+
+	StopsPods  bool `json:"stopsPods,omitempty"`  // running pods stop or are replaced
+	ErasesData bool `json:"erasesData,omitempty"` // Effect says which
 }
 
 // Compare returns the changes from before to after on one node, ordered by object. kept lists the
@@ -73,45 +77,49 @@ func Compare(before, after []manifest.Document, kept []manifest.Key, node string
 		changes = append(changes, c)
 	}
 	for _, d := range old {
-		changes = append(changes, Change{Action: Remove, Object: d.Key.String(), Place: place(d), Effect: removalEffect(d)})
+		changes = append(changes, removal(d))
 	}
 	slices.SortFunc(changes, func(a, b Change) int { return cmp.Compare(a.Object, b.Object) })
 	return changes
 }
 
-func removalEffect(d manifest.Document) string {
-	if _, custom := d.Object.(*unstructured.Unstructured); custom {
-		return ""
-	}
+func removal(d manifest.Document) Change {
+	c := Change{Action: Remove, Object: d.Key.String(), Place: place(d)}
 	switch pod, _ := d.Pod(); {
-	case d.Key.Kind == "Pod":
-		return "the pod stops"
-	case d.Key.Kind == "StatefulSet":
-		return "its pods stop; its claims are retained"
+	case applier.Exempt(d.Meta()):
+		c.Effect = "it is retained, because it has the annotation " + applier.PruneAnnotation
 	case pod != nil && d.Key.Kind != "PodTemplate":
-		return "its pods stop"
+		c.Effect = "its pods stop"
+		if d.Key.Kind == "Pod" {
+			c.Effect = "the pod stops"
+		}
+		if d.Key.Kind == "StatefulSet" {
+			c.Note("its claims are retained")
+		}
+		c.stopPods(d)
 	case d.Key.Kind == "PersistentVolumeClaim":
-		return "it is retained if deleting it would destroy data"
+		c.Effect = "it is retained with its data if it has a volume"
+	case d.Key.Kind == "PersistentVolume":
+		c.Effect = "it is retained while it has a claim"
 	case d.Key.Kind == "Namespace" || d.Key.Kind == "CustomResourceDefinition":
-		return "it is retained while it has objects"
-	default:
-		return ""
+		c.Effect = "it is retained while it has objects"
 	}
+	return c
 }
 
-// templateEffect describes what a change of a workload's pod template does.
-func templateEffect(before, after manifest.Document) string {
+// updateTemplate fills in what a change of a workload's pod template does.
+func (c *Change) updateTemplate(before, after manifest.Document) {
 	was, _ := before.Pod()
 	now, _ := after.Pod()
 	switch {
 	case equality.Semantic.DeepEqual(was, now):
-		return ""
 	case after.Key.Kind == "Deployment" || after.Key.Kind == "StatefulSet" || after.Key.Kind == "DaemonSet":
-		return "its pods are replaced according to its update strategy"
+		c.Effect = "its pods are replaced according to its update strategy"
+		c.stopPods(before)
 	case after.Key.Kind == "Job":
-		return "a Job's template is immutable: delete the Job to run the new version"
+		c.Effect = "a Job's template is immutable: delete the Job to run the new version"
 	default:
-		return "only new pods use the new template"
+		c.Effect = "only new pods use the new template"
 	}
 }
 
@@ -129,14 +137,16 @@ func (c *Change) update(before, after manifest.Document, node string) {
 		switch {
 		case uid(before, was, node) != uid(after, now, node):
 			c.Effect = "the pod is recreated: the old one stops before the new one starts"
+			c.stopPods(before)
 		case now.UID == "":
 			return // a different spelling of the same pod
 		default:
 			c.Effect = restarts(was, now)
 		}
 	} else {
-		c.Effect = templateEffect(before, after)
+		c.updateTemplate(before, after)
 	}
+	c.noteData(before, after)
 	c.Action = Update
 	c.Fields = fields(before, after)
 }

@@ -1,0 +1,161 @@
+package applier
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	apiresource "k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// retainTemplateSizes replaces each size in a StatefulSet's claim templates that is
+// larger than the live one by the live one. The templates are immutable, so the
+// larger size reaches the claims through expandClaim instead.
+func (r *round) retainTemplateSizes(ctx context.Context, key manifest.Key, obj *unstructured.Unstructured) error {
+	if kindOf(key) != statefulSetKind {
+		return nil
+	}
+	live, err := get[appsv1.StatefulSet](ctx, r.session, key)
+	if err != nil {
+		return err
+	}
+	for i, template := range mappings(mapping(obj.Object, "spec")["volumeClaimTemplates"]) {
+		if i >= len(live.Spec.VolumeClaimTemplates) {
+			break
+		}
+		current := live.Spec.VolumeClaimTemplates[i].Spec.Resources.Requests.Storage()
+		requests := mapping(mapping(mapping(template, "spec"), "resources"), "requests")
+		if desired, err := apiresource.ParseQuantity(fmt.Sprint(requests["storage"])); err == nil && desired.Cmp(*current) > 0 {
+			requests["storage"] = current.String()
+		}
+	}
+	return nil
+}
+
+// syncClaims checks the claims that the documents' pods use.
+func (r *round) syncClaims(ctx context.Context) error {
+	users := map[manifest.Key]manifest.Document{}
+	for key, d := range r.desired {
+		if len(mountedClaims(d)) > 0 || len(claimTemplates(d)) > 0 {
+			users[key] = d
+		}
+	}
+	if len(users) == 0 {
+		return nil
+	}
+	r.watch(claimKind, anyChange)
+	claims, err := listTyped[corev1.PersistentVolumeClaim](ctx, r.session, claimKind, "")
+	if err != nil {
+		return err
+	}
+	for key, d := range users {
+		for _, claim := range claims {
+			if claim.Namespace != key.Namespace {
+				continue
+			}
+			if err := r.syncClaim(ctx, d, &claim); err != nil {
+				r.failed(ctx, keyOf(claimKind, &claim).String(), err)
+			}
+		}
+	}
+	return nil
+}
+
+func (r *round) syncClaim(ctx context.Context, d manifest.Document, claim *corev1.PersistentVolumeClaim) error {
+	template := templateOf(claim.Name, d.Key.Name, claimTemplates(d))
+	switch field, mounted := mountedClaims(d)[claim.Name]; {
+	case claim.Status.Phase != corev1.ClaimBound:
+		return nil
+	case claim.DeletionTimestamp != nil && mounted:
+		return r.warnDeleting(ctx, d, field, claim)
+	case claim.DeletionTimestamp != nil && template >= 0:
+		return r.warnDeleting(ctx, d, fmt.Sprintf("spec.volumeClaimTemplates[%d]", template), claim)
+	case template >= 0 && r.accepted.docs[d.Key].Equal(d):
+		return r.expandClaim(ctx, d, template, claim)
+	default:
+		return nil
+	}
+}
+
+// mountedClaims returns the field of each claim that a document's pods mount by name.
+func mountedClaims(d manifest.Document) map[string]string {
+	pod, prefix := d.Pod()
+	if pod == nil {
+		return nil
+	}
+	fields := map[string]string{}
+	for i, v := range pod.Spec.Volumes {
+		if v.PersistentVolumeClaim != nil {
+			fields[v.PersistentVolumeClaim.ClaimName] = fmt.Sprintf("%sspec.volumes[%d]", prefix, i)
+		}
+	}
+	return fields
+}
+
+func claimTemplates(d manifest.Document) []corev1.PersistentVolumeClaim {
+	if set, ok := d.Object.(*appsv1.StatefulSet); ok {
+		return set.Spec.VolumeClaimTemplates
+	}
+	return nil
+}
+
+// templateOf returns the index of the StatefulSet's template that a claim is named after, or -1.
+func templateOf(claim, set string, templates []corev1.PersistentVolumeClaim) int {
+	return slices.IndexFunc(templates, func(template corev1.PersistentVolumeClaim) bool {
+		ordinal, ok := strings.CutPrefix(claim, template.Name+"-"+set+"-")
+		_, err := strconv.ParseUint(ordinal, 10, 32)
+		return ok && err == nil
+	})
+}
+
+// expandClaim raises a claim's request to the size in its template.
+func (r *round) expandClaim(ctx context.Context, d manifest.Document, template int, claim *corev1.PersistentVolumeClaim) error {
+	size := claimTemplates(d)[template].Spec.Resources.Requests.Storage()
+	if size.Cmp(*claim.Spec.Resources.Requests.Storage()) <= 0 {
+		return nil
+	}
+	key := keyOf(claimKind, claim)
+	patch := fmt.Appendf(nil, `{"spec":{"resources":{"requests":{"storage":%q}}}}`, size)
+	_, err := r.client(key).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: Manager})
+	switch {
+	case err == nil:
+		r.cfg.Log.Info("expanded a claim to the size in its template", "object", key.String(), "to", size.String())
+	case apierrors.IsForbidden(err), apierrors.IsInvalid(err):
+		r.watch(storageClassKind, anyChange)
+		field := fmt.Sprintf("spec.volumeClaimTemplates[%d].spec.resources.requests.storage", template)
+		r.warnings = append(r.warnings, d.Warning(health.ClaimNotExpanded, field,
+			fmt.Sprintf("cannot expand claim %s to %s: %v", claim.Name, size, err), "undo the edit, or set allowVolumeExpansion in the claim's StorageClass"))
+	default:
+		return err
+	}
+	return nil
+}
+
+// warnDeleting warns that only a running pod keeps a deleted claim in existence.
+func (r *round) warnDeleting(ctx context.Context, d manifest.Document, field string, claim *corev1.PersistentVolumeClaim) error {
+	pv, err := get[corev1.PersistentVolume](ctx, r.session, manifest.Key{Kind: volumeKind.Kind, Name: claim.Spec.VolumeName})
+	if err != nil {
+		return err
+	}
+	r.watch(volumeKind, anyChange)
+	effect := "its data is erased"
+	hint := fmt.Sprintf(`to retain the data, first run: holdfast kubectl patch pv %s -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'`, pv.Name)
+	if pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
+		effect = "it loses its volume"
+		hint = fmt.Sprintf("the data remains in PersistentVolume %s, which a new claim does not get by itself", pv.Name)
+	}
+	r.warnings = append(r.warnings, d.Warning(health.ClaimDeleting, field,
+		fmt.Sprintf("claim %s/%s is being deleted: %s as soon as its pod stops or is replaced", claim.Namespace, claim.Name, effect), hint))
+	return nil
+}

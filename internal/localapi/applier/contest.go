@@ -1,0 +1,46 @@
+package applier
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// contestedAfter is the number of reverts in a row that cause a warning.
+const contestedAfter = 3
+
+// A contest is a field that was reverted. It is zero if none was.
+type contest struct {
+	field   string // as fieldpath prints it
+	manager string // who had set it; "" if it had been removed
+}
+
+// findContest returns the first field that Manager owns now and did not own in before.
+func findContest(before *object, now string) contest {
+	var first contest
+	for path := range parseFields(now).Difference(parseFields(ownedFields(before))).Leaves().All() {
+		if first.field == "" {
+			first = contest{path.String(), otherManager(before, path)}
+		}
+	}
+	return first
+}
+
+// revertWindow is the longest time between two reverts in a row.
+func (a *Applier) revertWindow() time.Duration { return 3 * a.cfg.MaxRetry }
+
+// warnContested warns for as long as the reverts of a document's object continue.
+func (r *round) warnContested(key manifest.Key, d manifest.Document) {
+	last := r.applied[key]
+	left := r.revertWindow() - time.Since(last.at)
+	if last.reverts < contestedAfter || last.contest.field == "" || left <= 0 {
+		return
+	}
+	r.wakeAfter(left)
+	r.warnings = append(r.warnings, d.Warning(health.FieldContested, documentPath(d, last.contest.field),
+		fmt.Sprintf("%s keeps changing this field, and the manifest keeps changing it back", cmp.Or(last.contest.manager, "another client")),
+		"remove the field from the manifest to leave it to that client"))
+}

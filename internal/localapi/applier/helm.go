@@ -1,0 +1,207 @@
+package applier
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+// Helm's annotations.
+const (
+	releaseNameAnnotation      = "meta.helm.sh/release-name"
+	releaseNamespaceAnnotation = "meta.helm.sh/release-namespace"
+	hookAnnotation             = "helm.sh/hook"
+)
+
+// claimsAnnotation marks an object that was handed over instead of being deleted by
+// Helm. It lists the claims that the object must outlive, as NAMESPACE/NAME,....
+const claimsAnnotation = "holdfast.dev/release-claims"
+
+func isHandedOver(obj *object) bool {
+	return metav1.HasAnnotation(obj.ObjectMeta, claimsAnnotation)
+}
+
+func releaseOf(obj metav1.Object) types.NamespacedName {
+	return types.NamespacedName{Namespace: obj.GetAnnotations()[releaseNamespaceAnnotation], Name: obj.GetAnnotations()[releaseNameAnnotation]}
+}
+
+// ReleaseClaims returns the claims of a Helm release as NAMESPACE/NAME: those that it
+// created, directly or through its objects, and those that its pods mount. It is safe
+// for concurrent use.
+func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedName) ([]string, error) {
+	s, err := a.newSession(ctx)
+	if err != nil {
+		return nil, err
+	}
+	members := ancestry{s, func(obj *object) bool { return releaseOf(obj) == release }, map[types.UID]bool{}}
+	var errs []error
+	isMember := func(obj metav1.Object) bool {
+		refs, err := members.owners(ctx, obj)
+		errs = append(errs, err)
+		return len(refs) > 0 || releaseOf(obj) == release
+	}
+	claims, errClaims := s.list(ctx, claimKind, "")
+	statefulSets, errSets := listTyped[appsv1.StatefulSet](ctx, s, statefulSetKind, "")
+	pods, errPods := listTyped[corev1.Pod](ctx, s, podKind, "")
+	statefulSets = slices.DeleteFunc(statefulSets, func(set appsv1.StatefulSet) bool { return !isMember(&set) })
+
+	names := sets.New[string]()
+	for _, claim := range claims {
+		generated := slices.ContainsFunc(statefulSets, func(set appsv1.StatefulSet) bool {
+			return set.Namespace == claim.Namespace && templateOf(claim.Name, set.Name, set.Spec.VolumeClaimTemplates) >= 0
+		})
+		labelled := claim.Namespace == release.Namespace && claim.Labels["app.kubernetes.io/instance"] == release.Name
+		if !isEphemeral(&claim) && (generated || labelled || isMember(&claim)) {
+			names.Insert(claim.Namespace + "/" + claim.Name)
+		}
+	}
+	for _, pod := range pods {
+		for _, v := range pod.Spec.Volumes {
+			if v.PersistentVolumeClaim != nil && isMember(&pod) {
+				names.Insert(pod.Namespace + "/" + v.PersistentVolumeClaim.ClaimName)
+			}
+		}
+	}
+	return sets.List(names), errors.Join(append(errs, errClaims, errSets, errPods)...)
+}
+
+// A HelmDeletion is Helm's request to delete an object of a release.
+type HelmDeletion struct {
+	Resource        schema.GroupResource
+	Namespace, Name string
+	// Claims is the result of [Applier.ReleaseClaims] before Helm started.
+	Claims []string
+	// Uninstall is whether the whole release is being removed.
+	Uninstall bool
+}
+
+// DeleteForHelm deletes an object under the rules of pruning, and waits for the pods
+// of a workload to stop. An object that must be retained is handed over: it becomes
+// a managed object without a document, which Run prunes when nothing needs it any
+// more. It is safe for concurrent use.
+func (a *Applier) DeleteForHelm(ctx context.Context, d HelmDeletion) error {
+	s, err := a.newSession(ctx)
+	if err != nil {
+		return err
+	}
+	kind, ok := s.kindFor(d.Resource)
+	if !ok {
+		return apierrors.NewNotFound(d.Resource, d.Name)
+	}
+	key := manifest.Key{Group: kind.Group, Kind: kind.Kind, Namespace: d.Namespace, Name: d.Name}
+	for attempt := 1; ; attempt++ {
+		err := s.deleteForHelm(ctx, key, d)
+		if !errors.Is(err, errPending) && !apierrors.IsConflict(err) {
+			return err
+		}
+		if !retry.Sleep(ctx, retry.Backoff(attempt, a.cfg.Retry, 4*a.cfg.Retry)) {
+			return fmt.Errorf("delete %s: %w", key, context.Cause(ctx))
+		}
+	}
+}
+
+func (s session) deleteForHelm(ctx context.Context, key manifest.Key, d HelmDeletion) error {
+	obj, err := s.client(key).Get(ctx, key.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	kind, hook := kindOf(key), metav1.HasAnnotation(obj.ObjectMeta, hookAnnotation)
+	password := kind == secretKind && !hook && !isToken(kind, obj) && (d.Uninstall || len(d.Claims) > 0)
+	switch {
+	case Exempt(obj), holdsData(kind) && hook:
+		s.cfg.Log.Info("retaining an object that Helm would delete", "object", key.String())
+		return nil
+	case holdsData(kind):
+		return s.handOver(ctx, key, obj, nil)
+	case password:
+		return s.handOver(ctx, key, obj, d.Claims)
+	}
+	if obj.DeletionTimestamp == nil {
+		if err := s.delete(ctx, key, obj); err != nil {
+			return err
+		}
+	}
+	if isWorkload(kind) {
+		return errPending // until it is gone
+	}
+	return nil
+}
+
+func (s session) handOver(ctx context.Context, key manifest.Key, obj *object, claims []string) error {
+	if isManaged(obj) && !isHandedOver(obj) {
+		return nil // a document has adopted it
+	}
+	patch, err := json.Marshal(map[string]any{
+		"apiVersion": s.resources[kindOf(key)].gvr.GroupVersion().String(), "kind": key.Kind,
+		"metadata": map[string]any{
+			"name": key.Name, "uid": obj.UID,
+			"labels":      map[string]string{Label: LabelValue},
+			"annotations": map[string]string{claimsAnnotation: strings.Join(claims, ",")},
+		},
+	})
+	if err != nil {
+		return err
+	}
+	if _, err := s.client(key).Patch(ctx, key.Name, types.ApplyPatchType, patch, metav1.PatchOptions{FieldManager: Manager, Force: new(true)}); err != nil {
+		return err
+	}
+	s.handedOver.Store(true)
+	s.wake.Notify()
+	return nil
+}
+
+// checkRelease retains an object that Helm has handed over while a release of the
+// same name exists, which may use it again, or one of the release's claims.
+func (r *round) checkRelease(ctx context.Context, key manifest.Key, obj *object) (reason string, err error) {
+	if !isHandedOver(obj) {
+		return "", nil
+	}
+	release := releaseOf(obj)
+	revisions, err := r.metadata.Resource(r.resources[secretKind].gvr).Namespace(release.Namespace).List(ctx,
+		metav1.ListOptions{LabelSelector: "owner=helm,name=" + release.Name})
+	if err != nil {
+		return "", err
+	}
+	if len(revisions.Items) > 0 {
+		r.tombstones.forget(key)
+		r.watch(secretKind, deletion)
+		return fmt.Sprintf("Helm release %s exists", release), nil
+	}
+	claims, err := r.list(ctx, claimKind, "")
+	if err != nil {
+		return "", err
+	}
+	for _, claim := range claims {
+		if name := claim.Namespace + "/" + claim.Name; slices.Contains(strings.Split(obj.Annotations[claimsAnnotation], ","), name) {
+			r.watch(claimKind, deletion)
+			return fmt.Sprintf("claim %s of Helm release %s exists", name, release), nil
+		}
+	}
+	return "", nil
+}
+
+// kindFor returns the kind of a resource.
+func (c catalog) kindFor(resource schema.GroupResource) (schema.GroupKind, bool) {
+	for kind, res := range c.resources {
+		if res.gvr.GroupResource() == resource {
+			return kind, true
+		}
+	}
+	return schema.GroupKind{}, false
+}

@@ -1,0 +1,221 @@
+package applier
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// An ancestry finds the objects that descend from a root through any chain of
+// owners. Owner references point upwards, so it starts at the candidates.
+type ancestry struct {
+	session
+	isRoot func(obj *object) bool
+	// known caches the result for each owner that has been read.
+	known map[types.UID]bool
+}
+
+// descendantsOf returns the ancestry whose only root is owner.
+func (s session) descendantsOf(owner *object) ancestry {
+	return ancestry{s, func(*object) bool { return false }, map[types.UID]bool{owner.UID: true}}
+}
+
+// owners returns the owner references of obj that lead to a root.
+func (a ancestry) owners(ctx context.Context, obj metav1.Object) ([]metav1.OwnerReference, error) {
+	var found []metav1.OwnerReference
+	for _, ref := range obj.GetOwnerReferences() {
+		ok, err := a.leadsToRoot(ctx, obj.GetNamespace(), ref)
+		if err != nil {
+			return nil, err
+		}
+		if ok {
+			found = append(found, ref)
+		}
+	}
+	return found, nil
+}
+
+func (a ancestry) leadsToRoot(ctx context.Context, namespace string, ref metav1.OwnerReference) (bool, error) {
+	if result, ok := a.known[ref.UID]; ok {
+		return result, nil
+	}
+	a.known[ref.UID] = false // ends a cycle
+	kind := schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind()
+	res, ok := a.resources[kind]
+	if !ok {
+		return false, a.incomplete
+	}
+	key := manifest.Key{Group: kind.Group, Kind: kind.Kind, Name: ref.Name}
+	if res.namespaced {
+		key.Namespace = namespace
+	}
+	owner, err := a.client(key).Get(ctx, key.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return false, nil
+	} else if err != nil {
+		return false, fmt.Errorf("get owner %s: %w", key, err)
+	}
+	refs, err := a.owners(ctx, owner)
+	a.known[ref.UID] = a.isRoot(owner) || len(refs) > 0
+	return a.known[ref.UID], err
+}
+
+// A dependent is an object with the owner references through which it descends from a root.
+type dependent struct {
+	key  manifest.Key
+	obj  *object
+	refs []metav1.OwnerReference
+}
+
+// find returns the descendants of a kind, except the claims of ephemeral volumes.
+// An empty namespace means all namespaces.
+func (a ancestry) find(ctx context.Context, kind schema.GroupKind, namespace string) ([]dependent, error) {
+	objects, err := a.list(ctx, kind, namespace)
+	if err != nil {
+		return nil, err
+	}
+	var found []dependent
+	for _, obj := range objects {
+		if kind == claimKind && isEphemeral(&obj) {
+			continue
+		}
+		refs, err := a.owners(ctx, &obj)
+		if err != nil {
+			return nil, err
+		}
+		if len(refs) > 0 {
+			found = append(found, dependent{keyOf(kind, &obj), &obj, refs})
+		}
+	}
+	return found, nil
+}
+
+// isEphemeral reports whether a claim belongs to a generic ephemeral volume, which ends with its pod.
+func isEphemeral(claim metav1.Object) bool {
+	pod := metav1.GetControllerOf(claim)
+	return pod != nil && pod.Kind == podKind.Kind && strings.HasPrefix(claim.GetName(), pod.Name+"-")
+}
+
+// ownsAny reports whether deleting owner would delete an object of one of the namespaced kinds.
+func (s session) ownsAny(ctx context.Context, owner *object, kinds ...schema.GroupKind) (bool, error) {
+	descendants := s.descendantsOf(owner)
+	for _, kind := range kinds {
+		if found, err := descendants.find(ctx, kind, owner.Namespace); len(found) > 0 || err != nil {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}
+
+// detachData removes the owner references through which deleting owner would reach
+// data. It returns errPending if it changed anything, so that owner is deleted only
+// after a check that finds nothing.
+func (s session) detachData(ctx context.Context, owner *object) error {
+	descendants := s.descendantsOf(owner)
+	sets, err := descendants.retainSetClaims(ctx, owner.Namespace)
+	if err != nil {
+		return err
+	}
+	data, err := descendants.findData(ctx, owner.Namespace)
+	if err != nil || len(data) == 0 && sets == 0 {
+		return err
+	}
+	// A generated password is as necessary as the data that it protects.
+	secrets, err := descendants.find(ctx, secretKind, owner.Namespace)
+	if err != nil {
+		return err
+	}
+	found := append(secrets, data...) //nolint:gocritic // claims last: a retry finds the Secrets only through them
+	for _, d := range found {
+		if err := s.detach(ctx, d); err != nil {
+			return err
+		}
+	}
+	if len(found) > 0 {
+		return errPending
+	}
+	return nil
+}
+
+// findData returns the descendants whose deletion can destroy data.
+func (a ancestry) findData(ctx context.Context, namespace string) ([]dependent, error) {
+	kinds := []schema.GroupKind{claimKind}
+	if namespace == "" { // only such an owner can have cluster-scoped dependents
+		kinds = append(kinds, volumeKind, namespaceKind, crdKind)
+	}
+	var data []dependent
+	for _, kind := range kinds {
+		found, err := a.find(ctx, kind, namespace)
+		if err != nil {
+			return nil, err
+		}
+		data = append(data, found...)
+	}
+	return data, nil
+}
+
+// retainSetClaims sets the retention policy Retain in the StatefulSets that are
+// roots or descend from one, and returns the number of those with claim templates.
+// With Delete, their controller would attach the claims again.
+func (a ancestry) retainSetClaims(ctx context.Context, namespace string) (count int, err error) {
+	sets, err := listTyped[appsv1.StatefulSet](ctx, a.session, statefulSetKind, namespace)
+	if err != nil {
+		return 0, err
+	}
+	pending := false
+	for _, set := range sets {
+		refs, err := a.owners(ctx, &set)
+		if err != nil {
+			return 0, err
+		}
+		if len(set.Spec.VolumeClaimTemplates) == 0 || set.DeletionTimestamp != nil || !a.known[set.UID] && len(refs) == 0 {
+			continue
+		}
+		count++
+		pending = pending || set.Status.ObservedGeneration < set.Generation
+		if !deletesClaims(set.Spec.PersistentVolumeClaimRetentionPolicy) {
+			continue
+		}
+		const retain = `{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenDeleted":"Retain","whenScaled":"Retain"}}}`
+		client := a.client(keyOf(statefulSetKind, &set))
+		if _, err := client.Patch(ctx, set.Name, types.MergePatchType, []byte(retain), metav1.PatchOptions{FieldManager: Manager}); err != nil {
+			return 0, err
+		}
+		pending = true
+	}
+	if pending {
+		return 0, errPending
+	}
+	return count, nil
+}
+
+func deletesClaims(policy *appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy) bool {
+	const remove = appsv1.DeletePersistentVolumeClaimRetentionPolicyType
+	return policy != nil && (policy.WhenDeleted == remove || policy.WhenScaled == remove)
+}
+
+// detach removes the references that make an object a dependent.
+func (s session) detach(ctx context.Context, d dependent) error {
+	remaining := slices.DeleteFunc(slices.Clone(d.obj.OwnerReferences), func(ref metav1.OwnerReference) bool {
+		return slices.ContainsFunc(d.refs, func(o metav1.OwnerReference) bool { return o.UID == ref.UID })
+	})
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"ownerReferences": remaining, "resourceVersion": d.obj.ResourceVersion}})
+	if err != nil {
+		return err
+	}
+	if _, err := s.client(d.key).Patch(ctx, d.key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: Manager}); err != nil {
+		return fmt.Errorf("detach %s: %w", d.key, err)
+	}
+	s.cfg.Log.Info("detached an object from an owner that is pruned", "object", d.key.String(), "owner", d.refs[0].Kind+" "+d.refs[0].Name)
+	return nil
+}

@@ -1,0 +1,163 @@
+package applier
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/metadata"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// restoreManager is the field manager of restored CA bundles. It stands in for their injector.
+const restoreManager = "holdfast-restore"
+
+// addresses is what the API server allocated to a Service.
+type addresses struct {
+	ClusterIPs          []string         `json:"clusterIPs,omitempty"`
+	NodePorts           map[string]int64 `json:"nodePorts,omitempty"` // by portKey
+	HealthCheckNodePort int64            `json:"healthCheckNodePort,omitempty"`
+}
+
+func portKey(port map[string]any) string {
+	protocol, _ := port["protocol"].(string)
+	return fmt.Sprint(port["port"], "/", cmp.Or(protocol, string(corev1.ProtocolTCP)))
+}
+
+func addressesOf(service *unstructured.Unstructured) *addresses {
+	spec := mapping(service.Object, "spec")
+	a := &addresses{NodePorts: map[string]int64{}}
+	if spec["clusterIP"] != corev1.ClusterIPNone {
+		a.ClusterIPs, _, _ = unstructured.NestedStringSlice(spec, "clusterIPs")
+	}
+	a.HealthCheckNodePort, _ = spec["healthCheckNodePort"].(int64)
+	for _, port := range mappings(spec["ports"]) {
+		if nodePort, ok := port["nodePort"].(int64); ok {
+			a.NodePorts[portKey(port)] = nodePort
+		}
+	}
+	return a
+}
+
+func (a *addresses) requestIPs(spec map[string]any) {
+	if len(a.ClusterIPs) == 0 || spec["clusterIP"] != nil || spec["clusterIPs"] != nil {
+		return
+	}
+	ips := make([]any, len(a.ClusterIPs))
+	for i, ip := range a.ClusterIPs {
+		ips[i] = ip
+	}
+	spec["clusterIP"], spec["clusterIPs"] = ips[0], ips
+}
+
+func (a *addresses) requestPorts(spec map[string]any) {
+	for _, port := range mappings(spec["ports"]) {
+		if nodePort, ok := a.NodePorts[portKey(port)]; ok && port["nodePort"] == nil {
+			port["nodePort"] = nodePort
+		}
+	}
+	if a.HealthCheckNodePort != 0 && spec["healthCheckNodePort"] == nil {
+		spec["healthCheckNodePort"] = a.HealthCheckNodePort
+	}
+}
+
+// FormerAddresses returns copies of a new Service that request the addresses of its
+// recently pruned predecessor, if it has one. The addresses were not reserved and
+// may not suit the new Service, so the caller tries each copy and then the original.
+func (a *Applier) FormerAddresses(service *unstructured.Unstructured) []*unstructured.Unstructured {
+	stone, _ := a.tombstones.get(keyOf(service.GroupVersionKind().GroupKind(), service))
+	if stone.Addresses == nil {
+		return nil
+	}
+	ips, ports := service.DeepCopy(), service.DeepCopy()
+	stone.Addresses.requestIPs(mapping(ips.Object, "spec"))
+	stone.Addresses.requestPorts(mapping(ports.Object, "spec"))
+	both := ips.DeepCopy()
+	stone.Addresses.requestPorts(mapping(both.Object, "spec"))
+	return []*unstructured.Unstructured{both, ips, ports}
+}
+
+// restoreAddresses creates a returning Service with its former addresses, as far as
+// possible. The API server retains them when obj is applied afterwards.
+func (r *round) restoreAddresses(ctx context.Context, client metadata.ResourceInterface, obj *unstructured.Unstructured) error {
+	for _, service := range r.FormerAddresses(obj) {
+		if _, err := serverSideApply(ctx, client, service); !apierrors.IsInvalid(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// rememberAllocations records what others gave to an object that is about to be deleted.
+func (s session) rememberAllocations(ctx context.Context, key manifest.Key) error {
+	kind := kindOf(key)
+	if kind != serviceKind && kind != apiServiceKind && !isWebhookConfiguration(kind) {
+		s.tombstones.forget(key)
+		return nil
+	}
+	obj, err := s.getUnstructured(ctx, key)
+	if err != nil {
+		return err
+	}
+	stone := tombstone{Key: key, CABundles: map[string]string{}}
+	if kind == serviceKind {
+		stone.Addresses = addressesOf(obj)
+	}
+	for _, field := range injectableFields(obj) {
+		stone.CABundles[field.path.String()] = field.value()
+	}
+	s.tombstones.put(stone)
+	s.wake.Notify() // for its expiry
+	return nil
+}
+
+// restoreCABundles fills in the CA bundles of a returning object. Their injector may
+// have been a Job, which does not run again.
+func (r *round) restoreCABundles(ctx context.Context, gvr schema.GroupVersionResource, key manifest.Key) error {
+	stone, _ := r.tombstones.get(key)
+	if len(stone.CABundles) == 0 {
+		return nil
+	}
+	client := r.dynamic.Resource(gvr)
+	obj, err := client.Get(ctx, key.Name, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	for _, field := range injectableFields(obj) {
+		if former := stone.CABundles[field.path.String()]; former != "" && field.isPlaceholder() {
+			field.parent[field.name] = former
+		}
+	}
+	_, err = client.Update(ctx, obj, metav1.UpdateOptions{FieldManager: restoreManager})
+	return err
+}
+
+// isRemembered reports whether an existing object is retained only because its document may return.
+func (r *round) isRemembered(key manifest.Key, obj *object) bool {
+	_, ok := r.tombstones.get(key)
+	return ok && labelFor(obj) == LabelValue && !holdsData(kindOf(key)) && !isHandedOver(obj)
+}
+
+// rememberJob records a Job whose document has gone missing and that has finished,
+// or may yet be deleted for that reason.
+func (r *round) rememberJob(key manifest.Key, d manifest.Document) {
+	if kindOf(key) == jobKind {
+		r.tombstones.put(tombstone{Key: key, Job: digest(d)}) // forgotten if pruning deletes the Job
+	}
+}
+
+// hasRun reports whether the Job of a document has been created and not been pruned.
+func (r *round) hasRun(key manifest.Key, d manifest.Document) bool {
+	stone, _ := r.tombstones.get(key)
+	return bytes.Equal(r.accepted.docs[key].Written, d.Written) || stone.Job == digest(d)
+}
+
+func digest(d manifest.Document) string { return fmt.Sprintf("%x", sha256.Sum256(d.Written)) }

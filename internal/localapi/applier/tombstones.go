@@ -1,0 +1,146 @@
+package applier
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+)
+
+// A tombstone is what is remembered of an object whose document is missing. It holds no secret.
+type tombstone struct {
+	Key   manifest.Key `json:"key"`
+	Since time.Time    `json:"since"`
+
+	// Addresses are those of a deleted Service.
+	Addresses *addresses `json:"addresses,omitempty"`
+	// CABundles are those of a deleted webhook configuration or APIService, by field.
+	CABundles map[string]string `json:"caBundles,omitempty"`
+	// Job is the digest of a Job that had finished and expired.
+	Job string `json:"job,omitempty"`
+}
+
+// tombstoneFile is the on-disk form of tombstones.
+type tombstoneFile struct {
+	Version    int         `json:"version"`
+	Tombstones []tombstone `json:"tombstones"`
+}
+
+// tombstones is a persistent set that is safe for concurrent use. An error of its
+// file is only logged, because pruning must work on a full disk. The file's loss
+// costs addresses, and restarts the waits.
+type tombstones struct {
+	path string // "" if the set is not persisted
+	ttl  time.Duration
+	log  *slog.Logger
+
+	mu  sync.Mutex
+	all map[manifest.Key]tombstone // nil until it is loaded
+}
+
+func newTombstones(cfg Config) *tombstones {
+	return &tombstones{path: cfg.TombstoneFile, ttl: cfg.Remember, log: cfg.Log}
+}
+
+func (t *tombstones) get(key manifest.Key) (tombstone, bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.loadLocked()
+	stone, ok := t.all[key]
+	return stone, ok
+}
+
+// put adds or replaces a tombstone, whose time begins now.
+func (t *tombstones) put(stone tombstone) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.loadLocked()
+	stone.Since = time.Now()
+	t.all[stone.Key] = stone
+	t.saveLocked()
+}
+
+// start adds an empty tombstone unless there is one, and returns the time until it expires.
+func (t *tombstones) start(key manifest.Key) time.Duration {
+	if stone, ok := t.get(key); ok {
+		return t.remaining(stone)
+	}
+	t.put(tombstone{Key: key})
+	return t.ttl
+}
+
+func (t *tombstones) forget(key manifest.Key) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.loadLocked()
+	if _, ok := t.all[key]; ok {
+		delete(t.all, key)
+		t.saveLocked()
+	}
+}
+
+// expire removes the expired tombstones of objects that no longer exist. It returns
+// the time until the next one expires, or 0.
+func (t *tombstones) expire(exists func(manifest.Key) bool) (next time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.loadLocked()
+	before := len(t.all)
+	for key, stone := range t.all {
+		if left := t.remaining(stone); left > 0 {
+			next = min(cmp.Or(next, left), left)
+		} else if !exists(key) {
+			delete(t.all, key)
+		}
+	}
+	if len(t.all) < before {
+		t.saveLocked()
+	}
+	return next
+}
+
+func (t *tombstones) remaining(stone tombstone) time.Duration { return t.ttl - time.Since(stone.Since) }
+
+func (t *tombstones) loadLocked() {
+	if t.all != nil {
+		return
+	}
+	t.all = map[manifest.Key]tombstone{}
+	var file tombstoneFile
+	data, err := os.ReadFile(t.path)
+	if err == nil {
+		err = json.Unmarshal(data, &file)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t.log.Warn("cannot restore what is remembered of pruned objects", "file", t.path, "err", err)
+	}
+	for _, stone := range file.Tombstones {
+		if now := time.Now(); stone.Since.After(now) { // the clock was set back
+			stone.Since = now
+		}
+		t.all[stone.Key] = stone
+	}
+}
+
+func (t *tombstones) saveLocked() {
+	if t.path == "" {
+		return
+	}
+	stones := slices.SortedFunc(maps.Values(t.all), func(a, b tombstone) int { return a.Since.Compare(b.Since) })
+	data, err := json.Marshal(tombstoneFile{Version: 1, Tombstones: stones})
+	if err == nil {
+		err = atomicfile.Write(t.path, data, 0o600)
+	}
+	if err != nil {
+		t.log.Warn("cannot save what is remembered of pruned objects", "file", t.path, "err", err)
+	}
+}

@@ -1,0 +1,106 @@
+package manifestdiff
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// Note adds to the effect of a change.
+func (c *Change) Note(effect string) {
+	c.Effect = strings.TrimPrefix(c.Effect+"; "+effect, "; ")
+}
+
+// Erases adds an effect that erases data.
+func (c *Change) Erases(effect string) {
+	c.ErasesData = true
+	c.Note(effect)
+}
+
+// stopPods records that the pods of a document stop, which erases their own volumes.
+func (c *Change) stopPods(d manifest.Document) {
+	c.StopsPods = true
+	pod, _ := d.Pod()
+	if pod == nil {
+		return
+	}
+	var names []string
+	for _, v := range pod.Spec.Volumes {
+		if v.Ephemeral != nil || v.EmptyDir != nil && v.EmptyDir.Medium == v1.StorageMediumDefault {
+			names = append(names, v.Name)
+		}
+	}
+	if len(names) > 0 {
+		c.Erases("the data in these temporary volumes is erased: " + strings.Join(names, ", "))
+	}
+}
+
+// noteData adds the effects of an update on claims and their data.
+func (c *Change) noteData(before, after manifest.Document) {
+	switch was := before.Object.(type) {
+	case *appsv1.StatefulSet:
+		c.noteSetClaims(was, after.Object.(*appsv1.StatefulSet))
+	case *v1.PersistentVolume:
+		const remove = v1.PersistentVolumeReclaimDelete
+		if was.Spec.PersistentVolumeReclaimPolicy != remove && after.Object.(*v1.PersistentVolume).Spec.PersistentVolumeReclaimPolicy == remove {
+			c.Erases("its data is erased when its claim is deleted, or at once if that has happened")
+		}
+	}
+	now := claimNames(after)
+	for _, name := range claimNames(before) {
+		if !slices.Contains(now, name) {
+			c.Note(fmt.Sprintf("claim %s is no longer mounted, and is retained with its data", name))
+		}
+	}
+}
+
+func (c *Change) noteSetClaims(before, after *appsv1.StatefulSet) {
+	for i, now := range after.Spec.VolumeClaimTemplates {
+		if i < len(before.Spec.VolumeClaimTemplates) {
+			size := now.Spec.Resources.Requests.Storage()
+			if size.Cmp(*before.Spec.VolumeClaimTemplates[i].Spec.Resources.Requests.Storage()) > 0 {
+				c.Note(fmt.Sprintf("the claims of template %s are expanded to %s", now.Name, size))
+			}
+		}
+	}
+	if len(after.Spec.VolumeClaimTemplates) == 0 {
+		return
+	}
+	const remove = appsv1.DeletePersistentVolumeClaimRetentionPolicyType
+	was, now := before.Spec.PersistentVolumeClaimRetentionPolicy, after.Spec.PersistentVolumeClaimRetentionPolicy // both are defaulted
+	first, end := ordinals(before)
+	nowFirst, nowEnd := ordinals(after)
+	if now.WhenScaled == remove && first < end && (nowFirst > first || nowEnd < end) {
+		c.Erases("the data of the removed replicas is erased, because whenScaled is Delete")
+	}
+	if now.WhenDeleted == remove && was.WhenDeleted != remove {
+		c.Note("from now on, deleting it with kubectl erases the data of its claims")
+	}
+}
+
+// ordinals returns the half-open range of a StatefulSet's pods.
+func ordinals(set *appsv1.StatefulSet) (first, end int32) {
+	if set.Spec.Ordinals != nil {
+		first = set.Spec.Ordinals.Start
+	}
+	return first, first + *set.Spec.Replicas
+}
+
+func claimNames(d manifest.Document) []string {
+	pod, _ := d.Pod()
+	if pod == nil {
+		return nil
+	}
+	var names []string
+	for _, v := range pod.Spec.Volumes {
+		if v.PersistentVolumeClaim != nil {
+			names = append(names, v.PersistentVolumeClaim.ClaimName)
+		}
+	}
+	return names
+}
