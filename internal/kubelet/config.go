@@ -88,6 +88,8 @@ type Config struct {
 	ChangeDetection v1beta1.ResourceChangeDetectionStrategy
 	// PollClaims polls claims, for API servers whose node authorizer forbids watching them.
 	PollClaims bool
+	// CheckLocalVolume, if not nil, returns an error for a local PersistentVolume that no pod may use.
+	CheckLocalVolume func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 	// AllowAPIReferences lets static pods refer to API objects.
 	AllowAPIReferences bool
 	// LocalImageFallback lets containers start from a local image when their pull fails; see

@@ -73,6 +73,8 @@ func (s *Server) Run(ctx context.Context) error {
 	if s.cfg.Disks != nil {
 		mux.Handle("/entries", s.cfg.Disks)
 		mux.Handle("/wipe", s.cfg.Disks)
+		mux.Handle("/undelete", s.cfg.Disks)
+		mux.Handle("/takeover", s.cfg.Disks)
 	}
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
 	done := make(chan error, 1)

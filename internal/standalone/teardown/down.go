@@ -57,7 +57,10 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 		}
 	}
 	step("stopping containerd")
-	return errors.Join(errHung, err, host.Stop(ctx), stopServices(ctx, in))
+	if err = errors.Join(errHung, err, host.Stop(ctx)); err == nil {
+		err = unmountVolumes(in, last)
+	}
+	return errors.Join(err, stopServices(ctx, in))
 }
 
 // StopIdle stops a private containerd that has no pods, and the Service network, so that an agent
@@ -104,7 +107,10 @@ func downLocked(ctx context.Context, in *instance.Instance, step func(string)) e
 			step("no runtime is listening at " + external + "; its containers are left as they are")
 			return nil
 		}
-		return kubelet.StopAll(ctx, external, step) // an external runtime keeps running
+		if err := kubelet.StopAll(ctx, external, step); err != nil { // an external runtime keeps running
+			return err
+		}
+		return unmountVolumes(in, last)
 	}
 	endpoint := runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)).Endpoint()
 	return StopRuntime(ctx, in, slog.New(slog.DiscardHandler), step, func(ctx context.Context) error {

@@ -9,13 +9,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// UnmountVolumes unmounts the disks and directories of claims, whose pods must have stopped, so that
+// unmountVolumes unmounts the disks and directories of claims, whose pods must have stopped, so that
 // they can be copied, moved or unplugged. The next start mounts them again, as after a reboot.
-func UnmountVolumes(in *instance.Instance) error {
-	last, err := nodeconfig.LoadSaved(in)
-	if err != nil {
-		return err
-	}
+func unmountVolumes(in *instance.Instance, last nodeconfig.Config) error {
 	errs := []error{volumeplugin.UnmountLocal(in.KubeletDir())}
 	for _, class := range last.Disks.DirectoryClassMap {
 		if class.Quota != dirpool.QuotaImage { // other pools may be on a filesystem that hangs
