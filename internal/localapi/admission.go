@@ -87,7 +87,7 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		{podtopologylabels.PluginName, podtopologylabels.Register, ""},
 		{nodedeclaredfeatures.PluginName, nodedeclaredfeatures.Register, ""},
 		{podresize.PluginName, podresize.Register, ""},
-		own("HoldfastWarnings", func() (admission.Interface, error) { return newWarnings(a.client), nil }),
+		own("HoldfastWarnings", func() (admission.Interface, error) { return newWarnings(a.client, s.enforcesPolicies), nil }),
 		{mutatingpolicy.PluginName, mutatingpolicy.Register, "mutatingadmissionpolicies.admissionregistration.k8s.io"},
 		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations.admissionregistration.k8s.io"},
 		{validatingpolicy.PluginName, validatingpolicy.Register, "validatingadmissionpolicies.admissionregistration.k8s.io"},

@@ -35,8 +35,8 @@
 // All stable groups of kube-apiserver, including custom resources, admission
 // webhooks and policies, and APIServices. The exceptions are kinds that no
 // component here would act on, such as flow control and dynamic resource
-// allocation; they return 404. NetworkPolicies are stored but not enforced, and
-// writing one returns a warning. Routing to Services is not this package's work.
+// allocation; they return 404. Routing to Services and enforcing NetworkPolicies
+// are not this package's work.
 //
 // # Cost
 //

@@ -135,8 +135,9 @@ func (c Config) secondaryRange() net.IPNet {
 // A Server is one embedded API.
 type Server struct {
 	// Set by ConnectKubelet; both may be nil.
-	dialKubelet utilnet.DialFunc
-	staticPods  claimprotection.StaticPods
+	dialKubelet      utilnet.DialFunc
+	staticPods       claimprotection.StaticPods
+	enforcesPolicies func() bool
 
 	cfg       Config
 	log       *slog.Logger

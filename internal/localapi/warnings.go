@@ -3,11 +3,13 @@ package localapi
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/warning"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/kubernetes/pkg/apis/flowcontrol"
 	"k8s.io/kubernetes/pkg/apis/networking"
 
@@ -19,11 +21,16 @@ import (
 type warnings struct {
 	*admission.Handler
 
-	client kubernetes.Interface
+	client           kubernetes.Interface
+	enforcesPolicies func() bool // nil if the node never does
 }
 
-func newWarnings(client kubernetes.Interface) warnings {
-	return warnings{admission.NewHandler(admission.Create, admission.Update), client}
+// ConnectNetwork lets the server find out whether NetworkPolicies have an effect. Without it the
+// server warns that they have none. It must be called before Run.
+func (s *Server) ConnectNetwork(enforcesPolicies func() bool) { s.enforcesPolicies = enforcesPolicies }
+
+func newWarnings(client kubernetes.Interface, enforcesPolicies func() bool) warnings {
+	return warnings{admission.NewHandler(admission.Create, admission.Update), client, enforcesPolicies}
 }
 
 func (w warnings) Validate(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
@@ -32,7 +39,14 @@ func (w warnings) Validate(ctx context.Context, a admission.Attributes, _ admiss
 	}
 	switch obj := a.GetObject().(type) {
 	case *networking.NetworkPolicy:
-		warning.AddWarning(ctx, "", advice.NetworkPolicy(obj.Name))
+		if w.enforcesPolicies == nil || !w.enforcesPolicies() {
+			warning.AddWarning(ctx, "", advice.NetworkPolicy(obj.Name))
+		}
+	case *core.Service:
+		restricted := len(obj.Spec.LoadBalancerSourceRanges) > 0 || obj.Annotations[core.AnnotationLoadBalancerSourceRangesKey] != ""
+		if restricted && slices.ContainsFunc(obj.Spec.Ports, func(p core.ServicePort) bool { return p.NodePort != 0 }) {
+			warning.AddWarning(ctx, "", fmt.Sprintf("the source ranges of Service %q do not apply to its node ports: create it with spec.allocateLoadBalancerNodePorts set to false", obj.Name))
+		}
 	case *flowcontrol.FlowSchema, *flowcontrol.PriorityLevelConfiguration:
 		warning.AddWarning(ctx, "", fmt.Sprintf("%s %q affects only aggregated API servers: Holdfast's API server does not use priority and fairness", a.GetKind().Kind, a.GetName()))
 	case *networking.Ingress:

@@ -57,6 +57,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		if n.services, err = newServices(env, n.api, n.runtime); err != nil {
 			return nil, err
 		}
+		n.api.ConnectNetwork(n.services.EnforcesPolicies)
 	}
 	if n.kubelet, err = newKubelet(env, n.api, endpoint, n.runtime, n.services); err != nil {
 		return nil, err

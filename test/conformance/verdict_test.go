@@ -73,7 +73,7 @@ func TestReadReport(t *testing.T) {
 		t.Error(diff)
 	}
 	if spec := report.Specs[0]; !spec.Slow() {
-		t.Error("the tags [Slow] and [Conformance] were not recognized")
+		t.Error("the tag [Slow] was not recognized")
 	}
 	if diff := cmp.Diff(report.SuiteErrors, []string{"interrupted", "SynchronizedBeforeSuite: no node"}); diff != "" {
 		t.Error(diff)

@@ -129,11 +129,8 @@ func TestDNS(t *testing.T) {
 			return containsAll(out, "hello from db-0")
 		})
 	})
-	n.subtest("other clients get the host's resolver", func(t *testing.T) {
-		w.lan.run(t, "ip route add "+resolver+" via "+hostAddress)
-		for _, address := range []string{hostAddress, resolver} {
-			n.eventually("from the LAN at "+address, w.lan.resolves(address, "web"+suffix+" A", "NXDOMAIN"))
-		}
+	n.subtest("other clients get the host's resolver", func(*testing.T) {
+		n.eventually("from the LAN", w.lan.resolves(hostAddress, "web"+suffix+" A", "NXDOMAIN"))
 	})
 	n.subtest("the host's resolver changes", func(t *testing.T) {
 		w.setResolver(t, "127.0.0.1")

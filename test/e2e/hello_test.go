@@ -49,15 +49,10 @@ func TestHello(t *testing.T) {
 
 	n.subtest("objects without effect are warnings", func(*testing.T) {
 		n.write("unserved.yaml", `apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata: {name: deny}
-spec: {podSelector: {}}
----
-apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: hello}
 spec: {defaultBackend: {service: {name: hello, port: {number: 8000}}}}
 `)
-		shows(`NetworkPolicy "default/deny" is not enforced`, `Ingress "default/hello" has no controller`, "Nothing is wrong")
+		shows(`Ingress "default/hello" has no controller`, "Nothing is wrong")
 	})
 }
