@@ -6,18 +6,17 @@ package apicache
 import (
 	"cmp"
 	"context"
-	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/go-logr/logr"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 )
 
 const (
@@ -53,37 +52,30 @@ func NewWatch[T Object](source cache.ListerWatcherWithContext, trim func(T)) *Wa
 
 // Run follows the resource until ctx is done.
 func (w *Watch[T]) Run(ctx context.Context) {
-	// Errors are shown on the page; the reflector would also print them on the user's terminal.
-	quiet := logr.FromSlogHandler(slog.DiscardHandler)
-	ctx = logr.NewContext(ctx, quiet)
-	source := &cache.ListWatch{
-		ListWithContextFunc: w.source.ListWithContext,
-		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
-			events, err := w.source.WatchWithContext(ctx, options)
-			// The reflector retries a refused connection without returning. Other errors, such
-			// as that of a server without streaming lists, may be followed by a success.
-			if err == nil || apierrors.ReasonForError(err) == metav1.StatusReasonUnknown {
-				w.setError(err)
-			}
-			return events, err
-		},
-	}
-	var example T
-	reflector := cache.NewReflectorWithOptions(source, example, store[T]{w}, cache.ReflectorOptions{Logger: &quiet, Backoff: &wait.Backoff{Duration: retryDelay}})
-	for {
-		delay := retryDelay
-		if err := reflector.ListAndWatchWithContext(ctx); err != nil {
-			w.setError(err)
+	listwatch.New(listwatch.Config[T]{
+		Source:         listwatch.Typed[T](client{w.source}),
+		Sink:           &listwatch.Funcs[T]{Keep: w.keep, OnReplace: w.replace, OnPut: w.put, OnDelete: w.delete},
+		Stream:         true,
+		StaleFirstList: true,
+		Report:         w.setError,
+		Backoff: func(_ int, err error) time.Duration {
 			if apierrors.IsForbidden(err) {
-				delay = forbiddenDelay
+				return forbiddenDelay
 			}
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(delay):
-		}
-	}
+			return retryDelay
+		},
+	}).Run(ctx)
+}
+
+// client gives a source the method names of a typed client.
+type client struct{ cache.ListerWatcherWithContext }
+
+func (c client) List(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
+	return c.ListWithContext(ctx, options)
+}
+
+func (c client) Watch(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
+	return c.WatchWithContext(ctx, options)
 }
 
 // Tried is closed once the first list has succeeded or failed.
@@ -131,60 +123,38 @@ func (w *Watch[T]) setError(err error) {
 	}
 }
 
-// store is the reflector's view of a Watch.
-type store[T Object] struct{ *Watch[T] }
-
-// Transformer lets the reflector trim the objects of a streaming list as they arrive.
-func (s store[T]) Transformer() cache.TransformFunc {
-	return func(obj any) (any, error) { return s.trimmed(obj), nil }
-}
-
-func (s store[T]) trimmed(obj any) T {
-	item := obj.(T)
+func (w *Watch[T]) keep(item T) bool {
 	item.SetManagedFields(nil)
-	if s.trim != nil {
-		s.trim(item)
+	if w.trim != nil {
+		w.trim(item)
 	}
-	return item
+	return true
 }
 
-func (s store[T]) Add(obj any) error {
-	item := s.trimmed(obj)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if i, found := s.searchLocked(item.GetNamespace(), item.GetName()); found {
-		s.items[i] = item
+func (w *Watch[T]) put(item T) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if i, found := w.searchLocked(item.GetNamespace(), item.GetName()); found {
+		w.items[i] = item
 	} else {
-		s.items = slices.Insert(s.items, i, item)
+		w.items = slices.Insert(w.items, i, item)
 	}
-	return nil
 }
 
-func (s store[T]) Update(obj any) error { return s.Add(obj) }
-
-func (s store[T]) Delete(obj any) error {
-	item := obj.(T)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if i, found := s.searchLocked(item.GetNamespace(), item.GetName()); found {
-		s.items = slices.Delete(s.items, i, i+1)
+func (w *Watch[T]) delete(item T) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if i, found := w.searchLocked(item.GetNamespace(), item.GetName()); found {
+		w.items = slices.Delete(w.items, i, i+1)
 	}
-	return nil
 }
 
-func (s store[T]) Replace(list []any, _ string) error {
-	items := make([]T, len(list))
-	for i, obj := range list {
-		items[i] = s.trimmed(obj)
-	}
+func (w *Watch[T]) replace(items []T) {
 	slices.SortFunc(items, func(a, b T) int {
 		return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetName(), b.GetName()))
 	})
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.items, s.err = items, nil
-	s.once.Do(func() { close(s.tried) })
-	return nil
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.items = items
+	w.once.Do(func() { close(w.tried) })
 }
-
-func (store[T]) Resync() error { return nil }

@@ -7,12 +7,12 @@ import (
 
 	certificatesv1 "k8s.io/api/certificates/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
@@ -33,31 +33,21 @@ func (s *Store) TrustBundles(ctx context.Context) (*certificatesv1.ClusterTrustB
 
 // bundlesClient returns the client for the list of all bundles.
 func bundlesClient(typed kubeapi.ClusterTrustBundles) client {
-	list := func(ctx context.Context) ([]runtime.Object, string, error) {
-		list, err := typed.List(ctx, metav1.ListOptions{})
-		if err != nil {
-			return nil, "", err
-		}
-		items, err := meta.ExtractList(list)
-		return items, list.GetResourceVersion(), err
-	}
+	source := listwatch.Typed[object](typed)
 	return client{
 		get: func(ctx context.Context) (runtime.Object, error) {
-			items, _, err := list(ctx)
-			if err != nil {
+			var items []object
+			if _, err := source.List(ctx, metav1.ListOptions{}, func(o object) { items = append(items, o) }); err != nil {
 				return nil, err
 			}
 			return bundles(items), nil
 		},
-		list: list,
-		watch: func(ctx context.Context, version string) (watch.Interface, error) {
-			return typed.Watch(ctx, metav1.ListOptions{ResourceVersion: version, AllowWatchBookmarks: true})
-		},
+		source: source,
 	}
 }
 
 // bundles converts items to a list of bundles.
-func bundles(items []runtime.Object) *certificatesv1.ClusterTrustBundleList {
+func bundles(items []object) *certificatesv1.ClusterTrustBundleList {
 	list := &certificatesv1.ClusterTrustBundleList{}
 	for _, item := range items {
 		if b, ok := item.(*certificatesv1.ClusterTrustBundle); ok {

@@ -4,21 +4,26 @@ import (
 	"context"
 	"fmt"
 
-	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/watch"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
 // A client reads and watches one object.
 type client struct {
-	get   func(context.Context) (runtime.Object, error)
-	list  func(context.Context) (items []runtime.Object, resourceVersion string, err error)
-	watch func(ctx context.Context, resourceVersion string) (watch.Interface, error)
+	get      func(context.Context) (runtime.Object, error)
+	source   listwatch.Source[object]
+	selector string
+}
+
+// An object is any API object.
+type object interface {
+	runtime.Object
+	metav1.Object
 }
 
 func (s *Store) client(ref podvolumes.Ref) client {
@@ -46,22 +51,12 @@ func clientOf[T runtime.Object, L interface {
 	runtime.Object
 	metav1.ListInterface
 }](typed kubeapi.Resource[T, L], name string) client {
-	// The node authorizer allows list and watch only by name.
-	selector := fields.OneTermEqualSelector(metav1.ObjectNameField, name).String()
 	return client{
 		get: func(ctx context.Context) (runtime.Object, error) {
 			return typed.Get(ctx, name, metav1.GetOptions{})
 		},
-		list: func(ctx context.Context) ([]runtime.Object, string, error) {
-			list, err := typed.List(ctx, metav1.ListOptions{FieldSelector: selector})
-			if err != nil {
-				return nil, "", err
-			}
-			items, err := meta.ExtractList(list)
-			return items, list.GetResourceVersion(), err
-		},
-		watch: func(ctx context.Context, version string) (watch.Interface, error) {
-			return typed.Watch(ctx, metav1.ListOptions{FieldSelector: selector, ResourceVersion: version, AllowWatchBookmarks: true})
-		},
+		source: listwatch.Typed[object](typed),
+		// The node authorizer allows list and watch only by name.
+		selector: fields.OneTermEqualSelector(metav1.ObjectNameField, name).String(),
 	}
 }

@@ -95,7 +95,7 @@ func (s *Store) Tokens() map[checkpointfile.Key]*authenticationv1.TokenRequest {
 // SeenServices is like Services, but does not wait: ok is false before the API server's first
 // response. revision changes whenever any service does.
 func (s *Store) SeenServices(namespace string) (list []*v1.Service, revision int64, ok bool) {
-	revision = s.services.store.revision.Load()
+	revision = s.services.revision.Load()
 	if !s.services.isSynced() {
 		return nil, 0, false
 	}

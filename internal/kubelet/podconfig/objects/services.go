@@ -13,11 +13,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -31,10 +30,11 @@ var errNoServices = errors.New("the API server has not responded yet")
 // whose containers are all running never requests them.
 type services struct {
 	log   *slog.Logger
-	store *serviceStore
+	store cache.Indexer
 	known chan struct{} // closed at the first response or error
 
-	timeout time.Duration // how long a reader waits for known
+	revision atomic.Int64  // incremented after each change of store
+	timeout  time.Duration // how long a reader waits for known
 
 	mu     sync.Mutex // guards the fields below
 	wanted bool       // a reader has requested services
@@ -44,45 +44,9 @@ type services struct {
 	since  time.Time  // with err: start of the outage
 }
 
-// serviceStore is an index of services that calls filled after each complete list.
-type serviceStore struct {
-	cache.Indexer
-	filled   func()
-	revision atomic.Int64 // incremented on each change
-}
-
-// Add implements cache.Store.
-func (s *serviceStore) Add(object any) error {
-	defer s.revision.Add(1)
-	return s.Indexer.Add(object)
-}
-
-// Update implements cache.Store.
-func (s *serviceStore) Update(object any) error {
-	defer s.revision.Add(1)
-	return s.Indexer.Update(object)
-}
-
-// Delete implements cache.Store.
-func (s *serviceStore) Delete(object any) error {
-	defer s.revision.Add(1)
-	return s.Indexer.Delete(object)
-}
-
-// Replace implements cache.Store.
-func (s *serviceStore) Replace(objects []any, version string) error {
-	if err := s.Indexer.Replace(objects, version); err != nil {
-		return err
-	}
-	s.revision.Add(1)
-	s.filled()
-	return nil
-}
-
 func newServices(log *slog.Logger) *services {
 	s := &services{log: log.With("object", "services"), known: make(chan struct{}), timeout: servicesTimeout}
-	index := cache.NewIndexer(cache.MetaNamespaceKeyFunc, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
-	s.store = &serviceStore{Indexer: index, filled: func() { s.recordResult(nil) }}
+	s.store = cache.NewIndexer(cache.MetaNamespaceKeyFunc, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
 	return s
 }
 
@@ -208,39 +172,40 @@ func (s *services) problems() []health.Problem {
 
 // watch follows the services until ctx is done.
 func (s *services) watch(ctx context.Context, client *kubeapi.Client, maxBackoff time.Duration) {
-	all := client.Services(metav1.NamespaceAll)
-	lw := cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
-			return all.List(ctx, opts)
-		},
-		WatchFuncWithContext: func(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
-			w, err := all.Watch(ctx, opts)
-			if err != nil && opts.SendInitialEvents != nil {
-				// If the reflector recognizes this error, it retries internally without reporting
-				// it, and sleeps for up to a minute regardless of ctx. Hiding the type makes it
-				// fall back to a list.
-				return nil, errors.New(err.Error())
-			}
-			return w, err
-		},
-	}, client)
-	reflector := cache.NewReflectorWithOptions(lw, &v1.Service{}, s.store, cache.ReflectorOptions{Name: "services"})
-	backoff := firstRetry
-	for ctx.Err() == nil {
-		began := time.Now()
-		err := reflector.ListAndWatchWithContext(ctx)
-		if ctx.Err() != nil {
-			return
+	// The store fails only for an object without metadata.
+	change := func(apply func(any) error) func(*v1.Service) {
+		return func(service *v1.Service) {
+			_ = apply(service)
+			s.revision.Add(1)
 		}
-		if err != nil {
-			s.recordResult(fmt.Errorf("watch services: %w", err))
-		}
-		if err == nil || time.Since(began) > maxBackoff {
-			backoff = firstRetry
-		}
-		if !retry.Sleep(ctx, backoff) {
-			return
-		}
-		backoff = min(2*backoff, maxBackoff)
 	}
+	listwatch.New(listwatch.Config[*v1.Service]{
+		Source:         listwatch.Typed[*v1.Service](client.Services(metav1.NamespaceAll)),
+		Stream:         !client.NoWatchList,
+		StaleFirstList: true,
+		Backoff:        func(failures int, _ error) time.Duration { return retry.Backoff(failures, firstRetry, maxBackoff) },
+		Report: func(err error) {
+			if err != nil {
+				s.recordResult(fmt.Errorf("watch services: %w", err))
+			} else if s.isSynced() {
+				s.recordResult(nil)
+			}
+		},
+		Sink: &listwatch.Funcs[*v1.Service]{
+			Keep:      listwatch.DropManagedFields[*v1.Service],
+			OnReplace: s.replace,
+			OnPut:     change(s.store.Update),
+			OnDelete:  change(s.store.Delete),
+		},
+	}).Run(ctx)
+}
+
+func (s *services) replace(list []*v1.Service) {
+	objects := make([]any, len(list))
+	for i, service := range list {
+		objects[i] = service
+	}
+	_ = s.store.Replace(objects, "") // see watch
+	s.revision.Add(1)
+	s.recordResult(nil)
 }

@@ -1,6 +1,7 @@
 package objects
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -24,8 +26,7 @@ const firstRetry = 200 * time.Millisecond
 var errImmutable = errors.New("immutable")
 
 // watch keeps one entry current until it is released or ctx is done, by list and watch or by
-// repeated reads. It is client-go's Reflector for a single object, without the store and the two
-// extra goroutines.
+// repeated reads.
 func (s *Store) watch(ctx context.Context, e *entry) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -64,78 +65,52 @@ func (s *Store) watch(ctx context.Context, e *entry) {
 
 // follow lists and watches the object. It returns nil if the watch ended normally.
 func (s *Store) follow(ctx context.Context, e *entry) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	update := func(found runtime.Object) {
+		s.update(e, found)
+		if immutable(found) {
+			stop(errImmutable)
+		}
+	}
+	apply := func(what watch.EventType) func(object) {
+		return func(o object) {
+			switch bundle, isBundle := o.(*certificatesv1.ClusterTrustBundle); {
+			case isBundle:
+				s.bundleEvent(e, what, bundle)
+			case o.GetName() != e.ref.Name:
+			case what == watch.Deleted:
+				update(nil)
+			default:
+				update(o)
+			}
+		}
+	}
 	c := s.client(e.ref)
-	items, version, err := c.list(ctx)
+	err := listwatch.New(listwatch.Config[object]{
+		Source:        c.source,
+		FieldSelector: c.selector,
+		Sink: &listwatch.Funcs[object]{
+			OnReplace: func(items []object) { update(pick(e.ref, items)) },
+			OnPut:     apply(watch.Modified),
+			OnDelete:  apply(watch.Deleted),
+		},
+	}).Sync(ctx)
 	if err != nil {
-		return fmt.Errorf("list %s: %w", e.ref, err)
-	}
-	found := pick(e.ref, items)
-	s.update(e, found)
-	if immutable(found) {
-		return errImmutable
-	}
-	w, err := c.watch(ctx, version)
-	if err != nil {
-		return fmt.Errorf("watch %s: %w", e.ref, err)
-	}
-	defer w.Stop()
-	started := time.Now()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case event, open := <-w.ResultChan():
-			if !open {
-				if time.Since(started) < time.Second {
-					return fmt.Errorf("watch %s: closed immediately", e.ref)
-				}
-				return nil
-			}
-			if err := s.event(e, event); err != nil {
-				return err
-			}
-		}
-	}
-}
-
-// pick returns the entry's object from a list, or nil if it is absent.
-func pick(ref podvolumes.Ref, items []runtime.Object) runtime.Object {
-	if ref == podvolumes.TrustBundles {
-		return bundles(items)
-	}
-	for _, item := range items {
-		if nameOf(item) == ref.Name {
-			return item
-		}
+		return fmt.Errorf("watch %s: %w", e.ref, cmp.Or(context.Cause(ctx), err))
 	}
 	return nil
 }
 
-func (s *Store) event(e *entry, event watch.Event) error {
-	if bundle, ok := event.Object.(*certificatesv1.ClusterTrustBundle); ok && event.Type != watch.Bookmark {
-		s.bundleEvent(e, event.Type, bundle)
-		return nil
+// pick returns the entry's object from a list, or nil if it is absent.
+func pick(ref podvolumes.Ref, items []object) runtime.Object {
+	if ref == podvolumes.TrustBundles {
+		return bundles(items)
 	}
-	switch event.Type {
-	case watch.Added, watch.Modified:
-		if nameOf(event.Object) != e.ref.Name {
-			return nil
+	for _, item := range items {
+		if item.GetName() == ref.Name {
+			return item
 		}
-		s.update(e, event.Object)
-		if immutable(event.Object) {
-			return errImmutable
-		}
-	case watch.Deleted:
-		if nameOf(event.Object) == e.ref.Name {
-			s.update(e, nil)
-		}
-	case watch.Error:
-		err := apierrors.FromObject(event.Object)
-		if apierrors.IsResourceExpired(err) || apierrors.IsGone(err) {
-			return nil // relist
-		}
-		return fmt.Errorf("watch %s: %w", e.ref, err)
-	case watch.Bookmark:
 	}
 	return nil
 }
@@ -152,14 +127,6 @@ func (s *Store) poll(ctx context.Context, e *entry) error {
 	s.update(e, object)
 	retry.Sleep(ctx, s.cfg.Poll)
 	return nil
-}
-
-func nameOf(object runtime.Object) string {
-	accessor, err := meta.Accessor(object)
-	if err != nil {
-		return ""
-	}
-	return accessor.GetName()
 }
 
 // sameVersion reports whether a and b are the same version of an object.

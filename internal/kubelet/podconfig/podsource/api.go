@@ -8,8 +8,11 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -39,7 +42,7 @@ type APIConfig struct {
 // API is the source of the pods that are bound to this node.
 type API struct {
 	cfg    APIConfig
-	client *follower
+	loop   *listwatch.Loop[*corev1.Pod]
 	pods   *pending
 	state  outage
 	failed notify.Signal // a request has failed
@@ -55,8 +58,25 @@ func NewAPI(cfg APIConfig) *API {
 	cfg.RestoreAfter = cmp.Or(cfg.RestoreAfter, 5*time.Second)
 	a := &API{cfg: cfg, pods: newPending(), failed: notify.NewSignal()}
 	a.state.log = cfg.Log.With("source", staticpod.SourceAPI)
-	a.client = newFollower(cfg.Client, cfg.Node, a.pods, a)
+	a.loop = a.newLoop(cfg.Client.Pods(metav1.NamespaceAll), !cfg.Client.NoWatchList)
 	return a
+}
+
+// newLoop returns the loop that keeps a.pods current. Its lists are consistent reads: the server's
+// cache could lack a pod that is running here.
+func (a *API) newLoop(client listwatch.Client[*corev1.PodList], stream bool) *listwatch.Loop[*corev1.Pod] {
+	return listwatch.New(listwatch.Config[*corev1.Pod]{
+		Source:        listwatch.Typed[*corev1.Pod](client),
+		FieldSelector: fields.OneTermEqualSelector("spec.nodeName", a.cfg.Node).String(),
+		Stream:        stream,
+		Report:        a.report,
+		Sink: &listwatch.Funcs[*corev1.Pod]{
+			Keep:      listwatch.DropManagedFields[*corev1.Pod],
+			OnReplace: a.pods.replace,
+			OnPut:     a.pods.set,
+			OnDelete:  func(pod *corev1.Pod) { a.pods.remove(pod.UID) },
+		},
+	})
 }
 
 // Problems reports an ongoing failure to read pods from the API server.
@@ -100,7 +120,7 @@ func (a *API) Run(ctx context.Context) error {
 	defer wg.Wait()
 	wg.Go(func() {
 		if a.waitReady(ctx) {
-			a.client.follow(ctx)
+			a.loop.Run(ctx)
 		}
 	})
 	if a.cfg.Restore != nil && !a.waitFirstSet(ctx) {
@@ -166,11 +186,12 @@ func (a *API) deliver(ctx context.Context) {
 	a.cfg.Deliver(ctx, d)
 }
 
-// succeeded implements listener.
-func (a *API) succeeded() { a.state.end() }
-
-// requestFailed implements listener.
-func (a *API) requestFailed(err error) {
+// report records the outcome of a request.
+func (a *API) report(err error) {
+	if err == nil {
+		a.state.end()
+		return
+	}
 	a.state.begin(err)
 	a.failed.Notify()
 }

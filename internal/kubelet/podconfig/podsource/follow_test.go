@@ -144,7 +144,7 @@ func TestHungServer(t *testing.T) {
 		problem   string
 	}{
 		"no end of a stream": {&corev1.PodList{ListMeta: metav1.ListMeta{ResourceVersion: "7"}, Items: []corev1.Pod{*pod("a")}}, []string{"watch", "list", "watch 7"}, 1, ""},
-		"no response":        {nil, []string{"watch", "list", "list", "list", "list"}, 0, "pod list incomplete after 1m0s"},
+		"no response":        {nil, []string{"watch", "list", "list", "list", "list"}, 0, "the list is incomplete after 1m0s"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestHungServer(t *testing.T) {
 				delivered := 0
 				client, _ := away()
 				api := NewAPI(APIConfig{Node: "n1", Client: kubeapitest.Client(client), Log: log(t), Deliver: func(context.Context, desired.Delivery) { delivered++ }})
-				api.client.client, api.client.streams = h, true
+				api.loop = api.newLoop(h, true)
 				stop := testkit.Run(t, api.Run)
 				time.Sleep(5*time.Minute - time.Second)
 				synctest.Wait()

@@ -15,14 +15,13 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
-	"k8s.io/apimachinery/pkg/watch"
 	storageinformers "k8s.io/client-go/informers/storage/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -31,7 +30,6 @@ import (
 const (
 	pageSize       = 250
 	requestTimeout = time.Minute
-	watchTimeout   = 5 * time.Minute
 	initialBackoff = 100 * time.Millisecond
 	maxBackoff     = 10 * time.Second
 )
@@ -72,26 +70,17 @@ func (p *Populator) Run(ctx context.Context) error {
 	defer wg.Wait()
 	wg.Go(func() { classes.RunWithContext(ctx) })
 
-	var version string
-	list := func(ctx context.Context) (err error) {
-		version, err = p.list(ctx)
-		return err
-	}
-	if !p.retryUntilDone(ctx, list) || !cache.WaitFor(ctx, "", handler.HasSyncedChecker()) {
-		return nil
-	}
-	close(p.synced)
-	follow := func(ctx context.Context) (err error) {
-		if version == "" {
-			return list(ctx)
+	listed := make(chan struct{})
+	volumes := p.volumes(sync.OnceFunc(func() { close(listed) }))
+	wg.Go(func() { volumes.Run(ctx) })
+	select {
+	case <-listed:
+		if cache.WaitFor(ctx, "", handler.HasSyncedChecker()) {
+			close(p.synced)
 		}
-		version, err = p.watch(ctx, version)
-		return err
+	case <-ctx.Done():
 	}
-	for p.retryUntilDone(ctx, follow) {
-		retry.Sleep(ctx, initialBackoff) // in case the server ends every watch at once
-	}
-	return nil
+	return nil // once both goroutines have
 }
 
 // Once fills the cache without watching or retrying. It is an alternative to Run.
@@ -106,8 +95,10 @@ func (p *Populator) Once(ctx context.Context) error {
 	for i := range classes.Items {
 		p.setClass(&classes.Items[i])
 	}
-	_, err = p.list(ctx)
-	return err
+	if err := p.volumes(func() {}).List(ctx); err != nil {
+		return fmt.Errorf("list PersistentVolumes: %w", err)
+	}
+	return nil
 }
 
 // retryUntilDone calls attempt until it succeeds, and returns false if ctx is done first.
@@ -150,65 +141,27 @@ func (p *Populator) deleteClass(obj any) {
 	}
 }
 
-// list replaces the cached PVs and returns the resource version to watch from.
-func (p *Populator) list(ctx context.Context) (string, error) {
-	var local []*v1.PersistentVolume
-	options := metav1.ListOptions{Limit: pageSize}
-	for {
-		pageCtx, cancel := context.WithTimeout(ctx, requestTimeout)
-		page, err := p.client.CoreV1().PersistentVolumes().List(pageCtx, options)
-		cancel()
-		if err != nil {
-			return "", fmt.Errorf("list PersistentVolumes: %w", err)
-		}
-		for i := range page.Items {
-			if pv := &page.Items[i]; localpv.Reaches(pv, p.cache.Node()) {
-				pv.ManagedFields = nil
-				local = append(local, pv.DeepCopy()) // a pointer into the page would pin all of it
+// volumes returns the loop that caches this node's PVs. It calls listed after each list.
+func (p *Populator) volumes(listed func()) *listwatch.Loop[*v1.PersistentVolume] {
+	return listwatch.New(listwatch.Config[*v1.PersistentVolume]{
+		Source:   listwatch.Typed[*v1.PersistentVolume](p.client.CoreV1().PersistentVolumes()),
+		PageSize: pageSize,
+		Report: func(err error) {
+			if err != nil {
+				p.log.Warn("cannot watch PersistentVolumes", "err", err)
 			}
-		}
-		if options.Continue = page.Continue; options.Continue == "" {
-			p.cache.ReplacePVs(local)
-			return page.ResourceVersion, nil
-		}
-	}
-}
-
-// watch applies changes until the server ends the watch. It returns the resource version to resume
-// from, which is empty if a relist is needed.
-func (p *Populator) watch(ctx context.Context, version string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, watchTimeout+requestTimeout)
-	defer cancel()
-	w, err := p.client.CoreV1().PersistentVolumes().Watch(ctx, metav1.ListOptions{
-		ResourceVersion: version, AllowWatchBookmarks: true, TimeoutSeconds: new(int64(watchTimeout.Seconds())),
+		},
+		Sink: &listwatch.Funcs[*v1.PersistentVolume]{
+			Keep: func(pv *v1.PersistentVolume) bool {
+				pv.ManagedFields = nil
+				return localpv.Reaches(pv, p.cache.Node())
+			},
+			OnReplace: func(pvs []*v1.PersistentVolume) {
+				p.cache.ReplacePVs(pvs)
+				listed()
+			},
+			OnPut:    p.cache.SetPV,
+			OnDelete: p.cache.DeletePV,
+		},
 	})
-	if err != nil {
-		return afterError(version, err)
-	}
-	defer w.Stop()
-	defer context.AfterFunc(ctx, w.Stop)()
-	for event := range w.ResultChan() {
-		pv, ok := event.Object.(*v1.PersistentVolume)
-		if !ok {
-			return afterError(version, apierrors.FromObject(event.Object))
-		}
-		version, pv.ManagedFields = pv.ResourceVersion, nil
-		switch {
-		case !localpv.Reaches(pv, p.cache.Node()): // bookmarks too
-		case event.Type == watch.Deleted:
-			p.cache.DeletePV(pv)
-		default:
-			p.cache.SetPV(pv)
-		}
-	}
-	return version, nil
-}
-
-// afterError retains the resource version if possible: only a watch delivers the final state of a
-// deleted PV.
-func afterError(version string, err error) (string, error) {
-	if apierrors.IsResourceExpired(err) || apierrors.IsGone(err) || apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge) {
-		return "", nil
-	}
-	return version, fmt.Errorf("watch PersistentVolumes: %w", err)
 }

@@ -65,7 +65,7 @@ func TestForeignPVsAreNotKept(t *testing.T) {
 	if err := p.readNode(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	_, err := p.list(t.Context())
+	err := p.volumes(func() {}).List(t.Context())
 	if live, _ := p.cache.PVsAt("/disk"); err != nil || len(live) != pages {
 		t.Errorf("%d PVs, %v; want %d", len(live), err, pages)
 	}

@@ -1,0 +1,214 @@
+// Package listwatch keeps a sink current with one collection of the Kubernetes API.
+//
+// It differs from client-go's reflector in three ways. A connection that is refused, times out or
+// drops does not cause a relist, however long the outage lasts, which saves bandwidth on unreliable
+// links. Objects are delivered one at a time, so a sink that retains little needs little memory. And
+// every failure is reported to the caller.
+//
+// A [Loop] runs in its caller's goroutine, and calls the sink there.
+package listwatch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+const (
+	// minBackoff and maxBackoff bound the default delay between failed requests.
+	minBackoff, maxBackoff = 200 * time.Millisecond, 10 * time.Second
+	// defaultListTimeout is how long the server may take to send a page or a streaming list.
+	defaultListTimeout = time.Minute
+	// A watch lasts between minWatch and twice that, as in client-go. If the server has not ended it
+	// watchGrace later, the connection is considered dead.
+	minWatch, watchGrace = 5 * time.Minute, 30 * time.Second
+	// shortWatch is how long a watch without events must last to count as healthy. client-go turns
+	// some broken connections into a watch that closes immediately.
+	shortWatch = time.Second
+	// maxBroken is how many consecutive watches may fail at the same resource version before a
+	// relist. The next event may be undecodable.
+	maxBroken = 3
+)
+
+var (
+	errListTimeout = errors.New("the list is incomplete")
+	errOutdated    = errors.New("a healthy watch has fallen behind")
+	errShort       = errors.New("the server closes each watch immediately")
+)
+
+// An Object is a pointer to an API object, or to a type with some of its fields.
+type Object interface{ GetResourceVersion() string }
+
+// A Sink receives a collection, and owns the objects that it receives. See also [Funcs].
+type Sink[T Object] interface {
+	// BeginList announces that every object is about to be Put. If the list is interrupted,
+	// BeginList is called again without an EndList.
+	BeginList()
+	// EndList reports that the objects that were not Put since BeginList have been deleted.
+	EndList()
+	Put(T)
+	Delete(T)
+}
+
+// Config configures a Loop. Source and Sink are required.
+type Config[T Object] struct {
+	Source Source[T]
+	Sink   Sink[T]
+
+	// FieldSelector and LabelSelector narrow the collection.
+	FieldSelector, LabelSelector string
+	// PageSize is the number of objects in one response. Default: all.
+	PageSize int64
+	// Stream tries a streaming list first, which costs the server less memory.
+	Stream bool
+	// StaleFirstList lets the server's cache serve the first list. Later ones are always consistent,
+	// because the cache could be older than the sink.
+	StaleFirstList bool
+	// ListTimeout bounds one page or one streaming list. Default: a minute.
+	ListTimeout time.Duration
+
+	// Report receives each failure of Run, and nil when the server has responded, before the sink
+	// receives that response. It may be called on another goroutine, but never concurrently.
+	Report func(error)
+	// Backoff returns Run's delay after consecutive failures, of which err is the last. Default:
+	// exponential up to 10 s, with jitter so that a cluster's nodes do not all retry at once.
+	Backoff func(failures int, err error) time.Duration
+}
+
+// A Loop lists and watches one collection. It is not safe for concurrent use.
+type Loop[T Object] struct {
+	cfg Config[T]
+
+	version string // to resume from; empty forces a list
+	listed  bool   // the sink has received a complete list
+	broken  int    // consecutive watches that failed at version
+}
+
+// New returns a loop, and starts nothing.
+func New[T Object](cfg Config[T]) *Loop[T] {
+	cfg.ListTimeout = cmp.Or(cfg.ListTimeout, defaultListTimeout)
+	if cfg.Report == nil {
+		cfg.Report = func(error) {}
+	}
+	if cfg.Backoff == nil {
+		cfg.Backoff = func(failures int, _ error) time.Duration {
+			backoff := retry.Backoff(failures, minBackoff, maxBackoff)
+			return backoff - rand.N(backoff/3)
+		}
+	}
+	return &Loop[T]{cfg: cfg}
+}
+
+// Run repeats Sync until ctx is done. Meanwhile the sink retains its state through any outage.
+func (l *Loop[T]) Run(ctx context.Context) {
+	for failures := 0; ; {
+		began := time.Now()
+		err := l.Sync(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		if err == nil || time.Since(began) > minWatch {
+			failures = 0
+		}
+		if err == nil {
+			continue
+		}
+		l.cfg.Report(err)
+		failures++
+		if !retry.Sleep(ctx, l.cfg.Backoff(failures, err)) {
+			return
+		}
+	}
+}
+
+// Sync lists the collection if necessary, and then watches it. It returns nil when the server ends
+// the watch, as it does every few minutes, or can no longer resume it.
+func (l *Loop[T]) Sync(ctx context.Context) error {
+	resumed := l.version != ""
+	err := l.listAndWatch(ctx)
+	if !versionExpired(err) {
+		return err
+	}
+	l.version = ""
+	if resumed || errors.Is(err, errOutdated) {
+		return nil
+	}
+	return err // listing again at once would not help
+}
+
+func (l *Loop[T]) listAndWatch(ctx context.Context) error {
+	if l.version != "" {
+		return l.watch(ctx)
+	}
+	if l.cfg.Stream {
+		complete, err := l.stream(ctx)
+		if complete || !streamingUnsupported(err) {
+			return err
+		}
+		l.cfg.Stream = !errors.Is(err, errListTimeout)
+	}
+	if err := l.List(ctx); err != nil {
+		return err
+	}
+	if err := ctx.Err(); err != nil { // the sink has seen enough
+		return err
+	}
+	return l.watch(ctx)
+}
+
+// List delivers the collection once.
+func (l *Loop[T]) List(ctx context.Context) error {
+	first := metav1.ListOptions{FieldSelector: l.cfg.FieldSelector, LabelSelector: l.cfg.LabelSelector, Limit: l.cfg.PageSize}
+	options := first
+	if l.cfg.StaleFirstList && !l.listed {
+		options.ResourceVersion = "0"
+	}
+	l.cfg.Sink.BeginList()
+	for {
+		page, err := l.listPage(ctx, options)
+		if err != nil {
+			return err
+		}
+		if page.Continue == "" {
+			l.endList(page.ResourceVersion)
+			return nil
+		}
+		options = first
+		options.Continue = page.Continue
+	}
+}
+
+func (l *Loop[T]) listPage(ctx context.Context, options metav1.ListOptions) (metav1.ListMeta, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, l.cfg.ListTimeout, l.listTimeoutError())
+	defer cancel()
+	page, err := l.cfg.Source.List(ctx, options, l.cfg.Sink.Put)
+	if err != nil {
+		return page, causeOr(ctx, err)
+	}
+	return page, nil
+}
+
+func (l *Loop[T]) listTimeoutError() error {
+	return fmt.Errorf("%w after %v", errListTimeout, l.cfg.ListTimeout)
+}
+
+func (l *Loop[T]) endList(version string) {
+	l.version, l.listed, l.broken = version, true, 0
+	l.cfg.Report(nil)
+	l.cfg.Sink.EndList()
+}
+
+// causeOr returns ctx's cause if ctx is done, which is more specific, and err otherwise.
+func causeOr(ctx context.Context, err error) error {
+	if cause := context.Cause(ctx); cause != nil {
+		return cause
+	}
+	return err
+}

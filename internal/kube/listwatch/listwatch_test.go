@@ -1,0 +1,121 @@
+package listwatch_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
+)
+
+// A script is a client whose responses a test dictates. It records its requests and a sink's calls.
+type script struct {
+	responses []response
+	trace     []string
+}
+
+type response struct {
+	err    error
+	list   *v1.PodList
+	events []watch.Event // followed by the end of the watch
+}
+
+func (s *script) next(request string) response {
+	s.trace = append(s.trace, request)
+	r := s.responses[0]
+	s.responses = s.responses[1:]
+	return r
+}
+
+func (s *script) List(_ context.Context, options metav1.ListOptions) (*v1.PodList, error) {
+	r := s.next("list " + options.Continue)
+	return r.list, r.err
+}
+
+func (s *script) Watch(_ context.Context, options metav1.ListOptions) (watch.Interface, error) {
+	r := s.next("watch " + options.ResourceVersion)
+	w := watch.NewRaceFreeFake()
+	for _, e := range r.events {
+		w.Action(e.Type, e.Object)
+	}
+	w.Stop()
+	return w, r.err
+}
+
+func pod(name, version string) *v1.Pod {
+	return &v1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, ResourceVersion: version}}
+}
+
+func page(version, next, name string) response {
+	return response{list: &v1.PodList{ListMeta: metav1.ListMeta{ResourceVersion: version, Continue: next}, Items: []v1.Pod{*pod(name, "1")}}}
+}
+
+func event(kind watch.EventType, object runtime.Object) response {
+	return response{events: []watch.Event{{Type: kind, Object: object}}}
+}
+
+func TestSync(t *testing.T) {
+	refused := response{err: errors.New("connection refused")}
+	expired := event(watch.Error, &apierrors.NewResourceExpired("too old").ErrStatus)
+	broken := event(watch.Error, &apierrors.NewInternalError(errors.New("undecodable")).ErrStatus)
+	for name, test := range map[string]struct {
+		responses []response
+		want      string
+	}{
+		"pages are one list, and an interrupted one is dropped": {
+			[]response{page("5", "2", "a"), refused, page("6", "2", "b"), page("6", "", "c"), event(watch.Deleted, pod("b", "7"))},
+			"list , list 2, error, list , list 2, =bc, watch 6, -b",
+		},
+		"an outage does not cause a relist": {
+			[]response{page("5", "", "a"), event(watch.Bookmark, pod("", "9")), refused, refused, refused, refused, event(watch.Added, pod("b", "10"))},
+			"list , =a, watch 5, watch 9, error, watch 9, error, watch 9, error, watch 9, error, watch 9, +b",
+		},
+		"an expired version does": {
+			[]response{page("5", "", "a"), event(watch.Modified, pod("a", "6")), expired, page("8", "", "b"), {}},
+			"list , =a, watch 5, +a, watch 6, list , =b, watch 8, error",
+		},
+		"a server that rejects the version of its own list is failing": {
+			[]response{page("5", "", "a"), expired},
+			"list , =a, watch 5, error",
+		},
+		"a watch that makes no progress is given up": {
+			[]response{page("5", "", "a"), broken, broken, broken, refused},
+			"list , =a, watch 5, error, watch 5, error, watch 5, error, list , error",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &script{responses: test.responses}
+				loop := listwatch.New(listwatch.Config[*v1.Pod]{
+					Source: listwatch.Typed[*v1.Pod](s),
+					Sink: &listwatch.Funcs[*v1.Pod]{
+						OnReplace: func(pods []*v1.Pod) {
+							s.trace = append(s.trace, "=")
+							for _, pod := range pods {
+								s.trace[len(s.trace)-1] += pod.Name
+							}
+						},
+						OnPut:    func(pod *v1.Pod) { s.trace = append(s.trace, "+"+pod.Name) },
+						OnDelete: func(pod *v1.Pod) { s.trace = append(s.trace, "-"+pod.Name) },
+					},
+				})
+				for len(s.responses) > 0 {
+					if loop.Sync(t.Context()) != nil {
+						s.trace = append(s.trace, "error")
+					}
+				}
+				if got := strings.Join(s.trace, ", "); got != test.want {
+					t.Errorf("got  %s\nwant %s", got, test.want)
+				}
+			})
+		})
+	}
+}

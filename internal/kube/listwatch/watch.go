@@ -1,0 +1,152 @@
+package listwatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/watch"
+)
+
+// watchOptions returns the options of a watch, and the time after which its connection is dead.
+func (l *Loop[T]) watchOptions() (metav1.ListOptions, time.Duration) {
+	timeout := minWatch + rand.N(minWatch)
+	return metav1.ListOptions{
+		FieldSelector:       l.cfg.FieldSelector,
+		LabelSelector:       l.cfg.LabelSelector,
+		ResourceVersion:     l.version,
+		AllowWatchBookmarks: true,
+		TimeoutSeconds:      new(int64(timeout.Seconds())),
+	}, timeout + watchGrace
+}
+
+// stream reads the collection as a streaming list, and continues with the same watch. It reports
+// whether the list was complete, and how the watch ended.
+func (l *Loop[T]) stream(ctx context.Context) (complete bool, err error) {
+	options, timeout := l.watchOptions()
+	options.SendInitialEvents = new(true)
+	options.ResourceVersionMatch = metav1.ResourceVersionMatchNotOlderThan
+	ctx, cancelWatch := context.WithTimeout(ctx, timeout)
+	defer cancelWatch()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	errSlow := l.listTimeoutError()
+	slow := time.AfterFunc(l.cfg.ListTimeout, func() { cancel(errSlow) })
+	defer slow.Stop()
+
+	events, err := l.cfg.Source.Watch(ctx, options)
+	if err != nil {
+		return false, causeOr(ctx, err)
+	}
+	defer events.Close()
+	l.cfg.Sink.BeginList()
+	for {
+		kind, object, err := events.Next()
+		if err != nil {
+			return false, fmt.Errorf("read the initial list: %w", causeOr(ctx, err))
+		}
+		if kind == watch.Added {
+			l.cfg.Sink.Put(object)
+		}
+		if o, ok := any(object).(metav1.Object); ok && kind == watch.Bookmark && o.GetAnnotations()[metav1.InitialEventsAnnotationKey] == "true" {
+			slow.Stop()
+			l.endList(object.GetResourceVersion())
+			return true, l.read(ctx, events)
+		}
+	}
+}
+
+// watch resumes from the last resource version.
+func (l *Loop[T]) watch(ctx context.Context) error {
+	options, timeout := l.watchOptions()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	events, err := l.cfg.Source.Watch(ctx, options)
+	if apierrors.IsForbidden(err) {
+		l.version = "" // a sink may discard what its user may no longer see
+	}
+	if err != nil {
+		return err
+	}
+	defer events.Close()
+	return l.read(ctx, events)
+}
+
+// read delivers a watch's events until it ends.
+func (l *Loop[T]) read(ctx context.Context, events Events[T]) error {
+	reported := make(chan struct{})
+	long := time.AfterFunc(shortWatch, func() {
+		defer close(reported)
+		l.cfg.Report(nil)
+	})
+	// lasted reports whether the watch has outlasted shortWatch. Afterwards the timer is idle.
+	lasted := sync.OnceValue(func() bool {
+		if long.Stop() {
+			return false
+		}
+		<-reported
+		return true
+	})
+	for healthy := false; ; {
+		kind, object, err := events.Next()
+		healthy = lasted() || healthy
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case errors.Is(err, io.EOF) && healthy:
+			return nil
+		case errors.Is(err, io.EOF):
+			return errShort
+		case err != nil && versionExpired(err) && healthy:
+			return fmt.Errorf("%w: %w", errOutdated, err)
+		case err != nil:
+			return l.watchFailed(err)
+		}
+		healthy, l.version, l.broken = true, object.GetResourceVersion(), 0
+		l.cfg.Report(nil)
+		switch kind {
+		case watch.Added, watch.Modified:
+			l.cfg.Sink.Put(object)
+		case watch.Deleted:
+			l.cfg.Sink.Delete(object)
+		default: // a bookmark only advances the version
+		}
+	}
+}
+
+// watchFailed counts a failed watch, and forces a relist if resuming makes no progress.
+func (l *Loop[T]) watchFailed(err error) error {
+	if l.broken++; l.broken >= maxBroken {
+		l.version, l.broken = "", 0
+	}
+	return fmt.Errorf("watch failed: %w", err)
+}
+
+// versionExpired reports whether the server can no longer resume from a resource version, or does
+// not know it at all, as after an etcd restore.
+func versionExpired(err error) bool {
+	return apierrors.IsResourceExpired(err) || apierrors.IsGone(err) ||
+		apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err)
+}
+
+// streamingUnsupported reports whether a responsive server rejected a streaming list or did not
+// complete it in time. Older servers do not support it.
+func streamingUnsupported(err error) bool {
+	status, ok := errors.AsType[*apierrors.StatusError](err)
+	if !ok {
+		return errors.Is(err, errListTimeout)
+	}
+	switch status.ErrStatus.Code {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests:
+		return false // a plain list would fail too
+	default:
+		return true
+	}
+}
