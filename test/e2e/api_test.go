@@ -3,13 +3,9 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/http"
-	"os"
 	"path/filepath"
-	"runtime"
 
-	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -17,6 +13,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -34,7 +31,7 @@ func (n *node) coreAPI() (corev1.CoreV1Interface, error) {
 	}
 	transport := &http.Transport{TLSClientConfig: tls, DisableKeepAlives: true}
 	if n.netns != "" {
-		transport.DialContext = dialIn("/run/netns/" + n.netns)
+		transport.DialContext = testenv.DialIn("/run/netns/" + n.netns)
 	}
 	wrapped, err := rest.HTTPWrappersForConfig(config, transport)
 	if err != nil {
@@ -42,27 +39,6 @@ func (n *node) coreAPI() (corev1.CoreV1Interface, error) {
 	}
 	config.QPS = -1 // no limit
 	return corev1.NewForConfigAndClient(config, &http.Client{Transport: wrapped, Timeout: waitTimeout})
-}
-
-// dialIn returns a dialer that connects from a network namespace.
-func dialIn(netns string) func(ctx context.Context, network, address string) (net.Conn, error) {
-	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
-			var file *os.File
-			if file, err = os.Open(netns); err != nil {
-				return
-			}
-			defer file.Close()
-			if err = unix.Setns(int(file.Fd()), unix.CLONE_NEWNET); err == nil {
-				conn, err = new(net.Dialer).DialContext(ctx, network, address)
-			}
-		}()
-		<-done
-		return conn, err
-	}
 }
 
 // podsOf returns the pods with the given labels in a namespace, which may be metav1.NamespaceAll.

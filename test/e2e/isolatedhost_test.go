@@ -181,7 +181,7 @@ const requestTimeout = 10 * time.Second
 func (ns netns) dial(network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
-	conn, err := dialIn(string(ns))(ctx, network, address)
+	conn, err := testenv.DialIn(string(ns))(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}

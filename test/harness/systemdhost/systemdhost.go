@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,6 +28,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // Systemd is the binary that runs as a host's PID 1.
@@ -157,11 +159,18 @@ func (h *Host) Command(ctx context.Context, argv ...string) *exec.Cmd {
 
 // Run runs a command in the host and returns its output, which any error also includes.
 func (h *Host) Run(ctx context.Context, argv ...string) (string, error) {
-	out, err := h.Command(ctx, argv...).CombinedOutput()
+	cmd := h.Command(ctx, argv...)
+	cmd.WaitDelay = 30 * time.Second // cancellation kills nsenter, but its child holds the pipe
+	out, err := cmd.CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("%s: %w: %s", strings.Join(argv, " "), err, out)
 	}
 	return strings.TrimSpace(string(out)), err
+}
+
+// Dial connects to an IP address from the host's network namespace.
+func (h *Host) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return testenv.DialIn(filepath.Join("/proc", h.pid, "ns/net"))(ctx, network, address)
 }
 
 // Logs returns the end of the logs of systemd and of each service.

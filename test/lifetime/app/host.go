@@ -1,0 +1,87 @@
+package main
+
+import (
+	"archive/tar"
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+// serveRegistry serves the only image of an OCI archive, under any name.
+func serveRegistry(archive string) error {
+	file, err := os.Open(archive)
+	if err != nil {
+		return err
+	}
+	files := map[string][]byte{}
+	for entries := tar.NewReader(file); ; {
+		header, err := entries.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err == nil {
+			files[path.Base(header.Name)], err = io.ReadAll(entries)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	var index struct {
+		Manifests []struct{ MediaType, Digest string }
+	}
+	if err := json.Unmarshal(files["index.json"], &index); err != nil {
+		return err
+	}
+	manifest := index.Manifests[0]
+	serve := func(w http.ResponseWriter, r *http.Request, digest string) {
+		w.Header().Set("Docker-Content-Digest", digest)
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(files[strings.TrimPrefix(digest, "sha256:")]))
+	}
+	http.HandleFunc("/v2/{name}/blobs/{digest}", func(w http.ResponseWriter, r *http.Request) { serve(w, r, r.PathValue("digest")) })
+	http.HandleFunc("/v2/{name}/manifests/{reference}", func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", manifest.MediaType)
+		serve(w, r, manifest.Digest)
+	})
+	return http.ListenAndServe("127.0.0.1:5000", nil)
+}
+
+// fillStore behaves like a controller: it retries until the store has no more space to reclaim.
+func fillStore(root string) error {
+	pki := filepath.Join(root, "pki")
+	certificate, errPair := tls.LoadX509KeyPair(filepath.Join(pki, "admin.crt"), filepath.Join(pki, "admin.key"))
+	ca, errCA := os.ReadFile(filepath.Join(pki, "ca.crt"))
+	if err := errors.Join(errPair, errCA); err != nil {
+		return err
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{certificate}}}}
+	body := `{"metadata":{"generateName":"ballast-","labels":{"ballast":""}},"data":{"a":"` + strings.Repeat("x", 1e6) + `"}}`
+	const url = "https://127.0.0.1:6443/api/v1/namespaces/default/configmaps"
+	for attempt, rejections := 0, 0; attempt < 1000; attempt++ {
+		response, err := client.Post(url, "application/json", strings.NewReader(body)) //nolint:noctx // the step's timeout kills the process
+		if err != nil {
+			return err
+		}
+		response.Body.Close()
+		if response.StatusCode != http.StatusInsufficientStorage {
+			rejections = 0
+			continue
+		}
+		if rejections++; rejections == 3 {
+			return nil
+		}
+		<-time.After(2 * time.Second)
+	}
+	return fmt.Errorf("%s accepts everything", url)
+}

@@ -1,0 +1,48 @@
+// Command app is every program of the lifetime test that is not Holdfast:
+//
+//	app serve REVISION    store records in /data, and serve them on port 8080
+//	app webhook           admit everything on port 8443; on port 8080, connect to other pods
+//	app exit              succeed
+//	app registry ARCHIVE  serve an image on 127.0.0.1:5000
+//	app fill-store ROOT   create ConfigMaps until the node in ROOT rejects them
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
+)
+
+func main() {
+	terminated := make(chan os.Signal, 1)
+	signal.Notify(terminated, syscall.SIGTERM)
+	done := make(chan error, 1)
+	go func() { done <- run(os.Args[1:]) }()
+	select {
+	case <-terminated:
+	case err := <-done:
+		if err != nil {
+			fmt.Fprintln(os.Stderr, "app:", err)
+			os.Exit(1)
+		}
+	}
+}
+
+func run(args []string) error {
+	switch {
+	case len(args) == 2 && args[0] == "serve":
+		return serve(args[1])
+	case len(args) == 1 && args[0] == "webhook":
+		return webhook()
+	case len(args) == 1 && args[0] == "exit":
+		return nil
+	case len(args) == 2 && args[0] == "registry":
+		return serveRegistry(args[1])
+	case len(args) == 2 && args[0] == "fill-store":
+		return fillStore(args[1])
+	default:
+		return errors.New("unknown command")
+	}
+}

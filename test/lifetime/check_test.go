@@ -1,0 +1,305 @@
+//go:build full
+
+package lifetime
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// recoveryTimeout is how long a node may take to become what the model says.
+const recoveryTimeout = 2 * time.Minute
+
+// An invariant is a promise of the node.
+type invariant string
+
+const (
+	noLoss       invariant = "no loss"
+	noLeak       invariant = "no leak"
+	noEmptyStart invariant = "no silent empty start"
+	oneWriter    invariant = "one writer"
+	comesBack    invariant = "it comes back"
+	statusIsTrue invariant = "status is true"
+	nothingLeft  invariant = "nothing is left"
+	keepsRunning invariant = "no container restarts"
+	stepSucceeds invariant = "the operator's commands succeed"
+)
+
+// A violation is a broken invariant.
+type violation struct {
+	invariant invariant
+	detail    string
+}
+
+func violated(i invariant, format string, args ...any) *violation {
+	return &violation{i, fmt.Sprintf(format, args...)}
+}
+
+// A history is what one application has acknowledged.
+type history struct {
+	claim    int      // as in model.claims
+	records  []string // of that claim
+	returned []int    // deleted claims that a restore has brought back
+	process  string   // the last that served
+	mayWait  bool     // for a remedy, since the API lost track of its claim
+}
+
+// A response is what an application serves.
+type response struct {
+	Process  string
+	Revision int
+	Records  []string
+	Overlap  bool
+}
+
+// A checker compares a host with a model.
+type checker struct {
+	host      *host
+	model     *model
+	histories map[string]*history
+	written   int // records of all applications
+}
+
+func newChecker(h *host, m *model) *checker {
+	c := &checker{host: h, model: m, histories: map[string]*history{}}
+	for _, a := range apps() {
+		c.histories[a.name] = &history{}
+	}
+	return c
+}
+
+// check waits until the node agrees with the model after a step, and then writes a record to each
+// application. A violation of safety ends the wait at once.
+func (c *checker) check() *violation {
+	c.followModel()
+	deadline := time.Now().Add(recoveryTimeout)
+	followed := map[string]bool{}
+	for {
+		serving, pending, unsafe := c.observe()
+		if unsafe != nil {
+			return unsafe
+		}
+		s := c.host.status()
+		var remedy []string
+		if c.waitsForRemedy(serving) {
+			remedy = s.remedy(followed)
+		}
+		if remedy != nil {
+			if v := c.follow(remedy); v != nil {
+				return v
+			}
+			deadline = time.Now().Add(recoveryTimeout)
+			continue
+		}
+		pending = cmp.Or(pending, c.checkStatus(s, serving))
+		if pending == nil {
+			pending = c.checkPolicies(serving)
+		}
+		if pending == nil {
+			return cmp.Or(c.checkProcesses(serving), c.checkStored(serving), c.write(serving))
+		}
+		if time.Now().After(deadline) {
+			if pending.invariant == comesBack && s.code == 0 {
+				pending.detail += "; and status reports no error"
+			}
+			return cmp.Or(c.checkStored(serving), pending)
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+// followModel applies the last step to the histories.
+func (c *checker) followModel() {
+	last := c.model.last
+	for _, a := range apps() {
+		h := c.histories[a.name]
+		if claim := c.model.claims[a.name]; claim != h.claim {
+			*h = history{claim: claim}
+		}
+		if last.returnedClaims != nil {
+			h.returned = append(h.returned, last.returnedClaims[a.name])
+		}
+		h.mayWait = h.mayWait || last.losesAPI && a.class != ""
+	}
+}
+
+// observe requests every application. pending is a difference from the model that may still pass.
+func (c *checker) observe() (serving map[string]response, pending, unsafe *violation) {
+	serving = map[string]response{}
+	for _, a := range apps() {
+		var r response
+		body, err := c.host.request(http.MethodGet, a.port, "")
+		if err == nil {
+			err = json.Unmarshal(body, &r)
+		}
+		if err == nil {
+			if v := c.checkData(a, r); v != nil {
+				return nil, nil, v
+			}
+		}
+		want := c.model.manifests[a.name].revision
+		switch running := c.model.running(a); {
+		case !running && err == nil:
+			pending = violated(comesBack, "%s still serves", a.name)
+		case !running:
+		case err == nil && r.Revision == want:
+			serving[a.name] = r
+		case c.model.excused(a):
+		case err != nil:
+			pending = violated(comesBack, "%s does not serve: %v", a.name, err)
+		default:
+			pending = violated(comesBack, "%s serves revision %d, want %d", a.name, r.Revision, want)
+		}
+	}
+	return serving, pending, nil
+}
+
+// record returns the text of a record, or with n = "" the prefix of a claim's records.
+func record(app string, claim int, n string) string { return fmt.Sprintf("%s/%d/%s", app, claim, n) }
+
+// checkData checks that an application reads all records of its claim, and no others.
+func (c *checker) checkData(a app, r response) *violation {
+	h := c.histories[a.name]
+	if r.Overlap {
+		return violated(oneWriter, "two pods of %s had its claim open at once", a.name)
+	}
+	for _, got := range r.Records {
+		isOf := func(claim int) bool { return strings.HasPrefix(got, record(a.name, claim, "")) }
+		if !isOf(h.claim) && !slices.ContainsFunc(h.returned, isOf) {
+			return violated(noLeak, "claim %s reads the record %s", record(a.name, h.claim, ""), got)
+		}
+	}
+	for _, want := range h.records {
+		switch {
+		case slices.Contains(r.Records, want):
+		case c.host.stores(want):
+			return violated(noEmptyStart, "%s runs without the record %s, which is still on a disk", a.name, want)
+		default:
+			return violated(noLoss, "the record %s is gone", want)
+		}
+	}
+	return nil
+}
+
+// checkStored checks that the data of the applications that do not serve is still on a disk.
+func (c *checker) checkStored(serving map[string]response) *violation {
+	for _, a := range apps() {
+		records := c.histories[a.name].records
+		if _, ok := serving[a.name]; ok || len(records) == 0 || a.class == classPool && c.model.poolAway {
+			continue
+		}
+		if last := records[len(records)-1]; !c.host.stores(last) {
+			return violated(noLoss, "the record %s is gone", last)
+		}
+	}
+	return nil
+}
+
+// down returns the applications that should serve and do not.
+func (c *checker) down(serving map[string]response) []app {
+	return slices.DeleteFunc(apps(), func(a app) bool {
+		_, ok := serving[a.name]
+		return ok || !c.model.running(a)
+	})
+}
+
+// waitsForRemedy reports whether the operator would now act on what status says: the API has lost
+// track of a claim, and no other cause explains an error.
+func (c *checker) waitsForRemedy(serving map[string]response) bool {
+	if c.model.mayReportError() {
+		return false
+	}
+	for name, h := range c.histories {
+		if _, ok := serving[name]; h.mayWait && !ok {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *checker) follow(remedy []string) *violation {
+	for _, command := range remedy {
+		c.host.t.Logf("    $ %s  # the remedy", command)
+		if _, err := c.host.shell(command); err != nil {
+			return violated(statusIsTrue, "its remedy fails: %s: %v", command, err)
+		}
+	}
+	return nil
+}
+
+// checkStatus checks that status reports an error exactly if something is broken, and names it.
+func (c *checker) checkStatus(s status, serving map[string]response) *violation {
+	down, cause := c.down(serving), c.model.cause()
+	switch {
+	case s.code != 0 && s.code != exitProblems:
+		return violated(statusIsTrue, "it exits with %d: %s", s.code, s.errors())
+	case (s.code == exitProblems) != (len(s.Faults) > 0):
+		return violated(statusIsTrue, "it exits with %d, and has %d errors", s.code, len(s.Faults))
+	case cause != "" && !regexp.MustCompile(cause).MatchString(s.errors()):
+		return violated(statusIsTrue, "no error matches %q: %s", cause, s.errors())
+	case len(down) > 0 && s.code == 0:
+		return violated(statusIsTrue, "it reports no error while %s is down", down[0].name)
+	case len(down) == 0 && s.code != 0 && !c.model.mayReportError():
+		return violated(statusIsTrue, "nothing is broken, but it reports: %s", s.errors())
+	case !s.Ready && !c.model.mayReportError():
+		return violated(comesBack, "the node is not ready")
+	default:
+		return nil
+	}
+}
+
+// checkPolicies checks from another pod that Services resolve, and that exactly the applications
+// without a policy accept connections.
+func (c *checker) checkPolicies(serving map[string]response) *violation {
+	if c.model.diskPercent == 100 || c.model.storeDamaged {
+		return nil // the probing pod is excused
+	}
+	for name := range serving {
+		a := appNamed(name)
+		if a.kind == "Pod" {
+			continue
+		}
+		got, err := c.host.request(http.MethodGet, probePort, fmt.Sprintf("address=app.%s.svc.cluster.local.:%d", name, a.port))
+		if want := strconv.FormatBool(!c.model.manifests[name].isolated); err != nil || string(got) != want {
+			return violated(comesBack, "a pod reaches %s: %s, %v; want %s", name, got, err, want)
+		}
+	}
+	return nil
+}
+
+func (c *checker) checkProcesses(serving map[string]response) *violation {
+	for name, h := range c.histories {
+		before, now := h.process, serving[name].Process
+		h.process = now
+		if c.model.last.keepsContainers && before != "" && now != before && !c.model.excused(appNamed(name)) {
+			return violated(keepsRunning, "%s has restarted", name)
+		}
+	}
+	return nil
+}
+
+// write appends a record to each application that serves.
+func (c *checker) write(serving map[string]response) *violation {
+	for name := range serving {
+		a, h := appNamed(name), c.histories[name]
+		if !a.hasData() {
+			continue
+		}
+		c.written++
+		text := record(name, h.claim, strconv.Itoa(c.written))
+		if _, err := c.host.request(http.MethodPost, a.port, "record="+text); err == nil {
+			h.records = append(h.records, text)
+			h.mayWait = false
+		} else if !c.model.excused(a) {
+			return violated(comesBack, "%s cannot write: %v", name, err)
+		}
+	}
+	return nil
+}

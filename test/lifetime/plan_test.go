@@ -1,0 +1,42 @@
+package lifetime
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func TestPlansCanBeReplayed(t *testing.T) {
+	used := map[string]bool{}
+	for seed := range uint64(100) {
+		p := newPlan(seed, 30, false)
+		if diff := cmp.Diff(newPlan(seed, 30, false), p); diff != "" {
+			t.Fatalf("seed %d gives two plans:\n%s", seed, diff)
+		}
+		if got, err := parsePlan(p.String()); err != nil || !slices.Equal(got, p) {
+			t.Fatalf("got %v, %v; want %v", got, err, p)
+		}
+		for _, c := range p {
+			name, _, _ := strings.Cut(string(c), ":")
+			used[name] = true
+		}
+	}
+	for _, s := range steps() {
+		if !used[s.name] {
+			t.Errorf("no plan has the step %s", s.name)
+		}
+	}
+}
+
+func TestShorten(t *testing.T) {
+	p, err := parsePlan("install:current add:web add:db reboot backup edit:web delete-claim:db restart restore:0 remove:web")
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := p.shorten(func(p plan) bool { return slices.Contains(p, "delete-claim:db") && slices.Contains(p, "restore:0") })
+	if want := "install:current add:db backup delete-claim:db restore:0"; got.String() != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
