@@ -117,12 +117,12 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/traefik ## unit, integration and end-to-end tests, then the guest (root)
-	@./test/runner/run unit integration e2e guest
+test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/traefik $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
+	@./test/runner/run unit integration e2e lifetime guest
 
 test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds
-	@$(MAKE) -k -j1 faults ageing fuzz conformance
+	@$(MAKE) -k -j1 faults ageing lifetime fuzz conformance
 
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
@@ -143,6 +143,9 @@ compile-arm: ## check that the programs compile for 32-bit arm
 
 faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## inject a crash or a runtime fault at every point: an hour (root)
 	@./test/runner/run faults
+
+lifetime: build $(BIN)/tools/released ## an operator's steps and accidents in random order, 20 seeds: an hour (root)
+	@./test/runner/run lifetime-seeds
 
 ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts leave nothing in the node: hours (root; HOLDFAST_AGEING_PODS=5000)
 	@./test/runner/run ageing
@@ -211,6 +214,13 @@ $(BIN)/tools/traefik: examples/ingress/traefik.yaml
 	mkdir -p $(@D) && "$$conda" create -q -y -p $(abspath $@).env --override-channels -c conda-forge traefik=$$(sed -n 's/.*image: .*traefik:v//p' $<) && \
 	install $@.env/bin/traefik $@ && rm -rf $@.env
 
+# The last release with its runtime, which tests upgrade from. It needs the repository's history.
+RELEASED := 82b71b6c
+$(BIN)/tools/released:
+	@echo "Building the last release for the tests (once; about 3 minutes)"
+	@src=$$(mktemp -d) && trap 'rm -rf "$$src"' EXIT && git archive $(RELEASED) | tar -x -C "$$src" && \
+		$(MAKE) --no-print-directory -C "$$src" VERSION=v0.2.0 BIN=bin bin/holdfast runtime && mkdir -p $(@D) && mv "$$src/bin" $@
+
 # The components of a real control plane, for tests.
 $(BIN)/tools/controlplane: test/harness/controlplane/server/go.mod test/harness/controlplane/server/main.go
 	@echo "Building the control plane for the tests (once; about 7 minutes on two cores)"
@@ -237,4 +247,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-soak faults ageing deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-soak faults ageing lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean

@@ -16,10 +16,11 @@ import (
 )
 
 const (
-	module  = "github.com/holdfast-dev/holdfast/"
-	testenv = module + "test/harness/testenv"
-	e2e     = module + "test/e2e"
-	guest   = module + "test/guest"
+	module   = "github.com/holdfast-dev/holdfast/"
+	testenv  = module + "test/harness/testenv"
+	e2e      = module + "test/e2e"
+	lifetime = module + "test/lifetime"
+	guest    = module + "test/guest"
 	// Compiling the API server and upstream's registries a second time, for the race
 	// detector, would double the time and the disk space that a first run takes.
 	registries = "k8s.io/kubernetes/pkg/registry/core/pod"
@@ -38,8 +39,9 @@ var layers = map[string]layer{
 	"race":        {"", func(p pkg) bool { return !p.links(registries) && !p.links(synctest) }},
 	"synctest":    {"", func(p pkg) bool { return !p.links(registries) && p.links(synctest) }},
 	"norace":      {"", func(p pkg) bool { return p.links(registries) }},
-	"integration": {"full", func(p pkg) bool { return p.links(testenv) && p.path != e2e && !p.inGuest() }},
+	"integration": {"full", func(p pkg) bool { return p.links(testenv) && p.path != e2e && p.path != lifetime && !p.inGuest() }},
 	"e2e":         {"full", func(p pkg) bool { return p.path == e2e }},
+	"lifetime":    {"full", func(p pkg) bool { return p.path == lifetime }},
 	"guest":       {"guest", pkg.inGuest},
 }
 
@@ -55,7 +57,7 @@ func (p pkg) inGuest() bool          { return strings.HasPrefix(p.path+"/", gues
 func main() {
 	l, ok := layers[os.Args[len(os.Args)-1]]
 	if !ok {
-		fmt.Fprintln(os.Stderr, "usage: packages race|synctest|norace|integration|e2e|guest")
+		fmt.Fprintln(os.Stderr, "usage: packages race|synctest|norace|integration|e2e|lifetime|guest")
 		os.Exit(2)
 	}
 	paths, err := l.packages(context.Background())
