@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/metadata"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -68,42 +68,43 @@ func (s *watchSet) stop() {
 }
 
 func (s *watchSet) run(ctx context.Context, key watchKey) {
-	var opts metav1.ListOptions
+	fingerprints := map[types.UID]string{}
+	cfg := listwatch.Config[*object]{
+		Source:  listwatch.Typed[*object](s.client.Resource(key.gvr)),
+		Backoff: func(failures int, _ error) time.Duration { return retry.Backoff(failures, s.cfg.Retry, s.cfg.MaxRetry) },
+		Report: func(err error) {
+			if err != nil {
+				s.cfg.Log.Debug("cannot watch a resource", "resource", key.gvr.Resource, "err", err)
+			}
+		},
+		Sink: &listwatch.Funcs[*object]{
+			OnReplace: func(objects []*object) {
+				clear(fingerprints)
+				if key.on == managedFields {
+					for _, obj := range objects {
+						fingerprints[obj.UID] = fingerprint(obj)
+					}
+				}
+				s.changed.Notify() // covers the time without a watch
+			},
+			OnPut: func(obj *object) {
+				if key.on == anyChange {
+					s.changed.Notify()
+				} else if key.on == managedFields && fingerprints[obj.UID] != fingerprint(obj) {
+					fingerprints[obj.UID] = fingerprint(obj)
+					s.changed.Notify()
+				}
+			},
+			OnDelete: func(obj *object) {
+				delete(fingerprints, obj.UID)
+				s.changed.Notify()
+			},
+		},
+	}
 	if key.on == managedFields {
-		opts.LabelSelector = Label
+		cfg.LabelSelector = Label
 	}
-	for attempt := 1; ; attempt++ {
-		w, err := s.client.Resource(key.gvr).Watch(ctx, opts)
-		if err == nil {
-			attempt = 1
-			s.changed.Notify() // covers the time without a watch
-			s.consume(w, key.on)
-		} else {
-			s.cfg.Log.Debug("cannot watch a resource", "resource", key.gvr.Resource, "err", err)
-		}
-		if !retry.Sleep(ctx, retry.Backoff(attempt, s.cfg.Retry, s.cfg.MaxRetry)) {
-			return
-		}
-	}
-}
-
-// consume reads events until the watch ends, which it also does on cancellation.
-func (s *watchSet) consume(w watch.Interface, on trigger) {
-	defer w.Stop()
-	fields := map[types.UID]string{}
-	for event := range w.ResultChan() {
-		obj, ok := event.Object.(*object)
-		switch {
-		case !ok: // an error, such as a compacted revision
-			return
-		case event.Type == watch.Deleted || on == anyChange:
-			delete(fields, obj.UID)
-			s.changed.Notify()
-		case on == managedFields && fields[obj.UID] != fingerprint(obj):
-			fields[obj.UID] = fingerprint(obj)
-			s.changed.Notify()
-		}
-	}
+	listwatch.New(cfg).Run(ctx)
 }
 
 // fingerprint changes with everything in a managed object that a reconcile acts on.
