@@ -135,7 +135,7 @@ func (f *Flags) addField(fs *pflag.FlagSet, r rule) {
 	if r.flag == "v" {
 		shorthand = "v"
 	}
-	added := fs.VarPF(value, r.flag, shorthand, "field "+r.field+" of the configuration")
+	added := fs.VarPF(value, r.flag, shorthand, r.usage+" (overrides "+r.field+")")
 	added.Hidden = !r.supported()
 	if value.typ.Kind() == reflect.Bool {
 		added.NoOptDefVal = "true"
