@@ -2,19 +2,30 @@ package podadmit
 
 import (
 	"maps"
+	"os"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
 )
 
 // TestEveryFieldHasARule checks that no API field is silently ignored. A field added by a new API
-// version fails here until it gets a rule.
+// version fails here until it gets a rule. Below a rule that covers a whole struct, it fails until it
+// is listed in testdata/nested-fields.txt.
 func TestEveryFieldHasARule(t *testing.T) {
 	seen := map[string]bool{}
-	visit(t, reflect.TypeFor[v1.PodSpec](), "", seen)
+	nested := map[string]bool{}
+	visit(t, reflect.TypeFor[v1.PodSpec](), "", seen, nested)
+	listed, err := os.ReadFile("testdata/nested-fields.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(strings.Fields(string(listed)), slices.Sorted(maps.Keys(nested))); diff != "" {
+		t.Errorf("implement each new field (+) or give it a rule, and then update testdata/nested-fields.txt:\n%s", diff)
+	}
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
 		if !seen[key] {
 			t.Errorf("%s has a rule but is not a field", key)
@@ -22,12 +33,12 @@ func TestEveryFieldHasARule(t *testing.T) {
 	}
 }
 
-func visit(t *testing.T, s reflect.Type, key string, seen map[string]bool) {
+func visit(t *testing.T, s reflect.Type, key string, seen, nested map[string]bool) {
 	t.Helper()
 	for field := range s.Fields() {
 		name := jsonName(field)
 		if name == "" {
-			visit(t, field.Type, keyOf(field.Type, key), seen)
+			visit(t, field.Type, keyOf(field.Type, key), seen, nested)
 			continue
 		}
 		at := join(key, name)
@@ -38,14 +49,34 @@ func visit(t *testing.T, s reflect.Type, key string, seen map[string]bool) {
 			t.Errorf("%s (%v) has no rule", at, field.Type)
 			continue
 		}
-		inner := field.Type
-		for inner.Kind() == reflect.Pointer || inner.Kind() == reflect.Slice {
-			inner = inner.Elem()
-		}
-		if first && !r.whole && isStruct(inner) {
-			visit(t, inner, keyOf(inner, at), seen)
+		switch inner := elementOf(field.Type); {
+		case !first || !isStruct(inner) || r.unsupported:
+		case r.whole:
+			listNested(inner, nested)
+		default:
+			visit(t, inner, keyOf(inner, at), seen, nested)
 		}
 	}
+}
+
+// listNested adds the fields of a core API type and of those below it, as TYPE.FIELD.
+func listNested(s reflect.Type, nested map[string]bool) {
+	if s.Kind() != reflect.Struct || s.PkgPath() != reflect.TypeFor[v1.Pod]().PkgPath() {
+		return
+	}
+	for field := range s.Fields() {
+		if name := jsonName(field); name != "" {
+			nested[s.Name()+"."+name] = true
+		}
+		listNested(elementOf(field.Type), nested)
+	}
+}
+
+func elementOf(t reflect.Type) reflect.Type {
+	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
+		t = t.Elem()
+	}
+	return t
 }
 
 func TestUnsupportedField(t *testing.T) {
