@@ -65,6 +65,7 @@ func newServices(env *environment, api *apiServer, runtime *runtimehost.Host) (*
 		APIPort:         api.Port(),
 		RuntimeEndpoint: runtime.Endpoint(),
 		Status:          env.status,
+		Metrics:         env.metrics,
 		Log:             env.log,
 	})
 }

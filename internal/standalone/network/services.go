@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"sync/atomic"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
@@ -34,6 +35,7 @@ type ServicesConfig struct {
 	APIPort         int
 	RuntimeEndpoint string
 	Status          *control.StatusRegistry
+	Metrics         prometheus.Registerer
 	Log             *slog.Logger
 }
 

@@ -6,8 +6,8 @@
 //	API ──> Publisher ──> zone file ──> holdfast-dns ──> host's resolvers
 //	        Supervisor ──> control socket ──┘
 //
-// The Publisher turns Services and EndpointSlices into the records of the
-// Kubernetes DNS specification. The Supervisor adopts, starts and replaces the
+// The Publisher turns Services, EndpointSlices and the node's Settings into the
+// records that CoreDNS would serve. The Supervisor adopts, starts and replaces the
 // process. Each runs in the goroutine of its Run.
 //
 // The server listens on a free port of the bridge's address, and the Service proxy

@@ -2,6 +2,7 @@ package clusterdns
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -10,8 +11,6 @@ import (
 	"slices"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	discoveryinformers "k8s.io/client-go/informers/discovery/v1"
@@ -33,7 +32,10 @@ type PublisherConfig struct {
 	Dir string
 	// Server is the resolver address that pods use.
 	Server netip.Addr
-	// Services and EndpointSlices are started by the caller, after NewPublisher.
+	// Settings may be empty.
+	Settings Settings
+	// The informers are started by the caller, after NewPublisher.
+	Namespaces     coreinformers.NamespaceInformer
 	Services       coreinformers.ServiceInformer
 	EndpointSlices discoveryinformers.EndpointSliceInformer
 	// Report receives the result of each write.
@@ -45,41 +47,36 @@ type PublisherConfig struct {
 type Publisher struct {
 	cfg       PublisherConfig
 	changed   notify.Signal
-	published []zonefile.Record
+	synced    []cache.DoneChecker
+	settings  zonefile.Zone
+	published [sha256.Size]byte // digest of the file
 }
 
 // NewPublisher registers the Publisher's event handlers.
 func NewPublisher(cfg PublisherConfig) (*Publisher, error) {
-	p := &Publisher{cfg: cfg, changed: notify.NewSignal()}
-	handler := cache.ResourceEventHandlerFuncs{AddFunc: p.onChange, UpdateFunc: func(old, obj any) {
-		p.onChange(old)
-		p.onChange(obj)
-	}, DeleteFunc: p.onChange}
-	for _, informer := range []cache.SharedIndexInformer{cfg.Services.Informer(), cfg.EndpointSlices.Informer()} {
+	settings, err := cfg.Settings.zone()
+	if err != nil {
+		return nil, err
+	}
+	p := &Publisher{cfg: cfg, changed: notify.NewSignal(), settings: settings}
+	handler := cache.ResourceEventHandlerFuncs{
+		AddFunc:    func(any) { p.changed.Notify() },
+		UpdateFunc: func(_, _ any) { p.changed.Notify() },
+		DeleteFunc: func(any) { p.changed.Notify() },
+	}
+	for _, informer := range []cache.SharedIndexInformer{cfg.Namespaces.Informer(), cfg.Services.Informer(), cfg.EndpointSlices.Informer()} {
 		if _, err := informer.AddEventHandler(handler); err != nil {
 			return nil, err
 		}
+		p.synced = append(p.synced, informer.HasSyncedChecker())
 	}
 	return p, nil
-}
-
-// onChange ignores the slices of Services that are not headless, which have no
-// records. If the Service is not known yet, its own event follows.
-func (p *Publisher) onChange(obj any) {
-	if slice, ok := obj.(*discoveryv1.EndpointSlice); ok {
-		key := sliceService(slice)
-		service, err := p.cfg.Services.Lister().Services(key.Namespace).Get(key.Name)
-		if err != nil || service.Spec.ClusterIP != v1.ClusterIPNone {
-			return
-		}
-	}
-	p.changed.Notify()
 }
 
 // Run publishes the records until ctx is done. The previous zone file remains
 // until the informers have synced, and the last one remains after Run returns.
 func (p *Publisher) Run(ctx context.Context) error {
-	if !cache.WaitFor(ctx, "", p.cfg.Services.Informer().HasSyncedChecker(), p.cfg.EndpointSlices.Informer().HasSyncedChecker()) {
+	if !cache.WaitFor(ctx, "", p.synced...) {
 		return nil
 	}
 	for failures := 0; ; {
@@ -106,30 +103,45 @@ func (p *Publisher) Run(ctx context.Context) error {
 }
 
 func (p *Publisher) publish() error {
-	services, err := p.cfg.Services.Lister().List(labels.Everything())
+	zone, err := p.zone()
 	if err != nil {
 		return err
 	}
-	endpointSlices, err := p.cfg.EndpointSlices.Lister().List(labels.Everything())
+	data, err := zonefile.Encode(zone)
 	if err != nil {
 		return err
 	}
-	current := records(services, endpointSlices, p.cfg.Server)
-	if slices.Equal(current, p.published) {
+	digest := sha256.Sum256(data)
+	if digest == p.published {
 		return nil
 	}
-	data, err := zonefile.Encode(current)
-	if err == nil {
-		err = createDir(p.cfg.Dir)
-	}
-	if err == nil {
+	if err = createDir(p.cfg.Dir); err == nil {
 		err = atomicfile.Write(filepath.Join(p.cfg.Dir, zonefile.Name), data, 0o644)
 	}
 	if err != nil {
 		return fmt.Errorf("publish DNS records: %w", err)
 	}
-	p.published = current
+	p.published = digest
 	return nil
+}
+
+// zone returns the current content of the zone file.
+func (p *Publisher) zone() (zonefile.Zone, error) {
+	services, err := p.cfg.Services.Lister().List(labels.Everything())
+	if err != nil {
+		return zonefile.Zone{}, err
+	}
+	endpointSlices, err := p.cfg.EndpointSlices.Lister().List(labels.Everything())
+	if err != nil {
+		return zonefile.Zone{}, err
+	}
+	namespaces := p.cfg.Namespaces.Informer().GetStore().ListKeys()
+	slices.Sort(namespaces)
+	return zonefile.Zone{
+		Records:    append(records(services, endpointSlices, p.cfg.Server), p.settings.Records...),
+		Namespaces: namespaces,
+		Forward:    p.settings.Forward,
+	}, nil
 }
 
 // createDir creates the server's directory. The server reads it without

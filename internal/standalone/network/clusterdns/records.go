@@ -19,40 +19,39 @@ import (
 // example in the resolver directive of nginx.
 var kubeDNS = types.NamespacedName{Namespace: "kube-system", Name: "kube-dns"}
 
-// records returns the sorted records of the cluster. server is the resolver
-// address that pods use.
+// records returns the sorted records of the cluster, as CoreDNS's kubernetes plugin has them. server
+// is the resolver address that pods use.
 func records(services []*v1.Service, endpointSlices []*discoveryv1.EndpointSlice, server netip.Addr) []zonefile.Record {
 	byService := map[types.NamespacedName][]*discoveryv1.EndpointSlice{}
 	for _, slice := range endpointSlices {
 		key := sliceService(slice)
 		byService[key] = append(byService[key], slice)
 	}
-	var all []zonefile.Record
+	var set recordSet
 	hasKubeDNS := false
 	for _, service := range services {
 		key := types.NamespacedName{Namespace: service.Namespace, Name: service.Name}
 		hasKubeDNS = hasKubeDNS || key == kubeDNS
-		switch name := serviceName(key); {
-		case service.Spec.Type == v1.ServiceTypeExternalName:
-			all = append(all, zonefile.Record{Name: name, Type: zonefile.CNAME, Value: strings.TrimSuffix(service.Spec.ExternalName, ".") + "."})
-		case service.Spec.ClusterIP == v1.ClusterIPNone:
-			for _, slice := range byService[key] {
-				all = append(all, headlessRecords(name, slice)...)
-			}
-		default:
-			all = append(all, clusterIPRecords(name, service)...)
+		name := serviceName(key)
+		if service.Spec.Type == v1.ServiceTypeExternalName {
+			set.addAlias(name, service.Spec.ExternalName)
+			continue
+		}
+		set.addClusterIPs(name, service)
+		for _, slice := range byService[key] {
+			set.addEndpoints(name, slice, service.Spec.ClusterIP == v1.ClusterIPNone)
 		}
 	}
 	if !hasKubeDNS {
-		all = append(all, addressRecord(serviceName(kubeDNS), server))
+		set.add(addressRecord(serviceName(kubeDNS), server))
 	}
-	slices.SortFunc(all, func(a, b zonefile.Record) int {
+	slices.SortFunc(set, func(a, b zonefile.Record) int {
 		if a.Name != b.Name {
 			return cmp.Compare(a.Name, b.Name)
 		}
 		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Value, b.Value), cmp.Compare(a.Port, b.Port))
 	})
-	return slices.Compact(all) // an endpoint may be in several slices
+	return slices.Compact(set)
 }
 
 func sliceService(slice *discoveryv1.EndpointSlice) types.NamespacedName {
@@ -63,47 +62,98 @@ func serviceName(service types.NamespacedName) string {
 	return service.Name + "." + service.Namespace + ".svc." + Domain + "."
 }
 
-func clusterIPRecords(name string, service *v1.Service) []zonefile.Record {
-	var out []zonefile.Record
-	for _, ip := range append([]string{service.Spec.ClusterIP}, service.Spec.ClusterIPs...) { // the caller removes duplicates
-		addr, err := netip.ParseAddr(ip)
-		if err != nil {
-			return nil
-		}
-		out = append(out, addressRecord(name, addr), pointerRecord(addr, name))
-	}
-	for _, port := range service.Spec.Ports {
-		if port.Name != "" {
-			out = append(out, srvRecord(name, port.Name, port.Protocol, port.Port, name))
-		}
-	}
-	return out
+// A recordSet collects records. It may hold duplicates.
+type recordSet []zonefile.Record
+
+func (s *recordSet) add(records ...zonefile.Record) { *s = append(*s, records...) }
+
+// A port is a port of a Service or an EndpointSlice. Its number is 0 if it has none.
+type port struct {
+	name     string
+	protocol v1.Protocol
+	number   int32
 }
 
-// headlessRecords returns the records of the ready endpoints in a slice. The
-// EndpointSlice controller has already applied publishNotReadyAddresses.
-func headlessRecords(name string, slice *discoveryv1.EndpointSlice) []zonefile.Record {
-	var out []zonefile.Record
+// addAlias adds the record of an ExternalName Service. An address is no valid target.
+func (s *recordSet) addAlias(name, target string) {
+	if _, err := netip.ParseAddr(target); err != nil {
+		s.add(zonefile.Record{Name: name, Type: zonefile.CNAME, Value: strings.TrimSuffix(target, ".") + "."})
+	}
+}
+
+func (s *recordSet) addClusterIPs(name string, service *v1.Service) {
+	var ports []port
+	for _, p := range service.Spec.Ports {
+		ports = append(ports, port{p.Name, p.Protocol, p.Port})
+	}
+	for _, ip := range append([]string{service.Spec.ClusterIP}, service.Spec.ClusterIPs...) {
+		if addr, err := netip.ParseAddr(ip); err == nil {
+			s.add(pointerRecord(addr, name))
+			s.addBackend(name, name, addr, ports)
+			s.addNamedPorts(name, name, addr, ports)
+		}
+	}
+}
+
+// addEndpoints gives each ready endpoint of a slice a name below its Service's. The EndpointSlice
+// controller has already applied publishNotReadyAddresses.
+func (s *recordSet) addEndpoints(service string, slice *discoveryv1.EndpointSlice, headless bool) {
+	var ports []port
+	for _, p := range slice.Ports {
+		ports = append(ports, port{ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, v1.ProtocolTCP), ptr.Deref(p.Port, 0)})
+	}
 	for _, endpoint := range slice.Endpoints {
-		if !ptr.Deref(endpoint.Conditions.Ready, true) || len(endpoint.Addresses) == 0 {
+		if !ptr.Deref(endpoint.Conditions.Ready, true) {
 			continue
 		}
-		addr, err := netip.ParseAddr(endpoint.Addresses[0])
-		if err != nil {
-			continue // a slice of type FQDN
-		}
-		host := cmp.Or(ptr.Deref(endpoint.Hostname, ""), dashes.Replace(addr.StringExpanded())) + "." + name
-		out = append(out, addressRecord(name, addr), addressRecord(host, addr), pointerRecord(addr, host))
-		for _, port := range slice.Ports {
-			if ptr.Deref(port.Name, "") != "" && port.Port != nil {
-				out = append(out, srvRecord(name, *port.Name, ptr.Deref(port.Protocol, v1.ProtocolTCP), *port.Port, host))
+		for _, address := range endpoint.Addresses {
+			addr, err := netip.ParseAddr(address)
+			if err != nil {
+				continue // a slice of type FQDN
+			}
+			hostname := ptr.Deref(endpoint.Hostname, "")
+			host := cmp.Or(hostname, addressLabel(addr.String())) + "." + service
+			s.add(pointerRecord(addr, host))
+			s.addBackend(host, host, addr, ports)
+			if !headless {
+				continue
+			}
+			s.addBackend(service, host, addr, ports)
+			s.addNamedPorts(service, host, addr, ports)
+			if hostname == "" && addr.Is6() { // the name that it had in 0.2.0
+				s.add(addressRecord(addressLabel(addr.StringExpanded())+"."+service, addr))
 			}
 		}
 	}
-	return out
 }
 
-// dashes turns an address into the hostname of an endpoint that has none.
+// addBackend makes name resolve to a host's address and ports.
+func (s *recordSet) addBackend(name, host string, addr netip.Addr, ports []port) {
+	s.add(addressRecord(name, addr))
+	for _, p := range ports {
+		if p.number != 0 {
+			s.add(zonefile.Record{Name: name, Type: zonefile.SRV, Value: host, Port: uint16(p.number)})
+		}
+	}
+}
+
+// addNamedPorts adds a host to the name _PORT._PROTOCOL.service of each named port.
+func (s *recordSet) addNamedPorts(service, host string, addr netip.Addr, ports []port) {
+	for _, p := range ports {
+		if p.name != "" {
+			s.addBackend("_"+p.name+"._"+strings.ToLower(string(p.protocol))+"."+service, host, addr, []port{p})
+		}
+	}
+}
+
+// addressLabel turns an address into the hostname of an endpoint that has none.
+func addressLabel(address string) string {
+	if strings.HasSuffix(address, ":") { // a label cannot end with a dash
+		address += "0"
+	}
+	return dashes.Replace(address)
+}
+
 var dashes = strings.NewReplacer(".", "-", ":", "-")
 
 func addressRecord(name string, addr netip.Addr) zonefile.Record {
@@ -127,9 +177,4 @@ func pointerRecord(addr netip.Addr, target string) zonefile.Record {
 		suffix = "in-addr.arpa."
 	}
 	return zonefile.Record{Name: string(name) + suffix, Type: zonefile.PTR, Value: target}
-}
-
-func srvRecord(service, portName string, protocol v1.Protocol, port int32, target string) zonefile.Record {
-	name := "_" + portName + "._" + strings.ToLower(string(protocol)) + "." + service
-	return zonefile.Record{Name: name, Type: zonefile.SRV, Value: target, Port: uint16(port)}
 }

@@ -50,6 +50,8 @@ type SupervisorConfig struct {
 	ResolvConf string
 	// OnListen receives the server's address each time one is adopted or started.
 	OnListen func(netip.AddrPort)
+	// OnStats receives the running server's stats at each probe.
+	OnStats func(handover.Stats)
 	// Report receives the reason why the server is down, and nil once it runs.
 	Report func(error)
 	Log    *slog.Logger
@@ -193,10 +195,11 @@ func (s *Supervisor) listens(ctx context.Context, pid int) bool {
 func (s *Supervisor) monitor(ctx context.Context, _ *daemon.Process) error {
 	s.cfg.Report(nil)
 	for retry.Sleep(ctx, probeInterval) {
-		p, _, err := probe(ctx, s.cfg.Dir)
+		p, info, err := probe(ctx, s.cfg.Dir)
 		switch {
 		case err == nil:
 			p.Close()
+			s.cfg.OnStats(info.Stats)
 		case ctx.Err() == nil:
 			return err
 		}

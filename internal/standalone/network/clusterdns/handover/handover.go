@@ -27,6 +27,9 @@ const SocketName = "control.sock"
 // timeout bounds the wait for a server's message.
 const timeout = 10 * time.Second
 
+// maxMessage is the size limit of a server's message in bytes.
+const maxMessage = 32 << 10
+
 // ErrNotRunning is returned by Dial when no server listens on the control socket.
 var ErrNotRunning = errors.New("no name server is running")
 
@@ -36,6 +39,8 @@ type Info struct {
 	Address netip.AddrPort `json:"address"`
 	// Revision identifies the binary and the arguments it was started with.
 	Revision string `json:"revision"`
+	// Stats is empty from a server of 0.2.0 or earlier.
+	Stats Stats `json:"stats,omitzero"`
 }
 
 // Send writes the server's message to a client of the control socket.
@@ -140,7 +145,7 @@ func (c *Client) read(ctx context.Context, control []byte) (Info, []byte, error)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.conn.SetReadDeadline(time.Now()) })()
-	data := make([]byte, 1024)
+	data := make([]byte, maxMessage)
 	n, controlLen, _, _, err := c.conn.ReadMsgUnix(data, control)
 	var info Info
 	if err == nil {

@@ -2,19 +2,26 @@ package nameserver
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"net/netip"
+	"os"
+	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/miekg/dns"
 )
 
 const (
-	// upstreamTimeout is the wait for one resolver. Two attempts fit into the five
-	// seconds after which a pod's C library retries.
+	// upstreamTimeout is the wait for one of several resolvers; a single one gets twice that. Both fit
+	// into the five seconds after which a pod's C library retries.
 	upstreamTimeout = 2 * time.Second
+	// resendInterval is the wait after which a UDP query counts as lost and is sent again. A late
+	// response to the earlier one is still accepted.
+	resendInterval = 700 * time.Millisecond
 	// maxResolvers is the C library's limit.
 	maxResolvers = 3
 )
@@ -22,50 +29,89 @@ const (
 // localResolver is the C library's default for a resolv.conf without resolvers.
 var localResolver = netip.MustParseAddrPort("127.0.0.1:53")
 
-// A forwarder sends queries to the host's resolvers. The server runs in the host's
-// network namespace, so resolvers on loopback addresses work.
-type forwarder struct {
-	resolvers *cachedFile[[]netip.AddrPort]
-	// first is the index of the resolver to query first. It moves past a resolver
-	// that does not respond, so that only one query waits for the timeout.
-	first atomic.Int32
+// An upstream is the resolvers of a forward zone, of which there is at least one. They are queried
+// from the host's network namespace, so loopback addresses work.
+type upstream struct {
+	zone      string
+	resolvers []netip.AddrPort
 }
 
-// forward returns the first conclusive response, else the last one, else nil.
-func (f *forwarder) forward(ctx context.Context, network string, query *dns.Msg) *dns.Msg {
-	resolvers := f.resolvers.get()
-	if resolvers == nil {
-		resolvers = []netip.AddrPort{localResolver}
+func (u upstream) String() string {
+	addresses := make([]string, len(u.resolvers))
+	for i, r := range u.resolvers {
+		addresses[i] = r.String()
 	}
-	var last *dns.Msg
-	first := int(f.first.Load())
-	for i := range resolvers {
-		index := (first + i) % len(resolvers)
-		response, err := roundTrip(ctx, network, resolvers[index], query)
-		if err != nil {
-			f.first.Store(int32((index + 1) % len(resolvers)))
+	return strings.Join(addresses, ", ")
+}
+
+// A forwarder sends queries to upstream resolvers. It is safe for concurrent use.
+type forwarder struct {
+	// first maps a zone to the netip.AddrPort to query first. It moves past a resolver that does not
+	// respond, so that only one query waits for the timeout.
+	first sync.Map
+}
+
+// forward returns the first conclusive response. Without one it returns an error, and the last
+// response if there was any.
+func (f *forwarder) forward(ctx context.Context, to upstream, network string, query *dns.Msg) (last *dns.Msg, err error) {
+	timeout := upstreamTimeout
+	if len(to.resolvers) == 1 {
+		timeout *= 2
+	}
+	preferred, _ := f.first.Load(to.zone)
+	first := max(0, slices.IndexFunc(to.resolvers, func(r netip.AddrPort) bool { return r == preferred }))
+	for i := range to.resolvers {
+		index := (first + i) % len(to.resolvers)
+		var response *dns.Msg
+		if response, err = roundTrip(ctx, network, to.resolvers[index], query, timeout); err != nil {
+			f.first.Store(to.zone, to.resolvers[(index+1)%len(to.resolvers)])
 			continue
 		}
-		last = response
 		if response.Rcode != dns.RcodeServerFailure && response.Rcode != dns.RcodeRefused {
-			break
+			return response, nil
 		}
+		last, err = response, fmt.Errorf("the response is %s", dns.RcodeToString[response.Rcode])
 	}
-	return last
+	return last, cause(err)
+}
+
+// cause removes the socket's addresses from an error; its random port would make each one unique.
+func cause(err error) error {
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return errors.New("no response")
+	}
+	if syscallErr, ok := errors.AsType[*os.SyscallError](err); ok {
+		return syscallErr.Err
+	}
+	return err
 }
 
 // roundTrip sends a query from a new socket, and so from a random port.
-func roundTrip(ctx context.Context, network string, resolver netip.AddrPort, query *dns.Msg) (*dns.Msg, error) {
-	deadline := time.Now().Add(upstreamTimeout)
+func roundTrip(ctx context.Context, network string, resolver netip.AddrPort, query *dns.Msg, timeout time.Duration) (*dns.Msg, error) {
+	deadline := time.Now().Add(timeout)
 	raw, err := (&net.Dialer{Deadline: deadline}).DialContext(ctx, network, resolver.String())
 	if err != nil {
 		return nil, err
 	}
 	defer raw.Close()
-	if err := raw.SetDeadline(deadline); err != nil {
+	conn := &dns.Conn{Conn: raw, UDPSize: udpSize}
+	for {
+		wait := time.Until(deadline)
+		if network == "udp" {
+			wait = min(wait, resendInterval)
+		}
+		response, err := attempt(conn, query, wait)
+		if !errors.Is(err, os.ErrDeadlineExceeded) || time.Until(deadline) <= 0 {
+			return response, err
+		}
+	}
+}
+
+// attempt sends a query once and waits for its response.
+func attempt(conn *dns.Conn, query *dns.Msg, wait time.Duration) (*dns.Msg, error) {
+	if err := conn.SetDeadline(time.Now().Add(wait)); err != nil {
 		return nil, err
 	}
-	conn := &dns.Conn{Conn: raw, UDPSize: udpSize}
 	if err := conn.WriteMsg(query); err != nil {
 		return nil, err
 	}

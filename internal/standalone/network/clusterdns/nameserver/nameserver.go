@@ -1,9 +1,10 @@
 // Package nameserver is the cluster DNS server, the body of holdfast-dns.
 //
 // It answers for the cluster domain from the zone file that the agent writes, and
-// forwards other names to the resolvers in the host's resolv.conf. It checks both
-// files for changes when a query needs them, so it has no connection to the agent
-// and keeps working without one. To stay small it imports no Kubernetes package.
+// forwards other names, through a small cache, to the resolvers of a forward zone
+// or those in the host's resolv.conf. It checks both files for changes when a query
+// needs them, so it has no connection to the agent and keeps working without one.
+// To stay small it imports no Kubernetes package.
 //
 // Serve runs one goroutine per socket, and one per UDP query and TCP connection
 // up to fixed limits.
@@ -207,14 +208,16 @@ func (s *Server) serveControl(context.Context) error {
 		if err != nil {
 			return fmt.Errorf("control socket: %w", err)
 		}
+		info := handover.Info{Address: s.Address(), Revision: s.cfg.Revision, Stats: s.resolver.monitor.stats()}
 		// A client that only needs the PID hangs up without reading.
-		_ = handover.Send(conn, handover.Info{Address: s.Address(), Revision: s.cfg.Revision}, s.udp, s.tcp)
+		_ = handover.Send(conn, info, s.udp, s.tcp)
 		_ = conn.Close()
 	}
 }
 
 // watchOwnership returns when the control socket no longer leads to this server.
-// Nothing could find the server to stop it after that.
+// Nothing could find the server to stop it after that. To spare an idle server a second timer, it
+// also rechecks the upstream resolvers during an outage.
 func (s *Server) watchOwnership(ctx context.Context) error {
 	tick := time.NewTicker(ownerCheckInterval)
 	defer tick.Stop()
@@ -229,5 +232,6 @@ func (s *Server) watchOwnership(ctx context.Context) error {
 			s.cfg.Log.Info("control socket was removed or replaced; exiting")
 			return nil
 		}
+		s.resolver.recheck(ctx)
 	}
 }

@@ -5,9 +5,12 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/miekg/dns"
 
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns/handover"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns/zonefile"
 )
 
@@ -18,7 +21,10 @@ const maxAliases = 8
 type resolver struct {
 	podSubnet, serviceRange netip.Prefix
 	zone                    *cachedFile[zone]
-	forwarder               *forwarder
+	hostResolvers           *cachedFile[[]netip.AddrPort]
+	forwarder               forwarder
+	cache                   cache
+	monitor                 *monitor
 }
 
 func newResolver(cfg Config, dir *os.Root) *resolver {
@@ -29,10 +35,11 @@ func newResolver(cfg Config, dir *os.Root) *resolver {
 			fs: dir.FS(), name: zonefile.Name, log: cfg.Log,
 			parse: func(data []byte) (zone, error) { return parseZone(data, self) },
 		},
-		forwarder: &forwarder{resolvers: &cachedFile[[]netip.AddrPort]{
+		hostResolvers: &cachedFile[[]netip.AddrPort]{
 			fs: os.DirFS(filepath.Dir(cfg.ResolvConf)), name: filepath.Base(cfg.ResolvConf), log: cfg.Log,
 			parse: func(data []byte) ([]netip.AddrPort, error) { return parseResolvers(data, self), nil },
-		}},
+		},
+		monitor: newMonitor(cfg.Log),
 	}
 }
 
@@ -40,9 +47,17 @@ func newResolver(cfg Config, dir *os.Root) *resolver {
 type exchange struct {
 	network         string // "udp" or "tcp"
 	query, response *dns.Msg
-	// upstreamName is the name that an upstream resolver must resolve to complete
-	// the response, or empty.
-	upstreamName string
+	// pending is what an upstream resolver must contribute to the response, or nil.
+	pending *forwarding
+}
+
+// A forwarding is a query for upstream resolvers.
+type forwarding struct {
+	to    upstream
+	query *dns.Msg
+	key   cacheKey
+	// exists is set if the client's name exists in the zone, whatever the resolvers say.
+	exists bool
 }
 
 // begin answers a query as far as possible without blocking. It returns nil for a
@@ -72,34 +87,49 @@ func (r *resolver) begin(message []byte, client netip.Addr, network string) *exc
 // resolve fills the response from the zone and follows aliases within it.
 func (r *resolver) resolve(e *exchange) {
 	name, qtype := e.query.Question[0].Name, e.query.Question[0].Qtype
+	owner := name // of the next answers; a rewrite leaves it unchanged
 	z := r.zone.get()
 	for range maxAliases {
 		records, exists := z.lookup(name)
-		if !exists && !r.isLocal(name) {
-			e.upstreamName = name
+		if r.isUpstream(name, qtype, exists) {
+			r.beginForwarding(e, z, name, exists || len(e.response.Answer) > 0)
 			return
 		}
-		if z == nil {
-			break // NXDOMAIN would be cached, and the agent is about to publish the zone
+		if z.names == nil {
+			e.fail() // NXDOMAIN would be cached, and the agent is about to publish the zone
+			return
 		}
 		e.response.Authoritative = true
-		if len(records) == 1 && records[0].Type == zonefile.CNAME && qtype != dns.TypeCNAME {
-			e.response.Answer = append(e.response.Answer, resourceRecords(name, records, dns.TypeCNAME)...)
+		switch {
+		case len(records) == 1 && records[0].Type == zonefile.Rewrite:
 			name = records[0].Value
 			continue
+		case len(records) == 1 && records[0].Type == zonefile.CNAME && qtype != dns.TypeCNAME:
+			e.response.Answer = append(e.response.Answer, resourceRecords(owner, records, dns.TypeCNAME)...)
+			name, owner = records[0].Value, records[0].Value
+			continue
 		}
-		answers := resourceRecords(name, records, qtype)
+		answers := resourceRecords(owner, records, qtype)
+		if len(answers) == 0 {
+			if !exists && len(e.response.Answer) == 0 {
+				e.response.Rcode = dns.RcodeNameError
+			}
+			break
+		}
 		e.response.Answer = append(e.response.Answer, answers...)
 		e.response.Extra = z.targetAddresses(answers)
-		if len(answers) == 0 {
-			e.response.Ns = []dns.RR{authority(name)}
-		}
-		if !exists {
-			e.response.Rcode = dns.RcodeNameError
-		}
 		return
 	}
-	e.fail()
+	// As in CoreDNS, an alias that leads to no record is a name without data.
+	e.response.Answer = nil
+	e.response.Ns = []dns.RR{authority(name)}
+}
+
+// isUpstream reports whether the answer is for upstream resolvers to give. A name from the settings
+// overrides only addresses, so that the TXT and MX records of a public name remain visible.
+func (r *resolver) isUpstream(name string, qtype uint16, exists bool) bool {
+	overridden := []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME, dns.TypePTR, dns.TypeANY}
+	return !r.isLocal(name) && (!exists || !slices.Contains(overridden, qtype))
 }
 
 // isLocal reports whether name can exist only in the zone.
@@ -110,23 +140,87 @@ func (r *resolver) isLocal(name string) bool {
 	return dns.IsSubDomain(apex, name)
 }
 
-// finish completes the response with that of an upstream resolver, if needed.
-func (r *resolver) finish(ctx context.Context, e *exchange) {
-	if e.upstreamName == "" {
-		return
+// upstreamOf returns the resolvers for a name.
+func (r *resolver) upstreamOf(z zone, name string) (to upstream) {
+	if to.zone, to.resolvers = z.forwardZone(name); len(to.resolvers) == 0 {
+		to.resolvers = r.hostResolvers.get()
 	}
-	query := new(dns.Msg).SetQuestion(e.upstreamName, e.query.Question[0].Qtype)
+	if len(to.resolvers) == 0 {
+		to.resolvers = []netip.AddrPort{localResolver}
+	}
+	return to
+}
+
+// beginForwarding completes the response from the cache, or else leaves the query for finish.
+func (r *resolver) beginForwarding(e *exchange, z zone, name string, exists bool) {
+	query := new(dns.Msg).SetQuestion(name, e.query.Question[0].Qtype)
 	query.CheckingDisabled, query.AuthenticatedData = e.query.CheckingDisabled, e.query.AuthenticatedData
 	if opt := e.query.IsEdns0(); opt != nil {
 		query.SetEdns0(uint16(e.maxUDPSize()), opt.Do())
 	}
-	upstream := r.forwarder.forward(ctx, e.network, query)
-	if upstream == nil {
+	to := r.upstreamOf(z, name)
+	e.pending = &forwarding{to: to, query: query, key: newCacheKey(to.String(), query), exists: exists}
+	if cached := r.cache.get(e.pending.key); cached != nil {
+		r.monitor.count(func(c *handover.Counters) { c.CacheHits++ })
+		e.complete(cached)
+	}
+}
+
+// finish completes the response with that of an upstream resolver, if needed.
+func (r *resolver) finish(ctx context.Context, e *exchange) {
+	f := e.pending
+	if f == nil {
+		return
+	}
+	r.monitor.count(func(c *handover.Counters) { c.Forwarded++ })
+	response, err := r.forwarder.forward(ctx, f.to, e.network, f.query)
+	if err != nil {
+		r.monitor.failed(f.to, f.query.Question[0], response != nil, err)
+	} else {
+		r.monitor.succeeded(f.to.zone)
+		r.cache.put(f.key, response)
+	}
+	if response == nil {
 		e.fail()
 		return
 	}
+	e.complete(response)
+}
+
+// recheck repeats the last failed query of each outage, so that it ends without a client's query.
+func (r *resolver) recheck(ctx context.Context) {
+	for _, outage := range r.monitor.outages() {
+		query := new(dns.Msg).SetQuestion(outage.question.Name, outage.question.Qtype)
+		if _, err := r.forwarder.forward(ctx, r.upstreamOf(r.zone.get(), outage.question.Name), "udp", query); err == nil {
+			r.monitor.succeeded(outage.Zone)
+		}
+	}
+}
+
+// pack encodes the response of an exchange and counts it.
+func (r *resolver) pack(e *exchange) ([]byte, error) {
+	r.monitor.count(func(c *handover.Counters) {
+		c.Queries++
+		if e.response.Rcode == dns.RcodeServerFailure {
+			c.ServerFailures++
+		}
+	})
+	return e.pack()
+}
+
+// complete adds the response to the pending query.
+func (e *exchange) complete(upstream *dns.Msg) {
+	name := e.pending.query.Question[0].Name
+	for _, rr := range upstream.Answer {
+		if strings.EqualFold(rr.Header().Name, name) { // a cached response has another client's case
+			rr.Header().Name = name
+		}
+	}
 	e.response.Rcode, e.response.Truncated = upstream.Rcode, upstream.Truncated
-	e.response.AuthenticatedData = upstream.AuthenticatedData && len(e.response.Answer) == 0
+	if e.pending.exists && upstream.Rcode == dns.RcodeNameError {
+		e.response.Rcode = dns.RcodeSuccess
+	}
+	e.response.AuthenticatedData = upstream.AuthenticatedData && !e.pending.exists
 	e.response.Answer = append(e.response.Answer, upstream.Answer...)
 	e.response.Ns = upstream.Ns
 	for _, rr := range upstream.Extra {
@@ -134,6 +228,7 @@ func (r *resolver) finish(ctx context.Context, e *exchange) {
 			e.response.Extra = append(e.response.Extra, rr)
 		}
 	}
+	e.pending = nil
 }
 
 func (e *exchange) fail() {

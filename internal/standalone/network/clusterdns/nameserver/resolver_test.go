@@ -36,7 +36,7 @@ func testRecords() []zonefile.Record {
 
 func writeZone(t testing.TB, dir string, records []zonefile.Record) {
 	t.Helper()
-	data, err := zonefile.Encode(records)
+	data, err := zonefile.Encode(zonefile.Zone{Records: records})
 	must(t, err)
 	must(t, atomicfile.Write(filepath.Join(dir, zonefile.Name), data, 0o644))
 }
@@ -48,8 +48,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// newTestResolver returns a resolver without a zone file that forwards to upstreams
-// and nowhere else.
+// newTestResolver returns a resolver without a zone file that forwards to upstreams.
+// A test without any must forward nothing.
 func newTestResolver(t testing.TB, upstreams ...netip.AddrPort) (r *resolver, dir string) {
 	dir = t.TempDir()
 	root, err := os.OpenRoot(dir)
@@ -59,7 +59,7 @@ func newTestResolver(t testing.TB, upstreams ...netip.AddrPort) (r *resolver, di
 		Address: netip.MustParseAddrPort("10.77.0.1:0"), PodSubnet: netip.MustParsePrefix("10.77.0.0/24"), ServiceRange: netip.MustParsePrefix("10.96.0.0/16"),
 		ResolvConf: filepath.Join(dir, "absent"), Log: slog.New(slog.DiscardHandler),
 	}, root)
-	r.forwarder.resolvers.value = append([]netip.AddrPort{}, upstreams...)
+	r.hostResolvers.value = upstreams
 	return r, dir
 }
 
@@ -97,7 +97,7 @@ func respond(t *testing.T, r *resolver, query *dns.Msg, client netip.Addr, netwo
 		return nil
 	}
 	r.finish(t.Context(), e)
-	data, err = e.pack()
+	data, err = r.pack(e)
 	must(t, err)
 	response := new(dns.Msg)
 	must(t, response.Unpack(data))
@@ -133,13 +133,13 @@ func TestResolve(t *testing.T) {
 		"inner.ns.svc.cluster.local. A":            "NOERROR web.ns.svc.cluster.local. 10.96.0.7",
 		"outer.ns.svc.cluster.local. TXT":          `NOERROR example.test. "upstream"`,
 		"outer.ns.svc.cluster.local. CNAME":        "NOERROR example.test.",
-		"cycle.ns.svc.cluster.local. A":            "SERVFAIL",
+		"cycle.ns.svc.cluster.local. A":            "NOERROR +SOA",
 		"10-77-0-9.ns.pod.cluster.local. A":        "NOERROR 10.77.0.9",
 		"10-77-0.ns.pod.cluster.local. A":          "NXDOMAIN +SOA",
 		"fd00--9.ns.pod.cluster.local. AAAA":       "NOERROR fd00::9",
 		"ns.pod.cluster.local. A":                  "NOERROR +SOA",
 		"dns-version.cluster.local. TXT":           `NOERROR "1.1.0"`,
-		"cluster.local. NS":                        "NOERROR ns.dns.cluster.local.",
+		"cluster.local. NS":                        "NOERROR ns.dns.cluster.local. +A",
 		"cluster.local. AXFR":                      "REFUSED",
 		"notcluster.local. TXT":                    `NOERROR "upstream"`,
 	} {
@@ -210,12 +210,12 @@ func FuzzParseResolvers(f *testing.F) {
 }
 
 func FuzzParseZone(f *testing.F) {
-	data, err := zonefile.Encode(testRecords()[:6])
+	data, err := zonefile.Encode(zonefile.Zone{Records: testRecords()[:6]})
 	must(f, err)
 	f.Add(data)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		z, _ := parseZone(data, podAddress)
-		for name, records := range z {
+		for name, records := range z.names {
 			if got := resourceRecords(name, records, dns.TypeANY); len(got) > len(records) {
 				t.Errorf("%d records became %v", len(records), got)
 			}

@@ -41,7 +41,7 @@ func (s *Server) serveUDP(ctx context.Context) error {
 		if e == nil {
 			continue
 		}
-		if e.upstreamName == "" {
+		if e.pending == nil {
 			s.respondUDP(e, client)
 			continue
 		}
@@ -60,7 +60,7 @@ func (s *Server) serveUDP(ctx context.Context) error {
 }
 
 func (s *Server) respondUDP(e *exchange, client netip.AddrPort) {
-	if data, err := e.pack(); err == nil {
+	if data, err := s.resolver.pack(e); err == nil {
 		_, _ = s.udp.WriteToUDPAddrPort(data, client) // the client retries
 	}
 }
@@ -107,7 +107,7 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn) {
 			return
 		}
 		s.resolver.finish(context.WithoutCancel(ctx), e)
-		response, err := e.pack()
+		response, err := s.resolver.pack(e)
 		if err != nil || conn.SetWriteDeadline(time.Now().Add(idleTimeout)) != nil || writeFrame(conn, response) != nil || ctx.Err() != nil {
 			return
 		}

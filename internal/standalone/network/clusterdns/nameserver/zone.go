@@ -13,10 +13,11 @@ import (
 )
 
 const (
-	apex        = zonefile.Domain + "."
-	podSuffix   = ".pod." + apex
-	serverName  = "ns.dns." + apex
-	reverseApex = "in-addr.arpa."
+	apex          = zonefile.Domain + "."
+	podSuffix     = ".pod." + apex
+	serviceSuffix = ".svc." + apex
+	serverName    = "ns.dns." + apex
+	reverseApex   = "in-addr.arpa."
 	// specVersion is the version of the Kubernetes DNS specification.
 	specVersion = "1.1.0"
 	// ttl is in seconds and also applies to negative responses.
@@ -30,27 +31,38 @@ const (
 	typeTXT zonefile.Type = "TXT"
 )
 
-// A zone maps names in lower case to their records. A name that only has names
-// below it maps to no records.
-type zone map[string][]zonefile.Record
+// A zone is the content of a zone file, indexed. The zero value is a zone that is not known yet.
+type zone struct {
+	// names maps names in lower case to their records. A name that only has names below it maps to
+	// no records.
+	names map[string][]zonefile.Record
+	// anyNamespace is set if the file does not list the namespaces.
+	anyNamespace bool
+	forward      map[string][]netip.AddrPort
+}
 
 // parseZone builds the zone from a zone file. self is the server's address.
 func parseZone(data []byte, self netip.Addr) (zone, error) {
-	records, err := zonefile.Decode(data)
+	file, err := zonefile.Decode(data)
 	if err != nil {
-		return nil, err
+		return zone{}, err
 	}
+	records := file.Records
 	records = append(records,
 		zonefile.Record{Name: apex, Type: typeSOA},
 		zonefile.Record{Name: apex, Type: typeNS, Value: serverName},
 		zonefile.Record{Name: serverName, Type: zonefile.A, Value: self.String()},
 		zonefile.Record{Name: "dns-version." + apex, Type: typeTXT, Value: specVersion},
 	)
-	z := make(zone, len(records))
+	z := make(map[string][]zonefile.Record, len(records))
+	z[podSuffix[1:]] = nil
+	for _, namespace := range file.Namespaces {
+		z[namespace+serviceSuffix], z[namespace+podSuffix] = nil, nil
+	}
 	for i, r := range records {
 		if r.Type == zonefile.A || r.Type == zonefile.AAAA {
 			if addr, err := netip.ParseAddr(r.Value); err != nil || addr.Is4() != (r.Type == zonefile.A) {
-				return nil, fmt.Errorf("%s record of %s: invalid address %q", r.Type, r.Name, r.Value)
+				return zone{}, fmt.Errorf("%s record of %s: invalid address %q", r.Type, r.Name, r.Value)
 			}
 		}
 		if z[r.Name] == nil {
@@ -66,21 +78,39 @@ func parseZone(data []byte, self netip.Addr) (zone, error) {
 			}
 		}
 	}
-	return z, nil
+	for name, resolvers := range file.Forward { // a query to this server would loop
+		file.Forward[name] = slices.DeleteFunc(resolvers, func(r netip.AddrPort) bool { return r == netip.AddrPortFrom(self, 53) })
+	}
+	return zone{names: z, anyNamespace: file.Namespaces == nil, forward: file.Forward}, nil
 }
 
 // lookup returns the records of a name and whether the name exists.
 func (z zone) lookup(name string) (records []zonefile.Record, exists bool) {
 	name = strings.ToLower(name)
-	rest, ok := strings.CutSuffix("."+name, podSuffix)
-	if !ok {
-		records, exists = z[name]
-		return records, exists
+	if records, exists = z.names[name]; exists {
+		return records, true
 	}
-	// The name of a pod spells its address: 10-77-0-5.default.pod.cluster.local.
-	labels := strings.Split(rest, ".")[1:]
+	if rest, ok := strings.CutSuffix(name, podSuffix); ok {
+		return z.lookupPod(name, strings.Split(rest, "."))
+	}
+	_, parent, _ := strings.Cut(name, ".")
+	alternative := "*." + parent
+	if rest, ok := strings.CutSuffix(name, serviceSuffix); ok && strings.Count(rest, ".") == 3 {
+		// The underscores of _PORT._PROTOCOL.SERVICE.NAMESPACE are optional.
+		labels := strings.SplitN(name, ".", 3)
+		alternative = "_" + strings.TrimPrefix(labels[0], "_") + "._" + strings.TrimPrefix(labels[1], "_") + "." + labels[2]
+	}
+	records, exists = z.names[alternative]
+	return records, exists
+}
+
+// lookupPod resolves a name that spells an address, such as 10-77-0-5.default.pod.cluster.local.
+func (z zone) lookupPod(name string, labels []string) (records []zonefile.Record, exists bool) {
 	if len(labels) != 2 {
-		return nil, len(labels) < 2
+		return nil, len(labels) == 1 && z.anyNamespace
+	}
+	if _, ok := z.names[labels[1]+podSuffix]; !ok && !z.anyNamespace {
+		return nil, false
 	}
 	if addr, err := netip.ParseAddr(strings.ReplaceAll(labels[0], "-", ".")); err == nil && addr.Is4() {
 		return []zonefile.Record{{Name: name, Type: zonefile.A, Value: addr.String()}}, true
@@ -91,15 +121,35 @@ func (z zone) lookup(name string) (records []zonefile.Record, exists bool) {
 	return nil, false
 }
 
-// targetAddresses returns the address records of the targets of SRV answers.
+// targetAddresses returns the address records of the targets of SRV and NS answers.
 func (z zone) targetAddresses(answers []dns.RR) []dns.RR {
-	var extra []dns.RR
+	var targets []string
 	for _, rr := range answers {
-		if srv, ok := rr.(*dns.SRV); ok {
-			extra = append(extra, resourceRecords(srv.Target, z[srv.Target], dns.TypeANY)...)
+		switch rr := rr.(type) {
+		case *dns.SRV:
+			targets = append(targets, rr.Target)
+		case *dns.NS:
+			targets = append(targets, rr.Ns)
 		}
 	}
+	slices.Sort(targets)
+	var extra []dns.RR
+	for _, target := range slices.Compact(targets) {
+		extra = append(extra, resourceRecords(target, z.names[target], dns.TypeA)...)
+		extra = append(extra, resourceRecords(target, z.names[target], dns.TypeAAAA)...)
+	}
 	return extra
+}
+
+// forwardZone returns the closest forward zone that contains name, or "." and no resolvers.
+func (z zone) forwardZone(name string) (string, []netip.AddrPort) {
+	name = strings.ToLower(name)
+	for _, start := range dns.Split(name) {
+		if resolvers := z.forward[name[start:]]; len(resolvers) > 0 {
+			return name[start:], resolvers
+		}
+	}
+	return ".", z.forward["."]
 }
 
 // resourceRecords returns the records of type qtype under the owner name. Their
@@ -128,6 +178,7 @@ func resourceRecords(name string, records []zonefile.Record, qtype uint16) []dns
 			out = append(out, &dns.TXT{Hdr: header, Txt: []string{r.Value}})
 		case typeSOA:
 			out = append(out, authority(name))
+		case zonefile.Rewrite: // the resolver follows it
 		}
 	}
 	rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })

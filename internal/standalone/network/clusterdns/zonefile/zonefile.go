@@ -6,6 +6,7 @@ package zonefile
 import (
 	"encoding/json"
 	"fmt"
+	"net/netip"
 )
 
 // Name is the name of the file in the name server's directory.
@@ -28,7 +29,11 @@ const (
 	SRV   Type = "SRV"
 )
 
-// A Record is one resource record. Names are in lower case and end with a dot.
+// Rewrite gives a name the addresses of another. Unlike a CNAME, it is invisible to clients.
+const Rewrite Type = "REWRITE"
+
+// A Record is one resource record. Names are in lower case and end with a dot. Outside the
+// cluster domain, a first label "*" stands for any one label.
 type Record struct {
 	Name string `json:"name"`
 	Type Type   `json:"type"`
@@ -38,24 +43,33 @@ type Record struct {
 	Port uint16 `json:"port,omitempty"`
 }
 
-type file struct {
-	Version int      `json:"version"`
+// A Zone is the content of the file.
+type Zone struct {
 	Records []Record `json:"records"`
+	// Namespaces lists the cluster's namespaces. It is nil in a file from 0.2.0 or earlier.
+	Namespaces []string `json:"namespaces,omitempty"`
+	// Forward maps domains to the resolvers that replace the host's for the names in them.
+	Forward map[string][]netip.AddrPort `json:"forward,omitempty"`
 }
 
-// Encode returns the content of a file that holds records.
-func Encode(records []Record) ([]byte, error) {
-	return json.Marshal(file{formatVersion, records})
+type file struct {
+	Version int `json:"version"`
+	Zone
 }
 
-// Decode returns the records of a file. It rejects other format versions.
-func Decode(data []byte) ([]Record, error) {
+// Encode returns the content of a file.
+func Encode(z Zone) ([]byte, error) {
+	return json.Marshal(file{formatVersion, z})
+}
+
+// Decode parses a file. It rejects other format versions.
+func Decode(data []byte) (Zone, error) {
 	var f file
 	if err := json.Unmarshal(data, &f); err != nil {
-		return nil, err
+		return Zone{}, err
 	}
 	if f.Version != formatVersion {
-		return nil, fmt.Errorf("format version is %d, want %d", f.Version, formatVersion)
+		return Zone{}, fmt.Errorf("format version is %d, want %d", f.Version, formatVersion)
 	}
-	return f.Records, nil
+	return f.Zone, nil
 }
