@@ -80,9 +80,10 @@ func (a *agent) serve(ctx context.Context) error {
 			r.Ready = r.Ready && !r.Stopping
 			return r
 		},
-		Store:      a.snapshot,
-		Disks:      a.serveDisks,
-		RestartPod: a.restartPod,
+		Store:        a.snapshot,
+		Disks:        a.serveDisks,
+		RestartPod:   a.restartPod,
+		ReplaceAdmin: a.replaceAdmin,
 		Down: func(ctx context.Context, step func(string)) error {
 			down.Add(1) // before stop, because serve waits once the node has returned
 			defer down.Done()

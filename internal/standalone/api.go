@@ -14,15 +14,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/encryption"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
 )
 
 // An apiServer is the embedded API with its listeners.
 type apiServer struct {
 	*localapi.Server
-	store     *storeWatch
-	addresses *serving.API
-	listeners []net.Listener // in addition to the server's own
+	store      *storeWatch
+	addresses  *serving.API
+	listeners  []net.Listener      // in addition to the server's own
+	encryption *encryption.Manager // nil unless Secrets are encrypted
 
 	// admin is the administrator's client. It has no rate limit: the server is in this process and
 	// limits its own load.
@@ -49,9 +51,13 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 		AdvertiseAddress: env.address,
 		Names:            a.addresses.Names(),
 		MoreNames:        a.addresses.DynamicNames,
+		TokenIssuer:      env.cfg.ServiceAccountIssuer,
 		AdminRenewed:     writeKubeconfig,
 		Metrics:          env.metrics,
 		Log:              env.logger(componentAPI),
+	}
+	if a.encryption, err = configureSecurity(&cfg, env); err != nil {
+		return nil, err
 	}
 	for _, port := range serving.CandidatePorts(*env.cfg.APIPort, env.last.APIPort) {
 		cfg.Listen = []string{a.addresses.Primary(port)}
@@ -98,6 +104,9 @@ func (a *apiServer) add(g *rungroup.Group, status *control.StatusRegistry) {
 			}
 			return a.Serve(ctx, l)
 		})
+	}
+	if a.encryption != nil {
+		g.Add("encryption", after(a.Ready(), func(ctx context.Context) error { return a.encryption.Run(ctx, a.Server) }))
 	}
 }
 

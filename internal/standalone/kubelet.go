@@ -102,6 +102,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, run
 	if err := configureKubelet(&cfg, env, runtimeEndpoint, endpoint.Port()); err != nil {
 		return nil, err
 	}
+	applyRevocation(&cfg, api)
 	if len(cfg.Shutdown) == 0 { // an earlier configuration may have enabled graceful shutdown
 		if err := kubelet.RemoveLogindOverride(env.in.ID); err != nil {
 			return nil, fmt.Errorf("remove the logind configuration: %w", err)

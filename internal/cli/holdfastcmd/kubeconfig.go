@@ -38,6 +38,7 @@ type kubeconfigFlags struct {
 	server, file          string
 	list                  bool
 	revoke                string
+	replaceAdmin          bool
 	format                cli.Format
 }
 
@@ -55,8 +56,10 @@ cluster role in the namespace --namespace, or else in all namespaces. The token
 expires after --expires; --revoke invalidates all tokens of an account.
 
 With --service-account it contains a token of an existing service account. With
-neither flag it contains the administrator's credentials, which cannot be
-revoked.
+neither flag it contains the administrator's credentials.
+
+If those have leaked, --replace-admin issues new ones and revokes all earlier
+ones. No container restarts, but open connections to the API are closed.
 
 The roles view, edit, admin and cluster-admin are the Kubernetes defaults. A user
 who can create pods (edit and above) can become root on this host, unless the
@@ -66,7 +69,8 @@ namespace's label pod-security.kubernetes.io/enforce prevents it.`,
   holdfast kubeconfig --user anna --server edge.example.com        # by that name
   holdfast kubeconfig --service-account web/deployer
   holdfast kubeconfig --list
-  holdfast kubeconfig --revoke anna`,
+  holdfast kubeconfig --revoke anna
+  holdfast kubeconfig --replace-admin`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			in, err := g.open()
@@ -94,8 +98,9 @@ namespace's label pod-security.kubernetes.io/enforce prevents it.`,
 	flags.StringVarP(&f.file, "file", "f", "", "file to write, with mode 0600 (default standard output)")
 	flags.BoolVar(&f.list, "list", false, "list the accounts")
 	flags.StringVar(&f.revoke, "revoke", "", "delete the account of this name, and with it all its tokens")
+	flags.BoolVar(&f.replaceAdmin, "replace-admin", false, "issue a new certificate for the administrator, and revoke all earlier ones")
 	flags.VarP(&f.format, "output", "o", "output format of --list")
-	cmd.MarkFlagsMutuallyExclusive("user", "service-account", "list", "revoke")
+	cmd.MarkFlagsMutuallyExclusive("user", "service-account", "list", "revoke", "replace-admin")
 	return cmd
 }
 
@@ -111,10 +116,10 @@ func (f *kubeconfigFlags) validate(cmd *cobra.Command) error {
 	errs := []error{
 		need("role", "user"), need("namespace", "user"), need("expires", "user", "service-account"), need("output", "list"),
 	}
-	if given("list") || given("revoke") {
+	if given("list") || given("revoke") || given("replace-admin") {
 		for _, flag := range []string{"server", "file"} {
 			if given(flag) {
-				errs = append(errs, fmt.Errorf("--%s cannot be used with --list or --revoke", flag))
+				errs = append(errs, fmt.Errorf("--%s cannot be used with --list, --revoke or --replace-admin", flag))
 			}
 		}
 	}
@@ -125,6 +130,9 @@ func (f *kubeconfigFlags) validate(cmd *cobra.Command) error {
 }
 
 func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *instance.Instance) error {
+	if f.replaceAdmin {
+		return replaceAdmin(ctx, cli.Escape(cmd.OutOrStdout()), in)
+	}
 	report, err := control.NewClient(in.ControlSocket()).Report(ctx)
 	if err != nil {
 		return fmt.Errorf("%w (start it with \"holdfast up --detach%s\")", err, rootDirFlag(in))
@@ -168,7 +176,7 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 // credentials returns the kubeconfig's user name and credentials.
 func (f *kubeconfigFlags) credentials(ctx context.Context, notes io.Writer, manager *accounts.Manager, admin *clientcmdapi.AuthInfo) (string, *clientcmdapi.AuthInfo, error) {
 	if f.user == "" && f.serviceAccount == "" {
-		fmt.Fprintln(notes, "Note: these are the administrator's credentials, which have full access and cannot be revoked; --user creates limited ones.")
+		fmt.Fprintln(notes, "Note: these are the administrator's credentials, which have full access; --user creates limited ones.")
 		return "admin", admin, nil
 	}
 	if err := pki.CheckClock(time.Now()); err != nil {

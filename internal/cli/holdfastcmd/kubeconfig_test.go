@@ -68,7 +68,7 @@ func TestKubeconfigFlags(t *testing.T) {
 		"--list --revoke x":                 "none of the others can be",
 		"--list --file x":                   "--file cannot be used with --list",
 		"--user a -o json":                  "--output requires --list",
-		"--revoke a --server 192.0.2.1":     "--server cannot be used with --list or --revoke",
+		"--revoke a --server 192.0.2.1":     "--server cannot be used with --list, --revoke or --replace-admin",
 		"--user=":                           "--user is empty",
 		"--service-account a/b --role view": "--role requires --user",
 	} {

@@ -8,13 +8,12 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"os"
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 )
 
 const stateVersion = 1
@@ -103,7 +102,7 @@ func (s *acceptedSet) save() error {
 	if err := enc.Encode(state); err != nil {
 		return err
 	}
-	if err := atomicfile.Write(s.path, data.Bytes(), 0o600); err != nil {
+	if err := keyring.WriteState(s.path, data.Bytes()); err != nil {
 		return err
 	}
 	s.dirty = false
@@ -111,7 +110,7 @@ func (s *acceptedSet) save() error {
 }
 
 func readState(path string) ([]savedDocument, error) {
-	data, err := os.ReadFile(path)
+	data, err := keyring.ReadState(path)
 	if err != nil {
 		return nil, err
 	}

@@ -30,6 +30,9 @@ type ServerConfig struct {
 	// RestartPod restarts a pod. It is called concurrently.
 	RestartPod func(ctx context.Context, namespace, name string) error
 
+	// ReplaceAdmin replaces the administrator's certificate. It is called concurrently.
+	ReplaceAdmin func() error
+
 	// Down stops the pods and the node, calling step to report progress, and returns when both have
 	// stopped. Calls do not overlap.
 	Down func(ctx context.Context, step func(string)) error
@@ -69,6 +72,7 @@ func (s *Server) Run(ctx context.Context) error {
 	mux.HandleFunc("GET /report", s.report)
 	mux.HandleFunc("GET /store", s.store)
 	mux.HandleFunc("POST /down", s.stop)
+	mux.HandleFunc("POST /replace-admin", s.replaceAdmin)
 	mux.HandleFunc("POST /restart", s.restartPod)
 	if s.cfg.Disks != nil {
 		mux.Handle("/entries", s.cfg.Disks)

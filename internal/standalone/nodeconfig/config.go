@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
 )
 
@@ -99,6 +100,16 @@ type Config struct {
 	// retained in <rootDir>/snapshots.
 	Snapshots Snapshots `json:"snapshots,omitzero"`
 
+	// DNS adds names and forward zones to the DNS server. It cannot be set with an external runtime.
+	DNS clusterdns.Settings `json:"dns,omitzero"`
+
+	// Security holds optional restrictions, and the profile that turns them all on.
+	Security Security `json:"security,omitzero"`
+
+	// ServiceAccountIssuer is the https URL that service account tokens name as their issuer. Tokens
+	// of earlier issuers stay valid. Default https://kubernetes.default.svc.cluster.local.
+	ServiceAccountIssuer string `json:"serviceAccountIssuer,omitempty"`
+
 	// RuntimeHandlers are OCI runtimes, besides the bundled runc, that RuntimeClasses can name.
 	// Default: none. They cannot be set with an external runtime.
 	RuntimeHandlers []runtimehost.Handler `json:"runtimeHandlers,omitempty"`
@@ -178,6 +189,9 @@ func (c Config) withDefaults() (Config, error) {
 	if err := c.resolveProviderPaths(); err != nil {
 		return c, err
 	}
+	if err := c.completeSecurity(); err != nil {
+		return c, err
+	}
 	if c.NodeName == "" {
 		host, err := os.Hostname()
 		if err != nil {
@@ -238,6 +252,7 @@ func (c Config) validate() error {
 	}
 	errs = append(errs, c.checkRuntime())
 	errs = append(errs, c.checkSnapshots())
+	errs = append(errs, c.checkDNS(), c.checkSecurity())
 	if _, err := c.CredentialProviders(); err != nil {
 		errs = append(errs, err)
 	}

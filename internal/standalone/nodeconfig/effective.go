@@ -28,6 +28,7 @@ func EffectiveKubelet(cfg Config, in *instance.Instance, endpoint string, port i
 	if cfg.ContainerRuntimeEndpoint == "" {
 		c.ClusterDNS, c.ClusterDomain = []string{in.Gateway().String()}, clusterdns.Domain
 	}
+	c.TLSMinVersion, c.TLSCipherSuites = cfg.Security.TLSMinVersion, cfg.Security.TLSCipherSuites
 	c.FailSwapOn, c.FailCgroupV1 = new(false), new(false)
 	// A standalone node does not apply these.
 	c.OOMScoreAdj, c.MaxOpenFiles, c.MakeIPTablesUtilChains = nil, 0, nil

@@ -76,7 +76,7 @@ type KubeletSettings struct {
 
 	// SeccompDefault applies the runtime's default seccomp profile to containers that name none.
 	// Default false: they are unconfined.
-	SeccompDefault bool `json:"seccompDefault,omitempty"`
+	SeccompDefault *bool `json:"seccompDefault,omitempty"`
 	// AllowedUnsafeSysctls lists the unsafe sysctls that pods may set, by name (net.core.somaxconn)
 	// or prefix (net.*). Default: none.
 	AllowedUnsafeSysctls []string `json:"allowedUnsafeSysctls,omitempty"`

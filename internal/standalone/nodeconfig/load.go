@@ -55,7 +55,7 @@ func Load(path string) (Config, error) {
 // fileFields are the top-level keys of a configuration file.
 var fileFields = []string{
 	"apiVersion", "kind", "rootDir", "manifestDir", "manifestURL", "nodeName", "apiPort", "bindAddress", "apiNames", "kubeletPort", "containerRuntimeEndpoint", "podCIDR", "serviceCIDR", "plegThreshold", "kubelet", "images", "disks", "snapshots", "runtimeHandlers", "podsPerShim",
-	"imageCredentialProviderConfig", "imageCredentialProviderBinDir",
+	"imageCredentialProviderConfig", "imageCredentialProviderBinDir", "dns", "security", "serviceAccountIssuer",
 }
 
 // checkShape rejects, with a line number, what the decoder would accept or report without one: a

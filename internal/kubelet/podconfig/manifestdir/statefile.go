@@ -5,11 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 )
 
 // stateVersion is the version of the state file.
@@ -94,7 +93,7 @@ func load(path string, parser *manifest.Parser) ([]manifest.Document, kustomizeS
 
 func readState(path string) (stateFile, error) {
 	var s stateFile
-	data, err := os.ReadFile(path)
+	data, err := keyring.ReadState(path)
 	if err != nil {
 		return s, err
 	}
@@ -124,7 +123,7 @@ func (d *Dir) save() {
 	}
 	data, err := json.Marshal(s)
 	if err == nil {
-		err = atomicfile.Write(d.cfg.StateFile, data, 0o600)
+		err = keyring.WriteState(d.cfg.StateFile, data)
 	}
 	if err != nil {
 		d.log.Error("cannot save the active manifests", "err", err)

@@ -7,11 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 )
 
 // stateVersion is the version of the state file.
@@ -92,7 +91,7 @@ func Saved(path string, parser *manifest.Parser) (State, error) {
 
 func read(path string) (stateFile, error) {
 	var s stateFile
-	data, err := os.ReadFile(path)
+	data, err := keyring.ReadState(path)
 	if err != nil {
 		return s, err
 	}
@@ -212,7 +211,7 @@ func (u *URL) save() {
 	s.Answered = time.Now().UTC().Truncate(time.Second)
 	data, errDated := json.Marshal(s)
 	if err = errors.Join(err, errDated); err == nil {
-		err = atomicfile.Write(u.cfg.StateFile, data, 0o600)
+		err = keyring.WriteState(u.cfg.StateFile, data)
 	}
 	if err != nil {
 		u.log.Error("cannot save the documents of the manifest URL", "err", err)

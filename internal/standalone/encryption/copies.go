@@ -1,0 +1,119 @@
+package encryption
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// A Kind is a kind of place in which a node has Secrets.
+type Kind string
+
+// The kinds. The node rewrites the first two.
+const (
+	StoreFiles Kind = "store"
+	State      Kind = "state"    // the saved manifests
+	Snapshot   Kind = "snapshot" // see package backup
+	Replaced   Kind = "replaced" // what a restore moved aside
+	Manifest   Kind = "manifest" // a file of the user's
+)
+
+// A Copy is a file or directory that can hold Secrets. Its JSON keys are a public interface.
+type Copy struct {
+	Path string `json:"path"`
+	Kind Kind   `json:"kind"`
+	Content
+	// Error says why the content is unknown.
+	Error string `json:"error,omitempty"`
+}
+
+// Copies returns every copy of the node's Secrets on this host, except backups, whose location is
+// unknown. The node may be running.
+func Copies(in *instance.Instance) ([]Copy, error) {
+	others, err := otherCopies(in)
+	return append(LiveCopies(in), others...), err
+}
+
+// LiveCopies returns the copies that the node rewrites.
+func LiveCopies(in *instance.Instance) []Copy {
+	return []Copy{dirCopy(in.Path("etcd"), StoreFiles), dirCopy(stateDir(in), State)}
+}
+
+func dirCopy(dir string, kind Kind) Copy {
+	content, err := scanDir(dir)
+	c := Copy{Path: dir, Kind: kind, Content: content}
+	if err != nil {
+		c.Error = err.Error()
+	}
+	return c
+}
+
+func otherCopies(in *instance.Instance) ([]Copy, error) {
+	var copies []Copy
+	snapshots, errSnapshots := backup.Snapshots(in)
+	for _, s := range snapshots {
+		copies = append(copies, snapshotCopy(s, ""))
+	}
+	replaced, errReplaced := fs.Glob(os.DirFS(in.Root), "replaced-*")
+	for _, name := range replaced {
+		copies = append(copies, dirCopy(in.Path(name), Replaced))
+	}
+	return append(copies, manifestCopies(in)...), errors.Join(errSnapshots, errReplaced)
+}
+
+// snapshotCopy counts any unencrypted snapshot as plaintext: it holds the manifest directory, and the
+// CA's key, which opens the API. The store in an encrypted one needs a second key if it was written
+// during a rotation.
+func snapshotCopy(s backup.Snapshot, key keyring.ID) Copy {
+	c := Copy{Path: s.Path, Kind: Snapshot}
+	if missing, ok := errors.AsType[*keyring.MissingKeyError](s.Err); ok {
+		c.addKeys(missing.ID)
+		return c
+	}
+	if s.Err != nil {
+		c.Error = s.Err.Error()
+	}
+	if key != "" {
+		c.addKeys(key)
+	}
+	c.Plaintext = key == "" && s.Err == nil
+	for _, id := range s.EncryptionKeys {
+		c.addKeys(keyring.ID(id))
+	}
+	return c
+}
+
+// manifestCopies returns the files of the manifest directory that define Secrets.
+func manifestCopies(in *instance.Instance) (copies []Copy) {
+	// Without these files the node has applied no manifest.
+	data, _ := os.ReadFile(in.ManifestState())
+	last, _ := nodeconfig.LoadSaved(in)
+	for _, file := range keyring.SecretSources(data) {
+		if !filepath.IsAbs(file) {
+			file = filepath.Join(last.ManifestDir, file)
+		}
+		copies = append(copies, Copy{Path: file, Kind: Manifest, Content: Content{Plaintext: true}})
+	}
+	return copies
+}
+
+// Unused returns the keys, apart from the active one, that none of the copies needs. It fails if the
+// content of a copy is unknown.
+func Unused(keys *keyring.Keyring, copies []Copy) ([]keyring.ID, error) {
+	unused := keys.IDs()[1:]
+	for _, c := range copies {
+		if c.Error != "" {
+			return nil, fmt.Errorf("cannot determine which keys %s needs: %s", c.Path, c.Error)
+		}
+		unused = slices.DeleteFunc(unused, func(id keyring.ID) bool { return slices.Contains(c.Keys, id) })
+	}
+	return unused, nil
+}

@@ -1,0 +1,284 @@
+package encryption
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apiserver/pkg/storage/value"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+const (
+	// checkInterval is how often the key file is read. A watch would miss a medium that is mounted.
+	checkInterval = 3 * time.Second
+	// maxBackoff bounds the wait after a failed rewrite.
+	maxBackoff = 5 * time.Minute
+)
+
+// A Store holds the API's Secrets.
+type Store interface {
+	// RewriteSecrets stores again each Secret that the transformer reports as stale.
+	RewriteSecrets(context.Context) error
+	// ScrubStore removes overwritten values from the store's files.
+	ScrubStore(context.Context) error
+}
+
+// Config configures a Manager.
+type Config struct {
+	Instance *instance.Instance
+	// Encrypt and KeyFile default to the node's current settings: omitting its configuration file
+	// must not decrypt it.
+	Encrypt *bool
+	KeyFile string
+	// Report receives all current problems.
+	Report func([]health.Problem)
+	Log    *slog.Logger
+}
+
+// A Manager keeps the Secrets of one node encrypted.
+type Manager struct {
+	cfg         Config
+	transformer transformer
+
+	// The fields below belong to New, and then to Run.
+	stored    keyring.Settings // as in the state directory
+	dirty     bool             // the transformer's settings are not stored yet
+	synced    []keyring.ID     // the keys at the last attempt to rewrite
+	failures  int              // of consecutive attempts
+	retryAt   time.Time
+	keyErr    error
+	syncErr   error
+	plaintext []string // copies that the Manager does not rewrite
+}
+
+// DefaultKeyFile returns the path of a node's key file unless another is configured. Backups do not
+// include it, and uninstall retains it.
+func DefaultKeyFile(in *instance.Instance) string { return in.Path("encryption.key") }
+
+func stateDir(in *instance.Instance) string { return in.Path("state") }
+
+// New stores the settings and reads the key file, which it creates if encryption is being turned on.
+// It returns nil for a node that neither has nor needs encryption.
+func New(cfg Config) (*Manager, error) {
+	stored, err := keyring.ReadSettings(stateDir(cfg.Instance))
+	if errors.Is(err, keyring.ErrNewer) {
+		return nil, err
+	}
+	if err != nil { // only an encrypted node has the file
+		cfg.Log.Warn("cannot read the encryption settings; replacing them", "err", err)
+		stored = keyring.Settings{KeyFile: DefaultKeyFile(cfg.Instance)}
+	}
+	settings := resolve(cfg, stored)
+	if settings == (keyring.Settings{}) {
+		return nil, nil
+	}
+	m := &Manager{cfg: cfg, stored: stored, dirty: err != nil || settings != stored, transformer: transformer{settings: settings}}
+	m.loadKeys()
+	m.report()
+	return m, nil
+}
+
+// resolve returns the settings that result from a configuration.
+func resolve(cfg Config, stored keyring.Settings) keyring.Settings {
+	encrypt := *cmp.Or(cfg.Encrypt, new(stored.Encrypts()))
+	if !encrypt && stored.KeyFile == "" {
+		return keyring.Settings{}
+	}
+	return keyring.Settings{KeyFile: cmp.Or(cfg.KeyFile, stored.KeyFile, DefaultKeyFile(cfg.Instance)), Decrypt: !encrypt}
+}
+
+// Transformer returns the transformer of the store's Secrets.
+func (m *Manager) Transformer() value.Transformer { return &m.transformer }
+
+// Run keeps the store and the saved manifests in line with the key file until ctx is done.
+func (m *Manager) Run(ctx context.Context, store Store) error {
+	for !m.step(ctx, store) {
+		if !retry.Sleep(ctx, checkInterval) {
+			return nil
+		}
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// step does what is due. It reports true once encryption is turned off completely.
+func (m *Manager) step(ctx context.Context, store Store) (finished bool) {
+	keys := m.loadKeys()
+	m.report()
+	if keys == nil || slices.Equal(keys.IDs(), m.synced) && (m.syncErr == nil || time.Now().Before(m.retryAt)) {
+		return false
+	}
+	err := m.sync(ctx, store, keys)
+	if ctx.Err() != nil {
+		return false
+	}
+	m.synced, m.syncErr = keys.IDs(), err
+	if err == nil {
+		m.failures = 0
+	} else {
+		m.failures++
+		backoff := retry.Backoff(m.failures, checkInterval, maxBackoff)
+		m.retryAt = time.Now().Add(backoff)
+		m.cfg.Log.Warn("cannot rewrite the Secrets at rest", "err", err, "backoff", backoff)
+	}
+	m.report()
+	return err == nil && m.transformer.settings.Decrypt
+}
+
+// loadKeys reads the key file and returns its keys, or nil if it is unusable. The transformer retains
+// the keys that it had.
+func (m *Manager) loadKeys() *keyring.Keyring {
+	var keys *keyring.Keyring
+	err := m.storeSettings()
+	if m.stored.KeyFile != "" { // otherwise the next start would not know of the encryption
+		var errLoad error
+		keys, errLoad = keyring.Load(m.transformer.settings.KeyFile)
+		err = cmp.Or(errLoad, err)
+	}
+	if err != nil && m.keyErr == nil {
+		m.cfg.Log.Error("the encryption key is unavailable", "err", err)
+	}
+	m.keyErr = err
+	if keys != nil {
+		m.transformer.keys.Store(keys.Merge(m.transformer.keys.Load()))
+	}
+	return keys
+}
+
+func (m *Manager) storeSettings() error {
+	settings := m.transformer.settings
+	if !m.dirty {
+		return nil
+	}
+	// On an encrypted node a missing file is a medium that is not mounted, and a new key would hide that.
+	if m.stored.KeyFile == "" {
+		if err := keyring.Create(settings.KeyFile); err != nil {
+			return fmt.Errorf("create the key file %s: %w", settings.KeyFile, err)
+		}
+		m.cfg.Log.Info("encryption is turned on; keep a copy of the key file, without which Secrets and backups are lost", "file", settings.KeyFile)
+	}
+	if err := keyring.WriteSettings(stateDir(m.cfg.Instance), settings); err != nil {
+		return err
+	}
+	m.stored, m.dirty = settings, false
+	return nil
+}
+
+// sync rewrites what is not stored as the settings and the active key demand.
+func (m *Manager) sync(ctx context.Context, store Store, keys *keyring.Keyring) error {
+	in, encrypt := m.cfg.Instance, m.transformer.settings.Encrypts()
+	if err := errors.Join(store.RewriteSecrets(ctx), rewriteState(in, keys, encrypt)); err != nil {
+		return err
+	}
+	if !encrypt {
+		m.cfg.Log.Info("encryption is turned off; older snapshots and backups still need the key file", "file", m.stored.KeyFile)
+		return keyring.WriteSettings(stateDir(in), keyring.Settings{})
+	}
+	files, err := scanDir(in.Path("etcd"))
+	if err != nil {
+		return err
+	}
+	if !files.Uses(keys.Active()) {
+		if err := store.ScrubStore(ctx); err != nil {
+			return err
+		}
+		m.cfg.Log.Info("all Secrets in the store are encrypted", "key", keys.Active())
+	}
+	return m.findPlaintext()
+}
+
+// rewriteState rewrites the state files that need it.
+func rewriteState(in *instance.Instance, keys *keyring.Keyring, encrypt bool) error {
+	entries, err := os.ReadDir(stateDir(in))
+	errs := []error{err}
+	for _, e := range entries {
+		if !e.Type().IsRegular() {
+			continue
+		}
+		path := in.Path("state", e.Name())
+		content, err := scanFile(path)
+		if err == nil && (encrypt && !content.Uses(keys.Active()) || !encrypt && len(content.Keys) > 0) {
+			err = keys.RewriteState(path, encrypt)
+		}
+		if !errors.Is(err, fs.ErrNotExist) { // a temporary file
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// findPlaintext logs the copies of Secrets that are not encrypted, and remembers those that the
+// operator should delete.
+func (m *Manager) findPlaintext() error {
+	copies, err := otherCopies(m.cfg.Instance)
+	m.plaintext = nil
+	for _, c := range copies {
+		if !c.Plaintext {
+			continue
+		}
+		m.cfg.Log.Info("a copy of Secrets is not encrypted", "path", c.Path)
+		if c.Kind != Manifest {
+			m.plaintext = append(m.plaintext, c.Path)
+		}
+	}
+	return err
+}
+
+func (m *Manager) report() {
+	var problems []health.Problem
+	file := m.transformer.settings.KeyFile
+	_, lacksKey := errors.AsType[*keyring.MissingKeyError](m.syncErr)
+	switch {
+	case m.keyErr != nil:
+		p := health.Problem{
+			Code: health.EncryptionKeyUnavailable, Severity: health.Error,
+			Message: "Secrets are unavailable: " + m.keyErr.Error(),
+			Hint:    "mount the key's medium, or restore " + file + " from your copy; no restart is needed",
+		}
+		if m.transformer.keys.Load() != nil { // the API still has them
+			p.Severity, p.Message = health.Warning, "snapshots and saved manifests cannot be written: "+m.keyErr.Error()
+		}
+		problems = append(problems, p)
+	case lacksKey:
+		problems = append(problems, health.Problem{
+			Code: health.EncryptionKeyUnavailable, Severity: health.Error,
+			Message: "Secrets are unavailable: " + firstLine(m.syncErr),
+			Hint:    "append that key's line from your copy of the key file to " + file + "; no restart is needed",
+		})
+	case m.syncErr != nil:
+		problems = append(problems, health.Problem{
+			Code: health.EncryptionIncomplete, Severity: health.Warning,
+			Message: "cannot rewrite the Secrets at rest: " + firstLine(m.syncErr),
+			Hint:    "fix the cause; the node retries by itself",
+		})
+	}
+	m.plaintext = slices.DeleteFunc(m.plaintext, func(path string) bool {
+		_, err := os.Lstat(path)
+		return errors.Is(err, fs.ErrNotExist)
+	})
+	for _, path := range m.plaintext {
+		problems = append(problems, health.Problem{
+			Code: health.PlaintextSecrets, Severity: health.Warning, File: path,
+			Message: "this copy of the node's Secrets is not encrypted",
+			Hint:    "delete it once you have a newer backup; the node cannot be restored from it afterwards",
+		})
+	}
+	m.cfg.Report(problems)
+}
+
+func firstLine(err error) string {
+	line, _, _ := strings.Cut(err.Error(), "\n")
+	return line
+}
