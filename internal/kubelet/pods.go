@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/mirror"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/poddir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podstatus"
@@ -37,6 +38,7 @@ type podGroup struct {
 	syncer   *podsync.Syncer
 	statuses *podstatus.Manager
 	prober   *prober.Prober
+	freezer  *freezer.Freezer
 	mirrors  *mirror.Manager
 
 	dirs         *poddir.Dirs
@@ -58,11 +60,13 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	}
 	dirs := poddir.New(e.Dir, e.LogDir).WithLinks(e.LogLinks)
 
+	holds := newFreezer(e, resources)
 	probeMetrics := prometheus.NewRegistry()
 	probes := prober.New(prober.Config{
 		Handler:  prober.NewHandler(e.runtime.client, version.Kubernetes),
 		Statuses: e.runtime.cache,
 		Reported: e.podView,
+		Frozen:   holds.FrozenSince,
 		HostIP:   e.nodeInfo.HostIP,
 		Events:   e.events,
 		Metrics:  probeMetrics,
@@ -85,7 +89,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		NetworkReady:     e.nodeState.NetworkErr,
 		Objects:          objects.store,
 		Services:         e.services(objects),
-		Volumes:          volumes.manager,
+		Volumes:          heldVolumes{volumes.manager, holds},
 		Cgroups:          resources.cgroups,
 		Devices:          resources.devices,
 		Users:            userns.New(userns.Config{Dir: e.Dir, PerPod: e.UserIDsPerPod}),
@@ -102,7 +106,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	})
 
 	workers := podworker.New(podworker.Config{
-		Syncer:     drainingSyncer{syncer, e.WaitDrained},
+		Syncer:     thawingSyncer{drainingSyncer{syncer, e.WaitDrained}, holds},
 		Cache:      e.runtime.cache,
 		BeforeSync: e.runtime.pleg.DeferInspection,
 		Refresh:    e.runtime.pleg.Trigger,
@@ -161,7 +165,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	e.Metrics.MustRegister(podworker.NewCollector(podworker.CollectorConfig{Node: e.NodeName, Pods: loop.Pods, Workers: workers.Snapshot}))
 
 	g := &podGroup{
-		loop: loop, workers: workers, syncer: syncer, statuses: statuses, prober: probes, mirrors: mirrors,
+		loop: loop, workers: workers, syncer: syncer, statuses: statuses, prober: probes, freezer: holds, mirrors: mirrors,
 		dirs: dirs, pullRecords: pullRecords, probeMetrics: probeMetrics, admission: admission, changed: changed,
 	}
 	e.podView.attach(g)

@@ -107,6 +107,7 @@ func (n *node) run(ctx context.Context) error {
 		g.Add("network policies", func(ctx context.Context) error { return network.ReportUnenforced(ctx, n.cfg, n.api.admin, n.status) })
 	}
 	g.Add(componentKubelet, n.status.Track(componentKubelet, n.kubelet.Run, n.kubelet.Ready()))
+	g.Add("claim holds", n.newHoldServer().Run) // stops first, so that no pod stays frozen
 	// Until the kubelet is ready, the Node is missing or left over from the previous run.
 	g.Add("metrics API", after(n.kubelet.Ready(), n.metricsAPI.Run))
 	g.Add("provisioner", after(n.kubelet.Ready(), n.storage.provisioner.Run))

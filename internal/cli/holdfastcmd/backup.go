@@ -16,18 +16,24 @@ import (
 )
 
 func newBackup(g *global) *cobra.Command {
-	return &cobra.Command{
+	var volumes bool
+	cmd := &cobra.Command{
 		Use:   "backup [FILE]",
-		Short: "Write the node's objects, keys, manifests and settings to a file",
+		Short: "Write the node's state, and optionally the data of its claims, to a file",
 		Long: `Writes the node's non-reproducible state to one archive: API objects, keys and
 certificates, manifests, settings and the node's identity. The node may be
-running or stopped. Images, containers, logs and the contents of volumes are not
-included.
+running or stopped. Images, containers and logs are not included.
+
+--volumes adds the data of the claims, each as of one instant. That takes a
+btrfs snapshot if the volume is a subvolume. Otherwise the claim's pods are
+frozen: for a reflink copy where the filesystem can make one, and else until the
+claim is read. They are thawed even if the command is killed. If a claim cannot
+be read, the backup is written without it and the exit code is 1.
 
 The file has mode 0600: anyone who can read it has full access to the node. FILE
 may be a directory, by default the current one; the file is then named after the
 node's ID and the time.`,
-		Example: "  holdfast backup\n  holdfast backup /mnt/usb/node.tar.gz\n  holdfast backup --root-dir /srv/node /mnt/usb",
+		Example: "  holdfast backup\n  holdfast backup /mnt/usb/node.tar.gz\n  holdfast backup --volumes /mnt/usb",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			in, err := g.open()
@@ -37,38 +43,57 @@ node's ID and the time.`,
 			if err != nil {
 				return err
 			}
-			file, err := backupFile(in, args, time.Now())
+			file, err := backupFile(in, args, volumes, time.Now())
 			if err != nil {
 				return err
 			}
-			out := cli.Escape(cmd.OutOrStdout())
-			notes, err := backup.Create(cmd.Context(), in, file, func(s string) { fmt.Fprintln(out, s) })
+			ctx, stop := interruptible(cmd)
+			defer stop()
+			out := newMeter(cmd.OutOrStdout())
+			defer out.endLine()
+			done, err := backup.Create(ctx, backup.CreateConfig{Instance: in, File: file, Volumes: volumes, Progress: out})
 			if err != nil {
 				return fmt.Errorf("back up the node in %s: %w", in.Root, err)
 			}
-			for _, note := range notes {
-				fmt.Fprintln(out, "Skipped: "+note)
-			}
-			info, err := os.Stat(file)
-			if err != nil {
-				return err
-			}
-			fmt.Fprintf(out, "Backup complete: %s, %.1f MiB. It contains keys and Secrets: protect it like the node itself.\n", file, float64(info.Size())/(1<<20))
-			return nil
+			return reportBackup(out, file, done)
 		},
 	}
+	cmd.Flags().BoolVar(&volumes, "volumes", false, "include the data of claims")
+	return cmd
+}
+
+func reportBackup(out *meter, file string, done backup.Created) error {
+	for _, note := range done.Skipped {
+		out.Step("Skipped: " + note)
+	}
+	if done.KeyFile != "" {
+		out.Step("Restoring this backup needs the key file " + done.KeyFile + ", which is not in it: keep a copy elsewhere.")
+	}
+	if len(done.Missing) > 0 {
+		return fmt.Errorf("%s was written, but lacks the data of these claims:\n%w", file, errors.Join(done.Missing...))
+	}
+	info, err := os.Stat(file)
+	if err != nil {
+		return err
+	}
+	out.Step(fmt.Sprintf("Backup complete: %s, %.1f MiB. It contains keys and Secrets: protect it like the node itself.", file, float64(info.Size())/(1<<20)))
+	return nil
 }
 
 // backupFile returns the path of the backup to write.
-func backupFile(in *instance.Instance, args []string, now time.Time) (string, error) {
+func backupFile(in *instance.Instance, args []string, volumes bool, now time.Time) (string, error) {
 	path := "."
 	if len(args) == 1 {
 		path = args[0]
 	}
+	suffix := ".tar.gz"
+	if volumes {
+		suffix = ".tar.zst"
+	}
 	info, err := os.Stat(path)
 	switch {
 	case err == nil && info.IsDir():
-		path = filepath.Join(path, fmt.Sprintf("holdfast-%s-%s.tar.gz", in.ID, now.UTC().Format(backup.TimeLayout)))
+		path = filepath.Join(path, "holdfast-"+in.ID+"-"+now.UTC().Format(backup.TimeLayout)+suffix)
 	case err == nil && !info.Mode().IsRegular():
 		return "", fmt.Errorf("%s is not a regular file or a directory", path)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):

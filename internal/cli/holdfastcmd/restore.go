@@ -18,27 +18,41 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
+// restoreFlags are the flags of "holdfast restore".
+type restoreFlags struct {
+	empty, newIdentity     bool
+	overwrite, keepVolumes bool
+	claim, keyFile         string
+}
+
 func newRestore(g *global) *cobra.Command {
-	var empty, newIdentity bool
+	var f restoreFlags
 	cmd := &cobra.Command{
 		Use:   "restore (FILE | --empty)",
-		Short: "Restore a backup into the root directory of a stopped node",
-		Long: `Restores an archive from "holdfast backup" into an empty root directory, or over
-the state of a stopped node. The archive is verified against its checksums
-first; the state is then replaced atomically. The replaced files are moved to
-replaced-TIME in the root directory.
+		Short: "Restore a node, or one claim, from a backup or a snapshot",
+		Long: `Restores a backup or a snapshot into an empty root directory, or over the state
+of a stopped node. The archive is verified against its checksums first; the
+state is then replaced atomically. The replaced files are moved to replaced-TIME
+in the root directory.
 
 A root directory that has an identity keeps it. An empty one gets the backup's,
 or with --new-identity a new one, for a second node on the same host. The last
 line of the output is the command that starts the node with its configuration.
 
+A backup with volumes restores the data of its claims too. If one of them has
+data on this host, nothing is restored without --keep-volumes or --overwrite.
+
+--claim restores the data of one claim and nothing else. The node may be
+running, but no pod may use the claim. A claim that is missing is created.
+
 --empty needs no backup: it moves a damaged store aside. The next start creates
 an empty store and applies the manifest directory to it.`,
-		Example: "  holdfast restore holdfast-3f9a1c-20270102T150405Z.tar.gz\n" +
-			"  holdfast restore --root-dir /srv/second --new-identity node.tar.gz\n" +
-			"  holdfast restore --empty",
+		Example: `  holdfast restore holdfast-3f9a1c-20270102T150405Z.tar.gz
+  holdfast restore --root-dir /srv/second --new-identity node.tar.gz
+  holdfast restore --claim shop/db --overwrite node.tar.zst
+  holdfast restore --empty`,
 		Args: func(_ *cobra.Command, args []string) error {
-			if empty == (len(args) == 1) || len(args) > 1 {
+			if f.empty == (len(args) == 1) || len(args) > 1 {
 				return errors.New("name one backup, or give --empty")
 			}
 			return nil
@@ -47,28 +61,68 @@ an empty store and applies the manifest directory to it.`,
 			if err := cli.NeedRoot(cmd); err != nil {
 				return err
 			}
+			if cmd.Flags().Changed("claim") {
+				return f.restoreClaim(cmd, g, backup.Source{File: args[0], KeyFile: f.keyFile})
+			}
 			if err := stopIfStoreDamaged(cmd, g); err != nil {
 				return err
 			}
-			if empty {
+			if f.empty {
 				return emptyStore(cmd, g)
 			}
-			out := cli.Escape(cmd.OutOrStdout())
-			done, err := backup.Restore(cmd.Context(), backup.RestoreConfig{
-				RootDir: g.rootDir, File: args[0], NewIdentity: newIdentity,
-				Progress: func(s string) { fmt.Fprintln(out, s) },
-			})
-			if err != nil {
-				return fmt.Errorf("restore the node in %s: %w", g.rootDir, err)
-			}
-			printRestored(out, &instance.Instance{Root: done.Root}, done)
-			return nil
+			return f.restoreNode(cmd, g, backup.Source{File: args[0], KeyFile: f.keyFile})
 		},
 	}
-	cmd.Flags().BoolVar(&empty, "empty", false, "move the store aside and start with an empty one")
-	cmd.Flags().BoolVar(&newIdentity, "new-identity", false, "discard the backup's ID and subnet; the first start chooses new ones")
-	cmd.MarkFlagsMutuallyExclusive("empty", "new-identity")
+	flags := cmd.Flags()
+	flags.BoolVar(&f.empty, "empty", false, "move the store aside and start with an empty one")
+	flags.BoolVar(&f.newIdentity, "new-identity", false, "discard the backup's ID and subnet; the first start chooses new ones")
+	flags.BoolVar(&f.overwrite, "overwrite", false, "delete the data that claims have, and restore that of the backup")
+	flags.BoolVar(&f.keepVolumes, "keep-volumes", false, "retain the data that claims have, and restore only the other claims")
+	flags.StringVar(&f.claim, "claim", "", "restore only the data of this claim, as [NAMESPACE/]NAME")
+	flags.StringVar(&f.keyFile, "encryption-key-file", "", `key file of an encrypted backup, which the restored node goes on using (default the node's, or "<root-dir>/encryption.key")`)
+	cmd.MarkFlagsMutuallyExclusive("empty", "encryption-key-file")
+	cmd.MarkFlagsMutuallyExclusive("empty", "new-identity", "claim")
+	cmd.MarkFlagsMutuallyExclusive("empty", "overwrite", "keep-volumes")
+	cmd.MarkFlagsMutuallyExclusive("claim", "keep-volumes")
 	return cmd
+}
+
+func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.Source) error {
+	ctx, stop := interruptible(cmd)
+	defer stop()
+	out := newMeter(cmd.OutOrStdout())
+	cfg := backup.RestoreConfig{Source: source, RootDir: g.rootDir, NewIdentity: f.newIdentity, Progress: out}
+	switch {
+	case f.overwrite:
+		cfg.Conflict = backup.Overwrite
+	case f.keepVolumes:
+		cfg.Conflict = backup.Keep
+	}
+	done, err := backup.Restore(ctx, cfg)
+	out.endLine()
+	if err != nil {
+		return fmt.Errorf("restore the node in %s: %w", g.rootDir, err)
+	}
+	printRestored(cli.Escape(cmd.OutOrStdout()), &instance.Instance{Root: done.Root}, source.File, done)
+	return nil
+}
+
+func (f *restoreFlags) restoreClaim(cmd *cobra.Command, g *global, source backup.Source) error {
+	out := newMeter(cmd.OutOrStdout())
+	defer out.endLine()
+	cfg, err := claimConfig(cmd, g, f.claim, out)
+	if err != nil {
+		return err
+	}
+	ctx, stop := interruptible(cmd)
+	defer stop()
+	cfg.Overwrite = f.overwrite
+	index, err := backup.RestoreClaim(ctx, cfg, source)
+	if err != nil {
+		return fmt.Errorf("restore claim %s: %w", cfg.Claim, err)
+	}
+	out.Step(fmt.Sprintf("Claim %s is restored, as of %s.", cfg.Claim, index.Created.Local().Format(time.DateTime)))
+	return nil
 }
 
 func emptyStore(cmd *cobra.Command, g *global) error {
@@ -94,7 +148,7 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), apiTimeout)
 	defer cancel()
 	report, err := control.NewClient(in.ControlSocket()).Report(ctx)
-	if err != nil || !slices.ContainsFunc(report.Problems, func(p health.Problem) bool { return p.Code == "StoreDamaged" }) {
+	if err != nil || !slices.ContainsFunc(report.Problems, func(p health.Problem) bool { return p.Code == health.StoreDamaged }) {
 		return nil //nolint:nilerr // the instance's lock shows whether an agent runs
 	}
 	_, err = stopNodeAndUnit(cmd.Context(), in, func(s string) { fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), s) })
@@ -104,7 +158,7 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 	return awaitAgentExit(cmd.Context(), in, func(string) {})
 }
 
-func printRestored(out io.Writer, in *instance.Instance, done backup.Restored) {
+func printRestored(out io.Writer, in *instance.Instance, file string, done backup.Restored) {
 	i := done.Index
 	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", i.Node, i.Created.Local().Format(time.DateTime))
 	if done.Aside != "" {
@@ -115,6 +169,12 @@ func printRestored(out io.Writer, in *instance.Instance, done backup.Restored) {
 		fmt.Fprintf(out, "It reads its manifests from %s, which is unchanged. Those of the backup are in %s.\n", done.Start.ManifestDir, in.ManifestDir())
 	case i.ManifestDir != (&instance.Instance{Root: i.RootDir}).ManifestDir():
 		fmt.Fprintf(out, "Its manifests came from %s and are in %s now.\n", i.ManifestDir, in.ManifestDir())
+	}
+	for _, v := range done.Volumes.Kept {
+		fmt.Fprintf(out, "Claim %s retains the data that it has on this host.\n", v.Claim)
+	}
+	for _, v := range done.Volumes.Deferred {
+		fmt.Fprintf(out, "The data of claim %s (%s) is not restored. Once the node runs: %s --claim %s\n", v.Claim, v.Path, backup.RestoreCommand(in, file), shellWord(v.Claim))
 	}
 	fmt.Fprint(out, startHint(in, done.Start))
 }

@@ -1,9 +1,17 @@
-// Package backup creates and restores backups of a node. A backup is a gzipped tar archive, mode
-// 0600, whose first file is an index with checksums.
+// Package backup creates and restores backups of a node. A backup is a compressed tar archive, mode
+// 0600, whose first file is an index with checksums. The data of claims, if any, comes last.
 //
-// A restore is atomic across crashes and power loss: files are staged beside the existing ones, and
-// either all or none replace them. Create, Restore and EmptyStore lock the instance where they need
-// to; callers of the lower-level functions must hold that lock.
+// The restore of a node's state is atomic across crashes and power loss: files are staged beside the
+// existing ones, and either all or none replace them. Volumes are restored before that, one by one.
+// The functions that commands call lock the instance where they need to; callers of the lower-level
+// functions must hold that lock.
+//
+// A Snapshotter is the only part that runs in the agent. The directories are:
+//
+//	storefile  reads a copy of the store
+//	claimdata  reads and replaces the data of claims
+//	treetar    converts between directory trees and tar streams
+//	hold       freezes the pods of a claim, through the agent
 package backup
 
 import (
@@ -21,11 +29,17 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
 )
 
-// FormatVersion is the version of the archive format. A binary reads its own version and the two
-// before it.
-const FormatVersion = 1
+// The versions of the archive format. A backup has the lowest one that can hold it, so that 0.1.0
+// and 0.2.0 can restore it.
+const (
+	stateVersion   = 1 // compressed with gzip
+	volumesVersion = 2 // with Index.Volumes, compressed with zstd
+	newestVersion  = volumesVersion
+)
 
 // indexName is the first file of an archive, and indexLimit its maximum size.
 const (
@@ -60,6 +74,8 @@ type Index struct {
 	Objects        int       `json:"objects,omitempty"`
 	EncryptionKeys []string  `json:"encryptionKeys,omitempty"`
 	Digest         string    `json:"digest,omitempty"` // equal for backups of the same objects and files
+
+	Volumes []*claimdata.Volume `json:"volumes,omitempty"` // in the archive's order
 }
 
 // An Entry is one file of a backup.
@@ -70,7 +86,7 @@ type Entry struct {
 	SHA256 string      `json:"sha256"` // hexadecimal
 }
 
-// A File is one input of Write. Its content is Data or, if that is nil, the file at Path, which
+// A File is one file of the state. Its content is Data or, if that is nil, the file at Path, which
 // must not change during the call.
 type File struct {
 	Name string
@@ -86,12 +102,6 @@ func (f File) open() (io.ReadCloser, error) {
 	return os.Open(f.Path)
 }
 
-// Write writes files as a backup to path, mode 0600. An existing file is replaced only once the
-// backup is complete.
-func Write(path string, index Index, files []File) error {
-	return writeAtomically(path, 0, func(w io.Writer) error { return writeArchive(w, index, files) })
-}
-
 func (f File) entry() (Entry, error) {
 	r, err := f.open()
 	if err != nil {
@@ -104,7 +114,7 @@ func (f File) entry() (Entry, error) {
 
 // writeArchive writes a backup without volumes.
 func writeArchive(w io.Writer, index Index, files []File) error {
-	index.Version = FormatVersion
+	index.Version = stateVersion
 	zip := gzip.NewWriter(w)
 	archive := tar.NewWriter(zip)
 	if err := writeState(archive, index, files); err != nil {

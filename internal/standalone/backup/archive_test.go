@@ -6,6 +6,7 @@ import (
 	"compress/gzip"
 	"encoding/json"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -26,10 +27,13 @@ func writeBackup(t *testing.T) string {
 		t.Fatal(err)
 	}
 	path := filepath.Join(dir, "node.tar.gz")
-	err := Write(path, Index{Created: created, Holdfast: "v1", Node: "edge-1", ID: "abc123"}, []File{
+	files := []File{
 		{Name: "store.db", Mode: 0o600, Path: big},
 		{Name: "manifests/a/web.yaml", Mode: 0o644, Data: []byte("kind: Pod\n")},
 		{Name: "manifests/empty.yaml", Mode: 0o640, Data: []byte{}},
+	}
+	err := writeAtomically(path, 0, func(w io.Writer) error {
+		return writeArchive(w, Index{Created: created, Holdfast: "v1", Node: "edge-1", ID: "abc123"}, files)
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +43,7 @@ func writeBackup(t *testing.T) string {
 
 // extract unpacks a backup without volumes into dir.
 func extract(path, dir string) (Index, error) {
-	r, err := openBackup(path)
+	r, err := Source{File: path}.open()
 	if err != nil {
 		return Index{}, err
 	}
@@ -68,7 +72,7 @@ func TestRoundTrip(t *testing.T) {
 	if diff := cmp.Diff(names, []string{"store.db -rw-------", "manifests/a/web.yaml -rw-r--r--", "manifests/empty.yaml -rw-r-----"}); diff != "" {
 		t.Error(diff)
 	}
-	if index.Version != FormatVersion || index.Node != "edge-1" || index.ID != "abc123" || !index.Created.Equal(created) {
+	if index.Version != stateVersion || index.Node != "edge-1" || index.ID != "abc123" || !index.Created.Equal(created) {
 		t.Errorf("got %+v", index)
 	}
 	if got, err := os.ReadFile(filepath.Join(dir, "manifests", "a", "web.yaml")); err != nil || string(got) != "kind: Pod\n" {
@@ -132,7 +136,7 @@ func TestExtractRejects(t *testing.T) {
 		"half":                {whole[:len(whole)/2], ErrDamaged, ""},
 		"without its end":     {whole[:len(whole)-8], ErrDamaged, ""},
 		"another archive":     {archived(t, 1, nil), ErrDamaged, "index"},
-		"a newer one":         {archived(t, index(2), nil), ErrNewer, "reads up to 1"},
+		"a newer one":         {archived(t, index(3), nil), ErrNewer, "reads up to 2"},
 		"no version":          {archived(t, index(0), nil), ErrDamaged, "no version"},
 		"a file too few":      {archived(t, index(1, "a"), nil), ErrDamaged, "a is missing"},
 		"a file too many":     {archived(t, index(1), map[string]string{"a": "x"}), ErrDamaged, "data after the last"},

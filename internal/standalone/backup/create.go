@@ -9,15 +9,15 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/storefile"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/version"
@@ -30,37 +30,83 @@ const (
 	backupManifests = "manifests"
 )
 
-// backupDirs are archived verbatim because they cannot be reproduced. Images, containers, volumes
-// and logs are not backed up.
+// backupDirs are archived verbatim because they cannot be reproduced. Images, containers and
+// logs are not backed up.
 var backupDirs = []string{"pki", "state", filepath.Join("containerd", "certs.d"), filepath.Join("kubelet", "seccomp")}
 
-// Create writes a backup of the node to file, whether or not the node is running. The notes say
-// what was skipped, and why.
-func Create(ctx context.Context, in *instance.Instance, file string, step func(string)) (notes []string, err error) {
-	step("copying the store")
-	store, err := newTempFile(filepath.Dir(file), 0)
+// CreateConfig says which node to back up, and where.
+type CreateConfig struct {
+	Instance *instance.Instance
+	File     string
+	Volumes  bool // include the data of claims
+	Progress claimdata.Progress
+}
+
+// Created is the result of Create.
+type Created struct {
+	KeyFile string   // needed to restore it; "" if it is not encrypted
+	Skipped []string // what backups do not cover, and why
+	Missing []error  // the claims whose data should be in the backup and cannot be read
+}
+
+// Create writes a backup of the node, whether or not it is running. An existing file is replaced
+// only once the backup is complete. A claim that is known to be unreadable beforehand is left out,
+// so that one lost disk does not prevent the backup of all others.
+func Create(ctx context.Context, c CreateConfig) (done Created, err error) {
+	err = withNode(c.Instance, c.Progress, func(a access) error {
+		c.Progress.Step("copying the store")
+		return a.withStoreCopy(ctx, filepath.Dir(c.File), func(store string) (err error) {
+			done, err = c.write(ctx, a, store)
+			return err
+		})
+	})
+	return done, err
+}
+
+func (c CreateConfig) write(ctx context.Context, a access, store string) (done Created, _ error) {
+	c.Progress.Step("reading manifests, certificates and settings")
+	s, err := readState(c.Instance, store)
 	if err != nil {
-		return nil, fmt.Errorf("copy the store: %w", err)
+		return done, err
 	}
-	defer func() { err = errors.Join(err, store.remove()) }()
-	if err := copyStore(ctx, in, store); err != nil {
-		return nil, err
-	}
-	step("reading manifests, certificates and settings")
-	s, err := readState(in, store.Name())
+	encryption, err := keyring.ReadSettings(c.Instance.Path("state"))
 	if err != nil {
-		return nil, err
+		return done, err
 	}
-	step("writing " + file)
-	return append(s.notes, s.config.DataNotes(in)...), Write(file, s.index, s.files)
+	done.KeyFile = encryption.KeyFile
+	if !c.Volumes {
+		c.Progress.Step("writing " + c.File)
+		done.Skipped = append(s.notes, s.config.DataNotes(c.Instance)...)
+		return done, writeSealed(c.Instance, c.File, 0, func(w io.Writer) error { return writeArchive(w, s.index, s.files) })
+	}
+	if err := a.checkPods(ctx); err != nil {
+		return done, err
+	}
+	c.Progress.Step("measuring the claims")
+	volumes, notes := claimdata.List(s.contents.Claims, s.contents.Volumes)
+	for _, v := range volumes {
+		if err := a.Survey(ctx, v); err != nil {
+			done.Missing = append(done.Missing, fmt.Errorf("claim %s: %w", v.Claim, err))
+		} else {
+			s.index.Volumes = append(s.index.Volumes, v)
+		}
+	}
+	if ctx.Err() != nil {
+		return done, context.Cause(ctx)
+	}
+	done.Skipped = append(s.notes, notes...)
+	c.Progress.Step("writing " + c.File)
+	reserve := reserveFor(filepath.Dir(c.File), c.Instance.Root)
+	return done, writeSealed(c.Instance, c.File, reserve, func(w io.Writer) error { return writeWithVolumes(ctx, w, s, a.Node) })
 }
 
 // A state is what every backup of a node holds.
 type state struct {
-	index  Index
-	files  []File
-	notes  []string // what was skipped, and why
-	config nodeconfig.Config
+	index    Index
+	files    []File
+	notes    []string // what was skipped, and why
+	config   nodeconfig.Config
+	contents storefile.Contents
 }
 
 // readState reads the node's files, and checks the copy of its store in the file store.
@@ -69,14 +115,11 @@ func readState(in *instance.Instance, store string) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := etcdstore.CheckSnapshot(store); err != nil {
-		return nil, err
-	}
-	contents, err := storefile.Read(store)
+	contents, err := readStore(store)
 	if err != nil {
 		return nil, err
 	}
-	s := &state{config: config, files: []File{{Name: backupStore, Mode: 0o600, Path: store}}}
+	s := &state{config: config, contents: contents, files: []File{{Name: backupStore, Mode: 0o600, Path: store}}}
 	manifests := cmp.Or(config.ManifestDir, in.ManifestDir())
 	for _, dir := range backupDirs {
 		if err := s.addDir(in.Path(dir), dir); err != nil {
@@ -118,24 +161,6 @@ func digest(store string, files []File) string {
 		}
 	}
 	return hex.EncodeToString(hash.Sum(nil))
-}
-
-// copyStore writes a snapshot of the store to w. It requests one from the running node, and opens
-// the store itself if the node is down.
-func copyStore(ctx context.Context, in *instance.Instance, w io.Writer) error {
-	err := control.NewClient(in.ControlSocket()).Store(ctx, w)
-	if !errors.Is(err, control.ErrNotRunning) {
-		return err
-	}
-	release, err := in.Lock()
-	if err != nil {
-		return err
-	}
-	err = Finish(in.Root)
-	if err == nil {
-		err = etcdstore.SnapshotDir(ctx, in.Path("etcd"), slog.New(slog.DiscardHandler), w)
-	}
-	return errors.Join(err, release())
 }
 
 // addDir appends the files under dir, with the prefix name. It follows symlinks to files, as the

@@ -2,7 +2,9 @@ package backup
 
 import (
 	"archive/tar"
+	"bufio"
 	"compress/gzip"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -11,27 +13,67 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
 )
 
-// A reader reads a backup from start to end: the index, then the files, then finish.
+// A Source is a backup to read.
+type Source struct {
+	File string
+	// KeyFile decrypts an encrypted backup. Default: the key file of the node that is restored.
+	KeyFile string
+}
+
+// verify checks all of the backup's checksums.
+func (s Source) verify(ctx context.Context, progress claimdata.Progress) error {
+	r, err := s.open()
+	if err != nil {
+		return err
+	}
+	defer r.close()
+	progress.Step("verifying " + s.File)
+	progress.Begin("verifying", totalBytes(r.Volumes))
+	if err := r.skipFiles(); err != nil {
+		return err
+	}
+	for _, v := range r.Volumes {
+		if err := r.skipVolume(ctx, v, progress); err != nil {
+			return err
+		}
+	}
+	return r.finish()
+}
+
+// A reader reads a backup from start to end: the index, the files, the volumes, then finish.
 type reader struct {
 	Index
+	key     keyring.ID // "" if the backup is not encrypted
 	file    *os.File
 	stream  io.ReadCloser // decompresses file
 	archive *tar.Reader
+	unread  *tar.Header // the result of the next call of next, if set
 }
 
-// openBackup opens the backup at path and reads its index. The caller closes the reader.
-func openBackup(path string) (*reader, error) {
+// open opens the backup and reads its index. The caller closes the reader.
+func (s Source) open() (*reader, error) {
+	path := s.File
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("open the backup: %w", err)
 	}
-	stream, err := decompress(file)
+	content, err := unseal(file, s.KeyFile)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("read %s: %w", path, err), file.Close())
+	}
+	stream, err := decompress(content)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("read %s: %w: %w", path, ErrDamaged, err), file.Close())
 	}
-	r := &reader{file: file, stream: stream, archive: tar.NewReader(stream)}
+	r := &reader{key: content.Key, file: file, stream: stream, archive: tar.NewReader(stream)}
 	if err := r.readIndex(); err != nil {
 		r.close()
 		return nil, fmt.Errorf("read %s: %w", path, err)
@@ -39,8 +81,29 @@ func openBackup(path string) (*reader, error) {
 	return r, nil
 }
 
+// zstdMagic starts a zstd stream.
+const zstdMagic = "\x28\xb5\x2f\xfd"
+
 func decompress(file io.Reader) (io.ReadCloser, error) {
-	return gzip.NewReader(file)
+	buffered := bufio.NewReaderSize(file, streamBuffer)
+	if start, _ := buffered.Peek(len(zstdMagic)); string(start) != zstdMagic { // gzip reports a read error
+		return gzip.NewReader(buffered)
+	}
+	// The limit admits what the zstd command writes, in case the backup was compressed again.
+	decoder, err := zstd.NewReader(buffered, zstd.WithDecoderMaxWindow(128<<20))
+	if err != nil {
+		return nil, err
+	}
+	return decoder.IOReadCloser(), nil
+}
+
+// next returns the next entry of the archive.
+func (r *reader) next() (*tar.Header, error) {
+	if h := r.unread; h != nil {
+		r.unread = nil
+		return h, nil
+	}
+	return r.archive.Next()
 }
 
 func (r *reader) close() {
@@ -59,12 +122,15 @@ func (r *reader) readIndex() error {
 	if err := json.NewDecoder(io.LimitReader(r.archive, indexLimit)).Decode(&r.Index); err != nil {
 		return fmt.Errorf("%w: its index: %w", ErrDamaged, err)
 	}
-	if r.Version > FormatVersion {
+	if r.Version > newestVersion {
 		return fmt.Errorf("%w: it has format %d, this binary reads up to %d: restore it with that version of Holdfast, %s",
-			ErrNewer, r.Version, FormatVersion, r.Holdfast)
+			ErrNewer, r.Version, newestVersion, r.Holdfast)
 	}
 	if r.Version < 1 {
 		return fmt.Errorf("%w: its index has no version", ErrDamaged)
+	}
+	if slices.Contains(r.Volumes, nil) {
+		return fmt.Errorf("%w: its index has an empty volume", ErrDamaged)
 	}
 	return nil
 }
@@ -131,7 +197,7 @@ func (r *reader) copyFile(w io.Writer, e Entry) error {
 
 // finish checks that the archive ends here. The checksum of the compressed stream is at its end.
 func (r *reader) finish() error {
-	if _, err := r.archive.Next(); !errors.Is(err, io.EOF) {
+	if _, err := r.next(); !errors.Is(err, io.EOF) {
 		return fmt.Errorf("read %s: %w: it has data after the last indexed file", r.file.Name(), ErrDamaged)
 	}
 	if _, err := io.Copy(io.Discard, damageReader{r.stream}); err != nil {

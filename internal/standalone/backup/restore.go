@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,26 +12,30 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // RestoreConfig says which backup to restore, and where.
 type RestoreConfig struct {
+	Source
 	RootDir     string // default: /var/lib/holdfast
-	File        string // the backup
 	NewIdentity bool   // choose a new ID and subnet instead of the backup's
+	Conflict    Conflict
 
-	Progress func(step string)
+	Progress claimdata.Progress
 }
 
 // Restored is the result of Restore.
 type Restored struct {
-	Index Index
-	Root  string // the root directory, as an absolute path
-	ID    string // the node's ID; "" if its first start will choose one
-	Aside string // where the replaced files were moved; "" if there were none
-	Start Start
+	Index   Index
+	Root    string // the root directory, as an absolute path
+	ID      string // the node's ID; "" if its first start will choose one
+	Aside   string // where the replaced files were moved; "" if there were none
+	Start   Start
+	Volumes VolumePlan
 }
 
 // ErrIdentityInUse is returned when another node on this host has the backup's identity.
@@ -45,6 +50,9 @@ func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
 		return done, err
 	}
 	defer func() { err = errors.Join(err, release()) }()
+	if r.KeyFile, err = filepath.Abs(cmp.Or(r.KeyFile, keyFileOf(root))); err != nil {
+		return done, err
+	}
 	stage, err := NewStage(root)
 	if err != nil {
 		return done, err
@@ -52,7 +60,7 @@ func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
 	if done, err = r.fill(ctx, stage); err != nil {
 		return done, errors.Join(err, stage.Discard())
 	}
-	r.Progress("replacing the contents of " + root)
+	r.Progress.Step("replacing the contents of " + root)
 	now := time.Now()
 	aside, err := stage.Commit(slices.Concat([]string{backupInstance, "etcd", backupManifests}, backupDirs), now)
 	if _, missing := os.Stat(aside); missing == nil {
@@ -61,10 +69,10 @@ func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
 	return done, err
 }
 
-// fill assembles the restored node in the stage.
+// fill assembles the restored state in the stage, and then restores the volumes.
 func (r RestoreConfig) fill(ctx context.Context, stage *Stage) (done Restored, err error) {
-	r.Progress("reading " + r.File)
-	backup, err := openBackup(r.File)
+	r.Progress.Step("reading " + r.File)
+	backup, err := r.open()
 	if err != nil {
 		return done, err
 	}
@@ -80,22 +88,48 @@ func (r RestoreConfig) fill(ctx context.Context, stage *Stage) (done Restored, e
 	if done.ID, err = chooseIdentity(stage, stage.root, r.NewIdentity); err != nil {
 		return done, err
 	}
-	if done.Start, err = stageSettings(stage, done.Index, done.ID); err != nil {
+	isCopy, err := hasOriginal(done.Index, done.ID, stage.root)
+	if err != nil {
 		return done, err
 	}
-	if err := backup.finish(); err != nil {
+	node := &claimdata.Node{Instance: &instance.Instance{Root: stage.root, ID: done.ID}, Progress: r.Progress}
+	defer func() { err = errors.Join(err, node.Close()) }()
+	if node.Config, done.Start, err = stageSettings(stage, done.Index, done.ID, isCopy); err != nil {
 		return done, err
 	}
+	if done.Volumes, err = planVolumes(ctx, node, backup.Volumes, r.Conflict, isCopy); err != nil {
+		return done, err
+	}
+	if err := r.verify(ctx, r.Progress); err != nil {
+		return done, err
+	}
+	if err := r.adapt(stage, backup); err != nil {
+		return done, err
+	}
+	r.Progress.Step("building the store")
+	if err := buildStore(ctx, stage); err != nil {
+		return done, err
+	}
+	return done, restoreVolumes(ctx, node, backup, done.Volumes)
+}
+
+// adapt changes the extracted files for the root directory that they go to.
+func (r RestoreConfig) adapt(stage *Stage, backup *reader) error {
 	// Images are not backed up, so the archives must be imported again.
 	if err := os.Remove(stage.Path("state", "images.json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return done, err
+		return err
+	}
+	// A restore must not reinstate an administrator's certificate that was revoked since.
+	if err := stage.retain("pki/admin.generation"); err != nil {
+		return err
+	}
+	if backup.key != "" {
+		if err := keyring.WriteSettings(stage.Path("state"), keyring.Settings{KeyFile: r.KeyFile}); err != nil {
+			return err
+		}
 	}
 	// Stage the directory even if it is empty, so that it replaces the existing one.
-	if err := os.MkdirAll(stage.Path(backupManifests), 0o755); err != nil {
-		return done, err
-	}
-	r.Progress("building the store")
-	return done, buildStore(ctx, stage)
+	return os.MkdirAll(stage.Path(backupManifests), 0o755)
 }
 
 // EmptyStore moves a stopped node's store aside and returns its new path. The next start creates an

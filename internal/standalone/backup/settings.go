@@ -3,13 +3,13 @@ package backup
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -32,27 +32,31 @@ type Start struct {
 //
 // A node that is restored from its own backup retains its current settings, which are newer and name
 // files of this host. Any other gets the backup's as a configuration file, because the original file
-// and flags may not exist here.
-func stageSettings(stage *Stage, index Index, id string) (Start, error) {
+// and flags may not exist here, and reads the default manifest directory.
+func stageSettings(stage *Stage, index Index, id string, isCopy bool) (nodeconfig.Config, Start, error) {
 	staged, here := &instance.Instance{Root: stage.Path()}, &instance.Instance{Root: stage.root}
 	current, _ := nodeconfig.LoadSaved(here) // damaged settings are replaced like missing ones
 	start := Start{Unit: current.Invocation.Unit, ManifestDir: here.ManifestDir()}
 	if _, err := instance.Open(here.Root); err == nil && id == index.ID && current.NodeName == index.Node && current.RootDir != "" {
 		start.ManifestDir = current.ManifestDir
-		return start, errors.Join(nodeconfig.Save(staged, current), retainConfigFile(staged, here))
+		// The flags may name the configuration file of an earlier restore.
+		return current, start, errors.Join(nodeconfig.Save(staged, current), stage.retain(restoredConfig))
 	}
 	cfg, err := nodeconfig.LoadSaved(staged)
 	if err != nil || cfg.RootDir == "" {
-		return start, err
+		return nodeconfig.Config{RootDir: here.Root}, start, err
 	}
-	isCopy, err := hasOriginal(index, id, here.Root)
-	if err != nil {
-		return start, err
+	if isCopy {
+		cfg = separate(cfg)
 	}
-	cfg = relocate(cfg, here.Root, isCopy)
+	if isCopy || len(index.Volumes) > 0 { // otherwise the data is wherever it was
+		rebasePools(cfg, cfg.RootDir, here.Root)
+	}
+	cfg.Snapshots.Dir = rebase(cfg.Snapshots.Dir, cfg.RootDir, here.Root)
+	cfg.RootDir, cfg.ManifestDir = here.Root, start.ManifestDir
 	start.Config = here.Path(restoredConfig)
 	cfg.Invocation = nodeconfig.Invocation{Flags: []string{"--config=" + start.Config}, Dir: "/", Unit: start.Unit}
-	return start, errors.Join(nodeconfig.Save(staged, cfg), writeConfigFile(staged.Path(restoredConfig), cfg))
+	return cfg, start, errors.Join(nodeconfig.Save(staged, cfg), writeConfigFile(staged.Path(restoredConfig), cfg))
 }
 
 // hasOriginal reports whether the restored node is a copy of one that may run on this host.
@@ -69,18 +73,31 @@ func hasOriginal(index Index, id, root string) (bool, error) {
 	return false, err
 }
 
-// relocate adapts the settings of a backup to another root directory. Manifests are always restored
-// to the default manifest directory. A copy gives up what it would share with its original.
-func relocate(cfg nodeconfig.Config, root string, isCopy bool) nodeconfig.Config {
-	if cfg.Snapshots.Dir != "" {
-		cfg.Snapshots.Dir = rebase(cfg.Snapshots.Dir, cfg.RootDir, root)
+// separate removes from the settings of a copy what it would share with its original: ports, the
+// pod subnet, the snapshot directory and disks. All its directory classes use the default pool.
+func separate(cfg nodeconfig.Config) nodeconfig.Config {
+	cfg.APIPort, cfg.KubeletPort = new(0), new(0)
+	cfg.PodCIDR, cfg.Snapshots.Dir = "", ""
+	if _, isDisk := cfg.Disks.StorageClassMap[cfg.Disks.Default()]; isDisk {
+		cfg.Disks.DefaultClass = nil
 	}
-	if isCopy {
-		cfg.APIPort, cfg.KubeletPort = new(0), new(0)
-		cfg.PodCIDR, cfg.Snapshots.Dir = "", ""
+	cfg.Disks.StorageClassMap = nil
+	for name, class := range cfg.Disks.DirectoryClassMap {
+		class.HostDir, class.MountDir, class.AdoptFrom = (&instance.Instance{Root: cfg.RootDir}).VolumesDir(), "", ""
+		if class.Quota == dirpool.QuotaRequired {
+			class.Quota = dirpool.QuotaAuto
+		}
+		cfg.Disks.DirectoryClassMap[name] = class
 	}
-	cfg.RootDir, cfg.ManifestDir = root, (&instance.Instance{Root: root}).ManifestDir()
 	return cfg
+}
+
+// rebasePools moves the pools in the directory from to the directory to.
+func rebasePools(cfg nodeconfig.Config, from, to string) {
+	for name, class := range cfg.Disks.DirectoryClassMap {
+		class.HostDir, class.MountDir = rebase(class.HostDir, from, to), rebase(class.MountDir, from, to)
+		cfg.Disks.DirectoryClassMap[name] = class
+	}
 }
 
 // rebase moves path from the directory from to the directory to. A path outside from is unchanged.
@@ -98,16 +115,4 @@ func writeConfigFile(path string, cfg nodeconfig.Config) error {
 	}
 	head := fmt.Appendf(nil, "# The settings of the backup that this node was restored from.\napiVersion: %s\nkind: %s\n", nodeconfig.APIVersion, nodeconfig.Kind)
 	return os.WriteFile(path, append(head, settings...), 0o600)
-}
-
-// retainConfigFile stages the configuration file of an earlier restore, which the current flags may name.
-func retainConfigFile(staged, here *instance.Instance) error {
-	data, err := os.ReadFile(here.Path(restoredConfig))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(staged.Path(restoredConfig), data, 0o600)
 }

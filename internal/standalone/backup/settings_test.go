@@ -18,7 +18,7 @@ func TestRestoredSettings(t *testing.T) {
 	snapshot, _ := NewestSnapshot(n.Instance)
 	restore := func(root string, newIdentity bool) (Start, nodeconfig.Config) {
 		t.Helper()
-		done, err := Restore(t.Context(), RestoreConfig{RootDir: root, File: snapshot.Path, NewIdentity: newIdentity, Progress: func(string) {}})
+		done, err := Restore(t.Context(), RestoreConfig{RootDir: root, Source: Source{File: snapshot.Path}, NewIdentity: newIdentity, Progress: quiet{}})
 		must(t, err)
 		saved, err := nodeconfig.LoadSaved(&instance.Instance{Root: root})
 		must(t, err)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -27,8 +28,9 @@ const (
 type Snapshot struct {
 	Index // zero if it cannot be read
 	Path  string
-	Size  int64 // bytes
-	Err   error // the reason why it cannot be restored
+	Size  int64      // bytes
+	Key   keyring.ID // that it is encrypted with; "" if it is not, or cannot be read
+	Err   error      // the reason why it cannot be restored
 }
 
 // SnapshotDir returns the directory of the node's snapshots, as of its last start.
@@ -40,22 +42,23 @@ func SnapshotDir(in *instance.Instance) string {
 // Snapshots reads and verifies the snapshots in the node's snapshot directory. The node's own come
 // first, from the newest to the oldest; those of other and earlier nodes follow.
 func Snapshots(in *instance.Instance) ([]Snapshot, error) {
-	return listSnapshots(SnapshotDir(in), in.ID)
+	return listSnapshots(in, SnapshotDir(in))
 }
 
-func listSnapshots(dir, id string) ([]Snapshot, error) {
+func listSnapshots(in *instance.Instance, dir string) ([]Snapshot, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list the snapshots: %w", err)
 	}
 	var own, others []Snapshot
+	keyFile := keyFileOf(in.Root)
 	for _, e := range entries {
 		if !strings.HasPrefix(e.Name(), snapshotPrefix) || !strings.HasSuffix(e.Name(), snapshotSuffix) || !e.Type().IsRegular() {
 			continue
 		}
-		switch s := readSnapshot(filepath.Join(dir, e.Name())); {
-		case errors.Is(s.Err, fs.ErrNotExist): // it has just expired
-		case s.ID == id:
+		switch s := readSnapshot(Source{filepath.Join(dir, e.Name()), keyFile}); {
+		case s.Size == 0 && errors.Is(s.Err, fs.ErrNotExist): // it has just expired
+		case s.ID == in.ID:
 			own = append(own, s)
 		default:
 			others = append(others, s)
@@ -68,18 +71,18 @@ func listSnapshots(dir, id string) ([]Snapshot, error) {
 	return append(own, others...), nil
 }
 
-func readSnapshot(path string) Snapshot {
-	s := Snapshot{Path: path}
-	if info, err := os.Stat(path); err == nil {
+func readSnapshot(source Source) Snapshot {
+	s := Snapshot{Path: source.File}
+	if info, err := os.Stat(s.Path); err == nil {
 		s.Size = info.Size()
 	}
-	r, err := openBackup(path)
+	r, err := source.open()
 	if err != nil {
 		s.Err = err
 		return s
 	}
 	defer r.close()
-	s.Index = r.Index
+	s.Index, s.Key = r.Index, r.key
 	if s.Err = r.skipFiles(); s.Err == nil {
 		s.Err = r.finish()
 	}

@@ -98,7 +98,7 @@ func (s *Snapshotter) attempt() time.Duration {
 // next is due.
 func (s *Snapshotter) sync() (time.Duration, error) {
 	id, period := s.cfg.Instance.ID, s.cfg.Settings.Period()
-	all, err := listSnapshots(s.dir, id)
+	all, err := listSnapshots(s.cfg.Instance, s.dir)
 	if err != nil {
 		return 0, err
 	}
@@ -139,7 +139,7 @@ func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
 	}
 	state.index.Sequence = sequence
 	path := filepath.Join(s.dir, snapshotPrefix+in.ID+"-"+state.index.Created.Format(TimeLayout)+snapshotSuffix)
-	err = writeAtomically(path, reserveFor(s.dir, in.Root), func(w io.Writer) error { return writeArchive(w, state.index, state.files) })
+	err = writeSealed(in, path, reserveFor(s.dir, in.Root), func(w io.Writer) error { return writeArchive(w, state.index, state.files) })
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
 
 // removeExpired reads the directory again, so that a new snapshot counts only once it has been verified.
 func (s *Snapshotter) removeExpired() error {
-	all, err := listSnapshots(s.dir, s.cfg.Instance.ID)
+	all, err := listSnapshots(s.cfg.Instance, s.dir)
 	for _, old := range expired(all, s.cfg.Instance.ID, s.cfg.Settings.Count()) {
 		err = errors.Join(err, os.Remove(old.Path))
 	}

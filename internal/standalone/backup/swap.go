@@ -15,6 +15,9 @@ import (
 // stageName is the directory of a restore in progress, under the root directory.
 const stageName = ".restore"
 
+// planVersion is the format version of a plan.
+const planVersion = 1
+
 // A plan is the content of .restore/plan.json. Writing it commits the restore, which the next
 // process completes if necessary. Without it, the stage is garbage.
 type plan struct {
@@ -47,6 +50,18 @@ func (s *Stage) Path(elem ...string) string {
 	return filepath.Join(append([]string{s.dir(), "new"}, elem...)...)
 }
 
+// retain copies a file of the root directory into the stage, if it exists.
+func (s *Stage) retain(path string) error {
+	data, err := os.ReadFile(filepath.Join(s.root, path))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(s.Path(path), data, 0o600)
+}
+
 // Discard removes the stage.
 func (s *Stage) Discard() error { return os.RemoveAll(s.dir()) }
 
@@ -54,7 +69,7 @@ func (s *Stage) Discard() error { return os.RemoveAll(s.dir()) }
 // originals to the directory aside. The restore is committed once the plan is written; after a
 // crash, Finish completes it.
 func (s *Stage) Commit(paths []string, now time.Time) (aside string, err error) {
-	p := plan{Version: FormatVersion, Paths: paths, Aside: asideName(now)}
+	p := plan{Version: planVersion, Paths: paths, Aside: asideName(now)}
 	data, err := json.MarshalIndent(p, "", "  ")
 	if err != nil {
 		return "", err
@@ -84,7 +99,7 @@ func Finish(root string) error {
 	if err := json.Unmarshal(data, &p); err != nil {
 		return fmt.Errorf("finish the restore: %s is damaged: %w (remove the directory and restore again)", filepath.Join(s.dir(), "plan.json"), err)
 	}
-	if p.Version > FormatVersion {
+	if p.Version > planVersion {
 		return fmt.Errorf("finish the restore: %w", ErrNewer)
 	}
 	for _, path := range p.Paths {

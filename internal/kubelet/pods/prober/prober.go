@@ -52,7 +52,7 @@ type events interface {
 	Eventf(object runtime.Object, eventType, reason, format string, args ...any)
 }
 
-// Config configures a Prober. All fields except Metrics are required.
+// Config configures a Prober. All fields except Frozen and Metrics are required.
 type Config struct {
 	Handler  handler
 	Statuses statuses
@@ -61,6 +61,9 @@ type Config struct {
 	HostIP   func() string         // the address of hostNetwork pods
 	Metrics  prometheus.Registerer // optional
 	Log      *slog.Logger
+
+	// Frozen reports whether a pod has been frozen at any time since start. It is not probed then.
+	Frozen func(uid types.UID, start time.Time) bool
 }
 
 // A kind is a probe type.

@@ -177,6 +177,9 @@ func (w *worker) ip(status *observed.Status) string {
 // runProbe probes the container and stores the result once the threshold is reached.
 func (w *worker) runProbe(ctx context.Context, ip string) {
 	began := time.Now()
+	if w.frozenSince(began) {
+		return
+	}
 	var ok bool
 	var output string
 	var err error
@@ -185,7 +188,7 @@ func (w *worker) runProbe(ctx context.Context, ip string) {
 			break
 		}
 	}
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || w.frozenSince(began) {
 		return
 	}
 	w.p.metrics.observe(w, ok, err, time.Since(began))
@@ -209,6 +212,10 @@ func (w *worker) runProbe(ctx context.Context, ip string) {
 		w.onHold = true
 	}
 	w.p.set(w, w.id, ok)
+}
+
+func (w *worker) frozenSince(start time.Time) bool {
+	return w.p.cfg.Frozen != nil && w.p.cfg.Frozen(w.key.uid, start)
 }
 
 // report logs an error, failure or warning and emits its event.

@@ -1,4 +1,4 @@
-// Package storefile reads and edits a copy of the store's database, without starting etcd or an
+// Package storefile reads a copy of the store's database, without starting etcd or an
 // API server. The caller checks the file with etcdstore.CheckSnapshot first.
 package storefile
 
@@ -41,6 +41,9 @@ type Contents struct {
 	Digest string
 	// EncryptionKeys are the sorted names of the keys that encrypted objects need.
 	EncryptionKeys []string
+
+	Claims  []*corev1.PersistentVolumeClaim
+	Volumes []*corev1.PersistentVolume
 }
 
 // Read summarizes the database at path.
@@ -50,9 +53,7 @@ func Read(path string) (Contents, error) {
 		return Contents{}, fmt.Errorf("open the copy of the store: %w", err)
 	}
 	var s summary
-	err = db.View(func(tx *bolt.Tx) error {
-		return forEachObject(tx, func(_ []byte, kv *mvccpb.KeyValue) error { return s.add(kv) })
-	})
+	err = db.View(func(tx *bolt.Tx) error { return forEachObject(tx, s.add) })
 	if err := errors.Join(err, db.Close()); err != nil {
 		return Contents{}, fmt.Errorf("read the copy of the store: %w", err)
 	}
@@ -62,7 +63,7 @@ func Read(path string) (Contents, error) {
 }
 
 // forEachObject calls visit with the latest revision of each object that is not deleted.
-func forEachObject(tx *bolt.Tx, visit func(revision []byte, kv *mvccpb.KeyValue) error) error {
+func forEachObject(tx *bolt.Tx, visit func(*mvccpb.KeyValue) error) error {
 	bucket := tx.Bucket(schema.Key.Name())
 	if bucket == nil {
 		return errors.New("the database has no bucket of keys")
@@ -82,7 +83,7 @@ func forEachObject(tx *bolt.Tx, visit func(revision []byte, kv *mvccpb.KeyValue)
 		if mvcc.IsTombstone(revision) {
 			continue
 		}
-		if err := visit(revision, kv); err != nil {
+		if err := visit(kv); err != nil {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 	}
@@ -116,6 +117,14 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 		return nil
 	case "minions":
 		content, err = nodeSettings(kv.Value)
+	case "persistentvolumeclaims":
+		claim := new(corev1.PersistentVolumeClaim)
+		err = decode(kv.Value, claim)
+		s.Claims = append(s.Claims, claim)
+	case "persistentvolumes":
+		volume := new(corev1.PersistentVolume)
+		err = decode(kv.Value, volume)
+		s.Volumes = append(s.Volumes, volume)
 	case "namespaces":
 		if name == "kube-system" {
 			var namespace corev1.Namespace

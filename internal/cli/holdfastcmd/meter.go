@@ -1,0 +1,93 @@
+package holdfastcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+)
+
+// The time between two reports of a meter. A log gets fewer than a terminal.
+const (
+	terminalInterval = 500 * time.Millisecond
+	logInterval      = 10 * time.Second
+	firstLogInterval = 2 * time.Second
+)
+
+// A meter prints the steps of a command that copies data, and how far the current copy is. On a
+// terminal that is one line, which it overwrites.
+type meter struct {
+	out      io.Writer
+	terminal bool
+
+	label       string
+	done, total int64
+	due         time.Time // of the next report
+	lineOpen    bool
+}
+
+func newMeter(out io.Writer) *meter { return &meter{out: out, terminal: isTerminalFile(out)} }
+
+func isTerminalFile(stream any) bool {
+	f, ok := stream.(*os.File)
+	if !ok {
+		return false
+	}
+	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
+	return err == nil
+}
+
+func (m *meter) Step(text string) {
+	m.endLine()
+	fmt.Fprintln(m.out, cli.Visible(text))
+}
+
+func (m *meter) Begin(label string, total int64) {
+	m.label, m.done, m.total, m.due = label, 0, total, time.Now().Add(firstLogInterval)
+	if m.terminal {
+		m.due = time.Now().Add(terminalInterval)
+	}
+}
+
+func (m *meter) Add(bytes int64) {
+	m.done += bytes
+	if time.Now().Before(m.due) {
+		return
+	}
+	text := cli.Visible(m.label) + ": " + cli.Size(uint64(m.done))
+	if m.done <= m.total && m.total > 0 { // the total is an estimate
+		text += fmt.Sprintf(" of %s (%d%%)", cli.Size(uint64(m.total)), 100*m.done/m.total)
+	}
+	if m.terminal {
+		fmt.Fprint(m.out, clearLine+text)
+		m.due, m.lineOpen = time.Now().Add(terminalInterval), true
+	} else {
+		fmt.Fprintln(m.out, text)
+		m.due = time.Now().Add(logInterval)
+	}
+}
+
+const clearLine = "\r\x1b[K"
+
+// endLine erases the report on a terminal.
+func (m *meter) endLine() {
+	if m.lineOpen {
+		fmt.Fprint(m.out, clearLine)
+		m.lineOpen = false
+	}
+}
+
+// interruptible returns the context of a command that cleans up when it is interrupted. A second
+// signal ends it at once, as is needed if it is blocked on a pipe.
+func interruptible(cmd *cobra.Command) (context.Context, context.CancelFunc) {
+	ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
+	context.AfterFunc(ctx, stop)
+	return ctx, stop
+}

@@ -1,0 +1,74 @@
+package kubelet
+
+import (
+	"context"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podworker"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
+)
+
+// Freezer returns the freezer, which keeps pods from writing to a claim while it is copied.
+func (k *Kubelet) Freezer() *freezer.Freezer { return k.pods.freezer }
+
+func newFreezer(e *env, resources *resourceGroup) *freezer.Freezer {
+	return freezer.New(freezer.Config{
+		Cgroups:     resources.cgroups,
+		Pods:        e.podView.notTerminated,
+		Terminating: e.podView.isTerminating,
+		Log:         e.logger("freezer"),
+	})
+}
+
+// notTerminated returns the pods whose workers may have containers, including pods that are no
+// longer desired.
+func (v *podView) notTerminated() (pods []*v1.Pod) {
+	for _, info := range v.pods.workers.Snapshot() {
+		if info.State < lifecycle.Terminated && info.Pod != nil {
+			pods = append(pods, info.Pod)
+		}
+	}
+	return pods
+}
+
+// A thawingSyncer leaves frozen pods alone, and thaws them for their termination.
+type thawingSyncer struct {
+	podworker.Syncer
+	freezer *freezer.Freezer
+}
+
+func (s thawingSyncer) SyncPod(ctx context.Context, pod, mirror *v1.Pod, status *observed.Status) (terminal bool, err error) {
+	if err := s.freezer.WaitThawed(ctx, pod.UID); err != nil {
+		return false, err
+	}
+	return s.Syncer.SyncPod(ctx, pod, mirror, status)
+}
+
+func (s thawingSyncer) SyncTerminating(ctx context.Context, pod *v1.Pod, status *observed.Status, grace *int64) error {
+	if err := s.freezer.Release(ctx, pod); err != nil {
+		return err
+	}
+	return s.Syncer.SyncTerminating(ctx, pod, status, grace)
+}
+
+// heldVolumes makes a pod wait for its claims while they are held.
+type heldVolumes struct {
+	*volumemanager.Manager
+	freezer *freezer.Freezer
+}
+
+// WaitForMount waits before the mount, which may change the group of files, and after it, because a
+// hold may have begun meanwhile.
+func (v heldVolumes) WaitForMount(ctx context.Context, pod *v1.Pod) error {
+	if err := v.freezer.WaitForClaims(ctx, pod); err != nil {
+		return err
+	}
+	if err := v.Manager.WaitForMount(ctx, pod); err != nil {
+		return err
+	}
+	return v.freezer.WaitForClaims(ctx, pod)
+}

@@ -1,0 +1,263 @@
+// Package freezer keeps pods from writing to a claim while its data is copied.
+//
+// A hold on a claim freezes the cgroups of the pods that use it, and keeps others from starting. It
+// never delays a termination: a pod that must stop is thawed, and the hold fails.
+//
+// The package starts no goroutines, and a Freezer is safe for concurrent use.
+package freezer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+const (
+	// freezeTimeout bounds the wait for pods to finish terminating, or to leave their system calls.
+	freezeTimeout = 2 * time.Minute
+	pollInterval  = 200 * time.Millisecond
+	// thawMemory is how long the end of a freeze is remembered, for probes that began before it.
+	thawMemory = time.Hour
+)
+
+// ErrInUse is returned for an exclusive hold on a claim that a running pod uses.
+var ErrInUse = errors.New("the claim is in use")
+
+// cgroups controls the processes of pods. A pod without a cgroup is never an error.
+type cgroups interface {
+	Freeze(ctx context.Context, uid types.UID) error
+	Thaw(uid types.UID) error
+	ThawAll(ctx context.Context) error
+	HasProcesses(uid types.UID) (bool, error)
+}
+
+// Config configures a Freezer. All fields are required.
+type Config struct {
+	Cgroups cgroups
+	// Pods returns the pods that may have containers, and Terminating whether one is being stopped.
+	Pods        func() []*v1.Pod
+	Terminating func(types.UID) bool
+	Log         *slog.Logger
+}
+
+// A Freezer grants holds on claims.
+type Freezer struct {
+	cfg Config
+
+	mu     sync.Mutex              // guards the fields below
+	holds  map[string]*hold        // by claim, as NAMESPACE/NAME
+	thawed map[types.UID]time.Time // when the last freeze of a pod ended
+}
+
+type hold struct {
+	frozen   sets.Set[types.UID] // guarded by Freezer.mu
+	cancel   context.CancelCauseFunc
+	released chan struct{} // closed once its pods are thawed
+}
+
+// New returns a Freezer without holds.
+func New(cfg Config) *Freezer {
+	return &Freezer{cfg: cfg, holds: map[string]*hold{}, thawed: map[types.UID]time.Time{}}
+}
+
+// Recover thaws the pods that an earlier process left frozen. It must not overlap a hold.
+func (f *Freezer) Recover(ctx context.Context) error { return f.cfg.Cgroups.ThawAll(ctx) }
+
+// A Request asks for a hold.
+type Request struct {
+	Claim string `json:"claim"` // NAMESPACE/NAME
+	// Exclusive is for replacing the data: no running pod may use the claim.
+	Exclusive bool `json:"exclusive,omitempty"`
+}
+
+// Hold holds a claim while use runs, and passes it the running pods that are frozen. The context of
+// use is cancelled if the hold fails. Hold returns nil only if no pod ran before use returned.
+func (f *Freezer) Hold(ctx context.Context, r Request, use func(ctx context.Context, frozen []*v1.Pod)) (err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	h := &hold{frozen: sets.New[types.UID](), cancel: cancel, released: make(chan struct{})}
+	if err := f.add(r.Claim, h); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.remove(r.Claim, h)) }()
+	running, err := f.freeze(ctx, r, h)
+	if err != nil {
+		return err
+	}
+	if len(running) > 0 {
+		f.cfg.Log.Info("froze the pods of a claim", "claim", r.Claim, "count", len(running))
+		defer func(start time.Time) {
+			f.cfg.Log.Info("thawing the pods of a claim", "claim", r.Claim, "duration", time.Since(start))
+		}(time.Now())
+	}
+	use(ctx, running)
+	return context.Cause(ctx)
+}
+
+func (f *Freezer) add(claim string, h *hold) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.holds[claim] != nil {
+		return errors.New("another backup, export or import of the claim is in progress: wait for it to finish")
+	}
+	f.holds[claim] = h
+	return nil
+}
+
+// remove ends a hold, and thaws the pods that no other hold has frozen.
+func (f *Freezer) remove(claim string, h *hold) (err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	defer close(h.released)
+	delete(f.holds, claim)
+	maps.DeleteFunc(f.thawed, func(_ types.UID, at time.Time) bool { return time.Since(at) > thawMemory })
+	for uid := range h.frozen {
+		if f.holdOfLocked(uid) == nil {
+			err = errors.Join(err, f.cfg.Cgroups.Thaw(uid))
+			f.thawed[uid] = time.Now()
+		}
+	}
+	return err
+}
+
+// freeze freezes every pod of the claim, including those that are about to start, and returns the
+// ones that have processes.
+func (f *Freezer) freeze(ctx context.Context, r Request, h *hold) (running []*v1.Pod, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, freezeTimeout)
+	defer cancel()
+	pods, err := f.awaitTerminations(ctx, r.Claim)
+	if err != nil {
+		return nil, err
+	}
+	for _, pod := range pods {
+		switch has, err := f.cfg.Cgroups.HasProcesses(pod.UID); {
+		case err != nil:
+			return nil, err
+		case has && r.Exclusive:
+			return nil, fmt.Errorf("%w by pod %s", ErrInUse, pod.Name)
+		case has:
+			running = append(running, pod)
+		}
+	}
+	for _, pod := range pods {
+		f.mu.Lock()
+		h.frozen.Insert(pod.UID)
+		f.mu.Unlock()
+		if f.cfg.Terminating(pod.UID) { // since the wait, so Release may have missed this hold
+			return nil, errTerminated(pod)
+		}
+		if err := f.cfg.Cgroups.Freeze(ctx, pod.UID); err != nil {
+			return nil, fmt.Errorf("pod %s: %w", pod.Name, err)
+		}
+	}
+	return running, nil
+}
+
+// awaitTerminations returns the pods of a claim once none of them is terminating. Freezing such a
+// pod would use up its grace period.
+func (f *Freezer) awaitTerminations(ctx context.Context, claim string) ([]*v1.Pod, error) {
+	for {
+		pods := slices.DeleteFunc(f.cfg.Pods(), func(pod *v1.Pod) bool { return !slices.Contains(claimsOf(pod), claim) })
+		i := slices.IndexFunc(pods, func(pod *v1.Pod) bool { return f.cfg.Terminating(pod.UID) })
+		if i < 0 {
+			return pods, nil
+		}
+		if !retry.Sleep(ctx, pollInterval) {
+			return nil, fmt.Errorf("pod %s is still terminating: %w", pods[i].Name, context.Cause(ctx))
+		}
+	}
+}
+
+func errTerminated(pod *v1.Pod) error {
+	return fmt.Errorf("pod %s had to be thawed, because it is being terminated: run the command again", pod.Name)
+}
+
+// claimsOf returns the claims of a pod, as NAMESPACE/NAME.
+func claimsOf(pod *v1.Pod) (claims []string) {
+	for _, v := range pod.Spec.Volumes {
+		switch {
+		case v.PersistentVolumeClaim != nil:
+			claims = append(claims, pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName)
+		case v.Ephemeral != nil:
+			claims = append(claims, pod.Namespace+"/"+pod.Name+"-"+v.Name)
+		}
+	}
+	return claims
+}
+
+func (f *Freezer) holdOfLocked(uid types.UID) *hold {
+	for _, h := range f.holds {
+		if h.frozen.Has(uid) {
+			return h
+		}
+	}
+	return nil
+}
+
+// FrozenSince reports whether a pod is frozen, or has been at any time since start.
+func (f *Freezer) FrozenSince(uid types.UID, start time.Time) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.holdOfLocked(uid) != nil || f.thawed[uid].After(start)
+}
+
+// WaitThawed blocks while a pod is frozen.
+func (f *Freezer) WaitThawed(ctx context.Context, uid types.UID) error {
+	for {
+		f.mu.Lock()
+		h := f.holdOfLocked(uid)
+		f.mu.Unlock()
+		if h == nil {
+			return nil
+		}
+		select {
+		case <-h.released:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// WaitForClaims blocks while a claim of the pod is held. A pod calls it once its cgroup exists and
+// before it starts a container, so that a hold either stops it here or freezes it.
+func (f *Freezer) WaitForClaims(ctx context.Context, pod *v1.Pod) error {
+	for _, claim := range claimsOf(pod) {
+		f.mu.Lock()
+		h := f.holds[claim]
+		f.mu.Unlock()
+		if h == nil {
+			continue
+		}
+		select {
+		case <-h.released:
+			return f.WaitForClaims(ctx, pod)
+		case <-ctx.Done():
+			return fmt.Errorf("claim %s is being backed up or imported: %w", claim, ctx.Err())
+		}
+	}
+	return nil
+}
+
+// Release ends the holds that have frozen a pod, and returns once it is thawed. It precedes the
+// pod's termination.
+func (f *Freezer) Release(ctx context.Context, pod *v1.Pod) error {
+	f.mu.Lock()
+	for _, h := range f.holds {
+		if h.frozen.Has(pod.UID) {
+			h.cancel(errTerminated(pod))
+		}
+	}
+	f.mu.Unlock()
+	return f.WaitThawed(ctx, pod.UID)
+}

@@ -1,0 +1,150 @@
+package hold
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// grantTimeout exceeds the time that the agent takes to freeze pods or give up.
+const grantTimeout = 3 * time.Minute
+
+var errAgentExited = errors.New("the agent has exited: run the command again once the node is ready")
+
+// Claim holds a claim on the running node while use runs, and passes it the pods that are frozen.
+// The context of use is cancelled if the hold fails. Claim returns nil only if no pod could write
+// to the claim before use returned.
+func Claim(ctx context.Context, in *instance.Instance, r freezer.Request, use func(context.Context, []Pod) error) error {
+	s, err := open(ctx, in, request{Request: r})
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	ended := make(chan error, 1)
+	go func() {
+		_, err := s.receive()
+		cancel(err)
+		if errors.Is(err, errAgentExited) { // the next agent would thaw them, but may be long in coming
+			err = errors.Join(err, thaw(context.WithoutCancel(ctx), in, s.pods))
+		}
+		ended <- err
+	}()
+	errUse := use(ctx, s.pods)
+	_ = s.conn.CloseWrite() // receive reports a broken connection
+	if err := <-ended; err != nil {
+		return err
+	}
+	return errUse
+}
+
+// Scratch has the agent remove a scratch directory if this process is killed before it calls done.
+func Scratch(ctx context.Context, in *instance.Instance, dir string) (done func(), err error) {
+	s, err := open(ctx, in, request{Scratch: dir})
+	if err != nil {
+		return nil, err
+	}
+	return s.close, nil
+}
+
+// A session is a request that the agent has granted.
+type session struct {
+	conn      *net.UnixConn
+	responses *json.Decoder
+	pods      []Pod
+}
+
+func open(ctx context.Context, in *instance.Instance, r request) (*session, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", socket(in))
+	if err != nil {
+		return nil, fmt.Errorf(`the agent cannot freeze pods: %w (wait until the node is ready; after an upgrade, run "holdfast restart")`, err)
+	}
+	s := &session{conn: conn.(*net.UnixConn), responses: json.NewDecoder(conn)}
+	ctx, cancel := context.WithTimeoutCause(ctx, grantTimeout, errors.New(`the agent does not respond: see "holdfast status"`))
+	defer cancel()
+	stop := context.AfterFunc(ctx, s.close)
+	if err = json.NewEncoder(conn).Encode(r); err == nil {
+		s.pods, err = s.receive()
+	}
+	if !stop() {
+		return nil, context.Cause(ctx)
+	}
+	if err != nil {
+		s.close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *session) close() { _ = s.conn.Close() } // nothing is buffered
+
+func (s *session) receive() ([]Pod, error) {
+	var r response
+	switch err := s.responses.Decode(&r); {
+	case err != nil:
+		return nil, errAgentExited
+	case r.InUse:
+		return nil, fmt.Errorf(`%s: stop the pods that use it, by scaling their workload to 0 or with "holdfast down"`, r.Error)
+	case r.Error != "":
+		return nil, errors.New(r.Error)
+	default:
+		return r.Pods, nil
+	}
+}
+
+func thaw(ctx context.Context, in *instance.Instance, pods []Pod) error {
+	return forEachDriver(ctx, in, func(cgroups *podcgroup.Manager) (err error) {
+		for _, pod := range pods {
+			err = errors.Join(err, cgroups.Thaw(pod.UID))
+		}
+		return err
+	})
+}
+
+// CheckNoPods returns an error if pods run on a node whose agent is stopped. Nothing could then
+// keep them from writing.
+func CheckNoPods(ctx context.Context, in *instance.Instance) error {
+	return forEachDriver(ctx, in, func(cgroups *podcgroup.Manager) error {
+		uids, err := cgroups.List()
+		if err != nil {
+			return err
+		}
+		for _, uid := range uids {
+			if running, err := cgroups.HasProcesses(uid); err != nil {
+				return err
+			} else if running {
+				return errors.New(`pods are running without an agent: stop them with "holdfast down", or start the agent with "holdfast up --detach"`)
+			}
+		}
+		return nil
+	})
+}
+
+// forEachDriver calls use for the node's pod cgroups under each cgroup driver, because only the
+// container runtime knows which one applies.
+func forEachDriver(ctx context.Context, in *instance.Instance, use func(*podcgroup.Manager) error) error {
+	for _, driver := range []podcgroup.Driver{{}, {Systemd: true}} {
+		cgroups, err := podcgroup.New(podcgroup.Config{
+			Parent: in.CgroupParent(),
+			Driver: func(context.Context) (podcgroup.Driver, error) { return driver, nil },
+		})
+		if err != nil {
+			return err
+		}
+		if err := cgroups.Resolve(ctx); err != nil {
+			return err
+		}
+		if err := use(cgroups); err != nil {
+			return err
+		}
+	}
+	return nil
+}

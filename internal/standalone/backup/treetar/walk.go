@@ -1,0 +1,233 @@
+// Package treetar copies directory trees exactly: to and from tar streams, and to reflinked clones.
+// Owners, modes, modification times, extended attributes (and so ACLs and capabilities), hard links,
+// holes, devices and FIFOs survive. Sockets and the content of other mounts do not.
+//
+// A tree belongs to a pod, and the caller is root, so no link in a tree or a stream is ever
+// followed out of it. Memory grows with the depth of a tree and its hard links, not with its size.
+//
+// The streams are PAX archives that GNU tar reads and writes. archive/tar alone cannot write holes.
+//
+// No type is safe for concurrent use.
+package treetar
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// dirBatch is the number of names that are read from a directory at a time.
+const dirBatch = 1024
+
+// A node names a file by its open parent directory.
+type node struct {
+	parent *os.File
+	name   string
+}
+
+func (n node) dirFD() int { return int(n.parent.Fd()) }
+
+// procPath returns a path for the system calls that take no directory descriptor.
+func (n node) procPath() string { return "/proc/self/fd/" + strconv.Itoa(n.dirFD()) + "/" + n.name }
+
+func (n node) open(flags int) (*os.File, error) {
+	fd, err := unix.Openat(n.dirFD(), n.name, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return nil, os.NewSyscallError("open", err)
+	}
+	return os.NewFile(uintptr(fd), n.name), nil
+}
+
+// An entry is a file that walk has found.
+type entry struct {
+	node
+	path string // relative to the top of the tree, which is "."
+	stat unix.Statx_t
+}
+
+func newEntry(n node, path string) (*entry, error) {
+	e := &entry{node: n, path: path}
+	err := unix.Statx(n.dirFD(), n.name, unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT, unix.STATX_BASIC_STATS|unix.STATX_MNT_ID, &e.stat)
+	return e, os.NewSyscallError("statx", err)
+}
+
+func (e *entry) kind() uint16 { return e.stat.Mode & unix.S_IFMT }
+
+// An inode identifies a file that has several names.
+type inode struct{ device, number uint64 }
+
+func (e *entry) inode() inode {
+	return inode{unix.Mkdev(e.stat.Dev_major, e.stat.Dev_minor), e.stat.Ino}
+}
+
+// openContent opens a regular file. O_NONBLOCK covers a FIFO that has just taken its place.
+func (e *entry) openContent() (*os.File, error) {
+	return e.open(unix.O_RDONLY | unix.O_NOATIME | unix.O_NONBLOCK)
+}
+
+// A walker visits a tree, each directory directly before its content.
+type walker struct {
+	visit func(*entry) error
+	// inUse tolerates files that vanish. Otherwise that is an error, or a copy of a tree that is
+	// being deleted would look complete.
+	inUse bool
+
+	mount uint64 // of the top
+}
+
+func (w walker) walk(ctx context.Context, dir string) error {
+	top, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer top.Close()
+	e, err := newEntry(node{top, "."}, ".")
+	if err != nil {
+		return fmt.Errorf("%s: %w", dir, err)
+	}
+	w.mount = e.stat.Mnt_id
+	return w.walkEntry(ctx, e)
+}
+
+func (w walker) walkEntry(ctx context.Context, e *entry) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	isDir, isMount := e.kind() == unix.S_IFDIR, e.stat.Mnt_id != w.mount
+	if e.kind() == unix.S_IFSOCK || e.path == stageDir || isMount && !isDir {
+		return nil
+	}
+	if err := w.visit(e); err != nil || !isDir || isMount {
+		return w.fail(e.path, err)
+	}
+	dir, err := e.open(unix.O_RDONLY | unix.O_DIRECTORY)
+	if err != nil {
+		return w.fail(e.path, err)
+	}
+	defer dir.Close()
+	for {
+		names, err := dir.Readdirnames(dirBatch)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return w.fail(e.path, err)
+		}
+		for _, name := range names {
+			if err := w.walkChild(ctx, node{dir, name}, path.Join(e.path, name)); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+func (w walker) walkChild(ctx context.Context, n node, path string) error {
+	e, err := newEntry(n, path)
+	if err != nil {
+		return w.fail(path, err)
+	}
+	return w.walkEntry(ctx, e)
+}
+
+// fail adds the path to an error, unless the error is tolerated.
+func (w walker) fail(path string, err error) error {
+	if err == nil || w.inUse && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR)) {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", path, err)
+}
+
+// header returns the metadata of a file, named by its path.
+func (e *entry) header() (*tar.Header, error) {
+	h := &tar.Header{
+		Format:  tar.FormatPAX,
+		Name:    e.path,
+		Mode:    int64(e.stat.Mode &^ unix.S_IFMT),
+		Uid:     int(e.stat.Uid),
+		Gid:     int(e.stat.Gid),
+		ModTime: time.Unix(e.stat.Mtime.Sec, int64(e.stat.Mtime.Nsec)),
+	}
+	var err error
+	switch e.kind() {
+	case unix.S_IFREG:
+		h.Typeflag, h.Size = tar.TypeReg, int64(e.stat.Size)
+	case unix.S_IFDIR:
+		h.Typeflag = tar.TypeDir
+	case unix.S_IFLNK:
+		h.Typeflag = tar.TypeSymlink
+		h.Linkname, err = os.Readlink(e.procPath())
+	case unix.S_IFIFO:
+		h.Typeflag = tar.TypeFifo
+	case unix.S_IFCHR:
+		h.Typeflag, h.Devmajor, h.Devminor = tar.TypeChar, int64(e.stat.Rdev_major), int64(e.stat.Rdev_minor)
+	case unix.S_IFBLK:
+		h.Typeflag, h.Devmajor, h.Devminor = tar.TypeBlock, int64(e.stat.Rdev_major), int64(e.stat.Rdev_minor)
+	}
+	if err != nil {
+		return nil, err
+	}
+	h.PAXRecords, err = readXattrs(e.procPath())
+	return h, err
+}
+
+// hardLinks holds the first name of each file whose other names have not all been seen.
+type hardLinks map[inode]*firstName
+
+type firstName struct {
+	path   string
+	unseen uint32
+}
+
+// header is like entry.header, but describes every name of a file after the first as a hard link.
+func (l hardLinks) header(e *entry) (*tar.Header, error) {
+	h, err := e.header()
+	if err != nil || e.kind() == unix.S_IFDIR || e.stat.Nlink < 2 {
+		return h, err
+	}
+	first := l[e.inode()]
+	if first == nil {
+		l[e.inode()] = &firstName{e.path, e.stat.Nlink - 1}
+		return h, nil
+	}
+	if first.unseen--; first.unseen == 0 {
+		delete(l, e.inode())
+	}
+	h.Typeflag, h.Linkname, h.Size, h.PAXRecords = tar.TypeLink, first.path, 0, nil
+	return h, nil
+}
+
+// A Survey describes a tree.
+type Survey struct {
+	// Bytes estimates the content of its regular files, without holes.
+	Bytes int64
+	// Subvolumes indicates that it has btrfs subvolumes below its top, which a snapshot would omit.
+	Subvolumes bool
+}
+
+// Measure surveys the tree at dir, which may be in use.
+func Measure(ctx context.Context, dir string) (Survey, error) {
+	var s Survey
+	var top *entry
+	visit := func(e *entry) error {
+		switch {
+		case top == nil:
+			top = e
+		case e.kind() == unix.S_IFREG:
+			s.Bytes += int64(min(e.stat.Size, e.stat.Blocks*512) / uint64(max(e.stat.Nlink, 1)))
+		case e.kind() == unix.S_IFDIR && e.stat.Mnt_id == top.stat.Mnt_id && e.inode().device != top.inode().device:
+			s.Subvolumes = true
+		}
+		return nil
+	}
+	err := walker{visit: visit, inUse: true}.walk(ctx, dir)
+	return s, err
+}

@@ -1,0 +1,92 @@
+package treetar
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"io"
+	"os"
+)
+
+// copyBuffer is the size of one read or write of content.
+const copyBuffer = 256 << 10
+
+// errChanged is returned for a file that shrinks while it is copied.
+var errChanged = errors.New("the file changed while it was read")
+
+// A Writer writes trees into a tar stream. The caller may add other entries through the embedded
+// writer, and closes it.
+type Writer struct {
+	*tar.Writer
+	stream   io.Writer
+	buf      []byte
+	progress func(bytes int64)
+}
+
+// NewWriter returns a Writer to stream, which should be buffered. progress is called with each
+// amount of content that has been written.
+func NewWriter(stream io.Writer, progress func(bytes int64)) *Writer {
+	return &Writer{Writer: tar.NewWriter(stream), stream: stream, buf: make([]byte, copyBuffer), progress: progress}
+}
+
+// WriteTree writes the tree at dir, which must not change meanwhile, under the name top.
+func (w *Writer) WriteTree(ctx context.Context, dir, top string) error {
+	links := hardLinks{}
+	visit := func(e *entry) error {
+		h, err := links.header(e)
+		if err != nil {
+			return err
+		}
+		h.Name = top + "/" + h.Name
+		switch {
+		case e.path == ".":
+			h.Name = top + "/"
+		case h.Typeflag == tar.TypeDir:
+			h.Name += "/"
+		case h.Typeflag == tar.TypeLink:
+			h.Linkname = top + "/" + h.Linkname
+		}
+		if h.Size == 0 {
+			return w.WriteHeader(h)
+		}
+		f, err := e.openContent()
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		return w.WriteFile(ctx, h, f)
+	}
+	return walker{visit: visit}.walk(ctx, dir)
+}
+
+// WriteFile writes a regular file with the first h.Size bytes of f, which may be a device.
+func (w *Writer) WriteFile(ctx context.Context, h *tar.Header, f *os.File) error {
+	if extents, sparse := findData(f, h.Size); sparse {
+		return w.writeSparse(ctx, h, f, extents)
+	}
+	if err := w.WriteHeader(h); err != nil {
+		return err
+	}
+	return w.copyExtent(ctx, w.Writer, f, extent{0, h.Size})
+}
+
+func (w *Writer) copyExtent(ctx context.Context, to io.Writer, from *os.File, e extent) error {
+	for e.length > 0 {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		chunk := w.buf[:min(int64(len(w.buf)), e.length)]
+		if _, err := from.ReadAt(chunk, e.offset); errors.Is(err, io.EOF) {
+			return errChanged
+		} else if err != nil {
+			return err
+		}
+		if _, err := to.Write(chunk); err != nil {
+			return err
+		}
+		n := int64(len(chunk))
+		e = extent{e.offset + n, e.length - n}
+		w.progress(n)
+	}
+	return nil
+}
