@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/connrotation"
 
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/kubernetesservice"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/manager"
@@ -138,6 +139,8 @@ type Server struct {
 	dialKubelet      utilnet.DialFunc
 	staticPods       claimprotection.StaticPods
 	enforcesPolicies func() bool
+	// Set by ConnectProvisioner; may be nil.
+	checkClaim binder.ClaimCheck
 
 	cfg       Config
 	log       *slog.Logger
@@ -282,7 +285,7 @@ func (s *Server) newControllerManager(a *api) (*manager.Manager, error) {
 		},
 		REST: a.loopback, Informers: a.informers, Mapper: a.mapper,
 		Served: resources().ResourceEnabled, Usage: a,
-		Node: s.cfg.NodeName, StaticPods: s.staticPods, CA: s.pki, TokenKey: s.tokens.key, Log: s.log,
+		Node: s.cfg.NodeName, StaticPods: s.staticPods, CheckClaim: s.checkClaim, CA: s.pki, TokenKey: s.tokens.key, Log: s.log,
 		APIService: kubernetesservice.Endpoint{
 			ClusterIP: s.ServiceIP(), Target: netip.AddrPortFrom(s.cfg.AdvertiseAddress, uint16(s.Port())),
 		},
@@ -324,3 +327,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	<-done
 	return nil
 }
+
+// ConnectProvisioner sets the check that a claim must pass before it gets a volume. It must be called
+// before Run.
+func (s *Server) ConnectProvisioner(check binder.ClaimCheck) { s.checkClaim = check }

@@ -45,7 +45,7 @@ func newKubeletEndpoint(ctx context.Context, env *environment, api *apiServer) (
 }
 
 // newKubelet creates the kubelet. runtime and services are nil with an external runtime.
-func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, runtime *runtimehost.Host, services *network.Services) (*nodeKubelet, error) {
+func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, storage *storage, runtime *runtimehost.Host, services *network.Services) (*nodeKubelet, error) {
 	config := api.KubeletConfig()
 	config.QPS = -1 // the server is in this process and limits its own load
 	config.Wrap(componentmetrics.NewRequests(env.metrics).Wrap)
@@ -69,6 +69,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, run
 		ServiceHost:        env.address.String(),
 		ServicePort:        strconv.Itoa(api.Port()),
 		AllowAPIReferences: true,
+		CheckLocalVolume:   storage.provisioner.CheckMount,
 		APIFailed:          api.store.isDamaged,
 
 		Listeners:      endpoint.Listeners(),

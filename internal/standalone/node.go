@@ -59,7 +59,11 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		}
 		n.api.ConnectNetwork(n.services.EnforcesPolicies)
 	}
-	if n.kubelet, err = newKubelet(env, n.api, endpoint, n.runtime, n.services); err != nil {
+	if n.storage, err = newStorage(env, n.api); err != nil {
+		return nil, err
+	}
+	n.api.ConnectProvisioner(n.storage.provisioner.CheckClaim)
+	if n.kubelet, err = newKubelet(env, n.api, endpoint, n.storage, n.runtime, n.services); err != nil {
 		return nil, err
 	}
 	n.api.ConnectKubelet(endpoint.Dial, n.kubelet.staticPods)
@@ -67,9 +71,6 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		return nil, err
 	}
 	if n.sources, err = newSources(env, n.api, n.services, n.kubelet.Kubelet); err != nil {
-		return nil, err
-	}
-	if n.storage, err = newStorage(env, n.api); err != nil {
 		return nil, err
 	}
 	n.archives = newArchives(env, n.runtime, n.kubelet.Kubelet, n.sources)

@@ -17,6 +17,8 @@ rules:
   - {apiGroups: [""], resources: [nodes], verbs: [get, update]}
   # To record identity, condition, capacity and reclaim policy on volumes that already exist.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}
+  # To find the claim that recovers the data of a held disk.
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

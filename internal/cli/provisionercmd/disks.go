@@ -74,7 +74,7 @@ and directory volumes. Without a running node it shows the disks alone.
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	cmd.Flags().Var(&selector, "selector", "show only the disks that this deviceSelector matches")
-	cmd.AddCommand(newDisksWipe(m), newDisksUndelete(m), newDisksTakeover(m), newDisksMove(m))
+	cmd.AddCommand(newDisksWipe(m), newDisksUndelete(m), newDisksUnbind(m), newDisksTakeover(m), newDisksMove(m))
 	return cmd
 }
 
@@ -150,11 +150,7 @@ func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	config, err := clientcmd.BuildConfigFromFlags("", in.Kubeconfig())
-	if err != nil {
-		return nil, err
-	}
-	api, err := typedv1.NewForConfig(config)
+	api, err := coreClient(in)
 	if err != nil {
 		return nil, err
 	}
@@ -164,6 +160,14 @@ func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
 	}
 	rows := joinDisks(disks, entries, pvs.Items, func(path string) diskprobe.Identity { return m.inventory.Inspect(ctx, path).Identity })
 	return rows, ctx.Err()
+}
+
+func coreClient(in *instance.Instance) (*typedv1.CoreV1Client, error) {
+	config, err := clientcmd.BuildConfigFromFlags("", in.Kubeconfig())
+	if err != nil {
+		return nil, err
+	}
+	return typedv1.NewForConfig(config)
 }
 
 // wipeable returns the row of that name, or the reason why it must not be wiped.

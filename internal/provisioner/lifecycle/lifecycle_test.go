@@ -203,7 +203,15 @@ var changes = map[string]func(*Facts){
 
 	"unresolved": func(f *Facts) { f.ConflictsErr = diskprobe.ErrTimeout },
 	"ours":       func(f *Facts) { f.PV.Annotations = map[string]string{localpv.AnnIdentity: f.Entry.Identity.String()} },
-	"last-wipe":  func(f *Facts) { f.PV.Annotations[localpv.AnnLastWipe] = "{}" },
+	"tenant":     func(f *Facts) { f.Record.Phase, f.Record.Claim, f.Record.ClaimUID = PhaseUsed, "ns/a", "1" },
+	"ephemeral":  func(f *Facts) { f.Record.Ephemeral = true },
+	"heir": func(f *Facts) {
+		f.Class.VolumeMode, f.Claim = v1.PersistentVolumeFilesystem, &v1.PersistentVolumeClaim{}
+	},
+	"too-large": func(f *Facts) {
+		f.Claim.Spec.Resources.Requests = v1.ResourceList{v1.ResourceStorage: *localpv.Capacity(2 * size)}
+	},
+	"last-wipe": func(f *Facts) { f.PV.Annotations[localpv.AnnLastWipe] = "{}" },
 	"old-wipefs": func(f *Facts) {
 		f.Record.Proof, f.Findings = &Proof{Method: "command", Content: "data"}, &diskprobe.Findings{Content: "data", Digest: "data"}
 	},
@@ -237,6 +245,12 @@ func TestDecide(t *testing.T) {
 		"dead":                 "rest failed VolumeNotOffered",
 		"root requested":       "rest system VolumeNotOffered",
 		"root allow-root":      "create offered",
+
+		"tenant ext4 Wipe allow-all": held,
+		"unsure ext4 Wipe allow-all": held,
+		"tenant ext4 ephemeral":      "clean cleaning",
+		"tenant ext4 heir":           "create bound",
+		"tenant ext4 heir too-large": held,
 
 		"clean retain Wipe":                "create offered",
 		"clean retain ext4 Wipe allow-all": held,

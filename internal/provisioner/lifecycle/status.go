@@ -82,7 +82,7 @@ type Status struct {
 	Reason string `json:"reason,omitempty"`
 	// Warning is a problem that needs attention although the volume works.
 	Warning string `json:"warning,omitempty"`
-	// Code is set for a problem that State does not imply, and Hint is then its remedy.
+	// Code is set for a problem that State does not imply. Hint is the remedy, unless Reason has it.
 	Code     health.Code `json:"code,omitempty"`
 	Hint     string      `json:"hint,omitempty"`
 	Progress string      `json:"progress,omitempty"`

@@ -140,21 +140,29 @@ func (n Node) CheckOrigin(pv *v1.PersistentVolume) *StaleError {
 		return nil
 	}
 	return &StaleError{
-		Cause: "its PersistentVolume was copied from another node, which may still use the volume",
-		Hint: fmt.Sprintf(`delete the claim and the PersistentVolume, which leaves the data alone; or, if that node is gone, run "holdfast kubectl annotate --overwrite pv %s %s=%s"`,
-			pv.Name, localpv.AnnNodeID, n.ID),
+		Cause: "was copied from another node, which may still use its volume",
+		Hint: fmt.Sprintf(`%s; or, if that node is gone, keep the volume with "holdfast kubectl annotate --overwrite pv %s %s=%s"`,
+			n.UnbindHint(pv), pv.Name, localpv.AnnNodeID, n.ID),
 	}
+}
+
+// UnbindHint says how to get rid of a PV that has no data of its own, and of its claim.
+func (n Node) UnbindHint(pv *v1.PersistentVolume) string {
+	if n.Standalone {
+		return fmt.Sprintf(`run "holdfast disks unbind %s" to delete the PersistentVolume and its claim, which erases nothing`, pv.Name)
+	}
+	return "delete the claim, if it exists, and then the PersistentVolume, which erases nothing"
 }
 
 // Outdated returns the error for a PV that is older than its volume's record, or is a copy. t is
 // zero if the volume holds no known claim's data.
 func (n Node) Outdated(pv *v1.PersistentVolume, t Tenant) *StaleError {
 	e := &StaleError{
-		Cause: "its PersistentVolume comes from an older backup or an export, and the volume has been wiped or used since",
-		Hint:  fmt.Sprintf("delete the PersistentVolume %s and any claim that is bound to it, which erases nothing", pv.Name),
+		Cause: "comes from an older backup or an export, and its volume has been wiped or used since",
+		Hint:  n.UnbindHint(pv),
 	}
 	if t.Claim != "" {
-		e.Cause = "its PersistentVolume comes from an older backup or an export; the volume holds the data of claim " + t.Claim
+		e.Cause = "comes from an older backup or an export, and its volume holds the data of claim " + t.Claim
 		e.Hint += "; then, " + n.RecoveryHint(t)
 	}
 	return e

@@ -73,13 +73,13 @@ func (p *Provisioner) thenSync(err error) error {
 func (v *volume) damage() error {
 	switch {
 	case v.pool == nil:
-		return fmt.Errorf("%s is not in the directory of any class: restore its class in directoryClassMap", v.pv.Spec.Local.Path)
+		return fmt.Errorf("%s is not in the directory of any class", v.pv.Spec.Local.Path)
 	case v.pool.err != nil:
 		return v.pool.err
 	case v.dir == nil && v.pool.hasDeleted(v.name):
-		return fmt.Errorf(`%s was deleted and is in the trash: undelete it, or delete the claim to start with an empty volume`, v.name)
+		return errors.New("its directory was deleted, and is in the trash")
 	case v.dir == nil:
-		return fmt.Errorf("%s is missing: restore it, or delete the claim to start with an empty volume", v.pv.Spec.Local.Path)
+		return fmt.Errorf("%s is missing", v.pv.Spec.Local.Path)
 	default:
 		return v.dir.Err
 	}
@@ -118,6 +118,8 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 		}
 	case v.dir.Err != nil:
 		return v.dir.Err
+	case v.dir.ClaimUID != "" && v.dir.ClaimUID != v.claim.UID:
+		return fmt.Errorf("the claim comes from an older backup, and its volume has been passed on to claim %s: delete the claim, which erases nothing", v.dir.Claim)
 	case v.dir.Pending:
 		detail = describeLimit(v.dir)
 	default:

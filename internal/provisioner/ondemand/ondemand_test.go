@@ -27,6 +27,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -34,7 +35,7 @@ import (
 )
 
 // TestCluster runs provisioners against the real API server, volume controller and
-// scheduler, with no more permissions than docs/storage/local-volumes.md lists.
+// scheduler, with no more permissions than docs/storage/directories.md lists.
 func TestCluster(t *testing.T) {
 	testenv.Need(t, "controlplane")
 	cp := controlplane.Start(t, controlplane.Config{})
@@ -52,6 +53,8 @@ func TestCluster(t *testing.T) {
 		"crash":          testCrash,
 		"lost-pv":        testLostPV,
 		"unmounted-disk": testUnmountedDisk,
+		"exported-pv":    testExportedPV,
+		"moved-pool":     testMovedPool,
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &fixture{
@@ -276,6 +279,62 @@ func testLostPV(f *fixture) {
 		return pv.Spec.ClaimRef.UID == claim.UID && pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
 	})
 	f.must(os.Stat(file))
+}
+
+// The API loses a volume and its claim, as in a restore of etcd, and an export of the PV is applied.
+func testExportedPV(f *fixture) {
+	a, ctx := f.agent("a", "10Mi"), f.t.Context()
+	claim, file := a.use("data")
+	f.Eventually("the PersistentVolume is on record", func(context.Context) (bool, error) {
+		r, err := a.class.Pool().Record(dirName(claim))
+		return r.PVUID != "", err
+	})
+	a.stop()
+	export := f.awaitPV(claim, "exported", func(*corev1.PersistentVolume) bool { return true })
+	f.release(claim)
+	f.must(nil, f.pvs.Delete(ctx, export.Name, metav1.DeleteOptions{}))
+	f.patchPV(claim, `{"metadata":{"finalizers":null}}`)
+	f.awaitNoPV(claim)
+	export.UID, export.ResourceVersion = "", ""
+	f.must(f.pvs.Create(ctx, export, metav1.CreateOptions{}))
+	a.start()
+	f.awaitPV(claim, "released and held", func(pv *corev1.PersistentVolume) bool {
+		return reclaimable(pv) && pv.Annotations[localpv.AnnCondition] == lifecycle.ReasonStale
+	})
+	f.must(nil, f.pvs.Delete(ctx, export.Name, metav1.DeleteOptions{}))
+	a.awaitState(file, lifecycle.StateHeld)
+
+	namesake, _ := a.use("data") // another tenant's, for all that a cluster knows
+	a.awaitVolumes(2)
+	f.release(namesake)
+	heir := newClaim("heir", f.class, "1Mi")
+	heir.Annotations = map[string]string{helpers.AnnSelectedNode: a.node, lifecycle.AnnRecover: export.Name}
+	heir, err := f.claims.Create(ctx, heir, metav1.CreateOptions{})
+	f.must(nil, err)
+	pv := f.awaitPV(heir, "bound", localpv.Bound)
+	f.must(os.Stat(filepath.Join(pv.Spec.Local.Path, "file")))
+}
+
+func testMovedPool(f *fixture) {
+	a := f.agent("a", "10Mi")
+	claim, _ := a.use("data")
+	f.patchPV(claim, `{"metadata":{"labels":{"mine":"yes"}}}`)
+	a.stop()
+	old := a.class
+	a.class.HostDir += "-new"
+	f.must(nil, a.cfg.Pools.Move(f.t.Context(), old.Pool(), a.class.Pool(), dirpool.QuotaAuto, func(string, *dirpool.Volume) {}))
+	a.start()
+	pv := f.awaitPV(claim, "bound at the new path", func(pv *corev1.PersistentVolume) bool {
+		return localpv.Bound(pv) && pv.Spec.Local.Path == a.class.HostPath(dirName(claim))
+	})
+	if pv.Labels["mine"] != "yes" || pv.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
+		f.t.Errorf("got %+v, want the label and the policy of the old PersistentVolume", pv)
+	}
+	f.must(os.Stat(filepath.Join(pv.Spec.Local.Path, "file")))
+	f.awaitClaim(claim, "bound", func(c *corev1.PersistentVolumeClaim) bool { return c.Status.Phase == corev1.ClaimBound })
+	f.release(claim)
+	f.awaitNoPV(claim)
+	a.awaitVolumes(0)
 }
 
 func testUnmountedDisk(f *fixture) {

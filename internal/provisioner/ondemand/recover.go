@@ -75,7 +75,7 @@ func findRecoverable(node lifecycle.Node, v *volume, pools []*pool) (*volume, er
 	}
 	switch old := found[0]; {
 	case old.pv != nil:
-		return nil, fmt.Errorf("its data is held by the stale PersistentVolume %s: delete that, which erases nothing", old.name)
+		return nil, fmt.Errorf("its data is held by the stale PersistentVolume %s: %s", old.name, node.UnbindHint(old.pv))
 	case !old.pool.SharesPool(v.pool.Class):
 		return nil, fmt.Errorf("its data is in %s: create the claim again with the class %s, or annotate it with %s=%s for an empty volume",
 			old.pool.HostDir, old.pool.class, lifecycle.AnnRecover, lifecycle.RecoverNone)

@@ -64,6 +64,13 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 	switch {
 	case v.stale != nil:
 		status.Code, status.Reason, status.Hint = health.VolumeStale, v.stale.Cause, v.stale.Hint
+	case status.State == lifecycle.StateVanished && v.pool == nil:
+		status.Code, status.Hint = health.VolumeVanished, "restore its class in directoryClassMap; or, if the directory is another node's, "+node.UnbindHint(v.pv)
+	case status.State == lifecycle.StateVanished && v.pool.err == nil:
+		status.Code, status.Hint = health.VolumeVanished, node.UnbindHint(v.pv)+"; or put the directory back"
+		if v.pool.hasDeleted(v.name) {
+			status.Hint = fmt.Sprintf(`run "%s undelete %s"; or %s`, command(node), v.name, node.UnbindHint(v.pv))
+		}
 	case status.State == lifecycle.StateTrash:
 		status.Owner = v.dir.Claim
 	case status.State == lifecycle.StateHeld && v.dir.Err == nil:
@@ -112,6 +119,14 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 	}
 }
 
+// command returns the parent of the operator's commands.
+func command(node lifecycle.Node) string {
+	if node.Standalone {
+		return "holdfast disks"
+	}
+	return "holdfast provisioner"
+}
+
 func describeLimit(dir *dirpool.Volume) string {
 	if !dir.Enforced {
 		return "no quota enforces its size"
@@ -122,13 +137,9 @@ func describeLimit(dir *dirpool.Volume) string {
 // status describes a pool. Its size is the available capacity.
 func (p *pool) status(left int64, node lifecycle.Node) lifecycle.Status {
 	if held, ok := errors.AsType[*dirpool.HeldError](p.err); ok {
-		command := "holdfast provisioner takeover"
-		if node.Standalone {
-			command = "holdfast disks takeover"
-		}
 		return lifecycle.Status{
 			Class: p.class, Path: p.HostDir, State: lifecycle.StateFailed, Reason: held.Cause, Code: health.PoolHeld,
-			Hint: fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, run %q with its path", held.Remedy, command),
+			Hint: fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, pass it to %q", held.Remedy, command(node)+" takeover"),
 		}
 	}
 	if p.err != nil {

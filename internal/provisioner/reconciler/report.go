@@ -33,6 +33,9 @@ func newReport(f lifecycle.Facts, step lifecycle.Step) report {
 	}
 	if f.PV != nil {
 		s.PV, s.Mode, s.Claim = f.PV.Name, localpv.Mode(f.PV), localpv.ClaimName(f.PV)
+		if s.State == lifecycle.StateVanished {
+			s.Hint = "attach or mount its disk again"
+		}
 	}
 	return report{Status: s, event: step.Reason, pv: f.PV, record: f.Record}
 }

@@ -1,6 +1,7 @@
 package nodeconfig
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 
@@ -27,10 +28,13 @@ func (c Config) DiskEvictionThreshold(size int64) int64 {
 	return policy.DiskThreshold(size)
 }
 
-// DataNotes returns a note for each pool that holds directory volumes or cannot be read.
+// DataNotes returns a note for each pool of the node that holds directory volumes or cannot be read.
 func (c Config) DataNotes(in *instance.Instance) []string {
 	var notes []string
 	for _, pool := range c.Disks.Pools(in.VolumesDir()) {
+		if errors.Is(c.PoolNode(in).Check(pool), dirpool.ErrHeld) {
+			continue
+		}
 		if content, err := pool.Read(); err != nil || len(content.Volumes) > 0 {
 			notes = append(notes, fmt.Sprintf("the data of the directory volumes in %s", pool))
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -42,6 +43,7 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 	if err := kubelet.RemoveLogindOverride(in.ID); err != nil {
 		return nil, notes, fmt.Errorf("remove the logind configuration: %w", err)
 	}
+	notes = append(notes, backup.SnapshotNotes(in)...) // it reads the state
 	step("removing ephemeral volumes, store, credentials and logs")
 	if last.ManifestDir != "" && last.ManifestDir != in.ManifestDir() {
 		kept = append(kept, last.ManifestDir)

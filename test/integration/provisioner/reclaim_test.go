@@ -316,10 +316,13 @@ func testDeletedByHand(t *testing.T, c *Cluster) {
 	n.Stop()
 	n.Release(pv)
 	n.Delete(pv)
-	n.SetClass("dirtyVolumePolicy: Offer")
-	n.Start()
-	n.awaitRefusal("a", lifecycle.StateHeld, "a claim's data")
-	n.SetClass("dirtyVolumePolicy: Wipe")
+	for _, policy := range []string{"Offer", "Wipe"} {
+		n.Stop()
+		n.SetClass("dirtyVolumePolicy: " + policy)
+		n.Start()
+		n.awaitRefusal("a", lifecycle.StateHeld, "a claim's data")
+	}
+	must(t, n.Wipe(t.Context(), n.HostPath("a")))
 	awaitWiped(t, n, "a", pv)
 }
 

@@ -34,6 +34,8 @@ func TestRecovery(t *testing.T) {
 		"an entry is removed":                   testEntryRemoved,
 		"check and status of adopted volumes":   testCheck,
 		"records of the first release":          testFirstReleaseRecords,
+		"an export is applied":                  testExportApplied,
+		"an older version of the PV returns":    testOlderPV,
 	})
 }
 

@@ -92,6 +92,11 @@ subjects:
 {{- end }}
 {{- end }}
 {{- range $i, $class := .Values.directoryClasses }}
+{{- if eq (toString .quota) "Image" }}
+{{- if not (and $.Values.privileged $.Values.mountDevVolume) }}{{ fail (printf "class %s: quota Image needs privileged and mountDevVolume" .name) }}{{ end }}
+{{- /* The kubelet must see the image files that the provisioner mounts. */}}
+{{- $_ := set (get $mounts (clean (.mountDir | default (include "provisioner.hostDir" .)))) "propagation" "Bidirectional" }}
+{{- end }}
 {{- with .adoptFrom }}
 {{- if not (hasKey $mounts (clean .)) }}
 {{- $_ := set $mounts (clean .) (dict "name" (print "provisioner-adopt-" $i) "hostDir" (clean .) "readOnly" true) }}

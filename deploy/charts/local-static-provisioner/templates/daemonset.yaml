@@ -82,7 +82,7 @@ spec:
               readOnly: true
               {{- end }}
               {{- if ne $path "/dev" }}
-              mountPropagation: HostToContainer
+              mountPropagation: {{ $volume.propagation | default "HostToContainer" }}
               {{- end }}
             {{- end }}
             {{- with .Values.additionalVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}

@@ -14,9 +14,11 @@ rules:
   - {apiGroups: [""], resources: [nodes], verbs: [get, update]}
   # To record identity, condition, capacity and reclaim policy on volumes that already exist.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}
+  # To find the claim that recovers the data of a held disk.
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
   {{- if .Values.directoryClasses }}
   # To create and expand directory volumes.
-  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, watch, patch]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [watch, patch]}
   - {apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [update]}
   # To admit the claims of one pod together.
   - {apiGroups: [""], resources: [pods], verbs: [list]}

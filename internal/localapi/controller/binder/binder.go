@@ -39,9 +39,8 @@ type Config struct {
 	Informers informers.SharedInformerFactory
 	// Node is the name of the only node. Required.
 	Node string
-	// CheckClaim returns an error for a pending claim that must not be given a volume yet, because
-	// data is kept for it. May be nil.
-	CheckClaim func(*corev1.PersistentVolumeClaim) error
+	// CheckClaim may be nil.
+	CheckClaim ClaimCheck
 	// Log receives bindings (info) and failed writes (warn). Required.
 	Log *slog.Logger
 }

@@ -15,9 +15,13 @@ import (
 // disks, and may change without any API object doing so.
 const gateRetryPeriod = 5 * time.Second
 
+// A ClaimCheck returns an error for a pending claim that must not be given a volume yet. Its text
+// continues a sentence that begins with the claim.
+type ClaimCheck func(*corev1.PersistentVolumeClaim) error
+
 // A claimGate keeps a claim from getting an empty volume while data is kept for it.
 type claimGate struct {
-	check  func(*corev1.PersistentVolumeClaim) error // may be nil
+	check  ClaimCheck // may be nil
 	retry  notify.Signal
 	events record.EventRecorder
 

@@ -122,11 +122,11 @@ func discovered(pv *corev1.PersistentVolume) bool {
 	return strings.HasPrefix(pv.Annotations[volume.AnnDynamicallyProvisioned], wellknown.DiskProvisionerPrefix)
 }
 
-// reject tells a claim that its disk is too small.
+// reject reports on a claim that its disk is too small.
 func (c *Controller) reject(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) error {
 	condition := corev1.PersistentVolumeClaimCondition{
 		Type: corev1.PersistentVolumeClaimControllerResizeError, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now(),
-		Message: fmt.Sprintf("the disk at %s has only %s: enlarge it, or request less", pv.Spec.Local.Path, pv.Spec.Capacity.Storage()),
+		Message: fmt.Sprintf("the disk at %s has only %s: enlarge it", pv.Spec.Local.Path, pv.Spec.Capacity.Storage()),
 	}
 	sameType := func(c corev1.PersistentVolumeClaimCondition) bool { return c.Type == condition.Type }
 	if i := slices.IndexFunc(claim.Status.Conditions, sameType); i >= 0 && claim.Status.Conditions[i].Message == condition.Message {

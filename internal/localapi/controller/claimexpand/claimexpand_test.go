@@ -139,3 +139,25 @@ func TestExpand(t *testing.T) {
 		}
 	})
 }
+
+func TestDiscoveredDiskKeepsItsSize(t *testing.T) {
+	for request, want := range map[string]corev1.PersistentVolumeClaimConditionType{
+		"10Gi":   corev1.PersistentVolumeClaimControllerResizeError,
+		"1536Mi": corev1.PersistentVolumeClaimFileSystemResizePending, // the disk has grown
+	} {
+		claim, pv := claimOf(request, "1Gi"), local("2Gi")
+		pv.Annotations = map[string]string{"pv.kubernetes.io/provisioned-by": "local-volume-provisioner-node"}
+		client := fake.NewClientset(claim, pv)
+		c := New(Config{Client: client, Informers: informers.NewSharedInformerFactory(client, 0), Log: slog.New(slog.DiscardHandler)})
+		if err := errors.Join(c.informers[0].GetStore().Add(claim), c.informers[1].GetStore().Add(pv), c.reconcile(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		if actions := client.Actions(); len(actions) != 1 || actions[0].GetSubresource() != "status" {
+			t.Errorf("%s: got %v, want only the claim's status updated", request, actions)
+		}
+		got, err := client.CoreV1().PersistentVolumeClaims("ns").Get(t.Context(), "c", metav1.GetOptions{})
+		if err != nil || len(got.Status.Conditions) != 1 || got.Status.Conditions[0].Type != want {
+			t.Errorf("%s: got %v, %v; want the condition %s", request, got, err, want)
+		}
+	}
+}

@@ -27,6 +27,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/controller-manager/pkg/informerfactory"
 
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/kubernetesservice"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
@@ -47,7 +48,7 @@ type Usage interface {
 	Changed() <-chan struct{}
 }
 
-// Config configures a Manager. All fields but StaticPods are required.
+// Config configures a Manager. All fields but StaticPods and CheckClaim are required.
 type Config struct {
 	// REST is the API server's own configuration. As returns one with full permissions that acts as a
 	// user; program is the name of its field manager.
@@ -63,8 +64,9 @@ type Config struct {
 	Usage  Usage
 	// Node is the name of the only node.
 	Node string
-	// StaticPods may be nil.
+	// StaticPods and CheckClaim may be nil.
 	StaticPods claimprotection.StaticPods
+	CheckClaim binder.ClaimCheck
 	// CA is published to pods and signs approved certificate requests.
 	CA *pki.Authority
 	// TokenKey signs service account tokens.

@@ -1,0 +1,42 @@
+package volumeplugin
+
+import (
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+)
+
+func TestStaleVolumeIsNotSetUp(t *testing.T) {
+	marked := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{wellknown.VolumeCondition: wellknown.VolumeStale}}}
+	rejectAll := func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error { return errors.New("stale") }
+	for name, tc := range map[string]struct {
+		pv    *v1.PersistentVolume
+		check func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error
+	}{
+		"in a cluster": {marked, nil},
+		"standalone":   {&v1.PersistentVolume{}, rejectAll},
+	} {
+		for _, block := range []bool{false, true} {
+			h := New(Config{Dir: t.TempDir(), CheckLocal: tc.check, Log: slog.New(slog.DiscardHandler)})
+			v := &podvolumes.Volume{ID: podvolumes.ID{Kind: podvolumes.Local, Dir: "pv", Block: block}, PodUID: "uid", HostPath: "/missing", PV: tc.pv}
+			if _, err := h.SetUp(t.Context(), v); err == nil || !strings.Contains(err.Error(), "stale") {
+				t.Errorf("%s, block: %v: got %v, want it rejected as stale", name, block, err)
+			}
+		}
+	}
+}
+
+func TestDirectoryDoesNotGrowBeyondItsFilesystem(t *testing.T) {
+	h := New(Config{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)})
+	v := &podvolumes.Volume{ID: podvolumes.ID{Kind: podvolumes.Local, Dir: "pv"}, HostPath: t.TempDir(), GrowTo: 1 << 62}
+	if err := h.Grow(t.Context(), v); !errors.Is(err, podvolumes.ErrCannotGrow) {
+		t.Errorf("got %v, want ErrCannotGrow", err)
+	}
+}

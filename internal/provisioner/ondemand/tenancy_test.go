@@ -1,0 +1,203 @@
+package ondemand
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+func TestCheckPV(t *testing.T) {
+	current := dirpool.Record{Claim: "default/data", ClaimUID: "1", PVUID: "pv"}
+	passedOn := withClaim(current, "default/next", "2")
+	released := current
+	released.Released = true
+	for name, tc := range map[string]struct {
+		record          dirpool.Record
+		pvUID, claimUID types.UID
+		phase           corev1.PersistentVolumePhase
+		// stale on a standalone node, and in a cluster
+		standalone, cluster bool
+	}{
+		"its own":                          {current, "pv", "1", corev1.VolumeReleased, false, false},
+		"an export":                        {current, "copy", "1", corev1.VolumeReleased, true, true},
+		"an export, not yet released":      {current, "copy", "1", corev1.VolumePending, true, true},
+		"an export with a namesake claim":  {current, "copy", "2", corev1.VolumeBound, false, true},
+		"the same, after a deletion":       {released, "copy", "2", corev1.VolumeBound, true, true},
+		"recreated for its claim":          {current, "copy", "1", corev1.VolumeBound, false, false},
+		"from before it was passed on":     {passedOn, "pv", "1", corev1.VolumeBound, true, true},
+		"of 0.2.0":                         {dirpool.Record{}, "pv", "1", corev1.VolumeReleased, false, false},
+		"uninstalled by 0.2.0, an export":  {dirpool.Record{Kept: true}, "pv", "1", corev1.VolumeReleased, true, true},
+		"uninstalled by 0.2.0, a restored": {dirpool.Record{Kept: true}, "pv", "1", corev1.VolumeBound, false, false},
+	} {
+		pv := inUse().pv
+		pv.UID, pv.Spec.ClaimRef.UID, pv.Status.Phase = tc.pvUID, tc.claimUID, tc.phase
+		for standalone, want := range map[bool]bool{true: tc.standalone, false: tc.cluster} {
+			if got := checkPV(lifecycle.Node{Standalone: standalone}, pv, nil, pv.Name, tc.record); (got != nil) != want {
+				t.Errorf("%s, standalone: %v: got %v, want stale: %v", name, standalone, got, want)
+			}
+		}
+	}
+}
+
+// A new store knows nothing of what the pool holds.
+func TestDataFollowsTheName(t *testing.T) {
+	for name, tc := range map[string]struct {
+		record dirpool.Record
+		marker string
+		left   int // volumes in the pool at the end
+	}{
+		"never deleted": {dirpool.Record{}, "old", 1},
+		"retained":      {dirpool.Record{Released: true}, "", 2},
+		"ephemeral":     {dirpool.Record{Ephemeral: true}, "", 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				class, r := dirpool.Class{HostDir: t.TempDir()}, tc.record
+				r.Claim, r.ClaimUID, r.Bytes = "default/data", "old", mebibyte
+				must(t, class.Pool().Import(t.Context(), "pvc-old", r, dirpool.QuotaNever, func(dir string) error {
+					writeMarker(t, dir, "old")
+					return nil
+				}))
+				startSingleNode(t, class, assignedClaim("data", "2Mi")).check(t, tc.marker, "")
+				if contents, err := class.Pool().Read(); err != nil || len(contents.Volumes) != tc.left || len(contents.Deleted) > 0 {
+					t.Errorf("got %+v, %v; want %d volumes", contents, err, tc.left)
+				}
+			})
+		})
+	}
+}
+
+func TestAnotherNodesPool(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		class := dirpool.Class{HostDir: t.TempDir()}
+		n := startSingleNode(t, class, assignedClaim("data", "1Mi"))
+		pv := n.pv(t, "data")
+		writeMarker(t, pv.Spec.Local.Path, "data")
+		must(t, n.CheckMount(pv, nil))
+
+		must(t, dirpool.Node{ID: "other"}.Register(class.Pool()))
+		n.release(t, "data")
+		if err := n.CheckMount(pv, nil); !isHeld(err) || readMarker(pv.Spec.Local.Path) != "data" {
+			t.Errorf("got %v, want the volume neither mounted nor deleted", err)
+		}
+		if !slices.ContainsFunc(n.Entries(), func(s lifecycle.Status) bool { return s.Code == health.PoolHeld }) {
+			t.Errorf("no problem is reported: %+v", n.Entries())
+		}
+		must(t, n.Takeover(t.Context(), class.HostDir))
+		must(t, n.CheckMount(pv, nil))
+	})
+}
+
+// trashed returns the deleted volumes.
+func (n singleNode) trashed() []lifecycle.Status {
+	return slices.DeleteFunc(n.Entries(), func(s lifecycle.Status) bool { return s.State != lifecycle.StateTrash })
+}
+
+// deleteWithData writes text into the volume of a claim, and deletes the claim.
+func (n singleNode) deleteWithData(t *testing.T, claim, text string) {
+	t.Helper()
+	writeMarker(t, n.pv(t, claim).Spec.Local.Path, text)
+	n.release(t, claim)
+}
+
+// smallPool returns a class on a filesystem of 10 MiB of its own: the trash depends on free space.
+func smallPool(t *testing.T) dirpool.Class {
+	t.Helper()
+	testenv.Need(t, "root")
+	dir := t.TempDir()
+	must(t, unix.Mount("pool", dir, "tmpfs", 0, "size=10m"))
+	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	return dirpool.Class{HostDir: dir}
+}
+
+func TestTrashExpires(t *testing.T) {
+	class := smallPool(t)
+	synctest.Test(t, func(t *testing.T) {
+		class.TrashPeriod = &metav1.Duration{Duration: time.Minute}
+		n := startSingleNode(t, class, assignedClaim("data", "1Mi"), assignedClaim("wiped", "1Mi"))
+		n.deleteWithData(t, "data", "data")
+		n.deleteWithData(t, "wiped", "wiped")
+		got := n.trashed()
+		if len(got) != 2 || got[0].Owner != "default/data" || readMarker(got[0].Path) != "data" {
+			t.Fatalf("got %+v, want both volumes in the trash", n.Entries())
+		}
+		must(t, n.Wipe(t.Context(), got[1].Path))
+		if settle(); len(n.trashed()) != 1 {
+			t.Errorf("after a wipe: %+v", n.Entries())
+		}
+		time.Sleep(time.Minute + trashCheckPeriod)
+		if settle(); len(n.Entries()) != 1 || readMarker(got[0].Path) != "" {
+			t.Errorf("after the period: %+v", n.Entries())
+		}
+	})
+}
+
+func TestTrashYieldsOldestFirst(t *testing.T) {
+	class := smallPool(t)
+	synctest.Test(t, func(t *testing.T) {
+		n := startSingleNode(t, class, assignedClaim("older", "1Mi"), assignedClaim("newer", "1Mi"))
+		n.deleteWithData(t, "older", strings.Repeat("x", 2*mebibyte))
+		n.deleteWithData(t, "newer", strings.Repeat("x", 2*mebibyte))
+		must(t, os.WriteFile(filepath.Join(class.HostDir, "other"), make([]byte, 5*mebibyte), 0o600))
+		time.Sleep(trashCheckPeriod)
+		if settle(); len(n.trashed()) != 1 || n.trashed()[0].Owner != "default/newer" {
+			t.Errorf("got %+v, want only the newer volume in the trash", n.Entries())
+		}
+	})
+}
+
+func TestUndelete(t *testing.T) {
+	successor := func(t *testing.T, n singleNode) string {
+		claim := assignedClaim("data", "2Mi")
+		claim.UID = "next"
+		must(t, n.client.Tracker().Add(claim))
+		settle()
+		return n.pv(t, "next").Spec.Local.Path
+	}
+	for name, test := range map[string]func(*testing.T, singleNode, lifecycle.Undeletion) (dir string){
+		"before the claim exists": func(t *testing.T, n singleNode, u lifecycle.Undeletion) string {
+			_, err := n.Undelete(t.Context(), u)
+			must(t, err)
+			return successor(t, n)
+		},
+		"into a claim with data": func(t *testing.T, n singleNode, u lifecycle.Undeletion) string {
+			dir := successor(t, n)
+			writeMarker(t, dir, "new")
+			if _, err := n.Undelete(t.Context(), u); err == nil || readMarker(dir) != "new" {
+				t.Fatalf("got %v, want the new data left alone", err)
+			}
+			u.Replace = true
+			_, err := n.Undelete(t.Context(), u)
+			must(t, err)
+			if got := n.trashed(); len(got) != 1 || readMarker(got[0].Path) != "new" {
+				t.Errorf("got %+v, want the new data in the trash", got)
+			}
+			return dir
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			class := smallPool(t)
+			synctest.Test(t, func(t *testing.T) {
+				n := startSingleNode(t, class, assignedClaim("data", "1Mi"))
+				n.deleteWithData(t, "data", "old")
+				if got := readMarker(test(t, n, lifecycle.Undeletion{Path: n.trashed()[0].Path})); got != "old" {
+					t.Errorf("the claim has %q, want its old data", got)
+				}
+			})
+		})
+	}
+}
