@@ -62,6 +62,7 @@ func newServices(env *environment, api *apiServer, runtime *runtimehost.Host) (*
 		Instance:        env.in,
 		ServiceRange:    env.serviceRange,
 		API:             api.AdminConfig(),
+		APIFailed:       api.store.isDamaged,
 		APIPort:         api.Port(),
 		RuntimeEndpoint: runtime.Endpoint(),
 		Status:          env.status,

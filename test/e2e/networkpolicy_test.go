@@ -210,7 +210,13 @@ func TestNetworkPolicy(t *testing.T) {
 }
 
 func (n *node) hasWarning(texts ...string) func() error {
-	return func() error { return containsAll(fmt.Sprint(n.report().Warnings), texts...) }
+	return func() error {
+		var all strings.Builder
+		for _, warning := range n.report().Warnings {
+			fmt.Fprintln(&all, warning, warning.Hint)
+		}
+		return containsAll(all.String(), texts...)
+	}
 }
 
 // predate030 gives a stopped node the identity file of 0.2.0.
@@ -226,4 +232,21 @@ func predate030(t *testing.T, n *node) {
 	if err := errors.Join(err, os.WriteFile(path, data, 0o600)); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func TestNetworkPolicyWithADamagedStore(t *testing.T) {
+	t.Parallel()
+	w := newIsolatedHost(t)
+	n := w.startNode(t)
+	n.write("web.yaml", hostPortPod+networkPolicy("web", "web", "ingress: [{from: [{ipBlock: {cidr: 198.51.100.7/32}}]}]"))
+	isolated := allOf(w.host.serves("127.0.0.1:8000", "from web"), w.lan.drops(hostAddress+":8000"))
+	n.eventually("the static pod is isolated", isolated)
+	n.holdfast("down")
+	if err := os.WriteFile(n.openInstance().Path("etcd", "member", "snap", "db"), []byte(strings.Repeat("x", 1<<16)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := n.tryUp(); err == nil {
+		t.Fatalf("the damage was not noticed:\n%s", out)
+	}
+	n.eventually("it starts without the API, and is isolated again", isolated)
 }

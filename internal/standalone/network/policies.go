@@ -41,6 +41,7 @@ func newEnforcer(cfg ServicesConfig, client kubernetes.Interface) (*netpolicy.En
 		API:          netip.AddrPortFrom(in.Gateway(), uint16(cfg.APIPort)),
 		APIClusterIP: cfg.ServiceRange.IPv4.Addr().Next(),
 		Client:       client,
+		APIFailed:    cfg.APIFailed,
 		Runtime:      runtimeapi.NewRuntimeServiceClient(runtime),
 		Report:       func(err error) { report(policyProblems(err)) },
 		Log:          cfg.Log.With("component", "netpolicy"),
@@ -56,7 +57,7 @@ func policyProblems(err error) []health.Problem {
 		Code:     health.NetworkPolicyFailed,
 		Severity: health.Error,
 		Message:  "cannot enforce NetworkPolicies, so the pods that they select do not start: " + err.Error(),
-		Hint:     "the kernel needs nf_tables and br_netfilter; to run pods without isolation, set network.enforcePolicies to false",
+		Hint:     "enforcement needs a running containerd, and nf_tables and br_netfilter in the kernel; to run pods without isolation, set network.enforcePolicies to false",
 	}}
 }
 
@@ -83,7 +84,7 @@ func (s *Services) runPolicies(ctx context.Context, ready chan<- struct{}) error
 	done := make(chan error, 1)
 	go func() { done <- s.policies.Run(ctx) }()
 	select {
-	case <-s.policies.Listed():
+	case <-s.policies.Ready():
 		close(ready)
 	case <-ctx.Done():
 	}

@@ -31,6 +31,8 @@ type ServicesConfig struct {
 	Instance     *instance.Instance
 	ServiceRange nodeconfig.CIDRs
 	API          *rest.Config
+	// APIFailed reports whether the API will not serve. The late components then do not wait for it.
+	APIFailed func() bool
 	// APIPort is the API's port on the bridge, and RuntimeEndpoint that of the private containerd.
 	APIPort         int
 	RuntimeEndpoint string

@@ -13,6 +13,11 @@ import (
 // delay the start, which must succeed on a full disk.
 func (s *Services) settle(ctx context.Context) error {
 	last, settings := s.state.Load(), s.cfg.Node.Network
+	if s.cfg.APIFailed() {
+		close(s.settled)
+		<-ctx.Done()
+		return nil
+	}
 	var next state
 	ok := s.retry(ctx, func() (err error) {
 		next, err = nextState(ctx, s.client, settings, last)
@@ -50,7 +55,12 @@ func (s *Services) retry(ctx context.Context, step func() error) bool {
 	}
 }
 
-func (s *Services) unpinned() serviceproxy.Pins { return s.state.Load().Unpinned }
+func (s *Services) unpinned() serviceproxy.Pins {
+	if current := s.state.Load(); current != nil {
+		return current.Unpinned
+	}
+	return nil
+}
 
 // reportAccess warns an upgraded node until its operator has chosen who may reach the pods.
 func (s *Services) reportAccess() {

@@ -4,8 +4,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
 
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
@@ -42,5 +46,20 @@ func TestInvalidNetwork(t *testing.T) {
 		if err := errors.Join(cfg.validateNetwork()...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+func TestLoadNetwork(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "node.yaml")
+	const file = "apiVersion: holdfast.dev/v1alpha1\nkind: NodeConfiguration\nnetwork: {enforcePolicies: true, allowedNetworks: [], loadBalancer: false}\n"
+	if err := os.WriteFile(path, []byte(file), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cfg, err := Load(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(cfg.Network, Network{EnforcePolicies: new(true), AllowedNetworks: []string{}, LoadBalancer: new(false)}); diff != "" {
+		t.Errorf("(-got +want):\n%s", diff)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -29,7 +30,9 @@ type Config struct {
 	API          netip.AddrPort
 	APIClusterIP netip.Addr
 	Client       kubernetes.Interface
-	Runtime      Runtime
+	// APIFailed reports, when Run starts, whether the API will not serve.
+	APIFailed func() bool
+	Runtime   Runtime
 	// Report receives the reason why policies are not applied, and nil once they are.
 	Report func(error)
 	Log    *slog.Logger
@@ -41,6 +44,8 @@ type Enforcer struct {
 	cfg      Config
 	informer cache.SharedIndexInformer
 	changed  notify.Signal
+	ready    chan struct{}
+	syncing  atomic.Bool // whether the sync loop runs
 
 	// The sync loop owns these.
 	session *session // nil without policies
@@ -61,7 +66,7 @@ type round struct {
 // New returns an Enforcer.
 func New(cfg Config) (*Enforcer, error) {
 	e := &Enforcer{
-		cfg: cfg, changed: notify.NewSignal(), next: &round{done: make(chan struct{})},
+		cfg: cfg, changed: notify.NewSignal(), ready: make(chan struct{}), next: &round{done: make(chan struct{})},
 		informer: networkinginformers.NewNetworkPolicyInformer(cfg.Client, metav1.NamespaceAll, 0, nil),
 	}
 	_, err := e.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
@@ -108,25 +113,39 @@ func (e *Enforcer) policies() []*networkingv1.NetworkPolicy {
 	return sorted
 }
 
-// Listed is closed once the API's policies are known. Until then the rules are left unchanged.
-func (e *Enforcer) Listed() <-chan struct{} { return e.informer.HasSyncedChecker().Done() }
+// Ready is closed once pods may start.
+func (e *Enforcer) Ready() <-chan struct{} { return e.ready }
 
 // Run syncs the rules until ctx is done, and leaves them in place. The bridge must exist. Failures
 // are retried and reported.
+//
+// Without an API it applies the manifest directory's policies alone, unless the kernel has the rules
+// of an earlier run: those may protect running pods by policies that are now unknown.
 func (e *Enforcer) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { e.informer.RunWithContext(ctx) })
-	select {
-	case <-ctx.Done():
+	if !e.cfg.APIFailed() {
+		wg.Go(func() { e.informer.RunWithContext(ctx) })
+		if !cache.WaitFor(ctx, "", e.informer.HasSyncedChecker()) {
+			return nil
+		}
+	} else if tableExists(e.cfg.ID) {
+		close(e.ready)
+		<-ctx.Done()
 		return nil
-	case <-e.Listed():
 	}
+	e.syncing.Store(true)
+	close(e.ready)
+	e.syncLoop(ctx)
+	return nil
+}
+
+func (e *Enforcer) syncLoop(ctx context.Context) {
 	defer e.stopSession()
 	for failures := 0; ; {
 		err := e.runRound(ctx)
 		if ctx.Err() != nil {
-			return nil
+			return
 		}
 		var again <-chan time.Time
 		if err == nil {
@@ -146,7 +165,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-e.changed:
 		case <-hostChanged:
 		case <-again:

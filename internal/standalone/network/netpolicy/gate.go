@@ -12,7 +12,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// errNotListed is the reason why no policy can be applied while the API is down.
+// errNotListed is the reason why the rules cannot be updated before the API has listed its policies.
 var errNotListed = errors.New("the API is unavailable")
 
 // Intercept is a gRPC interceptor for the kubelet's calls of the runtime. It delays the creation of
@@ -38,7 +38,7 @@ func (e *Enforcer) protect(ctx context.Context, config *runtimeapi.PodSandboxCon
 	}
 	// A pod that no policy selects waits too: it may be the peer of one that is.
 	err := errNotListed
-	if e.informer.HasSynced() {
+	if e.syncing.Load() {
 		err = e.syncNow(ctx)
 	}
 	if err == nil {

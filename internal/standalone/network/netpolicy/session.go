@@ -30,6 +30,7 @@ const listTimeout = 30 * time.Second
 type session struct {
 	cfg              Config
 	pods, namespaces cache.SharedIndexInformer
+	listed           []cache.DoneChecker // empty without an API
 	hostChanged      <-chan struct{}
 	stop             func() // waits for the session's goroutines
 
@@ -66,8 +67,12 @@ func startSession(ctx context.Context, cfg Config, changed func()) (*session, er
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() { s.pods.RunWithContext(ctx) })
-	wg.Go(func() { s.namespaces.RunWithContext(ctx) })
+	if !cfg.APIFailed() {
+		for _, informer := range []cache.SharedIndexInformer{s.pods, s.namespaces} {
+			s.listed = append(s.listed, informer.HasSyncedChecker())
+			wg.Go(func() { informer.RunWithContext(ctx) })
+		}
+	}
 	wg.Go(func() { watcher.Run(ctx) })
 	s.hostChanged = watcher.Changed()
 	s.stop = func() {
@@ -98,7 +103,7 @@ func trimPod(obj any) (any, error) {
 func (s *session) sync(ctx context.Context, policies []*networkingv1.NetworkPolicy, dns netip.AddrPort) error {
 	listCtx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	if !cache.WaitFor(listCtx, "", s.pods.HasSyncedChecker(), s.namespaces.HasSyncedChecker()) {
+	if !cache.WaitFor(listCtx, "", s.listed...) {
 		return fmt.Errorf("list pods and namespaces: %w", listCtx.Err())
 	}
 	sandboxes, errRuntime := listSandboxes(ctx, s.cfg.Runtime, s.sandboxes)

@@ -69,6 +69,15 @@ func findTable(conn *nftables.Conn, t *nftables.Table) (*nftables.Table, error) 
 	return nil, err
 }
 
+func tableExists(id string) bool {
+	conn, err := newConn()
+	if err != nil {
+		return false
+	}
+	found, _ := findTable(conn, tableOf(id)) // a write would report the error
+	return found != nil
+}
+
 // apply makes the kernel hold desired. repaired is whether another process had changed the table.
 func (t *table) apply(desired []ruleset) (repaired bool, err error) {
 	conn, err := newConn()
