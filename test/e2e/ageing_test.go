@@ -52,18 +52,21 @@ func TestAgeing(t *testing.T) {
 	t.Parallel()
 	pods := ageingPods(t)
 	n := newIsolatedHost(t).startNode(t)
-	n.write("web.yaml", exposed("web", 8001))
-	n.kubectl("wait", "--for=create", "deployment/web", "--timeout", waitTimeout.String())
+	n.kubectlIn(exposed("web", 8001), "apply", "-f", "-")
 
 	n.age(1, pods)
 	time.Sleep(ageingIdle)
 	first, _ := n.residue()
 	n.age(2, pods)
-	var second map[string]float64
+	second := map[string]float64{} // the least of each quantity
 	err := testkit.Poll(ageingTimeout, func() error {
 		time.Sleep(10 * time.Second) // a measurement is work too
-		var stale []string
-		second, stale = n.residue()
+		now, stale := n.residue()
+		for name, value := range now {
+			if least, ok := second[name]; !ok || value < least {
+				second[name] = value
+			}
+		}
 		errs := grown(first, second)
 		if len(stale) > 0 {
 			errs = append(errs, fmt.Errorf("%d series of deleted objects remain, such as %s", len(stale), stale[0]))
@@ -115,8 +118,8 @@ func (n *node) age(round, pods int) {
 		n.kubectl("wait", "--for=jsonpath={.status.phase}=Succeeded", "pods", "--all", "-n", id, timeout)
 		n.kubectl("delete", "namespace/"+id, "crd/widgets."+id+".example.com", timeout)
 	}
-	for range max(pods/10, 1) {
-		n.kubectl("rollout", "restart", "deployment/web")
+	for i := range max(pods/10, 1) {
+		n.kubectl("set", "env", "deployment/web", fmt.Sprintf("REVISION=%d-%d", round, i))
 		n.kubectl("rollout", "status", "deployment/web", timeout)
 	}
 	n.kubectl("delete", "events", "--all") // they would expire within an hour
@@ -163,7 +166,10 @@ func (n *node) residue() (measured map[string]float64, stale []string) {
 			if strings.HasPrefix(line, "#") {
 				continue
 			}
-			measured[name]++
+			// A resource gets these when its first watch times out, which takes up to ten minutes.
+			if !strings.Contains(line, `verb="WATCH"`) {
+				measured[name]++
+			}
 			if strings.Contains(line, agedName+"-") {
 				stale = append(stale, strings.TrimSpace(line))
 			}

@@ -4,9 +4,9 @@
 // Its inputs are observations (Report, Refresh), the API's version of each pod (Observe,
 // ObserveMirror) and the workers' lifecycle state.
 //
-// It patches the status subresource with a UID precondition, and
-// deletes a pod that is marked for deletion once the node has cleaned it up. A static pod's status
-// is written to its mirror pod. The package guarantees:
+// It patches the status subresource with a UID precondition, and deletes a pod that is marked for
+// deletion once the node has cleaned it up. A static pod's status is written to its mirror pod. The
+// package guarantees:
 //
 //   - A pod is reported as Succeeded or Failed only when none of its containers
 //     is running, and never leaves those phases.
