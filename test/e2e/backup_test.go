@@ -72,7 +72,7 @@ func TestBackup(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(n.root, "etcd", "member", "snap", "db"), []byte("garbage"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := n.tryUp(); err == nil || !strings.Contains(out, "holdfast restore --empty") || regexp.MustCompile(`goroutine \d+`).MatchString(out) {
+	if out, err := n.tryUp(); err == nil || !strings.Contains(out, "holdfast restore --root-dir "+n.root) || regexp.MustCompile(`goroutine \d+`).MatchString(out) {
 		t.Errorf("a damaged store: %v\n%s", err, out)
 	}
 	n.holdfast("restore", "--empty")
