@@ -39,7 +39,7 @@ func (ns netns) drops(address string) func() error {
 	return func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
 		defer cancel()
-		conn, err := dialIn(string(ns))(ctx, "tcp", address)
+		conn, err := testenv.DialIn(string(ns))(ctx, "tcp", address)
 		if err == nil {
 			conn.Close()
 		}
