@@ -38,6 +38,7 @@ func addCommands(root *cobra.Command, g *global) {
 		newBackup(g),
 		newSnapshots(g),
 		newRestore(g),
+		newVolume(g),
 		newEncryption(g),
 	)
 	addGroup(root, "Run in a cluster:",
