@@ -1,7 +1,7 @@
 // Package metricsserver implements the Kubernetes resource metrics API. It scrapes every kubelet,
 // converts CPU counters to rates, and serves node and pod usage as metrics.k8s.io for autoscalers
 // and kubectl top. It also serves metrics.holdfast.dev: usage against requests and limits, volumes,
-// the last hour of both, and scrape status.
+// the history of both, and scrape status.
 //
 // # Data flow
 //

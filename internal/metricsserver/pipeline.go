@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/client-go/rest"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/api"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
@@ -53,6 +54,9 @@ type PipelineConfig struct {
 	EphemeralStorage bool
 	// History retains the last hour of usage, in under 2 KB a container.
 	History bool
+	// HistoryDir, with History, retains a week in that directory. It is for a cluster whose only
+	// node is HistoryNode.
+	HistoryDir, HistoryNode string
 	// Peers shards the nodes among replicas if it names a Lease. Default: this replica scrapes all.
 	Peers replicas.Settings
 	// Registry and Log are required.
@@ -71,6 +75,7 @@ type Pipeline struct {
 	cluster apiclient.Client
 	watches apiclient.Client
 	store   *store.Store
+	history *history.Recorder // nil unless it is persistent
 	pods    *apiwatch.Watcher[inventory.PartialPod, *inventory.PartialPod]
 	nodes   *apiwatch.Watcher[corev1.Node, *corev1.Node]
 	scraper *scrape.Scraper
@@ -103,6 +108,10 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	if cfg.History {
 		recorder = history.New(pods, func() { p.store.Demand() })
 		samples.Observer = recorder
+		if cfg.HistoryDir != "" {
+			recorder.Persist(cfg.HistoryNode, cfg.HistoryDir, cfg.Log)
+			p.history = recorder
+		}
 	}
 	p.store = store.New(samples)
 	var owns func(node string) bool
@@ -137,6 +146,9 @@ func (p *Pipeline) Run(ctx context.Context) error {
 	defer p.cluster.CloseIdleConnections()
 	defer p.watches.CloseIdleConnections()
 	var components rungroup.Group
+	if p.history != nil {
+		components.AddReady("history", p.history.Run, p.history.Loaded())
+	}
 	components.Add("events", p.events.Run)
 	components.Add("pods", p.pods.Run)
 	components.AddReady("nodes", p.nodes.Run, p.nodes.Synced())
@@ -148,6 +160,18 @@ func (p *Pipeline) Run(ctx context.Context) error {
 		components.Add("replicas", p.peers.Run)
 	}
 	return components.Run(ctx)
+}
+
+// Problems reports that the history cannot be written. It needs a HistoryDir.
+func (p *Pipeline) Problems() []health.Problem {
+	err := p.history.Err()
+	if err == nil {
+		return nil
+	}
+	return []health.Problem{{
+		Code: health.HistoryNotSaved, Severity: health.Warning, Object: health.Node(p.cfg.HistoryNode), Message: err.Error(),
+		Hint: "make the directory writable, or free disk space",
+	}}
 }
 
 // warmedUp keeps a new replica unready until it has samples, but only for warmUpPeriods. An unready

@@ -22,12 +22,12 @@ func testMetricsAPI(_ *testing.T, n *node, _ *v1.Pod) {
 		{"kubectl explain volumemetrics --output plaintext-openapiv2", `usedBytes`},
 		{"holdfast metrics status", n.name + ` +OK`},
 		{"kubectl get volumemetrics", `figures +6\d\dKi`},
-		{"holdfast top volumes -A --claims", `default +figures +v9 +persistentVolumeClaim +6\d\d`},
+		{"holdfast top volumes -A --claims", `default +figures +pvc/\S+ +6\d\d`},
 		{"kubectl get podusages --as viewer", `figures +\d+m +\d+`},
 		{"kubectl get workloadusages --watch --request-timeout 2s", `(?s)pod.figures +1/1 .*pod.figures +1/1 `},
 		{"holdfast top pods -A --by namespace", `default +[12]/2 +[1-9]\d*m`},
 		{"holdfast top pods figures --containers --window 5m", `(?s)MEM-TREND.* memory .*[6-9]\dMi +[6-9]\dMi +·*[▁-█]`},
-		{"holdfast top nodes --window 1h -o wide", `GROWTH +FULL-IN +RSS .*CPU-PEAK`},
+		{"holdfast top nodes --window 1h -o wide", `RSS .*CPU-PEAK`},
 	} {
 		n.eventually(tc.line, func() error {
 			var out string

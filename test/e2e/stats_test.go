@@ -560,7 +560,8 @@ func testTop(t *testing.T, n *node, _ *v1.Pod) {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		out = strings.Join(strings.Fields(out), " ")
-		if err := containsAll(out, "CLAIM NODE GROWTH FULL-IN default figures scratch emptyDir 3.0Mi "); err != nil {
+		out = strings.Replace(out, "GROWTH FULL-IN ", "", 1) // they appear after three minutes
+		if err := containsAll(out, "CLAIM NODE default figures scratch emptyDir 3.0Mi "); err != nil {
 			return err // sorted by size, largest first
 		}
 		for i := range 9 {

@@ -352,10 +352,10 @@ func TestStorage(t *testing.T) {
 			t.Errorf("a claim of two pods (-got +want):\n%s", diff)
 		}
 		for url, want := range map[string][]any{
-			v1alpha1.Path + "/volumemetrics":     {"shared", "1Gi", "4Gi", "25%", "moved + 1 more", "1s ago", "3Gi", "<unknown>", "n2", "<unknown>"},
+			v1alpha1.Path + "/volumemetrics":     {"shared", "1.0Gi", "4.0Gi", "25%", "moved + 1 more", "1s ago", "3.0Gi", "<unknown>", "n2", "<unknown>"},
 			v1alpha1.Path + "/podstoragemetrics": {"moved", "1.5Ki", "0s ago", "n2"},
 			v1alpha1.Path + "/nodescrapes/n3":    {"n3", "Failing", "<never>", "0s", "0", "<never>", "Timeout", "silent; look"},
-			v1 + "/nodes":                        {"n1", "1n", "1Mi", "1m0s", "1Gi"},
+			v1 + "/nodes":                        {"n1", "1n", "1Mi", "1m0s", "1.0Gi"},
 		} {
 			if table := decode[metav1.Table](t, r.get(t, url, asTable)); len(table.ColumnDefinitions) != len(want) || !cmp.Equal(table.Rows[0].Cells, want) {
 				t.Errorf("%s: got %q in %d columns, want %q", url, table.Rows[0].Cells, len(table.ColumnDefinitions), want)

@@ -210,13 +210,17 @@ func TestHistory(t *testing.T) {
 
 func TestNodeUsageAndGrowth(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
-		growth := &v1alpha1.Growth{Window: lasting(time.Minute), BytesPerSecond: mi, TimeUntilFull: new(lasting(time.Hour))}
+		if early := decode[v1alpha1.VolumeMetrics](t, s.get(t, extended+"/namespaces/shop/volumemetrics/data", "")); early.Growth != nil || early.Absent["growth"] == "" {
+			t.Errorf("after a minute: got %+v, want no growth yet, and the reason", early)
+		}
+		s.scrape(8)
+		growth := &v1alpha1.Growth{Window: lasting(3 * time.Minute), BytesPerSecond: mi, TimeUntilFull: new(lasting(58 * time.Minute))}
 		n1 := decode[v1alpha1.NodeUsage](t, s.get(t, extended+"/nodeusages/n1?window=1h", ""))
-		expect(t, "peaks", []int64{n1.History.CPU.Peak, n1.History.Memory.Peak, n1.History.Used.Peak}, []int64{1e9, 512 * mi, 75 * mi})
+		expect(t, "peaks", []int64{n1.History.CPU.Peak, n1.History.Memory.Peak, n1.History.Used.Peak}, []int64{1e9, 512 * mi, 195 * mi})
 		n1.History = nil
 		expect(t, "n1", n1.NodeStats, v1alpha1.NodeStats{
 			Measurement: measured(1000, 512*mi), Allocatable: v1alpha1.Resources{CPU: 4e9, Memory: 1 << 30}, Pods: 3, Requests: v1alpha1.Resources{CPU: 600e6},
-			Filesystem: &v1alpha1.Filesystem{Timestamp: metav1.Now(), UsedBytes: 75 * mi, CapacityBytes: 3675 * mi, AvailableBytes: 3600 * mi, Growth: growth},
+			Filesystem: &v1alpha1.Filesystem{Timestamp: metav1.Now(), UsedBytes: 195 * mi, CapacityBytes: 3675 * mi, AvailableBytes: 3480 * mi, Growth: growth},
 			Absent:     v1alpha1.Absent{"network": notReported, "pressure": notReported, "rssBytes": notReported},
 		})
 		n2 := decode[v1alpha1.NodeUsage](t, s.get(t, extended+"/nodeusages/n2?series=true", ""))
@@ -224,7 +228,7 @@ func TestNodeUsageAndGrowth(t *testing.T) {
 			t.Errorf("n2: got %+v, want each absence explained", n2)
 		}
 		volume := decode[v1alpha1.VolumeMetrics](t, s.get(t, extended+"/namespaces/shop/volumemetrics/data?series=true", ""))
-		expect(t, "volume", []any{volume.Growth, volume.History.Used.Peaks[60]}, []any{growth, known(75 * mi)})
+		expect(t, "volume", []any{volume.Growth, volume.History.Used.Peaks[60]}, []any{growth, known(195 * mi)})
 	})
 }
 
@@ -301,7 +305,7 @@ func TestExtendedTables(t *testing.T) {
 			"/namespaces/tools/podusages":      "[cron" + strings.Repeat(" <unknown>", 6) + " Running pod/cron n2 node n2 has not been scraped yet]",
 			"/nodeusages":                      "[n1 1000m 512Mi 25% 50% 3 15% 0% <none>]",
 			"/workloadusages":                  "[deployment.web 2/3 400m 80Mi 100% <none> <none> 40%]",
-			"/volumemetrics":                   "[data 75Mi 3.6Gi 3% db 0s ago 3.5Gi <unknown> n1 60m]",
+			"/volumemetrics":                   "[data 75Mi 3.5Gi 2% db 0s ago 3.5Gi <unknown> n1 <unknown>]",
 		} {
 			table := decode[metav1.Table](t, s.get(t, extended+path, asTable))
 			expect(t, path, []any{fmt.Sprint(table.Rows[0].Cells), len(table.Rows[0].Cells)}, []any{want, len(table.ColumnDefinitions)})
@@ -312,8 +316,8 @@ func TestExtendedTables(t *testing.T) {
 func TestInvalidParameters(t *testing.T) {
 	r := smallCluster(false)
 	for path, want := range map[string]string{
-		"/podusages?window=90s":                        `window: Invalid value: "90s": must be whole minutes from 1m to 1h`,
-		"/podusages?window=2h":                         "must be whole minutes",
+		"/podusages?window=90s":                        `window: Invalid value: "90s": must be whole minutes from 1m to 7d`,
+		"/podusages?window=8d":                         "must be whole minutes",
 		"/podusages?series=maybe":                      "must be true or false",
 		"/podusages?names=web":                         `"web" must be NAMESPACE/NAME`,
 		"/namespaces/a/podusages?names=b/web":          `"b/web" must be a name without a namespace`,
@@ -321,7 +325,7 @@ func TestInvalidParameters(t *testing.T) {
 		"/podusages?top=5":                             "requires sortBy",
 		"/podusages?sortBy=cpu&watch=true":             "not supported in a watch",
 		"/nodeusages/n1?names=n2":                      "not supported in a get",
-		"/workloadusages?window=5m":                    "not supported by workloadusages",
+		"/namespaceusages?window=5m":                   "not supported by namespaceusages",
 		"/nodeusages?fieldSelector=spec.nodeName%3Dn1": "not a known field selector",
 		"/podusages?watch=true&resourceVersion=x":      "must be a number",
 	} {

@@ -124,7 +124,7 @@ func (q *query) named(m *inventory.Meta) bool {
 
 // history returns the part of the history that the query requests, if any.
 func (q *query) history() (history.Query, bool) {
-	return history.Query{Now: q.now, Window: cmp.Or(q.window, v1alpha1.MaxWindow), Buckets: q.series}, q.series || q.window > 0
+	return history.Query{Now: q.now, Window: cmp.Or(q.window, v1alpha1.RecentWindow), Buckets: q.series}, q.series || q.window > 0
 }
 
 func (q *query) growth() history.Query {

@@ -85,7 +85,13 @@ func (h *Handler) historyOf(q *query, absent *v1alpha1.Absent, read func(history
 		return nil
 	}
 	found := read(part)
-	if found == nil {
+	switch {
+	case found != nil:
+	case h.cfg.History.Persistent():
+		explain(absent, "history", "nothing was measured in the window")
+	case part.IsLong():
+		explain(absent, "history", "only a standalone node keeps more than an hour")
+	default:
 		explain(absent, "history", "nothing was measured in the window; history begins when the metrics server starts")
 	}
 	return found
@@ -102,7 +108,7 @@ func (h *Handler) growthOf(q *query, absent *v1alpha1.Absent, read func(history.
 	}
 	found := read(q.growth())
 	if found == nil {
-		explain(absent, "growth", "a growth rate takes two measurements in the window")
+		explain(absent, "growth", "a growth rate takes measurements in four different minutes of the window")
 	}
 	return found
 }

@@ -1,18 +1,18 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"maps"
-	"math"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/history"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
@@ -49,6 +49,7 @@ func volumesOf(pods []inventory.Object, diskOf func(*inventory.Object) *store.Di
 					Timestamp: metav1.NewTime(m.Timestamp), Mounts: v.usage.Mounts,
 					UsedBytes: known(m.UsedBytes), CapacityBytes: known(m.CapacityBytes), AvailableBytes: known(m.AvailableBytes),
 					InodesUsed: known(m.InodesUsed), Inodes: known(m.Inodes), InodesFree: known(m.InodesFree),
+					LimitedBy: diskOf(pod).LimitOf(&m.Filesystem),
 				}
 			}
 			v.usage.Mounts = append(v.usage.Mounts, v1alpha1.Mount{PodName: pod.Name, VolumeName: m.Name, NodeName: pod.Node.Value()})
@@ -101,8 +102,8 @@ func (h *Handler) volumeMetrics() resource {
 			if more := len(v.Mounts) - 1; more > 0 {
 				pods += fmt.Sprintf(" + %d more", more)
 			}
-			return appendCells(b, size(v.UsedBytes), size(v.CapacityBytes), percent(v.UsedBytes, v.AvailableBytes), pods, ago(v.Timestamp.Time),
-				size(v.AvailableBytes), percent(v.InodesUsed, v.InodesFree), v.Mounts[0].NodeName, untilFull(v.Growth))
+			return appendCells(b, size(v.UsedBytes), size(v.CapacityBytes), percent(v.UsedBytes, v.AvailableBytes, v.CapacityBytes), pods, ago(v.Timestamp.Time),
+				size(v.AvailableBytes), percent(v.InodesUsed, v.InodesFree, nil), v.Mounts[0].NodeName, untilFull(v.Growth))
 		},
 	}
 	return resource{
@@ -186,19 +187,19 @@ func size(bytes *int64) string {
 	if bytes == nil {
 		return unknownCell
 	}
-	n, scale := float64(*bytes), 0
-	for ; n >= 1024; scale++ {
-		n /= 1024
-	}
-	return strings.TrimSuffix(strconv.FormatFloat(n, 'f', 1, 64), ".0") + binarySuffixes[scale]
+	return units.Size(*bytes)
 }
 
-// percent returns used/(used+free), rounded up, as df does.
-func percent(used, free *int64) string {
-	if used == nil || free == nil || *used == 0 && *free == 0 {
+// percent formats the fullness of a volume. capacity may be nil.
+func percent(used, free, capacity *int64) string {
+	if used == nil || free == nil {
 		return unknownCell
 	}
-	return fmt.Sprintf("%.0f%%", math.Ceil(100*float64(*used)/(float64(*used)+float64(*free))))
+	fraction, ok := units.Fullness(*used, *free, *cmp.Or(capacity, new(int64)))
+	if !ok {
+		return unknownCell
+	}
+	return strconv.Itoa(units.Percent(fraction)) + "%"
 }
 
 func ago(t time.Time) string {

@@ -1,18 +1,21 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/history"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 func (h *Handler) workloadUsages() resource {
 	return resource{
-		name: v1alpha1.WorkloadUsages, kind: "WorkloadUsage", namespaced: true, content: v1alpha1.WorkloadUsage{}, params: rankParams,
+		name: v1alpha1.WorkloadUsages, kind: "WorkloadUsage", namespaced: true, content: v1alpha1.WorkloadUsage{}, params: slices.Concat(historyParams, rankParams),
 		serve:       h.totals(v1alpha1.WorkloadUsages, (*inventory.Object).Workload).serve,
 		description: `WorkloadUsage is the total usage of a workload's pods. It has a name such as "deployment.web".`,
 	}
@@ -43,6 +46,9 @@ func (h *Handler) totals(resource string, groupOf grouping) collection[*v1alpha1
 					}
 				}
 			}
+			if _, requested := q.history(); requested {
+				all = h.withHistory(q, all)
+			}
 			return ranked(q, all, func(t *v1alpha1.Totals) *v1alpha1.Usage { return t.Usage })
 		},
 		missing: func(q *query) error {
@@ -54,6 +60,57 @@ func (h *Handler) totals(resource string, groupOf grouping) collection[*v1alpha1
 			return appendUsage(appendCells(b, fmt.Sprintf("%d/%d", t.MeasuredPods, t.Pods)), t.Usage, t.Requests, t.Limits)
 		},
 	}
+}
+
+// keepsWorkloads reports whether there is history by workload.
+func (h *Handler) keepsWorkloads() bool { return h.cfg.History != nil && h.cfg.History.Persistent() }
+
+// withHistory adds their history to the current workloads, and the workloads that have only that.
+func (h *Handler) withHistory(q *query, current iter.Seq2[*inventory.Meta, *v1alpha1.Totals]) iter.Seq2[*inventory.Meta, *v1alpha1.Totals] {
+	all := map[objectName]*group{}
+	for m, totals := range current {
+		all[objectName{m.Namespace, m.Name}] = &group{*m, *totals}
+	}
+	for name, g := range h.pastWorkloads(q) {
+		all[name] = cmp.Or(all[name], g)
+	}
+	for name, g := range all {
+		if h.cfg.History != nil && !h.keepsWorkloads() {
+			explain(&g.Absent, "history", "only a standalone node keeps it by workload")
+			continue
+		}
+		g.History = h.historyOf(q, &g.Absent, func(q history.Query) *v1alpha1.History { return h.cfg.History.Workload(name.namespace, g.Workload, q) })
+		if g.Pods == 0 && g.History == nil {
+			delete(all, name)
+		}
+	}
+	names := slices.SortedFunc(maps.Keys(all), objectName.compare)
+	return func(yield func(*inventory.Meta, *v1alpha1.Totals) bool) {
+		for _, name := range names {
+			if !yield(&all[name].meta, &all[name].Totals) {
+				return
+			}
+		}
+	}
+}
+
+// pastWorkloads returns the selected workloads that may have history, as if they had no pods.
+func (h *Handler) pastWorkloads(q *query) map[objectName]*group {
+	if !h.keepsWorkloads() || !q.labels.Empty() {
+		return nil
+	}
+	part, _ := q.history()
+	byNamespace, node := h.cfg.History.Workloads(part)
+	past := map[objectName]*group{}
+	for namespace, workloads := range byNamespace {
+		for _, w := range workloads {
+			m := inventory.Meta{Namespace: namespace, Name: w.ResourceName()}
+			if (q.namespace == "" || q.namespace == namespace) && q.named(&m) && q.matchesFields(&m, node) {
+				past[objectName{namespace, m.Name}] = &group{m, v1alpha1.Totals{Workload: w, Absent: v1alpha1.Absent{"usage": "it has no pods now"}}}
+			}
+		}
+	}
+	return past
 }
 
 type group struct {
@@ -73,7 +130,7 @@ func groups(q *query, pods []inventory.Object, groupOf grouping, sample func(*in
 		if g == nil {
 			g = &group{inventory.Meta{Namespace: pod.Namespace, Name: pod.Namespace}, v1alpha1.Totals{Workload: workload}}
 			if workload.Kind != "" {
-				g.meta.Name = strings.ToLower(workload.Kind) + "." + workload.Name
+				g.meta.Name = workload.ResourceName()
 			}
 			byWorkload[workload] = g
 		}

@@ -3,14 +3,9 @@ package history
 import (
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
-
-// horizon is the longest time until full that is reported. A Duration ends at 292 years.
-const horizon = 10 * 365 * 24 * time.Hour
 
 // A filesystem is the history of a volume or of a node's filesystem.
 type filesystem struct {
@@ -42,31 +37,31 @@ func (f *filesystem) add(at time.Time, fs *store.Filesystem) {
 	f.latest = r
 }
 
-// growth compares the latest reading with the earliest in the window. It returns nil if those are
-// the same.
-func (f *filesystem) growth(q Query) *v1alpha1.Growth {
-	first, last := q.minutes()
-	for minute := first; minute <= last; minute++ {
-		if r := f.first[minute%buckets]; r.time/step == minute && r.time < f.latest.time {
-			return trend(r, f.latest)
-		}
-	}
-	return nil
+// sharing finds, for the volumes of one Disk, the one history that forecasts each filesystem: the
+// node's, or that of the first volume on it.
+type sharing struct {
+	disk   *store.Disk
+	node   *filesystem
+	others []sharedFilesystem
 }
 
-func trend(from, to reading) *v1alpha1.Growth {
-	window := time.Duration(to.time-from.time) * time.Second
-	g := &v1alpha1.Growth{Window: metav1.Duration{Duration: window}, BytesPerSecond: float64(to.used-from.used) / window.Seconds()}
-	if to.available == store.Unknown {
-		return g
+type sharedFilesystem struct {
+	measured *store.Filesystem
+	history  *filesystem
+}
+
+// historyOf returns nil if a volume's own history forecasts it.
+func (s *sharing) historyOf(measured *store.Filesystem, own *filesystem) *filesystem {
+	switch s.disk.LimitOf(measured) {
+	case v1alpha1.NodeFilesystem:
+		return s.node
+	case v1alpha1.SharedFilesystem:
+		for _, other := range s.others {
+			if measured.Resembles(other.measured) {
+				return other.history
+			}
+		}
+		s.others = append(s.others, sharedFilesystem{measured, own})
 	}
-	// Other users of a shared filesystem fill it too. An expansion makes the second rate negative.
-	rate := max(g.BytesPerSecond, float64(from.available-to.available)/window.Seconds())
-	switch seconds := float64(to.available) / rate; {
-	case to.available == 0:
-		g.TimeUntilFull = &metav1.Duration{}
-	case rate > 0 && seconds < horizon.Seconds():
-		g.TimeUntilFull = &metav1.Duration{Duration: time.Duration(seconds) * time.Second}
-	}
-	return g
+	return nil
 }

@@ -1,5 +1,6 @@
 // Package history retains the last hour of the usage of nodes, pods, containers and volumes, in
-// one-minute buckets. It is in memory only, and each object's share has a fixed size.
+// one-minute buckets. That hour is in memory, and each object's share has a fixed size. A standalone
+// node also retains a week of the node, its workloads and its volumes on disk; see [Recorder.Persist].
 //
 // A CPU sample counts for the window of its rate. A sample of memory or disk counts for the time
 // since the previous one, but for at most a minute. Time without a sample is left out of every mean.
@@ -13,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/history/archive"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
@@ -27,6 +29,7 @@ const maxVolumes = 2048
 type Recorder struct {
 	inventory *inventory.Pods
 	demand    func()
+	disk      *disk // nil unless the history is persistent
 
 	mu      sync.RWMutex // guards the fields below
 	nodes   map[string]*node
@@ -47,6 +50,8 @@ type node struct {
 type volume struct {
 	fs       filesystem
 	reporter *node
+	// shared is the history that forecasts the filesystem which limits the volume, or nil.
+	shared *filesystem
 }
 
 // New returns an empty Recorder. It calls demand regularly, because it always needs the storage
@@ -56,7 +61,7 @@ func New(pods *inventory.Pods, demand func()) *Recorder {
 }
 
 // Stored records a node's samples. Either may be nil.
-func (r *Recorder) Stored(name string, snapshot *store.Snapshot, disk *store.Disk) {
+func (r *Recorder) Stored(name string, snapshot *store.Snapshot, storage *store.Disk) {
 	r.demand()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -73,12 +78,16 @@ func (r *Recorder) Stored(name string, snapshot *store.Snapshot, disk *store.Dis
 		for i := range snapshot.Pods {
 			r.addPodLocked(name, &snapshot.Pods[i])
 		}
+		if r.disk != nil {
+			r.addWorkloadsLocked(name, snapshot, time.Now())
+		}
 	}
-	if disk != nil {
-		n.fs.add(disk.Received, &disk.Node)
-		for i := range disk.Pods {
-			if p := &disk.Pods[i]; len(p.Volumes) > 0 && r.inventory.Runs(name, p.Namespace, p.Name) {
-				r.addVolumesLocked(n, p, disk.Received)
+	if storage != nil {
+		n.fs.add(storage.Received, &storage.Node)
+		shared := sharing{disk: storage, node: &n.fs}
+		for i := range storage.Pods {
+			if p := &storage.Pods[i]; len(p.Volumes) > 0 && r.inventory.Runs(name, p.Namespace, p.Name) {
+				r.addVolumesLocked(n, p, &shared)
 			}
 		}
 	}
@@ -101,17 +110,21 @@ func (r *Recorder) addPodLocked(node string, sampled *store.Pod) {
 	if p == nil || p.uid != o.UID {
 		p = newPod(&o)
 		r.pods[k] = p
+		if r.disk != nil {
+			r.adoptLocked(&o, p)
+		}
 	}
 	p.add(&o, sampled)
 }
 
-func (r *Recorder) addVolumesLocked(reporter *node, p *store.PodDisk, received time.Time) {
+func (r *Recorder) addVolumesLocked(reporter *node, p *store.PodDisk, shared *sharing) {
+	received := shared.disk.Received
 	for i := range p.Volumes {
 		measured := &p.Volumes[i]
 		k := key{p.Namespace, measured.Claim}
 		v := r.volumes[k]
 		if v == nil {
-			if reporter.volumes == maxVolumes || measured.UsedBytes == store.Unknown {
+			if reporter.volumes >= maxVolumes || measured.UsedBytes == store.Unknown {
 				continue
 			}
 			v = &volume{reporter: reporter}
@@ -123,6 +136,7 @@ func (r *Recorder) addVolumesLocked(reporter *node, p *store.PodDisk, received t
 			at = received
 		}
 		v.fs.add(at, &measured.Filesystem)
+		v.shared = shared.historyOf(&measured.Filesystem, &v.fs)
 	}
 }
 
@@ -133,6 +147,10 @@ func (r *Recorder) sweepLocked(now int64) {
 		clear(r.nodes)
 		clear(r.pods)
 		clear(r.volumes)
+		if r.disk != nil {
+			clear(r.disk.workloads)
+			r.disk.archived = min(r.disk.archived, now/frameSeconds*frameSeconds)
+		}
 	case now < r.swept+step:
 		return
 	}
@@ -142,15 +160,26 @@ func (r *Recorder) sweepLocked(now int64) {
 		return !ok || o.UID != p.uid
 	})
 	for k, v := range r.volumes {
-		if v.fs.latest.time < now-buckets*step {
+		if v.fs.used.end < now-buckets*step {
 			delete(r.volumes, k)
 			v.reporter.volumes--
 		}
+	}
+	if r.disk != nil {
+		maps.DeleteFunc(r.disk.workloads, func(_ archive.Key, u *usage) bool { return u.cpu.end < now-buckets*step })
 	}
 }
 
 // Node returns a node's history, or nil if there is none in the window.
 func (r *Recorder) Node(name string, q Query) *v1alpha1.History {
+	if q.IsLong() {
+		return r.long(archive.Key{Kind: kindNode}, q, func() (all quantities) {
+			if n := r.nodes[name]; n != nil {
+				all = n.quantities()
+			}
+			return all
+		})
+	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	if n := r.nodes[name]; n != nil {
@@ -159,7 +188,7 @@ func (r *Recorder) Node(name string, q Query) *v1alpha1.History {
 	return nil
 }
 
-// NodeGrowth returns the growth of a node's filesystem, or nil without two readings in the window.
+// NodeGrowth returns the growth of a node's filesystem, or nil without enough readings in the window.
 func (r *Recorder) NodeGrowth(name string, q Query) *v1alpha1.Growth {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -170,18 +199,34 @@ func (r *Recorder) NodeGrowth(name string, q Query) *v1alpha1.Growth {
 }
 
 // Pod returns the history of a pod's container, or of the whole pod if container is empty. It
-// returns nil if there is none in the window.
+// returns nil if there is none in the window. Only a pod that is its own workload has a long history.
 func (r *Recorder) Pod(o *inventory.Object, container string, q Query) *v1alpha1.History {
+	if w := o.Workload(); q.IsLong() && w.Kind == "Pod" && container == "" {
+		return r.Workload(o.Namespace, w, q)
+	} else if q.IsLong() {
+		return nil
+	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	if p := r.pods[key{o.Namespace, o.Name}]; p != nil && p.uid == o.UID {
 		return q.history(p.usage(container), nil)
+	}
+	if r.disk != nil {
+		return q.history(r.disk.restored[containerKey(key{o.Namespace, o.Name}, o.UID, container)], nil)
 	}
 	return nil
 }
 
 // Volume returns a claim's history, or nil if there is none in the window.
 func (r *Recorder) Volume(namespace, claim string, q Query) *v1alpha1.History {
+	if q.IsLong() {
+		return r.long(archive.Key{Kind: kindClaim, Namespace: namespace, Name: claim}, q, func() (all quantities) {
+			if v := r.volumes[key{namespace, claim}]; v != nil {
+				all = v.quantities()
+			}
+			return all
+		})
+	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	if v := r.volumes[key{namespace, claim}]; v != nil {
@@ -190,12 +235,19 @@ func (r *Recorder) Volume(namespace, claim string, q Query) *v1alpha1.History {
 	return nil
 }
 
-// VolumeGrowth returns the growth of a claim, or nil without two readings in the window.
+// VolumeGrowth returns the growth of a claim, or nil without enough readings in the window.
 func (r *Recorder) VolumeGrowth(namespace, claim string, q Query) *v1alpha1.Growth {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if v := r.volumes[key{namespace, claim}]; v != nil {
-		return v.fs.growth(q)
+	v := r.volumes[key{namespace, claim}]
+	if v == nil {
+		return nil
 	}
-	return nil
+	g := v.fs.growth(q)
+	if g != nil && v.shared != nil {
+		if whole := v.shared.growth(q); whole != nil {
+			g.TimeUntilFull = whole.TimeUntilFull
+		}
+	}
+	return g
 }

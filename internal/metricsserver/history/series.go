@@ -11,8 +11,8 @@ import (
 
 const (
 	step = int64(v1alpha1.Step / time.Second)
-	// buckets are those of the longest window, and the current one.
-	buckets = int64(v1alpha1.MaxWindow/v1alpha1.Step) + 1
+	// buckets are those of the last hour, and the current one.
+	buckets = int64(v1alpha1.RecentWindow/v1alpha1.Step) + 1
 )
 
 // A series is a ring of buckets of one quantity, to seven significant digits. The bucket of minute m

@@ -2,6 +2,8 @@ package v1alpha1
 
 import (
 	"errors"
+	"strconv"
+	"strings"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -10,15 +12,22 @@ import (
 const (
 	// Step is the length of a bucket of history. Buckets begin at whole minutes.
 	Step = time.Minute
-	// MaxWindow is how far history reaches back.
-	MaxWindow = time.Hour
+	// RecentWindow is how far the history in Steps reaches back.
+	RecentWindow = time.Hour
+	// MaxWindow is how far the history of a standalone node reaches back, in longer steps.
+	MaxWindow = 7 * 24 * time.Hour
 )
 
 // ParseWindow parses a value of [ParamWindow].
 func ParseWindow(text string) (time.Duration, error) {
 	window, err := time.ParseDuration(text)
+	if number, ok := strings.CutSuffix(text, "d"); ok {
+		var days uint64
+		days, err = strconv.ParseUint(number, 10, 8)
+		window = time.Duration(days) * 24 * time.Hour
+	}
 	if err != nil || window < Step || window > MaxWindow || window%Step != 0 {
-		return 0, errors.New("must be whole minutes from 1m to 1h")
+		return 0, errors.New("must be whole minutes from 1m to 7d")
 	}
 	return window, nil
 }
@@ -26,10 +35,12 @@ func ParseWindow(text string) (time.Duration, error) {
 // History is the usage in the requested window: that many complete buckets, and the current one. A
 // quantity is nil if it does not apply to the object or was not measured in the window.
 type History struct {
-	Start  metav1.Time `json:"start"` // of the first bucket
-	CPU    *Series     `json:"cpuNanoCores,omitempty"`
-	Memory *Series     `json:"memoryBytes,omitempty"`
-	Used   *Series     `json:"usedBytes,omitempty"` // of a volume or a node's filesystem
+	Start metav1.Time `json:"start"` // of the first bucket
+	// Step is the length of a bucket, if the window exceeds an hour. Otherwise that is one minute.
+	Step   metav1.Duration `json:"step,omitzero"`
+	CPU    *Series         `json:"cpuNanoCores,omitempty"`
+	Memory *Series         `json:"memoryBytes,omitempty"`
+	Used   *Series         `json:"usedBytes,omitempty"` // of a volume or a node's filesystem
 }
 
 // A Series is the history of one quantity.
@@ -39,18 +50,19 @@ type Series struct {
 	Mean     int64           `json:"mean"`
 	Peak     int64           `json:"peak"`
 	Measured metav1.Duration `json:"measured"`
-	// Means and Peaks are served with [ParamSeries]. Element i is the bucket that begins i Steps
+	// Means and Peaks are served with [ParamSeries]. Element i is the bucket that begins i steps
 	// after History.Start, and is nil if nothing was measured in it.
 	Means []*int64 `json:"means,omitempty"`
 	Peaks []*int64 `json:"peaks,omitempty"`
 }
 
-// Growth is the trend of a volume or filesystem between two measurements, the second of which is
-// the latest.
+// Growth is the trend of a volume or filesystem up to its latest measurement. Only a change that
+// lasted throughout the window counts, so a single large write or deletion does not.
 type Growth struct {
-	Window         metav1.Duration `json:"window"`         // between the two
+	Window         metav1.Duration `json:"window"`         // from the first measurement
 	BytesPerSecond float64         `json:"bytesPerSecond"` // of usedBytes; negative if it shrinks
 	// TimeUntilFull is how long availableBytes lasts at this rate, or at the rate at which it fell
-	// if that is higher, as on a shared filesystem. It is nil if that is ten years or more.
+	// if that is higher. Volumes that one filesystem limits have that filesystem's time. It is nil if
+	// that is ten years or more, or if space is freed regularly.
 	TimeUntilFull *metav1.Duration `json:"timeUntilFull,omitempty"`
 }

@@ -42,15 +42,16 @@ const (
 
 // The query parameters. A resource rejects those that it does not support.
 const (
-	// ParamWindow adds the History to nodeusages, podusages and volumemetrics, and sets the window
-	// of a Growth (default 15m). It is a duration of whole minutes, from 1m to MaxWindow.
+	// ParamWindow adds the History to nodeusages, podusages, workloadusages and volumemetrics, and
+	// sets the window of a Growth (default 15m, at most an hour). It is a duration of whole minutes or
+	// a number of days, from 1m to 7d.
 	ParamWindow = "window"
-	// ParamSeries, if "true", adds the History with its buckets. The window defaults to MaxWindow.
+	// ParamSeries, if "true", adds the History with its buckets. The window defaults to an hour.
 	ParamSeries = "series"
 	// ParamDetails, if "true", adds Details, containers and the filesystem to nodeusages and
 	// podusages. It defaults to true for a get and to false for a list or watch.
 	ParamDetails = "details"
-	// ParamNames restricts a list of nodeusages, podusages or volumemetrics to these comma-separated
+	// ParamNames restricts a list of the same resources to these comma-separated
 	// names. In a list of all namespaces each is NAMESPACE/NAME. Unknown names are skipped.
 	ParamNames = "names"
 	// ParamSortBy orders a list of any of the four usages by "cpu" or "memory", descending, with
@@ -86,11 +87,22 @@ type VolumeUsage struct {
 	Inodes         *int64      `json:"inodes,omitempty"`
 	InodesFree     *int64      `json:"inodesFree,omitempty"`
 	Mounts         []Mount     `json:"mounts"` // sorted by pod
+	LimitedBy      Limit       `json:"limitedBy,omitempty"`
 
 	Growth  *Growth  `json:"growth,omitempty"`
 	History *History `json:"history,omitempty"` // of Used
 	Absent  Absent   `json:"absent,omitempty"`
 }
+
+// A Limit says why a volume has less space available than its capacity leaves. It is inferred from
+// the sizes that the kubelet reports.
+type Limit string
+
+// The limits.
+const (
+	NodeFilesystem   Limit = "node"       // the volume is a directory on the node's filesystem
+	SharedFilesystem Limit = "filesystem" // it shares another filesystem with other data
+)
 
 // A Mount is one pod's use of a volume.
 type Mount struct {

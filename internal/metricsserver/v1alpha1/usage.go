@@ -130,6 +130,9 @@ type Workload struct {
 // String returns the form that kubectl accepts, such as "deployment/web".
 func (w Workload) String() string { return strings.ToLower(w.Kind) + "/" + w.Name }
 
+// ResourceName returns the name of the workload's WorkloadUsage, such as "deployment.web".
+func (w Workload) ResourceName() string { return strings.ToLower(w.Kind) + "." + w.Name }
+
 // WorkloadUsage is the total usage of a workload's pods. Its name is the workload's kind in lower
 // case, a dot and the workload's name: "deployment.web". It has no labels: selectors choose the pods
 // that are counted.
@@ -156,5 +159,6 @@ type Totals struct {
 	Usage        *Usage    `json:"usage,omitempty"`
 	Requests     Resources `json:"requests,omitzero"`
 	Limits       Resources `json:"limits,omitzero"`
+	History      *History  `json:"history,omitempty"` // of a workload, whatever the selectors choose
 	Absent       Absent    `json:"absent,omitempty"`
 }

@@ -14,9 +14,11 @@ import (
 	"sync"
 
 	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -41,7 +43,8 @@ func New() *API {
 		"persistentvolumes": &v1.PersistentVolumeList{}, "persistentvolumeclaims": &v1.PersistentVolumeClaimList{},
 		"replicationcontrollers": &v1.ReplicationControllerList{}, "endpointslices": &discoveryv1.EndpointSliceList{},
 		"deployments": &appsv1.DeploymentList{}, "replicasets": &appsv1.ReplicaSetList{}, "statefulsets": &appsv1.StatefulSetList{},
-		"daemonsets": &appsv1.DaemonSetList{}, "jobs": &batchv1.JobList{},
+		"daemonsets": &appsv1.DaemonSetList{}, "jobs": &batchv1.JobList{}, "cronjobs": &batchv1.CronJobList{},
+		"horizontalpodautoscalers": &autoscalingv2.HorizontalPodAutoscalerList{}, "ingresses": &networkingv1.IngressList{},
 	}}
 }
 
@@ -90,7 +93,8 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func encode(object runtime.Object) []byte {
-	codec := scheme.Codecs.LegacyCodec(v1.SchemeGroupVersion, appsv1.SchemeGroupVersion, batchv1.SchemeGroupVersion, discoveryv1.SchemeGroupVersion)
+	codec := scheme.Codecs.LegacyCodec(v1.SchemeGroupVersion, appsv1.SchemeGroupVersion, batchv1.SchemeGroupVersion, discoveryv1.SchemeGroupVersion,
+		autoscalingv2.SchemeGroupVersion, networkingv1.SchemeGroupVersion)
 	return []byte(runtime.EncodeOrDie(codec, object.DeepCopyObject())) // encoding writes to the object
 }
 

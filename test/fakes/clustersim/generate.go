@@ -129,14 +129,14 @@ func generateVolumes(a *API, nodes, pods int) {
 func history(u *v1alpha1.Usage) *v1alpha1.History {
 	series := func(mean int64, swing float64) *v1alpha1.Series {
 		s := &v1alpha1.Series{Mean: mean, Peak: int64(float64(mean) * (1 + swing) * 1.1)}
-		for i := range 1 + int(v1alpha1.MaxWindow/v1alpha1.Step) {
+		for i := range 1 + int(v1alpha1.RecentWindow/v1alpha1.Step) {
 			value := float64(mean) * (1 + swing*math.Sin(float64(i)/4))
 			s.Means, s.Peaks = append(s.Means, new(int64(value))), append(s.Peaks, new(int64(value*1.1)))
 		}
 		return s
 	}
 	return &v1alpha1.History{
-		Start: metav1.NewTime(time.Now().Add(-v1alpha1.MaxWindow).Truncate(v1alpha1.Step)),
+		Start: metav1.NewTime(time.Now().Add(-v1alpha1.RecentWindow).Truncate(v1alpha1.Step)),
 		CPU:   series(u.CPU, 0.3), Memory: series(u.Memory, 0.05), Used: series(40<<30, 0),
 	}
 }

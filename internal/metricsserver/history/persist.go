@@ -1,0 +1,311 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"maps"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/history/archive"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+)
+
+const (
+	// frameSeconds is the interval of an archived frame.
+	frameSeconds = 5 * step
+	// settleSeconds is how long after a frame's end a volume's measurement of it may arrive.
+	settleSeconds = 3 * step
+	// adoptionPeriod is how long a restored pod's history waits for the pod's first sample.
+	adoptionPeriod = 10 * time.Minute
+
+	// The kinds of archived object, besides those of workloads, which are capitalized.
+	kindNode      = "node"
+	kindClaim     = "claim"
+	kindContainer = "container"
+)
+
+// A disk extends a Recorder's history to a week.
+type disk struct {
+	dir    *archive.Dir
+	node   string
+	log    *slog.Logger
+	loaded chan struct{}
+
+	// Guarded by the Recorder's mu.
+	workloads map[archive.Key]*usage
+	restored  map[archive.Key]*usage // of pods that have not been sampled since the start
+	archived  int64                  // the end of the last frame, in Unix seconds
+	err       error                  // of the last write
+
+	scanMu sync.Mutex // guards scans, and is held during a scan
+	scans  map[scanKey]scan
+}
+
+// quantities are an object's CPU, memory and disk, in the order of an archive's entry. Any may be nil.
+type quantities [3]*series
+
+// Persist makes the Recorder of a cluster of one node keep a week of history in a directory, and
+// record it by workload. Call it first, and then Run.
+func (r *Recorder) Persist(node, dir string, log *slog.Logger) {
+	r.disk = &disk{
+		dir: archive.New(dir), node: node, log: log, loaded: make(chan struct{}),
+		workloads: map[archive.Key]*usage{}, restored: map[archive.Key]*usage{},
+	}
+}
+
+// Persistent reports whether Persist was called.
+func (r *Recorder) Persistent() bool { return r.disk != nil }
+
+// Loaded is closed once Run has restored the history. No sample may be stored before.
+func (r *Recorder) Loaded() <-chan struct{} { return r.disk.loaded }
+
+// Err returns why the history cannot be written, or nil.
+func (r *Recorder) Err() error {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.disk.err
+}
+
+// Run restores the last hour, archives it as it ages, and saves it when ctx is done. It returns nil:
+// an error costs only history.
+func (r *Recorder) Run(ctx context.Context) error {
+	started := time.Now()
+	if err := r.restore(started.Unix()); err != nil {
+		r.disk.log.Warn("cannot read part of the usage history; continuing without it", "err", err)
+	}
+	r.archive(started.Unix()) // before new samples displace what was restored
+	close(r.disk.loaded)
+	tick := time.NewTicker(time.Minute)
+	defer tick.Stop()
+	for {
+		select {
+		case now := <-tick.C:
+			r.archive(now.Unix())
+			r.releaseMemory(now.Sub(started) > adoptionPeriod)
+		case <-ctx.Done():
+			if err := r.disk.dir.SaveRecent(r.recentFrames()); err != nil {
+				r.disk.log.Warn("cannot save the last hour of usage", "err", err)
+			}
+			return nil
+		}
+	}
+}
+
+// restore reads the minutes that the last process saved. If it was killed, the archive has the same
+// time in coarser steps.
+func (r *Recorder) restore(now int64) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	from := now - buckets*step
+	load := func(f archive.Frame) {
+		if f.Start > now { // the clock was set back
+			return
+		}
+		from = min(from, f.Start)
+		for _, e := range f.Entries {
+			for i, s := range r.restoredLocked(e.Key) {
+				s.restore(f.Start, e.Buckets[i])
+			}
+		}
+	}
+	err := r.disk.dir.ScanRecent(load)
+	return errors.Join(err, r.disk.dir.Scan(from-frameSeconds, func(f archive.Frame) {
+		if load(f); f.Start <= now {
+			r.disk.archived = max(r.disk.archived, f.Start+frameSeconds)
+		}
+	}))
+}
+
+// restoredLocked returns the series into which an object's history is restored.
+func (r *Recorder) restoredLocked(k archive.Key) quantities {
+	n := ensure(r.nodes, r.disk.node)
+	switch k.Kind {
+	case kindNode:
+		return n.quantities()
+	case kindClaim:
+		v := ensure(r.volumes, key{k.Namespace, k.Name})
+		if v.reporter == nil {
+			v.reporter = n
+			n.volumes++
+		}
+		return v.quantities()
+	case kindContainer:
+		return ensure(r.disk.restored, k).quantities()
+	default:
+		return ensure(r.disk.workloads, k).quantities()
+	}
+}
+
+// ensure returns an element of m, which it adds if it is missing.
+func ensure[K comparable, V any](m map[K]*V, k K) *V {
+	if m[k] == nil {
+		m[k] = new(V)
+	}
+	return m[k]
+}
+
+func (n *node) quantities() quantities   { return quantities{&n.usage.cpu, &n.usage.memory, &n.fs.used} }
+func (v *volume) quantities() quantities { return quantities{2: &v.fs.used} }
+func (u *usage) quantities() quantities  { return quantities{&u.cpu, &u.memory} }
+
+// containerKey names a container of one incarnation of a pod, or its total if container is empty.
+func containerKey(k key, uid uint32, container string) archive.Key {
+	return archive.Key{Kind: kindContainer, Namespace: k.namespace, Name: fmt.Sprintf("%s/%x/%s", k.name, uid, container)}
+}
+
+// adoptLocked continues a pod's restored history.
+func (r *Recorder) adoptLocked(o *inventory.Object, p *pod) {
+	take := func(container string) *usage {
+		k := containerKey(key{o.Namespace, o.Name}, o.UID, container)
+		defer delete(r.disk.restored, k)
+		return r.disk.restored[k]
+	}
+	if total := take(""); total != nil {
+		*p.total = *total
+	}
+	for i, c := range p.containers {
+		if own := take(c.name); own != nil {
+			p.containers[i].usage = own
+		}
+	}
+}
+
+// archivedLocked yields the objects whose history is kept for a week.
+func (r *Recorder) archivedLocked(yield func(archive.Key, quantities) bool) {
+	if n := r.nodes[r.disk.node]; n != nil && !yield(archive.Key{Kind: kindNode}, n.quantities()) {
+		return
+	}
+	for k, v := range r.volumes {
+		if !yield(archive.Key{Kind: kindClaim, Namespace: k.namespace, Name: k.name}, v.quantities()) {
+			return
+		}
+	}
+	for k, u := range r.disk.workloads {
+		if !yield(k, u.quantities()) {
+			return
+		}
+	}
+}
+
+// archive appends the frames that are complete by now.
+func (r *Recorder) archive(now int64) {
+	until := (now - settleSeconds) / frameSeconds * frameSeconds
+	r.mu.RLock()
+	frames := framesOf(r.archivedLocked, r.disk.archived, until, frameSeconds)
+	r.mu.RUnlock()
+	for _, f := range frames {
+		err := r.disk.dir.Append(f) // without the lock, which a scrape needs
+		r.mu.Lock()
+		if err != nil && r.disk.err == nil {
+			r.disk.log.Warn("cannot write the usage history; retrying", "err", err)
+		}
+		if r.disk.err = err; err == nil {
+			r.disk.archived = f.Start + frameSeconds
+		}
+		r.mu.Unlock()
+		if err != nil {
+			return
+		}
+	}
+}
+
+// recentFrames returns every minute that is in memory.
+func (r *Recorder) recentFrames() []archive.Frame {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	all := map[archive.Key]quantities{}
+	for k, q := range r.archivedLocked {
+		all[k] = q
+	}
+	for k, u := range r.disk.restored {
+		all[k] = u.quantities()
+	}
+	for k, p := range r.pods {
+		all[containerKey(k, p.uid, "")] = p.total.quantities()
+		for _, c := range p.containers {
+			if c.usage != nil && c.usage != p.total {
+				all[containerKey(k, p.uid, c.name)] = c.usage.quantities()
+			}
+		}
+	}
+	return framesOf(maps.All(all), 0, time.Now().Unix()+step, step)
+}
+
+// framesOf sums the objects' minutes into frames of a length, from a multiple of it up to until.
+// Frames without a measurement are left out.
+func framesOf(objects iter.Seq2[archive.Key, quantities], from, until, length int64) []archive.Frame {
+	var newest int64
+	for _, all := range objects {
+		for _, s := range all {
+			if s != nil {
+				newest = max(newest, s.end)
+			}
+		}
+	}
+	var frames []archive.Frame
+	for start := max(from, (newest-buckets*step)/length*length); start < newest && start+length <= until; start += length {
+		f := archive.Frame{Start: start}
+		for k, all := range objects {
+			if e := (archive.Entry{Key: k, Buckets: all.sum(start, start+length)}); e.Buckets != ([3]archive.Bucket{}) {
+				f.Entries = append(f.Entries, e)
+			}
+		}
+		if len(f.Entries) > 0 {
+			frames = append(frames, f)
+		}
+	}
+	return frames
+}
+
+// sum merges the minutes from start to end.
+func (q quantities) sum(start, end int64) (sums [3]archive.Bucket) {
+	for i, s := range q {
+		if s == nil {
+			continue
+		}
+		for minute := max(start/step, s.minute()-buckets+1, 0); minute < end/step && minute <= s.minute(); minute++ {
+			at := minute % buckets
+			sums[i] = merged(sums[i], archive.Bucket{Seconds: uint16(s.seconds[at]), Mean: s.mean[at], Peak: s.peak[at]})
+		}
+	}
+	return sums
+}
+
+func merged(a, b archive.Bucket) archive.Bucket {
+	seconds := float64(a.Seconds) + float64(b.Seconds)
+	if b.Seconds == 0 {
+		return a
+	}
+	mean := (float64(a.Mean)*float64(a.Seconds) + float64(b.Mean)*float64(b.Seconds)) / seconds
+	return archive.Bucket{Seconds: uint16(min(seconds, math.MaxUint16)), Mean: float32(mean), Peak: max(a.Peak, b.Peak)}
+}
+
+// restore adds a bucket that begins at start. s may be nil.
+func (s *series) restore(start int64, b archive.Bucket) {
+	end := start + min(int64(b.Seconds), frameSeconds)
+	if s == nil || b.Seconds == 0 || start < 0 || end <= s.end {
+		return
+	}
+	first := max(start, s.end) / step
+	s.add(start, end, rounded(float64(b.Mean)))
+	for minute := first; minute <= s.minute(); minute++ {
+		s.peak[minute%buckets] = max(s.peak[minute%buckets], b.Peak)
+	}
+}
+
+// releaseMemory drops the results of scans, and the restored pods if they will not be sampled again.
+func (r *Recorder) releaseMemory(restoredPods bool) {
+	r.disk.scanMu.Lock()
+	r.disk.scans = nil
+	r.disk.scanMu.Unlock()
+	if restoredPods {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.disk.restored = nil
+	}
+}

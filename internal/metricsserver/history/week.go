@@ -1,0 +1,149 @@
+package history
+
+import (
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/history/archive"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+// maxScans bounds the results of scans that are kept for the next query.
+const maxScans = 4
+
+// A scanKey selects the archived history of the node and claims, or of workloads.
+type scanKey struct {
+	workloads    bool
+	start, until int64 // Unix seconds
+	step         int64 // seconds
+}
+
+// A scan holds the archived history of objects. Most workloads of a week are short, so it is sparse.
+type scan map[archive.Key][]point
+
+type point struct {
+	index   int64 // of the step
+	buckets [3]archive.Bucket
+}
+
+// IsLong reports whether the query reaches back further than the history in memory.
+func (q Query) IsLong() bool { return q.Window > v1alpha1.RecentWindow }
+
+// steps returns the start, length and number of a long query's buckets.
+func (q Query) steps() (start, length, count int64) {
+	length = frameSeconds
+	if q.Window > 24*time.Hour {
+		length = 60 * step
+	}
+	start = q.Now.Add(-q.Window).Unix() / length * length
+	return start, length, (q.Now.Unix()-start)/length + 1
+}
+
+// scan reads the archive for a query. A list of many objects, and a dashboard that repeats its query,
+// read it once.
+func (r *Recorder) scan(q Query, workloads bool) (result scan, until int64) {
+	r.mu.RLock()
+	until = r.disk.archived
+	r.mu.RUnlock()
+	start, length, _ := q.steps()
+	k := scanKey{workloads, start, until, length}
+	r.disk.scanMu.Lock()
+	defer r.disk.scanMu.Unlock()
+	if result, ok := r.disk.scans[k]; ok {
+		return result, until
+	}
+	result = scan{}
+	err := r.disk.dir.Scan(start, func(f archive.Frame) {
+		for _, e := range f.Entries {
+			if f.Start < until && isWorkload(e.Key) == workloads {
+				result.add(e, (f.Start-start)/length)
+			}
+		}
+	})
+	if err != nil {
+		r.disk.log.Debug("cannot read part of the usage history", "err", err)
+	}
+	if len(r.disk.scans)%maxScans == 0 {
+		r.disk.scans = map[scanKey]scan{}
+	}
+	r.disk.scans[k] = result
+	return result, until
+}
+
+func isWorkload(k archive.Key) bool { return k.Kind != kindNode && k.Kind != kindClaim }
+
+func (s scan) add(e archive.Entry, index int64) {
+	points := s[e.Key]
+	if len(points) == 0 || points[len(points)-1].index != index {
+		s[e.Key] = append(points, point{index, e.Buckets})
+		return
+	}
+	last := &points[len(points)-1]
+	for i, b := range e.Buckets {
+		last.buckets[i] = merged(last.buckets[i], b)
+	}
+}
+
+// long returns an object's history from the archive and, for the time since, from the series that
+// recent returns under the lock. It returns nil if nothing was measured in the window.
+func (r *Recorder) long(k archive.Key, q Query, recent func() quantities) *v1alpha1.History {
+	if r.disk == nil {
+		return nil
+	}
+	archived, until := r.scan(q, isWorkload(k))
+	start, length, count := q.steps()
+	var all [3][]archive.Bucket
+	for i := range all {
+		all[i] = make([]archive.Bucket, count)
+	}
+	add := func(p point) {
+		for i, b := range p.buckets {
+			if p.index < count {
+				all[i][p.index] = merged(all[i][p.index], b)
+			}
+		}
+	}
+	for _, p := range archived[k] {
+		add(p)
+	}
+	r.mu.RLock()
+	series := recent()
+	for index := max(until-start, 0) / length; index < count; index++ {
+		add(point{index, series.sum(max(start+index*length, until), start+(index+1)*length)})
+	}
+	r.mu.RUnlock()
+
+	h := &v1alpha1.History{
+		Start: metav1.Unix(start, 0), Step: metav1.Duration{Duration: time.Duration(length) * time.Second},
+		CPU: q.seriesOf(all[0]), Memory: q.seriesOf(all[1]), Used: q.seriesOf(all[2]),
+	}
+	if h.CPU == nil && h.Memory == nil && h.Used == nil {
+		return nil
+	}
+	return h
+}
+
+// seriesOf returns nil if none of the buckets was measured.
+func (q Query) seriesOf(all []archive.Bucket) *v1alpha1.Series {
+	var out v1alpha1.Series
+	if q.Buckets {
+		out.Means, out.Peaks = make([]*int64, len(all)), make([]*int64, len(all))
+	}
+	var sum, seconds float64
+	for i, b := range all {
+		if b.Seconds == 0 {
+			continue
+		}
+		mean, peak := float64(b.Mean), rounded(float64(b.Peak))
+		sum, seconds, out.Peak = sum+mean*float64(b.Seconds), seconds+float64(b.Seconds), max(out.Peak, peak)
+		if q.Buckets {
+			out.Means[i], out.Peaks[i] = new(rounded(mean)), &peak
+		}
+	}
+	if seconds == 0 {
+		return nil
+	}
+	out.Mean, out.Measured = rounded(sum/seconds), metav1.Duration{Duration: time.Duration(seconds) * time.Second}
+	return &out
+}

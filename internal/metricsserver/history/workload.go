@@ -1,0 +1,95 @@
+package history
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/history/archive"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+// addWorkloadsLocked records the sum of each workload's measured pods.
+func (r *Recorder) addWorkloadsLocked(node string, snapshot *store.Snapshot, now time.Time) {
+	sums := map[archive.Key]store.Usage{}
+	for i := range snapshot.Pods {
+		sampled := &snapshot.Pods[i]
+		o, known := r.inventory.Get(sampled.Namespace, sampled.Name)
+		total, ok := sampled.Total()
+		if !known || !ok || o.Node.Value() != node || o.Unmeasured(sampled.Has) != "" {
+			continue
+		}
+		k := workloadKey(o.Namespace, recurring(o.Workload(), now))
+		sum := sums[k]
+		sum.CPU, sum.Memory = inventory.Sum(sum.CPU, total.CPU), inventory.Sum(sum.Memory, total.Memory)
+		sum.UnixMilli, sum.Window = max(sum.UnixMilli, total.UnixMilli), max(sum.Window, total.Window)
+		sums[k] = sum
+	}
+	for k, sum := range sums {
+		ensure(r.disk.workloads, k).add(sum)
+	}
+}
+
+func workloadKey(namespace string, w v1alpha1.Workload) archive.Key {
+	return archive.Key{Kind: w.Kind, Namespace: namespace, Name: w.Name}
+}
+
+// recurring returns the CronJob of a Job, and any other workload unchanged. It needs no watch of
+// Jobs: the controller names each after its CronJob and its scheduled time, in minutes.
+func recurring(w v1alpha1.Workload, now time.Time) v1alpha1.Workload {
+	const maxAge = 365 * 24 * time.Hour
+	if dash := strings.LastIndex(w.Name, "-"); w.Kind == "Job" && dash > 0 {
+		minutes, err := strconv.ParseInt(w.Name[dash+1:], 10, 32)
+		if err == nil && now.Sub(time.Unix(minutes*60, 0)).Abs() < maxAge {
+			return v1alpha1.Workload{Kind: "CronJob", Name: w.Name[:dash]}
+		}
+	}
+	return w
+}
+
+// Workload returns the history of all pods that a workload has had, or nil if there is none in the
+// window. Only a persistent Recorder has any.
+func (r *Recorder) Workload(namespace string, w v1alpha1.Workload, q Query) *v1alpha1.History {
+	if r.disk == nil {
+		return nil
+	}
+	k := workloadKey(namespace, w)
+	if q.IsLong() {
+		return r.long(k, q, func() (all quantities) {
+			if u := r.disk.workloads[k]; u != nil {
+				all = u.quantities()
+			}
+			return all
+		})
+	}
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return q.history(r.disk.workloads[k], nil)
+}
+
+// Workloads returns, by namespace, the workloads that may have history in the window, and the node
+// on which they ran.
+func (r *Recorder) Workloads(q Query) (byNamespace map[string][]v1alpha1.Workload, node string) {
+	if r.disk == nil {
+		return nil, ""
+	}
+	keys := map[archive.Key]bool{}
+	if q.IsLong() {
+		archived, _ := r.scan(q, true)
+		for k := range archived {
+			keys[k] = true
+		}
+	}
+	r.mu.RLock()
+	for k := range r.disk.workloads {
+		keys[k] = true
+	}
+	r.mu.RUnlock()
+	byNamespace = map[string][]v1alpha1.Workload{}
+	for k := range keys {
+		byNamespace[k.Namespace] = append(byNamespace[k.Namespace], v1alpha1.Workload{Kind: k.Kind, Name: k.Name})
+	}
+	return byNamespace, r.disk.node
+}

@@ -1,0 +1,47 @@
+package store
+
+import "github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+
+// A Summary does not say which volumes are on one filesystem, but their numbers do.
+
+// ownInodes is how many inodes a filesystem uses for itself, at most.
+const ownInodes = 32
+
+// LimitOf returns what leaves a volume less space than its capacity, or "" if nothing does.
+func (d *Disk) LimitOf(v *Filesystem) v1alpha1.Limit {
+	switch {
+	case !v.isCrowded():
+		return ""
+	case v.CapacityBytes <= d.Node.CapacityBytes && v.Resembles(&d.Node):
+		return v1alpha1.NodeFilesystem
+	default:
+		return v1alpha1.SharedFilesystem
+	}
+}
+
+// isCrowded reports whether other data takes a part of a directory's capacity or most of its inodes.
+func (f *Filesystem) isCrowded() bool {
+	if min(f.UsedBytes, f.AvailableBytes) == Unknown || f.CapacityBytes <= 0 {
+		return false
+	}
+	othersBytes := f.CapacityBytes - f.UsedBytes - f.AvailableBytes
+	if f.Inodes <= 0 || min(f.InodesUsed, f.InodesFree) == Unknown {
+		return othersBytes > f.CapacityBytes/10 // more than a filesystem reserves
+	}
+	switch othersInodes := f.Inodes - f.InodesUsed - f.InodesFree; {
+	case othersInodes == 0:
+		return false
+	case othersInodes <= ownInodes:
+		return othersBytes > f.CapacityBytes/10
+	default:
+		return othersBytes > f.CapacityBytes/100 || f.InodesFree < f.Inodes/10 && othersInodes > f.InodesUsed
+	}
+}
+
+// Resembles reports whether two measurements of one node, taken within a minute or two, can be of the
+// same filesystem. Some filesystems add inodes as they fill.
+func (f *Filesystem) Resembles(other *Filesystem) bool {
+	within := func(a, b, tolerance int64) bool { return max(a-b, b-a) <= tolerance }
+	sameSpace := within(f.AvailableBytes, other.AvailableBytes, max(f.CapacityBytes, other.CapacityBytes)/10)
+	return (sameSpace || f.InodesFree < f.Inodes/10) && within(f.Inodes, other.Inodes, max(f.Inodes, 0)/100)
+}
