@@ -24,7 +24,7 @@ type analyzerGroup struct {
 	stats       *stats.Collector
 }
 
-func newAnalyzerGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *podGroup) (*analyzerGroup, error) {
+func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes *volumeGroup, pods *podGroup) (*analyzerGroup, error) {
 	cgroups, err := cgroupfs.New()
 	if err != nil {
 		return nil, err
@@ -32,14 +32,15 @@ func newAnalyzerGroup(e *env, resources *resourceGroup, volumes *volumeGroup, po
 
 	inTree := volumeplugin.New(volumeplugin.Config{Dir: e.Dir, Log: e.logger("volumeplugin")})
 	volumeStats := volumestats.New(volumestats.Config{
-		Pods:     pods.loop.Specs,
-		Paths:    volumePaths{volumes.manager},
-		Measurer: volumehost.New(inTree, volumes.csi),
-		Period:   e.VolumeStatsPeriod,
-		File:     filepath.Join(e.Dir, "volume-stats.json"),
-		Events:   e.events,
-		Metrics:  e.Metrics,
-		Log:      e.logger("volumestats"),
+		Pods:      pods.loop.Specs,
+		Paths:     volumePaths{volumes.manager},
+		Measurer:  volumehost.New(inTree, volumes.csi),
+		ClaimSize: objects.provisionedSize,
+		Period:    e.VolumeStatsPeriod,
+		File:      filepath.Join(e.Dir, "volume-stats.json"),
+		Events:    e.events,
+		Metrics:   e.Metrics,
+		Log:       e.logger("volumestats"),
 	})
 	pods.changed.subscribe(volumeStats.Trigger)
 
@@ -68,6 +69,7 @@ func newAnalyzerGroup(e *env, resources *resourceGroup, volumes *volumeGroup, po
 		Logs:          pods.dirs,
 		Volumes:       volumeStats,
 		Files:         podFiles,
+		Events:        e.events,
 		Metrics:       e.Metrics,
 		Log:           e.logger("stats"),
 	})

@@ -53,7 +53,7 @@ func New(cfg Config) (_ *Kubelet, err error) {
 		return nil, err
 	}
 	sources := newSourceGroup(env, objects, pods)
-	analyzer, err := newAnalyzerGroup(env, resources, volumes, pods)
+	analyzer, err := newAnalyzerGroup(env, objects, resources, volumes, pods)
 	if err != nil {
 		return nil, err
 	}

@@ -18,6 +18,7 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 	c.lastErrors, c.failures = c.failures, map[failure]string{}
 	before, sandboxImages := c.cpu, c.sandboxImages
 	c.cpu, c.sandboxImages = make(map[string]cpuReading, len(before)), make(map[string]string, len(sandboxImages))
+	c.lastOOMs, c.ooms = c.ooms, make(map[string]oomCount, len(c.ooms))
 	pods := c.cfg.Pods()
 	s := &statsapi.Summary{Node: c.node(ctx, before), Pods: make([]statsapi.PodStats, 0, len(pods))}
 	collection := &Collection{

@@ -53,6 +53,7 @@ func (c *Collector) container(before map[string]cpuReading, of *source, s *obser
 	if len(pids) > 0 {
 		if c.checkCgroup("cgroup of container", of.name()+"/"+s.Name, c.cfg.Groups.Read(group, &c.reading)) {
 			r = &c.reading
+			c.checkOOM(of.pod, s, group, r, len(pids))
 		}
 	} else if r = readingOf(c.containers[s.ID]); r != nil {
 		of.virtual[s.ID] = r

@@ -68,6 +68,7 @@ type groups interface {
 	Read(group string, r *cgroupfs.Reading) error
 	ReadDetails(group string, d *cgroupfs.Details) error
 	Processes(group string) (ids []int, err error)
+	OOMKills(group string) cgroupfs.Value
 }
 
 // podGroups maps pods and containers to cgroup paths.
@@ -114,6 +115,7 @@ type Config struct {
 	Logs          logs
 	Volumes       volumes
 	Files         files
+	Events        events                // receives OOM kills that a container survives; optional
 	Metrics       prometheus.Registerer // optional
 	Log           *slog.Logger
 
@@ -136,17 +138,19 @@ type Collector struct {
 	first chan struct{} // closed once last is set
 
 	// Owned by Run, without a lock.
-	cpu           map[string]cpuReading                 // by cgroup path
-	containers    map[string]*runtimeapi.ContainerStats // as last reported by the runtime, by ID
-	queried       query                                 // from which containers comes; zero after a failure
-	images        [2]disk                               // image and container filesystems, likewise
-	sandboxImages map[string]string                     // by sandbox ID
-	failures      map[failure]string                    // errors of the current collection
-	lastErrors    map[failure]string                    // and of the previous one
-	host          network
-	boot          time.Time
-	reading       cgroupfs.Reading
-	runtime       process
+	cpu            map[string]cpuReading                 // by cgroup path
+	containers     map[string]*runtimeapi.ContainerStats // as last reported by the runtime, by ID
+	queried        query                                 // from which containers comes; zero after a failure
+	images         [2]disk                               // image and container filesystems, likewise
+	sandboxImages  map[string]string                     // by sandbox ID
+	failures       map[failure]string                    // errors of the current collection
+	lastErrors     map[failure]string                    // and of the previous one
+	ooms, lastOOMs map[string]oomCount                   // of the current and the previous collection, by container ID
+	started        time.Time
+	host           network
+	boot           time.Time
+	reading        cgroupfs.Reading
+	runtime        process
 }
 
 // disk is a filesystem used by the runtime.
@@ -166,6 +170,7 @@ type cpuReading struct {
 func New(cfg Config) *Collector {
 	c := &Collector{
 		cfg: cfg.withDefaults(), first: make(chan struct{}), cpu: map[string]cpuReading{}, containers: map[string]*runtimeapi.ContainerStats{},
+		started: time.Now(),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "holdfast_stats_errors_total", Help: "Errors reading stats for the Summary, by source",
 		}, []string{"part"}),
@@ -206,6 +211,9 @@ func (c *Collector) Last(ctx context.Context) (*Collection, error) {
 		return nil, context.Cause(ctx)
 	}
 }
+
+// Latest is like Last, but returns nil rather than wait.
+func (c *Collector) Latest() *Collection { return c.last.Load() }
 
 // A Collection is an immutable snapshot of the node's stats.
 type Collection struct {

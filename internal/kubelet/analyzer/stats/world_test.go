@@ -30,17 +30,19 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // world is a fake node with one pod of two containers, one of which is down.
 type world struct {
-	mu           sync.Mutex // guards the fields below
-	broken       map[string]error
-	hang         chan struct{} // runtime calls block until it is closed
-	runtimeCalls int           // number of runtime calls
-	written      uint64        // bytes in writable layers
-	down         bool          // no container runs, and there is no cgroup
-	nanos        uint64        // the pod's CPU time
-	lookups      int           // number of lookups of the runtime's PID
-	listen       int           // PID listening on the runtime's socket
-	starts       int64         // when the runtime's process started
-	log          bytes.Buffer
+	mu                   sync.Mutex // guards the fields below
+	broken               map[string]error
+	hang                 chan struct{} // runtime calls block until it is closed
+	runtimeCalls         int           // number of runtime calls
+	written              uint64        // bytes in writable layers
+	down                 bool          // no container runs, and there is no cgroup
+	nanos                uint64        // the pod's CPU time
+	lookups              int           // number of lookups of the runtime's PID
+	listen               int           // PID listening on the runtime's socket
+	starts               int64         // when the runtime's process started
+	pageFaults, oomKills uint64
+	oomReads             int
+	log                  bytes.Buffer
 
 	other ephemeral.Usage // constant while a collector runs
 }
@@ -94,6 +96,9 @@ func (w *world) Read(group string, r *cgroupfs.Reading) error {
 	}
 	known := func(v uint64) cgroupfs.Value { return cgroupfs.Value{N: v, Known: true} }
 	*r = cgroupfs.Reading{Time: time.Now(), CPU: known(w.nanos), Memory: known(1000), WorkingSet: known(900), RSS: known(500), MemoryLimit: known(2000)}
+	if w.pageFaults > 0 {
+		r.PageFaults = known(w.pageFaults)
+	}
 	return nil
 }
 
@@ -105,6 +110,13 @@ func (w *world) Processes(group string) ([]int, error) {
 		return []int{77}, nil
 	}
 	return []int{1, 2, 3}, nil
+}
+
+func (w *world) OOMKills(string) cgroupfs.Value {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.oomReads++
+	return cgroupfs.Value{N: w.oomKills, Known: true}
 }
 
 func (w *world) Group(pod *v1.Pod) string        { return "/pods/pod" + string(pod.UID) }

@@ -52,6 +52,19 @@ func withSizeLimit(v *v1.Volume, usage podvolumes.Usage) podvolumes.Usage {
 	return usage.Within(uint64(limit.Value())) //nolint:gosec // DiskLimit is positive
 }
 
+// withClaimSize gives a directory on a larger filesystem the size of its claim, which may be 0 for
+// none. A quota is already the capacity, rounded up to whole blocks.
+func withClaimSize(m podvolumes.Measurement, size int64) podvolumes.Measurement {
+	isDirectory := m.Method == podvolumes.ByWalk || m.Method == podvolumes.ByQuota
+	if size <= 0 || !isDirectory || m.CapacityBytes == nil {
+		return m
+	}
+	limit := uint64(size)
+	m.Unenforced = *m.CapacityBytes > limit+limit/100
+	m.Usage = m.Within(limit)
+	return m
+}
+
 func kindOf(v *v1.Volume) string {
 	switch {
 	case v.EmptyDir != nil:

@@ -57,6 +57,9 @@ type Config struct {
 	Pods     func() []*v1.Pod
 	Paths    paths
 	Measurer measurer
+	// ClaimSize returns the size of a claim's volume, or 0 if its filesystem's size applies. It must
+	// not block. Optional.
+	ClaimSize func(namespace, claim string) int64
 	// Period is the interval between measurements of a volume. Default 1m. If it is negative,
 	// volumes are measured only by Refresh.
 	Period time.Duration
@@ -182,11 +185,15 @@ func (a *Analyzer) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 		if v == nil || !v.isWithin(retentionPeriods*a.cfg.Period, now) {
 			continue
 		}
-		all = append(all, podvolumes.Measurement{
+		m := podvolumes.Measurement{
 			Name: source.Name, Usage: withSizeLimit(source, v.usage), Time: v.measured,
 			Stale: v.failed != nil || !v.isWithin(stalePeriods*a.cfg.Period, now),
 			Claim: claimOf(pod, source), Ephemeral: isEphemeral(source), Source: kindOf(source),
-		})
+		}
+		if m.Claim != "" && a.cfg.ClaimSize != nil {
+			m = withClaimSize(m, a.cfg.ClaimSize(pod.Namespace, m.Claim))
+		}
+		all = append(all, m)
 	}
 	return all
 }

@@ -61,6 +61,8 @@ type Measurement struct {
 	Stale bool      // the latest attempt since then failed or hangs
 	// Claim is the name of the volume's claim in the pod's namespace, if any.
 	Claim string
+	// Unenforced is set if the capacity is the size of the claim, which writes can exceed.
+	Unenforced bool
 	// Ephemeral is set if the volume counts toward the pod's ephemeral storage: it holds the pod's
 	// own data on the node's disk.
 	Ephemeral bool

@@ -106,3 +106,7 @@ const (
 // VolumeConditionAbnormal is the reason of the event emitted when a CSI driver reports an abnormal
 // volume condition.
 const VolumeConditionAbnormal = "VolumeConditionAbnormal"
+
+// OOMKilling is the reason of the event emitted when a container survives the OOM kill of one of its
+// processes. The node problem detector uses the same.
+const OOMKilling = "OOMKilling"

@@ -1,0 +1,28 @@
+package kubelet
+
+import (
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+)
+
+// provisionedBy is the annotation of a PersistentVolume that a provisioner has created.
+const provisionedBy = "pv.kubernetes.io/provisioned-by"
+
+// Stats returns the last collection of stats, or nil before the first. It must not be modified.
+func (k *Kubelet) Stats() *stats.Collection { return k.analyzer.stats.Latest() }
+
+// provisionedSize returns the size of the local volume that was provisioned for a claim, or 0. The
+// size of a volume that an administrator wrote is often a guess, and does not count.
+func (g *objectGroup) provisionedSize(namespace, name string) int64 {
+	claim, _ := g.store.Cached(podvolumes.Ref{Kind: podvolumes.RefClaim, Namespace: namespace, Name: name}).(*v1.PersistentVolumeClaim)
+	if claim == nil {
+		return 0
+	}
+	pv, _ := g.store.Cached(podvolumes.Ref{Kind: podvolumes.RefPersistentVolume, Name: claim.Spec.VolumeName}).(*v1.PersistentVolume)
+	if pv == nil || pv.Spec.Local == nil && pv.Spec.HostPath == nil || pv.Annotations[provisionedBy] == "" {
+		return 0
+	}
+	return pv.Spec.Capacity.Storage().Value()
+}

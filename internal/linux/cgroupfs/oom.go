@@ -1,0 +1,15 @@
+package cgroupfs
+
+// OOMKills returns how many of a cgroup's processes the OOM killer has killed. It reads one file.
+func (t *Tree) OOMKills(group string) Value {
+	s := t.scratch.Get().(*scratch)
+	defer t.scratch.Put(s)
+	dir, name := t.dirs["memory"], "memory.oom_control"
+	if t.unified {
+		dir, name = t.dirs[""], "memory.events"
+	}
+	if data := s.file(dir, group, name); data != nil {
+		return s.stat(data, v1OOMNames)[0] // the same name in both versions
+	}
+	return Value{}
+}
