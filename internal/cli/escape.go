@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
@@ -51,3 +52,15 @@ func escape(s, keep string) string {
 	}
 	return b.String()
 }
+
+// LogText returns a line of a container's output as plain text: without its colours, with other
+// control characters made visible, and with each tab replaced by tab.
+func LogText(line, tab string) string {
+	cells := strings.Split(colourSequence.ReplaceAllString(line, ""), "\t")
+	for i := range cells {
+		cells[i] = Visible(cells[i])
+	}
+	return strings.Join(cells, tab)
+}
+
+var colourSequence = regexp.MustCompile("\x1b\\[[0-9;]*m")

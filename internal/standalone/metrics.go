@@ -30,6 +30,8 @@ func newMetricsAPI(env *environment, api *apiServer, kubeletPort int) (*metricss
 		Timeout:          10 * time.Second,
 		VolumeResolution: 30 * time.Second,
 		History:          true,
+		HistoryDir:       env.in.Path(historyDir),
+		HistoryNode:      env.cfg.NodeName,
 		Registry:         env.metrics,
 		Log:              env.logger("metrics"),
 	})

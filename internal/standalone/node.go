@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -32,6 +33,7 @@ type node struct {
 	archives   *imagedir.Dir
 	snapshots  *backup.Snapshotter
 
+	monitor        *monitor.Monitor
 	serviceManager *sdnotify.Notifier
 	ready          chan struct{} // closed by announceReady
 }
@@ -77,6 +79,9 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	n.snapshots = newSnapshotter(env, n.api)
 
 	// These report on the whole node.
+	if n.monitor, err = n.newMonitor(); err != nil {
+		return nil, err
+	}
 	n.api.Handle(statusapi.Path, statusapi.Handler(n.apiStatus))
 	if n.serviceManager, err = n.newServiceManager(); err != nil {
 		return nil, err
@@ -115,6 +120,7 @@ func (n *node) run(ctx context.Context) error {
 	g.Add("image archives", n.archives.Run)
 	n.sources.addReaders(&g)
 	g.Add("readiness", n.announceReady)
+	g.Add("monitor", n.monitor.Run)
 	g.Add("snapshots", after(n.ready, n.snapshots.Run))
 	if n.cfg.LogFile != "" {
 		g.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.logger("logfile")}).Run)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
 )
 
@@ -108,8 +109,8 @@ func (n *node) statusLine(ctx context.Context) string {
 		}
 	}
 	line := fmt.Sprintf("%d of %d pods ready", running, len(r.Pods))
-	if len(r.Problems) > 0 {
-		line += fmt.Sprintf(", %d problems: see holdfast status", len(r.Problems))
+	if problems, _ := health.Split(n.monitor.Current()); len(problems) > 0 {
+		line += fmt.Sprintf(", %d problems: see holdfast status", len(problems))
 	}
 	return line
 }

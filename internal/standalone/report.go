@@ -42,7 +42,7 @@ func (e *environment) baseReport() control.Report {
 	return r
 }
 
-// report returns the node's current status.
+// report returns what the node's components know. Its problems are only those that they report.
 func (n *node) report(context.Context) control.Report {
 	r := n.baseReport()
 	r.Ready = n.isReady()
@@ -57,11 +57,7 @@ func (n *node) report(context.Context) control.Report {
 	r.AddProblems(n.api.problems(n.cfg.NodeName)...)
 	r.AddProblems(n.kubelet.endpoint.Problems()...)
 	for _, pod := range n.kubelet.Pods() {
-		p := reportPod(pod, n.kubelet.IsTerminating(pod.UID))
-		r.Pods = append(r.Pods, p)
-		if p.Reason != "" && p.Message != "" {
-			r.AddProblems(health.Problem{Object: health.Pod(p.Namespace, p.Name), Message: p.Reason + ": " + p.Message})
-		}
+		r.Pods = append(r.Pods, reportPod(pod, n.kubelet.IsTerminating(pod.UID)))
 	}
 	problems := n.kubelet.Problems()
 	r.AddProblems(problems...)
@@ -92,37 +88,36 @@ func (e *environment) hostWarnings() []health.Problem {
 	return warnings
 }
 
-// workloadsTimeout bounds the API's share of a report, so that a hung API leaves the rest readable.
-const workloadsTimeout = 3 * time.Second
-
-// fullReport adds the workloads and Services to report, at the cost of requests to the API.
-func (n *node) fullReport(ctx context.Context) control.Report {
+// evaluatedReport adds the workloads, the Services and the problems that the rules find to report,
+// at the cost of requests to the API.
+func (n *node) evaluatedReport(ctx context.Context) control.Report {
 	r := n.report(ctx)
-	r.Warnings = append(r.Warnings, n.hostWarnings()...)
-	if !r.Ready {
-		return r
-	}
-	ctx, cancel := context.WithTimeout(ctx, workloadsTimeout)
-	defer cancel()
-	objects, err := workloads.List(ctx, n.api.admin)
-	if err != nil {
-		r.Warnings = append(r.Warnings, health.Problem{Message: err.Error()})
-		return r
-	}
+	objects, problems := n.evaluate(ctx, r)
+	problems = n.monitor.Record(ctx, problems)
+	r.Problems, r.Warnings = health.Split(problems)
+	r.Past = n.monitor.Past()
+
 	hostIP := n.address
 	if n.services != nil {
 		hostIP = cmp.Or(n.services.HostAddress(), hostIP)
 	}
-	var stuck []health.Problem
-	r.Workloads, stuck = objects.SummarizeWorkloads(time.Now())
-	r.Problems = append(r.Problems, stuck...)
-	r.Services, r.Warnings = objects.SummarizeServices(hostIP.String()), append(r.Warnings, objects.Warnings()...)
+	r.Workloads = workloads.Summarize(objects.Workloads(), problems)
+	r.Services = objects.SummarizeServices(hostIP.String())
+	return r
+}
+
+// fullReport is the report of the control socket, whose clients may also read logs.
+func (n *node) fullReport(ctx context.Context) control.Report {
+	r := n.evaluatedReport(ctx)
+	if r.Ready {
+		n.addLogs(ctx, r.Problems)
+	}
 	return r
 }
 
 // apiStatus returns the part of the node's status that no API object has.
 func (n *node) apiStatus(ctx context.Context) statusapi.Status {
-	r := n.report(ctx)
+	r := n.evaluatedReport(ctx)
 	var disks []lifecycle.Status
 	if r.Ready {
 		disks = n.storage.provisioner.Entries()

@@ -32,7 +32,7 @@ type marker struct {
 	Label    string
 }
 
-// A graph is the last hour of one quantity. Templates draw it as a chart or as a sparkline.
+// A graph is the history of one quantity. Templates draw it as a chart or as a sparkline.
 type graph struct {
 	Title, Current, Mean, Peak string
 	Of                         string // what Current is a share of
@@ -40,6 +40,7 @@ type graph struct {
 	Line, Area, Peaks          string // SVG paths
 	Rules                      []rule
 	Buckets, Marks             []marker
+	Window                     window
 	Absent                     string // why there is no Line
 }
 
@@ -49,10 +50,18 @@ type plot struct {
 	unit    unit
 	current *int64
 	start   time.Time
+	step    time.Duration
 	series  *v1alpha1.Series
 	absent  v1alpha1.Absent
 	rules   []rule // those with the value zero are left out
 	whole   int64  // if set, the upper edge: a capacity
+}
+
+// setHistory selects one quantity of a history, which may be nil.
+func (p *plot) setHistory(h *v1alpha1.History, quantity func(*v1alpha1.History) *v1alpha1.Series) {
+	if h != nil {
+		p.start, p.step, p.series = h.Start.Time, cmp.Or(h.Step.Duration, v1alpha1.Step), quantity(h)
+	}
 }
 
 // sparkline returns the graph without what only a large chart shows.
@@ -81,8 +90,9 @@ func (p plot) sparkline() (graph, chart.Scale) {
 }
 
 // chart returns the whole graph, with a mark at each of the given moments that it covers.
-func (p plot) chart(marks []moment) graph {
+func (p plot) chart(w window, marks []moment) graph {
 	g, scale := p.sparkline()
+	g.Window = w
 	if p.current != nil && p.whole > 0 {
 		g.Of = fmt.Sprintf("%d%% of %s", newBar(*p.current, p.whole).Percent, p.unit.format(p.whole))
 	}
@@ -92,12 +102,12 @@ func (p plot) chart(marks []moment) graph {
 	g.Peaks, _ = scale.Paths(p.series.Peaks)
 	for i, mean := range p.series.Means {
 		if mean != nil && i < len(p.series.Peaks) && p.series.Peaks[i] != nil {
-			label := fmt.Sprintf("%d min ago: mean %s, peak %s", scale.Buckets-1-i, p.unit.format(*mean), p.unit.format(*p.series.Peaks[i]))
+			label := fmt.Sprintf("%s: mean %s, peak %s", formatClock(p.start.Add(time.Duration(i)*p.step)), p.unit.format(*mean), p.unit.format(*p.series.Peaks[i]))
 			g.Buckets = append(g.Buckets, marker{X: scale.X(float64(i)), Width: scale.X(1), Label: label})
 		}
 	}
 	for _, m := range marks {
-		if bucket := float64(m.Time.Sub(p.start)) / float64(v1alpha1.Step); bucket >= 0 {
+		if bucket := float64(m.Time.Sub(p.start)) / float64(p.step); bucket >= 0 {
 			g.Marks = append(g.Marks, marker{X: scale.X(min(bucket, float64(scale.Buckets))), Label: m.State.Text})
 		}
 	}
@@ -110,10 +120,8 @@ func usagePlots(usage *v1alpha1.Usage, history *v1alpha1.History, absent v1alpha
 	if usage != nil {
 		cpu.current, memory.current = &usage.CPU, &usage.Memory
 	}
-	if history != nil {
-		cpu.start, cpu.series = history.Start.Time, history.CPU
-		memory.start, memory.series = history.Start.Time, history.Memory
-	}
+	cpu.setHistory(history, func(h *v1alpha1.History) *v1alpha1.Series { return h.CPU })
+	memory.setHistory(history, func(h *v1alpha1.History) *v1alpha1.Series { return h.Memory })
 	return cpu, memory
 }
 
@@ -123,7 +131,13 @@ func podPlots(s *v1alpha1.PodStats) (cpu, memory plot) {
 		return usagePlots(nil, nil, nil)
 	}
 	cpu, memory = usagePlots(s.Usage, s.History, s.Absent)
-	cpu.rules = []rule{{Class: "request", Label: "request", value: s.Requests.CPU}, {Class: "limit", Label: "limit", value: s.Limits.CPU}}
-	memory.rules = []rule{{Class: "request", Label: "request", value: s.Requests.Memory}, {Class: "limit", Label: "limit", value: s.Limits.Memory}}
+	cpu.rules, memory.rules = resourceRules(s.Requests, s.Limits)
 	return cpu, memory
+}
+
+func resourceRules(requests, limits v1alpha1.Resources) (cpu, memory []rule) {
+	pair := func(request, limit int64) []rule {
+		return []rule{{Class: "request", Label: "request", value: request}, {Class: "limit", Label: "limit", value: limit}}
+	}
+	return pair(requests.CPU, limits.CPU), pair(requests.Memory, limits.Memory)
 }

@@ -11,9 +11,11 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -35,6 +37,7 @@ const (
 	configAge = time.Minute
 
 	requestTimeout = 10 * time.Second
+	logTimeout     = time.Second // a page may read several logs, and is useful without them
 )
 
 // A cluster is the cached state of the API. Secrets and ConfigMaps are never read.
@@ -51,13 +54,16 @@ type cluster struct {
 	claims         *apicache.Watch[*v1.PersistentVolumeClaim]
 	services       *apicache.Watch[*v1.Service]
 	endpointSlices *apicache.Watch[*discoveryv1.EndpointSlice]
-	failedCreates  *apicache.Watch[*v1.Event]
+	warnings       *apicache.Watch[*v1.Event]
 	deployments    *apicache.Watch[*appsv1.Deployment]
 	replicaSets    *apicache.Watch[*appsv1.ReplicaSet]
 	statefulSets   *apicache.Watch[*appsv1.StatefulSet]
 	daemonSets     *apicache.Watch[*appsv1.DaemonSet]
 	controllers    *apicache.Watch[*v1.ReplicationController]
 	jobs           *apicache.Watch[*batchv1.Job]
+	cronJobs       *apicache.Watch[*batchv1.CronJob]
+	autoscalers    *apicache.Watch[*autoscalingv2.HorizontalPodAutoscaler]
+	ingresses      *apicache.Watch[*networkingv1.Ingress]
 }
 
 type runner interface {
@@ -85,13 +91,16 @@ func newCluster(cfg Config) (*cluster, error) {
 	c.claims = follow[*v1.PersistentVolumeClaim](c, all(core, "persistentvolumeclaims"), nil)
 	c.services = follow[*v1.Service](c, all(core, "services"), nil)
 	c.endpointSlices = follow[*discoveryv1.EndpointSlice](c, all(client.DiscoveryV1().RESTClient(), "endpointslices"), nil)
-	c.failedCreates = follow[*v1.Event](c, cache.NewListWatchFromClient(core, "events", c.namespace, fields.OneTermEqualSelector("reason", "FailedCreate")), nil)
-	c.controllers = follow(c, all(core, "replicationcontrollers"), func(o *v1.ReplicationController) { o.Annotations, o.Spec.Template = nil, nil })
-	c.deployments = follow(c, all(apps, "deployments"), func(o *appsv1.Deployment) { o.Annotations, o.Spec.Template = nil, v1.PodTemplateSpec{} })
-	c.replicaSets = follow(c, all(apps, "replicasets"), func(o *appsv1.ReplicaSet) { o.Annotations, o.Spec.Template = nil, v1.PodTemplateSpec{} })
-	c.statefulSets = follow(c, all(apps, "statefulsets"), func(o *appsv1.StatefulSet) { o.Annotations, o.Spec.Template = nil, v1.PodTemplateSpec{} })
-	c.daemonSets = follow(c, all(apps, "daemonsets"), func(o *appsv1.DaemonSet) { o.Annotations, o.Spec.Template = nil, v1.PodTemplateSpec{} })
-	c.jobs = follow(c, all(client.BatchV1().RESTClient(), "jobs"), func(o *batchv1.Job) { o.Annotations, o.Spec.Template = nil, v1.PodTemplateSpec{} })
+	c.warnings = follow[*v1.Event](c, cache.NewListWatchFromClient(core, "events", c.namespace, fields.OneTermEqualSelector("type", v1.EventTypeWarning)), nil)
+	c.controllers = follow(c, all(core, "replicationcontrollers"), func(o *v1.ReplicationController) { trimWorkload(&o.ObjectMeta, o.Spec.Template) })
+	c.deployments = follow(c, all(apps, "deployments"), func(o *appsv1.Deployment) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
+	c.replicaSets = follow(c, all(apps, "replicasets"), func(o *appsv1.ReplicaSet) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
+	c.statefulSets = follow(c, all(apps, "statefulsets"), func(o *appsv1.StatefulSet) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
+	c.daemonSets = follow(c, all(apps, "daemonsets"), func(o *appsv1.DaemonSet) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
+	c.jobs = follow(c, all(client.BatchV1().RESTClient(), "jobs"), func(o *batchv1.Job) { trimWorkload(&o.ObjectMeta, &o.Spec.Template) })
+	c.cronJobs = follow(c, all(client.BatchV1().RESTClient(), "cronjobs"), func(o *batchv1.CronJob) { trimWorkload(&o.ObjectMeta, &o.Spec.JobTemplate.Spec.Template) })
+	c.autoscalers = follow[*autoscalingv2.HorizontalPodAutoscaler](c, all(client.AutoscalingV2().RESTClient(), "horizontalpodautoscalers"), nil)
+	c.ingresses = follow(c, all(client.NetworkingV1().RESTClient(), "ingresses"), func(o *networkingv1.Ingress) { o.Annotations = nil })
 	return c, nil
 }
 
@@ -104,19 +113,33 @@ func follow[T apicache.Object](c *cluster, source *cache.ListWatch, trim func(T)
 // trimPod keeps what the views show. Commands and environment variables, which often hold
 // passwords, are not among that.
 func trimPod(pod *v1.Pod) {
-	pod.Labels = nil
 	maps.DeleteFunc(pod.Annotations, func(key, _ string) bool {
 		return key != staticpod.SourceAnnotation && key != staticpod.MirrorAnnotation
 	})
-	for _, containers := range [][]v1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+	trimPodSpec(&pod.Spec)
+}
+
+// trimWorkload is like trimPod. template may be nil.
+func trimWorkload(meta *metav1.ObjectMeta, template *v1.PodTemplateSpec) {
+	maps.DeleteFunc(meta.Annotations, func(key, _ string) bool { return key != revisionAnnotation })
+	if template != nil {
+		template.Annotations = nil
+		trimPodSpec(&template.Spec)
+	}
+}
+
+func trimPodSpec(spec *v1.PodSpec) {
+	for _, containers := range [][]v1.Container{spec.InitContainers, spec.Containers} {
 		for i, c := range containers {
 			containers[i] = v1.Container{Name: c.Name, Image: c.Image, RestartPolicy: c.RestartPolicy}
 		}
 	}
-	claims := slices.DeleteFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.PersistentVolumeClaim == nil && v.Ephemeral == nil })
-	pod.Spec = v1.PodSpec{
-		NodeName: pod.Spec.NodeName, SchedulerName: pod.Spec.SchedulerName, RestartPolicy: pod.Spec.RestartPolicy,
-		InitContainers: pod.Spec.InitContainers, Containers: pod.Spec.Containers, Volumes: append([]v1.Volume(nil), claims...),
+	volumes := slices.DeleteFunc(spec.Volumes, func(v v1.Volume) bool {
+		return v.PersistentVolumeClaim == nil && v.Ephemeral == nil && v.EmptyDir == nil
+	})
+	*spec = v1.PodSpec{
+		NodeName: spec.NodeName, SchedulerName: spec.SchedulerName, RestartPolicy: spec.RestartPolicy,
+		InitContainers: spec.InitContainers, Containers: spec.Containers, Volumes: append([]v1.Volume(nil), volumes...),
 	}
 }
 
@@ -149,11 +172,20 @@ func (c *cluster) refreshPeriod() time.Duration {
 // workloadObjects returns the objects from which workloads and Services are summarized.
 func (c *cluster) workloadObjects(p *page) *workloads.Objects {
 	return &workloads.Objects{
-		Deployments: list(p, "workloads", c.deployments), StatefulSets: list(p, "workloads", c.statefulSets),
-		DaemonSets: list(p, "workloads", c.daemonSets), ReplicaSets: list(p, "workloads", c.replicaSets),
-		ReplicationControllers: list(p, "workloads", c.controllers), Jobs: list(p, "workloads", c.jobs),
-		Pods: list(p, "pods", c.pods), FailedCreates: list(p, "events", c.failedCreates),
-		Services: list(p, "Services", c.services), EndpointSlices: list(p, "Services", c.endpointSlices),
+		Deployments:            list(p, "workloads", c.deployments),
+		StatefulSets:           list(p, "workloads", c.statefulSets),
+		DaemonSets:             list(p, "workloads", c.daemonSets),
+		ReplicaSets:            list(p, "workloads", c.replicaSets),
+		ReplicationControllers: list(p, "workloads", c.controllers),
+		Jobs:                   list(p, "workloads", c.jobs),
+		CronJobs:               list(p, "workloads", c.cronJobs),
+		Autoscalers:            list(p, "autoscalers", c.autoscalers),
+		Pods:                   list(p, "pods", c.pods),
+		Claims:                 list(p, "claims", c.claims),
+		Warnings:               list(p, "events", c.warnings),
+		Services:               list(p, "Services", c.services),
+		EndpointSlices:         list(p, "Services", c.endpointSlices),
+		Ingresses:              list(p, "Ingresses", c.ingresses),
 	}
 }
 

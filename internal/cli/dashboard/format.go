@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
 
 // A level is how good a state is. It selects a shape and a colour in the style sheet.
@@ -36,16 +38,17 @@ type bar struct {
 	Level   level
 }
 
-// fullPercent is the share from which a volume or node is reported as nearly full.
-const fullPercent = 90
-
 // newBar returns nil if the whole is unknown.
 func newBar(part, whole int64) *bar {
 	if whole <= 0 {
 		return nil
 	}
-	b := &bar{Percent: int(math.Round(100 * float64(part) / float64(whole))), Level: neutral}
-	if b.Percent >= fullPercent {
+	return barOf(float64(part) / float64(whole))
+}
+
+func barOf(fraction float64) *bar {
+	b := &bar{Percent: units.Percent(fraction), Level: neutral}
+	if b.Percent >= rules.NearlyFull {
 		b.Level = bad
 	}
 	return b
@@ -61,11 +64,18 @@ func (b *bar) share() int {
 
 func templateFuncs() template.FuncMap {
 	return template.FuncMap{
-		"age":     func(t time.Time) string { return cli.Age(t, time.Now()) },
-		"bytes":   formatBytes,
-		"podURL":  podURL,
-		"plural":  plural,
-		"visible": cli.Visible,
+		"age":         func(t time.Time) string { return cli.Age(t, time.Now()) },
+		"bytes":       formatBytes,
+		"clock":       formatClock,
+		"lasted":      cli.Age,
+		"claimURL":    claimURL,
+		"podURL":      podURL,
+		"workloadURL": workloadURL,
+		"problemURL":  problemURL,
+		"level":       problemLevel,
+		"subject":     problemSubject,
+		"plural":      plural,
+		"visible":     cli.Visible,
 	}
 }
 
@@ -89,6 +99,9 @@ func formatCPU(n int64) string {
 	return cores + " cores"
 }
 
+// formatClock formats a time within a week of now, in the zone of the dashboard's host.
+func formatClock(t time.Time) string { return t.Local().Format("Mon Jan 2 15:04") }
+
 // formatSpan formats an estimate, in one unit.
 func formatSpan(d time.Duration) string { return duration.ShortHumanDuration(d) }
 
@@ -101,4 +114,12 @@ func plural(n int, noun string) string {
 
 func podURL(namespace, name string) string {
 	return "pods/" + url.PathEscape(namespace) + "/" + url.PathEscape(name)
+}
+
+func claimURL(namespace, name string) string {
+	return "storage/" + url.PathEscape(namespace) + "/" + url.PathEscape(name)
+}
+
+func workloadURL(kind, namespace, name string) string {
+	return "workloads/" + url.PathEscape(namespace) + "/" + strings.ToLower(kind) + "/" + url.PathEscape(name)
 }

@@ -1,94 +1,172 @@
 package dashboard
 
 import (
-	"bufio"
-	"io"
-	"iter"
+	"cmp"
+	"context"
+	"fmt"
+	"mime"
 	"net/http"
-	"regexp"
-	"strings"
+	"net/url"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
 )
 
 const (
 	logTail    = 200      // lines from before the page was opened
 	resumeTail = 2000     // lines from while it was disconnected: as many as the script retains
-	maxLogLine = 16 << 10 // bytes; the rest of a line is dropped
+	maxLogLine = 16 << 10 // bytes; the rest of a line is not shown
+	// maxDownloadLine bounds the memory for a container that writes no line breaks.
+	maxDownloadLine = 1 << 20
+	// maxFollowed bounds the streams of one page.
+	maxFollowed = 20
+
+	// allContainers stands for a container's name. It is no valid one.
+	allContainers = "_all"
+	// logTime sorts as text.
+	logTime = "2006-01-02T15:04:05.000000000Z"
 )
+
+// A logPanel is the log that a page shows.
+type logPanel struct {
+	Title   string
+	Stream  string // its URL
+	Choices []logChoice
+}
+
+type logChoice struct {
+	link
+	Current bool
+}
+
+// Download returns the URL of the whole log as a file.
+func (l logPanel) Download() string {
+	u, err := url.Parse(l.Stream)
+	if err != nil {
+		return ""
+	}
+	query := u.Query()
+	query.Set("download", "true")
+	u.RawQuery = query.Encode()
+	return u.String()
+}
+
+// podLog returns the log that the query selects: that of a container or of all, now or in their
+// previous run.
+func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
+	selected, previous := logContainer(pod, rows, p.Param("container")), p.Param("run") == "previous"
+	l := logPanel{Title: selected, Stream: "logs/" + url.PathEscape(pod.Namespace) + "/" + url.PathEscape(pod.Name) + "/" + url.PathEscape(selected)}
+	choose := func(text string, current bool, pairs ...string) {
+		l.Choices = append(l.Choices, logChoice{link{text, p.With(pairs...) + "#logs"}, current})
+	}
+	restarted := false
+	for _, row := range rows {
+		if len(rows) > 1 {
+			choose(row.Name, row.Name == selected, "container", row.Name, "run", "")
+		}
+		restarted = restarted || row.HasPrevious && (selected == row.Name || selected == allContainers)
+	}
+	if len(rows) > 1 {
+		choose("All containers", selected == allContainers, "container", allContainers, "run", "")
+	}
+	if selected == allContainers {
+		l.Title = "all containers"
+	}
+	switch {
+	case previous:
+		l.Title, l.Stream = l.Title+", previous run", l.Stream+"?run=previous"
+		choose("Previous run", true, "run", "")
+	case restarted:
+		choose("Previous run", false, "run", "previous")
+	}
+	return l
+}
 
 // A logEvent is a line of a log, or the reason why there are no more.
 type logEvent struct {
-	Time  string `json:"time,omitempty"`
-	Text  string `json:"text,omitempty"`
-	Error string `json:"error,omitempty"`
+	Time   string `json:"time,omitempty"`
+	Source string `json:"source,omitempty"` // set if there may be several
+	Text   string `json:"text,omitempty"`
+	Error  string `json:"error,omitempty"`
+	End    bool   `json:"end,omitempty"` // the browser must not reconnect
 }
 
-// serveLogs follows a container's log until it ends. The browser then reconnects with the time of
-// its last line, and so continues with the container's next run or the next agent.
-func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) {
-	options := &v1.PodLogOptions{Container: r.PathValue("container"), Follow: true, Timestamps: true, TailLines: new(int64(logTail))}
-	seen, err := time.Parse(time.RFC3339Nano, r.Header.Get("Last-Event-ID"))
-	if err == nil {
-		options.SinceTime, options.TailLines = new(metav1.NewTime(seen)), new(int64(resumeTail))
+func (s *Server) servePodLog(w http.ResponseWriter, r *http.Request) {
+	cfg := podlogs.Config{
+		Container: r.PathValue("container"),
+		Pods: func(context.Context) ([]*v1.Pod, bool, error) {
+			pod, err := s.cluster.pods.Get(r.PathValue("namespace"), r.PathValue("name"))
+			if pod == nil {
+				return nil, false, err
+			}
+			return []*v1.Pod{pod}, false, nil
+		},
+	}
+	source := func(podlogs.Line) string { return "" }
+	if cfg.Container == allContainers {
+		cfg.Container, source = "", func(line podlogs.Line) string { return line.Container }
+	}
+	s.serveLog(w, r, cfg, source)
+}
+
+func (s *Server) serveWorkloadLog(w http.ResponseWriter, r *http.Request) {
+	cfg := podlogs.Config{Pods: func(context.Context) ([]*v1.Pod, bool, error) {
+		_, pods, _ := findWorkload(s.cluster.workloadObjects(&page{}), r.PathValue)
+		sortDescending(pods, func(pod *v1.Pod) int64 { return pod.CreationTimestamp.Unix() })
+		return pods[:min(len(pods), maxFollowed)], false, nil
+	}}
+	s.serveLog(w, r, cfg, func(line podlogs.Line) string { return line.Pod + "/" + line.Container })
+}
+
+// serveLog sends the log of the pods in cfg, as a file or as events. A browser that reconnects
+// presents the time of its last line.
+func (s *Server) serveLog(w http.ResponseWriter, r *http.Request, cfg podlogs.Config, source func(podlogs.Line) string) {
+	cfg.Client, cfg.Previous = s.cluster.client.CoreV1(), r.FormValue("run") == "previous"
+	if r.FormValue("download") != "" {
+		download(w, r, cfg, source)
+		return
+	}
+	cfg.Follow, cfg.MaxLine, cfg.Tail = !cfg.Previous, maxLogLine, new(int64(logTail))
+	if seen, err := time.Parse(time.RFC3339Nano, r.Header.Get("Last-Event-ID")); err == nil {
+		cfg.Since = seen
+	}
+	if cfg.Previous || !cfg.Since.IsZero() {
+		cfg.Tail = new(int64(resumeTail))
 	}
 	events := startStream(w)
-	log, err := s.cluster.client.CoreV1().Pods(r.PathValue("namespace")).GetLogs(r.PathValue("name"), options).Stream(r.Context())
-	if err != nil {
-		_ = events.send("", logEvent{Error: err.Error()}) // the browser retries either way
-		return
+	cfg.Emit = func(line podlogs.Line) error {
+		stamp := line.Time.UTC().Format(logTime)
+		return events.send(stamp, logEvent{Time: stamp, Source: source(line), Text: cli.LogText(line.Text, "\t")})
 	}
-	defer log.Close()
-	if events.send("", logEvent{}) != nil { // clears an earlier error
-		return
-	}
-	for line := range logLines(log) {
-		stamp, text, _ := strings.Cut(line, " ")
-		at, err := time.Parse(time.RFC3339Nano, stamp)
-		switch {
-		case err != nil: // a message of the kubelet
-			err = events.send("", logEvent{Error: plainText(line)})
-		case at.After(seen): // SinceTime has whole seconds
-			err = events.send(stamp, logEvent{Time: stamp, Text: plainText(text)})
-		}
-		if err != nil {
-			return
-		}
+	// A send fails only if the browser has disconnected, which ends the request's context.
+	cfg.Warn = func(err error) { _ = events.send("", logEvent{Error: cli.Visible(err.Error())}) }
+	_ = events.send("", logEvent{}) // clears an earlier error
+	if err := podlogs.Read(r.Context(), cfg); err != nil {
+		cfg.Warn(err)
+	} else if cfg.Previous {
+		_ = events.send("", logEvent{End: true})
 	}
 }
 
-// logLines yields the lines of r, cut to maxLogLine, until any error.
-func logLines(r io.Reader) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		lines := bufio.NewReaderSize(r, maxLogLine)
-		for continued := false; ; {
-			line, more, err := lines.ReadLine()
-			if err != nil {
-				return
-			}
-			text := string(line)
-			if more {
-				text += "…"
-			}
-			if !continued && !yield(text) {
-				return
-			}
-			continued = more
+// download sends all that the node retains of the current or previous runs, unchanged.
+func download(w http.ResponseWriter, r *http.Request, cfg podlogs.Config, source func(podlogs.Line) string) {
+	name := r.PathValue("name") + "-" + cmp.Or(cfg.Container, "all") + ".log"
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))
+	cfg.MaxLine = maxDownloadLine
+	cfg.Emit = func(line podlogs.Line) error {
+		prefix := line.Time.UTC().Format(logTime)
+		if from := source(line); from != "" {
+			prefix += " " + from
 		}
+		_, err := fmt.Fprintln(w, prefix, line.Text)
+		return err
 	}
-}
-
-var colourSequence = regexp.MustCompile("\x1b\\[[0-9;]*m")
-
-// plainText removes a log line's colours, and makes its other control characters visible.
-func plainText(line string) string {
-	cells := strings.Split(colourSequence.ReplaceAllString(line, ""), "\t")
-	for i := range cells {
-		cells[i] = cli.Visible(cells[i])
+	cfg.Warn = func(err error) { fmt.Fprintln(w, "holdfast:", err) }
+	if err := podlogs.Read(r.Context(), cfg); err != nil {
+		cfg.Warn(err)
 	}
-	return strings.Join(cells, "\t")
 }

@@ -4,15 +4,16 @@ import (
 	"context"
 	"errors"
 	"net/url"
-	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/tools/cache"
 	kubeletv1beta1 "k8s.io/kubelet/config/v1beta1"
+	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli/dashboard/apicache"
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
 
 var errNoMetricsServer = errors.New("it needs Holdfast's metrics server and the APIService " + v1alpha1.Version + "." + v1alpha1.Group)
@@ -38,13 +39,8 @@ func listMetrics[T any](ctx context.Context, c *cluster, p *page, namespace, res
 	return all.Items
 }
 
-// withHistory is the query for the named objects, with all that is known about them.
-func withHistory(names []string) url.Values {
-	return url.Values{v1alpha1.ParamNames: {strings.Join(names, ",")}, v1alpha1.ParamSeries: {"true"}}
-}
-
 // podUsage returns the usage and history of some pods.
-func (c *cluster) podUsage(ctx context.Context, p *page, pods []cache.ObjectName, details bool) map[cache.ObjectName]*v1alpha1.PodStats {
+func (c *cluster) podUsage(ctx context.Context, p *page, pods []cache.ObjectName, w window, details bool) map[cache.ObjectName]*v1alpha1.PodStats {
 	if len(pods) == 0 {
 		return nil
 	}
@@ -55,7 +51,7 @@ func (c *cluster) podUsage(ctx context.Context, p *page, pods []cache.ObjectName
 			names[i] = pod.Name
 		}
 	}
-	query := withHistory(names)
+	query := w.query(names...)
 	if details {
 		query.Set(v1alpha1.ParamDetails, "true")
 	}
@@ -72,7 +68,7 @@ func byPod(items []v1alpha1.PodUsage) map[cache.ObjectName]*v1alpha1.PodStats {
 
 // nodeUsage returns one node's usage and history, which are empty if it has none.
 func (c *cluster) nodeUsage(ctx context.Context, p *page, name string) v1alpha1.NodeStats {
-	query := withHistory([]string{name})
+	query := p.Window().query(name)
 	query.Set(v1alpha1.ParamDetails, "true")
 	if items := listMetrics[v1alpha1.NodeUsage](ctx, c, p, "", v1alpha1.NodeUsages, query); len(items) > 0 {
 		return items[0].NodeStats
@@ -80,13 +76,42 @@ func (c *cluster) nodeUsage(ctx context.Context, p *page, name string) v1alpha1.
 	return v1alpha1.NodeStats{}
 }
 
-// kubeletConfig returns a node's configuration, which is empty if it cannot be read.
-func (c *cluster) kubeletConfig(ctx context.Context, p *page, node string) *kubeletv1beta1.KubeletConfiguration {
+// nodeUsages returns the usage of all nodes, without history.
+func (c *cluster) nodeUsages(ctx context.Context, p *page) []v1alpha1.NodeUsage {
+	return listMetrics[v1alpha1.NodeUsage](ctx, c, p, "", v1alpha1.NodeUsages, url.Values{v1alpha1.ParamDetails: {"true"}})
+}
+
+// diskUsage returns what the metrics server knows of a node's filesystem, which may be nil.
+func diskUsage(node string, fs *v1alpha1.Filesystem) rules.NodeUsage {
+	u := rules.NodeUsage{Summary: &statsapi.Summary{Node: statsapi.NodeStats{NodeName: node}}}
+	if fs != nil {
+		u.Growth = fs.Growth
+		u.Summary.Node.Fs = &statsapi.FsStats{
+			UsedBytes: new(uint64(fs.UsedBytes)), AvailableBytes: new(uint64(fs.AvailableBytes)), CapacityBytes: new(uint64(fs.CapacityBytes)),
+		}
+	}
+	return u
+}
+
+// kubeletUsage is diskUsage with the Summary and the eviction thresholds of the node's kubelet, as
+// far as they can be read.
+func (c *cluster) kubeletUsage(ctx context.Context, p *page, node string, fs *v1alpha1.Filesystem) rules.NodeUsage {
+	const what = "eviction thresholds (nodes/proxy)"
+	u := diskUsage(node, fs)
 	configz, err := get[struct {
 		Config kubeletv1beta1.KubeletConfiguration `json:"kubeletconfig"`
 	}](ctx, c, configAge, nil, "/api/v1/nodes", node, "proxy/configz")
-	p.note("eviction thresholds (nodes/proxy)", err)
-	return &configz.Config
+	u.Hard, u.Soft = configz.Config.EvictionHard, configz.Config.EvictionSoft
+	if err != nil {
+		p.note(what, err)
+		return u
+	}
+	summary, err := get[*statsapi.Summary](ctx, c, usageAge, nil, "/api/v1/nodes", node, "proxy/stats/summary")
+	p.note(what, err)
+	if summary != nil && summary.Node.Fs != nil {
+		u.Summary = summary
+	}
+	return u
 }
 
 // kubeletVolumes returns the volumes of one node as its kubelet reports them: also ephemeral ones,

@@ -2,15 +2,12 @@ package dashboard
 
 import (
 	"context"
-	"net/url"
-	"strconv"
-	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	kubeletv1beta1 "k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
 
 type nodeRow struct {
@@ -18,8 +15,6 @@ type nodeRow struct {
 	Status, Scrape    state
 	Pods              int
 	CPU, Memory, Disk *bar
-
-	failure *v1alpha1.Failure // of its scrape
 }
 
 // nodeRows returns the table of nodes, in the requested order.
@@ -30,7 +25,7 @@ func (c *cluster) nodeRows(ctx context.Context, p *page, nodes []*v1.Node) []nod
 		rows[i] = nodeRow{Node: node, Status: nodeState(node)}
 		byName[node.Name] = &rows[i]
 	}
-	for _, u := range listMetrics[v1alpha1.NodeUsage](ctx, c, p, "", v1alpha1.NodeUsages, url.Values{v1alpha1.ParamDetails: {"true"}}) {
+	for _, u := range c.nodeUsages(ctx, p) {
 		if row := byName[u.Name]; row != nil {
 			row.setUsage(&u.NodeStats)
 		}
@@ -67,9 +62,9 @@ func (r *nodeRow) setScrape(s *v1alpha1.ScrapeStatus) {
 	r.Scrape = state{neutral, string(s.State)}
 	switch {
 	case s.State == v1alpha1.Failing:
-		r.Scrape.Level, r.failure = bad, s.Failure
+		r.Scrape.Level = bad
 	case s.State == v1alpha1.OK && s.Warning != nil:
-		r.Scrape, r.failure = state{warning, string(s.Warning.Reason)}, s.Warning
+		r.Scrape = state{warning, string(s.Warning.Reason)}
 	case s.State == v1alpha1.OK:
 		r.Scrape.Level = good
 	}
@@ -77,23 +72,15 @@ func (r *nodeRow) setScrape(s *v1alpha1.ScrapeStatus) {
 
 func cpuCapacity(node *v1.Node) int64 { return node.Status.Capacity.Cpu().ScaledValue(resource.Nano) }
 
-// abnormal reports whether a node's condition is a problem. Besides Ready, conditions name problems.
-func abnormal(c v1.NodeCondition) bool {
-	if c.Type == v1.NodeReady {
-		return c.Status != v1.ConditionTrue
-	}
-	return c.Status == v1.ConditionTrue && nodeRemedy(c.Type) != ""
-}
-
 func nodeState(node *v1.Node) state {
 	s := state{good, "Ready"}
 	if node.Spec.Unschedulable {
 		s = state{neutral, "Cordoned"}
 	}
 	for _, c := range node.Status.Conditions {
-		if abnormal(c) && c.Type == v1.NodeReady {
+		if rules.Abnormal(c) && c.Type == v1.NodeReady {
 			return state{bad, "NotReady"}
-		} else if abnormal(c) {
+		} else if rules.Abnormal(c) {
 			s = state{warning, string(c.Type)}
 		}
 	}
@@ -101,42 +88,37 @@ func nodeState(node *v1.Node) state {
 }
 
 // nodeCharts returns a node's CPU, memory and disk, with its eviction thresholds.
-func nodeCharts(node *v1.Node, s v1alpha1.NodeStats, config *kubeletv1beta1.KubeletConfiguration) []graph {
+func (c *cluster) nodeCharts(ctx context.Context, p *page, node *v1.Node, marks []moment) []graph {
+	s := c.nodeUsage(ctx, p, node.Name)
+	usage := c.kubeletUsage(ctx, p, node.Name, s.Filesystem)
 	cpu, memory := usagePlots(s.Usage, s.History, s.Absent)
 	cpu.whole, memory.whole = cpuCapacity(node), node.Status.Capacity.Memory().Value()
-	memory.rules = evictionRules(config, "memory.available", memory.whole)
+	memory.rules = evictionRules(usage, memory.whole, "memory.available")
 
 	disk := plot{title: "Disk", unit: byteUnit(), absent: s.Absent}
 	if fs := s.Filesystem; fs != nil {
 		// Reserved blocks count neither in df's percentage nor in the thresholds of Holdfast's kubelet.
 		disk.current, disk.whole = &fs.UsedBytes, fs.UsedBytes+fs.AvailableBytes
-		disk.rules = evictionRules(config, "nodefs.available", disk.whole)
+		disk.rules = evictionRules(usage, disk.whole, usage.DiskSignals("available")...)
 	}
-	if s.History != nil {
-		disk.start, disk.series = s.History.Start.Time, s.History.Used
+	disk.setHistory(s.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })
+	diskChart := disk.chart(p.Window(), marks)
+	if left, ok := usage.UntilEviction(); ok {
+		diskChart.Of += ", eviction in " + formatSpan(left)
 	}
-	return []graph{cpu.chart(nil), memory.chart(nil), disk.chart(nil)}
+	return []graph{cpu.chart(p.Window(), marks), memory.chart(p.Window(), marks), diskChart}
 }
 
-// evictionRules returns the usage at which pods are evicted. A threshold is the amount of the
-// capacity that must remain.
-func evictionRules(config *kubeletv1beta1.KubeletConfiguration, signal string, capacity int64) []rule {
-	level := func(threshold string) int64 {
-		var reserve int64
-		if number, ok := strings.CutSuffix(threshold, "%"); ok {
-			if percent, err := strconv.ParseFloat(number, 64); err == nil && percent < 100 { // 100% disables it
-				reserve = int64(float64(capacity) * percent / 100)
-			}
-		} else if quantity, err := resource.ParseQuantity(threshold); err == nil {
-			reserve = quantity.Value()
+// evictionRules returns the usage at which the first of the signals makes the node evict pods.
+func evictionRules(u rules.NodeUsage, capacity int64, signals ...string) []rule {
+	level := func(thresholds map[string]string) int64 {
+		if reserve := rules.Reserve(thresholds, capacity, signals...); reserve > 0 {
+			return max(capacity-reserve, 1)
 		}
-		if reserve <= 0 {
-			return 0
-		}
-		return max(capacity-reserve, 1)
+		return 0
 	}
 	return []rule{
-		{Class: "request", Label: "soft eviction at", value: level(config.EvictionSoft[signal])},
-		{Class: "limit", Label: "eviction at", value: level(config.EvictionHard[signal])},
+		{Class: "request", Label: "soft eviction at", value: level(u.Soft)},
+		{Class: "limit", Label: "eviction at", value: level(u.Hard)},
 	}
 }

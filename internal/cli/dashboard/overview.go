@@ -6,14 +6,18 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
 // shortPage is the page size of the overview's tables, of which there are several.
 const shortPage = 10
 
 type overview struct {
-	Problems table[problem]
+	Problems         table[health.Problem]
+	Errors, Warnings int
+	Past             table[control.PastProblem]
 
 	ReadyPods, ActivePods int
 	ReadyWorkloads        int
@@ -23,7 +27,7 @@ type overview struct {
 	Charts                []graph
 	Nodes                 table[nodeRow]
 	Workloads             table[workloadRow]
-	Services              table[control.Service]
+	Services              table[serviceRow]
 }
 
 type workloadRow struct {
@@ -33,7 +37,13 @@ type workloadRow struct {
 
 func (c *cluster) overview(ctx context.Context, p *page) any {
 	var o overview
-	objects, status := c.workloadObjects(p), c.standaloneStatus(ctx, p)
+	objects := c.workloadObjects(p)
+	problems, past := c.problems(ctx, p, objects)
+	errors, warnings := health.Split(problems)
+	o.Errors, o.Warnings = len(errors), len(warnings)
+	o.Problems, o.Past = paginate(p, "problems", problems, shortPage), paginate(p, "past", past, shortPage)
+	o.Problems.Rows = c.withLogs(ctx, o.Problems.Rows)
+
 	nodes := list(p, "nodes", c.nodes)
 	volumes := c.volumeRows(ctx, p, nodes, "")
 	if len(volumes) > 0 {
@@ -48,7 +58,11 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		if i := slices.IndexFunc(rows, func(r nodeRow) bool { return r.Name == p.Param("node") }); i >= 0 {
 			shown = rows[i]
 		}
-		o.Node, o.Charts = shown.Name, nodeCharts(shown.Node, c.nodeUsage(ctx, p, shown.Name), c.kubeletConfig(ctx, p, shown.Name))
+		marks := beginnings(problems, past)
+		if len(nodes) > 1 {
+			marks = beginnings(about(problems, health.Node(shown.Name)), nil)
+		}
+		o.Node, o.Charts = shown.Name, c.nodeCharts(ctx, p, shown.Node, marks)
 	}
 	for _, row := range rows {
 		if row.Status.Level != bad {
@@ -56,7 +70,7 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		}
 	}
 	for _, pod := range objects.Pods {
-		if !hasEnded(pod) {
+		if !workloads.HasEnded(pod) {
 			o.ActivePods++
 		}
 		if isReady(pod) {
@@ -64,33 +78,24 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		}
 	}
 
-	summaries, stuck := objects.SummarizeWorkloads(p.now)
-	workloads := make([]workloadRow, len(summaries))
-	for i, w := range summaries {
-		workloads[i] = workloadRow{w, state{workloadLevel(w.State), string(w.State)}}
+	all := workloadRows(objects.Workloads(), problems)
+	for _, w := range all {
 		if w.State == control.WorkloadReady || w.State == control.WorkloadComplete {
 			o.ReadyWorkloads++
 		}
 	}
-	sortDescending(workloads, func(w workloadRow) int { return w.Status.Level.severity() })
-	o.Workloads = paginate(p, "workloads", workloads, shortPage)
-	o.Services = paginate(p, "services", objects.SummarizeServices(nodeAddress(nodes)), shortPage)
-
-	problems := slices.Concat(nodeProblems(rows), podProblems(objects.Pods, p.now), jobProblems(objects.Jobs), volumeProblems(volumes))
-	for _, s := range stuck {
-		problems = append(problems, problem{Level: bad, Object: s.Object.String(), Message: s.Message, Remedy: s.Hint})
-	}
-	for _, w := range objects.Warnings() {
-		problems = append(problems, problem{Level: warning, Object: w.Object.String(), Message: w.Message, Remedy: w.Hint})
-	}
-	if status != nil {
-		problems = withStandaloneProblems(problems, status)
-	} else {
-		problems = append(problems, persistentVolumeProblems(list(p, "PersistentVolumes", c.volumes))...)
-	}
-	sortDescending(problems, func(p problem) int { return p.Level.severity() })
-	o.Problems = paginate(p, "problems", problems, 5)
+	sortDescending(all, func(w workloadRow) int { return w.Status.Level.severity() })
+	o.Workloads = paginate(p, "workloads", all, 2*shortPage)
+	o.Services = paginate(p, "services", serviceRows(objects.SummarizeServices(nodeAddress(nodes))), 2*shortPage)
 	return o
+}
+
+func workloadRows(all []workloads.Workload, problems []health.Problem) []workloadRow {
+	rows := make([]workloadRow, len(all))
+	for i, w := range workloads.Summarize(all, problems) {
+		rows[i] = workloadRow{w, state{workloadLevel(w.State), string(w.State)}}
+	}
+	return rows
 }
 
 func (l level) severity() int { return slices.Index([]level{warning, bad}, l) }
@@ -101,7 +106,7 @@ func workloadLevel(s control.WorkloadState) level {
 		return good
 	case control.WorkloadProgressing:
 		return warning
-	case control.WorkloadStuck, control.WorkloadFailed:
+	case control.WorkloadFailing, control.WorkloadStuck, control.WorkloadFailed:
 		return bad
 	default:
 		return neutral

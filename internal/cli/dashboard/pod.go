@@ -9,19 +9,23 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
 type podDetail struct {
 	podRow
-	Controller string
-	Problems   []problem
+	Workload   *link // nil if the pod is its own
+	Problems   []health.Problem
+	Past       table[control.PastProblem]
+	Window     window
 	Charts     []graph
 	Network    *v1alpha1.Network
 	Containers []containerRow
 	Timeline   []moment
 	Events     []moment
-	Log        string // the container whose log is shown
+	Log        logPanel
 }
 
 type containerRow struct {
@@ -29,6 +33,7 @@ type containerRow struct {
 	Init        bool
 	State       state
 	Restarts    int32
+	HasPrevious bool // a previous run
 	CPU, Memory string
 }
 
@@ -41,13 +46,21 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	if pod == nil {
 		return nil
 	}
-	status := c.standaloneStatus(ctx, p)
-	d := podDetail{podRow: c.newPodRow(pod, manifestPlaces(status)), Problems: podProblems([]*v1.Pod{pod}, p.now)}
-	if status != nil {
-		d.Problems = slices.DeleteFunc(withStandaloneProblems(d.Problems, status), func(q problem) bool { return q.Object != "Pod "+name.String() })
+	objects := c.workloadObjects(p)
+	owner := objects.Owners().OfPod(pod)
+	problems, past := c.problems(ctx, p, objects)
+	d := podDetail{
+		podRow:   newPodRow(pod, manifestPlaces(c.standaloneStatus(ctx, p))[owner]),
+		Problems: c.withLogs(ctx, ofPod(about(problems, owner, health.Pod(pod.Namespace, pod.Name)), pod)),
+		Window:   hourWindow(), // beyond it, history is by workload
 	}
-	if owner := c.controllerOf(pod); owner.kind != "Pod" {
-		d.Controller = owner.kind + " " + owner.name
+	switch {
+	case owner.Kind == "Pod":
+		d.Window, d.Past = p.Window(), paginate(p, "past", pastAbout(past, owner), shortPage/2)
+	case isWorkload(owner.Kind):
+		d.Workload = &link{owner.Kind + " " + owner.Name, workloadURL(owner.Kind, owner.Namespace, owner.Name)}
+	default:
+		d.Workload = &link{Text: owner.Kind + " " + owner.Name}
 	}
 	// An earlier pod of the same name has its own UID. A static pod's events have the UID that its
 	// mirror's annotation holds.
@@ -57,15 +70,15 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	})
 	d.Timeline, d.Events = timeline(pod, events), eventMoments(events)
 
-	usage := c.podUsage(ctx, p, []cache.ObjectName{name}, true)[name]
+	usage := c.podUsage(ctx, p, []cache.ObjectName{name}, d.Window, true)[name]
 	cpu, memory := podPlots(usage)
 	failures := slices.DeleteFunc(slices.Clone(d.Timeline), func(m moment) bool { return m.State.Level != bad })
-	d.Charts = []graph{cpu.chart(failures), memory.chart(failures)}
+	d.Charts = []graph{cpu.chart(d.Window, failures), memory.chart(d.Window, failures)}
 	if usage != nil {
 		d.Network = usage.Network
 	}
 	d.Containers = containerRows(pod, usage)
-	d.Log = logContainer(pod, d.Containers, p.Param("container"))
+	d.Log = podLog(p, pod, d.Containers)
 	return d
 }
 
@@ -79,6 +92,7 @@ func containerRows(pod *v1.Pod, usage *v1alpha1.PodStats) []containerRow {
 			status = statuses[j]
 		}
 		row := containerRow{Name: c.Name, Image: c.Image, Init: i < len(pod.Spec.InitContainers), State: containerState(status), Restarts: status.RestartCount}
+		row.HasPrevious = status.LastTerminationState.Terminated != nil
 		for _, s := range cmp.Or(usage, &v1alpha1.PodStats{}).Containers {
 			if s.Name == c.Name && s.Usage != nil {
 				row.CPU, row.Memory = formatCPU(s.Usage.CPU), formatBytes(s.Usage.Memory)
@@ -92,7 +106,7 @@ func containerRows(pod *v1.Pod, usage *v1alpha1.PodStats) []containerRow {
 // logContainer returns the requested container, or else a failing init container, or else the first
 // regular one.
 func logContainer(pod *v1.Pod, rows []containerRow, requested string) string {
-	if slices.ContainsFunc(rows, func(r containerRow) bool { return r.Name == requested }) {
+	if requested == allContainers || slices.ContainsFunc(rows, func(r containerRow) bool { return r.Name == requested }) {
 		return requested
 	}
 	if i := slices.IndexFunc(rows, func(r containerRow) bool { return !r.Init || r.Restarts > 0 && pod.Status.Phase == v1.PodPending }); i >= 0 {

@@ -9,19 +9,24 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
 type podList struct {
-	table[podRow]
+	podTable
 	Namespaces []string
 	Unfiltered int
-	ShowNodes  bool
+}
+
+type podTable struct {
+	table[podRow]
+	ShowNodes bool
 }
 
 type podRow struct {
@@ -33,31 +38,40 @@ type podRow struct {
 }
 
 func (c *cluster) podList(ctx context.Context, p *page) any {
-	pods := list(p, "pods", c.pods)
-	l := podList{Unfiltered: len(pods), ShowNodes: c.nodes.Len() != 1}
+	objects := c.workloadObjects(p)
+	pods, owners := slices.Clone(objects.Pods), objects.Owners()
+	l := podList{Unfiltered: len(pods)}
 	for _, pod := range pods {
 		if len(l.Namespaces) == 0 || l.Namespaces[len(l.Namespaces)-1] != pod.Namespace {
 			l.Namespaces = append(l.Namespaces, pod.Namespace)
 		}
 	}
 	pods = filterPods(p, pods)
+	if p.Param("show") == "problems" {
+		problems, _ := c.problems(ctx, p, objects)
+		pods = withProblems(pods, owners, problems)
+	}
 	c.sortPods(ctx, p, pods, len(pods) == l.Unfiltered)
+	l.podTable = c.podTable(ctx, p, paginate(p, "page", pods, pageSize), owners)
+	return l
+}
 
-	shown := paginate(p, "page", pods, pageSize)
+// podTable adds the usage and source to a page of pods.
+func (c *cluster) podTable(ctx context.Context, p *page, shown table[*v1.Pod], owners workloads.Owners) podTable {
 	names := make([]cache.ObjectName, len(shown.Rows))
 	for i, pod := range shown.Rows {
 		names[i] = cache.MetaObjectToName(pod)
 	}
-	usage, places := c.podUsage(ctx, p, names, false), manifestPlaces(c.standaloneStatus(ctx, p))
-	l.pager = shown.pager
+	usage, places := c.podUsage(ctx, p, names, hourWindow(), false), manifestPlaces(c.standaloneStatus(ctx, p))
+	t := podTable{table: table[podRow]{pager: shown.pager}, ShowNodes: c.nodes.Len() != 1}
 	for i, pod := range shown.Rows {
-		row := c.newPodRow(pod, places)
+		row := newPodRow(pod, places[owners.OfPod(pod)])
 		cpu, memory := podPlots(usage[names[i]])
 		row.CPU, _ = cpu.sparkline()
 		row.Memory, _ = memory.sparkline()
-		l.Rows = append(l.Rows, row)
+		t.Rows = append(t.Rows, row)
 	}
-	return l
+	return t
 }
 
 // filterPods removes the pods that the query excludes.
@@ -67,16 +81,17 @@ func filterPods(p *page, pods []*v1.Pod) []*v1.Pod {
 		if namespace != "" && pod.Namespace != namespace || node != "" && pod.Spec.NodeName != node || !strings.Contains(pod.Name, text) {
 			return true
 		}
-		switch show {
-		case "problems":
-			_, found := podProblem(pod, p.now)
-			return !found
-		case "active":
-			return hasEnded(pod)
-		default:
-			return false
-		}
+		return show == "active" && workloads.HasEnded(pod)
 	})
+}
+
+// withProblems removes the pods that have none of the problems.
+func withProblems(pods []*v1.Pod, owners workloads.Owners, problems []health.Problem) []*v1.Pod {
+	byObject := map[health.Object][]health.Problem{}
+	for _, p := range problems {
+		byObject[p.Object] = append(byObject[p.Object], p)
+	}
+	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool { return len(ofPod(byObject[owners.OfPod(pod)], pod)) == 0 })
 }
 
 // sortPods puts pods, which are sorted by name, in the requested order.
@@ -102,7 +117,8 @@ func (c *cluster) sortPods(ctx context.Context, p *page, pods []*v1.Pod, unfilte
 	}
 }
 
-func (c *cluster) newPodRow(pod *v1.Pod, places map[objectKey]string) podRow {
+// newPodRow takes the place of the manifest that defines the pod's workload, or "".
+func newPodRow(pod *v1.Pod, place string) podRow {
 	row := podRow{Pod: pod, State: podState(pod), Restarts: restarts(pod)}
 	for _, s := range pod.Status.ContainerStatuses {
 		if s.Ready {
@@ -110,45 +126,24 @@ func (c *cluster) newPodRow(pod *v1.Pod, places map[objectKey]string) podRow {
 		}
 	}
 	source := map[string]string{staticpod.SourceFile: "file", staticpod.SourceHTTP: "URL"}[pod.Annotations[staticpod.SourceAnnotation]]
-	row.Source = cmp.Or(places[c.controllerOf(pod)], source, "API")
+	row.Source = cmp.Or(place, source, "API")
 	return row
 }
 
-type objectKey struct{ kind, namespace, name string }
-
 // manifestPlaces returns the file and line of each object that a manifest defines.
-func manifestPlaces(status *statusapi.Status) map[objectKey]string {
+func manifestPlaces(status *statusapi.Status) map[health.Object]string {
 	if status == nil {
 		return nil
 	}
-	places := map[objectKey]string{}
+	places := map[health.Object]string{}
 	for _, source := range status.Sources {
 		for _, o := range source.Objects {
 			if o.Place != "" && !o.LeftOut {
-				places[objectKey{o.Kind, o.Namespace, cmp.Or(o.Pod, o.Name)}] = o.Place
+				places[health.Object{Kind: o.Kind, Namespace: o.Namespace, Name: cmp.Or(o.Pod, o.Name)}] = o.Place
 			}
 		}
 	}
 	return places
-}
-
-// controllerOf returns the object that a user wrote to get a pod: its topmost known controller, or
-// the pod itself.
-func (c *cluster) controllerOf(pod *v1.Pod) objectKey {
-	owner := metav1.GetControllerOfNoCopy(pod)
-	if owner == nil || owner.Kind == "Node" {
-		return objectKey{"Pod", pod.Namespace, pod.Name}
-	}
-	if set, _ := c.replicaSets.Get(pod.Namespace, owner.Name); set != nil && set.UID == owner.UID {
-		owner = cmp.Or(metav1.GetControllerOfNoCopy(set), owner)
-	} else if job, _ := c.jobs.Get(pod.Namespace, owner.Name); job != nil && job.UID == owner.UID {
-		owner = cmp.Or(metav1.GetControllerOfNoCopy(job), owner)
-	}
-	return objectKey{owner.Kind, pod.Namespace, owner.Name}
-}
-
-func hasEnded(pod *v1.Pod) bool {
-	return pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
 }
 
 func isReady(pod *v1.Pod) bool {
@@ -189,7 +184,7 @@ func podState(pod *v1.Pod) state {
 
 func containerState(s v1.ContainerStatus) state {
 	switch waiting, exit := s.State.Waiting, s.State.Terminated; {
-	case waiting != nil && waitRemedy(waiting.Reason) != "":
+	case waiting != nil && workloads.IsFailedWait(waiting.Reason):
 		return state{bad, waiting.Reason}
 	case exit != nil && exit.ExitCode != 0:
 		return state{bad, cmp.Or(exit.Reason, "Error")}

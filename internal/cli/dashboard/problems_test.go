@@ -1,77 +1,52 @@
 package dashboard
 
 import (
-	"slices"
-	"strings"
+	"fmt"
+	"net/http"
 	"testing"
+	"time"
 
-	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/test/fakes/clustersim"
 )
 
-func wantObjects(t *testing.T, problems []problem, want ...string) {
-	t.Helper()
-	var got []string
-	for _, p := range problems {
-		got = append(got, p.Object)
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("got problems of %q, want %q", got, want)
-	}
-}
-
-func TestJobProblems(t *testing.T) {
-	job := func(name, cronJob, hour, condition string) *batchv1.Job {
-		j := decode[batchv1.Job](t, `
-metadata:
-  {namespace: a, name: `+name+`, creationTimestamp: "2026-01-01T`+hour+`:00:00Z", ownerReferences: [{kind: CronJob, controller: true, uid: "`+cronJob+`"}]}
-status: {conditions: [{type: `+condition+`, status: "True"}]}`)
-		if cronJob == "" {
-			j.OwnerReferences = nil
-		}
-		return j
-	}
-	wantObjects(t, jobProblems([]*batchv1.Job{
-		job("failed", "", "01", "Failed"), job("done", "", "02", "Complete"),
-		job("recovered-1", "r", "03", "Failed"), job("recovered-2", "r", "04", "Complete"),
-		job("broken-1", "b", "05", "Failed"), job("broken-2", "b", "06", "Failed"), job("broken-3", "b", "07", "Suspended"),
-	}), "Job a/broken-2", "Job a/failed")
-}
-
-func TestFullEphemeralVolumes(t *testing.T) {
-	row := func(kind string, used int64) volumeRow {
-		return volumeRow{Namespace: "a", Pod: "web", Name: "tmp", Kind: kind, Fill: newBar(used, 100), untilFull: never}
-	}
-	wantObjects(t, volumeProblems([]volumeRow{row("emptyDir", 95), row("emptyDir", 50), row("image", 100)}), "emptyDir tmp of Pod a/web")
-}
-
-func TestVolumeOnSharedFilesystem(t *testing.T) {
-	problems := volumeProblems(claimRows(decode[v1alpha1.List[v1alpha1.VolumeMetrics]](t, `items:
-- {usedBytes: 1, availableBytes: 3600, growth: {window: 15m, bytesPerSecond: 1, timeUntilFull: 1h}}
-- {usedBytes: 1, availableBytes: 3600, growth: {window: 15m, bytesPerSecond: 0.1, timeUntilFull: 1h}}`).Items))
-	if len(problems) != 2 || !strings.Contains(problems[0].Remedy, "enlarge") || !strings.Contains(problems[1].Message, "other data") {
-		t.Errorf("got %+v, want a claim that fills itself, and one that its neighbours fill", problems)
-	}
-}
-
-func TestNodeExplainsAnUnreadyPod(t *testing.T) {
+// The dashboard of a standalone node adds nothing to the node's list, and leaves nothing out.
+func TestStandaloneProblemsAreTheNodes(t *testing.T) {
 	t.Parallel()
 	api := clustersim.Generate(1, 1)
 	api.Set("pods", decode[v1.PodList](t, `items:
-- {metadata: {namespace: a, name: web}, spec: {containers: [{name: main}]}, status: {conditions: [{type: Ready, status: "False"}]}}`))
-	api.Set("status", statusapi.Status{Problems: []statusapi.Problem{
-		{Problem: health.Problem{Object: health.Pod("a", "other"), Message: "unrelated"}},
-		{Problem: health.Problem{Object: health.Pod("a", "web"), Message: "waiting for Secret a/db"}},
-	}})
+- {metadata: {namespace: a, name: web}, spec: {containers: [{name: main}]}, status: {containerStatuses: [{name: main, state: {terminated: {exitCode: 2}}}]}}`))
+	api.Set("log", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "\x1b[31mpanic:\x1b[0m <b>boom</b>") }))
+	lastNight := health.Problem{Severity: health.Error, Object: health.Pod("a", "web"), Message: "ran out of memory", Since: time.Now().Add(-9 * time.Hour)}
+	api.Set("status", statusapi.Status{
+		Problems: []health.Problem{
+			{Object: health.Pod("a", "other"), Message: "unrelated"},
+			{Code: health.CrashLoop, Object: health.Pod("a", "web"), Message: "exits", Pod: "web", Log: health.Log{Container: "main"}, Hint: "fix it"},
+		},
+		Warnings: []health.Problem{{Severity: health.Warning, Object: health.Object{Kind: "Host"}, Field: "swap", Message: "is on"}},
+		Past:     []control.PastProblem{{Problem: lastNight, Until: lastNight.Since.Add(5 * time.Minute)}},
+	})
 	s := start(t, api)
-	s.shows(t, "", "2 problems", "Pod a/web waiting for Secret a/db see the pod's events")
-	s.shows(t, "pods/a/web", "Age Error Pod a/web waiting for Secret a/db see the pod's events CPU")
+	s.shows(t, "", "2 errors and 1 warning", "unrelated", "Pod a/web CrashLoop exits panic: <b>boom</b> fix it", "Host swap: is on", "Past problems", "ran out of memory", "5m")
+	s.shows(t, "pods/a/web", "Age Error Pod a/web CrashLoop exits panic: <b>boom</b> fix it Usage", "Past problems", "ran out of memory")
+	s.shows(t, "pods?show=problems", "Pods 1", "web")
+}
+
+func TestEvictionLineIsTheFirstThreshold(t *testing.T) {
+	t.Parallel()
+	api := clustersim.Generate(1, 1)
+	api.Set("configz", map[string]any{"kubeletconfig": map[string]any{"evictionHard": map[string]string{"nodefs.available": "10%", "imagefs.available": "15%"}}})
+	api.Set(v1alpha1.NodeUsages, decode[v1alpha1.List[v1alpha1.NodeUsage]](t, `items:
+- metadata: {name: node-0000}
+  filesystem: {usedBytes: 700, availableBytes: 300, capacityBytes: 1050, growth: {window: 15m, timeUntilFull: 10h}}
+  history: {usedBytes: {means: [700], peaks: [700], measured: 1m}}`))
+	start(t, api).shows(t, "", "pods are evicted in 5h", "Disk 700 B 70% of 1000 B, eviction in 5h", "eviction at 850 B")
 }
 
 func TestUnprovisionedClaimIsOneChain(t *testing.T) {

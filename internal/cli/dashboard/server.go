@@ -109,15 +109,18 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
 	for pattern, v := range map[string]view{
-		"/{$}":                     {"overview", "Overview", s.cluster.overview},
-		"/pods":                    {"pods", "Pods", s.cluster.podList},
-		"/pods/{namespace}/{name}": {"pod", "Pods", s.cluster.podDetail},
-		"/storage":                 {"storage", "Storage", s.cluster.storage},
-		"/sources":                 {"sources", "Sources", s.cluster.sources},
+		"/{$}":                                 {"overview", "Overview", s.cluster.overview},
+		"/pods":                                {"pods", "Pods", s.cluster.podList},
+		"/pods/{namespace}/{name}":             {"pod", "Pods", s.cluster.podDetail},
+		"/workloads/{namespace}/{kind}/{name}": {"workload", "Overview", s.cluster.workloadDetail},
+		"/storage/{namespace}/{name}":          {"claim", "Storage", s.cluster.claimDetail},
+		"/storage":                             {"storage", "Storage", s.cluster.storage},
+		"/sources":                             {"sources", "Sources", s.cluster.sources},
 	} {
 		mux.HandleFunc("GET "+pattern, func(w http.ResponseWriter, r *http.Request) { s.serveView(w, r, v) })
 	}
-	mux.HandleFunc("GET /logs/{namespace}/{name}/{container}", s.serveLogs)
+	mux.HandleFunc("GET /logs/{namespace}/{name}/{container}", s.servePodLog)
+	mux.HandleFunc("GET /workloads/{namespace}/{kind}/{name}/log", s.serveWorkloadLog)
 	mux.Handle("GET /static/{file}", http.FileServerFS(files))
 	return http.StripPrefix("/"+s.token, mux)
 }

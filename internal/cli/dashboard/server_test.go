@@ -13,8 +13,10 @@ import (
 	"net/http/httptest"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
+	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
@@ -199,27 +201,67 @@ func TestStreamShowsAnOutage(t *testing.T) {
 	await(true)
 }
 
+// logAPI has the pod default/web, whose containers "main" and "side" have the given log.
+func logAPI(t *testing.T, log http.HandlerFunc) *clustersim.API {
+	t.Helper()
+	api := clustersim.New()
+	api.Set("pods", decode[v1.PodList](t, `items:
+- metadata: {namespace: default, name: web}
+  spec: {containers: [{name: main}, {name: side}]}
+  status:
+    containerStatuses:
+    - {name: main, containerID: b, state: {running: {}}, lastState: {terminated: {containerID: a}}}
+    - {name: side, containerID: c, state: {running: {}}}`))
+	api.Set("log", log)
+	return api
+}
+
 func TestLogs(t *testing.T) {
 	t.Parallel()
-	api := clustersim.New()
-	api.Set("log", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if got := r.URL.Query().Get("sinceTime"); got != "2026-01-01T00:00:01Z" {
-			t.Errorf("sinceTime = %q", got)
-		}
-		if got := r.URL.Query().Get("tailLines"); got != "2000" {
-			t.Errorf("tailLines = %q, which would leave a gap in what the page retains", got)
-		}
+	var first sync.Once
+	api := logAPI(t, func(w http.ResponseWriter, r *http.Request) {
+		first.Do(func() {
+			if got := r.URL.Query().Get("sinceTime"); got != "2026-01-01T00:00:01Z" {
+				t.Errorf("sinceTime = %q", got)
+			}
+			if got := r.URL.Query().Get("tailLines"); got != "2000" {
+				t.Errorf("tailLines = %q, which would leave a gap in what the page retains", got)
+			}
+		})
 		for i, text := range []string{"already seen", "\x1b[31mred\x1b[0m\tbell\a", "a\rdata: forged", strings.Repeat("x", 3*maxLogLine), "last"} {
 			fmt.Fprintf(w, "2026-01-01T00:00:01.%dZ %s\n", i+1, text)
 		}
-	}))
+	})
 	response := start(t, api).open(t, "logs/default/web/main", "Last-Event-ID", "2026-01-01T00:00:01.1Z")
 	defer response.Body.Close()
 	var got []string
-	for stream, e := bufio.NewReader(response.Body), (logEvent{}); nextEvent(t, stream, &e); e = (logEvent{}) {
+	for stream, e := bufio.NewReader(response.Body), (logEvent{}); len(got) < 5 && nextEvent(t, stream, &e); e = (logEvent{}) {
 		got = append(got, regexp.MustCompile("xx+").ReplaceAllString(e.Text+e.Error, "xx"))
 	}
 	if want := "|red\tbell\\a|a\\rdata: forged|xx…|last"; strings.Join(got, "|") != want {
 		t.Errorf("got %q, want %q", strings.Join(got, "|"), want)
+	}
+}
+
+func TestLogChoices(t *testing.T) {
+	t.Parallel()
+	s := start(t, logAPI(t, func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, "2026-01-01T00:00:01Z of %s%s%s\n", r.FormValue("container"), r.FormValue("previous"), r.FormValue("tailLines"))
+	}))
+	s.shows(t, "pods/default/web", "Log of main main side All containers Previous run Download")
+	s.shows(t, "pods/default/web?container=side", "Log of side main side All containers Download")
+	s.shows(t, "pods/default/web?container=_all&run=previous", "Log of all containers, previous run")
+	const stamp = "2026-01-01T00:00:01.000000000Z "
+	for path, want := range map[string]string{
+		"main?download=true":              stamp + "of main\n",
+		"_all?download=true":              stamp + "main of main\n" + stamp + "side of side\n",
+		"_all?download=true&run=previous": stamp + "main of maintrue\n",
+	} {
+		if got := s.markup(t, "logs/default/web/"+path); got != want {
+			t.Errorf("%s: got %q, want %q", path, got, want)
+		}
+	}
+	if got := s.markup(t, "logs/default/web/main?run=previous"); !strings.HasSuffix(got, `{"end":true}`+"\n\n") {
+		t.Errorf("the browser would read the previous run again and again: %s", got)
 	}
 }

@@ -25,7 +25,7 @@ type sourceView struct {
 type manifestFile struct {
 	Name     string
 	Objects  []manifestObject
-	Problems []problem
+	Problems []health.Problem
 }
 
 type manifestObject struct {
@@ -47,7 +47,7 @@ func sourceViews(status *statusapi.Status) []sourceView {
 	views := make([]sourceView, len(status.Sources))
 	for i, s := range status.Sources {
 		views[i] = sourceView{Source: s, Title: cmp.Or(titles[s.Name], s.Name), Status: state{good, string(s.State)}}
-		var problems []statusapi.Problem
+		var problems []health.Problem
 		if s.Name != staticpod.SourceAPI {
 			problems = problemsOf(s, status)
 			views[i].Files = manifestFiles(s, problems)
@@ -63,18 +63,18 @@ func sourceViews(status *statusapi.Status) []sourceView {
 
 // problemsOf returns a source's problems. Those of the manifest directory include what the API has
 // rejected, which the source itself does not know.
-func problemsOf(source control.Source, status *statusapi.Status) []statusapi.Problem {
-	listedBy := func(p statusapi.Problem, s control.Source) bool {
+func problemsOf(source control.Source, status *statusapi.Status) []health.Problem {
+	listedBy := func(p health.Problem, s control.Source) bool {
 		return slices.ContainsFunc(s.Problems, func(q health.Problem) bool { return q.File == p.File && q.Message == p.Message })
 	}
-	return slices.DeleteFunc(slices.Clone(status.Problems), func(p statusapi.Problem) bool {
+	return slices.DeleteFunc(slices.Clone(status.Problems), func(p health.Problem) bool {
 		ofOther := slices.ContainsFunc(status.Sources, func(s control.Source) bool { return s.Name != source.Name && listedBy(p, s) })
 		ofDirectory := source.Name == staticpod.SourceFile && !ofOther && p.Reason != "" && p.Reason != string(manifest.ReasonImageArchive)
 		return !ofDirectory && !listedBy(p, source)
 	})
 }
 
-func manifestFiles(source control.Source, problems []statusapi.Problem) []*manifestFile {
+func manifestFiles(source control.Source, problems []health.Problem) []*manifestFile {
 	byName := map[string]*manifestFile{}
 	file := func(name string) *manifestFile {
 		name = cmp.Or(name, source.Place)
@@ -88,10 +88,8 @@ func manifestFiles(source control.Source, problems []statusapi.Problem) []*manif
 		f := file(o.Place[:max(colon, 0)])
 		f.Objects = append(f.Objects, manifestObject{o, o.Place[colon+1:]})
 	}
-	for _, s := range problems {
-		p := fromStatus(s, bad)
-		p.URL = ""
-		f := file(s.File)
+	for _, p := range problems {
+		f := file(p.File)
 		f.Problems = append(f.Problems, p)
 	}
 	return slices.SortedFunc(maps.Values(byName), func(a, b *manifestFile) int {

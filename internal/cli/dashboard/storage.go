@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
 type storage struct {
@@ -127,12 +128,9 @@ func joinChains(entries []lifecycle.Status, events []v1.Event, volumes []*v1.Per
 func podsByClaim(pods []*v1.Pod) map[cache.ObjectName][]chainPod {
 	users := map[cache.ObjectName][]chainPod{}
 	for _, pod := range pods {
-		for _, v := range pod.Spec.Volumes {
-			claim := cache.NewObjectName(pod.Namespace, pod.Name+"-"+v.Name) // of a generic ephemeral volume
-			if v.PersistentVolumeClaim != nil {
-				claim.Name = v.PersistentVolumeClaim.ClaimName
-			}
-			users[claim] = append(users[claim], chainPod{pod, podState(pod)})
+		for _, claim := range workloads.ClaimsOf(pod) {
+			name := cache.NewObjectName(claim.Namespace, claim.Name)
+			users[name] = append(users[name], chainPod{pod, podState(pod)})
 		}
 	}
 	return users

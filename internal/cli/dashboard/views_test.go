@@ -1,7 +1,6 @@
 package dashboard
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -40,7 +39,7 @@ func TestCluster(t *testing.T) {
 	s := start(t, api)
 	for path, texts := range map[string][]string{
 		"": {
-			"2 problems", "Node node-0011", "unknown CA", "trust it", "Claim a/fastest", "full in 3h at +3.5 MiB/h",
+			"2 warnings", "Node node-0011", "unknown CA", "trust it", "PersistentVolumeClaim a/fastest", "full in 3h",
 			"Pods ready 120 of 120", "Nodes ready 12 of 12", "Fills next fastest",
 			"node-0000 in the last hour", "CPU 1 core 25% of 4 cores", "eviction at 15 GiB", "Disk 40 GiB 42% of 95 GiB", "eviction at 85 GiB", "1–10 of 12",
 		},
@@ -85,12 +84,14 @@ func TestStandalone(t *testing.T) {
 	t.Parallel()
 	const hostile = `"><img src=x>`
 	broken := health.Problem{File: hostile, Line: 7, Reason: "UnknownField", Field: "spec.imag", Message: "unknown field", Hint: hostile}
+	withLine := broken
+	withLine.Text = "imag: " + hostile
 	api := clustersim.Generate(1, 1)
 	api.Set("status", statusapi.Status{
-		Problems: []statusapi.Problem{
-			{Problem: broken, Text: "imag: " + hostile},
-			{Problem: health.Problem{File: "secret.yaml", Line: 2, Reason: "NotApplied", Message: "rejected"}, Withheld: true},
-			{Problem: health.Problem{Object: health.Pod("default", "web-n1"), Message: "a second report"}},
+		Problems: []health.Problem{
+			withLine,
+			{File: "secret.yaml", Line: 2, Reason: "NotApplied", Message: "rejected", Withheld: true},
+			{Object: health.Pod("default", "web-n1"), Message: hostile, Hint: "check the image's name"},
 		},
 		Sources: []control.Source{{
 			Name: "file", State: control.SourceOK, Problems: []health.Problem{broken},
@@ -107,7 +108,7 @@ func TestStandalone(t *testing.T) {
 - {involvedObject: {uid: earlier}, reason: Killing, message: hunter2}`))
 	s := start(t, api)
 	for path, texts := range map[string][]string{
-		"":                    {"3 problems", hostile + ":7", "spec.imag: unknown field", "7 imag: " + hostile, "Line 2 is not shown", "Pod default/web-n1", "check the image's name"},
+		"":                    {"3 errors", hostile + ":7", "spec.imag: unknown field", "7 imag: " + hostile, "Line 2 is not shown", "Pod default/web-n1", "check the image's name"},
 		"pods":                {"web-n1", "ErrImagePull", hostile + ":3"},
 		"pods/default/web-n1": {"Timeline", "Pulling image " + hostile},
 		"storage":             {hostile + " cleaning", "40%", "by zero", "verified: all blocks"},
@@ -117,59 +118,6 @@ func TestStandalone(t *testing.T) {
 		if markup := s.markup(t, path); strings.Contains(markup, "<img src=x") || strings.Contains(markup, "hunter2") {
 			t.Errorf("/%s has foreign markup or a password:\n%s", path, markup)
 		}
-	}
-}
-
-func TestPodProblem(t *testing.T) {
-	now := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
-	const (
-		ready   = `conditions: [{type: Ready, status: "True"}]`
-		backoff = "state: {waiting: {reason: CrashLoopBackOff}}"
-	)
-	container := func(fields string) string { return "containerStatuses: [{name: c, " + fields + "}]" }
-	oom := func(at string) string {
-		return ready + ", " + container(`restartCount: 1, state: {running: {}}, lastState: {terminated: {reason: OOMKilled, exitCode: 137, finishedAt: "2026-01-01T`+at+`:00Z"}}`)
-	}
-	restarted := func(count int, started string) string {
-		return ready + ", " + container(fmt.Sprintf(
-			`restartCount: %d, state: {running: {}}, lastState: {terminated: {startedAt: "2026-01-01T%s:00Z", finishedAt: "2026-01-01T11:59:00Z"}}`, count, started))
-	}
-	unready := func(at string) string {
-		return `conditions: [{type: Ready, status: "False", message: probe, lastTransitionTime: "2026-01-01T` + at + `:00Z"}]`
-	}
-	for name, tc := range map[string]struct{ meta, status, want string }{
-		"ready":             {"", ready, ""},
-		"completed":         {"", "phase: Succeeded", ""},
-		"starting":          {"", unready("11:59") + ", " + container("state: {waiting: {reason: ContainerCreating}}"), ""},
-		"unready for long":  {"", unready("11:00"), "warning probe"},
-		"unschedulable":     {"", `conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: cpu}]`, "warning Unschedulable: cpu"},
-		"crashing":          {"", container("restartCount: 3, lastState: {terminated: {exitCode: 2}}, " + backoff), "bad container c: exited with code 2, 3 restarts"},
-		"just crashed":      {"", container("state: {terminated: {exitCode: 2}}"), "bad container c: exited with code 2"},
-		"exits normally":    {"", container("lastState: {terminated: {}}, " + backoff), "bad container c: keeps exiting with code 0"},
-		"recent OOM kill":   {"", oom("11:55"), "warning container c: killed for lack of memory, 1 restart"},
-		"old OOM kill":      {"", oom("11:00"), ""},
-		"restart loop":      {"", restarted(3, "11:58"), "warning container c: keeps restarting, last with exit code 0, 3 restarts"},
-		"one restart":       {"", restarted(1, "11:58"), ""},
-		"after a long run":  {"", restarted(3, "01:00"), ""},
-		"cannot start":      {"", container("lastState: {terminated: {reason: StartError, exitCode: 128, message: no file}}, " + backoff), "bad container c: cannot start: no file"},
-		"terminating":       {`deletionTimestamp: "2026-01-01T11:59:00Z"`, "", ""},
-		"stuck terminating": {`deletionTimestamp: "2026-01-01T11:00:00Z"`, "", "warning its termination is overdue"},
-		"finished init":     {"", ready + ", initContainerStatuses: [{name: i, state: {terminated: {}}}]", ""},
-		"evicted":           {"", "phase: Failed, reason: Evicted, message: disk", "bad Evicted: disk"},
-		"evicted, replaced": {"ownerReferences: [{kind: ReplicaSet, controller: true}]", "phase: Failed, reason: Evicted, message: disk", ""},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var got string
-			if p, found := podProblem(decode[v1.Pod](t, "{metadata: {"+tc.meta+"}, status: {"+tc.status+"}}"), now); found {
-				got = string(p.Level) + " " + p.Message
-				if p.Remedy == "" {
-					t.Error("no remedy")
-				}
-			}
-			if got != tc.want {
-				t.Errorf("got %q, want %q", got, tc.want)
-			}
-		})
 	}
 }
 

@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
@@ -28,15 +30,19 @@ type volumeRow struct {
 	Measured        time.Time
 
 	untilFull time.Duration
-	crowded   bool // mostly other data fills its filesystem
 }
 
-// setUsage fills in what is known. The fill is used / (used + available), as in df.
+// setUsage fills in what is known, as "holdfast top volumes" shows it.
 func (r *volumeRow) setUsage(used, available, capacity *int64) {
-	if used != nil && available != nil {
-		r.Used, r.Size, r.Fill = formatBytes(*used), formatBytes(*used+*available), newBar(*used, *used+*available)
-	} else if capacity != nil {
+	if capacity != nil {
 		r.Size = formatBytes(*capacity)
+	}
+	if used == nil || available == nil {
+		return
+	}
+	r.Used, r.Size = formatBytes(*used), cmp.Or(r.Size, formatBytes(*used+*available))
+	if fraction, ok := units.Fullness(*used, *available, ptr.Deref(capacity, 0)); ok {
+		r.Fill = barOf(fraction)
 	}
 }
 
@@ -52,7 +58,6 @@ func claimRows(volumes []v1alpha1.VolumeMetrics) []volumeRow {
 			row.Growth = formatGrowth(g.BytesPerSecond)
 			if g.TimeUntilFull != nil {
 				row.untilFull, row.FullIn = g.TimeUntilFull.Duration, formatSpan(g.TimeUntilFull.Duration)
-				row.crowded = v.AvailableBytes != nil && g.BytesPerSecond*row.untilFull.Seconds() < float64(*v.AvailableBytes)/2
 			}
 		}
 		rows[i] = row
@@ -85,7 +90,7 @@ func withKubeletVolumes(rows []volumeRow, volumes []top.Volume) []volumeRow {
 		return new(int64(*n))
 	}
 	for _, v := range volumes {
-		if slices.Contains([]string{"configMap", "secret", "projected", "downwardAPI"}, v.Kind) {
+		if v.HoldsObjects() {
 			continue
 		}
 		row := volumeRow{

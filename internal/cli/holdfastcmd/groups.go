@@ -28,6 +28,7 @@ func addCommands(root *cobra.Command, g *global) {
 	)
 	addGroup(root, "Monitor and troubleshoot:",
 		newStatus(g),
+		newLogs(g),
 		newTop(g),
 		newDashboard(g),
 		newDoctor(g),

@@ -16,16 +16,20 @@ import (
 
 func newStatus(g *global) *cobra.Command {
 	var format cli.Format
+	var past bool
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show the node's components, pods and problems",
-		Long: `Shows the node's components, its pods, and every problem with its object, file
-and line.
+		Short: "Show the node's problems, workloads and components",
+		Long: `Shows every problem with its cause and remedy, and then the node's workloads,
+Services, pods and components. An error is something that is broken now; a
+warning may become one.
 
-The exit code is 0 if the node is ready and has no problems, 4 if it is not ready
-or has problems, and 3 if it is not running.`,
-		Example: "  holdfast status\n  holdfast status -o wide\n  holdfast status -o json",
-		Args:    cobra.NoArgs,
+The exit code is 0 if the node is ready and has no errors, 4 if it is not ready
+or has errors, and 3 if it is not running.`,
+		Example: `  holdfast status
+  holdfast status --past   # what happened last night
+  holdfast status -o json | jq -r '.faults[].code'`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			in, err := g.open()
 			if err != nil {
@@ -35,6 +39,10 @@ or has problems, and 3 if it is not running.`,
 			if err != nil {
 				return err
 			}
+			if past && report.PID != 0 {
+				return nodeview.PrintPast(cmd.OutOrStdout(), report.Past, format)
+			}
+			report.Past = nil
 			if err := nodeview.PrintReport(cmd.OutOrStdout(), report, format, time.Now()); err != nil {
 				return err
 			}
@@ -49,6 +57,7 @@ or has problems, and 3 if it is not running.`,
 		},
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
+	cmd.Flags().BoolVar(&past, "past", false, "list the problems that ended in the last week instead; they do not affect the exit code")
 	return cmd
 }
 

@@ -30,6 +30,7 @@ type topFlags struct {
 	window   top.Window
 
 	nodes   bool // the argument names a node
+	pods    bool
 	volumes bool // also query how volumes were measured
 	claims  bool // query the metrics server
 
@@ -85,7 +86,7 @@ Exit code 1 means that a node did not respond; the others are shown.`,
 }
 
 func newTopPods(g *global) *cobra.Command {
-	var f topFlags
+	f := topFlags{pods: true}
 	cmd := &cobra.Command{
 		Use:   "pods [NAME]",
 		Short: "Show the resource usage of pods",
@@ -94,13 +95,14 @@ containers' writable layers and logs, and its ephemeral volumes. CPU/REQ, CPU/LI
 MEM/REQ and MEM/LIM are usage as a percentage of the request and the limit.
 
 With --by it shows totals from the metrics server instead, which the role "view"
-allows. MEASURED is how many of the pods a total covers.
+allows. MEASURED is how many of the pods a total covers. A standalone node keeps
+a week of history by workload, so a --window of over an hour shows workloads.
 
 Exit code 1 means that a node did not respond; the other nodes' pods are shown.`,
 		Example: `  holdfast top pods
   holdfast top pods -A --sort-by cpu --watch
   holdfast top pods web-edge-1 --containers --window 15m
-  holdfast top pods -A --by workload --sort-by cpu
+  holdfast top pods -A --by workload --window 7d
   holdfast top pods -n web -o json | jq '.[].cpu.usageNanoCores'`,
 		Aliases: []string{"pod"},
 	}
@@ -118,7 +120,6 @@ Exit code 1 means that a node did not respond; the other nodes' pods are shown.`
 	cmd.Flags().StringVar(&f.by, "by", "", "show totals by "+strings.Join(top.Groupings, " or "))
 	completeWords(cmd, "by", top.Groupings...)
 	cmd.MarkFlagsMutuallyExclusive("by", "containers")
-	cmd.MarkFlagsMutuallyExclusive("by", "window")
 	return cmd
 }
 
@@ -127,10 +128,13 @@ func newTopVolumes(g *global) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "volumes [POD]",
 		Short: "Show the disk usage of volumes",
-		Long: `Shows the usage of each volume of each pod. For a directory on a shared
-filesystem, usage is that of its content, and size is the filesystem's unless the
-volume has a limit. FULL is used / (used + available), as in df. The method is
-how usage was measured:
+		Long: `Shows the usage of each claim and scratch volume of each pod. SIZE is the size
+of a provisioned claim or an emptyDir's limit, and otherwise the filesystem's.
+FULL is used / (used + available), as in df. It exceeds 100% if a volume has
+outgrown a size that nothing enforces.
+
+-o wide adds the volumes of tokens, Secrets and ConfigMaps, inodes, and the
+method by which usage was measured:
 
   quota        from the filesystem's quota accounting
   filesystem   the volume is a filesystem of its own
@@ -141,8 +145,8 @@ how usage was measured:
 The age is that of the measurement; "stale" means that the last attempt failed
 or is hanging. Kind and method are unknown on nodes that run another kubelet.
 
-For a persistent volume, GROWTH is its change over the last 15 minutes or the
---window, and FULL-IN is how long its available space lasts at that rate.
+For a persistent volume, GROWTH is the change that has lasted throughout the last
+15 minutes or the --window, and FULL-IN is how long its space lasts at that rate.
 
 With --claims, or for a user who is not authorized to query kubelets, it shows
 the persistent volumes known to Holdfast's metrics server. That is one request
@@ -176,12 +180,15 @@ func (f *topFlags) add(g *global, cmd *cobra.Command, orders []string, show show
 	flags.BoolVarP(&f.watch, "watch", "w", false, "refresh until interrupted")
 	flags.DurationVar(&f.interval, "interval", 10*time.Second, "refresh interval of --watch; kubelets update their stats every ten seconds")
 	flags.VarP(&f.format, "output", "o", "output format")
-	flags.Var(&f.window, "window", "add the mean, peak and trend of this many minutes, from 1m to 1h")
+	flags.Var(&f.window, "window", "add the mean, peak and trend over this time, from 1m to 7d")
 	completeWords(cmd, "sort-by", orders...)
 	completeWords(cmd, "output", string(cli.JSON), string(cli.YAML), string(cli.Wide))
 	cmd.Args = cobra.MaximumNArgs(1)
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if f.pods && f.window.IsLong() && f.by == "" && !f.containers && len(args) == 0 && f.tabular() {
+			f.by = "workload" // few pods live that long
+		}
 		if err := f.check(orders, args); err != nil {
 			return err
 		}
@@ -198,6 +205,10 @@ func (f *topFlags) check(orders, args []string) error {
 	switch {
 	case f.interval <= 0:
 		return fmt.Errorf("--interval %v: must be positive", f.interval)
+	case f.by == "namespace" && f.window > 0:
+		return errors.New("--window: history is kept by workload, not by namespace: use --by workload")
+	case f.containers && f.window.IsLong():
+		return errors.New("--window: the history of containers reaches back 1h; for more, use --by workload")
 	case f.by == "":
 		return top.CheckOrder(f.sortBy, orders)
 	case !slices.Contains(top.Groupings, f.by):

@@ -3,11 +3,9 @@ package nodeview
 import (
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -16,6 +14,7 @@ func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now 
 	if done, err := format.Data(w, sources); done {
 		return err
 	}
+	width := cli.Width(w)
 	w = cli.Escape(w)
 	if err := printSources(w, sources, now); err != nil {
 		return err
@@ -32,12 +31,7 @@ func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now 
 			}
 		}
 		unhealthy = unhealthy || s.Unhealthy()
-		if len(s.Problems) > 0 {
-			fmt.Fprintf(w, "\nProblems in source %s:\n", s.Name)
-		}
-		for _, f := range s.Problems {
-			printProblem(w, f, now)
-		}
+		printProblems(w, "Problems in source "+s.Name+":", s.Problems, width, now)
 		if len(s.Ignored) > 0 {
 			fmt.Fprintf(w, "\nIgnored in source %s:\n", s.Name)
 		}
@@ -120,23 +114,5 @@ func note(s control.Source, o control.SourceObject) string {
 		return "kept: its document is invalid"
 	default:
 		return ""
-	}
-}
-
-// printProblem writes a problem with its remedy, reason and age.
-func printProblem(w io.Writer, f health.Problem, now time.Time) {
-	fmt.Fprintf(w, "  %s\n", ProblemLine(f))
-	if f.Hint != "" {
-		fmt.Fprintf(w, "      %s\n", f.Hint)
-	}
-	var notes []string
-	if f.Reason != "" {
-		notes = append(notes, f.Reason)
-	}
-	if !f.Since.IsZero() {
-		notes = append(notes, "since "+cli.Age(f.Since, now))
-	}
-	if len(notes) > 0 {
-		fmt.Fprintf(w, "      %s\n", strings.Join(notes, ", "))
 	}
 }

@@ -9,15 +9,15 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-// PrintReport writes a node's status.
+// PrintReport writes a node's status, problems first, fitted to the terminal.
 func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, r); done {
 		return err
 	}
+	width, rowWidth := cli.Width(w), tableWidth(w, format)
 	w = cli.Escape(w)
 	switch {
 	case r.PID == 0:
@@ -33,61 +33,31 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 		fmt.Fprintf(w, "Version      %s\nInstance     %s\nRoot dir     %s\nManifests    %s\nAPI          %s\nKubeconfig   %s\n",
 			r.Version, r.ID, r.RootDir, r.ManifestDir, strings.Join(append([]string{r.API}, r.APIOutside...), " "), r.Kubeconfig)
 	}
-	if format == cli.Wide && len(r.Certificates) > 0 {
-		fmt.Fprintln(w)
-		if err := printCertificates(w, r.Certificates); err != nil {
+	printVerdict(w, r, width, now)
+
+	var tables strings.Builder
+	for _, table := range []struct {
+		shown bool
+		print func(io.Writer) error
+	}{
+		{len(r.Workloads) > 0, func(w io.Writer) error { return printWorkloads(w, r.Workloads) }},
+		{len(r.Services) > 0, func(w io.Writer) error { return printServices(w, r.Services) }},
+		{len(r.Pods) > 0, func(w io.Writer) error { return printPods(w, r.Pods, format, now) }},
+		{len(r.Components) > 0, func(w io.Writer) error { return printComponents(w, r.Components, now) }},
+		{len(r.Sources) > 0, func(w io.Writer) error { return printSources(w, r.Sources, now) }},
+		{len(r.Images) > 0, func(w io.Writer) error { return printImages(w, r.Images) }},
+		{len(r.Certificates) > 0 && format == cli.Wide, func(w io.Writer) error { return printCertificates(w, r.Certificates) }},
+	} {
+		if !table.shown {
+			continue
+		}
+		tables.WriteString("\n")
+		if err := table.print(&tables); err != nil {
 			return err
 		}
 	}
-	if len(r.Components) > 0 {
-		fmt.Fprintln(w)
-		if err := printComponents(w, r.Components, now); err != nil {
-			return err
-		}
-	}
-	if len(r.Sources) > 0 {
-		fmt.Fprintln(w)
-		if err := printSources(w, r.Sources, now); err != nil {
-			return err
-		}
-	}
-	if len(r.Workloads) > 0 {
-		fmt.Fprintln(w)
-		if err := printWorkloads(w, r.Workloads); err != nil {
-			return err
-		}
-	}
-	if len(r.Services) > 0 {
-		fmt.Fprintln(w)
-		if err := printServices(w, r.Services); err != nil {
-			return err
-		}
-	}
-	if len(r.Pods) > 0 {
-		fmt.Fprintln(w)
-		if err := printPods(w, r.Pods, format, now); err != nil {
-			return err
-		}
-	}
-	if len(r.Images) > 0 {
-		fmt.Fprintln(w)
-		if err := printImages(w, r.Images); err != nil {
-			return err
-		}
-	}
-	if len(r.Warnings) > 0 {
-		fmt.Fprintln(w, "\nWarnings:")
-		for _, warning := range r.Warnings {
-			printProblem(w, warning, now)
-		}
-	}
-	switch {
-	case len(r.Problems) > 0, r.Ready && len(r.Warnings) == 0:
-		printProblems(w, r.Problems, now)
-	case r.Ready:
-		fmt.Fprintln(w, "\nNothing is wrong apart from these warnings.")
-	}
-	return nil
+	_, err := io.WriteString(w, cli.Truncate(tables.String(), rowWidth))
+	return err
 }
 
 func printCertificates(w io.Writer, certificates []control.Certificate) error {
@@ -136,32 +106,4 @@ func printImages(w io.Writer, images []control.Image) error {
 		grid.Row(i.File, i.State, strings.Join(i.Names, " "))
 	}
 	return grid.Flush()
-}
-
-func printProblems(w io.Writer, problems []health.Problem, now time.Time) {
-	if len(problems) == 0 {
-		fmt.Fprintln(w, "\nNothing is wrong.")
-		return
-	}
-	fmt.Fprintln(w, "\nProblems:")
-	for _, f := range problems {
-		printProblem(w, f, now)
-	}
-}
-
-// ProblemLine formats a problem on one line: location, object, field, message.
-func ProblemLine(f health.Problem) string {
-	var parts []string
-	switch {
-	case f.File != "" && f.Line > 0:
-		parts = append(parts, fmt.Sprintf("%s:%d", f.File, f.Line))
-	case f.File != "":
-		parts = append(parts, f.File)
-	}
-	for _, s := range []string{f.Object.String(), f.Field, f.Message} {
-		if s != "" {
-			parts = append(parts, s)
-		}
-	}
-	return cli.Visible(strings.Join(parts, ": "))
 }

@@ -36,6 +36,7 @@ func report() *control.Report {
 }
 
 func TestPrintReport(t *testing.T) {
+	t.Setenv("COLUMNS", "")
 	for name, test := range map[string]struct {
 		format cli.Format
 		edit   func(*control.Report)
@@ -44,24 +45,24 @@ func TestPrintReport(t *testing.T) {
 		"table": {want: `
 Node edge-1 is ready: process 4711, up 60m.
 
+Problems:
+  web.yaml:7: Pod default/web: spec.containers[0].imag: unknown field
+      did you mean "image"?
+      since 5m
+
+NAMESPACE   POD          SOURCE   READY   STATUS         RESTARTS   AGE
+default     web-edge-1   file     1/1     Running        0          60s
+default     job          api      0/2     ErrImagePull   0          -
+
 COMPONENT    STATE     SINCE   MESSAGE
 containerd   running   60m     -
 
 SOURCE   STATE   LAST SUCCESS   PODS   OTHERS   PROBLEMS   PLACE
 file     ok      5s ago         1      1        0          /srv/pods
 
-NAMESPACE   POD          SOURCE   READY   STATUS         RESTARTS   AGE
-default     web-edge-1   file     1/1     Running        0          60s
-default     job          api      0/2     ErrImagePull   0          -
-
 IMAGE ARCHIVE   STATE      IMAGES
 app.tar         imported   reg.example/app:1 reg.example/app:2
 new.tar         waiting    -
-
-Problems:
-  web.yaml:7: Pod default/web: spec.containers[0].imag: unknown field
-      did you mean "image"?
-      since 5m
 `},
 		"not running": {edit: func(r *control.Report) { *r = control.Report{Node: "edge-1", RootDir: "/srv/node"} }, want: `
 Node edge-1 is not running (root directory /srv/node).
@@ -80,11 +81,11 @@ Manifests
 API          
 Kubeconfig   
 
+Nothing is wrong.
+
 CERTIFICATE   EXPIRES      FILE
 ca            never        /pki/ca.crt
 admin         2027-05-01   /pki/admin.crt
-
-Nothing is wrong.
 `},
 		"json": {format: cli.JSON, edit: func(r *control.Report) {
 			r.Pods, r.Problems, r.Components, r.Sources, r.Images = nil, nil, nil, nil, nil
@@ -135,5 +136,40 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("no %q in:\n%s", want, out.String())
 		}
+	}
+}
+
+func TestReportFitsTheTerminal(t *testing.T) {
+	t.Setenv("COLUMNS", "50")
+	const message = "container web exited with code 3 (restarts: 4) (2 pods)"
+	r := &control.Report{
+		Node: "edge-1", PID: 1, Ready: true, Started: now.Add(-time.Hour),
+		Workloads: []control.Workload{{Kind: "Deployment", Namespace: "default", Name: "web-with-a-long-name", Desired: 2, State: control.WorkloadFailing, Message: message}},
+		Problems: []health.Problem{{
+			Code: health.CrashLoop, Object: health.Object{Kind: "Deployment", Namespace: "default", Name: "web"}, Message: message,
+			Hint: `to learn more about it, see "holdfast logs web --previous"`,
+			Log:  health.Log{Tail: "\x1b[31mstarting\x1b[0m\tnow\a\npanic: " + strings.Repeat("x", 80)},
+		}},
+	}
+	const want = `Node edge-1 is ready: process 1, up 60m.
+
+Problems:
+  Deployment default/web: container web exited
+    with code 3 (restarts: 4) (2 pods)
+      | starting now\a
+      | panic: xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx…
+      to learn more about it, see
+      "holdfast logs web --previous"
+      CrashLoop
+
+NAMESPACE   WORKLOAD                          REA…
+default     deployment/web-with-a-long-name   0/2…
+`
+	var out strings.Builder
+	if err := nodeview.PrintReport(&out, r, cli.Table, now); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(want, out.String()); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 }

@@ -10,9 +10,13 @@ import (
 )
 
 func printWorkloads(w io.Writer, workloads []control.Workload) error {
-	grid := cli.NewGrid(w, "namespace", "workload", "ready", "state", "message")
+	grid := cli.NewGrid(w, "namespace", "workload", "ready", "state")
 	for _, wl := range workloads {
-		grid.Row(wl.Namespace, strings.ToLower(wl.Kind)+"/"+wl.Name, fmt.Sprintf("%d/%d", wl.Ready, wl.Desired), wl.State, wl.Message)
+		ready := fmt.Sprintf("%d/%d", wl.Ready, wl.Desired)
+		if wl.Kind == "CronJob" {
+			ready = ""
+		}
+		grid.Row(wl.Namespace, strings.ToLower(wl.Kind)+"/"+wl.Name, ready, wl.State)
 	}
 	return grid.Flush()
 }

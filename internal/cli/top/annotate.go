@@ -30,6 +30,9 @@ func (w *Window) String() string {
 	return time.Duration(*w).String()
 }
 
+// IsLong reports whether the window exceeds the history of pods and containers.
+func (w *Window) IsLong() bool { return time.Duration(*w) > v1alpha1.RecentWindow }
+
 // Type names the flag's value in help texts.
 func (*Window) Type() string { return "duration" }
 

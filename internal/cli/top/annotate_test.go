@@ -115,9 +115,9 @@ func TestAnnotatedVolumesAndNodes(t *testing.T) {
 	}
 	SortVolumes(r.Volumes, "full-in")
 	expectTable(t, func(b *bytes.Buffer) error { return PrintVolumes(b, r.Volumes[:2], cli.Table, now) },
-		"NAMESPACE POD VOLUME KIND USED SIZE FULL INODES METHOD AGE GROWTH FULL-IN",
-		"default db data persistentVolumeClaim 30Gi 100Gi [########--] 75% 30720 - 60s +3.5Gi/h 170m",
-		"default web config - 4.0Ki 100Gi [#---------] 0% 0 - 50s - -")
+		"NAMESPACE POD VOLUME USED SIZE FULL GROWTH FULL-IN",
+		"default db pvc/data-db 30Gi 100Gi [########--] 75% +3.5Gi/h 170m",
+		"default web config 4.0Ki 100Gi [#---------] 0% - -")
 
 	node := v1alpha1.NodeUsage{ObjectMeta: metav1.ObjectMeta{Name: "a"}}
 	node.Filesystem = &v1alpha1.Filesystem{Growth: &v1alpha1.Growth{BytesPerSecond: -1}}

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
 )
 
 // The values of --sort-by for each table. Names sort ascending, numbers descending, and unknown
@@ -145,17 +147,13 @@ func byPod(a, b statsapi.PodReference) int {
 	return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 }
 
-// full returns used / (used + available), as df does. For a directory on a shared filesystem, the
-// usage of others counts in neither.
+// full returns the used fraction of a volume or filesystem.
 func full(f *statsapi.FsStats) value {
 	if f == nil || f.UsedBytes == nil || f.AvailableBytes == nil {
 		return value{}
 	}
-	all := float64(*f.UsedBytes) + float64(*f.AvailableBytes)
-	if all == 0 {
-		return value{}
-	}
-	return value{float64(*f.UsedBytes) / all, true}
+	fraction, ok := units.Fullness(*f.UsedBytes, *f.AvailableBytes, *orZero(f.CapacityBytes))
+	return value{fraction, ok}
 }
 
 func cores(c *statsapi.CPUStats) *uint64 {

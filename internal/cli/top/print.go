@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
 )
 
 // PrintNodes writes nodes in their order.
@@ -112,38 +114,64 @@ func PrintContainers(w io.Writer, all []Container, format cli.Format) error {
 	return t.write(w)
 }
 
-// PrintVolumes writes volumes in their order.
+// PrintVolumes writes volumes in their order. Only the wide table has the volumes that hold API
+// objects, and how each was measured.
 func PrintVolumes(w io.Writer, all []Volume, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, all); done {
 		return err
 	}
+	if format != cli.Wide {
+		all = slices.DeleteFunc(slices.Clone(all), Volume.HoldsObjects)
+	}
 	if len(all) == 0 {
 		return none(w, "volumes")
 	}
-	headers := []string{"namespace", "pod", "volume", "kind", "used", "size", "full", "inodes", "method", "age"}
+	t := table{headers: []string{"namespace", "pod", "volume", "used", "size", "full"}}
 	if format == cli.Wide {
-		headers = append(headers, "available", "inodes free", "claim", "node")
+		t.headers = []string{"namespace", "pod", "volume", "kind", "used", "size", "full", "inodes", "method", "age", "available", "inodes free", "claim", "node"}
 	}
-	t := table{headers: headers}
 	for i := range all {
 		v := &all[i]
-		age := cli.Age(v.Time.Time, now)
-		if v.Stale {
-			age += " stale"
-		}
-		row := []any{
-			v.PodRef.Namespace, v.PodRef.Name, v.Name, v.Kind, size(v.UsedBytes), size(v.CapacityBytes), bar(full(&v.FsStats)), count(v.InodesUsed), v.Method, age,
-		}
+		var stale []cell
+		row := []any{v.PodRef.Namespace, v.PodRef.Name, v.label(), size(v.UsedBytes), size(v.CapacityBytes), bar(full(&v.FsStats))}
 		if format == cli.Wide {
-			claim := ""
-			if v.PVCRef != nil {
-				claim = v.PVCRef.Name
-			}
-			row = append(row, size(v.AvailableBytes), count(v.InodesFree), claim, v.NodeName)
+			row = v.wideRow(now)
+		} else if stale = []cell{{header: "stale"}}; v.Stale {
+			stale[0].text = cli.Age(v.Time.Time, now)
 		}
-		t.add(row, growthCells(v.Growth), seriesCells("used", orZero(v.History).Used, size))
+		t.add(row, growthCells(v.Growth), stale, seriesCells("used", orZero(v.History).Used, size))
 	}
 	return t.write(w)
+}
+
+// HoldsObjects reports whether a volume only presents API objects, such as a token. Nothing writes to
+// it. Where the kind is unknown, the usual name of a token volume counts.
+func (v Volume) HoldsObjects() bool {
+	return slices.Contains([]string{"configMap", "secret", "projected", "downwardAPI"}, v.Kind) ||
+		v.Kind == "" && strings.HasPrefix(v.Name, "kube-api-access-")
+}
+
+// label names a volume by its claim, or by its kind and its name in the pod.
+func (v Volume) label() string {
+	switch {
+	case v.PVCRef != nil:
+		return "pvc/" + v.PVCRef.Name
+	case v.Kind != "":
+		return v.Kind + "/" + v.Name
+	default:
+		return v.Name
+	}
+}
+
+func (v Volume) wideRow(now time.Time) []any {
+	age := cli.Age(v.Time.Time, now)
+	if v.Stale {
+		age += " stale"
+	}
+	return []any{
+		v.PodRef.Namespace, v.PodRef.Name, v.Name, v.Kind, size(v.UsedBytes), size(v.CapacityBytes), bar(full(&v.FsStats)),
+		count(v.InodesUsed), v.Method, age, size(v.AvailableBytes), count(v.InodesFree), orZero(v.PVCRef).Name, v.NodeName,
+	}
 }
 
 func none(w io.Writer, what string) error {
@@ -183,7 +211,7 @@ func share(n *uint64, whole float64) string {
 
 // percent formats a fraction, rounding down so that 100% means full.
 func percent(fraction float64) string {
-	return strconv.Itoa(int(math.Floor(fraction*100))) + "%"
+	return strconv.Itoa(units.Percent(fraction)) + "%"
 }
 
 // size formats a number of bytes, or returns "" if it is unknown.

@@ -222,10 +222,9 @@ default     db    app         20m   900Mi    100Mi     -      a
 			SortVolumes(r.Volumes, "full")
 			return PrintVolumes(b, r.Volumes, cli.Table, now)
 		}, `
-NAMESPACE   POD   VOLUME    KIND                    USED    SIZE    FULL               INODES   METHOD   AGE
-default     db    data      persistentVolumeClaim   30Gi    100Gi   [########--] 75%   30720    -        60s
-default     web   scratch   emptyDir                3.0Mi   100Gi   [####------] 37%   3        quota    12s
-default     web   config    configMap               4.0Ki   100Gi   [#---------] 0%    0        walk     50s stale
+NAMESPACE   POD   VOLUME             USED    SIZE    FULL
+default     db    pvc/data-db        30Gi    100Gi   [########--] 75%
+default     web   emptyDir/scratch   3.0Mi   100Gi   [####------] 37%
 `},
 		"volumes, wide": {func(b *bytes.Buffer) error {
 			SortVolumes(r.Volumes, "used")

@@ -60,7 +60,7 @@ func PrintTotals(w io.Writer, all []Total, format cli.Format) error {
 		}
 		t.add([]any{total.Namespace}, []cell{{"workload", workload}},
 			[]cell{{"measured", fmt.Sprintf("%d/%d", total.MeasuredPods, total.Pods)}, {"cpu", milli(cpu)}, {"memory", size(memory)}},
-			shareCells(cpu, memory, total.Requests, total.Limits))
+			shareCells(cpu, memory, total.Requests, total.Limits), usageHistoryCells(total.History))
 	}
 	return t.write(w)
 }

@@ -53,15 +53,22 @@ type Report struct {
 	Services     []Service        `json:"services,omitempty"`
 	Warnings     []health.Problem `json:"warnings,omitempty"`     // they do not change the exit code
 	Certificates []Certificate    `json:"certificates,omitempty"` // the CA first
+	Past         []PastProblem    `json:"past,omitempty"`         // the most recent first
+}
+
+// A PastProblem is a problem that has ended, as it was when it was most severe.
+type PastProblem struct {
+	health.Problem
+	Until time.Time `json:"until,omitzero"`
 }
 
 // AddProblems adds each problem to Problems or to Warnings, by its severity.
 func (r *Report) AddProblems(problems ...health.Problem) {
 	for _, p := range problems {
-		if p.Severity == health.Warning {
-			r.Warnings = append(r.Warnings, p)
-		} else {
+		if p.IsError() {
 			r.Problems = append(r.Problems, p)
+		} else {
+			r.Warnings = append(r.Warnings, p)
 		}
 	}
 }

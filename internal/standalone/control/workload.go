@@ -5,10 +5,10 @@ type Workload struct {
 	Kind      string        `json:"kind"`
 	Namespace string        `json:"namespace"`
 	Name      string        `json:"name"`
-	Ready     int32         `json:"ready"`   // pods; for a Job, completions
+	Ready     int32         `json:"ready"`   // pods; for a Job, completions; 0 for a CronJob
 	Desired   int32         `json:"desired"` // likewise
 	State     WorkloadState `json:"state"`
-	Message   string        `json:"message,omitempty"` // why it is not ready
+	Message   string        `json:"message,omitempty"` // of its first problem
 }
 
 // WorkloadState summarizes a Workload in one word.
@@ -18,7 +18,8 @@ type WorkloadState string
 const (
 	WorkloadReady       WorkloadState = "Ready"
 	WorkloadProgressing WorkloadState = "Progressing"
-	WorkloadStuck       WorkloadState = "Stuck" // also reported as a problem
+	WorkloadFailing     WorkloadState = "Failing" // its pods have an error
+	WorkloadStuck       WorkloadState = "Stuck"   // it cannot get ready pods, or has exceeded its deadline
 	WorkloadPaused      WorkloadState = "Paused"
 	WorkloadComplete    WorkloadState = "Complete"
 	WorkloadFailed      WorkloadState = "Failed"

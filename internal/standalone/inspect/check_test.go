@@ -101,6 +101,7 @@ func TestCheckNamesTheField(t *testing.T) {
 			t.Errorf("%s: %+v, %v", file, got, err)
 			continue
 		}
+		want.Code, want.Severity = health.ManifestInvalid, health.Error
 		if diff := cmp.Diff(got.Problems[0], want); diff != "" {
 			t.Errorf("%s: got (-), want (+):\n%s", file, diff)
 		}

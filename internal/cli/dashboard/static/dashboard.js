@@ -85,29 +85,48 @@ function followLog() {
   let pending = [];
   const flush = () => {
     const atEnd = element.scrollHeight - element.scrollTop - element.clientHeight < 40;
-    element.append(...pending.slice(-maxLogLines).map(logLine));
+    for (const line of pending.slice(-maxLogLines)) insertInOrder(element, logLine(line));
     pending = [];
     while (element.childElementCount > maxLogLines) element.firstChild.remove();
     if (atEnd) element.scrollTop = element.scrollHeight;
   };
   log.source.onmessage = (event) => {
     const line = JSON.parse(event.data);
+    if (line.end) return event.target.close();
     element.dataset.error = line.error ?? "";
     if (line.time && pending.push(line) === 1) requestAnimationFrame(flush);
   };
 }
 
-function logLine({ time, text }) {
+// insertInOrder merges the lines of several containers by their time.
+function insertInOrder(element, line) {
+  let before = element.lastElementChild;
+  while (before && before.firstChild.dateTime > line.firstChild.dateTime) before = before.previousElementSibling;
+  element.insertBefore(line, before ? before.nextSibling : element.firstChild);
+}
+
+// filterLine hides a line of the log that lacks the text searched for.
+function filterLine(line) {
+  const wanted = document.getElementById("log-search").value.toLowerCase();
+  line.hidden = !line.textContent.toLowerCase().includes(wanted);
+}
+
+function logLine({ time, source, text }) {
   const stamp = document.createElement("time");
   stamp.dateTime = time;
   stamp.textContent = new Date(time).toTimeString().slice(0, 8) + " ";
   const line = document.createElement("div");
-  line.append(stamp, text ?? "");
+  const label = document.createElement("span");
+  label.className = "source";
+  label.textContent = source ? source + " " : "";
+  line.append(stamp, label, text ?? "");
+  filterLine(line);
   return line;
 }
 
 // Filters apply as they are typed, and are part of the URL.
 content.addEventListener("input", (event) => {
+  if (event.target.id === "log-search") return [...document.getElementById("log").children].forEach(filterLine);
   const form = event.target.form;
   const query = new URLSearchParams([...new FormData(form)].filter(([, value]) => value));
   history.replaceState(null, "", form.action + (query.size ? "?" + query : ""));

@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -18,38 +19,41 @@ const Path = "/holdfast/status"
 
 // Status is the response at Path.
 type Status struct {
-	Node     string             `json:"node"`
-	Ready    bool               `json:"ready"`
-	Problems []Problem          `json:"problems"`
-	Warnings []health.Problem   `json:"warnings"`
-	Sources  []control.Source   `json:"sources"`
-	Disks    []lifecycle.Status `json:"disks"`
+	Node     string                `json:"node"`
+	Ready    bool                  `json:"ready"`
+	Problems []health.Problem      `json:"problems"`
+	Warnings []health.Problem      `json:"warnings"`
+	Past     []control.PastProblem `json:"past,omitempty"`
+	Sources  []control.Source      `json:"sources"`
+	Disks    []lifecycle.Status    `json:"disks"`
 }
 
-// A Problem is a problem of the node, with the manifest line that it refers to.
-type Problem struct {
-	health.Problem
-	Text string `json:"text,omitempty"`
-	// Withheld is set instead of Text if the line may hold a secret.
-	Withheld bool `json:"withheld,omitempty"`
-}
-
-// New builds a Status. read returns the text of a manifest, given the manifest directory and a
-// problem's file; see [ReadFile].
+// New builds a Status, in which each problem has the manifest line that it refers to. read returns
+// the text of a manifest, given the manifest directory and a problem's file; see [ReadFile].
 func New(r control.Report, disks []lifecycle.Status, read func(dir, file string) string) Status {
-	s := Status{Node: r.Node, Ready: r.Ready, Warnings: r.Warnings, Sources: r.Sources, Disks: disks}
 	texts := map[string]string{}
-	for _, p := range r.Problems {
-		problem := Problem{Problem: p}
-		if p.Line > 0 {
+	withLines := func(problems []health.Problem) []health.Problem {
+		problems = slices.Clone(problems)
+		for i, p := range problems {
+			if p.Line == 0 {
+				continue
+			}
 			if _, ok := texts[p.File]; !ok {
 				texts[p.File] = read(r.ManifestDir, p.File)
 			}
-			problem.Text, problem.Withheld = excerpt(texts[p.File], p.Line)
+			problems[i].Text, problems[i].Withheld = excerpt(texts[p.File], p.Line)
 		}
-		s.Problems = append(s.Problems, problem)
+		return problems
 	}
-	return s
+	return Status{
+		Node:     r.Node,
+		Ready:    r.Ready,
+		Problems: withLines(r.Problems),
+		Warnings: withLines(r.Warnings),
+		Past:     r.Past,
+		Sources:  r.Sources,
+		Disks:    disks,
+	}
 }
 
 // Handler serves the Status that get returns.

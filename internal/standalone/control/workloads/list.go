@@ -1,8 +1,7 @@
-// Package workloads summarizes the API's workloads and Services for "holdfast status" and the
-// dashboard.
+// Package workloads relates the API's workloads, pods and Services to each other, and summarizes
+// them for "holdfast status" and the dashboard. Package rules finds their problems.
 //
-// The agent reads the API when a report is requested and watches nothing, so the summary costs an
-// idle node nothing.
+// The agent lists the objects for each report and watches nothing, so it retains no copy of them.
 package workloads
 
 import (
@@ -11,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -29,17 +29,19 @@ type Objects struct {
 	ReplicaSets            []*appsv1.ReplicaSet
 	ReplicationControllers []*v1.ReplicationController
 	Jobs                   []*batchv1.Job
+	CronJobs               []*batchv1.CronJob
+	Autoscalers            []*autoscalingv2.HorizontalPodAutoscaler
 	Pods                   []*v1.Pod
-	FailedCreates          []*v1.Event // with the reason FailedCreate
+	Claims                 []*v1.PersistentVolumeClaim
+	Warnings               []*v1.Event // of that type
 	Services               []*v1.Service
 	EndpointSlices         []*discoveryv1.EndpointSlice
 	Ingresses              []*networkingv1.Ingress
 	IngressClasses         []*networkingv1.IngressClass
-	NetworkPolicies        []*networkingv1.NetworkPolicy
 }
 
-// List reads the objects of all namespaces.
-func List(ctx context.Context, client kubernetes.Interface) (*Objects, error) {
+// List reads the objects of all namespaces. podFields is a field selector for the pods.
+func List(ctx context.Context, client kubernetes.Interface, podFields string) (*Objects, error) {
 	var o Objects
 	g, ctx := errgroup.WithContext(ctx)
 	apps, core, networking := client.AppsV1(), client.CoreV1(), client.NetworkingV1()
@@ -49,13 +51,15 @@ func List(ctx context.Context, client kubernetes.Interface) (*Objects, error) {
 	g.Go(list(ctx, apps.ReplicaSets("").List, "", &o.ReplicaSets))
 	g.Go(list(ctx, core.ReplicationControllers("").List, "", &o.ReplicationControllers))
 	g.Go(list(ctx, client.BatchV1().Jobs("").List, "", &o.Jobs))
-	g.Go(list(ctx, core.Pods("").List, "status.phase!=Succeeded,status.phase!=Failed", &o.Pods))
-	g.Go(list(ctx, core.Events("").List, "reason=FailedCreate", &o.FailedCreates))
+	g.Go(list(ctx, client.BatchV1().CronJobs("").List, "", &o.CronJobs))
+	g.Go(list(ctx, client.AutoscalingV2().HorizontalPodAutoscalers("").List, "", &o.Autoscalers))
+	g.Go(list(ctx, core.Pods("").List, podFields, &o.Pods))
+	g.Go(list(ctx, core.PersistentVolumeClaims("").List, "", &o.Claims))
+	g.Go(list(ctx, core.Events("").List, "type="+v1.EventTypeWarning, &o.Warnings))
 	g.Go(list(ctx, core.Services("").List, "", &o.Services))
 	g.Go(list(ctx, client.DiscoveryV1().EndpointSlices("").List, "", &o.EndpointSlices))
 	g.Go(list(ctx, networking.Ingresses("").List, "", &o.Ingresses))
 	g.Go(list(ctx, networking.IngressClasses().List, "", &o.IngressClasses))
-	g.Go(list(ctx, networking.NetworkPolicies("").List, "", &o.NetworkPolicies))
 	if err := g.Wait(); err != nil {
 		return nil, fmt.Errorf("list workloads and Services: %w", err)
 	}

@@ -2,217 +2,201 @@ package workloads
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/robfig/cron/v3"
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-// progressDeadline is how long a pod may be unready before its workload counts as stuck. It is the
-// default of a Deployment, the only kind that has a deadline of its own.
-const progressDeadline = 10 * time.Minute
+// A Workload is what all kinds of controller have in common.
+type Workload struct {
+	Object         health.Object
+	Meta           *metav1.ObjectMeta
+	Template       *v1.PodTemplateSpec // may be nil
+	Ready, Desired int32               // pods; for a Job, completions
+	Updated        int32               // pods of the current revision
+	Updating       bool                // pods of an older revision remain
+	Overdue        string              // set once a Deployment has exceeded its progress deadline
 
-// A workload is what all kinds of workload have in common.
-type workload struct {
-	kind           string
-	meta           *metav1.ObjectMeta
-	ready, desired int32
-	updating       bool                  // pods of an older revision remain
-	outcome        control.WorkloadState // final, or set by the workload's controller
-	message        string                // the controller's explanation of outcome
+	outcome control.WorkloadState // Paused, Complete, Failed or empty
+	running bool                  // a CronJob has an active Job
 }
 
-// SummarizeWorkloads returns the workloads that no other workload controls, sorted by namespace and
-// name, and a problem for each one that is stuck.
-func (o *Objects) SummarizeWorkloads(now time.Time) ([]control.Workload, []health.Problem) {
-	all := o.topLevel()
-	slices.SortStableFunc(all, func(a, b workload) int {
-		return cmp.Or(cmp.Compare(a.meta.Namespace, b.meta.Namespace), cmp.Compare(a.meta.Name, b.meta.Name))
-	})
-	var rows []control.Workload
-	var problems []health.Problem
-	pods := o.podsByWorkload()
-	for _, w := range all {
-		state, message := o.diagnose(w, pods[w.meta.UID], now)
-		rows = append(rows, control.Workload{
-			Kind: w.kind, Namespace: w.meta.Namespace, Name: w.meta.Name, Ready: w.ready, Desired: w.desired, State: state, Message: message,
-		})
-		if state == control.WorkloadStuck {
-			problems = append(problems, health.Problem{
-				Object: health.Object{Kind: w.kind, Namespace: w.meta.Namespace, Name: w.meta.Name}, Message: "the rollout is stuck: " + message,
-				Hint: fmt.Sprintf("see \"holdfast kubectl describe -n %s %s %s\"", w.meta.Namespace, strings.ToLower(w.kind), w.meta.Name),
-			})
-		}
-	}
-	return rows, problems
-}
-
-func (o *Objects) topLevel() []workload {
-	var all []workload
+// Workloads returns the workloads that no other workload controls, sorted by namespace and name.
+func (o *Objects) Workloads() []Workload {
+	all := []Workload{}
 	for _, d := range o.Deployments {
 		all = append(all, ofDeployment(d))
 	}
 	for _, s := range o.StatefulSets {
-		// With OnDelete or a partition, older pods remain on purpose.
-		strategy := s.Spec.UpdateStrategy
-		staged := strategy.Type == appsv1.OnDeleteStatefulSetStrategyType || strategy.RollingUpdate != nil && ptr.Deref(strategy.RollingUpdate.Partition, 0) > 0
-		all = append(all, workload{
-			kind: "StatefulSet", meta: &s.ObjectMeta, ready: s.Status.ReadyReplicas, desired: ptr.Deref(s.Spec.Replicas, 1),
-			updating: !staged && s.Status.UpdatedReplicas < s.Status.Replicas,
-		})
+		all = append(all, ofStatefulSet(s))
 	}
 	for _, d := range o.DaemonSets {
-		all = append(all, workload{
-			kind: "DaemonSet", meta: &d.ObjectMeta, ready: d.Status.NumberReady, desired: d.Status.DesiredNumberScheduled,
-			updating: d.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType && d.Status.UpdatedNumberScheduled < d.Status.CurrentNumberScheduled,
-		})
+		w := newWorkload("DaemonSet", &d.ObjectMeta, &d.Spec.Template)
+		w.Ready, w.Desired, w.Updated = d.Status.NumberReady, d.Status.DesiredNumberScheduled, d.Status.UpdatedNumberScheduled
+		w.Updating = d.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType && w.Updated < d.Status.CurrentNumberScheduled
+		all = append(all, w)
 	}
 	for _, r := range o.ReplicaSets {
 		if !controlledBy(r, "Deployment") {
-			all = append(all, workload{kind: "ReplicaSet", meta: &r.ObjectMeta, ready: r.Status.ReadyReplicas, desired: ptr.Deref(r.Spec.Replicas, 1)})
-		}
-	}
-	for _, r := range o.ReplicationControllers {
-		all = append(all, workload{kind: "ReplicationController", meta: &r.ObjectMeta, ready: r.Status.ReadyReplicas, desired: ptr.Deref(r.Spec.Replicas, 1)})
-	}
-	for _, j := range o.Jobs {
-		// A CronJob's successful runs would only pile up.
-		if w := ofJob(j); w.outcome != control.WorkloadComplete || !controlledBy(j, "CronJob") {
+			w := newWorkload("ReplicaSet", &r.ObjectMeta, &r.Spec.Template)
+			w.Ready, w.Desired = r.Status.ReadyReplicas, ptr.Deref(r.Spec.Replicas, 1)
 			all = append(all, w)
 		}
 	}
+	for _, r := range o.ReplicationControllers {
+		w := newWorkload("ReplicationController", &r.ObjectMeta, r.Spec.Template)
+		w.Ready, w.Desired = r.Status.ReadyReplicas, ptr.Deref(r.Spec.Replicas, 1)
+		all = append(all, w)
+	}
+	for _, j := range o.Jobs {
+		if !controlledBy(j, "CronJob") {
+			all = append(all, ofJob(j))
+		}
+	}
+	for _, c := range o.CronJobs {
+		w := newWorkload("CronJob", &c.ObjectMeta, &c.Spec.JobTemplate.Spec.Template)
+		w.running = len(c.Status.Active) > 0
+		if ptr.Deref(c.Spec.Suspend, false) {
+			w.outcome = control.WorkloadPaused
+		}
+		all = append(all, w)
+	}
+	slices.SortStableFunc(all, func(a, b Workload) int {
+		return cmp.Or(cmp.Compare(a.Object.Namespace, b.Object.Namespace), cmp.Compare(a.Object.Name, b.Object.Name))
+	})
 	return all
 }
 
-func controlledBy(object metav1.Object, kind string) bool {
-	owner := metav1.GetControllerOfNoCopy(object)
-	return owner != nil && owner.Kind == kind
+func newWorkload(kind string, meta *metav1.ObjectMeta, template *v1.PodTemplateSpec) Workload {
+	return Workload{Object: Ref(kind, meta), Meta: meta, Template: template}
 }
 
-func ofDeployment(d *appsv1.Deployment) workload {
-	w := workload{
-		kind: "Deployment", meta: &d.ObjectMeta, ready: d.Status.ReadyReplicas, desired: ptr.Deref(d.Spec.Replicas, 1),
-		updating: d.Status.UpdatedReplicas < d.Status.Replicas,
-	}
+func ofDeployment(d *appsv1.Deployment) Workload {
+	w := newWorkload("Deployment", &d.ObjectMeta, &d.Spec.Template)
+	w.Ready, w.Desired, w.Updated = d.Status.ReadyReplicas, ptr.Deref(d.Spec.Replicas, 1), d.Status.UpdatedReplicas
+	w.Updating = w.Updated < d.Status.Replicas
 	if d.Spec.Paused {
 		w.outcome = control.WorkloadPaused
 		return w
 	}
 	for _, c := range d.Status.Conditions {
 		if c.Type == appsv1.DeploymentProgressing && c.Status == v1.ConditionFalse {
-			w.outcome, w.message = control.WorkloadStuck, c.Message
+			w.Overdue = cmp.Or(c.Message, c.Reason)
 		}
 	}
 	return w
 }
 
-// ofJob counts completions as ready.
-func ofJob(j *batchv1.Job) workload {
-	w := workload{kind: "Job", meta: &j.ObjectMeta, ready: j.Status.Succeeded, desired: ptr.Deref(j.Spec.Completions, 1)}
-	for _, c := range j.Status.Conditions {
-		if c.Status != v1.ConditionTrue {
-			continue
-		}
-		switch c.Type {
-		case batchv1.JobComplete:
-			w.outcome = control.WorkloadComplete
-		case batchv1.JobFailed:
-			w.outcome, w.message = control.WorkloadFailed, c.Message
-		case batchv1.JobSuspended:
-			w.outcome = control.WorkloadPaused
-		default:
-		}
+func ofStatefulSet(s *appsv1.StatefulSet) Workload {
+	w := newWorkload("StatefulSet", &s.ObjectMeta, &s.Spec.Template)
+	w.Ready, w.Desired, w.Updated = s.Status.ReadyReplicas, ptr.Deref(s.Spec.Replicas, 1), s.Status.UpdatedReplicas
+	// With OnDelete or a partition, older pods remain on purpose.
+	strategy := s.Spec.UpdateStrategy
+	partitioned := strategy.RollingUpdate != nil && ptr.Deref(strategy.RollingUpdate.Partition, 0) > 0
+	w.Updating = strategy.Type != appsv1.OnDeleteStatefulSetStrategyType && !partitioned && w.Updated < s.Status.Replicas
+	return w
+}
+
+func ofJob(j *batchv1.Job) Workload {
+	w := newWorkload("Job", &j.ObjectMeta, &j.Spec.Template)
+	w.Ready, w.Desired = j.Status.Succeeded, ptr.Deref(j.Spec.Completions, 1)
+	switch outcome := Outcome(j); {
+	case outcome != nil && outcome.Type == batchv1.JobComplete:
+		w.outcome = control.WorkloadComplete
+	case outcome != nil:
+		w.outcome = control.WorkloadFailed
+	case ptr.Deref(j.Spec.Suspend, false):
+		w.outcome = control.WorkloadPaused
 	}
 	return w
 }
 
-// diagnose returns a workload's state and, unless it is ready, the cause.
-func (o *Objects) diagnose(w workload, pods []*v1.Pod, now time.Time) (control.WorkloadState, string) {
-	if w.outcome != "" && w.outcome != control.WorkloadStuck {
-		return w.outcome, w.message
-	}
-	if w.outcome == "" && w.ready >= w.desired && !w.updating {
-		return control.WorkloadReady, ""
-	}
-	state := cmp.Or(w.outcome, control.WorkloadProgressing)
-	var newest time.Time
-	for _, pod := range pods {
-		if pod.CreationTimestamp.After(newest) {
-			newest = pod.CreationTimestamp.Time
-		}
-		if cause, since := unready(pod); cause != "" {
-			// A Deployment in the middle of a rollout is judged by its own deadline.
-			if now.Sub(since) > progressDeadline && (w.kind != "Deployment" || !w.updating) {
-				state = control.WorkloadStuck
-			}
-			return state, "pod " + pod.Name + ": " + cause
+// Outcome returns a Job's condition Complete or Failed, or nil if it has not finished.
+func Outcome(j *batchv1.Job) *batchv1.JobCondition {
+	for i, c := range j.Status.Conditions {
+		if c.Status == v1.ConditionTrue && (c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed) {
+			return &j.Status.Conditions[i]
 		}
 	}
-	// Events outlive their cause: one counts only if no pod was created since.
-	for _, e := range slices.Backward(o.FailedCreates) {
-		if e.LastTimestamp.After(newest) && o.isOrControls(w.meta.UID, e.InvolvedObject.UID) {
-			return control.WorkloadStuck, e.Message
-		}
-	}
-	return state, w.message
+	return nil
 }
 
-// podsByWorkload returns the active pods by the UID of their controller, and also by that of
-// their ReplicaSet's.
-func (o *Objects) podsByWorkload() map[types.UID][]*v1.Pod {
-	pods := map[types.UID][]*v1.Pod{}
-	for _, pod := range o.Pods {
-		active := pod.DeletionTimestamp == nil && pod.Status.Phase != v1.PodSucceeded && pod.Status.Phase != v1.PodFailed
-		if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && active {
-			pods[owner.UID] = append(pods[owner.UID], pod)
-		}
+// NextRun returns the first time in a CronJob's schedule after its last run, which may be in the
+// past. It is zero if the CronJob is suspended or never runs. As for the controller, a schedule
+// without a time zone is in local time.
+func NextRun(c *batchv1.CronJob) time.Time {
+	text := c.Spec.Schedule
+	if c.Spec.TimeZone != nil && !strings.Contains(text, "TZ") {
+		text = "TZ=" + *c.Spec.TimeZone + " " + text
 	}
-	for _, r := range o.ReplicaSets {
-		if owner := metav1.GetControllerOfNoCopy(r); owner != nil {
-			pods[owner.UID] = append(pods[owner.UID], pods[r.UID]...)
-		}
+	if ptr.Deref(c.Spec.Suspend, false) || strings.Contains(text, "TZ") && !strings.Contains(text, " ") { // the parser would panic
+		return time.Time{}
 	}
-	return pods
+	schedule, err := cron.ParseStandard(text)
+	if err != nil {
+		return time.Time{}
+	}
+	return schedule.Next(ptr.Deref(c.Status.LastScheduleTime, c.CreationTimestamp).Local())
 }
 
-// isOrControls reports whether object is the workload or one of its ReplicaSets.
-func (o *Objects) isOrControls(workload, object types.UID) bool {
-	return workload == object || slices.ContainsFunc(o.ReplicaSets, func(r *appsv1.ReplicaSet) bool {
-		owner := metav1.GetControllerOfNoCopy(r)
-		return r.UID == object && owner != nil && owner.UID == workload
-	})
+// PodLabels returns the labels of the workload's pods.
+func (w Workload) PodLabels() map[string]string {
+	if w.Template == nil {
+		return nil
+	}
+	return w.Template.Labels
 }
 
-// unready returns why a pod is not ready and since when, or "" if it is ready.
-func unready(pod *v1.Pod) (cause string, since time.Time) {
-	cause, since = "starting", pod.CreationTimestamp.Time
-	if name := pod.Spec.SchedulerName; pod.Spec.NodeName == "" && name != "" && name != v1.DefaultSchedulerName {
-		cause = fmt.Sprintf("waiting for the scheduler %q; unless you run it, remove spec.schedulerName", name)
-	}
-	for _, c := range pod.Status.Conditions {
-		switch {
-		case c.Type == v1.PodReady && c.Status == v1.ConditionTrue:
-			return "", time.Time{}
-		case c.Type == v1.PodScheduled && c.Status == v1.ConditionFalse:
-			return c.Reason + ": " + c.Message, since
-		case c.Type == v1.PodReady:
-			cause, since = cmp.Or(c.Message, cause), c.LastTransitionTime.Time
+// NeedsPods reports whether the workload's controller is still working toward its desired state.
+func (w Workload) NeedsPods() bool {
+	return w.outcome == "" && (w.Ready < w.Desired || w.Updating || w.running)
+}
+
+// Summarize returns a row for each workload. problems are all problems, errors first.
+func Summarize(all []Workload, problems []health.Problem) []control.Workload {
+	first := map[health.Object]*health.Problem{}
+	for i, p := range slices.Backward(problems) {
+		if p.File == "" { // the last valid version of a broken manifest keeps running
+			first[p.Object] = &problems[i]
 		}
 	}
-	for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
-		if w := c.State.Waiting; w != nil && w.Message != "" {
-			return fmt.Sprintf("container %s: %s: %s", c.Name, w.Reason, w.Message), since
+	rows := make([]control.Workload, len(all))
+	for i, w := range all {
+		p := first[w.Object]
+		rows[i] = control.Workload{
+			Kind: w.Object.Kind, Namespace: w.Object.Namespace, Name: w.Object.Name, Ready: w.Ready, Desired: w.Desired, State: w.state(p),
+		}
+		if p != nil {
+			rows[i].Message = p.Message
 		}
 	}
-	return cause, since
+	return rows
+}
+
+// state returns a workload's state, given its first problem or nil.
+func (w Workload) state(p *health.Problem) control.WorkloadState {
+	switch broken := p != nil && p.IsError(); {
+	case broken && p.Code == health.JobFailed:
+		return control.WorkloadFailed
+	case w.Overdue != "", broken && slices.Contains([]health.Code{health.PodCreateFailed, health.PodNotReady, health.PodUnschedulable}, p.Code):
+		return control.WorkloadStuck
+	case broken:
+		return control.WorkloadFailing
+	case w.outcome != "":
+		return w.outcome
+	case w.Ready < w.Desired || w.Updating:
+		return control.WorkloadProgressing
+	default:
+		return control.WorkloadReady
+	}
 }

@@ -4,15 +4,14 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/kubernetes/scheme"
-)
 
-var now = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
 
 func objects(t *testing.T, documents ...string) *Objects {
 	t.Helper()
@@ -24,72 +23,74 @@ func objects(t *testing.T, documents ...string) *Objects {
 		}
 		all = append(all, object)
 	}
-	o, err := List(t.Context(), fake.NewSimpleClientset(all...))
+	o, err := List(t.Context(), fake.NewSimpleClientset(all...), "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return o
 }
 
-func TestWorkloads(t *testing.T) {
+func TestSummarize(t *testing.T) {
 	web := func(kind, spec, status string) string {
-		return fmt.Sprintf("{apiVersion: apps/v1, kind: %s, metadata: {name: web, namespace: ns, uid: web}, spec: {%s}, status: {%s}}", kind, spec, status)
-	}
-	pod := func(owner, created, status string) string {
-		return fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: web-0, namespace: ns, creationTimestamp: "2026-01-01T%s:00Z",
-			ownerReferences: [{uid: %s, controller: true}]}, status: {%s}}`, created, owner, status)
-	}
-	job := func(meta, condition string) string {
-		return fmt.Sprintf(`{apiVersion: batch/v1, kind: Job, metadata: {name: web, namespace: ns, %s}, status: {conditions: [{type: %s, status: "True", message: because}]}}`, meta, condition)
+		group := "apps"
+		if strings.HasSuffix(kind, "Job") {
+			group = "batch"
+		}
+		return fmt.Sprintf("{apiVersion: %s/v1, kind: %s, metadata: {name: web, namespace: ns}, spec: {%s}, status: {%s}}", group, kind, spec, status)
 	}
 	const (
-		replicaSet = "{apiVersion: apps/v1, kind: ReplicaSet, metadata: {name: web-1, namespace: ns, uid: rs, ownerReferences: [{kind: Deployment, uid: web, controller: true}]}}"
-		pulling    = "containerStatuses: [{name: main, state: {waiting: {reason: ErrImagePull, message: not found}}}]"
-		unbound    = `conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: unbound claim}]`
-		ready      = `conditions: [{type: Ready, status: "True"}]`
-		timedOut   = `conditions: [{type: Progressing, status: "False", message: timed out}]`
-		quota      = `{apiVersion: v1, kind: Event, metadata: {name: e, namespace: ns}, involvedObject: {uid: web}, message: exceeded quota, lastTimestamp: "2026-01-01T11:58:00Z"}`
+		rolling  = "replicas: 2, updatedReplicas: 1, readyReplicas: 1"
+		timedOut = `, conditions: [{type: Progressing, status: "False", message: timed out}]`
 	)
 	for name, tc := range map[string]struct {
-		documents []string
-		want      string
+		document string
+		problem  health.Problem
+		want     string
 	}{
-		"ready": {[]string{web("Deployment", "replicas: 2", "replicas: 2, updatedReplicas: 2, readyReplicas: 2"), replicaSet}, "Deployment 2/2 Ready"},
-		"rolling out": {
-			[]string{web("Deployment", "", "replicas: 2, updatedReplicas: 1, readyReplicas: 1"), replicaSet, pod("rs", "11:00", pulling)},
-			"Deployment 1/1 Progressing pod web-0: container main: ErrImagePull: not found",
-		},
-		"past its deadline": {
-			[]string{web("Deployment", "", "replicas: 2, updatedReplicas: 1, readyReplicas: 1, "+timedOut), replicaSet, pod("rs", "11:59", pulling)},
-			"Deployment 1/1 Stuck pod web-0: container main: ErrImagePull: not found",
-		},
-		"another scheduler": {
-			[]string{web("StatefulSet", "", ""), strings.Replace(pod("web", "11:59", ""), "status:", "spec: {schedulerName: gpu}, status:", 1)},
-			`StatefulSet 0/1 Progressing pod web-0: waiting for the scheduler "gpu"; unless you run it, remove spec.schedulerName`,
-		},
-		"paused":                    {[]string{web("Deployment", "paused: true", "")}, "Deployment 0/1 Paused"},
-		"briefly unschedulable":     {[]string{web("StatefulSet", "", ""), pod("web", "11:59", unbound)}, "StatefulSet 0/1 Progressing pod web-0: Unschedulable: unbound claim"},
-		"unschedulable for long":    {[]string{web("StatefulSet", "", ""), pod("web", "11:00", unbound)}, "StatefulSet 0/1 Stuck pod web-0: Unschedulable: unbound claim"},
-		"another workload's pod":    {[]string{web("StatefulSet", "", ""), pod("other", "11:00", unbound)}, "StatefulSet 0/1 Progressing"},
-		"cannot create pods":        {[]string{web("DaemonSet", "", "desiredNumberScheduled: 1"), quota}, "DaemonSet 0/1 Stuck exceeded quota"},
-		"creates pods again":        {[]string{web("StatefulSet", "replicas: 2", "readyReplicas: 1"), quota, pod("web", "11:59", ready)}, "StatefulSet 1/2 Progressing"},
-		"old pods remain by design": {[]string{web("StatefulSet", "updateStrategy: {type: OnDelete}", "replicas: 1, readyReplicas: 1")}, "StatefulSet 1/1 Ready"},
-		"failed Job":                {[]string{job("", "Failed")}, "Job 0/1 Failed because"},
-		"past run of a CronJob":     {[]string{job("ownerReferences: [{kind: CronJob, controller: true}]", "Complete")}, ""},
+		"ready":                      {document: web("Deployment", "replicas: 2", "replicas: 2, updatedReplicas: 2, readyReplicas: 2"), want: "2/2 Ready"},
+		"rolling out":                {document: web("Deployment", "", rolling), want: "1/1 Progressing"},
+		"paused":                     {document: web("Deployment", "paused: true", ""), want: "0/1 Paused"},
+		"crashing":                   {web("Deployment", "", rolling), health.Problem{Code: health.CrashLoop, Message: "exits"}, "1/1 Failing exits"},
+		"past its deadline":          {web("Deployment", "", rolling+timedOut), health.Problem{Code: health.CrashLoop, Message: "exits"}, "1/1 Stuck exits"},
+		"briefly unschedulable":      {web("StatefulSet", "", ""), health.Problem{Code: health.PodUnschedulable, Severity: health.Warning, Message: "cpu"}, "0/1 Progressing cpu"},
+		"unschedulable for long":     {web("StatefulSet", "", ""), health.Problem{Code: health.PodUnschedulable, Message: "cpu"}, "0/1 Stuck cpu"},
+		"a broken edit":              {web("StatefulSet", "", "readyReplicas: 1"), health.Problem{File: "web.yaml", Message: "typo"}, "1/1 Ready"},
+		"old pods remain by design":  {document: web("StatefulSet", "updateStrategy: {type: OnDelete}", "replicas: 1, readyReplicas: 1"), want: "1/1 Ready"},
+		"a complete Job":             {document: web("Job", "", `succeeded: 1, conditions: [{type: Complete, status: "True"}]`), want: "1/1 Complete"},
+		"a CronJob whose run failed": {web("CronJob", "", ""), health.Problem{Code: health.JobFailed, Message: "code 3"}, "0/0 Failed code 3"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rows, problems := objects(t, tc.documents...).SummarizeWorkloads(now)
-			var lines []string
-			for _, w := range rows {
-				lines = append(lines, strings.TrimSpace(fmt.Sprintf("%s %d/%d %s %s", w.Kind, w.Ready, w.Desired, w.State, w.Message)))
+			all := objects(t, tc.document).Workloads()
+			var problems []health.Problem
+			if tc.problem.Object = all[0].Object; tc.problem.Message != "" {
+				problems = append(problems, tc.problem)
 			}
-			if got := strings.Join(lines, "\n"); got != tc.want {
+			w := Summarize(all, problems)[0]
+			if got := strings.TrimSpace(fmt.Sprintf("%d/%d %s %s", w.Ready, w.Desired, w.State, w.Message)); got != tc.want {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
-			if stuck := strings.Contains(tc.want, "Stuck"); stuck != (len(problems) == 1) {
-				t.Errorf("problems: %v, want one: %t", problems, stuck)
-			}
 		})
+	}
+}
+
+func TestOwners(t *testing.T) {
+	pod := func(name, kind, owner string) string {
+		return fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: %s, namespace: ns, labels: {pod-template-hash: 5d},
+			ownerReferences: [{kind: %s, name: %s, uid: %[3]s, controller: true}]}}`, name, kind, owner)
+	}
+	o := objects(t,
+		"{apiVersion: batch/v1, kind: Job, metadata: {name: nightly-1, namespace: ns, uid: nightly-1, ownerReferences: [{kind: CronJob, name: nightly, controller: true}]}}",
+		pod("a", "Job", "nightly-1"), pod("b", "ReplicaSet", "web-5d"), pod("c", "Node", "n1"), pod("d", "Cluster", "db"))
+	got := map[string]string{}
+	for _, p := range o.Pods {
+		got[p.Name] = o.Owners().OfPod(p).String()
+	}
+	want := map[string]string{"a": "CronJob ns/nightly", "b": "Deployment ns/web", "c": "Pod ns/c", "d": "Cluster ns/db"}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+	if all := o.Workloads(); len(all) != 0 {
+		t.Errorf("a CronJob's Job is listed as a workload: %+v", all)
 	}
 }
 
@@ -119,22 +120,5 @@ func TestServices(t *testing.T) {
 				t.Errorf("addresses (-want +got):\n%s", diff)
 			}
 		})
-	}
-}
-
-func TestWarnings(t *testing.T) {
-	got := objects(t,
-		"{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: traefik}}",
-		"{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: served, namespace: ns}}",
-		"{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web, namespace: ns}, spec: {ingressClassName: nginx}}",
-		"{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny, namespace: ns}}",
-		"{apiVersion: v1, kind: Service, metadata: {name: web, namespace: ns}, spec: {ports: [{name: a, port: 80, targetPort: http}, {name: b, port: 81, targetPort: admin}]}}",
-		"{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: a, namespace: ns, labels: {kubernetes.io/service-name: web}}, ports: [{name: a}], endpoints: [{addresses: [10.1.0.2]}]}",
-	).Warnings()
-	if len(got) != 3 || got[2].Field != "spec.ports[1].targetPort" {
-		t.Fatalf("got %+v, want the missing port last", got)
-	}
-	if !strings.Contains(got[0].Message, `"ns/web" has no controller`) || !strings.Contains(got[1].Message, `"ns/deny" is not enforced`) {
-		t.Errorf("got %+v", got)
 	}
 }

@@ -1,0 +1,59 @@
+package dashboard
+
+import (
+	"context"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+type claimDetail struct {
+	*v1.PersistentVolumeClaim
+	State    state
+	Usage    *volumeRow // nil if it is not measured
+	Inodes   *bar
+	Pods     []chainPod
+	Problems []health.Problem
+	Past     table[control.PastProblem]
+	Chart    graph
+}
+
+// claimDetail returns nil if there is no such claim.
+func (c *cluster) claimDetail(ctx context.Context, p *page) any {
+	namespace, name := p.request.PathValue("namespace"), p.request.PathValue("name")
+	p.Title = name
+	claim, err := c.claims.Get(namespace, name)
+	p.note("claims", err)
+	if claim == nil {
+		return nil
+	}
+	objects, object := c.workloadObjects(p), workloads.Claim(namespace, name)
+	problems, past := c.problems(ctx, p, objects)
+	past = pastAbout(past, object)
+	d := claimDetail{
+		PersistentVolumeClaim: claim,
+		State:                 phaseState(string(claim.Status.Phase)),
+		Pods:                  podsByClaim(objects.Pods)[cache.MetaObjectToName(claim)],
+		Problems:              about(problems, object),
+		Past:                  paginate(p, "past", past, shortPage/2),
+	}
+	used := plot{title: "Used", unit: byteUnit(), absent: v1alpha1.Absent{"history": "a volume is measured while a pod mounts it"}}
+	if items := listMetrics[v1alpha1.VolumeMetrics](ctx, c, p, namespace, v1alpha1.Volumes, p.Window().query(name)); len(items) > 0 {
+		v := items[0]
+		d.Usage = &claimRows(items)[0]
+		if v.InodesUsed != nil && v.InodesFree != nil {
+			d.Inodes = newBar(*v.InodesUsed, *v.InodesUsed+*v.InodesFree)
+		}
+		used.current, used.absent = v.UsedBytes, v.Absent
+		used.rules = []rule{{Class: "limit", Label: "size", value: ptr.Deref(v.CapacityBytes, 0)}}
+		used.setHistory(v.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })
+	}
+	d.Chart = used.chart(p.Window(), beginnings(d.Problems, past))
+	return d
+}

@@ -1,0 +1,320 @@
+package dashboard
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
+	v1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// revisionAnnotation counts a Deployment's rollouts.
+const revisionAnnotation = "deployment.kubernetes.io/revision"
+
+type workloadDetail struct {
+	workloadRow
+	Created         time.Time
+	Source, Rollout string
+	Containers      []v1.Container
+	Schedule        *schedule
+	Autoscalers     []autoscalerRow
+
+	Problems []health.Problem
+	Past     table[control.PastProblem]
+	Charts   []graph
+	Pods     podTable
+	Services []serviceRow
+	Hosts    []link
+	Claims   []claimRow
+	Events   table[moment]
+	Log      logPanel
+}
+
+// A schedule is a CronJob's.
+type schedule struct {
+	Text, Zone                 string
+	LastRun, LastSuccess, Next time.Time
+}
+
+type autoscalerRow struct {
+	Name                 string
+	Min, Max, Now, Wants int32
+	Metrics              []string
+}
+
+type serviceRow struct {
+	control.Service
+	Links []link
+}
+
+// A link is text that may have a URL.
+type link struct{ Text, URL string }
+
+type claimRow struct {
+	health.Object
+	Usage *volumeRow // nil if it is not measured
+}
+
+func isWorkload(kind string) bool {
+	return slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job", "CronJob"}, kind)
+}
+
+// findWorkload returns the workload that a request's path names, and its pods.
+func findWorkload(objects *workloads.Objects, path func(string) string) (w workloads.Workload, pods []*v1.Pod, found bool) {
+	all := objects.Workloads()
+	i := slices.IndexFunc(all, func(w workloads.Workload) bool {
+		return strings.EqualFold(w.Object.Kind, path("kind")) && w.Object.Namespace == path("namespace") && w.Object.Name == path("name")
+	})
+	if i < 0 {
+		return w, nil, false
+	}
+	owners := objects.Owners()
+	return all[i], slices.DeleteFunc(slices.Clone(objects.Pods), func(pod *v1.Pod) bool { return owners.OfPod(pod) != all[i].Object }), true
+}
+
+// workloadDetail returns nil if there is no such workload.
+func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
+	p.Title = p.request.PathValue("name")
+	objects := c.workloadObjects(p)
+	w, pods, found := findWorkload(objects, p.request.PathValue)
+	if !found {
+		return nil
+	}
+	sortDescending(pods, func(pod *v1.Pod) int64 { return pod.CreationTimestamp.Unix() })
+	problems, past := c.problems(ctx, p, objects)
+	places := manifestPlaces(c.standaloneStatus(ctx, p))
+	d := workloadDetail{
+		workloadRow: workloadRows([]workloads.Workload{w}, problems)[0],
+		Created:     w.Meta.CreationTimestamp.Time,
+		Source:      places[w.Object],
+		Rollout:     rollout(w),
+		Schedule:    scheduleOf(objects.CronJobs, w.Object),
+		Pods:        c.podTable(ctx, p, paginate(p, "page", pods, shortPage), objects.Owners()),
+		Claims:      c.claimsOf(ctx, p, pods),
+		Events:      paginate(p, "events", c.workloadEvents(ctx, p, objects, w, pods), shortPage),
+		Log:         logPanel{Title: "all pods", Stream: workloadURL(w.Object.Kind, w.Object.Namespace, w.Object.Name) + "/log"},
+	}
+	if w.Template != nil {
+		d.Containers = slices.Concat(w.Template.Spec.InitContainers, w.Template.Spec.Containers)
+	}
+	related := d.addRelated(objects, w, nodeAddress(list(p, "nodes", c.nodes)))
+	d.Problems = c.withLogs(ctx, about(problems, related...))
+	past = pastAbout(past, related...)
+	d.Past = paginate(p, "past", past, shortPage/2)
+	d.Charts = c.workloadCharts(ctx, p, w.Object, beginnings(d.Problems, past))
+	return d
+}
+
+// addRelated adds the workload's autoscalers, Services and Ingress hosts. It returns all objects
+// whose problems the page shows.
+func (d *workloadDetail) addRelated(objects *workloads.Objects, w workloads.Workload, hostIP string) []health.Object {
+	related := []health.Object{w.Object}
+	for _, claim := range d.Claims {
+		related = append(related, claim.Object)
+	}
+	for _, a := range objects.Autoscalers {
+		if workloads.TargetOf(a) == w.Object {
+			d.Autoscalers = append(d.Autoscalers, newAutoscalerRow(a))
+			related = append(related, workloads.Ref("HorizontalPodAutoscaler", a))
+		}
+	}
+	own := workloads.Objects{EndpointSlices: objects.EndpointSlices}
+	for _, s := range objects.Services {
+		if workloads.Selects(s, w.Object.Namespace, w.PodLabels()) {
+			own.Services = append(own.Services, s)
+			related = append(related, workloads.Ref("Service", s))
+		}
+	}
+	d.Services = serviceRows(own.SummarizeServices(hostIP))
+	for _, ingress := range objects.Ingresses {
+		if hosts := ingressLinks(ingress, own.Services); len(hosts) > 0 {
+			d.Hosts = append(d.Hosts, hosts...)
+			related = append(related, workloads.Ref("Ingress", ingress))
+		}
+	}
+	return related
+}
+
+// rollout describes the progress of a workload's last change, if its kind has one.
+func rollout(w workloads.Workload) string {
+	if !slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet"}, w.Object.Kind) {
+		return ""
+	}
+	text := fmt.Sprintf("%d of %d updated", w.Updated, w.Desired)
+	switch {
+	case w.Overdue != "":
+		text += ", past its deadline"
+	case w.Updating:
+		text += ", older pods remain"
+	}
+	if revision := w.Meta.Annotations[revisionAnnotation]; revision != "" {
+		text = "revision " + revision + ": " + text
+	}
+	return text
+}
+
+// scheduleOf returns nil unless the workload is a CronJob.
+func scheduleOf(all []*batchv1.CronJob, workload health.Object) *schedule {
+	for _, c := range all {
+		if workloads.Ref("CronJob", c) != workload {
+			continue
+		}
+		s := &schedule{Text: c.Spec.Schedule, Zone: ptr.Deref(c.Spec.TimeZone, ""), Next: workloads.NextRun(c)}
+		if t := c.Status.LastScheduleTime; t != nil {
+			s.LastRun = t.Time
+		}
+		if t := c.Status.LastSuccessfulTime; t != nil {
+			s.LastSuccess = t.Time
+		}
+		return s
+	}
+	return nil
+}
+
+func newAutoscalerRow(a *autoscalingv2.HorizontalPodAutoscaler) autoscalerRow {
+	row := autoscalerRow{
+		Name: a.Name, Min: ptr.Deref(a.Spec.MinReplicas, 1), Max: a.Spec.MaxReplicas, Now: a.Status.CurrentReplicas, Wants: a.Status.DesiredReplicas,
+	}
+	for i, m := range a.Spec.Metrics {
+		if m.Resource == nil {
+			row.Metrics = append(row.Metrics, string(m.Type)+" metric")
+			continue
+		}
+		var current autoscalingv2.MetricValueStatus
+		if i < len(a.Status.CurrentMetrics) && a.Status.CurrentMetrics[i].Resource != nil {
+			current = a.Status.CurrentMetrics[i].Resource.Current
+		}
+		now, target := "unknown", m.Resource.Target
+		switch {
+		case target.AverageUtilization != nil:
+			if current.AverageUtilization != nil {
+				now = fmt.Sprint(*current.AverageUtilization, "%")
+			}
+			row.Metrics = append(row.Metrics, fmt.Sprintf("%s %s, target %d%%", m.Resource.Name, now, *target.AverageUtilization))
+		case target.AverageValue != nil:
+			if current.AverageValue != nil {
+				now = new(current.AverageValue.DeepCopy()).String() // String writes to its receiver
+			}
+			row.Metrics = append(row.Metrics, fmt.Sprintf("%s %s, target %s", m.Resource.Name, now, new(target.AverageValue.DeepCopy())))
+		}
+	}
+	return row
+}
+
+// serviceRows links each TCP address of the Services. Whether it speaks HTTP is not known.
+func serviceRows(services []control.Service) []serviceRow {
+	rows := make([]serviceRow, len(services))
+	for i, s := range services {
+		rows[i].Service = s
+		for _, address := range s.Addresses {
+			l := link{Text: address}
+			switch _, port, err := net.SplitHostPort(address); {
+			case err != nil || strings.Contains(port, "/"):
+			case port == "443" || port == "8443":
+				l.URL = "https://" + address
+			default:
+				l.URL = "http://" + address
+			}
+			rows[i].Links = append(rows[i].Links, l)
+		}
+	}
+	return rows
+}
+
+// ingressLinks returns the addresses at which an Ingress leads to one of the Services.
+func ingressLinks(ingress *networkingv1.Ingress, services []*v1.Service) []link {
+	leadsThere := func(b *networkingv1.IngressBackend) bool {
+		return b != nil && b.Service != nil && slices.ContainsFunc(services, func(s *v1.Service) bool {
+			return s.Namespace == ingress.Namespace && s.Name == b.Service.Name
+		})
+	}
+	var links []link
+	add := func(host, path string) {
+		if addresses := ingress.Status.LoadBalancer.Ingress; host == "" && len(addresses) > 0 {
+			host = addresses[0].Hostname + addresses[0].IP // it has one of them
+		}
+		scheme := "http://"
+		if slices.ContainsFunc(ingress.Spec.TLS, func(t networkingv1.IngressTLS) bool { return slices.Contains(t.Hosts, host) }) {
+			scheme = "https://"
+		}
+		l := link{Text: "any host" + path}
+		if host != "" {
+			l.Text = host + strings.TrimSuffix(path, "/")
+		}
+		if host != "" && !strings.ContainsAny(host, "*:") && (path == "" || path[0] == '/') {
+			l.URL = scheme + host + path
+		}
+		links = append(links, l)
+	}
+	if leadsThere(ingress.Spec.DefaultBackend) {
+		add("", "")
+	}
+	for _, rule := range ingress.Spec.Rules {
+		for _, path := range ptr.Deref(rule.HTTP, networkingv1.HTTPIngressRuleValue{}).Paths {
+			if leadsThere(&path.Backend) {
+				add(rule.Host, path.Path)
+			}
+		}
+	}
+	return links
+}
+
+// claimsOf returns the claims of pods, with their usage.
+func (c *cluster) claimsOf(ctx context.Context, p *page, pods []*v1.Pod) []claimRow {
+	var rows []claimRow
+	for _, pod := range pods {
+		for _, claim := range workloads.ClaimsOf(pod) {
+			if !slices.ContainsFunc(rows, func(r claimRow) bool { return r.Object == claim }) {
+				rows = append(rows, claimRow{Object: claim})
+			}
+		}
+	}
+	if len(rows) == 0 {
+		return nil
+	}
+	measured := claimRows(listMetrics[v1alpha1.VolumeMetrics](ctx, c, p, c.namespace, v1alpha1.Volumes, nil))
+	for i, row := range rows {
+		if j := slices.IndexFunc(measured, func(v volumeRow) bool { return v.Namespace == row.Namespace && v.Name == row.Name }); j >= 0 {
+			rows[i].Usage = &measured[j]
+		}
+	}
+	return rows
+}
+
+// workloadEvents returns a workload's own events, and the warnings of what it controls.
+func (c *cluster) workloadEvents(ctx context.Context, p *page, objects *workloads.Objects, w workloads.Workload, pods []*v1.Pod) []moment {
+	events := slices.DeleteFunc(slices.Clone(c.events(ctx, p, w.Object.Kind, w.Object.Namespace, w.Object.Name)), func(e v1.Event) bool {
+		return e.InvolvedObject.UID != w.Meta.UID
+	})
+	owners := objects.Owners()
+	for _, e := range objects.Warnings {
+		uid := e.InvolvedObject.UID
+		if uid != w.Meta.UID && owners[uid] == w.Object || slices.ContainsFunc(pods, func(pod *v1.Pod) bool { return pod.UID == uid }) {
+			events = append(events, *e)
+		}
+	}
+	return eventMoments(events)
+}
+
+func (c *cluster) workloadCharts(ctx context.Context, p *page, w health.Object, marks []moment) []graph {
+	var totals v1alpha1.Totals
+	name := v1alpha1.Workload{Kind: w.Kind, Name: w.Name}.ResourceName()
+	if items := listMetrics[v1alpha1.WorkloadUsage](ctx, c, p, w.Namespace, v1alpha1.WorkloadUsages, p.Window().query(name)); len(items) > 0 {
+		totals = items[0].Totals
+	}
+	cpu, memory := usagePlots(totals.Usage, totals.History, totals.Absent)
+	cpu.rules, memory.rules = resourceRules(totals.Requests, totals.Limits)
+	return []graph{cpu.chart(p.Window(), marks), memory.chart(p.Window(), marks)}
+}

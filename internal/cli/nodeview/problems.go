@@ -1,0 +1,104 @@
+package nodeview
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+// detailIndent precedes the lines below a problem's cause.
+const detailIndent = "      "
+
+// ProblemLine formats a problem on one line: location, object, field, message.
+func ProblemLine(p health.Problem) string { return cli.Visible(p.String()) }
+
+// printVerdict writes the errors and warnings, or that there are none.
+func printVerdict(w io.Writer, r *control.Report, width int, now time.Time) {
+	switch {
+	case len(r.Problems) > 0 || !r.Ready:
+	case len(r.Warnings) > 0:
+		fmt.Fprintln(w, "\nNothing is wrong apart from these warnings.")
+	default:
+		fmt.Fprintln(w, "\nNothing is wrong.")
+	}
+	printProblems(w, "Problems:", r.Problems, width, now)
+	printProblems(w, "Warnings:", r.Warnings, width, now)
+}
+
+func printProblems(w io.Writer, title string, problems []health.Problem, width int, now time.Time) {
+	if len(problems) > 0 {
+		fmt.Fprintf(w, "\n%s\n", title)
+	}
+	for _, p := range problems {
+		printProblem(w, p, width, now)
+	}
+}
+
+// printProblem writes a problem with its log, remedy, code and age.
+func printProblem(w io.Writer, p health.Problem, width int, now time.Time) {
+	fmt.Fprintln(w, cli.Wrap("  "+ProblemLine(p), "    ", width))
+	for line := range strings.Lines(p.Log.Tail) {
+		fmt.Fprintln(w, cli.Truncate(detailIndent+"| "+cli.LogText(strings.TrimRight(line, "\r\n"), " "), width))
+	}
+	if p.Hint != "" {
+		fmt.Fprintln(w, wrapHint(p.Hint, width))
+	}
+	var notes []string
+	for _, note := range []string{string(p.Code), p.Reason} {
+		if note != "" {
+			notes = append(notes, note)
+		}
+	}
+	if !p.Since.IsZero() {
+		notes = append(notes, "since "+cli.Age(p.Since, now))
+	}
+	if len(notes) > 0 {
+		fmt.Fprintln(w, detailIndent+strings.Join(notes, ", "))
+	}
+}
+
+// wrapHint wraps a remedy, but never inside quotes, so that a command in it can be copied.
+func wrapHint(hint string, width int) string {
+	const glue = "\x00" // Visible leaves none in the text
+	parts := strings.Split(cli.Visible(hint), `"`)
+	for i := 1; i < len(parts); i += 2 {
+		parts[i] = strings.ReplaceAll(parts[i], " ", glue)
+	}
+	return strings.ReplaceAll(cli.Wrap(detailIndent+strings.Join(parts, `"`), detailIndent, width), glue, " ")
+}
+
+// PrintPast writes the problems that have ended, the most recent first.
+func PrintPast(w io.Writer, past []control.PastProblem, format cli.Format) error {
+	if done, err := format.Data(w, append([]control.PastProblem{}, past...)); done {
+		return err
+	}
+	if len(past) == 0 {
+		_, err := fmt.Fprintln(w, "No problem has ended in the last week.")
+		return err
+	}
+	var text strings.Builder
+	grid := cli.NewGrid(&text, "began", "lasted", "severity", "code", "problem")
+	for _, p := range past {
+		grid.Row(p.Since.Local().Format("Mon Jan _2 15:04"), duration.HumanDuration(p.Until.Sub(p.Since)), p.Severity, p.Code, p.Problem)
+	}
+	if err := grid.Flush(); err != nil {
+		return err
+	}
+	_, err := io.WriteString(w, cli.Truncate(text.String(), tableWidth(w, format)))
+	return err
+}
+
+// tableWidth returns the width to which the rows of tables are cut. The wide format cuts nothing.
+func tableWidth(w io.Writer, format cli.Format) int {
+	if format == cli.Wide {
+		return 0
+	}
+	return cli.Width(w)
+}

@@ -1,0 +1,245 @@
+// Package podlogs reads the logs of a changing set of pods as one stream of lines.
+//
+// Read starts one goroutine for each container that it follows, and waits for them.
+package podlogs
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"iter"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// pollInterval is how often new pods, new runs and broken streams are looked for.
+const pollInterval = 2 * time.Second
+
+// A Line is one line of a container's output.
+type Line struct {
+	Pod, Container string
+	Time           time.Time
+	Text           string
+}
+
+// Config selects the logs to read. Client, Pods, MaxLine, Emit and Warn are required.
+type Config struct {
+	Client corev1.PodsGetter
+	// Pods returns the current pods. final means that there will be no further pod or run.
+	Pods func(context.Context) (pods []*v1.Pod, final bool, err error)
+
+	Container string    // empty for all
+	Previous  bool      // read the run before the current one; excludes Follow
+	Follow    bool      // go on until the pods are final, across restarts, rollouts and outages
+	Tail      *int64    // lines of each container that exists at the start; nil for all
+	Since     time.Time // skip the lines up to this time
+	MaxLine   int       // bytes; the rest of a line is dropped
+
+	// Emit receives each line, and an error from it ends Read. Warn receives the errors that do not.
+	// Their calls do not overlap.
+	Emit func(Line) error
+	Warn func(error)
+}
+
+// A reader is the state of one Read.
+type reader struct {
+	cfg  Config
+	stop context.CancelCauseFunc
+
+	mu          sync.Mutex // guards the fields below and those of each source, and serializes Emit and Warn
+	sources     map[sourceKey]*source
+	lastWarning string
+}
+
+type sourceKey struct {
+	pod       types.UID
+	container string
+}
+
+// A source is the log of one container, across its runs.
+type source struct {
+	last    time.Time // of the last line
+	tail    *int64    // for the first successful request
+	open    bool
+	drained string // the ID of an ended run that was read to its end
+}
+
+// Read emits the selected lines, in order for each container. It returns nil when ctx is done.
+func Read(ctx context.Context, cfg Config) error {
+	var streams sync.WaitGroup
+	defer streams.Wait()
+	running, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	r := &reader{cfg: cfg, stop: stop, sources: map[sourceKey]*source{}}
+	for tail, first := cfg.Tail, true; ; tail, first = nil, false {
+		pods, final, err := cfg.Pods(running)
+		switch {
+		case err != nil && first:
+			return err
+		case err != nil:
+			r.warn(running, err)
+		case cfg.Follow:
+			r.openAll(running, pods, tail, streams.Go)
+		default:
+			r.openAll(running, pods, tail, func(read func()) { read() })
+		}
+		if done := !cfg.Follow || final && err == nil; done {
+			streams.Wait()
+			break
+		}
+		if !retry.Sleep(running, pollInterval) {
+			break
+		}
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return context.Cause(running)
+}
+
+// openAll passes to start a function for each log that has something new and is not being read.
+func (r *reader) openAll(ctx context.Context, pods []*v1.Pod, tail *int64, start func(func())) {
+	current := map[sourceKey]bool{}
+	for _, pod := range pods {
+		for _, status := range workloads.ContainerStatuses(pod) {
+			key := sourceKey{pod.UID, status.Name}
+			current[key] = true
+			run, ended := runOf(status, r.cfg.Previous)
+			if run == "" || r.cfg.Container != "" && r.cfg.Container != status.Name {
+				continue
+			}
+			if s := r.acquire(key, run, tail); s != nil {
+				start(func() {
+					err := r.stream(ctx, pod, status, s)
+					r.warn(ctx, err)
+					r.release(s, run, ended && err == nil)
+				})
+			}
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.sources, func(key sourceKey, s *source) bool { return !current[key] && !s.open })
+}
+
+// runOf returns the ID of the run whose log a request gets, or "" if there is none.
+func runOf(s *v1.ContainerStatus, previous bool) (id string, ended bool) {
+	last := s.LastTerminationState.Terminated
+	switch {
+	case !previous && s.State.Waiting == nil:
+		return s.ContainerID, s.State.Running == nil
+	case last != nil:
+		return last.ContainerID, true
+	default:
+		return "", false
+	}
+}
+
+// acquire marks a source as being read. It returns nil if it already is, or has nothing new.
+func (r *reader) acquire(key sourceKey, run string, tail *int64) *source {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s := r.sources[key]
+	if s == nil {
+		s = &source{last: r.cfg.Since, tail: tail}
+		r.sources[key] = s
+	}
+	if s.open || s.drained == run {
+		return nil
+	}
+	s.open = true
+	return s
+}
+
+func (r *reader) release(s *source, run string, drained bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if s.open = false; drained {
+		s.drained = run
+	}
+}
+
+// stream emits a container's lines after the source's last. Only the caller that has acquired the
+// source touches its last and tail.
+func (r *reader) stream(ctx context.Context, pod *v1.Pod, status *v1.ContainerStatus, s *source) error {
+	options := &v1.PodLogOptions{Container: status.Name, Follow: r.cfg.Follow, Previous: r.cfg.Previous, Timestamps: true, TailLines: s.tail}
+	seen := s.last
+	if !seen.IsZero() {
+		options.SinceTime = new(metav1.NewTime(seen))
+	}
+	opened := time.Now()
+	log, err := r.cfg.Client.Pods(pod.Namespace).GetLogs(pod.Name, options).Stream(ctx)
+	if err != nil {
+		return fmt.Errorf("read the log of %s/%s: %w", pod.Name, status.Name, err)
+	}
+	defer log.Close()
+	if s.tail != nil && *s.tail == 0 {
+		s.last = opened // a later request must not return what this one skips
+	}
+	s.tail = nil
+	for text := range Lines(log, r.cfg.MaxLine) {
+		stamp, rest, _ := strings.Cut(text, " ")
+		at, err := time.Parse(time.RFC3339Nano, stamp)
+		if err != nil { // a message of the kubelet
+			return fmt.Errorf("read the log of %s/%s: %s", pod.Name, status.Name, text)
+		}
+		if at.After(seen) { // SinceTime has whole seconds
+			s.last = at
+			r.emit(ctx, Line{pod.Name, status.Name, at, rest})
+		}
+	}
+	return nil
+}
+
+func (r *reader) emit(ctx context.Context, line Line) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if ctx.Err() != nil {
+		return
+	}
+	if err := r.cfg.Emit(line); err != nil {
+		r.stop(err)
+	}
+}
+
+// warn reports an error, unless it repeats the previous one.
+func (r *reader) warn(ctx context.Context, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err != nil && ctx.Err() == nil && err.Error() != r.lastWarning {
+		r.lastWarning = err.Error()
+		r.cfg.Warn(err)
+	}
+}
+
+// Lines yields the lines of r, cut to limit bytes, until any error.
+func Lines(r io.Reader, limit int) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		lines := bufio.NewReaderSize(r, limit)
+		for continued := false; ; {
+			line, more, err := lines.ReadLine()
+			if err != nil {
+				return
+			}
+			text := string(line)
+			if more {
+				text += "…"
+			}
+			if !continued && !yield(text) {
+				return
+			}
+			continued = more
+		}
+	}
+}

@@ -1,0 +1,78 @@
+package workloads
+
+import (
+	"context"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// HasEnded reports whether a pod will not run again.
+func HasEnded(pod *v1.Pod) bool {
+	return pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
+}
+
+// ContainerStatuses returns the statuses of a pod's containers, init containers first.
+func ContainerStatuses(pod *v1.Pod) []*v1.ContainerStatus {
+	var all []*v1.ContainerStatus
+	for _, statuses := range [][]v1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
+		for i := range statuses {
+			all = append(all, &statuses[i])
+		}
+	}
+	return all
+}
+
+// IsFailedWait reports whether a container waits because of a failure, and not only for its turn.
+func IsFailedWait(why string) bool {
+	switch why {
+	case "", reason.ContainerCreating, reason.PodInitializing, reason.RestartingAllContainers, reason.ContainerStatusUnknown:
+		return false
+	default:
+		return true
+	}
+}
+
+// ClaimsOf returns the claims that a pod mounts.
+func ClaimsOf(pod *v1.Pod) []health.Object {
+	var claims []health.Object
+	for _, v := range pod.Spec.Volumes {
+		switch {
+		case v.PersistentVolumeClaim != nil:
+			claims = append(claims, Claim(pod.Namespace, v.PersistentVolumeClaim.ClaimName))
+		case v.Ephemeral != nil:
+			claims = append(claims, Claim(pod.Namespace, pod.Name+"-"+v.Name))
+		}
+	}
+	return claims
+}
+
+// The bounds of a problem's excerpt of a log.
+const (
+	tailLines = 5
+	tailBytes = 64 << 10 // read; the limit counts from the first of the lines
+	lineBytes = 300
+)
+
+// LogTail returns the last lines of the run that a problem refers to. It returns "" if they cannot be
+// read, as when the container has just been restarted.
+func LogTail(ctx context.Context, client corev1.PodsGetter, p health.Problem) string {
+	options := &v1.PodLogOptions{
+		Container: p.Log.Container, Previous: p.Log.Previous, TailLines: new(int64(tailLines)), LimitBytes: new(int64(tailBytes)),
+	}
+	data, err := client.Pods(p.Object.Namespace).GetLogs(p.Pod, options).DoRaw(ctx)
+	if err != nil {
+		return ""
+	}
+	lines := strings.Split(strings.TrimRight(string(data), "\r\n"), "\n")
+	for i, line := range lines {
+		if len(line) > lineBytes {
+			lines[i] = strings.ToValidUTF8(line[:lineBytes], "") + "…"
+		}
+	}
+	return strings.Join(lines, "\n")
+}

@@ -1,0 +1,167 @@
+// Package monitor follows a standalone node's problems over time. It evaluates them once a minute,
+// and shares each result between the gauge, the record of past problems and its subscribers. Package
+// rules decides what is a problem.
+//
+// Run starts no goroutines. A Monitor is safe for concurrent use.
+package monitor
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+// period separates evaluations. Each lists the API's workloads, which an idle node should rarely do.
+const period = time.Minute
+
+// Config configures a Monitor. All fields are required.
+type Config struct {
+	// Evaluate returns the current problems. It is called concurrently.
+	Evaluate func(context.Context) []health.Problem
+	// Ready is closed when the node has started. Until then, or for one period, problems are
+	// expected and are not recorded.
+	Ready <-chan struct{}
+	// File stores the past problems. Its directory is created when it is first written.
+	File string
+	Log  *slog.Logger
+}
+
+// A Monitor records the problems of one node. It is a prometheus.Collector.
+type Monitor struct {
+	cfg         Config
+	subscribers []func([]health.Problem)
+
+	mu        sync.Mutex // guards the fields below, and is held while subscribers are called
+	recording bool
+	current   []health.Problem
+	episodes  episodes
+	saveErr   error
+}
+
+// New returns a Monitor that records nothing until Run is called.
+func New(cfg Config) *Monitor { return &Monitor{cfg: cfg} }
+
+// Subscribe registers a function that receives the whole list after every evaluation. Calls do not
+// overlap; they must not block, modify the list or call the Monitor. Subscribe must precede Run.
+func (m *Monitor) Subscribe(subscriber func([]health.Problem)) {
+	m.subscribers = append(m.subscribers, subscriber)
+}
+
+// Run evaluates periodically until ctx is done.
+func (m *Monitor) Run(ctx context.Context) error {
+	restored, err := load(m.cfg.File)
+	if err != nil {
+		m.cfg.Log.Warn("cannot read past problems; starting without them", "err", err)
+	}
+	m.mu.Lock()
+	m.episodes = restored
+	m.mu.Unlock()
+
+	tick := time.NewTicker(period)
+	defer tick.Stop()
+	select {
+	case <-m.cfg.Ready:
+	case <-tick.C:
+	case <-ctx.Done():
+		return nil
+	}
+	m.setRecording(true)
+	defer m.save()
+	defer m.setRecording(false) // components that stop have problems that are none
+	for saved := (time.Time{}); ; {
+		m.Problems(ctx)
+		if time.Since(saved) >= saveInterval && m.save() {
+			saved = time.Now()
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func (m *Monitor) setRecording(on bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.recording = on
+}
+
+// Problems evaluates the problems now, and returns them as Record does.
+func (m *Monitor) Problems(ctx context.Context) []health.Problem {
+	return m.Record(ctx, m.cfg.Evaluate(ctx))
+}
+
+// Record takes the result of an evaluation under ctx, and returns the node's list of problems: sorted,
+// and each with the time since which it has lasted. An evaluation that was cancelled is not recorded.
+func (m *Monitor) Record(ctx context.Context, problems []health.Problem) []health.Problem {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	problems = slices.Clone(problems)
+	if has(problems, health.StatusIncomplete) {
+		problems = append(problems, unverified(m.current, problems)...)
+	}
+	if m.saveErr != nil && !has(problems, health.HistoryNotSaved) {
+		problems = append(problems, health.Problem{
+			Code: health.HistoryNotSaved, Severity: health.Warning, File: m.cfg.File, Message: m.saveErr.Error(),
+			Hint: "make the directory writable, or free disk space",
+		})
+	}
+	health.Sort(problems)
+	if !m.recording || ctx.Err() != nil {
+		return problems
+	}
+	m.episodes.update(problems, time.Now())
+	m.current = slices.Clone(problems)
+	for _, subscriber := range m.subscribers {
+		subscriber(m.current)
+	}
+	return problems
+}
+
+func has(problems []health.Problem, code health.Code) bool {
+	return slices.ContainsFunc(problems, func(p health.Problem) bool { return p.Code == code })
+}
+
+// unverified returns the earlier problems of API objects that an evaluation without the API lacks.
+// They are retained, because an outage does not end them.
+func unverified(before, now []health.Problem) []health.Problem {
+	return slices.DeleteFunc(slices.Clone(before), func(p health.Problem) bool {
+		return p.Object.Namespace == "" || p.File != "" || slices.ContainsFunc(now, func(q health.Problem) bool { return q.Key() == p.Key() })
+	})
+}
+
+// Current returns the result of the last recorded evaluation, which must not be modified.
+func (m *Monitor) Current() []health.Problem {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.current
+}
+
+// Past returns the problems that ended within the last week, the most recent first.
+func (m *Monitor) Past() []control.PastProblem {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.episodes.ended()
+}
+
+// save writes the episodes if they have changed, and reports whether they had.
+func (m *Monitor) save() bool {
+	m.mu.Lock()
+	changed, list := m.episodes.changed || m.saveErr != nil, slices.Clone(m.episodes.list)
+	m.episodes.changed = false
+	m.mu.Unlock()
+	if !changed {
+		return false
+	}
+	err := store(m.cfg.File, list) // a slow disk must not delay a report
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.saveErr = err
+	return true
+}

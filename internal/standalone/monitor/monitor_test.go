@@ -1,0 +1,207 @@
+package monitor
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+var crash = health.Problem{Code: health.CrashLoop, Severity: health.Error, Object: health.Pod("a", "web"), Message: "exits"}
+
+// A node has the problems that a test sets.
+type node struct {
+	*Monitor
+	ready chan struct{}
+	stop  func()
+
+	mu                    sync.Mutex // guards the fields below
+	problems              []health.Problem
+	evaluations, notified int
+}
+
+func startNode(t *testing.T, file string, problems ...health.Problem) *node {
+	t.Helper()
+	n := &node{ready: make(chan struct{}), problems: problems}
+	n.Monitor = New(Config{Ready: n.ready, File: file, Log: slog.New(slog.DiscardHandler), Evaluate: func(context.Context) []health.Problem {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.evaluations++
+		return n.problems
+	}})
+	n.Subscribe(func([]health.Problem) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.notified++
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error)
+	go func() { done <- n.Run(ctx) }()
+	n.stop = func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	}
+	return n
+}
+
+// have gives the node these problems for a while.
+func (n *node) have(d time.Duration, problems ...health.Problem) {
+	synctest.Wait()
+	n.mu.Lock()
+	n.problems = problems
+	n.mu.Unlock()
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+func (n *node) past() string {
+	var lines []string
+	for _, p := range n.Past() {
+		lines = append(lines, fmt.Sprint(p.Severity, " ", p.Message, " for ", p.Until.Sub(p.Since)))
+	}
+	return strings.Join(lines, "; ")
+}
+
+func TestEpisodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "history", "problems.json")
+		began := time.Now()
+		n := startNode(t, file, crash)
+		close(n.ready)
+		n.have(5*time.Minute, crash)
+		n.have(3 * time.Minute) // a flap
+		n.have(2*time.Minute, crash)
+		n.stop()
+
+		n = startNode(t, file, crash)
+		defer n.stop()
+		close(n.ready)
+		synctest.Wait()
+		if got := n.Problems(t.Context()); len(got) != 1 || !got[0].Since.Equal(began) || n.past() != "" {
+			t.Errorf("after a flap and a restart: got %+v and the past %q, want one problem since %v", got, n.past(), began)
+		}
+		milder := crash
+		milder.Severity, milder.Message = health.Warning, "recovers"
+		n.have(9*time.Minute, milder)
+		n.have(time.Hour)
+		n.have(time.Minute, milder)
+		n.have(time.Hour)
+		if got, want := n.past(), "warning recovers for 1m0s; error exits for 20m0s"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		if n.have(retention); n.past() != "" {
+			t.Errorf("after a week: %s", n.past())
+		}
+	})
+}
+
+func TestIdleNodeEvaluatesOnceAMinuteAndWritesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "problems.json")
+		n := startNode(t, file)
+		defer n.stop()
+		close(n.ready)
+		n.have(time.Hour)
+		if _, err := os.Stat(file); err == nil || n.evaluations != 61 || n.notified != 61 {
+			t.Errorf("%d evaluations, %d notifications, file: %v", n.evaluations, n.notified, err)
+		}
+	})
+}
+
+func TestStartupIsNotRecordedUnlessItLasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t, filepath.Join(t.TempDir(), "problems.json"), crash)
+		defer n.stop()
+		synctest.Wait()
+		if got := n.Problems(t.Context()); len(got) != 1 || len(n.Current()) != 0 {
+			t.Errorf("got %v, and recorded %v", got, n.Current())
+		}
+		if n.have(period, crash); len(n.Current()) != 1 {
+			t.Error("a node that does not become ready records no problems")
+		}
+	})
+}
+
+func TestOutageEndsNoProblem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t, filepath.Join(t.TempDir(), "problems.json"), crash)
+		defer n.stop()
+		close(n.ready)
+		n.have(time.Hour, health.Problem{Code: health.StatusIncomplete, Severity: health.Warning})
+		if got := n.Current(); len(got) != 2 || got[0].Key() != crash.Key() || n.past() != "" {
+			t.Errorf("got %v and the past %q", got, n.past())
+		}
+	})
+}
+
+func TestDamagedOrUnwritableFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "problems.json")
+		if err := os.MkdirAll(filepath.Join(file, "x"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		n := startNode(t, file, crash)
+		defer n.stop()
+		close(n.ready)
+		if n.have(period, crash); !has(n.Current(), health.HistoryNotSaved) || !has(n.Current(), health.CrashLoop) {
+			t.Errorf("got %v, want the crash and the failure to save it", n.Current())
+		}
+		if err := os.RemoveAll(file); err != nil {
+			t.Fatal(err)
+		}
+		if n.have(2*saveInterval, crash); has(n.Current(), health.HistoryNotSaved) {
+			t.Errorf("after the repair: %v", n.Current())
+		}
+	})
+}
+
+func TestEpisodesAreBounded(t *testing.T) {
+	var e episodes
+	for i := range 3 * maxEpisodes {
+		p := crash
+		p.Object.Name, p.Message = fmt.Sprint("job-", i), strings.Repeat("x", 5000)
+		e.update([]health.Problem{p}, time.Now())
+	}
+	file := filepath.Join(t.TempDir(), "problems.json")
+	if err := store(file, e.list); err != nil {
+		t.Fatal(err)
+	}
+	info, err := os.Stat(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if perMinute := info.Size() / int64(saveInterval.Minutes()); len(e.list) != maxEpisodes || perMinute > 50<<10 {
+		t.Errorf("%d episodes, which write up to %d bytes a minute", len(e.list), perMinute)
+	}
+}
+
+func TestGauge(t *testing.T) {
+	m := New(Config{})
+	m.current = []health.Problem{crash, crash, {Object: health.Pod("a", "\xff")}}
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(m)
+	families, err := registry.Gather()
+	if err != nil || len(families) != 1 || len(families[0].GetMetric()) != 1 {
+		t.Fatalf("got %v, %v, want one series", families, err)
+	}
+	series := families[0].GetMetric()[0]
+	got := fmt.Sprint(series.GetGauge().GetValue())
+	for _, label := range series.GetLabel() {
+		got += " " + label.GetName() + "=" + label.GetValue()
+	}
+	if want := "2 code=CrashLoop kind=Pod name=web namespace=a severity=error"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

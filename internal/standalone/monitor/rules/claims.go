@@ -1,0 +1,54 @@
+package rules
+
+import (
+	"cmp"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// claimProblems reports failed volumes, and the claims without a volume that are not among known.
+// A claim that only waits for its first pod has no warning event.
+func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
+	var problems []health.Problem
+	for _, pv := range e.PersistentVolumes {
+		message := pv.Annotations[localpv.AnnCondition]
+		if message == "" && pv.Status.Phase == v1.VolumeFailed {
+			message = cmp.Or(pv.Status.Message, "its reclamation failed")
+		}
+		if object := workloads.Ref("PersistentVolume", pv); message != "" {
+			problems = append(problems, health.Problem{
+				Code: health.PersistentVolumeFailed, Severity: health.Error, Object: object, Message: message, Hint: "see " + e.command("describe", object),
+			})
+		}
+	}
+	reported, used := affected(known), sets.New[health.Object]()
+	for _, pod := range e.Pods {
+		if !workloads.HasEnded(pod) {
+			used.Insert(workloads.ClaimsOf(pod)...)
+		}
+	}
+	for _, claim := range e.Claims {
+		object := workloads.Claim(claim.Namespace, claim.Name)
+		p := health.Problem{Code: health.ClaimUnbound, Severity: health.Warning, Object: object, Hint: "see " + e.command("describe", object)}
+		switch event := e.lastEvent(claim.UID, "ProvisioningFailed", "FailedBinding", "VolumeMismatch"); {
+		case reported.Has(object):
+			continue
+		case claim.Status.Phase == v1.ClaimLost:
+			p.Message = "its volume " + claim.Spec.VolumeName + " no longer exists"
+		case claim.Status.Phase == v1.ClaimPending && event != nil:
+			p.Message, p.Since = event.Message, claim.CreationTimestamp.Time
+		default:
+			continue
+		}
+		if used.Has(object) {
+			p.Severity = health.Error
+		}
+		problems = append(problems, p)
+	}
+	return problems
+}

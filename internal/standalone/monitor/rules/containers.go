@@ -1,0 +1,174 @@
+package rules
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+const (
+	// loopRestarts is the number of restarts from which a running container may be in a crash loop.
+	loopRestarts = 3
+	// runSlack allows for the runs of a crash loop to differ in length.
+	runSlack = 10 * time.Second
+
+	// startError is containerd's reason for a container whose process it could not start.
+	startError = "StartError"
+
+	moreMemory = "raise resources.limits.memory, or find what uses the memory"
+)
+
+// containerProblems returns at most one problem for each container of an active pod.
+func (e *evaluation) containerProblems(pod *v1.Pod) []health.Problem {
+	var problems []health.Problem
+	for _, s := range workloads.ContainerStatuses(pod) {
+		p, found := e.waitingContainer(pod, s)
+		if !found {
+			p, found = e.exitedContainer(pod, s)
+		}
+		if found {
+			problems = append(problems, p)
+		}
+	}
+	// A container that survives the loss of a process has nothing about it in its status.
+	kill := e.lastEvent(eventUID(pod), reason.OOMKilling)
+	known := slices.ContainsFunc(problems, func(p health.Problem) bool { return p.Code == health.OutOfMemory })
+	if kill != nil && !known && e.Now.Sub(lastSeen(kill)) <= recent {
+		problems = append(problems, health.Problem{
+			Code: health.OutOfMemory, Severity: health.Warning, Message: kill.Message, Hint: moreMemory, Since: lastSeen(kill),
+		})
+	}
+	return problems
+}
+
+// waitingContainer reports a container that the node cannot create.
+func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ health.Problem, found bool) {
+	w := s.State.Waiting
+	if w == nil || !workloads.IsFailedWait(w.Reason) || w.Reason == reason.CrashLoopBackOff {
+		return health.Problem{}, false
+	}
+	p := health.Problem{
+		Code: health.ContainerCannotStart, Severity: health.Error, Hint: e.describePod(pod),
+		Message: fmt.Sprintf("%s: container %s cannot start", cmp.Or(w.Message, w.Reason), s.Name),
+	}
+	switch w.Reason {
+	case reason.ErrImagePull, reason.ImagePullBackOff, reason.ErrImageNeverPull, reason.InvalidImageName,
+		reason.RegistryUnavailable, reason.SignatureValidationFailed:
+		cause, hint := pullFailure(w)
+		p.Code, p.Message, p.Hint = health.ImagePullFailed, cause+": cannot pull image "+imageOf(pod, s), hint
+	case reason.CreateContainerConfigError:
+		p.Hint = "create the ConfigMap or Secret that the pod refers to, or correct the pod's spec"
+	case reason.PostStartHookError: // the message may quote the hook's output
+		p.Message = "the postStart hook of container " + s.Name + " fails"
+	}
+	return p, true
+}
+
+// imageOf returns the image that a container waits for. Its status may still name the previous one.
+func imageOf(pod *v1.Pod, s *v1.ContainerStatus) string {
+	for _, containers := range [][]v1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+		if i := slices.IndexFunc(containers, func(c v1.Container) bool { return c.Name == s.Name }); i >= 0 {
+			return containers[i].Image
+		}
+	}
+	return s.Image
+}
+
+// exitedContainer reports a container that is down after an exit, or has not yet shown that it
+// will stay up.
+func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ health.Problem, found bool) {
+	exit := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated)
+	if exit == nil {
+		return health.Problem{}, false
+	}
+	p := health.Problem{
+		Code: health.CrashLoop, Severity: e.exitSeverity(s, exit), Message: describeExit(s.Name, exit), Log: logOf(s),
+		Hint: fmt.Sprintf(`see "holdfast logs pod/%s -n %s -c %s --previous"`, pod.Name, pod.Namespace, s.Name),
+	}
+	if s.RestartCount == 0 && s.State.Terminated != nil { // there is no previous run
+		p.Hint = e.describePod(pod)
+	}
+	switch {
+	case exit.Reason == reason.OOMKilled && exit.ExitCode != 0:
+		p.Code, p.Hint = health.OutOfMemory, moreMemory
+		if e.Now.Sub(exit.FinishedAt.Time) <= recent {
+			p.Severity = cmp.Or(p.Severity, health.Warning)
+		}
+	case exit.Reason == startError:
+		p.Code, p.Hint = health.ContainerCannotStart, "check its command, working directory and mounts against the image"
+	case e.failsLiveness(pod, exit):
+		p.Message, p.Hint = "container "+s.Name+" is restarted because its liveness probe fails", e.describePod(pod)
+	case exit.ExitCode == 0:
+		p.Hint = "a command that finishes belongs in a Job"
+	}
+	if s.RestartCount > 0 {
+		p.Message += fmt.Sprintf(" (restarts: %d)", s.RestartCount)
+	}
+	return p, p.Severity != ""
+}
+
+// exitSeverity returns "" unless a container's last exit is part of a failure that goes on.
+func (e *evaluation) exitSeverity(s *v1.ContainerStatus, exit *v1.ContainerStateTerminated) health.Severity {
+	lastRun := exit.FinishedAt.Sub(exit.StartedAt.Time)
+	looping := s.RestartCount >= loopRestarts && lastRun < recent
+	switch running, waiting := s.State.Running, s.State.Waiting; {
+	case waiting != nil && waiting.Reason == reason.CrashLoopBackOff:
+		return health.Error
+	case waiting != nil: // it is being started again, as after a reboot
+		return ""
+	case running == nil && exit.ExitCode != 0:
+		return health.Error
+	case running == nil, !looping, e.Now.Sub(running.StartedAt.Time) > 2*lastRun+runSlack:
+		return ""
+	case exit.ExitCode != 0 && lastRun < time.Minute:
+		return health.Error
+	default:
+		return health.Warning
+	}
+}
+
+// failsLiveness reports whether a liveness probe failed during a run.
+func (e *evaluation) failsLiveness(pod *v1.Pod, run *v1.ContainerStateTerminated) bool {
+	return slices.ContainsFunc(e.events[eventUID(pod)], func(event *v1.Event) bool {
+		return event.Reason == reason.Unhealthy && strings.HasPrefix(event.Message, "Liveness") && !lastSeen(event).Before(run.StartedAt.Time)
+	})
+}
+
+func describeExit(container string, exit *v1.ContainerStateTerminated) string {
+	switch exit.Reason {
+	case reason.OOMKilled:
+		return "container " + container + " ran out of memory"
+	case startError:
+		cause := afterLast(exit.Message, "during container init: ", "unable to start container process: ")
+		return fmt.Sprintf("%s: container %s cannot start", cause, container)
+	default:
+		return fmt.Sprintf("container %s exited with code %d", container, exit.ExitCode)
+	}
+}
+
+// logOf refers to the log of a container's last completed run, if that run started.
+func logOf(s *v1.ContainerStatus) health.Log {
+	if exit := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated); exit.Reason == startError {
+		return health.Log{}
+	}
+	return health.Log{Container: s.Name, Previous: s.State.Terminated == nil}
+}
+
+// afterLast returns what follows the last occurrence of any of the separators, or else all of text.
+func afterLast(text string, separators ...string) string {
+	end := 0
+	for _, separator := range separators {
+		if i := strings.LastIndex(text, separator); i >= 0 {
+			end = max(end, i+len(separator))
+		}
+	}
+	return text[end:]
+}

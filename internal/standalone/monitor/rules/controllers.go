@@ -1,0 +1,193 @@
+package rules
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// jobProblems reports failed Jobs. Of a CronJob's, only the last one that has finished counts.
+func (e *evaluation) jobProblems() []health.Problem {
+	last := map[health.Object]*batchv1.Job{}
+	for _, job := range e.Jobs {
+		owner := e.owners[job.UID]
+		if workloads.Outcome(job) != nil && (last[owner] == nil || job.CreationTimestamp.After(last[owner].CreationTimestamp.Time)) {
+			last[owner] = job
+		}
+	}
+	for _, c := range e.CronJobs {
+		// The Job of a successful run is deleted at once if the history limit is 0.
+		owner, success := workloads.Ref("CronJob", c), c.Status.LastSuccessfulTime
+		if job := last[owner]; job != nil && success != nil && success.After(workloads.Outcome(job).LastTransitionTime.Time) {
+			delete(last, owner)
+		}
+	}
+	lastPods := e.lastFailedPods()
+	var problems []health.Problem
+	for owner, job := range last {
+		outcome := workloads.Outcome(job)
+		if outcome.Type != batchv1.JobFailed {
+			continue
+		}
+		p := health.Problem{
+			Code: health.JobFailed, Severity: health.Error, Object: owner, Message: outcome.Message, Since: outcome.LastTransitionTime.Time,
+			Hint: "remove the cause; " + e.command("delete", workloads.Ref("Job", job)) + " ends this problem, and deletes the logs",
+		}
+		if pod := lastPods[job.UID]; pod != nil && outcome.Reason != batchv1.JobReasonDeadlineExceeded {
+			p.Pod = pod.Name
+			p.Message, p.Log = failure(pod)
+		}
+		p.Message = strings.TrimSpace(fmt.Sprintf("%s (%s)", p.Message, outcome.Reason))
+		if owner.Kind == "CronJob" {
+			p.Message, p.Hint = "the last run failed: "+p.Message, "remove the cause; the next successful run ends this problem"
+		}
+		problems = append(problems, p)
+	}
+	return problems
+}
+
+// lastFailedPods returns the newest failed pod of each controller.
+func (e *evaluation) lastFailedPods() map[types.UID]*v1.Pod {
+	last := map[types.UID]*v1.Pod{}
+	for _, pod := range e.Pods {
+		owner := metav1.GetControllerOfNoCopy(pod)
+		if owner == nil || pod.Status.Phase != v1.PodFailed {
+			continue
+		}
+		if before := last[owner.UID]; before == nil || pod.CreationTimestamp.After(before.CreationTimestamp.Time) {
+			last[owner.UID] = pod
+		}
+	}
+	return last
+}
+
+// scheduleProblems reports the CronJobs that are late for a reason that is not among causes.
+func (e *evaluation) scheduleProblems(causes []health.Problem) []health.Problem {
+	explained := affected(slices.DeleteFunc(slices.Clone(causes), func(p health.Problem) bool { return p.Code == health.JobFailed }))
+	var problems []health.Problem
+	for _, c := range e.CronJobs {
+		object, due := workloads.Ref("CronJob", c), workloads.NextRun(c)
+		if due.IsZero() || e.Now.Sub(due) <= grace || explained.Has(object) {
+			continue
+		}
+		p := health.Problem{
+			Code: health.ScheduleMissed, Severity: health.Warning, Object: object, Since: due,
+			Message: "a run that was due " + duration.HumanDuration(e.Now.Sub(due)) + " ago has not started",
+			Hint:    "a run is skipped if the node is down for longer than startingDeadlineSeconds; see " + e.command("describe", object),
+		}
+		if len(c.Status.Active) > 0 {
+			p.Message = "Job " + c.Status.Active[0].Name + " is still running, so " + p.Message
+			p.Hint = "bound the runs with activeDeadlineSeconds, or schedule them less often"
+		}
+		problems = append(problems, p)
+	}
+	return problems
+}
+
+// createProblems reports the workloads that lack pods because the API rejects them.
+func (e *evaluation) createProblems() []health.Problem {
+	rejected := map[health.Object]*v1.Event{}
+	for _, event := range e.Warnings {
+		owner, known := e.owners[event.InvolvedObject.UID]
+		if known && event.Reason == "FailedCreate" && (rejected[owner] == nil || lastSeen(event).After(lastSeen(rejected[owner]))) {
+			rejected[owner] = event
+		}
+	}
+	if len(rejected) == 0 {
+		return nil
+	}
+	// Events outlive their cause: one counts only if no pod was created since.
+	for _, pod := range e.Pods {
+		if owner := e.owners.OfPod(pod); rejected[owner] != nil && !lastSeen(rejected[owner]).After(pod.CreationTimestamp.Time) {
+			delete(rejected, owner)
+		}
+	}
+	var problems []health.Problem
+	for _, w := range e.workloads {
+		if event := rejected[w.Object]; event != nil && w.NeedsPods() {
+			problems = append(problems, health.Problem{
+				Code: health.PodCreateFailed, Severity: health.Error, Object: w.Object, Message: event.Message, Since: event.FirstTimestamp.Time,
+				Hint: "see " + e.command("describe", w.Object),
+			})
+		}
+	}
+	return problems
+}
+
+// withDeadlines applies each Deployment's own deadline: once that has passed, whatever keeps its
+// pods from becoming ready is an error, and until then a rollout may take its time.
+func (e *evaluation) withDeadlines(problems []health.Problem) []health.Problem {
+	for _, w := range e.workloads {
+		if w.Object.Kind != "Deployment" || !w.Updating && w.Overdue == "" {
+			continue
+		}
+		explained := false
+		for i := range problems {
+			p := &problems[i]
+			if p.Object != w.Object {
+				continue
+			}
+			if p.Code == health.PodNotReady || p.Code == health.PodUnschedulable {
+				p.Severity = health.Warning
+				if w.Overdue != "" {
+					p.Severity = health.Error
+				}
+			}
+			explained = explained || p.IsError()
+		}
+		if w.Overdue != "" && !explained {
+			problems = append(problems, health.Problem{
+				Code: health.RolloutStuck, Severity: health.Error, Object: w.Object, Message: "the rollout is stuck: " + w.Overdue,
+				Hint: "see " + e.command("describe", w.Object),
+			})
+		}
+	}
+	return problems
+}
+
+// autoscalerProblems reports the autoscalers that cannot work. A pod that is broken or has just
+// started has no metrics, which is not the autoscaler's problem.
+func (e *evaluation) autoscalerProblems(causes []health.Problem) []health.Problem {
+	errors, _ := health.Split(causes)
+	broken := affected(errors)
+	var problems []health.Problem
+	for _, a := range e.Autoscalers {
+		i := slices.IndexFunc(a.Status.Conditions, func(c autoscalingv2.HorizontalPodAutoscalerCondition) bool {
+			return c.Status == v1.ConditionFalse && c.Reason != "ScalingDisabled" &&
+				(c.Type == autoscalingv2.AbleToScale || c.Type == autoscalingv2.ScalingActive)
+		})
+		if i < 0 {
+			continue
+		}
+		c, object := a.Status.Conditions[i], workloads.Ref("HorizontalPodAutoscaler", a)
+		p := health.Problem{
+			Code: health.AutoscalerFailing, Severity: health.Error, Object: object, Since: c.LastTransitionTime.Time,
+			Message: cmp.Or(afterLast(c.Message, "replica count: ", "current scale: "), c.Reason), Hint: "see " + e.command("describe", object),
+		}
+		wait := grace
+		switch {
+		case strings.Contains(c.Message, "missing request"):
+			wait, p.Hint = 0, "set that request on every container of the target: utilization is a percentage of it"
+		case c.Reason == "FailedGetScale":
+			wait, p.Hint = 30*time.Second, "correct spec.scaleTargetRef"
+		case broken.Has(workloads.TargetOf(a)):
+			continue
+		}
+		if e.Now.Sub(p.Since) >= wait {
+			problems = append(problems, p)
+		}
+	}
+	return problems
+}

@@ -1,0 +1,124 @@
+package rules
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/util/duration"
+	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+// margin is the distance from an eviction threshold, as a fraction of the disk, that is a warning.
+const margin = 0.05
+
+// NodeUsage is what is measured on one node.
+type NodeUsage struct {
+	Summary *statsapi.Summary // required
+	Growth  *v1alpha1.Growth  // of the node's filesystem
+	// Hard and Soft are the node's eviction thresholds, as in its KubeletConfiguration.
+	Hard, Soft map[string]string
+}
+
+// Reserve returns how much of a capacity must remain available under the first of the thresholds
+// for the signals that is crossed, or 0 if there is none.
+func Reserve(thresholds map[string]string, capacity int64, signals ...string) int64 {
+	var reserve int64
+	for _, signal := range signals {
+		if number, ok := strings.CutSuffix(thresholds[signal], "%"); ok {
+			if percent, err := strconv.ParseFloat(number, 64); err == nil && percent < 100 { // 100% disables it
+				reserve = max(reserve, int64(float64(capacity)*percent/100))
+			}
+		} else if quantity, err := resource.ParseQuantity(thresholds[signal]); err == nil {
+			reserve = max(reserve, quantity.Value())
+		}
+	}
+	return reserve
+}
+
+// DiskSignals returns the eviction signals with a suffix, "available" or "inodesFree", that watch the
+// node's filesystem. Images and writable layers are on it unless the Summary shows otherwise.
+func (u NodeUsage) DiskSignals(suffix string) []string {
+	node := &u.Summary.Node
+	runtime := ptr.Deref(node.Runtime, statsapi.RuntimeStats{})
+	isOnNode := func(fs *statsapi.FsStats) bool {
+		return fs == nil || node.Fs == nil || ptr.Equal(fs.CapacityBytes, node.Fs.CapacityBytes)
+	}
+	signals := []string{"nodefs." + suffix}
+	if isOnNode(runtime.ImageFs) {
+		signals = append(signals, "imagefs."+suffix)
+	}
+	if isOnNode(runtime.ContainerFs) {
+		signals = append(signals, "containerfs."+suffix)
+	}
+	return signals
+}
+
+func (u NodeUsage) diskReserve(suffix string, capacity int64) int64 {
+	signals := u.DiskSignals(suffix)
+	return max(Reserve(u.Hard, capacity, signals...), Reserve(u.Soft, capacity, signals...))
+}
+
+// UntilEviction returns when the node's filesystem will cross its first threshold. ok is false if it
+// has none, has crossed it, or is not filling.
+func (u NodeUsage) UntilEviction() (left time.Duration, ok bool) {
+	if u.Summary.Node.Fs == nil || u.Growth == nil || u.Growth.TimeUntilFull == nil {
+		return 0, false
+	}
+	s := spaceOf(u.Summary.Node.Fs)
+	reserve := u.diskReserve("available", s.used+s.available)
+	if reserve == 0 || s.available <= reserve {
+		return 0, false
+	}
+	return time.Duration(float64(u.Growth.TimeUntilFull.Duration) * float64(s.available-reserve) / float64(s.available)), true
+}
+
+func (e *evaluation) diskProblems() []health.Problem {
+	var problems []health.Problem
+	for _, u := range e.Usage {
+		if u.Summary.Node.Fs == nil {
+			continue
+		}
+		if p, found := u.diskProblem(); found {
+			p.Code, p.Object = health.NodeDiskFilling, health.Node(u.Summary.Node.NodeName)
+			p.Message, p.Hint = "the disk "+p.Message, `free disk space; "holdfast top pods -A --sort-by storage" and "holdfast top volumes -A" show what pods use`
+			problems = append(problems, p)
+		}
+	}
+	return problems
+}
+
+// diskProblem warns before a threshold is crossed. From then on the kubelet reports the pressure.
+func (u NodeUsage) diskProblem() (_ health.Problem, found bool) {
+	s := spaceOf(u.Summary.Node.Fs)
+	size, inodes := s.used+s.available, s.inodesUsed+s.inodesFree
+	reserve, inodeReserve := u.diskReserve("available", size), u.diskReserve("inodesFree", inodes)
+	if size == 0 || s.available < reserve || s.inodesFree < inodeReserve {
+		return health.Problem{}, false
+	}
+	percent := func(part, whole int64) int { return units.Percent(float64(part) / float64(whole)) }
+	// A small reserve on a large disk is a choice to use most of it.
+	isNear := func(free, reserve, whole int64) bool {
+		return reserve > 0 && float64(free-reserve) < min(margin*float64(whole), float64(reserve))
+	}
+	left, filling := u.UntilEviction()
+	p := health.Problem{Severity: health.Warning}
+	switch {
+	case filling && isSoon(left, float64(s.used)/float64(size)):
+		p.Message = fmt.Sprintf("is %d%% full, and at its rate of growth pods are evicted in %s", percent(s.used, size), duration.ShortHumanDuration(left))
+	case isNear(s.available, reserve, size):
+		p.Message = fmt.Sprintf("is %d%% full, and pods are evicted after %s more", percent(s.used, size), units.Size(s.available-reserve))
+	case s.hasInodes && isNear(s.inodesFree, inodeReserve, inodes):
+		p.Message = fmt.Sprintf("has used %d%% of its inodes, and pods are evicted after %d more files", percent(s.inodesUsed, inodes), s.inodesFree-inodeReserve)
+	case reserve == 0:
+		return s.shortage()
+	}
+	return p, p.Message != ""
+}

@@ -1,0 +1,219 @@
+package rules
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// podProblems returns the problems of all pods, each on its workload. causes are the problems that
+// may keep a pod from starting.
+func (e *evaluation) podProblems(causes []health.Problem) []health.Problem {
+	reported := map[health.Object][]health.Problem{}
+	for _, p := range e.Reported {
+		if e.isOfPod(p) {
+			reported[p.Object] = append(reported[p.Object], p)
+		}
+	}
+	broken, usage := affected(causes), e.podUsage()
+	var found []health.Problem
+	for _, pod := range e.Pods {
+		name := health.Pod(pod.Namespace, pod.Name)
+		problems := e.diagnose(pod, reported[name], broken)
+		problems = append(problems, e.usageProblems(pod, usage[name], problems)...)
+		for _, p := range problems {
+			p.Object, p.Pod = e.owners.OfPod(pod), pod.Name
+			found = append(found, p)
+		}
+	}
+	return mergeReplicas(found)
+}
+
+// mergeReplicas retains, of the pods of one workload that have the same kind of problem, those of
+// the first pod with an error, or else of the first pod.
+func mergeReplicas(problems []health.Problem) []health.Problem {
+	type group struct {
+		example health.Problem
+		pods    sets.Set[string]
+	}
+	groups := map[health.Key]*group{}
+	for _, p := range problems {
+		g := groups[p.Key()]
+		if g == nil {
+			g = &group{p, sets.New[string]()}
+			groups[p.Key()] = g
+		}
+		if p.IsError() && !g.example.IsError() {
+			g.example = p
+		}
+		g.pods.Insert(p.Pod)
+	}
+	var merged []health.Problem
+	for _, p := range problems {
+		g := groups[p.Key()]
+		if p.Pod != g.example.Pod {
+			continue
+		}
+		if g.pods.Len() > 1 {
+			p.Message += fmt.Sprintf(" (%d pods)", g.pods.Len())
+		}
+		merged = append(merged, p)
+	}
+	return merged
+}
+
+// diagnose returns a pod's problems, without their Object. Its status explains a failed sync better
+// than the kubelet's error does, and anything else explains why it is not ready.
+func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, broken sets.Set[health.Object]) []health.Problem {
+	switch {
+	case pod.DeletionTimestamp != nil:
+		if len(reported) > 0 {
+			return reported
+		}
+		return e.overdueTermination(pod)
+	case pod.Status.Phase == v1.PodSucceeded:
+		return reported
+	case pod.Status.Phase == v1.PodFailed:
+		return slices.Concat(reported, e.failedPod(pod))
+	}
+	own := e.containerProblems(pod)
+	if slices.ContainsFunc(own, health.Problem.IsError) {
+		reported = slices.DeleteFunc(slices.Clone(reported), func(p health.Problem) bool { return p.Code == health.PodSyncFailed })
+	}
+	if all := slices.Concat(own, reported); len(all) > 0 {
+		return all
+	}
+	if broken.Has(health.Node(pod.Spec.NodeName)) && e.nodeIsDown(pod.Spec.NodeName) || broken.HasAny(workloads.ClaimsOf(pod)...) {
+		return nil
+	}
+	return e.unreadyPod(pod)
+}
+
+func (e *evaluation) overdueTermination(pod *v1.Pod) []health.Problem {
+	due := pod.DeletionTimestamp.Time // the end of the grace period
+	if e.Now.Sub(due) <= grace {
+		return nil
+	}
+	message := "a deleted pod has not terminated"
+	if len(pod.Finalizers) > 0 {
+		message = "a deleted pod waits for the finalizer " + pod.Finalizers[0]
+	}
+	return []health.Problem{{
+		Code: health.PodStuckTerminating, Severity: health.Warning, Message: message, Since: due, Hint: e.describePod(pod),
+	}}
+}
+
+// failedPod reports a pod that will not run again. If a controller has replaced it, only a recent
+// eviction counts. An eviction is an error only for a static pod, which should still be running.
+func (e *evaluation) failedPod(pod *v1.Pod) []health.Problem {
+	name := health.Pod(pod.Namespace, pod.Name)
+	evicted, replaced := pod.Status.Reason == reason.Evicted, e.owners.OfPod(pod) != name
+	p := health.Problem{
+		Code: health.PodFailed, Severity: health.Warning, Message: pod.Status.Reason + ": " + pod.Status.Message, Since: failedAt(pod),
+		Hint: "remove the cause and create the pod again; " + e.command("delete", name) + " ends this problem",
+	}
+	switch {
+	case replaced && (!evicted || e.Now.Sub(p.Since) > recent):
+		return nil
+	case replaced:
+		p.Code, p.Hint = health.PodEvicted, "raise the pod's requests or limits, or free the resource"
+	case evicted:
+		p.Code = health.PodEvicted
+	case pod.Status.Message != "":
+		p.Severity = health.Error
+	default:
+		p.Message, p.Log = failure(pod)
+	}
+	if staticpod.IsStatic(pod) || staticpod.IsMirror(pod) {
+		p.Severity, p.Hint = health.Error, "remove the cause; editing the pod's manifest starts it again"
+	}
+	return []health.Problem{p}
+}
+
+// failedAt returns the time of a failed pod's last change.
+func failedAt(pod *v1.Pod) time.Time {
+	last := createdAt(pod)
+	for _, c := range pod.Status.Conditions {
+		if c.LastTransitionTime.After(last) {
+			last = c.LastTransitionTime.Time
+		}
+	}
+	return last
+}
+
+// createdAt also works for a static pod, which has no creation time of its own.
+func createdAt(pod *v1.Pod) time.Time {
+	if pod.CreationTimestamp.IsZero() && pod.Status.StartTime != nil {
+		return pod.Status.StartTime.Time
+	}
+	return pod.CreationTimestamp.Time
+}
+
+// failure returns why a pod failed, and the run whose log says more.
+func failure(pod *v1.Pod) (string, health.Log) {
+	for _, s := range workloads.ContainerStatuses(pod) {
+		if exit := s.State.Terminated; exit != nil && exit.ExitCode != 0 {
+			return describeExit(s.Name, exit), logOf(s)
+		}
+	}
+	return cmp.Or(pod.Status.Message, "the pod has failed"), health.Log{}
+}
+
+// unreadyPod reports a pod that is not ready although none of its containers has failed.
+func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
+	p := health.Problem{Code: health.PodNotReady, Message: "a pod is still starting", Since: createdAt(pod), Hint: e.describePod(pod)}
+	if name := pod.Spec.SchedulerName; pod.Spec.NodeName == "" && name != "" && name != v1.DefaultSchedulerName {
+		p.Message, p.Hint = fmt.Sprintf("waiting for the scheduler %q", name), "unless you run that scheduler, remove spec.schedulerName"
+	}
+	for _, c := range pod.Status.Conditions {
+		switch {
+		case c.Type == v1.PodReady && c.Status == v1.ConditionTrue, c.Reason == v1.PodReasonSchedulingGated:
+			return nil
+		case c.Type == v1.PodScheduled && c.Status == v1.ConditionFalse:
+			return []health.Problem{{
+				Code: health.PodUnschedulable, Severity: e.severityAfter(p.Since), Message: cmp.Or(c.Message, c.Reason), Since: p.Since,
+				Hint: "check the pod's requests, node selector, tolerations and claims",
+			}}
+		case c.Type == v1.PodReady:
+			p.Message, p.Since = cmp.Or(c.Message, p.Message), c.LastTransitionTime.Time
+		}
+	}
+	if pod.Status.Reason != "" && pod.Status.Message != "" { // the node holds it back
+		p.Severity, p.Message = health.Error, pod.Status.Reason+": "+pod.Status.Message
+		return []health.Problem{p}
+	}
+	if p.Since.IsZero() || e.Now.Sub(p.Since) <= grace {
+		return nil
+	}
+	p.Severity = e.severityAfter(p.Since)
+	event := e.lastEvent(eventUID(pod), reason.Unhealthy, reason.FailedMount, reason.FailedCreatePodSandBox, reason.NetworkNotReady)
+	switch {
+	case event == nil || lastSeen(event).Before(p.Since):
+	case event.Reason == reason.Unhealthy:
+		probe, _, _ := strings.Cut(event.Message, " ") // the rest may be the probe's output
+		p.Message = "the " + strings.ToLower(probe) + " probe fails"
+	default:
+		p.Message = event.Message
+	}
+	return []health.Problem{p}
+}
+
+func (e *evaluation) describePod(pod *v1.Pod) string {
+	return "see " + e.command("describe", health.Pod(pod.Namespace, pod.Name))
+}
+
+// eventUID returns the UID in a pod's events. Those of a mirror pod have the static pod's.
+func eventUID(pod *v1.Pod) types.UID {
+	return cmp.Or(types.UID(pod.Annotations[staticpod.MirrorAnnotation]), pod.UID)
+}

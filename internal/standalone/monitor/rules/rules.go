@@ -1,0 +1,156 @@
+// Package rules derives the list of problems from API objects, usage, and what a node's components
+// report. A standalone node and the dashboard of a cluster use the same rules.
+//
+// One cause is one problem. A pod's problem is reported on its workload, once however many pods have
+// it, and a symptom is left out if its cause is in the list. Nothing is remembered between
+// evaluations, so a problem ends when its cause does.
+//
+// A message never quotes a container's output, because it may be sent off the host.
+//
+// Everything here is a pure function.
+package rules
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+const (
+	// grace is how long a state that often passes by itself may last before it is a problem.
+	grace = 2 * time.Minute
+	// deadline is how long such a state may last before it is an error. It is a Deployment's
+	// default progress deadline.
+	deadline = 10 * time.Minute
+	// recent is how long an OOM kill or eviction remains a warning after the workload has recovered.
+	recent = 10 * time.Minute
+)
+
+// Input is what the rules evaluate. Only Now and Objects are required.
+type Input struct {
+	Now time.Time
+	*workloads.Objects
+
+	// Nodes and PersistentVolumes are for a cluster. A standalone node's components know more
+	// about both, and report it.
+	Nodes             []*v1.Node
+	PersistentVolumes []*v1.PersistentVolume
+	Reported          []health.Problem
+
+	Usage   []NodeUsage
+	Scrapes []v1alpha1.NodeScrape
+	Volumes []v1alpha1.VolumeMetrics
+	// Unenforced holds the claims that are known to have no hard limit.
+	Unenforced sets.Set[health.Object]
+
+	// Kubectl is the command that remedies name. Default: kubectl.
+	Kubectl string
+}
+
+// An evaluation is an Input with its indexes.
+type evaluation struct {
+	Input
+	workloads []workloads.Workload
+	owners    workloads.Owners
+	pods      map[health.Object]*v1.Pod
+	events    map[types.UID][]*v1.Event // by involved object, newest first
+}
+
+// Evaluate returns all problems, including the reported ones, in the order of [health.Sort].
+func Evaluate(in Input) []health.Problem {
+	e := newEvaluation(in)
+	problems := slices.DeleteFunc(slices.Clone(in.Reported), e.isOfPod)
+	problems = append(problems, e.nodeProblems()...)
+	problems = append(problems, e.claimProblems(problems)...)
+	problems = append(problems, e.podProblems(problems)...)
+	problems = append(problems, e.jobProblems()...)
+	problems = append(problems, e.createProblems()...)
+	problems = e.withDeadlines(problems)
+	problems = append(problems, e.scheduleProblems(problems)...)
+	problems = append(problems, e.autoscalerProblems(problems)...)
+	problems = slices.Concat(problems, e.serviceProblems(), e.ingressProblems(), e.volumeProblems(), e.diskProblems())
+	for i := range problems {
+		problems[i].Severity = cmp.Or(problems[i].Severity, health.Error)
+	}
+	health.Sort(problems)
+	return problems
+}
+
+func newEvaluation(in Input) *evaluation {
+	in.Kubectl = cmp.Or(in.Kubectl, "kubectl")
+	e := &evaluation{
+		Input:     in,
+		workloads: in.Workloads(),
+		owners:    in.Owners(),
+		pods:      make(map[health.Object]*v1.Pod, len(in.Pods)),
+		events:    map[types.UID][]*v1.Event{},
+	}
+	for _, pod := range in.Pods {
+		e.pods[health.Pod(pod.Namespace, pod.Name)] = pod
+	}
+	for _, event := range in.Warnings {
+		e.events[event.InvolvedObject.UID] = append(e.events[event.InvolvedObject.UID], event)
+	}
+	for _, events := range e.events {
+		slices.SortStableFunc(events, func(a, b *v1.Event) int { return lastSeen(b).Compare(lastSeen(a)) })
+	}
+	return e
+}
+
+// isOfPod reports whether a reported problem is that of a known pod, rather than of its definition.
+func (e *evaluation) isOfPod(p health.Problem) bool {
+	return p.File == "" && p.Source == "" && e.pods[p.Object] != nil
+}
+
+// lastEvent returns an object's newest warning that has one of the reasons, or nil.
+func (e *evaluation) lastEvent(uid types.UID, reasons ...string) *v1.Event {
+	for _, event := range e.events[uid] {
+		if slices.Contains(reasons, event.Reason) {
+			return event
+		}
+	}
+	return nil
+}
+
+func lastSeen(e *v1.Event) time.Time {
+	if e.Series != nil {
+		return e.Series.LastObservedTime.Time
+	}
+	return cmp.Or(e.LastTimestamp.Time, e.EventTime.Time)
+}
+
+// severityAfter returns the severity of a state that often passes by itself.
+func (e *evaluation) severityAfter(since time.Time) health.Severity {
+	if e.Now.Sub(since) > deadline {
+		return health.Error
+	}
+	return health.Warning
+}
+
+// command returns a quoted kubectl command that acts on an object.
+func (e *evaluation) command(verb string, o health.Object) string {
+	text := fmt.Sprintf("%s %s %s %s", e.Kubectl, verb, strings.ToLower(o.Kind), o.Name)
+	if o.Namespace != "" {
+		text += " -n " + o.Namespace
+	}
+	return `"` + text + `"`
+}
+
+// affected returns the objects that have one of the problems.
+func affected(problems []health.Problem) sets.Set[health.Object] {
+	objects := sets.New[health.Object]()
+	for _, p := range problems {
+		objects.Insert(p.Object)
+	}
+	return objects
+}

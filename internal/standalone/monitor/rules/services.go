@@ -1,0 +1,88 @@
+package rules
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// applyGrace is how long after a Service its workload may be created.
+const applyGrace = 10 * time.Second
+
+func (e *evaluation) serviceProblems() []health.Problem {
+	var problems []health.Problem
+	endpoints := e.SlicesByService()
+	for _, s := range e.Services {
+		object := workloads.Ref("Service", s)
+		if own := endpoints[object]; len(own) > 0 {
+			problems = append(problems, missingPorts(s, own)...)
+			continue
+		}
+		if len(s.Spec.Selector) == 0 || s.Spec.Type == v1.ServiceTypeExternalName || e.Now.Sub(s.CreationTimestamp.Time) < applyGrace {
+			continue
+		}
+		// A selected workload without ready pods has its own problem, or is scaled to zero.
+		selectsWorkload := slices.ContainsFunc(e.workloads, func(w workloads.Workload) bool { return workloads.Selects(s, w.Object.Namespace, w.PodLabels()) })
+		selectsPod := slices.ContainsFunc(e.Pods, func(p *v1.Pod) bool { return !workloads.HasEnded(p) && workloads.Selects(s, p.Namespace, p.Labels) })
+		if !selectsWorkload && !selectsPod {
+			problems = append(problems, health.Problem{
+				Code: health.ServiceWithoutEndpoints, Severity: health.Warning, Object: object,
+				Message: "no endpoints: no pod has the labels " + labels.Set(s.Spec.Selector).String(),
+				Hint:    "make spec.selector match the labels of the pods",
+			})
+		}
+	}
+	return problems
+}
+
+// missingPorts reports each named target port that none of a Service's pods has.
+func missingPorts(s *v1.Service, own []*discoveryv1.EndpointSlice) []health.Problem {
+	served := sets.New[string]()
+	for _, slice := range own {
+		for _, p := range slice.Ports {
+			served.Insert(ptr.Deref(p.Name, ""))
+		}
+	}
+	var problems []health.Problem
+	for i, p := range s.Spec.Ports {
+		if p.TargetPort.StrVal != "" && !served.Has(p.Name) {
+			problems = append(problems, health.Problem{
+				Code: health.TargetPortMissing, Severity: health.Warning, Object: workloads.Ref("Service", s),
+				Field:   fmt.Sprintf("spec.ports[%d].targetPort", i),
+				Message: fmt.Sprintf("no selected pod has a port named %q", p.TargetPort.StrVal),
+				Hint:    "name the container's port, or use its number",
+			})
+		}
+	}
+	return problems
+}
+
+func (e *evaluation) ingressProblems() []health.Problem {
+	var classes []networkingv1.IngressClass
+	for _, class := range e.IngressClasses {
+		classes = append(classes, *class)
+	}
+	var problems []health.Problem
+	for _, i := range e.Ingresses {
+		if message := advice.Ingress(i.Name, i.Spec.IngressClassName, classes); message != "" {
+			cause, hint, _ := strings.Cut(message, "; ")
+			problems = append(problems, health.Problem{
+				Code: health.IngressWithoutController, Severity: health.Warning, Object: workloads.Ref("Ingress", i),
+				Message: cause, Hint: hint,
+			})
+		}
+	}
+	return problems
+}

@@ -1,0 +1,152 @@
+package standalone
+
+import (
+	"context"
+	"encoding/json"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+const (
+	// evaluationTimeout bounds the API's share of a report, so that a hung API leaves the rest readable.
+	evaluationTimeout = 3 * time.Second
+	// logTimeout and maxLogs bound the reading of crashed containers' logs for a report.
+	logTimeout = 2 * time.Second
+	maxLogs    = 20
+
+	// historyDir, in the root directory, holds past usage and problems. It is disposable.
+	historyDir = "history"
+)
+
+// newMonitor creates the record of the node's problems.
+func (n *node) newMonitor() (*monitor.Monitor, error) {
+	m := monitor.New(monitor.Config{
+		Evaluate: func(ctx context.Context) []health.Problem {
+			_, problems := n.evaluate(ctx, n.report(ctx))
+			return problems
+		},
+		Ready: n.ready,
+		File:  n.in.Path(historyDir, "problems.json"),
+		Log:   n.logger("monitor"),
+	})
+	return m, n.metrics.Register(m)
+}
+
+// evaluate applies the rules to the problems of a report, the API's objects and the node's usage.
+// Without the API, they still see the kubelet's pods.
+func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objects, []health.Problem) {
+	ctx, cancel := context.WithTimeout(ctx, evaluationTimeout)
+	defer cancel()
+	in := rules.Input{
+		Now:      time.Now(),
+		Objects:  &workloads.Objects{},
+		Reported: slices.Concat(r.Problems, r.Warnings, n.hostWarnings(), n.metricsAPI.Problems()),
+		Kubectl:  "holdfast kubectl",
+	}
+	var growth *v1alpha1.Growth
+	if r.Ready {
+		// The kubelet has the other pods, with a newer status.
+		elsewhere := fields.OneTermNotEqualSelector("spec.nodeName", n.cfg.NodeName)
+		if objects, err := workloads.List(ctx, n.api.admin, elsewhere.String()); err != nil {
+			in.Reported = append(in.Reported, health.Problem{
+				Code: health.StatusIncomplete, Severity: health.Warning, Object: health.Node(n.cfg.NodeName), Message: err.Error(),
+				Hint: "if this lasts, see the node's log",
+			})
+		} else {
+			in.Objects = objects
+			in.Volumes, growth = n.storageMetrics(ctx, len(objects.Claims) > 0)
+		}
+	}
+	for _, pod := range n.kubelet.Pods() {
+		// A static pod that was removed and added again still shows its predecessor's status.
+		if !staticpod.IsStatic(pod) || workloads.HasEnded(pod) || !n.kubelet.IsTerminating(pod.UID) {
+			in.Pods = append(in.Pods, pod)
+		}
+	}
+	// The first of a workload's pods stands for all, and should be the same one each time.
+	slices.SortFunc(in.Pods, func(a, b *v1.Pod) int { return strings.Compare(a.Name, b.Name) })
+	n.addUsage(&in, growth)
+	return in.Objects, rules.Evaluate(in)
+}
+
+// storageMetrics returns the usage of claims and the growth of the node's disk, as far as the
+// metrics server has measured them.
+func (n *node) storageMetrics(ctx context.Context, hasClaims bool) (volumes []v1alpha1.VolumeMetrics, growth *v1alpha1.Growth) {
+	if hasClaims {
+		volumes = listMetrics[v1alpha1.VolumeMetrics](ctx, n, v1alpha1.Volumes, nil)
+	}
+	for _, node := range listMetrics[v1alpha1.NodeUsage](ctx, n, v1alpha1.NodeUsages, url.Values{v1alpha1.ParamDetails: {"true"}}) {
+		if node.Filesystem != nil {
+			growth = node.Filesystem.Growth
+		}
+	}
+	return volumes, growth
+}
+
+func listMetrics[T any](ctx context.Context, n *node, resource string, query url.Values) []T {
+	request := n.api.admin.CoreV1().RESTClient().Get().AbsPath(v1alpha1.Path, resource).SetHeader("Accept", "application/json")
+	for name := range query {
+		request.Param(name, query.Get(name))
+	}
+	var list v1alpha1.List[T]
+	data, err := request.DoRaw(ctx)
+	if err == nil {
+		err = json.Unmarshal(data, &list)
+	}
+	if err != nil {
+		n.logger("monitor").Debug("cannot read usage; evaluating without it", "resource", resource, "err", err)
+	}
+	return list.Items
+}
+
+// addUsage adds the kubelet's last stats to the input of the rules.
+func (n *node) addUsage(in *rules.Input, growth *v1alpha1.Growth) {
+	stats := n.kubelet.Stats()
+	if stats == nil {
+		return
+	}
+	usage := rules.NodeUsage{Summary: stats.Summary, Growth: growth}
+	if cfg, err := nodeconfig.EffectiveKubelet(n.cfg, n.in, "", 0); err == nil { // the kubelet was created from it
+		usage.Hard, usage.Soft = cfg.EvictionHard, cfg.EvictionSoft
+	}
+	in.Usage = []rules.NodeUsage{usage}
+	in.Unenforced = sets.New[health.Object]()
+	for i, volumes := range stats.Volumes {
+		for _, v := range volumes {
+			if v.Unenforced {
+				in.Unenforced.Insert(workloads.Claim(stats.Summary.Pods[i].PodRef.Namespace, v.Claim))
+			}
+		}
+	}
+}
+
+// addLogs gives each crash the end of its log.
+func (n *node) addLogs(ctx context.Context, problems []health.Problem) {
+	ctx, cancel := context.WithTimeout(ctx, logTimeout)
+	defer cancel()
+	var reads sync.WaitGroup
+	left := maxLogs
+	for i, p := range problems {
+		if p.Log.Container != "" && left > 0 {
+			left--
+			reads.Go(func() { problems[i].Log.Tail = workloads.LogTail(ctx, n.api.admin.CoreV1(), p) })
+		}
+	}
+	reads.Wait()
+}
