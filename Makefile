@@ -117,7 +117,7 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/traefik $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
+test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
 	@./test/runner/run unit integration e2e lifetime guest
 
 test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
@@ -127,7 +127,7 @@ test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hou
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
 
-integration: build images $(PEERS) $(NFPM) ## tests of components on real parts (root)
+integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns ## tests of components on real parts (root)
 	@./test/runner/run integration
 
 e2e: build $(PEERS) $(BIN)/tools/traefik ## black box: the binary, a real containerd, kubectl (root)
@@ -201,6 +201,10 @@ $(BIN)/tools/helm: test/peers/helm/go.mod
 $(BIN)/tools/vpa-recommender: test/peers/vpa/go.mod
 	@echo "Building the Vertical Pod Autoscaler's recommender for the tests (once; about 2 minutes)"
 	@cd test/peers/vpa && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) k8s.io/autoscaler/vertical-pod-autoscaler/pkg/recommender
+
+$(BIN)/tools/coredns: test/peers/coredns/go.mod test/peers/coredns/main.go
+	@echo "Building CoreDNS for the tests (once; about a minute)"
+	@cd test/peers/coredns && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) .
 
 $(BIN)/tools/upstream-kubelet: bench/upstreamkubelet/go.mod
 	@echo "Building the upstream kubelet for the tests (once; about 2 minutes)"

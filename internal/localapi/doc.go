@@ -27,8 +27,9 @@
 // Acknowledged writes survive kill -9. Anonymous requests get status 401, even
 // for /healthz and /version. Requests are authorized by RBAC with upstream's
 // default roles; there is no node authorizer, so group system:nodes is bound to
-// role system:node. A store that is locked, damaged or from a newer release
-// gives an error that names the remedy.
+// role system:node. Controllers act under upstream's user names (componentauth.go).
+// A store that is locked, damaged or from a newer release gives an error that
+// names the remedy.
 //
 // # What is served
 //

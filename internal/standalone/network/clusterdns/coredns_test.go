@@ -82,6 +82,9 @@ func (g *generator) intended(name string, qtype uint16, got, want string) bool {
 	case slices.Contains(g.aliases, name):
 		// An ExternalName Service is an alias for every type of record, not only for addresses.
 		return qtype != dns.TypeA && qtype != dns.TypeAAAA && qtype != dns.TypeCNAME
+	case strings.HasSuffix(name, ".arpa."):
+		// A reverse name exists for the other types too, without data.
+		return qtype != dns.TypePTR && strings.HasPrefix(got, "NOERROR") && strings.HasPrefix(want, "NXDOMAIN")
 	case got == noData && want == nameError:
 		// A name exists for every type or for none, and also if only names below it have records.
 		return qtype == dns.TypeTXT || strings.HasPrefix(name, "_tcp.") || strings.HasPrefix(name, "dns-version.")

@@ -187,9 +187,11 @@ func resourceRecords(name string, records []zonefile.Record, qtype uint16) []dns
 
 // authority returns the SOA record of the zone that contains name.
 func authority(name string) dns.RR {
-	owner := apex
-	if dns.IsSubDomain(reverseApex, name) {
-		owner = reverseApex
+	owner := name // a name from the settings is a zone of its own
+	for _, parent := range []string{apex, reverseApex} {
+		if dns.IsSubDomain(parent, name) {
+			owner = parent
+		}
 	}
 	return &dns.SOA{
 		Hdr: dns.RR_Header{Name: owner, Rrtype: dns.TypeSOA, Class: dns.ClassINET, Ttl: ttl},
