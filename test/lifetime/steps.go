@@ -191,14 +191,30 @@ func retire(m *model, name string) []string {
 	return append(remove(m, name), until(`[ -z "$(kubectl get pods -n `+name+` -o name)" ]`))
 }
 
-func deleteClaim(m *model, name string) []string {
+// abandon retires an application whose claim is about to be deleted. A volume that a new claim has
+// recovered has the policy Retain, so the operator gives it its class's policy again.
+func abandon(m *model, name string) []string {
 	m.claims[name]++
-	return append(retire(m, name), "kubectl delete pvc --all -n "+name)
+	if appNamed(name).class == classPool {
+		return retire(m, name)
+	}
+	return append(retire(m, name), deleteWithClaim(name))
+}
+
+func deleteWithClaim(namespace string) string {
+	return "kubectl patch pv " + volumeOf(namespace) + ` -p '{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}'`
+}
+
+func volumeOf(namespace string) string {
+	return "$(kubectl get pvc -n " + namespace + " -o jsonpath='{.items[0].spec.volumeName}')"
+}
+
+func deleteClaim(m *model, name string) []string {
+	return append(abandon(m, name), "kubectl delete pvc --all -n "+name)
 }
 
 func deleteNamespace(m *model, name string) []string {
-	m.claims[name]++
-	return append(retire(m, name), "kubectl delete namespace "+name)
+	return append(abandon(m, name), "kubectl delete namespace "+name)
 }
 
 func hasDirectory(m *model, a app) bool {
@@ -209,7 +225,8 @@ func hasDirectory(m *model, a app) bool {
 func undelete(m *model, name string) []string {
 	s := m.manifests[name]
 	return slices.Concat(retire(m, name), []string{
-		"kubectl get pvc data -n " + name + " -o jsonpath='{.spec.volumeName}' >" + stagingDir + "/volume",
+		deleteWithClaim(name),
+		"echo " + volumeOf(name) + " >" + stagingDir + "/volume",
 		"kubectl delete pvc data -n " + name,
 		until("holdfast disks undelete $(cat " + stagingDir + "/volume)"),
 	}, m.write(name, s))
