@@ -39,7 +39,7 @@ jobs:
   # The full tier needs Debian: the guest's kernel and root file system, the images' tools and
   # Chromium come from the host's release.
   full:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     container:
       image: golang:1.26-bookworm
