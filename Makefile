@@ -3,7 +3,10 @@
 SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 BIN         := bin
-VERSION     := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
+# Without a tag, the version is a prerelease of the next one: v0.3.0-dev.TIME.gCOMMIT.
+NEXT        := $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/version/version.go)
+VERSION     := $(shell git describe --tags --dirty 2>/dev/null || \
+	TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=$(NEXT).%cd.g%h$$(git diff --quiet HEAD 2>/dev/null || echo -dirty) 2>/dev/null || echo $(NEXT))
 # sudo resets PATH; go.dev's instructions install Go here.
 export PATH := $(PATH):/usr/local/go/bin
 GO          ?= $(or $(shell command -v go),/usr/local/go/bin/go)
@@ -31,7 +34,7 @@ UNITDIR     ?= $(if $(filter /usr/local /usr/local/,$(PREFIX)),/usr/local)/lib/s
 LINK        ?= /usr/local/bin/holdfast
 DIST        := dist
 ARCHES      := amd64 arm64
-FORMATS     := deb rpm tar
+FORMATS     := deb rpm tar bin
 NFPM        := $(BIN)/tools/nfpm
 HOST_ARCH    = $(shell $(GO) env GOHOSTARCH)
 SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || date +%s)
@@ -87,7 +90,7 @@ install: $(if $(BUILT),,$(if $(DESTDIR),,$(DEPS_WITH_APT)) build) ## install pro
 # Removes the link of "make up", which would shadow an installed binary.
 unlink = [[ $$(readlink $(LINK)) != $(abspath $(BIN))/holdfast ]] || rm -f $(LINK) || true
 
-packages: $(if $(BUILT),,$(DEPS_WITH_APT) $(BIN)/holdfast $(BIN)/holdfast-kubelet runtime) $(NFPM) ## build a deb, an rpm and a tarball for this machine in dist/ (FORMATS=, MAINTAINER=)
+packages: $(if $(BUILT),,$(DEPS_WITH_APT) $(BIN)/holdfast $(BIN)/holdfast-kubelet runtime) $(NFPM) ## build a deb, an rpm, a tarball and a single file for this machine in dist/ (FORMATS=, MAINTAINER=)
 	@$(RELEASE) ./hack/package $(BIN) $(HOST_ARCH) $(DIST) $(FORMATS)
 
 # A release is reproducible, and its images are tagged with its version.

@@ -1,11 +1,15 @@
 package runtimehost
 
 import (
+	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/payload"
 )
 
 // FindRuntimeDir returns the directory of the bundled binaries: $HOLDFAST_RUNTIME_DIR, runtime/
@@ -17,6 +21,9 @@ func FindRuntimeDir() (string, error) {
 	exe, err := os.Executable() // with links resolved
 	if err != nil {
 		return "", fmt.Errorf("find the bundled container runtime: %w", err)
+	}
+	if dir, err := unpackRuntime(exe); !errors.Is(err, payload.ErrNone) {
+		return dir, err
 	}
 	candidates := runtimeDirs(exe)
 	for _, dir := range candidates {
@@ -37,4 +44,23 @@ func runtimeDirs(exe string) []string {
 		dirs = append(dirs, filepath.Join(prefix, "libexec", "holdfast"))
 	}
 	return slices.Compact(append(dirs, "/usr/libexec/holdfast"))
+}
+
+// UnpackedDir returns where the executable at a path unpacks the runtime that it carries. It does not
+// depend on the version, because running shims remember the path of runc.
+func UnpackedDir(executable string) string {
+	return fmt.Sprintf("/var/lib/holdfast-runtime/%.4x", sha256.Sum256([]byte(executable)))
+}
+
+func unpackRuntime(executable string) (string, error) {
+	carried, err := payload.Open("/proc/self/exe") // the path may hold a newer version by now
+	if err != nil {
+		return "", err
+	}
+	defer carried.Close() //nolint:errcheck // it was only read
+	dir := UnpackedDir(executable)
+	if err := carried.Unpack(dir); err != nil {
+		return "", fmt.Errorf("unpack the container runtime, which needs root: %w", err)
+	}
+	return dir, nil
 }

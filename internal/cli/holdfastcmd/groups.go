@@ -15,6 +15,7 @@ func addCommands(root *cobra.Command, g *global) {
 		newUp(g),
 		newDown(g),
 		newRestart(g),
+		newInstall(),
 		newUninstall(g),
 	)
 	addGroup(root, "Deploy workloads:",

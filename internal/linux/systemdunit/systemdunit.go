@@ -98,6 +98,19 @@ func (u Unit) Disable(ctx context.Context) error {
 	return u.unlessRemoved(ctx, err)
 }
 
+// EnableAndRestart loads the unit's file again, enables the unit, and waits until it has restarted.
+func (u Unit) EnableAndRestart(ctx context.Context) error {
+	if err := exec.CommandContext(ctx, "systemctl", "daemon-reload").Run(); err != nil {
+		return fmt.Errorf("systemctl daemon-reload: %w", err)
+	}
+	for _, verb := range []string{"enable", "restart"} {
+		if _, err := u.systemctl(ctx, verb); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // unlessRemoved returns err if the unit still exists. A transient unit is removed when it stops.
 func (u Unit) unlessRemoved(ctx context.Context, err error) error {
 	if err != nil && u.has(ctx, "LoadState", "not-found") {

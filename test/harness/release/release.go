@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// Package returns the path of a package of bin/ with a version such as 1.2.3. The format is deb, rpm
-// or tar. Every binary differs from that of another version, so an upgrade replaces them all.
+// Package returns the path of a package of bin/ with a version such as 1.2.3. The format is deb, rpm,
+// tar or bin. Every binary differs from that of another version, so an upgrade replaces them all.
 func Package(t *testing.T, version, format string) string {
 	t.Helper()
 	testenv.Need(t, "nfpm")

@@ -1,0 +1,200 @@
+// Package payload appends a tree of files to an executable, and unpacks it again.
+//
+// The tree is a zip archive after the end of the ELF file. The kernel does not map it, so it costs a
+// running process no memory. Unpack is safe across goroutines and processes.
+package payload
+
+import (
+	"archive/zip"
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+// marker is the archive's comment. It tells a payload from a zip file among a program's data.
+const marker = "holdfast payload 1"
+
+// stampFile names the file that identifies what was unpacked into a directory.
+const stampFile = ".payload"
+
+// ErrNone is returned by Open for an executable without a payload.
+var ErrNone = errors.New("the executable carries no files")
+
+// Write writes program followed by the regular files of tree. The output depends only on their
+// content and on which are executable.
+func Write(w io.Writer, program io.Reader, tree fs.FS) error {
+	size, err := io.Copy(w, program)
+	if err != nil {
+		return err
+	}
+	archive := zip.NewWriter(w)
+	archive.SetOffset(size)
+	err = fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		return add(archive, tree, name)
+	})
+	return errors.Join(err, archive.SetComment(marker), archive.Close())
+}
+
+func add(archive *zip.Writer, tree fs.FS, name string) error {
+	file, err := tree.Open(name)
+	if err != nil {
+		return err
+	}
+	defer file.Close() //nolint:errcheck // it was only read
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	header := &zip.FileHeader{Name: name, Method: zip.Deflate}
+	header.SetMode(0o644)
+	if info.Mode()&0o100 != 0 {
+		header.SetMode(0o755)
+	}
+	w, err := archive.CreateHeader(header)
+	if err == nil {
+		_, err = io.Copy(w, file)
+	}
+	return err
+}
+
+// A Payload is the tree that an executable carries.
+type Payload struct{ *zip.ReadCloser }
+
+// Open opens the payload of an executable.
+func Open(executable string) (Payload, error) {
+	archive, err := zip.OpenReader(executable)
+	switch {
+	case errors.Is(err, zip.ErrFormat):
+		return Payload{}, ErrNone
+	case err != nil:
+		return Payload{}, err
+	case archive.Comment != marker:
+		return Payload{}, errors.Join(ErrNone, archive.Close())
+	default:
+		return Payload{archive}, nil
+	}
+}
+
+// Unpack makes dir hold exactly the payload's files, and writes nothing if it does already. Every
+// file is verified against its checksum before the directory is replaced in one step. A file whose
+// content is unchanged keeps its inode, so that a process that runs it does not count as outdated.
+func (p Payload) Unpack(dir string) error {
+	if p.isIn(dir) {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+		return err
+	}
+	parent, err := os.Open(filepath.Dir(dir))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	if err := unix.Flock(int(parent.Fd()), unix.LOCK_EX); err != nil {
+		return fmt.Errorf("lock %s: %w", parent.Name(), err)
+	}
+	defer unix.Flock(int(parent.Fd()), unix.LOCK_UN) //nolint:errcheck // closing it unlocks too, unless a child has inherited it
+	if p.isIn(dir) {
+		return nil
+	}
+
+	stage := dir + ".new"
+	err = os.RemoveAll(stage)
+	for _, file := range p.File {
+		if err == nil {
+			err = extract(file, filepath.Join(stage, file.Name), filepath.Join(dir, file.Name))
+		}
+	}
+	if err == nil {
+		err = os.WriteFile(filepath.Join(stage, stampFile), p.stamp(), 0o644)
+	}
+	if err == nil {
+		err = unix.Syncfs(int(parent.Fd()))
+	}
+	if err == nil {
+		err = exchange(stage, dir)
+	}
+	return errors.Join(err, os.RemoveAll(stage))
+}
+
+// stamp identifies the payload's content.
+func (p Payload) stamp() []byte {
+	var stamp bytes.Buffer
+	for _, file := range p.File {
+		fmt.Fprintf(&stamp, "%08x %d %s\n", file.CRC32, file.UncompressedSize64, file.Name)
+	}
+	return stamp.Bytes()
+}
+
+// isIn reports whether the payload was unpacked into dir, and no file has since been removed or
+// truncated.
+func (p Payload) isIn(dir string) bool {
+	stamp, err := os.ReadFile(filepath.Join(dir, stampFile))
+	return err == nil && bytes.Equal(stamp, p.stamp()) && !slices.ContainsFunc(p.File, func(file *zip.File) bool {
+		info, err := os.Stat(filepath.Join(dir, file.Name))
+		return err != nil || uint64(info.Size()) != file.UncompressedSize64
+	})
+}
+
+// extract writes a file to path, or links to current if that is the same.
+func extract(file *zip.File, path, current string) error {
+	if !filepath.IsLocal(file.Name) {
+		return fmt.Errorf("the executable is damaged: it carries the file %q", file.Name)
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	if want, have := digest(file.Open), digest(func() (io.ReadCloser, error) { return os.Open(current) }); want == "" {
+		return fmt.Errorf("the executable is damaged: %s does not match its checksum", file.Name)
+	} else if want == have {
+		return os.Link(current, path)
+	}
+	content, err := file.Open()
+	if err != nil {
+		return err
+	}
+	defer content.Close()
+	out, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(out, content)
+	return errors.Join(err, out.Chmod(file.Mode().Perm()), out.Close())
+}
+
+// digest returns the SHA-256 of some content, or "" if it cannot be read.
+func digest(open func() (io.ReadCloser, error)) string {
+	content, err := open()
+	if err != nil {
+		return ""
+	}
+	defer content.Close()
+	hash := sha256.New()
+	if _, err := io.Copy(hash, content); err != nil {
+		return ""
+	}
+	return string(hash.Sum(nil))
+}
+
+// exchange swaps two directories, or renames the first if the second does not exist.
+func exchange(stage, dir string) error {
+	err := unix.Renameat2(unix.AT_FDCWD, stage, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE)
+	if errors.Is(err, unix.ENOENT) {
+		return os.Rename(stage, dir)
+	}
+	if err != nil {
+		return fmt.Errorf("replace %s: %w", dir, err)
+	}
+	return nil
+}

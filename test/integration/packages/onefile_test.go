@@ -1,0 +1,75 @@
+//go:build full
+
+package packages
+
+import (
+	"errors"
+	"os"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/release"
+	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// TestOneFile installs the single-file release on a host that has nothing of Holdfast, upgrades it,
+// and reboots.
+func TestOneFile(t *testing.T) {
+	testenv.Need(t, "root", systemdhost.Systemd)
+	older, newer := release.Package(t, "1.0.0", "bin"), release.Package(t, "1.0.1", "bin")
+	h := &systemdhost.Host{Dir: t.TempDir()}
+	run := func(script string) string {
+		t.Helper()
+		out, err := h.Run(t.Context(), "sh", "-ec", script)
+		if err != nil {
+			t.Fatalf("%v\n%s", err, h.Logs())
+		}
+		return out
+	}
+	// The host's units are in /etc/units, and it may lack the capability to raise limits.
+	err := errors.Join(
+		os.MkdirAll(h.Dir+"/var/lib/local", 0o755),
+		h.Write("/etc/units/holdfast.service.d/limits.conf", "[Service]\nLimitNOFILE=1024\nLimitNPROC=1024\nLimitCORE=0\nOOMScoreAdjust=0\n"),
+		os.Symlink("/usr/local/lib/systemd/system/holdfast.service", h.Dir+"/etc/units/holdfast.service"),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	boot := func() {
+		if err := h.Boot(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		run("mount --bind /var/lib/local /usr/local")
+	}
+	t.Cleanup(func() {
+		if err := h.CutPower(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+	running := func() (pid string) {
+		testkit.Eventually(t, "the pod runs", func() (err error) {
+			pid, err = h.Run(t.Context(), "pgrep", "-f", "^/demo serve")
+			return err
+		})
+		return pid
+	}
+
+	boot()
+	run(older + " install; /usr/local/bin/holdfast kubectl run web --image holdfast.local/demo:latest -- serve")
+	before := running()
+	run(newer + " install; /usr/local/bin/holdfast kubectl exec web -- /demo echo")
+	if got := running(); got != before {
+		t.Errorf("the upgrade restarted the container: process %s, then %s", before, got)
+	}
+	if got := run("tail -c 5 /proc/$(pgrep -x containerd)/exe"); got != "1.0.1" {
+		t.Errorf("containerd is of version %q", got)
+	}
+
+	if err := h.CutPower(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	boot()
+	run("rm -r /var/lib/holdfast-runtime; systemctl daemon-reload; systemctl start holdfast")
+	running()
+}
