@@ -237,11 +237,11 @@ func exportImport(m *model, name string) []string {
 	s := m.manifests[name]
 	s.stopped = true
 	commands := slices.Concat(
-		[]string{"holdfast volume export -n " + name + " data >" + stagingDir + "/export"},
+		[]string{"holdfast volume export " + name + "/data >" + stagingDir + "/export"},
 		m.write(name, s),
 		[]string{
 			until(`[ -z "$(kubectl get pods -n ` + name + ` -o name)" ]`),
-			"holdfast volume import --overwrite -n " + name + " data <" + stagingDir + "/export",
+			"holdfast volume import --overwrite " + name + "/data <" + stagingDir + "/export",
 			"rm " + stagingDir + "/export",
 		})
 	s.stopped = false
