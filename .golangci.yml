@@ -200,7 +200,7 @@ linters:
       - path: _test\.go
         linters: [forbidigo, noctx, unparam]
       # Programs: theirs is the process, its output and its first context.
-      - path: (cmd|bench|hack|test)/.*main\.go
+      - path: (cmd|bench|hack|runtime|test)/.*main\.go
         linters: [forbidigo]
 formatters:
   enable: [gofumpt, goimports]

@@ -177,7 +177,7 @@ fmt: $(LINT) ## format the code
 
 lint: $(LINT) ## run the linters
 	@CGO_ENABLED=0 $(LINT) run ./...
-	@cd bench/upstreamkubelet && CGO_ENABLED=0 ../../$(LINT) run --config ../../.golangci.yml ./...
+	@for module in bench/upstreamkubelet runtime/notify; do (cd $$module && CGO_ENABLED=0 ../../$(LINT) run --config ../../.golangci.yml ./...) || exit; done
 
 verify: $(LINT) $(BIN)/tools/deadcode ## check generated files, go.mod, formatting and dead code
 	@./hack/verify

@@ -2,7 +2,7 @@
 # Builds the binaries that Holdfast runs pods with, from the modules pinned in
 # this directory's go.mod:
 #
-#   OUTDIR/{containerd,containerd-shim-runc-v2,ctr,runc,pause,demo,holdfast-dns}
+#   OUTDIR/{containerd,containerd-shim-runc-v2,ctr,runc,pause,demo,holdfast-dns,holdfast-notify}
 #   OUTDIR/{runc,pause}.libraries
 #   OUTDIR/cni/{bridge,host-local,loopback,portmap}
 #
@@ -80,6 +80,10 @@ build 0 "" "$about" cni/bridge "$plugins/plugins/main/bridge"
 build 0 "" "$about" cni/loopback "$plugins/plugins/main/loopback"
 build 0 "" "$about" cni/host-local "$plugins/plugins/ipam/host-local"
 build 0 "" "$about" cni/portmap "$plugins/plugins/meta/portmap"
+
+echo "build holdfast-notify"
+CGO_ENABLED=0 go build -C "$here/notify" -trimpath -buildvcs=false -ldflags "-s -w -buildid=" -o "$out/holdfast-notify.new" .
+replace holdfast-notify
 
 # Holdfast's own. Without build IDs and VCS stamps they change only with their code,
 # so an upgrade replaces a running one only when it must.

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -34,6 +35,7 @@ type node struct {
 	snapshots  *backup.Snapshotter
 
 	monitor        *monitor.Monitor
+	notifier       *notifier.Notifier // nil unless configured
 	serviceManager *sdnotify.Notifier
 	ready          chan struct{} // closed by announceReady
 }
@@ -82,6 +84,9 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if n.monitor, err = n.newMonitor(); err != nil {
 		return nil, err
 	}
+	if n.notifier, err = newNotifier(env, n.monitor); err != nil {
+		return nil, err
+	}
 	n.api.Handle(statusapi.Path, statusapi.Handler(n.apiStatus))
 	if n.serviceManager, err = n.newServiceManager(); err != nil {
 		return nil, err
@@ -121,6 +126,9 @@ func (n *node) run(ctx context.Context) error {
 	n.sources.addReaders(&g)
 	g.Add("readiness", n.announceReady)
 	g.Add("monitor", n.monitor.Run)
+	if n.notifier != nil {
+		g.Add("notifications", n.notifier.Run)
+	}
 	g.Add("snapshots", after(n.ready, n.snapshots.Run))
 	if n.cfg.LogFile != "" {
 		g.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.logger("logfile")}).Run)

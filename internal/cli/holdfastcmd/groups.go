@@ -33,6 +33,7 @@ func addCommands(root *cobra.Command, g *global) {
 		newTop(g),
 		newDashboard(g),
 		newDoctor(g),
+		newNotify(g),
 		newMetrics(g),
 	)
 	addGroup(root, "Manage data:",

@@ -96,6 +96,9 @@ type Config struct {
 	// <rootDir>/volumes.
 	Disks diskconfig.Config `json:"disks,omitzero"`
 
+	// Notifications configures the messages about problems. Default: none.
+	Notifications Notifications `json:"notifications,omitzero"`
+
 	// Snapshots configures the periodic backups of the node's state. Default: twice a day, five
 	// retained in <rootDir>/snapshots.
 	Snapshots Snapshots `json:"snapshots,omitzero"`
@@ -251,7 +254,7 @@ func (c Config) validate() error {
 		errs = append(errs, err)
 	}
 	errs = append(errs, c.checkRuntime())
-	errs = append(errs, c.checkSnapshots())
+	errs = append(errs, c.checkSnapshots(), c.Notifications.validate())
 	errs = append(errs, c.checkDNS(), c.checkSecurity())
 	if _, err := c.CredentialProviders(); err != nil {
 		errs = append(errs, err)

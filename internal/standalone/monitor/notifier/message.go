@@ -1,0 +1,103 @@
+package notifier
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+const (
+	// maxLines and maxLineLength keep a message within the limits of chat services.
+	maxLines, maxLineLength = 15, 200
+	// maxQueued is the number of events that wait for one destination. The oldest are dropped.
+	maxQueued = 500
+)
+
+// A Message is one notification.
+type Message struct {
+	Title, Text string
+}
+
+// subject names a problem without any of its text: "Deployment default/web: CrashLoop".
+func subject(p health.Problem) string {
+	return health.Problem{File: p.File, Object: p.Object, Message: cmp.Or(string(p.Code), "problem")}.String()
+}
+
+// describe adds the cause to the subject if it consists of measurements. Any other cause may quote a
+// manifest, a URL or a container's output, and so a secret.
+func describe(p health.Problem) string {
+	if !slices.Contains(measured(), p.Code) {
+		return subject(p)
+	}
+	return subject(p) + ": " + p.Message
+}
+
+func measured() []health.Code {
+	return []health.Code{health.VolumeFull, health.VolumeFilling, health.VolumeOverSize, health.NodeDiskFilling, health.MemoryNearLimit}
+}
+
+// A queue holds the events that one destination has not received yet.
+type queue struct {
+	Events  []event `json:"events"`
+	Dropped int     `json:"dropped,omitempty"`
+}
+
+func (q *queue) add(events []event) {
+	q.Events = append(q.Events, events...)
+	if extra := len(q.Events) - maxQueued; extra > 0 {
+		q.Events = slices.Delete(q.Events, 0, extra)
+		q.Dropped += extra
+	}
+}
+
+// message groups all of the queue's events. If they are too many, the newest are shown.
+func (q *queue) message(node string) Message {
+	omitted := max(0, len(q.Events)-maxLines)
+	var text strings.Builder
+	if omitted+q.Dropped > 0 {
+		fmt.Fprintf(&text, "(%d earlier changes)\n", omitted+q.Dropped)
+	}
+	counts := map[health.Severity]int{}
+	for i, e := range q.Events {
+		counts[e.Severity]++
+		if i >= omitted {
+			label := strings.ToUpper(cmp.Or(string(e.Severity), "resolved"))
+			fmt.Fprintf(&text, "%s %s (%s)\n", label, plain(e.Text), e.Time.Local().Format("Jan 2 15:04"))
+		}
+	}
+	if counts[""] < len(q.Events) {
+		fmt.Fprintf(&text, "Run \"holdfast status\" on %s for causes and remedies.\n", node)
+	}
+
+	var summary []string
+	for _, kind := range []struct {
+		severity  health.Severity
+		one, many string
+	}{{health.Error, "error", "errors"}, {health.Warning, "warning", "warnings"}, {"", "resolved", "resolved"}} {
+		if n := counts[kind.severity]; n == 1 {
+			summary = append(summary, "1 "+kind.one)
+		} else if n > 1 {
+			summary = append(summary, fmt.Sprint(n, " ", kind.many))
+		}
+	}
+	return Message{Title: "Holdfast " + node + ": " + strings.Join(summary, ", "), Text: strings.TrimSpace(text.String())}
+}
+
+// plain shortens a line, and replaces the characters with which a file's name could add lines, markup
+// or mentions in a chat.
+func plain(line string) string {
+	runes := []rune(line)
+	if len(runes) > maxLineLength {
+		runes = append(runes[:maxLineLength], '…')
+	}
+	for i, r := range runes {
+		if !unicode.IsPrint(r) || strings.ContainsRune("<>@`[]", r) {
+			runes[i] = '?'
+		}
+	}
+	return string(runes)
+}

@@ -1,0 +1,236 @@
+package notifier
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// A world is a notifier with two destinations, on the clock of a synctest bubble.
+type world struct {
+	t    *testing.T
+	cfg  Config
+	n    *Notifier
+	stop func()
+
+	mu       sync.Mutex
+	offline  map[string]bool
+	received map[string][]Message
+	beats    int
+	reported []health.Problem
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{t: t, offline: map[string]bool{}, received: map[string][]Message{}, stop: func() {}}
+	w.cfg = Config{
+		Node:         "box",
+		URLs:         []string{"a://", "b://"},
+		HeartbeatURL: "http://beat",
+		File:         filepath.Join(t.TempDir(), "history", "notifications.json"),
+		Log:          slog.New(slog.DiscardHandler),
+		Send: func(_ context.Context, url string, m Message) (err error) {
+			w.locked(func() {
+				if w.offline[url] {
+					err = errors.New("no route")
+				} else if m.Text != "" {
+					w.received[url] = append(w.received[url], m)
+				}
+			})
+			return err
+		},
+		Beat: func(context.Context, string) error {
+			w.locked(func() { w.beats++ })
+			return nil
+		},
+		Report: func(problems []health.Problem) { w.locked(func() { w.reported = problems }) },
+	}
+	w.restart()
+	return w
+}
+
+func (w *world) locked(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f()
+}
+
+func (w *world) restart() {
+	w.stop()
+	w.n = New(w.cfg)
+	w.stop = testkit.Run(w.t, w.n.Run)
+}
+
+// pass evaluates once a minute.
+func (w *world) pass(minutes int, problems ...health.Problem) {
+	for range minutes {
+		w.n.Observe(problems)
+		time.Sleep(time.Minute)
+	}
+}
+
+// expect checks the titles that a destination has received since the last call, and returns the texts.
+func (w *world) expect(url string, want ...string) (texts string) {
+	w.t.Helper()
+	var got []string
+	w.locked(func() {
+		for _, m := range w.received[url] {
+			got, texts = append(got, strings.TrimPrefix(m.Title, "Holdfast box: ")), texts+m.Text
+		}
+		delete(w.received, url)
+	})
+	if !slices.Equal(got, want) {
+		w.t.Errorf("%s received %q, want %q", url, got, want)
+	}
+	return texts
+}
+
+func crash(name string) health.Problem {
+	return health.Problem{
+		Code: "CrashLoop", Severity: health.Error, Object: health.Pod("default", name),
+		Message: "password=hunter2", Hint: "hunter2", Text: "hunter2", Log: health.Log{Tail: "hunter2"},
+	}
+}
+
+func TestBeginningAndEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.pass(1, crash("passing"))
+		w.pass(10)
+		w.expect("a://")
+		if _, err := os.Stat(w.cfg.File); err == nil {
+			t.Error("a node without news writes its state")
+		}
+
+		w.pass(30, crash("web"), crash("db"))
+		if text := w.expect("a://", "2 errors"); !strings.Contains(text, "ERROR Pod default/web: CrashLoop") || strings.Contains(text, "hunter2") {
+			t.Errorf("got %q, want the object and the code, and no text of the problem", text)
+		}
+		w.restart()
+		w.pass(2) // the pods have not crashed again yet
+		w.pass(30, crash("web"), crash("db"))
+		w.expect("a://")
+
+		w.pass(30, crash("db"))
+		if text := w.expect("a://", "1 resolved"); !strings.Contains(text, "RESOLVED Pod default/web") {
+			t.Errorf("got %q", text)
+		}
+	})
+}
+
+func TestWarningBecomesError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, warning := newWorld(t), crash("web")
+		warning.Severity = health.Warning
+		for range 3 {
+			w.pass(3, warning)
+			w.pass(3, crash("web"))
+		}
+		w.expect("a://", "1 warning", "1 error")
+
+		w.cfg.ErrorsOnly = true
+		w.restart()
+		warning.Object.Name = "other"
+		w.pass(3, crash("web"), warning)
+		w.expect("a://")
+	})
+}
+
+func TestFlapping(t *testing.T) {
+	for _, test := range []struct {
+		broken, healthy int // minutes
+		want            []string
+	}{
+		{1, 1, []string{"1 error"}},
+		{2, 10, []string{"1 error", "1 resolved", "1 error"}},
+		{2, 60, []string{"1 error", "1 resolved", "1 error", "1 resolved", "1 error"}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			for range 50 {
+				w.pass(test.broken, crash("web"))
+				w.pass(test.healthy)
+			}
+			w.expect("a://", test.want...)
+		})
+	}
+}
+
+func TestOffline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.locked(func() { w.offline["a://"] = true })
+		w.pass(5, crash("web"))
+		w.pass(10)
+		w.expect("b://", "1 error", "1 resolved")
+		w.locked(func() {
+			if len(w.reported) != 1 || w.reported[0].Field != "notifications.urls[0] (a)" {
+				t.Errorf("got %v, want a problem of the first URL", w.reported)
+			}
+			clear(w.offline)
+		})
+		w.restart()
+		w.pass(5)
+		w.expect("a://", "1 error, 1 resolved")
+		w.expect("b://")
+	})
+}
+
+func TestUnusableState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		if err := os.WriteFile(filepath.Dir(w.cfg.File), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		w.restart()
+		w.pass(10, crash("web"))
+		w.expect("a://", "1 error")
+	})
+}
+
+func TestHeartbeat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.pass(60)
+		time.Sleep(time.Hour) // an agent that evaluates nothing is not alive
+		w.locked(func() {
+			if w.beats != 12 {
+				t.Errorf("got %d beats, want 12", w.beats)
+			}
+		})
+	})
+}
+
+func TestLongQueue(t *testing.T) {
+	var q queue
+	for i := range 2 * maxQueued {
+		q.add([]event{{Severity: health.Error, Text: fmt.Sprintf("<@everyone>\n%d.yaml", i)}})
+	}
+	text := q.message("box").Text
+	if !strings.HasPrefix(text, "(985 earlier changes)\nERROR ??everyone??985.yaml") || strings.Count(text, "\n") != maxLines+1 {
+		t.Errorf("got %q", text)
+	}
+}
+
+func TestRedact(t *testing.T) {
+	for url, want := range map[string]string{
+		"ntfy://ntfy.example.com/topic77":                 "post ntfy.example.com/***: s3cr@t denied",
+		"smtp://me:s3cr%40t@ntfy.example.com/?to=topic77": "post ntfy.example.com/***: *** denied",
+		"pushbullet://topic77":                            "post ntfy.example.com/***: s3cr@t denied",
+	} {
+		if got := redact("post ntfy.example.com/topic77: s3cr@t denied", url); got != want {
+			t.Errorf("%s: got %q, want %q", url, got, want)
+		}
+	}
+}
