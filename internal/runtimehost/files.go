@@ -61,9 +61,11 @@ func (c Config) network() string { return "holdfast-" + c.InstanceID }
 // leases returns the directory in which the IPAM plugin records address allocations, by network.
 func (c Config) leases() string { return filepath.Join(c.RunDir, "leases") }
 
+const bundledShim = "containerd-shim-runc-v2"
+
 // binaries lists the files of the bundled runtime.
 var binaries = []string{
-	"containerd", "containerd-shim-runc-v2", "ctr", "runc", "pause", "demo",
+	"containerd", bundledShim, "ctr", "runc", "pause", "demo",
 	"cni/bridge", "cni/host-local", "cni/portmap",
 }
 
@@ -109,13 +111,13 @@ func (c Config) render(restrict bool) ([]byte, error) {
 	}
 	var buf bytes.Buffer
 	err = t.Execute(&buf, map[string]any{
-		"Root":       filepath.Join(c.containerdDir(), "root"),
+		"Root":       string(c.store()),
 		"State":      c.stateDir(),
 		"Socket":     c.socket(),
 		"ShimDir":    c.shimSockets(),
 		"RuncRoot":   c.runcRoot(),
 		"Runc":       c.binary("runc"),
-		"Shim":       c.binary("containerd-shim-runc-v2"),
+		"Shim":       c.binary(bundledShim),
 		"CNIBin":     c.binary("cni"),
 		"CNIConf":    filepath.Join(c.cniDir(), "net.d"),
 		"Certs":      c.certsDir(),

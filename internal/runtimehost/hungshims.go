@@ -1,72 +1,270 @@
 package runtimehost
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"os"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
-	"syscall"
+	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
 )
 
-// hungTimeout is how long a shim may be silent before it is killed: twice what containerd allows.
-const hungTimeout = 10 * time.Second
+const (
+	// hungTimeout is how long a shim may be silent before it counts as hung: twice what containerd
+	// allows.
+	hungTimeout = 10 * time.Second
+	// replaceTimeout is how long a shim must be silent before it is replaced on a running node, so
+	// that a host that stalls for a moment restarts no pod.
+	replaceTimeout = 30 * time.Second
+	// failedCallMemory is how long a failed call counts as blocked. It outlasts the kubelet's backoff.
+	failedCallMemory = 2 * time.Minute
+)
 
-// StopHungShims stops the containers that containerd cannot reach because their shim does not
-// respond. It sends them SIGTERM, waits until they exit or grace expires, and kills the shim.
-func (h *Host) StopHungShims(ctx context.Context, grace time.Duration) error {
-	if err := h.cfg.validate(); err != nil {
-		return fmt.Errorf("stop hung shims: %w", err)
+// A hungShim is a bundled shim that does not respond.
+type hungShim struct {
+	pid   int
+	tasks []task // those that have a process, which may be a zombie
+	since time.Time
+}
+
+// pods returns the sorted names of the shim's pods, as NAMESPACE/NAME.
+func (s hungShim) pods() []string {
+	var pods []string
+	for _, t := range s.tasks {
+		pods = append(pods, t.pod)
 	}
-	announce := sync.OnceFunc(func() {
-		h.cfg.Progress(fmt.Sprintf("a shim is not responding; signalling its containers directly and waiting up to %s", grace))
-	})
-	err := h.cfg.forEachHungShim(ctx, func(shim *daemon.Process) error {
-		announce()
-		if err := h.cfg.terminate(ctx, grace, func() ([]int, error) { return childrenOf(shim.PID) }); err != nil {
-			return err
-		}
-		return shim.Signal(syscall.SIGKILL)
-	})
+	slices.Sort(pods)
+	return slices.Compact(pods)
+}
+
+// A shimWatcher finds hung shims, and replaces them when they block other work. Replacing one
+// restarts all its pods, which otherwise keep running.
+type shimWatcher struct {
+	cfg                         Config
+	hungTimeout, replaceTimeout time.Duration
+
+	// draining is set while the node stops, which every hung shim blocks.
+	draining atomic.Bool
+	// killed is set once a shim has been killed.
+	killed atomic.Bool
+
+	mu struct {
+		sync.Mutex
+		hung  map[int]hungShim     // by PID, as of the last scan
+		calls map[string]time.Time // by task: when a call failed, or zero while one is in flight
+	}
+}
+
+func newShimWatcher(cfg Config) *shimWatcher {
+	w := &shimWatcher{cfg: cfg, hungTimeout: hungTimeout, replaceTimeout: replaceTimeout}
+	w.mu.calls = map[string]time.Time{}
+	return w
+}
+
+// intercept is a [grpc.UnaryClientInterceptor] that records the calls that a hung shim would block.
+func (w *shimWatcher) intercept(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	var id string
+	switch req := req.(type) {
+	case *runtimeapi.StartContainerRequest:
+		id = req.GetContainerId()
+	case *runtimeapi.StopContainerRequest:
+		id = req.GetContainerId()
+	case *runtimeapi.CreateContainerRequest:
+		id = req.GetPodSandboxId()
+	case *runtimeapi.StopPodSandboxRequest:
+		id = req.GetPodSandboxId()
+	default:
+		return invoke(ctx, method, req, reply, conn, opts...)
+	}
+	w.mu.Lock()
+	w.mu.calls[id] = time.Time{}
+	w.mu.Unlock()
+
+	err := invoke(ctx, method, req, reply, conn, opts...)
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	if err != nil {
-		return fmt.Errorf("stop hung shims: %w", err)
+		w.mu.calls[id] = time.Now()
+	} else {
+		delete(w.mu.calls, id)
 	}
-	return nil
+	return err
 }
 
-// killHungShims kills the shims that do not respond. A starting containerd kills the containers of
-// such a shim anyway, but first waits for each of them, which for a shared shim takes minutes.
-func (c Config) killHungShims(ctx context.Context) error {
-	return c.forEachHungShim(ctx, func(shim *daemon.Process) error {
-		c.Log.Warn("killing a shim that is not responding; its pods will restart", "pid", shim.PID)
-		return shim.Signal(syscall.SIGKILL)
+// run scans the shims once per period until ctx is done. It also removes the sockets of those that
+// have exited.
+func (w *shimWatcher) run(ctx context.Context, cri runtimeapi.RuntimeServiceClient, period time.Duration) {
+	var replacements sync.WaitGroup
+	defer replacements.Wait()
+	var replacing sync.Map // by PID
+	var sockets socketReaper
+	if w.draining.Load() {
+		period = min(period, time.Second)
+	}
+	for retry.Sleep(ctx, period) {
+		hung, refused, err := w.scan(ctx)
+		if err := ignoreCancel(ctx, errors.Join(err, sockets.scan(refused))); err != nil {
+			w.cfg.Log.Warn("cannot check the shims; will retry", "err", err)
+		}
+		for _, shim := range hung {
+			if !w.blocks(shim) {
+				continue
+			}
+			if _, busy := replacing.LoadOrStore(shim.pid, true); !busy {
+				replacements.Go(func() {
+					defer replacing.Delete(shim.pid)
+					w.replace(ctx, cri, shim)
+				})
+			}
+		}
+	}
+}
+
+// replaceAll replaces the shims that are hung now. A starting containerd would kill their containers
+// without a signal, after waiting minutes for them.
+func (w *shimWatcher) replaceAll(ctx context.Context, cri runtimeapi.RuntimeServiceClient) {
+	hung, _, err := w.scan(ctx)
+	if err := ignoreCancel(ctx, err); err != nil {
+		w.cfg.Log.Warn("cannot check for hung shims", "err", err)
+	}
+	var replacements sync.WaitGroup
+	for _, shim := range hung {
+		replacements.Go(func() { w.replace(ctx, cri, shim) })
+	}
+	replacements.Wait()
+}
+
+// scan pings every shim. It returns the hung ones, and the sockets on which no shim listens.
+func (w *shimWatcher) scan(ctx context.Context) (hung []hungShim, refused []string, err error) {
+	began := time.Now()
+	silent, refused, err := pingAll(ctx, w.cfg.shimSockets(), w.hungTimeout)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(silent) > 0 {
+		if hung, err = w.cfg.shimsAt(silent); err != nil {
+			return nil, refused, err
+		}
+	}
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	previous := w.mu.hung
+	w.mu.hung = map[int]hungShim{}
+	for i := range hung {
+		shim := &hung[i]
+		if shim.since = previous[shim.pid].since; shim.since.IsZero() {
+			shim.since = began
+			w.cfg.Log.Warn("a shim is not responding", "pid", shim.pid, "pods", strings.Join(shim.pods(), " "))
+		}
+		w.mu.hung[shim.pid] = *shim
+	}
+	maps.DeleteFunc(w.mu.calls, func(_ string, failed time.Time) bool {
+		return !failed.IsZero() && time.Since(failed) > failedCallMemory
+	})
+	return hung, refused, nil
+}
+
+// blocks reports whether a hung shim is due to be replaced: the kubelet waits for it, or a container
+// has exited and cannot be restarted until the shim reports that.
+func (w *shimWatcher) blocks(shim hungShim) bool {
+	if w.draining.Load() {
+		return true
+	}
+	if time.Since(shim.since) < w.replaceTimeout {
+		return false
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.ContainsFunc(shim.tasks, func(t task) bool {
+		_, called := w.mu.calls[t.id]
+		return called || isExiting(t.pid)
 	})
 }
 
-// forEachHungShim calls f, concurrently, for each bundled shim that is silent for hungTimeout.
-func (c Config) forEachHungShim(ctx context.Context, f func(shim *daemon.Process) error) error {
-	tasks, errTasks := names(c.bundle(criNamespace, ""))
-	shims, errShims := c.findShims()
-	sockets := map[int]string{}
-	for _, task := range tasks {
-		sockets[c.shimPID(task)] = c.shimSocket(task)
+// replace stops a shim's containers and kills the shim. containerd then reports them as exited, and
+// the kubelet restarts their pods in another shim. If ctx is done first, the shim is left running.
+func (w *shimWatcher) replace(ctx context.Context, cri runtimeapi.RuntimeServiceClient, shim hungShim) {
+	pods := strings.Join(shim.pods(), ", ")
+	w.cfg.Log.Warn("replacing a shim that is not responding; stopping its pods", "pid", shim.pid, "pods", pods)
+	if w.draining.Load() {
+		w.cfg.Progress("a shim is not responding; signalling the containers of " + pods + " directly")
 	}
-	errs := make([]error, len(shims))
-	var pings sync.WaitGroup
-	for i, p := range shims {
-		pings.Go(func() {
-			cmdline, _ := os.ReadFile(procPath(p.PID, "cmdline"))
-			bundled := bytes.Contains(cmdline, []byte("/containerd-shim-runc-v2\x00")) // others need not speak ttrpc
-			if bundled && errors.Is(ping(ctx, sockets[p.PID], hungTimeout), context.DeadlineExceeded) && ctx.Err() == nil {
-				errs[i] = f(p)
-			}
-			p.Close()
+	p, err := daemon.Open(shim.pid)
+	if err != nil {
+		return // it has exited
+	}
+	defer p.Close()
+	var stops sync.WaitGroup
+	for _, t := range shim.tasks {
+		if !t.sandbox { // the exit of pause would kill a shared PID namespace at once
+			stops.Go(func() { t.stop(ctx, cri, shim.pid) })
+		}
+	}
+	stops.Wait()
+	if ctx.Err() != nil {
+		return
+	}
+	w.killed.Store(true)
+	if err := p.Kill(ctx); err != nil {
+		w.cfg.Log.Warn("cannot kill a shim; will retry", "pid", shim.pid, "err", err)
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.mu.hung, shim.pid)
+}
+
+// ShimProblems returns a problem for each shim that does not respond.
+func (h *Host) ShimProblems() []health.Problem {
+	h.shims.mu.Lock()
+	defer h.shims.mu.Unlock()
+	var problems []health.Problem
+	for _, pid := range slices.Sorted(maps.Keys(h.shims.mu.hung)) {
+		shim := h.shims.mu.hung[pid]
+		problems = append(problems, health.Problem{
+			Code:     health.ShimHung,
+			Severity: health.Error,
+			Object:   health.Object{Kind: "Shim", Name: strconv.Itoa(pid)},
+			Message:  "the shim does not respond, so the containers of these pods cannot be stopped, restarted or entered: " + strings.Join(shim.pods(), ", "),
+			Hint:     fmt.Sprintf("the shim is replaced once it blocks a restart or a deletion, which restarts all these pods; kill -9 %d does so now, without a grace period", pid),
+			Since:    shim.since,
 		})
 	}
-	pings.Wait()
-	return errors.Join(append(errs, errTasks, errShims)...)
+	return problems
+}
+
+// shimsAt returns the bundled shims that listen on the given sockets and have tasks. Other shims need
+// not understand a ping.
+func (c Config) shimsAt(sockets []string) ([]hungShim, error) {
+	tasks, err := c.tasks()
+	byShim := map[int][]task{}
+	for _, t := range tasks {
+		if slices.Contains(sockets, c.shimSocket(t.id)) {
+			pid := c.shimPID(t.id)
+			byShim[pid] = append(byShim[pid], t)
+		}
+	}
+	var shims []hungShim
+	for pid, tasks := range byShim {
+		if matches(pid, func(argv []string) bool {
+			return filepath.Base(argv[0]) == bundledShim && hasFlag(argv, "-address", c.socket())
+		}) {
+			shims = append(shims, hungShim{pid: pid, tasks: tasks})
+		}
+	}
+	return shims, err
 }

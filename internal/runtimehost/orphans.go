@@ -7,12 +7,12 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// reapOrphans periodically removes the containers, shims and sockets that containerd has lost track of,
-// until ctx is done.
+// reapOrphans periodically removes the containers and shims that containerd has lost track of, until
+// ctx is done.
 func (h *Host) reapOrphans(ctx context.Context, cri runtimeapi.RuntimeServiceClient) {
 	tick := time.NewTicker(h.reapPeriod)
 	defer tick.Stop()
-	starts, shims, sockets := startReaper{cfg: h.cfg, cri: cri}, shimReaper{cfg: h.cfg}, socketReaper{dir: h.cfg.shimSockets()}
+	starts, shims := startReaper{cfg: h.cfg, cri: cri}, shimReaper{cfg: h.cfg}
 	for {
 		select {
 		case <-ctx.Done():
@@ -33,9 +33,6 @@ func (h *Host) reapOrphans(ctx context.Context, cri runtimeapi.RuntimeServiceCli
 		}
 		for _, sandbox := range ended {
 			h.cfg.Log.Info("killed an orphaned shim", "object", sandbox)
-		}
-		if err := sockets.scan(ctx); err != nil {
-			h.cfg.Log.Warn("cannot remove the sockets of exited shims; will retry", "err", err)
 		}
 	}
 }

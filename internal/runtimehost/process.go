@@ -2,12 +2,14 @@ package runtimehost
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"google.golang.org/grpc"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/logfile"
 	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
@@ -23,29 +25,43 @@ func (h *Host) adopt(ctx context.Context, hash string) (*daemon.Process, error) 
 	if err != nil {
 		return nil, err
 	}
+	conn, err := h.connect()
+	if err != nil {
+		closeAll(found)
+		return nil, err
+	}
+	defer func() { _ = conn.Close() }() // fails only if it is closed
+
 	var keep *daemon.Process
-	for _, p := range found {
-		why := h.whyReplace(ctx, p, hash)
-		if why == "" && keep == nil {
-			keep = p
-			continue
-		}
-		h.cfg.Log.Info("replacing the running container runtime", "pid", p.PID, "reason", why)
-		h.cfg.Progress("stopping the old container runtime")
-		err := p.Stop(ctx, h.stopTimeout)
-		p.Close()
-		if err != nil {
-			return nil, fmt.Errorf("stop the old containerd: %w", err)
+	if len(found) > 0 {
+		if why := h.whyReplace(ctx, conn, found[0], hash); why != "" {
+			h.cfg.Log.Info("replacing the running container runtime", "pid", found[0].PID, "reason", why)
+		} else {
+			h.cfg.Log.Info("adopted the running container runtime", "pid", found[0].PID)
+			keep, found = found[0], found[1:]
 		}
 	}
-	if keep != nil {
-		h.cfg.Log.Info("adopted the running container runtime", "pid", keep.PID)
+	defer closeAll(found)
+	if keep == nil { // while the old containerd may still know the containers' stop signals
+		h.shims.replaceAll(ctx, runtimeapi.NewRuntimeServiceClient(conn))
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+	}
+	for _, p := range found {
+		h.cfg.Progress("stopping the old container runtime")
+		if err := p.Stop(ctx, h.stopTimeout); err != nil {
+			if keep != nil {
+				keep.Close()
+			}
+			return nil, fmt.Errorf("stop the old containerd: %w", err)
+		}
 	}
 	return keep, nil
 }
 
 // whyReplace returns the reason that the containerd p cannot be reused, or "".
-func (h *Host) whyReplace(ctx context.Context, p *daemon.Process, hash string) string {
+func (h *Host) whyReplace(ctx context.Context, conn *grpc.ClientConn, p *daemon.Process, hash string) string {
 	environ, err := os.ReadFile(procPath(p.PID, "environ"))
 	if err != nil {
 		return err.Error()
@@ -53,12 +69,7 @@ func (h *Host) whyReplace(ctx context.Context, p *daemon.Process, hash string) s
 	if !slices.Contains(strings.Split(string(environ), "\x00"), hashVariable+"="+hash) {
 		return "its configuration or binary has changed"
 	}
-	conn, err := h.connect()
-	if err != nil {
-		return err.Error()
-	}
-	err = awaitReady(ctx, conn, h.probeTimeout)
-	if err := errors.Join(err, conn.Close()); err != nil {
+	if err := awaitReady(ctx, conn, h.probeTimeout); err != nil {
 		return "not responding: " + err.Error()
 	}
 	return ""

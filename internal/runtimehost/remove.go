@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
 	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
@@ -47,17 +48,24 @@ func (h *Host) Stop(ctx context.Context) error {
 	return nil
 }
 
-// WithRunning runs containerd for the duration of use, for example to stop pods gracefully. It
-// adopts a running containerd and replaces a hung one. If containerd cannot be started, started is
-// false and err is the cause.
-func (h *Host) WithRunning(ctx context.Context, use func(context.Context) error) (started bool, err error) {
+// StopPods runs containerd while stopPods stops the pods gracefully. It adopts a running containerd
+// and replaces a hung one. It stops the containers of a hung shim itself, and then calls stopPods again
+// if that failed. If containerd cannot be started, started is false and err is the cause.
+func (h *Host) StopPods(ctx context.Context, stopPods func(context.Context) error) (started bool, err error) {
+	h.shims.draining.Store(true)
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	ended := make(chan error, 1) // buffered so that the goroutine never blocks
 	go func() { ended <- h.Run(running) }()
 	select {
 	case <-h.Ready():
-		err = use(ctx)
+		err = stopPods(ctx)
+		// Calls also fail while containerd cleans up after a killed shim.
+		for attempt := 1; err != nil && h.shims.killed.Load() && attempt <= 5; attempt++ {
+			if retry.Sleep(ctx, retry.Backoff(attempt, time.Second, maxBackoff)) {
+				err = stopPods(ctx)
+			}
+		}
 		stop()
 		return true, errors.Join(err, <-ended)
 	case err = <-ended:

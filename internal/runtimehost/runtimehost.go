@@ -14,11 +14,11 @@
 // to go stale.
 //
 // Run supervises containerd with package daemon until its context is done. For each containerd
-// process it probes health and reaps orphaned containers and shims, in goroutines that it waits for.
+// process it probes health, reaps orphans and replaces hung shims, in goroutines that it waits for.
 // Others, which outlast each containerd, watch the host's network and repair the pods'.
 //
-// Run may be called once. Stop and Remove do not need Run and must not overlap with it. Ready and
-// Endpoint may be called at any time.
+// Run may be called once. Stop and Remove do not need Run and must not overlap with it. The other
+// methods may be called at any time.
 package runtimehost
 
 import (
@@ -149,12 +149,13 @@ func (c Config) validate() error {
 type Host struct {
 	cfg   Config
 	ready chan struct{} // closed by Run
+	shims *shimWatcher
 	// probeTimeout is how long a running containerd may take to respond. At startup it is then
 	// replaced; later, hungLimit applies.
 	probeTimeout time.Duration
 	healthPeriod time.Duration
 	hungLimit    time.Duration
-	reapPeriod   time.Duration // between scans for orphans
+	reapPeriod   time.Duration // between scans for orphans and hung shims
 	// stopTimeout is how long containerd may take to exit before it is killed. It needs a moment to
 	// close its database.
 	stopTimeout time.Duration
@@ -162,8 +163,10 @@ type Host struct {
 
 // New returns a Host. It starts nothing.
 func New(cfg Config) *Host {
+	cfg = cfg.withDefaults()
 	return &Host{
-		cfg:          cfg.withDefaults(),
+		cfg:          cfg,
+		shims:        newShimWatcher(cfg),
 		ready:        make(chan struct{}),
 		probeTimeout: 10 * time.Second,
 		healthPeriod: healthPeriod,
@@ -273,8 +276,8 @@ func (h *Host) ensure(ctx context.Context, hash string) (p *daemon.Process, prev
 	if previous, err = h.cfg.networkState(); err != nil {
 		h.cfg.Log.Warn("cannot scan for leaked pod networks", "err", err)
 	}
-	if err := h.cfg.killHungShims(ctx); err != nil {
-		h.cfg.Log.Warn("cannot check for hung shims", "err", err)
+	if err := h.repairDatabase(); err != nil {
+		return nil, previous, err
 	}
 	if p, err = h.start(hash); err != nil {
 		return nil, previous, fmt.Errorf("start containerd: %w", err)
@@ -295,7 +298,7 @@ func (h *Host) monitor(ctx context.Context, p *daemon.Process, previous networkS
 		if cause := context.Cause(ctx); errors.Is(cause, daemon.ErrExited) {
 			err = cause
 		}
-		return fmt.Errorf("%w; the end of %s: %s%s", err, h.cfg.logFile(), logProblems(h.cfg.logFile()), h.cfg.diskFullHint())
+		return h.cfg.explainFailure(err)
 	}
 	h.cfg.ReportProblem("")
 
@@ -303,7 +306,9 @@ func (h *Host) monitor(ctx context.Context, p *daemon.Process, previous networkS
 	defer work.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	work.Go(func() { h.reapOrphans(ctx, runtimeapi.NewRuntimeServiceClient(conn)) })
+	cri := runtimeapi.NewRuntimeServiceClient(conn)
+	work.Go(func() { h.reapOrphans(ctx, cri) })
+	work.Go(func() { h.shims.run(ctx, cri, h.reapPeriod) })
 	if err := h.watchHealth(ctx, conn); err != nil {
 		return errors.Join(err, p.Signal(syscall.SIGKILL))
 	}

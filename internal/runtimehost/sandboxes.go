@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	_ "embed" // the seccomp profile
+	"errors"
+	"os"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -18,11 +20,36 @@ const DefaultPodsPerShim = 10
 
 // Interceptors returns the interceptors for the kubelet's connection to containerd. They make the
 // sandboxes of the default handler cheaper: these share shims, and get a small seccomp profile.
+// They also show when a hung shim blocks the kubelet.
 func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 	groups := shimgroup.New(shimgroup.Config{
-		Size: cmp.Or(h.cfg.PodsPerShim, DefaultPodsPerShim), Applies: isDefaultHandler, Responds: h.cfg.shimResponds,
+		Size:     cmp.Or(h.cfg.PodsPerShim, DefaultPodsPerShim),
+		Applies:  isDefaultHandler,
+		Responds: h.cfg.shimResponds,
+		Existing: h.readySandboxes,
+		Outdated: h.cfg.shimIsOutdated,
 	})
-	return []grpc.UnaryClientInterceptor{h.cfg.confinePause, groups.Intercept}
+	return []grpc.UnaryClientInterceptor{h.cfg.confinePause, groups.Intercept, h.shims.intercept}
+}
+
+func (h *Host) readySandboxes(ctx context.Context) ([]*runtimeapi.PodSandbox, error) {
+	conn, err := h.connect()
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.probeTimeout)
+	defer cancel()
+	resp, err := runtimeapi.NewRuntimeServiceClient(conn).ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{
+		Filter: &runtimeapi.PodSandboxFilter{State: &runtimeapi.PodSandboxStateValue{State: runtimeapi.PodSandboxState_SANDBOX_READY}},
+	})
+	return resp.GetItems(), errors.Join(err, conn.Close())
+}
+
+// shimIsOutdated reports whether the binary of a task's shim has been replaced since it started.
+func (c Config) shimIsOutdated(task string) bool {
+	running, errRunning := os.Stat(procPath(c.shimPID(task), "exe"))
+	current, errCurrent := os.Stat(c.binary(bundledShim))
+	return errRunning != nil || errCurrent != nil || !os.SameFile(running, current)
 }
 
 func isDefaultHandler(name string) bool { return name == "" || name == DefaultHandler }

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -73,29 +74,44 @@ func (c Config) shimResponds(ctx context.Context, sandboxes []string) bool {
 	return false
 }
 
+// pingAll pings the sockets in dir concurrently, and returns the paths of those that are silent and of
+// those that refuse the connection.
+func pingAll(ctx context.Context, dir string, timeout time.Duration) (silent, refused []string, err error) {
+	sockets, err := names(dir)
+	results := make([]error, len(sockets))
+	var pings sync.WaitGroup
+	for i := range sockets {
+		sockets[i] = filepath.Join(dir, sockets[i])
+		pings.Go(func() { results[i] = ping(ctx, sockets[i], timeout) })
+	}
+	pings.Wait()
+	for i, result := range results {
+		switch {
+		case errors.Is(result, context.DeadlineExceeded), errors.Is(result, syscall.EAGAIN): // its backlog is full
+			silent = append(silent, sockets[i])
+		case errors.Is(result, syscall.ECONNREFUSED):
+			refused = append(refused, sockets[i])
+		}
+	}
+	return silent, refused, errors.Join(err, ctx.Err())
+}
+
 // A socketReaper removes the sockets of shims that have exited. A shared shim never removes its own.
 type socketReaper struct {
-	dir      string
 	suspects []string // the sockets that refused a connection in the last scan
 }
 
 // scan removes the sockets that refuse connections in two consecutive scans; a new one does so until
 // its shim listens.
-func (r *socketReaper) scan(ctx context.Context) error {
+func (r *socketReaper) scan(refused []string) error {
 	previous := r.suspects
 	r.suspects = nil
-	sockets, err := names(r.dir)
-	errs := []error{err}
-	for _, name := range sockets {
-		path := filepath.Join(r.dir, name)
-		switch conn, err := new(net.Dialer).DialContext(ctx, "unix", path); {
-		case err == nil:
-			errs = append(errs, conn.Close())
-		case !errors.Is(err, syscall.ECONNREFUSED):
-		case slices.Contains(previous, name):
+	var errs []error
+	for _, path := range refused {
+		if slices.Contains(previous, path) {
 			errs = append(errs, os.RemoveAll(path))
-		default:
-			r.suspects = append(r.suspects, name)
+		} else {
+			r.suspects = append(r.suspects, path)
 		}
 	}
 	return errors.Join(errs...)

@@ -43,7 +43,7 @@ func (e *environment) baseReport() control.Report {
 }
 
 // report returns what the node's components know. Its problems are only those that they report.
-func (n *node) report(context.Context) control.Report {
+func (n *node) report(ctx context.Context) control.Report {
 	r := n.baseReport()
 	r.Ready = n.isReady()
 	r.API = "https://" + n.api.Address()
@@ -56,6 +56,7 @@ func (n *node) report(context.Context) control.Report {
 	}
 	r.AddProblems(n.api.problems(n.cfg.NodeName)...)
 	r.AddProblems(n.kubelet.endpoint.Problems()...)
+	r.AddProblems(n.runtimeProblems(ctx)...)
 	for _, pod := range n.kubelet.Pods() {
 		r.Pods = append(r.Pods, reportPod(pod, n.kubelet.IsTerminating(pod.UID)))
 	}

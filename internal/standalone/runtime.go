@@ -1,8 +1,11 @@
 package standalone
 
 import (
+	"context"
+	"slices"
 	"strings"
 
+	"github.com/distribution/reference"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -52,6 +55,30 @@ func (e *environment) reportRuntime(problem string) {
 		Message:  "containerd: " + problem,
 		Hint:     "pods keep running, but cannot be started, stopped or exec-probed until containerd recovers",
 	}})
+}
+
+// runtimeProblems returns the problems of the private containerd that are evaluated on request.
+func (n *node) runtimeProblems(ctx context.Context) []health.Problem {
+	if n.runtime == nil {
+		return nil
+	}
+	return append(n.runtime.ShimProblems(), n.runtime.DatabaseProblems(ctx, n.imagesWithoutArchive)...)
+}
+
+// imagesWithoutArchive returns the images of the node's pods that no archive provides.
+func (n *node) imagesWithoutArchive() []string {
+	var archived, images []string
+	for _, a := range n.archives.Archives() {
+		archived = append(archived, a.Images...)
+	}
+	for _, pod := range n.kubelet.Pods() {
+		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+			if ref, err := reference.ParseDockerRef(c.Image); err == nil && !slices.Contains(archived, ref.String()) {
+				images = append(images, ref.String())
+			}
+		}
+	}
+	return images
 }
 
 // newServices creates the components that route Services, resolve their names and enforce

@@ -8,11 +8,16 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/test/harness/leaks"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestShimIsKilled checks that exactly the pods of a killed shim restart, with and without sharing.
@@ -63,49 +68,117 @@ func TestShimIsKilled(t *testing.T) {
 	restarts("shared-1", "shared-2")
 }
 
-// TestDownWithHungShim checks that down succeeds, and that every container gets SIGTERM, whether
-// or not its shim responds.
-func TestDownWithHungShim(t *testing.T) {
-	t.Parallel()
-	n := startNode(t)
-	n.importBusybox()
-	out := t.TempDir()
-	add := func(pod string, sharePIDs bool) {
-		n.write(pod+".yaml", fmt.Sprintf(`apiVersion: v1
+// addTrapPod starts a static pod that creates the file out/POD.stopped a second after SIGUSR1, its
+// stop signal. It runs onSignal first.
+func (n *node) addTrapPod(out, pod string, sharePIDs bool, onSignal string) {
+	n.t.Helper()
+	n.write(pod+".yaml", fmt.Sprintf(`apiVersion: v1
 kind: Pod
 metadata: {name: %[1]s}
 spec:
+  os: {name: linux}
   shareProcessNamespace: %[4]t
+  terminationGracePeriodSeconds: 200
   containers:
     - name: main
       image: %[2]s
-      command: [sh, -c, 'trap "sleep 1; touch /out/%[1]s.stopped; exit 0" TERM; touch /out/%[1]s.began; while :; do sleep 0.1; done']
+      command: [sh, -c, 'trap "%[5]s; sleep 1; touch /out/%[1]s.stopped; exit 0" USR1; touch /out/%[1]s.began; while :; do sleep 0.1; done']
+      lifecycle: {stopSignal: SIGUSR1}
       volumeMounts: [{name: out, mountPath: /out}]
   volumes: [{name: out, hostPath: {path: %[3]s}}]
-`, pod, busyboxImage, out, sharePIDs))
-		n.running(pod + "-edge-1")
-		n.eventually("the trap is set", func() error {
-			_, err := os.Stat(filepath.Join(out, pod+".began"))
-			return err
-		})
-	}
-	add("stuck-1", false)
-	add("stuck-2", true)
-	if err := syscall.Kill(n.shim("stuck-1"), syscall.SIGSTOP); err != nil {
+`, pod, busyboxImage, out, sharePIDs, onSignal))
+	n.running(pod + "-edge-1")
+	n.awaitFile(filepath.Join(out, pod+".began"))
+}
+
+func (n *node) awaitFile(path string) {
+	n.t.Helper()
+	n.eventually(path+" exists", func() error {
+		_, err := os.Stat(path)
+		return err
+	})
+}
+
+func suspend(t *testing.T, pid int) {
+	t.Helper()
+	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	add("healthy", false)
+}
 
-	if err := containsAll(n.holdfast("down"), "a shim is not responding"); err != nil {
-		t.Error(err)
+// TestHungShimIsReplaced checks that a hung shim is reported, and replaced once it blocks a deletion.
+func TestHungShimIsReplaced(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	n.importBusybox()
+	out := t.TempDir()
+	n.addTrapPod(out, "deleted", false, "true")
+	n.addTrapPod(out, "bystander", false, "true")
+	before := containers(n.running("bystander-edge-1"))
+	suspend(t, n.shim("deleted"))
+	reported := func() bool {
+		return slices.ContainsFunc(n.report().Problems, func(p health.Problem) bool {
+			return p.Code == health.ShimHung && strings.Contains(p.Message, "default/bystander-edge-1")
+		})
 	}
-	for _, pod := range []string{"stuck-1", "stuck-2", "healthy"} {
+	testkit.Until(t, "the shim is reported", reported)
+
+	n.remove("deleted.yaml")
+	n.awaitFile(filepath.Join(out, "deleted.stopped"))
+	n.awaitFile(filepath.Join(out, "bystander.stopped"))
+	n.eventually("one pod is deleted and the other restarts", func() error {
+		if got := containers(n.running("bystander-edge-1")); got == before || n.pod("deleted-edge-1") != nil {
+			return errors.New(got)
+		}
+		return nil
+	})
+	if reported() {
+		t.Error("the shim is still reported")
+	}
+}
+
+// TestDownWithHungShim checks that down succeeds, and that every container gets its stop signal, whether
+// its shim responds, hangs before down, or hangs later.
+func TestDownWithHungShim(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t, "podsPerShim: 2")
+	n.importBusybox()
+	out := t.TempDir()
+	n.addTrapPod(out, "stuck-1", false, "true")
+	n.addTrapPod(out, "stuck-2", true, "true")
+	n.addTrapPod(out, "late", false, "touch /out/signalled; until test -e /out/hung; do sleep 0.1; done")
+	n.addTrapPod(out, "beside", false, "true")
+	n.addTrapPod(out, "healthy", false, "true")
+	late := n.shim("late")
+	suspend(t, n.shim("stuck-1"))
+
+	var output string
+	var err error
+	var down sync.WaitGroup
+	defer down.Wait()
+	down.Go(func() { output, err = n.try("down") })
+	n.awaitFile(filepath.Join(out, "signalled"))
+	suspend(t, late)
+	if err := os.WriteFile(filepath.Join(out, "hung"), nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	down.Wait()
+	if err := errors.Join(err, containsAll(output, "a shim is not responding", "default/late-edge-1", "default/stuck-1-edge-1")); err != nil {
+		t.Errorf("%v\n%s", err, output)
+	}
+	pods := []string{"stuck-1", "stuck-2", "late", "beside", "healthy"}
+	for _, pod := range pods {
 		if _, err := os.Stat(filepath.Join(out, pod+".stopped")); err != nil {
 			t.Errorf("%s was not stopped gracefully: %v", pod, err)
 		}
+		if err := os.Remove(filepath.Join(out, pod+".began")); err != nil {
+			t.Fatal(err)
+		}
 	}
 	n.up()
-	n.running("stuck-1-edge-1")
+	for _, pod := range pods {
+		n.awaitFile(filepath.Join(out, pod+".began"))
+	}
 }
 
 // shim returns the PID of the shim of a static pod that has one sandbox.

@@ -14,7 +14,7 @@ func (gs *Groups) Intercept(ctx context.Context, method string, req, reply any, 
 	switch req := req.(type) {
 	case *runtimeapi.RunPodSandboxRequest:
 		if gs.cfg.Applies(req.GetRuntimeHandler()) {
-			return gs.start(ctx, req.GetConfig().GetMetadata().GetUid(), func(group string) (string, error) {
+			return gs.start(ctx, podOf(req.GetConfig().GetMetadata()), func(group string) (string, error) {
 				err := invoke(ctx, method, inGroup(req, group), reply, conn, opts...)
 				return reply.(*runtimeapi.RunPodSandboxResponse).GetPodSandboxId(), err
 			})

@@ -8,20 +8,25 @@
 //
 //   - A group's first sandbox starts alone.
 //   - Its last sandbox stops only when no other is starting.
-//   - Once its shim may have exited or hung, nothing joins it, and its name is not used again.
+//   - No sandbox joins unless the shim has just responded, and the name of an empty group is not used
+//     again.
 //
-// A pod that failed to start in a group is retried in another, in case the shim was the cause.
+// A pod that failed to start in a group is retried in another, in case the shim was the cause. The
+// replicas of a workload are spread over groups, so that no shim can take them all down.
 //
-// Groups are not stored. A new agent starts new ones, so that after an upgrade new pods get the new
-// shim. The package starts no goroutines, and its methods are safe for concurrent use.
+// Groups are not stored: a new agent reads them from the sandboxes' annotations. The package starts no
+// goroutines, and its methods are safe for concurrent use.
 package shimgroup
 
 import (
 	"context"
 	"crypto/rand"
+	"maps"
 	"slices"
 	"sync"
 	"time"
+
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
 // Annotation is the sandbox annotation that names a group.
@@ -34,6 +39,8 @@ const (
 	// lastTimeout is how long a group's last sandbox waits for others to start. After that they may
 	// fail, and the kubelet retries them.
 	lastTimeout = 10 * time.Second
+	// avoidPeriod is how long new sandboxes avoid a group whose shim did not respond.
+	avoidPeriod = time.Minute
 )
 
 // Config configures Groups. All fields are required.
@@ -44,11 +51,19 @@ type Config struct {
 	Applies func(handler string) bool
 	// Responds reports whether the shim of some sandboxes responds. It must return within seconds.
 	Responds func(ctx context.Context, sandboxIDs []string) bool
+	// Existing returns the running sandboxes. It is called until it succeeds once.
+	Existing func(context.Context) ([]*runtimeapi.PodSandbox, error)
+	// Outdated reports whether a sandbox's shim runs another binary than a new shim would. Its group
+	// is not joined, so that an upgrade takes effect as pods are replaced.
+	Outdated func(sandboxID string) bool
 }
 
 // Groups assigns sandboxes to shims.
 type Groups struct {
 	cfg Config
+
+	restoring sync.Mutex // guards restored, and is acquired before mu
+	restored  bool
 
 	mu  sync.Mutex
 	all []*group // oldest first
@@ -56,21 +71,59 @@ type Groups struct {
 
 // A group is the sandboxes of one shim. Its fields are guarded by Groups.mu.
 type group struct {
-	name     string
-	running  []string      // IDs of the sandboxes that keep the shim alive
-	starting int           // sandboxes that have a place but do not run yet
-	failed   []string      // UIDs of the pods whose start failed
-	closed   bool          // no more sandboxes may join
-	started  chan struct{} // closed when the start of the first sandbox has ended
-	idle     chan struct{} // if not nil, closed when starting drops to zero
+	name       string
+	running    map[string]pod // the sandboxes that keep the shim alive, by ID
+	starting   []pod          // sandboxes that have a place but do not run yet
+	failed     []string       // UIDs of the pods whose start failed
+	closed     bool           // no more sandboxes may join
+	avoidUntil time.Time      // no sandbox joins before then
+	started    chan struct{}  // closed when the start of the first sandbox has ended
+	idle       chan struct{}  // if not nil, closed when no sandbox is starting
 }
 
 // New returns Groups without sandboxes.
 func New(cfg Config) *Groups { return &Groups{cfg: cfg} }
 
+// restore learns of the groups that an earlier agent started. After an error they stay unknown for
+// now, which costs only memory.
+func (gs *Groups) restore(ctx context.Context) {
+	gs.restoring.Lock()
+	defer gs.restoring.Unlock()
+	if gs.restored {
+		return
+	}
+	sandboxes, err := gs.cfg.Existing(ctx)
+	gs.restored = err == nil
+
+	gs.mu.Lock()
+	defer gs.mu.Unlock()
+	found := map[string]*group{}
+	for _, s := range sandboxes {
+		name := s.GetAnnotations()[Annotation]
+		if name == "" || !gs.cfg.Applies(s.GetRuntimeHandler()) {
+			continue
+		}
+		if found[name] == nil {
+			if slices.ContainsFunc(gs.all, func(g *group) bool { return g.name == name }) {
+				continue // started since an earlier attempt
+			}
+			g := newGroup(name)
+			g.closed = gs.cfg.Outdated(s.GetId())
+			close(g.started)
+			found[name], gs.all = g, append(gs.all, g)
+		}
+		found[name].running[s.GetId()] = podOf(s.GetMetadata())
+	}
+}
+
+func newGroup(name string) *group {
+	return &group{name: name, running: map[string]pod{}, started: make(chan struct{})}
+}
+
 // start calls run, which starts a pod's sandbox in the named group and returns its ID.
-func (gs *Groups) start(ctx context.Context, podUID string, run func(group string) (string, error)) error {
-	g, err := gs.join(ctx, podUID)
+func (gs *Groups) start(ctx context.Context, p pod, run func(group string) (string, error)) error {
+	gs.restore(ctx)
+	g, err := gs.join(ctx, p)
 	if err != nil {
 		return err
 	}
@@ -79,9 +132,9 @@ func (gs *Groups) start(ctx context.Context, podUID string, run func(group strin
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	if err == nil {
-		g.running = append(g.running, id)
+		g.running[id] = p
 	} else {
-		g.failed = append(g.failed, podUID)
+		g.failed = append(g.failed, p.uid)
 		g.closed = g.closed || len(g.failed) >= gs.cfg.Size
 	}
 	select {
@@ -89,14 +142,14 @@ func (gs *Groups) start(ctx context.Context, podUID string, run func(group strin
 	default:
 		close(g.started)
 	}
-	gs.releaseLocked(g)
+	gs.releaseLocked(g, p)
 	return err
 }
 
 // join returns a group in which a sandbox may start now, and counts that sandbox as starting.
-func (gs *Groups) join(ctx context.Context, podUID string) (*group, error) {
+func (gs *Groups) join(ctx context.Context, p pod) (*group, error) {
 	for {
-		g, first := gs.reserve(podUID)
+		g, first := gs.reserve(p)
 		if first {
 			return g, nil
 		}
@@ -105,7 +158,7 @@ func (gs *Groups) join(ctx context.Context, podUID string) (*group, error) {
 		case <-time.After(firstTimeout):
 		case <-ctx.Done():
 		}
-		if gs.confirm(ctx, g) {
+		if gs.confirm(ctx, g, p) {
 			return g, nil
 		}
 		if err := ctx.Err(); err != nil {
@@ -114,25 +167,23 @@ func (gs *Groups) join(ctx context.Context, podUID string) (*group, error) {
 	}
 }
 
-// reserve takes a place in the oldest group that has one, or the first place of a new group.
-func (gs *Groups) reserve(podUID string) (g *group, first bool) {
+// reserve takes a place in an existing group, or the first place of a new group.
+func (gs *Groups) reserve(p pod) (g *group, first bool) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
-	for _, g := range gs.all {
-		if !g.closed && len(g.running)+g.starting < gs.cfg.Size && !slices.Contains(g.failed, podUID) {
-			g.starting++
-			return g, false
-		}
+	g = place(gs.all, p, gs.cfg.Size, time.Now())
+	if first = g == nil; first {
+		g = newGroup(rand.Text())
+		gs.all = append(gs.all, g)
 	}
-	g = &group{name: rand.Text(), starting: 1, started: make(chan struct{})}
-	gs.all = append(gs.all, g)
-	return g, true
+	g.starting = append(g.starting, p)
+	return g, first
 }
 
 // confirm reports whether a reserved place can be used, and gives it up if not.
-func (gs *Groups) confirm(ctx context.Context, g *group) bool {
+func (gs *Groups) confirm(ctx context.Context, g *group, p pod) bool {
 	gs.mu.Lock()
-	running, closed := slices.Clone(g.running), g.closed
+	running, closed := slices.Collect(maps.Keys(g.running)), g.closed
 	gs.mu.Unlock()
 	// The last of these does not stop meanwhile, since the place is reserved.
 	if ctx.Err() == nil && !closed && len(running) > 0 && gs.cfg.Responds(ctx, running) {
@@ -141,14 +192,17 @@ func (gs *Groups) confirm(ctx context.Context, g *group) bool {
 
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
-	g.closed = g.closed || ctx.Err() == nil
-	gs.releaseLocked(g)
+	if ctx.Err() == nil {
+		g.avoidUntil = time.Now().Add(avoidPeriod)
+	}
+	gs.releaseLocked(g, p)
 	return false
 }
 
 // releaseLocked ends a sandbox's time as starting.
-func (gs *Groups) releaseLocked(g *group) {
-	if g.starting--; g.starting == 0 && g.idle != nil {
+func (gs *Groups) releaseLocked(g *group, p pod) {
+	i := slices.Index(g.starting, p)
+	if g.starting = slices.Delete(g.starting, i, i+1); len(g.starting) == 0 && g.idle != nil {
 		close(g.idle)
 		g.idle = nil
 	}
@@ -157,11 +211,12 @@ func (gs *Groups) releaseLocked(g *group) {
 
 // pruneLocked forgets the groups that have no sandboxes.
 func (gs *Groups) pruneLocked() {
-	gs.all = slices.DeleteFunc(gs.all, func(g *group) bool { return len(g.running)+g.starting == 0 })
+	gs.all = slices.DeleteFunc(gs.all, func(g *group) bool { return g.size() == 0 })
 }
 
 // leave removes a sandbox from its group, if it has one, and returns when it may be stopped.
 func (gs *Groups) leave(ctx context.Context, id string) {
+	gs.restore(ctx) // or a later one could find this sandbox while it stops
 	if idle := gs.remove(id); idle != nil {
 		select {
 		case <-idle:
@@ -177,11 +232,10 @@ func (gs *Groups) remove(id string) <-chan struct{} {
 	defer gs.mu.Unlock()
 	defer gs.pruneLocked()
 	for _, g := range gs.all {
-		i := slices.Index(g.running, id)
-		if i < 0 {
+		if _, ok := g.running[id]; !ok {
 			continue
 		}
-		if g.running = slices.Delete(g.running, i, i+1); len(g.running) > 0 || g.starting == 0 {
+		if delete(g.running, id); len(g.running) > 0 || len(g.starting) == 0 {
 			return nil
 		}
 		if g.idle == nil {

@@ -29,13 +29,32 @@ type model struct {
 
 type shim struct {
 	running, starting int
-	exited            bool
+	exited, outdated  bool
 }
 
 func newModel(t *testing.T, size int) *model {
 	m := &model{t: t, shims: map[string]*shim{}, groupOf: map[string]string{}}
-	m.groups = New(Config{Size: size, Applies: func(handler string) bool { return handler == "" }, Responds: m.responds})
+	m.startAgent(size)
 	return m
+}
+
+// startAgent replaces the Groups, as a restart of the agent does. Sandboxes must not have been stopped.
+func (m *model) startAgent(size int) {
+	var existing []*runtimeapi.PodSandbox
+	for id, group := range m.groupOf {
+		existing = append(existing, &runtimeapi.PodSandbox{Id: id, Metadata: metadata(id), Annotations: map[string]string{Annotation: group}})
+	}
+	m.groups = New(Config{
+		Size:     size,
+		Applies:  func(handler string) bool { return handler == "" },
+		Responds: m.responds,
+		Existing: func(context.Context) ([]*runtimeapi.PodSandbox, error) { return existing, nil },
+		Outdated: func(id string) bool { return m.shims[m.groupOf[id]].outdated },
+	})
+}
+
+func metadata(id string) *runtimeapi.PodSandboxMetadata {
+	return &runtimeapi.PodSandboxMetadata{Name: id, Uid: id}
 }
 
 func (m *model) responds(_ context.Context, ids []string) bool {
@@ -46,7 +65,7 @@ func (m *model) responds(_ context.Context, ids []string) bool {
 
 // run starts a sandbox, which takes a while and ends with result. It returns the sandbox's group.
 func (m *model) run(ctx context.Context, id string, takes time.Duration, result error) (group string, err error) {
-	req := &runtimeapi.RunPodSandboxRequest{Config: &runtimeapi.PodSandboxConfig{Metadata: &runtimeapi.PodSandboxMetadata{Uid: id}}}
+	req := &runtimeapi.RunPodSandboxRequest{Config: &runtimeapi.PodSandboxConfig{Metadata: metadata(id)}}
 	reply := &runtimeapi.RunPodSandboxResponse{}
 	err = m.groups.Intercept(ctx, "", req, reply, nil, func(_ context.Context, _ string, req, _ any, _ *grpc.ClientConn, _ ...grpc.CallOption) error {
 		group = req.(*runtimeapi.RunPodSandboxRequest).GetConfig().GetAnnotations()[Annotation]
@@ -127,7 +146,7 @@ func TestModel(t *testing.T) {
 			m := newModel(t, 1+random.IntN(5))
 			var pods sync.WaitGroup
 			for i := range 30 {
-				id, begins, takes, lives, timeout := fmt.Sprint("sandbox-", i), upTo(10*time.Second), upTo(time.Second), upTo(time.Second), upTo(3*time.Second)
+				id, begins, takes, lives, timeout := fmt.Sprintf("app%d-%d", i%7, i), upTo(10*time.Second), upTo(time.Second), upTo(time.Second), upTo(3*time.Second)
 				var result error
 				if random.IntN(10) == 0 {
 					result = errStart
@@ -181,6 +200,64 @@ func TestVacancyIsFilled(t *testing.T) {
 	if got := m.mustRun("d"); got != first {
 		t.Errorf("got group %s, want the oldest, %s", got, first)
 	}
+}
+
+// TestRollouts replaces the replicas of several workloads, each new one before or after an old one.
+func TestRollouts(t *testing.T) {
+	random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
+	m := newModel(t, 10)
+	var replicas [20][2]string
+	for n := range 1000 {
+		app, i := n/2, n%2
+		if n >= 2*len(replicas) {
+			app, i = random.IntN(len(replicas)), random.IntN(2)
+		}
+		old, surge := replicas[app][i], random.IntN(2) == 0
+		if old != "" && !surge {
+			m.stop(old)
+		}
+		replicas[app][i] = fmt.Sprintf("app%d-%d", app, n)
+		m.mustRun(replicas[app][i])
+		if old != "" && surge {
+			m.stop(old)
+		}
+		if m.groupOf[replicas[app][0]] == m.groupOf[replicas[app][1]] {
+			t.Fatalf("the replicas %v share a shim", replicas[app])
+		}
+		// Four are full; a surge needs a fifth, and the spread up to two more.
+		if shims := len(m.groups.all); shims > 7 {
+			t.Fatalf("40 pods use %d shims", shims)
+		}
+	}
+}
+
+func TestGroupsOutliveTheAgent(t *testing.T) {
+	m := newModel(t, 10)
+	first := m.mustRun("web-1")
+	m.startAgent(10)
+	if m.mustRun("other") != first {
+		t.Error("a new agent does not fill the existing shim")
+	}
+	second := m.mustRun("web-2")
+	m.shims[first].outdated = true
+	m.startAgent(10)
+	if got := m.mustRun("third"); second == first || got != second {
+		t.Errorf("the groups are %s, %s and %s; want the last two to be equal", first, second, got)
+	}
+}
+
+func TestShimIsJoinedAfterAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newModel(t, 10)
+		first := m.mustRun("a")
+		m.shims[first].exited = true
+		m.mustRun("b")
+		m.shims[first].exited = false
+		time.Sleep(avoidPeriod)
+		if m.mustRun("c") != first {
+			t.Error("the group is still avoided")
+		}
+	})
 }
 
 func TestDeadShimIsNotJoined(t *testing.T) {

@@ -21,6 +21,10 @@ func Host(ctx context.Context, cfg nodeconfig.Config) []doctor.Finding {
 		if r, err := control.NewClient(in.ControlSocket()).Report(ctx); err == nil {
 			c.NodePID = r.PID
 		}
+		if c.Endpoint == "" {
+			c.DatabaseErr = runtimehost.CheckDatabase(in.Root)
+			c.PodsRun, _ = runtimehost.New(nodeconfig.RuntimeHost(in, nil, nil)).HasPods() // only selects a remedy
+		}
 	}
 	return doctor.Examine(ctx, c, time.Now())
 }

@@ -31,7 +31,8 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 		return err
 	}
 	cfg := nodeconfig.RuntimeHost(in, log, step)
-	cfg.Handlers = last.RuntimeHandlers // must match the configuration of a running containerd
+	// These must match the configuration of a running containerd.
+	cfg.Handlers, cfg.Proxy = last.RuntimeHandlers, last.Images.Proxy
 	cfg.Access = last.Network.Access(in)
 	var errFind error
 	cfg.RuntimeDir, errFind = runtimehost.FindRuntimeDir()
@@ -40,24 +41,22 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 	if err != nil {
 		return err
 	}
-	var errHung error
 	if left {
-		errHung = host.StopHungShims(ctx, defaultGrace)
 		err = errFind
 		started := false
 		if err == nil {
-			started, err = host.WithRunning(ctx, stop)
+			started, err = host.StopPods(ctx, stop)
 		}
 		if ctx.Err() != nil {
 			return errors.Join(ctx.Err(), err)
 		}
 		if !started {
 			step(fmt.Sprintf("cannot start containerd; signalling the containers directly: %v", err))
-			err = host.Terminate(ctx, defaultGrace)
+			err = host.Terminate(ctx, runtimehost.DefaultGrace)
 		}
 	}
 	step("stopping containerd")
-	if err = errors.Join(errHung, err, host.Stop(ctx)); err == nil {
+	if err = errors.Join(err, host.Stop(ctx)); err == nil {
 		err = unmountVolumes(in, last)
 	}
 	return errors.Join(err, stopServices(ctx, in))
@@ -83,9 +82,6 @@ func stopServices(ctx context.Context, in *instance.Instance) error {
 	}
 	return errors.Join(errs...)
 }
-
-// defaultGrace is the grace period of containers whose own cannot be read.
-const defaultGrace = 30 * time.Second
 
 // Down stops the pods and the private containerd of an instance whose agent is not running, for
 // example after a crash.

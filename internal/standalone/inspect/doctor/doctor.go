@@ -39,6 +39,8 @@ type Config struct {
 	Endpoint    string   // an external runtime, used instead of RuntimeDir
 	APIPort     int      // 0 for any free port
 	KubeletPort int      // 0 for any free port
+	DatabaseErr error    // the result of checking the private containerd's database
+	PodsRun     bool     // containers of the private containerd are running
 }
 
 // Examine reads the host and evaluates it.

@@ -14,6 +14,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/boltfile"
 )
 
 // healthyHost is a Debian host with cgroup v2 and no findings.
@@ -55,6 +57,9 @@ func TestEvaluate(t *testing.T) {
 		{"in a container", func(h *Host) { h.Capabilities &^= 1 << 21 }, "capabilities", Error, "CAP_SYS_ADMIN"},
 		{"no CAP_SYS_RESOURCE", func(h *Host) { h.Capabilities &^= 1 << 24 }, "oom-scores", Note, "CAP_SYS_RESOURCE"},
 		{"no runtime directory", func(h *Host) { h.RuntimeDir, h.RuntimeErr = "", errors.New("no containerd beside the binary") }, "runtime", Error, "beside"},
+		{"a damaged database", func(h *Host) { h.DatabaseErr = boltfile.ErrDamaged }, "runtime-database", Warning, "damaged"},
+		{"a damaged database under pods", func(h *Host) { h.DatabaseErr, h.PodsRun = boltfile.ErrDamaged, true }, "runtime-database", Error, "damaged"},
+		{"an unreadable database", func(h *Host) { h.DatabaseErr = unix.EIO }, "runtime-database", Error, "input/output"},
 		{"a plugin is missing", func(h *Host) { h.Programs[1].Err = os.ErrNotExist }, "runtime", Error, "cni/bridge"},
 		{"cgroup v1", func(h *Host) { h.Cgroups = Cgroups{V1: strings.Fields("blkio cpu memory pids"), Known: true} }, "cgroups", Note, "cgroup v1"},
 		{

@@ -1,0 +1,11 @@
+package health
+
+// Problems of the private container runtime.
+const (
+	// RuntimeDatabaseReset means that containerd's database was damaged and has been replaced, so that
+	// images that came from a registry must be pulled again.
+	RuntimeDatabaseReset Code = "RuntimeDatabaseReset"
+
+	// ShimHung means that the process that supervises the containers of some pods does not respond.
+	ShimHung Code = "ShimHung"
+)

@@ -1,0 +1,59 @@
+package shimgroup
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+)
+
+// spread is the number of groups over which a workload's replicas are spread before any two share
+// one. With two, the replacement for a replica that is still terminating could join the other.
+const spread = 3
+
+// A pod identifies the pod of a sandbox.
+type pod struct {
+	uid      string
+	workload string // equal for replicas
+}
+
+// podOf derives the workload from the pod's name, since the CRI does not carry its owner. Every
+// controller names its pods PREFIX-SUFFIX. A false match costs at most two shims.
+func podOf(m *runtimeapi.PodSandboxMetadata) pod {
+	p := pod{uid: m.GetUid()}
+	if i := strings.LastIndexByte(m.GetName(), '-'); i > 0 {
+		p.workload = m.GetNamespace() + "/" + m.GetName()[:i]
+	}
+	return p
+}
+
+// hasReplica reports whether another pod of p's workload runs or starts in the group.
+func (g *group) hasReplica(p pod) bool {
+	isReplica := func(other pod) bool { return other.workload == p.workload && other.uid != p.uid }
+	return p.workload != "" && (slices.ContainsFunc(g.starting, isReplica) || slices.ContainsFunc(slices.Collect(maps.Values(g.running)), isReplica))
+}
+
+func (g *group) size() int { return len(g.running) + len(g.starting) }
+
+// place returns the group that p should join, or nil for a new one. It prefers the fullest, so that
+// sparse groups empty and their shims exit.
+func place(groups []*group, p pod, size int, now time.Time) *group {
+	occupied := 0
+	for _, g := range groups {
+		if g.hasReplica(p) {
+			occupied++
+		}
+	}
+	var best *group
+	for _, g := range groups {
+		switch {
+		case g.closed, now.Before(g.avoidUntil), g.size() >= size, slices.Contains(g.failed, p.uid):
+		case occupied < spread && g.hasReplica(p):
+		case best == nil || g.size() > best.size():
+			best = g
+		}
+	}
+	return best
+}
