@@ -7,11 +7,13 @@ import (
 	"io"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
@@ -65,7 +67,13 @@ func (h *Host) withImages(f func(runtimeapi.ImageServiceClient) error) error {
 func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageServiceClient, archive io.Reader, images []ociimage.Named) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, importTimeout, fmt.Errorf("timed out after %s", importTimeout))
 	defer cancel()
-	if err := h.cfg.ctr(ctx, archive, "images", "import", "--label", pinLabel+"="+pinValue, "-"); err != nil {
+	rewritten, w := io.Pipe()
+	var rewrite sync.WaitGroup
+	rewrite.Go(func() { _ = w.CloseWithError(ociimage.Rewrite(w, archive, images)) }) // always nil
+	err := h.cfg.ctr(ctx, rewritten, "images", "import", "--label", pinLabel+"="+pinValue, "-")
+	_ = rewritten.Close()
+	rewrite.Wait()
+	if err != nil {
 		return err
 	}
 	// containerd does not sync the layers that it unpacks here and never verifies them, so a power
@@ -74,20 +82,15 @@ func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageService
 	if err := syncDisk(h.cfg.RootDir); err != nil {
 		return err
 	}
+	// Only the archive's own names pin an image, so that it can be collected once they refer to another.
 	for _, img := range images {
-		if img.Ref == img.Written {
-			continue
-		}
-		// containerd stores a short name verbatim, but the kubelet looks up the fully qualified
-		// one.
-		if err := h.cfg.ctr(ctx, nil, "images", "tag", "--force", img.Written, img.Ref); err != nil {
-			return err
-		}
-		if err := h.Pin(ctx, img.Ref, true); err != nil {
-			return err
-		}
-		if err := h.cfg.ctr(ctx, nil, "images", "rm", img.Written); err != nil {
-			return err
+		for _, ref := range img.DigestRefs() {
+			if slices.ContainsFunc(images, func(other ociimage.Named) bool { return other.Ref == ref }) {
+				continue
+			}
+			if err := h.Pin(ctx, ref, false); err != nil {
+				return err
+			}
 		}
 	}
 	return awaitImages(ctx, client, images)
@@ -96,27 +99,32 @@ func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageService
 // awaitImages waits until CRI lists the images as pinned. The CRI plugin learns of them
 // asynchronously.
 func awaitImages(ctx context.Context, client runtimeapi.ImageServiceClient, images []ociimage.Named) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, visibleTimeout, fmt.Errorf("timed out after %s", visibleTimeout))
-	defer cancel()
-	tick := time.NewTicker(pollPeriod)
-	defer tick.Stop()
 	for _, img := range images {
-		for {
-			id, pinned, err := image(ctx, client, img.Ref)
+		for _, ref := range append(img.DigestRefs(), img.Ref) {
+			err := awaitImage(ctx, client, ref, func(id string, pinned bool) bool {
+				return slices.Contains(img.IDs, id) && (pinned || ref != img.Ref)
+			})
 			if err != nil {
 				return err
-			}
-			if pinned && slices.Contains(img.IDs, id) {
-				break
-			}
-			select {
-			case <-ctx.Done():
-				return fmt.Errorf("wait for the runtime to list image %s: %w", img.Ref, context.Cause(ctx))
-			case <-tick.C:
 			}
 		}
 	}
 	return nil
+}
+
+// awaitImage waits until the result of [image] satisfies done.
+func awaitImage(ctx context.Context, client runtimeapi.ImageServiceClient, ref string, done func(id string, pinned bool) bool) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, visibleTimeout, fmt.Errorf("timed out after %s", visibleTimeout))
+	defer cancel()
+	for {
+		id, pinned, err := image(ctx, client, ref)
+		if err != nil || done(id, pinned) {
+			return err
+		}
+		if !retry.Sleep(ctx, pollPeriod) {
+			return fmt.Errorf("wait for the runtime to update image %s: %w", ref, context.Cause(ctx))
+		}
+	}
 }
 
 // syncDisk syncs the filesystem that contains dir.

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/klauspost/compress/zstd"
+
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -83,7 +85,7 @@ func TestArchives(t *testing.T) {
 		return a.Images, h.Import(ctx, bytes.NewReader(data), a.Images)
 	}
 	short := func(name string, data []byte) []byte {
-		if name == "index.json" {
+		if name == "index.json" || name == "manifest.json" {
 			data = bytes.ReplaceAll(data, []byte("docker.io/library/"), nil)
 		}
 		return data
@@ -99,6 +101,9 @@ func TestArchives(t *testing.T) {
 		"zipped layout": compressed(t, archiveOf(t, "reg.example/zipped:1", "x", nil)),
 		"docker":        archiveOf(t, "reg.example/docker:1", "x", dockerOnly),
 		"short name":    archiveOf(t, "docker.io/library/short:1", "x", short),
+		"zstd layout":   zstd.EncodeTo(nil, archiveOf(t, "reg.example/zstd:1", "z", nil)),
+		"zstd docker":   zstd.EncodeTo(nil, archiveOf(t, "reg.example/zstd:2", "z2", dockerOnly)),
+		"short docker":  archiveOf(t, "docker.io/library/short:2", "s", func(name string, data []byte) []byte { return dockerOnly(name, short(name, data)) }),
 		"replaced":      archiveOf(t, "reg.example/docker:1", "y", nil),
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -109,6 +114,11 @@ func TestArchives(t *testing.T) {
 			// Import returns once CRI lists the images as pinned, and is idempotent.
 			if _, err := load(data); err != nil {
 				t.Errorf("a second time: %v", err)
+			}
+			for _, ref := range images[0].DigestRefs() {
+				if id, _, err := h.Image(ctx, ref); id != images[0].IDs[0] {
+					t.Errorf("%s: got %q, %v", ref, id, err)
+				}
 			}
 			ref := images[0].Ref
 			for _, want := range []bool{false, true, false} {

@@ -220,7 +220,7 @@ func (c Config) write() (hash string, err error) {
 			return "", err
 		}
 	}
-	if err := registries.WriteHosts(c.certsDir(), c.Mirrors); err != nil {
+	if err := c.Registries.WriteHosts(c.certsDir()); err != nil {
 		return "", err
 	}
 	binary, err := identity(c.binary("containerd"))

@@ -143,7 +143,7 @@ func (h *Host) ensureImage(ctx context.Context, client runtimeapi.ImageServiceCl
 		}
 	}
 	h.cfg.Progress("importing the image " + ref)
-	return h.importArchive(ctx, client, &archive, []ociimage.Named{{Ref: ref, Written: ref, IDs: []string{id}}})
+	return h.importArchive(ctx, client, &archive, []ociimage.Named{{Ref: ref, IDs: []string{id}}})
 }
 
 // image returns the ID of the image named ref, or "" if there is none, and whether it is pinned.

@@ -96,10 +96,10 @@ type Config struct {
 	Handlers []Handler
 	// PodsPerShim is how many pods may share a shim; see Interceptors. Default: DefaultPodsPerShim.
 	PodsPerShim int
-	// Mirrors and Proxy control access to registries. Default: direct, or through the proxy in the
+	// Registries and Proxy control access to registries. Default: direct, or through the proxy in the
 	// environment.
-	Mirrors []registries.Mirror
-	Proxy   registries.Proxy
+	Registries registries.Access
+	Proxy      registries.Proxy
 	// Progress, if not nil, receives a short description of each slow step. It may be called from
 	// any goroutine of Run.
 	Progress func(string)

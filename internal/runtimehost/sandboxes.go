@@ -20,7 +20,7 @@ const DefaultPodsPerShim = 10
 
 // Interceptors returns the interceptors for the kubelet's connection to containerd. They make the
 // sandboxes of the default handler cheaper: these share shims, and get a small seccomp profile.
-// They also show when a hung shim blocks the kubelet.
+// They also show when a hung shim blocks the kubelet, and give each mirror its own credentials.
 func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 	groups := shimgroup.New(shimgroup.Config{
 		Size:     cmp.Or(h.cfg.PodsPerShim, DefaultPodsPerShim),
@@ -29,7 +29,7 @@ func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 		Existing: h.readySandboxes,
 		Outdated: h.cfg.shimIsOutdated,
 	})
-	return []grpc.UnaryClientInterceptor{h.cfg.confinePause, groups.Intercept, h.shims.intercept}
+	return []grpc.UnaryClientInterceptor{h.cfg.confinePause, groups.Intercept, h.shims.intercept, h.cfg.Registries.Interceptor(h.cfg.logFile())}
 }
 
 func (h *Host) readySandboxes(ctx context.Context) ([]*runtimeapi.PodSandbox, error) {

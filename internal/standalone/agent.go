@@ -84,6 +84,7 @@ func (a *agent) serve(ctx context.Context) error {
 		Disks:        a.serveDisks,
 		RestartPod:   a.restartPod,
 		ReplaceAdmin: a.replaceAdmin,
+		ImagesLoaded: a.imagesLoaded,
 		Down: func(ctx context.Context, step func(string)) error {
 			down.Add(1) // before stop, because serve waits once the node has returned
 			defer down.Done()

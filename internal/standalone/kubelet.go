@@ -15,7 +15,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
-	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
@@ -45,7 +44,7 @@ func newKubeletEndpoint(ctx context.Context, env *environment, api *apiServer) (
 }
 
 // newKubelet creates the kubelet. runtime and services are nil with an external runtime.
-func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, storage *storage, runtime *runtimehost.Host, services *network.Services) (*nodeKubelet, error) {
+func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, storage *storage, runtime *privateRuntime, services *network.Services) (*nodeKubelet, error) {
 	config := api.KubeletConfig()
 	config.QPS = -1 // the server is in this process and limits its own load
 	config.Wrap(componentmetrics.NewRequests(env.metrics).Wrap)

@@ -9,7 +9,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
-	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
@@ -25,7 +24,7 @@ type node struct {
 	*environment
 
 	api        *apiServer
-	runtime    *runtimehost.Host // nil with an external runtime
+	runtime    *privateRuntime   // nil with an external runtime
 	services   *network.Services // nil with an external runtime
 	kubelet    *nodeKubelet
 	metricsAPI *metricsserver.Pipeline

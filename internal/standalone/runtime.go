@@ -6,10 +6,12 @@ import (
 	"strings"
 
 	"github.com/distribution/reference"
+	"google.golang.org/grpc"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
@@ -21,23 +23,39 @@ import (
 // imagesDir is the directory of image archives, relative to the root directory.
 const imagesDir = "images"
 
+// A privateRuntime is the node's own containerd.
+type privateRuntime struct {
+	*runtimehost.Host
+	imageGate *imagedir.Gate
+}
+
+// Interceptors returns the interceptors for the kubelet's connection to containerd.
+func (r *privateRuntime) Interceptors() []grpc.UnaryClientInterceptor {
+	return append(r.Host.Interceptors(), r.imageGate.Intercept)
+}
+
 // newRuntime configures the private containerd. Pods may reach the node on ports, the API's first.
-func newRuntime(env *environment, ports []int) (*runtimehost.Host, error) {
+func newRuntime(env *environment, ports []int) (*privateRuntime, error) {
 	dir, err := runtimehost.FindRuntimeDir()
 	if err != nil {
 		return nil, err
 	}
+	access, err := env.cfg.Images.Access()
+	if err != nil {
+		return nil, err
+	}
+	env.status.SetProblems("registries", access.Problems())
 	cfg := nodeconfig.RuntimeHost(env.in, env.logger(componentRuntime), env.cfg.Progress)
 	cfg.RuntimeDir = dir
 	cfg.NodePorts = ports
 	cfg.Access = env.cfg.Network.Access(env.in)
-	cfg.Mirrors = env.cfg.Images.Mirrors
+	cfg.Registries = access
 	cfg.Proxy = env.cfg.Images.Proxy
 	cfg.Handlers = env.cfg.RuntimeHandlers
 	cfg.PodsPerShim = ptr.Deref(env.cfg.PodsPerShim, 0)
 	cfg.ReportProblem = env.reportRuntime
 	cfg.ReportNetwork = env.status.Reporter("pod network", health.Node(env.cfg.NodeName))
-	return runtimehost.New(cfg), nil
+	return &privateRuntime{Host: runtimehost.New(cfg), imageGate: imagedir.NewGate()}, nil
 }
 
 // reportRuntime records a problem of the private containerd; "" clears it.
@@ -72,8 +90,8 @@ func (n *node) imagesWithoutArchive() []string {
 		archived = append(archived, a.Images...)
 	}
 	for _, pod := range n.kubelet.Pods() {
-		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-			if ref, err := reference.ParseDockerRef(c.Image); err == nil && !slices.Contains(archived, ref.String()) {
+		for _, image := range criconfig.Images(pod) {
+			if ref, err := reference.ParseDockerRef(image); err == nil && !slices.Contains(archived, ref.String()) {
 				images = append(images, ref.String())
 			}
 		}
@@ -83,7 +101,7 @@ func (n *node) imagesWithoutArchive() []string {
 
 // newServices creates the components that route Services, resolve their names and enforce
 // NetworkPolicies.
-func newServices(env *environment, api *apiServer, runtime *runtimehost.Host) (*network.Services, error) {
+func newServices(env *environment, api *apiServer, runtime *privateRuntime) (*network.Services, error) {
 	return network.NewServices(network.ServicesConfig{
 		Node:            env.cfg,
 		Instance:        env.in,
@@ -99,7 +117,7 @@ func newServices(env *environment, api *apiServer, runtime *runtimehost.Host) (*
 }
 
 // newArchives creates the importer of image archives. runtime is nil if it is external.
-func newArchives(env *environment, runtime *runtimehost.Host, k *kubelet.Kubelet, s *sources) *imagedir.Dir {
+func newArchives(env *environment, runtime *privateRuntime, k *kubelet.Kubelet, s *sources) *imagedir.Dir {
 	cfg := imagedir.Config{
 		Dir:       env.in.Path(imagesDir),
 		StateFile: env.in.Path("state", "images.json"),
@@ -109,7 +127,7 @@ func newArchives(env *environment, runtime *runtimehost.Host, k *kubelet.Kubelet
 		Log:       env.logger("images"),
 	}
 	if runtime != nil {
-		cfg.Runtime = runtime
+		cfg.Runtime, cfg.Gate = runtime, runtime.imageGate
 	} else {
 		socket := strings.TrimPrefix(env.cfg.ContainerRuntimeEndpoint, "unix://")
 		cfg.Unused = imagedir.Unused{
@@ -118,4 +136,11 @@ func newArchives(env *environment, runtime *runtimehost.Host, k *kubelet.Kubelet
 		}
 	}
 	return imagedir.New(cfg)
+}
+
+// imagesLoaded starts the pods that wait for images that "holdfast image load" has imported.
+func (a *agent) imagesLoaded(refs []string) {
+	if n := a.node.Load(); n != nil {
+		n.kubelet.OnImagesImported(refs)
+	}
 }

@@ -144,13 +144,18 @@ func (j *Joined) startNode(ctx context.Context, plane *controlplane.Cluster, ima
 	if err != nil {
 		return err
 	}
+	mirror := registries.Mirror{Registry: "registry.k8s.io", Endpoints: []registries.Endpoint{{URL: j.Mirror}}}
+	access, err := registries.Config{Mirrors: []registries.Mirror{mirror}}.Access()
+	if err != nil {
+		return err
+	}
 	config := filepath.Join(j.Dir, "kubelet-config")
 	unit := fmt.Sprintf("[Service]\nExecStart=%s/holdfast-kubelet --kubeconfig=%s --config=%s --node-ip=%s --v=4\n", j.Bin, kubeconfig, config, address)
 	if err := errors.Join(
 		os.WriteFile(config, []byte(kubeletConfig), 0o644),
 		// The tests search the active units for kubelet-*, even after the kubelet has exited.
 		os.WriteFile("/etc/units/kubelet-conformance.service", []byte(unit+"RemainAfterExit=yes\n"), 0o644),
-		registries.WriteHosts("/etc/containerd/certs.d", []registries.Mirror{{Registry: "registry.k8s.io", Endpoints: []registries.Endpoint{{URL: j.Mirror}}}}),
+		access.WriteHosts("/etc/containerd/certs.d"),
 		writeImages("/var/lib/images", images),
 		writeImage("/var/lib/images/unused.tar", ociimage.Image{Refs: unusedImages[:1], Files: map[string]ociimage.File{"/tmp": directory(0o755)}}),
 	); err != nil {

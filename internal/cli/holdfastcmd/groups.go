@@ -25,6 +25,7 @@ func addCommands(root *cobra.Command, g *global) {
 		newRun(g),
 		newKubectl(g),
 		newKubeconfig(g),
+		newImage(g),
 		newExportImage(),
 	)
 	addGroup(root, "Monitor and troubleshoot:",

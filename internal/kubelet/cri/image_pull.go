@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
@@ -12,6 +13,11 @@ import (
 func (r *Runtime) Pull(ctx context.Context, ref string, auth *runtimeapi.AuthConfig, sandbox *runtimeapi.PodSandboxConfig) (imageRef string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.pull)
 	defer cancel()
+	if auth.GetIdentityToken() != "" && auth.GetPassword() == "" {
+		// "docker login" stores a user name beside the token, for which containerd would ignore the token.
+		auth = proto.CloneOf(auth)
+		auth.Username = ""
+	}
 	got, err := r.images.PullImage(ctx, &runtimeapi.PullImageRequest{
 		Image:         &runtimeapi.ImageSpec{Image: ref},
 		Auth:          auth,

@@ -7,7 +7,8 @@
 // its earlier images are retained. If it is removed, its images are unpinned but not deleted.
 //
 // The pure function [plan] makes the decisions. Run owns all state, starts no goroutine besides
-// fsnotify's, and calls Report and Imported sequentially. Archives is safe for concurrent use.
+// fsnotify's, and calls Report and Imported sequentially. Archives and the [Gate] are safe for
+// concurrent use.
 package imagedir
 
 import (
@@ -69,6 +70,8 @@ type Config struct {
 	Report func(problems []manifest.Problem)
 	// Imported receives the fully qualified names of newly imported images.
 	Imported func(refs []string)
+	// Gate, if not nil, is kept up to date.
+	Gate *Gate
 	// Metrics is optional.
 	Metrics prometheus.Registerer
 	// Log receives each import, and each problem when it appears or clears.
@@ -105,13 +108,14 @@ type Dir struct {
 	period  time.Duration // overridden by tests
 
 	// Run owns the fields below.
-	files    map[string]fileState
-	records  map[string]record
-	problems map[string]manifest.Problem // by file; "" is the directory
-	ignored  map[string]bool             // already logged
-	checked  time.Time                   // when the images were last verified
-	reported []manifest.Problem          // the last argument of Report
-	saved    string                      // the content of the state file
+	files     map[string]fileState
+	records   map[string]record
+	problems  map[string]manifest.Problem // by file; "" is the directory
+	ignored   map[string]bool             // already logged
+	checked   time.Time                   // when the images were last verified
+	unsettled []string                    // names that the current reconcile may give to another image
+	reported  []manifest.Problem          // the last argument of Report
+	saved     string                      // the content of the state file
 
 	mu struct {
 		sync.Mutex
@@ -121,6 +125,9 @@ type Dir struct {
 
 // New returns a watcher of cfg.Dir. It starts nothing.
 func New(cfg Config) *Dir {
+	if cfg.Gate == nil {
+		cfg.Gate = NewGate()
+	}
 	return &Dir{
 		cfg: cfg, log: cfg.Log.With("dir", cfg.Dir), metrics: newMetrics(cfg.Metrics), watch: watch{open: fsnotify.NewWatcher}, period: period,
 		files: map[string]fileState{}, records: map[string]record{}, problems: map[string]manifest.Problem{}, ignored: map[string]bool{},
@@ -138,6 +145,7 @@ func (d *Dir) Archives() []Archive {
 // newer release, which it must not overwrite.
 func (d *Dir) Run(ctx context.Context) error {
 	defer d.watch.close()
+	defer d.cfg.Gate.set(nil)
 	if err := d.restore(); err != nil {
 		return err
 	}
@@ -146,7 +154,9 @@ func (d *Dir) Run(ctx context.Context) error {
 	for {
 		d.watch.follow(d.cfg.Dir, d.log)
 		d.scan(time.Now())
+		d.updateGate()
 		next := d.reconcile(ctx)
+		d.unsettled = nil
 		d.publish("")
 		var due <-chan time.Time
 		if !next.IsZero() {
@@ -157,6 +167,7 @@ func (d *Dir) Run(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		case <-due:
+		case <-d.cfg.Gate.rescan:
 		case <-d.watch.events():
 			if !d.watch.debounce(ctx, debounceDelay) {
 				return nil
@@ -226,6 +237,7 @@ func (d *Dir) publish(loading string) {
 	d.mu.Lock()
 	d.mu.archives = all
 	d.mu.Unlock()
+	d.updateGate()
 
 	var problems []manifest.Problem
 	for _, file := range slices.Sorted(maps.Keys(d.problems)) {

@@ -109,7 +109,7 @@ func (w *world) run() {
 		Imported: func(refs []string) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.imported = append(w.imported, refs...)
+			w.imported = append(w.imported, slices.DeleteFunc(refs, func(ref string) bool { return strings.Contains(ref, "@") })...)
 		},
 	}
 	if w.unused == (Unused{}) {
@@ -360,13 +360,13 @@ func TestDir(t *testing.T) {
 		"files that are not archives": func(w *world) {
 			w.put("README.md", []byte("hello"))
 			w.put(".a.tar.swp", []byte("half"))
-			w.put("b.tar.zst", []byte("x"))
+			w.put("b.tar.xz", []byte("x"))
 			if err := os.Symlink("nowhere.tar", filepath.Join(w.dir, "link.tar")); err != nil {
 				w.t.Fatal(err)
 			}
 			w.run()
 			w.advance(soon)
-			w.is("b.tar.zst wrong", "link.tar wrong")
+			w.is("b.tar.xz wrong", "link.tar wrong")
 			w.wantProblems("decompress it", "link.tar: no such file")
 			w.remove("link.tar")
 			w.advance(soon)
@@ -471,11 +471,11 @@ func TestEvents(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- d.Run(ctx) }()
-	if got := <-imported; !slices.Equal(got, []string{"reg.example/a:1"}) {
+	if got := <-imported; len(got) != 2 || got[0] != "reg.example/a:1" { // and its digest
 		t.Errorf("at start: got %q", got)
 	}
 	move("b.tar", "reg.example/b:1")
-	if got := <-imported; !slices.Equal(got, []string{"reg.example/b:1"}) {
+	if got := <-imported; len(got) != 2 || got[0] != "reg.example/b:1" { // and its digest
 		t.Errorf("by an event: got %q", got)
 	}
 	cancel()

@@ -29,7 +29,11 @@ type fileState struct {
 // A record describes an imported archive, whose images are pinned.
 type record struct {
 	stamp
-	Images       []image   `json:"images"`
+	Images []image `json:"images"`
+	// Digests is whether the images can also be found by digest, which they cannot after an import by
+	// 0.1.0 or 0.2.0.
+	Digests bool `json:"digests,omitempty"`
+
 	missingSince time.Time // when the file was first found missing; zero if it is present
 }
 

@@ -14,10 +14,10 @@ import (
 )
 
 // extensions lists the archive types that are imported.
-var extensions = []string{".tar", ".tar.gz", ".tgz"}
+var extensions = []string{".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst"}
 
 // unsupportedExtensions lists archive types that cannot be decompressed.
-var unsupportedExtensions = []string{".tar.zst", ".tar.xz", ".tar.bz2", ".txz", ".tzst", ".tbz2", ".tar.lz4", ".zip"}
+var unsupportedExtensions = []string{".tar.xz", ".tar.bz2", ".txz", ".tbz2", ".tar.lz4", ".zip"}
 
 func hasExtension(name string, extensions []string) bool {
 	for _, e := range extensions {
@@ -65,7 +65,7 @@ func (d *Dir) observe(name string, info fs.FileInfo, err error, now time.Time) f
 	case err != nil:
 		d.setProblem(name, err, "remove or fix the link")
 	case hasExtension(name, unsupportedExtensions):
-		d.setProblem(name, errors.New("unsupported compression format"), "decompress it, or compress it with gzip")
+		d.setProblem(name, errors.New("unsupported compression format"), "decompress it, or compress it with gzip or zstd")
 	case d.cfg.Runtime == nil:
 		d.setProblem(name, errors.New(d.cfg.Unused.Message), d.cfg.Unused.Hint+" "+filepath.Join(d.cfg.Dir, name))
 	default:

@@ -80,21 +80,27 @@ func (d *Dir) importFile(ctx context.Context, file string, f *os.File, now stamp
 	if other, ref := owner(d.records, file, archive.Images); other != "" {
 		return &conflictError{other, ref}
 	}
+	if !d.records[file].same(now) {
+		for _, img := range archive.Images {
+			d.unsettled = append(d.unsettled, img.Ref)
+		}
+		d.updateGate()
+	}
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
 	if err := d.cfg.Runtime.Import(ctx, f, archive.Images); err != nil {
 		return fmt.Errorf("%w: %w", errRuntime, err)
 	}
-	r := record{stamp: now}
-	var refs []string
+	r := record{stamp: now, Digests: true}
+	var refs, digests []string
 	for _, img := range archive.Images {
 		id, _, err := d.cfg.Runtime.Image(ctx, img.Ref)
 		if err != nil {
 			return fmt.Errorf("%w: %w", errRuntime, err)
 		}
 		r.Images = append(r.Images, image{img.Ref, id})
-		refs = append(refs, img.Ref)
+		refs, digests = append(refs, img.Ref), append(digests, img.DigestRefs()...)
 	}
 	before := d.records[file].Images
 	d.records[file] = r
@@ -103,7 +109,7 @@ func (d *Dir) importFile(ctx context.Context, file string, f *os.File, now stamp
 	if archive.Unnamed > 0 {
 		d.log.Warn("an archive holds images without a full name, which no pod can use", "file", file, "count", archive.Unnamed)
 	}
-	d.cfg.Imported(refs)
+	d.cfg.Imported(append(refs, digests...))
 	return nil
 }
 
@@ -126,6 +132,9 @@ func (s contextReader) Seek(offset int64, whence int) (int64, error) { return s.
 func (d *Dir) forget(ctx context.Context, file string) {
 	before := d.records[file].Images
 	delete(d.records, file)
+	for _, img := range before { // another file may be about to provide them
+		d.unsettled = append(d.unsettled, img.Ref)
+	}
 	d.unpin(ctx, before)
 	d.log.Info("image archive was removed; its images may be garbage collected once unused", "file", file)
 	for name, s := range d.files { // retry files that may have conflicted with it
@@ -150,8 +159,10 @@ func (d *Dir) unpin(ctx context.Context, images []image) {
 // check ensures that a file's images are present and pinned. It does not replace an image that was
 // later pulled under the same name.
 func (d *Dir) check(ctx context.Context, file string) {
+	replaced := false
 	for _, img := range d.records[file].Images {
 		id, pinned, err := d.cfg.Runtime.Image(ctx, img.Ref)
+		replaced = replaced || id != img.ID
 		switch {
 		case err != nil:
 			d.log.Debug("cannot check imported image", "image", img.Ref, "err", err)
@@ -165,6 +176,9 @@ func (d *Dir) check(ctx context.Context, file string) {
 				d.log.Warn("cannot pin image", "image", img.Ref, "err", err)
 			}
 		}
+	}
+	if !d.records[file].Digests && !replaced && d.files[file].failures == 0 {
+		d.load(ctx, file)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/distribution/reference"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/klauspost/compress/zstd"
 )
 
 // ErrIncomplete is returned for a truncated archive, which may still be being copied.
@@ -36,16 +37,34 @@ type Archive struct {
 type Named struct {
 	// Ref is the fully qualified name, with registry host and tag.
 	Ref string
-	// Written is the name as containerd will store it. It differs from Ref if the archive has a
-	// short name.
-	Written string
 	// IDs are the digests of the image's configurations for the requested architecture; one of them
 	// becomes the image ID. There are several only if the image has architecture variants.
 	IDs []string
+	// Targets are what the name refers to, followed by the indexes and manifests below that. The
+	// legacy Docker format has none, because it does not retain the registry's manifests.
+	Targets []v1.Descriptor
 }
 
-// ReadArchive lists the images in a Docker archive or OCI layout, as a plain or gzipped tar file
-// from `docker save`, `podman save`, skopeo or similar. It ignores images that are not for arch, a
+// DigestRefs returns the other names under which a pod can pin the image, as REPOSITORY@DIGEST.
+func (n Named) DigestRefs() []string {
+	var refs []string
+	for _, target := range n.Targets {
+		refs = append(refs, n.digestRef(target))
+	}
+	return slices.DeleteFunc(refs, func(ref string) bool { return ref == n.Ref })
+}
+
+func (n Named) digestRef(target v1.Descriptor) string {
+	repository, _, pinned := strings.Cut(n.Ref, "@")
+	if !pinned {
+		repository = n.Ref[:strings.LastIndexByte(n.Ref, ':')]
+	}
+	return repository + "@" + target.Digest.String()
+}
+
+// ReadArchive lists the images in a Docker archive or OCI layout, as a tar file from `docker save`,
+// `podman save`, skopeo or similar, plain or compressed with gzip or zstd.
+// It ignores images that are not for arch, a
 // GOARCH value that defaults to the running one. It checks that all referenced files are present,
 // but not their content. The error may be ErrIncomplete or ErrNoName.
 //
@@ -54,11 +73,7 @@ func ReadArchive(r io.ReadSeeker, arch string) (Archive, error) {
 	if arch == "" {
 		arch = runtime.GOARCH
 	}
-	in, err := decompress(r)
-	if err != nil {
-		return Archive{}, incomplete(err)
-	}
-	c, err := readContents(in)
+	c, err := readCompressed(r)
 	if err != nil {
 		return Archive{}, incomplete(err)
 	}
@@ -80,20 +95,39 @@ func ReadArchive(r io.ReadSeeker, arch string) (Archive, error) {
 	return named(tags)
 }
 
-// decompress returns the content of r, decompressing it if it is gzipped.
-func decompress(r io.ReadSeeker) (io.Reader, error) {
-	var magic [2]byte
-	n, err := io.ReadFull(r, magic[:])
-	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
+// readCompressed is readContents for a file that may be compressed.
+func readCompressed(r io.ReadSeeker) (*contents, error) {
+	in, compressed, err := decompress(r)
+	if err != nil {
 		return nil, err
+	}
+	defer in.Close()
+	if compressed {
+		return readContents(in)
 	}
 	if _, err := r.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
-	if n == 2 && magic == [2]byte{0x1f, 0x8b} {
-		return gzip.NewReader(bufio.NewReaderSize(r, 1<<20))
+	return readContents(r)
+}
+
+// decompress returns the content of r, and whether r is compressed.
+func decompress(r io.Reader) (_ io.ReadCloser, compressed bool, err error) {
+	buffered := bufio.NewReaderSize(r, 1<<20)
+	head, _ := buffered.Peek(zstd.HeaderMaxSize) // an error recurs at the next read
+	switch {
+	case bytes.HasPrefix(head, []byte{0x1f, 0x8b}):
+		in, err := gzip.NewReader(buffered)
+		return in, true, err
+	case new(zstd.Header).Decode(head) == nil:
+		in, err := zstd.NewReader(buffered, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true))
+		if err != nil {
+			return nil, true, err
+		}
+		return in.IOReadCloser(), true, nil
+	default:
+		return io.NopCloser(buffered), false, nil
 	}
-	return r, nil
 }
 
 // incomplete maps an early EOF to ErrIncomplete.
@@ -126,7 +160,7 @@ func readContents(r io.Reader) (*contents, error) {
 			return c, nil
 		}
 		if errors.Is(err, tar.ErrHeader) {
-			return nil, errors.New("not a tar file, plain or gzipped")
+			return nil, errors.New("not a tar file, plain or compressed with gzip or zstd")
 		}
 		if err != nil {
 			return nil, err
@@ -203,8 +237,9 @@ func (c *contents) decode(name string, into any) error {
 
 // tagged is an image with its name as written in the archive, if any.
 type tagged struct {
-	name string
-	ids  []string
+	name    string
+	ids     []string
+	targets []v1.Descriptor
 }
 
 // named normalizes the image names to those that pods use.
@@ -226,10 +261,7 @@ func named(tags []tagged) (Archive, error) {
 		if err != nil {
 			return Archive{}, fmt.Errorf("invalid image name %q: %w", t.name, err)
 		}
-		n := byRef[ref.String()]
-		n.Ref, n.Written = ref.String(), t.name
-		n.IDs = append(n.IDs, t.ids...)
-		byRef[n.Ref] = n
+		byRef[ref.String()] = Named{Ref: ref.String(), IDs: t.ids, Targets: t.targets} // the last wins, as in containerd
 	}
 	for _, n := range byRef {
 		a.Images = append(a.Images, n)
@@ -278,7 +310,7 @@ func (c *contents) docker(arch string) ([]tagged, error) {
 			if !strings.ContainsAny(tag, "/:@") {
 				tag += ":latest" // in this format, a bare word is a repository and not a tag
 			}
-			all = append(all, tagged{tag, []string{id}})
+			all = append(all, tagged{name: tag, ids: []string{id}})
 		}
 	}
 	return all, checkFound(all, others, arch)
@@ -316,98 +348,4 @@ func (c *contents) config(name string) (id string, platform *v1.Platform, err er
 // fits reports whether an image for p runs on arch. An unspecified platform matches.
 func fits(p *v1.Platform, arch string) bool {
 	return (p.OS == "" || p.OS == "linux") && (p.Architecture == "" || p.Architecture == arch)
-}
-
-// nameAnnotations are the annotations that name an image in a layout. containerd, Docker and
-// BuildKit write the full name in the first. The second is OCI's, and is often only a tag.
-var nameAnnotations = [...]string{"io.containerd.image.name", "org.opencontainers.image.ref.name"}
-
-// oci reads an OCI layout.
-func (c *contents) oci(arch string) ([]tagged, error) {
-	var index v1.IndexManifest
-	if err := c.decode("index.json", &index); err != nil {
-		return nil, err
-	}
-	var all []tagged
-	var others []string
-	for _, d := range index.Manifests {
-		found, err := c.resolve(d, arch, 0)
-		if err != nil {
-			return nil, err
-		}
-		if len(found.ids) == 0 {
-			others = append(others, found.others...)
-			continue
-		}
-		t := tagged{ids: found.ids}
-		for _, key := range nameAnnotations {
-			if t.name == "" {
-				t.name = d.Annotations[key]
-			}
-		}
-		all = append(all, t)
-	}
-	return all, checkFound(all, others, arch)
-}
-
-// resolved holds the images that a descriptor leads to.
-type resolved struct {
-	ids    []string // images for the requested architecture
-	others []string // platforms of the other images
-}
-
-// resolve follows a descriptor to images, through at most one index. The format allows deeper
-// nesting, but no common tool writes it.
-func (c *contents) resolve(d v1.Descriptor, arch string, depth int) (resolved, error) {
-	blob := blobPath(d.Digest)
-	if d.Platform != nil && d.Platform.OS != "" && !fits(d.Platform, arch) {
-		if d.Platform.OS == "unknown" { // an attestation, not an image
-			return resolved{}, nil
-		}
-		return resolved{others: []string{d.Platform.String()}}, nil
-	}
-	switch {
-	case d.MediaType.IsIndex() && depth == 0:
-		var index v1.IndexManifest
-		if err := c.decode(blob, &index); err != nil {
-			return resolved{}, err
-		}
-		var all resolved
-		for _, d := range index.Manifests {
-			one, err := c.resolve(d, arch, depth+1)
-			if err != nil {
-				return resolved{}, err
-			}
-			all.ids, all.others = append(all.ids, one.ids...), append(all.others, one.others...)
-		}
-		return all, nil
-	case d.MediaType.IsImage():
-		return c.image(blob, arch)
-	default:
-		return resolved{}, nil
-	}
-}
-
-// image reads an image manifest and checks that its blobs are present.
-func (c *contents) image(blob, arch string) (resolved, error) {
-	var m v1.Manifest
-	if err := c.decode(blob, &m); err != nil {
-		return resolved{}, err
-	}
-	if !m.Config.MediaType.IsConfig() {
-		return resolved{}, nil // an artifact, not an image
-	}
-	id, platform, err := c.config(blobPath(m.Config.Digest))
-	if err != nil {
-		return resolved{}, err
-	}
-	if !fits(platform, arch) {
-		return resolved{others: []string{platform.String()}}, nil
-	}
-	for _, l := range m.Layers {
-		if size, ok := c.sizes[blobPath(l.Digest)]; !ok || size != l.Size {
-			return resolved{}, fmt.Errorf("%w: layer %s is missing", ErrIncomplete, l.Digest)
-		}
-	}
-	return resolved{ids: []string{id}}, nil
 }

@@ -8,11 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/distribution/reference"
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/klauspost/compress/zstd"
 )
 
 // pack writes a tar file of names and contents, in pairs. A content that begins
@@ -87,7 +90,7 @@ func indexOf(entries ...string) string {
 
 func TestReadArchive(t *testing.T) {
 	own, id := built(t, "holdfast.local/a:1", "holdfast.local/b:2")
-	two := []Named{{"holdfast.local/a:1", "holdfast.local/a:1", []string{id}}, {"holdfast.local/b:2", "holdfast.local/b:2", []string{id}}}
+	two := []Named{{Ref: "holdfast.local/a:1", IDs: []string{id}}, {Ref: "holdfast.local/b:2", IDs: []string{id}}}
 	oci := func(annotations string, config string) []byte {
 		m := manifestOf(config)
 		return pack(t, "oci-layout", ociLayout, "index.json", indexOf(entryOf(m, "manifest", annotations)), blobOf(m), m, blobOf(config), config, blobOf("layer"), "layer")
@@ -108,10 +111,12 @@ func TestReadArchive(t *testing.T) {
 	}{
 		"own format":         {data: own, want: two},
 		"own format, zipped": {data: zipped(t, own), want: two},
-		"short OCI name":     {data: oci(`,"annotations":{"org.opencontainers.image.ref.name":"app:1"}`, amd64), want: []Named{{"docker.io/library/app:1", "app:1", []string{digest(amd64)}}}},
+		"zstd":               {data: zstd.EncodeTo(nil, own), want: two},
+		"zstd and cut":       {data: zstd.EncodeTo(nil, own)[:200], is: ErrIncomplete},
+		"short OCI name":     {data: oci(`,"annotations":{"org.opencontainers.image.ref.name":"app:1"}`, amd64), want: []Named{{Ref: "docker.io/library/app:1", IDs: []string{digest(amd64)}}}},
 		"containerd's name wins": {
 			data: oci(`,"annotations":{"org.opencontainers.image.ref.name":"1","io.containerd.image.name":"reg.example/app:1"}`, amd64),
-			want: []Named{{"reg.example/app:1", "reg.example/app:1", []string{digest(amd64)}}},
+			want: []Named{{Ref: "reg.example/app:1", IDs: []string{digest(amd64)}}},
 		},
 		"only a tag":           {data: oci(`,"annotations":{"org.opencontainers.image.ref.name":"v1"}`, amd64), is: ErrNoName, wantErr: `only the tag "v1"`},
 		"no annotation":        {data: oci("", amd64), is: ErrNoName},
@@ -121,15 +126,15 @@ func TestReadArchive(t *testing.T) {
 		"many architectures": {
 			data: pack(t, "oci-layout", ociLayout, "index.json", indexOf(entryOf(both, "index", `,"annotations":{"io.containerd.image.name":"reg.example/app:1"}`)),
 				blobOf(both), both, blobOf(manifestOf(amd64)), manifestOf(amd64), blobOf(amd64), amd64, blobOf("layer"), "layer"),
-			want: []Named{{"reg.example/app:1", "reg.example/app:1", []string{digest(amd64)}}},
+			want: []Named{{Ref: "reg.example/app:1", IDs: []string{digest(amd64)}}},
 		},
 		"docker": {
 			data: docker(`[{"Config":"c.json","RepoTags":["app:1","reg.example/app:1"],"Layers":["l/layer.tar"]},{"Config":"c.json","RepoTags":null,"Layers":[]}]`),
-			want: []Named{{"docker.io/library/app:1", "app:1", []string{digest(amd64)}}, {"reg.example/app:1", "reg.example/app:1", []string{digest(amd64)}}}, unnamed: 1,
+			want: []Named{{Ref: "docker.io/library/app:1", IDs: []string{digest(amd64)}}, {Ref: "reg.example/app:1", IDs: []string{digest(amd64)}}}, unnamed: 1,
 		},
 		"docker, linked layer": {
 			data: docker(`[{"Config":"c.json","RepoTags":["app:1"],"Layers":["m/layer.tar"]}]`, "m/layer.tar", "->../l/layer.tar"),
-			want: []Named{{"docker.io/library/app:1", "app:1", []string{digest(amd64)}}},
+			want: []Named{{Ref: "docker.io/library/app:1", IDs: []string{digest(amd64)}}},
 		},
 		"docker without names":     {data: docker(`[{"Config":"c.json","RepoTags":[],"Layers":["l/layer.tar"]}]`), is: ErrNoName},
 		"docker, a layer is gone":  {data: docker(`[{"Config":"c.json","RepoTags":["app:1"],"Layers":["m/layer.tar"]}]`), is: ErrIncomplete},
@@ -158,8 +163,62 @@ func TestReadArchive(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(got, Archive{test.want, test.unnamed}); diff != "" {
+			if diff := cmp.Diff(got, Archive{test.want, test.unnamed}, cmpopts.IgnoreFields(Named{}, "Targets")); diff != "" {
 				t.Errorf("got -, want +:\n%s", diff)
+			}
+		})
+	}
+}
+
+// TestDigests checks which of an image's indexes and manifests get a name, and that Rewrite writes
+// those names.
+func TestDigests(t *testing.T) {
+	m := manifestOf(amd64)
+	variant := func(manifest, variant string) string {
+		return entryOf(manifest, "manifest", `,"platform":{"os":"linux","architecture":"amd64","variant":"`+variant+`"}`)
+	}
+	plain := indexOf(variant(m, ""))
+	nested := indexOf(entryOf(plain, "index", ""))
+	for name, test := range map[string]struct {
+		index string
+		below []string // nil if the archive is incomplete
+		named bool     // the index has a name
+	}{
+		"an index":                    {plain, []string{m}, true},
+		"a nested index":              {nested, []string{plain, m}, true},
+		"another variant is absent":   {indexOf(variant("absent", "v2"), variant(m, "")), []string{m}, true},
+		"the usual variant is absent": {indexOf(variant("absent", ""), variant(m, "v2")), []string{m}, false},
+		"an unknown entry is absent":  {indexOf(entryOf("absent", "manifest", ""), variant(m, "")), []string{m}, false},
+		"all are absent":              {indexOf(variant("absent", "")), nil, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			data := pack(t, "oci-layout", ociLayout, "index.json", indexOf(entryOf(test.index, "index", `,"annotations":{"io.containerd.image.name":"reg:5000/app:1"}`)),
+				blobOf(test.index), test.index, blobOf(plain), plain, blobOf(m), m, blobOf(amd64), amd64, blobOf("layer"), "layer")
+			a, err := ReadArchive(bytes.NewReader(data), "amd64")
+			if test.below == nil && errors.Is(err, ErrIncomplete) {
+				return
+			}
+			var rewritten bytes.Buffer
+			if err := errors.Join(err, Rewrite(&rewritten, bytes.NewReader(zipped(t, data)), a.Images)); err != nil {
+				t.Fatal(err)
+			}
+			want := []string{"reg:5000/app:1"}
+			if test.named {
+				want = append(want, "reg:5000/app@"+digest(test.index))
+			}
+			for _, blob := range test.below {
+				want = append(want, "reg:5000/app@"+digest(blob))
+			}
+			if got := a.Images[0].DigestRefs(); !slices.Equal(got, want[1:]) {
+				t.Errorf("got %q, want %q", got, want[1:])
+			}
+			var got []string
+			a, err = ReadArchive(bytes.NewReader(rewritten.Bytes()), "amd64")
+			for _, image := range a.Images {
+				got = append(got, image.Ref)
+			}
+			if slices.Sort(want); !slices.Equal(got, want) {
+				t.Errorf("after Rewrite: got %q, %v; want %q", got, err, want)
 			}
 		})
 	}

@@ -5,6 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -61,17 +64,39 @@ func readPrivate(path string) ([]byte, error) {
 	return data, nil
 }
 
+// A login is the credentials for one server.
+type login struct{ username, password, identityToken string }
+
+// withAuth returns l with the user name and password of auth, which is base64 of user:password.
+func (l login) withAuth(auth string) (login, error) {
+	if auth == "" {
+		return l, nil
+	}
+	raw, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(auth, "=")) // some tools omit the padding
+	var ok bool
+	if l.username, l.password, ok = strings.Cut(string(raw), ":"); err != nil || !ok {
+		return login{}, errors.New("auth is not base64 of user:password")
+	}
+	return l, nil
+}
+
 // readDockerConfig reads and validates a file written by `docker login`, so that unusable
-// credentials fail early and not during a pull.
-func readDockerConfig(path string) ([]byte, error) {
+// credentials fail early and not during a pull. It also returns the logins by their keys.
+func readDockerConfig(path string) ([]byte, map[string]login, error) {
 	data, err := readPrivate(path)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
+	logins, err := parseDockerConfig(path, data)
+	return data, logins, err
+}
+
+func parseDockerConfig(path string, data []byte) (map[string]login, error) {
 	var config struct {
 		Auths map[string]struct {
 			Auth          string `json:"auth"`
 			Username      string `json:"username"`
+			Password      string `json:"password"`
 			IdentityToken string `json:"identitytoken"`
 			RegistryToken string `json:"registrytoken"`
 		} `json:"auths"`
@@ -89,22 +114,60 @@ func readDockerConfig(path string) ([]byte, error) {
 	case len(config.Auths) == 0:
 		return nil, fmt.Errorf("%s holds no credentials (auths)", path)
 	}
+	logins := map[string]login{}
 	for registry, a := range config.Auths {
-		switch {
-		case a.Auth == "" && a.Username == "" && a.IdentityToken == "" && a.RegistryToken == "":
+		if a.Auth == "" && a.Username == "" && a.IdentityToken == "" && a.RegistryToken == "" {
 			return nil, fmt.Errorf("%s: auths[%q] is empty", path, registry)
-		case a.Auth == "":
-			continue
 		}
-		raw, err := base64.StdEncoding.DecodeString(a.Auth)
+		l, err := login{a.Username, a.Password, a.IdentityToken}.withAuth(a.Auth)
 		if err != nil {
-			raw, err = base64.RawStdEncoding.DecodeString(a.Auth) // some tools omit the padding
+			return nil, fmt.Errorf("%s: auths[%q].%w", path, registry, err)
 		}
-		if err != nil || !strings.Contains(string(raw), ":") {
-			return nil, fmt.Errorf("%s: auths[%q].auth is not base64 of user:password", path, registry)
+		logins[registry] = l
+	}
+	return logins, nil
+}
+
+// A scopedLogin is a login for the images below a path on some hosts.
+type scopedLogin struct {
+	login
+	hosts, path string
+}
+
+// logins reads the node's credentials. It skips unreadable ones, which Secrets reports.
+func (c Config) logins() []scopedLogin {
+	var all []scopedLogin
+	add := func(key string, l login) {
+		hosts, path, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(key, "https://"), "http://"), "/")
+		all = append(all, scopedLogin{l, hosts, trimAPIVersion(path)})
+	}
+	for _, cred := range c.Credentials {
+		if password, err := cred.password(); err == nil {
+			add(cred.Registry, login{username: cred.Username, password: password})
 		}
 	}
-	return data, nil
+	if c.DockerConfigFile != "" {
+		_, logins, _ := readDockerConfig(c.DockerConfigFile)
+		for _, key := range slices.Sorted(maps.Keys(logins)) {
+			add(key, logins[key])
+		}
+	}
+	slices.SortStableFunc(all, func(a, b scopedLogin) int { return len(b.path) - len(a.path) })
+	return all
+}
+
+// trimAPIVersion removes the API version from a path such as v2/team.
+func trimAPIVersion(path string) string {
+	if version, rest, _ := strings.Cut(path, "/"); version == "v1" || version == "v2" {
+		return rest
+	}
+	return path
+}
+
+// isFor reports whether a login is for a host. A wildcard matches within one label.
+func (l scopedLogin) isFor(host string) bool {
+	matches, _ := filepath.Match(strings.ReplaceAll(l.hosts, ".", "/"), strings.ReplaceAll(host, ".", "/")) // an invalid pattern matches nothing
+	return matches || sameHost(l.hosts, host)
 }
 
 // Secrets reads the credential files and returns them as pull secrets. On error it still returns
@@ -132,7 +195,7 @@ func (c Config) Secrets() ([]*v1.Secret, error) {
 		add(fmt.Sprintf("images.credentials[%d].passwordFile", i), data, err)
 	}
 	if c.DockerConfigFile != "" {
-		data, err := readDockerConfig(c.DockerConfigFile)
+		data, _, err := readDockerConfig(c.DockerConfigFile)
 		add("images.dockerConfigFile", data, err)
 	}
 	return secrets, errors.Join(errs...)

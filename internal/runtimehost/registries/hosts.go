@@ -21,13 +21,13 @@ const hostsFile = "hosts.toml"
 // WriteHosts writes the mirrors to dir, which containerd reads at each pull, and removes stale
 // ones. Files that Holdfast did not write are left unchanged; it is an error if one covers the same
 // registry as a mirror.
-func WriteHosts(dir string, mirrors []Mirror) error {
+func (a Access) WriteHosts(dir string) error {
 	var errs []error
 	desired := map[string]bool{}
-	for i, m := range mirrors {
+	for _, m := range a.mirrors {
 		desired[m.dirName()] = true
-		if err := m.write(dir); err != nil {
-			errs = append(errs, fmt.Errorf("images.mirrors[%d]: %w", i, err))
+		if err := m.write(dir, a.cfg.DisableFallback); err != nil {
+			errs = append(errs, fmt.Errorf("the mirror of %s: %w", m.Registry, err))
 		}
 	}
 	entries, err := os.ReadDir(dir)
@@ -58,9 +58,9 @@ func isManaged(path string) bool {
 	return err == nil && bytes.HasPrefix(data, []byte(header))
 }
 
-func (m Mirror) write(dir string) error {
+func (m Mirror) write(dir string, noFallback bool) error {
 	path := filepath.Join(dir, m.dirName(), hostsFile)
-	want, err := m.hosts()
+	want, err := m.hosts(noFallback)
 	if err != nil {
 		return err
 	}
@@ -81,12 +81,12 @@ func (m Mirror) write(dir string) error {
 
 // hosts returns the hosts.toml of one registry. If the last endpoint is the registry itself, it
 // becomes the file's server; otherwise containerd would retry the same host without its TLS
-// settings.
-func (m Mirror) hosts() ([]byte, error) {
+// settings. Without a server, containerd falls back to the registry.
+func (m Mirror) hosts(noFallback bool) ([]byte, error) {
 	var b bytes.Buffer
 	b.WriteString(header)
 	endpoints := m.Endpoints
-	if last := endpoints[len(endpoints)-1]; last.host() == m.Registry {
+	if last := endpoints[len(endpoints)-1]; noFallback || sameHost(last.host(), m.Registry) {
 		endpoints = endpoints[:len(endpoints)-1]
 		if err := last.settings(&b, "", "server = "); err != nil {
 			return nil, err

@@ -2,7 +2,8 @@
 // proxies. A [Config] is the images section of the node's configuration.
 //
 // Mirrors are written to files that containerd reads at each pull. Credentials are read from their
-// files at each pull and never written. Proxies are part of containerd's environment. All functions
+// files at each pull and never written; [Access] sends each only to the server that it is for.
+// Proxies are part of containerd's environment. All functions
 // are safe for concurrent use, except WriteHosts on the same directory.
 package registries
 
@@ -23,8 +24,16 @@ import (
 type Config struct {
 	// Mirrors are tried before their registries.
 	Mirrors []Mirror `json:"mirrors,omitempty"`
-	// Credentials apply to every pod, after its own pull secrets. They are matched against the
-	// registry in the image name, and are also sent to its mirrors.
+	// DisableFallback keeps a pull from trying a registry after its mirrors, unless it is listed as
+	// its own endpoint.
+	DisableFallback bool `json:"disableFallback,omitempty"`
+	// ForwardCredentials is whether a mirror without credentials of its own receives those for the
+	// registry, including pods' pull secrets. Default: true, with a warning if the node has some.
+	ForwardCredentials *bool `json:"forwardCredentials,omitempty"`
+	// RegistriesFile is an optional file of further mirrors and credentials, in the format of k3s's
+	// registries.yaml. It is read at startup.
+	RegistriesFile string `json:"registriesFile,omitempty"`
+	// Credentials apply to every pod, after its own pull secrets. Each is for a registry or a mirror.
 	Credentials []Credential `json:"credentials,omitempty"`
 	// DockerConfigFile is an optional file of further credentials, as `docker login` writes it. It
 	// must have mode 0600. Credential helpers are rejected.
@@ -97,7 +106,7 @@ func (c Config) Absolute() (Config, error) {
 		errs = append(errs, err)
 		return full
 	}
-	c.DockerConfigFile = abs(c.DockerConfigFile)
+	c.DockerConfigFile, c.RegistriesFile = abs(c.DockerConfigFile), abs(c.RegistriesFile)
 	c.Credentials = append([]Credential(nil), c.Credentials...) // nil if empty, to match a decoded Config
 	for i := range c.Credentials {
 		c.Credentials[i].PasswordFile = abs(c.Credentials[i].PasswordFile)
@@ -131,9 +140,12 @@ func (c Config) Check(field string) error {
 		errs = append(errs, cred.check(fmt.Sprintf("%s.credentials[%d]", field, i)))
 	}
 	if c.DockerConfigFile != "" {
-		if _, err := readDockerConfig(c.DockerConfigFile); err != nil {
+		if _, _, err := readDockerConfig(c.DockerConfigFile); err != nil {
 			errs = append(errs, fmt.Errorf("%s.dockerConfigFile: %w", field, err))
 		}
+	}
+	if _, err := c.Access(); err != nil {
+		errs = append(errs, fmt.Errorf("%s.registriesFile: %w", field, err))
 	}
 	for name, value := range map[string]string{"httpProxy": c.Proxy.HTTPProxy, "httpsProxy": c.Proxy.HTTPSProxy} {
 		if err := checkProxy(value); err != nil {

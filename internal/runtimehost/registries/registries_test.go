@@ -128,7 +128,7 @@ func TestWriteHosts(t *testing.T) {
 		{"reg.example:5000", []Endpoint{{URL: "https://reg.example:5000", CAFile: "/ca.pem"}}},
 		{"*", []Endpoint{{URL: "https://a.example"}}},
 	}
-	if err := WriteHosts(dir, mirrors); err != nil {
+	if err := (Access{mirrors: mirrors}).WriteHosts(dir); err != nil {
 		t.Fatal(err)
 	}
 	want := map[string]string{
@@ -163,7 +163,7 @@ ca = "/ca.pem"
 		t.Fatal(err)
 	}
 	put(t, filepath.Dir(theirs), hostsFile, "server = \"x\"\n", 0o644)
-	if err := WriteHosts(dir, mirrors[:1]); err != nil {
+	if err := (Access{mirrors: mirrors[:1]}).WriteHosts(dir); err != nil {
 		t.Fatal(err)
 	}
 	entries, err := os.ReadDir(dir)
@@ -177,8 +177,8 @@ ca = "/ca.pem"
 	if diff := cmp.Diff(names, []string{"docker.io", "their.example"}); diff != "" {
 		t.Errorf("got -, want +:\n%s", diff)
 	}
-	err = WriteHosts(dir, []Mirror{{"their.example", mirrors[0].Endpoints}})
-	if err == nil || !strings.Contains(err.Error(), theirs+" was not written by Holdfast") || !strings.HasPrefix(err.Error(), "images.mirrors[0]: ") {
+	err = (Access{mirrors: []Mirror{{"their.example", mirrors[0].Endpoints}}}).WriteHosts(dir)
+	if err == nil || !strings.Contains(err.Error(), theirs+" was not written by Holdfast") || !strings.HasPrefix(err.Error(), "the mirror of their.example: ") {
 		t.Errorf("got %v", err)
 	}
 	if got := read("their.example"); got != "server = \"x\"\n" {

@@ -7,6 +7,7 @@
 //	GET  /report  a Report
 //	GET  /store   a snapshot of the store
 //	POST /down    stops the pods and the node; streams one Progress per line
+//	POST /images  syncs the pods that use the images in the parameter ref
 //	POST /restart restarts the pod that the parameters namespace and name select
 package control
 

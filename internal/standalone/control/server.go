@@ -33,6 +33,9 @@ type ServerConfig struct {
 	// ReplaceAdmin replaces the administrator's certificate. It is called concurrently.
 	ReplaceAdmin func() error
 
+	// ImagesLoaded receives the names of images that a command has imported. It is called concurrently.
+	ImagesLoaded func(refs []string)
+
 	// Down stops the pods and the node, calling step to report progress, and returns when both have
 	// stopped. Calls do not overlap.
 	Down func(ctx context.Context, step func(string)) error
@@ -73,6 +76,7 @@ func (s *Server) Run(ctx context.Context) error {
 	mux.HandleFunc("GET /store", s.store)
 	mux.HandleFunc("POST /down", s.stop)
 	mux.HandleFunc("POST /replace-admin", s.replaceAdmin)
+	mux.HandleFunc("POST /images", s.imagesLoaded)
 	mux.HandleFunc("POST /restart", s.restartPod)
 	if s.cfg.Disks != nil {
 		mux.Handle("/entries", s.cfg.Disks)

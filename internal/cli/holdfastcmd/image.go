@@ -1,0 +1,223 @@
+package holdfastcmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+func newImage(g *global) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "image",
+		Aliases: []string{"images"},
+		Short:   "Load, list and remove the node's images",
+		Example: `  docker save registry.example/app:1 | sudo holdfast image load
+  sudo holdfast image ls
+  sudo holdfast image rm registry.example/app:1`,
+		Args: cli.NoCommand,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(newImageLoad(g), newImageList(g), newImageRemove(g))
+	return cmd
+}
+
+// An imageStore is the private containerd of a running node.
+type imageStore struct {
+	*runtimehost.Host
+	node     *control.Client
+	archives map[string]string // the paths of the archives, by the names of their images
+}
+
+func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
+	in, err := g.open()
+	if err != nil {
+		return nil, &exitError{exitNotRunning, err}
+	}
+	if err := cli.NeedRoot(cmd); err != nil {
+		return nil, err
+	}
+	last, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return nil, err
+	}
+	if external := last.ContainerRuntimeEndpoint; external != "" {
+		return nil, fmt.Errorf("this node uses the external runtime at %s: manage its images with crictl or that runtime's own client", external)
+	}
+	report, err := fetchReport(cmd.Context(), in)
+	if err != nil {
+		return nil, err
+	}
+	if report.PID == 0 {
+		return nil, &exitError{exitNotRunning, fmt.Errorf(`%w: start it with "holdfast up --detach%s"`, control.ErrNotRunning, rootDirFlag(in))}
+	}
+	cfg := nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)
+	if cfg.RuntimeDir, err = runtimehost.FindRuntimeDir(); err != nil {
+		return nil, err
+	}
+	s := &imageStore{Host: runtimehost.New(cfg), node: control.NewClient(in.ControlSocket()), archives: map[string]string{}}
+	for _, archive := range report.Images {
+		for _, name := range archive.Names {
+			s.archives[name] = in.Path("images", archive.File)
+		}
+	}
+	return s, nil
+}
+
+func newImageLoad(g *global) *cobra.Command {
+	return &cobra.Command{
+		Use:   "load [FILE...]",
+		Short: "Import images from archives or standard input",
+		Long: `Imports the images of Docker or OCI archives, plain or compressed with gzip or
+zstd, and returns when pods can use them. Without FILE, or with "-", it reads
+standard input.
+
+An image replaces any other of the same name. It is exempt from garbage
+collection until it is replaced or removed with "holdfast image rm".`,
+		Example: `  docker save registry.example/app:1 | sudo holdfast image load
+  sudo holdfast image load app.tar.zst`,
+		RunE: func(cmd *cobra.Command, files []string) error {
+			if len(files) == 0 {
+				files = []string{"-"}
+			}
+			if stdin, ok := cmd.InOrStdin().(*os.File); ok && isTerminal(stdin) && slices.Contains(files, "-") {
+				return errors.New("cannot read an archive from a terminal: name a file, or pipe one in")
+			}
+			s, err := openImageStore(cmd, g)
+			if err != nil {
+				return err
+			}
+			for _, file := range files {
+				if err := s.load(cmd, file); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+}
+
+func (s *imageStore) load(cmd *cobra.Command, file string) error {
+	source, name := cmd.InOrStdin(), "standard input"
+	if file != "-" {
+		f, err := os.Open(file)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		source, name = f, file
+	}
+	stderr := cli.Escape(cmd.ErrOrStderr())
+	fmt.Fprintln(stderr, "importing from "+name)
+	archive, err := s.LoadImages(cmd.Context(), source)
+	if errors.Is(err, ociimage.ErrNoName) {
+		err = fmt.Errorf("%w; save it by its name, such as: docker save registry.example/app:1", err)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	var refs []string
+	for _, image := range archive.Images {
+		fmt.Fprintln(cmd.OutOrStdout(), "Loaded "+image.Ref)
+		refs = slices.Concat(refs, []string{image.Ref}, image.DigestRefs())
+	}
+	if archive.Unnamed > 0 {
+		fmt.Fprintf(stderr, "warning: skipped %d images without a full name\n", archive.Unnamed)
+	}
+	if err := s.node.ImagesLoaded(cmd.Context(), refs); err != nil {
+		fmt.Fprintf(stderr, "warning: pods that wait for these images start only at their next attempt: %v\n", err)
+	}
+	return nil
+}
+
+func newImageList(g *global) *cobra.Command {
+	var format cli.Format
+	cmd := &cobra.Command{
+		Use:     "ls",
+		Aliases: []string{"list"},
+		Short:   "List the node's images",
+		Long: `Lists the images of the node's container runtime. A pinned image is exempt from
+garbage collection: it is built in, was loaded, or comes from an archive in the
+images directory.`,
+		Example: "  sudo holdfast image ls\n  sudo holdfast image ls -o wide",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			s, err := openImageStore(cmd, g)
+			if err != nil {
+				return err
+			}
+			images, err := s.ListImages(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if done, err := format.Data(cmd.OutOrStdout(), images); done {
+				return err
+			}
+			return s.print(cmd.OutOrStdout(), images, format == cli.Wide)
+		},
+	}
+	cmd.Flags().VarP(&format, "output", "o", "output format")
+	return cmd
+}
+
+func (s *imageStore) print(w io.Writer, images []runtimehost.StoredImage, wide bool) error {
+	headers := []string{"name", "id", "size", "pinned", "archive"}
+	if wide {
+		headers = append(headers, "digests")
+	}
+	grid := cli.NewGrid(w, headers...)
+	for _, image := range images {
+		id := fmt.Sprintf("%.12s", strings.TrimPrefix(image.ID, "sha256:"))
+		_, archive := filepath.Split(s.archives[image.Name])
+		cells := []any{image.Name, id, cli.Size(image.Size), image.Pinned, archive, strings.Join(image.Digests, ",")}
+		grid.Row(cells[:len(headers)]...)
+	}
+	return grid.Flush()
+}
+
+func newImageRemove(g *global) *cobra.Command {
+	return &cobra.Command{
+		Use:     "rm IMAGE...",
+		Aliases: []string{"remove"},
+		Short:   "Remove images",
+		Long: `Removes images, by name or ID. Of an image with several tags, only the named tag
+is removed. Built-in images, images from the images directory and images of
+running containers cannot be removed.`,
+		Example: "  sudo holdfast image rm registry.example/app:1",
+		Args:    cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			s, err := openImageStore(cmd, g)
+			if err != nil {
+				return err
+			}
+			var errs []error
+			for _, name := range names {
+				if err := s.RemoveImage(cmd.Context(), name, s.checkNoArchive); err != nil {
+					errs = append(errs, fmt.Errorf("remove %s: %w", name, err))
+					continue
+				}
+				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), "Removed "+name)
+			}
+			return errors.Join(errs...)
+		},
+	}
+}
+
+func (s *imageStore) checkNoArchive(ref string) error {
+	if path, ok := s.archives[ref]; ok {
+		return fmt.Errorf("the node would import it again from %s: remove that file first", path)
+	}
+	return nil
+}

@@ -1,0 +1,191 @@
+package registries
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/distribution/reference"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// Docker Hub's name in images, and its server.
+const (
+	hub       = "docker.io"
+	hubServer = "registry-1.docker.io"
+)
+
+// serverOf returns the host that serves a registry.
+func serverOf(registry string) string {
+	if registry == hub || registry == "index.docker.io" {
+		return hubServer
+	}
+	return registry
+}
+
+func sameHost(a, b string) bool { return serverOf(a) == serverOf(b) }
+
+// Access is how the private containerd reaches registries: a Config together with its registries file.
+// The zero value has no mirrors.
+type Access struct {
+	cfg     Config
+	mirrors []Mirror
+	logins  map[string]login // of the registries file, by server; never forwarded
+}
+
+// Access reads the registries file, if there is one.
+func (c Config) Access() (Access, error) {
+	a := Access{cfg: c, mirrors: slices.Clone(c.Mirrors)}
+	if c.RegistriesFile == "" {
+		return a, nil
+	}
+	file, err := readRegistriesFile(c.RegistriesFile)
+	if err == nil {
+		err = a.add(file)
+	}
+	if err != nil {
+		return Access{}, fmt.Errorf("%s: %w", c.RegistriesFile, err)
+	}
+	return a, nil
+}
+
+// mirrorOf returns the mirror that is configured under a name, or the zero value.
+func (a Access) mirrorOf(registry string) Mirror {
+	if i := slices.IndexFunc(a.mirrors, func(m Mirror) bool { return m.Registry == registry }); i >= 0 {
+		return a.mirrors[i]
+	}
+	return Mirror{}
+}
+
+// endpoints returns the servers that containerd tries for a registry, in order.
+func (a Access) endpoints(registry string) []Endpoint {
+	all := a.mirrorOf(registry).Endpoints
+	if all == nil {
+		all = a.mirrorOf("*").Endpoints
+	}
+	if len(all) > 0 && (a.cfg.DisableFallback || sameHost(all[len(all)-1].host(), registry)) {
+		return all
+	}
+	return append(slices.Clone(all), Endpoint{URL: "https://" + serverOf(registry)})
+}
+
+// ownLogins returns the logins that are filed under an endpoint and cover a repository.
+func (a Access) ownLogins(e Endpoint, repository string, node []scopedLogin) []login {
+	u, _ := url.Parse(e.URL) // validated
+	below := trimAPIVersion(strings.TrimPrefix(path.Join(u.Path, repository), "/")) + "/"
+	var own []login
+	for _, l := range node {
+		if l.isFor(u.Host) && strings.HasPrefix(below, l.path) {
+			own = append(own, l.login)
+		}
+	}
+	if l, ok := a.logins[serverOf(u.Host)]; ok {
+		own = append(own, l)
+	}
+	return own
+}
+
+// attempts returns the credentials for each attempt to pull an image. given are the kubelet's, for the
+// registry in the image's name, or nil.
+//
+// A CRI request carries one set of credentials, which containerd sends to any endpoint that asks unless
+// they name a server. It tries the other endpoints anonymously.
+func (a Access) attempts(registry, repository string, given *runtimeapi.AuthConfig) []*runtimeapi.AuthConfig {
+	endpoints, node := a.endpoints(registry), a.cfg.logins()
+	var attempts []*runtimeapi.AuthConfig
+	unscoped := true
+	for _, e := range endpoints {
+		isRegistry := sameHost(e.host(), registry)
+		own := a.ownLogins(e, repository, node)
+		if isRegistry {
+			own = a.ownLogins(e, repository, nil) // the kubelet provides the others
+		}
+		forward := len(own) == 0 && (a.cfg.ForwardCredentials == nil || *a.cfg.ForwardCredentials)
+		unscoped = unscoped && len(own) == 0 && (isRegistry || forward)
+		if given != nil && (isRegistry || forward) {
+			auth := proto.CloneOf(given)
+			auth.ServerAddress = e.URL
+			attempts = append(attempts, auth)
+		}
+		for _, l := range own {
+			if l.identityToken != "" && l.password == "" {
+				l.username = "" // containerd would ignore the token
+			}
+			attempts = append(attempts, &runtimeapi.AuthConfig{ServerAddress: e.URL, Username: l.username, Password: l.password, IdentityToken: l.identityToken})
+		}
+	}
+	switch {
+	case unscoped:
+		return []*runtimeapi.AuthConfig{given}
+	case len(attempts) == 0:
+		return []*runtimeapi.AuthConfig{nil}
+	default:
+		return attempts
+	}
+}
+
+// Interceptor returns the interceptor for the kubelet's connection to containerd. It pulls with each
+// endpoint's own credentials, and adds to an error what containerd logged to logFile about the endpoints.
+func (a Access) Interceptor(logFile string) grpc.UnaryClientInterceptor {
+	return func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		pull, ok := req.(*runtimeapi.PullImageRequest)
+		if !ok {
+			return invoke(ctx, method, req, reply, conn, opts...)
+		}
+		name, err := reference.ParseDockerRef(pull.GetImage().GetImage())
+		if err != nil {
+			return invoke(ctx, method, req, reply, conn, opts...)
+		}
+		failures := endpointFailures{logFile: logFile, image: name}
+		for _, auth := range a.attempts(reference.Domain(name), reference.Path(name), pull.GetAuth()) {
+			attempt := proto.CloneOf(pull)
+			attempt.Auth = auth
+			failures.begin()
+			if err = invoke(ctx, method, attempt, reply, conn, opts...); err == nil || ctx.Err() != nil {
+				return err
+			}
+			failures.collect(Endpoint{URL: auth.GetServerAddress()}.host())
+		}
+		return failures.addTo(err)
+	}
+}
+
+// Problems returns a warning for each mirror that receives the node's credentials for a registry by
+// default.
+func (a Access) Problems() []health.Problem {
+	if a.cfg.ForwardCredentials != nil {
+		return nil
+	}
+	var problems []health.Problem
+	node := a.cfg.logins()
+	for _, m := range a.mirrors {
+		for _, e := range m.Endpoints {
+			_, hasOwn := a.logins[serverOf(e.host())]
+			if hasOwn || slices.ContainsFunc(node, func(l scopedLogin) bool { return l.isFor(e.host()) }) {
+				continue
+			}
+			i := slices.IndexFunc(node, func(l scopedLogin) bool {
+				return l.isFor(m.Registry) || m.Registry == "*" && a.mirrorOf(l.hosts).Endpoints == nil
+			})
+			if i < 0 {
+				continue
+			}
+			problems = append(problems, health.Problem{
+				Code:     health.MirrorCredentialsShared,
+				Severity: health.Warning,
+				Object:   health.Object{Kind: "Mirror", Name: e.host()},
+				Field:    "images.forwardCredentials",
+				Message:  fmt.Sprintf("the credentials for %s are sent both to that registry and to its mirror %s", node[i].hosts, e.host()),
+				Hint:     "if they are the mirror's, file them under " + e.host() + "; otherwise set images.forwardCredentials to false, or to true if that is intended",
+			})
+		}
+	}
+	return problems
+}

@@ -1,0 +1,152 @@
+package registries
+
+import (
+	"bytes"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/distribution/reference"
+	"github.com/google/go-cmp/cmp"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+)
+
+func TestAttempts(t *testing.T) {
+	dir := t.TempDir()
+	password := put(t, dir, "password", "secret", 0o600)
+	under := func(hosts ...string) (all []Credential) {
+		for _, host := range hosts {
+			all = append(all, Credential{host, "of " + host, password})
+		}
+		return all
+	}
+	for name, test := range map[string]struct {
+		config Config
+		given  bool
+		want   string // USER>SERVER for each attempt
+		warns  bool
+	}{
+		"no credentials":           {want: ">"},
+		"a pull secret":            {given: true, want: "given>"},
+		"filed under the registry": {config: Config{Credentials: under("docker.io")}, given: true, want: "given>", warns: true},
+		"forwarded on purpose":     {config: Config{Credentials: under("docker.io"), ForwardCredentials: new(true)}, given: true, want: "given>"},
+		"not forwarded":            {config: Config{Credentials: under("docker.io"), ForwardCredentials: new(false)}, given: true, want: "given>https://registry-1.docker.io"},
+		"filed under a mirror":     {config: Config{Credentials: under("b.example:5000")}, want: "of b.example:5000>https://b.example:5000"},
+		"for another path":         {config: Config{Credentials: under("a.example/other")}, want: ">"},
+		"each has its own": {
+			config: Config{Credentials: under("docker.io", "*.example/library", "b.example:5000")}, given: true,
+			want: "of *.example/library>https://a.example, of b.example:5000>https://b.example:5000, given>https://registry-1.docker.io",
+		},
+		"no fallback": {config: Config{DisableFallback: true, ForwardCredentials: new(false)}, given: true, want: ">"},
+		"an identity token": {
+			config: Config{DockerConfigFile: put(t, dir, "docker", `{"auths":{"https://a.example/v1/":{"auth":"dXNlcjo=","identitytoken":"token"}}}`, 0o600)},
+			want:   "token>https://a.example",
+		},
+		"the registries file is not forwarded": {
+			config: Config{RegistriesFile: put(t, dir, "k3s", "configs: {docker.io: {auth: {username: 007, password: x}}}", 0o600)},
+			want:   "007>https://registry-1.docker.io",
+		},
+	} {
+		test.config.Mirrors = []Mirror{{"docker.io", []Endpoint{{URL: "https://a.example"}, {URL: "https://b.example:5000"}}}}
+		a, err := test.config.Access()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var given *runtimeapi.AuthConfig
+		if test.given {
+			given = &runtimeapi.AuthConfig{Username: "given"}
+		}
+		var got []string
+		for _, auth := range a.attempts("docker.io", "library/app", given) {
+			got = append(got, auth.GetUsername()+auth.GetIdentityToken()+">"+auth.GetServerAddress())
+		}
+		if got := strings.Join(got, ", "); got != test.want || (a.Problems() != nil) != test.warns {
+			t.Errorf("%s: got %q and the warnings %v; want %q", name, got, a.Problems(), test.want)
+		}
+	}
+}
+
+const sampleRegistries = `mirrors:
+  docker.io:
+    endpoint:
+      - "https://harbor.example"
+      - localhost:5000
+    rewrite:
+      "^(.*)": "hub/$1"
+  "*":
+    endpoint: [cache.example/api]
+  registry.k8s.io:
+configs:
+  harbor.example:
+    auth: {username: ann, password: 0123}
+    tls: {insecure_skip_verify: true}
+`
+
+func TestRegistriesFile(t *testing.T) {
+	read := func(text string, mode os.FileMode) (Access, error) {
+		return Config{RegistriesFile: put(t, t.TempDir(), "registries.yaml", text, mode)}.Access()
+	}
+	cache := Endpoint{URL: "https://cache.example/api", OverridePath: true}
+	want := []Mirror{
+		{"*", []Endpoint{cache}},
+		{"docker.io", []Endpoint{
+			{URL: "https://harbor.example/v2/hub", OverridePath: true, InsecureSkipVerify: true},
+			{URL: "http://localhost:5000/v2/hub", OverridePath: true},
+		}},
+		{"harbor.example", []Endpoint{cache, {URL: "https://harbor.example", InsecureSkipVerify: true}}},
+	}
+	for _, text := range []string{sampleRegistries, "\uFEFF---\r\n" + strings.ReplaceAll(sampleRegistries, "\n", "\r\n") + "---\r\n"} {
+		a, err := read(text, 0o600)
+		if diff := cmp.Diff(a.mirrors, want); err != nil || diff != "" || a.logins["harbor.example"].password != "0123" {
+			t.Errorf("%v, %v; mirrors (-got +want):\n%s", err, a.logins, diff)
+		}
+	}
+	if _, err := read(sampleRegistries, 0o644); err == nil || !strings.Contains(err.Error(), "chmod 600") {
+		t.Errorf("a readable password: %v", err)
+	}
+	for text, want := range map[string]string{
+		"mirrors:\n  a:\n    endpoints: [b]":                      "line 3: field endpoints not found",
+		"mirrors:\n\ta: {}":                                       "line 2 is indented with a tab",
+		"mirrors: {a: {endpoint: [b], rewrite: {^x/(.*): y/$1}}}": `mirrors["a"]: rewrite: only one rule`,
+		"mirrors: {a: {endpoint: ['ftp://b']}}":                   `mirrors["a"]: endpoint[0]: url:`,
+		"configs: {'https://a': {}}":                              "not a host[:port]",
+		"configs: {a: {auth: hunter2}}":                           "line 1",
+		"configs: {a: {auth: {username: ann}}}":                   "both username and password",
+		"configs: {a: {tls: {ca_file: /none}}}":                   `configs["a"]: tls.ca_file: open /none`,
+		"mirrors: {}\n---\nconfigs: {}":                           "several YAML documents",
+	} {
+		if _, err := read(text, 0o600); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%q: got %v, want %q", text, err, want)
+		}
+	}
+}
+
+func FuzzRegistriesFile(f *testing.F) {
+	f.Add([]byte(sampleRegistries))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var a Access
+		file, err := parseRegistriesFile(data)
+		if err != nil || bytes.Contains(data, []byte("_file")) || a.add(file) != nil { // read no other file
+			return
+		}
+		for _, m := range a.mirrors {
+			if err := m.check("mirror"); err != nil {
+				t.Error(err)
+			}
+			a.attempts(m.Registry, "app", nil)
+		}
+	})
+}
+
+func FuzzParseFailure(f *testing.F) {
+	image, err := reference.ParseDockerRef("app")
+	if err != nil {
+		f.Fatal(err)
+	}
+	const line = `level=info msg="trying next host" error="failed to do request: Head \"https://a/v2\": dial tcp 10.0.0.1:443: i/o timeout" host=a url="https://a/v2/library/app/manifests/latest"`
+	if host, cause := parseFailure(line, image); host != "a" || cause != "i/o timeout" {
+		f.Errorf("got %q, %q", host, cause)
+	}
+	f.Add(line)
+	f.Fuzz(func(_ *testing.T, line string) { parseFailure(line, image) })
+}

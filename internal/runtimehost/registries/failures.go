@@ -1,0 +1,95 @@
+package registries
+
+import (
+	"cmp"
+	"io"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/distribution/reference"
+	"google.golang.org/grpc/status"
+)
+
+// endpointFailures collects why each endpoint failed during a pull. containerd returns only one of the
+// errors, often without its endpoint, and logs the others.
+type endpointFailures struct {
+	logFile string
+	image   reference.Named
+
+	offset int64    // the log's size before the current attempt
+	hosts  []string // in the order of their first failure
+	causes map[string]string
+}
+
+// begin is called before an attempt.
+func (f *endpointFailures) begin() {
+	if info, err := os.Stat(f.logFile); err == nil {
+		f.offset = info.Size()
+	}
+}
+
+// collect is called after a failed attempt, with the host that its credentials were for. An unreadable
+// log only costs detail.
+func (f *endpointFailures) collect(authenticated string) {
+	log, err := os.Open(f.logFile)
+	if err != nil {
+		return
+	}
+	defer log.Close()
+	data, _ := io.ReadAll(io.NewSectionReader(log, f.offset, 1<<20))
+	if f.causes == nil {
+		f.causes = map[string]string{}
+	}
+	for line := range strings.Lines(string(data)) {
+		host, cause := parseFailure(line, f.image)
+		if host == "" {
+			continue
+		}
+		if _, known := f.causes[host]; !known {
+			f.hosts = append(f.hosts, host)
+		} else if host != authenticated {
+			continue // the failure of an anonymous request says less
+		}
+		f.causes[host] = cause
+	}
+}
+
+// addTo returns a gRPC error with the failures appended.
+func (f *endpointFailures) addTo(err error) error {
+	s := status.Convert(err)
+	var parts []string
+	for _, host := range f.hosts {
+		parts = append(parts, host+": "+f.causes[host])
+	}
+	if len(parts) == 0 || len(parts) == 1 && f.hosts[0] == serverOf(reference.Domain(f.image)) {
+		return err // no mirror was involved
+	}
+	return status.Errorf(s.Code(), "%s; endpoints: %s", s.Message(), strings.Join(parts, "; "))
+}
+
+var (
+	logField = regexp.MustCompile(`(\w+)=("(?:\\.|[^"\\])*"|\S*)`)
+	// verbiage also covers the words by which the kubelet recognizes an unreachable registry, which a
+	// mirror's failure must not suggest.
+	verbiage = regexp.MustCompile(`failed to do request: \w+ "[^"]*": |dial tcp( \S+)?: |^pull access denied[^:]*: `)
+)
+
+// parseFailure returns the host and the cause if a line of containerd's log reports that an endpoint
+// could not resolve image.
+func parseFailure(line string, image reference.Named) (host, cause string) {
+	fields := map[string]string{}
+	for _, match := range logField.FindAllStringSubmatch(line, -1) {
+		value, err := strconv.Unquote(match[2])
+		if err != nil {
+			value = match[2]
+		}
+		fields[match[1]] = value
+	}
+	message, response, _ := strings.Cut(fields["msg"], " after status: ")
+	if message != "trying next host" && message != "fetch failed" || !strings.Contains(fields["url"], "/"+reference.Path(image)+"/manifests/") {
+		return "", ""
+	}
+	return fields["host"], cmp.Or(response, verbiage.ReplaceAllString(fields["error"], ""))
+}

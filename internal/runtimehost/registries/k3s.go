@@ -1,0 +1,242 @@
+package registries
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
+)
+
+// registriesFile is k3s's registries.yaml.
+type registriesFile struct {
+	Mirrors map[string]mirrorEntry `yaml:"mirrors"` // by registry
+	Configs map[string]configEntry `yaml:"configs"` // by the host of a registry or an endpoint
+}
+
+type mirrorEntry struct {
+	Endpoint []string          `yaml:"endpoint"`
+	Rewrite  map[string]string `yaml:"rewrite"`
+}
+
+type configEntry struct {
+	Auth authEntry `yaml:"auth"`
+	TLS  tlsEntry  `yaml:"tls"`
+}
+
+type authEntry struct {
+	Username      string `yaml:"username"`
+	Password      string `yaml:"password"`
+	Auth          string `yaml:"auth"`
+	IdentityToken string `yaml:"identity_token"`
+}
+
+type tlsEntry struct {
+	CAFile             string `yaml:"ca_file"`
+	CertFile           string `yaml:"cert_file"`
+	KeyFile            string `yaml:"key_file"`
+	InsecureSkipVerify bool   `yaml:"insecure_skip_verify"`
+}
+
+func readRegistriesFile(path string) (registriesFile, error) {
+	data, info, err := regularfile.ReadAll(path, maxPrivate)
+	if err != nil {
+		return registriesFile{}, err
+	}
+	file, err := parseRegistriesFile(data)
+	for _, config := range file.Configs {
+		if err == nil && config.Auth != (authEntry{}) && info.Mode().Perm()&0o077 != 0 {
+			err = fmt.Errorf("it holds credentials and has mode %04o: chmod 600 %s", info.Mode().Perm(), path)
+		}
+	}
+	return file, err
+}
+
+// goTypes matches the parts of a YAML error that name Go's types, or quote what may be a password.
+var goTypes = regexp.MustCompile(" in type \\S+| `[^`]*`| into \\S+")
+
+func parseRegistriesFile(data []byte) (file registriesFile, err error) {
+	text, err := textfile.DecodeConfig(data)
+	if err != nil {
+		return file, err
+	}
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	decoder.KnownFields(true)
+	for documents := 0; ; {
+		var next *registriesFile
+		switch err := decoder.Decode(&next); {
+		case errors.Is(err, io.EOF):
+			return file, nil
+		case err != nil && textfile.TabIndented(text) > 0:
+			return file, fmt.Errorf("line %d is indented with a tab: use spaces", textfile.TabIndented(text))
+		case err != nil:
+			return file, errors.New(goTypes.ReplaceAllString(err.Error(), ""))
+		case next == nil: // an empty document
+		case documents > 0:
+			return file, errors.New("it holds several YAML documents: merge them")
+		default:
+			file, documents = *next, 1
+		}
+	}
+}
+
+// add adds the mirrors and credentials of a registries file.
+func (a *Access) add(file registriesFile) error {
+	var errs []error
+	a.logins = map[string]login{}
+	tls := map[string]tlsEntry{}
+	for _, host := range slices.Sorted(maps.Keys(file.Configs)) {
+		config := file.Configs[host]
+		l, err := login{config.Auth.Username, config.Auth.Password, config.Auth.IdentityToken}.withAuth(config.Auth.Auth)
+		switch {
+		case host == "*":
+			err = errors.New("a wildcard is not supported: name each host")
+		case serverOf(host) != hubServer:
+			err = cmp.Or(checkRegistry(host), err)
+		}
+		if err == nil && l.identityToken == "" && (l.username == "") != (l.password == "") {
+			err = errors.New("auth needs both username and password")
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("configs[%q]: %w", host, err))
+			continue
+		}
+		if l != (login{}) {
+			a.logins[serverOf(host)] = l
+		}
+		if config.TLS != (tlsEntry{}) {
+			tls[serverOf(host)] = config.TLS
+		}
+	}
+	for _, registry := range slices.Sorted(maps.Keys(file.Mirrors)) {
+		if err := a.addMirror(registry, file.Mirrors[registry], tls); err != nil {
+			errs = append(errs, fmt.Errorf("mirrors[%q]: %w", registry, err))
+		}
+	}
+	for _, server := range slices.Sorted(maps.Keys(tls)) {
+		if err := a.addRegistryTLS(server, tls[server]); err != nil {
+			errs = append(errs, fmt.Errorf("configs[%q]: %w", server, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (a *Access) addMirror(registry string, entry mirrorEntry, tls map[string]tlsEntry) error {
+	if err := checkRegistry(registry); err != nil && registry != "*" {
+		return err
+	}
+	prefix, err := rewritePrefix(entry.Rewrite)
+	switch {
+	case err != nil:
+		return err
+	case len(entry.Endpoint) == 0:
+		return nil // k3s uses such an entry to enable its embedded registry
+	case a.mirrorOf(registry).Endpoints != nil:
+		return errors.New("images.mirrors has this registry too: remove one of the two")
+	}
+	m := Mirror{Registry: registry}
+	for i, address := range entry.Endpoint {
+		e, err := parseEndpoint(address, registry, prefix)
+		if err == nil {
+			e, err = e.withTLS(tls[serverOf(e.host())])
+		}
+		if err != nil {
+			return fmt.Errorf("endpoint[%d]: %w", i, err)
+		}
+		m.Endpoints = append(m.Endpoints, e)
+	}
+	a.mirrors = append(a.mirrors, m)
+	return nil
+}
+
+// addRegistryTLS applies a server's TLS settings to the images that name it as their registry.
+func (a *Access) addRegistryTLS(server string, tls tlsEntry) error {
+	registry := server
+	if server == hubServer {
+		registry = hub
+	}
+	endpoints := slices.Clone(a.endpoints(registry))
+	last := &endpoints[len(endpoints)-1]
+	if last.host() != server {
+		return nil // the fallback is disabled
+	}
+	var err error
+	*last, err = last.withTLS(tls)
+	a.mirrors = slices.DeleteFunc(a.mirrors, func(m Mirror) bool { return m.Registry == registry })
+	a.mirrors = append(a.mirrors, Mirror{Registry: registry, Endpoints: endpoints})
+	return err
+}
+
+// parseEndpoint interprets an address as k3s does. prefix precedes the repository, except at the
+// registry itself.
+func parseEndpoint(address, registry, prefix string) (Endpoint, error) {
+	guess := !strings.Contains(address, "://")
+	if guess {
+		address = "https://" + address
+	}
+	u, err := url.Parse(address)
+	if err != nil {
+		return Endpoint{}, errors.New("not a valid URL") // err could reveal a password
+	}
+	local := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
+	if guess && local && u.Port() != "" && u.Port() != "443" {
+		u.Scheme = "http"
+	}
+	u.Path = strings.TrimRight(u.Path, "/")
+	if sameHost(u.Host, registry) {
+		u.Host, prefix = serverOf(registry), ""
+	}
+	if prefix != "" {
+		u.Path = cmp.Or(u.Path, "/v2") + "/" + prefix
+	}
+	return Endpoint{URL: u.String(), OverridePath: u.Path != "" && !strings.HasSuffix(u.Path, "/v2")}, nil
+}
+
+// withTLS returns a valid endpoint with the given settings, or an error.
+func (e Endpoint) withTLS(tls tlsEntry) (Endpoint, error) {
+	if strings.HasPrefix(e.URL, "https:") {
+		e.CAFile, e.ClientCertFile, e.ClientKeyFile, e.InsecureSkipVerify = tls.CAFile, tls.CertFile, tls.KeyFile, tls.InsecureSkipVerify
+	}
+	var errs []error
+	for _, path := range []string{e.CAFile, e.ClientCertFile, e.ClientKeyFile} {
+		if path != "" && !filepath.IsAbs(path) {
+			errs = append(errs, fmt.Errorf("tls: %q is not an absolute path", path))
+		}
+	}
+	keys := strings.NewReplacer("caFile", "tls.ca_file", "clientCertFile", "tls.cert_file", "clientKeyFile", "tls.key_file", "images.credentials", "configs")
+	problems := e.problems()
+	for _, field := range slices.Sorted(maps.Keys(problems)) {
+		errs = append(errs, errors.New(keys.Replace(field+": "+problems[field].Error())))
+	}
+	return e, errors.Join(errs...)
+}
+
+var (
+	wholeName = regexp.MustCompile(`^\^?\(\.[*+]\)\$?$`)
+	prefixed  = regexp.MustCompile(`^([\w./-]+)/\$(1|\{1\})$`)
+)
+
+// rewritePrefix returns the prefix that rewrite rules put before every repository. containerd cannot
+// express other rules.
+func rewritePrefix(rules map[string]string) (prefix string, err error) {
+	for pattern, replacement := range rules {
+		match := prefixed.FindStringSubmatch(replacement)
+		if len(rules) > 1 || !wholeName.MatchString(pattern) || match == nil {
+			return "", errors.New(`rewrite: only one rule of the form "^(.*)": "PREFIX/$1" is supported`)
+		}
+		prefix = match[1]
+	}
+	return prefix, nil
+}
