@@ -120,7 +120,7 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
+test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/monitoring $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
 	@./test/runner/run unit integration e2e lifetime guest
 
 test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
@@ -133,7 +133,7 @@ unit: ## tests that need neither root nor a runtime, with the race detector
 integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns ## tests of components on real parts (root)
 	@./test/runner/run integration
 
-e2e: build $(PEERS) $(BIN)/tools/traefik ## black box: the binary, a real containerd, kubectl (root)
+e2e: build $(PEERS) $(BIN)/tools/traefik $(BIN)/tools/monitoring ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
 
 test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-user (PACKAGES=./...)
@@ -227,6 +227,15 @@ $(BIN)/tools/released:
 	@echo "Building the last release for the tests (once; about 3 minutes)"
 	@src=$$(mktemp -d) && trap 'rm -rf "$$src"' EXIT && git archive $(RELEASED) | tar -x -C "$$src" && \
 		$(MAKE) --no-print-directory -C "$$src" VERSION=v0.2.0 BIN=bin bin/holdfast runtime && mkdir -p $(@D) && mv "$$src/bin" $@
+
+# Debian's Prometheus and rsyslog, for the tests. Installing them would start their services.
+MONITORING_DEBS := prometheus rsyslog rsyslog-kubernetes libestr0 libfastjson4 liblognorm5
+$(BIN)/tools/monitoring:
+	@echo "Unpacking Debian's Prometheus and rsyslog for the tests (once)"
+	@rm -rf $@.new && mkdir -p $@.new && cd $@.new && \
+		{ apt-get download -qq $(MONITORING_DEBS) || { apt-get update -qq && apt-get download -qq $(MONITORING_DEBS); }; } && \
+		for deb in *.deb; do dpkg -x $$deb . && rm $$deb || exit; done
+	@mv $@.new $@
 
 # The components of a real control plane, for tests.
 $(BIN)/tools/controlplane: test/harness/controlplane/server/go.mod test/harness/controlplane/server/main.go

@@ -64,6 +64,8 @@ type Config struct {
 	// DevicePluginDir, if not empty, serves device plugin registrations in addition to the directory
 	// device-plugins in Dir.
 	DevicePluginDir string
+	// PrepareHostPath, if not nil, receives the path of each hostPath volume before that is set up.
+	PrepareHostPath func(path string)
 
 	// The container runtime.
 

@@ -24,6 +24,7 @@ import (
 type nodeKubelet struct {
 	*kubelet.Kubelet
 	endpoint *serving.Kubelet
+	paths    standardPaths
 }
 
 // newKubeletEndpoint binds the kubelet's ports and issues its serving certificate.
@@ -108,11 +109,12 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 			return nil, fmt.Errorf("remove the logind configuration: %w", err)
 		}
 	}
+	paths := newStandardPaths(env, &cfg)
 	k, err := kubelet.New(cfg)
 	if err != nil {
 		return nil, err
 	}
-	return &nodeKubelet{Kubelet: k, endpoint: endpoint}, nil
+	return &nodeKubelet{Kubelet: k, endpoint: endpoint, paths: paths}, nil
 }
 
 // configureKubelet applies the node's KubeletConfiguration to cfg.

@@ -121,6 +121,7 @@ func (n *node) run(ctx context.Context) error {
 	// Until the kubelet is ready, the Node is missing or left over from the previous run.
 	g.Add("metrics API", after(n.kubelet.Ready(), n.metricsAPI.Run))
 	g.Add("provisioner", after(n.kubelet.Ready(), n.storage.provisioner.Run))
+	g.Add("standard paths", after(n.kubelet.Ready(), n.provideLogs))
 	g.Add("image archives", n.archives.Run)
 	n.sources.addReaders(&g)
 	g.Add("readiness", n.announceReady)

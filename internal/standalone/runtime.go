@@ -2,6 +2,7 @@ package standalone
 
 import (
 	"context"
+	"os"
 	"slices"
 	"strings"
 
@@ -14,8 +15,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -75,12 +78,14 @@ func (e *environment) reportRuntime(problem string) {
 	}})
 }
 
-// runtimeProblems returns the problems of the private containerd that are evaluated on request.
+// runtimeProblems returns the problems of the standard paths and the private containerd that are
+// evaluated on request.
 func (n *node) runtimeProblems(ctx context.Context) []health.Problem {
+	problems := n.kubelet.paths.Problems(n.kubelet.Pods)
 	if n.runtime == nil {
-		return nil
+		return problems
 	}
-	return append(n.runtime.ShimProblems(), n.runtime.DatabaseProblems(ctx, n.imagesWithoutArchive)...)
+	return slices.Concat(problems, n.runtime.ShimProblems(), n.runtime.DatabaseProblems(ctx, n.imagesWithoutArchive))
 }
 
 // imagesWithoutArchive returns the images of the node's pods that no archive provides.
@@ -97,6 +102,41 @@ func (n *node) imagesWithoutArchive() []string {
 		}
 	}
 	return images
+}
+
+// standardPaths provides the paths at which log collectors and plugins expect the kubelet's files.
+type standardPaths struct {
+	*hostpaths.Paths
+	linkLogs bool // containers may have started without links to their logs, under 0.1.0 or 0.2.0
+}
+
+// newStandardPaths connects the standard paths to the kubelet that cfg configures.
+func newStandardPaths(env *environment, cfg *kubelet.Config) standardPaths {
+	cfg.LogLinks = env.in.Path("logs", "containers")
+	_, err := os.Stat(cfg.LogLinks)
+	paths := standardPaths{Paths: hostpaths.New(nodeconfig.HostPaths(env.in)), linkLogs: err != nil}
+	if !ptr.Deref(env.cfg.StandardPaths, true) {
+		if err := paths.Release(); err != nil { // an earlier configuration may have claimed them
+			env.log.Warn("cannot release the standard paths", "err", err)
+		}
+		return paths
+	}
+	cfg.PrepareHostPath = paths.Prepare
+	cfg.RuntimeInterceptors = append(cfg.RuntimeInterceptors, paths.Intercept)
+	return paths
+}
+
+// provideLogs makes the logs available to collectors, once the kubelet is ready.
+func (n *node) provideLogs(ctx context.Context) error {
+	if n.kubelet.paths.linkLogs {
+		if err := n.kubelet.LinkExistingLogs(ctx); err != nil && ctx.Err() == nil {
+			n.log.Warn("cannot link the logs of existing containers", "err", err)
+		}
+	}
+	if ptr.Deref(n.cfg.StandardPaths, n.in.Root == instance.DefaultRoot) {
+		n.kubelet.paths.PrepareLogs()
+	}
+	return idle(ctx)
 }
 
 // newServices creates the components that route Services, resolve their names and enforce

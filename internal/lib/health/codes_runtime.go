@@ -11,4 +11,8 @@ const (
 
 	// ShimHung means that the process that supervises the containers of some pods does not respond.
 	ShimHung Code = "ShimHung"
+
+	// StandardPathUnavailable means that a pod mounts /var/log or /var/lib/kubelet, where it does not find
+	// this node's files, usually because another kubelet owns these paths.
+	StandardPathUnavailable Code = "StandardPathUnavailable"
 )

@@ -121,6 +121,11 @@ type Config struct {
 	// 10; 1 gives each pod its own. It applies to new pods, and cannot be set with an external runtime.
 	PodsPerShim *int `json:"podsPerShim,omitempty"`
 
+	// StandardPaths is whether the node provides /var/log/pods, /var/log/containers and /var/lib/kubelet
+	// where no other kubelet does. Default: it does once a pod mounts them, and the node in the default
+	// root directory provides the logs from its start. True extends that to any root directory.
+	StandardPaths *bool `json:"standardPaths,omitempty"`
+
 	// ImageCredentialProviderConfig is a file or directory with upstream's
 	// CredentialProviderConfig, and ImageCredentialProviderBinDir the directory of the plugins that
 	// it names. Set both or neither. Default: neither.

@@ -54,7 +54,7 @@ func Load(path string) (Config, error) {
 
 // fileFields are the top-level keys of a configuration file.
 var fileFields = []string{
-	"apiVersion", "kind", "rootDir", "manifestDir", "manifestURL", "nodeName", "apiPort", "bindAddress", "apiNames", "kubeletPort", "containerRuntimeEndpoint", "podCIDR", "serviceCIDR", "network", "plegThreshold", "kubelet", "images", "disks", "snapshots", "runtimeHandlers", "podsPerShim",
+	"apiVersion", "kind", "rootDir", "manifestDir", "manifestURL", "nodeName", "apiPort", "bindAddress", "apiNames", "kubeletPort", "containerRuntimeEndpoint", "podCIDR", "serviceCIDR", "network", "plegThreshold", "kubelet", "images", "disks", "snapshots", "runtimeHandlers", "podsPerShim", "standardPaths",
 	"imageCredentialProviderConfig", "imageCredentialProviderBinDir", "dns", "security", "serviceAccountIssuer",
 }
 

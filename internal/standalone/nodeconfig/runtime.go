@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -17,6 +18,11 @@ func RuntimeHost(in *instance.Instance, log *slog.Logger, progress func(string))
 		Bridge: in.Bridge(), Subnet: in.Subnet, SubnetIPv6: in.SubnetIPv6, CgroupParent: in.CgroupParent(),
 		Progress: progress, Log: log,
 	}
+}
+
+// HostPaths returns the directories of an instance that the standard paths lead to.
+func HostPaths(in *instance.Instance) hostpaths.Config {
+	return hostpaths.Config{KubeletDir: in.KubeletDir(), LogDir: in.Path("logs")}
 }
 
 // checkRuntime validates the settings that depend on whether the runtime is external.

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/netpolicy"
@@ -72,14 +73,15 @@ func StopIdle(ctx context.Context, in *instance.Instance, log *slog.Logger) erro
 	return errors.Join(host.Stop(ctx), stopServices(ctx, in))
 }
 
-// stopServices stops the DNS server, releases the Service range and the host ports of Services, and
-// removes the rules of NetworkPolicies.
+// stopServices stops the DNS server, releases the Service range and the host ports of Services,
+// removes the rules of NetworkPolicies, and releases the standard paths.
 func stopServices(ctx context.Context, in *instance.Instance) error {
 	errs := []error{clusterdns.Stop(ctx, in.DNSDir()), serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.Subnet})}
 	errs = append(errs, netpolicy.Remove(in.ID))
 	if in.SubnetIPv6.IsValid() && podnet.HasIPv6() {
 		errs = append(errs, serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.SubnetIPv6}))
 	}
+	errs = append(errs, hostpaths.New(nodeconfig.HostPaths(in)).Release())
 	return errors.Join(errs...)
 }
 

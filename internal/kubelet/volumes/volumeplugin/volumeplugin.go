@@ -41,6 +41,9 @@ type Config struct {
 	Dir    string // the kubelet's root directory; must be absolute
 	Log    *slog.Logger
 	Events recorder // receives events about slow setups; optional
+
+	// PrepareHostPath, if not nil, receives the path of a hostPath volume before that is checked.
+	PrepareHostPath func(path string)
 	// CheckLocal, if not nil, returns an error for a local PersistentVolume that no pod may use.
 	CheckLocal func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 }
@@ -68,7 +71,8 @@ type Host struct {
 	checks  checks
 	disks   *diskprobe.Inventory
 
-	checkLocal func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error // may be nil
+	prepareHostPath func(path string)                                           // may be nil
+	checkLocal      func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error // may be nil
 
 	wholeMounts       *lru.Cache    // mountKey to bool; see ownFilesystem
 	nfsUnmountTimeout time.Duration // overridden in tests
@@ -81,7 +85,8 @@ func New(cfg Config) *Host {
 	}
 	return &Host{
 		layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), disks: diskprobe.New(),
-		checkLocal: cfg.CheckLocal, wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout,
+		prepareHostPath: cfg.PrepareHostPath, checkLocal: cfg.CheckLocal,
+		wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout,
 	}
 }
 
@@ -101,6 +106,9 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 			err = ensureShared(dir)
 		}
 	case podvolumes.HostPath:
+		if h.prepareHostPath != nil {
+			h.prepareHostPath(v.HostPath)
+		}
 		dir, err = v.HostPath, setUpHostPath(v)
 	case podvolumes.ConfigMap, podvolumes.Secret, podvolumes.Projected, podvolumes.DownwardAPI:
 		err = h.setUpContent(dir, v)

@@ -1,0 +1,55 @@
+package hostpaths
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+)
+
+// Intercept is a [grpc.UnaryClientInterceptor] for the kubelet's connection to the runtime. It gives a
+// container that mounts a standard path the node's own path too, to which symlinks and the kubelet's
+// requests to a CSI driver refer.
+func (p *Paths) Intercept(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	if create, ok := req.(*runtimeapi.CreateContainerRequest); ok {
+		if extra := p.extraMounts(create.GetConfig().GetMounts()); len(extra) > 0 {
+			create = proto.CloneOf(create)
+			create.Config.Mounts = append(create.Config.Mounts, extra...)
+			req = create
+		}
+	}
+	return invoke(ctx, method, req, reply, conn, opts...)
+}
+
+func (p *Paths) extraMounts(mounts []*runtimeapi.Mount) []*runtimeapi.Mount {
+	all := slices.Clone(mounts)
+	for _, m := range mounts {
+		own := p.ownPath(filepath.Clean(m.GetHostPath()))
+		if own == "" || slices.ContainsFunc(all, func(other *runtimeapi.Mount) bool { return filepath.Clean(other.GetContainerPath()) == own }) {
+			continue
+		}
+		extra := proto.CloneOf(m) // as restricted as the original
+		extra.HostPath, extra.ContainerPath = own, own
+		all = append(all, extra)
+	}
+	return all[len(mounts):]
+}
+
+// ownPath returns the path that a container needs besides a standard one, or "".
+func (p *Paths) ownPath(path string) string {
+	// The directory of a driver's own socket needs none.
+	forVolumes := path == varLibKubelet || path == varLibKubelet+"/plugins" ||
+		within(path, varLibKubelet+"/pods") || within(path, varLibKubelet+"/plugins/kubernetes.io")
+	switch {
+	case forVolumes && p.kubelet.owned():
+		return filepath.Join(p.kubelet.own, strings.TrimPrefix(path, varLibKubelet))
+	case (path == varLog || path == containerLinks) && p.logs.owned():
+		return filepath.Join(p.logs.own, "pods")
+	default:
+		return ""
+	}
+}
