@@ -88,7 +88,7 @@ func (c *checker) check() *violation {
 		}
 		s := c.host.status()
 		var remedy []string
-		if c.waitsForRemedy(serving) {
+		if s.code == exitProblems && c.waitsForRemedy(serving) {
 			remedy = s.remedy(followed)
 		}
 		if remedy != nil {
