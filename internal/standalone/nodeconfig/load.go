@@ -53,10 +53,7 @@ func Load(path string) (Config, error) {
 }
 
 // fileFields are the top-level keys of a configuration file.
-var fileFields = []string{
-	"apiVersion", "kind", "rootDir", "manifestDir", "manifestURL", "nodeName", "apiPort", "bindAddress", "apiNames", "kubeletPort", "containerRuntimeEndpoint", "podCIDR", "serviceCIDR", "network", "plegThreshold", "kubelet", "images", "disks", "snapshots", "runtimeHandlers", "podsPerShim", "standardPaths",
-	"imageCredentialProviderConfig", "imageCredentialProviderBinDir", "dns", "security", "serviceAccountIssuer",
-}
+var fileFields = append([]string{"apiVersion", "kind"}, jsonFields(reflect.TypeFor[Config]())...)
 
 // checkShape rejects, with a line number, what the decoder would accept or report without one: a
 // second document, an unknown field, a duplicate field.
