@@ -50,13 +50,7 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 		if browser.Eval[bool](t, tab, `document.querySelector(".injected") !== null`) || strings.Contains(tab.Text(t), "hunter2") {
 			t.Errorf("%s has foreign markup or a Secret's value: %s", name, tab.Text(t))
 		}
-		tab.Emulate(t, browser.Phone, true)
-		if browser.Eval[bool](t, tab, "document.documentElement.scrollWidth > innerWidth") {
-			t.Errorf("%s is wider than a phone", name)
-		}
-		tab.Screenshot(t, name+"-phone")
-		tab.Emulate(t, browser.Desktop, false)
-		tab.Screenshot(t, name)
+		inspectPage(t, tab, name)
 	}
 
 	n.subtest("a workload appears, with its usage", func(t *testing.T) {
@@ -90,7 +84,7 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 			t.Errorf("URL and focused field after filtering: %q", got)
 		}
 		open("pods/default/crash-edge-1")
-		tab.Shows(t, "exited with code 1", "see the container's log", "Failed main, exit code 1", "Image ready", "BackOff", "demo: open /"+markup)
+		tab.Shows(t, "exited with code 1", "holdfast logs pod/crash-edge-1", "Failed main, exit code 1", "Image ready", "BackOff", "demo: open /"+markup)
 		inspect("pod")
 	})
 
@@ -114,7 +108,7 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 		})
 		inspect("storage")
 		open("")
-		tab.Shows(t, "Claim default/db", "% full", "Pod default/crash-edge-1", "imag: "+markup)
+		tab.Shows(t, "Claim default/db", "full: ", "Pod default/crash-edge-1", "imag: "+markup)
 		inspect("overview")
 	})
 

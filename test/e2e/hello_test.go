@@ -39,7 +39,7 @@ func TestHello(t *testing.T) {
 		n.write("hello.yaml", strings.NewReplacer(
 			"demo:latest", "missing:1", "IfNotPresent", "Never", "spec:\n  selector:", "spec:\n  progressDeadlineSeconds: 1\n  selector:",
 		).Replace(string(example)))
-		shows("deployment/hello 1/1 Stuck", "the rollout is stuck", "ErrImageNeverPull")
+		shows("deployment/hello 1/1 Stuck", "imagePullPolicy is Never: cannot pull image", "ErrImageNeverPull")
 		if err := w.host.serves("127.0.0.1:8000", "hello from hello-")(); err != nil {
 			t.Error(err)
 		}
@@ -53,6 +53,6 @@ kind: Ingress
 metadata: {name: hello}
 spec: {defaultBackend: {service: {name: hello, port: {number: 8000}}}}
 `)
-		shows(`Ingress "default/hello" has no controller`, "Nothing is wrong")
+		shows("Ingress default/hello", "has no controller", "Nothing is wrong")
 	})
 }

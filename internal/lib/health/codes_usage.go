@@ -8,7 +8,7 @@ const (
 	VolumeFilling Code = "VolumeFilling"
 	// VolumeOverSize means that a claim holds more than its size, which nothing enforces.
 	VolumeOverSize Code = "VolumeOverSize"
-	// NodeDiskFilling means that the node's disk is near the level at which pods are evicted, or will reach it within hours.
+	// NodeDiskFilling means that the node's disk is near its first eviction threshold, or will reach it within hours.
 	NodeDiskFilling Code = "NodeDiskFilling"
 	// MemoryNearLimit means that a container uses 90 % of its memory limit, not counting the page cache.
 	MemoryNearLimit Code = "MemoryNearLimit"

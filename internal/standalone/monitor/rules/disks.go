@@ -112,11 +112,11 @@ func (u NodeUsage) diskProblem() (_ health.Problem, found bool) {
 	p := health.Problem{Severity: health.Warning}
 	switch {
 	case filling && isSoon(left, float64(s.used)/float64(size)):
-		p.Message = fmt.Sprintf("is %d%% full, and at its rate of growth pods are evicted in %s", percent(s.used, size), duration.ShortHumanDuration(left))
+		p.Message = fmt.Sprintf("is %d%% full, and at its rate of growth disk pressure begins in %s", percent(s.used, size), duration.ShortHumanDuration(left))
 	case isNear(s.available, reserve, size):
-		p.Message = fmt.Sprintf("is %d%% full, and pods are evicted after %s more", percent(s.used, size), units.Size(s.available-reserve))
+		p.Message = fmt.Sprintf("is %d%% full, and disk pressure begins after %s more", percent(s.used, size), units.Size(s.available-reserve))
 	case s.hasInodes && isNear(s.inodesFree, inodeReserve, inodes):
-		p.Message = fmt.Sprintf("has used %d%% of its inodes, and pods are evicted after %d more files", percent(s.inodesUsed, inodes), s.inodesFree-inodeReserve)
+		p.Message = fmt.Sprintf("has used %d%% of its inodes, and disk pressure begins after %d more files", percent(s.inodesUsed, inodes), s.inodesFree-inodeReserve)
 	case reserve == 0:
 		return s.shortage()
 	}

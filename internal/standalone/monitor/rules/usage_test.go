@@ -103,17 +103,17 @@ func TestNodeDisk(t *testing.T) {
 	}{
 		"far from it": {node: "fs: {" + sizes(700, 300, 1000) + "}", thresholds: defaults},
 		"near the threshold of images": {
-			node: "fs: {" + sizes(820, 180, 1000) + "}", thresholds: defaults, want: "warning NodeDiskFilling: the disk is 82% full, and pods are evicted after 30Mi more",
+			node: "fs: {" + sizes(820, 180, 1000) + "}", thresholds: defaults, want: "warning NodeDiskFilling: the disk is 82% full, and disk pressure begins after 30Mi more",
 		},
 		"images are elsewhere":    {node: "fs: {" + sizes(820, 180, 1000) + "}, runtime: {imageFs: {capacityBytes: 1}}", thresholds: defaults},
 		"the kubelet reports now": {node: "fs: {" + sizes(870, 130, 1000) + "}", thresholds: defaults},
 		"the time until the threshold, not until full": {
 			node: "fs: {" + sizes(700, 300, 1000) + "}", thresholds: defaults, untilFull: 30 * time.Hour,
-			want: "warning NodeDiskFilling: the disk is 70% full, and at its rate of growth pods are evicted in 15h",
+			want: "warning NodeDiskFilling: the disk is 70% full, and at its rate of growth disk pressure begins in 15h",
 		},
 		"inodes": {
 			node: "fs: {" + sizes(100, 900, 1000) + ", inodes: 1000, inodesUsed: 920, inodesFree: 80}", thresholds: defaults,
-			want: "warning NodeDiskFilling: the disk has used 92% of its inodes, and pods are evicted after 30 more files",
+			want: "warning NodeDiskFilling: the disk has used 92% of its inodes, and disk pressure begins after 30 more files",
 		},
 		"without thresholds": {node: "fs: {" + sizes(1000, 0, 1000) + "}", want: "error NodeDiskFilling: the disk is full: 1000Mi of 1000Mi"},
 	} {
