@@ -25,11 +25,11 @@ func useBinary(version string) string {
 	return "ln -sfn /var/lib/" + version + "/holdfast /var/lib/bin/holdfast"
 }
 
-// populate gives the root directory the image, the webhook and the Job.
+// populate gives the root directory the image and the manifests that every node has.
 func populate() []string {
 	return []string{
 		"mkdir -p " + manifestDir + " " + stagingDir + " " + rootDir + "/images",
-		"cp " + filesDir + "/app.tar " + rootDir + "/images",
+		"cp -n " + filesDir + "/app.tar " + rootDir + "/images",
 		"cp " + filesDir + "/*.yaml " + manifestDir,
 		"sync -f " + rootDir,
 	}

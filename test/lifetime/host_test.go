@@ -95,6 +95,7 @@ func (h *host) writeFiles(app string) {
 	certificate, key, err := cert.GenerateSelfSignedCertKey("webhook.default.svc", nil, nil)
 	h.must(err)
 	h.must(h.Write(filesDir+"/platform.yaml", platformManifest(certificate, key)))
+	h.must(h.Write(filesDir+"/webhook", webhookManifest(certificate)))
 }
 
 func (h *host) writeUnits(systemDisk, poolDisk string) {

@@ -105,8 +105,8 @@ func chart(template string) string {
 	return base64.StdEncoding.EncodeToString(packed.Bytes())
 }
 
-// platformManifest returns what every node runs: a Job, and a webhook that fails closed for the Node
-// and for the applications' pods. The certificate and its key are PEM.
+// platformManifest returns what every node runs: a Job, and the server of a webhook. The certificate
+// and its key are PEM.
 func platformManifest(certificate, key []byte) string {
 	return fmt.Sprintf(`apiVersion: batch/v1
 kind: Job
@@ -140,8 +140,12 @@ apiVersion: v1
 kind: Service
 metadata: {name: webhook}
 spec: {selector: {app: webhook}, ports: [{port: 443, targetPort: 8443}]}
----
-apiVersion: admissionregistration.k8s.io/v1
+`, archiveImage, base64.StdEncoding.EncodeToString(certificate), base64.StdEncoding.EncodeToString(key), probePort)
+}
+
+// webhookManifest returns a webhook that fails closed for the Node and for the applications' pods.
+func webhookManifest(certificate []byte) string {
+	return fmt.Sprintf(`apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata: {name: policy}
 webhooks:
@@ -150,10 +154,10 @@ webhooks:
   sideEffects: None
   timeoutSeconds: 3
   admissionReviewVersions: [v1]
-  clientConfig: {service: {namespace: default, name: webhook}, caBundle: %[2]s}
+  clientConfig: {service: {namespace: default, name: webhook}, caBundle: %s}
   namespaceSelector: {matchLabels: {policed: "true"}}
   rules: [{operations: [CREATE], apiGroups: [""], apiVersions: [v1], resources: [nodes, pods]}]
-`, archiveImage, base64.StdEncoding.EncodeToString(certificate), base64.StdEncoding.EncodeToString(key), probePort)
+`, base64.StdEncoding.EncodeToString(certificate))
 }
 
 // probePort is the host port at which the webhook's pod connects to other pods on request.

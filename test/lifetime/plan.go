@@ -85,6 +85,9 @@ func newPlan(seed uint64, n int, noFeature bool) plan {
 	} else {
 		add("install:current")
 	}
+	if !omitted["webhook"] {
+		add("webhook")
+	}
 	for _, a := range apps() {
 		if !omitted[a.name] && r.IntN(3) > 0 {
 			add(call("add:" + a.name))

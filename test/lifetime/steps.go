@@ -22,6 +22,7 @@ const (
 func steps() []step {
 	return []step{
 		{"install", 0, 0, ifNew("current", "released"), install},
+		{"webhook", 0, routine, when(func(m *model) bool { return m.edits == 1 }), addWebhook},
 		{"upgrade", 6, routine | repair, when(func(m *model) bool { return m.released && m.broken == "" }), upgrade},
 
 		{"add", 6, routine | repair, each(canAdd), add},
@@ -100,6 +101,12 @@ func install(m *model, version string) []string {
 	m.released = version == "released"
 	m.edits++
 	return slices.Concat([]string{useBinary(version), m.writeConfig()}, populate(), []string{enable})
+}
+
+// addWebhook makes the webhook part of the node for good.
+func addWebhook(m *model, _ string) []string {
+	m.edits++
+	return append([]string{"mv " + filesDir + "/webhook " + filesDir + "/webhook.yaml"}, populate()...)
 }
 
 func upgrade(m *model, _ string) []string {
