@@ -59,10 +59,10 @@ func (c call) apply(m *model) (commands []string, ok bool) {
 // A plan is a sequence of calls. The first installs the node.
 type plan []call
 
-// newPlan returns the installation and then n random steps. Each seed draws from its own half of the
-// steps and applications, which makes it likely that the same two meet.
-func newPlan(seed uint64, n int, noFeature bool) plan {
-	r := rand.New(rand.NewPCG(seed, 0))
+// omissions returns the steps and applications that a plan leaves out. With fewer of them, the same
+// two are more likely to meet. Most plans leave out a random half; the others have two applications
+// compete for the volumes of one class.
+func omissions(r *rand.Rand) map[string]bool {
 	omitted := map[string]bool{}
 	for _, s := range steps() {
 		omitted[s.name] = r.IntN(2) == 0 && s.traits&repair == 0
@@ -71,7 +71,24 @@ func newPlan(seed uint64, n int, noFeature bool) plan {
 		omitted[a.name] = r.IntN(2) == 0
 	}
 	omitted[apps()[2+r.IntN(5)].name] = false // one that has a claim
+	if r.IntN(3) > 0 {
+		return omitted
+	}
+	class := []string{classDirectory, classDisk}[r.IntN(2)]
+	for _, a := range apps() {
+		omitted[a.name] = a.class != class
+	}
+	for _, s := range steps() {
+		omitted[s.name] = s.traits&repair == 0 && r.IntN(4) > 0
+	}
+	omitted["backup"], omitted["delete-claim"], omitted["restore"] = false, false, false
+	return omitted
+}
 
+// newPlan returns the installation and then n random steps.
+func newPlan(seed uint64, n int, noFeature bool) plan {
+	r := rand.New(rand.NewPCG(seed, 0))
+	omitted := omissions(r)
 	m := newModel()
 	m.noFeature = noFeature
 	var p plan
