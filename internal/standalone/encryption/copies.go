@@ -60,7 +60,7 @@ func otherCopies(in *instance.Instance) ([]Copy, error) {
 	var copies []Copy
 	snapshots, errSnapshots := backup.Snapshots(in)
 	for _, s := range snapshots {
-		copies = append(copies, snapshotCopy(s, ""))
+		copies = append(copies, snapshotCopy(s))
 	}
 	replaced, errReplaced := fs.Glob(os.DirFS(in.Root), "replaced-*")
 	for _, name := range replaced {
@@ -72,7 +72,7 @@ func otherCopies(in *instance.Instance) ([]Copy, error) {
 // snapshotCopy counts any unencrypted snapshot as plaintext: it holds the manifest directory, and the
 // CA's key, which opens the API. The store in an encrypted one needs a second key if it was written
 // during a rotation.
-func snapshotCopy(s backup.Snapshot, key keyring.ID) Copy {
+func snapshotCopy(s backup.Snapshot) Copy {
 	c := Copy{Path: s.Path, Kind: Snapshot}
 	if missing, ok := errors.AsType[*keyring.MissingKeyError](s.Err); ok {
 		c.addKeys(missing.ID)
@@ -81,10 +81,10 @@ func snapshotCopy(s backup.Snapshot, key keyring.ID) Copy {
 	if s.Err != nil {
 		c.Error = s.Err.Error()
 	}
-	if key != "" {
-		c.addKeys(key)
+	if s.Key != "" {
+		c.addKeys(s.Key)
 	}
-	c.Plaintext = key == "" && s.Err == nil
+	c.Plaintext = s.Key == "" && s.Err == nil
 	for _, id := range s.EncryptionKeys {
 		c.addKeys(keyring.ID(id))
 	}

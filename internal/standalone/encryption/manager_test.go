@@ -273,11 +273,11 @@ func TestUnused(t *testing.T) {
 	keys, err := keyring.Load(file)
 	must(t, err)
 	ids := keys.IDs()
-	duringRotation := snapshotCopy(backup.Snapshot{Index: backup.Index{EncryptionKeys: []string{string(ids[3])}}}, ids[1])
+	duringRotation := snapshotCopy(backup.Snapshot{Key: ids[1], Index: backup.Index{EncryptionKeys: []string{string(ids[3])}}})
 	if got, err := Unused(keys, []Copy{duringRotation}); err != nil || !slices.Equal(got, ids[2:3]) {
 		t.Errorf("got %v, %v; want %v", got, err, ids[2:3])
 	}
-	if got, err := Unused(keys, []Copy{snapshotCopy(backup.Snapshot{Err: fs.ErrPermission}, "")}); err == nil {
+	if got, err := Unused(keys, []Copy{snapshotCopy(backup.Snapshot{Err: fs.ErrPermission})}); err == nil {
 		t.Errorf("with an unreadable snapshot: got %v", got)
 	}
 }
