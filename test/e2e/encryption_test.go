@@ -120,12 +120,13 @@ func TestEncryption(t *testing.T) {
 	}
 	n.eventually("a snapshot in plaintext exists", hasSnapshot(func(c encryption.Copy, _ keyring.ID) bool { return c.Plaintext }))
 
+	unencrypted := n.flags
 	n.subtest("turning it on, with a crash", func(t *testing.T) {
 		kill(t, n.report().PID)
 		n.flags = w.configFlags(t, snapshots, "security: {encryptionKeyFile: "+keyFile+"}")
 		n.up()
 		n.killDuringRewrite(n.report().PID)
-		n.flags = w.configFlags(t, snapshots) // the node remembers
+		n.flags = unencrypted // the node remembers the setting
 		n.up()
 		n.eventually("everything is encrypted", n.usesActiveKey)
 		if files := withPasswords(t, live...); len(files) > 0 {

@@ -123,6 +123,10 @@ func (r RestoreConfig) adapt(stage *Stage, backup *reader) error {
 	if err := stage.retain("pki/admin.generation"); err != nil {
 		return err
 	}
+	// Nor must a backup from before encryption was turned on turn it off.
+	if err := stage.retain("state/encryption.json"); err != nil {
+		return err
+	}
 	if backup.key != "" {
 		if err := keyring.WriteSettings(stage.Path("state"), keyring.Settings{KeyFile: r.KeyFile}); err != nil {
 			return err

@@ -186,17 +186,22 @@ func (m *Manager) sync(ctx context.Context, store Store, keys *keyring.Keyring) 
 		m.cfg.Log.Info("encryption is turned off; older snapshots and backups still need the key file", "file", m.stored.KeyFile)
 		return keyring.WriteSettings(stateDir(in), keyring.Settings{})
 	}
-	files, err := scanDir(in.Path("etcd"))
-	if err != nil {
+	errCopies := m.findPlaintext()
+	m.report() // the scrub takes a while
+	return errors.Join(errCopies, m.scrub(ctx, store, keys.Active()))
+}
+
+// scrub removes what the store's files retain in plaintext or under an old key.
+func (m *Manager) scrub(ctx context.Context, store Store, active keyring.ID) error {
+	files, err := scanDir(m.cfg.Instance.Path("etcd"))
+	if err != nil || files.Uses(active) {
 		return err
 	}
-	if !files.Uses(keys.Active()) {
-		if err := store.ScrubStore(ctx); err != nil {
-			return err
-		}
-		m.cfg.Log.Info("all Secrets in the store are encrypted", "key", keys.Active())
+	if err := store.ScrubStore(ctx); err != nil {
+		return err
 	}
-	return m.findPlaintext()
+	m.cfg.Log.Info("all Secrets in the store are encrypted", "key", active)
+	return nil
 }
 
 // rewriteState rewrites the state files that need it.
