@@ -72,7 +72,7 @@ $(programs):
 	@echo "Building $@ (the first time compiles the Kubernetes libraries: about 5 minutes on two cores)"
 	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o $@ ./cmd/$(@F)
 
-runtime: ## build containerd, its shim, runc and the CNI plugins into bin/runtime
+runtime: ## build containerd, its shim, runc, the CNI plugins and Helm into bin/runtime
 	@./runtime/build.sh $(BIN)/runtime
 
 images: $(addons) ## build the container images as OCI archives in bin/images (REGISTRY=, TAG=)
@@ -120,7 +120,7 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/monitoring $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
+test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/monitoring $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
 	@./test/runner/run unit integration e2e lifetime guest
 
 test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
@@ -133,7 +133,7 @@ unit: ## tests that need neither root nor a runtime, with the race detector
 integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns ## tests of components on real parts (root)
 	@./test/runner/run integration
 
-e2e: build $(PEERS) $(BIN)/tools/traefik $(BIN)/tools/monitoring ## black box: the binary, a real containerd, kubectl (root)
+e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/monitoring ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
 
 test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-user (PACKAGES=./...)
@@ -197,9 +197,15 @@ $(BIN)/tools/kubectl: go.mod
 	@mkdir -p $(BIN)/tools
 	@$(GOBUILD) -ldflags '$(KUBEFLAGS)' -o $@ k8s.io/kubernetes/cmd/kubectl
 
-$(BIN)/tools/helm: test/peers/helm/go.mod
+$(BIN)/tools/helm: runtime/helm/go.mod
 	@echo "Building Helm for the tests (once; about a minute)"
-	@cd test/peers/helm && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) helm.sh/helm/v4/cmd/helm
+	@cd runtime/helm && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) helm.sh/helm/v4/cmd/helm
+
+# Its chart goes beside it.
+$(BIN)/tools/cert-manager: test/peers/certmanager/go.mod test/peers/certmanager/main.go
+	@echo "Building cert-manager for the tests (once; about 2 minutes)"
+	@cd test/peers/certmanager && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) . && rm -rf $(abspath $@).chart && \
+	cp -R --no-preserve=mode "$$($(GO) list -m -f '{{.Dir}}' github.com/cert-manager/cert-manager)/deploy/charts/cert-manager" $(abspath $@).chart
 
 $(BIN)/tools/vpa-recommender: test/peers/vpa/go.mod
 	@echo "Building the Vertical Pod Autoscaler's recommender for the tests (once; about 2 minutes)"

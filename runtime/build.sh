@@ -6,6 +6,8 @@
 #   OUTDIR/{runc,pause}.libraries
 #   OUTDIR/cni/{bridge,host-local,loopback,portmap}
 #
+# It also builds OUTDIR/helm, from helm/go.mod.
+#
 # Usage: runtime/build.sh OUTDIR
 #
 # go build is incremental, so a second run takes seconds. pause and runc need
@@ -84,6 +86,13 @@ build 0 "" "$about" cni/portmap "$plugins/plugins/meta/portmap"
 echo "build holdfast-notify"
 CGO_ENABLED=0 go build -C "$here/notify" -trimpath -buildvcs=false -ldflags "-s -w -buildid=" -o "$out/holdfast-notify.new" .
 replace holdfast-notify
+
+# In a module of its own, because it needs Holdfast's version of the Kubernetes libraries, not containerd's.
+echo "build helm"
+helm=helm.sh/helm/v4
+stamp="-X $helm/internal/version.version=$(go list -C "$here/helm" -m -f '{{.Version}}' $helm)"
+CGO_ENABLED=0 go build -C "$here/helm" -trimpath -ldflags "-s -w $stamp" -o "$out/helm.new" $helm/cmd/helm
+replace helm
 
 # Holdfast's own. Without build IDs and VCS stamps they change only with their code,
 # so an upgrade replaces a running one only when it must.

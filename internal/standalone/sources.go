@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 )
@@ -34,6 +35,10 @@ type sources struct {
 	url     *manifesturl.URL // nil unless configured
 	objects *applier.Applier
 	events  *applier.Recorder
+	// charts is nil on a node that already applied HelmChart documents to the API under
+	// 0.2.0. A controller that its user installed acts on them, and would uninstall
+	// their releases if they were pruned.
+	charts *helmchart.Controller
 
 	// Each receives once whether the source's content is known after its first read.
 	dirRead, urlRead chan bool
@@ -61,6 +66,12 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 	if err != nil {
 		return nil, err
 	}
+	check := inspect.DocumentCheck(k.CheckManifest)
+	if applier.AcceptsGroup(env.in.AppliedState(), helmchart.Group) {
+		check = exceptCharts(check)
+	} else if s.charts, err = s.newCharts(api); err != nil {
+		return nil, err
+	}
 	parser := apikinds.NewParser()
 	s.dir = manifestdir.New(manifestdir.Config{
 		Dir:        env.cfg.ManifestDir,
@@ -69,7 +80,7 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		StateFile:  env.in.ManifestState(),
 		Period:     env.cfg.Kubelet.FileCheckFrequency.Duration,
 		Parser:     parser,
-		Check:      inspect.DocumentCheck(k.CheckManifest),
+		Check:      check,
 		Gate:       k.ImageGate(),
 		Kustomize:  kustomize.Build,
 		Publish:    s.publishDir,
@@ -92,8 +103,36 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 	return s, err
 }
 
+func (s *sources) newCharts(api *apiServer) (*helmchart.Controller, error) {
+	return helmchart.New(helmchart.Config{
+		API:      api.AdminConfig(),
+		Pruner:   s.objects,
+		FindHelm: helmchart.FindHelm,
+		CacheDir: s.env.in.Path("state", "charts"),
+		WorkDir:  s.env.in.Run("helm"),
+		Log:      s.env.logger("charts"),
+		Report: func(problems []manifest.Problem, warnings []health.Problem) {
+			s.setProblems("charts", problems)
+			s.env.status.SetProblems("chart warnings", warnings)
+		},
+	})
+}
+
+// exceptCharts returns a check that accepts every HelmChart and HelmChartConfig.
+func exceptCharts(check func(manifest.Document) []manifest.Problem) func(manifest.Document) []manifest.Problem {
+	return func(d manifest.Document) []manifest.Problem {
+		if helmchart.IsDocument(d) {
+			return nil
+		}
+		return check(d)
+	}
+}
+
 // addReaders adds the components that read the sources.
 func (s *sources) addReaders(g *rungroup.Group) {
+	if s.charts != nil {
+		g.Add("charts", s.charts.Run)
+	}
 	g.Add(componentManifests, s.env.status.Track(componentManifests, s.dir.Run, nil))
 	if s.url != nil {
 		g.Add(componentManifestURL, s.env.status.Track(componentManifestURL, s.url.Run, nil))
@@ -117,12 +156,22 @@ func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 			s.services.SetManifests(set.Documents)
 		}
 		s.kubelet.SetManifests(set.Documents)
-		s.objects.Update(set.Documents, set.Git.Name == "")
+		s.updateObjects(set.Documents, set.Git.Name == "")
 	}
 	select {
 	case s.dirRead <- set.Known:
 	default: // only the first read is awaited
 	}
+}
+
+// updateObjects passes each document to the applier or to the controller of charts.
+func (s *sources) updateObjects(docs []manifest.Document, prune bool) {
+	if s.charts != nil {
+		var charts []manifest.Document
+		charts, docs = helmchart.Split(docs)
+		s.charts.Update(charts, prune)
+	}
+	s.objects.Update(docs, prune)
 }
 
 // dirWarnings returns the warnings about a directory's content that need no API.

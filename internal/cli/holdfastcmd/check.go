@@ -36,7 +36,8 @@ problem wherever they are in the input. A file given by name must be one that a
 manifest directory would read. "-" is standard input. A directory with a
 kustomization.yaml is built first. A custom resource is validated against its
 CustomResourceDefinition, which must be in the input. If a chart or kubectl
-installs it, use --crds-from-node or --skip-unknown-kinds.
+installs it, use --crds-from-node or --skip-unknown-kinds. A HelmChart is checked
+without downloading or rendering its chart.
 
 It does not check what depends on a host or a running node: whether the pods
 fit, whether their images and the objects that they refer to exist, and whether

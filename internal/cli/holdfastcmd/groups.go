@@ -24,6 +24,7 @@ func addCommands(root *cobra.Command, g *global) {
 		newSources(g),
 		newRun(g),
 		newKubectl(g),
+		newHelm(g),
 		newKubeconfig(g),
 		newImage(g),
 		newExportImage(),

@@ -24,6 +24,7 @@ const (
 	ReasonNotApplied   Reason = "NotApplied"      // rejected by the API server
 	ReasonKustomize    Reason = "Kustomize"       // a kustomization is not built
 	ReasonImageArchive Reason = "ImageArchive"    // an image archive cannot be imported
+	ReasonHelm         Reason = "HelmRelease"     // Helm cannot install, upgrade or remove a release
 
 	ReasonImageUnavailable Reason = "ImageUnavailable" // an edit waits for an image that cannot be pulled
 )

@@ -26,7 +26,7 @@ func (f *fields) addAll(t reflect.Type) {
 	for sf := range t.Fields() {
 		name, opts, _ := strings.Cut(sf.Tag.Get("json"), ",")
 		switch {
-		case name == "-" || !sf.IsExported():
+		case name == "-" || !sf.IsExported() && !sf.Anonymous:
 		case name == "" && (sf.Anonymous || strings.Contains(opts, "inline")):
 			f.addAll(deref(sf.Type))
 		case name != "":

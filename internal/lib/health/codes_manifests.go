@@ -10,6 +10,10 @@ const (
 	FieldContested Code = "FieldContested"
 	// GitInProgress means that git is in the middle of a checkout, rebase or merge in the manifest directory, so nothing is pruned.
 	GitInProgress Code = "GitInProgress"
+	// HelmReleaseBusy means that a Helm command that the node did not start is changing the release of a HelmChart, or was interrupted.
+	HelmReleaseBusy Code = "HelmReleaseBusy"
+	// HelmReleaseFailed means that the release of a HelmChart cannot be installed, upgraded or removed.
+	HelmReleaseFailed Code = "HelmReleaseFailed"
 	// IneffectiveField means that a manifest sets a field that has no effect.
 	IneffectiveField Code = "IneffectiveField"
 )

@@ -18,7 +18,7 @@ func NetworkPolicy(name string) string {
 // IngressClass, and may also serve an Ingress whose class is nil.
 func Ingress(name string, class *string, classes []networkingv1.IngressClass) string {
 	if len(classes) == 0 {
-		return fmt.Sprintf("Ingress %q has no controller: no IngressClass exists; install an ingress controller such as Traefik", name)
+		return fmt.Sprintf("Ingress %q has no controller: no IngressClass exists; to install Traefik, copy %s into the manifest directory", name, traefikExample())
 	}
 	if class != nil && !slices.ContainsFunc(classes, func(c networkingv1.IngressClass) bool { return c.Name == *class }) {
 		return fmt.Sprintf("Ingress %q has no controller: IngressClass %q does not exist; set spec.ingressClassName to an installed class, such as %q",

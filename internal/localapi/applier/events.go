@@ -152,7 +152,7 @@ func (r *Recorder) write(ctx context.Context) error {
 
 func reasonOf(f manifest.Problem) string {
 	switch f.Reason {
-	case manifest.ReasonDuplicate, manifest.ReasonRejected, manifest.ReasonNotApplied, manifest.ReasonInvalid:
+	case manifest.ReasonDuplicate, manifest.ReasonRejected, manifest.ReasonNotApplied, manifest.ReasonInvalid, manifest.ReasonHelm:
 		return ReasonFailedValidation
 	case manifest.ReasonImageArchive:
 		return ReasonImageArchive

@@ -89,8 +89,8 @@ type HelmDeletion struct {
 	Uninstall bool
 }
 
-// DeleteForHelm deletes an object under the rules of pruning, and waits for the pods
-// of a workload to stop. An object that must be retained is handed over: it becomes
+// DeleteForHelm deletes an object under the rules of pruning, and waits until a
+// workload, pod or hook is gone. An object that must be retained is handed over: it becomes
 // a managed object without a document, which Run prunes when nothing needs it any
 // more. It is safe for concurrent use.
 func (a *Applier) DeleteForHelm(ctx context.Context, d HelmDeletion) error {
@@ -137,7 +137,7 @@ func (s session) deleteForHelm(ctx context.Context, key manifest.Key, d HelmDele
 			return err
 		}
 	}
-	if isWorkload(kind) {
+	if isWorkload(kind) || kind == podKind || hook {
 		return errPending // until it is gone
 	}
 	return nil
@@ -204,4 +204,13 @@ func (c catalog) kindFor(resource schema.GroupResource) (schema.GroupKind, bool)
 		}
 	}
 	return schema.GroupKind{}, false
+}
+
+// AcceptsGroup reports whether an Applier's state file has a document of an API group.
+func AcceptsGroup(stateFile, group string) bool {
+	saved, _ := readState(stateFile) // Run reports the error
+	return slices.ContainsFunc(saved, func(d savedDocument) bool {
+		var meta metav1.TypeMeta
+		return json.Unmarshal(d.Written, &meta) == nil && meta.GroupVersionKind().Group == group
+	})
 }

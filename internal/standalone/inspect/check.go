@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -69,14 +70,19 @@ func Check(cfg CheckConfig) (control.Check, error) {
 // DocumentCheck returns the check of each document in the manifest directory, given the kubelet's.
 func DocumentCheck(pods func(manifest.Document) []manifest.Problem) func(manifest.Document) []manifest.Problem {
 	return func(d manifest.Document) []manifest.Problem {
-		return slices.Concat(pods(d), applier.CheckAnnotations(d))
+		return slices.Concat(pods(d), applier.CheckAnnotations(d), helmchart.Check(d))
 	}
 }
 
 // checkApplicable returns the problems of valid documents that a node finds only when it applies
 // them, and the number of skipped documents.
 func checkApplicable(docs []manifest.Document, crds []apiextensionsv1.CustomResourceDefinition, skipUnknown bool) (invalid map[manifest.Key][]manifest.Problem, skipped int) {
+	charts, docs := helmchart.Split(docs)
 	invalid = apikinds.CheckCustomResources(docs, crds...)
+	for _, p := range helmchart.CheckSet(charts) {
+		key := manifest.Key{Group: helmchart.Group, Kind: p.Kind, Namespace: p.Namespace, Name: p.Name}
+		invalid[key] = append(invalid[key], p)
+	}
 	for _, d := range docs {
 		if problems := invalid[d.Key]; skipUnknown && problems != nil && problems[0].Reason == manifest.ReasonUnsupported {
 			delete(invalid, d.Key)

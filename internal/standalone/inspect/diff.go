@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -78,6 +79,7 @@ func Diff(in *instance.Instance, paths []string, report control.Report) (control
 	changes := manifestdiff.Compare(applied, set.Documents, set.Kept, complete.NodeName)
 	noteNameConflicts(changes, set.Documents, report.Sources, complete.NodeName)
 	noteDeletedClaims(changes, report.Warnings)
+	noteFailedReleases(changes, report.Problems)
 	return control.Difference{
 		Node: complete.NodeName, Running: running, Changes: changes,
 		Problems: ManifestProblems(mergeProblems(set.Problems, invalid)), Ignored: ignoredFiles(set.Ignored),
@@ -94,8 +96,9 @@ func loadApplied(in *instance.Instance, parser *manifest.Parser) (active, applie
 	if errors.Is(err, fs.ErrNotExist) { // last run by a release without that file
 		return active, slices.Clone(active), nil
 	}
+	externalHelm := slices.ContainsFunc(applied, helmchart.IsDocument)
 	for _, d := range active {
-		if _, ok := d.Object.(*v1.Pod); ok {
+		if _, ok := d.Object.(*v1.Pod); ok || helmchart.IsDocument(d) && !externalHelm {
 			applied = append(applied, d)
 		}
 	}
@@ -154,6 +157,17 @@ func noteDeletedClaims(changes []manifestdiff.Change, warnings []health.Problem)
 		for _, w := range warnings {
 			if c.StopsPods && w.Code == health.ClaimDeleting && w.Object.String() == c.Object {
 				changes[i].Erases(w.Message)
+			}
+		}
+	}
+}
+
+// noteFailedReleases marks the charts that the node has read but could not deploy.
+func noteFailedReleases(changes []manifestdiff.Change, problems []health.Problem) {
+	for i, c := range changes {
+		for _, p := range problems {
+			if c.Action == manifestdiff.Unchanged && p.Code == health.HelmReleaseFailed && p.Object.String() == c.Object {
+				changes[i].Action, changes[i].Effect = manifestdiff.Update, "not deployed: "+p.Message
 			}
 		}
 	}

@@ -150,6 +150,8 @@ func manifestCode(reason manifest.Reason) health.Code {
 		return health.SourceUnreadable
 	case manifest.ReasonNotApplied, manifest.ReasonImageUnavailable:
 		return health.ManifestNotApplied
+	case manifest.ReasonHelm:
+		return health.HelmReleaseFailed
 	case manifest.ReasonImageArchive:
 		return health.ImageArchiveInvalid
 	default:

@@ -17,6 +17,7 @@ func TestEffectsOnData(t *testing.T) {
   capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], local: {path: /d},
   nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: a, operator: Exists}]}]}}}}`
 		exempt = `{apiVersion: v1, kind: ConfigMap, metadata: {name: c, annotations: {holdfast.dev/prune: "false"}}}`
+		chart  = `{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: shop}, spec: {chart: "oci://r.example/shop", targetNamespace: one}}`
 	)
 	parser := apikinds.NewParser()
 	for name, test := range map[string]struct {
@@ -32,6 +33,9 @@ func TestEffectsOnData(t *testing.T) {
 		"the reclaim policy":    {volume, "Retain", "Delete", "its data is erased when its claim is deleted", true},
 		"an emptyDir":           {pod("p", "", "  volumes: [{name: tmp, emptyDir: {}}]\n"), "one", "two", "temporary volumes is erased: tmp", true},
 		"another claim":         {pod("p", "", "  volumes: [{name: v, persistentVolumeClaim: {claimName: old}}]\n"), "old", "new", "claim old is no longer mounted", false},
+		"an edited chart":       {chart, "r.example", "s.example", "release one/shop is upgraded", false},
+		"a moved chart":         {chart, "one", "two", "release two/shop starts with new, empty claims", false},
+		"a removed chart":       {chart, "", "", "release one/shop is uninstalled; its claims are retained", false},
 		"an exempt object":      {exempt, "", "", "it is retained", false},
 	} {
 		t.Run(name, func(t *testing.T) {

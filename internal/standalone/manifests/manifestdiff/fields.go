@@ -25,6 +25,10 @@ func fields(before, after manifest.Document) []Field {
 	if after.Key.Kind == "Secret" {
 		mask(old, now)
 	}
+	if after.Key.Kind == "HelmChart" {
+		abbreviateChart(old)
+		abbreviateChart(now)
+	}
 	var d differ
 	d.compare("", old, now)
 	return d

@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
 )
 
 // An Action is what would happen to an object.
@@ -72,6 +73,9 @@ func Compare(before, after []manifest.Document, kept []manifest.Key, node string
 				c.Effect = "the pod starts"
 			case *unstructured.Unstructured:
 				c.Effect = "it is applied if the API server has its CustomResourceDefinition"
+				if helmchart.IsDocument(d) {
+					c.Effect = helmEffect(Add, was, d)
+				}
 			}
 		}
 		changes = append(changes, c)
@@ -86,6 +90,8 @@ func Compare(before, after []manifest.Document, kept []manifest.Key, node string
 func removal(d manifest.Document) Change {
 	c := Change{Action: Remove, Object: d.Key.String(), Place: place(d)}
 	switch pod, _ := d.Pod(); {
+	case helmchart.IsDocument(d):
+		c.Effect = helmEffect(Remove, d, manifest.Document{})
 	case applier.Exempt(d.Meta()):
 		c.Effect = "it is retained, because it has the annotation " + applier.PruneAnnotation
 	case pod != nil && d.Key.Kind != "PodTemplate":
@@ -107,11 +113,13 @@ func removal(d manifest.Document) Change {
 	return c
 }
 
-// updateTemplate fills in what a change of a workload's pod template does.
-func (c *Change) updateTemplate(before, after manifest.Document) {
+// updateObject fills in what the change of an object other than a Pod does to pods.
+func (c *Change) updateObject(before, after manifest.Document) {
 	was, _ := before.Pod()
 	now, _ := after.Pod()
 	switch {
+	case helmchart.IsDocument(after):
+		c.Effect = helmEffect(Update, before, after)
 	case equality.Semantic.DeepEqual(was, now):
 	case after.Key.Kind == "Deployment" || after.Key.Kind == "StatefulSet" || after.Key.Kind == "DaemonSet":
 		c.Effect = "its pods are replaced according to its update strategy"
@@ -144,7 +152,7 @@ func (c *Change) update(before, after manifest.Document, node string) {
 			c.Effect = restarts(was, now)
 		}
 	} else {
-		c.updateTemplate(before, after)
+		c.updateObject(before, after)
 	}
 	c.noteData(before, after)
 	c.Action = Update

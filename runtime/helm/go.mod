@@ -1,4 +1,4 @@
-module github.com/holdfast-dev/holdfast/test/peers/helm
+module github.com/holdfast-dev/holdfast/runtime/helm
 
 go 1.26.0
 

@@ -1,0 +1,222 @@
+package helmchart
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+const (
+	maxReleaseName = 53        // Helm's limit
+	maxUnpacked    = 100 << 20 // bytes; Helm's limit for a chart
+)
+
+// Check returns the problems of a HelmChart or HelmChartConfig, and none for another document.
+func Check(d manifest.Document) []manifest.Problem {
+	if !IsDocument(d) {
+		return nil
+	}
+	c := checker{doc: d}
+	switch {
+	case d.GVK.Version != "v1":
+		c.report("apiVersion", fmt.Sprintf("unknown version %q", d.GVK.Version), "write "+Group+"/v1")
+	case d.Key.Kind == chartKind:
+		var decoded document[chartSpec]
+		if c.problems = d.Decode(&decoded); len(c.problems) == 0 {
+			c.release(&decoded.Spec)
+			c.source(&decoded.Spec)
+			c.values(&decoded.Spec.configSpec)
+			c.set(decoded.Spec.Set)
+		}
+	case d.Key.Kind == configKind:
+		var decoded document[configSpec]
+		if c.problems = d.Decode(&decoded); len(c.problems) == 0 {
+			c.values(&decoded.Spec)
+		}
+	default:
+		c.report("kind", fmt.Sprintf("unknown kind %q of %q", d.Key.Kind, Group), "write "+chartKind+" or "+configKind)
+	}
+	return c.problems
+}
+
+// CheckSet returns the problems between valid documents: two charts for one release.
+func CheckSet(docs []manifest.Document) []manifest.Problem { return newChartSet(docs).problems }
+
+type checker struct {
+	doc      manifest.Document
+	problems []manifest.Problem
+}
+
+func (c *checker) report(field, message, hint string) {
+	c.problems = append(c.problems, c.doc.Problem(manifest.ReasonInvalid, field, message, hint))
+}
+
+func (c *checker) release(s *chartSpec) {
+	if len(c.doc.Key.Name) > maxReleaseName {
+		c.report("metadata.name", fmt.Sprintf("a release name has at most %d characters", maxReleaseName), "shorten it")
+	}
+	if s.TargetNamespace != "" && len(validation.IsDNS1123Label(s.TargetNamespace)) > 0 {
+		c.report("spec.targetNamespace", fmt.Sprintf("%q is not a valid namespace", s.TargetNamespace), "use lower-case letters, digits and hyphens")
+	}
+	if wait, ok := c.doc.Meta().GetAnnotations()[waitAnnotation]; ok && wait != "true" && wait != "false" {
+		c.report("metadata.annotations["+waitAnnotation+"]", fmt.Sprintf("unsupported value %q", wait), `write "true" or "false"`)
+	}
+	if s.Timeout != nil && s.Timeout.Duration <= 0 {
+		c.report("spec.timeout", "must be positive", "write a duration such as 10m")
+	}
+	if s.BackOffLimit != nil && *s.BackOffLimit < 0 {
+		c.report("spec.backOffLimit", "must not be negative", "write 0 for a single attempt")
+	}
+	if !slices.Contains([]string{"", "v3", "v4"}, s.HelmVersion) {
+		c.report("spec.helmVersion", fmt.Sprintf("%q is not supported", s.HelmVersion), "remove the field")
+	}
+	if s.Driver != "" && s.Driver != "secret" {
+		c.report("spec.driver", fmt.Sprintf("%q is not supported: releases are stored in Secrets", s.Driver), "remove the field")
+	}
+}
+
+func (c *checker) source(s *chartSpec) {
+	if s.ChartContent != "" { // it overrides the other fields
+		const hint = "write the output of `base64 -w0 CHART.tgz`"
+		if data, err := s.archive(); err != nil {
+			c.report("spec.chartContent", "not base64", hint)
+		} else if err := checkArchive(data); err != nil {
+			c.report("spec.chartContent", err.Error(), hint)
+		}
+		return
+	}
+	if s.Repo != "" {
+		c.url("spec.repo", s.Repo)
+	}
+	switch {
+	case s.Chart == "":
+		c.report("spec.chart", "required", "name the chart, or set spec.chartContent")
+	case strings.Contains(s.Chart, "%{KUBERNETES_API}%"):
+		c.report("spec.chart", "the API server serves no static charts", "put the archive into spec.chartContent")
+	case strings.Contains(s.Chart, "://"):
+		c.url("spec.chart", s.Chart)
+		if s.AuthSecret.Name != "" && !isOCI(s.Chart) {
+			c.report("spec.authSecret", "credentials are sent only to a repository or a registry", "set spec.repo, and the chart's name in spec.chart")
+		}
+	case s.Repo == "":
+		c.report("spec.repo", fmt.Sprintf("required, because %q is not a URL", s.Chart), "add the URL of the chart's repository")
+	case strings.Contains(s.Chart, "/") && !isOCI(s.Repo):
+		c.report("spec.chart", fmt.Sprintf("%q is not the name of a chart", s.Chart), "write "+path.Base(s.Chart))
+	}
+	if s.RepoCA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(s.RepoCA)) {
+		c.report("spec.repoCA", "it holds no certificate", "write the CA's certificate in PEM format")
+	}
+}
+
+func (c *checker) url(field, text string) {
+	switch u, err := url.Parse(text); {
+	case err != nil || u.Host == "" || !slices.Contains([]string{"https", "http", "oci"}, u.Scheme):
+		c.report(field, "not a valid URL", "begin it with https://, http:// or oci://")
+	case u.User != nil:
+		c.report(field, "the URL holds credentials, which would appear in messages", "put them into a Secret, and name it in spec.authSecret")
+	}
+}
+
+// checkArchive checks that data is a whole archive of a chart.
+func checkArchive(data []byte) error {
+	unpacked, err := gzip.NewReader(bytes.NewReader(data))
+	if err != nil {
+		return errors.New("not a gzip archive")
+	}
+	found := false
+	for files := tar.NewReader(io.LimitReader(unpacked, maxUnpacked)); ; {
+		header, err := files.Next()
+		switch {
+		case errors.Is(err, io.EOF) && found:
+			return nil
+		case errors.Is(err, io.EOF):
+			return errors.New("the archive has no Chart.yaml")
+		case err != nil:
+			return fmt.Errorf("the archive is damaged or too large: %w", err)
+		}
+		found = found || path.Base(header.Name) == "Chart.yaml"
+	}
+}
+
+func (c *checker) values(s *configSpec) {
+	if err := checkValues([]byte(s.ValuesContent)); err != nil {
+		c.report("spec.valuesContent", err.Error(), "write the content of a values.yaml; lines are counted from its first")
+	}
+	for i, secret := range s.ValuesSecrets {
+		if secret.Name == "" || len(secret.Keys) == 0 {
+			c.report(fmt.Sprintf("spec.valuesSecrets[%d]", i), "name and keys are required", "name a Secret and its keys that hold values")
+		}
+	}
+	switch s.FailurePolicy {
+	case "", "abort":
+	case "reinstall":
+		c.report("spec.failurePolicy", `"reinstall" is not supported, because it uninstalls a running application after a failed upgrade`,
+			"remove the field: a failed upgrade is rolled back")
+	default:
+		c.report("spec.failurePolicy", fmt.Sprintf("unsupported value %q", s.FailurePolicy), `remove the field, or write "abort"`)
+	}
+}
+
+// checkValues checks the syntax of a values file. The error quotes no value.
+func checkValues(text []byte) error {
+	data, err := yaml.YAMLToJSON(text)
+	if err != nil {
+		if where, ok := strings.CutPrefix(err.Error(), "yaml: line "); ok {
+			return errors.New("not valid YAML: line " + where)
+		}
+		return errors.New("not valid YAML")
+	}
+	if data[0] != '{' && string(data) != "null" {
+		return errors.New("not a mapping")
+	}
+	return nil
+}
+
+func (c *checker) set(values map[string]any) {
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		field := "spec.set[" + key + "]"
+		switch values[key].(type) {
+		case nil, bool, int64, string:
+		case float64:
+			c.report(field, "a number with a fraction may lose digits", "put it in quotes")
+		default:
+			c.report(field, "expected a string, an integer or a boolean", "put lists and mappings into spec.values")
+		}
+		if key == "" || strings.ContainsAny(key, "=,") {
+			c.report(field, "not a valid key", "write a path such as image.tag, or use spec.values")
+		}
+	}
+}
+
+// jobFieldWarnings returns one warning if a chart configures the Job of k3s.
+func jobFieldWarnings(c *chart) []health.Problem {
+	var field string
+	switch {
+	case c.spec.Bootstrap:
+		field = "bootstrap"
+	case c.spec.JobImage != "":
+		field = "jobImage"
+	case c.spec.PodSecurityContext != nil:
+		field = "podSecurityContext"
+	case c.spec.SecurityContext != nil:
+		field = "securityContext"
+	default:
+		return nil
+	}
+	return []health.Problem{c.doc.Warning(health.IneffectiveField, "spec."+field, "it has no effect: Helm runs on the host, not in a Job", "remove the field")}
+}

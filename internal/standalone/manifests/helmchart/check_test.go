@@ -1,0 +1,105 @@
+package helmchart
+
+import (
+	"encoding/json"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+const header = "apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: shop, namespace: kube-system}\nspec:\n"
+
+// parser accepts custom resources, as the node's does.
+var parser = manifest.New().WithAllKinds([]manifest.Kind{})
+
+func parse(t *testing.T, text string) []manifest.Document {
+	t.Helper()
+	r := parser.Parse("a.yaml", []byte(text))
+	if len(r.Problems) > 0 {
+		t.Fatal(r.Problems)
+	}
+	return r.Documents
+}
+
+func TestCheck(t *testing.T) {
+	const oci = "  chart: oci://registry.example/shop\n"
+	for name, test := range map[string]struct{ spec, want string }{
+		"a repository":           {"  chart: shop\n  repo: https://charts.example\n  version: 1.2.3\n", ""},
+		"a registry":             {oci + "  set: {a: 1, b: true, c: text}\n  values: {d: [1]}\n  failurePolicy: abort\n", ""},
+		"a misspelled field":     {oci + "  valueContent: ''\n", `a.yaml:6: spec.valueContent: unknown field; did you mean "valuesContent"?`},
+		"a number for a version": {oci + "  version: 1.10\n", `a.yaml:6: spec.version: expected a string, got the number 1.10`},
+		"reinstall":              {oci + "  failurePolicy: reinstall\n", `a.yaml:6: spec.failurePolicy: "reinstall" is not supported`},
+		"no repository":          {"  chart: stable/shop\n", "a.yaml:4: spec.repo: required"},
+		"a password in the URL":  {"  chart: shop\n  repo: https://ann:secret@charts.example\n", "a.yaml:6: spec.repo: the URL holds credentials"},
+		"a static chart of k3s":  {"  chart: https://%{KUBERNETES_API}%/static/charts/a.tgz\n", "a.yaml:5: spec.chart: the API server serves no static charts"},
+		"invalid values":         {oci + "  valuesContent: |\n    a: b\n    \tc: secret\n", "a.yaml:6: spec.valuesContent: not valid YAML: line 2"},
+		"values that are a list": {oci + "  valuesContent: '[secret]'\n", "a.yaml:6: spec.valuesContent: not a mapping"},
+		"a fraction":             {oci + "  set: {image.tag: 1.10}\n", "a.yaml:6: spec.set[image.tag]: a number with a fraction"},
+		"no archive":             {"  chartContent: c2hvcA==\n", "a.yaml:5: spec.chartContent: not a gzip archive"},
+		"a timeout without unit": {oci + "  timeout: 300\n", "a.yaml:6: spec.timeout: expected a duration"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var got string
+			for _, p := range Check(parse(t, header+test.spec)[0]) {
+				got += strings.Replace(p.String(), "HelmChart kube-system/shop: ", "", 1)
+			}
+			if !strings.HasPrefix(got, test.want) || test.want == "" && got != "" || strings.Contains(got, "secret") {
+				t.Errorf("got %q, want %q and no secret", got, test.want)
+			}
+		})
+	}
+}
+
+func TestDocumentsAreJoined(t *testing.T) {
+	const spec = "  chart: oci://registry.example/shop\n  targetNamespace: shop\n"
+	config := strings.Replace(header, "HelmChart", "HelmChartConfig", 1) + "  valuesContent: 'a: b'\n"
+	elsewhere := strings.NewReplacer("kube-system", "default")
+	set := newChartSet(parse(t, strings.Join([]string{header + spec, config, elsewhere.Replace(header) + spec, elsewhere.Replace(config)}, "---\n")))
+	if len(set.charts) != 1 || len(set.problems) != 1 || len(set.warnings) != 1 {
+		t.Fatalf("got %+v, want one chart, a duplicate and a configuration without effect", set)
+	}
+	for release, c := range set.charts {
+		if release.String() != "shop/shop" || c.config.ValuesContent != "a: b" {
+			t.Errorf("got release %s with %+v", release, c.config)
+		}
+	}
+}
+
+// A release whose digest changes is upgraded, so a new version of Holdfast must compute the same one.
+func TestDigestIsStable(t *testing.T) {
+	c := newChart(parse(t, header+"  chart: shop\n  repo: https://charts.example\n  timeout: 90s\n  set: {a: 1}\n  valuesContent: 'a: b'\n")[0])
+	got, err := json.Marshal(c.identity())
+	const want = `[{"chart":"shop","repo":"https://charts.example","timeout":"1m30s","valuesContent":"a: b","set":{"a":1}},{},"",true]`
+	if string(got) != want {
+		t.Errorf("got %s, %v\nwant %s", got, err, want)
+	}
+}
+
+func TestSetKeepsStringsOffTheCommandLine(t *testing.T) {
+	w := workspace{dir: t.TempDir()}
+	got := w.valueFlags(values{}, map[string]any{"a": int64(1), "b": "true", "c": `one\,two`, "d": "{x,y}", "e": nil})
+	file := w.dir + "/input-1"
+	want := []string{"--set=a=1", "--set=b=true", "--set-file=c=" + file, "--set-string=d={x,y}", "--set=e=null"}
+	if diff := cmp.Diff(got, want); diff != "" {
+		t.Errorf("flags (-got +want):\n%s", diff)
+	}
+	if data, err := os.ReadFile(file); string(data) != "one,two" {
+		t.Errorf("got %q, %v", data, err)
+	}
+}
+
+func FuzzCheck(f *testing.F) {
+	f.Add("  chart: shop\n  repo: https://charts.example\n  set: {a: 1}\n  valuesContent: 'a: b'\n")
+	f.Add("  chartContent: H4sIAAAAAAAAAwMAAAAAAAAAAAA=\n  valuesSecrets: [{name: a}]\n")
+	f.Fuzz(func(t *testing.T, spec string) {
+		for _, p := range CheckSet(parser.Parse("a.yaml", []byte(header+spec)).Documents) {
+			if p.Line == 0 || p.Message == "" {
+				t.Errorf("a problem without a line or a message: %+v", p)
+			}
+		}
+	})
+}

@@ -1,0 +1,203 @@
+package helmchart
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+)
+
+const (
+	fetchTimeout = 5 * time.Minute
+	// cacheGrace is how long the archive of a removed chart is retained, in case it returns.
+	cacheGrace = 5 * time.Minute
+)
+
+// cacheName returns the file name of a chart's archive in the cache.
+func cacheName(s *chartSpec) string {
+	digest, _ := digestOf(s.Repo, s.Chart, s.Version) // strings always encode
+	return digest + ".tgz"
+}
+
+// fetch returns the path of a chart's archive. Each source is downloaded once, so that
+// an edit of the values needs no network and never changes the chart's version.
+func (o *operation) fetch(ctx context.Context) (string, error) {
+	spec := &o.chart.spec
+	if spec.ChartContent != "" {
+		data, err := spec.archive()
+		return o.write(data), err
+	}
+	cached := filepath.Join(o.cfg.CacheDir, cacheName(spec))
+	if _, err := os.Stat(cached); err == nil {
+		return cached, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	data, err := o.pull(ctx)
+	if _, located := errors.AsType[*fieldError](err); located {
+		return "", err
+	} else if err != nil {
+		return "", &fieldError{field: "spec.chart", message: "cannot download the chart: " + err.Error(), hint: "check its name, version and credentials; retrying"}
+	}
+	if err = os.MkdirAll(o.cfg.CacheDir, 0o700); err == nil {
+		err = atomicfile.Write(cached, data, 0o600)
+	}
+	if err != nil {
+		o.cfg.Log.Warn("cannot cache a chart", "file", cached, "err", err)
+	}
+	return o.write(data), nil
+}
+
+// pull downloads the chart.
+func (o *operation) pull(ctx context.Context) ([]byte, error) {
+	spec := &o.chart.spec
+	flags, err := o.tlsFlags(ctx)
+	if err != nil {
+		return nil, err
+	}
+	user, password, err := o.basicAuth(ctx)
+	if err != nil {
+		return nil, err
+	}
+	reference := spec.reference()
+	if reference == "" {
+		add := slices.Concat([]string{"repo", "add", "source", spec.Repo, fmt.Sprint("--pass-credentials=", spec.AuthPassCredentials)}, flags)
+		if user != "" {
+			add = append(add, "--username="+user, "--password-stdin")
+		}
+		if err := o.helm(ctx, password, add...); err != nil {
+			return nil, err
+		}
+		reference = "source/" + spec.Chart
+	}
+	// A repository's index can point to a registry too.
+	registry, err := o.registryConfig(ctx, user, password)
+	if err != nil {
+		return nil, err
+	}
+	flags = append(flags, "--registry-config="+o.write(registry), "--version="+spec.Version, fmt.Sprint("--plain-http=", spec.PlainHTTP))
+	return o.download(ctx, reference, flags)
+}
+
+func (w *workspace) download(ctx context.Context, reference string, flags []string) ([]byte, error) {
+	dir := filepath.Join(w.dir, "download")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return nil, err
+	}
+	if err := w.helm(ctx, "", append([]string{"pull", reference, "--destination=" + dir}, flags...)...); err != nil {
+		return nil, err
+	}
+	files, err := os.ReadDir(dir)
+	if err != nil || len(files) != 1 {
+		return nil, errors.Join(fmt.Errorf("helm pull wrote %d files", len(files)), err)
+	}
+	data, err := os.ReadFile(filepath.Join(dir, files[0].Name()))
+	if err != nil {
+		return nil, err
+	}
+	return data, checkArchive(data) // a captive portal's page must not be cached
+}
+
+func (o *operation) tlsFlags(ctx context.Context) ([]string, error) {
+	spec := &o.chart.spec
+	certificates := spec.RepoCA
+	if name := spec.RepoCAConfigMap.Name; name != "" {
+		configMap, err := o.core.ConfigMaps(o.chart.namespace()).Get(ctx, name, metav1.GetOptions{})
+		if err != nil {
+			return nil, referenceError("spec.repoCAConfigMap", "ConfigMap", o.chart.namespace(), name, err)
+		}
+		certificates += "\n" + strings.Join(slices.Collect(maps.Values(configMap.Data)), "\n")
+	}
+	flags := []string{fmt.Sprint("--insecure-skip-tls-verify=", spec.InsecureSkipTLSVerify)}
+	if certificates != "" {
+		flags = append(flags, "--ca-file="+o.write([]byte(certificates)))
+	}
+	return flags, nil
+}
+
+// secretData returns the values of keys in the Secret that a field names.
+func (o *operation) secretData(ctx context.Context, field, name string, keys ...string) ([]string, error) {
+	secret, err := o.core.Secrets(o.chart.namespace()).Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return nil, referenceError(field, "Secret", o.chart.namespace(), name, err)
+	}
+	found := make([]string, len(keys))
+	for i, key := range keys {
+		if found[i] = strings.TrimRight(string(secret.Data[key]), "\r\n"); found[i] == "" {
+			return nil, &fieldError{field: field, message: fmt.Sprintf("Secret %s/%s has no key %q", secret.Namespace, name, key), hint: "add the key"}
+		}
+	}
+	return found, nil
+}
+
+func (o *operation) basicAuth(ctx context.Context) (user, password string, err error) {
+	name := o.chart.spec.AuthSecret.Name
+	if name == "" {
+		return "", "", nil
+	}
+	data, err := o.secretData(ctx, "spec.authSecret", name, corev1.BasicAuthUsernameKey, corev1.BasicAuthPasswordKey)
+	if err != nil {
+		return "", "", err
+	}
+	return data[0], data[1], nil
+}
+
+// registryConfig returns Helm's file of registry credentials. It has no credential
+// helpers, which are programs that a Secret must not be able to start.
+func (o *operation) registryConfig(ctx context.Context, user, password string) ([]byte, error) {
+	const field = "spec.dockerRegistrySecret"
+	var config struct {
+		Auths map[string]any `json:"auths"`
+	}
+	config.Auths = map[string]any{}
+	if u, err := url.Parse(o.chart.spec.reference()); err == nil && u.Scheme == "oci" && user != "" {
+		config.Auths[u.Host] = map[string]string{"auth": base64.StdEncoding.EncodeToString([]byte(user + ":" + password))}
+	}
+	if name := o.chart.spec.DockerRegistrySecret.Name; name != "" {
+		data, err := o.secretData(ctx, field, name, corev1.DockerConfigJsonKey)
+		if err != nil {
+			return nil, err
+		}
+		if json.Unmarshal([]byte(data[0]), &config) != nil {
+			return nil, &fieldError{field: field, message: "Secret " + name + " is not a Docker configuration", hint: "create it with kubectl create secret docker-registry"}
+		}
+	}
+	return json.Marshal(config)
+}
+
+// trimCache removes the archives that no chart has used for cacheGrace.
+func (c *Controller) trimCache(set chartSet) {
+	files, err := os.ReadDir(c.cfg.CacheDir)
+	unused := map[string]time.Time{}
+	for _, file := range files {
+		if unused[file.Name()] = c.unusedSince[file.Name()]; unused[file.Name()].IsZero() {
+			unused[file.Name()] = time.Now()
+		}
+	}
+	for _, ch := range set.charts {
+		delete(unused, cacheName(&ch.spec))
+	}
+	for name, since := range unused {
+		if time.Since(since) > cacheGrace {
+			err = errors.Join(err, os.Remove(filepath.Join(c.cfg.CacheDir, name)))
+		}
+	}
+	c.unusedSince = unused
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		c.cfg.Log.Warn("cannot remove unused charts", "dir", c.cfg.CacheDir, "err", err)
+	}
+}

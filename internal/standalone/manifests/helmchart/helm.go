@@ -1,0 +1,99 @@
+package helmchart
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+)
+
+const (
+	// stopTimeout is how long Helm has to record an interruption before it is killed.
+	stopTimeout = 5 * time.Second
+	maxMessage  = 800 // characters of Helm's error that are reported
+)
+
+// FindHelm returns the path of the bundled Helm.
+func FindHelm() (string, error) {
+	dir, err := runtimehost.FindRuntimeDir()
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, "helm")
+	if _, err := os.Stat(path); err != nil {
+		return "", fmt.Errorf(`the bundled runtime lacks Helm; reinstall Holdfast, or run "make runtime": %w`, err)
+	}
+	return path, nil
+}
+
+// A workspace is the home directory of the Helm commands of one step. It holds
+// values and credentials, so it is private and short-lived.
+type workspace struct {
+	program string
+	dir     string
+	files   int
+	err     error // the first failed write, which fails the next command
+}
+
+// write creates a file and returns its path.
+func (w *workspace) write(data []byte) string {
+	w.files++
+	path := filepath.Join(w.dir, fmt.Sprint("input-", w.files))
+	w.err = cmp.Or(w.err, os.WriteFile(path, data, 0o600))
+	return path
+}
+
+// helm runs one command. When ctx is done, Helm is asked to stop and then killed.
+func (w *workspace) helm(ctx context.Context, stdin string, args ...string) error {
+	if w.err != nil {
+		return w.err
+	}
+	var stderr strings.Builder
+	cmd := exec.CommandContext(ctx, w.program, args...)
+	cmd.Dir, cmd.Env = w.dir, w.environment()
+	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = stopTimeout
+	// The next agent assumes that no Helm process is left. The signal is sent when the
+	// starting thread exits, so no other goroutine may use and end that thread.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	if err := cmd.Run(); err != nil {
+		return errors.New(cmp.Or(errorMessage(stderr.String()), "helm: "+err.Error()))
+	}
+	return nil
+}
+
+// environment hides the agent's own Helm configuration and plugins, if it has any.
+func (w *workspace) environment() []string {
+	inherited := []string{"HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "SSL_CERT_FILE", "SSL_CERT_DIR"}
+	env := slices.DeleteFunc(os.Environ(), func(variable string) bool {
+		name, _, _ := strings.Cut(variable, "=")
+		return !slices.Contains(inherited, strings.ToUpper(name))
+	})
+	return append(env, "HOME="+w.dir, "TMPDIR="+w.dir, "HELM_NO_PLUGINS=1")
+}
+
+// errorMessage returns the error in Helm's output as one line, or "".
+func errorMessage(stderr string) string {
+	_, message, _ := strings.Cut("\n"+stderr, "\nError: ")
+	message = strings.Join(strings.Fields(message), " ")
+	for _, prefix := range []string{"INSTALLATION FAILED: ", "UPGRADE FAILED: "} {
+		message = strings.TrimPrefix(message, prefix)
+	}
+	if runes := []rune(message); len(runes) > maxMessage {
+		return string(runes[:maxMessage]) + "…"
+	}
+	return message
+}

@@ -1,0 +1,132 @@
+package helmchart
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+)
+
+// The metadata that is added to the Secret of a revision. Helm copies the labels to the
+// next revision, but not the annotation.
+const (
+	// originLabel is originCreated or originAdopted.
+	originLabel = "holdfast.dev/chart"
+	// digestLabel identifies the documents and values that the revision was made from.
+	digestLabel = "holdfast.dev/chart-digest"
+	// exemptLabel is "false" while the document is exempt from pruning.
+	exemptLabel = applier.PruneAnnotation
+	// failureAnnotation holds a failure as JSON, on the last revision.
+	failureAnnotation = "holdfast.dev/chart-failure"
+
+	originCreated = "created"
+	originAdopted = "adopted" // the release existed before its document
+)
+
+// Helm's statuses of a revision, besides those that start with "pending-".
+const (
+	statusDeployed     = "deployed"
+	statusSuperseded   = "superseded"
+	statusFailed       = "failed"
+	statusUninstalling = "uninstalling"
+	statusUninstalled  = "uninstalled"
+)
+
+// A revision is one version of a release.
+type revision struct {
+	secret string
+	number int
+	status string
+
+	origin  string // "" if no document has been applied to the release
+	digest  string
+	exempt  bool
+	failure failure
+}
+
+// A failure records the attempts to deploy one digest.
+type failure struct {
+	Digest   string `json:"digest"`
+	Attempts int    `json:"attempts"`
+	Message  string `json:"message"`
+}
+
+// A history is the revisions of a release, oldest first.
+type history []revision
+
+// last returns the newest revision, or zero.
+func (h history) last() revision {
+	if len(h) == 0 {
+		return revision{}
+	}
+	return h[len(h)-1]
+}
+
+// lastWith returns the newest revision that has one of the statuses.
+func (h history) lastWith(statuses ...string) (revision, bool) {
+	for _, r := range slices.Backward(h) {
+		if slices.Contains(statuses, r.status) {
+			return r, true
+		}
+	}
+	return revision{}, false
+}
+
+// histories returns the history of every release in a namespace, or in all.
+func (c *Controller) histories(ctx context.Context, namespace string) (map[types.NamespacedName]history, error) {
+	list, err := c.secrets.Namespace(namespace).List(ctx, metav1.ListOptions{LabelSelector: "owner=helm"})
+	if err != nil {
+		return nil, fmt.Errorf("list Helm releases: %w", err)
+	}
+	all := map[types.NamespacedName]history{}
+	for _, secret := range list.Items {
+		labels := secret.Labels
+		r := revision{
+			secret: secret.Name, status: labels["status"],
+			origin: labels[originLabel], digest: labels[digestLabel], exempt: labels[exemptLabel] == "false",
+		}
+		if r.number, err = strconv.Atoi(labels["version"]); err != nil {
+			continue // not Helm's
+		}
+		_ = json.Unmarshal([]byte(secret.Annotations[failureAnnotation]), &r.failure) // usually absent
+		release := types.NamespacedName{Namespace: secret.Namespace, Name: labels["name"]}
+		all[release] = append(all[release], r)
+	}
+	for _, h := range all {
+		slices.SortFunc(h, func(a, b revision) int { return cmp.Compare(a.number, b.number) })
+	}
+	return all, nil
+}
+
+// mark sets the exemption and the failure of a revision, unless it has them.
+func (c *Controller) mark(ctx context.Context, namespace string, r revision, exempt bool, f failure) error {
+	if r.exempt == exempt && r.failure == f {
+		return nil
+	}
+	labels, annotations := map[string]any{exemptLabel: nil}, map[string]any{failureAnnotation: nil}
+	if exempt {
+		labels[exemptLabel] = "false"
+	}
+	if f != (failure{}) {
+		text, err := json.Marshal(f)
+		if err != nil {
+			return err
+		}
+		annotations[failureAnnotation] = string(text)
+	}
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"labels": labels, "annotations": annotations}})
+	if err != nil {
+		return err
+	}
+	if _, err := c.secrets.Namespace(namespace).Patch(ctx, r.secret, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		return fmt.Errorf("mark revision %d: %w", r.number, err)
+	}
+	return nil
+}

@@ -1,0 +1,118 @@
+package helmchart
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// values are the values files of a chart, in order of increasing precedence.
+type values struct {
+	files [][]byte
+	// digest changes with everything that must cause an upgrade.
+	digest string
+}
+
+// identity returns the parts of the documents whose change causes an upgrade. Their
+// encoding must stay the same, or the next version of Holdfast upgrades every release.
+func (c *chart) identity() []any {
+	return []any{c.spec, c.config, c.doc.Meta().GetAnnotations()[retryAnnotation], c.waits()}
+}
+
+// NeedsUpgrade reports whether an edit of a HelmChart upgrades its release.
+func NeedsUpgrade(before, after manifest.Document) bool {
+	return !reflect.DeepEqual(newChart(before).identity(), newChart(after).identity())
+}
+
+// loadValues collects the values of a chart from its documents and Secrets.
+func (c *Controller) loadValues(ctx context.Context, ch *chart) (values, error) {
+	var v values
+	identity := ch.identity()
+	for _, spec := range []configSpec{ch.spec.configSpec, ch.config} {
+		structured, err := json.Marshal(spec.Values)
+		if err != nil {
+			return values{}, err
+		}
+		v.files = append(v.files, []byte(spec.ValuesContent), structured)
+		for _, ref := range spec.ValuesSecrets {
+			files, err := c.loadValuesSecret(ctx, ch.namespace(), ref)
+			if err != nil {
+				return values{}, err
+			}
+			v.files = append(v.files, files...)
+			if !ref.IgnoreUpdates {
+				identity = append(identity, files)
+			}
+		}
+	}
+	var err error
+	v.digest, err = digestOf(identity...)
+	return v, err
+}
+
+func (c *Controller) loadValuesSecret(ctx context.Context, namespace string, ref valuesSecret) ([][]byte, error) {
+	const field = "spec.valuesSecrets"
+	secret, err := c.core.Secrets(namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) && ref.IgnoreUpdates {
+		return nil, nil
+	} else if err != nil {
+		return nil, referenceError(field, "Secret", namespace, ref.Name, err)
+	}
+	var files [][]byte
+	for _, key := range ref.Keys {
+		data, ok := secret.Data[key]
+		if !ok && !ref.IgnoreUpdates {
+			return nil, &fieldError{field: field, message: fmt.Sprintf("Secret %s/%s has no key %q", namespace, ref.Name, key), hint: "add the key"}
+		}
+		if err := checkValues(data); err != nil {
+			return nil, &fieldError{field: field, message: fmt.Sprintf("key %q of Secret %s/%s: %v", key, namespace, ref.Name, err), hint: "fix the Secret"}
+		}
+		files = append(files, data)
+	}
+	return files, nil
+}
+
+// digestOf returns a digest that is short enough for a label.
+func digestOf(parts ...any) (string, error) {
+	data, err := json.Marshal(parts)
+	sum := sha256.Sum256(data)
+	return fmt.Sprintf("%x", sum[:16]), err
+}
+
+var (
+	typedValue = regexp.MustCompile(`^(?i:true|false|null)$`)
+	listValue  = regexp.MustCompile(`^\{[^":{}]*\}$`)
+)
+
+// valueFlags writes the values into the workspace, and returns Helm's flags for them.
+// Strings go into files too, because any user can read a command line.
+func (w *workspace) valueFlags(v values, set map[string]any) []string {
+	var flags []string
+	for _, file := range v.files {
+		flags = append(flags, "--values="+w.write(file))
+	}
+	for _, key := range slices.Sorted(maps.Keys(set)) {
+		switch text, isString := set[key].(string); {
+		case set[key] == nil:
+			flags = append(flags, "--set="+key+"=null")
+		case !isString, typedValue.MatchString(text):
+			flags = append(flags, fmt.Sprintf("--set=%s=%v", key, set[key]))
+		case listValue.MatchString(text):
+			flags = append(flags, "--set-string="+key+"="+text)
+		default:
+			flags = append(flags, "--set-file="+key+"="+w.write([]byte(strings.ReplaceAll(text, `\,`, ","))))
+		}
+	}
+	return flags
+}
