@@ -1,8 +1,6 @@
 package kubelet
 
 import (
-	"errors"
-
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeinfo"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -28,34 +26,28 @@ func (k *Kubelet) Problems() []health.Problem {
 	)
 }
 
-// Remedies for the problems of the node.
-const (
-	hintUpdateRejected = "pods keep running; repair or delete the webhook or policy that the message names, or free space for the API"
-	hintPressure       = "free what is short, or change the eviction thresholds in the kubelet's configuration"
-)
-
 // nodeProblems returns the problems that prevent the node from running pods, or soon will.
 func (k *Kubelet) nodeProblems() []health.Problem {
 	var problems []health.Problem
-	add := func(code health.Code, err error, hint string) {
+	add := func(code health.Code, severity health.Severity, err error, hint string) {
 		if err != nil {
-			problems = append(problems, health.Problem{
-				Code: code, Severity: health.Error, Object: health.Node(k.env.NodeName), Message: err.Error(), Hint: hint,
-			})
+			problems = append(problems, health.Problem{Code: code, Severity: severity, Message: err.Error(), Hint: hint})
 		}
 	}
 	state := k.env.nodeState
 	for _, err := range []error{state.RuntimeErr(), state.NetworkErr(), k.env.runtime.pleg.Healthy(), k.pods.loop.Healthy()} {
-		add(health.NodeNotReady, err, "")
+		add(health.NodeNotReady, health.Error, err, "")
 	}
 	if state.Node() == nil && !k.env.apiFailed() {
-		add(health.NodeNotReady, nodeinfo.ErrNotRegistered, "")
+		add(health.NodeNotReady, health.Error, nodeinfo.ErrNotRegistered, "")
 	}
-	add(health.NodeUpdateRejected, state.WriteErr(), hintUpdateRejected)
-	add(health.ImageCleanupFailed, k.reclaim.images.Err(), "")
-	add(health.GracefulShutdownUnavailable, k.node.shutdown.Problem(), "")
-	for _, message := range k.reclaim.evictions.Problems() {
-		add(health.ResourcePressure, errors.New(message), hintPressure)
+	add(health.NodeUpdateRejected, health.Error, state.WriteErr(), "repair or delete the webhook or policy that the message names, or free space for the API")
+	add(health.GracefulShutdownUnavailable, health.Error, k.node.shutdown.Problem(), "")
+	// A disk that is too full for pods is an error of the eviction manager.
+	add(health.ImageCleanupFailed, health.Warning, k.reclaim.images.Err(), "")
+	problems = append(problems, k.reclaim.evictions.Problems()...)
+	for i := range problems {
+		problems[i].Object = health.Node(k.env.NodeName)
 	}
 	return problems
 }

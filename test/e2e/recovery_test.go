@@ -119,7 +119,9 @@ func TestStartsWithoutWrites(t *testing.T) {
 		serves(8001)
 		n.write("new.yaml", exposed("new", 8002))
 		serves(8002)
-		n.awaitCode(health.ResourcePressure)
+		if !slices.ContainsFunc(n.report().Warnings, func(p health.Problem) bool { return p.Code == health.ResourcePressure }) {
+			t.Errorf("no warning of the pressure in %+v", n.report())
+		}
 	})
 
 	n.subtest("the disk is full", func(t *testing.T) {

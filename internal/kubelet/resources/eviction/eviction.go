@@ -159,8 +159,8 @@ type Manager struct {
 		sync.Mutex
 		conditions []v1.NodeConditionType
 		blocking   []v1.NodeConditionType
-		low        []string // descriptions of the crossed thresholds
-		unrelieved string   // why the pressure cannot be relieved, or ""
+		low        []crossing
+		unrelieved map[Signal]string // why eviction cannot relieve a signal
 	}
 }
 
@@ -205,15 +205,4 @@ func (m *Manager) Conditions() []v1.NodeConditionType {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.conditions
-}
-
-// Problems describes the crossed thresholds and, if applicable, why the pressure cannot be
-// relieved.
-func (m *Manager) Problems() []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.mu.unrelieved != "" {
-		return []string{m.mu.unrelieved}
-	}
-	return m.mu.low
 }

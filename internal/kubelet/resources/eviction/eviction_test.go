@@ -360,8 +360,8 @@ func TestPodsAreNotKnownYet(t *testing.T) {
 				known := make(chan struct{})
 				r := startKnown(t, h, hard("memory.available", "100"), known)
 				r.after(3*time.Second, "MemoryPressure", "changed")
-				if problems := r.Problems(); len(problems) != 1 || strings.Contains(problems[0], "no pod") {
-					t.Errorf("problems %q", problems)
+				if problems := r.Problems(); len(problems) != 1 || strings.Contains(problems[0].Message, "no pod") {
+					t.Errorf("problems %v", problems)
 				}
 				s := subjectOf("big", memory(40))
 				h.do(func() { h.pods[s.pod.UID] = &hosted{subject: s, state: lifecycle.Syncing} })
@@ -384,8 +384,8 @@ func TestUnrelievablePressure(t *testing.T) {
 		r := start(t, h, hard("nodefs.available", "100", "pid.available", "750"))
 		r.after(time.Second, "DiskPressure PIDPressure", "changed", "remove containers", "Evicted forks disrupted=true", "kill forks in 1s")
 		r.after(10*time.Second, "DiskPressure PIDPressure", "remove containers")
-		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0], "nodefs.available is 50, less than 100: no evictable pod uses this resource") {
-			t.Errorf("problems %q", problems)
+		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0].Message, "nodefs.available is 50, less than 100: no evictable pod uses this resource") {
+			t.Errorf("problems %v", problems)
 		}
 	})
 }
@@ -400,8 +400,8 @@ func TestPodDoesNotTerminate(t *testing.T) {
 		r.after(31*time.Second, "MemoryPressure", "changed", "Evicted a disrupted=true", "kill a in 1s")
 		r.after(time.Second, "MemoryPressure", "Evicted b disrupted=true", "kill b in 1s")
 		r.after(10*time.Minute, "MemoryPressure")
-		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0], "memory.available is 30, less than 50: no evictable pod uses this resource") {
-			t.Errorf("problems %q", problems)
+		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0].Message, "memory.available is 30, less than 50: no evictable pod uses this resource") {
+			t.Errorf("problems %v", problems)
 		}
 		time.Sleep(time.Hour)
 	})
@@ -463,7 +463,7 @@ func TestDiskIsLow(t *testing.T) {
 				r.after(19*time.Second, "DiskPressure", test.want...)
 				r.after(time.Minute, "DiskPressure")
 				if problems := r.Problems(); len(problems) != 0 {
-					t.Errorf("problems %q", problems)
+					t.Errorf("problems %v", problems)
 				}
 			})
 		})
@@ -477,8 +477,8 @@ func TestADiskThatOthersFilled(t *testing.T) {
 		r := start(t, h, hard("nodefs.available", "10%"))
 		h.do(func() { h.others = 940 }) // 20 left, 80 are missing
 		r.after(11*time.Second, "DiskPressure", "changed", "remove containers")
-		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0], "nodefs.available is 20, less than 100: evictable pods use only 40 of this filesystem") {
-			t.Errorf("problems %q", problems)
+		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0].Message, "nodefs.available is 20, less than 100: evictable pods use only 40 of this filesystem") {
+			t.Errorf("problems %v", problems)
 		}
 		h.do(func() { h.others = 900 }) // 60 left, 40 are missing
 		r.after(10*time.Second, "DiskPressure",

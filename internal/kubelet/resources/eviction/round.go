@@ -8,7 +8,6 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
@@ -57,7 +56,7 @@ func (m *Manager) evaluate(ctx context.Context) (act []int, seen observations, l
 // Like upstream, it evicts one pod at a time, but a threshold that cannot be relieved does not
 // block the next.
 func (m *Manager) act(ctx context.Context, act []int, seen observations, l layout) *evicted {
-	var unrelieved []string
+	unrelieved := map[Signal]string{}
 	diskUnrelieved := false
 	reported := map[v1.ResourceName]bool{}
 	for _, i := range act {
@@ -79,18 +78,18 @@ func (m *Manager) act(ctx context.Context, act []int, seen observations, l layou
 		}
 		e, why := m.evictOne(ctx, t, seen, l)
 		if e != nil || ctx.Err() != nil {
-			m.setUnrelieved("")
+			m.setUnrelieved(nil)
 			return e
 		}
 		if why != "" {
-			unrelieved = append(unrelieved, why)
+			unrelieved[t.signal] = why
 			diskUnrelieved = diskUnrelieved || t.signal.isDisk()
 		}
 	}
 	if diskUnrelieved {
 		m.setEvictedForDisk(false)
 	}
-	m.setUnrelieved(strings.Join(unrelieved, "; "))
+	m.setUnrelieved(unrelieved)
 	return nil
 }
 
@@ -120,7 +119,7 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 		return u, ok
 	})
 	if why := whyNotEvict(t, seen, order); why != "" {
-		return nil, fmt.Sprintf("%s: %s", describeCrossed(t, seen), why)
+		return nil, why
 	}
 	if t.signal.isDisk() {
 		m.setEvictedForDisk(true) // first, so that the pod's replacement waits
@@ -171,15 +170,9 @@ func whyNotEvict(t threshold, seen observations, order []candidate) string {
 	}
 	if missing := t.missing(seen, true); all < missing {
 		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; other data is filling it",
-			resource.NewQuantity(all, formatOf(t.signal.resource())))
+			t.signal.format(all))
 	}
 	return ""
-}
-
-// describeCrossed describes a crossed threshold.
-func describeCrossed(t threshold, seen observations) string {
-	o := seen[t.signal]
-	return fmt.Sprintf("%s is %v, less than %v", t.signal, resource.NewQuantity(o.available, formatOf(t.signal.resource())), t.value.text(o.capacity))
 }
 
 // running returns the pods whose workers are syncing them, sorted by UID.
@@ -229,14 +222,14 @@ func (m *Manager) isGone(uid types.UID) bool {
 
 // publish stores the node's conditions and reports any change.
 func (m *Manager) publish(now []v1.NodeConditionType, seen observations) {
+	low := m.crossings(seen)
 	var why []string
-	for i := range m.history.since {
-		why = append(why, describeCrossed(m.cfg.Policy.thresholds[i], seen))
+	for _, c := range low {
+		why = append(why, c.text)
 	}
-	slices.Sort(why)
 	m.mu.Lock()
 	before := m.mu.conditions
-	m.mu.conditions, m.mu.low = now, why
+	m.mu.conditions, m.mu.low = now, low
 	m.mu.Unlock()
 	changed := !slices.Equal(before, now)
 	if changed {
@@ -249,12 +242,15 @@ func (m *Manager) publish(now []v1.NodeConditionType, seen observations) {
 	}
 }
 
-func (m *Manager) setUnrelieved(text string) {
+// setUnrelieved records why eviction cannot relieve signals, and logs the new ones.
+func (m *Manager) setUnrelieved(reasons map[Signal]string) {
 	m.mu.Lock()
 	before := m.mu.unrelieved
-	m.mu.unrelieved = text
+	m.mu.unrelieved = reasons
 	m.mu.Unlock()
-	if text != "" && before == "" {
-		m.cfg.Log.Error("cannot relieve node pressure", "detail", text)
+	for signal, why := range reasons {
+		if before[signal] == "" {
+			m.cfg.Log.Warn("cannot relieve node pressure", "signal", signal, "detail", why)
+		}
 	}
 }

@@ -1,0 +1,76 @@
+package eviction
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
+)
+
+// A crossing describes a signal that is below one of its thresholds.
+type crossing struct {
+	signal Signal
+	text   string
+	hint   string
+}
+
+// Problems returns a problem, without an object, for each signal that is below a threshold. It is a
+// warning while the pressure blocks no pod.
+func (m *Manager) Problems() []health.Problem {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var problems []health.Problem
+	for _, c := range m.mu.low {
+		p := health.Problem{Code: health.ResourcePressure, Severity: health.Warning, Field: string(c.signal), Message: c.text, Hint: c.hint}
+		if slices.Contains(m.mu.blocking, c.signal.condition()) {
+			p.Severity = health.Error
+		}
+		if why := m.mu.unrelieved[c.signal]; why != "" {
+			p.Message += ": " + why
+		}
+		problems = append(problems, p)
+	}
+	return problems
+}
+
+// crossings describes the crossed thresholds, most urgent first and one for each signal.
+func (m *Manager) crossings(seen observations) []crossing {
+	var all []crossing
+	for i, t := range m.cfg.Policy.thresholds {
+		if _, crossed := m.history.since[i]; crossed {
+			all = append(all, crossing{t.signal, describeCrossed(t, seen), m.remedy(t.signal)})
+		}
+	}
+	return slices.CompactFunc(all, func(a, b crossing) bool { return a.signal == b.signal })
+}
+
+func (m *Manager) remedy(s Signal) string {
+	const orConfigure = ", or change the eviction thresholds in the kubelet's configuration"
+	switch s {
+	case NodeFSAvailable, NodeFSInodesFree:
+		return "delete files on the filesystem of " + m.cfg.Dir + orConfigure
+	case ImageFSAvailable, ImageFSInodesFree:
+		return "delete files on the filesystem of " + m.mounts.images + orConfigure
+	case ContainerFSAvailable, ContainerFSInodesFree:
+		return "delete files on the filesystem of " + m.mounts.layers + orConfigure
+	default:
+		return "stop or limit pods or other processes" + orConfigure
+	}
+}
+
+func describeCrossed(t threshold, seen observations) string {
+	o := seen[t.signal]
+	return fmt.Sprintf("%s is %s, less than %s", t.signal, t.signal.format(o.available), t.signal.format(t.value.of(o.capacity)))
+}
+
+// format returns an amount of a signal's resource, for people.
+func (s Signal) format(n int64) string {
+	if name := s.resource(); name == v1.ResourceMemory || name == v1.ResourceEphemeralStorage {
+		return units.Size(n)
+	}
+	return strconv.FormatInt(n, 10)
+}
