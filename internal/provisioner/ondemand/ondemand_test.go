@@ -292,6 +292,7 @@ func testExportedPV(f *fixture) {
 	a.stop()
 	export := f.awaitPV(claim, "exported", func(*corev1.PersistentVolume) bool { return true })
 	f.release(claim)
+	f.awaitPV(claim, "released", reclaimable)
 	f.must(nil, f.pvs.Delete(ctx, export.Name, metav1.DeleteOptions{}))
 	f.patchPV(claim, `{"metadata":{"finalizers":null}}`)
 	f.awaitNoPV(claim)
