@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -50,12 +49,11 @@ func (n *node) wantNote(pod, text string) {
 func (n *node) storageProblem(code health.Code) (problem health.Problem) {
 	n.t.Helper()
 	n.eventually("status reports "+string(code), func() error {
-		problems := n.report().Problems
-		i := slices.IndexFunc(problems, func(p health.Problem) bool { return p.Code == code })
-		if i < 0 {
-			return fmt.Errorf("got %+v", problems)
+		problems := n.reported(code)
+		if len(problems) == 0 {
+			return fmt.Errorf("got %+v", n.report())
 		}
-		problem = problems[i]
+		problem = problems[0]
 		return nil
 	})
 	return problem
