@@ -48,17 +48,20 @@ type pin struct {
 }
 
 func (c Config) pin(service *v1.Service) pin {
-	requested := RequestedAddresses(service)
-	if requested == "" || c.isUnpinned(service) {
+	if RequestedAddresses(service) == "" || c.isUnpinned(service) {
 		return pin{}
 	}
+	return c.Network.parsePin(service)
+}
+
+func (n Network) parsePin(service *v1.Service) pin {
 	p := pin{set: true}
-	for text := range strings.SplitSeq(requested, ",") {
+	for text := range strings.SplitSeq(RequestedAddresses(service), ",") {
 		text = strings.TrimSpace(text)
 		switch addr := toAddr(netutils.ParseIPSloppy(text)); {
 		case !addr.IsGlobalUnicast():
 			p.unusable = append(p.unusable, text)
-		case addr.Is6() == c.Network.isIPv6():
+		case addr.Is6() == n.isIPv6():
 			p.addresses = append(p.addresses, addr)
 		case len(service.Spec.IPFamilies) < 2:
 			p.unusable = append(p.unusable, text)

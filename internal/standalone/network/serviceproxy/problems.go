@@ -43,7 +43,7 @@ func (s *syncer) problems(errSync error) []health.Problem {
 		// The proxy of a Service's first family reports what both have in common.
 		service, err := s.cfg.Services.Lister().Services(port.service.Namespace).Get(port.service.Name)
 		if err == nil && (len(service.Spec.IPFamilies) == 0 || service.Spec.IPFamilies[0] == s.cfg.Network.ipFamily()) {
-			problems = append(problems, s.cfg.loadBalancerProblems(service)...)
+			problems = append(problems, s.cfg.loadBalancerProblems(service, &s.host)...)
 		}
 	}
 	return problems
@@ -61,7 +61,7 @@ func (c conflict) problem() health.Problem {
 }
 
 // loadBalancerProblems returns the settings of a LoadBalancer that do not have their full effect.
-func (c Config) loadBalancerProblems(service *v1.Service) []health.Problem {
+func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []health.Problem {
 	var problems []health.Problem
 	object := health.Object{Kind: "Service", Namespace: service.Namespace, Name: service.Name}
 	for _, text := range c.pin(service).unusable {
@@ -72,11 +72,14 @@ func (c Config) loadBalancerProblems(service *v1.Service) []health.Problem {
 		})
 	}
 	if c.isUnpinned(service) {
+		hint := "the host lacks that address: remove it from the Service, or add it to an interface"
+		if p := c.Network.parsePin(service); len(p.unusable)+len(without(p.addresses, host.addresses)) == 0 {
+			hint = fmt.Sprintf(`once clients use no other address, run "holdfast kubectl annotate -n %s service %s %s=true"`, service.Namespace, service.Name, pinnedAnnotation)
+		}
 		problems = append(problems, health.Problem{
 			Code: health.LoadBalancerIPIgnored, Severity: health.Warning, Object: object,
 			Message: fmt.Sprintf("served on all addresses, as before the upgrade to 0.3.0, although it requests %q", RequestedAddresses(service)),
-			Hint: fmt.Sprintf(`if the host has that address and clients use no other, run "holdfast kubectl annotate -n %s service %s %s=true"`,
-				service.Namespace, service.Name, pinnedAnnotation),
+			Hint: hint,
 		})
 	}
 	var open []string
