@@ -249,4 +249,5 @@ func TestNetworkPolicyWithADamagedStore(t *testing.T) {
 		t.Fatalf("the damage was not noticed:\n%s", out)
 	}
 	n.eventually("it starts without the API, and is isolated again", isolated)
+	n.holdfast("down") // the check of a running node's leaks needs the API
 }
