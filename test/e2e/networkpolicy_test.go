@@ -105,8 +105,8 @@ func TestNetworkPolicy(t *testing.T) {
 	blocked := func(from netns) func() error {
 		return allOf(from.drops(toWeb[0]), from.drops(toWeb[1]), from.drops(toWeb[2]), from.drops(toWeb[3]))
 	}
-	linkLocal := strings.TrimSpace(web.run(t, `ip -o -6 address show eth0 scope link | sed 's/.*inet6 \([^/]*\).*/\1/'`))
-	index := strings.TrimSpace(other.run(t, "ip -o link show eth0 | cut -d: -f1"))
+	linkLocal := strings.TrimSpace(web.run(t, `ip -o -6 address show eth0 scope link 2>/dev/null | sed 's/.*inet6 \([^/]*\).*/\1/'`))
+	index := strings.TrimSpace(other.run(t, "ip -o link show eth0 2>/dev/null | cut -d: -f1"))
 	toLinkLocal := "[" + linkLocal + "%" + index + "]:8080"
 	n.eventually("without policies", allOf(hasNoTable, reaches(other), func() error {
 		conn, err := other.dial("tcp", toLinkLocal)
