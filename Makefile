@@ -120,7 +120,7 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/monitoring $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
+test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
 	@./test/runner/run unit integration e2e lifetime guest
 
 test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
@@ -133,7 +133,7 @@ unit: ## tests that need neither root nor a runtime, with the race detector
 integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns ## tests of components on real parts (root)
 	@./test/runner/run integration
 
-e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/monitoring ## black box: the binary, a real containerd, kubectl (root)
+e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/prometheus $(BIN)/tools/rsyslog ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
 
 test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-user (PACKAGES=./...)
@@ -219,13 +219,18 @@ $(BIN)/tools/upstream-kubelet: bench/upstreamkubelet/go.mod
 	@echo "Building the upstream kubelet for the tests (once; about 2 minutes)"
 	@cd bench/upstreamkubelet && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) ./kubelet
 
+# $(call from-conda,PACKAGE) copies the target from a package of conda-forge.
+define from-conda
+echo "Installing $(@F) from conda-forge for the tests (once)"; \
+conda=$$(command -v micromamba || command -v mamba || command -v conda) || \
+	{ echo "Install micromamba, mamba or conda, or copy a $(@F) binary to $@" >&2; exit 1; }; \
+mkdir -p $(@D) && "$$conda" create -q -y -p $(abspath $@).env --override-channels -c conda-forge $(1) && \
+install $@.env/bin/$(@F) $@ && rm -rf $@.env
+endef
+
 # The version is that of the image in examples/ingress/traefik.yaml.
 $(BIN)/tools/traefik: examples/ingress/traefik.yaml
-	@echo "Installing Traefik from conda-forge for the tests (once)"
-	@conda=$$(command -v micromamba || command -v mamba || command -v conda) || \
-		{ echo "Install micromamba, mamba or conda, or copy a traefik binary to $@" >&2; exit 1; }; \
-	mkdir -p $(@D) && "$$conda" create -q -y -p $(abspath $@).env --override-channels -c conda-forge traefik=$$(sed -n 's/.*image: .*traefik:v//p' $<) && \
-	install $@.env/bin/traefik $@ && rm -rf $@.env
+	@$(call from-conda,traefik=$$(sed -n 's/.*image: .*traefik:v//p' $<))
 
 # The last release with its runtime, which tests upgrade from. It needs the repository's history.
 RELEASED := 82b71b6c
@@ -234,12 +239,16 @@ $(BIN)/tools/released:
 	@src=$$(mktemp -d) && trap 'rm -rf "$$src"' EXIT && git archive $(RELEASED) | tar -x -C "$$src" && \
 		$(MAKE) --no-print-directory -C "$$src" VERSION=v0.2.0 BIN=bin bin/holdfast runtime && mkdir -p $(@D) && mv "$$src/bin" $@
 
-# Debian's Prometheus and rsyslog, for the tests. Installing them would start their services.
-MONITORING_DEBS := prometheus rsyslog rsyslog-kubernetes libestr0 libfastjson4 liblognorm5
-$(BIN)/tools/monitoring:
-	@echo "Unpacking Debian's Prometheus and rsyslog for the tests (once)"
+# Debian's build of Prometheus lacks Kubernetes discovery.
+$(BIN)/tools/prometheus:
+	@$(call from-conda,prometheus=2.34.0)
+
+# Installing rsyslog would start its service.
+RSYSLOG_DEBS := rsyslog rsyslog-kubernetes libestr0 libfastjson4 liblognorm5
+$(BIN)/tools/rsyslog:
+	@echo "Unpacking Debian's rsyslog for the tests (once)"
 	@rm -rf $@.new && mkdir -p $@.new && cd $@.new && \
-		{ apt-get download -qq $(MONITORING_DEBS) || { apt-get update -qq && apt-get download -qq $(MONITORING_DEBS); }; } && \
+		{ apt-get download -qq $(RSYSLOG_DEBS) || { apt-get update -qq && apt-get download -qq $(RSYSLOG_DEBS); }; } && \
 		for deb in *.deb; do dpkg -x $$deb . && rm $$deb || exit; done
 	@mv $@.new $@
 

@@ -133,8 +133,22 @@ func (n *node) provideLogs(ctx context.Context) error {
 			n.log.Warn("cannot link the logs of existing containers", "err", err)
 		}
 	}
-	if ptr.Deref(n.cfg.StandardPaths, n.in.Root == instance.DefaultRoot) {
-		n.kubelet.paths.PrepareLogs()
+	if !ptr.Deref(n.cfg.StandardPaths, n.in.Root == instance.DefaultRoot) {
+		return idle(ctx)
+	}
+	switch err := n.kubelet.paths.ClaimLogs(); {
+	case err == nil:
+	case n.cfg.StandardPaths == nil:
+		n.log.Info("container logs are not available in /var/log", "reason", err)
+	default:
+		n.status.SetProblems("standard paths", []health.Problem{{
+			Code:     health.StandardPathUnavailable,
+			Severity: health.Warning,
+			Object:   health.Object{Kind: "Host"},
+			Field:    "standardPaths",
+			Message:  "container logs are not available in /var/log: " + err.Error(),
+			Hint:     "point the log collector at " + n.in.Path("logs", "containers") + ", and remove this setting",
+		}})
 	}
 	return idle(ctx)
 }

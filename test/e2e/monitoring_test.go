@@ -18,12 +18,12 @@ import (
 
 const monitoringExamples = "../../examples/monitoring"
 
-// monitoringTool returns the path of a file from Debian's packages of Prometheus and rsyslog.
+// monitoringTool returns the path of the one file in bin/tools that matches a pattern.
 func monitoringTool(t *testing.T, pattern string) string {
 	t.Helper()
-	found := glob(t, mustAbs(filepath.Join(binDir, "tools", "monitoring", pattern)))
+	found := glob(t, mustAbs(filepath.Join(binDir, "tools", pattern)))
 	if len(found) != 1 {
-		t.Fatalf(`found %q for %s (run "make bin/tools/monitoring")`, found, pattern)
+		t.Fatalf(`found %q for %s (run "make e2e", which installs it)`, found, pattern)
 	}
 	return found[0]
 }
@@ -31,14 +31,14 @@ func monitoringTool(t *testing.T, pattern string) string {
 // TestPrometheus runs the example with the real Prometheus, and evaluates the queries of the how-to.
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
-	prometheus := monitoringTool(t, "usr/bin/prometheus")
+	prometheus := monitoringTool(t, "prometheus")
 	host := newIsolatedHost(t)
 	n := host.startNode(t)
 	manifest := read(t, monitoringExamples+"/prometheus.yaml")
 	image := regexp.MustCompile(`image: (\S+)`).FindStringSubmatch(manifest)[1]
 	n.importImage(ociimage.Image{Refs: []string{image}, Files: programFiles(t, map[string]string{"/prometheus-bin": prometheus}), Entrypoint: []string{"/prometheus-bin"}})
 	n.write("prometheus.yaml", strings.Replace(manifest, "scrape_interval: 15s", "scrape_interval: 5s", 1))
-	n.kubectl("run", "broken", "--image=holdfast.local/absent:1")
+	n.write("broken.yaml", "a problem to report")
 
 	get := func(path string) (string, error) {
 		ip, err := n.tryKubectl("", "-n", "monitoring", "get", "pods", "-o", "jsonpath={..status.podIP}")
@@ -106,7 +106,7 @@ spec:
 
 // TestLogCollector runs the real rsyslog on the host, with the example, and in a pod.
 func TestLogCollector(t *testing.T) {
-	rsyslogd, modules := monitoringTool(t, "usr/sbin/rsyslogd"), monitoringTool(t, "usr/lib/*/rsyslog")
+	rsyslogd, modules := monitoringTool(t, "rsyslog/usr/sbin/rsyslogd"), monitoringTool(t, "rsyslog/usr/lib/*/rsyslog")
 	if !inPrivateVar(t) {
 		return
 	}

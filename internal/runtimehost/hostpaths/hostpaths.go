@@ -89,8 +89,8 @@ func (p *Paths) Prepare(hostPath string) {
 	}
 }
 
-// PrepareLogs claims the paths of logs, for a collector that runs on the host.
-func (p *Paths) PrepareLogs() { p.Prepare(podLogs) }
+// ClaimLogs claims the paths of logs, for a collector that runs on the host.
+func (p *Paths) ClaimLogs() error { return p.logs.claim() }
 
 // Release removes everything that a node with this configuration has claimed.
 func (p *Paths) Release() error {
