@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 )
 
@@ -37,7 +38,7 @@ type ServerConfig struct {
 	ImagesLoaded func(refs []string)
 
 	// Down stops the pods and the node, calling step to report progress, and returns when both have
-	// stopped. Calls do not overlap.
+	// stopped. Calls do not overlap; those of step may.
 	Down func(ctx context.Context, step func(string)) error
 }
 
@@ -153,7 +154,10 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	out := json.NewEncoder(w)
+	var sending sync.Mutex
 	send := func(p Progress) {
+		sending.Lock()
+		defer sending.Unlock()
 		_ = out.Encode(p) // the node stops even if the client has disconnected
 		_ = http.NewResponseController(w).Flush()
 	}
