@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"net/url"
 	"os"
@@ -117,7 +118,7 @@ func TestLogCollector(t *testing.T) {
 		t.Helper()
 		n.eventually(file+" has the line", func() error {
 			if lines, err := os.ReadFile(file); !regexp.MustCompile(want).Match(lines) {
-				return fmt.Errorf("got %q: %w", lines, err)
+				return errors.Join(err, fmt.Errorf("got %q", lines))
 			}
 			return nil
 		})

@@ -17,8 +17,8 @@ func (f *Dirs) WithLinks(dir string) *Dirs {
 	return &Dirs{root: f.root, logs: f.logs, links: dir}
 }
 
-// LinkLog creates the link POD_NAMESPACE_CONTAINER-ID.log to the log at path, which need not exist
-// yet. The link is removed with the log.
+// LinkLog creates the link POD_NAMESPACE_CONTAINER-ID.log to the log at path. The link is removed
+// with the log. A missing log is created first, because a collector may skip a dangling link for good.
 func (f *Dirs) LinkLog(pod *v1.Pod, container, id, path string) error {
 	if f.links == "" {
 		return nil
@@ -32,12 +32,27 @@ func (f *Dirs) LinkLog(pod *v1.Pod, container, id, path string) error {
 	if err := os.MkdirAll(f.links, 0o755); err != nil {
 		return err
 	}
+	if err := f.inLogs(path, createLog); err != nil {
+		return err
+	}
 	link := filepath.Join(f.links, name)
 	// A truncated name may collide with that of the container's previous run.
 	if err := os.Remove(link); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return os.Symlink(path, link)
+}
+
+// createLog creates an empty log with the mode that the runtime would give it, unless it exists.
+func createLog(dir *os.Root, name string) error {
+	log, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return log.Close()
 }
 
 // unlink removes the links to path and to anything below it. Links are removed before their logs,

@@ -38,6 +38,9 @@ func TestLinks(t *testing.T) {
 		}
 	}
 	first := link("web", "u1", "a", "0.log")
+	if _, err := os.Stat(filepath.Join(links, "web_ns_app-a.log")); err != nil {
+		t.Errorf("a new link dangles: %v", err)
+	}
 	link("web", "u1", "b", "1.log")
 	link("web", "u12", "c", "0.log")
 	check("starts", os.Symlink("/elsewhere", filepath.Join(links, "other.log")), "other.log", "web_ns_app-a.log", "web_ns_app-b.log", "web_ns_app-c.log")
