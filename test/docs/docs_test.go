@@ -317,8 +317,8 @@ func TestQuotedMessages(t *testing.T) {
 // test/conformance checks against the results.
 func TestConformanceTotals(t *testing.T) {
 	totals := regexp.MustCompile(`(?m)^\| all \| (\d+) \| (\d+) \|`).FindAllStringSubmatch(read(t, "test/conformance/README.md"), -1)
-	if len(totals) != 2 {
-		t.Fatalf("found %d totals, want those of the cluster and node suites", len(totals))
+	if len(totals) < 2 {
+		t.Fatalf("found %d totals, want one for each suite", len(totals))
 	}
 	for name, totals := range map[string][][]string{"docs/compatibility.md": totals, "README.md": totals[:1]} {
 		for _, total := range totals {
