@@ -47,6 +47,10 @@ empty volume.`,
 			}
 			// Read before the verdict, so that the deletions cannot hit a successor of the same name.
 			pv, err := api.PersistentVolumes().Get(cmd.Context(), args[0], metav1.GetOptions{})
+			if apierrors.IsNotFound(err) {
+				fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "PersistentVolume %s does not exist; there is nothing to do\n", args[0])
+				return nil
+			}
 			if err != nil {
 				return err
 			}

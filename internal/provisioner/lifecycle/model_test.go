@@ -264,3 +264,13 @@ func TestCopyOfANode(t *testing.T) {
 		}
 	}
 }
+
+func TestStaleOfferNeedsNoOperator(t *testing.T) {
+	for _, facts := range []string{"tenant available ours", "tenant available ours terminating"} {
+		f := factsOf(facts)
+		f.History = f.Record
+		if step := Decide(f); step.Code != "" || step.State == StateFailed || (step.Action == Withdraw) != (f.PV.DeletionTimestamp == nil) {
+			t.Errorf("%q: got %+v, want it withdrawn without a problem", facts, step)
+		}
+	}
+}

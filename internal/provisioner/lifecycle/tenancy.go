@@ -191,6 +191,8 @@ func stale(f Facts, why *StaleError) Step {
 		return save(f.record().preserving(f.Entry.Identity, preservedForeign))
 	case localpv.Unbound(f.PV) && f.PV.DeletionTimestamp == nil:
 		return withdraw(why.Cause)
+	case !localpv.Bound(f.PV) && f.PV.DeletionTimestamp != nil: // which needs no operator
+		return rest(StateReleased, ReasonStale, "%s; it is being deleted", why.Cause)
 	}
 	step := rest(StateFailed, ReasonStale, "%s", why.Cause)
 	step.Code, step.Hint = health.VolumeStale, why.Hint

@@ -62,7 +62,7 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 		status.Claim = localpv.ClaimName(pv)
 	}
 	switch {
-	case v.stale != nil:
+	case s == withhold:
 		status.Code, status.Reason, status.Hint = health.VolumeStale, v.stale.Cause, v.stale.Hint
 	case status.State == lifecycle.StateVanished && v.pool == nil:
 		status.Code, status.Hint = health.VolumeVanished, "restore its class in directoryClassMap; or, if the directory is another node's, "+node.UnbindHint(v.pv)

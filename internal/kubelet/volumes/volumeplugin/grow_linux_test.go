@@ -74,7 +74,7 @@ func TestGrow(t *testing.T) {
 func TestGrowNothing(t *testing.T) {
 	h := newHost(t)
 	v := onDisk("pv-1", t.TempDir())
-	v.PodUID, v.GrowTo = uid, 1<<40
+	v.PodUID, v.GrowTo = uid, 1<<20
 	must(t, h.Grow(t.Context(), &v))
 	v.Kind = podvolumes.HostPath
 	if err := h.Grow(t.Context(), &v); !errors.Is(err, podvolumes.ErrCannotGrow) {
