@@ -38,6 +38,7 @@ const (
 	busyboxImage = testImages + "busybox:1.37.0-2"
 	etcdImage    = "registry.k8s.io/etcd:3.7.0-0"
 	dnsImage     = testImages + "glibc-dns-testing:2.1.1"
+	nginxImage   = testImages + "nginx:1.27.0-2"
 	pauseImage   = "registry.k8s.io/pause:3.10.2"
 )
 
@@ -130,7 +131,7 @@ func baseImages(ctx context.Context, b Binaries) (map[string]ociimage.Image, err
 		pauseImage: pause, agnhostImage: agnhostBase, busyboxImage: shell, dnsImage: shell,
 
 		testImages + "agnhost:2.55":               agnhostBase,
-		testImages + "nginx:1.27.0-2":             nginx,
+		nginxImage:                                nginx,
 		testImages + "nginx:1.28.0-2":             nginx,
 		testImages + "nonewprivs:1.4":             {Files: with(map[string]ociimage.File{"/usr/local/bin/nnp": nnp}), Cmd: []string{"nnp"}},
 		testImages + "nonroot:1.5":                nonroot,

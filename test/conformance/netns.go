@@ -38,8 +38,30 @@ func RunInNetns(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, self, args...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
+	return runIn(exec.CommandContext(ctx, self, args...), syscall.CLONE_NEWNET)
+}
+
+// initScript is PID 1 of RunInSandbox. It runs its arguments, forwards an interrupt to them, and
+// reaps the orphans of the node meanwhile. Mounts propagate inside the sandbox, but not out of it.
+const initScript = `mount --make-rprivate / && mount -t proc proc /proc && mount --make-rshared / || exit
+"$@" &
+trap 'kill $!' INT TERM
+while wait $!; status=$?; kill -0 $! 2>/dev/null; do :; done
+exit $status`
+
+// RunInSandbox is like RunInNetns, with new PID and mount namespaces too. The storage tests run
+// commands in the mount namespace of PID 1, which must not be the host's.
+func RunInSandbox(ctx context.Context, args []string) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, "sh", append([]string{"-c", initScript, "init", self}, args...)...)
+	return runIn(cmd, syscall.CLONE_NEWNET|syscall.CLONE_NEWPID|syscall.CLONE_NEWNS)
+}
+
+func runIn(cmd *exec.Cmd, namespaces uintptr) error {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: namespaces}
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	// No proxy is reachable from the namespace.
 	cmd.Env = append(slices.DeleteFunc(os.Environ(), func(variable string) bool {

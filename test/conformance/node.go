@@ -27,6 +27,8 @@ type Node struct {
 	Mirror string
 	// ResolvConf replaces the host's resolv.conf, unless it is empty.
 	ResolvConf string
+	// Disks is the section disks of the configuration, or nil.
+	Disks map[string]any
 
 	Access Access // set by Start and Connect
 }
@@ -55,6 +57,7 @@ func (n *Node) writeConfig() (path string, err error) {
 		"images": map[string]any{"mirrors": []any{map[string]any{
 			"registry": "registry.k8s.io", "endpoints": []any{map[string]any{"url": n.Mirror}},
 		}}},
+		"disks":           n.Disks,
 		"runtimeHandlers": []any{map[string]any{"name": testHandler, "binary": runc}},
 	})
 	if err != nil {

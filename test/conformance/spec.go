@@ -85,7 +85,16 @@ func readReport(path string) (Report, error) {
 
 var tag = regexp.MustCompile(`\s*\[[^]]*\]`)
 
-// withoutTags removes the bracketed tags from a test's name.
+// parameter matches the tags that tell the variants of a storage test apart.
+var parameter = regexp.MustCompile(`\[(Driver|Testpattern|LocalVolumeType): `)
+
+// withoutTags removes the bracketed tags from a test's name, except its parameters.
 func withoutTags(name string) string {
-	return strings.Join(strings.Fields(tag.ReplaceAllString(name, "")), " ")
+	name = tag.ReplaceAllStringFunc(name, func(tag string) string {
+		if parameter.MatchString(tag) {
+			return tag
+		}
+		return ""
+	})
+	return strings.Join(strings.Fields(name), " ")
 }

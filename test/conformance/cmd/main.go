@@ -36,13 +36,18 @@ const (
 	nodeSuite    = "node"
 	clusterSuite = "cluster"
 	netpolSuite  = "netpol"
+	storageSuite = "storage"
 )
 
 // tables maps each suite to its table in test/conformance.
-var tables = map[string]string{nodeSuite: "tests.tsv", clusterSuite: "cluster.tsv", netpolSuite: "netpol.tsv"}
+var tables = map[string]string{nodeSuite: "tests.tsv", clusterSuite: "cluster.tsv", netpolSuite: "netpol.tsv", storageSuite: "storage.tsv"}
 
-// tags maps each suite of e2e.test to the tag of its tests.
-var tags = map[string]string{clusterSuite: "[Conformance]", netpolSuite: "[Feature:NetworkPolicy]"}
+// selectors maps each suite of e2e.test to the pattern of its tests' names.
+var selectors = map[string]*regexp.Regexp{
+	clusterSuite: regexp.MustCompile(`\[Conformance\]`),
+	netpolSuite:  regexp.MustCompile(`\[Feature:NetworkPolicy\]`),
+	storageSuite: regexp.MustCompile(`PersistentVolumes-local |^External Storage `),
+}
 
 type options struct {
 	suite, groups, focus, out, root          string
@@ -50,7 +55,8 @@ type options struct {
 	timeout                                  time.Duration
 	all, keep, quick, counts, joined, resume bool
 
-	bin string // absolute path of the built binaries
+	bin   string         // absolute path of the built binaries
+	disks map[string]any // the section disks of the node's configuration
 }
 
 func main() {
@@ -65,7 +71,7 @@ func main() {
 
 func parseFlags() options {
 	var o options
-	flag.StringVar(&o.suite, "suite", "", "node, cluster or netpol (default all)")
+	flag.StringVar(&o.suite, "suite", "", "node, cluster, netpol or storage (default all)")
 	flag.StringVar(&o.groups, "groups", "", "group numbers, such as 05,06 (default all)")
 	flag.StringVar(&o.focus, "focus", "", "regular expression that selects tests by name or location (default all)")
 	flag.StringVar(&o.out, "out", filepath.Join("dist", "conformance"), "directory for reports and logs")
@@ -117,6 +123,8 @@ func run(ctx context.Context, o options) (err error) {
 			_, err = fmt.Fprintln(os.Stdout, conformance.CountTable(rows))
 		case suite == nodeSuite:
 			err = runNodeSuite(ctx, o, rows)
+		case suite == storageSuite:
+			err = runStorageSuite(ctx, o, table, rows)
 		default:
 			err = runClusterSuite(ctx, o, suite, table, rows)
 		}
@@ -133,15 +141,15 @@ func (o options) suites() ([]string, error) {
 	nodeOnly := o.joined || o.keep || o.root != ""
 	switch {
 	case o.suite != "" && tables[o.suite] == "":
-		return nil, fmt.Errorf("invalid -suite %q: want node, cluster or netpol", o.suite)
-	case tags[o.suite] != "" && nodeOnly:
+		return nil, fmt.Errorf("invalid -suite %q: want node, cluster, netpol or storage", o.suite)
+	case selectors[o.suite] != nil && nodeOnly:
 		return nil, errors.New("-joined, -keep and -root apply only to -suite node")
-	case tags[o.suite] != "":
+	case selectors[o.suite] != nil:
 		return []string{o.suite}, nil
 	case o.suite == nodeSuite, nodeOnly, conformance.InHost():
 		return []string{nodeSuite}, nil
 	}
-	return []string{nodeSuite, clusterSuite, netpolSuite}, nil
+	return []string{nodeSuite, clusterSuite, netpolSuite, storageSuite}, nil
 }
 
 func readTable(suite string) ([]*conformance.Row, error) {

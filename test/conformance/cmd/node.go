@@ -32,7 +32,7 @@ func withNode(ctx context.Context, o options, images []ociimage.Image, resolvCon
 	if conformance.InHost() {
 		return (&conformance.Joined{Bin: o.bin, Dir: o.out, Mirror: mirror.URL}).Run(ctx, images, f)
 	}
-	n := &conformance.Node{Binary: filepath.Join(o.bin, "holdfast"), Root: o.root, Mirror: mirror.URL, ResolvConf: resolvConf}
+	n := &conformance.Node{Binary: filepath.Join(o.bin, "holdfast"), Root: o.root, Mirror: mirror.URL, ResolvConf: resolvConf, Disks: o.disks}
 	if n.Root != "" {
 		if err := n.Connect(ctx); err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/conformance"
 )
 
@@ -63,30 +64,69 @@ func runNodeRows(ctx context.Context, o options, rows []*conformance.Row) error 
 
 // runClusterSuite runs rows, a selection of a suite's table, on a standalone node. To do so it
 // runs this command again in a private network namespace.
-func runClusterSuite(ctx context.Context, o options, suite string, table, rows []*conformance.Row) (err error) {
+func runClusterSuite(ctx context.Context, o options, suite string, table, rows []*conformance.Row) error {
 	if !conformance.InNetns() {
 		return conformance.RunInNetns(ctx, slices.Concat(os.Args[1:], []string{"-suite", suite}))
 	}
+	return e2eSuite{name: suite, images: conformance.ClusterImages}.run(ctx, o, table, rows)
+}
+
+// runStorageSuite is like runClusterSuite, for a node with disks.
+func runStorageSuite(ctx context.Context, o options, table, rows []*conformance.Row) (err error) {
+	if !conformance.InNetns() {
+		return conformance.RunInSandbox(ctx, slices.Concat(os.Args[1:], []string{"-suite", storageSuite}))
+	}
+	flags, err := conformance.DriverFlags()
+	if err != nil {
+		return err
+	}
+	storage, err := conformance.NewStorage()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, storage.Close()) }()
+	o.disks = storage.Settings()
+	return e2eSuite{name: storageSuite, flags: flags, images: conformance.StorageImages, prepare: conformance.AdaptClasses}.run(ctx, o, table, rows)
+}
+
+// An e2eSuite is a part of e2e.test.
+type e2eSuite struct {
+	name   string
+	flags  []string
+	images func(context.Context, conformance.Binaries) ([]ociimage.Image, error)
+	// prepare, if set, is called once the node runs, and stop after the tests.
+	prepare func(context.Context, conformance.Access) (stop func(), err error)
+}
+
+// run runs rows in this process's network namespace, which must be private.
+func (s e2eSuite) run(ctx context.Context, o options, table, rows []*conformance.Row) (err error) {
 	network, err := conformance.SetUpNetwork(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, network.Close()) }()
-	o.out = filepath.Join(o.out, suite)
-	runner, listed, err := listTests(ctx, o, "e2e.test", "--provider=skeleton")
+	o.out = filepath.Join(o.out, s.name)
+	runner, listed, err := listTests(ctx, o, "e2e.test", append(s.flags, "--provider=skeleton")...)
 	if err != nil {
 		return err
 	}
-	listed = slices.DeleteFunc(listed, func(s conformance.Spec) bool { return !strings.Contains(s.Name, tags[suite]) })
+	listed = slices.DeleteFunc(listed, func(spec conformance.Spec) bool { return !selectors[s.name].MatchString(spec.Name) })
 	if names := conformance.Unlisted(table, listed); len(names) > 0 {
-		return fmt.Errorf("add these tests to %s:\n%s", tables[suite], strings.Join(names, "\n"))
+		return fmt.Errorf("add these tests to %s:\n%s", tables[s.name], strings.Join(names, "\n"))
 	}
 	return runRows(o, rows, listed, func(specs []conformance.Spec) (report conformance.Report, err error) {
-		images, err := conformance.ClusterImages(ctx, o.binaries())
+		images, err := s.images(ctx, o.binaries())
 		if err != nil {
 			return report, err
 		}
 		err = withNode(ctx, o, images, network.ResolvConf, func(node conformance.Access) (err error) {
+			if s.prepare != nil {
+				stop, err := s.prepare(ctx, node)
+				if err != nil {
+					return err
+				}
+				defer stop()
+			}
 			report, err = runner.Run(ctx, specs, []string{"--kubeconfig=" + node.Kubeconfig, "--kubectl-path=" + o.tool("kubectl")})
 			return err
 		})
