@@ -20,6 +20,10 @@ import (
 // label marks the classes that an Installer manages.
 const label = "holdfast.dev/configured"
 
+// annName holds the name of a managed class, so that a user's copy of it, which has the label too,
+// is not managed. The classes of 0.1.0 and 0.2.0 lack it.
+const annName = "holdfast.dev/configured-name"
+
 // restoreDelay is the time from a change to the next reconciliation. A user can replace a class, or
 // move the default, with two commands in that time.
 const restoreDelay = 5 * time.Second
@@ -125,6 +129,7 @@ func (in *Installer) desired(existing []storagev1.StorageClass) map[string]*stor
 	for _, class := range in.cfg.Classes {
 		class = class.DeepCopy()
 		metav1.SetMetaDataLabel(&class.ObjectMeta, label, "true")
+		metav1.SetMetaDataAnnotation(&class.ObjectMeta, annName, class.Name)
 		if class.Name == in.cfg.Default && !otherDefault {
 			metav1.SetMetaDataAnnotation(&class.ObjectMeta, storageutil.IsDefaultStorageClassAnnotation, "true")
 		}
@@ -133,7 +138,10 @@ func (in *Installer) desired(existing []storagev1.StorageClass) map[string]*stor
 	return all
 }
 
-func isManaged(c storagev1.StorageClass) bool { return metav1.HasLabel(c.ObjectMeta, label) }
+func isManaged(c storagev1.StorageClass) bool {
+	name, named := c.Annotations[annName]
+	return metav1.HasLabel(c.ObjectMeta, label) && (!named || name == c.Name)
+}
 
 func isDefault(c storagev1.StorageClass) bool { return storageutil.IsDefaultAnnotation(c.ObjectMeta) }
 

@@ -29,10 +29,10 @@ func class(text string) *storagev1.StorageClass {
 	words := strings.Fields(text)
 	c := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: words[0]}, ReclaimPolicy: new(corev1.PersistentVolumeReclaimPolicy(words[1]))}
 	if slices.Contains(words, "managed") {
-		c.Labels = map[string]string{label: "true"}
+		c.Labels, c.Annotations = map[string]string{label: "true"}, map[string]string{annName: c.Name}
 	}
 	if slices.Contains(words, "default") {
-		c.Annotations = map[string]string{storageutil.IsDefaultStorageClassAnnotation: "true"}
+		metav1.SetMetaDataAnnotation(&c.ObjectMeta, storageutil.IsDefaultStorageClassAnnotation, "true")
 	}
 	return c
 }
@@ -114,4 +114,13 @@ func TestClassReturns(t *testing.T) {
 		replace("a Retain", "a Retain")
 		replace("", "a Delete managed default")
 	})
+}
+
+func TestCopyIsNotManaged(t *testing.T) {
+	created := NewInstaller(InstallerConfig{Classes: []*storagev1.StorageClass{class("a Delete")}}).desired(nil)["a"]
+	copied := created.DeepCopy()
+	copied.Name = "mine"
+	if !isManaged(*created) || isManaged(*copied) {
+		t.Errorf("managed: got %t for the class and %t for its copy", isManaged(*created), isManaged(*copied))
+	}
 }
