@@ -273,6 +273,7 @@ func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) erro
 	}
 	claim := withoutResizeError(v.claim)
 	claim.Status.Capacity = corev1.ResourceList{corev1.ResourceStorage: *quantity(size)}
+	claim.Status.AllocatedResources = claim.Status.Capacity
 	if err := p.updateStatus(ctx, claim); err != nil {
 		return err
 	}

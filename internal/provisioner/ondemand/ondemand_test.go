@@ -206,7 +206,8 @@ func testExpansion(f *fixture) {
 	})
 	request("7Mi")
 	f.awaitClaim(claim, "expanded", func(c *corev1.PersistentVolumeClaim) bool {
-		return !slices.ContainsFunc(c.Status.Conditions, isResizeError) && c.Status.Capacity.Storage().String() == "7Mi"
+		return !slices.ContainsFunc(c.Status.Conditions, isResizeError) && c.Status.Capacity.Storage().String() == "7Mi" &&
+			c.Status.AllocatedResources.Storage().String() == "7Mi"
 	})
 	f.awaitPV(claim, "expanded", func(pv *corev1.PersistentVolume) bool { return pv.Spec.Capacity.Storage().String() == "7Mi" })
 	f.awaitCapacities("3Mi")
