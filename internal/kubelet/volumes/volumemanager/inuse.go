@@ -64,7 +64,7 @@ func (m *Manager) useLocked(st *podState, resolved []resolution) {
 		}
 		if other := m.userLocked(r.volume.PV.Name, st.uid); other != nil {
 			st.blocked = true
-			r.hold = fmt.Errorf("%s: it uses the ReadWriteOncePod access mode and is already in use by another pod, %s", podvolumes.Describe(r.name), other.object())
+			r.hold = fmt.Errorf("%s: volume uses the ReadWriteOncePod access mode and is already in use by another pod, %s", podvolumes.Describe(r.name), other.object())
 			continue
 		}
 		st.volumes[r.id] = initialState(r.volume)

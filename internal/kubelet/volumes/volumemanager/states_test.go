@@ -145,7 +145,7 @@ func TestReadWriteOncePod(t *testing.T) {
 		a, b := podOf("a", claim("disk"), claim("same")), podOf("b", claim("disk"))
 		w.mount(a)
 		err := w.mountWithin(b, time.Minute)
-		if err == nil || !strings.Contains(err.Error(), `volume "disk": it uses the ReadWriteOncePod access mode and is already in use by another pod, Pod ns/pod-a`) {
+		if err == nil || !strings.Contains(err.Error(), `volume "disk": volume uses the ReadWriteOncePod access mode and is already in use by another pod, Pod ns/pod-a`) {
 			t.Errorf("err = %v", err)
 		}
 		w.restart()
