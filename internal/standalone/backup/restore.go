@@ -94,7 +94,7 @@ func (r RestoreConfig) fill(ctx context.Context, stage *Stage) (done Restored, e
 	}
 	node := &claimdata.Node{Instance: &instance.Instance{Root: stage.root, ID: done.ID}, Progress: r.Progress}
 	defer func() { err = errors.Join(err, node.Close()) }()
-	if node.Config, done.Start, err = stageSettings(stage, done.Index, done.ID, isCopy); err != nil {
+	if node.Config, done.Start, err = r.stageSettings(stage, done.Index, done.ID, isCopy); err != nil {
 		return done, err
 	}
 	if done.Volumes, err = planVolumes(ctx, node, backup.Volumes, r.Conflict, isCopy); err != nil {

@@ -33,7 +33,7 @@ type Start struct {
 // A node that is restored from its own backup retains its current settings, which are newer and name
 // files of this host. Any other gets the backup's as a configuration file, because the original file
 // and flags may not exist here, and reads the default manifest directory.
-func stageSettings(stage *Stage, index Index, id string, isCopy bool) (nodeconfig.Config, Start, error) {
+func (r RestoreConfig) stageSettings(stage *Stage, index Index, id string, isCopy bool) (nodeconfig.Config, Start, error) {
 	staged, here := &instance.Instance{Root: stage.Path()}, &instance.Instance{Root: stage.root}
 	current, _ := nodeconfig.LoadSaved(here) // damaged settings are replaced like missing ones
 	start := Start{Unit: current.Invocation.Unit, ManifestDir: here.ManifestDir()}
@@ -53,6 +53,10 @@ func stageSettings(stage *Stage, index Index, id string, isCopy bool) (nodeconfi
 		rebasePools(cfg, cfg.RootDir, here.Root)
 	}
 	cfg.Snapshots.Dir = rebase(cfg.Snapshots.Dir, cfg.RootDir, here.Root)
+	if cfg.Security.EncryptionKeyFile != "" {
+		cfg.Security.EncryptionKeyFile = r.KeyFile
+	}
+	cfg.Security.Audit.Path = rebase(cfg.Security.Audit.Path, cfg.RootDir, here.Root)
 	cfg.RootDir, cfg.ManifestDir = here.Root, start.ManifestDir
 	start.Config = here.Path(restoredConfig)
 	cfg.Invocation = nodeconfig.Invocation{Flags: []string{"--config=" + start.Config}, Dir: "/", Unit: start.Unit}
@@ -74,10 +78,10 @@ func hasOriginal(index Index, id, root string) (bool, error) {
 }
 
 // separate removes from the settings of a copy what it would share with its original: ports, the
-// pod subnet, the snapshot directory and disks. All its directory classes use the default pool.
+// pod subnet, the snapshot directory, the audit log and disks. All its directory classes use the default pool.
 func separate(cfg nodeconfig.Config) nodeconfig.Config {
 	cfg.APIPort, cfg.KubeletPort = new(0), new(0)
-	cfg.PodCIDR, cfg.Snapshots.Dir = "", ""
+	cfg.PodCIDR, cfg.Snapshots.Dir, cfg.Security.Audit.Path = "", "", ""
 	if _, isDisk := cfg.Disks.StorageClassMap[cfg.Disks.Default()]; isDisk {
 		cfg.Disks.DefaultClass = nil
 	}

@@ -43,6 +43,11 @@ type Snapshotter struct {
 	cfg SnapshotterConfig
 	dir string
 
+	store struct {
+		sync.Mutex      // held while the store is copied
+		closed     bool // Run has returned, so the store may be gone
+	}
+
 	mu      sync.Mutex // guards the fields below
 	overdue time.Time  // the start of the first attempt that has not succeeded; zero if there is none
 	err     error      // of the last attempt
@@ -53,8 +58,8 @@ func NewSnapshotter(cfg SnapshotterConfig) *Snapshotter {
 	return &Snapshotter{cfg: cfg, dir: cfg.Settings.Path(cfg.Instance)}
 }
 
-// Run writes snapshots until ctx is done. It then abandons an attempt in progress, because the
-// directory may be on a network filesystem that hangs.
+// Run writes snapshots until ctx is done. It then waits for a copy of the store, but abandons the
+// rest of an attempt, because the directory may be on a network filesystem that hangs.
 func (s *Snapshotter) Run(ctx context.Context) error {
 	period := s.cfg.Settings.Period()
 	if period == 0 {
@@ -69,7 +74,19 @@ func (s *Snapshotter) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	}
+	s.store.Lock()
+	defer s.store.Unlock()
+	s.store.closed = true
 	return nil
+}
+
+func (s *Snapshotter) copyStore(w io.Writer) error {
+	s.store.Lock()
+	defer s.store.Unlock()
+	if s.store.closed {
+		return errors.New("the agent is stopping")
+	}
+	return s.cfg.Store(w)
 }
 
 // attempt runs sync, records its result, and returns the delay before the next attempt.
@@ -126,7 +143,7 @@ func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
 		return fmt.Errorf("copy the store: %w", err)
 	}
 	defer func() { err = errors.Join(err, store.remove()) }()
-	if err := s.cfg.Store(store.writer()); err != nil {
+	if err := s.copyStore(store.writer()); err != nil {
 		return err
 	}
 	state, err := readState(in, store.Name())

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/hold"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/netpolicy"
@@ -99,6 +100,9 @@ func downLocked(ctx context.Context, in *instance.Instance, step func(string)) e
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return err
+	}
+	if err := hold.ThawAll(ctx, in); err != nil { // a frozen process handles no signal
+		step("cannot thaw the pods: " + err.Error())
 	}
 	if external := last.ContainerRuntimeEndpoint; external != "" {
 		if !isListening(ctx, external) {

@@ -96,12 +96,41 @@ func (n *Node) Restore(ctx context.Context, v *Volume, from treetar.Stream) erro
 		}
 	}
 	dir, err := n.locate(ctx, v)
-	if err == nil {
+	switch {
+	case errors.Is(err, errMissing):
+		return n.createDirectory(ctx, v, from)
+	case err != nil:
+		return err
+	case v.Kind == Directory:
+		return n.replaceDirectory(ctx, v, dir, from)
+	default:
 		return n.replace(ctx, dir, from)
 	}
-	if !errors.Is(err, errMissing) {
+}
+
+// replaceDirectory also replaces the record, which may say that the claim was deleted since the
+// backup. The provisioner would then hold the volume.
+func (n *Node) replaceDirectory(ctx context.Context, v *Volume, dir string, from treetar.Stream) error {
+	pool, err := n.poolOf(v)
+	if err != nil {
 		return err
 	}
+	current, err := pool.Record(v.dirName())
+	if err != nil {
+		return err
+	}
+	if current.Claim != v.Record.Claim {
+		return fmt.Errorf("its volume has since been given to claim %s: use --keep-volumes", current.Claim)
+	}
+	if err := n.replace(ctx, dir, from); err != nil {
+		return err
+	}
+	record := *v.Record
+	record.Bytes, record.Limit, record.Project = current.Bytes, current.Limit, current.Project
+	return pool.Update(v.dirName(), record)
+}
+
+func (n *Node) createDirectory(ctx context.Context, v *Volume, from treetar.Stream) error {
 	pool, quota, err := n.destination(v)
 	if err != nil {
 		return err

@@ -109,6 +109,12 @@ func thaw(ctx context.Context, in *instance.Instance, pods []Pod) error {
 	})
 }
 
+// ThawAll thaws the pods of a node whose agent is stopped. They are frozen if it was killed together
+// with a command.
+func ThawAll(ctx context.Context, in *instance.Instance) error {
+	return forEachDriver(ctx, in, func(cgroups *podcgroup.Manager) error { return cgroups.ThawAll(ctx) })
+}
+
 // CheckNoPods returns an error if pods run on a node whose agent is stopped. Nothing could then
 // keep them from writing.
 func CheckNoPods(ctx context.Context, in *instance.Instance) error {

@@ -1,0 +1,62 @@
+package podcgroup
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+func TestFreeze(t *testing.T) {
+	testenv.Need(t, "root")
+	m, err := New(Config{Parent: "/holdfast-freeze-" + number(int64(os.Getpid()))})
+	if err != nil {
+		t.Skipf("no cgroups: %v", err)
+	}
+	if err := errors.Join(m.Freeze(t.Context(), "missing"), m.Thaw("missing")); err != nil {
+		t.Errorf("a pod without a cgroup: %v", err)
+	}
+	group, err := m.Ensure(t.Context(), podWith("u", nothing))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cat := exec.Command("cat")
+	in, errIn := cat.StdinPipe()
+	out, errOut := cat.StdoutPipe()
+	if err := errors.Join(errIn, errOut, cat.Start()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := errors.Join(m.Thaw("u"), in.Close(), cat.Wait(), m.RemoveAll(context.WithoutCancel(t.Context()))); err != nil {
+			t.Error(err)
+		}
+	})
+	if has, err := m.HasProcesses("u"); has || err != nil {
+		t.Errorf("HasProcesses of an empty cgroup: got %t, %v", has, err)
+	}
+	f, _ := m.tree.freezer()
+	container := filepath.Join(f.mount, group, "container")
+	if err := errors.Join(os.Mkdir(container, 0o755), write(container, "cgroup.procs", number(int64(cat.Process.Pid))), m.Freeze(t.Context(), "u")); err != nil {
+		t.Fatal(err)
+	}
+	if has, err := m.HasProcesses("u"); !has || err != nil {
+		t.Errorf("HasProcesses: got %t, %v", has, err)
+	}
+	if state, err := os.ReadFile(filepath.Join(container, f.state)); !strings.Contains(string(state), f.frozen) {
+		t.Errorf("the container's state: got %q, %v", state, err)
+	}
+	if err := m.ThawAll(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprintln(in, "thawed")
+	if line, err := bufio.NewReader(out).ReadString('\n'); line != "thawed\n" {
+		t.Errorf("got %q, %v", line, err)
+	}
+}
