@@ -133,7 +133,7 @@ unit: ## tests that need neither root nor a runtime, with the race detector
 integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns ## tests of components on real parts (root)
 	@./test/runner/run integration
 
-e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/prometheus $(BIN)/tools/rsyslog ## black box: the binary, a real containerd, kubectl (root)
+e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/released $(BIN)/tools/prometheus $(BIN)/tools/rsyslog ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
 
 test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-user (PACKAGES=./...)
@@ -153,7 +153,7 @@ lifetime: build $(BIN)/tools/released ## an operator's steps and accidents in ra
 ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts leave nothing in the node: hours (root; HOLDFAST_AGEING_PODS=5000)
 	@./test/runner/run ageing
 
-conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1)
+conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster|netpol|storage GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1)
 	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' $(if $(RESUME),-resume)
 
 guest-test: build $(NFPM) ## tests in emulated machines: cgroup v2, quota, power cut, the deb on Debian (no root)

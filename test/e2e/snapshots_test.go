@@ -1,0 +1,91 @@
+//go:build full
+
+package e2e
+
+import (
+	"crypto/rand"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+)
+
+// awaitSnapshotOfNow returns a snapshot that was begun after the call.
+func (n *node) awaitSnapshotOfNow() (snapshot backup.Snapshot) {
+	n.t.Helper()
+	// The store is copied before the manifests are read, so only the second snapshot is certain.
+	for range 2 {
+		marker := "." + rand.Text()
+		writeFile(n.t, filepath.Join(n.root, "manifests", marker), "")
+		n.eventually("a snapshot is written", func() error {
+			snapshot, _ = backup.NewestSnapshot(n.openInstance())
+			if !slices.ContainsFunc(snapshot.Files, func(e backup.Entry) bool { return strings.HasSuffix(e.Name, marker) }) {
+				return errors.New("not yet")
+			}
+			return nil
+		})
+	}
+	return snapshot
+}
+
+// startAsPrinted runs the start command in the output of a restore.
+func (n *node) startAsPrinted(restored string) {
+	n.t.Helper()
+	_, command, found := strings.Cut(restored, "Start it with: ")
+	if !found {
+		n.t.Fatalf("no start command in:\n%s", restored)
+	}
+	n.mustShell(command)
+	in := n.openInstance()
+	n.instances[in.ID] = in
+}
+
+func TestSnapshotsOutliveAnEmptiedStore(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "snapshots")
+	n := newIsolatedHost(t).startNode(t, "snapshots: {interval: 1s, retain: 1, dir: "+dir+"}")
+	if empty := n.awaitSnapshotOfNow(); empty.Objects != 0 || empty.StoreUID == "" {
+		t.Errorf("a new node has %d objects in the store %q, want none", empty.Objects, empty.StoreUID)
+	}
+	n.kubectl("create", "configmap", "precious")
+	n.awaitSnapshotOfNow()
+	n.holdfast("down")
+	good, _ := backup.NewestSnapshot(n.openInstance())
+
+	n.startAsPrinted(n.holdfast("restore", "--empty"))
+	n.kubectl("create", "configmap", "other")
+	n.awaitSnapshotOfNow()
+	if err := containsAll(n.holdfast("snapshots"), good.Path); err != nil {
+		t.Fatal(err)
+	}
+
+	n.holdfast("down")
+	n.startAsPrinted(n.holdfast("restore", good.Path))
+	n.kubectl("get", "configmap", "precious")
+	last := n.awaitSnapshotOfNow() // so the configuration still applies
+	if err := containsAll(n.holdfast("uninstall", "--yes"), "the snapshots in "+filepath.Dir(last.Path)); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestBackupOfTheLastRelease(t *testing.T) {
+	t.Parallel()
+	released := mustAbs(filepath.Join(binDir, "tools", "released", "holdfast"))
+	if _, err := os.Stat(released); err != nil {
+		t.Fatalf(`%v (run "make bin/tools/released")`, err)
+	}
+	n := newIsolatedHost(t).newNode(t, "disks: {directoryClassMap: {local-path: {aliases: [from-the-backup]}}}")
+	file := filepath.Join(t.TempDir(), "node.tar.gz")
+	n.mustShell("holdfast() { " + released + ` "$@"; }
+		holdfast up --detach --node-name edge-1 ` + strings.Join(n.flags, " ") + `
+		holdfast kubectl create configmap precious
+		holdfast kubectl delete storageclass from-the-backup
+		holdfast backup ` + file + `
+		holdfast uninstall --yes`)
+	n.startAsPrinted(n.holdfast("restore", file))
+	n.kubectl("get", "configmap/precious", "storageclass/from-the-backup")
+}
