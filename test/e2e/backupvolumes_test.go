@@ -54,7 +54,7 @@ func TestClaimData(t *testing.T) {
 		t.Error(err)
 	}
 	moved.startAsPrinted(restored)
-	moved.wantNote(appPod, "original")
+	moved.readsNote(appPod, "original")
 	if path := moved.disk("default/app", lifecycle.StateBound).Path; !strings.HasPrefix(path, moved.root) {
 		t.Errorf("the volume is at %s, outside the new root directory", path)
 	}
@@ -67,8 +67,8 @@ func (n *node) demo(pod string, args ...string) string {
 	return n.kubectl(append([]string{"exec", pod, "--", "/demo"}, args...)...)
 }
 
-// wantNote waits until a pod responds, and checks its file /data/note.
-func (n *node) wantNote(pod, want string) {
+// readsNote waits until a pod responds, and checks its file /data/note.
+func (n *node) readsNote(pod, want string) {
 	n.t.Helper()
 	n.eventually("pod "+pod+" responds", func() error { return n.execEcho(pod) })
 	if got := n.demo(pod, "cat", "/data/note"); got != want+"\n" {
@@ -116,7 +116,7 @@ func testKilledExport(n *node) {
 	if err := export.Process.Kill(); err != nil || export.Wait() == nil {
 		n.t.Fatalf("kill the export: %v", err)
 	}
-	n.wantNote(appPod, "original")
+	n.readsNote(appPod, "original")
 	if after := containers(n.running(appPod)); after != before {
 		n.t.Errorf("the containers are %s, were %s", after, before)
 	}
@@ -162,7 +162,7 @@ func testExportWithoutAgent(n *node) {
 		n.t.Fatalf("kill the export: %v", err)
 	}
 	n.up()
-	n.wantNote(appPod, "original")
+	n.readsNote(appPod, "original")
 }
 
 func (n *node) createClaim(name, more string) {
@@ -241,5 +241,5 @@ func testRestoreInPlace(n *node, file string) {
 		n.t.Errorf("with --keep-volumes: got %q", got)
 	}
 	n.startAsPrinted(n.holdfast("restore", "--overwrite", file))
-	n.wantNote(appPod, "original")
+	n.readsNote(appPod, "original")
 }
