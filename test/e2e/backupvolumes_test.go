@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -70,17 +71,15 @@ func (n *node) demo(pod string, args ...string) string {
 // readsNote waits until a pod responds, and checks its file /data/note.
 func (n *node) readsNote(pod, want string) {
 	n.t.Helper()
-	n.eventually("pod "+pod+" responds", func() error { return n.execEcho(pod) })
+	n.eventually("pod "+pod+" responds", func() error {
+		if out, err := n.tryKubectl("", "exec", pod, "--", "/demo", "echo"); err != nil {
+			return errors.New(out)
+		}
+		return nil
+	})
 	if got := n.demo(pod, "cat", "/data/note"); got != want+"\n" {
 		n.t.Errorf("pod %s reads %q, want %q", pod, got, want)
 	}
-}
-
-func (n *node) execEcho(pod string) error {
-	if out, err := n.tryKubectl("", "exec", pod, "--", "/demo", "echo"); err != nil {
-		return errors.New(out)
-	}
-	return nil
 }
 
 // fails runs a script that must fail with a message.
@@ -104,10 +103,18 @@ func (n *node) stalledExport() (_ *exec.Cmd, stdout, stderr io.Reader) {
 	if line, _ := messages.ReadString('\n'); !strings.Contains(line, "frozen until it is read: "+appPod) {
 		n.t.Fatalf("the export says %q", line)
 	}
-	if n.execEcho(appPod) == nil {
+	if !n.hasFrozenPod() {
 		n.t.Error("the pod is not frozen")
 	}
 	return cmd, stdout, messages
+}
+
+func (n *node) hasFrozenPod() bool {
+	pods := n.openInstance().CgroupParent() + "/kubepods/besteffort/pod*"
+	return slices.ContainsFunc(glob(n.t, "/sys/fs/cgroup/freezer"+pods+"/freezer.state", "/sys/fs/cgroup"+pods+"/cgroup.events"), func(file string) bool {
+		state := read(n.t, file)
+		return strings.Contains(state, "FROZEN") || strings.Contains(state, "frozen 1")
+	})
 }
 
 func testKilledExport(n *node) {
