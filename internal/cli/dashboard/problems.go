@@ -106,7 +106,7 @@ func beginnings(current []health.Problem, past []control.PastProblem) []moment {
 	var moments []moment
 	for _, p := range all {
 		if p.IsError() {
-			moments = append(moments, moment{Time: p.Since, State: state{bad, p.String()}})
+			moments = append(moments, moment{Time: p.Since, State: state{bad, p.Summary()}})
 		}
 	}
 	return moments

@@ -69,7 +69,7 @@ func problemsOf(source control.Source, status *statusapi.Status) []health.Proble
 	}
 	return slices.DeleteFunc(slices.Clone(status.Problems), func(p health.Problem) bool {
 		ofOther := slices.ContainsFunc(status.Sources, func(s control.Source) bool { return s.Name != source.Name && listedBy(p, s) })
-		ofDirectory := source.Name == staticpod.SourceFile && !ofOther && p.Reason != "" && p.Reason != string(manifest.ReasonImageArchive)
+		ofDirectory := source.Name == staticpod.SourceFile && !ofOther && p.Reason != "" && p.Reason != manifest.ReasonImageArchive
 		return !ofDirectory && !listedBy(p, source)
 	})
 }

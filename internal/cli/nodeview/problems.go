@@ -17,7 +17,7 @@ import (
 const detailIndent = "      "
 
 // ProblemLine formats a problem on one line: location, object, field, message.
-func ProblemLine(p health.Problem) string { return cli.Visible(p.String()) }
+func ProblemLine(p health.Problem) string { return cli.Visible(p.Summary()) }
 
 // printVerdict writes the errors and warnings, or that there are none.
 func printVerdict(w io.Writer, r *control.Report, width int, now time.Time) {
@@ -86,7 +86,7 @@ func PrintPast(w io.Writer, past []control.PastProblem, format cli.Format) error
 	var text strings.Builder
 	grid := cli.NewGrid(&text, "began", "lasted", "severity", "code", "problem")
 	for _, p := range past {
-		grid.Row(p.Since.Local().Format("Mon Jan _2 15:04"), duration.HumanDuration(p.Until.Sub(p.Since)), p.Severity, p.Code, p.Problem)
+		grid.Row(p.Since.Local().Format("Mon Jan _2 15:04"), duration.HumanDuration(p.Until.Sub(p.Since)), p.Severity, p.Code, p.Summary())
 	}
 	if err := grid.Flush(); err != nil {
 		return err

@@ -33,7 +33,7 @@ func TestCorpus(t *testing.T) {
 				if f.Line == 0 {
 					t.Errorf("no line: %s", f)
 				}
-				if f.Suggestion == "" && f.Hint == "" && f.Reason != ReasonInvalid {
+				if f.Hint == "" && f.Reason != ReasonInvalid {
 					t.Errorf("no remedy: %s", f)
 				}
 				got.WriteString(f.String() + "\n")

@@ -41,8 +41,8 @@ func (d *decoder) report(line, col int, reason Reason, path, message, suggestion
 	}
 	d.problems = append(d.problems, Problem{
 		Line: line, Column: col, Reason: reason,
-		Kind: d.key.Kind, Namespace: d.key.Namespace, Name: d.key.Name,
-		Field: path, Message: message, Suggestion: suggestion, Hint: hint,
+		Object: d.key.object(),
+		Field:  path, Message: message, Hint: withSuggestion(suggestion, hint),
 	})
 }
 
@@ -150,7 +150,7 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 	k, f := d.parser.resolve(apiVersion, name)
 	if f != nil {
 		line, col := root.locate(f.Field)
-		d.report(line, col, f.Reason, f.Field, f.Message, f.Suggestion, f.Hint)
+		d.report(line, col, f.Reason, f.Field, f.Message, "", f.Hint)
 		return Kind{}, false
 	}
 	d.key.Group = k.GVK.Group

@@ -183,12 +183,12 @@ func (p *Parser) resolve(apiVersion, name string) (Kind, *Problem) {
 	case p.more != nil && !builtinGroup && strings.Contains(gvk.Group, ".") && gvk.Version != "":
 		return Kind{GVK: gvk}, nil // a CRD's group always has a dot
 	case otherVersion:
-		problem.Field, problem.Suggestion = "apiVersion", other.GVK.GroupVersion().String()
+		problem.Field, problem.Hint = "apiVersion", withSuggestion(other.GVK.GroupVersion().String(), "")
 		problem.Message = fmt.Sprintf("%s is not a version of %s", quoteOr(apiVersion, "an empty value"), name)
 	case name == "List" && apiVersion == "v1": // a top-level list does not get here
 		problem.Message, problem.Hint = "a list in a list", "put its items into the outer list"
 	case Nearest(name, names) != "":
-		problem.Suggestion = Nearest(name, names)
+		problem.Hint = withSuggestion(Nearest(name, names), "")
 	case p.more != nil || len(content.IsCIdentifier(name)) > 0:
 		problem.Hint = "`kubectl api-resources` lists the served kinds"
 	default:

@@ -80,8 +80,8 @@ func (d Document) Meta() metav1.Object { return d.Object.(metav1.Object) }
 func (d Document) Problem(reason Reason, fieldPath, message, hint string) Problem {
 	f := Problem{
 		File: d.File, Line: d.Line, Reason: reason,
-		Kind: d.Key.Kind, Namespace: d.Key.Namespace, Name: d.Key.Name,
-		Field: fieldPath, Message: message, Hint: hint,
+		Object: d.Key.object(),
+		Field:  fieldPath, Message: message, Hint: hint,
 	}
 	if d.root != nil {
 		f.Line, f.Column = d.root.locate(fieldPath)

@@ -91,7 +91,7 @@ func TestParseFileProblems(t *testing.T) {
 		{"decimal mode", "a.yaml", webPod + "  volumes: [{name: v, secret: {secretName: s, defaultMode: 755}}]\n", "a.yaml:9: Pod default/web: spec.volumes[0].secret.defaultMode: invalid value: 755: must be a number between 0 and 0777 (octal), both inclusive; 755 is read as a decimal number; write 0755 in YAML, or 493"},
 		{"JSON comment", "a.json", "{\n// web\n}", "a.json:2: not valid JSON: invalid character '/'; JSON has no comments; remove them, or use YAML"},
 		{"JSON trailing comma", "a.json", `{"kind": "Pod",}`, "a.json:1: not valid JSON: invalid character '}' looking for beginning of object key string; remove the trailing comma"},
-		{"spaces around the kind", "a.yaml", "apiVersion: v1\nkind: ' Pod '\n", "a.yaml:2:  Pod : kind: unknown kind \" Pod \" of \"v1\"; `kubectl api-resources` lists the served kinds"},
+		{"spaces around the kind", "a.yaml", "apiVersion: v1\nkind: ' Pod '\n", "a.yaml:2: Pod: kind: unknown kind \" Pod \" of \"v1\"; `kubectl api-resources` lists the served kinds"},
 		{"infinite", "a.yaml", "a: .inf\n", "a.yaml:1: the number .inf has no JSON form; write a finite number, or quotes around text"},
 	}
 	p := New()
@@ -136,7 +136,7 @@ func TestCheckRunnable(t *testing.T) {
 			}
 			got := ""
 			for _, p := range CheckRunnable(r.Documents[0]) {
-				got += itoa(p.Line) + " " + p.Text()
+				got += itoa(p.Line) + " " + Problem{Field: p.Field, Message: p.Message, Hint: p.Hint}.String()
 			}
 			if got != tt.want {
 				t.Errorf("got  %s\nwant %s", got, tt.want)
@@ -280,7 +280,7 @@ func TestProblemIdentity(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := tt.a.Same(tt.b); got != tt.same {
+			if got := SameAs(tt.a)(tt.b); got != tt.same {
 				t.Errorf("same: got %v, want %v", got, tt.same)
 			}
 		})

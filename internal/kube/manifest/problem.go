@@ -5,10 +5,12 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // A Reason classifies a problem, for metrics and events.
-type Reason string
+type Reason = string
 
 // Problem reasons.
 const (
@@ -29,76 +31,35 @@ const (
 	ReasonImageUnavailable Reason = "ImageUnavailable" // an edit waits for an image that cannot be pulled
 )
 
-// A Problem describes one error in one file, and its remedy.
-type Problem struct {
-	File   string `json:"file"`
-	Line   int    `json:"line,omitempty"`   // starts at 1; 0 means the whole file
-	Column int    `json:"column,omitempty"` // starts at 1; 0 if unknown
-	Reason Reason `json:"reason"`
+// A Problem is an error in one file, with its Reason and remedy. Its Object is set as far as it is
+// known. The node that reports it adds the Code.
+type Problem = health.Problem
 
-	// The object, as far as it is known.
-	Kind      string `json:"kind,omitempty"`
-	Namespace string `json:"namespace,omitempty"`
-	Name      string `json:"name,omitempty"`
-
-	Field      string `json:"field,omitempty"`      // `spec.containers[0].image`
-	Message    string `json:"message"`              // the error
-	Suggestion string `json:"suggestion,omitempty"` // the probable correct spelling
-	Hint       string `json:"hint,omitempty"`       // the remedy
-
-	// Since is when the problem was first seen, or zero if that is not tracked.
-	Since time.Time `json:"since,omitzero"`
+// object refers to the object with that key.
+func (k Key) object() health.Object {
+	return health.Object{Kind: k.Kind, Namespace: k.Namespace, Name: k.Name}
 }
 
-// Object returns the object as "Kind namespace/name", as far as it is known.
-func (f Problem) Object() string {
-	if f.Name == "" || f.Kind == "" {
-		return f.Kind + f.Name
+// withSuggestion starts a remedy with the probable correct spelling, unless that is empty.
+func withSuggestion(spelling, hint string) string {
+	if spelling == "" {
+		return hint
 	}
-	return Key{Kind: f.Kind, Namespace: f.Namespace, Name: f.Name}.String()
-}
-
-// String formats the problem as one line: position, object, field, error and remedy.
-func (f Problem) String() string {
-	var b strings.Builder
-	b.WriteString(f.File)
-	if f.Line > 0 {
-		fmt.Fprintf(&b, ":%d", f.Line)
-	}
-	b.WriteString(": ")
-	if obj := f.Object(); obj != "" {
-		b.WriteString(obj + ": ")
-	}
-	b.WriteString(f.Text())
-	return b.String()
-}
-
-// Text is like String, without the position and object.
-func (f Problem) Text() string {
-	var b strings.Builder
-	if f.Field != "" {
-		b.WriteString(f.Field + ": ")
-	}
-	b.WriteString(f.Message)
-	if f.Suggestion != "" {
-		fmt.Fprintf(&b, "; did you mean %q?", f.Suggestion)
-	}
-	if f.Hint != "" {
-		b.WriteString("; " + f.Hint)
-	}
-	return b.String()
+	return strings.TrimSpace(fmt.Sprintf("did you mean %q? %s", spelling, hint))
 }
 
 // Identity returns the problem without its time and line numbers, including those in its message,
 // which unrelated edits shift. Two problems with equal identities are the same problem.
-func (f Problem) Identity() Problem {
-	f.Line, f.Column, f.Since = 0, 0, time.Time{}
-	f.Message = lineInText.ReplaceAllString(f.Message, "${1}0")
-	return f
+func Identity(p Problem) Problem {
+	p.Line, p.Column, p.Since = 0, 0, time.Time{}
+	p.Message = lineInText.ReplaceAllString(p.Message, "${1}0")
+	return p
 }
 
 // lineInText matches a line number in a message: `at line 7`, `web.yaml:7`.
 var lineInText = regexp.MustCompile(`(\bline |\.(?i:json|ya?ml):)\d+`)
 
-// Same reports whether two problems have the same identity.
-func (f Problem) Same(o Problem) bool { return f.Identity() == o.Identity() }
+// SameAs returns a function that reports whether a problem has the identity of p.
+func SameAs(p Problem) func(Problem) bool {
+	return func(other Problem) bool { return Identity(p) == Identity(other) }
+}

@@ -137,7 +137,7 @@ func (p chunk) explain(problems []Problem) []Problem {
 	}
 	if err := textfile.CheckPasted(p.data); err != nil {
 		cause := textProblem(err, p.line)
-		cause.Kind, cause.Namespace, cause.Name = problems[0].Kind, problems[0].Namespace, problems[0].Name
+		cause.Object = problems[0].Object
 		return append([]Problem{cause}, problems...)
 	}
 	return problems

@@ -73,7 +73,7 @@ func decode(written, data []byte, problems []manifest.Problem) (content map[stri
 			top, _, _ := strings.Cut(strings.ReplaceAll(p.Field, "[", "."), ".")
 			delete(content, top)
 		case !tolerated(p):
-			return nil, errors.New(p.Text())
+			return nil, errors.New(manifest.Problem{Field: p.Field, Message: p.Message, Hint: p.Hint}.String())
 		}
 	}
 	return content, convert(content, new(v1beta1.KubeletConfiguration))

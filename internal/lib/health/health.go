@@ -22,6 +22,7 @@ type Problem struct {
 
 	File   string `json:"file,omitempty"`
 	Line   int    `json:"line,omitempty"`   // 1-based; 0 for the whole file
+	Column int    `json:"column,omitempty"` // 1-based; 0 if unknown
 	Reason string `json:"reason,omitempty"` // for manifests, such as "UnknownField"
 	Object Object `json:"object,omitzero"`
 	Field  string `json:"field,omitempty"` // "spec.containers[0].image"
@@ -59,8 +60,11 @@ func (p Problem) Place() string {
 	return p.File
 }
 
-// String formats the problem as one line: place, object, field and cause.
-func (p Problem) String() string {
+// String formats the problem as one line, with its remedy.
+func (p Problem) String() string { return joinKnown("; ", p.Summary(), p.Hint) }
+
+// Summary formats the problem as one line: place, object, field and cause.
+func (p Problem) Summary() string {
 	return joinKnown(": ", p.Place(), p.Object.String(), p.Field, p.Message)
 }
 

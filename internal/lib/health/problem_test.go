@@ -43,7 +43,7 @@ func TestReleasedJSON(t *testing.T) {
 	if got, err := json.Marshal(p); err != nil || string(got) != released {
 		t.Errorf("got %s, %v, want %s", got, err, released)
 	}
-	if got, want := p.String(), "web.yaml:7: Pod default/web: spec.imag: unknown field"; got != want || p.Object != Pod("default", "web") {
+	if got, want := p.Summary(), "web.yaml:7: Pod default/web: spec.imag: unknown field"; got != want || p.Object != Pod("default", "web") {
 		t.Errorf("got %q of %#v, want %q", got, p.Object, want)
 	}
 }

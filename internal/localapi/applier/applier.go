@@ -209,7 +209,7 @@ func (a *Applier) Run(ctx context.Context) error {
 // its Since.
 func (a *Applier) report(problems []manifest.Problem) {
 	for i, p := range problems {
-		if j := slices.IndexFunc(a.problems, p.Same); j >= 0 {
+		if j := slices.IndexFunc(a.problems, manifest.SameAs(p)); j >= 0 {
 			problems[i].Since = a.problems[j].Since
 			continue
 		}

@@ -98,7 +98,7 @@ func (r *Recorder) current() map[string]manifest.Problem {
 	all := map[string]manifest.Problem{}
 	for _, problems := range r.mu.current {
 		for _, f := range problems {
-			all[f.Identity().String()] = f
+			all[manifest.Identity(f).String()] = f
 		}
 	}
 	return all

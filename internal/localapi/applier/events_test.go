@@ -18,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // fakeEvents stores events, or returns a configured error.
@@ -73,7 +74,7 @@ func TestRecorder(t *testing.T) {
 			}
 		}
 		problem := manifest.Problem{File: "a.yaml", Line: 3, Reason: manifest.ReasonSyntax, Message: "bad", Since: time.Now()}
-		duplicate := manifest.Problem{File: "b.yaml", Line: 1, Kind: "Pod", Namespace: "default", Name: "web", Reason: manifest.ReasonDuplicate, Message: "twice"}
+		duplicate := manifest.Problem{File: "b.yaml", Line: 1, Object: health.Pod("default", "web"), Reason: manifest.ReasonDuplicate, Message: "twice"}
 		const warn = "Node n1 Warning InvalidManifest a.yaml:3: bad"
 		const heal = "Node n1 Normal ManifestHealed resolved: a.yaml:3: bad"
 

@@ -195,7 +195,7 @@ func (d *Dir) setProblem(file string, err error, hint string) {
 	f := manifest.Problem{
 		File: filepath.Join(filepath.Base(d.cfg.Dir), file), Reason: manifest.ReasonImageArchive, Message: err.Error(), Hint: hint, Since: time.Now(),
 	}
-	if had && old.Same(f) {
+	if had && manifest.Identity(old) == manifest.Identity(f) {
 		return
 	}
 	d.problems[file] = f

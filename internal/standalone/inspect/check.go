@@ -80,7 +80,7 @@ func checkApplicable(docs []manifest.Document, crds []apiextensionsv1.CustomReso
 	charts, docs := helmchart.Split(docs)
 	invalid = apikinds.CheckCustomResources(docs, crds...)
 	for _, p := range helmchart.CheckSet(charts) {
-		key := manifest.Key{Group: helmchart.Group, Kind: p.Kind, Namespace: p.Namespace, Name: p.Name}
+		key := manifest.Key{Group: helmchart.Group, Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}
 		invalid[key] = append(invalid[key], p)
 	}
 	for _, d := range docs {

@@ -101,7 +101,7 @@ func TestCheckNamesTheField(t *testing.T) {
 			t.Errorf("%s: %+v, %v", file, got, err)
 			continue
 		}
-		want.Code, want.Severity = health.ManifestInvalid, health.Error
+		want.Code, want.Severity, want.Column = health.ManifestInvalid, health.Error, got.Problems[0].Column
 		if diff := cmp.Diff(got.Problems[0], want); diff != "" {
 			t.Errorf("%s: got (-), want (+):\n%s", file, diff)
 		}

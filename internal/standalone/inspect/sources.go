@@ -87,7 +87,7 @@ func AddSourceProblems(sources []control.Source, problems []health.Problem) []co
 		for _, f := range problems {
 			if f.Source == sources[i].Name {
 				markLeftOut(sources[i].Objects, f.Object)
-				f.Reason = string(manifest.ReasonDuplicate)
+				f.Reason = manifest.ReasonDuplicate
 				sources[i].Problems = append(sources[i].Problems, f)
 			}
 		}
@@ -120,28 +120,14 @@ func sourceState(lastGood time.Time, failed string, known bool) control.SourceSt
 	}
 }
 
-// ManifestProblems converts manifest problems for a report.
+// ManifestProblems returns the problems of files as errors with codes. The result is never nil.
 func ManifestProblems(problems []manifest.Problem) []health.Problem {
-	shown := make([]health.Problem, len(problems))
-	for i, f := range problems {
-		hint := f.Hint
-		if f.Suggestion != "" {
-			hint = strings.TrimSuffix(fmt.Sprintf("did you mean %q? %s", f.Suggestion, f.Hint), " ")
-		}
-		shown[i] = health.Problem{
-			Code:     manifestCode(f.Reason),
-			Severity: health.Error,
-			File:     f.File,
-			Line:     f.Line,
-			Reason:   string(f.Reason),
-			Object:   health.Object{Kind: f.Kind, Namespace: f.Namespace, Name: f.Name},
-			Field:    f.Field,
-			Message:  f.Message,
-			Hint:     hint,
-			Since:    f.Since,
-		}
+	coded := make([]health.Problem, len(problems))
+	for i, p := range problems {
+		p.Code, p.Severity = manifestCode(p.Reason), health.Error
+		coded[i] = p
 	}
-	return shown
+	return coded
 }
 
 func manifestCode(reason manifest.Reason) health.Code {

@@ -56,7 +56,7 @@ func TestDirSource(t *testing.T) {
 	docs := manifest.New().Parse("a.yaml", []byte(twoDocuments)).Documents
 	got := DirSource("/m", "Edge-1", manifestdir.State{LastGood: time.Now(), Set: manifestdir.Set{
 		Known: true, Documents: docs, Kept: []manifest.Key{docs[1].Key}, Ignored: []string{"web.yaml.bak", "more/"},
-		Problems: []manifest.Problem{{File: "b.yaml", Line: 3, Reason: manifest.ReasonUnknownField, Message: "unknown field", Suggestion: "args", Hint: "mend it"}},
+		Problems: []manifest.Problem{{File: "b.yaml", Line: 3, Reason: manifest.ReasonUnknownField, Message: "unknown field", Hint: "fix it"}},
 	}})
 	got.LastGood = time.Time{}
 	want := control.Source{
@@ -65,7 +65,7 @@ func TestDirSource(t *testing.T) {
 			{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-edge-1", Place: "a.yaml:1"},
 			{Kind: "ConfigMap", Namespace: "default", Name: "word", Place: "a.yaml:8", Kept: true},
 		},
-		Problems: []health.Problem{{Code: health.ManifestInvalid, Severity: health.Error, File: "b.yaml", Line: 3, Reason: "UnknownField", Message: "unknown field", Hint: `did you mean "args"? mend it`}},
+		Problems: []health.Problem{{Code: health.ManifestInvalid, Severity: health.Error, File: "b.yaml", Line: 3, Reason: "UnknownField", Message: "unknown field", Hint: "fix it"}},
 		Ignored: []control.IgnoredFile{
 			{File: "web.yaml.bak", Reason: "not a manifest: the name must end in .yaml, .yml or .json"},
 			{File: "more/", Reason: "subdirectories are not read"},

@@ -224,12 +224,12 @@ func (s *state) holdRenames(prev state, r scanResult) {
 func withSince(problems, before []manifest.Problem, now time.Time) []manifest.Problem {
 	since := make(map[manifest.Problem]time.Time, len(before))
 	for _, f := range before {
-		since[f.Identity()] = f.Since
+		since[manifest.Identity(f)] = f.Since
 	}
 	dated := slices.Clone(problems)
 	for i, f := range dated {
 		dated[i].Since = now
-		if t, ok := since[f.Identity()]; ok {
+		if t, ok := since[manifest.Identity(f)]; ok {
 			dated[i].Since = t
 		}
 	}

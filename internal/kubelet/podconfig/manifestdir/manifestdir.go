@@ -242,12 +242,12 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 func (d *Dir) report(before, now Set) {
 	old, current := identities(before.Problems), identities(now.Problems)
 	for _, f := range now.Problems {
-		if !old[f.Identity()] {
+		if !old[manifest.Identity(f)] {
 			d.log.Warn("invalid manifest; keeping the last valid version", "problem", f.String())
 		}
 	}
 	for _, f := range before.Problems {
-		if !current[f.Identity()] {
+		if !current[manifest.Identity(f)] {
 			d.log.Info("manifest problem resolved", "problem", f.String())
 		}
 	}
@@ -261,7 +261,7 @@ func (d *Dir) report(before, now Set) {
 func identities(problems []manifest.Problem) map[manifest.Problem]bool {
 	all := make(map[manifest.Problem]bool, len(problems))
 	for _, f := range problems {
-		all[f.Identity()] = true
+		all[manifest.Identity(f)] = true
 	}
 	return all
 }

@@ -34,7 +34,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 func (m *metrics) observe(s Set) {
 	m.errors.Reset()
 	for _, f := range s.Problems {
-		m.errors.WithLabelValues(f.File, string(f.Reason)).Inc()
+		m.errors.WithLabelValues(f.File, f.Reason).Inc()
 	}
 	m.documents.Set(float64(len(s.Documents)))
 	m.kept.Set(float64(len(s.Kept)))

@@ -41,7 +41,7 @@ func lines(s Set) []string {
 		all = append(all, d.File+" "+d.Key.Name)
 	}
 	for _, f := range s.Problems {
-		all = append(all, "wrong "+f.File+" "+string(f.Reason))
+		all = append(all, "wrong "+f.File+" "+f.Reason)
 	}
 	for _, name := range s.Ignored {
 		all = append(all, "ignored "+name)

@@ -59,7 +59,7 @@ func partial(a payload) bool {
 	}
 	return slices.ContainsFunc(a.problems, func(f manifest.Problem) bool {
 		switch {
-		case f.Kind == "" || f.Name == "":
+		case f.Object.Kind == "" || f.Object.Name == "":
 			return true
 		case f.Reason == manifest.ReasonRejected || f.Reason == manifest.ReasonUnsupported:
 			return false

@@ -86,7 +86,7 @@ func duplicate(d, winner manifest.Document) manifest.Problem {
 
 // keyOf returns the key of the pod that a problem refers to.
 func keyOf(f manifest.Problem) manifest.Key {
-	return manifest.Key{Kind: f.Kind, Namespace: cmp.Or(f.Namespace, manifest.DefaultNamespace), Name: f.Name}
+	return manifest.Key{Kind: f.Object.Kind, Namespace: cmp.Or(f.Object.Namespace, manifest.DefaultNamespace), Name: f.Object.Name}
 }
 
 // requestFailed retains every document and adds the problem.
@@ -126,7 +126,7 @@ func (s state) finish(prev state, now time.Time) state {
 // failed returns why the last response is unusable, and since when.
 func (s state) failed() (why string, since time.Time) {
 	for _, f := range s.set.Problems {
-		if s.outage != nil && f.Same(*s.outage) {
+		if s.outage != nil && manifest.Identity(f) == manifest.Identity(*s.outage) {
 			return f.Message, f.Since
 		}
 	}
@@ -140,11 +140,11 @@ func (s state) failed() (why string, since time.Time) {
 func withSince(problems, before []manifest.Problem, now time.Time) []manifest.Problem {
 	since := make(map[manifest.Problem]time.Time, len(before))
 	for _, f := range before {
-		since[f.Identity()] = f.Since
+		since[manifest.Identity(f)] = f.Since
 	}
 	for i, f := range problems {
 		problems[i].Since = now
-		if t, ok := since[f.Identity()]; ok {
+		if t, ok := since[manifest.Identity(f)]; ok {
 			problems[i].Since = t
 		}
 	}

@@ -280,12 +280,12 @@ func (u *URL) updateState() {
 // report logs new and resolved problems.
 func (u *URL) report(before, now Set) {
 	for _, f := range now.Problems {
-		if !slices.ContainsFunc(before.Problems, f.Same) {
+		if !slices.ContainsFunc(before.Problems, manifest.SameAs(f)) {
 			u.log.Warn("invalid manifest URL response; keeping the last valid version", "problem", f.String())
 		}
 	}
 	for _, f := range before.Problems {
-		if !slices.ContainsFunc(now.Problems, f.Same) {
+		if !slices.ContainsFunc(now.Problems, manifest.SameAs(f)) {
 			u.log.Info("manifest URL problem resolved", "problem", f.String())
 		}
 	}

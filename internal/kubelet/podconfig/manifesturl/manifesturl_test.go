@@ -138,7 +138,7 @@ func say(s Set) string {
 		words = append(words, word)
 	}
 	for _, f := range s.Problems {
-		words = append(words, "!"+string(f.Reason))
+		words = append(words, "!"+f.Reason)
 	}
 	if !s.Known {
 		words = append(words, "?")

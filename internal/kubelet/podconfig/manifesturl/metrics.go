@@ -56,7 +56,7 @@ func (m *metrics) good(at time.Time) { m.last.Set(float64(at.Unix())) }
 func (m *metrics) observe(s Set) {
 	m.errors.Reset()
 	for _, f := range s.Problems {
-		m.errors.WithLabelValues(string(f.Reason)).Inc()
+		m.errors.WithLabelValues(f.Reason).Inc()
 	}
 	m.documents.Set(float64(len(s.Documents)))
 	m.kept.Set(float64(len(s.Kept)))

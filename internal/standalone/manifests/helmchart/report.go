@@ -23,7 +23,7 @@ func (r *report) add(op *operation, state *releaseState) {
 	if op.chart == nil {
 		if state.err != nil {
 			r.problems = append(r.problems, manifest.Problem{
-				Reason: manifest.ReasonHelm, Kind: chartKind, Namespace: op.release.Namespace, Name: op.release.Name,
+				Reason: manifest.ReasonHelm, Object: health.Object{Kind: chartKind, Namespace: op.release.Namespace, Name: op.release.Name},
 				Message: state.err.Error(), Hint: "retrying; `holdfast helm uninstall` would erase the data of its claims",
 			})
 		}

@@ -54,7 +54,7 @@ func expect(t *testing.T, in Input, want ...string) []health.Problem {
 	problems := Evaluate(in)
 	var got []string
 	for _, p := range problems {
-		got = append(got, fmt.Sprint(p.Severity, " ", p.Code, " ", p))
+		got = append(got, fmt.Sprint(p.Severity, " ", p.Code, " ", p.Summary()))
 		if p.Hint == "" && len(in.Reported) == 0 {
 			t.Errorf("%s has no remedy", p)
 		}
