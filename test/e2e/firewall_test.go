@@ -127,7 +127,7 @@ func TestNftablesFirewall(t *testing.T) {
 		if out, _ := n.try("doctor"); !strings.Contains(out, chain) {
 			t.Errorf("the doctor does not name the chain %s:\n%s", chain, out)
 		}
-		remedy := regexp.MustCompile(`nft '[^']+'`).FindString(problemText(n.report().Problems))
+		remedy := regexp.MustCompile(`nft '[^']+'`).FindString(fmt.Sprint(n.report().Problems))
 		w.host.run(t, remedy)
 		n.eventually("every path works after "+remedy, connected)
 	}

@@ -76,7 +76,7 @@ func (n *node) hasErrors(want ...string) func() error {
 			got = append(got, fmt.Sprint(p.Code, " ", p.Object))
 		}
 		if !slices.Equal(got, want) {
-			return fmt.Errorf("want %q, got %q:\n%s", want, got, problemText(problems))
+			return fmt.Errorf("want %q, got %q: %v", want, got, problems)
 		}
 		return nil
 	}
@@ -144,6 +144,9 @@ func TestHealth(t *testing.T) {
 		n.remove("typo.yaml")
 		n.eventually("the errors", broken)
 		n.holdfast("restart")
+		if got := fmt.Sprint(n.report().Warnings); !strings.Contains(got, "more than its size") {
+			t.Errorf("the restart has ended the claim's problem: %s", got)
+		}
 		shows("status --past", "error ManifestInvalid typo.yaml")
 		if after, err := measured(); after < before {
 			t.Errorf("%v s of history after the restart, %v s before: %v", after, before, err)
@@ -185,7 +188,8 @@ func TestHealth(t *testing.T) {
 			t.Errorf("the history has the files %q, want those of usage and problems", files)
 		}
 		n.remove("broken.yaml")
-		n.kubectl("delete", "job/report", "--ignore-not-found") // pruning retains a finished Job for a while
+		n.eventually("only the finished Job is retained", n.hasErrors("JobFailed Job default/report"))
+		n.kubectl("delete", "job/report")
 		n.eventually("no error is left", n.hasErrors())
 		n.holdfast("status")
 	})

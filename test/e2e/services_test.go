@@ -50,7 +50,7 @@ func (n *node) getService(name string) *v1.Service {
 
 // hasProblem returns a check that the node's report has a problem with the texts.
 func (n *node) hasProblem(texts ...string) func() error {
-	return func() error { return containsAll(problemText(n.report().Problems), texts...) }
+	return func() error { return containsAll(fmt.Sprint(n.report().Problems), texts...) }
 }
 
 // refuses returns a check that a request is rejected rather than dropped.

@@ -200,7 +200,7 @@ func testLimitedDirectory(n *node) {
 		n.t.Errorf("12 MiB into a volume of 8: %s", out)
 	}
 	apply("1Ti")
-	n.eventually("status reports the lack of capacity", func() error { return containsAll(problemText(n.report().Problems), "insufficient capacity") })
+	n.eventually("status reports the lack of capacity", func() error { return containsAll(fmt.Sprint(n.report().Problems), "insufficient capacity") })
 	apply("32Mi")
 	n.kubectl("wait", "pvc/small", "--for=jsonpath={.status.capacity.storage}=32Mi", "--timeout=3m")
 	n.kubectl("exec", "small", "--", "/demo", "burn", "disk", "/data/second", "12Mi")

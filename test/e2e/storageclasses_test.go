@@ -46,7 +46,7 @@ disks:
 	}
 	n.eventually("status and an event explain the missing class", func() error {
 		const remedy = `add "standard" to disks.directoryClassMap.local-path.aliases`
-		return errors.Join(containsAll(problemText(n.report().Problems), remedy), containsAll(n.kubectl("events", "--for=pvc/foreign"), remedy))
+		return errors.Join(containsAll(fmt.Sprint(n.report().Problems), remedy), containsAll(n.kubectl("events", "--for=pvc/foreign"), remedy))
 	})
 
 	t.Log("a claim gets its data back after uninstall and up")

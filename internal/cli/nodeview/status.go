@@ -5,10 +5,12 @@ package nodeview
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -43,7 +45,7 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 		{len(r.Workloads) > 0, func(w io.Writer) error { return printWorkloads(w, r.Workloads) }},
 		{len(r.Services) > 0, func(w io.Writer) error { return printServices(w, r.Services) }},
 		{len(r.Pods) > 0, func(w io.Writer) error { return printPods(w, r.Pods, format, now) }},
-		{len(r.Components) > 0, func(w io.Writer) error { return printComponents(w, r.Components, now) }},
+		{len(r.Components) > 0, func(w io.Writer) error { return printComponents(w, r.Components, r.Problems, now) }},
 		{len(r.Sources) > 0, func(w io.Writer) error { return printSources(w, r.Sources, now) }},
 		{len(r.Images) > 0, func(w io.Writer) error { return printImages(w, r.Images) }},
 		{len(r.Certificates) > 0 && format == cli.Wide, func(w io.Writer) error { return printCertificates(w, r.Certificates) }},
@@ -72,9 +74,13 @@ func printCertificates(w io.Writer, certificates []control.Certificate) error {
 	return grid.Flush()
 }
 
-func printComponents(w io.Writer, components []control.Component, now time.Time) error {
+// printComponents leaves out a message that one of the problems has.
+func printComponents(w io.Writer, components []control.Component, problems []health.Problem, now time.Time) error {
 	grid := cli.NewGrid(w, "component", "state", "since", "message")
 	for _, p := range components {
+		if slices.ContainsFunc(problems, func(q health.Problem) bool { return strings.Contains(q.Message, p.Message) }) && p.State == control.Failing {
+			p.Message = ""
+		}
 		grid.Row(p.Name, p.State, cli.Age(p.Since, now), p.Message)
 	}
 	return grid.Flush()

@@ -105,6 +105,11 @@ func Sort(problems []Problem) {
 	})
 }
 
+// Has reports whether one of the problems has the code.
+func Has(problems []Problem, code Code) bool {
+	return slices.ContainsFunc(problems, func(p Problem) bool { return p.Code == code })
+}
+
 // Split separates errors from warnings, and keeps their order. errors is never nil.
 func Split(problems []Problem) (errors, warnings []Problem) {
 	errors = []Problem{}

@@ -19,8 +19,7 @@ import (
 
 const (
 	retention = 7 * 24 * time.Hour
-	// relapse is how soon a problem must return to continue its episode. It also bridges a restart of
-	// the agent, after which usage is unknown for a minute.
+	// relapse is how soon a problem must return to continue its episode.
 	relapse = 10 * time.Minute
 
 	// These bound the file to about 150 KB, and its writes to half of the history's budget.
@@ -66,19 +65,20 @@ func (e *episodes) update(problems []health.Problem, now time.Time) {
 	}
 	for i := range e.list {
 		if !current[i] && e.list[i].Until.IsZero() {
-			e.list[i].Until, e.changed = now, true
+			e.list[i].Until, e.list[i].Hint, e.changed = now, "", true // a remedy is of no use now
 		}
 	}
 	e.expire(now)
 }
 
-// summary returns what is retained of a problem. Its remedy and log are of no use once it has ended.
+// summary returns what is retained of a problem.
 func summary(p health.Problem, since time.Time) health.Problem {
 	if len(p.Message) > maxMessage {
 		p.Message = strings.ToValidUTF8(p.Message[:maxMessage], "") + "…"
 	}
 	return health.Problem{
-		Code: p.Code, Severity: p.Severity, File: p.File, Line: p.Line, Object: p.Object, Field: p.Field, Message: p.Message, Since: since,
+		Code: p.Code, Severity: p.Severity, File: p.File, Line: p.Line, Object: p.Object, Field: p.Field, Message: p.Message, Hint: p.Hint,
+		Since: since,
 	}
 }
 
@@ -92,6 +92,16 @@ func (e *episodes) expire(now time.Time) {
 		}
 		return expired
 	})
+}
+
+func (e *episodes) ongoing() []health.Problem {
+	var problems []health.Problem
+	for _, p := range e.list {
+		if p.Until.IsZero() {
+			problems = append(problems, p.Problem)
+		}
+	}
+	return problems
 }
 
 func (e *episodes) ended() []control.PastProblem {

@@ -40,6 +40,8 @@ type Monitor struct {
 	recording bool
 	current   []health.Problem
 	episodes  episodes
+	inherited []health.Problem // those that were going on when the last process stopped
+	started   time.Time        // of recording
 	saveErr   error
 }
 
@@ -59,7 +61,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 		m.cfg.Log.Warn("cannot read past problems; starting without them", "err", err)
 	}
 	m.mu.Lock()
-	m.episodes = restored
+	m.episodes, m.inherited = restored, restored.ongoing()
 	m.mu.Unlock()
 
 	tick := time.NewTicker(period)
@@ -89,7 +91,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 func (m *Monitor) setRecording(on bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.recording = on
+	m.recording, m.started = on, time.Now()
 }
 
 // Problems evaluates the problems now, and returns them as Record does.
@@ -103,10 +105,14 @@ func (m *Monitor) Record(ctx context.Context, problems []health.Problem) []healt
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	problems = slices.Clone(problems)
-	if has(problems, health.StatusIncomplete) {
+	if health.Has(problems, health.StatusIncomplete) {
 		problems = append(problems, unverified(m.current, problems)...)
 	}
-	if m.saveErr != nil && !has(problems, health.HistoryNotSaved) {
+	if m.recording {
+		m.inherited = unmeasured(m.inherited, problems, time.Since(m.started))
+		problems = append(problems, m.inherited...)
+	}
+	if m.saveErr != nil && !health.Has(problems, health.HistoryNotSaved) {
 		problems = append(problems, health.Problem{
 			Code: health.HistoryNotSaved, Severity: health.Warning, File: m.cfg.File, Message: m.saveErr.Error(),
 			Hint: "make the directory writable, or free disk space",
@@ -124,15 +130,28 @@ func (m *Monitor) Record(ctx context.Context, problems []health.Problem) []healt
 	return problems
 }
 
-func has(problems []health.Problem, code health.Code) bool {
-	return slices.ContainsFunc(problems, func(p health.Problem) bool { return p.Code == code })
-}
-
 // unverified returns the earlier problems of API objects that an evaluation without the API lacks.
 // They are retained, because an outage does not end them.
 func unverified(before, now []health.Problem) []health.Problem {
 	return slices.DeleteFunc(slices.Clone(before), func(p health.Problem) bool {
 		return p.Object.Namespace == "" || p.File != "" || slices.ContainsFunc(now, func(q health.Problem) bool { return q.Key() == p.Key() })
+	})
+}
+
+// unmeasured returns the last process's problems of usage that this one, after running for a while,
+// may not have had the time to find again.
+func unmeasured(inherited, now []health.Problem, running time.Duration) []health.Problem {
+	const measurement, forecast = 90 * time.Second, 5 * time.Minute
+	return slices.DeleteFunc(inherited, func(p health.Problem) bool {
+		var needs time.Duration
+		switch p.Code {
+		case health.VolumeFull, health.VolumeOverSize:
+			needs = measurement
+		case health.VolumeFilling, health.NodeDiskFilling:
+			needs = forecast
+		default:
+		}
+		return running >= needs || slices.ContainsFunc(now, func(q health.Problem) bool { return q.Key() == p.Key() })
 	})
 }
 

@@ -134,6 +134,28 @@ func TestStartupIsNotRecordedUnlessItLasts(t *testing.T) {
 	})
 }
 
+func TestRestartEndsNoProblemOfUsage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "problems.json")
+		full := health.Problem{Code: health.VolumeFull, Severity: health.Error, Message: "full", Hint: "enlarge it"}
+		n := startNode(t, file, full, crash)
+		close(n.ready)
+		n.have(period, full, crash)
+		n.stop()
+
+		n = startNode(t, file)
+		defer n.stop()
+		close(n.ready)
+		n.have(period)
+		if got := n.Current(); len(got) != 1 || got[0].String() != "full; enlarge it" {
+			t.Errorf("before the volume is measured again: got %v", got)
+		}
+		if n.have(period); len(n.Current()) != 0 {
+			t.Errorf("once it has been measured: got %v", n.Current())
+		}
+	})
+}
+
 func TestOutageEndsNoProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t, filepath.Join(t.TempDir(), "problems.json"), crash)
@@ -155,13 +177,13 @@ func TestDamagedOrUnwritableFile(t *testing.T) {
 		n := startNode(t, file, crash)
 		defer n.stop()
 		close(n.ready)
-		if n.have(period, crash); !has(n.Current(), health.HistoryNotSaved) || !has(n.Current(), health.CrashLoop) {
+		if n.have(period, crash); !health.Has(n.Current(), health.HistoryNotSaved) || !health.Has(n.Current(), health.CrashLoop) {
 			t.Errorf("got %v, want the crash and the failure to save it", n.Current())
 		}
 		if err := os.RemoveAll(file); err != nil {
 			t.Fatal(err)
 		}
-		if n.have(2*saveInterval, crash); has(n.Current(), health.HistoryNotSaved) {
+		if n.have(2*saveInterval, crash); health.Has(n.Current(), health.HistoryNotSaved) {
 			t.Errorf("after the repair: %v", n.Current())
 		}
 	})

@@ -40,8 +40,7 @@ func (e *evaluation) containerProblems(pod *v1.Pod) []health.Problem {
 	}
 	// A container that survives the loss of a process has nothing about it in its status.
 	kill := e.lastEvent(eventUID(pod), reason.OOMKilling)
-	known := slices.ContainsFunc(problems, func(p health.Problem) bool { return p.Code == health.OutOfMemory })
-	if kill != nil && !known && e.Now.Sub(lastSeen(kill)) <= recent {
+	if kill != nil && !health.Has(problems, health.OutOfMemory) && e.Now.Sub(lastSeen(kill)) <= recent {
 		problems = append(problems, health.Problem{
 			Code: health.OutOfMemory, Severity: health.Warning, Message: kill.Message, Hint: moreMemory, Since: lastSeen(kill),
 		})
@@ -109,8 +108,11 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	case exit.ExitCode == 0:
 		p.Hint = "a command that finishes belongs in a Job"
 	}
-	if s.RestartCount > 0 {
-		p.Message += fmt.Sprintf(" (restarts: %d)", s.RestartCount)
+	switch {
+	case s.RestartCount == 1:
+		p.Message += ", 1 restart"
+	case s.RestartCount > 1:
+		p.Message += fmt.Sprintf(", %d restarts", s.RestartCount)
 	}
 	return p, p.Severity != ""
 }

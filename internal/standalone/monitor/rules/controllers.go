@@ -43,7 +43,7 @@ func (e *evaluation) jobProblems() []health.Problem {
 		}
 		p := health.Problem{
 			Code: health.JobFailed, Severity: health.Error, Object: owner, Message: outcome.Message, Since: outcome.LastTransitionTime.Time,
-			Hint: "remove the cause; " + e.command("delete", workloads.Ref("Job", job)) + " ends this problem, and deletes the logs",
+			Hint: "remove the cause; " + e.command("delete", workloads.Ref("Job", job)) + " deletes the Job and its logs, and runs it again if it has a manifest",
 		}
 		if pod := lastPods[job.UID]; pod != nil && outcome.Reason != batchv1.JobReasonDeadlineExceeded {
 			p.Pod = pod.Name

@@ -69,5 +69,5 @@ func (e *evaluation) nodeIsDown(name string) bool {
 	if i := slices.IndexFunc(e.Nodes, func(n *v1.Node) bool { return n.Name == name }); i >= 0 {
 		return slices.ContainsFunc(e.Nodes[i].Status.Conditions, func(c v1.NodeCondition) bool { return c.Type == v1.NodeReady && Abnormal(c) })
 	}
-	return slices.ContainsFunc(e.Reported, func(p health.Problem) bool { return p.Code == health.NodeNotReady })
+	return health.Has(e.Reported, health.NodeNotReady) || health.Has(e.Reported, health.RuntimeDown)
 }

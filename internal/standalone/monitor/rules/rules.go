@@ -68,6 +68,7 @@ type evaluation struct {
 
 // Evaluate returns all problems, including the reported ones, in the order of [health.Sort].
 func Evaluate(in Input) []health.Problem {
+	in.Reported = withoutRuntimeSymptoms(in.Reported)
 	e := newEvaluation(in)
 	problems := slices.DeleteFunc(slices.Clone(in.Reported), e.isOfPod)
 	problems = append(problems, e.nodeProblems()...)
@@ -105,6 +106,16 @@ func newEvaluation(in Input) *evaluation {
 		slices.SortStableFunc(events, func(a, b *v1.Event) int { return lastSeen(b).Compare(lastSeen(a)) })
 	}
 	return e
+}
+
+// withoutRuntimeSymptoms drops what the kubelet reports of a runtime whose supervisor knows the cause.
+func withoutRuntimeSymptoms(reported []health.Problem) []health.Problem {
+	if !health.Has(reported, health.RuntimeDown) {
+		return reported
+	}
+	return slices.DeleteFunc(slices.Clone(reported), func(p health.Problem) bool {
+		return p.Code == health.NodeNotReady || p.Code == health.PodSyncFailed
+	})
 }
 
 // isOfPod reports whether a reported problem is that of a known pod, rather than of its definition.

@@ -125,18 +125,18 @@ func TestPod(t *testing.T) {
 		"unschedulable for long": {meta: "creationTimestamp: " + at("11:00"), status: unschedulable, want: "error PodUnschedulable: insufficient cpu"},
 		"gated":                  {status: `conditions: [{type: PodScheduled, status: "False", reason: SchedulingGated}]`},
 
-		"crashing":       {status: crashing, want: "error CrashLoop: container c exited with code 2 (restarts: 3)"},
+		"crashing":       {status: crashing, want: "error CrashLoop: container c exited with code 2, 3 restarts"},
 		"just crashed":   {status: container("state: {terminated: {exitCode: 2}}"), want: "error CrashLoop: container c exited with code 2"},
 		"exits normally": {status: container("lastState: {terminated: {}}, " + backoff), want: "error CrashLoop: container c exited with code 0"},
 		"between crashes": {
-			status: running(3, "11:59:55", "exitCode: 1, startedAt: "+at("11:59:50")), want: "error CrashLoop: container c exited with code 1 (restarts: 3)",
+			status: running(3, "11:59:55", "exitCode: 1, startedAt: "+at("11:59:50")), want: "error CrashLoop: container c exited with code 1, 3 restarts",
 		},
 		"has outlived its crashes": {status: running(3, "11:59", "exitCode: 1, startedAt: "+at("11:58:55"))},
 		"one restart":              {status: running(1, "11:59:55", "exitCode: 1, startedAt: "+at("11:59:50"))},
 		"after a long run":         {status: running(3, "11:59:55", "exitCode: 1, startedAt: "+at("01:00"))},
 		"killed by its probe": {
 			status: running(3, "11:59:55", "startedAt: "+at("11:58")), event: event("p", "Unhealthy", "11:59", "Liveness probe failed: hunter2"),
-			want: "warning CrashLoop: container c is restarted because its liveness probe fails (restarts: 3)",
+			want: "warning CrashLoop: container c is restarted because its liveness probe fails, 3 restarts",
 		},
 		"cannot start": {
 			status: container(`lastState: {terminated: {reason: StartError, exitCode: 128, message: "runc failed: unable to start container process: no file"}}, ` + backoff),
@@ -148,7 +148,7 @@ func TestPod(t *testing.T) {
 		},
 
 		"down for lack of memory": {status: container("lastState: {terminated: {" + oom + "}}, " + backoff), want: "error OutOfMemory: container c ran out of memory"},
-		"recent OOM kill":         {status: running(1, "11:55", oom), want: "warning OutOfMemory: container c ran out of memory (restarts: 1)"},
+		"recent OOM kill":         {status: running(1, "11:55", oom), want: "warning OutOfMemory: container c ran out of memory, 1 restart"},
 		"old OOM kill":            {status: running(1, "11:00", oom)},
 		"a child is killed":       {status: ready, event: event("p", "OOMKilling", "11:55", "lost a process"), want: "warning OutOfMemory: lost a process"},
 		"a child was killed":      {status: ready, event: event("p", "OOMKilling", "11:00", "lost a process")},
@@ -197,7 +197,7 @@ func TestOneCauseIsOneProblem(t *testing.T) {
 		pod("a", ofWeb, crashing), pod("b", ofWeb, crashing), pod("c", ofWeb, ready),
 		pod("evicted", ofWeb+", creationTimestamp: "+at("01:00"), "phase: Failed, reason: Evicted, message: disk"))
 	in.Reported = []health.Problem{{Code: health.PodSyncFailed, Object: health.Pod("ns", "a"), Message: "start container c"}}
-	problems := expect(t, in, "error CrashLoop Deployment ns/web: container c exited with code 2 (restarts: 3) (2 pods)")
+	problems := expect(t, in, "error CrashLoop Deployment ns/web: container c exited with code 2, 3 restarts (2 pods)")
 	if p := problems[0]; p.Pod != "a" || p.Log != (health.Log{Container: "c", Previous: true}) {
 		t.Errorf("got the log %+v of pod %q, want the previous run of c in a", p.Log, p.Pod)
 	}
@@ -210,6 +210,16 @@ func TestReportedProblemExplainsAnUnreadyPod(t *testing.T) {
 		{Code: health.NodeNotReady, Object: health.Node(""), Message: "the runtime is down"},
 	}
 	expect(t, in, "error NodeNotReady Node: the runtime is down", "error MountFailed Deployment ns/web: waiting for Secret ns/db")
+}
+
+func TestRuntimeThatIsDownExplainsWhatFails(t *testing.T) {
+	in := input(t, object("v1", "Pod", "p", "", "spec: {nodeName: n1}, status: {"+unready("11:00")+"}"))
+	in.Reported = []health.Problem{
+		{Code: health.RuntimeDown, Object: health.Node("n1"), Message: "containerd does not respond"},
+		{Code: health.NodeNotReady, Object: health.Node("n1"), Message: "container runtime is down"},
+		{Code: health.PodSyncFailed, Object: health.Pod("ns", "p"), Message: "deadline exceeded"},
+	}
+	expect(t, in, "error RuntimeDown Node n1: containerd does not respond")
 }
 
 func TestWorkloads(t *testing.T) {

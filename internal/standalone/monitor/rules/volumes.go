@@ -162,7 +162,7 @@ func (e *evaluation) usageProblems(pod *v1.Pod, stats *statsapi.PodStats, known 
 		return nil
 	}
 	problems := emptyDirProblems(pod, stats)
-	if slices.ContainsFunc(known, func(p health.Problem) bool { return p.Code == health.OutOfMemory }) {
+	if health.Has(known, health.OutOfMemory) {
 		return problems
 	}
 	for _, c := range stats.Containers {
