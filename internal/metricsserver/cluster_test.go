@@ -224,7 +224,7 @@ func (c *cluster) testKubectl(t *testing.T) {
 	c.kubectl(t, "top nodes --show-swap -v=6", metricsV1+"/nodes", "50% 12288Mi 18% 64Mi 25%", "n3 <unknown>")
 	c.kubectl(t, "top pods -A --containers --show-swap -l app!=db", "default web proxy 124m 100Mi 1Mi", "!shop")
 	c.kubectl(t, "top pod dark", "node n3 is not being scraped (UnknownCA)")
-	c.kubectl(t, "get podmetrics,volumemetrics,podstoragemetrics,nodescrapes -A -o wide", "NAME CPU MEMORY WINDOW", "/orders 1Gi 10Gi 10% db", "/n1 OK")
+	c.kubectl(t, "get podmetrics,volumemetrics,podstoragemetrics,nodescrapes -A -o wide", "NAME CPU MEMORY WINDOW", "/orders 1.0Gi 10Gi 10% db", "/n1 OK")
 	c.kubectl(t, "get pods,nodes", "pod/web 0/2 Running", "node/n1 Ready") // not shadowed
 }
 

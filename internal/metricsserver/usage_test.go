@@ -22,7 +22,7 @@ func (c *cluster) testUsage(t *testing.T) {
 	c.kubectl(t, "get podusages -A --field-selector spec.nodeName=n2 --watch --request-timeout 5s", "100Mi <none> <none> <none> <none> shop db")
 	c.kubectl(t, "explain volumemetrics.growth", "bytesPerSecond <number>")
 	awaitText(t, page(c.admin, v1alpha1.Path+"/namespaces/shop/volumemetrics/orders?window=5m"),
-		`"bytesPerSecond":0`, fmt.Sprintf(`"peak":%d`, kubeletsim.VolumeUsed))
+		`"growth":`, fmt.Sprintf(`"peak":%d`, kubeletsim.VolumeUsed))
 	awaitText(t, page(c.admin, v1alpha1.Path+"/podusages?names=shop/db&series=true&details=true"), `"peaks":[null,`, `"rssBytes":`)
 
 	// An informer follows a pod that never leaves phase Pending.

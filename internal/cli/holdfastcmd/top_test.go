@@ -69,10 +69,11 @@ func TestTopRejects(t *testing.T) {
 	for args, want := range map[string]string{
 		"top pods --sort-by used":                  `--sort-by "used": want one of name, cpu, memory, storage`,
 		"top volumes --watch --interval 0s":        "--interval 0s: must be positive",
-		"top pods --window 90s":                    "must be whole minutes from 1m to 1h",
+		"top pods --window 90s":                    "must be whole minutes from 1m to 7d",
 		"top pods --by node":                       `--by "node": want namespace or workload`,
 		"top pods web --by workload":               `omit the name "web"`,
-		"top pods --by workload --window 5m":       "[by window]",
+		"top pods --by namespace --window 5m":      "kept by workload",
+		"top pods --containers --window 1d":        "reaches back 1h",
 		"top pods --by workload --sort-by storage": "want one of name, cpu, memory",
 		"top pods -n web -A":                       "[namespace all-namespaces]",
 		"top nodes a b":                            "at most 1 arg",
