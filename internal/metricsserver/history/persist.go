@@ -218,10 +218,7 @@ func (r *Recorder) archive(now int64) {
 func (r *Recorder) recentFrames() []archive.Frame {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	all := map[archive.Key]quantities{}
-	for k, q := range r.archivedLocked {
-		all[k] = q
-	}
+	all := maps.Collect(r.archivedLocked)
 	for k, u := range r.disk.restored {
 		all[k] = u.quantities()
 	}
