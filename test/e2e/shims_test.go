@@ -141,9 +141,9 @@ func TestHungShimIsReplaced(t *testing.T) {
 // its shim responds, hangs before down, or hangs later.
 func TestDownWithHungShim(t *testing.T) {
 	t.Parallel()
+	out := t.TempDir() // outlives the node, because a pod needs it to stop
 	n := newIsolatedHost(t).startNode(t, "podsPerShim: 2")
 	n.importBusybox()
-	out := t.TempDir()
 	n.addTrapPod(out, "stuck-1", false, "true")
 	n.addTrapPod(out, "stuck-2", true, "true")
 	n.addTrapPod(out, "late", false, "touch /out/signalled; until test -e /out/hung; do sleep 0.1; done")
