@@ -39,7 +39,7 @@ func watchWithBookmarks(ctx context.Context, store storage.Interface, key string
 		ctx = metadata.AppendToOutgoingContext(ctx, "watch", rand.Text())
 		left := time.Until(deadline)
 		timer := time.AfterFunc(max(left-lastBookmark, left/2), func() {
-			_ = store.RequestWatchProgress(ctx) //nolint:staticcheck // no other call requests it; clients cannot rely on bookmarks
+			_ = store.RequestWatchProgress(ctx) // clients cannot rely on bookmarks
 		})
 		context.AfterFunc(ctx, func() { timer.Stop() })
 	}

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
 
@@ -89,6 +90,9 @@ func (w *workspace) environment() []string {
 func errorMessage(stderr string) string {
 	_, message, _ := strings.Cut("\n"+stderr, "\nError: ")
 	message = strings.Join(strings.Fields(message), " ")
+	if strings.Contains(message, `APIService "`+advice.MetricsAPIService+`"`) && strings.Contains(message, "cannot be imported") {
+		return advice.MetricsServer // Helm's error is about missing labels
+	}
 	for _, prefix := range []string{"INSTALLATION FAILED: ", "UPGRADE FAILED: "} {
 		message = strings.TrimPrefix(message, prefix)
 	}
