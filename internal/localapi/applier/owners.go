@@ -135,7 +135,7 @@ func (s session) detachData(ctx context.Context, owner *object) error {
 	if err != nil {
 		return err
 	}
-	found := append(secrets, data...) //nolint:gocritic // claims last: a retry finds the Secrets only through them
+	found := slices.Concat(secrets, data) // claims last: a retry finds the Secrets only through them
 	for _, d := range found {
 		if err := s.detach(ctx, d); err != nil {
 			return err
