@@ -25,6 +25,7 @@ import (
 	cmapi "github.com/cert-manager/cert-manager/pkg/apis/certmanager/v1"
 	"github.com/cert-manager/cert-manager/pkg/controller"
 	"github.com/cert-manager/cert-manager/pkg/controller/cainjector"
+	"github.com/cert-manager/cert-manager/pkg/util"
 	webhookoptions "github.com/cert-manager/cert-manager/pkg/webhook/options"
 
 	// Each registers a controller or an issuer.
@@ -110,6 +111,7 @@ func runInjector(ctx context.Context, _ *pflag.FlagSet) error {
 	if err != nil {
 		return err
 	}
+	api = util.RestConfigWithUserAgent(api, "cainjector") // its field manager is derived from that
 	kinds, builder := runtime.NewScheme(), runtime.NewSchemeBuilder(scheme.AddToScheme, apiextensionsv1.AddToScheme, cmapi.AddToScheme)
 	if err := builder.AddToScheme(kinds); err != nil {
 		return err
