@@ -168,7 +168,7 @@ func (c *checker) run(commands []string) *violation {
 // logState logs what an operator would look at, and saves the logs for "go test -artifacts".
 func (h *host) logState() {
 	out, _ := h.shell(`exec 2>&1; set +e
-		holdfast status | grep -v '^$'; holdfast disks | grep -v ' system \| in use '; kubectl get pods,pvc,pv -A --request-timeout 5s
+		holdfast status | grep -v '^$'; holdfast disks | grep -v ' - *- *- '; kubectl get pods,pvc,pv -A --request-timeout 5s
 		tail -n 15 /var/log/holdfast.log`)
 	h.t.Log(out)
 	if err := os.CopyFS(filepath.Join(h.t.ArtifactDir(), "log"), os.DirFS(h.Dir+"/var/log")); err != nil {
