@@ -26,7 +26,7 @@ func TestCommands(t *testing.T) {
 		{"echo keeps flags", "echo --help", "--help\n", 0},
 		{"write", "write " + file + " text", "", 0},
 		{"cat", "cat " + file, "text\n", 0},
-		{"ls folder", "ls " + dir, "5 file\n", 0},
+		{"ls directory", "ls " + dir, "5 file\n", 0},
 		{"ls file", "ls " + file, "5 " + file + "\n", 0},
 		{"env", "env DEMO_TEST", "here\n", 0},
 		{"env of all", "env", "DEMO_TEST=here\n", 0},

@@ -8,14 +8,16 @@
 // Each group has a file and is complete when its constructor returns. agent.go is the process
 // around the node. The directories are:
 //
-//	instance    the root directory, its identity and its lock
+//	instance    the root directory, its identity, its lock and how its last agent ended
 //	nodeconfig  the configuration
 //	serving     the listeners and TLS of the API and the kubelet
-//	network     address ranges, Services and DNS
+//	network     address ranges, Services, DNS and NetworkPolicies
 //	manifests   what the manifest directory may hold beyond pods
 //	control     the control socket and the status report
+//	monitor     the list of problems, its history and notifications
 //	inspect     reports that need no running node: check, diff, doctor
-//	backup      backup and restore
+//	backup      backups, snapshots and restore
+//	encryption  encryption at rest and its keys
 //	oneshot     holdfast run
 //	teardown    holdfast down and uninstall
 package standalone

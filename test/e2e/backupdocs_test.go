@@ -37,7 +37,9 @@ func TestBackupPage(t *testing.T) {
 	n := host.startNode(t, "snapshots: {interval: 1s}")
 	trial := newNode(t) // removes the trial if its commands fail
 	n.write("storage.yaml", read(t, filepath.Join("..", "..", "examples", "storage.yaml")))
-	file := func(claim string) string { return filepath.Join(n.disk("default/"+claim, lifecycle.StateBound).Path, "precious") }
+	file := func(claim string) string {
+		return filepath.Join(n.disk("default/"+claim, lifecycle.StateBound).Path, "precious")
+	}
 	wantData := func(claim string) {
 		t.Helper()
 		if got := read(t, file(claim)); got != "original" {

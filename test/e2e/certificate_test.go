@@ -70,7 +70,7 @@ func newSite(t *testing.T, name string) *site {
 	if err != nil {
 		t.Fatal(err)
 	}
-	client, err := ca.Issue(pki.Request{File: "client", User: "somebody at " + name})
+	client, err := ca.Issue(pki.Request{File: "client", User: "client at " + name})
 	if err != nil {
 		t.Fatal(err)
 	}

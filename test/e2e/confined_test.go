@@ -40,7 +40,7 @@ func (n *node) printed(name, script, container, spec string) string {
 // gets the node's default.
 func testSeccomp(t *testing.T, n *node) {
 	const profile = `{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}]}`
-	if err := os.WriteFile(filepath.Join(n.root, "kubelet", "seccomp", "no-folders.json"), []byte(profile), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(n.root, "kubelet", "seccomp", "no-directories.json"), []byte(profile), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	const script = `cat /proc/self/status | while read a b; do test "$a" = Seccomp: && echo $b; done; mkdir /tmp/x 2>/dev/null && echo made`
@@ -48,7 +48,7 @@ func testSeccomp(t *testing.T, n *node) {
 		"none":       {"{}", "2\nmade\n"}, // set by seccompDefault
 		"unconfined": {"{seccompProfile: {type: Unconfined}}", "0\nmade\n"},
 		"runtimes":   {"{seccompProfile: {type: RuntimeDefault}}", "2\nmade\n"},
-		"ours":       {"{seccompProfile: {type: Localhost, localhostProfile: no-folders.json}}", "2\n"},
+		"ours":       {"{seccompProfile: {type: Localhost, localhostProfile: no-directories.json}}", "2\n"},
 	} {
 		if got := n.printed("seccomp-"+name, script, "    securityContext: "+test.profile+"\n", ""); got != test.want {
 			t.Errorf("profile %s: got %q, want %q", name, got, test.want)

@@ -214,7 +214,7 @@ type subject struct {
 }
 
 var subjects = []subject{
-	{"a pod of the folder", []phase{staticPhase("start", "v1"), staticPhase("update", "v2"), staticPhase("delete", "")}},
+	{"a pod of the directory", []phase{staticPhase("start", "v1"), staticPhase("update", "v2"), staticPhase("delete", "")}},
 	{"a pod of the API", []phase{
 		{"create", (*faultNode).createDebugged, (*faultNode).debuggedIsReady},
 		{"debug", (*faultNode).debug, (*faultNode).debuggerRuns},

@@ -97,7 +97,7 @@ func TestManifestDir(t *testing.T) {
 		})
 	})
 
-	step(t, "what left the folder while the node was down is pruned", func(t *testing.T) {
+	step(t, "what left the directory while the node was down is pruned", func(t *testing.T) {
 		n.t = t
 		n.write("ns.yaml", "apiVersion: v1\nkind: Namespace\nmetadata: {name: lab}\n---\napiVersion: v1\nkind: Secret\nmetadata: {name: word, namespace: lab}\nstringData: {a: b}\n")
 		n.eventually("applied", func() error {
@@ -132,7 +132,7 @@ func TestManifestDir(t *testing.T) {
 		unchanged()
 	})
 
-	step(t, "the folder itself is gone for a while", func(t *testing.T) {
+	step(t, "the directory itself is gone for a while", func(t *testing.T) {
 		n.t = t
 		dir := filepath.Join(n.root, "manifests")
 		if err := os.Rename(dir, dir+".away"); err != nil {

@@ -101,7 +101,7 @@ func TestThreeNodes(t *testing.T) {
 		{"rules", host.Rules, after.Rules, true},
 		{"links", host.Links, after.Links, true},
 		{"cgroups", host.Cgroups, after.Cgroups, true},
-		{"run folders", host.RunDirs, after.RunDirs, true},
+		{"run directories", host.RunDirs, after.RunDirs, true},
 	} {
 		lost := slices.DeleteFunc(slices.Clone(list.had), func(line string) bool { return slices.Contains(list.has, line) })
 		if list.mustHaveOne && len(lost) == 0 {

@@ -146,7 +146,7 @@ func TestNetworkPolicy(t *testing.T) {
 		))
 		n.eventually("the host's other ports are not", allOf(client.drops(gateway+":2222"), client.drops(hostAddress+":2222"), other.serves(gateway+":2222")))
 	})
-	n.subtest("the first packet of a pod", func(t *testing.T) {
+	n.subtest("the first packet of a pod", func(*testing.T) {
 		// Each fetches a page once, as soon as it starts.
 		once := func(name, app, address string) string {
 			return fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {name: %s, labels: {app: %s}}, spec: {restartPolicy: Never, terminationGracePeriodSeconds: 1,\n"+

@@ -97,7 +97,7 @@ func TestNewUser(t *testing.T) {
 		}
 	})
 
-	step(t, "the mended file heals it", func(t *testing.T) {
+	step(t, "the fixed file heals it", func(t *testing.T) {
 		n.t = t
 		n.write("web.yaml", web)
 		n.eventually("the node reports no problems", func() error {

@@ -42,7 +42,7 @@ func TestRuntimeClasses(t *testing.T) {
 	n.flags = []string{"--config", path}
 	n.up()
 
-	step(t, "a pod and its class in the folder", func(t *testing.T) {
+	step(t, "a pod and its class in the directory", func(t *testing.T) {
 		n.t = t
 		n.write("web.yaml", classyPod("web", "heavy")+class("heavy", "other", true))
 		pod := n.running("web-edge-1")

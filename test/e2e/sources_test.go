@@ -178,7 +178,7 @@ func TestSources(t *testing.T) {
 		}
 	})
 
-	step(t, "the folder is away", func(t *testing.T) {
+	step(t, "the directory is away", func(t *testing.T) {
 		n.t = t
 		if err := os.Rename(dir, dir+".away"); err != nil {
 			t.Fatal(err)

@@ -157,7 +157,7 @@ func TestManifestURL(t *testing.T) {
 		}
 	})
 
-	step(t, "the folder goes on beside it", func(t *testing.T) {
+	step(t, "the directory goes on beside it", func(t *testing.T) {
 		n.t = t
 		n.write("f.yaml", demoPod("f", "serve", ""))
 		n.running("f-edge-1")

@@ -15,8 +15,8 @@ import (
 	"k8s.io/mount-utils"
 )
 
-// patience bounds each step; it is far above anything measured.
-const patience = 3 * time.Minute
+// stepTimeout bounds each step; it is far above anything measured.
+const stepTimeout = 3 * time.Minute
 
 // side is a running instance of one of the two implementations.
 type side interface {
@@ -103,7 +103,7 @@ func (l *life) measure(ctx context.Context, w *world, under string, start starte
 // forAll runs a function for all pods concurrently and waits for all. It returns only the first
 // error, because the others are similar.
 func forAll(ctx context.Context, pods []*v1.Pod, do func(ctx context.Context, pod *v1.Pod) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	errs := make([]error, len(pods))
 	var work sync.WaitGroup

@@ -16,7 +16,7 @@ func TestCommandLineErrors(t *testing.T) {
 		"no command at all":          {[]string{"frobnicate"}, `"frobnicate" is not a command of holdfast (see "holdfast --help")`},
 		"a wrong format":             {[]string{"status", "-o", "xml"}, "json, yaml or wide"},
 		"no image":                   {[]string{"export-image"}, "name one image, pause or demo"},
-		"no folder for an image":     {[]string{"export-image", "pause", "/nonexistent/pause.tar"}, "write /nonexistent/pause.tar: no such file"},
+		"no directory for an image":  {[]string{"export-image", "pause", "/nonexistent/pause.tar"}, "write /nonexistent/pause.tar: no such file"},
 		"no instance":                {[]string{"--root-dir", "/nonexistent", "status"}, instance.ErrNone.Error()},
 		"a variable that is not set": {[]string{"uninstall", "--yes", "--root-dir", ""}, "--root-dir is empty"},
 	} {

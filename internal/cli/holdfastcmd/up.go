@@ -19,7 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/lastrun"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 

@@ -26,7 +26,7 @@ func TestPrintDiff(t *testing.T) {
 				{Path: "spec.containers[0].image", Before: "a<b", After: "b"}, {Path: "spec.hostNetwork", After: true},
 			}},
 		},
-		Problems: []health.Problem{{File: "bad.yaml", Line: 2, Message: "not good", Hint: "mend it"}},
+		Problems: []health.Problem{{File: "bad.yaml", Line: 2, Message: "invalid", Hint: "fix it"}},
 		Ignored:  []control.IgnoredFile{{File: "x.txt", Reason: "no manifest"}},
 	}
 	const body = `
@@ -39,8 +39,8 @@ UPDATE     Pod default/web  (web.yaml:1): the pod is recreated
            spec.containers[0].image: "a<b" -> "b"
            spec.hostNetwork: (none) -> true
 Rejected:
-  bad.yaml:2: not good
-      mend it
+  bad.yaml:2: invalid
+      fix it
 x.txt: ignored: no manifest
 `
 	for name, test := range map[string]struct {

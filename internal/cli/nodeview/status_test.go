@@ -126,13 +126,13 @@ admin         2027-05-01   /pki/admin.crt
 func TestControlCharactersAreEscaped(t *testing.T) {
 	report := &control.Report{
 		Node: "edge-1", PID: 1, Images: []control.Image{{File: "a\nb\x1b[2J.tar", State: "wrong"}},
-		Problems: []health.Problem{{File: "c\nd \"e\".yaml", Line: 3, Message: "not good"}},
+		Problems: []health.Problem{{File: "c\nd \"e\".yaml", Line: 3, Message: "invalid"}},
 	}
 	var out strings.Builder
 	if err := nodeview.PrintReport(&out, report, cli.Table, time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{`a\nb\x1b[2J.tar`, `c\nd "e".yaml:3: not good`} {
+	for _, want := range []string{`a\nb\x1b[2J.tar`, `c\nd "e".yaml:3: invalid`} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("no %q in:\n%s", want, out.String())
 		}

@@ -56,7 +56,7 @@ func TestLockRootDir(t *testing.T) {
 			}
 			if test.want != nil {
 				if !strings.Contains(err.Error(), test.says) || !strings.Contains(err.Error(), dir) {
-					t.Errorf("%v: want %q and the folder in it", err, test.says)
+					t.Errorf("%v: want %q and the directory in it", err, test.says)
 				}
 				_, err := os.Stat(filepath.Join(dir, markFile))
 				if marked := err == nil; marked != (test.mark != "") {

@@ -28,7 +28,7 @@ func logTree(t *testing.T) string {
 	}
 	for name, target := range map[string]string{
 		"inside": "pods/a/0.log", "absolute": filepath.Join(logs, "pods/a/0.log"),
-		"up": "../secret", "out": filepath.Join(top, "secret"), "chain": "out", "folder": top, "loop": "loop",
+		"up": "../secret", "out": filepath.Join(top, "secret"), "chain": "out", "directory": top, "loop": "loop",
 	} {
 		if err := os.Symlink(target, filepath.Join(logs, name)); err != nil {
 			t.Fatal(err)
@@ -55,7 +55,7 @@ func TestSystemLogs(t *testing.T) {
 		{"/logs/up", 404, ""},
 		{"/logs/out", 404, ""},
 		{"/logs/chain", 404, ""},
-		{"/logs/folder/secret", 404, ""},
+		{"/logs/directory/secret", 404, ""},
 		{"/logs/loop", 404, ""},
 		{"/logs/pipe", 404, ""}, // and does not wait for a writer
 		{"/logs/%2e%2e/secret", 404, ""},
@@ -89,7 +89,7 @@ func TestSystemLogDirs(t *testing.T) {
 
 // FuzzSystemLogs checks that no path opens a file outside the directory.
 func FuzzSystemLogs(f *testing.F) {
-	for _, seed := range []string{"syslog", "up", "out", "../secret", "folder/secret", "pods/../../secret", "inside", "loop", "", ".", "/etc/passwd", "pipe"} {
+	for _, seed := range []string{"syslog", "up", "out", "../secret", "directory/secret", "pods/../../secret", "inside", "loop", "", ".", "/etc/passwd", "pipe"} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, name string) {

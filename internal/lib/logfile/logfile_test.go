@@ -63,14 +63,14 @@ func TestRotation(t *testing.T) {
 			{"small", func() { write(t, log, "6789") }, "6789", "12345"},
 			{"too large", func() { write(t, log, "a") }, "", "6789a"},
 			{"the next", func() { write(t, log, "bc") }, "bc", "6789a"},
-			{"somebody removed it", func() {
+			{"another process removed it", func() {
 				if err := os.Remove(path); err != nil {
 					t.Fatal(err)
 				}
 				write(t, log, "lost")
 			}, "", "6789a"},
 			{"and it goes on", func() { write(t, log, "d") }, "d", "6789a"},
-			{"somebody put another in its place", func() {
+			{"another process put a new one in its place", func() {
 				if err := os.Rename(path, path+".old"); err != nil {
 					t.Fatal(err)
 				}

@@ -152,12 +152,12 @@ func TestFromEnvironment(t *testing.T) {
 		want      time.Duration
 		wantErr   bool
 	}{
-		"none":              {},
-		"for everybody":     {usec: "30000000", want: 30 * time.Second},
-		"for us":            {usec: "1000", pid: strconv.Itoa(os.Getpid()), want: time.Millisecond},
-		"for somebody else": {usec: "1000", pid: "1"},
-		"no number":         {usec: "soon", wantErr: true},
-		"negative":          {usec: "-1", wantErr: true},
+		"none":                {},
+		"for everybody":       {usec: "30000000", want: 30 * time.Second},
+		"for us":              {usec: "1000", pid: strconv.Itoa(os.Getpid()), want: time.Millisecond},
+		"for another process": {usec: "1000", pid: "1"},
+		"no number":           {usec: "soon", wantErr: true},
+		"negative":            {usec: "-1", wantErr: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("NOTIFY_SOCKET", "/run/x")

@@ -118,7 +118,7 @@ func TestPinOnFirstUse(t *testing.T) {
 	f.trusts(v1alpha1.ByPin)
 
 	f.present(selfSigned())
-	f.target.UID = "registered-anew"
+	f.target.UID = "registered-again"
 	f.trusts(v1alpha1.ByPin)
 	f.present(f.ca.Issue("edge-1"))
 	f.trusts(v1alpha1.ByNodeName)

@@ -73,7 +73,7 @@ func TestBackOff(t *testing.T) {
 			table.Ensure(a)
 			wantStarted(t, started())
 		}
-		a.Record.Class.BlockCleanerCommand = []string{"mended"}
+		a.Record.Class.BlockCleanerCommand = []string{"fixed"}
 		table.Ensure(a)
 		wantStarted(t, started(), "a")
 	})

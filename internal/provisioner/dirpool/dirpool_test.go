@@ -2,13 +2,13 @@ package dirpool
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -63,7 +63,7 @@ func TestLife(t *testing.T) {
 	}
 	create(t, p, mib, QuotaNever)
 	want := Volume{Record: Record{Version: 1, Claim: "default/data", Bytes: mib, Pending: true}, Empty: true}
-	if got := *read(t, p).Volumes[name]; !reflect.DeepEqual(got, want) {
+	if got := *read(t, p).Volumes[name]; !cmp.Equal(got, want) {
 		t.Errorf("new: got %+v, want %+v", got, want)
 	}
 	for path, want := range map[string]os.FileMode{p.Path(name): 0o777, p.volume(name): 0o700} {
@@ -78,7 +78,7 @@ func TestLife(t *testing.T) {
 	must(t, os.Symlink(filepath.Dir(outside), filepath.Join(p.Path(name), "link")))
 	must(t, errors.Join(confirm(p), p.Resize(name, 2*mib), p.Tidy(t.Context())))
 	want.Pending, want.Empty, want.Bytes = false, false, 2*mib
-	if got := *read(t, p).Volumes[name]; !reflect.DeepEqual(got, want) {
+	if got := *read(t, p).Volumes[name]; !cmp.Equal(got, want) {
 		t.Errorf("in use: got %+v, want %+v", got, want)
 	}
 

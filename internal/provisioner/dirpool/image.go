@@ -1,7 +1,6 @@
 package dirpool
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -184,7 +183,7 @@ func check(loop blockdev.Loop, flags ...string) error {
 
 // run runs a program of e2fsprogs. It cannot be cancelled, which could damage the filesystem.
 func run(name string, args ...string) error {
-	output, err := exec.CommandContext(context.Background(), name, args...).CombinedOutput()
+	output, err := exec.Command(name, args...).CombinedOutput() //nolint:noctx // see above
 	if errors.Is(err, exec.ErrNotFound) {
 		return fmt.Errorf("%w (quota: Image needs the package e2fsprogs)", err)
 	}

@@ -18,7 +18,7 @@ import (
 const (
 	// AnnRecover on a new claim names the data of an earlier claim in its namespace, as pvc-UID.
 	AnnRecover = "holdfast.dev/recover-volume"
-	// RecoverNone, as its value, requests an empty volume although data is kept for the claim's name.
+	// RecoverNone is the value of AnnRecover that requests an empty volume although data is kept for the claim's name.
 	RecoverNone = "none"
 )
 

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -76,7 +77,7 @@ func (c CreateConfig) write(ctx context.Context, a access, store string) (done C
 	done.KeyFile = encryption.KeyFile
 	if !c.Volumes {
 		c.Progress.Step("writing " + c.File)
-		done.Skipped = append(s.notes, s.config.DataNotes(c.Instance)...)
+		done.Skipped = slices.Concat(s.notes, s.config.DataNotes(c.Instance))
 		return done, writeSealed(c.Instance, c.File, 0, func(w io.Writer) error { return writeArchive(w, s.index, s.files) })
 	}
 	if err := a.checkPods(ctx); err != nil {
@@ -94,7 +95,7 @@ func (c CreateConfig) write(ctx context.Context, a access, store string) (done C
 	if ctx.Err() != nil {
 		return done, context.Cause(ctx)
 	}
-	done.Skipped = append(s.notes, notes...)
+	done.Skipped = slices.Concat(s.notes, notes)
 	c.Progress.Step("writing " + c.File)
 	reserve := reserveFor(filepath.Dir(c.File), c.Instance.Root)
 	return done, writeSealed(c.Instance, c.File, reserve, func(w io.Writer) error { return writeWithVolumes(ctx, w, s, a.Node) })

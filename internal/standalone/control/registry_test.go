@@ -9,9 +9,9 @@ import (
 
 func TestProblemsAreReplacedByReporter(t *testing.T) {
 	b := control.NewStatusRegistry()
-	b.SetProblems("folder", []health.Problem{{File: "b.yaml", Message: "one"}, {File: "a.yaml", Line: 2, Message: "two"}})
+	b.SetProblems("directory", []health.Problem{{File: "b.yaml", Message: "one"}, {File: "a.yaml", Line: 2, Message: "two"}})
 	b.SetProblems("objects", []health.Problem{{File: "a.yaml", Line: 1, Message: "three"}})
-	b.SetProblems("folder", []health.Problem{{File: "c.yaml", Message: "four"}})
+	b.SetProblems("directory", []health.Problem{{File: "c.yaml", Message: "four"}})
 	var got []string
 	for _, f := range b.Problems() {
 		got = append(got, f.Message)

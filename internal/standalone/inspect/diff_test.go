@@ -129,7 +129,7 @@ func TestDiffAgainstAcceptedDocuments(t *testing.T) {
 func TestDiffErrors(t *testing.T) {
 	in, dir := appliedInstance(t, nil)
 	for name, paths := range map[string][]string{
-		"nothing there": {filepath.Join(dir, "none.yaml")}, "two folders": {dir, in.Root},
+		"nothing there": {filepath.Join(dir, "none.yaml")}, "two directories": {dir, in.Root},
 	} {
 		if _, err := Diff(in, paths, control.Report{}); err == nil {
 			t.Errorf("%s: no error", name)

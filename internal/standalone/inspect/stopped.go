@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/lastrun"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/standalone/lastrun"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance/lastrun"
 )
 
 func TestDescribeEnd(t *testing.T) {

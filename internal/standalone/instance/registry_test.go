@@ -97,7 +97,7 @@ func TestRegistryFollowsAMovedRoot(t *testing.T) {
 	if err := errors.Join(register.Add(moved), unlock()); err != nil {
 		t.Fatal(err)
 	}
-	others, err := register.Others(filepath.Join(dir, "somebody else"))
+	others, err := register.Others(filepath.Join(dir, "other"))
 	if err != nil || len(others) != 1 || others[0].Root != moved.Root {
 		t.Errorf("got %v, %v; want the one in %s", others, err, moved.Root)
 	}

@@ -30,13 +30,13 @@ func child(dir string) error {
 	if err := Arm(); err != nil {
 		return err
 	}
-	if err := os.Mkdir(filepath.Join(dir, "folder"), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(dir, "directory"), 0o700); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(dir, "folder", "file"), []byte("content"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "directory", "file"), []byte("content"), 0o600); err != nil {
 		return err
 	}
-	return exec.Command("ln", "-s", "folder", filepath.Join(dir, "link")).Run()
+	return exec.Command("ln", "-s", "directory", filepath.Join(dir, "link")).Run()
 }
 
 // A process that is killed before a step has completed all earlier steps.
@@ -52,10 +52,10 @@ func TestRun(t *testing.T) {
 			t.Fatal(err)
 		}
 		var there []string
-		if _, err := os.Stat(filepath.Join(dir, "folder")); err == nil {
-			there = append(there, "folder")
+		if _, err := os.Stat(filepath.Join(dir, "directory")); err == nil {
+			there = append(there, "directory")
 		}
-		if content, err := os.ReadFile(filepath.Join(dir, "folder/file")); err == nil {
+		if content, err := os.ReadFile(filepath.Join(dir, "directory/file")); err == nil {
 			there = append(there, fmt.Sprintf("file(%s)", content))
 		}
 		if _, err := os.Lstat(filepath.Join(dir, "link")); err == nil {
@@ -63,14 +63,14 @@ func TestRun(t *testing.T) {
 		}
 		return strings.Join(there, " "), result
 	}
-	for before, want := range []string{"", "folder", "folder file()", "folder file(content)"} {
+	for before, want := range []string{"", "directory", "directory file()", "directory file(content)"} {
 		got, result := run(before)
 		if got != want || !result.Died || len(result.Steps) != before+1 {
 			t.Errorf("killed before %d: there is %q, want %q; %+v", before, got, want, result)
 		}
 	}
 	got, result := run(-1)
-	if got != "folder file(content) link" || result.Died || len(result.Steps) != 4 {
+	if got != "directory file(content) link" || result.Died || len(result.Steps) != 4 {
 		t.Errorf("not killed: there is %q, %+v", got, result)
 	}
 }

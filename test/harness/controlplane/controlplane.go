@@ -84,10 +84,10 @@ func (c Config) withDefaults() Config {
 func (c Config) validate() error {
 	var errs []error
 	if c.Dir == "" {
-		errs = append(errs, errors.New("no folder (Dir)"))
+		errs = append(errs, errors.New("no directory (Dir)"))
 	}
 	if len(socketPath(c.Dir)) > maxSocketPath {
-		errs = append(errs, fmt.Errorf("the path of the store's socket, %s, is longer than %d bytes: choose a shorter folder", socketPath(c.Dir), maxSocketPath))
+		errs = append(errs, fmt.Errorf("the path of the store's socket, %s, is longer than %d bytes: choose a shorter directory", socketPath(c.Dir), maxSocketPath))
 	}
 	if _, err := exec.LookPath(c.Program); err != nil {
 		errs = append(errs, fmt.Errorf("the control plane's program: %w (make bin/tools/controlplane)", err))

@@ -117,8 +117,8 @@ func TestConfigIsChecked(t *testing.T) {
 		name, want string
 		change     func(*Config)
 	}{
-		{"no folder", "no folder", func(c *Config) { c.Dir = "" }},
-		{"long path", "choose a shorter folder", func(c *Config) { c.Dir = "/" + strings.Repeat("x", 100) }},
+		{"no directory", "no directory", func(c *Config) { c.Dir = "" }},
+		{"long path", "choose a shorter directory", func(c *Config) { c.Dir = "/" + strings.Repeat("x", 100) }},
 		{"no program", "make bin/tools/controlplane", func(c *Config) { c.Program = "/nowhere" }},
 		{"loopback", `address "127.0.0.1"`, func(c *Config) { c.Address = "127.0.0.1" }},
 		{"any address", `address "0.0.0.0"`, func(c *Config) { c.Address = "0.0.0.0" }},

@@ -136,7 +136,7 @@ func (l *scan) directories() {
 	for _, name := range l.names(in.Path("logs", "pods")) {
 		uid := types.UID(name[strings.LastIndex(name, "_")+1:])
 		if !l.owners.pods[uid] {
-			l.leak("folder %s: no such pod", in.Path("logs", "pods", name))
+			l.leak("directory %s: no such pod", in.Path("logs", "pods", name))
 		}
 	}
 	if l.node.Endpoint != "" {

@@ -17,20 +17,20 @@ func TestProjectQuota(t *testing.T) {
 	Need(t, "root")
 	for i, dir := range QuotaDirs(t) {
 		t.Run(filepath.Base(dir), func(t *testing.T) {
-			folder, err := os.MkdirTemp(dir, "quota-") //nolint:usetesting // the test's own folder is on another disk
+			directory, err := os.MkdirTemp(dir, "quota-") //nolint:usetesting // the test's own directory is on another disk
 			if err != nil {
 				t.Fatal(err)
 			}
-			t.Cleanup(func() { _ = os.RemoveAll(folder) })
+			t.Cleanup(func() { _ = os.RemoveAll(directory) })
 			project := uint32(1000 + i)
-			setProject(t, folder, project)
+			setProject(t, directory, project)
 			dropSysResource(t)
 			limitProject(t, dir, project, 1<<20)
 
-			if err := os.WriteFile(filepath.Join(folder, "fits"), make([]byte, 512<<10), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(directory, "fits"), make([]byte, 512<<10), 0o600); err != nil {
 				t.Errorf("within the limit: %v", err)
 			}
-			err = os.WriteFile(filepath.Join(folder, "too-much"), make([]byte, 2<<20), 0o600)
+			err = os.WriteFile(filepath.Join(directory, "too-much"), make([]byte, 2<<20), 0o600)
 			if !errors.Is(err, unix.EDQUOT) && !errors.Is(err, unix.ENOSPC) { // XFS returns the latter for project quotas
 				t.Errorf("past the limit: %v, want EDQUOT or ENOSPC", err)
 			}
@@ -69,9 +69,9 @@ const (
 	projectInherit = 0x200 // new files inherit the directory's project
 )
 
-func setProject(t *testing.T, folder string, project uint32) {
+func setProject(t *testing.T, directory string, project uint32) {
 	t.Helper()
-	f, err := os.Open(folder)
+	f, err := os.Open(directory)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func setProject(t *testing.T, folder string, project uint32) {
 	var attr fsxattr
 	for _, request := range []uintptr{fsGetXattr, fsSetXattr} {
 		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), request, uintptr(unsafe.Pointer(&attr))); errno != 0 {
-			t.Fatalf("attributes of %s: %v", folder, errno)
+			t.Fatalf("attributes of %s: %v", directory, errno)
 		}
 		attr.project, attr.flags = project, attr.flags|projectInherit
 	}

@@ -245,7 +245,7 @@ func TestFailure(t *testing.T) {
 				w.set(func() { delete(w.fail, "/u/v") })
 				advance(2 * time.Minute)
 				if got := a.Volumes(p); len(got) != 1 || got[0].Stale {
-					t.Errorf("mended: %+v", got)
+					t.Errorf("fixed: %+v", got)
 				}
 			})
 		})

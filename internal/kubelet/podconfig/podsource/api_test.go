@@ -28,7 +28,7 @@ func pod(name string) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: name, Namespace: "default", UID: types.UID("uid-" + name),
-			ManagedFields: []metav1.ManagedFieldsEntry{{Manager: "somebody"}},
+			ManagedFields: []metav1.ManagedFieldsEntry{{Manager: "client"}},
 		},
 		Spec: corev1.PodSpec{NodeName: "n1"},
 	}

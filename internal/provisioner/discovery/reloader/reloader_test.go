@@ -58,7 +58,7 @@ func TestReload(t *testing.T) {
 				data[edit[0]] = text
 				write(edit[0], text, 1, 0)
 				write(edit[0], "{broken", 0, 1)
-				write(edit[0], text+" # mended", 0, 0)
+				write(edit[0], text+" # fixed", 0, 0)
 			}
 		}
 	})

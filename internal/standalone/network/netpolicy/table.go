@@ -49,7 +49,9 @@ func chainsOf(t *nftables.Table) []*nftables.Chain {
 	}
 	return []*nftables.Chain{
 		base(chainForward, nftables.ChainHookForward), base(chainInput, nftables.ChainHookInput),
-		{Table: t, Name: chainBridged}, {Table: t, Name: chainEgress}, {Table: t, Name: chainIngress},
+		{Table: t, Name: chainBridged},
+		{Table: t, Name: chainEgress},
+		{Table: t, Name: chainIngress},
 	}
 }
 

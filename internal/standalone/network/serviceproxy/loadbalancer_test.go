@@ -72,7 +72,9 @@ func TestServicesOnOnePort(t *testing.T) {
 		{"external IP elsewhere", []string{"", external("203.0.113.1")}, Config{}, []string{"svc0 on all but []", "svc1 on 203.0.113.1 but []", "map[ns/svc0:[192.0.2.2 192.0.2.3]]"}},
 		{"all addresses after pinned", []string{pinned("192.0.2.3"), ""}, Config{}, []string{"svc0 on 192.0.2.3 but []", "svc1 on all but [192.0.2.3]", "map[ns/svc0:[192.0.2.3] ns/svc1:[192.0.2.2]]"}},
 		{
-			"no address left", []string{external("192.0.2.2, 192.0.2.3"), ""}, Config{},
+			"no address left",
+			[]string{external("192.0.2.2, 192.0.2.3"), ""},
+			Config{},
 			[]string{"svc0 on 192.0.2.2 but []", "svc0 on 192.0.2.3 but []", "svc1: TCP port 80 of the host is already used by Service ns/svc0", "map[ns/svc1:[]]"},
 		},
 		{"a missing address", []string{pinned("192.0.2.9")}, Config{}, []string{"svc0: the requested address 192.0.2.9 is not an address of the host", "map[ns/svc0:[]]"}},

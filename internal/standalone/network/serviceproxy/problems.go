@@ -79,7 +79,7 @@ func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []hea
 		problems = append(problems, health.Problem{
 			Code: health.LoadBalancerIPIgnored, Severity: health.Warning, Object: object,
 			Message: fmt.Sprintf("served on all addresses, as before the upgrade to 0.3.0, although it requests %q", RequestedAddresses(service)),
-			Hint: hint,
+			Hint:    hint,
 		})
 	}
 	var open []string
