@@ -90,6 +90,7 @@ func backupFile(in *instance.Instance, args []string, volumes bool, now time.Tim
 	if volumes {
 		suffix = ".tar.zst"
 	}
+	_, name := filepath.Split(path)
 	info, err := os.Stat(path)
 	switch {
 	case err == nil && info.IsDir():
@@ -98,6 +99,8 @@ func backupFile(in *instance.Instance, args []string, volumes bool, now time.Tim
 		return "", fmt.Errorf("%s is not a regular file or a directory", path)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return "", err
+	case err != nil && (name == "" || name == "." || name == ".."): // Abs would turn it into the name of a file
+		return "", fmt.Errorf("the directory %q does not exist: create it, or mount its disk", path)
 	}
 	return filepath.Abs(path)
 }

@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -175,6 +176,10 @@ func printRestored(out io.Writer, in *instance.Instance, file string, done backu
 	}
 	for _, v := range done.Volumes.Deferred {
 		fmt.Fprintf(out, "The data of claim %s (%s) is not restored. Once the node runs: %s --claim %s\n", v.Claim, v.Path, backup.RestoreCommand(in, file), shellWord(v.Claim))
+	}
+	if c := done.Start.KeyChange; c.To != "" {
+		fmt.Fprintf(out, "Before you start it, set security.encryptionKeyFile to %s in %s, or the node reads its key from %s.\n",
+			c.To, cmp.Or(c.Config, "its configuration file"), c.From)
 	}
 	fmt.Fprint(out, startHint(in, done.Start))
 }

@@ -95,7 +95,7 @@ func (c CreateConfig) write(ctx context.Context, a access, store string) (done C
 	if ctx.Err() != nil {
 		return done, context.Cause(ctx)
 	}
-	done.Skipped = slices.Concat(s.notes, notes)
+	done.Skipped = slices.Concat(s.notes, notes, a.Unbound(volumes, s.contents.Volumes))
 	c.Progress.Step("writing " + c.File)
 	reserve := reserveFor(filepath.Dir(c.File), c.Instance.Root)
 	return done, writeSealed(c.Instance, c.File, reserve, func(w io.Writer) error { return writeWithVolumes(ctx, w, s, a.Node) })

@@ -97,6 +97,9 @@ func (r RestoreConfig) fill(ctx context.Context, stage *Stage) (done Restored, e
 	if node.Config, done.Start, err = r.stageSettings(stage, done.Index, done.ID, isCopy); err != nil {
 		return done, err
 	}
+	if backup.key != "" {
+		done.Start.KeyChange = keyChange(node.Config, r.KeyFile)
+	}
 	if done.Volumes, err = planVolumes(ctx, node, backup.Volumes, r.Conflict, isCopy); err != nil {
 		return done, err
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"sigs.k8s.io/yaml"
 
@@ -26,6 +27,31 @@ type Start struct {
 	Unit systemdunit.Unit
 	// ManifestDir is the directory that the node will read.
 	ManifestDir string
+	// KeyChange is the edit that must precede the start, or zero.
+	KeyChange KeyChange
+}
+
+// A KeyChange is an edit of security.encryptionKeyFile in the operator's configuration file, which
+// a restore does not write and which overrides the key file that the restore was given.
+type KeyChange struct {
+	Config   string // "" if the file is unknown
+	From, To string
+}
+
+// keyChange returns the edit with which a node that has the settings cfg uses keyFile.
+func keyChange(cfg nodeconfig.Config, keyFile string) KeyChange {
+	change := KeyChange{From: cfg.Security.EncryptionKeyFile, To: keyFile}
+	if change.From == "" || change.From == keyFile {
+		return KeyChange{}
+	}
+	for _, flag := range cfg.Invocation.Flags {
+		if file, ok := strings.CutPrefix(flag, "--config="); ok && file != "" {
+			if change.Config = file; !filepath.IsAbs(file) {
+				change.Config = filepath.Join(cfg.Invocation.Dir, file)
+			}
+		}
+	}
+	return change
 }
 
 // stageSettings decides the settings of a restored node with the ID id, and saves them in the stage.

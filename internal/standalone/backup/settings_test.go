@@ -58,3 +58,17 @@ func TestRestoredSettings(t *testing.T) {
 		})
 	}
 }
+
+func TestKeyChange(t *testing.T) {
+	for configured, want := range map[string]KeyChange{
+		"":         {},
+		"/new.key": {},
+		"/old.key": {Config: "/etc/node.yaml", From: "/old.key", To: "/new.key"},
+	} {
+		cfg := nodeconfig.Config{Invocation: nodeconfig.Invocation{Flags: []string{"--config=node.yaml"}, Dir: "/etc"}}
+		cfg.Security.EncryptionKeyFile = configured
+		if got := keyChange(cfg, "/new.key"); got != want {
+			t.Errorf("%q: got %+v, want %+v", configured, got, want)
+		}
+	}
+}

@@ -1,0 +1,30 @@
+package holdfastcmd
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+func TestBackupFile(t *testing.T) {
+	dir := t.TempDir()
+	for suffix, valid := range map[string]bool{"": true, "/": true, "/new": true, "/new/": false, "/new/.": false, "/new/sub/..": false} {
+		file, err := backupFile(&instance.Instance{ID: "0a1b2c"}, []string{dir + suffix}, true, time.Now())
+		if (err == nil) != valid || valid && filepath.Dir(file) != dir {
+			t.Errorf("DIR%s: got %q, %v", suffix, file, err)
+		}
+	}
+}
+
+func TestRestorePrintsKeyChange(t *testing.T) {
+	var out strings.Builder
+	start := backup.Start{KeyChange: backup.KeyChange{Config: "/etc/node.yaml", From: "/old.key", To: "/new.key"}}
+	printRestored(&out, &instance.Instance{Root: "/srv/node"}, "b", backup.Restored{Start: start})
+	if want := "set security.encryptionKeyFile to /new.key in /etc/node.yaml"; !strings.Contains(out.String(), want) {
+		t.Errorf("got %q, want it to contain %q", out.String(), want)
+	}
+}
