@@ -57,6 +57,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		Now:      time.Now(),
 		Objects:  &workloads.Objects{},
 		Reported: slices.Concat(r.Problems, r.Warnings, n.hostWarnings(), n.metricsAPI.Problems()),
+		Started:  r.Started,
 		Kubectl:  "holdfast kubectl",
 	}
 	var growth *v1alpha1.Growth

@@ -120,7 +120,10 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 // exitSeverity returns "" unless a container's last exit is part of a failure that goes on.
 func (e *evaluation) exitSeverity(s *v1.ContainerStatus, exit *v1.ContainerStateTerminated) health.Severity {
 	lastRun := exit.FinishedAt.Sub(exit.StartedAt.Time)
-	looping := s.RestartCount >= loopRestarts && lastRun < recent
+	// A run that began before the agent did may have been ended by the node's stop or a reboot. Its
+	// finish time does not show that: after a reboot, it is when the runtime noticed the exit.
+	interrupted := exit.StartedAt.Time.Before(e.Started)
+	looping := s.RestartCount >= loopRestarts && lastRun < recent && !interrupted
 	switch running, waiting := s.State.Running, s.State.Waiting; {
 	case waiting != nil && waiting.Reason == reason.CrashLoopBackOff:
 		return health.Error

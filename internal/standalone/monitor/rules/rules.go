@@ -53,6 +53,8 @@ type Input struct {
 	// Unenforced holds the claims that are known to have no hard limit.
 	Unenforced sets.Set[health.Object]
 
+	// Started is when a standalone node's agent started.
+	Started time.Time
 	// Kubectl is the command that remedies name. Default: kubectl.
 	Kubectl string
 }

@@ -172,6 +172,24 @@ func TestPod(t *testing.T) {
 	}
 }
 
+func TestNodeRestartsAreNoCrashLoop(t *testing.T) {
+	running := "state: {running: {startedAt: " + at("11:59:55") + "}}"
+	for name, tc := range map[string]struct{ state, code, from, to, want string }{
+		"stopped with the node": {running, "0", "11:59:20", "11:59:30", ""},
+		"killed with the node":  {running, "137", "11:59:20", "11:59:30", ""},
+		"rebooted":              {running, "255", "11:59:20", "11:59:45", ""},
+		"has crashed since":     {running, "1", "11:59:45", "11:59:50", "error CrashLoop: container c exited with code 1, 3 restarts"},
+		"still in backoff":      {backoff, "1", "11:59:20", "11:59:30", "error CrashLoop: container c exited with code 1, 3 restarts"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			last := fmt.Sprintf("lastState: {terminated: {exitCode: %s, startedAt: %s, finishedAt: %s}}", tc.code, at(tc.from), at(tc.to))
+			in := input(t, pod("p", "", ready+", "+container("restartCount: 3, "+tc.state+", "+last)))
+			in.Started = now.Add(-20 * time.Second)
+			expect(t, in, withObject(tc.want, "Pod ns/p"))
+		})
+	}
+}
+
 func TestPullFailureNamesItsCauseFirst(t *testing.T) {
 	const prefix = `Back-off pulling image "x": ErrImagePull: rpc error: code = Unknown desc = failed to pull and unpack image "x": failed to resolve reference "x": `
 	for message, want := range map[string]string{
