@@ -88,10 +88,11 @@ func trash(ctx context.Context, client *controlsocket.Client) ([]lifecycle.Statu
 }
 
 // findDeleted returns the path of the one deleted volume that has name as its name, path or claim.
+// A claim without a namespace is in "default".
 func findDeleted(deleted []lifecycle.Status, name string) (path string, _ error) {
 	var found []string
 	for _, e := range deleted {
-		if slices.Contains([]string{dirpool.VolumeAt(e.Path), e.Path, e.Owner}, name) {
+		if slices.Contains([]string{dirpool.VolumeAt(e.Path), e.Path, e.Owner}, name) || e.Owner == "default/"+name {
 			path, found = e.Path, append(found, fmt.Sprintf("%s (%s)", dirpool.VolumeAt(e.Path), e.Reason))
 		}
 	}

@@ -34,7 +34,7 @@ func held(f Facts, why string) Step {
 	if r := f.Record; r.dirty() || f.Lookalike != "" {
 		step.Code = health.VolumeHeld
 		if r.Recoverable() {
-			step.Hint = f.Node.RecoveryHint(r.Tenant())
+			step.Hint = f.Node.HeldHint(r.Tenant())
 		}
 	}
 	return step

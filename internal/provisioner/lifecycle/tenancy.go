@@ -69,6 +69,37 @@ func (n Node) RecoveryHint(t Tenant) string {
 	return fmt.Sprintf("to get the data of claim %s back, create a claim in its namespace with the annotation %s=%s; a wipe erases it", t.Claim, AnnRecover, t.Volume)
 }
 
+// replaceClaim says what to do about a bound claim, which cannot change its volume.
+const replaceClaim = "if the claim exists with another volume, first delete it and its pods, which erases that volume unless its reclaim policy is Retain"
+
+// HeldHint is the remedy for the data of t while it has no PV. A claim may have taken its name since.
+func (n Node) HeldHint(t Tenant) string {
+	if n.Standalone && t.Owns() {
+		return fmt.Sprintf("to get the data back, create the claim %s again (%s); or create another claim in its namespace with the annotation %s=%s; a wipe erases the data",
+			t.Claim, replaceClaim, AnnRecover, t.Volume)
+	}
+	return fmt.Sprintf("to get the data of claim %s back, %s; a wipe erases the data", t.Claim, annotatedClaim(t))
+}
+
+// RetainedHint says how a claim gets the data of t, which pv retains after its release.
+func (n Node) RetainedHint(pv *v1.PersistentVolume, t Tenant) string {
+	return fmt.Sprintf("to get the data back, %s, and then %s", n.DeleteRetainedHint(pv), annotatedClaim(t))
+}
+
+// DeleteRetainedHint says how to free the data of a released PV whose reclaim policy is Retain.
+func (n Node) DeleteRetainedHint(pv *v1.PersistentVolume) string {
+	kubectl := "kubectl"
+	if n.Standalone {
+		kubectl = "holdfast kubectl"
+	}
+	return fmt.Sprintf(`run "%s delete pv %s", which erases nothing`, kubectl, pv.Name)
+}
+
+func annotatedClaim(t Tenant) string {
+	namespace, _, _ := strings.Cut(t.Claim, "/")
+	return fmt.Sprintf("create a claim in namespace %s with the annotation %s=%s (%s)", namespace, AnnRecover, t.Volume, replaceClaim)
+}
+
 // Ephemeral reports whether claim is a pod's generic ephemeral volume.
 func Ephemeral(claim *v1.PersistentVolumeClaim) bool {
 	owner := metav1.GetControllerOfNoCopy(claim)

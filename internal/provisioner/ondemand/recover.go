@@ -66,6 +66,9 @@ func findRecoverable(node lifecycle.Node, v *volume, pools []*pool) (*volume, er
 	choose := fmt.Sprintf("set the claim's annotation %s to one of %q, or to %q for an empty volume", lifecycle.AnnRecover, names, lifecycle.RecoverNone)
 	switch {
 	case len(found) == 0 && named != "":
+		if pv := retainer(node, v.claim, pools); pv != nil {
+			return nil, fmt.Errorf("its data is retained by the Released PersistentVolume %s: %s, and this claim gets the data", pv.Name, node.DeleteRetainedHint(pv))
+		}
 		return nil, fmt.Errorf("annotation %s: %s has no volume %q of namespace %s: correct or remove the annotation, or undelete the volume",
 			lifecycle.AnnRecover, v.pool.HostDir, named, v.claim.Namespace)
 	case len(found) == 0:
@@ -105,6 +108,19 @@ func candidates(node lifecycle.Node, claim *corev1.PersistentVolumeClaim, pools 
 		}
 	}
 	return found
+}
+
+// retainer returns the released PersistentVolume that retains the data to which claim is entitled,
+// or nil.
+func retainer(node lifecycle.Node, claim *corev1.PersistentVolumeClaim, pools []*pool) *corev1.PersistentVolume {
+	for _, p := range pools {
+		for _, v := range p.withPV {
+			if retained(v.pv) && node.Entitles(claim, tenant(v.dirName, v.dir.Record)) {
+				return v.pv
+			}
+		}
+	}
+	return nil
 }
 
 // Reserved returns the path of a directory whose data is for a pending claim, or "". It is as of the

@@ -75,7 +75,9 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 		status.Owner = v.dir.Claim
 	case status.State == lifecycle.StateHeld && v.dir.Err == nil:
 		status.Owner, status.Code = v.dir.Claim, health.VolumeHeld
-		status.Hint = node.RecoveryHint(tenant(v.dirName, v.dir.Record))
+		status.Hint = node.HeldHint(tenant(v.dirName, v.dir.Record))
+	case status.State == lifecycle.StateReleased && v.dir != nil && retained(v.pv):
+		status.Hint = node.RetainedHint(v.pv, tenant(v.dirName, v.dir.Record)) + "; to delete the data, set the reclaim policy to Delete"
 	case status.State == lifecycle.StateBound && v.dir != nil && v.dir.Limit != "" && !v.dir.Enforced:
 		status.Code = health.VolumeQuotaLost
 		status.Warning = fmt.Sprintf("its %s is not in effect, so nothing enforces its size", v.dir.Limit)
@@ -113,7 +115,7 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 	case reclaimable(v.pv):
 		return lifecycle.StateReleased, ""
 	case v.pv.Status.Phase == corev1.VolumeReleased:
-		return lifecycle.StateReleased, "retained; set its reclaim policy to Delete to delete it"
+		return lifecycle.StateReleased, "retained by the Released PersistentVolume " + v.pv.Name
 	default:
 		return lifecycle.StateBound, describeLimit(v.dir)
 	}

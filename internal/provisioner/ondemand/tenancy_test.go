@@ -81,6 +81,71 @@ func TestDataFollowsTheName(t *testing.T) {
 	}
 }
 
+func wantText(t *testing.T, got string, want ...string) {
+	t.Helper()
+	for _, text := range want {
+		if !strings.Contains(got, text) {
+			t.Errorf("got %q, want %q in it", got, text)
+		}
+	}
+}
+
+func TestRetainedDataReturns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startSingleNode(t, dirpool.Class{HostDir: t.TempDir()}, assignedClaim("data", "1Mi"))
+		pvs, pv := n.client.CoreV1().PersistentVolumes(), n.pv(t, "data")
+		writeMarker(t, pv.Spec.Local.Path, "old")
+		pv.Status.Phase, pv.Spec.PersistentVolumeReclaimPolicy = corev1.VolumeReleased, corev1.PersistentVolumeReclaimRetain
+		must(t, n.client.CoreV1().PersistentVolumeClaims("default").Delete(t.Context(), "data", metav1.DeleteOptions{}))
+		_, err := pvs.Update(t.Context(), pv, metav1.UpdateOptions{})
+		must(t, err)
+		settle()
+		const holder, remedy = "Released PersistentVolume pvc-data", `"holdfast kubectl delete pv pvc-data"`
+		wantText(t, n.entry("data").Explain(), holder, remedy, lifecycle.AnnRecover+"=pvc-data")
+
+		claim := assignedClaim("next", "1Mi")
+		claim.Annotations[lifecycle.AnnRecover] = pv.Name
+		must(t, n.client.Tracker().Add(claim))
+		settle()
+		wantText(t, n.entry("next").Explain(), holder, remedy)
+
+		must(t, pvs.Delete(t.Context(), pv.Name, metav1.DeleteOptions{}))
+		settle()
+		if next := n.pv(t, "next"); next == nil || readMarker(next.Spec.Local.Path) != "old" {
+			t.Errorf("got %+v, want the new claim to have the data", n.Entries())
+		}
+	})
+}
+
+func TestHeldDataWhoseNameIsTaken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		class := dirpool.Class{HostDir: t.TempDir()}
+		r := dirpool.Record{Claim: "default/data", ClaimUID: "old", Bytes: mebibyte}
+		must(t, class.Pool().Import(t.Context(), "pvc-old", r, dirpool.QuotaNever, func(dir string) error {
+			writeMarker(t, dir, "old")
+			return nil
+		}))
+		namesake := assignedClaim("data", "1Mi")
+		namesake.Annotations[lifecycle.AnnRecover] = lifecycle.RecoverNone
+		n := startSingleNode(t, class, namesake)
+		entries := n.Entries()
+		i := slices.IndexFunc(entries, func(s lifecycle.Status) bool { return s.Code == health.VolumeHeld })
+		if i < 0 {
+			t.Fatalf("got %+v, want a held volume", entries)
+		}
+		wantText(t, entries[i].Hint, "default/data again", "first delete it", "erases that volume", lifecycle.AnnRecover+"=pvc-old")
+
+		n.release(t, "data")
+		claim := assignedClaim("data", "1Mi")
+		claim.UID = "next"
+		must(t, n.client.Tracker().Add(claim))
+		settle()
+		if next := n.pv(t, "next"); next == nil || readMarker(next.Spec.Local.Path) != "old" {
+			t.Errorf("got %+v, want the new claim to have the data", n.Entries())
+		}
+	})
+}
+
 func TestAnotherNodesPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		class := dirpool.Class{HostDir: t.TempDir()}
@@ -99,6 +164,7 @@ func TestAnotherNodesPool(t *testing.T) {
 		}
 		must(t, n.Takeover(t.Context(), class.HostDir))
 		must(t, n.CheckMount(pv, nil))
+		settle() // a read of the pool may outlive Run, and write during the cleanup
 	})
 }
 
