@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -250,7 +251,7 @@ func (m *Manager) report() {
 		p := health.Problem{
 			Code: health.EncryptionKeyUnavailable, Severity: health.Error,
 			Message: "Secrets are unavailable: " + m.keyErr.Error(),
-			Hint:    "mount the key's medium, or restore " + file + " from your copy; no restart is needed",
+			Hint:    m.keyHint(),
 		}
 		if m.transformer.keys.Load() != nil { // the API still has them
 			p.Severity, p.Message = health.Warning, "snapshots and saved manifests cannot be written: "+m.keyErr.Error()
@@ -281,6 +282,19 @@ func (m *Manager) report() {
 		})
 	}
 	m.cfg.Report(problems)
+}
+
+// keyHint returns the remedy for keyErr.
+func (m *Manager) keyHint() string {
+	const correctPath = `; or correct security.encryptionKeyFile and run "holdfast restart"`
+	switch file := m.transformer.settings.KeyFile; {
+	case m.stored.KeyFile != "":
+		return "mount the key's medium, or restore " + file + " from your copy; no restart is needed"
+	case errors.Is(m.keyErr, fs.ErrNotExist):
+		return "no key was created yet: create or mount the directory " + filepath.Dir(file) + ", and the node creates the key by itself" + correctPath
+	default:
+		return "encryption has not begun: fix the cause, and the node retries by itself" + correctPath
+	}
 }
 
 func firstLine(err error) string {

@@ -238,6 +238,31 @@ func TestKeyFileIsMissingOrWrong(t *testing.T) {
 	}
 }
 
+func TestFirstKeyFileHasNoDirectory(t *testing.T) {
+	for name, remedy := range map[string]func(n *testNode, dir string) error{
+		"create the directory": func(_ *testNode, dir string) error { return os.Mkdir(dir, 0o700) },
+		"correct the path":     func(n *testNode, _ string) error { return n.start(new(true)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			dir := n.in.Path("mistyped")
+			var problems []health.Problem
+			var err error
+			n.manager, err = New(Config{
+				Instance: n.in, Encrypt: new(true), KeyFile: filepath.Join(dir, "key"), Log: slog.New(slog.DiscardHandler),
+				Report: func(current []health.Problem) { problems = current },
+			})
+			must(t, err)
+			if len(problems) != 1 || !strings.Contains(problems[0].Hint, "directory "+dir) || strings.Contains(problems[0].Hint, "restore") {
+				t.Errorf("got %+v, want a remedy that names the directory and no copy of the key", problems)
+			}
+			must(t, remedy(n, dir))
+			n.step()
+			must(t, errors.Join(n.manager.keyErr, n.check()))
+		})
+	}
+}
+
 func TestPlaintextCopiesAreNamed(t *testing.T) {
 	n := newTestNode(t)
 	replaced := n.in.Path("replaced-1")
