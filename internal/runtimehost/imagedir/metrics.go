@@ -19,7 +19,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		}, []string{"file"}),
 		imported: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_image_archives",
-			Help: "Image archives whose imported images into the runtime.",
+			Help: "Number of archives whose images are in the runtime.",
 		}),
 	}
 	if reg != nil {
