@@ -50,7 +50,13 @@ func (n *node) getService(name string) *v1.Service {
 
 // hasProblem returns a check that the node's report has a problem with the texts.
 func (n *node) hasProblem(texts ...string) func() error {
-	return func() error { return containsAll(fmt.Sprint(n.report().Problems), texts...) }
+	return func() error {
+		var all strings.Builder
+		for _, p := range n.report().Problems {
+			fmt.Fprintln(&all, p.Code, p.Reason, p)
+		}
+		return containsAll(all.String(), texts...)
+	}
 }
 
 // refuses returns a check that a request is rejected rather than dropped.
