@@ -95,6 +95,7 @@ func (w *world) ReadDetails(_ string, d *cgroupfs.Details) error {
 	return nil
 }
 
+func (w *world) OOMKills(string) cgroupfs.Value  { return cgroupfs.Value{Known: true} }
 func (w *world) Processes(string) ([]int, error) { return []int{1}, nil }
 func (w *world) Group(pod *v1.Pod) string        { return "/kubepods/burstable/pod" + string(pod.UID) }
 func (w *world) Container(pod, id string) string { return pod + "/" + id }
