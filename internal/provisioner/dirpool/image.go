@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
@@ -102,7 +103,21 @@ func (i image) device() uint64 {
 
 func (i image) mounted() bool { return i.device() != 0 }
 
+// mount does nothing if the image is mounted. The agent and a command may call it at the same time,
+// so it locks the file: two loop devices on one file would corrupt it.
 func (i image) mount() error {
+	if i.mounted() {
+		return nil
+	}
+	file, err := os.OpenFile(i.file(), os.O_RDONLY|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	held := filelock.Lock{File: file}
+	defer held.Close() //nolint:errcheck // nothing was written
+	if err := unix.Flock(int(file.Fd()), unix.LOCK_EX); err != nil {
+		return &fs.PathError{Op: "lock", Path: i.file(), Err: err}
+	}
 	if i.mounted() {
 		return nil
 	}

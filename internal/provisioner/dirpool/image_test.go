@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -65,6 +66,22 @@ func TestImageInUse(t *testing.T) {
 	must(t, errors.Join(unix.Stat(pod, &used), unix.Stat(p.Path(name), &attached)))
 	if used.Dev != attached.Dev {
 		t.Error("the file has two loop devices")
+	}
+}
+
+// The agent and "holdfast restore" both attach a new volume.
+func TestImageIsAttachedConcurrently(t *testing.T) {
+	p := imagePool(t)
+	create(t, p, mib, QuotaImage)
+	for range 5 {
+		must(t, p.DetachAll())
+		errs := make([]error, 4)
+		var attach sync.WaitGroup
+		for i := range errs {
+			attach.Go(func() { errs[i] = p.Attach(name) })
+		}
+		attach.Wait()
+		must(t, errors.Join(errs...))
 	}
 }
 
