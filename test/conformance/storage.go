@@ -111,7 +111,7 @@ func StorageImages(ctx context.Context, b Binaries) ([]ociimage.Image, error) {
 	return named(map[string]ociimage.Image{
 		agnhostImage: withFiles(images[agnhostImage], nsenter),
 		busyboxImage: withFiles(images[busyboxImage], dd),
-		dnsImage:     images[dnsImage],
+		dnsImage:     withFiles(images[dnsImage], dd),
 		pauseImage:   images[pauseImage],
 		nginxImage:   images[nginxImage],
 	}), nil
