@@ -21,7 +21,7 @@ func TestEditWaitsForItsImage(t *testing.T) {
 	before := containers(n.running("web-edge-1"))
 	unchanged := func() {
 		t.Helper()
-		n.eventually("the edit is reported", n.hasProblem(string(manifest.ReasonImageUnavailable), "spec.containers[0].image", next))
+		n.eventually("the edit is reported", n.hasProblem(manifest.ReasonImageUnavailable, "spec.containers[0].image", next))
 		if got := containers(n.running("web-edge-1")); got != before {
 			t.Fatalf("containers: got %q, want %q", got, before)
 		}
