@@ -212,6 +212,9 @@ func (s *Server) Run(ctx context.Context) error {
 	return errors.Join(err, store.Close())
 }
 
+// startupGrace is how long a server that is stopped while it starts may take to finish starting.
+const startupGrace = 10 * time.Second
+
 // runOn serves from an open store.
 func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 	// The server outlives ctx, so that stopping controllers can finish their requests.
@@ -270,6 +273,12 @@ func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 	workers.Go(func() { storeStopped <- store.Run(workerCtx) })
 	select {
 	case <-ctx.Done():
+		if !a.bootstrapped.Load() {
+			// Upstream's post-start hooks end the process if they are cancelled.
+			starting, cancel := context.WithTimeout(serverCtx, startupGrace)
+			defer cancel()
+			_ = a.waitReady(starting) // a server that never gets ready is stopped regardless
+		}
 		return nil
 	case err := <-errs:
 		return fmt.Errorf("serve the embedded API: %w", err)
