@@ -22,7 +22,7 @@ const (
 func steps() []step {
 	return []step{
 		{"install", 0, 0, ifNew("current", "released"), install},
-		{"webhook", 0, routine, when(func(m *model) bool { return m.edits == 1 }), addWebhook},
+		{"webhook", 0, 0, when(func(m *model) bool { return m.edits == 1 }), addWebhook},
 		{"upgrade", 6, routine | repair, when(func(m *model) bool { return m.released && m.broken == "" }), upgrade},
 
 		{"add", 6, routine | repair, each(canAdd), add},
