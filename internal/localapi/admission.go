@@ -18,6 +18,7 @@ import (
 	mutatingwebhook "k8s.io/apiserver/pkg/admission/plugin/webhook/mutating"
 	validatingwebhook "k8s.io/apiserver/pkg/admission/plugin/webhook/validating"
 	"k8s.io/apiserver/pkg/authentication/user"
+	quota "k8s.io/apiserver/pkg/quota/v1"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/client-go/dynamic"
@@ -115,7 +116,7 @@ func (s *Server) configureAdmission(cfg *genericapiserver.Config, a *api) error 
 		p.register(deferred)
 		lazy := &lazyPlugin{api: a, trigger: schema.ParseGroupResource(p.trigger), plugin: sync.OnceValues(func() (admission.Interface, error) {
 			defer a.informers.Start(a.stop)
-			return deferred.InitPlugin(p.name, nil, initializers)
+			return initLazyPlugin(deferred, p.name, initializers, cfg, a)
 		})}
 		chain.Register(p.name, func(io.Reader) (admission.Interface, error) { return lazy, nil })
 	}
@@ -131,16 +132,25 @@ func admissionInitializers(cfg *genericapiserver.Config, a *api) (admission.Plug
 	if err != nil {
 		return nil, err
 	}
-	quota, err := quotainstall.NewQuotaConfigurationForAdmission(a.informers, cfg.MergedResourceConfig)
-	if err != nil {
-		return nil, err
-	}
 	return admission.PluginInitializers{
 		initializer.New(a.client, dynamicClient, a.informers, cfg.Authorization.Authorizer,
 			utilfeature.DefaultFeatureGate, cfg.EffectiveVersion, a.stop, a.mapper),
 		webhookinitializer.NewPluginInitializer(bypassProxy, a.services),
-		controlplaneadmission.NewPluginInitializer(quota, exclusion.Excluded()),
 	}, nil
+}
+
+// initLazyPlugin creates a plugin that has a trigger. The quota evaluators are created only with
+// their plugin, because they watch ResourceClaims and DeviceClasses.
+func initLazyPlugin(plugins *admission.Plugins, name string, common admission.PluginInitializer, cfg *genericapiserver.Config, a *api) (_ admission.Interface, err error) {
+	var evaluators quota.Configuration
+	if name == resourcequota.PluginName {
+		if evaluators, err = quotainstall.NewQuotaConfigurationForAdmission(a.informers, cfg.MergedResourceConfig); err != nil {
+			return nil, fmt.Errorf("create the quota evaluators: %w", err)
+		}
+	}
+	return plugins.InitPlugin(name, nil, admission.PluginInitializers{
+		common, controlplaneadmission.NewPluginInitializer(evaluators, exclusion.Excluded()),
+	})
 }
 
 // A lazyPlugin creates a plugin with the first request after its trigger

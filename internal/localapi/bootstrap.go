@@ -32,7 +32,7 @@ import (
 const bootstrapWorkers = 16
 
 // kubeletRole grants what this kubelet needs beyond system:node: it watches claims, volumes and
-// service accounts rather than polling them.
+// service accounts rather than polling them, and lists its ResourceSlices at startup.
 const kubeletRole = "holdfast.dev:kubelet"
 
 // metricsReaderRole adds reading metrics to the role "view", as metrics-server does in a cluster.
@@ -221,6 +221,7 @@ func clusterRoles() []rbacv1.ClusterRole {
 		Rules: []rbacv1.PolicyRule{
 			{Verbs: read, APIGroups: []string{""}, Resources: []string{"persistentvolumeclaims", "persistentvolumes", "serviceaccounts"}},
 			{Verbs: read, APIGroups: []string{"storage.k8s.io"}, Resources: []string{"storageclasses"}},
+			{Verbs: []string{"list"}, APIGroups: []string{"resource.k8s.io"}, Resources: []string{"resourceslices"}},
 		},
 	}, rbacv1.ClusterRole{
 		ObjectMeta: metav1.ObjectMeta{Name: metricsReaderRole, Labels: map[string]string{"rbac.authorization.k8s.io/aggregate-to-view": "true"}},

@@ -318,6 +318,7 @@ func testWarnings(t *testing.T, s *Server) {
 		{ns, `{apiVersion: v1, kind: Service, metadata: {name: closed}, spec: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], allocateLoadBalancerNodePorts: false, ports: [{port: 80}]}}`, ""},
 		{"", `{apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: FlowSchema, metadata: {name: batch}, spec: {priorityLevelConfiguration: {name: low}}}`, `FlowSchema "batch" affects only aggregated API servers`},
 		{"", `{apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: PriorityLevelConfiguration, metadata: {name: low}, spec: {type: Limited, limited: {limitResponse: {type: Reject}}}}`, `PriorityLevelConfiguration "low" affects only`},
+		{ns, `{apiVersion: storage.k8s.io/v1, kind: CSIStorageCapacity, metadata: {name: fast}, storageClassName: fast}`, "does not affect scheduling"},
 		{ns, ingress(""), "no IngressClass exists"},
 		{"", `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: traefik}, spec: {controller: traefik.io/ingress-controller}}`, ""},
 		{ns, ingress(""), ""},

@@ -290,16 +290,14 @@ func testService(t *testing.T, s *Server) {
 	}
 }
 
-// Kinds that no component acts on are not served.
+// Deprecated kinds and beta versions are not served.
 func testUnservedKinds(t *testing.T, s *Server) {
 	client := clientFor(t, s.AdminConfig())
 	for _, gvr := range []schema.GroupVersionResource{
-		{Group: "storage.k8s.io", Version: "v1", Resource: "volumeattributesclasses"},
-		{Group: "resource.k8s.io", Version: "v1", Resource: "resourceclaims"},
-		{Group: "storage.k8s.io", Version: "v1", Resource: "csistoragecapacities"},
+		{Group: "resource.k8s.io", Version: "v1beta2", Resource: "resourceclaims"},
 		{Group: "", Version: "v1", Resource: "componentstatuses"},
 	} {
-		path := "/apis/" + gvr.Group + "/v1/" + gvr.Resource
+		path := "/apis/" + gvr.GroupVersion().String() + "/" + gvr.Resource
 		if gvr.Group == "" {
 			path = "/api/v1/" + gvr.Resource
 		}

@@ -25,8 +25,10 @@ import (
 	nodev1 "k8s.io/api/node/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	storagemigrationv1 "k8s.io/api/storagemigration/v1"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apiserver/pkg/registry/generic"
 	genericapiserver "k8s.io/apiserver/pkg/server"
@@ -49,8 +51,10 @@ import (
 	noderest "k8s.io/kubernetes/pkg/registry/node/rest"
 	policyrest "k8s.io/kubernetes/pkg/registry/policy/rest"
 	rbacrest "k8s.io/kubernetes/pkg/registry/rbac/rest"
+	resourcerest "k8s.io/kubernetes/pkg/registry/resource/rest"
 	schedulingrest "k8s.io/kubernetes/pkg/registry/scheduling/rest"
 	storagerest "k8s.io/kubernetes/pkg/registry/storage/rest"
+	storagemigrationrest "k8s.io/kubernetes/pkg/registry/storagemigration/rest"
 	"k8s.io/kubernetes/pkg/serviceaccount"
 
 	// The groups that are served: each puts its types into upstream's scheme.
@@ -70,8 +74,10 @@ import (
 	_ "k8s.io/kubernetes/pkg/apis/node/install"
 	_ "k8s.io/kubernetes/pkg/apis/policy/install"
 	_ "k8s.io/kubernetes/pkg/apis/rbac/install"
+	_ "k8s.io/kubernetes/pkg/apis/resource/install"
 	_ "k8s.io/kubernetes/pkg/apis/scheduling/install"
 	_ "k8s.io/kubernetes/pkg/apis/storage/install"
+	_ "k8s.io/kubernetes/pkg/apis/storagemigration/install"
 )
 
 const (
@@ -93,8 +99,8 @@ type provider interface {
 	NewRESTStorage(serverstorage.APIResourceConfigSource, generic.RESTOptionsGetter) (genericapiserver.APIGroupInfo, error)
 }
 
-// resources returns the built-in resources that are served. Those that no component here acts on
-// are left out, so that their objects are rejected rather than ignored.
+// resources returns the built-in resources that are served. An object that no component here acts
+// on gets a warning: see warnings.
 func resources() *serverstorage.ResourceConfig {
 	c := serverstorage.NewResourceConfig()
 	c.EnableVersions(
@@ -104,15 +110,11 @@ func resources() *serverstorage.ResourceConfig {
 		schedulingv1.SchemeGroupVersion, storagev1.SchemeGroupVersion, networkingv1.SchemeGroupVersion,
 		certificatesv1.SchemeGroupVersion, appsv1.SchemeGroupVersion, batchv1.SchemeGroupVersion,
 		autoscalingv1.SchemeGroupVersion, autoscalingv2.SchemeGroupVersion, admissionregistrationv1.SchemeGroupVersion,
+		resourcev1.SchemeGroupVersion, storagemigrationv1.SchemeGroupVersion,
 		// Only aggregated API servers apply these, and they are not ready until they have listed them.
 		flowcontrolv1.SchemeGroupVersion,
 	)
-	core, storage := corev1.SchemeGroupVersion, storagev1.SchemeGroupVersion
-	c.DisableResources(
-		core.WithResource("componentstatuses"),
-		storage.WithResource("csistoragecapacities"),
-		storage.WithResource("volumeattributesclasses"),
-	)
+	c.DisableResources(corev1.SchemeGroupVersion.WithResource("componentstatuses"))
 	return c
 }
 
@@ -170,8 +172,10 @@ func otherGroups(cfg *genericapiserver.Config, a *api) ([]*genericapiserver.APIG
 		noderest.RESTStorageProvider{},
 		policyrest.RESTStorageProvider{},
 		rbacrest.RESTStorageProvider{Authorizer: authz},
+		resourcerest.RESTStorageProvider{NamespaceClient: a.client.CoreV1().Namespaces(), Authorizer: authz},
 		schedulingrest.RESTStorageProvider{},
 		storagerest.RESTStorageProvider{},
+		storagemigrationrest.RESTStorageProvider{},
 		eventsrest.RESTStorageProvider{TTL: eventTTL},
 	} {
 		info, err := p.NewRESTStorage(cfg.MergedResourceConfig, cfg.RESTOptionsGetter)

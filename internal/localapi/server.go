@@ -293,8 +293,8 @@ func (s *Server) newControllerManager(a *api) (*manager.Manager, error) {
 			return s.components.clientConfig(a.loopback, program, username)
 		},
 		REST: a.loopback, Informers: a.informers, Mapper: a.mapper,
-		Served: resources().ResourceEnabled, Usage: a,
-		Node: s.cfg.NodeName, StaticPods: s.staticPods, CheckClaim: s.checkClaim, CA: s.pki, TokenKey: s.tokens.key, Log: s.log,
+		Usage: a,
+		Node:  s.cfg.NodeName, StaticPods: s.staticPods, CheckClaim: s.checkClaim, CA: s.pki, TokenKey: s.tokens.key, Log: s.log,
 		APIService: kubernetesservice.Endpoint{
 			ClusterIP: s.ServiceIP(), Target: netip.AddrPortFrom(s.cfg.AdvertiseAddress, uint16(s.Port())),
 		},

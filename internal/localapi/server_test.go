@@ -141,6 +141,8 @@ func TestAPI(t *testing.T) {
 		{"runtime classes", testRuntimeClasses},
 		{"claims", testClaims},
 		{"ephemeral claims", testEphemeralClaims},
+		{"attributes class", testAttributesClass},
+		{"storage migration", testStorageMigration},
 		{"trust bundles", testTrustBundles},
 		{"events expire", testEventsExpire},
 		{"logs", testLogs},

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/v3/kubernetes"
+	resourcev1 "k8s.io/api/resource/v1"
+	storagemigrationv1 "k8s.io/api/storagemigration/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/watch"
@@ -87,6 +89,12 @@ func (s *storages) configure(cfg *genericapiserver.Config) (serverstorage.Storag
 	s.options.StorageConfig.Transport.TracerProvider = cfg.TracerProvider
 	factoryConfig := kubeapiserver.NewStorageFactoryConfigEffectiveVersion(cfg.EffectiveVersion)
 	factoryConfig.APIResourceConfig = cfg.MergedResourceConfig
+	// Upstream stores these as beta versions for the sake of older servers. A later release could
+	// not read them once those versions are removed.
+	factoryConfig.ResourceEncodingOverrides = append(factoryConfig.ResourceEncodingOverrides,
+		resourcev1.SchemeGroupVersion.WithResource("devicetaintrules"),
+		storagemigrationv1.SchemeGroupVersion.WithResource("storageversionmigrations"),
+	)
 	storageFactory, err := factoryConfig.Complete(s.options).New()
 	if err != nil {
 		return nil, fmt.Errorf("configure the storage: %w", err)

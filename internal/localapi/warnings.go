@@ -12,6 +12,7 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/kubernetes/pkg/apis/flowcontrol"
 	"k8s.io/kubernetes/pkg/apis/networking"
+	"k8s.io/kubernetes/pkg/apis/storage"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
 )
@@ -49,6 +50,10 @@ func (w warnings) Validate(ctx context.Context, a admission.Attributes, _ admiss
 		}
 	case *flowcontrol.FlowSchema, *flowcontrol.PriorityLevelConfiguration:
 		warning.AddWarning(ctx, "", fmt.Sprintf("%s %q affects only aggregated API servers: Holdfast's API server does not use priority and fairness", a.GetKind().Kind, a.GetName()))
+	case *storage.CSIStorageCapacity:
+		if a.GetOperation() == admission.Create { // its driver updates it all the time
+			warning.AddWarning(ctx, "", "CSIStorageCapacity does not affect scheduling: there is one node, so its driver is asked for every volume")
+		}
 	case *networking.Ingress:
 		// Failing to look up a warning is no reason to reject the write.
 		if classes, err := w.client.NetworkingV1().IngressClasses().List(ctx, metav1.ListOptions{}); err == nil {

@@ -63,8 +63,10 @@ func holdsData(kind schema.GroupKind) bool {
 // permissions or Service environment variables.
 var dependencies = []string{
 	"Namespace", "CustomResourceDefinition", "RuntimeClass", "PriorityClass", "StorageClass", "CSIDriver", "IngressClass",
+	"VolumeAttributesClass", "DeviceClass",
 	"PersistentVolume", "ClusterTrustBundle", "ResourceQuota", "LimitRange", "ServiceAccount", "ClusterRole", "Role",
-	"ClusterRoleBinding", "RoleBinding", "ConfigMap", "Secret", "PersistentVolumeClaim", "Service",
+	"ClusterRoleBinding", "RoleBinding", "ConfigMap", "Secret", "PersistentVolumeClaim", "ResourceClaimTemplate",
+	"ResourceClaim", "Service",
 }
 
 // rank orders kinds for applying. Pruning uses the reverse order.

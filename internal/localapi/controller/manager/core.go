@@ -12,7 +12,6 @@ import (
 	"k8s.io/kubernetes/pkg/controller/namespace"
 	"k8s.io/kubernetes/pkg/controller/resourcequota"
 	"k8s.io/kubernetes/pkg/controller/tainteviction"
-	quotaevaluator "k8s.io/kubernetes/pkg/quota/v1/evaluator/core"
 	quotainstall "k8s.io/kubernetes/pkg/quota/v1/install"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
@@ -34,6 +33,7 @@ func (m *Manager) coreControllers() []descriptor {
 		{"podGC", account("pod-garbage-collector"), on("pods"), m.podGC},
 		{"taintEviction", account("node-controller"), on("pods"), m.taintEviction},
 		{"resourceQuotas", account("resourcequota-controller"), on("resourcequotas"), m.resourceQuotas},
+		{"storageMigration", account("storage-version-migrator-controller"), on(migrationsResource), m.storageMigration},
 	}
 }
 
@@ -70,9 +70,7 @@ func (m *Manager) taintEviction(ctx context.Context, client client, f informers.
 }
 
 func (m *Manager) resourceQuotas(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
-	// Upstream's configuration for controllers assumes that resource.k8s.io is
-	// served, and would watch it forever.
-	evaluators, err := quotaevaluator.NewEvaluators(generic.ListerFuncForResourceFunc(f.ForResource), f, m.cfg.Served)
+	quota, err := quotainstall.NewQuotaConfigurationForControllers(generic.ListerFuncForResourceFunc(f.ForResource), f)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +84,7 @@ func (m *Manager) resourceQuotas(ctx context.Context, client client, f informers
 		DiscoveryFunc:             discover,
 		IgnoredResourcesFunc:      quotainstall.DefaultIgnoredResources,
 		InformersStarted:          m.ready,
-		Registry:                  generic.NewRegistry(evaluators),
+		Registry:                  generic.NewRegistry(quota.Evaluators()),
 		UpdateFilter:              quotainstall.DefaultUpdateFilter(),
 	})
 	if err != nil {

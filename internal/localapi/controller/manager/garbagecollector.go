@@ -7,6 +7,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/informers"
 	"k8s.io/kubernetes/pkg/controller/garbagecollector"
@@ -27,19 +28,24 @@ func (m *Manager) garbageCollector(ctx context.Context, client client, _ informe
 	if err != nil {
 		return nil, err
 	}
+	m.graph = gc.GetDependencyGraphBuilder()
 	return loops(
 		func(ctx context.Context) { gc.Run(ctx, gcWorkers, gcSyncTimeout) },
-		func(ctx context.Context) { m.syncMonitors(ctx, gc, client.Discovery()) },
+		func(ctx context.Context) { m.syncMonitors(ctx, gc, client) },
 	), nil
 }
 
 // syncMonitors keeps the collector's set of watched resources current. Sync
 // only polls, so it is restarted whenever another resource comes into use.
-func (m *Manager) syncMonitors(ctx context.Context, gc *garbagecollector.GarbageCollector, client discovery.DiscoveryInterface) {
-	used := preferredResources{client, func() ([]*metav1.APIResourceList, error) {
+func (m *Manager) syncMonitors(ctx context.Context, gc *garbagecollector.GarbageCollector, client client) {
+	used := preferredResources{client.Discovery(), func() ([]*metav1.APIResourceList, error) {
+		migrating, err := m.migratingResources(ctx, client)
+		if err != nil {
+			return nil, err
+		}
 		// Lists accompany an error if only some groups failed.
-		lists, discoveryErr := client.ServerPreferredResources()
-		lists, err := filterInUse(ctx, m.cfg.Usage, lists)
+		lists, discoveryErr := client.Discovery().ServerPreferredResources()
+		lists, err = filterInUse(ctx, m.cfg.Usage, migrating, lists)
 		if err != nil {
 			return nil, err
 		}
@@ -59,7 +65,8 @@ func (m *Manager) syncMonitors(ctx context.Context, gc *garbagecollector.Garbage
 	}
 }
 
-func filterInUse(ctx context.Context, usage Usage, lists []*metav1.APIResourceList) ([]*metav1.APIResourceList, error) {
+// filterInUse retains the resources that are in use or in extra.
+func filterInUse(ctx context.Context, usage Usage, extra sets.Set[schema.GroupResource], lists []*metav1.APIResourceList) ([]*metav1.APIResourceList, error) {
 	var filtered []*metav1.APIResourceList
 	for _, list := range lists {
 		gv, err := schema.ParseGroupVersion(list.GroupVersion)
@@ -68,11 +75,12 @@ func filterInUse(ctx context.Context, usage Usage, lists []*metav1.APIResourceLi
 		}
 		kept := &metav1.APIResourceList{GroupVersion: list.GroupVersion}
 		for _, resource := range list.APIResources {
-			used, err := usage.InUse(ctx, gv.WithResource(resource.Name).GroupResource())
+			name := gv.WithResource(resource.Name).GroupResource()
+			used, err := usage.InUse(ctx, name)
 			if err != nil {
 				return nil, err
 			}
-			if used {
+			if used || extra.Has(name) {
 				kept.APIResources = append(kept.APIResources, resource)
 			}
 		}

@@ -17,7 +17,9 @@ import (
 	"k8s.io/client-go/informers/networking"
 	"k8s.io/client-go/informers/policy"
 	"k8s.io/client-go/informers/rbac"
+	"k8s.io/client-go/informers/resource"
 	"k8s.io/client-go/informers/storage"
+	"k8s.io/client-go/informers/storagemigration"
 	"k8s.io/client-go/tools/cache"
 )
 
@@ -56,6 +58,14 @@ func (f gatedFactory) Discovery() discovery.Interface {
 
 func (f gatedFactory) Networking() networking.Interface {
 	return networking.New(f, metav1.NamespaceAll, nil)
+}
+
+func (f gatedFactory) Resource() resource.Interface {
+	return resource.New(f, metav1.NamespaceAll, nil)
+}
+
+func (f gatedFactory) Storagemigration() storagemigration.Interface {
+	return storagemigration.New(f, metav1.NamespaceAll, nil)
 }
 
 func (f gatedFactory) Apps() apps.Interface       { return apps.New(f, metav1.NamespaceAll, nil) }

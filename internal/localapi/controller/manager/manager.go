@@ -26,6 +26,7 @@ import (
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 	"k8s.io/controller-manager/pkg/informerfactory"
+	"k8s.io/kubernetes/pkg/controller/garbagecollector"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
@@ -59,8 +60,6 @@ type Config struct {
 	Informers informers.SharedInformerFactory
 	// Mapper is reset periodically, so that it learns of custom resources.
 	Mapper meta.ResettableRESTMapper
-	// Served reports whether the API serves a built-in resource.
-	Served func(schema.GroupVersionResource) bool
 	Usage  Usage
 	// Node is the name of the only node.
 	Node string
@@ -83,6 +82,9 @@ type Manager struct {
 	// others with metadata only.
 	anyInformers informerfactory.InformerFactory
 	ready        chan struct{}
+
+	// Set by the constructor of a controller without triggers, for those that start later.
+	graph *garbagecollector.GraphBuilder
 }
 
 // A descriptor says when a controller starts and how it is constructed.
@@ -119,7 +121,8 @@ func (m *Manager) Ready() <-chan struct{} { return m.ready }
 func (m *Manager) Run(ctx context.Context) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error {
-		pending := slices.Concat(m.coreControllers(), m.authControllers(), m.volumeControllers(), m.serviceControllers(), m.workloadControllers())
+		pending := slices.Concat(m.coreControllers(), m.authControllers(), m.volumeControllers(), m.deviceControllers(),
+			m.serviceControllers(), m.workloadControllers())
 		setReady := sync.OnceFunc(func() { close(m.ready) })
 		for {
 			changed := m.cfg.Usage.Changed()

@@ -9,6 +9,7 @@ import (
 	"k8s.io/kubernetes/pkg/controller/volume/ephemeral"
 	"k8s.io/kubernetes/pkg/controller/volume/persistentvolume"
 	"k8s.io/kubernetes/pkg/controller/volume/pvprotection"
+	"k8s.io/kubernetes/pkg/controller/volume/vacprotection"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/attachdetach"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimexpand"
@@ -26,6 +27,7 @@ func (m *Manager) volumeControllers() []descriptor {
 		{"volumeBinding", account("persistent-volume-binder"), storage, m.volumeBinding},
 		{"claimProtection", account("pvc-protection-controller"), storage, m.claimProtection},
 		{"volumeProtection", account("pv-protection-controller"), storage, m.volumeProtection},
+		{"attributesClassProtection", account("volumeattributesclass-protection-controller"), on("volumeattributesclasses.storage.k8s.io"), m.attributesClassProtection},
 		{"claimExpansion", account("expand-controller"), storage, m.claimExpansion},
 		{"ephemeralVolumes", account("ephemeral-volume-controller"), on("pods"), m.ephemeralVolumes},
 		{"attachDetach", account("attachdetach-controller"), on("pods", "persistentvolumes", "volumeattachments.storage.k8s.io"), m.attachDetach},
@@ -63,6 +65,15 @@ func (m *Manager) claimProtection(ctx context.Context, client client, f informer
 
 func (m *Manager) volumeProtection(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	c, err := pvprotection.NewPVProtectionController(klog.FromContext(ctx), f.Core().V1().PersistentVolumes(), client.Clientset)
+	if err != nil {
+		return nil, err
+	}
+	return loops(workers(c.Run, 1)), nil
+}
+
+func (m *Manager) attributesClassProtection(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	c, err := vacprotection.NewVACProtectionController(klog.FromContext(ctx), client.Clientset,
+		f.Core().V1().PersistentVolumeClaims(), f.Core().V1().PersistentVolumes(), f.Storage().V1().VolumeAttributesClasses())
 	if err != nil {
 		return nil, err
 	}

@@ -113,7 +113,7 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 	}
 	content := kv.Value
 	switch resource {
-	case "events", "leases", "masterleases", "csistoragecapacities":
+	case "events", "leases", "masterleases", "csistoragecapacities", "resourceslices":
 		return nil
 	case "minions":
 		content, err = nodeSettings(kv.Value)

@@ -9,6 +9,8 @@ package apikinds
 import (
 	"context"
 
+	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	"k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/install"
 	"k8s.io/apiextensions-apiserver/pkg/registry/customresourcedefinition"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -17,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/apiserver/pkg/registry/rest"
+	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	aggregatorscheme "k8s.io/kube-aggregator/pkg/apiserver/scheme"
 	apiservicestrategy "k8s.io/kube-aggregator/pkg/registry/apiservice"
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
@@ -57,9 +60,17 @@ import (
 	"k8s.io/kubernetes/pkg/registry/rbac/clusterrolebinding"
 	"k8s.io/kubernetes/pkg/registry/rbac/role"
 	"k8s.io/kubernetes/pkg/registry/rbac/rolebinding"
+	"k8s.io/kubernetes/pkg/registry/resource/deviceclass"
+	"k8s.io/kubernetes/pkg/registry/resource/devicetaintrule"
+	"k8s.io/kubernetes/pkg/registry/resource/resourceclaim"
+	"k8s.io/kubernetes/pkg/registry/resource/resourceclaimtemplate"
+	"k8s.io/kubernetes/pkg/registry/resource/resourceslice"
 	"k8s.io/kubernetes/pkg/registry/storage/csidriver"
 	"k8s.io/kubernetes/pkg/registry/storage/csinode"
+	"k8s.io/kubernetes/pkg/registry/storage/csistoragecapacity"
 	"k8s.io/kubernetes/pkg/registry/storage/volumeattachment"
+	"k8s.io/kubernetes/pkg/registry/storage/volumeattributesclass"
+	"k8s.io/kubernetes/pkg/registry/storagemigration/storagemigration"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 
@@ -76,7 +87,9 @@ import (
 	_ "k8s.io/kubernetes/pkg/apis/networking/install"
 	_ "k8s.io/kubernetes/pkg/apis/policy/install"
 	_ "k8s.io/kubernetes/pkg/apis/rbac/install"
+	_ "k8s.io/kubernetes/pkg/apis/resource/install"
 	_ "k8s.io/kubernetes/pkg/apis/storage/install"
+	_ "k8s.io/kubernetes/pkg/apis/storagemigration/install"
 )
 
 // NewParser returns a parser for all built-in kinds and for custom resources.
@@ -92,6 +105,7 @@ func NewParser() *manifest.Parser {
 		admission  = "admissionregistration.k8s.io/v1"
 		networking = "networking.k8s.io/v1"
 		rbac       = "rbac.authorization.k8s.io/v1"
+		resource   = "resource.k8s.io/v1"
 		storage    = "storage.k8s.io/v1"
 	)
 	return manifest.New().WithAllKinds([]manifest.Kind{
@@ -128,6 +142,14 @@ func NewParser() *manifest.Parser {
 		kind(storage, "CSIDriver", csidriver.Strategy, ""),
 		kind(storage, "CSINode", csinode.Strategy, ""),
 		kind(storage, "VolumeAttachment", volumeattachment.Strategy, ""),
+		kind(storage, "CSIStorageCapacity", csistoragecapacity.Strategy, ""),
+		kind(storage, "VolumeAttributesClass", volumeattributesclass.Strategy, ""),
+		kind("storagemigration.k8s.io/v1", "StorageVersionMigration", storagemigration.Strategy, ""),
+		kind(resource, "DeviceClass", deviceclass.Strategy, ""),
+		kind(resource, "DeviceTaintRule", devicetaintrule.Strategy, ""),
+		kind(resource, "ResourceClaim", resourceclaim.NewStrategy(adminNamespaces{}, nil), ""),
+		kind(resource, "ResourceClaimTemplate", resourceclaimtemplate.NewStrategy(adminNamespaces{}), ""),
+		kind(resource, "ResourceSlice", resourceslice.Strategy, ""),
 		kind(admission, "MutatingWebhookConfiguration", mutatingwebhookconfiguration.Strategy, ""),
 		kind(admission, "ValidatingWebhookConfiguration", validatingwebhookconfiguration.Strategy, ""),
 		// Without an authorizer, these skip checking that the user may read the policy's parameters.
@@ -152,6 +174,14 @@ func kind(apiVersion, name string, strategy rest.RESTCreateStrategy, podTemplate
 			return rest.ValidateCreate(ctx, obj, strategy)
 		},
 	}
+}
+
+// adminNamespaces lets a claim request admin access to devices. That depends on a label of its
+// namespace, which only the server can check.
+type adminNamespaces struct{ typedcorev1.NamespaceInterface }
+
+func (adminNamespaces) Get(context.Context, string, metav1.GetOptions) (*corev1.Namespace, error) {
+	return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{resourcev1.DRAAdminNamespaceLabelKey: "true"}}}, nil
 }
 
 // serviceStrategy fills in the fields that validation requires, but that upstream
