@@ -5,12 +5,12 @@ version: ${PACKAGE_VERSION}
 version_schema: none
 section: admin
 maintainer: ${MAINTAINER}
-homepage: https://github.com/holdfast-dev/holdfast
 license: Apache-2.0
 description: |-
   Kubernetes node in one binary
   Holdfast runs Deployments, Services and Helm charts on a single host, from a
   directory of manifests or with kubectl, without a control plane to install.
+  See the manual page holdfast(1).
 depends: [iptables]
 recommends: [ca-certificates]
 deb: {compression: gzip}

@@ -24,11 +24,11 @@ func newBackup(g *global) *cobra.Command {
 certificates, manifests, settings and the node's identity. The node may be
 running or stopped. Images, containers and logs are not included.
 
---volumes adds the data of the claims, each as of one instant. That takes a
-btrfs snapshot if the volume is a subvolume. Otherwise the claim's pods are
-frozen: for a reflink copy where the filesystem can make one, and else until the
-claim is read. They are thawed even if the command is killed. If a claim cannot
-be read, the backup is written without it and the exit code is 1.
+--volumes adds the data of the claims, each as of one instant. A btrfs subvolume
+is read from a snapshot. For any other volume, the claim's pods are frozen:
+briefly if the filesystem can make a reflink copy, and otherwise until the whole
+claim has been read. They are thawed even if the command is killed. If a claim
+cannot be read, the backup is written without it and the exit code is 1.
 
 The file has mode 0600: anyone who can read it has full access to the node. FILE
 may be a directory, by default the current one; the file is then named after the

@@ -34,8 +34,9 @@ func newInstall() *cobra.Command {
 starts it. On a host where it is installed already, this upgrades the node and
 restarts no container.
 
-It works with the single-file download, which carries its container runtime. The
-node's flags go into HOLDFAST_ARGS in /etc/default/holdfast.`,
+It works with holdfast_VERSION_ARCH.bin from "make packages", which carries its
+container runtime. The node's flags go into HOLDFAST_ARGS in
+/etc/default/holdfast.`,
 		Example: "  sudo ./holdfast_VERSION_amd64.bin install\n  sudo ./holdfast_VERSION_amd64.bin install --no-start",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -32,9 +32,9 @@ func newLogs(g *global) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "logs [KIND/]NAME",
 		Short: "Follow the logs of all pods of a workload",
-		Long: `Prints the output of every container of a workload's pods, each line after the
-names of its pod and container. It goes on across restarts and rollouts until it
-is interrupted, or until a Job or pod that it follows has finished.
+		Long: `Prints the output of every container of a workload's pods. Each line starts with
+the names of its pod and container. The command follows restarts and rollouts
+until it is interrupted, or until the Job or pod that it follows has finished.
 
 NAME is a Deployment, StatefulSet, DaemonSet, Job, CronJob or pod. A static pod
 may be named as in its manifest.`,

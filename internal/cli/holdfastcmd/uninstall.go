@@ -19,7 +19,9 @@ func newUninstall(g *global) *cobra.Command {
 		Short: "Stop the node and remove everything that it created on this host",
 		Long: `Stops the node and its pods, then removes what the node created: containers,
 images, ephemeral volumes, the store, credentials, logs, the bridge, firewall
-chains and cgroups. It retains manifests and the data of claims, and lists them.
+chains and cgroups. It retains manifests, snapshots and the data of claims, and
+lists them.
+
 A systemd unit that runs the node is stopped, and disabled unless its settings
 now select another root directory.`,
 		Example: "  holdfast uninstall\n  holdfast uninstall --yes --root-dir /srv/node",

@@ -38,8 +38,8 @@ func newValidate(typed string, opts *options) *cobra.Command {
 		Short: "Report all errors in a configuration",
 		Long: `Prints each error that would prevent a kubelet from starting, one per line, with
 its file and line or flag, the field, and the remedy. An unknown field is an error
-too. A file that is missing on this host is a warning. So, if --kubeconfig is set,
-is a host that does not suit the configuration.
+too. A file that is missing on this host is a warning. With --kubeconfig, the
+command also warns if this host does not suit the configuration.
 
 A FILE is either a value for --config, or a systemd environment file whose
 variables hold flags. Given neither flags nor an environment file, the command

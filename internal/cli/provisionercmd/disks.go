@@ -42,16 +42,16 @@ and directory volumes. Without a running node it shows the disks alone.
 
   system        holds the operating system
   in use        mounted, or part of something else
-  foreign data  holds data and is no volume; "holdfast disks wipe" destroys that
+  foreign data  holds data but has no PersistentVolume; "holdfast disks wipe" erases it
   free          blank; for a class's directory, its free space
   offered       has a PersistentVolume that waits for a claim
-  bound         a claim has it
-  released      its claim is gone, its data is not
+  bound         belongs to a claim
+  released      still holds the data of a deleted claim
   trash         is a deleted directory volume; "holdfast disks undelete" brings it back
   cleaning      is being wiped or deleted
   failed        needs attention
-  vanished      was a volume and is not there any more
-  ignored       is in a discovery directory, but no disk or mount point`,
+  vanished      was a volume, but its disk or directory is missing
+  ignored       is in a discovery directory, but is neither a disk nor a mount point`,
 		Example: "  holdfast disks\n  holdfast disks -o wide   # with volumes, paths and last wipes\n  holdfast disks -o json\n" +
 			"  holdfast disks --selector '{minSize: 500Gi, rotational: false}'",
 		Args: cli.NoCommand,
@@ -83,8 +83,9 @@ func newDisksWipe(m *host) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wipe NAME",
 		Short: "Destroy the data on a disk or in a directory that no claim uses",
-		Long: `Destroys what "holdfast disks" shows as foreign data or trash, after asking. NAME is a name
-or a path of that table. What is mounted, part of the system, or used by a claim is rejected.
+		Long: `Destroys what "holdfast disks" shows as foreign data or trash, after confirmation. NAME is
+a name or a path from that table. A disk or directory that is mounted, part of the system,
+or used by a claim is rejected.
 
 An entry of a discovery directory is wiped by its class's cleaner and then offered, and
 a directory volume is deleted; both continue if this command is interrupted. Any other disk

@@ -19,8 +19,8 @@ func newTakeover(name string, client *controlsocket.Client) *cobra.Command {
 		Use:   "takeover DIR",
 		Short: "Let this node use a held directory of volumes as it is now",
 		Long: `The hostDir of a directory class is held if it belongs to another node, or if it is
-not on the filesystem where this node last saw it. This command makes it this node's,
-with whatever it holds now. It erases nothing.
+not on the filesystem where this node last saw it. This command assigns the directory
+to this node, with its current content. It erases nothing.
 
 Use it after moving a disk here from a node that is gone, or when the directory's disk
 is lost for good. The other node, if it still exists, loses the directory.`,

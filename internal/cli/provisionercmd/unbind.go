@@ -23,7 +23,7 @@ func newDisksUnbind(m *host) *cobra.Command {
 		Use:   "unbind VOLUME",
 		Short: "Delete a stale PersistentVolume and its claim, without erasing anything",
 		Long: `Deletes a PersistentVolume that "holdfast status" reports as stale, or whose directory
-is gone, along with its claim. No data is erased, and any other volume is rejected.
+is gone, along with its claim. No data is erased. Other PersistentVolumes are rejected.
 
 The claim's pods are deleted too if a controller will recreate them; the others wait.
 A claim that is then created again gets the data that is kept for its name, or else an

@@ -33,7 +33,7 @@ func serverMetrics(r prometheus.Registerer) managerMetrics {
 			Name: "kubelet_server_expiration_renew_errors", Help: "Failed attempts to renew the serving certificate.",
 		}),
 		lived: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "kubelet_certificate_manager_server_rotation_seconds", Help: "Seconds from the start of a serving certificate's life to the next one's.",
+			Name: "kubelet_certificate_manager_server_rotation_seconds", Help: "Seconds between the start of a serving certificate's validity and that of its successor.",
 			Buckets: []float64{60, 3600, 14400, 86400, 604800, 2592000, 7776000, 15552000, 31104000, 124416000},
 		}),
 	})

@@ -4,7 +4,7 @@ package health
 const (
 	// PodSyncFailed means that the node cannot start or stop a pod, and keeps retrying.
 	PodSyncFailed Code = "PodSyncFailed"
-	// MountFailed means that a pod's volume cannot be mounted or unmounted, or that the operation hangs.
+	// MountFailed means that a pod's volume cannot be mounted or unmounted, or the operation hangs.
 	MountFailed Code = "MountFailed"
 	// PodConflict means that two pods have the same name or UID.
 	PodConflict Code = "PodConflict"

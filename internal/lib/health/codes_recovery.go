@@ -2,7 +2,7 @@ package health
 
 // Problems of the store, of the node's resources, and of an agent that is not running.
 const (
-	// StoreDamaged means that the store's files are missing or corrupt, so that there is no API and
+	// StoreDamaged means that the store's files are missing or corrupt, so there is no API and
 	// only static pods start.
 	StoreDamaged Code = "StoreDamaged"
 	// StoreFull means that the store has reached its size limit and rejects new objects.

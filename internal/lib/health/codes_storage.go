@@ -14,6 +14,6 @@ const (
 	VolumeQuotaLost Code = "VolumeQuotaLost"
 	// VolumeFillsDisk means that a directory volume uses much of a filesystem that is nearly full.
 	VolumeFillsDisk Code = "VolumeFillsDisk"
-	// PoolHeld means that the directory of a storage class belongs to another node, or that its disk is not mounted.
+	// PoolHeld means that the directory of a storage class belongs to another node, or its disk is not mounted.
 	PoolHeld Code = "PoolHeld"
 )

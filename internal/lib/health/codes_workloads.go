@@ -16,7 +16,7 @@ const (
 	PodNotReady Code = "PodNotReady"
 	// PodEvicted means that the node stopped a pod that exceeded a limit, or to relieve a shortage.
 	PodEvicted Code = "PodEvicted"
-	// PodFailed means that a pod was rejected or has failed, and that no controller replaces it.
+	// PodFailed means that a pod was rejected or has failed, and no controller replaces it.
 	PodFailed Code = "PodFailed"
 	// PodStuckTerminating means that a deleted pod still exists two minutes after its grace period.
 	PodStuckTerminating Code = "PodStuckTerminating"
@@ -36,7 +36,7 @@ const (
 	TargetPortMissing Code = "TargetPortMissing"
 	// IngressWithoutController means that no ingress controller serves an Ingress.
 	IngressWithoutController Code = "IngressWithoutController"
-	// ClaimUnbound means that no volume can be provided for a claim, or that its volume is lost.
+	// ClaimUnbound means that no volume can be provided for a claim, or its volume is lost.
 	ClaimUnbound Code = "ClaimUnbound"
 	// PersistentVolumeFailed means that a cluster's volume cannot be used or reclaimed.
 	PersistentVolumeFailed Code = "PersistentVolumeFailed"

@@ -101,7 +101,7 @@ func New(cfg Config) (*Set, error) {
 		return nil, fmt.Errorf("create client for Lease %s: %w", cfg.Lease, err)
 	}
 	return s, cfg.Registerer.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "metrics_server_replicas", Help: "Replicas that share the nodes, as this one sees it.",
+		Name: "metrics_server_replicas", Help: "Number of replicas that share the scraping, as known to this replica.",
 	}, func() float64 { return float64(s.Size()) }))
 }
 

@@ -23,13 +23,13 @@ type metrics struct {
 func newMetrics(cfg *Config) *metrics {
 	m := &metrics{
 		tick: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "metrics_server_manager_tick_duration_seconds", Help: "The slowest scrape of each period.", Buckets: tickBuckets(cfg.Resolution),
+			Name: "metrics_server_manager_tick_duration_seconds", Help: "Duration of the slowest scrape of each period.", Buckets: tickBuckets(cfg.Resolution),
 		}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "metrics_server_kubelet_request_duration_seconds", Help: "How long scrapes of a node took.",
 		}, []string{"node"}),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "metrics_server_kubelet_request_total", Help: "Scrapes, without the failures of nodes that are new or not ready.",
+			Name: "metrics_server_kubelet_request_total", Help: "Number of scrapes, excluding failed ones of nodes that are new or not ready.",
 		}, []string{"success"}),
 		lastRequest: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "metrics_server_kubelet_last_request_time_seconds", Help: "When this replica last scraped a node, in Unix time.",

@@ -165,7 +165,7 @@ func newMetrics(r prometheus.Registerer) metrics {
 		provisioned: gauge("holdfast_directory_provisioned_bytes", "Sum of the sizes of directory volumes."),
 		available:   gauge("holdfast_directory_available_bytes", "Capacity available for new directory volumes."),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "holdfast_directory_failures_total", Help: "Failed steps of directory volumes, without repeats of the same failure.",
+			Name: "holdfast_directory_failures_total", Help: "Failed operations on directory volumes, excluding repeats of the same failure.",
 		}, []string{"step"}),
 	}
 	if r != nil {

@@ -129,7 +129,7 @@ func (w *walk) readDeferred(dir, name string, entries []fs.DirEntry, depth int) 
 	w.coreParser = nil
 	w.files[name] = file{problems: []manifest.Problem{{
 		File: name, Reason: manifest.ReasonKustomize,
-		Message: "not built, because that would change objects that an earlier release started from the files beside it",
+		Message: "not built, because that would change objects that Holdfast 0.1.0 started from the files beside it",
 		Hint:    "edit this file (a comment is enough) to build it, after previewing with `holdfast diff` on an edited copy",
 	}}}
 }
