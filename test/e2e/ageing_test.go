@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/holdfast-dev/holdfast/test/harness/leaks"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -20,8 +22,9 @@ import (
 const (
 	// agedName is part of the name of everything that a round creates.
 	agedName = "aged"
-	// ageingBatch is the number of short pods that exist at a time.
+	// ageingBatch is the number of short pods in a namespace, and ageingLanes that of such namespaces at a time.
 	ageingBatch = 25
+	ageingLanes = 3
 	// ageingIdle is how long the node idles before the first measurement. It releases the informers
 	// and metrics of deleted resources after a delay.
 	ageingIdle = 3 * time.Minute
@@ -104,26 +107,64 @@ func grown(first, second map[string]float64) (errs []error) {
 	return errs
 }
 
-// age runs one round.
+// age runs one round: the batches of short pods, and the rollouts beside them.
 func (n *node) age(round, pods int) {
 	n.t.Helper()
-	timeout := "--timeout=" + waitTimeout.String()
-	for done := 0; done < pods; done += ageingBatch {
-		id := fmt.Sprintf("%s-%d-%d", agedName, round, done)
-		n.kubectlIn(strings.ReplaceAll(agedObjects, "ID", id), "create", "-f", "-")
-		n.kubectl("wait", "--for=condition=Established", "crd/widgets."+id+".example.com", timeout)
-		n.kubectl("wait", "--for=create", "serviceaccount/default", "-n", id, timeout)
-		batch := strings.ReplaceAll(agedWidget, "ID", id) + strings.Repeat(agedPod, min(ageingBatch, pods-done))
-		n.kubectlIn(batch, "create", "-n", id, "-f", "-")
-		n.kubectl("wait", "--for=jsonpath={.status.phase}=Succeeded", "pods", "--all", "-n", id, timeout)
-		n.kubectl("delete", "namespace/"+id, "crd/widgets."+id+".example.com", timeout)
+	var work errgroup.Group
+	work.SetLimit(1 + ageingLanes)
+	work.Go(func() error { return n.repeatRollouts(round, max(pods/10, 1)) })
+	for done := 0; done < pods && !n.t.Failed(); done += ageingBatch {
+		work.Go(func() error {
+			if err := n.runBatch(fmt.Sprintf("%s-%d-%d", agedName, round, done), min(ageingBatch, pods-done)); err != nil {
+				n.t.Error(err)
+			}
+			return nil
+		})
 	}
-	for i := range max(pods/10, 1) {
-		n.kubectl("set", "env", "deployment/web", fmt.Sprintf("REVISION=%d-%d", round, i))
-		n.kubectl("rollout", "status", "deployment/web", timeout)
+	if err := work.Wait(); err != nil || n.t.Failed() {
+		n.t.Fatalf("round %d failed: %v", round, err)
 	}
-	n.kubectl("delete", "events", "--all") // they would expire within an hour
+	n.kubectl("delete", "--raw", "/api/v1/namespaces/default/events") // they would expire within an hour
 	n.leaksNothing()
+}
+
+// A kubectlCall is the standard input and the arguments of one command.
+type kubectlCall struct{ stdin, args string }
+
+// kubectlAll runs the commands in order, up to the first that fails.
+func (n *node) kubectlAll(calls ...kubectlCall) error {
+	for _, call := range calls {
+		if out, err := n.tryKubectl(call.stdin, strings.Fields(call.args)...); err != nil {
+			return fmt.Errorf("kubectl %s: %w\n%s", call.args, err, out)
+		}
+	}
+	return nil
+}
+
+// runBatch runs short pods in a namespace with a Service and a custom resource, and deletes it all.
+func (n *node) runBatch(id string, pods int) error {
+	crd, timeout := "crd/widgets."+id+".example.com", " --timeout="+waitTimeout.String()
+	return n.kubectlAll(
+		kubectlCall{strings.ReplaceAll(agedObjects, "ID", id), "create -f -"},
+		kubectlCall{"", "wait --for=condition=Established " + crd + timeout},
+		kubectlCall{"", "wait --for=create serviceaccount/default -n " + id + timeout},
+		kubectlCall{strings.ReplaceAll(agedWidget, "ID", id) + strings.Repeat(agedPod, pods), "create -f - -n " + id},
+		kubectlCall{"", "wait --for=jsonpath={.status.phase}=Succeeded pods --all -n " + id + timeout},
+		kubectlCall{"", "delete namespace/" + id + " " + crd + timeout},
+	)
+}
+
+func (n *node) repeatRollouts(round, times int) error {
+	for i := range times {
+		err := n.kubectlAll(
+			kubectlCall{"", fmt.Sprintf("set env deployment/web REVISION=%d-%d", round, i)},
+			kubectlCall{"", "rollout status deployment/web --timeout=" + waitTimeout.String()},
+		)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 const (
