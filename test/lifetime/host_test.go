@@ -44,7 +44,8 @@ func newHost(t *testing.T, bin binaries) *host {
 	for _, d := range []*disktest.Device{system, pool} {
 		disktest.Run(t, "mkfs.ext4", "-q", "-m", "0", d.Path)
 	}
-	h.disks = []*disktest.Device{disktest.Loop(t, 64<<20), disktest.Loop(t, 64<<20)}
+	// A claim gets the smallest disk that is free, so the first one changes hands most often.
+	h.disks = []*disktest.Device{disktest.Loop(t, 64<<20), disktest.Loop(t, 80<<20)}
 
 	for _, dir := range []string{rootDir, poolDir, disksDir, hostDataDir, filesDir, "/var/lib/bin", "/var/lib/backups"} {
 		h.must(os.MkdirAll(h.Dir+dir, 0o755))
