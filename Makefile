@@ -120,7 +120,7 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
+test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
 	@./test/runner/run unit integration e2e lifetime guest
 
 test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
@@ -133,7 +133,7 @@ unit: ## tests that need neither root nor a runtime, with the race detector
 integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns ## tests of components on real parts (root)
 	@./test/runner/run integration
 
-e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/released $(BIN)/tools/prometheus $(BIN)/tools/rsyslog ## black box: the binary, a real containerd, kubectl (root)
+e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/released $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
 
 test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-user (PACKAGES=./...)
@@ -219,14 +219,18 @@ $(BIN)/tools/upstream-kubelet: bench/upstreamkubelet/go.mod
 	@echo "Building the upstream kubelet for the tests (once; about 2 minutes)"
 	@cd bench/upstreamkubelet && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) ./kubelet
 
-# $(call from-conda,PACKAGE) copies the target from a package of conda-forge.
+# $(call from-conda,PACKAGE) links the target to a program of conda-forge, which needs the libraries beside it.
 define from-conda
 echo "Installing $(@F) from conda-forge for the tests (once)"; \
 conda=$$(command -v micromamba || command -v mamba || command -v conda) || \
 	{ echo "Install micromamba, mamba or conda, or copy a $(@F) binary to $@" >&2; exit 1; }; \
-mkdir -p $(@D) && "$$conda" create -q -y -p $(abspath $@).env --override-channels -c conda-forge $(1) && \
-install $@.env/bin/$(@F) $@ && rm -rf $@.env
+mkdir -p $(@D) && rm -rf $@.env && "$$conda" create -q -y -p $(abspath $@).env --override-channels -c conda-forge $(1) && \
+ln -sf $(@F).env/bin/$(@F) $@ && touch $@
 endef
+
+# Debian's crun is too old for containerd.
+$(BIN)/tools/crun:
+	@$(call from-conda,crun=1.27)
 
 # The version is that of the image in examples/ingress/traefik.yaml.
 $(BIN)/tools/traefik: examples/ingress/traefik.yaml

@@ -127,6 +127,7 @@ func (c Config) render(restrict bool) ([]byte, error) {
 		"SELinux":    c.selinux,
 		"Handlers":   c.Handlers,
 
+		"DefaultHandler":  c.defaultHandler(),
 		"GroupAnnotation": shimgroup.Annotation,
 	})
 	return buf.Bytes(), err

@@ -5,13 +5,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// DefaultHandler is the runtime handler of pods that specify none.
-const DefaultHandler = "runc"
+// bundledHandler is the runtime handler of the bundled runc.
+const bundledHandler = "runc"
 
 // A Handler is an additional runtime handler that a RuntimeClass can name. Its JSON keys are those
 // of the node's configuration file.
@@ -28,6 +29,16 @@ type Handler struct {
 	// ShimConfig is the absolute path of the shim's configuration file. If empty, the shim uses its
 	// own default.
 	ShimConfig string `json:"shimConfig,omitempty"`
+	// Default makes this the handler of new pods without a RuntimeClass. It requires Binary.
+	Default bool `json:"default,omitempty"`
+}
+
+// defaultHandler returns the name of the handler of pods that specify none.
+func (c Config) defaultHandler() string {
+	if i := slices.IndexFunc(c.Handlers, func(h Handler) bool { return h.Default }); i >= 0 {
+		return c.Handlers[i].Name
+	}
+	return bundledHandler
 }
 
 const shimPrefix = "containerd-shim-"
@@ -55,8 +66,8 @@ func (h Handler) check() error {
 	for _, problem := range validation.IsDNS1123Label(h.Name) {
 		errs = append(errs, fmt.Errorf("name: %s", problem))
 	}
-	if h.Name == DefaultHandler {
-		errs = append(errs, fmt.Errorf("name: %s is reserved for the bundled handler; choose another name", DefaultHandler))
+	if h.Name == bundledHandler {
+		errs = append(errs, fmt.Errorf("name: %s is reserved for the bundled handler; choose another name", bundledHandler))
 	}
 	for field, path := range map[string]string{"binary": h.Binary, "shim": h.Shim, "shimConfig": h.ShimConfig} {
 		if path != "" && (!filepath.IsAbs(path) || filepath.Clean(path) != path) {
@@ -68,6 +79,8 @@ func (h Handler) check() error {
 		errs = append(errs, errors.New("set either binary, an OCI runtime such as /usr/bin/crun, or shim, a containerd shim such as /usr/local/bin/containerd-shim-runsc-v1"))
 	case h.Binary != "" && h.ShimConfig != "":
 		errs = append(errs, errors.New("shimConfig: requires shim, but the handler sets binary"))
+	case h.Default && h.Binary == "":
+		errs = append(errs, errors.New("default: requires binary; select a shim with a RuntimeClass"))
 	case h.Shim != "":
 		if name, _, ok := h.kind(); !ok {
 			errs = append(errs, fmt.Errorf("shim: %q is not named %sNAME-VERSION, which determines the runtime type", h.Shim, shimPrefix))
@@ -83,6 +96,7 @@ func (h Handler) check() error {
 func CheckHandlers(field string, handlers []Handler) error {
 	var errs []error
 	seen := map[string]bool{}
+	defaultName := ""
 	for i, h := range handlers {
 		place := fmt.Sprintf("%s[%d]", field, i)
 		if err := h.check(); err != nil {
@@ -94,6 +108,11 @@ func CheckHandlers(field string, handlers []Handler) error {
 			errs = append(errs, fmt.Errorf("%s: name: %q is duplicated", place, h.Name))
 		}
 		seen[h.Name] = true
+		if h.Default && defaultName != "" {
+			errs = append(errs, fmt.Errorf("%s: default: %q is the default already", place, defaultName))
+		} else if h.Default {
+			defaultName = h.Name
+		}
 	}
 	return errors.Join(errs...)
 }

@@ -30,6 +30,11 @@ func TestCheckHandlers(t *testing.T) {
 				`runtimeHandlers[1]: shimConfig: "b.toml" is not a clean absolute path`,
 			},
 		},
+		"two defaults": {
+			handlers: []Handler{{Name: "a", Binary: "/a", Default: true}, {Name: "b", Binary: "/b", Default: true}},
+			want:     []string{`runtimeHandlers[1]: default: "a" is the default already`},
+		},
+		"default shim":       {handlers: []Handler{{Name: "a", Shim: "/containerd-shim-a-v1", Default: true}}, want: []string{"default: requires binary"}},
 		"config of a binary": {handlers: []Handler{{Name: "a", Binary: "/a", ShimConfig: "/a.toml"}}, want: []string{"requires shim"}},
 		"misnamed shim":      {handlers: []Handler{{Name: "a", Shim: "/usr/bin/runsc"}, {Name: "b", Shim: "/containerd-shim-b"}}, want: []string{`"/usr/bin/runsc" is not named`, `"/containerd-shim-b" is not named`}},
 		"runc's shim":        {handlers: []Handler{{Name: "a", Shim: "/usr/bin/containerd-shim-runc-v2"}}, want: []string{"is bundled"}},

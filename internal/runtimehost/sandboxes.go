@@ -24,7 +24,7 @@ const DefaultPodsPerShim = 10
 func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 	groups := shimgroup.New(shimgroup.Config{
 		Size:     cmp.Or(h.cfg.PodsPerShim, DefaultPodsPerShim),
-		Applies:  isDefaultHandler,
+		Applies:  h.cfg.sharesShims,
 		Responds: h.cfg.shimResponds,
 		Existing: h.readySandboxes,
 		Outdated: h.cfg.shimIsOutdated,
@@ -52,7 +52,16 @@ func (c Config) shimIsOutdated(task string) bool {
 	return errRunning != nil || errCurrent != nil || !os.SameFile(running, current)
 }
 
-func isDefaultHandler(name string) bool { return name == "" || name == DefaultHandler }
+// sharesShims reports whether the sandboxes of a handler are grouped. One shim can run each of its
+// containers with another OCI runtime.
+func (c Config) sharesShims(handler string) bool {
+	return handler == "" || handler == bundledHandler || handler == c.defaultHandler()
+}
+
+// usesRunc reports whether a handler is the bundled runc.
+func (c Config) usesRunc(handler string) bool {
+	return cmp.Or(handler, c.defaultHandler()) == bundledHandler
+}
 
 // pauseSeccomp is the part of containerd's default seccomp profile that pause needs, and runc just
 // before it executes pause. clone may only create threads. Other system calls fail with ENOSYS, for
@@ -64,7 +73,7 @@ var pauseSeccomp []byte
 // confinePause replaces the default seccomp profile of a new sandbox with pauseSeccomp. Containers
 // have their own profiles.
 func (c Config) confinePause(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-	if run, ok := req.(*runtimeapi.RunPodSandboxRequest); ok && isDefaultHandler(run.GetRuntimeHandler()) {
+	if run, ok := req.(*runtimeapi.RunPodSandboxRequest); ok && c.usesRunc(run.GetRuntimeHandler()) {
 		run = proto.CloneOf(run)
 		if p := run.GetConfig().GetLinux().GetSecurityContext().GetSeccomp(); p != nil && p.GetProfileType() == runtimeapi.SecurityProfile_RuntimeDefault {
 			p.ProfileType, p.LocalhostRef = runtimeapi.SecurityProfile_Localhost, c.pauseSeccompFile()

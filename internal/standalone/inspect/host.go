@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -34,6 +35,9 @@ func HostConfig(cfg nodeconfig.Config) doctor.Config {
 	c := doctor.Config{
 		Root: cfg.RootDir, Endpoint: cfg.ContainerRuntimeEndpoint, Programs: append(runtimehost.Programs(), clusterdns.BinaryName),
 		APIPort: *cfg.APIPort, KubeletPort: *cfg.KubeletPort,
+	}
+	for _, h := range cfg.RuntimeHandlers {
+		c.Handlers = append(c.Handlers, doctor.Program{Name: h.Name, Path: cmp.Or(h.Binary, h.Shim)})
 	}
 	c.RuntimeDir, c.RuntimeErr = runtimehost.FindRuntimeDir()
 	return c

@@ -10,7 +10,7 @@ import (
 
 // checks run in this order, hard requirements first.
 var checks = []func(Host) Finding{
-	root, kernel, privileges, oomScores, programs, runtimeDatabase, endpoint, network, controllers, storage, inodes, overlay,
+	root, kernel, privileges, oomScores, programs, runtimeHandlers, runtimeDatabase, endpoint, network, controllers, storage, inodes, overlay,
 	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, seccomp, appArmor, userNamespaces,
 	memorySize, swap, inotify, pids, openFileLimit, dns, otherRuntimes,
 }

@@ -31,16 +31,17 @@ type Finding struct {
 
 // Config describes the node that the host is checked for.
 type Config struct {
-	Root        string   // the root directory; need not exist
-	NodePID     int      // of the running node; 0 if there is none
-	RuntimeDir  string   // the directory of containerd, runc and the CNI plugins; empty if not found
-	RuntimeErr  error    // why it was not found
-	Programs    []string // the binaries that RuntimeDir must contain
-	Endpoint    string   // an external runtime, used instead of RuntimeDir
-	APIPort     int      // 0 for any free port
-	KubeletPort int      // 0 for any free port
-	DatabaseErr error    // the result of checking the private containerd's database
-	PodsRun     bool     // containers of the private containerd are running
+	Root        string    // the root directory; need not exist
+	NodePID     int       // of the running node; 0 if there is none
+	RuntimeDir  string    // the directory of containerd, runc and the CNI plugins; empty if not found
+	RuntimeErr  error     // why it was not found
+	Programs    []string  // the binaries that RuntimeDir must contain
+	Endpoint    string    // an external runtime, used instead of RuntimeDir
+	APIPort     int       // 0 for any free port
+	KubeletPort int       // 0 for any free port
+	Handlers    []Program // the names and paths of the configured runtime handlers
+	DatabaseErr error     // the result of checking the private containerd's database
+	PodsRun     bool      // containers of the private containerd are running
 }
 
 // Examine reads the host and evaluates it.

@@ -20,8 +20,10 @@ type Host struct {
 
 	Kernel  Kernel
 	Cgroups Cgroups
-	Memory  int64 // bytes
-	Swap    int64 // bytes
+	// Hybrid lists the controllers that are in cgroup v2 although others are in v1.
+	Hybrid string
+	Memory int64 // bytes
+	Swap   int64 // bytes
 
 	Now      time.Time
 	Unsynced bool // no time service synchronizes the clock
@@ -100,6 +102,7 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 		h.Runtime = queryRuntime(ctx, cfg.Endpoint)
 	}
 	queryVersions(ctx, h.Programs)
+	h.Handlers = probeHandlers(ctx, cfg.Handlers)
 	listeners := listening()
 	for _, p := range []Port{{Name: "--api-port", Number: cfg.APIPort}, {Name: "--kubelet-port", Number: cfg.KubeletPort}} {
 		if p.Number == 0 {
@@ -128,6 +131,7 @@ func ReadFiles(cfg Config, now time.Time) Host {
 	}
 	h.Kernel = probeKernel()
 	h.Cgroups = cgroups(text("/proc/self/mountinfo"), text("/proc/cgroups"), text("/sys/fs/cgroup/cgroup.controllers"))
+	h.Hybrid = strings.TrimSpace(text("/sys/fs/cgroup/unified/cgroup.controllers"))
 	h.Memory, h.Swap = memory(text("/proc/meminfo"))
 	h.Unsynced = unsynced()
 	h.Disk, h.ImageFS = disk(cfg.Root), disk(filepath.Join(cfg.Root, "containerd")).Type

@@ -49,6 +49,17 @@ func queryVersions(ctx context.Context, programs []Program) {
 	}
 }
 
+// probeHandlers returns the handlers with their versions. Shims have no common flag for that.
+func probeHandlers(ctx context.Context, handlers []Program) (probed []Program) {
+	for _, p := range handlers {
+		if p.Err = executable(p.Path); p.Err == nil && !strings.HasPrefix(filepath.Base(p.Path), "containerd-shim-") {
+			p.Version, p.Err = output(ctx, p.Path, "--version")
+		}
+		probed = append(probed, p)
+	}
+	return probed
+}
+
 func executable(path string) error {
 	info, err := os.Stat(path)
 	if err == nil && (!info.Mode().IsRegular() || info.Mode()&0o111 == 0) {
