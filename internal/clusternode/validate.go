@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/allocatable"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/cpumanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 )
 
@@ -121,6 +122,9 @@ func (c *Config) CheckHost() []string {
 	if _, errRoot := os.Stat(c.Root); errors.Join(errReservation, errEvictions, errRoot) == nil { // loading reports invalid amounts
 		_, errCapacity := allocatable.Bounds(hoststats.New(c.Root), &reservation, evictions.Reservation)
 		err = errors.Join(err, errCapacity)
+	}
+	if cpus, errCPUs := cpumanager.PolicyOf(c.Kubelet); errCPUs == nil {
+		err = errors.Join(err, cpus.CheckHost(os.DirFS("/sys")))
 	}
 	var reasons []string
 	for _, err := range flatten(err) {

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/cpumanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
@@ -154,6 +155,8 @@ type Config struct {
 	NoCPUQuota bool
 	// CPUPeriod is the CFS quota period. Default: 100ms.
 	CPUPeriod time.Duration
+	// CPUPolicy gives containers exclusive CPUs. The zero value pins nothing.
+	CPUPolicy cpumanager.Policy
 	// VolumeStatsPeriod is the interval between measurements of a volume. Default: 1m; a negative
 	// value disables them.
 	VolumeStatsPeriod time.Duration

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/cpumanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
 )
@@ -54,10 +55,11 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 
 	logs, errLogs := logRotation(k)
 	evictions, errEvictions := EvictionPolicy(k)
-	c.LogRotation, c.Eviction = logs, evictions
+	cpus, errCPUs := cpumanager.PolicyOf(k)
+	c.LogRotation, c.Eviction, c.CPUPolicy = logs, evictions, cpus
 	tlsConfig, _, errTLS := kubeletconfig.ParseTLS(kubeletconfig.TLSSettingsOf(k))
 	c.TLS = tlsConfig
-	return errors.Join(errLogs, errEvictions, errTLS)
+	return errors.Join(errLogs, errEvictions, errCPUs, errTLS)
 }
 
 // EvictionPolicy returns the eviction thresholds of k. Each line of the error starts with a field's

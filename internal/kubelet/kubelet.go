@@ -62,7 +62,8 @@ func New(cfg Config) (_ *Kubelet, err error) {
 	servers := newServerGroup(env, resources, pods, analyzer)
 
 	// The first handler that does not admit a pod decides. As upstream, devices are allocated
-	// before the pod is checked against the node's resources.
+	// before the pod is checked against the node's resources. CPUs come last, so that a critical pod
+	// can preempt others for them, and a rejected pod never shrinks the shared pool.
 	pods.admission.Append(
 		podadmit.ShutdownHandler(node.shutdown.Err),
 		podadmit.DeviceHandler(resources.devices),
@@ -73,6 +74,7 @@ func New(cfg Config) (_ *Kubelet, err error) {
 			AppArmor:      hoststats.AppArmor,
 			UnsafeSysctls: cfg.UnsafeSysctls,
 		})),
+		podadmit.CPUHandler(resources.cpus.Admit),
 	)
 
 	return &Kubelet{
@@ -109,6 +111,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	components.Add("CSI node", k.volumes.csiNode.Run)
 	components.Add("volumes", k.volumes.manager.Run)
 	components.Add("plugins", k.volumes.plugins.Run)
+	components.Add("CPUs", k.resources.cpus.Run)
 	components.Add("devices", k.resources.devices.Run)
 
 	// A worker waits for a fresh status before each sync, so the PLEG must outlive the workers.

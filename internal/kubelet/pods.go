@@ -122,6 +122,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Log:      e.logger("podworker"),
 	})
 	objects.store.Subscribe(workers.Trigger)
+	resources.cpusChanged.subscribe(workers.Trigger)
 	resources.deviceHealthChanged.subscribe(workers.Trigger)
 
 	mirrors := mirror.New(mirror.Config{
@@ -134,6 +135,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 
 	admission, changed := new(podadmit.Chain), new(topic)
 	changed.subscribe(e.checkpointer.Trigger)
+	changed.subscribe(resources.cpus.PodsPublished)
 	loop := syncloop.New(syncloop.Config{
 		Desired:     desired.New(sourceNames(e)...),
 		Runtime:     e.runtime.pleg,
@@ -148,6 +150,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Admit: func(pod *v1.Pod, others []*v1.Pod) syncloop.Verdict {
 			return syncloop.Verdict(admission.Admit(pod, others))
 		},
+		CheckResize:   resources.cpus.CheckResize,
 		Decided:       resources.devices.Decided(),
 		NodeRefreshed: e.nodeState.Refreshed(),
 		Preempted:     newPreemptionCounter(e.Metrics),
@@ -201,6 +204,7 @@ func newCRINode(e *env, resources *resourceGroup) (func() *criconfig.Node, error
 		LimitedSwap:          e.LimitedSwap && resources.cgroups.LimitsSwap(),
 		NoCPUQuota:           e.NoCPUQuota,
 		CPUPeriod:            e.CPUPeriod,
+		CPUSets:              resources.cpus.CPUSets,
 		SeccompDefault:       e.SeccompDefault,
 		SeccompDir:           filepath.Join(e.Dir, "seccomp"),
 		HiddenPaths:          hoststats.New(e.Dir).ThermalThrottle(),

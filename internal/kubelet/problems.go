@@ -17,6 +17,7 @@ func (k *Kubelet) Problems() []health.Problem {
 		k.sources.api.Problems(),
 		k.objects.store.Problems(),
 		k.pods.loop.Problems(),
+		k.resources.cpus.Problems(k.env.NodeName),
 		k.volumes.manager.Problems(), // before the workers, which repeat its errors
 		k.pods.workers.Problems(),
 		k.volumes.plugins.Problems(),

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"path/filepath"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/allocatable"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/cpumanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 )
@@ -17,8 +19,10 @@ import (
 type resourceGroup struct {
 	cgroups     *podcgroup.Manager
 	allocatable *allocatable.Enforcer
+	cpus        *cpumanager.Manager
 	devices     *devices.Manager
 
+	cpusChanged         *podTopic
 	deviceHealthChanged *podTopic
 }
 
@@ -27,6 +31,7 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 	if err != nil {
 		return nil, err
 	}
+	var cpus *cpumanager.Manager // it reads the cgroups, which depend on its assignments
 	cgroups, err := podcgroup.New(podcgroup.Config{
 		Parent: e.CgroupParent,
 		Driver: func(ctx context.Context) (podcgroup.Driver, error) {
@@ -39,6 +44,7 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		Metrics:           e.Metrics,
 		NoSwap:            e.NoSwap && !e.LimitedSwap,
 		NoCPUQuota:        e.NoCPUQuota,
+		HasExclusiveCPUs:  func(pod *v1.Pod) bool { return len(cpus.CPUSets(pod).Exclusive) > 0 },
 		CPUPeriod:         e.CPUPeriod,
 		Log:               e.logger("podcgroup"),
 	})
@@ -59,6 +65,11 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		enforcer.Reserved = e.Reservation.Cgroups
 	}
 
+	cpusChanged := new(podTopic)
+	if cpus, err = newCPUManager(e, cgroups, cpusChanged.publish); err != nil {
+		return nil, err
+	}
+
 	healthChanged := new(podTopic)
 	deviceManager, err := devices.New(devices.Config{
 		Dir:      filepath.Join(e.Dir, "device-plugins"),
@@ -76,5 +87,5 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &resourceGroup{cgroups: cgroups, allocatable: enforcer, devices: deviceManager, deviceHealthChanged: healthChanged}, nil
+	return &resourceGroup{cgroups: cgroups, allocatable: enforcer, cpus: cpus, cpusChanged: cpusChanged, devices: deviceManager, deviceHealthChanged: healthChanged}, nil
 }

@@ -46,6 +46,7 @@ func newServerGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer *
 	podResources := podresources.New(podresources.Config{
 		Socket:      filepath.Join(e.Dir, "pod-resources", "kubelet.sock"),
 		Pods:        pods.loop,
+		CPUs:        resources.cpus,
 		Active:      pods.active,
 		Devices:     resources.devices.Devices,
 		Allocatable: resources.devices.Allocatable,

@@ -136,7 +136,7 @@ func configureKubelet(cfg *kubelet.Config, env *environment, runtimeEndpoint str
 		cfg.CgroupDriver = effective.CgroupDriver
 	}
 	// Unless the user has set a reservation or its enforcement, pods have no common cgroup limit.
-	if set := env.cfg.Kubelet; len(set.KubeReserved)+len(set.SystemReserved)+len(set.EnforceNodeAllocatable) == 0 {
+	if set := env.cfg.Kubelet; len(set.KubeReserved)+len(set.SystemReserved)+len(set.ReservedSystemCPUs)+len(set.EnforceNodeAllocatable) == 0 {
 		return nil
 	}
 	reservation, err := podcgroup.ReservationOf(effective)

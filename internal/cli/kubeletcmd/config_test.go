@@ -33,8 +33,8 @@ func TestKubeletConfig(t *testing.T) {
 		}
 		return path
 	}
-	good, bad := put("good.yaml", "maxPods: 20\nport: 1000\n"), put("bad.yaml", "cpuManagerPolicy: static\nport: 0x\n")
-	worse := put("worse.yaml", "cpuManagerPolicy: static\nrunOnce: true\n")
+	good, bad := put("good.yaml", "maxPods: 20\nport: 1000\n"), put("bad.yaml", "memoryManagerPolicy: Static\nport: 0x\n")
+	worse := put("worse.yaml", "memoryManagerPolicy: Static\nrunOnce: true\n")
 	evictions := put("evictions.yaml", "evictionHard: {memory.available: much}\n")
 
 	printed, stderr, err := runConfig("print", "--config", good, "--port", "2000", "--housekeeping-interval=5s")
@@ -74,7 +74,7 @@ func TestKubeletConfig(t *testing.T) {
 	if !errors.Is(err, ErrReported) {
 		t.Errorf("got %v, want %v", err, ErrReported)
 	}
-	for _, want := range []string{bad + ":4: port: expected an integer", worse + ":3: cpuManagerPolicy: ", worse + ":4: runOnce: ", `evictionHard: memory.available: "much" is not a quantity`} {
+	for _, want := range []string{bad + ":4: port: expected an integer", worse + ":3: memoryManagerPolicy: ", worse + ":4: runOnce: ", `evictionHard: memory.available: "much" is not a quantity`} {
 		if !strings.Contains(stderr, want) {
 			t.Errorf("got %q, want %q in it", stderr, want)
 		}

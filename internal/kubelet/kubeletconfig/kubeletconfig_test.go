@@ -198,8 +198,10 @@ func TestRejected(t *testing.T) {
 		args   []string
 		want   string
 	}{
-		"a policy":             {fields: "cpuManagerPolicy: static\n", want: `config.yaml:3: cpuManagerPolicy: "static" is not supported: remove it`},
-		"a policy by a flag":   {args: []string{"--cpu-manager-policy=static"}, want: `--cpu-manager-policy: cpuManagerPolicy: "static" is not supported: remove it`},
+		"a policy":             {fields: "memoryManagerPolicy: Static\n", want: `config.yaml:3: memoryManagerPolicy: "Static" is not supported: remove it`},
+		"a policy by a flag":   {args: []string{"--memory-manager-policy=Static"}, want: `--memory-manager-policy: memoryManagerPolicy: "Static" is not supported: remove it`},
+		"no reserved CPU":      {fields: "cpuManagerPolicy: static\n", want: "config.yaml:3: cpuManagerPolicy: static needs a reserved CPU"},
+		"a CPU option":         {fields: "cpuManagerPolicyOptions: {full-pcpus-only: \"true\"}\n", want: "the static policy has no options"},
 		"a type without text":  {args: []string{"--reserved-memory=memory=1Gi"}, want: "is not a reservation such as 0:memory=1Gi"},
 		"below another":        {fields: "memorySwap:\n  swapBehavior: UnlimitedSwap\n", want: `config.yaml:4: memorySwap.swapBehavior: "UnlimitedSwap" is unknown`},
 		"a gate":               {fields: "featureGates:\n  QOSReserved: true\n", args: []string{"--feature-gates=MemoryQoS=true"}, want: "config.yaml:4: featureGates.QOSReserved: true is not supported"},

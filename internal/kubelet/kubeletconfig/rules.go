@@ -30,9 +30,8 @@ func (r rule) supported() bool { return r.warning == "" && r.instead == "" }
 // Explanations shared by several rules.
 const (
 	removeIt     = "remove it; "
-	noPinning    = removeIt + "CPU, memory and NUMA pinning are not implemented: run such pods on other nodes"
 	noEffect     = "has no effect: "
-	noManagers   = noEffect + "there is no CPU, memory or topology manager"
+	oneNUMANode  = noEffect + "the topology policies are supported only with one NUMA node"
 	noLogOptions = noEffect + "logs are written to standard error unbuffered"
 )
 
@@ -40,7 +39,7 @@ const (
 // order.
 var rules = []rule{
 	{field: "enableServer", flag: "enable-server", usage: "serve the kubelet API"},
-	{field: "staticPodPath", flag: "pod-manifest-path", usage: "directory of static pod manifests"},
+	{field: "staticPodPath", flag: "pod-manifest-path", usage: "directory of static pod manifests, or one manifest"},
 	{field: "podLogsDir"},
 	{field: "syncFrequency", flag: "sync-frequency", usage: "longest time between two syncs of a pod"},
 	{field: "fileCheckFrequency", flag: "file-check-frequency", usage: "time between scans of the static pod directory"},
@@ -91,14 +90,14 @@ var rules = []rule{
 	{field: "cgroupRoot", flag: "cgroup-root", usage: "cgroup below which the pods' cgroups are created"},
 	{field: "cgroupsPerQOS", flag: "cgroups-per-qos", warning: noEffect + "pods always have cgroups of their own"},
 	{field: "cgroupDriver", flag: "cgroup-driver", usage: "cgroupfs or systemd, if the container runtime does not report its driver"},
-	{field: "cpuManagerPolicy", flag: "cpu-manager-policy", instead: noPinning},
+	{field: "cpuManagerPolicy", flag: "cpu-manager-policy", usage: "none, or static to give exclusive CPUs to Guaranteed pods that request whole ones"},
 	{field: "singleProcessOOMKill"},
-	{field: "cpuManagerPolicyOptions", flag: "cpu-manager-policy-options", instead: noPinning},
-	{field: "cpuManagerReconcilePeriod", flag: "cpu-manager-reconcile-period", warning: noManagers},
-	{field: "memoryManagerPolicy", flag: "memory-manager-policy", instead: noPinning},
-	{field: "topologyManagerPolicy", flag: "topology-manager-policy", instead: noPinning},
-	{field: "topologyManagerScope", flag: "topology-manager-scope", warning: noManagers},
-	{field: "topologyManagerPolicyOptions", flag: "topology-manager-policy-options", warning: noManagers},
+	{field: "cpuManagerPolicyOptions", flag: "cpu-manager-policy-options", instead: removeIt + "the static policy has no options: run pods that need them on other nodes"},
+	{field: "cpuManagerReconcilePeriod", flag: "cpu-manager-reconcile-period", usage: "time between checks of the containers' CPUs under the static policy"},
+	{field: "memoryManagerPolicy", flag: "memory-manager-policy", instead: removeIt + "memory pinning is not implemented: run such pods on other nodes"},
+	{field: "topologyManagerPolicy", flag: "topology-manager-policy", usage: "none, or on a host with one NUMA node best-effort, restricted or single-numa-node"},
+	{field: "topologyManagerScope", flag: "topology-manager-scope", warning: oneNUMANode},
+	{field: "topologyManagerPolicyOptions", flag: "topology-manager-policy-options", warning: oneNUMANode},
 	{field: "qosReserved", flag: "qos-reserved", warning: noEffect + "it needs the feature gate QOSReserved, which is not supported"},
 	{field: "runtimeRequestTimeout", flag: "runtime-request-timeout", usage: "timeout of requests to the container runtime, except pulls and streams"},
 	{field: "hairpinMode", flag: "hairpin-mode", warning: noEffect + "as upstream, the runtime's CNI configuration decides"},
@@ -163,7 +162,7 @@ var rules = []rule{
 	{field: "shutdownGracePeriodCriticalPods"},
 	{field: "shutdownGracePeriodByPodPriority"},
 	{field: "crashLoopBackOff.maxContainerRestartPeriod"},
-	{field: "reservedMemory", flag: "reserved-memory", warning: noManagers},
+	{field: "reservedMemory", flag: "reserved-memory", warning: noEffect + "there is no memory manager"},
 	{field: "enableProfilingHandler"},
 	{field: "enableDebugFlagsHandler"},
 	{field: "seccompDefault", flag: "seccomp-default", usage: "give containers without a seccomp profile the runtime's default one"},

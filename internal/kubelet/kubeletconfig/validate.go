@@ -103,6 +103,8 @@ func validateChoices(k *v1beta1.KubeletConfiguration, report reportFunc) {
 		{"authorization.mode", string(k.Authorization.Mode), []string{"AlwaysAllow", "Webhook"}},
 		{"cgroupDriver", k.CgroupDriver, []string{"cgroupfs", "systemd"}},
 		{"hairpinMode", k.HairpinMode, []string{"promiscuous-bridge", "hairpin-veth", "none"}},
+		{"cpuManagerPolicy", k.CPUManagerPolicy, []string{"none", "static"}},
+		{"topologyManagerPolicy", k.TopologyManagerPolicy, []string{"none", "best-effort", "restricted", "single-numa-node"}},
 		{"topologyManagerScope", k.TopologyManagerScope, []string{"container", "pod"}},
 		{"memorySwap.swapBehavior", cmp.Or(k.MemorySwap.SwapBehavior, "NoSwap"), []string{"NoSwap", "LimitedSwap"}},
 		{"logging.format", k.Logging.Format, []string{"json", "text"}},
@@ -308,8 +310,24 @@ func validateReserved(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	if _, err := cpuset.Parse(k.ReservedSystemCPUs); err != nil {
 		report("reservedSystemCPUs", "%q is not a list of CPUs such as 0-1,4", k.ReservedSystemCPUs)
 	}
+	if k.CPUManagerPolicy == "static" {
+		validateStaticCPUs(k, report)
+	}
 	if k.ReservedSystemCPUs != "" && k.KubeReservedCgroup+k.SystemReservedCgroup != "" {
 		report("reservedSystemCPUs", "cannot be combined with kubeReservedCgroup or systemReservedCgroup")
+	}
+}
+
+func validateStaticCPUs(k *v1beta1.KubeletConfiguration, report reportFunc) {
+	reservesCPU := func(amounts map[string]string) bool {
+		amount, err := resource.ParseQuantity(amounts["cpu"])
+		return err == nil && amount.Sign() > 0
+	}
+	if k.ReservedSystemCPUs == "" && !reservesCPU(k.KubeReserved) && !reservesCPU(k.SystemReserved) {
+		report("cpuManagerPolicy", "static needs a reserved CPU, on which the other containers can always run: set reservedSystemCPUs, or cpu in kubeReserved or systemReserved")
+	}
+	if period := k.CPUManagerReconcilePeriod.Duration; period < 100*time.Millisecond {
+		report("cpuManagerReconcilePeriod", "%v must be at least 100ms", period)
 	}
 }
 

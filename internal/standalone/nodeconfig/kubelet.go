@@ -125,6 +125,19 @@ type KubeletSettings struct {
 	// [none]. Default: [pods] if anything is reserved.
 	EnforceNodeAllocatable []string `json:"enforceNodeAllocatable,omitzero"`
 
+	// CPUManagerPolicy is none (the default), or static to give exclusive CPUs to the containers of
+	// Guaranteed pods that request whole ones. static needs a CPU reservation.
+	CPUManagerPolicy string `json:"cpuManagerPolicy,omitempty"`
+	// CPUManagerReconcilePeriod is the interval at which the static policy checks the containers'
+	// CPUs. 0 means the default, 10s.
+	CPUManagerReconcilePeriod metav1.Duration `json:"cpuManagerReconcilePeriod,omitzero"`
+	// ReservedSystemCPUs lists the CPUs that are never exclusive, such as 0-1. Their number replaces
+	// the cpu of KubeReserved and SystemReserved. Default: none.
+	ReservedSystemCPUs string `json:"reservedSystemCPUs,omitempty"`
+	// TopologyManagerPolicy is none (the default). A host with one NUMA node also meets best-effort,
+	// restricted and single-numa-node.
+	TopologyManagerPolicy string `json:"topologyManagerPolicy,omitempty"`
+
 	EvictionSettings
 	TLSSettings
 

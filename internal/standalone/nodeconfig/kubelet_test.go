@@ -155,7 +155,7 @@ func TestKubeletDefaults(t *testing.T) {
 
 func TestKubeletFieldsRejected(t *testing.T) {
 	for name, test := range map[string]struct{ section, want string }{
-		"not honoured":       {"  cpuManagerPolicy: static\n", "line 4: kubelet.cpuManagerPolicy is a field of KubeletConfiguration that this version does not support"},
+		"not honoured":       {"  memoryManagerPolicy: Static\n", "line 4: kubelet.memoryManagerPolicy is a field of KubeletConfiguration that this version does not support"},
 		"unknown":            {"  imageGCThreshold: 3\n", `line 4: unknown field "kubelet.imageGCThreshold"`},
 		"another case":       {"  imagegchighthresholdpercent: 3\n", `line 4: unknown field "kubelet.imagegchighthresholdpercent"`},
 		"twice":              {"  containerLogMaxFiles: 3\n  containerLogMaxFiles: 4\n", `line 5: field "kubelet.containerLogMaxFiles" is set twice`},

@@ -37,6 +37,8 @@ type Node struct {
 	NoCPUQuota bool
 	// CPUPeriod is the CFS period. Default 100 ms.
 	CPUPeriod time.Duration
+	// CPUSets, if not nil, returns the CPUs of a pod's containers.
+	CPUSets func(*v1.Pod) CPUSets
 
 	// SeccompDefault applies RuntimeDefault to containers that specify no profile; otherwise they
 	// are unconfined.

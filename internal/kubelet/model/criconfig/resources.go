@@ -43,7 +43,12 @@ func (n *Node) Resources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContaine
 	if !ok {
 		request = cpu
 	}
+	cpus := n.cpuSets(pod)
+	if _, exclusive := cpus.Exclusive[c.Name]; exclusive {
+		cpu = resource.Quantity{} // its CPUs bound the container, and a quota would only throttle it
+	}
 	out := n.linuxResources(request, cpu, memory)
+	out.CpusetCpus = cpus.Of(c.Name).String()
 	out.OomScoreAdj = n.oomScore(pod, c)
 	out.HugepageLimits = hugepages(c.Resources.Limits)
 	if n.CgroupV2 && !n.SingleProcessOOMKill {
@@ -68,6 +73,9 @@ func (n *Node) sandboxResources(pod *v1.Pod) (all, overhead *runtimeapi.LinuxCon
 	request, ok := resourcehelper.PodRequests(pod, opts)[v1.ResourceCPU]
 	if !ok {
 		request = *limits.Cpu()
+	}
+	if len(n.cpuSets(pod).Exclusive) > 0 {
+		delete(limits, v1.ResourceCPU)
 	}
 	all = n.linuxResources(request, *limits.Cpu(), *limits.Memory())
 	overhead = &runtimeapi.LinuxContainerResources{}

@@ -86,6 +86,7 @@ const (
 	NodeShutdown                     = "NodeShutdown"
 	ResizeStarted                    = "ResizeStarted"
 	ResizeDeferred                   = "ResizeDeferred"
+	ResizeInfeasible                 = "ResizeInfeasible"
 	ResizeCompleted                  = "ResizeCompleted"
 	ResizeError                      = "ResizeError"
 )

@@ -62,17 +62,23 @@ type deviceAllocator interface {
 func DeviceHandler(allocator deviceAllocator) Handler {
 	return func(pod *v1.Pod, others []*v1.Pod) Decision {
 		known, err := allocator.Admit(pod, others)
-		switch {
-		case !known:
+		if !known {
 			return Decision{Wait: true}
-		case err != nil:
-			return Decision{
-				Reason:  reason.UnexpectedAdmissionError,
-				Message: fmt.Sprintf("Allocate failed due to %v, which is unexpected", err),
-			}
 		}
+		return afterAllocation(err)
+	}
+}
+
+// CPUHandler allocates a pod's exclusive CPUs, and rejects it with upstream's message if that fails.
+func CPUHandler(allocate func(pod *v1.Pod, others []*v1.Pod) error) Handler {
+	return func(pod *v1.Pod, others []*v1.Pod) Decision { return afterAllocation(allocate(pod, others)) }
+}
+
+func afterAllocation(err error) Decision {
+	if err == nil {
 		return Decision{}
 	}
+	return Decision{Reason: reason.UnexpectedAdmissionError, Message: fmt.Sprintf("Allocate failed due to %v, which is unexpected", err)}
 }
 
 // A NodeSource provides the current values of a [Node].

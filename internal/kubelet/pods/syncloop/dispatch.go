@@ -323,14 +323,7 @@ func (l *Loop) problems() []health.Problem {
 	}
 	for uid, r := range l.resizes {
 		if p := l.pods[uid]; p != nil && r.pending.Message != "" {
-			problems = append(problems, health.Problem{
-				Code:     health.ResizeDeferred,
-				Severity: health.Error,
-				Object:   health.Pod(p.Namespace, p.Name),
-				Message:  "resize deferred: " + r.pending.Message,
-				Hint:     "stop or shrink another pod, and the resize continues",
-				Since:    r.since,
-			})
+			problems = append(problems, r.problem())
 		}
 	}
 	return append(problems, l.dependencyProblems()...)

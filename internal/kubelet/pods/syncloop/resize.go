@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // A resize is an in-place resize that was requested and is not allocated yet.
@@ -21,6 +22,23 @@ type resize struct {
 	wanted  *v1.Pod // the pod as in the API
 	pending allocation.Pending
 	since   time.Time
+}
+
+// problem explains a resize that is deferred or infeasible.
+func (r *resize) problem() health.Problem {
+	p := health.Problem{
+		Code:     health.ResizeDeferred,
+		Severity: health.Error,
+		Object:   health.Pod(r.wanted.Namespace, r.wanted.Name),
+		Message:  "resize deferred: " + r.pending.Message,
+		Hint:     "stop or shrink another pod, and the resize continues",
+		Since:    r.since,
+	}
+	if r.pending.Reason == v1.PodReasonInfeasible {
+		p.Code, p.Message = health.ResizeInfeasible, "resize infeasible: "+r.pending.Message
+		p.Hint = "resize the pod back, or recreate it with the new resources"
+	}
+	return p
 }
 
 // allocated returns an API pod with the resources allocated to it on this node, and records a
@@ -126,6 +144,10 @@ func (r rank) compare(s rank) int {
 
 func (l *Loop) admitResize(uid types.UID, r *resize) {
 	p := r.wanted
+	if err := l.cfg.CheckResize(p, l.pods[uid]); err != nil {
+		l.postponeResize(r, v1.PodReasonInfeasible, reason.ResizeInfeasible, err.Error())
+		return
+	}
 	v := l.cfg.Admit(p, l.active(p))
 	if v.Reason == "" {
 		l.forgetResize(p)
@@ -135,13 +157,19 @@ func (l *Loop) admitResize(uid types.UID, r *resize) {
 		l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Update, Pod: p})
 		return
 	}
-	now := allocation.Pending{Reason: v1.PodReasonDeferred, Message: v.Message, Generation: p.Generation}
+	l.postponeResize(r, v1.PodReasonDeferred, reason.ResizeDeferred, v.Message)
+}
+
+// postponeResize reports why a resize is not allocated, in the pod's condition and in an event.
+func (l *Loop) postponeResize(r *resize, conditionReason, eventReason, message string) {
+	p, uid := r.wanted, r.wanted.UID
+	now := allocation.Pending{Reason: conditionReason, Message: message, Generation: p.Generation}
 	if r.pending == now {
 		return
 	}
 	if r.pending.Generation != now.Generation || r.pending.Reason != now.Reason {
-		l.cfg.Log.Warn("pod resize deferred", "pod", fullName(p), "podUID", uid, "detail", v.Message)
-		l.cfg.Recorder.Event(p, v1.EventTypeWarning, reason.ResizeDeferred, allocation.EventMessage(now.Reason, p, v.Message))
+		l.cfg.Log.Warn("pod resize is pending", "pod", fullName(p), "podUID", uid, "reason", now.Reason, "detail", message)
+		l.cfg.Recorder.Event(p, v1.EventTypeWarning, eventReason, allocation.EventMessage(now.Reason, p, message))
 	}
 	emitted := r.pending.Generation
 	r.pending = now

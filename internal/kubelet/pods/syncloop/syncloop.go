@@ -111,6 +111,8 @@ type Config struct {
 	// Admit decides whether the node admits pod next to others, the pods that hold resources. Nil
 	// admits every pod.
 	Admit func(pod *v1.Pod, others []*v1.Pod) Verdict
+	// CheckResize returns an error for a resize that the node can never apply. Optional.
+	CheckResize func(desired, allocated *v1.Pod) error
 	// Sweep removes what unknown pods left on disk. It may block and is never called concurrently.
 	// Optional.
 	Sweep func(ctx context.Context, known func(uid types.UID) bool) error
@@ -135,6 +137,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Admit == nil {
 		c.Admit = func(*v1.Pod, []*v1.Pod) Verdict { return Verdict{} }
+	}
+	if c.CheckResize == nil {
+		c.CheckResize = func(_, _ *v1.Pod) error { return nil }
 	}
 	if c.Preempted == nil {
 		c.Preempted = func(string) {}

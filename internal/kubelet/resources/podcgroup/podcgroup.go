@@ -70,6 +70,9 @@ type Config struct {
 	PidsLimit int64
 	// NoCPUQuota leaves the pods' CPU limits unenforced.
 	NoCPUQuota bool
+	// HasExclusiveCPUs reports whether one of a pod's containers has exclusive CPUs. As upstream,
+	// such a pod has no CPU quota. Optional.
+	HasExclusiveCPUs func(*v1.Pod) bool
 	// CPUPeriod is the CFS quota period. Default: 100ms.
 	CPUPeriod time.Duration
 	// NoSwap prevents pods from using swap. Like upstream's swapBehavior NoSwap, it requires cgroup
@@ -174,6 +177,9 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	m.present[pod.UID] = true
 	want := limitsOf(pod, &m.cfg)
 	want.noSwap = m.cfg.NoSwap
+	if m.cfg.HasExclusiveCPUs != nil && m.cfg.HasExclusiveCPUs(pod) {
+		want.quota = 0
+	}
 	group := m.layout.Load().pod(want.class, pod.UID)
 	if err := m.createLocked(ctx, group, podProperties(m.V2(), want)); err != nil {
 		return "", err

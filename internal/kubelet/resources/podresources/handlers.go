@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	podresourcesv1 "k8s.io/kubelet/pkg/apis/podresources/v1"
 	"k8s.io/kubelet/pkg/apis/podresources/v1alpha1"
+	"k8s.io/utils/cpuset"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
@@ -38,11 +39,10 @@ func (s version1) Get(_ context.Context, req *podresourcesv1.GetPodResourcesRequ
 	return &podresourcesv1.GetPodResourcesResponse{PodResources: s.resourcesOf(pod)}, nil
 }
 
-// GetAllocatableResources returns the resources that can be allocated exclusively. With the CPU and
-// memory manager policies "none", these are only devices.
+// GetAllocatableResources returns the resources that can be allocated exclusively.
 func (s version1) GetAllocatableResources(context.Context, *podresourcesv1.AllocatableResourcesRequest) (*podresourcesv1.AllocatableResourcesResponse, error) {
 	s.metrics.count("v1", s.metrics.allocatable)
-	return &podresourcesv1.AllocatableResourcesResponse{Devices: s.cfg.Allocatable()}, nil
+	return &podresourcesv1.AllocatableResourcesResponse{Devices: s.cfg.Allocatable(), CpuIds: cpuIDs(s.cfg.CPUs.Allocatable())}, nil
 }
 
 // resourcesOf returns the resources of a pod's sidecars and then of its regular containers. Other
@@ -61,7 +61,15 @@ func (s *Server) resourcesOf(pod *v1.Pod) *podresourcesv1.PodResources {
 }
 
 func (s *Server) resourcesOfContainer(pod *v1.Pod, c *v1.Container) *podresourcesv1.ContainerResources {
-	return &podresourcesv1.ContainerResources{Name: c.Name, Devices: s.cfg.Devices(pod.UID, c.Name)}
+	return &podresourcesv1.ContainerResources{Name: c.Name, CpuIds: cpuIDs(s.cfg.CPUs.Exclusive(pod.UID, c.Name)), Devices: s.cfg.Devices(pod.UID, c.Name)}
+}
+
+func cpuIDs(cpus cpuset.CPUSet) []int64 {
+	var ids []int64
+	for _, id := range cpus.List() {
+		ids = append(ids, int64(id))
+	}
+	return ids
 }
 
 // alpha implements the v1alpha1 API, which predates sidecars.

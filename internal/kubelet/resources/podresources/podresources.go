@@ -1,9 +1,8 @@
 // Package podresources serves upstream's pod resources API, through which node agents discover the
-// running pods and the devices allocated to their containers.
+// running pods and the CPUs and devices allocated to their containers.
 //
 // It serves v1 and v1alpha1 on a Unix socket that only root may open, with upstream's rate limit.
-// Like the upstream kubelet with the CPU and memory manager policies "none", it reports no
-// exclusive CPUs or memory.
+// Like the upstream kubelet with the memory manager policy "None", it reports no exclusive memory.
 //
 // Goroutines: Run serves, and starts one that stops the server when its context is done. gRPC
 // handles each request in its own goroutine.
@@ -29,6 +28,7 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 	podresourcesv1 "k8s.io/kubelet/pkg/apis/podresources/v1"
 	"k8s.io/kubelet/pkg/apis/podresources/v1alpha1"
+	"k8s.io/utils/cpuset"
 )
 
 // Upstream's rate limit.
@@ -47,11 +47,19 @@ type pods interface {
 	PodByName(namespace, name string) (*v1.Pod, bool)
 }
 
+// cpus provides the exclusive CPUs. It must be safe for concurrent use.
+type cpus interface {
+	Exclusive(uid types.UID, container string) cpuset.CPUSet
+	// Allocatable returns the CPUs that can be exclusive.
+	Allocatable() cpuset.CPUSet
+}
+
 // Config configures a Server. All fields are required, and the functions must be safe for
 // concurrent use.
 type Config struct {
 	Socket string // its directory is created with mode 0750 if needed
 	Pods   pods
+	CPUs   cpus
 	// Active returns the pods that hold resources, that is, have not terminated.
 	Active func() []*v1.Pod
 	// Devices returns the devices of a container, and Allocatable all healthy devices.

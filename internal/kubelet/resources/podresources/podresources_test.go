@@ -23,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	podresourcesv1 "k8s.io/kubelet/pkg/apis/podresources/v1"
 	"k8s.io/kubelet/pkg/apis/podresources/v1alpha1"
+	"k8s.io/utils/cpuset"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podresources"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -74,6 +75,15 @@ func (n node) PodByName(namespace, name string) (*v1.Pod, bool) {
 	return nil, false
 }
 
+// cpus gives one of three CPUs to the container a.
+type cpus struct{}
+
+func (cpus) Allocatable() cpuset.CPUSet { return cpuset.New(1, 2, 3) }
+
+func (cpus) Exclusive(_ types.UID, container string) cpuset.CPUSet {
+	return map[string]cpuset.CPUSet{"a": cpuset.New(2)}[container]
+}
+
 // start serves the node and returns a connection once the server is ready.
 func start(t *testing.T) (*grpc.ClientConn, *prometheus.Registry, string) {
 	t.Helper()
@@ -82,7 +92,7 @@ func start(t *testing.T) (*grpc.ClientConn, *prometheus.Registry, string) {
 	socket := filepath.Join(t.TempDir(), "pod-resources", "kubelet.sock")
 	leaveSocket(t, socket)
 	s := podresources.New(podresources.Config{
-		Socket: socket, Pods: n, Active: n.Active, Devices: n.Devices, Allocatable: n.Allocatable, Metrics: registry, Log: slog.New(slog.DiscardHandler),
+		Socket: socket, Pods: n, CPUs: cpus{}, Active: n.Active, Devices: n.Devices, Allocatable: n.Allocatable, Metrics: registry, Log: slog.New(slog.DiscardHandler),
 	})
 	testkit.Run(t, s.Run)
 	conn, err := grpc.NewClient("unix://"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
@@ -147,6 +157,9 @@ func TestResponses(t *testing.T) {
 	if got, want := describe(list.GetPodResources()...), []string{"default/web: sidecar a b example.com/disk=d1"}; !slices.Equal(got, want) {
 		t.Errorf("List: got %q, want %q", got, want)
 	}
+	if got := list.GetPodResources()[0].GetContainers()[1].GetCpuIds(); !slices.Equal(got, []int64{2}) {
+		t.Errorf("List: got the CPUs %v, want 2", got)
+	}
 	one, err := client.Get(ctx, &podresourcesv1.GetPodResourcesRequest{PodNamespace: "default", PodName: "done"})
 	if err != nil {
 		t.Fatal(err)
@@ -162,8 +175,8 @@ func TestResponses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(free.GetCpuIds())+len(free.GetMemory()) != 0 || len(free.GetDevices()) != 2 {
-		t.Errorf("GetAllocatableResources: got %v, want two devices", free)
+	if !slices.Equal(free.GetCpuIds(), []int64{1, 2, 3}) || len(free.GetMemory()) != 0 || len(free.GetDevices()) != 2 {
+		t.Errorf("GetAllocatableResources: got %v, want three CPUs and two devices", free)
 	}
 	old, err := v1alpha1.NewPodResourcesListerClient(conn).List(ctx, &v1alpha1.ListPodResourcesRequest{})
 	if err != nil {
