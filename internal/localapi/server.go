@@ -74,6 +74,8 @@ type Config struct {
 	TokenIssuer string
 	// SecretTransformer encrypts and decrypts Secrets in the store. Default: none.
 	SecretTransformer value.Transformer
+	// Preemption lets a pending pod displace pods of lower priority.
+	Preemption bool
 	// Security holds optional restrictions.
 	Security Security
 	// Metrics receives the store's metrics. May be nil.
@@ -293,8 +295,8 @@ func (s *Server) newControllerManager(a *api) (*manager.Manager, error) {
 			return s.components.clientConfig(a.loopback, program, username)
 		},
 		REST: a.loopback, Informers: a.informers, Mapper: a.mapper,
-		Usage: a,
-		Node:  s.cfg.NodeName, StaticPods: s.staticPods, CheckClaim: s.checkClaim, CA: s.pki, TokenKey: s.tokens.key, Log: s.log,
+		Usage: a, Preemption: s.cfg.Preemption,
+		Node: s.cfg.NodeName, StaticPods: s.staticPods, CheckClaim: s.checkClaim, CA: s.pki, TokenKey: s.tokens.key, Log: s.log,
 		APIService: kubernetesservice.Endpoint{
 			ClusterIP: s.ServiceIP(), Target: netip.AddrPortFrom(s.cfg.AdvertiseAddress, uint16(s.Port())),
 		},

@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -52,6 +53,7 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 		Names:            a.addresses.Names(),
 		MoreNames:        a.addresses.DynamicNames,
 		TokenIssuer:      env.cfg.ServiceAccountIssuer,
+		Preemption:       ptr.Deref(env.cfg.Preemption, env.in.HasStrictDefaults()),
 		AdminRenewed:     writeKubeconfig,
 		Metrics:          env.metrics,
 		Log:              env.logger(componentAPI),

@@ -121,6 +121,10 @@ type Config struct {
 	// 10; 1 gives each pod its own. It applies to new pods, and cannot be set with an external runtime.
 	PodsPerShim *int `json:"podsPerShim,omitempty"`
 
+	// Preemption is whether a pending pod that does not fit displaces pods of lower priority. Default:
+	// true, but false on a node that was created before 0.3.0.
+	Preemption *bool `json:"preemption,omitempty"`
+
 	// StandardPaths is whether the node provides /var/log/pods, /var/log/containers and /var/lib/kubelet
 	// where no other kubelet does. Default: it does once a pod mounts them, and the node in the default
 	// root directory provides the logs from its start. True extends that to any root directory.

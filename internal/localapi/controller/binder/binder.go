@@ -2,13 +2,13 @@
 //
 // It takes the place of a cluster's scheduler and uses its event reasons and messages. With one
 // node there is nothing to rank, so it only filters: by node selector and affinity, taints,
-// resources, host ports, pod affinity, topology spread and volumes. It does not preempt, but
-// pending pods are considered in order of priority. Pods with scheduling gates or another scheduler
-// are left alone.
+// resources, host ports, pod affinity, topology spread, volumes and devices. Pending pods are
+// considered in order of priority, and one that does not fit preempts pods of lower priority. Pods
+// with scheduling gates or another scheduler are left alone.
 //
-// It writes bindings, the condition PodScheduled, and the events Scheduled and FailedScheduling.
-// For a claim that waits for its first consumer it picks a volume, or selects the node for the
-// provisioner.
+// It writes bindings, the conditions PodScheduled and DisruptionTarget, and the events Scheduled,
+// FailedScheduling and Preempted. For a claim that waits for its first consumer it picks a volume,
+// or selects the node for the provisioner. Package deviceclaims allocates the devices.
 //
 // All decisions are made by the goroutine of Run.
 package binder
@@ -16,6 +16,7 @@ package binder
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -41,16 +42,20 @@ type Config struct {
 	Node string
 	// CheckClaim may be nil.
 	CheckClaim ClaimCheck
-	// Log receives bindings (info) and failed writes (warn). Required.
+	// Preemption lets a pod displace pods of lower priority. Without it, the message of a pod that
+	// would says so.
+	Preemption bool
+	// Log receives bindings and preemptions (info) and failed writes (warn). Required.
 	Log *slog.Logger
 }
 
 // A Binder binds pods. It is not safe for concurrent use.
 type Binder struct {
-	node   string
-	client kubernetes.Interface
-	log    *slog.Logger
-	gate   claimGate
+	node       string
+	client     kubernetes.Interface
+	log        *slog.Logger
+	gate       claimGate
+	preemption bool
 
 	pods       corelisters.PodLister
 	nodes      corelisters.NodeLister
@@ -65,8 +70,11 @@ type Binder struct {
 	// assumed are the pods that were bound but are still unbound in the cache. Their resources
 	// count as used.
 	assumed map[types.UID]*corev1.Pod
-	// reported is the last message about each unschedulable pod.
-	reported map[types.UID]string
+	// preempted are the pods that were deleted but are not terminating in the cache yet.
+	preempted map[types.UID]bool
+	// reported is the last status of each unschedulable pod.
+	reported map[types.UID]podStatus
+	timer    *time.Timer // see wakeAt
 }
 
 // New returns a Binder and registers its informers.
@@ -75,7 +83,7 @@ func New(cfg Config) *Binder {
 	backoff := newRejectionBackoff()
 	return &Binder{
 		gate: claimGate{check: cfg.CheckClaim, retry: backoff.expired},
-		node: cfg.Node, client: cfg.Client, log: cfg.Log,
+		node: cfg.Node, client: cfg.Client, log: cfg.Log, preemption: cfg.Preemption,
 		pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
 		namespaces: core.Namespaces().Lister(), classes: storage.StorageClasses().Lister(),
@@ -83,9 +91,10 @@ func New(cfg Config) *Binder {
 			core.Pods().Informer(), core.Nodes().Informer(), core.PersistentVolumeClaims().Informer(),
 			core.PersistentVolumes().Informer(), core.Namespaces().Informer(), storage.StorageClasses().Informer(),
 		},
-		backoff:  backoff,
-		assumed:  map[types.UID]*corev1.Pod{},
-		reported: map[types.UID]string{},
+		backoff:   backoff,
+		assumed:   map[types.UID]*corev1.Pod{},
+		preempted: map[types.UID]bool{},
+		reported:  map[types.UID]podStatus{},
 	}
 }
 
@@ -94,6 +103,7 @@ func (b *Binder) Run(ctx context.Context) error {
 	broadcaster := record.NewBroadcaster(record.WithContext(ctx))
 	defer broadcaster.Shutdown()
 	defer b.gate.stop()
+	defer b.wakeAt(time.Time{})
 	broadcaster.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: b.client.CoreV1().Events("")})
 	b.events = broadcaster.NewRecorder(scheme.Scheme, corev1.EventSource{Component: corev1.DefaultSchedulerName})
 	b.gate.events = b.events

@@ -3,6 +3,7 @@ package binder
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
@@ -12,6 +13,8 @@ import (
 	schedulinghelpers "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/deviceclaims"
 )
 
 // The reasons why a pod does not fit are the scheduler's messages, which users search for.
@@ -41,6 +44,35 @@ type snapshot struct {
 	static     map[string]bool // by class: there is no provisioner
 	// mustWait returns why a pending claim gets no volume yet, or "". May be nil.
 	mustWait func(*corev1.PersistentVolumeClaim) string
+
+	// nominated are the pending pods that hold a place against those considered after them.
+	nominated []*corev1.Pod
+	devices   *deviceclaims.Inventory // nil until a pod needs it, and after a write
+	// provided are the extended resources that the pod under consideration gets as devices.
+	provided []corev1.ResourceName
+	// deadline is the earliest end of a wait for a device, or zero.
+	deadline time.Time
+}
+
+// withPods returns a snapshot with other pods on the node, in which volumes can be reserved without
+// affecting snap.
+func (snap *snapshot) withPods(pods []*corev1.Pod) *snapshot {
+	trial := *snap
+	trial.pods, trial.volumes = pods, slices.Clone(snap.volumes)
+	return &trial
+}
+
+// filter returns why pod cannot run on the node, or else the plan for its volumes. It must fit both
+// with and without the nominated pods, which may never be bound.
+func filter(pod *corev1.Pod, snap *snapshot) ([]string, claimPlan) {
+	reasons := fit(pod, snap)
+	if len(reasons) == 0 && len(snap.nominated) > 0 {
+		reasons = fit(pod, snap.withPods(slices.Concat(snap.pods, snap.nominated)))
+	}
+	if len(reasons) > 0 {
+		return reasons, claimPlan{}
+	}
+	return planClaims(pod, snap)
 }
 
 // fit returns why pod cannot run on the node, apart from its volumes.
@@ -124,7 +156,7 @@ func resources(pod *corev1.Pod, snap *snapshot) []string {
 	requests := resource.PodRequests(pod, resource.PodResourcesOptions{})
 	for _, name := range sortedNames(requests) {
 		quantity, left := requests[name], free[name]
-		if quantity.Cmp(apiresource.Quantity{}) > 0 && quantity.Cmp(left) > 0 {
+		if quantity.Cmp(apiresource.Quantity{}) > 0 && quantity.Cmp(left) > 0 && !slices.Contains(snap.provided, name) {
 			reasons = append(reasons, "Insufficient "+string(name))
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -17,6 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-helpers/storage/volume"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/deviceclaims"
 )
 
 // noProvisioner marks a class whose volumes are created statically.
@@ -48,38 +49,45 @@ func (b *Binder) reconcile(ctx context.Context) error {
 	for _, pod := range pending {
 		errs = append(errs, b.schedule(ctx, pod, snap))
 	}
+	b.wakeAt(snap.deadline)
 	return errors.Join(errs...)
 }
 
-// prune drops the state of pods that are deleted or cached as bound.
+// prune drops the state of pods that are deleted, or that the cache has caught up with.
 func (b *Binder) prune(pods []*corev1.Pod) {
-	unbound := map[types.UID]bool{}
+	unbound, live := map[types.UID]bool{}, map[types.UID]bool{}
 	for _, pod := range pods {
-		if pod.Spec.NodeName == "" {
-			unbound[pod.UID] = true
-		}
+		unbound[pod.UID] = pod.Spec.NodeName == ""
+		live[pod.UID] = pod.DeletionTimestamp == nil
 	}
 	maps.DeleteFunc(b.assumed, func(uid types.UID, _ *corev1.Pod) bool { return !unbound[uid] })
-	maps.DeleteFunc(b.reported, func(uid types.UID, _ string) bool { return !unbound[uid] })
+	maps.DeleteFunc(b.reported, func(uid types.UID, _ podStatus) bool { return !unbound[uid] })
+	maps.DeleteFunc(b.preempted, func(uid types.UID, _ bool) bool { return !live[uid] })
 }
 
-// pendingPods returns the pods to bind in the scheduler's order: by priority, then by age.
+// pendingPods returns the pods to bind in the scheduler's order: by priority, then by age. A
+// nominated pod precedes the others of its priority, so that they leave its place free.
 func pendingPods(pods []*corev1.Pod, assumed map[types.UID]*corev1.Pod) []*corev1.Pod {
 	var out []*corev1.Pod
 	for _, pod := range pods {
-		if pod.Spec.NodeName == "" && pod.DeletionTimestamp == nil && !terminal(pod) &&
-			len(pod.Spec.SchedulingGates) == 0 && pod.Spec.SchedulerName == corev1.DefaultSchedulerName && assumed[pod.UID] == nil {
+		if awaitsBinding(pod) && assumed[pod.UID] == nil {
 			out = append(out, pod)
 		}
 	}
 	slices.SortFunc(out, func(p, q *corev1.Pod) int {
 		return cmp.Or(
 			cmp.Compare(priority(q), priority(p)),
+			cmp.Compare(q.Status.NominatedNodeName, p.Status.NominatedNodeName),
 			p.CreationTimestamp.Compare(q.CreationTimestamp.Time),
 			cmp.Compare(p.UID, q.UID),
 		)
 	})
 	return out
+}
+
+func awaitsBinding(pod *corev1.Pod) bool {
+	return pod.Spec.NodeName == "" && pod.DeletionTimestamp == nil && !terminal(pod) &&
+		len(pod.Spec.SchedulingGates) == 0 && pod.Spec.SchedulerName == corev1.DefaultSchedulerName
 }
 
 func priority(pod *corev1.Pod) int32 {
@@ -112,6 +120,11 @@ func (b *Binder) takeSnapshot(pods []*corev1.Pod) (*snapshot, error) {
 		}
 	}
 	snap.pods = slices.AppendSeq(snap.pods, maps.Values(b.assumed))
+	for i, pod := range snap.pods {
+		if b.preempted[pod.UID] {
+			snap.pods[i] = asTerminating(pod)
+		}
+	}
 	for _, c := range claims {
 		snap.claims[claimKey(c.Namespace, c.Name)] = c
 	}
@@ -125,37 +138,39 @@ func (b *Binder) takeSnapshot(pods []*corev1.Pod) (*snapshot, error) {
 	return snap, nil
 }
 
-// schedule binds a pod, prepares its claims, or reports why it is unschedulable.
+// schedule binds a pod, takes a step towards that, or reports why it is unschedulable.
 func (b *Binder) schedule(ctx context.Context, pod *corev1.Pod, snap *snapshot) error {
 	if message := b.backoff.reason(pod); message != "" {
-		return b.report(ctx, pod, message)
+		return b.report(ctx, pod, podStatus{message: message})
 	}
-	reasons := fit(pod, snap)
-	if len(reasons) == 0 {
-		var s claimPlan
-		if reasons, s = planClaims(pod, snap); len(reasons) == 0 && s.pending {
-			return b.apply(ctx, s) // binding the claims triggers the next reconciliation
-		}
+	if deviceclaims.Needed(pod, snap.node) {
+		return b.scheduleWithDevices(ctx, pod, snap)
 	}
-	if len(reasons) > 0 {
-		return b.report(ctx, pod, "0/1 nodes are available: "+formatReasons(reasons)+".")
+	if ready, err := b.prepare(ctx, pod, snap); !ready {
+		return err
 	}
 	return b.bind(ctx, pod, snap)
 }
 
-// formatReasons prefixes each reason with its number of nodes, as the scheduler does. A reason that
-// concerns no node, such as a missing claim, has none.
-func formatReasons(reasons []string) string {
-	var parts []string
-	for _, reason := range reasons {
-		if !strings.HasPrefix(reason, "persistentvolumeclaim ") && !strings.HasPrefix(reason, "pod has ") {
-			reason = "1 " + reason
-		}
-		if !slices.Contains(parts, reason) {
-			parts = append(parts, reason)
-		}
+// prepare reports whether the pod fits and has its volumes. If not, it starts to bind the volumes
+// or to preempt, which triggers the next reconciliation, or reports why neither helps.
+func (b *Binder) prepare(ctx context.Context, pod *corev1.Pod, snap *snapshot) (ready bool, err error) {
+	reasons, volumes := filter(pod, snap)
+	if len(reasons) > 0 {
+		return false, b.preemptOrReport(ctx, pod, snap, reasons)
 	}
-	return strings.Join(parts, ", ")
+	if volumes.pending {
+		b.retainNomination(pod, snap)
+		return false, b.apply(ctx, volumes)
+	}
+	return true, nil
+}
+
+// retainNomination keeps the replacements of a pod's victims from taking the freed resources.
+func (b *Binder) retainNomination(pod *corev1.Pod, snap *snapshot) {
+	if b.reported[pod.UID].nominated || pod.Status.NominatedNodeName == b.node {
+		snap.nominated = append(snap.nominated, pod)
+	}
 }
 
 func (b *Binder) bind(ctx context.Context, pod *corev1.Pod, snap *snapshot) error {
@@ -200,47 +215,4 @@ func (b *Binder) apply(ctx context.Context, s claimPlan) error {
 		}
 	}
 	return errors.Join(errs...)
-}
-
-func (b *Binder) reportAll(ctx context.Context, pods []*corev1.Pod, message string) error {
-	var errs []error
-	for _, pod := range pods {
-		errs = append(errs, b.report(ctx, pod, message))
-	}
-	return errors.Join(errs...)
-}
-
-// report sets the pod's condition and emits an event, once per message.
-func (b *Binder) report(ctx context.Context, pod *corev1.Pod, message string) error {
-	if b.reported[pod.UID] == message {
-		return nil
-	}
-	condition := corev1.PodCondition{
-		Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonUnschedulable,
-		Message: message, ObservedGeneration: pod.Generation, LastTransitionTime: metav1.Now(),
-	}
-	if i := slices.IndexFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodScheduled }); i >= 0 {
-		old := pod.Status.Conditions[i]
-		if old.Reason == condition.Reason && old.Message == message {
-			b.reported[pod.UID] = message // reported before a restart
-			return nil
-		}
-		if old.Status == condition.Status {
-			condition.LastTransitionTime = old.LastTransitionTime
-		}
-	}
-	patch, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": []corev1.PodCondition{condition}}})
-	if err != nil {
-		return fmt.Errorf("encode a condition: %w", err)
-	}
-	_, err = b.client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
-	if apierrors.IsNotFound(err) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("mark pod %s/%s unschedulable: %w", pod.Namespace, pod.Name, err)
-	}
-	b.events.Event(pod, corev1.EventTypeWarning, "FailedScheduling", message)
-	b.reported[pod.UID] = message
-	return nil
 }

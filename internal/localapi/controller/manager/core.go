@@ -48,7 +48,10 @@ func (m *Manager) namespaces(ctx context.Context, client client, f informers.Sha
 }
 
 func (m *Manager) binder(_ context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
-	return binder.New(binder.Config{Client: client.Clientset, Informers: f, Node: m.cfg.Node, CheckClaim: m.cfg.CheckClaim, Log: m.cfg.Log}).Run, nil
+	m.scheduler = binder.New(binder.Config{
+		Client: client.Clientset, Informers: f, Node: m.cfg.Node, CheckClaim: m.cfg.CheckClaim, Preemption: m.cfg.Preemption, Log: m.cfg.Log,
+	})
+	return m.scheduler.Run, nil
 }
 
 func (m *Manager) podGC(_ context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {

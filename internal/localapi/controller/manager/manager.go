@@ -49,7 +49,7 @@ type Usage interface {
 	Changed() <-chan struct{}
 }
 
-// Config configures a Manager. All fields but StaticPods and CheckClaim are required.
+// Config configures a Manager. All fields but StaticPods, CheckClaim and Preemption are required.
 type Config struct {
 	// REST is the API server's own configuration. As returns one with full permissions that acts as a
 	// user; program is the name of its field manager.
@@ -66,6 +66,8 @@ type Config struct {
 	// StaticPods and CheckClaim may be nil.
 	StaticPods claimprotection.StaticPods
 	CheckClaim binder.ClaimCheck
+	// Preemption lets a pending pod displace pods of lower priority.
+	Preemption bool
 	// CA is published to pods and signs approved certificate requests.
 	CA *pki.Authority
 	// TokenKey signs service account tokens.
@@ -84,7 +86,8 @@ type Manager struct {
 	ready        chan struct{}
 
 	// Set by the constructor of a controller without triggers, for those that start later.
-	graph *garbagecollector.GraphBuilder
+	graph     *garbagecollector.GraphBuilder
+	scheduler *binder.Binder
 }
 
 // A descriptor says when a controller starts and how it is constructed.

@@ -183,7 +183,7 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 		case c.Type == v1.PodScheduled && c.Status == v1.ConditionFalse:
 			return []health.Problem{{
 				Code: health.PodUnschedulable, Severity: e.severityAfter(p.Since), Message: cmp.Or(c.Message, c.Reason), Since: p.Since,
-				Hint: "check the pod's requests, node selector, tolerations and claims",
+				Hint: unschedulableHint(c.Message),
 			}}
 		case c.Type == v1.PodReady:
 			p.Message, p.Since = cmp.Or(c.Message, p.Message), c.LastTransitionTime.Time
@@ -216,4 +216,12 @@ func (e *evaluation) describePod(pod *v1.Pod) string {
 // eventUID returns the UID in a pod's events. Those of a mirror pod have the static pod's.
 func eventUID(pod *v1.Pod) types.UID {
 	return cmp.Or(types.UID(pod.Annotations[staticpod.MirrorAnnotation]), pod.UID)
+}
+
+// unschedulableHint returns the remedy for the scheduler's message.
+func unschedulableHint(message string) string {
+	if strings.Contains(message, "cannot allocate all claims") {
+		return "check that the devices' driver runs, and compare the node's ResourceSlices and DeviceTaintRules with its ResourceClaims"
+	}
+	return "check the pod's requests, node selector, tolerations and claims"
 }

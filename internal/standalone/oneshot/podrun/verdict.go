@@ -50,9 +50,12 @@ func evaluate(pod *v1.Pod) verdict {
 	return verdict{}
 }
 
-// transient reports whether an unscheduled pod is waiting for a claim to be created
-// or bound. checkClaims detects the claims for which that will never happen.
+// transient reports whether an unscheduled pod is waiting for its victims or its devices, or for a
+// claim to be created or bound. checkClaims detects the volume claims for which that will never happen.
 func transient(pod *v1.Pod, message string) bool {
+	if pod.Status.NominatedNodeName != "" || strings.Contains(message, "resourceclaim is not created yet") {
+		return true
+	}
 	missing := strings.Contains(message, "persistentvolumeclaim") && strings.Contains(message, "not found")
 	return (missing || strings.Contains(message, "unbound")) && slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool {
 		return v.PersistentVolumeClaim != nil || v.Ephemeral != nil

@@ -30,7 +30,9 @@ func TestEvaluate(t *testing.T) {
 		status v1.PodStatus
 		want   verdict
 	}{
-		"it runs": {status: v1.PodStatus{Phase: v1.PodRunning}},
+		"it runs":                        {status: v1.PodStatus{Phase: v1.PodRunning}},
+		"it waits for its victims":       {status: v1.PodStatus{NominatedNodeName: "node", Conditions: unschedulable("1 Insufficient cpu")}},
+		"it waits for a generated claim": {status: v1.PodStatus{Conditions: unschedulable(`resourceclaim is not created yet from template "gpu"`)}},
 		"success": {
 			status: v1.PodStatus{Phase: v1.PodSucceeded, ContainerStatuses: []v1.ContainerStatus{ended("app", 0, "Completed", 1)}},
 			want:   verdict{decided: true, terminated: true},

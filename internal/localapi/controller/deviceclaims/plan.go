@@ -1,0 +1,222 @@
+package deviceclaims
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/dynamic-resource-allocation/resourceclaim"
+	"k8s.io/dynamic-resource-allocation/structured"
+	"k8s.io/utils/ptr"
+)
+
+const (
+	// bindingTimeout is how long a driver may take to meet a device's binding conditions, as upstream.
+	bindingTimeout = 10 * time.Minute
+	// searchTimeout bounds the search for one pod's devices, which can be exponential.
+	searchTimeout = 10 * time.Second
+)
+
+// A Plan says whether a pod can get its devices, and what must be written for that. The zero Plan
+// is that of a pod without devices.
+type Plan struct {
+	// Reason is why the pod cannot get its devices, or "".
+	Reason string
+	// Creating is set if Reason is only that a claim has yet to be created from its template.
+	Creating bool
+	// Waiting says what the pod waits for once its claims are reserved, or is "". At Deadline the
+	// devices are given up.
+	Waiting  string
+	Deadline time.Time
+	// Provided are the extended resources that the pod gets as devices.
+	Provided []corev1.ResourceName
+
+	pod      *corev1.Pod
+	claims   []*resourcev1.ResourceClaim
+	assigned map[*resourcev1.ResourceClaim]*resourcev1.AllocationResult // for the unallocated claims
+	extended *resourcev1.ResourceClaim                                  // one of claims, or nil
+	mappings []corev1.ContainerExtendedResourceRequest
+
+	unusable []*resourcev1.ResourceClaim // to deallocate
+	obsolete *resourcev1.ResourceClaim   // an extended resource claim to delete, or nil
+}
+
+// Plan decides on the devices of pod. It changes nothing. An error is worth a retry.
+func (inv *Inventory) Plan(ctx context.Context, pod *corev1.Pod, now time.Time) (Plan, error) {
+	p := Plan{pod: pod}
+	p.addExtendedClaim(inv)
+	for i := range pod.Spec.ResourceClaims {
+		if p.addClaim(inv, &pod.Spec.ResourceClaims[i]); p.Reason != "" {
+			return p, nil
+		}
+	}
+	var unallocated []*resourcev1.ResourceClaim
+	for _, claim := range p.claims {
+		if claim.Status.Allocation == nil {
+			unallocated = append(unallocated, claim)
+		} else {
+			p.checkAllocation(claim, claim.Status.Allocation, inv.node, now)
+		}
+	}
+	if p.Reason != "" || len(unallocated) == 0 {
+		return p, nil
+	}
+	results, reason, err := inv.allocate(ctx, unallocated)
+	p.Reason = reason
+	p.assigned = map[*resourcev1.ResourceClaim]*resourcev1.AllocationResult{}
+	for i := range results {
+		results[i].AllocationTimestamp = &metav1.Time{Time: now}
+		p.assigned[unallocated[i]] = &results[i]
+		p.checkAllocation(unallocated[i], &results[i], inv.node, now)
+	}
+	return p, err
+}
+
+func (p *Plan) addExtendedClaim(inv *Inventory) {
+	desired := inv.extendedRequests(p.pod)
+	p.Provided, p.mappings = desired.resources, desired.mappings
+	p.extended = inv.extendedClaim(p.pod)
+	if p.extended != nil && !equality.Semantic.DeepEqual(p.extended.Spec.Devices.Requests, desired.requests) {
+		p.obsolete, p.extended = p.extended, nil // another class or a device plugin provides the resource now
+	}
+	if p.extended == nil && len(desired.requests) > 0 {
+		p.extended = newExtendedClaim(p.pod, desired.requests)
+	}
+	if p.extended != nil {
+		p.claims = append(p.claims, p.extended)
+	}
+}
+
+// addClaim adds the claim that an entry of the pod's spec refers to, or sets Reason.
+func (p *Plan) addClaim(inv *Inventory, entry *corev1.PodResourceClaim) {
+	name, generated, err := resourceclaim.Name(p.pod, entry)
+	if err != nil {
+		template := ptr.Deref(entry.ResourceClaimTemplateName, "")
+		p.Reason = fmt.Sprintf("resourceclaimtemplate %q not found", template)
+		if p.Creating = find(inv.templates, p.pod.Namespace, template) != nil; p.Creating {
+			p.Reason = fmt.Sprintf("resourceclaim is not created yet from template %q", template)
+		}
+		return
+	}
+	if name == nil { // the controller found that no claim is needed
+		return
+	}
+	switch claim := find(inv.claims, p.pod.Namespace, *name); {
+	case claim == nil:
+		p.Reason = fmt.Sprintf("resourceclaim %q not found", *name)
+	case claim.DeletionTimestamp != nil:
+		p.Reason = fmt.Sprintf("resourceclaim %q is being deleted", *name)
+	case generated && !metav1.IsControlledBy(claim, p.pod):
+		p.Reason = fmt.Sprintf("resourceclaim %q was not created for this pod", *name)
+	case !slices.Contains(p.claims, claim):
+		p.claims = append(p.claims, claim)
+	}
+}
+
+// checkAllocation sets Reason if the pod cannot use an allocation, and Waiting if it cannot yet.
+func (p *Plan) checkAllocation(claim *resourcev1.ResourceClaim, allocation *resourcev1.AllocationResult, node *corev1.Node, now time.Time) {
+	unmet, failure := bindingState(allocation, claim.Status.Devices)
+	deadline := ptr.Deref(allocation.AllocationTimestamp, metav1.NewTime(now)).Add(bindingTimeout)
+	switch {
+	case !availableOn(node, allocation):
+		failure = "its devices are not available on this node"
+	case failure == "" && unmet != "" && !now.Before(deadline):
+		failure = "timed out waiting for " + unmet
+	}
+	if failure != "" {
+		p.Reason = fmt.Sprintf("resourceclaim %q: %s", claim.Name, failure)
+		if !slices.ContainsFunc(claim.Status.ReservedFor, func(c resourcev1.ResourceClaimConsumerReference) bool { return c.UID != p.pod.UID }) {
+			p.unusable = append(p.unusable, claim)
+		}
+	} else if unmet != "" && (p.Waiting == "" || deadline.Before(p.Deadline)) {
+		p.Waiting, p.Deadline = "waiting for "+unmet, deadline
+	}
+}
+
+func availableOn(node *corev1.Node, allocation *resourcev1.AllocationResult) bool {
+	if allocation.NodeSelector == nil {
+		return true
+	}
+	ok, err := nodeaffinity.NewLazyErrorNodeSelector(allocation.NodeSelector).Match(node)
+	return ok && err == nil
+}
+
+// bindingState describes a binding condition that a driver has yet to report, and a failure that it
+// has reported. Either may be "".
+func bindingState(allocation *resourcev1.AllocationResult, statuses []resourcev1.AllocatedDeviceStatus) (unmet, failure string) {
+	for _, r := range allocation.Devices.Results {
+		var conditions []metav1.Condition
+		for _, s := range statuses {
+			if s.Driver == r.Driver && s.Pool == r.Pool && s.Device == r.Device && ptr.Deref(s.ShareID, "") == string(ptr.Deref(r.ShareID, "")) {
+				conditions = s.Conditions
+			}
+		}
+		device := structured.MakeDeviceID(r.Driver, r.Pool, r.Device)
+		for _, name := range r.BindingFailureConditions {
+			if c := meta.FindStatusCondition(conditions, name); c != nil && c.Status == metav1.ConditionTrue {
+				return "", fmt.Sprintf("device %s has condition %s: %s", device, name, c.Message)
+			}
+		}
+		for _, name := range r.BindingConditions {
+			if unmet == "" && !meta.IsStatusConditionTrue(conditions, name) {
+				unmet = fmt.Sprintf("condition %s of device %s", name, device)
+			}
+		}
+	}
+	return unmet, ""
+}
+
+// allocate returns a result for each claim, or the reason why there is none.
+func (inv *Inventory) allocate(ctx context.Context, claims []*resourcev1.ResourceClaim) (results []resourcev1.AllocationResult, reason string, err error) {
+	for _, claim := range claims {
+		for _, class := range requestedClasses(claim) {
+			if find(inv.classes, "", class) == nil {
+				return nil, fmt.Sprintf("resourceclaim %q: device class %s does not exist", claim.Name, class), nil
+			}
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	defer cancel()
+	// The features that the API server has on.
+	features := structured.Features{
+		AdminAccess: true, PrioritizedList: true, PartitionableDevices: true, DeviceTaints: true,
+		DeviceBindingAndStatus: true, ConsumableCapacity: true, FractionalCapacityRange: true,
+	}
+	allocator, err := structured.NewAllocator(ctx, features, inv.allocated(), inv.classes, inv.slices, inv.selectors)
+	if err != nil {
+		return nil, "", fmt.Errorf("create the device allocator: %w", err)
+	}
+	results, err = allocator.Allocate(ctx, inv.node, claims)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return nil, "", fmt.Errorf("search for devices: %w", ctx.Err())
+	case err != nil: // such as a selector that reads a missing attribute
+		return nil, "cannot allocate all claims: " + err.Error(), nil
+	case len(results) > 0:
+		return results, "", nil
+	case len(inv.slices) == 0:
+		return nil, "cannot allocate all claims: no driver has published devices", nil
+	default:
+		return nil, "cannot allocate all claims: too few matching devices are free and untainted", nil
+	}
+}
+
+func requestedClasses(claim *resourcev1.ResourceClaim) []string {
+	var classes []string
+	for _, request := range claim.Spec.Devices.Requests {
+		if request.Exactly != nil {
+			classes = append(classes, request.Exactly.DeviceClassName)
+		}
+		for _, alternative := range request.FirstAvailable {
+			classes = append(classes, alternative.DeviceClassName)
+		}
+	}
+	return classes
+}
