@@ -110,7 +110,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	components.Add("node registration", k.pods.triggerMirrorsOn(k.env.nodeState.Registered()))
 	components.Add("CSI node", k.volumes.csiNode.Run)
 	components.Add("volumes", k.volumes.manager.Run)
-	components.Add("plugins", k.volumes.plugins.Run)
+	components.Add("plugins", k.runPlugins)
 	components.Add("CPUs", k.resources.cpus.Run)
 	components.Add("devices", k.resources.devices.Run)
 

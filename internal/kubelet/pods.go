@@ -73,13 +73,14 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Log:      e.logger("prober"),
 	})
 
+	devices := allDevices{resources.devices, resources.claims}
 	statuses := podstatus.New(podstatus.Config{
 		Pods:             e.Client.Pods,
 		Terminating:      e.podView.isTerminating,
 		CouldHaveRunning: e.podView.couldHaveRunning,
 		Probes:           probes,
 		HostIPs:          e.nodeInfo.HostIPs,
-		Devices:          resources.devices.Health,
+		Devices:          devices.health,
 		Log:              e.logger("podstatus"),
 	})
 
@@ -91,7 +92,8 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Services:         e.services(objects),
 		Volumes:          heldVolumes{volumes.manager, holds},
 		Cgroups:          resources.cgroups,
-		Devices:          resources.devices,
+		Devices:          devices,
+		PrepareClaims:    resources.claims.Prepare,
 		Users:            userns.New(userns.Config{Dir: e.Dir, PerPod: e.UserIDsPerPod}),
 		Dirs:             dirs,
 		Probes:           probes,
@@ -106,7 +108,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	})
 
 	workers := podworker.New(podworker.Config{
-		Syncer:     thawingSyncer{drainingSyncer{syncer, e.WaitDrained}, holds},
+		Syncer:     thawingSyncer{drainingSyncer{unpreparingSyncer{syncer, resources.claims}, e.WaitDrained}, holds},
 		Cache:      e.runtime.cache,
 		BeforeSync: e.runtime.pleg.DeferInspection,
 		Refresh:    e.runtime.pleg.Trigger,
@@ -123,7 +125,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	})
 	objects.store.Subscribe(workers.Trigger)
 	resources.cpusChanged.subscribe(workers.Trigger)
-	resources.deviceHealthChanged.subscribe(workers.Trigger)
+	resources.devicesChanged.subscribe(workers.Trigger)
 
 	mirrors := mirror.New(mirror.Config{
 		Pods:     e.Client.Pods,

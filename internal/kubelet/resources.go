@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/allocatable"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/cpumanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/dra"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 )
 
@@ -21,9 +22,10 @@ type resourceGroup struct {
 	allocatable *allocatable.Enforcer
 	cpus        *cpumanager.Manager
 	devices     *devices.Manager
+	claims      *dra.Manager
 
-	cpusChanged         *podTopic
-	deviceHealthChanged *podTopic
+	cpusChanged    *podTopic
+	devicesChanged *podTopic // the health of a pod's device, or the presence of its DRA driver
 }
 
 func newResourceGroup(e *env) (*resourceGroup, error) {
@@ -70,7 +72,7 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		return nil, err
 	}
 
-	healthChanged := new(podTopic)
+	devicesChanged := new(podTopic)
 	deviceManager, err := devices.New(devices.Config{
 		Dir:      filepath.Join(e.Dir, "device-plugins"),
 		ExtraDir: e.DevicePluginDir,
@@ -78,7 +80,7 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		Changed: func(affected []types.UID) {
 			e.nodeState.Trigger()
 			for _, uid := range affected {
-				healthChanged.publish(uid)
+				devicesChanged.publish(uid)
 			}
 		},
 		Metrics: e.Metrics,
@@ -87,5 +89,12 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &resourceGroup{cgroups: cgroups, allocatable: enforcer, cpus: cpus, cpusChanged: cpusChanged, devices: deviceManager, deviceHealthChanged: healthChanged}, nil
+	claims, err := newClaimManager(e, devicesChanged)
+	if err != nil {
+		return nil, err
+	}
+	return &resourceGroup{
+		cgroups: cgroups, allocatable: enforcer, cpus: cpus, devices: deviceManager, claims: claims,
+		cpusChanged: cpusChanged, devicesChanged: devicesChanged,
+	}, nil
 }

@@ -49,6 +49,7 @@ func newServerGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer *
 		CPUs:        resources.cpus,
 		Active:      pods.active,
 		Devices:     resources.devices.Devices,
+		Claims:      resources.claims.Resources,
 		Allocatable: resources.devices.Allocatable,
 		Metrics:     e.Metrics,
 		Log:         e.logger("podresources"),

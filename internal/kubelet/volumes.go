@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/dra"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/pluginregistry"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/csi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/csinode"
@@ -17,8 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 )
 
-// volumeGroup mounts the pods' volumes. It includes the plugin registry, through which both CSI
-// drivers and device plugins register.
+// volumeGroup mounts the pods' volumes. It includes the plugin registry, through which CSI
+// drivers, device plugins and DRA drivers register.
 type volumeGroup struct {
 	manager *volumemanager.Manager
 	csi     *csi.Host
@@ -55,6 +56,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		Handlers: map[string]pluginregistry.Handler{
 			csi.PluginType:     pluginHandler{csiHost},
 			devices.PluginType: pluginHandler{resources.devices},
+			dra.PluginType:     pluginHandler{resources.claims},
 		},
 		Log: e.logger("pluginregistry"),
 	})

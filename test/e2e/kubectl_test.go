@@ -392,13 +392,13 @@ func testOwnKubectl(t *testing.T, n *node) {
 }
 
 func testUnsupported(_ *testing.T, n *node) {
-	n.kubectlIn(demoPod("unsupported", "serve", "  resourceClaims:\n  - {name: gpu, resourceClaimName: gpu}\n"), "apply", "-f", "-")
+	n.kubectlIn(demoPod("unsupported", "serve", "  volumes:\n  - {name: old, flexVolume: {driver: example.com/disk}}\n"), "apply", "-f", "-")
 	n.eventually("the rejection names the field", func() error {
 		pod := n.pod("unsupported")
 		if pod.Status.Phase != v1.PodPending {
 			return fmt.Errorf("phase %s", pod.Status.Phase)
 		}
-		return containsAll(pod.Status.Reason+" "+pod.Status.Message, "UnsupportedField", "spec.resourceClaims")
+		return containsAll(pod.Status.Reason+" "+pod.Status.Message, "UnsupportedField", "spec.volumes[0] (old)")
 	})
 	n.kubectl("delete", "pod", "unsupported", "--timeout=3m")
 }

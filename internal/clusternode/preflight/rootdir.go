@@ -52,7 +52,6 @@ var traces = []struct {
 }{
 	{path: "cpu_manager_state", upstreamOnly: true},
 	{path: "memory_manager_state", upstreamOnly: true},
-	{path: "dra_manager_state", upstreamOnly: true},
 	{path: "allocated_pods_state", upstreamOnly: true},
 	{path: "actuated_pods_state", upstreamOnly: true},
 	{path: "device-plugins/kubelet_internal_checkpoint"},

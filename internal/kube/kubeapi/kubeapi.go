@@ -14,6 +14,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	nodev1 "k8s.io/api/node/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -30,6 +31,7 @@ type Client struct {
 	PersistentVolumeClaims func(namespace string) PersistentVolumeClaims
 	Leases                 func(namespace string) Leases
 	PodCertificateRequests func(namespace string) PodCertificateRequests
+	ResourceClaims         func(namespace string) ResourceClaims
 	ServiceAccounts        func(namespace string) ServiceAccounts
 
 	Nodes                      Nodes
@@ -40,6 +42,7 @@ type Client struct {
 	VolumeAttachments          VolumeAttachments
 	CertificateSigningRequests CertificateSigningRequests
 	ClusterTrustBundles        ClusterTrustBundles
+	ResourceSlices             ResourceSlices
 	TokenReviews               Creator[*authenticationv1.TokenReview]
 	SubjectAccessReviews       Creator[*authorizationv1.SubjectAccessReview]
 
@@ -88,6 +91,17 @@ type (
 	CertificateSigningRequests = Resource[*certificatesv1.CertificateSigningRequest, *certificatesv1.CertificateSigningRequestList]
 	ClusterTrustBundles        = Resource[*certificatesv1.ClusterTrustBundle, *certificatesv1.ClusterTrustBundleList]
 )
+
+// ResourceClaims is the client for the ResourceClaims of one namespace.
+type ResourceClaims interface {
+	Get(ctx context.Context, name string, opts metav1.GetOptions) (*resourcev1.ResourceClaim, error)
+}
+
+// ResourceSlices is the client for ResourceSlices.
+type ResourceSlices interface {
+	List(ctx context.Context, opts metav1.ListOptions) (*resourcev1.ResourceSliceList, error)
+	DeleteCollection(ctx context.Context, opts metav1.DeleteOptions, listOpts metav1.ListOptions) error
+}
 
 // ServiceAccounts is the client for the service accounts of one namespace.
 type ServiceAccounts interface {

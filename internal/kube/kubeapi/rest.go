@@ -14,6 +14,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	nodev1 "k8s.io/api/node/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -29,7 +30,7 @@ import (
 var Scheme = sync.OnceValue(func() *runtime.Scheme {
 	scheme := runtime.NewScheme()
 	groups := runtime.NewSchemeBuilder(authenticationv1.AddToScheme, authorizationv1.AddToScheme, certificatesv1.AddToScheme,
-		coordinationv1.AddToScheme, corev1.AddToScheme, nodev1.AddToScheme, storagev1.AddToScheme)
+		coordinationv1.AddToScheme, corev1.AddToScheme, nodev1.AddToScheme, resourcev1.AddToScheme, storagev1.AddToScheme)
 	utilruntime.Must(groups.AddToScheme(scheme))
 	return scheme
 })
@@ -48,6 +49,7 @@ func New(config *rest.Config) (*Client, error) {
 		coordination   = s.group(coordinationv1.SchemeGroupVersion)
 		core           = s.group(corev1.SchemeGroupVersion)
 		node           = s.group(nodev1.SchemeGroupVersion)
+		resources      = s.group(resourcev1.SchemeGroupVersion)
 		storage        = s.group(storagev1.SchemeGroupVersion)
 	)
 	if s.err != nil {
@@ -62,6 +64,9 @@ func New(config *rest.Config) (*Client, error) {
 		PersistentVolumeClaims: resource[corev1.PersistentVolumeClaim, corev1.PersistentVolumeClaimList](core, "persistentvolumeclaims"),
 		Leases:                 resource[coordinationv1.Lease, coordinationv1.LeaseList](coordination, "leases"),
 		PodCertificateRequests: resource[certificatesv1.PodCertificateRequest, certificatesv1.PodCertificateRequestList](certificates, "podcertificaterequests"),
+		ResourceClaims: func(namespace string) ResourceClaims {
+			return unlisted[resourcev1.ResourceClaim](resources, "resourceclaims", namespace)
+		},
 		ServiceAccounts: func(namespace string) ServiceAccounts {
 			return accounts{unlisted[corev1.ServiceAccount](core, "serviceaccounts", namespace)}
 		},
@@ -74,6 +79,7 @@ func New(config *rest.Config) (*Client, error) {
 		VolumeAttachments:          resource[storagev1.VolumeAttachment, storagev1.VolumeAttachmentList](storage, "volumeattachments")(""),
 		CertificateSigningRequests: resource[certificatesv1.CertificateSigningRequest, certificatesv1.CertificateSigningRequestList](certificates, "certificatesigningrequests")(""),
 		ClusterTrustBundles:        resource[certificatesv1.ClusterTrustBundle, certificatesv1.ClusterTrustBundleList](certificates, "clustertrustbundles")(""),
+		ResourceSlices:             listed[resourcev1.ResourceSlice, resourcev1.ResourceSliceList](resources, "resourceslices", ""),
 		TokenReviews:               unlisted[authenticationv1.TokenReview](authentication, "tokenreviews", ""),
 		SubjectAccessReviews:       unlisted[authorizationv1.SubjectAccessReview](authorization, "subjectaccessreviews", ""),
 	}, nil
@@ -124,10 +130,12 @@ type (
 )
 
 func resource[T, L any, PT object[T], PL list[L]](group rest.Interface, name string) func(namespace string) Resource[PT, PL] {
-	return func(namespace string) Resource[PT, PL] {
-		return gentype.NewClientWithList(name, group, runtime.NewParameterCodec(Scheme()), namespace,
-			func() PT { return new(T) }, func() PL { return new(L) }, gentype.PrefersProtobuf[PT]())
-	}
+	return func(namespace string) Resource[PT, PL] { return listed[T, L, PT, PL](group, name, namespace) }
+}
+
+func listed[T, L any, PT object[T], PL list[L]](group rest.Interface, name, namespace string) *gentype.ClientWithList[PT, PL] {
+	return gentype.NewClientWithList(name, group, runtime.NewParameterCodec(Scheme()), namespace,
+		func() PT { return new(T) }, func() PL { return new(L) }, gentype.PrefersProtobuf[PT]())
 }
 
 func unlisted[T any, PT object[T]](group rest.Interface, name, namespace string) *gentype.Client[PT] {

@@ -20,7 +20,7 @@ const (
 	RunningFromCheckpoint Code = "RunningFromCheckpoint"
 	// CheckpointFailed means that the kubelet cannot read or write the files that let pods start without the API.
 	CheckpointFailed Code = "CheckpointFailed"
-	// PluginNotRegistered means that a CSI driver or device plugin cannot be registered or published.
+	// PluginNotRegistered means that a CSI driver, DRA driver or device plugin cannot be registered or published.
 	PluginNotRegistered Code = "PluginNotRegistered"
 	// NodeNotReady means that the container runtime, the pod network or the kubelet itself does not work.
 	NodeNotReady Code = "NodeNotReady"

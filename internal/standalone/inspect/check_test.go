@@ -34,7 +34,7 @@ func corpus(t *testing.T) string {
 		"pod-unsupported.yaml": "apiVersion: v1\nkind: Pod\nmetadata: {name: u}\nspec:\n  resourceClaims: [{name: gpu, resourceClaimName: gpu}]\n  containers:\n  - {name: c, image: i}\n",
 		"pod-sysctl.yaml":      "apiVersion: v1\nkind: Pod\nmetadata: {name: s}\nspec:\n  securityContext: {sysctls: [{name: net.core.somaxconn, value: '1'}]}\n  containers:\n  - {name: c, image: i}\n",
 		"pod-volume.yaml":      "apiVersion: v1\nkind: Pod\nmetadata: {name: v}\nspec:\n  volumes:\n  - {name: vol, iscsi: {targetPortal: 192.0.2.1, iqn: 'iqn.2001-04.example:disk', lun: 0}}\n  containers:\n  - {name: c, image: i}\n",
-		"job-unsupported.yaml": "apiVersion: batch/v1\nkind: Job\nmetadata: {name: j}\nspec:\n  template:\n    spec:\n      restartPolicy: Never\n      resourceClaims: [{name: gpu, resourceClaimName: gpu}]\n      containers: [{name: c, image: i}]\n",
+		"job-unsupported.yaml": "apiVersion: batch/v1\nkind: Job\nmetadata: {name: j}\nspec:\n  template:\n    spec:\n      restartPolicy: Never\n      volumes: [{name: old, flexVolume: {driver: example.com/disk}}]\n      containers: [{name: c, image: i}]\n",
 		"pod-elsewhere.yaml":   "apiVersion: v1\nkind: Pod\nmetadata: {name: e}\nspec:\n  nodeName: other\n  containers:\n  - {name: c, image: i}\n",
 	}
 	for i := 0; i < len(corpus.Files); i += 2 {
@@ -92,7 +92,7 @@ func TestCheckNamesTheField(t *testing.T) {
 	dir := corpus(t)
 	t.Chdir(dir)
 	for file, want := range map[string]health.Problem{
-		"pod-unsupported.yaml": {File: "pod-unsupported.yaml", Line: 5, Reason: "Refused", Object: health.Pod("default", "u"), Field: "spec.resourceClaims", Message: "this version does not support it", Hint: "remove the field"},
+		"pod-unsupported.yaml": {File: "pod-unsupported.yaml", Line: 5, Reason: "Refused", Object: health.Pod("default", "u"), Field: "spec.resourceClaims", Message: "not available to static pods: use a Deployment, or create the pod with kubectl", Hint: "remove the field"},
 		"pod-volume.yaml":      {File: "pod-volume.yaml", Line: 6, Reason: "Refused", Object: health.Pod("default", "v"), Field: "spec.volumes[0]", Message: "iscsi: this version cannot mount such volumes", Hint: "remove the field"},
 		"pod-sysctl.yaml":      {File: "pod-sysctl.yaml", Line: 1, Reason: "Refused", Object: health.Pod("default", "s"), Message: `forbidden sysctl: "net.core.somaxconn" not allowlisted`},
 	} {

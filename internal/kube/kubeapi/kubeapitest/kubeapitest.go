@@ -19,6 +19,7 @@ func Client(set kubernetes.Interface) *kubeapi.Client {
 		PersistentVolumeClaims: func(ns string) kubeapi.PersistentVolumeClaims { return set.CoreV1().PersistentVolumeClaims(ns) },
 		Leases:                 func(ns string) kubeapi.Leases { return set.CoordinationV1().Leases(ns) },
 		PodCertificateRequests: func(ns string) kubeapi.PodCertificateRequests { return set.CertificatesV1().PodCertificateRequests(ns) },
+		ResourceClaims:         func(ns string) kubeapi.ResourceClaims { return set.ResourceV1().ResourceClaims(ns) },
 		ServiceAccounts:        func(ns string) kubeapi.ServiceAccounts { return set.CoreV1().ServiceAccounts(ns) },
 
 		Nodes:                      set.CoreV1().Nodes(),
@@ -29,6 +30,7 @@ func Client(set kubernetes.Interface) *kubeapi.Client {
 		VolumeAttachments:          set.StorageV1().VolumeAttachments(),
 		CertificateSigningRequests: set.CertificatesV1().CertificateSigningRequests(),
 		ClusterTrustBundles:        set.CertificatesV1().ClusterTrustBundles(),
+		ResourceSlices:             set.ResourceV1().ResourceSlices(),
 		TokenReviews:               set.AuthenticationV1().TokenReviews(),
 		SubjectAccessReviews:       set.AuthorizationV1().SubjectAccessReviews(),
 

@@ -63,6 +63,7 @@ const (
 	FailedCreatePodSandBox           = "FailedCreatePodSandBox"
 	FailedPodSandBoxStatus           = "FailedPodSandBoxStatus"
 	HostPortConflict                 = "HostPortConflict" // specific to Holdfast
+	FailedPrepareDynamicResources    = "FailedPrepareDynamicResources"
 	FailedKillPod                    = "FailedKillPod"
 	FailedToCreatePodContainer       = "FailedCreatePodContainer"
 	SandboxChanged                   = "SandboxChanged"

@@ -46,6 +46,9 @@ func podForm(pod *v1.Pod) *v1.Pod {
 		InitContainerStatuses:      containersForm(s.InitContainerStatuses),
 		ContainerStatuses:          containersForm(s.ContainerStatuses),
 		EphemeralContainerStatuses: containersForm(s.EphemeralContainerStatuses),
+
+		ResourceClaimStatuses:       s.ResourceClaimStatuses,
+		ExtendedResourceClaimStatus: s.ExtendedResourceClaimStatus,
 	}
 	return &p
 }

@@ -6,6 +6,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podclaims"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
@@ -61,7 +62,7 @@ type deviceAllocator interface {
 // DeviceHandler allocates a pod's devices, and rejects it with upstream's message if that fails.
 func DeviceHandler(allocator deviceAllocator) Handler {
 	return func(pod *v1.Pod, others []*v1.Pod) Decision {
-		known, err := allocator.Admit(pod, others)
+		known, err := allocator.Admit(podclaims.WithoutExtended(pod), others)
 		if !known {
 			return Decision{Wait: true}
 		}

@@ -97,7 +97,6 @@ func TestUnsupportedField(t *testing.T) {
 			change: func(s *v1.PodSpec) {
 				s.InitContainers = []v1.Container{{Resources: v1.ResourceRequirements{Claims: []v1.ResourceClaim{{Name: "x"}}}}}
 			},
-			want: "spec.initContainers[0].resources.claims: ",
 		},
 		"of an ephemeral container": {
 			change: func(s *v1.PodSpec) {
@@ -116,10 +115,7 @@ func TestUnsupportedField(t *testing.T) {
 		"user namespace": {change: func(s *v1.PodSpec) { s.HostUsers = new(false) }},
 		"host's users":   {change: func(s *v1.PodSpec) { s.HostUsers = new(true) }},
 		"runtime class":  {change: func(s *v1.PodSpec) { s.RuntimeClassName = new("gvisor") }},
-		"devices": {
-			change: func(s *v1.PodSpec) { s.ResourceClaims = []v1.PodResourceClaim{{Name: "gpu"}} },
-			want:   "spec.resourceClaims: ",
-		},
+		"devices":        {change: func(s *v1.PodSpec) { s.ResourceClaims = []v1.PodResourceClaim{{Name: "gpu"}} }},
 		"labels by a mount option": {
 			change: func(s *v1.PodSpec) {
 				s.SecurityContext = &v1.PodSecurityContext{SELinuxChangePolicy: new(v1.SELinuxChangePolicyMountOption)}
@@ -149,9 +145,9 @@ func TestUnsupportedField(t *testing.T) {
 func TestEphemeral(t *testing.T) {
 	pod := &v1.Pod{Spec: v1.PodSpec{EphemeralContainers: []v1.EphemeralContainer{
 		{EphemeralContainerCommon: v1.EphemeralContainerCommon{Name: "fine", Image: "i", Stdin: true, TTY: true}, TargetContainerName: "a"},
-		{EphemeralContainerCommon: v1.EphemeralContainerCommon{Name: "claim", Resources: v1.ResourceRequirements{Claims: []v1.ResourceClaim{{Name: "d"}}}}},
+		{EphemeralContainerCommon: v1.EphemeralContainerCommon{Name: "mount", VolumeMounts: []v1.VolumeMount{{BindMountOptions: []string{"noexec"}}}}},
 	}}}
-	for name, want := range map[string]string{"fine": "", "another": "", "claim": "spec.ephemeralContainers[1].resources.claims: "} {
+	for name, want := range map[string]string{"fine": "", "another": "", "mount": "spec.ephemeralContainers[1].volumeMounts[0].bindMountOptions: "} {
 		got := ""
 		if err := CheckEphemeral(pod, name); err != nil {
 			got = err.Error()

@@ -13,6 +13,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podclaims"
 )
 
 const (
@@ -27,14 +28,14 @@ func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 	if r := fits(v1.ResourcePods, 1, int64(len(others)), free.Pods().Value()); r != nil {
 		return r
 	}
-	want := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
+	want := podRequests(pod)
 	maps.DeleteFunc(want, func(name v1.ResourceName, _ resource.Quantity) bool { return amount(name, want) == 0 })
 	if len(want) == 0 {
 		return nil
 	}
 	used := map[v1.ResourceName]int64{}
 	for _, other := range others { // sum each pod once: this dominates the cost of admission
-		theirs := resourcehelper.PodRequests(other, resourcehelper.PodResourcesOptions{})
+		theirs := podRequests(other)
 		for name := range want {
 			used[name] += amount(name, theirs)
 		}
@@ -45,6 +46,11 @@ func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 		}
 	}
 	return nil
+}
+
+// podRequests returns what a pod takes from the node's allocatable resources.
+func podRequests(pod *v1.Pod) v1.ResourceList {
+	return resourcehelper.PodRequests(podclaims.WithoutExtended(pod), resourcehelper.PodResourcesOptions{})
 }
 
 // inOrder returns the resource names in the order in which upstream checks them.

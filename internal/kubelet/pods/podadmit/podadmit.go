@@ -81,8 +81,8 @@ func supported(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if f := unsupportedField(&pod.Spec); f != nil {
 		return &Rejection{reason.UnsupportedField, f.Error()}
 	}
-	if pod.Status.ExtendedResourceClaimStatus != nil {
-		return &Rejection{reason.UnsupportedField, "status.extendedResourceClaimStatus: this version does not support extended resources that a DRA driver provides"}
+	if len(pod.Spec.ResourceClaims) > 0 && isStatic(pod) {
+		return &Rejection{reason.UnsupportedField, "spec.resourceClaims: not available to static pods: use a Deployment, or create the pod with kubectl"}
 	}
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]

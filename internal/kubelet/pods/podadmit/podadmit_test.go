@@ -220,9 +220,11 @@ func TestAdmit(t *testing.T) {
 			node: func(n *Node) { n.Node = nil },
 		},
 		"unsupported on a node that is not registered": {
-			pod:  func(p *v1.Pod) { p.Spec.ResourceClaims = []v1.PodResourceClaim{{Name: "gpu"}} },
+			pod: func(p *v1.Pod) {
+				p.Spec.Resources = &v1.ResourceRequirements{Claims: []v1.ResourceClaim{{Name: "gpu"}}}
+			},
 			node: func(n *Node) { n.Node = nil },
-			want: &Rejection{"UnsupportedField", "spec.resourceClaims: this version does not support it"},
+			want: &Rejection{"UnsupportedField", "spec.resources.claims: this version does not support it"},
 		},
 		"unsupported volume": {
 			pod: func(p *v1.Pod) {

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
-	resourcehelper "k8s.io/component-helpers/resource"
 	"k8s.io/kubernetes/pkg/apis/core/v1/helper/qos"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
@@ -79,7 +78,7 @@ func (ns shortage) String() string {
 // missing returns what a pod requests beyond the free capacity.
 func missing(n Node, pod *v1.Pod, others []*v1.Pod) shortage {
 	var ns shortage
-	want := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
+	want := podRequests(pod)
 	for _, name := range append([]v1.ResourceName{v1.ResourcePods}, inOrder(want)...) {
 		request := requested(pod, name)
 		if request == 0 {
@@ -100,7 +99,7 @@ func requested(pod *v1.Pod, name v1.ResourceName) int64 {
 	if name == v1.ResourcePods {
 		return 1
 	}
-	return amount(name, resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{}))
+	return amount(name, podRequests(pod))
 }
 
 // less returns the shortage that remains after pods have terminated.

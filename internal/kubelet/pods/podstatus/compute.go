@@ -57,6 +57,10 @@ func Compute(in Input) v1.PodStatus {
 		QOSClass:           qosClass(pod),
 		ObservedGeneration: pod.Generation,
 		StartTime:          startTime(&in),
+
+		// The control plane sets these. Readers of the local status need them to find the pod's claims.
+		ResourceClaimStatuses:       pod.Status.ResourceClaimStatuses,
+		ExtendedResourceClaimStatus: pod.Status.ExtendedResourceClaimStatus,
 	}
 	if pod.Spec.Resources != nil {
 		s.AllocatedResources = pod.Spec.Resources.Requests

@@ -54,7 +54,7 @@ type Config struct {
 	Probes  prober          // nil: no probes
 	HostIPs func() []string // the node's addresses, primary first; optional
 	// Devices returns the health of a regular container's devices. It must not block. Optional.
-	Devices func(uid types.UID, container string) []v1.ResourceStatus
+	Devices func(pod *v1.Pod, container string) []v1.ResourceStatus
 
 	Parallel     int           // maximum concurrent patches; default 8
 	RetryMin     time.Duration // initial backoff after a failed patch; default 100 ms, doubled each time
@@ -71,7 +71,7 @@ func (c Config) withDefaults() Config {
 		c.CouldHaveRunning = func(types.UID) bool { return false }
 	}
 	if c.Devices == nil {
-		c.Devices = func(types.UID, string) []v1.ResourceStatus { return nil }
+		c.Devices = func(*v1.Pod, string) []v1.ResourceStatus { return nil }
 	}
 	if c.HostIPs == nil {
 		c.HostIPs = func() []string { return nil }
@@ -195,7 +195,7 @@ func (m *Manager) computeLocked(e *entry, in Input) {
 	now := Compute(in)
 	for i := range now.ContainerStatuses {
 		c := &now.ContainerStatuses[i]
-		c.AllocatedResourcesStatus = m.cfg.Devices(in.Pod.UID, c.Name)
+		c.AllocatedResourcesStatus = m.cfg.Devices(in.Pod, c.Name)
 	}
 	m.setLocked(e, in.Pod, now)
 	if e.api == nil {

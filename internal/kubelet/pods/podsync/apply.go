@@ -132,8 +132,14 @@ func (r *run) remove(ctx context.Context, dead removals) {
 
 func (r *run) name() string { return r.pod.Namespace + "/" + r.pod.Name }
 
-// create creates the sandbox and reads the pod's IPs.
+// create prepares the pod's ResourceClaims, creates the sandbox and reads the pod's IPs.
 func (r *run) create(ctx context.Context, acts actions) error {
+	if err := r.s.cfg.PrepareClaims(ctx, r.pod); err != nil {
+		if ctx.Err() == nil {
+			r.s.events.warn(r.pod, reason.FailedPrepareDynamicResources, "Failed to prepare dynamic resources: %v", err)
+		}
+		return fmt.Errorf("prepare dynamic resources: %w", err)
+	}
 	warnings, err := r.configure(ctx, acts.attempt)
 	if err != nil {
 		r.s.events.warn(r.pod, reason.FailedCreatePodSandBox, failedSandboxText, err)

@@ -238,6 +238,8 @@ type Config struct {
 	HostPorts hostPorts
 	// Devices provides the devices allocated to containers. Optional.
 	Devices hostDevices
+	// PrepareClaims prepares a pod's ResourceClaims. It is called before each new sandbox. Optional.
+	PrepareClaims func(context.Context, *v1.Pod) error
 	// HTTP sends the requests of lifecycle hooks. The default, like upstream's, uses no proxy and
 	// does not verify certificates.
 	HTTP doer
@@ -286,6 +288,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Devices == nil {
 		c.Devices = noDevices{}
+	}
+	if c.PrepareClaims == nil {
+		c.PrepareClaims = func(context.Context, *v1.Pod) error { return nil }
 	}
 	if c.HTTP == nil {
 		c.HTTP = hookClient()

@@ -582,12 +582,12 @@ func TestEphemeral(t *testing.T) {
 	w := newWorld(t, nil)
 	w.pod.Spec.EphemeralContainers = []v1.EphemeralContainer{
 		{EphemeralContainerCommon: v1.EphemeralContainerCommon{Name: "shell", Image: image}, TargetContainerName: "main"},
-		{EphemeralContainerCommon: v1.EphemeralContainerCommon{Name: "disk", Image: image, Resources: v1.ResourceRequirements{Claims: []v1.ResourceClaim{{Name: "d"}}}}},
+		{EphemeralContainerCommon: v1.EphemeralContainerCommon{Name: "disk", Image: image, VolumeMounts: []v1.VolumeMount{{BindMountOptions: []string{"noexec"}}}}},
 	}
 	w.mustSync() // creates the sandbox and the regular containers
 	w.mustSync()
 	w.wantRunning("main shell")
-	w.wantWait("disk", "CreateContainerConfigError", "spec.ephemeralContainers[1].resources.claims")
+	w.wantWait("disk", "CreateContainerConfigError", "spec.ephemeralContainers[1].volumeMounts[0].bindMountOptions")
 	options := w.fake.Config(w.newest("shell").ID).GetLinux().GetSecurityContext().GetNamespaceOptions()
 	if options.GetPid() != runtimeapi.NamespaceMode_TARGET || options.GetTargetId() != w.newest("main").ID {
 		t.Errorf("namespaces: %v", options)

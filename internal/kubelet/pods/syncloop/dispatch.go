@@ -142,8 +142,12 @@ func (l *Loop) update(p *v1.Pod) {
 }
 
 // reconcile handles a change to a pod's status in the API. Conditions set by other components may
-// be readiness gates.
+// be readiness gates, and a pod may be waiting for the names of its generated ResourceClaims.
 func (l *Loop) reconcile(p *v1.Pod) {
+	if old := l.pods[p.UID]; old != nil && len(old.Status.ResourceClaimStatuses) != len(p.Status.ResourceClaimStatuses) {
+		l.update(p)
+		return
+	}
 	l.observe(p)
 	p = l.allocated(p)
 	l.setPod(p)

@@ -528,6 +528,19 @@ func TestReadinessGate(t *testing.T) {
 	})
 }
 
+// The worker needs the names of generated claims, which arrive as a change to the status.
+func TestGeneratedClaimReachesTheWorker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		p := pod("a", "web")
+		w.Deliver(t.Context(), "api", []*v1.Pod{p})
+		p = p.DeepCopy()
+		p.ResourceVersion, p.Status.ResourceClaimStatuses = "2", []v1.PodResourceClaimStatus{{Name: "gpu", ResourceClaimName: new("web-gpu-x")}}
+		w.Deliver(t.Context(), "api", []*v1.Pod{p})
+		w.want("observe a", "create a", "observe a", "update a")
+	})
+}
+
 func TestDuplicatesAreReportedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

@@ -61,7 +61,12 @@ func (s *Server) resourcesOf(pod *v1.Pod) *podresourcesv1.PodResources {
 }
 
 func (s *Server) resourcesOfContainer(pod *v1.Pod, c *v1.Container) *podresourcesv1.ContainerResources {
-	return &podresourcesv1.ContainerResources{Name: c.Name, CpuIds: cpuIDs(s.cfg.CPUs.Exclusive(pod.UID, c.Name)), Devices: s.cfg.Devices(pod.UID, c.Name)}
+	return &podresourcesv1.ContainerResources{
+		Name:             c.Name,
+		CpuIds:           cpuIDs(s.cfg.CPUs.Exclusive(pod.UID, c.Name)),
+		Devices:          s.cfg.Devices(pod.UID, c.Name),
+		DynamicResources: s.cfg.Claims(pod, c),
+	}
 }
 
 func cpuIDs(cpus cpuset.CPUSet) []int64 {

@@ -65,8 +65,10 @@ type Config struct {
 	// Devices returns the devices of a container, and Allocatable all healthy devices.
 	Devices     func(uid types.UID, container string) []*podresourcesv1.ContainerDevices
 	Allocatable func() []*podresourcesv1.ContainerDevices
-	Metrics     prometheus.Registerer // for upstream's kubelet_pod_resources_endpoint_* metrics
-	Log         *slog.Logger
+	// Claims returns the ResourceClaims of a container.
+	Claims  func(*v1.Pod, *v1.Container) []*podresourcesv1.DynamicResource
+	Metrics prometheus.Registerer // for upstream's kubelet_pod_resources_endpoint_* metrics
+	Log     *slog.Logger
 }
 
 // A Server serves the pod resources API.

@@ -55,6 +55,8 @@ func (n node) Pods() []*v1.Pod { return n.pods }
 func (n node) Active() []*v1.Pod { return n.pods[:1] }
 
 // Devices returns one device for the container b.
+func (node) Claims(*v1.Pod, *v1.Container) []*podresourcesv1.DynamicResource { return nil }
+
 func (n node) Devices(_ types.UID, container string) []*podresourcesv1.ContainerDevices {
 	if container != "b" {
 		return nil
@@ -92,7 +94,7 @@ func start(t *testing.T) (*grpc.ClientConn, *prometheus.Registry, string) {
 	socket := filepath.Join(t.TempDir(), "pod-resources", "kubelet.sock")
 	leaveSocket(t, socket)
 	s := podresources.New(podresources.Config{
-		Socket: socket, Pods: n, CPUs: cpus{}, Active: n.Active, Devices: n.Devices, Allocatable: n.Allocatable, Metrics: registry, Log: slog.New(slog.DiscardHandler),
+		Socket: socket, Pods: n, CPUs: cpus{}, Active: n.Active, Devices: n.Devices, Claims: n.Claims, Allocatable: n.Allocatable, Metrics: registry, Log: slog.New(slog.DiscardHandler),
 	})
 	testkit.Run(t, s.Run)
 	conn, err := grpc.NewClient("unix://"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
@@ -248,7 +250,7 @@ func TestLimit(t *testing.T) {
 func TestNoSocket(t *testing.T) {
 	n := newNode()
 	s := podresources.New(podresources.Config{
-		Socket: filepath.Join(t.TempDir(), strings.Repeat("long", 40), "kubelet.sock"), Pods: n, Active: n.Active, Devices: n.Devices, Allocatable: n.Allocatable,
+		Socket: filepath.Join(t.TempDir(), strings.Repeat("long", 40), "kubelet.sock"), Pods: n, Active: n.Active, Devices: n.Devices, Claims: n.Claims, Allocatable: n.Allocatable,
 		Metrics: prometheus.NewRegistry(), Log: slog.New(slog.DiscardHandler),
 	})
 	ctx, cancel := context.WithCancel(t.Context())
