@@ -14,12 +14,14 @@ import (
 
 // A cluster runs pods through a Kubernetes API, the same way for Holdfast and for upstream.
 type cluster struct {
-	client *kubernetes.Clientset
-	podIPs map[string]string // of the last burst, by name
+	kubeconfig string
+	client     *kubernetes.Clientset
+	podIPs     map[string]string // of the last burst, by name
 }
 
 // connect waits until the API is ready.
 func (c *cluster) connect(ctx context.Context, kubeconfig string) error {
+	c.kubeconfig = kubeconfig
 	return poll(ctx, func() error {
 		cfg, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 		if err != nil {

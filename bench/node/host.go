@@ -32,10 +32,19 @@ var hostScript string
 // A job is one cold start of a contender, or its growth through all sizes.
 type job struct {
 	Contender          string
-	Grow               bool
+	Phase              phase
 	Method             method
 	Holdfast, Upstream string // absolute paths
 }
+
+// A phase is what a job measures.
+type phase string
+
+const (
+	phaseStart phase = "start"
+	phaseGrow  phase = "grow"
+	phaseCRDs  phase = "crds"
+)
 
 // runOnNewHost runs a job in new network, mount, PID, UTS, IPC and cgroup namespaces, and returns
 // its output. There a contender can use its default paths, ports and cgroups, and every process

@@ -63,10 +63,9 @@ func work(ctx context.Context, encoded string) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	m := meter{job: j, contender: c}
-	measure := m.coldStart
-	if j.Grow {
-		measure = m.grow
-	}
+	measure := map[phase]func(context.Context, context.CancelCauseFunc) error{
+		phaseStart: m.coldStart, phaseGrow: m.grow, phaseCRDs: m.withCRDs,
+	}[j.Phase]
 	if err := measure(ctx, fail); err != nil {
 		err = fmt.Errorf("%s: %w", m.step, cmp.Or(context.Cause(ctx), err))
 		fmt.Fprintf(os.Stderr, "%s FAILED: %v\n%s", j.Contender, err, logTails())

@@ -23,11 +23,12 @@ func example() *results {
 	}
 	agent := usage{Processes: 1, Memory: 50 << 20, PSS: 120 << 20, CPU: 300 * time.Millisecond, Written: 10 << 10}
 	return &results{
-		Method: method{Sizes: sizes{0, 10, 110, 250}, IdleAt: sizes{0, 50}, Starts: 3},
+		Method: method{Sizes: sizes{0, 10, 110, 250}, IdleAt: sizes{0, 50}, Starts: 3, CRDs: 40},
 		Contenders: []result{{
 			Name:    "holdfast",
 			Starts:  []coldStart{{time.Second, 9 * time.Second}, {3 * time.Second, 4 * time.Second}, {2 * time.Second, 3 * time.Second}},
 			Samples: []sample{at(0, 30*time.Second, agent), at(10, 0, agent), at(110, 0, agent), at(250, 0, agent)},
+			CRDs:    &crdSample{Rest: usage{Memory: 90 << 20}, Applied: usage{Memory: 100 << 20, CPU: 200 * time.Millisecond}},
 			Bursts: []burst{
 				{From: 0, To: 10, Took: time.Hour},
 				{From: 10, To: 30, Took: 3 * time.Second, HostCPU: 4 * time.Second},
@@ -54,6 +55,9 @@ func TestTables(t *testing.T) {
 		"| PSS, 0 pods | 120 MiB | 0 MiB |",
 		"| idle CPU, 0 pods | 1.0 % | 0 % |",
 		"| idle disk writes, 0 pods | 20 KiB/min | 0 KiB/min |",
+		"| memory, 40 CRDs | 90 MiB | – |",
+		"| memory after `kubectl apply`, 40 CRDs | 100 MiB | – |",
+		"| CPU of `kubectl apply`, 40 CRDs | 0.20 s | – |",
 		"| cold start → ready | 2.0 s | – |",
 		"| cold start → a pod's first response | 4.0 s | – |",
 		"| 20 pods at once → all run | 3.0 s | – |",

@@ -33,6 +33,7 @@ type method struct {
 	Sizes  sizes         `json:"sizes"`
 	IdleAt sizes         `json:"idleAt"`
 	Starts int           `json:"starts"`
+	CRDs   int           `json:"crds,omitempty"`
 	Settle time.Duration `json:"settle"`
 	Idle   time.Duration `json:"idle"`
 }
@@ -46,6 +47,7 @@ type result struct {
 	Starts   []coldStart `json:"starts"`
 	Bursts   []burst     `json:"bursts"`
 	Samples  []sample    `json:"samples"`
+	CRDs     *crdSample  `json:"crds,omitempty"`
 	Failures []string    `json:"failures,omitempty"`
 }
 

@@ -117,7 +117,7 @@ func (m method) rows() []row {
 			}
 		}
 	}
-	return slices.Concat(each(m.Sizes, memoryRow), growth, each(m.Sizes, pssRow), each(idle, cpuRow), each(idle, writesRow), []row{
+	return slices.Concat(each(m.Sizes, memoryRow), growth, each(m.Sizes, pssRow), each(idle, cpuRow), each(idle, writesRow), crdRows(m.CRDs), []row{
 		startRow("ready", func(s coldStart) time.Duration { return s.Ready }),
 		responseRow(),
 		burstTimeRow(),
