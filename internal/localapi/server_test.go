@@ -107,6 +107,7 @@ func TestAPI(t *testing.T) {
 		{"watch", testWatch},
 		{"apply", testApply},
 		{"table", testTable},
+		{"large lists", testLargeLists},
 		{"version", testVersion},
 		{"openapi", testOpenAPI},
 		{"default objects", testDefaultObjects},

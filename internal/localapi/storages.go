@@ -46,6 +46,7 @@ const compactInterval = 5 * time.Minute
 type storages struct {
 	options   *genericoptions.EtcdOptions
 	client    *kubernetes.Client
+	lists     listLimiter
 	compactor compactor
 	usage     *usage
 	secrets   value.Transformer // nil unless Secrets are encrypted
@@ -76,9 +77,10 @@ func newStorages(store *etcdstore.Store, secrets value.Transformer) *storages {
 	// Adds the store's latency to the trace of a slow request.
 	client.KV = etcd3.NewETCDLatencyTracker(client.KV)
 	shared := &kubernetes.Client{Client: client}
-	shared.Kubernetes = store.Guard(shared)
+	lists := newListLimiter(store.Guard(shared))
+	shared.Kubernetes = lists
 	return &storages{
-		options: options, client: shared, usage: newUsage(client), secrets: secrets,
+		options: options, client: shared, lists: lists, usage: newUsage(client), secrets: secrets,
 		compactor: etcd3.NewCompactor(client, compactInterval, clock.RealClock{}, nil),
 		open:      map[*resourceStorage]struct{}{},
 	}
@@ -148,7 +150,10 @@ func (s *storages) newStorage(
 	}
 
 	alive, cancel := context.WithCancel(client.Ctx())
-	r := &resourceStorage{Interface: raw, afterDestroy: func(f func()) func() bool { return context.AfterFunc(alive, f) }}
+	r := &resourceStorage{
+		Interface: raw, resource: cfg.GroupResource,
+		afterDestroy: func(f func()) func() bool { return context.AfterFunc(alive, f) },
+	}
 	r.destroy = sync.OnceFunc(func() { // subresources share a storage, and each destroys it
 		cancel()
 		raw.Close()
@@ -184,6 +189,7 @@ func (s *storages) close() error {
 type resourceStorage struct {
 	storage.Interface
 
+	resource     schema.GroupResource
 	destroy      factory.DestroyFunc
 	afterDestroy func(func()) (stop func() bool)
 }

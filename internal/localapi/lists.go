@@ -1,0 +1,71 @@
+package localapi
+
+import (
+	"context"
+	"time"
+
+	"go.etcd.io/etcd/client/v3/kubernetes"
+	"k8s.io/apiserver/pkg/endpoints/request"
+)
+
+const (
+	// listPageSize is how many objects of an unpaginated list are read from the store at once.
+	listPageSize = 500
+	// largeListBytes is the stored size from which lists are served one at a time. Decoded, a list
+	// takes two to five times as much.
+	largeListBytes = 4 << 20
+	// largeListTimeout bounds the wait for other large lists, whose clients may be slow to read.
+	largeListTimeout = 15 * time.Second
+)
+
+// A listLimiter bounds the memory of lists without a limit, which are decoded in full before they are
+// sent. Upstream relies on its watch cache, whose objects all lists share, and on priority and fairness.
+type listLimiter struct {
+	kubernetes.Interface
+
+	large chan struct{} // holds a token while a large list is served
+}
+
+func newListLimiter(store kubernetes.Interface) listLimiter {
+	return listLimiter{store, make(chan struct{}, 1)}
+}
+
+// List returns at most a page. The storage sees from the count that more remain, and requests them
+// at the same revision.
+func (l listLimiter) List(ctx context.Context, prefix string, opts kubernetes.ListOptions) (kubernetes.ListResponse, error) {
+	if opts.Limit > 0 {
+		return l.Interface.List(ctx, prefix, opts)
+	}
+	opts.Limit = listPageSize
+	page, err := l.Interface.List(ctx, prefix, opts)
+	// Only a request's context is certain to end.
+	if info, ok := request.RequestInfoFrom(ctx); ok && info.Verb == "list" && err == nil && opts.Continue == "" && isLargeList(page) {
+		err = l.awaitTurn(ctx)
+	}
+	return page, err
+}
+
+// isLargeList extrapolates from the first page. A list that fits in one is in memory already.
+func isLargeList(first kubernetes.ListResponse) bool {
+	read := int64(len(first.Kvs))
+	if read == 0 || read == first.Count {
+		return false
+	}
+	var size int64
+	for _, kv := range first.Kvs {
+		size += int64(len(kv.Value))
+	}
+	return size/read*first.Count >= largeListBytes
+}
+
+// awaitTurn takes the token until ctx is done, or gives up on it after largeListTimeout.
+func (l listLimiter) awaitTurn(ctx context.Context) error {
+	select {
+	case l.large <- struct{}{}:
+		context.AfterFunc(ctx, func() { <-l.large })
+	case <-time.After(largeListTimeout):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	return nil
+}
