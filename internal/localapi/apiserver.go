@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/emicklei/go-restful/v3"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -30,6 +31,7 @@ import (
 	"k8s.io/kubernetes/pkg/capabilities"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/localapi/openapidoc"
 )
 
 const (
@@ -56,6 +58,9 @@ type api struct {
 	informers informers.SharedInformerFactory
 	mapper    meta.ResettableRESTMapper
 	storages  *storages
+
+	routes  []*restful.WebService // of the built-in kinds
+	openAPI *openapidoc.Service
 
 	endpointSlices proxy.EndpointSliceGetter
 	// services resolves the Service of a webhook or an APIService to one of its
@@ -110,7 +115,7 @@ func (s *Server) buildChain(a *api) error {
 		return err
 	}
 
-	custom, err := newCustomResourceServer(*cfg, a)
+	custom, err := s.newCustomResourceServer(*cfg, a)
 	if err != nil {
 		return fmt.Errorf("create the server of custom resources: %w", err)
 	}
@@ -122,7 +127,7 @@ func (s *Server) buildChain(a *api) error {
 	if err := s.install(builtin, &builtinConfig, factory, a); err != nil {
 		return err
 	}
-	front, err := s.newAggregator(*cfg, a, builtin, custom)
+	front, err := s.newAggregator(*cfg, a, builtin, custom.CustomResourceDefinitions)
 	if err != nil {
 		return fmt.Errorf("create the API aggregator: %w", err)
 	}
@@ -131,7 +136,9 @@ func (s *Server) buildChain(a *api) error {
 	// map is cleared too, because upstream retains a reference to it.
 	clear(cfg.OpenAPIV3Config.Definitions)
 	cfg.OpenAPIV3Config.Definitions = nil
-	s.installOpenAPI(builtin, front, custom)
+	if err := s.installOpenAPI(a, builtin, front, custom); err != nil {
+		return fmt.Errorf("serve OpenAPI: %w", err)
+	}
 
 	front.ShutdownTimeout = shutdownTimeout
 	a.handler, a.run = front.Handler, front.PrepareRun().RunWithContext

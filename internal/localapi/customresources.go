@@ -8,11 +8,13 @@ import (
 	genericfilters "k8s.io/apiserver/pkg/endpoints/filters"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/apiserver/pkg/util/notfoundhandler"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/crdserving"
 )
 
 // newCustomResourceServer builds the server of CustomResourceDefinitions and
 // their objects from a copy of the shared configuration.
-func newCustomResourceServer(cfg genericapiserver.Config, a *api) (*apiextensions.CustomResourceDefinitions, error) {
+func (s *Server) newCustomResourceServer(cfg genericapiserver.Config, a *api) (*crdserving.Server, error) {
 	cfg.MergedResourceConfig = apiextensions.DefaultAPIResourceConfigSource()
 	// Definitions are stored as v1beta1, as upstream: it has one copy of a schema
 	// that all versions share.
@@ -29,5 +31,5 @@ func newCustomResourceServer(cfg genericapiserver.Config, a *api) (*apiextension
 	// A request for an unknown path is answered with 503 rather than 404 until the
 	// definitions are loaded. The garbage collector takes 404 as a deleted owner.
 	notFound := notfoundhandler.New(cfg.Serializer, genericfilters.NoMuxAndDiscoveryIncompleteKey)
-	return config.Complete().New(genericapiserver.NewEmptyDelegateWithCustomHandler(notFound))
+	return crdserving.New(config, notFound, s.cfg.SchemaRetention)
 }

@@ -20,7 +20,8 @@
 //
 // New issues the certificates and opens the listeners, so addresses and client
 // configurations are available before Run. A Server's methods may be called from
-// any goroutine. It writes only to DataDir, PKIDir (see package pki) and RunDir.
+// any goroutine. It writes only to DataDir, PKIDir (see package pki), RunDir and
+// OpenAPIDir.
 //
 // # Guarantees
 //
@@ -43,6 +44,7 @@
 //
 // An empty node pays only for what it uses. Controllers and the configurable
 // admission plugins start when their resource first has an object (usage.go),
-// OpenAPI documents are built on request (openapi.go), and no resource has a
-// watch cache (storages.go).
+// OpenAPI documents are served from disk (package openapidoc), the schemas of
+// custom resources are loaded on demand (package crdserving), and no resource has
+// a watch cache (storages.go).
 package localapi

@@ -36,6 +36,12 @@ type Config struct {
 	PKIDir string
 	// RunDir is the directory of the store's socket, whose path is limited to 107 bytes. Required.
 	RunDir string
+	// OpenAPIDir is the directory in which OpenAPI documents are cached. Default: they are cached in
+	// memory.
+	OpenAPIDir string
+	// SchemaRetention is how long the schema of an unused custom resource stays loaded. Default: two
+	// minutes.
+	SchemaRetention time.Duration
 	// Listen are the addresses to serve on; port 0 picks a free port. The first must be a loopback
 	// address, 0.0.0.0 or ::, because the server's own clients connect to it. Default:
 	// 127.0.0.1:6443.
@@ -268,6 +274,7 @@ func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 		select {
 		case <-controllers.Ready():
 			s.setReady(store)
+			a.openAPI.Run(workerCtx)
 		case <-workerCtx.Done():
 		}
 	})

@@ -46,6 +46,7 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 		NodeName:         env.cfg.NodeName,
 		DataDir:          env.in.Path("etcd"),
 		PKIDir:           env.in.Path("pki"),
+		OpenAPIDir:       env.in.Path("openapi-cache"),
 		RunDir:           env.in.Run(),
 		ServiceCIDR:      env.serviceRange.IPv4.String(),
 		ServiceCIDRIPv6:  env.serviceRange.IPv6,

@@ -59,7 +59,7 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 			}
 		}
 	}
-	for _, dir := range []string{"kubelet", "logs", "history", "etcd", "pki", "state"} {
+	for _, dir := range []string{"kubelet", "logs", "openapi-cache", "history", "etcd", "pki", "state"} {
 		if err := mounttree.Remove(in.Path(dir)); err != nil {
 			return nil, notes, fmt.Errorf("remove the node's state: %w", err)
 		}

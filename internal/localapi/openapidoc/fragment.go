@@ -1,0 +1,197 @@
+package openapidoc
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/gob"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+
+	openapiv2 "github.com/google/gnostic-models/openapiv2"
+	"google.golang.org/protobuf/proto"
+	"k8s.io/kube-openapi/pkg/validation/spec"
+)
+
+// The sections of a document of version 2 to which every fragment contributes.
+const (
+	sectionDefinitions = "definitions"
+	sectionParameters  = "parameters"
+	sectionPaths       = "paths"
+)
+
+// A key locates a value in a document. Section is empty for the top level.
+type key struct{ Section, Name string }
+
+// An entry is one value of a document. A fragment is a list of entries, in gob.
+type entry struct {
+	Key key
+	// Data is the value in JSON, or in protobuf a document that has only this value.
+	Data []byte
+}
+
+// newFragment returns a document as a fragment in JSON.
+func newFragment(document *spec.Swagger) ([]byte, error) {
+	header := *document
+	header.Definitions, header.Parameters, header.Paths = nil, nil, nil
+	data, err := header.MarshalJSON()
+	if err != nil {
+		return nil, err
+	}
+	var topLevel map[string]json.RawMessage
+	if err := json.Unmarshal(data, &topLevel); err != nil {
+		return nil, err
+	}
+	delete(topLevel, sectionPaths) // null
+
+	entries, err := appendEntries(nil, "", topLevel)
+	if err == nil {
+		entries, err = appendEntries(entries, sectionDefinitions, document.Definitions)
+	}
+	if err == nil {
+		entries, err = appendEntries(entries, sectionParameters, document.Parameters)
+	}
+	if err == nil && document.Paths != nil {
+		entries, err = appendEntries(entries, sectionPaths, document.Paths.Paths)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return encodeFragment(entries)
+}
+
+func appendEntries[V json.Marshaler](entries []entry, section string, values map[string]V) ([]entry, error) {
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		data, err := values[name].MarshalJSON()
+		if err != nil {
+			return nil, fmt.Errorf("encode %s: %w", name, err)
+		}
+		entries = append(entries, entry{key{section, name}, data})
+	}
+	return entries, nil
+}
+
+func encodeFragment(entries []entry) ([]byte, error) {
+	var data bytes.Buffer
+	err := gob.NewEncoder(&data).Encode(entries)
+	return data.Bytes(), err
+}
+
+func decodeFragment(data []byte) ([]entry, error) {
+	var entries []entry
+	err := gob.NewDecoder(bytes.NewReader(data)).Decode(&entries)
+	return entries, err
+}
+
+// fragmentToProtobuf converts a fragment entry by entry. The parser needs some thirty times the size
+// of its input.
+func fragmentToProtobuf(data []byte) ([]byte, error) {
+	entries, err := decodeFragment(data)
+	if err != nil {
+		return nil, err
+	}
+	for i, e := range entries {
+		if entries[i].Data, err = entryToProtobuf(e); err != nil {
+			return nil, fmt.Errorf("convert %s to protobuf: %w", e.Key.Name, err)
+		}
+	}
+	return encodeFragment(entries)
+}
+
+func entryToProtobuf(e entry) ([]byte, error) {
+	var value any = json.RawMessage(e.Data)
+	if e.Key.Section != "" {
+		value = map[string]any{e.Key.Name: value}
+	}
+	// The parser requires three fields, which are removed again unless the entry is one of them.
+	fields := map[string]any{"swagger": "2.0", "info": map[string]string{"title": "", "version": ""}, sectionPaths: struct{}{}}
+	field := cmp.Or(e.Key.Section, e.Key.Name)
+	fields[field] = value
+	data, err := json.Marshal(fields)
+	if err != nil {
+		return nil, err
+	}
+	document, err := openapiv2.ParseDocument(data)
+	if err != nil {
+		return nil, err
+	}
+	if field != "swagger" {
+		document.Swagger = ""
+	}
+	if field != "info" {
+		document.Info = nil
+	}
+	if field != sectionPaths {
+		document.Paths = nil
+	}
+	return proto.Marshal(document)
+}
+
+// A documentWriter writes entries, in any order, as one document.
+type documentWriter interface {
+	add(entry) error
+	finish() error
+}
+
+// protobufWriter relies on the rule that concatenated messages are decoded as their union.
+type protobufWriter struct{ w io.Writer }
+
+func (p protobufWriter) add(e entry) error {
+	_, err := p.w.Write(e.Data)
+	return err
+}
+
+func (protobufWriter) finish() error { return nil }
+
+// jsonWriter streams the definitions, which are most of a document, and appends the rest.
+type jsonWriter struct {
+	w       io.Writer
+	started bool
+	rest    []entry
+}
+
+func (j *jsonWriter) add(e entry) error {
+	if e.Key.Section != sectionDefinitions {
+		j.rest = append(j.rest, e)
+		return nil
+	}
+	separator := ","
+	if !j.started {
+		separator, j.started = `{"definitions":{`, true
+	}
+	return j.writeMember(separator, e)
+}
+
+func (j *jsonWriter) finish() error {
+	// The top level comes last, after the closing brace of the last section.
+	slices.SortStableFunc(j.rest, func(a, b entry) int { return cmp.Compare(b.Key.Section, a.Key.Section) })
+	section := sectionDefinitions // never empty: the built-in kinds have definitions
+	for _, e := range j.rest {
+		separator := ","
+		if e.Key.Section != section {
+			section, separator = e.Key.Section, "},"
+			if section != "" {
+				separator += `"` + section + `":{`
+			}
+		}
+		if err := j.writeMember(separator, e); err != nil {
+			return err
+		}
+	}
+	_, err := io.WriteString(j.w, "}")
+	return err
+}
+
+func (j *jsonWriter) writeMember(separator string, e entry) error {
+	name, err := json.Marshal(e.Key.Name)
+	if err != nil {
+		return err
+	}
+	if _, err := fmt.Fprintf(j.w, "%s%s:", separator, name); err != nil {
+		return err
+	}
+	_, err = j.w.Write(e.Data)
+	return err
+}
