@@ -21,7 +21,7 @@ func (n *Node) wireSources() (err error) {
 		n.kubelet.SetManifests(nil)
 	} else {
 		n.manifests = manifestdir.New(manifestdir.Config{
-			Dir: k.StaticPodPath, Optional: true, Period: k.FileCheckFrequency.Duration, StateFile: filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
+			Dir: k.StaticPodPath, Optional: true, AllowFile: true, Period: k.FileCheckFrequency.Duration, StateFile: filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
 			Parser: parser, Check: n.kubelet.CheckManifest, Log: n.log.With("component", "manifests"), Metrics: n.metrics,
 			Publish: func(_ context.Context, set manifestdir.Set) {
 				if set.Known {

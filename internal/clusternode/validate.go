@@ -91,9 +91,6 @@ func (c *Config) CheckFiles() (warnings []string, err error) {
 		record("--image-credential-provider-config", errors.Unwrap(err))
 	}
 	// The node starts despite the following.
-	if info, err := os.Stat(k.StaticPodPath); err == nil && !info.IsDir() {
-		warnings = append(warnings, "staticPodPath: "+k.StaticPodPath+" is a file, so its pod does not run: name a directory")
-	}
 	if ca := k.Authentication.X509.ClientCAFile; ca != "" {
 		if err := certfile.NewPool(ca, nil, func(error) {}).Err(); err != nil {
 			warnings = append(warnings, fmt.Sprintf("authentication.x509.clientCAFile: not usable on this host: %v", err))

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/podfiles"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/systemoom"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/volumestats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumehost"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
@@ -22,6 +23,7 @@ type analyzerGroup struct {
 	volumeStats *volumestats.Analyzer
 	podFiles    *podfiles.Meter
 	stats       *stats.Collector
+	systemOOM   *systemoom.Watcher
 }
 
 func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes *volumeGroup, pods *podGroup) (*analyzerGroup, error) {
@@ -73,7 +75,8 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 		Metrics:       e.Metrics,
 		Log:           e.logger("stats"),
 	})
-	return &analyzerGroup{volumeStats: volumeStats, podFiles: podFiles, stats: collector}, nil
+	systemOOM := &systemoom.Watcher{Recorder: e.events, Node: e.nodeInfo.Reference(), Log: e.logger("systemoom")}
+	return &analyzerGroup{volumeStats: volumeStats, podFiles: podFiles, stats: collector, systemOOM: systemOOM}, nil
 }
 
 // volumePaths provides the paths of both filesystem and block volumes.

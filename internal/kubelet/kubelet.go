@@ -123,6 +123,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	components.Add("evictions", k.reclaim.evictions.Run)
 	components.Add("volume stats", k.analyzer.volumeStats.Run)
 	components.Add("stats", k.analyzer.stats.Run)
+	components.Add("system OOM", k.analyzer.systemOOM.Run)
 	components.Add("probes", k.pods.prober.Run)
 	components.Add("probe results", k.pods.forwardProbeResults)
 	components.Add("sync loop", k.pods.loop.Run)

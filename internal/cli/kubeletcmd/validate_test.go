@@ -85,7 +85,7 @@ func TestValidateFiles(t *testing.T) {
 	args := func(file string) []string {
 		return []string{
 			"validate", "--kubeconfig", file, "--tls-cert-file", file, "--tls-private-key-file", file, "--config-dir", filepath.Join(dir, "none"),
-			"--image-credential-provider-config", file, "--image-credential-provider-bin-dir", dir, "--pod-manifest-path", file,
+			"--image-credential-provider-config", file, "--image-credential-provider-bin-dir", dir,
 		}
 	}
 	settings := []string{"--kubeconfig: ", "tlsCertFile: ", "--image-credential-provider-config: "}
@@ -100,7 +100,6 @@ func TestValidateFiles(t *testing.T) {
 	if err == nil {
 		t.Error("invalid files are accepted")
 	}
-	wantLines(t, stderr, "Warning: staticPodPath: ")
 	for _, setting := range settings {
 		wantLines(t, stderr, "\n"+setting)
 	}

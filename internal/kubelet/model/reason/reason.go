@@ -112,3 +112,7 @@ const VolumeConditionAbnormal = "VolumeConditionAbnormal"
 // OOMKilling is the reason of the event emitted when a container survives the OOM kill of one of its
 // processes. The node problem detector uses the same.
 const OOMKilling = "OOMKilling"
+
+// SystemOOM is the reason of the Node's event for a process that was killed because the host ran out
+// of memory.
+const SystemOOM = "SystemOOM"

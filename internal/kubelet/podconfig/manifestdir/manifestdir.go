@@ -12,7 +12,10 @@ package manifestdir
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -54,6 +57,9 @@ type Config struct {
 	// Optional treats a missing directory as empty, as upstream does, unless there are active
 	// documents.
 	Optional bool
+	// AllowFile lets Dir be a single manifest with any name, as upstream's staticPodPath may be.
+	// Deleting that file removes its documents.
+	AllowFile bool
 	// Recursive also reads subdirectories, which upstream ignores.
 	Recursive bool
 	// WaitForGit removes no document while git is changing the work tree.
@@ -213,7 +219,7 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	if d.began.IsZero() {
 		d.began = now
 	}
-	if r.absent && d.cfg.Optional && len(d.state.active) == 0 {
+	if r.absent && (d.cfg.Optional && len(d.state.active) == 0 || d.wasFile()) {
 		r.failed = nil
 	}
 	next, wait := fold(d.state, r, now, d.cfg.Settle)
@@ -236,6 +242,22 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 		d.cfg.Publish(ctx, next.set)
 	}
 	return wait
+}
+
+// wasFile reports whether the missing path was a single manifest that has been deleted from its
+// directory.
+func (d *Dir) wasFile() bool {
+	if !d.cfg.AllowFile || len(d.state.active) == 0 {
+		return false
+	}
+	for _, e := range d.state.active {
+		if e.document.File != filepath.Base(d.cfg.Dir) {
+			return false
+		}
+	}
+	_, errLink := os.Lstat(d.cfg.Dir) // a dangling symlink is an accident
+	_, errParent := os.Stat(filepath.Dir(d.cfg.Dir))
+	return errors.Is(errLink, fs.ErrNotExist) && errParent == nil
 }
 
 // report logs new and resolved problems.

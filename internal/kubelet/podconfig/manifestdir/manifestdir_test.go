@@ -381,6 +381,27 @@ func TestOptionalDirectory(t *testing.T) {
 	r.want("x=1@a.yaml* !manifests")
 }
 
+func TestSingleFile(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "etc")
+	path := filepath.Join(dir, "pod")
+	must(t, os.Mkdir(dir, 0o755))
+	write(t, filepath.Join(dir, "other.yaml"), configMap("y", "1"))
+	r := start(t, path, func(c *Config) { c.Optional, c.AllowFile = true, true })
+	r.want("")
+	write(t, path, configMap("x", "1"))
+	r.want("x=1@pod")
+	write(t, path, "\t[\n")
+	r.want("x=1@pod* !pod")
+	write(t, path, configMap("x", "2"))
+	r.want("x=2@pod")
+	must(t, os.Rename(dir, dir+".away"))
+	r.want("x=2@pod* !pod")
+	must(t, os.Rename(dir+".away", dir))
+	r.want("x=2@pod")
+	must(t, os.Remove(path))
+	r.want("")
+}
+
 func TestMetrics(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1")+"---\n\t[\n")

@@ -25,6 +25,7 @@ const racyWindow = 2 * time.Second
 // A scanner scans the directory. It parses only the files that changed.
 type scanner struct {
 	dir       string
+	allowFile bool
 	recursive bool
 	git       bool
 	settle    time.Duration
@@ -42,7 +43,7 @@ type scanner struct {
 
 func newScanner(cfg Config) scanner {
 	return scanner{
-		dir: cfg.Dir, recursive: cfg.Recursive, git: cfg.WaitForGit, settle: cfg.Settle, fsys: osFiles{},
+		dir: cfg.Dir, allowFile: cfg.AllowFile, recursive: cfg.Recursive, git: cfg.WaitForGit, settle: cfg.Settle, fsys: osFiles{},
 		parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize,
 		cache: map[string]cached{}, cutOff: map[string]sighting{},
 	}
@@ -101,7 +102,7 @@ func (s *scanner) traverse() scanResult {
 	r := newScanResult()
 	r.follow(s.dir)
 	w := walk{scanner: s, scanResult: &r, ancestors: map[fingerprint]bool{}}
-	if err := w.readDir("", 0); err != nil {
+	if err := w.readRoot(); err != nil {
 		r.failed = r.unreadable(filepath.Base(s.dir), err)
 		if errors.Is(err, fs.ErrNotExist) {
 			r.absent = true
@@ -154,6 +155,18 @@ type walk struct {
 	ancestors map[fingerprint]bool // ancestors of the current directory
 	// coreParser replaces the parser inside a deferred kustomization.
 	coreParser *manifest.Parser
+}
+
+// readRoot reads the directory, or the single manifest that is in its place.
+func (w *walk) readRoot() error {
+	if w.allowFile {
+		if info, err := w.fsys.Stat(w.dir); err == nil && info.Mode().IsRegular() {
+			name := filepath.Base(w.dir)
+			w.files[name] = w.load(name, w.dir, info)
+			return nil
+		}
+	}
+	return w.readDir("", 0)
 }
 
 // readDir reads one directory, named relative to the root.

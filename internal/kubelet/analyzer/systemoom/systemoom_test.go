@@ -1,0 +1,72 @@
+package systemoom
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/record"
+)
+
+// records returns one record per read, as /dev/kmsg does. An empty one stands for an overrun.
+type records []string
+
+func (r *records) Read(buffer []byte) (int, error) {
+	if len(*r) == 0 {
+		return 0, io.EOF
+	}
+	next := (*r)[0]
+	if *r = (*r)[1:]; next == "" {
+		return 0, &os.PathError{Op: "read", Path: "/dev/kmsg", Err: syscall.EPIPE}
+	}
+	return copy(buffer, next), nil
+}
+
+func TestReport(t *testing.T) {
+	const usage = " total-vm:1052432kB, anon-rss:901120kB, file-rss:4kB, shmem-rss:0kB, UID:0 pgtables:1820kB oom_score_adj:1000\n"
+	recorder := record.NewFakeRecorder(10)
+	w := Watcher{Recorder: recorder, Node: &v1.ObjectReference{Kind: "Node", Name: "n1"}}
+	err := w.report(&records{
+		"6,901,5000,-;oom-kill:constraint=CONSTRAINT_NONE,nodemask=(null),cpuset=/,mems_allowed=0,global_oom,task_memcg=/,task=stress,pid=41,uid=0\n",
+		"3,902,5001,-;Out of memory: Killed process 41 (stress)" + usage,
+		"3,903,5002,-;Memory cgroup out of memory: Killed process 42 (limited)" + usage,
+		"11,904,5003,-;Out of memory: Killed process 43 (from user space)" + usage,
+		"",
+		"3,990,5004,-,caller=T44;Out of memory (oom_kill_allocating_task): Killed process 44 ((sd-pam))" + usage,
+	})
+	if !errors.Is(err, io.EOF) {
+		t.Errorf("got %v, want EOF", err)
+	}
+	close(recorder.Events)
+	var got []string
+	for event := range recorder.Events {
+		got = append(got, event)
+	}
+	want := []string{
+		"Warning SystemOOM System OOM encountered, victim process: stress, pid: 41",
+		"Warning SystemOOM System OOM encountered, victim process: (sd-pam), pid: 44",
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
+	}
+}
+
+// TestFollow checks that cancellation interrupts a read of the host's kernel log, if there is one
+// that may be read.
+func TestFollow(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	w := Watcher{Recorder: &record.FakeRecorder{}, Node: &v1.ObjectReference{}, Log: slog.New(slog.DiscardHandler)}
+	err := w.follow(ctx)
+	t.Log(err)
+	if !errors.Is(err, os.ErrClosed) && !errors.Is(err, os.ErrPermission) && !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("got %v, want an interrupted read or an inaccessible log", err)
+	}
+}
