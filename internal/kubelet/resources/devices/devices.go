@@ -49,6 +49,8 @@ type Config struct {
 	// ExtraDir is a second such directory, for plugins that ignore the kubelet's root directory. It
 	// is not used while another kubelet listens there. Optional.
 	ExtraDir string
+	// CheckpointDir holds the checkpoint. Default: Dir.
+	CheckpointDir string
 	// Holders returns the pods that may still use devices in addition to those passed to Admit, and
 	// whether that set is complete. Optional.
 	Holders func() (pods sets.Set[types.UID], known bool)
@@ -73,6 +75,7 @@ func (c Config) withDefaults() Config {
 	if c.Changed == nil {
 		c.Changed = func([]types.UID) {}
 	}
+	c.CheckpointDir = cmp.Or(c.CheckpointDir, c.Dir)
 	c.Grace = cmp.Or(c.Grace, 5*time.Minute)
 	c.CallTimeout = cmp.Or(c.CallTimeout, 2*time.Minute)
 	return c
@@ -150,7 +153,7 @@ func New(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-func (m *Manager) recordPath() string { return filepath.Join(m.cfg.Dir, recordFile) }
+func (m *Manager) recordPath() string { return filepath.Join(m.cfg.CheckpointDir, recordFile) }
 
 // Decided signals when a pending Admit may have a result.
 func (m *Manager) Decided() <-chan struct{} { return m.decided }

@@ -271,7 +271,7 @@ func TestLongPath(t *testing.T) {
 	a.counts("4", "4")
 }
 
-// A checkpoint in another format is moved aside.
+// A checkpoint with a wrong checksum is moved aside.
 func TestForeignRecord(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "kubelet_internal_checkpoint")

@@ -1,7 +1,6 @@
 package devices
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -19,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices/checkpoint"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
@@ -84,21 +84,10 @@ func (a assignments) holders(resource, id string) []types.UID {
 	return pods
 }
 
-// recordVersion is the version of the checkpoint format.
-const recordVersion = 1
-
 // maxRecord limits the size of the checkpoint, in bytes.
 const maxRecord = 64 << 20
 
-// An envelope is the top level of the checkpoint. Data is raw so that the checksum covers its exact
-// bytes.
-type envelope struct {
-	Version  int             `json:"version"`
-	Checksum string          `json:"checksum"` // SHA-256 of Data, in hexadecimal
-	Data     json.RawMessage `json:"data"`
-}
-
-// A record is the content of the checkpoint.
+// A record is the content of the checkpoint. Its JSON keys are those of 0.1.0 and 0.2.0.
 type record struct {
 	Resources []string      `json:"resources"` // ever served by a plugin
 	Given     []grantRecord `json:"given"`
@@ -113,34 +102,36 @@ type grantRecord struct {
 	Response  []byte             `json:"response"` // v1beta1.ContainerAllocateResponse
 }
 
-// encode returns the checkpoint for a record.
+// encode returns the checkpoint for a record, in upstream's format.
 func encode(r record) ([]byte, error) {
-	data, err := json.Marshal(r)
+	var entries []checkpoint.PodDevicesEntry
+	for _, g := range r.Given {
+		ids := checkpoint.DevicesPerNUMA{}
+		for _, id := range slices.Sorted(maps.Keys(g.Devices)) {
+			nodes := g.Devices[id]
+			if len(nodes) == 0 {
+				nodes = []int64{checkpoint.NoNUMANode}
+			}
+			for _, node := range nodes {
+				ids[node] = append(ids[node], id)
+			}
+		}
+		entries = append(entries, checkpoint.PodDevicesEntry{
+			PodUID: string(g.PodUID), ContainerName: g.Container, ResourceName: g.Resource, DeviceIDs: ids, AllocResp: g.Response,
+		})
+	}
+	return checkpoint.Encode(entries, r.Resources)
+}
+
+// decode parses a checkpoint in upstream's format, or in that of 0.1.0 and 0.2.0.
+func decode(content []byte) (r record, err error) {
+	var old envelope
+	if json.Unmarshal(content, &old) == nil && old.Version != 0 {
+		r, err = old.decode()
+	} else {
+		r, err = decodeUpstream(content)
+	}
 	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(envelope{Version: recordVersion, Checksum: checksum(data), Data: data})
-}
-
-func checksum(data []byte) string {
-	sum := sha256.Sum256(data)
-	return hex.EncodeToString(sum[:])
-}
-
-// decode parses a checkpoint. It accepts only what encode produces.
-func decode(content []byte) (record, error) {
-	var e envelope
-	if err := strict(content, &e); err != nil {
-		return record{}, fmt.Errorf("not a Holdfast device checkpoint, or truncated: %w", err)
-	}
-	if e.Version != recordVersion {
-		return record{}, fmt.Errorf("unsupported format version %d (want %d)", e.Version, recordVersion)
-	}
-	if checksum(e.Data) != e.Checksum {
-		return record{}, errors.New("checksum mismatch: the file is corrupt")
-	}
-	var r record
-	if err := strict(e.Data, &r); err != nil {
 		return record{}, err
 	}
 	for _, g := range r.Given {
@@ -151,16 +142,49 @@ func decode(content []byte) (record, error) {
 	return r, nil
 }
 
-func strict(content []byte, into any) error {
-	d := json.NewDecoder(bytes.NewReader(content))
-	d.DisallowUnknownFields()
-	if err := d.Decode(into); err != nil {
-		return err
+func decodeUpstream(content []byte) (record, error) {
+	entries, resources, err := checkpoint.Decode(content)
+	if err != nil {
+		return record{}, err
 	}
-	if d.More() {
-		return errors.New("unexpected trailing data")
+	slices.Sort(resources)
+	r := record{Resources: resources}
+	for _, e := range entries {
+		devices := map[string][]int64{}
+		for _, node := range slices.Sorted(maps.Keys(e.DeviceIDs)) {
+			for _, id := range e.DeviceIDs[node] {
+				nodes := devices[id]
+				if node != checkpoint.NoNUMANode {
+					nodes = append(nodes, node)
+				}
+				devices[id] = nodes
+			}
+		}
+		r.Given = append(r.Given, grantRecord{
+			PodUID: types.UID(e.PodUID), Container: e.ContainerName, Resource: e.ResourceName, Devices: devices, Response: e.AllocResp,
+		})
 	}
-	return nil
+	return r, nil
+}
+
+// An envelope is the top level of a checkpoint of 0.1.0 or 0.2.0. Data is raw so that the checksum
+// covers its exact bytes.
+type envelope struct {
+	Version  int             `json:"version"`
+	Checksum string          `json:"checksum"` // SHA-256 of Data, in hexadecimal
+	Data     json.RawMessage `json:"data"`
+}
+
+func (e envelope) decode() (record, error) {
+	if e.Version != 1 {
+		return record{}, fmt.Errorf("unsupported format version %d", e.Version)
+	}
+	if sum := sha256.Sum256(e.Data); hex.EncodeToString(sum[:]) != e.Checksum {
+		return record{}, errors.New("checksum mismatch: the file is corrupt")
+	}
+	var r record
+	err := json.Unmarshal(e.Data, &r)
+	return r, err
 }
 
 // assignments returns the record's allocations.
@@ -179,7 +203,7 @@ func (r record) assignments() assignments {
 // load reads the checkpoint. A file that cannot be decoded is logged and moved aside.
 func load(path string, log *slog.Logger) (record, error) {
 	if info, err := os.Stat(path); err == nil && info.Size() > maxRecord {
-		return record{}, fmt.Errorf("%s has %d bytes, more than %d: not a Holdfast device checkpoint", path, info.Size(), maxRecord)
+		return record{}, fmt.Errorf("%s has %d bytes, more than %d: not a device checkpoint", path, info.Size(), maxRecord)
 	}
 	content, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

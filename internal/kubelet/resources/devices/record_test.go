@@ -2,6 +2,7 @@ package devices
 
 import (
 	"bytes"
+	"os"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -41,6 +42,27 @@ func TestRecord(t *testing.T) {
 	}
 	if _, err := decode(bytes.Replace(content, []byte(`"u"`), []byte(`"v"`), 1)); err == nil {
 		t.Error("a record with another pod's name is accepted")
+	}
+}
+
+// Both files hold the same allocation: one device without topology.
+func TestStoredFormats(t *testing.T) {
+	for _, file := range []string{"testdata/holdfast-0.2.0.json", "testdata/upstream-1.37.json"} {
+		content, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := decode(content)
+		if err != nil {
+			t.Fatalf("%s: %v", file, err)
+		}
+		g, _ := r.assignments().get("c92b7bcb-91a3-497d-a33c-ab39e5fb0fc7", "main", "example.com/gpu")
+		if !cmp.Equal(g.devices, map[string][]int64{"a": nil}) || g.response.GetEnvs()["DEVICES"] != "a" || !cmp.Equal(r.Resources, []string{"example.com/gpu"}) {
+			t.Errorf("%s: got %+v", file, r)
+		}
+		if _, err := decode(bytes.Replace(content, []byte("main"), []byte("side"), 1)); err == nil {
+			t.Errorf("%s: a modified file is accepted", file)
+		}
 	}
 }
 
