@@ -79,7 +79,8 @@ func named(containers []v1.Container, name string) *v1.Container {
 // kubelet allocated. A container without resources in the status keeps those of its spec.
 func FromStatus(pod *v1.Pod) *v1.Pod {
 	p := *pod
-	if pod.Status.Resources != nil {
+	// The upstream kubelet also reports totals for a pod that has no pod-level resources.
+	if pod.Spec.Resources != nil && pod.Status.Resources != nil {
 		p.Spec.Resources = pod.Status.Resources
 	}
 	p.Spec.InitContainers = withReportedResources(pod.Spec.InitContainers, pod.Status.InitContainerStatuses)

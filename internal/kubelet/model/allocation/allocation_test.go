@@ -65,3 +65,12 @@ func TestFromStatus(t *testing.T) {
 		t.Errorf("the pod was changed:\n%s", diff)
 	}
 }
+
+// The upstream kubelet reports the sum of the containers' resources in status.resources.
+func TestFromStatusWithoutPodLevelResources(t *testing.T) {
+	now := pod("2", "2", "2", "2")
+	now.Spec.Resources, now.Status.Resources = nil, new(cpu("6"))
+	if got := FromStatus(now); Differs(got, now) {
+		t.Errorf("got the pod-level resources %+v", got.Spec.Resources)
+	}
+}
