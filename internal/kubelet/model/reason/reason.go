@@ -67,6 +67,7 @@ const (
 	FailedKillPod                    = "FailedKillPod"
 	FailedToCreatePodContainer       = "FailedCreatePodContainer"
 	SandboxChanged                   = "SandboxChanged"
+	StaleMounts                      = "StaleMounts" // specific to Holdfast
 	NetworkNotReady                  = "NetworkNotReady"
 	MissingClusterDNS                = "MissingClusterDNS"
 	DNSConfigForming                 = "DNSConfigForming"

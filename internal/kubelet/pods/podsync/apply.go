@@ -46,7 +46,7 @@ func (r *run) do(ctx context.Context) error {
 	}
 	acts := plan(planInput{
 		pod: r.pod, status: r.status, probes: r.s.cfg.Probes, backoffs: podBackoffs{r.s.crash, r.pod}, sizes: r.sizes, now: time.Now(),
-		restartAll: r.restartAll, newSandbox: r.newSandbox, finished: r.finished,
+		restartAll: r.restartAll, newSandbox: r.newSandbox || r.checkMounts(), finished: r.finished,
 	})
 	if len(acts.resets) > 0 {
 		return r.reset(ctx, acts.resets) // the resulting runtime events trigger the next sync

@@ -1,0 +1,53 @@
+package poddir
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+)
+
+// HasStaleMounts reports whether a running container's mounts lead into a pod directory other than
+// the current one, because the root directory was changed, emptied or replaced by a copy.
+//
+// The evidence is the termination message file, which either kubelet creates for each container and
+// retains while that runs. Unlike the container's mount table, it works with every runtime.
+func (f *Dirs) HasStaleMounts(uid types.UID, c *observed.ContainerStatus) bool {
+	below := criconfig.ContainerDir("/", uid, c.Name)
+	for _, m := range c.Mounts {
+		mounted := m.GetHostPath()
+		if strings.HasSuffix(filepath.Dir(mounted), below) {
+			return isStale(mounted, filepath.Join(f.root, below, filepath.Base(mounted)), c.StartedAt)
+		}
+	}
+	return false
+}
+
+// isStale reports whether current is not the file that was mounted from the path mounted at the
+// given time. An I/O error proves nothing.
+func isStale(mounted, current string, at time.Time) bool {
+	theirs, errMounted := os.Stat(mounted)
+	ours, errCurrent := os.Stat(current)
+	if err := errors.Join(errMounted, errCurrent); err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	if !os.SameFile(theirs, ours) {
+		return true
+	}
+	var stat unix.Statx_t
+	if err := unix.Statx(unix.AT_FDCWD, current, 0, unix.STATX_BTIME, &stat); err != nil || stat.Mask&unix.STATX_BTIME == 0 {
+		return false
+	}
+	// A copy is younger than the container, and than its own content. The second test holds even if
+	// the clock was set back while the container started.
+	created := time.Unix(stat.Btime.Sec, int64(stat.Btime.Nsec))
+	return created.After(at) && created.After(ours.ModTime())
+}
