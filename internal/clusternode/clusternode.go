@@ -3,7 +3,7 @@
 //
 // It reads the static pod directory and URL, a kubeconfig and certificates. It writes under its
 // root directory and the log directories. An agent that exits leaves its pods running, and the next
-// one adopts them.
+// one adopts them, as it does those of an upstream kubelet.
 package clusternode
 
 import (
@@ -20,6 +20,7 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager"
+	"github.com/holdfast-dev/holdfast/internal/clusternode/handover"
 	"github.com/holdfast-dev/holdfast/internal/clusternode/preflight"
 	"github.com/holdfast-dev/holdfast/internal/clusternode/utilchains"
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
@@ -117,7 +118,7 @@ func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.createDirs(); err != nil {
 		return nil, err
 	}
-	if n.release, err = preflight.LockRootDir(cfg.Root); err != nil {
+	if n.release, err = preflight.LockRootDir(ctx, cfg.Root); err != nil {
 		return nil, err
 	}
 	if err := n.openIdentity(); err != nil {
@@ -146,6 +147,9 @@ func (n *Node) kubeletConfig() (kubelet.Config, error) {
 		DevicePluginDir: n.cfg.DevicePluginDir, RuntimeCgroup: n.cfg.RuntimeCgroup, Metrics: n.metrics, Log: n.log,
 	}
 	if err := cfg.Configure(n.cfg.Kubelet); err != nil {
+		return cfg, err
+	}
+	if err := n.cfg.adoptUpstream(&cfg); err != nil {
 		return cfg, err
 	}
 	var err error
@@ -209,6 +213,7 @@ func (n *Node) createDirs() error {
 func (n *Node) Run(ctx context.Context) error {
 	var components rungroup.Group
 	components.Add("certificates", n.identity.Run)
+	components.Add("handover", handover.Resizes{Root: n.cfg.Root, Synced: n.kubelet.Synced(), Pods: n.kubelet.Pods, Log: n.log.With("component", "handover")}.Run)
 	components.Add("kubelet", n.kubelet.Run)
 	components.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.kubelet.Synced(), Log: n.log.With("component", "heap")}).Run)
 	if n.manifests != nil {

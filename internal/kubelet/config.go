@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/cpumanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
@@ -65,6 +66,10 @@ type Config struct {
 	// DevicePluginDir, if not empty, serves device plugin registrations in addition to the directory
 	// device-plugins in Dir.
 	DevicePluginDir string
+	// DeviceCheckpointDir holds the device allocations. Default: the directory device-plugins in Dir.
+	DeviceCheckpointDir string
+	// AdoptedUID, if not nil, returns the UID under which an upstream kubelet started a static pod.
+	AdoptedUID podsource.UIDFunc
 	// PrepareHostPath, if not nil, receives the path of each hostPath volume before that is set up.
 	PrepareHostPath func(path string)
 

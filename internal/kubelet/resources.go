@@ -74,9 +74,10 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 
 	devicesChanged := new(podTopic)
 	deviceManager, err := devices.New(devices.Config{
-		Dir:      filepath.Join(e.Dir, "device-plugins"),
-		ExtraDir: e.DevicePluginDir,
-		Holders:  e.podView.deviceHolders,
+		Dir:           filepath.Join(e.Dir, "device-plugins"),
+		ExtraDir:      e.DevicePluginDir,
+		CheckpointDir: e.DeviceCheckpointDir,
+		Holders:       e.podView.deviceHolders,
 		Changed: func(affected []types.UID) {
 			e.nodeState.Trigger()
 			for _, uid := range affected {

@@ -27,6 +27,7 @@ func newSourceGroup(e *env, objects *objectGroup, pods *podGroup) *sourceGroup {
 			Node:               e.NodeName,
 			AllowAPIReferences: e.AllowAPIReferences,
 			Classes:            objects.store,
+			AdoptedUID:         e.AdoptedUID,
 			Deliver:            pods.loop.Deliver,
 			Log:                e.logger("podsource"),
 		})

@@ -2,6 +2,7 @@ package kubeletcmd
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/clusternode"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
 )
 
@@ -33,7 +35,8 @@ var kubeadmFlags = kubeletconfig.Variable{
 var operatorEnvironments = []string{"/etc/default/kubelet", "/etc/sysconfig/kubelet"}
 
 func newValidate(typed string, opts *options) *cobra.Command {
-	return &cobra.Command{
+	var inPlace bool
+	cmd := &cobra.Command{
 		Use:   "validate [FILE ...]",
 		Short: "Report all errors in a configuration",
 		Long: `Prints each error that would prevent a kubelet from starting, one per line, with
@@ -47,12 +50,18 @@ reads a kubeadm node's: kubeadm-flags.env beside the configuration, which defaul
 to /var/lib/kubelet/config.yaml, and with it /etc/default/kubelet and
 /etc/sysconfig/kubelet.
 
+On a host with an upstream kubelet, the command also reads the root directory, the
+static pod manifests and the node's pods in the API, and warns of each pod that
+replacing that kubelet would disturb. With --in-place these warnings, and those
+about the host, are errors.
+
 The exit code is 0 if the configuration is valid, and 1 if it is not.`,
 		Example: "  " + typed + `
+  ` + typed + ` --in-place
   ` + typed + ` config.yaml kubeadm-flags.env
   ` + typed + ` --config config.yaml --config-dir conf.d --max-pods 50`,
 		RunE: func(cmd *cobra.Command, files []string) error {
-			warnings, err := validate(cmd.Flags(), opts, files)
+			warnings, err := validate(cmd.Context(), cmd.Flags(), opts, files, inPlace)
 			printWarnings(cmd, unique(warnings))
 			if err != nil {
 				fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), strings.Join(unique(strings.Split(err.Error(), "\n")), "\n"))
@@ -62,11 +71,13 @@ The exit code is 0 if the configuration is valid, and 1 if it is not.`,
 		},
 		ValidArgsFunction: cli.CompleteManifests,
 	}
+	cmd.Flags().BoolVar(&inPlace, "in-place", false, "fail unless this host's upstream kubelet can be replaced without disturbing a pod")
+	return cmd
 }
 
 // validate checks each configuration among files, combined with the flags of the command line and
 // of the environment files.
-func validate(flags *pflag.FlagSet, opts *options, files []string) (warnings []string, err error) {
+func validate(ctx context.Context, flags *pflag.FlagSet, opts *options, files []string, inPlace bool) (warnings []string, err error) {
 	configs, environments := classify(files)
 	var variables []kubeletconfig.Variable
 	if len(environments) == 0 && len(configs) <= 1 && !anyKubeletFlag(flags) {
@@ -89,11 +100,26 @@ func validate(flags *pflag.FlagSet, opts *options, files []string) (warnings []s
 		cfg, ignored, errLoad := opts.load(sources)
 		missing, errFiles := cfg.CheckFiles()
 		warnings, errs = slices.Concat(warnings, ignored, missing), append(errs, errLoad, errFiles)
-		if cfg.Kubeconfig != "" { // otherwise this is not a node's whole command line
-			warnings = append(warnings, cfg.CheckHost()...)
+		switch {
+		case inPlace:
+			for _, finding := range checkNode(ctx, &cfg, true) {
+				errs = append(errs, errors.New(finding))
+			}
+		case cfg.Kubeconfig != "": // otherwise this is not a node's whole command line
+			warnings = append(warnings, checkNode(ctx, &cfg, false)...)
 		}
 	}
 	return warnings, errors.Join(errs...)
+}
+
+// checkNode returns why the kubelet would not start on this host, or would disturb the pods of an
+// upstream kubelet. With needUpstream, the absence of that kubelet is a finding too.
+func checkNode(ctx context.Context, cfg *clusternode.Config, needUpstream bool) []string {
+	findings, err := cfg.CheckHandover(ctx)
+	if err != nil && (needUpstream || !errors.Is(err, clusternode.ErrNoUpstream)) {
+		findings = append(findings, "cannot check whether the upstream kubelet can be replaced: "+err.Error())
+	}
+	return append(cfg.CheckHost(), findings...)
 }
 
 // classify separates configuration files from environment files. An unreadable file counts as a

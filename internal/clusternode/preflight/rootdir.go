@@ -1,17 +1,20 @@
 package preflight
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
@@ -19,11 +22,11 @@ import (
 
 // The errors of LockRootDir, for errors.Is.
 var (
-	// ErrUpstream is returned for a directory that an upstream kubelet used.
-	ErrUpstream = errors.New("an upstream kubelet has used this directory")
+	// ErrUpstream is returned for a directory with an upstream kubelet's volume of an unsupported kind.
+	ErrUpstream = errors.New("an upstream kubelet has mounted a volume that Holdfast does not support")
 	// ErrNewer is returned for a directory that a newer Holdfast used.
 	ErrNewer = errors.New("written by a newer Holdfast")
-	// ErrRunning is returned for a directory that another process has locked.
+	// ErrRunning is returned for a directory that another kubelet is using.
 	ErrRunning = errors.New("another node agent is running here")
 )
 
@@ -40,41 +43,43 @@ type mark struct {
 	Version int `json:"version"`
 }
 
-// traces are the paths that an upstream kubelet leaves in its root directory. Files that kubeadm
-// and packages create before the first start (config.yaml, kubeadm-flags.env, pki) do not count.
-var traces = []struct {
-	path string
-	// nonEmpty is set for a directory that counts only if it has entries.
-	nonEmpty bool
-	// upstreamOnly is set if Holdfast never writes the path, so that it counts even in a directory
-	// with Holdfast's marker.
-	upstreamOnly bool
-}{
-	{path: "cpu_manager_state", upstreamOnly: true},
-	{path: "memory_manager_state", upstreamOnly: true},
-	{path: "allocated_pods_state", upstreamOnly: true},
-	{path: "actuated_pods_state", upstreamOnly: true},
-	{path: "device-plugins/kubelet_internal_checkpoint"},
-	{path: "pods", nonEmpty: true},
-	{path: "plugins_registry", nonEmpty: true},
-	{path: "plugins", nonEmpty: true},
-	{path: "pod-resources", nonEmpty: true},
-}
-
 // LockRootDir locks the existing directory dir until release is called or this process exits. It
 // creates holdfast.lock and the versioned marker holdfast.json.
 //
-// It rejects a directory that an upstream kubelet or a newer Holdfast has used, rather than adopt
-// it partially. Errors name the directory, the finding and the remedy.
-func LockRootDir(dir string) (release func() error, err error) {
+// It rejects a directory in which another kubelet is running, or for which CheckRootDir returns an
+// error. Errors name the directory, the finding and the remedy.
+func LockRootDir(ctx context.Context, dir string) (release func() error, err error) {
 	lock, err := takeLock(dir)
 	if err != nil {
 		return nil, err
 	}
-	if err := adopt(dir); err != nil {
+	if upstreamRuns(ctx, dir) {
+		err = fmt.Errorf("%s: %w: stop the upstream kubelet (systemctl disable --now kubelet); its pods keep running", dir, ErrRunning)
+	} else {
+		err = adopt(dir)
+	}
+	if err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
 	return lock.Close, nil
+}
+
+// upstreamRuns reports whether a kubelet that does not know the lock serves the pod resources API
+// in dir.
+func upstreamRuns(ctx context.Context, dir string) bool {
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(dir, "pod-resources", "kubelet.sock"))
+	if err != nil {
+		return false
+	}
+	conn.Close()
+	return true
+}
+
+// CheckRootDir returns why a node cannot use dir: a newer Holdfast has used it, or an upstream
+// kubelet has left volumes in it that Holdfast could never unmount. It changes nothing.
+func CheckRootDir(dir string) error {
+	_, err := inspect(dir)
+	return err
 }
 
 func adopt(dir string) error {
@@ -103,15 +108,7 @@ func inspect(dir string) (marked bool, err error) {
 			return false, err
 		}
 	}
-	found, err := findTraces(dir, marked)
-	if err != nil {
-		return false, fmt.Errorf("root directory: %w", err)
-	}
-	if len(found) > 0 {
-		return false, fmt.Errorf("%s: %w: it contains %s. Use another directory (--root-dir /var/lib/holdfast-kubelet), or drain the node, stop that kubelet, move the directory away (mv %s %s.upstream) and start again",
-			dir, ErrUpstream, strings.Join(found, ", "), dir, filepath.Clean(dir))
-	}
-	return marked, nil
+	return marked, checkVolumes(dir)
 }
 
 func readMark(path string, data []byte) error {
@@ -125,30 +122,22 @@ func readMark(path string, data []byte) error {
 	return nil
 }
 
-func findTraces(dir string, marked bool) (found []string, err error) {
-	for _, t := range traces {
-		if marked && !t.upstreamOnly {
-			continue
-		}
-		path := filepath.Join(dir, filepath.FromSlash(t.path))
-		if t.nonEmpty {
-			entries, err := os.ReadDir(path)
-			if err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return nil, err
+// checkVolumes returns an error for each volume in dir whose kind Holdfast does not implement.
+func checkVolumes(dir string) error {
+	var errs []error
+	for _, pattern := range []string{"pods/*/volumes/*/*", "pods/*/volumeDevices/*/*"} {
+		paths, err := fs.Glob(os.DirFS(dir), pattern)
+		errs = append(errs, err)
+		for _, path := range paths {
+			parts := strings.Split(path, "/")
+			uid, kind, name := parts[1], podvolumes.Kind(parts[3]), parts[4]
+			if kind != podvolumes.EmptyDir && !kind.UsableOffline() {
+				errs = append(errs, fmt.Errorf("%s: %w: volume %s of the pod with UID %s is of kind %s. Move that pod to another node while the upstream kubelet runs",
+					dir, ErrUpstream, name, uid, strings.ReplaceAll(string(kind), "~", "/")))
 			}
-			if len(entries) > 0 {
-				found = append(found, fmt.Sprintf("%s/ with %s", t.path, entries[0].Name()))
-			}
-			continue
-		}
-		switch _, err := os.Lstat(path); {
-		case err == nil:
-			found = append(found, t.path)
-		case !errors.Is(err, fs.ErrNotExist):
-			return nil, err
 		}
 	}
-	return found, nil
+	return errors.Join(errs...)
 }
 
 func takeLock(dir string) (io.Closer, error) {

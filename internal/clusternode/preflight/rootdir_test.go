@@ -3,6 +3,7 @@ package preflight
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,15 +28,16 @@ func TestLockRootDir(t *testing.T) {
 		want  error  // nil if the lock succeeds
 		says  string
 	}{
-		"empty":                       {},
-		"what kubeadm writes":         {files: []string{"config.yaml", "kubeadm-flags.env", "pki/kubelet.crt", "instance-config.yaml"}},
-		"pods of an upstream kubelet": {files: []string{"pods/1234/etc-hosts"}, want: ErrUpstream, says: "pods/ with 1234"},
-		"its state":                   {files: []string{"cpu_manager_state", "memory_manager_state"}, want: ErrUpstream, says: "cpu_manager_state, memory_manager_state"},
-		"its devices":                 {files: []string{"device-plugins/kubelet_internal_checkpoint"}, want: ErrUpstream, says: "kubelet_internal_checkpoint"},
-		"its plugins":                 {files: []string{"plugins_registry/x.sock"}, want: ErrUpstream, says: "plugins_registry/ with x.sock"},
-		"ours":                        {files: []string{"pods/1234/etc-hosts", "plugins_registry/x.sock"}, mark: `{"version":1}`},
-		"ours, then upstream's":       {files: []string{"cpu_manager_state"}, mark: `{"version":1}`, want: ErrUpstream, says: "cpu_manager_state"},
-		"a newer one's":               {mark: `{"version":2}`, want: ErrNewer, says: "use that newer version"},
+		"empty":               {},
+		"what kubeadm writes": {files: []string{"config.yaml", "kubeadm-flags.env", "pki/kubelet.crt", "instance-config.yaml"}},
+		"an upstream kubelet's": {files: []string{
+			"cpu_manager_state", "memory_manager_state", "device-plugins/kubelet_internal_checkpoint", "pod-resources/kubelet.sock",
+			"pods/1234/volumes/kubernetes.io~empty-dir/cache/file", "pods/1234/volumes/kubernetes.io~csi/pv/vol_data.json",
+		}},
+		"an iSCSI volume": {files: []string{"pods/1234/volumes/kubernetes.io~iscsi/pv/file"}, want: ErrUpstream, says: "volume pv of the pod with UID 1234 is of kind kubernetes.io/iscsi"},
+		"Holdfast's":      {files: []string{"pods/1234/etc-hosts", "plugins_registry/x.sock"}, mark: `{"version":1}`},
+		"Holdfast's, then a Fibre Channel device": {files: []string{"pods/1234/volumeDevices/kubernetes.io~fc/pv"}, mark: `{"version":1}`, want: ErrUpstream, says: "kubernetes.io/fc"},
+		"a newer one's": {mark: `{"version":2}`, want: ErrNewer, says: "use that newer version"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -47,10 +49,10 @@ func TestLockRootDir(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if _, err := inspect(dir); !errors.Is(err, test.want) {
+			if err := CheckRootDir(dir); !errors.Is(err, test.want) {
 				t.Errorf("Check: %v, want %v", err, test.want)
 			}
-			release, err := LockRootDir(dir)
+			release, err := LockRootDir(t.Context(), dir)
 			if !errors.Is(err, test.want) {
 				t.Fatalf("got %v, want %v", err, test.want)
 			}
@@ -64,7 +66,7 @@ func TestLockRootDir(t *testing.T) {
 				}
 				return
 			}
-			_, err = LockRootDir(dir)
+			_, err = LockRootDir(t.Context(), dir)
 			if !errors.Is(err, ErrRunning) || !strings.Contains(err.Error(), fmt.Sprintf("process %d:", os.Getpid())) {
 				t.Errorf("taken twice: %v", err)
 			}
@@ -72,7 +74,7 @@ func TestLockRootDir(t *testing.T) {
 				t.Fatal(err)
 			}
 			write(t, dir, "pods/1234/etc-hosts") // written by Holdfast
-			release, err = LockRootDir(dir)
+			release, err = LockRootDir(t.Context(), dir)
 			if err != nil {
 				t.Fatalf("a second start: %v", err)
 			}
@@ -83,20 +85,33 @@ func TestLockRootDir(t *testing.T) {
 	}
 }
 
+func TestUpstreamStillRuns(t *testing.T) {
+	dir := t.TempDir()
+	write(t, dir, "pod-resources/other")
+	l, err := net.Listen("unix", filepath.Join(dir, "pod-resources", "kubelet.sock"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if _, err := LockRootDir(t.Context(), dir); !errors.Is(err, ErrRunning) || !strings.Contains(err.Error(), "stop the upstream kubelet") {
+		t.Errorf("got %v, want %v", err, ErrRunning)
+	}
+}
+
 func TestDamagedMark(t *testing.T) {
 	for _, content := range []string{"", "{", "{}", `{"version":"1"}`, "\x00"} {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, markFile), []byte(content), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := LockRootDir(dir); err == nil || !strings.Contains(err.Error(), "is damaged") {
+		if _, err := LockRootDir(t.Context(), dir); err == nil || !strings.Contains(err.Error(), "is damaged") {
 			t.Errorf("mark %q: %v", content, err)
 		}
 	}
 }
 
 func TestMissingDir(t *testing.T) {
-	if _, err := LockRootDir(filepath.Join(t.TempDir(), "none")); !errors.Is(err, os.ErrNotExist) {
+	if _, err := LockRootDir(t.Context(), filepath.Join(t.TempDir(), "none")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %v", err)
 	}
 }

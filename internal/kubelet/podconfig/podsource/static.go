@@ -29,9 +29,15 @@ type StaticConfig struct {
 	// Classes provides RuntimeClasses. The source holds those that its pods reference, and their
 	// changes must be passed to ObjectChanged.
 	Classes classes
-	Deliver Deliver
-	Log     *slog.Logger
+	// AdoptedUID is called for each pod whose manifest sets no UID. Optional.
+	AdoptedUID UIDFunc
+	Deliver    Deliver
+	Log        *slog.Logger
 }
+
+// A UIDFunc returns the UID under which an upstream kubelet started the pod of a document, or "".
+// own is the UID that the pod has otherwise.
+type UIDFunc func(d manifest.Document, source string, own types.UID) types.UID
 
 // Static is a source that builds static pods from manifest documents.
 type Static struct {
@@ -85,6 +91,11 @@ func (s *Static) delivery(docs []manifest.Document) desired.Delivery {
 			// The document's JSON was already parsed, so this is a bug.
 			s.cfg.Log.Error("cannot build static pod", "pod", d.Key.String(), "err", err)
 			continue
+		}
+		if s.cfg.AdoptedUID != nil && pod.UID == "" {
+			if uid := s.cfg.AdoptedUID(d, s.cfg.Source, static.UID); uid != "" {
+				staticpod.Adopt(static, uid)
+			}
 		}
 		if s.cfg.AllowAPIReferences {
 			staticpod.AddToken(static)

@@ -1,0 +1,116 @@
+package handover
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/dump"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/allocation"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+)
+
+// The upstream kubelet's records of the resources that it has admitted for each pod, and of those
+// that it has applied to the containers.
+const (
+	allocatedFile = "allocated_pods_state"
+	actuatedFile  = "actuated_pods_state"
+)
+
+// Resizes maintains the upstream kubelet's records of pod resources. Holdfast itself gets these from
+// the pods' status and from the runtime.
+//
+// With outdated records, upstream would repeat a resize, which may restart a container. Without any,
+// it assumes that every resize is complete, and rejects a running pod whose resize does not fit. So
+// the records are absent while Holdfast runs, and are written when it stops.
+type Resizes struct {
+	Root string
+	// Synced is closed once Pods is complete.
+	Synced <-chan struct{}
+	// Pods returns the node's pods, with their allocated resources and latest status.
+	Pods func() []*v1.Pod
+	Log  *slog.Logger
+}
+
+// Run returns nil once ctx is done and it has written the records. It must stop after the kubelet.
+func (r Resizes) Run(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil // the records are still valid
+	case <-r.Synced:
+	}
+	for _, name := range []string{allocatedFile, actuatedFile} {
+		if err := os.Remove(filepath.Join(r.Root, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			r.Log.Warn("cannot remove the upstream kubelet's record of pod resources", "err", err)
+		}
+	}
+	<-ctx.Done()
+	if err := r.save(); err != nil {
+		r.Log.Warn("cannot record pod resources for the upstream kubelet", "err", err)
+	}
+	return nil
+}
+
+// podResources is a pod's entry in a record.
+type podResources struct {
+	ContainerResources map[string]v1.ResourceRequirements
+	PodLevelResources  *v1.ResourceRequirements
+}
+
+func (r Resizes) save() error {
+	allocated, actuated := map[types.UID]podResources{}, map[types.UID]podResources{}
+	resizing := false
+	for _, pod := range r.Pods() {
+		if staticpod.IsStatic(pod) {
+			continue // never resized
+		}
+		applied := pod
+		if hasCondition(pod, v1.PodResizeInProgress) {
+			applied, resizing = allocation.FromStatus(pod), true
+		}
+		resizing = resizing || hasCondition(pod, v1.PodResizePending)
+		allocated[pod.UID], actuated[pod.UID] = resourcesOf(pod), resourcesOf(applied)
+	}
+	if !resizing && !UsedByUpstream(r.Root) {
+		return nil // 0.2.0 rejects a directory with these files
+	}
+	return errors.Join(writeRecord(filepath.Join(r.Root, allocatedFile), allocated), writeRecord(filepath.Join(r.Root, actuatedFile), actuated))
+}
+
+func hasCondition(pod *v1.Pod, kind v1.PodConditionType) bool {
+	return slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool { return c.Type == kind })
+}
+
+func resourcesOf(pod *v1.Pod) podResources {
+	r := podResources{ContainerResources: map[string]v1.ResourceRequirements{}, PodLevelResources: pod.Spec.Resources}
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		r.ContainerResources[c.Name] = c.Resources
+	}
+	return r
+}
+
+// writeRecord writes upstream's format: the entries as a JSON string, and a checksum of its dump.
+func writeRecord(path string, entries map[types.UID]podResources) error {
+	data, err := json.Marshal(map[string]any{"entries": entries})
+	if err != nil {
+		return err
+	}
+	h := fnv.New32a()
+	fmt.Fprint(h, dump.ForHash(string(data)))
+	content, err := json.Marshal(map[string]any{"data": string(data), "checksum": h.Sum32()})
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(path, content, 0o600)
+}
