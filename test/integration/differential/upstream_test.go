@@ -12,26 +12,31 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"syscall"
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/kubelet/config/v1beta1"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
 // upstreamKubelet is the binary that make builds from bench/upstreamkubelet.
 const upstreamKubelet = "upstream-kubelet"
 
-// confine runs a command in a mount namespace in which the upstream kubelet cannot change the host:
-// whatever its configuration, it sets sysctls and writes to /var. cAdvisor also expects containerd
-// at the default path. The arguments are a scratch directory, containerd's socket and the command.
+// confine prepares a mount namespace in which the upstream kubelet cannot change the host: whatever
+// its configuration, it sets sysctls and writes to /var. It also expects containerd and device plugins
+// at their default paths. Only its mounts below its root directory reach the host. The arguments are
+// a scratch directory, containerd's socket and the root directory.
 const confine = `set -e
-dir=$1 socket=$2
-shift 2
+dir=$1 socket=$2 root=$3
+for path in "$dir" /proc/sys /run /var/lib /var/log; do mount --make-slave "$(findmnt -fno TARGET -T "$path")"; done
 for name in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops kernel/keys/root_maxkeys kernel/keys/root_maxbytes; do
 	cat /proc/sys/$name >"$dir/${name##*/}"
 	mount --bind "$dir/${name##*/}" /proc/sys/$name
@@ -39,17 +44,30 @@ done
 touch "$dir/socket"
 mount --bind "$socket" "$dir/socket"
 for path in /run /var/lib /var/log; do mount -t tmpfs tmpfs $path; done
-mkdir /run/containerd
+mkdir -p /run/containerd /var/lib/kubelet/device-plugins "$root/device-plugins"
 ln -s "$dir/socket" /run/containerd/containerd.sock
-exec "$@"`
+mount --bind "$root/device-plugins" /var/lib/kubelet/device-plugins
+echo ready
+exec sleep infinity`
 
-// startUpstream replaces the agent of n by the upstream kubelet, on the same container runtime. The
-// kubelet's mounts do not reach containers.
-func startUpstream(t *testing.T, n *joined.Node) {
+// An upstream is the upstream kubelet of a node, with the same directories and container runtime as
+// the node's agent.
+type upstream struct {
+	t         *testing.T
+	log       string
+	args      []string
+	namespace int       // the process that holds the mount namespace
+	cmd       *exec.Cmd // nil unless it runs
+}
+
+// newUpstream stops the agent of n, which must have no pods, and prepares an upstream kubelet.
+func newUpstream(t *testing.T, n *joined.Node) *upstream {
 	t.Helper()
 	n.StopAgent()
-	dir, address := n.Instance.Path("upstream"), n.Instance.Gateway().String()
-	must(t, os.Mkdir(dir, 0o755))
+	dir, root, address := n.Instance.Path("upstream"), n.Instance.Path("kubelet"), n.Instance.Gateway().String()
+	must(t, mounttree.Remove(root))
+	must(t, errors.Join(os.Mkdir(dir, 0o755), os.Mkdir(root, 0o755)))
+	must(t, errors.Join(unix.Mount(root, root, "", unix.MS_BIND, ""), unix.Mount("", root, "", unix.MS_SHARED, "")))
 	createCgroup(t, n.Instance.CgroupParent())
 	cert, key, err := n.Serving("upstream-"+n.Name, "system:node:"+n.Name, n.Name, address)
 	must(t, err)
@@ -58,32 +76,64 @@ func startUpstream(t *testing.T, n *joined.Node) {
 		Address:  address, Port: freePort(t, address), HealthzPort: new(int32(0)), TLSCertFile: cert, TLSPrivateKeyFile: key,
 		CgroupDriver: "cgroupfs", CgroupRoot: n.Instance.CgroupParent(), FailCgroupV1: new(false), FailSwapOn: new(false),
 		OOMScoreAdj: new(int32(0)), MakeIPTablesUtilChains: new(false), ResolverConfig: new(""),
-		PodLogsDir: filepath.Join(dir, "logs"), VolumePluginDir: filepath.Join(dir, "volume-plugins"),
+		StaticPodPath: n.ManifestDir(), PodLogsDir: n.Instance.Path("logs", "pods"), VolumePluginDir: filepath.Join(dir, "volume-plugins"),
 		// The host's free space must not matter.
 		EvictionHard: map[string]string{"nodefs.available": "0%"}, ImageGCHighThresholdPercent: new(int32(100)),
 	}
 	cfg.VolumeStatsAggPeriod.Duration = 5 * time.Second
+	cfg.SyncFrequency.Duration = 10 * time.Second
 	cfg.Authentication.X509.ClientCAFile = n.CAFile()
 	data, err := json.Marshal(cfg)
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(dir, "config.json"), data, 0o600))
 	must(t, n.Admin.CoreV1().Nodes().Delete(t.Context(), n.Name, metav1.DeleteOptions{})) // the kubelet creates its own
 
-	log, err := os.Create(filepath.Join(dir, "kubelet.log"))
+	holder := exec.Command("unshare", "--mount", "--propagation=unchanged", "sh", "-c", confine, "sh", dir, n.Instance.Run("containerd.sock"), root)
+	holder.Stderr = os.Stderr
+	ready, err := holder.StdoutPipe()
 	must(t, err)
-	defer log.Close()
-	cmd := exec.Command("unshare", "--mount", "--propagation=slave", "sh", "-c", confine, "sh", dir, n.Instance.Run("containerd.sock"),
-		upstreamKubelet, "--config="+filepath.Join(dir, "config.json"), "--kubeconfig="+n.NodeKubeconfig(n.Name), "--hostname-override="+n.Name,
-		"--root-dir="+filepath.Join(dir, "root"), "--cert-dir="+filepath.Join(dir, "pki"), "--node-ip="+address)
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	must(t, cmd.Start())
+	testkit.StartChild(t, holder)
+	u := &upstream{t: t, log: filepath.Join(dir, "kubelet.log"), namespace: holder.Process.Pid, args: []string{
+		"--config=" + filepath.Join(dir, "config.json"), "--kubeconfig=" + n.NodeKubeconfig(n.Name), "--hostname-override=" + n.Name,
+		"--root-dir=" + root, "--cert-dir=" + filepath.Join(dir, "pki"), "--node-ip=" + address,
+	}}
 	t.Cleanup(func() {
-		_, _ = cmd.Process.Kill(), cmd.Wait() // the errors only report the kill
+		u.stop()
+		_, _ = holder.Process.Kill(), holder.Wait() // the errors only report the kill
 		if t.Failed() {
-			text, err := os.ReadFile(log.Name())
-			t.Logf("end of the upstream kubelet's log (%v):\n%s", err, text[max(0, len(text)-(8<<10)):])
+			text, err := os.ReadFile(u.log)
+			t.Logf("end of the upstream kubelet's log (%v):\n%s", err, text[max(0, len(text)-(16<<10)):])
 		}
 	})
+	_, err = ready.Read(make([]byte, 1))
+	must(t, err)
+	return u
+}
+
+// start starts the kubelet. It does not wait for readiness.
+func (u *upstream) start() {
+	u.t.Helper()
+	log, err := os.OpenFile(u.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	must(u.t, err)
+	defer log.Close()
+	u.cmd = exec.Command("nsenter", append([]string{"--mount", "--target", strconv.Itoa(u.namespace), upstreamKubelet}, u.args...)...)
+	u.cmd.Stdout, u.cmd.Stderr = log, log
+	testkit.StartChild(u.t, u.cmd)
+}
+
+// stop stops the kubelet if it runs. Its pods keep running.
+func (u *upstream) stop() {
+	if u.cmd != nil {
+		_, _ = u.cmd.Process.Signal(syscall.SIGTERM), u.cmd.Wait() // the errors only report the signal
+		u.cmd = nil
+	}
+}
+
+// startUpstream replaces the agent of n by the upstream kubelet, and waits until the node is ready.
+func startUpstream(t *testing.T, n *joined.Node) *upstream {
+	t.Helper()
+	u := newUpstream(t, n)
+	u.start()
 	n.Eventually("the upstream kubelet is ready", func(ctx context.Context) (bool, error) {
 		node, err := n.Admin.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
 		if err != nil {
@@ -96,6 +146,7 @@ func startUpstream(t *testing.T, n *joined.Node) {
 		}
 		return false, fmt.Errorf("conditions %v", node.Status.Conditions)
 	})
+	return u
 }
 
 // createCgroup creates a cgroup in every hierarchy, as upstream requires of its cgroup root.
