@@ -49,8 +49,28 @@ func NodeImages(ctx context.Context, b Binaries) ([]ociimage.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+	shells, err := hostFiles(ctx, map[string]string{"/bin/bash": "bash", "/bin/nc": "nc.openbsd"})
+	if err != nil {
+		return nil, err
+	}
+	shells["/bin/sh"] = text(0o755, nodeShell)
+	images[agnhostImage] = withFiles(images[agnhostImage], shells)
+	delete(shells, "/bin/nc") // the tests use the options of busybox's nc in this image
+	images[busyboxImage] = withFiles(images[busyboxImage], shells)
 	return named(images), nil
 }
+
+// nodeShell is /bin/sh in the node suite. It runs busybox's shell, whose messages and memory usage
+// the tests expect, except where Debian's build differs from that of upstream's images: it drops
+// environment variables whose names are not identifiers, and runs its own nc, which lacks UDP.
+const nodeShell = `#!/bin/bash
+shell=/bin/busybox
+while IFS= read -rd '' variable; do
+	[[ ${variable%%=*} == *[^[:alnum:]_]* ]] && shell=/bin/bash
+done </proc/self/environ
+[[ $* == *'nc '*'-u '* ]] && shell=/bin/bash
+exec -a "$0" $shell "$@"
+`
 
 // named returns the images with their references and default environment set.
 func named(images map[string]ociimage.Image) []ociimage.Image {
