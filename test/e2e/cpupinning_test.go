@@ -77,7 +77,9 @@ func TestCPUPinning(t *testing.T) {
 // cpusOf returns the CPUs on which a pod's first process may run.
 func (n *node) cpusOf(pod string) string {
 	n.t.Helper()
-	return strings.TrimSpace(n.kubectl("exec", pod, "--", "awk", "/^Cpus_allowed_list/ {print $2}", "/proc/1/status"))
+	_, rest, _ := strings.Cut(n.kubectl("exec", pod, "--", "sh", "-c", "cat /proc/1/status"), "Cpus_allowed_list:")
+	list, _, _ := strings.Cut(rest, "\n")
+	return strings.TrimSpace(list)
 }
 
 // waitForCPUs waits until a pod's container runs on cpus, with or without a CFS quota.
