@@ -2,9 +2,9 @@ package openapidoc
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"maps"
@@ -18,6 +18,9 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
+
+// maxSizeHint bounds what a damaged file can cause to be allocated in advance.
+const maxSizeHint = 8 << 20
 
 // An item is the result of a source in one format.
 type item struct {
@@ -46,9 +49,10 @@ func newCache(dir string, diskFull func() bool, log *slog.Logger) *cache {
 	return &cache{dir: dir, diskFull: diskFull, log: log, unwritten: map[string][]byte{}}
 }
 
-// get returns an item, which it builds if necessary.
-func (c *cache) get(it item) ([]byte, error) {
-	if data, err := c.read(it); err == nil {
+// get returns an item, which it builds if necessary. It may overwrite buffer, which may be nil,
+// and use it for the result.
+func (c *cache) get(it item, buffer []byte) ([]byte, error) {
+	if data, err := c.read(it, buffer); err == nil {
 		return data, nil
 	}
 	c.building.Lock()
@@ -57,7 +61,7 @@ func (c *cache) get(it item) ([]byte, error) {
 }
 
 func (c *cache) getLocked(it item) ([]byte, error) {
-	if data, err := c.read(it); err == nil {
+	if data, err := c.read(it, nil); err == nil {
 		return data, nil
 	}
 	data, err := it.build()
@@ -104,7 +108,7 @@ func (c *cache) has(it item) bool {
 	return err == nil || c.inMemory(it) != nil
 }
 
-func (c *cache) read(it item) ([]byte, error) {
+func (c *cache) read(it item, buffer []byte) ([]byte, error) {
 	compressed := c.inMemory(it)
 	if compressed == nil {
 		if c.dir == "" {
@@ -119,7 +123,12 @@ func (c *cache) read(it item) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(r)
+	// A gzip file ends with the size of its content.
+	size := binary.LittleEndian.Uint32(compressed[len(compressed)-4:])
+	data := bytes.NewBuffer(buffer[:0])
+	data.Grow(int(min(size, maxSizeHint)) + bytes.MinRead)
+	_, err = data.ReadFrom(r)
+	return data.Bytes(), err
 }
 
 // retain removes everything but the items with the given IDs.

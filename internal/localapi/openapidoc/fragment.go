@@ -3,7 +3,6 @@ package openapidoc
 import (
 	"bytes"
 	"cmp"
-	"encoding/gob"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -11,6 +10,7 @@ import (
 	"slices"
 
 	openapiv2 "github.com/google/gnostic-models/openapiv2"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"k8s.io/kube-openapi/pkg/validation/spec"
 )
@@ -25,7 +25,8 @@ const (
 // A key locates a value in a document. Section is empty for the top level.
 type key struct{ Section, Name string }
 
-// An entry is one value of a document. A fragment is a list of entries, in gob.
+// An entry is one value of a document. A fragment is a list of entries, each as three
+// length-prefixed strings.
 type entry struct {
 	Key key
 	// Data is the value in JSON, or in protobuf a document that has only this value.
@@ -59,7 +60,7 @@ func newFragment(document *spec.Swagger) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return encodeFragment(entries)
+	return encodeFragment(entries), nil
 }
 
 func appendEntries[V json.Marshaler](entries []entry, section string, values map[string]V) ([]entry, error) {
@@ -73,16 +74,31 @@ func appendEntries[V json.Marshaler](entries []entry, section string, values map
 	return entries, nil
 }
 
-func encodeFragment(entries []entry) ([]byte, error) {
-	var data bytes.Buffer
-	err := gob.NewEncoder(&data).Encode(entries)
-	return data.Bytes(), err
+func encodeFragment(entries []entry) []byte {
+	var data []byte
+	for _, e := range entries {
+		data = protowire.AppendString(data, e.Key.Section)
+		data = protowire.AppendString(data, e.Key.Name)
+		data = protowire.AppendBytes(data, e.Data)
+	}
+	return data
 }
 
+// decodeFragment returns entries whose Data refers to data.
 func decodeFragment(data []byte) ([]entry, error) {
 	var entries []entry
-	err := gob.NewDecoder(bytes.NewReader(data)).Decode(&entries)
-	return entries, err
+	for len(data) > 0 {
+		var fields [3][]byte
+		for i := range fields {
+			var n int
+			if fields[i], n = protowire.ConsumeBytes(data); n < 0 {
+				return nil, fmt.Errorf("decode a fragment: %w", protowire.ParseError(n))
+			}
+			data = data[n:]
+		}
+		entries = append(entries, entry{key{string(fields[0]), string(fields[1])}, fields[2]})
+	}
+	return entries, nil
 }
 
 // fragmentToProtobuf converts a fragment entry by entry. The parser needs some thirty times the size
@@ -97,7 +113,7 @@ func fragmentToProtobuf(data []byte) ([]byte, error) {
 			return nil, fmt.Errorf("convert %s to protobuf: %w", e.Key.Name, err)
 		}
 	}
-	return encodeFragment(entries)
+	return encodeFragment(entries), nil
 }
 
 func entryToProtobuf(e entry) ([]byte, error) {
@@ -131,6 +147,7 @@ func entryToProtobuf(e entry) ([]byte, error) {
 
 // A documentWriter writes entries, in any order, as one document.
 type documentWriter interface {
+	// add does not retain the entry's Data.
 	add(entry) error
 	finish() error
 }
@@ -154,7 +171,7 @@ type jsonWriter struct {
 
 func (j *jsonWriter) add(e entry) error {
 	if e.Key.Section != sectionDefinitions {
-		j.rest = append(j.rest, e)
+		j.rest = append(j.rest, entry{e.Key, bytes.Clone(e.Data)})
 		return nil
 	}
 	separator := ","

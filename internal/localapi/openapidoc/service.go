@@ -145,7 +145,7 @@ func (s *Service) sync(ctx context.Context) {
 			continue
 		}
 		built = true
-		if _, err := s.cache.get(it); err != nil {
+		if _, err := s.cache.get(it, nil); err != nil {
 			s.cfg.Log.Warn("cannot build an OpenAPI document", "err", err)
 		}
 	}

@@ -15,6 +15,9 @@ import (
 	"time"
 
 	"github.com/emicklei/go-restful/v3"
+	openapiv2 "github.com/google/gnostic-models/openapiv2"
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
 	"k8s.io/kube-openapi/pkg/common"
 	"k8s.io/kube-openapi/pkg/handler3"
 	"k8s.io/kube-openapi/pkg/validation/spec"
@@ -199,6 +202,38 @@ func TestPrefetchWaitsForQuiet(t *testing.T) {
 			t.Errorf("got %d builds, want 2", f.builds)
 		}
 		f.check(t, 2)
+	})
+}
+
+func TestProtobufEqualsJSON(t *testing.T) {
+	f := newFixture(t.TempDir(), "1", false)
+	for range 2 { // built, then read
+		want, err := openapiv2.ParseDocument(get(f.ServeV2, "/openapi/v2").Body.Bytes())
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got openapiv2.Document
+		response := get(f.ServeV2, "/openapi/v2", "Accept", "application/com.github.proto-openapi.spec.v2.v1.0+protobuf")
+		if err := proto.Unmarshal(response.Body.Bytes(), &got); err != nil {
+			t.Fatal(err)
+		}
+		if !proto.Equal(&got, want) || len(got.GetPaths().GetPath()) != 2 {
+			t.Errorf("got %v, want %v with two paths", &got, want)
+		}
+	}
+}
+
+func FuzzFragment(f *testing.F) {
+	f.Add(encodeFragment([]entry{{key{"", "swagger"}, []byte(`"2.0"`)}, {key{sectionPaths, "/"}, nil}}))
+	f.Add([]byte{5, 'a'})
+	f.Fuzz(func(t *testing.T, data []byte) {
+		want, err := decodeFragment(data)
+		if err != nil {
+			return
+		}
+		if got, err := decodeFragment(encodeFragment(want)); err != nil || !cmp.Equal(got, want) {
+			t.Errorf("got %v, %v, want %v", got, err, want)
+		}
 	})
 }
 

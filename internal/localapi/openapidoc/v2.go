@@ -78,11 +78,13 @@ func (s *Service) writeV2(w io.Writer, sources []source, f format) error {
 		document = protobufWriter{w}
 	}
 	seen := map[key]bool{}
+	var buffer []byte
 	for _, src := range sources {
-		data, err := s.cache.get(s.itemV2(src, f))
+		data, err := s.cache.get(s.itemV2(src, f), buffer)
 		if err != nil {
 			return err
 		}
+		buffer = data
 		entries, err := decodeFragment(data)
 		if err != nil {
 			return err

@@ -57,7 +57,7 @@ func (s *Service) ServeV3(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, urlV3(name, src), http.StatusMovedPermanently)
 		return
 	}
-	data, err := s.cache.get(s.itemV3(src, f))
+	data, err := s.cache.get(s.itemV3(src, f), nil)
 	if err != nil {
 		http.Error(w, fmt.Sprintf("build the OpenAPI document of %s: %v", name, err), http.StatusInternalServerError)
 		return
