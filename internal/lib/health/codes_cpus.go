@@ -8,6 +8,6 @@ const (
 	CPUPinningFailed Code = "CPUPinningFailed"
 	// ResizeInfeasible means that a resize would change the number of a container's exclusive CPUs.
 	ResizeInfeasible Code = "ResizeInfeasible"
-	// ReservedCPUsUnavailable means that reservedSystemCPUs lists CPUs that are offline or do not exist.
+	// ReservedCPUsUnavailable means that the setting reservedSystemCPUs lists CPUs that are offline or do not exist.
 	ReservedCPUsUnavailable Code = "ReservedCPUsUnavailable"
 )
