@@ -74,11 +74,7 @@ func readManifests(path string, check func(manifest.Document) []manifest.Problem
 	if !exists(path) {
 		return manifestdir.Set{}, nil
 	}
-	cfg := manifestdir.ReadConfig{Dir: path, Parser: manifest.New(), Check: check}
-	if isFile(path) {
-		cfg.Dir, cfg.Paths = "", []string{path}
-	}
-	set, _, err := manifestdir.Read(cfg)
+	set, _, err := manifestdir.Read(manifestdir.ReadConfig{Dir: path, AllowFile: true, Parser: manifest.New(), Check: check})
 	return set, err
 }
 

@@ -118,6 +118,16 @@ func TestCheckStaticPods(t *testing.T) {
 	}
 }
 
+func TestCheckSingleFile(t *testing.T) {
+	cfg, _ := upstreamNode(t)
+	cfg.Path = filepath.Join(cfg.Root, "pod.manifest")
+	write(t, cfg.Path, strings.Replace(web, `"name":"web"`, `"name":"web","uid":"0123456789abcdef0123456789abcdef"`, 1))
+	got, err := CheckStaticPods(open(t, cfg), nil, cfg.Root)
+	if err != nil || len(got) != 2 || !strings.Contains(got[0], "static pod web in "+cfg.Path+" would be started") {
+		t.Errorf("got %q, %v; want the file's pod to be started and the other to be stopped", got, err)
+	}
+}
+
 func TestResizes(t *testing.T) {
 	memory := func(amount string) v1.ResourceRequirements {
 		return v1.ResourceRequirements{Limits: v1.ResourceList{v1.ResourceMemory: resource.MustParse(amount)}}

@@ -21,7 +21,8 @@ type ReadConfig struct {
 	Paths []string
 	// Stdin, if not nil, is read as a file named "-".
 	Stdin []byte
-	// Recursive, Parser, Check and Kustomize are as in [Config].
+	// AllowFile, Recursive, Parser, Check and Kustomize are as in [Config].
+	AllowFile bool
 	Recursive bool
 	Parser    *manifest.Parser
 	Check     func(d manifest.Document) []manifest.Problem
@@ -56,7 +57,7 @@ func Read(cfg ReadConfig) (set Set, manifests int, err error) {
 
 func (c ReadConfig) read() (scanResult, error) {
 	// A settle time of zero does not wait for writers.
-	s := newScanner(Config{Dir: c.Dir, Recursive: c.Recursive, Parser: c.Parser, Check: c.Check, Kustomize: c.Kustomize})
+	s := newScanner(Config{Dir: c.Dir, AllowFile: c.AllowFile, Recursive: c.Recursive, Parser: c.Parser, Check: c.Check, Kustomize: c.Kustomize})
 	if c.Dir != "" {
 		if saved, err := readState(c.StateFile); err == nil {
 			s.restored, s.kustomizations = c.Active, saved.Kustomize
