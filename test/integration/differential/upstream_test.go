@@ -82,6 +82,9 @@ func newUpstream(t *testing.T, n *joined.Node) *upstream {
 	}
 	cfg.VolumeStatsAggPeriod.Duration = 5 * time.Second
 	cfg.SyncFrequency.Duration = 10 * time.Second
+	if n.Options.ReservedCPUs != "" {
+		cfg.CPUManagerPolicy, cfg.ReservedSystemCPUs = "static", n.Options.ReservedCPUs
+	}
 	cfg.Authentication.X509.ClientCAFile = n.CAFile()
 	data, err := json.Marshal(cfg)
 	must(t, err)

@@ -37,6 +37,8 @@ type Options struct {
 	// Checkpoint configures the kubelet's checkpoint. Dir defaults to the directory "checkpoint" of
 	// the instance.
 	Checkpoint *kubelet.Checkpoint
+	// ReservedCPUs, if set, selects the static CPU manager policy with these reservedSystemCPUs.
+	ReservedCPUs string
 	// Env is added to the agent's environment: NAME=value.
 	Env []string
 }
@@ -127,6 +129,9 @@ func configuration(cfg agentConfig, in *instance.Instance, endpoint string) *v1b
 	k.Address, k.Port, k.HealthzPort = in.Gateway().String(), 0, new(int32(0))
 	k.MakeIPTablesUtilChains = new(false) // the firewall is the test host's
 	k.TLSCertFile, k.TLSPrivateKeyFile, k.Authentication.X509.ClientCAFile = cfg.Cert, cfg.Key, cfg.ClientCA
+	if cfg.Options.ReservedCPUs != "" {
+		k.CPUManagerPolicy, k.ReservedSystemCPUs = "static", cfg.Options.ReservedCPUs
+	}
 	if cfg.Options.Bootstrap {
 		k.TLSCertFile, k.TLSPrivateKeyFile = "", ""
 		k.RotateCertificates, k.ServerTLSBootstrap = true, true
