@@ -92,7 +92,7 @@ func TestUpstreamStillRuns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close()
+	t.Cleanup(func() { _ = l.Close() })
 	if _, err := LockRootDir(t.Context(), dir); !errors.Is(err, ErrRunning) || !strings.Contains(err.Error(), "stop the upstream kubelet") {
 		t.Errorf("got %v, want %v", err, ErrRunning)
 	}
