@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,7 +44,7 @@ func (extension) OpenAPIV3() map[string][]byte {
 type fixture struct {
 	*Service
 
-	builds int // of built-in documents
+	builds atomic.Int64 // of built-in documents
 }
 
 func newFixture(dir, build string, diskFull bool) *fixture {
@@ -51,7 +52,7 @@ func newFixture(dir, build string, diskFull bool) *fixture {
 	service := new(restful.WebService).Path("/api/v1")
 	service.Route(service.GET("/pods").To(func(*restful.Request, *restful.Response) {}).Operation("listPods").Produces("application/json").Returns(http.StatusOK, "OK", pod{}))
 	definitions := func(common.ReferenceCallback) map[string]common.OpenAPIDefinition {
-		f.builds++
+		f.builds.Add(1)
 		return map[string]common.OpenAPIDefinition{"Pod": {Schema: *spec.StringProperty().WithDescription("a pod of " + build)}}
 	}
 	info := &spec.Info{InfoProps: spec.InfoProps{Title: "test", Version: "1"}}
@@ -88,7 +89,7 @@ func (f *fixture) url(t *testing.T, name string) string {
 }
 
 // check requests each document twice, and compares the number of builds so far.
-func (f *fixture) check(t *testing.T, wantBuilds int) {
+func (f *fixture) check(t *testing.T, wantBuilds int64) {
 	t.Helper()
 	builtin := "a pod of " + f.cfg.Build
 	for range 2 {
@@ -106,8 +107,8 @@ func (f *fixture) check(t *testing.T, wantBuilds int) {
 			}
 		}
 	}
-	if f.builds != wantBuilds {
-		t.Errorf("got %d builds, want %d", f.builds, wantBuilds)
+	if f.builds.Load() != wantBuilds {
+		t.Errorf("got %d builds, want %d", f.builds.Load(), wantBuilds)
 	}
 }
 
@@ -118,8 +119,8 @@ func files(dir string) []string {
 
 func TestIndexBuildsNothing(t *testing.T) {
 	f := newFixture(t.TempDir(), "1", false)
-	if url := f.url(t, "api/v1"); url == "" || f.builds != 0 || len(files(f.cfg.Dir)) != 0 {
-		t.Errorf("got URL %q after %d builds, with files %v", url, f.builds, files(f.cfg.Dir))
+	if url := f.url(t, "api/v1"); url == "" || f.builds.Load() != 0 || len(files(f.cfg.Dir)) != 0 {
+		t.Errorf("got URL %q after %d builds, with files %v", url, f.builds.Load(), files(f.cfg.Dir))
 	}
 }
 
@@ -193,13 +194,13 @@ func TestPrefetchWaitsForQuiet(t *testing.T) {
 			f.DefinitionsChanged()
 		}
 		synctest.Wait()
-		if f.builds != 0 {
-			t.Errorf("got %d builds while definitions change, want none", f.builds)
+		if f.builds.Load() != 0 {
+			t.Errorf("got %d builds while definitions change, want none", f.builds.Load())
 		}
 		time.Sleep(prefetchDelay)
 		synctest.Wait()
-		if f.builds != 2 {
-			t.Errorf("got %d builds, want 2", f.builds)
+		if f.builds.Load() != 2 {
+			t.Errorf("got %d builds, want 2", f.builds.Load())
 		}
 		f.check(t, 2)
 	})
