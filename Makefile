@@ -120,7 +120,7 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
+test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/kube-proxy $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
 	@./test/runner/run unit integration e2e lifetime guest
 
 test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
@@ -130,7 +130,7 @@ test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hou
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
 
-integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns ## tests of components on real parts (root)
+integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns $(BIN)/tools/kube-proxy ## tests of components on real parts (root)
 	@./test/runner/run integration
 
 e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/released $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog ## black box: the binary, a real containerd, kubectl (root)
@@ -261,9 +261,9 @@ $(BIN)/tools/controlplane: test/harness/controlplane/server/go.mod test/harness/
 	@echo "Building the control plane for the tests (once; about 7 minutes on two cores)"
 	@./test/harness/controlplane/server/build.sh $@
 
-$(BIN)/tools/kubeadm: test/harness/controlplane/server/go.mod
-	@echo "Building kubeadm for the tests (once; about a minute)"
-	@cd test/harness/controlplane/server && $(GOBUILD) -ldflags '-s -w $(KUBEFLAGS)' -o $(abspath $@) k8s.io/kubernetes/cmd/kubeadm
+$(BIN)/tools/kubeadm $(BIN)/tools/kube-proxy: test/harness/controlplane/server/go.mod
+	@echo "Building $(@F) for the tests (once; about a minute)"
+	@cd test/harness/controlplane/server && $(GOBUILD) -ldflags '-s -w $(KUBEFLAGS)' -o $(abspath $@) k8s.io/kubernetes/cmd/$(@F)
 
 # Upstream's test suites and the binaries of their images. The script builds e2e.test last.
 $(BIN)/tools/e2e.test: test/conformance/upstream/go.mod test/conformance/upstream/build.sh

@@ -168,9 +168,12 @@ func (h *Host) Run(ctx context.Context, argv ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
+// NetNSPath returns the path of the running host's network namespace.
+func (h *Host) NetNSPath() string { return filepath.Join("/proc", h.pid, "ns/net") }
+
 // Dial connects to an IP address from the host's network namespace.
 func (h *Host) Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	return testenv.DialIn(filepath.Join("/proc", h.pid, "ns/net"))(ctx, network, address)
+	return testenv.DialIn(h.NetNSPath())(ctx, network, address)
 }
 
 // Logs returns the end of the logs of systemd and of each service.

@@ -1,0 +1,122 @@
+package kubeadm
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
+)
+
+// A Node is a host in the cluster's network. Besides what a systemdhost.Host has to itself, it has
+// its own /mnt and a private overlay of /usr, in which Holdfast's binaries, kubeadm, kubectl, helm
+// and ctr are installed.
+type Node struct {
+	Name    string       // the hostname, and the name of the Node object
+	Address netip.Addr   // the address of eth0
+	Pods    netip.Prefix // the subnet of the node's pods
+
+	host *systemdhost.Host
+}
+
+// nodeSetup takes the host's directory, name and address, and the directory of the binaries. The
+// mounts keep the directories that pods' hostPath volumes create off the outer host.
+const nodeSetup = `dir=$1 name=$2 address=$3 bin=$4
+hostname "$name"; echo "$address $name" >>/etc/hosts
+mkdir "$dir/usr" "$dir/usr.work" "$dir/mnt" /var/lib/home
+mount -t overlay -o "lowerdir=/usr,upperdir=$dir/usr,workdir=$dir/usr.work" usr /usr
+mount -o bind "$dir/mnt" /mnt
+ln -sf "$bin"/holdfast "$bin"/holdfast-kubelet "$bin"/tools/kubeadm "$bin"/tools/kubectl "$bin"/runtime/helm "$bin"/runtime/ctr /usr/bin
+ln -sf holdfast-kubelet /usr/bin/kubelet`
+
+// AddNode boots a host with a running containerd that has the cluster's images. Its kubelet is not
+// started before Init or Join.
+func (c *Cluster) AddNode(ctx context.Context, name string) (*Node, error) {
+	peers := c.nodes
+	n := &Node{Name: name, host: &systemdhost.Host{Dir: filepath.Join(c.config.Dir, "nodes", name)}}
+	n.Address, n.Pods = addresses(len(peers))
+	c.nodes = append(c.nodes, n) // Close also cleans up after a failed boot
+	if err := n.boot(ctx, c.config); err != nil {
+		return nil, fmt.Errorf("start node %s: %w", name, err)
+	}
+	if err := c.network.connect(ctx, n, peers); err != nil {
+		return nil, fmt.Errorf("connect node %s: %w", name, err)
+	}
+	for _, archive := range c.archives {
+		if err := n.Import(ctx, archive); err != nil {
+			return nil, err
+		}
+	}
+	return n, nil
+}
+
+func (n *Node) boot(ctx context.Context, config Config) error {
+	if err := n.host.InstallContainerd(config.bin("runtime"), pauseImage, n.Pods); err != nil {
+		return err
+	}
+	for _, name := range []string{"holdfast-kubelet.service", "holdfast-kubelet.service.d/20-holdfast.conf"} {
+		unit, err := os.ReadFile(filepath.Join(config.Checkout, "deploy", "systemd", name))
+		if err != nil {
+			return err
+		}
+		if err := n.host.Write("/etc/units/"+name, string(unit)); err != nil {
+			return err
+		}
+	}
+	if err := n.host.Boot(ctx); err != nil {
+		return err
+	}
+	if _, err := n.host.Run(ctx, "sh", "-ec", nodeSetup, "setup", n.host.Dir, n.Name, n.Address.String(), config.bin()); err != nil {
+		return err
+	}
+	access, err := config.Registries.Access()
+	if err != nil {
+		return err
+	}
+	// CoreDNS forwards to this resolver, and would detect a loop through the default, 127.0.0.1.
+	resolvConf := "nameserver " + cmp.Or(config.Resolver, gateway) + "\n"
+	return errors.Join(
+		os.WriteFile(n.Path("/etc/resolv.conf"), []byte(resolvConf), 0o644),
+		access.WriteHosts(n.Path("/etc/containerd/certs.d")),
+	)
+}
+
+// kubeadm enables the kubelet and runs a kubeadm command line, which starts it.
+func (n *Node) kubeadm(ctx context.Context, command string) error {
+	_, err := n.Shell(ctx, "systemctl enable holdfast-kubelet\n"+command)
+	return err
+}
+
+// withEnv returns argv with a root login's environment in place of this process's.
+func withEnv(argv []string) []string {
+	return append([]string{"env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/var/lib/home"}, argv...)
+}
+
+// Command returns a command that runs in the node, in this process's working directory.
+func (n *Node) Command(ctx context.Context, argv ...string) *exec.Cmd {
+	return n.host.Command(ctx, withEnv(argv)...)
+}
+
+// Run runs a command in the node and returns its output, which any error also includes.
+func (n *Node) Run(ctx context.Context, argv ...string) (string, error) {
+	return n.host.Run(ctx, withEnv(argv)...)
+}
+
+// Shell is Run for a script, which stops at its first error.
+func (n *Node) Shell(ctx context.Context, script string) (string, error) {
+	return n.Run(ctx, "sh", "-ec", script)
+}
+
+// Import imports an image archive into the node's containerd.
+func (n *Node) Import(ctx context.Context, archive string) error {
+	_, err := n.Run(ctx, "ctr", "--namespace=k8s.io", "images", "import", "--local", archive)
+	return err
+}
+
+// Path returns the path by which the outer host reaches a file of the node.
+func (n *Node) Path(name string) string { return n.host.Path(name) }
