@@ -1,6 +1,7 @@
 package guest
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	_ "embed"
@@ -29,6 +30,14 @@ type DebianConfig struct {
 	Files map[string]string
 	// KernelArgs are added to the kernel's command line, such as systemd.mask=firewalld.service.
 	KernelArgs []string
+	// Arch is amd64, the default, or arm64. An arm64 machine has neither AppArmor nor firewalld.
+	Arch string
+	// CPUs defaults to 2, and MemoryMiB to 3072. The machine has no swap.
+	CPUs, MemoryMiB int
+	// VirtualClock advances the clock of a busy machine by a nanosecond for each instruction, so that
+	// timeouts in the machine depend on neither the emulator's speed nor the host's load. All CPUs
+	// then share one thread of the host, and the time of day falls behind the host's.
+	VirtualClock bool
 }
 
 // NewDebian prepares a machine like a user's host, without starting it: Debian on a persistent root
@@ -42,22 +51,42 @@ func NewDebian(ctx context.Context, cfg DebianConfig) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Machine{cfg: Config{Dir: cfg.Dir, MemoryMiB: 3072}}
-	if m.kernel, err = fetchKernel(ctx, cache); err != nil {
-		return nil, fmt.Errorf("the machine's kernel: %w", err)
+	arch := cmp.Or(cfg.Arch, amd64)
+	m := &Machine{
+		cfg:      Config{Dir: cfg.Dir, MemoryMiB: cmp.Or(cfg.MemoryMiB, 3072)},
+		platform: platforms[arch],
+		cpus:     cmp.Or(cfg.CPUs, defaultCPUs),
+
+		virtualClock: cfg.VirtualClock,
 	}
-	base, err := fetchDebian(ctx, cache, m.kernel)
+	agent := filepath.Join(cfg.Dir, "init")
+	files := map[string]string{"/usr/local/libexec/guest-agent": agent}
+	maps.Copy(files, cfg.Files)
+	var base string
+	switch arch {
+	case amd64:
+		if m.kernel, err = fetchKernel(ctx, cache); err != nil {
+			return nil, fmt.Errorf("the machine's kernel: %w", err)
+		}
+		// Upstream's node tests check the kernel's configuration.
+		config := "config-" + m.kernel.version
+		files["/boot/"+config] = filepath.Join(filepath.Dir(m.kernel.image), config)
+		base, err = fetchDebian(ctx, cache, m.kernel)
+	case arm64:
+		base, m.kernel.image, err = fetchForeignDebian(ctx, cache, arch)
+	default:
+		return nil, fmt.Errorf("invalid architecture %q: want amd64 or arm64", arch)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("install Debian: %w", err)
 	}
-	agent := filepath.Join(cfg.Dir, "init")
-	if err := Compile(ctx, agent, "build", initPackage); err != nil {
+	if err := compile(ctx, arch, agent, "build", initPackage); err != nil {
 		return nil, err
 	}
 	disk := filepath.Join(cfg.Dir, "root.img")
-	argv := []string{"sh", "-ec", "PATH=$PATH:/usr/sbin\n" + diskScript, "disk.sh", disk, base, "/usr/local/libexec/guest-agent", agent}
-	for _, path := range slices.Sorted(maps.Keys(cfg.Files)) {
-		argv = append(argv, path, cfg.Files[path])
+	argv := []string{"sh", "-ec", "PATH=$PATH:/usr/sbin\n" + diskScript, "disk.sh", disk, base}
+	for _, path := range slices.Sorted(maps.Keys(files)) {
+		argv = append(argv, path, files[path])
 	}
 	if os.Geteuid() != 0 {
 		argv = append([]string{"fakeroot"}, argv...)

@@ -32,6 +32,8 @@ const (
 	// bootTimeout bounds a boot and a shutdown. An idle host boots Debian in under a minute.
 	bootTimeout = 15 * time.Minute
 
+	defaultCPUs = 2
+
 	initPackage = "github.com/holdfast-dev/holdfast/test/guest/init"
 )
 
@@ -55,9 +57,13 @@ type Config struct {
 // A Machine is one virtual machine. It is not safe for concurrent use.
 type Machine struct {
 	cfg        Config
+	platform   platform
+	cpus       int
 	kernel     kernel
 	qemuArgs   []string // the root file system and the network
 	kernelArgs []string
+
+	virtualClock bool // see DebianConfig
 
 	// Set while the machine is running:
 	qemu    *exec.Cmd
@@ -76,7 +82,7 @@ func New(ctx context.Context, cfg Config) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Machine{cfg: cfg}
+	m := &Machine{cfg: cfg, platform: platforms[amd64], cpus: defaultCPUs}
 	if m.kernel, err = fetchKernel(ctx, cache); err != nil {
 		return nil, fmt.Errorf("the machine's kernel: %w", err)
 	}
@@ -120,13 +126,17 @@ func cacheDir() (string, error) {
 	return filepath.Join(user, "holdfast-guest"), err
 }
 
-// Compile builds a static binary for the machine with "go build", or a package's tests with "go
+// Compile builds a static binary for an amd64 machine with "go build", or a package's tests with "go
 // test -c".
 func Compile(ctx context.Context, program string, args ...string) error {
+	return compile(ctx, amd64, program, args...)
+}
+
+func compile(ctx context.Context, arch, program string, args ...string) error {
 	// Without debug information the binary is faster to link, copy and load.
 	words := append(append([]string{}, args[:len(args)-1]...), "-ldflags=-s -w", "-o", program, args[len(args)-1])
 	cmd := exec.CommandContext(ctx, "go", words...)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOARCH="+arch)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("go %s: %w\n%s", strings.Join(words, " "), err, out)
 	}
@@ -154,7 +164,7 @@ func (m *Machine) Boot(ctx context.Context) error {
 		return err
 	}
 	defer log.Close()
-	cmd := exec.CommandContext(ctx, "qemu-system-x86_64", append(m.arguments(), "-append", m.parameters("loglevel=5"),
+	cmd := exec.CommandContext(ctx, m.platform.qemu, append(m.arguments(), "-append", m.parameters("loglevel=5"),
 		"-chardev", "file,id=console,append=on,path="+m.ConsoleLog(), "-serial", "chardev:console",
 		"-chardev", "stdio,id=control,signal=off", "-device", "virtio-serial-pci",
 		"-device", "virtserialport,chardev=control,name="+wire.Port)...)
@@ -205,8 +215,14 @@ func read(from io.Reader, to chan<- wire.Answer, wait func()) {
 func (m *Machine) arguments() []string {
 	args := []string{
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none",
-		"-accel", "tcg,thread=multi", "-cpu", "Nehalem", "-smp", "2", "-m", strconv.Itoa(m.cfg.MemoryMiB),
+		"-machine", m.platform.machine, "-cpu", m.platform.cpu,
+		"-smp", strconv.Itoa(m.cpus), "-m", strconv.Itoa(m.cfg.MemoryMiB),
 		"-kernel", m.kernel.image, "-device", "virtio-rng-pci",
+	}
+	if m.virtualClock {
+		args = append(args, "-accel", "tcg,thread=single", "-icount", "shift=0")
+	} else {
+		args = append(args, "-accel", "tcg,thread=multi")
 	}
 	args = append(args, m.qemuArgs...)
 	for i := range m.cfg.Disks {
@@ -225,11 +241,11 @@ func (m *Machine) parameters(more string) string {
 	}
 	// A boot under qemu 7.2 has locked up in the cipher self-tests, at an instruction that the
 	// kernel patches while the other CPU may be executing it.
-	const needed = "console=ttyS0 panic=-1 cryptomgr.notests"
+	const needed = "panic=-1 cryptomgr.notests"
 	// These options, and a CPU without AVX, save a tenth of the emulation time. With two CPUs the
 	// kernel would distrust the TSC and query an emulated device on every clock read.
 	const faster = "tsc=reliable mitigations=off init_on_alloc=0 nokaslr norandmaps audit=0"
-	return strings.Join(append([]string{needed, faster, disks, more}, m.kernelArgs...), " ")
+	return strings.Join(append([]string{"console=" + m.platform.console, needed, faster, disks, more}, m.kernelArgs...), " ")
 }
 
 // withConsole appends the tail of the console log to an error.

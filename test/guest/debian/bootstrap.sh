@@ -3,6 +3,8 @@
 out=$1 suite=$2 mirror=$3 modules=$4
 
 packages=systemd-sysv,udev,dbus,kmod,procps,systemd-resolved,apparmor,firewalld,nftables,iptables,iproute2,curl,ca-certificates
+# The images of the conformance tests are built from these.
+packages=$packages,busybox-static,netcat-openbsd
 
 mmdebstrap --quiet --variant=apt --format=tar --include="$packages" \
 	--dpkgopt=force-unsafe-io --dpkgopt='path-exclude=/usr/share/locale/*' \
