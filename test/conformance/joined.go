@@ -22,6 +22,9 @@ const hostEnv = "HOLDFAST_CONFORMANCE_HOST"
 // address is the node's address in its private network namespace.
 const address = "198.18.0.1"
 
+// joinedPods is the pod network of the joined node.
+var joinedPods = netip.MustParsePrefix("10.100.0.0/24")
+
 // hostSetup sets the host's address to $0 and its name to $1. Its uplink ends in an empty
 // network namespace. The Summary API test expects a megabyte of traffic on it.
 const hostSetup = `hostname $1; echo "$0 $1" >>/etc/hosts; mkdir /var/lib/manifests
@@ -70,7 +73,7 @@ func RunInHost(ctx context.Context, runtimeDir, logFile string, argv []string) (
 	}
 	host := &systemdhost.Host{Dir: dir}
 	defer func() { err = errors.Join(err, host.CutPower(ctx), os.RemoveAll(dir)) }()
-	if err := host.InstallContainerd(runtimeDir, pauseImage, netip.MustParsePrefix("10.100.0.0/24")); err != nil {
+	if err := host.InstallContainerd(runtimeDir, pauseImage, joinedPods); err != nil {
 		return err
 	}
 	if err := host.Boot(ctx); err != nil {

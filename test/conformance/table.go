@@ -13,6 +13,9 @@ import (
 // notRun is the state of a row that has no recorded result.
 const notRun = "not run"
 
+// passStates are the states of a row that passes. They name the node on which it runs.
+var passStates = []string{"pass", "pass: joined", "pass: guest", "pass: joined guest"}
+
 // A Row is an upstream test, or a family of tests that differ in one parameter.
 type Row struct {
 	Group    string // number and name: "05 ordering: init, sidecar"
@@ -23,6 +26,9 @@ type Row struct {
 	// Joined selects a node joined to a control plane instead of a standalone node.
 	// Only the node suite uses it, and tries its excluded tests there.
 	Joined bool
+	// Guest selects the emulated machine of test/guest, for a test of the node suite that
+	// needs its kernel or its CPUs.
+	Guest bool
 
 	pattern *regexp.Regexp
 }
@@ -37,8 +43,8 @@ func (r *Row) Number() string {
 }
 
 // ReadTable parses a table. Each line has four tab-separated fields: group, location,
-// state ("pass", "pass: joined", "not run" or "out: REASON") and test. Lines that
-// start with "#" are comments.
+// state and test. The state is "pass", "pass: joined", "pass: guest", "pass: joined guest",
+// "not run" or "out: REASON". Lines that start with "#" are comments.
 func ReadTable(from io.Reader) ([]*Row, error) {
 	var rows []*Row
 	var errs []error
@@ -69,12 +75,14 @@ func parseRow(text string) (*Row, error) {
 		return nil, fmt.Errorf("got %d fields, want group, location, state and test separated by tabs", len(fields))
 	}
 	state := fields[2]
-	row := &Row{Group: fields[0], Location: fields[1], Test: fields[3], Joined: state != "pass"}
+	row := &Row{Group: fields[0], Location: fields[1], Test: fields[3]}
 	switch reason, out := strings.CutPrefix(state, "out: "); {
 	case out && reason != "", state == notRun:
-		row.Excluded = reason
-	case state != "pass" && state != "pass: joined":
-		return nil, fmt.Errorf(`invalid state %q: want "pass", "pass: joined", "not run" or "out: REASON"`, state)
+		row.Excluded, row.Joined = reason, true
+	case slices.Contains(passStates, state):
+		row.Joined, row.Guest = strings.Contains(state, "joined"), strings.Contains(state, "guest")
+	default:
+		return nil, fmt.Errorf(`invalid state %q: want one of %q, "not run" or "out: REASON"`, state, passStates)
 	}
 	parts := strings.Split(row.Test, "…")
 	for i := range parts {

@@ -54,6 +54,7 @@ type options struct {
 	procs                                    int
 	timeout                                  time.Duration
 	all, keep, quick, counts, joined, resume bool
+	guest                                    guestMode
 
 	bin   string         // absolute path of the built binaries
 	disks map[string]any // the section disks of the node's configuration
@@ -82,6 +83,7 @@ func parseFlags() options {
 	flag.BoolVar(&o.counts, "counts", false, "only print the tables' counts, for test/conformance/README.md")
 	flag.BoolVar(&o.quick, "quick", false, "skip the tests that upstream marks as slow")
 	flag.BoolVar(&o.joined, "joined", false, "node suite: run every test on the joined node")
+	flag.Var(&o.guest, "guest", "node suite: which tests run in the emulated guest: listed, all or none (default listed)")
 	flag.StringVar(&o.root, "root", "", "node suite: reuse the node that -keep left in this root directory")
 	flag.BoolVar(&o.keep, "keep", false, "node suite: leave the node running and print how to remove it")
 	flag.Usage = func() {
@@ -138,15 +140,15 @@ func run(ctx context.Context, o options) (err error) {
 
 // suites returns the suites that this process runs.
 func (o options) suites() ([]string, error) {
-	nodeOnly := o.joined || o.keep || o.root != ""
+	nodeOnly := o.joined || o.guest == guestAll || o.keep || o.root != ""
 	switch {
 	case o.suite != "" && tables[o.suite] == "":
 		return nil, fmt.Errorf("invalid -suite %q: want node, cluster, netpol or storage", o.suite)
 	case selectors[o.suite] != nil && nodeOnly:
-		return nil, errors.New("-joined, -keep and -root apply only to -suite node")
+		return nil, errors.New("-joined, -guest all, -keep and -root apply only to -suite node")
 	case selectors[o.suite] != nil:
 		return []string{o.suite}, nil
-	case o.suite == nodeSuite, nodeOnly, conformance.InHost():
+	case o.suite == nodeSuite, nodeOnly, conformance.InHost(), conformance.InGuest():
 		return []string{nodeSuite}, nil
 	}
 	return []string{nodeSuite, clusterSuite, netpolSuite, storageSuite}, nil

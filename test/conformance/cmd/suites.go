@@ -13,32 +13,6 @@ import (
 	"github.com/holdfast-dev/holdfast/test/conformance"
 )
 
-// runNodeSuite runs each row on the standalone node or on the joined node. For the
-// latter it runs this command again in a systemd host.
-func runNodeSuite(ctx context.Context, o options, rows []*conformance.Row) (err error) {
-	var standalone, joined []*conformance.Row
-	for _, r := range rows {
-		if r.Joined || o.joined {
-			joined = append(joined, r)
-		} else {
-			standalone = append(standalone, r)
-		}
-	}
-	joinedOut := filepath.Join(o.out, "joined")
-	if conformance.InHost() {
-		o.out = joinedOut
-		return runNodeRows(ctx, o, joined)
-	}
-	if len(standalone) > 0 {
-		err = runNodeRows(ctx, o, standalone)
-	}
-	if slices.ContainsFunc(joined, o.runs) {
-		fmt.Fprintln(os.Stderr, "starting a host with systemd, a control plane and a node")
-		err = errors.Join(err, conformance.RunInHost(ctx, filepath.Join(o.bin, "runtime"), filepath.Join(joinedOut, "node.log"), os.Args))
-	}
-	return err
-}
-
 func runNodeRows(ctx context.Context, o options, rows []*conformance.Row) error {
 	runner, listed, err := listTests(ctx, o, "e2e_node.test", "--start-services=false", "--stop-services=false")
 	if err != nil {
