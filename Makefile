@@ -153,7 +153,10 @@ lifetime: build $(BIN)/tools/released ## an operator's steps and accidents in ra
 ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts leave nothing in the node: hours (root; HOLDFAST_AGEING_PODS=5000)
 	@./test/runner/run ageing
 
-conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster|netpol|storage GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1)
+# Only the kubeadm suite needs these.
+FOR_KUBEADM := $(if $(filter-out kubeadm,$(SUITE)),,images $(addprefix $(BIN)/tools/,kubeadm kube-proxy coredns))
+
+conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) $(FOR_KUBEADM) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster|kubeadm|netpol|storage GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1)
 	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' $(if $(RESUME),-resume)
 
 guest-test: build $(NFPM) ## tests in emulated machines: cgroup v2, quota, power cut, the deb on Debian (no root)

@@ -38,7 +38,7 @@ type Access struct {
 	Endpoint   string // CRI endpoint
 	Host       string // API server URL
 	Token      string // an administrator's bearer token
-	Kubeconfig string // path of a kubeconfig with Host and Token; standalone nodes only
+	Kubeconfig string // path of an administrator's kubeconfig; not for a Joined node
 }
 
 // testHandler is the runtime handler that the RuntimeClass tests require.

@@ -62,6 +62,14 @@ func contentOf(image ociimage.Image) (content, error) {
 
 // Mirror starts a registry that serves the images. The caller must close it.
 func Mirror(ctx context.Context, images []ociimage.Image) (*httptest.Server, error) {
+	handler, err := newRegistry(ctx, images)
+	if err != nil {
+		return nil, err
+	}
+	return httptest.NewServer(handler), nil
+}
+
+func newRegistry(ctx context.Context, images []ociimage.Image) (http.Handler, error) {
 	handler := registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)))
 	for _, image := range images {
 		c, err := contentOf(image)
@@ -74,7 +82,7 @@ func Mirror(ctx context.Context, images []ociimage.Image) (*httptest.Server, err
 			}
 		}
 	}
-	return httptest.NewServer(handler), nil
+	return handler, nil
 }
 
 func push(ctx context.Context, handler http.Handler, ref string, c content) error {

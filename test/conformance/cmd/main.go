@@ -35,16 +35,20 @@ the checkout; "make conformance" builds what it needs.
 const (
 	nodeSuite    = "node"
 	clusterSuite = "cluster"
+	kubeadmSuite = "kubeadm"
 	netpolSuite  = "netpol"
 	storageSuite = "storage"
 )
 
 // tables maps each suite to its table in test/conformance.
-var tables = map[string]string{nodeSuite: "tests.tsv", clusterSuite: "cluster.tsv", netpolSuite: "netpol.tsv", storageSuite: "storage.tsv"}
+var tables = map[string]string{
+	nodeSuite: "tests.tsv", clusterSuite: "cluster.tsv", kubeadmSuite: "kubeadm.tsv", netpolSuite: "netpol.tsv", storageSuite: "storage.tsv",
+}
 
 // selectors maps each suite of e2e.test to the pattern of its tests' names.
 var selectors = map[string]*regexp.Regexp{
 	clusterSuite: regexp.MustCompile(`\[Conformance\]`),
+	kubeadmSuite: regexp.MustCompile(`\[Conformance\]`),
 	netpolSuite:  regexp.MustCompile(`\[Feature:NetworkPolicy\]`),
 	storageSuite: regexp.MustCompile(`PersistentVolumes-local |^External Storage `),
 }
@@ -72,7 +76,7 @@ func main() {
 
 func parseFlags() options {
 	var o options
-	flag.StringVar(&o.suite, "suite", "", "node, cluster, netpol or storage (default all)")
+	flag.StringVar(&o.suite, "suite", "", "node, cluster, kubeadm, netpol or storage (default all)")
 	flag.StringVar(&o.groups, "groups", "", "group numbers, such as 05,06 (default all)")
 	flag.StringVar(&o.focus, "focus", "", "regular expression that selects tests by name or location (default all)")
 	flag.StringVar(&o.out, "out", filepath.Join("dist", "conformance"), "directory for reports and logs")
@@ -143,7 +147,7 @@ func (o options) suites() ([]string, error) {
 	nodeOnly := o.joined || o.guest == guestAll || o.keep || o.root != ""
 	switch {
 	case o.suite != "" && tables[o.suite] == "":
-		return nil, fmt.Errorf("invalid -suite %q: want node, cluster, netpol or storage", o.suite)
+		return nil, fmt.Errorf("invalid -suite %q: want node, cluster, kubeadm, netpol or storage", o.suite)
 	case selectors[o.suite] != nil && nodeOnly:
 		return nil, errors.New("-joined, -guest all, -keep and -root apply only to -suite node")
 	case selectors[o.suite] != nil:
@@ -151,7 +155,7 @@ func (o options) suites() ([]string, error) {
 	case o.suite == nodeSuite, nodeOnly, conformance.InHost(), conformance.InGuest():
 		return []string{nodeSuite}, nil
 	}
-	return []string{nodeSuite, clusterSuite, netpolSuite, storageSuite}, nil
+	return []string{nodeSuite, clusterSuite, netpolSuite, storageSuite, kubeadmSuite}, nil
 }
 
 func readTable(suite string) ([]*conformance.Row, error) {

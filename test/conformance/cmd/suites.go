@@ -36,8 +36,8 @@ func runNodeRows(ctx context.Context, o options, rows []*conformance.Row) error 
 	})
 }
 
-// runClusterSuite runs rows, a selection of a suite's table, on a standalone node. To do so it
-// runs this command again in a private network namespace.
+// runClusterSuite runs rows, a selection of a suite's table, on a standalone node or a kubeadm
+// cluster. To do so it runs this command again in a private network namespace.
 func runClusterSuite(ctx context.Context, o options, suite string, table, rows []*conformance.Row) error {
 	if !conformance.InNetns() {
 		return conformance.RunInNetns(ctx, slices.Concat(os.Args[1:], []string{"-suite", suite}))
@@ -93,7 +93,7 @@ func (s e2eSuite) run(ctx context.Context, o options, table, rows []*conformance
 		if err != nil {
 			return report, err
 		}
-		err = withNode(ctx, o, images, network.ResolvConf, func(node conformance.Access) (err error) {
+		test := func(node conformance.Access) (err error) {
 			if s.prepare != nil {
 				stop, err := s.prepare(ctx, node)
 				if err != nil {
@@ -103,7 +103,13 @@ func (s e2eSuite) run(ctx context.Context, o options, table, rows []*conformance
 			}
 			report, err = runner.Run(ctx, specs, []string{"--kubeconfig=" + node.Kubeconfig, "--kubectl-path=" + o.tool("kubectl")})
 			return err
-		})
+		}
+		if s.name == kubeadmSuite {
+			fmt.Fprintln(os.Stderr, "starting a cluster of two nodes with kubeadm")
+			err = (&conformance.Kubeadm{Checkout: filepath.Dir(o.bin), LogDir: o.out}).Run(ctx, images, test)
+		} else {
+			err = withNode(ctx, o, images, network.ResolvConf, test)
+		}
 		return report, err
 	})
 }
