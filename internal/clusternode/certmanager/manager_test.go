@@ -26,9 +26,9 @@ import (
 	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes/fake"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/test/fakes/fakewatch"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -138,7 +138,7 @@ func (w *world) logged() string {
 
 func newWorld(t *testing.T, dir string) *world {
 	return &world{
-		t: t, dir: dir, api: fake.NewClientset().CertificatesV1().CertificateSigningRequests(),
+		t: t, dir: dir, api: fakewatch.NewClientset().CertificatesV1().CertificateSigningRequests(),
 		auth: newCA(t), life: 10 * time.Hour, addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")},
 	}
 }

@@ -26,6 +26,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/kubeapitest"
+	"github.com/holdfast-dev/holdfast/test/fakes/fakewatch"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -45,7 +46,7 @@ type world struct {
 func run(t *testing.T, body func(t *testing.T, w *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		account := &v1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "default", UID: "account"}}
-		w := &world{t: t, api: fake.NewClientset(account), events: record.NewFakeRecorder(100)}
+		w := &world{t: t, api: fakewatch.NewClientset(account), events: record.NewFakeRecorder(100)}
 		w.api.PrependReactor("*", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
