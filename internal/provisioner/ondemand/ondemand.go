@@ -246,8 +246,11 @@ func (p *Provisioner) observe(ctx context.Context) ([]*pool, []*volume) {
 	pvs, claims := p.objects()
 	volumes := join(pools, pvs, claims)
 	for _, v := range volumes {
-		if v.pv != nil && v.dir != nil && v.dir.Err == nil {
+		switch {
+		case v.pv != nil && v.dir != nil && v.dir.Err == nil:
 			v.stale = checkPV(p.tenancy, v.pv, v.claim, v.dirName, v.dir.Record)
+		case v.pv != nil && v.dir == nil:
+			v.successor = successor(p.tenancy, v.pv, volumes)
 		}
 	}
 	return pools, volumes

@@ -35,6 +35,8 @@ type volume struct {
 	stale *lifecycle.StaleError
 	// moved indicates that the path of pv is where dir was before its pool was moved.
 	moved bool
+	// successor names the volume that holds newer data for the claim of pv, whose directory is gone.
+	successor string
 }
 
 // hostPath returns the path that pods mount. The volume must have a pool.

@@ -123,6 +123,20 @@ func retainer(node lifecycle.Node, claim *corev1.PersistentVolumeClaim, pools []
 	return nil
 }
 
+// successor returns the name of a volume without a PersistentVolume whose data belongs to the name of
+// pv's claim, or "".
+func successor(node lifecycle.Node, pv *corev1.PersistentVolume, volumes []*volume) string {
+	for _, v := range volumes {
+		if v.orphaned() && node.Keeps(tenant(v.dirName, v.dir.Record), pv) {
+			return v.name
+		}
+	}
+	return ""
+}
+
+// orphaned reports whether v is a directory in the pool that no API object refers to.
+func (v *volume) orphaned() bool { return v.pv == nil && v.claim == nil && v.dir != nil && !v.deleted }
+
 // Reserved returns the path of a directory whose data is for a pending claim, or "". It is as of the
 // last sync.
 func (p *Provisioner) Reserved(claim *corev1.PersistentVolumeClaim) (path string) {
@@ -140,7 +154,7 @@ func (p *Provisioner) Reserved(claim *corev1.PersistentVolumeClaim) (path string
 func orphans(volumes []*volume) map[string]lifecycle.Tenant {
 	tenants := map[string]lifecycle.Tenant{}
 	for _, v := range volumes {
-		if v.pv == nil && v.claim == nil && v.dir != nil && !v.deleted {
+		if v.orphaned() {
 			tenants[v.hostPath()] = tenant(v.dirName, v.dir.Record)
 		}
 	}

@@ -67,10 +67,7 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 	case status.State == lifecycle.StateVanished && v.pool == nil:
 		status.Code, status.Hint = health.VolumeVanished, "restore its class in directoryClassMap; or, if the directory is another node's, "+node.UnbindHint(v.pv)
 	case status.State == lifecycle.StateVanished && v.pool.err == nil:
-		status.Code, status.Hint = health.VolumeVanished, node.UnbindHint(v.pv)+"; or put the directory back"
-		if v.pool.hasDeleted(v.name) {
-			status.Hint = fmt.Sprintf(`run "%s undelete %s"; or %s`, command(node), v.name, node.UnbindHint(v.pv))
-		}
+		status.Code, status.Hint = health.VolumeVanished, v.vanishedHint(node)
 	case status.State == lifecycle.StateTrash:
 		status.Owner = v.dir.Claim
 	case status.State == lifecycle.StateHeld && v.dir.Err == nil:
@@ -84,6 +81,23 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 		status.Hint = "enable the filesystem's quotas again or, if the volume was copied, move its pool, which gives each volume a new quota"
 	}
 	return status
+}
+
+// vanishedHint is the remedy for a PersistentVolume whose directory is not in its pool. What gives
+// the claim its newest data comes first.
+func (v *volume) vanishedHint(node lifecycle.Node) string {
+	unbind, undelete := node.UnbindHint(v.pv), fmt.Sprintf(`run "%s undelete %s"`, command(node), v.name)
+	if v.successor != "" {
+		unbind += ": the claim then gets its newer data, volume " + v.successor
+	}
+	switch {
+	case !v.pool.hasDeleted(v.name):
+		return unbind + "; or put the directory back"
+	case v.successor != "":
+		return unbind + "; or, for the older data, " + undelete
+	default:
+		return undelete + "; or " + unbind
+	}
 }
 
 func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {

@@ -267,3 +267,42 @@ func TestUndelete(t *testing.T) {
 		})
 	}
 }
+
+// A backup brings back a claim that has since been deleted, and perhaps created again.
+func TestRemedyPrefersNewerData(t *testing.T) {
+	for name, tc := range map[string]struct {
+		newer         *dirpool.Record
+		first, second string
+	}{
+		"no other data":    {nil, "undelete pvc-data", "unbind pvc-data"},
+		"newer data":       {&dirpool.Record{Claim: "default/data"}, "unbind pvc-data", "undelete pvc-data"},
+		"data given up":    {&dirpool.Record{Claim: "default/data", Released: true}, "undelete pvc-data", "unbind pvc-data"},
+		"of another claim": {&dirpool.Record{Claim: "default/other"}, "undelete pvc-data", "unbind pvc-data"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			class := smallPool(t)
+			synctest.Test(t, func(t *testing.T) {
+				n := startSingleNode(t, class, assignedClaim("data", "1Mi"))
+				restored := n.pv(t, "data")
+				n.deleteWithData(t, "data", "old")
+				if r := tc.newer; r != nil {
+					r.ClaimUID, r.Bytes = "next", mebibyte
+					must(t, class.Pool().Import(t.Context(), "pvc-next", *r, dirpool.QuotaNever, func(dir string) error {
+						writeMarker(t, dir, "new")
+						return nil
+					}))
+				}
+				must(t, n.client.Tracker().Add(restored))
+				settle()
+				entries := n.Entries()
+				i := slices.IndexFunc(entries, func(s lifecycle.Status) bool { return s.Code == health.VolumeVanished })
+				if i < 0 {
+					t.Fatalf("got %+v, want a vanished volume", entries)
+				}
+				first, second, _ := strings.Cut(entries[i].Hint, "; ")
+				wantText(t, first, `"holdfast disks `+tc.first+`"`)
+				wantText(t, second, `"holdfast disks `+tc.second+`"`)
+			})
+		})
+	}
+}
