@@ -2,8 +2,10 @@ package provisionercmd
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -12,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	helpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -21,13 +24,12 @@ import (
 func newDisksUnbind(m *host) *cobra.Command {
 	return &cobra.Command{
 		Use:   "unbind VOLUME",
-		Short: "Delete a stale PersistentVolume and its claim, without erasing anything",
+		Short: "Delete a stale PersistentVolume and replace its claim, without erasing anything",
 		Long: `Deletes a PersistentVolume that "holdfast status" reports as stale, or whose directory
-is gone, along with its claim. No data is erased. Other PersistentVolumes are rejected.
+is gone. No data is erased. Other PersistentVolumes are rejected.
 
-The claim's pods are deleted too if a controller will recreate them; the others wait.
-A claim that is then created again gets the data that is kept for its name, or else an
-empty volume.`,
+Its claim is replaced by an unbound one, which gets the data that is kept for its name,
+or else an empty volume. The claim's pods are deleted if a controller will recreate them.`,
 		Example: "  holdfast disks unbind local-pv-1a2b3c4d",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -71,8 +73,12 @@ empty volume.`,
 // unbind deletes the claim first. A claim that outlives its PersistentVolume may be given the data,
 // and its deletion would then count as giving that up.
 func unbind(ctx context.Context, api typedv1.CoreV1Interface, pv *corev1.PersistentVolume, out io.Writer) error {
-	if ref := pv.Spec.ClaimRef; ref != nil {
-		if err := deleteClaim(ctx, api, ref, pv.Name, out); err != nil {
+	claim, err := boundClaim(ctx, api, pv)
+	if err != nil {
+		return err
+	}
+	if claim != nil {
+		if err := deleteClaim(ctx, api, claim, out); err != nil {
 			return err
 		}
 	}
@@ -80,18 +86,31 @@ func unbind(ctx context.Context, api typedv1.CoreV1Interface, pv *corev1.Persist
 		return fmt.Errorf("delete PersistentVolume %s: %w", pv.Name, err)
 	}
 	fmt.Fprintf(out, "PersistentVolume %s is deleted\n", pv.Name)
+	if claim == nil || claim.DeletionTimestamp != nil || lifecycle.Ephemeral(claim) {
+		return nil
+	}
+	if err := recreateClaim(ctx, api, claim); err != nil {
+		return fmt.Errorf("create claim %s/%s again: %w; create it manually", claim.Namespace, claim.Name, err)
+	}
+	fmt.Fprintf(out, "claim %s/%s is created again\n", claim.Namespace, claim.Name)
 	return nil
 }
 
-// deleteClaim deletes the claim of that name if it is bound to volume. It does not wait for the
-// claim's pods, which cannot have started, and which may be static.
-func deleteClaim(ctx context.Context, api typedv1.CoreV1Interface, ref *corev1.ObjectReference, volume string, out io.Writer) error {
-	claims := api.PersistentVolumeClaims(ref.Namespace)
-	claim, err := claims.Get(ctx, ref.Name, metav1.GetOptions{})
-	if err != nil || claim.Spec.VolumeName != volume {
-		return ignoreGone(err)
+// boundClaim returns the claim that pv names if that is bound to pv, or else nil.
+func boundClaim(ctx context.Context, api typedv1.CoreV1Interface, pv *corev1.PersistentVolume) (claim *corev1.PersistentVolumeClaim, err error) {
+	if ref := pv.Spec.ClaimRef; ref != nil {
+		claim, err = api.PersistentVolumeClaims(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+		if err != nil || claim.Spec.VolumeName != pv.Name {
+			return nil, ignoreGone(err)
+		}
 	}
-	pods, err := api.Pods(ref.Namespace).List(ctx, metav1.ListOptions{})
+	return claim, nil
+}
+
+// deleteClaim does not wait for the claim's pods, which cannot have started, and which may be static.
+func deleteClaim(ctx context.Context, api typedv1.CoreV1Interface, claim *corev1.PersistentVolumeClaim, out io.Writer) error {
+	claims := api.PersistentVolumeClaims(claim.Namespace)
+	pods, err := api.Pods(claim.Namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list pods: %w", err)
 	}
@@ -113,6 +132,38 @@ func deleteClaim(ctx context.Context, api typedv1.CoreV1Interface, ref *corev1.O
 		fmt.Fprintf(out, "pod %s/%s is deleted\n", pod.Namespace, pod.Name)
 	}
 	return nil
+}
+
+// recreateClaim creates an unbound copy of a deleted claim, unless a manifest or a StatefulSet has
+// been quicker. Helm would do so only at the next upgrade, and nothing would for kubectl.
+func recreateClaim(ctx context.Context, api typedv1.CoreV1Interface, old *corev1.PersistentVolumeClaim) error {
+	claim := &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: old.Namespace, Name: old.Name, Labels: old.Labels, Annotations: maps.Clone(old.Annotations), OwnerReferences: old.OwnerReferences,
+		},
+		Spec: old.Spec,
+	}
+	claim.Spec.VolumeName = ""
+	for _, key := range []string{
+		helpers.AnnBindCompleted, helpers.AnnBoundByController, helpers.AnnSelectedNode,
+		helpers.AnnStorageProvisioner, helpers.AnnBetaStorageProvisioner, lifecycle.AnnRecover,
+	} {
+		delete(claim.Annotations, key)
+	}
+	claims := api.PersistentVolumeClaims(old.Namespace)
+	claim, err := claims.Create(ctx, claim, metav1.CreateOptions{})
+	if apierrors.IsAlreadyExists(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	// The fields return to their managers, whose next server-side apply would otherwise conflict.
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": claim.UID, "managedFields": old.ManagedFields}})
+	if err == nil {
+		_, err = claims.Patch(ctx, claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	}
+	return ignoreGone(err)
 }
 
 // recreatedWith reports whether pod uses a claim and has a controller that replaces it.

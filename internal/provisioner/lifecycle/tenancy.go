@@ -180,7 +180,7 @@ func (n Node) CheckOrigin(pv *v1.PersistentVolume) *StaleError {
 // UnbindHint says how to get rid of a PV that has no data of its own, and of its claim.
 func (n Node) UnbindHint(pv *v1.PersistentVolume) string {
 	if n.Standalone {
-		return fmt.Sprintf(`run "holdfast disks unbind %s" to delete the PersistentVolume and its claim, which erases nothing`, pv.Name)
+		return fmt.Sprintf(`run "holdfast disks unbind %s" to delete the PersistentVolume and replace its claim, which erases nothing`, pv.Name)
 	}
 	return "delete the claim, if it exists, and then the PersistentVolume, which erases nothing"
 }

@@ -220,8 +220,12 @@ func eventUID(pod *v1.Pod) types.UID {
 
 // unschedulableHint returns the remedy for the scheduler's message.
 func unschedulableHint(message string) string {
-	if strings.Contains(message, "cannot allocate all claims") {
+	switch {
+	case strings.Contains(message, "cannot allocate all claims"):
 		return "check that the devices' driver runs, and compare the node's ResourceSlices and DeviceTaintRules with its ResourceClaims"
+	case strings.Contains(message, "persistentvolumeclaim") && strings.Contains(message, "not found"):
+		return "create the claim, or correct the pod's claimName; Helm creates a chart's deleted claim at the next upgrade"
+	default:
+		return "check the pod's requests, node selector, tolerations and claims"
 	}
-	return "check the pod's requests, node selector, tolerations and claims"
 }
