@@ -44,11 +44,10 @@ func violated(i invariant, format string, args ...any) *violation {
 
 // A history is what one application has acknowledged.
 type history struct {
-	claim    int      // as in model.claims
-	records  []string // of that claim
-	returned []int    // deleted claims that a restore has brought back
-	process  string   // the last that served
-	mayWait  bool     // for a remedy, since the API lost track of its claim
+	claim   int      // as in model.claims
+	records []string // of that claim
+	process string   // the last that served
+	mayWait bool     // for a remedy, since the API lost track of its claim
 }
 
 // A response is what an application serves.
@@ -64,11 +63,14 @@ type checker struct {
 	host      *host
 	model     *model
 	histories map[string]*history
-	written   int // records of all applications
+	// merged has, by application, the pairs of a claim and a deleted one that a restore put in its
+	// place. Their records may be on one volume from then on.
+	merged  map[string][][2]int
+	written int // records of all applications
 }
 
 func newChecker(h *host, m *model) *checker {
-	c := &checker{host: h, model: m, histories: map[string]*history{}}
+	c := &checker{host: h, model: m, histories: map[string]*history{}, merged: map[string][][2]int{}}
 	for _, a := range apps() {
 		c.histories[a.name] = &history{}
 	}
@@ -124,7 +126,7 @@ func (c *checker) followModel() {
 			*h = history{claim: claim}
 		}
 		if last.returnedClaims != nil {
-			h.returned = append(h.returned, last.returnedClaims[a.name])
+			c.merged[a.name] = append(c.merged[a.name], [2]int{h.claim, last.returnedClaims[a.name]})
 		}
 		h.mayWait = h.mayWait || last.losesAPI && a.class != ""
 	}
@@ -164,6 +166,19 @@ func (c *checker) observe() (serving map[string]response, pending, unsafe *viola
 // record returns the text of a record, or with n = "" the prefix of a claim's records.
 func record(app string, claim int, n string) string { return fmt.Sprintf("%s/%d/%s", app, claim, n) }
 
+// readable returns the claims whose records an application may read.
+func (c *checker) readable(a app) []int {
+	claims := []int{c.histories[a.name].claim}
+	for i := 0; i < len(claims); i++ {
+		for _, pair := range c.merged[a.name] {
+			if j := slices.Index(pair[:], claims[i]); j >= 0 && !slices.Contains(claims, pair[1-j]) {
+				claims = append(claims, pair[1-j])
+			}
+		}
+	}
+	return claims
+}
+
 // checkData checks that an application reads all records of its claim, and no others.
 func (c *checker) checkData(a app, r response) *violation {
 	h := c.histories[a.name]
@@ -172,7 +187,7 @@ func (c *checker) checkData(a app, r response) *violation {
 	}
 	for _, got := range r.Records {
 		isOf := func(claim int) bool { return strings.HasPrefix(got, record(a.name, claim, "")) }
-		if !isOf(h.claim) && !slices.ContainsFunc(h.returned, isOf) {
+		if !slices.ContainsFunc(c.readable(a), isOf) {
 			return violated(noLeak, "claim %s reads the record %s", record(a.name, h.claim, ""), got)
 		}
 	}

@@ -296,7 +296,7 @@ func restoreEmpty(m *model, _ string) []string {
 func reinstall(m *model, _ string) []string {
 	m.mayLackImage = m.registryAway
 	m.last.losesAPI = true
-	return []string{"holdfast uninstall --yes", checkLeftovers, enable}
+	return []string{"holdfast uninstall --yes", checkLeftovers, "mkdir -p " + stagingDir, enable}
 }
 
 // canMove requires that all data is in directories of the root directory, and has a claim that a
