@@ -45,7 +45,7 @@ func (r *results) chart() string {
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	line(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d" font-family="sans-serif" font-size="13" fill=%q>`,
 		chartWidth, chartHeight, textColor)
-	line(`<text x="8" y="20" font-size="15" font-weight="bold">Memory of the node in MiB, without the pods' own processes</text>`)
+	line(`<text x="8" y="20" font-size="15" font-weight="bold">Anonymous memory of the node in MiB, without the pods' own processes</text>`)
 	for v := 0.0; v <= top; v += step {
 		line(`<path d="M%.0f %.1fH%.0f" stroke=%q stroke-opacity="0.3"/>`, plotLeft, y(v), plotRight, textColor)
 		line(`<text x="%.0f" y="%.1f" text-anchor="end">%.0f</text>`, plotLeft-10, y(v)+4, v)

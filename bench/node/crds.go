@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"time"
 
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -16,22 +15,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// crdSettle is the time between the last definition and the measurement. Both contenders have
-// finished their background work by then, and have had two periodic garbage collections.
-const crdSettle = 5 * time.Minute
-
 // A crdSample is the usage of a node without pods that has large CustomResourceDefinitions, each with
 // one object and a watcher.
 type crdSample struct {
 	Rest usage `json:"rest"`
 	// Applied is the memory after a `kubectl apply` and a fetch of OpenAPI v2, and the CPU time of both.
 	Applied usage `json:"applied"`
-}
-
-// An apiContender has a Kubernetes API.
-type apiContender interface {
-	addCRD(ctx context.Context, crd *apiextensionsv1.CustomResourceDefinition) error
-	apply(ctx context.Context, holdfast string) error
 }
 
 // withCRDs measures a contender with CustomResourceDefinitions, if it has an API.
@@ -44,14 +33,14 @@ func (m *meter) withCRDs(ctx context.Context, fail context.CancelCauseFunc) erro
 	if err := m.start(ctx, fail); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, crdSettle+2*stepTimeout)
+	ctx, cancel := context.WithTimeout(ctx, m.job.Method.Rest+2*stepTimeout)
 	defer cancel()
 	for i := range m.job.Method.CRDs {
 		if err := api.addCRD(ctx, newCRD(i)); err != nil {
 			return err
 		}
 	}
-	if !retry.Sleep(ctx, crdSettle) {
+	if !retry.Sleep(ctx, m.job.Method.Rest) {
 		return ctx.Err()
 	}
 	before, err := procfs.Processes()
@@ -153,8 +142,8 @@ func crdRows(count int) []row {
 		}}
 	}
 	return []row{
-		newRow("memory, %d CRDs", "MiB", func(s *crdSample) float64 { return mib(s.Rest.Memory) }),
-		newRow("memory after `kubectl apply`, %d CRDs", "MiB", func(s *crdSample) float64 { return mib(s.Applied.Memory) }),
+		newRow("anonymous memory, %d CRDs", "MiB", func(s *crdSample) float64 { return mib(s.Rest.Memory) }),
+		newRow("anonymous memory after `kubectl apply`, %d CRDs", "MiB", func(s *crdSample) float64 { return mib(s.Applied.Memory) }),
 		newRow("CPU of `kubectl apply`, %d CRDs", "s", func(s *crdSample) float64 { return s.Applied.CPU.Seconds() }),
 	}
 }

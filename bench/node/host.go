@@ -44,6 +44,7 @@ const (
 	phaseStart phase = "start"
 	phaseGrow  phase = "grow"
 	phaseCRDs  phase = "crds"
+	phaseAge   phase = "age"
 )
 
 // runOnNewHost runs a job in new network, mount, PID, UTS, IPC and cgroup namespaces, and returns

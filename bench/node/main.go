@@ -49,6 +49,9 @@ func run(ctx context.Context) error {
 	flag.Var(&j.Method.IdleAt, "idle-at", "those of the `counts` at which idle CPU and disk writes are measured too")
 	flag.IntVar(&j.Method.Starts, "starts", 3, "number of cold starts")
 	flag.IntVar(&j.Method.CRDs, "crds", 40, "number of large CustomResourceDefinitions; 0 skips that measurement")
+	flag.IntVar(&j.Method.Rollouts, "rollouts", 30, "number of rollouts that age a node; 0 skips that measurement")
+	// By then both contenders have finished their background work, and have had two periodic garbage collections.
+	flag.DurationVar(&j.Method.Rest, "rest", 5*time.Minute, "delay between the last definition or rollout and its measurement")
 	flag.DurationVar(&j.Method.Settle, "settle", 15*time.Second, "delay between the last pod's start and a measurement")
 	flag.DurationVar(&j.Method.Idle, "idle", time.Minute, "how long an idle node is observed")
 	names := flag.String("contenders", "holdfast,upstream,podman", "what to measure, in this order")
@@ -89,8 +92,8 @@ func compare(ctx context.Context, j job, names []string, file string) (*results,
 			return nil, fmt.Errorf("-contenders: unknown name %q: choose from holdfast, upstream and podman", name)
 		}
 	}
-	if j.Method.Starts < 0 || j.Method.CRDs < 0 || j.Method.Idle <= 0 {
-		return nil, errors.New("-starts and -crds must not be negative, and -idle must be positive")
+	if j.Method.Starts < 0 || j.Method.CRDs < 0 || j.Method.Rollouts < 0 || j.Method.Idle <= 0 {
+		return nil, errors.New("-starts, -crds and -rollouts must not be negative, and -idle must be positive")
 	}
 	r := &results{Date: time.Now().UTC().Truncate(time.Second), Method: j.Method}
 	var errs [3]error
@@ -122,13 +125,16 @@ func compare(ctx context.Context, j job, names []string, file string) (*results,
 	return r, nil
 }
 
-// measure runs a contender's cold starts, its growth and its CRDs, each on a new host. A failure of
+// measure runs a contender's cold starts, growth, CRDs and ageing, each on a new host. A failure of
 // the contender is part of the result, not an error.
 func (r *result) measure(ctx context.Context, j job) error {
 	j.Contender = r.Name
 	phases := append(slices.Repeat([]phase{phaseStart}, j.Method.Starts), phaseGrow)
 	if j.Method.CRDs > 0 {
 		phases = append(phases, phaseCRDs)
+	}
+	if j.Method.Rollouts > 0 {
+		phases = append(phases, phaseAge)
 	}
 	for _, j.Phase = range phases {
 		if err := awaitQuiet(ctx); err != nil {
@@ -145,7 +151,7 @@ func (r *result) measure(ctx context.Context, j job) error {
 		r.Starts = append(r.Starts, part.Starts...)
 		r.Bursts = append(r.Bursts, part.Bursts...)
 		r.Samples = append(r.Samples, part.Samples...)
-		r.CRDs = cmp.Or(part.CRDs, r.CRDs)
+		r.CRDs, r.Aged = cmp.Or(part.CRDs, r.CRDs), cmp.Or(part.Aged, r.Aged)
 		r.Failures = append(r.Failures, part.Failures...)
 	}
 	return nil

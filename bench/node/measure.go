@@ -15,6 +15,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/bench/procfs"
@@ -33,6 +34,8 @@ const (
 	demoPort, hostPort = 8080, 8000
 	// workload is the component of the pods' own processes.
 	workload = "workload"
+	// agent is the component of Holdfast's main process.
+	agent = "agent"
 )
 
 // A contender runs pods on an isolated host. It is never stopped: it ends with the host.
@@ -44,6 +47,13 @@ type contender interface {
 	run(ctx context.Context, pods []*v1.Pod) error
 	// addresses returns the IP addresses of the pods of the last call to run.
 	addresses(ctx context.Context, pods []*v1.Pod) ([]string, error)
+}
+
+// An apiContender has a Kubernetes API.
+type apiContender interface {
+	addCRD(ctx context.Context, crd *apiextensionsv1.CustomResourceDefinition) error
+	apply(ctx context.Context, holdfast string) error
+	rollOut(ctx context.Context, revision int) error
 }
 
 // work runs a job on the isolated host, and prints its result.
@@ -64,7 +74,7 @@ func work(ctx context.Context, encoded string) error {
 	defer fail(nil)
 	m := meter{job: j, contender: c}
 	measure := map[phase]func(context.Context, context.CancelCauseFunc) error{
-		phaseStart: m.coldStart, phaseGrow: m.grow, phaseCRDs: m.withCRDs,
+		phaseStart: m.coldStart, phaseGrow: m.grow, phaseCRDs: m.withCRDs, phaseAge: m.age,
 	}[j.Phase]
 	if err := measure(ctx, fail); err != nil {
 		err = fmt.Errorf("%s: %w", m.step, cmp.Or(context.Cause(ctx), err))
@@ -153,9 +163,11 @@ func (m *meter) grow(ctx context.Context, fail context.CancelCauseFunc) error {
 			}
 			pods = next
 		}
-		if err := m.sample(ctx, size); err != nil {
+		s, err := m.sample(ctx, size)
+		if err != nil {
 			return err
 		}
+		m.Samples = append(m.Samples, s)
 	}
 	return nil
 }
@@ -205,7 +217,7 @@ func foreignCPU() (time.Duration, error) {
 }
 
 // sample lets the node settle, and reads its usage.
-func (m *meter) sample(ctx context.Context, pods int) error {
+func (m *meter) sample(ctx context.Context, pods int) (sample, error) {
 	read := func(delay time.Duration) (map[string]usage, error) {
 		if !retry.Sleep(ctx, delay) {
 			return nil, ctx.Err()
@@ -221,14 +233,13 @@ func (m *meter) sample(ctx context.Context, pods int) error {
 		after, err = read(s.Idle)
 	}
 	if err != nil {
-		return err
+		return s, err
 	}
 	s.Components = since(before, after)
 	if running := s.Components[workload].Processes; running != pods {
-		return fmt.Errorf("%d of %d containers are running", running, pods)
+		return s, fmt.Errorf("%d of %d containers are running", running, pods)
 	}
-	m.Samples = append(m.Samples, s)
-	return nil
+	return s, nil
 }
 
 // components groups the processes of an isolated host. Of its first process and of self, only the
@@ -236,7 +247,7 @@ func (m *meter) sample(ctx context.Context, pods int) error {
 func components(processes []procfs.Process, self int) map[string]usage {
 	groups := map[string]usage{}
 	for _, p := range processes {
-		name, u := component(p.Name), usage{1, p.Anon + p.PageTables, p.PSS, p.CPU + p.ChildCPU, p.Written}
+		name, u := component(p.Name), usage{1, p.Anon + p.PageTables, p.RSS, p.PSS, p.CPU + p.ChildCPU, p.Written}
 		if p.PID == 1 || p.PID == self {
 			name, u = "exited", usage{CPU: p.ChildCPU}
 		}
@@ -251,7 +262,7 @@ func component(process string) string {
 	case process == "demo":
 		return workload
 	case process == "holdfast":
-		return "agent"
+		return agent
 	case process == "conmon", strings.HasPrefix(process, "containerd-shim"):
 		return "shims"
 	case process == "catatonit", strings.HasSuffix(process, "pause"):

@@ -14,21 +14,22 @@ import (
 
 // example returns a run in which Podman failed at the largest size.
 func example() *results {
-	at := func(pods int, idle time.Duration, agent usage) sample {
+	at := func(pods int, idle time.Duration, u usage) sample {
 		return sample{pods, idle, map[string]usage{
-			"agent":  agent,
+			agent:    u,
 			"shims":  {Processes: pods, Memory: int64(pods) << 20},
 			workload: {Processes: pods, Memory: 1 << 40, CPU: time.Hour},
 		}}
 	}
-	agent := usage{Processes: 1, Memory: 50 << 20, PSS: 120 << 20, CPU: 300 * time.Millisecond, Written: 10 << 10}
+	u := usage{Processes: 1, Memory: 50 << 20, RSS: 130 << 20, PSS: 120 << 20, CPU: 300 * time.Millisecond, Written: 10 << 10}
 	return &results{
-		Method: method{Sizes: sizes{0, 10, 110, 250}, IdleAt: sizes{0, 50}, Starts: 3, CRDs: 40},
+		Method: method{Sizes: sizes{0, 10, 110, 250}, IdleAt: sizes{0, 50}, Starts: 3, CRDs: 40, Rollouts: 30},
 		Contenders: []result{{
 			Name:    "holdfast",
 			Starts:  []coldStart{{time.Second, 9 * time.Second}, {3 * time.Second, 4 * time.Second}, {2 * time.Second, 3 * time.Second}},
-			Samples: []sample{at(0, 30*time.Second, agent), at(10, 0, agent), at(110, 0, agent), at(250, 0, agent)},
+			Samples: []sample{at(0, 30*time.Second, u), at(10, 0, u), at(110, 0, u), at(250, 0, u)},
 			CRDs:    &crdSample{Rest: usage{Memory: 90 << 20}, Applied: usage{Memory: 100 << 20, CPU: 200 * time.Millisecond}},
+			Aged:    &usage{Memory: 70 << 20},
 			Bursts: []burst{
 				{From: 0, To: 10, Took: time.Hour},
 				{From: 10, To: 30, Took: 3 * time.Second, HostCPU: 4 * time.Second},
@@ -47,16 +48,18 @@ func TestTables(t *testing.T) {
 	got := r.comparison() + r.processes()
 	for _, want := range []string{
 		"| | Holdfast | Podman (Holdfast ÷ Podman) |",
-		"| memory, 0 pods | 50 MiB | 0 MiB |",
-		"| memory, 10 pods | 60 MiB | 10 MiB (6.0) |",
-		"| memory, 250 pods | 300 MiB | – |",
+		"| anonymous memory, 0 pods | 50 MiB | 0 MiB |",
+		"| anonymous memory, 10 pods | 60 MiB | 10 MiB (6.0) |",
+		"| anonymous memory, 250 pods | 300 MiB | – |",
 		"| each further pod, 10 → 110 | 1.0 MiB | 1.0 MiB (1.0) |",
 		"| each further pod, 110 → 250 | 1.0 MiB | – |",
+		"| anonymous memory, 10 pods after 30 rollouts | 70 MiB | – |",
+		"| resident memory, as `ps` shows it, 0 pods | 130 MiB | 0 MiB |",
 		"| PSS, 0 pods | 120 MiB | 0 MiB |",
 		"| idle CPU, 0 pods | 1.0 % | 0 % |",
 		"| idle disk writes, 0 pods | 20 KiB/min | 0 KiB/min |",
-		"| memory, 40 CRDs | 90 MiB | – |",
-		"| memory after `kubectl apply`, 40 CRDs | 100 MiB | – |",
+		"| anonymous memory, 40 CRDs | 90 MiB | – |",
+		"| anonymous memory after `kubectl apply`, 40 CRDs | 100 MiB | – |",
 		"| CPU of `kubectl apply`, 40 CRDs | 0.20 s | – |",
 		"| cold start → ready | 2.0 s | – |",
 		"| cold start → a pod's first response | 4.0 s | – |",

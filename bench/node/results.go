@@ -30,12 +30,14 @@ type results struct {
 
 // A method holds the parameters of a run; the flags describe them.
 type method struct {
-	Sizes  sizes         `json:"sizes"`
-	IdleAt sizes         `json:"idleAt"`
-	Starts int           `json:"starts"`
-	CRDs   int           `json:"crds,omitempty"`
-	Settle time.Duration `json:"settle"`
-	Idle   time.Duration `json:"idle"`
+	Sizes    sizes         `json:"sizes"`
+	IdleAt   sizes         `json:"idleAt"`
+	Starts   int           `json:"starts"`
+	CRDs     int           `json:"crds,omitempty"`
+	Rollouts int           `json:"rollouts,omitempty"`
+	Rest     time.Duration `json:"rest,omitempty"`
+	Settle   time.Duration `json:"settle"`
+	Idle     time.Duration `json:"idle"`
 }
 
 func (m method) maxPods() int { return max(defaultMaxPods, slices.Max(m.Sizes)) }
@@ -48,6 +50,7 @@ type result struct {
 	Bursts   []burst     `json:"bursts"`
 	Samples  []sample    `json:"samples"`
 	CRDs     *crdSample  `json:"crds,omitempty"`
+	Aged     *usage      `json:"aged,omitempty"`
 	Failures []string    `json:"failures,omitempty"`
 }
 
@@ -76,13 +79,14 @@ type sample struct {
 type usage struct {
 	Processes int           `json:"processes"`
 	Memory    int64         `json:"memory"` // anonymous memory and page tables
+	RSS       int64         `json:"rss,omitempty"`
 	PSS       int64         `json:"pss"`
 	CPU       time.Duration `json:"cpu,omitempty"` // including reaped children
 	Written   int64         `json:"written,omitempty"`
 }
 
 func (u usage) plus(v usage) usage {
-	return usage{u.Processes + v.Processes, u.Memory + v.Memory, u.PSS + v.PSS, u.CPU + v.CPU, u.Written + v.Written}
+	return usage{u.Processes + v.Processes, u.Memory + v.Memory, u.RSS + v.RSS, u.PSS + v.PSS, u.CPU + v.CPU, u.Written + v.Written}
 }
 
 // total is the usage of the contender, which excludes the workload.

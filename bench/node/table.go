@@ -40,7 +40,21 @@ func sampleRow(label, unit string, pods int, value func(sample) float64) row {
 }
 
 func memoryRow(pods int) row {
-	return sampleRow("memory", "MiB", pods, func(s sample) float64 { return mib(s.total().Memory) })
+	return sampleRow("anonymous memory", "MiB", pods, func(s sample) float64 { return mib(s.total().Memory) })
+}
+
+// residentRow is the sum of what ps shows for the processes of an empty node. With pods that sum
+// would count the shims' shared binary many times.
+func residentRow() row {
+	return sampleRow("resident memory, as `ps` shows it", "MiB", 0, func(s sample) float64 { return mib(s.total().RSS) })
+}
+
+func agentResidentRow() row {
+	return row{"of that, Holdfast's agent", "MiB", func(r *result) (float64, bool) {
+		s, _ := r.at(0)
+		u, ok := s.Components[agent]
+		return mib(u.RSS), ok
+	}}
 }
 
 func pssRow(pods int) row {
@@ -117,7 +131,8 @@ func (m method) rows() []row {
 			}
 		}
 	}
-	return slices.Concat(each(m.Sizes, memoryRow), growth, each(m.Sizes, pssRow), each(idle, cpuRow), each(idle, writesRow), crdRows(m.CRDs), []row{
+	memory := slices.Concat(each(m.Sizes, memoryRow), growth, agedRows(m.Rollouts), []row{residentRow(), agentResidentRow()}, each(m.Sizes, pssRow))
+	return slices.Concat(memory, each(idle, cpuRow), each(idle, writesRow), crdRows(m.CRDs), []row{
 		startRow("ready", func(s coldStart) time.Duration { return s.Ready }),
 		responseRow(),
 		burstTimeRow(),
@@ -149,7 +164,7 @@ func (r *results) comparison() string {
 
 // headlines returns the README's chart and table.
 func (r *results) headlines() string {
-	rows := []row{memoryRow(0), memoryRow(defaultMaxPods), cpuRow(50), responseRow(), burstTimeRow()}
+	rows := []row{residentRow(), memoryRow(0), memoryRow(defaultMaxPods), cpuRow(50), responseRow(), burstTimeRow()}
 	return fmt.Sprintf("![Memory of the node by number of pods](%s)\n\n%s", chartFile, r.table(rows, false))
 }
 
@@ -207,7 +222,7 @@ func (r *result) breakdown(withCPU bool) string {
 	names := slices.SortedFunc(maps.Keys(peak), func(a, b string) int { return cmp.Or(cmp.Compare(peak[b], peak[a]), cmp.Compare(a, b)) })
 
 	var b strings.Builder
-	fmt.Fprintf(&b, "| %s: memory in MiB", titles[r.Name])
+	fmt.Fprintf(&b, "| %s: anonymous memory in MiB", titles[r.Name])
 	if withCPU {
 		b.WriteString(" (idle CPU)")
 	}
