@@ -78,5 +78,6 @@ func (c *cluster) churn(ctx context.Context) {
 			}
 		}
 		c.replaced.Add(1)
+		c.newest.Store(&simulated[node][app])
 	}
 }

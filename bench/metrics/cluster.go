@@ -34,9 +34,10 @@ type cluster struct {
 	api      *httptest.Server
 	created  metav1.Time
 
-	changes     chan change  // consumed by the single pod watch
-	changeBytes atomic.Int64 // total size of the pods sent for those changes
-	replaced    atomic.Int64 // pods
+	changes     chan change                    // consumed by the single pod watch
+	changeBytes atomic.Int64                   // total size of the pods sent for those changes
+	replaced    atomic.Int64                   // pods
+	newest      atomic.Pointer[kubeletsim.Pod] // the last replacement
 }
 
 // startCluster starts upstream's kubelets, or Holdfast's if compact is set.

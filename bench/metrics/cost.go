@@ -29,8 +29,9 @@ type scenario struct {
 
 	cluster *cluster
 	counters
-	resident         int64 // the mean, in bytes
-	correct, volumes int   // served at the end
+	resident         int64         // the mean, in bytes
+	correct, volumes int           // served at the end
+	untilServed      time.Duration // for a new pod
 }
 
 // counters are cumulative, until measure converts them to rates a minute.
@@ -62,7 +63,7 @@ func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) 
 			started := sync.OnceFunc(starting.Done)
 			defer started()
 			return withServer(ctx, s.cluster, o.resolution, s.program, func(server *server) error {
-				return s.run(ctx, server, time.Duration(o.rounds)*o.resolution, func(ctx context.Context) {
+				return s.run(ctx, server, o, func(ctx context.Context) {
 					started()
 					starting.Wait()
 					retry.Sleep(ctx, o.resolution+settleTime)
@@ -74,7 +75,7 @@ func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) 
 }
 
 // run starts the churn once the server is ready, and measures when settle returns.
-func (s *scenario) run(ctx context.Context, server *server, lasts time.Duration, settle func(context.Context)) (err error) {
+func (s *scenario) run(ctx context.Context, server *server, o *options, settle func(context.Context)) (err error) {
 	if err := server.awaitReady(ctx); err != nil {
 		return err
 	}
@@ -87,7 +88,10 @@ func (s *scenario) run(ctx context.Context, server *server, lasts time.Duration,
 		clients.Go(func() { cancel(readVolumes(ctx, server)) })
 	}
 	settle(ctx)
-	if err := s.measure(ctx, server, lasts); err != nil {
+	if err := s.measure(ctx, server, time.Duration(o.rounds)*o.resolution); err != nil {
+		return err
+	}
+	if s.untilServed, err = timeUntilServed(ctx, s.cluster, server, o.resolution); err != nil {
 		return err
 	}
 	if s.correct, err = server.countCorrect(ctx); err != nil || s.upstream {
@@ -143,10 +147,10 @@ func (s *scenario) measure(ctx context.Context, server *server, lasts time.Durat
 }
 
 // costTable shows each cost with its ratio to upstream's, and the work that was done for it.
-func costTable(nodes int, all []*scenario) string {
+func costTable(nodes int, resolution time.Duration, all []*scenario) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d nodes; CPU, traffic and replaced pods are per minute.\n\n", nodes)
-	b.WriteString("| server | kubelets | volume reader | CPU | memory | from kubelets | from the pod watch | pods replaced | containers served | volumes served |\n")
+	fmt.Fprintf(&b, "%d nodes, scraped every %.0f s; CPU, traffic and replaced pods are per minute.\n\n", nodes, resolution.Seconds())
+	b.WriteString("| server | kubelets | volume reader | CPU | resident memory | from kubelets | from the pod watch | pods replaced | new pod served after | volumes served |\n")
 	b.WriteString("|---|---|---|--:|--:|--:|--:|--:|--:|--:|\n")
 	whose, yes := map[bool]string{false: "upstream", true: "Holdfast"}, map[bool]string{false: "no", true: "yes"}
 	for _, s := range all {
@@ -157,12 +161,17 @@ func costTable(nodes int, all []*scenario) string {
 			return fmt.Sprintf("%s (%.2f)", format(value), value/upstream)
 		}
 		base := all[0]
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %.0f | %d | %d |\n", whose[!s.upstream], whose[s.compact], yes[s.reader],
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %.0f | %s | %d |\n", whose[!s.upstream], whose[s.compact], yes[s.reader],
 			cell(duration, s.cpu, base.cpu), cell(size, float64(s.resident), float64(base.resident)),
-			cell(size, s.kubeletBytes, base.kubeletBytes), cell(size, s.watchBytes, base.watchBytes), s.replaced, s.correct, s.volumes)
+			cell(size, s.kubeletBytes, base.kubeletBytes), cell(size, s.watchBytes, base.watchBytes), s.replaced,
+			cell(duration, float64(s.untilServed), float64(base.untilServed)), s.volumes)
 	}
 	if slices.ContainsFunc(all, func(s *scenario) bool { return s.connections > float64(nodes)/100 }) {
 		b.WriteString("\n**Invalid:** scrapes timed out and reconnected, so the host was too busy for the simulated kubelets.\n")
+	}
+	// Up to a fifth of the pods is too new to be served.
+	if slices.ContainsFunc(all, func(s *scenario) bool { return s.correct < nodes*podsPerNode*len(simulatedPod(0, 0, 0).Containers)*3/4 }) {
+		b.WriteString("\n**Invalid:** a server lacked the usage of more than a quarter of the containers.\n")
 	}
 	return b.String()
 }

@@ -38,7 +38,7 @@ func main() {
 	flag.StringVar(&o.upstream, "upstream", "bin/bench/upstream/metrics-server", "upstream's `binary`")
 	flag.StringVar(&o.page, "page", "", "the `file` whose section is replaced; if empty, only print the results")
 	flag.BoolVar(&o.requests, "requests", false, "measure requests instead of collecting")
-	flag.DurationVar(&o.resolution, "resolution", 0, "the servers' --metric-resolution (default 1m, as theirs; 10s with -requests)")
+	flag.DurationVar(&o.resolution, "resolution", 0, "the servers' --metric-resolution (default 1m, as theirs, and 15s, as their manifests; 10s with -requests)")
 	flag.IntVar(&o.rounds, "rounds", 0, "periods over which collecting is measured (default 4; 2 with -requests)")
 	flag.DurationVar(&o.load, "load", 400*time.Millisecond, "with -requests, how long each request is repeated")
 	flag.IntVar(&o.runs, "runs", 3, "with -requests, how often each server is started and measured at each size")
@@ -82,20 +82,26 @@ func run(o *options) error {
 }
 
 func runCosts(ctx context.Context, o *options, log *slog.Logger) (string, error) {
-	o.resolution, o.rounds = cmp.Or(o.resolution, time.Minute), cmp.Or(o.rounds, 4)
+	resolutions := []time.Duration{time.Minute, 15 * time.Second}
+	if o.resolution != 0 {
+		resolutions = []time.Duration{o.resolution}
+	}
+	o.rounds = cmp.Or(o.rounds, 4)
 	if o.sizes == nil {
 		o.sizes = []int{1000}
 	}
-	text, err := page.Head("metrics", fmt.Sprintf("Scraping every %s; means of %d", o.resolution, o.rounds))
+	text, err := page.Head("metrics", fmt.Sprintf("Means of %d", o.rounds))
 	if err != nil {
 		return "", err
 	}
 	for _, nodes := range o.sizes {
-		all, err := measureCosts(ctx, o, nodes, log.With("count", nodes))
-		if err != nil {
-			return "", fmt.Errorf("%d nodes: %w", nodes, err)
+		for _, o.resolution = range resolutions {
+			all, err := measureCosts(ctx, o, nodes, log.With("count", nodes))
+			if err != nil {
+				return "", fmt.Errorf("%d nodes: %w", nodes, err)
+			}
+			text += costTable(nodes, o.resolution, all) + "\n"
 		}
-		text += costTable(nodes, all) + "\n"
 	}
 	return text, nil
 }

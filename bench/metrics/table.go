@@ -29,9 +29,9 @@ type quantity struct {
 var overview = []quantity{
 	{"time to ready", func(r *result) float64 { return float64(r.ready) }, duration},
 	{"nodes served when ready", func(r *result) float64 { return float64(r.readyNodes) }, count},
-	{"peak memory", func(r *result) float64 { return float64(r.peak) }, size},
+	{"peak resident memory", func(r *result) float64 { return float64(r.peak) }, size},
 	{"CPU per list of all pods", func(r *result) float64 { return float64(r.loads[0].cpu) }, duration},
-	{"rise of memory during those lists", func(r *result) float64 { return float64(r.listMemory) }, size},
+	{"rise of resident memory during those lists", func(r *result) float64 { return float64(r.listMemory) }, size},
 	{"scrapes a period, under requests", func(r *result) float64 { return r.busyScrapes }, count},
 	{"containers served correctly", func(r *result) float64 { return float64(r.correct) }, count},
 }
