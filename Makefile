@@ -123,9 +123,9 @@ triplet-arm64 := aarch64-linux-gnu
 test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/kube-proxy $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/released ## unit, integration, end-to-end and lifetime tests, then the guest (root)
 	@./test/runner/run unit integration e2e lifetime guest
 
-test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
+test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds
-	@$(MAKE) -k -j1 faults ageing lifetime fuzz conformance
+	@$(MAKE) -k -j1 race faults ageing lifetime fuzz conformance
 
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
@@ -143,6 +143,11 @@ test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-us
 
 compile-arm: ## check that the programs compile for 32-bit arm
 	@GOARCH=arm $(GOBUILD) ./cmd/...
+
+race: build $(PEERS) ## the API server's unit tests, and a whole node in some end-to-end tests, with the race detector (root)
+	@CGO_ENABLED=1 $(GO) build -race -ldflags '$(LDFLAGS)' -o $(BIN)/race/holdfast ./cmd/holdfast
+	@ln -sfn ../runtime $(BIN)/race/runtime
+	@./test/runner/run race
 
 faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## inject a crash or a runtime fault at every point: an hour (root)
 	@./test/runner/run faults

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"bytes"
 	"context"
 	"encoding/json"
@@ -23,7 +24,7 @@ import (
 // The binaries under test, built by "make build" and test/runner/run.
 var (
 	binDir      = filepath.Join("..", "..", "bin")
-	holdfastBin = mustAbs(filepath.Join(binDir, "holdfast"))
+	holdfastBin = mustAbs(cmp.Or(os.Getenv("HOLDFAST_BINARY"), filepath.Join(binDir, "holdfast")))
 	kubectlBin  = mustAbs(filepath.Join(binDir, "tools", "kubectl"))
 	ctrBin      = mustAbs(filepath.Join(binDir, "runtime", "ctr"))
 )

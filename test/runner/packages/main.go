@@ -22,7 +22,7 @@ const (
 	lifetime = module + "test/lifetime"
 	guest    = module + "test/guest"
 	// Compiling the API server and upstream's registries a second time, for the race
-	// detector, would double the time and the disk space that a first run takes.
+	// detector, would double the time and the disk space that a first run takes. "make race" does it.
 	registries = "k8s.io/kubernetes/pkg/registry/core/pod"
 	// In Go 1.26 all timers of a bubble share one context of the race detector, which crashes when
 	// two threads fire timers at once (go.dev/issue/78156). Such packages run with -cpu 1.
