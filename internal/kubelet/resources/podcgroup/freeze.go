@@ -79,6 +79,23 @@ func (m *Manager) Thaw(uid types.UID) error {
 	return errors.Join(errs...)
 }
 
+// thawRecursively thaws a cgroup and its descendants, each of which can be frozen on its own.
+func (t tree) thawRecursively(group string) error {
+	f, ok := t.freezer()
+	if !ok {
+		return nil
+	}
+	return filepath.WalkDir(filepath.Join(f.mount, group), func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Name() == f.control {
+			err = write(filepath.Dir(name), f.control, f.thaw)
+		}
+		if isRemoved(err) {
+			return nil
+		}
+		return err
+	})
+}
+
 // ThawAll thaws every pod that has a cgroup.
 func (m *Manager) ThawAll(ctx context.Context) error {
 	if err := m.Resolve(ctx); err != nil {

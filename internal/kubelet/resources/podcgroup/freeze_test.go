@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -58,5 +59,44 @@ func TestFreeze(t *testing.T) {
 	fmt.Fprintln(in, "thawed")
 	if line, err := bufio.NewReader(out).ReadString('\n'); line != "thawed\n" {
 		t.Errorf("got %q, %v", line, err)
+	}
+}
+
+// A runtime that is interrupted while it starts a container can leave the container's cgroup frozen.
+// Under cgroup v1, the process in it then survives SIGKILL.
+func TestDestroyKillsFrozenProcess(t *testing.T) {
+	testenv.Need(t, "root")
+	m, err := New(Config{Parent: "/holdfast-frozen-" + number(int64(os.Getpid()))})
+	if err != nil {
+		t.Skipf("no cgroups: %v", err)
+	}
+	group, err := m.Ensure(t.Context(), podWith("u", nothing))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, _ := m.tree.freezer()
+	container := filepath.Join(f.mount, group, "container")
+	stray := exec.Command("sleep", "1000")
+	if err := stray.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		// The errors only report that Destroy has done this already.
+		_, _, _ = write(container, f.control, f.thaw), stray.Process.Kill(), stray.Wait()
+		if err := m.RemoveAll(context.WithoutCancel(t.Context())); err != nil {
+			t.Error(err)
+		}
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := errors.Join(
+		os.Mkdir(container, 0o755),
+		write(container, "cgroup.procs", number(int64(stray.Process.Pid))),
+		f.freezeGroup(ctx, group+"/container"),
+	); err != nil {
+		t.Fatal(err)
+	}
+	if err := m.Destroy(ctx, "u"); err != nil || m.tree.has(group) {
+		t.Errorf("Destroy returned %v; the cgroup remains: %t", err, m.tree.has(group))
 	}
 }

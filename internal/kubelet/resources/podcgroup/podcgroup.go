@@ -275,6 +275,13 @@ func (m *Manager) kill(uid types.UID) ([]int, error) {
 			return nil, fmt.Errorf("kill process %d of pod %s: %w", pid, uid, err)
 		}
 	}
+	// Under v1 a frozen process dies only once it is thawed. runc freezes a container's cgroup while
+	// it sets limits, and leaves it frozen if it is interrupted.
+	for _, group := range m.layout.Load().candidates(uid) {
+		if err := m.tree.thawRecursively(group); err != nil {
+			return nil, fmt.Errorf("thaw cgroup %s: %w", group, err)
+		}
+	}
 	return found, nil
 }
 
