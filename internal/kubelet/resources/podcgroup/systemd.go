@@ -102,9 +102,15 @@ func setProperties(ctx context.Context, unit string, p properties) error {
 const jobDone = "done"
 
 // runJob calls queue to submit one systemd job, and waits for the job to finish.
-func runJob(ctx context.Context, queue func(ctx context.Context, conn *systemd.Conn, done chan<- string) error) error {
+func runJob(ctx context.Context, queue func(ctx context.Context, conn *systemd.Conn, done chan<- string) error) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, systemdTimeout)
 	defer cancel()
+	defer func() {
+		// The library closes the connection when ctx is done, and then reports only that.
+		if err != nil && ctx.Err() != nil {
+			err = fmt.Errorf("wait for systemd: %w", ctx.Err())
+		}
+	}()
 	conn, err := systemd.NewWithContext(ctx)
 	if err != nil {
 		return fmt.Errorf("connect to systemd (on a host without it, set the runtime and cgroupDriver to cgroupfs): %w", err)
@@ -121,7 +127,7 @@ func runJob(ctx context.Context, queue func(ctx context.Context, conn *systemd.C
 		}
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("wait for systemd: %w", ctx.Err())
+		return ctx.Err()
 	}
 }
 

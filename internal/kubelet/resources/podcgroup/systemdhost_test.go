@@ -98,6 +98,13 @@ func TestSystemd(t *testing.T) {
 		check("memory", group, "memory.swap.max", "0")
 	}
 
+	// A timeout must not suggest that the host has no systemd.
+	expired, cancel := context.WithTimeout(t.Context(), 0)
+	defer cancel()
+	if err := stopSlice(expired, "/unknown.slice"); !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "cgroupfs") {
+		t.Errorf("after a timeout: got %v, want only the timeout", err)
+	}
+
 	// Sweep spares a slice that has a process; Destroy does not.
 	must(os.WriteFile("/etc/units/stray.service", []byte("[Service]\nSlice=kubepods-poda_1.slice\nExecStart=/bin/sleep 1000\n"), 0o644))
 	systemctl("start", "stray.service")
