@@ -4,6 +4,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // commandName returns the shell word that runs the binary at exe: "holdfast" if PATH leads to it,
@@ -16,7 +18,7 @@ func commandName(exe string) string {
 	if exe == "" || err == nil && found == exe {
 		return "holdfast"
 	}
-	return shellWord(exe)
+	return shellword.Quote(exe)
 }
 
 // firstExample returns the path of hello.yaml in the installation or the checkout that the binary
@@ -25,7 +27,7 @@ func firstExample(exe string) string {
 	for _, dir := range []string{"share/holdfast/examples", "examples"} {
 		path := filepath.Join(exe, "..", "..", dir, "hello.yaml")
 		if _, err := os.Stat(path); err == nil {
-			return shellWord(path)
+			return shellword.Quote(path)
 		}
 	}
 	return "MANIFEST.yaml"

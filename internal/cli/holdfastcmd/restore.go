@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -175,7 +176,7 @@ func printRestored(out io.Writer, in *instance.Instance, file string, done backu
 		fmt.Fprintf(out, "Claim %s retains the data that it has on this host.\n", v.Claim)
 	}
 	for _, v := range done.Volumes.Deferred {
-		fmt.Fprintf(out, "The data of claim %s (%s) is not restored. Once the node runs: %s --claim %s\n", v.Claim, v.Path, backup.RestoreCommand(in, file), shellWord(v.Claim))
+		fmt.Fprintf(out, "The data of claim %s (%s) is not restored. Once the node runs: %s --claim %s\n", v.Claim, v.Path, backup.RestoreCommand(in, file), shellword.Quote(v.Claim))
 	}
 	if c := done.Start.KeyChange; c.To != "" {
 		fmt.Fprintf(out, "Before you start it, set security.encryptionKeyFile to %s in %s, or the node reads its key from %s.\n",
@@ -193,7 +194,7 @@ func startHint(in *instance.Instance, start backup.Start) string {
 	case start.Unit != "":
 		return fmt.Sprintf("%ssystemctl start %s\n", lead, start.Unit)
 	case start.Config != "":
-		return lead + "holdfast up --detach" + rootDirFlag(in) + " --config " + shellWord(start.Config) + "\n"
+		return lead + "holdfast up --detach" + rootDirFlag(in) + " --config " + shellword.Quote(start.Config) + "\n"
 	default: // without flags, those of the last start apply
 		return lead + "holdfast up --detach" + rootDirFlag(in) + "\n"
 	}

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -17,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -128,15 +127,5 @@ func rootDirFlag(in *instance.Instance) string {
 	if in.Root == instance.DefaultRoot {
 		return ""
 	}
-	return " --root-dir " + shellWord(in.Root)
-}
-
-var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
-
-// shellWord quotes s as one shell word.
-func shellWord(s string) string {
-	if plainWord.MatchString(s) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	return " --root-dir " + shellword.Quote(in.Root)
 }

@@ -30,16 +30,3 @@ func TestCommandLineErrors(t *testing.T) {
 		})
 	}
 }
-
-func TestShellWord(t *testing.T) {
-	for in, want := range map[string]string{
-		"/srv/node":  "/srv/node",
-		"/srv/my $x": `'/srv/my $x'`,
-		"/srv/it's":  `'/srv/it'\''s'`,
-		"":           "''",
-	} {
-		if got := shellWord(in); got != want {
-			t.Errorf("%q: got %s, want %s", in, got, want)
-		}
-	}
-}

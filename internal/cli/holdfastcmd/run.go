@@ -23,6 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot"
@@ -162,7 +163,7 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 		run.Progress(fmt.Sprintf("%s %s/%s created", kind, workload.Namespace, workload.Name))
 		hint := deletion(run.Node.RootDir, workload)
 		if run.Detach {
-			run.Progress(fmt.Sprintf("follow it with: holdfast --root-dir %s kubectl logs -f -n %s %s/%s", shellWord(run.Node.RootDir), workload.Namespace, kind, workload.Name))
+			run.Progress(fmt.Sprintf("follow it with: holdfast --root-dir %s kubectl logs -f -n %s %s/%s", shellword.Quote(run.Node.RootDir), workload.Namespace, kind, workload.Name))
 			for _, d := range docs {
 				run.Progress("remove it with: " + deletion(run.Node.RootDir, d.Key))
 			}
@@ -172,7 +173,7 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 		}
 	}
 	if run.Temporary {
-		left.Store(new("holdfast uninstall --yes --root-dir " + shellWord(run.Node.RootDir)))
+		left.Store(new("holdfast uninstall --yes --root-dir " + shellword.Quote(run.Node.RootDir)))
 	}
 	ctx, secondSignal, stop := f.interruptible(cmd)
 	defer stop()
@@ -192,7 +193,7 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 
 // deletion returns the command that deletes an object of a node.
 func deletion(root string, key manifest.Key) string {
-	line := fmt.Sprintf("holdfast --root-dir %s kubectl delete %s %s", shellWord(root), strings.ToLower(key.Kind), key.Name)
+	line := fmt.Sprintf("holdfast --root-dir %s kubectl delete %s %s", shellword.Quote(root), strings.ToLower(key.Kind), key.Name)
 	if key.Namespace != "" {
 		line += " -n " + key.Namespace
 	}

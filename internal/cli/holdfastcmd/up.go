@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -243,5 +244,5 @@ Try:
   %s%s kubectl get pods -A
   %s status%s
 
-`, took.Seconds(), manifestDir, in.Kubeconfig(), firstExample(exe), shellWord(manifestDir), commandName(exe), flag, commandName(exe), flag)
+`, took.Seconds(), manifestDir, in.Kubeconfig(), firstExample(exe), shellword.Quote(manifestDir), commandName(exe), flag, commandName(exe), flag)
 }

@@ -7,11 +7,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -124,19 +124,9 @@ func SnapshotNotes(in *instance.Instance) []string {
 // RestoreCommand returns the shell command that restores the node from file.
 func RestoreCommand(in *instance.Instance, file string) string {
 	if in.Root == instance.DefaultRoot {
-		return "holdfast restore " + shellWord(file)
+		return "holdfast restore " + shellword.Quote(file)
 	}
-	return "holdfast restore --root-dir " + shellWord(in.Root) + " " + shellWord(file)
-}
-
-var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
-
-// shellWord quotes s as one shell word.
-func shellWord(s string) string {
-	if plainWord.MatchString(s) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	return "holdfast restore --root-dir " + shellword.Quote(in.Root) + " " + shellword.Quote(file)
 }
 
 // expired returns the snapshots of the node id that at least retain newer ones supersede. sorted is

@@ -1,0 +1,16 @@
+package shellword
+
+import "testing"
+
+func TestQuote(t *testing.T) {
+	for in, want := range map[string]string{
+		"/srv/node":  "/srv/node",
+		"/srv/my $x": `'/srv/my $x'`,
+		"/srv/it's":  `'/srv/it'\''s'`,
+		"":           "''",
+	} {
+		if got := Quote(in); got != want {
+			t.Errorf("Quote(%q) = %s, want %s", in, got, want)
+		}
+	}
+}
