@@ -78,6 +78,14 @@ func (h *Host) LoadImages(ctx context.Context, r io.Reader) (ociimage.Archive, e
 	return archive, h.Import(ctx, file, archive.Images)
 }
 
+// SaveImages writes the images with the given names to an OCI archive.
+func (h *Host) SaveImages(ctx context.Context, file string, names []string) error {
+	if err := h.cfg.ctr(ctx, nil, append([]string{"images", "export", "--local", file}, names...)...); err != nil {
+		return fmt.Errorf("save images: %w", err)
+	}
+	return nil
+}
+
 // atStart reports whether s can seek, which a pipe cannot, and is at its start.
 func atStart(s io.Seeker) bool {
 	offset, err := s.Seek(0, io.SeekCurrent)

@@ -16,7 +16,7 @@
 //	control     the control socket and the status report
 //	monitor     the list of problems, its history and notifications
 //	inspect     reports that need no running node: check, diff, doctor
-//	backup      backups, snapshots and restore
+//	backup      backups, snapshots, restore, and the export to a cluster
 //	encryption  encryption at rest and its keys
 //	oneshot     holdfast run
 //	teardown    holdfast down and uninstall

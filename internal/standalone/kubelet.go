@@ -69,7 +69,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		ServiceHost:        env.address.String(),
 		ServicePort:        strconv.Itoa(api.Port()),
 		AllowAPIReferences: true,
-		CheckLocalVolume:   storage.provisioner.CheckMount,
+		CheckLocalVolume:   storage.checkMount,
 		APIFailed:          api.store.isDamaged,
 
 		Listeners:      endpoint.Listeners(),

@@ -1,8 +1,11 @@
 package standalone
 
 import (
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/clusterexport"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
 )
 
@@ -10,6 +13,7 @@ import (
 type storage struct {
 	provisioner *provisioner.Provisioner
 	classes     *diskconfig.Installer
+	podsDir     string
 }
 
 func newStorage(env *environment, api *apiServer) (*storage, error) {
@@ -43,7 +47,15 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 		Default: env.cfg.Disks.Default(),
 		Log:     log,
 	})
-	return &storage{provisioner: p, classes: classes}, nil
+	return &storage{provisioner: p, classes: classes, podsDir: env.in.PodsDir()}, nil
+}
+
+// checkMount returns an error for a local PersistentVolume that no pod may use now.
+func (s *storage) checkMount(pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) error {
+	if err := s.provisioner.CheckMount(pv, claim); err != nil {
+		return err
+	}
+	return clusterexport.CheckMount(pv, s.podsDir)
 }
 
 // problems returns the volumes and pools that need an operator's attention.

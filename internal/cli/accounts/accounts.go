@@ -22,17 +22,19 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/kubernetes"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 )
 
 const (
 	// Namespace contains the service accounts.
-	Namespace = "holdfast-accounts"
+	Namespace = wellknown.AccountsNamespace
 
 	label = "holdfast.dev/account"
 	// expiresKey is the annotation with the latest token expiry, in RFC 3339.
 	expiresKey = "holdfast.dev/expires"
 	// bindingPrefix precedes the account's name in the name of its binding.
-	bindingPrefix = "holdfast.dev:account:"
+	bindingPrefix = wellknown.AccountBindingPrefix
 )
 
 // MinExpires is the shortest token lifetime that the API accepts.

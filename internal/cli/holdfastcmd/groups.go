@@ -45,6 +45,7 @@ func addCommands(root *cobra.Command, g *global) {
 		newRestore(g),
 		newVolume(g),
 		newEncryption(g),
+		newExport(g),
 	)
 	addGroup(root, "Run in a cluster:",
 		kubeletcmd.New("holdfast kubelet"),

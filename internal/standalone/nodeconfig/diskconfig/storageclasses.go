@@ -14,11 +14,12 @@ import (
 	typedv1 "k8s.io/client-go/kubernetes/typed/storage/v1"
 	storageutil "k8s.io/kubernetes/pkg/apis/storage/util"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // label marks the classes that an Installer manages.
-const label = "holdfast.dev/configured"
+const label = wellknown.ConfiguredClass
 
 // annName holds the name of a managed class, so that a user's copy of it, which has the label too,
 // is not managed. The classes of 0.1.0 and 0.2.0 lack it.

@@ -1,0 +1,73 @@
+package clusterexport
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/base64"
+	"errors"
+	"flag"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+// TestConvert compares the export of each testdata/NAME.yaml, and its notes, with NAME.golden.
+func TestConvert(t *testing.T) {
+	for _, name := range []string{"volumes", "workloads"} {
+		t.Run(name, func(t *testing.T) {
+			input, err := os.ReadFile(filepath.Join("testdata", name+".yaml"))
+			must(t, err)
+			plan := planOf(t, sourceOf(t, string(input)))
+			var got bytes.Buffer
+			for _, note := range notes(plan) {
+				got.WriteString("# " + note + "\n")
+			}
+			for _, f := range plan.Files {
+				content, err := f.marshal()
+				must(t, err)
+				got.Write(content)
+			}
+			golden := filepath.Join("testdata", name+".golden")
+			if *update {
+				must(t, os.WriteFile(golden, got.Bytes(), 0o644))
+			}
+			want, err := os.ReadFile(golden)
+			must(t, err)
+			equal(t, golden, got.String(), string(want))
+		})
+	}
+}
+
+func TestHelmRelease(t *testing.T) {
+	encode := base64.StdEncoding.EncodeToString
+	export := func(status, release string) (*Plan, string) {
+		plan := planOf(t, sourceOf(t, documents(`apiVersion: v1, kind: Secret, type: helm.sh/release.v1, data: {release: `+release+`},
+  metadata: {name: web.v1, namespace: shop, labels: {name: web, status: `+status+`}}`)))
+		return plan, field(exported(t, plan)[0], "data", "release")
+	}
+
+	var compressed bytes.Buffer
+	w := gzip.NewWriter(&compressed)
+	_, err := io.WriteString(w, `{"apply_method":"ssa","config":{"id":9007199254740993}}`)
+	must(t, errors.Join(err, w.Close()))
+	plan, release := export("deployed", encode([]byte(encode(compressed.Bytes()))))
+	r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, base64.NewDecoder(base64.StdEncoding, strings.NewReader(release))))
+	must(t, err)
+	got, err := io.ReadAll(r)
+	must(t, err)
+	equal(t, "revision", string(got), `{"apply_method":"csa","config":{"id":9007199254740993}}`+"\n")
+	equal(t, "notes", notes(plan), []string{"HelmRelease: Helm release shop/web"})
+
+	garbage := encode([]byte(encode([]byte("not compressed"))))
+	plan, release = export("pending-upgrade", garbage)
+	equal(t, "a damaged revision", release, garbage)
+	equal(t, "notes", notes(plan), []string{
+		"BusyHelmRelease: Helm release shop/web: pending-upgrade",
+		"DamagedHelmRelease: Secret shop/web.v1: gzip: invalid header",
+		"HelmRelease: Helm release shop/web",
+	})
+}

@@ -1,0 +1,156 @@
+package clusterexport
+
+import (
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/startorder"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+)
+
+// convertPod removes what admission and the scheduler added to a pod. A static pod becomes an
+// ordinary one, because in a cluster it could use no claim, Secret or ConfigMap.
+func (p *planner) convertPod(original *object, pod *corev1.Pod) {
+	spec := &pod.Spec
+	spec.NodeName, spec.EphemeralContainers = "", nil
+	spec.Priority, spec.PreemptionPolicy, spec.Overhead = nil, nil, nil
+	removeTokenVolume(spec)
+	if runsOnce(original) {
+		p.note(topicUnfinishedPod, original, "")
+	}
+	if !staticpod.IsMirror(pod) {
+		return
+	}
+
+	if name := strings.TrimSuffix(pod.Name, staticpod.Name("", p.source.Config.NodeName)); p.find(kindPod, pod.Namespace, name) == nil {
+		pod.Name = name // as in its manifest, so that applying that starts no second copy
+	}
+	if spec.ServiceAccountName == "" { // it had no token
+		spec.AutomountServiceAccountToken = new(false)
+	}
+	p.pin(spec)
+	p.note(topicStaticPod, original, "becomes "+pod.Name)
+	if after := pod.Annotations[startorder.Annotation]; after != "" {
+		p.note(topicStartOrder, original, "after "+after)
+	}
+}
+
+func removeTokenVolume(spec *corev1.PodSpec) {
+	i := slices.IndexFunc(spec.Volumes, func(v corev1.Volume) bool {
+		return v.Projected != nil && strings.HasPrefix(v.Name, "kube-api-access-")
+	})
+	if i < 0 {
+		return
+	}
+	name := spec.Volumes[i].Name
+	spec.Volumes = slices.Delete(spec.Volumes, i, i+1)
+	for _, c := range containers(spec) {
+		c.VolumeMounts = slices.DeleteFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == name })
+	}
+}
+
+func containers(spec *corev1.PodSpec) (all []*corev1.Container) {
+	for _, list := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
+		for i := range list {
+			all = append(all, &list[i])
+		}
+	}
+	return all
+}
+
+// convertPodSpec gives the node its new name, and keeps pods that use its files on it.
+func (p *planner) convertPodSpec(original *object, spec *corev1.PodSpec) {
+	spec.NodeName = p.rename(spec.NodeName)
+	if name, ok := spec.NodeSelector[corev1.LabelHostname]; ok {
+		spec.NodeSelector[corev1.LabelHostname] = p.rename(name)
+	}
+	if spec.Affinity != nil && spec.Affinity.NodeAffinity != nil {
+		affinity := spec.Affinity.NodeAffinity
+		p.renameInSelector(affinity.RequiredDuringSchedulingIgnoredDuringExecution)
+		for _, preferred := range affinity.PreferredDuringSchedulingIgnoredDuringExecution {
+			p.renameInTerm(preferred.Preference)
+		}
+	}
+
+	var paths []string
+	for _, v := range spec.Volumes {
+		if v.HostPath != nil {
+			paths = append(paths, v.HostPath.Path)
+		}
+	}
+	if len(paths) > 0 && kindOf(original) != kindDaemonSet {
+		p.pin(spec)
+		p.note(topicHostPath, original, strings.Join(paths, ", "))
+	}
+	for _, c := range containers(spec) {
+		p.usesDemo = p.usesDemo || strings.HasPrefix(runtimehost.DemoImage+":", c.Image+":")
+	}
+}
+
+func (p *planner) pin(spec *corev1.PodSpec) {
+	if spec.NodeSelector == nil {
+		spec.NodeSelector = map[string]string{}
+	}
+	if spec.NodeSelector[corev1.LabelHostname] == "" {
+		spec.NodeSelector[corev1.LabelHostname] = p.NodeName
+		p.pinned = true
+	}
+}
+
+// rename returns the node's name in the cluster for its present one, and any other name unchanged.
+func (p *planner) rename(name string) string {
+	if name != p.source.Config.NodeName {
+		return name
+	}
+	p.pinned = true
+	return p.NodeName
+}
+
+// renameInSelector accepts nil.
+func (p *planner) renameInSelector(selector *corev1.NodeSelector) {
+	if selector == nil {
+		return
+	}
+	for _, term := range selector.NodeSelectorTerms {
+		p.renameInTerm(term)
+	}
+}
+
+// renameInTerm also covers the topology keys of CSI drivers for local storage, such as
+// topology.hostpath.csi/node.
+func (p *planner) renameInTerm(term corev1.NodeSelectorTerm) {
+	for _, r := range slices.Concat(term.MatchExpressions, term.MatchFields) {
+		if r.Key != corev1.LabelHostname && r.Key != metav1.ObjectNameField && !strings.HasSuffix(r.Key, "/node") && !strings.HasSuffix(r.Key, "/nodename") {
+			continue
+		}
+		for i, name := range r.Values {
+			r.Values[i] = p.rename(name)
+		}
+	}
+}
+
+// hasDuplicateKeys reports whether a list has two items with the same key, such as a variable that
+// is set twice. The API accepts that, except from server-side apply.
+func hasDuplicateKeys(spec *corev1.PodSpec) bool {
+	for _, c := range containers(spec) {
+		if repeats(c.Env, func(e corev1.EnvVar) any { return e.Name }) ||
+			repeats(c.Ports, func(p corev1.ContainerPort) any { return [2]any{p.ContainerPort, p.Protocol} }) {
+			return true
+		}
+	}
+	return repeats(spec.ImagePullSecrets, func(s corev1.LocalObjectReference) any { return s.Name }) ||
+		repeats(spec.HostAliases, func(a corev1.HostAlias) any { return a.IP })
+}
+
+func repeats[T any](list []T, key func(T) any) bool {
+	keys := sets.New[any]()
+	for _, item := range list {
+		keys.Insert(key(item))
+	}
+	return keys.Len() < len(list)
+}

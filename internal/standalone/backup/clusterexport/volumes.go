@@ -1,0 +1,105 @@
+package clusterexport
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+// A Volume is an exported PersistentVolume.
+type Volume struct {
+	Name string `json:"name"`
+	// Claim is NAMESPACE/NAME of the claim that binds to it in the cluster, if one does.
+	Claim string `json:"claim,omitempty"`
+	// Path is empty unless the data is on the host.
+	Path string `json:"path,omitempty"`
+
+	uid types.UID // on the node
+}
+
+// claimOf returns the claim that is bound to a PersistentVolume, or nil.
+func (p *planner) claimOf(pv *object) *object {
+	return p.byUID[types.UID(field(pv, "spec", "claimRef", "uid"))]
+}
+
+func (p *planner) omitsVolume(pv *object) (bool, topic) {
+	claim, used := p.claimOf(pv), field(pv, "spec", "claimRef", "uid") != ""
+	retained := field(pv, "spec", "persistentVolumeReclaimPolicy") == string(corev1.PersistentVolumeReclaimRetain)
+	switch {
+	case pv.GetAnnotations()[wellknown.VolumeCondition] == wellknown.VolumeStale:
+		return true, topicStaleVolume
+	case claim != nil:
+		return p.isGenerated(claim) && !retained, topic{} // an ephemeral volume
+	case used:
+		return !retained, topic{} // it is being erased
+	case strings.HasPrefix(pv.GetAnnotations()[localpv.AnnProvisionedBy], wellknown.DiskProvisionerPrefix) && !has(pv, "spec", "claimRef"):
+		return true, topicFreeDisk
+	default:
+		return false, topic{}
+	}
+}
+
+// convertVolume returns a volume that nothing in the cluster erases, and that no other claim gets.
+func (p *planner) convertVolume(original *object, pv *corev1.PersistentVolume) {
+	v := Volume{Name: pv.Name, uid: pv.UID}
+	pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+	if ref := pv.Spec.ClaimRef; ref != nil {
+		ref.ResourceVersion = ""
+		if claim := p.claimOf(original); ref.UID == "" || claim != nil && p.exports(claim) {
+			v.Claim, ref.UID = localpv.ClaimName(pv), ""
+		} else { // with the UID of a claim that it does not have, the cluster finds the volume Released
+			p.note(topicReleasedVolume, original, "was "+localpv.ClaimName(pv))
+		}
+	}
+	if pv.Spec.NodeAffinity != nil {
+		p.renameInSelector(pv.Spec.NodeAffinity.Required)
+	}
+
+	switch {
+	case pv.Spec.Local != nil, pv.Spec.HostPath != nil:
+		v.Path, p.pinned = localpv.Path(pv), true
+		delete(pv.Annotations, localpv.AnnProvisionedBy) // a provisioner ignores what it did not create
+		// On another node a pod would get whatever is at the path, or an empty directory.
+		pv.Spec.NodeAffinity = &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
+			MatchExpressions: []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{p.NodeName}}},
+		}}}}
+	case pv.Spec.CSI != nil:
+		p.note(topicCSIVolume, original, pv.Spec.CSI.Driver)
+	}
+	if p.source.ImageFiles.Has(pv.Name) {
+		dir := fstabField(filepath.Dir(v.Path))
+		p.note(topicImageFile, original, fmt.Sprintf("%s/disk.img %s/fs ext4 loop,nofail 0 0", dir, dir))
+	}
+	p.Volumes = append(p.Volumes, v)
+}
+
+// fstabField escapes a path as /etc/fstab and /proc/self/mounts do.
+func fstabField(path string) string {
+	return strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(path)
+}
+
+func (p *planner) exports(obj *object) bool {
+	omit, _ := p.omits(obj)
+	return !omit
+}
+
+// convertClaim retains the name of a claim's volume even if that is not exported: the claim then
+// waits, rather than getting an empty one.
+func (p *planner) convertClaim(original *object, claim *corev1.PersistentVolumeClaim) {
+	if claim.Spec.VolumeName == "" {
+		p.note(topicUnboundClaim, original, "")
+		return
+	}
+	if pv := p.find(kindVolume, "", claim.Spec.VolumeName); pv == nil || !p.exports(pv) {
+		p.note(topicLostClaim, original, "")
+	}
+	if claim.Spec.StorageClassName == nil { // it would get the cluster's default class
+		claim.Spec.StorageClassName = new("")
+	}
+}
