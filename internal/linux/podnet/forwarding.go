@@ -1,11 +1,15 @@
 package podnet
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // forwardingFile is the sysctl that enables IPv4 forwarding.
@@ -26,19 +30,19 @@ func (n Net) ensureForwarding() (changed bool, err error) {
 	return true, os.WriteFile(forwardingFile, []byte("1"), 0o644)
 }
 
-// restoreForwarding disables forwarding if Holdfast enabled it. If another bridge exists it returns
-// a note instead: Docker and hypervisors enable forwarding only at startup, and would be cut off.
-func (n Net) restoreForwarding() (note string, err error) {
+// restoreForwarding disables forwarding if Holdfast enabled it. If something else may need it, it
+// returns a note instead.
+func (n Net) restoreForwarding(ctx context.Context) (note string, err error) {
 	owned, err := n.marked(forwardingWasOff)
 	if err != nil || !owned {
 		return "", errors.Join(err, n.removeSharedDir())
 	}
-	bridge, err := otherBridge(n.Bridge)
+	user, err := n.otherUser(ctx)
 	if err != nil {
 		return "", err
 	}
-	if bridge != "" {
-		note = fmt.Sprintf("IP forwarding stays on: bridge %s may need it (turn off: sysctl net.ipv4.ip_forward=0)", bridge)
+	if user != "" {
+		note = fmt.Sprintf("IP forwarding stays on: %s may need it (turn off: sysctl net.ipv4.ip_forward=0)", user)
 	} else if err := os.WriteFile(forwardingFile, []byte("0"), 0o644); err != nil {
 		return "", err
 	}
@@ -58,16 +62,22 @@ func (n Net) removeSharedDir() error {
 	return os.Remove(dir)
 }
 
-// otherBridge returns the name of any bridge other than except, or "".
-func otherBridge(owned string) (string, error) {
+// otherUser names something else that may need forwarding, or returns "". Docker, hypervisors and a
+// cluster's network plugin enable it only at startup, and would be cut off.
+func (n Net) otherUser(ctx context.Context) (string, error) {
 	links, err := interfaces()
 	if err != nil {
 		return "", err
 	}
 	for _, l := range links {
-		if l.Type() == "bridge" && l.Attrs().Name != owned {
-			return l.Attrs().Name, nil
+		if l.Type() == "bridge" && l.Attrs().Name != n.Bridge {
+			return "bridge " + l.Attrs().Name, nil
 		}
 	}
-	return "", nil
+	// Many network plugins have no bridge, but a cluster's kubelet creates this chain.
+	filter, err := iptables.IPv4.List(ctx, "filter")
+	if err != nil || !slices.Contains(filter.Chains, "KUBE-FIREWALL") {
+		return "", err
+	}
+	return "a cluster's kubelet", nil
 }

@@ -1,6 +1,7 @@
 package podnet
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -70,8 +71,8 @@ func (n Net) ensureIPv6Forwarding() (changed bool, err error) {
 	return true, writeIPv6Conf("all", "forwarding", "1")
 }
 
-// restoreIPv6Forwarding undoes ensureIPv6Forwarding, unless another bridge exists.
-func (n Net) restoreIPv6Forwarding() (note string, err error) {
+// restoreIPv6Forwarding undoes ensureIPv6Forwarding, unless something else may need it.
+func (n Net) restoreIPv6Forwarding(ctx context.Context) (note string, err error) {
 	listed, err := os.ReadFile(n.marker(ipv6ForwardingWasOff))
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
@@ -79,12 +80,12 @@ func (n Net) restoreIPv6Forwarding() (note string, err error) {
 	if err != nil {
 		return "", err
 	}
-	bridge, err := otherBridge(n.Bridge)
+	user, err := n.otherUser(ctx)
 	if err != nil {
 		return "", err
 	}
-	if bridge != "" {
-		note = fmt.Sprintf("IPv6 forwarding stays on: bridge %s may need it (turn off: sysctl net.ipv6.conf.all.forwarding=0)", bridge)
+	if user != "" {
+		note = fmt.Sprintf("IPv6 forwarding stays on: %s may need it (turn off: sysctl net.ipv6.conf.all.forwarding=0)", user)
 		return note, n.unmark(ipv6ForwardingWasOff)
 	}
 	errs := []error{writeIPv6Conf("all", "forwarding", "0")}

@@ -143,7 +143,7 @@ func (n Net) Remove(ctx context.Context) (notes []string, err error) {
 	if others {
 		return append(notes, "IP forwarding stays on: another Holdfast instance uses it"), errors.Join(errs...)
 	}
-	note, err := n.restoreForwarding()
+	note, err := n.restoreForwarding(ctx)
 	if err != nil {
 		errs = append(errs, fmt.Errorf("restore IP forwarding: %w", err))
 	}
@@ -161,7 +161,7 @@ func (n Net) RemoveIPv6(ctx context.Context) (note string, err error) {
 	}
 	others, err := n.removeFirewall(ctx, n.SubnetIPv6)
 	if err == nil && !others {
-		note, err = n.restoreIPv6Forwarding()
+		note, err = n.restoreIPv6Forwarding(ctx)
 	}
 	if err != nil {
 		return note, fmt.Errorf("remove the IPv6 pod network: %w", err)

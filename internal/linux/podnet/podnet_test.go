@@ -335,6 +335,11 @@ func TestForwardingStaysOn(t *testing.T) {
 				t.Fatal(err)
 			}
 		}},
+		{"a cluster without a bridge", "a cluster's kubelet", func(t *testing.T, _ string) {
+			if _, err := iptables.IPv4.Run(t.Context(), "filter", "-N", "KUBE-FIREWALL"); err != nil {
+				t.Fatal(err)
+			}
+		}},
 		{"another bridge", "docker0", func(t *testing.T, _ string) {
 			attrs := netlink.NewLinkAttrs()
 			attrs.Name = "docker0"
