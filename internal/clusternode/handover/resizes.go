@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"hash/fnv"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -14,9 +12,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/dump"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/allocation"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/checksum"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
@@ -106,9 +104,7 @@ func writeRecord(path string, entries map[types.UID]podResources) error {
 	if err != nil {
 		return err
 	}
-	h := fnv.New32a()
-	fmt.Fprint(h, dump.ForHash(string(data)))
-	content, err := json.Marshal(map[string]any{"data": string(data), "checksum": h.Sum32()})
+	content, err := json.Marshal(map[string]any{"data": string(data), "checksum": checksum.Of(string(data))})
 	if err != nil {
 		return err
 	}

@@ -4,12 +4,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"regexp"
 
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/cpuset"
 	"k8s.io/utils/dump"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/checksum"
 )
 
 // checkpointFile is upstream's name for the checkpoint, in the kubelet's root directory.
@@ -36,14 +37,8 @@ func (d checkpointData) legacyChecksum() uint32 {
 	if d.Entries == nil {
 		d.Entries = map[string]map[string]string{}
 	}
-	return checksum(fmt.Sprintf("(*state.CPUManagerCheckpoint){PolicyName:%s DefaultCPUSet:%s Entries:%s Checksum:(checksum.Checksum)0}",
+	return checksum.OfDump(fmt.Sprintf("(*state.CPUManagerCheckpoint){PolicyName:%s DefaultCPUSet:%s Entries:%s Checksum:(checksum.Checksum)0}",
 		dump.ForHash(d.PolicyName), dump.ForHash(d.DefaultCPUSet), dump.ForHash(d.Entries)))
-}
-
-func checksum(text string) uint32 {
-	hash := fnv.New32a()
-	fmt.Fprint(hash, text)
-	return hash.Sum32()
 }
 
 // encodeCheckpoint returns the checkpoint of the static policy.
@@ -60,7 +55,7 @@ func encodeCheckpoint(shared cpuset.CPUSet, assigned map[types.UID]assignment) (
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(checkpoint{content, content.legacyChecksum(), string(data), checksum(dump.ForHash(string(data)))})
+	return json.Marshal(checkpoint{content, content.legacyChecksum(), string(data), checksum.Of(string(data))})
 }
 
 var errChecksum = errors.New("the checksum does not match")
@@ -98,7 +93,7 @@ func verify(file []byte) (content checkpointData, err error) {
 	switch {
 	case c.Data == "" && c.Checksum == c.legacyChecksum():
 		return c.checkpointData, nil
-	case c.DataChecksum != checksum(dump.ForHash(c.Data)):
+	case c.DataChecksum != checksum.Of(c.Data):
 		return content, errChecksum
 	}
 	err = json.Unmarshal([]byte(c.Data), &content)

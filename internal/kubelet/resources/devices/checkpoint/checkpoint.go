@@ -9,9 +9,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/fnv"
 
-	"k8s.io/utils/dump"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/checksum"
 )
 
 // NoNUMANode is the key in DevicesPerNUMA of the devices that report no topology.
@@ -34,12 +33,6 @@ type checkpointData struct {
 	RegisteredDevices map[string][]string // both kubelets read only the keys, which are resource names
 }
 
-func (d checkpointData) checksum() uint32 {
-	h := fnv.New32a()
-	fmt.Fprint(h, dump.ForHash(d))
-	return h.Sum32()
-}
-
 type file struct {
 	Data     checkpointData
 	Checksum uint32
@@ -51,7 +44,7 @@ func Encode(entries []PodDevicesEntry, resources []string) ([]byte, error) {
 	for _, name := range resources {
 		data.RegisteredDevices[name] = []string{}
 	}
-	return json.Marshal(file{Data: data, Checksum: data.checksum()})
+	return json.Marshal(file{Data: data, Checksum: checksum.Of(data)})
 }
 
 // Decode is the inverse of Encode, except that resources are in no particular order.
@@ -60,7 +53,7 @@ func Decode(content []byte) (entries []PodDevicesEntry, resources []string, err 
 	if err := json.Unmarshal(content, &f); err != nil {
 		return nil, nil, fmt.Errorf("not a device checkpoint, or truncated: %w", err)
 	}
-	if f.Checksum != f.Data.checksum() {
+	if f.Checksum != checksum.Of(f.Data) {
 		return nil, nil, errors.New("checksum mismatch: the file is corrupt")
 	}
 	for name := range f.Data.RegisteredDevices {
