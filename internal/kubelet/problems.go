@@ -18,6 +18,8 @@ func (k *Kubelet) Problems() []health.Problem {
 		k.objects.store.Problems(),
 		k.pods.loop.Problems(),
 		k.resources.cpus.Problems(k.env.NodeName),
+		k.resources.devices.Problems(k.env.NodeName),
+		k.resources.claims.Problems(),
 		k.volumes.manager.Problems(), // before the workers, which repeat its errors
 		k.pods.workers.Problems(),
 		k.volumes.plugins.Problems(),

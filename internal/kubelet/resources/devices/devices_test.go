@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/fakes/deviceplugin"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -271,16 +272,22 @@ func TestLongPath(t *testing.T) {
 	a.counts("4", "4")
 }
 
-// A checkpoint with a wrong checksum is moved aside.
+// A checkpoint with a wrong checksum is moved aside and reported.
 func TestForeignRecord(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "kubelet_internal_checkpoint")
 	if err := os.WriteFile(path, []byte(`{"Data":{"PodDeviceEntries":null},"Checksum":1}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	startAgent(t, dir)
-	if _, err := os.Stat(path + ".aside"); err != nil {
-		t.Errorf("the file was not put aside: %v", err)
+	a := startAgent(t, dir)
+	if got := a.Problems("n1"); len(got) != 1 || got[0].Code != health.DeviceCheckpointDamaged {
+		t.Errorf("got the problems %v, want the damaged checkpoint", got)
+	}
+	if err := os.Remove(path + ".aside"); err != nil {
+		t.Fatal(err)
+	}
+	if got := a.Problems("n1"); len(got) > 0 {
+		t.Errorf("got the problems %v after the remedy", got)
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices/checkpoint"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // A grant is one container's allocation of one resource.
@@ -200,6 +201,24 @@ func (r record) assignments() assignments {
 	return a
 }
 
+// asideSuffix is added to the name of a damaged checkpoint.
+const asideSuffix = ".aside"
+
+// Problems reports a checkpoint that was damaged, until an operator removes that file.
+func (m *Manager) Problems(node string) []health.Problem {
+	aside := m.recordPath() + asideSuffix
+	if _, err := os.Stat(aside); err != nil {
+		return nil
+	}
+	return []health.Problem{{
+		Code:     health.DeviceCheckpointDamaged,
+		Severity: health.Warning,
+		Object:   health.Node(node),
+		Message:  "the device checkpoint was damaged, so the devices of the containers that ran at that time may be allocated twice",
+		Hint:     "check the disk (dmesg) and reboot the host, which allocates all devices again; then remove " + aside + " to clear this warning",
+	}}
+}
+
 // load reads the checkpoint. A file that cannot be decoded is logged and moved aside.
 func load(path string, log *slog.Logger) (record, error) {
 	if info, err := os.Stat(path); err == nil && info.Size() > maxRecord {
@@ -216,7 +235,7 @@ func load(path string, log *slog.Logger) (record, error) {
 	if err == nil {
 		return r, nil
 	}
-	aside := path + ".aside"
+	aside := path + asideSuffix
 	log.Error("moving an invalid device checkpoint aside; devices of running containers may be allocated again", "path", path, "to", aside, "err", err)
 	return record{}, os.Rename(path, aside)
 }

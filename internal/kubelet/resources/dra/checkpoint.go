@@ -120,13 +120,16 @@ func openCheckpoint(dir string, log *slog.Logger) (*checkpoint, []record, error)
 	}
 	records, err := decode(content)
 	if err != nil {
-		aside := c.path + ".aside"
+		aside := c.aside()
 		log.Error("moving an invalid DRA checkpoint aside; the claims of running pods may not be unprepared", "path", c.path, "to", aside, "err", err)
 		return c, nil, os.Rename(c.path, aside)
 	}
 	c.saved, err = encode(records)
 	return c, records, err
 }
+
+// aside returns the path to which a damaged file is moved.
+func (c *checkpoint) aside() string { return c.path + ".aside" }
 
 // save stores the current records. It writes nothing if the file has them already, so that pods
 // start again on a full disk, and removes the file if there are none.

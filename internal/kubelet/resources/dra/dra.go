@@ -20,6 +20,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
 	"sync"
 	"time"
 
@@ -28,6 +29,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // Config configures a Manager. The functions must be safe for concurrent use.
@@ -108,6 +110,21 @@ func (m *Manager) Run(ctx context.Context, registry func(context.Context) error)
 	m.spawn(m.releaseOrphans)
 	m.spawn(m.findAbsentDrivers)
 	return registry(ctx)
+}
+
+// Problems reports a checkpoint that was damaged, until an operator removes that file.
+func (m *Manager) Problems() []health.Problem {
+	aside := m.checkpoint.aside()
+	if _, err := os.Stat(aside); err != nil {
+		return nil
+	}
+	return []health.Problem{{
+		Code:     health.DRACheckpointDamaged,
+		Severity: health.Warning,
+		Object:   health.Node(m.cfg.Node),
+		Message:  "the DRA checkpoint was damaged, so the drivers may not be asked to release the devices of the pods that ran at that time",
+		Hint:     "check the disk (dmesg) and reboot the host, which records the claims again; then remove " + aside + " to clear this warning",
+	}}
 }
 
 // notify reports changed pods. The caller must not hold mu.

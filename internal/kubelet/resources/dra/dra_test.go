@@ -23,6 +23,7 @@ import (
 	healthv1 "k8s.io/kubelet/pkg/apis/dra-health/v1"
 	podresourcesv1 "k8s.io/kubelet/pkg/apis/podresources/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/fakes/dradriver"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -244,13 +245,20 @@ func TestCorruptCheckpoint(t *testing.T) {
 	path := filepath.Join(n.dir, checkpointFile)
 	n.must(os.WriteFile(path, []byte(`{"Data":`), 0o600))
 	n.restart()
-	_, err := os.Stat(path + ".aside")
-	n.must(err)
+	n.restart() // the warning outlasts the process that found the damage
+	if got := n.Problems(); len(got) != 1 || got[0].Code != health.DRACheckpointDamaged || !strings.Contains(got[0].Hint, path+".aside") {
+		t.Errorf("got the problems %v, want one that names the damaged file", got)
+	}
 
 	n.driver(gpus)
 	pod := newPod("a", "c")
 	n.claim("c", []string{gpus}, pod)
 	n.wantDevices(pod, firstGPU) // a container restarts in its old sandbox
+
+	n.must(os.Remove(path + ".aside"))
+	if got := n.Problems(); len(got) > 0 {
+		t.Errorf("got the problems %v after the remedy", got)
+	}
 }
 
 func TestRollingUpdate(t *testing.T) {
