@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
 // FindImageFiles returns the names of the PersistentVolumes among objects that are image files.
@@ -49,7 +50,7 @@ func CheckMount(pv *corev1.PersistentVolume, podsDir string) error {
 			continue
 		}
 		// The node's own mounts can appear under other paths too, so they are recognized by the UID.
-		if _, err := os.Lstat(filepath.Join(podsDir, pod)); err != nil && sameStorage(pv.Spec.Local.Path, m.Mountpoint) {
+		if _, err := os.Lstat(filepath.Join(podsDir, pod)); err != nil && sameStorage(localpv.Path(pv), m.Mountpoint) {
 			return fmt.Errorf("it was exported, and a pod of the cluster has it mounted at %s: drain this host in the cluster first", m.Mountpoint)
 		}
 	}
