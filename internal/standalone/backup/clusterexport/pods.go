@@ -88,7 +88,7 @@ func (p *planner) convertPodSpec(original *object, spec *corev1.PodSpec) {
 		p.note(topicHostPath, original, strings.Join(paths, ", "))
 	}
 	for _, c := range containers(spec) {
-		p.usesDemo = p.usesDemo || strings.HasPrefix(runtimehost.DemoImage+":", c.Image+":")
+		p.usesDemo = p.usesDemo || c.Image == runtimehost.DemoImage || c.Image+":latest" == runtimehost.DemoImage
 	}
 }
 
