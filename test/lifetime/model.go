@@ -64,6 +64,7 @@ type model struct {
 	// claims counts the deletions of each application's claim. The data of a claim is identified by
 	// the application and that count.
 	claims  map[string]int
+	addedMi map[string]int // by expansions; a claim cannot shrink, even if its manifest is written anew
 	backups []backup
 	edits   int // the last revision of any manifest
 	maxPods int
@@ -94,7 +95,7 @@ type effects struct {
 }
 
 func newModel() *model {
-	return &model{manifests: map[string]spec{}, claims: map[string]int{}, maxPods: 110}
+	return &model{manifests: map[string]spec{}, claims: map[string]int{}, addedMi: map[string]int{}, maxPods: 110}
 }
 
 func (m *model) snapshot() backup {

@@ -19,6 +19,9 @@ const (
 	down  = "holdfast down"
 )
 
+// claimMi is the size of a claim before any expansion.
+const claimMi = 8
+
 func steps() []step {
 	return []step{
 		{"install", 0, 0, ifNew("current", "released"), install},
@@ -123,7 +126,7 @@ func add(m *model, name string) []string {
 	m.mayLackImage = m.mayLackImage || m.registryAway && name == "web"
 	m.dataOutOfReach = m.dataOutOfReach || slices.Contains([]string{classPool, classDisk}, appNamed(name).class)
 	m.edits++
-	return m.write(name, spec{revision: m.edits, sizeMi: 8})
+	return m.write(name, spec{revision: m.edits, sizeMi: claimMi + m.addedMi[name]})
 }
 
 func canEdit(m *model, a app) bool { return m.writable() && m.deployed(a) && m.broken != a.name }
@@ -175,7 +178,8 @@ func canExpand(m *model, a app) bool {
 
 func expand(m *model, name string) []string {
 	s := m.manifests[name]
-	s.sizeMi += 4
+	m.addedMi[name] += 4
+	s.sizeMi = claimMi + m.addedMi[name]
 	m.last.keepsContainers = true
 	return m.write(name, s)
 }
@@ -299,8 +303,8 @@ func reinstall(m *model, _ string) []string {
 	return []string{"holdfast uninstall --yes", checkLeftovers, "mkdir -p " + stagingDir, enable}
 }
 
-// canMove requires that all data is in directories of the root directory, and has a claim that a
-// backup can list.
+// canMove requires that the provisioner has no data outside the root directory, and none without a
+// claim that a backup can list.
 func canMove(m *model) bool {
 	return m.calm() && m.diskPercent == 0 && !m.registryAway && !m.dataOutOfReach
 }
@@ -313,7 +317,7 @@ func newMachine(m *model, _ string) []string {
 		"holdfast backup --volumes " + file,
 		"holdfast uninstall --yes",
 		"find " + rootDir + " -mindepth 1 -delete",
-		"holdfast restore " + file,
+		"holdfast restore --keep-volumes " + file, // the hand-made volume is still there
 		"rm " + file,
 	}, populate(), []string{enable})
 }
