@@ -72,7 +72,7 @@ func TestUnlisted(t *testing.T) {
 // TestTable checks that the committed tables are complete and that the documentation
 // shows their counts.
 func TestTable(t *testing.T) {
-	for name, tests := range map[string]int{"tests.tsv": 546, "cluster.tsv": 462, "netpol.tsv": 49, "storage.tsv": 264} {
+	for name, tests := range map[string]int{"tests.tsv": 546, "cluster.tsv": 462, "kubeadm.tsv": 462, "netpol.tsv": 49, "storage.tsv": 264} {
 		t.Run(name, func(t *testing.T) { checkTable(t, name, tests) })
 	}
 }
