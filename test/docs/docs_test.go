@@ -313,14 +313,14 @@ func TestQuotedMessages(t *testing.T) {
 	}
 }
 
-// TestConformanceTotals checks the summary against the totals of both suites, which
+// TestConformanceTotals checks the summary against the totals of the suites, which
 // test/conformance checks against the results.
 func TestConformanceTotals(t *testing.T) {
 	totals := regexp.MustCompile(`(?m)^\| all \| (\d+) \| (\d+) \|`).FindAllStringSubmatch(read(t, "test/conformance/README.md"), -1)
 	if len(totals) < 2 {
 		t.Fatalf("found %d totals, want one for each suite", len(totals))
 	}
-	for name, totals := range map[string][][]string{"docs/compatibility.md": totals, "README.md": totals[:1]} {
+	for name, totals := range map[string][][]string{"docs/compatibility.md": totals, "README.md": totals[:2]} {
 		for _, total := range totals {
 			if want := total[2] + " of " + total[1]; !strings.Contains(read(t, name), want) {
 				t.Errorf("%s does not say %q", name, want)

@@ -124,9 +124,6 @@ kind: KubeProxyConfiguration
 conntrack: {maxPerCore: 0}
 `
 
-// preflight lets kubeadm run regardless of the host's kernel, cgroups and size.
-const preflight = " --ignore-preflight-errors SystemVerification,NumCPU,Mem"
-
 // Init runs "kubeadm init" on a node, which also accepts ordinary pods. It returns when the node,
 // kube-proxy and CoreDNS are ready.
 func (c *Cluster) Init(ctx context.Context, n *Node) error {
@@ -134,7 +131,7 @@ func (c *Cluster) Init(ctx context.Context, n *Node) error {
 	if err := os.WriteFile(n.Path(file), []byte(initConfig), 0o644); err != nil {
 		return err
 	}
-	if err := n.kubeadm(ctx, "kubeadm init --config "+file+preflight); err != nil {
+	if err := n.kubeadm(ctx, "kubeadm init --config "+file); err != nil {
 		return err
 	}
 	if _, err := n.Run(ctx, "cp", "/etc/kubernetes/admin.conf", c.Kubeconfig()); err != nil {
@@ -154,7 +151,7 @@ func (c *Cluster) Join(ctx context.Context, n *Node) error {
 	if err != nil {
 		return err
 	}
-	if err := n.kubeadm(ctx, join+preflight); err != nil {
+	if err := n.kubeadm(ctx, join); err != nil {
 		return err
 	}
 	return c.awaitNode(ctx, n)
@@ -195,38 +192,61 @@ func (c *Cluster) Kubectl(ctx context.Context, args ...string) (string, error) {
 }
 
 // Await repeats Kubectl until it succeeds and prints something, and returns that output.
-func (c *Cluster) Await(ctx context.Context, args ...string) (string, error) {
-	timeout, cancel := context.WithTimeout(ctx, waitTimeout)
+func (c *Cluster) Await(ctx context.Context, args ...string) (out string, err error) {
+	err = poll(ctx, "kubectl "+strings.Join(args, " "), func() (err error) {
+		if out, err = c.Kubectl(ctx, args...); err == nil && out == "" {
+			return errors.New("no output")
+		}
+		return err
+	})
+	return out, err
+}
+
+// poll calls attempt until it succeeds, for at most waitTimeout.
+func poll(ctx context.Context, what string, attempt func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for {
-		out, err := c.Kubectl(ctx, args...)
-		if err == nil && out != "" {
-			return out, nil
+		err := attempt()
+		if err == nil {
+			return nil
 		}
-		if !retry.Sleep(timeout, time.Second) {
-			return "", fmt.Errorf("wait for kubectl %s: %w", strings.Join(args, " "), errors.Join(timeout.Err(), err))
+		if !retry.Sleep(ctx, time.Second) {
+			return fmt.Errorf("wait for %s: %w", what, errors.Join(ctx.Err(), err))
 		}
 	}
 }
 
-// awaitNode approves a new node's serving certificate, and waits until the node serves pods.
+// awaitNode waits until a new node serves pods.
 func (c *Cluster) awaitNode(ctx context.Context, n *Node) error {
-	requests, err := c.Await(ctx, "get", "csr", "--field-selector=spec.signerName=kubernetes.io/kubelet-serving",
+	// "kubeadm init" restarts the kubelet, which may then send a second request.
+	if err := poll(ctx, "the serving certificate of "+n.Name, func() error { return c.approveCertificate(ctx, n) }); err != nil {
+		return err
+	}
+	if _, err := c.Await(ctx, "wait", "--for=condition=Ready", "node/"+n.Name); err != nil {
+		return err
+	}
+	_, err := c.Await(ctx, "wait", "--for=condition=Ready", "pods",
+		"--namespace=kube-system", "--selector=k8s-app=kube-proxy", "--field-selector=spec.nodeName="+n.Name)
+	return err
+}
+
+// approveCertificate approves a node's requests for a serving certificate. It returns an error
+// unless the kubelet serves with one.
+func (c *Cluster) approveCertificate(ctx context.Context, n *Node) error {
+	requests, err := c.Kubectl(ctx, "get", "csr", "--field-selector=spec.signerName=kubernetes.io/kubelet-serving",
 		`--output=jsonpath={.items[?(@.spec.username=="system:node:`+n.Name+`")].metadata.name}`)
 	if err != nil {
 		return err
 	}
-	for _, args := range [][]string{
-		append([]string{"certificate", "approve"}, strings.Fields(requests)...),
-		{"get", "--raw", "/api/v1/nodes/" + n.Name + "/proxy/healthz"},
-		{"wait", "--for=condition=Ready", "node/" + n.Name},
-		{"wait", "--for=condition=Ready", "pods", "--namespace=kube-system", "--selector=k8s-app=kube-proxy", "--field-selector=spec.nodeName=" + n.Name},
-	} {
-		if _, err := c.Await(ctx, args...); err != nil {
-			return err
-		}
+	if requests == "" {
+		return errors.New("the kubelet has not requested a certificate")
 	}
-	return nil
+	if _, err := c.Kubectl(ctx, append([]string{"certificate", "approve"}, strings.Fields(requests)...)...); err != nil {
+		return err
+	}
+	_, err = c.Kubectl(ctx, "get", "--raw", "/api/v1/nodes/"+n.Name+"/proxy/healthz")
+	return err
 }
 
 func (c *Cluster) awaitRollout(ctx context.Context, namespace, object string) error {

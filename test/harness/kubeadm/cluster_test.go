@@ -21,10 +21,10 @@ func TestCluster(t *testing.T) {
 
 	_, err = second.Shell(ctx, "mkdir -p /mnt/disks/one; mount -t tmpfs -o size=16m disk /mnt/disks/one")
 	must(t, err)
-	await(t, c, "apply", "--filename=testdata/workloads.yaml")
+	await(t, c, "apply", "--filename=testdata/server.yaml", "--filename=testdata/client.yaml")
 	await(t, c, "wait", "--for=condition=Ready", "pod/server", "pod/client")
 
-	t.Run("a Service is reached by name from the other node", func(t *testing.T) { checkService(t, c) })
+	t.Run("a Service is reached by name from the other node", func(t *testing.T) { checkService(t, c, "client") })
 	t.Run("kubectl top reports both nodes", func(t *testing.T) {
 		for _, object := range [][2]string{{"node", "first"}, {"node", "second"}, {"pod", "server"}, {"pod", "client"}} {
 			got := await(t, c, "top", object[0], object[1], "--no-headers")
@@ -42,10 +42,10 @@ func TestCluster(t *testing.T) {
 	})
 }
 
-// checkService sends a request through CoreDNS, kube-proxy and the route between the nodes.
-func checkService(t *testing.T, c *Cluster) {
+// checkService sends a request from a pod to the server, through CoreDNS and kube-proxy.
+func checkService(t *testing.T, c *Cluster, client string) {
 	t.Helper()
-	if got := await(t, c, "exec", "client", "--", "/demo", "get", "http://server/healthz"); got != "ok" {
+	if got := await(t, c, "exec", client, "--", "/demo", "get", "http://server/healthz"); got != "ok" {
 		t.Errorf("the response is %q, want ok", got)
 	}
 }

@@ -21,7 +21,8 @@ type Node struct {
 	Address netip.Addr   // the address of eth0
 	Pods    netip.Prefix // the subnet of the node's pods
 
-	host *systemdhost.Host
+	host    *systemdhost.Host
+	kubelet string // the unit that Init or Join enables
 }
 
 // nodeSetup takes the host's directory, name and address, and the directory of the binaries. The
@@ -38,7 +39,7 @@ ln -sf holdfast-kubelet /usr/bin/kubelet`
 // started before Init or Join.
 func (c *Cluster) AddNode(ctx context.Context, name string) (*Node, error) {
 	peers := c.nodes
-	n := &Node{Name: name, host: &systemdhost.Host{Dir: filepath.Join(c.config.Dir, "nodes", name)}}
+	n := &Node{Name: name, host: &systemdhost.Host{Dir: filepath.Join(c.config.Dir, "nodes", name)}, kubelet: "holdfast-kubelet"}
 	n.Address, n.Pods = addresses(len(peers))
 	c.nodes = append(c.nodes, n) // Close also cleans up after a failed boot
 	if err := n.boot(ctx, c.config); err != nil {
@@ -88,7 +89,11 @@ func (n *Node) boot(ctx context.Context, config Config) error {
 
 // kubeadm enables the kubelet and runs a kubeadm command line, which starts it.
 func (n *Node) kubeadm(ctx context.Context, command string) error {
-	_, err := n.Shell(ctx, "systemctl enable holdfast-kubelet\n"+command)
+	ignored := "SystemVerification,NumCPU,Mem" // the host's kernel, cgroups and size
+	if n.kubelet == upstreamUnit {
+		ignored += ",KubeletVersion" // it is built without a version
+	}
+	_, err := n.Shell(ctx, fmt.Sprintf("systemctl enable %s\n%s --ignore-preflight-errors %s", n.kubelet, command, ignored))
 	return err
 }
 
