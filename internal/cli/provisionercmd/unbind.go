@@ -1,12 +1,19 @@
 package provisionercmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
+	"os"
+	"os/signal"
+	"path"
 	"slices"
+	"strings"
+	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
@@ -48,25 +55,57 @@ or else an empty volume. The claim's pods are deleted if a controller will recre
 				return err
 			}
 			// Read before the verdict, so that the deletions cannot hit a successor of the same name.
-			pv, err := api.PersistentVolumes().Get(cmd.Context(), args[0], metav1.GetOptions{})
-			if apierrors.IsNotFound(err) {
-				fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "PersistentVolume %s does not exist; there is nothing to do\n", args[0])
-				return nil
-			}
-			if err != nil {
-				return err
+			pv, errGet := api.PersistentVolumes().Get(cmd.Context(), path.Base(args[0]), metav1.GetOptions{}) // kubectl prints pv/NAME
+			if errGet != nil && !apierrors.IsNotFound(errGet) {
+				return errGet
 			}
 			entries, err := m.node.Entries(cmd.Context())
 			if err != nil {
 				return err
 			}
-			if !slices.ContainsFunc(entries, func(e lifecycle.Status) bool {
-				return e.PV == pv.Name && (e.Code == health.VolumeStale || e.Code == health.VolumeVanished)
-			}) {
+			entries = slices.DeleteFunc(entries, func(e lifecycle.Status) bool { return e.Code != health.VolumeStale && e.Code != health.VolumeVanished })
+			out := cli.Escape(cmd.OutOrStdout())
+			if errGet != nil {
+				return reportMissing(out, path.Base(args[0]), entries)
+			}
+			if !slices.ContainsFunc(entries, func(e lifecycle.Status) bool { return e.PV == pv.Name }) {
 				return fmt.Errorf("PersistentVolume %s is not stale, nor is its directory gone: deleting its claim could erase data", pv.Name)
 			}
-			return unbind(cmd.Context(), api, pv, cli.Escape(cmd.OutOrStdout()))
+			ctx, stop := uninterruptible(cmd.Context())
+			defer stop()
+			return unbind(ctx, api, pv, out)
 		},
+	}
+}
+
+// reportMissing handles a name that no PersistentVolume has. While others are stale, it is more likely
+// a mistake, such as a claim's name, than a repeated command.
+func reportMissing(out io.Writer, name string, stale []lifecycle.Status) error {
+	var others []string
+	for _, e := range stale {
+		if e.PV != "" && e.PV != name { // the entries may lag behind the API
+			others = append(others, fmt.Sprintf("%s (claim %s)", e.PV, cmp.Or(e.Claim, "none")))
+		}
+	}
+	if len(others) > 0 {
+		return fmt.Errorf("PersistentVolume %s does not exist; these can be unbound: %s", name, strings.Join(others, ", "))
+	}
+	fmt.Fprintf(out, "PersistentVolume %s does not exist; there is nothing to do\n", name)
+	return nil
+}
+
+// unbindTimeout limits the time for which the command ignores Ctrl-C.
+const unbindTimeout = time.Minute
+
+// uninterruptible keeps Ctrl-C, a lost terminal and a closed pipe from terminating the process until
+// stop is called. Between the deletion of a claim and its creation, the process has the only copy.
+func uninterruptible(parent context.Context) (_ context.Context, stop func()) {
+	ignored := make(chan os.Signal, 1)
+	signal.Notify(ignored, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(parent), unbindTimeout)
+	return ctx, func() {
+		cancel()
+		signal.Stop(ignored)
 	}
 }
 

@@ -3,6 +3,9 @@ package provisionercmd
 import (
 	"io"
 	"maps"
+	"runtime"
+	"strings"
+	"syscall"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -72,5 +75,28 @@ func TestUnbindDeletesEphemeralClaim(t *testing.T) {
 	claims := unbound(t, chartClaim("1").WithOwnerReferences(owner), "stale").CoreV1().PersistentVolumeClaims("default")
 	if _, err := claims.Get(t.Context(), "app-data", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 		t.Errorf("got %v, want the claim deleted with its pod", err)
+	}
+}
+
+func TestUnbindOfMissingVolume(t *testing.T) {
+	stale := []lifecycle.Status{{PV: "pvc-1", Claim: "default/db"}}
+	if err := reportMissing(io.Discard, "db", stale); err == nil || !strings.Contains(err.Error(), "pvc-1 (claim default/db)") {
+		t.Errorf("a claim's name: got %v, want an error that names its PersistentVolume", err)
+	}
+	if err := reportMissing(io.Discard, "pvc-1", stale); err != nil {
+		t.Errorf("a repeated command: %v", err)
+	}
+}
+
+// A signal that is not handled kills the test. One that a thread sends to itself arrives before the call returns.
+func TestUnbindIsUninterruptible(t *testing.T) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	ctx, stop := uninterruptible(t.Context())
+	defer stop()
+	for _, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
+		if err := syscall.Tgkill(syscall.Getpid(), syscall.Gettid(), signal); err != nil || ctx.Err() != nil {
+			t.Errorf("%v: got %v and %v, want it ignored", signal, err, ctx.Err())
+		}
 	}
 }
