@@ -100,8 +100,13 @@ func validate(ctx context.Context, flags *pflag.FlagSet, opts *options, files []
 		cfg, ignored, errLoad := opts.load(sources)
 		missing, errFiles := cfg.CheckFiles()
 		warnings, errs = slices.Concat(warnings, ignored, missing), append(errs, errLoad, errFiles)
+		_, unreadable := errors.AsType[*fs.PathError](errLoad)
 		switch {
+		case unreadable: // the findings would be about the defaults
 		case inPlace:
+			if cfg.Kubeconfig == "" {
+				warnings = append(warnings, "only static pods were checked: if the node is in a cluster, pass the kubelet's --kubeconfig")
+			}
 			for _, finding := range checkNode(ctx, &cfg, true) {
 				errs = append(errs, errors.New(finding))
 			}

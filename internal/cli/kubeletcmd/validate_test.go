@@ -142,3 +142,19 @@ func TestVersion(t *testing.T) {
 		t.Error("--version=long is accepted")
 	}
 }
+
+func TestValidateInPlaceWithIncompleteInput(t *testing.T) {
+	dir := t.TempDir()
+	validate := func(config string) string {
+		_, stderr, err := runConfig("validate", "--in-place", "--root-dir", dir, config)
+		if err == nil {
+			t.Errorf("%s is accepted without an upstream kubelet", config)
+		}
+		return stderr
+	}
+	if got := validate(filepath.Join(dir, "typo.yaml")); strings.Count(got, "\n") != 1 {
+		t.Errorf("got:\n%s\nwant only the missing file", got)
+	}
+	wantLines(t, validate(writeFile(t, dir, "config.yaml", configHead)), "Warning: only static pods were checked")
+	wantLines(t, validate(writeFile(t, dir, "node.yaml", configHead+"kubelet: {}\n")), "for the fields of this file")
+}

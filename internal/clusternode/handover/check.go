@@ -94,6 +94,11 @@ func CheckPods(ctx context.Context, client *kubeapi.Client, node string) (findin
 	if err != nil {
 		return nil, fmt.Errorf("list the pods of node %s: %w", node, err)
 	}
+	if len(pods.Items) == 0 { // with a wrong name, the check would pass whatever the node runs
+		if _, err := client.Nodes.Get(ctx, node, metav1.GetOptions{}); err != nil {
+			return nil, fmt.Errorf("get node %s: %w: pass the kubelet's --hostname-override and --kubeconfig", node, err)
+		}
+	}
 	for i := range pods.Items {
 		pod := &pods.Items[i]
 		if staticpod.IsMirror(pod) || pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed {

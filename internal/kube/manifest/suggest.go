@@ -122,7 +122,7 @@ func (c *checker) advise(m member, t reflect.Type, path string) (suggestion, hin
 		return "", place
 	}
 	if len(names) > 12 {
-		return "", "remove it; see the API reference for the fields of " + cmp.Or(path, c.key.Kind)
+		return "", "remove it; see the API reference for the fields of " + cmp.Or(path, c.key.Kind, "this file")
 	}
 	return "", "remove it, or write one of " + strings.Join(names, ", ")
 }
