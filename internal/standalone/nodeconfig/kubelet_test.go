@@ -164,6 +164,7 @@ func TestKubeletFieldsRejected(t *testing.T) {
 		"no duration":        {"  imageMinimumGCAge: soon\n", `line 4: kubelet.imageMinimumGCAge: time: invalid duration "soon"`},
 		"text, not a number": {"  containerLogMaxFiles: many\n", "line 4: kubelet.containerLogMaxFiles: want int32, not string"},
 		"number, not text":   {"  imageMinimumGCAge: 5\n", "line 4: kubelet.imageMinimumGCAge: want string, not number: quote the value, and give a duration its unit"},
+		"a CPU's number":     {"  reservedSystemCPUs: 0\n", "reservedSystemCPUs: want string, not number: quote the value"},
 		"no such field":      {"  shutdownGracePeriodByPodPriority: [{priority: 5, seconds: 4}]\n", "line 4: kubelet.shutdownGracePeriodByPodPriority[0]: unknown field \"seconds\""},
 		"anonymous":          {"  authentication: {anonymous: {enabled: true}}\n", "line 4: kubelet.authentication: unknown field \"anonymous\""},
 		"numbers, not text":  {"  evictionHard: {memory.available: 1Gi, pid.available: 100}\n", "line 4: kubelet.evictionHard: want string, not number: write pid.available: \"100\""},

@@ -42,6 +42,9 @@ func Load(path string) (Config, error) {
 		if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 			field := typeErr.Field[strings.LastIndex(typeErr.Field, ".")+1:]
 			err = fmt.Errorf("%s: want %s, not %s", field, typeErr.Type.Kind(), typeErr.Value)
+			if typeErr.Type.Kind() == reflect.String && (typeErr.Value == "number" || typeErr.Value == "bool") {
+				err = fmt.Errorf("%w: quote the value", err)
+			}
 		}
 		return Config{}, fmt.Errorf("configuration %s: %w", path, err)
 	}

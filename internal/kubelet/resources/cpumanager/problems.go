@@ -26,7 +26,7 @@ func (m *Manager) Problems(node string) []health.Problem {
 	for _, s := range m.podsLocked() {
 		if s.err != nil {
 			warn(health.CPUsNotExclusive, health.Pod(s.pod.Namespace, s.pod.Name), "runs on the shared CPUs: "+s.err.Error(),
-				"stop another pod that has exclusive CPUs, or bring CPUs online, and the pod is pinned")
+				"stop another pod that has exclusive CPUs, reserve fewer CPUs, or bring CPUs online, and the pod is pinned")
 		}
 	}
 	return problems

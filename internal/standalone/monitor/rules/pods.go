@@ -223,6 +223,10 @@ func unschedulableHint(message string) string {
 	switch {
 	case strings.Contains(message, "cannot allocate all claims"):
 		return "check that the devices' driver runs, and compare the node's ResourceSlices and DeviceTaintRules with its ResourceClaims"
+	case strings.Contains(message, "device class") && strings.Contains(message, "does not exist"):
+		return "install the devices' driver, which usually creates the DeviceClass, or correct the claim's deviceClassName"
+	case strings.Contains(message, "resourceclaim") && strings.Contains(message, "not found"):
+		return "create it in the pod's namespace, or correct its name in the pod's resourceClaims"
 	case strings.Contains(message, "persistentvolumeclaim") && strings.Contains(message, "not found"):
 		return "create the claim, or correct the pod's claimName; Helm creates a chart's deleted claim at the next upgrade"
 	default:

@@ -1,0 +1,19 @@
+package rules
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestUnschedulableHint(t *testing.T) {
+	for message, want := range map[string]string{
+		`resourceclaim "web-gpu": device class gpu.example.com does not exist.`: "deviceClassName",
+		`resourceclaimtemplate "gpu" not found.`:                                "resourceClaims",
+		`resourceclaim "gpu" not found.`:                                        "resourceClaims",
+		`persistentvolumeclaim "data" not found.`:                               "claimName",
+	} {
+		if got := unschedulableHint(message); !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q in it", message, got, want)
+		}
+	}
+}
