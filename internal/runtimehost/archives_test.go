@@ -144,3 +144,10 @@ func TestArchives(t *testing.T) {
 		}
 	})
 }
+
+func TestWithoutDeprecations(t *testing.T) {
+	const want = "ctr: failed to copy to tar: no space left on device"
+	if got := withoutDeprecations(`time="now" level=warning msg="DEPRECATION: cgroup v1"` + "\n" + want + "\n"); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -162,7 +162,18 @@ func (c Config) ctr(ctx context.Context, stdin io.Reader, args ...string) error 
 	cmd.Stdin = stdin
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("%s: %w: %s", strings.Join(args[4:], " "), err, bytes.TrimSpace(out))
+		return fmt.Errorf("%s: %w: %s", strings.Join(args[4:], " "), err, withoutDeprecations(string(out)))
 	}
 	return nil
+}
+
+// withoutDeprecations removes the notices that ctr prints at every call, which would hide its error.
+func withoutDeprecations(output string) string {
+	var rest strings.Builder
+	for line := range strings.Lines(output) {
+		if !strings.Contains(line, `level=warning msg="DEPRECATION:`) {
+			rest.WriteString(line)
+		}
+	}
+	return strings.TrimSpace(rest.String())
 }
