@@ -120,7 +120,7 @@ func (n *node) run(ctx context.Context) error {
 	g.Add("claim holds", n.newHoldServer().Run) // stops first, so that no pod stays frozen
 	// Until the kubelet is ready, the Node is missing or left over from the previous run.
 	g.Add("metrics API", after(n.kubelet.Ready(), n.metricsAPI.Run))
-	g.Add("provisioner", after(n.kubelet.Ready(), n.storage.provisioner.Run))
+	g.Add("provisioner", after(n.kubelet.Ready(), n.storage.runProvisioner))
 	g.Add("standard paths", after(n.kubelet.Ready(), n.provideLogs))
 	g.Add("image archives", n.archives.Run)
 	n.sources.addReaders(&g)

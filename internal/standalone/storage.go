@@ -1,9 +1,15 @@
 package standalone
 
 import (
+	"context"
+	"log/slog"
+	"time"
+
 	corev1 "k8s.io/api/core/v1"
+	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/clusterexport"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
@@ -14,6 +20,9 @@ type storage struct {
 	provisioner *provisioner.Provisioner
 	classes     *diskconfig.Installer
 	podsDir     string
+	volumes     typedv1.PersistentVolumeInterface
+	exported    clusterexport.Record // as of the start
+	log         *slog.Logger
 }
 
 func newStorage(env *environment, api *apiServer) (*storage, error) {
@@ -47,7 +56,28 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 		Default: env.cfg.Disks.Default(),
 		Log:     log,
 	})
-	return &storage{provisioner: p, classes: classes, podsDir: env.in.PodsDir()}, nil
+	exported, err := clusterexport.ReadRecord(env.in.ExportedState())
+	if err != nil {
+		log.Warn("cannot read the list of exported volumes", "err", err)
+	}
+	return &storage{
+		provisioner: p, classes: classes, podsDir: env.in.PodsDir(),
+		volumes: api.admin.CoreV1().PersistentVolumes(), exported: exported, log: log,
+	}, nil
+}
+
+// runProvisioner starts the provisioner once it cannot erase a volume that was exported.
+func (s *storage) runProvisioner(ctx context.Context) error {
+	for attempt := 1; ; attempt++ {
+		err := s.exported.Protect(ctx, s.volumes)
+		if err == nil {
+			return s.provisioner.Run(ctx)
+		}
+		s.log.Warn("cannot protect the exported volumes; retrying", "err", err)
+		if !retry.Sleep(ctx, retry.Backoff(attempt, time.Second, time.Minute)) {
+			return nil
+		}
+	}
 }
 
 // checkMount returns an error for a local PersistentVolume that no pod may use now.
@@ -55,7 +85,7 @@ func (s *storage) checkMount(pv *corev1.PersistentVolume, claim *corev1.Persiste
 	if err := s.provisioner.CheckMount(pv, claim); err != nil {
 		return err
 	}
-	return clusterexport.CheckMount(pv, s.podsDir)
+	return s.exported.CheckMount(pv, s.podsDir)
 }
 
 // problems returns the volumes and pools that need an operator's attention.

@@ -164,3 +164,19 @@ func TestPoolAfterAccidents(t *testing.T) {
 		t.Errorf("got %+v, want a limited volume in %s with its usage", row, bigger)
 	}
 }
+
+// A cluster may be using an exported volume, whatever the node's restored store says.
+func TestExportedVolumeAfterRestore(t *testing.T) {
+	t.Parallel()
+	n, dir := newNode(t), t.TempDir()
+	n.up()
+	n.startOn("local-path", "db")
+	n.holdfast("backup", filepath.Join(dir, "older.tar.gz"))
+	n.holdfast("export", filepath.Join(dir, "export"))
+	n.holdfast("down")
+	n.holdfast("restore", filepath.Join(dir, "older.tar.gz"))
+	n.up()
+	n.eventually("the volume is retained", func() error {
+		return containsAll(n.kubectl("get", "pv", "-o", "jsonpath={.items[*].spec.persistentVolumeReclaimPolicy}"), "Retain")
+	})
+}

@@ -139,6 +139,9 @@ func (o *exportOptions) write(ctx context.Context, n *exportedNode, plan *cluste
 				return err
 			}
 		}
+		if err := clusterexport.AddToRecord(n.in.ExportedState(), plan.Volumes); err != nil {
+			return fmt.Errorf("record the exported volumes: %w", err)
+		}
 		return n.api.Protect(ctx, plan.Volumes)
 	})
 }
@@ -174,7 +177,7 @@ func openExportedNode(cmd *cobra.Command, g *global, in *instance.Instance) (*ex
 
 func (n *exportedNode) read(ctx context.Context) (clusterexport.Source, error) {
 	fmt.Fprintln(n.progress, "reading the objects of node "+n.config.NodeName)
-	s := clusterexport.Source{Config: n.config, PodsDir: instance.RealPath(n.in.PodsDir())}
+	s := clusterexport.Source{Config: n.config, PodsDir: instance.RealPath(n.in.PodsDir()), RootDirFlag: rootDirFlag(n.in)}
 	report, err := fetchReport(ctx, n.in)
 	if err != nil {
 		return s, err

@@ -130,6 +130,10 @@ func (r RestoreConfig) adapt(stage *Stage, backup *reader) error {
 	if err := stage.retain("state/encryption.json"); err != nil {
 		return err
 	}
+	// A cluster still uses the volumes that were exported since.
+	if err := stage.retain("state/exported.json"); err != nil {
+		return err
+	}
 	if backup.key != "" {
 		if err := keyring.WriteSettings(stage.Path("state"), keyring.Settings{KeyFile: r.KeyFile}); err != nil {
 			return err

@@ -160,6 +160,9 @@ func (in *Instance) ManifestState() string { return in.Path("state", "manifests.
 // AppliedState is the file that persists the documents that the API server accepted.
 func (in *Instance) AppliedState() string { return in.Path("state", "applied.json") }
 
+// ExportedState returns the file that lists the volumes that were exported to a cluster.
+func (in *Instance) ExportedState() string { return in.Path("state", "exported.json") }
+
 // ManifestURLState is the file that persists the manifest URL's last valid response.
 func (in *Instance) ManifestURLState() string { return in.Path("state", "manifest-url.json") }
 

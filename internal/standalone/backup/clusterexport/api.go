@@ -21,6 +21,8 @@ import (
 // exportedAnnotation marks a PersistentVolume of the node that a cluster may be using.
 const exportedAnnotation = "holdfast.dev/exported"
 
+const fieldManager = "holdfast-export"
+
 // A Client accesses the API of the node.
 type Client struct {
 	discovery *discovery.DiscoveryClient
@@ -137,15 +139,19 @@ func (c *Client) list(ctx context.Context, resource schema.GroupVersionResource)
 }
 
 // Protect sets the reclaim policy of the node's volumes to Retain, so that deleting a claim there
-// cannot erase what the cluster uses, and marks them for [CheckMount].
+// cannot erase what the cluster uses, and marks them for [Record.CheckMount].
 func (c *Client) Protect(ctx context.Context, volumes []Volume) error {
 	client := c.objects.Resource(corev1.SchemeGroupVersion.WithResource("persistentvolumes"))
 	for _, v := range volumes {
-		patch := fmt.Appendf(nil, `{"metadata":{"uid":%q,"annotations":{%q:"true"}},"spec":{"persistentVolumeReclaimPolicy":%q}}`,
-			v.uid, exportedAnnotation, corev1.PersistentVolumeReclaimRetain)
-		if _, err := client.Patch(ctx, v.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "holdfast-export"}); err != nil {
+		if _, err := client.Patch(ctx, v.Name, types.MergePatchType, protection(v.uid), metav1.PatchOptions{FieldManager: fieldManager}); err != nil {
 			return fmt.Errorf("set the reclaim policy of PersistentVolume %s to Retain: %w", v.Name, err)
 		}
 	}
 	return nil
+}
+
+// protection returns the merge patch that protects a PersistentVolume.
+func protection(uid types.UID) []byte {
+	return fmt.Appendf(nil, `{"metadata":{"uid":%q,"annotations":{%q:"true"}},"spec":{"persistentVolumeReclaimPolicy":%q}}`,
+		uid, exportedAnnotation, corev1.PersistentVolumeReclaimRetain)
 }

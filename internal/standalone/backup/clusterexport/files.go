@@ -92,16 +92,17 @@ apply() { kubectl apply --server-side --field-manager=holdfast-export --filename
 uid() { kubectl get --output 'jsonpath={.metadata.uid}' "$@"; }
 
 if grep -F %s /proc/self/mounts 2>/dev/null | grep -q local-volume; then
-	fail 'the pods of the node that was exported still use their volumes: run "holdfast down" first'
+	fail %s
 fi
-cluster=$(uid namespace/kube-system)
+cluster=$(uid namespace/kube-system) || fail "kubectl cannot reach the cluster: set KUBECONFIG to the cluster's"
 [ "$cluster" != %s ] || fail "kubectl is connected to the node that was exported: set KUBECONFIG to the cluster's"
 `
 
 // script returns apply.sh.
 func (p *Plan) script() []byte {
 	var out bytes.Buffer
-	fmt.Fprintf(&out, scriptHeader, shellword.Quote(" "+fstabField(p.podsDir)+"/"), shellword.Quote(string(p.sourceUID)))
+	stillRuns := `the pods of the node that was exported still use their volumes: run "holdfast down` + p.rootDirFlag + `" first`
+	fmt.Fprintf(&out, scriptHeader, shellword.Quote(" "+fstabField(p.podsDir)+"/"), shellword.Quote(stillRuns), shellword.Quote(string(p.sourceUID)))
 	if p.pinned {
 		label := corev1.LabelHostname + "=" + p.NodeName
 		fmt.Fprintf(&out, "node=$(kubectl get nodes --output name --selector %s)\n[ -n \"$node\" ] || fail %s\n", shellword.Quote(label),

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // FuzzMarshal checks that kubectl reads any text back unchanged, as a value and as a key.
@@ -32,7 +34,7 @@ func FuzzMarshal(f *testing.F) {
 const fakeKubectl = `#!/bin/sh
 for last; do :; done
 case $* in
-*kube-system) echo "$CLUSTER" ;;
+*kube-system) echo "$CLUSTER"; [ -n "$CLUSTER" ] ;;
 "get nodes"*) echo "$NODES" ;;
 "get --output"*) echo "uid-$last" ;;
 *) echo "$@" >&2 ;;
@@ -67,6 +69,7 @@ func TestScript(t *testing.T) {
 			cluster: "node", nodes: "node/host", fails: true,
 			want: "apply.sh: kubectl is connected to the node that was exported: set KUBECONFIG to the cluster's\n",
 		},
+		"the stopped node": {fails: true, want: "apply.sh: kubectl cannot reach the cluster: set KUBECONFIG to the cluster's\n"},
 		"a cluster without the host": {
 			cluster: "other", fails: true,
 			want: "apply.sh: no node has the label kubernetes.io/hostname=host: join the host that has the data under that name, or export again with --node-name\n",
@@ -115,6 +118,22 @@ func TestWrite(t *testing.T) {
 	for _, target := range []string{dir, filepath.Join(parent, "unmounted", "export")} {
 		if err := plan.Write(target, nil, succeed); err == nil {
 			t.Errorf("writing to %s succeeded", target)
+		}
+	}
+}
+
+func TestMessagesNameTheirSubject(t *testing.T) {
+	source := sourceOf(t, documents(`apiVersion: v1, kind: Secret, metadata: {name: password}`))
+	source.RootDirFlag = " --root-dir /srv/edge"
+	source.Problems = []health.Problem{{Code: health.VolumeVanished, Object: health.Object{Kind: "PersistentVolume", Name: "db"}, Message: "is gone"}}
+	plan := planOf(t, source)
+	text := string(plan.script())
+	for _, note := range plan.Notes {
+		text += strings.Join(note.Subjects, "\n")
+	}
+	for _, want := range []string{`run "holdfast down --root-dir /srv/edge"`, "PersistentVolume db: VolumeVanished: is gone"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("got:\n%s\nwant %q in it", text, want)
 		}
 	}
 }

@@ -36,8 +36,8 @@ func FindImageFiles(objects []*object) sets.Set[string] {
 // CheckMount returns an error if pv, a local volume, was exported and a pod of another kubelet on
 // this host has it. Stopping that kubelet leaves its pods running, and two instances of a database
 // on one directory corrupt it. podsDir is that of the node's own kubelet.
-func CheckMount(pv *corev1.PersistentVolume, podsDir string) error {
-	if !metav1.HasAnnotation(pv.ObjectMeta, exportedAnnotation) {
+func (r Record) CheckMount(pv *corev1.PersistentVolume, podsDir string) error {
+	if !metav1.HasAnnotation(pv.ObjectMeta, exportedAnnotation) && !r.lostProtection(pv) {
 		return nil
 	}
 	mounts, err := mountinfo.GetMounts(nil)

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -34,12 +35,17 @@ func TestCheckMount(t *testing.T) {
 
 	disktest.PodWithMount(t, node, "own", "pv", data)
 	disktest.PodWithMount(t, t.TempDir(), "of-a-copy", "pv", t.TempDir())
-	must(t, CheckMount(pv, node))
+	must(t, Record{}.CheckMount(pv, node))
 
 	stop := disktest.PodWithMount(t, cluster, "foreign", "pv", data)
-	if err := CheckMount(pv, node); err == nil {
+	if err := (Record{}).CheckMount(pv, node); err == nil {
 		t.Error("the volume may be mounted while a pod of the cluster has it")
 	}
+	restored := pv.DeepCopy()
+	restored.UID, restored.Annotations = "uid", nil
+	if err := (Record{Volumes: []types.UID{"uid"}}).CheckMount(restored, node); err == nil {
+		t.Error("after a restore, the volume may be mounted while a pod of the cluster has it")
+	}
 	stop()
-	must(t, CheckMount(pv, node))
+	must(t, Record{}.CheckMount(pv, node))
 }

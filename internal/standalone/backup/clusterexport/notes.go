@@ -69,7 +69,8 @@ func (p *planner) noteObject(obj *object) {
 // noteNode adds the notes on what is not an object in the API.
 func (p *planner) noteNode() {
 	for _, problem := range p.source.Problems {
-		p.noteText(topicProblem, fmt.Sprintf("%s: %s", problem.Code, problem.Message))
+		subject := strings.TrimSpace(problem.Object.String() + " " + problem.File)
+		p.noteText(topicProblem, strings.TrimPrefix(fmt.Sprintf("%s: %s: %s", subject, problem.Code, problem.Message), ": "))
 	}
 	if node := p.find(kindNode, "", p.source.Config.NodeName); node != nil {
 		labels := node.GetLabels()

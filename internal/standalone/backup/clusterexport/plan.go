@@ -10,7 +10,8 @@
 // No data is copied, so two APIs refer to each volume afterwards. Neither may erase it: the
 // exported PersistentVolumes name no provisioner and are retained, and [Client.Protect] retains the node's
 // own. Nor may both use it at once: apply.sh refuses to run on the host while the node's pods have
-// volumes, and [CheckMount] keeps those pods off a volume while a pod of the cluster has it.
+// volumes, and [Record.CheckMount] keeps those pods off a volume while a pod of the cluster has it.
+// A [Record] carries both protections across the restore of an older backup.
 //
 // The package starts no goroutines.
 package clusterexport
@@ -46,6 +47,8 @@ type Source struct {
 	Images []runtimehost.StoredImage
 	// PodsDir is the kubelet's directory of pods, without symbolic links.
 	PodsDir string
+	// RootDirFlag, appended to a command, selects the node. It is empty for the default root directory.
+	RootDirFlag string
 	// ImageFiles is the result of [FindImageFiles].
 	ImageFiles sets.Set[string]
 }
@@ -61,9 +64,10 @@ type Plan struct {
 	Images []string `json:"images"`
 	Notes  []*Note  `json:"notes"`
 
-	pinned    bool      // an object can be used only on NodeName
-	sourceUID types.UID // of the namespace kube-system, which identifies an API
-	podsDir   string
+	pinned      bool      // an object can be used only on NodeName
+	sourceUID   types.UID // of the namespace kube-system, which identifies an API
+	podsDir     string
+	rootDirFlag string
 }
 
 // A planner holds the state of one call of NewPlan.
@@ -80,7 +84,10 @@ type planner struct {
 // modify source.
 func NewPlan(source Source, nodeName string) (*Plan, error) {
 	p := &planner{
-		Plan:   Plan{NodeName: nodeName, Volumes: []Volume{}, Images: []string{}, Notes: []*Note{}, podsDir: source.PodsDir},
+		Plan: Plan{
+			NodeName: nodeName, Volumes: []Volume{}, Images: []string{}, Notes: []*Note{},
+			podsDir: source.PodsDir, rootDirFlag: source.RootDirFlag,
+		},
 		source: source,
 		byUID:  map[types.UID]*object{},
 		byID:   map[string]*object{},

@@ -21,7 +21,8 @@ const (
 // CheckTarget returns an error unless Write can create dir.
 func CheckTarget(dir string) error {
 	if _, err := os.Lstat(dir); err == nil {
-		return fmt.Errorf("%s exists: name a new directory, or remove it", dir)
+		// Removing it is no remedy: it may be a mount point, or the node's root directory.
+		return fmt.Errorf("%s exists: name a new directory, which the export creates", dir)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
