@@ -204,6 +204,7 @@ func newCRINode(e *env, resources *resourceGroup) (func() *criconfig.Node, error
 		CgroupV2:             resources.cgroups.V2(),
 		SingleProcessOOMKill: e.SingleProcessOOMKill != nil && *e.SingleProcessOOMKill,
 		LimitedSwap:          e.LimitedSwap && resources.cgroups.LimitsSwap(),
+		NoSwap:               e.NoSwap && resources.cgroups.HasSwapLimits(), // a wrong guess would fail every container
 		NoCPUQuota:           e.NoCPUQuota,
 		CPUPeriod:            e.CPUPeriod,
 		CPUSets:              resources.cpus.CPUSets,

@@ -64,7 +64,7 @@ func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error)
 		Tty:         c.TTY,
 		StopSignal:  stopSignal(c),
 		Linux: &runtimeapi.LinuxContainerConfig{
-			Resources:       n.Resources(pod, c),
+			Resources:       n.initialResources(pod, c),
 			SecurityContext: sc,
 		},
 	}

@@ -31,6 +31,9 @@ type Node struct {
 	// LimitedSwap gives each container a swap limit, as swapBehavior: LimitedSwap does. It requires
 	// cgroup v2 with swap accounting.
 	LimitedSwap bool
+	// NoSwap creates each container with a swap limit of zero, unless LimitedSwap is set. It has the
+	// same requirements.
+	NoSwap bool
 	// SwapCapacity is the host's swap space in bytes.
 	SwapCapacity int64
 	// NoCPUQuota leaves CPU limits unenforced, as cpuCFSQuota: false does.

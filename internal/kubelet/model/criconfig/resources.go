@@ -2,7 +2,6 @@ package criconfig
 
 import (
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -57,10 +56,7 @@ func (n *Node) Resources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContaine
 		out.Unified = map[string]string{"memory.oom.group": "1"}
 	}
 	if n.LimitedSwap {
-		if out.Unified == nil {
-			out.Unified = map[string]string{}
-		}
-		out.Unified[SwapMax] = strconv.FormatInt(n.swapLimit(pod, c), 10)
+		setSwapLimit(out, n.swapLimit(pod, c))
 	}
 	return out
 }

@@ -1,7 +1,10 @@
 package criconfig
 
 import (
+	"strconv"
+
 	v1 "k8s.io/api/core/v1"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubernetes/pkg/apis/core/v1/helper/qos"
 	"k8s.io/kubernetes/pkg/apis/scheduling"
 
@@ -11,6 +14,24 @@ import (
 // SwapMax is the cgroup v2 file that limits a container's swap, and its key in the CRI's unified
 // resources.
 const SwapMax = "memory.swap.max"
+
+// initialResources returns the resources of a new container. Under NoSwap the pod's cgroup already
+// prevents swapping, but a container can read only its own limit. That limit is not part of
+// Resources, so that a running container which lacks it does not count as being resized.
+func (n *Node) initialResources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContainerResources {
+	out := n.Resources(pod, c)
+	if n.NoSwap && !n.LimitedSwap {
+		setSwapLimit(out, 0)
+	}
+	return out
+}
+
+func setSwapLimit(r *runtimeapi.LinuxContainerResources, bytes int64) {
+	if r.Unified == nil {
+		r.Unified = map[string]string{}
+	}
+	r.Unified[SwapMax] = strconv.FormatInt(bytes, 10)
+}
 
 // swapLimit returns the bytes of swap that a container may use under LimitedSwap: the share of the
 // host's swap that it requests of the host's memory. As upstream, only burstable pods that are

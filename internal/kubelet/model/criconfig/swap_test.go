@@ -48,3 +48,21 @@ func TestLimitedSwap(t *testing.T) {
 		})
 	}
 }
+
+func TestNoSwap(t *testing.T) {
+	pod := &v1.Pod{Spec: v1.PodSpec{Containers: []v1.Container{{Name: "main"}}}}
+	c := &pod.Spec.Containers[0]
+	for noSwap, want := range map[bool]string{true: "0", false: ""} {
+		n := &Node{CgroupV2: true, NoSwap: noSwap}
+		config, err := n.Container(ContainerInput{Pod: pod, Container: c})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := config.GetLinux().GetResources().GetUnified()[SwapMax]; got != want {
+			t.Errorf("NoSwap %v: a new container's limit is %q, want %q", noSwap, got, want)
+		}
+		if got, ok := n.Resources(pod, c).GetUnified()[SwapMax]; ok {
+			t.Errorf("NoSwap %v: a running container would be updated to the limit %q", noSwap, got)
+		}
+	}
+}

@@ -149,12 +149,19 @@ func (m *Manager) V2() bool { return m.tree.unified }
 // LimitsSwap reports whether cgroups can have a swap limit, which takes v2 and swap accounting.
 func (m *Manager) LimitsSwap() bool { return m.V2() && accountsSwap(os.DirFS(m.tree.dirs[""])) }
 
+// HasSwapLimits is like LimitsSwap, but reports false if no cgroup shows it yet.
+func (m *Manager) HasSwapLimits() bool { return m.V2() && hasSwapLimits(os.DirFS(m.tree.dirs[""])) }
+
 // accountsSwap inspects the root's children, because the root has no limit files. If none has the
 // memory controller yet, as after a boot without systemd, it assumes the kernel's default.
 func accountsSwap(hierarchy fs.FS) bool {
-	memory, _ := fs.Glob(hierarchy, "*/memory.max") // the patterns are valid
-	swap, _ := fs.Glob(hierarchy, "*/memory.swap.max")
-	return len(memory) == 0 || len(swap) > 0
+	memory, _ := fs.Glob(hierarchy, "*/memory.max") // the pattern is valid
+	return len(memory) == 0 || hasSwapLimits(hierarchy)
+}
+
+func hasSwapLimits(hierarchy fs.FS) bool {
+	swap, _ := fs.Glob(hierarchy, "*/memory.swap.max") // the pattern is valid
+	return len(swap) > 0
 }
 
 // Ensure creates a pod's cgroup and its parents, sets its limits, and returns the path to use as
