@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/guest"
 	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
 )
@@ -23,41 +24,54 @@ const (
 	guestCheckout = "/src"
 	guestOut      = "/src/out"
 
-	// joinedGuestCPUs is what the most demanding CPU manager test needs.
-	joinedGuestCPUs = 8
 	// guestSetupTimeout is the time that a guest gets for everything but the tests.
 	guestSetupTimeout = 30 * time.Minute
 )
 
 // guestBinaries are the files in bin that the node suite uses.
 var guestBinaries = []string{
-	"holdfast", "holdfast-kubelet", "runtime",
+	"holdfast-kubelet", "runtime",
 	"tools/agnhost", "tools/controlplane", "tools/e2e_node.test", "tools/fetch", "tools/ginkgo",
 	"tools/localhost.crt", "tools/localhost.key", "tools/nonewprivs", "tools/sample-device-plugin",
 }
 
-// guestSetup waits for the boot, and gives the guest the resolver of a systemdhost.Host.
+// guestSetup waits for the boot, and then prepares the guest for Joined like a systemdhost.Host.
+//
+// The OOM score of containerd is the lowest that it gives to a container. The quota of all pods bounds
+// the tests' busy loops, which take five seconds to emulate for each second of the virtual clock.
+// On that clock the disk is so fast that the I/O pressure test needs a limit to see a stall.
 const guestSetup = `systemctl is-system-running --wait >/dev/null || { systemctl --failed; exit 1; }
 rm /etc/resolv.conf; echo nameserver 127.0.0.1 >/etc/resolv.conf
-mkdir -p ` + guestOut + "\n"
-
-// joinedGuestSetup makes the guest's own systemd serve Joined as that of a systemdhost.Host does.
-const joinedGuestSetup = hostSetup + `
+mkdir -p ` + guestOut + `
 ln -s systemd/system /etc/units
-mkdir /etc/units/kubelet-conformance.service.d
-printf '[Service]\nStandardOutput=append:` + guestOut + `/node.log\n' >/etc/units/kubelet-conformance.service.d/log.conf
+override() { mkdir /etc/units/$1.d; printf '[%s]\n%s\n' "$2" "$3" >/etc/units/$1.d/guest.conf; }
+override kubelet-conformance.service Service StandardOutput=append:` + guestOut + `/node.log
+override containerd.service Service OOMScoreAdjust=-999
+override kubepods.slice Slice CPUQuota=10%
+override kubepods-besteffort.slice Slice "IOWriteBandwidthMax=/dev/nvme0n1 20M"
+systemctl daemon-reload
+` + hostSetup + `
 systemctl start containerd`
 
-// InGuest reports whether this process was started by Guest.Run.
+// InGuest reports whether this process was started by Guest.Run. InHost is then true too.
 func InGuest() bool { return os.Getenv(guestEnv) != "" }
 
-// A Guest runs the node suite in the emulated Debian machine of test/guest, which has cgroup v2,
-// AppArmor and as many CPUs as the tests need.
+// FitsGuest reports whether a row's tests can run on the guest's only CPU.
+func FitsGuest(r *Row) bool { return !strings.Contains(r.Location, "/cpu_manager_test.go") }
+
+// GuestPreload returns the images that a node in the guest gets before the tests: those that most
+// tests use. It pulls the others on demand, because an import takes up to a minute under emulation.
+func GuestPreload(images []ociimage.Image) []ociimage.Image {
+	return slices.DeleteFunc(slices.Clone(images), func(image ociimage.Image) bool {
+		return !slices.Contains([]string{pauseImage, busyboxImage, agnhostImage}, image.Refs[0])
+	})
+}
+
+// A Guest runs the node suite on a Joined node in the emulated Debian machine of test/guest, which
+// has cgroup v2, AppArmor and every capability. Its virtual clock lets the tests keep their timeouts.
 type Guest struct {
 	Bin string // absolute path of the built binaries
 	Out string // receives the reports and logs, and holds the results of earlier runs
-	// Joined makes the guest a host for Joined: InHost is true in it.
-	Joined bool
 	// Timeout is that of the tests.
 	Timeout time.Duration
 }
@@ -82,18 +96,16 @@ func (g Guest) Run(ctx context.Context, args []string) (err error) {
 	if err := m.Boot(ctx); err != nil {
 		return err
 	}
-	setup, env := guestSetup, []string{guestEnv + "=1"}
-	if g.Joined {
-		setup, env = setup+joinedGuestSetup, append(env, hostEnv+"=1")
-	}
 	if _, err := runInGuest(ctx, m, guest.Command{
-		Argv: []string{"sh", "-ec", setup, address, NodeName}, Stdout: os.Stderr, Stderr: os.Stderr, Timeout: guestSetupTimeout,
+		Argv: []string{"sh", "-ec", guestSetup, address, NodeName}, Stdout: os.Stderr, Stderr: os.Stderr, Timeout: guestSetupTimeout,
 	}); err != nil {
 		return fmt.Errorf("set up the guest: %w", err)
 	}
 	_, err = runInGuest(ctx, m, guest.Command{
 		Argv: slices.Concat([]string{"env", "-C", guestCheckout, "./conformance"}, args, []string{"-out", guestOut}),
-		Env:  env, Stdout: os.Stdout, Stderr: os.Stderr, Timeout: g.Timeout + guestSetupTimeout,
+		Env:  []string{guestEnv + "=1", hostEnv + "=1"},
+
+		Stdout: os.Stdout, Stderr: os.Stderr, Timeout: g.Timeout + guestSetupTimeout,
 	})
 	if err != nil {
 		err = fmt.Errorf("run the tests in the guest: %w", err)
@@ -119,15 +131,10 @@ func (g Guest) config(dir string) (guest.DebianConfig, error) {
 	if _, err := os.Stat(results); err == nil {
 		config.Files[guestOut+"/results.json"] = results
 	}
-	config.KernelArgs = []string{"systemd.mask=firewalld.service", "systemd.mask=systemd-resolved.service"}
-	if !g.Joined {
-		return config, nil
+	// guestSetup replaces the uplink and the resolver.
+	for _, unit := range []string{"firewalld.service", "systemd-resolved.service", "systemd-networkd.service", "systemd-networkd.socket"} {
+		config.KernelArgs = append(config.KernelArgs, "systemd.mask="+unit)
 	}
-
-	// Only containers use the other CPUs: emulated CPUs that wait for each other waste the host's.
-	// hostSetup replaces the uplink.
-	config.CPUs = joinedGuestCPUs
-	config.KernelArgs = append(config.KernelArgs, "systemd.cpu_affinity=0", "systemd.mask=systemd-networkd.service", "systemd.mask=systemd-networkd.socket")
 	staged := &systemdhost.Host{Dir: dir}
 	config.Files["/etc/containerd"] = filepath.Join(dir, "etc/containerd")
 	config.Files["/etc/cni"] = filepath.Join(dir, "etc/cni")

@@ -67,15 +67,11 @@ func setUpNodes(ctx context.Context, cluster *kubeadm.Cluster) error {
 
 // reachableMirror is like Mirror, but listens on the network namespace's address instead of loopback.
 func reachableMirror(ctx context.Context, images []ociimage.Image) (*httptest.Server, error) {
-	handler, err := newRegistry(ctx, images)
-	if err != nil {
-		return nil, err
-	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(address, "0"))
 	if err != nil {
 		return nil, err
 	}
-	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: handler}}
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: newRegistry(ctx, images)}}
 	server.Start()
 	return server, nil
 }

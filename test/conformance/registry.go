@@ -11,7 +11,9 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"strings"
+	"sync"
 
 	"github.com/google/go-containerregistry/pkg/registry"
 	imagev1 "github.com/google/go-containerregistry/pkg/v1"
@@ -61,40 +63,53 @@ func contentOf(image ociimage.Image) (content, error) {
 }
 
 // Mirror starts a registry that serves the images. The caller must close it.
-func Mirror(ctx context.Context, images []ociimage.Image) (*httptest.Server, error) {
-	handler, err := newRegistry(ctx, images)
-	if err != nil {
-		return nil, err
-	}
-	return httptest.NewServer(handler), nil
+func Mirror(ctx context.Context, images []ociimage.Image) *httptest.Server {
+	return httptest.NewServer(newRegistry(ctx, images))
 }
 
-func newRegistry(ctx context.Context, images []ociimage.Image) (http.Handler, error) {
-	handler := registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)))
+// newRegistry returns a registry that builds the images of a repository at the first request for
+// it, because most are never pulled.
+func newRegistry(ctx context.Context, images []ociimage.Image) http.Handler {
+	store := registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)))
+	loaders := map[string][]func() error{} // by repository
 	for _, image := range images {
-		c, err := contentOf(image)
-		if err != nil {
-			return nil, err
-		}
 		for _, ref := range image.Refs {
-			if err := push(ctx, handler, ref, c); err != nil {
-				return nil, fmt.Errorf("serve %s: %w", ref, err)
+			name, _ := splitRef(ref)
+			loaders[name] = append(loaders[name], sync.OnceValue(func() error { return push(ctx, store, ref, image) }))
+		}
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		name := strings.TrimPrefix(path.Dir(path.Dir(r.URL.Path)), "/v2/") // from /v2/NAME/KIND/REFERENCE
+		for _, load := range loaders[name] {
+			if err := load(); err != nil {
+				http.Error(w, err.Error(), http.StatusInternalServerError)
+				return
 			}
 		}
-	}
-	return handler, nil
+		store.ServeHTTP(w, r)
+	})
 }
 
-func push(ctx context.Context, handler http.Handler, ref string, c content) error {
-	_, name, _ := strings.Cut(ref, "/")
-	name, tag, _ := strings.Cut(name, ":")
-	send := func(method, path, mediaType string, body []byte) error {
-		request := httptest.NewRequestWithContext(ctx, method, "/v2/"+name+path, bytes.NewReader(body))
+// splitRef returns the repository, without its registry, and the tag.
+func splitRef(ref string) (name, tag string) {
+	_, name, _ = strings.Cut(ref, "/")
+	name, tag, _ = strings.Cut(name, ":")
+	return name, tag
+}
+
+func push(ctx context.Context, handler http.Handler, ref string, image ociimage.Image) error {
+	c, err := contentOf(image)
+	if err != nil {
+		return err
+	}
+	name, tag := splitRef(ref)
+	send := func(method, suffix, mediaType string, body []byte) error {
+		request := httptest.NewRequestWithContext(ctx, method, "/v2/"+name+suffix, bytes.NewReader(body))
 		request.Header.Set("Content-Type", mediaType)
 		response := httptest.NewRecorder()
 		handler.ServeHTTP(response, request)
 		if response.Code != http.StatusCreated {
-			return fmt.Errorf("%s %s: %d %s", method, path, response.Code, response.Body)
+			return fmt.Errorf("%s %s: %d %s", method, suffix, response.Code, response.Body)
 		}
 		return nil
 	}

@@ -16,10 +16,7 @@ func testImage(ref string) ociimage.Image {
 // TestMirror checks that the mirror serves an image under its tag and digest only.
 func TestMirror(t *testing.T) {
 	image := testImage("registry.k8s.io/e2e-test-images/box:1")
-	server, err := Mirror(t.Context(), []ociimage.Image{image})
-	if err != nil {
-		t.Fatal(err)
-	}
+	server := Mirror(t.Context(), []ociimage.Image{image})
 	defer server.Close()
 	c, err := contentOf(image)
 	if err != nil {

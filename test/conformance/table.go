@@ -14,7 +14,7 @@ import (
 const notRun = "not run"
 
 // passStates are the states of a row that passes. They name the node on which it runs.
-var passStates = []string{"pass", "pass: joined", "pass: guest", "pass: joined guest"}
+var passStates = []string{"pass", "pass: joined", "pass: guest"}
 
 // A Row is an upstream test, or a family of tests that differ in one parameter.
 type Row struct {
@@ -27,7 +27,7 @@ type Row struct {
 	// Only the node suite uses it, and tries its excluded tests there.
 	Joined bool
 	// Guest selects the emulated machine of test/guest, for a test of the node suite that
-	// needs its kernel or its CPUs.
+	// needs its kernel.
 	Guest bool
 
 	pattern *regexp.Regexp
@@ -43,8 +43,8 @@ func (r *Row) Number() string {
 }
 
 // ReadTable parses a table. Each line has four tab-separated fields: group, location,
-// state and test. The state is "pass", "pass: joined", "pass: guest", "pass: joined guest",
-// "not run" or "out: REASON". Lines that start with "#" are comments.
+// state and test. The state is "pass", "pass: joined", "pass: guest", "not run"
+// or "out: REASON". Lines that start with "#" are comments.
 func ReadTable(from io.Reader) ([]*Row, error) {
 	var rows []*Row
 	var errs []error
@@ -80,7 +80,7 @@ func parseRow(text string) (*Row, error) {
 	case out && reason != "", state == notRun:
 		row.Excluded, row.Joined = reason, true
 	case slices.Contains(passStates, state):
-		row.Joined, row.Guest = strings.Contains(state, "joined"), strings.Contains(state, "guest")
+		row.Joined, row.Guest = state == "pass: joined", state == "pass: guest"
 	default:
 		return nil, fmt.Errorf(`invalid state %q: want one of %q, "not run" or "out: REASON"`, state, passStates)
 	}

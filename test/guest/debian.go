@@ -35,8 +35,8 @@ type DebianConfig struct {
 	// CPUs defaults to 2, and MemoryMiB to 3072. The machine has no swap.
 	CPUs, MemoryMiB int
 	// VirtualClock advances the clock of a busy machine by a nanosecond for each instruction, so that
-	// timeouts in the machine depend on neither the emulator's speed nor the host's load. All CPUs
-	// then share one thread of the host, and the time of day falls behind the host's.
+	// timeouts in the machine depend on neither the emulator's speed nor the host's load. The time
+	// of day falls behind the host's. It needs CPUs to be 1: QEMU 7.2 would starve the others.
 	VirtualClock bool
 }
 

@@ -75,7 +75,7 @@ func main() {
 }
 
 func parseFlags() options {
-	var o options
+	o := options{guest: guestListed}
 	flag.StringVar(&o.suite, "suite", "", "node, cluster, kubeadm, netpol or storage (default all)")
 	flag.StringVar(&o.groups, "groups", "", "group numbers, such as 05,06 (default all)")
 	flag.StringVar(&o.focus, "focus", "", "regular expression that selects tests by name or location (default all)")
@@ -87,7 +87,7 @@ func parseFlags() options {
 	flag.BoolVar(&o.counts, "counts", false, "only print the tables' counts, for test/conformance/README.md")
 	flag.BoolVar(&o.quick, "quick", false, "skip the tests that upstream marks as slow")
 	flag.BoolVar(&o.joined, "joined", false, "node suite: run every test on the joined node")
-	flag.Var(&o.guest, "guest", "node suite: which tests run in the emulated guest: listed, all or none (default listed)")
+	flag.Var(&o.guest, "guest", "node suite: which tests run in the emulated guest: listed, all or none")
 	flag.StringVar(&o.root, "root", "", "node suite: reuse the node that -keep left in this root directory")
 	flag.BoolVar(&o.keep, "keep", false, "node suite: leave the node running and print how to remove it")
 	flag.Usage = func() {

@@ -24,11 +24,11 @@ func (o options) binaries() conformance.Binaries {
 // withNode starts a node that has the images, calls f, and removes the node. An empty
 // resolvConf selects the host's resolvers.
 func withNode(ctx context.Context, o options, images []ociimage.Image, resolvConf string, f func(conformance.Access) error) (err error) {
-	mirror, err := conformance.Mirror(ctx, images)
-	if err != nil {
-		return err
-	}
+	mirror := conformance.Mirror(ctx, images)
 	defer mirror.Close()
+	if conformance.InGuest() {
+		images = conformance.GuestPreload(images)
+	}
 	if conformance.InHost() {
 		return (&conformance.Joined{Bin: o.bin, Dir: o.out, Mirror: mirror.URL}).Run(ctx, images, f)
 	}
