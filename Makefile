@@ -55,7 +55,7 @@ test: $(if $(AS_ROOT),deps-smoke build $(SMOKE_PEERS),deps-unit) ## unit tests a
 deps: ## install the packages that a build and a node need
 	@./hack/deps
 
-deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-bench:
+deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench:
 	@./hack/deps $(@:deps-%=%)
 
 addons   := $(BIN)/holdfast-provisioner $(BIN)/holdfast-node-cleanup $(BIN)/holdfast-metrics-server
@@ -125,7 +125,7 @@ test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(B
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds
-	@$(MAKE) -k -j1 race faults ageing lifetime fuzz conformance
+	@$(MAKE) -k -j1 race faults ageing lifetime fuzz guest-arm64 conformance
 
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
@@ -161,11 +161,16 @@ ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts 
 # Only the kubeadm suite needs these.
 FOR_KUBEADM := $(if $(filter-out kubeadm,$(SUITE)),,images $(addprefix $(BIN)/tools/,kubeadm kube-proxy coredns))
 
-conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) $(FOR_KUBEADM) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster|kubeadm|netpol|storage GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1)
-	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' $(if $(RESUME),-resume)
+# The guest is installed from the host's Debian release, and runs the host's binaries.
+conformance: GUEST ?= $(if $(and $(shell grep -sx ID=debian /etc/os-release),$(filter amd64,$(HOST_ARCH))),listed,none)
+conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) $(FOR_KUBEADM) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster|kubeadm|netpol|storage GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1 GUEST=listed|all|none)
+	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' -guest '$(GUEST)' $(if $(RESUME),-resume)
 
 guest-test: build $(NFPM) ## tests in emulated machines: cgroup v2, quota, power cut, the deb on Debian (no root)
 	@./test/runner/run guest
+
+guest-arm64: deps-guest-arm64 $(BIN)/holdfast build-linux-arm64 $(NFPM) ## install the arm64 deb in an emulated machine, and run an application (no root)
+	@./test/runner/run guest-arm64
 
 guest: build ## open a shell in the emulated machine
 	@$(GO) run ./test/guest/cmd
@@ -290,4 +295,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-soak faults ageing lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-soak faults ageing lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test guest-arm64 controlplane fuzz bench fmt lint verify check big clean

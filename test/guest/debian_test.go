@@ -26,14 +26,7 @@ func TestDebian(t *testing.T) {
 	}})
 	n := &node{t: t, m: m}
 	bootDebian(t, m)
-	t.Cleanup(func() {
-		if t.Failed() {
-			result, err := m.Run(context.WithoutCancel(t.Context()), guest.Command{Timeout: waitTimeout, Argv: []string{
-				"sh", "-c", "holdfast status -o wide; journalctl -n 80 -u holdfast -u firewalld; ps -f --deselect --ppid 2; iptables-save",
-			}})
-			t.Logf("%v\n%s%s", err, result.Stdout, result.Stderr)
-		}
-	})
+	n.dumpOnFailure("journalctl -n 80 -u firewalld; ps -f --deselect --ppid 2; iptables-save")
 	n.expectUsersHost()
 	sh(t, m, outside)
 
@@ -83,6 +76,18 @@ func TestDebian(t *testing.T) {
 	if got := sh(t, m, "find /var/lib/holdfast/volumes -name note -exec cat {} +"); got != "retained\n" {
 		t.Errorf("the claim's data after the removal: %q", got)
 	}
+}
+
+// dumpOnFailure logs the state of a packaged node, and the output of a script, if the test fails.
+func (n *node) dumpOnFailure(script string) {
+	n.t.Cleanup(func() {
+		if n.t.Failed() {
+			result, err := n.m.Run(context.WithoutCancel(n.t.Context()), guest.Command{Timeout: waitTimeout, Argv: []string{
+				"sh", "-c", script + "\njournalctl -n 80 -u holdfast; holdfast status -o wide",
+			}})
+			n.t.Logf("%v\n%s%s", err, result.Stdout, result.Stderr)
+		}
+	})
 }
 
 func (n *node) expectUsersHost() {

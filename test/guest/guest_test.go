@@ -29,7 +29,12 @@ func newMachine(t *testing.T, cfg guest.Config) *guest.Machine {
 // newDebian returns a Debian machine that is not booted yet. Its power is cut when the test ends.
 func newDebian(t *testing.T, cfg guest.DebianConfig) *guest.Machine {
 	t.Helper()
-	testenv.Need(t, "qemu-system-x86_64", "busybox", "dpkg-deb", "mmdebstrap", "mkfs.ext4")
+	testenv.Need(t, "dpkg-deb", "mkfs.ext4")
+	if cfg.Arch == "arm64" {
+		testenv.Need(t, "qemu-system-aarch64", "depmod", "systemctl")
+	} else {
+		testenv.Need(t, "qemu-system-x86_64", "busybox", "mmdebstrap")
+	}
 	cfg.Dir = t.TempDir()
 	m, err := guest.NewDebian(t.Context(), cfg)
 	if err != nil {

@@ -20,7 +20,7 @@ func Package(t *testing.T, version, format string) string {
 	testenv.Need(t, "nfpm")
 	runtimeDir := testenv.RuntimeDir(t)
 	root := Checkout(t)
-	bin, out := t.TempDir(), t.TempDir()
+	bin := t.TempDir()
 	stamp := func(from, to string) error {
 		content, err := os.ReadFile(from)
 		if err != nil {
@@ -49,13 +49,30 @@ func Package(t *testing.T, version, format string) string {
 			t.Fatalf("%v (run \"make build\")", err)
 		}
 	}
-	cmd := exec.CommandContext(t.Context(), "hack/package", bin, runtime.GOARCH, out, format)
-	cmd.Dir = root
-	cmd.Env = append(os.Environ(), "VERSION=v"+version, "SOURCE_DATE_EPOCH=1700000000", "FAST=1")
+	return pack(t, bin, runtime.GOARCH, version, format)
+}
+
+// ForeignPackage is like Package for the binaries of another architecture, in bin/linux-ARCH.
+func ForeignPackage(t *testing.T, arch, version, format string) string {
+	t.Helper()
+	testenv.Need(t, "nfpm")
+	bin := filepath.Join(Checkout(t), "bin", "linux-"+arch)
+	if _, err := os.Stat(filepath.Join(bin, "runtime")); err != nil {
+		t.Fatalf("%v (run \"make build-linux-%s\")", err, arch)
+	}
+	return pack(t, bin, arch, version, format)
+}
+
+func pack(t *testing.T, bin, arch, version, format string) string {
+	t.Helper()
+	out := t.TempDir()
+	cmd := exec.CommandContext(t.Context(), "hack/package", bin, arch, out, format)
+	cmd.Dir = Checkout(t)
+	cmd.Env = append(os.Environ(), "VERSION=v"+version, "SOURCE_DATE_EPOCH=1700000000", "FAST=1", "HOLDFAST=bin/holdfast")
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("hack/package: %v\n%s", err, output)
 	}
-	return filepath.Join(out, "holdfast_"+version+"_"+runtime.GOARCH+"."+strings.Replace(format, "tar", "tar.gz", 1))
+	return filepath.Join(out, "holdfast_"+version+"_"+arch+"."+strings.Replace(format, "tar", "tar.gz", 1))
 }
 
 // Checkout returns the root directory of the module.
