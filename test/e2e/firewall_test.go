@@ -208,7 +208,8 @@ func TestFirewalld(t *testing.T) {
 		n.eventually("recovery from "+reload, connected)
 	}
 	stop()
-	f.start(t, n)
+	stop = f.start(t, n)
+	defer stop() // before the bus ends with the test's context, upon which firewalld exits with 1
 	n.eventually("recovery from a restart", connected)
 
 	// The administrator's choice of a zone is respected, and its effect reported.
