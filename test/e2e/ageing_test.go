@@ -97,7 +97,7 @@ func grown(first, second map[string]float64) (errs []error) {
 		"descriptors":      3,
 		"runtime files":    3,
 		"series (API)":     first["series (API)"] / 50, // a status code that only one round had
-		"series (kubelet)": first["series (kubelet)"] / 50,
+		"series (kubelet)": 10, // an operation that only one round had
 	}
 	for _, name := range slices.Sorted(maps.Keys(first)) {
 		if second[name] > first[name]+tolerance[name] {
@@ -207,8 +207,9 @@ func (n *node) residue() (measured map[string]float64, stale []string) {
 			if strings.HasPrefix(line, "#") {
 				continue
 			}
-			// A resource gets these when its first watch times out, which takes up to ten minutes.
-			if !strings.Contains(line, `verb="WATCH"`) {
+			// A resource gets WATCH series when its first watch times out, which takes up to ten minutes.
+			// Buckets would make one rare operation count as dozens of series.
+			if !strings.Contains(line, `verb="WATCH"`) && !strings.Contains(line, "_bucket{") {
 				measured[name]++
 			}
 			if strings.Contains(line, agedName+"-") {
