@@ -125,7 +125,7 @@ test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(B
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds
-	@$(MAKE) -k -j1 race faults ageing lifetime fuzz guest-arm64 conformance
+	@$(MAKE) -k -j1 race faults ageing lifetime fuzz guest-arm64 guest-small conformance
 
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
@@ -171,6 +171,9 @@ guest-test: build $(NFPM) ## tests in emulated machines: cgroup v2, quota, power
 
 guest-arm64: deps-guest-arm64 $(BIN)/holdfast build-linux-arm64 $(NFPM) ## install the arm64 deb in an emulated machine, and run an application (no root)
 	@./test/runner/run guest-arm64
+
+guest-small: build $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik ## run cert-manager, Traefik and an application in an emulated machine with little memory (no root; MEMORY=768, in MiB)
+	@MEMORY='$(MEMORY)' ./test/runner/run guest-small
 
 guest: build ## open a shell in the emulated machine
 	@$(GO) run ./test/guest/cmd
@@ -295,4 +298,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-soak faults ageing lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test guest-arm64 controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-soak faults ageing lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean
