@@ -128,6 +128,9 @@ func (c *checker) followModel() {
 		if last.returnedClaims != nil {
 			c.merged[a.name] = append(c.merged[a.name], [2]int{h.claim, last.returnedClaims[a.name]})
 		}
+		for earlier := 0; last.returnsAnyClaim && earlier < h.claim; earlier++ {
+			c.merged[a.name] = append(c.merged[a.name], [2]int{h.claim, earlier})
+		}
 		h.mayWait = h.mayWait || last.losesAPI && a.class != ""
 	}
 }

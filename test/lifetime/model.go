@@ -92,6 +92,7 @@ type effects struct {
 	keepsContainers bool           // no container may have restarted
 	losesAPI        bool           // the API is older than the disks, so claims may wait for a remedy
 	returnedClaims  map[string]int // claims whose data is legitimately back, as in model.claims
+	returnsAnyClaim bool           // by a snapshot of unknown age
 }
 
 func newModel() *model {

@@ -338,7 +338,11 @@ func signal(name, process string) string {
 
 func kill(m *model, process string) []string {
 	m.last.keepsContainers = process != "shim" && process != "container"
-	return []string{signal("KILL", process)}
+	if process != "shim" {
+		return []string{signal("KILL", process)}
+	}
+	// Its containers serve until containerd has cleaned up after it.
+	return []string{`if shim=$(pgrep --oldest -f containerd-shi[m]); then all=$(echo $shim $(pgrep -P $shim)); kill -KILL $shim; ` + until(`! ps -p "$all" >/dev/null`) + "; fi"}
 }
 
 func stop(_ *model, process string) []string {
@@ -396,7 +400,7 @@ func damageStore(m *model, _ string) []string {
 func repairStore(m *model, _ string) []string {
 	m.storeDamaged = false
 	m.mayLackImage = m.registryAway
-	m.last.losesAPI = true
+	m.last = effects{losesAPI: true, returnsAnyClaim: true}
 	commands := []string{followRemedy, down, "find " + manifestDir + " -name '*.yaml' -delete"}
 	for _, name := range slices.Sorted(maps.Keys(m.manifests)) {
 		commands = append(commands, m.write(name, m.manifests[name])...)
