@@ -97,7 +97,7 @@ func grown(first, second map[string]float64) (errs []error) {
 		"descriptors":      3,
 		"runtime files":    3,
 		"series (API)":     first["series (API)"] / 50, // a status code that only one round had
-		"series (kubelet)": 10, // an operation that only one round had
+		"series (kubelet)": 10,                         // an operation that only one round had
 	}
 	for _, name := range slices.Sorted(maps.Keys(first)) {
 		if second[name] > first[name]+tolerance[name] {
