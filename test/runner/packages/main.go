@@ -42,7 +42,7 @@ var layers = map[string]layer{
 	"integration": {"full", func(p pkg) bool { return p.links(testenv) && p.path != e2e && p.path != lifetime && !p.inGuest() }},
 	"e2e":         {"full", func(p pkg) bool { return p.path == e2e }},
 	"lifetime":    {"full", func(p pkg) bool { return p.path == lifetime }},
-	"guest":       {"guest", pkg.inGuest},
+	"guest":       {"guest,soak", pkg.inGuest}, // guest-arm64 and guest-small run the tests tagged soak
 }
 
 // A pkg is a package that has tests.

@@ -31,7 +31,7 @@ func TestEveryTestIsInATier(t *testing.T) {
 	runs := func(file string) bool {
 		for name, l := range layers {
 			ctxt := build.Default
-			ctxt.BuildTags = []string{l.tags}
+			ctxt.BuildTags = strings.Split(l.tags, ",")
 			compiled, err := ctxt.MatchFile(filepath.Join(root, path.Dir(file)), path.Base(file))
 			if err != nil {
 				t.Fatal(err)
