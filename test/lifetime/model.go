@@ -64,7 +64,7 @@ type model struct {
 	// claims counts the deletions of each application's claim. The data of a claim is identified by
 	// the application and that count.
 	claims  map[string]int
-	addedMi map[string]int // by expansions; a claim cannot shrink, even if its manifest is written anew
+	addedMi map[string]int // by expansions; a claim cannot shrink, even if its manifest is written again
 	backups []backup
 	edits   int // the last revision of any manifest
 	maxPods int
