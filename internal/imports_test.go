@@ -58,13 +58,7 @@ func checkImport(from, to string) error {
 }
 
 func TestImports(t *testing.T) {
-	cmd := exec.CommandContext(t.Context(), "go", "list", "-f", `{{.ImportPath}} {{join .Imports " "}}`, prefix+"...")
-	cmd.Stderr = t.Output()
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(out)) {
+	for line := range strings.Lines(goList(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, prefix+"...")) {
 		paths := strings.Fields(line)
 		from, ok := strings.CutPrefix(paths[0], prefix)
 		if !ok {
@@ -103,4 +97,35 @@ func TestImportRule(t *testing.T) {
 			t.Errorf("checkImport(%q, %q) = %v, want allowed: %t", tc.from, tc.to, err, tc.allowed)
 		}
 	}
+}
+
+// A program's resident memory grows with its binary, so those that run alone link only their own
+// system. One import from a command's package is enough to double the size.
+func TestProgramsLinkOneSystem(t *testing.T) {
+	systems := []string{"kubelet", "provisioner", "metricsserver", "localapi", "runtimehost"}
+	for program, own := range map[string]string{
+		"holdfast-dns":            "",
+		"holdfast-kubelet":        "kubelet",
+		"holdfast-metrics-server": "metricsserver",
+		"holdfast-node-cleanup":   "provisioner",
+		"holdfast-provisioner":    "provisioner",
+	} {
+		linked := strings.Fields(goList(t, "-deps", "../cmd/"+program))
+		for _, system := range systems {
+			if system != own && slices.Contains(linked, prefix+system) {
+				t.Errorf("%s links internal/%s", program, system)
+			}
+		}
+	}
+}
+
+func goList(t *testing.T, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "go", append([]string{"list"}, args...)...)
+	cmd.Stderr = t.Output()
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(out)
 }

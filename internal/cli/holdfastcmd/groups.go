@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/metricscmd"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
 	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // addCommands adds every command to root, in the group in which --help lists it.
@@ -39,7 +40,7 @@ func addCommands(root *cobra.Command, g *global) {
 		newMetrics(g),
 	)
 	addGroup(root, "Manage data:",
-		provisionercmd.NewDisks(g.open),
+		provisionercmd.NewDisks(g.open, nodeconfig.SavedClassAt),
 		newBackup(g),
 		newSnapshots(g),
 		newRestore(g),

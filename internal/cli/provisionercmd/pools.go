@@ -11,7 +11,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 func newTakeover(name string, client *controlsocket.Client) *cobra.Command {
@@ -73,13 +72,9 @@ func (m *host) whileStopped(dir string, do func(node dirpool.Node, name string, 
 	if err != nil {
 		return err
 	}
-	last, err := nodeconfig.LoadSaved(in)
-	if err != nil {
-		return errors.Join(err, release())
-	}
-	name, class, err := last.Disks.ClassAt(dir, in.VolumesDir())
+	node, name, class, err := m.classAt(in, dir)
 	if err == nil {
-		err = do(last.PoolNode(in), name, class)
+		err = do(node, name, class)
 	}
 	return errors.Join(err, release())
 }

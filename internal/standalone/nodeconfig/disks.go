@@ -21,6 +21,17 @@ func (Config) PoolNode(in *instance.Instance) dirpool.Node {
 	return dirpool.Node{ID: in.ID, StateDir: in.DiskRecordsDir(), Root: in.Root, New: in.HasStrictDefaults()}
 }
 
+// SavedClassAt returns the owner of an instance's pools, and the first class of its last start whose
+// hostDir is dir.
+func SavedClassAt(in *instance.Instance, dir string) (_ dirpool.Node, name string, _ dirpool.Class, _ error) {
+	last, err := LoadSaved(in)
+	if err != nil {
+		return dirpool.Node{}, "", dirpool.Class{}, err
+	}
+	name, class, err := last.Disks.ClassAt(dir, in.VolumesDir())
+	return last.PoolNode(in), name, class, err
+}
+
 // DiskEvictionThreshold returns the free bytes below which a filesystem of that size may be under
 // disk pressure.
 func (c Config) DiskEvictionThreshold(size int64) int64 {
