@@ -15,12 +15,18 @@ type holdfast struct {
 
 func newHoldfast(j job) (*holdfast, error) {
 	h := &holdfast{binary: j.Holdfast, args: []string{"up"}}
-	if j.Method.maxPods() == defaultMaxPods {
+	var settings string
+	if j.Method.maxPods() != defaultMaxPods {
+		settings += fmt.Sprintf("kubelet: {maxPods: %d}\n", j.Method.maxPods())
+	}
+	if j.Phase == phaseCrun {
+		settings += fmt.Sprintf("runtimeHandlers: [{name: crun, binary: %q, default: true}]\n", j.Crun)
+	}
+	if settings == "" {
 		return h, nil
 	}
 	h.args = append(h.args, "--config=node.yaml")
-	const config = "apiVersion: holdfast.dev/v1alpha1\nkind: NodeConfiguration\nkubelet: {maxPods: %d}\n"
-	return h, os.WriteFile("node.yaml", fmt.Appendf(nil, config, j.Method.maxPods()), 0o600)
+	return h, os.WriteFile("node.yaml", []byte("apiVersion: holdfast.dev/v1alpha1\nkind: NodeConfiguration\n"+settings), 0o600)
 }
 
 func (h *holdfast) start(ctx context.Context, fail context.CancelCauseFunc) error {

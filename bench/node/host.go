@@ -29,12 +29,13 @@ const (
 //go:embed host.sh
 var hostScript string
 
-// A job is one cold start of a contender, or its growth through all sizes.
+// A job is one phase of a contender's measurement.
 type job struct {
 	Contender          string
 	Phase              phase
 	Method             method
 	Holdfast, Upstream string // absolute paths
+	Crun               string // an absolute path, or empty
 }
 
 // A phase is what a job measures.
@@ -45,6 +46,7 @@ const (
 	phaseGrow  phase = "grow"
 	phaseCRDs  phase = "crds"
 	phaseAge   phase = "age"
+	phaseCrun  phase = "crun"
 )
 
 // runOnNewHost runs a job in new network, mount, PID, UTS, IPC and cgroup namespaces, and returns

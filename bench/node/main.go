@@ -45,13 +45,14 @@ func run(ctx context.Context) error {
 	j := job{Method: method{Sizes: sizes{0, 10, 30, 50, 110, 250}, IdleAt: sizes{0, 50, 110}}}
 	flag.StringVar(&j.Holdfast, "bin", "bin/holdfast", "the `binary` to measure, with its runtime directory beside it")
 	flag.StringVar(&j.Upstream, "upstream", "bin/bench/upstream", "the `directory` that build.sh has filled")
+	flag.StringVar(&j.Crun, "crun", "bin/tools/crun", "the crun `binary` with which Holdfast's bursts are repeated; empty skips that measurement")
 	flag.Var(&j.Method.Sizes, "sizes", "ascending pod `counts` at which memory is measured")
 	flag.Var(&j.Method.IdleAt, "idle-at", "those of the `counts` at which idle CPU and disk writes are measured too")
 	flag.IntVar(&j.Method.Starts, "starts", 3, "number of cold starts")
 	flag.IntVar(&j.Method.CRDs, "crds", 40, "number of large CustomResourceDefinitions; 0 skips that measurement")
 	flag.IntVar(&j.Method.Rollouts, "rollouts", 30, "number of rollouts that age a node; 0 skips that measurement")
-	// By then both contenders have finished their background work, and have had two periodic garbage collections.
-	flag.DurationVar(&j.Method.Rest, "rest", 5*time.Minute, "delay between the last definition or rollout and its measurement")
+	// By then both contenders have finished their background work, and have had a periodic garbage collection.
+	flag.DurationVar(&j.Method.Rest, "rest", 3*time.Minute, "delay between the last definition or rollout and its measurement")
 	flag.DurationVar(&j.Method.Settle, "settle", 15*time.Second, "delay between the last pod's start and a measurement")
 	flag.DurationVar(&j.Method.Idle, "idle", time.Minute, "how long an idle node is observed")
 	names := flag.String("contenders", "holdfast,upstream,podman", "what to measure, in this order")
@@ -96,10 +97,13 @@ func compare(ctx context.Context, j job, names []string, file string) (*results,
 		return nil, errors.New("-starts, -crds and -rollouts must not be negative, and -idle must be positive")
 	}
 	r := &results{Date: time.Now().UTC().Truncate(time.Second), Method: j.Method}
-	var errs [3]error
+	var errs [4]error
 	j.Holdfast, errs[0] = filepath.Abs(j.Holdfast)
 	j.Upstream, errs[1] = filepath.Abs(j.Upstream)
 	r.Machine, errs[2] = procfs.ReadMachine(runtime.NumCPU())
+	if j.Crun != "" {
+		j.Crun, errs[3] = filepath.Abs(j.Crun)
+	}
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, err
 	}
@@ -125,7 +129,7 @@ func compare(ctx context.Context, j job, names []string, file string) (*results,
 	return r, nil
 }
 
-// measure runs a contender's cold starts, growth, CRDs and ageing, each on a new host. A failure of
+// measure runs each of a contender's phases on a new host. A failure of
 // the contender is part of the result, not an error.
 func (r *result) measure(ctx context.Context, j job) error {
 	j.Contender = r.Name
@@ -135,6 +139,9 @@ func (r *result) measure(ctx context.Context, j job) error {
 	}
 	if j.Method.Rollouts > 0 {
 		phases = append(phases, phaseAge)
+	}
+	if j.Crun != "" && r.Name == "holdfast" {
+		phases = append(phases, phaseCrun)
 	}
 	for _, j.Phase = range phases {
 		if err := awaitQuiet(ctx); err != nil {
@@ -150,6 +157,7 @@ func (r *result) measure(ctx context.Context, j job) error {
 		}
 		r.Starts = append(r.Starts, part.Starts...)
 		r.Bursts = append(r.Bursts, part.Bursts...)
+		r.CrunBursts = append(r.CrunBursts, part.CrunBursts...)
 		r.Samples = append(r.Samples, part.Samples...)
 		r.CRDs, r.Aged = cmp.Or(part.CRDs, r.CRDs), cmp.Or(part.Aged, r.Aged)
 		r.Failures = append(r.Failures, part.Failures...)

@@ -74,7 +74,7 @@ func work(ctx context.Context, encoded string) error {
 	defer fail(nil)
 	m := meter{job: j, contender: c}
 	measure := map[phase]func(context.Context, context.CancelCauseFunc) error{
-		phaseStart: m.coldStart, phaseGrow: m.grow, phaseCRDs: m.withCRDs, phaseAge: m.age,
+		phaseStart: m.coldStart, phaseGrow: m.grow, phaseCRDs: m.withCRDs, phaseAge: m.age, phaseCrun: m.withCrun,
 	}[j.Phase]
 	if err := measure(ctx, fail); err != nil {
 		err = fmt.Errorf("%s: %w", m.step, cmp.Or(context.Cause(ctx), err))
@@ -158,10 +158,11 @@ func (m *meter) grow(ctx context.Context, fail context.CancelCauseFunc) error {
 		m.begin("%d pods", size)
 		for pods < size {
 			next := min(pods+burstSize, size)
-			if err := m.burst(ctx, pods, next); err != nil {
+			b, err := m.burst(ctx, pods, next)
+			if err != nil {
 				return err
 			}
-			pods = next
+			m.Bursts, pods = append(m.Bursts, b), next
 		}
 		s, err := m.sample(ctx, size)
 		if err != nil {
@@ -172,8 +173,31 @@ func (m *meter) grow(ctx context.Context, fail context.CancelCauseFunc) error {
 	return nil
 }
 
+// withCrun fills a node in bursts, with crun as its default runtime handler.
+func (m *meter) withCrun(ctx context.Context, fail context.CancelCauseFunc) error {
+	m.begin("bursts with crun")
+	if err := m.start(ctx, fail); err != nil {
+		return err
+	}
+	// The first pods also start what all pods share.
+	if _, err := m.burst(ctx, 0, defaultMaxPods%burstSize); err != nil {
+		return err
+	}
+	if !retry.Sleep(ctx, m.job.Method.Settle) {
+		return ctx.Err()
+	}
+	for pods := defaultMaxPods % burstSize; pods < defaultMaxPods; pods += burstSize {
+		b, err := m.burst(ctx, pods, pods+burstSize)
+		if err != nil {
+			return err
+		}
+		m.CrunBursts = append(m.CrunBursts, b)
+	}
+	return nil
+}
+
 // burst times the start of more pods, and then checks that each responds.
-func (m *meter) burst(ctx context.Context, from, to int) error {
+func (m *meter) burst(ctx context.Context, from, to int) (burst, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	var pods []*v1.Pod
@@ -182,31 +206,30 @@ func (m *meter) burst(ctx context.Context, from, to int) error {
 	}
 	before, err := foreignCPU()
 	if err != nil {
-		return err
+		return burst{}, err
 	}
 	began := time.Now()
 	if err := m.contender.run(ctx, pods); err != nil {
-		return err
+		return burst{}, err
 	}
 	took := time.Since(began)
 	if !retry.Sleep(ctx, burstTail) {
-		return ctx.Err()
+		return burst{}, ctx.Err()
 	}
 	after, err := foreignCPU()
 	if err != nil {
-		return err
+		return burst{}, err
 	}
 	addresses, err := m.contender.addresses(ctx, pods)
 	if err != nil {
-		return err
+		return burst{}, err
 	}
 	for _, address := range addresses {
 		if err := awaitResponse(ctx, address, demoPort); err != nil {
-			return err
+			return burst{}, err
 		}
 	}
-	m.Bursts = append(m.Bursts, burst{From: from, To: to, Took: took, HostCPU: after - before})
-	return nil
+	return burst{From: from, To: to, Took: took, HostCPU: after - before}, nil
 }
 
 // foreignCPU returns the CPU time of the whole host, except that of this process.

@@ -44,14 +44,15 @@ func (m method) maxPods() int { return max(defaultMaxPods, slices.Max(m.Sizes)) 
 
 // A result holds the measurements of one contender.
 type result struct {
-	Name     string      `json:"name"`
-	Version  string      `json:"version"`
-	Starts   []coldStart `json:"starts"`
-	Bursts   []burst     `json:"bursts"`
-	Samples  []sample    `json:"samples"`
-	CRDs     *crdSample  `json:"crds,omitempty"`
-	Aged     *usage      `json:"aged,omitempty"`
-	Failures []string    `json:"failures,omitempty"`
+	Name       string      `json:"name"`
+	Version    string      `json:"version"`
+	Starts     []coldStart `json:"starts"`
+	Bursts     []burst     `json:"bursts"`
+	CrunBursts []burst     `json:"crunBursts,omitempty"` // Holdfast's, with crun in place of runc
+	Samples    []sample    `json:"samples"`
+	CRDs       *crdSample  `json:"crds,omitempty"`
+	Aged       *usage      `json:"aged,omitempty"`
+	Failures   []string    `json:"failures,omitempty"`
 }
 
 // A coldStart holds times since the start of the contender's first process on an empty host.

@@ -96,10 +96,10 @@ func responseRow() row {
 }
 
 // burstRow is a median over the full bursts that a node with default settings has capacity for.
-func burstRow(label, unit string, per time.Duration, value func(burst) time.Duration) row {
+func burstRow(label, unit string, per time.Duration, bursts func(*result) []burst, value func(burst) time.Duration) row {
 	return row{label, unit, func(r *result) (float64, bool) {
 		var series podlife.Series
-		for _, b := range r.Bursts {
+		for _, b := range bursts(r) {
 			if b.To-b.From == burstSize && b.To <= defaultMaxPods {
 				series = append(series, value(b))
 			}
@@ -108,8 +108,23 @@ func burstRow(label, unit string, per time.Duration, value func(burst) time.Dura
 	}}
 }
 
+func defaultBursts(r *result) []burst { return r.Bursts }
+
+// crunBursts returns the bursts in which a contender used crun, as Podman always does.
+func crunBursts(r *result) []burst {
+	if r.Name == "podman" {
+		return r.Bursts
+	}
+	return r.CrunBursts
+}
+
 func burstTimeRow() row {
-	return burstRow(fmt.Sprintf("%d pods at once → all run", burstSize), "s", time.Second, func(b burst) time.Duration { return b.Took })
+	label := fmt.Sprintf("%d pods at once → all run", burstSize)
+	return burstRow(label, "s", time.Second, defaultBursts, func(b burst) time.Duration { return b.Took })
+}
+
+func burstCPURow(label string, bursts func(*result) []burst) row {
+	return burstRow(label, "ms", time.Millisecond, bursts, func(b burst) time.Duration { return b.HostCPU / burstSize })
 }
 
 // rows returns everything that a method measures.
@@ -136,7 +151,8 @@ func (m method) rows() []row {
 		startRow("ready", func(s coldStart) time.Duration { return s.Ready }),
 		responseRow(),
 		burstTimeRow(),
-		burstRow("host CPU per pod started", "ms", time.Millisecond, func(b burst) time.Duration { return b.HostCPU / burstSize }),
+		burstCPURow("host CPU per pod started", defaultBursts),
+		burstCPURow("the same with crun", crunBursts),
 	})
 }
 

@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"runtime"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/bench/podlife"
-	"github.com/holdfast-dev/holdfast/bench/procfs"
 	"github.com/holdfast-dev/holdfast/test/harness/leaks"
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
@@ -36,6 +34,8 @@ func BenchmarkPodLife(b *testing.B) {
 }
 
 func measure(b *testing.B) {
+	head, err := page.Head("podlife", "Single")
+	check(b, err)
 	n := joined.Start(b, joined.Config{Name: "ours"})
 	awaitAccount(b, n)
 	ours := life(b, n, "Holdfast", n.AgentPID(), n.Instance.Path("kubelet", "pods"))
@@ -47,10 +47,7 @@ func measure(b *testing.B) {
 		pid := startUpstream(b, peer, *upstream).cmd.Process.Pid
 		theirs = life(b, peer, "upstream", pid, peer.Instance.Path("upstream", "root", "pods"))
 	}
-	machine, err := procfs.ReadMachine(runtime.NumCPU())
-	check(b, err)
-	text := fmt.Sprintf("%s, %d cores; load over a minute, in the end, %s. Repeat with `bench/run podlife`.\n\n%s",
-		machine.CPU, machine.Cores, machine.Load, podlife.Table(ours, theirs))
+	text := head + podlife.Table(ours, theirs)
 	fmt.Fprint(os.Stdout, text)
 	if *out != "" {
 		check(b, page.Replace(*out, "podlife", text))

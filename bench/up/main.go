@@ -54,7 +54,7 @@ func run(ctx context.Context) error {
 	flag.IntVar(&o.starts, "starts", 5, "how many restarts of each kind")
 	flag.IntVar(&o.pods, "pods", 20, "how many pods to start, one at a time")
 	flag.IntVar(&o.bursts, "bursts", 3, fmt.Sprintf("how often to start %d pods at once", manyPods))
-	flag.BoolVar(&o.build, "build", true, "time builds of the binary too, the first with an empty cache: about eight minutes")
+	flag.BoolVar(&o.build, "build", false, "time builds of the binary too, the first with an empty cache: about eight minutes")
 	flag.BoolVar(&o.events, "events", false, "measure only how soon the API reports a terminated container, -pods times")
 	flag.BoolVar(&o.life, "podlife", false, "only print measurements of the pod lifecycle: one at a time, bursts, a full node")
 	flag.IntVar(&o.updates, "updates", 0, "measure only how soon a changed ConfigMap reaches a pod, this many times")
