@@ -129,8 +129,8 @@ func compare(ctx context.Context, j job, names []string, file string) (*results,
 	return r, nil
 }
 
-// measure runs each of a contender's phases on a new host. A failure of
-// the contender is part of the result, not an error.
+// measure runs each of a contender's phases on a new host. A failure of the contender is part of
+// the result, not an error.
 func (r *result) measure(ctx context.Context, j job) error {
 	j.Contender = r.Name
 	phases := append(slices.Repeat([]phase{phaseStart}, j.Method.Starts), phaseGrow)
