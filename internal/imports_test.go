@@ -2,8 +2,10 @@ package internal
 
 import (
 	"fmt"
+	"io/fs"
 	"os/exec"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -121,6 +123,12 @@ func TestProgramsLinkOneSystem(t *testing.T) {
 
 func goList(t *testing.T, args ...string) string {
 	t.Helper()
+	// go test reuses a result until a file or directory changes that the test itself has read.
+	for _, dir := range []string{".", "../cmd"} {
+		if err := filepath.WalkDir(dir, func(_ string, _ fs.DirEntry, err error) error { return err }); err != nil {
+			t.Fatal(err)
+		}
+	}
 	cmd := exec.CommandContext(t.Context(), "go", append([]string{"list"}, args...)...)
 	cmd.Stderr = t.Output()
 	out, err := cmd.Output()
