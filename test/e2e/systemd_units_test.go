@@ -27,6 +27,39 @@ func TestDownAsStopCommand(t *testing.T) {
 	}
 }
 
+// The manual's "holdfast down" and "holdfast up --detach" must not take a node out of its unit.
+func TestDetachBesideTheUnit(t *testing.T) {
+	t.Parallel()
+	h := bootHost(t, "", func(*systemdhost.Host) error { return nil })
+	const unitRunsAgent = `test "$(systemctl show --value -p MainPID holdfast)" = "$(cat /var/lib/holdfast/up.lock)"`
+	h.must("systemctl enable --now holdfast; holdfast down; holdfast up --detach; " + unitRunsAgent)
+
+	// Other flags start an agent of its own, beside which the unit can only retry.
+	startBeside := func() {
+		t.Helper()
+		if err := containsAll(h.must("holdfast down; holdfast up --detach --api-port 0"), "outside holdfast.service", "HOLDFAST_ARGS"); err != nil {
+			t.Error(err)
+		}
+		if out, err := h.sh("systemctl start holdfast"); err == nil {
+			t.Fatalf("the unit started beside another agent: %s", out)
+		}
+	}
+	startBeside()
+	container := h.container()
+	h.must("holdfast restart; " + unitRunsAgent)
+	if got := h.container(); got != container {
+		t.Errorf("after the restart the container is process %s, want %s", got, container)
+	}
+	startBeside()
+	h.must("holdfast down")
+	h.isDown()
+
+	h.must("systemctl start holdfast; holdfast down; systemctl disable holdfast; holdfast up --detach")
+	if state := h.must("systemctl show --value -p ActiveState holdfast"); state != "inactive" {
+		t.Errorf("a disabled unit is %s", state)
+	}
+}
+
 // systemd forgets a transient unit as soon as it has stopped.
 func TestUninstallUnderTransientUnit(t *testing.T) {
 	t.Parallel()

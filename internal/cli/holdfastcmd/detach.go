@@ -22,6 +22,30 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
+// startInBackground starts a stopped node: through its unit if that has the same flags, and
+// otherwise as a process of its own. cfg must be complete.
+func startInBackground(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
+	ctx := cmd.Context()
+	if err := checkUnitStopped(ctx, cfg.RootDir); err != nil {
+		return err
+	}
+	in, err := instance.Open(cfg.RootDir)
+	if err != nil {
+		return detach(cmd, cfg, f, os.Environ()) // it creates the node, or reports the error
+	}
+	unit := bootUnit(ctx, in)
+	if unit != "" && len(f.given()) == 0 && !f.verbose && hasFlags(ctx, unit, cfg.Invocation.Flags) {
+		fmt.Fprintf(cmd.OutOrStdout(), "starting %s\n", unit)
+		return restartUnit(cmd, in, unit)
+	}
+	if err := detach(cmd, cfg, f, os.Environ()); err != nil || unit == "" {
+		return err
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the node runs outside %s, which has its own flags and starts it with those after a reboot. "+
+		"Put yours into HOLDFAST_ARGS in /etc/default/holdfast, then run \"holdfast down%s\" and \"systemctl start %[1]s\"\n", unit, rootDirFlag(in))
+	return nil
+}
+
 // detach runs "holdfast up" with f's flags and the environment env in a new session, shows its
 // progress, and returns when the node is ready or has failed. The node's output goes to
 // <root-dir>/logs/up.out and its log to <root-dir>/logs/holdfast.log. cfg must be complete.

@@ -102,6 +102,10 @@ func restartAgent(cmd *cobra.Command, g *global, f *upFlags) error {
 		if err := checkUnitRestart(cmd.Context(), in, unit); err != nil {
 			return fmt.Errorf("%s was not restarted: %w", unit, err)
 		}
+		if err := stopAgentBeside(cmd, in, unit); err != nil {
+			return err
+		}
+		fmt.Fprintf(cmd.OutOrStdout(), "restarting %s; pods keep running\n", unit)
 		return restartUnit(cmd, in, unit)
 	}
 	if cfg, err = f.resolve(cmd, g, ""); err == nil {
@@ -191,6 +195,18 @@ func stopAgent(cmd *cobra.Command, in *instance.Instance, pid int) error {
 	return fmt.Errorf("process %d still holds the node in %s after SIGKILL: see dmesg for a disk that hangs", pid, in.Root)
 }
 
+// stopAgentBeside stops an agent that was started by hand and keeps the unit from starting.
+func stopAgentBeside(cmd *cobra.Command, in *instance.Instance, unit systemdunit.Unit) error {
+	pid := agentPID(in)
+	if main, _ := unit.MainPID(cmd.Context()); pid == 0 || pid == main {
+		return nil
+	}
+	if err := unit.Stop(cmd.Context()); err != nil { // or its next attempt would race with the restart
+		return err
+	}
+	return stopAgent(cmd, in, pid)
+}
+
 // awaitRelease reports whether the process pid releases the instance within agentStopTimeout.
 func awaitRelease(ctx context.Context, in *instance.Instance, pid int) bool {
 	ctx, cancel := context.WithTimeout(ctx, agentStopTimeout)
@@ -203,12 +219,11 @@ func awaitRelease(ctx context.Context, in *instance.Instance, pid int) bool {
 	return true
 }
 
-// restartUnit restarts the node's unit and waits until the new agent is ready. systemctl would wait
-// for as long as the unit retries a start that fails.
+// restartUnit starts or restarts the node's unit, and waits until the new agent is ready. systemctl
+// would wait for as long as the unit retries a start that fails.
 func restartUnit(cmd *cobra.Command, in *instance.Instance, unit systemdunit.Unit) error {
 	ctx := cmd.Context()
 	old, _ := unit.MainPID(ctx)
-	fmt.Fprintf(cmd.OutOrStdout(), "restarting %s; pods keep running\n", unit)
 	if err := unit.RequestRestart(ctx); err != nil {
 		return err
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// unitOf returns the systemd service that runs the instance or, if no agent runs, the one that ran
-// it last and has not been given another node since. It returns "" if there is none.
+// unitOf returns the systemd service that runs the instance, tries to, or ran it last and has not
+// been given another node since. It returns "" if there is none.
 func unitOf(ctx context.Context, in *instance.Instance) systemdunit.Unit {
 	if unit := systemdunit.Of(ctx, agentPID(in)); unit != "" {
 		return unit
@@ -24,6 +24,13 @@ func unitOf(ctx context.Context, in *instance.Instance) systemdunit.Unit {
 	// Damaged settings are reported by the operation that needs them.
 	last, _ := nodeconfig.LoadSaved(in)
 	unit := last.Invocation.Unit
+	if unit == "" {
+		// Beside an agent that was started by hand, the unit retries until that agent exits.
+		if !nodeUnit.Stopped(ctx) && startsNode(ctx, nodeUnit, in) {
+			return nodeUnit
+		}
+		return ""
+	}
 	main, ok := unit.MainPID(ctx)
 	others, _ := instance.DefaultRegistry.Others(in.Root)
 	runsOther := main != 0 && slices.ContainsFunc(others, func(other *instance.Instance) bool { return agentPID(other) == main })
@@ -37,7 +44,7 @@ func unitOf(ctx context.Context, in *instance.Instance) systemdunit.Unit {
 // with another agent for it.
 func checkUnitStopped(ctx context.Context, root string) error {
 	in, last, err := lastStart(root)
-	if err != nil || last.Invocation.Unit == "" {
+	if err != nil || last.RootDir == "" {
 		return err
 	}
 	if unit := unitOf(ctx, in); unit != "" && !unit.Stopped(ctx) {
@@ -46,12 +53,29 @@ func checkUnitStopped(ctx context.Context, root string) error {
 	return nil
 }
 
+// bootUnit returns the service that starts the instance at boot, or "" if none is known to.
+func bootUnit(ctx context.Context, in *instance.Instance) systemdunit.Unit {
+	last, _ := nodeconfig.LoadSaved(in) // the start reports damaged settings
+	unit := cmp.Or(last.Invocation.Unit, nodeUnit)
+	if !unit.Enabled(ctx) || !startsNode(ctx, unit, in) {
+		return ""
+	}
+	return unit
+}
+
+// hasFlags reports whether the unit's next start is known to have exactly these flags.
+func hasFlags(ctx context.Context, unit systemdunit.Unit, flags []string) bool {
+	s, err := nextStart(ctx, unit)
+	return err == nil && slices.Equal(s.given, flags)
+}
+
 // A unitStart is the "holdfast up" that a unit runs at its next start.
 type unitStart struct {
 	cmd    *cobra.Command // with parsed flags
 	flags  upFlags
 	global global
-	dir    string // the working directory
+	dir    string   // the working directory
+	given  []string // the flags that configure the node, as written
 }
 
 // errOtherCommand is returned by nextStart if a unit runs a wrapper, or its command cannot be read.
@@ -73,6 +97,7 @@ func nextStart(ctx context.Context, unit systemdunit.Unit) (*unitStart, error) {
 	if !slices.Equal(flags.Args(), []string{"up"}) {
 		return nil, errOtherCommand
 	}
+	s.given = s.flags.given()
 	s.flags.config = s.abs(s.flags.config)
 	return s, nil
 }
@@ -85,15 +110,29 @@ func (s *unitStart) abs(path string) string {
 	return filepath.Join(s.dir, path)
 }
 
+// startsNode reports whether the unit's next start is known to use the instance's root directory.
+func startsNode(ctx context.Context, unit systemdunit.Unit, in *instance.Instance) bool {
+	return nextRoot(ctx, unit) == instance.RealPath(in.Root)
+}
+
 // startsOtherNode reports whether the unit's next start is known to use another root directory.
 func startsOtherNode(ctx context.Context, unit systemdunit.Unit, in *instance.Instance) bool {
+	root := nextRoot(ctx, unit)
+	return root != "" && root != instance.RealPath(in.Root)
+}
+
+// nextRoot returns the resolved root directory of the unit's next start, or "" if it is not known.
+func nextRoot(ctx context.Context, unit systemdunit.Unit) string {
 	s, err := nextStart(ctx, unit)
 	if err != nil {
-		return false
+		return ""
 	}
 	if s.cmd.Flags().Changed("root-dir") {
 		s.flags.config = "" // the flag overrides the file, which may be invalid
 	}
 	cfg, err := s.flags.settings(s.cmd, &s.global)
-	return err == nil && instance.RealPath(s.abs(cfg.RootDir)) != instance.RealPath(in.Root)
+	if err != nil {
+		return ""
+	}
+	return instance.RealPath(s.abs(cfg.RootDir))
 }

@@ -59,7 +59,10 @@ Pods keep running through SIGTERM, a crash or an upgrade; the next "holdfast up"
 adopts them. "holdfast down" stops them.
 
 Without any flag that configures the node, the flags of its last start apply;
---config "" selects the defaults. The node's name is fixed at its first start.`,
+--config "" selects the defaults. The node's name is fixed at its first start.
+
+If an enabled systemd unit runs the node, --detach without other flags starts
+that unit.`,
 		Example: `  holdfast up --detach
   holdfast up --root-dir /srv/node --manifest-dir /srv/pods
   holdfast up --manifest-url https://config.example.com/edge-1.yaml
@@ -105,10 +108,7 @@ func up(cmd *cobra.Command, g *global, f *upFlags) (err error) {
 	case running != nil:
 		return confirmRunning(cmd, cfg, running)
 	}
-	if err := checkUnitStopped(cmd.Context(), cfg.RootDir); err != nil {
-		return err
-	}
-	return detach(cmd, cfg, f, os.Environ())
+	return startInBackground(cmd, cfg, f)
 }
 
 // recordFailure records an error that kept this process from running the existing node in root, such

@@ -70,6 +70,9 @@ func (u Unit) Stopped(ctx context.Context) bool {
 	return err != nil || strings.Contains(out, "=inactive") || strings.Contains(out, "=failed")
 }
 
+// Enabled reports whether the unit starts at boot.
+func (u Unit) Enabled(ctx context.Context) bool { return u.has(ctx, "UnitFileState", "enabled") }
+
 // Stop stops the unit, which also cancels an automatic restart, and waits until it has stopped. It
 // does nothing while the unit's ExecStop command runs: that may be the caller, which would wait for
 // itself, and would turn a restart into a stop.
