@@ -36,6 +36,8 @@ const (
 	TargetPortMissing Code = "TargetPortMissing"
 	// IngressWithoutController means that no ingress controller serves an Ingress.
 	IngressWithoutController Code = "IngressWithoutController"
+	// IngressServiceMissing means that an Ingress leads to a Service that does not exist.
+	IngressServiceMissing Code = "IngressServiceMissing"
 	// ClaimUnbound means that no volume can be provided for a claim, or its volume is lost.
 	ClaimUnbound Code = "ClaimUnbound"
 	// PersistentVolumeFailed means that a cluster's volume cannot be used or reclaimed.

@@ -62,6 +62,9 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 	case reason.ErrImagePull, reason.ImagePullBackOff, reason.ErrImageNeverPull, reason.InvalidImageName,
 		reason.RegistryUnavailable, reason.SignatureValidationFailed:
 		cause, hint := pullFailure(w)
+		if !e.Started.IsZero() && w.Reason != reason.InvalidImageName {
+			hint += ownImageHint
+		}
 		p.Code, p.Message, p.Hint = health.ImagePullFailed, cause+": cannot pull image "+imageOf(pod, s), hint
 	case reason.CreateContainerConfigError:
 		p.Hint = "create the ConfigMap or Secret that the pod refers to, or correct the pod's spec"

@@ -8,23 +8,27 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
+// ownImageHint is added to the remedy on a standalone node, where any failed pull may be that of an
+// image that is in no registry.
+const ownImageHint = `; an image of your own needs "holdfast image load", and the name that "holdfast image ls" shows`
+
 // pullFailure returns the cause of a failed pull, and its remedy. The CRI has only the runtime's
 // text, in which each layer repeats the image's name and the cause comes last.
 func pullFailure(w *v1.ContainerStateWaiting) (cause, hint string) {
 	const (
-		reach = "check that the registry runs and that this host reaches it, or import the image"
+		reach = "check that the registry runs and that this host reaches it"
 		login = "check the image's name; a private image needs imagePullSecrets"
 	)
 	switch w.Reason {
 	case reason.ErrImageNeverPull:
-		return "imagePullPolicy is Never", "import the image, or change imagePullPolicy"
+		return "imagePullPolicy is Never", "check the image's name, or change imagePullPolicy"
 	case reason.InvalidImageName:
 		return "invalid name", "correct the image's name, which must be in lower case"
 	}
 	message := strings.ToLower(w.Message)
 	for _, known := range []struct{ text, cause, hint string }{
 		{"no such host", "the registry's name does not resolve", "check the image's name and the host's DNS"},
-		{"dial tcp: lookup", "DNS does not respond", "check the host's DNS and network, or import the image"},
+		{"dial tcp: lookup", "DNS does not respond", "check the host's DNS and network"},
 		{"connection refused", "connection refused", reach},
 		{"network is unreachable", "the network is unreachable", reach},
 		{"no route to host", "no route to the registry", reach},

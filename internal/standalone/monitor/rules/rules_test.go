@@ -190,6 +190,17 @@ func TestNodeRestartsAreNoCrashLoop(t *testing.T) {
 	}
 }
 
+func TestPullFailureSuggestsLoadOnlyOnStandaloneNode(t *testing.T) {
+	for _, started := range []time.Time{{}, now.Add(-time.Hour)} {
+		in := input(t, pod("p", "", container(`state: {waiting: {reason: ErrImagePull, message: "x: not found"}}`)))
+		in.Started = started
+		hint := Evaluate(in)[0].Hint
+		if strings.Contains(hint, "holdfast image load") == started.IsZero() {
+			t.Errorf("started at %v: the remedy is %q", started, hint)
+		}
+	}
+}
+
 func TestPullFailureNamesItsCauseFirst(t *testing.T) {
 	const prefix = `Back-off pulling image "x": ErrImagePull: rpc error: code = Unknown desc = failed to pull and unpack image "x": failed to resolve reference "x": `
 	for message, want := range map[string]string{
@@ -329,6 +340,15 @@ func TestWorkloads(t *testing.T) {
 		"an Ingress without a controller": {
 			[]string{object("networking.k8s.io/v1", "Ingress", "web", "", "spec: {}")},
 			`warning IngressWithoutController Ingress ns/web: Ingress "web" has no controller: no IngressClass exists`,
+		},
+		"an Ingress that leads to a missing Service": {
+			[]string{
+				object("networking.k8s.io/v1", "IngressClass", "c", "", "spec: {}"),
+				object("v1", "Service", "web", "", "spec: {}"),
+				object("networking.k8s.io/v1", "Ingress", "web", "", `spec: {ingressClassName: c, defaultBackend: {service: {name: gone}}, rules: [{host: a},
+					{http: {paths: [{backend: {service: {name: web}}}, {backend: {service: {name: wbe}}}, {backend: {resource: {name: bucket}}}]}}]}`),
+			},
+			"warning IngressServiceMissing Ingress ns/web: its namespace has no Service named gone or wbe",
 		},
 
 		"a claim that waits for a pod": {[]string{claim("Pending")}, ""},

@@ -83,6 +83,47 @@ func (e *evaluation) ingressProblems() []health.Problem {
 				Message: cause, Hint: hint,
 			})
 		}
+		problems = append(problems, e.missingBackends(i)...)
 	}
 	return problems
+}
+
+// missingBackends reports the Services that an Ingress leads to and that do not exist.
+func (e *evaluation) missingBackends(i *networkingv1.Ingress) []health.Problem {
+	// Without any Service, the dashboard's user may just lack the permission to list them.
+	if len(e.Services) == 0 || e.Now.Sub(i.CreationTimestamp.Time) < applyGrace {
+		return nil
+	}
+	missing := backendServices(i)
+	for _, s := range e.Services {
+		if s.Namespace == i.Namespace {
+			missing.Delete(s.Name)
+		}
+	}
+	if missing.Len() == 0 {
+		return nil
+	}
+	return []health.Problem{{
+		Code: health.IngressServiceMissing, Severity: health.Warning, Object: workloads.Ref("Ingress", i),
+		Message: "its namespace has no Service named " + strings.Join(sets.List(missing), " or "),
+		Hint:    "correct the name in the Ingress's backend, or create the Service",
+	}}
+}
+
+// backendServices returns the names of the Services that an Ingress leads to.
+func backendServices(i *networkingv1.Ingress) sets.Set[string] {
+	names := sets.New[string]()
+	add := func(b *networkingv1.IngressBackend) {
+		// With this port, AWS's controller reads the name as that of an annotation.
+		if b != nil && b.Service != nil && b.Service.Port.Name != "use-annotation" {
+			names.Insert(b.Service.Name)
+		}
+	}
+	add(i.Spec.DefaultBackend)
+	for _, rule := range i.Spec.Rules {
+		for _, path := range ptr.Deref(rule.HTTP, networkingv1.HTTPIngressRuleValue{}).Paths {
+			add(&path.Backend)
+		}
+	}
+	return names
 }
