@@ -3,12 +3,16 @@ package holdfastcmd
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -46,6 +50,10 @@ or has errors, and 3 if it is not running.`,
 			if err := nodeview.PrintReport(cmd.OutOrStdout(), report, format, time.Now()); err != nil {
 				return err
 			}
+			forReader := format == cli.Table || format == cli.Wide
+			if flag := rootDirFlag(in); forReader && flag != "" && cmd.Flags().Changed("root-dir") && omitsRootDir(report) {
+				fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "\nIn the remedies above, write \"holdfast%s\" for this node.\n", flag)
+			}
 			switch {
 			case report.PID == 0:
 				return &exitError{code: exitNotRunning}
@@ -59,6 +67,13 @@ or has errors, and 3 if it is not running.`,
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	cmd.Flags().BoolVar(&past, "past", false, "list the problems that ended in the last week instead; they do not affect the exit code")
 	return cmd
+}
+
+// omitsRootDir reports whether a remedy has a command that would act on the default root directory.
+func omitsRootDir(r *control.Report) bool {
+	return slices.ContainsFunc(slices.Concat(r.Problems, r.Warnings), func(p health.Problem) bool {
+		return strings.Count(p.Hint, `"holdfast `) > strings.Count(p.Hint, " --root-dir ")
+	})
 }
 
 // fetchReport fetches the node's report, or builds it from disk if the node is not running.

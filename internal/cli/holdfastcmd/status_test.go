@@ -1,0 +1,21 @@
+package holdfastcmd
+
+import (
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+func TestOmitsRootDir(t *testing.T) {
+	for hint, want := range map[string]bool{
+		"free disk space":                                         false,
+		`run "holdfast down"`:                                     true,
+		`run "holdfast down --root-dir /srv/a"`:                   false,
+		`run "holdfast down --root-dir /srv/a" and "holdfast up"`: true,
+	} {
+		if got := omitsRootDir(&control.Report{Warnings: []health.Problem{{Hint: hint}}}); got != want {
+			t.Errorf("%s: got %t, want %t", hint, got, want)
+		}
+	}
+}
