@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -55,6 +56,9 @@ node's ID and the time.`,
 			if err != nil {
 				return fmt.Errorf("back up the node in %s: %w", in.Root, err)
 			}
+			if images := ownImages(cmd, g); len(images) > 0 {
+				done.Skipped = append(done.Skipped, "these images, which may be in no registry; keep a copy of each: "+strings.Join(images, ", "))
+			}
 			return reportBackup(out, file, done)
 		},
 	}
@@ -76,7 +80,7 @@ func reportBackup(out *meter, file string, done backup.Created) error {
 	if err != nil {
 		return err
 	}
-	out.Step(fmt.Sprintf("Backup complete: %s, %.1f MiB. It contains keys and Secrets: protect it like the node itself.", file, float64(info.Size())/(1<<20)))
+	out.Step(fmt.Sprintf("Backup complete: %s, %s. It contains keys and Secrets: protect it like the node itself.", file, cli.Size(uint64(info.Size()))))
 	return nil
 }
 
@@ -90,7 +94,6 @@ func backupFile(in *instance.Instance, args []string, volumes bool, now time.Tim
 	if volumes {
 		suffix = ".tar.zst"
 	}
-	_, name := filepath.Split(path)
 	info, err := os.Stat(path)
 	switch {
 	case err == nil && info.IsDir():
@@ -99,8 +102,12 @@ func backupFile(in *instance.Instance, args []string, volumes bool, now time.Tim
 		return "", fmt.Errorf("%s is not a regular file or a directory", path)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return "", err
-	case err != nil && (name == "" || name == "." || name == ".."): // Abs would turn it into the name of a file
-		return "", fmt.Errorf("the directory %q does not exist: create it, or mount its disk", path)
+	}
+	// Not filepath.Dir, which would turn a missing "new/." into the name of a file.
+	if dir, _ := filepath.Split(path); dir != "" {
+		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+			return "", fmt.Errorf("the directory %q does not exist: create it, or mount its disk", dir)
+		}
 	}
 	return filepath.Abs(path)
 }

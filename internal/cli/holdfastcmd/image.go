@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -74,6 +75,25 @@ func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
 		}
 	}
 	return s, nil
+}
+
+// ownImages returns the names of the images that were loaded or come from an archive. It returns
+// none if the node is stopped, its runtime is external or does not respond.
+func ownImages(cmd *cobra.Command, g *global) []string {
+	s, err := openImageStore(cmd, g)
+	if err != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), apiTimeout)
+	defer cancel()
+	images, _ := s.ListImages(ctx)
+	var names []string
+	for _, image := range images {
+		if image.Pinned && image.Name != runtimehost.PauseImage && image.Name != runtimehost.DemoImage {
+			names = append(names, image.Name)
+		}
+	}
+	return names
 }
 
 func newImageLoad(g *global) *cobra.Command {

@@ -170,6 +170,12 @@ func TestExtractRejects(t *testing.T) {
 }
 
 // FuzzExtract checks that no archive makes a reader panic or write outside its directory.
+func TestDirectoryIsNoDamagedBackup(t *testing.T) {
+	if _, err := extract(t.TempDir(), t.TempDir()); err == nil || errors.Is(err, ErrDamaged) {
+		t.Errorf("got %v, want an error other than %v", err, ErrDamaged)
+	}
+}
+
 func FuzzExtract(f *testing.F) {
 	f.Add([]byte("hello"))
 	f.Fuzz(func(t *testing.T, data []byte) {

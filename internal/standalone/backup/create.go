@@ -77,7 +77,10 @@ func (c CreateConfig) write(ctx context.Context, a access, store string) (done C
 	done.KeyFile = encryption.KeyFile
 	if !c.Volumes {
 		c.Progress.Step("writing " + c.File)
-		done.Skipped = slices.Concat(s.notes, s.config.DataNotes(c.Instance))
+		done.Skipped = s.notes
+		for _, data := range s.config.DataNotes(c.Instance) {
+			done.Skipped = append(done.Skipped, data+" (--volumes includes it)")
+		}
 		return done, writeSealed(c.Instance, c.File, 0, func(w io.Writer) error { return writeArchive(w, s.index, s.files) })
 	}
 	if err := a.checkPods(ctx); err != nil {

@@ -61,6 +61,9 @@ type reader struct {
 // open opens the backup and reads its index. The caller closes the reader.
 func (s Source) open() (*reader, error) {
 	path := s.File
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		return nil, fmt.Errorf("%s is a directory: name one of the backups in it", path)
+	}
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("open the backup: %w", err)
