@@ -20,6 +20,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/allocation"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
@@ -81,6 +82,7 @@ func seen(runs string) *observed.Status {
 			ID: fmt.Sprintf("%s-%d", name, attempts[name]), Name: name, SandboxID: "s", Image: "img:" + name, ImageID: "sha256:" + name,
 			CreatedAt: now.Add(-time.Minute),
 		}
+		c.Hash = criconfig.Hash(&v1.Container{Name: name, Image: c.Image})
 		attempts[name]++
 		switch state {
 		case "running":

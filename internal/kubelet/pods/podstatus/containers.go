@@ -103,14 +103,33 @@ type containerInput struct {
 
 func (c *containerInput) status() v1.ContainerStatus {
 	var s v1.ContainerStatus
-	if len(c.ran) > 0 {
-		s = c.fromRuntime()
-	} else {
+	switch {
+	case len(c.ran) == 0:
 		s = c.withoutRuntime()
+	case c.mayBeReplaced():
+		s = *c.old.DeepCopy()
+		s.Ready = false
+		return s
+	default:
+		s = c.fromRuntime()
 	}
 	c.setWait(&s)
 	c.setReady(&s)
 	return s
+}
+
+// mayBeReplaced reports whether the container's exit looks final, although the busy worker may have
+// stopped it to start it again: for a new image, a failed probe, a resize or a new sandbox. Such an
+// exit must not be published yet, because the API would reject every status after the restart.
+func (c *containerInput) mayBeReplaced() bool {
+	run := c.ran[0]
+	if !c.Interim || c.group != regularContainers || c.Pod.DeletionTimestamp != nil {
+		return false
+	}
+	if run.State != observed.Exited || c.old == nil || c.old.State.Running == nil || podutil.ContainerShouldRestart(*c.spec, c.Pod.Spec, run.ExitCode) {
+		return false
+	}
+	return run.Hash != criconfig.Hash(c.spec) || podutil.IsContainerRestartable(c.Pod.Spec, *c.spec)
 }
 
 // fromRuntime returns the status of a container that exists in the runtime.

@@ -136,7 +136,18 @@ func New(cfg Config) *Manager {
 // Report computes a pod's status from an observation, stores it and queues it for sending. waits is
 // keyed by container name.
 func (m *Manager) Report(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait) v1.PodStatus {
+	return m.report(m.input(pod, status, waits))
+}
+
+// ReportInterim is like Report, for an observation that the worker made while it was changing the pod.
+func (m *Manager) ReportInterim(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait) {
 	in := m.input(pod, status, waits)
+	in.Interim = true
+	m.report(in)
+}
+
+func (m *Manager) report(in Input) v1.PodStatus {
+	pod, status := in.Pod, in.Observed
 	in.Ended = m.cfg.Terminating(pod.UID) && !status.Running()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -159,7 +170,7 @@ func (m *Manager) Report(pod *v1.Pod, status *observed.Status, waits map[string]
 	} else {
 		e.interim = nil
 	}
-	e.waits, e.ended = waits, in.Ended
+	e.waits, e.ended = in.Waits, in.Ended
 	m.updateLocked(e, in)
 	return *e.status.DeepCopy()
 }

@@ -79,6 +79,32 @@ func TestRefreshPublishesExits(t *testing.T) {
 	wantSummary(t, m, "after the worker's next step", "Succeeded ready=false a:terminated")
 }
 
+// The API rejects a status in which a container leaves a final exit, and so every later one.
+func TestExitBeforeRestartIsNotPublished(t *testing.T) {
+	for name, tc := range map[string]struct {
+		policy      v1.RestartPolicy
+		image, exit string
+	}{
+		"a new image":                   {v1.RestartPolicyNever, "new", "a:143"},
+		"a new image, a graceful exit":  {v1.RestartPolicyOnFailure, "new", "a:0"},
+		"a failed probe, a new sandbox": {v1.RestartPolicyOnFailure, "img:a", "a:0"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := New(Config{Log: slog.New(slog.DiscardHandler)})
+			p := pod(tc.policy, "a b")
+			p.Spec.Containers[0].Image = tc.image
+			m.Report(p, seenAt(0, "a:running b:running"), nil)
+
+			m.Refresh(p.UID, seenAt(1, tc.exit+" b:running"))
+			wantSummary(t, m, "while the worker is busy", "Running ready=false a:running b:running")
+			m.ReportInterim(p, seenAt(2, tc.exit+" b:running"), nil)
+			wantSummary(t, m, "in the middle of its sync", "Running ready=false a:running b:running")
+			m.Report(p, seenAt(3, tc.exit+" b:running"), nil)
+			wantSummary(t, m, "if it has not restarted the container", "Running ready=false a:terminated b:running")
+		})
+	}
+}
+
 // A container counts as running only once its postStart hook has completed.
 func TestRefreshWaitsForPostStart(t *testing.T) {
 	m := New(Config{Log: slog.New(slog.DiscardHandler)})

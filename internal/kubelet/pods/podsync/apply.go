@@ -165,7 +165,7 @@ func (r *run) create(ctx context.Context, acts actions) error {
 	}
 	r.status = status
 	// Report the pod's IPs before the image pulls, which may take long.
-	r.s.cfg.Statuses.Report(r.pod, status, r.old)
+	r.s.cfg.Statuses.ReportInterim(r.pod, status, r.old)
 	return nil
 }
 

@@ -94,6 +94,8 @@ type volumes interface {
 // the API server. waits is keyed by container name.
 type statuses interface {
 	Report(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait) v1.PodStatus
+	// ReportInterim is for an observation made during a sync, whose exits may be the sync's own doing.
+	ReportInterim(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait)
 	// SetProgress records the resize in progress for the next Report; nil for none.
 	SetProgress(uid types.UID, progress *allocation.Progress)
 }

@@ -42,8 +42,11 @@ func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.S
 		return false, ctx.Err()
 	}
 	s.remember(pod.UID, r.waits, r.retryAt)
-	if r.endResize() || !maps.Equal(r.old, r.waits) {
-		s.cfg.Statuses.Report(pod, r.status, r.waits)
+	switch changed := r.endResize() || !maps.Equal(r.old, r.waits); {
+	case changed && r.status != status: // observed after the sandbox was created
+		s.cfg.Statuses.ReportInterim(pod, r.status, r.waits)
+	case changed:
+		s.cfg.Statuses.Report(pod, status, r.waits)
 	}
 	return false, err
 }

@@ -161,6 +161,10 @@ func (s *worldStatuses) Report(_ *v1.Pod, _ *observed.Status, waits map[string]r
 	return v1.PodStatus{Phase: s.phase, Reason: s.why, Message: s.why, Conditions: s.conditions, ContainerStatuses: s.containers}
 }
 
+func (s *worldStatuses) ReportInterim(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait) {
+	s.Report(pod, status, waits)
+}
+
 func (s *worldStatuses) SetProgress(_ types.UID, progress *allocation.Progress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
