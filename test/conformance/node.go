@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
 )
 
 // NodeName is the name of the node under test.
@@ -39,6 +40,7 @@ type Access struct {
 	Host       string // API server URL
 	Token      string // an administrator's bearer token
 	Kubeconfig string // path of an administrator's kubeconfig; not for a Joined node
+	Domain     string // the cluster's DNS domain; a Joined node has none
 }
 
 // testHandler is the runtime handler that the RuntimeClass tests require.
@@ -89,7 +91,7 @@ func (n *Node) Connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.Access.Endpoint = "unix://" + in.Run("containerd.sock")
+	n.Access.Endpoint, n.Access.Domain = "unix://"+in.Run("containerd.sock"), clusterdns.Domain
 	text, err := n.holdfast(ctx, "kubeconfig", "--user", "conformance", "--role", "cluster-admin", "--expires", "24h")
 	if err != nil {
 		return err

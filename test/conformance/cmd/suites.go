@@ -26,7 +26,7 @@ func runNodeRows(ctx context.Context, o options, rows []*conformance.Row) error 
 		err = withNode(ctx, o, images, "", func(node conformance.Access) (err error) {
 			report, err = runner.Run(ctx, specs, []string{
 				"--host=" + node.Host, "--bearer-token=" + node.Token, "--node-name=" + conformance.NodeName,
-				"--container-runtime-endpoint=" + node.Endpoint, "--prepull-images=false",
+				"--container-runtime-endpoint=" + node.Endpoint, "--prepull-images=false", "--dns-domain=" + node.Domain,
 				"--container-runtime-process-name=containerd", "--container-runtime-pid-file=",
 				"--config-dir=" + filepath.Join(o.out, "kubelet.conf.d"),
 			})
