@@ -172,7 +172,7 @@ guest-test: build $(NFPM) ## tests in emulated machines: cgroup v2, quota, power
 guest-arm64: deps-guest-arm64 $(BIN)/holdfast build-linux-arm64 $(NFPM) ## install the arm64 deb in an emulated machine, and run an application (no root)
 	@./test/runner/run guest-arm64
 
-guest-small: build $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik ## run cert-manager, Traefik and an application in an emulated machine with little memory (no root; MEMORY=768, in MiB)
+guest-small: build $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik ## run cert-manager, Traefik and an application in an emulated machine with little memory (no root; MEMORY=512, in MiB)
 	@MEMORY='$(MEMORY)' ./test/runner/run guest-small
 
 guest: build ## open a shell in the emulated machine

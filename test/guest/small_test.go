@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-var smallMemory = flag.Int("memory", 768, "memory of TestSmallMachine's guest, in MiB")
+var smallMemory = flag.Int("memory", 512, "memory of TestSmallMachine's guest, in MiB")
 
 // certManagerValues fit cert-manager's chart to the tests' build, which lacks the health endpoint
 // and the startup check.
