@@ -331,7 +331,7 @@ func (m *Manager) ObserveMirror(static, mirror *v1.Pod) {
 	// status that the previous process reported for the containers that are still running.
 	// Otherwise each restart would show them as unready until their probes succeed again.
 	if in := e.early; in != nil && stillRunning(&mirror.Status, &e.status) {
-		in.Previous, in.Others, in.Now = mirror.Status, mirror.Status.Conditions, time.Now()
+		in.Previous, in.Others, in.Now = fromMirror(mirror), mirror.Status.Conditions, time.Now()
 		m.computeLocked(e, *in)
 	}
 	e.early = nil
@@ -391,11 +391,25 @@ func (e *entry) previous(pod *v1.Pod) *v1.PodStatus {
 	switch {
 	case e.pod != nil:
 		return &e.status
-	case e.api != nil && !e.fresh && (!staticpod.IsStatic(pod) || !terminal(&e.api.Status)):
-		return &e.api.Status
-	default:
+	case e.api == nil || e.fresh:
 		return &pod.Status
+	case !staticpod.IsStatic(pod):
+		return &e.api.Status
+	case terminal(&e.api.Status):
+		return &pod.Status
+	default:
+		return new(fromMirror(e.api))
 	}
+}
+
+// fromMirror returns the part of a mirror pod's status that its static pod continues with. As
+// upstream, only the runtime is trusted to know that an init container has completed.
+func fromMirror(mirror *v1.Pod) v1.PodStatus {
+	s := mirror.Status
+	s.InitContainerStatuses = slices.DeleteFunc(slices.Clone(s.InitContainerStatuses), func(c v1.ContainerStatus) bool {
+		return c.State.Terminated != nil && c.State.Terminated.ExitCode == 0
+	})
+	return s
 }
 
 func (m *Manager) setLocked(e *entry, pod *v1.Pod, status v1.PodStatus) {

@@ -154,3 +154,24 @@ func TestTerminalMirrorIsIgnored(t *testing.T) {
 		wantSummary(t, m, "with a mirror in phase "+string(phase), "Running ready=true a:running")
 	}
 }
+
+// Upstream's node suite expects this of a restarted kubelet, whichever source reports first.
+func TestMirrorDoesNotVouchForInitContainer(t *testing.T) {
+	for _, mirrorFirst := range []bool{true, false} {
+		p := pod(v1.RestartPolicyAlways, "a", static, withInit("i"))
+		mirror := p.DeepCopy()
+		mirror.UID = "mirror"
+		mirror.Status = Compute(Input{Pod: p, Observed: seen("i:0 a:running"), Runtime: "containerd", Now: now})
+		m := New(Config{Log: slog.New(slog.DiscardHandler)})
+		if mirrorFirst {
+			m.ObserveMirror(p, mirror)
+		}
+		m.Report(p, seen("a:running"), nil)
+		m.ObserveMirror(p, mirror)
+
+		s, _ := m.Get(p.UID)
+		if exit := s.InitContainerStatuses[0].State.Terminated; exit == nil || exit.Message != lostInit {
+			t.Errorf("mirror first: %t: the init container's exit is %v", mirrorFirst, exit)
+		}
+	}
+}
