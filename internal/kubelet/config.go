@@ -115,8 +115,8 @@ type Config struct {
 	// HostPorts detects conflicts on host ports. It is nil if Holdfast does not manage the runtime's
 	// network.
 	HostPorts *podnet.HostPorts
-	// WaitDrained blocks, for a bounded time, while Services send new connections to a deleted pod's
-	// address. Default: the pod is stopped at once, as upstream does.
+	// WaitDrained blocks, for a bounded time, while Services send new connections to an address: before
+	// a deleted pod stops, and before a new sandbox gets containers. Default: no wait, as upstream.
 	WaitDrained func(context.Context, netip.Addr)
 	// ServiceHost and ServicePort are the API server's address for pods. Default: that of the
 	// Service "kubernetes".

@@ -94,6 +94,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Cgroups:          resources.cgroups,
 		Devices:          devices,
 		PrepareClaims:    resources.claims.Prepare,
+		WaitDrained:      e.WaitDrained,
 		Users:            userns.New(userns.Config{Dir: e.Dir, PerPod: e.UserIDsPerPod}),
 		Dirs:             dirs,
 		Probes:           probes,

@@ -158,6 +158,9 @@ func (s *Services) AddLate(g *rungroup.Group) {
 
 // WaitDrained waits until no Service sends new connections to a pod's address.
 func (s *Services) WaitDrained(ctx context.Context, pod netip.Addr) {
+	if s.cfg.APIFailed() {
+		return // no rule will change
+	}
 	for _, proxy := range s.proxies {
 		proxy.WaitDrained(ctx, pod)
 	}

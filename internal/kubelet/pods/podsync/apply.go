@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"path/filepath"
 	"time"
 
@@ -164,9 +165,23 @@ func (r *run) create(ctx context.Context, acts actions) error {
 		return fmt.Errorf("inspect new sandbox: %w", err)
 	}
 	r.status = status
+	r.awaitAddresses(ctx)
 	// Report the pod's IPs before the image pulls, which may take long.
 	r.s.cfg.Statuses.ReportInterim(r.pod, status, r.old)
 	return nil
+}
+
+// awaitAddresses waits while a Service still leads to a new sandbox's address. After a reboot pods get
+// each other's addresses, and a container would otherwise answer the requests for another application.
+func (r *run) awaitAddresses(ctx context.Context) {
+	if r.s.cfg.WaitDrained == nil || r.pod.Spec.HostNetwork {
+		return
+	}
+	for _, ip := range r.status.IPs {
+		if addr, err := netip.ParseAddr(ip); err == nil {
+			r.s.cfg.WaitDrained(ctx, addr)
+		}
+	}
 }
 
 // runSandbox runs the sandbox and ensures that its host ports are not in use by another node on

@@ -16,6 +16,7 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -244,6 +245,8 @@ type Config struct {
 	Devices hostDevices
 	// PrepareClaims prepares a pod's ResourceClaims. It is called before each new sandbox. Optional.
 	PrepareClaims func(context.Context, *v1.Pod) error
+	// WaitDrained blocks, for a bounded time, while Services send new connections to an address. Optional.
+	WaitDrained func(context.Context, netip.Addr)
 	// HTTP sends the requests of lifecycle hooks. The default, like upstream's, uses no proxy and
 	// does not verify certificates.
 	HTTP doer

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
 
@@ -73,8 +74,20 @@ func (s staleFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	)
 }
 
-func (s staleFlows) delete() error {
-	_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(s.network.addressFamily()), s)
+// pendingConnections selects the TCP connections that a Service has sent to one of the addresses,
+// and that have had no answer. Their retransmissions would reach the address's next pod.
+type pendingConnections []netip.Addr
+
+// MatchConntrackFlow implements netlink.CustomConntrackFilter.
+func (p pendingConnections) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
+	tcp, ok := flow.ProtoInfo.(*netlink.ProtoInfoTCP)
+	endpoint := toAddr(flow.Reverse.SrcIP)
+	return ok && tcp.State == nl.TCP_CONNTRACK_SYN_SENT && endpoint != toAddr(flow.Forward.DstIP) && slices.Contains(p, endpoint)
+}
+
+// deleteFlows deletes the conntrack entries that the filter selects.
+func (n Network) deleteFlows(filter netlink.CustomConntrackFilter) error {
+	_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(n.addressFamily()), filter)
 	if errors.Is(err, unix.ENOENT) {
 		return nil // an entry expired meanwhile
 	}

@@ -1,8 +1,12 @@
 package serviceproxy
 
 import (
+	"net"
 	"net/netip"
 	"testing"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 )
 
 func TestIsStale(t *testing.T) {
@@ -26,6 +30,29 @@ func TestIsStale(t *testing.T) {
 		{"host port that went to a daemon", "192.0.2.1", "192.0.2.2:123", "192.0.2.2:123", false},
 	} {
 		if got := flows.isStale(addr(tc.client), addrPort(tc.destination), addrPort(tc.endpoint)); got != tc.want {
+			t.Errorf("%s: got %t, want %t", tc.name, got, tc.want)
+		}
+	}
+}
+
+func TestPendingConnections(t *testing.T) {
+	gone := pendingConnections{netip.MustParseAddr("10.77.0.2")}
+	for _, tc := range []struct {
+		name, destination, endpoint string
+		state                       uint8
+		want                        bool
+	}{
+		{"unanswered", "10.96.0.8", "10.77.0.2", nl.TCP_CONNTRACK_SYN_SENT, true},
+		{"established", "10.96.0.8", "10.77.0.2", nl.TCP_CONNTRACK_ESTABLISHED, false},
+		{"another endpoint", "10.96.0.8", "10.77.0.3", nl.TCP_CONNTRACK_SYN_SENT, false},
+		{"not through a Service", "10.77.0.2", "10.77.0.2", nl.TCP_CONNTRACK_SYN_SENT, false},
+	} {
+		flow := &netlink.ConntrackFlow{
+			Forward:   netlink.IPTuple{DstIP: net.ParseIP(tc.destination)},
+			Reverse:   netlink.IPTuple{SrcIP: net.ParseIP(tc.endpoint)},
+			ProtoInfo: &netlink.ProtoInfoTCP{State: tc.state},
+		}
+		if got := gone.MatchConntrackFlow(flow); got != tc.want {
 			t.Errorf("%s: got %t, want %t", tc.name, got, tc.want)
 		}
 	}

@@ -2,6 +2,7 @@ package serviceproxy
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -67,6 +68,7 @@ type Proxy struct {
 
 	mu     sync.Mutex // guards the fields below
 	dns    netip.AddrPort
+	listed bool           // the API's Services have been applied
 	ports  []*servicePort // as applied
 	synced chan struct{}  // closed and replaced when ports is
 }
@@ -228,13 +230,14 @@ func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
 	if err := s.apply(ctx, dns); err != nil {
 		return err
 	}
+	errPending := s.deletePendingConnections() // before WaitDrained returns
 	p.mu.Lock()
-	p.ports = s.sorted
+	p.listed, p.ports = true, s.sorted
 	close(p.synced)
 	p.synced = make(chan struct{})
 	p.mu.Unlock()
 	p.status.set(s.outcome())
-	return s.deleteStaleFlows(dns)
+	return errors.Join(errPending, s.deleteStaleFlows(dns))
 }
 
 func (p *Proxy) report(s *syncer, errSync error) {
@@ -247,16 +250,17 @@ func (p *Proxy) report(s *syncer, errSync error) {
 
 // WaitDrained returns once the rules treat a pod's address as terminating or do
 // not contain it. Stopping a deleted pod only after that lets a server close its
-// listener on SIGTERM without refusing a connection. It gives up after a few
-// seconds, or when ctx is done.
+// listener on SIGTERM without refusing a connection. It also waits for the first
+// rules, which may contain the address. It gives up after a few seconds, or when
+// ctx is done.
 func (p *Proxy) WaitDrained(ctx context.Context, pod netip.Addr) {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
 	for {
 		p.mu.Lock()
-		ports, synced := p.ports, p.synced
+		listed, ports, synced := p.listed, p.ports, p.synced
 		p.mu.Unlock()
-		if !slices.ContainsFunc(ports, func(s *servicePort) bool { return slices.Contains(s.active, pod) }) {
+		if listed && !slices.ContainsFunc(ports, func(s *servicePort) bool { return slices.Contains(s.active, pod) }) {
 			return
 		}
 		select {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/kubernetes/pkg/proxy"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
@@ -28,6 +29,8 @@ type syncer struct {
 	bindings  []binding
 	conflicts []conflict
 	udp       udpRoutes // as of the last conntrack cleanup
+	// inherited holds the endpoints of the first sync that are still active. It is nil before that.
+	inherited sets.Set[netip.Addr]
 
 	translated []occupant
 	sockets    socketScan
@@ -187,13 +190,37 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 	return nil
 }
 
+// deletePendingConnections scans the conntrack table when an endpoint of the first sync goes. After a
+// reboot those endpoints are dead, and their addresses are about to belong to other pods.
+func (s *syncer) deletePendingConnections() error {
+	if s.inherited != nil && s.inherited.Len() == 0 {
+		return nil
+	}
+	active := sets.New[netip.Addr]()
+	for _, port := range s.sorted {
+		active.Insert(port.active...)
+	}
+	if s.inherited == nil {
+		s.inherited = active
+	}
+	gone := s.inherited.Difference(active).UnsortedList()
+	if len(gone) == 0 {
+		return nil
+	}
+	if err := s.cfg.Network.deleteFlows(pendingConnections(gone)); err != nil {
+		return fmt.Errorf("delete pending connections: %w", err)
+	}
+	s.inherited.Delete(gone...)
+	return nil
+}
+
 // deleteStaleFlows scans the conntrack table, but only if a UDP route changed.
 func (s *syncer) deleteStaleFlows(dns netip.AddrPort) error {
 	current := s.cfg.Network.udpRoutes(s.sorted, s.bindings, dns)
 	if current.equal(s.udp) {
 		return nil
 	}
-	if err := (staleFlows{s.cfg.Network, s.udp, current, s.host.addresses}).delete(); err != nil {
+	if err := s.cfg.Network.deleteFlows(staleFlows{s.cfg.Network, s.udp, current, s.host.addresses}); err != nil {
 		return fmt.Errorf("delete stale conntrack entries: %w", err)
 	}
 	s.udp = current
