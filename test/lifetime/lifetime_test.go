@@ -104,6 +104,14 @@ func plans(t *testing.T, noFeature bool) map[string]plan {
 	for _, seed := range seeds {
 		all[fmt.Sprint("seed=", seed)] = newPlan(seed, *flagSteps, noFeature)
 	}
+	if *flagSeeds == "" {
+		// At some boots, two pods get each other's addresses.
+		reboots, err := parsePlan("install:current add:db add:media" + strings.Repeat(" reboot", 20))
+		if err != nil {
+			t.Fatal(err)
+		}
+		all["reboots"] = reboots
+	}
 	return all
 }
 
