@@ -60,6 +60,19 @@ func TestDetachBesideTheUnit(t *testing.T) {
 	}
 }
 
+// An administrator's own unit runs "holdfast up --detach", which must not take it for a competitor.
+func TestDetachAsStartCommand(t *testing.T) {
+	t.Parallel()
+	h := bootHost(t, "", func(h *systemdhost.Host) error {
+		return h.Write("/etc/units/holdfast.service", "[Service]\nType=oneshot\nRemainAfterExit=yes\n"+
+			"ExecStart="+holdfastBin+" up --detach\nExecStop="+holdfastBin+" down\n[Install]\nWantedBy=multi-user.target\n")
+	})
+	h.must("systemctl enable --now holdfast; systemctl restart holdfast")
+	h.container()
+	h.must("systemctl stop holdfast")
+	h.isDown()
+}
+
 // systemd forgets a transient unit as soon as it has stopped.
 func TestUninstallUnderTransientUnit(t *testing.T) {
 	t.Parallel()

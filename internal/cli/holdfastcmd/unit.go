@@ -110,23 +110,25 @@ func (s *unitStart) abs(path string) string {
 	return filepath.Join(s.dir, path)
 }
 
-// startsNode reports whether the unit's next start is known to use the instance's root directory.
+// startsNode reports whether the unit's next start is known to run the instance in the foreground. A
+// unit that passes --detach is not competing with an agent: this process may be its command.
 func startsNode(ctx context.Context, unit systemdunit.Unit, in *instance.Instance) bool {
-	return nextRoot(ctx, unit) == instance.RealPath(in.Root)
+	s, err := nextStart(ctx, unit)
+	return err == nil && !s.flags.detach && s.root() == instance.RealPath(in.Root)
 }
 
 // startsOtherNode reports whether the unit's next start is known to use another root directory.
 func startsOtherNode(ctx context.Context, unit systemdunit.Unit, in *instance.Instance) bool {
-	root := nextRoot(ctx, unit)
+	s, err := nextStart(ctx, unit)
+	if err != nil {
+		return false
+	}
+	root := s.root()
 	return root != "" && root != instance.RealPath(in.Root)
 }
 
-// nextRoot returns the resolved root directory of the unit's next start, or "" if it is not known.
-func nextRoot(ctx context.Context, unit systemdunit.Unit) string {
-	s, err := nextStart(ctx, unit)
-	if err != nil {
-		return ""
-	}
+// root returns the start's resolved root directory, or "" if its settings are invalid.
+func (s *unitStart) root() string {
 	if s.cmd.Flags().Changed("root-dir") {
 		s.flags.config = "" // the flag overrides the file, which may be invalid
 	}
