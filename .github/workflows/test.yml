@@ -54,7 +54,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          fetch-depth: 0 # the last release is built from its commit
+          fetch-depth: 0 # earlier releases are built from their commits
       - uses: mamba-org/setup-micromamba@v2 # for Traefik
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
