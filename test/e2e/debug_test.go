@@ -35,7 +35,7 @@ func testDebugShell(t *testing.T, n *node) {
 	n.kubectlIn(demoPod("looked-at", "serve", ""), "apply", "-f", "-")
 	before := containers(n.running("looked-at"))
 	s := n.startInTerminal("debug", "looked-at", "-it", "--image="+busyboxImage, "--image-pull-policy=Never", "--target=main", "-c", "shell", "--", "sh")
-	s.expect("# ")
+	s.expectPrompt()
 	s.send("until [ \"$(stty size)\" = 24\\ 80 ]; do sleep 0.1; done; ps; stty size\r") // the size may come after the prompt
 	s.expect("/demo serve")                                                             // the target's processes
 	s.expect("24 80")
@@ -151,7 +151,7 @@ func testDebugNode(t *testing.T, n *node) {
 		t.Fatal(err)
 	}
 	s := n.startInTerminal("debug", "node/edge-1", "-it", "--profile=sysadmin", "--image="+busyboxImage, "--image-pull-policy=Never", "--", "sh")
-	s.expect("# ")
+	s.expectPrompt()
 	s.send("chroot /host /bin/hostname; chroot /host /bin/ls -d " + n.root + "; ps | grep -c 'holdfast u[p]'\r")
 	s.expect(name)
 	s.expect(n.root + "\r\n")

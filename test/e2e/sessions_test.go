@@ -149,8 +149,7 @@ func testAttachTerminal(t *testing.T, n *node) {
 	n.busyboxPod("attach-terminal", "exec sh", "    stdin: true\n    tty: true\n", "")
 	n.running("attach-terminal")
 	s := n.startInTerminal("attach", "-it", "attach-terminal")
-	s.send("\r")
-	s.expect("# ")
+	s.expectPrompt()
 	s.send(sized + "stty size\r")
 	s.expect("24 80")
 	s.send("exit\r")
@@ -182,8 +181,7 @@ func testStdinOnce(t *testing.T, n *node) {
 
 func testRunRemove(t *testing.T, n *node) {
 	s := n.startInTerminal("run", "visitor", "-it", "--rm", "--restart=Never", "--image="+busyboxImage, "--image-pull-policy=Never", "--", "sh")
-	s.send("\r") // the first prompt may come before kubectl is attached
-	s.expect("# ")
+	s.expectPrompt()
 	s.send("echo $((6*7)); exit\r")
 	s.expect("42")
 	if out, err := s.wait(); err != nil || !strings.Contains(out, `pod "visitor" deleted`) {

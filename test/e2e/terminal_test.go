@@ -135,6 +135,14 @@ func (s *session) expect(text string) {
 	}
 }
 
+// expectPrompt presses Enter and waits for a shell's prompt. An attach does not replay earlier
+// output, so the first prompt is lost if the shell prints it before the stream is connected.
+func (s *session) expectPrompt() {
+	s.t.Helper()
+	s.send("\r")
+	s.expect("# ")
+}
+
 // wait waits until the command has exited and returns its output.
 func (s *session) wait() (string, error) {
 	s.t.Helper()
