@@ -10,7 +10,6 @@
 //
 //	storefile  reads a copy of the store
 //	claimdata  reads and replaces the data of claims
-//	treetar    converts between directory trees and tar streams
 //	hold       freezes the pods of a claim, through the agent
 package backup
 

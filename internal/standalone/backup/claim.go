@@ -12,8 +12,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/treetar"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/treetar"
 )
 
 const (

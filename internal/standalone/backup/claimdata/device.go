@@ -19,7 +19,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/treetar"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/treetar"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
 // Export writes the data of a surveyed volume to w, under the name top, as of one instant. It uses

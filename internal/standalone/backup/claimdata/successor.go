@@ -9,8 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/treetar"
 )
 
 // A poolEntry is a directory volume as it is found on disk.
