@@ -74,7 +74,7 @@ func checkFiles(dir string) error {
 	if err != nil {
 		return err
 	}
-	_, errDB := os.Stat(databaseFile(dir))
+	_, errDB := os.Stat(DatabaseFile(dir))
 	if errDB != nil && !errors.Is(errDB, fs.ErrNotExist) {
 		return errDB
 	}
@@ -86,12 +86,12 @@ func checkFiles(dir string) error {
 		return err
 	}
 	if errDB != nil {
-		return fmt.Errorf("%s is missing", databaseFile(dir))
+		return fmt.Errorf("%s is missing", DatabaseFile(dir))
 	}
 	if len(logs) == 0 {
 		return fmt.Errorf("%s contains no write-ahead log", walDir(dir))
 	}
-	return errors.Join(checkLog(walDir(dir)), checkDatabase(databaseFile(dir)))
+	return errors.Join(checkLog(walDir(dir)), checkDatabase(DatabaseFile(dir)))
 }
 
 // checkLog reads the whole write-ahead log. A torn last record is not corruption, because its write
@@ -152,8 +152,10 @@ func checkKeyOrder(b *bolt.Bucket) error {
 	})
 }
 
-func walDir(dir string) string       { return filepath.Join(dir, "member", "wal") }
-func databaseFile(dir string) string { return filepath.Join(dir, "member", "snap", "db") }
+func walDir(dir string) string { return filepath.Join(dir, "member", "wal") }
+
+// DatabaseFile returns the database of the store in dir. After a crash it may lag behind the log.
+func DatabaseFile(dir string) string { return filepath.Join(dir, "member", "snap", "db") }
 
 // openError explains why the store in dir cannot be opened, with the remedy. A full disk is
 // reported separately, because the store is intact and must not be replaced.

@@ -159,7 +159,7 @@ func (s *Store) clearAlarm(ctx context.Context, client *clientv3.Client) error {
 // hole fails on a full disk, and etcd does not survive that. If allocation is unsupported or fails,
 // only the guard protects the store.
 func (s *Store) preallocate() {
-	f, err := os.OpenFile(databaseFile(s.dir), os.O_RDWR, 0)
+	f, err := os.OpenFile(DatabaseFile(s.dir), os.O_RDWR, 0)
 	if err != nil {
 		return
 	}

@@ -79,7 +79,7 @@ func TestRecoversFromQuota(t *testing.T) {
 	if size := s.server.Server.Backend().Size(); size > 1<<20 {
 		t.Errorf("the database has %d bytes, want them released", size)
 	}
-	if got, want := allocated(t, databaseFile(s.dir)), s.allocated; want == 0 || got < want {
+	if got, want := allocated(t, DatabaseFile(s.dir)), s.allocated; want == 0 || got < want {
 		t.Errorf("%d of %d bytes of the database have blocks", got, want)
 	}
 }

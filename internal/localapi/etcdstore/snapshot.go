@@ -40,7 +40,7 @@ func (s *Store) Snapshot(w io.Writer) error {
 // SnapshotDir is Snapshot for a store that no process has open. It starts etcd, because after a
 // crash the database lags behind the log.
 func SnapshotDir(ctx context.Context, dir string, log *slog.Logger, w io.Writer) (err error) {
-	if _, err := os.Stat(databaseFile(dir)); err != nil {
+	if _, err := os.Stat(DatabaseFile(dir)); err != nil {
 		return fmt.Errorf("there is no store to copy: %w", err)
 	}
 	lock, err := lockDir(dir)
@@ -86,7 +86,7 @@ func Restore(ctx context.Context, dir, snapshot string, now time.Time, log *slog
 	}
 	err = withStore(ctx, dir, log, func(*Store) error { return nil }) // creates the files of an empty store
 	if err == nil {
-		err = importKeys(databaseFile(dir), snapshot, now)
+		err = importKeys(DatabaseFile(dir), snapshot, now)
 	}
 	if err == nil {
 		err = writeFormat(dir)

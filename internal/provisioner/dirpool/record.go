@@ -42,6 +42,11 @@ type Record struct {
 	Released bool `json:"released,omitempty"`
 	// Ephemeral indicates that the claim was a pod's generic ephemeral volume.
 	Ephemeral bool `json:"ephemeral,omitempty"`
+	// Retain indicates that the reclaim policy was Retain when the PersistentVolume was last observed.
+	// The restore of an older store does not turn that back into Delete.
+	Retain bool `json:"retain,omitempty"`
+	// Exported indicates that the volume was exported, so that a cluster may be using it.
+	Exported bool `json:"exported,omitempty"`
 	// Replacement is a PersistentVolume that is to be created, while the volume changes its path.
 	Replacement json.RawMessage `json:"replacement,omitempty"`
 

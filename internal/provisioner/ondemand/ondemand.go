@@ -248,7 +248,7 @@ func (p *Provisioner) observe(ctx context.Context) ([]*pool, []*volume) {
 	for _, v := range volumes {
 		switch {
 		case v.pv != nil && v.dir != nil && v.dir.Err == nil:
-			v.stale = checkPV(p.tenancy, v.pv, v.claim, v.dirName, v.dir.Record)
+			v.stale = CheckPV(p.tenancy, v.pv, v.claim, v.dirName, v.dir.Record)
 		case v.pv != nil && v.dir == nil:
 			v.successor = successor(p.tenancy, v.pv, volumes)
 		}

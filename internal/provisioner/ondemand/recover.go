@@ -46,7 +46,7 @@ func (p *Provisioner) recoverVolume(ctx context.Context, v *volume, pools []*poo
 func reassigned(r dirpool.Record, claim string) dirpool.Record {
 	return dirpool.Record{
 		Version: r.Version, Bytes: r.Bytes, Limit: r.Limit, Project: r.Project, Deleted: r.Deleted, Expires: r.Expires,
-		Claim: claim, ClaimUID: r.ClaimUID,
+		Claim: claim, ClaimUID: r.ClaimUID, Exported: r.Exported,
 	}
 }
 

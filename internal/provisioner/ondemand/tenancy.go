@@ -23,9 +23,9 @@ func tenant(name string, r dirpool.Record) lifecycle.Tenant {
 // undetermined reports whether it is unknown if the claim was deleted, which 0.2.0 did not record.
 func undetermined(r dirpool.Record) bool { return r.ClaimUID == "" && !r.Kept && !r.Released }
 
-// checkPV returns nil if pv agrees with the record of the directory name. claim is the one that pv
+// CheckPV returns nil if pv agrees with the record of the directory name. claim is the one that pv
 // refers to, or nil.
-func checkPV(node lifecycle.Node, pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, name string, r dirpool.Record) *lifecycle.StaleError {
+func CheckPV(node lifecycle.Node, pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, name string, r dirpool.Record) *lifecycle.StaleError {
 	t, uid := tenant(name, r), localpv.ClaimUID(pv)
 	sameClaim := uid == r.ClaimUID || r.ClaimUID == "" && dirpool.Prefix+string(uid) == t.Volume
 	claimExists := claim != nil || localpv.Bound(pv)
@@ -50,6 +50,7 @@ func (v *volume) observed() dirpool.Record {
 	r := v.dir.Record
 	r.PVUID, r.Replacement = v.pv.UID, nil
 	r.Pending, r.Kept = false, false
+	r.Retain = v.pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
 	r.Deleted, r.Expires = time.Time{}, time.Time{}
 	if uid := localpv.ClaimUID(v.pv); uid != "" {
 		r = withClaim(r, localpv.ClaimName(v.pv), uid)
@@ -111,7 +112,7 @@ func (p *Provisioner) CheckMount(pv *corev1.PersistentVolume, claim *corev1.Pers
 		return err
 	}
 	if r, err := pool.Record(name); err == nil {
-		if err := checkPV(p.tenancy, pv, claim, name, r); err != nil {
+		if err := CheckPV(p.tenancy, pv, claim, name, r); err != nil {
 			return err
 		}
 	}

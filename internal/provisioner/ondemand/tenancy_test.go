@@ -46,7 +46,7 @@ func TestCheckPV(t *testing.T) {
 		pv := inUse().pv
 		pv.UID, pv.Spec.ClaimRef.UID, pv.Status.Phase = tc.pvUID, tc.claimUID, tc.phase
 		for standalone, want := range map[bool]bool{true: tc.standalone, false: tc.cluster} {
-			if got := checkPV(lifecycle.Node{Standalone: standalone}, pv, nil, pv.Name, tc.record); (got != nil) != want {
+			if got := CheckPV(lifecycle.Node{Standalone: standalone}, pv, nil, pv.Name, tc.record); (got != nil) != want {
 				t.Errorf("%s, standalone: %v: got %v, want stale: %v", name, standalone, got, want)
 			}
 		}

@@ -3,6 +3,7 @@ package ondemand
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -16,8 +17,8 @@ import (
 )
 
 const (
-	// defaultTrashPeriod applies to a single node. In a cluster the data may be another tenant's.
-	defaultTrashPeriod = 24 * time.Hour
+	// DefaultTrashPeriod applies to a single node. In a cluster the data may be another tenant's.
+	DefaultTrashPeriod = 24 * time.Hour
 	// trashCheckPeriod is how often the free space is checked while there are deleted volumes: twice
 	// as often as the kubelet does.
 	trashCheckPeriod = 5 * time.Second
@@ -37,7 +38,7 @@ func (p *Provisioner) trashPeriod(v *volume) time.Duration {
 	case v.pool.TrashPeriod != nil:
 		return v.pool.TrashPeriod.Duration
 	case p.cfg.SingleNode:
-		return defaultTrashPeriod
+		return DefaultTrashPeriod
 	default:
 		return 0
 	}
@@ -86,18 +87,25 @@ func (p *Provisioner) relievePressure(pools []*pool) (ok bool) {
 
 // spare returns the free bytes of a pool's filesystem that neither the kubelet nor a volume needs.
 func (p *Provisioner) spare(in *pool, pools []*pool) int64 {
-	size := in.Filesystem.Size
+	var volumes []*dirpool.Volume
+	for _, other := range sameFilesystem(in, pools) {
+		volumes = slices.AppendSeq(volumes, maps.Values(other.Volumes))
+	}
+	return in.Filesystem.Free - TrashReserve(in.Filesystem.Size, volumes, p.cfg.EvictionThreshold)
+}
+
+// TrashReserve returns the free bytes below which deleted volumes are erased early, on a filesystem
+// of that size with those volumes. evictionThreshold is as in Config, and may be nil.
+func TrashReserve(size int64, volumes []*dirpool.Volume, evictionThreshold func(size int64) int64) int64 {
 	threshold := size / 100 * evictionPercent
-	if p.cfg.EvictionThreshold != nil {
-		threshold = p.cfg.EvictionThreshold(size)
+	if evictionThreshold != nil {
+		threshold = evictionThreshold(size)
 	}
 	var owed int64
-	for _, other := range sameFilesystem(in, pools) {
-		for _, v := range other.Volumes {
-			owed = min(size, owed+promised(v))
-		}
+	for _, v := range volumes {
+		owed = min(size, owed+promised(v))
 	}
-	return in.Filesystem.Free - max(owed, threshold+size/100*marginPercent)
+	return max(owed, threshold+size/100*marginPercent)
 }
 
 // makeSpace returns errStale while deleted volumes are erased so that bytes can be allocated.
@@ -213,7 +221,7 @@ func (p *Provisioner) undeleteInto(ctx context.Context, old, v *volume, pools []
 // because the volume may be deleted again.
 func (p *Provisioner) displace(v *volume) error {
 	name := fmt.Sprintf("%s-replaced-%d", v.name, time.Now().Unix())
-	period := max(p.trashPeriod(v), defaultTrashPeriod)
+	period := max(p.trashPeriod(v), DefaultTrashPeriod)
 	if v.dir.Empty {
 		period = 0
 	}
