@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/boltfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -57,7 +58,10 @@ func (s store) check() (path string, err error) {
 // reset sets the databases aside and removes the layers, which are useless without them. The damaged
 // database moves last, so that an interrupted reset is repeated.
 func (s store) reset(damaged string) error {
-	if err := errors.Join(os.RemoveAll(s.damagedDir()), os.Mkdir(s.damagedDir(), 0o700)); err != nil {
+	if err := filetree.Remove(s.damagedDir()); err != nil {
+		return err
+	}
+	if err := os.Mkdir(s.damagedDir(), 0o700); err != nil {
 		return err
 	}
 	setAside := func(path string) error {
@@ -77,7 +81,7 @@ func (s store) reset(damaged string) error {
 	errs := []error{err}
 	for _, entry := range entries {
 		if s.path(entry) != damaged {
-			errs = append(errs, os.RemoveAll(s.path(entry)))
+			errs = append(errs, filetree.Remove(s.path(entry)))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 // joinTimeout is how long a shim may be silent before new pods avoid it.
@@ -109,7 +111,7 @@ func (r *socketReaper) scan(refused []string) error {
 	var errs []error
 	for _, path := range refused {
 		if slices.Contains(previous, path) {
-			errs = append(errs, os.RemoveAll(path))
+			errs = append(errs, filetree.Remove(path))
 		} else {
 			r.suspects = append(r.suspects, path)
 		}

@@ -24,6 +24,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 const (
@@ -292,7 +294,12 @@ func (w writer) removeStaged(staged string) error {
 	if staged == "" {
 		return nil
 	}
-	return w.root.RemoveAll(staged)
+	return w.removeTree(staged)
+}
+
+// removeTree deletes an entry of the directory, with everything below it.
+func (w writer) removeTree(name string) error {
+	return filetree.Remove(path.Join(w.root.Name(), name))
 }
 
 // link creates the missing user-visible symlinks.
@@ -350,7 +357,7 @@ func (w writer) prune(current string, files map[string]File) (changed bool, err 
 		switch {
 		case name == dataLink, name == current, tops[name]:
 		case strings.HasPrefix(name, ".."):
-			err = errors.Join(err, w.root.RemoveAll(name))
+			err = errors.Join(err, w.removeTree(name))
 			changed = true
 		case entry.Type()&fs.ModeSymlink != 0:
 			if target, _ := w.root.Readlink(name); target == path.Join(dataLink, name) {

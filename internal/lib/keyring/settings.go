@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 const (
@@ -59,7 +60,7 @@ func ReadSettings(stateDir string) (Settings, error) {
 func WriteSettings(stateDir string, s Settings) error {
 	path := filepath.Join(stateDir, settingsFile)
 	if s == (Settings{}) {
-		return os.RemoveAll(path)
+		return filetree.Remove(path)
 	}
 	data, err := json.Marshal(savedSettings{settingsVersion, s})
 	if err != nil {

@@ -17,6 +17,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 // marker is the archive's comment. It tells a payload from a zip file among a program's data.
@@ -110,7 +112,7 @@ func (p Payload) Unpack(dir string) error {
 	}
 
 	stage := dir + ".new"
-	err = os.RemoveAll(stage)
+	err = filetree.Remove(stage)
 	for _, file := range p.File {
 		if err == nil {
 			err = extract(file, filepath.Join(stage, file.Name), filepath.Join(dir, file.Name))
@@ -125,7 +127,7 @@ func (p Payload) Unpack(dir string) error {
 	if err == nil {
 		err = exchange(stage, dir)
 	}
-	return errors.Join(err, os.RemoveAll(stage))
+	return errors.Join(err, filetree.Remove(stage))
 }
 
 // stamp identifies the payload's content.

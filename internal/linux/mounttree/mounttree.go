@@ -16,6 +16,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 // Remove unmounts everything below dir and then deletes dir. It deletes nothing while any mount
@@ -35,7 +37,7 @@ func Remove(dir string) error {
 	entries, err := os.ReadDir(resolved)
 	errs := []error{err}
 	for _, e := range entries {
-		errs = append(errs, os.RemoveAll(filepath.Join(resolved, e.Name())))
+		errs = append(errs, filetree.Remove(filepath.Join(resolved, e.Name())))
 	}
 	if err := os.Remove(dir); err != nil && !errors.Is(err, unix.EBUSY) {
 		errs = append(errs, err)

@@ -15,6 +15,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 const (
@@ -57,7 +59,7 @@ func withStore(ctx context.Context, dir string, log *slog.Logger, use func(*Stor
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(run)) }()
+	defer func() { err = errors.Join(err, filetree.Remove(run)) }()
 	store, err := startEtcd(ctx, Config{Dir: dir, RunDir: run, Log: log})
 	if err != nil {
 		return err

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -237,7 +238,7 @@ func (w *wipe) clean(ctx context.Context) (verified string, err error) {
 	case Command:
 		err = w.command(ctx)
 	case Remove:
-		err = removeContents(ctx, w.volume.File, func(files int64) { w.progress(Progress{Step: "removing files", Done: files}) })
+		err = w.removeFiles(ctx)
 	default:
 		return w.cleanDevice(ctx)
 	}
@@ -245,6 +246,15 @@ func (w *wipe) clean(ctx context.Context) (verified string, err error) {
 		return "", err
 	}
 	return w.verify(ctx)
+}
+
+func (w *wipe) removeFiles(ctx context.Context) error {
+	progress := func(files int64) { w.progress(Progress{Step: "removing files", Done: files}) }
+	err := filetree.RemoveContents(ctx, w.volume.File, progress)
+	if errors.Is(err, filetree.ErrMounted) {
+		return fmt.Errorf("%w: %w", diskprobe.ErrUnsafe, err)
+	}
+	return err
 }
 
 func (w *wipe) cleanDevice(ctx context.Context) (verified string, err error) {

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -27,7 +28,7 @@ func resetRoot(dir *os.File, want *diskprobe.RootAttributes) error {
 	if err := checkEmpty(dir); err != nil {
 		return err
 	}
-	unprotect(dir)
+	filetree.Unprotect(dir)
 	if err := removeAttributes(dir, want); err != nil {
 		return err
 	}

@@ -33,8 +33,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 )
 
 const (
@@ -273,7 +273,7 @@ func (p Pool) Purge(ctx context.Context, name string) (err error) {
 	if r, err := readRecord(dir); err == nil {
 		errLimit = r.setLimit(dir, 0)
 	}
-	if err := cleaner.RemoveContents(ctx, held.File); err != nil {
+	if err := filetree.RemoveContents(ctx, held.File, nil); err != nil {
 		return fmt.Errorf("delete %s: %w", dir, errors.Join(err, errLimit))
 	}
 	return os.Remove(dir)

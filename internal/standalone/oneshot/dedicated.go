@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
@@ -139,7 +140,7 @@ func (run *Config) tearDown(ctx context.Context) error {
 	in, err := instance.Open(root)
 	if errors.Is(err, instance.ErrNone) { // startup failed before the instance was created
 		if run.Temporary {
-			return os.RemoveAll(root)
+			return filetree.Remove(root)
 		}
 		return nil
 	}
@@ -155,7 +156,7 @@ func (run *Config) tearDown(ctx context.Context) error {
 	if _, _, err := teardown.Uninstall(ctx, in, func(string) {}); err != nil {
 		return run.tearDownError(err)
 	}
-	return os.RemoveAll(root)
+	return filetree.Remove(root)
 }
 
 func (run *Config) tearDownError(err error) error {

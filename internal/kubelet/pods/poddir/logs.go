@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 // CreateLogDir creates a container's log directory, or the pod's if container is empty.
@@ -90,7 +91,7 @@ func (f *Dirs) removeLogDir(dir string) error {
 	if err := f.unlink(dir); err != nil {
 		return err
 	}
-	return os.RemoveAll(dir)
+	return filetree.Remove(dir)
 }
 
 // SweepLogs removes the log directories of all unknown pods. Entries that are not named like a

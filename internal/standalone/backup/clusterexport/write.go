@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 // The files of an export, besides those with objects.
@@ -43,7 +44,7 @@ func (p *Plan) Write(dir string, readme []byte, finish func(staged string) error
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(staged)) }()
+	defer func() { err = errors.Join(err, filetree.Remove(staged)) }()
 	for _, f := range p.Files {
 		content, err := f.marshal()
 		if err != nil {

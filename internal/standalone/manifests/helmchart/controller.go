@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,6 +20,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -133,7 +133,7 @@ func (c *Controller) Update(docs []manifest.Document, prune bool) {
 
 // Run reconciles from the first Update until ctx is done, and then stops Helm and returns nil.
 func (c *Controller) Run(ctx context.Context) error {
-	if err := os.RemoveAll(c.cfg.WorkDir); err != nil {
+	if err := filetree.Remove(c.cfg.WorkDir); err != nil {
 		c.cfg.Log.Warn("cannot remove Helm's temporary files", "dir", c.cfg.WorkDir, "err", err)
 	}
 	defer c.running.Wait()

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 )
 
@@ -71,7 +72,7 @@ func (o *operation) run(ctx context.Context) (err error) {
 	if o.dir, err = os.MkdirTemp(o.cfg.WorkDir, ""); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(o.dir)) }()
+	defer func() { err = errors.Join(err, filetree.Remove(o.dir)) }()
 
 	switch o.step {
 	case stepInstall, stepUpgrade:

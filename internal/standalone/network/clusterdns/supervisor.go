@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/lib/logfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
@@ -235,7 +236,7 @@ func Stop(ctx context.Context, dir string) error {
 	if err := stopServer(ctx, dir); err != nil && !errors.Is(err, handover.ErrNotRunning) {
 		return fmt.Errorf("stop %s: %w", BinaryName, err)
 	}
-	return os.RemoveAll(dir)
+	return filetree.Remove(dir)
 }
 
 func stopServer(ctx context.Context, dir string) error {

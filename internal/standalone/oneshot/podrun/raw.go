@@ -10,6 +10,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot/rawstdio"
 )
 
@@ -51,7 +52,7 @@ func (s *session) startRaw(ctx context.Context) error {
 		Args: func(ctx context.Context) ([]string, error) { return s.cfg.RawHost.imageArgs(ctx, &original) },
 	})
 	if err != nil {
-		return failf(CodeFailed, "create the socket for raw output: %w", errors.Join(err, os.RemoveAll(dir)))
+		return failf(CodeFailed, "create the socket for raw output: %w", errors.Join(err, filetree.Remove(dir)))
 	}
 	injectHelper(s.plan.spec, s.plan.main, s.cfg.RawHost.Helper, socket)
 	s.raw = &rawOutput{dir, relay, make(chan struct{})}
@@ -76,7 +77,7 @@ func (r *rawOutput) close() error {
 	err := r.relay.Close()
 	r.relay = nil
 	<-r.done
-	return errors.Join(err, os.RemoveAll(r.dir))
+	return errors.Join(err, filetree.Remove(r.dir))
 }
 
 // injectHelper makes container c of spec start through the helper. The command and

@@ -145,7 +145,7 @@ func (s *Server) bind(ctx context.Context) (err error) {
 // finds a server.
 func (s *Server) listenControl() (err error) {
 	const next = handover.SocketName + ".new"
-	if err := s.dir.RemoveAll(next); err != nil {
+	if err := s.dir.Remove(next); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	if s.control, err = net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(s.cfg.Dir, next)}); err != nil {

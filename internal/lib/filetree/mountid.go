@@ -1,4 +1,4 @@
-package mounttree
+package filetree
 
 import (
 	"fmt"
