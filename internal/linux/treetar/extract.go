@@ -22,8 +22,12 @@ type Stream interface {
 
 // Extract creates the entries of a stream in dir, which must be empty and unused, and makes them
 // durable. dir retains its own attributes unless the stream has an entry for ".". progress is called
-// with each amount of content that has been written.
-func Extract(ctx context.Context, stream Stream, dir string, progress func(bytes int64)) (err error) {
+// with each amount of content that has been written. The warnings are lines for the user.
+func Extract(ctx context.Context, stream Stream, dir string, progress func(bytes int64)) (warnings []string, err error) {
+	return nil, extract(ctx, stream, dir, progress)
+}
+
+func extract(ctx context.Context, stream Stream, dir string, progress func(bytes int64)) error {
 	b, err := newBuilder(dir)
 	if err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -33,6 +34,16 @@ func must(t *testing.T, errs ...error) {
 }
 
 func noProgress(int64) {}
+
+// extractExactly is Extract for a stream that must cause no warning.
+func extractExactly(t *testing.T, stream io.Reader, dir string) error {
+	t.Helper()
+	warnings, err := Extract(t.Context(), tar.NewReader(stream), dir, noProgress)
+	for _, warning := range warnings {
+		t.Errorf("warning: %s", warning)
+	}
+	return err
+}
 
 // writeSparseFile writes a block of data at each offset of a file of that size.
 func writeSparseFile(t *testing.T, path string, size int64, offsets ...int64) {
@@ -137,13 +148,13 @@ func TestEverythingSurvives(t *testing.T) {
 	}
 	for name, copyTo := range map[string]func(dir string) error{
 		"stream": func(dir string) error {
-			return Extract(t.Context(), tar.NewReader(archive(t, source)), dir, noProgress)
+			return extractExactly(t, archive(t, source), dir)
 		},
 		"clone": func(dir string) error { return Clone(t.Context(), source, dir) },
 		"stage": func(dir string) error {
 			must(t, os.WriteFile(filepath.Join(dir, "old"), nil, 0o600), unix.Setxattr(dir, defaultACL, acl(), 0))
 			stage, err := Stage(dir)
-			must(t, err, Extract(t.Context(), tar.NewReader(archive(t, source)), stage, noProgress))
+			must(t, err, extractExactly(t, archive(t, source), stage))
 			return Commit(dir)
 		},
 		"to GNU tar": func(dir string) error {
@@ -154,7 +165,7 @@ func TestEverythingSurvives(t *testing.T) {
 		"from GNU tar": func(dir string) error {
 			stream, err := gnuTar("--format=posix", "-cSC", source, ".").Output()
 			must(t, err)
-			return Extract(t.Context(), tar.NewReader(bytes.NewReader(stream)), dir, noProgress)
+			return extractExactly(t, bytes.NewReader(stream), dir)
 		},
 	} {
 		dir := filepath.Join(disk, name)
@@ -171,7 +182,7 @@ func TestOtherMountsAreLeftOut(t *testing.T) {
 	mount := filepath.Join(source, "mount")
 	must(t, os.Mkdir(mount, 0o755))
 	disktest.Tmpfs(t, mount)
-	must(t, os.WriteFile(filepath.Join(mount, "file"), nil, 0o600), Extract(t.Context(), tar.NewReader(archive(t, source)), target, noProgress))
+	must(t, os.WriteFile(filepath.Join(mount, "file"), nil, 0o600), extractExactly(t, archive(t, source), target))
 	if entries, err := os.ReadDir(filepath.Join(target, "mount")); err != nil || len(entries) > 0 {
 		t.Errorf("got %v, %v; want an empty directory", entries, err)
 	}
@@ -188,7 +199,7 @@ func TestRandomHoles(t *testing.T) {
 		}
 		writeSparseFile(t, filepath.Join(source, fmt.Sprint(i)), size, offsets...)
 	}
-	must(t, Extract(t.Context(), tar.NewReader(archive(t, source)), target, noProgress))
+	must(t, extractExactly(t, archive(t, source), target))
 	for i := range 30 {
 		want, errWant := os.ReadFile(filepath.Join(source, fmt.Sprint(i)))
 		got, errGot := os.ReadFile(filepath.Join(target, fmt.Sprint(i)))
@@ -229,7 +240,7 @@ func extractBeside(t *testing.T, stream []byte) error {
 	target, beside := filepath.Join(outer, "target"), filepath.Join(outer, "beside")
 	must(t, os.Mkdir(target, 0o755), os.Mkdir(beside, 0o755), os.WriteFile(filepath.Join(beside, "file"), []byte("data"), 0o644))
 	before := describe(t, beside)
-	err := Extract(t.Context(), tar.NewReader(bytes.NewReader(stream)), target, noProgress)
+	_, err := Extract(t.Context(), tar.NewReader(bytes.NewReader(stream)), target, noProgress)
 	if diff := cmp.Diff(describe(t, beside), before); diff != "" {
 		t.Error(diff)
 	}

@@ -50,7 +50,7 @@ func (n *Node) replace(ctx context.Context, dir string, from treetar.Stream) err
 	if err != nil {
 		return err
 	}
-	err = treetar.Extract(ctx, from, stage, n.Progress.Add)
+	err = n.extract(ctx, from, stage)
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		err = fmt.Errorf("%w (the volume must hold its old and its new data at once: expand the claim, or use a new one)", err)
 	}
@@ -58,6 +58,15 @@ func (n *Node) replace(ctx context.Context, dir string, from treetar.Stream) err
 		return errors.Join(fmt.Errorf("%w; the volume is unchanged", err), treetar.Discard(dir))
 	}
 	return treetar.Commit(dir)
+}
+
+// extract writes a stream into an empty directory, and reports the attributes that were dropped.
+func (n *Node) extract(ctx context.Context, from treetar.Stream, dir string) error {
+	warnings, err := treetar.Extract(ctx, from, dir, n.Progress.Add)
+	for _, warning := range warnings {
+		n.Progress.Step("warning: " + warning)
+	}
+	return err
 }
 
 // CanRestore reports whether Restore can put a volume of a backup back. A disk must first be bound
@@ -140,7 +149,7 @@ func (n *Node) createDirectory(ctx context.Context, v *Volume, from treetar.Stre
 	}
 	n.attached = append(n.attached, pool)
 	return pool.Import(ctx, v.dirName(), *v.Record, quota, func(dir string) error {
-		return treetar.Extract(ctx, from, dir, n.Progress.Add)
+		return n.extract(ctx, from, dir)
 	})
 }
 
