@@ -3,7 +3,7 @@
 SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 BIN         := bin
-# Without a tag, the version is a prerelease of the next one: v0.3.0-dev.TIME.gCOMMIT.
+# Without a tag, the version is a prerelease of the next one: v0.4.0-dev.TIME.gCOMMIT.
 NEXT        := $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/version/version.go)
 VERSION     := $(shell git describe --tags --dirty 2>/dev/null || \
 	TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=$(NEXT).%cd.g%h$$(git diff --quiet HEAD 2>/dev/null || echo -dirty) 2>/dev/null || echo $(NEXT))
