@@ -6,12 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 // A Stream yields the entries of a tar archive, like a [tar.Reader].
@@ -20,31 +24,56 @@ type Stream interface {
 	io.Reader
 }
 
-// Extract creates the entries of a stream in dir, which must be empty and unused, and makes them
-// durable. dir retains its own attributes unless the stream has an entry for ".". progress is called
-// with each amount of content that has been written. The warnings are lines for the user.
-func Extract(ctx context.Context, stream Stream, dir string, progress func(bytes int64)) (warnings []string, err error) {
-	return nil, extract(ctx, stream, dir, progress)
-}
+// Entry types of GNU tar that archive/tar has no names for.
+const (
+	typeGNULabel   = 'V' // the label of an archive
+	typeGNUDumpDir = 'D' // a directory in an incremental archive
+)
 
-func extract(ctx context.Context, stream Stream, dir string, progress func(bytes int64)) error {
+// Extract creates the entries of a stream in dir, which must be empty and unused, and makes them
+// durable. dir retains its own attributes unless the stream has an entry for ".". If a name occurs
+// twice, the later entry replaces the earlier. progress is called with each amount of content that
+// has been written.
+//
+// An attribute that the filesystem rejects is not an error. The warnings, which are for the user,
+// have one line for each kind of attribute that was lost.
+func Extract(ctx context.Context, stream Stream, dir string, progress func(bytes int64)) (warnings []string, err error) {
 	b, err := newBuilder(dir)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer b.close()
+	b.lost = lossSummary{}
+
+	if err := b.addStream(ctx, stream, progress); err != nil {
+		return nil, err
+	}
+	if err := b.finish(); err != nil {
+		return nil, err
+	}
+	if err := unix.Syncfs(int(b.top.Fd())); err != nil {
+		return nil, os.NewSyscallError("syncfs", err)
+	}
+	return b.lost.warnings(), nil
+}
+
+func (b *builder) addStream(ctx context.Context, stream Stream, progress func(bytes int64)) error {
 	buf := make([]byte, copyBuffer)
 	for ctx.Err() == nil {
 		h, err := stream.Next()
 		if errors.Is(err, io.EOF) {
-			return errors.Join(b.finish(), os.NewSyscallError("syncfs", unix.Syncfs(int(b.top.Fd()))))
+			return nil
 		}
 		if err != nil {
 			return err
 		}
-		if h.Typeflag == tar.TypeXGlobalHeader {
+		switch h.Typeflag {
+		case tar.TypeXGlobalHeader, typeGNULabel:
 			continue
+		case typeGNUDumpDir:
+			h.Typeflag = tar.TypeDir
 		}
+		b.names.learn(h)
 		err = b.add(h, func(f *os.File) error { return writeContent(ctx, f, h, stream, buf, progress) })
 		if err != nil {
 			return fmt.Errorf("%s: %w", h.Name, err)
@@ -116,9 +145,12 @@ func Clone(ctx context.Context, from, to string) error {
 // sets the attributes of each when it leaves it: until then new entries would change its time and
 // inherit its ACL.
 type builder struct {
-	root *os.Root
-	top  *os.File
-	open []openDir
+	root  *os.Root
+	top   *os.File
+	open  []openDir
+	names accounts
+	// lost counts the attributes that could not be set. If it is nil, each of them is an error.
+	lost lossSummary
 }
 
 type openDir struct {
@@ -136,11 +168,8 @@ func newBuilder(dir string) (*builder, error) {
 	if err != nil {
 		return nil, errors.Join(err, root.Close())
 	}
-	b := &builder{root: root, top: top}
-	header, err := attributesOf(top)
-	if err == nil {
-		err = node{top, "."}.removeACLs()
-	}
+	b := &builder{root: root, top: top, names: accounts{}}
+	header, err := suspendAttributes(top)
 	if err != nil {
 		b.close()
 		return nil, err
@@ -181,35 +210,85 @@ func isWithin(name, dir string) bool {
 	return dir == "." || name == dir || strings.HasPrefix(name, dir+"/")
 }
 
-// add creates one entry. fill writes the content of a regular file.
+// add creates one entry, in place of any earlier entry of that name. fill writes the content of a
+// regular file.
 func (b *builder) add(h *tar.Header, fill func(*os.File) error) error {
 	name, err := localName(h.Name)
 	if err != nil {
 		return err
 	}
 	if h.Typeflag == tar.TypeDir {
-		dir, err := b.enter(name)
-		if err == nil {
-			dir.header = h
-		}
-		return err
+		return b.addDir(name, h)
+	}
+	if name == "." {
+		return errors.New("the top of the tree must be a directory")
 	}
 	parent, err := b.enter(path.Dir(name))
 	if err != nil {
 		return err
 	}
-	if h.Typeflag == tar.TypeLink {
-		target, err := localName(h.Linkname)
-		if err != nil {
-			return fmt.Errorf("hard link to %s: %w", h.Linkname, err)
-		}
-		return b.root.Link(target, name)
-	}
 	n := node{parent.File, path.Base(name)}
-	if err := n.create(h, fill); err != nil {
+	if h.Typeflag == tar.TypeLink {
+		return b.addHardLink(n, name, h.Linkname)
+	}
+	if err := n.replace(func() error { return n.create(h, fill) }); err != nil {
 		return err
 	}
-	return n.setAttributes(h)
+	return b.restore(n, name, h)
+}
+
+// addDir creates a directory. A directory that exists already retains its content.
+func (b *builder) addDir(name string, h *tar.Header) error {
+	dir, err := b.enter(name)
+	if blocked, ok := errors.AsType[*notDirError](err); ok && blocked.path == name {
+		if err := filetree.Remove(node{b.innermost().File, path.Base(name)}.procPath()); err != nil {
+			return err
+		}
+		dir, err = b.enter(name)
+	}
+	if err != nil {
+		return err
+	}
+	dir.header = h
+	return nil
+}
+
+func (b *builder) addHardLink(n node, name, linkname string) error {
+	target, err := localName(linkname)
+	if err != nil {
+		return fmt.Errorf("hard link to %s: %w", linkname, err)
+	}
+	if target == name {
+		// GNU tar writes a file that it is given twice as a link to itself.
+		_, err := b.root.Lstat(name)
+		return err
+	}
+	return n.replace(func() error { return b.root.Link(target, name) })
+}
+
+// replace calls create, and again after removing whatever has the name already. It never writes
+// into an existing file, which may be a link to another file.
+func (n node) replace(create func() error) error {
+	if err := create(); !errors.Is(err, unix.EEXIST) {
+		return err
+	}
+	if err := filetree.Remove(n.procPath()); err != nil {
+		return err
+	}
+	return create()
+}
+
+// restore sets the attributes of the file at path.
+func (b *builder) restore(n node, path string, h *tar.Header) error {
+	lost, err := n.restore(h, b.names)
+	if err != nil {
+		return err
+	}
+	if b.lost == nil {
+		return errors.Join(slices.Collect(maps.Values(lost))...)
+	}
+	b.lost.add(path, lost)
+	return nil
 }
 
 func (n node) create(h *tar.Header, fill func(*os.File) error) error {
@@ -217,7 +296,7 @@ func (n node) create(h *tar.Header, fill func(*os.File) error) error {
 		return os.NewSyscallError("mknod", unix.Mknodat(n.dirFD(), n.name, kind|0o600, int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor)))))
 	}
 	switch h.Typeflag {
-	case tar.TypeReg, tar.TypeGNUSparse:
+	case tar.TypeReg, tar.TypeCont, tar.TypeGNUSparse:
 		f, err := n.open(unix.O_WRONLY | unix.O_CREAT | unix.O_EXCL)
 		if err != nil {
 			return err
@@ -245,17 +324,68 @@ func (b *builder) enter(name string) (*openDir, error) {
 	}
 	for parent := b.innermost(); parent.path != name; parent = b.innermost() {
 		next, _, _ := strings.Cut(strings.TrimPrefix(name, parent.path+"/"), "/")
-		n := node{parent.File, next}
-		if err := unix.Mkdirat(n.dirFD(), n.name, 0o755); err != nil && !errors.Is(err, unix.EEXIST) {
-			return nil, os.NewSyscallError("mkdir", err)
-		}
-		dir, err := n.open(unix.O_RDONLY | unix.O_DIRECTORY)
+		dir, err := openChild(parent, next)
 		if err != nil {
 			return nil, err
 		}
-		b.open = append(b.open, openDir{File: dir, path: path.Join(parent.path, next)})
+		b.open = append(b.open, dir)
 	}
 	return b.innermost(), nil
+}
+
+// A notDirError is returned for a directory whose name belongs to a file or a link.
+type notDirError struct{ path string }
+
+func (e *notDirError) Error() string { return e.path + " is not a directory" }
+
+// openChild opens a directory in parent, which it creates if necessary.
+func openChild(parent *openDir, name string) (openDir, error) {
+	n := node{parent.File, name}
+	dir := openDir{path: path.Join(parent.path, name)}
+	err := unix.Mkdirat(n.dirFD(), n.name, 0o755)
+	existed := errors.Is(err, unix.EEXIST)
+	if err != nil && !existed {
+		return openDir{}, os.NewSyscallError("mkdir", err)
+	}
+
+	dir.File, err = n.open(unix.O_RDONLY | unix.O_DIRECTORY)
+	if errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
+		return openDir{}, &notDirError{dir.path}
+	}
+	if err != nil {
+		return openDir{}, err
+	}
+	if !existed {
+		return dir, nil
+	}
+
+	// bsdtar lists the subdirectories of a directory first, and their content later.
+	dir.header, err = suspendAttributes(dir.File)
+	if err != nil {
+		dir.Close()
+		return openDir{}, err
+	}
+	return dir, nil
+}
+
+// suspendAttributes prepares an existing directory for new entries, which must not inherit its ACL.
+// It returns the header that undoes this, and that resets the directory's time.
+func suspendAttributes(dir *os.File) (*tar.Header, error) {
+	h, err := attributesOf(dir)
+	if err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(h.PAXRecords, func(key, _ string) bool {
+		return key != xattrPrefix+accessACL && key != xattrPrefix+defaultACL
+	})
+	if err := (node{dir, "."}).removeACLs(); err != nil {
+		return nil, err
+	}
+	if h.Mode&unix.S_IWUSR == 0 {
+		// Root needs no permission. Any other user gets an error for the first new entry.
+		_ = unix.Fchmod(int(dir.Fd()), uint32(h.Mode)|unix.S_IWUSR)
+	}
+	return h, nil
 }
 
 func (b *builder) innermost() *openDir { return &b.open[len(b.open)-1] }
@@ -270,7 +400,7 @@ func (b *builder) leave() error {
 	if dir.header == nil {
 		return nil
 	}
-	if err := (node{dir.File, "."}).setAttributes(dir.header); err != nil {
+	if err := b.restore(node{dir.File, "."}, dir.path, dir.header); err != nil {
 		return fmt.Errorf("%s: %w", dir.path, err)
 	}
 	return nil

@@ -226,8 +226,6 @@ func escapes() map[string][]byte {
 	return map[string][]byte{
 		"parent directory":         streamOf(tar.Header{Name: "../beside/new"}),
 		"through a link":           streamOf(link, tar.Header{Name: "link/new"}),
-		"directory over a link":    streamOf(link, tar.Header{Typeflag: tar.TypeDir, Name: "link"}),
-		"file over a link":         streamOf(tar.Header{Typeflag: tar.TypeSymlink, Name: "link", Linkname: "../beside/file"}, tar.Header{Name: "link"}),
 		"hard link":                streamOf(tar.Header{Typeflag: tar.TypeLink, Name: "a", Linkname: "../beside/file"}),
 		"hard link through a link": streamOf(link, tar.Header{Typeflag: tar.TypeLink, Name: "a", Linkname: "link/file"}),
 		"the stage":                streamOf(tar.Header{Name: oldDir + "/file"}),
