@@ -58,7 +58,7 @@ func (s *Storage) addDisk(class string, i int) error {
 	if err := errors.Join(os.WriteFile(file, nil, 0o600), os.Truncate(file, diskSize), os.MkdirAll(filepath.Join(s.dir, class), 0o755)); err != nil {
 		return err
 	}
-	loop, err := blockdev.OpenLoop(file)
+	loop, err := blockdev.OpenLoop(file, blockdev.LoopOptions{DirectIO: true})
 	if err != nil {
 		return err
 	}

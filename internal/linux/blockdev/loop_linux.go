@@ -11,6 +11,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+const loopControl = "/dev/loop-control"
+
+// LoopOptions configure a new loop device.
+type LoopOptions struct {
+	// DirectIO avoids caching every page twice. The kernel ignores it where it cannot comply.
+	DirectIO bool
+	// NoDiscard requests a device that punches no holes into the file when it is trimmed. It has no
+	// effect where devices cannot be added. Call [RemoveIdleLoops] after using the device.
+	NoDiscard bool
+}
+
 // A Loop is an open loop device. The kernel detaches it once it is neither open nor mounted.
 type Loop struct {
 	*os.File
@@ -21,7 +32,7 @@ type Loop struct {
 // OpenLoop returns the loop device of a regular file, and attaches one if there is none. A file
 // must never have two: their page caches would corrupt a filesystem in it. Callers serialize calls
 // for one file.
-func OpenLoop(path string) (Loop, error) {
+func OpenLoop(path string, options LoopOptions) (Loop, error) {
 	file, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return Loop{}, err
@@ -33,7 +44,7 @@ func OpenLoop(path string) (Loop, error) {
 	}
 	// Another process can take a free device first.
 	for range 64 {
-		if dev, err = attachLoop(file); !errors.Is(err, unix.EBUSY) {
+		if dev, err = attachLoop(file, options); !errors.Is(err, unix.EBUSY) {
 			break
 		}
 	}
@@ -49,6 +60,20 @@ func (l Loop) Refresh() error {
 		return &fs.PathError{Op: "resize", Path: l.Name(), Err: err}
 	}
 	return nil
+}
+
+// DisableDirectIO makes the device use the page cache. It may be in use.
+func (l Loop) DisableDirectIO() error {
+	if err := unix.IoctlSetInt(int(l.Fd()), unix.LOOP_SET_DIRECT_IO, 0); err != nil {
+		return &fs.PathError{Op: "disable direct I/O on", Path: l.Name(), Err: err}
+	}
+	return nil
+}
+
+// LoopUsesDirectIO reports whether a device number is that of a loop device with direct I/O.
+func LoopUsesDirectIO(device uint64) bool {
+	flag, err := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/loop/dio", unix.Major(device), unix.Minor(device)))
+	return err == nil && strings.TrimSpace(string(flag)) == "1"
 }
 
 // findLoop opens the loop device of file, or returns nil. It compares inodes, because the path that
@@ -82,23 +107,39 @@ func findLoop(file *os.File) (*os.File, error) {
 	return nil, nil
 }
 
-func attachLoop(file *os.File) (*os.File, error) {
-	control, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
+func attachLoop(file *os.File, options LoopOptions) (*os.File, error) {
+	control, err := os.OpenFile(loopControl, os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer control.Close()
+	config := &unix.LoopConfig{Fd: uint32(file.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}}
+	if options.DirectIO {
+		config.Info.Flags |= unix.LO_FLAGS_DIRECT_IO
+	}
+	if options.NoDiscard {
+		// This fails in a container whose /dev does not show new devices. An existing one must do.
+		if dev, err := attachWithoutDiscard(control, config); err == nil {
+			return dev, nil
+		}
+	}
 	number, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
 	if err != nil {
 		return nil, err
 	}
+	return configureLoop(number, config)
+}
+
+// configureLoop opens a loop device and gives it a file. The error matches EBUSY if it has one.
+func configureLoop(number int, config *unix.LoopConfig) (*os.File, error) {
 	dev, err := os.OpenFile(fmt.Sprint("/dev/loop", number), os.O_RDWR, 0)
+	if errors.Is(err, unix.ENXIO) {
+		return nil, unix.EBUSY // It is being detached or removed.
+	}
 	if err != nil {
 		return nil, err
 	}
-	// Direct I/O avoids caching every page twice. The kernel drops the flag where it cannot comply.
-	config := unix.LoopConfig{Fd: uint32(file.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR | unix.LO_FLAGS_DIRECT_IO}}
-	if err := unix.IoctlLoopConfigure(int(dev.Fd()), &config); err != nil {
+	if err := unix.IoctlLoopConfigure(int(dev.Fd()), config); err != nil {
 		return nil, errors.Join(err, dev.Close())
 	}
 	return dev, nil

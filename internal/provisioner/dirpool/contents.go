@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -32,7 +33,11 @@ type Volume struct {
 	Enforced bool
 	// Detached indicates an image file that is not mounted, so that Empty and Used are unknown.
 	Detached bool
-	Err      error // the reason why it cannot be read; other fields may then be unset
+	// Reservation is set for an image file.
+	Reservation
+	// Age is how long a deleted volume is known to have been in the trash. See [Pool.SaveAge].
+	Age time.Duration
+	Err error // the reason why it cannot be read; other fields may then be unset
 }
 
 // A Filesystem is the filesystem that holds a pool, or will once the pool is created.
@@ -72,7 +77,9 @@ func (p Pool) Read() (Contents, error) {
 		c.Volumes[name] = readVolume(p.volume(name))
 	}
 	for _, name := range deleted {
-		c.Deleted[name] = readVolume(p.deleted(name))
+		v := readVolume(p.deleted(name))
+		v.Age = readAge(p.deleted(name), v.Deleted)
+		c.Deleted[name] = v
 	}
 	return c, nil
 }
@@ -84,6 +91,7 @@ func readVolume(dir string) *Volume {
 	}
 	v.measure(data)
 	if v.Limit == ImageFile {
+		v.Reservation = image(dir).reservation()
 		if v.Detached = !image(dir).mounted(); v.Detached {
 			return v
 		}

@@ -34,6 +34,7 @@ func (p Pool) Undelete(name, as string, r Record) error {
 	if err := p.rename(p.deleted(name), p.volume(as)); err != nil {
 		return err
 	}
+	_ = os.Remove(filepath.Join(p.volume(as), ageFile)) // If it remains, it matches no later deletion.
 	r.Deleted, r.Expires = time.Time{}, time.Time{}
 	return p.Update(as, r)
 }

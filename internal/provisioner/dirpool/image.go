@@ -29,13 +29,25 @@ func (i image) file() string  { return filepath.Join(string(i), "disk.img") }
 func (i image) point() string { return filepath.Join(string(i), "fs") }
 func (i image) data() string  { return filepath.Join(i.point(), dataDir) }
 
-// Attach mounts the image file of a volume. It does nothing for other volumes, or if it is mounted.
+// Attach mounts the image file of a volume. It does nothing for other volumes. If the file is
+// mounted already, it only corrects [Reservation.UnsafeIO].
 func (p Pool) Attach(name string) error {
 	i := image(p.volume(name))
 	if _, err := os.Lstat(i.point()); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return i.mount()
+	if err := i.mount(); err != nil {
+		return err
+	}
+	if !i.reservation().UnsafeIO {
+		return nil
+	}
+	loop, err := i.openLoop()
+	if err != nil {
+		return err
+	}
+	defer loop.Close()
+	return loop.DisableDirectIO()
 }
 
 // DetachAll unmounts the image files of all volumes. Pods that use one keep it.
@@ -49,7 +61,10 @@ func (p Pool) DetachAll() error {
 
 // create creates the image and leaves it mounted.
 func (i image) create(size int64) error {
-	if err := i.allocate(os.O_CREATE|os.O_EXCL, size); err != nil {
+	if err := i.createFile(); err != nil {
+		return err
+	}
+	if err := i.allocate(size); err != nil {
 		return err
 	}
 	// The usage type keeps a small volume from getting 1 KiB blocks, which it would keep as it grows.
@@ -58,7 +73,10 @@ func (i image) create(size int64) error {
 	if err := run("mkfs.ext4", "-q", "-F", "-T", "default", "-b", "4096", "-m", "0", "-E", options, i.file()); err != nil {
 		return err
 	}
-	if err := errors.Join(i.allocate(0, size), os.Mkdir(i.point(), 0o700)); err != nil {
+	if err := i.allocate(size); err != nil {
+		return err
+	}
+	if err := os.Mkdir(i.point(), 0o700); err != nil {
 		return err
 	}
 	if err := i.mount(); err != nil {
@@ -70,10 +88,10 @@ func (i image) create(size int64) error {
 	return os.Symlink(filepath.Join(filepath.Base(i.point()), dataDir), filepath.Join(string(i), dataDir))
 }
 
-// allocate extends the file to size bytes. It reserves them, because a filesystem whose device runs
-// out of space reports I/O errors.
-func (i image) allocate(flags int, size int64) error {
-	f, err := os.OpenFile(i.file(), os.O_RDWR|unix.O_NOFOLLOW|flags, 0o600)
+// allocate extends the file to at least size bytes. It reserves all of the file, because a
+// filesystem whose device runs out of space reports I/O errors.
+func (i image) allocate(size int64) error {
+	f, err := os.OpenFile(i.file(), os.O_RDWR|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
@@ -83,13 +101,31 @@ func (i image) allocate(flags int, size int64) error {
 		return err
 	}
 	size = max(size, info.Size())
-	if err = unix.Fallocate(int(f.Fd()), 0, 0, size); errors.Is(err, unix.EOPNOTSUPP) {
+	grows := size > info.Size()
+	err = unix.Fallocate(int(f.Fd()), 0, 0, size)
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		if !grows {
+			return nil
+		}
 		err = f.Truncate(size)
 	}
-	if err != nil {
-		return errors.Join(&fs.PathError{Op: "allocate", Path: i.file(), Err: err}, f.Truncate(info.Size()))
+	if err == nil {
+		return f.Sync()
 	}
-	return f.Sync()
+	err = &fs.PathError{Op: "allocate", Path: i.file(), Err: err}
+	if grows {
+		// The failed call may have extended the file partly.
+		return errors.Join(err, f.Truncate(info.Size()))
+	}
+	return err
+}
+
+// openLoop returns the file's loop device.
+//
+// A copy-on-write filesystem gets no direct I/O. ext4 may change a page while it is being written,
+// and on older kernels btrfs then stores a checksum that does not match, or mirrors that differ.
+func (i image) openLoop() (blockdev.Loop, error) {
+	return blockdev.OpenLoop(i.file(), blockdev.LoopOptions{DirectIO: !i.onCopyOnWrite(), NoDiscard: true})
 }
 
 // device returns the device that is mounted, or 0.
@@ -121,7 +157,7 @@ func (i image) mount() error {
 	if i.mounted() {
 		return nil
 	}
-	loop, err := blockdev.OpenLoop(i.file())
+	loop, err := i.openLoop()
 	if err != nil {
 		return err
 	}
@@ -149,15 +185,19 @@ func (i image) unmount() error {
 	if err != nil {
 		return &fs.PathError{Op: "unmount", Path: i.point(), Err: err}
 	}
+	blockdev.RemoveIdleLoops()
 	return nil
 }
 
 // grow extends the file and its filesystem, and leaves it mounted.
 func (i image) grow(size int64) error {
-	if err := errors.Join(i.mount(), i.allocate(0, size)); err != nil {
+	if err := i.mount(); err != nil {
 		return err
 	}
-	loop, err := blockdev.OpenLoop(i.file())
+	if err := i.allocate(size); err != nil {
+		return err
+	}
+	loop, err := i.openLoop()
 	if err != nil {
 		return err
 	}
@@ -171,7 +211,7 @@ func (i image) grow(size int64) error {
 			return fmt.Errorf("%w; stop the volume's pods so that it can grow unmounted", errOnline)
 		}
 	}
-	return i.allocate(0, size) // zeroing the new inode tables may have punched holes
+	return i.allocate(size) // zeroing the new inode tables may have punched holes
 }
 
 func (i image) growOffline(loop blockdev.Loop) (err error) {

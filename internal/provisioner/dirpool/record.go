@@ -47,6 +47,8 @@ type Record struct {
 	Retain bool `json:"retain,omitempty"`
 	// Exported indicates that the volume was exported, so that a cluster may be using it.
 	Exported bool `json:"exported,omitempty"`
+	// Unfilled indicates that an import into the empty volume has begun, and has not succeeded.
+	Unfilled bool `json:"unfilled,omitempty"`
 	// Replacement is a PersistentVolume that is to be created, while the volume changes its path.
 	Replacement json.RawMessage `json:"replacement,omitempty"`
 

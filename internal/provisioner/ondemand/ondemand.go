@@ -86,6 +86,7 @@ type Provisioner struct {
 	// Only Run's goroutine uses these.
 	placement   placement
 	disk        reader
+	trashClock  trashClock
 	reported    map[string]string // last reported error, by volume
 	published   map[string]int64  // bytes by class
 	publishedAt time.Time
@@ -111,13 +112,14 @@ func New(cfg Config) (*Provisioner, error) {
 	cfg.Pools.ID = cmp.Or(cfg.Pools.ID, cfg.NodeName)
 	p := &Provisioner{
 		cfg: cfg, changed: changed, requests: make(chan request), metrics: newMetrics(cfg.Registerer),
-		tenancy:   tenancy,
-		meter:     meter{measured: changed},
-		inventory: diskprobe.NewWithConfig(diskprobe.Config{PodsDir: cfg.PodsDir}),
-		placement: placement{reservations: map[string]hold{}, ceilings: map[string]hold{}},
-		purges:    purger{attempted: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
-		disk:      reader{node: cfg.Pools, log: cfg.Log, timeout: diskTimeout, hung: map[dirpool.Pool]chan readResult{}},
-		unready:   errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
+		tenancy:    tenancy,
+		trashClock: trashClock{log: cfg.Log},
+		meter:      meter{measured: changed},
+		inventory:  diskprobe.NewWithConfig(diskprobe.Config{PodsDir: cfg.PodsDir}),
+		placement:  placement{reservations: map[string]hold{}, ceilings: map[string]hold{}},
+		purges:     purger{attempted: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
+		disk:       reader{node: cfg.Pools, log: cfg.Log, timeout: diskTimeout, hung: map[dirpool.Pool]chan readResult{}},
+		unready:    errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
 	}
 	if err := p.createInformers(); err != nil {
 		return nil, fmt.Errorf("watch claims and volumes: %w", err)
@@ -204,6 +206,7 @@ func (p *Provisioner) Run(ctx context.Context) error {
 	defer informers.Wait()
 	defer p.purges.running.Wait()
 	defer p.meter.running.Wait()
+	defer p.trashClock.stop()
 	defer p.withdraw(context.WithoutCancel(ctx))
 	var synced []cache.InformerSynced
 	for _, informer := range []cache.SharedIndexInformer{p.pvs, p.claims, p.storageClasses} {
@@ -243,6 +246,7 @@ func (p *Provisioner) Run(ctx context.Context) error {
 // observe reads the pools and the informers.
 func (p *Provisioner) observe(ctx context.Context) ([]*pool, []*volume) {
 	pools := p.readPools(ctx)
+	p.trashClock.advance(pools)
 	pvs, claims := p.objects()
 	volumes := join(pools, pvs, claims)
 	for _, v := range volumes {
@@ -260,6 +264,7 @@ func (p *Provisioner) observe(ctx context.Context) ([]*pool, []*volume) {
 func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 	pools, volumes := p.observe(ctx)
 	ok = p.relievePressure(pools)
+	p.reserveImages(pools)
 	reported := map[string]string{}
 	var entries []lifecycle.Status
 	warnings := p.spaceWarnings(ctx, volumes)

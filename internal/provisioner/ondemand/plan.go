@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -170,7 +169,7 @@ func decide(v *volume) step {
 	switch {
 	case v.trashed:
 		return purge
-	case v.deleted && v.dir.Err == nil && !time.Now().Before(v.dir.Expires):
+	case v.deleted && expired(v.dir):
 		return expire
 	case v.deleted:
 		return keep
@@ -222,6 +221,8 @@ func withPV(v *volume) step {
 		return report
 	case v.claim != nil && needsExpansion(v.claim):
 		return expand
+	case v.dir.UnsafeIO:
+		return attach
 	default:
 		return keep
 	}

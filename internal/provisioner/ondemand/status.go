@@ -117,7 +117,7 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 	case v.trashed || v.dir == nil || s == discard:
 		return lifecycle.StateCleaning, "it is being deleted"
 	case v.deleted:
-		return lifecycle.StateTrash, "deleted; it can be undeleted until " + v.dir.Expires.Local().Format(time.DateTime)
+		return lifecycle.StateTrash, "deleted; it can be undeleted until " + expiry(v.dir).Format(time.DateTime)
 	case s == relocate:
 		return lifecycle.StateBound, "its PersistentVolume is being replaced by one with the new path"
 	case v.pv == nil && v.dir.Err != nil:
@@ -146,6 +146,9 @@ func command(node lifecycle.Node) string {
 func describeLimit(dir *dirpool.Volume) string {
 	if !dir.Enforced {
 		return "no quota enforces its size"
+	}
+	if dir.Unreserved != "" {
+		return fmt.Sprintf("limited by %s, whose space is not reserved: %s", dir.Limit, dir.Unreserved)
 	}
 	return "limited by " + string(dir.Limit)
 }

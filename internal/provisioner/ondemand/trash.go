@@ -128,7 +128,7 @@ func (p *Provisioner) expireOldest(in *pool, pools []*pool) (erasing bool, _ err
 			return true, nil
 		}
 		for name, dir := range other.Deleted {
-			if oldest == nil || dir.Deleted.Before(oldest.dir.Deleted) {
+			if oldest == nil || deletedBefore(dir, oldest.dir) {
 				oldest = &volume{name: dirpool.VolumeName(name), dirName: name, pool: other, dir: dir, deleted: true}
 			}
 		}

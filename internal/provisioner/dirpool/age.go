@@ -1,0 +1,46 @@
+package dirpool
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// ageFile records how long a deleted volume has been in the trash. The record's times cannot say
+// that: the clock may have been wrong when the volume was deleted, or may be wrong now.
+const ageFile = "age.json"
+
+type savedAge struct {
+	Version int `json:"version"`
+	// Deleted is that of the record. It shows that the file is not left from an earlier deletion.
+	Deleted time.Time `json:"deleted"`
+	Seconds int64     `json:"seconds"`
+}
+
+// TrashPeriod returns how long a deleted volume is to be retained. Both of its times were derived
+// from one reading of the clock, so their difference is right even if the clock was not.
+func (r *Record) TrashPeriod() time.Duration { return r.Expires.Sub(r.Deleted) }
+
+// SaveAge records the Age of the deleted volume v, which has that name.
+func (p Pool) SaveAge(name string, v *Volume) error {
+	age := savedAge{Version: recordVersion, Deleted: v.Deleted, Seconds: int64(v.Age / time.Second)}
+	return writeJSON(filepath.Join(p.deleted(name), ageFile), age)
+}
+
+// readAge returns the saved age of the deleted volume in dir. Without a valid file the age is 0,
+// which can only prolong the volume's time in the trash.
+func readAge(dir string, deleted time.Time) time.Duration {
+	data, err := os.ReadFile(filepath.Join(dir, ageFile))
+	if err != nil {
+		return 0
+	}
+	var age savedAge
+	if err := json.Unmarshal(data, &age); err != nil {
+		return 0
+	}
+	if age.Version != recordVersion || !age.Deleted.Equal(deleted) {
+		return 0
+	}
+	return max(0, time.Duration(age.Seconds)*time.Second)
+}
