@@ -28,6 +28,23 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
+func TestJitteredBackoff(t *testing.T) {
+	seconds := map[time.Duration]bool{}
+	for range 1000 {
+		delay := JitteredBackoff(20, time.Second, 10*time.Second)
+		if delay < 5*time.Second || delay > 10*time.Second {
+			t.Fatalf("got %v, want between half of the limit and the limit", delay)
+		}
+		seconds[delay.Truncate(time.Second)] = true
+	}
+	if len(seconds) < 5 {
+		t.Errorf("the delays fall into %d different seconds, want all 5", len(seconds))
+	}
+	if got := Jitter(0); got != 0 {
+		t.Errorf("Jitter(0) = %v, want 0", got)
+	}
+}
+
 func TestSleep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
