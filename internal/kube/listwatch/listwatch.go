@@ -13,17 +13,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 const (
-	// minBackoff and maxBackoff bound the default delay between failed requests.
-	minBackoff, maxBackoff = 200 * time.Millisecond, 10 * time.Second
 	// defaultListTimeout is how long the server may take to send a page or a streaming list.
 	defaultListTimeout = time.Minute
 	// A watch lasts between minWatch and twice that, as in client-go. If the server has not ended it
@@ -68,8 +66,8 @@ type Config[T Object] struct {
 	PageSize int64
 	// Stream tries a streaming list first, which costs the server less memory.
 	Stream bool
-	// StaleFirstList lets the server's cache serve the first list. Later ones are always consistent,
-	// because the cache could be older than the sink.
+	// StaleFirstList lets the server's cache serve the first list. A later list is never older
+	// than what the sink has received.
 	StaleFirstList bool
 	// ListTimeout bounds one page or one streaming list. Default: a minute.
 	ListTimeout time.Duration
@@ -77,9 +75,8 @@ type Config[T Object] struct {
 	// Report receives each failure of Run, and nil when the server has responded, before the sink
 	// receives that response. It may be called on another goroutine, but never concurrently.
 	Report func(error)
-	// Backoff returns Run's delay after consecutive failures, of which err is the last. Default:
-	// exponential up to 10 s, with jitter so that a cluster's nodes do not all retry at once.
-	Backoff func(failures int, err error) time.Duration
+	// Backoff is Run's delay after failures. Default: QuickBackoff.
+	Backoff Backoff
 }
 
 // A Loop lists and watches one collection. It is not safe for concurrent use.
@@ -87,6 +84,7 @@ type Loop[T Object] struct {
 	cfg Config[T]
 
 	version string // to resume from; empty forces a list
+	oldest  string // the oldest version that the next list may have; empty means the newest
 	listed  bool   // the sink has received a complete list
 	broken  int    // consecutive watches that failed at version
 }
@@ -98,10 +96,7 @@ func New[T Object](cfg Config[T]) *Loop[T] {
 		cfg.Report = func(error) {}
 	}
 	if cfg.Backoff == nil {
-		cfg.Backoff = func(failures int, _ error) time.Duration {
-			backoff := retry.Backoff(failures, minBackoff, maxBackoff)
-			return backoff - rand.N(backoff/3)
-		}
+		cfg.Backoff = QuickBackoff
 	}
 	return &Loop[T]{cfg: cfg}
 }
@@ -136,6 +131,13 @@ func (l *Loop[T]) Sync(ctx context.Context) error {
 	if !versionExpired(err) {
 		return err
 	}
+
+	// The server's cache can serve a list that is at least as new as an expired version. A version
+	// that the server does not know, as after a restore of etcd, requires a consistent list.
+	l.oldest = ""
+	if apierrors.IsResourceExpired(err) {
+		l.oldest = l.version
+	}
 	l.version = ""
 	if resumed || errors.Is(err, errOutdated) {
 		return nil
@@ -167,8 +169,9 @@ func (l *Loop[T]) listAndWatch(ctx context.Context) error {
 func (l *Loop[T]) List(ctx context.Context) error {
 	first := metav1.ListOptions{FieldSelector: l.cfg.FieldSelector, LabelSelector: l.cfg.LabelSelector, Limit: l.cfg.PageSize}
 	options := first
-	if l.cfg.StaleFirstList && !l.listed {
-		options.ResourceVersion = "0"
+	options.ResourceVersion = l.listVersion()
+	if l.oldest != "" {
+		options.ResourceVersionMatch = metav1.ResourceVersionMatchNotOlderThan
 	}
 	l.cfg.Sink.BeginList()
 	for {
@@ -183,6 +186,14 @@ func (l *Loop[T]) List(ctx context.Context) error {
 		options = first
 		options.Continue = page.Continue
 	}
+}
+
+// listVersion returns the resource version with which to request a list.
+func (l *Loop[T]) listVersion() string {
+	if l.cfg.StaleFirstList && !l.listed {
+		return "0"
+	}
+	return l.oldest
 }
 
 func (l *Loop[T]) listPage(ctx context.Context, options metav1.ListOptions) (metav1.ListMeta, error) {
@@ -200,7 +211,10 @@ func (l *Loop[T]) listTimeoutError() error {
 }
 
 func (l *Loop[T]) endList(version string) {
-	l.version, l.listed, l.broken = version, true, 0
+	l.version = version
+	l.oldest = ""
+	l.listed = true
+	l.broken = 0
 	l.cfg.Report(nil)
 	l.cfg.Sink.EndList()
 }

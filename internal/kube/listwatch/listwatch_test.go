@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -36,7 +37,7 @@ func (s *script) next(request string) response {
 }
 
 func (s *script) List(_ context.Context, options metav1.ListOptions) (*v1.PodList, error) {
-	r := s.next("list " + options.Continue)
+	r := s.next("list " + options.ResourceVersion + options.Continue)
 	return r.list, r.err
 }
 
@@ -65,6 +66,9 @@ func event(kind watch.EventType, object runtime.Object) response {
 func TestSync(t *testing.T) {
 	refused := response{err: errors.New("connection refused")}
 	expired := event(watch.Error, &apierrors.NewResourceExpired("too old").ErrStatus)
+	tooLarge := apierrors.NewTimeoutError("too large resource version", 1)
+	tooLarge.ErrStatus.Details.Causes = []metav1.StatusCause{{Type: metav1.CauseTypeResourceVersionTooLarge}}
+	unknown := response{err: tooLarge}
 	broken := event(watch.Error, &apierrors.NewInternalError(errors.New("undecodable")).ErrStatus)
 	for name, test := range map[string]struct {
 		responses []response
@@ -80,7 +84,11 @@ func TestSync(t *testing.T) {
 		},
 		"an expired version does": {
 			[]response{page("5", "", "a"), event(watch.Modified, pod("a", "6")), expired, page("8", "", "b"), {}},
-			"list , =a, watch 5, +a, watch 6, list , =b, watch 8, error",
+			"list , =a, watch 5, +a, watch 6, list 6, =b, watch 8, error",
+		},
+		"a version that the server does not know causes a consistent list": {
+			[]response{page("5", "", "a"), event(watch.Modified, pod("a", "6")), expired, unknown, page("3", "", "b"), {}},
+			"list , =a, watch 5, +a, watch 6, list 6, error, list , =b, watch 3, error",
 		},
 		"a server that rejects the version of its own list is failing": {
 			[]response{page("5", "", "a"), expired},
@@ -117,5 +125,22 @@ func TestSync(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestBackoffHonoursRetryAfter(t *testing.T) {
+	overloaded := apierrors.NewTooManyRequests("overloaded", 20)
+	for name, backoff := range map[string]listwatch.Backoff{"quick": listwatch.QuickBackoff, "cluster": listwatch.ClusterBackoff} {
+		delays := map[time.Duration]bool{}
+		for range 100 {
+			delay := backoff(1, overloaded)
+			if delay < 20*time.Second || delay > 40*time.Second {
+				t.Fatalf("%s: got %v after Retry-After: 20, want 20s to 40s", name, delay)
+			}
+			delays[delay.Truncate(time.Second)] = true
+		}
+		if len(delays) < 10 {
+			t.Errorf("%s: 100 clients retry in only %d different seconds", name, len(delays))
+		}
 	}
 }

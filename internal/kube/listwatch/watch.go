@@ -32,6 +32,7 @@ func (l *Loop[T]) watchOptions() (metav1.ListOptions, time.Duration) {
 func (l *Loop[T]) stream(ctx context.Context) (complete bool, err error) {
 	options, timeout := l.watchOptions()
 	options.SendInitialEvents = new(true)
+	options.ResourceVersion = l.listVersion()
 	options.ResourceVersionMatch = metav1.ResourceVersionMatchNotOlderThan
 	ctx, cancelWatch := context.WithTimeout(ctx, timeout)
 	defer cancelWatch()

@@ -92,6 +92,7 @@ func (w *Watcher[T, P]) Run(ctx context.Context) error {
 		PageSize:       pageSize,
 		ListTimeout:    listTimeout,
 		StaleFirstList: true,
+		Backoff:        listwatch.ClusterBackoff,
 		Report:         w.report,
 	}).Run(ctx)
 	return nil

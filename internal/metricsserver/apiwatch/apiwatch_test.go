@@ -102,7 +102,7 @@ func TestOutages(t *testing.T) {
 				{"", "watch 20", 429, nil, nil},
 				{"", "watch 20", 200, w.event("MODIFIED", node("c", "21"))[:30], nil},
 				{"", "watch 20", 200, w.event("ERROR", &metav1.Status{Code: 410, Reason: metav1.StatusReasonExpired}), nil},
-				{"", "list ", 200, w.list("30", ""), trace{"end"}},
+				{"", "list 20", 200, w.list("30", ""), trace{"end"}},
 				{"", "watch 30", hang, nil, nil},
 			}
 			var got, want trace

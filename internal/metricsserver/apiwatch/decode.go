@@ -3,12 +3,14 @@ package apiwatch
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -65,6 +67,11 @@ func responseError(resp *http.Response) error {
 	}
 	if err != nil || status.Code == 0 { // such as a proxy's error page
 		status = metav1.Status{Code: int32(resp.StatusCode), Message: resp.Status}
+	}
+	// An overloaded server names its delay only in the header.
+	if seconds, err := strconv.ParseInt(resp.Header.Get("Retry-After"), 10, 32); err == nil {
+		status.Details = cmp.Or(status.Details, &metav1.StatusDetails{})
+		status.Details.RetryAfterSeconds = int32(seconds)
 	}
 	return &apierrors.StatusError{ErrStatus: status}
 }
