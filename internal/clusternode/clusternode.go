@@ -143,7 +143,7 @@ func (n *Node) kubeletConfig() (kubelet.Config, error) {
 		NodeName: n.cfg.Name, Dir: n.cfg.Root, ShutdownName: shutdownName,
 		Listeners: n.sockets.api, HealthListener: n.sockets.health, ReadOnlyListeners: n.sockets.readOnly, Certificate: n.identity.Certificate, ClientCAs: n.clients,
 		CgroupDriver: n.cfg.Kubelet.CgroupDriver, LogLinks: n.cfg.LogLinks, ImageCredentials: n.imageCredentials,
-		NoSwap: true, PollClaims: true, Flags: n.cfg.Flags, SetVerbosity: n.cfg.SetVerbosity,
+		NoSwap: true, Joined: true, Flags: n.cfg.Flags, SetVerbosity: n.cfg.SetVerbosity,
 		DevicePluginDir: n.cfg.DevicePluginDir, RuntimeCgroup: n.cfg.RuntimeCgroup, Metrics: n.metrics, Log: n.log,
 	}
 	if err := cfg.Configure(n.cfg.Kubelet); err != nil {

@@ -94,8 +94,10 @@ type Config struct {
 	EventClient *kubeapi.Client
 	// ChangeDetection selects how changes to ConfigMaps and Secrets are detected. Default: Watch.
 	ChangeDetection v1beta1.ResourceChangeDetectionStrategy
-	// PollClaims polls claims, for API servers whose node authorizer forbids watching them.
-	PollClaims bool
+	// Joined means that the API server is a cluster's, which many nodes share. The kubelet then
+	// watches its Node, backs off for longer, and polls claims, which the node authorizer does not
+	// let it watch.
+	Joined bool
 	// CheckLocalVolume, if not nil, returns an error for a local PersistentVolume that no pod may use.
 	CheckLocalVolume func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 	// AllowAPIReferences lets static pods refer to API objects.

@@ -8,6 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
@@ -53,10 +54,15 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 	if e.PressureTaints {
 		pressureTaints = reclaim.evictions.Blocking
 	}
+	var nodeWatch listwatch.Client[*v1.NodeList]
+	if e.Joined {
+		nodeWatch = e.Client.Nodes
+	}
 	reporter := nodestatus.New(nodestatus.Config{
 		State:           e.nodeState,
 		Node:            e.NodeName,
 		Nodes:           e.Client.Nodes,
+		Watch:           nodeWatch,
 		Leases:          e.Client.Leases(v1.NamespaceNodeLease),
 		Registration:    e.Node.Registration,
 		Hostname:        hostname,

@@ -3,6 +3,7 @@ package kubelet
 import (
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/objects"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/podcertificate"
 )
@@ -29,8 +30,11 @@ func newObjectGroup(e *env) *objectGroup {
 		Certificates: certificates,
 		Strategy:     e.ChangeDetection,
 		Age:          e.nodeInfo.ObjectTTL,
-		PollClaims:   e.PollClaims,
+		PollClaims:   e.Joined,
 		Log:          e.logger("objects"),
+	}
+	if e.Joined {
+		cfg.Backoff = listwatch.ClusterBackoff
 	}
 	if e.checkpointer != nil {
 		cfg.Checkpoint = e.checkpointer

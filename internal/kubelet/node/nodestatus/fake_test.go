@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -24,6 +25,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
+	"k8s.io/apimachinery/pkg/watch"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
@@ -40,11 +42,16 @@ type fakeAPI struct {
 	// readOnly rejects every write, as a webhook whose pod is down does.
 	readOnly bool
 
-	node   *v1.Node
-	lease  *coordinationv1.Lease
-	calls  map[string]int // by verb and kind
-	events []string
-	serial int
+	// dropsFeatures discards status.declaredFeatures, as an API server before 1.36 does.
+	dropsFeatures bool
+
+	watch   *watch.RaceFreeFakeWatcher // the open watch of the Node, if any
+	node    *v1.Node
+	lease   *coordinationv1.Lease
+	calls   map[string]int // by verb and kind
+	events  []string
+	serial  int
+	version int
 }
 
 func (f *fakeAPI) enter(call string) (func(), error) {
@@ -91,6 +98,7 @@ func (f *fakeAPI) Create(_ context.Context, node *v1.Node, _ metav1.CreateOption
 	f.serial++
 	f.node = node.DeepCopy()
 	f.node.UID = types.UID(fmt.Sprintf("node-%d", f.serial))
+	f.publishLocked()
 	return f.node.DeepCopy(), nil
 }
 
@@ -125,8 +133,43 @@ func (f *fakeAPI) Patch(_ context.Context, name string, kind types.PatchType, da
 	if next.UID != f.node.UID {
 		return nil, apierrors.NewConflict(schema.GroupResource{Resource: "nodes"}, name, errors.New("uid"))
 	}
+	if f.dropsFeatures {
+		next.Status.DeclaredFeatures = nil
+	}
 	f.node = next
+	f.publishLocked()
 	return next.DeepCopy(), nil
+}
+
+// publishLocked gives the Node a new resource version, and sends it to the watch.
+func (f *fakeAPI) publishLocked() {
+	f.version++
+	f.node.ResourceVersion = strconv.Itoa(f.version)
+	if f.watch != nil {
+		f.watch.Modify(f.node.DeepCopy())
+	}
+}
+
+func (f *fakeAPI) List(context.Context, metav1.ListOptions) (*v1.NodeList, error) {
+	return nil, errors.New("this server only streams lists")
+}
+
+// Watch starts with the current Node, whichever version the client has.
+func (f *fakeAPI) Watch(_ context.Context, options metav1.ListOptions) (watch.Interface, error) {
+	leave, err := f.enter("watch " + options.FieldSelector)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	f.watch = watch.NewRaceFreeFake()
+	if f.node != nil {
+		f.watch.Add(f.node.DeepCopy())
+	}
+	f.watch.Action(watch.Bookmark, &v1.Node{ObjectMeta: metav1.ObjectMeta{
+		ResourceVersion: strconv.Itoa(f.version),
+		Annotations:     map[string]string{metav1.InitialEventsAnnotationKey: "true"},
+	}})
+	return f.watch, nil
 }
 
 func (f *fakeAPI) Eventf(_ apiruntime.Object, _, reason, _ string, _ ...any) {

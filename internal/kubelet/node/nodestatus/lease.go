@@ -13,33 +13,37 @@ import (
 )
 
 // renew renews the node's Lease every quarter of its duration until ctx is done. After a failure it
-// retries with backoff, and logs only the first one.
+// retries with backoff, and logs only the first one. A deleted Node gets no Lease, which the garbage
+// collector would delete again each time.
 func (r *Reporter) renew(ctx context.Context) {
 	var lease *coordinationv1.Lease // as last written; nil if it must be read first
-	failing := false
-	backoff := initialBackoff
-	for {
-		next, err := r.tryRenew(ctx, lease)
-		switch {
-		case ctx.Err() != nil:
+	failures := 0
+	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
+		delay = r.cfg.LeaseDuration / 4
+		if r.deleted.Load() {
+			lease = nil
+			continue
+		}
+
+		var err error
+		lease, err = r.tryRenew(ctx, lease)
+		if ctx.Err() != nil {
 			return
-		case err != nil && !failing:
-			failing = true
+		}
+		if err == nil {
+			if failures > 0 {
+				r.log.Info("node lease renewal recovered")
+			}
+			failures = 0
+			continue
+		}
+
+		failures++
+		if failures == 1 {
 			r.log.Warn("cannot renew node lease; will retry", "err", err)
-		case err == nil && failing:
-			failing = false
-			r.log.Info("node lease renewal recovered")
 		}
-		lease = next
-		delay := r.cfg.LeaseDuration / 4
-		if err != nil {
-			delay, backoff = backoff, min(2*backoff, maxBackoff)
-		} else {
-			backoff = initialBackoff
-		}
-		if !retry.Sleep(ctx, delay) {
-			return
-		}
+		r.watched.distrust()
+		delay = retry.JitteredBackoff(failures, initialBackoff, maxBackoff)
 	}
 }
 

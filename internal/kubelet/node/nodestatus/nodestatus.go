@@ -2,8 +2,8 @@
 //
 // The [Reporter] reads the runtime's status, the host's capacity and the node's pressure
 // conditions, and writes one Node and one Lease. One goroutine polls and reports while another
-// renews the Lease, so a hung runtime makes the node NotReady but never makes it appear dead. The
-// accessors are safe for concurrent use.
+// renews the Lease, so a hung runtime makes the node NotReady but never makes it appear dead. A third
+// goroutine watches the Node if Config.Watch is set. The accessors are safe for concurrent use.
 //
 //	start ─► poll the runtime ─► register ─► report Ready=False ─► … ─► Ready
 //	         ▲ every 0.2s until ready, then every 5s
@@ -20,6 +20,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
@@ -29,6 +30,9 @@ import (
 	apiruntime "k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // runtime is the container runtime. Calls return when their context is done.
@@ -79,6 +83,10 @@ type Registration struct {
 	// Never makes the Reporter wait for another party to create the Node, and leave its labels and
 	// annotations unchanged (registerNode: false).
 	Never bool
+	// Once leaves the Node deleted if it is deleted while the Reporter runs. A new Node would lack
+	// the cordon and the taints of the deleted one, and would attract pods to a host that is being
+	// retired.
+	Once bool
 	// Labels are added to the hostname, OS and architecture labels. An existing Node gets only
 	// those that ReconciledLabels selects.
 	Labels map[string]string
@@ -108,6 +116,10 @@ type Config struct {
 	Machine machine
 	Events  events
 	Log     *slog.Logger
+
+	// Watch, if not nil, follows the Node, so that a comparison costs no request. Otherwise each
+	// comparison reads the Node.
+	Watch listwatch.Client[*v1.NodeList]
 
 	Hostname    string // value of the hostname label; default: Node
 	Addresses   addresses
@@ -189,7 +201,13 @@ type Reporter struct {
 	log    *slog.Logger
 	jitter func() float64 // returns a value in [0, 1)
 
+	watched watchedNode
+	deleted atomic.Bool // the Node was deleted, and is not registered again
+
 	// The fields below are owned by Run's goroutine.
+	lastWrite      statusWrite
+	failures       int       // consecutive reports that have failed
+	retryAt        time.Time // the end of the backoff after those failures
 	reportedAt     time.Time
 	delay          time.Duration // jitter added to ReportFrequency for the next report
 	lastErr        string        // last report error; only changes are logged
@@ -226,6 +244,9 @@ func (r *Reporter) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { r.renew(ctx) })
+	if r.cfg.Watch != nil {
+		wg.Go(func() { r.watch(ctx) })
+	}
 	r.reportLoop(ctx)
 	return nil
 }
@@ -249,8 +270,10 @@ func (r *Reporter) reportLoop(ctx context.Context) {
 			triggered = true
 		case <-timer.C:
 		}
-		changed := r.pollRuntime(ctx)
-		if changed || triggered || r.readinessDiffers() || time.Since(comparedAt) >= r.cfg.StatusFrequency {
+		changed := r.pollRuntime(ctx) || r.readinessDiffers()
+		urgent := changed && !time.Now().Before(r.retryAt)
+		periodic := time.Since(comparedAt) >= r.cfg.StatusFrequency
+		if triggered || urgent || periodic {
 			wasReady = r.report(ctx) || wasReady // once ready, keep the slower period
 			comparedAt = time.Now()
 		}
@@ -265,17 +288,17 @@ func (r *Reporter) readinessDiffers() bool {
 
 // report updates the Node's status and returns whether the node is ready.
 func (r *Reporter) report(ctx context.Context) bool {
-	completeRefresh := r.beginRefresh()
+	refreshing, completeRefresh := r.beginRefresh()
+	if refreshing {
+		r.watched.distrust()
+	}
 	ready, err := r.tryReport(ctx)
 	if ctx.Err() != nil {
 		return false
 	}
 	completeRefresh()
-	text := ""
-	if err != nil {
-		text = err.Error()
-	}
-	if text != r.lastErr {
+	r.scheduleRetry(err)
+	if text := textOf(err); text != r.lastErr {
 		r.lastErr = text
 		if err != nil {
 			r.log.Warn("cannot report node status; will retry", "err", err)
@@ -293,19 +316,33 @@ func (r *Reporter) report(ctx context.Context) bool {
 	return ready
 }
 
+// scheduleRetry records the outcome of a report. A change that the API does not accept would
+// otherwise be sent again at every poll of the runtime.
+func (r *Reporter) scheduleRetry(err error) {
+	if err == nil {
+		r.failures = 0
+		r.retryAt = time.Time{}
+		return
+	}
+	r.failures++
+	r.retryAt = time.Now().Add(retry.JitteredBackoff(r.failures, r.cfg.StartPeriod, 2*r.cfg.StatusFrequency))
+}
+
 func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	callCtx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
 	if r.cfg.Local {
 		return r.reportLocally(callCtx), nil
 	}
-	// As upstream, read from the API server's cache.
-	node, err := r.cfg.Nodes.Get(callCtx, r.cfg.Node, metav1.GetOptions{ResourceVersion: "0"})
-	if isNotFound(err) && !r.cfg.Registration.Never {
-		r.log.Warn("Node object was deleted; registering again")
-		return false, r.tryRegister(callCtx)
-	} else if err != nil {
+	node, err := r.getNode(callCtx)
+	if apierrors.IsNotFound(err) {
+		return false, r.handleDeletion(callCtx)
+	}
+	if err != nil {
 		return false, fmt.Errorf("get node: %w", err)
+	}
+	if r.deleted.Swap(false) {
+		r.adopted = true // another client has created the Node again
 	}
 	r.syncPodCIDR(callCtx, node)
 	ready, err := r.write(callCtx, node)
@@ -313,6 +350,7 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 		r.setWriteErr(err)
 	}
 	if err != nil {
+		r.watched.distrust()
 		// The API responds but rejects writes. That does not keep the node from running pods.
 		r.setNode(node)
 		return r.notReady(nil) == nil, err
@@ -330,7 +368,7 @@ func (r *Reporter) write(ctx context.Context, node *v1.Node) (ready bool, err er
 	}
 	desired := node.DeepCopy()
 	reasons := r.fill(ctx, desired)
-	changed := !sameStatus(&node.Status, &desired.Status)
+	changed := !sameStatus(&node.Status, &desired.Status) && !r.lastWrite.repeats(node, desired)
 	if !changed && time.Since(r.reportedAt) < r.cfg.ReportFrequency+r.delay {
 		r.setNode(node)
 		return isReady(node), nil
@@ -343,6 +381,8 @@ func (r *Reporter) write(ctx context.Context, node *v1.Node) (ready bool, err er
 	if err != nil {
 		return false, fmt.Errorf("patch node status: %w", err)
 	}
+	r.lastWrite = statusWrite{sent: &desired.Status, stored: &node.Status}
+
 	// Many nodes may change or start at once, so jitter the next report by up to half a period.
 	// Later reports are regular.
 	spread := changed || r.reportedAt.IsZero()
@@ -422,7 +462,7 @@ func (r *Reporter) fill(ctx context.Context, node *v1.Node) []string {
 	r.mu.Lock()
 	seen := r.mu.runtimeState
 	r.mu.Unlock()
-	f := facts{now: metav1.Now(), pressure: r.cfg.Pressure(), inUse: r.cfg.VolumesInUse()}
+	f := facts{now: metav1.Now().Rfc3339Copy(), pressure: r.cfg.Pressure(), inUse: r.cfg.VolumesInUse()}
 	has, info, errMachine := r.cfg.Machine.Machine()
 	if errMachine != nil {
 		errMachine = fmt.Errorf("read host info: %w", errMachine)

@@ -3,6 +3,7 @@ package nodestatus
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -16,11 +17,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// The backoff between registration attempts, as upstream.
+// The bounds of the backoff between attempts to register and to renew the Lease. With jitter, the
+// longest delay is on average upstream's 7 s.
 const (
-	initialBackoff = 100 * time.Millisecond
-	maxBackoff     = 7 * time.Second
+	initialBackoff = 200 * time.Millisecond
+	maxBackoff     = 10 * time.Second
 )
+
+// errDeleted is the error of each report while the Node is deleted.
+var errDeleted = errors.New("the Node was deleted; restart the kubelet to register it again")
 
 // register retries until the Node exists in the API. It keeps polling the runtime meanwhile,
 // because pods that are already known may start before registration.
@@ -34,7 +39,7 @@ func (r *Reporter) register(ctx context.Context) error {
 			r.pollRuntime(pollCtx)
 		}
 	})
-	for backoff, failed := initialBackoff, false; ; backoff = min(2*backoff, maxBackoff) {
+	for attempt := 1; ; attempt++ {
 		callCtx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 		err := r.tryRegister(callCtx)
 		cancel()
@@ -45,11 +50,10 @@ func (r *Reporter) register(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if !failed {
+		if attempt == 1 {
 			r.log.Warn("cannot register node; will retry", "err", err)
-			failed = true
 		}
-		if !retry.Sleep(ctx, backoff) {
+		if !retry.Sleep(ctx, retry.JitteredBackoff(attempt, initialBackoff, maxBackoff)) {
 			return ctx.Err()
 		}
 	}
@@ -87,6 +91,30 @@ func (r *Reporter) tryRegister(ctx context.Context) error {
 	r.setNode(created)
 	r.emitEvents(created, reasons)
 	return nil
+}
+
+// handleDeletion reacts to a Node that the API server's cache lacks. It returns nil if the Node
+// exists afterwards.
+func (r *Reporter) handleDeletion(ctx context.Context) error {
+	if !r.cfg.Registration.Never && !r.cfg.Registration.Once {
+		r.log.Warn("Node object was deleted; registering again")
+		return r.tryRegister(ctx)
+	}
+	if !r.deleted.Load() {
+		// The cache may be older than a Node that has just been created.
+		_, err := r.cfg.Nodes.Get(ctx, r.cfg.Node, metav1.GetOptions{})
+		if err == nil {
+			return nil
+		}
+		if !apierrors.IsNotFound(err) {
+			return fmt.Errorf("get node: %w", err)
+		}
+		r.deleted.Store(true)
+	}
+	if r.cfg.Registration.Never {
+		return errors.New("the Node was deleted, and must be registered externally (registerNode: false)")
+	}
+	return errDeleted
 }
 
 // newNode returns the Node to create, without a status.
@@ -179,5 +207,3 @@ func changedEntries(have, want map[string]string) map[string]*string {
 	}
 	return missing
 }
-
-func isNotFound(err error) bool { return apierrors.IsNotFound(err) }

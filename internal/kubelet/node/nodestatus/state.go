@@ -85,8 +85,8 @@ func (s *State) HostIPs() []string {
 	return HostIPs(s.mu.found)
 }
 
-// LastContact returns when the API last responded about the Node, or the zero time. The Reporter
-// queries it every few seconds.
+// LastContact returns when the API last responded about the Node, or the zero time. It advances
+// every few seconds while the API is reachable.
 func (s *State) LastContact() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,13 +117,14 @@ func (s *State) Refresh() <-chan struct{} {
 // Refreshed signals, to one receiver, that a channel returned by Refresh was closed.
 func (s *State) Refreshed() <-chan struct{} { return s.refreshed }
 
-// beginRefresh returns a function that completes the calls to Refresh made so far.
-func (s *State) beginRefresh() (complete func()) {
+// beginRefresh reports whether calls to Refresh are pending, and returns a function that completes
+// them.
+func (s *State) beginRefresh() (pending bool, complete func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	done := s.mu.refresh
 	s.mu.refresh = nil
-	return func() {
+	return done != nil, func() {
 		if done != nil {
 			close(done)
 			s.refreshed.Notify()

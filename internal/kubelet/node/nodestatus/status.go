@@ -244,6 +244,15 @@ func sameStatus(a, b *v1.NodeStatus) bool {
 	return equality.Semantic.DeepEqual(a, b)
 }
 
+// A statusWrite is a status that was sent, and the status that the API server stored as a result.
+// They differ if the server drops fields that it does not know, or if a webhook changes them.
+type statusWrite struct{ sent, stored *v1.NodeStatus }
+
+// repeats reports whether writing desired over node would repeat w, and so would change nothing.
+func (w statusWrite) repeats(node, desired *v1.Node) bool {
+	return w.sent != nil && sameStatus(w.sent, &desired.Status) && sameStatus(w.stored, &node.Status)
+}
+
 // statusPatch returns the patch from node's status to desired's, conditional on node's UID.
 //
 // The API merges addresses by type and so cannot patch two of the same type. Changed addresses are

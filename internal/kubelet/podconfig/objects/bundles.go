@@ -35,9 +35,9 @@ func (s *Store) TrustBundles(ctx context.Context) (*certificatesv1.ClusterTrustB
 func bundlesClient(typed kubeapi.ClusterTrustBundles) client {
 	source := listwatch.Typed[object](typed)
 	return client{
-		get: func(ctx context.Context) (runtime.Object, error) {
+		get: func(ctx context.Context, options metav1.GetOptions) (runtime.Object, error) {
 			var items []object
-			if _, err := source.List(ctx, metav1.ListOptions{}, func(o object) { items = append(items, o) }); err != nil {
+			if _, err := source.List(ctx, metav1.ListOptions{ResourceVersion: options.ResourceVersion}, func(o object) { items = append(items, o) }); err != nil {
 				return nil, err
 			}
 			return bundles(items), nil

@@ -15,7 +15,7 @@ import (
 
 // A client reads and watches one object.
 type client struct {
-	get      func(context.Context) (runtime.Object, error)
+	get      func(context.Context, metav1.GetOptions) (runtime.Object, error)
 	source   listwatch.Source[object]
 	selector string
 }
@@ -52,8 +52,8 @@ func clientOf[T runtime.Object, L interface {
 	metav1.ListInterface
 }](typed kubeapi.Resource[T, L], name string) client {
 	return client{
-		get: func(ctx context.Context) (runtime.Object, error) {
-			return typed.Get(ctx, name, metav1.GetOptions{})
+		get: func(ctx context.Context, options metav1.GetOptions) (runtime.Object, error) {
+			return typed.Get(ctx, name, options)
 		},
 		source: listwatch.Typed[object](typed),
 		// The node authorizer allows list and watch only by name.

@@ -159,7 +159,7 @@ func (s *Store) direct(ctx context.Context, ref podvolumes.Ref) (runtime.Object,
 		ctx, cancel = context.WithTimeout(ctx, s.cfg.Timeout)
 		defer cancel()
 	}
-	object, err := s.client(ref).get(ctx)
+	object, err := s.client(ref).get(ctx, metav1.GetOptions{})
 	if err == nil {
 		return object, nil
 	}

@@ -3,8 +3,9 @@
 // Each referenced ConfigMap, Secret, claim, PersistentVolume, RuntimeClass and CSIDriver is watched
 // by name from Hold to Release, once however many pods use it. Reading a held object costs no
 // request, and returns the last seen version while the API server is unreachable. Immutable objects
-// are not watched after the first read, and Config.Strategy can replace the watches of ConfigMaps
-// and Secrets with polling. Service account tokens are cached and renewed. Services, which pods see
+// are not watched, but read again for each new holder. Config.Strategy can replace the watches of
+// ConfigMaps and Secrets with polling, and Config.PollClaims those of claims and PersistentVolumes.
+// Service account tokens are cached and renewed. Services, which pods see
 // as environment variables, share one watch that starts at the first read.
 //
 // If the API server has not responded since startup, reads fall back to Config.Checkpoint.
@@ -30,6 +31,7 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
@@ -47,9 +49,6 @@ type Config struct {
 	// Age returns the TTL of objects that are not watched. It must be safe for concurrent use. The
 	// default is one minute.
 	Age func() time.Duration
-	// Poll is the poll interval for objects that the node may get but not watch, such as claims
-	// under the node authorizer. The default is 5 s.
-	Poll time.Duration
 	// PollClaims polls claims and PersistentVolumes without trying to watch them. If false, the
 	// Store falls back to polling each time a list is forbidden.
 	PollClaims bool
@@ -64,9 +63,9 @@ type Config struct {
 	// Certificates issues pod certificates. Optional.
 	Certificates certificates
 
-	// MaxRetry is the maximum backoff between attempts to reach the API server. The default is 10
-	// s.
-	MaxRetry time.Duration
+	// Backoff is the delay between attempts to reach the API server. The default is
+	// listwatch.QuickBackoff.
+	Backoff listwatch.Backoff
 }
 
 func (c Config) withDefaults() Config {
@@ -74,8 +73,9 @@ func (c Config) withDefaults() Config {
 	if c.Age == nil {
 		c.Age = func() time.Duration { return time.Minute }
 	}
-	c.Poll = cmp.Or(c.Poll, 5*time.Second)
-	c.MaxRetry = cmp.Or(c.MaxRetry, 10*time.Second)
+	if c.Backoff == nil {
+		c.Backoff = listwatch.QuickBackoff
+	}
 	c.Timeout = cmp.Or(c.Timeout, 2*time.Second)
 	return c
 }
@@ -100,7 +100,7 @@ type Store struct {
 type entry struct {
 	ref   podvolumes.Ref
 	stop  chan struct{} // closed when the last holder releases the object
-	again notify.Signal // requests an immediate reread; ignored by watches
+	again notify.Signal // ends the wait for the next request; ignored by a running watch
 
 	known       chan struct{} // closed at the first response or error to a request sent after requestedAt
 	requestedAt time.Time     // when the entry was created or last invalidated
@@ -152,7 +152,7 @@ func (s *Store) Run(ctx context.Context) error {
 			watches.Go(func() { s.watch(ctx, e) })
 		}
 		if s.services.begin() {
-			watches.Go(func() { s.services.watch(ctx, s.cfg.Client, s.cfg.MaxRetry) })
+			watches.Go(func() { s.services.watch(ctx, s.cfg.Client, s.cfg.Backoff) })
 		}
 		select {
 		case <-ctx.Done():
@@ -232,8 +232,11 @@ func (s *Store) holdLocked(uid types.UID, ref podvolumes.Ref) {
 		s.mu.entries[ref] = e
 		s.mu.pending = append(s.mu.pending, e)
 		s.wake.Notify()
-	} else if s.rereads(ref) && !immutable(e.object) {
+	} else if s.rereads(ref) || s.polls(ref) || immutable(e.object) {
+		// No watch reports that the object was changed, or deleted and created again.
 		e.invalidateLocked()
+	} else if e.outage != nil {
+		e.again.Notify() // the new pod should not wait for the end of a long backoff
 	}
 	e.holders[uid] = true
 }
@@ -256,8 +259,9 @@ func (s *Store) dropLocked(uid types.UID, ref podvolumes.Ref) {
 	}
 }
 
-// update stores an object from the API server and notifies its holders if it has changed.
-func (s *Store) update(e *entry, object runtime.Object) {
+// update stores an object from the API server. If the object has changed, update notifies its
+// holders and returns true.
+func (s *Store) update(e *entry, object runtime.Object) (changed bool) {
 	if object != nil {
 		if accessor, err := meta.Accessor(object); err == nil {
 			accessor.SetManagedFields(nil) // unused, and about half of the object's size
@@ -271,21 +275,31 @@ func (s *Store) update(e *entry, object runtime.Object) {
 	if isNew {
 		s.notifyHolders(e)
 	}
+	return isNew
 }
 
-// recordError records a failed request. The cached object is retained.
-func (s *Store) recordError(e *entry, err error) {
+// recordError records a failed request, and reports whether it begins an outage. The cached object
+// is retained, and readers that wait for a newer version get the cached one.
+func (s *Store) recordError(e *entry, err error) (first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e.outage == nil {
+	first = e.outage == nil
+	if first {
 		e.failing = time.Now()
 	}
 	e.outage = err
-	if e.synced {
-		return
+	if !e.synced {
+		e.err = err
 	}
-	e.err = err
 	s.markKnownLocked(e)
+	return first
+}
+
+// recordRecovery records that a watch has resumed.
+func (s *Store) recordRecovery(e *entry) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e.outage = nil
 }
 
 // markKnownLocked unblocks the entry's readers, unless the request was sent too early.

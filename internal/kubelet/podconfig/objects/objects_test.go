@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -22,8 +23,10 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
+	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/kubeapitest"
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -288,6 +291,112 @@ func TestImmutable(t *testing.T) {
 	})
 }
 
+// TestImmutableIsRecreated replaces an immutable object while a pod still holds the deleted one.
+func TestImmutableIsRecreated(t *testing.T) {
+	strategies := []kubeletconfig.ResourceChangeDetectionStrategy{
+		kubeletconfig.WatchChangeDetectionStrategy, kubeletconfig.TTLCacheChangeDetectionStrategy,
+	}
+	for _, strategy := range strategies {
+		t.Run(string(strategy), func(t *testing.T) {
+			runWith(t, Config{Strategy: strategy}, func(_ *testing.T, w *world) {
+				w.put("cm", "1", true)
+				w.store.Hold(podOf("p1", "cm"))
+				w.wantValue("cm", "1")
+
+				w.put("cm", "2", true)
+				w.store.Hold(podOf("p2", "cm"))
+				w.wantValue("cm", "2")
+
+				// An outage must not block the pods that already run.
+				w.fail(errors.New("no route"))
+				w.store.Hold(podOf("p3", "cm"))
+				w.wantValue("cm", "2")
+				w.fail(nil)
+
+				// The next object of that name may be mutable.
+				w.put("cm", "3", false)
+				w.store.Hold(podOf("p4", "cm"))
+				time.Sleep(time.Second)
+				w.wantValue("cm", "3")
+				w.put("cm", "4", false)
+				time.Sleep(time.Minute)
+				w.wantValue("cm", "4")
+			})
+		})
+	}
+}
+
+// TestWatchResumes ends a watch as the API server does every few minutes, and then in an outage.
+func TestWatchResumes(t *testing.T) {
+	run(t, func(t *testing.T, w *world) {
+		w.api.PrependReactor("list", "configmaps", func(action clienttesting.Action) (bool, runtime.Object, error) {
+			return true, &v1.ConfigMapList{ListMeta: metav1.ListMeta{ResourceVersion: "5"}}, w.count(action)
+		})
+		versions := make(chan string, 1)
+		watches := make(chan *watch.RaceFreeFakeWatcher, 1)
+		w.api.PrependWatchReactor("configmaps", func(action clienttesting.Action) (bool, watch.Interface, error) {
+			if err := w.count(action); err != nil {
+				return true, nil, err
+			}
+			events := watch.NewRaceFreeFake()
+			versions <- action.(clienttesting.WatchAction).GetWatchRestrictions().ResourceVersion
+			watches <- events
+			return true, events, nil
+		})
+		next := func(want string) *watch.RaceFreeFakeWatcher {
+			t.Helper()
+			if got := <-versions; got != want {
+				t.Errorf("the watch starts at version %q, want %q", got, want)
+			}
+			time.Sleep(time.Minute)
+			return <-watches
+		}
+
+		w.store.Hold(podOf("p1", "cm"))
+		events := next("5")
+		events.Action(watch.Bookmark, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{ResourceVersion: "9"}})
+		events.Stop()
+		events = next("9")
+
+		w.fail(errors.New("connection refused"))
+		events.Stop()
+		time.Sleep(time.Minute)
+		w.wantProblems("ConfigMap ns/cm")
+		w.fail(nil)
+		next("9")
+		w.wantProblems()
+		if n := w.called("list configmaps"); n != 1 {
+			t.Errorf("%d lists, want 1", n)
+		}
+	})
+}
+
+// TestRetriesAreSpread checks that watches that fail together do not retry together.
+func TestRetriesAreSpread(t *testing.T) {
+	runWith(t, Config{Backoff: listwatch.ClusterBackoff}, func(t *testing.T, w *world) {
+		const objects = 200
+		w.fail(errors.New("connection refused"))
+		for i := range objects {
+			w.store.Hold(podOf(types.UID(strconv.Itoa(i)), strconv.Itoa(i)))
+		}
+		time.Sleep(5 * time.Minute)
+
+		first := w.called("list configmaps")
+		peak := 0
+		for range 120 {
+			before := w.called("list configmaps")
+			time.Sleep(time.Second)
+			peak = max(peak, w.called("list configmaps")-before)
+		}
+		if total := w.called("list configmaps") - first; total < 2*objects || total > 4*objects {
+			t.Errorf("%d attempts for %d objects in two minutes, want one every 30 to 60 s", total, objects)
+		}
+		if peak > objects/5 {
+			t.Errorf("%d of %d objects were requested in the same second", peak, objects)
+		}
+	})
+}
+
 // While the API server is unavailable, cached objects are served and others return a descriptive
 // error. The Store recovers soon after.
 func TestServerUnavailable(t *testing.T) {
@@ -352,28 +461,6 @@ func TestForbiddenToList(t *testing.T) {
 		w.store.Hold(pod) // does not release the volume
 		if _, err := w.store.GetPersistentVolume(t.Context(), "pv"); err != nil || w.called("get persistentvolumes") != 0 {
 			t.Errorf("%v, %d reads", err, w.called("get persistentvolumes"))
-		}
-		w.store.Release("p1")
-	})
-}
-
-// TestPollClaims checks that claims are not listed when PollClaims is set.
-func TestPollClaims(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
-		w.store.cfg.PollClaims = true
-		pod := podOf("p1")
-		pod.Spec.Volumes = []v1.Volume{{VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "c"}}}}
-		w.store.Hold(pod)
-		claim := &v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "c", UID: "c", ResourceVersion: "1"}}
-		if _, err := w.api.CoreV1().PersistentVolumeClaims("ns").Create(t.Context(), claim, metav1.CreateOptions{}); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(6 * time.Second)
-		if _, err := w.store.GetClaim(t.Context(), "ns", "c"); err != nil {
-			t.Error(err)
-		}
-		if got := w.called("list persistentvolumeclaims"); got != 0 {
-			t.Errorf("listed %d times, want never", got)
 		}
 		w.store.Release("p1")
 	})

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
@@ -34,42 +36,65 @@ func (e *entry) invalidateLocked() {
 	e.again.Notify()
 }
 
-// syncEntry rereads, polls or watches an object, depending on its kind. It returns nil when it
-// should be called again.
-func (s *Store) syncEntry(ctx context.Context, e *entry) error {
-	switch {
-	case s.rereads(e.ref):
-		return s.reread(ctx, e)
-	case s.cfg.PollClaims && (e.ref.Kind == podvolumes.RefClaim || e.ref.Kind == podvolumes.RefPersistentVolume):
-		return s.poll(ctx, e)
+// beginRead records that a request is about to be sent, whose response is new enough for all
+// current holders. It reports whether readers are waiting for that response.
+func (s *Store) beginRead(e *entry) (awaited bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e.fresh = true
+	select {
+	case <-e.again:
 	default:
-		return s.follow(ctx, e)
 	}
+	select {
+	case <-e.known:
+		return false
+	default:
+		return true
+	}
+}
+
+// invalidated reports whether an entry needs a newer response than that to the request in flight.
+func (s *Store) invalidated(e *entry) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !e.fresh
+}
+
+// sleep waits for d, or until another request is needed or ctx is done.
+func (e *entry) sleep(ctx context.Context, d time.Duration) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+	case <-timer.C:
+	case <-e.again:
+	}
+}
+
+// read gets the current version of an object, which is nil if the object does not exist.
+func (s *Store) read(ctx context.Context, ref podvolumes.Ref) (runtime.Object, error) {
+	object, err := s.client(ref).get(ctx, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", ref, err)
+	}
+	return object, nil
 }
 
 // reread reads an object once and waits until it expires or is invalidated.
 func (s *Store) reread(ctx context.Context, e *entry) error {
-	s.mu.Lock()
-	e.fresh = true
-	s.mu.Unlock()
-	object, err := s.client(e.ref).get(ctx)
-	switch {
-	case apierrors.IsNotFound(err):
-		s.update(e, nil)
-	case err != nil:
-		return fmt.Errorf("read %s: %w", e.ref, err)
-	default:
-		s.update(e, object)
-		if immutable(object) {
-			return errImmutable
-		}
+	s.beginRead(e)
+	object, err := s.read(ctx, e.ref)
+	if err != nil {
+		return err
 	}
-	old := time.NewTimer(s.cfg.Age())
-	defer old.Stop()
-	select {
-	case <-ctx.Done():
-	case <-old.C:
-	case <-e.again:
+	s.update(e, object)
+	if immutable(object) {
+		return errAwaitHolder
 	}
+	e.sleep(ctx, s.cfg.Age())
 	return nil
 }

@@ -129,7 +129,7 @@ func TestGetStrategy(t *testing.T) {
 	})
 }
 
-// TestImmutableIsReadOnce covers every strategy.
+// TestImmutableIsReadOnce checks that an immutable object does not expire.
 func TestImmutableIsReadOnce(t *testing.T) {
 	runWith(t, Config{Strategy: kubeletconfig.TTLCacheChangeDetectionStrategy}, func(_ *testing.T, w *world) {
 		w.put("cm", "1", true)
@@ -137,7 +137,6 @@ func TestImmutableIsReadOnce(t *testing.T) {
 		w.wantValue("cm", "1")
 		gets := w.called("get configmaps")
 		time.Sleep(time.Hour)
-		w.store.Hold(podOf("p2", "cm"))
 		w.wantValue("cm", "1")
 		w.wantGets(&gets, 0)
 	})

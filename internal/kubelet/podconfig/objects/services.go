@@ -18,11 +18,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // servicesTimeout is how long a reader waits for the first response.
 const servicesTimeout = 5 * time.Second
+
+// withClusterIP selects the services that have environment variables, which headless ones lack.
+const withClusterIP = "spec.clusterIP!=" + v1.ClusterIPNone
 
 var errNoServices = errors.New("the API server has not responded yet")
 
@@ -171,7 +173,7 @@ func (s *services) problems() []health.Problem {
 }
 
 // watch follows the services until ctx is done.
-func (s *services) watch(ctx context.Context, client *kubeapi.Client, maxBackoff time.Duration) {
+func (s *services) watch(ctx context.Context, client *kubeapi.Client, backoff listwatch.Backoff) {
 	// The store fails only for an object without metadata.
 	change := func(apply func(any) error) func(*v1.Service) {
 		return func(service *v1.Service) {
@@ -181,9 +183,10 @@ func (s *services) watch(ctx context.Context, client *kubeapi.Client, maxBackoff
 	}
 	listwatch.New(listwatch.Config[*v1.Service]{
 		Source:         listwatch.Typed[*v1.Service](client.Services(metav1.NamespaceAll)),
+		FieldSelector:  withClusterIP,
 		Stream:         !client.NoWatchList,
 		StaleFirstList: true,
-		Backoff:        func(failures int, _ error) time.Duration { return retry.Backoff(failures, firstRetry, maxBackoff) },
+		Backoff:        backoff,
 		Report: func(err error) {
 			if err != nil {
 				s.recordResult(fmt.Errorf("watch services: %w", err))

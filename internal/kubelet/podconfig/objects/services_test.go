@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/kubeapitest"
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 )
 
 func (w *world) makeService(namespace, name string) {
@@ -106,7 +107,7 @@ func TestServicesRefused(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		s, began := newServices(slog.New(slog.DiscardHandler)), time.Now()
-		s.watch(ctx, kubeapitest.Client(set), time.Second)
+		s.watch(ctx, kubeapitest.Client(set), listwatch.QuickBackoff)
 		if took := time.Since(began); took != time.Minute {
 			t.Errorf("the watch ended after %v, want a minute", took)
 		}

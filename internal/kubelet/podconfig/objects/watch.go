@@ -10,20 +10,28 @@ import (
 	certificatesv1 "k8s.io/api/certificates/v1"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// firstRetry is the initial backoff. It doubles up to Config.MaxRetry.
-const firstRetry = 200 * time.Millisecond
+// stableAfter is how long an attempt must last for its failure to count as the first of a series.
+const stableAfter = time.Minute
 
-// errImmutable stops the watch of an immutable object.
-var errImmutable = errors.New("immutable")
+// errAwaitHolder ends an attempt after which no request is needed until the entry is invalidated.
+var errAwaitHolder = errors.New("the object is read again for its next holder")
+
+// A tracker keeps one entry current. Only the entry's goroutine uses it.
+type tracker struct {
+	store *Store
+	entry *entry
+
+	loop      *listwatch.Loop[object] // remembers the version from which to resume; nil forces a list
+	stopWatch context.CancelCauseFunc // ends the running watch
+	sameReads int                     // consecutive polls that returned the same version
+}
 
 // watch keeps one entry current until it is released or ctx is done, by list and watch or by
 // repeated reads.
@@ -37,69 +45,128 @@ func (s *Store) watch(ctx context.Context, e *entry) {
 	if dropped {
 		return
 	}
-	log := s.cfg.Log.With("object", e.ref.String())
-	backoff, failing := firstRetry, false
-	for ctx.Err() == nil {
-		err := s.syncEntry(ctx, e)
+
+	t := &tracker{store: s, entry: e}
+	failures := 0
+	for {
+		began := time.Now()
+		err := t.sync(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		if err == nil || time.Since(began) > stableAfter {
+			failures = 0
+		}
 		switch {
-		case errors.Is(err, errImmutable), ctx.Err() != nil:
-			return
-		case err == nil: // the server closed the watch, as it does every few minutes
-			backoff, failing = firstRetry, false
-			continue
-		case apierrors.IsForbidden(err) && s.poll(ctx, e) == nil:
-			backoff, failing = firstRetry, false
-			continue
+		case err == nil:
+		case errors.Is(err, errAwaitHolder):
+			failures = 0
+			t.awaitHolder(ctx)
+		default:
+			failures++
+			t.backOff(ctx, failures, err)
 		}
-		s.recordError(e, err)
-		if !failing {
-			failing = true
-			log.Warn("cannot watch object; using the cached version", "err", err)
-		}
-		if !retry.Sleep(ctx, backoff) {
+		if ctx.Err() != nil {
 			return
 		}
-		backoff = min(2*backoff, s.cfg.MaxRetry)
 	}
 }
 
-// follow lists and watches the object. It returns nil if the watch ended normally.
-func (s *Store) follow(ctx context.Context, e *entry) error {
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	update := func(found runtime.Object) {
-		s.update(e, found)
-		if immutable(found) {
-			stop(errImmutable)
-		}
+// sync rereads, polls or watches the object, depending on its kind. It returns nil when it should
+// be called again at once.
+func (t *tracker) sync(ctx context.Context) error {
+	switch ref := t.entry.ref; {
+	case t.store.rereads(ref):
+		return t.store.reread(ctx, t.entry)
+	case t.store.polls(ref):
+		return t.poll(ctx)
 	}
-	apply := func(what watch.EventType) func(object) {
-		return func(o object) {
-			switch bundle, isBundle := o.(*certificatesv1.ClusterTrustBundle); {
-			case isBundle:
-				s.bundleEvent(e, what, bundle)
-			case o.GetName() != e.ref.Name:
-			case what == watch.Deleted:
-				update(nil)
-			default:
-				update(o)
-			}
-		}
+	err := t.follow(ctx)
+	if !apierrors.IsForbidden(err) {
+		return err
 	}
-	c := s.client(e.ref)
-	err := listwatch.New(listwatch.Config[object]{
-		Source:        c.source,
-		FieldSelector: c.selector,
-		Sink: &listwatch.Funcs[object]{
-			OnReplace: func(items []object) { update(pick(e.ref, items)) },
-			OnPut:     apply(watch.Modified),
-			OnDelete:  apply(watch.Deleted),
-		},
-	}).Sync(ctx)
-	if err != nil {
-		return fmt.Errorf("watch %s: %w", e.ref, cmp.Or(context.Cause(ctx), err))
+	// The node may be allowed to get an object that it may not list.
+	if errPoll := t.poll(ctx); errPoll != nil {
+		return err
 	}
 	return nil
+}
+
+// awaitHolder waits until the entry is invalidated or ctx is done.
+func (t *tracker) awaitHolder(ctx context.Context) {
+	t.loop = nil
+	select {
+	case <-t.entry.again:
+	case <-ctx.Done():
+	}
+}
+
+// backOff records a failure and waits for the next attempt.
+func (t *tracker) backOff(ctx context.Context, failures int, err error) {
+	if t.store.recordError(t.entry, err) {
+		t.store.cfg.Log.Warn("cannot watch object; using the cached version", "object", t.entry.ref.String(), "err", err)
+	}
+	backoff := t.store.cfg.Backoff
+	if apierrors.IsForbidden(err) {
+		// The node authorizer forbids reading the objects of a new pod until it has seen that pod.
+		backoff = listwatch.QuickBackoff
+	}
+	t.entry.sleep(ctx, backoff(failures, err))
+}
+
+// follow watches the object, from the version that the previous watch reached if there was one. It
+// returns nil if the server ended the watch, as it does every few minutes.
+func (t *tracker) follow(ctx context.Context) error {
+	t.store.beginRead(t.entry)
+	if t.loop == nil {
+		t.loop = t.newLoop()
+	}
+	ctx, t.stopWatch = context.WithCancelCause(ctx)
+	defer t.stopWatch(nil)
+	err := t.loop.Sync(ctx)
+	if err = cmp.Or(context.Cause(ctx), err); err != nil {
+		return fmt.Errorf("watch %s: %w", t.entry.ref, err)
+	}
+	return nil
+}
+
+func (t *tracker) newLoop() *listwatch.Loop[object] {
+	c := t.store.client(t.entry.ref)
+	return listwatch.New(listwatch.Config[object]{
+		Source:        c.source,
+		FieldSelector: c.selector,
+		Stream:        !t.store.cfg.Client.NoWatchList,
+		Report:        func(error) { t.store.recordRecovery(t.entry) }, // Sync reports only successes
+		Sink: &listwatch.Funcs[object]{
+			OnReplace: func(items []object) { t.update(pick(t.entry.ref, items)) },
+			OnPut:     func(o object) { t.handleEvent(watch.Modified, o) },
+			OnDelete:  func(o object) { t.handleEvent(watch.Deleted, o) },
+		},
+	})
+}
+
+func (t *tracker) handleEvent(what watch.EventType, o object) {
+	if bundle, ok := o.(*certificatesv1.ClusterTrustBundle); ok {
+		t.store.bundleEvent(t.entry, what, bundle)
+		return
+	}
+	if o.GetName() != t.entry.ref.Name {
+		return
+	}
+	if what == watch.Deleted {
+		t.update(nil)
+		return
+	}
+	t.update(o)
+}
+
+// update stores a version from the watch. It ends the watch if the object is immutable, or if a
+// new holder needs a newer response.
+func (t *tracker) update(found runtime.Object) {
+	t.store.update(t.entry, found)
+	if immutable(found) || t.store.invalidated(t.entry) {
+		t.stopWatch(errAwaitHolder)
+	}
 }
 
 // pick returns the entry's object from a list, or nil if it is absent.
@@ -115,28 +182,17 @@ func pick(ref podvolumes.Ref, items []object) runtime.Object {
 	return nil
 }
 
-// poll gets an object that the node may not list, then sleeps for the poll interval.
-func (s *Store) poll(ctx context.Context, e *entry) error {
-	object, err := s.client(e.ref).get(ctx)
-	if apierrors.IsNotFound(err) {
-		object, err = nil, nil
-	}
-	if err != nil {
-		return err
-	}
-	s.update(e, object)
-	retry.Sleep(ctx, s.cfg.Poll)
-	return nil
-}
-
 // sameVersion reports whether a and b are the same version of an object.
 func sameVersion(a, b runtime.Object) bool {
 	if a == nil || b == nil {
 		return a == nil && b == nil
 	}
-	one, err1 := meta.Accessor(a)
-	two, err2 := meta.Accessor(b)
-	return errors.Join(err1, err2) == nil && one.GetUID() == two.GetUID() && one.GetResourceVersion() == two.GetResourceVersion() && one.GetResourceVersion() != ""
+	one, isObject := a.(object)
+	two, isOtherObject := b.(object)
+	if !isObject || !isOtherObject || one.GetResourceVersion() == "" {
+		return false
+	}
+	return one.GetUID() == two.GetUID() && one.GetResourceVersion() == two.GetResourceVersion()
 }
 
 func immutable(object runtime.Object) bool {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -31,6 +32,8 @@ type fakeAPI struct {
 	delay   time.Duration
 	flying  int
 	most    int // calls in flight at once
+
+	dropsQOS bool // stands for a field that an older API server does not know
 }
 
 func newFakeAPI(t *testing.T, pods ...*v1.Pod) *fakeAPI {
@@ -147,6 +150,12 @@ func (f *fakePods) Patch(ctx context.Context, name string, kind types.PatchType,
 	var patched v1.Pod
 	if err := json.Unmarshal(merged, &patched); err != nil {
 		return nil, err
+	}
+	if f.dropsQOS {
+		patched.Status.QOSClass = ""
+		if equality.Semantic.DeepEqual(&patched, p) {
+			return p.DeepCopy(), nil // a write that changes nothing gets no new version
+		}
 	}
 	return f.putLocked(&patched), nil
 }

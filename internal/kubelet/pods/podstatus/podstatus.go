@@ -122,6 +122,9 @@ type entry struct {
 	deleted  bool // the Manager has deleted the pod from the API
 	withheld bool // a terminal phase was withheld because containers may be running
 
+	// futile is the last patch, if it changed nothing because the API server drops its fields.
+	futile []byte
+
 	dirty    bool // status may differ from the API's
 	sending  bool // a request is in flight
 	failures int

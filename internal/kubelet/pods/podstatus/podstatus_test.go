@@ -304,3 +304,23 @@ func TestResizeInAPI(t *testing.T) {
 		report(false, false)
 	})
 }
+
+// TestDroppedFieldIsNotResent checks that other clients' changes to a pod do not each cause a patch
+// of a field that the API server does not store.
+func TestDroppedFieldIsNotResent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, pod(v1.RestartPolicyAlways, "a"))
+		defer func() { w.stop() }()
+		w.api.dropsQOS = true
+		p := w.api.get("web")
+		w.Observe(p)
+		w.Report(p, seen("a:running"), nil)
+		w.wantCalls("patch web Running: <nil>")
+		w.Observe(w.api.put(w.api.get("web")))
+		w.wantCalls("patch web : <nil>")
+		for range 3 {
+			w.Observe(w.api.put(w.api.get("web")))
+			w.wantCalls()
+		}
+	})
+}

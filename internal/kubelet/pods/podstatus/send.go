@@ -68,6 +68,7 @@ type job struct {
 	running  bool // containers may be running
 	gone     bool // the pod no longer exists in the API
 	deleted  bool
+	futile   []byte // see entry.futile
 }
 
 // next returns a job for the first entry that is due, or the time until one is.
@@ -89,7 +90,7 @@ func (m *Manager) next(now time.Time) (*job, time.Duration) {
 		m.inFlight++
 		return &job{
 			entry: e, status: *e.status.DeepCopy(), api: e.api,
-			mirror: staticpod.IsStatic(e.pod), finished: e.finished,
+			mirror: staticpod.IsStatic(e.pod), finished: e.finished, futile: e.futile,
 		}, 0
 	}
 	return nil, wait
@@ -105,6 +106,7 @@ func (m *Manager) complete(j *job, api *v1.Pod, err error) {
 	e.sending = false
 	e.withheld = j.running && terminal(&j.status) && !terminal(&j.api.Status)
 	e.deleted = e.deleted || j.deleted
+	e.futile = j.futile
 	if j.gone && e.api == j.api {
 		e.api = nil // until the watch reports it again
 	}
@@ -130,7 +132,7 @@ func (m *Manager) failedLocked(j *job, err error) {
 	}
 	e := j.entry
 	e.failures++
-	e.after = time.Now().Add(retry.Backoff(e.failures, m.cfg.RetryMin, m.cfg.RetryMax))
+	e.after = time.Now().Add(retry.JitteredBackoff(e.failures, m.cfg.RetryMin, m.cfg.RetryMax))
 	if e.failures == 1 {
 		m.cfg.Log.Warn("cannot update pod status; retrying", "pod", j.api.Namespace+"/"+j.api.Name, "podUID", e.uid, "err", err)
 	}
@@ -150,13 +152,17 @@ func (m *Manager) syncStatus(ctx context.Context, j *job) (*v1.Pod, error) {
 	}
 	api := j.api
 	var response *v1.Pod
-	if patch != nil {
+	if patch != nil && !bytes.Equal(patch, j.futile) {
 		response, err = pods.Patch(ctx, api.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 		if isGone(err) {
 			j.gone = true
 			return nil, nil
 		} else if err != nil {
 			return nil, fmt.Errorf("patch status of pod %s/%s: %w", api.Namespace, api.Name, err)
+		}
+		j.futile = nil
+		if response.ResourceVersion == api.ResourceVersion {
+			j.futile = patch
 		}
 		api = response
 	}

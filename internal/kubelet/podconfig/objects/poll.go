@@ -1,0 +1,108 @@
+package objects
+
+import (
+	"context"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+// The longest intervals between two polls. Jitter shortens each by up to half.
+const (
+	// waitingPoll applies while a pod waits for its claim to be bound.
+	waitingPoll = 5 * time.Second
+	// idlePoll applies to a bound claim, and bounds the time to notice that it was expanded.
+	idlePoll = 2 * time.Minute
+	// boundVolumePoll applies to a bound PersistentVolume. Its changes that matter to a pod come with
+	// a change of its claim, which causes an immediate read.
+	boundVolumePoll = 30 * time.Minute
+)
+
+// polls reports whether an object is polled without an attempt to watch it.
+func (s *Store) polls(ref podvolumes.Ref) bool {
+	isStorage := ref.Kind == podvolumes.RefClaim || ref.Kind == podvolumes.RefPersistentVolume
+	return isStorage && s.cfg.PollClaims
+}
+
+// poll reads an object that the node may not watch, and waits until the next poll is due.
+func (t *tracker) poll(ctx context.Context) error {
+	s, e := t.store, t.entry
+	object, err := t.readIfChanged(ctx)
+	if err != nil {
+		return err
+	}
+	t.sameReads++
+	if s.update(e, object) {
+		t.sameReads = 1
+		s.rereadVolumeOf(object)
+	}
+	e.sleep(ctx, pollInterval(object, t.sameReads))
+	return nil
+}
+
+// readIfChanged returns the current version of the object. A routine poll first compares the stored
+// version with the API server's cache, which costs etcd nothing. The cache may be older than the
+// stored version, so a difference is confirmed with a consistent read.
+func (t *tracker) readIfChanged(ctx context.Context) (runtime.Object, error) {
+	s, e := t.store, t.entry
+	awaited := s.beginRead(e)
+	stored, _, _ := s.last(e)
+	if awaited || stored == nil {
+		return s.read(ctx, e.ref)
+	}
+	cached, err := s.client(e.ref).get(ctx, metav1.GetOptions{ResourceVersion: "0"})
+	if err != nil && unavailable(err) {
+		return nil, err
+	}
+	if err == nil && sameVersion(stored, cached) {
+		return cached, nil
+	}
+	return s.read(ctx, e.ref)
+}
+
+// rereadVolumeOf causes a poll of the PersistentVolume of a claim, and ignores other objects.
+func (s *Store) rereadVolumeOf(object runtime.Object) {
+	claim, ok := object.(*v1.PersistentVolumeClaim)
+	if !ok {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ref := podvolumes.Ref{Kind: podvolumes.RefPersistentVolume, Name: claim.Spec.VolumeName}
+	if volume := s.mu.entries[ref]; volume != nil && s.polls(ref) {
+		volume.invalidateLocked()
+	}
+}
+
+// pollInterval returns the time until the next poll of an object, whose version has been the same
+// in the given number of consecutive reads.
+func pollInterval(object runtime.Object, sameReads int) time.Duration {
+	// An object that is expected to change may never do so, as when an expansion fails.
+	changing := retry.JitteredBackoff(sameReads, waitingPoll, idlePoll)
+	switch o := object.(type) {
+	case nil:
+		return retry.Jitter(waitingPoll)
+	case *v1.PersistentVolumeClaim:
+		if o.Status.Phase == v1.ClaimPending {
+			return retry.Jitter(waitingPoll)
+		}
+		if o.Status.Phase == v1.ClaimBound && !expanding(o) {
+			return retry.Jitter(idlePoll)
+		}
+	case *v1.PersistentVolume:
+		if o.Status.Phase == v1.VolumeBound {
+			return retry.Jitter(boundVolumePoll)
+		}
+	}
+	return changing
+}
+
+// expanding reports whether a claim requests more than it has.
+func expanding(claim *v1.PersistentVolumeClaim) bool {
+	return claim.Spec.Resources.Requests.Storage().Cmp(*claim.Status.Capacity.Storage()) > 0
+}
