@@ -27,12 +27,19 @@ func (e *KillReason) condition() v1.PodCondition {
 	}
 }
 
-// apply fails the pod with e's reason, unless all its containers have succeeded or its deadline has
-// passed.
+// apply fails the pod with e's reason, unless its deadline has passed or all its containers have
+// succeeded. An evicted pod fails even then: many programs exit with 0 on SIGTERM, and their Job
+// would count as complete although its work was cut short.
 func (e *KillReason) apply(s *v1.PodStatus) {
-	if e != nil && s.Phase != v1.PodSucceeded && s.Reason == "" {
-		s.Phase, s.Reason, s.Message = v1.PodFailed, e.Reason, e.Message
+	if e == nil || s.Reason != "" {
+		return
 	}
+	if s.Phase == v1.PodSucceeded && e.Reason != reason.Evicted {
+		return
+	}
+	s.Phase = v1.PodFailed
+	s.Reason = e.Reason
+	s.Message = e.Message
 }
 
 // appliedTo reports whether the terminal phase in s was set by e. Such a phase may predate the
@@ -41,8 +48,8 @@ func (e *KillReason) appliedTo(s *v1.PodStatus) bool {
 	return e != nil && s.Phase == v1.PodFailed && s.Reason == e.Reason && s.Message == e.Message
 }
 
-// SetKillReason makes a pod Failed for a reason that its containers do not show. As upstream, a pod
-// whose containers then all succeed is Succeeded.
+// SetKillReason makes a pod Failed for a reason that its containers do not show. A pod whose
+// containers then all succeed is Succeeded, as upstream, unless it was evicted.
 //
 // Call it before asking the worker to kill the pod. The phase, and with disrupted the
 // DisruptionTarget condition, are sent once the pod has stopped. A pod that is already terminal is

@@ -25,6 +25,7 @@ func TestKilledPodPhase(t *testing.T) {
 		{"ready until it has stopped", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running"}, "Failed Terminated True: the node goes down"},
 		{"it was killed", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running", "dead a:137"}, "Failed Terminated False: the node goes down"},
 		{"it succeeded", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running", "dead a:0"}, "Succeeded  False: the node goes down"},
+		{"it was evicted and succeeded", pod(v1.RestartPolicyNever, "a"), &KillReason{Reason: "Evicted", Message: "low", Disrupted: true}, []string{"a:running", "dead a:0"}, "Failed Evicted False: low"},
 		{"one of two succeeded", pod(v1.RestartPolicyNever, "a", two), shutdown, []string{"a:running b:running", "dead a:0 b:1"}, "Failed Terminated False: the node goes down"},
 		{"it never started", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{""}, "Failed Terminated False: the node goes down"},
 		{"a static pod that succeeded", pod(v1.RestartPolicyAlways, "a", static), shutdown, []string{"a:running", "dead a:0"}, "Failed Terminated False: the node goes down"},
