@@ -117,7 +117,8 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 			status, _ := e.runtime.cache.Get(uid) // after a failed inspection, the last known status
 			statuses.Refresh(uid, status)
 		},
-		RetryAt:  func(pod *v1.Pod) (time.Time, bool) { return nextSync(pod, syncer, statuses) },
+		RetryAt:  func(pod *v1.Pod) (time.Time, bool) { return syncer.RetryAt(pod.UID) },
+		Deadline: statuses.Deadline,
 		Resync:   e.SyncFrequency,
 		Finished: statuses.SetTerminated,
 		Recorder: e.events,
@@ -256,17 +257,6 @@ func newPreemptionCounter(metrics prometheus.Registerer) func(resource string) {
 	}, []string{"preemption_signal"})
 	metrics.MustRegister(preemptions)
 	return func(resource string) { preemptions.WithLabelValues(resource).Inc() }
-}
-
-// nextSync returns when a pod needs a sync even if nothing changes: at the end of a backoff or of
-// its activeDeadlineSeconds, whichever comes first.
-func nextSync(pod *v1.Pod, syncer *podsync.Syncer, statuses *podstatus.Manager) (time.Time, bool) {
-	retryAt, hasRetry := syncer.RetryAt(pod.UID)
-	deadline, hasDeadline := statuses.Deadline(pod)
-	if hasDeadline && (!hasRetry || deadline.Before(retryAt)) {
-		return deadline, true
-	}
-	return retryAt, hasRetry
 }
 
 // forwardProbeResults triggers a sync of each pod whose probe result changes, until ctx is done.

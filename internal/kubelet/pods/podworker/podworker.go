@@ -75,8 +75,11 @@ type Config struct {
 	// status does not wait for the step. It must not block. Optional.
 	Busy func(uid types.UID)
 	// RetryAt returns when a pod must be synced even without an event: at the end of a container's
-	// backoff or of activeDeadlineSeconds. Optional.
+	// backoff. Optional.
 	RetryAt func(pod *v1.Pod) (at time.Time, ok bool)
+	// Deadline returns when a pod's activeDeadlineSeconds expire. The pod is synced then, even if a
+	// sync is still waiting for a volume or an image. Optional.
+	Deadline func(pod *v1.Pod) (at time.Time, ok bool)
 	// Finished is called after SyncTerminated has succeeded for a pod, before the pod's next
 	// instance starts. Optional.
 	Finished func(pod *v1.Pod)
@@ -105,6 +108,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.RetryAt == nil {
 		c.RetryAt = func(*v1.Pod) (time.Time, bool) { return time.Time{}, false }
+	}
+	if c.Deadline == nil {
+		c.Deadline = func(*v1.Pod) (time.Time, bool) { return time.Time{}, false }
 	}
 	if c.Finished == nil {
 		c.Finished = func(*v1.Pod) {}
@@ -193,7 +199,7 @@ func (w *Workers) step(ctx context.Context, k *worker) (next delay, more bool) {
 	if j == nil {
 		return delay{time: w.cfg.Resync}, true // another pod of this name comes first
 	}
-	stop := w.whileBusy(k.uid)
+	stop := w.whileBusy(k, j)
 	terminal, err := w.sync(j)
 	stop()
 	next, more = w.advance(k, j, terminal, err)
@@ -201,8 +207,9 @@ func (w *Workers) step(ctx context.Context, k *worker) (next delay, more bool) {
 	return next, more
 }
 
-// whileBusy calls Config.Busy periodically. No call is in progress once stop has returned.
-func (w *Workers) whileBusy(uid types.UID) (stop func()) {
+// whileBusy periodically calls Config.Busy, and interrupts a step that outlasts the pod's deadline.
+// No call is in progress once stop has returned.
+func (w *Workers) whileBusy(k *worker, j *job) (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -211,7 +218,10 @@ func (w *Workers) whileBusy(uid types.UID) (stop func()) {
 		for {
 			select {
 			case <-tick.C:
-				w.cfg.Busy(uid)
+				w.cfg.Busy(k.uid)
+				if w.missesDeadline(k, j) {
+					j.cancel()
+				}
 			case <-done:
 				return
 			}

@@ -182,6 +182,38 @@ func TestRetryAt(t *testing.T) {
 	})
 }
 
+// TestDeadline checks that a pod that cannot start is synced at its deadline, whatever it waits for.
+func TestDeadline(t *testing.T) {
+	for name, outcome := range map[string]string{"idle": "ok", "backing off": "no network", "waiting for a volume": "block"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const active = 45 * time.Second
+				deadline := time.Now().Add(active)
+				syncer := newFakeSyncer(t)
+				syncer.setOutcome("a sync", outcome)
+				w := start(t, Config{
+					Syncer: syncer, Cache: freshCache{}, RetryMin: time.Hour, RetryMax: time.Hour,
+					Deadline: func(*v1.Pod) (time.Time, bool) { return deadline, true },
+				})
+				w.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: testPod("a", "job")})
+				synctest.Wait()
+				syncer.setOutcome("a sync", "terminal")
+
+				time.Sleep(active - time.Nanosecond)
+				synctest.Wait()
+				if steps := syncer.steps(); len(steps) != 1 {
+					t.Fatalf("steps before the deadline: %q, want only the first", steps)
+				}
+				time.Sleep(time.Nanosecond)
+				synctest.Wait()
+				if !w.IsFinished("a") {
+					t.Errorf("not synced at the deadline: %q", syncer.steps())
+				}
+			})
+		})
+	}
+}
+
 func TestProblems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		syncer := newFakeSyncer(t)

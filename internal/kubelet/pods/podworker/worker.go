@@ -80,7 +80,8 @@ type job struct {
 	orphan *lifecycle.Orphan
 	grace  int64     // remaining seconds
 	after  time.Time // the status must be newer than this
-	first  bool      // the worker's first step
+	began  time.Time
+	first  bool // the worker's first step
 }
 
 // minTriggerDelay is the minimum time from a failed step to a step caused by Trigger. A failing
@@ -172,7 +173,7 @@ func (w *Workers) begin(ctx context.Context, k *worker) *job {
 		}
 		k.state = lifecycle.Syncing
 	}
-	j := &job{state: k.state, pod: k.pod, mirror: k.mirror, orphan: k.orphan, after: k.last, grace: k.grace, first: !k.begun}
+	j := &job{state: k.state, pod: k.pod, mirror: k.mirror, orphan: k.orphan, after: k.last, grace: k.grace, began: time.Now(), first: !k.begun}
 	if j.first {
 		k.begun = true
 		w.metrics.observeStart(j, k.createdAt)
@@ -207,12 +208,12 @@ func (w *Workers) advance(k *worker, j *job, terminal bool, err error) (next del
 		}
 		k.failures++
 		w.logFailure(k, j, err)
-		return delay{time: w.backoff(k), failed: true}, true
+		return delay{time: w.untilDeadline(k, j, w.backoff(k)), failed: true}, true
 	}
 	w.logRecovery(k)
 	switch {
 	case j.state == lifecycle.Syncing && k.state == lifecycle.Syncing && !terminal:
-		return delay{time: w.resync(k, now)}, true
+		return delay{time: w.untilDeadline(k, j, w.resync(k, now))}, true
 	case j.state == lifecycle.Syncing && k.state == lifecycle.Syncing:
 		k.state = lifecycle.Terminating
 		k.shrinkGrace(nil)
@@ -288,6 +289,36 @@ func (w *Workers) resync(k *worker, now time.Time) time.Duration {
 	d := max(due.Truncate(w.cfg.Resync/notify.Slots).Sub(now), w.cfg.Resync) // batch wakeups with other pods
 	if at, ok := w.cfg.RetryAt(k.pod); ok {
 		d = min(d, max(at.Sub(now), w.cfg.RetryMin))
+	}
+	return d
+}
+
+// pendingDeadline returns the deadline of pod, unless the step j began after the deadline of its own
+// version of the pod. Such a step finds the deadline exceeded by itself.
+func (w *Workers) pendingDeadline(pod *v1.Pod, j *job) (time.Time, bool) {
+	if j.state != lifecycle.Syncing {
+		return time.Time{}, false
+	}
+	if known, ok := w.cfg.Deadline(j.pod); ok && !j.began.Before(known) {
+		return time.Time{}, false
+	}
+	return w.cfg.Deadline(pod)
+}
+
+// missesDeadline reports whether the pod's deadline has passed during the step j.
+func (w *Workers) missesDeadline(k *worker, j *job) bool {
+	w.mu.Lock()
+	pod := k.pod // an update may have shortened the deadline
+	w.mu.Unlock()
+	deadline, ok := w.pendingDeadline(pod, j)
+	return ok && !time.Now().Before(deadline)
+}
+
+// untilDeadline shortens the delay after the step j, so that the next step begins at the pod's
+// deadline at the latest.
+func (w *Workers) untilDeadline(k *worker, j *job, d time.Duration) time.Duration {
+	if deadline, ok := w.pendingDeadline(k.pod, j); ok {
+		return min(d, time.Until(deadline))
 	}
 	return d
 }
