@@ -26,6 +26,7 @@ type File struct {
 	stage   stage
 	objects []*object
 	owned   []ownership // those that can be restored once this file is applied
+	awaited []*object   // the claims that must be bound before this file is applied
 }
 
 // An ownership is the references of an object to its exported owners.
@@ -58,6 +59,9 @@ func arrange(entries []entry) []*File {
 		if len(o.refs) > 0 {
 			files[last].owned = append(files[last].owned, o)
 		}
+	}
+	if f := files[stageClaimLimits]; f != nil {
+		f.awaited = claimsToAwait(entries)
 	}
 	ordered := []*File{}
 	for _, s := range slices.Sorted(maps.Keys(files)) {
@@ -116,6 +120,9 @@ func (p *Plan) script() []byte {
 }
 
 func (f *File) writeCommands(w io.Writer) {
+	for _, claim := range f.awaited {
+		fmt.Fprintln(w, "kubectl wait '--for=jsonpath={.status.phase}=Bound' --timeout=2m", kubectlArgs(claim))
+	}
 	if f.stage == stageDuplicateKeys {
 		fmt.Fprintf(w, "# These repeat a key in a list, such as a variable's name, which server-side apply rejects.\n"+
 			"kubectl get --filename %[1]s >/dev/null 2>&1 || kubectl create --filename %[1]s\n", f.Name)

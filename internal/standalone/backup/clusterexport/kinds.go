@@ -85,10 +85,12 @@ const (
 	// Whatever can reject a request comes last: a webhook's backend may not run yet, and a quota may
 	// be lower than what already exists.
 	stageAdmission
+	// stageClaimLimits has the LimitRanges that limit claims; see splitClaimLimits.
+	stageClaimLimits
 )
 
 func (s stage) String() string {
-	return [...]string{"definitions", "configuration", "volumes", "custom-resources", "workloads", "more-workloads", "admission"}[s-1]
+	return [...]string{"definitions", "configuration", "volumes", "custom-resources", "workloads", "more-workloads", "admission", "claim-limits"}[s-1]
 }
 
 func (p *planner) stageOf(obj *object) stage {

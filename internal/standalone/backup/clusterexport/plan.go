@@ -115,7 +115,7 @@ func NewPlan(source Source, nodeName string) (*Plan, error) {
 			return nil, fmt.Errorf("%s: %w", describe(obj), err)
 		}
 		p.noteObject(obj)
-		entries = append(entries, e)
+		entries = append(entries, splitClaimLimits(e)...)
 	}
 	p.Files = arrange(entries)
 	p.selectImages()
