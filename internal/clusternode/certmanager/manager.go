@@ -26,8 +26,8 @@ const (
 	// retryBase and retryLimit bound the backoff after a failed request to the API.
 	retryBase, retryLimit = time.Second, time.Minute
 	// rejectedBase and rejectedLimit bound the backoff after a denied or failed
-	// CertificateSigningRequest.
-	rejectedBase, rejectedLimit = time.Minute, time.Hour
+	// CertificateSigningRequest. Jitter shortens each delay by up to half.
+	rejectedBase, rejectedLimit = 2 * time.Minute, time.Hour
 )
 
 // managerConfig configures a manager.
@@ -197,9 +197,9 @@ func (m *manager) refresh() {
 
 // backoff records and logs a failure, and returns the delay before the next attempt.
 func (m *manager) backoff(err error, failures int) time.Duration {
-	wait := retry.Backoff(failures, retryBase, retryLimit)
+	wait := retry.JitteredBackoff(failures, retryBase, retryLimit)
 	if r := (*rejection)(nil); errors.As(err, &r) {
-		wait = retry.Backoff(failures, rejectedBase, rejectedLimit)
+		wait = retry.JitteredBackoff(failures, rejectedBase, rejectedLimit)
 	}
 	m.mu.Lock()
 	changed := m.lastErr == nil || m.lastErr.Error() != err.Error()

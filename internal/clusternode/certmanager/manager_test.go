@@ -306,11 +306,11 @@ func TestRejection(t *testing.T) {
 						t.Errorf("state %v, want %q in it", err, want)
 					}
 				}
-				time.Sleep(rejectedBase - time.Second)
+				time.Sleep(time.Minute - time.Second)
 				if len(w.requests()) != 1 {
 					t.Error("asked again at once")
 				}
-				time.Sleep(2 * time.Second)
+				time.Sleep(time.Minute + 2*time.Second)
 				synctest.Wait()
 				if all := w.requests(); len(all) != 2 || bytes.Equal(all[0].Spec.Request, all[1].Spec.Request) {
 					t.Errorf("%d requests, want another one", len(all))

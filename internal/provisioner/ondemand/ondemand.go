@@ -224,7 +224,7 @@ func (p *Provisioner) Run(ctx context.Context) error {
 			failures = 0
 		} else {
 			failures++
-			backoff = retry.Backoff(failures, firstRetry, period)
+			backoff = retry.JitteredBackoff(failures, firstRetry, period)
 		}
 		if p.hasDeleted {
 			backoff = min(backoff, trashCheckPeriod)

@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/workqueue"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -93,9 +94,20 @@ func New(cfg Config) *Reconciler {
 
 type queue = workqueue.TypedRateLimitingInterface[string]
 
+// A jitteredLimiter shortens each delay at random, so that nodes whose steps failed in the same API
+// outage do not retry together.
+type jitteredLimiter struct {
+	workqueue.TypedRateLimiter[string]
+}
+
+func (l jitteredLimiter) When(path string) time.Duration {
+	return retry.Jitter(l.TypedRateLimiter.When(path))
+}
+
 // Run blocks until ctx is done. The cache must have been populated and scanned.
 func (r *Reconciler) Run(ctx context.Context) error {
-	q := workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[string](initialBackoff, r.cfg.Period))
+	backoff := workqueue.NewTypedItemExponentialFailureRateLimiter[string](initialBackoff, r.cfg.Period)
+	q := workqueue.NewTypedRateLimitingQueue[string](jitteredLimiter{backoff})
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer q.ShutDown()

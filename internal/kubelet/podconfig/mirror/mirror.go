@@ -48,7 +48,7 @@ var errNoClass = errors.New("the API server rejects its runtime class")
 
 // maxTransientFailures is how many consecutive errNoNode, errOutdated or errNoClass failures go
 // unreported, because they are expected for a short time.
-const maxTransientFailures = 6
+const maxTransientFailures = 7
 
 // Config configures a Manager. Log, Pods, Node and NodeUID are required.
 type Config struct {
@@ -209,7 +209,7 @@ func (m *Manager) attempt(ctx context.Context, a *action, p *progress) time.Dura
 	delay := m.cfg.Settle
 	if err != nil {
 		p.failures++
-		delay = retry.Backoff(p.failures, m.cfg.RetryMin, m.cfg.RetryMax)
+		delay = retry.JitteredBackoff(p.failures, m.cfg.RetryMin, m.cfg.RetryMax)
 	} else {
 		p.failures = 0
 	}

@@ -318,7 +318,7 @@ func TestAPIFails(t *testing.T) {
 		calls := len(w.api.log)
 		w.api.log = nil
 		w.api.mu.Unlock()
-		if calls < 20 || calls > 32 {
+		if calls < 20 || calls > 48 {
 			t.Errorf("%d calls in ten minutes", calls)
 		}
 		if got := <-w.recorder.Events; !strings.Contains(got, "FailedMirrorPod") || len(w.recorder.Events) != 0 {
@@ -341,7 +341,7 @@ func TestNameIsTaken(t *testing.T) {
 		w.wantCalls(
 			`create db pods "db" already exists`,
 			`create web pods "web" already exists`, "delete web <nil>")
-		time.Sleep(250 * time.Millisecond)
+		w.Trigger()
 		w.wantCalls(`create db pods "db" already exists`, "create web <nil>")
 		if got := w.Problems(); len(got) != 1 || got[0].Object.String() != "Pod default/db" || !strings.Contains(got[0].Message, "not a mirror pod") {
 			t.Errorf("problems = %v", got)

@@ -100,7 +100,7 @@ func (m *Manager) untilDone(ctx context.Context, verb string, request func(conte
 		if attempt == 1 {
 			m.cfg.Log.Warn("request for ResourceSlices failed; retrying", "verb", verb, "err", err)
 		}
-		if !retry.Sleep(ctx, retry.Backoff(attempt, time.Second, 5*time.Minute)) {
+		if !retry.Sleep(ctx, retry.JitteredBackoff(attempt, time.Second, 5*time.Minute)) {
 			return
 		}
 	}

@@ -129,7 +129,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		var again <-chan time.Time
 		if err := p.publish(ctx); err != nil && ctx.Err() == nil {
 			failures++
-			again = time.After(retry.Backoff(failures, p.cfg.FirstRetry, p.cfg.MaxRetry))
+			again = time.After(retry.JitteredBackoff(failures, p.cfg.FirstRetry, p.cfg.MaxRetry))
 			p.setErr(err)
 		} else {
 			failures = 0

@@ -218,7 +218,7 @@ func (m *Manager) maintain(ctx context.Context, p *projection) {
 			m.mu.Lock()
 			p.failing = err // no notification: the volume manager retries on its own
 			m.mu.Unlock()
-			retry.Sleep(ctx, retry.Backoff(failures, firstRetry, m.cfg.MaxRetry))
+			retry.Sleep(ctx, retry.JitteredBackoff(failures, firstRetry, m.cfg.MaxRetry))
 			continue
 		}
 		failures = 0

@@ -320,9 +320,9 @@ func (m *Manager) backoff(failures int, err error) time.Duration {
 	if errors.Is(err, podvolumes.ErrWaiting) {
 		// Typically the API server's caches have not seen the new pod yet, and it briefly rejects
 		// the token request.
-		return retry.Backoff(failures, firstWaiting, min(m.cfg.MaxRetry, waitingRetry))
+		return retry.JitteredBackoff(failures, firstWaiting, min(m.cfg.MaxRetry, waitingRetry))
 	}
-	return retry.Backoff(failures, firstRetry, m.cfg.MaxRetry)
+	return retry.JitteredBackoff(failures, firstRetry, m.cfg.MaxRetry)
 }
 
 // nextCheck returns when to refresh the content of a pod's volumes, or zero if none has refreshable

@@ -111,7 +111,7 @@ func TestPodWithoutVolumes(t *testing.T) {
 func TestTransientRejection(t *testing.T) {
 	run(t, newDisk(), func(t *testing.T, w *world) {
 		time.AfterFunc(50*time.Millisecond, func() { w.api.setQuietly("cm", "1") })
-		if err := w.mountWithin(podOf("a", configMap("cm")), 100*time.Millisecond); err != nil {
+		if err := w.mountWithin(podOf("a", configMap("cm")), 200*time.Millisecond); err != nil {
 			t.Error(err)
 		}
 	})
@@ -278,7 +278,7 @@ func TestTearDownOrder(t *testing.T) {
 		w.wantSteps("cleanSubPaths a") // another sweep does not bypass the backoff
 		d.setFail("cleanSubPaths", nil)
 		d.setFail("tearDown data", errors.New("busy"))
-		time.Sleep(time.Second)
+		time.Sleep(firstRetry) // the second attempt is due by now, and the third is not
 		w.wantSteps("cleanSubPaths a", "tearDown a data")
 		d.setFail("tearDown data", nil)
 		time.Sleep(time.Minute)

@@ -65,7 +65,7 @@ func (c *Controller) Complete(ctx context.Context, task lifecycle.Task, check fu
 		if err := failure(job); err != nil {
 			return time.Time{}, err
 		}
-		if !retry.Sleep(ctx, retry.Backoff(polls, firstPoll, maxPoll)) {
+		if !retry.Sleep(ctx, retry.JitteredBackoff(polls, firstPoll, maxPoll)) {
 			return time.Time{}, ctx.Err()
 		}
 		switch now, err := c.get(ctx, job.Name); {
@@ -123,7 +123,7 @@ func (c *Controller) Remove(ctx context.Context, name string) error {
 				return fmt.Errorf("delete Job %s: %w", name, err)
 			}
 		}
-		if !retry.Sleep(ctx, retry.Backoff(polls, firstPoll, maxPoll)) {
+		if !retry.Sleep(ctx, retry.JitteredBackoff(polls, firstPoll, maxPoll)) {
 			return fmt.Errorf("wait for the pods of Job %s to end: %w", name, ctx.Err())
 		}
 	}

@@ -16,7 +16,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/wait"
 	storageinformers "k8s.io/client-go/informers/storage/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
@@ -108,7 +107,7 @@ func (p *Populator) retryUntilDone(ctx context.Context, attempt func(context.Con
 		if err == nil || ctx.Err() != nil {
 			break
 		}
-		backoff := wait.Jitter(retry.Backoff(failures, initialBackoff, maxBackoff), 0.2)
+		backoff := retry.JitteredBackoff(failures, initialBackoff, maxBackoff)
 		p.log.Warn("cannot read from the API", "err", err, "backoff", backoff.Round(time.Millisecond))
 		retry.Sleep(ctx, backoff)
 	}

@@ -67,7 +67,7 @@ func New(cfg Config) *Candidate {
 func (c *Candidate) Run(ctx context.Context) error {
 	allowed, err := c.allowed(ctx)
 	for failures := 1; err != nil; failures++ {
-		backoff := retry.Backoff(failures, time.Second, leaseDuration)
+		backoff := retry.JitteredBackoff(failures, time.Second, leaseDuration)
 		c.cfg.Log.Warn("waiting for the API server", "err", err, "backoff", backoff)
 		if !retry.Sleep(ctx, backoff) {
 			return nil

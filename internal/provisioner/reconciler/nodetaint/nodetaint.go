@@ -49,7 +49,7 @@ func (r *Remover) Run(ctx context.Context) error {
 		var again <-chan time.Time
 		s := r.cfg.Settings()
 		if key := s.ProvisionerNotReadyNodeTaintKey; s.RemoveNodeNotReadyTaint && key != removed {
-			again = time.After(retry.Backoff(attempts, initialBackoff, maxBackoff))
+			again = time.After(retry.JitteredBackoff(attempts, initialBackoff, maxBackoff))
 			if r.cfg.Settled(s) {
 				if err := r.remove(ctx, key); err == nil {
 					removed = key
