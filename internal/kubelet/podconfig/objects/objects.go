@@ -224,7 +224,8 @@ func (s *Store) holdLocked(uid types.UID, ref podvolumes.Ref) {
 	}
 	s.mu.held[uid][ref] = true
 	e := s.mu.entries[ref]
-	if e == nil {
+	switch {
+	case e == nil:
 		e = &entry{
 			ref: ref, stop: make(chan struct{}), again: notify.NewSignal(), known: make(chan struct{}), requestedAt: time.Now(),
 			fresh: true, holders: map[types.UID]bool{},
@@ -232,10 +233,10 @@ func (s *Store) holdLocked(uid types.UID, ref podvolumes.Ref) {
 		s.mu.entries[ref] = e
 		s.mu.pending = append(s.mu.pending, e)
 		s.wake.Notify()
-	} else if s.rereads(ref) || s.polls(ref) || immutable(e.object) {
+	case s.rereads(ref), s.polls(ref), immutable(e.object):
 		// No watch reports that the object was changed, or deleted and created again.
 		e.invalidateLocked()
-	} else if e.outage != nil {
+	case e.outage != nil:
 		e.again.Notify() // the new pod should not wait for the end of a long backoff
 	}
 	e.holders[uid] = true
