@@ -145,7 +145,7 @@ func streamingUnsupported(err error) bool {
 		return errors.Is(err, errListTimeout)
 	}
 	switch status.ErrStatus.Code {
-	case http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests:
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable:
 		return false // a plain list would fail too
 	default:
 		return true

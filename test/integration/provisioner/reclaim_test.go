@@ -251,6 +251,9 @@ func patchBefore(t *testing.T, n *Node, method, patch string) {
 	var once sync.Once
 	n.Intercept = func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
 		switch {
+		case onPVs(r, http.MethodGet) && r.URL.Query().Has("sendInitialEvents"):
+			// The provisioner then lists and watches in separate requests.
+			return &http.Response{StatusCode: http.StatusUnprocessableEntity, Body: http.NoBody}, nil
 		case onPVs(r, http.MethodGet) && r.URL.Query().Has("watch"): // keep the cache stale
 			<-r.Context().Done()
 		case onPVs(r, method) && strings.HasSuffix(r.URL.Path, name):
