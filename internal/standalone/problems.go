@@ -71,6 +71,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 			})
 		} else {
 			in.Objects = objects
+			in.Disks = n.storage.provisioner.Entries()
 			in.Volumes, growth = n.storageMetrics(ctx, len(objects.Claims) > 0)
 		}
 	}

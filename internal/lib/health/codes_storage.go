@@ -14,6 +14,8 @@ const (
 	VolumeQuotaLost Code = "VolumeQuotaLost"
 	// VolumeFillsDisk means that a directory volume uses much of a filesystem that is nearly full.
 	VolumeFillsDisk Code = "VolumeFillsDisk"
+	// ClaimStartedEmpty means that a pod runs on a claim that started empty, although an earlier claim has its data or an import was meant to fill it.
+	ClaimStartedEmpty Code = "ClaimStartedEmpty"
 	// PoolHeld means that the directory of a storage class belongs to another node, or its disk is not mounted.
 	PoolHeld Code = "PoolHeld"
 )

@@ -77,7 +77,9 @@ type Status struct {
 	Claim string `json:"claim,omitempty"`
 	// Owner is NAMESPACE/NAME of the claim whose data a volume without a claim holds.
 	Owner string `json:"owner,omitempty"`
-	State State  `json:"state"`
+	// Unfilled indicates that an import into the claim's empty volume has not succeeded.
+	Unfilled bool  `json:"unfilled,omitempty"`
+	State    State `json:"state"`
 	// Reason explains State and names the remedy, where one is needed.
 	Reason string `json:"reason,omitempty"`
 	// Warning is a problem that needs attention although the volume works.

@@ -53,6 +53,7 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 	}
 	if v.dir != nil {
 		status.Bytes, status.Used = v.dir.Bytes, v.dir.Used
+		status.Unfilled = v.dir.Unfilled
 		if v.dir.Enforced {
 			status.Limit = string(v.dir.Limit)
 		}

@@ -23,6 +23,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
@@ -46,6 +47,8 @@ type Input struct {
 	Nodes             []*v1.Node
 	PersistentVolumes []*v1.PersistentVolume
 	Reported          []health.Problem
+	// Disks holds the entries of a standalone node's provisioner.
+	Disks []lifecycle.Status
 
 	Usage   []NodeUsage
 	Scrapes []v1alpha1.NodeScrape
@@ -82,6 +85,7 @@ func Evaluate(in Input) []health.Problem {
 	problems = append(problems, e.scheduleProblems(problems)...)
 	problems = append(problems, e.autoscalerProblems(problems)...)
 	problems = slices.Concat(problems, e.serviceProblems(), e.ingressProblems(), e.volumeProblems(), e.diskProblems())
+	problems = append(problems, e.emptyClaimProblems()...)
 	for i := range problems {
 		problems[i].Severity = cmp.Or(problems[i].Severity, health.Error)
 	}
