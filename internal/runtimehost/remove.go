@@ -161,13 +161,18 @@ func (h *Host) killOnce(allAtOnce bool) (left []int, err error) {
 }
 
 // Remove stops all processes and removes everything that Run and containerd created: the instance's
-// cgroups, mounts, network and directories. It continues after errors, returns them all, and is
-// idempotent. notes explains anything that was deliberately left in place.
+// cgroups, mounts, network and directories. Once the processes have stopped, it continues after
+// errors and returns them all. It is idempotent. notes explains anything that was deliberately left
+// in place.
 func (h *Host) Remove(ctx context.Context) (notes []string, err error) {
 	if err := h.cfg.validate(); err != nil {
 		return nil, fmt.Errorf("remove the container runtime: %w", err)
 	}
-	errs := []error{h.Stop(ctx)}
+	// A container that still runs needs its network and its files.
+	if err := h.Stop(ctx); err != nil {
+		return nil, err
+	}
+	var errs []error
 	for _, dir := range h.cfg.cgroups() {
 		errs = append(errs, removeCgroup(dir))
 	}

@@ -76,7 +76,10 @@ func install(ctx context.Context, out io.Writer, start bool) error {
 	if err := carried.Unpack(runtimehost.UnpackedDir(installedProgram)); err != nil {
 		return fmt.Errorf("unpack the container runtime: %w", err)
 	}
-	if err := errors.Join(putFile(installedProgram, program, 0o755), putFile(installedUnit, unit, 0o644)); err != nil {
+	if err := putFile(installedProgram, program, 0o755); err != nil {
+		return err
+	}
+	if err := putFile(installedUnit, unit, 0o644); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "Installed %s and %s\n", installedProgram, installedUnit)

@@ -108,7 +108,10 @@ func (s *Store) Put(cert, key []byte) (Pair, error) {
 		return Pair{}, err
 	}
 	pair, err := s.Current()
-	return pair, errors.Join(err, s.DropKey(), s.clean(file))
+	if err != nil {
+		return Pair{}, err
+	}
+	return pair, errors.Join(s.DropKey(), s.clean(file))
 }
 
 // onlyCertificates drops anything that a signer wrote between the certificates.

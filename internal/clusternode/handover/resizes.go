@@ -83,7 +83,10 @@ func (r Resizes) save() error {
 	if !resizing && !UsedByUpstream(r.Root) {
 		return nil // 0.2.0 rejects a directory with these files
 	}
-	return errors.Join(writeRecord(filepath.Join(r.Root, allocatedFile), allocated), writeRecord(filepath.Join(r.Root, actuatedFile), actuated))
+	if err := writeRecord(filepath.Join(r.Root, allocatedFile), allocated); err != nil {
+		return err
+	}
+	return writeRecord(filepath.Join(r.Root, actuatedFile), actuated)
 }
 
 func hasCondition(pod *v1.Pod, kind v1.PodConditionType) bool {

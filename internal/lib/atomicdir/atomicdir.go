@@ -259,11 +259,20 @@ func (w writer) stageFile(staged, name string, file File) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(file.Data)
+	return errors.Join(w.fill(f, file), f.Close())
+}
+
+// fill gives a new file its content, its owner and its mode.
+func (w writer) fill(f *os.File, file File) error {
+	if _, err := f.Write(file.Data); err != nil {
+		return err
+	}
 	// Chown before chmod: chown clears set-ID bits, and the content must not be readable by others
 	// until it has the right owner.
-	err = errors.Join(err, f.Chown(id(file.UID), id(w.opts.GID)), f.Chmod(file.Mode.Perm()), f.Close())
-	return err
+	if err := f.Chown(id(file.UID), id(w.opts.GID)); err != nil {
+		return err
+	}
+	return f.Chmod(file.Mode.Perm())
 }
 
 // setDirPermissions sets a new directory's group and makes it world-traversable. As in upstream's

@@ -110,7 +110,10 @@ func (r *Rotator) copyAndTruncate() error {
 	if err != nil || info.Size() <= r.cfg.MaxSize {
 		return err
 	}
-	return errors.Join(copyFile(r.cfg.Path, r.cfg.Path+".1"), os.Truncate(r.cfg.Path, 0))
+	errCopy := copyFile(r.cfg.Path, r.cfg.Path+".1")
+	// A log that fills the disk does more harm than the loss of its old lines.
+	errTruncate := os.Truncate(r.cfg.Path, 0)
+	return errors.Join(errCopy, errTruncate)
 }
 
 func copyFile(from, to string) error {

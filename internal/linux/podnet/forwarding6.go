@@ -88,9 +88,16 @@ func (n Net) restoreIPv6Forwarding(ctx context.Context) (note string, err error)
 		note = fmt.Sprintf("IPv6 forwarding stays on: %s may need it (turn off: sysctl net.ipv6.conf.all.forwarding=0)", user)
 		return note, n.unmark(ipv6ForwardingWasOff)
 	}
-	errs := []error{writeIPv6Conf("all", "forwarding", "0")}
+	// While forwarding is on, resetting accept_ra would cost the host its default route.
+	if err := writeIPv6Conf("all", "forwarding", "0"); err != nil {
+		return "", err
+	}
+	var errs []error
 	for link := range strings.FieldsSeq(string(listed)) {
 		errs = append(errs, writeIPv6Conf(link, "accept_ra", acceptRAUnlessForwarding))
 	}
-	return "", errors.Join(append(errs, n.unmark(ipv6ForwardingWasOff))...)
+	if err := errors.Join(errs...); err != nil {
+		return "", err // The marker remains for the next attempt.
+	}
+	return "", n.unmark(ipv6ForwardingWasOff)
 }

@@ -239,7 +239,11 @@ func (n Net) ensureAddresses(link netlink.Link) (changed bool, err error) {
 		}
 		changed = true
 		earlier, _ := prefix(a.IPNet)
-		if err := errors.Join(removeRule(earlier), netlink.AddrDel(link, &a)); err != nil {
+		// The address is removed last, because only it shows which rule is left.
+		if err := removeRule(earlier); err != nil {
+			return true, fmt.Errorf("remove the routing rule for %s: %w", earlier, err)
+		}
+		if err := netlink.AddrDel(link, &a); err != nil {
 			return true, fmt.Errorf("remove address %s: %w", a.IPNet, err)
 		}
 	}

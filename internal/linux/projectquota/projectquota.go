@@ -194,5 +194,9 @@ func (f directory) free() error {
 	if !IsManaged(project) {
 		return nil
 	}
-	return errors.Join(f.limit(project, Limit{}), f.setProject(0, flags&^inherit))
+	// The directory leaves the project last, because only it shows which limit is left.
+	if err := f.limit(project, Limit{}); err != nil {
+		return err
+	}
+	return f.setProject(0, flags&^inherit)
 }

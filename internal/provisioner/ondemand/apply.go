@@ -182,7 +182,10 @@ func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) erro
 	}
 	// Only creating a volume shows whether the filesystem enforces its size.
 	if errCapacity != nil && record.Limit != "" {
-		return errors.Join(errCapacity, v.pool.Pool().Discard(v.dirName), v.pool.Pool().Purge(ctx, v.dirName))
+		if err := v.pool.Pool().Discard(v.dirName); err != nil {
+			return errors.Join(errCapacity, err)
+		}
+		return errors.Join(errCapacity, v.pool.Pool().Purge(ctx, v.dirName))
 	}
 	if isImage {
 		v.pool.Filesystem.Free -= size

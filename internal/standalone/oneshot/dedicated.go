@@ -40,7 +40,10 @@ func (run *Config) onDedicatedNode(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, release()) }()
 	if in, err := instance.Open(root); err == nil { // a previous run may have been killed
-		if err := errors.Join(teardown.Down(ctx, in, func(string) {}), resetDir(in)); err != nil {
+		if err := teardown.Down(ctx, in, func(string) {}); err != nil {
+			return fmt.Errorf("stop an earlier run in %s: %w", root, err)
+		}
+		if err := resetDir(in); err != nil {
 			return fmt.Errorf("clean up after an earlier run in %s: %w", root, err)
 		}
 	}

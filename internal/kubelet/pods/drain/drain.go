@@ -87,7 +87,11 @@ func (d Drainer) Remove(ctx context.Context) error {
 			errs = append(errs, d.Runtime.RemoveContainer(ctx, c.ID))
 		}
 		for _, s := range pod.Sandboxes {
-			errs = append(errs, d.Runtime.StopSandbox(ctx, s.ID), d.Runtime.RemoveSandbox(ctx, s.ID))
+			if err := d.Runtime.StopSandbox(ctx, s.ID); err != nil {
+				errs = append(errs, err)
+				continue
+			}
+			errs = append(errs, d.Runtime.RemoveSandbox(ctx, s.ID))
 		}
 	}
 	return errors.Join(errs...)

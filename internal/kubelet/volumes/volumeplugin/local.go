@@ -56,7 +56,10 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 		return fmt.Errorf("local PersistentVolume %s: %s is a %s, not a directory or a block device", v.Dir, v.HostPath, describe(info.Mode()))
 	}
 	if isMount {
-		return errors.Join(sameDir(source, dir), mark(h.layout.Ready(v.PodUID, v.ID), v.Name))
+		if err := sameDir(source, dir); err != nil {
+			return err
+		}
+		return mark(h.layout.Ready(v.PodUID, v.ID), v.Name)
 	}
 	shared, err := h.usedByPods(source)
 	if err != nil {

@@ -126,7 +126,10 @@ func link(d diskprobe.Device, path, fallback string) error {
 	for _, e := range entries {
 		target := filepath.Join(byIDDir, e.Name())
 		if slices.ContainsFunc(hardwareIDs, func(kind string) bool { return strings.HasPrefix(e.Name(), kind) }) && deviceAt(target) == d.Number {
-			return errors.Join(symlink(target, path), remove(fallback))
+			if err := symlink(target, path); err != nil {
+				return err
+			}
+			return remove(fallback)
 		}
 	}
 	if err := os.MkdirAll(bootDir, 0o755); err != nil {
