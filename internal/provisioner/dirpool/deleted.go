@@ -1,6 +1,9 @@
 package dirpool
 
 import (
+	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -11,8 +14,9 @@ func (p Pool) deleted(name string) string { return filepath.Join(string(p), dele
 // DeletedPath is Path for a deleted volume.
 func (p Pool) DeletedPath(name string) string { return filepath.Join(p.deleted(name), dataDir) }
 
-// Delete takes a volume out of the pool and retains it, under the name as, for Undelete. The error
-// matches ErrMounted as for Discard.
+// Delete takes a volume out of the pool and retains it, under the name as, for Undelete. An earlier
+// deleted volume of that name is retained too, under another name. The error matches ErrMounted as
+// for Discard.
 func (p Pool) Delete(name, as string, period time.Duration) error {
 	r, err := p.Record(name)
 	if err != nil {
@@ -23,7 +27,31 @@ func (p Pool) Delete(name, as string, period time.Duration) error {
 	if err := p.Update(name, r); err != nil {
 		return err
 	}
+	if err := p.vacateDeleted(as); err != nil {
+		return fmt.Errorf("rename the earlier deleted volume %s: %w", as, err)
+	}
 	return p.remove(name, p.deleted(as))
+}
+
+// vacateDeleted renames the deleted volume of that name, if there is one. That is the case when a
+// volume was deleted and then restored from a backup. The earlier volume gets another [VolumeName],
+// so that commands can tell the two apart and the PersistentVolume's name means its latest data.
+func (p Pool) vacateDeleted(name string) error {
+	_, err := os.Lstat(p.deleted(name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for stamp := time.Now().Unix(); ; stamp++ {
+		other := fmt.Sprintf("%s-replaced-%d", VolumeName(name), stamp)
+		// A deleted volume always contains its record, and a rename replaces no directory with content.
+		err := p.rename(p.deleted(name), p.deleted(other))
+		if !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
 }
 
 // Undelete moves a deleted volume back into the pool, under the name as and with the record r.
