@@ -67,7 +67,8 @@ func (e *evaluation) whyEmpty(claim *v1.PersistentVolumeClaim, unused []*v1.Pers
 			"stop its pods and repeat the import, which replaces what they have written only with --overwrite"
 	}
 
-	isNew := e.Now.Sub(claim.CreationTimestamp.Time) < newClaimPeriod
+	// A claim that was created while the clock was years ahead must not count as new for years.
+	isNew := e.Now.Sub(claim.CreationTimestamp.Time).Abs() < newClaimPeriod
 	choseItsData := claim.Annotations[lifecycle.AnnRecover] != ""
 	if !isNew || choseItsData || lifecycle.Ephemeral(claim) {
 		return "", ""
@@ -76,7 +77,7 @@ func (e *evaluation) whyEmpty(claim *v1.PersistentVolumeClaim, unused []*v1.Pers
 		isEarlier := old.Namespace == claim.Namespace && old.CreationTimestamp.Before(&claim.CreationTimestamp)
 		if isEarlier && e.replaces(claim, old) {
 			return fmt.Sprintf("it is new, and the earlier claim %s still has its data, which no workload uses", old.Name),
-				"to use that data, undo the rename; or stop the pods, export the earlier claim and import it into this one"
+				"to use that data, first export this claim if its pods have written anything that you need, and then undo the rename"
 		}
 	}
 	for _, disk := range e.Disks {
@@ -164,7 +165,11 @@ func (e *evaluation) replacesDeleted(claim *v1.PersistentVolumeClaim, old string
 }
 
 // A statefulName holds the parts of TEMPLATE-SET-ORDINAL, the name of a StatefulSet's claim.
-type statefulName struct{ template, set, ordinal string }
+type statefulName struct {
+	template string
+	set      string
+	ordinal  string
+}
 
 // statefulName splits the name of a claim that belongs to an existing StatefulSet.
 func (e *evaluation) statefulName(claim *v1.PersistentVolumeClaim) (_ statefulName, ok bool) {
@@ -175,7 +180,7 @@ func (e *evaluation) statefulName(claim *v1.PersistentVolumeClaim) (_ statefulNa
 		for _, template := range set.Spec.VolumeClaimTemplates {
 			ordinal, hasPrefix := strings.CutPrefix(claim.Name, template.Name+"-"+set.Name+"-")
 			if _, err := strconv.ParseUint(ordinal, 10, 32); hasPrefix && err == nil {
-				return statefulName{template.Name, set.Name, ordinal}, true
+				return statefulName{template: template.Name, set: set.Name, ordinal: ordinal}, true
 			}
 		}
 	}

@@ -59,6 +59,7 @@ func TestClaimStartedEmpty(t *testing.T) {
 		"failed import, accepted":   {objects: db(month, accepted), disk: unfilled},
 		"renamed, accepted":         {objects: db(time.Hour, accepted, earlier)},
 		"no longer new":             {objects: db(newClaimPeriod, "", earlier)},
+		"created by a wrong clock":  {objects: db(-month, "", earlier)},
 		"recovered data":            {objects: db(time.Hour, "annotations: {holdfast.dev/recover-volume: pvc-1}", earlier)},
 		"a set that is scaled down": {objects: db(time.Hour, "", earlier, set("postgres"))},
 		"another replica":           {objects: db(time.Hour, labels, claim("data-postgres-1", month, labels))},
