@@ -34,8 +34,13 @@ func sampleTree(t *testing.T, withAttributes bool) string {
 	if withAttributes {
 		// The IDs 1 and 4 have names on Debian, and 54321 has none. The mask restricts one entry.
 		value := posixACL{
-			{tagOwner, 7, noID}, {tagUser, 7, 1}, {tagUser, 4, 54321}, {tagOwningGroup, 0, noID},
-			{tagGroup, 4, 4}, {tagMask, 6, noID}, {tagOther, 0, noID},
+			{tagOwner, 7, noID},
+			{tagUser, 7, 1},
+			{tagUser, 4, 54321},
+			{tagOwningGroup, 0, noID},
+			{tagGroup, 4, 4},
+			{tagMask, 6, noID},
+			{tagOther, 0, noID},
 		}.encode()
 		must(t, unix.Setxattr(dir+"/hard", accessACL, value, 0), unix.Setxattr(dir+"/a/one", accessACL, value, 0))
 		must(t, unix.Setxattr(dir+"/a", defaultACL, value, 0), unix.Setxattr(dir+"/b", defaultACL, value, 0))
