@@ -150,13 +150,13 @@ func (l *Loop[T]) listAndWatch(ctx context.Context) error {
 		return l.watch(ctx)
 	}
 	if l.cfg.Stream {
-		complete, err := l.stream(ctx)
+		complete, err := l.stream(ctx, l.read)
 		if complete || !streamingUnsupported(err) {
 			return err
 		}
 		l.cfg.Stream = !errors.Is(err, errListTimeout)
 	}
-	if err := l.List(ctx); err != nil {
+	if err := l.listPages(ctx, l.cfg.PageSize); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil { // the sink has seen enough
@@ -167,7 +167,18 @@ func (l *Loop[T]) listAndWatch(ctx context.Context) error {
 
 // List delivers the collection once.
 func (l *Loop[T]) List(ctx context.Context) error {
-	first := metav1.ListOptions{FieldSelector: l.cfg.FieldSelector, LabelSelector: l.cfg.LabelSelector, Limit: l.cfg.PageSize}
+	if l.cfg.Stream {
+		complete, err := l.stream(ctx, func(context.Context, Events[T]) error { return nil })
+		if complete || !streamingUnsupported(err) {
+			return err
+		}
+	}
+	return l.listPages(ctx, l.cfg.PageSize)
+}
+
+// listPages delivers the collection in responses of pageSize objects, or in one if that is zero.
+func (l *Loop[T]) listPages(ctx context.Context, pageSize int64) error {
+	first := metav1.ListOptions{FieldSelector: l.cfg.FieldSelector, LabelSelector: l.cfg.LabelSelector, Limit: pageSize}
 	options := first
 	options.ResourceVersion = l.listVersion()
 	if l.oldest != "" {
@@ -176,6 +187,11 @@ func (l *Loop[T]) List(ctx context.Context) error {
 	l.cfg.Sink.BeginList()
 	for {
 		page, err := l.listPage(ctx, options)
+		if options.Continue != "" && apierrors.IsResourceExpired(err) {
+			// The server discards a list's snapshot sooner than it delivers the pages. Starting
+			// again in pages would fail in the same way.
+			return l.listPages(ctx, 0)
+		}
 		if err != nil {
 			return err
 		}

@@ -37,7 +37,11 @@ func (s *script) next(request string) response {
 }
 
 func (s *script) List(_ context.Context, options metav1.ListOptions) (*v1.PodList, error) {
-	r := s.next("list " + options.ResourceVersion + options.Continue)
+	request := "list " + options.ResourceVersion + options.Continue
+	if options.Limit == 0 {
+		request += "unpaged"
+	}
+	r := s.next(request)
 	return r.list, r.err
 }
 
@@ -78,6 +82,10 @@ func TestSync(t *testing.T) {
 			[]response{page("5", "2", "a"), refused, page("6", "2", "b"), page("6", "", "c"), event(watch.Deleted, pod("b", "7"))},
 			"list , list 2, error, list , list 2, =bc, watch 6, -b",
 		},
+		"an expired continuation causes one request for the whole list": {
+			[]response{page("5", "2", "a"), {err: apierrors.NewResourceExpired("too old")}, page("6", "", "b"), event(watch.Deleted, pod("b", "7"))},
+			"list , list 2, list unpaged, =b, watch 6, -b",
+		},
 		"an outage does not cause a relist": {
 			[]response{page("5", "", "a"), event(watch.Bookmark, pod("", "9")), refused, refused, refused, refused, event(watch.Added, pod("b", "10"))},
 			"list , =a, watch 5, watch 9, error, watch 9, error, watch 9, error, watch 9, error, watch 9, +b",
@@ -103,7 +111,8 @@ func TestSync(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &script{responses: test.responses}
 				loop := listwatch.New(listwatch.Config[*v1.Pod]{
-					Source: listwatch.Typed[*v1.Pod](s),
+					Source:   listwatch.Typed[*v1.Pod](s),
+					PageSize: 1,
 					Sink: &listwatch.Funcs[*v1.Pod]{
 						OnReplace: func(pods []*v1.Pod) {
 							s.trace = append(s.trace, "=")

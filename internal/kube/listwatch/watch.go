@@ -27,9 +27,9 @@ func (l *Loop[T]) watchOptions() (metav1.ListOptions, time.Duration) {
 	}, timeout + watchGrace
 }
 
-// stream reads the collection as a streaming list, and continues with the same watch. It reports
-// whether the list was complete, and how the watch ended.
-func (l *Loop[T]) stream(ctx context.Context) (complete bool, err error) {
+// stream reads the collection as a streaming list, and passes the rest of that watch to follow. It
+// reports whether the list was complete, and how the watch ended.
+func (l *Loop[T]) stream(ctx context.Context, follow func(context.Context, Events[T]) error) (complete bool, err error) {
 	options, timeout := l.watchOptions()
 	options.SendInitialEvents = new(true)
 	options.ResourceVersion = l.listVersion()
@@ -59,7 +59,7 @@ func (l *Loop[T]) stream(ctx context.Context) (complete bool, err error) {
 		if o, ok := any(object).(metav1.Object); ok && kind == watch.Bookmark && o.GetAnnotations()[metav1.InitialEventsAnnotationKey] == "true" {
 			slow.Stop()
 			l.endList(object.GetResourceVersion())
-			return true, l.read(ctx, events)
+			return true, follow(ctx, events)
 		}
 	}
 }
