@@ -25,6 +25,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/clusternode/utilchains"
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kube/retryafter"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
@@ -191,6 +192,7 @@ func newClient(requests *componentmetrics.Requests, config *rest.Config, qps *in
 		config.QPS = -1
 	}
 	config.Wrap(requests.Wrap)
+	config.Wrap(retryafter.Jitter)
 	return kubeapi.New(config)
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
+	"github.com/holdfast-dev/holdfast/internal/kube/retryafter"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
@@ -128,5 +129,6 @@ func (o *options) client() (kubernetes.Interface, error) {
 	}
 	cfg.QPS, cfg.Burst = o.qps, o.burst
 	cfg.Wrap(componentmetrics.NewRequests(o.Registerer).Wrap)
+	cfg.Wrap(retryafter.Jitter)
 	return kubernetes.NewForConfig(cfg)
 }

@@ -25,6 +25,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
+	"github.com/holdfast-dev/holdfast/internal/kube/retryafter"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/nodecleanup/collector"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/nodecleanup/election"
@@ -63,6 +64,7 @@ func New(cfg Config) (*Controller, error) {
 	api := rest.CopyConfig(cfg.REST)
 	api.QPS, api.Burst = 50, 100
 	api.Wrap(componentmetrics.NewRequests(registry).Wrap)
+	api.Wrap(retryafter.Jitter)
 	client, err := kubernetes.NewForConfig(api)
 	if err != nil {
 		return nil, fmt.Errorf("create the API client: %w", err)
