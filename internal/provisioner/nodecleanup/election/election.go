@@ -23,12 +23,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// The defaults of Kubernetes' own controllers.
+// These are four to five times the defaults of Kubernetes' own controllers. Each renewal is a write,
+// and nothing is urgent: a claim is deleted only a minute after its node by default.
 const (
-	leaseDuration = 15 * time.Second
-	renewDeadline = 10 * time.Second
-	retryPeriod   = 2 * time.Second
+	leaseDuration = time.Minute
+	renewDeadline = 40 * time.Second
+	retryPeriod   = 10 * time.Second
 )
+
+// releaseTimeout bounds the delay of a shutdown while the API server is unreachable.
+const releaseTimeout = 2 * time.Second
 
 // Config describes one candidate. Every field but Optional is required.
 type Config struct {
@@ -157,7 +161,7 @@ func (c *Candidate) term(ctx context.Context) error {
 
 // release lets the next leader start without waiting for the Lease to expire.
 func release(ctx context.Context, lock resourcelock.Interface) error {
-	ctx, cancel := context.WithTimeout(ctx, retryPeriod)
+	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
 	record, _, err := lock.Get(ctx)
 	if err != nil || record.HolderIdentity != lock.Identity() {

@@ -75,7 +75,7 @@ func (c *cluster) after(d time.Duration, want string) {
 
 func TestHandOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const longestRetry = 5 * time.Second // with jitter
+		const longestRetry = retryPeriod * 5 / 2 // with jitter
 		c := newCluster(t)
 		stop := testkit.Run(t, c.candidate("a", longestRetry).Run)
 		c.after(0, "a")
@@ -95,9 +95,9 @@ func TestPartition(t *testing.T) {
 		testkit.Run(t, c.candidate("b", 0).Run)
 		c.after(0, "b")
 		c.cutOff.Store("b")
-		c.after(time.Minute, "a")
+		c.after(4*leaseDuration, "a")
 		c.cutOff.Store("a")
-		c.after(time.Minute, "b")
+		c.after(4*leaseDuration, "b")
 	})
 }
 
