@@ -24,7 +24,8 @@ func Check(ctx context.Context, cfg Config) (forecasts []lifecycle.Forecast, war
 		return nil, nil, err
 	}
 	cache, records := volumecache.New(), ledger.New(cfg.StateDir)
-	if err := populator.New(cfg.Client, cfg.NodeName, cache, cfg.Log).Once(ctx); err != nil {
+	populate := populator.New(populator.Config{Client: cfg.Client, NodeName: cfg.NodeName, Cache: cache, Log: cfg.Log})
+	if err := populate.Once(ctx); err != nil {
 		return nil, nil, err
 	}
 	if err := records.Load(); err != nil {

@@ -164,7 +164,7 @@ func (p *Provisioner) addDiscovery() {
 	p.disks = diskprobe.NewWithConfig(diskprobe.Config{PodsDir: p.cfg.PodsDir, HealthInterval: healthScans * p.cfg.DiscoveryPeriod})
 	cfg, cache, disks, rescan := p.cfg, volumecache.New(), p.disks, p.onReload()
 	watcher := discoverer.NewWatcher(cfg.Log, rescan.Notify)
-	populate := populator.New(cfg.Client, cfg.NodeName, cache, cfg.Log)
+	populate := populator.New(populator.Config{Client: cfg.Client, NodeName: cfg.NodeName, SingleNode: cfg.SingleNode, Cache: cache, Log: cfg.Log})
 	discover := discoverer.New(discoverer.Config{
 		Cache: cache, Inventory: disks, Settings: p.settings, Acquire: p.ledger.Acquire, Reserved: ledger.Subdir,
 		Watch: watcher.SetDirs, Changed: rescan, Period: cfg.DiscoveryPeriod, Warn: p.events.NodeWarning,
@@ -182,7 +182,7 @@ func (p *Provisioner) addDiscovery() {
 	})
 	p.reconciler = reconciler.New(reconciler.Config{
 		Client: cfg.Client, Node: p.node(), Cache: cache, Inventory: disks, Ledger: p.ledger, Tracker: table, Jobs: jobs, ResetRoot: wiper.ResetRoot,
-		Period: cfg.DiscoveryPeriod, Events: p.events, Metrics: p.metrics, Log: cfg.Log,
+		VerifyCache: populate.Verify, Period: cfg.DiscoveryPeriod, Events: p.events, Metrics: p.metrics, Log: cfg.Log,
 	})
 	p.components.AddReady("populator", populate.Run, populate.Synced())
 	p.components.Add("hotplug watcher", watcher.Run)

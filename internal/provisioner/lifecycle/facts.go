@@ -16,6 +16,8 @@ import (
 
 // Facts are the inputs of [Decide] for one host path.
 type Facts struct {
+	// DueAt is the time of the change or poll that these facts were gathered for.
+	DueAt time.Time
 	// The volume.
 	Path  string
 	Entry diskprobe.Entry

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"syscall"
 
@@ -110,6 +111,9 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	}
 	var detail string
 	pv := newPV(v, class, node)
+	if !p.cfg.SingleNode {
+		maps.Copy(pv.Labels, localpv.NodeLabels(node.Name))
+	}
 	switch {
 	case adopt != "":
 		pv, detail = asAdopted(pv, adopt), "adopted "+adopt

@@ -8,11 +8,11 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	helpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/pvscan"
 )
 
 // errInUse is matched by the error for a directory that has another user.
@@ -49,16 +49,14 @@ func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*p
 		return err
 	}
 	// The informer has only this provisioner's volumes.
-	pvs, err := p.cfg.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	others, err := pvscan.Filter{Keep: func(pv *corev1.PersistentVolume) bool {
+		return hostPathOf(pv) != "" && !exempt(pv) && helpers.CheckNodeAffinity(pv, node.Labels) == nil
+	}}.List(ctx, p.cfg.Client)
 	if err != nil {
-		return fmt.Errorf("list PersistentVolumes: %w", err)
+		return err
 	}
-	for i := range pvs.Items {
-		pv := &pvs.Items[i]
+	for _, pv := range others {
 		otherPath := hostPathOf(pv)
-		if otherPath == "" || exempt(pv) || helpers.CheckNodeAffinity(pv, node.Labels) != nil {
-			continue
-		}
 		otherLocal, translated := translate(otherPath, pools)
 		// A path that cannot be resolved, as on a hung mount, is compared as text.
 		if other := p.inventory.Locate(ctx, otherLocal, !translated); other.Err == nil && dir.Overlaps(other) ||

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"syscall"
 	"time"
@@ -70,6 +71,7 @@ func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecy
 	if id := r.cfg.Node.ID; id != "" {
 		pv.Annotations[localpv.AnnNodeID] = id
 	}
+	maps.Copy(pv.Labels, r.nodeLabels())
 	if step.Heir != nil {
 		pv.Spec.ClaimRef = localpv.ClaimRef(step.Heir)
 		pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain // as for all recovered data
@@ -176,6 +178,15 @@ func (r *Reconciler) prune(ctx context.Context, f lifecycle.Facts) error {
 	return nil
 }
 
+// nodeLabels returns the labels of this node's PVs. A standalone node has no other node to hide them
+// from, and may have another name in the cluster to which it is exported.
+func (r *Reconciler) nodeLabels() map[string]string {
+	if r.cfg.Node.Standalone {
+		return nil
+	}
+	return localpv.NodeLabels(r.cfg.Cache.Node().Name)
+}
+
 // recordAnnotations returns the annotations by which a PV repeats its record.
 func recordAnnotations(f lifecycle.Facts) map[string]string {
 	annotations := map[string]string{}
@@ -191,8 +202,8 @@ func recordAnnotations(f lifecycle.Facts) map[string]string {
 	return annotations
 }
 
-// patch updates the annotations, capacity and reclaim policy of a PV. Safety depends on it as little
-// as possible, because upstream's RBAC does not permit it.
+// patch updates the labels, annotations, capacity and reclaim policy of a PV. Safety depends on it as
+// little as possible, because upstream's RBAC does not permit it.
 func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) error {
 	if f.PV == nil || f.PV.DeletionTimestamp != nil || r.patchDenied.Load() {
 		return nil
@@ -219,11 +230,17 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 	default:
 		annotations[localpv.AnnCondition] = condition
 	}
-	if len(annotations)+len(spec) == 0 {
+	labels := map[string]string{}
+	for key, value := range r.nodeLabels() {
+		if value != f.PV.Labels[key] {
+			labels[key] = value
+		}
+	}
+	if len(labels)+len(annotations)+len(spec) == 0 {
 		return nil
 	}
 	patch, err := json.Marshal(map[string]any{
-		"metadata": map[string]any{"resourceVersion": f.PV.ResourceVersion, "annotations": annotations},
+		"metadata": map[string]any{"resourceVersion": f.PV.ResourceVersion, "labels": labels, "annotations": annotations},
 		"spec":     spec,
 	})
 	if err != nil {
@@ -235,7 +252,7 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 	case !apierrors.IsForbidden(err):
 		return fmt.Errorf("patch PersistentVolume %s: %w", f.PV.Name, err)
 	case !r.patchDenied.Swap(true):
-		r.cfg.Events.NodeWarning(lifecycle.ReasonMissingAccess, `the capacity, reclaim policy and annotations of existing PersistentVolumes are not updated; `+
+		r.cfg.Events.NodeWarning(lifecycle.ReasonMissingAccess, `the capacity, reclaim policy, labels and annotations of existing PersistentVolumes are not updated; `+
 			`add this rule to the provisioner's ClusterRole: {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}`)
 	}
 	return nil

@@ -59,6 +59,9 @@ type Config struct {
 	Ledger    ledger
 	Tracker   tracker
 	Jobs      jobs
+	// VerifyCache reports whether the cache has lacked no PV of this node since the given time. It is
+	// expensive. If it returns false, the cache is being completed.
+	VerifyCache func(ctx context.Context, since time.Time) (bool, error)
 	// ResetRoot resets the root directory of an empty mount point.
 	ResetRoot func(context.Context, lifecycle.Task) error
 	// Period is the maximum backoff before a held volume, or one whose step failed, is synced
@@ -85,11 +88,20 @@ type Reconciler struct {
 	observations map[string]observation
 	unsynced     sets.Set[string] // paths of the first scan that have not been synced yet
 	pending      sets.Set[string] // paths that are queued, or whose last step failed
+	// dueAt has the time of the last change of each path that awaits a sync or the retry of one.
+	dueAt map[string]time.Time
 }
 
 // New returns a reconciler.
 func New(cfg Config) *Reconciler {
-	return &Reconciler{cfg: cfg, created: time.Now(), reports: map[string]report{}, observations: map[string]observation{}, pending: sets.New[string]()}
+	return &Reconciler{
+		cfg:          cfg,
+		created:      time.Now(),
+		reports:      map[string]report{},
+		observations: map[string]observation{},
+		pending:      sets.New[string](),
+		dueAt:        map[string]time.Time{},
+	}
 }
 
 type queue = workqueue.TypedRateLimitingInterface[string]
@@ -155,6 +167,7 @@ func (r *Reconciler) enqueue(q queue) {
 	defer r.mu.Unlock()
 	for _, path := range r.cfg.Cache.TakeChanged() {
 		r.pending.Insert(path)
+		r.dueAt[path] = time.Now()
 		q.Forget(path)
 		q.Add(path)
 	}
@@ -166,7 +179,11 @@ func (r *Reconciler) work(ctx context.Context, q queue) {
 		if shutdown || ctx.Err() != nil {
 			return
 		}
-		out := r.sync(ctx, path, nil)
+		dueAt := r.takeDueAt(path)
+		out := r.sync(ctx, trigger{path: path, at: dueAt})
+		if out.err != nil {
+			r.restoreDueAt(path, dueAt)
+		}
 		if out.err != nil || out.poll {
 			q.AddRateLimited(path)
 		} else {
@@ -176,6 +193,28 @@ func (r *Reconciler) work(ctx context.Context, q queue) {
 			q.AddAfter(path, time.Until(out.retryAt))
 		}
 		q.Done(path)
+	}
+}
+
+// takeDueAt returns when the sync of a path became due. That is now for a poll.
+func (r *Reconciler) takeDueAt(path string) time.Time {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	at, ok := r.dueAt[path]
+	delete(r.dueAt, path)
+	if !ok {
+		return time.Now()
+	}
+	return at
+}
+
+// restoreDueAt lets the retry of a failed sync use the same result of VerifyCache, unless the path
+// has changed again.
+func (r *Reconciler) restoreDueAt(path string, at time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, changed := r.dueAt[path]; !changed {
+		r.dueAt[path] = at
 	}
 }
 
@@ -193,7 +232,7 @@ func (r *Reconciler) Wipe(ctx context.Context, path string) error {
 		return fmt.Errorf("%q is not an entry of a discovery directory", path)
 	}
 	defer r.cfg.Cache.Touch(path)
-	out := r.sync(ctx, path, &reported.Identity)
+	out := r.sync(ctx, trigger{path: path, at: time.Now(), wipe: &reported.Identity})
 	if out.err != nil || out.State == lifecycle.StateCleaning {
 		return out.err
 	}

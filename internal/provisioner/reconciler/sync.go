@@ -35,9 +35,16 @@ type outcome struct {
 	verifying bool
 }
 
-// sync advances the volume at path as far as possible and publishes the outcome. wipe, if not nil,
-// identifies a volume whose wipe an operator has requested.
-func (r *Reconciler) sync(ctx context.Context, path string, wipe *diskprobe.Identity) outcome {
+// A trigger is the reason for a sync.
+type trigger struct {
+	path string
+	at   time.Time           // when the sync became due
+	wipe *diskprobe.Identity // the volume whose wipe an operator has requested, if any
+}
+
+// sync advances a volume as far as possible and publishes the outcome.
+func (r *Reconciler) sync(ctx context.Context, why trigger) outcome {
+	path := why.path
 	stepCtx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	// The lock is held until the outcome is published, so that it cannot overwrite a newer one.
@@ -46,7 +53,7 @@ func (r *Reconciler) sync(ctx context.Context, path string, wipe *diskprobe.Iden
 		return outcome{err: err}
 	}
 	defer unlock()
-	out := r.syncPath(stepCtx, path, wipe)
+	out := r.syncPath(stepCtx, why)
 	if !out.verifying {
 		out.err = cmp.Or(out.err, r.cfg.Tracker.Drop(stepCtx, verificationID(path)))
 	}
@@ -56,7 +63,8 @@ func (r *Reconciler) sync(ctx context.Context, path string, wipe *diskprobe.Iden
 	return out
 }
 
-func (r *Reconciler) syncPath(ctx context.Context, path string, wipe *diskprobe.Identity) outcome {
+func (r *Reconciler) syncPath(ctx context.Context, why trigger) outcome {
+	path := why.path
 	scan := r.cfg.Cache.Scan()
 	live, deleted := r.cfg.Cache.PVsAt(path)
 	f, ok := r.locate(scan, path)
@@ -72,7 +80,8 @@ func (r *Reconciler) syncPath(ctx context.Context, path string, wipe *diskprobe.
 	}
 	f.Entry = r.entry(ctx, scan, f)
 	f.ProblemAge = r.observe(path, f.Entry)
-	f.WipeRequested = wipe != nil && wipe.Compare(f.Entry.Identity) == diskprobe.Same
+	f.DueAt = why.at
+	f.WipeRequested = why.wipe != nil && why.wipe.Compare(f.Entry.Identity) == diskprobe.Same
 	unlock, err := r.storage.lock(ctx, path, f.Entry)
 	if err != nil {
 		return failed(f, err)
@@ -182,11 +191,20 @@ func (r *Reconciler) confirmGone(ctx context.Context, rec lifecycle.Record) erro
 	case err != nil:
 		return fmt.Errorf("get PersistentVolume %s: %w", rec.PV, err)
 	case rec.Describes(pv) && localpv.OnNode(pv, r.cfg.Cache.Node()):
-		return errStale
+		return r.awaitInCache(ctx, pv)
 	case pv.UID == rec.PVUID:
 		return fmt.Errorf("its PersistentVolume %s was created for another node name; delete that to free the volume", pv.Name)
 	}
 	return nil
+}
+
+// awaitInCache returns the error for a PV of this node that exists, and that the cache lacks. The
+// watch is either behind, or omits the PV because of its labels.
+func (r *Reconciler) awaitInCache(ctx context.Context, pv *v1.PersistentVolume) error {
+	if !localpv.Hidden(pv, r.cfg.Cache.Node().Name) {
+		return errStale
+	}
+	return cmp.Or(r.verifyCache(ctx, time.Now()), errStale)
 }
 
 // advance executes steps until one has to wait.
@@ -200,6 +218,9 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 			return failed(f, err)
 		}
 		step := lifecycle.Decide(f)
+		if err := r.checkNoHiddenPV(ctx, scan, f, step); err != nil {
+			return failed(f, err)
+		}
 		if decisive := step.Action == lifecycle.Create || step.Record.Phase == lifecycle.PhaseWiping; decisive && !reread &&
 			f.PV == nil && f.Findings != nil && f.Entry.Kind == diskprobe.Block {
 			// Neither an offer nor a wipe may rest on cached content.
@@ -242,6 +263,45 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 		}
 	}
 	return failed(f, ctx.Err())
+}
+
+// checkNoHiddenPV returns an error if step offers the volume or begins to erase it, and the facts may
+// lack a PV that shares its storage.
+func (r *Reconciler) checkNoHiddenPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, step lifecycle.Step) error {
+	if r.cfg.Node.Standalone {
+		return nil // its watch has no selector
+	}
+	r.mu.Lock()
+	cleaning := r.reports[f.Path].State == lifecycle.StateCleaning
+	r.mu.Unlock()
+
+	offers := step.Action == lifecycle.Create
+	decidesOnWipe := step.Action == lifecycle.Save && step.Record.Phase == lifecycle.PhaseWiping && f.Record.Phase != lifecycle.PhaseWiping
+	startsWipe := step.Action == lifecycle.Clean && !cleaning
+	if !offers && !decidesOnWipe && !startsWipe {
+		return nil
+	}
+	if err := r.verifyCache(ctx, f.DueAt); err != nil {
+		return err
+	}
+
+	// The verification may have taken seconds, in which the watch may have delivered another PV.
+	conflicts, err := r.conflicts(ctx, scan, f)
+	if len(conflicts) > len(f.Conflicts) || (err != nil && f.ConflictsErr == nil) {
+		return errStale
+	}
+	return nil
+}
+
+func (r *Reconciler) verifyCache(ctx context.Context, since time.Time) error {
+	complete, err := r.cfg.VerifyCache(ctx, since)
+	if err != nil {
+		return fmt.Errorf("look for other PersistentVolumes of this node: %w", err)
+	}
+	if !complete {
+		return errStale
+	}
+	return nil
 }
 
 // saveStep executes a Save step and updates f.

@@ -69,7 +69,8 @@ func (r *Reconciler) claim(ctx context.Context, f lifecycle.Facts) (*v1.Persiste
 		return nil, nil // it was read, and cannot become ephemeral
 	}
 	ref := f.PV.Spec.ClaimRef
-	return r.findClaim(ctx, ref.Namespace, fields.OneTermEqualSelector("metadata.name", ref.Name), func(claim *v1.PersistentVolumeClaim) bool {
+	byName := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, ref.Name).String()}
+	return r.findClaim(ctx, ref.Namespace, byName, func(claim *v1.PersistentVolumeClaim) bool {
 		return claim.UID == ref.UID
 	})
 }
@@ -79,18 +80,25 @@ func (r *Reconciler) claim(ctx context.Context, f lifecycle.Facts) (*v1.Persiste
 func (r *Reconciler) heir(ctx context.Context, f lifecycle.Facts) (*v1.PersistentVolumeClaim, error) {
 	namespace, _, _ := strings.Cut(f.Record.Claim, "/")
 	name := localpv.Name(f.Entry.Name, r.cfg.Cache.Node().Name, f.ClassName)
-	return r.findClaim(ctx, namespace, fields.Everything(), func(claim *v1.PersistentVolumeClaim) bool {
+	inherits := func(claim *v1.PersistentVolumeClaim) bool {
 		records := r.inheritances(claim)
 		return claim.DeletionTimestamp == nil && slices.Contains([]string{"", name}, claim.Spec.VolumeName) &&
 			len(records) == 1 && records[0].ID == f.Record.ID
-	})
+	}
+	// A held disk is polled for as long as it is held, so the server's cache is asked first.
+	candidate, err := r.findClaim(ctx, namespace, metav1.ListOptions{ResourceVersion: "0"}, inherits)
+	if candidate == nil {
+		return nil, err
+	}
+	return r.findClaim(ctx, namespace, metav1.ListOptions{}, inherits)
 }
 
-func (r *Reconciler) findClaim(ctx context.Context, namespace string, selector fields.Selector, match func(*v1.PersistentVolumeClaim) bool) (*v1.PersistentVolumeClaim, error) {
+// findClaim returns the first claim of a list that match accepts, or nil.
+func (r *Reconciler) findClaim(ctx context.Context, namespace string, options metav1.ListOptions, match func(*v1.PersistentVolumeClaim) bool) (*v1.PersistentVolumeClaim, error) {
 	if r.claimsDenied.Load() {
 		return nil, nil
 	}
-	list, err := r.cfg.Client.CoreV1().PersistentVolumeClaims(namespace).List(ctx, metav1.ListOptions{FieldSelector: selector.String()})
+	list, err := r.cfg.Client.CoreV1().PersistentVolumeClaims(namespace).List(ctx, options)
 	if apierrors.IsForbidden(err) {
 		if !r.claimsDenied.Swap(true) {
 			r.cfg.Events.NodeWarning(lifecycle.ReasonMissingAccess, `no claim can recover the data of a held disk; `+

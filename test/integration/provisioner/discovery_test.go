@@ -17,6 +17,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -49,7 +50,7 @@ func testTwoClasses(t *testing.T, c *Cluster) {
 	got := []any{device.Name, device.Spec, mount.Name, mount.Spec, mount.Labels, mount.OwnerReferences, mount.Annotations["pv.kubernetes.io/provisioned-by"]}
 	want := []any{
 		"local-pv-23645a36", wantDevice, "local-pv-a7aafa3c", wantMount,
-		map[string]string{"zone": "z1", "tier": "fast"},
+		map[string]string(labels.Merge(localpv.NodeLabels("test-node"), labels.Set{"zone": "z1", "tier": "fast"})),
 		[]metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: "test-node", UID: n.Object.UID}},
 		"local-volume-provisioner-test-node-" + string(n.Object.UID),
 	}

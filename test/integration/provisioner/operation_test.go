@@ -50,6 +50,7 @@ func testAdoption(t *testing.T, c *Cluster) {
 	n.Kubeconfig = c.HoldfastKubeconfig
 	n.Start()
 	n.AwaitPV("bound", "has an identity", func(pv *v1.PersistentVolume) bool { return pv.Annotations[localpv.AnnIdentity] != "" })
+	n.awaitLabels("bound")
 }
 
 func testAdoptedTwins(t *testing.T, c *Cluster) {

@@ -12,7 +12,7 @@ rules:
   - {apiGroups: [""], resources: [events], verbs: [watch]}
   - {apiGroups: ["", events.k8s.io], resources: [events], verbs: [create, update, patch]}
   - {apiGroups: [""], resources: [nodes], verbs: [get, update]}
-  # To record identity, condition, capacity and reclaim policy on volumes that already exist.
+  # To record identity, node labels, condition, capacity and reclaim policy on volumes that already exist.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}
   # To find the claim that recovers the data of a held disk.
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}

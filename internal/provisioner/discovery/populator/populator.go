@@ -1,9 +1,15 @@
 // Package populator fills the volume cache from the API: the Node, the StorageClasses, and the
 // local and hostPath PVs of this node.
 //
-// The API cannot select PVs by node, and an informer would cache all PVs of the cluster. So the
-// list is read page by page and other nodes' PVs are dropped immediately: memory does not grow with
-// the cluster.
+// In a cluster, the server omits the PVs that have another node's labels; see
+// [localpv.NodeSelector]. The remaining PVs are streamed, and those that cannot be used on this node
+// are dropped at once, so memory does not grow with the cluster.
+//
+// A PV of this node has another node's labels if the node was renamed, or if a user copied the PV.
+// [Populator.Verify] looks for such a hidden PV. Once one is known, the populator watches all PVs
+// until it stops.
+//
+// Run starts one goroutine each for the StorageClasses, the PVs and the scans of Verify.
 package populator
 
 import (
@@ -11,6 +17,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -20,31 +27,44 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/pvscan"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
 const (
-	pageSize       = 250
 	requestTimeout = time.Minute
 	initialBackoff = 100 * time.Millisecond
 	maxBackoff     = 10 * time.Second
 )
 
-// A Populator keeps the API objects in a cache up to date.
-type Populator struct {
-	client   kubernetes.Interface
-	nodeName string
-	cache    *volumecache.Cache
-	log      *slog.Logger
-	synced   chan struct{} // closed by Run
+// Config configures a Populator.
+type Config struct {
+	Client   kubernetes.Interface
+	NodeName string
+	// SingleNode indicates that the cluster has no other node, so there are no PVs to omit.
+	SingleNode bool
+	Cache      *volumecache.Cache
+	Log        *slog.Logger
 }
 
-// New returns a populator for the node of that name.
-func New(client kubernetes.Interface, nodeName string, c *volumecache.Cache, log *slog.Logger) *Populator {
-	return &Populator{client: client, nodeName: nodeName, cache: c, log: log, synced: make(chan struct{})}
+// A Populator keeps the API objects in a cache up to date.
+type Populator struct {
+	cfg    Config
+	synced chan struct{} // closed by Run
+
+	hidden     *pvscan.Shared            // finds the PVs of this node that the selector omits
+	unselect   notify.Signal             // ends the watch that has a selector
+	unselected atomic.Pointer[time.Time] // when the cache first had all PVs; nil until then
+}
+
+// New returns a populator. It starts nothing.
+func New(cfg Config) *Populator {
+	p := &Populator{cfg: cfg, synced: make(chan struct{}), unselect: notify.NewSignal()}
+	p.hidden = pvscan.NewShared(cfg.Client, pvscan.Filter{Selector: localpv.LabelledSelector, Keep: p.isHidden})
+	return p
 }
 
 // Synced is closed once the cache is complete for the first time.
@@ -56,7 +76,7 @@ func (p *Populator) Run(ctx context.Context) error {
 	if !p.retryUntilDone(ctx, p.readNode) {
 		return nil
 	}
-	classes := storageinformers.NewStorageClassInformer(p.client, 0, nil)
+	classes := storageinformers.NewStorageClassInformer(p.cfg.Client, 0, nil)
 	handler, err := classes.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    p.setClass,
 		UpdateFunc: func(_, obj any) { p.setClass(obj) },
@@ -70,8 +90,8 @@ func (p *Populator) Run(ctx context.Context) error {
 	wg.Go(func() { classes.RunWithContext(ctx) })
 
 	listed := make(chan struct{})
-	volumes := p.volumes(sync.OnceFunc(func() { close(listed) }))
-	wg.Go(func() { volumes.Run(ctx) })
+	wg.Go(func() { p.followVolumes(ctx, sync.OnceFunc(func() { close(listed) })) })
+	wg.Go(func() { p.hidden.Run(ctx) })
 	select {
 	case <-listed:
 		if cache.WaitFor(ctx, "", handler.HasSyncedChecker()) {
@@ -79,7 +99,7 @@ func (p *Populator) Run(ctx context.Context) error {
 		}
 	case <-ctx.Done():
 	}
-	return nil // once both goroutines have
+	return nil // once the goroutines have
 }
 
 // Once fills the cache without watching or retrying. It is an alternative to Run.
@@ -87,16 +107,18 @@ func (p *Populator) Once(ctx context.Context) error {
 	if err := p.readNode(ctx); err != nil {
 		return err
 	}
-	classes, err := p.client.StorageV1().StorageClasses().List(ctx, metav1.ListOptions{})
+	classes, err := p.cfg.Client.StorageV1().StorageClasses().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list StorageClasses: %w", err)
 	}
 	for i := range classes.Items {
 		p.setClass(&classes.Items[i])
 	}
-	if err := p.volumes(func() {}).List(ctx); err != nil {
-		return fmt.Errorf("list PersistentVolumes: %w", err)
+	pvs, err := pvscan.Filter{Keep: p.reaches}.List(ctx, p.cfg.Client)
+	if err != nil {
+		return err
 	}
+	p.cfg.Cache.ReplacePVs(pvs)
 	return nil
 }
 
@@ -108,7 +130,7 @@ func (p *Populator) retryUntilDone(ctx context.Context, attempt func(context.Con
 			break
 		}
 		backoff := retry.JitteredBackoff(failures, initialBackoff, maxBackoff)
-		p.log.Warn("cannot read from the API", "err", err, "backoff", backoff.Round(time.Millisecond))
+		p.cfg.Log.Warn("cannot read from the API", "err", err, "backoff", backoff.Round(time.Millisecond))
 		retry.Sleep(ctx, backoff)
 	}
 	return ctx.Err() == nil
@@ -117,50 +139,25 @@ func (p *Populator) retryUntilDone(ctx context.Context, attempt func(context.Con
 func (p *Populator) readNode(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	node, err := p.client.CoreV1().Nodes().Get(ctx, p.nodeName, metav1.GetOptions{})
+	node, err := p.cfg.Client.CoreV1().Nodes().Get(ctx, p.cfg.NodeName, metav1.GetOptions{})
 	if err != nil {
 		return fmt.Errorf("get the Node: %w", err)
 	}
 	if node.Labels[v1.LabelHostname] == "" {
 		return fmt.Errorf("node %q lacks the label %s, which ties volumes to it", node.Name, v1.LabelHostname)
 	}
-	p.cache.SetNode(node)
+	p.cfg.Cache.SetNode(node)
 	return nil
 }
 
 func (p *Populator) setClass(obj any) {
 	if sc, ok := obj.(*storagev1.StorageClass); ok {
-		p.cache.SetStorageClass(sc.Name, sc)
+		p.cfg.Cache.SetStorageClass(sc.Name, sc)
 	}
 }
 
 func (p *Populator) deleteClass(obj any) {
 	if name, err := cache.DeletionHandlingObjectToName(obj); err == nil {
-		p.cache.SetStorageClass(name.Name, nil)
+		p.cfg.Cache.SetStorageClass(name.Name, nil)
 	}
-}
-
-// volumes returns the loop that caches this node's PVs. It calls listed after each list.
-func (p *Populator) volumes(listed func()) *listwatch.Loop[*v1.PersistentVolume] {
-	return listwatch.New(listwatch.Config[*v1.PersistentVolume]{
-		Source:   listwatch.Typed[*v1.PersistentVolume](p.client.CoreV1().PersistentVolumes()),
-		PageSize: pageSize,
-		Report: func(err error) {
-			if err != nil {
-				p.log.Warn("cannot watch PersistentVolumes", "err", err)
-			}
-		},
-		Sink: &listwatch.Funcs[*v1.PersistentVolume]{
-			Keep: func(pv *v1.PersistentVolume) bool {
-				pv.ManagedFields = nil
-				return localpv.Reaches(pv, p.cache.Node())
-			},
-			OnReplace: func(pvs []*v1.PersistentVolume) {
-				p.cache.ReplacePVs(pvs)
-				listed()
-			},
-			OnPut:    p.cache.SetPV,
-			OnDelete: p.cache.DeletePV,
-		},
-	})
 }

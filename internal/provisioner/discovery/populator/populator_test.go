@@ -35,11 +35,11 @@ func newPV(node, name, version string) *v1.PersistentVolume {
 
 func setUp() (*fake.Clientset, *Populator) {
 	client := fake.NewClientset(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "me", Labels: map[string]string{v1.LabelHostname: "me"}}})
-	return client, New(client, "me", volumecache.New(), slog.New(slog.DiscardHandler))
+	return client, New(Config{Client: client, NodeName: "me", Cache: volumecache.New(), Log: slog.New(slog.DiscardHandler)})
 }
 
 func TestForeignPVsAreNotKept(t *testing.T) {
-	const pages = 10_000 / pageSize
+	const pages = 20
 	client, p := setUp()
 	var foreign []weak.Pointer[v1.LocalVolumeSource] // one of each page
 	client.PrependReactor("list", "persistentvolumes", func(a clienttesting.Action) (bool, runtime.Object, error) {
@@ -62,11 +62,8 @@ func TestForeignPVsAreNotKept(t *testing.T) {
 		}
 		return true, page, nil
 	})
-	if err := p.readNode(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	err := p.volumes(func() {}).List(t.Context())
-	if live, _ := p.cache.PVsAt("/disk"); err != nil || len(live) != pages {
+	err := p.Once(t.Context())
+	if live, _ := p.cfg.Cache.PVsAt("/disk"); err != nil || len(live) != pages {
 		t.Errorf("%d PVs, %v; want %d", len(live), err, pages)
 	}
 }
@@ -87,8 +84,8 @@ func TestWatch(t *testing.T) {
 		testkit.Run(t, p.Run)
 		next := func(wantVersion string, wantLive, wantDeleted int) *watch.FakeWatcher {
 			t.Helper()
-			time.Sleep(time.Second)
-			live, deleted := p.cache.PVsAt("/disk")
+			time.Sleep(time.Minute)
+			live, deleted := p.cfg.Cache.PVsAt("/disk")
 			if got := <-versions; got != wantVersion || len(live) != wantLive || len(deleted) != wantDeleted {
 				t.Errorf("from %q with %d PVs and %d deleted, want %q, %d, %d", got, len(live), len(deleted), wantVersion, wantLive, wantDeleted)
 			}

@@ -1,0 +1,129 @@
+package populator
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/pvscan"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+// Verify reports whether the selector hid no PV from a caller that read the cache at or after since.
+// If it returns false, the cache is being completed and will report its paths as changed. Run must
+// be running.
+//
+// It waits for a scan of all labelled PVs, which callers share. Call it only before a step that a
+// hidden PV would forbid.
+func (p *Populator) Verify(ctx context.Context, since time.Time) (bool, error) {
+	if unselected := p.unselected.Load(); unselected != nil {
+		return !since.Before(*unselected), nil
+	}
+	hidden, err := p.hidden.Since(ctx, since)
+	if err != nil {
+		return false, err
+	}
+	if len(hidden) > 0 {
+		p.reveal(hidden[0])
+		return false, nil
+	}
+	return true, nil
+}
+
+func (p *Populator) reaches(pv *v1.PersistentVolume) bool {
+	return localpv.Reaches(pv, p.cfg.Cache.Node())
+}
+
+func (p *Populator) isHidden(pv *v1.PersistentVolume) bool {
+	return p.reaches(pv) && localpv.Hidden(pv, p.cfg.NodeName)
+}
+
+// reveal makes the populator watch all PVs, because of the hidden one.
+func (p *Populator) reveal(hidden *v1.PersistentVolume) {
+	p.cfg.Log.Warn("a PersistentVolume of this node has another node's holdfast.dev/node-hash labels; watching all PersistentVolumes", "volume", hidden.Name)
+	p.unselect.Notify()
+}
+
+// followVolumes caches this node's PVs until ctx is done. It calls listed after each list.
+func (p *Populator) followVolumes(ctx context.Context, listed func()) {
+	if !p.cfg.SingleNode {
+		p.followSelected(ctx, listed)
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	completed := sync.OnceFunc(func() {
+		p.unselected.Store(new(time.Now()))
+		p.cfg.Cache.TouchAll() // a sync that began before now has failed Verify
+	})
+	p.watchVolumes(ctx, "", p.cfg.Cache.DeletePV, func() {
+		completed()
+		listed()
+	})
+}
+
+// followSelected watches with the node's selector, until a hidden PV is known or ctx is done.
+func (p *Populator) followSelected(ctx context.Context, listed func()) {
+	ctx, stop := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer stop()
+	watcher.Go(func() {
+		removed := func(last *v1.PersistentVolume) { p.handleRemoval(ctx, last) }
+		p.watchVolumes(ctx, localpv.NodeSelector(p.cfg.NodeName), removed, listed)
+	})
+	select {
+	case <-p.unselect:
+	case <-ctx.Done():
+	}
+}
+
+func (p *Populator) watchVolumes(ctx context.Context, selector string, removed func(*v1.PersistentVolume), listed func()) {
+	cfg := pvscan.Filter{Selector: selector, Keep: p.reaches}.LoopConfig(p.cfg.Client, &listwatch.Funcs[*v1.PersistentVolume]{
+		OnReplace: func(pvs []*v1.PersistentVolume) {
+			p.cfg.Cache.ReplacePVs(pvs)
+			listed()
+		},
+		OnPut:    p.cfg.Cache.SetPV,
+		OnDelete: removed,
+	})
+	cfg.Report = func(err error) {
+		if err != nil {
+			p.cfg.Log.Warn("cannot watch PersistentVolumes", "err", err)
+		}
+	}
+	if !p.cfg.SingleNode {
+		cfg.Backoff = listwatch.ClusterBackoff
+	}
+	listwatch.New(cfg).Run(ctx)
+}
+
+// handleRemoval handles a PV that has left the selection. The server reports a PV that got another
+// node's labels as deleted, and the disk of such a PV must not be taken for free.
+func (p *Populator) handleRemoval(ctx context.Context, last *v1.PersistentVolume) {
+	// Nothing but the end of its claim delays the deletion of a PV.
+	if last.DeletionTimestamp != nil && last.Status.Phase != v1.VolumeBound {
+		p.cfg.Cache.DeletePV(last)
+		return
+	}
+	p.retryUntilDone(ctx, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		current, err := p.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, last.Name, metav1.GetOptions{})
+		if err != nil && !apierrors.IsNotFound(err) {
+			return fmt.Errorf("confirm the deletion of PersistentVolume %s: %w", last.Name, err)
+		}
+		if err == nil && current.UID == last.UID {
+			p.reveal(current)
+		} else {
+			p.cfg.Cache.DeletePV(last)
+		}
+		return nil
+	})
+}
