@@ -41,11 +41,51 @@ type budget struct {
 }
 
 func budgets() map[string]budget {
+	// Each pod has a ConfigMap and a Secret. The kubelet also watches its Node, its pods, the
+	// Services and the ConfigMap with the cluster's CA.
+	const watches = 2*pods + 4
 	return map[string]budget{
-		"kubelet":        {watches: 2*pods + 3},
-		"provisioner":    {watches: 2},
-		"node cleanup":   {watches: 2},
-		"metrics server": {watches: 3},
+		"kubelet": {
+			watches: watches,
+			// The Lease, and a cached read of each claim at most once a minute.
+			perMinute:      cost{requests: 8 + pods, kB: 200},
+			start:          cost{requests: 13 * pods, uncached: 2*pods + watches + 10, lists: watches + 10, kB: 2500},
+			watchesEnd:     cost{requests: watches},
+			versionExpired: cost{requests: 2 * watches, lists: watches, kB: 150},
+			rollout:        cost{requests: 20 * replaced, uncached: 6 * replaced, lists: 3 * replaced, kB: 1000},
+			throttled:      cost{requests: 5 * watches, uncached: 3*replaced + 10},
+			// After a restart, the server forbids some reads until its node authorizer knows the pods.
+			outage: cost{requests: 10 * (watches + pods), uncached: watches + pods, lists: 2 * watches, kB: 500},
+		},
+		"provisioner": {
+			watches:   2,
+			perMinute: cost{requests: 1, kB: 10},
+			// The bytes of its start are those of the scans before the offers.
+			start:          cost{requests: disks + 8, uncached: 6, lists: 5, kB: 500},
+			watchesEnd:     cost{requests: 2},
+			versionExpired: cost{requests: 4, lists: 2, kB: 30},
+			throttled:      cost{requests: 10},
+			outage:         cost{requests: 28, lists: 18, kB: 50},
+		},
+		"node cleanup": {
+			watches:        2,
+			perMinute:      cost{requests: 8, kB: 15}, // the Lease
+			start:          cost{requests: 8, uncached: 3, lists: 2, kB: 150},
+			watchesEnd:     cost{requests: 2},
+			versionExpired: cost{requests: 4, lists: 2, kB: 150},
+			throttled:      cost{requests: 14, uncached: 8, lists: 2, kB: 150},
+			outage:         cost{requests: 40, uncached: 20, lists: 30, kB: 300},
+		},
+		"metrics server": {
+			watches:        3,
+			perMinute:      cost{requests: 1, kB: 20},
+			start:          cost{requests: 6, lists: 3, kB: 1200},
+			watchesEnd:     cost{requests: 3},
+			versionExpired: cost{requests: 9, lists: 3, kB: 60},
+			rollout:        cost{kB: 700},
+			throttled:      cost{requests: 15},
+			outage:         cost{requests: 33, lists: 6, kB: 60},
+		},
 	}
 }
 

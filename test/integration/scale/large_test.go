@@ -81,8 +81,8 @@ func logMemory(t *testing.T, pvs int, pids map[string]int) map[string]int64 {
 	for program, pid := range pids {
 		usage, err := procfs.ReadUsage(pid)
 		must(t, err)
-		memory[program] = usage.Anonymous
-		t.Logf("%s with %d PersistentVolumes: %.1f MiB", program, pvs, float64(usage.Anonymous)/(1<<20))
+		memory[program] = usage.Anon
+		t.Logf("%s with %d PersistentVolumes: %.1f MiB", program, pvs, float64(usage.Anon)/(1<<20))
 	}
 	return memory
 }
