@@ -49,6 +49,8 @@ func (n singleNode) release(t *testing.T, claim string) {
 	pv := n.pv(t, claim)
 	pv.Status.Phase, pv.Spec.PersistentVolumeReclaimPolicy = corev1.VolumeReleased, corev1.PersistentVolumeReclaimDelete
 	must(t, n.client.CoreV1().PersistentVolumeClaims("default").Delete(t.Context(), claim, metav1.DeleteOptions{}))
+	// The fake API never binds the claim, so the informer's copy would get a new volume.
+	synctest.Wait()
 	_, err := n.client.CoreV1().PersistentVolumes().Update(t.Context(), pv, metav1.UpdateOptions{})
 	must(t, err)
 	settle()
