@@ -106,6 +106,8 @@ linters:
           msg: select on a timer and ctx.Done()
         - pattern: ^context\.(Background|TODO)$
           msg: take a ctx; only main makes one
+        - pattern: ^os\.(Root\.)?RemoveAll$
+          msg: it deletes through mount points; use filetree.Remove
         - pattern: ^fmt\.Print
           msg: write to an io.Writer
       analyze-types: true

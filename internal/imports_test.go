@@ -34,12 +34,34 @@ var kubeletImports = map[string][]string{
 	"kubeletconfig": {"images", "pods"},
 }
 
+// gated lists the packages that can read, replace, rename or release the data of a claim, with the
+// directories that may import each. All others go through provisioner/claimdata.
+var gated = map[string][]string{
+	"linux/treetar":        {"provisioner/claimdata"},
+	"provisioner/ondemand": {"provisioner"},
+	// The node's configuration has the settings of pools, and hands them to the gate.
+	"provisioner/dirpool": {"provisioner", "standalone/nodeconfig"},
+}
+
+// checkGate returns an error if the import bypasses the gate to the data of claims.
+func checkGate(from, to string) error {
+	allowed, isGated := gated[to]
+	isAllowed := func(dir string) bool { return from == dir || strings.HasPrefix(from, dir+"/") }
+	if isGated && !slices.ContainsFunc(allowed, isAllowed) {
+		return fmt.Errorf("only %s may; use provisioner/claimdata", strings.Join(allowed, " and "))
+	}
+	return nil
+}
+
 func layer(dir string) int {
 	return slices.IndexFunc(layers, func(dirs []string) bool { return slices.Contains(dirs, dir) })
 }
 
 // checkImport applies the import rule of ARCHITECTURE.md to two paths below internal/.
 func checkImport(from, to string) error {
+	if err := checkGate(from, to); err != nil {
+		return err
+	}
 	fromDir, fromRest, _ := strings.Cut(from, "/")
 	toDir, toRest, _ := strings.Cut(to, "/")
 	if fromDir != toDir {
@@ -88,6 +110,9 @@ func TestImportRule(t *testing.T) {
 		{"standalone", "kubelet/cri", true},
 		{"standalone", "clusternode", false},
 		{"localapi/applier", "provisioner/dirpool", false},
+		{"standalone/backup", "provisioner/claimdata", true},
+		{"standalone/backup", "provisioner/dirpool", false},
+		{"cli/provisionercmd", "linux/treetar", false},
 		{"lib/retry", "kube/manifest", false},
 		{"kubelet", "kubelet/pods/podsync", true},
 		{"kubelet/volumes/csi", "kubelet/model/reason", true},

@@ -98,8 +98,10 @@ type Config struct {
 	// watches its Node, backs off for longer, and polls claims, which the node authorizer does not
 	// let it watch.
 	Joined bool
-	// CheckLocalVolume, if not nil, returns an error for a local PersistentVolume that no pod may use.
-	CheckLocalVolume func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error
+	// CheckLocalVolume, if not nil, returns an error for a local or hostPath PersistentVolume that no pod may use.
+	CheckLocalVolume func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
+	// ConfineHostPath, if not nil, keeps pods from writing to the host; see podvolumes.Host.
+	ConfineHostPath func(path string) string
 	// AllowAPIReferences lets static pods refer to API objects.
 	AllowAPIReferences bool
 	// LocalImageFallback lets containers start from a local image when their pull fails; see

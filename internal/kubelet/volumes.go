@@ -76,7 +76,12 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		Holder:   objects.store,
 		Objects:  objects.store,
 		Host: func() podvolumes.Host {
-			return podvolumes.Host{Allocatable: e.nodeInfo.Allocatable(), Labels: e.nodeInfo.Labels(), Attaches: csiHost.Attaches}
+			return podvolumes.Host{
+				Allocatable: e.nodeInfo.Allocatable(),
+				Labels:      e.nodeInfo.Labels(),
+				Attaches:    csiHost.Attaches,
+				Confine:     e.ConfineHostPath,
+			}
 		},
 		StoresLabels: volumeplugin.StoresLabels,
 		Reported:     e.nodeInfo.VolumeInUse,

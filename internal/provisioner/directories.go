@@ -49,3 +49,6 @@ func (p *Provisioner) Undelete(ctx context.Context, u lifecycle.Undeletion) (str
 func (p *Provisioner) Takeover(ctx context.Context, hostDir string) error {
 	return p.directories.Takeover(ctx, hostDir)
 }
+
+// Refresh returns once Entries reflects what another process has changed in the pools.
+func (p *Provisioner) Refresh(ctx context.Context) error { return p.directories.Refresh(ctx) }

@@ -83,6 +83,9 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		Metrics: env.metrics,
 		Log:     env.log,
 	}
+	if env.cfg.Disks.Confine {
+		cfg.ConfineHostPath = storage.gate.Confine
+	}
 	runtimeEndpoint := env.cfg.ContainerRuntimeEndpoint
 	if runtime != nil {
 		runtimeEndpoint = runtime.Endpoint()

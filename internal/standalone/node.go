@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/hold"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
@@ -32,6 +33,7 @@ type node struct {
 	storage    *storage
 	archives   *imagedir.Dir
 	snapshots  *backup.Snapshotter
+	holds      *hold.Server
 
 	monitor        *monitor.Monitor
 	notifier       *notifier.Notifier // nil unless configured
@@ -77,7 +79,8 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		return nil, err
 	}
 	n.archives = newArchives(env, n.runtime, n.kubelet.Kubelet, n.sources)
-	n.snapshots = newSnapshotter(env, n.api)
+	n.snapshots = newSnapshotter(env, n.api, n.storage)
+	n.holds = newHoldServer(env, n.kubelet, n.storage)
 
 	// These report on the whole node.
 	if n.monitor, err = n.newMonitor(); err != nil {
@@ -117,7 +120,7 @@ func (n *node) run(ctx context.Context) error {
 		g.Add("network policies", func(ctx context.Context) error { return network.ReportUnenforced(ctx, n.cfg, n.api.admin, n.status) })
 	}
 	g.Add(componentKubelet, n.status.Track(componentKubelet, n.kubelet.Run, n.kubelet.Ready()))
-	g.Add("claim holds", n.newHoldServer().Run) // stops first, so that no pod stays frozen
+	g.Add("claim holds", n.holds.Run) // stops first, so that no pod stays frozen
 	// Until the kubelet is ready, the Node is missing or left over from the previous run.
 	g.Add("metrics API", after(n.kubelet.Ready(), n.metricsAPI.Run))
 	g.Add("provisioner", after(n.kubelet.Ready(), n.storage.runProvisioner))

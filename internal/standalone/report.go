@@ -57,12 +57,14 @@ func (n *node) report(ctx context.Context) control.Report {
 	r.AddProblems(n.api.problems(n.cfg.NodeName)...)
 	r.AddProblems(n.kubelet.endpoint.Problems()...)
 	r.AddProblems(n.runtimeProblems(ctx)...)
-	for _, pod := range n.kubelet.Pods() {
+	pods := n.kubelet.Pods()
+	for _, pod := range pods {
 		r.Pods = append(r.Pods, reportPod(pod, n.kubelet.IsTerminating(pod.UID)))
 	}
 	problems := n.kubelet.Problems()
 	r.AddProblems(problems...)
-	r.AddProblems(n.storage.problems()...)
+	r.AddProblems(n.storage.problems(pods)...)
+	r.AddProblems(n.holds.Problems()...)
 	r.AddProblems(n.snapshots.Problems()...)
 	r.Sources = inspect.AddSourceProblems(n.sources.describe(n.api.Address()), problems)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {

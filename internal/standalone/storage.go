@@ -2,26 +2,29 @@ package standalone
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/clusterexport"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
 )
 
-// storage is the provisioner and the installer of its StorageClasses.
+// storage is the provisioner, the installer of its StorageClasses, and the gate to the data of claims.
 type storage struct {
 	provisioner *provisioner.Provisioner
 	classes     *diskconfig.Installer
-	podsDir     string
+	gate        *claimdata.Gate
 	volumes     typedv1.PersistentVolumeInterface
-	exported    clusterexport.Record // as of the start
 	log         *slog.Logger
 }
 
@@ -56,20 +59,23 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 		Default: env.cfg.Disks.Default(),
 		Log:     log,
 	})
-	exported, err := clusterexport.ReadRecord(env.in.ExportedState())
-	if err != nil {
-		log.Warn("cannot read the list of exported volumes", "err", err)
-	}
 	return &storage{
-		provisioner: p, classes: classes, podsDir: env.in.PodsDir(),
-		volumes: api.admin.CoreV1().PersistentVolumes(), exported: exported, log: log,
+		provisioner: p,
+		classes:     classes,
+		gate:        env.cfg.Gate(env.in),
+		volumes:     api.admin.CoreV1().PersistentVolumes(),
+		log:         log,
 	}, nil
 }
 
 // runProvisioner starts the provisioner once it cannot erase a volume that was exported.
 func (s *storage) runProvisioner(ctx context.Context) error {
 	for attempt := 1; ; attempt++ {
-		err := s.exported.Protect(ctx, s.volumes)
+		err := s.gate.ProtectExported(ctx, s.volumes)
+		if errors.Is(err, claimdata.ErrExportedDamaged) {
+			s.log.Warn("cannot protect the exported volumes", "err", err)
+			err = nil
+		}
 		if err == nil {
 			return s.provisioner.Run(ctx)
 		}
@@ -80,13 +86,21 @@ func (s *storage) runProvisioner(ctx context.Context) error {
 	}
 }
 
-// checkMount returns an error for a local PersistentVolume that no pod may use now.
-func (s *storage) checkMount(pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) error {
-	if err := s.provisioner.CheckMount(pv, claim); err != nil {
+// checkMount returns an error for a local or hostPath PersistentVolume that no pod may use now. The
+// gate comes first, because it completes the swap that may have replaced the provisioner's record.
+func (s *storage) checkMount(ctx context.Context, pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) error {
+	if err := s.gate.CheckMount(ctx, pv, claim); err != nil {
 		return err
 	}
-	return s.exported.CheckMount(pv, s.podsDir)
+	return s.provisioner.CheckMount(pv, claim)
 }
 
-// problems returns the volumes and pools that need an operator's attention.
-func (s *storage) problems() []health.Problem { return s.provisioner.Problems() }
+// problems returns the volumes and pools that need an operator's attention. pods are the node's.
+func (s *storage) problems(pods []*corev1.Pod) []health.Problem {
+	isUsed := func(claim string) bool {
+		return slices.ContainsFunc(pods, func(pod *corev1.Pod) bool {
+			return !workloads.HasEnded(pod) && slices.Contains(freezer.ClaimsOf(pod), claim)
+		})
+	}
+	return slices.Concat(s.provisioner.Problems(), s.gate.Problems(isUsed))
+}

@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,14 +17,38 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
+// standardStream is the name of a backup that is written to standard output or read from standard input.
+const standardStream = "-"
+
+// claimFlags select claims.
+type claimFlags struct{ only, except []string }
+
+func (f *claimFlags) selection() (backup.Selection, error) {
+	only, err := claimKeys(f.only)
+	if err != nil {
+		return backup.Selection{}, fmt.Errorf("--claim: %w", err)
+	}
+	except, err := claimKeys(f.except)
+	if err != nil {
+		return backup.Selection{}, fmt.Errorf("--exclude-claim: %w", err)
+	}
+	return backup.Selection{Only: only, Except: except}, nil
+}
+
+type backupFlags struct {
+	volumes bool
+	claims  claimFlags
+}
+
 func newBackup(g *global) *cobra.Command {
-	var volumes bool
+	var f backupFlags
 	cmd := &cobra.Command{
-		Use:   "backup [FILE]",
+		Use:   "backup [FILE | -]",
 		Short: "Write the node's state, and optionally the data of its claims, to a file",
 		Long: `Writes the node's non-reproducible state to one archive: API objects, keys and
 certificates, manifests, settings and the node's identity. The node may be
-running or stopped. Images, containers and logs are not included.
+running or stopped. Images, containers and logs are not included. Whatever else
+is omitted is named, in the output and in the backup.
 
 --volumes adds the data of the claims, each as of one instant. A btrfs subvolume
 is read from a snapshot. For any other volume, the claim's pods are frozen:
@@ -31,60 +56,101 @@ briefly if the filesystem can make a reflink copy, and otherwise until the whole
 claim has been read. They are thawed even if the command is killed. If a claim
 cannot be read, the backup is written without it and the exit code is 1.
 
+A backup that lacks data which FILE has does not replace it, and is written
+beside it with the time in its name.
+
 The file has mode 0600: anyone who can read it has full access to the node. FILE
 may be a directory, by default the current one; the file is then named after the
-node's ID and the time.`,
-		Example: "  holdfast backup\n  holdfast backup /mnt/usb/node.tar.gz\n  holdfast backup --volumes /mnt/usb",
-		Args:    cobra.MaximumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			in, err := g.open()
-			if err == nil {
-				err = cli.NeedRoot(cmd)
-			}
-			if err != nil {
-				return err
-			}
-			file, err := backupFile(in, args, volumes, time.Now())
-			if err != nil {
-				return err
-			}
-			ctx, stop := interruptible(cmd)
-			defer stop()
-			out := newMeter(cmd.OutOrStdout())
-			defer out.endLine()
-			done, err := backup.Create(ctx, backup.CreateConfig{Instance: in, File: file, Volumes: volumes, Progress: out})
-			if err != nil {
-				return fmt.Errorf("back up the node in %s: %w", in.Root, err)
-			}
-			if images := ownImages(cmd, g); len(images) > 0 {
-				done.Skipped = append(done.Skipped, "these images, which may be in no registry; keep a copy of each: "+strings.Join(images, ", "))
-			}
-			return reportBackup(out, file, done)
-		},
+node's ID and the time. With "-", the backup is written to standard output.`,
+		Example: `  holdfast backup --volumes /mnt/usb/node.tar.zst
+  holdfast backup --exclude-claim media/films /mnt/usb
+  holdfast backup --volumes - | ssh far 'cat > node.tar.zst'`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, g, args) },
 	}
-	cmd.Flags().BoolVar(&volumes, "volumes", false, "include the data of claims")
+	flags := cmd.Flags()
+	flags.BoolVar(&f.volumes, "volumes", false, "include the data of claims")
+	flags.StringArrayVar(&f.claims.only, "claim", nil, "include the data of only this claim, as [NAMESPACE/]NAME; can be repeated")
+	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "include the data of all claims but this one; can be repeated")
+	cmd.MarkFlagsMutuallyExclusive("claim", "exclude-claim")
 	return cmd
 }
 
-func reportBackup(out *meter, file string, done backup.Created) error {
-	for _, note := range done.Skipped {
-		out.Step("Skipped: " + note)
+func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
+	in, err := openAsRoot(cmd, g)
+	if err != nil {
+		return err
+	}
+	claims, err := f.claims.selection()
+	if err != nil {
+		return err
+	}
+	selects := len(claims.Only)+len(claims.Except) > 0
+	cfg := backup.CreateConfig{Instance: in, Volumes: f.volumes || selects, Claims: claims}
+
+	out := newMeter(cmd.OutOrStdout())
+	if len(args) == 1 && args[0] == standardStream {
+		if isTerminalFile(cmd.OutOrStdout()) {
+			return errors.New("standard output is a terminal: redirect it to a file or a pipe")
+		}
+		cfg.Output = cmd.OutOrStdout()
+		out = newMeter(cmd.ErrOrStderr())
+	} else if cfg.File, err = backupFile(in, args, cfg.Volumes, time.Now()); err != nil {
+		return err
+	}
+	defer out.endLine()
+	cfg.Progress = out
+	cfg.Images = ownImages(cmd, g)
+
+	ctx, stop := interruptible(cmd)
+	defer stop()
+	done, err := backup.Create(ctx, cfg)
+	if err != nil {
+		return fmt.Errorf("back up the node in %s: %w", in.Root, err)
+	}
+	return reportBackup(out, done)
+}
+
+// openAsRoot returns the node of a command that needs root.
+func openAsRoot(cmd *cobra.Command, g *global) (*instance.Instance, error) {
+	in, err := g.open()
+	if err != nil {
+		return nil, err
+	}
+	return in, cli.NeedRoot(cmd)
+}
+
+func reportBackup(out *meter, done backup.Created) error {
+	for _, omission := range done.Omitted {
+		out.Step("Skipped: " + omission.String())
 	}
 	if done.KeyFile != "" {
 		out.Step("Restoring this backup needs the key file " + done.KeyFile + ", which is not in it: keep a copy elsewhere.")
 	}
-	if len(done.Missing) > 0 {
-		return fmt.Errorf("%s was written, but lacks the data of these claims:\n%w", file, errors.Join(done.Missing...))
+	if done.Former != "" {
+		out.Step(fmt.Sprintf("The earlier backup is retained as %s, because %s. Remove it once you no longer need it.", done.Former, done.Why))
 	}
-	info, err := os.Stat(file)
-	if err != nil {
-		return err
+
+	written := cmp.Or(done.File, "standard output")
+	if missing := done.Missing(); len(missing) > 0 {
+		var lines []string
+		for _, o := range missing {
+			lines = append(lines, fmt.Sprintf("claim %s: %s", o.Claim, o.Reason))
+		}
+		return fmt.Errorf("%s was written, but lacks the data of these claims:\n%s", written, strings.Join(lines, "\n"))
 	}
-	out.Step(fmt.Sprintf("Backup complete: %s, %s. It contains keys and Secrets: protect it like the node itself.", file, cli.Size(uint64(info.Size()))))
+	if done.File != "" {
+		info, err := os.Stat(done.File)
+		if err != nil {
+			return err
+		}
+		written += ", " + cli.Size(uint64(info.Size()))
+	}
+	out.Step("Backup complete: " + written + ". It contains keys and Secrets: protect it like the node itself.")
 	return nil
 }
 
-// backupFile returns the path of the backup to write.
+// backupFile returns the path of the backup to write, without symlinks.
 func backupFile(in *instance.Instance, args []string, volumes bool, now time.Time) (string, error) {
 	path := "."
 	if len(args) == 1 {
@@ -99,9 +165,13 @@ func backupFile(in *instance.Instance, args []string, volumes bool, now time.Tim
 	case err == nil && info.IsDir():
 		path = filepath.Join(path, "holdfast-"+in.ID+"-"+now.UTC().Format(backup.TimeLayout)+suffix)
 	case err == nil && !info.Mode().IsRegular():
-		return "", fmt.Errorf("%s is not a regular file or a directory", path)
+		return "", fmt.Errorf(`%s is not a regular file or a directory; to write to standard output, name "-"`, path)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return "", err
+	case err != nil:
+		if target, err := os.Readlink(path); err == nil {
+			return "", fmt.Errorf("%s is a link to %s, which does not exist: mount its disk, or name that file", path, target)
+		}
 	}
 	// Not filepath.Dir, which would turn a missing "new/." into the name of a file.
 	if dir, _ := filepath.Split(path); dir != "" {
@@ -109,5 +179,6 @@ func backupFile(in *instance.Instance, args []string, volumes bool, now time.Tim
 			return "", fmt.Errorf("the directory %q does not exist: create it, or mount its disk", dir)
 		}
 	}
-	return filepath.Abs(path)
+	path, err = filepath.Abs(path)
+	return instance.RealPath(path), err
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
+	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
@@ -139,10 +140,11 @@ func (o *exportOptions) write(ctx context.Context, n *exportedNode, plan *cluste
 				return err
 			}
 		}
-		if err := clusterexport.AddToRecord(n.in.ExportedState(), plan.Volumes); err != nil {
-			return fmt.Errorf("record the exported volumes: %w", err)
+		var names []string
+		for _, v := range plan.Volumes {
+			names = append(names, v.Name)
 		}
-		return n.api.Protect(ctx, plan.Volumes)
+		return n.config.Gate(n.in).MarkExported(ctx, n.core.PersistentVolumes(), names)
 	})
 }
 
@@ -151,6 +153,7 @@ type exportedNode struct {
 	in       *instance.Instance
 	config   nodeconfig.Config
 	api      *clusterexport.Client
+	core     *typedv1.CoreV1Client
 	images   *imageStore // nil with an external runtime
 	progress io.Writer
 }
@@ -160,8 +163,12 @@ func openExportedNode(cmd *cobra.Command, g *global, in *instance.Instance) (*ex
 	if err != nil {
 		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
+	kubeconfig.QPS = -1
 	n := &exportedNode{in: in, progress: cmd.ErrOrStderr()}
 	if n.api, err = clusterexport.NewClient(kubeconfig); err != nil {
+		return nil, err
+	}
+	if n.core, err = typedv1.NewForConfig(kubeconfig); err != nil {
 		return nil, err
 	}
 	if n.config, err = nodeconfig.LoadSaved(in); err != nil {
@@ -186,7 +193,7 @@ func (n *exportedNode) read(ctx context.Context) (clusterexport.Source, error) {
 	if s.Objects, err = n.api.Read(ctx); err != nil {
 		return s, err
 	}
-	s.ImageFiles = clusterexport.FindImageFiles(s.Objects)
+	s.ImageFiles = clusterexport.FindImageFiles(n.config.Gate(n.in), s.Objects)
 	if n.images != nil {
 		s.Images, err = n.images.ListImages(ctx)
 	}

@@ -40,8 +40,9 @@ func addCommands(root *cobra.Command, g *global) {
 		newMetrics(g),
 	)
 	addGroup(root, "Manage data:",
-		provisionercmd.NewDisks(g.open, nodeconfig.SavedClassAt),
+		provisionercmd.NewDisks(g.open, nodeconfig.SavedGate),
 		newBackup(g),
+		newBackupFile(g),
 		newSnapshots(g),
 		newRestore(g),
 		newVolume(g),

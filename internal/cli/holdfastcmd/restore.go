@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -22,108 +24,186 @@ import (
 
 // restoreFlags are the flags of "holdfast restore".
 type restoreFlags struct {
-	empty, newIdentity     bool
-	overwrite, keepVolumes bool
-	claim, keyFile         string
+	empty       bool
+	newIdentity bool
+	overwrite   bool
+	keepVolumes bool
+	dryRun      bool
+	claims      claimFlags
+	keyFile     string
 }
 
 func newRestore(g *global) *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
-		Use:   "restore (FILE | --empty)",
-		Short: "Restore a node, or one claim, from a backup or a snapshot",
+		Use:   "restore (FILE | - | --empty)",
+		Short: "Restore a node, or some claims, from a backup or a snapshot",
 		Long: `Restores a backup or a snapshot into an empty root directory, or over the state
-of a stopped node. The archive is verified against its checksums first; the
-state is then replaced atomically. The replaced files are moved to replaced-TIME
-in the root directory.
+of a stopped node. With "-", it is read from standard input. Nothing is changed
+until the archive is verified and every claim is checked; --dry-run stops there.
+The state is replaced atomically, and the replaced files are moved to
+replaced-TIME in the root directory.
 
 A root directory that has an identity keeps it. An empty one gets the backup's,
-or with --new-identity a new one, for a second node on the same host. The last
+or with --new-identity a new one, for a trial copy on the same host. The last
 line of the output is the command that starts the node with its configuration.
 
 A backup with volumes restores the data of its claims too. If one of them has
 data on this host, nothing is restored without --keep-volumes or --overwrite.
+Data that is replaced goes to the trash; where it cannot, the command says so
+first.
 
---claim restores the data of one claim and nothing else. The node may be
-running, but no pod may use the claim. A claim that is missing is created.
+--claim restores the data of claims and nothing else. The node may be running,
+but no pod may use their directories. A claim that is missing is created.
 
 --empty needs no backup: it moves a damaged store aside. The next start creates
 an empty store and applies the manifest directory to it.`,
 		Example: `  holdfast restore holdfast-3f9a1c-20270102T150405Z.tar.gz
-  holdfast restore --root-dir /srv/second --new-identity node.tar.gz
+  holdfast restore --dry-run --overwrite node.tar.zst
   holdfast restore --claim shop/db --overwrite node.tar.zst
+  ssh far cat node.tar.zst | holdfast restore -
+  holdfast restore --root-dir /srv/trial --new-identity node.tar.zst
   holdfast restore --empty`,
 		Args: func(_ *cobra.Command, args []string) error {
-			if f.empty == (len(args) == 1) || len(args) > 1 {
+			want := 1
+			if f.empty {
+				want = 0
+			}
+			if len(args) != want {
 				return errors.New("name one backup, or give --empty")
 			}
 			return nil
 		},
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := cli.NeedRoot(cmd); err != nil {
-				return err
-			}
-			if cmd.Flags().Changed("claim") {
-				return f.restoreClaim(cmd, g, backup.Source{File: args[0], KeyFile: f.keyFile})
-			}
-			if err := stopIfStoreDamaged(cmd, g); err != nil {
-				return err
-			}
-			if f.empty {
-				return emptyStore(cmd, g)
-			}
-			return f.restoreNode(cmd, g, backup.Source{File: args[0], KeyFile: f.keyFile})
-		},
+		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, g, args) },
 	}
 	flags := cmd.Flags()
 	flags.BoolVar(&f.empty, "empty", false, "move the store aside and start with an empty one")
 	flags.BoolVar(&f.newIdentity, "new-identity", false, "discard the backup's ID and subnet; the first start chooses new ones")
-	flags.BoolVar(&f.overwrite, "overwrite", false, "delete the data that claims have, and restore that of the backup")
+	flags.BoolVar(&f.overwrite, "overwrite", false, "replace the data that claims have by that of the backup")
 	flags.BoolVar(&f.keepVolumes, "keep-volumes", false, "retain the data that claims have, and restore only the other claims")
-	flags.StringVar(&f.claim, "claim", "", "restore only the data of this claim, as [NAMESPACE/]NAME")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "check everything and show what would happen, but change nothing")
+	flags.StringArrayVar(&f.claims.only, "claim", nil, "restore only the data of this claim, as [NAMESPACE/]NAME; can be repeated")
+	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "restore everything but the data of this claim; can be repeated")
 	flags.StringVar(&f.keyFile, "encryption-key-file", "", `key file of an encrypted backup, which the restored node goes on using (default the node's, or "<root-dir>/encryption.key")`)
 	cmd.MarkFlagsMutuallyExclusive("empty", "encryption-key-file")
+	cmd.MarkFlagsMutuallyExclusive("empty", "dry-run")
 	cmd.MarkFlagsMutuallyExclusive("empty", "new-identity", "claim")
+	cmd.MarkFlagsMutuallyExclusive("empty", "claim", "exclude-claim")
 	cmd.MarkFlagsMutuallyExclusive("empty", "overwrite", "keep-volumes")
 	cmd.MarkFlagsMutuallyExclusive("claim", "keep-volumes")
 	return cmd
 }
 
-func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.Source) error {
+func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
+	if err := cli.NeedRoot(cmd); err != nil {
+		return err
+	}
+	if f.empty {
+		if err := stopIfStoreDamaged(cmd, g); err != nil {
+			return err
+		}
+		return emptyStore(cmd, g)
+	}
+	claims, err := f.claims.selection()
+	if err != nil {
+		return err
+	}
+	source, err := backupSource(cmd, args[0], f.keyFile)
+	if err != nil {
+		return err
+	}
+	if len(claims.Only) > 0 {
+		return f.restoreClaims(cmd, g, source, claims.Only)
+	}
+	if !f.dryRun {
+		if err := stopIfStoreDamaged(cmd, g); err != nil {
+			return err
+		}
+	}
+	return f.restoreNode(cmd, g, source, claims.Except)
+}
+
+// backupSource returns the backup that an argument names.
+func backupSource(cmd *cobra.Command, name, keyFile string) (backup.Source, error) {
+	switch {
+	case name == "":
+		return backup.Source{}, errors.New("the name of the backup is empty")
+	case name != standardStream:
+		return backup.Source{File: name, KeyFile: keyFile}, nil
+	case isTerminalFile(cmd.InOrStdin()):
+		return backup.Source{}, errors.New("standard input is a terminal: redirect it from a file or a pipe")
+	default:
+		return backup.Source{Input: cmd.InOrStdin(), KeyFile: keyFile}, nil
+	}
+}
+
+const dryRunEnd = "This was a dry run: the restore is possible, and nothing was changed."
+
+func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.Source, exclude []string) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
 	out := newMeter(cmd.OutOrStdout())
-	cfg := backup.RestoreConfig{Source: source, RootDir: g.rootDir, NewIdentity: f.newIdentity, Progress: out}
+	cfg := backup.RestoreConfig{
+		Source:      source,
+		RootDir:     g.rootDir,
+		NewIdentity: f.newIdentity,
+		Exclude:     exclude,
+		DryRun:      f.dryRun,
+		Progress:    out,
+	}
 	switch {
 	case f.overwrite:
-		cfg.Conflict = backup.Overwrite
+		cfg.Conflict = claimdata.Overwrite
 	case f.keepVolumes:
-		cfg.Conflict = backup.Keep
+		cfg.Conflict = claimdata.Keep
 	}
 	done, err := backup.Restore(ctx, cfg)
 	out.endLine()
 	if err != nil {
 		return fmt.Errorf("restore the node in %s: %w", g.rootDir, err)
 	}
-	printRestored(cli.Escape(cmd.OutOrStdout()), &instance.Instance{Root: done.Root}, source.File, done)
+
+	for _, omission := range done.Index.Omitted {
+		out.Step("Not in the backup: " + omission.String())
+	}
+	for _, claim := range exclude {
+		out.Step("Not restored: the data of claim " + claim + ", which is excluded")
+	}
+	if f.dryRun {
+		out.Step(dryRunEnd)
+		return nil
+	}
+	printRestored(cli.Escape(cmd.OutOrStdout()), &instance.Instance{Root: done.Root}, cmp.Or(source.File, standardStream), done)
 	return nil
 }
 
-func (f *restoreFlags) restoreClaim(cmd *cobra.Command, g *global, source backup.Source) error {
-	out := newMeter(cmd.OutOrStdout())
-	defer out.endLine()
-	cfg, err := claimConfig(cmd, g, f.claim, out)
+func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backup.Source, claims []string) error {
+	in, err := g.open()
 	if err != nil {
 		return err
 	}
+	out := newMeter(cmd.OutOrStdout())
+	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	cfg.Overwrite = f.overwrite
-	index, err := backup.RestoreClaim(ctx, cfg, source)
+	cfg := backup.ClaimConfig{Instance: in, Overwrite: f.overwrite, DryRun: f.dryRun, Progress: out}
+	index, err := backup.RestoreClaims(ctx, cfg, claims, source)
 	if err != nil {
-		return fmt.Errorf("restore claim %s: %w", cfg.Claim, err)
+		return fmt.Errorf("restore %s: %w", strings.Join(claims, ", "), err)
 	}
-	out.Step(fmt.Sprintf("Claim %s is restored, as of %s.", cfg.Claim, index.Created.Local().Format(time.DateTime)))
+
+	for _, omission := range index.Omitted {
+		if slices.Contains(claims, omission.Claim) {
+			out.Step("Not in the backup: " + omission.String())
+		}
+	}
+	if f.dryRun {
+		out.Step(dryRunEnd)
+		return nil
+	}
+	for _, claim := range claims {
+		out.Step(fmt.Sprintf("Claim %s is restored, as of %s.", claim, index.Created.Local().Format(time.DateTime)))
+	}
 	return nil
 }
 
@@ -166,17 +246,27 @@ func printRestored(out io.Writer, in *instance.Instance, file string, done backu
 	if done.Aside != "" {
 		fmt.Fprintf(out, "The replaced files are in %s; remove them once the node works.\n", done.Aside)
 	}
-	switch {
-	case done.Start.ManifestDir != in.ManifestDir():
-		fmt.Fprintf(out, "It reads its manifests from %s, which is unchanged. Those of the backup are in %s.\n", done.Start.ManifestDir, in.ManifestDir())
+	switch start := done.Start; {
+	case start.ManifestDir != start.RestoredManifests:
+		fmt.Fprintf(out, "It reads its manifests from %s, which is unchanged. Those of the backup are in %s.\n", start.ManifestDir, start.RestoredManifests)
 	case i.ManifestDir != (&instance.Instance{Root: i.RootDir}).ManifestDir():
 		fmt.Fprintf(out, "Its manifests came from %s and are in %s now.\n", i.ManifestDir, in.ManifestDir())
 	}
-	for _, v := range done.Volumes.Kept {
-		fmt.Fprintf(out, "Claim %s retains the data that it has on this host.\n", v.Claim)
+	for _, pool := range done.Inherited {
+		fmt.Fprintf(out, "The volumes in %s have survived, and are this node's now.\n", pool)
 	}
-	for _, v := range done.Volumes.Deferred {
-		fmt.Fprintf(out, "The data of claim %s (%s) is not restored. Once the node runs: %s --claim %s\n", v.Claim, v.Path, backup.RestoreCommand(in, file), shellword.Quote(v.Claim))
+	for _, claim := range done.Kept {
+		fmt.Fprintf(out, "Claim %s retains the data that it has on this host.\n", claim)
+	}
+	for _, claim := range done.Deferred {
+		if done.IsCopy {
+			fmt.Fprintf(out, "The data of claim %s is not restored, because a copy has no disks.\n", claim)
+			continue
+		}
+		fmt.Fprintf(out, "The data of claim %s is on a disk, and is not restored. Once the node runs: %s --claim %s\n", claim, backup.RestoreCommand(in, file), shellword.Quote(claim))
+	}
+	if done.IsCopy {
+		fmt.Fprintln(out, "It is a copy: all its volumes are in its root directory, and its pods cannot write to the host's directories (disks.confine).")
 	}
 	if c := done.Start.KeyChange; c.To != "" {
 		fmt.Fprintf(out, "Before you start it, set security.encryptionKeyFile to %s in %s, or the node reads its key from %s.\n",

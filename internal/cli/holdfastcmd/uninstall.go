@@ -19,8 +19,8 @@ func newUninstall(g *global) *cobra.Command {
 		Short: "Stop the node and remove everything that it created on this host",
 		Long: `Stops the node and its pods, then removes what the node created: containers,
 images, ephemeral volumes, the store, credentials, logs, the bridge, firewall
-chains and cgroups. It retains manifests, snapshots and the data of claims, and
-lists them.
+chains and cgroups. It empties the trash of deleted volumes. It retains manifests,
+snapshots and the data of claims, and lists them.
 
 A systemd unit that runs the node is stopped, and disabled unless its settings
 now select another root directory.`,
@@ -36,7 +36,7 @@ now select another root directory.`,
 			}
 			out := cli.Escape(cmd.OutOrStdout())
 			if !yes {
-				fmt.Fprintf(out, "This stops all pods of the node in %s and removes their ephemeral volumes, images, logs and the API's objects.\nManifests and the data of claims are kept. Type \"yes\" to continue: ", in.Root)
+				fmt.Fprintf(out, "This stops all pods of the node in %s and removes their ephemeral volumes, images, logs, the API's objects and the trash.\nManifests and the data of claims are kept. Type \"yes\" to continue: ", in.Root)
 				answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
 				if strings.TrimSpace(answer) != "yes" {
 					return errors.New("nothing was removed (--yes skips the confirmation)")

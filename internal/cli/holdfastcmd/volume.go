@@ -3,6 +3,7 @@ package holdfastcmd
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 func newVolume(g *global) *cobra.Command {
@@ -44,13 +46,14 @@ of one instant. Its pods may be frozen meanwhile, as for "holdfast backup
 			}
 			progress := newMeter(cmd.ErrOrStderr())
 			defer progress.endLine()
-			cfg, err := claimConfig(cmd, g, args[0], progress)
+			in, claim, err := openClaim(cmd, g, args[0])
 			if err != nil {
 				return err
 			}
+			cfg := backup.ClaimConfig{Instance: in, Progress: progress}
 			// A signal ends the process, which may be blocked on the pipe. The agent cleans up.
-			if err := backup.Export(cmd.Context(), cfg, cmd.OutOrStdout()); err != nil {
-				return fmt.Errorf("export claim %s: %w", cfg.Claim, err)
+			if err := backup.Export(cmd.Context(), cfg, claim, cmd.OutOrStdout()); err != nil {
+				return fmt.Errorf("export claim %s: %w", claim, err)
 			}
 			return nil
 		},
@@ -63,11 +66,12 @@ func newVolumeImport(g *global) *cobra.Command {
 		Use:   "import [NAMESPACE/]CLAIM",
 		Short: "Fill a claim from standard input",
 		Long: `Fills a claim from an uncompressed tar archive on standard input. The claim must
-exist, and gets a volume if it has none yet. No running pod may use it; new pods
-wait for the import.
+exist, and gets a volume if it has none yet or its directory is lost. No running
+pod may use its directory; new pods wait for the import.
 
 A claim that has data is left unchanged without --overwrite. Its old data is
-deleted only once the whole archive has been read, except on a raw device.`,
+replaced only once the whole archive has been read, except on a raw device. It
+goes to the trash; where it cannot, the command says so first.`,
 		Example: `  holdfast volume import db < db.tar
   restic dump latest db.tar | holdfast volume import --overwrite shop/db`,
 		Args:              cobra.ExactArgs(1),
@@ -78,36 +82,57 @@ deleted only once the whole archive has been read, except on a raw device.`,
 			}
 			progress := newMeter(cmd.ErrOrStderr())
 			defer progress.endLine()
-			cfg, err := claimConfig(cmd, g, args[0], progress)
+			in, claim, err := openClaim(cmd, g, args[0])
 			if err != nil {
 				return err
 			}
 			ctx, stop := interruptible(cmd)
 			defer stop()
-			cfg.Overwrite = overwrite
-			if err := backup.Import(ctx, cfg, cmd.InOrStdin()); err != nil {
-				return fmt.Errorf("import claim %s: %w", cfg.Claim, err)
+			cfg := backup.ClaimConfig{Instance: in, Overwrite: overwrite, Progress: progress}
+			if err := backup.Import(ctx, cfg, claim, cmd.InOrStdin()); err != nil {
+				return fmt.Errorf("import claim %s: %w", claim, err)
 			}
-			progress.Step("Claim " + cfg.Claim + " is imported.")
+			progress.Step("Claim " + claim + " is imported.")
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "delete the data that the claim has")
+	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace the data that the claim has, which goes to the trash")
 	return cmd
 }
 
-// claimConfig returns the configuration of a command that acts on a claim, given as [NAMESPACE/]NAME.
-func claimConfig(cmd *cobra.Command, g *global, claim string, progress *meter) (backup.ClaimConfig, error) {
+// openClaim returns the node of a command that acts on a claim, and the claim as NAMESPACE/NAME.
+func openClaim(cmd *cobra.Command, g *global, name string) (_ *instance.Instance, claim string, err error) {
+	if claim, err = claimKey(name); err != nil {
+		return nil, "", err
+	}
+	in, err := openAsRoot(cmd, g)
+	return in, claim, err
+}
+
+// claimKey converts [NAMESPACE/]NAME to NAMESPACE/NAME.
+func claimKey(claim string) (string, error) {
 	namespace, name, qualified := strings.Cut(claim, "/")
 	if !qualified {
-		namespace, name = "default", claim
+		namespace = "default"
+		name = claim
 	}
 	if len(validation.IsDNS1123Label(namespace)) > 0 || len(validation.IsDNS1123Subdomain(name)) > 0 {
-		return backup.ClaimConfig{}, fmt.Errorf("%q is not the name of a claim: want NAME or NAMESPACE/NAME", claim)
+		return "", fmt.Errorf("%q is not the name of a claim: want NAME or NAMESPACE/NAME", claim)
 	}
-	in, err := g.open()
-	if err == nil {
-		err = cli.NeedRoot(cmd)
+	return namespace + "/" + name, nil
+}
+
+// claimKeys is claimKey for a list. It drops repetitions.
+func claimKeys(claims []string) ([]string, error) {
+	var keys []string
+	for _, claim := range claims {
+		key, err := claimKey(claim)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.Contains(keys, key) {
+			keys = append(keys, key)
+		}
 	}
-	return backup.ClaimConfig{Instance: in, Claim: namespace + "/" + name, Progress: progress}, err
+	return keys, nil
 }

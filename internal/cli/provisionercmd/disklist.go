@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
@@ -39,7 +39,7 @@ type DiskRow struct {
 func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.PersistentVolume, inspect func(path string) diskprobe.Identity) []DiskRow {
 	var volumes []DiskRow
 	for _, e := range entries {
-		volumes = append(volumes, DiskRow{Name: cmp.Or(dirpool.VolumeAt(e.Path), e.Path), Status: e, Managed: true})
+		volumes = append(volumes, DiskRow{Name: cmp.Or(claimdata.VolumeAt(e.Path), e.Path), Status: e, Managed: true})
 	}
 	for _, pv := range pvs {
 		known := slices.ContainsFunc(entries, func(e lifecycle.Status) bool { return e.PV == pv.Name })

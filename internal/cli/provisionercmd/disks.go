@@ -15,30 +15,29 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 var errNodeDown = errors.New(`no node runs, so it is not known which disks are volumes (start it with "holdfast up")`)
 
-// A ClassFinder returns the owner of a stopped node's pools, and its first directory class whose
-// hostDir is dir. Reading the node's configuration here would link the whole node into
-// holdfast-provisioner.
-type ClassFinder func(in *instance.Instance, dir string) (_ dirpool.Node, name string, _ dirpool.Class, _ error)
+// A GateOpener returns the gate to a node's data, with the settings of its last start. Reading the
+// node's configuration here would link the whole node into holdfast-provisioner.
+type GateOpener func(*instance.Instance) (*claimdata.Gate, error)
 
 // A host is what "holdfast disks" inspects: the block devices and the running node.
 type host struct {
 	open      func() (*instance.Instance, error)
-	classAt   ClassFinder
+	gate      GateOpener
 	inventory *diskprobe.Inventory
 	node      controlsocket.Client // set by rows
 }
 
 // NewDisks returns the command "holdfast disks" for the node that open returns.
-func NewDisks(open func() (*instance.Instance, error), classAt ClassFinder) *cobra.Command {
-	m := &host{open: open, classAt: classAt, inventory: diskprobe.New()}
+func NewDisks(open func() (*instance.Instance, error), gate GateOpener) *cobra.Command {
+	m := &host{open: open, gate: gate, inventory: diskprobe.New()}
 	var format cli.Format
 	var selector selectorFlag
 	cmd := &cobra.Command{

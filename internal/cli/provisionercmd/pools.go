@@ -1,6 +1,7 @@
 package provisionercmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -8,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -38,9 +39,15 @@ func reportTakeover(cmd *cobra.Command, dir string, err error) error {
 	return err
 }
 
-// newDisksTakeover also works on a stopped node, whose pool a restore may need.
+// newDisksTakeover also works on a stopped node, whose pool a restore may need, and on the directory of
+// a volume that is in no pool.
 func newDisksTakeover(m *host) *cobra.Command {
 	cmd := newTakeover("holdfast disks", &m.node)
+	cmd.Short = "Let this node use a directory of volumes or backups as it is now"
+	cmd.Long += `
+
+DIR may also be the path of a hostPath, local or adopted volume, or a directory for
+backups or snapshots, whose disk "holdfast status" or a command reports as missing.`
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := cli.NeedRoot(cmd); err != nil {
 			return err
@@ -49,18 +56,35 @@ func newDisksTakeover(m *host) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err = m.connect(); err == nil {
-			err = m.node.Takeover(cmd.Context(), dir)
-		} else if errors.Is(err, errNodeDown) {
-			err = m.whileStopped(dir, func(node dirpool.Node, _ string, class dirpool.Class) error { return node.Register(class.Pool()) })
-		}
-		return reportTakeover(cmd, dir, err)
+		return reportTakeover(cmd, dir, m.takeover(cmd.Context(), dir))
 	}
 	return cmd
 }
 
-// whileStopped calls do with the first class whose hostDir is dir. The node cannot start meanwhile.
-func (m *host) whileStopped(dir string, do func(node dirpool.Node, name string, class dirpool.Class) error) error {
+func (m *host) takeover(ctx context.Context, dir string) error {
+	err := m.connect()
+	if errors.Is(err, errNodeDown) {
+		return m.whileStopped(func(gate *claimdata.Gate) error { return gate.Takeover(dir) })
+	}
+	if err != nil {
+		return err
+	}
+	in, err := m.open()
+	if err != nil {
+		return err
+	}
+	gate, err := m.gate(in)
+	if err != nil {
+		return err
+	}
+	if gate.IsPool(dir) {
+		return m.node.Takeover(ctx, dir)
+	}
+	return gate.Takeover(dir)
+}
+
+// whileStopped calls do with the gate to the node's data. The node cannot start meanwhile.
+func (m *host) whileStopped(do func(*claimdata.Gate) error) error {
 	in, err := m.open()
 	if err != nil {
 		return err
@@ -72,9 +96,9 @@ func (m *host) whileStopped(dir string, do func(node dirpool.Node, name string, 
 	if err != nil {
 		return err
 	}
-	node, name, class, err := m.classAt(in, dir)
+	gate, err := m.gate(in)
 	if err == nil {
-		err = do(node, name, class)
+		err = do(gate)
 	}
 	return errors.Join(err, release())
 }
@@ -100,8 +124,11 @@ an interrupted move, or run "holdfast disks takeover DIR" to abandon it.`,
 			if err := errors.Join(errFrom, errTo); err != nil {
 				return err
 			}
-			return m.whileStopped(from, func(node dirpool.Node, name string, class dirpool.Class) error {
-				if err := movePool(cmd, node, class, to); err != nil {
+			return m.whileStopped(func(gate *claimdata.Gate) error {
+				name, err := gate.MovePool(cmd.Context(), from, to, func(volume, claim string) {
+					fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "copying %s of claim %s\n", volume, claim)
+				})
+				if err != nil {
 					return err
 				}
 				fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "The volumes are in %[1]s. Set disks.directoryClassMap.%[2]s.hostDir, and that of any other class in %[3]s, "+
@@ -110,17 +137,4 @@ an interrupted move, or run "holdfast disks takeover DIR" to abandon it.`,
 			})
 		},
 	}
-}
-
-func movePool(cmd *cobra.Command, node dirpool.Node, class dirpool.Class, to string) error {
-	if (dirpool.Class{HostDir: instance.RealPath(class.HostDir)}).Overlaps(instance.RealPath(to)) {
-		return fmt.Errorf("%s and %s overlap: choose a directory on the new disk", class.HostDir, to)
-	}
-	err := node.Move(cmd.Context(), class.Pool(), dirpool.Pool(to), class.Quota, func(name string, v *dirpool.Volume) {
-		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "copying %s of claim %s\n", dirpool.VolumeName(name), v.Claim)
-	})
-	if errors.Is(err, dirpool.ErrMounted) {
-		return fmt.Errorf(`%w: stop its pods with "holdfast down"`, err)
-	}
-	return err
 }

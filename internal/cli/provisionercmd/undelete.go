@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
@@ -58,7 +58,7 @@ stopped. Otherwise the data waits for the claim to be created.`,
 		ValidArgsFunction: func(cmd *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 			deleted, _ := trash(cmd.Context(), client) // no suggestions without a provisioner
 			for _, e := range deleted {
-				names = append(names, dirpool.VolumeAt(e.Path)+"\t"+e.Owner)
+				names = append(names, claimdata.VolumeAt(e.Path)+"\t"+e.Owner)
 			}
 			return names, cobra.ShellCompDirectiveNoFileComp
 		},
@@ -92,8 +92,8 @@ func trash(ctx context.Context, client *controlsocket.Client) ([]lifecycle.Statu
 func findDeleted(deleted []lifecycle.Status, name string) (path string, _ error) {
 	var found []string
 	for _, e := range deleted {
-		if slices.Contains([]string{dirpool.VolumeAt(e.Path), e.Path, e.Owner}, name) || e.Owner == "default/"+name {
-			path, found = e.Path, append(found, fmt.Sprintf("%s (%s)", dirpool.VolumeAt(e.Path), e.Reason))
+		if slices.Contains([]string{claimdata.VolumeAt(e.Path), e.Path, e.Owner}, name) || e.Owner == "default/"+name {
+			path, found = e.Path, append(found, fmt.Sprintf("%s (%s)", claimdata.VolumeAt(e.Path), e.Reason))
 		}
 	}
 	switch len(found) {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
@@ -97,7 +97,7 @@ func follow(cmd *cobra.Command, client *controlsocket.Client, path string) error
 	var shown string
 	for polls := 1; retry.Sleep(cmd.Context(), retry.Backoff(polls, 50*time.Millisecond, 2*time.Second)); polls++ {
 		switch e, err := entryAt(cmd.Context(), client, path); {
-		case errors.Is(err, errNoEntry) && dirpool.VolumeAt(path) != "":
+		case errors.Is(err, errNoEntry) && claimdata.VolumeAt(path) != "":
 			fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%q is deleted\n", path)
 			return nil
 		case err != nil:

@@ -1,4 +1,9 @@
 package health
 
-// SnapshotOverdue means that the node cannot write its periodic snapshot, so recent changes could not be restored.
-const SnapshotOverdue Code = "SnapshotOverdue"
+// The problems of backups.
+const (
+	// SnapshotOverdue means that the node cannot write its periodic snapshot, so recent changes could not be restored.
+	SnapshotOverdue Code = "SnapshotOverdue"
+	// ClaimFrozen means that the pods of a claim are frozen, and respond to nothing, while a backup or an export reads the claim.
+	ClaimFrozen Code = "ClaimFrozen"
+)

@@ -16,6 +16,8 @@ const (
 	VolumeFillsDisk Code = "VolumeFillsDisk"
 	// ClaimStartedEmpty means that a pod runs on a claim that started empty, although an earlier claim has its data or an import was meant to fill it.
 	ClaimStartedEmpty Code = "ClaimStartedEmpty"
+	// VolumeDiskMissing means that the disk of a hostPath, local or adopted volume is not mounted.
+	VolumeDiskMissing Code = "VolumeDiskMissing"
 	// PoolHeld means that the directory of a storage class belongs to another node, or its disk is not mounted.
 	PoolHeld Code = "PoolHeld"
 )

@@ -21,6 +21,7 @@ type mount struct {
 	root, point  string
 	fsType       string
 	source       string
+	readOnly     bool
 
 	parent   *mount // nil at the top of what is visible
 	children []*mount
@@ -102,6 +103,7 @@ func parseMounts(text string) (*mountTable, error) {
 		m := &mount{
 			id: uint64(info.ID), parentID: uint64(info.Parent), superblock: unix.Mkdev(uint32(info.Major), uint32(info.Minor)),
 			root: info.Root, point: info.Mountpoint, fsType: info.FSType, source: info.Source,
+			readOnly: slices.Contains(strings.Split(info.Options, ","), "ro"),
 		}
 		t.all = append(t.all, m)
 		t.byID[m.id], t.byPoint[m.point] = m, m

@@ -112,35 +112,6 @@ func writeContent(ctx context.Context, f *os.File, h *tar.Header, content io.Rea
 	return nil
 }
 
-// Clone copies the tree at from, which must not change meanwhile, into the empty directory to. The
-// files share their blocks, so the filesystem must support reflinks.
-func Clone(ctx context.Context, from, to string) error {
-	b, err := newBuilder(to)
-	if err != nil {
-		return err
-	}
-	defer b.close()
-	links := hardLinks{}
-	visit := func(e *entry) error {
-		h, err := links.header(e)
-		if err != nil {
-			return err
-		}
-		return b.add(h, func(f *os.File) error {
-			source, err := e.openContent()
-			if err != nil {
-				return err
-			}
-			defer source.Close()
-			return os.NewSyscallError("reflink", unix.IoctlFileClone(int(f.Fd()), int(source.Fd())))
-		})
-	}
-	if err := (walker{visit: visit}).walk(ctx, from); err != nil {
-		return err
-	}
-	return b.finish()
-}
-
 // A builder creates a tree. It holds the directories from the top down to the last entry open, and
 // sets the attributes of each when it leaves it: until then new entries would change its time and
 // inherit its ACL.

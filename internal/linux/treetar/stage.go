@@ -2,14 +2,23 @@ package treetar
 
 import (
 	"archive/tar"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 // The content of a directory is replaced from a stage inside it, because the directory may be a
@@ -18,134 +27,388 @@ import (
 //	new             the new content is being written; the old is untouched
 //	new, old        the old content is being moved to old
 //	incoming, old   the new content is being moved into place
+//
+// Creating old commits the replacement. Whoever finds a stage with old completes it, and whoever
+// finds one without discards it.
 const (
 	stageDir    = ".holdfast-import"
 	newDir      = stageDir + "/new"
 	oldDir      = stageDir + "/old"
 	incomingDir = stageDir + "/incoming"
+	// foreignFile has the Foreign paths of the tree, as JSON.
+	foreignFile = stageDir + "/foreign.json"
+	// foreignLimit bounds that file, which a pod could have written.
+	foreignLimit = 1 << 20
 
 	lostAndFound = "lost+found" // every ext4 has one
 )
 
-// IsEmpty reports whether dir holds no data. What a filesystem or an abandoned stage put there does
-// not count.
-func IsEmpty(dir string) (empty bool, err error) {
-	err = inRoot(dir, func(root *os.Root) error {
-		names, err := firstNames(root, ".")
-		empty = len(names) == 0 && !exists(root, oldDir)
-		return err
-	})
-	return empty, err
+// ErrBusy is returned for a tree whose content another process is replacing.
+var ErrBusy = errors.New("another import or restore of it is in progress")
+
+// IsEmpty reports whether a tree holds no data. What a filesystem or an abandoned stage put there
+// does not count, nor do the directories that lead to its foreign paths.
+func IsEmpty(tree Tree) (bool, error) {
+	root, err := os.OpenRoot(tree.Dir)
+	if err != nil {
+		return false, err
+	}
+	defer root.Close() //nolint:errcheck // nothing is written
+	if exists(root, oldDir) {
+		return false, nil
+	}
+	return mover{root, tree.Foreign}.isEmpty(".", ".")
 }
 
-// Stage returns an empty directory for the new content of dir, which must be unused. Commit or
-// Discard follows.
-func Stage(dir string) (string, error) {
-	err := inRoot(dir, func(root *os.Root) error {
-		if exists(root, oldDir) {
-			if err := commit(root); err != nil {
-				return fmt.Errorf("complete an interrupted import: %w", err)
+// A Stage holds the new content of a tree. Commit or Discard ends it.
+type Stage struct {
+	mover
+	dir  string
+	lock filelock.Lock
+}
+
+// NewStage creates an empty stage in a tree that no pod uses. The caller has called Recover.
+func NewStage(tree Tree) (*Stage, error) {
+	root, err := os.OpenRoot(tree.Dir)
+	if err != nil {
+		return nil, err
+	}
+	s := &Stage{mover: mover{root, tree.Foreign}, dir: tree.Dir}
+	// The attributes are read first, because the stage changes the time of the directory.
+	attributes, err := attributesAt(root, ".")
+	if err == nil {
+		err = root.Mkdir(stageDir, 0o700)
+	}
+	if errors.Is(err, fs.ErrExist) {
+		err = ErrBusy
+	}
+	if err == nil {
+		err = s.acquire()
+	}
+	if err != nil {
+		return nil, errors.Join(err, root.Close())
+	}
+
+	err = root.Mkdir(newDir, 0o700)
+	if err == nil {
+		err = setAttributesAt(root, newDir, attributes)
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.Discard())
+	}
+	return s, nil
+}
+
+func (s *Stage) acquire() error {
+	dir, err := s.root.OpenFile(stageDir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	s.lock, err = filelock.Take(dir)
+	if errors.Is(err, filelock.ErrHeld) {
+		return ErrBusy
+	}
+	return err
+}
+
+// Dir returns the directory for the new content.
+func (s *Stage) Dir() string { return filepath.Join(s.dir, newDir) }
+
+// Collides reports whether the new content has data at a foreign path, which Commit would drop.
+func (s *Stage) Collides(foreign string) (bool, error) {
+	info, err := s.root.Lstat(path.Join(newDir, foreign))
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ENOTDIR):
+		return false, nil
+	case err != nil:
+		return false, err
+	case !info.IsDir():
+		return true, nil
+	}
+	names, err := mover{root: s.root}.someNames(path.Join(newDir, foreign), foreign)
+	return len(names) > 0, err
+}
+
+// Check returns an error if the new content cannot be placed around the foreign paths.
+func (s *Stage) Check() error {
+	for _, foreign := range s.foreign {
+		for dir := path.Dir(foreign); dir != "."; dir = path.Dir(dir) {
+			if info, err := s.root.Lstat(path.Join(newDir, dir)); err == nil && !info.IsDir() {
+				return fmt.Errorf("the new data has a file at %s, where a directory must lead to %s", dir, foreign)
 			}
 		}
-		attributes, err := attributesAt(root, ".")
-		if err != nil {
-			return err
-		}
-		if err := root.RemoveAll(stageDir); err != nil {
-			return err
-		}
-		if err := root.MkdirAll(newDir, 0o700); err != nil {
-			return err
-		}
-		return setAttributesAt(root, newDir, attributes)
+	}
+	return nil
+}
+
+// Discard removes the stage, and leaves the tree unchanged.
+func (s *Stage) Discard() error {
+	err := s.remove()
+	return errors.Join(err, s.close())
+}
+
+func (s *Stage) close() error { return errors.Join(s.lock.Close(), s.root.Close()) }
+
+func (s *Stage) remove() error {
+	return inDir(s.root, ".", func(top *os.File) error {
+		return filetree.Remove("/proc/self/fd/" + strconv.Itoa(int(top.Fd())) + "/" + stageDir)
 	})
-	return filepath.Join(dir, newDir), err
 }
 
-// Discard removes the stage of dir.
-func Discard(dir string) error {
-	return inRoot(dir, func(root *os.Root) error { return root.RemoveAll(stageDir) })
+// A Rescue is given the directory with the replaced content, and may move it elsewhere. What it
+// leaves is deleted.
+type Rescue func(old string) error
+
+// SetAside is a Rescue's last resort: it moves the directory old to a new name at the top of its tree,
+// which it returns.
+func SetAside(old string) (string, error) {
+	top := strings.TrimSuffix(old, "/"+oldDir)
+	aside := filepath.Join(top, fmt.Sprintf(".holdfast-replaced-%d", time.Now().UnixNano()))
+	return aside, os.Rename(old, aside)
 }
 
-// Commit replaces the content of dir by that of its stage, and deletes the old content. It can be
-// repeated after a crash, and does nothing without a stage.
-func Commit(dir string) error { return inRoot(dir, commit) }
-
-func commit(root *os.Root) error {
-	if exists(root, newDir) {
-		if err := root.MkdirAll(oldDir, 0o700); err != nil {
-			return err
-		}
-		if err := moveAll(root, ".", oldDir); err != nil {
-			return err
-		}
-		if err := root.Rename(newDir, incomingDir); err != nil {
-			return err
-		}
+// Commit replaces the content of the tree by that of the stage. If it fails or is interrupted, the
+// tree may be incomplete until Recover is called.
+func (s *Stage) Commit(rescue Rescue) error {
+	err := s.begin()
+	if err == nil {
+		err = s.complete(rescue)
 	}
-	if exists(root, incomingDir) {
-		attributes, err := attributesAt(root, incomingDir)
+	return errors.Join(err, s.close())
+}
+
+// begin durably records the decision to replace the content.
+func (s *Stage) begin() error {
+	data, err := json.Marshal(s.foreign)
+	if err != nil {
+		return err
+	}
+	if err := s.root.WriteFile(foreignFile, data, 0o600); err != nil {
+		return err
+	}
+	if err := unix.Syncfs(int(s.lock.Fd())); err != nil {
+		return os.NewSyscallError("syncfs", err)
+	}
+	if err := s.root.Mkdir(oldDir, 0o700); err != nil {
+		return err
+	}
+	return s.lock.Sync()
+}
+
+// complete can be repeated after a crash at any point.
+func (s *Stage) complete(rescue Rescue) error {
+	if exists(s.root, newDir) {
+		// The old content retains the owner and mode of its top directory, for an undo.
+		attributes, err := attributesAt(s.root, ".")
 		if err != nil {
 			return err
 		}
-		if err := moveAll(root, incomingDir, "."); err != nil {
+		if err := s.moveAll(".", oldDir, "."); err != nil {
 			return err
 		}
-		// Last, because removing the stage changes the directory's time.
-		if err := errors.Join(setAttributesAt(root, ".", attributes), root.RemoveAll(stageDir)); err != nil {
+		if err := setAttributesAt(s.root, oldDir, attributes); err != nil {
 			return err
 		}
-		return root.Chtimes(".", attributes.AccessTime, attributes.ModTime)
+		if err := s.root.Rename(newDir, incomingDir); err != nil {
+			return err
+		}
 	}
-	return root.RemoveAll(stageDir)
+
+	top := "."
+	if exists(s.root, incomingDir) {
+		top = incomingDir
+	}
+	attributes, err := attributesAt(s.root, top)
+	if err != nil {
+		return err
+	}
+	if top == incomingDir {
+		if err := s.moveAll(incomingDir, ".", "."); err != nil {
+			return err
+		}
+		if err := setAttributesAt(s.root, ".", attributes); err != nil {
+			return err
+		}
+	}
+
+	if err := rescue(filepath.Join(s.dir, oldDir)); err != nil {
+		return err
+	}
+	if err := s.remove(); err != nil {
+		return err
+	}
+	// Removing the stage has changed the time of the directory.
+	return s.root.Chtimes(".", attributes.AccessTime, attributes.ModTime)
 }
 
-// moveAll durably moves the content of one directory to another.
-func moveAll(root *os.Root, from, to string) error {
+// HasStage reports whether Recover has anything to do in dir.
+func HasStage(dir string) bool {
+	info, err := os.Lstat(filepath.Join(dir, stageDir))
+	return err == nil && info.IsDir()
+}
+
+// Recover ends the replacement of a tree's content that a crash has interrupted. Afterwards the tree
+// has all of its old content or all of its new. The error is ErrBusy if the replacement is still
+// running.
+func Recover(tree Tree, rescue Rescue) error {
+	if !HasStage(tree.Dir) {
+		return nil
+	}
+	root, err := os.OpenRoot(tree.Dir)
+	if err != nil {
+		return err
+	}
+	s := &Stage{mover: mover{root, tree.Foreign}, dir: tree.Dir}
+	if err := s.acquire(); err != nil {
+		return errors.Join(err, root.Close())
+	}
+	if info, err := root.Lstat(oldDir); err != nil || !info.IsDir() {
+		return s.Discard()
+	}
+	s.foreign = slices.Concat(s.foreign, s.recordedForeign())
+	err = s.complete(rescue)
+	return errors.Join(err, s.close())
+}
+
+// recordedForeign returns the paths that begin has recorded. 0.3.0 recorded none.
+func (s *Stage) recordedForeign() []string {
+	file, err := s.root.OpenFile(foreignFile, os.O_RDONLY|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return nil
+	}
+	defer file.Close()
+	var foreign []string
+	if json.NewDecoder(io.LimitReader(file, foreignLimit)).Decode(&foreign) != nil {
+		return nil
+	}
+	return foreign
+}
+
+// A mover moves the content of a tree between its top and its stage, around the foreign paths. The
+// directories that lead to those paths stay where they are, and their content is moved instead.
+type mover struct {
+	root    *os.Root
+	foreign []string
+}
+
+// waysAt returns the names of the directories in the tree's directory dir that lead to a foreign path.
+func (m mover) waysAt(dir string) (names []string) {
+	for _, foreign := range m.foreign {
+		for way := path.Dir(foreign); way != "." && way != "/"; way = path.Dir(way) {
+			if path.Dir(way) == dir && !slices.Contains(m.foreign, way) && !slices.Contains(names, path.Base(way)) {
+				names = append(names, path.Base(way))
+			}
+		}
+	}
+	return names
+}
+
+// moveAll durably moves the content of one directory to another. Both stand for the directory dir of
+// the tree.
+func (m mover) moveAll(from, to, dir string) error {
 	for {
-		names, err := firstNames(root, from)
+		names, err := m.someNames(from, dir)
 		if err != nil {
 			return err
 		}
 		if len(names) == 0 {
-			return inDir(root, ".", (*os.File).Sync)
+			break
 		}
 		for _, name := range names {
 			if path.Join(to, name) == lostAndFound {
-				_ = root.Remove(lostAndFound) // the rename reports one that is not empty
+				_ = m.root.Remove(lostAndFound) // the rename reports one that is not empty
 			}
-			if err := root.Rename(path.Join(from, name), path.Join(to, name)); err != nil {
+			if err := m.root.Rename(path.Join(from, name), path.Join(to, name)); err != nil {
 				return err
 			}
 		}
 	}
-}
-
-// firstNames returns some names in dir, and none only if it holds no data.
-func firstNames(root *os.Root, dir string) (names []string, _ error) {
-	err := inDir(root, dir, func(f *os.File) error {
-		all, err := f.Readdirnames(dirBatch)
-		if err != nil && !errors.Is(err, io.EOF) {
+	for _, name := range m.waysAt(dir) {
+		if err := m.moveWay(path.Join(from, name), path.Join(to, name), path.Join(dir, name)); err != nil {
 			return err
 		}
-		for _, name := range all {
-			if dir != "." || name != stageDir && !isEmptyLostAndFound(root, name) {
-				names = append(names, name)
+	}
+	return inDir(m.root, to, (*os.File).Sync)
+}
+
+// moveWay is moveAll for a directory that leads to a foreign path, and that may be missing on
+// either side.
+func (m mover) moveWay(from, to, dir string) error {
+	if !m.isDir(from) {
+		return nil
+	}
+	attributes, err := attributesAt(m.root, from)
+	if err != nil {
+		return err
+	}
+	if err := m.root.Mkdir(to, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	if err := m.moveAll(from, to, dir); err != nil {
+		return err
+	}
+	return setAttributesAt(m.root, to, attributes)
+}
+
+func (m mover) isDir(name string) bool {
+	info, err := m.root.Lstat(name)
+	return err == nil && info.IsDir()
+}
+
+// isEmpty reports whether at, which stands for the directory dir of the tree, holds no data.
+func (m mover) isEmpty(at, dir string) (bool, error) {
+	names, err := m.someNames(at, dir)
+	if err != nil || len(names) > 0 {
+		return false, err
+	}
+	for _, name := range m.waysAt(dir) {
+		if !m.isDir(path.Join(at, name)) {
+			continue
+		}
+		if empty, err := m.isEmpty(path.Join(at, name), path.Join(dir, name)); err != nil || !empty {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// someNames returns some of the names that can be moved out of at, which stands for the directory dir
+// of the tree. It returns none only if there are none.
+func (m mover) someNames(at, dir string) (names []string, _ error) {
+	ways := m.waysAt(dir)
+	stays := func(name string) bool {
+		switch {
+		case slices.Contains(m.foreign, path.Join(dir, name)):
+			return true
+		case slices.Contains(ways, name):
+			return m.isDir(path.Join(at, name))
+		case at != ".":
+			return false
+		default:
+			return name == stageDir || m.isEmptyLostAndFound(name)
+		}
+	}
+	err := inDir(m.root, at, func(f *os.File) error {
+		for len(names) == 0 {
+			batch, err := f.Readdirnames(dirBatch)
+			if errors.Is(err, io.EOF) {
+				return nil
 			}
+			if err != nil {
+				return err
+			}
+			names = slices.DeleteFunc(batch, stays)
 		}
 		return nil
 	})
 	return names, err
 }
 
-func isEmptyLostAndFound(root *os.Root, name string) bool {
-	if name != lostAndFound {
+func (m mover) isEmptyLostAndFound(name string) bool {
+	if name != lostAndFound || !m.isDir(name) {
 		return false
 	}
-	if info, err := root.Lstat(name); err != nil || !info.IsDir() {
-		return false
-	}
-	names, err := firstNames(root, name)
+	names, err := m.someNames(name, name)
 	return err == nil && len(names) == 0
 }
 
@@ -170,17 +433,6 @@ func setAttributesAt(root *os.Root, dir string, h *tar.Header) error {
 func exists(root *os.Root, name string) bool {
 	_, err := root.Lstat(name)
 	return err == nil
-}
-
-func inRoot(dir string, use func(*os.Root) error) error {
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(use(root), root.Close()); err != nil {
-		return fmt.Errorf("%s: %w", dir, err)
-	}
-	return nil
 }
 
 func inDir(root *os.Root, dir string, use func(*os.File) error) error {

@@ -126,7 +126,7 @@ func archive(t *testing.T, dir string) *bytes.Buffer {
 	t.Helper()
 	var stream bytes.Buffer
 	w := NewWriter(&stream, noProgress)
-	must(t, w.WriteTree(t.Context(), dir, "."), w.Close())
+	must(t, w.WriteTree(t.Context(), Tree{Dir: dir}, "."), w.Close())
 	return &stream
 }
 
@@ -150,12 +150,12 @@ func TestEverythingSurvives(t *testing.T) {
 		"stream": func(dir string) error {
 			return extractExactly(t, archive(t, source), dir)
 		},
-		"clone": func(dir string) error { return Clone(t.Context(), source, dir) },
+		"clone": func(dir string) error { return Clone(t.Context(), Tree{Dir: source}, dir, func() {}) },
 		"stage": func(dir string) error {
 			must(t, os.WriteFile(filepath.Join(dir, "old"), nil, 0o600), unix.Setxattr(dir, defaultACL, acl(), 0))
-			stage, err := Stage(dir)
-			must(t, err, extractExactly(t, archive(t, source), stage))
-			return Commit(dir)
+			stage, err := NewStage(Tree{Dir: dir})
+			must(t, err, extractExactly(t, archive(t, source), stage.Dir()))
+			return stage.Commit(noRescue)
 		},
 		"to GNU tar": func(dir string) error {
 			cmd := gnuTar("-xpC", dir)
@@ -258,36 +258,4 @@ func FuzzExtract(f *testing.F) {
 		f.Add(stream)
 	}
 	f.Fuzz(func(t *testing.T, stream []byte) { _ = extractBeside(t, stream) })
-}
-
-func TestCommitAfterACrash(t *testing.T) {
-	for name, files := range map[string][]string{
-		"before the first move": {"a", "b", newDir + "/a", newDir + "/c"},
-		"moving the old":        {oldDir + "/a", "b", newDir + "/a", newDir + "/c"},
-		"moving the new":        {oldDir + "/a", oldDir + "/b", "a", incomingDir + "/c"},
-		"deleting the old":      {oldDir + "/b", "a", "c"},
-		"done":                  {"a", "c"},
-	} {
-		dir := t.TempDir()
-		for _, file := range files {
-			must(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, file)), 0o700), os.WriteFile(filepath.Join(dir, file), nil, 0o600))
-		}
-		must(t, Commit(dir))
-		if got, _ := fs.Glob(os.DirFS(dir), "*"); !cmp.Equal(got, []string{"a", "c"}) {
-			t.Errorf("%s: got %q, want the new content", name, got)
-		}
-	}
-}
-
-func TestIsEmpty(t *testing.T) {
-	for content, want := range map[string]bool{
-		".": true, lostAndFound: true, newDir + "/a": true,
-		"a": false, lostAndFound + "/a": false, oldDir + "/a": false,
-	} {
-		dir := t.TempDir()
-		must(t, os.MkdirAll(filepath.Join(dir, content), 0o700))
-		if got, err := IsEmpty(dir); got != want || err != nil {
-			t.Errorf("with %s: got %t, %v; want %t", content, got, err, want)
-		}
-	}
 }

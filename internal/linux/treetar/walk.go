@@ -19,6 +19,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"slices"
 	"strconv"
 	"time"
 
@@ -74,27 +75,40 @@ func (e *entry) openContent() (*os.File, error) {
 	return e.open(unix.O_RDONLY | unix.O_NOATIME | unix.O_NONBLOCK)
 }
 
+// A Tree is a directory, without some of what is inside it.
+type Tree struct {
+	Dir string
+	// Foreign lists paths, relative to Dir, whose content is not part of the tree. Like a mount point,
+	// a foreign directory is read as an empty one, a foreign file is not read at all, and neither is
+	// changed when the content of the tree is replaced.
+	Foreign []string
+}
+
 // A walker visits a tree, each directory directly before its content.
 type walker struct {
 	visit func(*entry) error
+	// visitMount, if not nil, is called with the path of each mount point inside the tree.
+	visitMount func(path string)
 	// inUse tolerates files that vanish. Otherwise that is an error, or a copy of a tree that is
 	// being deleted would look complete.
 	inUse bool
 
-	mount uint64 // of the top
+	mount   uint64 // of the top
+	foreign []string
 }
 
-func (w walker) walk(ctx context.Context, dir string) error {
-	top, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
+func (w walker) walk(ctx context.Context, tree Tree) error {
+	top, err := os.OpenFile(tree.Dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}
 	defer top.Close()
 	e, err := newEntry(node{top, "."}, ".")
 	if err != nil {
-		return fmt.Errorf("%s: %w", dir, err)
+		return fmt.Errorf("%s: %w", tree.Dir, err)
 	}
 	w.mount = e.stat.Mnt_id
+	w.foreign = tree.Foreign
 	return w.walkEntry(ctx, e)
 }
 
@@ -102,12 +116,23 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	isDir, isMount := e.kind() == unix.S_IFDIR, e.stat.Mnt_id != w.mount
-	if e.kind() == unix.S_IFSOCK || e.path == stageDir || isMount && !isDir {
+	if e.kind() == unix.S_IFSOCK || path.Base(e.path) == stageDir {
 		return nil
 	}
-	if err := w.visit(e); err != nil || !isDir || isMount {
+	isDir := e.kind() == unix.S_IFDIR
+	isMount := e.stat.Mnt_id != w.mount
+	if isMount && w.visitMount != nil {
+		w.visitMount(e.path)
+	}
+	isForeign := isMount || slices.Contains(w.foreign, e.path)
+	if isForeign && !isDir {
+		return nil
+	}
+	if err := w.visit(e); err != nil {
 		return w.fail(e.path, err)
+	}
+	if isForeign || !isDir {
+		return nil
 	}
 	dir, err := e.open(unix.O_RDONLY | unix.O_DIRECTORY)
 	if err != nil {
@@ -203,31 +228,4 @@ func (l hardLinks) header(e *entry) (*tar.Header, error) {
 	}
 	h.Typeflag, h.Linkname, h.Size, h.PAXRecords = tar.TypeLink, first.path, 0, nil
 	return h, nil
-}
-
-// A Survey describes a tree.
-type Survey struct {
-	// Bytes estimates the content of its regular files, without holes.
-	Bytes int64
-	// Subvolumes indicates that it has btrfs subvolumes below its top, which a snapshot would omit.
-	Subvolumes bool
-}
-
-// Measure surveys the tree at dir, which may be in use.
-func Measure(ctx context.Context, dir string) (Survey, error) {
-	var s Survey
-	var top *entry
-	visit := func(e *entry) error {
-		switch {
-		case top == nil:
-			top = e
-		case e.kind() == unix.S_IFREG:
-			s.Bytes += int64(min(e.stat.Size, e.stat.Blocks*512) / uint64(max(e.stat.Nlink, 1)))
-		case e.kind() == unix.S_IFDIR && e.stat.Mnt_id == top.stat.Mnt_id && e.inode().device != top.inode().device:
-			s.Subvolumes = true
-		}
-		return nil
-	}
-	err := walker{visit: visit, inUse: true}.walk(ctx, dir)
-	return s, err
 }

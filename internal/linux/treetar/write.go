@@ -24,15 +24,16 @@ type Writer struct {
 }
 
 // NewWriter returns a Writer to stream, which should be buffered. progress is called with each
-// amount of content that has been written.
+// amount of content that has been written, and with 0 for each file.
 func NewWriter(stream io.Writer, progress func(bytes int64)) *Writer {
 	return &Writer{Writer: tar.NewWriter(stream), stream: stream, buf: make([]byte, copyBuffer), progress: progress}
 }
 
-// WriteTree writes the tree at dir, which must not change meanwhile, under the name top.
-func (w *Writer) WriteTree(ctx context.Context, dir, top string) error {
+// WriteTree writes a tree, which must not change meanwhile, under the name top.
+func (w *Writer) WriteTree(ctx context.Context, tree Tree, top string) error {
 	links := hardLinks{}
 	visit := func(e *entry) error {
+		w.progress(0)
 		h, err := links.header(e)
 		if err != nil {
 			return err
@@ -56,7 +57,7 @@ func (w *Writer) WriteTree(ctx context.Context, dir, top string) error {
 		defer f.Close()
 		return w.WriteFile(ctx, h, f)
 	}
-	return walker{visit: visit}.walk(ctx, dir)
+	return walker{visit: visit}.walk(ctx, tree)
 }
 
 // WriteFile writes a regular file with the first h.Size bytes of f, which may be a device.

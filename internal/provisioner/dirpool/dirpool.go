@@ -8,6 +8,7 @@
 //	POOL/NAME/data/         the directory that pods mount
 //	POOL/.deleted/NAME/     a deleted volume that can still be undeleted
 //	POOL/.trash/NAME/       a volume that is being created or purged
+//	POOL/.swap/NAME/        a volume that is taking the place of another; see swap.go
 //
 // NAME is pvc-UID_NAMESPACE_CLAIM or just pvc-UID, where pvc-UID is the name of the
 // PersistentVolume. Methods identify a volume by NAME.
@@ -61,6 +62,11 @@ func DirName(volume, namespace, claim string) string {
 	return name[:min(len(name), unix.NAME_MAX)]
 }
 
+// ValidName reports whether a directory in a pool can have that name.
+func ValidName(name string) bool {
+	return strings.HasPrefix(name, Prefix) && name == filepath.Base(name)
+}
+
 // VolumeName returns the name of the PersistentVolume for the name of a directory.
 func VolumeName(dir string) string {
 	name, _, _ := strings.Cut(dir, "_")
@@ -104,7 +110,7 @@ func (p Pool) Create(name, claim string, size int64, quota Quota) (Record, error
 // writes the data into the given directory. The volume gets a new limit, and appears only once it is
 // complete and durable. The error matches fs.ErrExist if the pool has a volume of that name.
 func (p Pool) Import(ctx context.Context, name string, r Record, quota Quota, fill func(dir string) error) error {
-	if !strings.HasPrefix(name, Prefix) || name != filepath.Base(name) || r.Bytes <= 0 {
+	if !ValidName(name) || r.Bytes <= 0 {
 		return fmt.Errorf("import a volume into %s: invalid name %q or size %d", p, name, r.Bytes)
 	}
 	if _, err := os.Lstat(p.volume(name)); err == nil {
@@ -134,6 +140,14 @@ func (p Pool) create(name string, r *Record, quota Quota, fill func(dir string) 
 		return err
 	}
 	defer func() { err = errors.Join(err, held.Close()) }()
+	if err := r.build(dir, quota, fill); err != nil {
+		return err
+	}
+	return p.rename(dir, p.volume(name))
+}
+
+// build turns the empty directory dir into a complete and durable volume. fill may be nil.
+func (r *Record) build(dir string, quota Quota, fill func(dir string) error) error {
 	if err := r.createStorage(dir, quota); err != nil {
 		return err
 	}
@@ -154,14 +168,23 @@ func (p Pool) create(name string, r *Record, quota Quota, fill func(dir string) 
 		return err
 	}
 	if fill != nil {
-		if err := unix.Syncfs(int(held.Fd())); err != nil {
-			return &fs.PathError{Op: "sync", Path: dir, Err: err}
+		if err := syncFilesystem(dir); err != nil {
+			return err
 		}
 	}
-	if err := r.write(dir); err != nil {
+	return r.write(dir)
+}
+
+func syncFilesystem(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
 		return err
 	}
-	return p.rename(dir, p.volume(name))
+	defer f.Close()
+	if err := unix.Syncfs(int(f.Fd())); err != nil {
+		return &fs.PathError{Op: "sync", Path: dir, Err: err}
+	}
+	return nil
 }
 
 // Record returns the record of a volume.
@@ -184,11 +207,11 @@ func (p Pool) Keep() error {
 }
 
 // DiscardEphemeral moves the generic ephemeral volumes to the trash, except those that their reclaim
-// policy has retained.
+// policy has retained, or that were exported.
 func (p Pool) DiscardEphemeral() error {
 	names, _, err := list(string(p))
 	for _, name := range names {
-		if r, errRecord := p.Record(name); errRecord == nil && r.Ephemeral && !r.Released {
+		if r, errRecord := p.Record(name); errRecord == nil && r.Ephemeral && !r.Released && !r.Exported {
 			err = errors.Join(err, p.Discard(name))
 		}
 	}
@@ -222,7 +245,7 @@ func (p Pool) Discard(name string) error { return p.remove(name, p.trash(name)) 
 
 // remove moves a volume out of the pool, unless it is mounted.
 func (p Pool) remove(name, to string) error {
-	if err := p.checkUnmounted(name); err != nil {
+	if err := p.CheckUnmounted(name); err != nil {
 		return err
 	}
 	if err := image(p.volume(name)).unmount(); err != nil {
@@ -234,9 +257,9 @@ func (p Pool) remove(name, to string) error {
 	return p.rename(p.volume(name), to)
 }
 
-// checkUnmounted returns an error that matches ErrMounted if this process can see a mount of a volume
+// CheckUnmounted returns an error that matches ErrMounted if this process can see a mount of a volume
 // or inside it, other than that of its image file.
-func (p Pool) checkUnmounted(name string) error {
+func (p Pool) CheckUnmounted(name string) error {
 	mounts, err := diskprobe.Mounts()
 	if err != nil {
 		return fmt.Errorf("read the mount table: %w", err)

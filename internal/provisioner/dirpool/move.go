@@ -28,7 +28,7 @@ func (n Node) Move(ctx context.Context, from, to Pool, quota Quota, started func
 		return err
 	}
 	for name := range source.Volumes {
-		if err := from.checkUnmounted(name); err != nil {
+		if err := from.CheckUnmounted(name); err != nil {
 			return fmt.Errorf("%s: %w", VolumeName(name), err)
 		}
 	}
@@ -47,7 +47,10 @@ func (n Node) Move(ctx context.Context, from, to Pool, quota Quota, started func
 			return err
 		}
 	}
-	if err := errors.Join(from.DetachAll(), to.mark(m)); err != nil {
+	if err := from.DetachAll(); err != nil {
+		return err
+	}
+	if err := to.mark(m); err != nil {
 		return err
 	}
 	return n.Register(to)

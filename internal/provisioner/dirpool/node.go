@@ -29,6 +29,8 @@ type Node struct {
 	// New indicates that the node never ran 0.2.0, which wrote no markers, so that volumes in a pool
 	// without one are another node's.
 	New bool
+	// Predecessors are the IDs of nodes that this one replaces. Their pools are the node's.
+	Predecessors []string
 }
 
 // ErrHeld is matched by the error for a pool that the node must not use.
@@ -134,12 +136,13 @@ func (n Node) Check(p Pool) error {
 	marked, registered := m.ID != "", known.ID != ""
 	inRoot := n.Root != "" && Class{HostDir: n.Root}.contains(string(p))
 	elsewhere := registered && o.filesystem != known.Filesystem
+	owners := append([]string{"", n.ID, known.Node}, n.Predecessors...)
 	switch {
 	case m.MovedTo != "":
 		return held("set the hostDir of its class to that directory", "was moved to %s", m.MovedTo)
 	case m.MovingFrom != "":
 		return held("stop the node and repeat the move", "is an incomplete copy of %s", m.MovingFrom)
-	case marked && !inRoot && !slices.Contains([]string{"", n.ID, known.Node}, m.Node):
+	case marked && !inRoot && !slices.Contains(owners, m.Node):
 		return held("give its class another hostDir", "belongs to the node %s", m.Node)
 	case !marked && !registered && !inRoot && n.New && p.hasUnkeptVolume():
 		return held("give its class another hostDir", "belongs to a node that runs Holdfast 0.2.0 or older")
@@ -149,6 +152,13 @@ func (n Node) Check(p Pool) error {
 		return held("mount its disk", "is an outdated copy: the pool has moved to another filesystem (%s)", known.Filesystem)
 	}
 	return nil
+}
+
+// Owner returns the ID of the node that the pool's marker names, or "" if that is unknown.
+func (p Pool) Owner() string {
+	var m marker
+	_ = readJSON(p.markerFile(), &m, &m.Version) // Check reports a damaged marker
+	return m.Node
 }
 
 func (p Pool) hasUnkeptVolume() bool {

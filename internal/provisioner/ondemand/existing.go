@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
 // annAdopted marks a PersistentVolume whose directory is outside the pools and is never deleted.
@@ -62,4 +63,15 @@ func asAdopted(pv *corev1.PersistentVolume, path string) *corev1.PersistentVolum
 
 func adopted(pv *corev1.PersistentVolume) bool {
 	return metav1.HasAnnotation(pv.ObjectMeta, annAdopted)
+}
+
+// Adopted reports whether pv refers to a directory that was adopted.
+func Adopted(pv *corev1.PersistentVolume) bool { return adopted(pv) }
+
+// Disown turns an adopted PersistentVolume into one that the provisioner ignores.
+func Disown(pv *corev1.PersistentVolume) {
+	delete(pv.Labels, nodeLabel)
+	delete(pv.Annotations, annAdopted)
+	delete(pv.Annotations, localpv.AnnProvisionedBy)
+	delete(pv.Annotations, localpv.AnnNodeID)
 }

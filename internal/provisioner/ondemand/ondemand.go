@@ -176,6 +176,11 @@ func (p *Provisioner) Takeover(ctx context.Context, hostDir string) error {
 	return fmt.Errorf("%q is not the hostDir of a directory class", hostDir)
 }
 
+// Refresh returns once Entries reflects what another process has changed in the pools.
+func (p *Provisioner) Refresh(ctx context.Context) error {
+	return p.execute(ctx, func(context.Context) error { return nil })
+}
+
 // execute has Run call do. When it returns, Entries reflects the result.
 func (p *Provisioner) execute(ctx context.Context, do func(context.Context) error) error {
 	r := request{do, make(chan error, 1)}

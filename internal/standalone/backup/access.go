@@ -7,8 +7,10 @@ import (
 	"io"
 	"log/slog"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/hold"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/storefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
@@ -17,55 +19,79 @@ import (
 )
 
 // An access is a command's access to a node: through its agent or, if it is stopped, under its lock.
-type access struct{ *claimdata.Node }
+type access struct {
+	in      *instance.Instance
+	config  nodeconfig.Config
+	gate    *claimdata.Gate
+	running bool
+}
 
 // withNode runs use with access to a node. A stopped node cannot start meanwhile.
-func withNode(in *instance.Instance, progress claimdata.Progress, use func(access) error) (err error) {
-	a := access{Node: &claimdata.Node{Instance: in, Progress: progress}}
+func withNode(in *instance.Instance, use func(access) error) (err error) {
+	a := access{in: in}
 	release, err := in.Lock()
-	if a.Running = errors.Is(err, instance.ErrRunning); !a.Running {
-		if err != nil {
-			return err
-		}
+	switch {
+	case errors.Is(err, instance.ErrRunning):
+		a.running = true
+	case err != nil:
+		return err
+	default:
 		defer func() { err = errors.Join(err, release()) }()
 		if err := Finish(in.Root); err != nil {
 			return err
 		}
 	}
-	if a.Config, err = nodeconfig.LoadSaved(in); err != nil {
+	if a.config, err = nodeconfig.LoadSaved(in); err != nil {
 		return err
 	}
-	return errors.Join(use(a), a.Close())
+	a.gate = a.config.Gate(in)
+	return use(a)
 }
 
-// checkPods returns an error if pods run that nothing can freeze.
-func (a access) checkPods(ctx context.Context) error {
-	if a.Running {
-		return nil
+// withClaims runs use with access to the data of the node's claims. backups are the files that the
+// command reads or writes, and others of their kind.
+func (a access) withClaims(ctx context.Context, progress claimdata.Progress, backups []string, use func(*claimdata.Session) error) error {
+	cfg := claimdata.SessionConfig{Progress: progress, Backups: backups}
+	if a.running {
+		cfg.Agent = hold.Client{Instance: a.in}
+	} else if err := hold.CheckNoPods(ctx, a.in); err != nil {
+		return err
 	}
-	return hold.CheckNoPods(ctx, a.Instance)
+	session := a.gate.Open(cfg)
+	err := use(session)
+	return errors.Join(err, session.Close())
+}
+
+// tempDir returns the directory for the temporary files of a command that writes no file itself.
+func (a access) tempDir() string {
+	var disk unix.Statfs_t
+	isFull := unix.Statfs(a.in.Root, &disk) == nil && disk.Bfree*uint64(disk.Bsize) < 2*nodeReserve
+	if isFull && a.running {
+		return a.in.Run() // it is in memory, so that data can be read from a full disk
+	}
+	return a.in.Root
 }
 
 // withStoreCopy runs use with the path of a copy of the store, a temporary file in dir.
-func (a access) withStoreCopy(ctx context.Context, dir string, use func(path string) error) (err error) {
-	store, err := newTempFile(dir, 0)
+func (a access) withStoreCopy(ctx context.Context, dir string, room reserve, use func(path string) error) (err error) {
+	store, err := newTempFile(dir, room)
 	if err != nil {
 		return fmt.Errorf("copy the store: %w", err)
 	}
 	defer func() { err = errors.Join(err, store.remove()) }()
-	if err := a.copyStore(ctx, store); err != nil {
+	if err := a.copyStore(ctx, store.writer()); err != nil {
 		return err
 	}
 	return use(store.Name())
 }
 
 func (a access) copyStore(ctx context.Context, w io.Writer) error {
-	if !a.Running {
-		return etcdstore.SnapshotDir(ctx, a.Instance.Path("etcd"), slog.New(slog.DiscardHandler), w)
+	if !a.running {
+		return etcdstore.SnapshotDir(ctx, a.in.Path("etcd"), slog.New(slog.DiscardHandler), w)
 	}
-	err := control.NewClient(a.Instance.ControlSocket()).Store(ctx, w)
+	err := control.NewClient(a.in.ControlSocket()).Store(ctx, w)
 	if errors.Is(err, control.ErrNotRunning) {
-		pid, _ := a.Instance.Running()
+		pid, _ := a.in.Running()
 		return fmt.Errorf("process %s is starting, stopping or copying the node: wait for it", pid)
 	}
 	return err
@@ -79,18 +105,20 @@ func readStore(path string) (storefile.Contents, error) {
 	return storefile.Read(path)
 }
 
-// find returns the volume of a claim.
-func (a access) find(ctx context.Context, claim string) (v *claimdata.Volume, err error) {
-	dir := a.Instance.Root
-	if a.Running {
-		dir = a.Instance.Run() // in memory, so that data can be exported from a full disk
+func objectsOf(store storefile.Contents) claimdata.Objects {
+	return claimdata.Objects{Claims: store.Claims, Volumes: store.Volumes}
+}
+
+// objects returns the node's claims and PersistentVolumes.
+func (a access) objects(ctx context.Context) (claimdata.Objects, error) {
+	dir := a.in.Root
+	if a.running {
+		dir = a.in.Run() // it is in memory, so that data can be exported from a full disk
 	}
-	err = a.withStoreCopy(ctx, dir, func(path string) error {
-		contents, err := readStore(path)
-		if err == nil {
-			v, err = claimdata.Find(contents.Claims, contents.Volumes, claim)
-		}
+	var store storefile.Contents
+	err := a.withStoreCopy(ctx, dir, reserve{}, func(path string) (err error) {
+		store, err = readStore(path)
 		return err
 	})
-	return v, err
+	return objectsOf(store), err
 }

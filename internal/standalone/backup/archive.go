@@ -1,15 +1,15 @@
 // Package backup creates and restores backups of a node. A backup is a compressed tar archive, mode
 // 0600, whose first file is an index with checksums. The data of claims, if any, comes last.
 //
-// The restore of a node's state is atomic across crashes and power loss: files are staged beside the
-// existing ones, and either all or none replace them. Volumes are restored before that, one by one.
-// The functions that commands call lock the instance where they need to; callers of the lower-level
-// functions must hold that lock.
+// A restore checks everything before it changes anything. The restore of a node's state is atomic
+// across crashes and power loss: files are staged beside the existing ones, and either all or none
+// replace them. Volumes are restored before that. The functions that commands call lock the instance
+// where they need to; callers of the lower-level functions must hold that lock.
 //
+// The package never touches the data of a claim itself: that is the job of provisioner/claimdata.
 // A Snapshotter is the only part that runs in the agent. The directories are:
 //
-//	storefile  reads a copy of the store
-//	claimdata  reads and replaces the data of claims
+//	storefile  reads and edits a copy of the store
 //	hold       freezes the pods of a claim, through the agent
 package backup
 
@@ -17,8 +17,6 @@ import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -29,7 +27,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 // The versions of the archive format. A backup has the lowest one that can hold it, so that 0.1.0
@@ -75,6 +73,21 @@ type Index struct {
 	Digest         string    `json:"digest,omitempty"` // equal for backups of the same objects and files
 
 	Volumes []*claimdata.Volume `json:"volumes,omitempty"` // in the archive's order
+
+	// The fields below are also absent from the backups of 0.3.0.
+
+	Omitted []claimdata.Omission `json:"omitted,omitempty"`
+	Mounts  []claimdata.Mount    `json:"mounts,omitempty"`
+}
+
+// volume returns the volume of a claim, or nil.
+func (i Index) volume(claim string) *claimdata.Volume {
+	for _, v := range i.Volumes {
+		if v.Claim == claim {
+			return v
+		}
+	}
+	return nil
 }
 
 // An Entry is one file of a backup.
@@ -85,78 +98,44 @@ type Entry struct {
 	SHA256 string      `json:"sha256"` // hexadecimal
 }
 
-// A File is one file of the state. Its content is Data or, if that is nil, the file at Path, which
-// must not change during the call.
-type File struct {
-	Name string
-	Mode fs.FileMode
-	Data []byte
-	Path string
-}
-
-func (f File) open() (io.ReadCloser, error) {
-	if f.Data != nil {
-		return io.NopCloser(bytes.NewReader(f.Data)), nil
-	}
-	return os.Open(f.Path)
-}
-
-func (f File) entry() (Entry, error) {
-	r, err := f.open()
-	if err != nil {
-		return Entry{}, err
-	}
-	hash := sha256.New()
-	size, err := io.Copy(hash, r)
-	return Entry{f.Name, f.Mode.Perm(), size, hex.EncodeToString(hash.Sum(nil))}, errors.Join(err, r.Close())
-}
-
-// writeArchive writes a backup without volumes.
-func writeArchive(w io.Writer, index Index, files []File) error {
+// writeArchive writes a backup without volumes. content has that of the index's files.
+func writeArchive(w io.Writer, index Index, content io.Reader) error {
 	index.Version = stateVersion
 	zip := gzip.NewWriter(w)
 	archive := tar.NewWriter(zip)
-	if err := writeState(archive, index, files); err != nil {
+	if err := writeState(archive, index, content); err != nil {
 		return err
 	}
-	return errors.Join(archive.Close(), zip.Close())
+	if err := archive.Close(); err != nil {
+		return err
+	}
+	return zip.Close()
 }
 
-// writeState writes the index, which it completes with the checksums of files, and then the files.
-func writeState(archive *tar.Writer, index Index, files []File) error {
-	for _, f := range files {
-		e, err := f.entry()
-		if err != nil {
-			return fmt.Errorf("read %s: %w", f.Name, err)
-		}
-		index.Files = append(index.Files, e)
-	}
+// writeState writes the index, and then its files, whose content it reads one after the other.
+func writeState(archive *tar.Writer, index Index, content io.Reader) error {
 	head, err := json.MarshalIndent(index, "", "  ")
 	if err != nil {
 		return err
 	}
-	if err := writeFile(archive, File{Name: indexName, Mode: 0o600, Data: head}, int64(len(head)), index.Created); err != nil {
+	if err := writeFile(archive, Entry{Name: indexName, Mode: 0o600, Size: int64(len(head))}, bytes.NewReader(head), index.Created); err != nil {
 		return err
 	}
-	for i, f := range files {
-		if err := writeFile(archive, f, index.Files[i].Size, index.Created); err != nil {
-			return fmt.Errorf("%s: %w", f.Name, err)
+	for _, e := range index.Files {
+		if err := writeFile(archive, e, content, index.Created); err != nil {
+			return fmt.Errorf("%s: %w", e.Name, err)
 		}
 	}
 	return nil
 }
 
-func writeFile(archive *tar.Writer, f File, size int64, created time.Time) error {
-	err := archive.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: f.Name, Mode: int64(f.Mode.Perm()), Size: size, ModTime: created})
+func writeFile(archive *tar.Writer, e Entry, content io.Reader, created time.Time) error {
+	err := archive.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: e.Name, Mode: int64(e.Mode), Size: e.Size, ModTime: created})
 	if err != nil {
 		return err
 	}
-	r, err := f.open()
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(archive, r)
-	return errors.Join(err, r.Close())
+	_, err = io.CopyN(archive, content, e.Size)
+	return err
 }
 
 func syncDir(dir string) error {

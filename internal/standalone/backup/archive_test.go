@@ -22,22 +22,24 @@ var created = time.Date(2027, 1, 2, 15, 4, 5, 0, time.UTC)
 func writeBackup(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	big := filepath.Join(dir, "store")
-	if err := os.WriteFile(big, bytes.Repeat([]byte("store "), 10_000), 0o600); err != nil {
-		t.Fatal(err)
+	tree(t, dir, map[string]string{"store": strings.Repeat("store ", 10_000), "web": "kind: Pod\n", "empty": ""})
+	must(t, os.Chmod(filepath.Join(dir, "web"), 0o644))
+	must(t, os.Chmod(filepath.Join(dir, "empty"), 0o640))
+	s := &state{
+		index: Index{Created: created, Holdfast: "v1", Node: "edge-1", ID: "abc123"},
+		store: filepath.Join(dir, "store"),
+		sources: []source{
+			{name: "manifests/a/web.yaml", path: filepath.Join(dir, "web")},
+			{name: "manifests/removed.yaml", path: filepath.Join(dir, "removed")},
+			{name: "manifests/empty.yaml", path: filepath.Join(dir, "empty")},
+		},
 	}
+	file, err := newTempFile(dir, reserve{})
+	must(t, err)
+	must(t, s.withContent(dir, reserve{}, func(content io.Reader) error { return writeArchive(file, s.index, content) }))
 	path := filepath.Join(dir, "node.tar.gz")
-	files := []File{
-		{Name: "store.db", Mode: 0o600, Path: big},
-		{Name: "manifests/a/web.yaml", Mode: 0o644, Data: []byte("kind: Pod\n")},
-		{Name: "manifests/empty.yaml", Mode: 0o640, Data: []byte{}},
-	}
-	err := writeAtomically(path, 0, func(w io.Writer) error {
-		return writeArchive(w, Index{Created: created, Holdfast: "v1", Node: "edge-1", ID: "abc123"}, files)
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, file.commit(path))
+	must(t, file.remove())
 	return path
 }
 
@@ -169,13 +171,13 @@ func TestExtractRejects(t *testing.T) {
 	}
 }
 
-// FuzzExtract checks that no archive makes a reader panic or write outside its directory.
 func TestDirectoryIsNoDamagedBackup(t *testing.T) {
 	if _, err := extract(t.TempDir(), t.TempDir()); err == nil || errors.Is(err, ErrDamaged) {
 		t.Errorf("got %v, want an error other than %v", err, ErrDamaged)
 	}
 }
 
+// FuzzExtract checks that no archive makes a reader panic or write outside its directory.
 func FuzzExtract(f *testing.F) {
 	f.Add([]byte("hello"))
 	f.Fuzz(func(t *testing.T, data []byte) {

@@ -11,128 +11,230 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// ClaimConfig names one claim of a node, which may be running or stopped.
+// ClaimConfig says how a command treats claims of a node, which may be running or stopped.
 type ClaimConfig struct {
 	Instance *instance.Instance
-	Claim    string // NAMESPACE/NAME
-	// Overwrite permits replacing the claim's data.
+	// Overwrite permits replacing the data of claims.
 	Overwrite bool
-	Progress  claimdata.Progress
+	// DryRun makes all checks, and changes nothing.
+	DryRun   bool
+	Progress claimdata.Progress
 }
 
-// Export writes the data of a claim to w as a tar archive. The archive has its end marker only if
-// it is complete and of one instant.
-func Export(ctx context.Context, c ClaimConfig, w io.Writer) error {
-	return withNode(c.Instance, c.Progress, func(a access) error {
-		if err := a.checkPods(ctx); err != nil {
-			return err
-		}
-		v, err := a.find(ctx, c.Claim)
-		if err != nil {
-			return err
-		}
-		if err := a.Survey(ctx, v); err != nil {
-			return err
-		}
-		buffered := bufio.NewWriterSize(w, streamBuffer)
-		archive := treetar.NewWriter(buffered, c.Progress.Add)
-		if err := a.Export(ctx, v, archive, "."); err != nil {
-			return err
-		}
-		if err := archive.Close(); err != nil {
-			return err
-		}
-		return buffered.Flush()
+// Export writes the data of the claim NAMESPACE/NAME to w as a tar archive. The archive has its end
+// marker only if it is complete and of one instant.
+func Export(ctx context.Context, c ClaimConfig, claim string, w io.Writer) error {
+	return withNode(c.Instance, func(a access) error {
+		return a.withClaims(ctx, c.Progress, streamFiles(w), func(session *claimdata.Session) error {
+			objects, err := a.objects(ctx)
+			if err != nil {
+				return err
+			}
+			session.SetObjects(objects)
+			v, err := objects.Find(claim)
+			if err != nil {
+				return err
+			}
+			omitted, err := session.Survey(ctx, v)
+			if err != nil {
+				return err
+			}
+			for _, o := range omitted {
+				c.Progress.Step("Skipped: " + o.String())
+			}
+
+			buffered := bufio.NewWriterSize(w, streamBuffer)
+			archive := session.NewWriter(buffered)
+			if err := session.Read(ctx, v, archive, "."); err != nil {
+				return err
+			}
+			if err := archive.Close(); err != nil {
+				return err
+			}
+			return buffered.Flush()
+		})
 	})
 }
 
-// Import fills a claim from a tar archive. No pod may use the claim.
-func Import(ctx context.Context, c ClaimConfig, r io.Reader) error {
-	return c.load(ctx, nil, func(ctx context.Context, a access, v *claimdata.Volume) error {
-		return a.Load(ctx, v, newExportStream(r), 0, c.Overwrite)
-	})
+// Import fills the claim NAMESPACE/NAME from a tar archive. No pod may use its directory.
+func Import(ctx context.Context, c ClaimConfig, claim string, r io.Reader) error {
+	f := filling{ClaimConfig: c, claims: []fillingClaim{{name: claim}}, source: newExportStream(r), backups: streamFiles(r)}
+	err := f.run(ctx)
+	// The caller names the claim.
+	if refused, ok := errors.AsType[*claimdata.RefusedError](err); ok {
+		return refused.Causes[0]
+	}
+	return err
 }
 
-// RestoreClaim fills a claim from a backup with volumes, and creates it if the node is running and
-// lacks it. No pod may use the claim. It returns the backup's index.
-func RestoreClaim(ctx context.Context, c ClaimConfig, source Source) (Index, error) {
-	source.KeyFile = cmp.Or(source.KeyFile, keyFileOf(c.Instance.Root))
+// RestoreClaims fills claims from a backup with volumes, and creates those that a running node lacks.
+// No pod may use their directories. It returns the backup's index.
+func RestoreClaims(ctx context.Context, c ClaimConfig, claims []string, source Source) (Index, error) {
+	source.KeyFile = cmp.Or(source.KeyFile, KeyFileOf(c.Instance.Root))
 	backup, err := source.open()
 	if err != nil {
 		return Index{}, err
 	}
 	defer backup.close()
-	i := slices.IndexFunc(backup.Volumes, func(v *claimdata.Volume) bool { return v.Claim == c.Claim })
-	if i < 0 {
-		return backup.Index, errNotInBackup(backup.Volumes)
+	for _, claim := range claims {
+		if backup.volume(claim) == nil {
+			return backup.Index, errNotInBackup(backup.Index, claim)
+		}
 	}
-	if err := source.verify(ctx, c.Progress); err != nil {
+	if err := backup.verifyAhead(ctx, c.Progress); err != nil {
 		return backup.Index, err
 	}
 	if err := backup.skipFiles(); err != nil {
 		return backup.Index, err
 	}
-	c.Progress.Begin("searching", totalBytes(backup.Volumes[:i]))
-	for _, v := range backup.Volumes[:i] {
-		if err := backup.skipVolume(ctx, v, c.Progress); err != nil {
-			return backup.Index, err
+
+	f := filling{
+		ClaimConfig: c,
+		source:      &volumeSource{backup: backup, progress: c.Progress},
+		backups:     source.files(),
+		unverified:  !backup.verified,
+	}
+	for _, v := range backup.Volumes {
+		if slices.Contains(claims, v.Claim) {
+			f.claims = append(f.claims, fillingClaim{name: v.Claim, spec: &v.Spec, need: needOf(v)})
 		}
 	}
-	saved := backup.Volumes[i]
-	return backup.Index, c.load(ctx, &saved.Spec, func(ctx context.Context, a access, v *claimdata.Volume) error {
-		return a.Load(ctx, v, backup.volume(saved), saved.Bytes, c.Overwrite)
-	})
+	return backup.Index, f.run(ctx)
 }
 
-func errNotInBackup(volumes []*claimdata.Volume) error {
-	if len(volumes) == 0 {
+func errNotInBackup(index Index, claim string) error {
+	for _, o := range index.Omitted {
+		if o.Claim == claim && o.Path == "" && index.Version == volumesVersion {
+			return fmt.Errorf("the backup omits %s", o)
+		}
+	}
+	if len(index.Volumes) == 0 {
 		return errors.New(`the backup holds the data of no claim; only "holdfast backup --volumes" includes it`)
 	}
-	return fmt.Errorf("the backup holds only the claims %s", claimNames(volumes))
-}
-
-func claimNames(volumes []*claimdata.Volume) string {
-	names := make([]string, len(volumes))
-	for i, v := range volumes {
+	names := make([]string, len(index.Volumes))
+	for i, v := range index.Volumes {
 		names[i] = v.Claim
 	}
-	return strings.Join(names, ", ")
+	return fmt.Errorf("the backup lacks claim %s, and holds only the claims %s", claim, strings.Join(names, ", "))
 }
 
-func totalBytes(volumes []*claimdata.Volume) (total int64) {
-	for _, v := range volumes {
-		total += v.Bytes
+// A filling gives claims new data, and leaves the node's store as it is.
+type filling struct {
+	ClaimConfig
+	claims  []fillingClaim // in the order of the source
+	source  claimdata.Source
+	backups []string
+	// unverified indicates that the source is a backup whose checksum is known only at its end.
+	unverified bool
+}
+
+type fillingClaim struct {
+	name string
+	spec *corev1.PersistentVolumeClaimSpec // nil if the claim must exist
+	need claimdata.Usage
+}
+
+func (f filling) run(ctx context.Context) error {
+	var names []string
+	for _, claim := range f.claims {
+		names = append(names, claim.name)
 	}
-	return total
-}
-
-// load calls fill with the claim's volume, which no pod uses meanwhile. The hold begins before the
-// claim is bound, so that a pod that waits for the claim does not start on the empty volume.
-func (c ClaimConfig) load(ctx context.Context, spec *corev1.PersistentVolumeClaimSpec, fill func(context.Context, access, *claimdata.Volume) error) error {
-	return withNode(c.Instance, c.Progress, func(a access) error {
-		if err := a.checkPods(ctx); err != nil {
-			return err
-		}
-		return a.Hold(ctx, c.Claim, true, func(ctx context.Context, _ []string) error {
-			if a.Running {
-				if err := a.Bind(ctx, c.Claim, spec); err != nil {
-					return err
-				}
-			}
-			v, err := a.find(ctx, c.Claim)
-			if errors.Is(err, claimdata.ErrNoVolume) && !a.Running {
-				return fmt.Errorf(`%w; only a running node can create a claim or its volume: start it with "holdfast up --detach"`, err)
-			}
-			if err != nil {
-				return err
-			}
-			return fill(ctx, a, v)
+	return withNode(f.Instance, func(a access) error {
+		return a.withClaims(ctx, f.Progress, f.backups, func(session *claimdata.Session) error {
+			// The hold begins before a claim is bound, so that a pod that waits for the claim does not
+			// start on the empty volume.
+			return session.Exclude(ctx, names, func(ctx context.Context) error { return f.fill(ctx, a, session) })
 		})
 	})
+}
+
+func (f filling) fill(ctx context.Context, a access, session *claimdata.Session) error {
+	// The claims that have a volume are checked before any other is given one.
+	plan, unbound, err := f.plan(ctx, a, session)
+	if err != nil {
+		return err
+	}
+	if f.DryRun {
+		announce(f.Progress, plan, true)
+		for _, claim := range unbound {
+			f.Progress.Step(claim.name + ": it would get a new volume, with the data of the backup")
+		}
+		return f.source.Finish(ctx)
+	}
+	if len(unbound) > 0 {
+		if err := bind(ctx, a, session, unbound); err != nil {
+			return err
+		}
+		if plan, unbound, err = f.plan(ctx, a, session); err != nil {
+			return err
+		}
+		if len(unbound) > 0 {
+			return fmt.Errorf(`claim %s is not bound to its volume yet: see "holdfast status"`, unbound[0].name)
+		}
+	}
+	announce(f.Progress, plan, false)
+	return plan.Apply(ctx, f.source)
+}
+
+// plan checks the claims that have a volume, and returns the others.
+func (f filling) plan(ctx context.Context, a access, session *claimdata.Session) (_ *claimdata.Plan, unbound []fillingClaim, _ error) {
+	objects, err := a.objects(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	session.SetObjects(objects)
+	var targets []claimdata.Target
+	for _, claim := range f.claims {
+		v, err := objects.Find(claim.name)
+		hasNoVolume := errors.Is(err, claimdata.ErrNoVolume)
+		canBeBound := claim.spec != nil || objects.Claim(claim.name) != nil
+		switch {
+		case err == nil:
+			targets = append(targets, claimdata.Target{Volume: v, Need: claim.need})
+			continue
+		case hasNoVolume && !a.running:
+			err = fmt.Errorf(`%w; only a running node can create a claim or its volume: start it with "holdfast up --detach"`, err)
+		case hasNoVolume && canBeBound:
+			unbound = append(unbound, claim)
+			continue
+		}
+		return nil, nil, &claimdata.RefusedError{Claims: []string{claim.name}, Causes: []error{err}}
+	}
+
+	options := claimdata.PlanOptions{Conflict: claimdata.Reject}
+	if f.Overwrite {
+		options.Conflict = claimdata.Overwrite
+	}
+	plan, err := session.Plan(ctx, targets, options)
+	if hasData, ok := errors.AsType[*claimdata.HasDataError](err); ok {
+		return nil, nil, fmt.Errorf("%w: give --overwrite to replace it", hasData)
+	}
+	if err == nil && plan.Early && f.unverified {
+		return nil, nil, errMustVerify
+	}
+	return plan, unbound, err
+}
+
+func bind(ctx context.Context, a access, session *claimdata.Session, claims []fillingClaim) error {
+	config, err := clientcmd.BuildConfigFromFlags("", a.in.Kubeconfig())
+	if err != nil {
+		return fmt.Errorf("read the administrator's kubeconfig: %w", err)
+	}
+	client, err := kubernetes.NewForConfig(config)
+	if err != nil {
+		return err
+	}
+	for _, claim := range claims {
+		if err := session.Bind(ctx, client, a.config.NodeName, claim.name, claim.spec); err != nil {
+			return &claimdata.RefusedError{Claims: []string{claim.name}, Causes: []error{err}}
+		}
+	}
+	return nil
 }

@@ -1,217 +1,222 @@
 package backup
 
 import (
-	"cmp"
+	"bufio"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
-	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/storefile"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
-	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
-// Names inside a backup, relative to the root directory.
-const (
-	backupStore     = "store.db" // a snapshot; on disk the store is an etcd data directory
-	backupInstance  = "instance.json"
-	backupManifests = "manifests"
-)
+// A Selection chooses among claims, which it names as NAMESPACE/NAME. The zero value selects all.
+type Selection struct {
+	Only   []string // if not empty, no other claim is selected
+	Except []string
+}
 
-// backupDirs are archived verbatim because they cannot be reproduced. Images, containers and
-// logs are not backed up.
-var backupDirs = []string{"pki", "state", filepath.Join("containerd", "certs.d"), filepath.Join("kubelet", "seccomp")}
+// Has reports whether a claim is selected.
+func (s Selection) Has(claim string) bool {
+	if slices.Contains(s.Except, claim) {
+		return false
+	}
+	return len(s.Only) == 0 || slices.Contains(s.Only, claim)
+}
 
 // CreateConfig says which node to back up, and where.
 type CreateConfig struct {
 	Instance *instance.Instance
-	File     string
-	Volumes  bool // include the data of claims
+	// File is the absolute path of the backup, without symlinks. If it is empty, the backup is written
+	// to Output.
+	File   string
+	Output io.Writer
+
+	Volumes bool // include the data of claims
+	Claims  Selection
+	// Images are those of the node that may be in no registry. The backup names them as omitted.
+	Images   []string
 	Progress claimdata.Progress
 }
 
 // Created is the result of Create.
 type Created struct {
-	KeyFile string   // needed to restore it; "" if it is not encrypted
-	Skipped []string // what backups do not cover, and why
-	Missing []error  // the claims whose data should be in the backup and cannot be read
+	Placement
+	KeyFile string // needed to restore it; "" if it is not encrypted
+	Omitted []claimdata.Omission
 }
 
-// Create writes a backup of the node, whether or not it is running. An existing file is replaced
-// only once the backup is complete. A claim that is known to be unreadable beforehand is left out,
-// so that one lost disk does not prevent the backup of all others.
-func Create(ctx context.Context, c CreateConfig) (done Created, err error) {
-	err = withNode(c.Instance, c.Progress, func(a access) error {
+// Missing returns the claims whose data should be in the backup, and could not be read.
+func (c Created) Missing() (missing []claimdata.Omission) {
+	for _, o := range c.Omitted {
+		if o.Missing {
+			missing = append(missing, o)
+		}
+	}
+	return missing
+}
+
+// Create writes a backup of the node, whether or not it is running. A claim that is known to be
+// unreadable beforehand is left out, so that one lost disk does not prevent the backup of all others.
+// An existing file is replaced only once the backup is complete, and only if that loses no data.
+func Create(ctx context.Context, c CreateConfig) (Created, error) {
+	var done Created
+	err := withNode(c.Instance, func(a access) error {
+		b := &creation{CreateConfig: c, access: a, dir: a.tempDir()}
+		if c.File != "" {
+			b.dir = filepath.Dir(c.File)
+			if err := a.gate.CheckDestination(b.dir); err != nil {
+				return err
+			}
+		}
+		b.room = reserveFor(b.dir, a.in.Root, a.gate)
+		if !c.Volumes {
+			b.room.node = 0 // the state of a node whose disk is full can still be saved
+		}
 		c.Progress.Step("copying the store")
-		return a.withStoreCopy(ctx, filepath.Dir(c.File), func(store string) (err error) {
-			done, err = c.write(ctx, a, store)
-			return err
-		})
+		err := a.withStoreCopy(ctx, b.dir, b.room, func(store string) error { return b.run(ctx, store) })
+		done = b.done
+		return err
 	})
 	return done, err
 }
 
-func (c CreateConfig) write(ctx context.Context, a access, store string) (done Created, _ error) {
-	c.Progress.Step("reading manifests, certificates and settings")
-	s, err := readState(c.Instance, store)
-	if err != nil {
-		return done, err
-	}
-	encryption, err := keyring.ReadSettings(c.Instance.Path("state"))
-	if err != nil {
-		return done, err
-	}
-	done.KeyFile = encryption.KeyFile
-	if !c.Volumes {
-		c.Progress.Step("writing " + c.File)
-		done.Skipped = s.notes
-		for _, data := range s.config.DataNotes(c.Instance) {
-			done.Skipped = append(done.Skipped, data+" (--volumes includes it)")
-		}
-		return done, writeSealed(c.Instance, c.File, 0, func(w io.Writer) error { return writeArchive(w, s.index, s.files) })
-	}
-	if err := a.checkPods(ctx); err != nil {
-		return done, err
-	}
-	c.Progress.Step("measuring the claims")
-	volumes, notes := claimdata.List(s.contents.Claims, s.contents.Volumes)
-	for _, v := range volumes {
-		if err := a.Survey(ctx, v); err != nil {
-			done.Missing = append(done.Missing, fmt.Errorf("claim %s: %w", v.Claim, err))
-		} else {
-			s.index.Volumes = append(s.index.Volumes, v)
-		}
-	}
-	if ctx.Err() != nil {
-		return done, context.Cause(ctx)
-	}
-	done.Skipped = slices.Concat(s.notes, notes, a.Unbound(volumes, s.contents.Volumes))
-	c.Progress.Step("writing " + c.File)
-	reserve := reserveFor(filepath.Dir(c.File), c.Instance.Root)
-	return done, writeSealed(c.Instance, c.File, reserve, func(w io.Writer) error { return writeWithVolumes(ctx, w, s, a.Node) })
+// A creation is one call of Create.
+type creation struct {
+	CreateConfig
+	access
+
+	dir  string // for temporary files
+	room reserve
+	done Created
 }
 
-// A state is what every backup of a node holds.
-type state struct {
-	index    Index
-	files    []File
-	notes    []string // what was skipped, and why
-	config   nodeconfig.Config
-	contents storefile.Contents
-}
-
-// readState reads the node's files, and checks the copy of its store in the file store.
-func readState(in *instance.Instance, store string) (*state, error) {
-	config, err := nodeconfig.LoadSaved(in)
+func (b *creation) run(ctx context.Context, store string) (err error) {
+	encryption, err := keyring.ReadSettings(b.in.Path("state"))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	contents, err := readStore(store)
-	if err != nil {
-		return nil, err
-	}
-	s := &state{config: config, contents: contents, files: []File{{Name: backupStore, Mode: 0o600, Path: store}}}
-	manifests := cmp.Or(config.ManifestDir, in.ManifestDir())
-	for _, dir := range backupDirs {
-		if err := s.addDir(in.Path(dir), dir); err != nil {
-			return nil, err
-		}
-	}
-	if err := s.addDir(manifests, backupManifests); err != nil {
-		return nil, err
-	}
-	identity, err := os.ReadFile(in.Path(backupInstance))
-	if err != nil {
-		return nil, err
-	}
-	s.files = append(s.files, File{Name: backupInstance, Mode: 0o644, Data: identity})
-	s.index = Index{
-		Created:        time.Now().UTC().Truncate(time.Second),
-		Holdfast:       version.Version,
-		StoreFormat:    etcdstore.Format,
-		Node:           config.NodeName,
-		ID:             in.ID,
-		RootDir:        in.Root,
-		ManifestDir:    manifests,
-		StoreUID:       contents.UID,
-		Objects:        contents.Objects,
-		EncryptionKeys: contents.EncryptionKeys,
-		Digest:         digest(contents.Digest, s.files),
-	}
-	return s, nil
-}
+	b.done.KeyFile = encryption.KeyFile
 
-// digest combines the digest of the store with the files that are in memory. It omits git's own
-// files, which change with every fetch.
-func digest(store string, files []File) string {
-	hash := sha256.New()
-	fmt.Fprintln(hash, store)
-	for _, f := range files {
-		if !strings.Contains(f.Name, "/.git/") {
-			fmt.Fprintf(hash, "%q %v %x\n", f.Name, f.Mode, sha256.Sum256(f.Data))
+	// The files exist before the volumes are measured, because one of those may contain them.
+	var file *tempFile
+	output := b.Output
+	backups := streamFiles(b.Output)
+	if b.File != "" {
+		if file, err = newTempFile(b.dir, b.room); err != nil {
+			return fmt.Errorf("write %s: %w", b.File, err)
 		}
+		defer func() { err = errors.Join(err, file.remove()) }()
+		output = file.writer()
+		backups = backupsBeside(b.File)
 	}
-	return hex.EncodeToString(hash.Sum(nil))
-}
 
-// addDir appends the files under dir, with the prefix name. It follows symlinks to files, as the
-// directory's consumers do.
-func (s *state) addDir(dir, name string) error {
-	dir = instance.RealPath(dir) // the walk would not follow a link
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil
+	b.Progress.Step("reading manifests, certificates and settings")
+	s, err := readState(b.in, b.gate, store, stateOptions{backups: backups})
+	if err != nil {
+		return err
+	}
+	if len(b.Images) > 0 {
+		reason := "these images, which may be in no registry; keep a copy of each: " + strings.Join(b.Images, ", ")
+		s.index.Omitted = append(s.index.Omitted, claimdata.Omission{Reason: reason})
+	}
+	var unreadable []string
+	err = s.withContent(b.dir, b.room, func(content io.Reader) error {
+		if !b.Volumes {
+			return b.writeState(output, s, content)
 		}
-		if err != nil {
-			return err
+		if b.File != "" {
+			backups = backupsBeside(b.File) // there is one more temporary file
 		}
-		info, err := os.Stat(path)
-		switch {
-		case errors.Is(err, fs.ErrNotExist) && d.Type()&fs.ModeSymlink == 0:
-			return nil // the temporary file of a concurrent write
-		case errors.Is(err, fs.ErrNotExist):
-			s.notes = append(s.notes, path+" is a dangling symlink")
-			return nil
-		case err != nil:
-			return err
-		case info.IsDir() && d.Type()&fs.ModeSymlink != 0:
-			s.notes = append(s.notes, path+" is a symlink to a directory")
-			return nil
-		case info.IsDir():
-			return nil
-		case !info.Mode().IsRegular():
-			s.notes = append(s.notes, path+" is not a regular file")
-			return nil
-		}
-		below, err := filepath.Rel(dir, path)
-		if err != nil {
-			return err
-		}
-		data, err := os.ReadFile(path)
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		s.files = append(s.files, File{Name: filepath.ToSlash(filepath.Join(name, below)), Mode: info.Mode(), Data: append([]byte{}, data...)})
-		return nil
+		return b.withClaims(ctx, b.Progress, backups, func(session *claimdata.Session) (err error) {
+			if unreadable, err = b.survey(ctx, session, s); err != nil {
+				return err
+			}
+			return b.write(output, func(w io.Writer) error { return writeWithVolumes(ctx, w, s.index, content, session) })
+		})
 	})
+	b.done.Omitted = s.index.Omitted
+	if err != nil || file == nil {
+		return err
+	}
+
+	next := successor{Index: s.index, withVolumes: b.Volumes, claims: b.Claims, objects: s.objects, unreadable: unreadable}
+	b.done.Placement, err = place(file, b.File, next, KeyFileOf(b.in.Root))
+	return err
+}
+
+// writeState writes a backup without volumes.
+func (b *creation) writeState(output io.Writer, s *state, content io.Reader) error {
+	s.index.Omitted = append(s.index.Omitted, omitVolumes(b.gate, s.objects, "--volumes includes it")...)
+	return b.write(output, func(w io.Writer) error { return writeArchive(w, s.index, content) })
+}
+
+// omitVolumes returns what a backup without volumes omits.
+func omitVolumes(gate *claimdata.Gate, objects claimdata.Objects, reason string) []claimdata.Omission {
+	volumes, others := objects.List()
+	var omitted []claimdata.Omission
+	for _, v := range volumes {
+		omitted = append(omitted, claimdata.Omission{Claim: v.Claim, Reason: reason})
+	}
+	return slices.Concat(omitted, others, gate.Unbound(objects))
+}
+
+func (b *creation) write(output io.Writer, archive func(io.Writer) error) error {
+	name := b.File
+	if name == "" {
+		name = "the backup"
+	}
+	b.Progress.Step("writing " + name)
+	buffered := bufio.NewWriterSize(output, streamBuffer)
+	err := seal(b.in, buffered, archive)
+	if err == nil {
+		err = buffered.Flush()
+	}
 	if err != nil {
-		return fmt.Errorf("read %s: %w", dir, err)
+		return fmt.Errorf("write %s: %w", name, err)
 	}
 	return nil
+}
+
+// survey adds the selected volumes to the index, and names all others as omitted. It returns the claims
+// that are not selected and whose data is not there.
+func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *state) (unreadable []string, _ error) {
+	for _, claim := range b.Claims.Only {
+		if _, err := s.objects.Find(claim); err != nil {
+			return nil, fmt.Errorf("--claim %s: %w", claim, err)
+		}
+	}
+	for _, claim := range b.Claims.Except {
+		if s.objects.Claim(claim) == nil {
+			b.Progress.Step(fmt.Sprintf("Warning: --exclude-claim %s: the node has no such claim", claim))
+		}
+	}
+
+	b.Progress.Step("measuring the claims")
+	session.SetObjects(s.objects)
+	volumes, others := s.objects.List()
+	for _, v := range volumes {
+		if !b.Claims.Has(v.Claim) {
+			s.index.Omitted = append(s.index.Omitted, claimdata.Omission{Claim: v.Claim, Reason: "it is excluded"})
+			if session.Check(ctx, v) != nil {
+				unreadable = append(unreadable, v.Claim)
+			}
+			continue
+		}
+		inside, err := session.Survey(ctx, v)
+		if err != nil {
+			omission := claimdata.Omission{Claim: v.Claim, Reason: err.Error(), Missing: !errors.Is(err, claimdata.ErrNoData)}
+			s.index.Omitted = append(s.index.Omitted, omission)
+			continue
+		}
+		s.index.Volumes = append(s.index.Volumes, v)
+		s.index.Omitted = append(s.index.Omitted, inside...)
+	}
+	s.index.Omitted = slices.Concat(s.index.Omitted, others, b.gate.Unbound(s.objects))
+	return unreadable, context.Cause(ctx)
 }

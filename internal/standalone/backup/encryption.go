@@ -4,32 +4,58 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring/sealedfile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// writeSealed is writeAtomically for a backup, which is encrypted if the node encrypts its Secrets:
-// its manifests and keys are as sensitive as they are.
-func writeSealed(in *instance.Instance, path string, reserve uint64, write func(io.Writer) error) error {
-	return writeAtomically(path, reserve, func(w io.Writer) error {
-		sealed, err := sealedfile.NewWriter(w, in.Path("state"))
-		if err != nil {
-			return err
-		}
-		if err := write(sealed); err != nil {
-			return err
-		}
-		return sealed.Close()
-	})
+// defaultKeyFile is the key file of a node that names no other, in its root directory.
+const defaultKeyFile = "encryption.key"
+
+// seal passes write a writer to w that encrypts, if the node encrypts its Secrets: the manifests and
+// keys in a backup are as sensitive as they are.
+func seal(in *instance.Instance, w io.Writer, write func(io.Writer) error) error {
+	sealed, err := sealedfile.NewWriter(w, in.Path("state"))
+	if err != nil {
+		return err
+	}
+	if err := write(sealed); err != nil {
+		return err
+	}
+	return sealed.Close()
 }
 
-// keyFileOf returns the key file that the node in root uses, or would use.
-func keyFileOf(root string) string {
+// stageKey points the restored node at its key file, and leaves that in r.KeyFile. A copy gets a file
+// of its own, because it would otherwise rotate or prune the keys of its original.
+func (r *restoration) stageKey() error {
+	settings, _ := keyring.ReadSettings(r.stage.Path("state")) // the start reports damaged settings
+	if r.backup.key != "" {
+		settings = keyring.Settings{KeyFile: r.KeyFile}
+	}
+	if settings.KeyFile == "" {
+		return nil
+	}
+	if own := r.in.Path(defaultKeyFile); r.done.IsCopy && settings.KeyFile != own {
+		keys, err := os.ReadFile(settings.KeyFile)
+		if err != nil {
+			return fmt.Errorf("copy the key file: %w", err)
+		}
+		if err := os.WriteFile(r.stage.Path(defaultKeyFile), keys, 0o600); err != nil {
+			return err
+		}
+		settings.KeyFile = own
+	}
+	r.KeyFile = settings.KeyFile
+	return keyring.WriteSettings(r.stage.Path("state"), settings)
+}
+
+// KeyFileOf returns the key file that the node in root uses, or would use.
+func KeyFileOf(root string) string {
 	in := instance.Instance{Root: root}
 	settings, _ := keyring.ReadSettings(in.Path("state")) // with damaged settings, the default is the best guess
-	return cmp.Or(settings.KeyFile, in.Path("encryption.key"))
+	return cmp.Or(settings.KeyFile, in.Path(defaultKeyFile))
 }
 
 // unseal returns the content of a backup that may be encrypted.

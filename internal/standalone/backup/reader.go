@@ -3,6 +3,7 @@ package backup
 import (
 	"archive/tar"
 	"bufio"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/sha256"
@@ -18,70 +19,164 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 // A Source is a backup to read.
 type Source struct {
-	File string
+	// File is the path of the backup. If it is empty, the backup is read from Input.
+	File  string
+	Input io.Reader
 	// KeyFile decrypts an encrypted backup. Default: the key file of the node that is restored.
 	KeyFile string
 }
 
-// verify checks all of the backup's checksums.
-func (s Source) verify(ctx context.Context, progress claimdata.Progress) error {
-	r, err := s.open()
+func (s Source) name() string { return cmp.Or(s.File, "standard input") }
+
+// files returns the backup's file, and the others of its kind beside it.
+func (s Source) files() []string {
+	if s.File == "" {
+		return streamFiles(s.Input)
+	}
+	path, err := filepath.Abs(s.File)
 	if err != nil {
-		return err
+		return nil
 	}
-	defer r.close()
-	progress.Step("verifying " + s.File)
-	progress.Begin("verifying", totalBytes(r.Volumes))
-	if err := r.skipFiles(); err != nil {
-		return err
-	}
-	for _, v := range r.Volumes {
-		if err := r.skipVolume(ctx, v, progress); err != nil {
-			return err
-		}
-	}
-	return r.finish()
+	return backupsBeside(path)
 }
 
 // A reader reads a backup from start to end: the index, the files, the volumes, then finish.
 type reader struct {
 	Index
+	name    string
+	keyFile string
 	key     keyring.ID // "" if the backup is not encrypted
-	file    *os.File
-	stream  io.ReadCloser // decompresses file
-	archive *tar.Reader
-	unread  *tar.Header // the result of the next call of next, if set
+	// verified indicates that verifyAhead has checked all checksums.
+	verified bool
+
+	opened *os.File // nil unless the reader has opened it
+	// again is the whole backup, if it can be read a second time.
+	again    *io.SectionReader
+	stream   io.ReadCloser // decompresses the backup
+	consumed *countingReader
+	archive  *tar.Reader
+	unread   *tar.Header // the result of the next call of next, if set
 }
 
 // open opens the backup and reads its index. The caller closes the reader.
 func (s Source) open() (*reader, error) {
-	path := s.File
-	if info, err := os.Stat(path); err == nil && info.IsDir() {
-		return nil, fmt.Errorf("%s is a directory: name one of the backups in it", path)
+	r := &reader{name: s.name(), keyFile: s.KeyFile}
+	input := s.Input
+	if s.File != "" {
+		if info, err := os.Stat(s.File); err == nil && info.IsDir() {
+			return nil, fmt.Errorf("%s is a directory: name one of the backups in it", s.File)
+		}
+		file, err := os.Open(s.File)
+		if err != nil {
+			return nil, fmt.Errorf("open the backup: %w", err)
+		}
+		r.opened = file
+		input = file
 	}
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, fmt.Errorf("open the backup: %w", err)
-	}
-	content, err := unseal(file, s.KeyFile)
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("read %s: %w", path, err), file.Close())
-	}
-	stream, err := decompress(content)
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("read %s: %w: %w", path, ErrDamaged, err), file.Close())
-	}
-	r := &reader{key: content.Key, file: file, stream: stream, archive: tar.NewReader(stream)}
-	if err := r.readIndex(); err != nil {
+	r.again = restOf(input)
+	if err := r.begin(input); err != nil {
 		r.close()
-		return nil, fmt.Errorf("read %s: %w", path, err)
+		return nil, err
 	}
 	return r, nil
+}
+
+// restOf returns a second reader of what input has left, or nil if input is no regular file.
+func restOf(input io.Reader) *io.SectionReader {
+	file, ok := input.(*os.File)
+	if !ok {
+		return nil
+	}
+	info, err := file.Stat()
+	if err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	offset, err := file.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return nil
+	}
+	return io.NewSectionReader(file, offset, info.Size()-offset)
+}
+
+// begin reads the index.
+func (r *reader) begin(input io.Reader) error {
+	content, err := unseal(input, r.keyFile)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", r.name, err)
+	}
+	r.key = content.Key
+	stream, err := decompress(content)
+	if err != nil {
+		return fmt.Errorf("read %s: %w: %w", r.name, ErrDamaged, err)
+	}
+	r.stream = stream
+	r.consumed = &countingReader{r: stream}
+	r.archive = tar.NewReader(r.consumed)
+	if err := r.readIndex(); err != nil {
+		return fmt.Errorf("read %s: %w", r.name, err)
+	}
+	return nil
+}
+
+// verifyAhead checks all of the backup's checksums, and sets the exact usage of its volumes, if the
+// backup can be read twice. The reader stays where it is.
+func (r *reader) verifyAhead(ctx context.Context, progress claimdata.Progress) error {
+	if r.again == nil {
+		return nil
+	}
+	ahead := &reader{name: r.name, keyFile: r.keyFile}
+	defer ahead.close()
+	if err := ahead.begin(r.again); err != nil {
+		return err
+	}
+	if err := ahead.verify(ctx, progress); err != nil {
+		return err
+	}
+	for _, v := range r.Volumes {
+		if measured := ahead.volume(v.Claim); measured != nil {
+			v.Usage = measured.Usage
+		}
+	}
+	r.verified = true
+	return nil
+}
+
+// verify reads all that follows the index, and sets the exact usage of the volumes.
+func (r *reader) verify(ctx context.Context, progress claimdata.Progress) error {
+	var total int64
+	for _, v := range r.Volumes {
+		total += v.Bytes
+	}
+	progress.Step("verifying " + r.name)
+	progress.Begin("verifying", total)
+	if err := r.skipFiles(); err != nil {
+		return err
+	}
+	for _, v := range r.Volumes {
+		usage, err := r.skipVolume(ctx, v, progress)
+		if err != nil {
+			return err
+		}
+		v.Usage = usage
+	}
+	return r.finish()
+}
+
+// A countingReader counts the bytes that it has returned.
+type countingReader struct {
+	r     io.Reader
+	bytes int64
+}
+
+func (c *countingReader) Read(p []byte) (int, error) {
+	n, err := c.r.Read(p)
+	c.bytes += int64(n)
+	return n, err
 }
 
 // zstdMagic starts a zstd stream.
@@ -110,8 +205,12 @@ func (r *reader) next() (*tar.Header, error) {
 }
 
 func (r *reader) close() {
-	r.stream.Close()
-	r.file.Close()
+	if r.stream != nil {
+		r.stream.Close()
+	}
+	if r.opened != nil {
+		r.opened.Close()
+	}
 }
 
 func (r *reader) readIndex() error {
@@ -148,7 +247,7 @@ func (r *reader) extractFiles(dir string) (err error) {
 	defer func() { err = errors.Join(err, root.Close()) }()
 	for _, e := range r.Files {
 		if err := r.extractFile(root, e); err != nil {
-			return fmt.Errorf("read %s: %w", r.file.Name(), err)
+			return fmt.Errorf("read %s: %w", r.name, err)
 		}
 	}
 	return nil
@@ -165,14 +264,18 @@ func (r *reader) extractFile(root *os.Root, e Entry) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(r.copyFile(f, e), f.Chmod(e.Mode.Perm()), f.Sync(), f.Close())
+	err = r.copyFile(f, e)
+	if err == nil {
+		err = f.Chmod(e.Mode.Perm())
+	}
+	return errors.Join(err, f.Close()) // the commit of the stage syncs it
 }
 
 // skipFiles verifies the indexed files without unpacking them.
 func (r *reader) skipFiles() error {
 	for _, e := range r.Files {
 		if err := r.copyFile(io.Discard, e); err != nil {
-			return fmt.Errorf("read %s: %w", r.file.Name(), err)
+			return fmt.Errorf("read %s: %w", r.name, err)
 		}
 	}
 	return nil
@@ -200,11 +303,15 @@ func (r *reader) copyFile(w io.Writer, e Entry) error {
 
 // finish checks that the archive ends here. The checksum of the compressed stream is at its end.
 func (r *reader) finish() error {
-	if _, err := r.next(); !errors.Is(err, io.EOF) {
-		return fmt.Errorf("read %s: %w: it has data after the last indexed file", r.file.Name(), ErrDamaged)
+	_, err := r.next()
+	if err != nil && !errors.Is(err, io.EOF) {
+		return fmt.Errorf("read %s: %w: %w", r.name, ErrDamaged, err)
+	}
+	if err == nil {
+		return fmt.Errorf("read %s: %w: it has data after the last indexed file", r.name, ErrDamaged)
 	}
 	if _, err := io.Copy(io.Discard, damageReader{r.stream}); err != nil {
-		return fmt.Errorf("read %s: %w", r.file.Name(), err)
+		return fmt.Errorf("read %s: %w", r.name, err)
 	}
 	return nil
 }

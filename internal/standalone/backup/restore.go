@@ -12,10 +12,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/hold"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/storefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // RestoreConfig says which backup to restore, and where.
@@ -23,124 +27,252 @@ type RestoreConfig struct {
 	Source
 	RootDir     string // default: /var/lib/holdfast
 	NewIdentity bool   // choose a new ID and subnet instead of the backup's
-	Conflict    Conflict
+	Conflict    claimdata.Conflict
+	// Exclude names the claims whose data is not restored, as NAMESPACE/NAME.
+	Exclude []string
+	// DryRun makes all checks, and changes nothing. The node may be running.
+	DryRun bool
 
 	Progress claimdata.Progress
 }
 
 // Restored is the result of Restore.
 type Restored struct {
-	Index   Index
-	Root    string // the root directory, as an absolute path
-	ID      string // the node's ID; "" if its first start will choose one
-	Aside   string // where the replaced files were moved; "" if there were none
-	Start   Start
-	Volumes VolumePlan
+	Index Index
+	Root  string // the root directory, as an absolute path
+	ID    string // the node's ID; "" if its first start will choose one
+	// IsCopy indicates that the node is confined to its root directory, because its original may run
+	// on this host.
+	IsCopy bool
+	Aside  string // where the replaced files were moved; "" if there were none
+	Start  Start
+
+	// Kept are the claims that retain the data that they have on this host.
+	Kept []string
+	// Deferred are the claims on disks, which only RestoreClaims can restore.
+	Deferred []string
+	// Inherited are the pools that the node has taken over from the one that it replaces.
+	Inherited []string
 }
 
 // ErrIdentityInUse is returned when another node on this host has the backup's identity.
 var ErrIdentityInUse = errors.New("another node on this host has this identity")
 
-// Restore restores a backup into a root directory that is empty or whose node is stopped. Existing
-// files are untouched until the backup is extracted and verified and the store is built; they are
-// then replaced atomically.
+// Restore restores a backup into a root directory that is empty or whose node is stopped. Nothing is
+// changed until the backup is verified, the store is built and every claim is checked. The volumes are
+// then replaced, and last the node's state, atomically.
 func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
+	if r.DryRun {
+		return r.dryRun(ctx)
+	}
 	root, release, err := lockRoot(r.RootDir)
 	if err != nil {
 		return done, err
 	}
 	defer func() { err = errors.Join(err, release()) }()
-	if r.KeyFile, err = filepath.Abs(cmp.Or(r.KeyFile, keyFileOf(root))); err != nil {
-		return done, err
-	}
 	stage, err := NewStage(root)
 	if err != nil {
 		return done, err
 	}
-	if done, err = r.fill(ctx, stage); err != nil {
-		return done, errors.Join(err, stage.Discard())
+	job := &restoration{RestoreConfig: r, stage: stage}
+	if err := job.run(ctx); err != nil {
+		return job.done, errors.Join(err, stage.Discard())
 	}
+
 	r.Progress.Step("replacing the contents of " + root)
-	now := time.Now()
-	aside, err := stage.Commit(slices.Concat([]string{backupInstance, "etcd", backupManifests}, backupDirs), now)
-	if _, missing := os.Stat(aside); missing == nil {
-		done.Aside = aside
+	aside, err := stage.Commit(slices.Concat([]string{backupInstance, "etcd", backupManifests, restoredManifests, defaultKeyFile}, backupDirs), time.Now())
+	if exists(aside) {
+		job.done.Aside = aside
 	}
-	return done, err
+	return job.done, err
 }
 
-// fill assembles the restored state in the stage, and then restores the volumes.
-func (r RestoreConfig) fill(ctx context.Context, stage *Stage) (done Restored, err error) {
-	r.Progress.Step("reading " + r.File)
-	backup, err := r.open()
+// dryRun stages the backup outside the root directory, which it neither creates nor locks.
+func (r RestoreConfig) dryRun(ctx context.Context) (Restored, error) {
+	root, err := filepath.Abs(r.RootDir)
 	if err != nil {
-		return done, err
+		return Restored{}, fmt.Errorf("root directory: %w", err)
 	}
-	defer backup.close()
-	done.Index, done.Root = backup.Index, stage.root
-	if backup.StoreFormat > etcdstore.Format {
-		return done, fmt.Errorf("%w: format %d, this binary reads up to %d: restore it with that version, %s",
-			etcdstore.ErrNewerFormat, backup.StoreFormat, etcdstore.Format, backup.Holdfast)
-	}
-	if err := backup.extractFiles(stage.Path()); err != nil {
-		return done, err
-	}
-	if done.ID, err = chooseIdentity(stage, stage.root, r.NewIdentity); err != nil {
-		return done, err
-	}
-	isCopy, err := hasOriginal(done.Index, done.ID, stage.root)
+	stage, err := newTrialStage(root)
 	if err != nil {
-		return done, err
+		return Restored{}, err
 	}
-	node := &claimdata.Node{Instance: &instance.Instance{Root: stage.root, ID: done.ID}, Progress: r.Progress}
-	defer func() { err = errors.Join(err, node.Close()) }()
-	if node.Config, done.Start, err = r.stageSettings(stage, done.Index, done.ID, isCopy); err != nil {
-		return done, err
+	job := &restoration{RestoreConfig: r, stage: stage}
+	if _, job.running = (&instance.Instance{Root: root}).Running(); job.running {
+		r.Progress.Step(`The node is running: a restore needs "holdfast down" first.`)
 	}
-	if backup.key != "" {
-		done.Start.KeyChange = keyChange(node.Config, r.KeyFile)
+	err = job.run(ctx)
+	return job.done, errors.Join(err, stage.Discard())
+}
+
+// A restoration is one call of Restore, up to the replacement of the node's state.
+type restoration struct {
+	RestoreConfig
+	stage   *Stage
+	running bool // only in a dry run
+
+	backup *reader
+	in     *instance.Instance // its ID is empty if the first start will choose one
+	config nodeconfig.Config
+	done   Restored
+}
+
+func (r *restoration) run(ctx context.Context) (err error) {
+	r.done.Root = r.stage.root
+	if r.KeyFile, err = filepath.Abs(cmp.Or(r.KeyFile, KeyFileOf(r.stage.root))); err != nil {
+		return err
 	}
-	if done.Volumes, err = planVolumes(ctx, node, backup.Volumes, r.Conflict, isCopy); err != nil {
-		return done, err
+	r.Progress.Step("reading " + r.name())
+	if r.backup, err = r.open(); err != nil {
+		return err
 	}
-	if err := r.verify(ctx, r.Progress); err != nil {
-		return done, err
+	defer r.backup.close()
+	if err := r.stageFiles(); err != nil {
+		return err
 	}
-	if err := r.adapt(stage, backup); err != nil {
-		return done, err
+
+	store, err := readStore(r.stage.Path(backupStore))
+	if err != nil {
+		return err
 	}
+	restored, present := objectsOf(store), r.presentObjects()
+	gate := r.config.Gate(r.in).Succeeding(r.backup.ID, restored)
+	r.done.Inherited = gate.Inherited()
+	cfg := claimdata.SessionConfig{Progress: r.Progress, Backups: r.files()}
+	if r.running {
+		cfg.Agent = hold.Client{Instance: r.in}
+	}
+	session := gate.Open(cfg)
+	defer func() { err = errors.Join(err, session.Close()) }()
+	session.SetObjects(restored, present)
+
+	plan, err := r.check(ctx, session)
+	if err != nil {
+		return err
+	}
+	announce(r.Progress, plan, r.DryRun)
+	source := &volumeSource{backup: r.backup, progress: r.Progress}
+	if r.DryRun {
+		return source.Finish(ctx)
+	}
+
 	r.Progress.Step("building the store")
-	if err := buildStore(ctx, stage); err != nil {
-		return done, err
+	err = r.buildStore(ctx, func(pv *corev1.PersistentVolume) bool { return gate.UpdateRestored(pv, r.backup.ID, present) })
+	if err != nil {
+		return err
 	}
-	return done, restoreVolumes(ctx, node, backup, done.Volumes)
+	if err := plan.Apply(ctx, source); err != nil {
+		return err
+	}
+	if err := gate.Inherit(); err != nil {
+		return err
+	}
+	return gate.AddMounts(r.mountsOfUnrestored(plan))
 }
 
-// adapt changes the extracted files for the root directory that they go to.
-func (r RestoreConfig) adapt(stage *Stage, backup *reader) error {
+// stageFiles assembles the restored state in the stage, but for the store.
+func (r *restoration) stageFiles() (err error) {
+	index := r.backup.Index
+	r.done.Index = index
+	if index.StoreFormat > etcdstore.Format {
+		return fmt.Errorf("%w: format %d, this binary reads up to %d: restore it with that version, %s",
+			etcdstore.ErrNewerFormat, index.StoreFormat, etcdstore.Format, index.Holdfast)
+	}
+	if err := r.backup.extractFiles(r.stage.Path()); err != nil {
+		return err
+	}
+	if r.done.ID, err = chooseIdentity(r.stage, r.NewIdentity); err != nil {
+		return err
+	}
+	r.in = &instance.Instance{Root: r.stage.root, ID: r.done.ID}
+	if r.done.IsCopy, err = hasOriginal(index, r.done.ID, r.stage.root); err != nil {
+		return err
+	}
+
 	// Images are not backed up, so the archives must be imported again.
-	if err := os.Remove(stage.Path("state", "images.json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(r.stage.Path("state", "images.json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	// A restore must not reinstate an administrator's certificate that was revoked since.
-	if err := stage.retain("pki/admin.generation"); err != nil {
-		return err
-	}
-	// Nor must a backup from before encryption was turned on turn it off.
-	if err := stage.retain("state/encryption.json"); err != nil {
-		return err
-	}
-	// A cluster still uses the volumes that were exported since.
-	if err := stage.retain("state/exported.json"); err != nil {
-		return err
-	}
-	if backup.key != "" {
-		if err := keyring.WriteSettings(stage.Path("state"), keyring.Settings{KeyFile: r.KeyFile}); err != nil {
+	for _, newer := range []string{
+		"pki/admin.generation",  // or an administrator's certificate that was revoked since would be valid again
+		"state/encryption.json", // or a backup from before encryption was turned on would turn it off
+		"state/exported.json",   // because a cluster still uses the volumes that were exported since
+	} {
+		if err := r.stage.retain(newer); err != nil {
 			return err
 		}
 	}
-	// Stage the directory even if it is empty, so that it replaces the existing one.
-	return os.MkdirAll(stage.Path(backupManifests), 0o755)
+	if err := r.stageKey(); err != nil {
+		return err
+	}
+	if err := r.stageSettings(); err != nil {
+		return err
+	}
+	return r.stageManifests()
+}
+
+// presentObjects returns the objects of the store that is replaced, as far as it can be read.
+func (r *restoration) presentObjects() claimdata.Objects {
+	database := etcdstore.DatabaseFile(r.in.Path("etcd"))
+	if r.running || !exists(database) {
+		return claimdata.Objects{}
+	}
+	store, _ := readStore(database) // a damaged store is the usual reason for a restore
+	return objectsOf(store)
+}
+
+// check verifies the backup, and that all of its volumes can be restored.
+func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*claimdata.Plan, error) {
+	for _, claim := range r.Exclude {
+		if r.backup.volume(claim) == nil {
+			return nil, fmt.Errorf("--exclude-claim: %w", errNotInBackup(r.backup.Index, claim))
+		}
+	}
+	claims := Selection{Except: r.Exclude}
+	options := claimdata.PlanOptions{Conflict: r.Conflict, IgnoreOwnPods: true}
+
+	// Verifying takes long, so most reasons to refuse are found first. It then yields the exact sizes.
+	plan, err := planVolumes(ctx, session, r.backup, claims, options)
+	if err != nil {
+		return nil, err
+	}
+	if plan.TouchesVolumes() && r.in.ID != "" && !r.running {
+		if err := hold.CheckNoPods(ctx, r.in); err != nil {
+			return nil, err
+		}
+	}
+	if err := r.backup.verifyAhead(ctx, r.Progress); err != nil {
+		return nil, err
+	}
+	if plan, err = planVolumes(ctx, session, r.backup, claims, options); err != nil {
+		return nil, err
+	}
+	if plan.Early && !r.backup.verified {
+		return nil, errMustVerify
+	}
+	r.done.Kept = plan.Claims(claimdata.Leave)
+	r.done.Deferred = plan.Claims(claimdata.Defer)
+	return plan, nil
+}
+
+// mountsOfUnrestored returns the backup's records of the mounts whose volumes a plan does not place.
+func (r *restoration) mountsOfUnrestored(plan *claimdata.Plan) []claimdata.Mount {
+	return slices.DeleteFunc(slices.Clone(r.backup.Mounts), func(m claimdata.Mount) bool {
+		return slices.ContainsFunc(plan.Changes, func(c *claimdata.Change) bool { return c.Volume.Path == m.Path })
+	})
+}
+
+// buildStore converts the staged snapshot into an etcd data directory, after passing each of its
+// PersistentVolumes to edit.
+func (r *restoration) buildStore(ctx context.Context, edit func(*corev1.PersistentVolume) (changed bool)) error {
+	snapshot := r.stage.Path(backupStore)
+	if err := storefile.EditVolumes(snapshot, edit); err != nil {
+		return err
+	}
+	if err := etcdstore.Restore(ctx, r.stage.Path("etcd"), snapshot, time.Now(), slog.New(slog.DiscardHandler)); err != nil {
+		return err
+	}
+	return os.Remove(snapshot)
 }
 
 // EmptyStore moves a stopped node's store aside and returns its new path. The next start creates an
@@ -181,12 +313,12 @@ func lockRoot(root string) (abs string, release func() error, err error) {
 
 // chooseIdentity decides the node's identity, and removes the backup's from the stage if it is not
 // used. An existing identity wins, because that node's bridge and containers are named after it.
-func chooseIdentity(stage *Stage, root string, newIdentity bool) (id string, err error) {
+func chooseIdentity(stage *Stage, newIdentity bool) (id string, err error) {
 	saved, err := instance.Open(stage.Path())
 	if err != nil {
 		return "", err
 	}
-	here, err := instance.Open(root)
+	here, err := instance.Open(stage.root)
 	switch {
 	case err == nil:
 		return here.ID, os.Remove(stage.Path(backupInstance))
@@ -195,7 +327,7 @@ func chooseIdentity(stage *Stage, root string, newIdentity bool) (id string, err
 	case newIdentity:
 		return "", os.Remove(stage.Path(backupInstance))
 	}
-	others, err := instance.DefaultRegistry.Others(root)
+	others, err := instance.DefaultRegistry.Others(stage.root)
 	if err != nil {
 		return "", err
 	}
@@ -205,13 +337,4 @@ func chooseIdentity(stage *Stage, root string, newIdentity bool) (id string, err
 		}
 	}
 	return saved.ID, nil
-}
-
-// buildStore converts the staged snapshot into an etcd data directory.
-func buildStore(ctx context.Context, stage *Stage) error {
-	snapshot := stage.Path(backupStore)
-	if err := etcdstore.Restore(ctx, stage.Path("etcd"), snapshot, time.Now(), slog.New(slog.DiscardHandler)); err != nil {
-		return err
-	}
-	return os.Remove(snapshot)
 }

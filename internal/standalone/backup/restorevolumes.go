@@ -2,105 +2,100 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"slices"
+	"strings"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/hold"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
-// A Conflict says what a restore does with a volume that has data.
-type Conflict int
+var errMustVerify = errors.New("a volume would be changed before the end of the backup is read, because it is a raw device or there is no room for all claims at once: " +
+	"save the backup to a file, which is verified first")
 
-// The ways to resolve a conflict.
-const (
-	Reject    Conflict = iota // restore nothing
-	Overwrite                 // replace the data
-	Keep                      // leave the data, and restore the other volumes
-)
-
-// A VolumePlan divides the volumes of a backup by what a restore does with them.
-type VolumePlan struct {
-	Restored []*claimdata.Volume
-	Kept     []*claimdata.Volume // they have data
-	Deferred []*claimdata.Volume // only RestoreClaim can restore them
-
-	successions map[*claimdata.Volume]claimdata.Succession // those that rename a directory
+// needOf returns what the data of a backup's volume occupies. It is never zero, because its top
+// directory counts.
+func needOf(v *claimdata.Volume) claimdata.Usage {
+	if v.Usage != (claimdata.Usage{}) {
+		return v.Usage
+	}
+	return claimdata.Usage{Space: v.Bytes, Files: 1} // 0.3.0 recorded only this estimate
 }
 
-// planVolumes decides what happens to each volume. It changes nothing.
-func planVolumes(ctx context.Context, node *claimdata.Node, volumes []*claimdata.Volume, conflict Conflict, isCopy bool) (plan VolumePlan, _ error) {
-	plan.successions = map[*claimdata.Volume]claimdata.Succession{}
-	for _, v := range volumes {
-		if !claimdata.CanRestore(v, isCopy) {
-			plan.Deferred = append(plan.Deferred, v)
-			continue
-		}
-		succession, err := node.Succession(v)
-		if err != nil {
-			return plan, fmt.Errorf("claim %s: %w", v.Claim, err)
-		}
-		if succession.Renames() {
-			plan.successions[v] = succession
-		}
-		switch hasData, err := node.HasData(ctx, v); {
-		case err != nil:
-			return plan, fmt.Errorf("claim %s: %w", v.Claim, err)
-		case succession.Obstacle != nil && conflict == Keep:
-			return plan, fmt.Errorf("claim %s cannot retain its data: %w: with --overwrite it gets the data of the backup, and that data stays where it is",
-				v.Claim, succession.Obstacle)
-		case (hasData || succession.HasData) && conflict != Overwrite:
-			plan.Kept = append(plan.Kept, v)
-		default:
-			plan.Restored = append(plan.Restored, v)
-		}
-	}
-	if conflict == Reject && len(plan.Kept) > 0 {
-		return plan, fmt.Errorf("these claims have data on this host: %s: give --keep-volumes to retain it, or --overwrite to delete it and restore that of the backup",
-			claimNames(plan.Kept))
-	}
-	if len(plan.Restored)+len(plan.successions) > 0 && node.Instance.ID != "" {
-		return plan, hold.CheckNoPods(ctx, node.Instance)
-	}
-	return plan, nil
-}
-
-// restoreVolumes reads the volumes of a backup, and restores those that the plan says.
-func restoreVolumes(ctx context.Context, node *claimdata.Node, backup *reader, plan VolumePlan) error {
-	var done []*claimdata.Volume
+// planVolumes checks that the selected volumes of a backup can be restored along with its store.
+func planVolumes(ctx context.Context, session *claimdata.Session, backup *reader, claims Selection, options claimdata.PlanOptions) (*claimdata.Plan, error) {
+	var targets []claimdata.Target
 	for _, v := range backup.Volumes {
-		if len(done) == len(plan.Restored) {
-			break
-		}
-		var err error
-		if slices.Contains(plan.Restored, v) {
-			node.Progress.Step(v.Claim + ": restoring its data")
-			if err = node.TakeOver(v, plan.successions[v]); err == nil {
-				err = node.Restore(ctx, v, backup.volume(v))
-			}
-		} else {
-			node.Progress.Begin(v.Claim+" (skipping)", v.Bytes)
-			err = backup.skipVolume(ctx, v, node.Progress)
-		}
-		switch {
-		case err != nil && len(done) > 0:
-			return fmt.Errorf("claim %s: %w\nOnly the data of these claims was restored: %s. Correct the cause and repeat the restore", v.Claim, err, claimNames(done))
-		case err != nil:
-			return fmt.Errorf("claim %s: %w", v.Claim, err)
-		case slices.Contains(plan.Restored, v):
-			done = append(done, v)
+		if claims.Has(v.Claim) {
+			targets = append(targets, claimdata.Target{Volume: v, Need: needOf(v)})
 		}
 	}
-	return keepVolumes(node, plan)
+	plan, err := session.Plan(ctx, targets, options)
+	if hasData, ok := errors.AsType[*claimdata.HasDataError](err); ok {
+		return nil, fmt.Errorf("%w: give --keep-volumes to retain it, or --overwrite to replace it by that of the backup", hasData)
+	}
+	if refused, ok := errors.AsType[*claimdata.RefusedError](err); ok {
+		flags := "--exclude-claim " + strings.Join(refused.Claims, " --exclude-claim ")
+		return nil, fmt.Errorf("%w\nNothing was changed. To restore the rest, add %s", refused, flags)
+	}
+	return plan, err
 }
 
-// keepVolumes connects the restored claims to the data that they retain. It comes last, because the
-// present store does not know the new names.
-func keepVolumes(node *claimdata.Node, plan VolumePlan) error {
-	for _, v := range plan.Kept {
-		if err := node.TakeOver(v, plan.successions[v]); err != nil {
-			return fmt.Errorf("claim %s: %w\nCorrect the cause and repeat the restore", v.Claim, err)
+// announce prints what the operator must know before a plan is applied or, for a dry run, all of it.
+func announce(progress claimdata.Progress, plan *claimdata.Plan, dryRun bool) {
+	actions := map[claimdata.Action]string{
+		claimdata.Fill:    "it would get the data of the backup",
+		claimdata.Replace: "the data of the backup would replace its present data",
+		claimdata.Leave:   "it would retain its present data",
+		claimdata.Defer:   "it is a disk, and would be restored later, with --claim",
+	}
+	for _, c := range plan.Changes {
+		if action := actions[c.Action]; dryRun && action != "" {
+			progress.Step(c.Volume.Claim + ": " + action)
+		}
+		for _, note := range c.Notes {
+			progress.Step(c.Volume.Claim + ": " + note)
 		}
 	}
-	return nil
+}
+
+// A volumeSource reads the volumes of a backup whose files have been read. It implements
+// [claimdata.Source].
+type volumeSource struct {
+	backup   *reader
+	progress claimdata.Progress
+	next     int // the index of the first volume that has not been read
+}
+
+func (s *volumeSource) Volume(ctx context.Context, claim string) (claimdata.Stream, error) {
+	for s.next < len(s.backup.Volumes) {
+		if v := s.backup.Volumes[s.next]; v.Claim == claim {
+			s.next++
+			s.progress.Step(claim + ": restoring its data")
+			return s.backup.entriesOf(v), nil
+		}
+		if err := s.skip(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return nil, fmt.Errorf("%w: it has no data of claim %s", ErrDamaged, claim)
+}
+
+func (s *volumeSource) Finish(ctx context.Context) error {
+	if s.backup.verified {
+		return nil
+	}
+	for s.next < len(s.backup.Volumes) {
+		if err := s.skip(ctx); err != nil {
+			return err
+		}
+	}
+	return s.backup.finish()
+}
+
+func (s *volumeSource) skip(ctx context.Context) error {
+	v := s.backup.Volumes[s.next]
+	s.next++
+	s.progress.Begin(v.Claim+" (skipping)", v.Bytes)
+	_, err := s.backup.skipVolume(ctx, v, s.progress)
+	return err
 }

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,7 +9,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -27,6 +25,8 @@ type Start struct {
 	Unit systemdunit.Unit
 	// ManifestDir is the directory that the node will read.
 	ManifestDir string
+	// RestoredManifests is the directory with the manifests of the backup.
+	RestoredManifests string
 	// KeyChange is the edit that must precede the start, or zero.
 	KeyChange KeyChange
 }
@@ -54,39 +54,71 @@ func keyChange(cfg nodeconfig.Config, keyFile string) KeyChange {
 	return change
 }
 
-// stageSettings decides the settings of a restored node with the ID id, and saves them in the stage.
+// stageSettings decides the settings of the restored node, and saves them in the stage.
 //
 // A node that is restored from its own backup retains its current settings, which are newer and name
 // files of this host. Any other gets the backup's as a configuration file, because the original file
 // and flags may not exist here, and reads the default manifest directory.
-func (r RestoreConfig) stageSettings(stage *Stage, index Index, id string, isCopy bool) (nodeconfig.Config, Start, error) {
-	staged, here := &instance.Instance{Root: stage.Path()}, &instance.Instance{Root: stage.root}
-	current, _ := nodeconfig.LoadSaved(here) // damaged settings are replaced like missing ones
-	start := Start{Unit: current.Invocation.Unit, ManifestDir: here.ManifestDir()}
-	if _, err := instance.Open(here.Root); err == nil && id == index.ID && current.NodeName == index.Node && current.RootDir != "" {
-		start.ManifestDir = current.ManifestDir
-		// The flags may name the configuration file of an earlier restore.
-		return current, start, errors.Join(nodeconfig.Save(staged, current), stage.retain(restoredConfig))
+func (r *restoration) stageSettings() error {
+	staged := &instance.Instance{Root: r.stage.Path()}
+	current, _ := nodeconfig.LoadSaved(r.in) // damaged settings are replaced like missing ones
+	r.done.Start = Start{Unit: current.Invocation.Unit, ManifestDir: r.in.ManifestDir()}
+
+	_, errIdentity := instance.Open(r.in.Root)
+	isInstalled := errIdentity == nil && current.RootDir != ""
+	isSameNode := r.in.ID == r.backup.ID && current.NodeName == r.backup.Node
+	var err error
+	if isInstalled && isSameNode {
+		err = r.retainSettings(staged, current)
+	} else {
+		err = r.adoptSettings(staged)
 	}
+	if r.backup.key != "" {
+		r.done.Start.KeyChange = keyChange(r.config, r.KeyFile)
+	}
+	return err
+}
+
+func (r *restoration) retainSettings(staged *instance.Instance, current nodeconfig.Config) error {
+	r.config = current
+	r.done.Start.ManifestDir = current.ManifestDir
+	if err := nodeconfig.Save(staged, current); err != nil {
+		return err
+	}
+	// The flags may name the configuration file of an earlier restore.
+	return r.stage.retain(restoredConfig)
+}
+
+// adoptSettings changes the settings of the backup for the root directory that they go to.
+func (r *restoration) adoptSettings(staged *instance.Instance) error {
+	root := r.in.Root
 	cfg, err := nodeconfig.LoadSaved(staged)
 	if err != nil || cfg.RootDir == "" {
-		return nodeconfig.Config{RootDir: here.Root}, start, err
+		r.config = nodeconfig.Config{RootDir: root}
+		return err
 	}
-	if isCopy {
-		cfg = separate(cfg)
+	switch {
+	case r.done.IsCopy:
+		cfg = separate(cfg, r.in)
+	case len(r.backup.Volumes) > 0: // otherwise the data is wherever it was
+		rebasePools(cfg, cfg.RootDir, root)
 	}
-	if isCopy || len(index.Volumes) > 0 { // otherwise the data is wherever it was
-		rebasePools(cfg, cfg.RootDir, here.Root)
-	}
-	cfg.Snapshots.Dir = rebase(cfg.Snapshots.Dir, cfg.RootDir, here.Root)
+	cfg.Snapshots.Dir = rebase(cfg.Snapshots.Dir, cfg.RootDir, root)
+	cfg.Security.Audit.Path = rebase(cfg.Security.Audit.Path, cfg.RootDir, root)
 	if cfg.Security.EncryptionKeyFile != "" {
 		cfg.Security.EncryptionKeyFile = r.KeyFile
 	}
-	cfg.Security.Audit.Path = rebase(cfg.Security.Audit.Path, cfg.RootDir, here.Root)
-	cfg.RootDir, cfg.ManifestDir = here.Root, start.ManifestDir
-	start.Config = here.Path(restoredConfig)
+	cfg.RootDir = root
+	cfg.ManifestDir = r.in.ManifestDir()
+	start := &r.done.Start
+	start.Config = r.in.Path(restoredConfig)
 	cfg.Invocation = nodeconfig.Invocation{Flags: []string{"--config=" + start.Config}, Dir: "/", Unit: start.Unit}
-	return cfg, start, errors.Join(nodeconfig.Save(staged, cfg), writeConfigFile(staged.Path(restoredConfig), cfg))
+
+	r.config = cfg
+	if err := nodeconfig.Save(staged, cfg); err != nil {
+		return err
+	}
+	return writeConfigFile(staged.Path(restoredConfig), cfg)
 }
 
 // hasOriginal reports whether the restored node is a copy of one that may run on this host.
@@ -103,29 +135,24 @@ func hasOriginal(index Index, id, root string) (bool, error) {
 	return false, err
 }
 
-// separate removes from the settings of a copy what it would share with its original: ports, the
-// pod subnet, the snapshot directory, the audit log and disks. All its directory classes use the default pool.
-func separate(cfg nodeconfig.Config) nodeconfig.Config {
-	cfg.APIPort, cfg.KubeletPort = new(0), new(0)
-	cfg.PodCIDR, cfg.Snapshots.Dir, cfg.Security.Audit.Path = "", "", ""
-	if _, isDisk := cfg.Disks.StorageClassMap[cfg.Disks.Default()]; isDisk {
-		cfg.Disks.DefaultClass = nil
-	}
-	cfg.Disks.StorageClassMap = nil
-	for name, class := range cfg.Disks.DirectoryClassMap {
-		class.HostDir, class.MountDir, class.AdoptFrom = (&instance.Instance{Root: cfg.RootDir}).VolumesDir(), "", ""
-		if class.Quota == dirpool.QuotaRequired {
-			class.Quota = dirpool.QuotaAuto
-		}
-		cfg.Disks.DirectoryClassMap[name] = class
-	}
+// separate removes from the settings of a copy all that it would share with its original, or write
+// outside its own root directory.
+func separate(cfg nodeconfig.Config, in *instance.Instance) nodeconfig.Config {
+	cfg.APIPort = new(0)
+	cfg.KubeletPort = new(0)
+	cfg.PodCIDR = ""
+	cfg.StandardPaths = new(false)
+	cfg.Snapshots.Dir = ""
+	cfg.Security.Audit.Path = ""
+	cfg.Disks = cfg.Disks.Confined(in.VolumesDir())
 	return cfg
 }
 
 // rebasePools moves the pools in the directory from to the directory to.
 func rebasePools(cfg nodeconfig.Config, from, to string) {
 	for name, class := range cfg.Disks.DirectoryClassMap {
-		class.HostDir, class.MountDir = rebase(class.HostDir, from, to), rebase(class.MountDir, from, to)
+		class.HostDir = rebase(class.HostDir, from, to)
+		class.MountDir = rebase(class.MountDir, from, to)
 		cfg.Disks.DirectoryClassMap[name] = class
 	}
 }

@@ -31,7 +31,7 @@ func TestRestoredSettings(t *testing.T) {
 		current.ManifestDir, current.Invocation = "/srv/git", nodeconfig.Invocation{Flags: []string{"--manifest-dir=/srv/git"}, Unit: "holdfast.service"}
 		must(t, nodeconfig.Save(n.Instance, current))
 		start, saved := restore(n.Root, false)
-		if want := (Start{Unit: "holdfast.service", ManifestDir: "/srv/git"}); start != want || !slices.Equal(saved.Invocation.Flags, current.Invocation.Flags) {
+		if want := (Start{Unit: "holdfast.service", ManifestDir: "/srv/git", RestoredManifests: n.ManifestDir()}); start != want || !slices.Equal(saved.Invocation.Flags, current.Invocation.Flags) {
 			t.Errorf("got %+v with the flags %q, want %+v", start, saved.Invocation.Flags, want)
 		}
 	})

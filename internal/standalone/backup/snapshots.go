@@ -51,12 +51,12 @@ func listSnapshots(in *instance.Instance, dir string) ([]Snapshot, error) {
 		return nil, fmt.Errorf("list the snapshots: %w", err)
 	}
 	var own, others []Snapshot
-	keyFile := keyFileOf(in.Root)
+	keyFile := KeyFileOf(in.Root)
 	for _, e := range entries {
 		if !strings.HasPrefix(e.Name(), snapshotPrefix) || !strings.HasSuffix(e.Name(), snapshotSuffix) || !e.Type().IsRegular() {
 			continue
 		}
-		switch s := readSnapshot(Source{filepath.Join(dir, e.Name()), keyFile}); {
+		switch s := readSnapshot(Source{File: filepath.Join(dir, e.Name()), KeyFile: keyFile}); {
 		case s.Size == 0 && errors.Is(s.Err, fs.ErrNotExist): // it has just expired
 		case s.ID == in.ID:
 			own = append(own, s)

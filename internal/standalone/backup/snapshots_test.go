@@ -96,7 +96,9 @@ func (n *testNode) put(key, value string) {
 }
 
 func (n *testNode) snapshotter(settings nodeconfig.Snapshots) *Snapshotter {
-	return NewSnapshotter(SnapshotterConfig{Instance: n.Instance, Settings: settings, Store: n.store.Snapshot, Log: slog.New(slog.DiscardHandler)})
+	gate, err := nodeconfig.SavedGate(n.Instance)
+	must(n.t, err)
+	return NewSnapshotter(SnapshotterConfig{Instance: n.Instance, Settings: settings, Store: n.store.Snapshot, Gate: gate, Log: slog.New(slog.DiscardHandler)})
 }
 
 // sequences returns the sequence numbers of the node's snapshots.
@@ -176,21 +178,20 @@ func TestSnapshotOverdue(t *testing.T) {
 
 func TestAbandonedTempFiles(t *testing.T) {
 	dir := t.TempDir()
-	killed, err := newTempFile(dir, 0)
+	killed, err := newTempFile(dir, reserve{})
 	must(t, err)
 	must(t, killed.Close())
-	slow, err := newTempFile(dir, 0)
+	slow, err := newTempFile(dir, reserve{})
 	must(t, err)
 	defer slow.Close()
 	yesterday := time.Now().Add(-24 * time.Hour)
 	must(t, errors.Join(os.Chtimes(killed.Name(), yesterday, yesterday), os.Chtimes(slow.Name(), yesterday, yesterday)))
-	err = writeAtomically(filepath.Join(dir, "too large"), 1<<62, func(w io.Writer) error {
-		_, err := io.WriteString(w, "x")
-		return err
-	})
-	if err == nil || !strings.Contains(err.Error(), "no space left") {
+	tooLarge, err := newTempFile(dir, reserve{node: 1 << 62})
+	must(t, err)
+	if _, err := io.WriteString(tooLarge.writer(), "x"); err == nil || !strings.Contains(err.Error(), "no space left") {
 		t.Errorf("a write into the reserve: got %v", err)
 	}
+	must(t, tooLarge.remove())
 	if diff := cmp.Diff(readTree(t, dir), map[string]string{filepath.Base(slow.Name()): ""}); diff != "" {
 		t.Error(diff)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -34,6 +35,7 @@ type SnapshotterConfig struct {
 	Settings nodeconfig.Snapshots
 	// Store writes a copy of the running store.
 	Store func(io.Writer) error
+	Gate  *claimdata.Gate
 	Log   *slog.Logger
 }
 
@@ -115,6 +117,9 @@ func (s *Snapshotter) attempt() time.Duration {
 // next is due.
 func (s *Snapshotter) sync() (time.Duration, error) {
 	id, period := s.cfg.Instance.ID, s.cfg.Settings.Period()
+	if err := s.cfg.Gate.CheckDestination(s.dir); err != nil {
+		return 0, err
+	}
 	all, err := listSnapshots(s.cfg.Instance, s.dir)
 	if err != nil {
 		return 0, err
@@ -136,9 +141,9 @@ func (s *Snapshotter) sync() (time.Duration, error) {
 
 // write writes a snapshot, unless the state of the node still has the digest unchanged.
 func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
-	in := s.cfg.Instance
+	in, gate := s.cfg.Instance, s.cfg.Gate
 	// The store cannot grow while it is being copied, so the copy must not depend on another disk.
-	store, err := newTempFile(in.Root, nodeReserve)
+	store, err := newTempFile(in.Root, reserveFor(in.Root, in.Root, gate))
 	if err != nil {
 		return fmt.Errorf("copy the store: %w", err)
 	}
@@ -146,18 +151,35 @@ func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
 	if err := s.copyStore(store.writer()); err != nil {
 		return err
 	}
-	state, err := readState(in, store.Name())
-	if err != nil || state.index.Digest == unchanged {
+	state, err := readState(in, gate, store.Name(), stateOptions{omitGit: true})
+	if err != nil {
 		return err
 	}
+	entries, err := state.copyFiles(io.Discard)
+	if err != nil || state.digest(entries) == unchanged {
+		return err
+	}
+
 	// A missing parent is most likely a disk that is not mounted.
 	if err := os.Mkdir(s.dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	state.index.Sequence = sequence
-	path := filepath.Join(s.dir, snapshotPrefix+in.ID+"-"+state.index.Created.Format(TimeLayout)+snapshotSuffix)
-	err = writeSealed(in, path, reserveFor(s.dir, in.Root), func(w io.Writer) error { return writeArchive(w, state.index, state.files) })
+	room := reserveFor(s.dir, in.Root, gate)
+	file, err := newTempFile(s.dir, room)
 	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, file.remove()) }()
+	state.index.Sequence = sequence
+	state.index.Omitted = append(state.index.Omitted, omitVolumes(gate, state.objects, "snapshots hold no volumes")...)
+	err = state.withContent(s.dir, room, func(content io.Reader) error {
+		return seal(in, file.writer(), func(w io.Writer) error { return writeArchive(w, state.index, content) })
+	})
+	if err != nil {
+		return fmt.Errorf("write a snapshot: %w", err)
+	}
+	path := filepath.Join(s.dir, snapshotPrefix+in.ID+"-"+state.index.Created.Format(TimeLayout)+snapshotSuffix)
+	if err := file.commit(path); err != nil {
 		return err
 	}
 	s.cfg.Log.Info("wrote a snapshot", "file", path)
@@ -167,6 +189,9 @@ func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
 // removeExpired reads the directory again, so that a new snapshot counts only once it has been verified.
 func (s *Snapshotter) removeExpired() error {
 	all, err := listSnapshots(s.cfg.Instance, s.dir)
+	if err != nil {
+		return err
+	}
 	for _, old := range expired(all, s.cfg.Instance.ID, s.cfg.Settings.Count()) {
 		err = errors.Join(err, os.Remove(old.Path))
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
 // stageName is the directory of a restore in progress, under the root directory.
@@ -24,17 +25,22 @@ type plan struct {
 	Version int      `json:"version"`
 	Paths   []string `json:"paths"` // relative to the root directory; replaced in this order
 	Aside   string   `json:"aside"` // relative to the root directory; receives the replaced files
+	// Retain lists what is moved back from there, relative to the root directory.
+	Retain []string `json:"retain,omitempty"`
 }
 
 // A Stage is the directory in which a restore assembles its files.
 type Stage struct {
-	root string
+	root string // the node's
+	dir  string
+	// retained are the paths inside the replaced directories that Commit leaves in place.
+	retained []string
 }
 
 // NewStage returns an empty stage under root, removing any left by an uncommitted restore.
 func NewStage(root string) (*Stage, error) {
-	s := &Stage{root}
-	if err := os.RemoveAll(s.dir()); err != nil {
+	s := stageOf(root)
+	if err := s.Discard(); err != nil {
 		return nil, fmt.Errorf("remove an earlier restore: %w", err)
 	}
 	if err := os.MkdirAll(s.Path(), 0o700); err != nil {
@@ -43,11 +49,24 @@ func NewStage(root string) (*Stage, error) {
 	return s, nil
 }
 
-func (s *Stage) dir() string { return filepath.Join(s.root, stageName) }
+func stageOf(root string) *Stage { return &Stage{root: root, dir: filepath.Join(root, stageName)} }
+
+// newTrialStage returns a stage for root in the directory of temporary files. It is never committed.
+func newTrialStage(root string) (*Stage, error) {
+	dir, err := os.MkdirTemp("", "holdfast-restore-")
+	if err != nil {
+		return nil, fmt.Errorf("create the staging directory: %w", err)
+	}
+	s := &Stage{root: root, dir: dir}
+	if err := os.Mkdir(s.Path(), 0o700); err != nil {
+		return nil, errors.Join(err, s.Discard())
+	}
+	return s, nil
+}
 
 // Path returns a path in the stage.
 func (s *Stage) Path(elem ...string) string {
-	return filepath.Join(append([]string{s.dir(), "new"}, elem...)...)
+	return filepath.Join(append([]string{s.dir, "new"}, elem...)...)
 }
 
 // retain copies a file of the root directory into the stage, if it exists.
@@ -63,13 +82,13 @@ func (s *Stage) retain(path string) error {
 }
 
 // Discard removes the stage.
-func (s *Stage) Discard() error { return os.RemoveAll(s.dir()) }
+func (s *Stage) Discard() error { return filetree.Remove(s.dir) }
 
 // Commit replaces paths, relative to the root directory, with their staged versions, and moves the
 // originals to the directory aside. The restore is committed once the plan is written; after a
 // crash, Finish completes it.
 func (s *Stage) Commit(paths []string, now time.Time) (aside string, err error) {
-	p := plan{Version: planVersion, Paths: paths, Aside: asideName(now)}
+	p := plan{Version: planVersion, Paths: paths, Aside: asideName(s.root, now), Retain: s.retained}
 	data, err := json.MarshalIndent(p, "", "  ")
 	if err != nil {
 		return "", err
@@ -77,18 +96,21 @@ func (s *Stage) Commit(paths []string, now time.Time) (aside string, err error) 
 	if err := syncTree(s.Path()); err != nil {
 		return "", fmt.Errorf("write the restored files: %w", err)
 	}
-	if err := atomicfile.Write(filepath.Join(s.dir(), "plan.json"), append(data, '\n'), 0o600); err != nil {
+	if err := atomicfile.Write(filepath.Join(s.dir, "plan.json"), append(data, '\n'), 0o600); err != nil {
 		return "", err
 	}
 	return filepath.Join(s.root, p.Aside), Finish(s.root)
 }
 
-func asideName(now time.Time) string { return "replaced-" + now.UTC().Format(TimeLayout) }
+// asideName returns an unused name in root for the files that are replaced now.
+func asideName(root string, now time.Time) string {
+	return filepath.Base(datedName(filepath.Join(root, "replaced"), now))
+}
 
 // Finish completes a committed restore of root. It does nothing if there is none.
 func Finish(root string) error {
-	s := &Stage{root}
-	data, err := os.ReadFile(filepath.Join(s.dir(), "plan.json"))
+	s := stageOf(root)
+	data, err := os.ReadFile(filepath.Join(s.dir, "plan.json"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -97,7 +119,7 @@ func Finish(root string) error {
 	}
 	var p plan
 	if err := json.Unmarshal(data, &p); err != nil {
-		return fmt.Errorf("finish the restore: %s is damaged: %w (remove the directory and restore again)", filepath.Join(s.dir(), "plan.json"), err)
+		return fmt.Errorf("finish the restore: %s is damaged: %w (remove the directory and restore again)", filepath.Join(s.dir, "plan.json"), err)
 	}
 	if p.Version > planVersion {
 		return fmt.Errorf("finish the restore: %w", ErrNewer)
@@ -107,7 +129,27 @@ func Finish(root string) error {
 			return fmt.Errorf("finish the restore: %w", err)
 		}
 	}
-	return errors.Join(syncDir(root), s.Discard())
+	for _, path := range p.Retain {
+		if err := moveBack(filepath.Join(root, p.Aside, path), filepath.Join(root, path)); err != nil {
+			return fmt.Errorf("finish the restore: %w", err)
+		}
+	}
+	// The plan is removed only once what it describes is durable.
+	if err := syncDir(root); err != nil {
+		return fmt.Errorf("finish the restore: %w", err)
+	}
+	return s.Discard()
+}
+
+// moveBack moves aside, if it still exists, to path.
+func moveBack(aside, path string) error {
+	if !exists(aside) {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return os.Rename(aside, path)
 }
 
 // swap moves target to aside and staged to target. It can be repeated after a crash.
@@ -141,7 +183,7 @@ func moveAside(path, aside string) error {
 
 // Aside moves path, relative to root, out of the way and returns its new location.
 func Aside(root, path string, now time.Time) (string, error) {
-	aside := filepath.Join(root, asideName(now), path)
+	aside := filepath.Join(root, asideName(root, now), path)
 	if err := moveAside(filepath.Join(root, path), aside); err != nil {
 		return "", err
 	}

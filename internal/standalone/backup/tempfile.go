@@ -12,6 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 const (
@@ -28,10 +30,27 @@ const (
 // a tempFile in the same directory removes it.
 type tempFile struct {
 	*os.File
-	reserve uint64 // bytes that writes leave free on the filesystem
+	room      reserve
+	committed bool
 }
 
-func newTempFile(dir string, reserve uint64) (*tempFile, error) {
+// A reserve is the bytes that a backup leaves free on a filesystem.
+type reserve struct {
+	node  uint64 // for the node's store
+	trash uint64 // so that the node does not erase deleted volumes
+}
+
+// reserveFor returns the reserve for a file in dir, of the node in root.
+func reserveFor(dir, root string, gate *claimdata.Gate) reserve {
+	room := reserve{trash: gate.TrashReserve(dir)}
+	var a, b unix.Stat_t
+	if unix.Stat(dir, &a) == nil && unix.Stat(root, &b) == nil && a.Dev == b.Dev {
+		room.node = nodeReserve
+	}
+	return room
+}
+
+func newTempFile(dir string, room reserve) (*tempFile, error) {
 	removeAbandoned(dir)
 	f, err := os.CreateTemp(dir, tempPrefix+"*")
 	if err != nil {
@@ -40,7 +59,7 @@ func newTempFile(dir string, reserve uint64) (*tempFile, error) {
 	// A shared lock admits the readers of a database, which take one too. Some network filesystems
 	// have no locks; removeAbandoned then cannot take one either.
 	_ = unix.Flock(int(f.Fd()), unix.LOCK_SH)
-	return &tempFile{f, reserve}, nil
+	return &tempFile{File: f, room: room}, nil
 }
 
 // removeAbandoned removes the temporary files in dir that no process uses, as far as it can.
@@ -64,50 +83,46 @@ func removeAbandoned(dir string) {
 }
 
 // writer returns the writer that honours the reserve.
-func (t *tempFile) writer() io.Writer { return reserveWriter{t.File, t.reserve} }
+func (t *tempFile) writer() io.Writer { return reserveWriter{t.File, t.room} }
 
-func (t *tempFile) remove() error { return errors.Join(t.Close(), os.Remove(t.Name())) }
+// commit durably gives the file its final name.
+func (t *tempFile) commit(path string) error {
+	if err := t.Sync(); err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	if err := os.Rename(t.Name(), path); err != nil {
+		return err
+	}
+	t.committed = true
+	return syncDir(filepath.Dir(path))
+}
+
+// remove closes the file, and removes it unless it was committed.
+func (t *tempFile) remove() error {
+	if t.committed {
+		return t.Close()
+	}
+	return errors.Join(t.Close(), os.Remove(t.Name()))
+}
 
 // A reserveWriter does not embed the file, whose ReadFrom would bypass Write.
 type reserveWriter struct {
-	file    *os.File
-	reserve uint64
+	file *os.File
+	room reserve
 }
 
 func (w reserveWriter) Write(p []byte) (int, error) {
 	var disk unix.Statfs_t
-	if w.reserve > 0 && unix.Fstatfs(int(w.file.Fd()), &disk) == nil && disk.Blocks > 0 {
-		if disk.Bfree*uint64(disk.Bsize) < w.reserve+uint64(len(p)) {
-			return 0, fmt.Errorf("%s: %w (the last %d MiB are left to the node)", filepath.Dir(w.file.Name()), unix.ENOSPC, w.reserve>>20)
-		}
+	if w.room == (reserve{}) || unix.Fstatfs(int(w.file.Fd()), &disk) != nil || disk.Blocks == 0 {
+		return w.file.Write(p)
+	}
+	free, dir := disk.Bfree*uint64(disk.Bsize), filepath.Dir(w.file.Name())
+	if w.room.node > 0 && free < w.room.node+uint64(len(p)) {
+		return 0, fmt.Errorf("%s: %w (the last %s are left to the node)", dir, unix.ENOSPC, units.Size(w.room.node))
+	}
+	if w.room.trash > 0 && free < w.room.trash+uint64(len(p)) {
+		return 0, fmt.Errorf(`%s: %w (with less than %s free, the node would erase the deleted volumes that "holdfast disks" lists as trash: use another disk, or undelete or wipe them)`,
+			dir, unix.ENOSPC, units.Size(w.room.trash))
 	}
 	return w.file.Write(p)
-}
-
-// writeAtomically creates or replaces the file at path with what write writes, and leaves reserve
-// bytes free.
-func writeAtomically(path string, reserve uint64, write func(io.Writer) error) error {
-	temp, err := newTempFile(filepath.Dir(path), reserve)
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	if err = write(temp.writer()); err == nil {
-		err = temp.Sync()
-	}
-	if err == nil {
-		err = os.Rename(temp.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("write %s: %w", path, err), temp.remove())
-	}
-	return errors.Join(temp.Close(), syncDir(filepath.Dir(path)))
-}
-
-// reserveFor returns the reserve for a file in dir: nodeReserve if dir is on the filesystem of root.
-func reserveFor(dir, root string) uint64 {
-	var a, b unix.Stat_t
-	if unix.Stat(dir, &a) == nil && unix.Stat(root, &b) == nil && a.Dev == b.Dev {
-		return nodeReserve
-	}
-	return 0
 }

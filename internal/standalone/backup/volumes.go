@@ -13,8 +13,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 const (
@@ -29,29 +28,36 @@ const (
 // volumeDir returns the directory of a claim's data in a backup.
 func volumeDir(claim string) string { return "volumes/" + claim }
 
-// writeWithVolumes writes a backup that ends with the data of s.index.Volumes.
-func writeWithVolumes(ctx context.Context, w io.Writer, s *state, node *claimdata.Node) (err error) {
+// writeWithVolumes writes a backup that ends with the data of the index's volumes. content has that of
+// its files.
+func writeWithVolumes(ctx context.Context, w io.Writer, index Index, content io.Reader, session *claimdata.Session) (err error) {
 	zip, err := zstd.NewWriter(w, zstd.WithWindowSize(zstdWindow), zstd.WithConcurrentBlocks(true),
 		zstd.WithEncoderConcurrency(min(runtime.GOMAXPROCS(0), maxCompressors)))
 	if err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, zip.Close()) }()
-	archive := treetar.NewWriter(zip, node.Progress.Add)
-	s.index.Version = volumesVersion
-	if err := writeState(archive.Writer, s.index, s.files); err != nil {
+	defer func() {
+		if err != nil {
+			// A stream that is closed would end with a valid checksum, and could pass for complete.
+			zip.Reset(io.Discard)
+		}
+		err = cmp.Or(err, zip.Close())
+	}()
+	archive := session.NewWriter(zip)
+	index.Version = volumesVersion
+	if err := writeState(archive.Writer, index, content); err != nil {
 		return err
 	}
-	for _, v := range s.index.Volumes {
-		if err := node.Export(ctx, v, archive, volumeDir(v.Claim)); err != nil {
+	for _, v := range index.Volumes {
+		if err := session.Read(ctx, v, archive, volumeDir(v.Claim)); err != nil {
 			return fmt.Errorf("claim %s: %w", v.Claim, err)
 		}
 	}
 	return archive.Close()
 }
 
-// volume returns the entries of the next volume, which must be v, with names relative to it.
-func (r *reader) volume(v *claimdata.Volume) treetar.Stream {
+// entriesOf returns the entries of the next volume, which must be v, with names relative to it.
+func (r *reader) entriesOf(v *claimdata.Volume) claimdata.Stream {
 	return &volumeStream{Reader: damageReader{r.archive}, backup: r, prefix: volumeDir(v.Claim) + "/"}
 }
 
@@ -82,19 +88,25 @@ func (s *volumeStream) Next() (*tar.Header, error) {
 	return h, nil
 }
 
-// skipVolume reads past the next volume, which must be v.
-func (r *reader) skipVolume(ctx context.Context, v *claimdata.Volume, progress claimdata.Progress) error {
-	for stream := r.volume(v); ctx.Err() == nil; {
-		h, err := stream.Next()
-		if errors.Is(err, io.EOF) {
-			return nil
+// skipVolume reads past the next volume, which must be v, and returns what its data occupies.
+func (r *reader) skipVolume(ctx context.Context, v *claimdata.Volume, progress claimdata.Progress) (usage claimdata.Usage, _ error) {
+	stream := r.entriesOf(v)
+	h, err := stream.Next()
+	for err == nil {
+		if ctx.Err() != nil {
+			return usage, context.Cause(ctx)
 		}
-		if err != nil {
-			return fmt.Errorf("read %s: %w", r.file.Name(), err)
-		}
-		progress.Add(h.Size)
+		// The size of a file includes its holes, which take no room in the archive.
+		current, start := h, r.consumed.bytes
+		h, err = stream.Next()
+		stored := min(current.Size, r.consumed.bytes-start)
+		usage.Add(stored, current.Typeflag == tar.TypeDir)
+		progress.Add(stored)
 	}
-	return context.Cause(ctx)
+	if !errors.Is(err, io.EOF) {
+		return usage, fmt.Errorf("read %s: %w", r.name, err)
+	}
+	return usage, nil
 }
 
 // An exportStream is a tar stream that must have its end marker. A tar.Reader also accepts one that
@@ -108,6 +120,12 @@ func newExportStream(r io.Reader) exportStream {
 	input := &eofReader{r: bufio.NewReaderSize(r, streamBuffer)}
 	return exportStream{tar.NewReader(input), input}
 }
+
+// Volume implements [claimdata.Source].
+func (s exportStream) Volume(context.Context, string) (claimdata.Stream, error) { return s, nil }
+
+// Finish implements [claimdata.Source]. Next has found the end marker.
+func (exportStream) Finish(context.Context) error { return nil }
 
 var errTruncated = errors.New("the input ends before the end of the tar archive")
 

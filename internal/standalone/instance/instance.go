@@ -44,8 +44,16 @@ type Instance struct {
 	Defaults int
 }
 
-// StrictDefaults is the generation of defaults since 0.3.0. Instances of earlier versions have 0.
-const StrictDefaults = 1
+// The generations of defaults. Instances of 0.1.0 and 0.2.0 have 0.
+const (
+	// StrictDefaults is the generation of 0.3.0.
+	StrictDefaults = 1
+	// CautiousDefaults is the generation since 0.4.0.
+	CautiousDefaults = 2
+)
+
+// HasCautiousDefaults reports whether the instance was created by 0.4.0 or later.
+func (in *Instance) HasCautiousDefaults() bool { return in.Defaults >= CautiousDefaults }
 
 // HasStrictDefaults reports whether the instance was created by 0.3.0 or later.
 func (in *Instance) HasStrictDefaults() bool { return in.Defaults >= StrictDefaults }
@@ -105,7 +113,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 	if err != nil {
 		return nil, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
-	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: StrictDefaults}
+	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: CautiousDefaults}
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("create the root directory: %w", err)
 	}

@@ -1,13 +1,15 @@
 package nodeconfig
 
 import (
-	"errors"
-	"fmt"
 	"path/filepath"
 
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
 )
 
 // DiskSettings returns the provisioner's settings.
@@ -21,15 +23,39 @@ func (Config) PoolNode(in *instance.Instance) dirpool.Node {
 	return dirpool.Node{ID: in.ID, StateDir: in.DiskRecordsDir(), Root: in.Root, New: in.HasStrictDefaults()}
 }
 
-// SavedClassAt returns the owner of an instance's pools, and the first class of its last start whose
-// hostDir is dir.
-func SavedClassAt(in *instance.Instance, dir string) (_ dirpool.Node, name string, _ dirpool.Class, _ error) {
+// Gate returns the gate to the data of an instance's claims.
+func (c Config) Gate(in *instance.Instance) *claimdata.Gate {
+	cfg := claimdata.Config{
+		Owner:             c.PoolNode(in),
+		Classes:           c.Disks.DirectoryClasses(in.VolumesDir()),
+		DefaultClass:      diskconfig.BuiltIn,
+		DefaultPool:       dirpool.Pool(in.VolumesDir()),
+		PodsDir:           in.PodsDir(),
+		ExportedFile:      in.ExportedState(),
+		SnapshotDir:       c.Snapshots.Path(in),
+		OtherNodes:        map[string]string{},
+		WaitForDisks:      ptr.Deref(c.Disks.WaitForMounts, in.HasCautiousDefaults()),
+		EvictionThreshold: c.DiskEvictionThreshold,
+	}
+	if c.Disks.Confine {
+		cfg.ConfineDir = in.Path("host-volumes")
+	}
+	others, _ := instance.DefaultRegistry.Others(in.Root) // the registry is optional
+	for _, other := range others {
+		if other.ID != in.ID {
+			cfg.OtherNodes[other.ID] = other.Root
+		}
+	}
+	return claimdata.New(cfg)
+}
+
+// SavedGate is Gate with the settings of the instance's last start.
+func SavedGate(in *instance.Instance) (*claimdata.Gate, error) {
 	last, err := LoadSaved(in)
 	if err != nil {
-		return dirpool.Node{}, "", dirpool.Class{}, err
+		return nil, err
 	}
-	name, class, err := last.Disks.ClassAt(dir, in.VolumesDir())
-	return last.PoolNode(in), name, class, err
+	return last.Gate(in), nil
 }
 
 // DiskEvictionThreshold returns the free bytes below which a filesystem of that size may be under
@@ -37,18 +63,4 @@ func SavedClassAt(in *instance.Instance, dir string) (_ dirpool.Node, name strin
 func (c Config) DiskEvictionThreshold(size int64) int64 {
 	policy, _ := c.Kubelet.policy() // it was validated
 	return policy.DiskThreshold(size)
-}
-
-// DataNotes returns a note for each pool of the node that holds directory volumes or cannot be read.
-func (c Config) DataNotes(in *instance.Instance) []string {
-	var notes []string
-	for _, pool := range c.Disks.Pools(in.VolumesDir()) {
-		if errors.Is(c.PoolNode(in).Check(pool), dirpool.ErrHeld) {
-			continue
-		}
-		if content, err := pool.Read(); err != nil || len(content.Volumes) > 0 {
-			notes = append(notes, fmt.Sprintf("the data of the directory volumes in %s", pool))
-		}
-	}
-	return notes
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -33,7 +33,10 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 		}
 	}
 	step("removing network, mounts and cgroups")
-	if err := errors.Join(stopServices(ctx, in), removeSlices(ctx, in, last)); err != nil {
+	if err := stopServices(ctx, in); err != nil {
+		return nil, nil, err
+	}
+	if err := removeSlices(ctx, in, last); err != nil {
 		return nil, nil, err
 	}
 	notes, err = runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), step)).Remove(ctx)
@@ -54,7 +57,7 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 	}
 	for _, dir := range replaced { // left by restores; their manifests are retained
 		for _, name := range []string{"etcd", "pki", "state", "kubelet", "containerd", "instance.json"} {
-			if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+			if err := filetree.Remove(filepath.Join(dir, name)); err != nil {
 				return nil, notes, fmt.Errorf("remove the node's state: %w", err)
 			}
 		}
@@ -117,16 +120,10 @@ func leftovers(root string) ([]string, error) {
 // releaseVolumes empties the trash of the node's pools, frees them for the next node, and returns
 // notes on the data that is retained.
 func releaseVolumes(ctx context.Context, in *instance.Instance, last nodeconfig.Config) (notes []string) {
-	node := last.PoolNode(in)
-	for _, pool := range last.Disks.Pools(in.VolumesDir()) {
-		if held, ok := errors.AsType[*dirpool.HeldError](node.Check(pool)); ok {
-			notes = append(notes, held.Cause+", and was left unchanged")
-		} else if err := errors.Join(pool.DetachAll(), pool.DiscardEphemeral(), pool.Tidy(ctx), pool.Keep(), node.Release(pool)); err != nil {
-			notes = append(notes, err.Error())
-		}
-	}
-	for _, data := range last.DataNotes(in) {
-		notes = append(notes, data+" is kept; remove it manually if it is no longer needed")
+	gate := last.Gate(in)
+	notes = gate.Release(ctx)
+	for _, pool := range gate.PoolsWithData() {
+		notes = append(notes, "the data of the directory volumes in "+pool+" is kept; remove it manually if it is no longer needed")
 	}
 	if len(last.Disks.StorageClassMap) > 0 {
 		notes = append(notes, "no disk was wiped; "+in.DiskRecordsDir()+" records for the next node which of them hold data")

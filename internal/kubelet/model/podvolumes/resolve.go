@@ -43,6 +43,8 @@ type Host struct {
 	// Attaches reports whether a CSI driver's volumes must be attached to the node. It must not
 	// block. If nil, all drivers require attachment.
 	Attaches func(driver string) bool
+	// Confine, if not nil, returns the path that pods write to in place of a path of the host.
+	Confine func(path string) string
 }
 
 // Resolve resolves a pod's volume against the API objects that it refers to. The error matches
@@ -129,7 +131,21 @@ func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume,
 		out.HostPathType = *source.Type
 	}
 	out.FSGroup = nil
-	return out, nil
+	return r.confine(out), nil
+}
+
+// confine keeps a pod from writing to the host, if the node demands that. A volume that holds the
+// pod's own data gets another path. Any other shows a part of the host, and becomes read-only.
+func (r resolver) confine(out Volume) Volume {
+	if r.host.Confine == nil {
+		return out
+	}
+	if out.PV != nil || out.HostPathType == v1.HostPathDirectoryOrCreate {
+		out.HostPath = r.host.Confine(out.HostPath)
+	} else {
+		out.ReadOnly = true
+	}
+	return out
 }
 
 // absolute rejects a relative path, whose meaning would depend on the kubelet's working directory.
@@ -223,7 +239,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	if !out.ReadOnly {
 		out.GrowTo = growTo(claim, pv)
 	}
-	return out, nil
+	return r.confine(out), nil
 }
 
 // checkVolumeMode returns upstream's error if a container uses a filesystem volume as a device, or

@@ -77,8 +77,20 @@ func (f *Freezer) Recover(ctx context.Context) error { return f.cfg.Cgroups.Thaw
 // A Request asks for a hold.
 type Request struct {
 	Claim string `json:"claim"` // NAMESPACE/NAME
+	// MoreClaims are held along with Claim, such as those that share its directory.
+	MoreClaims []string `json:"moreClaims,omitempty"`
+	// Pods use the data through no claim. They are treated like the pods of the claims.
+	Pods []types.UID `json:"pods,omitempty"`
 	// Exclusive is for replacing the data: no running pod may use the claim.
 	Exclusive bool `json:"exclusive,omitempty"`
+}
+
+func (r Request) claims() []string { return append([]string{r.Claim}, r.MoreClaims...) }
+
+// affects reports whether a pod uses the data of the request.
+func (r Request) affects(pod *v1.Pod) bool {
+	isHeld := func(claim string) bool { return slices.Contains(r.claims(), claim) }
+	return slices.Contains(r.Pods, pod.UID) || slices.ContainsFunc(ClaimsOf(pod), isHeld)
 }
 
 // Hold holds a claim while use runs, and passes it the running pods that are frozen. The context of
@@ -87,10 +99,10 @@ func (f *Freezer) Hold(ctx context.Context, r Request, use func(ctx context.Cont
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	h := &hold{frozen: sets.New[types.UID](), cancel: cancel, released: make(chan struct{})}
-	if err := f.add(r.Claim, h); err != nil {
+	if err := f.add(r.claims(), h); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, f.remove(r.Claim, h)) }()
+	defer func() { err = errors.Join(err, f.remove(h)) }()
 	running, err := f.freeze(ctx, r, h)
 	if err != nil {
 		return err
@@ -105,22 +117,26 @@ func (f *Freezer) Hold(ctx context.Context, r Request, use func(ctx context.Cont
 	return context.Cause(ctx)
 }
 
-func (f *Freezer) add(claim string, h *hold) error {
+func (f *Freezer) add(claims []string, h *hold) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.holds[claim] != nil {
-		return errors.New("another backup, export or import of the claim is in progress: wait for it to finish")
+	for _, claim := range claims {
+		if f.holds[claim] != nil {
+			return fmt.Errorf("another backup, export or import of claim %s is in progress: wait for it to finish", claim)
+		}
 	}
-	f.holds[claim] = h
+	for _, claim := range claims {
+		f.holds[claim] = h
+	}
 	return nil
 }
 
 // remove ends a hold, and thaws the pods that no other hold has frozen.
-func (f *Freezer) remove(claim string, h *hold) (err error) {
+func (f *Freezer) remove(h *hold) (err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	defer close(h.released)
-	delete(f.holds, claim)
+	maps.DeleteFunc(f.holds, func(_ string, other *hold) bool { return other == h })
 	maps.DeleteFunc(f.thawed, func(_ types.UID, at time.Time) bool { return time.Since(at) > thawMemory })
 	for uid := range h.frozen {
 		if f.holdOfLocked(uid) == nil {
@@ -136,7 +152,7 @@ func (f *Freezer) remove(claim string, h *hold) (err error) {
 func (f *Freezer) freeze(ctx context.Context, r Request, h *hold) (running []*v1.Pod, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, freezeTimeout)
 	defer cancel()
-	pods, err := f.awaitTerminations(ctx, r.Claim)
+	pods, err := f.awaitTerminations(ctx, r)
 	if err != nil {
 		return nil, err
 	}
@@ -164,11 +180,11 @@ func (f *Freezer) freeze(ctx context.Context, r Request, h *hold) (running []*v1
 	return running, nil
 }
 
-// awaitTerminations returns the pods of a claim once none of them is terminating. Freezing such a
+// awaitTerminations returns the pods of a request once none of them is terminating. Freezing such a
 // pod would use up its grace period.
-func (f *Freezer) awaitTerminations(ctx context.Context, claim string) ([]*v1.Pod, error) {
+func (f *Freezer) awaitTerminations(ctx context.Context, r Request) ([]*v1.Pod, error) {
 	for {
-		pods := slices.DeleteFunc(f.cfg.Pods(), func(pod *v1.Pod) bool { return !slices.Contains(claimsOf(pod), claim) })
+		pods := slices.DeleteFunc(f.cfg.Pods(), func(pod *v1.Pod) bool { return !r.affects(pod) })
 		i := slices.IndexFunc(pods, func(pod *v1.Pod) bool { return f.cfg.Terminating(pod.UID) })
 		if i < 0 {
 			return pods, nil
@@ -183,8 +199,8 @@ func errTerminated(pod *v1.Pod) error {
 	return fmt.Errorf("pod %s had to be thawed, because it is being terminated: run the command again", pod.Name)
 }
 
-// claimsOf returns the claims of a pod, as NAMESPACE/NAME.
-func claimsOf(pod *v1.Pod) (claims []string) {
+// ClaimsOf returns the claims of a pod, as NAMESPACE/NAME.
+func ClaimsOf(pod *v1.Pod) (claims []string) {
 	for _, v := range pod.Spec.Volumes {
 		switch {
 		case v.PersistentVolumeClaim != nil:
@@ -232,7 +248,7 @@ func (f *Freezer) WaitThawed(ctx context.Context, uid types.UID) error {
 // WaitForClaims blocks while a claim of the pod is held. A pod calls it once its cgroup exists and
 // before it starts a container, so that a hold either stops it here or freezes it.
 func (f *Freezer) WaitForClaims(ctx context.Context, pod *v1.Pod) error {
-	for _, claim := range claimsOf(pod) {
+	for _, claim := range ClaimsOf(pod) {
 		f.mu.Lock()
 		h := f.holds[claim]
 		f.mu.Unlock()

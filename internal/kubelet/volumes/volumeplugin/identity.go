@@ -26,16 +26,16 @@ func recordedIdentity(v *podvolumes.Volume) (_ diskprobe.Identity, ok bool) {
 
 // checkCurrent fails for a local PersistentVolume that contradicts the provisioner's record of its
 // volume, as one from an older backup does: the pod would see another claim's data.
-func (h *Host) checkCurrent(v *podvolumes.Volume) (err error) {
+func (h *Host) checkCurrent(ctx context.Context, v *podvolumes.Volume) (err error) {
 	switch {
 	case v.PV == nil:
 	case h.checkLocal != nil:
-		err = h.checkLocal(v.PV, v.Claim)
+		err = h.checkLocal(ctx, v.PV, v.Claim)
 	case v.PV.Annotations[wellknown.VolumeCondition] == wellknown.VolumeStale:
 		err = errors.New("the provisioner holds it as stale; its events give the reason and the remedy")
 	}
 	if err != nil {
-		return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
+		return fmt.Errorf("PersistentVolume %s: %w", v.PV.Name, err)
 	}
 	return nil
 }

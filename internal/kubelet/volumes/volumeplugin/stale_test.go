@@ -1,6 +1,7 @@
 package volumeplugin
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"strings"
@@ -15,10 +16,12 @@ import (
 
 func TestStaleVolumeIsNotSetUp(t *testing.T) {
 	marked := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{wellknown.VolumeCondition: wellknown.VolumeStale}}}
-	rejectAll := func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error { return errors.New("stale") }
+	rejectAll := func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error {
+		return errors.New("stale")
+	}
 	for name, tc := range map[string]struct {
 		pv    *v1.PersistentVolume
-		check func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error
+		check func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 	}{
 		"in a cluster": {marked, nil},
 		"standalone":   {&v1.PersistentVolume{}, rejectAll},

@@ -44,8 +44,8 @@ type Config struct {
 
 	// PrepareHostPath, if not nil, receives the path of a hostPath volume before that is checked.
 	PrepareHostPath func(path string)
-	// CheckLocal, if not nil, returns an error for a local PersistentVolume that no pod may use.
-	CheckLocal func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error
+	// CheckLocal, if not nil, returns an error for a local or hostPath PersistentVolume that no pod may use.
+	CheckLocal func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 }
 
 // recorder emits Kubernetes events. It must not block.
@@ -71,8 +71,8 @@ type Host struct {
 	checks  checks
 	disks   *diskprobe.Inventory
 
-	prepareHostPath func(path string)                                           // may be nil
-	checkLocal      func(*v1.PersistentVolume, *v1.PersistentVolumeClaim) error // may be nil
+	prepareHostPath func(path string)                                                            // may be nil
+	checkLocal      func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error // may be nil
 
 	wholeMounts       *lru.Cache    // mountKey to bool; see ownFilesystem
 	nfsUnmountTimeout time.Duration // overridden in tests
@@ -106,6 +106,9 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 			err = ensureShared(dir)
 		}
 	case podvolumes.HostPath:
+		if err = h.checkCurrent(ctx, v); err != nil {
+			break
+		}
 		if h.prepareHostPath != nil {
 			h.prepareHostPath(v.HostPath)
 		}
@@ -115,7 +118,7 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	case podvolumes.NFS:
 		err = h.setUpNFS(ctx, dir, v)
 	case podvolumes.Local:
-		if err = h.checkCurrent(v); err != nil {
+		if err = h.checkCurrent(ctx, v); err != nil {
 			break
 		}
 		if v.Block {

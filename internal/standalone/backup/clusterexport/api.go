@@ -7,21 +7,14 @@ import (
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/pager"
 )
-
-// exportedAnnotation marks a PersistentVolume of the node that a cluster may be using.
-const exportedAnnotation = "holdfast.dev/exported"
-
-const fieldManager = "holdfast-export"
 
 // A Client accesses the API of the node.
 type Client struct {
@@ -136,22 +129,4 @@ func (c *Client) list(ctx context.Context, resource schema.GroupVersionResource)
 		return nil, fmt.Errorf("list %s: %w", resource.GroupResource(), err)
 	}
 	return objects, nil
-}
-
-// Protect sets the reclaim policy of the node's volumes to Retain, so that deleting a claim there
-// cannot erase what the cluster uses, and marks them for [Record.CheckMount].
-func (c *Client) Protect(ctx context.Context, volumes []Volume) error {
-	client := c.objects.Resource(corev1.SchemeGroupVersion.WithResource("persistentvolumes"))
-	for _, v := range volumes {
-		if _, err := client.Patch(ctx, v.Name, types.MergePatchType, protection(v.uid), metav1.PatchOptions{FieldManager: fieldManager}); err != nil {
-			return fmt.Errorf("set the reclaim policy of PersistentVolume %s to Retain: %w", v.Name, err)
-		}
-	}
-	return nil
-}
-
-// protection returns the merge patch that protects a PersistentVolume.
-func protection(uid types.UID) []byte {
-	return fmt.Appendf(nil, `{"metadata":{"uid":%q,"annotations":{%q:"true"}},"spec":{"persistentVolumeReclaimPolicy":%q}}`,
-		uid, exportedAnnotation, corev1.PersistentVolumeReclaimRetain)
 }

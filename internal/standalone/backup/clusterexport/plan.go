@@ -8,10 +8,9 @@
 // equivalent in a cluster (notes.go).
 //
 // No data is copied, so two APIs refer to each volume afterwards. Neither may erase it: the
-// exported PersistentVolumes name no provisioner and are retained, and [Client.Protect] retains the node's
-// own. Nor may both use it at once: apply.sh refuses to run on the host while the node's pods have
-// volumes, and [Record.CheckMount] keeps those pods off a volume while a pod of the cluster has it.
-// A [Record] carries both protections across the restore of an older backup.
+// exported PersistentVolumes name no provisioner and are retained, and package claimdata retains the
+// node's own. Nor may both use it at once: apply.sh refuses to run on the host while the node's pods
+// have volumes, and claimdata keeps those pods off a volume while a pod of the cluster has it.
 //
 // The package starts no goroutines.
 package clusterexport

@@ -19,8 +19,6 @@ type Volume struct {
 	Claim string `json:"claim,omitempty"`
 	// Path is empty unless the data is on the host.
 	Path string `json:"path,omitempty"`
-
-	uid types.UID // on the node
 }
 
 // claimOf returns the claim that is bound to a PersistentVolume, or nil.
@@ -47,7 +45,7 @@ func (p *planner) omitsVolume(pv *object) (bool, topic) {
 
 // convertVolume returns a volume that nothing in the cluster erases, and that no other claim gets.
 func (p *planner) convertVolume(original *object, pv *corev1.PersistentVolume) {
-	v := Volume{Name: pv.Name, uid: pv.UID}
+	v := Volume{Name: pv.Name}
 	pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	if ref := pv.Spec.ClaimRef; ref != nil {
 		ref.ResourceVersion = ""

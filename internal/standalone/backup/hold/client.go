@@ -6,23 +6,38 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // grantTimeout exceeds the time that the agent takes to freeze pods or give up.
 const grantTimeout = 3 * time.Minute
 
+// reportInterval is the shortest time between two reports of progress.
+const reportInterval = 2 * time.Second
+
 var errAgentExited = errors.New("the agent has exited: run the command again once the node is ready")
 
-// Claim holds a claim on the running node while use runs, and passes it the pods that are frozen.
-// The context of use is cancelled if the hold fails. Claim returns nil only if no pod could write
-// to the claim before use returned.
-func Claim(ctx context.Context, in *instance.Instance, r freezer.Request, use func(context.Context, []Pod) error) error {
-	s, err := open(ctx, in, request{Request: r})
+// A Client is the command's side. It implements [claimdata.Agent].
+type Client struct{ Instance *instance.Instance }
+
+// Hold holds claims on the running node while use runs, and passes it the names of the pods that are
+// frozen. The context of use is cancelled if the hold fails. Hold returns nil only if no pod could
+// write to the claims before use returned.
+func (c Client) Hold(ctx context.Context, r claimdata.HoldRequest, use func(ctx context.Context, frozen []string) error) error {
+	s, err := open(ctx, c.Instance, request{Request: freezer.Request{
+		Claim:      r.Claims[0],
+		MoreClaims: r.Claims[1:],
+		Pods:       r.Pods,
+		Exclusive:  r.Exclusive,
+	}})
 	if err != nil {
 		return err
 	}
@@ -34,11 +49,18 @@ func Claim(ctx context.Context, in *instance.Instance, r freezer.Request, use fu
 		_, err := s.receive()
 		cancel(err)
 		if errors.Is(err, errAgentExited) { // the next agent would thaw them, but may be long in coming
-			err = errors.Join(err, thaw(context.WithoutCancel(ctx), in, s.pods))
+			err = errors.Join(err, thaw(context.WithoutCancel(ctx), c.Instance, s.pods))
 		}
 		ended <- err
 	}()
-	errUse := use(ctx, s.pods)
+
+	var reporter sync.WaitGroup
+	reportCtx, stopReports := context.WithCancel(ctx)
+	reporter.Go(func() { s.reportProgress(reportCtx, r.Activity) })
+	errUse := use(ctx, podNames(s.pods))
+	stopReports()
+	reporter.Wait()
+
 	_ = s.conn.CloseWrite() // receive reports a broken connection
 	if err := <-ended; err != nil {
 		return err
@@ -46,9 +68,28 @@ func Claim(ctx context.Context, in *instance.Instance, r freezer.Request, use fu
 	return errUse
 }
 
+// reportProgress sends a byte whenever activity has changed, until ctx is done.
+func (s *session) reportProgress(ctx context.Context, activity func() uint64) {
+	last := activity()
+	for retry.Sleep(ctx, reportInterval) {
+		if now := activity(); now != last {
+			last = now
+			_, _ = s.conn.Write([]byte{'\n'}) // receive reports a broken connection
+		}
+	}
+}
+
+func podNames(pods []Pod) (names []string) {
+	for _, pod := range pods {
+		names = append(names, pod.Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
 // Scratch has the agent remove a scratch directory if this process is killed before it calls done.
-func Scratch(ctx context.Context, in *instance.Instance, dir string) (done func(), err error) {
-	s, err := open(ctx, in, request{Scratch: dir})
+func (c Client) Scratch(ctx context.Context, dir string) (done func(), err error) {
+	s, err := open(ctx, c.Instance, request{Scratch: dir})
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,8 @@
 //
 // The protocol is JSON on a unix socket. The command sends a request, the agent grants it, the
 // command closes its sending side, and the agent confirms that the hold lasted until then. The
-// agent may send an error in place of either response.
+// agent may send an error in place of either response. In between, the command sends a newline
+// whenever it has made progress, and the agent thaws the pods of one that has made none for a minute.
 //
 // A Server runs two goroutines for each connection.
 package hold
@@ -14,12 +15,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"net"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -29,12 +28,21 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// ScratchPrefix starts the name of a directory, in a pool, with a temporary copy of a volume.
-const ScratchPrefix = ".backup-"
+const (
+	// stallTimeout is how long pods stay frozen for a command that makes no progress.
+	stallTimeout = time.Minute
+	// refreshTimeout bounds the wait for a provisioner that has not started, or is blocked.
+	refreshTimeout = 10 * time.Second
+)
+
+var errStalled = fmt.Errorf("the pods were thawed, because the command made no progress for %v: check whatever reads its output, and run it again", stallTimeout)
 
 // A request names a claim to hold, or a scratch directory to remove when the connection ends.
 type request struct {
@@ -62,16 +70,59 @@ type ServerConfig struct {
 	Freezer  *freezer.Freezer
 	// Ready is closed once the freezer knows all pods.
 	Ready <-chan struct{}
-	// Sweep removes the scratch directories of commands that a reboot has interrupted.
+	// Sweep cleans up after the commands that a reboot has interrupted.
 	Sweep func() error
-	Log   *slog.Logger
+	// Refresh returns once the provisioner has seen the volumes that a command has replaced.
+	Refresh func(context.Context) error
+	Log     *slog.Logger
 }
 
-// A Server is the agent's side.
-type Server struct{ cfg ServerConfig }
+// A Server is the agent's side. Its methods are safe for concurrent use.
+type Server struct {
+	cfg ServerConfig
+
+	mu      sync.Mutex        // guards the field below
+	freezes map[string]freeze // by claim
+}
+
+// A freeze is a hold that has frozen pods.
+type freeze struct {
+	pods  []string
+	since time.Time
+}
 
 // NewServer returns a server that does not listen yet.
-func NewServer(cfg ServerConfig) *Server { return &Server{cfg} }
+func NewServer(cfg ServerConfig) *Server { return &Server{cfg: cfg, freezes: map[string]freeze{}} }
+
+// Problems reports the pods that are frozen.
+func (s *Server) Problems() (problems []health.Problem) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for claim, f := range s.freezes {
+		namespace, name, _ := strings.Cut(claim, "/")
+		problems = append(problems, health.Problem{
+			Code:     health.ClaimFrozen,
+			Severity: health.Warning,
+			Object:   health.Object{Kind: "PersistentVolumeClaim", Namespace: namespace, Name: name},
+			Message:  "a backup or an export is reading it, and these pods are frozen until then: " + strings.Join(f.pods, ", "),
+			Hint:     "wait, or interrupt that command, which thaws them and changes no data",
+			Since:    f.since,
+		})
+	}
+	return problems
+}
+
+// trackFreeze reports a freeze until end is called.
+func (s *Server) trackFreeze(claim string, pods []Pod) (end func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.freezes[claim] = freeze{pods: podNames(pods), since: time.Now()}
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.freezes, claim)
+	}
+}
 
 // Run thaws the pods that a killed agent left frozen, and then serves until ctx is done. Its
 // failures affect only backups, so it logs them and retries.
@@ -113,7 +164,7 @@ func (s *Server) listenAndServe(ctx context.Context) error {
 		return nil
 	}
 	if err := s.cfg.Sweep(); err != nil {
-		s.cfg.Log.Warn("cannot remove the temporary copy of a volume", "err", err)
+		s.cfg.Log.Warn("cannot clean up after an interrupted backup or restore", "err", err)
 	}
 	var handlers sync.WaitGroup
 	defer handlers.Wait()
@@ -127,48 +178,130 @@ func (s *Server) listenAndServe(ctx context.Context) error {
 }
 
 func (s *Server) serve(ctx context.Context, conn *net.UnixConn) {
-	var reader sync.WaitGroup
-	defer reader.Wait()
-	defer func() { _ = conn.Close() }() // the command notices a lost response
 	if !isPrivileged(conn) {
+		_ = conn.Close() // nothing was written
 		return
 	}
+	s.handle(ctx, conn)
+}
+
+// A command is the other end of a connection.
+type command struct {
+	conn     net.Conn
+	progress notify.Signal // notified for each report
+	closed   chan struct{} // closed by watch when the command has ended its request
+}
+
+// watch reads the connection until it ends in any way.
+func (c *command) watch() {
+	defer close(c.closed)
+	buf := make([]byte, 64)
+	for {
+		if _, err := c.conn.Read(buf); err != nil {
+			return
+		}
+		c.progress.Notify()
+	}
+}
+
+func (c *command) send(r response) {
+	_ = json.NewEncoder(c.conn).Encode(r) // it fails only if the command is gone
+}
+
+// wait returns once the command has ended its request, or ctx is done.
+func (c *command) wait(ctx context.Context) {
+	select {
+	case <-c.closed:
+	case <-ctx.Done():
+	}
+}
+
+// waitWhileBusy is wait, but returns errStalled if the command stops making progress.
+func (c *command) waitWhileBusy(ctx context.Context) error {
+	for {
+		select {
+		case <-c.progress:
+		case <-time.After(stallTimeout):
+			return errStalled
+		case <-c.closed:
+			return nil
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// handle serves one request, and closes its connection.
+func (s *Server) handle(ctx context.Context, conn net.Conn) {
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer conn.Close() // the command notices a lost response
 	defer context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Now()) })()
 	var r request
 	if json.NewDecoder(conn).Decode(&r) != nil {
 		return
 	}
-	closed := make(chan struct{})
-	reader.Go(func() {
-		defer close(closed)
-		_, _ = io.Copy(io.Discard, conn) // any end of the connection ends the hold
-	})
-	send := func(r response) { _ = json.NewEncoder(conn).Encode(r) } // fails only if the command is gone
-	grant := func(ctx context.Context, frozen []*v1.Pod) {
+	c := &command{conn: conn, progress: notify.NewSignal(), closed: make(chan struct{})}
+	watcher.Go(c.watch)
+
+	var err error
+	if r.Scratch == "" {
+		err = s.hold(ctx, c, r.Request)
+	} else {
+		err = removeAfterwards(ctx, c, r.Scratch)
+	}
+	switch {
+	case ctx.Err() != nil:
+		c.send(response{Error: "the agent is stopping: run the command again once the node is ready"})
+	case err != nil:
+		c.send(response{Error: err.Error(), InUse: errors.Is(err, freezer.ErrInUse)})
+	default:
+		c.send(response{})
+	}
+}
+
+// hold holds claims for as long as a command needs them.
+func (s *Server) hold(ctx context.Context, c *command, r freezer.Request) error {
+	var errStall error
+	err := s.cfg.Freezer.Hold(ctx, r, func(ctx context.Context, frozen []*v1.Pod) {
 		var granted response
 		for _, pod := range frozen {
 			granted.Pods = append(granted.Pods, Pod{pod.Name, pod.UID})
 		}
-		send(granted)
-		select {
-		case <-closed:
-		case <-ctx.Done():
+		if len(frozen) > 0 {
+			defer s.trackFreeze(r.Claim, granted.Pods)()
+			c.send(granted)
+			errStall = c.waitWhileBusy(ctx)
+			return
 		}
+		c.send(granted)
+		c.wait(ctx)
+		if r.Exclusive {
+			s.afterReplacement(ctx)
+		}
+	})
+	return errors.Join(errStall, err)
+}
+
+// afterReplacement brings the node up to date with what a command has done to volumes, before their
+// pods start. The command may have been killed in the middle of it.
+func (s *Server) afterReplacement(ctx context.Context) {
+	if err := s.cfg.Sweep(); err != nil {
+		s.cfg.Log.Warn("cannot clean up after an interrupted backup or restore", "err", err)
 	}
-	var err error
-	if r.Scratch == "" {
-		err = s.cfg.Freezer.Hold(ctx, r.Request, grant)
-	} else if grant(ctx, nil); ctx.Err() == nil {
-		err = removeScratch(r.Scratch)
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	_ = s.cfg.Refresh(ctx) // the provisioner's next sync has the same effect
+}
+
+// removeAfterwards removes a scratch directory once its command has ended.
+func removeAfterwards(ctx context.Context, c *command, dir string) error {
+	c.send(response{})
+	c.wait(ctx)
+	if ctx.Err() != nil {
+		return ctx.Err()
 	}
-	switch {
-	case ctx.Err() != nil:
-		send(response{Error: "the agent is stopping: run the command again once the node is ready"})
-	case err != nil:
-		send(response{Error: err.Error(), InUse: errors.Is(err, freezer.ErrInUse)})
-	default:
-		send(response{})
-	}
+	return claimdata.RemoveScratch(dir)
 }
 
 // isPrivileged reports whether the peer has this process's user ID. Another user could have
@@ -183,11 +316,4 @@ func isPrivileged(conn *net.UnixConn) (ok bool) {
 		ok = err == nil && int(peer.Uid) == os.Geteuid()
 	})
 	return ok && err == nil
-}
-
-func removeScratch(dir string) error {
-	if !strings.HasPrefix(filepath.Base(dir), ScratchPrefix) {
-		return fmt.Errorf("%s is not a scratch directory", dir)
-	}
-	return os.RemoveAll(dir)
 }

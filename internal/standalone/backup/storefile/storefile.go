@@ -1,4 +1,4 @@
-// Package storefile reads a copy of the store's database, without starting etcd or an
+// Package storefile reads and edits a copy of the store's database, without starting etcd or an
 // API server. The caller checks the file with etcdstore.CheckSnapshot first.
 package storefile
 
@@ -53,7 +53,9 @@ func Read(path string) (Contents, error) {
 		return Contents{}, fmt.Errorf("open the copy of the store: %w", err)
 	}
 	var s summary
-	err = db.View(func(tx *bolt.Tx) error { return forEachObject(tx, s.add) })
+	err = db.View(func(tx *bolt.Tx) error {
+		return forEachObject(tx, func(_ []byte, kv *mvccpb.KeyValue) error { return s.add(kv) })
+	})
 	if err := errors.Join(err, db.Close()); err != nil {
 		return Contents{}, fmt.Errorf("read the copy of the store: %w", err)
 	}
@@ -63,7 +65,7 @@ func Read(path string) (Contents, error) {
 }
 
 // forEachObject calls visit with the latest revision of each object that is not deleted.
-func forEachObject(tx *bolt.Tx, visit func(*mvccpb.KeyValue) error) error {
+func forEachObject(tx *bolt.Tx, visit func(revision []byte, kv *mvccpb.KeyValue) error) error {
 	bucket := tx.Bucket(schema.Key.Name())
 	if bucket == nil {
 		return errors.New("the database has no bucket of keys")
@@ -83,7 +85,7 @@ func forEachObject(tx *bolt.Tx, visit func(*mvccpb.KeyValue) error) error {
 		if mvcc.IsTombstone(revision) {
 			continue
 		}
-		if err := visit(kv); err != nil {
+		if err := visit(revision, kv); err != nil {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 	}

@@ -34,6 +34,13 @@ type Config struct {
 	DirectoryClassMap map[string]DirectoryClass `json:"directoryClassMap,omitempty"`
 	// StorageClassMap lists the classes whose volumes are discovered in a directory.
 	StorageClassMap map[string]DiskClass `json:"storageClassMap,omitempty"`
+	// WaitForMounts makes a pod wait while the disk of its hostPath, local or adopted volume is not
+	// mounted. Otherwise it starts, and the node warns. Default: true, but false on a node that was
+	// created before 0.4.0.
+	WaitForMounts *bool `json:"waitForMounts,omitempty"`
+	// Confine keeps pods from writing outside the root directory and the pools, as suits a copy of
+	// another node. It cannot be combined with StorageClassMap or AdoptFrom. Default: false.
+	Confine bool `json:"confine,omitempty"`
 	// MaxConcurrentCleanings and CleanBytesPerSecond are as in [settings.Settings].
 	MaxConcurrentCleanings int               `json:"maxConcurrentCleanings,omitempty"`
 	CleanBytesPerSecond    resource.Quantity `json:"cleanBytesPerSecond,omitzero"`
@@ -66,15 +73,9 @@ func (c Config) Default() string {
 // BuiltIn, and links the parent of the default HostDir of each class with a device selector.
 func (c Config) Settings(pool, links string) (*settings.Settings, error) {
 	s := &settings.Settings{
-		StorageClassMap: map[string]settings.Class{}, DirectoryClassMap: map[string]dirpool.Class{},
+		StorageClassMap: map[string]settings.Class{}, DirectoryClassMap: c.DirectoryClasses(pool),
 		MaxConcurrentCleanings: c.MaxConcurrentCleanings, CleanBytesPerSecond: c.CleanBytesPerSecond,
 		UseNodeNameOnly: true, // the Node is recreated, with a new UID, if it is deleted
-	}
-	for name, class := range c.directoryClasses() {
-		if name == BuiltIn {
-			class.HostDir = cmp.Or(class.HostDir, pool)
-		}
-		s.DirectoryClassMap[name] = class.Class
 	}
 	for name, class := range c.StorageClassMap {
 		if class.DeviceSelector != nil {
@@ -83,10 +84,21 @@ func (c Config) Settings(pool, links string) (*settings.Settings, error) {
 		class.MountDir = cmp.Or(class.MountDir, class.HostDir)
 		s.StorageClassMap[name] = class.Class
 	}
-	if err := errors.Join(s.Complete(), c.checkStorageClasses()); err != nil {
+	if err := errors.Join(s.Complete(), c.checkStorageClasses(), c.checkConfine()); err != nil {
 		return nil, fmt.Errorf("disks: %w", err)
 	}
 	return s, nil
+}
+
+func (c Config) checkConfine() error {
+	usesHost := len(c.StorageClassMap) > 0
+	for _, class := range c.DirectoryClassMap {
+		usesHost = usesHost || class.AdoptFrom != ""
+	}
+	if c.Confine && usesHost {
+		return errors.New("confine: pods could use neither the disks of storageClassMap nor the directories of adoptFrom: remove those, or confine")
+	}
+	return nil
 }
 
 func (c Config) checkStorageClasses() error {
@@ -111,31 +123,37 @@ func (c Config) directoryClasses() map[string]DirectoryClass {
 	return all
 }
 
-// Pools returns every directory that may hold directory volumes, sorted. pool is as for Settings,
-// and is always included because BuiltIn may have used it earlier.
-func (c Config) Pools(pool string) []dirpool.Pool {
-	pools := []dirpool.Pool{dirpool.Pool(pool)}
-	for _, class := range c.DirectoryClassMap {
-		if class.HostDir != "" {
-			pools = append(pools, class.Pool())
+// DirectoryClasses returns the directory classes with their defaults, by name. pool is as for Settings.
+func (c Config) DirectoryClasses(pool string) map[string]dirpool.Class {
+	classes := map[string]dirpool.Class{}
+	for name, class := range c.directoryClasses() {
+		if name == BuiltIn {
+			class.HostDir = cmp.Or(class.HostDir, pool)
 		}
+		classes[name] = class.Class
 	}
-	slices.Sort(pools)
-	return slices.Compact(pools)
+	return classes
 }
 
-// ClassAt returns the first directory class whose hostDir is dir. pool is as for Settings.
-func (c Config) ClassAt(dir, pool string) (name string, _ dirpool.Class, _ error) {
-	classes := c.directoryClasses()
-	var known []string
-	for _, name := range slices.Sorted(maps.Keys(classes)) {
-		class := classes[name].Class
-		if class.HostDir = filepath.Clean(cmp.Or(class.HostDir, pool)); class.HostDir == dir {
-			return name, class, nil
-		}
-		known = append(known, class.HostDir)
+// Confined returns the settings of a copy of the node, which shares no storage with its original: it
+// has no disk classes, and all its directory classes use pool.
+func (c Config) Confined(pool string) Config {
+	if _, isDisk := c.StorageClassMap[c.Default()]; isDisk {
+		c.DefaultClass = nil
 	}
-	return "", dirpool.Class{}, fmt.Errorf("%q is not the hostDir of a directory class: want one of %q", dir, known)
+	c.StorageClassMap = nil
+	c.Confine = true
+	c.DirectoryClassMap = maps.Clone(c.DirectoryClassMap)
+	for name, class := range c.DirectoryClassMap {
+		class.HostDir = pool
+		class.MountDir = ""
+		class.AdoptFrom = ""
+		if class.Quota == dirpool.QuotaRequired {
+			class.Quota = dirpool.QuotaAuto
+		}
+		c.DirectoryClassMap[name] = class
+	}
+	return c
 }
 
 // StorageClasses returns a StorageClass for each class and each alias, sorted by name.

@@ -12,7 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/clientcmd"
 	helpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -23,17 +22,9 @@ const (
 	bindPollInterval = 200 * time.Millisecond
 )
 
-// Bind gives a claim of the running node its volume, which it would otherwise get only with its
-// first pod. A missing claim is created from spec, unless that is nil.
-func (n *Node) Bind(ctx context.Context, claimKey string, spec *corev1.PersistentVolumeClaimSpec) error {
-	config, err := clientcmd.BuildConfigFromFlags("", n.Instance.Kubeconfig())
-	if err != nil {
-		return fmt.Errorf("read the administrator's kubeconfig: %w", err)
-	}
-	client, err := kubernetes.NewForConfig(config)
-	if err != nil {
-		return err
-	}
+// Bind gives a claim of the running node with that name its volume, which it would otherwise get only
+// with its first pod. A missing claim is created from spec, unless that is nil.
+func (s *Session) Bind(ctx context.Context, client kubernetes.Interface, nodeName, claimKey string, spec *corev1.PersistentVolumeClaimSpec) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, bindTimeout, errors.New(`the claim gets no volume: see "holdfast status"`))
 	defer cancel()
 	namespace, name, _ := strings.Cut(claimKey, "/")
@@ -43,7 +34,7 @@ func (n *Node) Bind(ctx context.Context, claimKey string, spec *corev1.Persisten
 		if spec == nil {
 			return errNoClaim
 		}
-		n.Progress.Step(claimKey + ": creating the claim")
+		s.progress.Step(claimKey + ": creating the claim")
 		claim, err = claims.Create(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: *spec}, metav1.CreateOptions{})
 	}
 	switch {
@@ -54,8 +45,8 @@ func (n *Node) Bind(ctx context.Context, claimKey string, spec *corev1.Persisten
 	case claim.Spec.VolumeName != "":
 		return nil
 	}
-	n.Progress.Step(claimKey + ": waiting for its volume")
-	if err := n.requestVolume(ctx, client, claim); err != nil {
+	s.progress.Step(claimKey + ": waiting for its volume")
+	if err := requestVolume(ctx, client, nodeName, claim); err != nil {
 		return err
 	}
 	for retry.Sleep(ctx, bindPollInterval) {
@@ -68,9 +59,9 @@ func (n *Node) Bind(ctx context.Context, claimKey string, spec *corev1.Persisten
 
 // requestVolume does what a scheduler does for the first pod of a claim: it reserves a matching
 // volume or, if there is none, selects the node for the provisioner.
-func (n *Node) requestVolume(ctx context.Context, client kubernetes.Interface, claim *corev1.PersistentVolumeClaim) error {
+func requestVolume(ctx context.Context, client kubernetes.Interface, nodeName string, claim *corev1.PersistentVolumeClaim) error {
 	core := client.CoreV1()
-	node, err := core.Nodes().Get(ctx, n.Config.NodeName, metav1.GetOptions{})
+	node, err := core.Nodes().Get(ctx, nodeName, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,6 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
-	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
 const (
@@ -29,44 +28,54 @@ const (
 	deviceChunk = 1 << 20
 )
 
-// withFilesystem calls use with the top directory of the volume at path. The filesystem of a device
-// is mounted outside the directory tree, so the mount ends with this process however that ends. A
-// blank device is formatted if format is set, and otherwise appears empty.
-func withFilesystem(ctx context.Context, v *Volume, path string, format bool, use func(dir string) error) error {
+// A filesystem is the open top directory of a volume.
+type filesystem struct {
+	dir   string
+	mount *os.File // nil unless the volume is a device
+}
+
+func (f filesystem) close() {
+	if f.mount != nil {
+		f.mount.Close()
+	}
+}
+
+// openFilesystem opens the volume at path. The filesystem of a device is mounted outside the directory
+// tree, so the mount ends with this process however that ends. A blank device is formatted if format
+// is set, and otherwise appears empty.
+func openFilesystem(ctx context.Context, v *Volume, path string, format bool) (filesystem, error) {
 	if !isDevice(path) {
-		return use(path)
+		return filesystem{dir: path}, nil
 	}
 	device, err := blockdev.Open(path)
 	if err != nil {
-		return err
+		return filesystem{}, err
 	}
 	content, err := device.Scan()
 	if err := errors.Join(err, device.Close()); err != nil {
-		return err
+		return filesystem{}, err
 	}
 	fsType := content.Filesystem()
 	switch {
 	case content.Blank() && format:
-		if fsType = "ext4"; v.pv.Spec.Local != nil {
-			fsType = cmp.Or(ptr.Deref(v.pv.Spec.Local.FSType, ""), fsType)
-		}
+		fsType = cmp.Or(ptr.Deref(v.pv.Spec.Local.FSType, ""), "ext4")
 		if out, err := exec.CommandContext(ctx, "mkfs."+fsType, path).CombinedOutput(); err != nil {
-			return fmt.Errorf("format %s: %w: %s", path, err, bytes.TrimSpace(out))
+			return filesystem{}, fmt.Errorf("format %s: %w: %s", path, err, bytes.TrimSpace(out))
 		}
 	case content.Blank():
-		fsType, path = "tmpfs", "none"
+		fsType = "tmpfs"
+		path = "none"
 	case fsType == "":
-		return fmt.Errorf("%s has no filesystem that can be mounted: %s", path, content)
+		return filesystem{}, fmt.Errorf("%s has no filesystem that can be mounted: %s", path, content)
 	}
 	mount, err := mountDetached(path, fsType, false)
 	if errors.Is(err, unix.EBUSY) && !format { // its pods have it mounted read-only
 		mount, err = mountDetached(path, fsType, true)
 	}
 	if err != nil {
-		return fmt.Errorf("mount %s: %w", path, err)
+		return filesystem{}, fmt.Errorf("mount %s: %w", path, err)
 	}
-	defer mount.Close()
-	return use("/proc/self/fd/" + strconv.Itoa(int(mount.Fd())))
+	return filesystem{dir: "/proc/self/fd/" + strconv.Itoa(int(mount.Fd())), mount: mount}, nil
 }
 
 // mountDetached mounts a filesystem, or shares it if it is mounted already, until the result is closed.
@@ -103,47 +112,68 @@ func openDevice(path string, flags int) (device *os.File, size int64, err error)
 	return device, size, nil
 }
 
-func (n *Node) writeDevice(ctx context.Context, v *Volume, path string, w *treetar.Writer, top string) error {
+func (s *Session) readDevice(ctx context.Context, v *Volume, path string, w *Writer, top string) error {
 	device, size, err := openDevice(path, os.O_RDONLY)
 	if err != nil {
 		return err
 	}
 	defer device.Close()
-	n.Progress.Begin(v.Claim, size)
+	s.progress.Begin(v.Claim, size)
 	return w.WriteFile(ctx, &tar.Header{Typeflag: tar.TypeReg, Name: top + "/" + imageName, Mode: 0o600, Size: size, ModTime: time.Now()}, device)
 }
 
-// loadDevice writes an image to a raw device. There is no place to stage it, so a failure leaves
-// the device partly written.
-func (n *Node) loadDevice(ctx context.Context, v *Volume, devicePath string, from treetar.Stream, overwrite bool) error {
-	device, size, err := openDevice(devicePath, os.O_RDWR|os.O_EXCL)
+// checkDevice returns an error unless that many bytes can be written to a raw device. It reports
+// whether they would overwrite data.
+func (s *Session) checkDevice(ctx context.Context, v *Volume, path string, bytes int64, scan bool) (hasData bool, _ error) {
+	device, size, err := openDevice(path, os.O_RDONLY|os.O_EXCL)
+	if err != nil {
+		return false, err
+	}
+	defer device.Close()
+	if bytes > size {
+		return false, fmt.Errorf("the data has %d bytes, and %s only %d: use a larger disk", bytes, path, size)
+	}
+	if !scan {
+		return true, nil
+	}
+	s.progress.Begin(v.Claim+" (checking that it is blank)", bytes)
+	err = s.eachChunk(ctx, io.NewSectionReader(device, 0, bytes), bytes, func(chunk []byte, _ int64) error {
+		if slices.ContainsFunc(chunk, func(b byte) bool { return b != 0 }) {
+			return ErrHasData
+		}
+		return nil
+	})
+	if errors.Is(err, ErrHasData) {
+		return true, nil
+	}
+	return false, err
+}
+
+// writeDevice writes an image to a raw device. There is no place to stage it, so a failure leaves
+// the device partly written. mayOverwrite is false if the device must be checked for data first.
+func (s *Session) writeDevice(ctx context.Context, v *Volume, devicePath string, from Stream, mayOverwrite bool) error {
+	h, err := from.Next()
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	if err != nil || path.Clean(h.Name) != imageName || !h.FileInfo().Mode().IsRegular() {
+		return fmt.Errorf("the claim is a raw device, so the archive must hold only the file %s", imageName)
+	}
+	hasData, err := s.checkDevice(ctx, v, devicePath, h.Size, !mayOverwrite)
+	if err != nil {
+		return err
+	}
+	if hasData && !mayOverwrite {
+		return ErrHasData
+	}
+
+	device, _, err := openDevice(devicePath, os.O_RDWR|os.O_EXCL)
 	if err != nil {
 		return err
 	}
 	defer device.Close()
-	h, err := from.Next()
-	switch {
-	case err != nil && !errors.Is(err, io.EOF):
-		return err
-	case err != nil || path.Clean(h.Name) != imageName || !h.FileInfo().Mode().IsRegular():
-		return fmt.Errorf("the claim is a raw device, so the archive must hold only the file %s", imageName)
-	case h.Size > size:
-		return fmt.Errorf("the data has %d bytes, and %s only %d: use a larger disk", h.Size, devicePath, size)
-	}
-	if !overwrite {
-		n.Progress.Begin(v.Claim+" (checking that it is blank)", h.Size)
-		err := n.eachChunk(ctx, io.NewSectionReader(device, 0, h.Size), h.Size, func(chunk []byte, _ int64) error {
-			if slices.ContainsFunc(chunk, func(b byte) bool { return b != 0 }) {
-				return ErrHasData
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-	}
-	n.Progress.Begin(v.Claim, h.Size)
-	err = n.eachChunk(ctx, from, h.Size, func(chunk []byte, offset int64) error {
+	s.progress.Begin(v.Claim, h.Size)
+	err = s.eachChunk(ctx, from, h.Size, func(chunk []byte, offset int64) error {
 		_, err := device.WriteAt(chunk, offset)
 		return err
 	})
@@ -157,17 +187,20 @@ func (n *Node) loadDevice(ctx context.Context, v *Volume, devicePath string, fro
 }
 
 // eachChunk reads size bytes, and passes them to use piece by piece.
-func (n *Node) eachChunk(ctx context.Context, r io.Reader, size int64, use func(chunk []byte, offset int64) error) error {
+func (s *Session) eachChunk(ctx context.Context, r io.Reader, size int64, use func(chunk []byte, offset int64) error) error {
 	buf := make([]byte, deviceChunk)
 	for offset := int64(0); offset < size; offset += deviceChunk {
 		chunk := buf[:min(deviceChunk, size-offset)]
 		if _, err := io.ReadFull(r, chunk); err != nil {
 			return err
 		}
-		if err := errors.Join(context.Cause(ctx), use(chunk, offset)); err != nil {
+		if err := context.Cause(ctx); err != nil {
 			return err
 		}
-		n.Progress.Add(int64(len(chunk)))
+		if err := use(chunk, offset); err != nil {
+			return err
+		}
+		s.advance(int64(len(chunk)))
 	}
 	return nil
 }

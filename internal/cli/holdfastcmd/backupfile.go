@@ -1,0 +1,169 @@
+package holdfastcmd
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+)
+
+// backupFileFlags are the flags that all commands of "holdfast backup-file" have.
+type backupFileFlags struct {
+	global  *global
+	keyFile string
+}
+
+func (f *backupFileFlags) source(cmd *cobra.Command, name string) (backup.Source, error) {
+	return backupSource(cmd, name, cmp.Or(f.keyFile, backup.KeyFileOf(f.global.rootDir)))
+}
+
+func newBackupFile(g *global) *cobra.Command {
+	f := &backupFileFlags{global: g}
+	cmd := &cobra.Command{
+		Use:   "backup-file",
+		Short: "Verify or list a backup, or extract one file from it",
+		Long: `Reads a backup or a snapshot without restoring it. These commands need no node,
+and change nothing. FILE may be "-", for standard input.`,
+		Example: `  holdfast backup-file verify node.tar.zst
+  holdfast backup-file list node.tar.zst volumes/shop/db
+  holdfast backup-file extract node.tar.zst manifests/web.yaml > web.yaml`,
+		Args: cli.NoCommand,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+
+		SuggestionsMinimumDistance: 2,
+	}
+	cmd.PersistentFlags().StringVar(&f.keyFile, "encryption-key-file", "", `key file of an encrypted backup (default the node's, or "<root-dir>/encryption.key")`)
+	cmd.AddCommand(newBackupFileVerify(f), newBackupFileList(f), newBackupFileExtract(f))
+	return cmd
+}
+
+func newBackupFileVerify(f *backupFileFlags) *cobra.Command {
+	var format cli.Format
+	cmd := &cobra.Command{
+		Use:   "verify FILE",
+		Short: "Check the checksums of a backup, and show what it holds and omits",
+		Long: `Reads the whole backup and checks its checksums. It then shows the claims whose
+data it holds, and all that it omits. -o json prints the backup's index.`,
+		Example: "  holdfast backup-file verify node.tar.zst\n  ssh far cat node.tar.zst | holdfast backup-file verify -",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			source, err := f.source(cmd, args[0])
+			if err != nil {
+				return err
+			}
+			progress := newMeter(cmd.ErrOrStderr())
+			index, err := backup.Verify(cmd.Context(), source, progress)
+			progress.endLine()
+			if err != nil {
+				return err
+			}
+			if done, err := format.Data(cmd.OutOrStdout(), index); done {
+				return err
+			}
+			return printIndex(cmd.OutOrStdout(), index, format)
+		},
+	}
+	cmd.Flags().VarP(&format, "output", "o", "output format")
+	return cmd
+}
+
+func printIndex(w io.Writer, index backup.Index, format cli.Format) error {
+	fmt.Fprintf(cli.Escape(w), "The backup is intact: node %s, as of %s, written by Holdfast %s.\n",
+		index.Node, index.Created.Local().Format(time.DateTime), index.Holdfast)
+	if len(index.Volumes) > 0 {
+		headers := []string{"claim", "kind", "size", "files", "path"}
+		if format != cli.Wide {
+			headers = headers[:4]
+		}
+		grid := cli.NewGrid(w, headers...)
+		for _, v := range index.Volumes {
+			cells := []any{v.Claim, string(v.Kind), cli.Size(uint64(v.Usage.Space)), v.Usage.Files, v.Path}
+			grid.Row(cells[:len(headers)]...)
+		}
+		if err := grid.Flush(); err != nil {
+			return err
+		}
+	}
+	for _, omission := range index.Omitted {
+		fmt.Fprintln(w, "Not in the backup: "+cli.Visible(omission.String()))
+	}
+	return nil
+}
+
+func newBackupFileList(f *backupFileFlags) *cobra.Command {
+	var format cli.Format
+	cmd := &cobra.Command{
+		Use:   "list FILE [DIR]",
+		Short: "List the files in a backup",
+		Long: `Lists the files in a backup, or those in its directory DIR. The files of a claim
+are in volumes/NAMESPACE/CLAIM. -o wide adds modes, sizes and times.`,
+		Example: "  holdfast backup-file list node.tar.zst\n  holdfast backup-file list -o wide node.tar.zst volumes/shop/db",
+		Args:    cobra.RangeArgs(1, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			source, err := f.source(cmd, args[0])
+			if err != nil {
+				return err
+			}
+			var dir string
+			if len(args) == 2 {
+				dir = args[1]
+			}
+			return listBackup(cmd, source, dir, format)
+		},
+	}
+	cmd.Flags().VarP(&format, "output", "o", "output format")
+	return cmd
+}
+
+// listBackup prints each line as it is read, because a backup may have millions of files.
+func listBackup(cmd *cobra.Command, source backup.Source, dir string, format cli.Format) error {
+	out := bufio.NewWriter(cmd.OutOrStdout())
+	var files []backup.File
+	err := backup.List(cmd.Context(), source, dir, func(file backup.File) (err error) {
+		switch format {
+		case cli.Table:
+			_, err = fmt.Fprintln(out, cli.Visible(file.Name))
+		case cli.Wide:
+			name := file.Name
+			if file.Link != "" {
+				name += " -> " + file.Link
+			}
+			_, err = fmt.Fprintf(out, "%s %12d %s %s\n", file.Mode, file.Size, file.Modified.Local().Format(time.DateTime), cli.Visible(name))
+		default:
+			files = append(files, file)
+		}
+		return err
+	})
+	if err == nil {
+		_, err = format.Data(out, files)
+	}
+	return errors.Join(err, out.Flush())
+}
+
+func newBackupFileExtract(f *backupFileFlags) *cobra.Command {
+	return &cobra.Command{
+		Use:   "extract FILE PATH",
+		Short: "Write one file of a backup to standard output",
+		Long: `Writes the content of the file PATH, as "list" shows it, to standard output. The
+rest of the backup is read too, and the exit code is 0 only if it is intact.`,
+		Example: "  holdfast backup-file extract node.tar.zst volumes/shop/db/orders.sqlite > orders.sqlite",
+		Args:    cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if isTerminalFile(cmd.OutOrStdout()) {
+				return errors.New("standard output is a terminal: redirect it to a file or a pipe")
+			}
+			source, err := f.source(cmd, args[0])
+			if err != nil {
+				return err
+			}
+			return backup.ExtractFile(cmd.Context(), source, args[1], cmd.OutOrStdout())
+		},
+	}
+}

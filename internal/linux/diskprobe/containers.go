@@ -1,0 +1,156 @@
+package diskprobe
+
+import (
+	"context"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+)
+
+// A Container is a process with a root directory of its own that has a directory mounted.
+type Container struct {
+	PID string
+	// Pod is the UID of its pod, or "" if it is in none.
+	Pod string
+	// Point is where it has the directory mounted, or a part or a parent of it.
+	Point string
+
+	cgroups string // the content of /proc/PID/cgroup
+}
+
+// InCgroup reports whether the container is below a cgroup of that name, under either cgroup driver.
+func (c Container) InCgroup(name string) bool {
+	slice := strings.ReplaceAll(name, "-", "_") + ".slice"
+	return strings.Contains(c.cgroups, "/"+name+"/") || strings.Contains(c.cgroups, "/"+slice+"/")
+}
+
+// Writers returns the containers on this host that can write to the directory at path. They are found
+// by what they have mounted, whichever claim, node or engine they belong to. A container that has only
+// one of the relative paths except mounted, or a part of one, is not returned.
+//
+// A mount of a parent directory counts only in a pod, because sandboxed programs have many. A mount of
+// the host's whole root directory does not count, nor do the mounts that come with it.
+func (inv *Inventory) Writers(ctx context.Context, path string, except []string) ([]Container, error) {
+	v := inv.newView()
+	return withTimeout(ctx, &inv.calls, "writers of "+path, func() ([]Container, error) {
+		dir, err := v.locate(path, false)
+		if err != nil {
+			return nil, err
+		}
+		root, err := url.PathUnescape(dir.Identity.Root)
+		if err != nil {
+			return nil, err
+		}
+		own, err := v.mounts()
+		if err != nil {
+			return nil, err
+		}
+		return findWriters(region{location{dir.Identity.Superblock, root}, except}, own), nil
+	}, nil)
+}
+
+// A region is a directory without some relative paths inside it.
+type region struct {
+	location
+	except []string
+}
+
+func (r region) contains(path string) bool {
+	for _, excepted := range r.except {
+		if contains(filepath.Join(r.path, excepted), path) {
+			return false
+		}
+	}
+	return contains(r.path, path)
+}
+
+func findWriters(dir region, own *mountTable) (found []Container) {
+	ownRoot, err := os.Stat("/")
+	if err != nil {
+		return nil
+	}
+	seen := map[string]bool{"": true}
+	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is well-formed
+	for _, process := range processes {
+		namespace, _ := os.Readlink(process + "/ns/mnt")
+		if seen[namespace] {
+			continue
+		}
+		root, err := os.Stat(process + "/root")
+		if err != nil || os.SameFile(root, ownRoot) {
+			continue // the process has exited, or is no container
+		}
+		table, err := readMounts(process + "/mountinfo")
+		if err != nil {
+			continue
+		}
+		seen[namespace] = true
+
+		cgroups, _ := os.ReadFile(process + "/cgroup")
+		pod := podOfCgroup(string(cgroups))
+		if m := writableMount(dir, table, own, pod != ""); m != nil {
+			found = append(found, Container{PID: filepath.Base(process), Pod: pod, Point: m.point, cgroups: string(cgroups)})
+		}
+	}
+	return found
+}
+
+// writableMount returns a mount of a container through which it can write to dir, or nil. own is the
+// table of the host.
+func writableMount(dir region, container, own *mountTable, countParents bool) *mount {
+	for _, m := range container.bySuperblock[dir.superblock] {
+		isPart := dir.contains(m.root)
+		isParent := countParents && contains(m.root, dir.path)
+		if !isPart && !isParent {
+			continue
+		}
+		volume := volumeOf(m, own)
+		isRootFilesystem := volume.parent == nil
+		if !isRootFilesystem && !volume.readOnly && !showsSameDirectory(volume, own.byPoint["/"]) {
+			return m
+		}
+	}
+	return nil
+}
+
+// volumeOf returns the mount that a container was given on purpose, and with which it got m. A
+// recursive bind mount brings copies of the mounts below its source, and leaves them writable.
+func volumeOf(m *mount, own *mountTable) *mount {
+	const deepestNesting = 64 // a table that changed while it was read can have a cycle
+	for range deepestNesting {
+		if m.parent == nil || !own.hasMountAt(m.superblock, m.location()) {
+			break
+		}
+		m = m.parent
+	}
+	return m
+}
+
+func (t *mountTable) hasMountAt(superblock uint64, covered location) bool {
+	for _, m := range t.bySuperblock[superblock] {
+		if m.location() == covered {
+			return true
+		}
+	}
+	return false
+}
+
+func showsSameDirectory(a, b *mount) bool {
+	return b != nil && a.superblock == b.superblock && a.root == b.root
+}
+
+// podCgroup matches the name of a pod's cgroup. The systemd driver writes "_" for "-", and the UID of
+// a static pod has neither.
+var podCgroup = regexp.MustCompile(`[/-]pod([0-9a-f][0-9a-f_-]{30,34}[0-9a-f])\b`)
+
+// podOfCgroup returns the UID of the innermost pod in the content of /proc/PID/cgroup, or "".
+func podOfCgroup(cgroups string) string {
+	for line := range strings.Lines(cgroups) {
+		if matches := podCgroup.FindAllStringSubmatch(line, -1); matches != nil {
+			return strings.ReplaceAll(matches[len(matches)-1][1], "_", "-")
+		}
+	}
+	return ""
+}

@@ -1,0 +1,64 @@
+package treetar
+
+import (
+	"context"
+
+	"golang.org/x/sys/unix"
+)
+
+// blockSize is the unit in which most filesystems allocate space.
+const blockSize = 4096
+
+// A Usage estimates what a copy of a tree occupies.
+type Usage struct {
+	Space int64 `json:"space,omitempty"` // bytes, in whole blocks
+	Files int64 `json:"files,omitempty"` // of all types
+}
+
+// Add counts a file with that many bytes of content. A directory counts as one block.
+func (u *Usage) Add(bytes int64, isDir bool) {
+	if isDir {
+		bytes = blockSize
+	}
+	u.Space += (bytes + blockSize - 1) / blockSize * blockSize
+	u.Files++
+}
+
+// A Survey describes a tree.
+type Survey struct {
+	Usage
+	// Bytes estimates the content of its regular files, without holes.
+	Bytes int64
+	// Subvolumes indicates that it has btrfs subvolumes below its top, which a snapshot would omit.
+	Subvolumes bool
+	// Mounts are the mount points inside it, relative to its top. Their content is not part of it.
+	Mounts []string
+}
+
+// Measure surveys a tree, which may be in use.
+func Measure(ctx context.Context, tree Tree) (Survey, error) {
+	var s Survey
+	var top *entry
+	visit := func(e *entry) error {
+		if top == nil {
+			top = e
+		}
+		var bytes int64
+		if e.kind() == unix.S_IFREG {
+			allocated := min(e.stat.Size, e.stat.Blocks*512)
+			bytes = int64(allocated / uint64(max(e.stat.Nlink, 1)))
+		}
+		isDir := e.kind() == unix.S_IFDIR
+		s.Bytes += bytes
+		s.Add(bytes, isDir)
+
+		// A subvolume has a device number of its own, but is no mount.
+		if isDir && e.stat.Mnt_id == top.stat.Mnt_id && e.inode().device != top.inode().device {
+			s.Subvolumes = true
+		}
+		return nil
+	}
+	visitMount := func(path string) { s.Mounts = append(s.Mounts, path) }
+	err := walker{visit: visit, visitMount: visitMount, inUse: true}.walk(ctx, tree)
+	return s, err
+}

@@ -1,0 +1,152 @@
+// Package claimdata is the only way to read, replace, rename or release the data of a standalone
+// node's claims, whether the node is running or stopped. The import test enforces that.
+//
+// Every operation passes the same checks:
+//
+//	locate.go     the record names the claim as its owner, and no swap is unfinished
+//	mounts.go     the data is really there: its disk is mounted
+//	neighbors.go  what else is inside the volume, and who else uses its directory
+//	exported.go   whether a cluster may be using it
+//
+// The operations are:
+//
+//	mountcheck.go  the kubelet mounts a volume
+//	read.go        a backup or an export reads a volume, as of one instant
+//	plan.go        a restore or an import checks all its volumes, and changes nothing
+//	replace.go     it writes the new data beside the old, swaps them, and retains the old in the trash
+//	pools.go       an operator takes a directory over, moves a pool, or uninstalls the node
+//	unbind.go      an operator deletes a PersistentVolume that has no data
+//
+// A Gate is safe for concurrent use. A Session, through which a command reads and replaces data, is
+// not. The package starts no goroutines.
+package claimdata
+
+import (
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
+)
+
+// Config describes a node's storage. All paths are absolute.
+type Config struct {
+	// Owner identifies the node to its pools. Its Root is the node's root directory, and its StateDir
+	// also holds the records of mounts.
+	Owner dirpool.Node
+	// Classes are the directory classes, by name. DefaultClass is the one for a volume whose own class
+	// no longer exists.
+	Classes      map[string]dirpool.Class
+	DefaultClass string
+	// DefaultPool may hold volumes even if no class uses it any longer.
+	DefaultPool dirpool.Pool
+	// PodsDir is the kubelet's directory of pods.
+	PodsDir string
+	// ExportedFile lists the PersistentVolumes that were exported to a cluster.
+	ExportedFile string
+	// SnapshotDir holds the node's snapshots.
+	SnapshotDir string
+	// OtherNodes has the root directories of the other nodes on this host, by ID.
+	OtherNodes map[string]string
+	// ConfineDir, if set, takes the place of the host's root directory for the volumes that are in no
+	// pool, so that the node writes nothing outside its own root directory.
+	ConfineDir string
+	// WaitForDisks makes a pod wait while the disk of its volume is not mounted. Otherwise that is
+	// only a warning.
+	WaitForDisks bool
+	// EvictionThreshold is as in [ondemand.Config].
+	EvictionThreshold func(size int64) int64
+}
+
+// A Gate guards the data of one node's claims.
+type Gate struct {
+	cfg Config
+
+	mu      sync.Mutex             // guards the field below
+	missing map[string]missingDisk // what CheckMount has last found, by claim
+}
+
+// New returns a Gate. It does no I/O.
+func New(cfg Config) *Gate { return &Gate{cfg: cfg, missing: map[string]missingDisk{}} }
+
+// pools returns every directory that may hold directory volumes, sorted.
+func (g *Gate) pools() []dirpool.Pool {
+	pools := []dirpool.Pool{g.cfg.DefaultPool}
+	for _, class := range g.cfg.Classes {
+		pools = append(pools, class.Pool())
+	}
+	slices.Sort(pools)
+	return slices.Compact(pools)
+}
+
+// class returns the directory class that serves a StorageClass, or else the default one.
+func (g *Gate) class(storageClass string) dirpool.Class {
+	for name, class := range g.cfg.Classes {
+		if name == storageClass || slices.Contains(class.Aliases, storageClass) {
+			return class
+		}
+	}
+	return g.cfg.Classes[g.cfg.DefaultClass]
+}
+
+// classOfPool returns the name of the first class whose pool is dir, or "".
+func (g *Gate) classOfPool(dir string) string {
+	for _, name := range slices.Sorted(maps.Keys(g.cfg.Classes)) {
+		if g.cfg.Classes[name].Pool() == dirpool.Pool(filepath.Clean(dir)) {
+			return name
+		}
+	}
+	return ""
+}
+
+// trashPeriod returns how long the replaced data of a claim of that StorageClass is retained.
+func (g *Gate) trashPeriod(storageClass string) time.Duration {
+	if period := g.class(storageClass).TrashPeriod; period != nil {
+		return period.Duration
+	}
+	return ondemand.DefaultTrashPeriod
+}
+
+func (g *Gate) tenancy() lifecycle.Node {
+	return lifecycle.Node{Standalone: true, ID: g.cfg.Owner.ID, New: g.cfg.Owner.New}
+}
+
+// Confine returns the path that the node uses in place of a path of the host.
+func (g *Gate) Confine(path string) string {
+	if g.cfg.ConfineDir == "" || within(path, g.cfg.Owner.Root) {
+		return path
+	}
+	for _, pool := range g.pools() {
+		if within(path, string(pool)) {
+			return path
+		}
+	}
+	return filepath.Join(g.cfg.ConfineDir, path)
+}
+
+// within reports whether path is dir or is below it, by their text.
+func within(path, dir string) bool {
+	_, ok := below(path, dir)
+	return ok
+}
+
+// below returns path relative to dir, if it is within dir.
+func below(path, dir string) (relative string, ok bool) {
+	relative, err := filepath.Rel(dir, path)
+	return relative, err == nil && filepath.IsLocal(relative)
+}
+
+// realPath resolves the symlinks in the part of an absolute path that exists.
+func realPath(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	if parent := filepath.Dir(path); parent != path {
+		return filepath.Join(realPath(parent), filepath.Base(path))
+	}
+	return path
+}

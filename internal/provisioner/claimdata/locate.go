@@ -1,0 +1,170 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
+)
+
+// errLost is matched by the error for a volume whose directory is gone, although the place where it
+// belongs is there. Such a volume cannot be read, but it can be filled again.
+var errLost = errors.New("the data is missing")
+
+// A place is where the data of a volume is.
+type place struct {
+	// path is its directory or device, without symlinks.
+	path string
+
+	// These fields are set for a Directory.
+	pool   dirpool.Pool
+	record dirpool.Record
+}
+
+// locate returns the place of a volume, after checking that the data there is the claim's own. It
+// changes no data. With errLost, the path is where the data belongs.
+func (s *Session) locate(ctx context.Context, v *Volume) (place, error) {
+	if v.pv != nil && v.pv.Annotations[wellknown.VolumeCondition] == wellknown.VolumeStale {
+		return place{}, fmt.Errorf(`PersistentVolume %s is held, because its data may be another claim's: see "holdfast status"`, v.pv.Name)
+	}
+	switch v.Kind {
+	case Directory:
+		return s.locateDirectory(v)
+	case Path:
+		return s.locatePath(v)
+	case Disk, Block:
+		return s.locateDisk(ctx, v)
+	default:
+		return place{}, fmt.Errorf("volumes of the kind %q are unknown to this version of Holdfast", v.Kind)
+	}
+}
+
+func (s *Session) locateDirectory(v *Volume) (place, error) {
+	name := v.dirName()
+	if !dirpool.ValidName(name) {
+		return place{}, fmt.Errorf("%s is not the path of a directory volume", v.Path)
+	}
+	pool := s.poolOf(v)
+	if err := s.checkPool(pool); err != nil {
+		return place{}, err
+	}
+	if err := pool.FinishSwaps(); err != nil {
+		return place{}, err
+	}
+	if !pool.Has(name) {
+		err := fmt.Errorf("%w: no pool of this node has the volume %s: mount its disk, or restore or import its data", errLost, name)
+		return place{path: realPath(pool.Path(name)), pool: pool}, err
+	}
+
+	record, err := pool.Record(name)
+	if err != nil {
+		return place{}, err
+	}
+	if v.pv != nil {
+		if stale := ondemand.CheckPV(s.tenancy(), v.pv, v.claim, name, record); stale != nil {
+			return place{}, fmt.Errorf("PersistentVolume %s %w", v.pv.Name, stale)
+		}
+	}
+	path, err := s.attach(pool, name)
+	return place{path: path, pool: pool, record: record}, err
+}
+
+// checkPool returns an error unless the node may use a pool.
+func (g *Gate) checkPool(pool dirpool.Pool) error {
+	err := g.cfg.Owner.Check(pool)
+	if errors.Is(err, dirpool.ErrHeld) {
+		return fmt.Errorf(`%w; or, if no other node uses it and its present content is what you want, run "holdfast disks takeover %s"`,
+			err, shellword.Quote(string(pool)))
+	}
+	return err
+}
+
+// poolOf returns the pool that has a Directory or, if none does, the one that should. Like the
+// provisioner, it searches all pools if the path names none of a class: the pool may have been moved,
+// or the node restored into another root directory.
+func (g *Gate) poolOf(v *Volume) dirpool.Pool {
+	named, name := dirpool.At(v.Path)
+	if g.IsPool(string(named)) {
+		return named
+	}
+	for _, pool := range g.pools() {
+		if g.IsPool(string(pool)) && pool.Has(name) {
+			return pool
+		}
+	}
+	if pool := g.cfg.DefaultPool; pool.Has(name) && g.cfg.Owner.Check(pool) == nil {
+		return pool
+	}
+	return g.class(v.storageClass()).Pool()
+}
+
+// attach returns the directory with the data of a volume in a pool.
+func (s *Session) attach(pool dirpool.Pool, name string) (string, error) {
+	if !pool.Attached(name) {
+		if err := pool.Attach(name); err != nil {
+			return "", err
+		}
+		s.attached = append(s.attached, poolVolume{pool, name})
+	}
+	return filepath.EvalSymlinks(pool.Path(name))
+}
+
+func (s *Session) locatePath(v *Volume) (place, error) {
+	path := s.Confine(v.Path)
+	found := place{path: realPath(path)}
+	// A directory that was adopted has no record by which a copy of the node could be recognized.
+	if v.pv != nil && ondemand.Adopted(v.pv) {
+		if stale := s.tenancy().CheckOrigin(v.pv); stale != nil {
+			return found, fmt.Errorf("PersistentVolume %s %w", v.pv.Name, stale)
+		}
+	}
+	if err := s.checkDisk(path); err != nil {
+		return found, err
+	}
+	_, err := os.Stat(found.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return found, fmt.Errorf("%w: %s does not exist: mount its disk, or restore or import its data", errLost, path)
+	}
+	return found, err
+}
+
+func (s *Session) locateDisk(ctx context.Context, v *Volume) (place, error) {
+	if s.cfg.ConfineDir != "" {
+		return place{}, fmt.Errorf("%s is outside the root directory, to which disks.confine restricts this node", v.Path)
+	}
+	if err := checkIdentity(ctx, v); err != nil {
+		return place{}, err
+	}
+	path, err := filepath.EvalSymlinks(v.Path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return place{}, fmt.Errorf("%s does not exist: attach or mount its disk", v.Path)
+	}
+	return place{path: path}, err
+}
+
+// checkIdentity applies the kubelet's rule for mounting a disk: it must not be provably another one.
+func checkIdentity(ctx context.Context, v *Volume) error {
+	want, err := diskprobe.ParseIdentity(v.pv.Annotations[diskprobe.Annotation])
+	if err != nil || v.pv.Annotations["holdfast.dev/skip-identity-check"] == "true" {
+		return nil //nolint:nilerr // a PersistentVolume that a user created has no identity
+	}
+	found := diskprobe.New().Inspect(ctx, v.Path)
+	if found.Err != nil {
+		return fmt.Errorf("%s: %w", v.Path, found.Err)
+	}
+	// The identity of a disk in memory changes with every boot.
+	bothVolatile := want.Volatile && found.Identity.Volatile
+	if want.Compare(found.Identity) == diskprobe.Different && !bothVolatile {
+		return fmt.Errorf("PersistentVolume %s was created for %s, but %s is %s: put the volume back",
+			v.pv.Name, want.Describe(), v.Path, found.Identity.Describe())
+	}
+	return nil
+}

@@ -1,0 +1,128 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// A missingDisk is the finding that the disk of a claim is not mounted.
+type missingDisk struct {
+	*MissingDiskError
+	since time.Time
+	// resolved is the path of the volume without symlinks, and point the mount that it was on.
+	resolved, point string
+}
+
+// CheckMount returns an error if no pod may use a local or hostPath PersistentVolume now. It completes
+// an interrupted replacement of the volume's data. The provisioner's own CheckMount compares the
+// PersistentVolume with the record.
+func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) error {
+	v, err := describe(claim, pv)
+	if err != nil {
+		return err
+	}
+	if v.Kind == Path {
+		if err := g.checkDiskForPod(v); err != nil {
+			return err
+		}
+	}
+	if v.Kind == Directory {
+		if pool := g.poolOf(v); g.cfg.Owner.Check(pool) == nil {
+			if err := pool.FinishSwaps(); err != nil {
+				return err
+			}
+		}
+	}
+
+	dir := g.dirOf(v)
+	if err := g.checkNotInCluster(ctx, v, dir); err != nil {
+		return err
+	}
+	if isDevice(dir) {
+		return g.recoverDevice(ctx, v, dir)
+	}
+	return g.recoverTree(v, dir)
+}
+
+// checkDiskForPod records the disk of a volume, or that it is missing.
+func (g *Gate) checkDiskForPod(v *Volume) error {
+	path := g.Confine(v.Path)
+	missing, isMissing := errors.AsType[*MissingDiskError](g.checkDisk(path))
+	if !isMissing {
+		g.setMissing(v.Claim, nil)
+		// Neither a full disk nor a damaged record may keep a pod from its data.
+		_ = g.acceptDisk(path)
+		return nil
+	}
+	found := missingDisk{MissingDiskError: missing, since: time.Now(), resolved: realPath(path)}
+	found.point, _ = mountPointOf(found.resolved) // checkDisk has just read the table
+	g.setMissing(v.Claim, &found)
+	if g.cfg.WaitForDisks {
+		return missing
+	}
+	return nil
+}
+
+func (g *Gate) setMissing(claim string, found *missingDisk) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if found == nil {
+		delete(g.missing, claim)
+		return
+	}
+	if earlier, ok := g.missing[claim]; ok {
+		found.since = earlier.since
+	}
+	g.missing[claim] = *found
+}
+
+// Problems returns the missing disks of the claims for which isUsed returns true. It touches no
+// volume, so a filesystem that hangs does not block it.
+func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
+	g.mu.Lock()
+	missing := maps.Clone(g.missing)
+	g.mu.Unlock()
+
+	var problems []health.Problem
+	for _, claim := range slices.Sorted(maps.Keys(missing)) {
+		found := missing[claim]
+		if !isUsed(claim) || g.hasChanged(found) {
+			g.setMissing(claim, nil) // the next attempt to mount the volume checks it again
+			continue
+		}
+		namespace, name, _ := strings.Cut(claim, "/")
+		problem := health.Problem{
+			Code:     health.VolumeDiskMissing,
+			Severity: health.Error,
+			Object:   health.Object{Kind: "PersistentVolumeClaim", Namespace: namespace, Name: name},
+			Message:  found.cause(),
+			Hint:     found.remedy(),
+			Since:    found.since,
+		}
+		if !g.cfg.WaitForDisks {
+			problem.Severity = health.Warning
+			problem.Message += ", and its pods were started without their data"
+			problem.Hint += "; then delete the pods. With disks.waitForMounts: true they would have waited"
+		}
+		problems = append(problems, problem)
+	}
+	return problems
+}
+
+// hasChanged reports whether a disk was mounted or a directory taken over since a finding.
+func (g *Gate) hasChanged(found missingDisk) bool {
+	recorded, err := g.readMount(found.Path)
+	if err != nil || recorded != found.Mount {
+		return true
+	}
+	point, err := mountPointOf(found.resolved)
+	return err == nil && point != found.point
+}

@@ -1,0 +1,320 @@
+package claimdata
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+)
+
+// mountVersion is the format of a Mount.
+const mountVersion = 1
+
+// A Mount records that a directory is on a mount of its own. Without that record, the bare mount
+// point of a disk that is not mounted would look like a volume whose files were deleted.
+type Mount struct {
+	Version int    `json:"version"`
+	Path    string `json:"path"`  // as it is configured
+	Point   string `json:"point"` // of the mount
+	// Filesystem is from [diskprobe.FilesystemName]. It is empty for a destination of backups, which
+	// may be any disk.
+	Filesystem string `json:"filesystem,omitempty"`
+}
+
+// A MissingDiskError is returned for a directory that is not on the disk where it was last seen.
+type MissingDiskError struct {
+	Mount
+	// Replaced indicates that another filesystem is in the disk's place, and has no data.
+	Replaced bool
+}
+
+func (e *MissingDiskError) cause() string {
+	if e.Replaced {
+		return fmt.Sprintf("%s is empty, and is not on the disk that had its data (%s, mounted at %s)", e.Path, e.Filesystem, e.Point)
+	}
+	return fmt.Sprintf("the disk of %s is not mounted at %s", e.Path, e.Point)
+}
+
+func (e *MissingDiskError) remedy() string {
+	return fmt.Sprintf(`mount the disk; or, if it is lost or the data has moved, accept the directory as it is with "holdfast disks takeover %s"`,
+		shellword.Quote(e.Path))
+}
+
+func (e *MissingDiskError) Error() string { return e.cause() + ": " + e.remedy() }
+
+// Is matches errLost if a new disk is there to be filled.
+func (e *MissingDiskError) Is(target error) bool { return e.Replaced && target == errLost }
+
+// A sighting is what a directory is on now.
+type sighting struct {
+	resolved   string // its path without symlinks
+	point      string
+	filesystem string
+	hasData    bool
+}
+
+// check returns an error if a directory, seen as now, does not have the data that was recorded.
+// Data on another filesystem has been moved there, unless the recorded mount would hide it: files
+// below a bare mount point were most likely written while the disk was missing.
+func (m Mount) check(now sighting) *MissingDiskError {
+	if now.filesystem == m.Filesystem && now.point == m.Point {
+		return nil
+	}
+	isBelowBarePoint := within(now.resolved, m.Point) && !within(now.point, m.Point)
+	switch {
+	case isBelowBarePoint:
+		return &MissingDiskError{Mount: m}
+	case now.hasData, now.filesystem == m.Filesystem:
+		return nil
+	default:
+		return &MissingDiskError{Mount: m, Replaced: now.point == m.Point}
+	}
+}
+
+// checkDisk returns a *MissingDiskError if the directory of a volume is not on its disk.
+func (g *Gate) checkDisk(path string) error {
+	recorded, err := g.readMount(path)
+	if err != nil || recorded.Filesystem == "" {
+		return err
+	}
+	now, err := sight(path)
+	if err != nil {
+		return err
+	}
+	if missing := recorded.check(now); missing != nil {
+		return missing
+	}
+	return nil
+}
+
+func sight(path string) (sighting, error) {
+	now := sighting{resolved: realPath(path)}
+	var err error
+	// This comes before the mount table is read, because it triggers an automount.
+	if now.filesystem, err = diskprobe.FilesystemName(directoryOf(now.resolved)); err != nil {
+		return now, err
+	}
+	if now.point, err = mountPointOf(now.resolved); err != nil {
+		return now, err
+	}
+	empty, err := treetar.IsEmpty(treetar.Tree{Dir: now.resolved})
+	now.hasData = !empty && !errors.Is(err, fs.ErrNotExist)
+	return now, nil
+}
+
+// directoryOf returns path, or its parent if path is another kind of file.
+func directoryOf(path string) string {
+	if info, err := os.Stat(path); err == nil && !info.IsDir() {
+		return filepath.Dir(path)
+	}
+	return path
+}
+
+// mountPointOf returns the mount point of the filesystem that has a path without symlinks. It reads
+// only the mount table, so a filesystem that hangs does not block it.
+func mountPointOf(path string) (string, error) {
+	mounts, err := diskprobe.Mounts()
+	if err != nil {
+		return "", fmt.Errorf("read the mount table: %w", err)
+	}
+	point := "/"
+	for _, m := range mounts {
+		// An automount point is there even while its disk is not.
+		if m.FSType != "autofs" && within(path, m.Mountpoint) && len(m.Mountpoint) > len(point) {
+			point = m.Mountpoint
+		}
+	}
+	return point, nil
+}
+
+// ownMount returns the mount point of a path without symlinks, or "" if the node could not run
+// without that mount.
+func (g *Gate) ownMount(path string) (string, error) {
+	point, err := mountPointOf(path)
+	if err != nil || within(realPath(g.cfg.Owner.Root), point) {
+		return "", err
+	}
+	return point, nil
+}
+
+// acceptDisk records what the directory of a volume is on now. It writes only what has changed.
+func (g *Gate) acceptDisk(path string) error {
+	now, err := sight(path)
+	if err != nil {
+		return err
+	}
+	point, err := g.ownMount(now.resolved)
+	if err != nil {
+		return err
+	}
+	if point == "" {
+		return g.removeMount(path)
+	}
+	return g.writeMount(Mount{Path: path, Point: point, Filesystem: now.filesystem})
+}
+
+// CheckDestination returns a *MissingDiskError if backups must not be written to dir, because a disk
+// that the node knows should be mounted above it. Otherwise it records the disk of dir.
+func (g *Gate) CheckDestination(dir string) error {
+	now, err := sight(dir)
+	if err != nil {
+		return err
+	}
+	records, err := g.readMounts()
+	if err != nil {
+		return err
+	}
+	for _, m := range records {
+		if m.Filesystem == "" && within(now.resolved, m.Point) && !within(now.point, m.Point) {
+			return &MissingDiskError{Mount: Mount{Path: dir, Point: m.Point}}
+		}
+	}
+	point, err := g.ownMount(now.resolved)
+	if err != nil || point == "" {
+		return err
+	}
+	// A full disk must not prevent a backup to another one. The next backup tries again.
+	_ = g.writeMount(Mount{Path: point, Point: point})
+	return nil
+}
+
+// acceptDirectory is the takeover of a directory that is no pool. It reports whether a record
+// concerned the directory.
+func (g *Gate) acceptDirectory(dir string) (known bool, _ error) {
+	records, err := g.readMounts()
+	if err != nil {
+		return false, err
+	}
+	for _, m := range records {
+		if m.Filesystem == "" && within(realPath(dir), m.Point) {
+			known = true
+			if err := os.Remove(g.mountFile(m)); err != nil {
+				return known, err
+			}
+		}
+	}
+	// The file is checked directly, so that a damaged record can be replaced.
+	if _, err := os.Lstat(g.mountFile(volumeMount(dir))); err != nil {
+		return known, nil //nolint:nilerr // there is no record
+	}
+	return true, g.acceptDisk(dir)
+}
+
+// Mounts returns the records of the volumes that are on mounts of their own, for a backup.
+func (g *Gate) Mounts() ([]Mount, error) {
+	records, err := g.readMounts()
+	var ofVolumes []Mount
+	for _, m := range records {
+		if m.Filesystem != "" {
+			ofVolumes = append(ofVolumes, m)
+		}
+	}
+	return ofVolumes, err
+}
+
+// AddMounts adds the records of a backup, so that a volume which is not restored waits for its disk.
+// The node's own records are newer, and are left unchanged.
+func (g *Gate) AddMounts(records []Mount) error {
+	for _, m := range records {
+		if _, err := os.Lstat(g.mountFile(m)); err == nil || g.Confine(m.Path) != m.Path {
+			continue
+		}
+		if err := g.writeMount(m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (g *Gate) mountsDir() string { return filepath.Join(g.cfg.Owner.StateDir, "mounts") }
+
+// volumeMount returns a record that has the file of the volume at path.
+func volumeMount(path string) Mount { return Mount{Path: path, Filesystem: "unknown"} }
+
+// mountFile returns the file of a record. Each has its own, because the agent and a command may
+// write at the same time.
+func (g *Gate) mountFile(m Mount) string {
+	kind := "volume"
+	if m.Filesystem == "" {
+		kind = "destination"
+	}
+	sum := sha256.Sum256([]byte(m.Path))
+	return filepath.Join(g.mountsDir(), fmt.Sprintf("%s-%x.json", kind, sum[:8]))
+}
+
+// readMount returns the record of the volume at path, or the zero value if there is none.
+func (g *Gate) readMount(path string) (Mount, error) {
+	m, err := readMountFile(g.mountFile(volumeMount(path)))
+	if errors.Is(err, fs.ErrNotExist) {
+		return Mount{}, nil
+	}
+	if err != nil {
+		return Mount{}, fmt.Errorf(`%w: check that the disk is mounted, and run "holdfast disks takeover %s"`, err, shellword.Quote(path))
+	}
+	return m, nil
+}
+
+// readMounts returns all records that can be read.
+func (g *Gate) readMounts() ([]Mount, error) {
+	entries, err := os.ReadDir(g.mountsDir())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	var records []Mount
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), ".") {
+			continue // the temporary file of a write
+		}
+		// The check of its own volume reports a damaged record.
+		if m, err := readMountFile(filepath.Join(g.mountsDir(), e.Name())); err == nil {
+			records = append(records, m)
+		}
+	}
+	return records, nil
+}
+
+func readMountFile(file string) (Mount, error) {
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return Mount{}, err
+	}
+	var m Mount
+	if err := json.Unmarshal(data, &m); err != nil {
+		return Mount{}, fmt.Errorf("%s is damaged: %w", file, err)
+	}
+	if m.Version != mountVersion {
+		return Mount{}, fmt.Errorf("%s has format version %d, and this release reads %d", file, m.Version, mountVersion)
+	}
+	return m, nil
+}
+
+func (g *Gate) writeMount(m Mount) error {
+	m.Version = mountVersion
+	if present, err := readMountFile(g.mountFile(m)); err == nil && present == m {
+		return nil
+	}
+	data, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(g.mountsDir(), 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Write(g.mountFile(m), append(data, '\n'), 0o600)
+}
+
+func (g *Gate) removeMount(path string) error {
+	if err := os.Remove(g.mountFile(volumeMount(path))); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,125 @@
+package claimdata
+
+import (
+	"errors"
+	"os"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+func TestMountCheck(t *testing.T) {
+	recorded := Mount{Path: "/srv/data", Point: "/mnt/disk", Filesystem: "ext4 1"}
+	const there, missing, replaced = "there", "missing", "replaced"
+	for name, test := range map[string]struct {
+		now  sighting
+		want string
+	}{
+		"the disk is mounted":              {sighting{"/mnt/disk/data", "/mnt/disk", "ext4 1", true}, there},
+		"the application has emptied it":   {sighting{"/mnt/disk/data", "/mnt/disk", "ext4 1", false}, there},
+		"the disk is not mounted":          {sighting{"/mnt/disk/data", "/", "ext4 0", false}, missing},
+		"a pod wrote to its mount point":   {sighting{"/mnt/disk/data", "/", "ext4 0", true}, missing},
+		"the link to it dangles":           {sighting{"/srv/data", "/", "ext4 0", false}, missing},
+		"a blank disk has its place":       {sighting{"/mnt/disk/data", "/mnt/disk", "xfs 2", false}, replaced},
+		"the data was copied to that disk": {sighting{"/mnt/disk/data", "/mnt/disk", "xfs 2", true}, there},
+		"the link leads to another disk":   {sighting{"/mnt/big/data", "/mnt/big", "xfs 2", true}, there},
+		"it has a disk to itself now":      {sighting{"/mnt/disk/data", "/mnt/disk/data", "xfs 2", true}, there},
+	} {
+		got := there
+		if err := recorded.check(test.now); err != nil && err.Replaced {
+			got = replaced
+		} else if err != nil {
+			got = missing
+		}
+		if got != test.want {
+			t.Errorf("%s: the data is %s, want %s", name, got, test.want)
+		}
+	}
+}
+
+func isMissingDisk(err error) bool {
+	_, ok := errors.AsType[*MissingDiskError](err)
+	return ok
+}
+
+func allUsed(string) bool { return true }
+
+// unmountedVolume returns a volume that a pod has used on a disk which is gone.
+func unmountedVolume(t *testing.T) (*testNode, *Volume) {
+	t.Helper()
+	testenv.Need(t, "root")
+	n := newTestNode(t)
+	disktest.Tmpfs(t, n.path("disk"))
+	v := n.hostPath("db", "disk/db", oldFiles())
+	must(t, n.checkMount(New(n.cfg), v))
+	disktest.Unmount(t, n.path("disk"))
+	must(t, os.Mkdir(v.Path, 0o755)) // as DirectoryOrCreate does
+	return n, v
+}
+
+func TestMissingDisk(t *testing.T) {
+	n, v := unmountedVolume(t)
+	gate := New(n.cfg)
+	if err := n.checkMount(gate, v); !isMissingDisk(err) {
+		t.Errorf("a pod: got %v", err)
+	}
+	if _, _, err := n.read(v, SessionConfig{}); !isMissingDisk(err) {
+		t.Errorf("a backup: got %v", err)
+	}
+	if err := n.restore(archiveOf(v), Overwrite, v); !isMissingDisk(err) {
+		t.Errorf("a restore: got %v", err)
+	}
+	if got := gate.Problems(allUsed); len(got) != 1 || got[0].Code != health.VolumeDiskMissing || !got[0].IsError() {
+		t.Errorf("got the problems %v", got)
+	}
+
+	must(t, New(n.cfg).Takeover(v.Path))
+	if got := gate.Problems(allUsed); len(got) > 0 {
+		t.Errorf("after the takeover: got %v", got)
+	}
+	must(t, n.checkMount(gate, v))
+	wantError(t, gate.Takeover(n.path("mistyped")), "is not the hostDir")
+}
+
+func TestUpgradedNodeOnlyWarnsOfMissingDisk(t *testing.T) {
+	n, v := unmountedVolume(t)
+	n.cfg.WaitForDisks = false
+	gate := New(n.cfg)
+	must(t, n.checkMount(gate, v))
+	if got := gate.Problems(allUsed); len(got) != 1 || got[0].IsError() {
+		t.Errorf("got %v, want a warning", got)
+	}
+	if _, _, err := n.read(v, SessionConfig{}); !isMissingDisk(err) {
+		t.Errorf("a backup after the pod has started: got %v", err)
+	}
+	if got := gate.Problems(func(string) bool { return false }); len(got) > 0 {
+		t.Errorf("without a pod: got %v", got)
+	}
+}
+
+func TestRestoredNodeWaitsForDisk(t *testing.T) {
+	n, v := unmountedVolume(t)
+	records, err := New(n.cfg).Mounts()
+	must(t, err)
+	must(t, os.RemoveAll(n.cfg.Owner.StateDir))
+	must(t, New(n.cfg).AddMounts(records))
+	if err := n.checkMount(New(n.cfg), v); !isMissingDisk(err) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestMissingDestination(t *testing.T) {
+	testenv.Need(t, "root")
+	n := newTestNode(t)
+	gate, dir := New(n.cfg), n.path("usb/snapshots")
+	disktest.Tmpfs(t, n.path("usb"))
+	must(t, gate.CheckDestination(dir))
+	disktest.Unmount(t, n.path("usb"))
+	if err := gate.CheckDestination(dir); !isMissingDisk(err) {
+		t.Errorf("got %v", err)
+	}
+	must(t, gate.Takeover(dir))
+	must(t, gate.CheckDestination(dir))
+}

@@ -1,0 +1,169 @@
+package claimdata
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+)
+
+// An enclave is something inside a volume that is not the claim's data. A backup omits it, and a
+// restore leaves it unchanged.
+type enclave struct {
+	path string // relative to the top of the volume, which is "."
+	what string // completes "it is"
+	// claim is set if the enclave is the directory of another claim. A backup does not omit that.
+	claim string
+}
+
+// enclaves returns the directories of nodes, and the backups, that are inside dir or are dir.
+func (g *Gate) enclaves(dir string, backups []string) (found []enclave) {
+	add := func(path, what string) {
+		relative, inside := below(realPath(path), dir)
+		isKnown := slices.ContainsFunc(found, func(e enclave) bool { return within(relative, e.path) })
+		if path != "" && inside && !isKnown {
+			found = append(found, enclave{path: relative, what: what})
+		}
+	}
+	add(g.cfg.Owner.Root, "the node's root directory")
+	for _, id := range slices.Sorted(maps.Keys(g.cfg.OtherNodes)) {
+		add(g.cfg.OtherNodes[id], "the root directory of another node")
+	}
+	for _, pool := range g.pools() {
+		add(string(pool), "a pool of directory volumes")
+	}
+	add(g.cfg.SnapshotDir, "the directory of the node's snapshots")
+	for _, file := range backups {
+		add(file, "a backup")
+	}
+	return found
+}
+
+const anotherMount = "another mount"
+
+// mountsIn returns the mount points below dir.
+func mountsIn(dir string) (found []enclave, _ error) {
+	mounts, err := diskprobe.Mounts()
+	if err != nil {
+		return nil, fmt.Errorf("read the mount table: %w", err)
+	}
+	for _, m := range mounts {
+		relative, inside := below(m.Mountpoint, dir)
+		mount := enclave{path: relative, what: anotherMount}
+		if inside && relative != "." && !slices.Contains(found, mount) {
+			found = append(found, mount)
+		}
+	}
+	return found, nil
+}
+
+// outermost drops the enclaves that are inside others. Of equal ones it retains the first.
+func outermost(all []enclave) (outer []enclave) {
+	for i, e := range all {
+		covered := false
+		for j, other := range all {
+			isEarlierTwin := other.path == e.path && j < i
+			isParent := other.path != e.path && within(e.path, other.path)
+			covered = covered || isEarlierTwin || isParent
+		}
+		if !covered {
+			outer = append(outer, e)
+		}
+	}
+	return outer
+}
+
+// treeOf returns the tree at dir without its enclaves.
+func treeOf(dir string, enclaves []enclave) treetar.Tree {
+	tree := treetar.Tree{Dir: dir}
+	for _, e := range enclaves {
+		tree.Foreign = append(tree.Foreign, e.path)
+	}
+	return tree
+}
+
+// A neighbor is another claim whose directory overlaps that of a volume.
+type neighbor struct {
+	claim string
+	dir   string // without symlinks
+}
+
+// neighbors returns the other claims whose directories are dir, inside it or above it. A directory
+// that is reached through a bind mount is not recognized here, but its pods are found by writers.
+func (s *Session) neighbors(v *Volume, dir string) (found []neighbor) {
+	for _, other := range s.volumes {
+		if other.Claim == v.Claim {
+			continue
+		}
+		// Volumes in pools never overlap each other, and most nodes have no others.
+		if other.Kind == Directory && v.Kind == Directory {
+			continue
+		}
+		n := neighbor{other.Claim, s.dirOf(other)}
+		overlaps := within(n.dir, dir) || within(dir, n.dir)
+		if overlaps && !slices.Contains(found, n) {
+			found = append(found, n)
+		}
+	}
+	return found
+}
+
+// dirOf returns the directory or device of a volume, without symlinks and without any check.
+func (g *Gate) dirOf(v *Volume) string {
+	if v.Kind == Directory {
+		return realPath(g.poolOf(v).Path(v.dirName()))
+	}
+	return realPath(g.Confine(v.Path))
+}
+
+// A writer is a container that can write to a volume.
+type writer struct {
+	diskprobe.Container
+	// own indicates that it is in a pod of this node.
+	own bool
+}
+
+func (w writer) String() string {
+	switch {
+	case w.own:
+		return fmt.Sprintf("the pod with the UID %s, which has it mounted at %s", w.Pod, w.Point)
+	case w.Pod != "":
+		return fmt.Sprintf("a pod of another node or cluster on this host (process %s has it mounted at %s)", w.PID, w.Point)
+	default:
+		return fmt.Sprintf("a container on this host (process %s has it mounted at %s)", w.PID, w.Point)
+	}
+}
+
+// writers returns the containers on this host that can write to dir, other than only below the
+// relative paths except.
+func (g *Gate) writers(ctx context.Context, dir string, except []string) ([]writer, error) {
+	containers, err := diskprobe.New().Writers(ctx, dir, except)
+	if err != nil {
+		return nil, fmt.Errorf("find the users of %s: %w", dir, err)
+	}
+	writers := make([]writer, len(containers))
+	for i, c := range containers {
+		writers[i] = writer{Container: c, own: g.hasPod(c.Pod)}
+		// A copy of the node has pods with the same UIDs, which only their cgroups tell apart.
+		for id := range g.cfg.OtherNodes {
+			if c.InCgroup("holdfast-" + id) {
+				writers[i].own = false
+			}
+		}
+	}
+	return writers, nil
+}
+
+// hasPod reports whether the node's kubelet has set up the pod with that UID.
+func (g *Gate) hasPod(uid string) bool {
+	if uid == "" {
+		return false
+	}
+	_, err := os.Lstat(filepath.Join(g.cfg.PodsDir, uid))
+	return err == nil
+}

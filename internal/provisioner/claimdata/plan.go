@@ -1,0 +1,427 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+)
+
+// ErrHasData is returned instead of replacing data without being asked to.
+var ErrHasData = errors.New("the claim has data: give --overwrite to replace it")
+
+// A Conflict says what happens to a claim that has data.
+type Conflict int
+
+// The ways to resolve a conflict.
+const (
+	Reject    Conflict = iota // change nothing at all
+	Overwrite                 // replace the data
+	Keep                      // leave the data, and fill the other claims
+)
+
+// A Target is a volume that is to get new data.
+type Target struct {
+	// Volume is from Objects, or from the index of a backup whose store is being restored.
+	Volume *Volume
+	// Need is what the new data occupies. It is zero for a stream of unknown size, and an empty one then
+	// does not replace data.
+	Need Usage
+}
+
+// An Action is what a Plan does with a volume.
+type Action int
+
+// The actions.
+const (
+	Fill    Action = iota // it gets the new data, and has no other
+	Replace               // it gets the new data in place of its present data
+	Leave                 // it retains its present data
+	Share                 // it gets the new data along with another claim, whose directory it shares
+	Defer                 // it is a disk, which only the running node can assign to the claim
+)
+
+// A Change is the part of a Plan that concerns one volume.
+type Change struct {
+	Target
+	Action Action
+	// Notes are what the operator should know beforehand, in sentences that follow the claim's name.
+	Notes []string
+
+	at        place
+	lost      bool // nothing is at that place
+	successor *poolEntry
+	enclaves  []enclave
+	neighbors []neighbor
+	// build indicates that the new data goes into a new volume in the pool, of that size and quota.
+	// Otherwise it goes into a stage inside the directory.
+	build bool
+	size  int64
+	quota dirpool.Quota
+	// trash is the pool in whose trash the present data is retained, or "" if it is erased.
+	trash dirpool.Pool
+
+	staged *staged // from Write until the commit
+}
+
+func (c *Change) notef(format string, args ...any) {
+	c.Notes = append(c.Notes, fmt.Sprintf(format, args...))
+}
+
+// writes reports whether the volume takes data from the stream.
+func (c *Change) writes() bool { return c.Action == Fill || c.Action == Replace }
+
+// A Plan says how volumes get new data. It exists only if all of them can.
+type Plan struct {
+	Changes []*Change
+	// Early indicates that a volume is changed before the end of the stream is read, so the caller must
+	// have verified the stream.
+	Early bool
+
+	session  *Session
+	conflict Conflict
+	// sequential indicates that there is no room for the old and the new data of all volumes at once.
+	sequential bool
+}
+
+// A RefusedError names the claims that cannot get their data. Nothing was changed.
+type RefusedError struct {
+	Claims []string
+	Causes []error // one for each claim
+}
+
+func (e *RefusedError) Error() string {
+	lines := make([]string, len(e.Claims))
+	for i, claim := range e.Claims {
+		lines[i] = fmt.Sprintf("claim %s: %v", claim, e.Causes[i])
+	}
+	return strings.Join(lines, "\n")
+}
+
+// Unwrap returns the causes.
+func (e *RefusedError) Unwrap() []error { return e.Causes }
+
+func (e *RefusedError) add(claim string, cause error) {
+	e.Claims = append(e.Claims, claim)
+	e.Causes = append(e.Causes, cause)
+}
+
+// A HasDataError names the claims whose data a Plan would have to replace. Nothing was changed.
+type HasDataError struct{ Claims []string }
+
+func (e *HasDataError) Error() string {
+	return "these claims have data on this host: " + strings.Join(e.Claims, ", ")
+}
+
+// Is matches ErrHasData.
+func (*HasDataError) Is(target error) bool { return target == ErrHasData }
+
+// PlanOptions modify the checks of a Plan.
+type PlanOptions struct {
+	Conflict Conflict
+	// IgnoreOwnPods is for a caller that has the node stopped before it applies the plan.
+	IgnoreOwnPods bool
+}
+
+// Plan checks that all targets can get their data, in that order, and changes no data. The error is a
+// *RefusedError or a *HasDataError, unless the pools cannot be read.
+func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOptions) (*Plan, error) {
+	p := &Plan{session: s, conflict: options.Conflict}
+	// A pool that cannot be read matters only to its own volumes, whose checks report it.
+	entries, _ := s.entries()
+	refused := &RefusedError{}
+	for _, target := range targets {
+		c := &Change{Target: target}
+		if err := p.place(ctx, c, entries); err != nil {
+			refused.add(c.Volume.Claim, err)
+			continue
+		}
+		p.Changes = append(p.Changes, c)
+	}
+	p.findShared()
+	for _, c := range p.Changes {
+		if err := p.decide(ctx, c, options); err != nil {
+			refused.add(c.Volume.Claim, err)
+		}
+	}
+	if len(refused.Claims) > 0 {
+		return nil, refused
+	}
+
+	if left := p.Claims(Leave); len(left) > 0 && options.Conflict == Reject {
+		return nil, &HasDataError{Claims: left}
+	}
+	if err := p.allotRoom(ctx); err != nil {
+		return nil, err
+	}
+	for _, c := range p.Changes {
+		isRawWrite := c.writes() && c.Volume.Kind == Block
+		p.Early = p.Early || p.sequential || isRawWrite
+	}
+	return p, nil
+}
+
+// TouchesVolumes reports whether the plan replaces or renames any data.
+func (p *Plan) TouchesVolumes() bool {
+	return slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.writes() || c.successor != nil })
+}
+
+// Claims returns the claims with that action.
+func (p *Plan) Claims(action Action) (claims []string) {
+	for _, c := range p.Changes {
+		if c.Action == action {
+			claims = append(claims, c.Volume.Claim)
+		}
+	}
+	return claims
+}
+
+// place finds where the data of a volume goes.
+func (p *Plan) place(ctx context.Context, c *Change, entries []poolEntry) error {
+	s, v := p.session, c.Volume
+	if v.Kind == Disk || v.Kind == Block {
+		if v.fromBackup() {
+			c.Action = Defer
+			return nil
+		}
+		if s.agent == nil {
+			// After a restore, the disk may hold the data of a claim that is newer than the store.
+			return errors.New(`only a running node can confirm that the disk is this claim's: start it with "holdfast up --detach"`)
+		}
+	}
+	if v.Kind == Directory && v.fromBackup() && v.Record == nil {
+		return errors.New("the backup lacks the record of its volume")
+	}
+	if !filepath.IsAbs(v.Path) {
+		return fmt.Errorf("the path %q of its volume is not absolute", v.Path)
+	}
+
+	var err error
+	c.at, err = s.locate(ctx, v)
+	c.lost = errors.Is(err, errLost)
+	if err != nil && !c.lost {
+		return err
+	}
+	if v.Kind == Directory && v.fromBackup() {
+		return p.placeSuccessor(c, entries)
+	}
+	return nil
+}
+
+// placeSuccessor points a change at the directory that its claim has now.
+func (p *Plan) placeSuccessor(c *Change, entries []poolEntry) error {
+	s, v := p.session, c.Volume
+	found, err := s.succession(v, entries)
+	switch {
+	case err != nil:
+		return err
+	case found.obstacle != nil && p.conflict == Keep:
+		return fmt.Errorf("it cannot retain its data: %w: with --overwrite it gets the data of the backup, and that data stays where it is", found.obstacle)
+	case found.obstacle != nil && p.conflict == Reject:
+		c.Action = Leave
+	case found.successor != nil:
+		e := found.successor
+		path, err := s.attach(e.pool, e.name)
+		if err != nil {
+			return err
+		}
+		c.successor = e
+		c.at = place{path: path, pool: e.pool, record: e.Record}
+		c.lost = false
+	}
+	return nil
+}
+
+// findShared marks the volumes whose data comes with that of another.
+func (p *Plan) findShared() {
+	for i, c := range p.Changes {
+		if c.Volume.Kind != Path {
+			continue
+		}
+		for j, other := range p.Changes {
+			if other == c || other.Action != Fill {
+				continue
+			}
+			isEarlierTwin := j < i && other.at.path == c.at.path
+			isItsVolume := other.Volume.Kind == Directory && within(c.at.path, other.at.path)
+			if isEarlierTwin || isItsVolume {
+				c.Action = Share
+				c.notef("it shares the directory of claim %s, and so has whatever data that claim has", other.Volume.Claim)
+				break
+			}
+		}
+	}
+}
+
+// decide chooses the action for a volume whose place is known.
+func (p *Plan) decide(ctx context.Context, c *Change, options PlanOptions) error {
+	if c.Action != Fill {
+		return nil
+	}
+	c.neighbors = p.session.neighbors(c.Volume, c.at.path)
+	if err := p.findEnclaves(c); err != nil {
+		return err
+	}
+	hasData, err := p.hasData(ctx, c)
+	if err != nil {
+		return err
+	}
+	if hasData && options.Conflict != Overwrite {
+		c.Action = Leave
+		return nil
+	}
+	if hasData {
+		c.Action = Replace
+	}
+
+	if err := checkReplaceable(c); err != nil {
+		return err
+	}
+	if err := p.checkUnused(ctx, c, options.IgnoreOwnPods); err != nil {
+		return err
+	}
+	p.addNotes(c)
+	return nil
+}
+
+// findEnclaves finds what a change must leave alone inside its volume.
+func (p *Plan) findEnclaves(c *Change) error {
+	if isDevice(c.at.path) {
+		return nil
+	}
+	s := p.session
+	mounts, err := mountsIn(c.at.path)
+	if err != nil {
+		return err
+	}
+	enclaves := slices.Concat(s.enclaves(c.at.path, s.backups), mounts)
+	for _, n := range c.neighbors {
+		relative, inside := below(n.dir, c.at.path)
+		if inside && relative != "." && p.ownsItsData(n) {
+			enclaves = append(enclaves, enclave{path: relative, what: "the directory of claim " + n.claim, claim: n.claim})
+		}
+	}
+	c.enclaves = outermost(enclaves)
+	return nil
+}
+
+// ownsItsData reports whether the data of a claim inside another's volume does not come with that of
+// the outer claim: it gets its own, or it has some that is not to be replaced.
+func (p *Plan) ownsItsData(n neighbor) bool {
+	for _, c := range p.Changes {
+		if c.Volume.Claim == n.claim && c.at.path == n.dir {
+			return c.Action != Share || p.isShared(c.at.path)
+		}
+	}
+	empty, err := treetar.IsEmpty(treetar.Tree{Dir: n.dir})
+	return err == nil && !empty
+}
+
+// isShared reports whether a directory gets its data as the volume of some claim.
+func (p *Plan) isShared(dir string) bool {
+	return slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.at.path == dir && c.Action != Share })
+}
+
+func (p *Plan) hasData(ctx context.Context, c *Change) (bool, error) {
+	switch {
+	case c.lost:
+		return false, nil
+	case c.Volume.Kind == Block && c.Need.Space == 0:
+		// Without its size, the check must wait until the stream is read.
+		return p.conflict == Overwrite, nil
+	case c.Volume.Kind == Block:
+		return p.session.checkDevice(ctx, c.Volume, c.at.path, c.Need.Space, p.conflict != Overwrite)
+	}
+	filesystem, err := openFilesystem(ctx, c.Volume, c.at.path, false)
+	if err != nil {
+		return false, err
+	}
+	defer filesystem.close()
+	empty, err := treetar.IsEmpty(treeOf(filesystem.dir, c.enclaves))
+	return !empty, err
+}
+
+// checkReplaceable returns an error for a directory whose content is never replaced.
+func checkReplaceable(c *Change) error {
+	v := c.Volume
+	if slices.Contains([]string{"/", "/etc", "/usr", "/var", "/var/lib"}, c.at.path) {
+		return fmt.Errorf(`%s belongs to the host's system: get single files with "holdfast backup-file extract"`, v.Path)
+	}
+	if len(c.enclaves) > 0 && c.enclaves[0].path == "." {
+		return fmt.Errorf("%s is %s", v.Path, c.enclaves[0].what)
+	}
+	passedOn := v.Kind == Directory && v.fromBackup() && !c.lost && c.at.record.Claim != v.Record.Claim
+	if passedOn {
+		return fmt.Errorf("its volume has since been given to claim %s", c.at.record.Claim)
+	}
+	if c.lost && v.Kind == Path {
+		// A link to nowhere most likely leads to a disk that is not mounted.
+		for path := c.at.path; path != "/"; path = filepath.Dir(path) {
+			if info, err := os.Lstat(path); err == nil && info.Mode().Type() == fs.ModeSymlink {
+				return fmt.Errorf("%s is a link to a directory that does not exist: mount its disk, or create that directory", path)
+			}
+		}
+	}
+	return nil
+}
+
+// checkUnused returns an error if a container can write to the data that a change replaces.
+func (p *Plan) checkUnused(ctx context.Context, c *Change, ignoreOwnPods bool) error {
+	if isDevice(c.at.path) {
+		return nil // the hold covers its claim, and the kernel rejects a second exclusive user
+	}
+	// The pods of the claims inside it count, although their directories are left unchanged: those
+	// directories may be reached through the ones that are replaced.
+	var except []string
+	for _, e := range c.enclaves {
+		if e.claim == "" {
+			except = append(except, e.path)
+		}
+	}
+	writers, err := p.session.writers(ctx, c.at.path, except)
+	if err != nil {
+		return err
+	}
+	for _, w := range writers {
+		if !w.own || !ignoreOwnPods {
+			return fmt.Errorf("%s is in use by %s: stop that first", c.Volume.Path, w)
+		}
+	}
+	return nil
+}
+
+// addNotes says what is unusual about a change.
+func (p *Plan) addNotes(c *Change) {
+	v := c.Volume
+	for _, e := range c.enclaves {
+		path := filepath.Join(c.at.path, e.path)
+		isTarget := slices.ContainsFunc(p.Changes, func(other *Change) bool { return other.Volume.Claim == e.claim })
+		if _, err := os.Lstat(path); err == nil && !isTarget {
+			c.notef("%s is %s, and is left unchanged", path, e.what)
+		}
+	}
+	for _, n := range c.neighbors {
+		isTarget := slices.ContainsFunc(p.Changes, func(other *Change) bool { return other.Volume.Claim == n.claim })
+		if within(c.at.path, n.dir) && !isTarget && v.Kind == Path {
+			c.notef("claim %s shares its directory, and sees the new data too", n.claim)
+		}
+	}
+	if c.Action == Replace && p.session.isExported(v, c.at.record) {
+		c.notef("it was exported, so its present data may be a cluster's")
+	}
+
+	if v.Mount == "" || !v.fromBackup() {
+		return
+	}
+	dir := realPath(p.session.diskDir(v, c.at))
+	if point, err := mountPointOf(dir); err == nil && within(dir, v.Mount) && !within(point, v.Mount) {
+		c.notef("it was on a disk that was mounted at %s. Nothing is mounted there, so its data goes to the filesystem of %s", v.Mount, point)
+	}
+}

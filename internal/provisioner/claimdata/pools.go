@@ -1,0 +1,128 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+)
+
+// IsPool reports whether dir is the pool of a directory class.
+func (g *Gate) IsPool(dir string) bool { return g.classOfPool(dir) != "" }
+
+// Takeover lets the node use a directory as it is now, and erases nothing. For a pool, the node must be
+// stopped; its provisioner does the same while it runs.
+func (g *Gate) Takeover(dir string) error {
+	if g.IsPool(dir) {
+		return g.cfg.Owner.Register(dirpool.Pool(dir))
+	}
+	known, err := g.acceptDirectory(dir)
+	if err == nil && !known {
+		return g.errNoPool(dir, ", nor a directory whose disk the node has recorded")
+	}
+	return err
+}
+
+func (g *Gate) errNoPool(dir, more string) error {
+	var known []string
+	for _, class := range g.cfg.Classes {
+		known = append(known, string(class.Pool()))
+	}
+	slices.Sort(known)
+	return fmt.Errorf("%q is not the hostDir of a directory class%s: want one of %q", dir, more, slices.Compact(known))
+}
+
+// MovePool copies the volumes of the stopped node's pool from to the directory to, and returns the name
+// of a class that uses the pool. It calls started before each volume.
+func (g *Gate) MovePool(ctx context.Context, from, to string, started func(volume, claim string)) (class string, _ error) {
+	class = g.classOfPool(from)
+	if class == "" {
+		return "", g.errNoPool(from, "")
+	}
+	if within(realPath(from), realPath(to)) || within(realPath(to), realPath(from)) {
+		return "", fmt.Errorf("%s and %s overlap: choose a directory on the new disk", from, to)
+	}
+	pool := dirpool.Pool(from)
+	if g.cfg.Owner.Check(pool) == nil {
+		if err := sweep(pool); err != nil {
+			return "", err
+		}
+	}
+	err := g.cfg.Owner.Move(ctx, pool, dirpool.Pool(to), g.cfg.Classes[class].Quota, func(name string, v *dirpool.Volume) {
+		started(dirpool.VolumeName(name), v.Claim)
+	})
+	if errors.Is(err, dirpool.ErrMounted) {
+		return "", fmt.Errorf(`%w: stop its pods with "holdfast down"`, err)
+	}
+	return class, err
+}
+
+// DetachImages unmounts the image files of a node whose pods have stopped, so that their disks can be
+// copied or unplugged.
+func (g *Gate) DetachImages() error {
+	var errs []error
+	for _, class := range g.cfg.Classes {
+		if class.Quota == dirpool.QuotaImage { // other pools may be on a filesystem that hangs
+			errs = append(errs, class.Pool().DetachAll())
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// PoolsWithData returns the node's pools that hold volumes or cannot be read.
+func (g *Gate) PoolsWithData() (dirs []string) {
+	for _, pool := range g.pools() {
+		if errors.Is(g.cfg.Owner.Check(pool), dirpool.ErrHeld) {
+			continue
+		}
+		if content, err := pool.Read(); err != nil || len(content.Volumes) > 0 {
+			dirs = append(dirs, string(pool))
+		}
+	}
+	return dirs
+}
+
+// Release frees the pools of a node that is being uninstalled for the next node. It retains the data
+// of claims, and empties the trash. It returns a note for each pool that remains the node's.
+func (g *Gate) Release(ctx context.Context) (notes []string) {
+	for _, pool := range g.pools() {
+		err := g.cfg.Owner.Check(pool)
+		if held, ok := errors.AsType[*dirpool.HeldError](err); ok {
+			notes = append(notes, held.Cause+", and was left unchanged")
+			continue
+		}
+		if err == nil {
+			err = g.release(ctx, pool)
+		}
+		if err != nil {
+			notes = append(notes, fmt.Sprintf(`%s was not released, so the next node needs "holdfast disks takeover" to use it: %v`, pool, err))
+		}
+	}
+	return notes
+}
+
+// release stops at the first error. A pool that is released although its volumes are not marked as
+// kept would let the PersistentVolumes of an old backup erase them.
+func (g *Gate) release(ctx context.Context, pool dirpool.Pool) error {
+	if err := sweep(pool); err != nil {
+		return err
+	}
+	if err := pool.Keep(); err != nil {
+		return err
+	}
+	if err := pool.DetachAll(); err != nil {
+		return err
+	}
+	if err := pool.DiscardEphemeral(); err != nil {
+		return err
+	}
+	if err := pool.Tidy(ctx); err != nil {
+		return err
+	}
+	return g.cfg.Owner.Release(pool)
+}
+
+// VolumeAt returns the name of the PersistentVolume whose directory in a pool is path, or "".
+func VolumeAt(path string) string { return dirpool.VolumeAt(path) }

@@ -1,0 +1,130 @@
+package claimdata
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+func TestSurvivingPool(t *testing.T) {
+	for name, test := range map[string]struct {
+		owner     string
+		isOnHost  bool
+		hasVolume bool
+		inherited bool
+	}{
+		"of the backup's node":        {owner: "former", inherited: true},
+		"of an earlier restore of it": {owner: "between", hasVolume: true, inherited: true},
+		"of an unrelated node":        {owner: "stranger"},
+		"of a node that is here":      {owner: "former", isOnHost: true, hasVolume: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			n.setClass(dirpool.Class{HostDir: n.path("pool")})
+			if test.hasVolume {
+				n.directory("db", oldFiles())
+				must(t, os.RemoveAll(n.cfg.Owner.StateDir))
+			}
+			must(t, dirpool.Node{ID: test.owner}.Register(n.pool()))
+			if test.isOnHost {
+				n.cfg.OtherNodes = map[string]string{test.owner: n.path("other")}
+			}
+			must(t, New(n.cfg).Succeeding("former", n.objects).Inherit())
+			if err := n.cfg.Owner.Check(n.pool()); (err == nil) != test.inherited {
+				t.Errorf("got %v, want the pool inherited: %t", err, test.inherited)
+			}
+		})
+	}
+}
+
+func TestRestoreUndoesNoProtection(t *testing.T) {
+	const retain, erase = corev1.PersistentVolumeReclaimRetain, corev1.PersistentVolumeReclaimDelete
+	for name, test := range map[string]struct {
+		record   dirpool.Record
+		inStore  corev1.PersistentVolumeReclaimPolicy // "" if the store is damaged
+		want     corev1.PersistentVolumeReclaimPolicy
+		exported bool
+	}{
+		"nothing has changed":    {inStore: erase, want: erase},
+		"the store says Retain":  {inStore: retain, want: retain},
+		"the record says Retain": {record: dirpool.Record{Retain: true}, want: retain},
+		"it was exported":        {record: dirpool.Record{Exported: true}, want: retain, exported: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			v := n.directory("db", nil)
+			n.addVolume(v.dirName(), test.record, oldFiles())
+			var present Objects
+			if test.inStore != "" {
+				newer := v.pv.DeepCopy()
+				newer.Spec.PersistentVolumeReclaimPolicy = test.inStore
+				present.Volumes = append(present.Volumes, newer)
+			}
+			changed := New(n.cfg).UpdateRestored(v.pv, "own", present)
+			_, exported := v.pv.Annotations[AnnExported]
+			if got := v.pv.Spec.PersistentVolumeReclaimPolicy; got != test.want || changed != (got == retain) || exported != test.exported {
+				t.Errorf("got %s, changed: %t, exported: %t", got, changed, exported)
+			}
+		})
+	}
+}
+
+func TestRestoredVolumeNamesItsNewNode(t *testing.T) {
+	n := newTestNode(t)
+	pv := n.hostPath("db", "srv", nil).pv
+	pv.Annotations = map[string]string{localpv.AnnNodeID: "former"}
+	if !New(n.cfg).UpdateRestored(pv, "former", Objects{}) || pv.Annotations[localpv.AnnNodeID] != "own" {
+		t.Errorf("got %v", pv.Annotations)
+	}
+}
+
+func TestRelease(t *testing.T) {
+	n := newTestNode(t)
+	v := n.directory("db", oldFiles())
+	n.addVolume("pvc-2_shop_tmp", dirpool.Record{Claim: "shop/tmp", Ephemeral: true}, oldFiles())
+	if notes := New(n.cfg).Release(t.Context()); len(notes) > 0 {
+		t.Fatal(notes)
+	}
+	contents, err := n.pool().Read()
+	must(t, err)
+	if len(contents.Volumes) != 1 || !contents.Volumes[v.dirName()].Kept || n.pool().Owner() != "" {
+		t.Errorf("got %+v of the node %q", contents.Volumes, n.pool().Owner())
+	}
+}
+
+func TestPoolIsNotReleasedUnlessItsVolumesAreKept(t *testing.T) {
+	testenv.Need(t, "root")
+	n := newTestNode(t)
+	dir := filepath.Dir(n.directory("db", oldFiles()).Path)
+	disktest.Bind(t, dir, dir)
+	disktest.Run(t, "mount", "-o", "remount,bind,ro", dir)
+	if notes := New(n.cfg).Release(t.Context()); len(notes) != 1 || n.pool().Owner() != "own" {
+		t.Errorf("got %q, and the pool is of the node %q", notes, n.pool().Owner())
+	}
+}
+
+func TestTrashReserve(t *testing.T) {
+	n := newTestNode(t)
+	smallDisk(t, n.path("disk"), "100m")
+	n.cfg.EvictionThreshold = nil
+	n.setClass(dirpool.Class{HostDir: n.path("disk/volumes")})
+	name := n.directory("db", oldFiles()).dirName()
+	reserves := func() []uint64 {
+		return []uint64{New(n.cfg).TrashReserve(n.path("disk")) >> 20, New(n.cfg).TrashReserve(n.host) >> 20}
+	}
+	if got := reserves(); !slices.Equal(got, []uint64{0, 0}) {
+		t.Errorf("with an empty trash: got %v MiB", got)
+	}
+	must(t, n.pool().Delete(name, name, 0))
+	if got := reserves(); !slices.Equal(got, []uint64{19, 0}) {
+		t.Errorf("got %v MiB, want a reserve on the disk of the trash alone", got)
+	}
+}

@@ -1,0 +1,224 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+)
+
+// ErrNoData is matched by the error for a volume that has nothing which a backup could hold.
+var ErrNoData = errors.New("it has no data of its own")
+
+// Check returns an error unless the data of a volume is there, and is the claim's own.
+func (s *Session) Check(ctx context.Context, v *Volume) error {
+	_, err := s.locate(ctx, v)
+	return err
+}
+
+// Survey checks that a volume can be read, and sets its size and record. It returns what is inside
+// the volume and will not be read.
+func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
+	at, err := s.locate(ctx, v)
+	if err != nil {
+		return nil, err
+	}
+	if isDevice(at.path) && v.Kind != Path {
+		return nil, s.recoverDevice(ctx, v, at.path)
+	}
+	if info, err := os.Stat(at.path); err == nil && !info.IsDir() {
+		return nil, fmt.Errorf("%w: %s is not a directory", ErrNoData, v.Path)
+	}
+	enclaves := s.enclaves(at.path, s.backups)
+	if len(enclaves) > 0 && enclaves[0].path == "." {
+		return nil, fmt.Errorf("%w: %s is %s", ErrNoData, v.Path, enclaves[0].what)
+	}
+	if err := s.recoverTree(v, at.path); err != nil {
+		return nil, err
+	}
+
+	tree := treeOf(at.path, enclaves)
+	survey, err := treetar.Measure(ctx, tree)
+	if err != nil {
+		return nil, err
+	}
+	v.Bytes = survey.Bytes
+	v.Usage = survey.Usage
+	v.subvolumes = survey.Subvolumes
+	v.foreign = tree.Foreign
+	if v.Mount, err = s.ownMount(realPath(s.diskDir(v, at))); err != nil {
+		return nil, err
+	}
+	switch v.Kind {
+	case Directory:
+		v.Record = &at.record
+	case Path:
+		// A full disk must not prevent a backup to another one. The next mount or backup tries again.
+		_ = s.acceptDisk(s.Confine(v.Path))
+	default:
+	}
+
+	for _, mount := range survey.Mounts {
+		enclaves = append(enclaves, enclave{path: mount, what: anotherMount})
+	}
+	var omitted []Omission
+	for _, e := range outermost(enclaves) {
+		path := filepath.Join(at.path, e.path)
+		if _, err := os.Lstat(path); err == nil && !isHidden(e) {
+			omitted = append(omitted, Omission{Claim: v.Claim, Path: path, Reason: "it is " + e.what})
+		}
+	}
+	return omitted, nil
+}
+
+// isHidden reports whether an enclave is a temporary file of the running command.
+func isHidden(e enclave) bool { return strings.HasPrefix(filepath.Base(e.path), ".tmp-") }
+
+// diskDir returns a directory that is on the disk which holds a volume.
+func (s *Session) diskDir(v *Volume, at place) string {
+	if v.Kind == Directory {
+		return string(at.pool) // the data may be in an image file, which is a mount
+	}
+	return at.path
+}
+
+// Read writes the data of a surveyed volume to w, under the name top, as of one instant. It uses the
+// first of these that works:
+//
+//  1. a btrfs snapshot, which pods do not notice;
+//  2. a reflinked copy, for which they are frozen;
+//  3. the volume itself, with the pods frozen until all of it is written.
+//
+// The first two need a place on the volume's filesystem but outside the volume, which only a pool has.
+func (s *Session) Read(ctx context.Context, v *Volume, w *Writer, top string) error {
+	at, err := s.locate(ctx, v)
+	if err != nil {
+		return err
+	}
+	if s.agent != nil && v.Kind == Directory {
+		if done, err := s.readCopy(ctx, v, at, w, top); done || err != nil {
+			return err
+		}
+	}
+	return s.whileFrozen(ctx, v, at, "until it is read", func(ctx context.Context) error {
+		if v.Kind == Block {
+			return s.readDevice(ctx, v, at.path, w, top)
+		}
+		filesystem, err := openFilesystem(ctx, v, at.path, false)
+		if err != nil {
+			return err
+		}
+		defer filesystem.close()
+		s.progress.Begin(v.Claim, v.Bytes)
+		return w.WriteTree(ctx, treetar.Tree{Dir: filesystem.dir, Foreign: v.foreign}, top)
+	})
+}
+
+// readCopy reads a Directory from a snapshot or a reflinked copy, if its filesystem offers one.
+func (s *Session) readCopy(ctx context.Context, v *Volume, at place, w *Writer, top string) (done bool, err error) {
+	scratch, err := s.newScratch(ctx, at.pool)
+	if err != nil {
+		return false, nil //nolint:nilerr // a full disk has no room for it, and can be read nevertheless
+	}
+	defer func() { err = errors.Join(err, scratch.remove()) }()
+	copied, err := s.copyVolume(ctx, v, at, scratch)
+	if err != nil || !copied {
+		return false, err
+	}
+	s.progress.Begin(v.Claim, v.Bytes)
+	return true, w.WriteTree(ctx, treetar.Tree{Dir: scratch.data(), Foreign: v.foreign}, top)
+}
+
+// copyVolume makes a copy of a volume in a scratch directory, if its filesystem can do so without
+// copying data.
+func (s *Session) copyVolume(ctx context.Context, v *Volume, at place, scratch *scratch) (copied bool, _ error) {
+	if !v.subvolumes && scratch.snapshot(at.path) == nil {
+		s.progress.Step(v.Claim + ": reading a btrfs snapshot; its pods keep running")
+		return true, nil
+	}
+	if !scratch.canClone(at.path) {
+		return false, nil
+	}
+	// Without this, the clone would write the dirty pages while the pods are frozen.
+	if err := scratch.flush(); err != nil {
+		return false, err
+	}
+	var errClone error
+	err := s.whileFrozen(ctx, v, at, "for a reflink copy", func(ctx context.Context) error {
+		errClone = os.Mkdir(scratch.data(), 0o700)
+		if errClone == nil {
+			tree := treetar.Tree{Dir: at.path, Foreign: v.foreign}
+			errClone = treetar.Clone(ctx, tree, scratch.data(), func() { s.activity.Add(1) })
+		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return false, err
+	}
+	if errClone != nil { // such as a file with the attribute nodatacow, or a full disk
+		s.progress.Step(fmt.Sprintf("%s: no reflink copy is possible: %v", v.Claim, errClone))
+		return false, filetree.Remove(scratch.data())
+	}
+	return true, nil
+}
+
+// whileFrozen runs use while no pod of the node writes to a volume, through whichever claim, and
+// announces the freeze with its purpose.
+func (s *Session) whileFrozen(ctx context.Context, v *Volume, at place, purpose string, use func(context.Context) error) error {
+	request, err := s.freezeRequest(ctx, v, at)
+	if err != nil {
+		return err
+	}
+	var since time.Time
+	err = s.hold(ctx, request, func(ctx context.Context, frozen []string) error {
+		if len(frozen) == 0 {
+			s.progress.Step(v.Claim + ": reading; no pod of the node uses it")
+		} else {
+			since = time.Now()
+			s.progress.Step(fmt.Sprintf("%s: its pods are frozen %s: %s", v.Claim, purpose, strings.Join(frozen, ", ")))
+		}
+		return use(ctx)
+	})
+	if err == nil && !since.IsZero() {
+		s.progress.Step(fmt.Sprintf("%s: its pods were thawed after %v", v.Claim, time.Since(since).Round(time.Millisecond)))
+	}
+	return err
+}
+
+// freezeRequest returns the hold under which a volume is read, and warns of the writers that no hold
+// can stop.
+func (s *Session) freezeRequest(ctx context.Context, v *Volume, at place) (HoldRequest, error) {
+	r := HoldRequest{Claims: []string{v.Claim}}
+	for _, n := range s.neighbors(v, at.path) {
+		// The pods of a claim that is omitted from this volume write nothing that is read.
+		relative, inside := below(n.dir, at.path)
+		isOmitted := inside && slices.ContainsFunc(v.foreign, func(foreign string) bool { return within(relative, foreign) })
+		if !isOmitted {
+			r.Claims = append(r.Claims, n.claim)
+		}
+	}
+	if isDevice(at.path) {
+		return r, nil
+	}
+	writers, err := s.writers(ctx, at.path, v.foreign)
+	if err != nil {
+		return r, err
+	}
+	for _, w := range writers {
+		if w.own {
+			r.Pods = append(r.Pods, types.UID(w.Pod))
+		} else {
+			s.progress.Step(fmt.Sprintf("Warning: %s may change while it is read, because it is in use by %s", v.Claim, w))
+		}
+	}
+	return r, nil
+}

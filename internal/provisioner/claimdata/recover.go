@@ -1,0 +1,81 @@
+package claimdata
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+)
+
+// recoverTree ends a replacement of the content of a volume that a crash has interrupted, so that the
+// directory dir has all of its old data or all of its new.
+func (g *Gate) recoverTree(v *Volume, dir string) error {
+	if !treetar.HasStage(dir) {
+		return nil
+	}
+	mounts, err := mountsIn(dir)
+	if err != nil {
+		return err
+	}
+	tree := treeOf(dir, append(g.enclaves(dir, nil), mounts...))
+
+	// A failed rescue would leave the old data in the volume, so it is tried only where it can work.
+	at := place{path: dir}
+	if v.Kind == Directory {
+		at.record, _ = g.poolOf(v).Record(v.dirName()) // a damaged record is the provisioner's to report
+	}
+	trash := g.trashFor(v, at)
+	err = treetar.Recover(tree, func(old string) error {
+		if trash == "" || g.trashPeriod(v.storageClass()) == 0 {
+			return nil
+		}
+		return g.rescue(v, trash, old, func(string) {})
+	})
+	if err != nil && !errors.Is(err, treetar.ErrBusy) {
+		return fmt.Errorf("complete an interrupted import or restore: %w", err)
+	}
+	return err
+}
+
+// recoverDevice is recoverTree for a filesystem on a device. That must be mounted to see its stage,
+// which is done only if noteDeviceSwap was called.
+func (g *Gate) recoverDevice(ctx context.Context, v *Volume, path string) error {
+	if _, err := os.Lstat(g.deviceSwapFile(v)); err != nil || v.Kind == Block {
+		return nil //nolint:nilerr // no replacement has begun
+	}
+	filesystem, err := openFilesystem(ctx, v, path, false)
+	if err != nil {
+		return err
+	}
+	defer filesystem.close()
+	if err := g.recoverTree(v, filesystem.dir); err != nil {
+		return err
+	}
+	return g.forgetDeviceSwap(v)
+}
+
+func (g *Gate) deviceSwapFile(v *Volume) string {
+	sum := sha256.Sum256([]byte(v.Path))
+	return filepath.Join(g.cfg.Owner.StateDir, fmt.Sprintf("swapping-%x", sum[:8]))
+}
+
+// noteDeviceSwap records that the content of the filesystem on a device is about to be replaced.
+func (g *Gate) noteDeviceSwap(v *Volume) error {
+	if err := os.MkdirAll(g.cfg.Owner.StateDir, 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Write(g.deviceSwapFile(v), []byte(v.Path+"\n"), 0o600)
+}
+
+func (g *Gate) forgetDeviceSwap(v *Volume) error {
+	if err := os.Remove(g.deviceSwapFile(v)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,477 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+)
+
+// A Source has the new data of the volumes of a Plan.
+type Source interface {
+	// Volume returns the data of a claim. The claims are requested in the order of the targets, but some
+	// are left out.
+	Volume(ctx context.Context, claim string) (Stream, error)
+	// Finish returns an error unless all that was read is intact.
+	Finish(ctx context.Context) error
+}
+
+// staged is the new data of a volume, written but not in place.
+type staged struct {
+	// These fields are set for a new volume in a pool.
+	scratch *scratch
+	record  dirpool.Record
+
+	// These fields are set for a stage inside the directory.
+	filesystem filesystem
+	stage      *treetar.Stage
+}
+
+// Apply gives the volumes their new data. It first writes the data of all beside their old data, and
+// swaps them only once the source has proved intact, unless the plan is Early. After a crash at any
+// point, each volume has all of its old data or all of its new, except a raw device.
+func (p *Plan) Apply(ctx context.Context, source Source) error {
+	var claims []string
+	for _, c := range p.Changes {
+		if !c.writes() {
+			continue
+		}
+		claims = append(claims, c.Volume.Claim)
+		for _, n := range c.neighbors {
+			if !c.isEnclosed(n) {
+				claims = append(claims, n.claim)
+			}
+		}
+	}
+	return p.session.Exclude(ctx, claims, func(ctx context.Context) error {
+		done, err := p.apply(ctx, source)
+		for _, c := range p.Changes {
+			err = errors.Join(err, c.discard())
+		}
+		switch {
+		case err == nil:
+			return nil
+		case len(done) > 0:
+			return fmt.Errorf("%w\nOnly these claims have their new data: %s. Correct the cause and repeat the command", err, strings.Join(done, ", "))
+		default:
+			return err
+		}
+	})
+}
+
+// isEnclosed reports whether a neighbor is in a pool or on a mount that the change leaves alone.
+func (c *Change) isEnclosed(n neighbor) bool {
+	return slices.ContainsFunc(c.enclaves, func(e enclave) bool {
+		return e.claim == "" && within(n.dir, filepath.Join(c.at.path, e.path))
+	})
+}
+
+// apply returns the claims that it has changed.
+func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error) {
+	s := p.session
+	if err := s.Sweep(); err != nil {
+		s.progress.Step("Warning: " + err.Error())
+	}
+	commit := func(c *Change) error {
+		if err := p.commit(context.WithoutCancel(ctx), c); err != nil {
+			return fmt.Errorf("claim %s: %w", c.Volume.Claim, err)
+		}
+		done = append(done, c.Volume.Claim)
+		return nil
+	}
+
+	for _, c := range p.Changes {
+		if !c.writes() {
+			continue
+		}
+		if err := p.write(ctx, c, source); err != nil {
+			return done, fmt.Errorf("claim %s: %w", c.Volume.Claim, err)
+		}
+		if c.Volume.Kind == Block {
+			done = append(done, c.Volume.Claim)
+			continue
+		}
+		if !p.sequential {
+			continue
+		}
+		if err := p.recheck(ctx, c); err != nil {
+			return done, err
+		}
+		if err := commit(c); err != nil {
+			return done, err
+		}
+	}
+	if err := source.Finish(ctx); err != nil {
+		return done, err
+	}
+
+	pending := slices.DeleteFunc(slices.Clone(p.Changes), func(c *Change) bool { return c.staged == nil })
+	for _, c := range pending {
+		if err := p.recheck(ctx, c); err != nil {
+			return done, err
+		}
+	}
+	// From here on the command is not interrupted, so that all claims are of the same instant.
+	for _, c := range pending {
+		if err := commit(c); err != nil {
+			return done, err
+		}
+	}
+	return done, p.connectLeft()
+}
+
+// recheck repeats the checks whose result may have changed while the data was written.
+func (p *Plan) recheck(ctx context.Context, c *Change) error {
+	err := context.Cause(ctx)
+	if err == nil {
+		err = p.checkUnused(ctx, c, false)
+	}
+	if err != nil {
+		return fmt.Errorf("claim %s: %w; the volume is unchanged", c.Volume.Claim, err)
+	}
+	return nil
+}
+
+// connectLeft gives the restored claims the data that they retain.
+func (p *Plan) connectLeft() error {
+	for _, c := range p.Changes {
+		var err error
+		switch {
+		case c.Action != Leave && c.Action != Share:
+		case c.successor != nil:
+			err = p.session.rename(c.Volume, c.successor)
+		case c.Volume.Kind == Path:
+			err = p.session.acceptDisk(p.session.Confine(c.Volume.Path))
+		}
+		if err != nil {
+			return fmt.Errorf("claim %s: %w", c.Volume.Claim, err)
+		}
+	}
+	return nil
+}
+
+// write writes the new data of a volume. Only a raw device is changed by that.
+func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
+	s, v := p.session, c.Volume
+	if err := p.markUnfilled(c); err != nil {
+		return err
+	}
+	from, err := source.Volume(ctx, v.Claim)
+	if err != nil {
+		return err
+	}
+	if v.Kind == Block {
+		isChecked := c.Need.Space > 0
+		return s.writeDevice(ctx, v, c.at.path, from, p.conflict == Overwrite || isChecked)
+	}
+
+	fill := func(dir string) error {
+		s.progress.Begin(v.Claim, c.Need.Space)
+		warnings, err := treetar.Extract(ctx, from, dir, s.advance)
+		if err != nil {
+			return err
+		}
+		for _, warning := range warnings {
+			s.progress.Step(fmt.Sprintf("Warning: %s: %s", v.Claim, warning))
+		}
+		return c.checkNotEmptied(dir)
+	}
+	if c.build {
+		err = p.build(ctx, c, fill)
+	} else {
+		err = p.stage(ctx, c, fill)
+	}
+	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+		err = fmt.Errorf("%w (the new data needs room beside the old: free some space, or expand the claim)", err)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; the volume is unchanged", err)
+	}
+	return nil
+}
+
+// markUnfilled records that an empty Directory is waiting for data, so that the node warns if a pod
+// starts on it because the command failed.
+func (p *Plan) markUnfilled(c *Change) error {
+	isEmptyVolume := c.Volume.Kind == Directory && c.Action == Fill && !c.lost
+	if !isEmptyVolume || c.Volume.fromBackup() {
+		return nil
+	}
+	return updateRecord(c.at.pool, c.Volume.dirName(), func(r *dirpool.Record) { r.Unfilled = true })
+}
+
+func updateRecord(pool dirpool.Pool, name string, change func(*dirpool.Record)) error {
+	record, err := pool.Record(name)
+	if err != nil {
+		return err
+	}
+	change(&record)
+	return pool.Update(name, record)
+}
+
+// checkNotEmptied rejects a stream without files in place of data. That is what tar writes for a
+// directory whose disk is not mounted.
+func (c *Change) checkNotEmptied(dir string) error {
+	if c.Action != Replace || c.Need != (Usage{}) {
+		return nil
+	}
+	empty, err := treetar.IsEmpty(treetar.Tree{Dir: dir})
+	if err == nil && empty {
+		return errors.New("the archive has no files, and the claim has data: to empty the claim, delete it and create it again")
+	}
+	return err
+}
+
+// record returns the record that a Directory has once its data is replaced, but for its limit.
+func (c *Change) record() dirpool.Record {
+	v := c.Volume
+	var record dirpool.Record
+	switch {
+	case v.fromBackup():
+		// The present record may say that the claim was deleted since the backup. The provisioner would
+		// then hold the volume.
+		record = withProtection(*v.Record, c.at.record)
+		record.Bytes = max(record.Bytes, c.at.record.Bytes)
+	case c.lost:
+		record = dirpool.Record{Claim: v.Claim, ClaimUID: v.ClaimUID, PVUID: v.pv.UID, Bytes: v.pv.Spec.Capacity.Storage().Value()}
+	default:
+		record = c.at.record
+	}
+	record.Unfilled = false
+	return record
+}
+
+// build writes a new volume into a scratch directory of the pool.
+func (p *Plan) build(ctx context.Context, c *Change, fill func(dir string) error) error {
+	s := p.session
+	if err := s.cfg.Owner.Register(c.at.pool); err != nil {
+		return err
+	}
+	scratch, err := s.newScratch(ctx, c.at.pool)
+	if err != nil {
+		return err
+	}
+	c.staged = &staged{scratch: scratch}
+
+	record := c.record()
+	former := record.Bytes
+	record.Bytes = c.size
+	record, err = dirpool.Build(scratch.volume(), record, c.quota, fill)
+	if errors.Is(err, dirpool.ErrNoQuota) {
+		// The data matters more than its limit.
+		s.progress.Step(fmt.Sprintf("Warning: %s: nothing will enforce its size: %v", c.Volume.Claim, err))
+		if err := dirpool.Unbuild(scratch.volume()); err != nil {
+			return err
+		}
+		record, err = dirpool.Build(scratch.volume(), record, dirpool.QuotaNever, fill)
+	}
+	if err != nil {
+		return err
+	}
+	if record.Limit == "" {
+		record.Bytes = former
+	}
+	if record.Bytes > former {
+		s.progress.Step(fmt.Sprintf("%s: its volume gets a size of %s instead of %s, which its data needs",
+			c.Volume.Claim, units.Size(record.Bytes), units.Size(former)))
+	}
+	c.staged.record = record
+	return nil
+}
+
+// stage writes the new data into a stage inside the volume.
+func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error) error {
+	if c.lost {
+		if err := os.MkdirAll(c.at.path, 0o755); err != nil {
+			return err
+		}
+	}
+	filesystem, err := openFilesystem(ctx, c.Volume, c.at.path, true)
+	if err != nil {
+		return err
+	}
+	c.staged = &staged{filesystem: filesystem}
+	if err := p.session.recoverTree(c.Volume, filesystem.dir); err != nil {
+		return err
+	}
+	stage, err := treetar.NewStage(treeOf(filesystem.dir, c.enclaves))
+	if err != nil {
+		return err
+	}
+	c.staged.stage = stage
+	if err := fill(stage.Dir()); err != nil {
+		return err
+	}
+
+	for _, e := range c.enclaves {
+		collides, err := stage.Collides(e.path)
+		if err != nil {
+			return err
+		}
+		path := filepath.Join(c.at.path, e.path)
+		switch {
+		case !collides, e.claim != "":
+		case e.what == anotherMount:
+			return fmt.Errorf("the new data has files in %s, which is now another mount: unmount it", path)
+		default:
+			p.session.progress.Step(fmt.Sprintf("Warning: %s: the files for %s are dropped, because it is %s", c.Volume.Claim, path, e.what))
+		}
+	}
+	return stage.Check()
+}
+
+// discard removes what was written for a volume and not committed.
+func (c *Change) discard() error {
+	staged := c.staged
+	if staged == nil {
+		return nil
+	}
+	c.staged = nil
+	defer staged.filesystem.close()
+	switch {
+	case staged.scratch != nil:
+		return staged.scratch.remove()
+	case staged.stage != nil:
+		return staged.stage.Discard()
+	default:
+		return nil
+	}
+}
+
+// commit puts the written data of a volume in its place.
+func (p *Plan) commit(ctx context.Context, c *Change) error {
+	var err error
+	if c.build {
+		err = p.swapVolume(ctx, c)
+	} else {
+		err = p.swapContent(c)
+	}
+	return errors.Join(err, c.discard())
+}
+
+func (p *Plan) swapVolume(ctx context.Context, c *Change) error {
+	s, v, pool := p.session, c.Volume, c.at.pool
+	if c.successor != nil {
+		if err := s.rename(v, c.successor); err != nil {
+			return err
+		}
+	}
+	if !v.fromBackup() && !c.lost {
+		// The provisioner may have updated the record while the data was written.
+		present, err := pool.Record(v.dirName())
+		if err != nil {
+			return err
+		}
+		c.at.record = present
+	}
+	record := withStorage(c.record(), c.staged.record)
+	replaced, err := pool.Swap(v.dirName(), c.staged.scratch.volume(), record, s.trashPeriod(v.storageClass()))
+	if err != nil {
+		return err
+	}
+	// A pod that waits for the volume need not wait for the provisioner to mount its image file.
+	if _, err := s.attach(pool, v.dirName()); err != nil || replaced == "" {
+		return err
+	}
+	if c.trash == "" {
+		return s.erase(ctx, pool, replaced)
+	}
+	s.progress.Step(fmt.Sprintf(`%s: its former data is in the trash; to get it back, run "holdfast disks undelete %s --replace"`, v.Claim, replaced))
+	return nil
+}
+
+// erase deletes a volume that was replaced, so that its space is free for the next claim.
+func (s *Session) erase(ctx context.Context, pool dirpool.Pool, name string) error {
+	s.progress.Step("erasing " + pool.DeletedPath(name))
+	err := pool.Expire(name)
+	if err == nil {
+		err = pool.Purge(ctx, name)
+	}
+	// The provisioner of a running node may have been quicker.
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, filelock.ErrHeld) {
+		return nil
+	}
+	return err
+}
+
+func (p *Plan) swapContent(c *Change) error {
+	s, v := p.session, c.Volume
+	stage := c.staged.stage
+	c.staged.stage = nil // Commit ends it
+
+	isOnDevice := c.staged.filesystem.mount != nil
+	if isOnDevice {
+		if err := s.noteDeviceSwap(v); err != nil {
+			return errors.Join(err, stage.Discard())
+		}
+	}
+	err := stage.Commit(func(old string) error {
+		if c.trash == "" {
+			return nil
+		}
+		return s.rescue(v, c.trash, old, s.progress.Step)
+	})
+	if err != nil {
+		return fmt.Errorf("%w; no pod gets the volume until the node has completed the replacement", err)
+	}
+
+	switch {
+	case isOnDevice:
+		return s.forgetDeviceSwap(v)
+	case v.Kind == Path:
+		return s.acceptDisk(s.Confine(v.Path))
+	case c.successor != nil:
+		return s.rename(v, c.successor)
+	case v.Kind == Directory:
+		return updateRecord(c.at.pool, v.dirName(), func(present *dirpool.Record) {
+			c.at.record = *present // the provisioner may have updated it since the plan
+			*present = withStorage(c.record(), *present)
+		})
+	default:
+		return nil
+	}
+}
+
+// rescue moves the directory old, with the replaced files of a volume, to the trash of a pool. If that
+// fails, it retains them inside the volume. It calls report with where they are.
+func (g *Gate) rescue(v *Volume, pool dirpool.Pool, old string, report func(string)) error {
+	if empty, err := treetar.IsEmpty(treetar.Tree{Dir: old}); err != nil || empty {
+		return nil //nolint:nilerr // an interrupted call has moved it
+	}
+	name := dirpool.Prefix + string(v.ClaimUID)
+	if v.Kind == Directory {
+		name = v.dirName()
+	}
+	record := dirpool.Record{Claim: v.Claim, Bytes: max(v.Spec.Resources.Requests.Storage().Value(), 1)}
+	err := g.cfg.Owner.Register(pool)
+	if err == nil {
+		name, err = pool.Receive(old, name, record, g.trashPeriod(v.storageClass()))
+	}
+
+	switch {
+	case err != nil:
+		aside, errAside := treetar.SetAside(old)
+		if errAside != nil {
+			return errors.Join(err, errAside)
+		}
+		report(fmt.Sprintf("Warning: %s: its former data is in %s, because it cannot go to the trash: %v", v.Claim, aside, err))
+	case v.Kind == Directory:
+		report(fmt.Sprintf(`%s: its former data is in the trash; to get it back, run "holdfast disks undelete %s --replace"`, v.Claim, name))
+	default:
+		report(fmt.Sprintf(`%s: its former data is in the trash; to get it back, run "tar -cC %s . | holdfast volume import --overwrite %s"`,
+			v.Claim, shellword.Quote(pool.DeletedPath(name)), v.Claim))
+	}
+	return nil
+}

@@ -1,0 +1,345 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
+)
+
+// A disk is the space that some directories share: a filesystem, or the quota of one volume.
+type disk struct {
+	id diskID
+	// free includes the blocks that are reserved for root, and available does not. size is as the
+	// provisioner counts it. All are in bytes.
+	free, available, size int64
+	// compresses indicates that data may fit although its size exceeds the free space.
+	compresses bool
+}
+
+// A diskID is equal for the directories of one disk. The device number alone would not do, because
+// each btrfs subvolume has its own.
+type diskID struct {
+	filesystem string
+	device     uint64 // only if filesystem is just a type
+	blocks     uint64
+}
+
+// diskOf describes the disk of dir, or of its nearest existing ancestor.
+func diskOf(dir string) (disk, error) {
+	dir = nearestExisting(dir)
+	var stat unix.Statfs_t
+	if err := unix.Statfs(dir, &stat); err != nil {
+		return disk{}, &fs.PathError{Op: "statfs", Path: dir, Err: err}
+	}
+	name, err := diskprobe.FilesystemName(dir)
+	if err != nil {
+		return disk{}, err
+	}
+	block := uint64(stat.Bsize)
+	d := disk{
+		id:         diskID{filesystem: name, blocks: stat.Blocks},
+		free:       int64(stat.Bfree * block),
+		available:  int64(stat.Bavail * block),
+		size:       int64((stat.Blocks - stat.Bfree + stat.Bavail) * block),
+		compresses: strings.HasPrefix(name, "btrfs") || strings.HasPrefix(name, "zfs") || stat.Blocks == 0,
+	}
+	if strings.HasPrefix(name, "type") {
+		var file unix.Stat_t
+		if err := unix.Stat(dir, &file); err != nil {
+			return disk{}, &fs.PathError{Op: "stat", Path: dir, Err: err}
+		}
+		d.id.device = file.Dev
+	}
+	return d, nil
+}
+
+func nearestExisting(path string) string {
+	for path != "/" {
+		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		path = filepath.Dir(path)
+	}
+	return path
+}
+
+// trashReserve returns the available bytes below which the node erases the trash on a disk, and
+// whether the trash there holds anything.
+func (g *Gate) trashReserve(d disk) (reserve int64, inUse bool) {
+	entries, _ := g.entries() // an unreadable pool has no trash to protect
+	onDisk := map[dirpool.Pool]bool{}
+	for _, pool := range g.pools() {
+		other, err := diskOf(string(pool))
+		onDisk[pool] = err == nil && other.id == d.id
+	}
+	var volumes []*dirpool.Volume
+	for _, e := range entries {
+		switch {
+		case !onDisk[e.pool]:
+		case e.deleted:
+			inUse = true
+		default:
+			volumes = append(volumes, e.Volume)
+		}
+	}
+	return ondemand.TrashReserve(d.size, volumes, g.cfg.EvictionThreshold), inUse
+}
+
+// TrashReserve returns the bytes that a file in dir must leave free, including those that are reserved
+// for root, so that the node does not erase deleted volumes. It is 0 if there are none on that disk.
+func (g *Gate) TrashReserve(dir string) uint64 {
+	d, err := diskOf(dir)
+	if err != nil {
+		return 0 // the write reports it
+	}
+	reserve, inUse := g.trashReserve(d)
+	if !inUse {
+		return 0
+	}
+	// The margin covers what else is written before the node next checks.
+	margin := d.size / 100
+	return uint64(reserve + margin + d.free - d.available)
+}
+
+// A demand is the room that a change needs on a disk.
+type demand struct {
+	change *Change
+	disk   disk
+	bytes  int64
+}
+
+// allotRoom chooses where the new data of each volume is written, and what becomes of its old data.
+// The old data is removed only once the new is complete, so each disk needs room for both.
+func (p *Plan) allotRoom(ctx context.Context) error {
+	refused := &RefusedError{}
+	var demands []demand
+	for _, c := range p.Changes {
+		if !c.writes() {
+			continue
+		}
+		if c.Volume.Kind == Block {
+			p.chooseUndo(c, disk{}, 0)
+			continue
+		}
+		d, err := p.chooseMethod(ctx, c)
+		if err != nil {
+			refused.add(c.Volume.Claim, err)
+			continue
+		}
+		demands = append(demands, d)
+	}
+	if len(refused.Claims) > 0 {
+		return refused
+	}
+
+	total := map[diskID]int64{}
+	for _, d := range demands {
+		total[d.disk.id] += d.bytes
+	}
+	for _, d := range demands {
+		if total[d.disk.id] > d.disk.free && !d.disk.compresses {
+			p.sequential = true
+		}
+	}
+	if p.sequential {
+		if err := p.checkSequence(ctx, demands); err != nil {
+			return err
+		}
+	}
+	for _, d := range demands {
+		p.chooseUndo(d.change, d.disk, total[d.disk.id])
+	}
+	return nil
+}
+
+// checkSequence returns an error unless the volumes fit one after the other, if the old data of each
+// is erased before the next is written.
+func (p *Plan) checkSequence(ctx context.Context, demands []demand) error {
+	refused := &RefusedError{}
+	used := map[diskID]int64{}
+	for _, d := range demands {
+		c := d.change
+		left := d.disk.free - used[d.disk.id]
+		if d.bytes > left && !d.disk.compresses {
+			refused.add(c.Volume.Claim, errNoRoom(c, d.bytes, left))
+			continue
+		}
+		freed, err := p.footprint(ctx, c)
+		if err != nil {
+			refused.add(c.Volume.Claim, err)
+			continue
+		}
+		used[d.disk.id] += d.bytes - freed
+	}
+	if len(refused.Claims) > 0 {
+		return refused
+	}
+	return nil
+}
+
+func errNoRoom(c *Change, bytes, left int64) error {
+	remedy := "free some space there"
+	if c.Action == Replace {
+		remedy = "its old data is retained until the new is complete, so " + remedy
+	}
+	return fmt.Errorf("its data needs %s, and the disk of %s has %s left: %s",
+		units.Size(bytes), c.Volume.Path, units.Size(max(left, 0)), remedy)
+}
+
+// footprint returns the bytes that erasing the old data of a volume frees on its disk.
+func (p *Plan) footprint(ctx context.Context, c *Change) (int64, error) {
+	switch {
+	case c.build && c.at.record.Limit == dirpool.ImageFile:
+		return c.at.record.Bytes, nil
+	case c.Action != Replace, isDevice(c.at.path):
+		return 0, nil
+	}
+	survey, err := treetar.Measure(ctx, treeOf(c.at.path, c.enclaves))
+	return survey.Space, err
+}
+
+// chooseMethod decides between a new volume and a stage inside the directory.
+func (p *Plan) chooseMethod(ctx context.Context, c *Change) (demand, error) {
+	if c.Volume.Kind == Directory {
+		d, err := p.sizeVolume(c)
+		if err != nil {
+			return demand{}, err
+		}
+		c.build = c.lost || p.prefersNewVolume(c, d)
+		if c.build {
+			return d, nil
+		}
+	}
+	filesystem, err := openFilesystem(ctx, c.Volume, c.at.path, false)
+	if err != nil {
+		return demand{}, err
+	}
+	defer filesystem.close()
+	d, err := diskOf(filesystem.dir)
+	return demand{change: c, disk: d, bytes: c.Need.Space}, err
+}
+
+// sizeVolume sets the size and quota that a new volume for a Directory would have, and returns what
+// that volume would need in its pool.
+func (p *Plan) sizeVolume(c *Change) (demand, error) {
+	v := c.Volume
+	switch {
+	case c.lost:
+		c.quota = p.session.class(v.storageClass()).Quota
+	case c.at.record.Limit == dirpool.ImageFile:
+		c.quota = dirpool.QuotaImage
+	case c.at.record.Limit == "":
+		c.quota = dirpool.QuotaNever
+	default:
+		c.quota = dirpool.QuotaAuto
+	}
+	c.size = dirpool.Fit(c.record().Bytes, c.quota, c.Need.Space, c.Need.Files)
+
+	d, err := diskOf(string(c.at.pool))
+	if c.quota == dirpool.QuotaImage {
+		d.compresses = false // the file is allocated in full
+		return demand{change: c, disk: d, bytes: c.size}, err
+	}
+	return demand{change: c, disk: d, bytes: c.Need.Space}, err
+}
+
+// prefersNewVolume reports whether an existing Directory is better replaced as a whole. That is
+// atomic, works under any quota, and leaves the old volume complete for the trash.
+func (p *Plan) prefersNewVolume(c *Change, whole demand) bool {
+	name := c.Volume.dirName()
+	if c.successor != nil {
+		name = c.successor.name
+	}
+	// A pod that waits for something else may have the old directory mounted already.
+	mustStay := len(c.enclaves) > 0 || c.at.pool.CheckUnmounted(name) != nil
+	if mustStay {
+		return false
+	}
+	outgrown := c.size > c.at.record.Bytes
+	if outgrown {
+		return true
+	}
+	fitsTwice := whole.bytes <= whole.disk.free || c.quota != dirpool.QuotaImage
+	return c.Action == Replace && fitsTwice
+}
+
+// chooseUndo decides whether the old data of a volume goes to the trash, and says so if it does not.
+// written is what the whole plan writes to its disk.
+func (p *Plan) chooseUndo(c *Change, d disk, written int64) {
+	if c.Action != Replace {
+		return
+	}
+	const erased = "its present data cannot go to the trash, and is ERASED "
+	s := p.session
+	pool := s.trashFor(c.Volume, c.at)
+	if c.build {
+		pool = c.at.pool
+	}
+	switch {
+	case c.Volume.Kind == Block:
+		c.notef(erased + "while the new data is written, because it is a raw device")
+	case s.trashPeriod(c.Volume.storageClass()) == 0:
+		c.notef(erased + "once the new data is complete, because the trashPeriod of its class is 0")
+	case p.sequential && written > d.free:
+		c.notef(erased + "once the new data is complete, because the disk has no room for the old and the new data of all claims")
+	case pool == "" && c.Volume.Kind == Directory:
+		c.notef(erased + "once the new data is complete, because the volume cannot be replaced as a whole")
+	case pool == "":
+		c.notef(erased + "once the new data is complete, because no pool is on its filesystem")
+	default:
+		c.trash = pool
+		if reserve, _ := s.trashReserve(d); d.available-written < reserve {
+			c.notef("its present data goes to the trash, but the node will ERASE it from there at once, because the disk is nearly full")
+		}
+	}
+}
+
+// trashFor returns a pool to whose trash files can be renamed from the directory of a volume, or "".
+func (g *Gate) trashFor(v *Volume, at place) dirpool.Pool {
+	// Nothing can be renamed out of a quota.
+	if v.Kind == Directory && at.record.Limit != "" {
+		return ""
+	}
+	pools := g.pools()
+	i := slices.IndexFunc(pools, func(pool dirpool.Pool) bool {
+		return sameVolume(at.path, nearestExisting(string(pool))) && g.cfg.Owner.Check(pool) == nil
+	})
+	if i < 0 {
+		return ""
+	}
+	return pools[i]
+}
+
+// sameVolume reports whether two directories are on the same mount, and on btrfs in the same subvolume.
+func sameVolume(a, b string) bool {
+	identify := func(dir string) (id [2]uint64, err error) {
+		f, err := os.OpenFile(dir, unix.O_PATH|unix.O_DIRECTORY, 0)
+		if err != nil {
+			return id, err
+		}
+		defer f.Close()
+		var stat unix.Stat_t
+		if err := unix.Fstat(int(f.Fd()), &stat); err != nil {
+			return id, err
+		}
+		mount, err := mounttree.MountID(f)
+		return [2]uint64{mount, stat.Dev}, err
+	}
+	first, errFirst := identify(a)
+	second, errSecond := identify(b)
+	return errFirst == nil && errSecond == nil && first == second
+}

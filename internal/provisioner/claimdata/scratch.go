@@ -1,0 +1,143 @@
+package claimdata
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+	"github.com/holdfast-dev/holdfast/internal/linux/qgroup"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+)
+
+// scratchPrefix starts the name of a scratch directory.
+const scratchPrefix = ".backup-"
+
+// A scratch is a directory in a pool for the temporary copy of a volume, or for its new data. The
+// agent removes it if this process is killed. Its lock protects it from the Sweep of an agent that
+// starts meanwhile.
+type scratch struct {
+	lock filelock.Lock
+	done func()
+}
+
+func (s *Session) newScratch(ctx context.Context, pool dirpool.Pool) (*scratch, error) {
+	dir := filepath.Join(string(pool), scratchPrefix+rand.Text())
+	done := func() {}
+	if s.agent != nil {
+		var err error
+		if done, err = s.agent.Scratch(ctx, dir); err != nil {
+			return nil, err
+		}
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		done()
+		return nil, err
+	}
+	lock, err := lockDir(dir)
+	if err != nil {
+		done()
+		return nil, errors.Join(err, os.Remove(dir))
+	}
+	return &scratch{lock: lock, done: done}, nil
+}
+
+func lockDir(dir string) (filelock.Lock, error) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return filelock.Lock{}, err
+	}
+	return filelock.Take(f)
+}
+
+// data returns the path of the copy.
+func (s *scratch) data() string { return filepath.Join(s.lock.Name(), "data") }
+
+// volume returns the path of the new volume.
+func (s *scratch) volume() string { return scratchVolume(s.lock.Name()) }
+
+func scratchVolume(dir string) string { return filepath.Join(dir, "volume") }
+
+func (s *scratch) remove() error {
+	defer s.done()
+	err := RemoveScratch(s.lock.Name())
+	return errors.Join(err, s.lock.Close())
+}
+
+// RemoveScratch removes a directory that a Session has passed to Agent.Scratch.
+func RemoveScratch(dir string) error {
+	if !strings.HasPrefix(filepath.Base(dir), scratchPrefix) {
+		return fmt.Errorf("%s is not a scratch directory", dir)
+	}
+	if err := dirpool.Unbuild(scratchVolume(dir)); err != nil {
+		return err
+	}
+	return filetree.Remove(dir)
+}
+
+// snapshot makes the copy a snapshot of the btrfs subvolume at path.
+func (s *scratch) snapshot(path string) error { return qgroup.Snapshot(path, s.data()) }
+
+// canClone reports whether files in dir can be reflinked into s.
+func (s *scratch) canClone(dir string) bool {
+	source, err := os.Open(dir)
+	if err != nil {
+		return false
+	}
+	defer source.Close()
+	from, errFrom := mounttree.MountID(source)
+	to, errTo := mounttree.MountID(s.lock.File)
+	if errFrom != nil || errTo != nil || from != to {
+		return false
+	}
+	var files [2]*os.File
+	for i := range files {
+		if files[i], err = os.CreateTemp(s.lock.Name(), "probe"); err != nil {
+			return false
+		}
+		defer files[i].Close()
+	}
+	return unix.IoctlFileClone(int(files[0].Fd()), int(files[1].Fd())) == nil
+}
+
+func (s *scratch) flush() error { return os.NewSyscallError("syncfs", unix.Syncfs(int(s.lock.Fd()))) }
+
+// Sweep completes the swaps that a crash has interrupted in the node's pools, and removes the scratch
+// directories that no process uses.
+func (g *Gate) Sweep() error {
+	var errs []error
+	for _, pool := range g.pools() {
+		if g.cfg.Owner.Check(pool) == nil { // the provisioner reports a pool that is held
+			errs = append(errs, sweep(pool))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func sweep(pool dirpool.Pool) error {
+	errs := []error{pool.FinishSwaps()}
+	entries, _ := os.ReadDir(string(pool)) // the provisioner reports an unreadable pool
+	for _, e := range entries {
+		if !e.IsDir() || !strings.HasPrefix(e.Name(), scratchPrefix) {
+			continue
+		}
+		lock, err := lockDir(filepath.Join(string(pool), e.Name()))
+		switch {
+		case errors.Is(err, filelock.ErrHeld), errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			errs = append(errs, err)
+		default:
+			errs = append(errs, RemoveScratch(lock.Name()), lock.Close())
+		}
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,140 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync/atomic"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+)
+
+// Progress shows the operator what is happening.
+type Progress interface {
+	// Step announces a step, in one line.
+	Step(text string)
+	// Begin starts the count of a claim's bytes, to which Add adds. total is an estimate, or 0.
+	Begin(claim string, total int64)
+	Add(bytes int64)
+}
+
+// An Agent is the process that runs the node.
+type Agent interface {
+	// Hold keeps pods away from claims while use runs, and passes it the names of the pods that are
+	// frozen for that. The context of use is cancelled if the hold fails.
+	Hold(ctx context.Context, r HoldRequest, use func(ctx context.Context, frozen []string) error) error
+	// Scratch has the agent call RemoveScratch if this process is killed before it calls done.
+	Scratch(ctx context.Context, dir string) (done func(), err error)
+}
+
+// A HoldRequest says which pods an Agent is to keep away.
+type HoldRequest struct {
+	Claims []string    // NAMESPACE/NAME; at least one
+	Pods   []types.UID // that use the data through no claim
+	// Exclusive makes the hold fail instead of freezing a running pod.
+	Exclusive bool
+	// Activity returns a number that changes while the command makes progress. It is safe for
+	// concurrent use.
+	Activity func() uint64
+}
+
+// SessionConfig configures a Session.
+type SessionConfig struct {
+	// Agent is nil if the node is stopped. The caller then holds the node's lock, and has checked that
+	// none of its pods runs.
+	Agent    Agent
+	Progress Progress
+	// Backups are the paths of backup files. Inside a volume, they are neither read nor replaced.
+	Backups []string
+}
+
+// A Session is one command's access to the data of claims.
+type Session struct {
+	*Gate
+	agent    Agent
+	progress Progress
+	backups  []string
+
+	volumes  []*Volume     // of all claims; see SetObjects
+	activity atomic.Uint64 // counts the files and chunks that were copied
+	attached []poolVolume  // the image files that this session has mounted
+	held     map[string]bool
+}
+
+// A poolVolume names a directory volume.
+type poolVolume struct {
+	pool dirpool.Pool
+	name string
+}
+
+// Open begins a session, which the caller closes.
+func (g *Gate) Open(cfg SessionConfig) *Session {
+	return &Session{Gate: g, agent: cfg.Agent, progress: cfg.Progress, backups: cfg.Backups, held: map[string]bool{}}
+}
+
+// SetObjects tells the session which claims the node has, so that it finds those that share a
+// directory. A restore passes the objects of both the present store and the restored one.
+func (s *Session) SetObjects(objects ...Objects) {
+	s.volumes = nil
+	for _, o := range objects {
+		volumes, _ := o.List()
+		s.volumes = append(s.volumes, volumes...)
+	}
+}
+
+// Close unmounts the image files that were mounted for a stopped node.
+func (s *Session) Close() error {
+	if s.agent != nil {
+		return nil
+	}
+	var errs []error
+	for _, v := range s.attached {
+		errs = append(errs, v.pool.Detach(v.name))
+	}
+	return errors.Join(errs...)
+}
+
+// A Writer writes the data of volumes into a tar stream.
+type Writer = treetar.Writer
+
+// A Stream yields the entries of a tar archive.
+type Stream = treetar.Stream
+
+// NewWriter returns a Writer to w, which should be buffered.
+func (s *Session) NewWriter(w io.Writer) *Writer { return treetar.NewWriter(w, s.advance) }
+
+// advance counts bytes that were copied.
+func (s *Session) advance(bytes int64) {
+	s.activity.Add(1)
+	s.progress.Add(bytes)
+}
+
+// Exclude runs use while no pod of the claims runs. It fails if one does, and makes new ones wait.
+func (s *Session) Exclude(ctx context.Context, claims []string, use func(context.Context) error) error {
+	return s.hold(ctx, HoldRequest{Claims: claims, Exclusive: true}, func(ctx context.Context, _ []string) error { return use(ctx) })
+}
+
+// hold is Agent.Hold for the claims that the session does not hold yet.
+func (s *Session) hold(ctx context.Context, r HoldRequest, use func(ctx context.Context, frozen []string) error) error {
+	var claims []string
+	for _, claim := range r.Claims {
+		if !s.held[claim] {
+			s.held[claim] = true
+			claims = append(claims, claim)
+		}
+	}
+	defer func() {
+		for _, claim := range claims {
+			delete(s.held, claim)
+		}
+	}()
+	if s.agent == nil || len(claims) == 0 {
+		return use(ctx, nil)
+	}
+	r.Claims = claims
+	r.Activity = s.activity.Load
+	return s.agent.Hold(ctx, r, use)
+}

@@ -1,0 +1,204 @@
+package claimdata
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+// A Kind says what stores a volume.
+type Kind string
+
+// The kinds. Their values are in the index of a backup.
+const (
+	Directory Kind = "directory" // a volume in a pool
+	Path      Kind = "path"      // any other directory of the host
+	Disk      Kind = "disk"      // a filesystem on a device, or a mount point that the provisioner offers
+	Block     Kind = "block"     // a raw device
+)
+
+// A Usage estimates what the data of a volume occupies.
+type Usage = treetar.Usage
+
+// A Volume is the storage of a bound claim. Its JSON form is in the index of a backup.
+type Volume struct {
+	Claim string `json:"claim"` // NAMESPACE/NAME
+	// ClaimUID is absent from the backups of 0.3.0.
+	ClaimUID types.UID `json:"claimUID,omitempty"`
+	Kind     Kind      `json:"kind"`
+	Path     string    `json:"path"` // as in the PersistentVolume
+	// Spec is what a new claim for the data needs.
+	Spec corev1.PersistentVolumeClaimSpec `json:"spec"`
+
+	// Survey sets these fields.
+
+	Bytes  int64           `json:"bytes,omitempty"` // an estimate of its content; 0 if unknown
+	Usage  Usage           `json:"usage,omitzero"`
+	Record *dirpool.Record `json:"record,omitempty"` // of a Directory
+	// Mount is the mount point of its disk, unless that is the system's or the node's.
+	Mount string `json:"mount,omitempty"`
+
+	// pv and claim are nil for a volume that was read from the index of a backup.
+	pv    *corev1.PersistentVolume
+	claim *corev1.PersistentVolumeClaim
+
+	foreign    []string // what Read omits, relative to the top
+	subvolumes bool
+}
+
+// dirName returns the name of a Directory in its pool.
+func (v *Volume) dirName() string {
+	_, name := dirpool.At(v.Path)
+	return name
+}
+
+func (v *Volume) storageClass() string { return ptr.Deref(v.Spec.StorageClassName, "") }
+
+// fromBackup reports whether the volume's API objects are in a backup, and not in the node's store.
+func (v *Volume) fromBackup() bool { return v.pv == nil }
+
+// An Omission is something that a backup does not hold. Its JSON form is in the index of a backup.
+type Omission struct {
+	// Claim is set if the omission concerns a claim. Without Path, all of its data is omitted.
+	Claim  string `json:"claim,omitempty"`
+	Path   string `json:"path,omitempty"`
+	Reason string `json:"reason"`
+	// Missing indicates that the backup was meant to hold the data, which could not be read.
+	Missing bool `json:"missing,omitempty"`
+}
+
+func (o Omission) String() string {
+	switch {
+	case o.Claim != "" && o.Path != "":
+		return fmt.Sprintf("%s in claim %s: %s", o.Path, o.Claim, o.Reason)
+	case o.Claim != "":
+		return fmt.Sprintf("the data of claim %s: %s", o.Claim, o.Reason)
+	case o.Path != "":
+		return o.Path + ": " + o.Reason
+	default:
+		return o.Reason
+	}
+}
+
+// Objects are the API objects that describe a node's volumes.
+type Objects struct {
+	Claims  []*corev1.PersistentVolumeClaim
+	Volumes []*corev1.PersistentVolume
+}
+
+// List returns the volumes of the bound claims, sorted by claim, and the data that they do not cover.
+func (o Objects) List() (volumes []*Volume, omitted []Omission) {
+	for _, claim := range o.Claims {
+		v, err := o.volumeOf(claim)
+		switch {
+		case lifecycle.Ephemeral(claim):
+			omitted = append(omitted, Omission{Claim: key(claim), Reason: "it is an ephemeral volume"})
+		case errors.Is(err, ErrNoVolume) && claim.Spec.VolumeName == "":
+			// A claim that was never bound has no data.
+		case errors.Is(err, ErrNoVolume):
+			reason := fmt.Sprintf("it has lost its PersistentVolume %s", claim.Spec.VolumeName)
+			omitted = append(omitted, Omission{Claim: key(claim), Reason: reason})
+		case err != nil:
+			omitted = append(omitted, Omission{Claim: key(claim), Reason: err.Error()})
+		default:
+			volumes = append(volumes, v)
+		}
+	}
+	for _, pv := range o.Volumes {
+		if pv.Status.Phase == corev1.VolumeReleased {
+			reason := fmt.Sprintf("the data of PersistentVolume %s, whose claim %s was deleted", pv.Name, localpv.ClaimName(pv))
+			omitted = append(omitted, Omission{Reason: reason})
+		}
+	}
+	slices.SortFunc(volumes, func(a, b *Volume) int { return cmp.Compare(a.Claim, b.Claim) })
+	slices.SortFunc(omitted, func(a, b Omission) int { return cmp.Compare(a.String(), b.String()) })
+	return volumes, omitted
+}
+
+// Claim returns the claim NAMESPACE/NAME, or nil.
+func (o Objects) Claim(name string) *corev1.PersistentVolumeClaim {
+	for _, claim := range o.Claims {
+		if key(claim) == name {
+			return claim
+		}
+	}
+	return nil
+}
+
+// Find returns the volume of the claim NAMESPACE/NAME.
+func (o Objects) Find(name string) (*Volume, error) {
+	claim := o.Claim(name)
+	if claim == nil {
+		return nil, errNoClaim
+	}
+	return o.volumeOf(claim)
+}
+
+// ErrNoVolume is returned for a claim that does not exist or is not bound.
+var ErrNoVolume = errors.New("no volume")
+
+var errNoClaim = fmt.Errorf(`%w: the claim does not exist (see "holdfast kubectl get pvc -A")`, ErrNoVolume)
+
+func key(claim *corev1.PersistentVolumeClaim) string { return claim.Namespace + "/" + claim.Name }
+
+func (o Objects) volumeOf(claim *corev1.PersistentVolumeClaim) (*Volume, error) {
+	for _, pv := range o.Volumes {
+		if claim.Spec.VolumeName == pv.Name && localpv.ClaimUID(pv) == claim.UID {
+			return describe(claim, pv)
+		}
+	}
+	return nil, fmt.Errorf("%w: the claim is not bound", ErrNoVolume)
+}
+
+func describe(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) (*Volume, error) {
+	if !onHost(pv) {
+		return nil, fmt.Errorf("PersistentVolume %s is neither local nor hostPath: use the tools of its storage", pv.Name)
+	}
+	v := &Volume{
+		Claim:    key(claim),
+		ClaimUID: claim.UID,
+		Path:     localpv.Path(pv),
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes:      claim.Spec.AccessModes,
+			Resources:        claim.Spec.Resources,
+			StorageClassName: claim.Spec.StorageClassName,
+			VolumeMode:       claim.Spec.VolumeMode,
+		},
+		pv:    pv,
+		claim: claim,
+	}
+	switch {
+	case localpv.Mode(pv) == corev1.PersistentVolumeBlock:
+		v.Kind = Block
+	case dirpool.VolumeAt(v.Path) == pv.Name:
+		v.Kind = Directory
+	case metav1.HasAnnotation(pv.ObjectMeta, diskprobe.Annotation):
+		v.Kind = Disk
+	case pv.Spec.Local != nil && isDevice(v.Path):
+		v.Kind = Disk
+	default:
+		v.Kind = Path
+	}
+	return v, nil
+}
+
+func onHost(pv *corev1.PersistentVolume) bool { return pv.Spec.Local != nil || pv.Spec.HostPath != nil }
+
+func isDevice(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().Type() == fs.ModeDevice
+}

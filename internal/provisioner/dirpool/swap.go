@@ -1,0 +1,228 @@
+package dirpool
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+)
+
+// A volume is replaced by another that was built elsewhere in the pool. The names in .swap/NAME
+// record the progress:
+//
+//	new        the replacement is decided; the volume is still the old one
+//	new, old   the pool has no volume of that name
+//	old        the volume is the new one, and the old one is on its way to the deleted volumes
+const (
+	swapDir  = ".swap"
+	swapNew  = "new"
+	swapOld  = "old"
+	swapFile = "swap.json"
+)
+
+// A swapPlan is the content of swapFile.
+type swapPlan struct {
+	Version int `json:"version"`
+	// As is the name of the old volume among the deleted ones, and Period how long it stays there.
+	As     string        `json:"as"`
+	Period time.Duration `json:"period"`
+}
+
+func (p Pool) swap(name string, elem ...string) string {
+	return filepath.Join(append([]string{string(p), swapDir, name}, elem...)...)
+}
+
+// Build creates a volume in the new directory dir, which must be on the filesystem of its pool. fill
+// writes the data into the directory that it is given. The volume gets a new limit, which the
+// returned record names.
+func Build(dir string, r Record, quota Quota, fill func(dir string) error) (Record, error) {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return r, err
+	}
+	r.Version = recordVersion
+	r.Limit = ""
+	r.Project = 0
+	err := r.build(dir, quota, fill)
+	return r, err
+}
+
+// Unbuild deletes what Build has created in dir, even if that failed.
+func Unbuild(dir string) error {
+	if err := image(dir).unmount(); err != nil {
+		return err
+	}
+	if r, err := readRecord(dir); err == nil {
+		_ = r.setLimit(dir, 0) // the limit has no effect once the data is deleted
+	}
+	return filetree.Remove(dir)
+}
+
+// Swap makes the volume that Build has created in built the pool's volume name, with the record r.
+// If the pool has a volume of that name, it can be undeleted for period; Swap returns its new name,
+// and otherwise "". An interrupted call is completed by FinishSwaps.
+func (p Pool) Swap(name, built string, r Record, period time.Duration) (replaced string, _ error) {
+	if err := r.write(built); err != nil {
+		return "", err
+	}
+	if !exists(p.volume(name)) {
+		return "", p.rename(built, p.volume(name))
+	}
+	if err := p.CheckUnmounted(name); err != nil {
+		return "", err
+	}
+	if err := image(p.volume(name)).unmount(); err != nil {
+		return "", err
+	}
+
+	plan := swapPlan{Version: recordVersion, As: p.replacedName(name), Period: period}
+	err := p.withSwapLock(func() error {
+		if err := os.MkdirAll(p.swap(name), 0o700); err != nil {
+			return err
+		}
+		if err := writeJSON(p.swap(name, swapFile), plan); err != nil {
+			return err
+		}
+		if err := p.rename(built, p.swap(name, swapNew)); err != nil {
+			return err
+		}
+		return p.finishSwap(name)
+	})
+	return plan.As, err
+}
+
+// replacedName returns an unused name among the deleted volumes for the replaced data of a volume.
+func (p Pool) replacedName(name string) string {
+	for stamp := time.Now().Unix(); ; stamp++ {
+		if as := fmt.Sprintf("%s-replaced-%d", VolumeName(name), stamp); !exists(p.deleted(as)) {
+			return as
+		}
+	}
+}
+
+// FinishSwaps completes the calls of Swap that a crash has interrupted.
+func (p Pool) FinishSwaps() error {
+	if !exists(p.swap("")) {
+		return nil
+	}
+	return p.withSwapLock(func() error {
+		names, _, err := list(p.swap(""))
+		if err != nil {
+			return err
+		}
+		for _, name := range names {
+			if err := p.finishSwap(name); err != nil {
+				return fmt.Errorf("complete the replacement of volume %s: %w", VolumeName(name), err)
+			}
+		}
+		return nil
+	})
+}
+
+// withSwapLock keeps the agent from completing a swap at which a command is still working.
+func (p Pool) withSwapLock(do func() error) error {
+	dir, err := os.Open(string(p))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil {
+		return &fs.PathError{Op: "lock", Path: string(p), Err: err}
+	}
+	defer unix.Flock(int(dir.Fd()), unix.LOCK_UN) //nolint:errcheck // closing releases it too
+	if err := do(); err != nil {
+		return err
+	}
+	_ = os.Remove(p.swap("")) // it fails if there is none
+	return nil
+}
+
+func (p Pool) finishSwap(name string) error {
+	if exists(p.swap(name, swapNew)) {
+		if exists(p.volume(name)) {
+			// The provisioner may have mounted the image file again.
+			if err := image(p.volume(name)).unmount(); err != nil {
+				return err
+			}
+			if err := p.rename(p.volume(name), p.swap(name, swapOld)); err != nil {
+				return err
+			}
+		}
+		if err := p.rename(p.swap(name, swapNew), p.volume(name)); err != nil {
+			return err
+		}
+	}
+	if exists(p.swap(name, swapOld)) {
+		data, err := os.ReadFile(p.swap(name, swapFile))
+		if err != nil {
+			return err
+		}
+		var plan swapPlan
+		if err := json.Unmarshal(data, &plan); err != nil {
+			return fmt.Errorf("%s: %w", p.swap(name, swapFile), err)
+		}
+		if err := p.retire(p.swap(name, swapOld), plan.As, plan.Period); err != nil {
+			return err
+		}
+	}
+	return filetree.Remove(p.swap(name))
+}
+
+// retire moves the volume in dir to the deleted volumes. Without a readable record it stays there
+// until an operator wipes it.
+func (p Pool) retire(dir, as string, period time.Duration) error {
+	if r, err := readRecord(dir); err == nil {
+		r.Deleted = time.Now().UTC()
+		r.Expires = r.Deleted.Add(period)
+		if err := r.write(dir); err != nil {
+			return err
+		}
+	}
+	if err := os.MkdirAll(p.deleted(""), 0o700); err != nil {
+		return err
+	}
+	return p.rename(dir, p.deleted(as))
+}
+
+// Receive moves a directory on the pool's filesystem to the deleted volumes, as the former data of
+// the volume name with the record r. It returns its name there.
+func (p Pool) Receive(dir, name string, r Record, period time.Duration) (as string, _ error) {
+	as = p.replacedName(name)
+	r.Version = recordVersion
+	r.Deleted = time.Now().UTC()
+	r.Expires = r.Deleted.Add(period)
+	if err := os.MkdirAll(p.deleted(as), 0o700); err != nil {
+		return "", err
+	}
+	err := r.write(p.deleted(as))
+	if err == nil {
+		err = p.rename(dir, p.DeletedPath(as))
+	}
+	if err == nil {
+		return as, nil
+	}
+	if exists(p.DeletedPath(as)) { // only the sync has failed
+		return as, err
+	}
+	return "", errors.Join(err, filetree.Remove(p.deleted(as)))
+}
+
+// Has reports whether the pool has a volume of that name.
+func (p Pool) Has(name string) bool { return exists(p.volume(name)) }
+
+// Attached reports whether a volume has an image file that is mounted.
+func (p Pool) Attached(name string) bool { return image(p.volume(name)).mounted() }
+
+// Detach unmounts the image file of a volume, if it has one.
+func (p Pool) Detach(name string) error { return image(p.volume(name)).unmount() }
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}

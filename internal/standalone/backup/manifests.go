@@ -1,0 +1,96 @@
+package backup
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/moby/sys/mountinfo"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// restoredManifests receives the manifests of a backup if the default manifest directory is not the
+// node's to replace. It is relative to the root directory.
+const restoredManifests = "restored-manifests"
+
+// stageManifests prepares the replacement of the default manifest directory. What the operator has
+// linked into it, and git's own files, are retained.
+func (r *restoration) stageManifests() error {
+	// The directory is staged even if it is empty, so that it replaces the existing one.
+	staged := r.stage.Path(backupManifests)
+	if err := os.MkdirAll(staged, 0o755); err != nil {
+		return err
+	}
+	present := r.in.ManifestDir()
+	if leadsElsewhere(present) {
+		r.done.Start.RestoredManifests = r.in.Path(restoredManifests)
+		return os.Rename(staged, r.stage.Path(restoredManifests))
+	}
+	r.done.Start.RestoredManifests = present
+
+	return filepath.WalkDir(present, func(path string, d fs.DirEntry, err error) error {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		if err != nil || path == present {
+			return err
+		}
+		name := strings.TrimPrefix(path, r.in.Root+"/")
+		isGit := d.Name() == gitDir
+		isLink := d.Type() == fs.ModeSymlink
+		if !isGit && !isLink {
+			return nil
+		}
+		if isGit || r.staysValid(path) {
+			if err := r.stage.leaveInPlace(name); err != nil {
+				return err
+			}
+		}
+		if d.IsDir() {
+			return fs.SkipDir
+		}
+		return nil
+	})
+}
+
+// leadsElsewhere reports whether a directory is a mount point, or a link to a directory with files.
+func leadsElsewhere(dir string) bool {
+	info, err := os.Lstat(dir)
+	if err != nil {
+		return false
+	}
+	if info.Mode().Type() == fs.ModeSymlink {
+		entries, _ := os.ReadDir(dir) // a dangling link is replaced
+		return len(entries) > 0
+	}
+	mounted, _ := mountinfo.Mounted(dir) // the commit reports a directory that cannot be moved
+	return mounted
+}
+
+// staysValid reports whether a link in the manifest directory still leads to something once the
+// directory is replaced. Otherwise the backup's copy of its target is the better choice.
+func (r *restoration) staysValid(link string) bool {
+	target, err := filepath.EvalSymlinks(link)
+	if err != nil {
+		// The target may be on a disk that is not mounted, so the link is retained unless the backup has
+		// a file in its place.
+		return !exists(r.stage.Path(strings.TrimPrefix(link, r.in.Root+"/")))
+	}
+	inside, isInside := strings.CutPrefix(target, instance.RealPath(r.in.ManifestDir())+"/")
+	return !isInside || exists(r.stage.Path(backupManifests, inside))
+}
+
+// leaveInPlace has Commit retain a path, relative to the root directory, instead of its staged version.
+func (s *Stage) leaveInPlace(name string) error {
+	for dir := filepath.Dir(name); dir != "."; dir = filepath.Dir(dir) {
+		if info, err := os.Lstat(s.Path(dir)); err == nil && !info.IsDir() {
+			return nil // the backup has a file where its directory is, so it is moved aside with that
+		}
+	}
+	s.retained = append(s.retained, name)
+	return filetree.Remove(s.Path(name))
+}
