@@ -44,8 +44,9 @@ type Config struct {
 	DefaultClass string
 	// DefaultPool may hold volumes even if no class uses it any longer.
 	DefaultPool dirpool.Pool
-	// PodsDir is the kubelet's directory of pods.
-	PodsDir string
+	// PodsDir is the kubelet's directory of pods, and PodLogsDir that of their logs.
+	PodsDir    string
+	PodLogsDir string
 	// ExportedFile lists the PersistentVolumes that were exported to a cluster.
 	ExportedFile string
 	// SnapshotDir holds the node's snapshots.

@@ -1,12 +1,14 @@
 package claimdata
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
@@ -126,12 +128,14 @@ type writer struct {
 	diskprobe.Container
 	// own indicates that it is in a pod of this node.
 	own bool
+	// name is NAMESPACE/NAME of that pod, if it is known.
+	name string
 }
 
 func (w writer) String() string {
 	switch {
 	case w.own:
-		return fmt.Sprintf("the pod with the UID %s, which has it mounted at %s", w.Pod, w.Point)
+		return fmt.Sprintf("pod %s, which has it mounted at %s", cmp.Or(w.name, w.Pod), w.Point)
 	case w.Pod != "":
 		return fmt.Sprintf("a pod of another node or cluster on this host (process %s has it mounted at %s)", w.PID, w.Point)
 	default:
@@ -148,7 +152,7 @@ func (g *Gate) writers(ctx context.Context, dir string, except []string) ([]writ
 	}
 	writers := make([]writer, len(containers))
 	for i, c := range containers {
-		writers[i] = writer{Container: c, own: g.hasPod(c.Pod)}
+		writers[i] = writer{Container: c, own: g.hasPod(c.Pod), name: g.podName(c.Pod)}
 		// A copy of the node has pods with the same UIDs, which only their cgroups tell apart.
 		for id := range g.cfg.OtherNodes {
 			if c.InCgroup("holdfast-" + id) {
@@ -166,4 +170,16 @@ func (g *Gate) hasPod(uid string) bool {
 	}
 	_, err := os.Lstat(filepath.Join(g.cfg.PodsDir, uid))
 	return err == nil
+}
+
+// podName returns NAMESPACE/NAME of the node's pod with that UID, or "". It is in the name of the pod's
+// log directory, which is there even if the API is not.
+func (g *Gate) podName(uid string) string {
+	entries, _ := os.ReadDir(g.cfg.PodLogsDir) // the UID identifies the pod too
+	for _, e := range entries {
+		if name, ok := strings.CutSuffix(e.Name(), "_"+uid); ok {
+			return strings.Replace(name, "_", "/", 1)
+		}
+	}
+	return ""
 }

@@ -44,14 +44,7 @@ func (p Pool) vacateDeleted(name string) error {
 	if err != nil {
 		return err
 	}
-	for stamp := time.Now().Unix(); ; stamp++ {
-		other := fmt.Sprintf("%s-replaced-%d", VolumeName(name), stamp)
-		// A deleted volume always contains its record, and a rename replaces no directory with content.
-		err := p.rename(p.deleted(name), p.deleted(other))
-		if !errors.Is(err, fs.ErrExist) {
-			return err
-		}
-	}
+	return p.rename(p.deleted(name), p.deleted(p.replacedName(name)))
 }
 
 // Undelete moves a deleted volume back into the pool, under the name as and with the record r.

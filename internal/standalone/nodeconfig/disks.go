@@ -31,6 +31,7 @@ func (c Config) Gate(in *instance.Instance) *claimdata.Gate {
 		DefaultClass:      diskconfig.BuiltIn,
 		DefaultPool:       dirpool.Pool(in.VolumesDir()),
 		PodsDir:           in.PodsDir(),
+		PodLogsDir:        in.Path("logs", "pods"),
 		ExportedFile:      in.ExportedState(),
 		SnapshotDir:       c.Snapshots.Path(in),
 		OtherNodes:        map[string]string{},

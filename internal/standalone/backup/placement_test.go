@@ -1,0 +1,119 @@
+package backup
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+)
+
+func TestCompare(t *testing.T) {
+	db := claimdata.Volume{Claim: "shop/db", ClaimUID: "1", Bytes: 100, Mount: "/srv"}
+	for name, test := range map[string]struct {
+		change func(*successor)
+		want   verdict
+	}{
+		"nothing has changed":     {func(*successor) {}, replace},
+		"the data has shrunk":     {func(s *successor) { s.Volumes[0].Bytes = 1 }, replace},
+		"it is on another disk":   {func(s *successor) { s.Volumes[0].Mount = "/mnt/big" }, replace},
+		"the claim is unreadable": {func(s *successor) { s.Volumes = nil }, writeBeside},
+		"the claim was deleted": {func(s *successor) {
+			s.Volumes = nil
+			s.objects.Claims = nil
+		}, replace},
+		"the claim is excluded": {func(s *successor) {
+			s.Volumes = nil
+			s.claims.Except = []string{db.Claim}
+		}, replace},
+		"it is excluded because its disk has died": {func(s *successor) {
+			s.Volumes = nil
+			s.claims.Except = []string{db.Claim}
+			s.unreadable = []string{db.Claim}
+		}, renameFormer},
+		"without volumes, after the claim was deleted": {func(s *successor) {
+			s.Volumes = nil
+			s.objects.Claims = nil
+			s.withVolumes = false
+		}, writeBeside},
+		"a blank node": {func(s *successor) {
+			s.Volumes = nil
+			s.objects.Claims = nil
+			s.StoreUID = "another"
+		}, writeBeside},
+		"the claim was created again": {func(s *successor) { s.Volumes[0].ClaimUID = "2" }, renameFormer},
+		"the volume is empty":         {func(s *successor) { s.Volumes[0].Bytes = 0 }, renameFormer},
+		"its disk is gone":            {func(s *successor) { s.Volumes[0].Mount = "" }, renameFormer},
+		"the store was emptied":       {func(s *successor) { s.StoreUID = "another" }, renameFormer},
+	} {
+		former := Index{StoreUID: "store", Volumes: []*claimdata.Volume{&db}}
+		next := successor{
+			Index:       Index{StoreUID: "store", Volumes: []*claimdata.Volume{new(db)}},
+			withVolumes: true,
+			objects:     claimdata.Objects{Claims: []*corev1.PersistentVolumeClaim{{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db"}}}},
+		}
+		test.change(&next)
+		if got, why := compare(former, next); got != test.want || (why == "") != (got == replace) {
+			t.Errorf("%s: got verdict %d because %q, want %d", name, got, why, test.want)
+		}
+	}
+}
+
+func TestPlace(t *testing.T) {
+	const name, dated = "node.tar.zst", "node-20270102T150405Z.tar.zst"
+	withClaim := Index{Version: volumesVersion, Created: created, Volumes: []*claimdata.Volume{{Claim: "shop/db"}}}
+	for title, test := range map[string]struct {
+		former    []byte
+		newName   string
+		retainsAs string
+	}{
+		"no file":            {nil, name, ""},
+		"no backup":          {[]byte("garbage"), name, ""},
+		"a backup with data": {archived(t, withClaim, nil), dated, name},
+		"of a newer release": {archived(t, Index{Version: newestVersion + 1}, nil), name, dated},
+	} {
+		t.Run(title, func(t *testing.T) {
+			dir := t.TempDir()
+			path := filepath.Join(dir, name)
+			if test.former != nil {
+				must(t, os.WriteFile(path, test.former, 0o600))
+				must(t, os.Chtimes(path, created, created))
+			}
+			temp, err := newTempFile(dir, reserve{})
+			must(t, err)
+			_, err = temp.WriteString("new")
+			must(t, err)
+			_, err = place(temp, path, successor{Index: Index{Created: created}}, "")
+			must(t, err)
+			must(t, temp.remove())
+
+			got := readTree(t, dir)
+			if got[test.newName] != "new" {
+				t.Errorf("%s is not the new backup", test.newName)
+			}
+			if test.retainsAs != "" && got[test.retainsAs] != string(test.former) {
+				t.Errorf("%s is not the former file", test.retainsAs)
+			}
+		})
+	}
+}
+
+func TestBackupsBeside(t *testing.T) {
+	dir := t.TempDir()
+	want := []string{"node.tar.zst", tempPrefix + "1", "holdfast-0a1b2c-20270102T150405Z.tar.gz", "node-20270102T150405Z.tar.zst"}
+	for _, name := range append([]string{"node-notes.txt", "photo-20270102T150405Z.jpg"}, want...) {
+		must(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
+	}
+	var got []string
+	for _, path := range backupsBeside(filepath.Join(dir, want[0])) {
+		got = append(got, strings.TrimPrefix(path, dir+"/"))
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
