@@ -1,7 +1,6 @@
 package diskprobe
 
 import (
-	"context"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -32,23 +31,24 @@ func (c Container) InCgroup(name string) bool {
 //
 // A mount of a parent directory counts only in a pod, because sandboxed programs have many. A mount of
 // the host's whole root directory does not count, nor do the mounts that come with it.
-func (inv *Inventory) Writers(ctx context.Context, path string, except []string) ([]Container, error) {
+//
+// It has no timeout, because it reads the mounts of every container, which is slow on a busy host. It
+// touches no volume but the one at path.
+func (inv *Inventory) Writers(path string, except []string) ([]Container, error) {
 	v := inv.newView()
-	return withTimeout(ctx, &inv.calls, "writers of "+path, func() ([]Container, error) {
-		dir, err := v.locate(path, false)
-		if err != nil {
-			return nil, err
-		}
-		root, err := url.PathUnescape(dir.Identity.Root)
-		if err != nil {
-			return nil, err
-		}
-		own, err := v.mounts()
-		if err != nil {
-			return nil, err
-		}
-		return findWriters(region{location{dir.Identity.Superblock, root}, except}, own), nil
-	}, nil)
+	dir, err := v.locate(path, false)
+	if err != nil {
+		return nil, err
+	}
+	root, err := url.PathUnescape(dir.Identity.Root)
+	if err != nil {
+		return nil, err
+	}
+	own, err := v.mounts()
+	if err != nil {
+		return nil, err
+	}
+	return findWriters(region{location{dir.Identity.Superblock, root}, except}, own), nil
 }
 
 // A region is a directory without some relative paths inside it.

@@ -143,15 +143,16 @@ func (s *Stage) Check() error {
 
 // Discard removes the stage, and leaves the tree unchanged.
 func (s *Stage) Discard() error {
-	err := s.remove()
+	err := s.remove(stageDir)
 	return errors.Join(err, s.close())
 }
 
 func (s *Stage) close() error { return errors.Join(s.lock.Close(), s.root.Close()) }
 
-func (s *Stage) remove() error {
-	return inDir(s.root, ".", func(top *os.File) error {
-		return filetree.Remove("/proc/self/fd/" + strconv.Itoa(int(top.Fd())) + "/" + stageDir)
+// remove removes a directory of the stage, or the stage itself.
+func (s *Stage) remove(name string) error {
+	return inDir(s.root, path.Dir(name), func(parent *os.File) error {
+		return filetree.Remove("/proc/self/fd/" + strconv.Itoa(int(parent.Fd())) + "/" + path.Base(name))
 	})
 }
 
@@ -234,7 +235,11 @@ func (s *Stage) complete(rescue Rescue) error {
 	if err := rescue(filepath.Join(s.dir, oldDir)); err != nil {
 		return err
 	}
-	if err := s.remove(); err != nil {
+	// What is left of the new content goes first, so that HasLegacyStage is never true meanwhile.
+	if err := s.remove(incomingDir); err != nil {
+		return err
+	}
+	if err := s.remove(stageDir); err != nil {
 		return err
 	}
 	// Removing the stage has changed the time of the directory.
@@ -245,6 +250,17 @@ func (s *Stage) complete(rescue Rescue) error {
 func HasStage(dir string) bool {
 	info, err := os.Lstat(filepath.Join(dir, stageDir))
 	return err == nil && info.IsDir()
+}
+
+// HasLegacyStage reports whether dir has a replacement that 0.3.0 committed and did not complete.
+// That release let pods start on such a tree, so its files may be much newer than the stage.
+func HasLegacyStage(dir string) bool {
+	_, errOld := os.Lstat(filepath.Join(dir, oldDir))
+	_, errRecord := os.Lstat(filepath.Join(dir, foreignFile))
+	_, errNew := os.Lstat(filepath.Join(dir, newDir))
+	_, errIncoming := os.Lstat(filepath.Join(dir, incomingDir))
+	hasNewContent := errNew == nil || errIncoming == nil
+	return errOld == nil && hasNewContent && errors.Is(errRecord, fs.ErrNotExist)
 }
 
 // Recover ends the replacement of a tree's content that a crash has interrupted. Afterwards the tree

@@ -169,7 +169,7 @@ func (g *Gate) isExported(v *Volume, record dirpool.Record) bool {
 // checkNotInCluster returns an error if a volume was exported and a pod of another kubelet on this host
 // has it. Stopping that kubelet leaves its pods running, and two instances of a database on one
 // directory corrupt it.
-func (g *Gate) checkNotInCluster(ctx context.Context, v *Volume, dir string) error {
+func (g *Gate) checkNotInCluster(v *Volume, dir string) error {
 	if !g.isExported(v, g.recordOfPV(v.pv)) {
 		return nil
 	}
@@ -190,7 +190,7 @@ func (g *Gate) checkNotInCluster(ctx context.Context, v *Volume, dir string) err
 	if v.pv.Spec.HostPath == nil {
 		return nil
 	}
-	writers, err := g.writers(ctx, dir, nil)
+	writers, err := g.writers(dir, nil)
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,8 @@
 //
 // Every operation passes the same checks:
 //
-//	locate.go     the record names the claim as its owner, and no swap is unfinished
+//	locate.go     the record names the claim as its owner
+//	recover.go    no swap is unfinished
 //	mounts.go     the data is really there: its disk is mounted
 //	neighbors.go  what else is inside the volume, and who else uses its directory
 //	exported.go   whether a cluster may be using it
@@ -67,12 +68,16 @@ type Config struct {
 type Gate struct {
 	cfg Config
 
-	mu      sync.Mutex             // guards the field below
-	missing map[string]missingDisk // what CheckMount has last found, by claim
+	// mu guards the fields below, which have what CheckMount has last found, by claim.
+	mu         sync.Mutex
+	missing    map[string]missingDisk
+	incomplete map[string]string // the directory of a volume whose import 0.3.0 did not finish
 }
 
 // New returns a Gate. It does no I/O.
-func New(cfg Config) *Gate { return &Gate{cfg: cfg, missing: map[string]missingDisk{}} }
+func New(cfg Config) *Gate {
+	return &Gate{cfg: cfg, missing: map[string]missingDisk{}, incomplete: map[string]string{}}
+}
 
 // pools returns every directory that may hold directory volumes, sorted.
 func (g *Gate) pools() []dirpool.Pool {

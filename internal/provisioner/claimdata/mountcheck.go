@@ -3,7 +3,9 @@ package claimdata
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
 // A missingDisk is the finding that the disk of a claim is not mounted.
@@ -42,14 +45,25 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 		}
 	}
 
-	dir := g.dirOf(v)
-	if err := g.checkNotInCluster(ctx, v, dir); err != nil {
+	dir := realPath(g.pathOf(v))
+	if err := g.checkNotInCluster(v, dir); err != nil {
 		return err
 	}
 	if isDevice(dir) {
 		return g.recoverDevice(ctx, v, dir)
 	}
-	return g.recoverTree(v, dir)
+	g.setIncomplete(v.Claim, dir, treetar.HasLegacyStage(dir))
+	return g.recoverTree(v, dir, false)
+}
+
+func (g *Gate) setIncomplete(claim, dir string, incomplete bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if incomplete {
+		g.incomplete[claim] = dir
+	} else {
+		delete(g.incomplete, claim)
+	}
 }
 
 // checkDiskForPod records the disk of a volume, or that it is missing.
@@ -84,9 +98,37 @@ func (g *Gate) setMissing(claim string, found *missingDisk) {
 	g.missing[claim] = *found
 }
 
-// Problems returns the missing disks of the claims for which isUsed returns true. It touches no
-// volume, so a filesystem that hangs does not block it.
+// Problems returns what CheckMount has found about the claims for which isUsed returns true. It
+// touches no volume, so a filesystem that hangs does not block it.
 func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
+	return append(g.missingDisks(isUsed), g.incompleteVolumes(isUsed)...)
+}
+
+func claimObject(claim string) health.Object {
+	namespace, name, _ := strings.Cut(claim, "/")
+	return health.Object{Kind: "PersistentVolumeClaim", Namespace: namespace, Name: name}
+}
+
+func (g *Gate) incompleteVolumes(isUsed func(claim string) bool) (problems []health.Problem) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for claim, dir := range g.incomplete {
+		if !isUsed(claim) {
+			continue
+		}
+		problems = append(problems, health.Problem{
+			Code:     health.VolumeFailed,
+			Severity: health.Warning,
+			Object:   claimObject(claim),
+			Message:  "an import or a restore by Holdfast 0.3.0 was interrupted, so its pods have only a part of its files",
+			Hint: fmt.Sprintf("stop the pods, and repeat that command with --overwrite, which replaces what they have written; "+
+				"or take the files that you need from %s, remove that directory, and restart the pods", filepath.Join(dir, legacyStage)),
+		})
+	}
+	return problems
+}
+
+func (g *Gate) missingDisks(isUsed func(claim string) bool) []health.Problem {
 	g.mu.Lock()
 	missing := maps.Clone(g.missing)
 	g.mu.Unlock()
@@ -98,11 +140,10 @@ func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
 			g.setMissing(claim, nil) // the next attempt to mount the volume checks it again
 			continue
 		}
-		namespace, name, _ := strings.Cut(claim, "/")
 		problem := health.Problem{
 			Code:     health.VolumeDiskMissing,
 			Severity: health.Error,
-			Object:   health.Object{Kind: "PersistentVolumeClaim", Namespace: namespace, Name: name},
+			Object:   claimObject(claim),
 			Message:  found.cause(),
 			Hint:     found.remedy(),
 			Since:    found.since,

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
+
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -122,18 +124,31 @@ func directoryOf(path string) string {
 // mountPointOf returns the mount point of the filesystem that has a path without symlinks. It reads
 // only the mount table, so a filesystem that hangs does not block it.
 func mountPointOf(path string) (string, error) {
+	m, err := mountOf(path)
+	if m == nil {
+		return "/", err
+	}
+	return m.Mountpoint, nil
+}
+
+// mountOf returns the mount that has a path without symlinks. It returns nil if the mount table lacks
+// the root directory, as in a chroot.
+func mountOf(path string) (*mountinfo.Info, error) {
 	mounts, err := diskprobe.Mounts()
 	if err != nil {
-		return "", fmt.Errorf("read the mount table: %w", err)
+		return nil, fmt.Errorf("read the mount table: %w", err)
 	}
-	point := "/"
+	var found *mountinfo.Info
 	for _, m := range mounts {
 		// An automount point is there even while its disk is not.
-		if m.FSType != "autofs" && within(path, m.Mountpoint) && len(m.Mountpoint) > len(point) {
-			point = m.Mountpoint
+		if m.FSType == "autofs" || !within(path, m.Mountpoint) {
+			continue
+		}
+		if found == nil || len(m.Mountpoint) >= len(found.Mountpoint) {
+			found = m
 		}
 	}
-	return point, nil
+	return found, nil
 }
 
 // ownMount returns the mount point of a path without symlinks, or "" if the node could not run

@@ -2,7 +2,6 @@ package claimdata
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"os"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
 // An enclave is something inside a volume that is not the claim's data. A backup omits it, and a
@@ -26,7 +26,7 @@ type enclave struct {
 // enclaves returns the directories of nodes, and the backups, that are inside dir or are dir.
 func (g *Gate) enclaves(dir string, backups []string) (found []enclave) {
 	add := func(path, what string) {
-		relative, inside := below(realPath(path), dir)
+		relative, inside := below(resolveOther(path), dir)
 		isKnown := slices.ContainsFunc(found, func(e enclave) bool { return within(relative, e.path) })
 		if path != "" && inside && !isKnown {
 			found = append(found, enclave{path: relative, what: what})
@@ -106,7 +106,7 @@ func (s *Session) neighbors(v *Volume, dir string) (found []neighbor) {
 		if other.Kind == Directory && v.Kind == Directory {
 			continue
 		}
-		n := neighbor{other.Claim, s.dirOf(other)}
+		n := neighbor{other.Claim, resolveOther(s.pathOf(other))}
 		overlaps := within(n.dir, dir) || within(dir, n.dir)
 		if overlaps && !slices.Contains(found, n) {
 			found = append(found, n)
@@ -115,12 +115,43 @@ func (s *Session) neighbors(v *Volume, dir string) (found []neighbor) {
 	return found
 }
 
-// dirOf returns the directory or device of a volume, without symlinks and without any check.
-func (g *Gate) dirOf(v *Volume) string {
+// pathOf returns the directory or device of a volume on this node, without any check.
+func (g *Gate) pathOf(v *Volume) string {
 	if v.Kind == Directory {
-		return realPath(g.poolOf(v).Path(v.dirName()))
+		return g.poolOf(v).Path(v.dirName())
 	}
-	return realPath(g.Confine(v.Path))
+	return g.Confine(v.Path)
+}
+
+// resolveOther is realPath for a path that is only compared with the volume at hand. A server that
+// does not respond must not block the work on other volumes, so a remote path is left as it is.
+func resolveOther(path string) string {
+	if remoteMountOf(path) != "" {
+		return path
+	}
+	return realPath(path)
+}
+
+// remoteMountOf returns the mount point above path if a server or a process provides that filesystem,
+// and otherwise "". It does not touch path.
+func remoteMountOf(path string) string {
+	m, err := mountOf(path)
+	if err != nil || m == nil {
+		return ""
+	}
+	kind, _, _ := strings.Cut(m.FSType, ".") // a FUSE filesystem is fuse.NAME
+	if slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "fuse"}, kind) {
+		return m.Mountpoint
+	}
+	return ""
+}
+
+// poolsNear returns the pools that may be on the same filesystem as dir. It touches none of them.
+func (g *Gate) poolsNear(dir string) []dirpool.Pool {
+	return slices.DeleteFunc(g.pools(), func(pool dirpool.Pool) bool {
+		remote := remoteMountOf(string(pool))
+		return remote != "" && !within(dir, remote)
+	})
 }
 
 // A writer is a container that can write to a volume.
@@ -145,8 +176,8 @@ func (w writer) String() string {
 
 // writers returns the containers on this host that can write to dir, other than only below the
 // relative paths except.
-func (g *Gate) writers(ctx context.Context, dir string, except []string) ([]writer, error) {
-	containers, err := diskprobe.New().Writers(ctx, dir, except)
+func (g *Gate) writers(dir string, except []string) ([]writer, error) {
+	containers, err := diskprobe.New().Writers(dir, except)
 	if err != nil {
 		return nil, fmt.Errorf("find the users of %s: %w", dir, err)
 	}

@@ -131,11 +131,14 @@ type PlanOptions struct {
 }
 
 // Plan checks that all targets can get their data, in that order, and changes no data. The error is a
-// *RefusedError or a *HasDataError, unless the pools cannot be read.
+// *RefusedError or a *HasDataError.
 func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOptions) (*Plan, error) {
 	p := &Plan{session: s, conflict: options.Conflict}
-	// A pool that cannot be read matters only to its own volumes, whose checks report it.
-	entries, _ := s.entries()
+	var entries []poolEntry
+	if slices.ContainsFunc(targets, func(t Target) bool { return t.Volume.fromBackup() }) {
+		// A pool that cannot be read matters only to its own volumes, whose checks report it.
+		entries, _ = s.entries(s.pools())
+	}
 	refused := &RefusedError{}
 	for _, target := range targets {
 		c := &Change{Target: target}
@@ -284,7 +287,7 @@ func (p *Plan) decide(ctx context.Context, c *Change, options PlanOptions) error
 	if err := checkReplaceable(c); err != nil {
 		return err
 	}
-	if err := p.checkUnused(ctx, c, options.IgnoreOwnPods); err != nil {
+	if err := p.checkUnused(c, options.IgnoreOwnPods); err != nil {
 		return err
 	}
 	p.addNotes(c)
@@ -373,7 +376,7 @@ func checkReplaceable(c *Change) error {
 }
 
 // checkUnused returns an error if a container can write to the data that a change replaces.
-func (p *Plan) checkUnused(ctx context.Context, c *Change, ignoreOwnPods bool) error {
+func (p *Plan) checkUnused(c *Change, ignoreOwnPods bool) error {
 	if isDevice(c.at.path) {
 		return nil // the hold covers its claim, and the kernel rejects a second exclusive user
 	}
@@ -385,7 +388,7 @@ func (p *Plan) checkUnused(ctx context.Context, c *Change, ignoreOwnPods bool) e
 			except = append(except, e.path)
 		}
 	}
-	writers, err := p.session.writers(ctx, c.at.path, except)
+	writers, err := p.session.writers(c.at.path, except)
 	if err != nil {
 		return err
 	}

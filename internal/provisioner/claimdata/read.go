@@ -42,7 +42,7 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	if len(enclaves) > 0 && enclaves[0].path == "." {
 		return nil, fmt.Errorf("%w: %s is %s", ErrNoData, v.Path, enclaves[0].what)
 	}
-	if err := s.recoverTree(v, at.path); err != nil {
+	if err := s.recoverTree(v, at.path, false); err != nil {
 		return nil, err
 	}
 
@@ -69,6 +69,9 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 
 	for _, mount := range survey.Mounts {
 		enclaves = append(enclaves, enclave{path: mount, what: anotherMount})
+	}
+	if treetar.HasLegacyStage(at.path) {
+		enclaves = append(enclaves, enclave{path: legacyStage, what: "the rest of an import that Holdfast 0.3.0 did not finish"})
 	}
 	var omitted []Omission
 	for _, e := range outermost(enclaves) {
@@ -174,7 +177,7 @@ func (s *Session) copyVolume(ctx context.Context, v *Volume, at place, scratch *
 // whileFrozen runs use while no pod of the node writes to a volume, through whichever claim, and
 // announces the freeze with its purpose.
 func (s *Session) whileFrozen(ctx context.Context, v *Volume, at place, purpose string, use func(context.Context) error) error {
-	request, err := s.freezeRequest(ctx, v, at)
+	request, err := s.freezeRequest(v, at)
 	if err != nil {
 		return err
 	}
@@ -196,7 +199,7 @@ func (s *Session) whileFrozen(ctx context.Context, v *Volume, at place, purpose 
 
 // freezeRequest returns the hold under which a volume is read, and warns of the writers that no hold
 // can stop.
-func (s *Session) freezeRequest(ctx context.Context, v *Volume, at place) (HoldRequest, error) {
+func (s *Session) freezeRequest(v *Volume, at place) (HoldRequest, error) {
 	r := HoldRequest{Claims: []string{v.Claim}}
 	for _, n := range s.neighbors(v, at.path) {
 		// The pods of a claim that is omitted from this volume write nothing that is read.
@@ -209,7 +212,7 @@ func (s *Session) freezeRequest(ctx context.Context, v *Volume, at place) (HoldR
 	if isDevice(at.path) {
 		return r, nil
 	}
-	writers, err := s.writers(ctx, at.path, v.foreign)
+	writers, err := s.writers(at.path, v.foreign)
 	if err != nil {
 		return r, err
 	}

@@ -13,10 +13,19 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
+// legacyStage is the directory in a volume that has the files of an import which 0.3.0 did not finish.
+const legacyStage = ".holdfast-import"
+
 // recoverTree ends a replacement of the content of a volume that a crash has interrupted, so that the
 // directory dir has all of its old data or all of its new.
-func (g *Gate) recoverTree(v *Volume, dir string) error {
+//
+// A replacement that 0.3.0 has left is completed only if the data is about to be replaced again. Pods
+// may have worked on the incomplete volume for weeks, and completing it would replace what they wrote.
+func (g *Gate) recoverTree(v *Volume, dir string, replacing bool) error {
 	if !treetar.HasStage(dir) {
+		return nil
+	}
+	if treetar.HasLegacyStage(dir) && !replacing {
 		return nil
 	}
 	mounts, err := mountsIn(dir)
@@ -54,7 +63,7 @@ func (g *Gate) recoverDevice(ctx context.Context, v *Volume, path string) error 
 		return err
 	}
 	defer filesystem.close()
-	if err := g.recoverTree(v, filesystem.dir); err != nil {
+	if err := g.recoverTree(v, filesystem.dir, false); err != nil {
 		return err
 	}
 	return g.forgetDeviceSwap(v)

@@ -37,6 +37,8 @@ type staged struct {
 	// These fields are set for a stage inside the directory.
 	filesystem filesystem
 	stage      *treetar.Stage
+	// created are the directories that were created for it, the innermost first.
+	created []string
 }
 
 // Apply gives the volumes their new data. It first writes the data of all beside their old data, and
@@ -57,7 +59,7 @@ func (p *Plan) Apply(ctx context.Context, source Source) error {
 	}
 	return p.session.Exclude(ctx, claims, func(ctx context.Context) error {
 		done, err := p.apply(ctx, source)
-		for _, c := range p.Changes {
+		for _, c := range slices.Backward(p.Changes) {
 			err = errors.Join(err, c.discard())
 		}
 		switch {
@@ -80,10 +82,6 @@ func (c *Change) isEnclosed(n neighbor) bool {
 
 // apply returns the claims that it has changed.
 func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error) {
-	s := p.session
-	if err := s.Sweep(); err != nil {
-		s.progress.Step("Warning: " + err.Error())
-	}
 	commit := func(c *Change) error {
 		if err := p.commit(context.WithoutCancel(ctx), c); err != nil {
 			return fmt.Errorf("claim %s: %w", c.Volume.Claim, err)
@@ -136,7 +134,7 @@ func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error
 func (p *Plan) recheck(ctx context.Context, c *Change) error {
 	err := context.Cause(ctx)
 	if err == nil {
-		err = p.checkUnused(ctx, c, false)
+		err = p.checkUnused(c, false)
 	}
 	if err != nil {
 		return fmt.Errorf("claim %s: %w; the volume is unchanged", c.Volume.Claim, err)
@@ -259,6 +257,10 @@ func (p *Plan) build(ctx context.Context, c *Change, fill func(dir string) error
 	if err := s.cfg.Owner.Register(c.at.pool); err != nil {
 		return err
 	}
+	// A command that was killed on a stopped node has left what it wrote.
+	if err := sweep(c.at.pool); err != nil {
+		s.progress.Step("Warning: " + err.Error())
+	}
 	scratch, err := s.newScratch(ctx, c.at.pool)
 	if err != nil {
 		return err
@@ -293,7 +295,11 @@ func (p *Plan) build(ctx context.Context, c *Change, fill func(dir string) error
 
 // stage writes the new data into a stage inside the volume.
 func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error) error {
-	if c.lost {
+	c.staged = &staged{}
+	for dir, existing := c.at.path, nearestExisting(c.at.path); dir != existing; dir = filepath.Dir(dir) {
+		c.staged.created = append(c.staged.created, dir)
+	}
+	if len(c.staged.created) > 0 {
 		if err := os.MkdirAll(c.at.path, 0o755); err != nil {
 			return err
 		}
@@ -302,8 +308,8 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 	if err != nil {
 		return err
 	}
-	c.staged = &staged{filesystem: filesystem}
-	if err := p.session.recoverTree(c.Volume, filesystem.dir); err != nil {
+	c.staged.filesystem = filesystem
+	if err := p.session.recoverTree(c.Volume, filesystem.dir, true); err != nil {
 		return err
 	}
 	stage, err := treetar.NewStage(treeOf(filesystem.dir, c.enclaves))
@@ -340,14 +346,19 @@ func (c *Change) discard() error {
 	}
 	c.staged = nil
 	defer staged.filesystem.close()
-	switch {
-	case staged.scratch != nil:
+	if staged.scratch != nil {
 		return staged.scratch.remove()
-	case staged.stage != nil:
-		return staged.stage.Discard()
-	default:
-		return nil
 	}
+	if staged.stage != nil {
+		if err := staged.stage.Discard(); err != nil {
+			return err
+		}
+	}
+	// A pod must not find an empty directory in the place of a lost one.
+	for _, dir := range staged.created {
+		_ = os.Remove(dir) // it fails if the directory has been filled
+	}
+	return nil
 }
 
 // commit puts the written data of a volume in its place.
@@ -410,6 +421,7 @@ func (p *Plan) swapContent(c *Change) error {
 	s, v := p.session, c.Volume
 	stage := c.staged.stage
 	c.staged.stage = nil // Commit ends it
+	c.staged.created = nil
 
 	isOnDevice := c.staged.filesystem.mount != nil
 	if isOnDevice {

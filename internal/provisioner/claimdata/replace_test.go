@@ -357,7 +357,7 @@ func TestRestoreOfClaimWithNewerVolume(t *testing.T) {
 // The files are those that a process leaves which is killed in the middle of a swap.
 func TestUnfinishedSwap(t *testing.T) {
 	const stage = ".holdfast-import/"
-	halfMoved := files{"b": "old", stage + "old/a": "old", stage + "new/a": "new", stage + "new/c": "new"}
+	halfMoved := files{stage + "foreign.json": "[]", "b": "old", stage + "old/a": "old", stage + "new/a": "new", stage + "new/c": "new"}
 	crashes := map[string]func(n *testNode) *Volume{
 		"of the files of a hostPath":  func(n *testNode) *Volume { return n.hostPath("db", "srv", halfMoved) },
 		"of the files of a directory": func(n *testNode) *Volume { return n.directory("db", halfMoved) },
@@ -391,5 +391,36 @@ func TestUnfinishedSwap(t *testing.T) {
 				wantFiles(t, n.trash()[0], files{"a": "old", "b": "old"})
 			})
 		}
+	}
+}
+
+func TestUnfinishedSwapOfTheLastRelease(t *testing.T) {
+	n := newTestNode(t)
+	present := files{"b": "written since", legacyStage + "/old/a": "old", legacyStage + "/new/a": "new"}
+	v := n.hostPath("db", "srv", present)
+	gate := New(n.cfg)
+	must(t, n.checkMount(gate, v))
+	_, omitted, err := n.read(v, SessionConfig{})
+	if problems := gate.Problems(allUsed); err != nil || len(omitted) != 1 || len(problems) != 1 {
+		t.Errorf("got %v, the omissions %v and the problems %v", err, omitted, problems)
+	}
+	wantFiles(t, v.Path, present)
+
+	must(t, n.restore(archiveOf(v), Overwrite, v))
+	must(t, n.checkMount(gate, v))
+	wantFiles(t, v.Path, newFiles())
+	if problems := gate.Problems(allUsed); len(problems) > 0 {
+		t.Errorf("after the import: got %v", problems)
+	}
+}
+
+func TestFailedRestoreLeavesLostDirectoryLost(t *testing.T) {
+	n := newTestNode(t)
+	v := n.hostPath("db", "srv/db", nil)
+	a := archiveOf(v)
+	a.damage = errors.New("bad checksum")
+	wantError(t, n.restore(a, Reject, v), "bad checksum")
+	if _, err := os.Stat(n.path("srv")); err == nil {
+		t.Error("the directory was created")
 	}
 }

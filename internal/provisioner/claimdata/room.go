@@ -23,6 +23,8 @@ import (
 // A disk is the space that some directories share: a filesystem, or the quota of one volume.
 type disk struct {
 	id diskID
+	// dir is one of its directories.
+	dir string
 	// free includes the blocks that are reserved for root, and available does not. size is as the
 	// provisioner counts it. All are in bytes.
 	free, available, size int64
@@ -52,6 +54,7 @@ func diskOf(dir string) (disk, error) {
 	block := uint64(stat.Bsize)
 	d := disk{
 		id:         diskID{filesystem: name, blocks: stat.Blocks},
+		dir:        dir,
 		free:       int64(stat.Bfree * block),
 		available:  int64(stat.Bavail * block),
 		size:       int64((stat.Blocks - stat.Bfree + stat.Bavail) * block),
@@ -80,19 +83,16 @@ func nearestExisting(path string) string {
 // trashReserve returns the available bytes below which the node erases the trash on a disk, and
 // whether the trash there holds anything.
 func (g *Gate) trashReserve(d disk) (reserve int64, inUse bool) {
-	entries, _ := g.entries() // an unreadable pool has no trash to protect
-	onDisk := map[dirpool.Pool]bool{}
-	for _, pool := range g.pools() {
+	pools := slices.DeleteFunc(g.poolsNear(d.dir), func(pool dirpool.Pool) bool {
 		other, err := diskOf(string(pool))
-		onDisk[pool] = err == nil && other.id == d.id
-	}
+		return err != nil || other.id != d.id
+	})
+	entries, _ := g.entries(pools) // an unreadable pool has no trash to protect
 	var volumes []*dirpool.Volume
 	for _, e := range entries {
-		switch {
-		case !onDisk[e.pool]:
-		case e.deleted:
+		if e.deleted {
 			inUse = true
-		default:
+		} else {
 			volumes = append(volumes, e.Volume)
 		}
 	}
@@ -314,7 +314,7 @@ func (g *Gate) trashFor(v *Volume, at place) dirpool.Pool {
 	if v.Kind == Directory && at.record.Limit != "" {
 		return ""
 	}
-	pools := g.pools()
+	pools := g.poolsNear(at.path)
 	i := slices.IndexFunc(pools, func(pool dirpool.Pool) bool {
 		return sameVolume(at.path, nearestExisting(string(pool))) && g.cfg.Owner.Check(pool) == nil
 	})

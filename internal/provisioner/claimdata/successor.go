@@ -26,11 +26,12 @@ func (e poolEntry) path() string {
 	return e.pool.Path(e.name)
 }
 
-// entries returns the volumes in the node's own pools. With an error, those of some pools are missing.
-func (g *Gate) entries() ([]poolEntry, error) {
+// entries returns the volumes in those of the pools that are the node's own. With an error, the
+// volumes of some pools are missing.
+func (g *Gate) entries(pools []dirpool.Pool) ([]poolEntry, error) {
 	var entries []poolEntry
 	var errs []error
-	for _, pool := range g.pools() {
+	for _, pool := range pools {
 		if errors.Is(g.cfg.Owner.Check(pool), dirpool.ErrHeld) {
 			continue
 		}
@@ -53,7 +54,7 @@ func (g *Gate) Unbound(objects Objects) (omitted []Omission) {
 	for _, pv := range objects.Volumes {
 		named[pv.Name] = pv.Spec.ClaimRef != nil
 	}
-	entries, err := g.entries()
+	entries, err := g.entries(g.pools())
 	for _, e := range entries {
 		var reason string
 		switch {

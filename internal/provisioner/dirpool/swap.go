@@ -180,7 +180,9 @@ func (p Pool) retire(dir, as string, period time.Duration) error {
 	if r, err := readRecord(dir); err == nil {
 		r.Deleted = time.Now().UTC()
 		r.Expires = r.Deleted.Add(period)
-		if err := r.write(dir); err != nil {
+		// A disk without the space to record the deletion has none for a trash either.
+		err := r.write(dir)
+		if err != nil && !errors.Is(err, unix.ENOSPC) {
 			return err
 		}
 	}

@@ -267,7 +267,7 @@ func (v *volume) size() int64 {
 // filesystem to grow, so the kubelet is not involved.
 func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) error {
 	size := max(requested(v.claim), v.size())
-	if !adopted(v.pv) { // which has no limit
+	if !Adopted(v.pv) { // which has no limit
 		if err := p.resize(v.pool, pools, v.dirName, size); errors.Is(err, errStale) {
 			return err
 		} else if err != nil {

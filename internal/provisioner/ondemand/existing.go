@@ -44,7 +44,7 @@ func (p *Provisioner) findAdoptable(ctx context.Context, v *volume, pools []*poo
 	}
 	err = p.checkUnused(ctx, found[0], pools, func(pv *corev1.PersistentVolume) bool {
 		// An earlier claim of this name may have adopted it.
-		return pv.Name == v.name || adopted(pv) && pv.Status.Phase == corev1.VolumeReleased
+		return pv.Name == v.name || Adopted(pv) && pv.Status.Phase == corev1.VolumeReleased
 	})
 	if err != nil {
 		return "", fmt.Errorf("adopt %s: %w", found[0], err)
@@ -61,12 +61,10 @@ func asAdopted(pv *corev1.PersistentVolume, path string) *corev1.PersistentVolum
 	return pv
 }
 
-func adopted(pv *corev1.PersistentVolume) bool {
+// Adopted reports whether pv refers to a directory that was adopted.
+func Adopted(pv *corev1.PersistentVolume) bool {
 	return metav1.HasAnnotation(pv.ObjectMeta, annAdopted)
 }
-
-// Adopted reports whether pv refers to a directory that was adopted.
-func Adopted(pv *corev1.PersistentVolume) bool { return adopted(pv) }
 
 // Disown turns an adopted PersistentVolume into one that the provisioner ignores.
 func Disown(pv *corev1.PersistentVolume) {

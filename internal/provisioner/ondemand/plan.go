@@ -124,7 +124,7 @@ func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
 			p.err = fmt.Errorf("%s has none of its volumes: mount its disk, or, if that is lost, delete their claims and PersistentVolumes", p.HostDir)
 		}
 	}
-	if v.pool == nil && dirpool.VolumeAt(path) == pv.Name && !adopted(pv) {
+	if v.pool == nil && dirpool.VolumeAt(path) == pv.Name && !Adopted(pv) {
 		if p := find(pools, func(p *pool) bool { return p.err == nil && p.Volumes[v.dirName] != nil }); p != nil {
 			v.pool, v.dir, v.moved = p, p.Volumes[v.dirName], true
 		}
@@ -175,9 +175,9 @@ func decide(v *volume) step {
 		return keep
 	case v.pv == nil:
 		return withoutPV(v)
-	case adopted(v.pv) && v.claim != nil && needsExpansion(v.claim):
+	case Adopted(v.pv) && v.claim != nil && needsExpansion(v.claim):
 		return expand
-	case adopted(v.pv):
+	case Adopted(v.pv):
 		return keep
 	default:
 		return withPV(v)

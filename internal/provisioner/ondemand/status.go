@@ -111,9 +111,9 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 		return lifecycle.StateFailed, err.Error()
 	case s == provision:
 		return lifecycle.StateOffered, ""
-	case v.pv != nil && adopted(v.pv) && v.pv.Status.Phase == corev1.VolumeReleased:
+	case v.pv != nil && Adopted(v.pv) && v.pv.Status.Phase == corev1.VolumeReleased:
 		return lifecycle.StateReleased, "adopted, and never deleted; remove the directory and the PersistentVolume manually"
-	case v.pv != nil && adopted(v.pv):
+	case v.pv != nil && Adopted(v.pv):
 		return lifecycle.StateBound, "adopted; " + describeLimit(&dirpool.Volume{})
 	case v.trashed || v.dir == nil || s == discard:
 		return lifecycle.StateCleaning, "it is being deleted"

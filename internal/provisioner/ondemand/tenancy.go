@@ -94,7 +94,7 @@ func (p *Provisioner) setCondition(ctx context.Context, pv *corev1.PersistentVol
 // CheckMount returns an error if a pod must not use pv, which a directory provisioner created. It
 // reads only the disk, and so works before Run.
 func (p *Provisioner) CheckMount(pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) error {
-	if adopted(pv) {
+	if Adopted(pv) {
 		if err := p.tenancy.CheckOrigin(pv); err != nil {
 			return err
 		}

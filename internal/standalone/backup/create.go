@@ -152,18 +152,18 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 
 // writeState writes a backup without volumes.
 func (b *creation) writeState(output io.Writer, s *state, content io.Reader) error {
-	s.index.Omitted = append(s.index.Omitted, omitVolumes(b.gate, s.objects, "--volumes includes it")...)
+	s.index.Omitted = slices.Concat(s.index.Omitted, omitVolumes(s.objects, "--volumes includes it"), b.gate.Unbound(s.objects))
 	return b.write(output, func(w io.Writer) error { return writeArchive(w, s.index, content) })
 }
 
-// omitVolumes returns what a backup without volumes omits.
-func omitVolumes(gate *claimdata.Gate, objects claimdata.Objects, reason string) []claimdata.Omission {
+// omitVolumes names the data of all claims as omitted. It touches no volume.
+func omitVolumes(objects claimdata.Objects, reason string) []claimdata.Omission {
 	volumes, others := objects.List()
 	var omitted []claimdata.Omission
 	for _, v := range volumes {
 		omitted = append(omitted, claimdata.Omission{Claim: v.Claim, Reason: reason})
 	}
-	return slices.Concat(omitted, others, gate.Unbound(objects))
+	return append(omitted, others...)
 }
 
 func (b *creation) write(output io.Writer, archive func(io.Writer) error) error {

@@ -171,7 +171,7 @@ func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
 	}
 	defer func() { err = errors.Join(err, file.remove()) }()
 	state.index.Sequence = sequence
-	state.index.Omitted = append(state.index.Omitted, omitVolumes(gate, state.objects, "snapshots hold no volumes")...)
+	state.index.Omitted = append(state.index.Omitted, omitVolumes(state.objects, "snapshots hold no volumes")...)
 	err = state.withContent(s.dir, room, func(content io.Reader) error {
 		return seal(in, file.writer(), func(w io.Writer) error { return writeArchive(w, state.index, content) })
 	})

@@ -277,18 +277,14 @@ func (s *Server) hold(ctx context.Context, c *command, r freezer.Request) error 
 		c.send(granted)
 		c.wait(ctx)
 		if r.Exclusive {
-			s.afterReplacement(ctx)
+			s.refresh(ctx)
 		}
 	})
 	return errors.Join(errStall, err)
 }
 
-// afterReplacement brings the node up to date with what a command has done to volumes, before their
-// pods start. The command may have been killed in the middle of it.
-func (s *Server) afterReplacement(ctx context.Context) {
-	if err := s.cfg.Sweep(); err != nil {
-		s.cfg.Log.Warn("cannot clean up after an interrupted backup or restore", "err", err)
-	}
+// refresh has the provisioner see what a command has done to volumes, before their pods start.
+func (s *Server) refresh(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	_ = s.cfg.Refresh(ctx) // the provisioner's next sync has the same effect
