@@ -68,6 +68,7 @@ func Unbuild(dir string) error {
 // If the pool has a volume of that name, it can be undeleted for period; Swap returns its new name,
 // and otherwise "". An interrupted call is completed by FinishSwaps.
 func (p Pool) Swap(name, built string, r Record, period time.Duration) (replaced string, _ error) {
+	r.Version = recordVersion
 	if err := r.write(built); err != nil {
 		return "", err
 	}
