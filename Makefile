@@ -23,7 +23,8 @@ LINT        := $(BIN)/tools/golangci-lint
 # Third-party programs that the tests run: in the smoke set, and in the full tier.
 SMOKE_PEERS := $(addprefix $(BIN)/tools/,kubectl controlplane)
 PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubelet vpa-recommender)
-RELEASES    := $(addprefix $(BIN)/tools/,first-release released)
+# Earlier releases, which tests upgrade from.
+RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0)
 AS_ROOT     := $(filter 0,$(shell id -u))
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
@@ -153,7 +154,7 @@ race: build $(PEERS) ## the API server's unit tests, and a whole node in some en
 faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## inject a crash or a runtime fault at every point: an hour (root)
 	@./test/runner/run faults
 
-lifetime: build $(BIN)/tools/released ## an operator's steps and accidents in random order, 20 seeds: an hour (root)
+lifetime: build $(BIN)/tools/v0.2.0 $(BIN)/tools/v0.3.0 ## an operator's steps and accidents in random order, 20 seeds: an hour (root)
 	@./test/runner/run lifetime-seeds
 
 ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts leave nothing in the node: hours (root; HOLDFAST_AGEING_PODS=5000)
@@ -260,11 +261,20 @@ src=$$(mktemp -d) && trap 'rm -rf "$$src"' EXIT && git archive $(2) | tar -x -C 
 $(MAKE) --no-print-directory -C "$$src" VERSION=$(1) BIN=bin bin/holdfast runtime && mkdir -p $(@D) && mv "$$src/bin" $@
 endef
 
-$(BIN)/tools/first-release:
+$(BIN)/tools/v0.1.0:
 	@$(call from-history,v0.1.0,510cb0b)
 
-$(BIN)/tools/released:
+$(BIN)/tools/v0.2.0:
 	@$(call from-history,v0.2.0,82b71b6c)
+
+$(BIN)/tools/v0.3.0:
+	@$(call from-history,v0.3.0,78c9920c)
+
+# These are links to the first release and to the latest.
+$(BIN)/tools/first-release: $(BIN)/tools/v0.1.0
+$(BIN)/tools/released: $(BIN)/tools/v0.3.0
+$(BIN)/tools/first-release $(BIN)/tools/released:
+	@rm -rf $@ && ln -s $(<F) $@
 
 # Debian's build of Prometheus lacks Kubernetes discovery.
 $(BIN)/tools/prometheus:

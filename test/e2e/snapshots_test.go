@@ -5,7 +5,6 @@ package e2e
 import (
 	"crypto/rand"
 	"errors"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -72,12 +71,12 @@ func TestSnapshotsOutliveAnEmptiedStore(t *testing.T) {
 	}
 }
 
-func TestBackupOfTheLastRelease(t *testing.T) {
+func TestBackupOfEarlierReleases(t *testing.T) {
 	t.Parallel()
-	released := mustAbs(filepath.Join(binDir, "tools", "released", "holdfast"))
-	if _, err := os.Stat(released); err != nil {
-		t.Fatalf(`%v (run "make bin/tools/released")`, err)
-	}
+	forEachRelease(t, testBackupOfRelease, "v0.2.0", "v0.3.0")
+}
+
+func testBackupOfRelease(t *testing.T, released string) {
 	n := newIsolatedHost(t).newNode(t, "disks: {directoryClassMap: {local-path: {aliases: [from-the-backup]}}}")
 	file := filepath.Join(t.TempDir(), "node.tar.gz")
 	n.mustShell("holdfast() { " + released + ` "$@"; }

@@ -8,18 +8,32 @@ import (
 	"testing"
 )
 
-// TestUpgradeFromTheFirstRelease takes over a running node of 0.1.0, whose files are format version 1.
-// The lifetime test upgrades from the last release.
-func TestUpgradeFromTheFirstRelease(t *testing.T) {
-	t.Parallel()
-	first := mustAbs(filepath.Join(binDir, "tools", "first-release", "holdfast"))
-	if _, err := os.Stat(first); err != nil {
-		t.Fatalf(`%v (run "make bin/tools/first-release")`, err)
+// forEachRelease runs a parallel subtest with the binary of each earlier release.
+func forEachRelease(t *testing.T, test func(t *testing.T, binary string), versions ...string) {
+	t.Helper()
+	for _, version := range versions {
+		t.Run(version, func(t *testing.T) {
+			t.Parallel()
+			binary := mustAbs(filepath.Join(binDir, "tools", version, "holdfast"))
+			if _, err := os.Stat(binary); err != nil {
+				t.Fatalf(`%v (run "make bin/tools/%s")`, err, version)
+			}
+			test(t, binary)
+		})
 	}
+}
+
+// TestUpgrade takes over a running node of each earlier release, and restores that release's backup.
+func TestUpgrade(t *testing.T) {
+	t.Parallel()
+	forEachRelease(t, testUpgrade, "v0.1.0", "v0.2.0", "v0.3.0")
+}
+
+func testUpgrade(t *testing.T, released string) {
 	n := newIsolatedHost(t).newNode(t)
 	old := func(args string) {
 		t.Helper()
-		n.mustShell(first + " " + args)
+		n.mustShell(released + " " + args)
 	}
 	old("up --detach --node-name edge-1")
 	in := n.openInstance()
