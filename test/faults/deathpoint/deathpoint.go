@@ -30,6 +30,8 @@ type Config struct {
 	Cmd *exec.Cmd // the process; its ExtraFiles are set by Run
 	// Dir limits which writes count as steps: writes to files elsewhere are ignored.
 	Dir string
+	// Only limits the steps to those whose description starts with it, such as "rename". Default: all.
+	Only string
 	// Before is the zero-based index of the call before which the process is killed. If negative,
 	// all calls run.
 	Before int
@@ -93,7 +95,8 @@ func watch(cfg Config, socket *os.File) (Result, error) {
 			}
 			return result, fmt.Errorf("receive a system call: %w", err)
 		}
-		if step, counts := call.describe(cfg.Dir); counts {
+		step, counts := call.describe(cfg.Dir)
+		if counts && strings.HasPrefix(step, cfg.Only) {
 			result.Steps = append(result.Steps, step)
 			if len(result.Steps)-1 == cfg.Before {
 				result.Died = true

@@ -42,12 +42,12 @@ func child(dir string) error {
 // A process that is killed before a step has completed all earlier steps.
 func TestRun(t *testing.T) {
 	testenv.Need(t, "root")
-	run := func(before int) (string, Result) {
+	run := func(only string, before int) (string, Result) {
 		dir := t.TempDir()
 		cmd := exec.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), childDir+"="+dir)
 		cmd.Stderr = os.Stderr
-		result, err := Run(Config{Cmd: cmd, Dir: dir, Before: before})
+		result, err := Run(Config{Cmd: cmd, Dir: dir, Only: only, Before: before})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,13 +64,17 @@ func TestRun(t *testing.T) {
 		return strings.Join(there, " "), result
 	}
 	for before, want := range []string{"", "directory", "directory file()", "directory file(content)"} {
-		got, result := run(before)
+		got, result := run("", before)
 		if got != want || !result.Died || len(result.Steps) != before+1 {
 			t.Errorf("killed before %d: there is %q, want %q; %+v", before, got, want, result)
 		}
 	}
-	got, result := run(-1)
+	got, result := run("", -1)
 	if got != "directory file(content) link" || result.Died || len(result.Steps) != 4 {
 		t.Errorf("not killed: there is %q, %+v", got, result)
+	}
+	got, result = run("write", 0)
+	if got != "directory file()" || !result.Died || len(result.Steps) != 1 {
+		t.Errorf("killed before the first write: there is %q, %+v", got, result)
 	}
 }
