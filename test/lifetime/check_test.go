@@ -17,19 +17,24 @@ import (
 // recoveryTimeout is how long a node may take to become what the model says.
 const recoveryTimeout = 2 * time.Minute
 
+// fullDiskBytes is the free space below which a disk counts as full, and status must say so.
+const fullDiskBytes = 4 << 20
+
 // An invariant is a promise of the node.
 type invariant string
 
 const (
-	noLoss       invariant = "no loss"
-	noLeak       invariant = "no leak"
-	noEmptyStart invariant = "no silent empty start"
-	oneWriter    invariant = "one writer"
-	comesBack    invariant = "it comes back"
-	statusIsTrue invariant = "status is true"
-	nothingLeft  invariant = "nothing is left"
-	keepsRunning invariant = "no container restarts"
-	stepSucceeds invariant = "the operator's commands succeed"
+	noLoss         invariant = "no loss"
+	noLeak         invariant = "no leak"
+	noEmptyStart   invariant = "no silent empty start"
+	oneWriter      invariant = "one writer"
+	comesBack      invariant = "it comes back"
+	statusIsTrue   invariant = "status is true"
+	nothingLeft    invariant = "nothing is left"
+	keepsRunning   invariant = "no container restarts"
+	stepSucceeds   invariant = "the operator's commands succeed"
+	allOrNothing   invariant = "all old data or all new"
+	backupRestores invariant = "every backup restores"
 )
 
 // A violation is a broken invariant.
@@ -42,19 +47,12 @@ func violated(i invariant, format string, args ...any) *violation {
 	return &violation{i, fmt.Sprintf(format, args...)}
 }
 
-// A history is what one application has acknowledged.
-type history struct {
-	claim   int      // as in model.claims
-	records []string // of that claim
-	process string   // the last that served
-	mayWait bool     // for a remedy, since the API lost track of its claim
-}
-
 // A response is what an application serves.
 type response struct {
 	Process  string
 	Revision int
 	Records  []string
+	Markers  []string
 	Overlap  bool
 }
 
@@ -67,10 +65,16 @@ type checker struct {
 	// place. Their records may be on one volume from then on.
 	merged  map[string][][2]int
 	written int // records of all applications
+	// serving is what the applications served at the end of the last step.
+	serving map[string]response
+
+	bin        binaries
+	spare      *host  // restores backups; nil until the first one
+	lastBackup string // the path of the latest backup with volumes
 }
 
-func newChecker(h *host, m *model) *checker {
-	c := &checker{host: h, model: m, histories: map[string]*history{}, merged: map[string][][2]int{}}
+func newChecker(h *host, m *model, bin binaries) *checker {
+	c := &checker{host: h, model: m, bin: bin, histories: map[string]*history{}, merged: map[string][][2]int{}}
 	for _, a := range apps() {
 		c.histories[a.name] = &history{}
 	}
@@ -105,7 +109,8 @@ func (c *checker) check() *violation {
 			pending = c.checkPolicies(serving)
 		}
 		if pending == nil {
-			return cmp.Or(c.checkProcesses(serving), c.checkStored(serving), c.write(serving))
+			c.serving = serving
+			return cmp.Or(c.checkNestedDisk(), c.checkProcesses(serving), c.checkStored(serving), c.write(serving))
 		}
 		if time.Now().After(deadline) {
 			if pending.invariant == comesBack && s.code == 0 {
@@ -194,9 +199,19 @@ func (c *checker) checkData(a app, r response) *violation {
 			return violated(noLeak, "claim %s reads the record %s", record(a.name, h.claim, ""), got)
 		}
 	}
+	h.decide(r)
+	for _, gone := range h.discarded {
+		if slices.Contains(r.Records, gone) || slices.Contains(r.Markers, gone) {
+			return violated(allOrNothing, "%s still has the record %s of the data that was replaced", a.name, gone)
+		}
+	}
 	for _, want := range h.records {
+		inLog := slices.Contains(r.Records, want)
+		hasMarker := slices.Contains(r.Markers, want)
 		switch {
-		case slices.Contains(r.Records, want):
+		case inLog && hasMarker:
+		case inLog || hasMarker:
+			return violated(allOrNothing, "%s has only one of the two files of the record %s", a.name, want)
 		case c.host.stores(want):
 			return violated(noEmptyStart, "%s runs without the record %s, which is still on a disk", a.name, want)
 		default:
@@ -209,13 +224,24 @@ func (c *checker) checkData(a app, r response) *violation {
 // checkStored checks that the data of the applications that do not serve is still on a disk.
 func (c *checker) checkStored(serving map[string]response) *violation {
 	for _, a := range apps() {
-		records := c.histories[a.name].records
-		if _, ok := serving[a.name]; ok || len(records) == 0 || a.class == classPool && c.model.poolAway {
+		records := c.histories[a.name].certain()
+		if _, ok := serving[a.name]; ok || len(records) == 0 || c.model.diskIsAway(a) {
 			continue
 		}
 		if last := records[len(records)-1]; !c.host.stores(last) {
 			return violated(noLoss, "the record %s is gone", last)
 		}
+	}
+	return nil
+}
+
+// checkNestedDisk checks that no command has touched the disk that is mounted inside a volume.
+func (c *checker) checkNestedDisk() *violation {
+	if c.model.awayDisk == srvDisk {
+		return nil
+	}
+	if !slices.Contains(c.host.recordsBelow(nestedDir), nestedRecord) {
+		return violated(noLoss, "the disk at %s has lost its record", nestedDir)
 	}
 	return nil
 }
@@ -254,7 +280,8 @@ func (c *checker) follow(remedy []string) *violation {
 
 // checkStatus checks that status reports an error exactly if something is broken, and names it.
 func (c *checker) checkStatus(s status, serving map[string]response) *violation {
-	down, cause := c.down(serving), c.model.cause()
+	down := c.down(serving)
+	cause := c.model.cause(c.host.freeBytes() < fullDiskBytes)
 	switch {
 	case s.code != 0 && s.code != exitProblems:
 		return violated(statusIsTrue, "it exits with %d: %s", s.code, s.errors())

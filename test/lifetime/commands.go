@@ -1,6 +1,9 @@
 package lifetime
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // Paths in the host.
 const (
@@ -11,18 +14,56 @@ const (
 	filesDir    = "/var/lib/files" // the image archive and the manifests that every node has
 	poolDir     = "/var/lib/pool"
 	disksDir    = "/var/lib/disks"
-	hostDataDir = "/var/lib/data" // the static pod's data, and the hand-made volume
+	hostDataDir = "/var/lib/data" // the static pod's data, and a hand-made volume
+	srvDir      = "/var/lib/srv"
+	adoptDir    = srvDir + "/k3s"
+	shareDir    = srvDir + "/share"
+	nestedDir   = shareDir + "/library/movies" // the mount point of a disk inside a volume
+	backupDir   = "/var/lib/backups"
+	nightlyDir  = backupDir + "/nightly"
+	nightlyFile = nightlyDir + "/node.tar.zst"
+	exportFile  = backupDir + "/export.tar"
+)
+
+// Directives are the commands that the test carries out itself. All others run in the host's shell.
+// The argument of a directive follows its colon.
+const (
+	cutPower       = "# cut the power, and boot"
+	checkLeftovers = "# check that nothing is left"
+	followRemedy   = "# follow the remedy in holdfast status"
+	writeRecords   = "# write a record to each application"
+
+	// backUp runs a command that must write a backup, and checks that backup. If it has volumes, later
+	// commands find its path in $backup.
+	backUp = "# back up: "
+	// tryBackUp is backUp for a command that may fail or be killed.
+	tryBackUp = "# try to back up: "
+
+	// rolledBack says that these applications must now have exactly the records of their last backup.
+	rolledBack = "# expect the data of the backup: "
+	// maybeRolledBack says that they have either those records or all of them.
+	maybeRolledBack = "# expect the old data or that of the backup: "
+
+	breakDisk      = "# break the disk: "
+	formatDisk     = "# replace the disk: "
+	restoreDisk    = "# restore the claims of the disk: "
+	replaceMachine = "# move to another machine, which is: "
+)
+
+const (
+	start = "systemctl start --no-block holdfast"
+	down  = "holdfast down"
 )
 
 const enable = "systemctl enable --now --no-block holdfast"
 
 func manifestFile(app string) string { return manifestDir + "/" + app + ".yaml" }
 
-func backupFile(i int) string { return fmt.Sprintf("/var/lib/backups/%d.tar.gz", i) }
+func backupFile(i int) string { return fmt.Sprintf("%s/%d.tar.gz", backupDir, i) }
 
-// useBinary selects the binary that the unit and the shell run: current or released.
-func useBinary(version string) string {
-	return "ln -sfn /var/lib/" + version + "/holdfast /var/lib/bin/holdfast"
+// useBinary selects the binary that the unit and the shell run.
+func useBinary(v version) string {
+	return "ln -sfn /var/lib/" + string(v) + "/holdfast /var/lib/bin/holdfast"
 }
 
 // populate gives the root directory the image and the manifests that every node has.
@@ -33,6 +74,22 @@ func populate() []string {
 		"cp " + filesDir + "/*.yaml " + manifestDir,
 		"sync -f " + rootDir,
 	}
+}
+
+// prepareDataDisks creates the directories that the operator provides, and mounts the nested disk.
+func prepareDataDisks() []string {
+	dirs := []string{poolDir + "/volumes", nestedDir}
+	for _, a := range apps() {
+		if a.dataDisk() == srvDisk {
+			dirs = append(dirs, a.dir)
+		}
+	}
+	return []string{"mkdir -p " + strings.Join(dirs, " "), "systemctl restart nested"}
+}
+
+// awaitNoPods waits until the pods of an application are gone.
+func awaitNoPods(name string) string {
+	return until(`[ -z "$(kubectl get pods -n ` + name + ` -o name)" ]`)
 }
 
 // until repeats a command until it succeeds. The step's timeout bounds it.
@@ -50,18 +107,23 @@ func (m *model) write(name string, s spec) []string {
 }
 
 func (m *model) writeConfig() string {
+	var adoptedClass, waitForMounts, snapshots string
+	if wasUpgraded := m.binary != m.installed; wasUpgraded {
+		waitForMounts = "  waitForMounts: true\n" // only a new node has this default
+	}
+	if m.hasRecentFeatures() {
+		adoptedClass = fmt.Sprintf("    %s: {hostDir: %s/adopted, adoptFrom: %s}\n", classAdopted, rootDir, adoptDir)
+		snapshots = "snapshots: {interval: 20s}\n"
+	}
 	config := fmt.Sprintf(`apiVersion: holdfast.dev/v1alpha1
 kind: NodeConfiguration
 nodeName: box
 kubelet: {maxPods: %d}
 disks:
-  directoryClassMap:
-    %s: {hostDir: %s/volumes, reclaimPolicy: Retain}
   storageClassMap:
     %s: {hostDir: %s, dirtyVolumePolicy: Wipe}
-`, m.maxPods, classPool, poolDir, classDisk, disksDir)
-	if !m.released && !m.noFeature {
-		config += "snapshots: {interval: 20s}\n"
-	}
-	return writeFile(configFile, config)
+  directoryClassMap:
+    %s: {hostDir: %s/volumes, reclaimPolicy: Retain}
+`, m.maxPods, classDisk, disksDir, classPool, poolDir)
+	return writeFile(configFile, config+adoptedClass+waitForMounts+snapshots)
 }

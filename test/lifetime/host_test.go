@@ -8,9 +8,11 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -19,59 +21,124 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A host is a machine with systemd, a disk for the root directory, one for a pool, and two spare
-// ones. It has no network but loopback.
+// A host is a machine with systemd, a disk for the root directory, two data disks, a disk that is
+// mounted inside a volume, and two whole disks. It has no network but loopback.
 type host struct {
 	*systemdhost.Host
-	t      *testing.T
-	disks  []*disktest.Device // those of classDisk
-	client *http.Client
+	t       *testing.T
+	mounted map[string]*disktest.Device // the disks with a filesystem, by the unit that mounts each
+	disks   []*disktest.Device          // those of classDisk
+	client  *http.Client
 }
 
 // binaries are the directories that hold holdfast and its runtime, and the test's own program.
 type binaries struct {
-	current, released string
-	app               string
+	dirs map[version]string
+	app  string
+}
+
+// The disks that are mounted besides the data disks.
+const (
+	systemDisk = "system"
+	nestedDisk = "nested"
+)
+
+// nestedRecord is the only record on the nested disk.
+const nestedRecord = "nested/0/0"
+
+func diskSize(name string) int64 {
+	if name == systemDisk {
+		return 3 << 30
+	}
+	return 256 << 20
 }
 
 // newHost boots a host on which Holdfast's unit is installed, but not enabled.
 func newHost(t *testing.T, bin binaries) *host {
-	h := &host{Host: &systemdhost.Host{Dir: t.TempDir()}, t: t}
+	h := newBlankHost(t, bin)
+	h.writeFiles(bin.app)
+	h.must(h.Boot(t.Context()))
+	h.mustShell("systemctl enable --now system pool srv nested registry")
+	h.mustShell(strings.Join(prepareDataDisks(), "\n"))
+	h.mustShell("mountpoint " + nestedDir + "; echo " + nestedRecord + " >" + nestedDir + "/records")
+	return h
+}
+
+// newBlankHost returns a host that is powered off, and whose disks are empty.
+func newBlankHost(t *testing.T, bin binaries) *host {
+	h := &host{Host: &systemdhost.Host{Dir: t.TempDir()}, t: t, mounted: map[string]*disktest.Device{}}
 	h.client = &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DialContext: h.Dial, DisableKeepAlives: true}}
-	system, pool := disktest.Loop(t, 3<<30), disktest.Loop(t, 256<<20)
-	for _, d := range []*disktest.Device{system, pool} {
-		disktest.Run(t, "mkfs.ext4", "-q", "-m", "0", d.Path)
+	for _, name := range []string{systemDisk, poolDisk, srvDisk, nestedDisk} {
+		h.mounted[name] = disktest.Loop(t, diskSize(name))
+		h.format(name)
 	}
 	// A claim gets the smallest disk that is free, so the first one changes hands most often.
 	h.disks = []*disktest.Device{disktest.Loop(t, 64<<20), disktest.Loop(t, 80<<20)}
 
-	for _, dir := range []string{rootDir, poolDir, disksDir, hostDataDir, filesDir, "/var/lib/bin", "/var/lib/backups"} {
+	for _, dir := range []string{rootDir, poolDir, srvDir, disksDir, hostDataDir, filesDir, nightlyDir, "/var/lib/bin"} {
 		h.must(os.MkdirAll(h.Dir+dir, 0o755))
 	}
-	for link, target := range map[string]string{
-		"/var/lib/current":     bin.current,
-		"/var/lib/released":    bin.released,
-		"/var/lib/bin/app":     bin.app,
-		"/var/lib/bin/kubectl": "holdfast",
-		disksDir + "/a":        h.disks[0].Path,
-		disksDir + "/b":        h.disks[1].Path,
-	} {
+	links := map[string]string{
+		"/var/lib/bin/app":      bin.app,
+		"/var/lib/bin/holdfast": "/var/lib/current/holdfast",
+		"/var/lib/bin/kubectl":  "holdfast",
+		disksDir + "/a":         h.disks[0].Path,
+		disksDir + "/b":         h.disks[1].Path,
+	}
+	for v, dir := range bin.dirs {
+		links["/var/lib/"+string(v)] = dir
+	}
+	for link, target := range links {
 		h.must(os.Symlink(target, h.Dir+link))
 	}
-	h.writeFiles(bin.app)
-	h.writeUnits(system.Path, pool.Path)
+	h.writeUnits()
 
 	t.Cleanup(func() {
 		if err := h.CutPower(t.Context()); err != nil {
 			t.Error(err)
 		}
 	})
-	h.must(h.Boot(t.Context()))
-	_, err := h.shell("systemctl enable --now system pool registry && mkdir " + poolDir + "/volumes")
-	h.must(err)
 	return h
+}
+
+// format replaces a disk that is not mounted by a new one with an empty filesystem.
+func (h *host) format(name string) {
+	d := h.mounted[name]
+	d.Grow(diskSize(name)) // this repairs a broken device
+	// The kernel unmounts the filesystems of a host a moment after its power is cut.
+	testkit.Eventually(h.t, "the disk is free", func() error {
+		return exec.CommandContext(h.t.Context(), "mkfs.ext4", "-qF", "-m", "0", d.Path).Run()
+	})
+}
+
+// replace turns the host into another machine, which has only its system disk mounted. The operator
+// brings along the configuration file, the backups and the disk that they omit.
+func (h *host) replace(machine string) {
+	h.must(h.CutPower(h.t.Context()))
+	h.format(systemDisk)
+	if machine == blankMachine {
+		h.format(poolDisk)
+		h.format(srvDisk)
+	}
+	// The directory "enabled" holds the links of "systemctl enable".
+	for _, dir := range []string{"/enabled", "/var/lib/kubelet", "/var/log/pods", "/var/log/containers", hostDataDir, poolDir, srvDir} {
+		h.must(os.RemoveAll(h.Dir + dir))
+	}
+	for _, dir := range []string{hostDataDir, poolDir, srvDir} {
+		h.must(os.Mkdir(h.Dir+dir, 0o755))
+	}
+	h.must(h.Boot(h.t.Context()))
+	h.mustShell("systemctl enable --now system registry")
+}
+
+func (h *host) mustShell(command string) string {
+	h.t.Helper()
+	out, err := h.shell(command)
+	h.must(err)
+	return out
 }
 
 func (h *host) must(err error) {
@@ -99,7 +166,7 @@ func (h *host) writeFiles(app string) {
 	h.must(h.Write(filesDir+"/webhook", webhookManifest(certificate)))
 }
 
-func (h *host) writeUnits(systemDisk, poolDisk string) {
+func (h *host) writeUnits() {
 	shipped, err := os.ReadFile("../../deploy/systemd/holdfast.service")
 	h.must(err)
 	// Raising limits needs a capability that the host may lack.
@@ -110,10 +177,16 @@ func (h *host) writeUnits(systemDisk, poolDisk string) {
 	h.must(h.Write("/etc/default/holdfast", "HOLDFAST_ARGS=--config "+configFile+"\n"))
 
 	const format = "[Unit]\nBefore=holdfast.service\n[Service]\n%s\n[Install]\nWantedBy=multi-user.target\n"
-	const mount = "Type=oneshot\nRemainAfterExit=yes\nExecStart=/bin/mount "
+	const oneshot = "Type=oneshot\nRemainAfterExit=yes\nExecStart="
+	mount := func(disk, dir string) string { return "/bin/mount " + h.mounted[disk].Path + " " + dir }
+	// The nested disk is mounted only if its mount point is there.
+	mountNested := fmt.Sprintf("/bin/sh -c '[ ! -d %[1]s ] || mountpoint -q %[1]s || %s'", nestedDir, mount(nestedDisk, nestedDir))
+	h.must(h.Write("/etc/units/nested.service.d/order.conf", "[Unit]\nAfter=srv.service\n"))
 	for name, service := range map[string]string{
-		"system":   mount + systemDisk + " " + rootDir,
-		"pool":     mount + poolDisk + " " + poolDir,
+		systemDisk: oneshot + mount(systemDisk, rootDir),
+		poolDisk:   oneshot + mount(poolDisk, poolDir),
+		srvDisk:    oneshot + mount(srvDisk, srvDir),
+		nestedDisk: oneshot + mountNested,
 		"registry": "ExecStart=/var/lib/bin/app registry " + filesDir + "/app.tar",
 	} {
 		h.must(h.Write("/etc/units/"+name+".service", fmt.Sprintf(format, service)))
@@ -169,8 +242,18 @@ func (h *host) stores(record string) bool {
 			return true
 		}
 	}
-	_, err := h.shell(fmt.Sprintf("grep -rqsxF --include=records %s %s/volumes %s %s", record, rootDir, poolDir, hostDataDir))
+	_, err := h.shell(fmt.Sprintf("grep -rqsxF --include='*records' %s %s", record, volumeDirs))
 	return err == nil
+}
+
+// volumeDirs are the directories below which volumes are.
+const volumeDirs = rootDir + "/volumes " + rootDir + "/adopted " + poolDir + " " + srvDir + " " + hostDataDir
+
+// freeBytes returns the free space of the system disk.
+func (h *host) freeBytes() int64 {
+	var stat syscall.Statfs_t
+	h.must(syscall.Statfs(h.Path(rootDir), &stat))
+	return int64(stat.Bavail) * stat.Bsize
 }
 
 // leftovers lists the processes, mounts, cgroups, links and rules that a node would own.

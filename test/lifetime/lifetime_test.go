@@ -32,9 +32,9 @@ var (
 const soakSeeds = 20
 
 func TestLifetime(t *testing.T) {
-	testenv.Need(t, "root", "loop", "runtime", systemdhost.Systemd, "nft", "mkfs.ext4", "pkill")
+	testenv.Need(t, "root", "loop", "runtime", systemdhost.Systemd, "nft", "mkfs.ext4", "pkill", "zstd")
 	bin := findBinaries(t)
-	noFeature := bin.current == bin.released
+	noFeature := bin.dirs[current] == bin.dirs[v020]
 
 	for name, p := range plans(t, noFeature) {
 		t.Run(name, func(t *testing.T) {
@@ -64,11 +64,14 @@ func findBinaries(t *testing.T) binaries {
 			path, err = filepath.EvalSymlinks(path)
 		}
 		if err != nil {
-			t.Fatalf("%v: run \"make build bin/tools/released\"", err)
+			t.Fatalf("%v: run \"make build bin/tools/v0.2.0 bin/tools/v0.3.0\"", err)
 		}
 		return path
 	}
-	bin := binaries{current: resolve(*flagBin), released: resolve("../../bin/tools/released"), app: filepath.Join(t.TempDir(), "app")}
+	bin := binaries{dirs: map[version]string{current: resolve(*flagBin)}, app: filepath.Join(t.TempDir(), "app")}
+	for _, release := range []version{v020, v030} {
+		bin.dirs[release] = resolve("../../bin/tools/" + string(release))
+	}
 	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags", "-s -w", "-o", bin.app, "./app")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
@@ -120,7 +123,7 @@ func runPlan(t *testing.T, bin binaries, p plan, noFeature bool) (*violation, pl
 	m := newModel()
 	m.noFeature = noFeature
 	h := newHost(t, bin)
-	c := newChecker(h, m)
+	c := newChecker(h, m, bin)
 	for i, next := range p {
 		commands, ok := next.apply(m)
 		if !ok {
@@ -139,38 +142,6 @@ func runPlan(t *testing.T, bin binaries, p plan, noFeature bool) (*violation, pl
 		}
 	}
 	return nil, p
-}
-
-// run runs the commands of one step.
-func (c *checker) run(commands []string) *violation {
-	for _, command := range commands {
-		firstLine, _, _ := strings.Cut(command, "\n")
-		c.host.t.Logf("    $ %s", firstLine)
-		var v *violation
-		switch command {
-		case cutPower:
-			c.host.reboot()
-		case checkLeftovers:
-			if left, err := c.host.leftovers(); err != nil || left != "" {
-				v = violated(nothingLeft, "%s%v", left, err)
-			}
-		case followRemedy:
-			s := c.host.status()
-			if remedy := s.remedy(map[string]bool{}); remedy != nil {
-				v = c.follow(remedy)
-			} else {
-				v = violated(statusIsTrue, "it has no remedy: %s", s.errors())
-			}
-		default:
-			if _, err := c.host.shell(command); err != nil {
-				v = violated(stepSucceeds, "%s: %v", firstLine, err)
-			}
-		}
-		if v != nil {
-			return v
-		}
-	}
-	return nil
 }
 
 // logState logs what an operator would look at, and saves the logs for "go test -artifacts".

@@ -44,7 +44,11 @@ func (a app) objects(s spec) string {
 	if s.stopped {
 		replicas = 0
 	}
-	claim := fmt.Sprintf("spec: {storageClassName: %s, accessModes: [ReadWriteOnce], resources: {requests: {storage: %dMi}}}", a.class, s.sizeMi)
+	volumeName := ""
+	if a.class == classManual {
+		volumeName = "volumeName: " + a.name + ", "
+	}
+	claim := fmt.Sprintf("spec: {storageClassName: %s, %saccessModes: [ReadWriteOnce], resources: {requests: {storage: %dMi}}}", a.class, volumeName, s.sizeMi)
 	workload := fmt.Sprintf(`spec:
   replicas: %d
   selector: {matchLabels: {app: app}}
@@ -56,8 +60,8 @@ func (a app) objects(s spec) string {
 	var out strings.Builder
 	if a.class == classManual {
 		out.WriteString(object("v1", "PersistentVolume", "{name: "+a.name+"}", fmt.Sprintf(
-			"spec: {storageClassName: %s, capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], persistentVolumeReclaimPolicy: Retain, hostPath: {path: %s/%s}}",
-			a.class, hostDataDir, a.name)))
+			"spec: {storageClassName: %s, capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], persistentVolumeReclaimPolicy: Retain, hostPath: {path: %s}}",
+			a.class, a.dir)))
 	}
 	switch {
 	case a.kind == "StatefulSet":
@@ -80,14 +84,14 @@ func (a app) podSpec(s spec) string {
 	switch {
 	case a.kind == "Pod":
 		ports = fmt.Sprintf("[{containerPort: 8080, hostPort: %d}]", a.port)
-		volumes = fmt.Sprintf("[{name: data, hostPath: {path: %s/%s, type: DirectoryOrCreate}}]", hostDataDir, a.name)
+		volumes = fmt.Sprintf("[{name: data, hostPath: {path: %s, type: DirectoryOrCreate}}]", a.dir)
 	case a.kind == "StatefulSet":
 		volumes = "[]"
 	case a.class == "":
 		image, volumes = registryImage, "[{name: data, emptyDir: {}}]"
 	}
-	return fmt.Sprintf(`{terminationGracePeriodSeconds: 5, volumes: %s, containers: [{name: app, image: "%s", args: [serve, "%d"], ports: %s, volumeMounts: [{name: data, mountPath: /data}]}]}`,
-		volumes, image, s.revision, ports)
+	return fmt.Sprintf(`{terminationGracePeriodSeconds: 5, volumes: %s, containers: [{name: app, image: "%s", args: [serve, "%d", "%s"], ports: %s, volumeMounts: [{name: data, mountPath: /data}]}]}`,
+		volumes, image, s.revision, a.filePrefix(), ports)
 }
 
 // chart returns a chart with one template, as a HelmChart's chartContent.

@@ -1,48 +1,6 @@
 package lifetime
 
-import (
-	"maps"
-	"slices"
-)
-
-// An app is one application, with a manifest file and a namespace of its name.
-type app struct {
-	name  string
-	kind  string // Pod, Deployment, StatefulSet or HelmChart
-	class string // of its claim; "" if it has none
-	port  int    // on the host
-}
-
-// The storage classes.
-const (
-	classDirectory = "local-path" // directories in the root directory; Delete
-	classPool      = "pool"       // directories on a disk that may be mounted late; Retain
-	classDisk      = "disk"       // whole disks; Delete
-	classManual    = "manual"     // a hand-made volume; Retain
-)
-
-// apps returns all applications. There are as many disks as applications that need one.
-func apps() []app {
-	return []app{
-		{"static", "Pod", "", 8001},
-		{"web", "Deployment", "", 8002}, // its image is in the registry
-		{"notes", "Deployment", classDirectory, 8003},
-		{"queue", "StatefulSet", classDirectory, 8004},
-		{"archive", "StatefulSet", classPool, 8005},
-		{"media", "Deployment", classDisk, 8006},
-		{"db", "StatefulSet", classDisk, 8007},
-		{"legacy", "Deployment", classManual, 8008},
-		{"chart", "HelmChart", classDirectory, 8009},
-	}
-}
-
-func appNamed(name string) app {
-	all := apps()
-	return all[slices.IndexFunc(all, func(a app) bool { return a.name == name })]
-}
-
-// hasData reports whether the application's records outlive its pods.
-func (a app) hasData() bool { return a.class != "" || a.kind == "Pod" }
+import "maps"
 
 // A spec is what an application's manifest says.
 type spec struct {
@@ -58,6 +16,15 @@ type backup struct {
 	claims    map[string]int
 }
 
+// A version names a binary of Holdfast. Those of releases are in bin/tools, under the same names.
+type version string
+
+const (
+	v020    version = "v0.2.0"
+	v030    version = "v0.3.0"
+	current version = "current" // the binary under test
+)
+
 // A model is what the operator and the accidents have done so far.
 type model struct {
 	manifests map[string]spec // by application; absent if its file is
@@ -69,18 +36,18 @@ type model struct {
 	edits   int // the last revision of any manifest
 	maxPods int
 
-	// dataOutOfReach is set once a claim has had data outside the root directory, or may have lost
-	// its API object.
-	dataOutOfReach bool
+	usedWholeDisk bool // a claim has had a whole disk
 
-	released  bool // the node still runs the released binary
-	noFeature bool // the binary under test is 0.2.0 or older
+	installed version // what the node was created with
+	binary    version // what the node runs now
+	noFeature bool    // the binary under test is 0.2.0 or older
 
 	broken       string // the application whose manifest is invalid
 	diskPercent  int    // how full other data has made the root directory's disk
 	storeFull    bool
 	storeDamaged bool
-	poolAway     bool
+	awayDisk     string // the data disk that is not mounted
+	diskIsDead   bool   // awayDisk will never return
 	registryAway bool
 	mayLackImage bool // the node may have to pull from the registry that is away
 
@@ -96,12 +63,21 @@ type effects struct {
 }
 
 func newModel() *model {
-	return &model{manifests: map[string]spec{}, claims: map[string]int{}, addedMi: map[string]int{}, maxPods: 110}
+	return &model{manifests: map[string]spec{}, claims: map[string]int{}, addedMi: map[string]int{}, maxPods: 110, binary: current}
 }
 
 func (m *model) snapshot() backup {
 	return backup{manifests: maps.Clone(m.manifests), claims: maps.Clone(m.claims)}
 }
+
+// released reports whether the node still runs an earlier release.
+func (m *model) released() bool { return m.binary != current }
+
+// hasRecentFeatures reports whether the node runs 0.3.0 or later.
+func (m *model) hasRecentFeatures() bool { return m.binary != v020 && !m.noFeature }
+
+// diskIsAway reports whether the application's volume is on a disk that is not mounted.
+func (m *model) diskIsAway(a app) bool { return m.awayDisk != "" && a.dataDisk() == m.awayDisk }
 
 func (m *model) deployed(a app) bool {
 	_, ok := m.manifests[a.name]
@@ -115,23 +91,26 @@ func (m *model) running(a app) bool { return m.deployed(a) && !m.manifests[a.nam
 func (m *model) writable() bool { return m.diskPercent < 100 && !m.storeFull && !m.storeDamaged }
 
 // calm reports whether no accident is in effect that gets in the way of maintenance.
-func (m *model) calm() bool { return m.writable() && m.broken == "" && !m.poolAway }
+func (m *model) calm() bool { return m.writable() && m.broken == "" && m.awayDisk == "" }
+
+// roomy reports whether the node is calm and has free space for a second copy of its volumes.
+func (m *model) roomy() bool { return m.calm() && m.diskPercent == 0 }
 
 // excused reports whether a cause that only the operator can remove may keep the application down.
 func (m *model) excused(a app) bool {
-	return m.diskPercent == 100 ||
-		m.storeDamaged && a.kind != "Pod" ||
-		m.poolAway && a.class == classPool ||
-		m.mayLackImage && a.name == "web"
+	needsStore := m.storeDamaged && a.kind != "Pod"
+	needsRegistry := m.mayLackImage && a.name == "web"
+	return m.diskPercent == 100 || needsStore || needsRegistry || m.diskIsAway(a)
 }
 
 // cause returns a pattern that an error in "holdfast status" must match whether or not applications
-// serve, or "".
-func (m *model) cause() string {
+// serve, or "". diskIsFull is a measurement: a disk that the operator has filled gains free space
+// when the node shrinks its store or collects images.
+func (m *model) cause(diskIsFull bool) string {
 	switch {
 	case m.storeDamaged:
 		return "damaged"
-	case m.diskPercent == 100:
+	case diskIsFull:
 		return "full|space|free"
 	case m.broken != "":
 		return m.broken + `\.yaml`
@@ -141,5 +120,5 @@ func (m *model) cause() string {
 }
 
 // mayReportError reports whether an error is true even while all applications serve. A full store
-// can recover by compaction, and a pool matters only if it has volumes.
-func (m *model) mayReportError() bool { return m.cause() != "" || m.storeFull || m.poolAway }
+// can recover by compaction, and a data disk matters only if it has volumes.
+func (m *model) mayReportError() bool { return !m.calm() }

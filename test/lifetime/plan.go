@@ -22,17 +22,22 @@ type step struct {
 type traits int
 
 const (
-	// routine steps work on the released binary, and so may precede an upgrade.
+	// routine steps work on a released binary, and so may precede an upgrade.
 	routine traits = 1 << iota
 	// recent steps need a feature that 0.2.0 lacks.
 	recent
 	// repair steps end an accident, and are never left out of a plan's selection.
 	repair
+	// data steps copy, replace or endanger the data of claims. Some plans concentrate on them.
+	data
 )
 
 // possible returns the arguments with which s is possible in m.
 func (s step) possible(m *model) []string {
-	if m.released && s.traits&routine == 0 || s.traits&recent != 0 && (m.released || m.noFeature) {
+	if m.released() && s.traits&routine == 0 {
+		return nil
+	}
+	if s.traits&recent != 0 && !m.hasRecentFeatures() {
 		return nil
 	}
 	return s.args(m)
@@ -48,9 +53,7 @@ func (c call) apply(m *model) (commands []string, ok bool) {
 	for _, s := range steps() {
 		if s.name == name && slices.Contains(s.possible(m), arg) {
 			m.last = effects{}
-			commands = s.do(m, arg)
-			m.dataOutOfReach = m.dataOutOfReach || m.last.losesAPI
-			return commands, true
+			return s.do(m, arg), true
 		}
 	}
 	return nil, false
@@ -60,20 +63,38 @@ func (c call) apply(m *model) (commands []string, ok bool) {
 type plan []call
 
 // omissions returns the steps and applications that a plan leaves out. With fewer of them, the same
-// two are more likely to meet. Most plans leave out a random half; the others have two applications
-// compete for the volumes of one class.
+// two are more likely to meet.
 func omissions(r *rand.Rand) map[string]bool {
+	switch r.IntN(5) {
+	case 0:
+		return allButOneClass(r)
+	case 1, 2:
+		return allButData(r)
+	default:
+		return randomHalf(r)
+	}
+}
+
+// randomHalf leaves out half of the steps and most applications.
+func randomHalf(r *rand.Rand) map[string]bool {
 	omitted := map[string]bool{}
 	for _, s := range steps() {
 		omitted[s.name] = r.IntN(2) == 0 && s.traits&repair == 0
 	}
+	var withClaim []string
 	for _, a := range apps() {
-		omitted[a.name] = r.IntN(2) == 0
+		omitted[a.name] = r.IntN(3) > 0
+		if a.class != "" {
+			withClaim = append(withClaim, a.name)
+		}
 	}
-	omitted[apps()[2+r.IntN(5)].name] = false // one that has a claim
-	if r.IntN(3) > 0 {
-		return omitted
-	}
+	omitted[withClaim[r.IntN(len(withClaim))]] = false
+	return omitted
+}
+
+// allButOneClass has applications compete for the volumes of one class.
+func allButOneClass(r *rand.Rand) map[string]bool {
+	omitted := map[string]bool{}
 	class := []string{classDirectory, classDisk}[r.IntN(2)]
 	for _, a := range apps() {
 		omitted[a.name] = a.class != class
@@ -81,7 +102,25 @@ func omissions(r *rand.Rand) map[string]bool {
 	for _, s := range steps() {
 		omitted[s.name] = s.traits&repair == 0 && r.IntN(4) > 0
 	}
-	omitted["backup"], omitted["delete-claim"], omitted["restore"] = false, false, false
+	for _, name := range []string{"backup", "delete-claim", "restore"} {
+		omitted[name] = false
+	}
+	return omitted
+}
+
+// allButData concentrates on the data steps, and on the applications of the data disks.
+func allButData(r *rand.Rand) map[string]bool {
+	omitted := map[string]bool{}
+	for _, s := range steps() {
+		omitted[s.name] = s.traits&(data|repair) == 0 && r.IntN(6) > 0
+	}
+	for _, a := range apps() {
+		if a.dataDisk() != "" {
+			omitted[a.name] = r.IntN(4) == 0
+		} else {
+			omitted[a.name] = r.IntN(5) > 0
+		}
+	}
 	return omitted
 }
 
@@ -98,7 +137,8 @@ func newPlan(seed uint64, n int, noFeature bool) plan {
 		}
 	}
 	if r.IntN(4) == 0 && !noFeature {
-		add("install:released")
+		releases := []version{v020, v030}
+		add(call("install:" + releases[r.IntN(len(releases))]))
 	} else {
 		add("install:current")
 	}
@@ -113,7 +153,10 @@ func newPlan(seed uint64, n int, noFeature bool) plan {
 	for end := len(p) + n; len(p) < end; {
 		var candidates []call
 		for _, s := range steps() {
-			args := slices.DeleteFunc(s.possible(m), func(arg string) bool { return omitted[arg] })
+			args := slices.DeleteFunc(s.possible(m), func(arg string) bool {
+				name, _, _ := strings.Cut(arg, ":")
+				return omitted[name]
+			})
 			if omitted[s.name] || len(args) == 0 {
 				continue
 			}

@@ -1,32 +1,15 @@
 package lifetime
 
-import (
-	"fmt"
-	"maps"
-	"slices"
-	"strconv"
-)
-
-// Commands that the test carries out itself. All others run in the host's shell.
-const (
-	cutPower       = "# cut the power, and boot"
-	checkLeftovers = "# check that nothing is left"
-	followRemedy   = "# follow the remedy in holdfast status"
-)
-
-const (
-	start = "systemctl start --no-block holdfast"
-	down  = "holdfast down"
-)
+import "slices"
 
 // claimMi is the size of a claim before any expansion.
 const claimMi = 8
 
 func steps() []step {
 	return []step{
-		{"install", 0, 0, ifNew("current", "released"), install},
+		{"install", 0, 0, ifNew(string(current), string(v020), string(v030)), install},
 		{"webhook", 0, 0, when(func(m *model) bool { return m.edits == 1 }), addWebhook},
-		{"upgrade", 6, routine | repair, when(func(m *model) bool { return m.released && m.broken == "" }), upgrade},
+		{"upgrade", 6, routine | repair, when(func(m *model) bool { return m.released() && m.broken == "" }), upgrade},
 
 		{"add", 6, routine | repair, each(canAdd), add},
 		{"remove", 2, routine, each(canEdit), remove},
@@ -40,16 +23,28 @@ func steps() []step {
 		{"delete-claim", 5, routine, each(canDeleteClaim), deleteClaim},
 		{"delete-namespace", 2, 0, each(canDeleteClaim), deleteNamespace},
 		{"undelete", 2, recent, each(hasDirectory), undelete},
-		{"export-import", 2, recent, each(hasDirectory), exportImport},
 
 		{"restart", 1, routine, when(func(m *model) bool { return !m.storeDamaged }), restart},
 		{"down-up", 1, routine | repair, always, func(*model, string) []string { return []string{down, start} }},
 		{"configure", 1, routine, when((*model).calm), configure},
+		{"reinstall", 2, 0, when((*model).calm), reinstall},
+
 		{"backup", 4, routine, when((*model).calm), takeBackup},
 		{"restore", 5, 0, anyBackup, restore},
 		{"restore-empty", 2, 0, when((*model).calm), restoreEmpty},
-		{"reinstall", 2, 0, when((*model).calm), reinstall},
-		{"new-machine", 1, recent, when(canMove), newMachine},
+		{"nightly", 3, recent | data, when(canRunNightly), nightly},
+		{"nightly-state", 1, recent | data, when(canRunNightly), nightlyWithoutVolumes},
+		{"restore-volumes", 1, recent | data, when((*model).roomy), restoreVolumes},
+		{"restore-claim", 2, recent | data, each(canReplaceData), restoreClaim},
+		{"restore-shared", 2, recent | data, each(sharesDirectory), restoreShared},
+		{"export-import", 2, recent | data, each(canReplaceData), exportImport},
+		{"new-machine", 2, recent | data, machines, newMachine},
+
+		{"kill-backup", 1, recent | data, atPoints(when(canRunNightly), backupPoints), killBackup},
+		{"kill-export", 1, recent | data, atPoints(each(canReplaceData), exportPoints), killExport},
+		{"kill-import", 2, recent | data, atPoints(each(canReplaceData), writerPoints), killImport},
+		{"kill-restore-claim", 2, recent | data, atPoints(each(canReplaceData), writerPoints), killRestoreClaim},
+		{"kill-restore", 1, recent | data, atPoints(when((*model).roomy), writerPoints), killRestore},
 
 		{"kill", 2, routine, processes, kill},
 		{"stop", 1, routine, processes, stop},
@@ -61,8 +56,10 @@ func steps() []step {
 		{"damage-store", 1, 0, when((*model).calm), damageStore},
 		{"repair-store", 8, repair, when(func(m *model) bool { return m.storeDamaged }), repairStore},
 		{"damage-runtime", 1, 0, when((*model).writable), damageRuntime},
-		{"late-disk", 2, 0, when((*model).calm), lateDisk},
-		{"mount-disk", 5, repair, when(func(m *model) bool { return m.poolAway }), mountDisk},
+		{"late-disk", 2, data, dataDisks((*model).calm), lateDisk},
+		{"mount-disk", 5, repair, when(func(m *model) bool { return m.awayDisk != "" && !m.diskIsDead }), mountDisk},
+		{"lose-disk", 2, recent | data, dataDisks((*model).roomy), loseDisk},
+		{"replace-disk", 8, repair, when(func(m *model) bool { return m.diskIsDead && canRunNightly(m) }), replaceDisk},
 		{"flush-firewall", 1, routine, always, func(*model, string) []string { return []string{"nft flush ruleset"} }},
 		{"registry", 1, routine, always, toggleRegistry},
 	}
@@ -100,10 +97,11 @@ func each(ok func(*model, app) bool) func(*model) []string {
 	}
 }
 
-func install(m *model, version string) []string {
-	m.released = version == "released"
+func install(m *model, name string) []string {
+	m.installed = version(name)
+	m.binary = m.installed
 	m.edits++
-	return slices.Concat([]string{useBinary(version), m.writeConfig()}, populate(), []string{enable})
+	return slices.Concat([]string{useBinary(m.binary), m.writeConfig()}, populate(), []string{enable})
 }
 
 // addWebhook makes the webhook part of the node for good.
@@ -113,18 +111,33 @@ func addWebhook(m *model, _ string) []string {
 }
 
 func upgrade(m *model, _ string) []string {
-	m.released = false
+	m.binary = current
 	m.last.keepsContainers = true
-	return []string{useBinary("current"), m.writeConfig(), "systemctl restart holdfast"}
+	return []string{useBinary(current), m.writeConfig(), "systemctl restart holdfast"}
 }
 
 func canAdd(m *model, a app) bool {
-	return m.writable() && !m.deployed(a) && (a.kind != "HelmChart" || !m.released && !m.noFeature)
+	needsRecentFeatures := a.kind == "HelmChart" || a.class == classAdopted
+	if needsRecentFeatures && !m.hasRecentFeatures() {
+		return false
+	}
+	return m.writable() && !m.deployed(a) && !mayStartUnguarded(m, a)
+}
+
+// mayStartUnguarded reports whether a first pod of the application would start without its disk. The
+// node learns that a hostPath or adopted volume is on a disk only when a pod mounts it.
+func mayStartUnguarded(m *model, a app) bool { return m.diskIsAway(a) && a.dir != "" }
+
+// startsPod records that the node may have to pull the image of an application.
+func (m *model) startsPod(name string) {
+	if m.registryAway && name == "web" {
+		m.mayLackImage = true
+	}
 }
 
 func add(m *model, name string) []string {
-	m.mayLackImage = m.mayLackImage || m.registryAway && name == "web"
-	m.dataOutOfReach = m.dataOutOfReach || slices.Contains([]string{classPool, classDisk}, appNamed(name).class)
+	m.startsPod(name)
+	m.usedWholeDisk = m.usedWholeDisk || appNamed(name).class == classDisk
 	m.edits++
 	return m.write(name, spec{revision: m.edits, sizeMi: claimMi + m.addedMi[name]})
 }
@@ -163,12 +176,14 @@ func checkout(*model, string) []string {
 	return []string{"mv " + manifestDir + "/*.yaml " + stagingDir, "sleep 5", "mv " + stagingDir + "/*.yaml " + manifestDir}
 }
 
-func canScale(m *model, a app) bool { return canEdit(m, a) && a.kind != "Pod" }
+func canScale(m *model, a app) bool {
+	return canEdit(m, a) && a.kind != "Pod" && !mayStartUnguarded(m, a)
+}
 
 func scale(m *model, name string) []string {
 	s := m.manifests[name]
 	s.stopped = !s.stopped
-	m.mayLackImage = m.mayLackImage || m.registryAway && name == "web"
+	m.startsPod(name)
 	return m.write(name, s)
 }
 
@@ -194,12 +209,13 @@ func isolate(m *model, name string) []string {
 }
 
 func canDeleteClaim(m *model, a app) bool {
-	return canEdit(m, a) && m.running(a) && !m.excused(a) && a.class != "" && a.class != classManual
+	isProvisioned := a.class != "" && a.dir == ""
+	return isProvisioned && canEdit(m, a) && m.running(a) && !m.excused(a)
 }
 
 // retire removes an application's manifest and waits until its pod has stopped.
 func retire(m *model, name string) []string {
-	return append(remove(m, name), until(`[ -z "$(kubectl get pods -n `+name+` -o name)" ]`))
+	return append(remove(m, name), awaitNoPods(name))
 }
 
 // abandon retires an application whose claim is about to be deleted. A volume that a new claim has
@@ -243,22 +259,6 @@ func undelete(m *model, name string) []string {
 	}, m.write(name, s))
 }
 
-// exportImport replaces the data of a claim by its own export.
-func exportImport(m *model, name string) []string {
-	s := m.manifests[name]
-	s.stopped = true
-	commands := slices.Concat(
-		[]string{"holdfast volume export " + name + "/data >" + stagingDir + "/export"},
-		m.write(name, s),
-		[]string{
-			until(`[ -z "$(kubectl get pods -n ` + name + ` -o name)" ]`),
-			"holdfast volume import --overwrite " + name + "/data <" + stagingDir + "/export",
-			"rm " + stagingDir + "/export",
-		})
-	s.stopped = false
-	return append(commands, m.write(name, s)...)
-}
-
 func restart(m *model, _ string) []string {
 	m.last.keepsContainers = true
 	return []string{"holdfast restart"}
@@ -269,167 +269,8 @@ func configure(m *model, _ string) []string {
 	return append([]string{m.writeConfig()}, restart(m, "")...)
 }
 
-func takeBackup(m *model, _ string) []string {
-	m.backups = append(m.backups, m.snapshot())
-	m.last.keepsContainers = true
-	return []string{"holdfast backup " + backupFile(len(m.backups)-1)}
-}
-
-func anyBackup(m *model) (indexes []string) {
-	for i := range m.backups {
-		if m.calm() {
-			indexes = append(indexes, strconv.Itoa(i))
-		}
-	}
-	return indexes
-}
-
-func restore(m *model, index string) []string {
-	i, _ := strconv.Atoi(index) // from anyBackup
-	m.manifests = maps.Clone(m.backups[i].manifests)
-	m.mayLackImage = m.registryAway
-	m.last = effects{losesAPI: true, returnedClaims: m.backups[i].claims}
-	return []string{down, "holdfast restore " + backupFile(i), start}
-}
-
-func restoreEmpty(m *model, _ string) []string {
-	m.last.losesAPI = true
-	return []string{down, "holdfast restore --empty", start}
-}
-
 func reinstall(m *model, _ string) []string {
 	m.mayLackImage = m.registryAway
 	m.last.losesAPI = true
 	return []string{"holdfast uninstall --yes", checkLeftovers, "mkdir -p " + stagingDir, enable}
-}
-
-// canMove requires that the provisioner has no data outside the root directory, and none without a
-// claim that a backup can list.
-func canMove(m *model) bool {
-	return m.calm() && m.diskPercent == 0 && !m.registryAway && !m.dataOutOfReach
-}
-
-// newMachine erases the root directory, and restores a backup with the data of its volumes.
-func newMachine(m *model, _ string) []string {
-	const file = "/var/lib/backups/volumes.tar.gz"
-	m.backups = nil // they would be older than any record that is left
-	return slices.Concat([]string{
-		"holdfast backup --volumes " + file,
-		"holdfast uninstall --yes",
-		"find " + rootDir + " -mindepth 1 -delete",
-		"holdfast restore --keep-volumes " + file, // the hand-made volume is still there
-		"rm " + file,
-	}, populate(), []string{enable})
-}
-
-func processes(*model) []string { return []string{"agent", "containerd", "shim", "dns", "container"} }
-
-// signal sends a signal to the oldest process of a kind, if there is one.
-func signal(name, process string) string {
-	pattern := map[string]string{
-		"agent":      "-x holdfast",
-		"containerd": "-x containerd",
-		"shim":       "-f containerd-shi[m]",
-		"dns":        "-x holdfast-dns",
-		"container":  "-f '^/app serve'",
-	}[process]
-	return fmt.Sprintf("pkill -%s --oldest %s || true", name, pattern)
-}
-
-func kill(m *model, process string) []string {
-	m.last.keepsContainers = process != "shim" && process != "container"
-	if process != "shim" {
-		return []string{signal("KILL", process)}
-	}
-	// Its containers serve until containerd has cleaned up after it.
-	return []string{`if shim=$(pgrep --oldest -f containerd-shi[m]); then all=$(echo $shim $(pgrep -P $shim)); kill -KILL $shim; ` + until(`! ps -p "$all" >/dev/null`) + "; fi"}
-}
-
-func stop(_ *model, process string) []string {
-	return []string{signal("STOP", process), "sleep 8", signal("CONT", process)}
-}
-
-func canFillDisk(m *model) []string {
-	if m.diskPercent > 0 || !m.writable() {
-		return nil
-	}
-	return []string{"88", "100"}
-}
-
-func fillDisk(m *model, percent string) []string {
-	m.diskPercent, _ = strconv.Atoi(percent) // from canFillDisk
-	m.mayLackImage = m.registryAway          // unused images are collected
-	const file = rootDir + "/other-data"
-	return []string{
-		fmt.Sprintf(`set -- $(df -B1 --output=size,avail %s | tail -1); fallocate -l $(($2 - $1 * %d / 100)) %s || true`, rootDir, 100-m.diskPercent, file),
-		"sleep 15", // until the node has measured it
-	}
-}
-
-func freeDisk(m *model, _ string) []string {
-	m.diskPercent = 0
-	return []string{"rm " + rootDir + "/other-data"}
-}
-
-func fillStore(m *model, _ string) []string {
-	m.storeFull = true
-	return []string{"app fill-store " + rootDir}
-}
-
-func freeStore(m *model, _ string) []string {
-	m.storeFull = false
-	return []string{until("kubectl delete --raw '/api/v1/namespaces/default/configmaps?labelSelector=ballast' >/dev/null")}
-}
-
-// zeroPages overwrites all pages of a bolt database but the two that describe it.
-func zeroPages(file string) string {
-	return fmt.Sprintf("dd if=/dev/zero of=%s bs=4096 seek=2 count=$(($(stat -c %%s %[1]s) / 4096 - 2)) conv=notrunc,fsync status=none", file)
-}
-
-func damageStore(m *model, _ string) []string {
-	m.storeDamaged = true
-	var commands []string
-	if !m.noFeature {
-		commands = []string{until("ls " + rootDir + "/snapshots/*.gz")}
-	}
-	return append(commands, down, zeroPages(rootDir+"/etcd/member/snap/db"), cutPower)
-}
-
-// repairStore follows the remedy, and checks the current manifests out again, since a snapshot may be
-// of any age.
-func repairStore(m *model, _ string) []string {
-	m.storeDamaged = false
-	m.mayLackImage = m.registryAway
-	m.last = effects{losesAPI: true, returnsAnyClaim: true}
-	commands := []string{followRemedy, down, "find " + manifestDir + " -name '*.yaml' -delete"}
-	for _, name := range slices.Sorted(maps.Keys(m.manifests)) {
-		commands = append(commands, m.write(name, m.manifests[name])...)
-	}
-	return slices.Concat(commands, populate(), []string{start})
-}
-
-func damageRuntime(m *model, _ string) []string {
-	m.mayLackImage = m.registryAway
-	return []string{down, zeroPages(rootDir + "/containerd/root/io.containerd.metadata.v1.bolt/meta.db"), cutPower}
-}
-
-func lateDisk(m *model, _ string) []string {
-	m.poolAway = true
-	return []string{"systemctl disable pool", cutPower}
-}
-
-func mountDisk(m *model, _ string) []string {
-	m.poolAway = false
-	return []string{"systemctl enable --now pool"}
-}
-
-func toggleRegistry(m *model, _ string) []string {
-	m.registryAway = !m.registryAway
-	m.last.keepsContainers = true
-	if m.registryAway {
-		m.mayLackImage = m.diskPercent > 0
-		return []string{"systemctl disable --now registry"}
-	}
-	m.mayLackImage = false
-	return []string{"systemctl enable --now registry"}
 }

@@ -1,10 +1,12 @@
 // Command app is every program of the lifetime test that is not Holdfast:
 //
-//	app serve REVISION    store records in /data, and serve them on port 8080
-//	app webhook           admit everything on port 8443; on port 8080, connect to other pods
-//	app exit              succeed
-//	app registry ARCHIVE  serve an image on 127.0.0.1:5000
-//	app fill-store ROOT   create ConfigMaps until the node in ROOT rejects them
+//	app serve REVISION PREFIX     store records in /data, and serve them on port 8080
+//	app webhook                   admit everything on port 8443; on port 8080, connect to other pods
+//	app exit                      succeed
+//	app registry ARCHIVE          serve an image on 127.0.0.1:5000
+//	app fill-store ROOT           create ConfigMaps until the node in ROOT rejects them
+//	app kill-at POINT COMMAND...  run a command, and kill it just before a system call
+//	app supervised COMMAND...     be the child process of kill-at
 package main
 
 import (
@@ -32,8 +34,8 @@ func main() {
 
 func run(args []string) error {
 	switch {
-	case len(args) == 2 && args[0] == "serve":
-		return serve(args[1])
+	case len(args) == 3 && args[0] == "serve":
+		return serve(args[1], args[2])
 	case len(args) == 1 && args[0] == "webhook":
 		return webhook()
 	case len(args) == 1 && args[0] == "exit":
@@ -42,6 +44,10 @@ func run(args []string) error {
 		return serveRegistry(args[1])
 	case len(args) == 2 && args[0] == "fill-store":
 		return fillStore(args[1])
+	case len(args) > 2 && args[0] == "kill-at":
+		return killAt(args[1], args[2:])
+	case len(args) > 1 && args[0] == "supervised":
+		return execSupervised(args[1:])
 	default:
 		return errors.New("unknown command")
 	}
