@@ -56,6 +56,11 @@ func TestReplace(t *testing.T) {
 					t.Fatalf("got %v, want %v", err, test.err)
 				}
 				wantFiles(t, v.Path, test.want)
+				if v.Kind == Directory {
+					if record, err := n.pool().Record(v.dirName()); err != nil || record.Claim != v.Claim {
+						t.Errorf("the volume has the record %+v, %v; want that of claim %s", record, err, v.Claim)
+					}
+				}
 				trash := n.trash()
 				if (len(trash) > 0) != test.trashed {
 					t.Fatalf("the trash has %q", trash)

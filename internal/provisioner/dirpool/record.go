@@ -57,7 +57,12 @@ type Record struct {
 	Expires time.Time `json:"expires,omitzero"`
 }
 
-func (r *Record) write(dir string) error { return writeJSON(filepath.Join(dir, recordFile), r) }
+// write stores the record in the volume's directory. It sets the format's version, which other
+// packages do not know.
+func (r *Record) write(dir string) error {
+	r.Version = recordVersion
+	return writeJSON(filepath.Join(dir, recordFile), r)
+}
 
 func writeJSON(path string, value any) error {
 	data, err := json.Marshal(value)
