@@ -173,7 +173,7 @@ func (h *host) recordsBelow(dirs string) []string {
 // archivedRecords returns the records in the backups that match a pattern. A log starts at a block
 // boundary of the archive, after the zeros that pad its header.
 func (h *host) archivedRecords(pattern string) []string {
-	const script = `for file in %s; do zstd -dcq $file || true; done | tr '\0' '\n' | grep -axE '[a-z]+/[0-9]+/[0-9]+' || true`
+	const script = `for file in %s; do zstd -dcq $file || true; done | tr -s '\0' '\n' | grep -axE '[a-z]+/[0-9]+/[0-9]+' || true`
 	return strings.Fields(h.mustShell(fmt.Sprintf(script, pattern)))
 }
 
