@@ -52,8 +52,9 @@ func budgets() map[string]budget {
 			start:          cost{requests: 13 * pods, uncached: 2*pods + watches + 10, lists: watches + 10, kB: 2500},
 			watchesEnd:     cost{requests: watches},
 			versionExpired: cost{requests: 2 * watches, lists: watches, kB: 150},
-			rollout:        cost{requests: 20 * replaced, uncached: 6 * replaced, lists: 3 * replaced, kB: 1000},
-			throttled:      cost{requests: 5 * watches, uncached: 3*replaced + 10},
+			// The node authorizer may forbid the first reads for a new pod.
+			rollout:   cost{requests: 25 * replaced, uncached: 12 * replaced, lists: 6 * replaced, kB: 1000},
+			throttled: cost{requests: 5 * watches, uncached: 10},
 			// After a restart, the server forbids some reads until its node authorizer knows the pods.
 			outage: cost{requests: 10 * (watches + pods), uncached: watches + pods, lists: 2 * watches, kB: 500},
 		},

@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/resourceversion"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -32,43 +33,57 @@ func (s *Store) polls(ref podvolumes.Ref) bool {
 // poll reads an object that the node may not watch, and waits until the next poll is due.
 func (t *tracker) poll(ctx context.Context) error {
 	s, e := t.store, t.entry
-	object, err := t.readIfChanged(ctx)
+	stored, _, _ := s.last(e)
+	object, err := t.read(ctx, stored)
 	if err != nil {
 		return err
 	}
 	t.sameReads++
 	if s.update(e, object) {
 		t.sameReads = 1
-		s.rereadVolumeOf(object)
+		s.rereadVolume(stored, object)
 	}
 	e.sleep(ctx, pollInterval(object, t.sameReads))
 	return nil
 }
 
-// readIfChanged returns the current version of the object. A routine poll first compares the stored
-// version with the API server's cache, which costs etcd nothing. The cache may be older than the
-// stored version, so a difference is confirmed with a consistent read.
-func (t *tracker) readIfChanged(ctx context.Context) (runtime.Object, error) {
+// read returns the object, in a version that is not older than stored. A routine poll asks the API
+// server's cache, which costs etcd nothing. Only a consistent read can tell whether an older or
+// missing object there is the cache's lag or the truth.
+func (t *tracker) read(ctx context.Context, stored runtime.Object) (runtime.Object, error) {
 	s, e := t.store, t.entry
-	awaited := s.beginRead(e)
-	stored, _, _ := s.last(e)
-	if awaited || stored == nil {
+	if awaited := s.beginRead(e); awaited || stored == nil {
 		return s.read(ctx, e.ref)
 	}
 	cached, err := s.client(e.ref).get(ctx, metav1.GetOptions{ResourceVersion: "0"})
 	if err != nil && unavailable(err) {
 		return nil, err
 	}
-	if err == nil && sameVersion(stored, cached) {
+	if err == nil && notOlder(cached, stored) {
 		return cached, nil
 	}
 	return s.read(ctx, e.ref)
 }
 
-// rereadVolumeOf causes a poll of the PersistentVolume of a claim, and ignores other objects.
-func (s *Store) rereadVolumeOf(object runtime.Object) {
-	claim, ok := object.(*v1.PersistentVolumeClaim)
+// notOlder reports whether a is known to be at least as new as b.
+func notOlder(a, b runtime.Object) bool {
+	one, isObject := a.(object)
+	two, isOtherObject := b.(object)
+	if !isObject || !isOtherObject {
+		return false
+	}
+	order, err := resourceversion.CompareResourceVersion(one.GetResourceVersion(), two.GetResourceVersion())
+	return err == nil && order >= 0
+}
+
+// rereadVolume causes a poll of a claim's PersistentVolume if the change of the claim suggests that
+// the volume has changed too. It ignores other objects.
+func (s *Store) rereadVolume(before, after runtime.Object) {
+	claim, ok := after.(*v1.PersistentVolumeClaim)
 	if !ok {
+		return
+	}
+	if previous, ok := before.(*v1.PersistentVolumeClaim); ok && !expanding(claim) && sameBinding(previous, claim) {
 		return
 	}
 	s.mu.Lock()
@@ -77,6 +92,12 @@ func (s *Store) rereadVolumeOf(object runtime.Object) {
 	if volume := s.mu.entries[ref]; volume != nil && s.polls(ref) {
 		volume.invalidateLocked()
 	}
+}
+
+// sameBinding reports whether two versions of a claim have the same volume, of the same size.
+func sameBinding(a, b *v1.PersistentVolumeClaim) bool {
+	sameSize := a.Status.Capacity.Storage().Equal(*b.Status.Capacity.Storage())
+	return a.UID == b.UID && a.Status.Phase == b.Status.Phase && sameSize
 }
 
 // pollInterval returns the time until the next poll of an object, whose version has been the same

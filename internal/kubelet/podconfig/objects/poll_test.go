@@ -89,12 +89,23 @@ func TestPollClaims(t *testing.T) {
 			t.Errorf("%d requests in an idle hour, %d of them uncached; want at most 48 and none", all, uncached)
 		}
 
-		w.putStorage("3", v1.ClaimBound, "2Gi")
+		// A change of the claim that leaves its binding alone, such as a new condition, costs nothing.
+		w.putStorage("25", v1.ClaimBound, "1Gi")
+		if _, uncached := w.requestsIn(idlePoll + time.Millisecond); uncached > 0 {
+			t.Errorf("%d uncached requests after an irrelevant change, want none", uncached)
+		}
+
+		w.putStorage("30", v1.ClaimBound, "2Gi")
 		time.Sleep(idlePoll + time.Millisecond)
-		w.wantStorage("3")
+		w.wantStorage("30")
 		if all, _ := w.requestsIn(time.Hour); all > 55 {
 			t.Errorf("%d requests in an hour for an expansion that never completes, want at most 55", all)
 		}
+
+		// A version may be older than the stored one after a restore of etcd.
+		w.putStorage("3", v1.ClaimBound, "2Gi")
+		time.Sleep(idlePoll + time.Millisecond)
+		w.wantStorage("3")
 
 		w.putStorage("4", v1.ClaimBound, "1Gi")
 		w.store.Hold(podWithClaim("p2"))
