@@ -119,7 +119,7 @@ func (q *query) parseListOptions(params url.Values, res *resource) error {
 	if err == nil {
 		q.labels = options.LabelSelector
 		q.fields, err = options.FieldSelector.Transform(func(field, value string) (string, string, error) {
-			if field == nodeNameField && q.extended() && res.namespaced {
+			if field == nodeNameField && res.namespaced {
 				return field, value, nil
 			}
 			return runtime.DefaultMetaV1FieldSelectorConversion(field, value)
