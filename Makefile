@@ -127,13 +127,16 @@ test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(B
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds
-	@$(MAKE) -k -j1 race faults ageing lifetime fuzz guest-arm64 guest-small conformance
+	@$(MAKE) -k -j1 race test-skew faults ageing lifetime fuzz guest-arm64 guest-small conformance
 
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
 
 integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns $(BIN)/tools/kube-proxy ## tests of components on real parts (root)
 	@./test/runner/run integration
+
+test-skew: build $(PEERS) $(BIN)/tools/kubernetes-1.34 ## the programs for clusters against older control planes (root)
+	@./test/runner/run skew
 
 e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(RELEASES) $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
@@ -237,14 +240,20 @@ $(BIN)/tools/upstream-kubelet: bench/upstreamkubelet/go.mod
 	@echo "Building the upstream kubelet for the tests (once; about 2 minutes)"
 	@cd bench/upstreamkubelet && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) ./kubelet
 
-# $(call from-conda,PACKAGE) links the target to a program of conda-forge, which needs the libraries beside it.
-define from-conda
+# $(call conda-env,DIRECTORY,PACKAGE) installs a package of conda-forge, with the libraries that it needs.
+define conda-env
 echo "Installing $(@F) from conda-forge for the tests (once)"; \
 conda=$$(command -v micromamba || command -v mamba || command -v conda) || \
-	{ echo "Install micromamba, mamba or conda, or copy a $(@F) binary to $@" >&2; exit 1; }; \
-mkdir -p $(@D) && rm -rf $@.env && "$$conda" create -q -y -p $(abspath $@).env --override-channels -c conda-forge $(1) && \
-ln -sf $(@F).env/bin/$(@F) $@ && touch $@
+	{ echo "Install micromamba, mamba or conda, or copy $(@F) to $@" >&2; exit 1; }; \
+mkdir -p $(@D) && rm -rf $(1) && "$$conda" create -q -y -p $(abspath $(1)) --override-channels -c conda-forge $(2)
 endef
+
+# $(call from-conda,PACKAGE) links the target to a program of conda-forge.
+from-conda = $(call conda-env,$@.env,$(1)) && ln -sf $(@F).env/bin/$(@F) $@ && touch $@
+
+# The oldest control plane that Holdfast supports.
+$(BIN)/tools/kubernetes-1.34:
+	@$(call conda-env,$@,kubernetes-server=1.34.3)
 
 # Debian's crun is too old for containerd.
 $(BIN)/tools/crun:
@@ -315,4 +324,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-soak faults ageing lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-skew test-soak faults ageing lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean

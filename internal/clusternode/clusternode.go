@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager"
 	"github.com/holdfast-dev/holdfast/internal/clusternode/handover"
 	"github.com/holdfast-dev/holdfast/internal/clusternode/preflight"
+	"github.com/holdfast-dev/holdfast/internal/clusternode/skew"
 	"github.com/holdfast-dev/holdfast/internal/clusternode/utilchains"
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
@@ -178,6 +179,11 @@ func (n *Node) kubeletConfig() (kubelet.Config, error) {
 	if cfg.Client, err = newClient(requests, n.identity.Client(), n.cfg.Kubelet.KubeAPIQPS, n.cfg.Kubelet.KubeAPIBurst); err != nil {
 		return cfg, err
 	}
+	cfg.Node.KubeletVersion = skew.NewTracker(skew.Config{
+		ServerVersion: cfg.Client.ServerVersion,
+		StateFile:     filepath.Join(n.cfg.Root, stateDir, "server-version.json"),
+		Log:           n.log.With("component", "skew"),
+	}).KubeletVersion
 	cfg.EventClient, err = newClient(requests, n.identity.Client(), n.cfg.Kubelet.EventRecordQPS, n.cfg.Kubelet.EventBurst)
 	return cfg, err
 }
@@ -196,7 +202,8 @@ func newClient(requests *componentmetrics.Requests, config *rest.Config, qps *in
 	return kubeapi.New(config)
 }
 
-// stateDir, under the root directory, persists the last valid content of the static pod sources.
+// stateDir, under the root directory, persists the last valid content of the static pod sources,
+// and the API server's version.
 const stateDir = "state"
 
 func (n *Node) createDirs() error {

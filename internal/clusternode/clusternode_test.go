@@ -3,8 +3,11 @@ package clusternode
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -99,6 +102,34 @@ func TestImageCredentials(t *testing.T) {
 		}
 		if got, err := n.imageCredentials(); err != nil || len(got) != 1 || got[0].Name != file {
 			t.Errorf("got %v, %v, want the secret of %s", got, err, file)
+		}
+	}
+}
+
+// TestCheckClusterVersion checks that "config validate" reports a control plane that is too old.
+func TestCheckClusterVersion(t *testing.T) {
+	for serverVersion, want := range map[string]string{"v1.33.5": "needs 1.34 or later", "v1.34.3": ""} {
+		responses := map[string]string{
+			"/version":        `{"gitVersion": "` + serverVersion + `"}`,
+			"/api/v1/pods":    `{"apiVersion": "v1", "kind": "PodList"}`,
+			"/api/v1/nodes/n": `{"apiVersion": "v1", "kind": "Node"}`,
+		}
+		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			fmt.Fprint(w, responses[r.URL.Path])
+		}))
+		t.Cleanup(server.Close)
+		cfg := Config{Name: "n", Kubeconfig: filepath.Join(t.TempDir(), "kubeconfig")}
+		kubeconfig := `{clusters: [{name: c, cluster: {server: "` + server.URL + `", insecure-skip-tls-verify: true}}],
+users: [{name: u, user: {token: t}}], contexts: [{name: c, context: {cluster: c, user: u}}], current-context: c}`
+		if err := os.WriteFile(cfg.Kubeconfig, []byte(kubeconfig), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		findings, err := cfg.checkCluster(t.Context())
+		got := strings.Join(findings, "\n")
+		if err != nil || !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("%s: got %q, %v; want %q", serverVersion, got, err, want)
 		}
 	}
 }

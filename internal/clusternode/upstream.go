@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager"
 	"github.com/holdfast-dev/holdfast/internal/clusternode/handover"
 	"github.com/holdfast-dev/holdfast/internal/clusternode/preflight"
+	"github.com/holdfast-dev/holdfast/internal/clusternode/skew"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 )
@@ -46,8 +47,8 @@ var ErrNoUpstream = errors.New("found no state of an upstream kubelet")
 const handoverTimeout = 30 * time.Second
 
 // CheckHandover describes what would prevent this node from replacing the upstream kubelet with all
-// pods undisturbed. It reads the root directory, the static pod manifests and the node's pods in the
-// API, and changes nothing. With an error, the findings are incomplete.
+// pods undisturbed. It reads the root directory, the static pod manifests, the API server's version
+// and the node's pods in the API, and changes nothing. With an error, the findings are incomplete.
 func (c *Config) CheckHandover(ctx context.Context) (findings []string, err error) {
 	if _, err := os.ReadDir(c.Root); errors.Is(err, fs.ErrPermission) {
 		return nil, fmt.Errorf("%w: %w: run the command as root", ErrNoUpstream, err)
@@ -63,11 +64,12 @@ func (c *Config) CheckHandover(ctx context.Context) (findings []string, err erro
 		return findings, err
 	}
 	ofStatic, errStatic := handover.CheckStaticPods(static, kubelet.NewCheck(c.Name, c.Kubelet.AllowedUnsafeSysctls...), c.Kubelet.PodLogsDir)
-	ofAPI, errAPI := c.checkPods(ctx)
+	ofAPI, errAPI := c.checkCluster(ctx)
 	return append(append(findings, ofStatic...), ofAPI...), errors.Join(errStatic, errAPI)
 }
 
-func (c *Config) checkPods(ctx context.Context) ([]string, error) {
+// checkCluster checks the version of the control plane, and the node's pods in the API.
+func (c *Config) checkCluster(ctx context.Context) ([]string, error) {
 	if c.Kubeconfig == "" {
 		return nil, nil
 	}
@@ -82,5 +84,14 @@ func (c *Config) checkPods(ctx context.Context) ([]string, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
-	return handover.CheckPods(ctx, client, c.Name)
+
+	server, err := client.ServerVersion(ctx)
+	if err != nil {
+		return nil, err
+	}
+	findings, err := handover.CheckPods(ctx, client, c.Name)
+	if unsupported := skew.Check(server); unsupported != nil {
+		findings = append(findings, unsupported.Error())
+	}
+	return findings, err
 }

@@ -232,6 +232,10 @@ type NodeSettings struct {
 	IPs          []netip.Addr // --node-ip, as parsed by nodestatus.ParseIPs
 	PodCIDR      string       // for the runtime, while the Node has none; optional
 
+	// KubeletVersion returns the version that the Node reports. It is never called concurrently.
+	// Default: the version of Kubernetes that Holdfast is built from.
+	KubeletVersion func(context.Context) string
+
 	MaxPods     int64 // default: 110
 	PodsPerCore int64 // default: no limit
 	MaxImages   *int  // nodeStatusMaxImages; negative means all; default: 50

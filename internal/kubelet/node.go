@@ -58,6 +58,10 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 	if e.Joined {
 		nodeWatch = e.Client.Nodes
 	}
+	kubeletVersion := e.Node.KubeletVersion
+	if kubeletVersion == nil {
+		kubeletVersion = func(context.Context) string { return version.Kubernetes }
+	}
 	reporter := nodestatus.New(nodestatus.Config{
 		State:           e.nodeState,
 		Node:            e.NodeName,
@@ -70,7 +74,7 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 		KubeletPort:     port,
 		PodCIDR:         e.Node.PodCIDR,
 		Local:           e.noAPI,
-		Version:         version.Kubernetes,
+		Version:         kubeletVersion,
 		Features:        declaredFeatures,
 		Runtime:         e.runtime.client,
 		Machine:         hoststats.New(e.Dir),

@@ -18,6 +18,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/version"
 	"k8s.io/apimachinery/pkg/watch"
 )
 
@@ -45,6 +46,9 @@ type Client struct {
 	ResourceSlices             ResourceSlices
 	TokenReviews               Creator[*authenticationv1.TokenReview]
 	SubjectAccessReviews       Creator[*authorizationv1.SubjectAccessReview]
+
+	// ServerVersion returns the API server's version.
+	ServerVersion func(context.Context) (*version.Info, error)
 
 	// NoWatchList is set if watches ignore sendInitialEvents, as those of client-go's fakes do.
 	NoWatchList bool

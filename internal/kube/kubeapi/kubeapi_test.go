@@ -42,6 +42,9 @@ func TestSameRequestsAsTheClientset(t *testing.T) {
 	}
 	reference := kubeapitest.Client(kubernetes.NewForConfigOrDie(config))
 	for field := range reflect.TypeFor[kubeapi.Client]().Fields() {
+		if field.Name == "ServerVersion" {
+			continue // it is no resource
+		}
 		got, want := resource(client, field.Name), resource(reference, field.Name)
 		for method := range want.Type().Methods() {
 			t.Run(field.Name+"."+method.Name, func(t *testing.T) {

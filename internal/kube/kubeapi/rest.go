@@ -3,6 +3,7 @@ package kubeapi
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -21,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
+	"k8s.io/apimachinery/pkg/version"
 	"k8s.io/client-go/gentype"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/flowcontrol"
@@ -82,7 +84,21 @@ func New(config *rest.Config) (*Client, error) {
 		ResourceSlices:             listed[resourcev1.ResourceSlice, resourcev1.ResourceSliceList](resources, "resourceslices", ""),
 		TokenReviews:               unlisted[authenticationv1.TokenReview](authentication, "tokenreviews", ""),
 		SubjectAccessReviews:       unlisted[authorizationv1.SubjectAccessReview](authorization, "subjectaccessreviews", ""),
+
+		ServerVersion: func(ctx context.Context) (*version.Info, error) { return serverVersion(ctx, core) },
 	}, nil
+}
+
+func serverVersion(ctx context.Context, client rest.Interface) (*version.Info, error) {
+	body, err := client.Get().AbsPath("/version").SetHeader("Accept", runtime.ContentTypeJSON).Do(ctx).Raw()
+	if err != nil {
+		return nil, fmt.Errorf("get the API server's version: %w", err)
+	}
+	info := new(version.Info)
+	if err := json.Unmarshal(body, info); err != nil {
+		return nil, fmt.Errorf("decode the API server's version: %w", err)
+	}
+	return info, nil
 }
 
 // A server holds the state that the clients of all groups share.

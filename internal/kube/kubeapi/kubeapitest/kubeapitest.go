@@ -2,6 +2,9 @@
 package kubeapitest
 
 import (
+	"context"
+
+	"k8s.io/apimachinery/pkg/version"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/watchlist"
 
@@ -34,6 +37,7 @@ func Client(set kubernetes.Interface) *kubeapi.Client {
 		TokenReviews:               set.AuthenticationV1().TokenReviews(),
 		SubjectAccessReviews:       set.AuthorizationV1().SubjectAccessReviews(),
 
-		NoWatchList: watchlist.DoesClientNotSupportWatchListSemantics(set),
+		ServerVersion: func(context.Context) (*version.Info, error) { return set.Discovery().ServerVersion() },
+		NoWatchList:   watchlist.DoesClientNotSupportWatchListSemantics(set),
 	}
 }

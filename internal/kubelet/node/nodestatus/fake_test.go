@@ -364,7 +364,7 @@ func newRig() *rig {
 	r.cfg = Config{
 		Node: "n1", Nodes: api, Leases: fakeLeases{api}, Runtime: r.runtime, Machine: r.machine, Events: api,
 		Log: slog.New(slog.DiscardHandler), Addresses: FixedAddresses("n1", nil, netip.MustParseAddr("10.0.0.1")),
-		KubeletPort: 10250, Version: "v1.37.2", Pressure: r.machine.pressure, EvictionReserve: withheld,
+		KubeletPort: 10250, Version: func(context.Context) string { return "v1.37.2" }, Pressure: r.machine.pressure, EvictionReserve: withheld,
 	}
 	return r
 }

@@ -121,10 +121,13 @@ type Config struct {
 	// comparison reads the Node.
 	Watch listwatch.Client[*v1.NodeList]
 
+	// Version returns the Kubernetes version to report as kubeletVersion. It is called at each
+	// comparison, on Run's goroutine.
+	Version func(context.Context) string
+
 	Hostname    string // value of the hostname label; default: Node
 	Addresses   addresses
-	KubeletPort int    // of the kubelet's HTTPS API
-	Version     string // the Kubernetes version to report as kubeletVersion
+	KubeletPort int // of the kubelet's HTTPS API
 
 	Registration Registration
 	// Local maintains the Node only in State, for a kubelet without an API server. The Node is never
@@ -469,7 +472,8 @@ func (r *Reporter) fill(ctx context.Context, node *v1.Node) []string {
 		info = node.Status.NodeInfo
 	}
 	f.capacity, f.info = has, info
-	f.info.ContainerRuntimeVersion, f.info.KubeletVersion = seen.version, r.cfg.Version
+	f.info.ContainerRuntimeVersion = seen.version
+	f.info.KubeletVersion = r.cfg.Version(ctx)
 	f.handlers, f.features = seen.handlers, seen.features
 	f.deviceCapacity, f.deviceAllocatable, f.deviceRemoved = r.cfg.Devices()
 

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilerrors "k8s.io/apimachinery/pkg/util/errors"
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
+	utilversion "k8s.io/apimachinery/pkg/util/version"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
@@ -35,6 +36,13 @@ type facts struct {
 	inUse    []v1.UniqueVolumeName // sorted
 }
 
+// hasDeclaredFeatures reports whether the Node of a Kubernetes version has status.declaredFeatures.
+// An older API server responds to that field with a warning.
+func hasDeclaredFeatures(kubeletVersion string) bool {
+	v, err := utilversion.ParseGeneric(kubeletVersion)
+	return err != nil || v.AtLeast(utilversion.MajorMinor(1, 35))
+}
+
 // apply writes the facts into status and returns the event reasons of the conditions that changed.
 // It preserves resources and conditions that other components own.
 func apply(status *v1.NodeStatus, cfg Config, f facts) []string {
@@ -47,7 +55,9 @@ func apply(status *v1.NodeStatus, cfg Config, f facts) []string {
 	status.Images = f.images
 	status.RuntimeHandlers = f.handlers
 	status.Features = f.features
-	status.DeclaredFeatures = cfg.Features
+	if hasDeclaredFeatures(f.info.KubeletVersion) {
+		status.DeclaredFeatures = cfg.Features
+	}
 	status.VolumesInUse = f.inUse // the attach/detach controller owns volumesAttached
 
 	var reasons []string
