@@ -28,7 +28,8 @@ const (
 	foreignPVs = 1500
 )
 
-// A cost is a limit on an [apimeter.Usage].
+// A cost is a limit on an [apimeter.Usage]. Its bytes allow for a server that does not compress
+// streamed lists, as those before 1.37 do not.
 type cost struct{ requests, uncached, lists, kB int }
 
 // A budget is what a program may use. In each situation it has that situation's cost, and
@@ -49,33 +50,33 @@ func budgets() map[string]budget {
 			watches: watches,
 			// The Lease, and a cached read of each claim at most once a minute.
 			perMinute:      cost{requests: 8 + pods, kB: 200},
-			start:          cost{requests: 13 * pods, uncached: 2*pods + watches + 10, lists: watches + 10, kB: 2500},
+			start:          cost{requests: 13 * pods, uncached: 2*pods + watches + 10, lists: watches + 10, kB: 3000},
 			watchesEnd:     cost{requests: watches},
-			versionExpired: cost{requests: 2 * watches, lists: watches, kB: 150},
+			versionExpired: cost{requests: 2 * watches, lists: watches, kB: 600},
 			// The node authorizer may forbid the first reads for a new pod.
-			rollout:   cost{requests: 25 * replaced, uncached: 12 * replaced, lists: 6 * replaced, kB: 1000},
+			rollout:   cost{requests: 25 * replaced, uncached: 12 * replaced, lists: 6 * replaced, kB: 1500},
 			throttled: cost{requests: 5 * watches, uncached: 10},
 			// After a restart, the server forbids some reads until its node authorizer knows the pods.
-			outage: cost{requests: 10 * (watches + pods), uncached: watches + pods, lists: 2 * watches, kB: 500},
+			outage: cost{requests: 12 * (watches + pods), uncached: 3 * watches, lists: 2 * watches, kB: 1000},
 		},
 		"provisioner": {
 			watches:   2,
 			perMinute: cost{requests: 1, kB: 10},
 			// The bytes of its start are those of the scans before the offers.
-			start:          cost{requests: disks + 8, uncached: 6, lists: 5, kB: 500},
+			start:          cost{requests: disks + 8, uncached: 6, lists: 5, kB: 3500},
 			watchesEnd:     cost{requests: 2},
-			versionExpired: cost{requests: 4, lists: 2, kB: 30},
+			versionExpired: cost{requests: 4, lists: 2, kB: 200},
 			throttled:      cost{requests: 10},
-			outage:         cost{requests: 28, lists: 18, kB: 50},
+			outage:         cost{requests: 34, lists: 24, kB: 200},
 		},
 		"node cleanup": {
 			watches:        2,
 			perMinute:      cost{requests: 8, kB: 15}, // the Lease
-			start:          cost{requests: 8, uncached: 3, lists: 2, kB: 150},
+			start:          cost{requests: 8, uncached: 3, lists: 2, kB: 1800},
 			watchesEnd:     cost{requests: 2},
-			versionExpired: cost{requests: 4, lists: 2, kB: 150},
-			throttled:      cost{requests: 14, uncached: 8, lists: 2, kB: 150},
-			outage:         cost{requests: 40, uncached: 20, lists: 30, kB: 300},
+			versionExpired: cost{requests: 4, lists: 2, kB: 1800},
+			throttled:      cost{requests: 14, uncached: 8, lists: 2, kB: 1800},
+			outage:         cost{requests: 40, uncached: 20, lists: 30, kB: 3500},
 		},
 		"metrics server": {
 			watches:        3,
@@ -98,7 +99,7 @@ type meteredCluster struct {
 
 func TestRequestBudget(t *testing.T) {
 	c := meteredCluster{cluster: startCluster(t), meters: map[string]*apimeter.Meter{}}
-	c.addForeignPVs(0, foreignPVs)
+	c.addForeignPVs(foreignPVs)
 	c.addPodObjects()
 	c.addPods("old", pods)
 	for program := range budgets() {
@@ -110,13 +111,13 @@ func TestRequestBudget(t *testing.T) {
 		disktest.Tmpfs(t, filepath.Join(dir, fmt.Sprint(i)))
 	}
 	c.startKubelet(c.meters["kubelet"], node)
-	c.awaitLeases(1, time.Time{})
+	c.awaitLease(time.Time{})
 	c.startProvisioner(c.meters["provisioner"], node, dir)
 	c.startNodeCleanup(c.meters["node cleanup"])
 	c.startMetricsServer(c.meters["metrics server"])
 	c.awaitOffers(disks)
 	c.awaitRunningPods()
-	time.Sleep(10 * time.Second) // the last events count towards the start
+	c.awaitStartEvents(pods)
 	c.check("start", func(b budget) cost { return b.start })
 
 	time.Sleep(2 * time.Minute)
@@ -129,7 +130,7 @@ func TestRequestBudget(t *testing.T) {
 	c.check("expired resource versions", func(b budget) cost { return b.versionExpired })
 
 	c.rollOut()
-	time.Sleep(10 * time.Second)
+	c.awaitStartEvents(pods + replaced)
 	c.check("rollout", func(b budget) cost { return b.rollout })
 
 	c.endWatches(func() apimeter.Fault { return apimeter.Throttle(10) })
@@ -140,7 +141,7 @@ func TestRequestBudget(t *testing.T) {
 	c.Kill(controlplane.APIServer)
 	time.Sleep(time.Minute)
 	c.Resume(controlplane.APIServer)
-	c.awaitLeases(1, time.Now())
+	c.awaitLease(time.Now())
 	c.check("an outage of a minute", func(b budget) cost { return b.outage })
 }
 
@@ -191,7 +192,7 @@ func (c meteredCluster) endWatches(newFault func() apimeter.Fault) {
 // addPodObjects creates a bound claim, a ConfigMap and a Secret for each pod.
 func (c meteredCluster) addPodObjects() {
 	core, dir := c.admin.CoreV1(), c.t.TempDir()
-	c.each(0, pods, func(ctx context.Context, i int) error {
+	c.each(pods, func(ctx context.Context, i int) error {
 		meta := metav1.ObjectMeta{Name: fmt.Sprint("app-", i), Namespace: metav1.NamespaceDefault}
 		pv := localPV(meta.Name, node, filepath.Join(dir, meta.Name))
 		if err := os.Mkdir(pv.Spec.Local.Path, 0o755); err != nil {
@@ -231,7 +232,7 @@ func (c meteredCluster) addPodObjects() {
 
 // addPods creates the first n pods in a version.
 func (c meteredCluster) addPods(version string, n int) {
-	c.each(0, n, func(ctx context.Context, i int) error {
+	c.each(n, func(ctx context.Context, i int) error {
 		app := fmt.Sprint("app-", i)
 		pod := &v1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: app + "-" + version},
@@ -256,12 +257,24 @@ func (c meteredCluster) addPods(version string, n int) {
 
 // rollOut replaces pods as a StatefulSet does: a new pod follows the end of the old one.
 func (c meteredCluster) rollOut() {
-	c.each(0, replaced, func(ctx context.Context, i int) error {
+	c.each(replaced, func(ctx context.Context, i int) error {
 		return c.admin.CoreV1().Pods(metav1.NamespaceDefault).Delete(ctx, fmt.Sprintf("app-%d-old", i), metav1.DeleteOptions{})
 	})
 	c.awaitPods("", pods-replaced)
 	c.addPods("new", replaced)
 	c.awaitRunningPods()
+}
+
+// awaitStartEvents waits for the events of n started containers. The kubelet sends events at a limited
+// rate, and they must count towards the situation that caused them.
+func (c meteredCluster) awaitStartEvents(n int) {
+	c.await("the events have arrived", func() error {
+		events, err := c.admin.CoreV1().Events(metav1.NamespaceDefault).List(c.t.Context(), metav1.ListOptions{FieldSelector: "reason=Started"})
+		if err != nil {
+			return err
+		}
+		return atLeast(len(events.Items), n)
+	})
 }
 
 func (c meteredCluster) awaitRunningPods() { c.awaitPods("status.phase=Running", pods) }

@@ -101,12 +101,12 @@ func atLeast(got, want int) error {
 	return nil
 }
 
-// each calls do for the numbers from first up to but excluding end, several at a time.
-func (c *cluster) each(first, end int, do func(ctx context.Context, i int) error) {
+// each calls do for the numbers from 0 to n-1, several at a time.
+func (c *cluster) each(n int, do func(ctx context.Context, i int) error) {
 	c.t.Helper()
 	group, ctx := errgroup.WithContext(c.t.Context())
 	group.SetLimit(8)
-	for i := first; i < end; i++ {
+	for i := range n {
 		group.Go(func() error { return do(ctx, i) })
 	}
 	must(c.t, group.Wait())
@@ -132,9 +132,9 @@ func localPV(name, node, path string) *v1.PersistentVolume {
 }
 
 // addForeignPVs creates volumes of nodes that run no program, 30 for each.
-func (c *cluster) addForeignPVs(first, end int) {
+func (c *cluster) addForeignPVs(n int) {
 	c.t.Helper()
-	c.each(first, end, func(ctx context.Context, i int) error {
+	c.each(n, func(ctx context.Context, i int) error {
 		pv := localPV(fmt.Sprint("foreign-", i), fmt.Sprint("foreign-", i/30), fmt.Sprint("/mnt/disks/", i))
 		_, err := c.admin.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
 		return err
@@ -161,8 +161,8 @@ func (c *cluster) metered(meter *apimeter.Meter, kubeconfig string) string {
 	return meter.Kubeconfig(c.t, config)
 }
 
-// run starts a process that runs until the test ends, and returns its ID.
-func (c *cluster) run(cmd *exec.Cmd) (pid int) {
+// run starts a process that runs until the test ends.
+func (c *cluster) run(cmd *exec.Cmd) {
 	c.t.Helper()
 	log, err := os.Create(filepath.Join(c.t.TempDir(), "log"))
 	must(c.t, err)
@@ -175,7 +175,6 @@ func (c *cluster) run(cmd *exec.Cmd) (pid int) {
 			c.t.Logf("%s:\n%s", cmd, text[max(0, len(text)-1000):])
 		}
 	})
-	return cmd.Process.Pid
 }
 
 func (c *cluster) command(program string, args ...string) *exec.Cmd {
@@ -200,7 +199,7 @@ maxPods: 200
 const inOwnMounts = `mount -t tmpfs log /var/log && mount -t tmpfs lib /var/lib && mount --make-rshared / && exec "$@"`
 
 // startKubelet starts the kubelet of a node, with a fake runtime.
-func (c *cluster) startKubelet(meter *apimeter.Meter, node string) (pid int) {
+func (c *cluster) startKubelet(meter *apimeter.Meter, node string) {
 	c.t.Helper()
 	dir := c.t.TempDir()
 	socket := filepath.Join(dir, "cri")
@@ -214,7 +213,7 @@ func (c *cluster) startKubelet(meter *apimeter.Meter, node string) (pid int) {
 	must(c.t, os.WriteFile(config, fmt.Appendf(nil, kubeletConfig, socket[1:], cgroup), 0o600))
 
 	kubelet := c.command("holdfast-kubelet", "--config", config, "--hostname-override", node, "--kubeconfig", c.metered(meter, c.NodeKubeconfig(node)))
-	return c.run(exec.CommandContext(c.t.Context(), "unshare", slices.Concat([]string{"--mount", "sh", "-c", inOwnMounts, "sh"}, kubelet.Args)...))
+	c.run(exec.CommandContext(c.t.Context(), "unshare", slices.Concat([]string{"--mount", "sh", "-c", inOwnMounts, "sh"}, kubelet.Args)...))
 }
 
 // removeCgroup removes a top-level cgroup and its children from every hierarchy.
@@ -236,7 +235,7 @@ func removeCgroup(t *testing.T, name string) {
 }
 
 // startProvisioner starts the provisioner of a node. It offers the mount points in dir.
-func (c *cluster) startProvisioner(meter *apimeter.Meter, node, dir string) (pid int) {
+func (c *cluster) startProvisioner(meter *apimeter.Meter, node, dir string) {
 	c.t.Helper()
 	config := c.t.TempDir()
 	must(c.t, os.WriteFile(config+"/storageClassMap", fmt.Appendf(nil, "%s: {hostDir: %q, mountDir: %[2]q}", class, dir), 0o600))
@@ -244,16 +243,16 @@ func (c *cluster) startProvisioner(meter *apimeter.Meter, node, dir string) (pid
 	cmd := c.command("holdfast-provisioner", "--kubeconfig", c.metered(meter, c.Kubeconfig()), "--config-dir", config,
 		"--state-dir", c.t.TempDir(), "--kubelet-pods-dir", c.t.TempDir(), "--listen-address=", "--control-socket=")
 	cmd.Env = append(os.Environ(), "MY_NODE_NAME="+node)
-	return c.run(cmd)
+	c.run(cmd)
 }
 
-func (c *cluster) startNodeCleanup(meter *apimeter.Meter) (pid int) {
+func (c *cluster) startNodeCleanup(meter *apimeter.Meter) {
 	c.t.Helper()
-	return c.run(c.command("holdfast-node-cleanup", "--kubeconfig", c.metered(meter, c.Kubeconfig()),
+	c.run(c.command("holdfast-node-cleanup", "--kubeconfig", c.metered(meter, c.Kubeconfig()),
 		"--storageclass-names", class, "--listen-address="))
 }
 
-func (c *cluster) startMetricsServer(meter *apimeter.Meter) (pid int) {
+func (c *cluster) startMetricsServer(meter *apimeter.Meter) {
 	c.t.Helper()
 	// The address is a dedicated one, so that no outgoing connection takes the port in the meantime.
 	probe, err := new(net.ListenConfig).Listen(c.t.Context(), "tcp", "127.0.0.2:0")
@@ -261,25 +260,19 @@ func (c *cluster) startMetricsServer(meter *apimeter.Meter) (pid int) {
 	port := probe.Addr().(*net.TCPAddr).Port
 	must(c.t, probe.Close())
 	kubeconfig := c.metered(meter, c.Kubeconfig())
-	return c.run(c.command("holdfast-metrics-server",
+	c.run(c.command("holdfast-metrics-server",
 		"--kubeconfig", kubeconfig, "--authentication-kubeconfig", kubeconfig, "--authorization-kubeconfig", kubeconfig,
 		"--bind-address=127.0.0.2", "--secure-port", strconv.Itoa(port), "--cert-dir", c.t.TempDir(), "--node-selector=scraped"))
 }
 
-// awaitLeases waits until n nodes have renewed their Lease after a point in time.
-func (c *cluster) awaitLeases(n int, after time.Time) {
+// awaitLease waits until the node has renewed its Lease after a point in time.
+func (c *cluster) awaitLease(after time.Time) {
 	c.t.Helper()
-	c.await("the nodes renew their Leases", func() error {
-		leases, err := c.admin.CoordinationV1().Leases(v1.NamespaceNodeLease).List(c.t.Context(), metav1.ListOptions{})
-		if err != nil {
-			return err
+	c.await("the node renews its Lease", func() error {
+		lease, err := c.admin.CoordinationV1().Leases(v1.NamespaceNodeLease).Get(c.t.Context(), node, metav1.GetOptions{})
+		if err == nil && !lease.Spec.RenewTime.After(after) {
+			return fmt.Errorf("last renewed at %v", lease.Spec.RenewTime)
 		}
-		renewed := 0
-		for _, lease := range leases.Items {
-			if lease.Spec.RenewTime.After(after) {
-				renewed++
-			}
-		}
-		return atLeast(renewed, n)
+		return err
 	})
 }
