@@ -101,7 +101,7 @@ type Config struct {
 	// CheckLocalVolume, if not nil, returns an error for a local or hostPath PersistentVolume that no pod may use.
 	CheckLocalVolume func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 	// ConfineHostPath, if not nil, keeps pods from writing to the host; see podvolumes.Host.
-	ConfineHostPath func(path string) string
+	ConfineHostPath func(path string, ownData bool) (_ string, readOnly bool)
 	// AllowAPIReferences lets static pods refer to API objects.
 	AllowAPIReferences bool
 	// LocalImageFallback lets containers start from a local image when their pull fails; see

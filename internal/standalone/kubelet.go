@@ -84,7 +84,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		Log:     env.log,
 	}
 	if env.cfg.Disks.Confine {
-		cfg.ConfineHostPath = storage.gate.Confine
+		cfg.ConfineHostPath = storage.gate.ConfinePod
 	}
 	runtimeEndpoint := env.cfg.ContainerRuntimeEndpoint
 	if runtime != nil {

@@ -23,8 +23,8 @@ const (
 	// revisionsAhead is added to the revision of a restored store. Otherwise a client that saw
 	// revisions after the snapshot would silently wait for them to be reused.
 	revisionsAhead = 1_000_000_000
-	// restoredKey is written at the raised revision. Its value is the time of the restore.
-	restoredKey = "/holdfast.dev/restored"
+	// RestoredKey is written at the raised revision. Its value is the time of the restore.
+	RestoredKey = "/holdfast.dev/restored"
 	// copyBatch is the number of keys copied per transaction.
 	copyBatch = 1000
 )
@@ -161,7 +161,7 @@ func raiseRevision(tx *bolt.Tx, now time.Time) error {
 		revision += int64(binary.BigEndian.Uint64(last))
 	}
 	value, err := proto.Marshal(&mvccpb.KeyValue{
-		Key: []byte(restoredKey), Value: []byte(now.UTC().Format(time.RFC3339)),
+		Key: []byte(RestoredKey), Value: []byte(now.UTC().Format(time.RFC3339)),
 		CreateRevision: revision, ModRevision: revision, Version: 1,
 	})
 	if err != nil {

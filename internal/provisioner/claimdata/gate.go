@@ -24,6 +24,7 @@ package claimdata
 
 import (
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -45,6 +46,8 @@ type Config struct {
 	DefaultClass string
 	// DefaultPool may hold volumes even if no class uses it any longer.
 	DefaultPool dirpool.Pool
+	// Command runs holdfast for this node, in the commands that an operator is told to paste.
+	Command string
 	// PodsDir is the kubelet's directory of pods, and PodLogsDir that of their logs.
 	PodsDir    string
 	PodLogsDir string
@@ -121,8 +124,8 @@ func (g *Gate) tenancy() lifecycle.Node {
 	return lifecycle.Node{Standalone: true, ID: g.cfg.Owner.ID, New: g.cfg.Owner.New}
 }
 
-// Confine returns the path that the node uses in place of a path of the host.
-func (g *Gate) Confine(path string) string {
+// confine returns the path that the node uses in place of a path of the host.
+func (g *Gate) confine(path string) string {
 	if g.cfg.ConfineDir == "" || within(path, g.cfg.Owner.Root) {
 		return path
 	}
@@ -132,6 +135,21 @@ func (g *Gate) Confine(path string) string {
 		}
 	}
 	return filepath.Join(g.cfg.ConfineDir, path)
+}
+
+// ConfinePod returns the path that a pod gets in place of a path of the host, and whether it may only
+// read that. ownData indicates that the pod expects its own data there, not a part of the host.
+func (g *Gate) ConfinePod(path string, ownData bool) (_ string, readOnly bool) {
+	confined := g.confine(path)
+	if confined == path {
+		return path, false
+	}
+	if _, err := os.Stat(path); err == nil && !ownData {
+		return path, true
+	}
+	// A path that does not exist is confined too, because the kubelet or the runtime may create it.
+	_ = os.MkdirAll(filepath.Dir(confined), 0o755) // the mount reports a failure
+	return confined, false
 }
 
 // within reports whether path is dir or is below it, by their text.

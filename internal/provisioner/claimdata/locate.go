@@ -118,7 +118,7 @@ func (s *Session) attach(pool dirpool.Pool, name string) (string, error) {
 }
 
 func (s *Session) locatePath(v *Volume) (place, error) {
-	path := s.Confine(v.Path)
+	path := s.confine(v.Path)
 	found := place{path: realPath(path)}
 	// A directory that was adopted has no record by which a copy of the node could be recognized.
 	if v.pv != nil && ondemand.Adopted(v.pv) {

@@ -68,7 +68,7 @@ func (g *Gate) setIncomplete(claim, dir string, incomplete bool) {
 
 // checkDiskForPod records the disk of a volume, or that it is missing.
 func (g *Gate) checkDiskForPod(v *Volume) error {
-	path := g.Confine(v.Path)
+	path := g.confine(v.Path)
 	missing, isMissing := errors.AsType[*MissingDiskError](g.checkDisk(path))
 	if !isMissing {
 		g.setMissing(v.Claim, nil)

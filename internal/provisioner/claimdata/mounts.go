@@ -240,7 +240,7 @@ func (g *Gate) Mounts() ([]Mount, error) {
 // The node's own records are newer, and are left unchanged.
 func (g *Gate) AddMounts(records []Mount) error {
 	for _, m := range records {
-		if _, err := os.Lstat(g.mountFile(m)); err == nil || g.Confine(m.Path) != m.Path {
+		if _, err := os.Lstat(g.mountFile(m)); err == nil || g.confine(m.Path) != m.Path {
 			continue
 		}
 		if err := g.writeMount(m); err != nil {

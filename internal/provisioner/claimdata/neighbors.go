@@ -120,7 +120,7 @@ func (g *Gate) pathOf(v *Volume) string {
 	if v.Kind == Directory {
 		return g.poolOf(v).Path(v.dirName())
 	}
-	return g.Confine(v.Path)
+	return g.confine(v.Path)
 }
 
 // resolveOther is realPath for a path that is only compared with the volume at hand. A server that

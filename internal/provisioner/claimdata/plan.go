@@ -87,6 +87,8 @@ type Plan struct {
 
 	session  *Session
 	conflict Conflict
+	// stopsFirst indicates a dry run beside a node whose pods will have stopped.
+	stopsFirst bool
 	// sequential indicates that there is no room for the old and the new data of all volumes at once.
 	sequential bool
 }
@@ -134,6 +136,7 @@ type PlanOptions struct {
 // *RefusedError or a *HasDataError.
 func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOptions) (*Plan, error) {
 	p := &Plan{session: s, conflict: options.Conflict}
+	p.stopsFirst = options.IgnoreOwnPods && s.agent != nil
 	var entries []poolEntry
 	if slices.ContainsFunc(targets, func(t Target) bool { return t.Volume.fromBackup() }) {
 		// A pool that cannot be read matters only to its own volumes, whose checks report it.

@@ -63,7 +63,7 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 		v.Record = &at.record
 	case Path:
 		// A full disk must not prevent a backup to another one. The next mount or backup tries again.
-		_ = s.acceptDisk(s.Confine(v.Path))
+		_ = s.acceptDisk(s.confine(v.Path))
 	default:
 	}
 

@@ -175,3 +175,24 @@ func TestConfinedNodeWritesInsideItsRoot(t *testing.T) {
 		wantFiles(t, filepath.Join(n.cfg.ConfineDir, v.Path), newFiles())
 	}
 }
+
+func TestConfinePod(t *testing.T) {
+	n := newTestNode(t)
+	n.cfg.ConfineDir = n.path("root/host-volumes")
+	files{}.write(t, n.path("present"))
+	for _, test := range []struct {
+		path               string
+		ownData            bool
+		confined, readOnly bool
+	}{
+		{path: "present", ownData: true, confined: true},
+		{path: "present", readOnly: true},
+		{path: "absent", confined: true},
+		{path: "root/volumes/pvc-1/data", ownData: true},
+	} {
+		path, readOnly := New(n.cfg).ConfinePod(n.path(test.path), test.ownData)
+		if within(path, n.cfg.ConfineDir) != test.confined || readOnly != test.readOnly {
+			t.Errorf("%+v: got %s, read-only: %t", test, path, readOnly)
+		}
+	}
+}

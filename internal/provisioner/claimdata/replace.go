@@ -1,6 +1,7 @@
 package claimdata
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -151,7 +152,7 @@ func (p *Plan) connectLeft() error {
 		case c.successor != nil:
 			err = p.session.rename(c.Volume, c.successor)
 		case c.Volume.Kind == Path:
-			err = p.session.acceptDisk(p.session.Confine(c.Volume.Path))
+			err = p.session.acceptDisk(p.session.confine(c.Volume.Path))
 		}
 		if err != nil {
 			return fmt.Errorf("claim %s: %w", c.Volume.Claim, err)
@@ -399,7 +400,7 @@ func (p *Plan) swapVolume(ctx context.Context, c *Change) error {
 	if c.trash == "" {
 		return s.erase(ctx, pool, replaced)
 	}
-	s.progress.Step(fmt.Sprintf(`%s: its former data is in the trash; to get it back, run "holdfast disks undelete %s --replace"`, v.Claim, replaced))
+	s.progress.Step(s.undoHint(v, pool, replaced))
 	return nil
 }
 
@@ -443,7 +444,7 @@ func (p *Plan) swapContent(c *Change) error {
 	case isOnDevice:
 		return s.forgetDeviceSwap(v)
 	case v.Kind == Path:
-		return s.acceptDisk(s.Confine(v.Path))
+		return s.acceptDisk(s.confine(v.Path))
 	case c.successor != nil:
 		return s.rename(v, c.successor)
 	case v.Kind == Directory:
@@ -462,7 +463,8 @@ func (g *Gate) rescue(v *Volume, pool dirpool.Pool, old string, report func(stri
 	if empty, err := treetar.IsEmpty(treetar.Tree{Dir: old}); err != nil || empty {
 		return nil //nolint:nilerr // an interrupted call has moved it
 	}
-	name := dirpool.Prefix + string(v.ClaimUID)
+	// The backups of 0.3.0 lack the UID.
+	name := dirpool.Prefix + cmp.Or(string(v.ClaimUID), "path")
 	if v.Kind == Directory {
 		name = v.dirName()
 	}
@@ -471,19 +473,25 @@ func (g *Gate) rescue(v *Volume, pool dirpool.Pool, old string, report func(stri
 	if err == nil {
 		name, err = pool.Receive(old, name, record, g.trashPeriod(v.storageClass()))
 	}
-
-	switch {
-	case err != nil:
-		aside, errAside := treetar.SetAside(old)
-		if errAside != nil {
-			return errors.Join(err, errAside)
-		}
-		report(fmt.Sprintf("Warning: %s: its former data is in %s, because it cannot go to the trash: %v", v.Claim, aside, err))
-	case v.Kind == Directory:
-		report(fmt.Sprintf(`%s: its former data is in the trash; to get it back, run "holdfast disks undelete %s --replace"`, v.Claim, name))
-	default:
-		report(fmt.Sprintf(`%s: its former data is in the trash; to get it back, run "tar -cC %s . | holdfast volume import --overwrite %s"`,
-			v.Claim, shellword.Quote(pool.DeletedPath(name)), v.Claim))
+	if err == nil {
+		report(g.undoHint(v, pool, name))
+		return nil
 	}
+
+	aside, errAside := treetar.SetAside(old)
+	if errAside != nil {
+		return errors.Join(err, errAside)
+	}
+	report(fmt.Sprintf("Warning: %s: its former data is in %s, because it cannot go to the trash: %v", v.Claim, aside, err))
 	return nil
+}
+
+// undoHint says how a claim gets back the data that a pool's trash has under that name.
+func (g *Gate) undoHint(v *Volume, pool dirpool.Pool, name string) string {
+	command := fmt.Sprintf("%s disks undelete %s --replace", g.cfg.Command, name)
+	if v.Kind != Directory {
+		command = fmt.Sprintf("tar --acls --xattrs --sparse -cC %s . | %s volume import --overwrite %s",
+			shellword.Quote(pool.DeletedPath(name)), g.cfg.Command, v.Claim)
+	}
+	return fmt.Sprintf(`%s: its former data is in the trash; to get it back, run "%s"`, v.Claim, command)
 }

@@ -265,8 +265,8 @@ func (p *Plan) prefersNewVolume(c *Change, whole demand) bool {
 		name = c.successor.name
 	}
 	// A pod that waits for something else may have the old directory mounted already.
-	mustStay := len(c.enclaves) > 0 || c.at.pool.CheckUnmounted(name) != nil
-	if mustStay {
+	isMounted := !p.stopsFirst && c.at.pool.CheckUnmounted(name) != nil
+	if isMounted || len(c.enclaves) > 0 {
 		return false
 	}
 	outgrown := c.size > c.at.record.Bytes

@@ -76,6 +76,8 @@ type Index struct {
 
 	// The fields below are also absent from the backups of 0.3.0.
 
+	StoreRestored string `json:"storeRestored,omitempty"` // from storefile.Contents
+
 	Omitted []claimdata.Omission `json:"omitted,omitempty"`
 	Mounts  []claimdata.Mount    `json:"mounts,omitempty"`
 }

@@ -153,6 +153,7 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 // writeState writes a backup without volumes.
 func (b *creation) writeState(output io.Writer, s *state, content io.Reader) error {
 	s.index.Omitted = slices.Concat(s.index.Omitted, omitVolumes(s.objects, "--volumes includes it"), b.gate.Unbound(s.objects))
+	s.omitHostPaths()
 	return b.write(output, func(w io.Writer) error { return writeArchive(w, s.index, content) })
 }
 
@@ -218,5 +219,6 @@ func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *st
 		s.index.Omitted = append(s.index.Omitted, inside...)
 	}
 	s.index.Omitted = slices.Concat(s.index.Omitted, others, b.gate.Unbound(s.objects))
+	s.omitHostPaths()
 	return unreadable, context.Cause(ctx)
 }

@@ -55,6 +55,8 @@ const (
 // compare returns the verdict on replacing former by next, and its reason.
 func compare(former Index, next successor) (_ verdict, why string) {
 	otherStore := former.StoreUID != "" && former.StoreUID != next.StoreUID
+	// A claim that is absent from a restored store may just be newer than that store.
+	wasRestored := former.StoreRestored != next.StoreRestored
 	var lacking, superseded []string
 	for _, old := range former.Volumes {
 		now := next.volume(old.Claim)
@@ -64,6 +66,8 @@ func compare(former Index, next successor) (_ verdict, why string) {
 		case now != nil:
 		case !next.withVolumes, otherStore:
 			lacking = append(lacking, old.Claim)
+		case next.objects.Claim(old.Claim) == nil && wasRestored:
+			superseded = append(superseded, old.Claim)
 		case next.objects.Claim(old.Claim) == nil: // the operator has deleted it
 		case next.claims.Has(old.Claim):
 			lacking = append(lacking, old.Claim)
@@ -76,7 +80,7 @@ func compare(former Index, next successor) (_ verdict, why string) {
 		return writeBeside, "it has data of these claims, and the new backup has none: " + strings.Join(lacking, ", ")
 	case len(superseded) > 0:
 		return renameFormer, "it may have the last copy of earlier data of these claims: " + strings.Join(superseded, ", ")
-	case otherStore:
+	case otherStore, former.ID != next.ID:
 		return renameFormer, "it is of another node, or of a store that has been emptied since"
 	default:
 		return replace, ""
@@ -87,6 +91,10 @@ func compare(former Index, next successor) (_ verdict, why string) {
 // was created again, or if all of its data is gone.
 func hasSameData(old, now *claimdata.Volume) bool {
 	if uid := claimUID(old); uid != "" && uid != claimUID(now) {
+		return false
+	}
+	// 0.3.0 recorded no mounts, so its backup cannot show that a disk has gone missing since.
+	if old.Kind == claimdata.Path && old.ClaimUID == "" {
 		return false
 	}
 	wasEmptied := old.Bytes > 0 && now.Bytes == 0

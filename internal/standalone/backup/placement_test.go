@@ -46,6 +46,12 @@ func TestCompare(t *testing.T) {
 			s.objects.Claims = nil
 			s.StoreUID = "another"
 		}, writeBeside},
+		"a restore has removed the claim": {func(s *successor) {
+			s.Volumes = nil
+			s.objects.Claims = nil
+			s.StoreRestored = "2027-01-02T15:04:05Z"
+		}, renameFormer},
+		"a copy of the node":          {func(s *successor) { s.ID = "copy" }, renameFormer},
 		"the claim was created again": {func(s *successor) { s.Volumes[0].ClaimUID = "2" }, renameFormer},
 		"the volume is empty":         {func(s *successor) { s.Volumes[0].Bytes = 0 }, renameFormer},
 		"its disk is gone":            {func(s *successor) { s.Volumes[0].Mount = "" }, renameFormer},
@@ -61,6 +67,16 @@ func TestCompare(t *testing.T) {
 		if got, why := compare(former, next); got != test.want || (why == "") != (got == replace) {
 			t.Errorf("%s: got verdict %d because %q, want %d", name, got, why, test.want)
 		}
+	}
+}
+
+func TestBackupWithoutMountsIsRetainedOnce(t *testing.T) {
+	former := Index{Volumes: []*claimdata.Volume{{Claim: "shop/db", Kind: claimdata.Path, Bytes: 100}}}
+	next := Index{Volumes: []*claimdata.Volume{{Claim: "shop/db", Kind: claimdata.Path, Bytes: 1, ClaimUID: "1"}}}
+	first, _ := compare(former, successor{Index: next, withVolumes: true})
+	second, _ := compare(next, successor{Index: next, withVolumes: true})
+	if first != renameFormer || second != replace {
+		t.Errorf("got the verdicts %d and %d", first, second)
 	}
 }
 

@@ -165,6 +165,9 @@ func TestRestoreRetainsReclaimPolicy(t *testing.T) {
 	if len(store.Volumes) != 1 || store.Volumes[0].Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain {
 		t.Errorf("got %v", store.Volumes)
 	}
+	if store.Restored == "" {
+		t.Error("the store does not show that it was restored")
+	}
 }
 
 func TestInspectEncryptedBackup(t *testing.T) {

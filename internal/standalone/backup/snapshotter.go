@@ -172,6 +172,7 @@ func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
 	defer func() { err = errors.Join(err, file.remove()) }()
 	state.index.Sequence = sequence
 	state.index.Omitted = append(state.index.Omitted, omitVolumes(state.objects, "snapshots hold no volumes")...)
+	state.omitHostPaths()
 	err = state.withContent(s.dir, room, func(content io.Reader) error {
 		return seal(in, file.writer(), func(w io.Writer) error { return writeArchive(w, state.index, content) })
 	})

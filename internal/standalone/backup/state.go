@@ -38,6 +38,8 @@ var backupDirs = []string{"pki", "state", filepath.Join("containerd", "certs.d")
 type state struct {
 	index   Index
 	objects claimdata.Objects
+	// hostPaths are those that pods write to through no claim.
+	hostPaths []string
 
 	store       string // the path of a copy of the store
 	storeDigest string
@@ -74,6 +76,7 @@ func readState(in *instance.Instance, gate *claimdata.Gate, store string, option
 	manifests := cmp.Or(config.ManifestDir, in.ManifestDir())
 	s := &state{
 		objects:     objectsOf(contents),
+		hostPaths:   contents.HostPaths,
 		store:       store,
 		storeDigest: contents.Digest,
 		index: Index{
@@ -85,6 +88,7 @@ func readState(in *instance.Instance, gate *claimdata.Gate, store string, option
 			RootDir:        in.Root,
 			ManifestDir:    manifests,
 			StoreUID:       contents.UID,
+			StoreRestored:  contents.Restored,
 			Objects:        contents.Objects,
 			EncryptionKeys: contents.EncryptionKeys,
 			Mounts:         mounts,
@@ -108,6 +112,16 @@ func readState(in *instance.Instance, gate *claimdata.Gate, store string, option
 
 func (s *state) omit(path, reason string) {
 	s.index.Omitted = append(s.index.Omitted, claimdata.Omission{Path: path, Reason: reason})
+}
+
+// omitHostPaths names the pods' own hostPath volumes, unless the backup has them as part of a claim.
+func (s *state) omitHostPaths() {
+	for _, path := range s.hostPaths {
+		isInClaim := func(v *claimdata.Volume) bool { return path == v.Path || strings.HasPrefix(path, v.Path+"/") }
+		if !slices.ContainsFunc(s.index.Volumes, isInClaim) {
+			s.omit(path, "it is a pod's own hostPath volume; only the data of a claim is backed up")
+		}
+	}
 }
 
 // addDir lists the files under dir, with the prefix name. It follows symlinks to files, as the

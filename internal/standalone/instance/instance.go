@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // DefaultRoot is the default root directory.
@@ -146,6 +147,14 @@ func newID() string {
 	var b [3]byte
 	_, _ = rand.Read(b[:]) // never fails: crypto/rand
 	return hex.EncodeToString(b[:])
+}
+
+// Command returns the shell words that run holdfast for this instance.
+func (in *Instance) Command() string {
+	if in.Root == DefaultRoot {
+		return "holdfast"
+	}
+	return "holdfast --root-dir " + shellword.Quote(in.Root)
 }
 
 // Path returns a path under the root directory.

@@ -7,7 +7,13 @@ import (
 )
 
 func TestConfine(t *testing.T) {
-	r := resolver{host: Host{Confine: func(path string) string { return "/root" + path }}}
+	confine := func(path string, ownData bool) (string, bool) {
+		if ownData {
+			return "/root" + path, false
+		}
+		return path, true
+	}
+	r := resolver{host: Host{Confine: confine}}
 	for name, test := range map[string]struct {
 		volume   Volume
 		path     string

@@ -43,8 +43,9 @@ type Host struct {
 	// Attaches reports whether a CSI driver's volumes must be attached to the node. It must not
 	// block. If nil, all drivers require attachment.
 	Attaches func(driver string) bool
-	// Confine, if not nil, returns the path that pods write to in place of a path of the host.
-	Confine func(path string) string
+	// Confine, if not nil, returns the path that a pod gets in place of a path of the host, and whether
+	// it may only read that. ownData indicates that the pod expects its own data there.
+	Confine func(path string, ownData bool) (_ string, readOnly bool)
 }
 
 // Resolve resolves a pod's volume against the API objects that it refers to. The error matches
@@ -134,17 +135,15 @@ func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume,
 	return r.confine(out), nil
 }
 
-// confine keeps a pod from writing to the host, if the node demands that. A volume that holds the
-// pod's own data gets another path. Any other shows a part of the host, and becomes read-only.
+// confine keeps a pod from writing to the host, if the node demands that.
 func (r resolver) confine(out Volume) Volume {
 	if r.host.Confine == nil {
 		return out
 	}
-	if out.PV != nil || out.HostPathType == v1.HostPathDirectoryOrCreate {
-		out.HostPath = r.host.Confine(out.HostPath)
-	} else {
-		out.ReadOnly = true
-	}
+	ownData := out.PV != nil || out.HostPathType == v1.HostPathDirectoryOrCreate
+	path, readOnly := r.host.Confine(out.HostPath, ownData)
+	out.HostPath = path
+	out.ReadOnly = out.ReadOnly || readOnly
 	return out
 }
 

@@ -34,6 +34,8 @@ const lockTimeout = time.Second
 type Contents struct {
 	// UID identifies the store. It survives a restore, but not a start with an empty store.
 	UID types.UID
+	// Restored is the time of the store's last restore, as text, or "" if it was never restored.
+	Restored string
 	// Objects counts the workloads, and the objects that configure them, outside kube-system. It is
 	// 0 for a new node.
 	Objects int
@@ -44,6 +46,8 @@ type Contents struct {
 
 	Claims  []*corev1.PersistentVolumeClaim
 	Volumes []*corev1.PersistentVolume
+	// HostPaths are the paths of the host that pods and workloads may write to through no claim, sorted.
+	HostPaths []string
 }
 
 // Read summarizes the database at path.
@@ -61,6 +65,8 @@ func Read(path string) (Contents, error) {
 	}
 	s.Digest = hex.EncodeToString(s.digest[:])
 	slices.Sort(s.EncryptionKeys)
+	slices.Sort(s.HostPaths)
+	s.HostPaths = slices.Compact(s.HostPaths)
 	return s.Contents, nil
 }
 
@@ -78,7 +84,8 @@ func forEachObject(tx *bolt.Tx, visit func(revision []byte, kv *mvccpb.KeyValue)
 			return fmt.Errorf("revision %x: %w", revision, err)
 		}
 		key := string(kv.Key)
-		if seen[key] || !strings.HasPrefix(key, etcdstore.KeyPrefix+"/") {
+		isRelevant := strings.HasPrefix(key, etcdstore.KeyPrefix+"/") || key == etcdstore.RestoredKey
+		if seen[key] || !isRelevant {
 			continue
 		}
 		seen[key] = true
@@ -106,6 +113,10 @@ type summary struct {
 }
 
 func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
+	if string(kv.Key) == etcdstore.RestoredKey {
+		s.Restored = string(kv.Value)
+		return nil
+	}
 	resource, name := splitKey(kv.Key)
 	if key := encryptionKey(kv.Value); key != "" && !slices.Contains(s.EncryptionKeys, key) {
 		s.EncryptionKeys = append(s.EncryptionKeys, key)
@@ -119,6 +130,8 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 		return nil
 	case "minions":
 		content, err = nodeSettings(kv.Value)
+	case "pods", "deployments", "statefulsets", "daemonsets", "cronjobs":
+		s.HostPaths = append(s.HostPaths, writableHostPaths(kv.Value)...)
 	case "persistentvolumeclaims":
 		claim := new(corev1.PersistentVolumeClaim)
 		err = decode(kv.Value, claim)
