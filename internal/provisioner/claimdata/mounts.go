@@ -47,7 +47,8 @@ func (e *MissingDiskError) cause() string {
 }
 
 func (e *MissingDiskError) remedy() string {
-	return fmt.Sprintf(`mount the disk; or, if it is lost or the data has moved, accept the directory as it is with "holdfast disks takeover %s"`,
+	return fmt.Sprintf(`mount the disk; if it is lost, mount a new one and use "holdfast restore --claim"; `+
+		`or accept the directory as it is with "holdfast disks takeover %s"`,
 		shellword.Quote(e.Path))
 }
 

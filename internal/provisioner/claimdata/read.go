@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
@@ -57,6 +58,11 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	v.foreign = tree.Foreign
 	if v.Mount, err = s.ownMount(realPath(s.diskDir(v, at))); err != nil {
 		return nil, err
+	}
+	if v.Mount != "" {
+		if v.Filesystem, err = diskprobe.FilesystemName(directoryOf(v.Mount)); err != nil {
+			return nil, err
+		}
 	}
 	switch v.Kind {
 	case Directory:

@@ -51,6 +51,8 @@ type Volume struct {
 	Record *dirpool.Record `json:"record,omitempty"` // of a Directory
 	// Mount is the mount point of its disk, unless that is the system's or the node's.
 	Mount string `json:"mount,omitempty"`
+	// Filesystem is the name of what is mounted there; see [diskprobe.FilesystemName].
+	Filesystem string `json:"filesystem,omitempty"`
 
 	// pv and claim are nil for a volume that was read from the index of a backup.
 	pv    *corev1.PersistentVolume

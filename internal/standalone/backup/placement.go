@@ -88,7 +88,7 @@ func compare(former Index, next successor) (_ verdict, why string) {
 }
 
 // hasSameData reports whether a volume continues an earlier one of its claim. It does not if the claim
-// was created again, or if all of its data is gone.
+// was created again or all of its data is gone, and it may not if it is on another disk.
 func hasSameData(old, now *claimdata.Volume) bool {
 	if uid := claimUID(old); uid != "" && uid != claimUID(now) {
 		return false
@@ -98,7 +98,7 @@ func hasSameData(old, now *claimdata.Volume) bool {
 		return false
 	}
 	wasEmptied := old.Bytes > 0 && now.Bytes == 0
-	hasLeftItsDisk := old.Mount != "" && now.Mount == ""
+	hasLeftItsDisk := old.Filesystem != "" && old.Filesystem != now.Filesystem
 	return !wasEmptied && !hasLeftItsDisk
 }
 

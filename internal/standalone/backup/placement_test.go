@@ -14,14 +14,14 @@ import (
 )
 
 func TestCompare(t *testing.T) {
-	db := claimdata.Volume{Claim: "shop/db", ClaimUID: "1", Bytes: 100, Mount: "/srv"}
+	db := claimdata.Volume{Claim: "shop/db", ClaimUID: "1", Bytes: 100, Mount: "/srv", Filesystem: "ext4 1"}
 	for name, test := range map[string]struct {
 		change func(*successor)
 		want   verdict
 	}{
 		"nothing has changed":     {func(*successor) {}, replace},
 		"the data has shrunk":     {func(s *successor) { s.Volumes[0].Bytes = 1 }, replace},
-		"it is on another disk":   {func(s *successor) { s.Volumes[0].Mount = "/mnt/big" }, replace},
+		"its mount has moved":     {func(s *successor) { s.Volumes[0].Mount = "/mnt/big" }, replace},
 		"the claim is unreadable": {func(s *successor) { s.Volumes = nil }, writeBeside},
 		"the claim was deleted": {func(s *successor) {
 			s.Volumes = nil
@@ -54,7 +54,8 @@ func TestCompare(t *testing.T) {
 		"a copy of the node":          {func(s *successor) { s.ID = "copy" }, renameFormer},
 		"the claim was created again": {func(s *successor) { s.Volumes[0].ClaimUID = "2" }, renameFormer},
 		"the volume is empty":         {func(s *successor) { s.Volumes[0].Bytes = 0 }, renameFormer},
-		"its disk is gone":            {func(s *successor) { s.Volumes[0].Mount = "" }, renameFormer},
+		"its disk is gone":            {func(s *successor) { s.Volumes[0].Filesystem = "" }, renameFormer},
+		"its disk was replaced":       {func(s *successor) { s.Volumes[0].Filesystem = "ext4 2" }, renameFormer},
 		"the store was emptied":       {func(s *successor) { s.StoreUID = "another" }, renameFormer},
 	} {
 		former := Index{StoreUID: "store", Volumes: []*claimdata.Volume{&db}}
