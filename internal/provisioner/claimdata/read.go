@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
@@ -68,6 +69,7 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	case Directory:
 		v.Record = &at.record
 	case Path:
+		v.Created = birthTime(at.path)
 		// A full disk must not prevent a backup to another one. The next mount or backup tries again.
 		_ = s.acceptDisk(s.confine(v.Path))
 	default:
@@ -230,4 +232,14 @@ func (s *Session) freezeRequest(v *Volume, at place) (HoldRequest, error) {
 		}
 	}
 	return r, nil
+}
+
+// birthTime returns when a file was created, or the zero time if that is unknown.
+func birthTime(path string) time.Time {
+	var stat unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_BTIME, &stat)
+	if err != nil || stat.Mask&unix.STATX_BTIME == 0 {
+		return time.Time{}
+	}
+	return time.Unix(stat.Btime.Sec, int64(stat.Btime.Nsec)).UTC()
 }

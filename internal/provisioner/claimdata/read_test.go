@@ -2,6 +2,7 @@ package claimdata
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -140,6 +142,21 @@ func TestOnlyTheOwnerIsRead(t *testing.T) {
 			wantError(t, n.restore(archiveOf(v), Overwrite, v), test.says)
 			wantFiles(t, v.Path, oldFiles())
 		})
+	}
+}
+
+func TestSurveyRecordsWhenTheDirectoryWasCreated(t *testing.T) {
+	n := newTestNode(t)
+	v := n.hostPath("db", "srv/db", oldFiles())
+	must(t, os.Chtimes(v.Path, time.Unix(1, 0), time.Unix(1, 0)))
+	_, _, err := n.read(v, SessionConfig{})
+	must(t, err)
+
+	want, err := exec.CommandContext(t.Context(), "stat", "--format=%W", v.Path).Output()
+	must(t, err)
+	// stat prints 0 if the filesystem does not record the time.
+	if got := fmt.Sprintln(max(v.Created.Unix(), 0)); got != string(want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -53,6 +54,9 @@ type Volume struct {
 	Mount string `json:"mount,omitempty"`
 	// Filesystem is the name of what is mounted there; see [diskprobe.FilesystemName].
 	Filesystem string `json:"filesystem,omitempty"`
+	// Created is when the directory of a Path was created, if its filesystem records that. It tells the
+	// directory from one that was created in its place.
+	Created time.Time `json:"created,omitzero"`
 
 	// pv and claim are nil for a volume that was read from the index of a backup.
 	pv    *corev1.PersistentVolume

@@ -88,7 +88,7 @@ func compare(former Index, next successor) (_ verdict, why string) {
 }
 
 // hasSameData reports whether a volume continues an earlier one of its claim. It does not if the claim
-// was created again or all of its data is gone, and it may not if it is on another disk.
+// or its directory was created again or all of its data is gone, and it may not if it is on another disk.
 func hasSameData(old, now *claimdata.Volume) bool {
 	if uid := claimUID(old); uid != "" && uid != claimUID(now) {
 		return false
@@ -99,7 +99,9 @@ func hasSameData(old, now *claimdata.Volume) bool {
 	}
 	wasEmptied := old.Bytes > 0 && now.Bytes == 0
 	hasLeftItsDisk := old.Filesystem != "" && old.Filesystem != now.Filesystem
-	return !wasEmptied && !hasLeftItsDisk
+	// An application fills a new directory at once, so its size does not show that the old one is lost.
+	hasNewDirectory := !old.Created.Equal(now.Created)
+	return !wasEmptied && !hasLeftItsDisk && !hasNewDirectory
 }
 
 func claimUID(v *claimdata.Volume) types.UID {

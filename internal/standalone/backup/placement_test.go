@@ -55,6 +55,7 @@ func TestCompare(t *testing.T) {
 		"the claim was created again": {func(s *successor) { s.Volumes[0].ClaimUID = "2" }, renameFormer},
 		"the volume is empty":         {func(s *successor) { s.Volumes[0].Bytes = 0 }, renameFormer},
 		"its disk is gone":            {func(s *successor) { s.Volumes[0].Filesystem = "" }, renameFormer},
+		"its directory is a new one":  {func(s *successor) { s.Volumes[0].Created = created }, renameFormer},
 		"its disk was replaced":       {func(s *successor) { s.Volumes[0].Filesystem = "ext4 2" }, renameFormer},
 		"the store was emptied":       {func(s *successor) { s.StoreUID = "another" }, renameFormer},
 	} {
