@@ -204,6 +204,10 @@ linters:
       # Programs: theirs is the process, its output and its first context.
       - path: (cmd|bench|hack|runtime|test)/.*main\.go
         linters: [forbidigo]
+      # Harnesses and benchmarks remove only the scratch directories that they created.
+      - path: ^(bench|test)/
+        linters: [forbidigo]
+        text: RemoveAll
 formatters:
   enable: [gofumpt, goimports]
   settings:
