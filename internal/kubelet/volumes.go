@@ -28,7 +28,14 @@ type volumeGroup struct {
 }
 
 func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *volumeGroup {
-	inTree := volumeplugin.New(volumeplugin.Config{Dir: e.Dir, PrepareHostPath: e.PrepareHostPath, CheckLocal: e.CheckLocalVolume, Events: e.events, Log: e.logger("volumeplugin")})
+	inTree := volumeplugin.New(volumeplugin.Config{
+		Dir:             e.Dir,
+		PrepareHostPath: e.PrepareHostPath,
+		CheckLocal:      e.CheckLocalVolume,
+		CheckHostPath:   e.CheckHostPath,
+		Events:          e.events,
+		Log:             e.logger("volumeplugin"),
+	})
 
 	driversChanged := new(topic)
 	csiHost := csi.New(csi.Config{

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
@@ -70,6 +71,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		ServicePort:        strconv.Itoa(api.Port()),
 		AllowAPIReferences: true,
 		CheckLocalVolume:   storage.checkMount,
+		CheckHostPath:      claimdata.CheckHostPath,
 		APIFailed:          api.store.isDamaged,
 
 		Listeners:      endpoint.Listeners(),

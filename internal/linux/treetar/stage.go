@@ -2,6 +2,7 @@ package treetar
 
 import (
 	"archive/tar"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -250,6 +251,22 @@ func (s *Stage) complete(rescue Rescue) error {
 func HasStage(dir string) bool {
 	info, err := os.Lstat(filepath.Join(dir, stageDir))
 	return err == nil && info.IsDir()
+}
+
+// IsCommitted reports whether dir has a replacement that is committed and not complete. Its content
+// may then be a mixture of the old and the new.
+func IsCommitted(dir string) bool {
+	info, err := os.Lstat(filepath.Join(dir, oldDir))
+	return err == nil && info.IsDir()
+}
+
+// StagedSpace returns the bytes that Recover frees by discarding a stage that was never committed.
+func StagedSpace(ctx context.Context, dir string) (int64, error) {
+	if !HasStage(dir) || IsCommitted(dir) {
+		return 0, nil
+	}
+	survey, err := Measure(ctx, Tree{Dir: filepath.Join(dir, stageDir)})
+	return survey.Space, err
 }
 
 // HasLegacyStage reports whether dir has a replacement that 0.3.0 committed and did not complete.

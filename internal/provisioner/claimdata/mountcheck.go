@@ -56,6 +56,19 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 	return g.recoverTree(v, dir, false)
 }
 
+// CheckHostPath returns an error if a pod's own hostPath volume is in the directory of a claim whose
+// swap is unfinished. Only an operation on that claim can complete the swap, because the old data goes
+// to the claim's trash.
+func CheckHostPath(path string) error {
+	for dir := resolveOther(path); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if treetar.IsCommitted(dir) && !treetar.HasLegacyStage(dir) {
+			return fmt.Errorf("%s has only a part of its files, because an import or a restore is unfinished: "+
+				`start a pod of its claim, or run "holdfast backup --volumes", either of which completes it`, dir)
+		}
+	}
+	return nil
+}
+
 func (g *Gate) setIncomplete(claim, dir string, incomplete bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

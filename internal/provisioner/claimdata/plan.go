@@ -91,6 +91,8 @@ type Plan struct {
 	stopsFirst bool
 	// sequential indicates that there is no room for the old and the new data of all volumes at once.
 	sequential bool
+	// changed indicates that Apply has begun to swap a volume.
+	changed bool
 }
 
 // A RefusedError names the claims that cannot get their data. Nothing was changed.
@@ -178,6 +180,9 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 func (p *Plan) TouchesVolumes() bool {
 	return slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.writes() || c.successor != nil })
 }
+
+// HasChanged reports whether Apply has replaced the data of any volume, or has begun to.
+func (p *Plan) HasChanged() bool { return p.changed }
 
 // Claims returns the claims with that action.
 func (p *Plan) Claims(action Action) (claims []string) {

@@ -33,6 +33,11 @@ func (g *Gate) recoverTree(v *Volume, dir string, replacing bool) error {
 		return err
 	}
 	tree := treeOf(dir, append(g.enclaves(dir, nil), mounts...))
+	if treetar.IsCommitted(dir) {
+		if err := g.checkNoWriter(tree); err != nil {
+			return err
+		}
+	}
 
 	// A failed rescue would leave the old data in the volume, so it is tried only where it can work.
 	at := place{path: dir}
@@ -50,6 +55,18 @@ func (g *Gate) recoverTree(v *Volume, dir string, replacing bool) error {
 		return fmt.Errorf("complete an interrupted import or restore: %w", err)
 	}
 	return err
+}
+
+// checkNoWriter returns an error if completing the swap in a tree would move the files of a container.
+func (g *Gate) checkNoWriter(tree treetar.Tree) error {
+	writers, err := g.writers(tree.Dir, tree.Foreign)
+	if err != nil {
+		return err
+	}
+	if len(writers) > 0 {
+		return fmt.Errorf("an interrupted import or restore of %s cannot be completed while it is in use by %s: stop that first", tree.Dir, writers[0])
+	}
+	return nil
 }
 
 // recoverDevice is recoverTree for a filesystem on a device. That must be mounted to see its stage,

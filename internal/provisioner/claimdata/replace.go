@@ -172,6 +172,7 @@ func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
 		return err
 	}
 	if v.Kind == Block {
+		p.changed = true
 		isChecked := c.Need.Space > 0
 		return s.writeDevice(ctx, v, c.at.path, from, p.conflict == Overwrite || isChecked)
 	}
@@ -257,10 +258,6 @@ func (p *Plan) build(ctx context.Context, c *Change, fill func(dir string) error
 	s := p.session
 	if err := s.cfg.Owner.Register(c.at.pool); err != nil {
 		return err
-	}
-	// A command that was killed on a stopped node has left what it wrote.
-	if err := sweep(c.at.pool); err != nil {
-		s.progress.Step("Warning: " + err.Error())
 	}
 	scratch, err := s.newScratch(ctx, c.at.pool)
 	if err != nil {
@@ -364,6 +361,7 @@ func (c *Change) discard() error {
 
 // commit puts the written data of a volume in its place.
 func (p *Plan) commit(ctx context.Context, c *Change) error {
+	p.changed = true
 	var err error
 	if c.build {
 		err = p.swapVolume(ctx, c)

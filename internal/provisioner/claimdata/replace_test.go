@@ -399,6 +399,53 @@ func TestUnfinishedSwap(t *testing.T) {
 	}
 }
 
+func TestUnfinishedSwapAndOtherUsers(t *testing.T) {
+	testenv.Need(t, "root", "pivot_root")
+	const stage = ".holdfast-import/"
+	halfMoved := files{stage + "foreign.json": "[]", "b": "old", stage + "old/a": "old", stage + "new/a": "new"}
+
+	t.Run("the hostPath of a pod waits", func(t *testing.T) {
+		n := newTestNode(t)
+		v := n.hostPath("db", "srv/db", halfMoved)
+		wantError(t, CheckHostPath(v.Path), "only a part of its files")
+		wantError(t, CheckHostPath(n.path("srv/db/wal")), "only a part of its files")
+		must(t, CheckHostPath(n.path("srv/media")))
+
+		must(t, n.checkMount(New(n.cfg), v))
+		must(t, CheckHostPath(v.Path))
+	})
+	t.Run("the files of a container are not moved", func(t *testing.T) {
+		n := newTestNode(t)
+		v := n.hostPath("db", "srv/db", halfMoved)
+		startContainer(t, v.Path, "rw")
+		wantError(t, n.checkMount(New(n.cfg), v), "in use by a container on this host")
+		wantFiles(t, v.Path, halfMoved)
+	})
+}
+
+func TestInterruptedRestoreLeavesRoomForItsRepeat(t *testing.T) {
+	large := strings.Repeat("n", 3<<20)
+	for name, interrupt := range map[string]func(*testNode) *Volume{
+		"hostPath": func(n *testNode) *Volume {
+			return n.hostPath("db", "disk/db", files{"old": large, ".holdfast-import/new/new": large})
+		},
+		"directory": func(n *testNode) *Volume {
+			v := n.directory("db", files{"old": large})
+			files{"new": large}.write(n.t, filepath.Join(string(n.pool()), scratchPrefix+"1"))
+			return v
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			smallDisk(t, n.path("disk"), "8m")
+			n.setClass(dirpool.Class{HostDir: n.path("disk/volumes")})
+			v := interrupt(n)
+			must(t, n.restore(archive{claims: map[string]files{v.Claim: {"new": large}}}, Overwrite, v))
+			wantFiles(t, v.Path, files{"new": large})
+		})
+	}
+}
+
 func TestUnfinishedSwapOfTheLastRelease(t *testing.T) {
 	n := newTestNode(t)
 	present := files{"b": "written since", legacyStage + "/old/a": "old", legacyStage + "/new/a": "new"}

@@ -230,7 +230,15 @@ func (p *Plan) chooseMethod(ctx context.Context, c *Change) (demand, error) {
 	}
 	defer filesystem.close()
 	d, err := diskOf(filesystem.dir)
-	return demand{change: c, disk: d, bytes: c.Need.Space}, err
+	if err != nil {
+		return demand{}, err
+	}
+	// What an interrupted command has written is removed before the new data is written.
+	abandoned, err := treetar.StagedSpace(ctx, filesystem.dir)
+	if err != nil {
+		return demand{}, err
+	}
+	return demand{change: c, disk: d, bytes: max(c.Need.Space-abandoned, 0)}, nil
 }
 
 // sizeVolume sets the size and quota that a new volume for a Directory would have, and returns what
@@ -249,6 +257,10 @@ func (p *Plan) sizeVolume(c *Change) (demand, error) {
 	}
 	c.size = dirpool.Fit(c.record().Bytes, c.quota, c.Need.Space, c.Need.Files)
 
+	// A command that was killed on a stopped node has left what it wrote, which must not count as used.
+	if err := sweep(c.at.pool); err != nil {
+		p.session.progress.Step("Warning: " + err.Error())
+	}
 	d, err := diskOf(string(c.at.pool))
 	if c.quota == dirpool.QuotaImage {
 		d.compresses = false // the file is allocated in full

@@ -87,6 +87,9 @@ type Omission struct {
 	Missing bool `json:"missing,omitempty"`
 }
 
+// IsMount reports whether the omission is of another mount inside a volume.
+func (o Omission) IsMount() bool { return o.Reason == "it is "+anotherMount }
+
 func (o Omission) String() string {
 	switch {
 	case o.Claim != "" && o.Path != "":

@@ -25,9 +25,12 @@ func recordedIdentity(v *podvolumes.Volume) (_ diskprobe.Identity, ok bool) {
 }
 
 // checkCurrent fails for a local PersistentVolume that contradicts the provisioner's record of its
-// volume, as one from an older backup does: the pod would see another claim's data.
+// volume, as one from an older backup does: the pod would see another claim's data. It also
+// fails for a pod's own hostPath whose files are being replaced.
 func (h *Host) checkCurrent(ctx context.Context, v *podvolumes.Volume) (err error) {
 	switch {
+	case v.PV == nil && h.checkHostPath != nil:
+		return h.checkHostPath(v.HostPath)
 	case v.PV == nil:
 	case h.checkLocal != nil:
 		err = h.checkLocal(ctx, v.PV, v.Claim)

@@ -46,6 +46,8 @@ type Config struct {
 	PrepareHostPath func(path string)
 	// CheckLocal, if not nil, returns an error for a local or hostPath PersistentVolume that no pod may use.
 	CheckLocal func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
+	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.
+	CheckHostPath func(path string) error
 }
 
 // recorder emits Kubernetes events. It must not block.
@@ -73,6 +75,7 @@ type Host struct {
 
 	prepareHostPath func(path string)                                                            // may be nil
 	checkLocal      func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error // may be nil
+	checkHostPath   func(path string) error                                                      // may be nil
 
 	wholeMounts       *lru.Cache    // mountKey to bool; see ownFilesystem
 	nfsUnmountTimeout time.Duration // overridden in tests
@@ -85,7 +88,7 @@ func New(cfg Config) *Host {
 	}
 	return &Host{
 		layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), disks: diskprobe.New(),
-		prepareHostPath: cfg.PrepareHostPath, checkLocal: cfg.CheckLocal,
+		prepareHostPath: cfg.PrepareHostPath, checkLocal: cfg.CheckLocal, checkHostPath: cfg.CheckHostPath,
 		wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout,
 	}
 }
