@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
@@ -66,6 +67,7 @@ func (n *node) report(ctx context.Context) control.Report {
 	r.AddProblems(n.storage.problems(pods)...)
 	r.AddProblems(n.holds.Problems()...)
 	r.AddProblems(n.snapshots.Problems()...)
+	r.AddProblems(backup.RestoreProblems(n.in.Root)...)
 	r.Sources = inspect.AddSourceProblems(n.sources.describe(n.api.Address()), problems)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))

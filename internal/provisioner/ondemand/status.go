@@ -92,6 +92,8 @@ func (v *volume) vanishedHint(node lifecycle.Node) string {
 		unbind += ": the claim then gets its newer data, volume " + v.successor
 	}
 	switch {
+	case !v.pool.hasDeleted(v.name) && v.successor == "" && node.Standalone:
+		return fmt.Sprintf(`%s; or put the directory back; or get its data from a backup with "%s restore --claim"`, unbind, command(node))
 	case !v.pool.hasDeleted(v.name):
 		return unbind + "; or put the directory back"
 	case v.successor != "":

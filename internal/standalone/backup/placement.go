@@ -63,6 +63,8 @@ func compare(former Index, next successor) (_ verdict, why string) {
 		switch {
 		case now != nil && !hasSameData(old, now):
 			superseded = append(superseded, old.Claim)
+		case now != nil && hasNewMount(former, next.Index, old.Claim):
+			superseded = append(superseded, old.Claim)
 		case now != nil:
 		case !next.withVolumes, otherStore:
 			lacking = append(lacking, old.Claim)
@@ -72,6 +74,8 @@ func compare(former Index, next successor) (_ verdict, why string) {
 		case next.claims.Has(old.Claim):
 			lacking = append(lacking, old.Claim)
 		case slices.Contains(next.unreadable, old.Claim):
+			superseded = append(superseded, old.Claim)
+		case !slices.Contains(next.claims.Except, old.Claim): // --claim has left it out without naming it
 			superseded = append(superseded, old.Claim)
 		}
 	}
@@ -102,6 +106,14 @@ func hasSameData(old, now *claimdata.Volume) bool {
 	// An application fills a new directory at once, so its size does not show that the old one is lost.
 	hasNewDirectory := !old.Created.Equal(now.Created)
 	return !wasEmptied && !hasLeftItsDisk && !hasNewDirectory
+}
+
+// hasNewMount reports whether next omits a mount inside a claim's volume that former does not omit.
+// The former backup may then have the files that the mount hides, or that were moved to it.
+func hasNewMount(former, next Index, claim string) bool {
+	return slices.ContainsFunc(next.Omitted, func(o claimdata.Omission) bool {
+		return o.Claim == claim && o.IsMount() && !slices.Contains(former.Omitted, o)
+	})
 }
 
 func claimUID(v *claimdata.Volume) types.UID {

@@ -31,6 +31,16 @@ func TestCompare(t *testing.T) {
 			s.Volumes = nil
 			s.claims.Except = []string{db.Claim}
 		}, replace},
+		"only another claim is selected": {func(s *successor) {
+			s.Volumes = nil
+			s.claims.Only = []string{"shop/media"}
+		}, renameFormer},
+		"a disk is now mounted inside it": {func(s *successor) {
+			s.Omitted = []claimdata.Omission{{Claim: db.Claim, Path: "/srv/db/wal", Reason: "it is another mount"}}
+		}, renameFormer},
+		"a backup is now inside it": {func(s *successor) {
+			s.Omitted = []claimdata.Omission{{Claim: db.Claim, Path: "/srv/db/node.tar.zst", Reason: "it is a backup"}}
+		}, replace},
 		"it is excluded because its disk has died": {func(s *successor) {
 			s.Volumes = nil
 			s.claims.Except = []string{db.Claim}

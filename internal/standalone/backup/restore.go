@@ -161,7 +161,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := plan.Apply(ctx, source); err != nil {
+	if err := applyVolumes(ctx, r.stage.root, plan, source); err != nil {
 		return err
 	}
 	if err := gate.Inherit(); err != nil {

@@ -204,3 +204,18 @@ func TestInspectEncryptedBackup(t *testing.T) {
 		t.Errorf("without the key: got %v", err)
 	}
 }
+
+func TestUnfinishedRestoreIsReportedUntilItIsRepeated(t *testing.T) {
+	n := newTestNode(t, nodeconfig.Config{})
+	source := n.snapshot()
+	tree(t, n.Root, map[string]string{UnfinishedFile: ""})
+
+	n.restore(RestoreConfig{RootDir: n.Root, Source: source, DryRun: true})
+	if problems := RestoreProblems(n.Root); len(problems) != 1 {
+		t.Errorf("after a dry run: got %v, want one problem", problems)
+	}
+	n.restore(RestoreConfig{RootDir: n.Root, Source: source})
+	if problems := RestoreProblems(n.Root); len(problems) != 0 {
+		t.Errorf("after the restore: got %v", problems)
+	}
+}

@@ -134,6 +134,9 @@ func Finish(root string) error {
 			return fmt.Errorf("finish the restore: %w", err)
 		}
 	}
+	if err := markFinished(root); err != nil {
+		return fmt.Errorf("finish the restore: %w", err)
+	}
 	// The plan is removed only once what it describes is durable.
 	if err := syncDir(root); err != nil {
 		return fmt.Errorf("finish the restore: %w", err)
