@@ -10,6 +10,7 @@
 //
 //	instance    the root directory, its identity, its lock and how its last agent ended
 //	nodeconfig  the configuration
+//	supervisor  starting, replacing and stopping the agent from another process
 //	serving     the listeners and TLS of the API and the kubelet
 //	network     address ranges, Services, DNS and NetworkPolicies
 //	manifests   what the manifest directory may hold beyond pods

@@ -7,11 +7,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 )
 
 func newDoctor(g *global) *cobra.Command {
 	var (
-		f      upFlags
+		f      upflags.Flags
 		format cli.Format
 		strict bool
 	)
@@ -29,7 +30,8 @@ warning also gives 4.`,
   sudo holdfast doctor -o json | jq '.[] | select(.level == "error")'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := f.resolve(cmd, g, "")
+			g.applyTo(&f, cmd)
+			cfg, err := f.Resolve("", cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
@@ -45,7 +47,7 @@ warning also gives 4.`,
 			}
 		},
 	}
-	f.bindSettings(cmd)
+	f.BindSettings(cmd.Flags())
 	cmd.Flags().BoolVar(&strict, "strict", false, "fail on warnings too")
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	return cmd

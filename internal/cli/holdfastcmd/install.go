@@ -14,15 +14,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/payload"
-	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
 )
 
 // Where "holdfast install" puts the program and its unit. hack/package writes the unit for that path.
 const (
 	installedProgram = "/usr/local/bin/holdfast"
 	installedUnit    = "/usr/local/lib/systemd/system/holdfast.service"
-	nodeUnit         = systemdunit.Unit("holdfast.service")
 )
 
 func newInstall() *cobra.Command {
@@ -66,7 +65,7 @@ func install(ctx context.Context, out io.Writer, start bool) error {
 	if _, err := os.Stat("/usr/bin/holdfast"); err == nil {
 		return errors.New("/usr/bin/holdfast is installed, and this file would hide it: upgrade that package, or remove it first")
 	}
-	unit, errUnit := fs.ReadFile(carried, string(nodeUnit))
+	unit, errUnit := fs.ReadFile(carried, string(supervisor.NodeUnit))
 	program, errProgram := os.ReadFile(self)
 	if err := errors.Join(errUnit, errProgram); err != nil {
 		return err
@@ -88,7 +87,7 @@ func install(ctx context.Context, out io.Writer, start bool) error {
 		return nil
 	}
 	fmt.Fprintln(out, "Starting the node")
-	if err := nodeUnit.EnableAndRestart(ctx); err != nil {
+	if err := supervisor.NodeUnit.EnableAndRestart(ctx); err != nil {
 		return fmt.Errorf(`%w (see "holdfast status"; without systemd, run "holdfast up --detach")`, err)
 	}
 	fmt.Fprintln(out, `The node runs, and starts at boot. Next: "holdfast status"`)

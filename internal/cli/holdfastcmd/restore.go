@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
 )
 
 // restoreFlags are the flags of "holdfast restore".
@@ -233,11 +234,11 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 	if err != nil || !slices.ContainsFunc(report.Problems, func(p health.Problem) bool { return p.Code == health.StoreDamaged }) {
 		return nil //nolint:nilerr // the instance's lock shows whether an agent runs
 	}
-	_, err = stopNodeAndUnit(cmd.Context(), in, func(s string) { fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), s) })
+	_, err = supervisor.Stop(cmd.Context(), in, func(s string) { fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), s) })
 	if err != nil {
 		return err
 	}
-	return awaitAgentExit(cmd.Context(), in, func(string) {})
+	return supervisor.AwaitExit(cmd.Context(), in, func(string) {})
 }
 
 func printRestored(out io.Writer, in *instance.Instance, file string, done backup.Restored) {

@@ -15,7 +15,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -123,9 +122,4 @@ func (g *global) open() (*instance.Instance, error) {
 }
 
 // rootDirFlag returns the flag that makes a suggested command act on the same instance.
-func rootDirFlag(in *instance.Instance) string {
-	if in.Root == instance.DefaultRoot {
-		return ""
-	}
-	return " --root-dir " + shellword.Quote(in.Root)
-}
+func rootDirFlag(in *instance.Instance) string { return in.RootDirFlag() }

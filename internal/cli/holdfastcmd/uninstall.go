@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 
@@ -43,12 +44,7 @@ now select another root directory.`,
 				}
 			}
 			step := func(s string) { fmt.Fprintln(out, s) }
-			unit, err := stopNodeAndUnit(cmd.Context(), in, step)
-			if err == nil && unit != "" && !startsOtherNode(cmd.Context(), unit, in) { // the next boot would create a new node
-				step("disabling " + string(unit))
-				err = unit.Disable(cmd.Context())
-			}
-			if err != nil {
+			if err := supervisor.StopAndDisable(cmd.Context(), in, step); err != nil {
 				return err
 			}
 			kept, notes, err := teardown.Uninstall(cmd.Context(), in, step)

@@ -150,11 +150,15 @@ func newID() string {
 }
 
 // Command returns the shell words that run holdfast for this instance.
-func (in *Instance) Command() string {
+func (in *Instance) Command() string { return "holdfast" + in.RootDirFlag() }
+
+// RootDirFlag returns the flag that makes a suggested command act on this instance, after a space.
+// It is empty for the default root directory.
+func (in *Instance) RootDirFlag() string {
 	if in.Root == DefaultRoot {
-		return "holdfast"
+		return ""
 	}
-	return "holdfast --root-dir " + shellword.Quote(in.Root)
+	return " --root-dir " + shellword.Quote(in.Root)
 }
 
 // Path returns a path under the root directory.

@@ -1,4 +1,4 @@
-package holdfastcmd
+package supervisor
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/standalone"
@@ -20,36 +19,36 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 )
 
 // startInBackground starts a stopped node: through its unit if that has the same flags, and
 // otherwise as a process of its own. cfg must be complete.
-func startInBackground(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
-	ctx := cmd.Context()
+func (s Supervisor) startInBackground(ctx context.Context, cfg nodeconfig.Config, f *upflags.Flags) error {
 	if err := checkUnitStopped(ctx, cfg.RootDir); err != nil {
 		return err
 	}
 	in, err := instance.Open(cfg.RootDir)
 	if err != nil {
-		return detach(cmd, cfg, f, os.Environ()) // it creates the node, or reports the error
+		return s.detach(ctx, cfg, f, os.Environ()) // it creates the node, or reports the error
 	}
 	unit := bootUnit(ctx, in)
-	if unit != "" && len(f.given()) == 0 && !f.verbose && hasFlags(ctx, unit, cfg.Invocation.Flags) {
-		fmt.Fprintf(cmd.OutOrStdout(), "starting %s\n", unit)
-		return restartUnit(cmd, in, unit)
+	if unit != "" && len(f.Given()) == 0 && !f.Verbose && hasFlags(ctx, unit, cfg.Invocation.Flags) {
+		fmt.Fprintf(s.Out, "starting %s\n", unit)
+		return s.restartUnit(ctx, in, unit)
 	}
-	if err := detach(cmd, cfg, f, os.Environ()); err != nil || unit == "" {
+	if err := s.detach(ctx, cfg, f, os.Environ()); err != nil || unit == "" {
 		return err
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the node runs outside %s, which has its own flags and starts it with those after a reboot. "+
-		"Put yours into HOLDFAST_ARGS in /etc/default/holdfast, then run \"holdfast down%s\" and \"systemctl start %[1]s\"\n", unit, rootDirFlag(in))
+	fmt.Fprintf(s.Err, "Warning: the node runs outside %s, which has its own flags and starts it with those after a reboot. "+
+		"Put yours into HOLDFAST_ARGS in /etc/default/holdfast, then run \"holdfast down%s\" and \"systemctl start %[1]s\"\n", unit, in.RootDirFlag())
 	return nil
 }
 
 // detach runs "holdfast up" with f's flags and the environment env in a new session, shows its
 // progress, and returns when the node is ready or has failed. The node's output goes to
 // <root-dir>/logs/up.out and its log to <root-dir>/logs/holdfast.log. cfg must be complete.
-func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags, env []string) error {
+func (s Supervisor) detach(ctx context.Context, cfg nodeconfig.Config, f *upflags.Flags, env []string) error {
 	start := time.Now()
 	if err := doctor.Preflight(inspect.HostConfig(cfg)); err != nil { // before anything is created
 		return err
@@ -65,7 +64,7 @@ func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags, env []string)
 		return err
 	}
 	defer out.Close()
-	log, err := os.OpenFile(logPath(cfg.RootDir), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
+	log, err := os.OpenFile(LogPath(cfg.RootDir), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
 	if err != nil {
 		return err
 	}
@@ -74,16 +73,17 @@ func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags, env []string)
 	if err != nil {
 		return err
 	}
-	args := append([]string{"up", "--detached", "--root-dir", cfg.RootDir}, f.given()...)
-	if f.rollback {
+	args := append([]string{"up", "--detached", "--root-dir", cfg.RootDir}, f.Given()...)
+	if f.Rollback {
 		args = append(args, "--rollback")
 	}
-	if f.verbose {
+	if f.Verbose {
 		args = append(args, "--verbose")
 	}
 	// The child outlives this command, so it must not inherit its cancellation.
-	child := exec.CommandContext(context.WithoutCancel(cmd.Context()), self, args...)
-	child.Stdout, child.Stderr = out, log
+	child := exec.CommandContext(context.WithoutCancel(ctx), self, args...)
+	child.Stdout = out
+	child.Stderr = log
 	child.Env = env
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := child.Start(); err != nil {
@@ -91,24 +91,24 @@ func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags, env []string)
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- child.Wait() }()
-	if err := follow(cmd, cfg.RootDir, out.Name(), child.Process.Pid, ended); err != nil {
+	if err := s.follow(ctx, cfg.RootDir, out.Name(), child.Process.Pid, ended); err != nil {
 		return err
 	}
 	in, err := instance.Open(cfg.RootDir)
 	if err != nil {
 		return err
 	}
-	if !f.rollback {
-		printWelcome(cmd.OutOrStdout(), in, cfg.ManifestDir, time.Since(start))
+	if !f.Rollback {
+		s.Detached(in, cfg.ManifestDir, time.Since(start))
 	}
 	return nil
 }
 
-// logPath is the log of a node that runs in the background.
-func logPath(root string) string { return filepath.Join(root, "logs", "holdfast.log") }
+// LogPath is the log of a node that runs in the background.
+func LogPath(root string) string { return filepath.Join(root, "logs", "holdfast.log") }
 
 // follow copies the child's output until the node is ready or the child exits.
-func follow(cmd *cobra.Command, root, output string, pid int, ended <-chan error) error {
+func (s Supervisor) follow(ctx context.Context, root, output string, pid int, ended <-chan error) error {
 	shown, err := os.Open(output)
 	if err != nil {
 		return err
@@ -120,13 +120,13 @@ func follow(cmd *cobra.Command, root, output string, pid int, ended <-chan error
 		select {
 		case <-tick.C:
 		case err := <-ended:
-			_, copied := io.Copy(cmd.OutOrStdout(), shown)
+			_, copied := io.Copy(s.Out, shown)
 			return errors.Join(startupError(root, pid, err), copied)
-		case <-cmd.Context().Done():
-			return cmd.Context().Err()
+		case <-ctx.Done():
+			return ctx.Err()
 		}
-		ready, failure := checkReady(cmd.Context(), root, pid) // before the copy, so that no step is lost
-		if _, err := io.Copy(cmd.OutOrStdout(), shown); err != nil {
+		ready, failure := checkReady(ctx, root, pid) // before the copy, so that no step is lost
+		if _, err := io.Copy(s.Out, shown); err != nil {
 			return err
 		}
 		if ready || failure != nil {
@@ -138,12 +138,12 @@ func follow(cmd *cobra.Command, root, output string, pid int, ended <-chan error
 // startupError says why the process pid exited before the node in root was ready.
 func startupError(root string, pid int, exit error) error {
 	if r, ok := lastrun.Read(root); ok && r.PID == pid && r.End == lastrun.Failed {
-		return fmt.Errorf("the node exited during startup: %s\nIts log is %s", r.Error, logPath(root))
+		return fmt.Errorf("the node exited during startup: %s\nIts log is %s", r.Error, LogPath(root))
 	}
 	if exit == nil {
 		return errors.New("the node was stopped during startup")
 	}
-	return fmt.Errorf("the node exited during startup: %w; the last lines of its log:\n%s", exit, tail(logPath(root), 2048))
+	return fmt.Errorf("the node exited during startup: %w; the last lines of its log:\n%s", exit, tail(LogPath(root), 2048))
 }
 
 // checkReady reports whether the process pid runs the node in root and is ready. It returns an error

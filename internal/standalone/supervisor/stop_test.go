@@ -1,4 +1,4 @@
-package holdfastcmd
+package supervisor
 
 import (
 	"context"

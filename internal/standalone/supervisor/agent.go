@@ -1,4 +1,4 @@
-package holdfastcmd
+package supervisor
 
 import (
 	"context"
@@ -10,14 +10,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
@@ -43,7 +44,7 @@ func queryAgent(ctx context.Context, in *instance.Instance) (*control.Report, er
 
 // awaitPredecessor waits while the agent of the node in root is exiting. It returns the report of
 // an agent that keeps running, or nil if there is none.
-func awaitPredecessor(cmd *cobra.Command, root string) (*control.Report, error) {
+func (s Supervisor) awaitPredecessor(ctx context.Context, root string) (*control.Report, error) {
 	in, err := instance.Open(root)
 	if errors.Is(err, instance.ErrNone) {
 		return nil, nil
@@ -57,20 +58,20 @@ func awaitPredecessor(cmd *cobra.Command, root string) (*control.Report, error) 
 			return nil, nil
 		}
 		signaled := terminationPending(holder) // first: once the signal is delivered, the report shows it
-		report, err := queryAgent(cmd.Context(), in)
+		report, err := queryAgent(ctx, in)
 		switch {
 		case err == nil && !signaled && !isStopping(report):
 			return report, nil
 		case err == nil:
 			lastResponse = time.Now()
 		case time.Since(lastResponse) > unresponsiveTimeout:
-			return nil, fmt.Errorf(`process %s holds the node in %s and does not respond (replace it with "holdfast restart%s"): %w`, holder, in.Root, rootDirFlag(in), err)
+			return nil, fmt.Errorf(`process %s holds the node in %s and does not respond (replace it with "holdfast restart%s"): %w`, holder, in.Root, in.RootDirFlag(), err)
 		}
 		if !reported {
-			fmt.Fprintf(cmd.OutOrStdout(), "waiting for process %s, which is starting or stopping the node\n", holder)
+			fmt.Fprintf(s.Out, "waiting for process %s, which is starting or stopping the node\n", holder)
 		}
-		if !retry.Sleep(cmd.Context(), agentPollInterval) {
-			return nil, cmd.Context().Err()
+		if !retry.Sleep(ctx, agentPollInterval) {
+			return nil, ctx.Err()
 		}
 	}
 }
@@ -96,38 +97,55 @@ func terminationPending(pid string) bool {
 
 // confirmRunning completes "up --detach" for a node that already runs. It succeeds once that node
 // is ready, as scripts expect, and warns if it has other settings.
-func confirmRunning(cmd *cobra.Command, cfg nodeconfig.Config, r *control.Report) error {
-	out := cli.Escape(cmd.OutOrStdout())
-	fmt.Fprintf(out, "The node in %s is already running as process %d.\n", cfg.RootDir, r.PID)
+func (s Supervisor) confirmRunning(ctx context.Context, cfg nodeconfig.Config, r *control.Report) error {
+	fmt.Fprintf(s.Out, "The node in %s is already running as process %d.\n", cfg.RootDir, r.PID)
 	for pid := r.PID; !r.Ready; {
 		if err := storeDamage(r); err != nil {
 			return err
 		}
-		if !retry.Sleep(cmd.Context(), agentPollInterval) {
-			return cmd.Context().Err()
+		if !retry.Sleep(ctx, agentPollInterval) {
+			return ctx.Err()
 		}
 		var err error
-		if r, err = awaitPredecessor(cmd, cfg.RootDir); err != nil {
+		if r, err = s.awaitPredecessor(ctx, cfg.RootDir); err != nil {
 			return err
 		}
 		if r == nil {
 			return fmt.Errorf("process %d exited before the node was ready: run this command again", pid)
 		}
 	}
-	in, last, err := lastStart(cfg.RootDir)
+	in, last, err := upflags.LastStart(cfg.RootDir)
 	if err != nil {
 		return err
 	}
 	if r.Version != version.Version {
-		fmt.Fprintf(out, "It is version %s; \"holdfast restart%s\" replaces it with %s.\n", r.Version, rootDirFlag(in), version.Version)
+		fmt.Fprintf(s.Out, "It is version %s; \"holdfast restart%s\" replaces it with %s.\n", r.Version, in.RootDirFlag(), version.Version)
 	}
 	different, err := nodeconfig.Differences(last, cfg)
 	if len(different) == 0 {
 		return err
 	}
 	for _, d := range different {
-		fmt.Fprintf(out, "It continues with %s: settings are read only at startup.\n", d)
+		fmt.Fprintf(s.Out, "It continues with %s: settings are read only at startup.\n", d)
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the settings were not applied: \"holdfast restart%s\" reads the configuration file again, and takes new flags\n", rootDirFlag(in))
+	fmt.Fprintf(s.Err, "Warning: the settings were not applied: \"holdfast restart%s\" reads the configuration file again, and takes new flags\n", in.RootDirFlag())
 	return nil
+}
+
+// storeDamage returns an error if the agent of r runs without its store. Such a node never becomes
+// ready.
+func storeDamage(r *control.Report) error {
+	i := slices.IndexFunc(r.Problems, func(p health.Problem) bool { return p.Code == health.StoreDamaged })
+	if i < 0 {
+		return nil
+	}
+	return fmt.Errorf("%s\nThe agent keeps running as process %d. To recover: %s", r.Problems[i].Message, r.PID, r.Problems[i].Hint)
+}
+
+// RecordFailure records an error that kept this process from running the existing node in root, such
+// as an invalid configuration file at boot.
+func RecordFailure(root string, failure error) {
+	if in, err := instance.Open(root); failure != nil && err == nil && agentPID(in) == 0 {
+		lastrun.Finish(in.Root, lastrun.Failed, failure)
+	}
 }

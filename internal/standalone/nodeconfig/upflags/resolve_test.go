@@ -1,4 +1,4 @@
-package holdfastcmd
+package upflags
 
 import (
 	"net/netip"
@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -44,15 +44,14 @@ func TestResolve(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var f upFlags
-			cmd := new(cobra.Command)
-			var notice strings.Builder
-			cmd.SetErr(&notice)
-			f.bindSettings(cmd)
-			if err := cmd.ParseFlags(test.args); err != nil {
+			f := Flags{RootDir: in.Root}
+			flags := pflag.NewFlagSet("up", pflag.ContinueOnError)
+			f.BindSettings(flags)
+			if err := flags.Parse(test.args); err != nil {
 				t.Fatal(err)
 			}
-			cfg, err := f.resolve(cmd, &global{rootDir: in.Root}, test.unit)
+			var notice strings.Builder
+			cfg, err := f.Resolve(test.unit, &notice)
 			if err != nil || cfg.NodeName != "first" || !strings.HasSuffix(cfg.ManifestDir, test.want) {
 				t.Errorf("got node %q with manifests in %s, %v; want first and %s", cfg.NodeName, cfg.ManifestDir, err, test.want)
 			}

@@ -1,0 +1,49 @@
+package nodeconfig
+
+import (
+	"path/filepath"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// AnchorPath returns path, relative to dir unless it is absolute. If either is empty, it returns path.
+func AnchorPath(dir, path string) string {
+	if dir == "" || path == "" || filepath.IsAbs(path) {
+		return path
+	}
+	return filepath.Join(dir, path)
+}
+
+// Anchor makes the relative paths of c start at dir, the working directory of another process.
+// Complete would resolve them against that of this process.
+func (c *Config) Anchor(dir string) {
+	paths := []*string{
+		&c.RootDir, &c.ManifestDir,
+		&c.ManifestURL.CAFile, &c.ManifestURL.CertFile, &c.ManifestURL.KeyFile, &c.ManifestURL.BearerTokenFile, &c.ManifestURL.SignatureKeyFile,
+		&c.Images.RegistriesFile, &c.Images.DockerConfigFile,
+		&c.ImageCredentialProviderConfig, &c.ImageCredentialProviderBinDir,
+		&c.Security.EncryptionKeyFile, &c.Security.Audit.Path, &c.Security.Audit.PolicyFile,
+	}
+	for i := range c.Images.Credentials {
+		paths = append(paths, &c.Images.Credentials[i].PasswordFile)
+	}
+	for _, mirror := range c.Images.Mirrors {
+		for i := range mirror.Endpoints {
+			endpoint := &mirror.Endpoints[i]
+			paths = append(paths, &endpoint.CAFile, &endpoint.ClientCertFile, &endpoint.ClientKeyFile)
+		}
+	}
+	for _, path := range paths {
+		*path = AnchorPath(dir, *path)
+	}
+}
+
+// MovedTo returns saved settings for the instance, whose root directory may have moved since.
+func (c Config) MovedTo(in *instance.Instance) Config {
+	former := instance.Instance{Root: c.RootDir}
+	if c.ManifestDir == former.ManifestDir() {
+		c.ManifestDir = in.ManifestDir()
+	}
+	c.RootDir = in.Root
+	return c
+}

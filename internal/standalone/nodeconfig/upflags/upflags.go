@@ -1,0 +1,157 @@
+// Package upflags defines the flags of `holdfast up`, and resolves them to a node's configuration.
+//
+// The flags have three sources: the command line, the record of the last start, and the command of
+// a systemd unit. The package starts no goroutines and writes no files.
+package upflags
+
+import (
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// Flags are the flags of one start. Call Bind or BindSettings before any other method.
+type Flags struct {
+	// RootDir is the value of the global flag --root-dir. Unless RootDirGiven is set, it is that
+	// flag's default, which the configuration file overrides.
+	RootDir      string
+	RootDirGiven bool
+
+	Detach   bool
+	Detached bool // this is the background process
+	Rollback bool // use the saved settings, without reading the configuration file
+	Verbose  bool
+
+	dir string         // at which relative paths start; empty for the working directory
+	set *pflag.FlagSet // the flags that configure the node, whose values follow
+
+	config      string
+	manifestDir string
+	manifestURL string
+	nodeName    string
+	apiPort     int
+	bindAddress []string
+	apiNames    []string
+	kubeletPort int
+	runtime     string
+	podCIDR     string
+	providers   string // configuration of image credential providers
+	providerBin string
+}
+
+// Parse returns the flags that a start has recorded, for the node in root.
+func Parse(recorded nodeconfig.Invocation, root string) (*Flags, error) {
+	f := &Flags{RootDir: root, RootDirGiven: true, dir: recorded.Dir}
+	flags := pflag.NewFlagSet("up", pflag.ContinueOnError)
+	f.BindSettings(flags)
+	return f, flags.Parse(recorded.Flags)
+}
+
+// Bind adds all flags to flags.
+func (f *Flags) Bind(flags *pflag.FlagSet) {
+	f.BindSettings(flags)
+	flags.BoolVar(&f.Detach, "detach", false, "run in the background, and return when the node is ready")
+	flags.BoolVar(&f.Detached, "detached", false, "")
+	flags.Lookup("detached").Hidden = true
+	flags.BoolVar(&f.Rollback, "rollback", false, "")
+	flags.Lookup("rollback").Hidden = true
+	flags.BoolVarP(&f.Verbose, "verbose", "v", false, "enable debug logging")
+}
+
+// BindSettings adds the flags that configure the node to all.
+func (f *Flags) BindSettings(all *pflag.FlagSet) {
+	flags := pflag.NewFlagSet("settings", pflag.ContinueOnError)
+	flags.StringVar(&f.config, "config", "", "configuration file (kind NodeConfiguration); flags override it")
+	flags.StringVar(&f.manifestDir, "manifest-dir", "", `directory to read manifests from (default "<root-dir>/manifests")`)
+	flags.StringVar(&f.manifestURL, "manifest-url", "", "additional URL to read pods from: https://, http:// or unix:///path/of/socket:/path (default none)")
+	flags.StringVar(&f.nodeName, "node-name", "", "name of the node, fixed at its first start (default the host name)")
+	flags.IntVar(&f.apiPort, "api-port", nodeconfig.DefaultAPIPort, "port of the Kubernetes API, 0 for any free one")
+	flags.StringSliceVar(&f.bindAddress, "bind-address", nil, "host addresses on which to expose the API to other hosts, 0.0.0.0 for all IPv4 addresses, :: for all (default none: loopback and pods)")
+	flags.StringSliceVar(&f.apiNames, "api-name", nil, "additional names and addresses for the API's certificate")
+	flags.IntVar(&f.kubeletPort, "kubelet-port", nodeconfig.DefaultKubeletPort, "port of the kubelet's API, 0 for any free one")
+	flags.StringVar(&f.runtime, "container-runtime-endpoint", "", "socket of an external runtime, such as unix:///run/containerd/containerd.sock (default a private containerd)")
+	flags.StringVar(&f.podCIDR, "pod-cidr", "", "subnet of the pods' addresses, such as 10.99.0.0/24, or 10.99.0.0/24,fd00:99::/64 for dual-stack (default a free /24, chosen once)")
+	flags.StringVar(&f.providers, "image-credential-provider-config", "", "file or directory with the CredentialProviderConfig of image credential provider plugins (default none)")
+	flags.StringVar(&f.providerBin, "image-credential-provider-bin-dir", "", "directory of the image credential provider plugins (default none)")
+	f.set = flags
+	all.AddFlagSet(flags)
+}
+
+// ConfigFile returns the path of the configuration file, or "".
+func (f *Flags) ConfigFile() string { return nodeconfig.AnchorPath(f.dir, f.config) }
+
+// Settings returns the configuration file's settings, overridden by the flags that were given.
+func (f *Flags) Settings() (nodeconfig.Config, error) {
+	var cfg nodeconfig.Config
+	if f.config != "" {
+		var err error
+		if cfg, err = nodeconfig.Load(f.ConfigFile()); err != nil {
+			return cfg, err
+		}
+	}
+	if f.RootDirGiven || cfg.RootDir == "" {
+		cfg.RootDir = f.RootDir
+	}
+	given := f.set.Changed
+	if given("manifest-dir") {
+		cfg.ManifestDir = f.manifestDir
+	}
+	if given("manifest-url") {
+		cfg.ManifestURL.URL = f.manifestURL
+	}
+	if given("node-name") {
+		cfg.NodeName = f.nodeName
+	}
+	if given("api-port") {
+		cfg.APIPort = &f.apiPort
+	}
+	if given("bind-address") {
+		cfg.BindAddress = f.bindAddress
+	}
+	if given("api-name") {
+		cfg.APINames = f.apiNames
+	}
+	if given("kubelet-port") {
+		cfg.KubeletPort = &f.kubeletPort
+	}
+	if given("container-runtime-endpoint") {
+		cfg.ContainerRuntimeEndpoint = f.runtime
+	}
+	if given("pod-cidr") {
+		cfg.PodCIDR = f.podCIDR
+	}
+	if given("image-credential-provider-config") {
+		cfg.ImageCredentialProviderConfig = f.providers
+	}
+	if given("image-credential-provider-bin-dir") {
+		cfg.ImageCredentialProviderBinDir = f.providerBin
+	}
+	cfg.Anchor(f.dir)
+	return cfg, nil
+}
+
+// Given returns the flags on the command line that configure the node. The result is never nil.
+func (f *Flags) Given() []string {
+	given := []string{}
+	f.set.VisitAll(func(flag *pflag.Flag) {
+		value := flag.Value.String()
+		if list, ok := flag.Value.(pflag.SliceValue); ok {
+			value = strings.Join(list.GetSlice(), ",")
+		}
+		if flag.Changed {
+			given = append(given, "--"+flag.Name+"="+value)
+		}
+	})
+	return given
+}
+
+// Names lists flags without their values, which may hold credentials.
+func Names(flags []string) string {
+	names := make([]string, len(flags))
+	for i, flag := range flags {
+		names[i], _, _ = strings.Cut(flag, "=")
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,156 @@
+package supervisor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
+)
+
+// Restart replaces the node's agent with this binary, and waits until the node is ready. It leaves
+// the old agent running if it can foresee that the new one would fail.
+func (s Supervisor) Restart(ctx context.Context, f *upflags.Flags) error {
+	cfg, err := f.Settings() // the file may name the root directory
+	if err != nil {
+		return err
+	}
+	in, err := instance.Open(cfg.RootDir)
+	if err != nil {
+		return err
+	}
+	if unit := unitOf(ctx, in); unit != "" {
+		if len(f.Given()) > 0 || f.Verbose {
+			return fmt.Errorf("the node in %s takes its flags from %s: set HOLDFAST_ARGS in /etc/default/holdfast instead", in.Root, unit)
+		}
+		if err := s.checkUnitRestart(ctx, in, unit); err != nil {
+			return fmt.Errorf("%s was not restarted: %w", unit, err)
+		}
+		if err := s.stopAgentBeside(ctx, in, unit); err != nil {
+			return err
+		}
+		fmt.Fprintf(s.Out, "restarting %s; pods keep running\n", unit)
+		return s.restartUnit(ctx, in, unit)
+	}
+
+	cfg, err = f.Resolve("", s.Err)
+	if err != nil {
+		return err
+	}
+	if err := doctor.Preflight(inspect.HostConfig(cfg)); err != nil {
+		return err
+	}
+	pid := agentPID(in)
+	if pid == 0 {
+		return s.detach(ctx, cfg, f, os.Environ())
+	}
+	return s.replaceAgent(ctx, in, pid, cfg, f)
+}
+
+// replaceAgent replaces the process pid with an agent for cfg or, if that fails to start, with one
+// that has the previous settings.
+func (s Supervisor) replaceAgent(ctx context.Context, in *instance.Instance, pid int, cfg nodeconfig.Config, f *upflags.Flags) error {
+	last, err := nodeconfig.LoadSaved(in)
+	if err == nil {
+		err = standalone.CheckRestart(ctx, in, last, cfg)
+	}
+	if err != nil {
+		return fmt.Errorf("the agent was not restarted: %w", err)
+	}
+	env := os.Environ()
+	// sudo drops variables that the agent was started with, such as its proxy.
+	if old, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ"); len(old) > 0 {
+		env = strings.Split(strings.TrimRight(string(old), "\x00"), "\x00")
+	}
+	if err := s.stopAgent(ctx, in, pid); err != nil {
+		return err
+	}
+	failure := s.detach(ctx, cfg, f, env)
+	if failure == nil || ctx.Err() != nil || agentPID(in) != 0 || last.RootDir == "" {
+		return failure
+	}
+	fmt.Fprintln(s.Out, "the new agent failed; starting one with the previous settings")
+	last.RootDir = cfg.RootDir
+	if err := s.rollBack(ctx, in, last, f.Verbose, env); err != nil {
+		return fmt.Errorf("%w\nThe previous settings fail too: %w\nPods keep running, but without an agent or an API. Correct the cause and run \"holdfast up --detach%s\"", failure, err, in.RootDirFlag())
+	}
+	return fmt.Errorf("%w\nThe node runs with its previous settings again. Correct the new ones and repeat this command", failure)
+}
+
+// rollBack starts an agent with last, the settings before a restart that has failed.
+func (s Supervisor) rollBack(ctx context.Context, in *instance.Instance, last nodeconfig.Config, verbose bool, env []string) error {
+	if err := nodeconfig.Save(in, last); err != nil { // the new agent may have saved its own
+		return err
+	}
+	f, err := upflags.Parse(nodeconfig.Invocation{}, in.Root)
+	if err != nil {
+		return err
+	}
+	f.Rollback = true
+	f.Verbose = verbose
+	return s.detach(ctx, last, f, env)
+}
+
+// checkUnitRestart returns the errors that the unit's next start can be foreseen to have.
+func (s Supervisor) checkUnitRestart(ctx context.Context, in *instance.Instance, unit systemdunit.Unit) error {
+	if startsOtherNode(ctx, unit, in) {
+		return fmt.Errorf(`it would start another node than the one in %s; if that is intended, run "holdfast down%s" and "systemctl start %s"`, in.Root, in.RootDirFlag(), unit)
+	}
+	next, err := upflags.OfUnit(ctx, unit)
+	if errors.Is(err, upflags.ErrOtherCommand) {
+		return nil // only the start itself can tell
+	}
+	if err != nil {
+		return err
+	}
+	cfg, err := next.Resolve(unit, s.Err)
+	if err != nil || agentPID(in) == 0 {
+		return err
+	}
+	last, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return err
+	}
+	return standalone.CheckRestart(ctx, in, last, cfg)
+}
+
+// restartUnit starts or restarts the node's unit, and waits until the new agent is ready. systemctl
+// would wait for as long as the unit retries a start that fails.
+func (s Supervisor) restartUnit(ctx context.Context, in *instance.Instance, unit systemdunit.Unit) error {
+	old, _ := unit.MainPID(ctx)
+	if err := unit.RequestRestart(ctx); err != nil {
+		return err
+	}
+	for started, seen := 0, time.Now(); retry.Sleep(ctx, agentPollInterval); {
+		pid, _ := unit.MainPID(ctx)
+		if pid != 0 {
+			seen = time.Now()
+		}
+		ready, failure := checkReady(ctx, in.Root, pid)
+		switch {
+		case started != 0 && pid != started, time.Since(seen) > agentStopTimeout:
+			return fmt.Errorf("the node exited during startup: see \"journalctl -u %s\"\n"+
+				"Pods keep running, but without an agent or an API. The unit retries, so the node returns once you correct or revert its settings", unit)
+		case pid == 0 || pid == old:
+		case failure != nil:
+			return failure
+		case ready:
+			fmt.Fprintln(s.Out, "The node is ready.")
+			return nil
+		default:
+			started = pid
+		}
+	}
+	return ctx.Err()
+}
