@@ -237,11 +237,15 @@ func testDefaultClass(n *node) {
 	n.kubectl("delete", "pvc", "gone")
 	n.eventually("the data is deleted with its claim", func() error { return absent(gone.Path) })
 
-	data := "the data of the directory volumes in " + filepath.Join(n.root, "volumes")
-	errBackup := containsAll(n.holdfast("backup", n.t.TempDir()), "Skipped: "+data)
-	errUninstall := containsAll(n.holdfast("uninstall", "--yes"), data+" is kept")
-	note, err := os.ReadFile(filepath.Join(kept.Path, "note"))
-	if err := errors.Join(errBackup, errUninstall, err, containsAll(string(note), "still here")); err != nil {
+	if err := containsAll(n.holdfast("backup", n.t.TempDir()), "Skipped: the data of claim default/kept"); err != nil {
 		n.t.Error(err)
+	}
+	retained := "the data of the directory volumes in " + filepath.Join(n.root, "volumes") + " is kept"
+	if err := containsAll(n.holdfast("uninstall", "--yes"), retained); err != nil {
+		n.t.Error(err)
+	}
+	note, err := os.ReadFile(filepath.Join(kept.Path, "note"))
+	if err != nil || !strings.Contains(string(note), "still here") {
+		n.t.Errorf("after uninstall the volume has %q, %v", note, err)
 	}
 }
