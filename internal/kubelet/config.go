@@ -63,6 +63,9 @@ type Config struct {
 	LogDir string
 	// LogLinks, if not empty, gets a symlink to each container's log, for log shippers.
 	LogLinks string
+	// FailedLogDir, if not empty, retains the logs of failed pods after their removal; see package
+	// failedlogs. It is created when it is first needed.
+	FailedLogDir string
 	// DevicePluginDir, if not empty, serves device plugin registrations in addition to the directory
 	// device-plugins in Dir.
 	DevicePluginDir string
@@ -109,6 +112,9 @@ type Config struct {
 	// LocalImageFallback lets containers start from a local image when their pull fails; see
 	// podsync.Config.
 	LocalImageFallback bool
+	// FingerprintKey, if not nil, makes containers record which values of ConfigMaps and Secrets they
+	// start with; see package configuse. NextStartProblems requires it.
+	FingerprintKey func() []byte
 	// ManifestURL enables the source "http". No running pod is removed as undesired until
 	// SetURLManifests has been called.
 	ManifestURL bool

@@ -27,6 +27,8 @@ type Kubelet struct {
 	reclaim   *reclaimGroup
 	node      *nodeGroup
 	servers   *serverGroup
+
+	paths pathChecker
 }
 
 // New constructs a Kubelet. No component starts before Run is called.

@@ -108,8 +108,9 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Log:              e.logger("podsync"),
 	})
 
+	steps := thawingSyncer{drainingSyncer{unpreparingSyncer{syncer, resources.claims}, e.WaitDrained}, holds}
 	workers := podworker.New(podworker.Config{
-		Syncer:     thawingSyncer{drainingSyncer{unpreparingSyncer{syncer, resources.claims}, e.WaitDrained}, holds},
+		Syncer:     retainFailedLogs(e, steps, statuses, dirs),
 		Cache:      e.runtime.cache,
 		BeforeSync: e.runtime.pleg.DeferInspection,
 		Refresh:    e.runtime.pleg.Trigger,
@@ -182,6 +183,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 // newSyncer adds the optional dependencies to cfg and returns its Syncer.
 func newSyncer(e *env, objects *objectGroup, cfg podsync.Config) *podsync.Syncer {
 	cfg.LocalImageFallback = e.LocalImageFallback
+	cfg.FingerprintKey = e.FingerprintKey
 	if e.checkpointer != nil {
 		cfg.Offline = e.checkpointer.Restored
 	}

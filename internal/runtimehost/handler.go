@@ -1,6 +1,7 @@
 package runtimehost
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -121,13 +122,28 @@ func CheckHandlers(field string, handlers []Handler) error {
 // be installed later.
 func (c Config) warnMissingHandlers() {
 	for _, h := range c.Handlers {
-		for _, path := range []string{h.Binary, h.Shim} {
-			if path == "" {
-				continue
-			}
-			if info, err := os.Stat(path); err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
-				c.Log.Warn("runtime handler's binary is missing; its pods cannot start", "runtime", h.Name, "path", path)
-			}
+		if path := h.program(); !isExecutable(path) {
+			c.Log.Warn("runtime handler's binary is missing; its pods cannot start", "runtime", h.Name, "path", path)
 		}
 	}
+}
+
+// CheckHandlerProgram returns an error if the named handler is among handlers and its program cannot
+// be run. The name "" stands for the default handler.
+func CheckHandlerProgram(handlers []Handler, name string) error {
+	for _, h := range handlers {
+		selected := h.Name == name || (name == "" && h.Default)
+		if selected && !isExecutable(h.program()) {
+			return fmt.Errorf("%s, the program of the runtime handler %s, is missing or not executable", h.program(), h.Name)
+		}
+	}
+	return nil
+}
+
+// program returns the path of the handler's OCI runtime or shim.
+func (h Handler) program() string { return cmp.Or(h.Binary, h.Shim) }
+
+func isExecutable(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && !info.IsDir() && info.Mode()&0o111 != 0
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"sync"
 
 	v1 "k8s.io/api/core/v1"
 
@@ -26,6 +27,8 @@ type nodeKubelet struct {
 	*kubelet.Kubelet
 	endpoint *serving.Kubelet
 	paths    standardPaths
+
+	endsPodsAtShutdown bool // graceful node shutdown is enabled
 }
 
 // newKubeletEndpoint binds the kubelet's ports and issues its serving certificate.
@@ -62,6 +65,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		NodeName:       env.cfg.NodeName,
 		Addresses:      []netip.Addr{env.address},
 		Dir:            env.in.KubeletDir(),
+		FailedLogDir:   env.in.FailedLogDir(),
 		PLEGThreshold:  env.cfg.RelistThreshold(),
 		PressureTaints: true,
 		ShutdownName:   env.in.ID,
@@ -73,6 +77,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		CheckLocalVolume:   storage.checkMount,
 		CheckHostPath:      claimdata.CheckHostPath,
 		APIFailed:          api.store.isDamaged,
+		FingerprintKey:     sync.OnceValue(env.loadFingerprintKey),
 
 		Listeners:      endpoint.Listeners(),
 		HealthListener: endpoint.HealthListener(),
@@ -119,7 +124,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 	if err != nil {
 		return nil, err
 	}
-	return &nodeKubelet{Kubelet: k, endpoint: endpoint, paths: paths}, nil
+	return &nodeKubelet{Kubelet: k, endpoint: endpoint, paths: paths, endsPodsAtShutdown: len(cfg.Shutdown) > 0}, nil
 }
 
 // configureKubelet applies the node's KubeletConfiguration to cfg.

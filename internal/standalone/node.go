@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/replacements"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -36,6 +37,7 @@ type node struct {
 	holds      *hold.Server
 
 	monitor        *monitor.Monitor
+	replacements   *replacements.Checker
 	notifier       *notifier.Notifier // nil unless configured
 	serviceManager *sdnotify.Notifier
 	ready          chan struct{} // closed by announceReady
@@ -83,6 +85,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	n.holds = newHoldServer(env, n.kubelet, n.storage)
 
 	// These report on the whole node.
+	n.replacements = replacements.New(n.api.DryRunPod)
 	if n.monitor, err = n.newMonitor(); err != nil {
 		return nil, err
 	}

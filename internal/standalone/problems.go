@@ -84,6 +84,9 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 	// The first of a workload's pods stands for all, and should be the same one each time.
 	slices.SortFunc(in.Pods, func(a, b *v1.Pod) int { return strings.Compare(a.Name, b.Name) })
 	n.addUsage(&in, growth)
+	if r.Ready {
+		in.NextStart = n.nextStartProblems(ctx, in.Objects)
+	}
 	return in.Objects, rules.Evaluate(in)
 }
 

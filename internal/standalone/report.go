@@ -113,6 +113,7 @@ func (n *node) evaluatedReport(ctx context.Context) control.Report {
 
 // fullReport is the report of the control socket, whose clients may also read logs.
 func (n *node) fullReport(ctx context.Context) control.Report {
+	n.replacements.Expire() // the operator may have just changed a policy
 	r := n.evaluatedReport(ctx)
 	if r.Ready {
 		n.addLogs(ctx, r.Problems)

@@ -38,8 +38,9 @@ func newImage(g *global) *cobra.Command {
 // An imageStore is the private containerd of a running node.
 type imageStore struct {
 	*runtimehost.Host
-	node     *control.Client
-	archives map[string]string // the paths of the archives, by the names of their images
+	node       *control.Client
+	kubeconfig string
+	archives   map[string]string // the paths of the archives, by the names of their images
 }
 
 func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
@@ -69,6 +70,7 @@ func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
 		return nil, err
 	}
 	s := &imageStore{Host: runtimehost.New(cfg), node: control.NewClient(in.ControlSocket()), archives: map[string]string{}}
+	s.kubeconfig = in.Kubeconfig()
 	for _, archive := range report.Images {
 		for _, name := range archive.Names {
 			s.archives[name] = in.Path("images", archive.File)
@@ -205,39 +207,4 @@ func (s *imageStore) print(w io.Writer, images []runtimehost.StoredImage, wide b
 		grid.Row(cells[:len(headers)]...)
 	}
 	return grid.Flush()
-}
-
-func newImageRemove(g *global) *cobra.Command {
-	return &cobra.Command{
-		Use:     "rm IMAGE...",
-		Aliases: []string{"remove"},
-		Short:   "Remove images",
-		Long: `Removes images, by name or ID. Of an image with several tags, only the named tag
-is removed. Built-in images, images from the images directory and images of
-running containers cannot be removed.`,
-		Example: "  sudo holdfast image rm registry.example/app:1",
-		Args:    cobra.MinimumNArgs(1),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			s, err := openImageStore(cmd, g)
-			if err != nil {
-				return err
-			}
-			var errs []error
-			for _, name := range names {
-				if err := s.RemoveImage(cmd.Context(), name, s.checkNoArchive); err != nil {
-					errs = append(errs, fmt.Errorf("remove %s: %w", name, err))
-					continue
-				}
-				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), "Removed "+name)
-			}
-			return errors.Join(errs...)
-		},
-	}
-}
-
-func (s *imageStore) checkNoArchive(ref string) error {
-	if path, ok := s.archives[ref]; ok {
-		return fmt.Errorf("the node would import it again from %s: remove that file first", path)
-	}
-	return nil
 }

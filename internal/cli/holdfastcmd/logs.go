@@ -37,7 +37,10 @@ the names of its pod and container. The command follows restarts and rollouts
 until it is interrupted, or until the Job or pod that it follows has finished.
 
 NAME is a Deployment, StatefulSet, DaemonSet, Job, CronJob or pod. A static pod
-may be named as in its manifest.`,
+may be named as in its manifest.
+
+On a standalone node's host, --previous shows the pod that failed last even if it
+is gone, unless a current pod has restarted since.`,
 		Example: `  holdfast logs web
   holdfast logs web --previous                   # why it crashed
   holdfast logs cronjob/backup -n db --follow=false
@@ -74,25 +77,44 @@ func (f *logFlags) run(g *global, cmd *cobra.Command, name string) error {
 		return fmt.Errorf("create the API client: %w", err)
 	}
 	workload, pods, err := podlogs.Find(cmd.Context(), client, namespace, name)
+	if err != nil && !errors.Is(err, podlogs.ErrNoPods) {
+		return err
+	}
+	cfg := f.readConfig(cmd)
+	if f.previous {
+		selection := podlogs.Selection{Namespace: namespace, Name: name, Container: f.container, Pods: pods}
+		if runs, earlier := selection.LastFailure(retainedRuns(g, cmd, config)); len(runs) > 0 {
+			return printRetained(cmd, runs, earlier, cfg)
+		}
+	}
 	if err != nil {
 		return err
 	}
 	if err := f.check(name, pods); err != nil {
 		return err
 	}
+
 	incomplete := false
+	cfg.Client = client.CoreV1()
+	cfg.Pods = workload.Pods
+	cfg.Warn = func(err error) {
+		incomplete = true
+		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %v\n", err)
+	}
+	if err := podlogs.Read(cmd.Context(), cfg); err != nil || cfg.Follow || !incomplete {
+		return err
+	}
+	return errors.New("some logs could not be read")
+}
+
+// readConfig returns the part of the reader's configuration that the flags determine.
+func (f *logFlags) readConfig(cmd *cobra.Command) podlogs.Config {
 	cfg := podlogs.Config{
-		Client:    client.CoreV1(),
-		Pods:      workload.Pods,
 		Container: f.container,
 		Previous:  f.previous,
 		Follow:    f.follow && !f.previous,
 		MaxLine:   maxLogLine,
 		Emit:      f.printer(cmd.OutOrStdout()),
-		Warn: func(err error) {
-			incomplete = true
-			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %v\n", err)
-		},
 	}
 	if f.tail >= 0 {
 		cfg.Tail = &f.tail
@@ -100,10 +122,7 @@ func (f *logFlags) run(g *global, cmd *cobra.Command, name string) error {
 	if f.since > 0 {
 		cfg.Since = time.Now().Add(-f.since)
 	}
-	if err := podlogs.Read(cmd.Context(), cfg); err != nil || cfg.Follow || !incomplete {
-		return err
-	}
-	return errors.New("some logs could not be read")
+	return cfg
 }
 
 // check rejects flags that select nothing of the pods.

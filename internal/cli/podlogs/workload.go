@@ -2,6 +2,7 @@ package podlogs
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -24,6 +25,9 @@ type Workload struct {
 	object health.Object
 }
 
+// ErrNoPods is returned by Find if no current pod has the name or belongs to a workload of that name.
+var ErrNoPods = errors.New("has no pods")
+
 // Find resolves NAME or KIND/NAME among the workloads and pods of a namespace, and returns the
 // current pods too. A workload without pods is not found.
 func Find(ctx context.Context, client kubernetes.Interface, namespace, text string) (*Workload, []*v1.Pod, error) {
@@ -32,10 +36,7 @@ func Find(ctx context.Context, client kubernetes.Interface, namespace, text stri
 	if err != nil {
 		return nil, nil, err
 	}
-	kind, name, qualified := strings.Cut(text, "/")
-	if !qualified {
-		kind, name = "", text
-	}
+	kind, name := splitName(text)
 	owners, known, matches := objects.Owners(), sets.New[string](), sets.New[health.Object]()
 	for _, pod := range objects.Pods {
 		known.Insert(nameOf(owners.OfPod(pod)))
@@ -57,9 +58,9 @@ func Find(ctx context.Context, client kubernetes.Interface, namespace, text stri
 	case len(names) == 1:
 		return w, w.podsAmong(objects), nil
 	case known.Len() == 0:
-		return nil, nil, fmt.Errorf("namespace %s has no pods: choose another with --namespace", namespace)
+		return nil, nil, fmt.Errorf("namespace %s %w: choose another with --namespace", namespace, ErrNoPods)
 	default:
-		return nil, nil, fmt.Errorf("%q has no pods in namespace %s; these have: %s", text, namespace, strings.Join(sets.List(known), ", "))
+		return nil, nil, fmt.Errorf("%q %w in namespace %s; these have: %s", text, ErrNoPods, namespace, strings.Join(sets.List(known), ", "))
 	}
 }
 
@@ -118,6 +119,14 @@ func namesOf(pod *v1.Pod, owners workloads.Owners) []health.Object {
 		names = append(names, health.Object{Kind: owner.Kind, Namespace: pod.Namespace, Name: owner.Name})
 	}
 	return names
+}
+
+// splitName splits NAME or KIND/NAME.
+func splitName(text string) (kind, name string) {
+	if kind, name, qualified := strings.Cut(text, "/"); qualified {
+		return kind, name
+	}
+	return "", text
 }
 
 func nameOf(o health.Object) string { return strings.ToLower(o.Kind) + "/" + o.Name }

@@ -119,6 +119,8 @@ func (r *Runtime) containerStatus(c *runtimeapi.ContainerStatus) observed.Contai
 		StopSignal:    c.GetStopSignal(),
 		PreStop:       hook,
 		Ports:         ports,
+
+		ConfigFingerprint: annotations[runtimelabels.ConfigFingerprint],
 	}
 }
 

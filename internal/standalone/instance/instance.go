@@ -172,6 +172,9 @@ func (in *Instance) Run(elem ...string) string {
 	return filepath.Join(append([]string{"/run/holdfast", in.ID}, elem...)...)
 }
 
+// FailedLogDir holds the logs of failed pods after their removal.
+func (in *Instance) FailedLogDir() string { return in.Path("logs", "failed") }
+
 // ManifestDir is the default manifest directory.
 func (in *Instance) ManifestDir() string { return in.Path("manifests") }
 

@@ -25,4 +25,7 @@ const (
 	// MemoryRequest is specific to Holdfast. It records the memory request, in bytes, of a
 	// container that must restart when the request changes, because the runtime does not store it.
 	MemoryRequest = "holdfast.dev/container.memoryRequest"
+	// ConfigFingerprint is specific to Holdfast. It identifies the values of ConfigMaps and Secrets
+	// that a container has started with, without disclosing them; see package configuse.
+	ConfigFingerprint = "holdfast.dev/container.configFingerprint"
 )

@@ -120,3 +120,13 @@ func compress(dir *os.Root, name, to string) error {
 	_, err = io.Copy(zip, in)
 	return errors.Join(err, zip.Close(), out.Close())
 }
+
+// OpenLog opens a log for reading. A missing log is fs.ErrNotExist, and anything but a regular file is
+// an error.
+func (f *Dirs) OpenLog(path string) (*os.File, error) {
+	name, err := filepath.Rel(f.logs, path)
+	if err != nil || !filepath.IsLocal(name) {
+		return nil, fmt.Errorf("log %q is outside %q", path, f.logs)
+	}
+	return openRegular(f.logs, name)
+}

@@ -120,3 +120,21 @@ func (r authorizer) pulled(q *request, id string, with *criconfig.Credential) {
 	}
 	r.end(q, err == nil)
 }
+
+// NeedsPullSecret reports whether a present image, which a pod names as ref, was pulled with a pod's
+// Secret and is denied to pods without such a Secret.
+func (s *Syncer) NeedsPullSecret(ref string, image *runtimeapi.Image) bool {
+	name, err := pullauth.Name(ref)
+	if err != nil {
+		return false
+	}
+	record, pulled, err := s.cfg.Records.Lookup(ref, image.GetId(), slices.Concat(image.GetRepoTags(), image.GetRepoDigests()))
+	if err != nil || record == nil {
+		return false
+	}
+	if !s.cfg.Pulls.Verify.RequiresVerification(name, pulled && !image.GetPinned()) {
+		return false
+	}
+	access := record.CredentialMapping[name]
+	return !access.NodePodsAccessible && len(access.KubernetesSecrets) > 0
+}

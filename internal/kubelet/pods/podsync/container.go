@@ -26,7 +26,8 @@ func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*run
 	if err != nil {
 		return nil, err
 	}
-	env, err := r.env(ctx, c)
+	snapshot := r.newObjectSnapshot()
+	env, err := r.env(ctx, c, snapshot)
 	if err != nil {
 		return nil, err
 	}
@@ -46,11 +47,16 @@ func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*run
 	if err := r.s.cfg.Dirs.CreateLogDir(r.pod.Namespace, r.pod.Name, r.pod.UID, c.Name); err != nil {
 		return nil, err
 	}
-	return r.node.Container(criconfig.ContainerInput{
+	config, err := r.node.Container(criconfig.ContainerInput{
 		Pod: r.pod, Container: c, Attempt: attempt,
 		ImageRef: image.ref, ImageUser: image.user,
 		Env: env, Mounts: mounts, Devices: devices, Allocation: given, TargetID: target, Users: r.users,
 	})
+	if err != nil {
+		return nil, err
+	}
+	r.addFingerprint(ctx, config, c, snapshot)
+	return config, nil
 }
 
 // attempt returns the restart count for this start. A container that was created and never ran does
@@ -82,7 +88,7 @@ func (r *run) target(st start) (string, error) {
 	return c.ID, nil
 }
 
-func (r *run) env(ctx context.Context, c *v1.Container) ([]criconfig.Var, error) {
+func (r *run) env(ctx context.Context, c *v1.Container, snapshot objectSnapshot) ([]criconfig.Var, error) {
 	var services []*v1.Service
 	if r.node.NeedsServices(r.pod) {
 		var err error
@@ -97,10 +103,10 @@ func (r *run) env(ctx context.Context, c *v1.Container) ([]criconfig.Var, error)
 		PodIPs:   r.ips(),
 		Services: services,
 		ConfigMap: func(name string) (*v1.ConfigMap, error) {
-			return r.s.cfg.Objects.GetConfigMap(ctx, r.pod.Namespace, name)
+			return snapshot.configMap(ctx, name)
 		},
 		Secret: func(name string) (*v1.Secret, error) {
-			return r.s.cfg.Objects.GetSecret(ctx, r.pod.Namespace, name)
+			return snapshot.secret(ctx, name)
 		},
 		File: r.envFile,
 	})

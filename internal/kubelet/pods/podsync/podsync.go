@@ -224,6 +224,9 @@ type Config struct {
 	// LocalImageFallback lets a container with the pull policy Always start from a local image when
 	// the pull fails, under the conditions in fallback.go. Upstream never does.
 	LocalImageFallback bool
+	// FingerprintKey makes containers record which values of ConfigMaps and Secrets they start with;
+	// see package configuse. Optional.
+	FingerprintKey func() []byte
 	// Services returns the services for the environment of pods in a namespace. If nil, only the
 	// API server's variables are set.
 	Services func(ctx context.Context, namespace string) ([]*v1.Service, error)

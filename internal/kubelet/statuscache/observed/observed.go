@@ -97,6 +97,8 @@ type ContainerStatus struct {
 
 	PreStop *v1.LifecycleHandler // at creation; nil if none
 	Ports   []v1.ContainerPort   // at creation; recorded only with PreStop
+
+	ConfigFingerprint string // at creation; empty if none was recorded
 }
 
 // Container returns the newest container with that name, or nil.

@@ -47,6 +47,9 @@ type Input struct {
 	Nodes             []*v1.Node
 	PersistentVolumes []*v1.PersistentVolume
 	Reported          []health.Problem
+	// NextStart holds a standalone node's warnings about the next start of its running pods. The
+	// Object of each is a pod.
+	NextStart []health.Problem
 	// Disks holds the entries of a standalone node's provisioner.
 	Disks []lifecycle.Status
 
@@ -86,6 +89,7 @@ func Evaluate(in Input) []health.Problem {
 	problems = append(problems, e.autoscalerProblems(problems)...)
 	problems = slices.Concat(problems, e.serviceProblems(), e.ingressProblems(), e.volumeProblems(), e.diskProblems())
 	problems = append(problems, e.emptyClaimProblems()...)
+	problems = append(problems, e.nextStartProblems(problems)...)
 	for i := range problems {
 		problems[i].Severity = cmp.Or(problems[i].Severity, health.Error)
 	}

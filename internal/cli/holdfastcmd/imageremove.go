@@ -1,0 +1,130 @@
+package holdfastcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+func newImageRemove(g *global) *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use:     "rm IMAGE...",
+		Aliases: []string{"remove"},
+		Short:   "Remove images",
+		Long: `Removes images, by name or ID. Of an image with several tags, only the named tag
+is removed. Built-in images, images from the images directory and images of
+running containers cannot be removed.
+
+A loaded image that a pod or workload needs for its next start is removed only
+with --force. For an image that was pulled, the command warns instead.`,
+		Example: "  sudo holdfast image rm registry.example/app:1",
+		Args:    cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			s, err := openImageStore(cmd, g)
+			if err != nil {
+				return err
+			}
+			guard := imageGuard{force: force}
+			if guard.images, err = s.ListImages(cmd.Context()); err != nil {
+				return err
+			}
+			if guard.objects, err = listWorkloads(cmd.Context(), s.kubeconfig); err != nil {
+				// Removing images may be what a node with a full disk needs to serve its API again.
+				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "warning: cannot check which workloads need these images: %v\n", err)
+				guard.objects = &workloads.Objects{}
+			}
+			var errs []error
+			for _, name := range names {
+				if err := s.remove(cmd, name, guard); err != nil {
+					errs = append(errs, fmt.Errorf("remove %s: %w", name, err))
+				}
+			}
+			return errors.Join(errs...)
+		},
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "remove a loaded image even if a workload needs it")
+	return cmd
+}
+
+func listWorkloads(ctx context.Context, kubeconfig string) (*workloads.Objects, error) {
+	config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
+	if err != nil {
+		return nil, err
+	}
+	config.QPS = -1 // it lists each resource once
+	client, err := kubernetes.NewForConfig(config)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	return workloads.List(ctx, client, "")
+}
+
+func (s *imageStore) remove(cmd *cobra.Command, name string, guard imageGuard) error {
+	var warnings []string
+	err := s.RemoveImage(cmd.Context(), name, func(ref string) error {
+		if path, ok := s.archives[ref]; ok {
+			return fmt.Errorf("the node would import it again from %s: remove that file first", path)
+		}
+		warning, err := guard.check(ref)
+		if warning != "" {
+			warnings = append(warnings, warning)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), "Removed "+name)
+	for _, warning := range warnings {
+		fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), "warning: "+warning)
+	}
+	return nil
+}
+
+// An imageGuard keeps a removal from leaving a workload unable to start.
+type imageGuard struct {
+	images  []runtimehost.StoredImage
+	objects *workloads.Objects
+	force   bool
+}
+
+// check returns an error if a fully qualified name must not be removed, or else a warning or "".
+func (g imageGuard) check(ref string) (warning string, err error) {
+	users := g.objects.ImageUsers(ref)
+	if len(users) == 0 {
+		return "", nil
+	}
+	// A pinned image was loaded, so there may be no registry to pull it from.
+	loaded := slices.ContainsFunc(g.images, func(image runtimehost.StoredImage) bool {
+		return image.Pinned && (image.Name == ref || slices.Contains(image.Digests, ref))
+	})
+	if !loaded {
+		return fmt.Sprintf("%s uses %s, and will not start unless it can pull it", describeUser(users[0]), ref), nil
+	}
+	active := slices.IndexFunc(users, func(u workloads.ImageUser) bool { return !u.Idle })
+	switch {
+	case active < 0 || g.force:
+		return fmt.Sprintf("%s uses %s, and will not start until you load it again", describeUser(users[0]), ref), nil
+	case users[active].Object.Kind == "Pod":
+		return "", fmt.Errorf("%s uses it: delete or update that pod first", describeUser(users[active]))
+	default:
+		return "", fmt.Errorf("%s uses it, and would not start again: delete or update that workload first, or add --force", describeUser(users[active]))
+	}
+}
+
+func describeUser(u workloads.ImageUser) string {
+	return strings.ToLower(u.Object.Kind) + " " + u.Object.Namespace + "/" + u.Object.Name
+}

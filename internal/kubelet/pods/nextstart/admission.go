@@ -1,0 +1,68 @@
+package nextstart
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
+)
+
+// rejections admits the pods again, oldest first as after a reboot, and returns those that fail. A
+// running pod is exempt from admission, so it survives a change of the node's labels, taints,
+// reservations or settings until then.
+func (n Node) rejections(pods []*v1.Pod) map[types.UID][]obstacle {
+	const remedy = "undo the change to the node's labels, taints or settings, or adapt the pod to it"
+	pods = slices.Clone(pods)
+	slices.SortStableFunc(pods, func(a, b *v1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
+	node := withUnlimitedDevices(n.Admission, pods)
+
+	rejected := map[types.UID][]obstacle{}
+	var admitted []*v1.Pod
+	for _, pod := range pods {
+		preemption, rejection := podadmit.AdmitOrPreempt(node, pod, admitted)
+		if rejection != nil && preemption == nil {
+			rejected[pod.UID] = []obstacle{{"the node no longer admits the pod (" + rejection.Message + ")", remedy}}
+			continue
+		}
+		if preemption != nil {
+			cause := "the node no longer has enough " + string(preemption.Resource) + " for the pod beside its critical pods"
+			for _, victim := range preemption.Victims {
+				rejected[victim.UID] = []obstacle{{cause, remedy}}
+			}
+			admitted = slices.DeleteFunc(admitted, func(other *v1.Pod) bool { return rejected[other.UID] != nil })
+		}
+		admitted = append(admitted, pod)
+	}
+	return rejected
+}
+
+// withUnlimitedDevices returns the node with an ample supply of each extended resource that the pods
+// use. A device plugin withdraws its devices whenever it restarts, and the device manager reports
+// those that stay away.
+func withUnlimitedDevices(n podadmit.Node, pods []*v1.Pod) podadmit.Node {
+	if n.Node == nil {
+		return n
+	}
+	allocatable := v1.ResourceList{}
+	maps.Copy(allocatable, n.Node.Status.Allocatable)
+	for _, pod := range pods {
+		for _, c := range criconfig.Containers(pod) {
+			for name := range c.Resources.Requests {
+				if strings.Contains(string(name), "/") {
+					allocatable[name] = *resource.NewQuantity(math.MaxInt64, resource.DecimalSI)
+				}
+			}
+		}
+	}
+	node := *n.Node
+	node.Status.Allocatable = allocatable
+	n.Node = &node
+	return n
+}

@@ -1,0 +1,56 @@
+package nextstart
+
+import (
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+)
+
+// missingFiles checks the files of the host that a pod requires.
+func (n Node) missingFiles(pod *v1.Pod) []obstacle {
+	var obstacles []obstacle
+	for _, v := range pod.Spec.Volumes {
+		if v.HostPath != nil && mustExist(v.HostPath) && n.HostPathMissing(v.HostPath.Path) {
+			obstacles = append(obstacles, obstacle{
+				"the hostPath " + v.HostPath.Path + " of volume " + v.Name + " does not exist",
+				"restore the path, or correct the volume",
+			})
+		}
+	}
+	for _, profile := range seccompProfiles(pod) {
+		if n.ProfileMissing(profile) {
+			obstacles = append(obstacles, obstacle{
+				"the seccomp profile " + profile + " does not exist",
+				"restore the file in the kubelet's seccomp directory, or correct the pod's localhostProfile",
+			})
+		}
+	}
+	return obstacles
+}
+
+// mustExist reports whether a hostPath volume fails, rather than being created, if its path is missing.
+func mustExist(source *v1.HostPathVolumeSource) bool {
+	created := []v1.HostPathType{v1.HostPathUnset, v1.HostPathDirectoryOrCreate, v1.HostPathFileOrCreate}
+	return !slices.Contains(created, ptr.Deref(source.Type, v1.HostPathUnset))
+}
+
+// seccompProfiles returns the localhost profiles that apply to a pod's containers.
+func seccompProfiles(pod *v1.Pod) []string {
+	var names []string
+	for _, c := range criconfig.Containers(pod) {
+		own := ptr.Deref(c.SecurityContext, v1.SecurityContext{})
+		profile := own.SeccompProfile
+		if profile == nil && pod.Spec.SecurityContext != nil {
+			profile = pod.Spec.SecurityContext.SeccompProfile
+		}
+		// The runtime applies no profile to a privileged container.
+		if profile != nil && profile.LocalhostProfile != nil && !ptr.Deref(own.Privileged, false) {
+			names = append(names, *profile.LocalhostProfile)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -1,0 +1,89 @@
+package nextstart
+
+import (
+	"cmp"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+)
+
+// missingImages checks that a pod could start without a registry, which may be unreachable at a boot
+// or may no longer have the image.
+func (n Node) missingImages(pod *v1.Pod) []obstacle {
+	users := criconfig.Containers(pod)
+	for _, v := range pod.Spec.Volumes {
+		if v.Image != nil {
+			users = append(users, &v1.Container{Image: v.Image.Reference, ImagePullPolicy: v.Image.PullPolicy})
+		}
+	}
+	var obstacles []obstacle
+	for _, c := range users {
+		o, found := n.missingImage(pod, c)
+		if found && !slices.Contains(obstacles, o) {
+			obstacles = append(obstacles, o)
+		}
+	}
+	return obstacles
+}
+
+func (n Node) missingImage(pod *v1.Pod, c *v1.Container) (_ obstacle, found bool) {
+	ref, err := criconfig.Image(c.Image)
+	if err != nil {
+		return obstacle{}, false // the pod's status shows an invalid name
+	}
+	policy := criconfig.PullPolicy(c)
+	if policy == v1.PullAlways && n.hasImageOfLastRun(pod, c) {
+		return obstacle{}, false // the container falls back on that image if the pull fails
+	}
+	image, err := n.Image(ref)
+	switch {
+	case err != nil:
+		return obstacle{}, false
+	case image != nil:
+		secret, lost := n.lostPullSecret(pod)
+		if !lost || !n.NeedsPullSecret(c.Image, image) {
+			return obstacle{}, false
+		}
+		return obstacle{"Secret " + secret + ", which grants access to the image " + c.Image + ", does not exist", "create it again"}, true
+	case policy == v1.PullNever || criconfig.IsLocal(ref):
+		return obstacle{"the image " + c.Image + " is no longer on the node", `load it again with "holdfast image load"`}, true
+	default:
+		return obstacle{
+			"the image " + c.Image + " is no longer on the node, and its registry may be unavailable at the next start",
+			`load it again with "holdfast image load"; if a registry has it, restart the pod while that is reachable`,
+		}, true
+	}
+}
+
+// hasImageOfLastRun reports whether the image with which a container last started is still present.
+func (n Node) hasImageOfLastRun(pod *v1.Pod, c *v1.Container) bool {
+	status := n.Status(pod.UID)
+	if status == nil {
+		return false
+	}
+	run := status.Container(c.Name)
+	if run == nil {
+		return false
+	}
+	image, err := n.Image(cmp.Or(run.ImageRef, run.ImageID))
+	return err == nil && image != nil
+}
+
+// lostPullSecret returns the name of a pod's first pull secret, if it has some and none of them exists.
+func (n Node) lostPullSecret(pod *v1.Pod) (name string, lost bool) {
+	secrets := pod.Spec.ImagePullSecrets
+	if len(secrets) == 0 {
+		return "", false
+	}
+	for _, secret := range secrets {
+		_, err := n.Object(podvolumes.Ref{Kind: podvolumes.RefSecret, Namespace: pod.Namespace, Name: secret.Name})
+		if !apierrors.IsNotFound(err) {
+			return "", false
+		}
+	}
+	return secrets[0].Name, true
+}

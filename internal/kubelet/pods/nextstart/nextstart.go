@@ -1,0 +1,156 @@
+// Package nextstart finds what would keep running pods from starting again, as after a reboot, and
+// the configuration that they would only see then.
+//
+// It reports only what it knows: an object, image or file whose state cannot be read is assumed to be
+// in order. It changes nothing, and starts no goroutines.
+package nextstart
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	nodev1 "k8s.io/api/node/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/configuse"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// A Node is the state of the node that a start depends on. All fields are required.
+type Node struct {
+	// Admission is the node as admission sees it.
+	Admission podadmit.Node
+	// Object returns a ConfigMap, Secret, ServiceAccount or RuntimeClass that a pod refers to.
+	Object configuse.Getter
+	// Image returns the local image that a name or ID refers to, or nil if there is none.
+	Image func(ref string) (*runtimeapi.Image, error)
+	// NeedsPullSecret reports whether a local image is available only to pods that have the
+	// credentials with which it was pulled.
+	NeedsPullSecret func(ref string, image *runtimeapi.Image) bool
+	// CheckHandler returns an error if the program of a runtime handler cannot be run. The default
+	// handler has the name "".
+	CheckHandler func(name string) error
+	// HostPathMissing reports whether the path of a hostPath volume is known not to exist.
+	HostPathMissing func(path string) bool
+	// ProfileMissing reports the same of a localhost seccomp profile.
+	ProfileMissing func(name string) bool
+	// Status returns the runtime's last status of a pod, or nil.
+	Status func(types.UID) *observed.Status
+	// FingerprintKey is the key with which the containers' fingerprints were recorded.
+	FingerprintKey configuse.KeyFunc
+}
+
+// An obstacle is one cause for which a pod would not start.
+type obstacle struct {
+	cause, remedy string
+}
+
+// Problems returns the warnings about the running pods among pods, none of which may be terminating.
+// The Object of each warning is its pod.
+func Problems(n Node, pods []*v1.Pod) []health.Problem {
+	pods = slices.DeleteFunc(slices.Clone(pods), func(pod *v1.Pod) bool { return pod.Status.Phase != v1.PodRunning })
+	rejections := n.rejections(pods)
+	var problems []health.Problem
+	for _, pod := range pods {
+		if !startsAgain(pod) {
+			continue
+		}
+		obstacles := slices.Concat(
+			n.missingObjects(pod), n.missingAccount(pod), n.missingImages(pod), n.missingHandler(pod), n.missingFiles(pod), rejections[pod.UID],
+		)
+		for _, o := range obstacles {
+			problems = append(problems, health.Problem{
+				Code:     health.WouldNotRestart,
+				Severity: health.Warning,
+				Object:   health.Pod(pod.Namespace, pod.Name),
+				Message:  o.cause + ": the pod runs, but would not start again",
+				Hint:     o.remedy,
+			})
+		}
+		// The remedy for outdated configuration is a restart, which an obstacle makes harmful.
+		if len(obstacles) == 0 {
+			problems = append(problems, n.outdatedConfig(pod)...)
+		}
+	}
+	return problems
+}
+
+// startsAgain reports whether a pod, or a replacement with the same needs, is started after a reboot.
+func startsAgain(pod *v1.Pod) bool {
+	return pod.Spec.RestartPolicy != v1.RestartPolicyNever || metav1.GetControllerOfNoCopy(pod) != nil
+}
+
+func (n Node) missingObjects(pod *v1.Pod) []obstacle {
+	var obstacles []obstacle
+	for _, gap := range configuse.Missing(pod, n.Object) {
+		object := fmt.Sprintf("%s %s", gap.Object.Kind, gap.Object.Name)
+		if len(gap.Keys) == 0 {
+			obstacles = append(obstacles, obstacle{object + " does not exist", "create it again, or remove the pod's reference to it"})
+			continue
+		}
+		cause := fmt.Sprintf("%s has no key %s", object, strings.Join(gap.Keys, " or "))
+		obstacles = append(obstacles, obstacle{cause, "restore the key, or correct the pod's reference to it"})
+	}
+	return obstacles
+}
+
+// missingAccount checks the ServiceAccount of a pod that needs a token. The account "default" is
+// created again whenever it is deleted.
+func (n Node) missingAccount(pod *v1.Pod) []obstacle {
+	name := pod.Spec.ServiceAccountName
+	if name == "" || name == "default" || !slices.ContainsFunc(pod.Spec.Volumes, projectsToken) {
+		return nil
+	}
+	_, err := n.Object(podvolumes.Ref{Kind: podvolumes.RefServiceAccount, Namespace: pod.Namespace, Name: name})
+	if !apierrors.IsNotFound(err) {
+		return nil
+	}
+	return []obstacle{{"ServiceAccount " + name + " does not exist", "create it again, or change the pod's serviceAccountName"}}
+}
+
+func projectsToken(v v1.Volume) bool {
+	return v.Projected != nil && slices.ContainsFunc(v.Projected.Sources, func(s v1.VolumeProjection) bool { return s.ServiceAccountToken != nil })
+}
+
+// missingHandler checks the pod's RuntimeClass and its handler.
+func (n Node) missingHandler(pod *v1.Pod) []obstacle {
+	handler := ""
+	if name := pod.Spec.RuntimeClassName; name != nil && *name != "" {
+		object, err := n.Object(podvolumes.Ref{Kind: podvolumes.RefRuntimeClass, Name: *name})
+		if apierrors.IsNotFound(err) {
+			return []obstacle{{"RuntimeClass " + *name + " does not exist", "create it again, or remove the pod's runtimeClassName"}}
+		}
+		class, known := object.(*nodev1.RuntimeClass)
+		if !known {
+			return nil
+		}
+		handler = class.Handler
+	}
+	if n.lacksHandler(handler) {
+		return []obstacle{{
+			"the container runtime has no handler " + handler,
+			"configure the handler again, or remove the pod's runtimeClassName",
+		}}
+	}
+	if err := n.CheckHandler(handler); err != nil {
+		return []obstacle{{err.Error(), "install the program again, or change runtimeHandlers in the node's configuration"}}
+	}
+	return nil
+}
+
+// lacksHandler reports whether the runtime lists its handlers, which older ones do not, without this one.
+func (n Node) lacksHandler(name string) bool {
+	node := n.Admission.Node
+	if name == "" || node == nil || len(node.Status.RuntimeHandlers) == 0 {
+		return false
+	}
+	return !slices.ContainsFunc(node.Status.RuntimeHandlers, func(h v1.NodeRuntimeHandler) bool { return h.Name == name })
+}

@@ -1,0 +1,45 @@
+package standalone
+
+import (
+	"context"
+	"crypto/rand"
+	"os"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// nextStartTimeout bounds the checks of running pods, so that a hung runtime leaves time for the rest
+// of an evaluation.
+const nextStartTimeout = 2 * time.Second
+
+// nextStartProblems returns the warnings about the next start of the running pods.
+func (n *node) nextStartProblems(ctx context.Context, objects *workloads.Objects) []health.Problem {
+	ctx, cancel := context.WithTimeout(ctx, nextStartTimeout)
+	defer cancel()
+	problems := n.kubelet.NextStartProblems(ctx, func(handler string) error {
+		return runtimehost.CheckHandlerProgram(n.cfg.RuntimeHandlers, handler)
+	})
+	// Without a graceful shutdown, a reboot starts the same pods again, and the API admits none.
+	if n.kubelet.endsPodsAtShutdown {
+		problems = append(problems, n.replacements.Problems(ctx, objects)...)
+	}
+	return problems
+}
+
+// loadFingerprintKey returns the key with which containers record the values of their ConfigMaps and
+// Secrets. The key never reaches a disk: like the containers, it outlives the agent but not a reboot.
+func (e *environment) loadFingerprintKey() []byte {
+	path := e.in.Run("fingerprint.key")
+	if key, err := os.ReadFile(path); err == nil && len(key) > 0 {
+		return key
+	}
+	key := []byte(rand.Text())
+	if err := atomicfile.Write(path, key, 0o600); err != nil {
+		e.log.Warn("cannot store the fingerprint key; the next agent will not notice changed ConfigMaps and Secrets of running pods", "err", err)
+	}
+	return key
+}
