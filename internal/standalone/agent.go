@@ -83,6 +83,7 @@ func (a *agent) serve(ctx context.Context) error {
 		Store:        a.snapshot,
 		Disks:        a.serveDisks,
 		RestartPod:   a.restartPod,
+		Rollback:     a.rollBack,
 		ReplaceAdmin: a.replaceAdmin,
 		ImagesLoaded: a.imagesLoaded,
 		Down: func(ctx context.Context, step func(string)) error {

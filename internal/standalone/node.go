@@ -80,7 +80,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if n.sources, err = newSources(env, n.api, n.services, n.kubelet.Kubelet); err != nil {
 		return nil, err
 	}
-	n.archives = newArchives(env, n.runtime, n.kubelet.Kubelet, n.sources)
+	n.archives = newArchives(env, n.runtime, n.sources)
 	n.snapshots = newSnapshotter(env, n.api, n.storage)
 	n.holds = newHoldServer(env, n.kubelet, n.storage)
 

@@ -148,6 +148,10 @@ func (n *node) addLogs(ctx context.Context, problems []health.Problem) {
 	var reads sync.WaitGroup
 	left := maxLogs
 	for i, p := range problems {
+		if tail, isSaved := n.sources.failedLogs.tail(p); isSaved {
+			problems[i].Log.Tail = tail
+			continue
+		}
 		if p.Log.Container != "" && left > 0 {
 			left--
 			reads.Go(func() { problems[i].Log.Tail = workloads.LogTail(ctx, n.api.admin.CoreV1(), p) })

@@ -171,12 +171,12 @@ func newServices(env *environment, api *apiServer, runtime *privateRuntime) (*ne
 }
 
 // newArchives creates the importer of image archives. runtime is nil if it is external.
-func newArchives(env *environment, runtime *privateRuntime, k *kubelet.Kubelet, s *sources) *imagedir.Dir {
+func newArchives(env *environment, runtime *privateRuntime, s *sources) *imagedir.Dir {
 	cfg := imagedir.Config{
 		Dir:       env.in.Path(imagesDir),
 		StateFile: env.in.Path("state", "images.json"),
 		Report:    func(problems []manifest.Problem) { s.setProblems("images", problems) },
-		Imported:  k.OnImagesImported,
+		Imported:  s.onImagesImported,
 		Metrics:   env.metrics,
 		Log:       env.logger("images"),
 	}
@@ -195,6 +195,6 @@ func newArchives(env *environment, runtime *privateRuntime, k *kubelet.Kubelet, 
 // imagesLoaded starts the pods that wait for images that "holdfast image load" has imported.
 func (a *agent) imagesLoaded(refs []string) {
 	if n := a.node.Load(); n != nil {
-		n.kubelet.OnImagesImported(refs)
+		n.sources.onImagesImported(refs)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/editguard"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
@@ -33,12 +34,15 @@ type sources struct {
 
 	dir     *manifestdir.Dir
 	url     *manifesturl.URL // nil unless configured
+	edits   *editguard.Controller
 	objects *applier.Applier
 	events  *applier.Recorder
 	// charts is nil on a node that already applied HelmChart documents to the API under
 	// 0.2.0. A controller that its user installed acts on them, and would uninstall
 	// their releases if they were pruned.
 	charts *helmchart.Controller
+
+	failedLogs failedLogs
 
 	// Each receives once whether the source's content is known after its first read.
 	dirRead, urlRead chan bool
@@ -66,13 +70,18 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 	if err != nil {
 		return nil, err
 	}
+	parser := apikinds.NewParser()
+	cluster := s.newCluster(api)
+	s.edits, err = s.newEditGuard(api, cluster, parser)
+	if err != nil {
+		return nil, err
+	}
 	check := inspect.DocumentCheck(k.CheckManifest)
 	if applier.AcceptsGroup(env.in.AppliedState(), helmchart.Group) {
 		check = exceptCharts(check)
 	} else if s.charts, err = s.newCharts(api); err != nil {
 		return nil, err
 	}
-	parser := apikinds.NewParser()
 	s.dir = manifestdir.New(manifestdir.Config{
 		Dir:        env.cfg.ManifestDir,
 		Recursive:  true,
@@ -133,6 +142,7 @@ func (s *sources) addReaders(g *rungroup.Group) {
 	if s.charts != nil {
 		g.Add("charts", s.charts.Run)
 	}
+	g.Add("edits", s.edits.Run)
 	g.Add(componentManifests, s.env.status.Track(componentManifests, s.dir.Run, nil))
 	if s.url != nil {
 		g.Add(componentManifestURL, s.env.status.Track(componentManifestURL, s.url.Run, nil))
@@ -164,14 +174,14 @@ func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 	}
 }
 
-// updateObjects passes each document to the applier or to the controller of charts.
+// updateObjects passes each document to the controller of charts, or through the edit guard to the applier.
 func (s *sources) updateObjects(docs []manifest.Document, prune bool) {
 	if s.charts != nil {
 		var charts []manifest.Document
 		charts, docs = helmchart.Split(docs)
 		s.charts.Update(charts, prune)
 	}
-	s.objects.Update(docs, prune)
+	s.edits.Update(docs, prune)
 }
 
 // dirWarnings returns the warnings about a directory's content that need no API.

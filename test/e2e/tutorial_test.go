@@ -80,7 +80,7 @@ func TestGettingStarted(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
 	out := r.follow(r.blocks("getting-started.md"))
-	if err := containsAll(out, "my application", "keep a copy of each: docker.io/library/myapp:1\n", "precious", "deleted"); err != nil {
+	if err := containsAll(out, "my application", "keep a copy of each: docker.io/library/myapp:1\n", "rolled back", "precious", "deleted"); err != nil {
 		t.Error(err)
 	}
 }

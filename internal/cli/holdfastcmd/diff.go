@@ -25,8 +25,9 @@ that define the same objects, and remove nothing else. Without arguments it
 compares the node's own manifest directory, showing edits that are not applied.
 
 The applied state is read from the root directory, so the node need not be
-running. If it is, diff also reports new pods whose name conflicts with a pod
-from another source.
+running. If it is, diff also reports the edits that the node would not apply,
+for an immutable field or a missing Secret, key or claim, and new pods whose
+name conflicts with a pod from another source. It pulls no image.
 
 The exit code is 0 if there is no difference, 1 if there is one or a document
 would be rejected, and 2 if the comparison failed.`,
@@ -44,7 +45,7 @@ would be rejected, and 2 if the comparison failed.`,
 			if err != nil {
 				return &exitError{exitUsage, err}
 			}
-			found, err := inspect.Diff(in, args, *report)
+			found, err := inspect.Diff(cmd.Context(), in, args, *report)
 			if err == nil {
 				err = nodeview.PrintDiff(cmd.OutOrStdout(), found, format)
 			}

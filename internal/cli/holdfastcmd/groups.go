@@ -22,6 +22,7 @@ func addCommands(root *cobra.Command, g *global) {
 	addGroup(root, "Deploy workloads:",
 		newCheck(g),
 		newDiff(g),
+		newRollback(g),
 		newSources(g),
 		newRun(g),
 		newKubectl(g),

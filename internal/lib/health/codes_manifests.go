@@ -16,4 +16,8 @@ const (
 	HelmReleaseFailed Code = "HelmReleaseFailed"
 	// IneffectiveField means that a manifest sets a field that has no effect.
 	IneffectiveField Code = "IneffectiveField"
+	// RolledBack means that an edit has not worked, and the node runs the last good version of the file or release instead.
+	RolledBack Code = "RolledBack"
+	// RolloutFailed means that an edit does not work and is not rolled back, usually because it may have changed data.
+	RolloutFailed Code = "RolloutFailed"
 )

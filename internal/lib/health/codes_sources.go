@@ -6,7 +6,7 @@ const (
 	SourceUnreadable Code = "SourceUnreadable"
 	// ManifestInvalid means that a document has an error; its last valid version remains applied.
 	ManifestInvalid Code = "ManifestInvalid"
-	// ManifestNotApplied means that the API rejects a valid document, or an edit waits for its image.
+	// ManifestNotApplied means that the API rejects a valid document, or an edit waits for an image, a Secret, a ConfigMap or a claim.
 	ManifestNotApplied Code = "ManifestNotApplied"
 	// ImageArchiveInvalid means that a file in the images directory cannot be imported.
 	ImageArchiveInvalid Code = "ImageArchiveInvalid"

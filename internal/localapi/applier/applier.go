@@ -56,6 +56,8 @@ const (
 	FileAnnotation = "holdfast.dev/manifest-file"
 	// PruneAnnotation exempts an object from pruning if its value is "false".
 	PruneAnnotation = "holdfast.dev/prune"
+	// StampAnnotation holds the stamp of a pod template. See [Applier.Update].
+	StampAnnotation = "holdfast.dev/config-digest"
 )
 
 // Config configures an Applier.
@@ -107,6 +109,8 @@ type Applier struct {
 	handedOver atomic.Bool // an object of an untracked kind may have become managed
 	wake       notify.Signal
 	tombstones *tombstones
+	progress   atomic.Pointer[progress]
+	reconciled notify.Signal
 
 	// Owned by Run.
 	accepted *acceptedSet
@@ -121,14 +125,15 @@ type Applier struct {
 
 // desiredState is the input of a reconcile.
 type desiredState struct {
-	docs  []manifest.Document
-	prune bool
+	docs   []manifest.Document
+	stamps map[manifest.Key]string
+	prune  bool
 }
 
 // New returns an Applier. It starts nothing.
 func New(cfg Config) (*Applier, error) {
 	a := &Applier{
-		cfg: cfg.withDefaults(), wake: notify.NewSignal(),
+		cfg: cfg.withDefaults(), wake: notify.NewSignal(), reconciled: notify.NewSignal(),
 		accepted: newAcceptedSet(cfg.StateFile), applied: map[manifest.Key]applied{},
 	}
 	a.tombstones = newTombstones(a.cfg)
@@ -154,8 +159,11 @@ func New(cfg Config) (*Applier, error) {
 
 // Update sets the desired documents. It never blocks. If prune is true, objects
 // that are not in docs are pruned, so docs must be complete.
-func (a *Applier) Update(docs []manifest.Document, prune bool) {
-	a.desired.Store(&desiredState{docs, prune})
+//
+// stamps holds a text for some workloads. It is added to their pod templates, so a new
+// stamp starts a rollout.
+func (a *Applier) Update(docs []manifest.Document, stamps map[manifest.Key]string, prune bool) {
+	a.desired.Store(&desiredState{docs, stamps, prune})
 	a.wake.Notify()
 }
 
@@ -194,6 +202,7 @@ func (a *Applier) Run(ctx context.Context) error {
 		watches.update(ctx, r.watches)
 		a.report(r.problems)
 		a.warn(r.warnings)
+		a.publishProgress(desired)
 		// A new CRD triggers a reconcile, but discovery may lag behind it. So a
 		// missing kind is retried for a while, and not forever.
 		if !r.retry && (!r.missingKind || backoff >= a.cfg.MaxRetry) {

@@ -84,7 +84,7 @@ type running struct {
 	warnings []string
 }
 
-func (r *running) update(docs []manifest.Document) { r.Update(docs, true) }
+func (r *running) update(docs []manifest.Document) { r.Update(docs, nil, true) }
 
 const maxRetry = 100 * time.Millisecond
 

@@ -31,6 +31,7 @@ type applied struct {
 	doc        manifest.Document
 	fields     string // see ownedFields
 	autoscaled bool
+	stamp      string
 	at         time.Time
 	reverts    int     // recent applies of an unchanged document
 	contest    contest // what the last of them reverted
@@ -42,7 +43,8 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 	if r.autoscaled[key] {
 		r.watch(autoscalerKind, deletion)
 	}
-	if bytes.Equal(last.doc.Written, d.Written) && last.doc.File == d.File && last.autoscaled == r.autoscaled[key] {
+	sameDocument := bytes.Equal(last.doc.Written, d.Written) && last.doc.File == d.File
+	if sameDocument && last.autoscaled == r.autoscaled[key] && last.stamp == r.stamps[key] {
 		if r.unlisted[kindOf(key)] || live != nil && live.DeletionTimestamp == nil && ownedFields(live) == last.fields {
 			return nil
 		}
@@ -60,7 +62,7 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 	if err != nil {
 		return err
 	}
-	now := applied{doc: d, fields: fields, autoscaled: r.autoscaled[key], at: time.Now(), reverts: reverts}
+	now := applied{doc: d, fields: fields, autoscaled: r.autoscaled[key], stamp: r.stamps[key], at: time.Now(), reverts: reverts}
 	if reverts > 0 && live != nil {
 		now.contest = findContest(live, fields)
 	}
@@ -91,6 +93,7 @@ func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err != nil {
 		return "", err
 	}
+	stampTemplate(obj, r.stamps[key])
 	if expires(obj) && r.hasRun(key, d) {
 		return "", nil
 	}
@@ -114,6 +117,7 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err != nil {
 		return "", err
 	}
+	stampTemplate(obj, r.stamps[key])
 	if r.autoscaled[key] {
 		if err := r.yieldReplicas(ctx, gvr, obj); err != nil {
 			return "", err

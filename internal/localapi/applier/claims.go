@@ -22,11 +22,11 @@ import (
 // retainTemplateSizes replaces each size in a StatefulSet's claim templates that is
 // larger than the live one by the live one. The templates are immutable, so the
 // larger size reaches the claims through expandClaim instead.
-func (r *round) retainTemplateSizes(ctx context.Context, key manifest.Key, obj *unstructured.Unstructured) error {
+func (s session) retainTemplateSizes(ctx context.Context, key manifest.Key, obj *unstructured.Unstructured) error {
 	if kindOf(key) != statefulSetKind {
 		return nil
 	}
-	live, err := get[appsv1.StatefulSet](ctx, r.session, key)
+	live, err := get[appsv1.StatefulSet](ctx, s, key)
 	if err != nil {
 		return err
 	}

@@ -39,6 +39,15 @@ func configuration(key manifest.Key, d manifest.Document, label string) (*unstru
 	return obj, nil
 }
 
+// stampTemplate adds a stamp to the pod template of a workload, unless the stamp is empty.
+func stampTemplate(workload *unstructured.Unstructured, stamp string) {
+	if stamp == "" {
+		return
+	}
+	template := mapping(mapping(workload.Object, "spec"), "template")
+	mapping(mapping(template, "metadata"), "annotations")[StampAnnotation] = stamp
+}
+
 // mapping returns the mapping under a key, creating it if it is absent or null.
 func mapping(parent map[string]any, key string) map[string]any {
 	m, ok := parent[key].(map[string]any)

@@ -20,8 +20,8 @@ func isImmutable(err error) bool {
 	return apierrors.IsInvalid(err) && immutable.MatchString(err.Error())
 }
 
-// problemsOf converts an apply error to one problem for each field that it names.
-func (r *round) problemsOf(ctx context.Context, key manifest.Key, d manifest.Document, err error) []manifest.Problem {
+// problemsOf converts an apply error to one problem for each field that it names. live may be nil.
+func (s session) problemsOf(ctx context.Context, key manifest.Key, d manifest.Document, live *object, err error) []manifest.Problem {
 	causes := []metav1.StatusCause{{Message: err.Error()}}
 	if details := detailsOf(err); len(details.Causes) > 0 {
 		causes = details.Causes
@@ -32,7 +32,7 @@ func (r *round) problemsOf(ctx context.Context, key manifest.Key, d manifest.Doc
 		message, _, _ := strings.Cut(c.Message, "\n")
 		remedy := hint(key, err)
 		if immutable.MatchString(message) {
-			remedy = r.recreateHint(ctx, key)
+			remedy = s.recreateHint(ctx, key, live)
 		}
 		problems[i] = d.Problem(manifest.ReasonNotApplied, c.Field, "rejected by the API server: "+message, remedy)
 	}
@@ -65,15 +65,15 @@ func hint(key manifest.Key, err error) string {
 }
 
 // recreateHint returns the remedy for the edit of an immutable field.
-func (r *round) recreateHint(ctx context.Context, key manifest.Key) string {
+func (s session) recreateHint(ctx context.Context, key manifest.Key, live *object) string {
 	switch kindOf(key) {
 	case claimKind, volumeKind:
 		return "undo the edit; deleting the claim instead erases its data, unless the reclaim policy is Retain"
 	case crdKind:
 		return "undo the edit; deleting the definition instead deletes its objects, and erases the data of their claims"
 	}
-	if live := r.live[key]; live != nil {
-		if ownsClaims, err := r.ownsAny(ctx, live, claimKind); ownsClaims || err != nil {
+	if live != nil {
+		if ownsClaims, err := s.ownsAny(ctx, live, claimKind); ownsClaims || err != nil {
 			return "undo the edit, or move the file out of the directory for a few seconds so that the object is created again; " +
 				"deleting it with kubectl instead erases the data of its claims"
 		}

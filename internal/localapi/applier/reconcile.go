@@ -31,6 +31,7 @@ type round struct {
 	live       map[manifest.Key]*object           // the managed objects at the start
 	unlisted   map[schema.GroupKind]bool          // kinds missing from live after an error
 	autoscaled map[manifest.Key]bool
+	stamps     map[manifest.Key]string
 	notCreated map[origin]bool // where a new object was rejected
 
 	// Results.
@@ -56,7 +57,7 @@ func (a *Applier) reconcile(ctx context.Context, desired desiredState) (*round, 
 		return nil, err
 	}
 	r := &round{
-		session: s, desired: map[manifest.Key]manifest.Document{}, live: map[manifest.Key]*object{},
+		session: s, stamps: desired.stamps, desired: map[manifest.Key]manifest.Document{}, live: map[manifest.Key]*object{},
 		unlisted: map[schema.GroupKind]bool{}, notCreated: map[origin]bool{}, watches: map[watchKey]bool{},
 	}
 	keys := r.plan(desired.docs)
@@ -166,7 +167,7 @@ func (r *round) sync(ctx context.Context, key manifest.Key, d manifest.Document)
 	if apierrors.IsConflict(err) || errors.Is(err, errPending) { // a conflict: the object changed since it was read
 		return
 	}
-	r.problems = append(r.problems, r.problemsOf(ctx, key, d, err)...)
+	r.problems = append(r.problems, r.problemsOf(ctx, key, d, r.live[key], err)...)
 	last, ok := r.accepted.docs[key]
 	if !ok && r.live[key] == nil {
 		r.notCreated[origin{d.File, kindOf(key)}] = true

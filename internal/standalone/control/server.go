@@ -31,6 +31,10 @@ type ServerConfig struct {
 	// RestartPod restarts a pod. It is called concurrently.
 	RestartPod func(ctx context.Context, namespace, name string) error
 
+	// Rollback returns a file of the manifest directory to its last good version, and reports whether
+	// another version was active. It is called concurrently.
+	Rollback func(ctx context.Context, file string) (bool, error)
+
 	// ReplaceAdmin replaces the administrator's certificate. It is called concurrently.
 	ReplaceAdmin func() error
 
@@ -79,6 +83,7 @@ func (s *Server) Run(ctx context.Context) error {
 	mux.HandleFunc("POST /replace-admin", s.replaceAdmin)
 	mux.HandleFunc("POST /images", s.imagesLoaded)
 	mux.HandleFunc("POST /restart", s.restartPod)
+	mux.HandleFunc("POST /rollback", s.rollback)
 	if s.cfg.Disks != nil {
 		mux.Handle("/entries", s.cfg.Disks)
 		mux.Handle("/wipe", s.cfg.Disks)

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -70,7 +71,7 @@ func Check(cfg CheckConfig) (control.Check, error) {
 // DocumentCheck returns the check of each document in the manifest directory, given the kubelet's.
 func DocumentCheck(pods func(manifest.Document) []manifest.Problem) func(manifest.Document) []manifest.Problem {
 	return func(d manifest.Document) []manifest.Problem {
-		return slices.Concat(pods(d), applier.CheckAnnotations(d), helmchart.Check(d))
+		return slices.Concat(pods(d), applier.CheckAnnotations(d), rollout.CheckAnnotations(d), helmchart.Check(d))
 	}
 }
 

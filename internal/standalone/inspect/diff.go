@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -30,8 +31,8 @@ import (
 // directory itself.
 //
 // The applied state is read from disk, so the node need not be running. A running node's report
-// adds the effects that depend on its state.
-func Diff(in *instance.Instance, paths []string, report control.Report) (control.Difference, error) {
+// adds the effects that depend on its state, and its API the edits that it would hold.
+func Diff(ctx context.Context, in *instance.Instance, paths []string, report control.Report) (control.Difference, error) {
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return control.Difference{}, err
@@ -68,10 +69,9 @@ func Diff(in *instance.Instance, paths []string, report control.Report) (control
 	if err != nil {
 		return control.Difference{}, err
 	}
+	var others []manifest.Document
 	if !wholeDir { // objects that the files do not define are not compared
-		applied = slices.DeleteFunc(applied, func(d manifest.Document) bool {
-			return !slices.ContainsFunc(set.Documents, func(now manifest.Document) bool { return now.Key == d.Key })
-		})
+		applied, others = splitDefined(applied, set.Documents)
 	}
 	// The node may have a CRD from kubectl or Helm, which only its API knows.
 	invalid, _ := checkApplicable(set.Documents, nil, true)
@@ -80,9 +80,20 @@ func Diff(in *instance.Instance, paths []string, report control.Report) (control
 	noteNameConflicts(changes, set.Documents, report.Sources, complete.NodeName)
 	noteDeletedClaims(changes, report.Warnings)
 	noteFailedReleases(changes, report.Problems)
+	problems := set.Problems
+	if report.Ready {
+		predictions, err := predict(ctx, in, applied, set.Documents, others)
+		if err != nil {
+			return control.Difference{}, fmt.Errorf("check the edits against the node: %w", err)
+		}
+		for _, prediction := range predictions {
+			noteHeld(changes, prediction.Held)
+			problems = append(problems, prediction.Problems...)
+		}
+	}
 	return control.Difference{
 		Node: complete.NodeName, Running: running, Changes: changes,
-		Problems: ManifestProblems(mergeProblems(set.Problems, invalid)), Ignored: ignoredFiles(set.Ignored),
+		Problems: ManifestProblems(mergeProblems(problems, invalid)), Ignored: ignoredFiles(set.Ignored),
 	}, nil
 }
 

@@ -125,6 +125,10 @@ type Config struct {
 	// true, but false on a node that was created before 0.3.0.
 	Preemption *bool `json:"preemption,omitempty"`
 
+	// AutomaticRollback is whether the node returns a file or release to its last good version when an
+	// edit fails and no data is at risk. Default: true, but false on a node that was created before 0.4.0.
+	AutomaticRollback *bool `json:"automaticRollback,omitempty"`
+
 	// StandardPaths is whether the node provides /var/log/pods, /var/log/containers and /var/lib/kubelet
 	// where no other kubelet does. Default: it does once a pod mounts them, and the node in the default
 	// root directory provides the logs from its start. True extends that to any root directory.

@@ -1,0 +1,72 @@
+package applier
+
+import (
+	"context"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// A Rejection is the API server's response to an edit that it would not accept.
+type Rejection struct {
+	Key      manifest.Key // of the document
+	Problems []manifest.Problem
+	// Immutable is set if the edit changes a field that only a new object can have.
+	Immutable bool
+}
+
+// DryRun returns the edits that the API server would reject, and changes nothing. It skips those
+// whose object does not exist. It is safe for concurrent use, and does not need Run.
+func (a *Applier) DryRun(ctx context.Context, edits []manifest.Edit) ([]Rejection, error) {
+	if len(edits) == 0 {
+		return nil, nil
+	}
+	s, err := a.newSession(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var rejections []Rejection
+	for _, edit := range edits {
+		d := edit.New
+		key := s.key(d)
+		if !slices.Contains(s.resources[kindOf(key)].versions, d.GVK.Version) {
+			continue // the edit may add the version to its CRD
+		}
+		old, err := s.client(key).Get(ctx, key.Name, metav1.GetOptions{})
+		switch {
+		case apierrors.IsNotFound(err):
+			continue
+		case err != nil:
+			return nil, err
+		case old.DeletionTimestamp != nil:
+			continue
+		}
+		if err := s.dryRun(ctx, key, edit, old); err != nil {
+			rejections = append(rejections, Rejection{Key: d.Key, Problems: s.problemsOf(ctx, key, d, old, err), Immutable: isImmutable(err)})
+		}
+	}
+	return rejections, ctx.Err()
+}
+
+// dryRun sends what update would.
+func (s session) dryRun(ctx context.Context, key manifest.Key, edit manifest.Edit, old *object) error {
+	obj, err := configuration(key, edit.New, labelFor(old))
+	if err != nil {
+		return err
+	}
+	if err := s.retainTemplateSizes(ctx, key, obj); err != nil {
+		return err
+	}
+	yieldInjected(obj, old, edit.Old)
+	obj.SetResourceVersion("")
+
+	gvr := edit.New.GVK.GroupVersion().WithResource(s.resources[kindOf(key)].gvr.Resource)
+	_, err = serverSideApply(ctx, s.metadata.Resource(gvr).Namespace(key.Namespace), obj, metav1.DryRunAll)
+	if staleStrategy(obj, err) != "" {
+		return nil // update switches the strategy first
+	}
+	return err
+}

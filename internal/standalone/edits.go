@@ -1,0 +1,113 @@
+package standalone
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"k8s.io/client-go/metadata"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/editguard"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
+)
+
+// newCluster returns the node as the checks and trials of edits see it.
+func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
+	return &rollout.Cluster{
+		Client:   api.admin,
+		DryRun:   s.objects.DryRun,
+		Prefetch: s.kubelet.PrefetchImage,
+		LogTail: func(ctx context.Context, p health.Problem) string {
+			ctx, cancel := context.WithTimeout(ctx, logTimeout)
+			defer cancel()
+			return workloads.LogTail(ctx, api.admin.CoreV1(), p)
+		},
+	}
+}
+
+func (s *sources) newEditGuard(api *apiServer, cluster *rollout.Cluster, parser *manifest.Parser) (*editguard.Controller, error) {
+	client, err := metadata.NewForConfig(api.AdminConfig())
+	if err != nil {
+		return nil, fmt.Errorf("create the metadata client: %w", err)
+	}
+	return editguard.New(editguard.Config{
+		Cluster:     cluster,
+		Applier:     s.objects,
+		Metadata:    client,
+		Parser:      parser,
+		StateFile:   s.env.in.Path("state", "edits.json"),
+		AppliedFile: s.env.in.AppliedState(),
+		KeyFile:     s.env.in.Path("state", "config-digest.key"),
+		Automatic:   s.env.rollsBackAutomatically(),
+		Log:         s.env.logger("edits"),
+		Report: func(held []manifest.Problem, rollouts []health.Problem) {
+			s.setProblems("edits", held)
+			s.setRolloutProblems("rollouts", rollouts)
+		},
+	}), nil
+}
+
+func (e *environment) rollsBackAutomatically() bool {
+	return ptr.Deref(e.cfg.AutomaticRollback, e.in.HasCautiousDefaults())
+}
+
+// onImagesImported repeats the pulls for which pods and edits wait.
+func (s *sources) onImagesImported(refs []string) {
+	s.kubelet.OnImagesImported(refs)
+	s.edits.OnImagesImported()
+}
+
+// setRolloutProblems publishes problems that may have log lines. The lines may hold secrets, so they
+// stay out of the status registry, which also feeds notifications and the API.
+func (s *sources) setRolloutProblems(reporter string, problems []health.Problem) {
+	s.failedLogs.set(reporter, problems)
+	public := slices.Clone(problems)
+	for i := range public {
+		public[i].Log.Tail = ""
+	}
+	s.env.status.SetProblems(reporter, public)
+}
+
+// failedLogs holds the last log lines of failed rollouts, whose pods may be gone. It is safe for
+// concurrent use.
+type failedLogs struct {
+	mu       sync.Mutex                  // guards the field below
+	problems map[string][]health.Problem // by reporter
+}
+
+func (l *failedLogs) set(reporter string, problems []health.Problem) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.problems == nil {
+		l.problems = map[string][]health.Problem{}
+	}
+	l.problems[reporter] = problems
+}
+
+// tail returns the lines that belong to a problem, and whether the problem is that of a rollout.
+func (l *failedLogs) tail(p health.Problem) (string, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, problems := range l.problems {
+		for _, known := range problems {
+			if known.Key() == p.Key() {
+				return known.Log.Tail, true
+			}
+		}
+	}
+	return "", false
+}
+
+// rollBack serves "holdfast rollback".
+func (a *agent) rollBack(ctx context.Context, file string) (bool, error) {
+	n, err := a.readyNode()
+	if err != nil {
+		return false, err
+	}
+	return n.sources.edits.Rollback(ctx, file)
+}

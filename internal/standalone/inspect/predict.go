@@ -1,0 +1,68 @@
+package inspect
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/editguard"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
+)
+
+// predict returns the edits that the running node would hold. It does not render charts.
+func predict(ctx context.Context, in *instance.Instance, applied, desired, others []manifest.Document) ([]editguard.Prediction, error) {
+	api, err := clientcmd.BuildConfigFromFlags("", in.Kubeconfig())
+	if err != nil {
+		return nil, err
+	}
+	api.QPS = -1
+	api.Timeout = time.Minute
+	client, err := kubernetes.NewForConfig(api)
+	if err != nil {
+		return nil, err
+	}
+	objects, err := applier.New(applier.Config{API: api, Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return nil, err
+	}
+	_, applied = helmchart.Split(applied)
+	_, desired = helmchart.Split(desired)
+	return editguard.Predict(ctx, &rollout.Cluster{Client: client, DryRun: objects.DryRun}, applied, desired, others)
+}
+
+// splitDefined separates the applied documents whose objects docs define from the others.
+func splitDefined(applied, docs []manifest.Document) (defined, others []manifest.Document) {
+	for _, d := range applied {
+		if _, found := rollout.Find(docs, d.Key); found {
+			defined = append(defined, d)
+		} else {
+			others = append(others, d)
+		}
+	}
+	return defined, others
+}
+
+// noteHeld marks the changes that would not happen, because the edit of their file cannot be applied.
+func noteHeld(changes []manifestdiff.Change, held []manifest.Key) {
+	for i := range changes {
+		c := &changes[i]
+		changesObject := c.Action == manifestdiff.Update || c.Action == manifestdiff.Remove
+		if changesObject && slices.ContainsFunc(held, func(key manifest.Key) bool { return key.String() == c.Object }) {
+			// ErasesData remains: the change happens as soon as the cause is removed.
+			effect := "not applied while the edit of its file is rejected"
+			if c.Effect != "" {
+				effect += "; after that, " + c.Effect
+			}
+			c.Effect = effect
+		}
+	}
+}

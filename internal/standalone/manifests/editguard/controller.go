@@ -1,0 +1,379 @@
+package editguard
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/client-go/metadata"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
+)
+
+// The backoff of checks and sweeps that must be repeated.
+const minBackoff, maxBackoff = 250 * time.Millisecond, 10 * time.Second
+
+// Config configures a Controller. All fields are required.
+type Config struct {
+	Cluster *rollout.Cluster
+	// Applier receives the chosen documents. The Controller must be its only source.
+	Applier *applier.Applier
+	// Metadata watches ConfigMaps and Secrets.
+	Metadata metadata.Interface
+	// Parser restores saved documents.
+	Parser *manifest.Parser
+	// StateFile persists the records, and AppliedFile is the Applier's state file.
+	StateFile, AppliedFile string
+	// KeyFile holds the key of the digests in pod templates. It is created when a workload needs one.
+	KeyFile string
+	// Automatic is whether a file without a policy is rolled back by itself.
+	Automatic bool
+	// Report receives, after each reconcile, why edits are held, and the problems of their rollouts.
+	// The latter may have log lines. It is called from Run.
+	Report func(held []manifest.Problem, rollouts []health.Problem)
+	Log    *slog.Logger
+}
+
+// A Controller holds back edits that cannot work, and rolls back those that turn out not to.
+type Controller struct {
+	cfg      Config
+	desired  atomic.Pointer[desiredState]
+	wake     notify.Signal
+	imported notify.Signal
+	requests chan *request
+
+	// Owned by Run.
+	active    map[manifest.Key]manifest.Document // released to the applier
+	records   map[string]*record                 // by file
+	state     stateFile
+	published *output // nil until the first reconcile has succeeded
+	stamper   stamper
+	sweeper   rollout.Sweeper
+	sweepDue  bool
+	running   sync.WaitGroup
+}
+
+type desiredState struct {
+	docs  []manifest.Document
+	prune bool
+}
+
+// output is what the applier gets.
+type output struct {
+	docs   []manifest.Document
+	stamps map[manifest.Key]string
+	prune  bool
+}
+
+// A record is the state of a file whose latest version has not proved itself. It has a hold, a
+// trial or both.
+type record struct {
+	Hold *hold `json:"hold,omitempty"`
+
+	// Trial belongs to the version with Digest, which is the last one that was released.
+	Trial  *rollout.Trial `json:"trial,omitempty"`
+	Digest string         `json:"digest,omitempty"`
+	// Obstacle is why a failed trial is not rolled back.
+	Obstacle string `json:"obstacle,omitempty"`
+
+	good []manifest.Document // the last good version, while there is a trial
+}
+
+func (r *record) isRolledBack() bool { return r.Trial != nil && r.Trial.RolledBack }
+
+// isOnTrial reports whether the active version may still be rolled back.
+func (r *record) isOnTrial() bool { return r.Trial != nil && !r.Trial.RolledBack }
+
+func (r *record) closeTrial() { *r = record{Hold: r.Hold} }
+
+// New returns a Controller. It starts nothing.
+func New(cfg Config) *Controller {
+	c := &Controller{
+		cfg: cfg, wake: notify.NewSignal(), imported: notify.NewSignal(), requests: make(chan *request),
+		state: stateFile{path: cfg.StateFile}, sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
+	}
+	c.stamper = stamper{cfg: cfg, wake: c.wake, running: &c.running}
+	return c
+}
+
+// Update sets the desired documents, as [applier.Applier.Update] does. It never blocks.
+func (c *Controller) Update(docs []manifest.Document, prune bool) {
+	c.desired.Store(&desiredState{docs, prune})
+	c.wake.Notify()
+}
+
+// OnImagesImported repeats failed pulls at once.
+func (c *Controller) OnImagesImported() { c.imported.Notify() }
+
+// Run reconciles from the first Update until ctx is done, and then returns nil.
+func (c *Controller) Run(ctx context.Context) error {
+	defer c.running.Wait()
+	var due <-chan time.Time
+	for attempt := 1; ; attempt++ {
+		var pending *request
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-c.wake:
+			attempt = 1
+		case <-c.imported:
+			c.retryPulls()
+		case <-c.cfg.Applier.Reconciled():
+		case pending = <-c.requests:
+			attempt = 1
+		case <-due:
+		}
+		desired := c.desired.Load()
+		if desired == nil {
+			pending.respond()
+			continue
+		}
+
+		r := c.newRound(desired, retry.Backoff(attempt, minBackoff, maxBackoff))
+		r.request = pending
+		if err := r.reconcile(ctx); err != nil && ctx.Err() == nil {
+			c.cfg.Log.Warn("cannot check the edits of manifests", "err", err)
+			r.wakeAfter(r.backoff)
+		}
+		pending.respond()
+		due = nil
+		if r.next > 0 {
+			due = time.After(r.next)
+		}
+	}
+}
+
+// A round is one reconcile.
+type round struct {
+	*Controller
+	*desiredState
+	// files holds the desired documents by file, without static pods, which the kubelet has at once.
+	files   map[string][]manifest.Document
+	defined map[manifest.Key]string // the file of each desired document
+
+	request *request // may be nil
+
+	backoff time.Duration // after which something that has failed is repeated
+	next    time.Duration // until the next reconcile, or 0
+}
+
+func (c *Controller) newRound(desired *desiredState, backoff time.Duration) *round {
+	r := &round{Controller: c, desiredState: desired, backoff: backoff}
+	r.files, r.defined = groupByFile(desired.docs)
+	return r
+}
+
+func groupByFile(docs []manifest.Document) (files map[string][]manifest.Document, defined map[manifest.Key]string) {
+	files = map[string][]manifest.Document{}
+	defined = map[manifest.Key]string{}
+	for _, d := range docs {
+		if !rollout.IsStaticPod(d.Key) {
+			files[d.File] = append(files[d.File], d)
+			defined[d.Key] = d.File
+		}
+	}
+	return files, defined
+}
+
+func (r *round) wakeAfter(d time.Duration) { r.next = min(cmp.Or(r.next, d), d) }
+
+func (r *round) reconcile(ctx context.Context) error {
+	if r.records == nil {
+		r.load()
+	}
+	r.followFiles()
+	r.serveRequest()
+	names := slices.Sorted(maps.Keys(r.files))
+	var edited []string
+	for _, file := range names {
+		if r.admit(file) {
+			edited = append(edited, file)
+		}
+	}
+	// New objects and other files do not wait for the checks. The first output does, so that it
+	// cannot be older than the API if the applier's state file is.
+	hasNewObjects := r.published != nil && len(r.choose()) > len(r.published.docs)
+	if len(edited) > 0 && hasNewObjects {
+		if err := r.publish(ctx); err != nil {
+			return err
+		}
+	}
+
+	var errs []error
+	for _, file := range edited {
+		errs = append(errs, r.checkEdit(ctx, file))
+	}
+	if err := r.publish(ctx); err != nil {
+		return err
+	}
+	for _, file := range names {
+		errs = append(errs, r.observe(ctx, file))
+	}
+	if err := r.publish(ctx); err != nil {
+		return err
+	}
+	r.report()
+	errs = append(errs, r.sweep(ctx))
+	return errors.Join(errs...) // the files are independent
+}
+
+// followFiles moves objects and records along with their documents, and drops those of removed files.
+func (r *round) followFiles() {
+	for file, rec := range r.records {
+		if r.files[file] != nil {
+			continue
+		}
+		delete(r.records, file)
+		rec.dropHold()
+		if renamed := r.renamedTo(file); renamed != "" && r.records[renamed] == nil && rec.Trial != nil {
+			for i := range rec.good {
+				rec.good[i].File = renamed
+			}
+			r.records[renamed] = rec
+		}
+	}
+	for key, d := range r.active {
+		file, isDefined := r.defined[key]
+		switch {
+		case isDefined:
+			d.File = file
+			r.active[key] = d
+		case r.files[d.File] == nil:
+			delete(r.active, key)
+		}
+	}
+}
+
+// renamedTo returns the file that has the objects of a removed one now, or "".
+func (r *round) renamedTo(file string) string {
+	for _, d := range r.activeIn(file) {
+		if now := r.defined[d.Key]; now != "" {
+			return now
+		}
+	}
+	return ""
+}
+
+// activeIn returns the active documents of a file.
+func (c *Controller) activeIn(file string) []manifest.Document {
+	var docs []manifest.Document
+	for _, d := range c.active {
+		if d.File == file {
+			docs = append(docs, d)
+		}
+	}
+	sortDocuments(docs)
+	return docs
+}
+
+func sortDocuments(docs []manifest.Document) {
+	slices.SortFunc(docs, func(a, b manifest.Document) int {
+		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Key.String(), b.Key.String()))
+	})
+}
+
+// activate makes docs the active documents of a file, except for those that another file defines.
+func (r *round) activate(file string, docs []manifest.Document) {
+	maps.DeleteFunc(r.active, func(_ manifest.Key, d manifest.Document) bool { return d.File == file })
+	for _, d := range docs {
+		if cmp.Or(r.defined[d.Key], file) == file {
+			r.active[d.Key] = d
+		}
+	}
+}
+
+// publish saves the records, and then passes the active documents to the applier if they have changed.
+func (r *round) publish(ctx context.Context) error {
+	maps.DeleteFunc(r.records, func(_ string, rec *record) bool { return rec.Hold == nil && rec.Trial == nil })
+	if err := r.state.save(r.records); err != nil {
+		// An edit may be what frees the disk, so it does not wait.
+		r.cfg.Log.Error("cannot save the last good version of the manifests", "err", err)
+		r.wakeAfter(r.backoff)
+	}
+
+	out := &output{docs: r.choose(), prune: r.prune}
+	var err error
+	out.stamps, err = r.stamper.stamps(ctx, out.docs)
+	if err != nil {
+		return err
+	}
+	if old := r.published; old != nil && old.equal(out) {
+		return nil
+	}
+	r.published = out
+	r.sweepDue = true
+	r.cfg.Applier.Update(out.docs, out.stamps, out.prune)
+	return nil
+}
+
+// choose returns the documents that the applier is to get.
+func (r *round) choose() []manifest.Document {
+	chosen := maps.Clone(r.active)
+	for _, d := range r.docs {
+		rec := r.records[d.File]
+		isEarly := rec != nil && rec.Hold != nil && slices.Contains(rec.Hold.Early, d.Key)
+		if isEarly || rollout.IsStaticPod(d.Key) {
+			chosen[d.Key] = d
+		}
+	}
+	docs := slices.Collect(maps.Values(chosen))
+	sortDocuments(docs)
+	return docs
+}
+
+func (o *output) equal(other *output) bool {
+	return o.prune == other.prune && maps.Equal(o.stamps, other.stamps) && slices.EqualFunc(o.docs, other.docs, manifest.Document.Equal)
+}
+
+func (r *round) report() {
+	var held []manifest.Problem
+	var rollouts []health.Problem
+	for _, file := range slices.Sorted(maps.Keys(r.records)) {
+		rec := r.records[file]
+		if rec.Hold != nil {
+			held = append(held, rec.Hold.problems...)
+			rollouts = append(rollouts, rec.Hold.warnings...)
+		}
+		// A rollback is history once the file has been edited again.
+		isRolledBack := rec.isRolledBack() && rec.Hold == nil
+		isFailing := rec.isOnTrial() && rec.Trial.Failure != nil && rec.Obstacle != ""
+		if isRolledBack || isFailing {
+			rollouts = append(rollouts, rec.Trial.Problem(r.placeOf(file, rec.Trial.Failure), rec.Obstacle))
+		}
+	}
+	r.cfg.Report(held, rollouts)
+}
+
+// placeOf returns the document of a file at which a failure is reported. failure may be nil.
+func (r *round) placeOf(file string, failure *rollout.Failure) manifest.Document {
+	for _, d := range r.files[file] {
+		if failure != nil && rollout.ObjectOf(d.Key) == failure.Object {
+			return d
+		}
+	}
+	return r.files[file][0]
+}
+
+// digestOf identifies a version of a file. Comments, formatting and order do not count.
+func digestOf(docs []manifest.Document) string {
+	sums := make([]string, len(docs))
+	for i, d := range docs {
+		sums[i] = fmt.Sprintf("%x", sha256.Sum256(d.Written))
+	}
+	slices.Sort(sums)
+	sum := sha256.Sum256(fmt.Append(nil, sums))
+	return fmt.Sprintf("%x", sum[:16])
+}

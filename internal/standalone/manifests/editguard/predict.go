@@ -1,0 +1,55 @@
+package editguard
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
+)
+
+// A Prediction is an edit of one file that the node would hold.
+type Prediction struct {
+	Problems []manifest.Problem
+	// Held has the objects that would stay as they are.
+	Held []manifest.Key
+}
+
+// Predict runs the checks that the node would if desired replaced applied. It changes nothing, and pulls
+// no image. others are applied documents that stay as they are.
+func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, others []manifest.Document) ([]Prediction, error) {
+	files, defined := groupByFile(desired)
+	var predictions []Prediction
+	for _, file := range slices.Sorted(maps.Keys(files)) {
+		edit := rollout.Edit{After: files[file]}
+		for _, d := range applied {
+			now, isDefined := defined[d.Key]
+			isRemoved := !isDefined && d.File == file && !rollout.IsStaticPod(d.Key)
+			if now == file || isRemoved {
+				edit.Before = append(edit.Before, d)
+			}
+		}
+		if len(edit.Changed())+len(edit.Removed()) == 0 {
+			continue
+		}
+		edit.Others = slices.DeleteFunc(slices.Concat(desired, others), func(d manifest.Document) bool { return defined[d.Key] == file })
+
+		findings, err := cluster.Preflight(ctx, edit, nil)
+		if err != nil {
+			return nil, fmt.Errorf("check %s: %w", file, err)
+		}
+		// What another file provides would be there a moment later.
+		findings.Missing = slices.DeleteFunc(findings.Missing, func(m rollout.Missing) bool { return m.External && m.IsProvidedBy(desired) })
+		if !findings.Blocked() {
+			continue
+		}
+		prediction := Prediction{Problems: findings.Problems()}
+		for _, d := range edit.Before {
+			prediction.Held = append(prediction.Held, d.Key)
+		}
+		predictions = append(predictions, prediction)
+	}
+	return predictions, nil
+}

@@ -1,0 +1,115 @@
+package editguard
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
+)
+
+// The backoff of a failed pull, as for a container's own.
+const minPullBackoff, maxPullBackoff = 2 * time.Second, 5 * time.Minute
+
+// A pull fetches the images of one edit.
+type pull struct {
+	digest string
+	images []string
+
+	// These belong to the running attempt, and are nil between attempts.
+	cancel context.CancelFunc
+	result chan *manifest.Problem
+
+	done      bool
+	problem   *manifest.Problem // of the last attempt
+	failures  int
+	notBefore time.Time
+}
+
+// stop cancels the running attempt. p may be nil.
+func (p *pull) stop() {
+	if p != nil && p.cancel != nil {
+		p.cancel()
+	}
+}
+
+// hasImages reports whether the images of an edit are on the node. If not, it pulls them in the
+// background, and records how that is going.
+func (r *round) hasImages(ctx context.Context, h *hold, images []rollout.Image) bool {
+	names := make([]string, len(images))
+	for i, image := range images {
+		names[i] = image.Container.Image
+	}
+	if h.pull == nil || !slices.Equal(h.pull.images, names) {
+		h.pull.stop()
+		h.pull = &pull{images: names}
+	}
+	p := h.pull
+	if p.digest != h.Digest { // the edit may have corrected the credentials
+		p.digest = h.Digest
+		p.notBefore = time.Time{}
+	}
+	p.collect()
+	if p.done {
+		return true
+	}
+
+	switch backoff := time.Until(p.notBefore); {
+	case p.result != nil:
+	case backoff > 0:
+		r.wakeAfter(backoff)
+	default:
+		r.startPull(ctx, p, images)
+	}
+	switch quietFor := quietTime - time.Since(h.since); {
+	case p.problem != nil:
+		h.addProblems(*p.problem)
+	case quietFor > 0:
+		r.wakeAfter(quietFor)
+	default:
+		first := images[0]
+		h.warnings = append(h.warnings, first.Document.Warning(health.ManifestNotApplied, first.Field,
+			"the edit waits until its images have been pulled", "the last good version stays active meanwhile"))
+	}
+	return false
+}
+
+// collect takes the result of the running attempt, if it has ended.
+func (p *pull) collect() {
+	select {
+	case p.problem = <-p.result:
+	default:
+		return
+	}
+	p.cancel()
+	p.cancel = nil
+	p.result = nil
+	p.done = p.problem == nil
+	p.failures++
+	p.notBefore = time.Now().Add(retry.Backoff(p.failures, minPullBackoff, maxPullBackoff))
+}
+
+func (c *Controller) startPull(ctx context.Context, p *pull, images []rollout.Image) {
+	c.cfg.Log.Info("fetching the new images before applying an edit", "file", images[0].Document.File, "images", p.images)
+	ctx, cancel := context.WithCancel(ctx)
+	result := make(chan *manifest.Problem, 1) // the attempt may have been abandoned
+	p.cancel = cancel
+	p.result = result
+	c.running.Go(func() {
+		result <- c.cfg.Cluster.Pull(ctx, images)
+		c.wake.Notify()
+	})
+}
+
+// retryPulls ends the backoff of all pulls.
+func (c *Controller) retryPulls() {
+	for _, rec := range c.records {
+		if rec.Hold != nil && rec.Hold.pull != nil {
+			rec.Hold.pull.notBefore = time.Time{}
+			rec.Hold.pull.failures = 0
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package editguard
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
+)
+
+// observe acts on the verdict of a file's trial, if it has one.
+func (r *round) observe(ctx context.Context, file string) error {
+	rec := r.records[file]
+	if rec == nil || !rec.isOnTrial() {
+		return nil
+	}
+	verdict, err := r.cfg.Cluster.Observe(ctx, rec.Trial, r.isApplied(file))
+	if err != nil {
+		return fmt.Errorf("observe the rollout of %s: %w", file, err)
+	}
+	switch verdict {
+	case rollout.Pending:
+		r.wakeAfter(rollout.PollInterval)
+	case rollout.Succeeded:
+		r.cfg.Log.Info("the rollout of an edit has succeeded", "file", file)
+		rec.closeTrial()
+	case rollout.Failed:
+		r.handleFailure(file, rec)
+	}
+	return nil
+}
+
+// isApplied reports whether the active workloads of a file are in the API.
+func (c *Controller) isApplied(file string) bool {
+	trial := c.records[file].Trial
+	isPending := func(d manifest.Document) bool { return trial.Watches(d.Key) && !c.cfg.Applier.IsApplied(d) }
+	return c.cfg.Applier.Settled() && !slices.ContainsFunc(c.activeIn(file), isPending)
+}
+
+func (r *round) handleFailure(file string, rec *record) {
+	// A workload in another file may forbid the rollback of its configuration, too.
+	docs := r.activeIn(file)
+	for _, d := range r.active {
+		if rec.Trial.Watches(d.Key) {
+			docs = append(docs, d)
+		}
+	}
+	obstacle := rec.Trial.Obstacle(rollout.PolicyOf(docs), r.cfg.Automatic)
+	failure := rec.Trial.Failure
+	if obstacle == "" {
+		r.cfg.Log.Error("rolling back an edit", "file", file, "object", failure.Object.String(), "reason", failure.Message)
+		r.rollBack(file, rec)
+		r.wakeAfter(minBackoff)
+		return
+	}
+	if obstacle != rec.Obstacle {
+		r.cfg.Log.Error("an edit has failed, and is not rolled back", "file", file, "object", failure.Object.String(), "reason", failure.Message, "detail", obstacle)
+	}
+	rec.Obstacle = obstacle
+	r.wakeAfter(rollout.SlowPollInterval)
+}
+
+func (r *round) rollBack(file string, rec *record) {
+	rec.good = restore(rec.good, r.activeIn(file))
+	rec.Trial.RolledBack = true
+	rec.Obstacle = ""
+	r.activate(file, rec.good)
+}
+
+// A request is the operator's request for a rollback.
+type request struct {
+	file       string
+	rolledBack bool // set by Run before it closes done
+	done       chan struct{}
+}
+
+// respond ends the wait for a request, which may be nil.
+func (r *request) respond() {
+	if r != nil {
+		close(r.done)
+	}
+}
+
+// Rollback returns a file to its last good version, whatever its policy. It reports false if the
+// active version is the last good one.
+func (c *Controller) Rollback(ctx context.Context, file string) (bool, error) {
+	r := &request{file: file, done: make(chan struct{})}
+	select {
+	case c.requests <- r:
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+	<-r.done
+	return r.rolledBack, nil
+}
+
+func (r *round) serveRequest() {
+	if r.request == nil {
+		return
+	}
+	file := r.request.file
+	rec := r.records[file]
+	if rec == nil || !rec.isOnTrial() {
+		return
+	}
+	r.cfg.Log.Info("rolling back an edit at the operator's request", "file", file)
+	r.rollBack(file, rec)
+	r.request.rolledBack = true
+}

@@ -1,0 +1,92 @@
+package rollout
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+const (
+	// PolicyAnnotation holds a [Policy]. On any document of a group, it applies to all of them.
+	PolicyAnnotation = "holdfast.dev/rollback"
+	// PreflightAnnotation is "false" on any document of a group whose edits are applied unchecked.
+	PreflightAnnotation = "holdfast.dev/preflight"
+	// DeadlineAnnotation holds the progress deadline of a workload, as a duration.
+	DeadlineAnnotation = "holdfast.dev/progress-deadline"
+	// RestartAnnotation is "true" on a workload whose pods are replaced when a ConfigMap or Secret
+	// that they use changes.
+	RestartAnnotation = "holdfast.dev/restart-on-change"
+)
+
+// A Policy says when a failed rollout is rolled back without the operator.
+type Policy string
+
+// The policies.
+const (
+	IfSafe Policy = ""       // unless the new version may have changed data
+	Always Policy = "always" // even if it may have
+	Never  Policy = "never"
+)
+
+// PolicyOf returns the policy of a group of documents. If they disagree, Never wins.
+func PolicyOf(docs []manifest.Document) Policy {
+	for _, policy := range []Policy{Never, Always} {
+		if anyAnnotated(docs, PolicyAnnotation, string(policy)) {
+			return policy
+		}
+	}
+	return IfSafe
+}
+
+// SkipsPreflight reports whether one of the documents turns the checks before an edit off.
+func SkipsPreflight(docs []manifest.Document) bool {
+	return anyAnnotated(docs, PreflightAnnotation, "false")
+}
+
+// RestartsOnChange reports whether a document is a workload with [RestartAnnotation].
+func RestartsOnChange(d manifest.Document) bool {
+	return isServer(d.Key) && d.Meta().GetAnnotations()[RestartAnnotation] == "true"
+}
+
+func anyAnnotated(docs []manifest.Document, name, value string) bool {
+	return slices.ContainsFunc(docs, func(d manifest.Document) bool { return d.Meta().GetAnnotations()[name] == value })
+}
+
+// CheckAnnotations returns the problems of a document's annotations of this package.
+func CheckAnnotations(d manifest.Document) []manifest.Problem {
+	var problems []manifest.Problem
+	for _, a := range []struct {
+		name        string
+		valid       func(string) bool
+		hint        string
+		serversOnly bool
+	}{
+		{PolicyAnnotation, oneOf(string(Always), string(Never)), `write "always" or "never"`, false},
+		{PreflightAnnotation, oneOf("true", "false"), `write "false" to apply edits unchecked`, false},
+		{DeadlineAnnotation, isDeadline, `write a duration, such as "30m"`, true},
+		{RestartAnnotation, oneOf("true", "false"), `write "true" or "false"`, true},
+	} {
+		field := "metadata.annotations[" + a.name + "]"
+		value, isSet := d.Meta().GetAnnotations()[a.name]
+		switch {
+		case !isSet:
+		case a.serversOnly && !isServer(d.Key):
+			problems = append(problems, d.Problem(manifest.ReasonRejected, field,
+				"it has no effect on a "+d.Key.Kind, "put it on a Deployment, StatefulSet or DaemonSet"))
+		case !a.valid(value):
+			problems = append(problems, d.Problem(manifest.ReasonInvalid, field, fmt.Sprintf("unsupported value %q", value), a.hint))
+		}
+	}
+	return problems
+}
+
+func oneOf(values ...string) func(string) bool {
+	return func(value string) bool { return slices.Contains(values, value) }
+}
+
+func isDeadline(value string) bool {
+	d, err := time.ParseDuration(value)
+	return err == nil && d > 0
+}

@@ -1,0 +1,209 @@
+package rollout
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// An Edit replaces the documents of a group.
+type Edit struct {
+	Before, After []manifest.Document
+	// Others are the documents of other groups, and static pods. They may use the group's
+	// ConfigMaps and Secrets.
+	Others []manifest.Document
+}
+
+// Find returns the document with a key.
+func Find(docs []manifest.Document, key manifest.Key) (manifest.Document, bool) {
+	i := slices.IndexFunc(docs, func(d manifest.Document) bool { return d.Key == key })
+	if i < 0 {
+		return manifest.Document{}, false
+	}
+	return docs[i], true
+}
+
+// Changed returns the documents that are in both versions, and differ.
+func (e Edit) Changed() []manifest.Edit {
+	var changed []manifest.Edit
+	for _, d := range e.After {
+		if old, ok := Find(e.Before, d.Key); ok && !bytes.Equal(old.Written, d.Written) {
+			changed = append(changed, manifest.Edit{Old: old, New: d})
+		}
+	}
+	return changed
+}
+
+// Added returns the documents that only the new version has.
+func (e Edit) Added() []manifest.Document { return without(e.After, e.Before) }
+
+// Removed returns the documents that only the old version has.
+func (e Edit) Removed() []manifest.Document { return without(e.Before, e.After) }
+
+func without(docs, others []manifest.Document) []manifest.Document {
+	return slices.DeleteFunc(slices.Clone(docs), func(d manifest.Document) bool {
+		_, found := Find(others, d.Key)
+		return found
+	})
+}
+
+// An effect is what an edit does to the pods of one document.
+type effect struct {
+	doc manifest.Document
+	// live is the object that runs the pods before the edit. It differs from doc after a rename.
+	live health.Object
+	// template is set if the edit changes the pod template, and config if it changes or removes a
+	// ConfigMap or Secret that the pods use.
+	template, config bool
+}
+
+// effects returns the documents whose existing pods the edit concerns, in any group.
+func (e Edit) effects() []effect {
+	edited := map[manifest.Key]bool{}
+	for _, d := range e.Removed() {
+		edited[d.Key] = true
+	}
+	templates := map[manifest.Key]bool{}
+	for _, c := range e.Changed() {
+		edited[c.New.Key] = true
+		templates[c.New.Key] = changesTemplate(c)
+	}
+	isEdited := func(key manifest.Key) bool { return edited[key] }
+
+	var effects []effect
+	for _, d := range slices.Concat(without(e.After, e.Added()), e.Others) {
+		found := effect{doc: d, live: ObjectOf(d.Key), template: templates[d.Key], config: slices.ContainsFunc(ConfigOf(d), isEdited)}
+		if found.template || found.config {
+			effects = append(effects, found)
+		}
+	}
+	for _, d := range e.Added() {
+		if old, isRenamed := e.predecessorOf(d); isRenamed {
+			effects = append(effects, effect{doc: d, live: ObjectOf(old), template: true})
+		}
+	}
+	return effects
+}
+
+// Affected returns the Deployments, StatefulSets and DaemonSets whose pods the edit concerns.
+func (e Edit) Affected() []manifest.Document {
+	var docs []manifest.Document
+	for _, effect := range e.effects() {
+		if isServer(effect.doc.Key) {
+			docs = append(docs, effect.doc)
+		}
+	}
+	return docs
+}
+
+// IsRename reports whether an added document may take the place of a removed one: the edit removes one
+// of the same kind.
+func (e Edit) IsRename(added manifest.Key) bool {
+	return slices.ContainsFunc(e.Removed(), func(d manifest.Document) bool { return d.Key.Group == added.Group && d.Key.Kind == added.Kind })
+}
+
+// predecessorOf returns the server that an added one replaces: a removed one of the same kind whose pods
+// have the same labels.
+func (e Edit) predecessorOf(added manifest.Document) (manifest.Key, bool) {
+	newPod, _ := added.Pod()
+	if newPod == nil || !isServer(added.Key) {
+		return manifest.Key{}, false
+	}
+	for _, removed := range e.Removed() {
+		renamed := removed.Key
+		renamed.Name = added.Key.Name
+		oldPod, _ := removed.Pod()
+		if renamed == added.Key && oldPod != nil && maps.Equal(oldPod.Labels, newPod.Labels) {
+			return removed.Key, true
+		}
+	}
+	return manifest.Key{}, false
+}
+
+func changesTemplate(c manifest.Edit) bool {
+	before, _ := c.Old.Pod()
+	after, _ := c.New.Pod()
+	return !equality.Semantic.DeepEqual(before, after) || RestartsOnChange(c.Old) != RestartsOnChange(c.New)
+}
+
+// isServer reports whether a kind keeps pods running, and rolls its template out by itself.
+func isServer(key manifest.Key) bool {
+	return key.Group == "apps" && slices.Contains([]string{kindDeployment, kindStatefulSet, kindDaemonSet}, key.Kind)
+}
+
+// isWorkload reports whether a snapshot has the objects of a kind.
+func isWorkload(key manifest.Key) bool {
+	return isServer(key) || IsJob(key) || (key.Group == "batch" && key.Kind == kindCronJob)
+}
+
+// IsJob reports whether a key is that of a Job.
+func IsJob(key manifest.Key) bool { return key.Group == "batch" && key.Kind == kindJob }
+
+// IsStaticPod reports whether a key is that of a Pod.
+func IsStaticPod(key manifest.Key) bool { return key.Group == "" && key.Kind == "Pod" }
+
+func isCustom(d manifest.Document) bool {
+	_, custom := d.Object.(*unstructured.Unstructured)
+	return custom
+}
+
+// ObjectOf returns how problems name the object with a key.
+func ObjectOf(key manifest.Key) health.Object {
+	return health.Object{Kind: key.Kind, Namespace: key.Namespace, Name: key.Name}
+}
+
+// storageOf describes the first persistent volume that the pods of the documents can write to, or
+// returns "".
+func storageOf(docs []manifest.Document) string {
+	for _, d := range docs {
+		if set, ok := d.Object.(*appsv1.StatefulSet); ok && len(set.Spec.VolumeClaimTemplates) > 0 {
+			return "the claims of " + d.Key.String()
+		}
+		pod, _ := d.Pod()
+		if pod == nil {
+			continue
+		}
+		for _, volume := range pod.Spec.Volumes {
+			if name := persistentName(volume); name != "" && isWritable(pod, volume.Name) {
+				return name
+			}
+		}
+	}
+	return ""
+}
+
+// persistentName describes a volume whose data outlives its pod. It returns "" for other volumes,
+// and for those that are read-only.
+func persistentName(v v1.Volume) string {
+	switch {
+	case v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly:
+		return ""
+	case v.PersistentVolumeClaim != nil:
+		return "claim " + v.PersistentVolumeClaim.ClaimName
+	case v.HostPath != nil:
+		return "hostPath " + v.HostPath.Path
+	case v.EmptyDir != nil, v.Ephemeral != nil, v.ConfigMap != nil, v.Secret != nil, v.Projected != nil, v.DownwardAPI != nil, v.Image != nil:
+		return ""
+	default: // NFS, CSI and the like
+		return "volume " + v.Name
+	}
+}
+
+func isWritable(pod *v1.Pod, volume string) bool {
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		mounted := slices.ContainsFunc(c.VolumeMounts, func(m v1.VolumeMount) bool { return m.Name == volume && !m.ReadOnly })
+		attached := slices.ContainsFunc(c.VolumeDevices, func(d v1.VolumeDevice) bool { return d.Name == volume })
+		if mounted || attached {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,122 @@
+package rollout
+
+import (
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+)
+
+// outage returns what, other than the edit, may explain that a workload is not ready, or "".
+func (t *Trial) outage(m *Member, w *workload, s *snapshot) string {
+	if m.isReady(w) {
+		return ""
+	}
+	if problem := nodeProblem(s.nodes); problem != "" {
+		return problem
+	}
+	if s.symptomOf(w).cannotStart() {
+		return "" // no container runs that could be waiting for a server
+	}
+
+	// A pod that the edit has not touched shows whether the old version would do better.
+	brokeToo := func(pod *v1.Pod) bool {
+		return slices.Contains(m.Pods, pod.UID) && isUnready(pod) && !wasNeverReady(pod)
+	}
+	if !m.Config && slices.ContainsFunc(w.previous, brokeToo) {
+		return "a pod of the previous version is not ready either"
+	}
+
+	own := slices.DeleteFunc(slices.Clone(s.services), func(service v1.Service) bool { return !w.isBehind(&service) })
+	for _, service := range s.services {
+		if !w.isBehind(&service) && t.isDown(&service, own, s) {
+			return "Service " + service.Namespace + "/" + service.Name + " has no ready pod"
+		}
+	}
+	return ""
+}
+
+func nodeProblem(nodes []v1.Node) string {
+	for _, node := range nodes {
+		if node.Spec.Unschedulable {
+			return "the node is cordoned"
+		}
+		for _, c := range node.Status.Conditions {
+			isPressure := slices.Contains([]v1.NodeConditionType{v1.NodeMemoryPressure, v1.NodeDiskPressure, v1.NodePIDPressure}, c.Type)
+			switch {
+			case c.Type == v1.NodeReady && c.Status != v1.ConditionTrue:
+				return "the node is not ready"
+			case isPressure && c.Status == v1.ConditionTrue:
+				return "the node has " + string(c.Type)
+			}
+		}
+	}
+	return ""
+}
+
+// isDown reports whether a Service, on which a workload may depend, has lost its pods or is waiting
+// for them. own holds the workload's own Services.
+func (t *Trial) isDown(service *v1.Service, own []v1.Service, s *snapshot) bool {
+	pods := podsOf(service, s)
+	if len(service.Spec.Selector) == 0 || countReady(pods) > 0 {
+		return false
+	}
+	isStarting := false
+	for _, pod := range pods {
+		// A client of the workload is down because the workload is.
+		if slices.ContainsFunc(own, func(o v1.Service) bool { return mentions(pod, o.Name) }) {
+			return false
+		}
+		// Two bad edits at one time must not excuse each other.
+		isRecent := s.now.Sub(pod.CreationTimestamp.Time) < DefaultDeadline
+		isReplacement := pod.CreationTimestamp.After(t.Began.Add(-flicker))
+		if isReplacement && restartsOf(pod) > 0 && len(runsOf(pod)) > 0 {
+			return false
+		}
+		if isRecent && restartsOf(pod) == 0 && diagnose(pod).state == starting {
+			isStarting = true
+		}
+	}
+	return isStarting || slices.Contains(t.Served, serviceID(service))
+}
+
+// isBehind reports whether a Service selects the pods of a workload.
+func (w *workload) isBehind(service *v1.Service) bool {
+	if w.namespace != service.Namespace || len(service.Spec.Selector) == 0 {
+		return false
+	}
+	selector := labels.SelectorFromValidatedSet(service.Spec.Selector)
+	return selector.Matches(labels.Set(w.template.Labels)) ||
+		slices.ContainsFunc(w.pods(), func(pod *v1.Pod) bool { return selector.Matches(labels.Set(pod.Labels)) })
+}
+
+// podsOf returns the active pods that a Service selects.
+func podsOf(service *v1.Service, s *snapshot) []*v1.Pod {
+	if len(service.Spec.Selector) == 0 {
+		return nil
+	}
+	selector := labels.SelectorFromValidatedSet(service.Spec.Selector)
+	return slices.DeleteFunc(slices.Clone(s.pods), func(pod *v1.Pod) bool {
+		return pod.Namespace != service.Namespace || !isActive(pod) || !selector.Matches(labels.Set(pod.Labels))
+	})
+}
+
+func servedServices(s *snapshot) []string {
+	// A container without a readiness probe is ready for a moment between its crashes.
+	isSteady := func(pod *v1.Pod) bool {
+		readyFor := s.now.Sub(condition(pod, v1.PodReady).LastTransitionTime.Time)
+		return isReady(pod) && (restartsOf(pod) == 0 || readyFor > flicker)
+	}
+	var served []string
+	for _, service := range s.services {
+		if slices.ContainsFunc(podsOf(&service, s), isSteady) {
+			served = append(served, serviceID(&service))
+		}
+	}
+	return served
+}
+
+// serviceID includes the selector, so that a Service that an edit has cut off is not taken for an outage.
+func serviceID(service *v1.Service) string {
+	return service.Namespace + "/" + service.Name + " " + labels.Set(service.Spec.Selector).String()
+}

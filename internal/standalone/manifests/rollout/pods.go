@@ -1,0 +1,173 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// startError is containerd's reason for a container whose process it could not start.
+const startError = "StartError"
+
+// A state says how a pod that is not ready is doing.
+type state int
+
+const (
+	starting state = iota // nothing has failed
+	noRoom                // it does not fit, or the API rejects it; that may end when another pod does
+	blocked               // a container cannot be created
+	crashed               // a container is down after an exit
+)
+
+// A symptom is the state of a pod that is not ready, with its cause. The message never quotes a
+// container's output, because it may be sent off the host.
+type symptom struct {
+	state   state
+	message string
+	pod     string
+	log     health.Log
+
+	// These describe a container that has crashed.
+	runs      int32
+	lastStart time.Time
+}
+
+// cannotStart reports whether the pod is stuck before one of its containers.
+func (s symptom) cannotStart() bool { return s.state == noRoom || s.state == blocked }
+
+// diagnose returns why a pod is not ready.
+func diagnose(pod *v1.Pod) symptom {
+	found := symptom{message: "a pod is still starting", pod: pod.Name}
+	if c := condition(pod, v1.PodScheduled); c.Status == v1.ConditionFalse && c.Reason == v1.PodReasonUnschedulable {
+		found.message = "a pod cannot be scheduled: " + c.Message
+		// A volume or a device may take long to provision.
+		if !strings.Contains(c.Message, "unbound") && !strings.Contains(c.Message, "allocate all claims") {
+			found.state = noRoom
+		}
+		return found
+	}
+	for _, status := range containerStatuses(pod) {
+		if s := diagnoseContainer(&status); s.state != starting {
+			s.pod = pod.Name
+			return s
+		}
+		if status.State.Running != nil && !status.Ready && found.log.Container == "" {
+			found.message = "container " + status.Name + " runs, but is not ready"
+			found.log = health.Log{Container: status.Name}
+		}
+	}
+	return found
+}
+
+func diagnoseContainer(s *v1.ContainerStatus) symptom {
+	waiting := cmp.Or(s.State.Waiting, &v1.ContainerStateWaiting{})
+	switch waiting.Reason {
+	case reason.ErrImagePull, reason.ImagePullBackOff, reason.ErrImageNeverPull, reason.InvalidImageName, reason.ImageInspectError,
+		reason.RegistryUnavailable, reason.SignatureValidationFailed, reason.CreateContainerConfigError, reason.CreateContainerError:
+		return symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, cmp.Or(waiting.Message, waiting.Reason))}
+	}
+
+	exit := s.State.Terminated
+	if slices.Contains([]string{reason.CrashLoopBackOff, reason.RunContainerError, reason.PostStartHookError}, waiting.Reason) {
+		exit = s.LastTerminationState.Terminated
+	}
+	switch {
+	case exit == nil && waiting.Reason == reason.RunContainerError:
+		return symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, waiting.Message)}
+	case exit == nil:
+		return symptom{}
+	case exit.Reason == startError:
+		_, cause, _ := strings.Cut(exit.Message, "unable to start container process: ")
+		return symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, cmp.Or(cause, exit.Message))}
+	case s.State.Terminated != nil && exit.ExitCode == 0: // an init container that is done; any other goes on to back off
+		return symptom{}
+	}
+
+	found := symptom{
+		state: crashed, runs: s.RestartCount + 1, lastStart: exit.StartedAt.Time,
+		message: fmt.Sprintf("container %s keeps exiting with code %d", s.Name, exit.ExitCode),
+		log:     health.Log{Container: s.Name, Previous: s.State.Terminated == nil},
+	}
+	if exit.Reason == reason.OOMKilled {
+		found.message = "container " + s.Name + " keeps running out of memory"
+	}
+	return found
+}
+
+// runsOf returns the IDs of the containers of a pod whose process has started.
+func runsOf(pod *v1.Pod) []string {
+	var ids []string
+	for _, s := range containerStatuses(pod) {
+		if s.State.Running != nil {
+			ids = append(ids, s.ContainerID)
+		}
+		for _, exit := range []*v1.ContainerStateTerminated{s.State.Terminated, s.LastTerminationState.Terminated} {
+			if exit != nil && exit.Reason != startError {
+				ids = append(ids, cmp.Or(exit.ContainerID, s.ContainerID))
+			}
+		}
+	}
+	return ids
+}
+
+func hasRunningContainer(pod *v1.Pod) bool {
+	return slices.ContainsFunc(containerStatuses(pod), func(s v1.ContainerStatus) bool { return s.State.Running != nil })
+}
+
+func containerStatuses(pod *v1.Pod) []v1.ContainerStatus {
+	return slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses)
+}
+
+// condition returns a condition of a pod, or zero.
+func condition(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
+	for _, c := range pod.Status.Conditions {
+		if c.Type == kind {
+			return c
+		}
+	}
+	return v1.PodCondition{}
+}
+
+// isActive reports whether a pod has neither ended nor been deleted.
+func isActive(pod *v1.Pod) bool {
+	return pod.DeletionTimestamp == nil && pod.Status.Phase != v1.PodFailed && pod.Status.Phase != v1.PodSucceeded
+}
+
+func isReady(pod *v1.Pod) bool {
+	return isActive(pod) && condition(pod, v1.PodReady).Status == v1.ConditionTrue
+}
+
+// isUnready reports whether a pod should be ready, and is not.
+func isUnready(pod *v1.Pod) bool { return isActive(pod) && !isReady(pod) }
+
+// wasNeverReady reports whether a pod's Ready condition has been false since the pod started.
+func wasNeverReady(pod *v1.Pod) bool {
+	const slack = 2 * time.Second // both times are rounded to seconds
+	if isReady(pod) {
+		return false
+	}
+	start := pod.Status.StartTime
+	return start == nil || !condition(pod, v1.PodReady).LastTransitionTime.After(start.Add(slack))
+}
+
+// isStopping reports whether a deleted pod is within its grace period.
+func isStopping(pod *v1.Pod, now time.Time) bool {
+	return pod.DeletionTimestamp != nil && now.Before(pod.DeletionTimestamp.Time)
+}
+
+func countReady(pods []*v1.Pod) int32 {
+	var n int32
+	for _, pod := range pods {
+		if isReady(pod) {
+			n++
+		}
+	}
+	return n
+}

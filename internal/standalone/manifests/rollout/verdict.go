@@ -1,0 +1,280 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+)
+
+const (
+	// PollInterval is how often a trial is observed, and SlowPollInterval how often one that has failed.
+	PollInterval, SlowPollInterval = 2 * time.Second, 10 * time.Second
+
+	// stuckGrace is how long a pod may be unable to start. It outlasts the kubelet's first three attempts.
+	stuckGrace = 45 * time.Second
+	// crashGrace is how long a container may keep crashing, and crashRuns how often it must have.
+	crashGrace = time.Minute
+	crashRuns  = 3
+	// settleTime is how long all pods must stay ready. A container without a readiness probe is ready
+	// between its crashes.
+	settleTime = time.Minute
+
+	// flicker is how long a pod may seem to be starting between two failed attempts.
+	flicker = 15 * time.Second
+	// maxStep limits the time that counts between two observations, for a host that was suspended or an
+	// API that was away.
+	maxStep = 3 * SlowPollInterval
+	// eventLifetime is how long a warning stands for a failure that goes on.
+	eventLifetime = 2 * time.Minute
+)
+
+// A Verdict is the state of a trial.
+type Verdict int
+
+// The verdicts. Failed is not final: the trial succeeds if the workloads recover.
+const (
+	Pending Verdict = iota
+	Succeeded
+	Failed
+)
+
+// clocks measure how long a workload has been failing.
+type clocks struct {
+	last time.Time // of the last observation
+	best int32     // the most pods of the new version that were ready
+
+	// waited is the time without progress, and excused the time beyond it that an outage explains.
+	waited, excused time.Duration
+	// outageFor is the length of the present outage, and lastOutage the end of the last long one.
+	outageFor  time.Duration
+	lastOutage time.Time
+
+	stuckSince, lastStuck time.Time
+	crashedSince          time.Time
+}
+
+// observe advances the clocks and returns the verdict.
+func (t *Trial) observe(s *snapshot, applied bool) Verdict {
+	t.noteStarts(s)
+	var failure *Failure
+	for _, m := range t.Members {
+		w := s.workloads[m.Object]
+		if w == nil || m.Ready == 0 {
+			continue
+		}
+		found := m.observe(w, s, t.outage(m, w, s))
+		// A failure that is certainly the edit's takes precedence.
+		if found == nil {
+			continue
+		}
+		if failure == nil || (failure.Outage != "" && found.Outage == "") {
+			failure = found
+		}
+	}
+
+	ready := applied && t.isReady(s)
+	restarts := t.countRestarts(s)
+	hasCrashed := slices.ContainsFunc(t.Members, func(m *Member) bool { return !m.clocks.crashedSince.IsZero() })
+	t.healthy = ready && !hasCrashed && !t.hasNewPodRestarted(s)
+	switch {
+	case !ready:
+		t.readySince = time.Time{}
+	case t.readySince.IsZero() || restarts != t.restarts:
+		t.readySince = s.now
+		t.restarts = restarts
+	case s.now.Sub(t.readySince) >= settleTime:
+		t.Failure = nil
+		return Succeeded
+	case s.now.Sub(t.readySince) >= flicker:
+		t.Failure = nil
+	}
+
+	if failure == nil {
+		return Pending
+	}
+	if old := t.Failure; old == nil || old.Object != failure.Object || old.Outage != failure.Outage {
+		t.Failure = failure
+	}
+	return Failed
+}
+
+// isReady reports whether every workload is as ready as it was before the edit.
+func (t *Trial) isReady(s *snapshot) bool {
+	return !slices.ContainsFunc(t.Members, func(m *Member) bool {
+		w := s.workloads[m.Object]
+		return w != nil && !m.isReady(w)
+	})
+}
+
+// isReady does not wait for replicas beyond those from before: if an autoscaler adds more than fit,
+// the edit is still good.
+func (m *Member) isReady(w *workload) bool { return readyPods(w) >= min(m.Ready, w.desired) }
+
+func readyPods(w *workload) int32 {
+	if w.manual {
+		return countReady(w.pods())
+	}
+	return countReady(w.current)
+}
+
+func (t *Trial) countRestarts(s *snapshot) int32 {
+	var n int32
+	for _, m := range t.Members {
+		if w := s.workloads[m.Object]; w != nil && m.Ready > 0 {
+			for _, pod := range w.current {
+				n += restartsOf(pod)
+			}
+		}
+	}
+	return n
+}
+
+// hasNewPodRestarted reports whether a container has restarted in a pod that the edit has created.
+func (t *Trial) hasNewPodRestarted(s *snapshot) bool {
+	for _, m := range t.Members {
+		restarted := func(pod *v1.Pod) bool { return !slices.Contains(m.Pods, pod.UID) && restartsOf(pod) > 0 }
+		if w := s.workloads[m.Object]; w != nil && m.Ready > 0 && slices.ContainsFunc(w.current, restarted) {
+			return true
+		}
+	}
+	return false
+}
+
+func restartsOf(pod *v1.Pod) int32 {
+	var n int32
+	for _, status := range containerStatuses(pod) {
+		n += status.RestartCount
+	}
+	return n
+}
+
+// observe advances the clocks of one workload, and returns its failure or nil. outage is what else
+// may explain that it is not ready.
+func (m *Member) observe(w *workload, s *snapshot, outage string) *Failure {
+	c := &m.clocks
+	step := min(s.now.Sub(cmp.Or(c.last, s.now)), maxStep)
+	c.last = s.now
+	if ready := readyPods(w); ready > c.best {
+		c.best = ready
+		c.waited = 0
+		c.excused = 0
+	}
+	if m.isReady(w) {
+		return nil
+	}
+
+	found := s.symptomOf(w)
+	failure := &Failure{Object: m.Object, Message: found.message, Pod: found.pod, Log: found.log}
+	if outage != "" {
+		c.excuse(s.now, step)
+		if c.waited+c.excused < w.deadline {
+			return nil
+		}
+		failure.Outage = outage
+		return failure
+	}
+	c.outageFor = 0
+
+	// The new version has had no chance while its predecessor uses its grace period.
+	isStoppingNow := func(pod *v1.Pod) bool { return isStopping(pod, s.now) }
+	if !slices.ContainsFunc(w.previous, isStoppingNow) {
+		c.waited += step
+	}
+	mayGetRoom := found.state == noRoom && slices.ContainsFunc(s.pods, isStoppingNow)
+	switch {
+	case found.cannotStart() && !mayGetRoom && c.stuck(s.now):
+		return failure
+	case found.state == crashed && c.crashing(s.now, found):
+		return failure
+	case c.waited >= w.deadline:
+		failure.Message = fmt.Sprintf("no progress for %v: %s", w.deadline, found.message)
+		return failure
+	default:
+		return nil
+	}
+}
+
+// excuse records an outage. One that lasts discounts the failures so far; the restart of another pod
+// only delays the verdict.
+func (c *clocks) excuse(now time.Time, step time.Duration) {
+	c.excused += step
+	c.outageFor += step
+	if c.outageFor < flicker {
+		return
+	}
+	c.lastOutage = now
+	c.stuckSince = time.Time{}
+	c.crashedSince = time.Time{}
+}
+
+// stuck records that a pod cannot start, and reports whether that has lasted long enough.
+func (c *clocks) stuck(now time.Time) bool {
+	if c.stuckSince.IsZero() || now.Sub(c.lastStuck) > flicker {
+		c.stuckSince = now
+	}
+	c.lastStuck = now
+	return now.Sub(c.stuckSince) >= stuckGrace
+}
+
+// crashing records that a container is down, and reports whether it has failed for long enough. After
+// an outage, the container must first have had another run.
+func (c *clocks) crashing(now time.Time, s symptom) bool {
+	if !s.lastStart.After(c.lastOutage) {
+		return false
+	}
+	c.crashedSince = cmp.Or(c.crashedSince, now)
+	return s.runs >= crashRuns && now.Sub(c.crashedSince) >= crashGrace
+}
+
+// symptomOf returns the worst symptom of the pods of a workload's present template.
+func (s *snapshot) symptomOf(w *workload) symptom {
+	var worst *symptom
+	for _, pod := range w.current {
+		if !isUnready(pod) {
+			continue
+		}
+		found := diagnose(pod)
+		hasSandbox := condition(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
+		if warning := s.warning(pod.UID, reason.FailedMount, reason.FailedCreatePodSandBox); found.state == starting && !hasSandbox && warning != "" {
+			found.state = blocked
+			found.message = "a pod cannot start: " + warning
+		}
+		if worst == nil || found.state > worst.state {
+			worst = &found
+		}
+	}
+	if worst != nil {
+		return *worst
+	}
+
+	if warning := s.warning(w.creator, "FailedCreate"); warning != "" {
+		return symptom{state: noRoom, message: "a pod cannot be created: " + warning}
+	}
+	for _, pod := range w.current {
+		if pod.Status.Phase == v1.PodFailed && len(runsOf(pod)) == 0 {
+			return symptom{state: noRoom, pod: pod.Name, message: "the node rejects a pod: " + pod.Status.Message}
+		}
+	}
+	return symptom{message: "its pods have not been replaced"}
+}
+
+// warning returns the message of a recent warning about an object that has one of the reasons, or "".
+func (s *snapshot) warning(uid types.UID, reasons ...string) string {
+	for _, event := range s.warnings {
+		last := cmp.Or(event.LastTimestamp.Time, event.EventTime.Time)
+		if event.Series != nil {
+			last = event.Series.LastObservedTime.Time
+		}
+		isAbout := uid != "" && event.InvolvedObject.UID == uid && slices.Contains(reasons, event.Reason)
+		if isAbout && s.now.Sub(last) < eventLifetime {
+			return event.Message
+		}
+	}
+	return ""
+}

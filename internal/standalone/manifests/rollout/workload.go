@@ -1,0 +1,180 @@
+package rollout
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
+)
+
+// The kinds of workloads.
+const (
+	kindDeployment  = "Deployment"
+	kindStatefulSet = "StatefulSet"
+	kindDaemonSet   = "DaemonSet"
+	kindCronJob     = "CronJob"
+	kindJob         = "Job"
+)
+
+// DefaultDeadline is the progress deadline of the kinds that have none. It is a Deployment's default.
+const DefaultDeadline = 10 * time.Minute
+
+// A workload is the state of a controller of pods, whatever its kind.
+type workload struct {
+	namespace  string
+	generation int64
+	template   v1.PodTemplateSpec
+	desired    int32
+	deadline   time.Duration
+	// manual is set if the controller does not replace all pods by itself.
+	manual bool
+	// succeeded is set for a CronJob that has had a successful run.
+	succeeded bool
+	// creator is the object that has the events about pods that cannot be created.
+	creator types.UID
+
+	// current holds the pods of the present template, and previous all others. Until the controller
+	// has seen the template, all pods are previous ones.
+	current, previous []*v1.Pod
+}
+
+func (w *workload) pods() []*v1.Pod { return slices.Concat(w.current, w.previous) }
+
+// hasRun reports whether the workload has worked, or at least started. Unlike readiness, that
+// survives a reboot.
+func (w *workload) hasRun() bool {
+	return w.succeeded || slices.ContainsFunc(w.pods(), func(pod *v1.Pod) bool { return len(runsOf(pod)) > 0 })
+}
+
+// collect sorts the pods that a workload owns into current and previous ones.
+func (w *workload) collect(pods []*v1.Pod, owns, isCurrent func(*v1.Pod) bool) {
+	for _, pod := range pods {
+		switch {
+		case !owns(pod):
+		case isCurrent(pod):
+			w.current = append(w.current, pod)
+		default:
+			w.previous = append(w.previous, pod)
+		}
+	}
+}
+
+func controlledBy(owner metav1.Object) func(*v1.Pod) bool {
+	return func(pod *v1.Pod) bool { return metav1.IsControlledBy(pod, owner) }
+}
+
+func deploymentWorkload(d *appsv1.Deployment, sets []appsv1.ReplicaSet, pods []*v1.Pod) *workload {
+	const revisionAnnotation = "deployment.kubernetes.io/revision"
+	deadline := time.Duration(ptr.Deref(d.Spec.ProgressDeadlineSeconds, 0)) * time.Second
+	w := &workload{
+		generation: d.Generation, template: d.Spec.Template, desired: ptr.Deref(d.Spec.Replicas, 1),
+		deadline: deadlineOf(d, deadline), manual: d.Spec.Paused,
+	}
+	observed := d.Status.ObservedGeneration >= d.Generation
+	for i := range sets {
+		set := &sets[i]
+		if !metav1.IsControlledBy(set, d) {
+			continue
+		}
+		isCurrent := observed && set.Annotations[revisionAnnotation] == d.Annotations[revisionAnnotation]
+		if isCurrent {
+			w.creator = set.UID
+		}
+		w.collect(pods, controlledBy(set), func(*v1.Pod) bool { return isCurrent })
+	}
+	return w
+}
+
+func statefulSetWorkload(s *appsv1.StatefulSet, pods []*v1.Pod) *workload {
+	strategy := s.Spec.UpdateStrategy
+	partitioned := strategy.RollingUpdate != nil && ptr.Deref(strategy.RollingUpdate.Partition, 0) > 0
+	w := &workload{
+		generation: s.Generation, template: s.Spec.Template, desired: ptr.Deref(s.Spec.Replicas, 1), creator: s.UID,
+		deadline: deadlineOf(s, startupAllowance(&s.Spec.Template.Spec, s.Spec.MinReadySeconds)),
+		manual:   strategy.Type == appsv1.OnDeleteStatefulSetStrategyType || partitioned,
+	}
+	observed := s.Status.ObservedGeneration >= s.Generation
+	w.collect(pods, controlledBy(s), func(pod *v1.Pod) bool {
+		return observed && pod.Labels[appsv1.StatefulSetRevisionLabel] == s.Status.UpdateRevision
+	})
+	return w
+}
+
+func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevision, pods []*v1.Pod) *workload {
+	w := &workload{
+		generation: d.Generation, template: d.Spec.Template, desired: d.Status.DesiredNumberScheduled, creator: d.UID,
+		deadline: deadlineOf(d, startupAllowance(&d.Spec.Template.Spec, d.Spec.MinReadySeconds)),
+		manual:   d.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType,
+	}
+	var newest appsv1.ControllerRevision
+	for _, revision := range revisions {
+		if metav1.IsControlledBy(&revision, d) && revision.Revision > newest.Revision {
+			newest = revision
+		}
+	}
+	observed := d.Status.ObservedGeneration >= d.Generation
+	w.collect(pods, controlledBy(d), func(pod *v1.Pod) bool {
+		return observed && pod.Labels[appsv1.DefaultDaemonSetUniqueLabelKey] == newest.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]
+	})
+	return w
+}
+
+func jobWorkload(job *batchv1.Job, pods []*v1.Pod) *workload {
+	w := &workload{generation: job.Generation, template: job.Spec.Template}
+	w.collect(pods, controlledBy(job), func(*v1.Pod) bool { return true })
+	return w
+}
+
+func cronJobWorkload(c *batchv1.CronJob, jobs []batchv1.Job, pods []*v1.Pod) *workload {
+	w := &workload{generation: c.Generation, template: c.Spec.JobTemplate.Spec.Template, succeeded: c.Status.LastSuccessfulTime != nil}
+	for i := range jobs {
+		if job := &jobs[i]; metav1.IsControlledBy(job, c) {
+			w.collect(pods, controlledBy(job), func(*v1.Pod) bool { return !isOutdated(job, c) })
+		}
+	}
+	return w
+}
+
+// deadlineOf returns the progress deadline in a workload's annotation, or else its own.
+func deadlineOf(obj metav1.Object, own time.Duration) time.Duration {
+	if d, err := time.ParseDuration(obj.GetAnnotations()[DeadlineAnnotation]); err == nil && d > 0 {
+		return d
+	}
+	if own == 0 {
+		return DefaultDeadline
+	}
+	return own
+}
+
+// startupAllowance returns the default deadline, or more if a startup probe allows a container more.
+func startupAllowance(spec *v1.PodSpec, minReadySeconds int32) time.Duration {
+	allowance := DefaultDeadline
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+		if p := c.StartupProbe; p != nil {
+			seconds := int64(p.InitialDelaySeconds) + int64(p.FailureThreshold)*int64(p.PeriodSeconds)
+			allowance = max(allowance, time.Duration(seconds)*time.Second)
+		}
+	}
+	return allowance + time.Duration(minReadySeconds)*time.Second
+}
+
+// mentions reports whether the arguments or variables of a pod have a host name as a word.
+func mentions(pod *v1.Pod, name string) bool {
+	isSeparator := func(r rune) bool { return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyz0123456789-", r) }
+	for _, c := range pod.Spec.Containers {
+		texts := slices.Concat(c.Command, c.Args)
+		for _, env := range c.Env {
+			texts = append(texts, env.Value)
+		}
+		if slices.Contains(strings.FieldsFunc(strings.Join(texts, " "), isSeparator), name) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,490 @@
+//go:build full
+
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/registry"
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+const (
+	recreate = "strategy: {type: Recreate}"
+	// absentImage is in a registry that does not exist, on the loopback of an isolated host.
+	absentImage = "127.0.0.1:9/demo:lastest"
+	readiness   = "readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1}"
+	mountsData  = "volumeMounts: [{name: data, mountPath: /data}]"
+	claimedData = "volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}]"
+)
+
+func serviceFor(name, app string, port int) string {
+	return fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {selector: {app: %s}, ports: [{port: 8080, targetPort: %d}]}}\n", name, app, port)
+}
+
+func configMap(name, data string) string {
+	return fmt.Sprintf("---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: %s}, data: {%s}}\n", name, data)
+}
+
+// annotated adds an annotation to the first document.
+func annotated(docs, annotation string) string {
+	return strings.Replace(docs, "metadata: {", "metadata: {annotations: {"+annotation+"}, ", 1)
+}
+
+// podsOfApp returns the pods with a label app that are not being deleted.
+func (n *node) podsOfApp(app string) []v1.Pod {
+	n.t.Helper()
+	pods, err := n.podsOf("default", "app="+app)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	return slices.DeleteFunc(pods, func(pod v1.Pod) bool { return pod.DeletionTimestamp != nil })
+}
+
+// waitForApp waits until all pods of an application are ready and have the texts in their spec. It
+// returns their containers.
+func (n *node) waitForApp(app string, texts ...string) (ids string) {
+	n.t.Helper()
+	n.eventually(app+" is ready", func() error {
+		pods := n.podsOfApp(app)
+		if len(pods) == 0 {
+			return errors.New("no pod")
+		}
+		ids = ""
+		for _, pod := range pods {
+			isReady := func(c v1.PodCondition) bool { return c.Type == v1.PodReady && c.Status == v1.ConditionTrue }
+			if !slices.ContainsFunc(pod.Status.Conditions, isReady) {
+				return fmt.Errorf("status of %s: %+v", pod.Name, pod.Status)
+			}
+			if err := containsAll(pod.Spec.String(), texts...); err != nil {
+				return err
+			}
+			ids += containers(&pod)
+		}
+		return nil
+	})
+	return ids
+}
+
+// waitForFileProblem waits until the status has a problem or warning of a file with the texts.
+func (n *node) waitForFileProblem(code health.Code, file string, texts ...string) (found health.Problem) {
+	n.t.Helper()
+	n.eventually(fmt.Sprintf("%s has the problem %s", file, code), func() error {
+		report := n.report()
+		all := slices.Concat(report.Problems, report.Warnings)
+		for _, found = range all {
+			if found.Code == code && found.File == file {
+				return containsAll(found.String()+"\n"+found.Log.Tail, texts...)
+			}
+		}
+		return fmt.Errorf("got %v", all)
+	})
+	return found
+}
+
+// waitForTrials waits until every edit has proved itself.
+func (n *node) waitForTrials() {
+	n.t.Helper()
+	n.eventually("every edit has succeeded", func() error {
+		if state, err := os.ReadFile(filepath.Join(n.root, "state", "edits.json")); err == nil {
+			return errors.New(string(state))
+		}
+		return nil
+	})
+}
+
+// TestEditsAreChecked makes edits that are known to fail before they are applied.
+func TestEditsAreChecked(t *testing.T) {
+	t.Parallel()
+	const greeting = "env: [{name: G, valueFrom: {configMapKeyRef: {name: settings, key: greeting}}}]"
+	const next = "127.0.0.1:9/demo:2"
+	n := newIsolatedHost(t).startNode(t)
+	web := func(image string) string { return demoWorkload("Deployment", "web", recreate, image, "serve", "", "") }
+	db := func(image string) string { return demoWorkload("StatefulSet", "db", "", image, "serve", "", "") }
+	label := func(app string) string {
+		return strings.ReplaceAll(demoWorkload("Deployment", "label", "", demoImage, "serve", "", ""), "app: label", "app: "+app) + serviceFor("label", app, 8080)
+	}
+	key := func(key string) string {
+		return configMap("settings", key+": hello") + demoWorkload("Deployment", "key", "", demoImage, "serve", greeting, "")
+	}
+	shop := func(image string) {
+		n.write("shop/kustomization.yaml", "{resources: [shop.yaml], images: [{name: holdfast.local/demo, newName: '"+image+"'}]}\n")
+	}
+	n.write("web.yaml", web(demoImage)+serviceFor("web", "web", 8080))
+	n.write("db.yaml", db(demoImage))
+	n.write("label.yaml", label("label"))
+	n.write("key.yaml", key("greeting"))
+	if err := os.Mkdir(filepath.Join(n.root, "manifests", "shop"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	shop("holdfast.local/demo")
+	n.write("shop/shop.yaml", demoWorkload("Deployment", "shop", recreate, demoImage, "serve", "", ""))
+	state := func() (text string) {
+		for _, app := range []string{"web", "db", "label", "key", "shop"} {
+			text += n.waitForApp(app)
+		}
+		return text + n.kubectl("get", "service/web", "service/label", "configmap/settings", "-o", "jsonpath={..targetPort} {..selector} {.items[*].data}")
+	}
+	before := state()
+
+	candidates := t.TempDir()
+	writeFile(t, candidates+"/label.yaml", label("renamed"))
+	writeFile(t, candidates+"/key.yaml", key("greting"))
+	out, _ := n.try("diff", candidates+"/label.yaml", candidates+"/key.yaml")
+	if err := containsAll(out, "Rejected:", "spec.selector", "immutable", `has no key "greeting"`, "not applied while the edit of its file is rejected"); err != nil {
+		t.Errorf("diff: %v", err)
+	}
+
+	n.write("web.yaml", web(next)+serviceFor("web", "web", 8081)+configMap("added", "a: b"))
+	n.write("db.yaml", db(absentImage))
+	n.write("label.yaml", label("renamed"))
+	n.write("key.yaml", key("greting"))
+	shop("127.0.0.1:9/absent")
+	allAreHeld := func() {
+		t.Helper()
+		n.waitForFileProblem(health.ManifestNotApplied, "web.yaml", "web.yaml:3", "containers[0].image", next, "last good version")
+		n.waitForFileProblem(health.ManifestNotApplied, "db.yaml", "lastest")
+		n.waitForFileProblem(health.ManifestNotApplied, "label.yaml", "spec.selector", "immutable")
+		n.waitForFileProblem(health.ManifestNotApplied, "key.yaml", `ConfigMap default/settings has no key "greeting"`)
+		n.waitForFileProblem(health.ManifestNotApplied, "shop/kustomization.yaml", "absent")
+		n.awaitOutput("kubectl get configmaps", "added")
+		if got := state(); got != before {
+			t.Fatalf("the applications have changed:\ngot  %s\nwant %s", got, before)
+		}
+	}
+	allAreHeld()
+	n.stopAgent()
+	n.up()
+	allAreHeld()
+
+	// Each edit is applied once its cause is gone, or is withdrawn.
+	n.dropImage("next.tar", demoArchive(t, next))
+	n.waitForApp("web", next)
+	n.awaitOutput("kubectl get service web -o yaml", "8081")
+	n.kubectl("delete", "deployment", "label")
+	n.waitForApp("renamed")
+	n.awaitOutput("kubectl get service label -o yaml", "app: renamed")
+	n.write("db.yaml", db(demoImage))
+	n.write("key.yaml", key("greeting"))
+	shop("holdfast.local/demo")
+	n.eventually("no problem is left", n.hasErrors())
+}
+
+// TestCorrectionsTakeEffect corrects workloads whose first version could never start.
+func TestCorrectionsTakeEffect(t *testing.T) {
+	t.Parallel()
+	const never = "restartPolicy: Never"
+	n := newIsolatedHost(t).startNode(t)
+	backup := func(image string) string {
+		return demoWorkload("CronJob", "backup", "schedule: '* * * * *', concurrencyPolicy: Forbid", image, "echo, done", "", never)
+	}
+	write := func(image string) {
+		n.write("db.yaml", demoWorkload("StatefulSet", "db", "", image, "serve", "", ""))
+		n.write("backup.yaml", backup(image))
+		n.write("import.yaml", demoWorkload("Job", "import", "", image, "echo, done", "", never))
+	}
+	busy := func(version string) string {
+		return demoWorkload("CronJob", "busy", "schedule: '* * * * *', concurrencyPolicy: Forbid", demoImage, "sleep, forever", "env: [{name: V, value: "+version+"}]", never)
+	}
+	write(absentImage)
+	n.write("busy.yaml", busy("one"))
+	n.kubectlIn(demoWorkload("StatefulSet", "by-hand", "", absentImage, "serve", "", ""), "apply", "-f", "-")
+	for _, app := range []string{"db", "backup", "import", "by-hand"} {
+		n.awaitOutput("kubectl get pods -l app="+app, "ImagePull")
+	}
+	running := n.waitForApp("busy")
+
+	n.kubectl("set", "image", "statefulset/by-hand", "main="+demoImage)
+	n.write("busy.yaml", busy("two"))
+	write(demoImage)
+	n.waitForApp("db", demoImage)
+	n.awaitOutput("kubectl logs job/import", "done")
+	n.awaitOutput("kubectl get cronjob backup -o yaml", "lastSuccessfulTime")
+	if got := n.waitForApp("busy"); got != running {
+		t.Errorf("the Job that ran was replaced: got %s, want %s", got, running)
+	}
+	if got := n.pod("by-hand-0").Spec.Containers[0].Image; got != absentImage {
+		t.Errorf("the pod of a StatefulSet from kubectl was replaced, and has the image %s", got)
+	}
+
+	n.write("backup.yaml", backup(absentImage))
+	n.waitForFileProblem(health.ManifestNotApplied, "backup.yaml", "lastest")
+	n.awaitOutput("kubectl get cronjob backup -o yaml", "image: "+demoImage)
+}
+
+// serveWebhook records the bodies of requests to port 8099 of a namespace, and returns their reader.
+func (ns netns) serveWebhook(t *testing.T) (received func() string) {
+	var mu sync.Mutex
+	var bodies strings.Builder
+	ns.serveOn(t, "127.0.0.1:8099", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		mu.Lock()
+		defer mu.Unlock()
+		bodies.Write(body)
+	}))
+	return func() string {
+		mu.Lock()
+		defer mu.Unlock()
+		return bodies.String()
+	}
+}
+
+func (ns netns) serveOn(t *testing.T, address string, handler http.Handler) {
+	var listener net.Listener
+	ns.do(t, func() (err error) {
+		listener, err = net.Listen("tcp4", address)
+		return err
+	})
+	server := &http.Server{Handler: handler}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+}
+
+// TestRollback makes edits that pass the checks and then fail, all at once.
+func TestRollback(t *testing.T) {
+	t.Parallel()
+	const (
+		crash   = "cat, /top-secret" // the log names the file
+		port    = "env: [{name: PORT, valueFrom: {configMapKeyRef: {name: port, key: port}}}]"
+		restart = `holdfast.dev/restart-on-change: "true"`
+	)
+	host := newIsolatedHost(t)
+	received := host.host.serveWebhook(t)
+	n := host.startNode(t, `notifications: {urls: ["generic+http://127.0.0.1:8099/hook?template=json"]}`)
+	deployment := func(name, args, container string) string {
+		return demoWorkload("Deployment", name, recreate, demoImage, args, container, "")
+	}
+	statefulSet := func(name, args, container string) string {
+		return demoWorkload("StatefulSet", name, claimedData, demoImage, args, mountsData+", "+container, "")
+	}
+	configured := func(value string) string {
+		return annotated(deployment("config", "serve", port+", "+readiness), restart) + configMap("port", "port: '"+value+"'")
+	}
+	renamed := strings.Replace(deployment("rename", crash, ""), "name: rename", "name: renamed", 1)
+	const always = "holdfast.dev/rollback: always"
+	edits := []struct {
+		app, good, bad string
+		code           health.Code
+		cause          []string
+	}{
+		{
+			"crash", deployment("crash", "serve", "") + serviceFor("crash", "crash", 8080), deployment("crash", crash, "") + serviceFor("crash", "crash", 9),
+			health.RolledBack, []string{"Deployment default/crash", "keeps exiting with code 1", "top-secret"},
+		},
+		{
+			"huge", deployment("huge", "serve", ""), deployment("huge", "serve", "resources: {requests: {memory: 1Pi}}"),
+			health.RolledBack, []string{"cannot be scheduled", "memory"},
+		},
+		{"config", configured("8080"), configured("eighty"), health.RolledBack, []string{"keeps exiting"}},
+		{"rename", deployment("rename", "serve", ""), renamed, health.RolledBack, []string{"Deployment default/renamed"}},
+		{
+			"unstarted", statefulSet("unstarted", "serve", ""), statefulSet("unstarted", "serve", "command: [/absent]"),
+			health.RolledBack, []string{"cannot start", "/absent"},
+		},
+		{
+			"always", annotated(statefulSet("always", "serve", ""), always), annotated(statefulSet("always", crash, ""), always),
+			health.RolledBack, []string{"keeps exiting"},
+		},
+		{
+			"data", statefulSet("data", "serve", ""), statefulSet("data", crash, ""),
+			health.RolloutFailed, []string{"may have changed the data", `"holdfast rollback data.yaml"`, "top-secret"},
+		},
+	}
+	for _, edit := range edits {
+		n.write(edit.app+".yaml", edit.good)
+	}
+	for _, edit := range edits {
+		n.waitForApp(edit.app)
+	}
+	if out, err := n.try("rollback", "data.yaml"); err == nil || !strings.Contains(out, "nothing to roll back") {
+		t.Errorf("a rollback without an edit: %v, %s", err, out)
+	}
+
+	edited := time.Now()
+	for _, edit := range edits {
+		n.write(edit.app+".yaml", edit.bad)
+	}
+	verify := func() {
+		t.Helper()
+		for _, edit := range edits {
+			p := n.waitForFileProblem(edit.code, edit.app+".yaml", edit.cause...)
+			if !p.IsError() {
+				t.Errorf("only a warning: %v", p)
+			}
+			if edit.code == health.RolledBack {
+				n.waitForApp(edit.app, "Args:[serve]")
+			}
+			t.Logf("%s: %s after %v", edit.app, edit.code, p.Since.Sub(edited).Round(time.Second))
+		}
+		n.awaitOutput("kubectl get service/crash configmap/port -o yaml", "targetPort: 8080", `port: "8080"`)
+		n.awaitOutput("kubectl get statefulset data -o yaml", "/top-secret")
+	}
+	verify()
+	n.eventually("the rollback is announced", func() error {
+		n.report() // evaluates the problems
+		return containsAll(received(), "RolledBack", "crash.yaml")
+	})
+	if public := received() + n.kubectl("get", "--raw", "/holdfast/status"); strings.Contains(public, "top-secret: no such file") {
+		t.Errorf("a container's log has left the host: %s", public)
+	}
+
+	before := n.waitForApp("crash")
+	kill(t, n.report().PID)
+	n.up()
+	verify()
+	if got := n.waitForApp("crash"); got != before {
+		t.Errorf("the restart of the agent has replaced a container: got %s, want %s", got, before)
+	}
+
+	n.holdfast("rollback", filepath.Join(n.root, "manifests", "data.yaml"))
+	n.waitForFileProblem(health.RolledBack, "data.yaml")
+	n.waitForApp("data", "Args:[serve]")
+
+	for _, edit := range edits[1:] {
+		n.write(edit.app+".yaml", edit.good)
+	}
+	n.write("crash.yaml", deployment("crash", "serve", "env: [{name: V, value: corrected}]"))
+	n.waitForApp("crash", "corrected")
+	n.eventually("no problem is left", n.hasErrors())
+}
+
+// TestRollbackOnAnUpgradedNode checks that such a node only gives a hint.
+func TestRollbackOnAnUpgradedNode(t *testing.T) {
+	t.Parallel()
+	forEachRelease(t, func(t *testing.T, released string) {
+		n := newIsolatedHost(t).newNode(t)
+		n.mustShell(released + " up --detach --node-name edge-1")
+		in := n.openInstance()
+		n.instances[in.ID] = in
+		n.write("web.yaml", demoWorkload("Deployment", "web", recreate, demoImage, "serve", "", ""))
+		before := n.waitForApp("web")
+		n.stopAgent()
+		n.up()
+		if got := n.waitForApp("web"); got != before {
+			t.Errorf("the upgrade has replaced a container: got %s, want %s", got, before)
+		}
+
+		n.write("web.yaml", demoWorkload("Deployment", "web", recreate, demoImage, "serve", "command: [/absent]", ""))
+		n.waitForFileProblem(health.RolloutFailed, "web.yaml", "automaticRollback: true")
+		n.awaitOutput("kubectl get deployment web -o yaml", "/absent")
+		n.holdfast("rollback", "web.yaml")
+		n.waitForApp("web", "Command:[]")
+	}, "v0.3.0")
+}
+
+// TestRestartOnChange changes a ConfigMap in a file, and a Secret with kubectl.
+func TestRestartOnChange(t *testing.T) {
+	t.Parallel()
+	const env = "envFrom: [{configMapRef: {name: settings}}, {secretRef: {name: login}}]"
+	n := startNode(t)
+	n.kubectl("create", "secret", "generic", "login", "--from-literal=PASSWORD=first")
+	n.write("settings.yaml", configMap("settings", "GREETING: hello"))
+	n.write("web.yaml", annotated(demoWorkload("Deployment", "web", recreate, demoImage, "serve", env, ""), `holdfast.dev/restart-on-change: "true"`))
+	n.write("plain.yaml", demoWorkload("Deployment", "plain", recreate, demoImage, "serve", env, ""))
+	n.waitForApp("web")
+	plain := n.waitForApp("plain")
+
+	n.write("settings.yaml", configMap("settings", "GREETING: bonjour"))
+	n.awaitOutput("kubectl exec deployment/web -- /demo env", "bonjour")
+	n.kubectl("patch", "secret", "login", "-p", `{"stringData": {"PASSWORD": "second"}}`)
+	n.awaitOutput("kubectl exec deployment/web -- /demo env", "second")
+
+	// New pods could not start without the Secret, so the present one stays, also for the next agent.
+	web := n.waitForApp("web")
+	n.kubectl("delete", "secret", "login")
+	n.stopAgent()
+	n.write("later.yaml", configMap("later", "a: b"))
+	n.up()
+	n.awaitOutput("kubectl get configmaps", "later")
+	n.prints("3", "get", "deployment", "web", "-o", "jsonpath={.metadata.annotations.deployment\\.kubernetes\\.io/revision}")
+	if got, want := n.waitForApp("web")+n.waitForApp("plain"), web+plain; got != want {
+		t.Errorf("containers: got %s, want %s", got, want)
+	}
+}
+
+// TestGoodEditsAreNotRolledBack makes edits that take longer than a definite failure may.
+func TestGoodEditsAreNotRolledBack(t *testing.T) {
+	t.Parallel()
+	const (
+		slowImage = "127.0.0.1:5000/app:1"
+		version   = "env: [{name: V, value: new}]"
+		// longEnough is well above the time for which a container may keep crashing.
+		longEnough = 80 * time.Second
+	)
+	host := newIsolatedHost(t)
+	images := registry.New()
+	for _, req := range pushes(t, "app", "1", demoArchive(t, slowImage)) {
+		images.ServeHTTP(httptest.NewRecorder(), req)
+	}
+	released, release := context.WithCancel(t.Context())
+	defer release()
+	host.host.serveOn(t, "127.0.0.1:5000", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.Contains(r.URL.Path, "/blobs/") {
+			<-released.Done()
+		}
+		images.ServeHTTP(w, r)
+	}))
+	n := host.newNode(t)
+	n.flags = configFlags(t, "kubelet: {resolvConf: "+host.resolvConf+", crashLoopBackOff: {maxContainerRestartPeriod: 10s}}")
+	n.up()
+
+	initContainer := func(args string) string {
+		return fmt.Sprintf("initContainers: [{name: init, image: %q, imagePullPolicy: IfNotPresent, args: [%s]}]", demoImage, args)
+	}
+	database := func(replicas string) { n.kubectl("scale", "deployment/db", "--replicas="+replicas) }
+	n.kubectlIn(demoWorkload("Deployment", "db", "", demoImage, "serve", readiness, "")+serviceFor("db", "db", 8080), "apply", "-f", "-")
+	n.write("migrate.yaml", demoWorkload("Deployment", "migrate", recreate, demoImage, "serve", "", ""))
+	n.write("pull.yaml", demoWorkload("Deployment", "pull", recreate, demoImage, "serve", "", ""))
+	n.write("client.yaml", demoWorkload("Deployment", "client", recreate, demoImage, "serve", "", ""))
+	n.write("busy.yaml", demoWorkload("Deployment", "busy", "replicas: 3", demoImage, "burn, cpu", "resources: {limits: {cpu: 50m}}", ""))
+	for _, app := range []string{"db", "migrate", "client", "busy"} {
+		n.waitForApp(app)
+	}
+	n.waitForRollouts("deployment/busy")
+	oldPull := n.waitForApp("pull")
+
+	// The client's new pod waits for a ConfigMap until its database is down, and then crashes.
+	n.write("client.yaml", annotated(demoWorkload("Deployment", "client", recreate, demoImage, "serve", version+", volumeMounts: [{name: gate, mountPath: /gate}]",
+		initContainer("get, 'http://db:8080'")+", volumes: [{name: gate, configMap: {name: gate}}]"), `holdfast.dev/preflight: "false"`))
+	n.awaitOutput("kubectl get pods -l app=client", "Init")
+	database("0")
+	n.awaitOutput("kubectl get pods -l app=db", "No resources found")
+	n.kubectl("create", "configmap", "gate")
+
+	n.write("migrate.yaml", demoWorkload("Deployment", "migrate", recreate, demoImage, "serve", version, initContainer("sleep, "+longEnough.String())))
+	n.write("pull.yaml", demoWorkload("Deployment", "pull", recreate, slowImage, "serve", version, ""))
+	n.write("busy.yaml", demoWorkload("Deployment", "busy", "replicas: 3", demoImage, "burn, cpu", version+", resources: {limits: {cpu: 50m}}", ""))
+	n.waitForFileProblem(health.ManifestNotApplied, "pull.yaml", "waits until its images have been pulled")
+	n.waitForApp("migrate", "Value:new")
+	if got := n.waitForApp("pull"); got != oldPull {
+		t.Errorf("the pod has not waited for the pull: got %s, want %s", got, oldPull)
+	}
+	if restarts := n.podsOfApp("client")[0].Status.InitContainerStatuses; len(restarts) == 0 || restarts[0].RestartCount < 2 {
+		t.Errorf("the client has not kept crashing: %+v", restarts)
+	}
+
+	release()
+	database("1")
+	for _, app := range []string{"pull", "client", "busy"} {
+		n.waitForApp(app, "Value:new")
+	}
+	n.waitForTrials()
+	if log := read(t, filepath.Join(n.root, "logs", "holdfast.log")); strings.Contains(log, "rolling back") || strings.Contains(log, "an edit has failed") {
+		t.Errorf("an edit has counted as failed:\n%s", log)
+	}
+}
