@@ -60,6 +60,9 @@ func (e *environment) rollsBackAutomatically() bool {
 func (s *sources) onImagesImported(refs []string) {
 	s.kubelet.OnImagesImported(refs)
 	s.edits.OnImagesImported()
+	if s.charts != nil {
+		s.charts.OnImagesImported()
+	}
 }
 
 // setRolloutProblems publishes problems that may have log lines. The lines may hold secrets, so they
@@ -109,5 +112,10 @@ func (a *agent) rollBack(ctx context.Context, file string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return n.sources.edits.Rollback(ctx, file)
+	objects, err := n.sources.edits.Rollback(ctx, file)
+	if err != nil || n.sources.charts == nil {
+		return objects, err
+	}
+	releases, err := n.sources.charts.Rollback(ctx, file)
+	return objects || releases, err
 }

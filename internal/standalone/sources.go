@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/editguard"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 )
 
@@ -79,7 +80,7 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 	check := inspect.DocumentCheck(k.CheckManifest)
 	if applier.AcceptsGroup(env.in.AppliedState(), helmchart.Group) {
 		check = exceptCharts(check)
-	} else if s.charts, err = s.newCharts(api); err != nil {
+	} else if s.charts, err = s.newCharts(api, cluster, parser); err != nil {
 		return nil, err
 	}
 	s.dir = manifestdir.New(manifestdir.Config{
@@ -112,17 +113,20 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 	return s, err
 }
 
-func (s *sources) newCharts(api *apiServer) (*helmchart.Controller, error) {
+func (s *sources) newCharts(api *apiServer, cluster *rollout.Cluster, parser *manifest.Parser) (*helmchart.Controller, error) {
 	return helmchart.New(helmchart.Config{
-		API:      api.AdminConfig(),
-		Pruner:   s.objects,
-		FindHelm: helmchart.FindHelm,
-		CacheDir: s.env.in.Path("state", "charts"),
-		WorkDir:  s.env.in.Run("helm"),
-		Log:      s.env.logger("charts"),
-		Report: func(problems []manifest.Problem, warnings []health.Problem) {
+		API:       api.AdminConfig(),
+		Pruner:    s.objects,
+		FindHelm:  helmchart.FindHelm,
+		CacheDir:  s.env.in.Path("state", "charts"),
+		WorkDir:   s.env.in.Run("helm"),
+		Cluster:   cluster,
+		Parser:    parser,
+		Automatic: s.env.rollsBackAutomatically(),
+		Log:       s.env.logger("charts"),
+		Report: func(problems []manifest.Problem, others []health.Problem) {
 			s.setProblems("charts", problems)
-			s.env.status.SetProblems("chart warnings", warnings)
+			s.setRolloutProblems("chart rollouts", others)
 		},
 	})
 }

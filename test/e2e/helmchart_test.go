@@ -139,11 +139,11 @@ func (n *node) awaitChartProblem(texts ...string) {
 	})
 }
 
-// TestHelmChart takes a HelmChart file through its whole life.
+// TestHelmChart takes a HelmChart file through its whole life, with the rollbacks of an upgraded node.
 func TestHelmChart(t *testing.T) {
 	t.Parallel()
 	w := newIsolatedHost(t)
-	n := w.startNode(t)
+	n := w.startNode(t, "automaticRollback: false")
 	source := t.TempDir()
 	for name, text := range shopChart {
 		path := filepath.Join(source, name)

@@ -35,7 +35,8 @@ func isHandedOver(obj *object) bool {
 	return metav1.HasAnnotation(obj.ObjectMeta, claimsAnnotation)
 }
 
-func releaseOf(obj metav1.Object) types.NamespacedName {
+// ReleaseOf returns the Helm release that has created an object, or zero.
+func ReleaseOf(obj metav1.Object) types.NamespacedName {
 	return types.NamespacedName{Namespace: obj.GetAnnotations()[releaseNamespaceAnnotation], Name: obj.GetAnnotations()[releaseNameAnnotation]}
 }
 
@@ -47,12 +48,12 @@ func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedNam
 	if err != nil {
 		return nil, err
 	}
-	members := ancestry{s, func(obj *object) bool { return releaseOf(obj) == release }, map[types.UID]bool{}}
+	members := ancestry{s, func(obj *object) bool { return ReleaseOf(obj) == release }, map[types.UID]bool{}}
 	var errs []error
 	isMember := func(obj metav1.Object) bool {
 		refs, err := members.owners(ctx, obj)
 		errs = append(errs, err)
-		return len(refs) > 0 || releaseOf(obj) == release
+		return len(refs) > 0 || ReleaseOf(obj) == release
 	}
 	claims, errClaims := s.list(ctx, claimKind, "")
 	statefulSets, errSets := listTyped[appsv1.StatefulSet](ctx, s, statefulSetKind, "")
@@ -172,7 +173,7 @@ func (r *round) checkRelease(ctx context.Context, key manifest.Key, obj *object)
 	if !isHandedOver(obj) {
 		return "", nil
 	}
-	release := releaseOf(obj)
+	release := ReleaseOf(obj)
 	revisions, err := r.metadata.Resource(r.resources[secretKind].gvr).Namespace(release.Namespace).List(ctx,
 		metav1.ListOptions{LabelSelector: "owner=helm,name=" + release.Name})
 	if err != nil {

@@ -175,10 +175,13 @@ func noteDeletedClaims(changes []manifestdiff.Change, warnings []health.Problem)
 
 // noteFailedReleases marks the charts that the node has read but could not deploy.
 func noteFailedReleases(changes []manifestdiff.Change, problems []health.Problem) {
+	notDeployed := []health.Code{health.HelmReleaseFailed, health.ManifestNotApplied, health.RolledBack, health.RolloutFailed}
 	for i, c := range changes {
 		for _, p := range problems {
-			if c.Action == manifestdiff.Unchanged && p.Code == health.HelmReleaseFailed && p.Object.String() == c.Object {
-				changes[i].Action, changes[i].Effect = manifestdiff.Update, "not deployed: "+p.Message
+			isOfChart := p.Object.Kind == "HelmChart" && p.Object.String() == c.Object
+			if c.Action == manifestdiff.Unchanged && isOfChart && slices.Contains(notDeployed, p.Code) {
+				changes[i].Action = manifestdiff.Update
+				changes[i].Effect = "not deployed: " + p.Message
 			}
 		}
 	}

@@ -25,12 +25,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
 const (
 	// maxRunning limits the Helm processes, each of which takes tens of megabytes. It is
 	// above one because a hook of one chart may wait for another chart.
 	maxRunning = 3
+	// sweepInterval is the time between the sweeps of a rollout in progress.
+	sweepInterval = 5 * time.Second
 	// The backoff after a failure.
 	minBackoff, maxBackoff = 2 * time.Second, 5 * time.Minute
 )
@@ -46,8 +49,14 @@ type Config struct {
 	// CacheDir holds downloaded charts, and WorkDir temporary files with credentials.
 	// Both are created when they are needed.
 	CacheDir, WorkDir string
-	// Report receives all problems and warnings after each reconcile. It is called from Run.
-	Report func(problems []manifest.Problem, warnings []health.Problem)
+	// Cluster and Parser serve the checks and trials of upgrades.
+	Cluster *rollout.Cluster
+	Parser  *manifest.Parser
+	// Automatic is whether those apply to a chart without a rollback policy.
+	Automatic bool
+	// Report receives all problems after each reconcile. Those in others have a code and a severity,
+	// and may have log lines. It is called from Run.
+	Report func(problems []manifest.Problem, others []health.Problem)
 	// Log receives the start and the result of each Helm command.
 	Log *slog.Logger
 }
@@ -67,6 +76,7 @@ type Controller struct {
 	// Owned by Run.
 	releases    map[types.NamespacedName]*releaseState // nil before the first reconcile
 	unusedSince map[string]time.Time                   // by file in CacheDir
+	sweeper     rollout.Sweeper
 	running     sync.WaitGroup
 }
 
@@ -119,6 +129,7 @@ func New(cfg Config) (*Controller, error) {
 	return &Controller{
 		cfg: cfg, transport: client.Transport, core: core, secrets: meta.Resource(corev1.SchemeGroupVersion.WithResource("secrets")),
 		changed: notify.NewSignal(), inputChanged: notify.NewSignal(), results: make(chan result),
+		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
 	}, nil
 }
 
@@ -127,6 +138,13 @@ func New(cfg Config) (*Controller, error) {
 func (c *Controller) Update(docs []manifest.Document, prune bool) {
 	old := c.desired.Swap(&desiredState{newChartSet(docs), prune})
 	if old == nil || old.prune != prune || len(old.charts)+len(old.warnings)+len(docs) > 0 {
+		c.inputChanged.Notify()
+	}
+}
+
+// OnImagesImported repeats the upgrades that wait for images.
+func (c *Controller) OnImagesImported() {
+	if desired := c.desired.Load(); desired != nil && len(desired.charts) > 0 {
 		c.inputChanged.Notify()
 	}
 }
@@ -203,7 +221,7 @@ func (c *Controller) reconcile(ctx context.Context, desired *desiredState) (next
 		return 0, err
 	}
 	c.track(desired, histories)
-	report := report{problems: slices.Clone(desired.problems), warnings: slices.Clone(desired.warnings)}
+	report := report{problems: slices.Clone(desired.problems), others: slices.Clone(desired.warnings)}
 	// Removals come first, so that a chart that moves to another namespace waits for its own.
 	for _, removal := range []bool{true, false} {
 		for _, release := range slices.SortedFunc(maps.Keys(c.releases), compareNames) {
@@ -219,9 +237,14 @@ func (c *Controller) reconcile(ctx context.Context, desired *desiredState) (next
 			}
 		}
 	}
-	c.cfg.Report(report.problems, report.warnings)
+	c.cfg.Report(report.problems, report.others)
 	c.trimCache(desired.chartSet)
-	return next, err
+
+	again, errSweep := c.sweep(ctx, desired)
+	if again {
+		next = min(cmp.Or(next, sweepInterval), sweepInterval)
+	}
+	return next, errors.Join(err, errSweep) // the sweep is independent of the steps
 }
 
 func compareNames(a, b types.NamespacedName) int { return cmp.Compare(a.String(), b.String()) }
@@ -269,6 +292,7 @@ func (c *Controller) sync(ctx context.Context, op *operation, state *releaseStat
 	op.step = planRemoval(op.history)
 	if op.chart != nil {
 		g := goal{digest: op.values.digest, installRetries: op.chart.retries(false), upgradeRetries: op.chart.retries(true)}
+		g.overridesObstacles = op.chart.policy() == rollout.Always
 		op.step = plan(g, op.history, last.number <= state.settled)
 		if err := c.markDocument(ctx, op); err != nil {
 			return err

@@ -15,8 +15,10 @@
 //	plan.go             the next step for a release, a pure function
 //	controller.go       when to take it
 //	operation.go        the step as a Helm command; fetch.go, values.go: its inputs
+//	upgrade.go          the checks before an upgrade, its trial, and the rule that protects data
+//	release.go          the objects and hooks of a revision; sweep.go: what an abandoned one leaves
 //	helm.go, proxy.go   the process, and its access to the API
 //
-// Run decides in one goroutine. It starts one more for each running step, and one for
-// a watch while there are charts.
+// Run decides in one goroutine. It starts one more for each running step, which starts another
+// for the Helm command of an upgrade on trial, and one for a watch while there are charts.
 package helmchart

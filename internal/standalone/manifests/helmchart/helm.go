@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -43,7 +44,8 @@ type workspace struct {
 	program string
 	dir     string
 	files   int
-	err     error // the first failed write, which fails the next command
+	stdout  io.Writer // of the next commands; nil to discard it
+	err     error     // the first failed write, which fails the next command
 }
 
 // write creates a file and returns its path.
@@ -63,6 +65,7 @@ func (w *workspace) helm(ctx context.Context, stdin string, args ...string) erro
 	cmd := exec.CommandContext(ctx, w.program, args...)
 	cmd.Dir, cmd.Env = w.dir, w.environment()
 	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
+	cmd.Stdout = w.stdout
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = stopTimeout
 	// The next agent assumes that no Helm process is left. The signal is sent when the

@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
 const (
@@ -111,12 +112,31 @@ func (o *operation) deploy(ctx context.Context) error {
 		labels += "," + exemptLabel + "=false"
 	}
 	args = append(args, o.release.Name, archive, labels, fmt.Sprint("--take-ownership=", spec.TakeOwnership))
-	err = o.change(ctx, append(args, o.valueFlags(o.values, spec.Set)...)...)
+	args = append(args, o.valueFlags(o.values, spec.Set)...)
+
+	var trial *rollout.Trial
+	if o.step == stepUpgrade && o.isGuarded(o.chart) {
+		trial, err = o.prepare(ctx, args)
+		if err != nil {
+			return err
+		}
+	}
+	if o.step == stepUpgrade && last.status == statusFailed && last.failure.Obstacle != "" {
+		if err := o.adoptFailed(ctx); err != nil {
+			return err
+		}
+	}
+	found, err := o.changeOnTrial(ctx, trial, args)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 
 	f := failure{Digest: o.values.digest, Attempts: 1, Message: fmt.Sprintf("the %s failed: %s", o.step.noun(), o.explain(err))}
+	if found != nil {
+		f.Message = fmt.Sprintf("%s: %s", found.Object, found.Message)
+		f.Log = found.Log
+		err = errors.New(f.Message)
+	}
 	if last.failure.Digest == f.Digest {
 		f.Attempts += last.failure.Attempts
 	}
@@ -143,19 +163,37 @@ func (o *operation) checkNamespace(ctx context.Context) error {
 	}
 }
 
-// rollback returns to the deployed revision, and passes the failure on to the new one.
+// rollback returns to the last good revision, and passes the failure on to the new one. If there is an
+// obstacle, it only records that.
 func (o *operation) rollback(ctx context.Context) error {
-	deployed, _ := o.history.lastWith(statusDeployed)
-	err := o.change(ctx, "rollback", o.release.Name, strconv.Itoa(deployed.number), maxHistory)
-	f := o.history.last().failure
+	last, good := o.history.last(), o.history.lastGood()
+	f := last.failure
+	obstacle, err := o.obstacle(ctx)
+	if err != nil {
+		return err
+	}
+	if obstacle != "" {
+		o.cfg.Log.Error("an upgrade has failed, and is not rolled back", "name", o.release.String(), "detail", obstacle)
+		if f == (failure{}) {
+			f = failure{Digest: last.digest, Message: "the upgrade was interrupted"}
+		}
+		f.Obstacle = obstacle
+		return o.mark(ctx, o.release.Namespace, last, last.exempt, f)
+	}
+
+	err = o.change(ctx, "rollback", o.release.Name, strconv.Itoa(good.number), maxHistory)
 	switch {
 	case ctx.Err() != nil || f == failure{}:
 		return err
 	case err != nil:
 		f.Message += "; the rollback failed too: " + err.Error()
+	case o.isGuarded(o.chart):
+		f.RolledBack = true
 	default:
-		f.Message += fmt.Sprintf("; rolled back to revision %d", deployed.number)
+		f.Message += fmt.Sprintf("; rolled back to revision %d", good.number)
 	}
+	f.Obstacle = ""
+	f.LastGood = 0
 	return o.record(ctx, f, err)
 }
 

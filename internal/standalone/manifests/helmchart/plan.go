@@ -11,7 +11,7 @@ const (
 	stepWait      step = "wait" // for another client's Helm command
 	stepInstall   step = "install"
 	stepUpgrade   step = "upgrade"
-	stepRollback  step = "rollback" // to the deployed revision
+	stepRollback  step = "rollback" // to the last good revision, unless there is an obstacle
 	stepUninstall step = "uninstall"
 	stepClear     step = "clear"   // uninstall what was never deployed, without hooks
 	stepDiscard   step = "discard" // the record of an interrupted revision, to repeat it
@@ -22,6 +22,8 @@ type goal struct {
 	digest string
 	// installRetries and upgradeRetries limit the attempts after the first.
 	installRetries, upgradeRetries int
+	// overridesObstacles is set if the document allows every rollback.
+	overridesObstacles bool
 }
 
 // planRemoval returns the step for a release that has no document.
@@ -36,13 +38,17 @@ func planRemoval(h history) step {
 // is abandoned if it is known that no Helm process works on it.
 func plan(g goal, h history, abandoned bool) step {
 	last := h.last()
-	deployed, isDeployed := h.lastWith(statusDeployed)
+	_, isDeployed := h.lastWith(statusDeployed)
 	_, wasDeployed := h.lastWith(statusDeployed, statusSuperseded)
 	pending := strings.HasPrefix(last.status, "pending-")
 	retries := g.installRetries
 	if wasDeployed {
 		retries = g.upgradeRetries
 	}
+	hasFailed := last.failure.Digest == g.digest
+	isExhausted := hasFailed && (last.failure.Attempts > retries || last.failure.Requested)
+	// An edit that is undone is a request for the rollback.
+	mustNotRollBack := last.failure.Obstacle != "" && !g.overridesObstacles && h.lastGood().digest != g.digest
 
 	switch {
 	case len(h) == 0, last.status == statusUninstalled:
@@ -53,6 +59,14 @@ func plan(g goal, h history, abandoned bool) step {
 		return stepWait
 	case last.status == statusUninstalling:
 		return stepUninstall
+	case mustNotRollBack && isExhausted:
+		return stepNone
+	case mustNotRollBack && pending:
+		return stepDiscard
+	case mustNotRollBack:
+		return stepUpgrade
+	case pending && isDeployed && hasFailed:
+		return stepRollback
 	case pending && last.digest == g.digest:
 		return stepDiscard
 	case pending && isDeployed:
@@ -61,9 +75,9 @@ func plan(g goal, h history, abandoned bool) step {
 		return stepDiscard
 	case pending:
 		return stepClear
-	case isDeployed && needsRollback(g, last, deployed):
+	case isDeployed && needsRollback(g, last, h.lastGood()):
 		return stepRollback
-	case last.failure.Digest == g.digest && last.failure.Attempts > retries:
+	case isExhausted:
 		return stepNone
 	case wasDeployed || last.origin != originCreated:
 		return stepUpgrade
@@ -76,8 +90,8 @@ func plan(g goal, h history, abandoned bool) step {
 
 // needsRollback reports whether the last revision is a failed upgrade. One that was
 // only interrupted, and is still desired, is repeated instead. A failed rollback has
-// the digest of the deployed revision.
-func needsRollback(g goal, last, deployed revision) bool {
+// the digest of the last good revision.
+func needsRollback(g goal, last, good revision) bool {
 	interrupted := last.failure == failure{} && last.digest == g.digest
-	return last.status == statusFailed && last.digest != deployed.digest && !interrupted
+	return last.status == statusFailed && last.digest != good.digest && !interrupted
 }

@@ -6,13 +6,18 @@ import (
 )
 
 // parseHistory reads revisions written as STATUS:DIGEST, with a "!" for each failed attempt at "new".
+// A "#" after those is an obstacle to the rollback.
 func parseHistory(text, origin string) history {
 	var h history
 	for i, word := range strings.Fields(text) {
-		status, digest, _ := strings.Cut(strings.TrimRight(word, "!"), ":")
+		status, digest, _ := strings.Cut(strings.TrimRight(word, "!#"), ":")
 		r := revision{number: i + 1, status: status, digest: digest, origin: origin}
 		if attempts := strings.Count(word, "!"); attempts > 0 {
 			r.failure = failure{Digest: "new", Attempts: attempts}
+		}
+		if strings.HasSuffix(word, "#") {
+			r.failure.Digest = digest
+			r.failure.Obstacle = "data"
 		}
 		h = append(h, r)
 	}
@@ -23,6 +28,7 @@ func TestPlan(t *testing.T) {
 	for name, test := range map[string]struct {
 		history       string
 		foreign, busy bool
+		always        bool
 		want          step
 	}{
 		"no release":                         {history: "", want: stepInstall},
@@ -40,6 +46,12 @@ func TestPlan(t *testing.T) {
 		"a failed rollback, undone":          {history: "deployed:new superseded:bad failed:new", want: stepUpgrade},
 		"a stopped upgrade":                  {history: "deployed:old failed:new", want: stepUpgrade},
 		"a stopped upgrade, edited":          {history: "deployed:old failed:bad", want: stepRollback},
+		"data is at risk":                    {history: "deployed:old failed:new!#", want: stepNone},
+		"data is at risk, edited":            {history: "deployed:old failed:bad!#", want: stepUpgrade},
+		"data is at risk, undone":            {history: "deployed:new failed:bad!#", want: stepRollback},
+		"data is at risk, but always":        {history: "deployed:old failed:new!#", always: true, want: stepRollback},
+		"data is at risk, killed and edited": {history: "deployed:old pending-upgrade:bad#", want: stepDiscard},
+		"killed for its failure":             {history: "deployed:old pending-upgrade:new!", want: stepRollback},
 		"a killed upgrade":                   {history: "deployed:old pending-upgrade:new", want: stepDiscard},
 		"a killed upgrade, undone":           {history: "deployed:new pending-upgrade:bad", want: stepRollback},
 		"a killed rollback":                  {history: "deployed:old failed:new! pending-rollback:old", want: stepRollback},
@@ -54,7 +66,7 @@ func TestPlan(t *testing.T) {
 			if test.foreign {
 				origin = ""
 			}
-			if got := plan(goal{digest: "new", installRetries: 1}, parseHistory(test.history, origin), !test.busy); got != test.want {
+			if got := plan(goal{digest: "new", installRetries: 1, overridesObstacles: test.always}, parseHistory(test.history, origin), !test.busy); got != test.want {
 				t.Errorf("got %q, want %q", got, test.want)
 			}
 		})
@@ -71,5 +83,20 @@ func TestOnlyCreatedReleasesAreRemoved(t *testing.T) {
 		if got := planRemoval(history{r}); got != want {
 			t.Errorf("%+v: got %q, want %q", r, got, want)
 		}
+	}
+}
+
+// A failed revision that was adopted as the base of a correction is not a good one.
+func TestLastGood(t *testing.T) {
+	h := parseHistory("superseded:old superseded:bad deployed:bad!# failed:new!", originCreated)
+	h[2].failure.LastGood = 1
+	if got := h.lastGood().number; got != 1 {
+		t.Errorf("got revision %d, want 1", got)
+	}
+	if h.obstacle() == "" {
+		t.Error("the obstacle of the adopted revision is forgotten")
+	}
+	if got := parseHistory("superseded:old failed:bad!# deployed:old failed:new!", originCreated).obstacle(); got != "" {
+		t.Errorf("after a rollback: got the obstacle %q", got)
 	}
 }

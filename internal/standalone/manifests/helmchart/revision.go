@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 )
 
@@ -56,6 +57,17 @@ type failure struct {
 	Digest   string `json:"digest"`
 	Attempts int    `json:"attempts"`
 	Message  string `json:"message"`
+	// Log holds the last lines of a container that has crashed.
+	Log health.Log `json:"log,omitzero"`
+
+	// Obstacle is why the revision is not rolled back, and Requested is set once the operator has
+	// overruled that.
+	Obstacle  string `json:"obstacle,omitempty"`
+	Requested bool   `json:"requested,omitempty"`
+	// RolledBack is set on the revision that a rollback of a guarded chart has created.
+	RolledBack bool `json:"rolledBack,omitempty"`
+	// LastGood is the number of the last revision that worked, on a failed one that counts as deployed.
+	LastGood int `json:"lastGood,omitempty"`
 }
 
 // A history is the revisions of a release, oldest first.
@@ -77,6 +89,28 @@ func (h history) lastWith(statuses ...string) (revision, bool) {
 		}
 	}
 	return revision{}, false
+}
+
+// lastGood returns the revision to which a rollback returns, or zero.
+func (h history) lastGood() revision {
+	deployed, _ := h.lastWith(statusDeployed)
+	for _, r := range h {
+		if r.number == deployed.failure.LastGood {
+			return r
+		}
+	}
+	return deployed
+}
+
+// obstacle returns why a failed revision since the last good one was not rolled back, or "".
+func (h history) obstacle() string {
+	deployed, _ := h.lastWith(statusDeployed)
+	for _, r := range slices.Backward(h) {
+		if r.number >= deployed.number && r.failure.Obstacle != "" {
+			return r.failure.Obstacle
+		}
+	}
+	return ""
 }
 
 // histories returns the history of every release in a namespace, or in all.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
 // Group is the API group of the documents.
@@ -24,7 +25,7 @@ const (
 	configKind = "HelmChartConfig"
 
 	// retryAnnotation makes a chart count as edited when its value changes.
-	retryAnnotation = "holdfast.dev/retry"
+	retryAnnotation = rollout.RetryAnnotation
 	// waitAnnotation is "false" for a chart whose upgrades must not wait for readiness.
 	waitAnnotation = "holdfast.dev/wait"
 
@@ -134,6 +135,8 @@ func (c *chart) timeout() time.Duration {
 }
 
 func (c *chart) waits() bool { return c.doc.Meta().GetAnnotations()[waitAnnotation] != "false" }
+
+func (c *chart) policy() rollout.Policy { return rollout.PolicyOf([]manifest.Document{c.doc}) }
 
 // retries returns how often a failed revision is attempted again.
 func (c *chart) retries(deployed bool) int {

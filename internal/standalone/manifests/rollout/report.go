@@ -24,9 +24,9 @@ func (t *Trial) Problem(at manifest.Document, obstacle string) health.Problem {
 	cause := f.Message
 	if f.Object != (health.Object{}) {
 		p.Object = f.Object
-		p.Pod = f.Pod
-		p.Log = f.Log
 	}
+	p.Pod = f.Pod
+	p.Log = f.Log
 
 	command := fmt.Sprintf(`"holdfast rollback %s" returns to the last good version`, shellword.Quote(at.File))
 	switch {

@@ -199,6 +199,23 @@ func (c *Cluster) Begin(ctx context.Context, e Edit, start Start) (*Trial, error
 	return t, nil
 }
 
+// Reconstruct returns a trial for [Trial.Obstacle], for an edit that has been applied without one. It cannot
+// tell which containers ran before the edit, so it counts all of the present templates as new.
+func (c *Cluster) Reconstruct(ctx context.Context, e Edit) (*Trial, error) {
+	s, err := c.snapshot(ctx, workloadsOf(concernedBy(e)))
+	if err != nil {
+		return nil, err
+	}
+	if err := c.addSurroundings(ctx, s); err != nil {
+		return nil, err
+	}
+	t := reconstruct(e, s)
+	if t.Storage == "" {
+		t.Storage, err = c.operatorStorage(ctx, e.After)
+	}
+	return t, err
+}
+
 // operatorStorage describes a claim that a custom resource among the documents owns, as that of a
 // database does, or returns "".
 func (c *Cluster) operatorStorage(ctx context.Context, docs []manifest.Document) (string, error) {

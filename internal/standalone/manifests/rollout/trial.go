@@ -66,6 +66,8 @@ type Failure struct {
 	Log     health.Log    `json:"log,omitzero"`
 	// Outage is set if the cause may be this outage, and not the edit.
 	Outage string `json:"outage,omitempty"`
+	// Conclusive is set if the pods of a new template have failed, rather than missed their deadline.
+	Conclusive bool `json:"conclusive,omitempty"`
 }
 
 // Start holds the circumstances in which a trial begins.
@@ -123,6 +125,19 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 		t.Failure = nil
 		t.readySince = time.Time{}
 	}
+	return t
+}
+
+func reconstruct(e Edit, s *snapshot) *Trial {
+	t := &Trial{Storage: storageOf(slices.Concat(e.After, e.Before)), Hook: hookOf(e)}
+	for object, w := range s.workloads {
+		m := &Member{Object: object}
+		for _, pod := range w.previous {
+			m.Pods = append(m.Pods, pod.UID)
+		}
+		t.Members = append(t.Members, m)
+	}
+	t.noteStarts(s)
 	return t
 }
 

@@ -98,10 +98,15 @@ func (t *Trial) observe(s *snapshot, applied bool) Verdict {
 	if failure == nil {
 		return Pending
 	}
-	if old := t.Failure; old == nil || old.Object != failure.Object || old.Outage != failure.Outage {
+	if !failure.continues(t.Failure) {
 		t.Failure = failure
 	}
 	return Failed
+}
+
+// continues reports whether a failure is a later observation of an earlier one, which may be nil.
+func (f *Failure) continues(earlier *Failure) bool {
+	return earlier != nil && earlier.Object == f.Object && earlier.Outage == f.Outage && earlier.Conclusive == f.Conclusive
 }
 
 // isReady reports whether every workload is as ready as it was before the edit.
@@ -187,10 +192,11 @@ func (m *Member) observe(w *workload, s *snapshot, outage string) *Failure {
 		c.waited += step
 	}
 	mayGetRoom := found.state == noRoom && slices.ContainsFunc(s.pods, isStoppingNow)
+	isStuck := found.cannotStart() && !mayGetRoom && c.stuck(s.now)
+	isCrashing := found.state == crashed && c.crashing(s.now, found)
 	switch {
-	case found.cannotStart() && !mayGetRoom && c.stuck(s.now):
-		return failure
-	case found.state == crashed && c.crashing(s.now, found):
+	case isStuck || isCrashing:
+		failure.Conclusive = w.generation != m.Generation
 		return failure
 	case c.waited >= w.deadline:
 		failure.Message = fmt.Sprintf("no progress for %v: %s", w.deadline, found.message)
