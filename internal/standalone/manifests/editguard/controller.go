@@ -59,7 +59,8 @@ type Controller struct {
 	active    map[manifest.Key]manifest.Document // released to the applier
 	records   map[string]*record                 // by file
 	state     stateFile
-	published *output // nil until the first reconcile has succeeded
+	published *output            // nil until the first reconcile has succeeded
+	held      []manifest.Problem // as last reported
 	stamper   stamper
 	sweeper   rollout.Sweeper
 	sweepDue  bool
@@ -354,6 +355,12 @@ func (r *round) report() {
 			rollouts = append(rollouts, rec.Trial.Problem(r.placeOf(file, rec.Trial.Failure), rec.Obstacle))
 		}
 	}
+	for _, p := range held {
+		if !slices.ContainsFunc(r.held, manifest.SameAs(p)) {
+			r.cfg.Log.Warn("cannot apply an edit; keeping the last good version", "problem", p.Summary())
+		}
+	}
+	r.held = held
 	r.cfg.Report(held, rollouts)
 }
 
