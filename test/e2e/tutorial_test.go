@@ -56,7 +56,11 @@ func newReader(t *testing.T) reader {
 // blocks returns the shell blocks of a page.
 func (r reader) blocks(page string) (scripts []string) {
 	for _, match := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```").FindAllStringSubmatch(read(r.t, "../../docs/"+page), -1) {
-		scripts = append(scripts, "cd "+r.home+"\n"+r.paths.Replace(match[1]))
+		script := r.paths.Replace(match[1])
+		if strings.HasPrefix(script, "holdfast status | grep") { // status fails while it has the problem that the reader looks for
+			script = "set +o pipefail\n" + script
+		}
+		scripts = append(scripts, "cd "+r.home+"\n"+script)
 	}
 	return scripts
 }
