@@ -30,8 +30,8 @@ type Config struct {
 	// Degraded is closed if the node runs but will never be ready without an operator. The service
 	// manager then stops waiting too, and shows Status. Optional.
 	Degraded <-chan struct{}
-	// Healthy is called before each ping, with a timeout of half of Watchdog. An error suppresses
-	// the ping. Required.
+	// Healthy is called before each ping, with a timeout of half of Watchdog. An error withholds
+	// the ping until a later call succeeds. Required.
 	Healthy func(ctx context.Context) error
 	// Status returns a one-line, human-readable status. Required.
 	Status func(ctx context.Context) string
@@ -50,10 +50,12 @@ func FromEnvironment() (cfg Config, err error) {
 // A Notifier reports one node's state to the service manager.
 type Notifier struct {
 	cfg Config
+
+	unhealthy bool // the last check has failed; it belongs to Run
 }
 
 // New returns a Notifier; call Run to start it.
-func New(cfg Config) *Notifier { return &Notifier{cfg} }
+func New(cfg Config) *Notifier { return &Notifier{cfg: cfg} }
 
 // Run sends notifications until ctx is done, and then reports the shutdown. A failure to send is
 // only logged, because it does not affect the node.
@@ -64,9 +66,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 	}
 	var live <-chan time.Time
 	if n.cfg.Watchdog > 0 {
-		tick := time.NewTicker(n.cfg.Watchdog / 2)
-		defer tick.Stop()
-		live = tick.C
+		live = time.After(n.cfg.Watchdog / 2)
 	}
 	ready, degraded := n.cfg.Ready, n.cfg.Degraded
 	started := func() {
@@ -80,7 +80,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 		case <-degraded:
 			started()
 		case <-live:
-			n.ping(ctx, ready == nil)
+			live = time.After(n.ping(ctx, ready == nil))
 		case <-ctx.Done():
 			n.notify(daemon.SdNotifyStopping)
 			return nil
@@ -102,18 +102,34 @@ func (n *Notifier) ExtendStop(ctx context.Context) {
 	}
 }
 
-// ping pings the watchdog, unless the node is ready and unhealthy. Health is not checked during
-// startup, which the service manager bounds by a separate timeout.
-func (n *Notifier) ping(ctx context.Context, ready bool) {
+// retriesPerTimeout is how often a failed check is repeated within the watchdog's timeout. At the
+// usual interval, the next check would come just as the service manager kills the process, so a stall
+// of a second at the wrong moment would be fatal.
+const retriesPerTimeout = 30
+
+// ping pings the watchdog, unless the node is ready and unhealthy, and returns the delay before the
+// next call. Health is not checked during startup, which the service manager bounds by a separate
+// timeout.
+func (n *Notifier) ping(ctx context.Context, ready bool) time.Duration {
+	began := time.Now()
 	limited, cancel := context.WithTimeout(ctx, n.cfg.Watchdog/2)
 	defer cancel()
+	var err error
 	if ready {
-		if err := n.cfg.Healthy(limited); err != nil {
-			n.cfg.Log.Error("node is unhealthy; withholding the watchdog ping", "err", err)
-			return
-		}
+		err = n.cfg.Healthy(limited)
+	}
+	switch {
+	case err != nil && !n.unhealthy:
+		n.cfg.Log.Error("node is unhealthy; withholding the watchdog ping", "err", err)
+	case err == nil && n.unhealthy:
+		n.cfg.Log.Info("node is healthy again")
+	}
+	n.unhealthy = err != nil
+	if n.unhealthy {
+		return n.cfg.Watchdog / retriesPerTimeout
 	}
 	n.notify(daemon.SdNotifyWatchdog, "STATUS="+n.cfg.Status(limited))
+	return n.cfg.Watchdog/2 - time.Since(began)
 }
 
 func (n *Notifier) notify(assignments ...string) {

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -131,6 +132,48 @@ func TestUnhealthy(t *testing.T) {
 	}
 	if got := m.receive(t); got != "STOPPING=1" {
 		t.Errorf("got %q, want silence until the end", got)
+	}
+}
+
+// Whenever a stall begins, a ping follows its end before the watchdog's timeout.
+func TestShortStall(t *testing.T) {
+	const watchdog, stall = time.Minute, 25 * time.Second
+	for _, hangs := range []bool{false, true} {
+		for begin := time.Second; begin < watchdog; begin += 4 * time.Second {
+			synctest.Test(t, func(t *testing.T) {
+				stallBegins := time.Now().Add(begin)
+				stallEnds := stallBegins.Add(stall)
+				lastPing := time.Now()
+				var longestGap time.Duration
+				ready := make(chan struct{})
+				close(ready)
+				n := New(Config{
+					Socket: filepath.Join(t.TempDir(), "none"), Watchdog: watchdog, Ready: ready, Log: slog.New(slog.DiscardHandler),
+					Status: func(context.Context) string { // it is called for each ping
+						longestGap = max(longestGap, time.Since(lastPing))
+						lastPing = time.Now()
+						return ""
+					},
+					Healthy: func(context.Context) error {
+						if now := time.Now(); now.Before(stallBegins) || now.After(stallEnds) {
+							return nil
+						}
+						if hangs {
+							time.Sleep(time.Until(stallEnds))
+						}
+						return errors.New("the disk stalls")
+					},
+				})
+				ctx, cancel := context.WithTimeout(t.Context(), 3*watchdog)
+				defer cancel()
+				if err := n.Run(ctx); err != nil {
+					t.Fatal(err)
+				}
+				if longestGap == 0 || longestGap >= watchdog {
+					t.Errorf("with a stall from %v (checks hang: %t), the longest gap between pings is %v", begin, hangs, longestGap)
+				}
+			})
+		}
 	}
 }
 
