@@ -16,7 +16,7 @@ func (p *Provisioner) addDirectories() (err error) {
 		Client: p.cfg.Client, NodeName: p.cfg.NodeName, Namespace: p.cfg.Namespace, SingleNode: p.cfg.SingleNode,
 		PodName: p.cfg.PodName, PodUID: p.cfg.PodUID, PodsDir: p.cfg.PodsDir,
 		Pools: dirpool.Node{ID: p.cfg.NodeID, StateDir: p.cfg.StateDir, Root: p.cfg.RootDir, New: p.cfg.NewNode}, EvictionThreshold: p.cfg.EvictionThreshold,
-		Events: p.recorder, Registerer: p.cfg.Registerer, Log: p.cfg.Log,
+		NoErase: p.cfg.NoErase, Events: p.recorder, Registerer: p.cfg.Registerer, Log: p.cfg.Log,
 	})
 	if err != nil {
 		return err

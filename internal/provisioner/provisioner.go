@@ -70,6 +70,8 @@ type Config struct {
 	// NodeID, RootDir and NewNode describe a standalone node; see [dirpool.Node].
 	NodeID, RootDir string
 	NewNode         bool
+	// NoErase suspends every wipe of a disk and every deletion of a directory volume.
+	NoErase bool
 	// EvictionThreshold is optional; see [ondemand.Config].
 	EvictionThreshold func(size int64) int64
 	// Registerer registers the metrics. Default: they are not registered.
@@ -177,7 +179,7 @@ func (p *Provisioner) addDiscovery() {
 	})
 	table := deleter.NewTable(deleter.TableConfig{
 		Clean:   wiper.Clean,
-		Limit:   func() int { return p.settings().MaxConcurrentCleanings },
+		Limit:   p.cleaningLimit,
 		Changed: cache.Touch,
 	})
 	p.reconciler = reconciler.New(reconciler.Config{
@@ -189,6 +191,14 @@ func (p *Provisioner) addDiscovery() {
 	p.components.AddReady("discoverer", discover.Run, discover.Scanned())
 	p.components.Add("process table", table.Run)
 	p.components.Add("reconciler", p.reconciler.Run)
+}
+
+// cleaningLimit returns the number of disks that may be wiped at once. The others remain queued.
+func (p *Provisioner) cleaningLimit() int {
+	if p.cfg.NoErase {
+		return 0
+	}
+	return p.settings().MaxConcurrentCleanings
 }
 
 // Run blocks until ctx is done and must be called once. PVs and cleanup Jobs outlive it; an
@@ -235,6 +245,9 @@ func (p *Provisioner) Entries() []lifecycle.Status {
 // released and unidentified. It returns once the request is persisted; Entries reports the
 // progress.
 func (p *Provisioner) Wipe(ctx context.Context, path string) error {
+	if p.cfg.NoErase {
+		return errors.New(`the node erases nothing while it runs with its last good settings: see "holdfast status"`)
+	}
 	if slices.ContainsFunc(p.directories.Entries(), func(e lifecycle.Status) bool { return e.Path == path }) {
 		return p.directories.Wipe(ctx, path)
 	}

@@ -10,6 +10,8 @@
 //
 //	instance    the root directory, its identity, its lock and how its last agent ended
 //	nodeconfig  the configuration
+//	lastgood    the fallback to the last good settings
+//	upgrade     holdfast install, and the fallback to the last good programs
 //	supervisor  starting, replacing and stopping the agent from another process
 //	serving     the listeners and TLS of the API and the kubelet
 //	network     address ranges, Services, DNS and NetworkPolicies

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/lastgood"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
 )
@@ -37,6 +38,8 @@ type environment struct {
 	address      netip.Addr // at which pods reach the node
 	serviceRange nodeconfig.CIDRs
 	started      time.Time
+
+	settings *lastgood.Checker
 
 	status  *control.StatusRegistry
 	metrics *prometheus.Registry
@@ -70,6 +73,7 @@ func newEnvironment(cfg nodeconfig.Config, in *instance.Instance) (*environment,
 		address:      in.Gateway(),
 		serviceRange: serviceRange,
 		started:      time.Now(),
+		settings:     lastgood.NewChecker(cfg),
 		status:       control.NewStatusRegistry(components...),
 		metrics:      prometheus.NewRegistry(),
 		log:          cfg.Log,
@@ -88,6 +92,24 @@ func newEnvironment(cfg nodeconfig.Config, in *instance.Instance) (*environment,
 // externalRuntime reports whether the user manages the container runtime, and with it the pod
 // network.
 func (e *environment) externalRuntime() bool { return e.cfg.ContainerRuntimeEndpoint != "" }
+
+// isFallback reports whether the node runs with its last good settings, and so must prune and erase
+// nothing.
+func (e *environment) isFallback() bool { return e.cfg.Fallback != nil }
+
+// saveSettings records the settings of this start, with the ports that it has bound.
+func (e *environment) saveSettings(apiPort, kubeletPort int) error {
+	running := e.cfg
+	if e.isFallback() {
+		running = e.cfg.Fallback.Good
+	}
+	running.APIPort = &apiPort
+	running.KubeletPort = &kubeletPort
+	if err := lastgood.Retain(e.in, e.last, running); err != nil {
+		return fmt.Errorf("retain the last good settings: %w", err)
+	}
+	return nodeconfig.Save(e.in, running)
+}
 
 // logger returns the logger of a component.
 func (e *environment) logger(component string) *slog.Logger {
@@ -112,6 +134,10 @@ func createDirs(cfg nodeconfig.Config, in *instance.Instance) error {
 // reportChangedSettings reports the differences from the last start, and warns of flags that this
 // start may have lost by accident.
 func (e *environment) reportChangedSettings() error {
+	if e.isFallback() {
+		e.log.Error("cannot use the present settings; starting with the last good ones", "err", e.cfg.Fallback.Cause)
+		return nil
+	}
 	different, err := nodeconfig.Differences(e.last, e.cfg)
 	if err != nil || len(different) == 0 {
 		return err

@@ -59,7 +59,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 	}
 	providers, err := env.cfg.CredentialProviders()
 	if err != nil {
-		return nil, err
+		env.log.Warn("cannot load the image credential providers; continuing without them", "err", err)
 	}
 	cfg := kubelet.Config{
 		NodeName:       env.cfg.NodeName,

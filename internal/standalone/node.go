@@ -18,7 +18,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/replacements"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // A node holds the groups of components of a running node.
@@ -89,17 +88,13 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if n.monitor, err = n.newMonitor(); err != nil {
 		return nil, err
 	}
-	if n.notifier, err = newNotifier(env, n.monitor); err != nil {
-		return nil, err
-	}
+	n.notifier = newNotifier(env, n.monitor)
 	n.api.Handle(statusapi.Path, statusapi.Handler(n.apiStatus))
 	if n.serviceManager, err = n.newServiceManager(); err != nil {
 		return nil, err
 	}
 
-	running := env.cfg
-	running.APIPort, running.KubeletPort = new(n.api.Port()), new(endpoint.Port())
-	return n, nodeconfig.Save(env.in, running)
+	return n, env.saveSettings(n.api.Port(), endpoint.Port())
 }
 
 // run runs the components until ctx is done or one of them fails. They stop in reverse order.

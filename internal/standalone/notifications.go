@@ -2,7 +2,6 @@ package standalone
 
 import (
 	"context"
-	"fmt"
 	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -13,18 +12,15 @@ import (
 
 // newNotifier creates the sender of notifications and subscribes it to m. It returns nil if none are
 // configured.
-func newNotifier(env *environment, m *monitor.Monitor) (*notifier.Notifier, error) {
+func newNotifier(env *environment, m *monitor.Monitor) *notifier.Notifier {
 	settings := env.cfg.Notifications
 	if !settings.IsSet() {
-		return nil, nil //nolint:nilnil // there is none
+		return nil
 	}
-	var binary string
+	var runtimeDir string
+	var errSender error // it fails each message, and not the start
 	if len(settings.URLs) > 0 {
-		dir, err := runtimehost.FindRuntimeDir()
-		if err != nil {
-			return nil, fmt.Errorf("notifications: %w", err)
-		}
-		binary = filepath.Join(dir, notifier.BinaryName)
+		runtimeDir, errSender = runtimehost.FindRuntimeDir()
 	}
 	n := notifier.New(notifier.Config{
 		Node:         env.cfg.NodeName,
@@ -32,7 +28,10 @@ func newNotifier(env *environment, m *monitor.Monitor) (*notifier.Notifier, erro
 		ErrorsOnly:   settings.ErrorsOnly,
 		HeartbeatURL: settings.HeartbeatURL,
 		Send: func(ctx context.Context, url string, message notifier.Message) error {
-			return notifier.Send(ctx, binary, url, message)
+			if errSender != nil {
+				return errSender
+			}
+			return notifier.Send(ctx, filepath.Join(runtimeDir, notifier.BinaryName), url, message)
 		},
 		Beat:   notifier.Beat,
 		File:   env.in.Path("history", "notifications.json"),
@@ -40,5 +39,5 @@ func newNotifier(env *environment, m *monitor.Monitor) (*notifier.Notifier, erro
 		Log:    env.logger("notifications"),
 	})
 	m.Subscribe(n.Observe)
-	return n, nil
+	return n
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/upgrade"
 )
 
 const (
@@ -56,7 +57,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 	in := rules.Input{
 		Now:      time.Now(),
 		Objects:  &workloads.Objects{},
-		Reported: slices.Concat(r.Problems, r.Warnings, n.hostWarnings(), n.metricsAPI.Problems()),
+		Reported: slices.Concat(r.Problems, r.Warnings, n.hostWarnings(), n.changeProblems(ctx), n.metricsAPI.Problems()),
 		Started:  r.Started,
 		Kubectl:  "holdfast kubectl",
 	}
@@ -88,6 +89,11 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		in.NextStart = n.nextStartProblems(ctx, in.Objects)
 	}
 	return in.Objects, rules.Evaluate(in)
+}
+
+// changeProblems returns the problems of the node's settings, and that of a failed upgrade.
+func (e *environment) changeProblems(ctx context.Context) []health.Problem {
+	return slices.Concat(e.settings.Problems(ctx), upgrade.DefaultState.Problems(e.in))
 }
 
 // storageMetrics returns the usage of claims and the growth of the node's disk, as far as the

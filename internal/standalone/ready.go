@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
+	"github.com/holdfast-dev/holdfast/internal/standalone/lastgood"
 )
 
 // progressInterval is how often a slow start reports what it is waiting for.
@@ -42,12 +43,16 @@ func (n *node) announceReady(ctx context.Context) error {
 			}
 		case <-n.api.store.damaged:
 			n.cfg.Progress(`the store is damaged; starting only static pods`)
+			lastgood.EndAttempt(n.in)
 			return idle(ctx)
 		case <-tick.C:
 			n.cfg.Progress("still waiting: " + blocker(n.report(ctx)))
 		case <-ctx.Done():
 			return nil
 		}
+	}
+	if err := lastgood.Confirm(n.in); err != nil {
+		n.log.Warn("cannot record the settings as good", "err", err)
 	}
 	close(n.ready)
 	n.cfg.Ready(n.in)

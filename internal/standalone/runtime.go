@@ -45,7 +45,7 @@ func newRuntime(env *environment, ports []int) (*privateRuntime, error) {
 	}
 	access, err := env.cfg.Images.Access()
 	if err != nil {
-		return nil, err
+		env.log.Warn("cannot read the registries file; continuing with the mirrors of the last start", "err", err)
 	}
 	env.status.SetProblems("registries", access.Problems())
 	cfg := nodeconfig.RuntimeHost(env.in, env.logger(componentRuntime), env.cfg.Progress)

@@ -87,6 +87,7 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		Dir:        env.cfg.ManifestDir,
 		Recursive:  true,
 		WaitForGit: true,
+		NoRemoval:  env.isFallback(),
 		StateFile:  env.in.ManifestState(),
 		Period:     env.cfg.Kubelet.FileCheckFrequency.Duration,
 		Parser:     parser,
@@ -170,7 +171,7 @@ func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 			s.services.SetManifests(set.Documents)
 		}
 		s.kubelet.SetManifests(set.Documents)
-		s.updateObjects(set.Documents, set.Git.Name == "")
+		s.updateObjects(set.Documents, set.Git.Name == "" && !s.env.isFallback())
 	}
 	select {
 	case s.dirRead <- set.Known:

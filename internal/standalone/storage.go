@@ -48,6 +48,7 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 		NodeID:            owner.ID,
 		RootDir:           owner.Root,
 		NewNode:           owner.New,
+		NoErase:           env.isFallback(),
 		EvictionThreshold: env.cfg.DiskEvictionThreshold,
 	})
 	if err != nil {

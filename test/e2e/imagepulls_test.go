@@ -60,13 +60,14 @@ images:
 		return n.try("up", "--detach", "--config", config, "--node-name", n.name, "--api-port", "0", "--kubelet-port", "0",
 			"--image-credential-provider-config", providers, "--image-credential-provider-bin-dir", bin)
 	}
-	out, err := up(dir)
-	if err == nil {
-		t.Fatal("the node started without the plugin's binary")
+	out, err := up(dir) // a missing plugin is only a warning
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
 	}
 	if err := containsAll(out, "imageCredentialProviderConfig: "+providers+": providers[0].name: plugin binary: stat "+dir+"/answering"); err != nil {
 		t.Error(err)
 	}
+	n.stopAgent()
 	if out, err := up(filepath.Join(dir, "bin")); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

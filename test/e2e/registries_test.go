@@ -159,19 +159,23 @@ images:
 		return n.try("up", "--detach", "--config", config, "--node-name", n.name, "--api-port", "0", "--kubelet-port", "0")
 	}
 
-	// Invalid configuration is reported by field, before anything starts.
+	// A file that only pulls need is reported by field, and does not fail the start.
 	out, err := start(strings.ReplaceAll(images, caFile, "/none.pem"))
-	if err == nil {
-		t.Fatal("the node started without the CA certificate")
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
 	}
 	if err := containsAll(out, "images.mirrors[0].endpoints[0].caFile: open /none.pem", "images.mirrors[1].endpoints[0].caFile",
 		"images.credentials[0].passwordFile: "+password+" has mode 0644", "chmod 600"); err != nil {
+		t.Error(err)
+	}
+	if err := containsAll(n.holdfast("status"), "pulls may fail", "/none.pem"); err != nil {
 		t.Error(err)
 	}
 	if err := os.Chmod(password, 0o600); err != nil {
 		t.Fatal(err)
 	}
 
+	n.stopAgent()
 	if out, err := start(images); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

@@ -15,6 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
+var guardScript = mustAbs("../../internal/standalone/upgrade/holdfast-guard")
+
 // A bootedHost is a host with systemd, the shipped unit, and the manifest of the pod web.
 type bootedHost struct {
 	*systemdhost.Host
@@ -28,6 +30,7 @@ func bootHost(t *testing.T, args string, setUp func(*systemdhost.Host) error) bo
 	h := bootedHost{&systemdhost.Host{Dir: t.TempDir()}, t}
 	// The limits need CAP_SYS_RESOURCE.
 	unit := regexp.MustCompile(`(?m)^(Limit|OOMScoreAdjust).*\n`).ReplaceAllString(read(t, "../../deploy/systemd/holdfast.service"), "")
+	binaries := strings.NewReplacer("/usr/bin/holdfast-guard", guardScript, "/usr/bin/holdfast", holdfastBin)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(h.Logs())
@@ -37,7 +40,7 @@ func bootHost(t *testing.T, args string, setUp func(*systemdhost.Host) error) bo
 		}
 	})
 	if err := errors.Join(
-		h.Write("/etc/units/holdfast.service", strings.ReplaceAll(unit, "/usr/bin/holdfast", holdfastBin)),
+		h.Write("/etc/units/holdfast.service", binaries.Replace(unit)),
 		h.Write("/etc/default/holdfast", `HOLDFAST_ARGS="--node-name edge-1 `+args+`"`),
 		h.Write("/var/lib/holdfast/manifests/web.yaml", demoPod("web", "sleep, forever", "")),
 		setUp(h.Host),
@@ -60,6 +63,28 @@ func (h bootedHost) must(command string) string {
 		h.t.Fatal(err)
 	}
 	return out
+}
+
+// eventually repeats a command until it succeeds.
+func (h bootedHost) eventually(command string) {
+	h.t.Helper()
+	if err := await(func() error {
+		_, err := h.sh(command)
+		return err
+	}); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+// reboot cuts the power, and boots the host.
+func (h bootedHost) reboot() {
+	h.t.Helper()
+	if err := h.CutPower(h.t.Context()); err != nil {
+		h.t.Fatal(err)
+	}
+	if err := h.Boot(h.t.Context()); err != nil {
+		h.t.Fatal(err)
+	}
 }
 
 // container waits for the process of the pod web, and returns its PID.

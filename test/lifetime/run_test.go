@@ -61,6 +61,8 @@ func (c *checker) runDirective(command string) *violation {
 			return violated(statusIsTrue, "it has no remedy: %s", s.errors())
 		}
 		return c.follow(remedy)
+	case expectFallback:
+		return c.awaitFallback(arg)
 	case writeRecords:
 		return c.writeAfterSaving()
 	case backUp, tryBackUp:

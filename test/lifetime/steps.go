@@ -27,6 +27,8 @@ func steps() []step {
 		{"restart", 1, routine, when(func(m *model) bool { return !m.storeDamaged }), restart},
 		{"down-up", 1, routine | repair, always, func(*model, string) []string { return []string{down, start} }},
 		{"configure", 1, routine, when((*model).calm), configure},
+		{"bad-config", 2, recent, badConfigs, badConfig},
+		{"bad-upgrade", 2, routine, badUpgrades, badUpgrade},
 		{"reinstall", 2, 0, when((*model).calm), reinstall},
 
 		{"backup", 4, routine, when((*model).calm), takeBackup},

@@ -60,6 +60,7 @@ func addCommands(root *cobra.Command, g *global) {
 	addGroup(root, other,
 		newVersion(),
 		newManPages(),
+		newTryUpgrade(),
 	)
 	root.SetHelpCommandGroupID(other)
 	root.SetCompletionCommandGroupID(other)

@@ -28,7 +28,7 @@ its unit instead, with the unit's flags.
 
 If the settings are invalid, or conflict with the host or the running pods, the
 old agent keeps running. If the new agent fails nevertheless, one with the
-previous settings is started, except under systemd, which retries the new ones.
+previous settings is started, and the exit code is 1.
 
 With a pod's name, it stops that pod's containers gracefully and starts them
 again, init containers first. The pod retains its UID and its volumes.`,

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
@@ -20,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance/lastrun"
+	"github.com/holdfast-dev/holdfast/internal/standalone/lastgood"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
@@ -41,24 +43,36 @@ Without any flag that configures the node, the flags of its last start apply;
 --config "" selects the defaults. The node's name is fixed at its first start.
 
 If an enabled systemd unit runs the node, --detach without other flags starts
-that unit.`,
+that unit. If the settings are invalid or fail to start, the unit runs the node
+with its last good settings; this command exits with 1.`,
 		Example: `  holdfast up --detach
   holdfast up --root-dir /srv/node --manifest-dir /srv/pods
   holdfast up --manifest-url https://config.example.com/edge-1.yaml
   holdfast up --api-port 0 --kubelet-port 0        # any free ports
   holdfast up --bind-address 192.168.1.5           # kubectl from other hosts
   holdfast up --config node.yaml`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return up(cmd, g, &f) },
+		RunE: func(cmd *cobra.Command, args []string) error { return up(cmd, g, &f, cobra.NoArgs(cmd, args)) },
 	}
+	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return up(cmd, g, &f, err) })
 	f.Bind(cmd.Flags())
 	return cmd
 }
 
-func up(cmd *cobra.Command, g *global, f *upflags.Flags) (err error) {
+// up runs the command. flagError is the error of its command line, which a unit's node survives.
+func up(cmd *cobra.Command, g *global, f *upflags.Flags, flagError error) (err error) {
 	ctx := cmd.Context()
 	g.applyTo(f, cmd)
-	cfg, err := f.Resolve(systemdunit.Of(ctx, os.Getpid()), cmd.ErrOrStderr())
+	unit := systemdunit.Of(ctx, os.Getpid())
+	unattended := !f.Detach && !f.Detached && lastgood.Unattended(ctx, unit)
+	var cfg nodeconfig.Config
+	switch {
+	case errors.Is(flagError, pflag.ErrHelp), flagError != nil && !unattended:
+		return flagError
+	case unattended:
+		cfg, err = lastgood.Start{Flags: f, FlagError: flagError, Unit: unit, Registry: instance.DefaultRegistry}.Choose()
+	default:
+		cfg, err = f.Resolve(unit, cmd.ErrOrStderr())
+	}
 	if !f.Detach {
 		defer func() { supervisor.RecordFailure(cmp.Or(cfg.RootDir, g.rootDir), err) }()
 	}
@@ -123,7 +137,9 @@ func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upflags.Flags) error 
 			return err
 		}
 	}
-	return standalone.Run(ctx, cfg)
+	err := standalone.Run(ctx, cfg)
+	lastgood.RecordExit(cfg, time.Since(start), err)
+	return err
 }
 
 // printWelcome prints the ready message and suggests next steps.

@@ -17,6 +17,18 @@ const (
 	// A check of "holdfast doctor" fails.
 	HostUnfit Code = "HostUnfit"
 
+	// A file that only image pulls need is missing or invalid.
+	PullFileInvalid Code = "PullFileInvalid"
+
+	// The node's settings are invalid or failed to start, so it runs with its last good ones.
+	SettingsFallback Code = "SettingsFallback"
+
+	// The node's settings, or a file that they name, have become invalid since its start.
+	SettingsInvalid Code = "SettingsInvalid"
+
+	// An upgrade did not reach a ready node, and was undone.
+	UpgradeFailed Code = "UpgradeFailed"
+
 	// containerd is not running, or does not respond.
 	RuntimeDown Code = "RuntimeDown"
 

@@ -92,8 +92,14 @@ func Open(executable string) (Payload, error) {
 // file is verified against its checksum before the directory is replaced in one step. A file whose
 // content is unchanged keeps its inode, so that a process that runs it does not count as outdated.
 func (p Payload) Unpack(dir string) error {
+	return p.UnpackIf(dir, func(string) error { return nil })
+}
+
+// UnpackIf is like Unpack, but first calls approve with a directory that has the payload's files. If
+// approve returns an error, dir is left unchanged.
+func (p Payload) UnpackIf(dir string, approve func(unpacked string) error) error {
 	if p.isIn(dir) {
-		return nil
+		return approve(dir)
 	}
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return err
@@ -108,7 +114,7 @@ func (p Payload) Unpack(dir string) error {
 	}
 	defer unix.Flock(int(parent.Fd()), unix.LOCK_UN) //nolint:errcheck // closing it unlocks too, unless a child has inherited it
 	if p.isIn(dir) {
-		return nil
+		return approve(dir)
 	}
 
 	stage := dir + ".new"
@@ -123,6 +129,9 @@ func (p Payload) Unpack(dir string) error {
 	}
 	if err == nil {
 		err = unix.Syncfs(int(parent.Fd()))
+	}
+	if err == nil {
+		err = approve(stage)
 	}
 	if err == nil {
 		err = exchange(stage, dir)

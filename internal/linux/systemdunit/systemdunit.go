@@ -31,6 +31,11 @@ func Of(ctx context.Context, pid int) Unit {
 	return unit
 }
 
+// Available reports whether systemd manages this host and responds.
+func Available(ctx context.Context) bool {
+	return exec.CommandContext(ctx, "systemctl", "show", "--property=Version").Run() == nil
+}
+
 // enclosing returns the service that contains a process, given its /proc/PID/cgroup.
 func enclosing(cgroups string) Unit {
 	for line := range strings.Lines(cgroups) {

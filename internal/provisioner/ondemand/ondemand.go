@@ -62,6 +62,8 @@ type Config struct {
 	PodsDir string
 	// Pools identifies this node to its pools. Its ID defaults to NodeName.
 	Pools dirpool.Node
+	// NoErase leaves released volumes and the trash as they are, even if space runs out.
+	NoErase bool
 	// EvictionThreshold returns the free bytes below which a filesystem of that size is under
 	// pressure. Default: the kubelet's.
 	EvictionThreshold func(size int64) int64
@@ -275,6 +277,9 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 	warnings := p.spaceWarnings(ctx, volumes)
 	for _, v := range volumes {
 		s := decide(v)
+		if p.cfg.NoErase && s.erases() {
+			s = keep
+		}
 		err := p.apply(ctx, s, v, pools)
 		ok = ok && err == nil
 		switch {

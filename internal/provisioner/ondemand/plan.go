@@ -162,6 +162,9 @@ const (
 	report          step = "report" // the PersistentVolume has no usable directory
 )
 
+// erases reports whether the step brings a directory closer to its deletion.
+func (s step) erases() bool { return s == discard || s == expire || s == purge }
+
 // decide returns the next step. Only a released PersistentVolume that agrees with the record
 // authorizes the deletion of a claim's data; a missing one, as after the restore of an older store,
 // does not.

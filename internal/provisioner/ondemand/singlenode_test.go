@@ -34,12 +34,24 @@ type singleNode struct {
 
 func startSingleNode(t *testing.T, class dirpool.Class, objects ...runtime.Object) singleNode {
 	t.Helper()
+	return startSingleNodeWith(t, Config{}, class, objects...)
+}
+
+// startSingleNodeWith is startSingleNode with the optional fields of cfg.
+func startSingleNodeWith(t *testing.T, cfg Config, class dirpool.Class, objects ...runtime.Object) singleNode {
+	t.Helper()
 	n := singleNode{podsDir: t.TempDir(), events: record.NewFakeRecorder(100), client: fake.NewSimpleClientset(append(objects,
 		&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node", Labels: map[string]string{corev1.LabelHostname: "node"}}},
 		storageClass("local", dirpool.Provisioner),
 	)...)}
+	cfg.Client = n.client
+	cfg.NodeName = "node"
+	cfg.SingleNode = true
+	cfg.PodsDir = n.podsDir
+	cfg.Events = n.events
+	cfg.Log = slog.New(slog.DiscardHandler)
 	var err error
-	if n.Provisioner, err = New(Config{Client: n.client, NodeName: "node", SingleNode: true, PodsDir: n.podsDir, Events: n.events, Log: slog.New(slog.DiscardHandler)}); err != nil {
+	if n.Provisioner, err = New(cfg); err != nil {
 		t.Fatal(err)
 	}
 	n.SetClasses(map[string]dirpool.Class{"local": class})

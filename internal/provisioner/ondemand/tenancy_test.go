@@ -212,6 +212,23 @@ func TestTrashExpires(t *testing.T) {
 	})
 }
 
+func TestNoEraseRetainsTheTrash(t *testing.T) {
+	class := smallPool(t)
+	synctest.Test(t, func(t *testing.T) {
+		deleteAt(t, class.Pool(), "pvc-trashed", time.Now(), time.Minute)
+		n := startSingleNodeWith(t, Config{NoErase: true}, class, assignedClaim("released", "1Mi"))
+		released := n.pv(t, "released").Spec.Local.Path
+		n.deleteWithData(t, "released", "released")
+
+		must(t, os.WriteFile(filepath.Join(class.HostDir, "other"), make([]byte, 9*mebibyte), 0o600))
+		time.Sleep(time.Minute + trashCheckPeriod)
+		settle()
+		if len(n.trashed()) != 1 || readMarker(released) != "released" {
+			t.Errorf("got %+v, want both volumes where they were", n.Entries())
+		}
+	})
+}
+
 func TestTrashYieldsOldestFirst(t *testing.T) {
 	class := smallPool(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -122,6 +122,9 @@ func (p *Provisioner) makeSpace(in *pool, pools []*pool, bytes int64) error {
 // expireOldest starts erasing the oldest deleted volume on a pool's filesystem, unless an erasure is
 // under way there, which may free enough. It reports whether one is under way now.
 func (p *Provisioner) expireOldest(in *pool, pools []*pool) (erasing bool, _ error) {
+	if p.cfg.NoErase {
+		return false, nil
+	}
 	var oldest *volume
 	for _, other := range sameFilesystem(in, pools) {
 		if slices.ContainsFunc(other.Trash, func(name string) bool { return !p.purges.failing(name) }) {

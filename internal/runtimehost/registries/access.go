@@ -38,9 +38,13 @@ type Access struct {
 	cfg     Config
 	mirrors []Mirror
 	logins  map[string]login // of the registries file, by server; never forwarded
+	// incomplete is set if the registries file is unusable. containerd then continues with the mirrors
+	// of the last start, which are unknown here.
+	incomplete bool
 }
 
-// Access reads the registries file, if there is one.
+// Access reads the registries file, if there is one. After an error the result is usable, and lacks the
+// file's credentials.
 func (c Config) Access() (Access, error) {
 	a := Access{cfg: c, mirrors: slices.Clone(c.Mirrors)}
 	if c.RegistriesFile == "" {
@@ -51,7 +55,7 @@ func (c Config) Access() (Access, error) {
 		err = a.add(file)
 	}
 	if err != nil {
-		return Access{}, fmt.Errorf("%s: %w", c.RegistriesFile, err)
+		return Access{cfg: c, mirrors: c.Mirrors, incomplete: true}, fmt.Errorf("%s: %w", c.RegistriesFile, err)
 	}
 	return a, nil
 }
@@ -100,7 +104,7 @@ func (a Access) ownLogins(e Endpoint, repository string, node []scopedLogin) []l
 func (a Access) attempts(registry, repository string, given *runtimeapi.AuthConfig) []*runtimeapi.AuthConfig {
 	endpoints, node := a.endpoints(registry), a.cfg.logins()
 	var attempts []*runtimeapi.AuthConfig
-	unscoped := true
+	unscoped := !a.incomplete
 	for _, e := range endpoints {
 		isRegistry := sameHost(e.host(), registry)
 		own := a.ownLogins(e, repository, node)

@@ -28,16 +28,13 @@ func (c Credential) check(at string) error {
 	if c.Username == "" {
 		errs = append(errs, fmt.Errorf("%s.username: must not be empty", at))
 	}
-	if _, err := c.password(); err != nil {
-		errs = append(errs, fmt.Errorf("%s.passwordFile: %w", at, err))
+	if c.PasswordFile == "" {
+		errs = append(errs, fmt.Errorf("%s.passwordFile: required", at))
 	}
 	return errors.Join(errs...)
 }
 
 func (c Credential) password() (string, error) {
-	if c.PasswordFile == "" {
-		return "", errors.New("required")
-	}
 	data, err := readPrivate(c.PasswordFile)
 	if err != nil {
 		return "", err

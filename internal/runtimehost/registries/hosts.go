@@ -36,7 +36,7 @@ func (a Access) WriteHosts(dir string) error {
 	}
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name(), hostsFile)
-		if desired[e.Name()] || !isManaged(path) {
+		if a.incomplete || desired[e.Name()] || !isManaged(path) {
 			continue
 		}
 		errs = append(errs, os.Remove(path))

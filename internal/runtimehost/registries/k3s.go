@@ -216,7 +216,8 @@ func (e Endpoint) withTLS(tls tlsEntry) (Endpoint, error) {
 		}
 	}
 	keys := strings.NewReplacer("caFile", "tls.ca_file", "clientCertFile", "tls.cert_file", "clientKeyFile", "tls.key_file", "images.credentials", "configs")
-	problems := e.problems()
+	problems := e.fileProblems()
+	maps.Copy(problems, e.problems())
 	for _, field := range slices.Sorted(maps.Keys(problems)) {
 		errs = append(errs, errors.New(keys.Replace(field+": "+problems[field].Error())))
 	}

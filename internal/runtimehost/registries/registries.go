@@ -123,8 +123,8 @@ func (c Config) Absolute() (Config, error) {
 	return c, errors.Join(errs...)
 }
 
-// Check validates c and the files that it names, and returns all errors. Each is prefixed with its
-// field path, starting with field, such as "images".
+// Check validates c, but not the files that it names, and returns all errors. Each is prefixed with
+// its field path, starting with field, such as "images".
 func (c Config) Check(field string) error {
 	var errs []error
 	seen := map[string]bool{}
@@ -139,6 +139,29 @@ func (c Config) Check(field string) error {
 	for i, cred := range c.Credentials {
 		errs = append(errs, cred.check(fmt.Sprintf("%s.credentials[%d]", field, i)))
 	}
+	for name, value := range map[string]string{"httpProxy": c.Proxy.HTTPProxy, "httpsProxy": c.Proxy.HTTPSProxy} {
+		if err := checkProxy(value); err != nil {
+			errs = append(errs, fmt.Errorf("%s.proxy.%s: %w", field, name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// CheckFiles is like Check for the files that c names. c must be valid.
+func (c Config) CheckFiles(field string) error {
+	var errs []error
+	for i, m := range c.Mirrors {
+		for j, e := range m.Endpoints {
+			for name, err := range e.fileProblems() {
+				errs = append(errs, fmt.Errorf("%s.mirrors[%d].endpoints[%d].%s: %w", field, i, j, name, err))
+			}
+		}
+	}
+	for i, cred := range c.Credentials {
+		if _, err := cred.password(); err != nil {
+			errs = append(errs, fmt.Errorf("%s.credentials[%d].passwordFile: %w", field, i, err))
+		}
+	}
 	if c.DockerConfigFile != "" {
 		if _, _, err := readDockerConfig(c.DockerConfigFile); err != nil {
 			errs = append(errs, fmt.Errorf("%s.dockerConfigFile: %w", field, err))
@@ -146,11 +169,6 @@ func (c Config) Check(field string) error {
 	}
 	if _, err := c.Access(); err != nil {
 		errs = append(errs, fmt.Errorf("%s.registriesFile: %w", field, err))
-	}
-	for name, value := range map[string]string{"httpProxy": c.Proxy.HTTPProxy, "httpsProxy": c.Proxy.HTTPSProxy} {
-		if err := checkProxy(value); err != nil {
-			errs = append(errs, fmt.Errorf("%s.proxy.%s: %w", field, name, err))
-		}
 	}
 	return errors.Join(errs...)
 }
@@ -217,11 +235,18 @@ func (e Endpoint) problems() map[string]error {
 		}
 		return errs
 	}
-	e.checkTLS(errs)
+	if e.ClientCertFile != "" && e.ClientKeyFile == "" {
+		errs["clientKeyFile"] = errors.New("required with clientCertFile")
+	}
+	if e.ClientKeyFile != "" && e.ClientCertFile == "" {
+		errs["clientCertFile"] = errors.New("required with clientKeyFile")
+	}
 	return errs
 }
 
-func (e Endpoint) checkTLS(errs map[string]error) {
+// fileProblems returns the errors of the endpoint's files by field.
+func (e Endpoint) fileProblems() map[string]error {
+	errs := map[string]error{}
 	if e.CAFile != "" {
 		pem, err := os.ReadFile(e.CAFile)
 		if err == nil && !x509.NewCertPool().AppendCertsFromPEM(pem) {
@@ -231,16 +256,12 @@ func (e Endpoint) checkTLS(errs map[string]error) {
 			errs["caFile"] = err
 		}
 	}
-	switch {
-	case e.ClientCertFile != "" && e.ClientKeyFile != "":
+	if e.ClientCertFile != "" && e.ClientKeyFile != "" {
 		if _, err := tls.LoadX509KeyPair(e.ClientCertFile, e.ClientKeyFile); err != nil {
 			errs["clientCertFile"] = err
 		}
-	case e.ClientCertFile != "":
-		errs["clientKeyFile"] = errors.New("required with clientCertFile")
-	case e.ClientKeyFile != "":
-		errs["clientCertFile"] = errors.New("required with clientKeyFile")
 	}
+	return errs
 }
 
 func checkProxy(value string) error {

@@ -104,6 +104,9 @@ func TestCheck(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := test.config.Check("images")
+			if err == nil {
+				err = test.config.CheckFiles("images")
+			}
 			if test.want == "" && err != nil || test.want != "" && (err == nil || !strings.Contains(err.Error(), test.want)) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}
@@ -156,6 +159,14 @@ ca = "/ca.pem"
 		if diff := cmp.Diff(read(registry), text); diff != "" {
 			t.Errorf("%s: got -, want +:\n%s", registry, diff)
 		}
+	}
+	// Without the registries file, the mirrors of the last start are retained.
+	incomplete, err := Config{RegistriesFile: filepath.Join(dir, "missing.yaml")}.Access()
+	if err == nil {
+		t.Error("a missing registries file is no error")
+	}
+	if err := incomplete.WriteHosts(dir); err != nil || read("_default") != want["_default"] {
+		t.Errorf("got %q, %v; want the earlier mirror", read("_default"), err)
 	}
 	// Stale files are removed, and files that Holdfast did not write are retained.
 	theirs := filepath.Join(dir, "their.example", hostsFile)

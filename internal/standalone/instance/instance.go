@@ -187,6 +187,9 @@ func (in *Instance) AppliedState() string { return in.Path("state", "applied.jso
 // ExportedState returns the file that lists the volumes that were exported to a cluster.
 func (in *Instance) ExportedState() string { return in.Path("state", "exported.json") }
 
+// LastGoodSettings is the file that holds the settings of the last ready node while others are tried.
+func (in *Instance) LastGoodSettings() string { return in.Path("state", "last-good.json") }
+
 // ManifestURLState is the file that persists the manifest URL's last valid response.
 func (in *Instance) ManifestURLState() string { return in.Path("state", "manifest-url.json") }
 

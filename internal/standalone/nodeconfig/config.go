@@ -144,6 +144,9 @@ type Config struct {
 	// the file.
 	Invocation Invocation `json:"-"`
 
+	// Fallback is set if these are the last good settings, in place of the present ones.
+	Fallback *Fallback `json:"-"`
+
 	// LogFile is the file that standard error is redirected to, if the node owns it. The node
 	// limits it and one older copy to 16 MiB each. Default: standard error is left alone.
 	LogFile string `json:"-"`
@@ -172,7 +175,8 @@ func (c *Config) RelistThreshold() time.Duration {
 	return c.PLEGThreshold.Duration
 }
 
-// Complete returns c with defaults applied, and all validation errors.
+// Complete returns c with defaults applied, and all validation errors. Those of CheckPullFiles are not
+// among them.
 func (c Config) Complete() (Config, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -269,9 +273,7 @@ func (c Config) validate() error {
 	errs = append(errs, c.checkRuntime())
 	errs = append(errs, c.checkSnapshots(), c.Notifications.validate())
 	errs = append(errs, c.checkDNS(), c.checkSecurity())
-	if _, err := c.CredentialProviders(); err != nil {
-		errs = append(errs, err)
-	}
+	errs = append(errs, c.checkProviderPaths())
 	if _, err := c.DiskSettings(); err != nil {
 		errs = append(errs, err)
 	}

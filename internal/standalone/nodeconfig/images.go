@@ -43,21 +43,48 @@ func (c *Config) resolveProviderPaths() error {
 	return nil
 }
 
+// The keys of the image credential providers.
+const (
+	providerConfigKey = "imageCredentialProviderConfig"
+	providerBinDirKey = "imageCredentialProviderBinDir"
+)
+
+func (c Config) checkProviderPaths() error {
+	hasConfig := c.ImageCredentialProviderConfig != ""
+	hasBinDir := c.ImageCredentialProviderBinDir != ""
+	switch {
+	case hasBinDir && !hasConfig:
+		return fmt.Errorf("%s: required when %s is set", providerConfigKey, providerBinDirKey)
+	case hasConfig && !hasBinDir:
+		return fmt.Errorf("%s: required when %s is set", providerBinDirKey, providerConfigKey)
+	default:
+		return nil
+	}
+}
+
 // CredentialProviders loads and validates the configuration of the image credential provider
 // plugins. It returns nil if none is configured.
 func (c Config) CredentialProviders() (*credentialprovider.ProviderConfig, error) {
-	const files, programs = "imageCredentialProviderConfig", "imageCredentialProviderBinDir"
-	switch config, bin := c.ImageCredentialProviderConfig, c.ImageCredentialProviderBinDir; {
-	case config == "" && bin == "":
+	if c.ImageCredentialProviderConfig == "" {
 		return nil, nil
-	case config == "":
-		return nil, fmt.Errorf("%s: required when %s is set", files, programs)
-	case bin == "":
-		return nil, fmt.Errorf("%s: required when %s is set", programs, files)
 	}
 	providers, err := credentialprovider.LoadConfig(c.ImageCredentialProviderConfig, c.ImageCredentialProviderBinDir)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", files, err)
+		return nil, fmt.Errorf("%s: %w", providerConfigKey, err)
 	}
 	return providers, nil
+}
+
+// CheckPullFiles returns the errors of the files that only image pulls need. They never fail a start,
+// because the pods that have their images can run without them.
+func (c Config) CheckPullFiles() error {
+	_, errProviders := c.CredentialProviders()
+	return errors.Join(c.Images.CheckFiles("images"), errProviders)
+}
+
+// CheckStartupPullFiles is CheckPullFiles for the files that a node reads only at its start.
+func (c Config) CheckStartupPullFiles() error {
+	_, errRegistries := c.Images.Access()
+	_, errProviders := c.CredentialProviders()
+	return errors.Join(errRegistries, errProviders)
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"reflect"
 	"strings"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -30,8 +31,19 @@ func savedPath(in *instance.Instance) string { return in.Path("state", "node.jso
 
 // LoadSaved returns the configuration of the instance's last start, or the zero Config if it never
 // started.
-func LoadSaved(in *instance.Instance) (Config, error) {
-	path := savedPath(in)
+func LoadSaved(in *instance.Instance) (Config, error) { return LoadSavedFile(savedPath(in)) }
+
+// SavedAt returns the time of the instance's last start, or the zero time.
+func SavedAt(in *instance.Instance) time.Time {
+	info, err := os.Stat(savedPath(in))
+	if err != nil {
+		return time.Time{}
+	}
+	return info.ModTime()
+}
+
+// LoadSavedFile is LoadSaved for a file that SaveFile has written.
+func LoadSavedFile(path string) (Config, error) {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Config{}, nil
@@ -51,12 +63,15 @@ func LoadSaved(in *instance.Instance) (Config, error) {
 }
 
 // Save persists cfg for LoadSaved.
-func Save(in *instance.Instance, cfg Config) error {
+func Save(in *instance.Instance, cfg Config) error { return SaveFile(savedPath(in), cfg) }
+
+// SaveFile is Save with another path.
+func SaveFile(path string, cfg Config) error {
 	data, err := json.MarshalIndent(saved{savedVersion, cfg, cfg.Invocation}, "", "  ")
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(savedPath(in), append(data, '\n'), 0o600)
+	return atomicfile.Write(path, append(data, '\n'), 0o600)
 }
 
 // Differences lists the settings in which next differs from last, a saved configuration. Port 0

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
@@ -125,6 +126,10 @@ func (s Supervisor) checkUnitRestart(ctx context.Context, in *instance.Instance,
 	return standalone.CheckRestart(ctx, in, last, cfg)
 }
 
+// unitStarts is the number of starts after which restartUnit gives up: one with the present settings,
+// and one with the last good ones.
+const unitStarts = 2
+
 // restartUnit starts or restarts the node's unit, and waits until the new agent is ready. systemctl
 // would wait for as long as the unit retries a start that fails.
 func (s Supervisor) restartUnit(ctx context.Context, in *instance.Instance, unit systemdunit.Unit) error {
@@ -132,25 +137,46 @@ func (s Supervisor) restartUnit(ctx context.Context, in *instance.Instance, unit
 	if err := unit.RequestRestart(ctx); err != nil {
 		return err
 	}
-	for started, seen := 0, time.Now(); retry.Sleep(ctx, agentPollInterval); {
+	started := map[int]bool{}
+	lastSeen := time.Now()
+	for retry.Sleep(ctx, agentPollInterval) {
 		pid, _ := unit.MainPID(ctx)
 		if pid != 0 {
-			seen = time.Now()
+			lastSeen = time.Now()
 		}
-		ready, failure := checkReady(ctx, in.Root, pid)
-		switch {
-		case started != 0 && pid != started, time.Since(seen) > agentStopTimeout:
+		isNew := pid != 0 && pid != old
+		if isNew {
+			started[pid] = true
+		}
+		if len(started) > unitStarts || time.Since(lastSeen) > agentStopTimeout {
 			return fmt.Errorf("the node exited during startup: see \"journalctl -u %s\"\n"+
-				"Pods keep running, but without an agent or an API. The unit retries, so the node returns once you correct or revert its settings", unit)
-		case pid == 0 || pid == old:
-		case failure != nil:
-			return failure
-		case ready:
-			fmt.Fprintln(s.Out, "The node is ready.")
-			return nil
-		default:
-			started = pid
+				"Pods keep running, but without an agent or an API. The unit retries, so the node returns once you correct the cause", unit)
+		}
+		if !isNew {
+			continue
+		}
+		ready, err := checkReady(ctx, in.Root, pid)
+		if err != nil {
+			return err
+		}
+		if ready {
+			return s.reportRestart(ctx, in)
 		}
 	}
 	return ctx.Err()
+}
+
+// reportRestart returns an error if the node has become ready only with its last good settings.
+func (s Supervisor) reportRestart(ctx context.Context, in *instance.Instance) error {
+	report, err := queryAgent(ctx, in)
+	if err != nil {
+		return err
+	}
+	for _, p := range report.Problems {
+		if p.Code == health.SettingsFallback {
+			return errors.New(p.Message)
+		}
+	}
+	fmt.Fprintln(s.Out, "The node is ready.")
+	return nil
 }

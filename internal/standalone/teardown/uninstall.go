@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/upgrade"
 )
 
 // Uninstall removes everything that a node created on this host. Call Down first. It returns the
@@ -68,6 +69,9 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 		}
 	}
 	notes = append(notes, releaseVolumes(ctx, in, last)...)
+	if err := upgrade.DefaultState.Remove(in); err != nil {
+		return nil, notes, err
+	}
 	if err := instance.DefaultRegistry.Remove(in); err != nil {
 		return nil, notes, err
 	}

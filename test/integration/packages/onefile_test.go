@@ -5,6 +5,7 @@ package packages
 import (
 	"errors"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/test/harness/release"
@@ -13,8 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// TestOneFile installs the single-file release on a host that has nothing of Holdfast, upgrades it,
-// and reboots.
+// TestOneFile installs the single-file release on a host that has nothing of Holdfast, attempts an
+// upgrade that fails its check, upgrades it, and reboots.
 func TestOneFile(t *testing.T) {
 	testenv.Need(t, "root", systemdhost.Systemd)
 	older, newer := release.Package(t, "1.0.0", "bin"), release.Package(t, "1.0.1", "bin")
@@ -58,6 +59,11 @@ func TestOneFile(t *testing.T) {
 	boot()
 	run(older + " install; /usr/local/bin/holdfast kubectl run web --image holdfast.local/demo:latest -- serve")
 	before := running()
+	agent := run(mainPID)
+	if out, err := h.Run(t.Context(), withBrokenContainerd(t, newer), "install"); err == nil || !strings.Contains(out, "nothing was replaced") {
+		t.Errorf("an upgrade with a broken runtime: %v: %s", err, out)
+	}
+	run("cmp " + older + " /usr/local/bin/holdfast; /var/lib/holdfast-runtime/*/containerd --version; test $(" + mainPID + ") = " + agent)
 	run(newer + " install; /usr/local/bin/holdfast kubectl exec web -- /demo echo")
 	if got := running(); got != before {
 		t.Errorf("the upgrade restarted the container: process %s, then %s", before, got)
@@ -65,6 +71,8 @@ func TestOneFile(t *testing.T) {
 	if got := run("tail -c 5 /proc/$(pgrep -x containerd)/exe"); got != "1.0.1" {
 		t.Errorf("containerd is of version %q", got)
 	}
+
+	run("cmp " + older + " /var/lib/holdfast-upgrade/holdfast; test -x /var/lib/holdfast-upgrade/runtime/containerd")
 
 	if err := h.CutPower(t.Context()); err != nil {
 		t.Fatal(err)

@@ -19,6 +19,8 @@ type scanResult struct {
 	ignored []string          // files that are not manifests
 	git     GitOperation      // zero if none is in progress
 
+	noRemoval bool // see Config.NoRemoval
+
 	again     time.Duration // when to rescan a possibly incomplete file; 0 if there is none
 	readError bool          // an existing path could not be read
 
@@ -91,7 +93,7 @@ func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state,
 	}
 	next.keepBroken(prev, r)
 	next.choose(prev, r)
-	wait := next.keepMissing(prev, now, settle, r.git != GitOperation{})
+	wait := next.keepMissing(prev, now, settle, r.noRemoval || r.git != GitOperation{})
 	next.holdRenames(prev, r)
 	next.problems = withSince(next.problems, prev.set.Problems, now)
 	next.set = next.makeSet(next.problems)

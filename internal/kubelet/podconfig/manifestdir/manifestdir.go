@@ -64,6 +64,8 @@ type Config struct {
 	Recursive bool
 	// WaitForGit removes no document while git is changing the work tree.
 	WaitForGit bool
+	// NoRemoval retains every document that goes missing.
+	NoRemoval bool
 	// Period is the interval between scans in the absence of events. The default is 20 s, like
 	// upstream's fileCheckFrequency.
 	Period time.Duration
@@ -222,6 +224,7 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	if r.absent && (d.cfg.Optional && len(d.state.active) == 0 || d.wasFile()) {
 		r.failed = nil
 	}
+	r.noRemoval = d.cfg.NoRemoval
 	next, wait := fold(d.state, r, now, d.cfg.Settle)
 	next.revert(d.state, d.cfg.Gate.Delay(next.edits(d.state)), now)
 	// A pod whose manifest was deleted while the agent was stopped must not start for the length of

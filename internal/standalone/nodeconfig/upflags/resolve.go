@@ -47,6 +47,9 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 	if cfg, err = cfg.Complete(); err != nil {
 		return cfg, err
 	}
+	if err := cfg.CheckPullFiles(); err != nil {
+		fmt.Fprintf(notices, "Warning: image pulls may fail: %v\n", err)
+	}
 	return cfg, nodeconfig.CheckName(in, last, cfg)
 }
 

@@ -82,6 +82,15 @@ func (f *Flags) BindSettings(all *pflag.FlagSet) {
 // ConfigFile returns the path of the configuration file, or "".
 func (f *Flags) ConfigFile() string { return nodeconfig.AnchorPath(f.dir, f.config) }
 
+// NamedAddresses returns the addresses on which the start would expose the API, even if its
+// configuration file is invalid.
+func (f *Flags) NamedAddresses() []string {
+	if f.set.Changed("bind-address") {
+		return f.bindAddress
+	}
+	return nodeconfig.NamedAddresses(f.ConfigFile())
+}
+
 // Settings returns the configuration file's settings, overridden by the flags that were given.
 func (f *Flags) Settings() (nodeconfig.Config, error) {
 	var cfg nodeconfig.Config

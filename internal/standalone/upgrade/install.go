@@ -1,0 +1,141 @@
+package upgrade
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	_ "embed" // the guard
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/payload"
+	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+)
+
+// Where Install puts its files. hack/package writes the unit for these paths.
+const (
+	InstalledProgram = "/usr/local/bin/holdfast"
+	installedGuard   = "/usr/local/bin/holdfast-guard"
+	installedUnits   = "/usr/local/lib/systemd/system"
+)
+
+// TryCommand is the hidden command that calls Try.
+const TryCommand = "try-upgrade"
+
+// awaitSeconds outlasts the unit's start timeout, after which the guard undoes an upgrade.
+const awaitSeconds = "720"
+
+// self is this binary, even if its file has been replaced.
+const self = "/proc/self/exe"
+
+//go:embed holdfast-guard
+var guardScript []byte
+
+// Install installs this binary, which must carry its runtime, with the unit. If start is set, it also
+// restarts the unit and waits for the outcome. An upgrade that fails its check changes nothing.
+func Install(ctx context.Context, unit systemdunit.Unit, start bool, out io.Writer) error {
+	carried, err := payload.Open(self)
+	if errors.Is(err, payload.ErrNone) {
+		return errors.New(`this holdfast does not carry its runtime: install it with its package, or from a checkout with "make install"`)
+	}
+	if err != nil {
+		return err
+	}
+	defer carried.Close() //nolint:errcheck // it was only read
+	if _, err := os.Stat("/usr/bin/holdfast"); err == nil {
+		return errors.New("/usr/bin/holdfast is installed, and this file would hide it: upgrade that package, or remove it first")
+	}
+	if err := installFiles(ctx, carried, unit, out); err != nil {
+		return err
+	}
+	if !start {
+		fmt.Fprintln(out, "To start the node: systemctl daemon-reload && systemctl enable --now holdfast")
+		return nil
+	}
+
+	fmt.Fprintln(out, "Starting the node")
+	errStart := unit.EnableAndRestart(ctx)
+	if DefaultState.read("root") != "" { // the guard retries the start, and decides its outcome
+		errStart = guard(ctx, "await", awaitSeconds)
+	}
+	if errStart != nil {
+		return fmt.Errorf(`%w (see "holdfast status"; without systemd, run "holdfast up --detach")`, errStart)
+	}
+	fmt.Fprintln(out, `The node runs, and starts at boot. Next: "holdfast status"`)
+	return nil
+}
+
+// installFiles replaces the binary last, so that after a power cut a new binary always has a guard.
+func installFiles(ctx context.Context, carried payload.Payload, unit systemdunit.Unit, out io.Writer) error {
+	unitText, err := fs.ReadFile(carried, string(unit))
+	if err != nil {
+		return err
+	}
+	program, err := os.ReadFile(self)
+	if err != nil {
+		return err
+	}
+
+	fmt.Fprintln(out, "Unpacking the container runtime")
+	err = carried.UnpackIf(runtimehost.UnpackedDir(InstalledProgram), func(runtimeDir string) error {
+		if _, err := os.Stat(InstalledProgram); err == nil {
+			fmt.Fprintln(out, "Checking the new version")
+			if err := tryWithRuntime(ctx, runtimeDir); err != nil {
+				return fmt.Errorf("the new version failed its check: %w", err)
+			}
+		}
+		if err := putFile(installedGuard, guardScript, 0o755); err != nil {
+			return err
+		}
+		return guard(ctx, "retain")
+	})
+	if err != nil {
+		return fmt.Errorf("nothing was replaced or stopped: %w", err)
+	}
+
+	unitFile := filepath.Join(installedUnits, string(unit))
+	if err := putFile(unitFile, unitText, 0o644); err != nil {
+		return err
+	}
+	if err := putFile(InstalledProgram, program, 0o755); err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "Installed %s and %s\n", InstalledProgram, unitFile)
+	return nil
+}
+
+// tryWithRuntime calls Try in a process that uses the runtime in dir.
+func tryWithRuntime(ctx context.Context, dir string) error {
+	cmd := exec.CommandContext(ctx, self, TryCommand)
+	cmd.Env = append(os.Environ(), "HOLDFAST_RUNTIME_DIR="+dir)
+	return run(cmd, "Error: ")
+}
+
+func guard(ctx context.Context, args ...string) error {
+	return run(exec.CommandContext(ctx, installedGuard, args...), "holdfast-guard: ")
+}
+
+// run runs a command. If that fails, the error is the command's output without its prefix.
+func run(cmd *exec.Cmd, prefix string) error {
+	out, err := cmd.CombinedOutput()
+	if err == nil {
+		return nil
+	}
+	message := strings.TrimPrefix(string(bytes.TrimSpace(out)), prefix)
+	return errors.New(cmp.Or(message, cmd.Path+": "+err.Error()))
+}
+
+func putFile(path string, content []byte, mode fs.FileMode) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return atomicfile.Write(path, content, mode)
+}

@@ -1,0 +1,60 @@
+// Package upgrade installs new programs so that the last good ones run again if the new ones fail.
+//
+// The script holdfast-guard retains the installed programs, counts the unit's failed starts and undoes
+// the upgrade. It makes those decisions without any Go code of the new version, and the packages call
+// it too. This package has the parts that need a working binary: the installation of the single file,
+// the check of new programs, and the report of a failed upgrade. It starts no goroutines.
+package upgrade
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// DefaultState is the guard's directory on a host.
+const DefaultState State = "/var/lib/holdfast-upgrade"
+
+// A State is the directory in which the guard retains the last good programs. It is outside the root
+// directory, because programs belong to the host and not into a backup.
+type State string
+
+// read returns the content of one of the guard's files, or "" if it does not exist.
+func (s State) read(name string) string {
+	data, _ := os.ReadFile(filepath.Join(string(s), name))
+	return strings.TrimSpace(string(data))
+}
+
+// isOf reports whether the programs were retained for the instance.
+func (s State) isOf(in *instance.Instance) bool { return s.read("root") == in.Root }
+
+// Problems returns an error if the last upgrade of the instance was undone.
+func (s State) Problems(in *instance.Instance) []health.Problem {
+	cause := s.read("failed")
+	if cause == "" || !s.isOf(in) {
+		return nil
+	}
+	return []health.Problem{{
+		Code:     health.UpgradeFailed,
+		Severity: health.Error,
+		Object:   health.Object{Kind: "Host"},
+		Message:  "an upgrade was undone, and the previous version runs: " + strings.ReplaceAll(cause, "\n", "; "),
+		Hint:     `see "journalctl -u holdfast", and install a version that works; to remain on this one, run "holdfast-guard forget"`,
+	}}
+}
+
+// Remove removes the programs and settings that were retained for the instance.
+func (s State) Remove(in *instance.Instance) error {
+	if !s.isOf(in) {
+		return nil
+	}
+	if err := filetree.Remove(string(s)); err != nil {
+		return fmt.Errorf("remove the programs that an upgrade has retained: %w", err)
+	}
+	return nil
+}
