@@ -15,6 +15,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
+// ErrDamaged is matched by the error for a volume whose image file is missing, or has a filesystem
+// that cannot be mounted without a manual repair.
+var ErrDamaged = errors.New("the volume is damaged")
+
 // An image is the directory of a volume whose data is in an ext4 filesystem in a file:
 //
 //	disk.img   the file, fully allocated
@@ -146,6 +150,9 @@ func (i image) mount() error {
 		return nil
 	}
 	file, err := os.OpenFile(i.file(), os.O_RDONLY|unix.O_NOFOLLOW, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -163,14 +170,27 @@ func (i image) mount() error {
 	}
 	defer loop.Close()
 	if !loop.Reused {
-		if err := check(loop); err != nil {
+		err := check(loop)
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
+			return fmt.Errorf("%w: %s: %w", ErrDamaged, i.file(), err)
+		}
+		if err != nil {
 			return err
 		}
 	}
-	if err := unix.Mount(loop.Name(), i.point(), "ext4", 0, ""); err != nil {
+	err = unix.Mount(loop.Name(), i.point(), "ext4", 0, "")
+	if errors.Is(err, unix.EINVAL) || IsCorruption(err) {
+		return fmt.Errorf("%w: mount %s: %w", ErrDamaged, i.file(), err)
+	}
+	if err != nil {
 		return fmt.Errorf("mount %s from %s: %w", i.file(), loop.Name(), err)
 	}
 	return nil
+}
+
+// IsCorruption reports whether err is how a filesystem reports unreadable or inconsistent metadata.
+func IsCorruption(err error) bool {
+	return errors.Is(err, unix.EUCLEAN) || errors.Is(err, unix.EBADMSG) || errors.Is(err, unix.EIO)
 }
 
 // unmount does nothing for a volume without an image.

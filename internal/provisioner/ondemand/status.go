@@ -3,6 +3,7 @@ package ondemand
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -69,6 +70,9 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 		status.Code, status.Hint = health.VolumeVanished, "restore its class in directoryClassMap; or, if the directory is another node's, "+node.UnbindHint(v.pv)
 	case status.State == lifecycle.StateVanished && v.pool.err == nil:
 		status.Code, status.Hint = health.VolumeVanished, v.vanishedHint(node)
+	case node.Standalone && status.Claim != "" && v.isDamaged(s, err):
+		status.Hint = fmt.Sprintf(`run "holdfast restore --claim %s --overwrite BACKUP", which moves the damaged volume to the trash; `+
+			"or, to start with an empty volume, delete the claim and create it again", status.Claim)
 	case status.State == lifecycle.StateTrash:
 		status.Owner = v.dir.Claim
 	case status.State == lifecycle.StateHeld && v.dir.Err == nil:
@@ -82,6 +86,14 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 		status.Hint = "enable the filesystem's quotas again or, if the volume was copied, move its pool, which gives each volume a new quota"
 	}
 	return status
+}
+
+// isDamaged reports whether step s has found that the volume's record is intact, and its data is not.
+func (v *volume) isDamaged(s step, err error) bool {
+	if s == report && v.dir != nil && v.dir.Claim != "" {
+		return errors.Is(err, fs.ErrNotExist) || dirpool.IsCorruption(err)
+	}
+	return errors.Is(err, dirpool.ErrDamaged)
 }
 
 // vanishedHint is the remedy for a PersistentVolume whose directory is not in its pool. What gives

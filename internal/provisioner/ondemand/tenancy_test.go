@@ -257,6 +257,19 @@ func TestUndelete(t *testing.T) {
 			must(t, err)
 			return successor(t, n)
 		},
+		"not into a claim with another kind of volume": func(t *testing.T, n singleNode, u lifecycle.Undeletion) string {
+			claim := &corev1.PersistentVolumeClaim{}
+			claim.Namespace = "media"
+			claim.Name = "films"
+			claim.Spec.VolumeName = "host-path"
+			claim.Status.Phase = corev1.ClaimBound
+			must(t, n.client.Tracker().Add(claim))
+			u.Claim = "media/films"
+			if _, err := n.Undelete(t.Context(), u); err == nil || !strings.Contains(err.Error(), "volume import --overwrite media/films") {
+				t.Errorf("got %v, want an error that names the import", err)
+			}
+			return u.Path
+		},
 		"into a claim with data": func(t *testing.T, n singleNode, u lifecycle.Undeletion) string {
 			dir := successor(t, n)
 			writeMarker(t, dir, "new")

@@ -9,8 +9,11 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -184,10 +187,36 @@ func (p *Provisioner) undelete(ctx context.Context, u lifecycle.Undeletion) (out
 	if slices.ContainsFunc(volumes, func(v *volume) bool { return v.pv != nil && v.name == old.name }) {
 		return "", fmt.Errorf("the PersistentVolume %s still exists: try again once it is deleted", old.name)
 	}
+	if err := p.checkNotBoundElsewhere(ctx, u, volumes); err != nil {
+		return "", err
+	}
 	r := reassigned(old.dir.Record, u.Claim)
 	r.Kept = true // so that no PersistentVolume of its past is believed
 	outcome = old.name + " is out of the trash; " + p.tenancy.RecoveryHint(lifecycle.Tenant{Claim: u.Claim, Volume: old.name})
 	return outcome, old.pool.Pool().Undelete(old.dirName, old.dirName, r)
+}
+
+// checkNotBoundElsewhere returns an error for a claim whose volume is not one of volumes, such as a
+// hostPath. That claim would never get the undeleted directory.
+func (p *Provisioner) checkNotBoundElsewhere(ctx context.Context, u lifecycle.Undeletion, volumes []*volume) error {
+	namespace, name, _ := strings.Cut(u.Claim, "/")
+	claim, err := p.cfg.Client.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("get claim %s: %w", u.Claim, err)
+	}
+	isBound := claim.Status.Phase == corev1.ClaimBound && claim.DeletionTimestamp == nil
+	isDirectory := slices.ContainsFunc(volumes, func(v *volume) bool { return v.pv != nil && v.name == claim.Spec.VolumeName })
+	if !isBound || isDirectory {
+		return nil
+	}
+	remedy := "name another claim with --claim"
+	if p.cfg.SingleNode {
+		remedy = fmt.Sprintf(`run "tar --acls --xattrs --sparse -cC %s . | holdfast volume import --overwrite %s", or %s`, shellword.Quote(u.Path), u.Claim, remedy)
+	}
+	return fmt.Errorf("claim %s is bound to %s, which is not a directory volume of this node: %s", u.Claim, claim.Spec.VolumeName, remedy)
 }
 
 // undeleteInto makes old the directory of the PersistentVolume of v.
