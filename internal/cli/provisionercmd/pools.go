@@ -47,7 +47,8 @@ func newDisksTakeover(m *host) *cobra.Command {
 	cmd.Long += `
 
 DIR may also be the path of a hostPath, local or adopted volume, or a directory for
-backups or snapshots, whose disk "holdfast status" or a command reports as missing.`
+backups or snapshots, whose disk "holdfast status" or a command reports as missing,
+or that of a raw device which a restore or an import has left partly written.`
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := cli.NeedRoot(cmd); err != nil {
 			return err

@@ -11,14 +11,16 @@ import (
 	"os"
 	"os/exec"
 	"path"
-	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 const (
@@ -38,6 +40,25 @@ func (f filesystem) close() {
 	if f.mount != nil {
 		f.mount.Close()
 	}
+}
+
+// hostDirs returns the directories through which a container can have got the filesystem's files. The
+// mount that openFilesystem creates is in no mount table, so for a device these are its other mounts.
+func (f filesystem) hostDirs() (dirs []string, _ error) {
+	if f.mount == nil {
+		return []string{f.dir}, nil
+	}
+	mounts, err := diskprobe.Mounts()
+	if err != nil {
+		return nil, fmt.Errorf("read the mount table: %w", err)
+	}
+	device := realPath(f.mount.Name())
+	for _, m := range mounts {
+		if strings.HasPrefix(m.Source, "/dev/") && realPath(m.Source) == device {
+			dirs = append(dirs, m.Mountpoint)
+		}
+	}
+	return dirs, nil
 }
 
 // openFilesystem opens the volume at path. The filesystem of a device is mounted outside the directory
@@ -138,7 +159,7 @@ func (s *Session) checkDevice(ctx context.Context, v *Volume, path string, bytes
 	}
 	s.progress.Begin(v.Claim+" (checking that it is blank)", bytes)
 	err = s.eachChunk(ctx, io.NewSectionReader(device, 0, bytes), bytes, func(chunk []byte, _ int64) error {
-		if slices.ContainsFunc(chunk, func(b byte) bool { return b != 0 }) {
+		if !isZero(chunk) {
 			return ErrHasData
 		}
 		return nil
@@ -150,7 +171,8 @@ func (s *Session) checkDevice(ctx context.Context, v *Volume, path string, bytes
 }
 
 // writeDevice writes an image to a raw device. There is no place to stage it, so a failure leaves
-// the device partly written. mayOverwrite is false if the device must be checked for data first.
+// the device partly written, which a rawWrite records. mayOverwrite is false if the device must be
+// checked for data first.
 func (s *Session) writeDevice(ctx context.Context, v *Volume, devicePath string, from Stream, mayOverwrite bool) error {
 	h, err := from.Next()
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -158,6 +180,9 @@ func (s *Session) writeDevice(ctx context.Context, v *Volume, devicePath string,
 	}
 	if err != nil || path.Clean(h.Name) != imageName || !h.FileInfo().Mode().IsRegular() {
 		return fmt.Errorf("the claim is a raw device, so the archive must hold only the file %s", imageName)
+	}
+	if h.Size == 0 {
+		return fmt.Errorf("%s in the archive is empty", imageName)
 	}
 	hasData, err := s.checkDevice(ctx, v, devicePath, h.Size, !mayOverwrite)
 	if err != nil {
@@ -167,23 +192,55 @@ func (s *Session) writeDevice(ctx context.Context, v *Volume, devicePath string,
 		return ErrHasData
 	}
 
-	device, _, err := openDevice(devicePath, os.O_RDWR|os.O_EXCL)
+	device, size, err := openDevice(devicePath, os.O_RDWR|os.O_EXCL)
 	if err != nil {
 		return err
 	}
 	defer device.Close()
 	s.progress.Begin(v.Claim, h.Size)
+	hasBegun := false
 	err = s.eachChunk(ctx, from, h.Size, func(chunk []byte, offset int64) error {
+		if !hasBegun {
+			if err := s.beginRawWrite(v, chunk); err != nil {
+				return err
+			}
+			hasBegun = true
+		}
 		_, err := device.WriteAt(chunk, offset)
 		return err
 	})
-	if err != nil {
-		return fmt.Errorf("%s is partly written: %w", devicePath, err)
+	if err == nil {
+		err = checkEnded(from)
 	}
-	if _, err := from.Next(); !errors.Is(err, io.EOF) {
-		return errors.Join(fmt.Errorf("%s is written, but the archive does not end after %s", devicePath, imageName), err)
+	if err == nil {
+		err = device.Sync()
 	}
-	return device.Sync()
+	switch {
+	case err != nil && !hasBegun:
+		return fmt.Errorf("%w; the volume is unchanged", err)
+	case err != nil:
+		return fmt.Errorf("%s is partly written: %w; no pod gets it until a restore or an import with --overwrite succeeds", devicePath, err)
+	}
+	if _, err := s.endRawWrite(v.Path); err != nil {
+		return err
+	}
+	if rest := size - h.Size; rest > 0 {
+		s.progress.Step(fmt.Sprintf("%s: %s is smaller than the device, whose last %sB are left unchanged", v.Claim, imageName, units.Size(rest)))
+	}
+	return nil
+}
+
+// checkEnded returns an error unless a stream ends after the image of a raw device.
+func checkEnded(from Stream) error {
+	_, err := from.Next()
+	switch {
+	case errors.Is(err, io.EOF):
+		return nil
+	case err != nil:
+		return err
+	default:
+		return fmt.Errorf("the archive does not end after %s", imageName)
+	}
 }
 
 // eachChunk reads size bytes, and passes them to use piece by piece.

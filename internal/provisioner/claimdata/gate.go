@@ -5,6 +5,7 @@
 //
 //	locate.go     the record names the claim as its owner
 //	recover.go    no swap is unfinished
+//	rawwrite.go   no raw device is partly written
 //	mounts.go     the data is really there: its disk is mounted
 //	neighbors.go  what else is inside the volume, and who else uses its directory
 //	exported.go   whether a cluster may be using it

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
 )
@@ -30,7 +31,7 @@ type place struct {
 }
 
 // locate returns the place of a volume, after checking that the data there is the claim's own. It
-// changes no data. With errLost, the path is where the data belongs.
+// changes no data. With errLost or [dirpool.ErrDamaged], the path is where the data belongs.
 func (s *Session) locate(ctx context.Context, v *Volume) (place, error) {
 	if v.pv != nil && v.pv.Annotations[wellknown.VolumeCondition] == wellknown.VolumeStale {
 		return place{}, fmt.Errorf(`PersistentVolume %s is held, because its data may be another claim's: see "holdfast status"`, v.pv.Name)
@@ -74,6 +75,9 @@ func (s *Session) locateDirectory(v *Volume) (place, error) {
 		}
 	}
 	path, err := s.attach(pool, name)
+	if errors.Is(err, dirpool.ErrDamaged) {
+		err = fmt.Errorf(`%w; to replace it, run "%s restore --claim %s --overwrite BACKUP"`, err, s.cfg.Command, v.Claim)
+	}
 	return place{path: path, pool: pool, record: record}, err
 }
 
@@ -106,15 +110,21 @@ func (g *Gate) poolOf(v *Volume) dirpool.Pool {
 	return g.class(v.storageClass()).Pool()
 }
 
-// attach returns the directory with the data of a volume in a pool.
+// attach returns the directory with the data of a volume in a pool. With [dirpool.ErrDamaged], that is
+// where the data belongs.
 func (s *Session) attach(pool dirpool.Pool, name string) (string, error) {
 	if !pool.Attached(name) {
 		if err := pool.Attach(name); err != nil {
-			return "", err
+			return realPath(pool.Path(name)), err
 		}
 		s.attached = append(s.attached, poolVolume{pool, name})
 	}
-	return filepath.EvalSymlinks(pool.Path(name))
+	dir := realPath(pool.Path(name))
+	_, err := treetar.IsEmpty(treetar.Tree{Dir: dir})
+	if errors.Is(err, fs.ErrNotExist) || dirpool.IsCorruption(err) {
+		return dir, fmt.Errorf("%w: %w", dirpool.ErrDamaged, err)
+	}
+	return dir, err
 }
 
 func (s *Session) locatePath(v *Volume) (place, error) {
@@ -163,8 +173,14 @@ func checkIdentity(ctx context.Context, v *Volume) error {
 	// The identity of a disk in memory changes with every boot.
 	bothVolatile := want.Volatile && found.Identity.Volatile
 	if want.Compare(found.Identity) == diskprobe.Different && !bothVolatile {
-		return fmt.Errorf("PersistentVolume %s was created for %s, but %s is %s: put the volume back",
-			v.pv.Name, want.Describe(), v.Path, found.Identity.Describe())
+		return fmt.Errorf("PersistentVolume %s was created for %s, but %s is %s: put the volume back; or, if it is lost, %s",
+			v.pv.Name, want.Describe(), v.Path, found.Identity.Describe(), newDiskRemedy(v))
 	}
 	return nil
+}
+
+// newDiskRemedy says how a claim gets the disk that has taken the place of its own.
+func newDiskRemedy(v *Volume) string {
+	return fmt.Sprintf(`delete the claim and that PersistentVolume, run "holdfast disks wipe %s" if "holdfast disks" lists the new disk `+
+		`as foreign data, and then run "holdfast restore --claim %s BACKUP"`, shellword.Quote(v.Path), v.Claim)
 }

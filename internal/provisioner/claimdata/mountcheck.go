@@ -42,6 +42,10 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 			if err := pool.FinishSwaps(); err != nil {
 				return err
 			}
+			// An unfinished swap inside an image file shows only once that is mounted.
+			if err := pool.Attach(v.dirName()); err != nil {
+				return err
+			}
 		}
 	}
 
@@ -50,10 +54,13 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 		return err
 	}
 	if isDevice(dir) {
+		if err := g.checkWritten(v); err != nil {
+			return err
+		}
 		return g.recoverDevice(ctx, v, dir)
 	}
 	g.setIncomplete(v.Claim, dir, treetar.HasLegacyStage(dir))
-	return g.recoverTree(v, dir, false)
+	return g.recoverTree(v, filesystem{dir: dir}, false)
 }
 
 // CheckHostPath returns an error if a pod's own hostPath volume is in the directory of a claim whose
@@ -114,7 +121,7 @@ func (g *Gate) setMissing(claim string, found *missingDisk) {
 // Problems returns what CheckMount has found about the claims for which isUsed returns true. It
 // touches no volume, so a filesystem that hangs does not block it.
 func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
-	return append(g.missingDisks(isUsed), g.incompleteVolumes(isUsed)...)
+	return slices.Concat(g.missingDisks(isUsed), g.incompleteVolumes(isUsed), g.partlyWrittenDevices(isUsed))
 }
 
 func claimObject(claim string) health.Object {

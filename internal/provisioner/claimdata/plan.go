@@ -57,6 +57,7 @@ type Change struct {
 
 	at        place
 	lost      bool // nothing is at that place
+	damaged   bool // the Directory at that place cannot be read
 	successor *poolEntry
 	enclaves  []enclave
 	neighbors []neighbor
@@ -217,8 +218,14 @@ func (p *Plan) place(ctx context.Context, c *Change, entries []poolEntry) error 
 	var err error
 	c.at, err = s.locate(ctx, v)
 	c.lost = errors.Is(err, errLost)
-	if err != nil && !c.lost {
+	switch {
+	case errors.Is(err, dirpool.ErrDamaged):
+		c.damaged = true
+	case err != nil && !c.lost:
 		return err
+	case v.Kind == Disk:
+		// What an interrupted command has left on the disk must not count as used.
+		return s.recoverDevice(ctx, v, c.at.path)
 	}
 	if v.Kind == Directory && v.fromBackup() {
 		return p.placeSuccessor(c, entries)
@@ -240,7 +247,8 @@ func (p *Plan) placeSuccessor(c *Change, entries []poolEntry) error {
 	case found.successor != nil:
 		e := found.successor
 		path, err := s.attach(e.pool, e.name)
-		if err != nil {
+		c.damaged = errors.Is(err, dirpool.ErrDamaged)
+		if err != nil && !c.damaged {
 			return err
 		}
 		c.successor = e
@@ -344,6 +352,8 @@ func (p *Plan) hasData(ctx context.Context, c *Change) (bool, error) {
 	switch {
 	case c.lost:
 		return false, nil
+	case c.damaged:
+		return true, nil // a repair may recover some
 	case c.Volume.Kind == Block && c.Need.Space == 0:
 		// Without its size, the check must wait until the stream is read.
 		return p.conflict == Overwrite, nil
@@ -351,13 +361,17 @@ func (p *Plan) hasData(ctx context.Context, c *Change) (bool, error) {
 		return p.session.checkDevice(ctx, c.Volume, c.at.path, c.Need.Space, p.conflict != Overwrite)
 	}
 	filesystem, err := openFilesystem(ctx, c.Volume, c.at.path, false)
-	if err != nil {
-		return false, err
+	if err != nil { // only a device is mounted
+		return false, fmt.Errorf("%w: repair it with fsck; or %s", err, wipeRemedy)
 	}
 	defer filesystem.close()
 	empty, err := treetar.IsEmpty(treeOf(filesystem.dir, c.enclaves))
 	return !empty, err
 }
+
+// wipeRemedy is for a whole disk that cannot hold its old data while it gets the new.
+const wipeRemedy = `give its data up by deleting the claim, which wipes the disk unless the reclaim policy is Retain, ` +
+	`and then run "holdfast restore --claim", which creates the claim again`
 
 // checkReplaceable returns an error for a directory whose content is never replaced.
 func checkReplaceable(c *Change) error {
@@ -411,6 +425,9 @@ func (p *Plan) checkUnused(c *Change, ignoreOwnPods bool) error {
 // addNotes says what is unusual about a change.
 func (p *Plan) addNotes(c *Change) {
 	v := c.Volume
+	if c.damaged {
+		c.notef("its volume is damaged, and is replaced by a new one")
+	}
 	for _, e := range c.enclaves {
 		path := filepath.Join(c.at.path, e.path)
 		isTarget := slices.ContainsFunc(p.Changes, func(other *Change) bool { return other.Volume.Claim == e.claim })

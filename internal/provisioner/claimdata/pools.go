@@ -12,11 +12,14 @@ import (
 // IsPool reports whether dir is the pool of a directory class.
 func (g *Gate) IsPool(dir string) bool { return g.classOfPool(dir) != "" }
 
-// Takeover lets the node use a directory as it is now, and erases nothing. For a pool, the node must be
-// stopped; its provisioner does the same while it runs.
+// Takeover lets the node use a directory or a partly written device as it is now, and erases nothing.
+// For a pool, the node must be stopped; its provisioner does the same while it runs.
 func (g *Gate) Takeover(dir string) error {
 	if g.IsPool(dir) {
 		return g.cfg.Owner.Register(dirpool.Pool(dir))
+	}
+	if wasPartlyWritten, err := g.endRawWrite(dir); wasPartlyWritten {
+		return err
 	}
 	known, err := g.acceptDirectory(dir)
 	if err == nil && !known {

@@ -23,8 +23,10 @@ var ErrNoData = errors.New("it has no data of its own")
 
 // Check returns an error unless the data of a volume is there, and is the claim's own.
 func (s *Session) Check(ctx context.Context, v *Volume) error {
-	_, err := s.locate(ctx, v)
-	return err
+	if _, err := s.locate(ctx, v); err != nil {
+		return err
+	}
+	return s.checkWritten(v)
 }
 
 // Survey checks that a volume can be read, and sets its size and record. It returns what is inside
@@ -32,6 +34,9 @@ func (s *Session) Check(ctx context.Context, v *Volume) error {
 func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	at, err := s.locate(ctx, v)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.checkWritten(v); err != nil {
 		return nil, err
 	}
 	if isDevice(at.path) && v.Kind != Path {
@@ -44,7 +49,7 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	if len(enclaves) > 0 && enclaves[0].path == "." {
 		return nil, fmt.Errorf("%w: %s is %s", ErrNoData, v.Path, enclaves[0].what)
 	}
-	if err := s.recoverTree(v, at.path, false); err != nil {
+	if err := s.recoverTree(v, filesystem{dir: at.path}, false); err != nil {
 		return nil, err
 	}
 
@@ -121,6 +126,10 @@ func (s *Session) Read(ctx context.Context, v *Volume, w *Writer, top string) er
 		}
 	}
 	return s.whileFrozen(ctx, v, at, "until it is read", func(ctx context.Context) error {
+		// A restore may have failed since the survey.
+		if err := s.checkWritten(v); err != nil {
+			return err
+		}
 		if v.Kind == Block {
 			return s.readDevice(ctx, v, at.path, w, top)
 		}

@@ -17,11 +17,12 @@ import (
 const legacyStage = ".holdfast-import"
 
 // recoverTree ends a replacement of the content of a volume that a crash has interrupted, so that the
-// directory dir has all of its old data or all of its new.
+// filesystem has all of its old data or all of its new.
 //
 // A replacement that 0.3.0 has left is completed only if the data is about to be replaced again. Pods
 // may have worked on the incomplete volume for weeks, and completing it would replace what they wrote.
-func (g *Gate) recoverTree(v *Volume, dir string, replacing bool) error {
+func (g *Gate) recoverTree(v *Volume, top filesystem, replacing bool) error {
+	dir := top.dir
 	if !treetar.HasStage(dir) {
 		return nil
 	}
@@ -34,7 +35,7 @@ func (g *Gate) recoverTree(v *Volume, dir string, replacing bool) error {
 	}
 	tree := treeOf(dir, append(g.enclaves(dir, nil), mounts...))
 	if treetar.IsCommitted(dir) {
-		if err := g.checkNoWriter(tree); err != nil {
+		if err := g.checkNoWriter(top, tree.Foreign); err != nil {
 			return err
 		}
 	}
@@ -57,14 +58,21 @@ func (g *Gate) recoverTree(v *Volume, dir string, replacing bool) error {
 	return err
 }
 
-// checkNoWriter returns an error if completing the swap in a tree would move the files of a container.
-func (g *Gate) checkNoWriter(tree treetar.Tree) error {
-	writers, err := g.writers(tree.Dir, tree.Foreign)
+// checkNoWriter returns an error if completing the swap in a filesystem would move the files of a
+// container. The relative paths foreign are not moved.
+func (g *Gate) checkNoWriter(top filesystem, foreign []string) error {
+	dirs, err := top.hostDirs()
 	if err != nil {
 		return err
 	}
-	if len(writers) > 0 {
-		return fmt.Errorf("an interrupted import or restore of %s cannot be completed while it is in use by %s: stop that first", tree.Dir, writers[0])
+	for _, dir := range dirs {
+		writers, err := g.writers(dir, foreign)
+		if err != nil {
+			return err
+		}
+		if len(writers) > 0 {
+			return fmt.Errorf("an interrupted import or restore of %s cannot be completed while it is in use by %s: stop that first", dir, writers[0])
+		}
 	}
 	return nil
 }
@@ -80,7 +88,7 @@ func (g *Gate) recoverDevice(ctx context.Context, v *Volume, path string) error 
 		return err
 	}
 	defer filesystem.close()
-	if err := g.recoverTree(v, filesystem.dir, false); err != nil {
+	if err := g.recoverTree(v, filesystem, false); err != nil {
 		return err
 	}
 	return g.forgetDeviceSwap(v)
@@ -91,7 +99,7 @@ func (g *Gate) deviceSwapFile(v *Volume) string {
 	return filepath.Join(g.cfg.Owner.StateDir, fmt.Sprintf("swapping-%x", sum[:8]))
 }
 
-// noteDeviceSwap records that the content of the filesystem on a device is about to be replaced.
+// noteDeviceSwap records that the filesystem on a device may have a stage.
 func (g *Gate) noteDeviceSwap(v *Volume) error {
 	if err := os.MkdirAll(g.cfg.Owner.StateDir, 0o700); err != nil {
 		return err

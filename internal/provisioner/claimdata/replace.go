@@ -227,8 +227,15 @@ func (c *Change) checkNotEmptied(dir string) error {
 	if c.Action != Replace || c.Need != (Usage{}) {
 		return nil
 	}
-	empty, err := treetar.IsEmpty(treetar.Tree{Dir: dir})
-	if err == nil && empty {
+	hasFiles := false
+	err := filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		hasFiles = true
+		return fs.SkipAll
+	})
+	if err == nil && !hasFiles {
 		return errors.New("the archive has no files, and the claim has data: to empty the claim, delete it and create it again")
 	}
 	return err
@@ -307,8 +314,14 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 		return err
 	}
 	c.staged.filesystem = filesystem
-	if err := p.session.recoverTree(c.Volume, filesystem.dir, true); err != nil {
+	if err := p.session.recoverTree(c.Volume, filesystem, true); err != nil {
 		return err
+	}
+	if filesystem.mount != nil {
+		// If this process is killed, the node removes the stage before a pod sees it.
+		if err := p.session.noteDeviceSwap(c.Volume); err != nil {
+			return err
+		}
 	}
 	stage, err := treetar.NewStage(treeOf(filesystem.dir, c.enclaves))
 	if err != nil {
@@ -424,6 +437,7 @@ func (p *Plan) swapContent(c *Change) error {
 
 	isOnDevice := c.staged.filesystem.mount != nil
 	if isOnDevice {
+		// A backup may have removed the first note, before the stage existed.
 		if err := s.noteDeviceSwap(v); err != nil {
 			return errors.Join(err, stage.Discard())
 		}

@@ -120,6 +120,8 @@ func TestEmptyStreamReplacesNothing(t *testing.T) {
 		plan, err := n.open(SessionConfig{}).Plan(t.Context(), []Target{{Volume: v}}, PlanOptions{Conflict: Overwrite})
 		must(t, err)
 		wantError(t, plan.Apply(t.Context(), archive{}), "the archive has no files")
+		onlyDirectories := archive{claims: map[string]files{v.Claim: {"a/b/": ""}}}
+		wantError(t, plan.Apply(t.Context(), onlyDirectories), "the archive has no files")
 		wantFiles(t, v.Path, oldFiles())
 	}
 }

@@ -193,6 +193,14 @@ func (p *Plan) checkSequence(ctx context.Context, demands []demand) error {
 
 func errNoRoom(c *Change, bytes, left int64) error {
 	remedy := "free some space there"
+	switch {
+	case c.Volume.Kind == Disk && c.Action == Replace:
+		remedy = "delete files of the claim; or " + wipeRemedy
+	case c.Volume.Kind == Disk:
+		remedy = "use a larger disk"
+	case c.damaged && c.at.record.Limit == dirpool.ImageFile:
+		remedy += ", or give the damaged data up by removing disk.img from " + filepath.Dir(c.at.pool.Path(c.Volume.dirName()))
+	}
 	if c.Action == Replace {
 		remedy = "its old data is retained until the new is complete, so " + remedy
 	}
@@ -205,7 +213,7 @@ func (p *Plan) footprint(ctx context.Context, c *Change) (int64, error) {
 	switch {
 	case c.build && c.at.record.Limit == dirpool.ImageFile:
 		return c.at.record.Bytes, nil
-	case c.Action != Replace, isDevice(c.at.path):
+	case c.Action != Replace, c.damaged, isDevice(c.at.path):
 		return 0, nil
 	}
 	survey, err := treetar.Measure(ctx, treeOf(c.at.path, c.enclaves))
@@ -219,7 +227,7 @@ func (p *Plan) chooseMethod(ctx context.Context, c *Change) (demand, error) {
 		if err != nil {
 			return demand{}, err
 		}
-		c.build = c.lost || p.prefersNewVolume(c, d)
+		c.build = c.lost || c.damaged || p.prefersNewVolume(c, d)
 		if c.build {
 			return d, nil
 		}
@@ -303,7 +311,7 @@ func (p *Plan) chooseUndo(c *Change, d disk, written int64) {
 	}
 	switch {
 	case c.Volume.Kind == Block:
-		c.notef(erased + "while the new data is written, because it is a raw device")
+		c.notef(erased + "as far as the new data reaches, while that is written, because it is a raw device")
 	case s.trashPeriod(c.Volume.storageClass()) == 0:
 		c.notef(erased + "once the new data is complete, because the trashPeriod of its class is 0")
 	case p.sequential && written > d.free:

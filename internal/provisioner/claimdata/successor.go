@@ -79,6 +79,19 @@ func (g *Gate) Unbound(objects Objects) (omitted []Omission) {
 	return omitted
 }
 
+// HasIntactCopy reports whether a pool or its trash has the data of a backup's volume, and that data is
+// readable. An image file that is not mounted is not known to be.
+func (g *Gate) HasIntactCopy(v *Volume) bool {
+	if v.Kind != Directory {
+		return false
+	}
+	entries, _ := g.entries(g.pools()) // an unreadable pool has no intact copy
+	return slices.ContainsFunc(entries, func(e poolEntry) bool {
+		isIntact := e.Err == nil && !e.Detached && !e.Empty
+		return isIntact && dirpool.VolumeName(e.name) == dirpool.VolumeName(v.dirName())
+	})
+}
+
 // A succession describes the directories that a claim has got since a backup, under other names than
 // the backup's. A claim that is created again has a new PersistentVolume, and so a new directory name.
 type succession struct {
@@ -134,6 +147,9 @@ func (s *Session) succession(v *Volume, entries []poolEntry) (succession, error)
 
 func (s *Session) isEmpty(e poolEntry) (bool, error) {
 	dir, err := s.attach(e.pool, e.name)
+	if errors.Is(err, dirpool.ErrDamaged) {
+		return false, nil // a repair may recover some data
+	}
 	if err != nil {
 		return false, err
 	}

@@ -1,0 +1,198 @@
+package claimdata
+
+import (
+	"context"
+	"io"
+	"os"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+// device adds a claim on a blank loop device of 8 MiB.
+func (n *testNode) device(name string, mode corev1.PersistentVolumeMode) *Volume {
+	n.t.Helper()
+	testenv.Need(n.t, "root", "loop", "mkfs.ext4")
+	path := disktest.Loop(n.t, 8<<20).Path
+	v := n.bind(name, corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: path}})
+	v.pv.Spec.VolumeMode = &mode
+	v, err := n.objects.Find(v.Claim)
+	must(n.t, err)
+	return v
+}
+
+// overwrite gives a volume of a running node the data of a source.
+func (n *testNode) overwrite(target Target, source Source) error {
+	session := n.open(SessionConfig{Agent: &recordingAgent{}})
+	plan, err := session.Plan(n.t.Context(), []Target{target}, PlanOptions{Conflict: Overwrite})
+	if err != nil {
+		return err
+	}
+	return plan.Apply(n.t.Context(), source)
+}
+
+// onDisk calls use with the top directory of the filesystem on a device.
+func onDisk(t *testing.T, v *Volume, use func(dir string)) {
+	t.Helper()
+	filesystem, err := openFilesystem(t.Context(), v, v.Path, true)
+	must(t, err)
+	defer filesystem.close()
+	use(filesystem.dir)
+}
+
+func halfSwapped() files {
+	const stage = ".holdfast-import/"
+	return files{stage + "foreign.json": "[]", "b": "old", stage + "old/a": "old", stage + "new/new": "monday"}
+}
+
+func TestUnfinishedSwapOnDisk(t *testing.T) {
+	for name, use := range map[string]func(*testNode, *Volume) error{
+		"mount": func(n *testNode, v *Volume) error { return n.checkMount(New(n.cfg), v) },
+		"backup": func(n *testNode, v *Volume) error {
+			_, _, err := n.read(v, SessionConfig{})
+			return err
+		},
+		"import": func(n *testNode, v *Volume) error { return n.overwrite(Target{Volume: v}, archiveOf(v)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			v := n.device("db", corev1.PersistentVolumeFilesystem)
+			must(t, New(n.cfg).noteDeviceSwap(v))
+			onDisk(t, v, func(dir string) { halfSwapped().write(t, dir) })
+			must(t, use(n, v))
+			onDisk(t, v, func(dir string) { wantFiles(t, dir, newFiles()) })
+		})
+	}
+}
+
+func TestUnfinishedSwapOnDiskThatContainerUses(t *testing.T) {
+	testenv.Need(t, "root", "pivot_root")
+	n := newTestNode(t)
+	v := n.device("db", corev1.PersistentVolumeFilesystem)
+	must(t, New(n.cfg).noteDeviceSwap(v))
+	onDisk(t, v, func(dir string) { halfSwapped().write(t, dir) })
+	disktest.Mount(t, v.Path, n.path("mnt"), "ext4")
+	startContainer(t, n.path("mnt"), "rw")
+	wantError(t, n.checkMount(New(n.cfg), v), "in use by a container on this host")
+	wantFiles(t, n.path("mnt"), halfSwapped())
+}
+
+// A brokenSource calls interrupt in place of reading beyond limit bytes, and then fails.
+type brokenSource struct {
+	archive
+	Stream
+	limit     int
+	interrupt func()
+}
+
+func (s *brokenSource) Volume(ctx context.Context, claim string) (_ Stream, err error) {
+	s.Stream, err = s.archive.Volume(ctx, claim)
+	return s, err
+}
+
+func (s *brokenSource) Read(p []byte) (int, error) {
+	if s.limit == 0 {
+		s.interrupt()
+		return 0, io.ErrClosedPipe
+	}
+	n, err := s.Stream.Read(p[:min(len(p), s.limit)])
+	s.limit -= n
+	return n, err
+}
+
+func TestKilledImportLeavesNoStageOnDisk(t *testing.T) {
+	n := newTestNode(t)
+	v := n.device("db", corev1.PersistentVolumeFilesystem)
+	gate := New(n.cfg)
+	source := &brokenSource{archive: archiveOf(v), limit: 1, interrupt: func() {
+		if _, err := os.Stat(gate.deviceSwapFile(v)); err != nil {
+			t.Errorf("a kill now would leave a stage that the node does not look for: %v", err)
+		}
+	}}
+	wantError(t, n.overwrite(Target{Volume: v}, source), "the volume is unchanged")
+
+	onDisk(t, v, func(dir string) { files{"old": "friday", ".holdfast-import/new/new": "m"}.write(t, dir) })
+	must(t, n.checkMount(gate, v))
+	onDisk(t, v, func(dir string) { wantFiles(t, dir, oldFiles()) })
+}
+
+func TestDiskThatCannotHoldOldAndNewData(t *testing.T) {
+	n := newTestNode(t)
+	v := n.device("db", corev1.PersistentVolumeFilesystem)
+	large := files{"f": strings.Repeat("x", 4<<20)}
+	onDisk(t, v, func(dir string) { large.write(t, dir) })
+	a := archive{claims: map[string]files{v.Claim: large}}
+	wantError(t, n.overwrite(a.targets(v)[0], a), "by deleting the claim")
+}
+
+func rawImage(v *Volume) archive {
+	return archive{claims: map[string]files{v.Claim: {imageName: strings.Repeat("n", 3*deviceChunk)}}}
+}
+
+func TestPartlyWrittenRawDevice(t *testing.T) {
+	recreate := func(v *Volume) {
+		v.claim.UID = "next"
+		v.ClaimUID = "next"
+	}
+	for name, test := range map[string]struct {
+		then   func(*testNode, *Volume)
+		usable bool
+	}{
+		"nothing is done": {func(*testNode, *Volume) {}, false},
+		"the import is repeated": {func(n *testNode, v *Volume) {
+			must(n.t, n.overwrite(Target{Volume: v}, rawImage(v)))
+			n.wantStep("whose last 5.0MiB are left unchanged")
+		}, true},
+		"it is accepted as it is":       {func(n *testNode, v *Volume) { must(n.t, New(n.cfg).Takeover(v.Path)) }, true},
+		"a new claim recovers the data": {func(_ *testNode, v *Volume) { recreate(v) }, false},
+		"it is wiped for a new claim": {func(n *testNode, v *Volume) {
+			must(n.t, os.WriteFile(v.Path, make([]byte, 8<<20), 0))
+			recreate(v)
+		}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			v := n.device("db", corev1.PersistentVolumeBlock)
+			source := &brokenSource{archive: rawImage(v), limit: deviceChunk, interrupt: func() {
+				// This is the state that a kill leaves.
+				wantError(t, n.checkMount(New(n.cfg), v), "partly written")
+			}}
+			wantError(t, n.overwrite(Target{Volume: v}, source), "partly written")
+			test.then(n, v)
+
+			gate := New(n.cfg)
+			_, _, errRead := n.read(v, SessionConfig{})
+			for use, err := range map[string]error{
+				"mount":  n.checkMount(gate, v),
+				"backup": errRead,
+				"check":  n.open(SessionConfig{}).Check(t.Context(), v),
+			} {
+				if (err == nil) != test.usable {
+					t.Errorf("%s: got %v", use, err)
+				}
+			}
+			problems := gate.Problems(allUsed)
+			if (len(problems) == 0) != test.usable {
+				t.Fatalf("got the problems %v", problems)
+			}
+			if !test.usable && !strings.Contains(problems[0].Hint, "restore --claim shop/db") {
+				t.Errorf("got the hint %q", problems[0].Hint)
+			}
+		})
+	}
+}
+
+func TestRawDeviceIsUnchangedWithoutRecord(t *testing.T) {
+	n := newTestNode(t)
+	v := n.device("db", corev1.PersistentVolumeBlock)
+	// A directory cannot be replaced by the record.
+	files{"f": ""}.write(t, New(n.cfg).rawWriteFile(v.Path))
+	wantError(t, n.overwrite(Target{Volume: v}, rawImage(v)), "the volume is unchanged")
+	if content, err := os.ReadFile(v.Path); err != nil || !isZero(content) {
+		t.Errorf("the device was written (read error: %v)", err)
+	}
+}
