@@ -61,9 +61,9 @@ func (m *meter) Add(bytes int64) {
 	if time.Now().Before(m.due) {
 		return
 	}
-	text := cli.Visible(m.label) + ": " + cli.Size(uint64(m.done))
+	text := cli.Visible(m.label) + ": " + byteCount(m.done)
 	if m.done <= m.total && m.total > 0 { // the total is an estimate
-		text += fmt.Sprintf(" of %s (%d%%)", cli.Size(uint64(m.total)), 100*m.done/m.total)
+		text += fmt.Sprintf(" of %s (%d%%)", byteCount(m.total), 100*m.done/m.total)
 	}
 	if m.terminal {
 		fmt.Fprint(m.out, clearLine+text)
@@ -72,6 +72,14 @@ func (m *meter) Add(bytes int64) {
 		fmt.Fprintln(m.out, text)
 		m.due = time.Now().Add(logInterval)
 	}
+}
+
+// byteCount is cli.Size, with a unit for small counts too.
+func byteCount(bytes int64) string {
+	if bytes < 1024 {
+		return fmt.Sprintf("%d B", bytes)
+	}
+	return cli.Size(uint64(bytes))
 }
 
 const clearLine = "\r\x1b[K"

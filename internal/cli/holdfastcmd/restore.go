@@ -174,7 +174,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 		out.Step(dryRunEnd)
 		return nil
 	}
-	printRestored(cli.Escape(cmd.OutOrStdout()), &instance.Instance{Root: done.Root}, cmp.Or(source.File, standardStream), done)
+	printRestored(cli.Escape(cmd.OutOrStdout()), &instance.Instance{Root: done.Root}, source.File, done)
 	return nil
 }
 
@@ -241,6 +241,7 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 	return supervisor.AwaitExit(cmd.Context(), in, func(string) {})
 }
 
+// printRestored reports the restore of a node. file is "" for a stream.
 func printRestored(out io.Writer, in *instance.Instance, file string, done backup.Restored) {
 	i := done.Index
 	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", i.Node, i.Created.Local().Format(time.DateTime))
@@ -264,7 +265,12 @@ func printRestored(out io.Writer, in *instance.Instance, file string, done backu
 			fmt.Fprintf(out, "The data of claim %s is not restored, because a copy has no disks.\n", claim)
 			continue
 		}
-		fmt.Fprintf(out, "The data of claim %s is on a disk, and is not restored. Once the node runs: %s --claim %s\n", claim, backup.RestoreCommand(in, file), shellword.Quote(claim))
+		when := "Once the node runs"
+		if file == "" { // a raw device is written only from a backup that was verified first
+			when = "Save the backup to a FILE. " + when
+		}
+		fmt.Fprintf(out, "The data of claim %s is on a disk, and is not restored. %s: %s --claim %s\n",
+			claim, when, backup.RestoreCommand(in, cmp.Or(file, "FILE")), shellword.Quote(claim))
 	}
 	if done.IsCopy {
 		fmt.Fprintln(out, "It is a copy: all its volumes are in its root directory, and its pods cannot write to the host's directories (disks.confine).")

@@ -99,6 +99,7 @@ func RestoreClaims(ctx context.Context, c ClaimConfig, claims []string, source S
 		ClaimConfig: c,
 		source:      &volumeSource{backup: backup, progress: c.Progress},
 		backups:     source.files(),
+		isRestore:   true,
 		unverified:  !backup.verified,
 	}
 	for _, v := range backup.Volumes {
@@ -131,6 +132,8 @@ type filling struct {
 	claims  []fillingClaim // in the order of the source
 	source  claimdata.Source
 	backups []string
+	// isRestore indicates that the source is a backup, which the next backup might replace.
+	isRestore bool
 	// unverified indicates that the source is a backup whose checksum is known only at its end.
 	unverified bool
 }
@@ -180,7 +183,13 @@ func (f filling) fill(ctx context.Context, a access, session *claimdata.Session)
 		}
 	}
 	announce(f.Progress, plan, false)
-	return plan.Apply(ctx, f.source)
+	if f.isRestore {
+		return applyClaims(ctx, a.in.Root, plan, f.source, f.Progress)
+	}
+	if err := plan.Apply(ctx, f.source); err != nil {
+		return err
+	}
+	return markClaimsFinished(a.in.Root, plan)
 }
 
 // plan checks the claims that have a volume, and returns the others.

@@ -102,6 +102,8 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 		return err
 	}
 	b.done.KeyFile = encryption.KeyFile
+	// A restore that ends during the backup may have replaced a claim only after that was read.
+	wasRestoring := isRestoreUnfinished(b.in.Root)
 
 	// The files exist before the volumes are measured, because one of those may contain them.
 	var file *tempFile
@@ -145,7 +147,15 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 		return err
 	}
 
-	next := successor{Index: s.index, withVolumes: b.Volumes, claims: b.Claims, objects: s.objects, unreadable: unreadable}
+	next := successor{
+		Index:             s.index,
+		withVolumes:       b.Volumes,
+		claims:            b.Claims,
+		objects:           s.objects,
+		unreadable:        unreadable,
+		hasIntactCopy:     b.gate.HasIntactCopy,
+		restoreUnfinished: wasRestoring || isRestoreUnfinished(b.in.Root),
+	}
 	b.done.Placement, err = place(file, b.File, next, KeyFileOf(b.in.Root))
 	return err
 }

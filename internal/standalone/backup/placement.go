@@ -36,6 +36,10 @@ type successor struct {
 	objects     claimdata.Objects
 	// unreadable are the excluded claims whose data is not there.
 	unreadable []string
+	// hasIntactCopy is [claimdata.Gate.HasIntactCopy].
+	hasIntactCopy func(*claimdata.Volume) bool
+	// restoreUnfinished indicates that a restore of the node or of some claims must be repeated.
+	restoreUnfinished bool
 }
 
 // A verdict says whether a backup may replace an earlier one.
@@ -47,13 +51,17 @@ const (
 	// renameFormer means that the new backup is all that it can be, but the earlier one may have the
 	// last copy of some data. The earlier one gets a name with its date, so this happens only once.
 	renameFormer
-	// writeBeside means that the new backup lacks data which the earlier one has. It gets a name with its
-	// date, so that the name which a restore will use stays with the better backup.
+	// writeBeside means that the new backup lacks data which the earlier one has, or that a restore needs
+	// the earlier one. The new one gets a name with its date,
+	// so that the name which a restore will use stays with the better backup.
 	writeBeside
 )
 
 // compare returns the verdict on replacing former by next, and its reason.
 func compare(former Index, next successor) (_ verdict, why string) {
+	if next.restoreUnfinished {
+		return writeBeside, `a restore has not finished, and may need it (see "holdfast status")`
+	}
 	otherStore := former.StoreUID != "" && former.StoreUID != next.StoreUID
 	// A claim that is absent from a restored store may just be newer than that store.
 	wasRestored := former.StoreRestored != next.StoreRestored
@@ -70,7 +78,10 @@ func compare(former Index, next successor) (_ verdict, why string) {
 			lacking = append(lacking, old.Claim)
 		case next.objects.Claim(old.Claim) == nil && wasRestored:
 			superseded = append(superseded, old.Claim)
-		case next.objects.Claim(old.Claim) == nil: // the operator has deleted it
+		case next.objects.Claim(old.Claim) == nil:
+			if !next.wasGivenUp(old) {
+				superseded = append(superseded, old.Claim)
+			}
 		case next.claims.Has(old.Claim):
 			lacking = append(lacking, old.Claim)
 		case slices.Contains(next.unreadable, old.Claim):
@@ -89,6 +100,13 @@ func compare(former Index, next successor) (_ verdict, why string) {
 	default:
 		return replace, ""
 	}
+}
+
+// wasGivenUp reports whether the deletion of a claim shows that the operator no longer wants its data.
+// Deleting the claim is also the remedy for a lost or damaged volume, before its restore.
+func (s successor) wasGivenUp(old *claimdata.Volume) bool {
+	wasEmpty := old.Kind == claimdata.Directory && old.Bytes == 0
+	return wasEmpty || s.hasIntactCopy(old)
 }
 
 // hasSameData reports whether a volume continues an earlier one of its claim. It does not if the claim

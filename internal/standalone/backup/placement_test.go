@@ -23,10 +23,16 @@ func TestCompare(t *testing.T) {
 		"the data has shrunk":     {func(s *successor) { s.Volumes[0].Bytes = 1 }, replace},
 		"its mount has moved":     {func(s *successor) { s.Volumes[0].Mount = "/mnt/big" }, replace},
 		"the claim is unreadable": {func(s *successor) { s.Volumes = nil }, writeBeside},
-		"the claim was deleted": {func(s *successor) {
+		"the claim was deleted with intact data": {func(s *successor) {
 			s.Volumes = nil
 			s.objects.Claims = nil
 		}, replace},
+		"the claim was deleted, and its data may have been lost before": {func(s *successor) {
+			s.Volumes = nil
+			s.objects.Claims = nil
+			s.hasIntactCopy = func(*claimdata.Volume) bool { return false }
+		}, renameFormer},
+		"a restore is unfinished": {func(s *successor) { s.restoreUnfinished = true }, writeBeside},
 		"the claim is excluded": {func(s *successor) {
 			s.Volumes = nil
 			s.claims.Except = []string{db.Claim}
@@ -71,9 +77,10 @@ func TestCompare(t *testing.T) {
 	} {
 		former := Index{StoreUID: "store", Volumes: []*claimdata.Volume{&db}}
 		next := successor{
-			Index:       Index{StoreUID: "store", Volumes: []*claimdata.Volume{new(db)}},
-			withVolumes: true,
-			objects:     claimdata.Objects{Claims: []*corev1.PersistentVolumeClaim{{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db"}}}},
+			Index:         Index{StoreUID: "store", Volumes: []*claimdata.Volume{new(db)}},
+			withVolumes:   true,
+			hasIntactCopy: func(*claimdata.Volume) bool { return true },
+			objects:       claimdata.Objects{Claims: []*corev1.PersistentVolumeClaim{{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db"}}}},
 		}
 		test.change(&next)
 		if got, why := compare(former, next); got != test.want || (why == "") != (got == replace) {

@@ -164,6 +164,9 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	if err := applyVolumes(ctx, r.stage.root, plan, source); err != nil {
 		return err
 	}
+	if err := markClaimsFinished(r.stage.root, plan); err != nil {
+		return err
+	}
 	if err := gate.Inherit(); err != nil {
 		return err
 	}

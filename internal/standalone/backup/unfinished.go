@@ -7,6 +7,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -17,6 +22,16 @@ import (
 // UnfinishedFile is an empty file in the root directory. It exists from the time at which a restore
 // begins to write volumes until the node's state is replaced too.
 const UnfinishedFile = ".restore-unfinished"
+
+// UnfinishedClaimsFile is in the root directory. It lists the claims whose own restore has begun and
+// has not succeeded, one on each line.
+const UnfinishedClaimsFile = ".restore-claims-unfinished"
+
+// isRestoreUnfinished reports whether a restore of the node in root, or of some of its claims, is running
+// or must be repeated.
+func isRestoreUnfinished(root string) bool {
+	return exists(filepath.Join(root, UnfinishedFile)) || exists(filepath.Join(root, UnfinishedClaimsFile))
+}
 
 // applyVolumes applies the plan of a node's restore, so that an interruption is reported afterwards.
 func applyVolumes(ctx context.Context, root string, plan *claimdata.Plan, source claimdata.Source) error {
@@ -42,8 +57,88 @@ func markFinished(root string) error {
 	return err
 }
 
-// RestoreProblems reports a restore of the node in root that was interrupted while it replaced volumes.
+// applyClaims is applyVolumes for the restore of some claims.
+func applyClaims(ctx context.Context, root string, plan *claimdata.Plan, source claimdata.Source, progress claimdata.Progress) error {
+	earlier := unfinishedClaims(root)
+	added := slices.DeleteFunc(filledClaims(plan), func(claim string) bool { return slices.Contains(earlier, claim) })
+	if err := editUnfinishedClaims(root, added, nil); err != nil {
+		// A full root directory must not prevent the restore of a claim on another disk.
+		progress.Step(fmt.Sprintf("Warning: if this restore is interrupted, the next backup may replace its file: %v", err))
+	}
+	err := plan.Apply(ctx, source)
+	switch {
+	case err == nil:
+		return markClaimsFinished(root, plan)
+	case !plan.HasChanged():
+		return errors.Join(err, editUnfinishedClaims(root, nil, added))
+	default:
+		return err
+	}
+}
+
+// markClaimsFinished records that the claims of a plan which was applied need no other restore.
+func markClaimsFinished(root string, plan *claimdata.Plan) error {
+	return editUnfinishedClaims(root, nil, filledClaims(plan))
+}
+
+func filledClaims(plan *claimdata.Plan) []string {
+	return slices.Concat(plan.Claims(claimdata.Fill), plan.Claims(claimdata.Replace))
+}
+
+func unfinishedClaims(root string) []string {
+	data, _ := os.ReadFile(filepath.Join(root, UnfinishedClaimsFile)) // there is usually no such file
+	return strings.Fields(string(data))
+}
+
+// editUnfinishedClaims writes only if the list changes. It locks the root directory, because commands
+// may restore different claims at the same time.
+func editUnfinishedClaims(root string, add, remove []string) error {
+	dir, err := os.Open(root)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil {
+		return &fs.PathError{Op: "lock", Path: root, Err: err}
+	}
+	defer unix.Flock(int(dir.Fd()), unix.LOCK_UN) //nolint:errcheck // closing releases it too
+
+	file := filepath.Join(root, UnfinishedClaimsFile)
+	before := sets.New(unfinishedClaims(root)...)
+	after := before.Clone().Insert(add...).Delete(remove...)
+	switch {
+	case after.Equal(before):
+		return nil
+	case after.Len() == 0:
+		return os.Remove(file)
+	default:
+		return atomicfile.Write(file, []byte(strings.Join(sets.List(after), "\n")+"\n"), 0o600)
+	}
+}
+
+// RestoreProblems reports the restores of the node in root, or of its claims, that have not finished.
 func RestoreProblems(root string) []health.Problem {
+	return append(nodeRestoreProblems(root), claimRestoreProblems(root)...)
+}
+
+func claimRestoreProblems(root string) []health.Problem {
+	file := filepath.Join(root, UnfinishedClaimsFile)
+	info, err := os.Lstat(file)
+	if err != nil {
+		return nil
+	}
+	return []health.Problem{{
+		Code:     health.RestoreUnfinished,
+		Severity: health.Warning,
+		Object:   health.Object{Kind: "Host"},
+		Since:    info.ModTime(),
+		Message:  "the restore of these claims has not finished, and backups replace no file meanwhile: " + strings.Join(unfinishedClaims(root), ", "),
+		Hint: fmt.Sprintf(`unless the command is still running, stop their pods and repeat "holdfast restore --claim" with --overwrite; `+
+			"or accept the claims as they are, and remove %s", shellword.Quote(file)),
+	}}
+}
+
+func nodeRestoreProblems(root string) []health.Problem {
 	file := filepath.Join(root, UnfinishedFile)
 	info, err := os.Lstat(file)
 	if err != nil {

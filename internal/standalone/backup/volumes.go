@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/klauspost/compress/zstd"
@@ -136,8 +137,8 @@ func (s exportStream) Next() (*tar.Header, error) {
 		return nil, fmt.Errorf("%w (the input must be an uncompressed tar archive)", err)
 	case err != nil && s.input.ended:
 		return nil, errTruncated
-	case errors.Is(err, io.EOF): // read the padding, so that the writer gets no SIGPIPE
-		_, err = io.Copy(io.Discard, s.input)
+	case errors.Is(err, io.EOF):
+		_, err = io.Copy(paddingChecker{}, s.input)
 		return nil, cmp.Or(err, io.EOF)
 	default:
 		return h, err
@@ -150,6 +151,19 @@ func (s exportStream) Read(p []byte) (int, error) {
 		err = errTruncated
 	}
 	return n, err
+}
+
+var errTrailingData = errors.New("the input goes on after the end of the tar archive: " +
+	`import one archive; "tar --concatenate" joins several`)
+
+// A paddingChecker accepts only the zeros with which tar fills its last record.
+type paddingChecker struct{}
+
+func (paddingChecker) Write(p []byte) (int, error) {
+	if slices.ContainsFunc(p, func(b byte) bool { return b != 0 }) {
+		return 0, errTrailingData
+	}
+	return len(p), nil
 }
 
 // An eofReader records whether a read has found nothing left.

@@ -42,3 +42,19 @@ func TestTruncatedExport(t *testing.T) {
 		}
 	}
 }
+
+func TestDataAfterTheEndOfAnExport(t *testing.T) {
+	var one bytes.Buffer
+	w := tar.NewWriter(&one)
+	must(t, w.WriteHeader(&tar.Header{Name: "a"}))
+	must(t, w.Close())
+	padded := append(one.Bytes(), make([]byte, 10240)...)
+	for want, input := range map[error][]byte{io.EOF: padded, errTrailingData: bytes.Repeat(padded, 2)} {
+		stream := newExportStream(bytes.NewReader(input))
+		_, err := stream.Next()
+		must(t, err)
+		if _, err := stream.Next(); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+}

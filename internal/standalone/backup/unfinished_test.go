@@ -1,0 +1,70 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+func TestBackupRetainsFileWhileRestoreIsUnfinished(t *testing.T) {
+	for _, marker := range []string{UnfinishedFile, UnfinishedClaimsFile} {
+		t.Run(marker, func(t *testing.T) {
+			n := newTestNode(t, nodeconfig.Config{})
+			source := n.snapshot()
+			n.restore(RestoreConfig{RootDir: n.Root, Source: source}) // this builds a store
+			file := source.File
+			tree(t, n.Root, map[string]string{marker: "shop/db\n"})
+			done, err := Create(t.Context(), CreateConfig{Instance: n.Instance, File: file, Progress: quiet{}})
+			must(t, err)
+			if done.Former != file || done.File == file {
+				t.Errorf("got %+v, want a backup beside %s", done.Placement, file)
+			}
+		})
+	}
+}
+
+// A failingSource calls observe, and has no data.
+type failingSource struct{ observe func() }
+
+var errSource = errors.New("the source has failed")
+
+func (s failingSource) Volume(context.Context, string) (claimdata.Stream, error) {
+	s.observe()
+	return nil, errSource
+}
+
+func (failingSource) Finish(context.Context) error { return nil }
+
+func TestUnfinishedRestoreOfClaims(t *testing.T) {
+	n := newTestNode(t, nodeconfig.Config{})
+	must(t, editUnfinishedClaims(n.Root, []string{"shop/media"}, nil))
+	session := nodeconfig.Config{}.Gate(n.Instance).Open(claimdata.SessionConfig{Progress: quiet{}})
+	v := &claimdata.Volume{Claim: "shop/db", Kind: claimdata.Path, Path: filepath.Join(t.TempDir(), "db")}
+	plan, err := session.Plan(t.Context(), []claimdata.Target{{Volume: v}}, claimdata.PlanOptions{})
+	must(t, err)
+
+	source := failingSource{observe: func() {
+		// This is the state that a kill leaves.
+		if problems := RestoreProblems(n.Root); len(problems) != 1 || !strings.HasSuffix(problems[0].Message, "shop/db, shop/media") {
+			t.Errorf("during the restore: got %v", problems)
+		}
+	}}
+	if err := applyClaims(t.Context(), n.Root, plan, source, quiet{}); !errors.Is(err, errSource) {
+		t.Fatalf("got %v, want %v", err, errSource)
+	}
+	if got := unfinishedClaims(n.Root); !slices.Equal(got, []string{"shop/media"}) {
+		t.Errorf("after a failure that changed nothing: got %q", got)
+	}
+
+	must(t, editUnfinishedClaims(n.Root, []string{"shop/db"}, []string{"shop/media"}))
+	must(t, markClaimsFinished(n.Root, plan))
+	if isRestoreUnfinished(n.Root) {
+		t.Error("the restore is unfinished although it was repeated")
+	}
+}
