@@ -135,7 +135,7 @@ unit: ## tests that need neither root nor a runtime, with the race detector
 integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns $(BIN)/tools/kube-proxy ## tests of components on real parts (root)
 	@./test/runner/run integration
 
-test-skew: build $(SMOKE_PEERS) $(BIN)/tools/kubernetes-1.34 ## the programs for clusters against older control planes (root)
+test-skew: build $(SMOKE_PEERS) $(BIN)/tools/upstream-kubelet $(BIN)/tools/kubernetes-1.34 ## the programs for clusters against older control planes (root)
 	@./test/runner/run skew
 
 e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(RELEASES) $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog ## black box: the binary, a real containerd, kubectl (root)

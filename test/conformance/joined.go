@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -108,8 +109,9 @@ func (j *Joined) Run(ctx context.Context, images []ociimage.Image, f func(Access
 	if err := os.WriteFile(tokens, []byte(token+",conformance,1,system:masters\n"), 0o600); err != nil {
 		return err
 	}
+	program := cmp.Or(os.Getenv("HOLDFAST_CONTROLPLANE"), filepath.Join(j.Bin, "tools", "controlplane"))
 	plane, err := controlplane.New(controlplane.Config{
-		Dir: "/var/lib/controlplane", Program: filepath.Join(j.Bin, "tools", "controlplane"), Address: address,
+		Dir: "/var/lib/controlplane", Program: program, Address: address,
 		Arguments: map[controlplane.Component][]string{
 			// These match upstream's runner: the tests count a pod's volumes, replace the
 			// kubelet's client CA, and stop the kubelet for longer than the default grace period.

@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -56,13 +56,19 @@ func must(t *testing.T, err error) {
 // A cluster is a control plane for which a test starts programs.
 type cluster struct {
 	*controlplane.Test
-	t     *testing.T
+	t     testing.TB
 	admin kubernetes.Interface
+	// kubelet and metricsServer are the binaries to start.
+	kubelet, metricsServer string
 }
 
-func startCluster(t *testing.T) *cluster {
+func startCluster(t testing.TB) *cluster {
 	testenv.Need(t, "root")
-	c := &cluster{t: t}
+	c := &cluster{
+		t:             t,
+		kubelet:       filepath.Join(*bin, "holdfast-kubelet"),
+		metricsServer: filepath.Join(*bin, "holdfast-metrics-server"),
+	}
 	c.Test = controlplane.Start(t, controlplane.Config{Arguments: map[controlplane.Component][]string{
 		// The nodes must keep their pods through an outage of any length.
 		controlplane.ControllerManager: {"--kube-api-qps=500", "--kube-api-burst=500", "--controllers=*,-node-lifecycle-controller"},
@@ -101,12 +107,12 @@ func atLeast(got, want int) error {
 	return nil
 }
 
-// each calls do for the numbers from 0 to n-1, several at a time.
-func (c *cluster) each(n int, do func(ctx context.Context, i int) error) {
+// each calls do for the numbers from first up to but excluding end, several at a time.
+func (c *cluster) each(first, end int, do func(ctx context.Context, i int) error) {
 	c.t.Helper()
 	group, ctx := errgroup.WithContext(c.t.Context())
 	group.SetLimit(8)
-	for i := range n {
+	for i := first; i < end; i++ {
 		group.Go(func() error { return do(ctx, i) })
 	}
 	must(c.t, group.Wait())
@@ -132,9 +138,9 @@ func localPV(name, node, path string) *v1.PersistentVolume {
 }
 
 // addForeignPVs creates volumes of nodes that run no program, 30 for each.
-func (c *cluster) addForeignPVs(n int) {
+func (c *cluster) addForeignPVs(first, end int) {
 	c.t.Helper()
-	c.each(n, func(ctx context.Context, i int) error {
+	c.each(first, end, func(ctx context.Context, i int) error {
 		pv := localPV(fmt.Sprint("foreign-", i), fmt.Sprint("foreign-", i/30), fmt.Sprint("/mnt/disks/", i))
 		_, err := c.admin.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
 		return err
@@ -161,8 +167,8 @@ func (c *cluster) metered(meter *apimeter.Meter, kubeconfig string) string {
 	return meter.Kubeconfig(c.t, config)
 }
 
-// run starts a process that runs until the test ends.
-func (c *cluster) run(cmd *exec.Cmd) {
+// run starts a process that runs until the test ends, and returns its ID.
+func (c *cluster) run(cmd *exec.Cmd) (pid int) {
 	c.t.Helper()
 	log, err := os.Create(filepath.Join(c.t.TempDir(), "log"))
 	must(c.t, err)
@@ -175,10 +181,11 @@ func (c *cluster) run(cmd *exec.Cmd) {
 			c.t.Logf("%s:\n%s", cmd, text[max(0, len(text)-1000):])
 		}
 	})
+	return cmd.Process.Pid
 }
 
-func (c *cluster) command(program string, args ...string) *exec.Cmd {
-	return exec.CommandContext(c.t.Context(), filepath.Join(*bin, program), args...)
+func (c *cluster) command(binary string, args ...string) *exec.Cmd {
+	return exec.CommandContext(c.t.Context(), binary, args...)
 }
 
 const kubeletConfig = `apiVersion: kubelet.config.k8s.io/v1beta1
@@ -193,13 +200,23 @@ oomScoreAdj: 0
 makeIPTablesUtilChains: false
 evictionHard: {memory.available: 1Mi}
 maxPods: 200
+imageGCHighThresholdPercent: 100
 `
 
-// inOwnMounts runs its arguments with empty directories in place of those that a kubelet writes to.
-const inOwnMounts = `mount -t tmpfs log /var/log && mount -t tmpfs lib /var/lib && mount --make-rshared / && exec "$@"`
+// inOwnMounts runs its arguments with empty directories in place of those that a kubelet writes to,
+// and with copies of the sysctls that upstream's kubelet sets.
+const inOwnMounts = `set -e
+mount -t tmpfs log /var/log
+mount -t tmpfs lib /var/lib
+for name in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops kernel/keys/root_maxkeys kernel/keys/root_maxbytes; do
+	cat /proc/sys/$name >/var/lib/${name##*/}
+	mount --bind /var/lib/${name##*/} /proc/sys/$name
+done
+mount --make-rshared /
+exec "$@"`
 
 // startKubelet starts the kubelet of a node, with a fake runtime.
-func (c *cluster) startKubelet(meter *apimeter.Meter, node string) {
+func (c *cluster) startKubelet(meter *apimeter.Meter, node string) (pid int) {
 	c.t.Helper()
 	dir := c.t.TempDir()
 	socket := filepath.Join(dir, "cri")
@@ -208,16 +225,29 @@ func (c *cluster) startKubelet(meter *apimeter.Meter, node string) {
 	runtime.Listen(c.t, socket)
 
 	cgroup := fmt.Sprintf("holdfast-scale-%d-%s", os.Getpid(), node)
+	createCgroup(c.t, cgroup)
 	c.t.Cleanup(func() { removeCgroup(c.t, cgroup) })
 	config := filepath.Join(dir, "config.yaml")
 	must(c.t, os.WriteFile(config, fmt.Appendf(nil, kubeletConfig, socket[1:], cgroup), 0o600))
 
-	kubelet := c.command("holdfast-kubelet", "--config", config, "--hostname-override", node, "--kubeconfig", c.metered(meter, c.NodeKubeconfig(node)))
-	c.run(exec.CommandContext(c.t.Context(), "unshare", slices.Concat([]string{"--mount", "sh", "-c", inOwnMounts, "sh"}, kubelet.Args)...))
+	kubelet := c.command(c.kubelet, "--config", config, "--hostname-override", node, "--kubeconfig", c.metered(meter, c.NodeKubeconfig(node)))
+	return c.run(exec.CommandContext(c.t.Context(), "unshare", slices.Concat([]string{"--mount", "sh", "-c", inOwnMounts, "sh"}, kubelet.Args)...))
+}
+
+// createCgroup creates a top-level cgroup in every hierarchy, as upstream requires of its cgroup root.
+func createCgroup(t testing.TB, name string) {
+	hierarchies, err := filepath.Glob("/sys/fs/cgroup/*/tasks")
+	must(t, err)
+	if len(hierarchies) == 0 { // cgroup v2
+		hierarchies = []string{"/sys/fs/cgroup/cgroup.procs"}
+	}
+	for _, file := range hierarchies {
+		must(t, os.MkdirAll(filepath.Join(filepath.Dir(file), name), 0o755))
+	}
 }
 
 // removeCgroup removes a top-level cgroup and its children from every hierarchy.
-func removeCgroup(t *testing.T, name string) {
+func removeCgroup(t testing.TB, name string) {
 	roots, err := filepath.Glob("/sys/fs/cgroup/*/" + name)
 	must(t, err)
 	for _, root := range append(roots, "/sys/fs/cgroup/"+name) {
@@ -235,24 +265,24 @@ func removeCgroup(t *testing.T, name string) {
 }
 
 // startProvisioner starts the provisioner of a node. It offers the mount points in dir.
-func (c *cluster) startProvisioner(meter *apimeter.Meter, node, dir string) {
+func (c *cluster) startProvisioner(meter *apimeter.Meter, node, dir string) (pid int) {
 	c.t.Helper()
 	config := c.t.TempDir()
 	must(c.t, os.WriteFile(config+"/storageClassMap", fmt.Appendf(nil, "%s: {hostDir: %q, mountDir: %[2]q}", class, dir), 0o600))
 	must(c.t, os.WriteFile(config+"/labelsForPV", []byte("offered: "+node), 0o600))
-	cmd := c.command("holdfast-provisioner", "--kubeconfig", c.metered(meter, c.Kubeconfig()), "--config-dir", config,
+	cmd := c.command(filepath.Join(*bin, "holdfast-provisioner"), "--kubeconfig", c.metered(meter, c.Kubeconfig()), "--config-dir", config,
 		"--state-dir", c.t.TempDir(), "--kubelet-pods-dir", c.t.TempDir(), "--listen-address=", "--control-socket=")
 	cmd.Env = append(os.Environ(), "MY_NODE_NAME="+node)
-	c.run(cmd)
+	return c.run(cmd)
 }
 
-func (c *cluster) startNodeCleanup(meter *apimeter.Meter) {
+func (c *cluster) startNodeCleanup(meter *apimeter.Meter) (pid int) {
 	c.t.Helper()
-	c.run(c.command("holdfast-node-cleanup", "--kubeconfig", c.metered(meter, c.Kubeconfig()),
+	return c.run(c.command(filepath.Join(*bin, "holdfast-node-cleanup"), "--kubeconfig", c.metered(meter, c.Kubeconfig()),
 		"--storageclass-names", class, "--listen-address="))
 }
 
-func (c *cluster) startMetricsServer(meter *apimeter.Meter) {
+func (c *cluster) startMetricsServer(meter *apimeter.Meter) (pid int) {
 	c.t.Helper()
 	// The address is a dedicated one, so that no outgoing connection takes the port in the meantime.
 	probe, err := new(net.ListenConfig).Listen(c.t.Context(), "tcp", "127.0.0.2:0")
@@ -260,19 +290,25 @@ func (c *cluster) startMetricsServer(meter *apimeter.Meter) {
 	port := probe.Addr().(*net.TCPAddr).Port
 	must(c.t, probe.Close())
 	kubeconfig := c.metered(meter, c.Kubeconfig())
-	c.run(c.command("holdfast-metrics-server",
+	return c.run(c.command(c.metricsServer,
 		"--kubeconfig", kubeconfig, "--authentication-kubeconfig", kubeconfig, "--authorization-kubeconfig", kubeconfig,
 		"--bind-address=127.0.0.2", "--secure-port", strconv.Itoa(port), "--cert-dir", c.t.TempDir(), "--node-selector=scraped"))
 }
 
-// awaitLease waits until the node has renewed its Lease after a point in time.
-func (c *cluster) awaitLease(after time.Time) {
+// awaitLeases waits until n nodes have renewed their Lease after a point in time.
+func (c *cluster) awaitLeases(n int, after time.Time) {
 	c.t.Helper()
-	c.await("the node renews its Lease", func() error {
-		lease, err := c.admin.CoordinationV1().Leases(v1.NamespaceNodeLease).Get(c.t.Context(), node, metav1.GetOptions{})
-		if err == nil && !lease.Spec.RenewTime.After(after) {
-			return fmt.Errorf("last renewed at %v", lease.Spec.RenewTime)
+	c.await("the nodes renew their Leases", func() error {
+		leases, err := c.admin.CoordinationV1().Leases(v1.NamespaceNodeLease).List(c.t.Context(), metav1.ListOptions{})
+		if err != nil {
+			return err
 		}
-		return err
+		renewed := 0
+		for _, lease := range leases.Items {
+			if lease.Spec.RenewTime.After(after) {
+				renewed++
+			}
+		}
+		return atLeast(renewed, n)
 	})
 }

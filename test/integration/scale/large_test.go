@@ -1,0 +1,88 @@
+//go:build full
+
+package scale
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/bench/procfs"
+	"github.com/holdfast-dev/holdfast/test/harness/apimeter"
+	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+)
+
+// TestHundredNodes checks that the cost of a node does not grow with the volumes of other nodes, and
+// that all nodes recover from a restart of the API server.
+func TestHundredNodes(t *testing.T) {
+	const (
+		nodes     = 100
+		few, many = 1500, 15000
+		// A kubelet without pods watches its Node and its pods, and a provisioner its volumes and
+		// the StorageClasses.
+		nodeWatches = 4 * nodes
+	)
+	c := startCluster(t)
+	c.Stop(controlplane.ControllerManager, controlplane.Scheduler) // they would only compete for the CPU
+	c.addForeignPVs(0, few)
+
+	meter, addons := apimeter.New(), apimeter.New()
+	pids := map[string]int{} // of one process of each program
+	var dirs []string
+	for i := range nodes {
+		name := fmt.Sprint("node-", i)
+		dirs = append(dirs, t.TempDir())
+		disktest.Tmpfs(t, filepath.Join(dirs[i], "first"))
+		pids["kubelet"] = c.startKubelet(meter, name)
+		pids["provisioner"] = c.startProvisioner(meter, name, dirs[i])
+	}
+	pids["node cleanup"] = c.startNodeCleanup(addons)
+	pids["metrics server"] = c.startMetricsServer(addons)
+	c.awaitLeases(nodes, time.Time{})
+	c.awaitOffers(nodes)
+	c.awaitWatches(meter, nodeWatches)
+	t.Logf("start: %v", meter.Take())
+	before := logMemory(t, few, pids)
+
+	c.addForeignPVs(few, many)
+	growth := meter.Take()
+	t.Logf("%d more PersistentVolumes: %v", many-few, growth)
+
+	c.Kill(controlplane.APIServer)
+	c.Resume(controlplane.APIServer)
+	c.awaitLeases(nodes, time.Now())
+	c.awaitWatches(meter, nodeWatches)
+	restart := meter.Take()
+	t.Logf("restart of the API server: %v", restart)
+
+	// Reading the other nodes' volumes would take megabytes for each node.
+	for _, usage := range []apimeter.Usage{growth, restart} {
+		allowed := int(100_000 * (usage.Elapsed.Minutes() + 1))
+		if perNode := usage.Bytes / nodes; perNode > allowed {
+			t.Errorf("a node received %d bytes in %v, want at most %d", perNode, usage.Elapsed, allowed)
+		}
+	}
+
+	// An offer makes the measured provisioner scan all volumes.
+	disktest.Tmpfs(t, filepath.Join(dirs[nodes-1], "second"))
+	c.awaitOffers(nodes + 1)
+	t.Logf("one more disk: %v", meter.Take())
+	after := logMemory(t, many, pids)
+	if grown := after["provisioner"] - before["provisioner"]; grown > 10<<20 {
+		t.Errorf("a provisioner's memory grew by %d MiB with the volumes of other nodes", grown>>20)
+	}
+}
+
+// logMemory logs and returns the anonymous memory of processes, in bytes.
+func logMemory(t *testing.T, pvs int, pids map[string]int) map[string]int64 {
+	memory := map[string]int64{}
+	for program, pid := range pids {
+		usage, err := procfs.ReadUsage(pid)
+		must(t, err)
+		memory[program] = usage.Anon
+		t.Logf("%s with %d PersistentVolumes: %.1f MiB", program, pvs, float64(usage.Anon)/(1<<20))
+	}
+	return memory
+}
