@@ -35,6 +35,7 @@ const (
 	stepSucceeds   invariant = "the operator's commands succeed"
 	allOrNothing   invariant = "all old data or all new"
 	backupRestores invariant = "every backup restores"
+	undoesItself   invariant = "a bad change undoes itself"
 )
 
 // A violation is a broken invariant.
@@ -67,6 +68,8 @@ type checker struct {
 	written int // records of all applications
 	// serving is what the applications served at the end of the last step.
 	serving map[string]response
+	// downtime is how long the application with a bad edit did not serve during the last check.
+	downtime time.Duration
 
 	bin        binaries
 	spare      *host  // restores backups; nil until the first one
@@ -87,11 +90,17 @@ func (c *checker) check() *violation {
 	c.followModel()
 	deadline := time.Now().Add(recoveryTimeout)
 	followed := map[string]bool{}
+	c.downtime = 0
+	lastObserved := time.Now()
 	for {
 		serving, pending, unsafe := c.observe()
 		if unsafe != nil {
 			return unsafe
 		}
+		if _, ok := serving[c.model.broken]; !ok {
+			c.downtime += time.Since(lastObserved)
+		}
+		lastObserved = time.Now()
 		s := c.host.status()
 		var remedy []string
 		if s.code == exitProblems && c.waitsForRemedy(serving) {
@@ -104,7 +113,7 @@ func (c *checker) check() *violation {
 			deadline = time.Now().Add(recoveryTimeout)
 			continue
 		}
-		pending = cmp.Or(pending, c.checkStatus(s, serving))
+		pending = cmp.Or(c.checkBadEdit(s), pending, c.checkStatus(s, serving))
 		if pending == nil {
 			pending = c.checkPolicies(serving)
 		}

@@ -22,31 +22,38 @@ import (
 var (
 	flagSeeds   = flag.String("seeds", "", "comma-separated seeds; default: two fixed ones, or in the soak tier random ones")
 	flagSteps   = flag.Int("steps", 30, "steps for each seed")
+	flagChanges = flag.Int("changes", 0, "make this many bad changes for each seed, instead of random steps")
 	flagPlan    = flag.String("plan", "", "run these steps, as a failure prints them, instead of seeds")
 	flagShorten = flag.Bool("shorten", false, "after a failure, look for a shorter plan that violates the same invariant")
 	flagBin     = flag.String("bin", "../../bin", "directory of the holdfast under test")
 	flagOnly    = flag.String("only", "", "report only this invariant, and go on after violations of others")
 )
 
-// soakSeeds is the number of random seeds in the soak tier.
-const soakSeeds = 20
+// The soak tier has plans of random steps, and plans that have only bad changes.
+const (
+	soakSeeds       = 20
+	soakChangeSeeds = 8
+	soakChanges     = 25 // in each
+)
 
 func TestLifetime(t *testing.T) {
 	testenv.Need(t, "root", "loop", "runtime", systemdhost.Systemd, "nft", "mkfs.ext4", "pkill", "zstd")
 	bin := findBinaries(t)
 	noFeature := bin.dirs[current] == bin.dirs[v020]
+	down := &downtimes{}
+	t.Cleanup(func() { t.Logf("downtime after bad edits:%v", down) })
 
 	for name, p := range plans(t, noFeature) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			v, done := runPlan(t, bin, p, noFeature)
+			v, done := runPlan(t, bin, p, noFeature, down)
 			if v == nil {
 				return
 			}
 			if *flagShorten {
 				done = done.shorten(func(shorter plan) (fails bool) {
 					t.Run("shorter", func(t *testing.T) {
-						again, _ := runPlan(t, bin, shorter, noFeature)
+						again, _ := runPlan(t, bin, shorter, noFeature, &downtimes{})
 						fails = again != nil && again.invariant == v.invariant
 					})
 					return fails
@@ -105,7 +112,16 @@ func plans(t *testing.T, noFeature bool) map[string]plan {
 	}
 	all := map[string]plan{}
 	for _, seed := range seeds {
-		all[fmt.Sprint("seed=", seed)] = newPlan(seed, *flagSteps, noFeature)
+		if *flagChanges > 0 {
+			all[fmt.Sprint("changes=", seed)] = newChangePlan(seed, *flagChanges)
+		} else {
+			all[fmt.Sprint("seed=", seed)] = newPlan(seed, *flagSteps, noFeature)
+		}
+	}
+	if *flagSeeds == "" && testkit.Soak {
+		for _, seed := range seeds[:soakChangeSeeds] {
+			all[fmt.Sprint("changes=", seed)] = newChangePlan(seed, soakChanges)
+		}
 	}
 	if *flagSeeds == "" {
 		// At some boots, two pods get each other's addresses.
@@ -119,7 +135,7 @@ func plans(t *testing.T, noFeature bool) map[string]plan {
 }
 
 // runPlan runs a plan on a new host until its first violation, and returns the calls up to there.
-func runPlan(t *testing.T, bin binaries, p plan, noFeature bool) (*violation, plan) {
+func runPlan(t *testing.T, bin binaries, p plan, noFeature bool, down *downtimes) (*violation, plan) {
 	m := newModel()
 	m.noFeature = noFeature
 	h := newHost(t, bin)
@@ -133,6 +149,9 @@ func runPlan(t *testing.T, bin binaries, p plan, noFeature bool) (*violation, pl
 		v := c.run(commands)
 		if v == nil {
 			v = c.check()
+		}
+		if v == nil && m.last.isBadEdit {
+			down.add(*m.badEdit, c.downtime)
 		}
 		if v != nil && *flagOnly != "" && string(v.invariant) != *flagOnly {
 			t.Logf("ignoring a violation of %q: %s", v.invariant, v.detail)

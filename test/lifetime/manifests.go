@@ -76,7 +76,7 @@ func (a app) objects(s spec) string {
 	if s.isolated {
 		out.WriteString(object("networking.k8s.io/v1", "NetworkPolicy", a.metadata("deny"), "spec: {podSelector: {}, policyTypes: [Ingress]}"))
 	}
-	return out.String()
+	return s.mistake.spoil(out.String())
 }
 
 func (a app) podSpec(s spec) string {

@@ -8,6 +8,7 @@ type spec struct {
 	stopped  bool // scaled to zero
 	sizeMi   int
 	isolated bool // a NetworkPolicy admits no other pod
+	mistake  mistake
 }
 
 // A backup is the state at the time of "holdfast backup".
@@ -42,8 +43,9 @@ type model struct {
 	binary    version // what the node runs now
 	noFeature bool    // the binary under test is 0.2.0 or older
 
-	broken       string // the application whose manifest is invalid
-	diskPercent  int    // how full other data has made the root directory's disk
+	broken       string // the application whose manifest is invalid, or has badEdit
+	badEdit      *badEdit
+	diskPercent  int // how full other data has made the root directory's disk
 	storeFull    bool
 	storeDamaged bool
 	awayDisk     string // the data disk that is not mounted
@@ -57,6 +59,7 @@ type model struct {
 // effects is what the last step implies beyond the model's state.
 type effects struct {
 	keepsContainers bool           // no container may have restarted
+	isBadEdit       bool           // the downtime that follows is that of model.badEdit
 	losesAPI        bool           // the API is older than the disks, so claims may wait for a remedy
 	returnedClaims  map[string]int // claims whose data is legitimately back, as in model.claims
 	returnsAnyClaim bool           // by a snapshot of unknown age
@@ -100,7 +103,7 @@ func (m *model) roomy() bool { return m.calm() && m.diskPercent == 0 }
 func (m *model) excused(a app) bool {
 	needsStore := m.storeDamaged && a.kind != "Pod"
 	needsRegistry := m.mayLackImage && a.name == "web"
-	return m.diskPercent == 100 || needsStore || needsRegistry || m.diskIsAway(a)
+	return m.diskPercent == 100 || needsStore || needsRegistry || m.diskIsAway(a) || m.waitsForRollback(a)
 }
 
 // cause returns a pattern that an error in "holdfast status" must match whether or not applications

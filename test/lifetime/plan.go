@@ -30,6 +30,8 @@ const (
 	repair
 	// data steps copy, replace or endanger the data of claims. Some plans concentrate on them.
 	data
+	// change steps are changes that the owner makes on purpose, and that do not work.
+	change
 )
 
 // possible returns the arguments with which s is possible in m.
@@ -124,48 +126,100 @@ func allButData(r *rand.Rand) map[string]bool {
 	return omitted
 }
 
+// allButChanges concentrates on bad changes, with a few applications and good edits between them.
+func allButChanges(r *rand.Rand) map[string]bool {
+	omitted := map[string]bool{}
+	for _, s := range steps() {
+		omitted[s.name] = s.traits&(change|repair) == 0
+	}
+	omitted["edit"] = false
+	omitted["down-up"] = true
+	for _, a := range apps() {
+		omitted[a.name] = true
+	}
+	for _, alternatives := range [][]string{{"web"}, {"notes", "legacy", "media", "chart"}, {"queue", "archive", "db"}} {
+		omitted[alternatives[r.IntN(len(alternatives))]] = false
+	}
+	return omitted
+}
+
 // newPlan returns the installation and then n random steps.
 func newPlan(seed uint64, n int, noFeature bool) plan {
 	r := rand.New(rand.NewPCG(seed, 0))
-	omitted := omissions(r)
-	m := newModel()
-	m.noFeature = noFeature
-	var p plan
-	add := func(c call) {
-		if _, ok := c.apply(m); ok {
-			p = append(p, c)
-		}
-	}
+	p := &planner{rand: r, omitted: omissions(r), model: newModel()}
+	p.model.noFeature = noFeature
 	if r.IntN(4) == 0 && !noFeature {
 		releases := []version{v020, v030}
-		add(call("install:" + releases[r.IntN(len(releases))]))
+		p.install(releases[r.IntN(len(releases))])
 	} else {
-		add("install:current")
+		p.install(current)
 	}
-	if !omitted["webhook"] {
-		add("webhook")
+	for range n {
+		p.addRandom()
+	}
+	return p.plan
+}
+
+// newChangePlan returns the installation and then n bad changes, each followed by its repair.
+func newChangePlan(seed uint64, n int) plan {
+	r := rand.New(rand.NewPCG(seed, 0))
+	p := &planner{rand: r, omitted: allButChanges(r), model: newModel()}
+	p.install(current)
+	for n > 0 {
+		if p.addRandom()&change != 0 {
+			n--
+		}
+	}
+	return p.plan
+}
+
+// A planner builds a plan.
+type planner struct {
+	rand    *rand.Rand
+	omitted map[string]bool // steps and applications
+	model   *model
+	plan    plan
+}
+
+func (p *planner) add(c call) {
+	if _, ok := c.apply(p.model); ok {
+		p.plan = append(p.plan, c)
+	}
+}
+
+func (p *planner) install(v version) {
+	p.add(call("install:" + v))
+	if !p.omitted["webhook"] {
+		p.add("webhook")
 	}
 	for _, a := range apps() {
-		if !omitted[a.name] && r.IntN(3) > 0 {
-			add(call("add:" + a.name))
+		if !p.omitted[a.name] && p.rand.IntN(3) > 0 {
+			p.add(call("add:" + a.name))
 		}
 	}
-	for end := len(p) + n; len(p) < end; {
-		var candidates []call
-		for _, s := range steps() {
-			args := slices.DeleteFunc(s.possible(m), func(arg string) bool {
-				name, _, _ := strings.Cut(arg, ":")
-				return omitted[name]
-			})
-			if omitted[s.name] || len(args) == 0 {
-				continue
-			}
-			c := strings.TrimSuffix(s.name+":"+args[r.IntN(len(args))], ":")
-			candidates = append(candidates, slices.Repeat([]call{call(c)}, s.weight)...)
-		}
-		add(candidates[r.IntN(len(candidates))])
+}
+
+// addRandom adds one of the steps that are possible, and returns its traits.
+func (p *planner) addRandom() traits {
+	type candidate struct {
+		call   call
+		traits traits
 	}
-	return p
+	var candidates []candidate
+	for _, s := range steps() {
+		args := slices.DeleteFunc(s.possible(p.model), func(arg string) bool {
+			name, _, _ := strings.Cut(arg, ":")
+			return p.omitted[name]
+		})
+		if p.omitted[s.name] || len(args) == 0 {
+			continue
+		}
+		c := strings.TrimSuffix(s.name+":"+args[p.rand.IntN(len(args))], ":")
+		candidates = append(candidates, slices.Repeat([]candidate{{call(c), s.traits}}, s.weight)...)
+	}
+	chosen := candidates[p.rand.IntN(len(candidates))]
+	p.add(chosen.call)
+	return chosen.traits
 }
 
 // parsePlan is the inverse of String.

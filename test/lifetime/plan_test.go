@@ -40,3 +40,26 @@ func TestShorten(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestChangePlans(t *testing.T) {
+	const changes = 25
+	for seed := range uint64(20) {
+		p := newChangePlan(seed, changes)
+		if _, err := parsePlan(p.String()); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Count(p.String(), " bad-"); got != changes {
+			t.Errorf("seed %d has %d bad changes, want %d: %v", seed, got, changes, p)
+		}
+	}
+}
+
+func TestMistakesChangeManifests(t *testing.T) {
+	for _, a := range apps() {
+		for _, k := range mistakes() {
+			if a.kind != "Pod" && a.manifest(spec{mistake: k}) == a.manifest(spec{}) {
+				t.Errorf("the mistake %s does not change the manifest of %s", k, a.name)
+			}
+		}
+	}
+}

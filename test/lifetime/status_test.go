@@ -19,7 +19,7 @@ const exitProblems = 4
 type status struct {
 	code   int
 	Ready  bool
-	Faults []struct{ File, Object, Message, Hint string }
+	Faults []struct{ Code, File, Object, Message, Hint string }
 }
 
 func (h *host) status() status {
@@ -38,7 +38,7 @@ func (h *host) status() status {
 func (s status) errors() string {
 	var lines strings.Builder
 	for _, f := range s.Faults {
-		fmt.Fprintf(&lines, "\n%s %s: %s (%s)", f.File, f.Object, f.Message, f.Hint)
+		fmt.Fprintf(&lines, "\n%s %s %s: %s (%s)", f.Code, f.File, f.Object, f.Message, f.Hint)
 	}
 	return lines.String()
 }

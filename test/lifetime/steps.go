@@ -16,6 +16,9 @@ func steps() []step {
 		{"edit", 2, routine, each(canEdit), edit},
 		{"break", 1, routine, each(canBreak), breakManifest},
 		{"fix", 4, routine | repair, when(func(m *model) bool { return m.broken != "" && m.writable() }), fixManifest},
+		{"bad-edit", 4, change, possibleMistakes, makeMistake},
+		{"bad-edit-reboot", 2, change, possibleMistakes, makeMistakeAndReboot},
+		{"roll-back", 4, repair, when(canRollBack), rollBack},
 		{"checkout", 2, 0, when((*model).calm), checkout},
 		{"scale", 1, routine, each(canScale), scale},
 		{"expand", 1, routine, each(canExpand), expand},
@@ -27,8 +30,8 @@ func steps() []step {
 		{"restart", 1, routine, when(func(m *model) bool { return !m.storeDamaged }), restart},
 		{"down-up", 1, routine | repair, always, func(*model, string) []string { return []string{down, start} }},
 		{"configure", 1, routine, when((*model).calm), configure},
-		{"bad-config", 2, recent, badConfigs, badConfig},
-		{"bad-upgrade", 2, routine, badUpgrades, badUpgrade},
+		{"bad-config", 2, recent | change, badConfigs, badConfig},
+		{"bad-upgrade", 2, routine | change, badUpgrades, badUpgrade},
 		{"reinstall", 2, 0, when((*model).calm), reinstall},
 
 		{"backup", 4, routine, when((*model).calm), takeBackup},
@@ -169,6 +172,7 @@ func breakManifest(m *model, name string) []string {
 func fixManifest(m *model, _ string) []string {
 	name := m.broken
 	m.broken = ""
+	m.badEdit = nil
 	m.last.keepsContainers = true
 	return m.write(name, m.manifests[name])
 }

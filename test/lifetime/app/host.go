@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// serveRegistry serves the only image of an OCI archive, under any name.
+// serveRegistry serves the only image of an OCI archive, under any name and any tag but "typo".
 func serveRegistry(archive string) error {
 	file, err := os.Open(archive)
 	if err != nil {
@@ -49,6 +49,10 @@ func serveRegistry(archive string) error {
 	}
 	http.HandleFunc("/v2/{name}/blobs/{digest}", func(w http.ResponseWriter, r *http.Request) { serve(w, r, r.PathValue("digest")) })
 	http.HandleFunc("/v2/{name}/manifests/{reference}", func(w http.ResponseWriter, r *http.Request) {
+		if r.PathValue("reference") == "typo" {
+			http.NotFound(w, r)
+			return
+		}
 		w.Header().Set("Content-Type", manifest.MediaType)
 		serve(w, r, manifest.Digest)
 	})
