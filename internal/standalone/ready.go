@@ -101,7 +101,7 @@ func (n *node) healthy(ctx context.Context) error {
 // statusLine summarizes the report in one line, for systemd.
 func (n *node) statusLine(ctx context.Context) string {
 	r := n.report(ctx)
-	if n.api.store.isDamaged() {
+	if n.api.store.isDamaged() { // holdfast-guard searches the line for its first four words
 		return "the store is damaged, and only static pods start: see holdfast status"
 	}
 	if !r.Ready {

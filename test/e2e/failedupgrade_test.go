@@ -113,8 +113,12 @@ func TestFailedUpgrade(t *testing.T) {
 	for name, test := range map[string]struct {
 		script, startTimeout, cause string
 	}{
-		"does not run":   {script: "kill -ILL $$", cause: "failed their check"},
-		"cannot start":   {script: passesCheck + "exit 1", cause: "exit-code"},
+		"does not run": {script: "kill -ILL $$", cause: "failed their check"},
+		"cannot start": {script: passesCheck + "exit 1", cause: "exit-code"},
+		"cannot open the store": {
+			script: passesCheck + "systemd-notify --ready --status 'the store is damaged'; exec sleep infinity",
+			cause:  "cannot open the store",
+		},
 		"is never ready": {script: passesCheck + "exec sleep infinity", startTimeout: "45s", cause: "timeout"},
 	} {
 		t.Run(name, func(t *testing.T) {
