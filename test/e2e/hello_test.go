@@ -35,10 +35,17 @@ func TestHello(t *testing.T) {
 		shows("deployment/hello 1/1 Ready", "hello LoadBalancer 1 "+hostAddress+":8000", "Nothing is wrong")
 	})
 
+	mistyped := strings.NewReplacer(
+		"demo:latest", "missing:1", "IfNotPresent", "Never", "spec:\n  selector:", "spec:\n  progressDeadlineSeconds: 1\n  selector:",
+	).Replace(string(example))
+	n.subtest("an edit with a missing image is not applied", func(*testing.T) {
+		n.write("hello.yaml", mistyped)
+		shows("deployment/hello 1/1 Ready", "missing:1", "the last good version stays active", "ManifestNotApplied")
+	})
+
 	n.subtest("a stuck rollout is explained, and the old pod serves", func(t *testing.T) {
-		n.write("hello.yaml", strings.NewReplacer(
-			"demo:latest", "missing:1", "IfNotPresent", "Never", "spec:\n  selector:", "spec:\n  progressDeadlineSeconds: 1\n  selector:",
-		).Replace(string(example)))
+		const unguarded = "metadata:\n  annotations: {holdfast.dev/preflight: 'false', holdfast.dev/rollback: never}\n"
+		n.write("hello.yaml", strings.Replace(mistyped, "metadata:\n", unguarded, 1))
 		shows("deployment/hello 1/1 Stuck", "imagePullPolicy is Never: cannot pull image", "ErrImageNeverPull")
 		if err := w.host.serves("127.0.0.1:8000", "hello from hello-")(); err != nil {
 			t.Error(err)
