@@ -93,6 +93,8 @@ type releaseState struct {
 	// step and cancel belong to the running operation, if there is one.
 	step   step
 	cancel context.CancelFunc
+	// previous is the last step that has succeeded.
+	previous step
 
 	// These belong to one digest, which is "" without a document.
 	digest    string
@@ -207,6 +209,7 @@ func (c *Controller) finish(r result) {
 	default:
 		c.cfg.Log.Info("Helm finished", "op", step, "name", r.release.String())
 		state.err, state.failures = nil, 0
+		state.previous = step
 		if step != stepRollback {
 			c.retryAll()
 		}
@@ -338,7 +341,10 @@ func (c *Controller) mayStart(op *operation, state *releaseState) bool {
 func (c *Controller) start(ctx context.Context, op *operation, state *releaseState) {
 	c.cfg.Log.Info("running Helm", "op", op.step, "name", op.release.String())
 	opCtx, cancel := context.WithCancel(ctx)
-	op.failures, state.step, state.cancel = state.failures, op.step, cancel
+	op.failures = state.failures
+	op.previous = state.previous
+	state.step = op.step
+	state.cancel = cancel
 	c.running.Go(func() {
 		err := op.run(opCtx)
 		select {

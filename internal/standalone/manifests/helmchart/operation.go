@@ -51,6 +51,7 @@ type operation struct {
 	workspace
 
 	step     step
+	previous step // the last one that has succeeded
 	planned  time.Time
 	release  types.NamespacedName
 	history  history

@@ -57,7 +57,14 @@ func (o *operation) prepare(ctx context.Context, args []string) (*rollout.Trial,
 			return nil, err
 		}
 	}
-	return o.cfg.Cluster.Begin(ctx, edit, rollout.Start{})
+	return o.cfg.Cluster.Begin(ctx, edit, rollout.Start{Repeated: o.repeatsUpgrade()})
+}
+
+// repeatsUpgrade reports whether a restart or a crash of the node has interrupted the upgrade before.
+func (o *operation) repeatsUpgrade() bool {
+	last := o.history.last()
+	wasStopped := last.status == statusFailed && last.failure == failure{}
+	return wasStopped || o.previous == stepDiscard
 }
 
 // render returns the revision that an upgrade would create.

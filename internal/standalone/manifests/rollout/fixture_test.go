@@ -63,6 +63,18 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 	case "recovering":
 		ready.LastTransitionTime = metav1.NewTime(epoch.Add(time.Hour))
 		status.State.Running = &v1.ContainerStateRunning{}
+	case "lost":
+		exit.Reason = unknownExit
+		status.State.Terminated = exit
+	case "ready after a reboot":
+		exit.Reason = unknownExit
+		fallthrough
+	case "ready after a crash":
+		ready.Status = v1.ConditionTrue
+		status.Ready = true
+		status.RestartCount = 1
+		status.State.Running = &v1.ContainerStateRunning{}
+		status.LastTerminationState.Terminated = exit
 	case "creating":
 		status.State.Waiting = &v1.ContainerStateWaiting{Reason: "ContainerCreating"}
 	case "no-image":

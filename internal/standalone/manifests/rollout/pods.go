@@ -16,6 +16,9 @@ import (
 // startError is containerd's reason for a container whose process it could not start.
 const startError = "StartError"
 
+// unknownExit is containerd's reason for a container whose process is gone, as after a power cut.
+const unknownExit = "Unknown"
+
 // A state says how a pod that is not ready is doing.
 type state int
 
@@ -81,7 +84,7 @@ func diagnoseContainer(s *v1.ContainerStatus) symptom {
 	switch {
 	case exit == nil && waiting.Reason == reason.RunContainerError:
 		return symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, waiting.Message)}
-	case exit == nil:
+	case exit == nil, wasLost(exit):
 		return symptom{}
 	case exit.Reason == startError:
 		_, cause, _ := strings.Cut(exit.Message, "unable to start container process: ")
@@ -99,6 +102,22 @@ func diagnoseContainer(s *v1.ContainerStatus) symptom {
 		found.message = "container " + s.Name + " keeps running out of memory"
 	}
 	return found
+}
+
+// wasLost reports whether a container has ended with its host or its runtime, not by a crash.
+func wasLost(exit *v1.ContainerStateTerminated) bool {
+	return exit.Reason == unknownExit || exit.Reason == reason.ContainerStatusUnknown
+}
+
+// hasRestartedAfterCrash reports whether the previous run of one of a pod's containers has crashed.
+func hasRestartedAfterCrash(pod *v1.Pod) bool {
+	for _, status := range containerStatuses(pod) {
+		exit := status.LastTerminationState.Terminated
+		if exit != nil && !wasLost(exit) {
+			return true
+		}
+	}
+	return false
 }
 
 // runsOf returns the IDs of the containers of a pod whose process has started.

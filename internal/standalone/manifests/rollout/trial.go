@@ -31,6 +31,8 @@ type Trial struct {
 	// Hook names a hook, Job or custom resource of the new version, which may have changed data anywhere.
 	Hook string `json:"hook,omitempty"`
 
+	// Healthy is set while all workloads are ready, and no container has crashed.
+	Healthy bool `json:"healthy,omitempty"`
 	// Failure is set from the verdict Failed until all workloads are ready.
 	Failure *Failure `json:"failure,omitempty"`
 	// RolledBack is set by the owner when it returns to the last good version.
@@ -39,7 +41,9 @@ type Trial struct {
 	readySince time.Time // zero unless all workloads are ready
 	restarts   int32     // of their containers, at readySince
 	imminent   bool      // a container of the new version may start at any moment
-	healthy    bool      // all workloads are ready, and no container has crashed
+
+	firstObserved time.Time // by this process
+	wasHealthy    bool      // before that
 }
 
 // A Member is a workload that an edit concerns.
@@ -76,6 +80,9 @@ type Start struct {
 	Previous *Trial
 	// Boot is set if the node has just started, so that workloads have had no time to become ready.
 	Boot bool
+	// Repeated is set if the edit was applied before, and that trial is lost. Nothing then tells which
+	// workloads were ready, so all must become ready.
+	Repeated bool
 }
 
 // concernedBy returns the workloads whose containers run the new version: those that the edit
@@ -117,6 +124,9 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 		m.clocks = clocks{}
 		if isServer(effect.doc.Key) {
 			m.Ready = max(m.Ready, readyBefore(w, start.Boot))
+			if start.Repeated {
+				m.Ready = max(m.Ready, 1)
+			}
 		}
 		// The last good version may still be starting after a rollback.
 		if before := previous.member(object); before != nil {
@@ -233,7 +243,7 @@ func (t *Trial) Watches(key manifest.Key) bool {
 
 // LooksGood reports whether, at the last observation, the edit was applied, all workloads were ready
 // and no container had crashed. If another edit follows, such an edit counts as the last good version.
-func (t *Trial) LooksGood() bool { return t.healthy }
+func (t *Trial) LooksGood() bool { return t.Healthy }
 
 // noteStarts records whether a container of the new version has started, or is about to.
 func (t *Trial) noteStarts(s *snapshot) {

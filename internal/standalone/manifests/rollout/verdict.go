@@ -80,8 +80,7 @@ func (t *Trial) observe(s *snapshot, applied bool) Verdict {
 
 	ready := applied && t.isReady(s)
 	restarts := t.countRestarts(s)
-	hasCrashed := slices.ContainsFunc(t.Members, func(m *Member) bool { return !m.clocks.crashedSince.IsZero() })
-	t.healthy = ready && !hasCrashed && !t.hasNewPodRestarted(s)
+	t.noteHealth(s, ready)
 	switch {
 	case !ready:
 		t.readySince = time.Time{}
@@ -102,6 +101,17 @@ func (t *Trial) observe(s *snapshot, applied bool) Verdict {
 		t.Failure = failure
 	}
 	return Failed
+}
+
+// noteHealth updates Healthy. After a restart of the node, pods have some time to become ready again.
+func (t *Trial) noteHealth(s *snapshot, ready bool) {
+	if t.firstObserved.IsZero() {
+		t.firstObserved = s.now
+		t.wasHealthy = t.Healthy
+	}
+	isReturning := t.wasHealthy && s.now.Sub(t.firstObserved) < settleTime
+	hasCrashed := slices.ContainsFunc(t.Members, func(m *Member) bool { return !m.clocks.crashedSince.IsZero() })
+	t.Healthy = (ready || isReturning) && !hasCrashed && !t.hasNewPodRestarted(s)
 }
 
 // continues reports whether a failure is a later observation of an earlier one, which may be nil.
@@ -140,10 +150,10 @@ func (t *Trial) countRestarts(s *snapshot) int32 {
 	return n
 }
 
-// hasNewPodRestarted reports whether a container has restarted in a pod that the edit has created.
+// hasNewPodRestarted reports whether a container has crashed and restarted in a pod that the edit has created.
 func (t *Trial) hasNewPodRestarted(s *snapshot) bool {
 	for _, m := range t.Members {
-		restarted := func(pod *v1.Pod) bool { return !slices.Contains(m.Pods, pod.UID) && restartsOf(pod) > 0 }
+		restarted := func(pod *v1.Pod) bool { return !slices.Contains(m.Pods, pod.UID) && hasRestartedAfterCrash(pod) }
 		if w := s.workloads[m.Object]; w != nil && m.Ready > 0 && slices.ContainsFunc(w.current, restarted) {
 			return true
 		}

@@ -104,10 +104,12 @@ func runTrial(trial *Trial, phases []phase) string {
 
 func TestOnlyWhatWasReadyCanFail(t *testing.T) {
 	for name, tc := range map[string]struct {
-		state string
-		boot  bool
-		want  bool
+		state    string
+		boot     bool
+		repeated bool
+		want     bool
 	}{
+		"an interrupted edit, again":     {state: "no-command", repeated: true, want: true},
 		"ready":                          {state: "ready", want: true},
 		"crashing":                       {state: "crashing"},
 		"not ready":                      {state: "recovering"},
@@ -116,8 +118,45 @@ func TestOnlyWhatWasReadyCanFail(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", ""))}
-			trial := begin(edit, Start{Boot: tc.boot}, snapshotOf(1, podIn(tc.state, "old", epoch), epoch))
+			trial := begin(edit, Start{Boot: tc.boot, Repeated: tc.repeated}, snapshotOf(1, podIn(tc.state, "old", epoch), epoch))
 			if got := trial.CanFail(); got != tc.want {
+				t.Errorf("got %v, want %v", got, tc.want)
+			}
+		})
+	}
+}
+
+// A good edit must not lose its standing to a reboot, or the next bad one is rolled back too far.
+func TestLooksGoodAfterReboot(t *testing.T) {
+	const moment = 10 * time.Second
+	for name, tc := range map[string]struct {
+		before string // the state of the new pod
+		after  []phase
+		want   bool
+	}{
+		"still starting":      {"ready", []phase{{"lost", moment, ""}, {"creating", moment, ""}}, true},
+		"ready again":         {"ready", []phase{{"lost", moment, ""}, {"ready after a reboot", moment, ""}}, true},
+		"ready only now":      {"slow", []phase{{"ready after a reboot", moment, ""}}, true},
+		"never ready":         {"slow", []phase{{"creating", moment, ""}}, false},
+		"does not come back":  {"ready", []phase{{"slow", 2 * settleTime, ""}}, false},
+		"crashes":             {"ready", []phase{{"crashing", moment, ""}}, false},
+		"ready after a crash": {"ready", []phase{{"ready after a crash", moment, ""}}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", ""))}
+			trial := begin(edit, Start{}, snapshotOf(1, podIn("ready", "old", epoch), epoch))
+			runTrial(trial, []phase{{tc.before, moment, ""}})
+
+			stored, err := json.Marshal(trial)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var loaded Trial
+			if err := json.Unmarshal(stored, &loaded); err != nil {
+				t.Fatal(err)
+			}
+			runTrial(&loaded, tc.after)
+			if got := loaded.LooksGood(); got != tc.want {
 				t.Errorf("got %v, want %v", got, tc.want)
 			}
 		})
