@@ -149,15 +149,12 @@ func (c *Checker) invalidProblem(err error) health.Problem {
 }
 
 func fallbackProblem(f *nodeconfig.Fallback) health.Problem {
-	message := "the node runs with its last good settings, and prunes and erases nothing"
-	for _, change := range f.Changes {
-		message += "; " + change
-	}
+	effects := append([]string{"the node runs with its last good settings, and prunes and erases nothing"}, f.Changes...)
 	return health.Problem{
 		Code:     health.SettingsFallback,
 		Severity: health.Error,
 		File:     f.File,
-		Message:  message + ". Cause: " + oneLine(f.Cause),
+		Message:  strings.Join(effects, "; ") + ". Cause: " + oneLine(f.Cause),
 		Hint:     `correct the settings, and run "holdfast restart"`,
 	}
 }

@@ -81,7 +81,7 @@ func withBrokenContainerd(t *testing.T, file string) string {
 	}
 	from, err := zip.OpenReader(file)
 	must(err)
-	defer from.Close()
+	defer func() { must(from.Close()) }()
 	program := read(t, release.Checkout(t), "bin/holdfast")
 	path := filepath.Join(t.TempDir(), "broken.bin")
 	out, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o755)
