@@ -13,8 +13,10 @@ import (
 )
 
 const (
-	// PollInterval is how often a trial is observed, and SlowPollInterval how often one that has failed.
-	PollInterval, SlowPollInterval = 2 * time.Second, 10 * time.Second
+	// PollInterval is how often a trial is observed.
+	PollInterval = 2 * time.Second
+	// SlowPollInterval is how often a trial that has failed is observed.
+	SlowPollInterval = 10 * time.Second
 
 	// stuckGrace is how long a pod may be unable to start. It outlasts the kubelet's first three attempts.
 	stuckGrace = 45 * time.Second
