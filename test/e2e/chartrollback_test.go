@@ -30,8 +30,10 @@ spec:
       - name: main
         image: {{ .Values.image | default "` + demoImage + `" | quote }}
         imagePullPolicy: IfNotPresent
-        args: [serve]
+        args: {{ .Values.args | default (list "serve") | toJson }}
+        {{- if not .Values.unprobed }}
         ` + readiness + `
+        {{- end }}
         env: [{name: V, value: {{ .Values.version | default "first" }} }]
         {{- with .Values.command }}
         command: {{ toJson . }}
@@ -66,11 +68,15 @@ func TestChartRollback(t *testing.T) {
 
 	write("plain")
 	write("hook")
+	write("unprobed", "unprobed: true")
 	write("data", "claim: true")
 	before := n.waitForApp("plain")
 	n.waitForApp("hook")
 	n.waitForApp("data")
+	n.waitForApp("unprobed")
 
+	// Helm sees this one ready, since it ends only after some seconds.
+	write("unprobed", "unprobed: true", "args: [sleep, '5']")
 	write("plain", "image: '"+absentImage+"'")
 	write("hook", "hook: true", crash)
 	write("data", "claim: true", "command: [/absent]")
@@ -87,6 +93,7 @@ func TestChartRollback(t *testing.T) {
 
 	n.waitForFileProblem(health.RolledBack, "plain.yaml", "keeps exiting", "absent-file")
 	n.waitForApp("plain", "Command:[]")
+	n.waitForFileProblem(health.RolledBack, "unprobed.yaml", "keeps exiting")
 	n.waitForFileProblem(health.RolloutFailed, "hook.yaml", "the hook migrate may have changed data")
 	n.waitForFileProblem(health.RolloutFailed, "data.yaml", "may have changed the data", `"holdfast rollback data.yaml"`, "absent-file")
 
@@ -106,6 +113,7 @@ func TestChartRollback(t *testing.T) {
 		t.Errorf("the release has returned to its first revision:\n%s", history)
 	}
 	write("plain")
+	write("unprobed", "unprobed: true")
 	write("data", "claim: true")
 	n.eventually("no problem is left", n.hasErrors())
 }

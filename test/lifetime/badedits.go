@@ -30,7 +30,7 @@ func (k mistake) startsContainer() bool { return k == crashing || k == neverRead
 const missingTag = "typo"
 
 // shortDeadline replaces the progress deadline of ten minutes.
-const shortDeadline = "annotations: {holdfast.dev/progress-deadline: 30s}, "
+const shortDeadline = "30s"
 
 // spoil returns a workload's objects with the mistake.
 func (k mistake) spoil(objects string) string {
@@ -53,7 +53,7 @@ func (k mistake) spoil(objects string) string {
 		objects = addField("readinessProbe: {periodSeconds: 2, tcpSocket: {port: 1}}")
 		for _, kind := range []string{"Deployment", "StatefulSet"} {
 			head := "kind: " + kind + "\nmetadata: {"
-			objects = strings.Replace(objects, head, head+shortDeadline, 1)
+			objects = strings.Replace(objects, head, head+"annotations: {holdfast.dev/progress-deadline: "+shortDeadline+"}, ", 1)
 		}
 		return objects
 	default:

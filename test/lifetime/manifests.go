@@ -25,8 +25,12 @@ func (a app) manifest(s spec) string {
 	case "HelmChart":
 		inChart := a
 		inChart.kind = "Deployment"
+		timeout := ""
+		if s.mistake == neverReady {
+			timeout = "timeout: " + shortDeadline + ", "
+		}
 		return namespace + object("helm.cattle.io/v1", "HelmChart", "{name: "+a.name+", namespace: kube-system}",
-			fmt.Sprintf("spec: {targetNamespace: %s, chartContent: %s}", a.name, chart(inChart.objects(s))))
+			fmt.Sprintf("spec: {%stargetNamespace: %s, chartContent: %s}", timeout, a.name, chart(inChart.objects(s))))
 	default:
 		return namespace + a.objects(s)
 	}

@@ -207,7 +207,7 @@ func (c *Controller) finish(r result) {
 			state.err = nil
 		}
 	default:
-		c.cfg.Log.Info("Helm finished", "op", step, "name", r.release.String())
+		c.cfg.Log.Info("finished an operation on a release", "op", step, "name", r.release.String())
 		state.err, state.failures = nil, 0
 		state.previous = step
 		if step != stepRollback {
@@ -283,9 +283,13 @@ func (c *Controller) sync(ctx context.Context, op *operation, state *releaseStat
 	}
 	if state.digest != op.values.digest {
 		state.digest, state.err, state.failures, state.notBefore = op.values.digest, nil, 0, time.Time{}
-		if state.step == stepInstall || state.step == stepUpgrade {
+		if state.step == stepInstall || state.step == stepUpgrade || state.step == stepProve {
 			state.cancel() // it may wait for minutes for what is no longer desired
 		}
+	}
+	if state.step == stepProve && op.chart != nil {
+		op.step = stepProve
+		return c.markDocument(ctx, op)
 	}
 	if state.cancel != nil {
 		return nil
@@ -330,16 +334,17 @@ func (c *Controller) mayStart(op *operation, state *releaseState) bool {
 		if other.step == stepUninstall && release.Name == op.release.Name {
 			return false
 		}
-		if other.cancel != nil {
+		if other.cancel != nil && other.step != stepProve {
 			running++
 		}
 	}
 	firstRollback := op.step == stepRollback && state.err == nil
-	return running < maxRunning && (firstRollback || !op.planned.Before(state.notBefore))
+	hasRoom := running < maxRunning || op.step == stepProve
+	return hasRoom && (firstRollback || !op.planned.Before(state.notBefore))
 }
 
 func (c *Controller) start(ctx context.Context, op *operation, state *releaseState) {
-	c.cfg.Log.Info("running Helm", "op", op.step, "name", op.release.String())
+	c.cfg.Log.Info("starting an operation on a release", "op", op.step, "name", op.release.String())
 	opCtx, cancel := context.WithCancel(ctx)
 	op.failures = state.failures
 	op.previous = state.previous

@@ -16,6 +16,7 @@
 //	controller.go       when to take it
 //	operation.go        the step as a Helm command; fetch.go, values.go: its inputs
 //	upgrade.go          the checks before an upgrade, its trial, and the rule that protects data
+//	prove.go            the rest of that trial, after Helm has ended
 //	release.go          the objects and hooks of a revision; sweep.go: what an abandoned one leaves
 //	helm.go, proxy.go   the process, and its access to the API
 //

@@ -65,6 +65,9 @@ func (o *operation) run(ctx context.Context) (err error) {
 	if o.step == stepDiscard {
 		return o.secrets.Namespace(o.release.Namespace).Delete(ctx, o.history.last().secret, metav1.DeleteOptions{})
 	}
+	if o.step == stepProve {
+		return o.prove(ctx)
+	}
 	if o.program, err = o.cfg.FindHelm(); err != nil {
 		return err
 	}
@@ -128,18 +131,23 @@ func (o *operation) deploy(ctx context.Context) error {
 		}
 	}
 	found, err := o.changeOnTrial(ctx, trial, args)
+	earlierAttempts := 0
+	if last.failure.Digest == o.values.digest {
+		earlierAttempts = last.failure.Attempts
+	}
+	isWatched := trial != nil && trial.CanFail() && o.chart.waits()
+	if err == nil && isWatched {
+		return o.record(ctx, failure{Replaces: o.history.lastGood().number, Attempts: earlierAttempts}, nil)
+	}
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 
-	f := failure{Digest: o.values.digest, Attempts: 1, Message: fmt.Sprintf("the %s failed: %s", o.step.noun(), o.explain(err))}
+	f := failure{Digest: o.values.digest, Attempts: earlierAttempts + 1, Message: fmt.Sprintf("the %s failed: %s", o.step.noun(), o.explain(err))}
 	if found != nil {
 		f.Message = fmt.Sprintf("%s: %s", found.Object, found.Message)
 		f.Log = found.Log
 		err = errors.New(f.Message)
-	}
-	if last.failure.Digest == f.Digest {
-		f.Attempts += last.failure.Attempts
 	}
 	return o.record(ctx, f, err)
 }

@@ -11,6 +11,7 @@ const (
 	stepWait      step = "wait" // for another client's Helm command
 	stepInstall   step = "install"
 	stepUpgrade   step = "upgrade"
+	stepProve     step = "prove"    // an upgrade that Helm has completed, until it has proved itself
 	stepRollback  step = "rollback" // to the last good revision, unless there is an obstacle
 	stepUninstall step = "uninstall"
 	stepClear     step = "clear"   // uninstall what was never deployed, without hooks
@@ -45,6 +46,7 @@ func plan(g goal, h history, abandoned bool) step {
 	if wasDeployed {
 		retries = g.upgradeRetries
 	}
+	isCurrent := last.status == statusDeployed && last.digest == g.digest
 	hasFailed := last.failure.Digest == g.digest
 	isExhausted := hasFailed && (last.failure.Attempts > retries || last.failure.Requested)
 	// An edit that is undone is a request for the rollback.
@@ -53,7 +55,11 @@ func plan(g goal, h history, abandoned bool) step {
 	switch {
 	case len(h) == 0, last.status == statusUninstalled:
 		return stepInstall
-	case last.status == statusDeployed && last.digest == g.digest:
+	case last.status == statusDeployed && last.failure.LastGood > 0 && !mustNotRollBack:
+		return stepRollback
+	case isCurrent && last.failure.Replaces > 0:
+		return stepProve
+	case isCurrent:
 		return stepNone
 	case (pending || last.status == statusUninstalling) && !abandoned:
 		return stepWait

@@ -6,11 +6,12 @@ import (
 )
 
 // parseHistory reads revisions written as STATUS:DIGEST, with a "!" for each failed attempt at "new".
-// A "#" after those is an obstacle to the rollback.
+// A "#" after those is an obstacle to the rollback. A "?" marks a deployed revision that has yet to prove
+// itself, and a "<" one that has failed to.
 func parseHistory(text, origin string) history {
 	var h history
 	for i, word := range strings.Fields(text) {
-		status, digest, _ := strings.Cut(strings.TrimRight(word, "!#"), ":")
+		status, digest, _ := strings.Cut(strings.TrimRight(word, "!#?<"), ":")
 		r := revision{number: i + 1, status: status, digest: digest, origin: origin}
 		if attempts := strings.Count(word, "!"); attempts > 0 {
 			r.failure = failure{Digest: "new", Attempts: attempts}
@@ -18,6 +19,12 @@ func parseHistory(text, origin string) history {
 		if strings.HasSuffix(word, "#") {
 			r.failure.Digest = digest
 			r.failure.Obstacle = "data"
+		}
+		if strings.Contains(word, "?") {
+			r.failure.Replaces = i
+		}
+		if strings.Contains(word, "<") {
+			r.failure.LastGood = i
 		}
 		h = append(h, r)
 	}
@@ -51,6 +58,12 @@ func TestPlan(t *testing.T) {
 		"data is at risk, undone":            {history: "deployed:new failed:bad!#", want: stepRollback},
 		"data is at risk, but always":        {history: "deployed:old failed:new!#", always: true, want: stepRollback},
 		"data is at risk, killed and edited": {history: "deployed:old pending-upgrade:bad#", want: stepDiscard},
+		"ready once":                         {history: "superseded:old deployed:new?", want: stepProve},
+		"ready once, edited":                 {history: "superseded:old deployed:other?", want: stepUpgrade},
+		"crashes later":                      {history: "superseded:old deployed:new<!", want: stepRollback},
+		"crashes later, with data":           {history: "superseded:old deployed:new<!#", want: stepNone},
+		"crashes later, with data, edited":   {history: "superseded:old deployed:bad<!#", want: stepUpgrade},
+		"crashes later, with data, undone":   {history: "superseded:new deployed:bad<!#", want: stepRollback},
 		"killed for its failure":             {history: "deployed:old pending-upgrade:new!", want: stepRollback},
 		"a killed upgrade":                   {history: "deployed:old pending-upgrade:new", want: stepDiscard},
 		"a killed upgrade, undone":           {history: "deployed:new pending-upgrade:bad", want: stepRollback},

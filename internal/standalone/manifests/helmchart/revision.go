@@ -68,6 +68,9 @@ type failure struct {
 	RolledBack bool `json:"rolledBack,omitempty"`
 	// LastGood is the number of the last revision that worked, on a failed one that counts as deployed.
 	LastGood int `json:"lastGood,omitempty"`
+	// Replaces is the number of the last revision that worked, on a deployed one that has yet to prove
+	// itself. Nothing has failed then, and only Attempts is set besides.
+	Replaces int `json:"replaces,omitempty"`
 }
 
 // A history is the revisions of a release, oldest first.
@@ -94,12 +97,20 @@ func (h history) lastWith(statuses ...string) (revision, bool) {
 // lastGood returns the revision to which a rollback returns, or zero.
 func (h history) lastGood() revision {
 	deployed, _ := h.lastWith(statusDeployed)
-	for _, r := range h {
-		if r.number == deployed.failure.LastGood {
-			return r
-		}
+	if good, ok := h.numbered(deployed.failure.LastGood); ok {
+		return good
 	}
 	return deployed
+}
+
+// numbered returns the revision that has the number.
+func (h history) numbered(number int) (revision, bool) {
+	for _, r := range h {
+		if r.number == number {
+			return r, true
+		}
+	}
+	return revision{}, false
 }
 
 // obstacle returns why a failed revision since the last good one was not rolled back, or "".

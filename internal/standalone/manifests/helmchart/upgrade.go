@@ -246,7 +246,7 @@ func (c *Controller) Rollback(ctx context.Context, file string) (bool, error) {
 		}
 		last := all[release].last()
 		f := last.failure
-		if f.Obstacle == "" || last.status == statusDeployed {
+		if f.Obstacle == "" {
 			continue
 		}
 		f.Obstacle = ""
