@@ -126,6 +126,7 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 			m.Ready = max(m.Ready, readyBefore(w, start.Boot))
 			if start.Repeated {
 				m.Ready = max(m.Ready, 1)
+				m.Generation = 0 // the present one may already be the edit's
 			}
 		}
 		// The last good version may still be starting after a rollback.

@@ -126,6 +126,15 @@ func TestOnlyWhatWasReadyCanFail(t *testing.T) {
 	}
 }
 
+func TestRepeatedEditFailsConclusively(t *testing.T) {
+	edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", ""))}
+	crashing := phase{"crashing", time.Hour, ""}
+	trial := begin(edit, Start{Repeated: true}, crashing.snapshot(epoch))
+	if got := runTrial(trial, []phase{crashing}); trial.Failure == nil || !trial.Failure.Conclusive {
+		t.Errorf("got %q and %+v, want a conclusive failure", got, trial.Failure)
+	}
+}
+
 // A good edit must not lose its standing to a reboot, or the next bad one is rolled back too far.
 func TestLooksGoodAfterReboot(t *testing.T) {
 	const moment = 10 * time.Second
