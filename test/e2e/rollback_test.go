@@ -363,6 +363,117 @@ func TestRollback(t *testing.T) {
 	n.eventually("no problem is left", n.hasErrors())
 }
 
+// TestRollbacksAreChecked makes bad edits whose plain reversal would do harm, or would not work.
+func TestRollbacksAreChecked(t *testing.T) {
+	t.Parallel()
+	const (
+		broken   = "command: [/absent], "
+		oldImage = "127.0.0.1:9/demo:old"
+	)
+	n := newIsolatedHost(t).startNode(t)
+	app := func(name, container string) string {
+		return demoWorkload("Deployment", name, recreate, demoImage, "serve", container, "")
+	}
+	uses := func(name, key string) string {
+		return fmt.Sprintf("env: [{name: V, valueFrom: {configMapKeyRef: {name: %s, key: %s}}}]", name, key)
+	}
+	store := func(replicas string) string {
+		spec := claimedData + ", persistentVolumeClaimRetentionPolicy: {whenScaled: Delete}, replicas: " + replicas
+		return demoWorkload("StatefulSet", "store", spec, demoImage, "serve", mountsData, "")
+	}
+	policy := func(name, selector string) string {
+		return fmt.Sprintf("---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s}, spec: {podSelector: {%s}}}\n", name, selector)
+	}
+	const quota = "---\n{apiVersion: v1, kind: ResourceQuota, metadata: {name: q, namespace: limited}, spec: {hard: {requests.memory: 1Gi}}}\n"
+	limited := "---\n{apiVersion: v1, kind: Namespace, metadata: {name: limited}}\n"
+	inLimited := func(doc string) string {
+		return strings.Replace(doc, "metadata: {", "metadata: {namespace: limited, ", 1)
+	}
+	edits := []struct {
+		name, good, bad string
+		code            health.Code // none if the edit stays
+		cause           string
+	}{
+		{"scale", store("1") + app("scale", ""), store("2") + app("scale", broken), health.RolloutFailed, "may have changed the data"},
+		{"shared", configMap("shared", "old: a"), configMap("shared", "old: a, new: b"), "", ""},
+		{"healthy", app("healthy", uses("shared", "old")), app("healthy", uses("shared", "new")), "", ""},
+		{"faulty", app("faulty", uses("shared", "old")), app("faulty", broken+uses("shared", "new")), health.RolledBack, "/absent"},
+		{"pair-config", configMap("pair", "old: a"), configMap("pair", "new: a"), health.RolledBack, "/absent"},
+		{"pair", app("pair", uses("pair", "old")), app("pair", broken+uses("pair", "new")), health.RolledBack, "/absent"},
+		{"quota", limited + inLimited(app("quota", "")), limited + quota + inLimited(app("quota", broken)), health.RolledBack, "cannot"},
+		{"fenced", app("fenced", ""), app("fenced", broken) + policy("fenced", "matchLabels: {app: fenced}"), health.RolledBack, "/absent"},
+		{
+			"guard", app("guard", ""), app("guard", broken) + policy("guard", "matchExpressions: [{key: app, operator: In, values: [guard, store]}]"),
+			health.RolloutFailed, "also guards other pods",
+		},
+		{"gone", app("gone", uses("by-hand", "k")), app("gone", broken), health.RolloutFailed, "ConfigMap default/by-hand does not exist"},
+		{
+			"image", strings.Replace(strings.Replace(app("image", ""), demoImage, oldImage, 1), "IfNotPresent", "Never", 1), app("image", broken),
+			health.RolloutFailed, oldImage,
+		},
+		{
+			"frozen", configMap("frozen", "k: a") + app("frozen", ""), strings.Replace(configMap("frozen", "k: b"), "data:", "immutable: true, data:", 1) + app("frozen", broken),
+			health.RolloutFailed, "ConfigMap default/frozen would have to be deleted",
+		},
+		{
+			"selector", app("selector", ""), strings.ReplaceAll(app("selector", broken), "app: selector", "app: selected"),
+			health.RolloutFailed, "Deployment default/selector would have to be deleted",
+		},
+		{"kind", app("kind", ""), demoWorkload("StatefulSet", "kind", "", demoImage, "serve", broken, ""), health.RolledBack, "StatefulSet default/kind"},
+	}
+	n.kubectl("create", "configmap", "by-hand", "--from-literal=k=v")
+	n.dropImage("old.tar", demoArchive(t, oldImage))
+	for _, edit := range edits {
+		n.write(edit.name+".yaml", edit.good)
+	}
+	for _, name := range []string{"store", "scale", "healthy", "faulty", "pair", "fenced", "guard", "gone", "image", "frozen", "selector", "kind"} {
+		n.waitForApp(name)
+	}
+	n.awaitOutput("kubectl get deployment quota -n limited", "1/1")
+
+	for _, edit := range edits {
+		n.write(edit.name+".yaml", edit.bad)
+	}
+	n.awaitOutput("kubectl get deployment gone -o yaml", "/absent")
+	n.kubectl("delete", "configmap", "by-hand")
+	n.waitForFileProblem(health.ManifestNotApplied, "selector.yaml", "immutable")
+	n.kubectl("delete", "deployment", "selector")
+	if err := os.Remove(filepath.Join(n.root, "images", "old.tar")); err != nil {
+		t.Fatal(err)
+	}
+	n.eventually("the old image is removed", func() error {
+		out, err := n.try("image", "rm", oldImage)
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
+	for _, edit := range edits {
+		if edit.code != "" {
+			n.waitForFileProblem(edit.code, edit.name+".yaml", edit.cause)
+		}
+	}
+	for _, name := range []string{"faulty", "pair", "fenced", "kind"} {
+		n.waitForApp(name, "Command:[]")
+	}
+	n.awaitOutput("kubectl get deployment quota -n limited", "1/1")
+	n.prints("guard", "get", "networkpolicies", "-o", "jsonpath={.items[*].metadata.name}")
+	n.prints("b", "get", "configmap", "shared", "-o", "jsonpath={.data.new}")
+	if out, err := n.try("rollback", "gone.yaml"); err == nil || !strings.Contains(out, "by-hand does not exist") {
+		t.Errorf("a rollback to a version that cannot start: %v, %s", err, out)
+	}
+
+	n.holdfast("rollback", "scale.yaml")
+	n.waitForApp("scale", "Command:[]")
+	n.awaitOutput("kubectl get statefulset store", "1/1")
+	for _, name := range []string{"faulty", "pair"} {
+		config := map[string]string{"faulty": "shared", "pair": "pair"}[name]
+		n.write(name+".yaml", app(name, uses(config, "new")))
+		n.waitForApp(name, "Key:new")
+	}
+	n.prints("Bound", "get", "pvc", "data-store-1", "-o", "jsonpath={.status.phase}{.metadata.ownerReferences}{.metadata.deletionTimestamp}")
+}
+
 // TestRollbackOnAnUpgradedNode checks that such a node only gives a hint.
 func TestRollbackOnAnUpgradedNode(t *testing.T) {
 	t.Parallel()

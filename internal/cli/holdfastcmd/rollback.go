@@ -80,5 +80,5 @@ func nothingToRollBack(dir, file string) error {
 	if _, err := os.Lstat(filepath.Join(dir, file)); err != nil {
 		return fmt.Errorf(`%s is not in the manifest directory %s: use the name that "holdfast status" shows`, file, dir)
 	}
-	return fmt.Errorf("%s has nothing to roll back: its last good version is active; to return to an earlier one, edit the file", file)
+	return fmt.Errorf("%s has nothing to roll back: the node retains no version before the active one; to return to one, edit the file", file)
 }

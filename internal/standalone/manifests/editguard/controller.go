@@ -89,8 +89,11 @@ type record struct {
 	Digest string         `json:"digest,omitempty"`
 	// Obstacle is why a failed trial is not rolled back.
 	Obstacle string `json:"obstacle,omitempty"`
+	// Partners holds the other files that were on trial for the workload that caused a rollback.
+	Partners []string `json:"partners,omitempty"`
 
 	good []manifest.Document // the last good version, while there is a trial
+	back *hold               // a rollback that waits for its images; may be nil
 }
 
 func (r *record) isRolledBack() bool { return r.Trial != nil && r.Trial.RolledBack }
@@ -98,7 +101,17 @@ func (r *record) isRolledBack() bool { return r.Trial != nil && r.Trial.RolledBa
 // isOnTrial reports whether the active version may still be rolled back.
 func (r *record) isOnTrial() bool { return r.Trial != nil && !r.Trial.RolledBack }
 
-func (r *record) closeTrial() { *r = record{Hold: r.Hold} }
+func (r *record) closeTrial() {
+	r.dropBack()
+	*r = record{Hold: r.Hold}
+}
+
+func (r *record) dropBack() {
+	if r.back != nil {
+		r.back.pull.stop()
+	}
+	r.back = nil
+}
 
 // New returns a Controller. It starts nothing.
 func New(cfg Config) *Controller {
@@ -167,6 +180,10 @@ type round struct {
 
 	request *request // may be nil
 
+	// failed holds the files whose policy and data allow a rollback, and undecided those whose trial or
+	// rollback is in progress.
+	failed, undecided []string
+
 	backoff time.Duration // after which something that has failed is repeated
 	next    time.Duration // until the next reconcile, or 0
 }
@@ -196,7 +213,8 @@ func (r *round) reconcile(ctx context.Context) error {
 		r.load()
 	}
 	r.followFiles()
-	r.serveRequest()
+	r.serveRequest(ctx)
+	r.retryPartners()
 	names := slices.Sorted(maps.Keys(r.files))
 	var edited []string
 	for _, file := range names {
@@ -223,6 +241,7 @@ func (r *round) reconcile(ctx context.Context) error {
 	for _, file := range names {
 		errs = append(errs, r.observe(ctx, file))
 	}
+	errs = append(errs, r.rollBackFailed(ctx))
 	if err := r.publish(ctx); err != nil {
 		return err
 	}
@@ -239,6 +258,7 @@ func (r *round) followFiles() {
 		}
 		delete(r.records, file)
 		rec.dropHold()
+		rec.dropBack()
 		if renamed := r.renamedTo(file); renamed != "" && r.records[renamed] == nil && rec.Trial != nil {
 			for i := range rec.good {
 				rec.good[i].File = renamed

@@ -18,7 +18,8 @@
 //
 //	controller.go   the loop
 //	edit.go         preflight and release; pull.go: the images
-//	trial.go        verdicts and rollbacks; restore.go: what a rollback restores, a pure function
+//	trial.go        verdicts, and the operator's requests
+//	rollback.go     the checks of a rollback; restore.go: what it restores, a pure function
 //	sweep.go        the pods and Jobs of abandoned revisions
 //	stamps.go       rollouts on a change of configuration
 //	statefile.go    the records on disk

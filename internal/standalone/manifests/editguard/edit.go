@@ -208,7 +208,7 @@ func heldHint(remedy string) string {
 // release activates an edit that has passed its checks, and puts it on trial.
 func (r *round) release(ctx context.Context, file string, edit rollout.Edit) error {
 	rec := r.records[file]
-	start := rollout.Start{Previous: rec.Trial, Boot: rec.Hold.boot}
+	start := rollout.Start{Previous: rec.Trial, Boot: rec.Hold.boot, Replaced: rec.Hold.Early}
 	good := edit.Before
 	if rec.isOnTrial() {
 		if _, err := r.cfg.Cluster.Observe(ctx, rec.Trial, r.isApplied(file)); err != nil {

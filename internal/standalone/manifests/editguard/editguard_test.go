@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
@@ -19,10 +20,17 @@ import (
 func documents(t *testing.T, words string) []manifest.Document {
 	t.Helper()
 	const pod = "template: {metadata: {labels: {a: b}}, spec: {restartPolicy: %s, containers: [{name: c, image: i}]}}"
+	const deletesClaims = "persistentVolumeClaimRetentionPolicy: {whenScaled: Delete, whenDeleted: Delete}, " +
+		"volumeClaimTemplates: [{metadata: {name: d}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}]"
 	bodies := map[string]string{
 		"ConfigMap":             "apiVersion: v1",
 		"PersistentVolumeClaim": "apiVersion: v1, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}",
 		"Deployment":            "apiVersion: apps/v1, spec: {selector: {matchLabels: {a: b}}, " + fmt.Sprintf(pod, "Always") + "}",
+		"StatefulSet":           "apiVersion: apps/v1, spec: {selector: {matchLabels: {a: b}}, " + fmt.Sprintf(pod, "Always") + ", " + deletesClaims + "}",
+		"Namespace":             "apiVersion: v1",
+		"ResourceQuota":         "apiVersion: v1",
+		"LimitRange":            "apiVersion: v1",
+		"NetworkPolicy":         "apiVersion: networking.k8s.io/v1, spec: {podSelector: {}}",
 		"Job":                   "apiVersion: batch/v1, spec: {" + fmt.Sprintf(pod, "Never") + "}",
 	}
 	var text strings.Builder
@@ -50,17 +58,66 @@ func describe(docs []manifest.Document) string {
 
 func TestRestore(t *testing.T) {
 	for name, tc := range map[string]struct{ good, failed, want string }{
-		"changes are undone":       {"ConfigMap/a@1 Deployment/a@1", "ConfigMap/a@2 Deployment/a@2", "ConfigMap/a@1 Deployment/a@1"},
-		"a removed object returns": {"ConfigMap/a@1 Deployment/a@1", "Deployment/a@2", "ConfigMap/a@1 Deployment/a@1"},
-		"an added object stays":    {"Deployment/a@1", "ConfigMap/a@2 Deployment/a@2", "ConfigMap/a@2 Deployment/a@1"},
-		"a rename is undone":       {"Deployment/a@1", "Deployment/b@2", "Deployment/a@1"},
-		"a claim does not shrink":  {"PersistentVolumeClaim/a@1", "PersistentVolumeClaim/a@2", "PersistentVolumeClaim/a@2"},
-		"both claims of a rename":  {"PersistentVolumeClaim/a@1", "PersistentVolumeClaim/b@2", "PersistentVolumeClaim/a@1 PersistentVolumeClaim/b@2"},
-		"no Job runs again":        {"Job/a@1", "Job/b@2", "Job/b@2"},
+		"changes are undone":         {"ConfigMap/a@1 Deployment/a@1", "ConfigMap/a@2 Deployment/a@2", "ConfigMap/a@1 Deployment/a@1"},
+		"a removed object returns":   {"ConfigMap/a@1 Deployment/a@1", "Deployment/a@2", "ConfigMap/a@1 Deployment/a@1"},
+		"an added object stays":      {"Deployment/a@1", "ConfigMap/a@2 Deployment/a@2", "ConfigMap/a@2 Deployment/a@1"},
+		"a rename is undone":         {"Deployment/a@1", "Deployment/b@2", "Deployment/a@1"},
+		"a claim does not shrink":    {"PersistentVolumeClaim/a@1", "PersistentVolumeClaim/a@2", "PersistentVolumeClaim/a@2"},
+		"both claims of a rename":    {"PersistentVolumeClaim/a@1", "PersistentVolumeClaim/b@2", "PersistentVolumeClaim/a@1 PersistentVolumeClaim/b@2"},
+		"a change of kind is undone": {"StatefulSet/a@1", "Deployment/a@2", "StatefulSet/a@1"},
+		"an owner of claims stays":   {"StatefulSet/a@1", "StatefulSet/b@2", "StatefulSet/a@1 StatefulSet/b@2"},
+		"so does a namespace":        {"Namespace/a@1", "Namespace/b@2", "Namespace/a@1 Namespace/b@2"},
+		"restrictions are removed":   {"Deployment/a@1", "Deployment/a@2 LimitRange/a@2 NetworkPolicy/a@2 ResourceQuota/a@2", "Deployment/a@1"},
+		"unless no pod returns":      {"ConfigMap/a@1", "ConfigMap/a@2 NetworkPolicy/a@2", "ConfigMap/a@1 NetworkPolicy/a@2"},
+		"no Job runs again":          {"Job/a@1", "Job/b@2", "Job/b@2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if diff := cmp.Diff(tc.want, describe(restore(documents(t, tc.good), documents(t, tc.failed)))); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+func TestRestoreRetainsClaims(t *testing.T) {
+	for failed, want := range map[string]string{"StatefulSet/a@2": "Retain", "StatefulSet/a@1": "Delete"} {
+		d := restore(documents(t, "StatefulSet/a@1"), documents(t, failed))[0]
+		saved, err := apikinds.NewParser().Restore(d.File, d.Line, d.Written)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, d := range []manifest.Document{d, saved} {
+			if got := retentionOf(d.Object.(*appsv1.StatefulSet)).WhenScaled; string(got) != want {
+				t.Errorf("whenScaled after %s: got %s, want %s", failed, got, want)
+			}
+		}
+	}
+}
+
+func TestRetryPartners(t *testing.T) {
+	const good, failed = "Deployment/a@1", "Deployment/a@2"
+	for name, tc := range map[string]struct {
+		version  string
+		partners []string // of the other file
+		want     bool
+	}{
+		"a correction":        {"Deployment/a@3", []string{"app.yaml"}, true},
+		"no edit":             {failed, []string{"app.yaml"}, false},
+		"the edit is undone":  {good, []string{"app.yaml"}, false},
+		"a separate rollback": {"Deployment/a@3", nil, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rolledBack := &rollout.Trial{RolledBack: true}
+			config := documents(t, "ConfigMap/a@2")
+			other := &record{Trial: rolledBack, Digest: digestOf(config), Partners: tc.partners}
+			c := &Controller{records: map[string]*record{
+				"app.yaml":    {Trial: rolledBack, Digest: digestOf(documents(t, failed)), Partners: []string{"config.yaml"}, good: documents(t, good)},
+				"config.yaml": other,
+			}}
+			r := &round{Controller: c, files: map[string][]manifest.Document{"app.yaml": documents(t, tc.version), "config.yaml": config}}
+			r.retryPartners()
+			if got := other.Digest != digestOf(config); got != tc.want {
+				t.Errorf("retried: got %v, want %v", got, tc.want)
 			}
 		})
 	}

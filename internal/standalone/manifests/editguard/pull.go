@@ -107,9 +107,11 @@ func (c *Controller) startPull(ctx context.Context, p *pull, images []rollout.Im
 // retryPulls ends the backoff of all pulls.
 func (c *Controller) retryPulls() {
 	for _, rec := range c.records {
-		if rec.Hold != nil && rec.Hold.pull != nil {
-			rec.Hold.pull.notBefore = time.Time{}
-			rec.Hold.pull.failures = 0
+		for _, h := range []*hold{rec.Hold, rec.back} {
+			if h != nil && h.pull != nil {
+				h.pull.notBefore = time.Time{}
+				h.pull.failures = 0
+			}
 		}
 	}
 }

@@ -1,7 +1,12 @@
 package editguard
 
 import (
-	"slices"
+	"bytes"
+
+	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
@@ -10,22 +15,62 @@ import (
 // restore returns the documents of a file after a rollback from the failed version to the good one.
 //
 // Some objects are left as the failed version has them. An object that it has added stays, because
-// another file may use it by now, unless it has taken the place of one that returns. And some kinds
-// cannot go back: see isIrreversible.
+// another file may use it by now, unless it has taken the place of one that returns, or restricts the
+// pods that return. Some kinds cannot go back: see isIrreversible. And no claim is ever deleted.
 func restore(good, failed []manifest.Document) []manifest.Document {
-	docs := slices.DeleteFunc(slices.Clone(good), func(d manifest.Document) bool {
-		_, isReplaced := rollout.Find(failed, d.Key)
-		return rollout.IsJob(d.Key) || (isReplaced && isIrreversible(d))
-	})
+	var docs []manifest.Document
+	for _, d := range good {
+		current, isReplaced := rollout.Find(failed, d.Key)
+		switch {
+		case rollout.IsJob(d.Key), isReplaced && isIrreversible(d):
+		case isReplaced && !bytes.Equal(current.Written, d.Written):
+			docs = append(docs, retainingClaims(d))
+		default:
+			docs = append(docs, d)
+		}
+	}
 	edit := rollout.Edit{Before: good, After: failed}
 	for _, d := range failed {
 		_, isOld := rollout.Find(good, d.Key)
-		if isIrreversible(d) || (!isOld && !edit.IsRename(d.Key)) {
+		isInTheWay := edit.IsRename(d.Key) || rollout.Restricts(d, good)
+		isRetained := !isOld && (!isInTheWay || mayOwnClaims(d))
+		if isIrreversible(d) || isRetained {
 			docs = append(docs, d)
 		}
 	}
 	sortDocuments(docs)
 	return docs
+}
+
+// retainingClaims returns a document whose application deletes no claim, even if it scales a StatefulSet down.
+func retainingClaims(d manifest.Document) manifest.Document {
+	set, ok := d.Object.(*appsv1.StatefulSet)
+	if !ok || retentionOf(set).WhenScaled != appsv1.DeletePersistentVolumeClaimRetentionPolicyType {
+		return d
+	}
+	set = set.DeepCopy()
+	set.Spec.PersistentVolumeClaimRetentionPolicy.WhenScaled = appsv1.RetainPersistentVolumeClaimRetentionPolicyType
+	d.Object = set
+	// Written is canonical JSON, so the field has only this spelling.
+	d.Written = bytes.ReplaceAll(d.Written, []byte(`"whenScaled":"Delete"`), []byte(`"whenScaled":"Retain"`))
+	return d
+}
+
+// mayOwnClaims reports whether the deletion of an object may delete claims.
+func mayOwnClaims(d manifest.Document) bool {
+	switch obj := d.Object.(type) {
+	case *appsv1.StatefulSet:
+		deletes := retentionOf(obj).WhenDeleted == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
+		return deletes && len(obj.Spec.VolumeClaimTemplates) > 0
+	case *v1.Namespace, *unstructured.Unstructured:
+		return true
+	default:
+		return false
+	}
+}
+
+func retentionOf(set *appsv1.StatefulSet) appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy {
+	return ptr.Deref(set.Spec.PersistentVolumeClaimRetentionPolicy, appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy{})
 }
 
 // isIrreversible reports whether a return to an earlier version of a document could harm data, or cannot

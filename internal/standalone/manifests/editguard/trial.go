@@ -21,6 +21,7 @@ func (r *round) observe(ctx context.Context, file string) error {
 	}
 	switch verdict {
 	case rollout.Pending:
+		r.undecided = append(r.undecided, file)
 		r.wakeAfter(rollout.PollInterval)
 	case rollout.Succeeded:
 		r.cfg.Log.Info("the rollout of an edit has succeeded", "file", file)
@@ -47,32 +48,30 @@ func (r *round) handleFailure(file string, rec *record) {
 		}
 	}
 	obstacle := rec.Trial.Obstacle(rollout.PolicyOf(docs), r.cfg.Automatic)
-	failure := rec.Trial.Failure
 	if obstacle == "" {
-		r.cfg.Log.Error("rolling back an edit", "file", file, "object", failure.Object.String(), "reason", failure.Message)
-		r.rollBack(file, rec)
-		r.wakeAfter(minBackoff)
+		r.failed = append(r.failed, file)
 		return
 	}
-	if obstacle != rec.Obstacle {
+	r.setObstacle(file, obstacle)
+}
+
+func (r *round) setObstacle(file, obstacle string) {
+	rec := r.records[file]
+	if failure := rec.Trial.Failure; obstacle != rec.Obstacle {
 		r.cfg.Log.Error("an edit has failed, and is not rolled back", "file", file, "object", failure.Object.String(), "reason", failure.Message, "detail", obstacle)
 	}
 	rec.Obstacle = obstacle
 	r.wakeAfter(rollout.SlowPollInterval)
 }
 
-func (r *round) rollBack(file string, rec *record) {
-	rec.good = restore(rec.good, r.activeIn(file))
-	rec.Trial.RolledBack = true
-	rec.Obstacle = ""
-	r.activate(file, rec.good)
-}
-
 // A request is the operator's request for a rollback.
 type request struct {
-	file       string
-	rolledBack bool // set by Run before it closes done
-	done       chan struct{}
+	file string
+	done chan struct{}
+
+	// Run sets these before it closes done.
+	rolledBack bool
+	err        error
 }
 
 // respond ends the wait for a request, which may be nil.
@@ -83,7 +82,7 @@ func (r *request) respond() {
 }
 
 // Rollback returns a file to its last good version, whatever its policy. It reports false if the
-// active version is the last good one.
+// active version is the last good one, and returns an error if that version fails the checks of an edit.
 func (c *Controller) Rollback(ctx context.Context, file string) (bool, error) {
 	r := &request{file: file, done: make(chan struct{})}
 	select {
@@ -92,10 +91,10 @@ func (c *Controller) Rollback(ctx context.Context, file string) (bool, error) {
 		return false, ctx.Err()
 	}
 	<-r.done
-	return r.rolledBack, nil
+	return r.rolledBack, r.err
 }
 
-func (r *round) serveRequest() {
+func (r *round) serveRequest(ctx context.Context) {
 	if r.request == nil {
 		return
 	}
@@ -104,7 +103,17 @@ func (r *round) serveRequest() {
 	if rec == nil || !rec.isOnTrial() {
 		return
 	}
-	r.cfg.Log.Info("rolling back an edit at the operator's request", "file", file)
-	r.rollBack(file, rec)
-	r.request.rolledBack = true
+	restored := restore(rec.good, r.activeIn(file))
+	back := r.wayBack(file, rollbacks{file: restored})
+	obstacle, _, err := r.cfg.Cluster.CheckRollback(ctx, rec.Trial, back, nil)
+	switch {
+	case err != nil:
+		r.request.err = fmt.Errorf("check the last good version: %w", err)
+	case obstacle != "":
+		r.request.err = fmt.Errorf("%s; correct the file, or undo the edit in it", obstacle)
+	default:
+		r.cfg.Log.Info("rolling back an edit at the operator's request", "file", file)
+		r.rollBack(file, restored)
+		r.request.rolledBack = true
+	}
 }

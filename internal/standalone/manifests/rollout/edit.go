@@ -9,6 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -105,27 +106,56 @@ func (e Edit) Affected() []manifest.Document {
 }
 
 // IsRename reports whether an added document may take the place of a removed one: the edit removes one
-// of the same kind.
+// of the same kind, or its predecessor.
 func (e Edit) IsRename(added manifest.Key) bool {
+	if d, ok := Find(e.After, added); ok {
+		if _, hasPredecessor := e.predecessorOf(d); hasPredecessor {
+			return true
+		}
+	}
 	return slices.ContainsFunc(e.Removed(), func(d manifest.Document) bool { return d.Key.Group == added.Group && d.Key.Kind == added.Kind })
 }
 
-// predecessorOf returns the server that an added one replaces: a removed one of the same kind whose pods
-// have the same labels.
+// predecessorOf returns the server that an added one replaces: a removed one, of any kind, that has the
+// same name or whose pods have the same labels.
 func (e Edit) predecessorOf(added manifest.Document) (manifest.Key, bool) {
 	newPod, _ := added.Pod()
 	if newPod == nil || !isServer(added.Key) {
 		return manifest.Key{}, false
 	}
 	for _, removed := range e.Removed() {
-		renamed := removed.Key
-		renamed.Name = added.Key.Name
 		oldPod, _ := removed.Pod()
-		if renamed == added.Key && oldPod != nil && maps.Equal(oldPod.Labels, newPod.Labels) {
+		if oldPod == nil || !isServer(removed.Key) || removed.Key.Namespace != added.Key.Namespace {
+			continue
+		}
+		if removed.Key.Name == added.Key.Name || maps.Equal(oldPod.Labels, newPod.Labels) {
 			return removed.Key, true
 		}
 	}
 	return manifest.Key{}, false
+}
+
+// scaledUp returns the workloads to which the edit adds pods that can write to persistent volumes.
+func (e Edit) scaledUp() []manifest.Document {
+	var docs []manifest.Document
+	for _, c := range e.Changed() {
+		if replicasOf(c.New) > replicasOf(c.Old) && storageOf([]manifest.Document{c.New}) != "" {
+			docs = append(docs, c.New)
+		}
+	}
+	return docs
+}
+
+// replicasOf returns 0 for a kind that has no replicas.
+func replicasOf(d manifest.Document) int32 {
+	switch obj := d.Object.(type) {
+	case *appsv1.Deployment:
+		return ptr.Deref(obj.Spec.Replicas, 1)
+	case *appsv1.StatefulSet:
+		return ptr.Deref(obj.Spec.Replicas, 1)
+	default:
+		return 0
+	}
 }
 
 func changesTemplate(c manifest.Edit) bool {

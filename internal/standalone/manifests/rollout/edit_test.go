@@ -22,6 +22,7 @@ func TestAffected(t *testing.T) {
 		"an unused ConfigMap":    {before: []string{plain, settings("a: b")}, after: []string{plain, settings("a: c")}},
 		"a user in another file": {before: []string{settings("a: b")}, others: []string{user}, want: "web"},
 		"a rename":               {before: []string{plain}, after: []string{renamed}, want: "site"},
+		"another kind":           {before: []string{plain}, after: []string{strings.Replace(plain, "Deployment", "StatefulSet", 1)}, want: "web"},
 		"another application":    {before: []string{plain}, after: []string{strings.ReplaceAll(renamed, "app: web", "app: site")}},
 	} {
 		t.Run(name, func(t *testing.T) {

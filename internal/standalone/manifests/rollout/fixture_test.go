@@ -16,8 +16,9 @@ import (
 )
 
 var (
-	epoch     = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	webObject = health.Object{Kind: kindDeployment, Namespace: "default", Name: "web"}
+	epoch         = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	webObject     = health.Object{Kind: kindDeployment, Namespace: "default", Name: "web"}
+	siblingObject = health.Object{Kind: kindStatefulSet, Namespace: "default", Name: "sibling"}
 )
 
 func parse(t *testing.T, texts ...string) []manifest.Document {
@@ -86,8 +87,8 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 		status.RestartCount = crashRuns
 		status.State.Waiting = &v1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}
 		status.LastTerminationState.Terminated = exit
-	case "too-large", "no-volume":
-		message := map[string]string{"too-large": "Insufficient memory", "no-volume": "pod has unbound immediate PersistentVolumeClaims"}[state]
+	case "too-large", "no-port", "no-volume":
+		message := map[string]string{"too-large": "Insufficient memory", "no-port": "no free ports", "no-volume": "pod has unbound immediate PersistentVolumeClaims"}[state]
 		pod.Status.Conditions = []v1.PodCondition{{Type: v1.PodScheduled, Status: v1.ConditionFalse, Reason: v1.PodReasonUnschedulable, Message: message}}
 		return pod
 	default:

@@ -27,13 +27,43 @@ func (t *Trial) outage(m *Member, w *workload, s *snapshot) string {
 		return "a pod of the previous version is not ready either"
 	}
 
-	own := slices.DeleteFunc(slices.Clone(s.services), func(service v1.Service) bool { return !w.isBehind(&service) })
+	own := w.servicesIn(s)
 	for _, service := range s.services {
 		if !w.isBehind(&service) && t.isDown(&service, own, s) {
 			return "Service " + service.Namespace + "/" + service.Name + " has no ready pod"
 		}
 	}
 	return ""
+}
+
+// awaitsSibling reports whether a workload may be crashing only because another workload of the edit is
+// still starting, within its deadline.
+func (t *Trial) awaitsSibling(m *Member, w *workload, s *snapshot) bool {
+	if m.isReady(w) || !w.hasCrashed() || s.symptomOf(w).cannotStart() {
+		return false
+	}
+	own := w.servicesIn(s)
+	isClient := func(pod *v1.Pod) bool {
+		return slices.ContainsFunc(own, func(service v1.Service) bool { return mentions(pod, service.Name) })
+	}
+	return slices.ContainsFunc(t.Members, func(other *Member) bool {
+		sibling := s.workloads[other.Object]
+		if sibling == nil || sibling.hasCrashed() || slices.ContainsFunc(sibling.current, isClient) {
+			return false
+		}
+		isStarting := slices.ContainsFunc(sibling.current, isUnready) && s.symptomOf(sibling).state == starting
+		return isStarting && s.now.Sub(t.Began) < sibling.deadline
+	})
+}
+
+// hasCrashed reports whether a container of the present template has crashed.
+func (w *workload) hasCrashed() bool {
+	return slices.ContainsFunc(w.current, func(pod *v1.Pod) bool { return hasRestartedAfterCrash(pod) || diagnose(pod).state == crashed })
+}
+
+// servicesIn returns the Services that select the pods of a workload.
+func (w *workload) servicesIn(s *snapshot) []v1.Service {
+	return slices.DeleteFunc(slices.Clone(s.services), func(service v1.Service) bool { return !w.isBehind(&service) })
 }
 
 func nodeProblem(nodes []v1.Node) string {

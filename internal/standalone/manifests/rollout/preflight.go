@@ -67,6 +67,11 @@ func (c *Cluster) Preflight(ctx context.Context, e Edit, ran []health.Object) (F
 	if SkipsPreflight(e.After) {
 		return Findings{}, nil
 	}
+	return c.check(ctx, e, ran)
+}
+
+// check is Preflight, whatever the annotations say.
+func (c *Cluster) check(ctx context.Context, e Edit, ran []health.Object) (Findings, error) {
 	effects := e.effects()
 	own := workloadsOf(e.Before)
 	s, err := c.snapshot(ctx, workloadsOf(slices.Concat(e.Before, concernedBy(e))))

@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -33,12 +34,16 @@ func (t *Trial) Problem(at manifest.Document, obstacle string) health.Problem {
 	case t.RolledBack:
 		p.Code = health.RolledBack
 		p.Message = "the edit was rolled back: " + cmp.Or(cause, "the operator has requested it")
-		p.Hint = "the last good version runs; correct the file, or change the annotation " + RetryAnnotation + " to try again"
+		p.Hint = "the last good version is applied instead; correct the file, or change the annotation " + RetryAnnotation + " to try again"
 	case obstacle == disabled:
 		p.Code = health.RolloutFailed
 		p.Severity = health.Warning
 		p.Message = "the edit does not work: " + cause
 		p.Hint = "correct the file; " + command + `; with "automaticRollback: true" in its configuration, the node does that by itself where no data is at risk`
+	case strings.HasPrefix(obstacle, unrestorable):
+		p.Code = health.RolloutFailed
+		p.Message = "the edit does not work: " + cause
+		p.Hint = "it is not rolled back, because " + obstacle + "; correct the file, or undo the edit in it"
 	default:
 		p.Code = health.RolloutFailed
 		p.Message = "the edit does not work: " + cause

@@ -174,7 +174,7 @@ func workloadsOf(docs []manifest.Document) []health.Object {
 // workload and continues no trial.
 func (c *Cluster) Begin(ctx context.Context, e Edit, start Start) (*Trial, error) {
 	concerned := concernedBy(e)
-	if len(concerned) == 0 {
+	if len(concerned)+len(start.Replaced) == 0 {
 		if start.Previous == nil || start.Previous.RolledBack {
 			return nil, nil
 		}

@@ -83,12 +83,15 @@ type Start struct {
 	// Repeated is set if the edit was applied before, and that trial is lost. Nothing then tells which
 	// workloads were ready, so all must become ready.
 	Repeated bool
+	// Replaced holds the documents whose objects the operator has deleted, so that the edit could change
+	// an immutable field. The pods that were ready are gone, and the new version may already run.
+	Replaced []manifest.Key
 }
 
 // concernedBy returns the workloads whose containers run the new version: those that the edit
-// affects or adds.
+// affects, adds or scales up.
 func concernedBy(e Edit) []manifest.Document {
-	docs := e.Added()
+	docs := slices.Concat(e.Added(), e.scaledUp())
 	for _, effect := range e.effects() {
 		docs = append(docs, effect.doc)
 	}
@@ -107,6 +110,12 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 	for _, d := range e.Added() {
 		if isWorkload(d.Key) && t.member(ObjectOf(d.Key)) == nil {
 			t.Members = append(t.Members, &Member{Object: ObjectOf(d.Key)})
+		}
+	}
+	for _, d := range e.scaledUp() {
+		object := ObjectOf(d.Key)
+		if w := s.workloads[object]; w != nil && t.member(object) == nil {
+			t.Members = append(t.Members, newMember(object, w))
 		}
 	}
 	for _, effect := range e.effects() {
@@ -136,7 +145,18 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 		t.Failure = nil
 		t.readySince = time.Time{}
 	}
+	for _, key := range start.Replaced {
+		if isServer(key) {
+			t.watchReplacement(ObjectOf(key))
+		}
+	}
 	return t
+}
+
+// watchReplacement watches a workload that was deleted and created again. All its pods are the edit's.
+func (t *Trial) watchReplacement(object health.Object) {
+	t.Members = slices.DeleteFunc(t.Members, func(m *Member) bool { return m.Object == object })
+	t.Members = append(t.Members, &Member{Object: object, Ready: 1})
 }
 
 func reconstruct(e Edit, s *snapshot) *Trial {
@@ -240,6 +260,11 @@ func (t *Trial) CanFail() bool {
 func (t *Trial) Watches(key manifest.Key) bool {
 	m := t.member(ObjectOf(key))
 	return m != nil && m.Ready > 0
+}
+
+// Shares reports whether the workload of another trial's failure, which may be nil, can fail this trial too.
+func (t *Trial) Shares(f *Failure) bool {
+	return f != nil && slices.ContainsFunc(t.Members, func(m *Member) bool { return m.Object == f.Object && m.Ready > 0 })
 }
 
 // LooksGood reports whether, at the last observation, the edit was applied, all workloads were ready

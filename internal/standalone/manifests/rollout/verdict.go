@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -68,6 +69,10 @@ func (t *Trial) observe(s *snapshot, applied bool) Verdict {
 	for _, m := range t.Members {
 		w := s.workloads[m.Object]
 		if w == nil || m.Ready == 0 {
+			continue
+		}
+		if t.awaitsSibling(m, w, s) {
+			m.clocks.pause(s.now)
 			continue
 		}
 		found := m.observe(w, s, t.outage(m, w, s))
@@ -188,6 +193,10 @@ func (m *Member) observe(w *workload, s *snapshot, outage string) *Failure {
 
 	found := s.symptomOf(w)
 	failure := &Failure{Object: m.Object, Message: found.message, Pod: found.pod, Log: found.log}
+	lacksPort := found.state == noRoom && strings.Contains(found.message, "free ports")
+	if lacksPort && m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, isActive) {
+		failure.Message += ` (if the old pod has the host port, set "strategy: {type: Recreate}")`
+	}
 	if outage != "" {
 		c.excuse(s.now, step)
 		if c.waited+c.excused < w.deadline {
@@ -228,6 +237,13 @@ func (c *clocks) excuse(now time.Time, step time.Duration) {
 	}
 	c.lastOutage = now
 	c.stuckSince = time.Time{}
+	c.crashedSince = time.Time{}
+}
+
+// pause discounts the time since the last observation, and the crashes so far.
+func (c *clocks) pause(now time.Time) {
+	c.last = now
+	c.lastOutage = now
 	c.crashedSince = time.Time{}
 }
 

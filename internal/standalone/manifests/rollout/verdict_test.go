@@ -37,6 +37,11 @@ func (p phase) snapshot(now time.Time) *snapshot {
 		return withDatabase(s, "")
 	case "database crashing":
 		return withDatabase(s, "crashing")
+	case "sibling slow", "sibling crashing", "sibling no-image":
+		pod := podIn(strings.TrimPrefix(p.around, "sibling "), "sibling", now)
+		s.workloads[siblingObject] = &workload{desired: 1, deadline: 5 * time.Minute, current: []*v1.Pod{pod}}
+	case "old pod ready":
+		s.workloads[webObject].previous = []*v1.Pod{podIn("ready", "old", now)}
 	case "pressure":
 		s.nodes = []v1.Node{{Status: v1.NodeStatus{Conditions: []v1.NodeCondition{{Type: v1.NodeDiskPressure, Status: v1.ConditionTrue}}}}}
 	case "old pod stopping":
@@ -73,11 +78,18 @@ func TestVerdict(t *testing.T) {
 		"an outage that does not end": {[]phase{{"crashing", hour, "database down"}}, "failed after 10m0s: container c keeps exiting with code 1 (Service default/db has no ready pod)"},
 		"an outage explains no typo":  {[]phase{{"no-command", hour, "database down"}}, "failed after 46s"},
 		"two bad edits":               {[]phase{{"crashing", hour, "database crashing"}}, "failed after 1m0s"},
+		"a slow sibling":              {[]phase{{"crashing", 4 * minute, "sibling slow"}, {"crashing", 30 * second, ""}, {"ready", hour, ""}}, "succeeded"},
+		"a sibling past its deadline": {[]phase{{"crashing", hour, "sibling slow"}}, "failed after 6m0s"},
+		"a sibling that crashes":      {[]phase{{"crashing", hour, "sibling crashing"}}, "failed after 1m0s"},
+		"a sibling that is stuck":     {[]phase{{"crashing", hour, "sibling no-image"}}, "failed after 1m0s"},
+		"a sibling explains no typo":  {[]phase{{"no-command", hour, "sibling slow"}}, "failed after 46s"},
+		"the old pod holds the port":  {[]phase{{"no-port", hour, "old pod ready"}}, "failed after 46s: a pod cannot be scheduled: no free ports (if the old pod"},
 		"disk pressure":               {[]phase{{"too-large", 5 * minute, "pressure"}, {"ready", hour, ""}}, "succeeded"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:2", "", ""))}
 			trial := begin(edit, Start{}, withDatabase(snapshotOf(1, podIn("ready", "old", epoch), epoch), "ready"))
+			trial.Members = append(trial.Members, &Member{Object: siblingObject})
 			if got := runTrial(trial, tc.phases); !strings.HasPrefix(got, tc.want) {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}

@@ -1,0 +1,141 @@
+package editguard
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
+)
+
+// rollbacks holds the restored documents of the files that are to be rolled back together.
+type rollbacks map[string][]manifest.Document
+
+// rollBackFailed rolls back the failed files whose last good version passes the checks of an edit.
+func (r *round) rollBackFailed(ctx context.Context) error {
+	planned := rollbacks{}
+	for _, file := range r.failed {
+		planned[file] = restore(r.records[file].good, r.activeIn(file))
+	}
+	obstacles := map[string]string{}
+	// Each file is checked against the others' restored versions, so one that drops out repeats the checks.
+	for checked := 0; checked != len(planned); {
+		checked = len(planned)
+		for _, file := range slices.Sorted(maps.Keys(planned)) {
+			obstacle, isPulling, err := r.checkRollback(ctx, file, planned)
+			switch {
+			case err != nil:
+				return fmt.Errorf("check the rollback of %s: %w", file, err)
+			case obstacle != "":
+				obstacles[file] = obstacle
+				delete(planned, file)
+			case isPulling:
+				r.undecided = append(r.undecided, file)
+				delete(planned, file)
+			}
+		}
+	}
+
+	for _, file := range slices.Sorted(maps.Keys(planned)) {
+		failure := r.records[file].Trial.Failure
+		r.cfg.Log.Error("rolling back an edit", "file", file, "object", failure.Object.String(), "reason", failure.Message)
+		r.rollBack(file, planned[file])
+		r.undecided = append(r.undecided, file)
+		r.wakeAfter(minBackoff)
+	}
+	for file, obstacle := range obstacles {
+		// The rollback of another file may yet fix the workload, or remove the obstacle.
+		sharesFailure := func(other string) bool { return r.records[other].Trial.Shares(r.records[file].Trial.Failure) }
+		if slices.ContainsFunc(r.undecided, sharesFailure) {
+			r.wakeAfter(rollout.PollInterval)
+			continue
+		}
+		r.setObstacle(file, obstacle)
+	}
+	return nil
+}
+
+// checkRollback returns the obstacle to one of the planned rollbacks, or whether it waits for its images.
+func (r *round) checkRollback(ctx context.Context, file string, planned rollbacks) (obstacle string, isPulling bool, err error) {
+	rec := r.records[file]
+	back := r.wayBack(file, planned)
+	obstacle, images, err := r.cfg.Cluster.CheckRollback(ctx, rec.Trial, back, slices.Concat(slices.Collect(maps.Values(planned))...))
+	if err != nil || obstacle != "" {
+		return obstacle, false, err
+	}
+	obstacle, err = r.cfg.Cluster.Exposure(ctx, back, rec.good)
+	if err != nil || obstacle != "" || len(images) == 0 {
+		return obstacle, false, err
+	}
+
+	if rec.back == nil {
+		rec.back = &hold{since: time.Now()}
+	}
+	h := rec.back
+	h.problems = nil
+	h.warnings = nil
+	switch {
+	case r.hasImages(ctx, h, images):
+		return "", false, nil
+	case len(h.problems) > 0:
+		return rollout.Unrestorable(h.problems[0]), false, nil
+	case len(h.warnings) > 0:
+		return "the images of the last good version are still being pulled", false, nil
+	default:
+		return "", true, nil
+	}
+}
+
+// wayBack returns one of the planned rollbacks as an edit.
+func (r *round) wayBack(file string, planned rollbacks) rollout.Edit {
+	back := rollout.Edit{Before: r.activeIn(file), After: planned[file]}
+	for _, d := range r.choose() {
+		if _, isPlanned := planned[d.File]; !isPlanned || rollout.IsStaticPod(d.Key) {
+			back.Others = append(back.Others, d)
+		}
+	}
+	for _, other := range slices.Sorted(maps.Keys(planned)) {
+		if other != file {
+			back.Others = append(back.Others, planned[other]...)
+		}
+	}
+	return back
+}
+
+func (r *round) rollBack(file string, restored []manifest.Document) {
+	rec := r.records[file]
+	for name, other := range r.records {
+		if name != file && other.isOnTrial() && other.Trial.Shares(rec.Trial.Failure) {
+			rec.Partners = append(rec.Partners, name)
+			other.Partners = append(other.Partners, file)
+		}
+	}
+	rec.dropBack()
+	rec.good = restored
+	rec.Trial.RolledBack = true
+	rec.Obstacle = ""
+	r.activate(file, restored)
+}
+
+// retryPartners tries the edits again that were rolled back together with a file that has now been
+// corrected, because the correction may need them.
+func (r *round) retryPartners() {
+	for file, rec := range r.records {
+		if !rec.isRolledBack() || rec.Digest == "" {
+			continue
+		}
+		digest := digestOf(r.files[file])
+		if digest == rec.Digest || digest == digestOf(rec.good) {
+			continue
+		}
+		for _, name := range rec.Partners {
+			if other := r.records[name]; other != nil && other.isRolledBack() && slices.Contains(other.Partners, file) {
+				other.Digest = "" // so that its version counts as a new edit
+			}
+		}
+		rec.Partners = nil
+	}
+}
