@@ -412,7 +412,7 @@ func TestRollbacksAreChecked(t *testing.T) {
 			health.RolloutFailed, oldImage,
 		},
 		{
-			"frozen", configMap("frozen", "k: a") + app("frozen", ""), strings.Replace(configMap("frozen", "k: b"), "data:", "immutable: true, data:", 1) + app("frozen", broken),
+			"frozen", configMap("frozen", "k: a") + app("frozen", ""), strings.Replace(configMap("frozen", "k: b"), " data:", " immutable: true, data:", 1) + app("frozen", broken),
 			health.RolloutFailed, "ConfigMap default/frozen would have to be deleted",
 		},
 		{

@@ -79,7 +79,7 @@ func (s state) equal(o state) bool {
 //     therefore never takes over, and moving a document to another file changes only its position.
 //   - A missing document is removed after the settle time, which begins only once git has finished.
 //   - A new document is held back while a document of the same kind is missing from the same file.
-//     It may be a rename, and the two must not run at once.
+//     It may be a rename, and the two must not run at once. See [renameClass].
 //
 // It returns the next state and the time until a missing document is due for removal, or 0 if none
 // is missing.
@@ -211,15 +211,24 @@ func (s *state) holdRenames(prev state, r scanResult) {
 	missing := map[origin]bool{}
 	for key, e := range s.active {
 		if !e.missingSince.IsZero() {
-			missing[origin{e.document.File, key.Kind}] = true
+			missing[origin{e.document.File, renameClass(key)}] = true
 		}
 	}
 	maps.DeleteFunc(s.active, func(key manifest.Key, e entry) bool {
 		_, known := prev.active[key]
 		// Kustomize renames these on every change, and the workloads that follow need them at once.
 		hashed := r.files[e.document.File].generated && (key.Kind == "ConfigMap" || key.Kind == "Secret")
-		return !known && !hashed && missing[origin{e.document.File, key.Kind}]
+		return !known && !hashed && missing[origin{e.document.File, renameClass(key)}]
 	})
+}
+
+// renameClass returns the kind of a document, or one name for all kinds of workloads that can replace
+// each other, as a StatefulSet does a Deployment.
+func renameClass(key manifest.Key) string {
+	if key.Group == "apps" {
+		return key.Group
+	}
+	return key.Kind
 }
 
 // withSince sorts problems and sets the time at which each was first seen.
