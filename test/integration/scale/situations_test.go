@@ -70,6 +70,8 @@ func runSituations(cluster *cluster, report func(s situation, program string, us
 	c.endWatches(nil)
 	end(watchesEnd)
 
+	// client-go does not resume a watch that ends within a second of its start.
+	time.Sleep(2 * time.Second)
 	c.endWatches(apimeter.Expire)
 	end(versionExpired)
 

@@ -25,7 +25,7 @@ func helmEffect(action Action, before, after manifest.Document) string {
 	case helmchart.Release(before) != helmchart.Release(after):
 		return fmt.Sprintf(removed+"; release %s starts with new, empty claims", helmchart.Release(before), helmchart.Release(after))
 	case helmchart.NeedsUpgrade(before, after):
-		return fmt.Sprintf("release %s is upgraded, and rolled back if that fails", helmchart.Release(after))
+		return fmt.Sprintf("release %s is upgraded, and rolled back if that fails and no data is at risk", helmchart.Release(after))
 	default:
 		return ""
 	}
