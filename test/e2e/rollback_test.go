@@ -284,25 +284,30 @@ func TestRollback(t *testing.T) {
 	}{
 		{
 			"crash", deployment("crash", "serve", "") + serviceFor("crash", "crash", 8080), deployment("crash", crash, "") + serviceFor("crash", "crash", 9),
-			health.RolledBack, []string{"Deployment default/crash", "keeps exiting with code 1", "top-secret"},
+			health.RolledBack,
+			[]string{"Deployment default/crash", "keeps exiting with code 1", "top-secret"},
 		},
 		{
 			"huge", deployment("huge", "serve", ""), deployment("huge", "serve", "resources: {requests: {memory: 1Pi}}"),
-			health.RolledBack, []string{"cannot be scheduled", "memory"},
+			health.RolledBack,
+			[]string{"cannot be scheduled", "memory"},
 		},
 		{"config", configured("8080"), configured("eighty"), health.RolledBack, []string{"keeps exiting"}},
 		{"rename", deployment("rename", "serve", ""), renamed, health.RolledBack, []string{"Deployment default/renamed"}},
 		{
 			"unstarted", statefulSet("unstarted", "serve", ""), statefulSet("unstarted", "serve", "command: [/absent]"),
-			health.RolledBack, []string{"cannot start", "/absent"},
+			health.RolledBack,
+			[]string{"cannot start", "/absent"},
 		},
 		{
 			"always", annotated(statefulSet("always", "serve", ""), always), annotated(statefulSet("always", crash, ""), always),
-			health.RolledBack, []string{"keeps exiting"},
+			health.RolledBack,
+			[]string{"keeps exiting"},
 		},
 		{
 			"data", statefulSet("data", "serve", ""), statefulSet("data", crash, ""),
-			health.RolloutFailed, []string{"may have changed the data", `"holdfast rollback data.yaml"`, "top-secret"},
+			health.RolloutFailed,
+			[]string{"may have changed the data", `"holdfast rollback data.yaml"`, "top-secret"},
 		},
 	}
 	for _, edit := range edits {
