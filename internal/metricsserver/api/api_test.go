@@ -330,6 +330,7 @@ func TestErrors(t *testing.T) {
 		{"PUT", v1, "", 405, method},
 		{"GET", v1 + "/pods?labelSelector=a+b", "", 400, "unable to parse requirement"},
 		{"GET", v1 + "/pods?limit=many", "", 400, "strconv.ParseInt"},
+		{"GET", v1 + "/pods?fieldSelector=spec.other%3Dn1", "", 400, `"spec.other" is not a known field selector: only "metadata.name", "metadata.namespace", "spec.nodeName"`},
 		{"GET", v1 + "/nodes?fieldSelector=spec.nodeName%3Dn1", "", 400, `"spec.nodeName" is not a known field selector: only "metadata.name", "metadata.namespace"`},
 		{"GET", v1 + "/pods?resourceVersionMatch=Exact", "", 422, `ListOptions.meta.k8s.io "" is invalid`},
 		{"GET", v1 + "/pods?includeObject=All", asTable, 400, "includeObject"},

@@ -122,7 +122,11 @@ func (q *query) parseListOptions(params url.Values, res *resource) error {
 			if field == nodeNameField && res.namespaced {
 				return field, value, nil
 			}
-			return runtime.DefaultMetaV1FieldSelectorConversion(field, value)
+			field, value, err := runtime.DefaultMetaV1FieldSelectorConversion(field, value)
+			if err != nil && res.namespaced {
+				return "", "", fmt.Errorf("%w, %q", err, nodeNameField) // err ends with the list of known fields
+			}
+			return field, value, err
 		})
 	}
 	if err != nil {
