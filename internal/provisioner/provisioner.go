@@ -176,6 +176,7 @@ func (p *Provisioner) addDiscovery() {
 	wiper := deleter.New(deleter.Config{
 		PVs: cfg.Client.CoreV1().PersistentVolumes(), Jobs: jobs, Inventory: disks, Settings: p.settings,
 		Events: p.events, Metrics: p.metrics, Log: cfg.Log,
+		Unshared: func(ctx context.Context, task lifecycle.Task) error { return p.reconciler.ConfirmWipe(ctx, task) },
 	})
 	table := deleter.NewTable(deleter.TableConfig{
 		Clean:   wiper.Clean,
@@ -184,7 +185,7 @@ func (p *Provisioner) addDiscovery() {
 	})
 	p.reconciler = reconciler.New(reconciler.Config{
 		Client: cfg.Client, Node: p.node(), Cache: cache, Inventory: disks, Ledger: p.ledger, Tracker: table, Jobs: jobs, ResetRoot: wiper.ResetRoot,
-		VerifyCache: populate.Verify, Period: cfg.DiscoveryPeriod, Events: p.events, Metrics: p.metrics, Log: cfg.Log,
+		VerifyCache: populate.Verify, ListPVs: populate.ListPVs, Period: cfg.DiscoveryPeriod, Events: p.events, Metrics: p.metrics, Log: cfg.Log,
 	})
 	p.components.AddReady("populator", populate.Run, populate.Synced())
 	p.components.Add("hotplug watcher", watcher.Run)

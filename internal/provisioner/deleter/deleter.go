@@ -46,6 +46,8 @@ type Config struct {
 	Events    *telemetry.Reporter
 	Metrics   *telemetry.Metrics
 	Log       *slog.Logger
+	// Unshared returns an error if another PV forbids the wipe. It is called before the first write.
+	Unshared func(context.Context, lifecycle.Task) error
 }
 
 // Progress receives the human-readable progress of an attempt, and checkpoints from which another
@@ -129,9 +131,12 @@ func (d *Deleter) ResetRoot(ctx context.Context, task lifecycle.Task) error {
 	return d.cleaner.ResetRoot(ctx, req)
 }
 
-// confirm reads the PV from the API and checks the kubelet's pods again: the cache may be stale, and the task may have been queued for
+// confirm reads the PVs from the API and checks the kubelet's pods again: the cache may be stale, and the task may have been queued for
 // hours.
 func (d *Deleter) confirm(ctx context.Context, task lifecycle.Task) error {
+	if err := d.cfg.Unshared(ctx, task); err != nil {
+		return err
+	}
 	if task.PV == nil {
 		return nil
 	}

@@ -141,15 +141,31 @@ func OnNode(pv *v1.PersistentVolume, node *v1.Node) bool {
 		return false
 	case by == ProvisionerName(node, false), by == ProvisionerName(node, true):
 		return true
-	case pv.Spec.NodeAffinity == nil || pv.Spec.NodeAffinity.Required == nil:
-		return false
+	}
+	return matchesNode(nodeTerms(pv), node)
+}
+
+// nodeTerms returns the terms of the affinity of pv that say which node has its storage.
+func nodeTerms(pv *v1.PersistentVolume) []v1.NodeSelectorTerm {
+	if pv.Spec.NodeAffinity == nil || pv.Spec.NodeAffinity.Required == nil {
+		return nil
 	}
 	terms := pv.Spec.NodeAffinity.Required.NodeSelectorTerms
-	if strings.HasPrefix(by, provisionerPrefix) && len(terms) > 1 {
-		terms = terms[:1] // the rest is the class's selector, which is the same on all nodes
+	if Discovered(pv) && len(terms) > 1 {
+		return terms[:1] // the rest is the class's selector, which is the same on all nodes
 	}
+	return terms
+}
+
+func matchesNode(terms []v1.NodeSelectorTerm, node *v1.Node) bool {
 	matches, _ := corev1helpers.MatchNodeSelectorTerms(node, &v1.NodeSelector{NodeSelectorTerms: terms}) // an invalid term matches nothing
 	return matches
+}
+
+// Elsewhere reports whether pv has an affinity that excludes node, regardless of its creator.
+func Elsewhere(pv *v1.PersistentVolume, node *v1.Node) bool {
+	terms := nodeTerms(pv)
+	return len(terms) > 0 && !matchesNode(terms, node)
 }
 
 // Reaches reports whether a pod on node can use pv to access a path of the host: pv is [OnNode], or

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -57,4 +58,38 @@ func Hidden(pv *v1.PersistentVolume, node string) bool {
 		}
 	}
 	return false
+}
+
+// Mislabelled reports whether pv has labels of node although its storage is [Elsewhere], as a copy
+// of one of the node's PVs does. The PVs of another node with the same hash are not mislabelled.
+func Mislabelled(pv *v1.PersistentVolume, node *v1.Node) bool {
+	if pv.Spec.Local == nil && pv.Spec.HostPath == nil {
+		return false
+	}
+	own := NodeLabels(node.Name)
+	labelled := false
+	for key, value := range own {
+		labelled = labelled || pv.Labels[key] == value
+	}
+	if !labelled || Hidden(pv, node.Name) || !Elsewhere(pv, node) {
+		return false
+	}
+	sameHash := func(name string) bool { return name != node.Name && maps.Equal(NodeLabels(name), own) }
+	return !slices.ContainsFunc(possibleNodeNames(pv), sameHash)
+}
+
+var trailingUID = regexp.MustCompile(`-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+
+// possibleNodeNames returns the names that the affinity and the creator of pv suggest for its node.
+func possibleNodeNames(pv *v1.PersistentVolume) []string {
+	var names []string
+	if creator, ok := strings.CutPrefix(pv.Annotations[AnnProvisionedBy], provisionerPrefix); ok {
+		names = append(names, creator, trailingUID.ReplaceAllString(creator, ""))
+	}
+	for _, term := range nodeTerms(pv) {
+		for _, requirement := range slices.Concat(term.MatchExpressions, term.MatchFields) {
+			names = append(names, requirement.Values...)
+		}
+	}
+	return names
 }

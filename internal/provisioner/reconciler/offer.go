@@ -231,8 +231,9 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 		annotations[localpv.AnnCondition] = condition
 	}
 	labels := map[string]string{}
+	elsewhere := localpv.Elsewhere(f.PV, r.cfg.Cache.Node()) // the labels would hide a copy from its node
 	for key, value := range r.nodeLabels() {
-		if value != f.PV.Labels[key] {
+		if value != f.PV.Labels[key] && !elsewhere {
 			labels[key] = value
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
@@ -62,6 +63,8 @@ type Config struct {
 	// VerifyCache reports whether the cache has lacked no PV of this node since the given time. It is
 	// expensive. If it returns false, the cache is being completed.
 	VerifyCache func(ctx context.Context, since time.Time) (bool, error)
+	// ListPVs returns this node's PVs as the API had them at or after the given time. It is expensive.
+	ListPVs func(ctx context.Context, since time.Time) ([]*v1.PersistentVolume, error)
 	// ResetRoot resets the root directory of an empty mount point.
 	ResetRoot func(context.Context, lifecycle.Task) error
 	// Period is the maximum backoff before a held volume, or one whose step failed, is synced

@@ -265,20 +265,18 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 	return failed(f, ctx.Err())
 }
 
-// checkNoHiddenPV returns an error if step offers the volume or begins to erase it, and the facts may
-// lack a PV that shares its storage.
+// checkNoHiddenPV returns an error if step offers the volume or decides to erase it, and the facts may
+// lack a PV that shares its storage. [Reconciler.ConfirmWipe] checks a wipe when it begins, which
+// suffices for the wipe of a released volume: other PVs delay that wipe, but do not revoke it.
 func (r *Reconciler) checkNoHiddenPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, step lifecycle.Step) error {
 	if r.cfg.Node.Standalone {
-		return nil // its watch has no selector
+		return nil // its watch has no selector, and its API is in this process
 	}
-	r.mu.Lock()
-	cleaning := r.reports[f.Path].State == lifecycle.StateCleaning
-	r.mu.Unlock()
-
-	offers := step.Action == lifecycle.Create
 	decidesOnWipe := step.Action == lifecycle.Save && step.Record.Phase == lifecycle.PhaseWiping && f.Record.Phase != lifecycle.PhaseWiping
-	startsWipe := step.Action == lifecycle.Clean && !cleaning
-	if !offers && !decidesOnWipe && !startsWipe {
+	if decidesOnWipe && (f.PV == nil || f.WipeRequested) {
+		return r.checkUnshared(ctx, f, f.DueAt)
+	}
+	if step.Action != lifecycle.Create {
 		return nil
 	}
 	if err := r.verifyCache(ctx, f.DueAt); err != nil {

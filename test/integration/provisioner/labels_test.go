@@ -5,6 +5,7 @@ package provisionertest
 import (
 	"encoding/json"
 	"net/http"
+	"path/filepath"
 	"sync"
 	"testing"
 
@@ -13,15 +14,18 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
 
 // TestNodeLabels checks that a PV that the watch omits because of its labels weakens no decision.
 func TestNodeLabels(t *testing.T) {
 	runAll(t, startAsRoot(t), map[string]func(*testing.T, *Cluster){
-		"the server selects":             testServerSelects,
-		"a hidden PV prevents an offer":  testHiddenBeforeOffer,
-		"a hidden PV prevents a wipe":    testHiddenBeforeWipe,
-		"a relabelled PV is not deleted": testRelabelled,
+		"the server selects":              testServerSelects,
+		"a hidden PV prevents an offer":   testHiddenBeforeOffer,
+		"a hidden PV prevents a wipe":     testHiddenBeforeWipe,
+		"a relabelled PV is not deleted":  testRelabelled,
+		"the source node unlabels a copy": testCopyUnlabelled,
+		"a silent watch permits no wipe":  testSilentWatch,
 	})
 }
 
@@ -33,10 +37,10 @@ func (n *Node) awaitLabels(entry string) {
 
 // copyByHand creates a claimed PV for a device, as a user does who copies a PV of another node and
 // edits only its name, path and affinity.
-func (n *Node) copyByHand(device string) *v1.PersistentVolume {
+func (n *Node) copyByHand(sourceNode, device string) *v1.PersistentVolume {
 	n.t.Helper()
 	return n.upstreamPV("copy", "1Mi", func(pv *v1.PersistentVolume) {
-		pv.Labels = localpv.NodeLabels("another node")
+		pv.Labels = localpv.NodeLabels(sourceNode)
 		pv.Annotations = nil
 		pv.Spec.PersistentVolumeSource = local(device)
 		pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain
@@ -77,7 +81,7 @@ func testHiddenBeforeOffer(t *testing.T, c *Cluster) {
 		}
 		return next.RoundTrip(r)
 	}
-	byHand := n.copyByHand(n.addDevice("a").Path)
+	byHand := n.copyByHand("another node", n.addDevice("a").Path)
 	n.Start()
 	n.awaitRefusal("a", lifecycle.StateInUse, byHand.Name)
 }
@@ -87,7 +91,7 @@ func testHiddenBeforeWipe(t *testing.T, c *Cluster) {
 	device := n.addDevice("a")
 	n.Start()
 	pv := use(t, n, "a")
-	byHand := n.copyByHand(device.Path)
+	byHand := n.copyByHand("another node", device.Path)
 	n.Release(pv)
 	n.AwaitState("a", lifecycle.StateFailed, byHand.Name)
 	wantSecret(t, device.Path, true)
@@ -124,4 +128,60 @@ func testRelabelled(t *testing.T, c *Cluster) {
 
 	n.Release(pv)
 	awaitWiped(t, n, "a", pv)
+}
+
+func testCopyUnlabelled(t *testing.T, c *Cluster) {
+	source := c.NewNode(t)
+	source.Start()
+	n := c.NewNode(t)
+	device := n.addDevice("a")
+	n.Start()
+	n.AwaitOffer("a")
+	byHand := n.copyByHand(source.Config.NodeName, device.Path)
+	n.awaitRefusal("a", lifecycle.StateInUse, byHand.Name)
+}
+
+// testSilentWatch creates a PV without labels while a wipe is queued, and the watch delivers nothing.
+func testSilentWatch(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	n.Set("maxConcurrentCleanings", "1")
+	g := newGate(n)
+	for _, entry := range []string{"a", "b"} {
+		disktest.Tmpfs(t, n.Path(entry))
+		n.upstreamPV(entry, "64Mi")
+		n.Release(use(t, n, entry))
+	}
+	n.Intercept = func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
+		switch {
+		case onPVs(r, http.MethodGet) && r.URL.Query().Has("sendInitialEvents"):
+			// The provisioner then lists and watches in separate requests.
+			return &http.Response{StatusCode: http.StatusUnprocessableEntity, Body: http.NoBody}, nil
+		case onPVs(r, http.MethodGet) && r.URL.Query().Has("watch"):
+			<-r.Context().Done()
+		}
+		return next.RoundTrip(r)
+	}
+	n.Start()
+	g.awaitRuns(1)
+	var queued string
+	n.Await("a wipe is queued", func() bool {
+		var running string
+		queued = ""
+		for _, s := range n.Entries() {
+			if s.Progress == "queued" {
+				queued = filepath.Base(s.Path)
+			} else if s.Progress != "" {
+				running = filepath.Base(s.Path)
+			}
+		}
+		return queued != "" && running != ""
+	})
+	byHand := n.upstreamPV("rescue", "1Mi", func(pv *v1.PersistentVolume) {
+		pv.Annotations = nil
+		pv.Spec.Local.Path = n.HostPath(queued)
+		pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain
+	})
+	g.open()
+	n.AwaitState(queued, lifecycle.StateFailed, byHand.Name)
+	wantSecret(t, n.Path(queued), true)
 }

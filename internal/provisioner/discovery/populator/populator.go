@@ -7,9 +7,11 @@
 //
 // A PV of this node has another node's labels if the node was renamed, or if a user copied the PV.
 // [Populator.Verify] looks for such a hidden PV. Once one is known, the populator watches all PVs
-// until it stops.
+// until it stops. The populator of the node whose labels were copied receives the PV at once, and
+// removes the labels if it has the permission.
 //
-// Run starts one goroutine each for the StorageClasses, the PVs and the scans of Verify.
+// Run starts one goroutine each for the StorageClasses, the PVs, the removal of labels, and the
+// scans of Verify and of ListPVs.
 package populator
 
 import (
@@ -58,11 +60,16 @@ type Populator struct {
 	hidden     *pvscan.Shared            // finds the PVs of this node that the selector omits
 	unselect   notify.Signal             // ends the watch that has a selector
 	unselected atomic.Pointer[time.Time] // when the cache first had all PVs; nil until then
+
+	all         *pvscan.Shared // finds all PVs of this node
+	watch       watchState
+	mislabelled *pvQueue // PVs of other nodes that have this node's labels
 }
 
 // New returns a populator. It starts nothing.
 func New(cfg Config) *Populator {
-	p := &Populator{cfg: cfg, synced: make(chan struct{}), unselect: notify.NewSignal()}
+	p := &Populator{cfg: cfg, synced: make(chan struct{}), unselect: notify.NewSignal(), mislabelled: newPVQueue()}
+	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Keep: p.reaches})
 	p.hidden = pvscan.NewShared(cfg.Client, pvscan.Filter{Selector: localpv.LabelledSelector, Keep: p.isHidden})
 	return p
 }
@@ -92,6 +99,8 @@ func (p *Populator) Run(ctx context.Context) error {
 	listed := make(chan struct{})
 	wg.Go(func() { p.followVolumes(ctx, sync.OnceFunc(func() { close(listed) })) })
 	wg.Go(func() { p.hidden.Run(ctx) })
+	wg.Go(func() { p.all.Run(ctx) })
+	wg.Go(func() { p.unlabelCopies(ctx) })
 	select {
 	case <-listed:
 		if cache.WaitFor(ctx, "", handler.HasSyncedChecker()) {
@@ -130,7 +139,7 @@ func (p *Populator) retryUntilDone(ctx context.Context, attempt func(context.Con
 			break
 		}
 		backoff := retry.JitteredBackoff(failures, initialBackoff, maxBackoff)
-		p.cfg.Log.Warn("cannot read from the API", "err", err, "backoff", backoff.Round(time.Millisecond))
+		p.cfg.Log.Warn("API request failed", "err", err, "backoff", backoff.Round(time.Millisecond))
 		retry.Sleep(ctx, backoff)
 	}
 	return ctx.Err() == nil

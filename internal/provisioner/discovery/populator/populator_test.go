@@ -1,10 +1,13 @@
 package populator
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	goruntime "runtime"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -101,4 +104,126 @@ func TestWatch(t *testing.T) {
 		w.Error(&apierrors.NewResourceExpired("too old").ErrStatus)
 		next("listed", 0, 1) // the end of b was not seen
 	})
+}
+
+func TestInterruptedWatchPermitsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, p := setUp()
+		client.PrependReactor("list", "persistentvolumes", func(clienttesting.Action) (bool, runtime.Object, error) {
+			return true, &v1.PersistentVolumeList{ListMeta: metav1.ListMeta{ResourceVersion: "1"}}, nil
+		})
+		var down atomic.Bool
+		first := watch.NewFake()
+		var watches atomic.Int32
+		client.PrependWatchReactor("persistentvolumes", func(clienttesting.Action) (bool, watch.Interface, error) {
+			if down.Load() {
+				return true, nil, apierrors.NewServiceUnavailable("restarting")
+			}
+			if watches.Add(1) == 1 {
+				return true, first, nil
+			}
+			return true, watch.NewFake(), nil
+		})
+		testkit.Run(t, p.Run)
+		<-p.Synced()
+		due := time.Now()
+		check := func(wantErr error, wantLists int) {
+			t.Helper()
+			client.ClearActions()
+			if _, err := p.Verify(t.Context(), due); !errors.Is(err, wantErr) {
+				t.Errorf("Verify: %v, want %v", err, wantErr)
+			}
+			if _, err := p.ListPVs(t.Context(), due); !errors.Is(err, wantErr) {
+				t.Errorf("ListPVs: %v, want %v", err, wantErr)
+			}
+			if got := countActions(client, "list"); got != wantLists {
+				t.Errorf("%d lists, want %d", got, wantLists)
+			}
+		}
+		check(nil, 2)
+		check(nil, 0)
+
+		down.Store(true)
+		first.Stop()
+		time.Sleep(time.Minute)
+		check(errWatchInterrupted, 0)
+
+		down.Store(false)
+		time.Sleep(2 * time.Minute)
+		check(nil, 2) // the scans from before the interruption are not reused
+	})
+}
+
+func countActions(client *fake.Clientset, verb string) int {
+	count := 0
+	for _, action := range client.Actions() {
+		if action.Matches(verb, "persistentvolumes") {
+			count++
+		}
+	}
+	return count
+}
+
+// pvOn returns a PV for a disk of one node, with the labels of a possibly different one.
+func pvOn(hostname, labelledFor string) *v1.PersistentVolume {
+	pv := newPV(hostname, hostname, "1")
+	pv.Annotations = nil
+	pv.Labels = localpv.NodeLabels(labelledFor)
+	onHost := v1.NodeSelectorRequirement{Key: v1.LabelHostname, Operator: v1.NodeSelectorOpIn, Values: []string{hostname}}
+	pv.Spec.NodeAffinity = &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{
+		NodeSelectorTerms: []v1.NodeSelectorTerm{{MatchExpressions: []v1.NodeSelectorRequirement{onHost}}},
+	}}
+	return pv
+}
+
+func TestCopiesAreUnlabelled(t *testing.T) {
+	var twin string // a node with the same hash
+	for i := 0; twin == ""; i++ {
+		if name := fmt.Sprint("node-", i); maps.Equal(localpv.NodeLabels(name), localpv.NodeLabels("me")) {
+			twin = name
+		}
+	}
+	createdBy := func(node string, pv *v1.PersistentVolume) *v1.PersistentVolume {
+		pv.Annotations = newPV(node, "", "").Annotations
+		return pv
+	}
+	for name, test := range map[string]struct {
+		pv          *v1.PersistentVolume
+		wantPatches int
+	}{
+		"own":                         {pvOn("me", "me"), 0},
+		"another node's":              {pvOn("other", "other"), 0},
+		"a copy":                      {pvOn("other", "me"), 1},
+		"a copy with its annotations": {createdBy("me", pvOn("other", "me")), 1},
+		"same hash, by its hostname":  {pvOn(twin, twin), 0},
+		"same hash, by its creator":   {createdBy(twin+"-01234567-0123-0123-0123-0123456789ab", pvOn("host", twin)), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client, p := setUp()
+				pvs := client.CoreV1().PersistentVolumes()
+				if _, err := pvs.Create(t.Context(), test.pv, metav1.CreateOptions{}); err != nil {
+					t.Fatal(err)
+				}
+				testkit.Run(t, p.Run)
+				time.Sleep(time.Minute)
+				got, err := pvs.Get(t.Context(), test.pv.Name, metav1.GetOptions{})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if unlabelled := len(got.Labels) == 0; unlabelled != (test.wantPatches > 0) {
+					t.Errorf("the labels are %v", got.Labels)
+				}
+
+				// Labels that another process restores are left unchanged.
+				if _, err := pvs.Update(t.Context(), test.pv, metav1.UpdateOptions{}); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Minute)
+				if got := countActions(client, "patch"); got != test.wantPatches {
+					t.Errorf("%d patches, want %d", got, test.wantPatches)
+				}
+			})
+		})
+	}
 }

@@ -3,6 +3,7 @@ package populator
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,12 +21,17 @@ import (
 // be running.
 //
 // It waits for a scan of all labelled PVs, which callers share. Call it only before a step that a
-// hidden PV would forbid.
+// hidden PV would forbid. It fails while the watch is interrupted, because the cache may then lack
+// any PV.
 func (p *Populator) Verify(ctx context.Context, since time.Time) (bool, error) {
+	scanSince, err := p.watch.liveSince(since)
+	if err != nil {
+		return false, err
+	}
 	if unselected := p.unselected.Load(); unselected != nil {
 		return !since.Before(*unselected), nil
 	}
-	hidden, err := p.hidden.Since(ctx, since)
+	hidden, err := p.hidden.Since(ctx, scanSince)
 	if err != nil {
 		return false, err
 	}
@@ -34,6 +40,26 @@ func (p *Populator) Verify(ctx context.Context, since time.Time) (bool, error) {
 		return false, nil
 	}
 	return true, nil
+}
+
+// ListPVs returns this node's PVs from a scan of all PVs that began at or after since. The result
+// is shared, and must not be modified. Run must be running.
+//
+// It fails while the watch is interrupted: only the watch can report a PV that a claim has used
+// and that is already deleted.
+func (p *Populator) ListPVs(ctx context.Context, since time.Time) ([]*v1.PersistentVolume, error) {
+	since, err := p.watch.liveSince(since)
+	if err != nil {
+		return nil, err
+	}
+	pvs, err := p.all.Since(ctx, since)
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(pvs, p.isHidden); i >= 0 && p.unselected.Load() == nil {
+		p.reveal(pvs[i])
+	}
+	return pvs, nil
 }
 
 func (p *Populator) reaches(pv *v1.PersistentVolume) bool {
@@ -85,7 +111,13 @@ func (p *Populator) followSelected(ctx context.Context, listed func()) {
 }
 
 func (p *Populator) watchVolumes(ctx context.Context, selector string, removed func(*v1.PersistentVolume), listed func()) {
-	cfg := pvscan.Filter{Selector: selector, Keep: p.reaches}.LoopConfig(p.cfg.Client, &listwatch.Funcs[*v1.PersistentVolume]{
+	keep := func(pv *v1.PersistentVolume) bool {
+		if !p.cfg.SingleNode && localpv.Mislabelled(pv, p.cfg.Cache.Node()) {
+			p.mislabelled.add(pv)
+		}
+		return p.reaches(pv)
+	}
+	cfg := pvscan.Filter{Selector: selector, Keep: keep}.LoopConfig(p.cfg.Client, &listwatch.Funcs[*v1.PersistentVolume]{
 		OnReplace: func(pvs []*v1.PersistentVolume) {
 			p.cfg.Cache.ReplacePVs(pvs)
 			listed()
@@ -94,6 +126,7 @@ func (p *Populator) watchVolumes(ctx context.Context, selector string, removed f
 		OnDelete: removed,
 	})
 	cfg.Report = func(err error) {
+		p.watch.report(err)
 		if err != nil {
 			p.cfg.Log.Warn("cannot watch PersistentVolumes", "err", err)
 		}
