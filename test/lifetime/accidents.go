@@ -75,7 +75,9 @@ func damageStore(m *model, _ string) []string {
 	m.storeDamaged = true
 	var commands []string
 	if !m.noFeature {
-		commands = []string{until("ls " + rootDir + "/snapshots/*.gz")}
+		// The snapshots of an earlier installation do not count.
+		id := `$(grep -o '"id": *"[0-9a-f]*' ` + rootDir + `/instance.json | tail -c 7)`
+		commands = []string{until("ls " + rootDir + "/snapshots/snapshot-" + id + "-*.gz")}
 	}
 	return append(commands, down, zeroPages(rootDir+"/etcd/member/snap/db"), cutPower)
 }
