@@ -97,11 +97,15 @@ func TestChartRollback(t *testing.T) {
 	n.waitForFileProblem(health.RolloutFailed, "hook.yaml", "the hook migrate may have changed data")
 	n.waitForFileProblem(health.RolloutFailed, "data.yaml", "may have changed the data", `"holdfast rollback data.yaml"`, "absent-file")
 
+	// A correction that does not help is watched too, and the way back still leads to the first version.
+	write("data", "claim: true", "command: [/absent-again]")
+	n.waitForFileProblem(health.RolloutFailed, "data.yaml", "may have changed the data", "/absent-again")
+
 	n.stopAgent()
 	n.up()
 	n.waitForFileProblem(health.RolledBack, "plain.yaml")
 	n.waitForFileProblem(health.RolloutFailed, "data.yaml")
-	n.awaitOutput("kubectl get statefulset data -o yaml", "/absent-file")
+	n.awaitOutput("kubectl get statefulset data -o yaml", "/absent-again")
 	n.holdfast("rollback", "data.yaml")
 	n.waitForFileProblem(health.RolledBack, "data.yaml")
 	n.waitForApp("data", "Command:[]")

@@ -137,13 +137,19 @@ func (o *operation) deploy(ctx context.Context) error {
 	}
 	isWatched := trial != nil && trial.CanFail() && o.chart.waits()
 	if err == nil && isWatched {
-		return o.record(ctx, failure{Replaces: o.history.lastGood().number, Attempts: earlierAttempts}, nil)
+		unproved := failure{Replaces: o.history.lastGood().number, Attempts: earlierAttempts, Inherited: o.history.obstacle()}
+		return o.record(ctx, unproved, nil)
 	}
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 
 	f := failure{Digest: o.values.digest, Attempts: earlierAttempts + 1, Message: fmt.Sprintf("the %s failed: %s", o.step.noun(), o.explain(err))}
+	// Helm has rewritten the Secret of the deployed revision, without the record that it had failed.
+	if obstacle := o.history.obstacle(); obstacle != "" {
+		f.Obstacle = obstacle
+		f.LastGood = o.history.lastGood().number
+	}
 	if found != nil {
 		f.Message = fmt.Sprintf("%s: %s", found.Object, found.Message)
 		f.Log = found.Log
@@ -202,7 +208,9 @@ func (o *operation) rollback(ctx context.Context) error {
 		f.Message += fmt.Sprintf("; rolled back to revision %d", good.number)
 	}
 	f.Obstacle = ""
-	f.LastGood = 0
+	if err == nil {
+		f.LastGood = 0
+	}
 	return o.record(ctx, f, err)
 }
 

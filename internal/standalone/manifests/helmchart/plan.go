@@ -57,7 +57,7 @@ func plan(g goal, h history, abandoned bool) step {
 		return stepInstall
 	case last.status == statusDeployed && last.failure.LastGood > 0 && !mustNotRollBack:
 		return stepRollback
-	case isCurrent && last.failure.Replaces > 0:
+	case last.status == statusDeployed && last.failure.Replaces > 0:
 		return stepProve
 	case isCurrent:
 		return stepNone

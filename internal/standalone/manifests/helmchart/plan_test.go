@@ -59,7 +59,7 @@ func TestPlan(t *testing.T) {
 		"data is at risk, but always":        {history: "deployed:old failed:new!#", always: true, want: stepRollback},
 		"data is at risk, killed and edited": {history: "deployed:old pending-upgrade:bad#", want: stepDiscard},
 		"ready once":                         {history: "superseded:old deployed:new?", want: stepProve},
-		"ready once, edited":                 {history: "superseded:old deployed:other?", want: stepUpgrade},
+		"ready once, edited":                 {history: "superseded:old deployed:other?", want: stepProve},
 		"crashes later":                      {history: "superseded:old deployed:new<!", want: stepRollback},
 		"crashes later, with data":           {history: "superseded:old deployed:new<!#", want: stepNone},
 		"crashes later, with data, edited":   {history: "superseded:old deployed:bad<!#", want: stepUpgrade},
@@ -105,6 +105,12 @@ func TestLastGood(t *testing.T) {
 	h[2].failure.LastGood = 1
 	if got := h.lastGood().number; got != 1 {
 		t.Errorf("got revision %d, want 1", got)
+	}
+	// Helm removes the annotation of the deployed revision when an upgrade fails.
+	rewritten := parseHistory("superseded:old deployed:bad failed:new!#", originCreated)
+	rewritten[2].failure.LastGood = 1
+	if got := rewritten.lastGood().number; got != 1 {
+		t.Errorf("after a failed correction: got revision %d, want 1", got)
 	}
 	if h.obstacle() == "" {
 		t.Error("the obstacle of the adopted revision is forgotten")

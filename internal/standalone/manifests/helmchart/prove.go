@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
@@ -24,6 +25,7 @@ func (o *operation) prove(ctx context.Context) error {
 			Attempts: last.failure.Attempts + 1,
 			Message:  fmt.Sprintf("%s: %s", found.Object, found.Message),
 			Log:      found.Log,
+			Obstacle: last.failure.Inherited,
 			LastGood: last.failure.Replaces,
 		}
 	}
@@ -45,6 +47,9 @@ func (o *operation) awaitVerdict(ctx context.Context) (*rollout.Failure, error) 
 	if err != nil || trial == nil {
 		return nil, err
 	}
+	if o.history.last().digest != o.values.digest {
+		return o.judgeNow(ctx, trial)
+	}
 	ticker := time.NewTicker(rollout.PollInterval)
 	defer ticker.Stop()
 	for {
@@ -63,6 +68,15 @@ func (o *operation) awaitVerdict(ctx context.Context) (*rollout.Failure, error) 
 			return nil, nil //nolint:nilnil // it has succeeded, or an outage may be the cause
 		}
 	}
+}
+
+// judgeNow ends a trial without waiting, since another edit is to be applied.
+func (o *operation) judgeNow(ctx context.Context, trial *rollout.Trial) (*rollout.Failure, error) {
+	if _, err := o.cfg.Cluster.Observe(ctx, trial, true); err != nil || trial.LooksGood() {
+		return nil, err
+	}
+	release := health.Object{Kind: chartKind, Namespace: o.release.Namespace, Name: o.release.Name}
+	return &rollout.Failure{Object: release, Message: "its pods were not ready at the next edit"}, nil
 }
 
 // resumeTrial returns a trial of the last revision, or nil if there is nothing to watch or to return to.

@@ -66,11 +66,13 @@ type failure struct {
 	Requested bool   `json:"requested,omitempty"`
 	// RolledBack is set on the revision that a rollback of a guarded chart has created.
 	RolledBack bool `json:"rolledBack,omitempty"`
-	// LastGood is the number of the last revision that worked, on a failed one that counts as deployed.
+	// LastGood is the number of the last revision that worked, if the deployed one has failed.
 	LastGood int `json:"lastGood,omitempty"`
 	// Replaces is the number of the last revision that worked, on a deployed one that has yet to prove
-	// itself. Nothing has failed then, and only Attempts is set besides.
+	// itself. Nothing has failed then, and only Attempts and Inherited are set besides.
 	Replaces int `json:"replaces,omitempty"`
+	// Inherited is the obstacle of an earlier revision, past which a rollback would lead.
+	Inherited string `json:"inherited,omitempty"`
 }
 
 // A history is the revisions of a release, oldest first.
@@ -97,8 +99,11 @@ func (h history) lastWith(statuses ...string) (revision, bool) {
 // lastGood returns the revision to which a rollback returns, or zero.
 func (h history) lastGood() revision {
 	deployed, _ := h.lastWith(statusDeployed)
-	if good, ok := h.numbered(deployed.failure.LastGood); ok {
-		return good
+	for _, r := range slices.Backward(h) {
+		good, ok := h.numbered(r.failure.LastGood)
+		if ok && r.number >= deployed.number {
+			return good
+		}
 	}
 	return deployed
 }

@@ -10,8 +10,10 @@ import (
 	"strings"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
@@ -57,7 +59,7 @@ func (o *operation) prepare(ctx context.Context, args []string) (*rollout.Trial,
 			return nil, err
 		}
 	}
-	return o.cfg.Cluster.Begin(ctx, edit, rollout.Start{Repeated: o.repeatsUpgrade()})
+	return o.cfg.Cluster.Begin(ctx, edit, rollout.Start{Corrects: o.history.obstacle() != "", Repeated: o.repeatsUpgrade()})
 }
 
 // repeatsUpgrade reports whether a restart or a crash of the node has interrupted the upgrade before.
@@ -198,7 +200,28 @@ func (o *operation) obstacle(ctx context.Context) (string, error) {
 	if hook := after.startedHook(); hook != "" {
 		trial.Hook = hook
 	}
-	return trial.Obstacle(policy, true), nil
+	obstacle := trial.Obstacle(policy, true)
+	if set := shrinksDestructively(edit); set != "" && obstacle != "" {
+		obstacle += ", and a rollback would DELETE the claims of the replicas that were added to " + set
+	}
+	return obstacle, nil
+}
+
+// shrinksDestructively names a StatefulSet that loses claims if an edit is undone, or returns "".
+func shrinksDestructively(edit rollout.Edit) string {
+	for _, change := range edit.Changed() {
+		before, wasSet := change.Old.Object.(*appsv1.StatefulSet)
+		after, isSet := change.New.Object.(*appsv1.StatefulSet)
+		if !wasSet || !isSet || len(before.Spec.VolumeClaimTemplates) == 0 {
+			continue
+		}
+		retention := before.Spec.PersistentVolumeClaimRetentionPolicy
+		deletes := retention != nil && retention.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
+		if deletes && ptr.Deref(before.Spec.Replicas, 1) < ptr.Deref(after.Spec.Replicas, 1) {
+			return change.New.Key.String()
+		}
+	}
+	return ""
 }
 
 // adoptFailed makes a failed revision that was not rolled back the deployed one, which changes no object.

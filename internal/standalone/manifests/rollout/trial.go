@@ -80,8 +80,10 @@ type Start struct {
 	Previous *Trial
 	// Boot is set if the node has just started, so that workloads have had no time to become ready.
 	Boot bool
-	// Repeated is set if the edit was applied before, and that trial is lost. Nothing then tells which
-	// workloads were ready, so all must become ready.
+	// Corrects is set if the edit follows one that has failed, and whose trial is lost. Nothing then
+	// tells which workloads were ready, so all must become ready.
+	Corrects bool
+	// Repeated is set if the edit itself was applied before. It implies Corrects.
 	Repeated bool
 	// Replaced holds the documents whose objects the operator has deleted, so that the edit could change
 	// an immutable field. The pods that were ready are gone, and the new version may already run.
@@ -133,9 +135,13 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 		m.clocks = clocks{}
 		if isServer(effect.doc.Key) {
 			m.Ready = max(m.Ready, readyBefore(w, start.Boot))
-			if start.Repeated {
+			if start.Corrects || start.Repeated {
 				m.Ready = max(m.Ready, 1)
-				m.Generation = 0 // the present one may already be the edit's
+			}
+			if start.Repeated {
+				// The present generation and pods may already be the edit's.
+				m.Generation = 0
+				m.Pods = nil
 			}
 		}
 		// The last good version may still be starting after a rollback.
