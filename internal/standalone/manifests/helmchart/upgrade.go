@@ -59,7 +59,9 @@ func (o *operation) prepare(ctx context.Context, args []string) (*rollout.Trial,
 			return nil, err
 		}
 	}
-	return o.cfg.Cluster.Begin(ctx, edit, rollout.Start{Corrects: o.history.obstacle() != "", Repeated: o.repeatsUpgrade()})
+	// The last good version may still be starting after a rollback.
+	corrects := o.history.obstacle() != "" || o.history.last().failure.RolledBack
+	return o.cfg.Cluster.Begin(ctx, edit, rollout.Start{Corrects: corrects, Repeated: o.repeatsUpgrade()})
 }
 
 // repeatsUpgrade reports whether a restart or a crash of the node has interrupted the upgrade before.
