@@ -54,6 +54,9 @@ type Config struct {
 
 // A Populator keeps the API objects in a cache up to date.
 type Populator struct {
+	// latestNode is the Node as of the last scan of all PVs, or nil. The cache has that of the start.
+	latestNode atomic.Pointer[v1.Node]
+
 	cfg    Config
 	synced chan struct{} // closed by Run
 
@@ -69,7 +72,7 @@ type Populator struct {
 // New returns a populator. It starts nothing.
 func New(cfg Config) *Populator {
 	p := &Populator{cfg: cfg, synced: make(chan struct{}), unselect: notify.NewSignal(), mislabelled: newPVQueue()}
-	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Keep: p.reaches})
+	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Keep: p.reachesNow})
 	p.hidden = pvscan.NewShared(cfg.Client, pvscan.Filter{Selector: localpv.LabelledSelector, Keep: p.isHidden})
 	return p
 }

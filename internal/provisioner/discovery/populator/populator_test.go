@@ -227,3 +227,34 @@ func TestCopiesAreUnlabelled(t *testing.T) {
 		})
 	}
 }
+
+func TestScanUsesPresentLabels(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, p := setUp()
+		pv := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "hand-made"}}
+		pv.Spec.Local = &v1.LocalVolumeSource{Path: "/disk"}
+		selectsLabel := v1.NodeSelectorRequirement{Key: "db", Operator: v1.NodeSelectorOpExists}
+		pv.Spec.NodeAffinity = &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{
+			NodeSelectorTerms: []v1.NodeSelectorTerm{{MatchExpressions: []v1.NodeSelectorRequirement{selectsLabel}}},
+		}}
+		if err := client.Tracker().Add(pv); err != nil {
+			t.Fatal(err)
+		}
+		testkit.Run(t, p.Run)
+		<-p.Synced()
+		due := time.Now()
+		if pvs, err := p.ListPVs(t.Context(), due); err != nil || len(pvs) != 0 {
+			t.Fatalf("without the label: got %d PVs, %v; want none", len(pvs), err)
+		}
+
+		time.Sleep(time.Second)
+		node := p.cfg.Cache.Node().DeepCopy()
+		node.Labels["db"] = ""
+		if _, err := client.CoreV1().Nodes().Update(t.Context(), node, metav1.UpdateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		if pvs, err := p.ListPVs(t.Context(), due); err != nil || len(pvs) != 1 {
+			t.Errorf("with the label: got %d PVs, %v; want one", len(pvs), err)
+		}
+	})
+}

@@ -1,8 +1,10 @@
 package populator
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -52,6 +54,13 @@ func (p *Populator) ListPVs(ctx context.Context, since time.Time) ([]*v1.Persist
 	if err != nil {
 		return nil, err
 	}
+	relabelled, err := p.refreshNode(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if relabelled {
+		since = time.Now()
+	}
 	pvs, err := p.all.Since(ctx, since)
 	if err != nil {
 		return nil, err
@@ -64,6 +73,30 @@ func (p *Populator) ListPVs(ctx context.Context, since time.Time) ([]*v1.Persist
 
 func (p *Populator) reaches(pv *v1.PersistentVolume) bool {
 	return localpv.Reaches(pv, p.cfg.Cache.Node())
+}
+
+// reachesNow also accepts a PV that selects the node by a label that it got after the start.
+func (p *Populator) reachesNow(pv *v1.PersistentVolume) bool {
+	latest := p.latestNode.Load()
+	return p.reaches(pv) || (latest != nil && localpv.Reaches(pv, latest))
+}
+
+// refreshNode updates latestNode, and reports whether its labels have changed.
+func (p *Populator) refreshNode(ctx context.Context) (bool, error) {
+	if p.cfg.SingleNode {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	node, err := p.cfg.Client.CoreV1().Nodes().Get(ctx, p.cfg.NodeName, metav1.GetOptions{ResourceVersion: "0"})
+	if apierrors.IsNotFound(err) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("get the Node: %w", err)
+	}
+	before := cmp.Or(p.latestNode.Swap(node), p.cfg.Cache.Node())
+	return !maps.Equal(before.Labels, node.Labels), nil
 }
 
 func (p *Populator) isHidden(pv *v1.PersistentVolume) bool {
