@@ -116,15 +116,16 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 
 func (s *sources) newCharts(api *apiServer, cluster *rollout.Cluster, parser *manifest.Parser) (*helmchart.Controller, error) {
 	return helmchart.New(helmchart.Config{
-		API:       api.AdminConfig(),
-		Pruner:    s.objects,
-		FindHelm:  helmchart.FindHelm,
-		CacheDir:  s.env.in.Path("state", "charts"),
-		WorkDir:   s.env.in.Run("helm"),
-		Cluster:   cluster,
-		Parser:    parser,
-		Automatic: s.env.rollsBackAutomatically(),
-		Log:       s.env.logger("charts"),
+		API:         api.AdminConfig(),
+		Pruner:      s.objects,
+		FindHelm:    helmchart.FindHelm,
+		LookupLocal: s.services.LookupLocal,
+		CacheDir:    s.env.in.Path("state", "charts"),
+		WorkDir:     s.env.in.Run("helm"),
+		Cluster:     cluster,
+		Parser:      parser,
+		Automatic:   s.env.rollsBackAutomatically(),
+		Log:         s.env.logger("charts"),
 		Report: func(problems []manifest.Problem, others []health.Problem) {
 			s.setProblems("charts", problems)
 			s.setRolloutProblems("chart rollouts", others)

@@ -18,7 +18,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 const (
@@ -82,11 +81,16 @@ func (c *checker) release(s *chartSpec) {
 	if s.BackOffLimit != nil && *s.BackOffLimit < 0 {
 		c.report("spec.backOffLimit", "must not be negative", "write 0 for a single attempt")
 	}
-	if !slices.Contains([]string{"", "v3", "v4"}, s.HelmVersion) {
-		c.report("spec.helmVersion", fmt.Sprintf("%q is not supported", s.HelmVersion), "remove the field")
+	if s.HelmVersion == "v2" {
+		c.report("spec.helmVersion", "Helm 2 is not supported", removeField)
 	}
-	if s.Driver != "" && s.Driver != "secret" {
-		c.report("spec.driver", fmt.Sprintf("%q is not supported: releases are stored in Secrets", s.Driver), "remove the field")
+	c.oneOf("spec.driver", s.Driver, "secret", "configmap")
+}
+
+// oneOf checks an optional field that has a fixed set of values.
+func (c *checker) oneOf(field, value string, allowed ...string) {
+	if value != "" && !slices.Contains(allowed, value) {
+		c.report(field, fmt.Sprintf("unsupported value %q", value), fmt.Sprintf("remove the field, or write one of %q", allowed))
 	}
 }
 
@@ -101,18 +105,16 @@ func (c *checker) source(s *chartSpec) {
 		return
 	}
 	if s.Repo != "" {
-		c.url("spec.repo", s.Repo)
+		c.url("spec.repo", s.repository())
 	}
 	switch {
 	case s.Chart == "":
 		c.report("spec.chart", "required", "name the chart, or set spec.chartContent")
 	case strings.Contains(s.Chart, "%{KUBERNETES_API}%"):
-		c.report("spec.chart", "the API server serves no static charts", "put the archive into spec.chartContent")
+		c.report("spec.chart", "the API server serves no static charts", "put the archive into spec.chartContent; for Traefik, use Holdfast's "+traefikExample+" instead of this file")
 	case strings.Contains(s.Chart, "://"):
 		c.url("spec.chart", s.Chart)
-		if s.AuthSecret.Name != "" && !isOCI(s.Chart) {
-			c.report("spec.authSecret", "credentials are sent only to a repository or a registry", "set spec.repo, and the chart's name in spec.chart")
-		}
+	case s.Repo == "" && strings.HasPrefix(s.Chart, stablePrefix):
 	case s.Repo == "":
 		c.report("spec.repo", fmt.Sprintf("required, because %q is not a URL", s.Chart), "add the URL of the chart's repository")
 	case strings.Contains(s.Chart, "/") && !isOCI(s.Repo):
@@ -158,18 +160,12 @@ func (c *checker) values(s *configSpec) {
 		c.report("spec.valuesContent", err.Error(), "write the content of a values.yaml; lines are counted from its first")
 	}
 	for i, secret := range s.ValuesSecrets {
-		if secret.Name == "" || len(secret.Keys) == 0 {
-			c.report(fmt.Sprintf("spec.valuesSecrets[%d]", i), "name and keys are required", "name a Secret and its keys that hold values")
+		if secret.Name == "" && len(secret.Keys) > 0 {
+			c.report(fmt.Sprintf("spec.valuesSecrets[%d]", i), "the name is required", "name a Secret and its keys that hold values")
 		}
 	}
-	switch s.FailurePolicy {
-	case "", "abort":
-	case "reinstall":
-		c.report("spec.failurePolicy", `"reinstall" is not supported, because it uninstalls a running application after a failed upgrade`,
-			"remove the field: a failed upgrade is rolled back")
-	default:
-		c.report("spec.failurePolicy", fmt.Sprintf("unsupported value %q", s.FailurePolicy), `remove the field, or write "abort"`)
-	}
+	c.oneOf("spec.failurePolicy", s.FailurePolicy, "abort", "retry", "reinstall")
+	c.oneOf("spec.serverSide", s.ServerSide, "true", "false", "auto")
 }
 
 // checkValues checks the syntax of a values file. The error quotes no value.
@@ -201,22 +197,4 @@ func (c *checker) set(values map[string]any) {
 			c.report(field, "not a valid key", "write a path such as image.tag, or use spec.values")
 		}
 	}
-}
-
-// jobFieldWarnings returns one warning if a chart configures the Job of k3s.
-func jobFieldWarnings(c *chart) []health.Problem {
-	var field string
-	switch {
-	case c.spec.Bootstrap:
-		field = "bootstrap"
-	case c.spec.JobImage != "":
-		field = "jobImage"
-	case c.spec.PodSecurityContext != nil:
-		field = "podSecurityContext"
-	case c.spec.SecurityContext != nil:
-		field = "securityContext"
-	default:
-		return nil
-	}
-	return []health.Problem{c.doc.Warning(health.IneffectiveField, "spec."+field, "it has no effect: Helm runs on the host, not in a Job", "remove the field")}
 }

@@ -28,19 +28,23 @@ func parse(t *testing.T, text string) []manifest.Document {
 func TestCheck(t *testing.T) {
 	const oci = "  chart: oci://registry.example/shop\n"
 	for name, test := range map[string]struct{ spec, want string }{
-		"a repository":           {"  chart: shop\n  repo: https://charts.example\n  version: 1.2.3\n", ""},
-		"a registry":             {oci + "  set: {a: 1, b: true, c: text}\n  values: {d: [1]}\n  failurePolicy: abort\n", ""},
-		"a misspelled field":     {oci + "  valueContent: ''\n", `a.yaml:6: spec.valueContent: unknown field; did you mean "valuesContent"?`},
-		"a number for a version": {oci + "  version: 1.10\n", `a.yaml:6: spec.version: expected a string, got the number 1.10`},
-		"reinstall":              {oci + "  failurePolicy: reinstall\n", `a.yaml:6: spec.failurePolicy: "reinstall" is not supported`},
-		"no repository":          {"  chart: stable/shop\n", "a.yaml:4: spec.repo: required"},
-		"a password in the URL":  {"  chart: shop\n  repo: https://ann:secret@charts.example\n", "a.yaml:6: spec.repo: the URL holds credentials"},
-		"a static chart of k3s":  {"  chart: https://%{KUBERNETES_API}%/static/charts/a.tgz\n", "a.yaml:5: spec.chart: the API server serves no static charts"},
-		"invalid values":         {oci + "  valuesContent: |\n    a: b\n    \tc: secret\n", "a.yaml:6: spec.valuesContent: not valid YAML: line 2"},
-		"values that are a list": {oci + "  valuesContent: '[secret]'\n", "a.yaml:6: spec.valuesContent: not a mapping"},
-		"a fraction":             {oci + "  set: {image.tag: 1.10}\n", "a.yaml:6: spec.set[image.tag]: a number with a fraction"},
-		"no archive":             {"  chartContent: c2hvcA==\n", "a.yaml:5: spec.chartContent: not a gzip archive"},
-		"a timeout without unit": {oci + "  timeout: 300\n", "a.yaml:6: spec.timeout: expected a duration"},
+		"a repository":                       {"  chart: shop\n  repo: https://charts.example\n  version: 1.2.3\n", ""},
+		"a registry":                         {oci + "  set: {a: 1, b: true, c: text}\n  values: {d: [1]}\n  failurePolicy: abort\n", ""},
+		"a misspelled field":                 {oci + "  valueContent: ''\n", `a.yaml:6: spec.valueContent: unknown field; did you mean "valuesContent"?`},
+		"a number for a version":             {oci + "  version: 1.10\n", `a.yaml:6: spec.version: expected a string, got the number 1.10`},
+		"the values of k3s":                  {oci + "  failurePolicy: reinstall\n  driver: configmap\n  serverSide: auto\n  forceConflicts: true\n  valuesSecrets: [{name: a}]\n", ""},
+		"an unknown policy":                  {oci + "  failurePolicy: again\n", `a.yaml:6: spec.failurePolicy: unsupported value "again"`},
+		"Helm 2":                             {oci + "  helmVersion: v2\n", "a.yaml:6: spec.helmVersion: Helm 2"},
+		"the stable repository":              {"  chart: stable/shop\n", ""},
+		"no repository":                      {"  chart: bitnami/shop\n", "a.yaml:4: spec.repo: required"},
+		"a password in the repository's URL": {"  chart: shop\n  repo: https://ann:secret@charts.example\n", ""},
+		"a password in the chart's URL":      {"  chart: https://ann:secret@charts.example/shop.tgz\n", "a.yaml:5: spec.chart: the URL holds credentials"},
+		"a static chart of k3s":              {"  chart: https://%{KUBERNETES_API}%/static/charts/a.tgz\n", "a.yaml:5: spec.chart: the API server serves no static charts"},
+		"invalid values":                     {oci + "  valuesContent: |\n    a: b\n    \tc: secret\n", "a.yaml:6: spec.valuesContent: not valid YAML: line 2"},
+		"values that are a list":             {oci + "  valuesContent: '[secret]'\n", "a.yaml:6: spec.valuesContent: not a mapping"},
+		"a fraction":                         {oci + "  set: {image.tag: 1.10}\n", "a.yaml:6: spec.set[image.tag]: a number with a fraction"},
+		"no archive":                         {"  chartContent: c2hvcA==\n", "a.yaml:5: spec.chartContent: not a gzip archive"},
+		"a timeout without unit":             {oci + "  timeout: 300\n", "a.yaml:6: spec.timeout: expected a duration"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var got string

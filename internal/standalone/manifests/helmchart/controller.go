@@ -46,6 +46,8 @@ type Config struct {
 	Pruner pruner
 	// FindHelm returns the path of Helm. It is not called while there is nothing to do.
 	FindHelm func() (string, error)
+	// LookupLocal resolves the chart repositories that are Services, or names in the DNS settings.
+	LookupLocal LocalLookup
 	// CacheDir holds downloaded charts, and WorkDir temporary files with credentials.
 	// Both are created when they are needed.
 	CacheDir, WorkDir string

@@ -47,7 +47,11 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	data, err := o.pull(ctx)
+	var data []byte
+	err := o.withLocalNames(ctx, func() (err error) {
+		data, err = o.pull(ctx)
+		return err
+	})
 	if _, located := errors.AsType[*fieldError](err); located {
 		return "", err
 	} else if err != nil {
@@ -69,23 +73,26 @@ func (o *operation) pull(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	user, password, err := o.basicAuth(ctx)
+	auth, err := o.credentials(ctx)
 	if err != nil {
 		return nil, err
 	}
+	if auth.certificate != "" {
+		flags = append(flags, "--cert-file="+o.write([]byte(auth.certificate)), "--key-file="+o.write([]byte(auth.key)))
+	}
 	reference := spec.reference()
 	if reference == "" {
-		add := slices.Concat([]string{"repo", "add", "source", spec.Repo, fmt.Sprint("--pass-credentials=", spec.AuthPassCredentials)}, flags)
-		if user != "" {
-			add = append(add, "--username="+user, "--password-stdin")
+		add := slices.Concat([]string{"repo", "add", "source", spec.repository(), fmt.Sprint("--pass-credentials=", spec.AuthPassCredentials)}, flags)
+		if auth.user != "" {
+			add = append(add, "--username="+auth.user, "--password-stdin")
 		}
-		if err := o.helm(ctx, password, add...); err != nil {
+		if err := o.helm(ctx, auth.password, add...); err != nil {
 			return nil, err
 		}
-		reference = "source/" + spec.Chart
+		reference = "source/" + strings.TrimPrefix(spec.Chart, stablePrefix)
 	}
 	// A repository's index can point to a registry too.
-	registry, err := o.registryConfig(ctx, user, password)
+	registry, err := o.registryConfig(ctx, auth)
 	if err != nil {
 		return nil, err
 	}
@@ -144,28 +151,71 @@ func (o *operation) secretData(ctx context.Context, field, name string, keys ...
 	return found, nil
 }
 
-func (o *operation) basicAuth(ctx context.Context) (user, password string, err error) {
-	name := o.chart.spec.AuthSecret.Name
-	if name == "" {
-		return "", "", nil
+// credentials are a password, a client certificate in PEM format, both or neither.
+type credentials struct {
+	user, password   string
+	certificate, key string
+}
+
+// credentials returns those of spec.authSecret, or else those in the URL of the repository.
+func (o *operation) credentials(ctx context.Context) (credentials, error) {
+	const field = "spec.authSecret"
+	spec := &o.chart.spec
+	if spec.isArchiveURL() {
+		return credentials{}, nil
 	}
-	data, err := o.secretData(ctx, "spec.authSecret", name, corev1.BasicAuthUsernameKey, corev1.BasicAuthPasswordKey)
+	if spec.AuthSecret.Name == "" {
+		return urlCredentials(spec.Repo), nil
+	}
+	secret, err := o.core.Secrets(o.chart.namespace()).Get(ctx, spec.AuthSecret.Name, metav1.GetOptions{})
 	if err != nil {
-		return "", "", err
+		return credentials{}, referenceError(field, "Secret", o.chart.namespace(), spec.AuthSecret.Name, err)
 	}
-	return data[0], data[1], nil
+
+	value := func(key string) string { return strings.TrimRight(string(secret.Data[key]), "\r\n") }
+	var c credentials
+	if value(corev1.BasicAuthUsernameKey) != "" && value(corev1.BasicAuthPasswordKey) != "" {
+		c.user = value(corev1.BasicAuthUsernameKey)
+		c.password = value(corev1.BasicAuthPasswordKey)
+	}
+	if value(corev1.TLSCertKey) != "" && value(corev1.TLSPrivateKeyKey) != "" {
+		c.certificate = value(corev1.TLSCertKey)
+		c.key = value(corev1.TLSPrivateKeyKey)
+	}
+	if c == (credentials{}) {
+		message := fmt.Sprintf(`Secret %s/%s has neither the keys "username" and "password", nor "tls.crt" and "tls.key"`, secret.Namespace, secret.Name)
+		return credentials{}, &fieldError{field: field, message: message, hint: "add the keys"}
+	}
+	return c, nil
+}
+
+func urlCredentials(address string) credentials {
+	u, err := url.Parse(address)
+	if err != nil {
+		return credentials{}
+	}
+	password, _ := u.User.Password()
+	return credentials{user: u.User.Username(), password: password}
+}
+
+// credentialsKey returns the key under which Helm looks up the credentials of a registry.
+func credentialsKey(host string) string {
+	if host == "docker.io" || host == "registry-1.docker.io" {
+		return "https://index.docker.io/v1/"
+	}
+	return host
 }
 
 // registryConfig returns Helm's file of registry credentials. It has no credential
 // helpers, which are programs that a Secret must not be able to start.
-func (o *operation) registryConfig(ctx context.Context, user, password string) ([]byte, error) {
+func (o *operation) registryConfig(ctx context.Context, auth credentials) ([]byte, error) {
 	const field = "spec.dockerRegistrySecret"
 	var config struct {
 		Auths map[string]any `json:"auths"`
 	}
 	config.Auths = map[string]any{}
-	if u, err := url.Parse(o.chart.spec.reference()); err == nil && u.Scheme == "oci" && user != "" {
-		config.Auths[u.Host] = map[string]string{"auth": base64.StdEncoding.EncodeToString([]byte(user + ":" + password))}
+	if u, err := url.Parse(o.chart.spec.reference()); err == nil && u.Scheme == "oci" && auth.user != "" {
+		config.Auths[credentialsKey(u.Host)] = map[string]string{"auth": base64.StdEncoding.EncodeToString([]byte(auth.user + ":" + auth.password))}
 	}
 	if name := o.chart.spec.DockerRegistrySecret.Name; name != "" {
 		data, err := o.secretData(ctx, field, name, corev1.DockerConfigJsonKey)

@@ -44,8 +44,10 @@ type workspace struct {
 	program string
 	dir     string
 	files   int
-	stdout  io.Writer // of the next commands; nil to discard it
-	err     error     // the first failed write, which fails the next command
+	// httpProxy, if set, replaces the proxies of the agent's environment for the next commands.
+	httpProxy string
+	stdout    io.Writer // of the next commands; nil to discard it
+	err       error     // the first failed write, which fails the next command
 }
 
 // write creates a file and returns its path.
@@ -81,11 +83,17 @@ func (w *workspace) helm(ctx context.Context, stdin string, args ...string) erro
 
 // environment hides the agent's own Helm configuration and plugins, if it has any.
 func (w *workspace) environment() []string {
-	inherited := []string{"HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "SSL_CERT_FILE", "SSL_CERT_DIR"}
+	inherited := []string{"SSL_CERT_FILE", "SSL_CERT_DIR"}
+	if w.httpProxy == "" {
+		inherited = append(inherited, "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
+	}
 	env := slices.DeleteFunc(os.Environ(), func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
 		return !slices.Contains(inherited, strings.ToUpper(name))
 	})
+	if w.httpProxy != "" {
+		env = append(env, "HTTP_PROXY="+w.httpProxy, "HTTPS_PROXY="+w.httpProxy)
+	}
 	return append(env, "HOME="+w.dir, "TMPDIR="+w.dir, "HELM_NO_PLUGINS=1")
 }
 

@@ -116,6 +116,7 @@ func (o *operation) deploy(ctx context.Context) error {
 		labels += "," + exemptLabel + "=false"
 	}
 	args = append(args, o.release.Name, archive, labels, fmt.Sprint("--take-ownership=", spec.TakeOwnership))
+	args = append(args, o.chart.applyFlags(o.step == stepInstall)...)
 	args = append(args, o.valueFlags(o.values, spec.Set)...)
 
 	var trial *rollout.Trial
@@ -236,7 +237,7 @@ func (o *operation) change(ctx context.Context, args ...string) error {
 	}
 	g := &guard{next: o.transport, pruner: o.cfg.Pruner, deletion: applier.HelmDeletion{Claims: claims, Uninstall: args[0] == "uninstall"}}
 	return o.serveProxy(ctx, g, func(kubeconfig []byte) error {
-		return o.helm(ctx, "", append(args, "--kubeconfig="+o.write(kubeconfig), "--namespace="+o.release.Namespace, "--timeout="+o.chart.timeout().String())...)
+		return o.helmAdopting(ctx, append(args, "--kubeconfig="+o.write(kubeconfig), "--namespace="+o.release.Namespace, "--timeout="+o.chart.timeout().String())...)
 	})
 }
 

@@ -3,6 +3,7 @@ package helmchart
 import (
 	"cmp"
 	"encoding/base64"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -50,7 +51,12 @@ type configSpec struct {
 	Values        map[string]any `json:"values,omitempty"`
 	ValuesSecrets []valuesSecret `json:"valuesSecrets,omitempty"`
 	FailurePolicy string         `json:"failurePolicy,omitempty"`
+	// ServerSide is "true", "false" or "auto".
+	ServerSide     string `json:"serverSide,omitempty"`
+	ForceConflicts *bool  `json:"forceConflicts,omitempty"`
 }
+
+func (s *configSpec) forcesConflicts() bool { return s.ForceConflicts != nil && *s.ForceConflicts }
 
 type valuesSecret struct {
 	Name          string   `json:"name"`
@@ -103,13 +109,37 @@ func (s *chartSpec) reference() string {
 	case strings.Contains(s.Chart, "://"):
 		return s.Chart
 	case isOCI(s.Repo):
-		return strings.TrimSuffix(s.Repo, "/") + "/" + s.Chart
+		return strings.TrimSuffix(s.repository(), "/") + "/" + s.Chart
 	default:
 		return ""
 	}
 }
 
-func isOCI(url string) bool { return strings.HasPrefix(url, "oci://") }
+// stablePrefix begins the name of a chart in Helm's former default repository, which k3s still knows.
+const (
+	stablePrefix     = "stable/"
+	stableRepository = "https://charts.helm.sh/stable"
+)
+
+// repository returns the URL of the repository without any credentials, or "".
+func (s *chartSpec) repository() string {
+	if s.Repo == "" && strings.HasPrefix(s.Chart, stablePrefix) {
+		return stableRepository
+	}
+	u, err := url.Parse(s.Repo)
+	if err != nil || u.User == nil {
+		return s.Repo
+	}
+	u.User = nil
+	return u.String()
+}
+
+// isArchiveURL reports whether the chart is downloaded without a repository or a registry.
+func (s *chartSpec) isArchiveURL() bool {
+	return s.ChartContent == "" && strings.Contains(s.Chart, "://") && !isOCI(s.Chart)
+}
+
+func isOCI(address string) bool { return strings.HasPrefix(address, "oci://") }
 
 // A chart is a HelmChart with its HelmChartConfig.
 type chart struct {
@@ -137,6 +167,25 @@ func (c *chart) timeout() time.Duration {
 func (c *chart) waits() bool { return c.doc.Meta().GetAnnotations()[waitAnnotation] != "false" }
 
 func (c *chart) policy() rollout.Policy { return rollout.PolicyOf([]manifest.Document{c.doc}) }
+
+// applyFlags returns Helm's flags for serverSide and forceConflicts, which override earlier flags.
+func (c *chart) applyFlags(installs bool) []string {
+	serverSide := cmp.Or(c.config.ServerSide, c.spec.ServerSide)
+	forces := c.spec.forcesConflicts()
+	if c.config.ForceConflicts != nil {
+		forces = c.config.forcesConflicts()
+	}
+	switch {
+	case forces && serverSide != "false": // Helm rejects the flag with client-side apply
+		return []string{"--server-side=true", "--force-conflicts"}
+	case serverSide == "auto" && installs:
+		return []string{"--server-side=true"}
+	case serverSide != "":
+		return []string{"--server-side=" + serverSide}
+	default:
+		return nil
+	}
+}
 
 // retries returns how often a failed revision is attempted again.
 func (c *chart) retries(deployed bool) int {
@@ -199,7 +248,7 @@ func newChartSet(docs []manifest.Document) chartSet {
 		c.invalid = len(problems) > 0
 		set.charts[c.release()], all = c, append(all, c)
 		set.problems = append(set.problems, problems...)
-		set.warnings = append(set.warnings, jobFieldWarnings(c)...)
+		set.warnings = append(set.warnings, chartWarnings(c)...)
 	}
 	for _, d := range docs {
 		if IsDocument(d) && d.Key.Kind == configKind {
@@ -215,9 +264,7 @@ func (s *chartSet) configure(charts []*chart, d manifest.Document) {
 		return c.doc.Key.Name == d.Key.Name && c.namespace() == cmp.Or(d.Key.Namespace, manifest.DefaultNamespace)
 	})
 	if i < 0 {
-		s.warnings = append(s.warnings, d.Warning(health.IneffectiveField, "metadata.name",
-			"it has no effect: the manifest directory has no HelmChart of this name and namespace",
-			"add that HelmChart; unlike k3s, Holdfast has no packaged charts"))
+		s.warnings = append(s.warnings, orphanWarning(d))
 		return
 	}
 	var decoded document[configSpec]
@@ -225,4 +272,5 @@ func (s *chartSet) configure(charts []*chart, d manifest.Document) {
 		charts[i].invalid, s.problems = true, append(s.problems, problems...)
 	}
 	charts[i].config = decoded.Spec
+	s.warnings = append(s.warnings, configWarnings(d, &decoded.Spec)...)
 }

@@ -9,7 +9,6 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
-	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -46,6 +45,9 @@ func (c *Controller) loadValues(ctx context.Context, ch *chart) (values, error) 
 		}
 		v.files = append(v.files, []byte(spec.ValuesContent), structured)
 		for _, ref := range spec.ValuesSecrets {
+			if len(ref.Keys) == 0 {
+				continue
+			}
 			files, err := c.loadValuesSecret(ctx, ch.namespace(), ref)
 			if err != nil {
 				return values{}, err
@@ -92,6 +94,7 @@ func digestOf(parts ...any) (string, error) {
 
 var (
 	typedValue = regexp.MustCompile(`^(?i:true|false|null)$`)
+	escaped    = regexp.MustCompile(`(?s)\\(.?)`)
 	listValue  = regexp.MustCompile(`^\{[^":{}]*\}$`)
 )
 
@@ -111,8 +114,12 @@ func (w *workspace) valueFlags(v values, set map[string]any) []string {
 		case listValue.MatchString(text):
 			flags = append(flags, "--set-string="+key+"="+text)
 		default:
-			flags = append(flags, "--set-file="+key+"="+w.write([]byte(strings.ReplaceAll(text, `\,`, ","))))
+			flags = append(flags, "--set-file="+key+"="+w.write([]byte(unescape(text))))
 		}
 	}
 	return flags
 }
+
+// unescape returns a string of spec.set as k3s passes it to a chart: a backslash stands for the character
+// after it, and a comma needs none.
+func unescape(text string) string { return escaped.ReplaceAllString(text, "$1") }

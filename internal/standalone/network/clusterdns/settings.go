@@ -48,6 +48,45 @@ func (a *Addresses) UnmarshalJSON(data []byte) error {
 // IsSet reports whether s has any entry.
 func (s Settings) IsSet() bool { return len(s.Hosts)+len(s.Rewrites)+len(s.ForwardZones) > 0 }
 
+// LocalNames returns the absolute names that a pod in the namespace would query for host, in order,
+// except those that the server would forward to the host's resolvers.
+func (s Settings) LocalNames(namespace, host string) []string {
+	if _, err := netip.ParseAddr(host); err == nil {
+		return nil
+	}
+	name, isAbsolute := strings.CutSuffix(strings.ToLower(host), ".")
+	if strings.HasSuffix(name, "."+Domain) {
+		return []string{name + "."}
+	}
+	var names []string
+	if !isAbsolute {
+		for _, domain := range []string{namespace + ".svc." + Domain, "svc." + Domain, Domain} {
+			names = append(names, name+"."+domain+".")
+		}
+	}
+	if s.covers(name + ".") {
+		names = append(names, name+".")
+	}
+	return names
+}
+
+// covers reports whether a host, a rewrite or a forward zone other than "." applies to an absolute name.
+func (s Settings) covers(name string) bool {
+	zone, _ := s.zone() // the settings have been checked
+	_, parent, _ := strings.Cut(name, ".")
+	for _, record := range zone.Records {
+		if record.Name == name || record.Name == "*."+parent {
+			return true
+		}
+	}
+	for domain := range zone.Forward {
+		if strings.HasSuffix("."+name, "."+domain) {
+			return true
+		}
+	}
+	return false
+}
+
 // Check returns all errors in s.
 func (s Settings) Check() error {
 	_, err := s.zone()

@@ -1,0 +1,156 @@
+package helmchart
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/subtle"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/netip"
+	"net/url"
+	"sync"
+	"time"
+)
+
+const dialTimeout = 30 * time.Second
+
+// A LocalLookup returns the addresses of a name that only the node's DNS server knows, as a pod in the
+// namespace would resolve it. It returns none for any other name.
+type LocalLookup func(ctx context.Context, namespace, host string) []netip.Addr
+
+// withLocalNames calls download. Helm uses the host's resolvers, so if the chart's source is a name that
+// only the node knows, Helm's commands meanwhile connect through a tunnel.
+func (o *operation) withLocalNames(ctx context.Context, download func() error) error {
+	lookup := func(ctx context.Context, host string) []netip.Addr {
+		return o.cfg.LookupLocal(ctx, o.chart.namespace(), host)
+	}
+	source, err := url.Parse(cmp.Or(o.chart.spec.reference(), o.chart.spec.repository()))
+	if err != nil || len(lookup(ctx, source.Hostname())) == 0 {
+		return download()
+	}
+	return serveTunnel(ctx, lookup, o.cfg.Log, func(proxyURL string) error {
+		o.httpProxy = proxyURL
+		defer func() { o.httpProxy = "" }()
+		return download()
+	})
+}
+
+// A tunnel is an HTTP proxy that resolves names with lookup first, and then with the host's resolvers.
+// TLS passes through it, so Helm still verifies the server's name.
+type tunnel struct {
+	lookup        func(ctx context.Context, host string) []netip.Addr
+	authorization string
+	plain         *httputil.ReverseProxy
+}
+
+// serveTunnel serves a tunnel on a loopback port for as long as use runs. The URL that use receives has
+// the only credentials for that port.
+func serveTunnel(ctx context.Context, lookup func(context.Context, string) []netip.Addr, log *slog.Logger, use func(proxyURL string) error) error {
+	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return fmt.Errorf("listen for Helm: %w", err)
+	}
+	credentials := "helm:" + rand.Text()
+	errorLog := slog.NewLogLogger(log.Handler(), slog.LevelDebug)
+	t := &tunnel{lookup: lookup, authorization: "Basic " + base64.StdEncoding.EncodeToString([]byte(credentials))}
+	t.plain = &httputil.ReverseProxy{
+		Rewrite:      func(*httputil.ProxyRequest) {}, // a request to a proxy already has the whole URL
+		Transport:    &http.Transport{DialContext: t.dial, DisableKeepAlives: true, DisableCompression: true},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { badGateway(w, err) },
+		ErrorLog:     errorLog,
+	}
+
+	// Closing the server leaves hijacked connections open; cancelling their context closes them.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	server := &http.Server{
+		Handler:           t,
+		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ReadHeaderTimeout: time.Minute,
+		ErrorLog:          errorLog,
+	}
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	defer server.Close()                              //nolint:errcheck // Helm has exited
+	serving.Go(func() { _ = server.Serve(listener) }) // an error shows as Helm's
+	return use("http://" + credentials + "@" + listener.Addr().String())
+}
+
+func (t *tunnel) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	switch {
+	case subtle.ConstantTimeCompare([]byte(req.Header.Get("Proxy-Authorization")), []byte(t.authorization)) != 1:
+		w.WriteHeader(http.StatusProxyAuthRequired)
+	case req.Method == http.MethodConnect:
+		t.connect(w, req)
+	default:
+		t.plain.ServeHTTP(w, req)
+	}
+}
+
+// connect copies bytes in both directions until either side closes its connection.
+func (t *tunnel) connect(w http.ResponseWriter, req *http.Request) {
+	server, err := t.dial(req.Context(), "tcp", req.Host)
+	if err != nil {
+		badGateway(w, err)
+		return
+	}
+	defer server.Close()
+	client, buffered, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	defer client.Close()
+	if _, err := io.WriteString(client, "HTTP/1.1 200 OK\r\n\r\n"); err != nil {
+		return
+	}
+
+	ctx, cancel := context.WithCancel(req.Context())
+	defer cancel()
+	var copying sync.WaitGroup
+	relay := func(to io.Writer, from io.Reader) {
+		defer cancel()
+		_, _ = io.Copy(to, from) // Helm reports a broken connection
+	}
+	copying.Go(func() { relay(server, buffered) })
+	copying.Go(func() { relay(client, server) })
+	<-ctx.Done()
+	_ = errors.Join(client.Close(), server.Close())
+	copying.Wait()
+}
+
+func (t *tunnel) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, err
+	}
+	dialer := net.Dialer{Timeout: dialTimeout}
+	addresses := t.lookup(ctx, host)
+	if len(addresses) == 0 {
+		return dialer.DialContext(ctx, network, address)
+	}
+	for _, addr := range addresses {
+		var conn net.Conn
+		conn, err = dialer.DialContext(ctx, network, net.JoinHostPort(addr.String(), port))
+		if err == nil {
+			return conn, nil
+		}
+	}
+	return nil, err
+}
+
+// badGateway puts the cause into the status line, which is the only part of the response that Helm quotes.
+func badGateway(w http.ResponseWriter, cause error) {
+	client, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	defer client.Close()
+	_, _ = fmt.Fprintf(client, "HTTP/1.1 502 %q\r\nContent-Length: 0\r\nConnection: close\r\n\r\n", cause.Error())
+}
