@@ -46,7 +46,11 @@ type Access struct {
 // Access reads the registries file, if there is one. After an error the result is usable, and lacks the
 // file's credentials.
 func (c Config) Access() (Access, error) {
-	a := Access{cfg: c, mirrors: slices.Clone(c.Mirrors)}
+	var own []Mirror
+	for _, m := range c.Mirrors {
+		own = append(own, m.withoutRepeats())
+	}
+	a := Access{cfg: c, mirrors: slices.Clone(own)}
 	if c.RegistriesFile == "" {
 		return a, nil
 	}
@@ -55,9 +59,27 @@ func (c Config) Access() (Access, error) {
 		err = a.add(file)
 	}
 	if err != nil {
-		return Access{cfg: c, mirrors: c.Mirrors, incomplete: true}, fmt.Errorf("%s: %w", c.RegistriesFile, err)
+		return Access{cfg: c, mirrors: own, incomplete: true}, fmt.Errorf("%s: %w", c.RegistriesFile, err)
 	}
 	return a, nil
+}
+
+// withoutRepeats retains the first of the endpoints that lead to the same API. containerd ignores all
+// mirrors of a registry if its file has one twice.
+func (m Mirror) withoutRepeats() Mirror {
+	unique := Mirror{Registry: m.Registry}
+	seen := map[string]bool{}
+	for _, e := range m.Endpoints {
+		api := strings.TrimRight(e.URL, "/")
+		if !e.OverridePath && !strings.HasSuffix(api, "/v2") {
+			api += "/v2"
+		}
+		if !seen[api] {
+			seen[api] = true
+			unique.Endpoints = append(unique.Endpoints, e)
+		}
+	}
+	return unique
 }
 
 // mirrorOf returns the mirror that is configured under a name, or the zero value.

@@ -109,7 +109,7 @@ func TestRegistriesFile(t *testing.T) {
 		"mirrors:\n\ta: {}":                                       "line 2 is indented with a tab",
 		"mirrors: {a: {endpoint: [b], rewrite: {^x/(.*): y/$1}}}": `mirrors["a"]: rewrite: only one rule`,
 		"mirrors: {a: {endpoint: ['ftp://b']}}":                   `mirrors["a"]: endpoint[0]: url:`,
-		"configs: {'https://a': {}}":                              "not a host[:port]",
+		"configs: {'a/b': {}}":                                    "not a host[:port]",
 		"configs: {a: {auth: hunter2}}":                           "line 1",
 		"configs: {a: {auth: {username: ann}}}":                   "both username and password",
 		"configs: {a: {tls: {ca_file: /none}}}":                   `configs["a"]: tls.ca_file: open /none`,
@@ -118,6 +118,45 @@ func TestRegistriesFile(t *testing.T) {
 		if _, err := read(text, 0o600); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: got %v, want %q", text, err, want)
 		}
+	}
+}
+
+func TestRegistriesFileForms(t *testing.T) {
+	const text = `
+mirrors:
+  https://a.example/: {endpoint: ["https://m.example", "m.example/", "https://m.example/v2", "https://m.example/v2/x"]}
+  docker.io: {endpoint: [m.example]}
+  registry-1.docker.io: {endpoint: [other.example]}
+configs:
+  https://b.example: {auth: {username: url, password: x}}
+  b.example: {auth: {username: host, password: x}}
+  http://c.example:5000/v2: {auth: {username: url, password: x}}
+auths:
+  https://index.docker.io/v1/: {auth: YXV0aHM6eA==}
+  b.example: {username: auths, password: x}
+`
+	twice := Mirror{"own.example", []Endpoint{{URL: "https://m.example"}, {URL: "https://m.example"}}}
+	a, err := Config{Mirrors: []Mirror{twice}, RegistriesFile: put(t, t.TempDir(), "registries.yaml", text, 0o600)}.Access()
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []Mirror{
+		{"own.example", []Endpoint{{URL: "https://m.example"}}},
+		{"a.example", []Endpoint{{URL: "https://m.example"}, {URL: "https://m.example/v2/x", OverridePath: true}}},
+		{"docker.io", []Endpoint{{URL: "https://m.example"}}},
+	}
+	if diff := cmp.Diff(a.mirrors, want); diff != "" {
+		t.Errorf("mirrors (-got +want):\n%s", diff)
+	}
+	for server, user := range map[string]string{"b.example": "host", "c.example:5000": "url", hubServer: "auths"} {
+		if got := a.logins[server].username; got != user {
+			t.Errorf("%s: got the user %q, want %q", server, got, user)
+		}
+	}
+
+	readable := put(t, t.TempDir(), "registries.yaml", "auths: {a: {username: ann, password: x}}", 0o644)
+	if _, err := (Config{RegistriesFile: readable}).Access(); err == nil || !strings.Contains(err.Error(), "chmod 600") {
+		t.Errorf("a readable password: %v", err)
 	}
 }
 

@@ -24,6 +24,17 @@ import (
 type registriesFile struct {
 	Mirrors map[string]mirrorEntry `yaml:"mirrors"` // by registry
 	Configs map[string]configEntry `yaml:"configs"` // by the host of a registry or an endpoint
+	// Auths is the older form of the credentials in Configs, which take precedence.
+	Auths map[string]authEntry `yaml:"auths"`
+}
+
+func (f registriesFile) hasCredentials() bool {
+	for _, config := range f.Configs {
+		if config.Auth != (authEntry{}) {
+			return true
+		}
+	}
+	return len(f.Auths) > 0
 }
 
 type mirrorEntry struct {
@@ -56,12 +67,13 @@ func readRegistriesFile(path string) (registriesFile, error) {
 		return registriesFile{}, err
 	}
 	file, err := parseRegistriesFile(data)
-	for _, config := range file.Configs {
-		if err == nil && config.Auth != (authEntry{}) && info.Mode().Perm()&0o077 != 0 {
-			err = fmt.Errorf("it holds credentials and has mode %04o: chmod 600 %s", info.Mode().Perm(), path)
-		}
+	if err != nil {
+		return registriesFile{}, err
 	}
-	return file, err
+	if file.hasCredentials() && info.Mode().Perm()&0o077 != 0 {
+		return registriesFile{}, fmt.Errorf("it holds credentials and has mode %04o: chmod 600 %s", info.Mode().Perm(), path)
+	}
+	return file, nil
 }
 
 // goTypes matches the parts of a YAML error that name Go's types, or quote what may be a password.
@@ -97,31 +109,25 @@ func (a *Access) add(file registriesFile) error {
 	var errs []error
 	a.logins = map[string]login{}
 	tls := map[string]tlsEntry{}
-	for _, host := range slices.Sorted(maps.Keys(file.Configs)) {
-		config := file.Configs[host]
-		l, err := login{config.Auth.Username, config.Auth.Password, config.Auth.IdentityToken}.withAuth(config.Auth.Auth)
-		switch {
-		case host == "*":
-			err = errors.New("a wildcard is not supported: name each host")
-		case serverOf(host) != hubServer:
-			err = cmp.Or(checkRegistry(host), err)
-		}
-		if err == nil && l.identityToken == "" && (l.username == "") != (l.password == "") {
-			err = errors.New("auth needs both username and password")
-		}
-		if err != nil {
-			errs = append(errs, fmt.Errorf("configs[%q]: %w", host, err))
-			continue
-		}
-		if l != (login{}) {
-			a.logins[serverOf(host)] = l
-		}
-		if config.TLS != (tlsEntry{}) {
-			tls[serverOf(host)] = config.TLS
+	for _, key := range byPrecedence(file.Auths) {
+		if err := a.addConfig(hostOfKey(key), configEntry{Auth: file.Auths[key]}, tls); err != nil {
+			errs = append(errs, fmt.Errorf("auths[%q]: %w", hostOfKey(key), err))
 		}
 	}
-	for _, registry := range slices.Sorted(maps.Keys(file.Mirrors)) {
-		if err := a.addMirror(registry, file.Mirrors[registry], tls); err != nil {
+	for _, key := range byPrecedence(file.Configs) {
+		if err := a.addConfig(hostOfKey(key), file.Configs[key], tls); err != nil {
+			errs = append(errs, fmt.Errorf("configs[%q]: %w", hostOfKey(key), err))
+		}
+	}
+	mirrors := map[string]mirrorEntry{}
+	for _, key := range byPrecedence(file.Mirrors) {
+		registry := hostOfKey(key)
+		if _, hasOwnKey := file.Mirrors[registry]; key == registry || !hasOwnKey {
+			mirrors[registry] = file.Mirrors[key]
+		}
+	}
+	for _, registry := range slices.Sorted(maps.Keys(mirrors)) {
+		if err := a.addMirror(registry, mirrors[registry], tls); err != nil {
 			errs = append(errs, fmt.Errorf("mirrors[%q]: %w", registry, err))
 		}
 	}
@@ -131,6 +137,57 @@ func (a *Access) add(file registriesFile) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// hostOfKey returns the registry that a key of the file stands for. A key may be a URL, and Docker Hub has
+// several names. The result has no password, even if the key does.
+func hostOfKey(key string) string {
+	host := key
+	if _, rest, isURL := strings.Cut(key, "://"); isURL {
+		host = rest[strings.LastIndex(rest, "@")+1:]
+		host, _, _ = strings.Cut(host, "/")
+	}
+	if serverOf(host) == hubServer {
+		return hub
+	}
+	return host
+}
+
+// byPrecedence returns the keys of a section, with the URLs before the plain hosts, which override them.
+func byPrecedence[Entry any](section map[string]Entry) []string {
+	var urls, hosts []string
+	for _, key := range slices.Sorted(maps.Keys(section)) {
+		if strings.Contains(key, "://") {
+			urls = append(urls, key)
+		} else {
+			hosts = append(hosts, key)
+		}
+	}
+	return append(urls, hosts...)
+}
+
+// addConfig adds the credentials of a host to a, and its TLS settings to tls.
+func (a *Access) addConfig(host string, config configEntry, tls map[string]tlsEntry) error {
+	if host == "*" {
+		return errors.New("a wildcard is not supported: name each host")
+	}
+	if err := checkRegistry(host); err != nil {
+		return err
+	}
+	l, err := login{config.Auth.Username, config.Auth.Password, config.Auth.IdentityToken}.withAuth(config.Auth.Auth)
+	if err != nil {
+		return err
+	}
+	if l.identityToken == "" && (l.username == "") != (l.password == "") {
+		return errors.New("auth needs both username and password")
+	}
+	if l != (login{}) {
+		a.logins[serverOf(host)] = l
+	}
+	if config.TLS != (tlsEntry{}) {
+		tls[serverOf(host)] = config.TLS
+	}
+	return nil
 }
 
 func (a *Access) addMirror(registry string, entry mirrorEntry, tls map[string]tlsEntry) error {
@@ -157,7 +214,7 @@ func (a *Access) addMirror(registry string, entry mirrorEntry, tls map[string]tl
 		}
 		m.Endpoints = append(m.Endpoints, e)
 	}
-	a.mirrors = append(a.mirrors, m)
+	a.mirrors = append(a.mirrors, m.withoutRepeats())
 	return nil
 }
 
