@@ -14,6 +14,8 @@ const (
 	ServiceRangeOverlaps Code = "ServiceRangeOverlaps"
 	// ServicePortInUse means that a process, a rule or an older Service has a Service's port.
 	ServicePortInUse Code = "ServicePortInUse"
+	// LoadBalancerContested means that another controller keeps overwriting the status of a LoadBalancer that the node serves.
+	LoadBalancerContested Code = "LoadBalancerContested"
 	// LoadBalancerIPUnavailable means that a LoadBalancer requests an address that the host does not have.
 	LoadBalancerIPUnavailable Code = "LoadBalancerIPUnavailable"
 	// LoadBalancerIPIgnored means that a LoadBalancer from before 0.3.0 is still served on all addresses.

@@ -107,6 +107,7 @@ func (s *Services) newProxies() ([]*serviceproxy.Proxy, error) {
 			NoLoadBalancer: !cfg.Node.Network.ServesLoadBalancers(),
 			Unpinned:       s.unpinned,
 			Report:         cfg.Status.Reporter("service proxy for "+n.ServiceRange.String(), health.Node(cfg.Node.NodeName)),
+			ReportStatus:   cfg.Status.Reporter("load balancers in "+n.ServiceRange.String(), health.Node(cfg.Node.NodeName)),
 			Log:            cfg.Log.With("component", "serviceproxy"),
 		})
 		if err != nil {

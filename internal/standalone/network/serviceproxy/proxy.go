@@ -52,7 +52,9 @@ type Config struct {
 	Unpinned func() Pins
 	// Report receives the current problems each time they change.
 	Report func([]health.Problem)
-	Log    *slog.Logger
+	// ReportStatus is Report for the problems of writing the status of Services.
+	ReportStatus func([]health.Problem)
+	Log          *slog.Logger
 }
 
 // A Proxy keeps the kernel's rules in line with the Services of the API.

@@ -1,6 +1,7 @@
 package serviceproxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -52,14 +54,19 @@ type warning struct {
 type statusWriter struct {
 	cfg     Config
 	changed notify.Signal
-	emitted map[warning]bool
+
+	// run owns these fields.
+	emitted  map[warning]bool
+	written  map[types.NamespacedName]statusWrite
+	problems []health.Problem // last reported
+	recheck  time.Time        // when a backoff or a quiet period ends, or zero
 
 	mu      sync.Mutex
 	outcome outcome // guarded by mu
 }
 
 func newStatusWriter(cfg Config) *statusWriter {
-	return &statusWriter{cfg: cfg, changed: notify.NewSignal()}
+	return &statusWriter{cfg: cfg, changed: notify.NewSignal(), written: map[types.NamespacedName]statusWrite{}}
 }
 
 func (w *statusWriter) set(o outcome) {
@@ -73,10 +80,15 @@ func (w *statusWriter) set(o outcome) {
 
 func (w *statusWriter) run(ctx context.Context) {
 	for failures := 0; ; {
+		var due <-chan time.Time
+		if !w.recheck.IsZero() {
+			due = time.After(time.Until(w.recheck))
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-w.changed:
+		case <-due:
 		}
 		w.mu.Lock()
 		o := w.outcome
@@ -97,25 +109,86 @@ func (w *statusWriter) run(ctx context.Context) {
 // writeStatus gives its addresses to each Service whose ports are all
 // served. The others stay pending.
 func (w *statusWriter) writeStatus(ctx context.Context, o outcome) error {
+	w.recheck = time.Time{}
 	var errs []error
+	served := map[types.NamespacedName]bool{}
 	for name, addresses := range o.balanced {
 		service := w.get(name)
-		if service == nil || !w.cfg.isHostBalanced(service) || len(service.Spec.IPFamilies) == 1 && service.Spec.IPFamilies[0] != w.cfg.Network.ipFamily() {
+		if service == nil || !w.cfg.isHostBalanced(service) {
 			continue
 		}
-		ingress := w.cfg.Network.ingress(service, addresses)
-		if equality.Semantic.DeepEqual(ingress, service.Status.LoadBalancer.Ingress) {
+		if families := service.Spec.IPFamilies; len(families) == 1 && families[0] != w.cfg.Network.ipFamily() {
 			continue
 		}
-		service = service.DeepCopy()
-		service.Status.LoadBalancer.Ingress = ingress
-		_, err := w.cfg.Client.Services(name.Namespace).UpdateStatus(ctx, service, metav1.UpdateOptions{})
-		// After a conflict, the informer's event for the newer version leads here again.
-		if err != nil && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
+		served[name] = true
+		if err := w.writeAddresses(ctx, name, service, addresses); err != nil {
 			errs = append(errs, fmt.Errorf("update the status of Service %s: %w", name, err))
 		}
 	}
+	maps.DeleteFunc(w.written, func(name types.NamespacedName, _ statusWrite) bool { return !served[name] })
+	w.reportContention()
 	return errors.Join(errs...)
+}
+
+// writeAddresses updates the status of one Service, unless the proxy is backing off from another writer.
+func (w *statusWriter) writeAddresses(ctx context.Context, name types.NamespacedName, service *v1.Service, addresses []netip.Addr) error {
+	last := w.written[name]
+	isRepeat := last.isRepeatedBy(service.UID, addresses)
+	ingress := w.cfg.Network.ingress(service, addresses)
+	if equality.Semantic.DeepEqual(ingress, service.Status.LoadBalancer.Ingress) {
+		if quiet := last.at.Add(quietPeriod); last.repeats > 0 && time.Now().Before(quiet) {
+			w.recheckAt(quiet)
+		} else {
+			w.written[name] = statusWrite{service: service.UID, addresses: addresses}
+		}
+		return nil
+	}
+	if service.ResourceVersion == last.replaced {
+		return nil // the informer has yet to deliver the last write
+	}
+	if next := last.nextRepeat(); isRepeat && time.Now().Before(next) {
+		last.contested = true
+		w.written[name] = last
+		w.recheckAt(next)
+		return nil
+	}
+
+	updated := service.DeepCopy()
+	updated.Status.LoadBalancer.Ingress = ingress
+	_, err := w.cfg.Client.Services(name.Namespace).UpdateStatus(ctx, updated, metav1.UpdateOptions{})
+	if apierrors.IsConflict(err) || apierrors.IsNotFound(err) {
+		return nil // the informer's event for the newer version leads here again
+	}
+	if err != nil {
+		return err
+	}
+	write := statusWrite{service: service.UID, replaced: service.ResourceVersion, addresses: addresses, at: time.Now()}
+	if isRepeat {
+		write.repeats = last.repeats + 1
+		write.contested = last.contested
+	}
+	w.written[name] = write
+	return nil
+}
+
+func (w *statusWriter) recheckAt(at time.Time) {
+	if w.recheck.IsZero() || at.Before(w.recheck) {
+		w.recheck = at
+	}
+}
+
+func (w *statusWriter) reportContention() {
+	var problems []health.Problem
+	for name, write := range w.written {
+		if write.contested {
+			problems = append(problems, contentionProblem(name))
+		}
+	}
+	slices.SortFunc(problems, func(a, b health.Problem) int { return cmp.Compare(a.Object.String(), b.Object.String()) })
+	if !slices.Equal(problems, w.problems) {
+		w.problems = problems
+		w.cfg.ReportStatus(problems)
+	}
 }
 
 // ingress returns a Service's status with addresses in place of those of n's
