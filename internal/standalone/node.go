@@ -32,6 +32,7 @@ type node struct {
 	sources    *sources
 	storage    *storage
 	archives   *imagedir.Dir
+	imageLists *imagedir.Lists
 	snapshots  *backup.Snapshotter
 	holds      *hold.Server
 
@@ -79,7 +80,8 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if n.sources, err = newSources(env, n.api, n.services, n.kubelet.Kubelet); err != nil {
 		return nil, err
 	}
-	n.archives = newArchives(env, n.runtime, n.sources)
+	n.imageLists = newImageLists(env, n.runtime, n.sources)
+	n.archives = newArchives(env, n.runtime, n.sources, n.imageLists)
 	n.snapshots = newSnapshotter(env, n.api, n.storage)
 	n.holds = newHoldServer(env, n.kubelet, n.storage)
 
@@ -124,6 +126,7 @@ func (n *node) run(ctx context.Context) error {
 	g.Add("provisioner", after(n.kubelet.Ready(), n.storage.runProvisioner))
 	g.Add("standard paths", after(n.kubelet.Ready(), n.provideLogs))
 	g.Add("image archives", n.archives.Run)
+	g.Add("image lists", after(n.kubelet.Ready(), n.imageLists.Run))
 	n.sources.addReaders(&g)
 	g.Add("readiness", n.announceReady)
 	g.Add("monitor", n.monitor.Run)

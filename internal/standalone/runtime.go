@@ -8,6 +8,8 @@ import (
 
 	"github.com/distribution/reference"
 	"google.golang.org/grpc"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -171,12 +173,13 @@ func newServices(env *environment, api *apiServer, runtime *privateRuntime) (*ne
 }
 
 // newArchives creates the importer of image archives. runtime is nil if it is external.
-func newArchives(env *environment, runtime *privateRuntime, s *sources) *imagedir.Dir {
+func newArchives(env *environment, runtime *privateRuntime, s *sources, lists *imagedir.Lists) *imagedir.Dir {
 	cfg := imagedir.Config{
 		Dir:       env.in.Path(imagesDir),
 		StateFile: env.in.Path("state", "images.json"),
 		Report:    func(problems []manifest.Problem) { s.setProblems("images", problems) },
 		Imported:  s.onImagesImported,
+		Lists:     lists,
 		Metrics:   env.metrics,
 		Log:       env.logger("images"),
 	}
@@ -190,6 +193,28 @@ func newArchives(env *environment, runtime *privateRuntime, s *sources) *imagedi
 		}
 	}
 	return imagedir.New(cfg)
+}
+
+// newImageLists creates the puller of the images that text files list. runtime is nil if it is external.
+func newImageLists(env *environment, runtime *privateRuntime, s *sources) *imagedir.Lists {
+	cfg := imagedir.ListsConfig{
+		StateFile: env.in.Path("state", "image-lists.json"),
+		Report:    func(problems []health.Problem) { env.status.SetProblems("image lists", problems) },
+		Log:       env.logger("images"),
+		// The pod has no pull secrets, so the node's credentials apply, and every pod may use the image.
+		Pull: func(ctx context.Context, ref string) error {
+			container := v1.Container{Name: "image", Image: ref, ImagePullPolicy: v1.PullIfNotPresent}
+			pod := v1.Pod{
+				ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: "image-list"},
+				Spec:       v1.PodSpec{Containers: []v1.Container{container}},
+			}
+			return s.kubelet.PrefetchImage(ctx, &pod, &container)
+		},
+	}
+	if runtime != nil {
+		cfg.Runtime = runtime
+	}
+	return imagedir.NewLists(cfg)
 }
 
 // imagesLoaded starts the pods that wait for images that "holdfast image load" has imported.

@@ -10,4 +10,6 @@ const (
 	ManifestNotApplied Code = "ManifestNotApplied"
 	// ImageArchiveInvalid means that a file in the images directory cannot be imported.
 	ImageArchiveInvalid Code = "ImageArchiveInvalid"
+	// ImageListFailed means that a text file in the images directory is invalid, or lists an image that cannot be pulled.
+	ImageListFailed Code = "ImageListFailed"
 )

@@ -6,6 +6,8 @@
 // once it has stopped changing, so a copy in progress is not an error. If a file becomes invalid,
 // its earlier images are retained. If it is removed, its images are unpinned but not deleted.
 //
+// A text file lists images to pull instead; see [Lists].
+//
 // The pure function [plan] makes the decisions. Run owns all state, starts no goroutine besides
 // fsnotify's, and calls Report and Imported sequentially. Archives and the [Gate] are safe for
 // concurrent use.
@@ -72,6 +74,8 @@ type Config struct {
 	Imported func(refs []string)
 	// Gate, if not nil, is kept up to date.
 	Gate *Gate
+	// Lists, if not nil, receives the text files of the directory.
+	Lists *Lists
 	// Metrics is optional.
 	Metrics prometheus.Registerer
 	// Log receives each import, and each problem when it appears or clears.

@@ -77,6 +77,7 @@ type world struct {
 	state   string
 	runtime *fakeRuntime
 	unused  Unused
+	lists   *Lists
 	d       *Dir
 	stop    func()
 
@@ -97,7 +98,7 @@ func newWorld(t *testing.T) *world {
 // run starts a Dir, as a new process would.
 func (w *world) run() {
 	cfg := Config{
-		Dir: w.dir, StateFile: w.state, Unused: w.unused, Log: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
+		Dir: w.dir, StateFile: w.state, Unused: w.unused, Lists: w.lists, Log: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
 		Report: func(problems []manifest.Problem) {
 			w.mu.Lock()
 			defer w.mu.Unlock()

@@ -40,6 +40,7 @@ func (d *Dir) scan(now time.Time) {
 		return
 	}
 	files := map[string]fileState{}
+	lists := map[string]stamp{}
 	for _, e := range entries {
 		name := e.Name()
 		if strings.HasPrefix(name, ".") {
@@ -48,11 +49,16 @@ func (d *Dir) scan(now time.Time) {
 		info, err := os.Stat(filepath.Join(d.cfg.Dir, name)) // follows symlinks
 		switch {
 		case errors.Is(err, fs.ErrNotExist) && e.Type() != fs.ModeSymlink: // just removed
+		case hasExtension(name, []string{listExtension}) && err == nil && info.Mode().IsRegular():
+			lists[filepath.Join(d.cfg.Dir, name)] = stamp{info.Size(), info.ModTime()}
 		case !hasExtension(name, extensions) && !hasExtension(name, unsupportedExtensions), err == nil && !info.Mode().IsRegular():
 			d.ignore(name)
 		default:
 			files[name] = d.observe(name, info, err, now)
 		}
+	}
+	if d.cfg.Lists != nil {
+		d.cfg.Lists.set(lists)
 	}
 	d.files = files
 	d.markMissing(now)
