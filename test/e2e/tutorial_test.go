@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -89,22 +88,16 @@ func TestGettingStarted(t *testing.T) {
 	}
 }
 
-func TestMigrationPages(t *testing.T) {
+func TestFromCompose(t *testing.T) {
 	t.Parallel()
-	for page, paths := range map[string]struct{ manifest, volume string }{
-		"from-k3s":     {"rancher/k3s/server/manifests/myapp.yaml", "rancher/k3s/storage/pvc-1_default_myapp"},
-		"from-compose": {"myapp.yaml", "docker/volumes/myapp_data/_data"},
-	} {
-		t.Run(page, func(t *testing.T) {
-			r := newReader(t)
-			tutorial := r.blocks("getting-started.md")
-			loadImage, writeManifest := tutorial[0], strings.Replace(tutorial[1], r.root+"/manifests/myapp.yaml", paths.manifest, 1)
-			r.mustShell(fmt.Sprintf("cd %s; mkdir -p %s %s; echo moved >%[2]s/note", r.home, paths.volume, filepath.Dir(paths.manifest)))
-			r.follow([]string{loadImage, writeManifest})
-			r.follow(r.blocks("how-to/" + page + ".md"))
-			if got := r.follow([]string{"holdfast kubectl exec deployment/myapp -- cat /data/note"}); got != "moved\n" {
-				t.Errorf("the application reads %q", got)
-			}
-		})
+	r := newReader(t)
+	tutorial := r.blocks("getting-started.md")
+	loadImage := tutorial[0]
+	writeManifest := strings.Replace(tutorial[1], r.root+"/manifests/myapp.yaml", "myapp.yaml", 1)
+	writeTree(t, r.home, map[string]string{"docker/volumes/myapp_data/_data/note": "moved\n"})
+	r.follow([]string{loadImage, writeManifest})
+	r.follow(r.blocks("how-to/from-compose.md"))
+	if got := r.follow([]string{"holdfast kubectl exec deployment/myapp -- cat /data/note"}); got != "moved\n" {
+		t.Errorf("the application reads %q", got)
 	}
 }

@@ -1,0 +1,28 @@
+package clusterdns
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestLocalNames(t *testing.T) {
+	s := Settings{
+		Hosts:        map[string]Addresses{"NAS.home.arpa": {"192.0.2.1"}},
+		Rewrites:     map[string]string{"*.example.com": "traefik.kube-system"},
+		ForwardZones: map[string]Addresses{"corp.example": {"192.0.2.53"}, ".": {"192.0.2.54"}},
+	}
+	for host, want := range map[string]string{
+		"charts":                     "charts.shop.svc.cluster.local. charts.svc.cluster.local. charts.cluster.local.",
+		"charts.a.svc.cluster.local": "charts.a.svc.cluster.local.",
+		"nas.home.arpa.":             "nas.home.arpa.",
+		"a.example.com.":             "a.example.com.",
+		"a.b.example.com.":           "",
+		"a.b.corp.example.":          "a.b.corp.example.",
+		"charts.example.org.":        "",
+		"192.0.2.1":                  "",
+	} {
+		if got := strings.Join(s.LocalNames("shop", host), " "); got != want {
+			t.Errorf("%s: got %q, want %q", host, got, want)
+		}
+	}
+}
