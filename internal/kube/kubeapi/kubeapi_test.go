@@ -57,6 +57,22 @@ func TestSameRequestsAsTheClientset(t *testing.T) {
 	}
 }
 
+func TestServerVersionErrorHasStatus(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	defer server.Close()
+	client, err := kubeapi.New(&rest.Config{Host: server.URL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = client.ServerVersion(t.Context())
+	if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "403 Forbidden") {
+		t.Errorf("got %v, want an error that names status 403", err)
+	}
+}
+
 func resource(c *kubeapi.Client, name string) reflect.Value {
 	field := reflect.ValueOf(*c).FieldByName(name)
 	if field.Kind() == reflect.Func {

@@ -17,6 +17,7 @@ import (
 	nodev1 "k8s.io/api/node/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -91,6 +92,11 @@ func New(config *rest.Config) (*Client, error) {
 
 func serverVersion(ctx context.Context, client rest.Interface) (*version.Info, error) {
 	body, err := client.Get().AbsPath("/version").SetHeader("Accept", runtime.ContentTypeJSON).Do(ctx).Raw()
+	if status, ok := errors.AsType[*apierrors.StatusError](err); ok {
+		// The message of such an error may be just "unknown".
+		code := int(status.ErrStatus.Code)
+		return nil, fmt.Errorf("get the API server's version: HTTP status %d %s: %w", code, http.StatusText(code), err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("get the API server's version: %w", err)
 	}
