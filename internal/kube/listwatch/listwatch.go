@@ -5,6 +5,9 @@
 // links. Objects are delivered one at a time, so a sink that retains little needs little memory. And
 // every failure is reported to the caller.
 //
+// A watch that resumes after an outage and delivers nothing at first costs one more request, for at
+// most one object. That request detects a restore of etcd, after which the loop lists again.
+//
 // A [Loop] runs in its caller's goroutine, and calls the sink there.
 package listwatch
 
@@ -87,6 +90,8 @@ type Loop[T Object] struct {
 	oldest  string // the oldest version that the next list may have; empty means the newest
 	listed  bool   // the sink has received a complete list
 	broken  int    // consecutive watches that failed at version
+
+	interrupted bool // the server may have been down, and restored, since it confirmed version
 }
 
 // New returns a loop, and starts nothing.
@@ -129,6 +134,9 @@ func (l *Loop[T]) Sync(ctx context.Context) error {
 	resumed := l.version != ""
 	err := l.listAndWatch(ctx)
 	if !versionExpired(err) {
+		if ctx.Err() == nil && mayBeOutage(err) {
+			l.interrupted = true
+		}
 		return err
 	}
 
@@ -231,6 +239,7 @@ func (l *Loop[T]) endList(version string) {
 	l.oldest = ""
 	l.listed = true
 	l.broken = 0
+	l.interrupted = false
 	l.cfg.Report(nil)
 	l.cfg.Sink.EndList()
 }

@@ -27,6 +27,7 @@ type response struct {
 	err    error
 	list   *v1.PodList
 	events []watch.Event // followed by the end of the watch
+	silent bool          // the watch lasts a minute
 }
 
 func (s *script) next(request string) response {
@@ -51,7 +52,11 @@ func (s *script) Watch(_ context.Context, options metav1.ListOptions) (watch.Int
 	for _, e := range r.events {
 		w.Action(e.Type, e.Object)
 	}
-	w.Stop()
+	if r.silent {
+		time.AfterFunc(time.Minute, w.Stop)
+	} else {
+		w.Stop()
+	}
 	return w, r.err
 }
 
@@ -73,6 +78,8 @@ func TestSync(t *testing.T) {
 	tooLarge := apierrors.NewTimeoutError("too large resource version", 1)
 	tooLarge.ErrStatus.Details.Causes = []metav1.StatusCause{{Type: metav1.CauseTypeResourceVersionTooLarge}}
 	unknown := response{err: tooLarge}
+	silent := response{silent: true}
+	throttled := response{err: apierrors.NewTooManyRequests("overloaded", 1)}
 	broken := event(watch.Error, &apierrors.NewInternalError(errors.New("undecodable")).ErrStatus)
 	for name, test := range map[string]struct {
 		responses []response
@@ -90,7 +97,27 @@ func TestSync(t *testing.T) {
 			[]response{page("5", "", "a"), event(watch.Bookmark, pod("", "9")), refused, refused, refused, refused, event(watch.Added, pod("b", "10"))},
 			"list , =a, watch 5, watch 9, error, watch 9, error, watch 9, error, watch 9, error, watch 9, +b",
 		},
-		"an expired version does": {
+		"a silent watch is checked once after an outage": {
+			[]response{page("5", "", "a"), refused, silent, page("5", "", "x"), silent},
+			"list , =a, watch 5, error, watch 5, list 1, watch 5",
+		},
+		"a silent watch is not checked after status 429": {
+			[]response{page("5", "", "a"), throttled, silent},
+			"list , =a, watch 5, error, watch 5",
+		},
+		"a failed check is repeated": {
+			[]response{page("5", "", "a"), refused, silent, throttled, silent, page("10", "", "x")},
+			"list , =a, watch 5, error, watch 5, list 1, error, watch 5, list 1",
+		},
+		"a lagging cache is no restore": {
+			[]response{page("5", "", "a"), refused, silent, page("4", "", "x"), page("6", "", "x"), silent},
+			"list , =a, watch 5, error, watch 5, list 1, list , watch 5",
+		},
+		"a restore causes a consistent list": {
+			[]response{page("10", "", "a"), refused, silent, page("9", "", "x"), page("9", "", "x"), page("9", "", "b"), silent},
+			"list , =a, watch 10, error, watch 10, list 1, list , list , =b, watch 9",
+		},
+		"an expired version causes a relist": {
 			[]response{page("5", "", "a"), event(watch.Modified, pod("a", "6")), expired, page("8", "", "b"), {}},
 			"list , =a, watch 5, +a, watch 6, list 6, =b, watch 8, error",
 		},
@@ -133,6 +160,34 @@ func TestSync(t *testing.T) {
 					t.Errorf("got  %s\nwant %s", got, test.want)
 				}
 			})
+		})
+	}
+}
+
+func TestDetectRestore(t *testing.T) {
+	refused := response{err: errors.New("connection refused")}
+	for name, test := range map[string]struct {
+		responses []response
+		want      string
+	}{
+		"no outage": {[]response{{}, {}}, "watch 10, watch 10"},
+		"an outage": {[]response{refused, {}, page("10", "", "x"), {}}, "watch 10, error, watch 10, list 1, watch 10"},
+		"a restore": {[]response{refused, {}, page("9", "", "x"), page("9", "", "x")}, "watch 10, error, watch 10, list 1, list , expired"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := &script{responses: test.responses}
+			client := listwatch.DetectRestore(s)
+			for len(s.responses) > 0 {
+				_, err := client.Watch(t.Context(), metav1.ListOptions{ResourceVersion: "10"})
+				if apierrors.IsResourceExpired(err) {
+					s.trace = append(s.trace, "expired")
+				} else if err != nil {
+					s.trace = append(s.trace, "error")
+				}
+			}
+			if got := strings.Join(s.trace, ", "); got != test.want {
+				t.Errorf("got  %s\nwant %s", got, test.want)
+			}
 		})
 	}
 }

@@ -69,7 +69,13 @@ func (l *Loop[T]) watch(ctx context.Context) error {
 	options, timeout := l.watchOptions()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	events, err := l.cfg.Source.Watch(ctx, options)
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	traced, anyLost := traceAttempts(ctx)
+	events, err := l.cfg.Source.Watch(traced, options)
+	if anyLost() {
+		l.interrupted = true
+	}
 	if apierrors.IsForbidden(err) {
 		l.version = "" // a sink may discard what its user may no longer see
 	}
@@ -77,15 +83,48 @@ func (l *Loop[T]) watch(ctx context.Context) error {
 		return err
 	}
 	defer events.Close()
-	return l.read(ctx, events)
+	if !l.interrupted {
+		return l.read(ctx, events)
+	}
+
+	err = l.readConfirmed(ctx, events, func() bool {
+		err := l.checkVersion(ctx, options)
+		if err != nil {
+			abort(err)
+		}
+		return err == nil
+	})
+	if apierrors.IsForbidden(err) {
+		l.version = ""
+	}
+	return err
+}
+
+// checkVersion returns an error unless the server has reached the resource version of a watch.
+func (l *Loop[T]) checkVersion(ctx context.Context, watched metav1.ListOptions) error {
+	ctx, cancel := context.WithTimeout(ctx, l.cfg.ListTimeout)
+	defer cancel()
+	return checkServerVersion(watched, func(options metav1.ListOptions) (string, error) {
+		page, err := l.cfg.Source.List(ctx, options, func(T) {})
+		return page.ResourceVersion, err
+	})
 }
 
 // read delivers a watch's events until it ends.
 func (l *Loop[T]) read(ctx context.Context, events Events[T]) error {
+	return l.readConfirmed(ctx, events, func() bool { return true })
+}
+
+// readConfirmed is read for a watch whose silence proves nothing. If no event arrives at first, it
+// calls confirm on another goroutine, which must end ctx if it returns false.
+func (l *Loop[T]) readConfirmed(ctx context.Context, events Events[T], confirm func() bool) error {
 	reported := make(chan struct{})
 	long := time.AfterFunc(shortWatch, func() {
 		defer close(reported)
-		l.cfg.Report(nil)
+		if confirm() {
+			l.interrupted = false // the loop's goroutine waits for reported before it continues
+			l.cfg.Report(nil)
+		}
 	})
 	// lasted reports whether the watch has outlasted shortWatch. Afterwards the timer is idle.
 	lasted := sync.OnceValue(func() bool {
@@ -111,6 +150,7 @@ func (l *Loop[T]) read(ctx context.Context, events Events[T]) error {
 			return l.watchFailed(err)
 		}
 		healthy, l.version, l.broken = true, object.GetResourceVersion(), 0
+		l.interrupted = false
 		l.cfg.Report(nil)
 		switch kind {
 		case watch.Added, watch.Modified:
@@ -133,7 +173,7 @@ func (l *Loop[T]) watchFailed(err error) error {
 // versionExpired reports whether the server can no longer resume from a resource version, or does
 // not know it at all, as after an etcd restore.
 func versionExpired(err error) bool {
-	return apierrors.IsResourceExpired(err) || apierrors.IsGone(err) ||
+	return errors.Is(err, errServerBehind) || apierrors.IsResourceExpired(err) || apierrors.IsGone(err) ||
 		apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err)
 }
 

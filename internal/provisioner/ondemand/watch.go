@@ -6,12 +6,12 @@ import (
 	"errors"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	coreinformers "k8s.io/client-go/informers/core/v1"
-	storageinformers "k8s.io/client-go/informers/storage/v1"
 	"k8s.io/client-go/tools/cache"
 	helpers "k8s.io/component-helpers/storage/volume"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/informer"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
@@ -34,8 +34,9 @@ func (p *Provisioner) createInformers() error {
 		UpdateFunc: func(_, _ any) { p.changed.Notify() },
 		DeleteFunc: func(any) { p.changed.Notify() },
 	}
-	p.pvs = coreinformers.NewFilteredPersistentVolumeInformer(p.cfg.Client, 0, nil, func(o *metav1.ListOptions) { o.LabelSelector = p.selector() })
-	p.claims = coreinformers.NewPersistentVolumeClaimInformer(p.cfg.Client, metav1.NamespaceAll, 0, nil)
+	client := p.cfg.Client
+	p.pvs = informer.New(client, client.CoreV1().PersistentVolumes(), &corev1.PersistentVolume{}, informer.Options{LabelSelector: p.selector()})
+	p.claims = informer.New(client, client.CoreV1().PersistentVolumeClaims(metav1.NamespaceAll), &corev1.PersistentVolumeClaim{}, informer.Options{})
 	_, errPVs := p.pvs.AddEventHandler(trigger)
 	_, errClaims := p.claims.AddEventHandler(cache.FilteringResourceEventHandler{Handler: trigger, FilterFunc: func(obj any) bool {
 		_, foreign := obj.(*metav1.ObjectMeta)
@@ -43,7 +44,7 @@ func (p *Provisioner) createInformers() error {
 	}})
 	var errClasses error
 	if p.cfg.SingleNode {
-		p.storageClasses = storageinformers.NewStorageClassInformer(p.cfg.Client, 0, nil)
+		p.storageClasses = informer.New(client, client.StorageV1().StorageClasses(), &storagev1.StorageClass{}, informer.Options{})
 		_, errClasses = p.storageClasses.AddEventHandler(trigger)
 	}
 	return errors.Join(errPVs, errClaims, errClasses, p.claims.SetTransform(p.trim))

@@ -330,6 +330,9 @@ func TestImmutableIsRecreated(t *testing.T) {
 func TestWatchResumes(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.api.PrependReactor("list", "configmaps", func(action clienttesting.Action) (bool, runtime.Object, error) {
+			if action.(clienttesting.ListActionImpl).ListOptions.Limit == 1 { // the check for a restore of etcd
+				return true, &v1.ConfigMapList{ListMeta: metav1.ListMeta{ResourceVersion: "9"}}, nil
+			}
 			return true, &v1.ConfigMapList{ListMeta: metav1.ListMeta{ResourceVersion: "5"}}, w.count(action)
 		})
 		versions := make(chan string, 1)

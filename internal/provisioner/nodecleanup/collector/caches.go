@@ -6,10 +6,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	coreinformers "k8s.io/client-go/informers/core/v1"
-	"k8s.io/client-go/metadata/metadatainformer"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/informer"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -24,8 +23,8 @@ type caches struct {
 // resynced. Changes of volumes are handled at the next interval.
 func (c *Collector) newCaches(changed notify.Signal) (*caches, error) {
 	cached := &caches{
-		nodes:   metadatainformer.NewFilteredMetadataInformer(c.cfg.Metadata, nodesResource, "", c.cfg.Resync, nil, nil).Informer(),
-		volumes: coreinformers.NewPersistentVolumeInformer(c.cfg.Client, c.cfg.Resync, nil),
+		nodes:   informer.New(c.cfg.Metadata, c.cfg.Metadata.Resource(nodesResource), &metav1.PartialObjectMetadata{}, informer.Options{Resync: c.cfg.Resync}),
+		volumes: informer.New(c.cfg.Client, c.cfg.Client.CoreV1().PersistentVolumes(), &v1.PersistentVolume{}, informer.Options{Resync: c.cfg.Resync}),
 	}
 	_, err := cached.nodes.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(any) { changed.Notify() },
@@ -51,8 +50,8 @@ func (c *caches) nodeSet() nodeSet {
 	return newNodeSet(list[*metav1.PartialObjectMetadata](c.nodes))
 }
 
-func list[T any](informer cache.SharedIndexInformer) []T {
-	objects := informer.GetStore().List()
+func list[T any](source cache.SharedIndexInformer) []T {
+	objects := source.GetStore().List()
 	typed := make([]T, len(objects))
 	for i, object := range objects {
 		typed[i] = object.(T)
