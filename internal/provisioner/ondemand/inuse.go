@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	helpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -48,20 +49,43 @@ func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*p
 	if err != nil {
 		return err
 	}
-	// The informer has only this provisioner's volumes.
-	others, err := pvscan.Filter{Keep: func(pv *corev1.PersistentVolume) bool {
+	isCandidate := func(pv *corev1.PersistentVolume) bool {
 		return hostPathOf(pv) != "" && !exempt(pv) && helpers.CheckNodeAffinity(pv, node.Labels) == nil
-	}}.List(ctx, p.cfg.Client)
+	}
+	check := func(pv *corev1.PersistentVolume) error {
+		otherPath := hostPathOf(pv)
+		otherLocal, translated := translate(otherPath, pools)
+		other := p.inventory.Locate(ctx, otherLocal, !translated)
+		shared := other.Err == nil && dir.Overlaps(other)
+		if other.Err != nil { // a path that cannot be resolved, as on a hung mount, is compared as text
+			shared = dirpool.Class{HostDir: path}.Overlaps(otherPath)
+		}
+		if !shared {
+			return nil
+		}
+		p.blockers[path] = pv.Name
+		return fmt.Errorf("%w: PersistentVolume %s also refers to it, as %s", errInUse, pv.Name, otherPath)
+	}
+
+	// A retry needs no list while the PersistentVolume that blocked the last attempt still does.
+	if name, blocked := p.blockers[path]; blocked {
+		delete(p.blockers, path)
+		pv, err := p.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
+		if err == nil && isCandidate(pv) {
+			if err := check(pv); err != nil {
+				return err
+			}
+		}
+	}
+
+	// The informer has only this provisioner's volumes.
+	others, err := pvscan.Filter{Keep: isCandidate}.List(ctx, p.cfg.Client)
 	if err != nil {
 		return err
 	}
 	for _, pv := range others {
-		otherPath := hostPathOf(pv)
-		otherLocal, translated := translate(otherPath, pools)
-		// A path that cannot be resolved, as on a hung mount, is compared as text.
-		if other := p.inventory.Locate(ctx, otherLocal, !translated); other.Err == nil && dir.Overlaps(other) ||
-			other.Err != nil && (dirpool.Class{HostDir: path}).Overlaps(otherPath) {
-			return fmt.Errorf("%w: PersistentVolume %s also refers to it, as %s", errInUse, pv.Name, otherPath)
+		if err := check(pv); err != nil {
+			return err
 		}
 	}
 	return ctx.Err()

@@ -86,6 +86,25 @@ func TestNoDeletionWhileInUse(t *testing.T) {
 	}
 }
 
+func TestBlockedDeletionListsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startSingleNode(t, dirpool.Class{HostDir: t.TempDir()}, assignedClaim("data", "1Mi"))
+		must(t, n.client.Tracker().Add(hostPathPV(n.pv(t, "data").Spec.Local.Path)))
+		n.release(t, "data")
+		n.client.ClearActions()
+		time.Sleep(5 * period)
+		settle()
+		for _, action := range n.client.Actions() {
+			if action.Matches("list", "persistentvolumes") {
+				t.Fatal("a retry listed all PersistentVolumes")
+			}
+		}
+		if got := n.entry("data"); !strings.Contains(got.Reason, "PersistentVolume manual") {
+			t.Errorf("got %+v, want the deletion blocked", got)
+		}
+	})
+}
+
 func TestVolumeThatFillsTheDisk(t *testing.T) {
 	testenv.Need(t, "root")
 	dir := t.TempDir()

@@ -92,7 +92,8 @@ type Provisioner struct {
 	reported    map[string]string // last reported error, by volume
 	published   map[string]int64  // bytes by class
 	publishedAt time.Time
-	hasDeleted  bool // a pool has deleted volumes
+	blockers    map[string]string // by host path: the PersistentVolume that last shared the storage
+	hasDeleted  bool              // a pool has deleted volumes
 
 	mu      sync.Mutex // guards the fields below, whose values are replaced and never modified
 	classes map[string]dirpool.Class
@@ -115,6 +116,7 @@ func New(cfg Config) (*Provisioner, error) {
 	p := &Provisioner{
 		cfg: cfg, changed: changed, requests: make(chan request), metrics: newMetrics(cfg.Registerer),
 		tenancy:    tenancy,
+		blockers:   map[string]string{},
 		trashClock: trashClock{log: cfg.Log},
 		meter:      meter{measured: changed},
 		inventory:  diskprobe.NewWithConfig(diskprobe.Config{PodsDir: cfg.PodsDir}),
