@@ -100,6 +100,7 @@ type Provisioner struct {
 	reloaded   []notify.Signal
 	ledger     *ledger.Ledger
 	disks      *diskprobe.Inventory   // nil if reconciler is
+	populator  *populator.Populator   // nil if reconciler is
 	reconciler *reconciler.Reconciler // nil if discovery can never be needed
 
 	directories *ondemand.Provisioner
@@ -167,6 +168,7 @@ func (p *Provisioner) addDiscovery() {
 	cfg, cache, disks, rescan := p.cfg, volumecache.New(), p.disks, p.onReload()
 	watcher := discoverer.NewWatcher(cfg.Log, rescan.Notify)
 	populate := populator.New(populator.Config{Client: cfg.Client, NodeName: cfg.NodeName, SingleNode: cfg.SingleNode, Cache: cache, Log: cfg.Log})
+	p.populator = populate
 	discover := discoverer.New(discoverer.Config{
 		Cache: cache, Inventory: disks, Settings: p.settings, Acquire: p.ledger.Acquire, Reserved: ledger.Subdir,
 		Watch: watcher.SetDirs, Changed: rescan, Period: cfg.DiscoveryPeriod, Warn: p.events.NodeWarning,
@@ -230,7 +232,7 @@ func (p *Provisioner) Warnings() (warnings []string) {
 	if err := p.ledger.Healthy(); err != nil {
 		warnings = append(warnings, err.Error())
 	}
-	return warnings
+	return append(warnings, p.populator.Warnings()...)
 }
 
 // Entries returns the status of all discovery directory entries, sorted by path, followed by that

@@ -53,6 +53,8 @@ type Provenance struct {
 	Inherited bool
 	// Retired is set if the PV's own class no longer covers its path.
 	Retired bool
+	// OldHostname is set if the PV selects a hostname label that the node no longer has.
+	OldHostname bool
 	// JustBound is set if the PV was claimed too recently for a pod to have used it and left.
 	JustBound bool
 	// PatchDenied is set if RBAC does not permit changing the PV.

@@ -58,6 +58,8 @@ func withdrawalReason(f Facts) string {
 		return fmt.Sprintf("class %q is no longer configured for it", f.ClassName)
 	case f.Record.Preserve != "":
 		return f.Record.Preserve
+	case f.OldHostname && f.Record.Phase == PhaseOffered:
+		return "selects a hostname label that the node no longer has"
 	}
 	for _, c := range f.Conflicts {
 		// Of two unbound PVs one is retained: the one from another source, else the first by name.

@@ -168,6 +168,28 @@ func Elsewhere(pv *v1.PersistentVolume, node *v1.Node) bool {
 	return len(terms) > 0 && !matchesNode(terms, node)
 }
 
+// AffinityKeys returns the keys of the labels by which pv selects nodes.
+func AffinityKeys(pv *v1.PersistentVolume) []string {
+	var keys []string
+	for _, term := range nodeTerms(pv) {
+		for _, requirement := range term.MatchExpressions {
+			keys = append(keys, requirement.Key)
+		}
+	}
+	return keys
+}
+
+// ForOldHostname reports whether pv was created for a disk of node, and selects a hostname label that
+// node no longer has. A user's copy of such a PV for another node has another name, and is excluded.
+func ForOldHostname(pv *v1.PersistentVolume, node *v1.Node) bool {
+	if !Owned(pv, node) || !Elsewhere(pv, node) {
+		return false
+	}
+	path, class := Path(pv), pv.Spec.StorageClassName
+	generated := pv.Name == Name(filepath.Base(path), node.Name, class) || pv.Name == FallbackName(path, node.Name, class)
+	return generated && slices.Equal(AffinityKeys(pv), []string{v1.LabelHostname})
+}
+
 // Reaches reports whether a pod on node can use pv to access a path of the host: pv is [OnNode], or
 // is a hostPath volume that its affinity does not exclude from node.
 func Reaches(pv *v1.PersistentVolume, node *v1.Node) bool {
@@ -198,6 +220,11 @@ func Owned(pv *v1.PersistentVolume, node *v1.Node) bool {
 // Inherited reports whether an [Owned] pv was created for an earlier Node.
 func Inherited(pv *v1.PersistentVolume, node *v1.Node) bool {
 	return !slices.Contains([]string{ProvisionerName(node, false), ProvisionerName(node, true)}, pv.Annotations[AnnProvisionedBy])
+}
+
+// HasPath reports whether pv is a local or hostPath volume.
+func HasPath(pv *v1.PersistentVolume) bool {
+	return pv.Spec.Local != nil || pv.Spec.HostPath != nil
 }
 
 // Path returns the host path of a local or hostPath pv, cleaned.

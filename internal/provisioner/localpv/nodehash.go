@@ -63,7 +63,7 @@ func Hidden(pv *v1.PersistentVolume, node string) bool {
 // Mislabelled reports whether pv has labels of node although its storage is [Elsewhere], as a copy
 // of one of the node's PVs does. The PVs of another node with the same hash are not mislabelled.
 func Mislabelled(pv *v1.PersistentVolume, node *v1.Node) bool {
-	if pv.Spec.Local == nil && pv.Spec.HostPath == nil {
+	if !HasPath(pv) {
 		return false
 	}
 	own := NodeLabels(node.Name)

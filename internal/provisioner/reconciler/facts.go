@@ -106,6 +106,7 @@ func dirtiest(records []lifecycle.Record) (worst lifecycle.Record) {
 func (r *Reconciler) factsWithPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, pv *v1.PersistentVolume) lifecycle.Facts {
 	f.PV, f.Inherited, f.ClassName = pv, localpv.Inherited(pv, r.cfg.Cache.Node()), pv.Spec.StorageClassName
 	f.StorageClass = r.cfg.Cache.StorageClass(f.ClassName)
+	f.OldHostname = !r.cfg.Node.Standalone && localpv.ForOldHostname(pv, r.cfg.Cache.Node())
 	f.Node, f.History = r.cfg.Node, r.history(pv)
 	if f.Record = r.recordOf(pv); f.Record.ID == "" {
 		f.Record = r.inheritedRecord(f)

@@ -6,11 +6,14 @@ import (
 	"encoding/json"
 	"net/http"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -20,12 +23,15 @@ import (
 // TestNodeLabels checks that a PV that the watch omits because of its labels weakens no decision.
 func TestNodeLabels(t *testing.T) {
 	runAll(t, startAsRoot(t), map[string]func(*testing.T, *Cluster){
-		"the server selects":              testServerSelects,
-		"a hidden PV prevents an offer":   testHiddenBeforeOffer,
-		"a hidden PV prevents a wipe":     testHiddenBeforeWipe,
-		"a relabelled PV is not deleted":  testRelabelled,
-		"the source node unlabels a copy": testCopyUnlabelled,
-		"a silent watch permits no wipe":  testSilentWatch,
+		"the server selects":                  testServerSelects,
+		"a hidden PV prevents an offer":       testHiddenBeforeOffer,
+		"a hidden PV prevents a wipe":         testHiddenBeforeWipe,
+		"a relabelled PV is not deleted":      testRelabelled,
+		"the source node unlabels a copy":     testCopyUnlabelled,
+		"a silent watch permits no wipe":      testSilentWatch,
+		"a new node label prevents an offer":  testLabelBeforeOffer,
+		"a new node label withdraws an offer": testLabelAfterOffer,
+		"a new hostname renews an offer":      testNewHostname,
 	})
 }
 
@@ -184,4 +190,68 @@ func testSilentWatch(t *testing.T, c *Cluster) {
 	g.open()
 	n.AwaitState(queued, lifecycle.StateFailed, byHand.Name)
 	wantSecret(t, n.Path(queued), true)
+}
+
+func (n *Node) label(key, value string) {
+	n.t.Helper()
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"labels": map[string]string{key: value}}})
+	must(n.t, err)
+	_, err = n.Cluster.Client.CoreV1().Nodes().Patch(n.t.Context(), n.Object.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	must(n.t, err)
+}
+
+// selectByLabel creates a PV for an entry that selects the node by the label db.
+func (n *Node) selectByLabel(entry string) *v1.PersistentVolume {
+	n.t.Helper()
+	return n.upstreamPV("by-hand", "1Mi", func(pv *v1.PersistentVolume) {
+		pv.Annotations = nil
+		pv.Spec.Local.Path = n.HostPath(entry)
+		pv.Spec.NodeAffinity.Required.NodeSelectorTerms = []v1.NodeSelectorTerm{term("db", n.Object.Name)}
+	})
+}
+
+func testLabelBeforeOffer(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	n.Kubeconfig = c.UpstreamKubeconfig
+	byHand := n.selectByLabel("late")
+	n.addDevice("a")
+	n.Start()
+	n.AwaitOffer("a")
+	n.label("db", n.Object.Name)
+	n.addDevice("late")
+	n.AwaitState("late", lifecycle.StateInUse, byHand.Name)
+}
+
+func testLabelAfterOffer(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	n.Kubeconfig = c.UpstreamKubeconfig
+	n.addDevice("a")
+	n.Start()
+	offered := n.AwaitOffer("a")
+	n.label("db", n.Object.Name)
+	byHand := n.selectByLabel("a")
+	n.AwaitGone(offered)
+	n.AwaitState("a", lifecycle.StateInUse, byHand.Name)
+}
+
+func testNewHostname(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	n.addDevice("free")
+	device := n.addDevice("used")
+	n.Start()
+	old := n.AwaitOffer("free")
+	used := use(t, n, "used")
+	n.label(v1.LabelHostname, "renamed-"+n.Object.Name)
+	n.addDevice("new") // its offer reads the Node, so that the test need not wait for a poll
+
+	for _, pv := range []*v1.PersistentVolume{n.AwaitOffer("new"), n.AwaitOffer("free", old)} {
+		if got := pv.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values[0]; got != "renamed-"+n.Object.Name {
+			t.Errorf("%s selects the hostname %q", pv.Name, got)
+		}
+	}
+	n.wantSame("used", used)
+	wantSecret(t, device.Path, true)
+	if got := strings.Join(n.Warnings(), "\n"); !strings.Contains(got, used.Name) {
+		t.Errorf("the warnings do not name the bound PV: %s", got)
+	}
 }

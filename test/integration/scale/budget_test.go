@@ -41,12 +41,14 @@ func budgets() map[string]budget {
 		},
 		"provisioner": {
 			watches:   2,
-			perMinute: cost{requests: 1, kB: 10},
+			perMinute: cost{requests: 1, kB: 10}, // a cached read of its Node
 			// The bytes of its start are those of the scans before the offers.
-			start:          cost{requests: disks + 8, uncached: 6, lists: 5, kB: 3500},
-			watchesEnd:     cost{requests: 2},
-			versionExpired: cost{requests: 4, lists: 2, kB: 200},
-			throttled:      cost{requests: 10},
+			start: cost{requests: disks + 8, uncached: 6, lists: 5, kB: 3500},
+			// A read of the Node may fall into any situation, however short.
+			watchesEnd:     cost{requests: 2 + 1, kB: 10},
+			versionExpired: cost{requests: 4 + 1, lists: 2, kB: 200},
+			rollout:        cost{requests: 1, kB: 10},
+			throttled:      cost{requests: 10 + 1},
 			outage:         cost{requests: 34, lists: 24, kB: 200},
 		},
 		"node cleanup": {

@@ -10,14 +10,19 @@
 // until it stops. The populator of the node whose labels were copied receives the PV at once, and
 // removes the labels if it has the permission.
 //
-// Run starts one goroutine each for the StorageClasses, the PVs, the removal of labels, and the
-// scans of Verify and of ListPVs.
+// Which PVs can be used on this node depends on the Node's labels. They are read before an offer or a
+// wipe, when a new PV might select the node by a new label, and every minute or two.
+//
+// Run starts one goroutine each for the Node, the StorageClasses, the PVs, the removal of labels, and
+// the scans of Verify and of ListPVs.
 package populator
 
 import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,10 +30,10 @@ import (
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	storageinformers "k8s.io/client-go/informers/storage/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/informer"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/pvscan"
@@ -54,9 +59,6 @@ type Config struct {
 
 // A Populator keeps the API objects in a cache up to date.
 type Populator struct {
-	// latestNode is the Node as of the last scan of all PVs, or nil. The cache has that of the start.
-	latestNode atomic.Pointer[v1.Node]
-
 	cfg    Config
 	synced chan struct{} // closed by Run
 
@@ -66,13 +68,14 @@ type Populator struct {
 
 	all         *pvscan.Shared // finds all PVs of this node
 	watch       watchState
+	labels      *nodeLabels
 	mislabelled *pvQueue // PVs of other nodes that have this node's labels
 }
 
 // New returns a populator. It starts nothing.
 func New(cfg Config) *Populator {
-	p := &Populator{cfg: cfg, synced: make(chan struct{}), unselect: notify.NewSignal(), mislabelled: newPVQueue()}
-	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Keep: p.reachesNow})
+	p := &Populator{cfg: cfg, synced: make(chan struct{}), unselect: notify.NewSignal(), mislabelled: newPVQueue(), labels: newNodeLabels()}
+	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Keep: p.reaches})
 	p.hidden = pvscan.NewShared(cfg.Client, pvscan.Filter{Selector: localpv.LabelledSelector, Keep: p.isHidden})
 	return p
 }
@@ -80,13 +83,43 @@ func New(cfg Config) *Populator {
 // Synced is closed once the cache is complete for the first time.
 func (p *Populator) Synced() <-chan struct{} { return p.synced }
 
+// Warnings returns the reasons why the cache may not reflect the API.
+func (p *Populator) Warnings() []string {
+	var warnings []string
+	if err := p.watch.problem(); err != nil {
+		warnings = append(warnings, fmt.Sprintf("the state of the disks may be out of date: cannot watch PersistentVolumes: %v; "+
+			"the provisioner retries automatically", err))
+	}
+	if p.labels.lacksHostname() {
+		warnings = append(warnings, fmt.Sprintf("no pod can use this node's PersistentVolumes, because the Node has lost a label; "+
+			"run: kubectl label node %s %s=%s", p.cfg.NodeName, v1.LabelHostname, p.cfg.Cache.Node().Labels[v1.LabelHostname]))
+	}
+	if names := p.forOldHostname(); len(names) > 0 {
+		warnings = append(warnings, fmt.Sprintf("no new pod can use the PersistentVolumes %s, because the Node's label %s has changed; restore its earlier value",
+			strings.Join(names, ", "), v1.LabelHostname))
+	}
+	return warnings
+}
+
+// forOldHostname returns the sorted names of the claimed PVs that select an earlier hostname label.
+func (p *Populator) forOldHostname() []string {
+	var names []string
+	for _, pv := range p.cfg.Cache.PVs() {
+		if !localpv.Unbound(pv) && localpv.ForOldHostname(pv, p.cfg.Cache.Node()) {
+			names = append(names, pv.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // Run blocks until ctx is done. It waits for an unreachable API and for a Node that is not
 // registered yet.
 func (p *Populator) Run(ctx context.Context) error {
 	if !p.retryUntilDone(ctx, p.readNode) {
 		return nil
 	}
-	classes := storageinformers.NewStorageClassInformer(p.cfg.Client, 0, nil)
+	classes := informer.New(p.cfg.Client, p.cfg.Client.StorageV1().StorageClasses(), &storagev1.StorageClass{}, informer.Options{})
 	handler, err := classes.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    p.setClass,
 		UpdateFunc: func(_, obj any) { p.setClass(obj) },
@@ -104,6 +137,9 @@ func (p *Populator) Run(ctx context.Context) error {
 	wg.Go(func() { p.hidden.Run(ctx) })
 	wg.Go(func() { p.all.Run(ctx) })
 	wg.Go(func() { p.unlabelCopies(ctx) })
+	if !p.cfg.SingleNode {
+		wg.Go(func() { p.pollNode(ctx) })
+	}
 	select {
 	case <-listed:
 		if cache.WaitFor(ctx, "", handler.HasSyncedChecker()) {

@@ -147,10 +147,16 @@ func TestInterruptedWatchPermitsNothing(t *testing.T) {
 		first.Stop()
 		time.Sleep(time.Minute)
 		check(errWatchInterrupted, 0)
+		if got := p.Warnings(); len(got) != 1 {
+			t.Errorf("during the interruption: got the warnings %q, want one", got)
+		}
 
 		down.Store(false)
 		time.Sleep(2 * time.Minute)
 		check(nil, 2) // the scans from before the interruption are not reused
+		if got := p.Warnings(); len(got) != 0 {
+			t.Errorf("after the interruption: got the warnings %q", got)
+		}
 	})
 }
 

@@ -1,10 +1,8 @@
 package populator
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -18,7 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
-// Verify reports whether the selector hid no PV from a caller that read the cache at or after since.
+// Verify reports whether neither the selector nor an outdated label of the Node hid a PV from a caller
+// that read the cache at or after since.
 // If it returns false, the cache is being completed and will report its paths as changed. Run must
 // be running.
 //
@@ -30,10 +29,16 @@ func (p *Populator) Verify(ctx context.Context, since time.Time) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+	if err := p.refreshNode(ctx, scanSince); err != nil {
+		return false, err
+	}
+	if !p.labels.currentSince(since) {
+		return false, nil
+	}
 	if unselected := p.unselected.Load(); unselected != nil {
 		return !since.Before(*unselected), nil
 	}
-	hidden, err := p.hidden.Since(ctx, scanSince)
+	hidden, err := p.hidden.Since(ctx, p.labels.unchangedSince(scanSince))
 	if err != nil {
 		return false, err
 	}
@@ -41,7 +46,7 @@ func (p *Populator) Verify(ctx context.Context, since time.Time) (bool, error) {
 		p.reveal(hidden[0])
 		return false, nil
 	}
-	return true, nil
+	return p.labels.currentSince(since), nil
 }
 
 // ListPVs returns this node's PVs from a scan of all PVs that began at or after since. The result
@@ -54,14 +59,10 @@ func (p *Populator) ListPVs(ctx context.Context, since time.Time) ([]*v1.Persist
 	if err != nil {
 		return nil, err
 	}
-	relabelled, err := p.refreshNode(ctx)
-	if err != nil {
+	if err := p.refreshNode(ctx, time.Now()); err != nil {
 		return nil, err
 	}
-	if relabelled {
-		since = time.Now()
-	}
-	pvs, err := p.all.Since(ctx, since)
+	pvs, err := p.all.Since(ctx, p.labels.unchangedSince(since))
 	if err != nil {
 		return nil, err
 	}
@@ -71,32 +72,22 @@ func (p *Populator) ListPVs(ctx context.Context, since time.Time) ([]*v1.Persist
 	return pvs, nil
 }
 
+// reaches reports whether pv concerns this node. A PV that a claim has used here, or that was created
+// for a disk here, continues to do so after the node has lost the label that it selects.
 func (p *Populator) reaches(pv *v1.PersistentVolume) bool {
-	return localpv.Reaches(pv, p.cfg.Cache.Node())
+	if localpv.Reaches(pv, p.cfg.Cache.Node()) {
+		return true
+	}
+	mayHoldData := localpv.ClaimUID(pv) != "" || localpv.Discovered(pv)
+	return mayHoldData && p.isCached(pv)
 }
 
-// reachesNow also accepts a PV that selects the node by a label that it got after the start.
-func (p *Populator) reachesNow(pv *v1.PersistentVolume) bool {
-	latest := p.latestNode.Load()
-	return p.reaches(pv) || (latest != nil && localpv.Reaches(pv, latest))
-}
-
-// refreshNode updates latestNode, and reports whether its labels have changed.
-func (p *Populator) refreshNode(ctx context.Context) (bool, error) {
-	if p.cfg.SingleNode {
-		return false, nil
+func (p *Populator) isCached(pv *v1.PersistentVolume) bool {
+	if !localpv.HasPath(pv) {
+		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	node, err := p.cfg.Client.CoreV1().Nodes().Get(ctx, p.cfg.NodeName, metav1.GetOptions{ResourceVersion: "0"})
-	if apierrors.IsNotFound(err) {
-		return false, nil
-	}
-	if err != nil {
-		return false, fmt.Errorf("get the Node: %w", err)
-	}
-	before := cmp.Or(p.latestNode.Swap(node), p.cfg.Cache.Node())
-	return !maps.Equal(before.Labels, node.Labels), nil
+	live, _ := p.cfg.Cache.PVsAt(localpv.Path(pv))
+	return slices.ContainsFunc(live, func(cached *v1.PersistentVolume) bool { return cached.UID == pv.UID })
 }
 
 func (p *Populator) isHidden(pv *v1.PersistentVolume) bool {
@@ -143,21 +134,48 @@ func (p *Populator) followSelected(ctx context.Context, listed func()) {
 	}
 }
 
+// watchVolumes blocks until ctx is done. It starts again when the Node's labels select other PVs.
 func (p *Populator) watchVolumes(ctx context.Context, selector string, removed func(*v1.PersistentVolume), listed func()) {
-	keep := func(pv *v1.PersistentVolume) bool {
-		if !p.cfg.SingleNode && localpv.Mislabelled(pv, p.cfg.Cache.Node()) {
-			p.mislabelled.add(pv)
-		}
-		return p.reaches(pv)
+	for ctx.Err() == nil {
+		p.watchUntilRelabelled(ctx, selector, removed, listed)
 	}
-	cfg := pvscan.Filter{Selector: selector, Keep: keep}.LoopConfig(p.cfg.Client, &listwatch.Funcs[*v1.PersistentVolume]{
+}
+
+// keep reports whether the watch delivers pv to the cache.
+func (p *Populator) keep(pv *v1.PersistentVolume) bool {
+	if !localpv.HasPath(pv) {
+		return false
+	}
+	p.labels.observe(pv)
+	if !p.cfg.SingleNode && localpv.Mislabelled(pv, p.cfg.Cache.Node()) {
+		p.mislabelled.add(pv)
+	}
+	if p.reaches(pv) || p.isCached(pv) {
+		return true
+	}
+	isNew := pv.Status.Phase == v1.VolumePending
+	if isNew && !localpv.Discovered(pv) {
+		p.labels.pollNow.Notify() // it may select a label that the node has just got
+	}
+	return false
+}
+
+func (p *Populator) watchUntilRelabelled(ctx context.Context, selector string, removed func(*v1.PersistentVolume), listed func()) {
+	ctx, cancel := p.labels.beginWatch(ctx)
+	defer cancel()
+	cfg := pvscan.Filter{Selector: selector, Keep: p.keep}.LoopConfig(p.cfg.Client, &listwatch.Funcs[*v1.PersistentVolume]{
 		OnReplace: func(pvs []*v1.PersistentVolume) {
+			pvs = slices.DeleteFunc(pvs, func(pv *v1.PersistentVolume) bool { return !p.reaches(pv) })
 			p.cfg.Cache.ReplacePVs(pvs)
+			if p.labels.listed(ctx) {
+				p.cfg.Cache.TouchAll() // a sync that began before now has failed Verify
+			}
 			listed()
 		},
 		OnPut:    p.cfg.Cache.SetPV,
 		OnDelete: removed,
 	})
+	cfg.Source = timedSource{Source: cfg.Source, state: &p.watch}
 	cfg.Report = func(err error) {
 		p.watch.report(err)
 		if err != nil {
