@@ -7,8 +7,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
-	"log"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -159,7 +158,7 @@ func TestFromK3s(t *testing.T) {
 		return base64.StdEncoding.EncodeToString([]byte(read(t, n.chartOf(name, "1.0.0", map[string]string{"templates/all.yaml": template}))))
 	}
 
-	images := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	images := registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)))
 	for _, name := range []string{"app", "listed"} {
 		for _, req := range pushes(t, name, "1", demoArchive(t, "example.com/"+name+":1")) {
 			images.ServeHTTP(httptest.NewRecorder(), req)

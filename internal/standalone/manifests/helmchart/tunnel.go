@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"crypto/subtle"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -121,7 +120,8 @@ func (t *tunnel) connect(w http.ResponseWriter, req *http.Request) {
 	copying.Go(func() { relay(server, buffered) })
 	copying.Go(func() { relay(client, server) })
 	<-ctx.Done()
-	_ = errors.Join(client.Close(), server.Close())
+	_ = client.Close() // closing ends the other copy
+	_ = server.Close()
 	copying.Wait()
 }
 

@@ -13,7 +13,9 @@ import (
 const (
 	// traefikExample is the HelmChart that replaces the Traefik of k3s.
 	traefikExample = "examples/k3s/traefik.yaml"
-	removeField    = "remove the field"
+	// unmanagedAnnotation makes k3s ignore a HelmChart.
+	unmanagedAnnotation = "helmcharts.helm.cattle.io/unmanaged"
+	removeField         = "remove the field"
 )
 
 // chartWarnings returns the fields of a HelmChart that k3s accepts, and that have less effect here.
@@ -24,6 +26,10 @@ func chartWarnings(c *chart) []health.Problem {
 	}
 	if field := c.spec.jobField(); field != "" {
 		warn("spec."+field, "it has no effect: Helm runs on the host, not in a Job", removeField)
+	}
+	if _, ok := c.doc.Meta().GetAnnotations()[unmanagedAnnotation]; ok {
+		warn("metadata.annotations["+unmanagedAnnotation+"]", "it has no effect: every HelmChart in the manifest directory is installed",
+			"remove the annotation; or, for no release, the document")
 	}
 	if c.spec.Driver == "configmap" {
 		warn("spec.driver", "it has no effect: releases are stored in Secrets", removeField)
