@@ -38,6 +38,7 @@ func (s *sources) newEditGuard(api *apiServer, cluster *rollout.Cluster, parser 
 	return editguard.New(editguard.Config{
 		Cluster:     cluster,
 		Applier:     s.objects,
+		Releases:    s.releaseWorkloads,
 		Metadata:    client,
 		Parser:      parser,
 		StateFile:   s.env.in.Path("state", "edits.json"),
@@ -50,6 +51,13 @@ func (s *sources) newEditGuard(api *apiServer, cluster *rollout.Cluster, parser 
 			s.setRolloutProblems("rollouts", rollouts)
 		},
 	}), nil
+}
+
+func (s *sources) releaseWorkloads() []manifest.Document {
+	if s.charts == nil {
+		return nil
+	}
+	return s.charts.Workloads()
 }
 
 func (e *environment) rollsBackAutomatically() bool {

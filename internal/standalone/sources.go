@@ -117,7 +117,8 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 func (s *sources) newCharts(api *apiServer, cluster *rollout.Cluster, parser *manifest.Parser) (*helmchart.Controller, error) {
 	return helmchart.New(helmchart.Config{
 		API:         api.AdminConfig(),
-		Pruner:      s.objects,
+		Applier:     s.objects,
+		ManifestDir: s.env.cfg.ManifestDir,
 		FindHelm:    helmchart.FindHelm,
 		LookupLocal: s.services.LookupLocal,
 		CacheDir:    s.env.in.Path("state", "charts"),
@@ -172,7 +173,7 @@ func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 			s.services.SetManifests(set.Documents)
 		}
 		s.kubelet.SetManifests(set.Documents)
-		s.updateObjects(set.Documents, set.Git.Name == "" && !s.env.isFallback())
+		s.updateObjects(set, set.Git.Name == "" && !s.env.isFallback())
 	}
 	select {
 	case s.dirRead <- set.Known:
@@ -181,11 +182,11 @@ func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 }
 
 // updateObjects passes each document to the controller of charts, or through the edit guard to the applier.
-func (s *sources) updateObjects(docs []manifest.Document, prune bool) {
+func (s *sources) updateObjects(set manifestdir.Set, prune bool) {
+	docs := set.Documents
 	if s.charts != nil {
-		var charts []manifest.Document
-		charts, docs = helmchart.Split(docs)
-		s.charts.Update(charts, prune)
+		s.charts.Update(docs, set.Problems, prune)
+		_, docs = helmchart.Split(docs)
 	}
 	s.edits.Update(docs, prune)
 }

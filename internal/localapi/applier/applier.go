@@ -13,7 +13,8 @@
 // grants a permission or opens a port, and what its document would recreate
 // exactly. Other objects are deleted after [Config.Remember], and for that long
 // a deleted Service can return to its addresses (prune.go, tombstones.go). Helm's
-// deletions follow the same rules (helm.go).
+// deletions follow the same rules (helm.go), and neither side deletes what the other
+// has taken over (helmowner.go).
 //
 // If the API server rejects an edit, the last accepted version stays under
 // management. A state file preserves it across restarts.

@@ -84,16 +84,19 @@ func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedNam
 type HelmDeletion struct {
 	Resource        schema.GroupResource
 	Namespace, Name string
+	Release         types.NamespacedName
 	// Claims is the result of [Applier.ReleaseClaims] before Helm started.
 	Claims []string
 	// Uninstall is whether the whole release is being removed.
 	Uninstall bool
+	// Created is whether the same Helm command has created the object.
+	Created bool
 }
 
 // DeleteForHelm deletes an object under the rules of pruning, and waits until a
 // workload, pod or hook is gone. An object that must be retained is handed over: it becomes
 // a managed object without a document, which Run prunes when nothing needs it any
-// more. It is safe for concurrent use.
+// more. An object that the release no longer owns is left to its owner. It is safe for concurrent use.
 func (a *Applier) DeleteForHelm(ctx context.Context, d HelmDeletion) error {
 	s, err := a.newSession(ctx)
 	if err != nil {
@@ -104,8 +107,21 @@ func (a *Applier) DeleteForHelm(ctx context.Context, d HelmDeletion) error {
 		return apierrors.NewNotFound(d.Resource, d.Name)
 	}
 	key := manifest.Key{Group: kind.Group, Kind: kind.Kind, Namespace: d.Namespace, Name: d.Name}
+	var uid types.UID
 	for attempt := 1; ; attempt++ {
-		err := s.deleteForHelm(ctx, key, d)
+		obj, err := s.client(key).Get(ctx, key.Name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if uid != "" && obj.UID != uid {
+			return nil // another owner has created an object of the same name
+		}
+		uid = obj.UID
+
+		err = s.deleteForHelm(ctx, key, obj, d)
 		if !errors.Is(err, errPending) && !apierrors.IsConflict(err) {
 			return err
 		}
@@ -115,16 +131,28 @@ func (a *Applier) DeleteForHelm(ctx context.Context, d HelmDeletion) error {
 	}
 }
 
-func (s session) deleteForHelm(ctx context.Context, key manifest.Key, d HelmDeletion) error {
-	obj, err := s.client(key).Get(ctx, key.Name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return nil
-	} else if err != nil {
-		return err
+func (s session) deleteForHelm(ctx context.Context, key manifest.Key, obj *object, d HelmDeletion) error {
+	kind := kindOf(key)
+	hook := IsHook(obj)
+	isSecret := kind == secretKind && !isToken(kind, obj)
+	password := isSecret && !hook && (d.Uninstall || len(d.Claims) > 0)
+	if isSecret && isInstallHook(obj) && !d.Created {
+		hasData, err := s.hasDataSince(ctx, obj, d)
+		if err != nil {
+			return err
+		}
+		if hasData {
+			s.cfg.Log.Info("retaining a hook's Secret, which may have the password of retained data", "object", key.String())
+			return nil
+		}
 	}
-	kind, hook := kindOf(key), metav1.HasAnnotation(obj.ObjectMeta, hookAnnotation)
-	password := kind == secretKind && !hook && !isToken(kind, obj) && (d.Uninstall || len(d.Claims) > 0)
+
 	switch {
+	case !hook && ReleaseOf(obj) != d.Release:
+		s.cfg.Log.Info("retaining an object that the Helm release no longer owns", "object", key.String())
+		return nil
+	case !hook && s.hasDocument(key, obj) && obj.DeletionTimestamp == nil:
+		return s.leaveToDocument(ctx, key, obj, d)
 	case Exempt(obj), holdsData(kind) && hook:
 		s.cfg.Log.Info("retaining an object that Helm would delete", "object", key.String())
 		return nil
@@ -146,7 +174,7 @@ func (s session) deleteForHelm(ctx context.Context, key manifest.Key, d HelmDele
 
 func (s session) handOver(ctx context.Context, key manifest.Key, obj *object, claims []string) error {
 	if isManaged(obj) && !isHandedOver(obj) {
-		return nil // a document has adopted it
+		return nil // Run prunes it, and an apply would remove the fields of its former document
 	}
 	patch, err := json.Marshal(map[string]any{
 		"apiVersion": s.resources[kindOf(key)].gvr.GroupVersion().String(), "kind": key.Kind,
@@ -174,12 +202,11 @@ func (r *round) checkRelease(ctx context.Context, key manifest.Key, obj *object)
 		return "", nil
 	}
 	release := ReleaseOf(obj)
-	revisions, err := r.metadata.Resource(r.resources[secretKind].gvr).Namespace(release.Namespace).List(ctx,
-		metav1.ListOptions{LabelSelector: "owner=helm,name=" + release.Name})
+	exists, err := r.hasRevisions(ctx, release, "")
 	if err != nil {
 		return "", err
 	}
-	if len(revisions.Items) > 0 {
+	if exists {
 		r.tombstones.forget(key)
 		r.watch(secretKind, deletion)
 		return fmt.Sprintf("Helm release %s exists", release), nil

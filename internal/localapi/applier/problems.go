@@ -16,6 +16,11 @@ import (
 // immutable matches upstream's messages about fields that cannot be updated.
 var immutable = regexp.MustCompile(`immutable|may not change once set|updates to statefulset spec|cannot change roleRef`)
 
+const fieldIsImmutable = "field is immutable"
+
+// MentionsImmutable reports whether a message of the API server is about a field that cannot be updated.
+func MentionsImmutable(message string) bool { return immutable.MatchString(message) }
+
 func isImmutable(err error) bool {
 	return apierrors.IsInvalid(err) && immutable.MatchString(err.Error())
 }
@@ -30,6 +35,9 @@ func (s session) problemsOf(ctx context.Context, key manifest.Key, d manifest.Do
 	for i, c := range causes {
 		// Some messages continue with a diff of the whole object.
 		message, _, _ := strings.Cut(c.Message, "\n")
+		if strings.HasSuffix(message, fieldIsImmutable) {
+			message = fieldIsImmutable // the rest quotes the value, which may be a whole pod template
+		}
 		remedy := hint(key, err)
 		if immutable.MatchString(message) {
 			remedy = s.recreateHint(ctx, key, live)

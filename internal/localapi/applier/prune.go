@@ -73,6 +73,9 @@ func (r *round) pruneOne(ctx context.Context, key manifest.Key, obj *object) (re
 	case obj.Labels[Label] == LabelAdopted:
 		return "", r.release(ctx, key)
 	}
+	if isTaken, err := r.yieldToRelease(ctx, key, obj); isTaken || err != nil {
+		return "", err
+	}
 	if reason, err := r.checkRelease(ctx, key, obj); reason != "" || err != nil {
 		return reason, err
 	}

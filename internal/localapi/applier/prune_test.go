@@ -114,14 +114,15 @@ func TestPruningRetainsData(t *testing.T) {
 	t.Run("Helm's deletions", func(t *testing.T) {
 		c, r := newCluster(t, cfg), start(t, cfg)
 		r.update(nil)
+		shop := types.NamespacedName{Namespace: "default", Name: "shop"}
 		const member = "annotations: {meta.helm.sh/release-name: shop, meta.helm.sh/release-namespace: default}"
 		c.create("secrets", "{apiVersion: v1, kind: Secret, metadata: {name: revision, labels: {owner: helm, name: shop}}}")
 		c.create("secrets", "{apiVersion: v1, kind: Secret, metadata: {name: shop, "+member+"}}")
 		c.create("statefulsets.apps", statefulSet("shop", member))
 		password, data := c.awaitPresent("secrets/shop"), c.awaitPresent("persistentvolumeclaims/v-shop-0")
-		claims := must(r.ReleaseClaims(t.Context(), types.NamespacedName{Namespace: "default", Name: "shop"}))
+		claims := must(r.ReleaseClaims(t.Context(), shop))
 		for _, resource := range []string{"statefulsets.apps", "secrets"} {
-			deletion := applier.HelmDeletion{Resource: schema.ParseGroupResource(resource), Namespace: "default", Name: "shop", Claims: claims, Uninstall: true}
+			deletion := applier.HelmDeletion{Resource: schema.ParseGroupResource(resource), Namespace: "default", Name: "shop", Release: shop, Claims: claims, Uninstall: true}
 			if err := r.DeleteForHelm(t.Context(), deletion); err != nil {
 				t.Fatal(err)
 			}

@@ -31,6 +31,8 @@ type Config struct {
 	Cluster *rollout.Cluster
 	// Applier receives the chosen documents. The Controller must be its only source.
 	Applier *applier.Applier
+	// Releases returns the workloads of the Helm releases, which may use the files' ConfigMaps and Secrets.
+	Releases func() []manifest.Document
 	// Metadata watches ConfigMaps and Secrets.
 	Metadata metadata.Interface
 	// Parser restores saved documents.

@@ -19,7 +19,7 @@
 //	controller.go   the loop
 //	edit.go         preflight and release; pull.go: the images
 //	trial.go        verdicts, and the operator's requests
-//	rollback.go     the checks of a rollback; restore.go: what it restores, a pure function
+//	rollback.go     the checks of a rollback; restore.go, keys.go: what it restores, as pure functions
 //	sweep.go        the pods and Jobs of abandoned revisions
 //	stamps.go       rollouts on a change of configuration
 //	statefile.go    the records on disk

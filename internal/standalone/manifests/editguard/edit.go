@@ -120,7 +120,13 @@ func (r *round) editOf(file string) rollout.Edit {
 		}
 		edit.Others = append(edit.Others, d)
 	}
+	edit.Others = append(edit.Others, r.releaseWorkloads()...)
 	return edit
+}
+
+// releaseWorkloads returns the workloads of Helm releases that no file defines as well.
+func (r *round) releaseWorkloads() []manifest.Document {
+	return slices.DeleteFunc(r.cfg.Releases(), func(d manifest.Document) bool { return r.defined[d.Key] != "" })
 }
 
 // checkEdit releases the edit of a file if it passes its checks, and otherwise records why not.

@@ -24,6 +24,9 @@ func (r *round) rollBackFailed(ctx context.Context) error {
 	// Each file is checked against the others' restored versions, so one that drops out repeats the checks.
 	for checked := 0; checked != len(planned); {
 		checked = len(planned)
+		for file := range planned {
+			planned[file] = r.retainKeys(file, planned)
+		}
 		for _, file := range slices.Sorted(maps.Keys(planned)) {
 			obstacle, isPulling, err := r.checkRollback(ctx, file, planned)
 			switch {
@@ -102,7 +105,13 @@ func (r *round) wayBack(file string, planned rollbacks) rollout.Edit {
 			back.Others = append(back.Others, planned[other]...)
 		}
 	}
+	back.Others = append(back.Others, r.releaseWorkloads()...)
 	return back
+}
+
+// retainKeys returns one of the planned rollbacks, with the keys that other pods have come to need.
+func (r *round) retainKeys(file string, planned rollbacks) []manifest.Document {
+	return retainingKeys(r.cfg.Parser, r.wayBack(file, planned))
 }
 
 func (r *round) rollBack(file string, restored []manifest.Document) {

@@ -104,6 +104,7 @@ func (r *round) serveRequest(ctx context.Context) {
 		return
 	}
 	restored := restore(rec.good, r.activeIn(file))
+	restored = r.retainKeys(file, rollbacks{file: restored})
 	back := r.wayBack(file, rollbacks{file: restored})
 	obstacle, _, err := r.cfg.Cluster.CheckRollback(ctx, rec.Trial, back, nil)
 	switch {

@@ -54,7 +54,7 @@ func (o *operation) adoptClaim(ctx context.Context, name types.NamespacedName) e
 	if err != nil {
 		return err
 	}
-	isOtherRelease := func(release types.NamespacedName) bool { return release != o.release && len(releases[release]) > 0 }
+	isOtherRelease := func(release types.NamespacedName) bool { return release != o.release && releases[release].isInstalled() }
 	if owner := ownerOf(claim, isOtherRelease); owner != "" {
 		return &fieldError{
 			field:   "spec.takeOwnership",

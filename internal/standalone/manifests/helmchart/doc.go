@@ -2,24 +2,26 @@
 // documents of the manifest directory, which have the format of k3s. The documents
 // never reach the API.
 //
-// Helm is the stock program, and runs only for the length of one command. It reaches
-// the API through a proxy that passes its deletions to the applier, which retains
-// claims and whatever they need.
+// Helm is the stock program, and runs only for the length of one command. It does not wait for
+// readiness: package rollout judges an upgrade once its hooks have ended. Helm reaches the API
+// through a proxy that passes its deletions to the applier, which retains claims, whatever they
+// need, and the objects of other owners.
 //
 // The package has no state file. What is installed, and what has failed, is recorded
 // in the metadata of the Secrets in which Helm stores each revision. So a restart runs
 // no Helm, and a restored store brings its own truth.
 //
-//	spec.go, check.go   the documents
-//	revision.go         the record in the API
-//	plan.go             the next step for a release, a pure function
-//	controller.go       when to take it
-//	operation.go        the step as a Helm command; fetch.go, values.go: its inputs
-//	upgrade.go          the checks before an upgrade, its trial, and the rule that protects data
-//	prove.go            the rest of that trial, after Helm has ended
-//	release.go          the objects and hooks of a revision; sweep.go: what an abandoned one leaves
-//	helm.go, proxy.go   the process, and its access to the API
+//	spec.go, check.go        the documents; invalid.go: a HelmChartConfig that is not among them
+//	revision.go, release.go  the record in the API, and the objects that it lists
+//	plan.go                  the next step for a release, a pure function
+//	controller.go            the loop; reconcile.go, state.go: when to take a step; report.go
+//	operation.go             a step; fetch.go, values.go: its inputs; hooks.go: what its hooks leave
+//	deploy.go                installations and upgrades; preflight.go: the checks before an upgrade
+//	prove.go, rollback.go    the verdict on an upgrade, and the rule that protects data
+//	removal.go               removals, and the return of a document
+//	objects.go               missing objects; sweep.go: what an abandoned revision leaves
+//	helm.go, proxy.go        the process, and its access to the API; guard.go, claims.go: the rules there
 //
-// Run decides in one goroutine. It starts one more for each running step, which starts another
-// for the Helm command of an upgrade on trial, and one for a watch while there are charts.
+// Run decides in one goroutine. It starts one more for each running step. While there are charts, it
+// also starts one for each watch: of Secrets, and of each resource that a release has objects of.
 package helmchart

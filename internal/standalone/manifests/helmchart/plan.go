@@ -1,9 +1,7 @@
 package helmchart
 
-import "strings"
-
-// A step is the next thing to do for a release. Each is at most one Helm command,
-// so that the plan after a crash continues from what the API shows.
+// A step is the next thing to do for a release. Each is at most one Helm command that
+// changes the release, so that the plan after a crash continues from what the API shows.
 type step string
 
 const (
@@ -11,81 +9,168 @@ const (
 	stepWait      step = "wait" // for another client's Helm command
 	stepInstall   step = "install"
 	stepUpgrade   step = "upgrade"
-	stepProve     step = "prove"    // an upgrade that Helm has completed, until it has proved itself
-	stepRollback  step = "rollback" // to the last good revision, unless there is an obstacle
-	stepUninstall step = "uninstall"
-	stepClear     step = "clear"   // uninstall what was never deployed, without hooks
-	stepDiscard   step = "discard" // the record of an interrupted revision, to repeat it
+	stepProve     step = "prove"     // watch the rollout of an upgrade that Helm has completed
+	stepRollback  step = "rollback"  // to the last good revision, unless there is an obstacle
+	stepUninstall step = "uninstall" // and leave the history
+	stepClear     step = "clear"     // uninstall what was never deployed, without hooks
+	stepRestore   step = "restore"   // an uninstalled release whose document has returned
+	stepPurge     step = "purge"     // the history of an uninstalled release
+	stepDiscard   step = "discard"   // the record of an interrupted revision, to repeat it
 )
+
+// noun names a step in messages.
+func (s step) noun() string {
+	switch s {
+	case stepInstall, stepRestore:
+		return "installation"
+	case stepUninstall, stepClear, stepPurge:
+		return "removal"
+	default:
+		return string(s)
+	}
+}
+
+// noLimit is the retry limit of a document that sets none.
+const noLimit = -1
 
 // A goal is the desired state of a release that has a document.
 type goal struct {
 	digest string
-	// installRetries and upgradeRetries limit the attempts after the first.
-	installRetries, upgradeRetries int
+	// retries limits the attempts after the first, or is noLimit.
+	retries int
 	// overridesObstacles is set if the document allows every rollback.
 	overridesObstacles bool
 }
 
-// planRemoval returns the step for a release that has no document.
-func planRemoval(h history) step {
-	if last := h.last(); last.origin == originCreated && !last.exempt {
-		return stepUninstall
+// isExhausted reports whether the goal has failed and is not attempted again. Without a limit, an
+// installation is always repeated. An upgrade disturbs what runs, so only a passing failure repeats it.
+func (g goal) isExhausted(h history) bool {
+	f := h.last().failure
+	switch {
+	case f.Digest != g.digest:
+		return false
+	case f.Requested:
+		return true
+	case g.retries != noLimit:
+		return f.Attempts > g.retries
+	default:
+		return h.wasDeployed() && !f.Passing
 	}
-	return stepNone
+}
+
+// forbidsRollback reports whether an obstacle stands. An edit that is undone is a request for the rollback.
+func (g goal) forbidsRollback(h history) bool {
+	isUndone := h.lastGood().digest == g.digest
+	return h.last().failure.Obstacle != "" && !g.overridesObstacles && !isUndone
+}
+
+// An absence describes a release whose document is missing.
+type absence struct {
+	// mayReturn is set during the first minutes.
+	mayReturn bool
+	// hasDeleteHooks is set if the removal runs hooks, which cannot be undone.
+	hasDeleteHooks bool
+}
+
+// planRemoval returns the step for a release that has no document.
+func planRemoval(h history, a absence) step {
+	last := h.last()
+	switch {
+	case last.origin != originCreated || last.exempt:
+		return stepNone
+	case last.status == statusDeployed && a.hasDeleteHooks && a.mayReturn:
+		return stepNone
+	case last.status != statusUninstalled || !last.removed:
+		return stepUninstall
+	case last.restorable && a.mayReturn:
+		return stepNone
+	default:
+		return stepPurge
+	}
 }
 
 // plan returns the step that brings a release closer to its goal. A pending revision
 // is abandoned if it is known that no Helm process works on it.
 func plan(g goal, h history, abandoned bool) step {
 	last := h.last()
-	_, isDeployed := h.lastWith(statusDeployed)
-	_, wasDeployed := h.lastWith(statusDeployed, statusSuperseded)
-	pending := strings.HasPrefix(last.status, "pending-")
-	retries := g.installRetries
-	if wasDeployed {
-		retries = g.upgradeRetries
-	}
-	isCurrent := last.status == statusDeployed && last.digest == g.digest
-	hasFailed := last.failure.Digest == g.digest
-	isExhausted := hasFailed && (last.failure.Attempts > retries || last.failure.Requested)
-	// An edit that is undone is a request for the rollback.
-	mustNotRollBack := last.failure.Obstacle != "" && !g.overridesObstacles && h.lastGood().digest != g.digest
-
 	switch {
-	case len(h) == 0, last.status == statusUninstalled:
+	case len(h) == 0:
 		return stepInstall
-	case last.status == statusDeployed && last.failure.LastGood > 0 && !mustNotRollBack:
-		return stepRollback
-	case last.status == statusDeployed && last.failure.Replaces > 0:
-		return stepProve
-	case isCurrent:
-		return stepNone
-	case (pending || last.status == statusUninstalling) && !abandoned:
+	case last.status == statusUninstalled:
+		return planReturn(last)
+	case last.status == statusDeployed:
+		return planDeployed(g, h)
+	case last.status != statusUninstalling && !last.isPending():
+		return planFailed(g, h)
+	case !abandoned:
 		return stepWait
 	case last.status == statusUninstalling:
 		return stepUninstall
-	case mustNotRollBack && isExhausted:
+	default:
+		return planInterrupted(g, h)
+	}
+}
+
+// planReturn returns the step for an uninstalled release that has a document.
+func planReturn(last revision) step {
+	switch {
+	case !last.removed:
+		return stepUninstall
+	case last.restorable:
+		return stepRestore
+	default:
+		return stepPurge
+	}
+}
+
+func planDeployed(g goal, h history) step {
+	last := h.last()
+	hasFailed := last.failure.LastGood > 0
+	isCurrent := last.digest == g.digest
+	switch {
+	case hasFailed && !g.forbidsRollback(h):
+		return stepRollback
+	case last.failure.Replaces > 0:
+		return stepProve
+	case hasFailed && isCurrent && !last.failure.Unfinished:
+		return stepProve // it may yet recover
+	case isCurrent, g.isExhausted(h):
 		return stepNone
-	case mustNotRollBack && pending:
-		return stepDiscard
-	case mustNotRollBack:
+	default:
 		return stepUpgrade
-	case pending && isDeployed && hasFailed:
-		return stepRollback
-	case pending && last.digest == g.digest:
-		return stepDiscard
-	case pending && isDeployed:
-		return stepRollback
-	case pending && wasDeployed, pending && last.origin != originCreated:
-		return stepDiscard
-	case pending:
-		return stepClear
-	case isDeployed && needsRollback(g, last, h.lastGood()):
-		return stepRollback
-	case isExhausted:
+	}
+}
+
+func planInterrupted(g goal, h history) step {
+	last := h.last()
+	_, isDeployed := h.lastWith(statusDeployed)
+	isRestore := len(h) > 1 && h[len(h)-2].status == statusUninstalled
+	switch {
+	case g.forbidsRollback(h) && g.isExhausted(h):
 		return stepNone
-	case wasDeployed || last.origin != originCreated:
+	case g.forbidsRollback(h), isRestore:
+		return stepDiscard
+	case isDeployed && last.failure.Digest == g.digest:
+		return stepRollback
+	case last.digest == g.digest:
+		return stepDiscard
+	case isDeployed:
+		return stepRollback
+	case h.wasDeployed() || last.origin != originCreated:
+		return stepDiscard
+	default:
+		return stepClear
+	}
+}
+
+func planFailed(g goal, h history) step {
+	last := h.last()
+	switch {
+	case !g.forbidsRollback(h) && needsRollback(g, h):
+		return stepRollback
+	case g.isExhausted(h):
+		return stepNone
+	case h.wasDeployed() || last.origin != originCreated:
 		return stepUpgrade
 	case last.digest == g.digest:
 		return stepInstall // again, so that the hooks of an installation run
@@ -94,10 +179,22 @@ func plan(g goal, h history, abandoned bool) step {
 	}
 }
 
-// needsRollback reports whether the last revision is a failed upgrade. One that was
-// only interrupted, and is still desired, is repeated instead. A failed rollback has
-// the digest of the last good revision.
-func needsRollback(g goal, last, good revision) bool {
-	interrupted := last.failure == failure{} && last.digest == g.digest
-	return last.status == statusFailed && last.digest != good.digest && !interrupted
+// needsRollback reports whether the last revision, which has failed, is to be rolled back. An upgrade
+// that is still desired is repeated instead, if it was only interrupted or its cause may pass.
+func needsRollback(g goal, h history) bool {
+	last, good := h.last(), h.lastGood()
+	isRollback := last.digest == good.digest
+	isDesired := last.digest == g.digest
+	switch {
+	case good.number == 0 || last.status != statusFailed:
+		return false
+	case isRollback:
+		return last.failure.Passing
+	case isDesired && last.failure == failure{}:
+		return false
+	case isDesired && last.failure.Passing:
+		return g.isExhausted(h)
+	default:
+		return true
+	}
 }

@@ -1,17 +1,36 @@
 package helmchart
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// prove waits until a revision that Helm has seen ready stays ready. A container without a readiness
-// probe is ready between its crashes, which satisfies Helm. If the revision fails, prove records that,
-// and the next step is its rollback.
+// recordUnproved stores, on the revision of an upgrade, what its rollout is judged by. trial may be nil.
+func (o *operation) recordUnproved(ctx context.Context, trial *rollout.Trial) error {
+	r, exists, err := o.newRevision(ctx)
+	if err != nil || !exists {
+		return err
+	}
+	unproved := failure{Replaces: o.history.lastGood().number, Attempts: o.earlierAttempts(), Inherited: o.history.obstacle()}
+	annotations := map[string]any{failureAnnotation: unproved.encode()}
+	if trial != nil {
+		text, err := json.Marshal(trial)
+		if err != nil {
+			return err
+		}
+		annotations[trialAnnotation] = string(text)
+	}
+	return o.patchRevision(ctx, o.release.Namespace, r, map[string]any{replacesLabel: nil}, annotations)
+}
+
+// prove watches the rollout of the last revision, and records the verdict. After a failure the next step
+// is the rollback. If an obstacle prevents that, prove runs again, and waits for the workloads to recover.
 func (o *operation) prove(ctx context.Context) error {
 	last := o.history.last()
 	found, err := o.awaitVerdict(ctx)
@@ -29,43 +48,71 @@ func (o *operation) prove(ctx context.Context) error {
 			LastGood: last.failure.Replaces,
 		}
 	}
-	// The exemption may have changed in the meantime.
-	all, err := o.histories(ctx, o.release.Namespace)
+
+	h, err := o.reread(ctx)
 	if err != nil {
 		return err
 	}
-	now := all[o.release].last()
-	if now.number != last.number {
-		return nil // another client has changed the release
+	now := h.last()
+	if now.number != last.number || now.failure != last.failure {
+		return nil // another client has changed the release, or the operator has requested a rollback
 	}
-	return o.mark(ctx, o.release.Namespace, now, now.exempt, f)
+	if err := o.mark(ctx, o.release.Namespace, now, now.exempt, f); err != nil || found == nil {
+		return err
+	}
+	return fmt.Errorf("%w: %s", errRecorded, f.Message)
 }
 
 // awaitVerdict returns the failure of the last revision, or nil if nothing shows that it is at fault.
 func (o *operation) awaitVerdict(ctx context.Context) (*rollout.Failure, error) {
+	last := o.history.last()
 	trial, err := o.resumeTrial(ctx)
-	if err != nil || trial == nil {
+	switch {
+	case err != nil || trial == nil:
+		return nil, err
+	case last.digest != o.values.digest:
+		return o.judgeNow(ctx, trial)
+	case last.failure.LastGood > 0:
+		return nil, o.observe(ctx, trial, rollout.SlowPollInterval, func(v rollout.Verdict) bool { return v == rollout.Succeeded })
+	case !o.isGuarded(o.chart):
+		return o.awaitReadiness(ctx, trial)
+	}
+
+	if o.chart.spec.Timeout != nil {
+		trial.Timeout = o.chart.timeout()
+	}
+	// A failure that an outage may explain is judged again when the outage has ended.
+	err = o.observe(ctx, trial, rollout.PollInterval, func(v rollout.Verdict) bool {
+		return v == rollout.Succeeded || (v == rollout.Failed && trial.Failure.Outage == "")
+	})
+	return trial.Failure, err
+}
+
+// awaitReadiness is the verdict on a chart that is not guarded. As with Helm's own wait, the workloads
+// have the whole timeout, and must be ready only once.
+func (o *operation) awaitReadiness(ctx context.Context, trial *rollout.Trial) (*rollout.Failure, error) {
+	began := time.Now()
+	trial.Timeout = o.chart.timeout()
+	err := o.observe(ctx, trial, rollout.PollInterval, func(v rollout.Verdict) bool {
+		return trial.IsReady() || (v == rollout.Failed && time.Since(began) >= trial.Timeout)
+	})
+	if err != nil || trial.IsReady() {
 		return nil, err
 	}
-	if o.history.last().digest != o.values.digest {
-		return o.judgeNow(ctx, trial)
-	}
-	ticker := time.NewTicker(rollout.PollInterval)
-	defer ticker.Stop()
+	return trial.Failure, nil
+}
+
+// observe observes a trial until isDecided accepts its verdict.
+func (o *operation) observe(ctx context.Context, trial *rollout.Trial, interval time.Duration, isDecided func(rollout.Verdict) bool) error {
 	for {
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-ticker.C:
-		}
 		verdict, err := o.cfg.Cluster.Observe(ctx, trial, true)
-		switch {
-		case err != nil:
+		if err != nil {
 			o.cfg.Log.Debug("cannot observe an upgrade", "name", o.release.String(), "err", err)
-		case verdict == rollout.Failed && trial.Failure.Outage == "":
-			return trial.Failure, nil
-		case verdict != rollout.Pending:
-			return nil, nil //nolint:nilnil // it has succeeded, or an outage may be the cause
+		} else if isDecided(verdict) {
+			return nil
+		}
+		if !retry.Sleep(ctx, interval) {
+			return ctx.Err()
 		}
 	}
 }
@@ -75,28 +122,55 @@ func (o *operation) judgeNow(ctx context.Context, trial *rollout.Trial) (*rollou
 	if _, err := o.cfg.Cluster.Observe(ctx, trial, true); err != nil || trial.LooksGood() {
 		return nil, err
 	}
-	release := health.Object{Kind: chartKind, Namespace: o.release.Namespace, Name: o.release.Name}
-	return &rollout.Failure{Object: release, Message: "its pods were not ready at the next edit"}, nil
+	return &rollout.Failure{Object: o.object(), Message: "its pods were not ready at the next edit"}, nil
 }
 
-// resumeTrial returns a trial of the last revision, or nil if there is nothing to watch or to return to.
+// resumeTrial returns the trial of the last revision, or nil if there is nothing to watch or to return to.
 func (o *operation) resumeTrial(ctx context.Context) (*rollout.Trial, error) {
 	last := o.history.last()
-	replaced, exists := o.history.numbered(last.failure.Replaces)
-	if !exists {
+	good, exists := o.history.numbered(cmp.Or(last.failure.Replaces, last.failure.LastGood))
+	if !exists && last.failure.Replaces > 0 {
 		return nil, nil //nolint:nilnil // Helm has pruned it
 	}
-	before, err := o.contentOf(ctx, replaced)
+	var trial rollout.Trial
+	if json.Unmarshal([]byte(last.trial), &trial) == nil {
+		return &trial, nil
+	}
+	return o.trialBetween(ctx, good, last)
+}
+
+// trialBetween returns a trial for an upgrade that was applied without one, or nil if there is nothing to
+// watch. It is unknown which of the workloads were ready before, so all must become ready.
+func (o *operation) trialBetween(ctx context.Context, good, next revision) (*rollout.Trial, error) {
+	if good.number == 0 {
+		return nil, nil //nolint:nilnil // no version has worked
+	}
+	before, err := o.contentOf(ctx, good)
 	if err != nil {
 		return nil, err
 	}
-	after, err := o.contentOf(ctx, last)
+	after, err := o.contentOf(ctx, next)
 	if err != nil {
 		return nil, err
 	}
 	edit, err := o.editOf(before, after)
 	if err != nil {
-		return nil, err
+		o.cfg.Log.Warn("cannot watch an upgrade", "name", o.release.String(), "err", err)
+		return nil, nil //nolint:nilnil // Helm has accepted the objects
 	}
 	return o.cfg.Cluster.Begin(ctx, edit, rollout.Start{Repeated: true})
+}
+
+// isNewRevisionReady reports whether the workloads of the revision that Helm has just created are ready.
+func (o *operation) isNewRevisionReady(ctx context.Context) (bool, error) {
+	r, exists, err := o.newRevision(ctx)
+	if err != nil || !exists {
+		return true, err
+	}
+	trial, err := o.trialBetween(ctx, o.history.lastGood(), r)
+	if err != nil || trial == nil {
+		return true, err
+	}
+	_, err = o.cfg.Cluster.Observe(ctx, trial, true)
+	return trial.IsReady(), err
 }

@@ -1,163 +1,81 @@
 package helmchart
 
 import (
-	"bytes"
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/subtle"
-	"encoding/json"
-	"errors"
-	"io"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
-	"strings"
 	"sync"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/sets"
-	"k8s.io/apiserver/pkg/endpoints/request"
-
-	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 )
 
-const (
-	// deleteTimeout bounds a deletion, which waits for the pods of a workload to stop.
-	deleteTimeout = 10 * time.Minute
-	// revisionPrefix begins the name of each Secret in which Helm stores a revision.
-	revisionPrefix = "sh.helm.release.v1."
-)
-
-// pruner applies the rules of the manifest directory to Helm's objects. [applier.Applier] implements it.
-type pruner interface {
-	ReleaseClaims(ctx context.Context, release types.NamespacedName) ([]string, error)
-	DeleteForHelm(ctx context.Context, d applier.HelmDeletion) error
-	FormerAddresses(service *unstructured.Unstructured) []*unstructured.Unstructured
-}
-
-// A guard is the transport of the proxy between Helm and the API. No option of Helm
-// covers all of its deletions: those of an upgrade, a rollback, a removal and a hook.
-type guard struct {
-	next   http.RoundTripper
-	pruner pruner
-	// deletion has the fields that all deletions of the command share.
-	deletion applier.HelmDeletion
-
-	// deleted holds the paths of the objects that Helm believes to have deleted. It
-	// waits for the retained ones among them to disappear, so they are hidden from it.
-	deleted sync.Map
-}
-
-func (g *guard) RoundTrip(req *http.Request) (*http.Response, error) {
-	paths := request.RequestInfoFactory{APIPrefixes: sets.NewString("api", "apis"), GrouplessAPIPrefixes: sets.NewString("api")}
-	info, err := paths.NewRequestInfo(req)
+// serveProxy serves the API on a loopback port for as long as use runs. use receives
+// the only credentials for that port, as a kubeconfig.
+func (c *Controller) serveProxy(ctx context.Context, g *guard, use func(kubeconfig []byte) error) error {
+	target, _, err := rest.DefaultServerUrlFor(c.cfg.API)
 	if err != nil {
-		return nil, err
-	}
-	resource := schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}
-	_, hidden := g.deleted.Load(req.URL.Path)
-	switch {
-	case resource == corev1.Resource("secrets") && strings.HasPrefix(info.Name, revisionPrefix):
-		return g.next.RoundTrip(req)
-	case req.Method == http.MethodDelete:
-		return statusResponse(g.delete(req, resource, info))
-	case req.Method == http.MethodGet && hidden:
-		return statusResponse(apierrors.NewNotFound(resource, info.Name))
-	case info.Verb == "create" && info.Subresource == "":
-		return g.create(req, resource)
-	case req.Method == http.MethodPatch:
-		g.deleted.Delete(req.URL.Path) // server-side apply also creates
-	}
-	return g.next.RoundTrip(req)
-}
-
-func (g *guard) delete(req *http.Request, resource schema.GroupResource, info *request.RequestInfo) error {
-	if info.Name == "" {
-		return apierrors.NewMethodNotSupported(resource, info.Verb)
-	}
-	d := g.deletion
-	d.Resource, d.Namespace, d.Name = resource, info.Namespace, info.Name
-	if resource == corev1.Resource("namespaces") {
-		d.Namespace = ""
-	}
-	ctx, cancel := context.WithTimeout(req.Context(), deleteTimeout)
-	defer cancel()
-	if err := g.pruner.DeleteForHelm(ctx, d); err != nil {
 		return err
 	}
-	g.deleted.Store(req.URL.Path, true)
-	return nil
-}
-
-// create gives a returning Service its addresses, and lets a hook recreate an object that was retained.
-func (g *guard) create(req *http.Request, resource schema.GroupResource) (*http.Response, error) {
-	body, err := io.ReadAll(req.Body)
+	certificate, err := loopbackCertificate()
 	if err != nil {
-		return nil, err
+		return fmt.Errorf("create a certificate for Helm: %w", err)
 	}
-	var obj unstructured.Unstructured
-	if obj.UnmarshalJSON(body) != nil { // a revision, in protobuf
-		return g.send(req, body)
+	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return fmt.Errorf("listen for Helm: %w", err)
 	}
-	if resource == corev1.Resource("services") {
-		if resp, err := g.createWithFormerAddresses(req, &obj); resp != nil || err != nil {
-			return resp, err
-		}
+	token := rand.Text()
+	server := &http.Server{
+		Handler:           proxyHandler(target, g, token),
+		TLSConfig:         &tls.Config{Certificates: []tls.Certificate{certificate}},
+		ReadHeaderTimeout: time.Minute,
+		ErrorLog:          slog.NewLogLogger(c.cfg.Log.Handler(), slog.LevelDebug),
 	}
-	path := req.URL.Path + "/" + obj.GetName()
-	_, deleted := g.deleted.LoadAndDelete(path)
-	resp, err := g.send(req, body)
-	if err != nil || !deleted || resp.StatusCode != http.StatusConflict {
-		return resp, err
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	defer server.Close()                                         //nolint:errcheck // Helm has exited
+	serving.Go(func() { _ = server.ServeTLS(listener, "", "") }) // an error shows as Helm's
+
+	const name = "holdfast"
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Certificate[0]})
+	kubeconfig, err := clientcmd.Write(clientcmdapi.Config{
+		Clusters:       map[string]*clientcmdapi.Cluster{name: {Server: "https://" + listener.Addr().String(), CertificateAuthorityData: ca}},
+		AuthInfos:      map[string]*clientcmdapi.AuthInfo{name: {Token: token}},
+		Contexts:       map[string]*clientcmdapi.Context{name: {Cluster: name, AuthInfo: name}},
+		CurrentContext: name,
+	})
+	if err != nil {
+		return err
 	}
-	resp.Body.Close()
-	get := req.Clone(req.Context())
-	get.Method, get.URL.Path, get.URL.RawQuery = http.MethodGet, path, ""
-	return g.send(get, nil)
+	return use(kubeconfig)
 }
 
-// createWithFormerAddresses returns no response if the Service has none that are still valid.
-func (g *guard) createWithFormerAddresses(req *http.Request, service *unstructured.Unstructured) (*http.Response, error) {
-	for _, candidate := range g.pruner.FormerAddresses(service) {
-		body, err := candidate.MarshalJSON()
-		if err != nil {
-			return nil, err
-		}
-		resp, err := g.send(req, body)
-		if err != nil || resp.StatusCode != http.StatusUnprocessableEntity {
-			return resp, err
-		}
-		resp.Body.Close()
+// loopbackCertificate returns a self-signed certificate that is valid whatever the
+// clock says. client-go sends a token only over TLS.
+func loopbackCertificate() (tls.Certificate, error) {
+	public, private, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		return tls.Certificate{}, err
 	}
-	return nil, nil
-}
-
-// send passes a request on with another body.
-func (g *guard) send(req *http.Request, body []byte) (*http.Response, error) {
-	req = req.Clone(req.Context())
-	req.Body, req.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
-	return g.next.RoundTrip(req)
-}
-
-// statusResponse returns the API's response for an error, or for success.
-func statusResponse(err error) (*http.Response, error) {
-	status := metav1.Status{Status: metav1.StatusSuccess, Code: http.StatusOK}
-	if known, ok := errors.AsType[*apierrors.StatusError](err); ok {
-		status = known.Status()
-	} else if err != nil {
-		status = apierrors.NewInternalError(err).Status()
+	template := &x509.Certificate{
+		NotBefore: time.Unix(0, 0), NotAfter: time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC),
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 	}
-	status.APIVersion, status.Kind = "v1", "Status"
-	body, err := json.Marshal(status)
-	return &http.Response{
-		StatusCode: int(status.Code), Header: http.Header{"Content-Type": {"application/json"}},
-		Body: io.NopCloser(bytes.NewReader(body)), ContentLength: int64(len(body)),
-	}, err
+	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}, err
 }
 
 // proxyHandler forwards the requests that have the token to target.

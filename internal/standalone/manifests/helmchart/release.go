@@ -26,22 +26,10 @@ type content struct {
 	Hooks    []hook `json:"hooks"`
 }
 
-type hook struct {
-	Kind    string   `json:"kind"`
-	Name    string   `json:"name"`
-	Events  []string `json:"events"`
-	LastRun struct {
-		Phase string `json:"phase"` // "" until Helm starts the hook
-	} `json:"last_run"`
-}
-
-func (h hook) precedesUpgrade() bool { return slices.Contains(h.Events, "pre-upgrade") }
-
 // startedHook names a hook with containers that Helm has started for the revision, or returns "".
 func (c content) startedHook() string {
 	for _, h := range c.Hooks {
-		hasContainers := h.Kind == "Job" || h.Kind == "Pod"
-		if hasContainers && h.LastRun.Phase != "" {
+		if h.isTask() && h.LastRun.Phase != "" {
 			return "the hook " + h.Name
 		}
 	}
@@ -53,32 +41,80 @@ func (c content) wasApplied() bool {
 	return !slices.ContainsFunc(c.Hooks, func(h hook) bool { return h.precedesUpgrade() && h.LastRun.Phase != "Succeeded" })
 }
 
-// documents returns the objects of a revision, located at the document of their chart.
-func (c content) documents(parser *manifest.Parser, ch *chart) ([]manifest.Document, error) {
-	var docs []manifest.Document
+// objects returns the objects of a revision, in the order in which Helm creates them. Those that name no
+// namespace get that of the release, whatever their scope.
+func (c content) objects(namespace string) ([]*unstructured.Unstructured, error) {
+	var objects []*unstructured.Unstructured
 	decoder := yaml.NewYAMLToJSONDecoder(strings.NewReader(c.Manifest))
 	for {
 		var obj unstructured.Unstructured
 		err := decoder.Decode(&obj.Object)
 		if errors.Is(err, io.EOF) {
-			return docs, nil
+			return objects, nil
 		}
 		if err != nil {
 			return nil, err
 		}
 		for _, item := range itemsOf(obj) {
-			item.SetNamespace(cmp.Or(item.GetNamespace(), ch.release().Namespace))
-			written, err := item.MarshalJSON()
-			if err != nil {
-				return nil, err
-			}
-			d, err := parser.Restore(ch.doc.File, ch.doc.Line, written)
-			if err != nil {
-				return nil, err
-			}
+			item.SetNamespace(cmp.Or(item.GetNamespace(), namespace))
+			objects = append(objects, &item)
+		}
+	}
+}
+
+// keys returns the keys of the objects of a revision.
+func (c content) keys(namespace string) ([]manifest.Key, error) {
+	objects, err := c.objects(namespace)
+	var keys []manifest.Key
+	for _, obj := range objects {
+		if obj.GetName() != "" {
+			keys = append(keys, keyOf(obj))
+		}
+	}
+	return keys, err
+}
+
+func keyOf(obj *unstructured.Unstructured) manifest.Key {
+	return manifest.Key{Group: obj.GroupVersionKind().Group, Kind: obj.GetKind(), Namespace: obj.GetNamespace(), Name: obj.GetName()}
+}
+
+// documents returns the objects of a revision, located at the document of their chart.
+func (c content) documents(parser *manifest.Parser, ch *chart) ([]manifest.Document, error) {
+	objects, err := c.objects(ch.release().Namespace)
+	if err != nil {
+		return nil, err
+	}
+	docs := make([]manifest.Document, len(objects))
+	for i, obj := range objects {
+		docs[i], err = documentOf(obj, parser, ch)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return docs, nil
+}
+
+// workloads returns the documents that keep pods, as far as they can be decoded.
+func (c content) workloads(parser *manifest.Parser, ch *chart) []manifest.Document {
+	objects, _ := c.objects(ch.release().Namespace)
+	var docs []manifest.Document
+	for _, obj := range objects {
+		if !keepsPods(keyOf(obj)) {
+			continue
+		}
+		if d, err := documentOf(obj, parser, ch); err == nil {
 			docs = append(docs, d)
 		}
 	}
+	return docs
+}
+
+func documentOf(obj *unstructured.Unstructured, parser *manifest.Parser, ch *chart) (manifest.Document, error) {
+	written, err := obj.MarshalJSON()
+	if err != nil {
+		return manifest.Document{}, err
+	}
+	return parser.Restore(ch.doc.File, ch.doc.Line, written)
 }
 
 // itemsOf returns the objects in a YAML document, which may be empty or a list.

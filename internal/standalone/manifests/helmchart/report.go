@@ -20,45 +20,94 @@ type report struct {
 	others   []health.Problem
 }
 
-// add adds the problem of a release, if it has one.
-func (r *report) add(op *operation, state *releaseState) {
-	if op.chart == nil {
-		if state.err != nil {
-			r.problems = append(r.problems, manifest.Problem{
-				Reason: manifest.ReasonHelm, Object: health.Object{Kind: chartKind, Namespace: op.release.Namespace, Name: op.release.Name},
-				Message: state.err.Error(), Hint: "retrying; `holdfast helm uninstall` would erase the data of its claims",
-			})
-		}
-		return
+func (o *operation) object() health.Object {
+	return health.Object{Kind: chartKind, Namespace: o.release.Namespace, Name: o.release.Name}
+}
+
+// addRemoval adds the problem of a release without a document, if it has one.
+func (r *report) addRemoval(op *operation, state *releaseState) {
+	if state.err != nil {
+		r.problems = append(r.problems, manifest.Problem{
+			Reason: manifest.ReasonHelm, Object: op.object(),
+			Message: state.err.Error(), Hint: "retrying; `holdfast helm uninstall` would erase the data of its claims",
+		})
 	}
-	doc, f := op.chart.doc, op.history.last().failure
-	if n := len(op.history); state.cancel != nil && f == (failure{}) && n > 1 {
+}
+
+func (r *report) addDeferredRemoval(op *operation) {
+	r.others = append(r.others, health.Problem{
+		Code: health.HelmRemovalPending, Severity: health.Warning, Object: op.object(),
+		Message: "its file is gone, and the release is uninstalled five minutes later, because its delete hooks cannot be undone",
+		Hint:    "wait, or put the file back to retain the release",
+	})
+}
+
+func (r *report) addInvalidConfig(op *operation, file string) {
+	message := fmt.Sprintf("the chart is not installed or upgraded while its HelmChartConfig in %s is invalid", file)
+	r.others = append(r.others, op.chart.doc.Warning(health.ManifestNotApplied, "", message, "correct that file"))
+}
+
+// addChart adds the problems of a release that has a document.
+func (r *report) addChart(op *operation, state *releaseState) {
+	doc := op.chart.doc
+	for _, missing := range state.objects.missing {
+		r.others = append(r.others, missing.problem(doc))
+	}
+
+	f := op.history.last().failure
+	if n := len(op.history); state.isRunning() && state.step != stepProve && f == (failure{}) && n > 1 {
 		f = op.history[n-2].failure // the running operation has added a revision
 	}
+	trial := rollout.Trial{RolledBack: f.RolledBack, Failure: &rollout.Failure{Message: f.Message, Log: f.Log}}
 	located, isLocated := errors.AsType[*fieldError](state.err)
 	held, isHeld := errors.AsType[*heldError](state.err)
+	unrestorable, isUnrestorable := errors.AsType[*unrestorableError](state.err)
 	hasFailed := f != failure{} && f.Digest == op.values.digest
 	switch {
 	case isHeld:
 		hint := "the upgrade is not started, and the last good version stays active; " + held.problem.Hint
 		r.problems = append(r.problems, doc.Problem(held.problem.Reason, "", held.Error(), strings.TrimSuffix(hint, "; ")))
+	case isUnrestorable:
+		r.others = append(r.others, trial.Problem(doc, unrestorable.obstacle))
 	case isLocated && located.missing && state.failures <= missingGrace:
 	case isLocated:
 		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, located.field, located.message, located.hint))
+	case state.err != nil && passingCause.MatchString(state.err.Error()):
+		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, "", state.err.Error(), "retrying"))
 	case state.err != nil:
 		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, "", state.err.Error(), "fix the chart or its values; retrying"))
 	case hasFailed && (f.RolledBack || f.Obstacle != ""):
-		trial := rollout.Trial{RolledBack: f.RolledBack, Failure: &rollout.Failure{Message: f.Message, Log: f.Log}}
 		r.others = append(r.others, trial.Problem(doc, f.Obstacle))
 	case hasFailed:
-		hint := "fix the chart or its values, or change the annotation " + retryAnnotation + " to try again"
-		if _, isDeployed := op.history.lastWith(statusDeployed); isDeployed && !op.isGuarded(op.chart) {
-			hint += `; with "automaticRollback: true" in its configuration, the node checks an upgrade first, and rolls back only where no data is at risk`
-		}
-		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, "", f.Message, hint))
+		r.addFailure(op, f)
 	case op.step == stepWait:
 		r.others = append(r.others, doc.Warning(health.HelmReleaseBusy, "",
 			fmt.Sprintf("another Helm command has left release %s in the state %s", op.release, op.history.last().status),
 			`wait for that command; if it was interrupted, run "holdfast restart"`))
 	}
+}
+
+// addFailure adds a recorded failure that is neither rolled back by the rules of an edit, nor kept from that.
+func (r *report) addFailure(op *operation, f failure) {
+	g := goal{digest: op.values.digest, retries: op.chart.retries()}
+	hint := "fix the chart or its values, or change the annotation " + retryAnnotation + " to try again"
+	_, isDeployed := op.history.lastWith(statusDeployed)
+	switch {
+	case !g.isExhausted(op.history) && f.Passing:
+		hint = "retrying"
+	case !g.isExhausted(op.history):
+		hint = "fix the chart or its values; retrying"
+	case isDeployed && !op.isGuarded(op.chart):
+		hint += `; with "automaticRollback: true" in its configuration, the node checks an upgrade first, and rolls back only where no data is at risk`
+	}
+
+	p := op.chart.doc.Problem(manifest.ReasonHelm, "", f.Message, hint)
+	if f.Log == (health.Log{}) {
+		r.problems = append(r.problems, p)
+		return
+	}
+	p.Code = health.HelmReleaseFailed
+	p.Severity = health.Error
+	p.Log = f.Log
+	r.others = append(r.others, p)
 }

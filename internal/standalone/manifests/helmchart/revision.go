@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -16,7 +17,7 @@ import (
 )
 
 // The metadata that is added to the Secret of a revision. Helm copies the labels to the
-// next revision, but not the annotation.
+// next revision, and drops the annotations whenever it rewrites the Secret.
 const (
 	// originLabel is originCreated or originAdopted.
 	originLabel = "holdfast.dev/chart"
@@ -24,8 +25,18 @@ const (
 	digestLabel = "holdfast.dev/chart-digest"
 	// exemptLabel is "false" while the document is exempt from pruning.
 	exemptLabel = applier.PruneAnnotation
+	// replacesLabel holds the number of the last good revision, on that of an upgrade. It stands in for
+	// the failure's Replaces if the agent stops between the end of Helm and that record.
+	replacesLabel = "holdfast.dev/chart-replaces"
+	// restorableLabel is "true" on an uninstalled revision that the return of its document restores.
+	restorableLabel = "holdfast.dev/chart-restorable"
+
 	// failureAnnotation holds a failure as JSON, on the last revision.
 	failureAnnotation = "holdfast.dev/chart-failure"
+	// trialAnnotation holds the trial of an upgrade as JSON, until the upgrade has proved itself.
+	trialAnnotation = "holdfast.dev/chart-trial"
+	// removedAnnotation marks the end of a removal, and lists the claims that were retained.
+	removedAnnotation = "holdfast.dev/chart-removed"
 
 	originCreated = "created"
 	originAdopted = "adopted" // the release existed before its document
@@ -50,7 +61,14 @@ type revision struct {
 	digest  string
 	exempt  bool
 	failure failure
+	trial   string
+
+	// These are valid if the status is statusUninstalled.
+	restorable, removed bool
+	claims              string
 }
+
+func (r revision) isPending() bool { return strings.HasPrefix(r.status, "pending-") }
 
 // A failure records the attempts to deploy one digest.
 type failure struct {
@@ -59,6 +77,11 @@ type failure struct {
 	Message  string `json:"message"`
 	// Log holds the last lines of a container that has crashed.
 	Log health.Log `json:"log,omitzero"`
+
+	// Passing is set if the cause may end by itself, as when a webhook is away.
+	Passing bool `json:"passing,omitempty"`
+	// Unfinished is set on a deployed revision that is the copy of a failed one. Ready pods do not make it good.
+	Unfinished bool `json:"unfinished,omitempty"`
 
 	// Obstacle is why the revision is not rolled back, and Requested is set once the operator has
 	// overruled that.
@@ -73,6 +96,11 @@ type failure struct {
 	Replaces int `json:"replaces,omitempty"`
 	// Inherited is the obstacle of an earlier revision, past which a rollback would lead.
 	Inherited string `json:"inherited,omitempty"`
+}
+
+func (f failure) encode() string {
+	text, _ := json.Marshal(f) // it has no field that can fail
+	return string(text)
 }
 
 // A history is the revisions of a release, oldest first.
@@ -94,6 +122,15 @@ func (h history) lastWith(statuses ...string) (revision, bool) {
 		}
 	}
 	return revision{}, false
+}
+
+// isInstalled reports whether the release exists, and has not been uninstalled.
+func (h history) isInstalled() bool { return len(h) > 0 && h.last().status != statusUninstalled }
+
+// wasDeployed reports whether the release has ever got past its installation.
+func (h history) wasDeployed() bool {
+	_, ok := h.lastWith(statusDeployed, statusSuperseded)
+	return ok
 }
 
 // lastGood returns the revision to which a rollback returns, or zero.
@@ -137,17 +174,10 @@ func (c *Controller) histories(ctx context.Context, namespace string) (map[types
 	}
 	all := map[types.NamespacedName]history{}
 	for _, secret := range list.Items {
-		labels := secret.Labels
-		r := revision{
-			secret: secret.Name, status: labels["status"],
-			origin: labels[originLabel], digest: labels[digestLabel], exempt: labels[exemptLabel] == "false",
+		if r, ok := revisionOf(&secret.ObjectMeta); ok {
+			release := types.NamespacedName{Namespace: secret.Namespace, Name: secret.Labels["name"]}
+			all[release] = append(all[release], r)
 		}
-		if r.number, err = strconv.Atoi(labels["version"]); err != nil {
-			continue // not Helm's
-		}
-		_ = json.Unmarshal([]byte(secret.Annotations[failureAnnotation]), &r.failure) // usually absent
-		release := types.NamespacedName{Namespace: secret.Namespace, Name: labels["name"]}
-		all[release] = append(all[release], r)
 	}
 	for _, h := range all {
 		slices.SortFunc(h, func(a, b revision) int { return cmp.Compare(a.number, b.number) })
@@ -155,23 +185,62 @@ func (c *Controller) histories(ctx context.Context, namespace string) (map[types
 	return all, nil
 }
 
+// revisionOf reads the metadata of a Secret, and reports whether it is that of a revision.
+func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
+	labels, annotations := secret.Labels, secret.Annotations
+	number, err := strconv.Atoi(labels["version"])
+	if err != nil {
+		return revision{}, false
+	}
+	r := revision{
+		secret:     secret.Name,
+		number:     number,
+		status:     labels["status"],
+		origin:     labels[originLabel],
+		digest:     labels[digestLabel],
+		exempt:     labels[exemptLabel] == "false",
+		trial:      annotations[trialAnnotation],
+		restorable: labels[restorableLabel] == "true",
+	}
+	r.claims, r.removed = annotations[removedAnnotation]
+	_ = json.Unmarshal([]byte(annotations[failureAnnotation]), &r.failure) // usually absent
+
+	replaces, _ := strconv.Atoi(labels[replacesLabel]) // usually absent
+	if replaces > 0 && r.status == statusDeployed && r.failure == (failure{}) {
+		r.failure.Replaces = replaces
+		if replaces < number-1 {
+			r.failure.Inherited = "an earlier attempt may have changed data"
+		}
+	}
+	return r, true
+}
+
 // mark sets the exemption and the failure of a revision, unless it has them.
 func (c *Controller) mark(ctx context.Context, namespace string, r revision, exempt bool, f failure) error {
 	if r.exempt == exempt && r.failure == f {
 		return nil
 	}
-	labels, annotations := map[string]any{exemptLabel: nil}, map[string]any{failureAnnotation: nil}
+	labels := map[string]any{exemptLabel: nil, replacesLabel: nil}
 	if exempt {
 		labels[exemptLabel] = "false"
 	}
-	if f != (failure{}) {
-		text, err := json.Marshal(f)
-		if err != nil {
-			return err
-		}
-		annotations[failureAnnotation] = string(text)
+	annotations := map[string]any{failureAnnotation: f.encode()}
+	if f == (failure{}) {
+		annotations = map[string]any{failureAnnotation: nil, trialAnnotation: nil}
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"labels": labels, "annotations": annotations}})
+	return c.patchRevision(ctx, namespace, r, labels, annotations)
+}
+
+// patchRevision sets labels and annotations of a revision, and removes those whose value is nil.
+func (c *Controller) patchRevision(ctx context.Context, namespace string, r revision, labels, annotations map[string]any) error {
+	metadata := map[string]any{}
+	if labels != nil {
+		metadata["labels"] = labels
+	}
+	if annotations != nil {
+		metadata["annotations"] = annotations
+	}
+	patch, err := json.Marshal(map[string]any{"metadata": metadata})
 	if err != nil {
 		return err
 	}

@@ -27,13 +27,10 @@ const (
 
 	// retryAnnotation makes a chart count as edited when its value changes.
 	retryAnnotation = rollout.RetryAnnotation
-	// waitAnnotation is "false" for a chart whose upgrades must not wait for readiness.
+	// waitAnnotation is "false" for a chart whose upgrades are not judged by readiness.
 	waitAnnotation = "holdfast.dev/wait"
 
 	defaultTimeout = 5 * time.Minute
-	// defaultInstallRetries applies to a release that has never been deployed. A failed
-	// upgrade is not retried by default, because each attempt disturbs what runs.
-	defaultInstallRetries = 5
 )
 
 // document is a HelmChart or a HelmChartConfig.
@@ -187,17 +184,15 @@ func (c *chart) applyFlags(installs bool) []string {
 	}
 }
 
-// retries returns how often a failed revision is attempted again.
-func (c *chart) retries(deployed bool) int {
+// retries returns how often a failed revision is attempted again, or noLimit.
+func (c *chart) retries() int {
 	switch {
 	case cmp.Or(c.config.FailurePolicy, c.spec.FailurePolicy) == "abort":
 		return 0
 	case c.spec.BackOffLimit != nil:
 		return int(*c.spec.BackOffLimit)
-	case deployed:
-		return 0
 	default:
-		return defaultInstallRetries
+		return noLimit
 	}
 }
 

@@ -3,10 +3,15 @@ package helmchart
 import (
 	"context"
 	"slices"
+	"sync"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
+	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 )
 
 // A secretWatch signals changes of revisions, and of the Secrets that charts name.
@@ -55,4 +60,101 @@ func (w *secretWatch) onChange(secret *metav1.PartialObjectMetadata) {
 func (c *chart) namesSecret(name string) bool {
 	return name == c.spec.AuthSecret.Name || name == c.spec.DockerRegistrySecret.Name ||
 		slices.ContainsFunc(slices.Concat(c.spec.ValuesSecrets, c.config.ValuesSecrets), func(s valuesSecret) bool { return s.Name == name })
+}
+
+// objectWatches notice the deletion of the objects of releases. There is one for each resource.
+type objectWatches struct {
+	*Controller
+	cancel map[schema.GroupVersionResource]context.CancelFunc
+}
+
+// update starts and stops watches, so that exactly the releases' resources have one.
+func (w *objectWatches) update(ctx context.Context) {
+	next := map[schema.GroupVersionResource]context.CancelFunc{}
+	for _, state := range w.releases {
+		for _, resource := range state.objects.resources {
+			next[resource] = w.cancel[resource]
+		}
+	}
+	for resource, cancel := range w.cancel {
+		if next[resource] == nil {
+			cancel()
+		}
+	}
+	for resource := range next {
+		if next[resource] == nil {
+			ctx, cancel := context.WithCancel(ctx)
+			next[resource] = cancel
+			w.running.Go(func() { w.watchObjects(ctx, resource) })
+		}
+	}
+	w.cancel = next
+}
+
+func (c *Controller) watchObjects(ctx context.Context, resource schema.GroupVersionResource) {
+	type object = *metav1.PartialObjectMetadata
+	listwatch.New(listwatch.Config[object]{
+		Source:        listwatch.Typed[object](c.metadata.Resource(resource)),
+		LabelSelector: applier.HelmSelector,
+		Sink: &listwatch.Funcs[object]{
+			Keep: listwatch.DropManagedFields[object],
+			OnReplace: func([]object) {
+				c.deletions.addUnknown() // covers the time without a watch
+				c.changed.Notify()
+			},
+			OnPut: func(object) {},
+			OnDelete: func(obj object) {
+				if release := applier.ReleaseOf(obj); release.Name != "" {
+					c.deletions.add(release)
+					c.changed.Notify()
+				}
+			},
+		},
+	}).Run(ctx) // a reconcile reports the errors of the same resource
+}
+
+// deletions holds the releases that have lost an object since the last reconcile. It is safe for concurrent use.
+type deletions struct {
+	mu       sync.Mutex // guards the fields below
+	releases []types.NamespacedName
+	unknown  bool // any release may have
+}
+
+func (d *deletions) add(release types.NamespacedName) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !slices.Contains(d.releases, release) {
+		d.releases = append(d.releases, release)
+	}
+}
+
+func (d *deletions) addUnknown() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.unknown = true
+}
+
+func (d *deletions) take() (releases []types.NamespacedName, unknown bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	releases = d.releases
+	unknown = d.unknown
+	d.releases = nil
+	d.unknown = false
+	return releases, unknown
+}
+
+// noteDeletions has the objects of the affected releases verified. A deletion is also the remedy for an
+// immutable field, so a step that is blocked by one is repeated first.
+func (r *round) noteDeletions() {
+	releases, unknown := r.deletions.take()
+	for release, state := range r.releases {
+		isAffected := slices.Contains(releases, release)
+		if isAffected || unknown {
+			state.objects.verified = false
+		}
+		if isAffected && state.err != nil {
+			state.notBefore = time.Time{}
+		}
+	}
 }

@@ -18,7 +18,7 @@
 //	verdict.go          the clocks that separate a failure from a slow start
 //	outage.go           failures that the edit has probably not caused
 //
-// These read the API through a [Cluster]: snapshot.go, preflight.go, rollback.go, images.go and sweep.go.
+// These read the API through a [Cluster]: snapshot.go, preflight.go, rollback.go, images.go, hooks.go and sweep.go.
 //
 // The package starts no goroutine. A Cluster is safe for concurrent use, and a Trial is not.
 package rollout

@@ -220,3 +220,16 @@ func (c *Cluster) Data(ctx context.Context, key manifest.Key) (Data, error) {
 		return DataOf(obj), nil
 	}
 }
+
+// KeysNeededBy returns the keys of a ConfigMap or Secret without which the pods of the documents cannot start.
+func KeysNeededBy(docs []manifest.Document, object manifest.Key) []string {
+	var keys []string
+	for _, d := range docs {
+		for _, n := range needsOf(d) {
+			if n.object == object && n.key != "" {
+				keys = append(keys, n.key)
+			}
+		}
+	}
+	return keys
+}

@@ -38,6 +38,9 @@ type Trial struct {
 	// RolledBack is set by the owner when it returns to the last good version.
 	RolledBack bool `json:"rolledBack,omitempty"`
 
+	// Timeout, if it is set, replaces the progress deadlines. All workloads must then be ready in that time.
+	Timeout time.Duration `json:"-"`
+
 	readySince time.Time // zero unless all workloads are ready
 	restarts   int32     // of their containers, at readySince
 	imminent   bool      // a container of the new version may start at any moment
@@ -276,6 +279,9 @@ func (t *Trial) Shares(f *Failure) bool {
 // LooksGood reports whether, at the last observation, the edit was applied, all workloads were ready
 // and no container had crashed. If another edit follows, such an edit counts as the last good version.
 func (t *Trial) LooksGood() bool { return t.Healthy }
+
+// IsReady reports whether, at the last observation, the edit was applied and all workloads were ready.
+func (t *Trial) IsReady() bool { return !t.readySince.IsZero() }
 
 // noteStarts records whether a container of the new version has started, or is about to.
 func (t *Trial) noteStarts(s *snapshot) {

@@ -65,6 +65,9 @@ type clocks struct {
 // observe advances the clocks and returns the verdict.
 func (t *Trial) observe(s *snapshot, applied bool) Verdict {
 	t.noteStarts(s)
+	for _, w := range s.workloads {
+		w.deadline = cmp.Or(t.Timeout, w.deadline)
+	}
 	var failure *Failure
 	for _, m := range t.Members {
 		w := s.workloads[m.Object]
@@ -75,7 +78,7 @@ func (t *Trial) observe(s *snapshot, applied bool) Verdict {
 			m.clocks.pause(s.now)
 			continue
 		}
-		found := m.observe(w, s, t.outage(m, w, s))
+		found := m.observe(w, s, t.outage(m, w, s), t.Timeout)
 		// A failure that is certainly the edit's takes precedence.
 		if found == nil {
 			continue
@@ -177,12 +180,12 @@ func restartsOf(pod *v1.Pod) int32 {
 }
 
 // observe advances the clocks of one workload, and returns its failure or nil. outage is what else
-// may explain that it is not ready.
-func (m *Member) observe(w *workload, s *snapshot, outage string) *Failure {
+// may explain that it is not ready, and timeout is that of the trial.
+func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.Duration) *Failure {
 	c := &m.clocks
 	step := min(s.now.Sub(cmp.Or(c.last, s.now)), maxStep)
 	c.last = s.now
-	if ready := readyPods(w); ready > c.best {
+	if ready := readyPods(w); ready > c.best && timeout == 0 {
 		c.best = ready
 		c.waited = 0
 		c.excused = 0
@@ -218,6 +221,9 @@ func (m *Member) observe(w *workload, s *snapshot, outage string) *Failure {
 	switch {
 	case isStuck || isCrashing:
 		failure.Conclusive = w.generation != m.Generation
+		return failure
+	case timeout > 0 && c.waited >= timeout:
+		failure.Message = fmt.Sprintf("not ready after %v: %s", timeout, found.message)
 		return failure
 	case c.waited >= w.deadline:
 		failure.Message = fmt.Sprintf("no progress for %v: %s", w.deadline, found.message)

@@ -1,0 +1,111 @@
+package applier
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// IsHook reports whether an object is a hook of a Helm chart.
+func IsHook(obj metav1.Object) bool {
+	_, ok := obj.GetAnnotations()[hookAnnotation]
+	return ok
+}
+
+// isInstallHook reports whether an object is a hook of installations that no upgrade replaces. Charts
+// generate their passwords that way.
+func isInstallHook(obj *object) bool {
+	events := strings.ToLower(obj.Annotations[hookAnnotation])
+	return strings.Contains(events, "install") && !strings.Contains(events, "upgrade")
+}
+
+// hasDataSince reports whether a claim exists that may have been initialized with a hook's Secret. The
+// claims of a StatefulSet may not name their release, so any younger claim without another owner counts.
+func (s session) hasDataSince(ctx context.Context, secret *object, d HelmDeletion) (bool, error) {
+	claims, err := s.list(ctx, claimKind, secret.Namespace)
+	if err != nil {
+		return false, err
+	}
+	return slices.ContainsFunc(claims, func(claim object) bool {
+		if slices.Contains(d.Claims, claim.Namespace+"/"+claim.Name) {
+			return true
+		}
+		hasOtherOwner := ReleaseOf(&claim).Name != "" || isManaged(&claim) || isEphemeral(&claim)
+		return !hasOtherOwner && !claim.CreationTimestamp.Before(&secret.CreationTimestamp)
+	}), nil
+}
+
+// hasDocument reports whether an object is managed, and its document is in the manifest directory.
+func (s session) hasDocument(key manifest.Key, obj *object) bool {
+	desired := s.desired.Load()
+	if desired == nil {
+		return isManaged(obj) && !isHandedOver(obj) // the directory has not been read yet
+	}
+	isDefined := slices.ContainsFunc(desired.docs, func(d manifest.Document) bool { return s.key(d) == key })
+	return isDefined && isManaged(obj)
+}
+
+// leaveToDocument makes a document the owner of an object that Helm would delete, so that the object is
+// pruned with the document. After the removal of a whole release, the object retains Helm's annotations,
+// and the release can have it back when the chart returns.
+func (s session) leaveToDocument(ctx context.Context, key manifest.Key, obj *object, d HelmDeletion) error {
+	metadata := map[string]any{"uid": obj.UID, "labels": map[string]string{Label: LabelValue}}
+	if !d.Uninstall && !holdsData(kindOf(key)) {
+		metadata["annotations"] = map[string]any{releaseNameAnnotation: nil, releaseNamespaceAnnotation: nil}
+	}
+	patch, err := json.Marshal(map[string]any{"metadata": metadata})
+	if err != nil {
+		return err
+	}
+	if _, err := s.client(key).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: Manager}); err != nil {
+		return err
+	}
+	s.cfg.Log.Info("a document has taken an object over from a Helm release", "object", key.String(), "name", d.Release.String())
+	return nil
+}
+
+// yieldToRelease stops managing an object without a document if a Helm release has taken it over, and
+// reports whether it has. The object retains all its fields, since Helm does not send those that it
+// finds with the right value.
+func (r *round) yieldToRelease(ctx context.Context, key manifest.Key, obj *object) (bool, error) {
+	release := ReleaseOf(obj)
+	if release.Name == "" || isHandedOver(obj) {
+		return false, nil
+	}
+	isInstalled, err := r.hasRevisions(ctx, release, ",status notin (uninstalling,uninstalled,superseded)")
+	if err != nil || !isInstalled {
+		return false, err
+	}
+	managers := slices.DeleteFunc(slices.Clone(obj.ManagedFields), func(m metav1.ManagedFieldsEntry) bool { return m.Manager == Manager })
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+		"resourceVersion": obj.ResourceVersion,
+		"labels":          map[string]any{Label: nil},
+		"annotations":     map[string]any{FileAnnotation: nil},
+		"managedFields":   managers,
+	}})
+	if err != nil {
+		return false, err
+	}
+	if _, err := r.client(key).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: Manager}); err != nil {
+		return false, err
+	}
+	r.tombstones.forget(key)
+	r.cfg.Log.Info("a Helm release has taken an object over from a document", "object", key.String(), "name", release.String())
+	return true, nil
+}
+
+// hasRevisions reports whether a release has revisions. selector is appended to their label selector.
+func (s session) hasRevisions(ctx context.Context, release types.NamespacedName, selector string) (bool, error) {
+	secrets := s.metadata.Resource(s.resources[secretKind].gvr).Namespace(release.Namespace)
+	revisions, err := secrets.List(ctx, metav1.ListOptions{LabelSelector: "owner=helm,name=" + release.Name + selector})
+	if err != nil {
+		return false, err
+	}
+	return len(revisions.Items) > 0, nil
+}

@@ -1,0 +1,98 @@
+package applier
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// The label that Helm gives to every object of a release.
+const (
+	helmLabel      = "app.kubernetes.io/managed-by"
+	helmLabelValue = "Helm"
+	// HelmSelector selects the objects of Helm releases.
+	HelmSelector = helmLabel + "=" + helmLabelValue
+)
+
+// An Inventory compares the objects that a Helm release lists with those in the API.
+type Inventory struct {
+	// Missing, Terminating and Foreign hold the listed keys. A foreign object does not belong to the release.
+	Missing, Terminating, Foreign []manifest.Key
+	// Resources holds those of the listed objects, as far as they are served.
+	Resources []schema.GroupVersionResource
+}
+
+// InspectRelease looks the objects of a release up. The namespace of a key is ignored if its kind has none.
+// It is safe for concurrent use.
+func (a *Applier) InspectRelease(ctx context.Context, release types.NamespacedName, keys []manifest.Key) (Inventory, error) {
+	s, err := a.newSession(ctx)
+	if err != nil {
+		return Inventory{}, err
+	}
+	var inventory Inventory
+	for _, listed := range keys {
+		res, isServed := s.resources[kindOf(listed)]
+		if !isServed {
+			if s.incomplete == nil {
+				inventory.Missing = append(inventory.Missing, listed)
+			}
+			continue
+		}
+		if !slices.Contains(inventory.Resources, res.gvr) {
+			inventory.Resources = append(inventory.Resources, res.gvr)
+		}
+
+		key := s.key(manifest.Document{Key: listed})
+		obj, err := s.client(key).Get(ctx, key.Name, metav1.GetOptions{})
+		switch {
+		case apierrors.IsNotFound(err):
+			inventory.Missing = append(inventory.Missing, listed)
+		case err != nil:
+			return Inventory{}, fmt.Errorf("get %s: %w", key, err)
+		case obj.DeletionTimestamp != nil:
+			inventory.Terminating = append(inventory.Terminating, listed)
+		case ReleaseOf(obj) != release:
+			inventory.Foreign = append(inventory.Foreign, listed)
+		}
+	}
+	return inventory, nil
+}
+
+// CreateForHelm creates an object of a release as Helm would, unless it exists. It is safe for concurrent use.
+func (a *Applier) CreateForHelm(ctx context.Context, release types.NamespacedName, obj *unstructured.Unstructured) error {
+	s, err := a.newSession(ctx)
+	if err != nil {
+		return err
+	}
+	gvk := obj.GroupVersionKind()
+	res := s.resources[gvk.GroupKind()]
+	if !slices.Contains(res.versions, gvk.Version) {
+		return fmt.Errorf("the API server does not serve kind %q of %q", gvk.Kind, gvk.GroupVersion())
+	}
+
+	obj = obj.DeepCopy()
+	if !res.namespaced {
+		obj.SetNamespace("")
+	}
+	metadata := metav1.ObjectMeta{Labels: obj.GetLabels(), Annotations: obj.GetAnnotations()}
+	metav1.SetMetaDataLabel(&metadata, helmLabel, helmLabelValue)
+	metav1.SetMetaDataAnnotation(&metadata, releaseNameAnnotation, release.Name)
+	metav1.SetMetaDataAnnotation(&metadata, releaseNamespaceAnnotation, release.Namespace)
+	obj.SetLabels(metadata.Labels)
+	obj.SetAnnotations(metadata.Annotations)
+
+	client := s.dynamic.Resource(gvk.GroupVersion().WithResource(res.gvr.Resource)).Namespace(obj.GetNamespace())
+	_, err = client.Create(ctx, obj, metav1.CreateOptions{FieldManager: "helm"})
+	if apierrors.IsAlreadyExists(err) {
+		return nil
+	}
+	return err
+}

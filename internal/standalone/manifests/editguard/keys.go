@@ -1,0 +1,66 @@
+package editguard
+
+import (
+	"encoding/json"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
+)
+
+// retainingKeys returns the documents that a rollback restores. Their ConfigMaps and Secrets retain those
+// keys of the failed version that the pods of other files and of Helm releases need.
+func retainingKeys(parser *manifest.Parser, back rollout.Edit) []manifest.Document {
+	docs := slices.Clone(back.After)
+	for i, good := range docs {
+		failed, isReplaced := rollout.Find(back.Before, good.Key)
+		if !isReplaced {
+			continue
+		}
+		has := rollout.DataOf(good.Object)
+		keys := slices.DeleteFunc(rollout.KeysNeededBy(back.Others, good.Key), func(key string) bool {
+			_, ok := has[key]
+			return ok
+		})
+		if len(keys) == 0 {
+			continue
+		}
+		// After an error, the checks of the rollback find the key missing.
+		if merged, err := copyKeys(parser, good, failed, keys); err == nil {
+			docs[i] = merged
+		}
+	}
+	return docs
+}
+
+// copyKeys returns a ConfigMap or Secret with some keys of another version.
+func copyKeys(parser *manifest.Parser, to, from manifest.Document, keys []string) (manifest.Document, error) {
+	var target, source map[string]any
+	if err := json.Unmarshal(to.Written, &target); err != nil {
+		return manifest.Document{}, err
+	}
+	if err := json.Unmarshal(from.Written, &source); err != nil {
+		return manifest.Document{}, err
+	}
+	for _, field := range []string{"data", "binaryData", "stringData"} {
+		for _, key := range keys {
+			value, found, _ := unstructured.NestedString(source, field, key)
+			if !found {
+				continue
+			}
+			if target[field] == nil {
+				target[field] = map[string]any{}
+			}
+			if err := unstructured.SetNestedField(target, value, field, key); err != nil {
+				return manifest.Document{}, err
+			}
+		}
+	}
+	written, err := json.Marshal(target)
+	if err != nil {
+		return manifest.Document{}, err
+	}
+	return parser.Restore(to.File, to.Line, written)
+}

@@ -1,0 +1,103 @@
+package helmchart
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+
+	appsv1 "k8s.io/api/apps/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apiserver/pkg/endpoints/request"
+	"k8s.io/utils/ptr"
+	"sigs.k8s.io/yaml"
+)
+
+var storageField = []string{"spec", "resources", "requests", "storage"}
+
+// claimSizes returns the sizes that the deployed revision requests for its claims.
+func (o *operation) claimSizes(ctx context.Context) (map[types.NamespacedName]string, error) {
+	sizes := map[types.NamespacedName]string{}
+	deployed, isDeployed := o.history.lastWith(statusDeployed)
+	if !isDeployed || o.step != stepUpgrade {
+		return sizes, nil
+	}
+	c, err := o.contentOf(ctx, deployed)
+	if err != nil {
+		return nil, err
+	}
+	objects, err := c.objects(o.release.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	for _, obj := range objects {
+		if obj.GetKind() == "PersistentVolumeClaim" {
+			sizes[types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}], _, _ = unstructured.NestedString(obj.Object, storageField...)
+		}
+	}
+	return sizes, nil
+}
+
+// patchClaim passes a patch of a claim on, but does not try to shrink the claim unless an upgrade asks
+// for a new size. A claim is larger than its revision says after the rollback of an expansion.
+func (g *guard) patchClaim(req *http.Request, info *request.RequestInfo, body []byte) (*http.Response, error) {
+	var patch map[string]any
+	if yaml.Unmarshal(body, &patch) != nil {
+		return g.send(req, body)
+	}
+	requested, _, _ := unstructured.NestedString(patch, storageField...)
+	size, err := resource.ParseQuantity(requested)
+	isNewSize := g.command == "upgrade" && requested != g.sizes[types.NamespacedName{Namespace: info.Namespace, Name: info.Name}]
+	if err != nil || isNewSize {
+		return g.send(req, body)
+	}
+
+	claim, err := g.cluster.Client.CoreV1().PersistentVolumeClaims(info.Namespace).Get(req.Context(), info.Name, metav1.GetOptions{})
+	if err != nil || claim.Spec.Resources.Requests.Storage().Cmp(size) <= 0 {
+		return g.send(req, body)
+	}
+	return g.sendWith(req, patch, claim.Spec.Resources.Requests.Storage().String(), storageField...)
+}
+
+// rollBackStatefulSet passes the patch of a rollback on. If that scales the StatefulSet down, the claims of
+// the removed replicas are retained, whatever the chart says.
+func (g *guard) rollBackStatefulSet(req *http.Request, info *request.RequestInfo, body []byte) (*http.Response, error) {
+	var patch map[string]any
+	if yaml.Unmarshal(body, &patch) != nil {
+		return g.send(req, body)
+	}
+	value, isPatched, _ := unstructured.NestedFieldNoCopy(patch, "spec", "replicas")
+	replicas, isNumber := value.(float64)
+	if !isNumber {
+		replicas = 1 // the default
+	}
+	// A server-side apply also removes the fields that it does not have.
+	if !isPatched && !isApply(req) {
+		return g.send(req, body)
+	}
+
+	set, err := g.cluster.Client.AppsV1().StatefulSets(info.Namespace).Get(req.Context(), info.Name, metav1.GetOptions{})
+	if err == nil && int32(replicas) >= ptr.Deref(set.Spec.Replicas, 1) {
+		return g.send(req, body)
+	}
+	retain := string(appsv1.RetainPersistentVolumeClaimRetentionPolicyType)
+	return g.sendWith(req, patch, retain, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled")
+}
+
+// sendWith passes a patch on with one field set.
+func (g *guard) sendWith(req *http.Request, patch map[string]any, value string, field ...string) (*http.Response, error) {
+	parent := field[:len(field)-1]
+	if old, _, _ := unstructured.NestedFieldNoCopy(patch, parent...); old == nil {
+		unstructured.RemoveNestedField(patch, parent...) // it may be null
+	}
+	if err := unstructured.SetNestedField(patch, value, field...); err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(patch)
+	if err != nil {
+		return nil, err
+	}
+	return g.send(req, body)
+}

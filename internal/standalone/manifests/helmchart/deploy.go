@@ -1,0 +1,181 @@
+package helmchart
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
+)
+
+// patientAttempts is how often, in about 90 s, an upgrade may meet a passing failure while its workloads
+// are not ready. After that, the new version is probably the cause: it may be the webhook that is away.
+const patientAttempts = 6
+
+// passingCause matches the errors that say nothing about the chart or its values.
+var passingCause = regexp.MustCompile(`failed calling webhook|conversion webhook for|currently unable to handle the request|` +
+	`too many requests|the object has been modified|is being deleted|is being terminated|etcdserver:|no matches for kind`)
+
+// install installs the release. It uses client-side apply, which most charts are written for.
+func (o *operation) install(ctx context.Context) error {
+	args, err := o.deployArgs(ctx, originCreated, "install", "--replace", "--server-side=false", fmt.Sprint("--create-namespace=", o.chart.spec.CreateNamespace))
+	if err != nil {
+		return err
+	}
+	cause := o.change(ctx, args...)
+	if cause == nil || ctx.Err() != nil {
+		return cause
+	}
+
+	f := o.failureOf(ctx, cause)
+	cause = o.record(ctx, f, cause)
+	// Helm does not limit the history of an installation. The last failure is enough.
+	if errors.Is(cause, errRecorded) {
+		if err := o.deleteRevisions(ctx, o.history); err != nil {
+			return err
+		}
+	}
+	return cause
+}
+
+// upgrade upgrades the release with the method that it was installed with. Helm does not wait for
+// readiness, because the pods may wait for a post-upgrade hook. The next step watches the rollout.
+func (o *operation) upgrade(ctx context.Context) error {
+	last := o.history.last()
+	args, err := o.deployArgs(ctx, cmp.Or(last.origin, originAdopted), "upgrade", "--reset-values", maxHistory)
+	if err != nil {
+		return err
+	}
+	isWatched := o.chart.waits() && o.history.lastGood().number > 0
+	var trial *rollout.Trial
+	if o.isGuarded(o.chart) {
+		trial, err = o.prepare(ctx, args)
+		if err != nil {
+			return err
+		}
+		isWatched = isWatched && trial != nil && trial.CanFail()
+	}
+	if last.status == statusFailed && last.failure.Obstacle != "" {
+		if err := o.adoptFailed(ctx); err != nil {
+			return err
+		}
+	}
+
+	replaces := "null" // removes the label
+	if isWatched {
+		replaces = strconv.Itoa(o.history.lastGood().number)
+	}
+	cause := o.change(ctx, append(args, "--labels="+replacesLabel+"="+replaces)...)
+	switch {
+	case ctx.Err() != nil:
+		return cause
+	case cause != nil:
+		return o.recordFailedUpgrade(ctx, cause)
+	case isWatched:
+		return o.recordUnproved(ctx, trial)
+	default:
+		return nil
+	}
+}
+
+// deployArgs downloads the chart, and completes the arguments of an installation or an upgrade.
+func (o *operation) deployArgs(ctx context.Context, origin string, command ...string) ([]string, error) {
+	if err := o.checkNamespace(ctx); err != nil {
+		return nil, err
+	}
+	archive, err := o.fetch(ctx)
+	if err != nil {
+		return nil, err
+	}
+	labels := fmt.Sprintf("--labels=%s=%s,%s=%s", originLabel, origin, digestLabel, o.values.digest)
+	if applier.Exempt(o.chart.doc.Meta()) {
+		labels += "," + exemptLabel + "=false"
+	}
+	spec := &o.chart.spec
+	args := []string{o.release.Name, archive, labels, fmt.Sprint("--take-ownership=", spec.TakeOwnership)}
+	return slices.Concat(command, args, o.chart.applyFlags(o.step == stepInstall), o.valueFlags(o.values, spec.Set)), nil
+}
+
+func (o *operation) checkNamespace(ctx context.Context) error {
+	_, err := o.core.Namespaces().Get(ctx, o.release.Namespace, metav1.GetOptions{})
+	switch {
+	case !apierrors.IsNotFound(err):
+		return err
+	case o.chart.spec.CreateNamespace:
+		return nil
+	default:
+		return &fieldError{"spec.targetNamespace", "namespace " + o.release.Namespace + " does not exist", "set spec.createNamespace to true", true}
+	}
+}
+
+// earlierAttempts returns how often the desired version has failed before.
+func (o *operation) earlierAttempts() int {
+	if f := o.history.last().failure; f.Digest == o.values.digest {
+		return f.Attempts
+	}
+	return 0
+}
+
+// failureOf describes the error of an installation or an upgrade.
+func (o *operation) failureOf(ctx context.Context, cause error) failure {
+	f := failure{
+		Digest:   o.values.digest,
+		Attempts: o.earlierAttempts() + 1,
+		Message:  fmt.Sprintf("the %s failed: %s", o.step.noun(), cause),
+		Passing:  passingCause.MatchString(cause.Error()),
+	}
+	if found := o.failedHook(ctx); found != nil {
+		f.Message = fmt.Sprintf("the %s failed: the hook %s did not succeed: %s", o.step.noun(), found.Object, found.Message)
+		f.Log = found.Log
+	}
+	return f
+}
+
+func (o *operation) recordFailedUpgrade(ctx context.Context, cause error) error {
+	f := o.failureOf(ctx, cause)
+	if f.Passing && f.Attempts > patientAttempts {
+		isReady, err := o.isNewRevisionReady(ctx)
+		if err != nil {
+			return err
+		}
+		f.Passing = isReady
+	}
+	// Helm has rewritten the Secret of the deployed revision, without the record that it had failed.
+	if obstacle := o.history.obstacle(); obstacle != "" {
+		f.Obstacle = obstacle
+		f.LastGood = o.history.lastGood().number
+	}
+	return o.record(ctx, f, cause)
+}
+
+// adoptFailed makes a failed revision that was not rolled back the deployed one, which changes no object.
+// Helm computes an upgrade from the deployed revision, and would otherwise leave in place the fields and
+// objects that only the failed one has.
+func (o *operation) adoptFailed(ctx context.Context) error {
+	last := o.history.last()
+	failed, err := o.contentOf(ctx, last)
+	if err != nil || !failed.wasApplied() {
+		return err
+	}
+	f := last.failure
+	f.LastGood = o.history.lastGood().number
+	f.Unfinished = true
+	err = o.change(ctx, "rollback", o.release.Name, strconv.Itoa(last.number), "--no-hooks", maxHistory)
+	if err != nil {
+		// The API may reject the failed revision, and the upgrade is what corrects that.
+		o.cfg.Log.Warn("cannot make the failed revision the base of an upgrade", "name", o.release.String(), "err", err)
+	}
+	if err := o.record(ctx, f, nil); err != nil {
+		return err
+	}
+	o.history, err = o.reread(ctx)
+	return err
+}

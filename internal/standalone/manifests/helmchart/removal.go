@@ -1,0 +1,129 @@
+package helmchart
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// hookAttempts is how often a removal is attempted before its hooks are skipped.
+const hookAttempts = 2
+
+// uninstall deletes the objects of the release and the Jobs of its hooks. It leaves the history, from
+// which the release can be restored. It continues a removal that was interrupted at any point.
+func (o *operation) uninstall(ctx context.Context) error {
+	last := o.history.last()
+	deletion, err := o.deletion(ctx)
+	if err != nil {
+		return err
+	}
+	if last.status != statusUninstalling && last.status != statusUninstalled {
+		labels := map[string]any{restorableLabel: strconv.FormatBool(o.restorable), replacesLabel: nil}
+		if err := o.patchRevision(ctx, o.release.Namespace, last, labels, nil); err != nil {
+			return err
+		}
+	}
+	if last.status != statusUninstalled {
+		noHooks := o.step == stepClear || o.failures >= hookAttempts
+		if err := o.change(ctx, "uninstall", o.release.Name, "--keep-history", "--ignore-not-found", fmt.Sprint("--no-hooks=", noHooks)); err != nil {
+			return err
+		}
+	}
+	if err := o.deleteHookTasks(ctx, deletion); err != nil {
+		return err
+	}
+	return o.patchRevision(ctx, o.release.Namespace, last, nil, map[string]any{removedAnnotation: strings.Join(deletion.Claims, ",")})
+}
+
+// restore creates the objects of an uninstalled release again as they were, and runs no hook. If the
+// release's data or objects have gone elsewhere since, it deletes the history, and an installation follows.
+func (o *operation) restore(ctx context.Context) error {
+	last := o.history.last()
+	c, err := o.contentOf(ctx, last)
+	if err != nil {
+		return err
+	}
+	keys, err := c.keys(o.release.Namespace)
+	if err != nil {
+		return err
+	}
+	inventory, err := o.cfg.Applier.InspectRelease(ctx, o.release, keys)
+	if err != nil {
+		return err
+	}
+	hasClaims, err := o.hasClaims(ctx, last.claims)
+	if err != nil {
+		return err
+	}
+	if !hasClaims || len(inventory.Foreign) > 0 {
+		return o.deleteRevisions(ctx, o.history)
+	}
+	if len(inventory.Terminating) > 0 {
+		return terminatingError(inventory.Terminating[0].String())
+	}
+
+	// Such a hook usually writes a CA bundle into the webhook. Without a digest, an upgrade follows.
+	if slices.ContainsFunc(keys, needsCABundle) && slices.ContainsFunc(c.Hooks, hook.followsUpgrade) {
+		if err := o.patchRevision(ctx, o.release.Namespace, last, map[string]any{digestLabel: "restored"}, nil); err != nil {
+			return err
+		}
+	}
+	cause := o.change(ctx, "rollback", o.release.Name, strconv.Itoa(last.number), "--no-hooks", maxHistory)
+	if cause == nil || ctx.Err() != nil {
+		return cause
+	}
+	if err := o.forgetFailedRestore(ctx); err != nil {
+		return err
+	}
+	return cause
+}
+
+// forgetFailedRestore puts the history back, so that the next step is another restore.
+func (o *operation) forgetFailedRestore(ctx context.Context) error {
+	failed, exists, err := o.newRevision(ctx)
+	if err != nil || !exists {
+		return err
+	}
+	last := o.history.last()
+	labels := map[string]any{"status": statusUninstalled}
+	annotations := map[string]any{removedAnnotation: last.claims}
+	if err := o.patchRevision(ctx, o.release.Namespace, last, labels, annotations); err != nil {
+		return err
+	}
+	return o.deleteRevisions(ctx, history{failed})
+}
+
+// hasClaims reports whether all claims of a comma-separated list exist, and are not being deleted.
+func (o *operation) hasClaims(ctx context.Context, list string) (bool, error) {
+	for entry := range strings.SplitSeq(list, ",") {
+		namespace, name, ok := strings.Cut(entry, "/")
+		if !ok {
+			continue
+		}
+		claim, err := o.core.PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
+		switch {
+		case apierrors.IsNotFound(err):
+			return false, nil
+		case err != nil:
+			return false, fmt.Errorf("get claim %s: %w", entry, err)
+		case claim.DeletionTimestamp != nil:
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+func needsCABundle(key manifest.Key) bool {
+	return strings.HasSuffix(key.Kind, "WebhookConfiguration") || key.Kind == "APIService"
+}
+
+func terminatingError(object string) error {
+	return fmt.Errorf("%s is being deleted, and the release waits until it is gone; check its finalizers", object)
+}

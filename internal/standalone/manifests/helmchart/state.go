@@ -1,0 +1,121 @@
+package helmchart
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+// The backoff after a failure. It stays below eagerBackoff for the first eagerAttempts, about ten
+// minutes, during which an operator or an image is likely to arrive.
+const (
+	minBackoff    = 2 * time.Second
+	eagerBackoff  = 30 * time.Second
+	maxBackoff    = 5 * time.Minute
+	eagerAttempts = 24
+)
+
+func backoff(failures int) time.Duration {
+	if failures <= eagerAttempts {
+		return retry.Backoff(failures, minBackoff, eagerBackoff)
+	}
+	return maxBackoff
+}
+
+// releaseState is what is known of a release besides its history.
+type releaseState struct {
+	// settled is the number of the last revision on which no Helm process can be working.
+	// It is -1 while it is to be set from the next history.
+	settled int
+	// step and cancel belong to the running operation, if there is one.
+	step   step
+	cancel context.CancelFunc
+	// previous is the last step that has succeeded.
+	previous step
+
+	// These belong to one digest, which is "" without a document.
+	digest    string
+	err       error // of the last attempt
+	failures  int
+	notBefore time.Time
+
+	// absentSince is when this process has first missed the document. It is zero while there is one.
+	absentSince time.Time
+	// blockedByImmutable is set if the last edit could not be applied because a field is immutable.
+	blockedByImmutable bool
+
+	objects objectState
+}
+
+func (s *releaseState) isRunning() bool { return s.cancel != nil }
+
+func (s *releaseState) fail(err error) {
+	s.err = err
+	s.failures++
+	s.notBefore = time.Now().Add(backoff(s.failures))
+}
+
+func (s *releaseState) forgetFailures() {
+	s.err = nil
+	s.failures = 0
+}
+
+// setDigest starts afresh after an edit, and cancels what works towards the earlier version.
+func (s *releaseState) setDigest(digest string) {
+	if s.digest == digest {
+		return
+	}
+	s.digest = digest
+	s.forgetFailures()
+	s.notBefore = time.Time{}
+	if s.step == stepInstall || s.step == stepUpgrade || s.step == stepProve {
+		s.cancel()
+	}
+}
+
+// A result is the end of an operation.
+type result struct {
+	release   types.NamespacedName
+	err       error
+	cancelled bool
+}
+
+// retryAll ends every backoff, because what a release lacked may have appeared.
+func (c *Controller) retryAll() {
+	for _, state := range c.releases {
+		state.notBefore = time.Time{}
+	}
+}
+
+func (c *Controller) finish(r result) {
+	state := c.releases[r.release]
+	step := state.step
+	state.cancel()
+	state.cancel = nil
+	state.step = stepNone
+	state.settled = -1
+
+	switch {
+	case r.cancelled:
+	case r.err != nil:
+		c.cfg.Log.Warn("Helm failed", "op", step, "name", r.release.String(), "err", r.err)
+		state.fail(fmt.Errorf("the %s failed: %w", step.noun(), r.err))
+		if errors.Is(r.err, errRecorded) {
+			state.err = nil
+		}
+	default:
+		c.cfg.Log.Info("finished an operation on a release", "op", step, "name", r.release.String())
+		state.err = nil
+		state.previous = step
+		// After a rollback, the backoff of the failed upgrade goes on.
+		if step != stepRollback {
+			state.forgetFailures()
+			c.retryAll()
+		}
+	}
+}

@@ -1,0 +1,93 @@
+package rollout
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// A Task is the state of a Job or a Pod that runs to its end, such as the hook of a chart.
+type Task struct {
+	Created time.Time
+	// Working is set while a container runs, or may be about to.
+	Working bool
+	// Failure says why the task has not succeeded. It is nil if it has, or if nothing shows why not.
+	Failure *Failure
+}
+
+// InspectTask returns the state of a Job or a Pod, which is zero if the object does not exist.
+func (c *Cluster) InspectTask(ctx context.Context, object health.Object) (Task, error) {
+	pods, err := c.listPods(ctx)
+	if err != nil {
+		return Task{}, err
+	}
+	s := &snapshot{now: time.Now(), pods: pods}
+	if err := c.addSurroundings(ctx, s); err != nil {
+		return Task{}, err
+	}
+
+	var task Task
+	if object.Kind == kindJob {
+		job, err := c.Client.BatchV1().Jobs(object.Namespace).Get(ctx, object.Name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			return Task{}, nil
+		}
+		if err != nil {
+			return Task{}, fmt.Errorf("read %s: %w", object, err)
+		}
+		w := jobWorkload(job, pods)
+		w.creator = job.UID
+		task = s.taskOf(w, job.CreationTimestamp.Time)
+		task.Working = !isFinished(job) && !s.cannotStart(job)
+	} else {
+		i := slices.IndexFunc(pods, func(pod *v1.Pod) bool { return pod.Namespace == object.Namespace && pod.Name == object.Name })
+		if i < 0 {
+			return Task{}, nil
+		}
+		w := &workload{current: pods[i : i+1]}
+		task = s.taskOf(w, pods[i].CreationTimestamp.Time)
+		task.Working = isActive(pods[i]) && !s.symptomOf(w).cannotStart()
+	}
+
+	if f := task.Failure; f != nil {
+		f.Object = object
+		if f.Log.Container != "" {
+			f.Log.Tail = c.LogTail(ctx, health.Problem{Object: object, Pod: f.Pod, Log: f.Log})
+		}
+	}
+	return task, nil
+}
+
+// taskOf judges a task by its newest pod.
+func (s *snapshot) taskOf(w *workload, created time.Time) Task {
+	task := Task{Created: created}
+	if len(w.current) == 0 {
+		if found := s.symptomOf(w); found.cannotStart() {
+			task.Failure = &Failure{Message: found.message}
+		}
+		return task
+	}
+
+	pod := slices.MaxFunc(w.current, func(a, b *v1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
+	found := diagnose(pod)
+	switch {
+	case pod.Status.Phase == v1.PodSucceeded:
+		return task
+	case found.state == crashed:
+		found.message = strings.Replace(found.message, "keeps exiting", "has exited", 1)
+	case hasRunningContainer(pod):
+		found.message = "it is still running"
+	case isActive(pod):
+		found = s.symptomOf(&workload{current: []*v1.Pod{pod}})
+	}
+	task.Failure = &Failure{Message: found.message, Pod: pod.Name, Log: found.log}
+	return task
+}
