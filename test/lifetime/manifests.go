@@ -25,12 +25,19 @@ func (a app) manifest(s spec) string {
 	case "HelmChart":
 		inChart := a
 		inChart.kind = "Deployment"
+		objects := inChart.objects(s)
+		if s.plain {
+			return namespace + objects
+		}
+		if s.hook {
+			objects += hookManifest()
+		}
 		timeout := ""
 		if s.mistake == neverReady {
 			timeout = "timeout: " + shortDeadline + ", "
 		}
-		return namespace + object("helm.cattle.io/v1", "HelmChart", "{name: "+a.name+", namespace: kube-system}",
-			fmt.Sprintf("spec: {%stargetNamespace: %s, chartContent: %s}", timeout, a.name, chart(inChart.objects(s))))
+		return namespace + object("helm.cattle.io/v1", "HelmChart", "{name: "+s.releaseName()+", namespace: kube-system}",
+			fmt.Sprintf("spec: {%stargetNamespace: %s, chartContent: %s}", timeout, a.name, chart(objects)))
 	default:
 		return namespace + a.objects(s)
 	}

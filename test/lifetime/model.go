@@ -9,6 +9,11 @@ type spec struct {
 	sizeMi   int
 	isolated bool // a NetworkPolicy admits no other pod
 	mistake  mistake
+
+	// These belong to a chart.
+	renamed bool // its release has another name
+	plain   bool // the file has the chart's objects instead
+	hook    bool // it has a pre-upgrade hook
 }
 
 // A backup is the state at the time of "holdfast backup".

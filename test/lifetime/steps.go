@@ -27,6 +27,11 @@ func steps() []step {
 		{"delete-namespace", 2, 0, each(canDeleteClaim), deleteNamespace},
 		{"undelete", 2, recent, each(hasDirectory), undelete},
 
+		{"rename-chart", 2, recent, when(canChangeRelease), renameChart},
+		{"swap-chart", 3, recent, when(canChangeChart), swapChart},
+		{"delete-release-object", 2, recent, releaseObjects, deleteReleaseObject},
+		{"interrupt-hook", 2, recent, interruptions, interruptHook},
+
 		{"restart", 1, routine, when(func(m *model) bool { return !m.storeDamaged }), restart},
 		{"down-up", 1, routine | repair, always, func(*model, string) []string { return []string{down, start} }},
 		{"configure", 1, routine, when((*model).calm), configure},

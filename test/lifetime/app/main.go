@@ -3,6 +3,7 @@
 //	app serve REVISION PREFIX     store records in /data, and serve them on port 8080
 //	app webhook                   admit everything on port 8443; on port 8080, connect to other pods
 //	app exit                      succeed
+//	app sleep DURATION            succeed after that time
 //	app registry ARCHIVE          serve an image on 127.0.0.1:5000
 //	app fill-store ROOT           create ConfigMaps until the node in ROOT rejects them
 //	app kill-at POINT COMMAND...  run a command, and kill it just before a system call
@@ -15,6 +16,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 )
 
 func main() {
@@ -40,6 +42,10 @@ func run(args []string) error {
 		return webhook()
 	case len(args) == 1 && args[0] == "exit":
 		return nil
+	case len(args) == 2 && args[0] == "sleep":
+		duration, err := time.ParseDuration(args[1])
+		time.Sleep(duration)
+		return err
 	case len(args) == 2 && args[0] == "registry":
 		return serveRegistry(args[1])
 	case len(args) == 2 && args[0] == "fill-store":

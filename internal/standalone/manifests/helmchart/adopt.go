@@ -2,88 +2,121 @@ package helmchart
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"regexp"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// foreignClaim matches the error with which Helm rejects an existing claim. Helm returns it before it
-// creates a revision, and names one claim at a time.
-var foreignClaim = regexp.MustCompile(`PersistentVolumeClaim "([^"]+)" in namespace "([^"]+)" exists and cannot be imported`)
+// foreignObject matches the error with which Helm rejects an existing object. Helm returns it before it
+// creates a revision, and names one object at a time.
+var foreignObject = regexp.MustCompile(`(\w+) "([^"]+)" in namespace "([^"]*)" exists and cannot be imported`)
+
+const claimKind = "PersistentVolumeClaim"
+
+// retainedKinds holds the kinds of the objects that outlive their release.
+var retainedKinds = map[string]schema.GroupVersionResource{
+	claimKind:                  corev1.SchemeGroupVersion.WithResource("persistentvolumeclaims"),
+	"PersistentVolume":         corev1.SchemeGroupVersion.WithResource("persistentvolumes"),
+	"Secret":                   corev1.SchemeGroupVersion.WithResource("secrets"),
+	"Namespace":                corev1.SchemeGroupVersion.WithResource("namespaces"),
+	"CustomResourceDefinition": {Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"},
+}
 
 // helmAdopting runs a Helm command. If the chart has a claim that exists and has no owner, such as one
-// that was created to import data, the release adopts the claim and the command runs again.
+// that was created to import data, the release adopts the claim and the command runs again. It also
+// adopts what a removed release has left, as after a rename.
 func (o *operation) helmAdopting(ctx context.Context, args ...string) error {
-	adopted := map[types.NamespacedName]bool{}
+	adopted := map[health.Object]bool{}
 	for {
-		err := o.helm(ctx, "", args...)
-		if err == nil {
+		cause := o.helm(ctx, "", args...)
+		if cause == nil {
 			return nil
 		}
-		match := foreignClaim.FindStringSubmatch(err.Error())
+		match := foreignObject.FindStringSubmatch(cause.Error())
 		if match == nil {
+			return cause
+		}
+		object := health.Object{Kind: match[1], Namespace: match[3], Name: match[2]}
+		if _, isRetained := retainedKinds[object.Kind]; !isRetained || adopted[object] {
+			return cause
+		}
+		isAdopted, err := o.adopt(ctx, object)
+		if err != nil {
 			return err
 		}
-		claim := types.NamespacedName{Namespace: match[2], Name: match[1]}
-		if adopted[claim] {
-			return err
+		if !isAdopted {
+			return cause
 		}
-		if err := o.adoptClaim(ctx, claim); err != nil {
-			return err
-		}
-		adopted[claim] = true
+		adopted[object] = true
 	}
 }
 
-// adoptClaim marks a claim as an object of the release, unless the claim has an owner.
-func (o *operation) adoptClaim(ctx context.Context, name types.NamespacedName) error {
-	claims := o.core.PersistentVolumeClaims(name.Namespace)
-	claim, err := claims.Get(ctx, name.Name, metav1.GetOptions{})
+// adopt marks an object as one of the release, and reports whether it may.
+func (o *operation) adopt(ctx context.Context, object health.Object) (bool, error) {
+	client := o.metadata.Resource(retainedKinds[object.Kind]).Namespace(object.Namespace)
+	obj, err := client.Get(ctx, object.Name, metav1.GetOptions{})
 	if err != nil {
-		return fmt.Errorf("get claim %s: %w", name, err)
+		return false, fmt.Errorf("get %s: %w", object, err)
 	}
-	if claim.DeletionTimestamp != nil {
-		return fmt.Errorf("claim %s is being deleted", name)
+	if obj.DeletionTimestamp != nil {
+		return false, terminatingError(object.String())
 	}
 	releases, err := o.histories(ctx, "")
 	if err != nil {
-		return err
+		return false, err
 	}
+
 	isOtherRelease := func(release types.NamespacedName) bool { return release != o.release && releases[release].isInstalled() }
-	if owner := ownerOf(claim, isOtherRelease); owner != "" {
-		return &fieldError{
+	isDefined := slices.ContainsFunc(o.desired.Load().others, func(d manifest.Document) bool { return rollout.ObjectOf(d.Key) == object })
+	owner := ownerOf(obj, isDefined, isOtherRelease)
+	switch {
+	case object.Kind != claimKind && (owner != "" || applier.ReleaseOf(obj).Name == ""):
+		return false, nil
+	case owner != "":
+		return false, &fieldError{
 			field:   "spec.takeOwnership",
-			message: fmt.Sprintf("the chart has the claim %s, which belongs to %s", name, owner),
+			message: fmt.Sprintf("the chart has the claim %s/%s, which belongs to %s", object.Namespace, object.Name, owner),
 			hint:    "give the chart's claim another name; or, if this release is to have that data, set the field to true",
 		}
 	}
 
-	metav1.SetMetaDataLabel(&claim.ObjectMeta, "app.kubernetes.io/managed-by", "Helm")
-	metav1.SetMetaDataAnnotation(&claim.ObjectMeta, "meta.helm.sh/release-name", o.release.Name)
-	metav1.SetMetaDataAnnotation(&claim.ObjectMeta, "meta.helm.sh/release-namespace", o.release.Namespace)
-	// The update fails if the claim has changed since the check.
-	if _, err := claims.Update(ctx, claim, metav1.UpdateOptions{}); err != nil {
-		return fmt.Errorf("adopt claim %s: %w", name, err)
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+		"resourceVersion": obj.ResourceVersion, // the patch fails if the object has changed since the check
+		"labels":          map[string]string{"app.kubernetes.io/managed-by": "Helm"},
+		"annotations":     map[string]string{"meta.helm.sh/release-name": o.release.Name, "meta.helm.sh/release-namespace": o.release.Namespace},
+	}})
+	if err != nil {
+		return false, err
 	}
-	o.cfg.Log.Info("a release has adopted a claim", "name", o.release.String(), "object", name.String())
-	return nil
+	if _, err := client.Patch(ctx, object.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "helm"}); err != nil {
+		return false, fmt.Errorf("adopt %s: %w", object, err)
+	}
+	o.cfg.Log.Info("a release has adopted an object", "name", o.release.String(), "object", object.String())
+	return true, nil
 }
 
-// ownerOf describes the owner of a claim, or returns "". A removed release owns nothing, although the
-// claims that it leaves have its annotations and the applier's label.
-func ownerOf(claim *corev1.PersistentVolumeClaim, isOtherRelease func(types.NamespacedName) bool) string {
-	release := applier.ReleaseOf(claim)
+// ownerOf describes the owner of an object, or returns "". isDefined is whether a file has the object. A
+// removed release owns nothing, although the objects that it leaves have its annotations.
+func ownerOf(obj metav1.Object, isDefined bool, isOtherRelease func(types.NamespacedName) bool) string {
+	release := applier.ReleaseOf(obj)
+	owners := obj.GetOwnerReferences()
 	switch {
 	case isOtherRelease(release):
 		return "release " + release.String()
-	case len(claim.OwnerReferences) > 0:
-		return claim.OwnerReferences[0].Kind + " " + claim.OwnerReferences[0].Name
-	case release.Name == "" && claim.Labels[applier.Label] != "":
+	case len(owners) > 0:
+		return owners[0].Kind + " " + owners[0].Name
+	case isDefined:
 		return "the manifest directory"
 	default:
 		return ""

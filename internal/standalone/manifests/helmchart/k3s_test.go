@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -87,7 +86,7 @@ func TestOwnerOfClaim(t *testing.T) {
 		"of a manifest":             {metav1.ObjectMeta{Labels: applied}, "the manifest directory"},
 		"of an operator":            {metav1.ObjectMeta{OwnerReferences: []metav1.OwnerReference{{Kind: "Cluster", Name: "db"}}}, "Cluster db"},
 	} {
-		got := ownerOf(&corev1.PersistentVolumeClaim{ObjectMeta: test.meta}, func(r types.NamespacedName) bool { return r.Name == "other" })
+		got := ownerOf(&test.meta, name == "of a manifest", func(r types.NamespacedName) bool { return r.Name == "other" })
 		if got != test.want {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}

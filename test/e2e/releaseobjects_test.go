@@ -1,0 +1,292 @@
+//go:build full
+
+package e2e
+
+import (
+	"encoding/base64"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// chartOf returns a HelmChart whose chart has one template. spec holds further fields.
+func (n *node) chartOf(name, template string, spec ...string) string {
+	n.t.Helper()
+	source := n.t.TempDir()
+	if err := os.Mkdir(filepath.Join(source, "templates"), 0o755); err != nil {
+		n.t.Fatal(err)
+	}
+	writeFile(n.t, source+"/Chart.yaml", "{apiVersion: v2, name: app, version: 1.0.0}")
+	writeFile(n.t, source+"/templates/app.yaml", template)
+	archive := base64.StdEncoding.EncodeToString([]byte(read(n.t, n.packageChart(source))))
+	return fmt.Sprintf("---\n{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: %s}, spec: {chartContent: %s, %s}}\n",
+		name, archive, strings.Join(spec, ", "))
+}
+
+// awaitRelease waits until the last revision of a release has a status.
+func (n *node) awaitRelease(name, status string) {
+	n.t.Helper()
+	n.awaitOutput("helm status "+name, "STATUS: "+status)
+}
+
+// awaitAbsent waits until an object does not exist.
+func (n *node) awaitAbsent(object string) {
+	n.t.Helper()
+	n.awaitOutput("kubectl get "+object, "NotFound")
+}
+
+func (n *node) uidOf(object string) string {
+	n.t.Helper()
+	return n.kubectl("get", object, "-o", "jsonpath={.metadata.uid}{.metadata.deletionTimestamp}")
+}
+
+func server(name, container, pod string) string {
+	return demoWorkload("Deployment", name, recreate, demoImage, "serve", container, pod)
+}
+
+func hookJob(name, annotations, args, container, pod string) string {
+	return annotated(demoWorkload("Job", name, "backoffLimit: 0", demoImage, args, container, "restartPolicy: Never, "+pod), annotations)
+}
+
+func claimOf(name, size string) string {
+	return fmt.Sprintf("---\n{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: %s}, "+
+		"spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: %s}}}}\n", name, size)
+}
+
+func mountsClaim(name string) string {
+	return "volumes: [{name: data, persistentVolumeClaim: {claimName: " + name + "}}]"
+}
+
+// TestReleaseOwnsItsObjects moves objects between files and releases, and deletes them behind Helm's back.
+func TestReleaseOwnsItsObjects(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	const password = "---\n{apiVersion: v1, kind: Secret, metadata: {name: %s, annotations: {%s}}, stringData: {password: '{{ randAlpha 16 }}'}}\n"
+	shop := server("shop", "", "") + configMap("shop", "k: v")
+	db := server("db", mountsData, mountsClaim("db")) + claimOf("db", "1Mi") + fmt.Sprintf(password, "db-root", "helm.sh/hook: pre-install") +
+		fmt.Sprintf(password, "db", "") + hookJob("db-setup", "helm.sh/hook: post-install", "echo", "", "")
+	slow := strings.Replace(configMap("slow", "k: v"), "metadata: {", "metadata: {finalizers: [example.com/cleanup], ", 1)
+	cleans := configMap("cleans", "k: v") + hookJob("cleanup", "helm.sh/hook: pre-delete", "echo", "", "")
+	secret := func(name string) string { return n.kubectl("get", "secret", name, "-o", "jsonpath={.data.password}") }
+
+	n.write("shop.yaml", shop)
+	n.write("db.yaml", n.chartOf("db", db))
+	n.write("slow.yaml", n.chartOf("slow", slow))
+	n.write("cleans.yaml", n.chartOf("cleans", cleans))
+	n.waitForApp("shop")
+	n.waitForApp("db")
+	for _, release := range []string{"db", "slow", "cleans"} {
+		n.awaitRelease(release, "deployed")
+	}
+	root, user, claim := secret("db-root"), secret("db"), n.uidOf("pvc/db")
+
+	n.subtest("a chart takes over from plain manifests, and gives back", func(t *testing.T) {
+		before := n.uidOf("deployment/shop")
+		n.write("shop-chart.yaml", n.chartOf("shop", shop, "takeOwnership: true"))
+		n.awaitRelease("shop", "deployed")
+		n.remove("shop.yaml")
+		n.awaitOutput("kubectl get deployments,configmaps -l !holdfast.dev/manifest -o name", "apps/shop", "configmap/shop")
+		n.prints("v", "get", "configmap", "shop", "-o", "jsonpath={.data.k}")
+
+		n.write("shop.yaml", shop)
+		n.awaitOutput("kubectl get deployments,configmaps -l holdfast.dev/manifest -o name", "apps/shop", "configmap/shop")
+		n.remove("shop-chart.yaml")
+		n.awaitRelease("shop", "uninstalled")
+		if got := n.uidOf("deployment/shop"); got != before {
+			t.Errorf("the Deployment was replaced: got %s, want %s", got, before)
+		}
+		n.remove("shop.yaml")
+		n.awaitAbsent("deployment/shop")
+	})
+	n.subtest("a deleted object returns", func(*testing.T) {
+		n.kubectl("delete", "deployment", "db", "--cascade=foreground")
+		n.waitForApp("db")
+	})
+	n.subtest("a file that returns is no new installation", func(t *testing.T) {
+		for _, name := range []string{"db", "slow", "cleans"} {
+			n.remove(name + ".yaml")
+		}
+		n.awaitRelease("db", "uninstalled")
+		n.awaitRelease("slow", "uninstalled")
+		n.awaitAbsent("job/db-setup")
+		n.awaitOutput("status", "delete hooks cannot be undone")
+		n.stopAgent()
+		n.up()
+		n.write("db.yaml", n.chartOf("db", db))
+		n.write("slow.yaml", n.chartOf("slow", slow))
+		n.write("cleans.yaml", n.chartOf("cleans", cleans))
+
+		n.waitForFileProblem(health.HelmReleaseFailed, "slow.yaml", "ConfigMap default/slow is being deleted")
+		n.kubectl("patch", "configmap", "slow", "--type=merge", "-p", `{"metadata":{"finalizers":null}}`)
+		n.awaitRelease("slow", "deployed")
+		n.prints("v", "get", "configmap", "slow", "-o", "jsonpath={.data.k}{.metadata.deletionTimestamp}")
+		n.waitForApp("db")
+		n.prints("", "get", "jobs", "-o", "name")
+		if secret("db-root") != root || secret("db") != user {
+			t.Error("a password has changed")
+		}
+	})
+	n.subtest("a renamed release has the data and its password", func(t *testing.T) {
+		n.write("db.yaml", n.chartOf("renamed", db))
+		n.awaitRelease("renamed", "deployed")
+		n.waitForApp("db")
+		if secret("db-root") != root || n.uidOf("pvc/db") != claim {
+			t.Error("the password or the claim has changed")
+		}
+	})
+	n.subtest("a deleted claim is reported", func(*testing.T) {
+		n.kubectl("scale", "deployment", "db", "--replicas=0")
+		n.kubectl("delete", "pvc", "db")
+		n.waitForFileProblem(health.HelmObjectMissing, "db.yaml", "PersistentVolumeClaim default/db", "backup")
+	})
+}
+
+// TestChartHooks interrupts hooks, and has pods wait for them.
+func TestChartHooks(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	dir := t.TempDir()
+	if err := os.Chmod(dir, 0o777); err != nil {
+		t.Fatal(err)
+	}
+	shared := "volumes: [{name: data, hostPath: {path: " + dir + "}}]"
+	late := func(schema string) string {
+		probe := "readinessProbe: {periodSeconds: 1, timeoutSeconds: 5, exec: {command: [/demo, cat, /data/" + schema + "]}}, "
+		return n.chartOf("late", server("late", probe+mountsData, shared)+
+			hookJob("late", "helm.sh/hook: 'post-install,post-upgrade'", "write, /data/"+schema+", done", mountsData, shared))
+	}
+	slow := func(version string) string {
+		return n.chartOf("slow", configMap("slow", "version: "+version)+
+			hookJob("slow", "helm.sh/hook: pre-upgrade, helm.sh/hook-delete-policy: hook-succeeded", "sleep, '15'", "", ""))
+	}
+	n.write("late.yaml", late("one"))
+	n.write("slow.yaml", slow("one"))
+	n.write("fails.yaml", n.chartOf("fails", hookJob("fails", "helm.sh/hook: pre-install, helm.sh/hook-delete-policy: hook-failed", "cat, /absent-file", "", ""), "backOffLimit: 0"))
+	n.waitForApp("late")
+	n.awaitRelease("late", "deployed")
+	n.awaitRelease("slow", "deployed")
+	n.waitForFileProblem(health.HelmReleaseFailed, "fails.yaml", "the hook Job default/fails", "has exited with code 1", "absent-file")
+	n.remove("fails.yaml")
+
+	n.write("late.yaml", late("two"))
+	n.waitForApp("late", "/data/two")
+
+	n.write("slow.yaml", slow("two"))
+	n.awaitOutput("kubectl get pods -l app=slow", "Running")
+	first := strings.TrimSpace(n.kubectl("get", "pods", "-l", "app=slow", "-o", "jsonpath={.items[0].metadata.name}"))
+	kill(t, n.report().PID)
+	n.up()
+	n.awaitOutput("kubectl get configmap slow -o yaml", "version: two")
+	n.awaitAbsent("job/slow")
+	if killed := n.kubectl("get", "events", "--field-selector=reason=Killing,involvedObject.name="+first, "-o", "name"); strings.Contains(killed, "event/") {
+		t.Errorf("the interrupted hook was killed: %s", killed)
+	}
+	n.eventually("no problem is left", n.hasErrors())
+}
+
+// TestChartWaits has charts wait for a webhook and for a valid HelmChartConfig.
+func TestChartWaits(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	const webhook = `{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration, metadata: {name: operator}, webhooks: [{
+  name: operator.example.com, clientConfig: {service: {namespace: default, name: operator}}, sideEffects: None, admissionReviewVersions: [v1],
+  objectSelector: {matchLabels: {checked: "yes"}}, rules: [{operations: [CREATE, UPDATE], apiGroups: [""], apiVersions: [v1], resources: [configmaps]}]}]}`
+	checked := func(name, value string) string {
+		return strings.Replace(configMap(name, "k: "+value), "metadata: {", "metadata: {labels: {checked: 'yes'}, ", 1)
+	}
+	const config = "{apiVersion: helm.cattle.io/v1, kind: HelmChartConfig, metadata: {name: %s}, spec: {%s: 'k: configured'}"
+	configured := func(name string) string { return n.chartOf(name, configMap(name, `k: {{ .Values.k | default "none" }} `)) }
+
+	n.write("changed.yaml", n.chartOf("changed", checked("changed", "one")))
+	n.write("added.yaml", n.chartOf("added", configMap("other", "k: v")))
+	n.awaitRelease("changed", "deployed")
+	n.awaitRelease("added", "deployed")
+	n.write("webhook.yaml", webhook)
+	n.awaitOutput("kubectl label configmap changed a=b --dry-run=server", "failed calling webhook")
+	n.write("new.yaml", n.chartOf("new", checked("new", "one")))
+	n.write("changed.yaml", n.chartOf("changed", checked("changed", "two")))
+	n.write("added.yaml", n.chartOf("added", checked("added", "one")))
+	n.write("field.yaml", configured("field")+"---\n"+fmt.Sprintf(config, "field", "valueContent")+"}")
+	n.write("syntax-config.yaml", fmt.Sprintf(config, "syntax", "valuesContent"))
+	n.waitForFileProblem(health.ManifestInvalid, "syntax-config.yaml")
+	n.write("syntax.yaml", configured("syntax"))
+
+	n.waitForFileProblem(health.HelmReleaseFailed, "new.yaml", "failed calling webhook", "retrying")
+	n.waitForFileProblem(health.HelmReleaseFailed, "added.yaml", "failed calling webhook", "retrying")
+	n.waitForFileProblem(health.ManifestNotApplied, "changed.yaml", "failed calling webhook")
+	n.waitForFileProblem(health.ManifestNotApplied, "field.yaml", "HelmChartConfig in field.yaml")
+	n.waitForFileProblem(health.ManifestNotApplied, "syntax.yaml", "HelmChartConfig in syntax-config.yaml")
+	n.awaitAbsent("configmap/field")
+	n.awaitAbsent("configmap/syntax")
+
+	n.remove("webhook.yaml")
+	n.write("field.yaml", configured("field")+"---\n"+fmt.Sprintf(config, "field", "valuesContent")+"}")
+	n.write("syntax-config.yaml", fmt.Sprintf(config, "syntax", "valuesContent")+"}")
+	for name, want := range map[string]string{"new": "one", "added": "one", "changed": "two", "field": "configured", "syntax": "configured"} {
+		n.awaitOutput("kubectl get -o yaml configmap "+name, "k: "+want)
+	}
+	n.eventually("no problem is left", n.hasErrors())
+}
+
+// TestChartsAndFilesAreCheckedTogether makes bad edits that span a release and a file, or concern claims.
+func TestChartsAndFilesAreCheckedTogether(t *testing.T) {
+	t.Parallel()
+	const broken = "command: [/absent], "
+	n := newIsolatedHost(t).startNode(t)
+	uses := func(name, key string) string {
+		return fmt.Sprintf("env: [{name: V, valueFrom: {configMapKeyRef: {name: %s, key: %s}}}]", name, key)
+	}
+	data := func(replicas, size, container string) string {
+		spec := claimedData + ", persistentVolumeClaimRetentionPolicy: {whenScaled: Delete}, replicas: " + replicas
+		return n.chartOf("data", demoWorkload("StatefulSet", "store", spec, demoImage, "serve", mountsData, "")+
+			claimOf("files", size)+server("files", mountsData, mountsClaim("files"))+server("data", container, ""))
+	}
+	edits := []struct {
+		file, good, bad string
+		code            health.Code // none if the edit stays, or the file is not edited
+	}{
+		{"typo-config", configMap("typo", "k: v"), configMap("typo", "x: v"), health.ManifestNotApplied},
+		{"typo", n.chartOf("typo", server("typo", uses("typo", "k"), "")), "", ""},
+		{"owner", n.chartOf("owner", configMap("owner", "k: v")), n.chartOf("owner", configMap("owner", "x: v")), health.ManifestNotApplied},
+		{"user", server("user", uses("owner", "k"), ""), "", ""},
+		{"pair-config", configMap("pair", "old: v"), configMap("pair", "new: v"), health.RolledBack},
+		{"pair", n.chartOf("pair", server("pair", uses("pair", "old"), "")), n.chartOf("pair", server("pair", broken+uses("pair", "new"), "")), health.RolledBack},
+		{"faulty", configMap("shared", "old: v") + server("faulty", "", ""), configMap("shared", "old: v, new: v") + server("faulty", broken, ""), health.RolledBack},
+		{"healthy", n.chartOf("healthy", server("healthy", uses("shared", "old"), "")), n.chartOf("healthy", server("healthy", uses("shared", "new"), "")), ""},
+		{"data", data("1", "1Mi", ""), data("2", "2Mi", broken), health.RolloutFailed},
+	}
+	apps := []string{"typo", "user", "pair", "faulty", "healthy", "store", "files", "data"}
+	for _, edit := range edits {
+		n.write(edit.file+".yaml", edit.good)
+	}
+	for _, app := range apps {
+		n.waitForApp(app)
+	}
+	for _, edit := range edits {
+		if edit.bad != "" {
+			n.write(edit.file+".yaml", edit.bad)
+		}
+	}
+	for _, edit := range edits {
+		if edit.code != "" {
+			n.waitForFileProblem(edit.code, edit.file+".yaml")
+		}
+	}
+	n.holdfast("rollback", "data.yaml")
+	n.waitForFileProblem(health.RolledBack, "data.yaml")
+	n.awaitOutput("kubectl get statefulset store", "1/1")
+	for _, app := range apps {
+		n.waitForApp(app, "Command:[]")
+	}
+	n.prints("v", "get", "configmap", "shared", "-o", "jsonpath={.data.new}")
+	n.prints("Bound", "get", "pvc", "data-store-1", "-o", "jsonpath={.status.phase}{.metadata.ownerReferences}{.metadata.deletionTimestamp}")
+
+	// The claim stays larger than the chart says, which prevents no later upgrade.
+	n.write("data.yaml", data("1", "1Mi", "env: [{name: V, value: later}]"))
+	n.waitForApp("data", "Value:later")
+	n.prints("2Mi", "get", "pvc", "files", "-o", "jsonpath={.spec.resources.requests.storage}")
+}
