@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// chartOf returns a HelmChart whose chart has one template. spec holds further fields.
-func (n *node) chartOf(name, template string, spec ...string) string {
+// inlineChart returns a HelmChart whose chart has one template. spec holds further fields.
+func (n *node) inlineChart(name, template string, spec ...string) string {
 	n.t.Helper()
 	source := n.t.TempDir()
 	if err := os.Mkdir(filepath.Join(source, "templates"), 0o755); err != nil {
@@ -74,19 +74,23 @@ func TestReleaseOwnsItsObjects(t *testing.T) {
 	secret := func(name string) string { return n.kubectl("get", "secret", name, "-o", "jsonpath={.data.password}") }
 
 	n.write("shop.yaml", shop)
-	n.write("db.yaml", n.chartOf("db", db))
-	n.write("slow.yaml", n.chartOf("slow", slow))
-	n.write("cleans.yaml", n.chartOf("cleans", cleans))
+	charts := map[string]string{"db": n.inlineChart("db", db), "slow": n.inlineChart("slow", slow), "cleans": n.inlineChart("cleans", cleans)}
+	writeCharts := func() {
+		for name, chart := range charts {
+			n.write(name+".yaml", chart)
+		}
+	}
+	writeCharts()
 	n.waitForApp("shop")
 	n.waitForApp("db")
-	for _, release := range []string{"db", "slow", "cleans"} {
+	for release := range charts {
 		n.awaitRelease(release, "deployed")
 	}
 	root, user, claim := secret("db-root"), secret("db"), n.uidOf("pvc/db")
 
 	n.subtest("a chart takes over from plain manifests, and gives back", func(t *testing.T) {
 		before := n.uidOf("deployment/shop")
-		n.write("shop-chart.yaml", n.chartOf("shop", shop, "takeOwnership: true"))
+		n.write("shop-chart.yaml", n.inlineChart("shop", shop, "takeOwnership: true"))
 		n.awaitRelease("shop", "deployed")
 		n.remove("shop.yaml")
 		n.awaitOutput("kubectl get deployments,configmaps -l !holdfast.dev/manifest -o name", "apps/shop", "configmap/shop")
@@ -107,7 +111,7 @@ func TestReleaseOwnsItsObjects(t *testing.T) {
 		n.waitForApp("db")
 	})
 	n.subtest("a file that returns is no new installation", func(t *testing.T) {
-		for _, name := range []string{"db", "slow", "cleans"} {
+		for name := range charts {
 			n.remove(name + ".yaml")
 		}
 		n.awaitRelease("db", "uninstalled")
@@ -116,9 +120,7 @@ func TestReleaseOwnsItsObjects(t *testing.T) {
 		n.awaitOutput("status", "delete hooks cannot be undone")
 		n.stopAgent()
 		n.up()
-		n.write("db.yaml", n.chartOf("db", db))
-		n.write("slow.yaml", n.chartOf("slow", slow))
-		n.write("cleans.yaml", n.chartOf("cleans", cleans))
+		writeCharts()
 
 		n.waitForFileProblem(health.HelmReleaseFailed, "slow.yaml", "ConfigMap default/slow is being deleted")
 		n.kubectl("patch", "configmap", "slow", "--type=merge", "-p", `{"metadata":{"finalizers":null}}`)
@@ -131,7 +133,7 @@ func TestReleaseOwnsItsObjects(t *testing.T) {
 		}
 	})
 	n.subtest("a renamed release has the data and its password", func(t *testing.T) {
-		n.write("db.yaml", n.chartOf("renamed", db))
+		n.write("db.yaml", n.inlineChart("renamed", db))
 		n.awaitRelease("renamed", "deployed")
 		n.waitForApp("db")
 		if secret("db-root") != root || n.uidOf("pvc/db") != claim {
@@ -156,16 +158,16 @@ func TestChartHooks(t *testing.T) {
 	shared := "volumes: [{name: data, hostPath: {path: " + dir + "}}]"
 	late := func(schema string) string {
 		probe := "readinessProbe: {periodSeconds: 1, timeoutSeconds: 5, exec: {command: [/demo, cat, /data/" + schema + "]}}, "
-		return n.chartOf("late", server("late", probe+mountsData, shared)+
-			hookJob("late", "helm.sh/hook: 'post-install,post-upgrade'", "write, /data/"+schema+", done", mountsData, shared))
+		return n.inlineChart("late", server("late", probe+mountsData, shared)+
+			hookJob("migrate", "helm.sh/hook: 'post-install,post-upgrade'", "write, /data/"+schema+", done", mountsData, shared))
 	}
 	slow := func(version string) string {
-		return n.chartOf("slow", configMap("slow", "version: "+version)+
+		return n.inlineChart("slow", configMap("slow", "version: "+version)+
 			hookJob("slow", "helm.sh/hook: pre-upgrade, helm.sh/hook-delete-policy: hook-succeeded", "sleep, '15'", "", ""))
 	}
 	n.write("late.yaml", late("one"))
 	n.write("slow.yaml", slow("one"))
-	n.write("fails.yaml", n.chartOf("fails", hookJob("fails", "helm.sh/hook: pre-install, helm.sh/hook-delete-policy: hook-failed", "cat, /absent-file", "", ""), "backOffLimit: 0"))
+	n.write("fails.yaml", n.inlineChart("fails", hookJob("fails", "helm.sh/hook: pre-install, helm.sh/hook-delete-policy: hook-failed", "cat, /absent-file", "", ""), "backOffLimit: 0"))
 	n.waitForApp("late")
 	n.awaitRelease("late", "deployed")
 	n.awaitRelease("slow", "deployed")
@@ -199,17 +201,17 @@ func TestChartWaits(t *testing.T) {
 		return strings.Replace(configMap(name, "k: "+value), "metadata: {", "metadata: {labels: {checked: 'yes'}, ", 1)
 	}
 	const config = "{apiVersion: helm.cattle.io/v1, kind: HelmChartConfig, metadata: {name: %s}, spec: {%s: 'k: configured'}"
-	configured := func(name string) string { return n.chartOf(name, configMap(name, `k: {{ .Values.k | default "none" }} `)) }
+	configured := func(name string) string { return n.inlineChart(name, configMap(name, `k: {{ .Values.k | default "none" }} `)) }
 
-	n.write("changed.yaml", n.chartOf("changed", checked("changed", "one")))
-	n.write("added.yaml", n.chartOf("added", configMap("other", "k: v")))
+	n.write("changed.yaml", n.inlineChart("changed", checked("changed", "one")))
+	n.write("added.yaml", n.inlineChart("added", configMap("other", "k: v")))
 	n.awaitRelease("changed", "deployed")
 	n.awaitRelease("added", "deployed")
 	n.write("webhook.yaml", webhook)
 	n.awaitOutput("kubectl label configmap changed a=b --dry-run=server", "failed calling webhook")
-	n.write("new.yaml", n.chartOf("new", checked("new", "one")))
-	n.write("changed.yaml", n.chartOf("changed", checked("changed", "two")))
-	n.write("added.yaml", n.chartOf("added", checked("added", "one")))
+	n.write("new.yaml", n.inlineChart("new", checked("new", "one")))
+	n.write("changed.yaml", n.inlineChart("changed", checked("changed", "two")))
+	n.write("added.yaml", n.inlineChart("added", checked("added", "one")))
 	n.write("field.yaml", configured("field")+"---\n"+fmt.Sprintf(config, "field", "valueContent")+"}")
 	n.write("syntax-config.yaml", fmt.Sprintf(config, "syntax", "valuesContent"))
 	n.waitForFileProblem(health.ManifestInvalid, "syntax-config.yaml")
@@ -242,7 +244,7 @@ func TestChartsAndFilesAreCheckedTogether(t *testing.T) {
 	}
 	data := func(replicas, size, container string) string {
 		spec := claimedData + ", persistentVolumeClaimRetentionPolicy: {whenScaled: Delete}, replicas: " + replicas
-		return n.chartOf("data", demoWorkload("StatefulSet", "store", spec, demoImage, "serve", mountsData, "")+
+		return n.inlineChart("data", demoWorkload("StatefulSet", "store", spec, demoImage, "serve", mountsData, "")+
 			claimOf("files", size)+server("files", mountsData, mountsClaim("files"))+server("data", container, ""))
 	}
 	edits := []struct {
@@ -250,13 +252,13 @@ func TestChartsAndFilesAreCheckedTogether(t *testing.T) {
 		code            health.Code // none if the edit stays, or the file is not edited
 	}{
 		{"typo-config", configMap("typo", "k: v"), configMap("typo", "x: v"), health.ManifestNotApplied},
-		{"typo", n.chartOf("typo", server("typo", uses("typo", "k"), "")), "", ""},
-		{"owner", n.chartOf("owner", configMap("owner", "k: v")), n.chartOf("owner", configMap("owner", "x: v")), health.ManifestNotApplied},
+		{"typo", n.inlineChart("typo", server("typo", uses("typo", "k"), "")), "", ""},
+		{"owner", n.inlineChart("owner", configMap("owner", "k: v")), n.inlineChart("owner", configMap("owner", "x: v")), health.ManifestNotApplied},
 		{"user", server("user", uses("owner", "k"), ""), "", ""},
 		{"pair-config", configMap("pair", "old: v"), configMap("pair", "new: v"), health.RolledBack},
-		{"pair", n.chartOf("pair", server("pair", uses("pair", "old"), "")), n.chartOf("pair", server("pair", broken+uses("pair", "new"), "")), health.RolledBack},
+		{"pair", n.inlineChart("pair", server("pair", uses("pair", "old"), "")), n.inlineChart("pair", server("pair", broken+uses("pair", "new"), "")), health.RolledBack},
 		{"faulty", configMap("shared", "old: v") + server("faulty", "", ""), configMap("shared", "old: v, new: v") + server("faulty", broken, ""), health.RolledBack},
-		{"healthy", n.chartOf("healthy", server("healthy", uses("shared", "old"), "")), n.chartOf("healthy", server("healthy", uses("shared", "new"), "")), ""},
+		{"healthy", n.inlineChart("healthy", server("healthy", uses("shared", "old"), "")), n.inlineChart("healthy", server("healthy", uses("shared", "new"), "")), ""},
 		{"data", data("1", "1Mi", ""), data("2", "2Mi", broken), health.RolloutFailed},
 	}
 	apps := []string{"typo", "user", "pair", "faulty", "healthy", "store", "files", "data"}

@@ -33,11 +33,12 @@ func (s session) hasDataSince(ctx context.Context, secret *object, d HelmDeletio
 		return false, err
 	}
 	return slices.ContainsFunc(claims, func(claim object) bool {
-		if slices.Contains(d.Claims, claim.Namespace+"/"+claim.Name) {
+		if ReleaseOf(&claim) == d.Release || slices.Contains(d.Claims, claim.Namespace+"/"+claim.Name) {
 			return true
 		}
 		hasOtherOwner := ReleaseOf(&claim).Name != "" || isManaged(&claim) || isEphemeral(&claim)
-		return !hasOtherOwner && !claim.CreationTimestamp.Before(&secret.CreationTimestamp)
+		isRetained := isHandedOver(&claim) || !hasOtherOwner
+		return isRetained && !claim.CreationTimestamp.Before(&secret.CreationTimestamp)
 	}), nil
 }
 

@@ -139,6 +139,9 @@ func (r *round) checkEdit(ctx context.Context, file string) error {
 	}
 	h.Ran = findings.Ran
 	wasEarly := len(h.Early)
+	if len(findings.Missing) > 0 {
+		findings.Prerequisites = append(findings.Prerequisites, awaitedAdditions(edit)...)
+	}
 	h.addEarly(findings)
 	h.problems = nil
 	h.warnings = nil

@@ -1,7 +1,9 @@
 package editguard
 
 import (
+	"bytes"
 	"encoding/json"
+	"maps"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -33,6 +35,28 @@ func retainingKeys(parser *manifest.Parser, back rollout.Edit) []manifest.Docume
 		}
 	}
 	return docs
+}
+
+// awaitedAdditions returns the ConfigMaps and Secrets to which an edit only adds keys, if the pods of another
+// file need one of those. Two edits that wait for each other's keys would otherwise wait for ever.
+func awaitedAdditions(edit rollout.Edit) []manifest.Key {
+	var keys []manifest.Key
+	for _, change := range edit.Changed() {
+		before, after := rollout.DataOf(change.Old.Object), rollout.DataOf(change.New.Object)
+		isAdded := func(key string) bool {
+			_, had := before[key]
+			_, has := after[key]
+			return has && !had
+		}
+		isAwaited := slices.ContainsFunc(rollout.KeysNeededBy(edit.Others, change.New.Key), isAdded)
+
+		unchanged := maps.Clone(after)
+		maps.DeleteFunc(unchanged, func(key string, _ []byte) bool { return isAdded(key) })
+		if isAwaited && maps.EqualFunc(before, unchanged, bytes.Equal) {
+			keys = append(keys, change.New.Key)
+		}
+	}
+	return keys
 }
 
 // copyKeys returns a ConfigMap or Secret with some keys of another version.
