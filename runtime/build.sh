@@ -6,7 +6,7 @@
 #   OUTDIR/{runc,pause}.libraries
 #   OUTDIR/cni/{bridge,host-local,loopback,portmap}
 #
-# It also builds OUTDIR/helm, from helm/go.mod.
+# It also builds OUTDIR/helm and OUTDIR/restic, from helm/go.mod and restic/go.mod.
 #
 # Usage: runtime/build.sh OUTDIR
 #
@@ -93,6 +93,11 @@ helm=helm.sh/helm/v4
 stamp="-X $helm/internal/version.version=$(go list -C "$here/helm" -m -f '{{.Version}}' $helm)"
 CGO_ENABLED=0 go build -C "$here/helm" -trimpath -ldflags "-s -w $stamp" -o "$out/helm.new" $helm/cmd/helm
 replace helm
+
+# In a module of its own, so that its cloud libraries raise none of containerd's dependencies.
+echo "build restic"
+CGO_ENABLED=0 go build -C "$here/restic" -trimpath -ldflags "-s -w" -o "$out/restic.new" github.com/restic/restic/cmd/restic
+replace restic
 
 # Holdfast's own. Without build IDs and VCS stamps they change only with their code,
 # so an upgrade replaces a running one only when it must.
