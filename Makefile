@@ -74,7 +74,7 @@ $(programs):
 	@echo "Building $@ (the first time compiles the Kubernetes libraries: about 5 minutes on two cores)"
 	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o $@ ./cmd/$(@F)
 
-runtime: ## build containerd, its shim, runc, the CNI plugins and Helm into bin/runtime
+runtime: ## build containerd, its shim, runc, the CNI plugins, Helm and restic into bin/runtime
 	@./runtime/build.sh $(BIN)/runtime
 
 images: $(addons) ## build the container images as OCI archives in bin/images (REGISTRY=, TAG=)
@@ -122,7 +122,7 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/kube-proxy $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(RELEASES) ## unit, integration, end-to-end and lifetime tests, then the guest (root)
+test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/kube-proxy $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed $(RELEASES) ## unit, integration, end-to-end and lifetime tests, then the guest (root)
 	@./test/runner/run unit integration e2e lifetime guest
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
@@ -138,7 +138,7 @@ integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns $(BIN)/tools/kub
 test-skew: build $(SMOKE_PEERS) $(BIN)/tools/upstream-kubelet $(BIN)/tools/kubernetes-1.34 ## the programs for clusters against older control planes (root)
 	@./test/runner/run skew
 
-e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(RELEASES) $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog ## black box: the binary, a real containerd, kubectl (root)
+e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(RELEASES) $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
 
 test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-user (PACKAGES=./...)
@@ -258,6 +258,10 @@ $(BIN)/tools/kubernetes-1.34:
 # Debian's crun is too old for containerd.
 $(BIN)/tools/crun:
 	@$(call from-conda,crun=1.27)
+
+# SeaweedFS, as an S3 server.
+$(BIN)/tools/weed:
+	@$(call from-conda,seaweedfs)
 
 # The version is that of the image in examples/ingress/traefik.yaml.
 $(BIN)/tools/traefik: examples/ingress/traefik.yaml

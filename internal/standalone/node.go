@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/hold"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
@@ -34,6 +35,7 @@ type node struct {
 	archives   *imagedir.Dir
 	imageLists *imagedir.Lists
 	snapshots  *backup.Snapshotter
+	backups    *offsite.Scheduler // nil unless configured
 	holds      *hold.Server
 
 	monitor        *monitor.Monitor
@@ -83,6 +85,9 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	n.imageLists = newImageLists(env, n.runtime, n.sources)
 	n.archives = newArchives(env, n.runtime, n.sources, n.imageLists)
 	n.snapshots = newSnapshotter(env, n.api, n.storage)
+	if n.backups, err = newBackupScheduler(env); err != nil {
+		return nil, err
+	}
 	n.holds = newHoldServer(env, n.kubelet, n.storage)
 
 	// These report on the whole node.
@@ -127,6 +132,9 @@ func (n *node) run(ctx context.Context) error {
 	g.Add("standard paths", after(n.kubelet.Ready(), n.provideLogs))
 	g.Add("image archives", n.archives.Run)
 	g.Add("image lists", after(n.kubelet.Ready(), n.imageLists.Run))
+	if n.runtime != nil {
+		g.Add("restored images", n.loadRestoredImages)
+	}
 	n.sources.addReaders(&g)
 	g.Add("readiness", n.announceReady)
 	g.Add("monitor", n.monitor.Run)
@@ -134,6 +142,9 @@ func (n *node) run(ctx context.Context) error {
 		g.Add("notifications", n.notifier.Run)
 	}
 	g.Add("snapshots", after(n.ready, n.snapshots.Run))
+	if n.backups != nil {
+		g.Add("backups", after(n.ready, n.backups.Run))
+	}
 	if n.cfg.LogFile != "" {
 		g.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.logger("logfile")}).Run)
 	}

@@ -74,6 +74,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 			in.Objects = objects
 			in.Disks = n.storage.provisioner.Entries()
 			in.Volumes, growth = n.storageMetrics(ctx, len(objects.Claims) > 0)
+			in.Reported = append(in.Reported, n.backupProblems(objects.Claims, in.Volumes)...)
 		}
 	}
 	for _, pod := range n.kubelet.Pods() {

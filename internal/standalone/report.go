@@ -107,6 +107,9 @@ func (n *node) evaluatedReport(ctx context.Context) control.Report {
 		hostIP = cmp.Or(n.services.HostAddress(), hostIP)
 	}
 	r.Workloads = workloads.Summarize(objects.Workloads(), problems)
+	if n.backups != nil {
+		r.Backups = n.backups.Report(objects.Claims)
+	}
 	r.Services = objects.SummarizeServices(hostIP.String())
 	return r
 }

@@ -38,6 +38,10 @@ spec:
   - {name: usr, hostPath: {path: /usr}}
 `
 
+// distinctBalances yields 1 for a consistent database: each transaction of pgbench adds the same amount to all four tables.
+const distinctBalances = `select count(*) from (select sum(abalance) from pgbench_accounts union select sum(bbalance) from pgbench_branches
+	union select sum(tbalance) from pgbench_tellers union select sum(delta) from pgbench_history) sums`
+
 // addPostgresImage gives a node, before its start, an image that lacks only the host's /usr.
 func (n *node) addPostgresImage() {
 	n.t.Helper()
@@ -137,10 +141,7 @@ func TestPostgresUnderLoad(t *testing.T) {
 		if got := restored.sql(name, transactions); got < committed[name] {
 			t.Errorf("%s: %d transactions were restored, and %d committed before the backup", name, got, committed[name])
 		}
-		// Each transaction adds the same amount to all four tables.
-		const distinctSums = `select count(*) from (select sum(abalance) from pgbench_accounts union select sum(bbalance) from pgbench_branches
-			union select sum(tbalance) from pgbench_tellers union select sum(delta) from pgbench_history) sums`
-		if got := restored.sql(name, distinctSums); got != 1 {
+		if got := restored.sql(name, distinctBalances); got != 1 {
 			t.Errorf("%s: the balances disagree", name)
 		}
 		restored.kubectl("exec", name, "--", "pg_amcheck", "--install-missing", "--heapallindexed", "--table=pgbench_*", "postgres")

@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"context"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/cache"
@@ -19,6 +20,7 @@ type claimDetail struct {
 	Usage    *volumeRow // nil if it is not measured
 	Inodes   *bar
 	Pods     []chainPod
+	Backup   *control.VolumeBackup // nil unless the node schedules backups
 	Problems []health.Problem
 	Past     table[control.PastProblem]
 	Chart    graph
@@ -42,6 +44,11 @@ func (c *cluster) claimDetail(ctx context.Context, p *page) any {
 		Pods:                  podsByClaim(objects.Pods)[cache.MetaObjectToName(claim)],
 		Problems:              about(problems, object),
 		Past:                  paginate(p, "past", past, shortPage/2),
+	}
+	if backups := c.backups(ctx, p); backups != nil {
+		if i := slices.IndexFunc(backups.Volumes, func(v control.VolumeBackup) bool { return v.Name == namespace+"/"+name }); i >= 0 {
+			d.Backup = &backups.Volumes[i]
+		}
 	}
 	used := plot{title: "Used", unit: byteUnit(), absent: v1alpha1.Absent{"history": "a volume is measured while a pod mounts it"}}
 	if items := listMetrics[v1alpha1.VolumeMetrics](ctx, c, p, namespace, v1alpha1.Volumes, p.Window().query(name)); len(items) > 0 {

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
@@ -22,6 +24,7 @@ type storage struct {
 	Volumes   table[volumeRow]
 	Chains    table[chain]
 	ShowNodes bool
+	Backups   *control.Backups // nil unless the node schedules backups
 }
 
 // A chain leads from a disk to the pods that use it. Any of its links may be missing.
@@ -52,6 +55,8 @@ func (c *cluster) storage(ctx context.Context, p *page) any {
 	s, node := storage{ShowNodes: len(nodes) != 1}, p.Param("node")
 	s.Volumes = paginate(p, "page", c.volumeRows(ctx, p, nodes, node), pageSize/2)
 
+	s.Backups = c.backups(ctx, p)
+
 	var entries []lifecycle.Status
 	var events []v1.Event
 	volumes := list(p, "PersistentVolumes", c.volumes)
@@ -65,6 +70,19 @@ func (c *cluster) storage(ctx context.Context, p *page) any {
 	sortDescending(chains, chain.severity)
 	s.Chains = paginate(p, "chains", chains, pageSize/2)
 	return s
+}
+
+// backups returns the scheduled backups of a standalone node, or nil.
+func (c *cluster) backups(ctx context.Context, p *page) *control.Backups {
+	status := c.standaloneStatus(ctx, p)
+	if status == nil || status.Backups == nil {
+		return nil
+	}
+	backups := *status.Backups
+	backups.Volumes = slices.DeleteFunc(slices.Clone(backups.Volumes), func(v control.VolumeBackup) bool {
+		return c.namespace != "" && !strings.HasPrefix(v.Name, c.namespace+"/")
+	})
+	return &backups
 }
 
 // volumeRows returns the volumes of a node, or of all if it is "", the most urgent first. Ephemeral

@@ -38,17 +38,25 @@ func (f *claimFlags) selection() (backup.Selection, error) {
 type backupFlags struct {
 	volumes bool
 	claims  claimFlags
+
+	now       bool
+	check     bool
+	scheduled bool
 }
 
 func newBackup(g *global) *cobra.Command {
 	var f backupFlags
 	cmd := &cobra.Command{
-		Use:   "backup [FILE | -]",
-		Short: "Write the node's state, and optionally the data of its claims, to a file",
-		Long: `Writes the node's non-reproducible state to one archive: API objects, keys and
-certificates, manifests, settings and the node's identity. The node may be
-running or stopped. Images, containers and logs are not included. Whatever else
-is omitted is named, in the output and in the backup.
+		Use:   "backup [FILE | - | --now]",
+		Short: "Back the node up to its repository now, or to a file",
+		Long: `--now runs the scheduled backup to the node's repository, which the section
+"backups" of its configuration names. The exit code is 1 if anything could not
+be stored, or if the check of the repository fails.
+
+Otherwise it writes the node's non-reproducible state to one archive: API
+objects, keys and certificates, manifests, settings and the node's identity. The
+node may be running or stopped. Images, containers and logs are not included.
+Whatever else is omitted is named, in the output and in the backup.
 
 --volumes adds the data of the claims, each as of one instant. A btrfs subvolume
 is read from a snapshot. For any other volume, the claim's pods are frozen:
@@ -62,7 +70,8 @@ beside it with the time in its name.
 The file has mode 0600: anyone who can read it has full access to the node. FILE
 may be a directory, by default the current one; the file is then named after the
 node's ID and the time. With "-", the backup is written to standard output.`,
-		Example: `  holdfast backup --volumes /mnt/usb/node.tar.zst
+		Example: `  holdfast backup --now
+  holdfast backup --volumes /mnt/usb/node.tar.zst
   holdfast backup --exclude-claim media/films /mnt/usb
   holdfast backup --volumes - | ssh far 'cat > node.tar.zst'`,
 		Args: cobra.MaximumNArgs(1),
@@ -72,7 +81,12 @@ node's ID and the time. With "-", the backup is written to standard output.`,
 	flags.BoolVar(&f.volumes, "volumes", false, "include the data of claims")
 	flags.StringArrayVar(&f.claims.only, "claim", nil, "include the data of only this claim, as [NAMESPACE/]NAME; can be repeated")
 	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "include the data of all claims but this one; can be repeated")
-	cmd.MarkFlagsMutuallyExclusive("claim", "exclude-claim")
+	flags.BoolVar(&f.now, "now", false, "run the scheduled backup to the node's repository")
+	flags.BoolVar(&f.check, "check", false, "with --now, also check the repository, as the node does weekly")
+	flags.BoolVar(&f.scheduled, "scheduled", false, "run as the agent's child")
+	flags.Lookup("scheduled").Hidden = true
+	cmd.MarkFlagsMutuallyExclusive("now", "claim", "exclude-claim")
+	cmd.MarkFlagsMutuallyExclusive("now", "volumes")
 	return cmd
 }
 
@@ -80,6 +94,14 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	in, err := openAsRoot(cmd, g)
 	if err != nil {
 		return err
+	}
+	switch {
+	case f.now && len(args) > 0:
+		return errors.New("--now backs up to the node's repository, and takes no file")
+	case f.now || f.scheduled:
+		return f.upload(cmd, in)
+	case f.check:
+		return errors.New(`--check needs --now; "holdfast backup-file verify" checks a file`)
 	}
 	claims, err := f.claims.selection()
 	if err != nil {

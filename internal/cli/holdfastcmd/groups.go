@@ -46,6 +46,7 @@ func addCommands(root *cobra.Command, g *global) {
 		newBackupFile(g),
 		newSnapshots(g),
 		newRestore(g),
+		newRestic(g),
 		newVolume(g),
 		newEncryption(g),
 		newExport(g),

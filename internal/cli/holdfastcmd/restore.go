@@ -32,18 +32,24 @@ type restoreFlags struct {
 	dryRun      bool
 	claims      claimFlags
 	keyFile     string
+	repository  repositoryFlags
 }
 
 func newRestore(g *global) *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
-		Use:   "restore (FILE | - | --empty)",
-		Short: "Restore a node, or some claims, from a backup or a snapshot",
+		Use:   "restore (FILE | - | --repository ADDRESS | --latest | --at TIME | --empty)",
+		Short: "Restore a node, or some claims, from a repository, a backup file or a snapshot",
 		Long: `Restores a backup or a snapshot into an empty root directory, or over the state
 of a stopped node. With "-", it is read from standard input. Nothing is changed
 until the archive is verified and every claim is checked; --dry-run stops there.
 The state is replaced atomically, and the replaced files are moved to
 replaced-TIME in the root directory.
+
+--repository and --password-file restore a scheduled backup on any host: the
+latest, or with --at an earlier one. On a node that has the repository in its
+configuration, --latest or --at is enough. If the repository has several nodes,
+the command lists them, and --node chooses one.
 
 A root directory that has an identity keeps it. An empty one gets the backup's,
 or with --new-identity a new one, for a trial copy on the same host. The last
@@ -59,7 +65,9 @@ but no pod may use their directories. A claim that is missing is created.
 
 --empty needs no backup: it moves a damaged store aside. The next start creates
 an empty store and applies the manifest directory to it.`,
-		Example: `  holdfast restore holdfast-3f9a1c-20270102T150405Z.tar.gz
+		Example: `  holdfast restore --repository s3:https://s3.example.com/edge-1 --password-file pw --environment-file s3.env
+  holdfast restore --at "2027-01-05 14:00" --claim shop/db --overwrite
+  holdfast restore holdfast-3f9a1c-20270102T150405Z.tar.gz
   holdfast restore --dry-run --overwrite node.tar.zst
   holdfast restore --claim shop/db --overwrite node.tar.zst
   ssh far cat node.tar.zst | holdfast restore -
@@ -67,11 +75,11 @@ an empty store and applies the manifest directory to it.`,
   holdfast restore --empty`,
 		Args: func(_ *cobra.Command, args []string) error {
 			want := 1
-			if f.empty {
+			if f.empty || f.repository.isSet() {
 				want = 0
 			}
 			if len(args) != want {
-				return errors.New("name one backup, or give --empty")
+				return errors.New("name one backup, or give --empty; or, for a scheduled backup, give --repository, --latest or --at, and no file")
 			}
 			return nil
 		},
@@ -86,6 +94,7 @@ an empty store and applies the manifest directory to it.`,
 	flags.StringArrayVar(&f.claims.only, "claim", nil, "restore only the data of this claim, as [NAMESPACE/]NAME; can be repeated")
 	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "restore everything but the data of this claim; can be repeated")
 	flags.StringVar(&f.keyFile, "encryption-key-file", "", `key file of an encrypted backup, which the restored node goes on using (default the node's, or "<root-dir>/encryption.key")`)
+	f.repository.add(cmd)
 	cmd.MarkFlagsMutuallyExclusive("empty", "encryption-key-file")
 	cmd.MarkFlagsMutuallyExclusive("empty", "dry-run")
 	cmd.MarkFlagsMutuallyExclusive("empty", "new-identity", "claim")
@@ -109,10 +118,17 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	if err != nil {
 		return err
 	}
+	if f.repository.isSet() {
+		return f.restoreFromRepository(cmd, g, claims)
+	}
 	source, err := backupSource(cmd, args[0], f.keyFile)
 	if err != nil {
 		return err
 	}
+	return f.restore(cmd, g, source, claims)
+}
+
+func (f *restoreFlags) restore(cmd *cobra.Command, g *global, source backup.Source, claims backup.Selection) error {
 	if len(claims.Only) > 0 {
 		return f.restoreClaims(cmd, g, source, claims.Only)
 	}
@@ -170,11 +186,23 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 	for _, claim := range exclude {
 		out.Step("Not restored: the data of claim " + claim + ", which is excluded")
 	}
+	in := &instance.Instance{Root: done.Root}
+	for _, left := range done.LeftHostPaths {
+		out.Step(fmt.Sprintf(`Not restored: the host directory %s: %v. "%s restic restore %s --target DIR" gets its files.`,
+			left.Path, left.Cause, in.Command(), shellword.Quote(left.Snapshot)))
+	}
 	if f.dryRun {
 		out.Step(dryRunEnd)
 		return nil
 	}
-	printRestored(cli.Escape(cmd.OutOrStdout()), &instance.Instance{Root: done.Root}, source.File, done)
+	var again string
+	switch {
+	case f.repository.isSet():
+		again = in.Command() + " restore" + f.repository.again
+	case source.File != "":
+		again = backup.RestoreCommand(in, source.File)
+	}
+	printRestored(cli.Escape(cmd.OutOrStdout()), in, again, done)
 	return nil
 }
 
@@ -203,7 +231,7 @@ func (f *restoreFlags) restoreClaims(cmd *cobra.Command, g *global, source backu
 		return nil
 	}
 	for _, claim := range claims {
-		out.Step(fmt.Sprintf("Claim %s is restored, as of %s.", claim, index.Created.Local().Format(time.DateTime)))
+		out.Step(fmt.Sprintf("Claim %s is restored, as of %s.", claim, index.TimeOf(claim).Local().Format(time.DateTime)))
 	}
 	return nil
 }
@@ -241,8 +269,9 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 	return supervisor.AwaitExit(cmd.Context(), in, func(string) {})
 }
 
-// printRestored reports the restore of a node. file is "" for a stream.
-func printRestored(out io.Writer, in *instance.Instance, file string, done backup.Restored) {
+// printRestored reports the restore of a node. again is the command that reads the same backup, or ""
+// for a stream.
+func printRestored(out io.Writer, in *instance.Instance, again string, done backup.Restored) {
 	i := done.Index
 	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", i.Node, i.Created.Local().Format(time.DateTime))
 	if done.Aside != "" {
@@ -266,14 +295,14 @@ func printRestored(out io.Writer, in *instance.Instance, file string, done backu
 			continue
 		}
 		when := "Once the node runs"
-		if file == "" { // a raw device is written only from a backup that was verified first
+		if again == "" { // a raw device is written only from a backup that was verified first
 			when = "Save the backup to a FILE. " + when
 		}
 		fmt.Fprintf(out, "The data of claim %s is on a disk, and is not restored. %s: %s --claim %s\n",
-			claim, when, backup.RestoreCommand(in, cmp.Or(file, "FILE")), shellword.Quote(claim))
+			claim, when, cmp.Or(again, backup.RestoreCommand(in, "FILE")), shellword.Quote(claim))
 	}
 	if done.IsCopy {
-		fmt.Fprintln(out, "It is a copy: all its volumes are in its root directory, and its pods cannot write to the host's directories (disks.confine).")
+		fmt.Fprintln(out, "It is a copy: all its volumes are in its root directory, and its pods cannot write to the host's directories (disks.confine). It takes no scheduled backups, and sends no heartbeat.")
 	}
 	if c := done.Start.KeyChange; c.To != "" {
 		fmt.Fprintf(out, "Before you start it, set security.encryptionKeyFile to %s in %s, or the node reads its key from %s.\n",

@@ -10,12 +10,12 @@ import (
 )
 
 func TestCommandForDeferredClaimNamesFile(t *testing.T) {
-	for file, want := range map[string]string{
-		"node.tar.zst": "holdfast restore node.tar.zst --claim shop/db",
-		"":             "holdfast restore FILE --claim shop/db",
+	for again, want := range map[string]string{
+		"holdfast restore node.tar.zst": "holdfast restore node.tar.zst --claim shop/db",
+		"":                              "holdfast restore FILE --claim shop/db",
 	} {
 		var out strings.Builder
-		printRestored(&out, &instance.Instance{Root: instance.DefaultRoot}, file, backup.Restored{Deferred: []string{"shop/db"}})
+		printRestored(&out, &instance.Instance{Root: instance.DefaultRoot}, again, backup.Restored{Deferred: []string{"shop/db"}})
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("got %q, want it to contain %q", out.String(), want)
 		}

@@ -45,6 +45,7 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 		{len(r.Workloads) > 0, func(w io.Writer) error { return printWorkloads(w, r.Workloads) }},
 		{len(r.Services) > 0, func(w io.Writer) error { return printServices(w, r.Services) }},
 		{len(r.Pods) > 0, func(w io.Writer) error { return printPods(w, r.Pods, format, now) }},
+		{r.Backups != nil, func(w io.Writer) error { return printBackups(w, r.Backups, now) }},
 		{len(r.Components) > 0, func(w io.Writer) error { return printComponents(w, r.Components, r.Problems, now) }},
 		{len(r.Sources) > 0, func(w io.Writer) error { return printSources(w, r.Sources, now) }},
 		{len(r.Images) > 0, func(w io.Writer) error { return printImages(w, r.Images) }},
@@ -60,6 +61,25 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 	}
 	_, err := io.WriteString(w, cli.Truncate(tables.String(), rowWidth))
 	return err
+}
+
+func printBackups(w io.Writer, b *control.Backups, now time.Time) error {
+	ago := func(t time.Time) string {
+		if t.IsZero() {
+			return "never"
+		}
+		return cli.Age(t, now) + " ago"
+	}
+	detail := "in " + b.Repository + ", last checked " + ago(b.Checked)
+	if b.Running {
+		detail = "running; " + detail
+	}
+	grid := cli.NewGrid(w, "backup of", "last good", "how")
+	grid.Row("the node", ago(b.Last), detail)
+	for _, v := range b.Volumes {
+		grid.Row(v.Name, ago(v.Last), v.Mode)
+	}
+	return grid.Flush()
 }
 
 func printCertificates(w io.Writer, certificates []control.Certificate) error {

@@ -23,7 +23,7 @@ import (
 const maxFileSize = 1 << 20
 
 const fileHeader = `# Holdfast's encryption keys. The first one encrypts; the others only decrypt.
-# Secrets, snapshots and backups cannot be read without this file, and no backup contains it.
+# Secrets, snapshots and backup files cannot be read without this file, and no backup file contains it.
 `
 
 // Load reads a key file.
@@ -87,6 +87,9 @@ func Remove(file string, ids []ID) error {
 		return slices.DeleteFunc(keys, func(k key) bool { return k != active && slices.Contains(ids, k.id()) })
 	})
 }
+
+// SaveAs writes the keys to another key file.
+func (r *Keyring) SaveAs(file string) error { return write(file, r.keys) }
 
 func update(file string, change func([]key) []key) error {
 	// Replacing a link would move the keys off their medium.

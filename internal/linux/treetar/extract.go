@@ -51,10 +51,14 @@ func Extract(ctx context.Context, stream Stream, dir string, progress func(bytes
 	if err := b.finish(); err != nil {
 		return nil, err
 	}
-	if err := unix.Syncfs(int(b.top.Fd())); err != nil {
-		return nil, os.NewSyscallError("syncfs", err)
+	if err := syncFilesystem(b.top); err != nil {
+		return nil, err
 	}
 	return b.lost.warnings(), nil
+}
+
+func syncFilesystem(dir *os.File) error {
+	return os.NewSyscallError("syncfs", unix.Syncfs(int(dir.Fd())))
 }
 
 func (b *builder) addStream(ctx context.Context, stream Stream, progress func(bytes int64)) error {

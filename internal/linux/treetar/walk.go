@@ -5,6 +5,9 @@
 // A tree belongs to a pod, and the caller is root, so no link in a tree or a stream is ever
 // followed out of it. Memory grows with the depth of a tree and its hard links, not with its size.
 //
+// An Inventory, a Ledger and a Capture serve an incremental archiver such as restic. They find the
+// files that have changed since its last copy, so that only those are copied while the tree stands still.
+//
 // The streams are PAX archives that GNU tar reads and writes. archive/tar alone cannot write holes.
 //
 // No type is safe for concurrent use.

@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	// imageName is the only file in the export of a raw device.
-	imageName = "volume.img"
+	// ImageName is the only file in the export or the backup of a raw device.
+	ImageName = "volume.img"
 	// deviceChunk is the size of one read or write of a device.
 	deviceChunk = 1 << 20
 )
@@ -140,7 +140,7 @@ func (s *Session) readDevice(ctx context.Context, v *Volume, path string, w *Wri
 	}
 	defer device.Close()
 	s.progress.Begin(v.Claim, size)
-	return w.WriteFile(ctx, &tar.Header{Typeflag: tar.TypeReg, Name: top + "/" + imageName, Mode: 0o600, Size: size, ModTime: time.Now()}, device)
+	return w.WriteFile(ctx, &tar.Header{Typeflag: tar.TypeReg, Name: top + "/" + ImageName, Mode: 0o600, Size: size, ModTime: time.Now()}, device)
 }
 
 // checkDevice returns an error unless that many bytes can be written to a raw device. It reports
@@ -178,11 +178,11 @@ func (s *Session) writeDevice(ctx context.Context, v *Volume, devicePath string,
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if err != nil || path.Clean(h.Name) != imageName || !h.FileInfo().Mode().IsRegular() {
-		return fmt.Errorf("the claim is a raw device, so the archive must hold only the file %s", imageName)
+	if err != nil || path.Clean(h.Name) != ImageName || !h.FileInfo().Mode().IsRegular() {
+		return fmt.Errorf("the claim is a raw device, so the archive must hold only the file %s", ImageName)
 	}
 	if h.Size == 0 {
-		return fmt.Errorf("%s in the archive is empty", imageName)
+		return fmt.Errorf("%s in the archive is empty", ImageName)
 	}
 	hasData, err := s.checkDevice(ctx, v, devicePath, h.Size, !mayOverwrite)
 	if err != nil {
@@ -225,7 +225,7 @@ func (s *Session) writeDevice(ctx context.Context, v *Volume, devicePath string,
 		return err
 	}
 	if rest := size - h.Size; rest > 0 {
-		s.progress.Step(fmt.Sprintf("%s: %s is smaller than the device, whose last %sB are left unchanged", v.Claim, imageName, units.Size(rest)))
+		s.progress.Step(fmt.Sprintf("%s: %s is smaller than the device, whose last %sB are left unchanged", v.Claim, ImageName, units.Size(rest)))
 	}
 	return nil
 }
@@ -239,7 +239,7 @@ func checkEnded(from Stream) error {
 	case err != nil:
 		return err
 	default:
-		return fmt.Errorf("the archive does not end after %s", imageName)
+		return fmt.Errorf("the archive does not end after %s", ImageName)
 	}
 }
 

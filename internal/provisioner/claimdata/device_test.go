@@ -130,7 +130,7 @@ func TestDiskThatCannotHoldOldAndNewData(t *testing.T) {
 }
 
 func rawImage(v *Volume) archive {
-	return archive{claims: map[string]files{v.Claim: {imageName: strings.Repeat("n", 3*deviceChunk)}}}
+	return archive{claims: map[string]files{v.Claim: {ImageName: strings.Repeat("n", 3*deviceChunk)}}}
 }
 
 func TestPartlyWrittenRawDevice(t *testing.T) {

@@ -14,6 +14,7 @@
 //
 //	mountcheck.go  the kubelet mounts a volume
 //	read.go        a backup or an export reads a volume, as of one instant
+//	store.go       a scheduled backup stores volumes in a repository, as of one instant
 //	plan.go        a restore or an import checks all its volumes, and changes nothing
 //	replace.go     it writes the new data beside the old, swaps them, and retains the old in the trash
 //	pools.go       an operator takes a directory over, moves a pool, or uninstalls the node

@@ -198,18 +198,23 @@ func (s *Session) whileFrozen(ctx context.Context, v *Volume, at place, purpose 
 	if err != nil {
 		return err
 	}
+	return s.freeze(ctx, request, v.Claim, purpose, use)
+}
+
+// freeze runs use under a hold, and announces it with the name of what is read.
+func (s *Session) freeze(ctx context.Context, request HoldRequest, name, purpose string, use func(context.Context) error) error {
 	var since time.Time
-	err = s.hold(ctx, request, func(ctx context.Context, frozen []string) error {
+	err := s.hold(ctx, request, func(ctx context.Context, frozen []string) error {
 		if len(frozen) == 0 {
-			s.progress.Step(v.Claim + ": reading; no pod of the node uses it")
+			s.progress.Step(name + ": reading; no pod of the node uses it")
 		} else {
 			since = time.Now()
-			s.progress.Step(fmt.Sprintf("%s: its pods are frozen %s: %s", v.Claim, purpose, strings.Join(frozen, ", ")))
+			s.progress.Step(fmt.Sprintf("%s: its pods are frozen %s: %s", name, purpose, strings.Join(frozen, ", ")))
 		}
 		return use(ctx)
 	})
 	if err == nil && !since.IsZero() {
-		s.progress.Step(fmt.Sprintf("%s: its pods were thawed after %v", v.Claim, time.Since(since).Round(time.Millisecond)))
+		s.progress.Step(fmt.Sprintf("%s: its pods were thawed after %v", name, time.Since(since).Round(time.Millisecond)))
 	}
 	return err
 }

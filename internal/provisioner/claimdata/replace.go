@@ -29,6 +29,20 @@ type Source interface {
 	Finish(ctx context.Context) error
 }
 
+// An Extractor is a Source that creates the files of a volume by itself. Its method Volume is called
+// only for raw devices.
+type Extractor interface {
+	Source
+	// Top returns the attributes of the top directory of a claim's data.
+	Top(claim string) Attributes
+	// Extract creates the files of a claim in the empty directory dir, and returns nil only if they are
+	// complete and intact. It calls progress with each amount of content that it has written.
+	Extract(ctx context.Context, claim, dir string, progress func(bytes int64)) error
+}
+
+// Attributes are the metadata of a directory.
+type Attributes = treetar.Attributes
+
 // staged is the new data of a volume, written but not in place.
 type staged struct {
 	// These fields are set for a new volume in a pool.
@@ -167,19 +181,23 @@ func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
 	if err := p.markUnfilled(c); err != nil {
 		return err
 	}
-	from, err := source.Volume(ctx, v.Claim)
-	if err != nil {
-		return err
-	}
 	if v.Kind == Block {
+		from, err := source.Volume(ctx, v.Claim)
+		if err != nil {
+			return err
+		}
 		p.changed = true
 		isChecked := c.Need.Space > 0
 		return s.writeDevice(ctx, v, c.at.path, from, p.conflict == Overwrite || isChecked)
 	}
 
+	extract, err := s.extractor(ctx, source, v.Claim)
+	if err != nil {
+		return err
+	}
 	fill := func(dir string) error {
 		s.progress.Begin(v.Claim, c.Need.Space)
-		warnings, err := treetar.Extract(ctx, from, dir, s.advance)
+		warnings, err := extract(dir)
 		if err != nil {
 			return err
 		}
@@ -200,6 +218,22 @@ func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
 		return fmt.Errorf("%w; the volume is unchanged", err)
 	}
 	return nil
+}
+
+// extractor returns the function that creates the files of a claim in an empty directory.
+func (s *Session) extractor(ctx context.Context, source Source, claim string) (func(dir string) (warnings []string, _ error), error) {
+	if e, ok := source.(Extractor); ok {
+		return func(dir string) ([]string, error) {
+			// The path of a device's filesystem leads through a descriptor, which another process lacks.
+			shared := strings.Replace(dir, "/proc/self/", fmt.Sprintf("/proc/%d/", os.Getpid()), 1)
+			return treetar.Fill(dir, e.Top(claim), func() error { return e.Extract(ctx, claim, shared, s.advance) })
+		}, nil
+	}
+	from, err := source.Volume(ctx, claim)
+	if err != nil {
+		return nil, err
+	}
+	return func(dir string) ([]string, error) { return treetar.Extract(ctx, from, dir, s.advance) }, nil
 }
 
 // markUnfilled records that an empty Directory is waiting for data, so that the node warns if a pod

@@ -124,13 +124,18 @@ func (g *Gate) Sweep() error {
 }
 
 func sweep(pool dirpool.Pool) error {
-	errs := []error{pool.FinishSwaps()}
-	entries, _ := os.ReadDir(string(pool)) // the provisioner reports an unreadable pool
+	return errors.Join(pool.FinishSwaps(), sweepScratch(string(pool)))
+}
+
+// sweepScratch removes the scratch directories in dir that no process uses.
+func sweepScratch(dir string) error {
+	var errs []error
+	entries, _ := os.ReadDir(dir) // the provisioner reports an unreadable pool
 	for _, e := range entries {
 		if !e.IsDir() || !strings.HasPrefix(e.Name(), scratchPrefix) {
 			continue
 		}
-		lock, err := lockDir(filepath.Join(string(pool), e.Name()))
+		lock, err := lockDir(filepath.Join(dir, e.Name()))
 		switch {
 		case errors.Is(err, filelock.ErrHeld), errors.Is(err, fs.ErrNotExist):
 		case err != nil:

@@ -58,6 +58,9 @@ type Volume struct {
 	// directory from one that was created in its place.
 	Created time.Time `json:"created,omitzero"`
 
+	// Top is set by Store and StoreLive, for all but a raw device.
+	Top *treetar.Attributes `json:"top,omitempty"`
+
 	// pv and claim are nil for a volume that was read from the index of a backup.
 	pv    *corev1.PersistentVolume
 	claim *corev1.PersistentVolumeClaim

@@ -24,6 +24,8 @@ type access struct {
 	config  nodeconfig.Config
 	gate    *claimdata.Gate
 	running bool
+	// yields indicates a scheduled backup, which waits for the commands that use claims.
+	yields bool
 }
 
 // withNode runs use with access to a node. A stopped node cannot start meanwhile.
@@ -52,10 +54,29 @@ func withNode(in *instance.Instance, use func(access) error) (err error) {
 // command reads or writes, and others of their kind.
 func (a access) withClaims(ctx context.Context, progress claimdata.Progress, backups []string, use func(*claimdata.Session) error) error {
 	cfg := claimdata.SessionConfig{Progress: progress, Backups: backups}
-	if a.running {
+	switch {
+	case !a.running:
+		if err := hold.CheckNoPods(ctx, a.in); err != nil {
+			return err
+		}
+	case a.yields:
+		agent := yieldingAgent{Agent: hold.Client{Instance: a.in}, in: a.in, progress: progress}
+		// A volume cannot even be checked while an import is writing to it.
+		lock, err := agent.awaitCommands(ctx)
+		if err != nil {
+			return err
+		}
+		if err := lock.Close(); err != nil {
+			return err
+		}
+		cfg.Agent = agent
+	default:
+		lock, err := awaitLock(ctx, a.in, claimsLock, unix.LOCK_SH, func() { progress.Step("waiting for the freeze of the scheduled backup to end") })
+		if err != nil {
+			return err
+		}
+		defer lock.Close() //nolint:errcheck // nothing is written to it
 		cfg.Agent = hold.Client{Instance: a.in}
-	} else if err := hold.CheckNoPods(ctx, a.in); err != nil {
-		return err
 	}
 	session := a.gate.Open(cfg)
 	err := use(session)

@@ -7,8 +7,14 @@
 // where they need to; callers of the lower-level functions must hold that lock.
 //
 // The package never touches the data of a claim itself: that is the job of provisioner/claimdata.
-// A Snapshotter is the only part that runs in the agent. The directories are:
+// A Snapshotter is the only part of it that runs in the agent.
 //
+// A scheduled backup stores the same state in a restic repository, and each volume as a snapshot of its
+// own: see upload.go, maintain.go and download.go. The directories are:
+//
+//	catalog    the layout of a repository, and which backup is restored or removed
+//	offsite    the agent's schedule, and the problems of scheduled backups
+//	restic     runs restic
 //	storefile  reads and edits a copy of the store
 //	hold       freezes the pods of a claim, through the agent
 package backup
@@ -23,11 +29,13 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/catalog"
 )
 
 // The versions of the archive format. A backup has the lowest one that can hold it, so that 0.1.0
@@ -80,6 +88,47 @@ type Index struct {
 
 	Omitted []claimdata.Omission `json:"omitted,omitempty"`
 	Mounts  []claimdata.Mount    `json:"mounts,omitempty"`
+	// Parts are set for a backup in a repository, whose archive has no volumes.
+	Parts []Part `json:"parts,omitempty"`
+}
+
+// A Part is the snapshot of a claim, a host directory or the images in a repository.
+type Part struct {
+	Name     string    `json:"name"` // this and the next are as in catalog.Part
+	Identity string    `json:"identity,omitempty"`
+	Snapshot string    `json:"snapshot"`
+	Time     time.Time `json:"time"` // the instant of its data
+	// IsCarriedOver indicates that the volume could not be read, so this is its last good snapshot.
+	IsCarriedOver bool              `json:"carriedOver,omitempty"`
+	Volume        *claimdata.Volume `json:"volume,omitempty"` // nil for the images
+}
+
+func (p Part) isHostPath() bool { return p.Volume != nil && strings.HasPrefix(p.Name, "/") }
+
+// path returns the directory of a volume in its snapshot, or the image of a raw device.
+func (p Part) path() string {
+	if p.Volume.Kind == claimdata.Block {
+		return catalog.VolumePath(p.Name) + "/" + claimdata.ImageName
+	}
+	return catalog.VolumePath(p.Name)
+}
+
+// part returns the part with a name, or nil.
+func (i Index) part(name string) *Part {
+	for n, p := range i.Parts {
+		if p.Name == name {
+			return &i.Parts[n]
+		}
+	}
+	return nil
+}
+
+// TimeOf returns the instant that the data of a claim is of.
+func (i Index) TimeOf(claim string) time.Time {
+	if p := i.part(claim); p != nil {
+		return p.Time
+	}
+	return i.Created
 }
 
 // volume returns the volume of a claim, or nil.

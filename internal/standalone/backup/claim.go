@@ -9,12 +9,15 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -58,7 +61,11 @@ func Export(ctx context.Context, c ClaimConfig, claim string, w io.Writer) error
 			if err := archive.Close(); err != nil {
 				return err
 			}
-			return buffered.Flush()
+			if err := buffered.Flush(); err != nil {
+				return err
+			}
+			offsite.RecordCopies(a.in, []types.UID{v.ClaimUID}, time.Now())
+			return nil
 		})
 	})
 }
@@ -95,9 +102,11 @@ func RestoreClaims(ctx context.Context, c ClaimConfig, claims []string, source S
 		return backup.Index, err
 	}
 
+	data := source.data(backup, c.Progress)
+	defer data.Close()
 	f := filling{
 		ClaimConfig: c,
-		source:      &volumeSource{backup: backup, progress: c.Progress},
+		source:      data,
 		backups:     source.files(),
 		isRestore:   true,
 		unverified:  !backup.verified,
@@ -130,7 +139,7 @@ func errNotInBackup(index Index, claim string) error {
 type filling struct {
 	ClaimConfig
 	claims  []fillingClaim // in the order of the source
-	source  claimdata.Source
+	source  dataSource
 	backups []string
 	// isRestore indicates that the source is a backup, which the next backup might replace.
 	isRestore bool
@@ -144,16 +153,19 @@ type fillingClaim struct {
 	need claimdata.Usage
 }
 
-func (f filling) run(ctx context.Context) error {
-	var names []string
+func (f filling) names() (names []string) {
 	for _, claim := range f.claims {
 		names = append(names, claim.name)
 	}
+	return names
+}
+
+func (f filling) run(ctx context.Context) error {
 	return withNode(f.Instance, func(a access) error {
 		return a.withClaims(ctx, f.Progress, f.backups, func(session *claimdata.Session) error {
 			// The hold begins before a claim is bound, so that a pod that waits for the claim does not
 			// start on the empty volume.
-			return session.Exclude(ctx, names, func(ctx context.Context) error { return f.fill(ctx, a, session) })
+			return session.Exclude(ctx, f.names(), func(ctx context.Context) error { return f.fill(ctx, a, session) })
 		})
 	})
 }
@@ -169,6 +181,9 @@ func (f filling) fill(ctx context.Context, a access, session *claimdata.Session)
 		for _, claim := range unbound {
 			f.Progress.Step(claim.name + ": it would get a new volume, with the data of the backup")
 		}
+		if err := f.source.Verify(ctx, f.names()); err != nil {
+			return err
+		}
 		return f.source.Finish(ctx)
 	}
 	if len(unbound) > 0 {
@@ -183,6 +198,11 @@ func (f filling) fill(ctx context.Context, a access, session *claimdata.Session)
 		}
 	}
 	announce(f.Progress, plan, false)
+	if plan.Early {
+		if err := f.source.Verify(ctx, filledClaims(plan)); err != nil {
+			return err
+		}
+	}
 	if f.isRestore {
 		return applyClaims(ctx, a.in.Root, plan, f.source, f.Progress)
 	}

@@ -9,9 +9,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -81,6 +85,9 @@ func Create(ctx context.Context, c CreateConfig) (Created, error) {
 		c.Progress.Step("copying the store")
 		err := a.withStoreCopy(ctx, b.dir, b.room, func(store string) error { return b.run(ctx, store) })
 		done = b.done
+		if err == nil {
+			offsite.RecordCopies(a.in, b.copied, time.Now())
+		}
 		return err
 	})
 	return done, err
@@ -91,9 +98,10 @@ type creation struct {
 	CreateConfig
 	access
 
-	dir  string // for temporary files
-	room reserve
-	done Created
+	dir    string // for temporary files
+	room   reserve
+	done   Created
+	copied []types.UID // the claims whose data is in the backup
 }
 
 func (b *creation) run(ctx context.Context, store string) (err error) {
@@ -226,6 +234,7 @@ func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *st
 			continue
 		}
 		s.index.Volumes = append(s.index.Volumes, v)
+		b.copied = append(b.copied, v.ClaimUID)
 		s.index.Omitted = append(s.index.Omitted, inside...)
 	}
 	s.index.Omitted = slices.Concat(s.index.Omitted, others, b.gate.Unbound(s.objects))

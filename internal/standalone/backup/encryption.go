@@ -27,6 +27,33 @@ func seal(in *instance.Instance, w io.Writer, write func(io.Writer) error) error
 	return sealed.Close()
 }
 
+// adoptKey decides between the key file that a scheduled backup carries and that of this host, which
+// wins if it has all keys of the backup. Otherwise the restored node gets a file with the keys of both,
+// because the host's other backups need its own.
+func (r *restoration) adoptKey() error {
+	staged := r.stage.Path(defaultKeyFile)
+	if !exists(staged) {
+		return nil
+	}
+	carried, err := keyring.Load(staged)
+	if err != nil {
+		return err
+	}
+	r.backup.key = carried.Active()
+
+	present, err := keyring.Load(r.KeyFile)
+	if err != nil {
+		r.KeyFile = r.in.Path(defaultKeyFile)
+		return nil //nolint:nilerr // this host has no usable key file, and the commit sets a damaged one aside
+	}
+	merged := present.Merge(carried)
+	if len(merged.IDs()) == len(present.IDs()) {
+		return os.Remove(staged)
+	}
+	r.KeyFile = r.in.Path(defaultKeyFile)
+	return merged.SaveAs(staged)
+}
+
 // stageKey points the restored node at its key file, and leaves that in r.KeyFile. A copy gets a file
 // of its own, because it would otherwise rotate or prune the keys of its original.
 func (r *restoration) stageKey() error {

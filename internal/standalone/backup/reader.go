@@ -29,12 +29,23 @@ type Source struct {
 	Input io.Reader
 	// KeyFile decrypts an encrypted backup. Default: the key file of the node that is restored.
 	KeyFile string
+
+	// remote is set by WithRepository. Input then has only the state.
+	remote *remote
 }
 
-func (s Source) name() string { return cmp.Or(s.File, "standard input") }
+func (s Source) name() string {
+	if s.remote != nil {
+		return s.remote.name()
+	}
+	return cmp.Or(s.File, "standard input")
+}
 
 // files returns the backup's file, and the others of its kind beside it.
 func (s Source) files() []string {
+	if s.remote != nil && s.remote.settings.Dir() != "" {
+		return []string{s.remote.settings.Dir()}
+	}
 	if s.File == "" {
 		return streamFiles(s.Input)
 	}
@@ -82,6 +93,13 @@ func (s Source) open() (*reader, error) {
 	if err := r.begin(input); err != nil {
 		r.close()
 		return nil, err
+	}
+	if s.remote != nil {
+		for _, p := range r.Parts {
+			if p.Volume != nil && !p.isHostPath() {
+				r.Volumes = append(r.Volumes, p.Volume)
+			}
+		}
 	}
 	return r, nil
 }
@@ -184,6 +202,9 @@ const zstdMagic = "\x28\xb5\x2f\xfd"
 
 func decompress(file io.Reader) (io.ReadCloser, error) {
 	buffered := bufio.NewReaderSize(file, streamBuffer)
+	if start, _ := buffered.Peek(len(indexName)); string(start) == indexName { // the state in a repository
+		return io.NopCloser(buffered), nil
+	}
 	if start, _ := buffered.Peek(len(zstdMagic)); string(start) != zstdMagic { // gzip reports a read error
 		return gzip.NewReader(buffered)
 	}
@@ -233,6 +254,11 @@ func (r *reader) readIndex() error {
 	}
 	if slices.Contains(r.Volumes, nil) {
 		return fmt.Errorf("%w: its index has an empty volume", ErrDamaged)
+	}
+	for _, p := range r.Parts {
+		if v := p.Volume; v != nil && (v.Claim != p.Name || (v.Top == nil && v.Kind != claimdata.Block)) {
+			return fmt.Errorf("%w: its index has an incomplete description of %s", ErrDamaged, p.Name)
+		}
 	}
 	return nil
 }

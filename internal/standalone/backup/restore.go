@@ -53,6 +53,8 @@ type Restored struct {
 	Deferred []string
 	// Inherited are the pools that the node has taken over from the one that it replaces.
 	Inherited []string
+	// LeftHostPaths are the host directories in the backup that were not restored.
+	LeftHostPaths []LeftHostPath
 }
 
 // ErrIdentityInUse is returned when another node on this host has the backup's identity.
@@ -80,7 +82,7 @@ func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
 	}
 
 	r.Progress.Step("replacing the contents of " + root)
-	aside, err := stage.Commit(slices.Concat([]string{backupInstance, "etcd", backupManifests, restoredManifests, defaultKeyFile}, backupDirs), time.Now())
+	aside, err := stage.Commit(slices.Concat([]string{backupInstance, "etcd", backupManifests, restoredManifests, defaultKeyFile, RestoredImages}, backupDirs), time.Now())
 	if exists(aside) {
 		job.done.Aside = aside
 	}
@@ -151,8 +153,20 @@ func (r *restoration) run(ctx context.Context) (err error) {
 		return err
 	}
 	announce(r.Progress, plan, r.DryRun)
-	source := &volumeSource{backup: r.backup, progress: r.Progress}
+	source := r.data(r.backup, r.Progress)
+	defer source.Close()
+	if r.DryRun || plan.Early {
+		if err := source.Verify(ctx, filledClaims(plan)); err != nil {
+			return err
+		}
+	}
+	if err := r.stageImages(ctx); err != nil {
+		return fmt.Errorf("read the images: %w", err)
+	}
 	if r.DryRun {
+		if err := r.restoreHostPaths(ctx, session, source); err != nil {
+			return err
+		}
 		return source.Finish(ctx)
 	}
 
@@ -165,6 +179,9 @@ func (r *restoration) run(ctx context.Context) (err error) {
 		return err
 	}
 	if err := markClaimsFinished(r.stage.root, plan); err != nil {
+		return err
+	}
+	if err := r.restoreHostPaths(ctx, session, source); err != nil {
 		return err
 	}
 	if err := gate.Inherit(); err != nil {
@@ -204,6 +221,9 @@ func (r *restoration) stageFiles() (err error) {
 		if err := r.stage.retain(newer); err != nil {
 			return err
 		}
+	}
+	if err := r.adoptKey(); err != nil {
+		return err
 	}
 	if err := r.stageKey(); err != nil {
 		return err
@@ -261,7 +281,8 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 // mountsOfUnrestored returns the backup's records of the mounts whose volumes a plan does not place.
 func (r *restoration) mountsOfUnrestored(plan *claimdata.Plan) []claimdata.Mount {
 	return slices.DeleteFunc(slices.Clone(r.backup.Mounts), func(m claimdata.Mount) bool {
-		return slices.ContainsFunc(plan.Changes, func(c *claimdata.Change) bool { return c.Volume.Path == m.Path })
+		isHostPath := r.remote != nil && r.backup.part(m.Path) != nil
+		return isHostPath || slices.ContainsFunc(plan.Changes, func(c *claimdata.Change) bool { return c.Volume.Path == m.Path })
 	})
 }
 

@@ -58,6 +58,23 @@ func announce(progress claimdata.Progress, plan *claimdata.Plan, dryRun bool) {
 	}
 }
 
+// A dataSource has the data of the volumes of a backup.
+type dataSource interface {
+	claimdata.Source
+	// Verify reads the data of claims ahead, unless it is in the archive, whose reader does that.
+	Verify(ctx context.Context, claims []string) error
+	Close()
+}
+
+// data returns the volumes of a backup, which r has opened.
+func (s Source) data(r *reader, progress claimdata.Progress) dataSource {
+	if s.remote != nil {
+		noteOlderParts(r.Index, progress)
+		return &remoteSource{remote: s.remote, index: r.Index, progress: progress}
+	}
+	return &volumeSource{backup: r, progress: progress}
+}
+
 // A volumeSource reads the volumes of a backup whose files have been read. It implements
 // [claimdata.Source].
 type volumeSource struct {
@@ -91,6 +108,12 @@ func (s *volumeSource) Finish(ctx context.Context) error {
 	}
 	return s.backup.finish()
 }
+
+// Verify leaves it to verifyAhead and Finish.
+func (*volumeSource) Verify(context.Context, []string) error { return nil }
+
+// Close leaves it to the reader.
+func (*volumeSource) Close() {}
 
 func (s *volumeSource) skip(ctx context.Context) error {
 	v := s.backup.Volumes[s.next]

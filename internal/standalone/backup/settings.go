@@ -114,6 +114,9 @@ func (r *restoration) adoptSettings(staged *instance.Instance) error {
 	if cfg.Security.EncryptionKeyFile != "" {
 		cfg.Security.EncryptionKeyFile = r.KeyFile
 	}
+	if r.remote != nil && cfg.Backups.IsSet() {
+		cfg.Backups = withCredentialsOf(r.remote.settings, cfg.Backups)
+	}
 	cfg.RootDir = root
 	cfg.ManifestDir = r.in.ManifestDir()
 	start := &r.done.Start
@@ -125,6 +128,18 @@ func (r *restoration) adoptSettings(staged *instance.Instance) error {
 		return err
 	}
 	return writeConfigFile(staged.Path(restoredConfig), cfg)
+}
+
+// withCredentialsOf returns the restored settings of backups. In place of a file that this host lacks,
+// they name the one that the restore was given, so that the backups go on.
+func withCredentialsOf(given, restored nodeconfig.Backups) nodeconfig.Backups {
+	if !exists(restored.PasswordFile) {
+		restored.PasswordFile = given.PasswordFile
+	}
+	if restored.EnvironmentFile != "" && given.EnvironmentFile != "" && !exists(restored.EnvironmentFile) {
+		restored.EnvironmentFile = given.EnvironmentFile
+	}
+	return restored
 }
 
 // hasOriginal reports whether the restored node is a copy of one that may run on this host.
@@ -149,6 +164,8 @@ func separate(cfg nodeconfig.Config, in *instance.Instance) nodeconfig.Config {
 	cfg.PodCIDR = ""
 	cfg.StandardPaths = new(false)
 	cfg.Snapshots.Dir = ""
+	cfg.Backups = nodeconfig.Backups{WarnIfNone: new(false)}
+	cfg.Notifications.HeartbeatURL = "" // it would hide the failure of the original
 	cfg.Security.Audit.Path = ""
 	cfg.Disks = cfg.Disks.Confined(in.VolumesDir())
 	return cfg

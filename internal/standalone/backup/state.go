@@ -40,6 +40,8 @@ type state struct {
 	objects claimdata.Objects
 	// hostPaths are those that pods write to through no claim.
 	hostPaths []string
+	// claimsOfPods has the claims of each pod that has several.
+	claimsOfPods [][]string
 
 	store       string // the path of a copy of the store
 	storeDigest string
@@ -75,10 +77,11 @@ func readState(in *instance.Instance, gate *claimdata.Gate, store string, option
 	}
 	manifests := cmp.Or(config.ManifestDir, in.ManifestDir())
 	s := &state{
-		objects:     objectsOf(contents),
-		hostPaths:   contents.HostPaths,
-		store:       store,
-		storeDigest: contents.Digest,
+		objects:      objectsOf(contents),
+		hostPaths:    contents.HostPaths,
+		claimsOfPods: contents.ClaimsOfPods,
+		store:        store,
+		storeDigest:  contents.Digest,
 		index: Index{
 			Created:        time.Now().UTC().Truncate(time.Second),
 			Holdfast:       version.Version,
@@ -116,10 +119,16 @@ func (s *state) omit(path, reason string) {
 
 // omitHostPaths names the pods' own hostPath volumes, unless the backup has them as part of a claim.
 func (s *state) omitHostPaths() {
+	volumes := slices.Clone(s.index.Volumes)
+	for _, p := range s.index.Parts {
+		if p.Volume != nil {
+			volumes = append(volumes, p.Volume)
+		}
+	}
 	for _, path := range s.hostPaths {
 		isInClaim := func(v *claimdata.Volume) bool { return path == v.Path || strings.HasPrefix(path, v.Path+"/") }
-		if !slices.ContainsFunc(s.index.Volumes, isInClaim) {
-			s.omit(path, "it is a pod's own hostPath volume; only the data of a claim is backed up")
+		if !slices.ContainsFunc(volumes, isInClaim) {
+			s.omit(path, "it is a pod's own hostPath volume; only claims, and in a scheduled backup backups.hostPaths, are backed up")
 		}
 	}
 }

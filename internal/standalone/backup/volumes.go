@@ -128,6 +128,12 @@ func (s exportStream) Volume(context.Context, string) (claimdata.Stream, error) 
 // Finish implements [claimdata.Source]. Next has found the end marker.
 func (exportStream) Finish(context.Context) error { return nil }
 
+// Verify implements dataSource. A stream cannot be read ahead.
+func (exportStream) Verify(context.Context, []string) error { return nil }
+
+// Close implements dataSource.
+func (exportStream) Close() {}
+
 var errTruncated = errors.New("the input ends before the end of the tar archive")
 
 func (s exportStream) Next() (*tar.Header, error) {

@@ -55,6 +55,23 @@ type Report struct {
 	Warnings     []health.Problem `json:"warnings,omitempty"`     // they do not change the exit code
 	Certificates []Certificate    `json:"certificates,omitempty"` // the CA first
 	Past         []PastProblem    `json:"past,omitempty"`         // the most recent first
+	Backups      *Backups         `json:"backups,omitempty"`      // nil unless backups are scheduled
+}
+
+// Backups describes the scheduled backups of a node.
+type Backups struct {
+	Repository string         `json:"repository"`
+	Last       time.Time      `json:"last,omitzero"`    // the last good backup of the node's state
+	Checked    time.Time      `json:"checked,omitzero"` // the last check that has passed
+	Running    bool           `json:"running,omitempty"`
+	Volumes    []VolumeBackup `json:"volumes"`
+}
+
+// A VolumeBackup is the last good backup of a claim or a host directory.
+type VolumeBackup struct {
+	Name string    `json:"name"` // NAMESPACE/NAME, or an absolute path
+	Mode string    `json:"mode"` // consistent, live or exclude
+	Last time.Time `json:"last,omitzero"`
 }
 
 // A PastProblem is a problem that has ended, as it was when it was most severe.

@@ -197,6 +197,9 @@ func (in *Instance) ManifestURLState() string { return in.Path("state", "manifes
 // uninstall retains it.
 func (in *Instance) VolumesDir() string { return in.Path("volumes") }
 
+// BackupsDir holds the status and the caches of scheduled backups. It is disposable.
+func (in *Instance) BackupsDir() string { return in.Path("backup-cache") }
+
 // DiskRecordsDir holds the provisioner's records of what is on each disk.
 // Uninstall retains it. Backups omit it, because an outdated record could
 // declare a used disk clean.

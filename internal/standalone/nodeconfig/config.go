@@ -103,6 +103,9 @@ type Config struct {
 	// retained in <rootDir>/snapshots.
 	Snapshots Snapshots `json:"snapshots,omitzero"`
 
+	// Backups configures the scheduled backups of the node and its claims. Default: none.
+	Backups Backups `json:"backups,omitzero"`
+
 	// DNS adds names and forward zones to the DNS server. It cannot be set with an external runtime.
 	DNS clusterdns.Settings `json:"dns,omitzero"`
 
@@ -271,7 +274,7 @@ func (c Config) validate() error {
 		errs = append(errs, err)
 	}
 	errs = append(errs, c.checkRuntime())
-	errs = append(errs, c.checkSnapshots(), c.Notifications.validate())
+	errs = append(errs, c.checkSnapshots(), c.checkBackups(), c.Notifications.validate())
 	errs = append(errs, c.checkDNS(), c.checkSecurity())
 	errs = append(errs, c.checkProviderPaths())
 	if _, err := c.DiskSettings(); err != nil {

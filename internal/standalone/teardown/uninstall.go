@@ -63,7 +63,7 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 			}
 		}
 	}
-	for _, dir := range []string{"kubelet", "logs", "openapi-cache", "history", "etcd", "pki", "state"} {
+	for _, dir := range []string{"kubelet", "logs", "openapi-cache", "history", "backup-cache", "etcd", "pki", "state"} {
 		if err := mounttree.Remove(in.Path(dir)); err != nil {
 			return nil, notes, fmt.Errorf("remove the node's state: %w", err)
 		}
@@ -76,7 +76,7 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 		return nil, notes, err
 	}
 	// Remove the identity last, so that an interrupted uninstall can be repeated.
-	for _, path := range []string{in.Kubeconfig(), in.Path(backup.UnfinishedFile), in.Path(backup.UnfinishedClaimsFile), in.Path("up.lock"), in.Path("instance.json")} {
+	for _, path := range []string{in.Kubeconfig(), in.Path(backup.UnfinishedFile), in.Path(backup.UnfinishedClaimsFile), in.Path(backup.RestoredImages), in.Path("up.lock"), in.Path("instance.json")} {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, notes, fmt.Errorf("remove the node's state: %w", err)
 		}

@@ -48,6 +48,8 @@ type Contents struct {
 	Volumes []*corev1.PersistentVolume
 	// HostPaths are the paths of the host that pods and workloads may write to through no claim, sorted.
 	HostPaths []string
+	// ClaimsOfPods has the claims, as NAMESPACE/NAME, of each pod that has several.
+	ClaimsOfPods [][]string
 }
 
 // Read summarizes the database at path.
@@ -132,6 +134,9 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 		content, err = nodeSettings(kv.Value)
 	case "pods", "deployments", "statefulsets", "daemonsets", "cronjobs":
 		s.HostPaths = append(s.HostPaths, writableHostPaths(kv.Value)...)
+		if claims := claimsOfPod(resource, kv.Value); len(claims) > 1 {
+			s.ClaimsOfPods = append(s.ClaimsOfPods, claims)
+		}
 	case "persistentvolumeclaims":
 		claim := new(corev1.PersistentVolumeClaim)
 		err = decode(kv.Value, claim)
@@ -150,6 +155,23 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 	hash := sha256.Sum256(slices.Concat(kv.Key, []byte{0}, content))
 	subtle.XORBytes(s.digest[:], s.digest[:], hash[:])
 	return err
+}
+
+// claimsOfPod returns the claims of an object if it is a pod that may still write to them.
+func claimsOfPod(resource string, value []byte) (claims []string) {
+	var pod corev1.Pod
+	if resource != "pods" || decode(value, &pod) != nil {
+		return nil
+	}
+	if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
+		return nil
+	}
+	for _, v := range pod.Spec.Volumes {
+		if v.PersistentVolumeClaim != nil {
+			claims = append(claims, pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName)
+		}
+	}
+	return claims
 }
 
 // isUserObject reports whether an object counts towards Contents.Objects.

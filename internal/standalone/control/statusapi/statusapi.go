@@ -26,6 +26,7 @@ type Status struct {
 	Past     []control.PastProblem `json:"past,omitempty"`
 	Sources  []control.Source      `json:"sources"`
 	Disks    []lifecycle.Status    `json:"disks"`
+	Backups  *control.Backups      `json:"backups,omitempty"`
 }
 
 // New builds a Status, in which each problem has the manifest line that it refers to. read returns
@@ -53,6 +54,7 @@ func New(r control.Report, disks []lifecycle.Status, read func(dir, file string)
 		Past:     r.Past,
 		Sources:  r.Sources,
 		Disks:    disks,
+		Backups:  r.Backups,
 	}
 }
 

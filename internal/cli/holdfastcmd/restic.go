@@ -1,0 +1,187 @@
+package holdfastcmd
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/catalog"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+func newRestic(g *global) *cobra.Command {
+	return &cobra.Command{
+		Use:   "restic [ARGUMENTS]",
+		Short: "restic, for this node's backup repository",
+		Long: `Runs the bundled restic with the repository, the password and the credentials of
+the node's scheduled backups. On a host without them it is plain restic. Flags
+of holdfast itself go before "restic".
+
+The files of a claim are in /holdfast/claims/NAMESPACE/NAME. To restore a whole
+claim or the node, use "holdfast restore", which checks that no pod is in the
+way and retains the data that it replaces.`,
+		Example: `  holdfast restic snapshots --path /holdfast/claims/shop/db
+  holdfast restic dump --path /holdfast/claims/shop/db latest /holdfast/claims/shop/db/shop.conf
+  holdfast restic check --read-data`,
+		DisableFlagParsing: true,
+		RunE: func(_ *cobra.Command, args []string) error {
+			return backup.ExecRestic(&instance.Instance{Root: g.rootDir}, args)
+		},
+	}
+}
+
+// upload runs the scheduled backup.
+func (f *backupFlags) upload(cmd *cobra.Command, in *instance.Instance) error {
+	out := newMeter(cmd.OutOrStdout())
+	defer out.endLine()
+	ctx, stop := interruptible(cmd)
+	defer stop()
+	done, err := backup.Upload(ctx, backup.UploadConfig{Instance: in, Scheduled: f.scheduled, Check: f.check, Progress: out})
+	if f.scheduled {
+		return err // the agent reads the rest from the status
+	}
+	if err != nil {
+		return errors.New("the backup has failed: " + withHint(backup.FailureOf(err, in)))
+	}
+	return reportUpload(out, done)
+}
+
+func withHint(f offsite.Failure) string {
+	if f.Hint == "" {
+		return f.Message
+	}
+	return f.Message + "; " + f.Hint
+}
+
+func reportUpload(out *meter, done backup.Uploaded) error {
+	status := done.Status
+	for _, omission := range done.Omitted {
+		if !omission.Missing {
+			out.Step("Skipped: " + omission.String())
+		}
+	}
+	if done.IsFirst {
+		command := "holdfast restore --repository " + shellword.Quote(status.Repository) + " --password-file FILE"
+		out.Step("Keep these away from this host, such as in a password manager. Without them, no backup can be restored:")
+		out.Step("  the address      " + status.Repository)
+		out.Step("  the password     in " + done.PasswordFile)
+		if done.EnvironmentFile != "" {
+			out.Step("  the credentials  in " + done.EnvironmentFile)
+			command += " --environment-file FILE"
+		}
+		out.Step("On a blank host, this restores everything: " + command)
+	}
+	if f := status.Retention.Failure; f != (offsite.Failure{}) {
+		out.Step("Warning: expired backups cannot be removed: " + withHint(f))
+	}
+
+	var failures []string
+	for _, p := range status.Parts {
+		if p.Failure != (offsite.Failure{}) {
+			failures = append(failures, "it lacks "+p.Name+": "+withHint(p.Failure))
+		}
+	}
+	if f := status.Check.Failure; f != (offsite.Failure{}) {
+		failures = append(failures, "the check of the repository has failed: "+withHint(f))
+	}
+	if len(failures) > 0 {
+		return fmt.Errorf("the backup was stored, but:\n%s", strings.Join(failures, "\n"))
+	}
+	out.Step(fmt.Sprintf("Backup complete: %s added to %s.", byteCount(done.Sent), status.Repository))
+	return nil
+}
+
+// repositoryFlags select a scheduled backup to restore.
+type repositoryFlags struct {
+	address         string
+	passwordFile    string
+	environmentFile string
+	node            string
+	at              string
+	latest          bool
+
+	// again has the flags that select the same backup, once it is known.
+	again string
+}
+
+func (f *repositoryFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.address, "repository", "", "restore a scheduled backup from the restic repository at this address (default the node's)")
+	flags.StringVar(&f.passwordFile, "password-file", "", "file with the password of that repository")
+	flags.StringVar(&f.environmentFile, "environment-file", "", "file with the credentials of its storage, as NAME=VALUE lines")
+	flags.StringVar(&f.node, "node", "", "ID or name of the node to restore, if the repository has several")
+	flags.StringVar(&f.at, "at", "", `restore the last scheduled backup up to this time, such as 2027-01-05 or "2027-01-05 14:30"`)
+	flags.BoolVar(&f.latest, "latest", false, "restore the latest scheduled backup")
+	cmd.MarkFlagsRequiredTogether("repository", "password-file")
+	cmd.MarkFlagsMutuallyExclusive("empty", "latest", "at")
+	cmd.MarkFlagsMutuallyExclusive("empty", "repository")
+	cmd.MarkFlagsMutuallyExclusive("empty", "node")
+}
+
+func (f *repositoryFlags) isSet() bool { return *f != repositoryFlags{} }
+
+// settings returns the repository that the flags name, or else the node's.
+func (f *repositoryFlags) settings(g *global) (_ nodeconfig.Backups, err error) {
+	if f.address == "" {
+		config, err := nodeconfig.LoadSaved(&instance.Instance{Root: g.rootDir})
+		switch {
+		case err != nil:
+			return nodeconfig.Backups{}, err
+		case !config.Backups.IsSet() || f.environmentFile != "":
+			return nodeconfig.Backups{}, errors.New("name the repository with --repository and --password-file")
+		default:
+			return config.Backups, nil
+		}
+	}
+
+	settings := nodeconfig.Backups{Repository: f.address}
+	if !strings.Contains(f.address, ":") {
+		if settings.Repository, err = filepath.Abs(f.address); err != nil {
+			return settings, err
+		}
+	}
+	if err := nodeconfig.CheckRepository(settings.Repository); err != nil {
+		return settings, fmt.Errorf("--repository: %w", err)
+	}
+	if settings.PasswordFile, err = filepath.Abs(f.passwordFile); err != nil {
+		return settings, err
+	}
+	if f.environmentFile != "" {
+		settings.EnvironmentFile, err = filepath.Abs(f.environmentFile)
+	}
+	return settings, err
+}
+
+func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, claims backup.Selection) error {
+	flags := &f.repository
+	settings, err := flags.settings(g)
+	if err != nil {
+		return err
+	}
+	query := catalog.Query{Node: flags.node, Claims: claims.Only, Except: claims.Except}
+	if cmd.Flags().Changed("at") {
+		if query.At, err = catalog.ParseTime(flags.at); err != nil {
+			return fmt.Errorf("--at: %w", err)
+		}
+	}
+
+	ctx, stop := interruptible(cmd)
+	defer stop()
+	return backup.WithRepository(ctx, settings, query, newMeter(cmd.OutOrStdout()), func(source backup.Source) error {
+		node, at := source.Selected()
+		flags.again = fmt.Sprintf(" --repository %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
+		if settings.EnvironmentFile != "" {
+			flags.again += " --environment-file " + shellword.Quote(settings.EnvironmentFile)
+		}
+		flags.again += fmt.Sprintf(" --node %s --at %s", node, catalog.FormatTime(at))
+		source.KeyFile = f.keyFile
+		return f.restore(cmd, g, source, claims)
+	})
+}

@@ -1,0 +1,225 @@
+package treetar
+
+import (
+	"archive/tar"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// fineTick exceeds the resolution of the clock that stamps files, and coarseTick exceeds the
+	// resolution of a filesystem that stores whole seconds.
+	fineTick   = 100 * time.Millisecond
+	coarseTick = 2 * time.Second
+	// longestWrite is how long after its timestamp a write call may still be changing a file.
+	longestWrite = time.Hour
+)
+
+// An instant is a timestamp of a file.
+type instant struct {
+	Sec  int64
+	Nsec uint32
+}
+
+func instantOf(t time.Time) instant { return instant{t.Unix(), uint32(t.Nanosecond())} }
+
+func (i instant) time() time.Time { return time.Unix(i.Sec, int64(i.Nsec)) }
+
+// A stamp is the metadata that changes whenever the content or an attribute of a file does.
+type stamp struct {
+	number   uint64 // of its inode
+	size     int64
+	modified instant
+	changed  instant
+}
+
+func (e *entry) stamp() stamp {
+	return stamp{
+		number:   e.stat.Ino,
+		size:     int64(e.stat.Size),
+		modified: instant{e.stat.Mtime.Sec, e.stat.Mtime.Nsec},
+		changed:  instant{e.stat.Ctime.Sec, e.stat.Ctime.Nsec},
+	}
+}
+
+// isSettled reports whether a change after now is certain to give the file another stamp.
+func (s stamp) isSettled(now time.Time) bool {
+	tick := fineTick
+	if s.changed.Nsec == 0 {
+		tick = coarseTick
+	}
+	// A repository stores times as text, and alters those whose year has more than four digits.
+	year := s.modified.time().UTC().Year()
+	isStorable := year >= 0 && year <= 9999
+	return isStorable && now.Sub(s.changed.time()).Abs() > tick
+}
+
+// A record is all of a file but its content. It is a third of the size of a tar.Header.
+type record struct {
+	path string
+	stamp
+	device    uint64
+	allocated int64 // bytes
+	link      string
+	xattrs    map[string]string
+	uid, gid  uint32
+	major     uint32
+	minor     uint32
+	mode      uint16
+	typeflag  byte
+	hasLinks  bool
+	// settled indicates that the file cannot change after the scan and retain its stamp.
+	settled bool
+}
+
+func newRecord(e *entry) (*record, error) {
+	h, err := e.header()
+	if err != nil {
+		return nil, err
+	}
+	return &record{
+		path:      e.path,
+		stamp:     e.stamp(),
+		device:    e.inode().device,
+		allocated: int64(min(e.stat.Size, e.stat.Blocks*512)),
+		link:      h.Linkname,
+		xattrs:    h.PAXRecords,
+		uid:       e.stat.Uid,
+		gid:       e.stat.Gid,
+		major:     uint32(h.Devmajor),
+		minor:     uint32(h.Devminor),
+		mode:      uint16(h.Mode),
+		typeflag:  h.Typeflag,
+		hasLinks:  h.Typeflag != tar.TypeDir && e.stat.Nlink > 1,
+	}, nil
+}
+
+func (r *record) inode() inode { return inode{r.device, r.number} }
+
+func (r *record) hasContent() bool { return r.typeflag == tar.TypeReg && r.size > 0 }
+
+func (r *record) header() *tar.Header {
+	return &tar.Header{
+		Typeflag:   r.typeflag,
+		Name:       r.path,
+		Linkname:   r.link,
+		Mode:       int64(r.mode),
+		Uid:        int(r.uid),
+		Gid:        int(r.gid),
+		ModTime:    r.modified.time(),
+		Devmajor:   int64(r.major),
+		Devminor:   int64(r.minor),
+		PAXRecords: r.xattrs,
+	}
+}
+
+// An Inventory lists the files of a tree, each directory before its content. Unlike the rest of the
+// package, it takes memory for each file.
+type Inventory struct{ records []*record }
+
+// Scan lists a tree that may be in use. If a file is read after Scan has returned, and is later found
+// with the stamp that Scan has settled, then it still has the content that was read.
+func Scan(ctx context.Context, tree Tree) (*Inventory, error) {
+	top, err := os.OpenFile(tree.Dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer top.Close()
+	isReliable, err := stampsEveryWrite(top)
+	if err != nil {
+		return nil, err
+	}
+
+	// The clock is read before the files, so that a slow scan settles nothing that was stamped meanwhile.
+	started := time.Now()
+	inventory := &Inventory{}
+	visit := func(e *entry) error {
+		r, err := newRecord(e)
+		if err != nil {
+			return err
+		}
+		now := time.Now()
+		isDuringScan := r.changed.time().After(started) && r.changed.time().Before(now)
+		r.settled = isReliable && !isDuringScan && r.isSettled(started) && r.isSettled(now)
+		if r.settled && r.hasContent() && now.Sub(r.changed.time()) < longestWrite {
+			r.settled = e.awaitWrite() == nil
+		}
+		inventory.records = append(inventory.records, r)
+		return nil
+	}
+	if err := (walker{visit: visit, inUse: true}).walk(ctx, tree); err != nil {
+		return nil, err
+	}
+
+	// A write through mmap stamps a file only if the page was clean, so all pages are written back.
+	if err := syncFilesystem(top); err != nil {
+		return nil, err
+	}
+	return inventory, nil
+}
+
+// stampsEveryWrite reports whether the filesystem of dir stamps a file at the first write to a clean
+// page that is mapped into memory. tmpfs does not, and the client of a network filesystem caches stamps.
+func stampsEveryWrite(dir *os.File) (bool, error) {
+	var disk unix.Statfs_t
+	if err := unix.Fstatfs(int(dir.Fd()), &disk); err != nil {
+		return false, os.NewSyscallError("statfs", err)
+	}
+	reliable := []uint32{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC}
+	return slices.Contains(reliable, uint32(disk.Type)), nil
+}
+
+// awaitWrite waits for a write call that is in progress, which has stamped the file when it began. A
+// search for data and a read take the lock that such a call holds: the search on ext4 and btrfs, and
+// the read on XFS.
+func (e *entry) awaitWrite() error {
+	f, err := e.openContent()
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, _ = f.Seek(0, unix.SEEK_DATA) // it fails for a file that is one hole
+	_, err = f.ReadAt(make([]byte, 1), 0)
+	return err
+}
+
+// Digest is equal for two inventories only if no file has changed between them. It is "" if that
+// cannot be known, because a file is not settled.
+func (i *Inventory) Digest() string {
+	hash := sha256.New()
+	for _, r := range i.records {
+		if !r.settled {
+			return ""
+		}
+		fmt.Fprintln(hash, len(r.path), r.path, r.stamp)
+	}
+	return hex.EncodeToString(hash.Sum(nil))
+}
+
+// Usage returns what a copy of the files occupies.
+func (i *Inventory) Usage() (usage Usage) {
+	counted := map[inode]bool{}
+	for _, r := range i.records {
+		var bytes int64
+		if r.hasContent() && !counted[r.inode()] {
+			bytes = r.allocated
+		}
+		if r.hasLinks {
+			counted[r.inode()] = true
+		}
+		usage.Add(bytes, r.typeflag == tar.TypeDir)
+	}
+	return usage
+}
+
+// HasFiles reports whether the tree has anything but directories.
+func (i *Inventory) HasFiles() bool {
+	return slices.ContainsFunc(i.records, func(r *record) bool { return r.typeflag != tar.TypeDir })
+}

@@ -1,0 +1,113 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+)
+
+// A Repository stores snapshots of volumes incrementally.
+type Repository interface {
+	// Has reports whether a snapshot exists.
+	Has(snapshot string) bool
+	// Upload stores a snapshot and returns its ID. Unless the upload is a draft, it stores none if any
+	// file cannot be read, or cannot be taken from the parent: the error then matches ErrIncomplete.
+	Upload(ctx context.Context, u Upload) (snapshot string, err error)
+	// List enumerates the regular files in a snapshot of a volume.
+	List(ctx context.Context, v *Volume, snapshot string, visit func(CopiedFile)) error
+}
+
+// ErrIncomplete is matched by the error of an upload that would have lacked some data.
+var ErrIncomplete = errors.New("not all of its data could be stored")
+
+// A CopiedFile is a regular file in a snapshot.
+type CopiedFile = treetar.CopiedFile
+
+// A Pass says what an Upload reads.
+type Pass int
+
+// The passes.
+const (
+	// Draft reads a volume in use. Its snapshot is no backup, and only saves the Final pass from
+	// reading those files.
+	Draft Pass = iota
+	// Final reads an outline of a volume as of one instant.
+	Final
+	// Live reads a volume in use, whose owner accepts that as a backup.
+	Live
+)
+
+// An Upload is the data for one snapshot.
+type Upload struct {
+	Volume *Volume
+	Pass   Pass
+	// Parent is the snapshot that supplies the content of each file that it has with the same path, size
+	// and modification time. In a Live pass, the inode and the change time must be equal too. Without a
+	// Parent, all files are read.
+	Parent string
+	// Empty indicates that the volume has no files.
+	Empty bool
+
+	// Mount is a mount of the files that is attached nowhere. It is nil for a raw device.
+	Mount *os.File
+	// Omit lists paths, relative to Mount, that are not the volume's data. Neither is anything with the
+	// name OmitName.
+	Omit     []string
+	OmitName string
+	// Device is the content of a raw device that is read in use.
+	Device *os.File
+
+	// Progress is called with each amount of content that has been processed.
+	Progress func(bytes int64)
+}
+
+// detachedView returns a read-only mount of dir, without the mounts inside it, that is attached nowhere.
+func detachedView(dir string) (*os.File, error) {
+	fd, err := unix.OpenTree(unix.AT_FDCWD, dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if err != nil {
+		return nil, &os.PathError{Op: "open_tree", Path: dir, Err: err}
+	}
+	mount := os.NewFile(uintptr(fd), dir)
+	restrict(mount)
+	return mount, nil
+}
+
+// restrict makes a mount read-only. It also keeps its reader, which is root, from following a link that
+// a pod has just put in the place of a directory. Kernels before 5.14 can do neither.
+func restrict(mount *os.File) {
+	attributes := &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY | unix.MOUNT_ATTR_NOSYMFOLLOW}
+	_ = unix.MountSetattr(int(mount.Fd()), "", unix.AT_EMPTY_PATH, attributes)
+}
+
+// uploadInUse uploads the files of a volume while pods may write to them.
+func (s *Session) uploadInUse(ctx context.Context, repository Repository, path string, u Upload) (snapshot string, _ error) {
+	filesystem, err := openFilesystem(ctx, u.Volume, path, false)
+	if err != nil {
+		return "", err
+	}
+	defer filesystem.close()
+	if filesystem.mount != nil {
+		u.Mount = filesystem.mount
+		restrict(u.Mount)
+	} else {
+		if u.Mount, err = detachedView(filesystem.dir); err != nil {
+			return "", err
+		}
+		defer u.Mount.Close()
+	}
+
+	mounts, err := mountsIn(path)
+	if err != nil {
+		return "", err
+	}
+	// The view shows the files that a mount hides, which no pod sees.
+	u.Omit = append(treeOf(path, mounts).Foreign, u.Volume.foreign...)
+	u.OmitName = treetar.StageName
+	u.Progress = s.advance
+	s.progress.Begin(u.Volume.Claim, u.Volume.Bytes)
+	return repository.Upload(ctx, u)
+}

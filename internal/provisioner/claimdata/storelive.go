@@ -1,0 +1,89 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+)
+
+// HostDirectory returns a directory of the host as a volume, so that it gets the checks of a claim's
+// directory. Its path takes the place of a claim's name.
+func HostDirectory(path string) *Volume { return &Volume{Claim: path, Kind: Path, Path: path} }
+
+// ErrReplaced is returned, along with the snapshot, for a volume that was replaced or deleted while it
+// was read. The snapshot may lack any of its files.
+var ErrReplaced = errors.New("its data was replaced or deleted while it was read")
+
+// StoreLive stores a surveyed volume while its pods run, so its files may be of different instants.
+// parent is its last snapshot, or "".
+func (s *Session) StoreLive(ctx context.Context, v *Volume, parent string, repository Repository) (Stored, error) {
+	at, err := s.locate(ctx, v)
+	if err != nil {
+		return Stored{}, err
+	}
+	before, err := os.Stat(at.path)
+	if err != nil {
+		return Stored{}, err
+	}
+
+	s.progress.Step(v.Claim + ": uploading without a freeze")
+	stored := Stored{Time: time.Now()}
+	u := Upload{Volume: v, Pass: Live, Parent: parent}
+	if v.Kind == Block {
+		stored.Snapshot, err = s.uploadDevice(ctx, repository, at.path, u)
+	} else {
+		stored.Snapshot, err = s.uploadFiles(ctx, repository, at, u)
+	}
+	if err != nil {
+		return Stored{}, err
+	}
+
+	after, err := os.Stat(at.path)
+	if err != nil || !os.SameFile(before, after) || s.Check(ctx, v) != nil {
+		return stored, ErrReplaced
+	}
+	return stored, nil
+}
+
+func (s *Session) uploadDevice(ctx context.Context, repository Repository, path string, u Upload) (snapshot string, _ error) {
+	device, size, err := openDevice(path, os.O_RDONLY)
+	if err != nil {
+		return "", err
+	}
+	defer device.Close()
+	if _, err := device.Seek(0, io.SeekStart); err != nil {
+		return "", err
+	}
+	u.Volume.setDeviceSize(size)
+	u.Device = device
+	u.Progress = s.advance
+	s.progress.Begin(u.Volume.Claim, size)
+	return repository.Upload(ctx, u)
+}
+
+func (s *Session) uploadFiles(ctx context.Context, repository Repository, at place, u Upload) (snapshot string, _ error) {
+	v := u.Volume
+	err := withTree(ctx, &member{Volume: v, at: at}, func(tree treetar.Tree) error {
+		top, err := treetar.ReadAttributes(tree.Dir)
+		if err != nil {
+			return err
+		}
+		v.Top = &top
+		if u.Empty, err = treetar.IsEmpty(tree); err != nil || !isDevice(at.path) {
+			return err
+		}
+		// Survey does not mount a device.
+		survey, err := treetar.Measure(ctx, tree)
+		v.Bytes = survey.Bytes
+		v.Usage = survey.Usage
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	return s.uploadInUse(ctx, repository, at.path, u)
+}

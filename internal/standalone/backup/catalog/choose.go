@@ -1,0 +1,158 @@
+package catalog
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+)
+
+// A Query says what is to be restored.
+type Query struct {
+	// Node is the ID or the name of a node, or "" for any.
+	Node string
+	// At selects the last run up to that time. If it is zero, the newest run is selected.
+	At time.Time
+	// Claims, if not empty, are the only parts that are needed. Otherwise all but Except are.
+	Claims []string
+	Except []string
+}
+
+// Choose returns the run to restore, and the newer ones that it has passed over because some of their
+// snapshots no longer exist.
+//
+// It never guesses between lineages: the nodes that share a repository, a node and its blank
+// replacement, a store and the empty one that followed it, or two claims that had the same name. The
+// newer one may well be the empty one.
+func (c *Catalog) Choose(q Query) (chosen Run, incomplete []Run, _ error) {
+	candidates, err := c.matching(q)
+	if err != nil {
+		return Run{}, nil, err
+	}
+	nodes := sets.New[string]()
+	for _, r := range candidates {
+		nodes.Insert(r.Node)
+	}
+	if len(nodes) > 1 || !q.At.IsZero() {
+		slices.SortStableFunc(candidates, func(a, b Run) int { return b.Time.Compare(a.Time) })
+	}
+	// The lineages of one node follow each other, so a time tells them apart.
+	isDecidedByTime := len(nodes) == 1 && !q.At.IsZero()
+	if heads := q.newestOfEachLineage(candidates); len(heads) > 1 && !isDecidedByTime {
+		return Run{}, nil, errAmbiguous(heads)
+	}
+
+	for _, r := range candidates {
+		if !q.At.IsZero() && r.Time.Truncate(time.Second).After(q.At) {
+			continue
+		}
+		if c.isComplete(r, q) {
+			return r, incomplete, nil
+		}
+		incomplete = append(incomplete, r)
+	}
+	if len(incomplete) > 0 {
+		return Run{}, nil, errors.New("the repository lacks snapshots of each such backup: restore single claims with --claim, or leave some out with --exclude-claim")
+	}
+	return Run{}, nil, fmt.Errorf("no backup is as old as %s; the oldest is of %s", FormatTime(q.At), FormatTime(candidates[len(candidates)-1].Time))
+}
+
+// matching returns the runs of the query's node that have all of its claims.
+func (c *Catalog) matching(q Query) ([]Run, error) {
+	if len(c.runs) == 0 {
+		return nil, errors.New("the repository has no complete backup of a node")
+	}
+	nodes, claims := sets.New[string](), sets.New[string]()
+	var ofNode, matching []Run
+	for _, r := range c.runs {
+		nodes.Insert(fmt.Sprintf("%s (ID %s)", r.Hostname, r.Node))
+		if q.Node == "" || q.Node == r.Node || q.Node == r.Hostname {
+			ofNode = append(ofNode, r)
+		}
+	}
+	if len(ofNode) == 0 {
+		return nil, fmt.Errorf("the repository has no backup of node %s, only of %s", q.Node, strings.Join(sets.List(nodes), ", "))
+	}
+
+	for _, r := range ofNode {
+		names := sets.New[string]()
+		for _, p := range r.Parts {
+			if p.Name != ImagesName && !strings.HasPrefix(p.Name, "/") {
+				names.Insert(p.Name)
+			}
+		}
+		claims.Insert(names.UnsortedList()...)
+		if names.HasAll(q.Claims...) {
+			matching = append(matching, r)
+		}
+	}
+	if len(matching) == 0 {
+		return nil, fmt.Errorf("no backup has %s; the repository has these claims: %s", strings.Join(q.Claims, " along with "), strings.Join(sets.List(claims), ", "))
+	}
+	return matching, nil
+}
+
+func (q Query) newestOfEachLineage(runs []Run) (heads []Run) {
+	seen := sets.New[string]()
+	for _, r := range runs {
+		lineage := r.Node + " " + r.Store
+		if len(q.Claims) > 0 {
+			lineage = ""
+			for _, claim := range q.Claims {
+				p, _ := r.Part(claim)
+				lineage += p.Identity + " "
+			}
+		}
+		if !seen.Has(lineage) {
+			seen.Insert(lineage)
+			heads = append(heads, r)
+		}
+	}
+	return heads
+}
+
+func (c *Catalog) isComplete(r Run, q Query) bool {
+	for _, p := range r.Parts {
+		isNeeded := !slices.Contains(q.Except, p.Name)
+		if len(q.Claims) > 0 {
+			isNeeded = slices.Contains(q.Claims, p.Name)
+		}
+		if isNeeded && !c.Has(p.Snapshot) {
+			return false
+		}
+	}
+	return true
+}
+
+func errAmbiguous(heads []Run) error {
+	lines := []string{"the repository has backups of several nodes, or from before and after the store or the claim was created again. " +
+		"These flags choose the last backup of each:"}
+	for _, r := range heads {
+		lines = append(lines, fmt.Sprintf("  --node %s --at %s   (node %s, its backup number %d)", r.Node, FormatTime(r.Time), r.Hostname, r.Number))
+	}
+	return errors.New(strings.Join(lines, "\n"))
+}
+
+// FormatTime formats a time so that ParseTime accepts it.
+func FormatTime(t time.Time) string { return t.Local().Format(time.RFC3339) }
+
+// ParseTime parses the time of a query. Without a zone it is local, and it means the end of the
+// minute or the day that it names.
+func ParseTime(text string) (time.Time, error) {
+	if t, err := time.Parse(time.RFC3339, text); err == nil {
+		return t, nil
+	}
+	if t, err := time.ParseInLocation(time.DateTime, text, time.Local); err == nil {
+		return t, nil
+	}
+	if t, err := time.ParseInLocation("2006-01-02 15:04", text, time.Local); err == nil {
+		return t.Add(time.Minute - time.Second), nil
+	}
+	if t, err := time.ParseInLocation(time.DateOnly, text, time.Local); err == nil {
+		return t.AddDate(0, 0, 1).Add(-time.Second), nil
+	}
+	return time.Time{}, fmt.Errorf(`%q is not a time such as 2027-01-05, "2027-01-05 14:30" or 2027-01-05T14:30:00Z`, text)
+}

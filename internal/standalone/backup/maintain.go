@@ -1,0 +1,172 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/catalog"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/restic"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+// checkPercent is the share of the repository's data that each check reads.
+const checkPercent = 5
+
+// maintain does what is due after a run: weekly the check, and daily the retention. Nothing is removed
+// from a repository whose check has failed.
+func (u *upload) maintain(ctx context.Context) {
+	status := &u.done.Status
+	hasFailed := status.Check.Failure != offsite.Failure{}
+	isCheckDue := u.Check || status.Check.IsDue(offsite.Week, u.started) || (hasFailed && !u.Scheduled)
+	if isCheckDue {
+		u.attempt(ctx, &status.Check, u.check, fmt.Sprintf(
+			`run "%s restic check --read-data", which names the repair; no backup expires until a check has passed`, u.in.Command()))
+	}
+
+	if u.config.Backups.AppendOnly {
+		status.Retention = offsite.Task{}
+		return
+	}
+	isRetentionDue := isCheckDue || u.hasDrafts || !u.Scheduled || status.Retention.IsDue(offsite.Day, u.started)
+	isIntact := status.Check.Failure == offsite.Failure{}
+	if isRetentionDue && isIntact && !u.mayBeFallback(ctx) {
+		retain := func(ctx context.Context) error { return u.retain(ctx, isCheckDue) }
+		u.attempt(ctx, &status.Retention, retain, "if the storage permits no deletion, set backups.appendOnly to true")
+	}
+}
+
+// attempt does a task and records its result. A task that finds the repository in use remains due.
+func (u *upload) attempt(ctx context.Context, task *offsite.Task, do func(context.Context) error, hint string) {
+	err := do(ctx)
+	switch {
+	case ctx.Err() != nil:
+	case errors.Is(err, restic.ErrLocked), errors.Is(err, restic.ErrUnreachable):
+		u.Progress.Step(fmt.Sprintf("Warning: postponed to the next backup: %v", err))
+	case err != nil:
+		task.Attempted = u.started
+		task.Failure = FailureOf(err, u.in)
+		if !errors.Is(err, restic.ErrFull) {
+			task.Failure.Hint = hint
+		}
+	default:
+		*task = offsite.Task{Attempted: u.started, Succeeded: u.started}
+	}
+}
+
+// mayBeFallback reports whether the node may be running with its last good settings. The operator's
+// present retention is then unknown.
+func (u *upload) mayBeFallback(ctx context.Context) bool {
+	if !u.running {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	report, err := control.NewClient(u.in.ControlSocket()).Report(ctx)
+	isFallback := func(p health.Problem) bool { return p.Code == health.SettingsFallback }
+	return err != nil || slices.ContainsFunc(slices.Concat(report.Problems, report.Warnings), isFallback)
+}
+
+// check verifies the repository and a part of its data, and that the newest state can be restored.
+func (u *upload) check(ctx context.Context) (err error) {
+	u.Progress.Step(fmt.Sprintf("checking the repository, and reading %d%% of its data", checkPercent))
+	err = u.withLock(ctx, func() error { return u.restic.Check(ctx, checkPercent) })
+	isDamaged := err != nil && ctx.Err() == nil && !errors.Is(err, restic.ErrLocked) && !errors.Is(err, restic.ErrUnreachable)
+	if isDamaged {
+		// The next run then reads all files, and stores again what a repair has dropped.
+		return errors.Join(err, claimdata.CleanWorkDir(u.workDir, nil))
+	}
+	if err != nil {
+		return err
+	}
+
+	u.Progress.Step("restoring the node's state into a scratch directory")
+	if u.catalog, err = readCatalog(ctx, u.restic); err != nil {
+		return err
+	}
+	runs := u.catalog.Runs(u.in.ID)
+	if len(runs) == 0 {
+		return errors.New("the repository does not list the backup that was just stored")
+	}
+	for _, p := range runs[0].Parts {
+		if !u.catalog.Has(p.Snapshot) {
+			return fmt.Errorf("the repository lacks the snapshot %s of %s", p.Snapshot, p.Name)
+		}
+	}
+	return withState(ctx, u.restic, runs[0], u.tmpDir, func(source Source) error {
+		return restoreOnTrial(ctx, source, filepath.Join(u.tmpDir, "backup-check"))
+	})
+}
+
+// restoreOnTrial unpacks a state into dir, builds its store, and removes dir.
+func restoreOnTrial(ctx context.Context, source Source, dir string) (err error) {
+	if err := filetree.Remove(dir); err != nil { // a run that was killed has left it
+		return err
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, filetree.Remove(dir)) }()
+	backup, err := source.open()
+	if err != nil {
+		return err
+	}
+	defer backup.close()
+	if err := backup.extractFiles(dir); err != nil {
+		return err
+	}
+	if err := backup.finish(); err != nil {
+		return err
+	}
+	store := filepath.Join(dir, backupStore)
+	if _, err := readStore(store); err != nil {
+		return err
+	}
+	return etcdstore.Restore(ctx, filepath.Join(dir, "etcd"), store, time.Now(), slog.New(slog.DiscardHandler))
+}
+
+// retain removes the node's expired snapshots and its drafts and, if prune is set, their data.
+func (u *upload) retain(ctx context.Context, prune bool) (err error) {
+	var policy restic.Policy
+	policy.Last, policy.Hourly, policy.Daily, policy.Weekly, policy.Monthly = u.config.Backups.Retention.Counts()
+	// The states of an earlier store are left alone, because the present one may be its empty successor.
+	states, err := u.restic.Expired(ctx, policy, "paths", catalog.StateTags(u.in.ID, string(u.state.index.StoreUID)))
+	if err != nil {
+		return err
+	}
+	data, err := u.restic.Expired(ctx, policy, "paths,tags", catalog.DataTags(u.in.ID, ""))
+	if err != nil {
+		return err
+	}
+	if u.catalog, err = readCatalog(ctx, u.restic); err != nil {
+		return err
+	}
+
+	remove := u.catalog.Removable(u.in.ID, slices.Concat(states, data), policy.Last)
+	// The draft of a claim that has failed spares the next run its upload.
+	hasFailures := slices.ContainsFunc(u.parts, func(p offsite.Part) bool { return p.Failure != offsite.Failure{} })
+	if !hasFailures || prune {
+		remove = append(remove, u.catalog.Drafts(u.in.ID)...)
+	}
+	if len(remove) > 0 {
+		u.Progress.Step(fmt.Sprintf("removing %d snapshots that have expired or were drafts", len(remove)))
+		if err := u.withLock(ctx, func() error { return u.restic.Forget(ctx, remove) }); err != nil {
+			return err
+		}
+	}
+	if !prune {
+		return nil
+	}
+	u.Progress.Step("removing the data that no backup needs")
+	return u.withLock(ctx, func() error { return u.restic.Prune(ctx) })
+}

@@ -1,0 +1,113 @@
+package offsite
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/robfig/cron/v3"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+var (
+	now    = time.Date(2027, 1, 9, 12, 30, 0, 0, time.UTC)
+	hourly = cron.Every(time.Hour)
+)
+
+func ago(d time.Duration) time.Time { return now.Add(-d) }
+
+func claim(age time.Duration, annotation string) []*v1.PersistentVolumeClaim {
+	return []*v1.PersistentVolumeClaim{{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: "shop", Name: "db", UID: "u", CreationTimestamp: metav1.NewTime(ago(age)), Annotations: map[string]string{wellknown.Backup: annotation},
+		},
+		Status: v1.PersistentVolumeClaimStatus{Phase: v1.ClaimBound},
+	}}
+}
+
+func TestNextRun(t *testing.T) {
+	for _, test := range []struct {
+		name      string
+		succeeded time.Time
+		last      attempts
+		want      time.Duration
+	}{
+		{"the first", time.Time{}, attempts{}, 0},
+		{"on schedule", ago(20 * time.Minute), attempts{}, 40 * time.Minute},
+		{"one was missed", ago(3 * time.Hour), attempts{}, -2 * time.Hour},
+		{"the clock was set back", ago(-Week), attempts{}, 0},
+		{"after a failure", ago(Day), attempts{failures: 1, ended: now}, time.Minute},
+		{"after many", ago(Day), attempts{failures: 30, ended: now}, 15 * time.Minute},
+		{"a failure in the future", ago(Day), attempts{failures: 1, ended: ago(-Week)}, 0},
+	} {
+		if got := nextRun(hourly, Status{Succeeded: test.succeeded}, test.last, now).Sub(now); got != test.want {
+			t.Errorf("%s: due in %v, want %v", test.name, got, test.want)
+		}
+	}
+}
+
+func TestProblems(t *testing.T) {
+	failure := Failure{Message: "cause"}
+	idle := attempts{since: ago(Week), started: ago(time.Hour), ended: ago(time.Hour)}
+	running := attempts{since: ago(Week), started: ago(5 * time.Hour)}
+	checked := Task{Attempted: ago(Day)}
+	lacksClaim := Status{Succeeded: now, Check: checked, Parts: []Part{{Name: "shop/db", UID: "u", Failure: failure}}}
+	for _, test := range []struct {
+		name   string
+		status Status
+		last   attempts
+		claims []*v1.PersistentVolumeClaim
+		want   string
+	}{
+		{"healthy", Status{Succeeded: ago(time.Hour), Check: checked}, idle, nil, ""},
+		{"just configured", Status{}, attempts{since: now}, nil, ""},
+		{"just switched on", Status{Succeeded: ago(Week), Check: checked}, attempts{since: ago(time.Minute)}, nil, ""},
+		{"one failure", Status{Succeeded: ago(time.Hour), Check: checked, Failure: failure}, idle, nil, "BackupFailed warning"},
+		{"two runs are missing", Status{Succeeded: ago(3 * time.Hour), Check: checked, Failure: failure}, idle, nil, "BackupOverdue error"},
+		{"it has never worked", Status{Since: ago(Day), Failure: failure}, idle, nil, "BackupOverdue error"},
+		{"a run hangs", Status{Succeeded: ago(6 * time.Hour), Check: checked}, running, nil, "BackupOverdue error"},
+		{"the first run is long", Status{}, running, nil, "BackupOverdue warning"},
+		{"a claim is missing", lacksClaim, idle, claim(Day, ""), "BackupIncomplete error"},
+		{"it was excluded since", lacksClaim, idle, claim(Day, wellknown.BackupExclude), ""},
+		{"it was deleted since", lacksClaim, idle, nil, ""},
+		{"the check has failed", Status{Succeeded: now, Check: Task{Attempted: now, Failure: failure}}, idle, nil, "BackupCheckFailed error"},
+		{"the check never finishes", Status{Succeeded: now, Since: ago(3 * Week)}, idle, nil, "BackupCheckFailed warning"},
+		{"nothing can be deleted", Status{Succeeded: now, Check: checked, Retention: Task{Failure: failure}}, idle, nil, "BackupRetentionFailed warning"},
+	} {
+		var got []string
+		for _, p := range problems(hourly, test.status, test.last, test.claims, now) {
+			got = append(got, fmt.Sprint(p.Code, " ", p.Severity))
+		}
+		if strings.Join(got, ", ") != test.want {
+			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
+		}
+	}
+}
+
+func TestUnprotected(t *testing.T) {
+	empty := v1alpha1.VolumeMetrics{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db"}}
+	empty.UsedBytes = new(int64(4096))
+	for _, test := range []struct {
+		name   string
+		claims []*v1.PersistentVolumeClaim
+		usage  []v1alpha1.VolumeMetrics
+		copies Copies
+		warns  bool
+	}{
+		{"never copied", claim(2*Day, ""), nil, nil, true},
+		{"copied long ago", claim(9*Week, ""), nil, Copies{"u": ago(8 * Day)}, true},
+		{"copied this week", claim(9*Week, ""), nil, Copies{"u": ago(6 * Day)}, false},
+		{"new", claim(time.Hour, ""), nil, nil, false},
+		{"empty", claim(2*Day, ""), []v1alpha1.VolumeMetrics{empty}, nil, false},
+		{"excluded", claim(2*Day, wellknown.BackupExclude), nil, nil, false},
+	} {
+		if got := Unprotected(test.claims, test.usage, func() Copies { return test.copies }, now); (len(got) > 0) != test.warns {
+			t.Errorf("%s: got %v", test.name, got)
+		}
+	}
+}

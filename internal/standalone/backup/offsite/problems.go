@@ -1,0 +1,144 @@
+package offsite
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/robfig/cron/v3"
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+// catchUpTime is how long a run may take, or a node that has just started may wait, before a backup is overdue.
+const catchUpTime = 15 * time.Minute
+
+// Problems reports the backups that have failed, are overdue or are incomplete. claims are the node's.
+func (s *Scheduler) Problems(claims []*v1.PersistentVolumeClaim) []health.Problem {
+	status, last := s.state()
+	return problems(s.cfg.Schedule, status, last, claims, time.Now())
+}
+
+func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1.PersistentVolumeClaim, now time.Time) []health.Problem {
+	host := health.Object{Kind: "Host"}
+	all := runProblems(schedule, status, last, now)
+	for _, p := range status.Parts {
+		if p.Failure == (Failure{}) {
+			continue
+		}
+		problem := health.Problem{Code: health.BackupIncomplete, Severity: health.Error, Object: host, Field: p.Name, Hint: p.Failure.Hint}
+		if p.UID != "" {
+			i := slices.IndexFunc(claims, func(c *v1.PersistentVolumeClaim) bool { return string(c.UID) == p.UID })
+			if i < 0 || !needsBackup(claims[i]) {
+				continue
+			}
+			problem.Object = health.Object{Kind: "PersistentVolumeClaim", Namespace: claims[i].Namespace, Name: claims[i].Name}
+			problem.Field = ""
+		}
+		problem.Message = fmt.Sprintf("the last backup lacks it (%s): %s", lastGood(p.Time), p.Failure.Message)
+		all = append(all, problem)
+	}
+
+	if f := status.Check.Failure; f != (Failure{}) {
+		all = append(all, health.Problem{
+			Code: health.BackupCheckFailed, Severity: health.Error, Object: host,
+			Message: "the check of the backup repository has failed: " + f.Message, Hint: f.Hint,
+		})
+	}
+	unchecked := status.Succeeded.Sub(cmp.Or(status.Check.Attempted, status.Since))
+	if unchecked > 2*Week && !last.ended.IsZero() {
+		all = append(all, health.Problem{
+			Code: health.BackupCheckFailed, Severity: health.Warning, Object: host,
+			Message: "no check of the backup repository has finished for two weeks", Hint: `run "holdfast backup --now --check" to see why`,
+		})
+	}
+	if f := status.Retention.Failure; f != (Failure{}) {
+		all = append(all, health.Problem{
+			Code: health.BackupRetentionFailed, Severity: health.Warning, Object: host,
+			Message: "expired backups cannot be removed: " + f.Message, Hint: f.Hint,
+		})
+	}
+	return all
+}
+
+// runProblems reports a run that has failed, which becomes an error once two runs in a row are missing.
+func runProblems(schedule cron.Schedule, status Status, last attempts, now time.Time) []health.Problem {
+	hasFailed := status.Failure != Failure{}
+	isRunning := !last.started.IsZero() && last.ended.IsZero()
+	reference := status.Succeeded
+	if reference.IsZero() {
+		reference = cmp.Or(status.Since, last.since)
+	}
+	deadline := schedule.Next(schedule.Next(reference.Local()))
+	isOverdue := now.After(deadline)
+	if !hasFailed {
+		isOverdue = now.After(deadline.Add(catchUpTime)) && now.Sub(last.since) > catchUpTime
+	}
+
+	p := health.Problem{Code: health.BackupOverdue, Severity: health.Error, Object: health.Object{Kind: "Host"}, Hint: status.Failure.Hint}
+	overdue := fmt.Sprintf("the backup is overdue (%s)", lastGood(status.Succeeded))
+	switch {
+	case hasFailed && isOverdue:
+		p.Message = overdue + ": " + status.Failure.Message
+	case hasFailed:
+		p.Code = health.BackupFailed
+		p.Severity = health.Warning
+		p.Message = fmt.Sprintf("the backup has failed (%s): %s", lastGood(status.Succeeded), status.Failure.Message)
+	case isOverdue && isRunning:
+		p.Message = overdue + ": the run that began at " + formatTime(last.started) + " has not finished"
+		p.Hint = "wait if there is much to upload; otherwise check backups.uploadLimit, the network, and that the repository's disk responds"
+		if status.Succeeded.IsZero() {
+			p.Severity = health.Warning // the first run uploads everything
+		}
+	case isOverdue && now.Sub(last.ended).Abs() > catchUpTime && !last.started.IsZero():
+		p.Message = overdue
+		p.Hint = `run "holdfast backup --now"`
+	default:
+		return nil
+	}
+	return []health.Problem{p}
+}
+
+func lastGood(at time.Time) string {
+	if at.IsZero() {
+		return "there is no good one yet"
+	}
+	return "the last good one is of " + formatTime(at)
+}
+
+func formatTime(t time.Time) string { return t.Local().Format("2006-01-02 15:04 MST") }
+
+// Report returns the last good backup of the node and of each of its claims.
+func (s *Scheduler) Report(claims []*v1.PersistentVolumeClaim) *control.Backups {
+	status, last := s.state()
+	report := &control.Backups{
+		Repository: status.Repository,
+		Last:       status.Succeeded,
+		Checked:    status.Check.Succeeded,
+		Running:    !last.started.IsZero() && last.ended.IsZero(),
+		Volumes:    []control.VolumeBackup{},
+	}
+	for _, claim := range claims {
+		if claim.Status.Phase != v1.ClaimBound || lifecycle.Ephemeral(claim) {
+			continue
+		}
+		v := control.VolumeBackup{Name: nameOf(claim), Mode: cmp.Or(claim.Annotations[wellknown.Backup], "consistent")}
+		if i := slices.IndexFunc(status.Parts, func(p Part) bool { return p.UID == string(claim.UID) }); i >= 0 {
+			v.Last = status.Parts[i].Time
+		}
+		report.Volumes = append(report.Volumes, v)
+	}
+	slices.SortFunc(report.Volumes, func(a, b control.VolumeBackup) int { return cmp.Compare(a.Name, b.Name) })
+	for _, p := range status.Parts {
+		if strings.HasPrefix(p.Name, "/") {
+			report.Volumes = append(report.Volumes, control.VolumeBackup{Name: p.Name, Mode: wellknown.BackupLive, Last: p.Time})
+		}
+	}
+	return report
+}

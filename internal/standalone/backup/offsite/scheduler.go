@@ -1,0 +1,173 @@
+package offsite
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/robfig/cron/v3"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+const (
+	// clockInterval is the longest sleep, after which the clock is read again. It may have been set, or
+	// the host suspended. It is also the delay after the node's start, in which its pods start.
+	clockInterval = time.Minute
+	// firstBackoff and maxBackoff bound the delay after a run that has failed.
+	firstBackoff = time.Minute
+	maxBackoff   = 15 * time.Minute
+	// stopTimeout is how long an interrupted run may take to clean up.
+	stopTimeout = 10 * time.Second
+)
+
+// SchedulerConfig configures a Scheduler. All fields are required.
+type SchedulerConfig struct {
+	Instance   *instance.Instance
+	Repository string
+	Schedule   cron.Schedule
+	Log        *slog.Logger
+}
+
+// A Scheduler starts the runs. Its methods are safe for concurrent use.
+type Scheduler struct {
+	cfg SchedulerConfig
+
+	mu   sync.Mutex // guards the field below
+	last attempts
+}
+
+// attempts is what the agent knows of its runs, even if they could not record their status.
+type attempts struct {
+	since     time.Time // the start of the agent
+	started   time.Time // of the last run
+	ended     time.Time // zero while it runs
+	succeeded time.Time // the start of the last run that exited with 0
+	failures  int       // since then
+	err       string    // of the last run that has ended
+}
+
+// NewScheduler returns a Scheduler. Call Run to start it.
+func NewScheduler(cfg SchedulerConfig) *Scheduler {
+	return &Scheduler{cfg: cfg, last: attempts{since: time.Now()}}
+}
+
+// Run starts each run when it is due, until ctx is done. A run that was missed is due at once.
+func (s *Scheduler) Run(ctx context.Context) error {
+	// The kernel ends a run when the thread that has started it ends.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+
+	first := s.cfg.Schedule.Next(time.Now())
+	delay := min(s.cfg.Schedule.Next(first).Sub(first), clockInterval)
+	for retry.Sleep(ctx, delay) {
+		status, last := s.state()
+		delay = min(time.Until(nextRun(s.cfg.Schedule, status, last, time.Now())), clockInterval)
+		if delay <= 0 {
+			s.attempt(ctx)
+		}
+	}
+	return nil
+}
+
+// state returns the recorded status, corrected by what the agent knows.
+func (s *Scheduler) state() (Status, attempts) {
+	s.mu.Lock()
+	last := s.last
+	s.mu.Unlock()
+	status := LoadStatus(s.cfg.Instance, s.cfg.Repository)
+	isFromFuture := status.Succeeded.After(time.Now())
+	if last.succeeded.After(status.Succeeded) || (isFromFuture && !last.succeeded.IsZero()) {
+		status.Succeeded = last.succeeded
+		status.Failure = Failure{}
+	}
+	if status.Succeeded.After(last.started) && !isFromFuture { // by "holdfast backup --now"
+		last.failures = 0
+	}
+	if last.failures > 0 && status.Failure == (Failure{}) {
+		status.Failure = Failure{Message: last.err, Hint: `run "holdfast backup --now" to see why`}
+	}
+	return status, last
+}
+
+// nextRun returns when the next run is due.
+func nextRun(schedule cron.Schedule, status Status, last attempts, now time.Time) time.Time {
+	if last.failures > 0 {
+		if last.ended.After(now) {
+			return now // the clock was set back
+		}
+		again := last.ended.Add(retry.Backoff(last.failures, firstBackoff, maxBackoff))
+		if regular := schedule.Next(last.ended); regular.Before(again) {
+			return regular
+		}
+		return again
+	}
+	if status.Succeeded.IsZero() || status.Succeeded.After(now) {
+		return now
+	}
+	return schedule.Next(status.Succeeded.Local())
+}
+
+func (s *Scheduler) attempt(ctx context.Context) {
+	started := time.Now().Round(0) // the schedule goes by the wall clock
+	s.mu.Lock()
+	s.last.started = started
+	s.last.ended = time.Time{}
+	s.mu.Unlock()
+
+	err := s.runProcess(ctx)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last.ended = time.Now().Round(0)
+	switch {
+	case ctx.Err() != nil:
+	case err == nil:
+		s.cfg.Log.Info("the scheduled backup has finished", "duration", s.last.ended.Sub(started).Round(time.Millisecond))
+		s.last.succeeded = started
+		s.last.failures = 0
+	default:
+		if s.last.failures == 0 || s.last.err != err.Error() {
+			s.cfg.Log.Warn("the scheduled backup has failed; will retry", "err", err)
+		}
+		s.last.failures++
+		s.last.err = err.Error()
+	}
+}
+
+// runProcess runs one backup. It succeeds if the node's state was stored, even without some claims.
+func (s *Scheduler) runProcess(ctx context.Context) error {
+	// This is the agent's own binary, even if an upgrade has replaced the file.
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", "--root-dir", s.cfg.Instance.Root, "backup", "--scheduled")
+	cmd.Args[0] = "holdfast"
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = stopTimeout
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	// The run inherits the agent's protection from the OOM killer, and should be its first victim instead.
+	_ = os.WriteFile("/proc/"+strconv.Itoa(cmd.Process.Pid)+"/oom_score_adj", []byte("1000"), 0) // the backup works without it
+
+	err := cmd.Wait()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 {
+		return errors.New(strings.Join(strings.Fields(strings.TrimPrefix(stderr.String(), "Error: ")), " "))
+	}
+	if err != nil {
+		return fmt.Errorf("its process has ended: %w", err)
+	}
+	return nil
+}

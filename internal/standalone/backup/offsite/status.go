@@ -1,0 +1,102 @@
+// Package offsite is the agent's side of scheduled backups. It starts each run as a process of its
+// own, so that the agent holds none of its memory, and derives problems from the status that runs record.
+//
+// Scheduler.Run owns one goroutine. All decisions are pure functions.
+package offsite
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// Status is what the runs to one repository have achieved. It is disposable: without it, the next run
+// is due at once.
+type Status struct {
+	Repository string `json:"repository"`
+	// Since is the start of the first run, and Succeeded that of the last one that stored the node's state.
+	Since     time.Time `json:"since,omitzero"`
+	Succeeded time.Time `json:"succeeded,omitzero"`
+	// Failure is of the last run, if that did not store the state.
+	Failure Failure `json:"failure,omitzero"`
+	Parts   []Part  `json:"parts,omitempty"`
+
+	// Advised indicates that a command has told the operator what to keep away from the host.
+	Advised bool `json:"advised,omitempty"`
+
+	Check     Task `json:"check,omitzero"`
+	Retention Task `json:"retention,omitzero"`
+}
+
+// A Failure is an error and its remedy.
+type Failure struct {
+	Message string `json:"message"`
+	Hint    string `json:"hint,omitempty"`
+}
+
+// A Part is a claim, a host directory, the images or the key file, as of the last run that succeeded.
+type Part struct {
+	Name string `json:"name"`
+	UID  string `json:"uid,omitempty"` // of a claim
+	// Time is the instant of its last good backup, or zero.
+	Time    time.Time `json:"time,omitzero"`
+	Failure Failure   `json:"failure,omitzero"`
+}
+
+// A Task is work that only some runs do.
+type Task struct {
+	Attempted time.Time `json:"attempted,omitzero"`
+	Succeeded time.Time `json:"succeeded,omitzero"`
+	Failure   Failure   `json:"failure,omitzero"` // of the last attempt
+}
+
+// The periods of the tasks. A failed check is repeated daily.
+const (
+	Day  = 24 * time.Hour
+	Week = 7 * Day
+)
+
+// IsDue reports whether a task with that period should be done now. A time in the future says nothing,
+// because the clock was set back.
+func (t Task) IsDue(period time.Duration, now time.Time) bool {
+	if t.Failure != (Failure{}) {
+		period = min(period, Day)
+	}
+	age := now.Sub(t.Attempted)
+	return age < 0 || age >= period
+}
+
+func statusFile(in *instance.Instance) string { return filepath.Join(in.BackupsDir(), "status.json") }
+
+// LoadStatus returns the status of the runs to a repository.
+func LoadStatus(in *instance.Instance, repository string) Status {
+	var s Status
+	if !load(statusFile(in), &s) || s.Repository != repository {
+		return Status{Repository: repository}
+	}
+	return s
+}
+
+// Save persists the status.
+func (s Status) Save(in *instance.Instance) error { return save(statusFile(in), s) }
+
+// load reports whether a file exists and is valid.
+func load(file string, into any) bool {
+	data, err := os.ReadFile(file)
+	return err == nil && json.Unmarshal(data, into) == nil
+}
+
+func save(file string, value any) error {
+	data, err := json.MarshalIndent(value, "", "  ")
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Write(file, append(data, '\n'), 0o600)
+}

@@ -1,0 +1,118 @@
+package restic
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"path"
+	"strings"
+)
+
+// Backup describes one snapshot to store.
+type Backup struct {
+	// Path is the absolute path that the data has in the snapshot.
+	Path string
+	// Mount is a directory, as a mount that is attached nowhere. If it is nil, the data is File, from
+	// its present offset.
+	Mount *os.File
+	File  *os.File
+	// DraftDir, if set, precedes Path in the snapshot's list of paths, but not in its tree. Such a snapshot
+	// is never the latest of Path, but can be the parent of one. It is stored even if some files are unreadable.
+	DraftDir string
+
+	Host string
+	Tags []string
+	// Parent is the snapshot that supplies unchanged files. Without it, all files are read.
+	Parent string
+	// IgnoreInodes has files count as unchanged if their size and modification time are.
+	IgnoreInodes bool
+	// Omit lists paths relative to Mount, and OmitName a name, that are left out.
+	Omit     []string
+	OmitName string
+
+	// Progress, if set, is called with each amount of data that has been processed.
+	Progress func(bytes int64)
+}
+
+// Stored is the result of a backup.
+type Stored struct {
+	Snapshot string `json:"snapshot_id"`
+	Added    int64  `json:"data_added_packed"` // bytes
+}
+
+// Backup stores a snapshot. If a file cannot be stored, the error matches ErrFile, and restic is killed
+// before it saves the snapshot. Should it have been quicker, the result names that snapshot.
+func (c *Client) Backup(ctx context.Context, b Backup) (Stored, error) {
+	var stored Stored
+	counter := progressCounter{report: b.Progress}
+	call := call{args: b.args(), stdin: b.File, strict: b.DraftDir == ""}
+	call.stdout = &lineWriter{handle: func(line []byte) {
+		var event struct {
+			Stored
+			Done int64 `json:"bytes_done"`
+		}
+		if json.Unmarshal(line, &event) != nil {
+			return
+		}
+		counter.reach(event.Done)
+		if event.Snapshot != "" {
+			stored = event.Stored
+		}
+	}}
+	if b.Mount != nil {
+		call.view = &view{mount: b.Mount, at: b.DraftDir + b.Path, cwd: path.Join("/", b.DraftDir)}
+	}
+
+	err := c.run(ctx, call)
+	if b.DraftDir != "" && errors.Is(err, ErrFile) {
+		err = nil
+	}
+	if err == nil && stored.Snapshot == "" {
+		err = errors.New("restic has not reported the ID of its snapshot")
+	}
+	return stored, err
+}
+
+func (b Backup) args() []string {
+	args := []string{"backup", "--json", "--retry-lock", lockTimeout, "--host", b.Host, "--tag", strings.Join(b.Tags, ",")}
+	if b.Mount == nil {
+		return append(args, "--force", "--stdin", "--stdin-filename", b.Path)
+	}
+
+	args = append(args, "--no-scan")
+	if b.Parent == "" {
+		args = append(args, "--force")
+	} else {
+		args = append(args, "--parent", b.Parent)
+	}
+	if b.IgnoreInodes {
+		args = append(args, "--ignore-inode")
+	}
+	for _, omitted := range b.Omit {
+		args = append(args, "--exclude", literal(path.Join(b.DraftDir+b.Path, omitted)))
+	}
+	if b.OmitName != "" {
+		args = append(args, "--exclude", literal(b.OmitName))
+	}
+	// The tree of a snapshot has the path as it is given, and its list of paths the absolute one.
+	return append(args, "--", strings.TrimPrefix(b.Path, "/"))
+}
+
+// literal returns the pattern that matches only text.
+func literal(text string) string {
+	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(text)
+}
+
+// A progressCounter turns restic's totals into increments.
+type progressCounter struct {
+	report func(bytes int64) // may be nil
+	done   int64
+}
+
+func (p *progressCounter) reach(total int64) {
+	if p.report != nil && total > p.done {
+		p.report(total - p.done)
+		p.done = total
+	}
+}

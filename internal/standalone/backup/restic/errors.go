@@ -1,0 +1,150 @@
+package restic
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"os/exec"
+	"regexp"
+	"strings"
+)
+
+// The causes that an *Error can match.
+var (
+	ErrNoRepository = errors.New("there is no repository at this address")
+	ErrLocked       = errors.New("another process has locked the repository")
+	ErrPassword     = errors.New("the password is not that of the repository")
+	ErrCredentials  = errors.New("the storage denies access")
+	ErrFull         = errors.New("the storage is full")
+	ErrUnreachable  = errors.New("the storage cannot be reached")
+	// ErrFile is for a file that cannot be read, or cannot be taken from the parent snapshot.
+	ErrFile = errors.New("a file cannot be stored")
+)
+
+// An Error is a failure of restic.
+type Error struct {
+	Cause   error  // nil if it is none of the known causes
+	Message string // restic's own, in one line and without credentials
+}
+
+func (e *Error) Error() string {
+	if e.Cause == nil {
+		return "restic: " + e.Message
+	}
+	return e.Cause.Error() + " (restic: " + e.Message + ")"
+}
+
+func (e *Error) Unwrap() error { return e.Cause }
+
+var (
+	causeOfExitCode = map[int]error{3: ErrFile, 10: ErrNoRepository, 11: ErrLocked, 12: ErrPassword}
+
+	fullText   = regexp.MustCompile(`(?i)no space left|quota|insufficient storage|storage ?full|\(507\)|cap exceeded`)
+	deniedText = regexp.MustCompile(`(?i)access ?denied|access ?key ?id|signature|unauthorized|forbidden|\(40[13]\)|permission denied|` +
+		`no credentials|authenticat|host key verification`)
+	unreachableText = regexp.MustCompile(`(?i)dial tcp|no such host|connection (refused|reset|closed|timed out)|timeout|unreachable|` +
+		`no route to host|could not resolve`)
+)
+
+// causeOf recognizes the cause in a message about the storage, for which restic has no exit code.
+func causeOf(message string) error {
+	switch {
+	case fullText.MatchString(message):
+		return ErrFull
+	case unreachableText.MatchString(message):
+		return ErrUnreachable
+	case deniedText.MatchString(message):
+		return ErrCredentials
+	default:
+		return nil
+	}
+}
+
+// messages collects what restic writes to standard error, and ends a call that cannot succeed.
+type messages struct {
+	maxRetries int
+	strict     bool
+	secrets    []string
+	abort      func()
+
+	retries int
+	recent  []string
+	fatal   *Error // why the call was aborted
+}
+
+const (
+	maxRecent        = 4
+	maxMessageLength = 600
+)
+
+func (m *messages) add(line []byte) {
+	var event struct {
+		Type    string `json:"message_type"`
+		Message string
+		Item    string
+		Error   struct{ Message string }
+	}
+	text := string(line)
+	if json.Unmarshal(line, &event) == nil {
+		text = cmp.Or(event.Message, event.Error.Message)
+	}
+	if event.Item != "" && !strings.Contains(text, event.Item) {
+		text = event.Item + ": " + text
+	}
+	text = m.clean(text)
+	if text == "" || m.fatal != nil || isStackFrame(line) {
+		return
+	}
+	m.recent = append(m.recent, text)
+	m.recent = m.recent[max(len(m.recent)-maxRecent, 0):]
+
+	_, reason, isRetry := strings.Cut(text, " returned error, retrying after ")
+	switch {
+	case isRetry:
+		m.retries++
+		_, reason, _ = strings.Cut(reason, ": ")
+		cause := causeOf(reason)
+		if errors.Is(cause, ErrFull) || m.retries == m.maxRetries {
+			m.end(&Error{Cause: cause, Message: reason})
+		}
+	case m.strict && event.Type == "error" && strings.Contains(text, "no space left"):
+		m.end(&Error{Cause: ErrFull, Message: text})
+	case m.strict && event.Type == "error":
+		m.end(&Error{Cause: ErrFile, Message: text})
+	}
+}
+
+// isStackFrame reports whether a line belongs to the stack trace that follows some of restic's errors.
+func isStackFrame(line []byte) bool { return stackFrame.Match(line) }
+
+var stackFrame = regexp.MustCompile(`^(\t.*\.(go|s):\d+|(github\.com|golang\.org)/\S+|(main|runtime)\.\S+)$`)
+
+func (m *messages) end(cause *Error) {
+	m.abort()
+	m.fatal = cause
+}
+
+// clean makes a message one line of bounded length, without credentials.
+func (m *messages) clean(text string) string {
+	for _, secret := range m.secrets {
+		text = strings.ReplaceAll(text, secret, "[redacted]")
+	}
+	text, _, _ = strings.Cut(text, "\nIs there a repository")
+	text, _, _ = strings.Cut(text, "\ngithub.com/")
+	text = strings.TrimPrefix(strings.Join(strings.Fields(text), " "), "Fatal: ")
+	if len(text) > maxMessageLength {
+		text = strings.ToValidUTF8(text[:maxMessageLength], "") + "…"
+	}
+	return text
+}
+
+func (m *messages) failure(exit *exec.ExitError) *Error {
+	if m.fatal != nil {
+		return m.fatal
+	}
+	message := strings.Join(m.recent, "; ")
+	if !exit.Exited() || message == "" {
+		return &Error{Message: exit.Error()}
+	}
+	return &Error{Cause: cmp.Or(causeOfExitCode[exit.ExitCode()], causeOf(message)), Message: message}
+}

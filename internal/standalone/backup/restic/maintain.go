@@ -1,0 +1,126 @@
+package restic
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// lockTimeout is how long a backup waits for another node to finish its maintenance.
+	lockTimeout = "10m"
+	// staleAge is the age at which restic takes any lock for stale.
+	staleAge = 30 * time.Minute
+)
+
+// Init creates the repository. It fails if there is one.
+func (c *Client) Init(ctx context.Context) error {
+	return c.run(ctx, call{args: []string{"init"}, maxRetries: probeRetries})
+}
+
+// RemoveStaleLocks removes the locks of processes that no longer exist.
+func (c *Client) RemoveStaleLocks(ctx context.Context) error {
+	var ids bytes.Buffer
+	if err := c.run(ctx, call{args: []string{"list", "--no-lock", "--quiet", "locks"}, stdout: &ids}); err != nil || ids.Len() == 0 {
+		return err
+	}
+	for id := range strings.FieldsSeq(ids.String()) {
+		var l lock
+		// Its process may have removed the lock since.
+		err := c.output(ctx, call{args: []string{"cat", "--no-lock", "lock", id}, maxRetries: probeRetries}, &l)
+		switch {
+		case err != nil || !l.namesOtherProcess():
+		case l.Exclusive: // so no other process can have a lock
+			return c.run(ctx, call{args: []string{"unlock", "--remove-all"}})
+		default: // it delays only the retention and the check, until it expires
+			return nil
+		}
+	}
+	return c.run(ctx, call{args: []string{"unlock"}})
+}
+
+type lock struct {
+	Time      time.Time `json:"time"`
+	Hostname  string    `json:"hostname"`
+	Exclusive bool      `json:"exclusive"`
+	PID       int       `json:"pid"`
+}
+
+// namesOtherProcess reports whether the process ID in a recent lock has been reused, as after a reboot.
+// restic would send that process SIGHUP to see whether it exists, and then take the lock for live.
+func (l lock) namesOtherProcess() bool {
+	host, _ := os.Hostname() // without it, restic signals no process
+	if l.Hostname != host || time.Since(l.Time) > staleAge {
+		return false
+	}
+	name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", l.PID))
+	return err == nil && strings.TrimSpace(string(name)) != BinaryName
+}
+
+// A Policy says how many snapshots of each period are retained.
+type Policy struct{ Last, Hourly, Daily, Weekly, Monthly int }
+
+// args has each period twice. The counts protect the history from a clock that jumps ahead. The
+// durations protect new snapshots once that clock is corrected, when those from the future fill the counts.
+func (p Policy) args() []string {
+	args := []string{"--keep-last", strconv.Itoa(p.Last)}
+	for _, period := range []struct {
+		name   string
+		count  int
+		within string
+	}{
+		{"hourly", p.Hourly, fmt.Sprintf("%dh", p.Hourly)},
+		{"daily", p.Daily, fmt.Sprintf("%dd", p.Daily)},
+		{"weekly", p.Weekly, fmt.Sprintf("%dd", 7*p.Weekly)},
+		{"monthly", p.Monthly, fmt.Sprintf("%dm", p.Monthly)},
+	} {
+		if period.count > 0 {
+			args = append(args, "--keep-"+period.name, strconv.Itoa(period.count), "--keep-within-"+period.name, period.within)
+		}
+	}
+	return args
+}
+
+// Expired returns the IDs of the snapshots with all of tags that a policy does not retain. It applies the
+// policy to each group of snapshots that agree in groupBy, and removes nothing.
+func (c *Client) Expired(ctx context.Context, policy Policy, groupBy string, tags []string) (ids []string, _ error) {
+	var groups []struct {
+		Remove []Snapshot `json:"remove"`
+	}
+	args := []string{"forget", "--dry-run", "--no-lock", "--json", "--group-by", groupBy, "--tag", strings.Join(tags, ",")}
+	if err := c.output(ctx, call{args: append(args, policy.args()...)}, &groups); err != nil {
+		return nil, err
+	}
+	for _, group := range groups {
+		for _, snapshot := range group.Remove {
+			ids = append(ids, snapshot.ID)
+		}
+	}
+	return ids, nil
+}
+
+// Forget removes snapshots, but not their data.
+func (c *Client) Forget(ctx context.Context, ids []string) error {
+	const maxArguments = 1000
+	for batch := range slices.Chunk(ids, maxArguments) {
+		if err := c.run(ctx, call{args: append([]string{"forget", "--quiet"}, batch...), maxRetries: 10}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Prune removes the data that no snapshot needs.
+func (c *Client) Prune(ctx context.Context) error {
+	return c.run(ctx, call{args: []string{"prune", "--quiet", "--max-unused", "10%"}})
+}
+
+// Check checks the structure of the repository, and reads a random part of its data.
+func (c *Client) Check(ctx context.Context, percent int) error {
+	return c.run(ctx, call{args: []string{"check", "--quiet", fmt.Sprintf("--read-data-subset=%d%%", percent)}})
+}

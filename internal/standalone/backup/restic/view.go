@@ -1,0 +1,97 @@
+package restic
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// A view shows restic the host's files, and one more mount at a path that the host does not have. restic
+// records the path at which it finds files, which must not depend on where they are stored.
+type view struct {
+	mount *os.File // attached nowhere
+	at    string   // absolute
+	cwd   string   // at, or one of its ancestors
+}
+
+// enter builds the view in a mount namespace of the calling thread, and makes it the root directory of cmd.
+func (v *view) enter(cmd *exec.Cmd) error {
+	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
+		return os.NewSyscallError("unshare", err)
+	}
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
+		return os.NewSyscallError("mount", err)
+	}
+	// Any directory that restic does not need can serve as the mount point.
+	const root = "/sys/kernel"
+	if err := unix.Mount("tmpfs", root, "tmpfs", 0, "mode=755"); err != nil {
+		return os.NewSyscallError("mount", err)
+	}
+	// Otherwise the mirror of its parent would contain it.
+	if err := unix.Mount("", root, "", unix.MS_UNBINDABLE, ""); err != nil {
+		return os.NewSyscallError("mount", err)
+	}
+	if err := os.MkdirAll(root+v.at, 0o755); err != nil {
+		return err
+	}
+	if err := v.mirror("/", root); err != nil {
+		return err
+	}
+	if err := unix.MoveMount(int(v.mount.Fd()), "", unix.AT_FDCWD, root+v.at, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
+		return os.NewSyscallError("move_mount", err)
+	}
+	cmd.SysProcAttr.Chroot = root
+	cmd.Dir = v.cwd
+	return nil
+}
+
+// mirror shows the entries of the host's directory dir below root, except where the view has its own.
+func (v *view) mirror(dir, root string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		path := filepath.Join(dir, e.Name())
+		leadsToMount := strings.HasPrefix(v.at+"/", path+"/")
+		switch {
+		case leadsToMount && e.IsDir() && path != v.at:
+			err = v.mirror(path, root)
+		case leadsToMount:
+		default:
+			err = mirrorEntry(path, root+path, e.Type())
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return &fs.PathError{Op: "mirror", Path: path, Err: err}
+		}
+	}
+	return nil
+}
+
+func mirrorEntry(from, to string, kind fs.FileMode) (err error) {
+	switch kind {
+	case fs.ModeSymlink:
+		target, err := os.Readlink(from)
+		if err != nil {
+			return err
+		}
+		return os.Symlink(target, to)
+	case fs.ModeDir:
+		err = os.Mkdir(to, 0o755)
+	default:
+		err = os.WriteFile(to, nil, 0o600)
+	}
+	if err != nil {
+		return err
+	}
+	err = unix.Mount(from, to, "", unix.MS_BIND|unix.MS_REC, "")
+	if errors.Is(err, unix.EINVAL) {
+		return nil // it is an unbindable mount, and restic reports it if it needs it
+	}
+	return err
+}

@@ -1,0 +1,71 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// The lock files in the node's run directory.
+const (
+	// runLock is held for a whole scheduled backup.
+	runLock = "backup.lock"
+	// claimsLock keeps a scheduled backup, whose time no operator chooses, from failing a command or being
+	// failed by one: the agent rejects a second hold on a claim. Commands share it for as long as they use
+	// claims, and a scheduled backup takes it alone for each freeze.
+	claimsLock = "claims.lock"
+)
+
+// awaitLock takes one of the lock files, with unix.LOCK_SH or unix.LOCK_EX. It calls onWait once if it has to wait.
+func awaitLock(ctx context.Context, in *instance.Instance, name string, how int, onWait func()) (filelock.Lock, error) {
+	if err := os.MkdirAll(in.Run(), 0o711); err != nil {
+		return filelock.Lock{}, err
+	}
+	f, err := os.OpenFile(in.Run(name), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return filelock.Lock{}, err
+	}
+	for attempt := 0; ; attempt++ {
+		err := unix.Flock(int(f.Fd()), how|unix.LOCK_NB)
+		if err == nil {
+			return filelock.Lock{File: f}, nil
+		}
+		if !errors.Is(err, unix.EWOULDBLOCK) {
+			return filelock.Lock{}, errors.Join(os.NewSyscallError("flock", err), f.Close())
+		}
+		if attempt == 0 {
+			onWait()
+		}
+		if !retry.Sleep(ctx, 100*time.Millisecond) {
+			return filelock.Lock{}, errors.Join(context.Cause(ctx), f.Close())
+		}
+	}
+}
+
+// A yieldingAgent begins a hold only while no command uses claims.
+type yieldingAgent struct {
+	claimdata.Agent
+	in       *instance.Instance
+	progress claimdata.Progress
+}
+
+func (a yieldingAgent) awaitCommands(ctx context.Context) (filelock.Lock, error) {
+	return awaitLock(ctx, a.in, claimsLock, unix.LOCK_EX, func() { a.progress.Step("waiting for another backup, export, import or restore") })
+}
+
+func (a yieldingAgent) Hold(ctx context.Context, r claimdata.HoldRequest, use func(context.Context, []string) error) error {
+	lock, err := a.awaitCommands(ctx)
+	if err != nil {
+		return err
+	}
+	err = a.Agent.Hold(ctx, r, use)
+	return errors.Join(err, lock.Close())
+}

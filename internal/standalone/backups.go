@@ -1,0 +1,90 @@
+package standalone
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
+)
+
+// newBackupScheduler creates the component that starts the backups to a repository. It returns nil if
+// none is configured.
+func newBackupScheduler(env *environment) (*offsite.Scheduler, error) {
+	settings := env.cfg.Backups
+	if !settings.IsSet() {
+		return nil, nil
+	}
+	schedule, err := settings.Times()
+	if err != nil {
+		return nil, fmt.Errorf("backups.schedule: %w", err)
+	}
+	return offsite.NewScheduler(offsite.SchedulerConfig{
+		Instance:   env.in,
+		Repository: settings.Repository,
+		Schedule:   schedule,
+		Log:        env.logger("backups"),
+	}), nil
+}
+
+// backupProblems returns the problems of the scheduled backups, or the warning that there are none.
+func (n *node) backupProblems(claims []*v1.PersistentVolumeClaim, usage []v1alpha1.VolumeMetrics) []health.Problem {
+	switch {
+	case n.backups != nil:
+		return n.backups.Problems(claims)
+	case ptr.Deref(n.cfg.Backups.WarnIfNone, true):
+		return offsite.Unprotected(claims, usage, func() offsite.Copies { return offsite.LoadCopies(n.in) }, time.Now())
+	default:
+		return nil
+	}
+}
+
+// loadRestoredImages loads the images that a restore has left, and removes their archive.
+func (n *node) loadRestoredImages(ctx context.Context) error {
+	const reporter = "restored images"
+	file := n.in.Path(backup.RestoredImages)
+	for attempt := 1; ; attempt++ {
+		err := n.loadImages(ctx, file)
+		if err == nil || errors.Is(err, fs.ErrNotExist) {
+			n.status.SetProblems(reporter, nil)
+			return idle(ctx)
+		}
+		n.status.SetProblems(reporter, []health.Problem{{
+			Code: health.ImageArchiveInvalid, Severity: health.Error, File: file,
+			Message: "the images of the restored backup cannot be loaded: " + err.Error(),
+			Hint:    "the node keeps trying; to do without them, remove the file",
+		}})
+		if !retry.Sleep(ctx, retry.Backoff(attempt, 5*time.Second, 5*time.Minute)) {
+			return nil
+		}
+	}
+}
+
+func (n *node) loadImages(ctx context.Context, file string) error {
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	archive, err := n.runtime.LoadImages(ctx, f)
+	if err != nil {
+		return err
+	}
+	var refs []string
+	for _, image := range archive.Images {
+		refs = slices.Concat(refs, []string{image.Ref}, image.DigestRefs())
+	}
+	n.sources.onImagesImported(refs)
+	return os.Remove(file)
+}
