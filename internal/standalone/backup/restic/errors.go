@@ -70,6 +70,8 @@ type messages struct {
 	retries int
 	recent  []string
 	fatal   *Error // why the call was aborted
+	// unremoved is the message about a snapshot that the storage has not deleted. restic exits with 0 nevertheless.
+	unremoved string
 }
 
 const (
@@ -107,6 +109,8 @@ func (m *messages) add(line []byte) {
 		if errors.Is(cause, ErrFull) || m.retries == m.maxRetries {
 			m.end(&Error{Cause: cause, Message: reason})
 		}
+	case strings.HasPrefix(text, "unable to remove snapshot"):
+		m.unremoved = strings.Join(m.recent[max(len(m.recent)-2, 0):], "; ")
 	case m.strict && event.Type == "error" && strings.Contains(text, "no space left"):
 		m.end(&Error{Cause: ErrFull, Message: text})
 	case m.strict && event.Type == "error":

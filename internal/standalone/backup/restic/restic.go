@@ -160,6 +160,9 @@ func (c *Client) run(ctx context.Context, call call) error {
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return log.failure(exit)
 	}
+	if log.unremoved != "" {
+		return &Error{Message: log.unremoved}
+	}
 	if errors.Is(err, exec.ErrWaitDelay) {
 		return nil // restic has succeeded, and an ssh process that it started has retained its output
 	}
