@@ -178,17 +178,19 @@ func machines(m *model) []string {
 // newMachine follows the documented disaster recovery. The package starts a node of its own first,
 // before the data disks are mounted.
 func newMachine(m *model, machine string) []string {
+	return append([]string{backUp + nightlyCommand, writeRecords}, m.recover(machine, "holdfast restore $backup")...)
+}
+
+// recover replaces the machine, and runs a command that restores the node.
+func (m *model) recover(machine, restore string) []string {
 	m.backups = nil // they would be older than any record that is left
 	m.last.losesAPI = true
-	restore := "holdfast restore $backup"
 	lost := namesOf(func(a app) bool { return a.hasData() && !survivesMove(a, machine) })
 	if machine == machineWithData {
-		restore = "holdfast restore --keep-volumes $backup"
+		restore += " --keep-volumes"
 	}
 	return slices.Concat(
 		[]string{
-			backUp + nightlyCommand,
-			writeRecords,
 			replaceMachine + machine,
 			"holdfast up --detach",
 			down,

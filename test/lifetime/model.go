@@ -42,7 +42,8 @@ type model struct {
 	edits   int // the last revision of any manifest
 	maxPods int
 
-	usedWholeDisk bool // a claim has had a whole disk
+	schedulesBackups bool
+	usedWholeDisk    bool // a claim has had a whole disk
 
 	installed version // what the node was created with
 	binary    version // what the node runs now

@@ -50,6 +50,11 @@ func steps() []step {
 		{"export-import", 2, recent | data, each(canReplaceData), exportImport},
 		{"new-machine", 2, recent | data, machines, newMachine},
 
+		{"scheduled-backup", 2, recent | data, when((*model).roomy), scheduleBackups},
+		{"repository-away", 1, recent | data, repositoryOutages, repositoryAway},
+		{"restore-scheduled-claim", 1, recent | data, each(canReplaceData), restoreScheduledClaim},
+		{"lose-machine", 2, recent | data, machines, loseMachine},
+
 		{"kill-backup", 1, recent | data, atPoints(when(canRunNightly), backupPoints), killBackup},
 		{"kill-export", 1, recent | data, atPoints(each(canReplaceData), exportPoints), killExport},
 		{"kill-import", 2, recent | data, atPoints(each(canReplaceData), writerPoints), killImport},
