@@ -39,7 +39,7 @@ grep -hsE '^(Name|RssAnon|RssFile):' /proc/[0-9]*/status | awk '
 	END { for (name in anon) printf "%7d anonymous %7d mapped  %d x %s\n", anon[name], file[name], count[name], name }' | sort -rn | head -12`
 
 // TestSmallMachine runs examples/https and examples/storage.yaml on a machine with little memory
-// and no swap, through a "helm upgrade" of cert-manager and a reboot.
+// and no swap, through a "helm upgrade" of cert-manager, a scheduled backup and a reboot.
 func TestSmallMachine(t *testing.T) {
 	files := stackFiles(t)
 	files["/srv/holdfast.deb"] = release.Package(t, "1.0.0", "deb")
@@ -71,6 +71,15 @@ func TestSmallMachine(t *testing.T) {
 	t.Log("upgrade cert-manager, which replaces its three pods")
 	sh(t, m, "holdfast helm upgrade --set global.logLevel=1"+helm)
 	n.awaitCertManager()
+	n.expectStack()
+
+	t.Log("back the stack up, with its images")
+	sh(t, m, `echo secret >/srv/password
+		echo '{apiVersion: holdfast.dev/v1alpha1, kind: NodeConfiguration, backups: {repository: /srv/repository, passwordFile: /srv/password}}' >/srv/node.yaml
+		echo 'HOLDFAST_ARGS="--config /srv/node.yaml"' >>/etc/default/holdfast
+		systemctl restart holdfast`)
+	n.expectStack()
+	sh(t, m, "holdfast backup --now")
 	n.expectStack()
 
 	t.Log("reboot")
