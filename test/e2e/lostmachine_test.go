@@ -34,7 +34,7 @@ func (n *node) serveS3(dir string) (stop func()) {
 		n.t.Fatal(err)
 	}
 	defer log.Close()
-	cmd := exec.Command("nsenter", "--net=/run/netns/"+n.netns, "weed", "server", "-dir="+dir, "-ip=127.0.0.1", //nolint:noctx // stop ends it
+	cmd := exec.Command("nsenter", "--net=/run/netns/"+n.netns, "weed", "server", "-dir="+dir, "-ip=127.0.0.1",
 		"-master.telemetry=false", "-master.volumeSizeLimitMB=256", "-volume.max=100", "-volume.minFreeSpace=0", "-volume.preStopSeconds=0",
 		"-filer.localSocket="+dir+"/filer.sock", "-s3", "-s3.config="+config, "-s3.localSocket="+dir+"/s3.sock", "-s3.port.iceberg=0")
 	cmd.Dir = dir

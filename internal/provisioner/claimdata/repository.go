@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -105,7 +106,7 @@ func (s *Session) uploadInUse(ctx context.Context, repository Repository, path s
 		return "", err
 	}
 	// The view shows the files that a mount hides, which no pod sees.
-	u.Omit = append(treeOf(path, mounts).Foreign, u.Volume.foreign...)
+	u.Omit = slices.Concat(treeOf(path, mounts).Foreign, u.Volume.foreign)
 	u.OmitName = treetar.StageName
 	u.Progress = s.advance
 	s.progress.Begin(u.Volume.Claim, u.Volume.Bytes)

@@ -135,7 +135,7 @@ func (s *remoteSource) verify(ctx context.Context, claim string) error {
 
 func (s *remoteSource) Close() {
 	for _, pipe := range s.pipes {
-		pipe.Close()
+		_ = pipe.Close() // it never fails
 	}
 	s.dumps.Wait()
 }

@@ -10,7 +10,7 @@ import (
 
 func TestGroupByPod(t *testing.T) {
 	var volumes []*claimdata.Volume
-	for _, claim := range strings.Fields("a b c d e") {
+	for claim := range strings.FieldsSeq("a b c d e") {
 		volumes = append(volumes, &claimdata.Volume{Claim: claim})
 	}
 	var got []string

@@ -76,9 +76,9 @@ func New(cfg Config) (*Client, error) {
 	}
 
 	env := slices.Concat(slices.DeleteFunc(os.Environ(), isReserved), variables)
-	c := &Client{cfg: cfg, secrets: secretsIn(env)}
-	c.env = append(env, "RESTIC_REPOSITORY="+cfg.Repository, "RESTIC_PASSWORD_FILE="+cfg.PasswordFile)
-	return c, nil
+	secrets := secretsIn(env)
+	env = append(env, "RESTIC_REPOSITORY="+cfg.Repository, "RESTIC_PASSWORD_FILE="+cfg.PasswordFile)
+	return &Client{cfg: cfg, env: env, secrets: secrets}, nil
 }
 
 // Exec replaces this process with restic.
