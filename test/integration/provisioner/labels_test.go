@@ -238,15 +238,20 @@ func testNewHostname(t *testing.T, c *Cluster) {
 	n := c.NewNode(t)
 	n.addDevice("free")
 	device := n.addDevice("used")
+	n.Set("nodeLabelsForPV", "[rack]")
 	n.Start()
 	old := n.AwaitOffer("free")
 	used := use(t, n, "used")
+	n.label("rack", "b")
 	n.label(v1.LabelHostname, "renamed-"+n.Object.Name)
 	n.addDevice("new") // its offer reads the Node, so that the test need not wait for a poll
 
 	for _, pv := range []*v1.PersistentVolume{n.AwaitOffer("new"), n.AwaitOffer("free", old)} {
 		if got := pv.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values[0]; got != "renamed-"+n.Object.Name {
 			t.Errorf("%s selects the hostname %q", pv.Name, got)
+		}
+		if got := pv.Labels["rack"]; got != "b" {
+			t.Errorf("%s has the rack %q, want the Node's present label", pv.Name, got)
 		}
 	}
 	n.wantSame("used", used)
