@@ -69,6 +69,10 @@ func startCluster(t testing.TB) *cluster {
 		kubelet:       filepath.Join(*bin, "holdfast-kubelet"),
 		metricsServer: filepath.Join(*bin, "holdfast-metrics-server"),
 	}
+	// A missing kubelet would otherwise be noticed only after waitTimeout, because a shell starts it.
+	if _, err := os.Stat(c.kubelet); err != nil {
+		t.Fatalf(`%v: run "make build"`, err)
+	}
 	c.Test = controlplane.Start(t, controlplane.Config{Arguments: map[controlplane.Component][]string{
 		// The nodes must keep their pods through an outage of any length.
 		controlplane.ControllerManager: {"--kube-api-qps=500", "--kube-api-burst=500", "--controllers=*,-node-lifecycle-controller"},
