@@ -16,11 +16,17 @@ import (
 // inlineChart returns a HelmChart whose chart has one template. spec holds further fields.
 func (n *node) inlineChart(name, template string, spec ...string) string {
 	n.t.Helper()
+	return n.namedChart("app", name, template, spec...)
+}
+
+// namedChart is inlineChart for a chart that has a name of its own.
+func (n *node) namedChart(chart, name, template string, spec ...string) string {
+	n.t.Helper()
 	source := n.t.TempDir()
 	if err := os.Mkdir(filepath.Join(source, "templates"), 0o755); err != nil {
 		n.t.Fatal(err)
 	}
-	writeFile(n.t, source+"/Chart.yaml", "{apiVersion: v2, name: app, version: 1.0.0}")
+	writeFile(n.t, source+"/Chart.yaml", "{apiVersion: v2, name: "+chart+", version: 1.0.0}")
 	writeFile(n.t, source+"/templates/app.yaml", template)
 	archive := base64.StdEncoding.EncodeToString([]byte(read(n.t, n.packageChart(source))))
 	return fmt.Sprintf("---\n{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: %s}, spec: {chartContent: %s, %s}}\n",
@@ -190,6 +196,92 @@ func TestChartHooks(t *testing.T) {
 	n.eventually("no problem is left", n.hasErrors())
 }
 
+// TestSlowChartsHoldNoOthers has hooks that never end, also in a release that is being removed.
+func TestSlowChartsHoldNoOthers(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	names := []string{"one", "two", "three"}
+	for _, name := range names {
+		n.write(name+".yaml", n.inlineChart(name, hookJob(name, "helm.sh/hook: post-install", "sleep, '3600'", "", ""), "timeout: 1h"))
+	}
+	for _, name := range names {
+		n.awaitOutput("kubectl get pods -l app="+name, "Running")
+	}
+	n.write("quick.yaml", n.inlineChart("quick", configMap("quick", "k: v")))
+	n.awaitRelease("quick", "deployed")
+
+	n.remove("one.yaml")
+	n.write("other.yaml", n.namedChart("other", "other", configMap("other", "k: v")))
+	n.write("renamed.yaml", n.inlineChart("renamed", configMap("renamed", "k: v")))
+	n.awaitRelease("other", "deployed")
+	n.waitForFileProblem(health.HelmReleaseBusy, "renamed.yaml", "waits for the removal of release default/one")
+	n.kubectl("delete", "job", "one")
+	n.awaitRelease("renamed", "deployed")
+}
+
+// TestFailedReleaseReturns removes the files of releases whose upgrades have failed, and puts them back.
+func TestFailedReleaseReturns(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	hooks := map[string]string{"setup": "post-install", "cleanup": "pre-delete"}
+	write := func(version, migration string) {
+		for name, event := range hooks {
+			n.write(name+".yaml", n.inlineChart(name, configMap(name, "version: "+version)+
+				hookJob(name, "helm.sh/hook: "+event, "echo", "", "")+
+				hookJob(name+"-migrate", "helm.sh/hook: post-upgrade", migration, "", "")))
+		}
+	}
+	write("one", "echo")
+	for name := range hooks {
+		n.awaitRelease(name, "deployed")
+	}
+	objects := func() string { return n.uidOf("job/setup") + n.uidOf("configmap/setup") + n.uidOf("configmap/cleanup") }
+	before := objects()
+
+	write("two", "cat, /absent-file")
+	for name := range hooks {
+		n.waitForFileProblem(health.RolloutFailed, name+".yaml")
+		n.remove(name + ".yaml")
+	}
+	n.awaitOutput("status", "delete hooks cannot be undone", "would repeat its install hooks")
+	write("three", "echo")
+	for name := range hooks {
+		n.awaitOutput("kubectl get -o yaml configmap "+name, "version: three")
+	}
+	if got := objects(); got != before {
+		t.Errorf("a release was installed again: got the UIDs %s, want %s", got, before)
+	}
+}
+
+// TestServerSideRelease upgrades a release after the node has created its objects again.
+func TestServerSideRelease(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	chart := func(data string, port int) string {
+		service := fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: shop}, spec: {type: NodePort, ports: [{port: %d}]}}\n", port)
+		return n.inlineChart("shop", configMap("shop", data)+service, `serverSide: "true"`)
+	}
+	addresses := func() string {
+		return n.kubectl("get", "service", "shop", "-o", "jsonpath={.spec.clusterIP}:{.spec.ports[0].nodePort}")
+	}
+	n.write("shop.yaml", chart("k: one, old: v", 80))
+	n.awaitRelease("shop", "deployed")
+	n.kubectl("delete", "configmap/shop", "service/shop")
+	n.awaitOutput("kubectl get configmap/shop service/shop -o name", "configmap/shop", "service/shop")
+	n.write("shop.yaml", chart("k: two", 81))
+	n.awaitOutput("helm status shop", "REVISION: 2", "STATUS: deployed")
+	n.prints(`{"k":"two"}`, "get", "configmap", "shop", "-o", "jsonpath={.data}")
+
+	before := addresses()
+	n.remove("shop.yaml")
+	n.awaitRelease("shop", "uninstalled")
+	n.write("shop.yaml", chart("k: three", 81))
+	n.awaitOutput("helm status shop", "REVISION: 4", "STATUS: deployed")
+	if got := addresses(); got != before {
+		t.Errorf("the Service has returned with the addresses %s, want %s", got, before)
+	}
+}
+
 // TestChartWaits has charts wait for a webhook and for a valid HelmChartConfig.
 func TestChartWaits(t *testing.T) {
 	t.Parallel()
@@ -201,7 +293,9 @@ func TestChartWaits(t *testing.T) {
 		return strings.Replace(configMap(name, "k: "+value), "metadata: {", "metadata: {labels: {checked: 'yes'}, ", 1)
 	}
 	const config = "{apiVersion: helm.cattle.io/v1, kind: HelmChartConfig, metadata: {name: %s}, spec: {%s: 'k: configured'}"
-	configured := func(name string) string { return n.inlineChart(name, configMap(name, `k: {{ .Values.k | default "none" }} `)) }
+	configured := func(name string) string {
+		return n.inlineChart(name, configMap(name, `k: {{ .Values.k | default "none" }} `))
+	}
 
 	n.write("changed.yaml", n.inlineChart("changed", checked("changed", "one")))
 	n.write("added.yaml", n.inlineChart("added", configMap("other", "k: v")))

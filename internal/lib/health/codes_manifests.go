@@ -12,11 +12,11 @@ const (
 	GitInProgress Code = "GitInProgress"
 	// HelmObjectMissing means that an object of a Helm release does not exist, and the node cannot or may not create it again.
 	HelmObjectMissing Code = "HelmObjectMissing"
-	// HelmReleaseBusy means that a Helm command that the node did not start is changing the release of a HelmChart, or was interrupted.
+	// HelmReleaseBusy means that the release of a HelmChart waits for another release, or for a Helm command that the node did not start.
 	HelmReleaseBusy Code = "HelmReleaseBusy"
 	// HelmReleaseFailed means that the release of a HelmChart cannot be installed, upgraded or removed.
 	HelmReleaseFailed Code = "HelmReleaseFailed"
-	// HelmRemovalPending means that the file of a chart with delete hooks is gone, and its release is uninstalled unless the file returns within five minutes.
+	// HelmRemovalPending means that the file of a chart is gone, and its release, whose removal cannot be undone, is uninstalled unless the file returns within five minutes.
 	HelmRemovalPending Code = "HelmRemovalPending"
 	// IneffectiveField means that a manifest sets a field that has no effect.
 	IneffectiveField Code = "IneffectiveField"

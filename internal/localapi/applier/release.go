@@ -2,6 +2,7 @@ package applier
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -66,8 +67,12 @@ func (a *Applier) InspectRelease(ctx context.Context, release types.NamespacedNa
 	return inventory, nil
 }
 
-// CreateForHelm creates an object of a release as Helm would, unless it exists. It is safe for concurrent use.
-func (a *Applier) CreateForHelm(ctx context.Context, release types.NamespacedName, obj *unstructured.Unstructured) error {
+// ErrKindNotServed is the error for an object whose CRD or API version is gone.
+var ErrKindNotServed = errors.New("the API server does not serve kind")
+
+// CreateForHelm creates a missing object of a release as Helm would. If the release uses server-side
+// apply, so must this, or the next upgrade conflicts with the object's fields. It is safe for concurrent use.
+func (a *Applier) CreateForHelm(ctx context.Context, release types.NamespacedName, obj *unstructured.Unstructured, serverSide bool) error {
 	s, err := a.newSession(ctx)
 	if err != nil {
 		return err
@@ -75,7 +80,7 @@ func (a *Applier) CreateForHelm(ctx context.Context, release types.NamespacedNam
 	gvk := obj.GroupVersionKind()
 	res := s.resources[gvk.GroupKind()]
 	if !slices.Contains(res.versions, gvk.Version) {
-		return fmt.Errorf("the API server does not serve kind %q of %q", gvk.Kind, gvk.GroupVersion())
+		return fmt.Errorf("%w %q of %q", ErrKindNotServed, gvk.Kind, gvk.GroupVersion())
 	}
 
 	obj = obj.DeepCopy()
@@ -90,6 +95,10 @@ func (a *Applier) CreateForHelm(ctx context.Context, release types.NamespacedNam
 	obj.SetAnnotations(metadata.Annotations)
 
 	client := s.dynamic.Resource(gvk.GroupVersion().WithResource(res.gvr.Resource)).Namespace(obj.GetNamespace())
+	if serverSide {
+		_, err = client.Apply(ctx, obj.GetName(), obj, metav1.ApplyOptions{FieldManager: "helm"})
+		return err
+	}
 	_, err = client.Create(ctx, obj, metav1.CreateOptions{FieldManager: "helm"})
 	if apierrors.IsAlreadyExists(err) {
 		return nil

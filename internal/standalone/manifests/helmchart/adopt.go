@@ -77,7 +77,9 @@ func (o *operation) adopt(ctx context.Context, object health.Object) (bool, erro
 		return false, err
 	}
 
-	isOtherRelease := func(release types.NamespacedName) bool { return release != o.release && releases[release].isInstalled() }
+	isOtherRelease := func(release types.NamespacedName) bool {
+		return release != o.release && releases[release].isInstalled()
+	}
 	isDefined := slices.ContainsFunc(o.desired.Load().others, func(d manifest.Document) bool { return rollout.ObjectOf(d.Key) == object })
 	owner := ownerOf(obj, isDefined, isOtherRelease)
 	switch {

@@ -15,6 +15,7 @@
 //	revision.go, release.go  the record in the API, and the objects that it lists
 //	plan.go                  the next step for a release, a pure function
 //	controller.go            the loop; reconcile.go, state.go: when to take a step; report.go
+//	queue.go, chartname.go   the steps that wait for other releases
 //	operation.go             a step; fetch.go, values.go: its inputs; hooks.go: what its hooks leave
 //	deploy.go                installations and upgrades; preflight.go: the checks before an upgrade
 //	prove.go, rollback.go    the verdict on an upgrade, and the rule that protects data

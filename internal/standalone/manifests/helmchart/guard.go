@@ -220,6 +220,8 @@ func (g *guard) patch(req *http.Request, t target, info *request.RequestInfo) (*
 		return g.patchClaim(req, info, body)
 	case t.resource == appsv1.Resource("statefulsets") && g.command == "rollback":
 		return g.rollBackStatefulSet(req, info, body)
+	case t.resource == corev1.Resource("services") && isApply(req):
+		return g.applyService(req, t, body)
 	default:
 		return g.send(req, body)
 	}
@@ -238,6 +240,22 @@ func (g *guard) applyHook(req *http.Request, t target, body []byte) (*http.Respo
 	}
 	resp.Body.Close()
 	g.created.Store(t.path, true)
+	return g.send(req, body)
+}
+
+// applyService gives a returning Service its addresses, in a release that uses server-side apply.
+func (g *guard) applyService(req *http.Request, t target, body []byte) (*http.Response, error) {
+	resp, err := g.sendGet(req, t)
+	if err != nil {
+		return nil, err
+	}
+	resp.Body.Close()
+	var service unstructured.Unstructured
+	if resp.StatusCode == http.StatusNotFound && yaml.Unmarshal(body, &service) == nil {
+		if resp, err := g.createWithFormerAddresses(req, &service); resp != nil || err != nil {
+			return resp, err
+		}
+	}
 	return g.send(req, body)
 }
 

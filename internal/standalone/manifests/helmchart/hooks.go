@@ -37,6 +37,11 @@ func (h hook) runsAtRemoval() bool {
 	return slices.Contains(h.Events, "pre-delete") || slices.Contains(h.Events, "post-delete")
 }
 
+func (h hook) runsOnlyAtInstallation() bool {
+	installs := slices.Contains(h.Events, "pre-install") || slices.Contains(h.Events, "post-install")
+	return installs && !h.precedesUpgrade() && !h.followsUpgrade()
+}
+
 // isTask reports whether a hook has containers.
 func (h hook) isTask() bool { return h.Kind == "Job" || h.Kind == "Pod" }
 

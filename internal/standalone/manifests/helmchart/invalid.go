@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"unicode"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -30,12 +31,23 @@ func isProblemOfConfig(p manifest.Problem, ch *chart, read func(file string) []b
 	name := ch.doc.Key.Name
 	if p.Object.Kind == "" || p.Object.Name == "" {
 		text := read(p.File)
-		return bytes.Contains(text, []byte(configKind)) && bytes.Contains(text, []byte(name))
+		return bytes.Contains(text, []byte(configKind)) && hasWord(text, name)
 	}
 	// The kind itself may be what is misspelled.
 	kind := strings.ToLower(p.Object.Kind)
 	isConfig := strings.HasPrefix(kind, "helmchart") && p.Object.Kind != chartKind
 	return isConfig && p.Object.Name == name && cmp.Or(p.Object.Namespace, ch.namespace()) == ch.namespace()
+}
+
+// hasWord reports whether a text has a name, other than as a part of a longer name.
+func hasWord(text []byte, name string) bool {
+	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '-' && r != '.' }
+	for word := range bytes.FieldsFuncSeq(text, isSeparator) {
+		if string(word) == name {
+			return true
+		}
+	}
+	return false
 }
 
 // peek returns the beginning of a regular file in the manifest directory, or nil.

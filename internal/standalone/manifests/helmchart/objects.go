@@ -2,6 +2,7 @@ package helmchart
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
@@ -139,7 +141,7 @@ func (r *round) repair(ctx context.Context, op *operation, keys []manifest.Key) 
 			missing = append(missing, missingObject{key: key})
 			continue
 		}
-		if err := r.cfg.Applier.CreateForHelm(ctx, op.release, obj); err != nil {
+		if err := r.cfg.Applier.CreateForHelm(ctx, op.release, obj, c.isServerSide()); err != nil {
 			missing = append(missing, missingObject{key: key, err: err})
 			continue
 		}
@@ -168,6 +170,9 @@ func (m missingObject) problem(doc manifest.Document) health.Problem {
 		p.Severity = health.Error
 		p.Message += ", and cannot be created: " + m.err.Error()
 		p.Hint = "retrying"
+		if errors.Is(m.err, applier.ErrKindNotServed) {
+			p.Hint = "apply the CRD of that kind again; Helm creates those in a chart's crds/ only at its installation"
+		}
 	case holdsData(m.key):
 		p.Hint = "restore it from a backup; or, for a new and empty one, " + upgrade
 	default:

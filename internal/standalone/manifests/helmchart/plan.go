@@ -70,6 +70,24 @@ type absence struct {
 	mayReturn bool
 	// hasDeleteHooks is set if the removal runs hooks, which cannot be undone.
 	hasDeleteHooks bool
+	// hasInstallHooks is set if a new installation would run hooks that an upgrade does not.
+	hasInstallHooks bool
+}
+
+// deferral returns why a release goes on running while its document may return, or "".
+func (a absence) deferral(h history) string {
+	status := h.last().status
+	hasBegun := status == statusUninstalling || status == statusUninstalled
+	switch {
+	case !a.mayReturn || hasBegun || !h.wasDeployed():
+		return ""
+	case a.hasDeleteHooks:
+		return "its delete hooks cannot be undone"
+	case a.hasInstallHooks && status != statusDeployed: // only a deployed revision can be restored
+		return "its last upgrade has not succeeded, and a new installation would repeat its install hooks"
+	default:
+		return ""
+	}
 }
 
 // planRemoval returns the step for a release that has no document.
@@ -78,7 +96,7 @@ func planRemoval(h history, a absence) step {
 	switch {
 	case last.origin != originCreated || last.exempt:
 		return stepNone
-	case last.status == statusDeployed && a.hasDeleteHooks && a.mayReturn:
+	case a.deferral(h) != "":
 		return stepNone
 	case last.status != statusUninstalled || !last.removed:
 		return stepUninstall

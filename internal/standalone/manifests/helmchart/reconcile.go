@@ -15,9 +15,6 @@ import (
 )
 
 const (
-	// maxRunning limits the Helm processes, each of which takes tens of megabytes. It is
-	// above one because a hook of one chart may wait for another chart.
-	maxRunning = 3
 	// sweepInterval is the time between the sweeps of a rollout in progress.
 	sweepInterval = 5 * time.Second
 	// returnWindow is how long a missing document can return to find its release as it was.
@@ -29,6 +26,9 @@ type round struct {
 	*Controller
 	desired *desiredState
 	now     time.Time
+
+	// leaving holds the releases that still have objects, although their documents are gone.
+	leaving map[types.NamespacedName]peer
 
 	report report
 	next   time.Duration // until the next reconcile, or 0
@@ -53,7 +53,8 @@ func (r *round) reconcile(ctx context.Context) error {
 
 	// Removals come first, so that a chart that is renamed or moved can wait for its predecessor.
 	var errs []error
-	releases := slices.SortedFunc(maps.Keys(r.releases), compareNames)
+	r.leaving = map[types.NamespacedName]peer{}
+	releases := r.sortedReleases()
 	for _, release := range releases {
 		if r.desired.charts[release] == nil && r.desired.prune {
 			errs = append(errs, r.syncRemoval(ctx, r.newOperation(release, histories[release])))
@@ -72,6 +73,10 @@ func (r *round) reconcile(ctx context.Context) error {
 		r.wakeAfter(sweepInterval)
 	}
 	return errors.Join(append(errs, err)...) // the releases and the sweep are independent
+}
+
+func (r *round) sortedReleases() []types.NamespacedName {
+	return slices.SortedFunc(maps.Keys(r.releases), compareNames)
 }
 
 func compareNames(a, b types.NamespacedName) int { return cmp.Compare(a.String(), b.String()) }
@@ -112,21 +117,27 @@ func (r *round) syncRemoval(ctx context.Context, op *operation) error {
 	defer r.report.addRemoval(op, state)
 	state.setDigest("")
 	state.absentSince = cmp.Or(state.absentSince, r.now)
-	if state.isRunning() || planRemoval(op.history, absence{}) == stepNone {
+	if planRemoval(op.history, absence{}) == stepNone {
 		return nil
 	}
 
 	left := returnWindow - r.now.Sub(state.absentSince)
 	a := absence{mayReturn: left > 0}
-	if last := op.history.last(); last.status == statusDeployed && a.mayReturn {
-		c, err := op.contentOf(ctx, last)
-		if err != nil {
+	if op.history.isInstalled() {
+		// After the five minutes, the removal itself reports a revision that cannot be read.
+		if err := state.departure.load(ctx, op); err != nil && a.mayReturn {
 			return err
 		}
-		a.hasDeleteHooks = slices.ContainsFunc(c.Hooks, hook.runsAtRemoval)
+		a.hasDeleteHooks = state.departure.hasDeleteHooks
+		a.hasInstallHooks = state.departure.hasInstallHooks && !state.blockedByImmutable
+		deferral := a.deferral(op.history)
+		r.leaving[op.release] = peer{leavingChart: state.departure.chart, isDeferred: deferral != ""}
+		if deferral != "" {
+			r.report.addDeferredRemoval(op, deferral)
+		}
 	}
-	if a.hasDeleteHooks {
-		r.report.addDeferredRemoval(op)
+	if state.isRunning() {
+		return nil
 	}
 	r.wakeAfter(left)
 
@@ -142,6 +153,7 @@ func (r *round) syncChart(ctx context.Context, op *operation) error {
 	state := r.releases[op.release]
 	defer r.report.addChart(op, state)
 	state.absentSince = time.Time{}
+	state.departure = departure{}
 
 	var err error
 	op.values, err = r.loadValues(ctx, op.chart)
@@ -213,26 +225,9 @@ func (r *round) startIfDue(ctx context.Context, op *operation, state *releaseSta
 		r.wakeAfter(left)
 		return
 	}
-	if op.step == stepProve || r.hasRoomFor(op) {
+	if op.step == stepProve || r.mayStart(op) {
 		r.start(ctx, op, state)
 	}
-}
-
-// hasRoomFor reports whether another Helm process may start. An installation also waits for the removal
-// of what may be its predecessor.
-func (r *round) hasRoomFor(op *operation) bool {
-	installs := op.step == stepInstall || op.step == stepRestore
-	running := 0
-	for release, other := range r.releases {
-		isRelated := release.Name == op.release.Name || release.Namespace == op.release.Namespace
-		if installs && isRelated && other.step == stepUninstall {
-			return false
-		}
-		if other.isRunning() && other.step != stepProve {
-			running++
-		}
-	}
-	return running < maxRunning
 }
 
 func (r *round) start(ctx context.Context, planned *operation, state *releaseState) {
@@ -242,6 +237,7 @@ func (r *round) start(ctx context.Context, planned *operation, state *releaseSta
 	op.previous = state.previous
 	opCtx, cancel := context.WithCancel(ctx)
 	state.step = op.step
+	state.started = r.now
 	state.cancel = cancel
 	c := r.Controller
 	c.running.Go(func() {

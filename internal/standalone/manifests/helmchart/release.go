@@ -24,7 +24,14 @@ import (
 type content struct {
 	Manifest string `json:"manifest"`
 	Hooks    []hook `json:"hooks"`
+	Chart    struct {
+		Metadata chartMetadata `json:"metadata"`
+	} `json:"chart"`
+	ApplyMethod string `json:"apply_method"`
 }
+
+// isServerSide reports whether Helm has applied the revision on the server side.
+func (c content) isServerSide() bool { return c.ApplyMethod == "ssa" }
 
 // startedHook names a hook with containers that Helm has started for the revision, or returns "".
 func (c content) startedHook() string {

@@ -16,6 +16,31 @@ import (
 // hookAttempts is how often a removal is attempted before its hooks are skipped.
 const hookAttempts = 2
 
+// A departure holds what the removal of a release depends on, so that its last revision is read only once.
+type departure struct {
+	revision                        int // 0 until one has been read
+	chart                           string
+	hasDeleteHooks, hasInstallHooks bool
+}
+
+func (d *departure) load(ctx context.Context, op *operation) error {
+	last := op.history.last()
+	if d.revision == last.number {
+		return nil
+	}
+	c, err := op.contentOf(ctx, last)
+	if err != nil {
+		return err
+	}
+	*d = departure{
+		revision:        last.number,
+		chart:           c.Chart.Metadata.Name,
+		hasDeleteHooks:  slices.ContainsFunc(c.Hooks, hook.runsAtRemoval),
+		hasInstallHooks: slices.ContainsFunc(c.Hooks, hook.runsOnlyAtInstallation),
+	}
+	return nil
+}
+
 // uninstall deletes the objects of the release and the Jobs of its hooks. It leaves the history, from
 // which the release can be restored. It continues a removal that was interrupted at any point.
 func (o *operation) uninstall(ctx context.Context) error {

@@ -34,12 +34,23 @@ func (r *report) addRemoval(op *operation, state *releaseState) {
 	}
 }
 
-func (r *report) addDeferredRemoval(op *operation) {
+func (r *report) addDeferredRemoval(op *operation, cause string) {
 	r.others = append(r.others, health.Problem{
 		Code: health.HelmRemovalPending, Severity: health.Warning, Object: op.object(),
-		Message: "its file is gone, and the release is uninstalled five minutes later, because its delete hooks cannot be undone",
+		Message: "its file is gone, and the release is uninstalled five minutes later, because " + cause,
 		Hint:    "wait, or put the file back to retain the release",
 	})
+}
+
+// addWait adds a step that waits for other releases.
+func (r *report) addWait(op *operation, cause string) {
+	message := fmt.Sprintf("the %s waits for %s", op.step.noun(), cause)
+	const hint = "wait; a hook takes at most the timeout of its chart"
+	p := health.Problem{Code: health.HelmReleaseBusy, Severity: health.Warning, Object: op.object(), Message: message, Hint: hint}
+	if op.chart != nil {
+		p = op.chart.doc.Warning(health.HelmReleaseBusy, "", message, hint)
+	}
+	r.others = append(r.others, p)
 }
 
 func (r *report) addInvalidConfig(op *operation, file string) {

@@ -32,9 +32,10 @@ type releaseState struct {
 	// settled is the number of the last revision on which no Helm process can be working.
 	// It is -1 while it is to be set from the next history.
 	settled int
-	// step and cancel belong to the running operation, if there is one.
-	step   step
-	cancel context.CancelFunc
+	// step, started and cancel belong to the running operation, if there is one.
+	step    step
+	started time.Time
+	cancel  context.CancelFunc
 	// previous is the last step that has succeeded.
 	previous step
 
@@ -46,6 +47,7 @@ type releaseState struct {
 
 	// absentSince is when this process has first missed the document. It is zero while there is one.
 	absentSince time.Time
+	departure   departure
 	// blockedByImmutable is set if the last edit could not be applied because a field is immutable.
 	blockedByImmutable bool
 
