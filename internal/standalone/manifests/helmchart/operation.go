@@ -58,10 +58,10 @@ type operation struct {
 
 // run takes the step.
 func (o *operation) run(ctx context.Context) (err error) {
-	switch o.step {
-	case stepProve:
+	if o.step == stepProve {
 		return o.prove(ctx)
-	case stepPurge:
+	}
+	if o.step == stepPurge {
 		return o.deleteRevisions(ctx, o.history)
 	}
 	if err := o.awaitHooks(ctx); err != nil {
