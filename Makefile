@@ -77,7 +77,7 @@ $(programs):
 runtime: ## build containerd, its shim, runc, the CNI plugins, Helm and restic into bin/runtime
 	@./runtime/build.sh $(BIN)/runtime
 
-images: $(addons) ## build the container images as OCI archives in bin/images (REGISTRY=, TAG=)
+images: $(addons) $(BIN)/holdfast runtime ## build the container images of the node and the add-ons as OCI archives in bin/images (REGISTRY=, TAG=)
 	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -out '$(BIN)/images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG)'
 
 # Other distributions have the build's dependencies under other names and paths.
@@ -138,7 +138,7 @@ integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns $(BIN)/tools/kub
 test-skew: build $(SMOKE_PEERS) $(BIN)/tools/upstream-kubelet $(BIN)/tools/kubernetes-1.34 ## the programs for clusters against older control planes (root)
 	@./test/runner/run skew
 
-e2e: build $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(RELEASES) $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed ## black box: the binary, a real containerd, kubectl (root)
+e2e: build images $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(RELEASES) $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
 
 test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-user (PACKAGES=./...)
@@ -171,7 +171,7 @@ conformance: GUEST ?= $(if $(and $(shell grep -sx ID=debian /etc/os-release),$(f
 conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) $(FOR_KUBEADM) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster|kubeadm|netpol|storage GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1 GUEST=listed|all|none)
 	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' -guest '$(GUEST)' $(if $(RESUME),-resume)
 
-guest-test: build $(NFPM) ## tests in emulated machines: cgroup v2, quota, power cut, the deb on Debian (no root)
+guest-test: build images $(NFPM) ## tests in emulated machines: cgroup v2, quota, power cut, the deb on Debian (no root)
 	@./test/runner/run guest
 
 guest-arm64: deps-guest-arm64 $(BIN)/holdfast build-linux-arm64 $(NFPM) ## install the arm64 deb in an emulated machine, and run an application (no root)

@@ -1,5 +1,5 @@
-// Command images builds the container images of the provisioner, the node cleanup
-// controller and the metrics server as OCI archives, without a container engine.
+// Command images builds the container images of a whole node, the provisioner, the node
+// cleanup controller and the metrics server as OCI archives, without a container engine.
 // "make images" runs it for the host, and "make dist" for several architectures.
 package main
 
@@ -36,6 +36,8 @@ var recipes = []recipe{
 // diskPackages are the Debian packages whose tools cleaner scripts may use.
 var diskPackages = []string{"bash", "coreutils", "dash", "e2fsprogs", "findutils", "grep", "mount", "sed", "util-linux", "xfsprogs"}
 
+const searchPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
 // A source is where the files of one architecture's image come from.
 type source struct {
 	arch string
@@ -50,9 +52,10 @@ func main() {
 	registry := flag.String("registry", "holdfast.local", "prefix of the image names")
 	tag := flag.String("tag", "dev", "tag of the images")
 	packages := flag.Bool("packages", false, "only print the Debian packages that the images need")
+	only := flag.String("only", "", "name of the one image to build (default all)")
 	flag.Parse()
 	if *packages {
-		fmt.Println(strings.Join(diskPackages, " "))
+		fmt.Println(strings.Join(nodePackages, " "))
 		return
 	}
 	var sources []source
@@ -63,13 +66,24 @@ func main() {
 	if len(sources) == 0 {
 		sources = []source{{runtime.GOARCH, *bin, "/"}}
 	}
+	archiveOf := func(name string) string { return strings.Replace(*out, "%s", name, 1) }
 	for _, r := range recipes {
-		ref, archive := *registry+"/"+r.name+":"+*tag, strings.Replace(*out, "%s", r.name, 1)
-		if err := r.build(context.Background(), sources, ref, archive); err != nil {
-			fmt.Fprintf(os.Stderr, "images: %s: %v\n", r.name, err)
-			os.Exit(1)
+		if *only != "" && *only != r.name {
+			continue
 		}
-		fmt.Printf("Built %s as %s\n", archive, ref)
+		ref := *registry + "/" + r.name + ":" + *tag
+		exitOnError(r.name, r.build(context.Background(), sources, ref, archiveOf(r.name)))
+		fmt.Printf("Built %s as %s\n", archiveOf(r.name), ref)
+	}
+	if *only == "" || *only == "node" {
+		exitOnError("node", buildNode(context.Background(), sources, *registry+"/node", *tag, archiveOf))
+	}
+}
+
+func exitOnError(image string, err error) {
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "images: %s: %v\n", image, err)
+		os.Exit(1)
 	}
 }
 
@@ -82,9 +96,13 @@ func (r recipe) build(ctx context.Context, sources []source, ref, archive string
 		}
 		images = append(images, ociimage.Image{
 			Refs: []string{ref}, Arch: from.arch, Files: files, Entrypoint: []string{r.entrypoint}, User: r.user,
-			Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
+			Env: []string{searchPath},
 		})
 	}
+	return writeArchive(archive, ref, images)
+}
+
+func writeArchive(archive, ref string, images []ociimage.Image) error {
 	var content bytes.Buffer
 	var err error
 	if len(images) == 1 {
@@ -106,13 +124,8 @@ func (r recipe) files(ctx context.Context, from source) (map[string]ociimage.Fil
 	if err != nil {
 		return nil, err
 	}
-	files := map[string]ociimage.File{
-		r.entrypoint:  {Mode: 0o755, Content: program},
-		"/run":        {Mode: fs.ModeDir | 0o755},
-		"/tmp":        {Mode: fs.ModeDir | fs.ModeSticky | 0o777},
-		"/etc/passwd": {Mode: 0o644, Content: []byte("root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n")},
-		"/etc/group":  {Mode: 0o644, Content: []byte("root:x:0:\nnogroup:x:65534:\n")},
-	}
+	files := baseFiles()
+	files[r.entrypoint] = ociimage.File{Mode: 0o755, Content: program}
 	if !r.diskTools {
 		return files, nil
 	}
@@ -121,4 +134,14 @@ func (r recipe) files(ctx context.Context, from source) (map[string]ociimage.Fil
 		return nil, err
 	}
 	return files, tools.addScripts("/scripts", cleaner.Scripts())
+}
+
+// baseFiles returns what every image has.
+func baseFiles() map[string]ociimage.File {
+	return map[string]ociimage.File{
+		"/run":        {Mode: fs.ModeDir | 0o755},
+		"/tmp":        {Mode: fs.ModeDir | fs.ModeSticky | 0o777},
+		"/etc/passwd": {Mode: 0o644, Content: []byte("root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n")},
+		"/etc/group":  {Mode: 0o644, Content: []byte("root:x:0:\nnogroup:x:65534:\n")},
+	}
 }

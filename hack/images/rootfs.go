@@ -25,8 +25,9 @@ type rootfs struct {
 }
 
 var (
-	// wanted matches the package files that go into an image: binaries and mke2fs's defaults.
-	wanted = regexp.MustCompile(`(?m)^((/usr)?/s?bin/.+|/etc/mke2fs\.conf)$`)
+	// wanted matches the package files that go into an image: binaries, the extensions of iptables, and
+	// the files that those read.
+	wanted = regexp.MustCompile(`(?m)^((/usr)?/s?bin/.+|/usr/lib/[^/]+/xtables/.+\.so|/etc/(mke2fs\.conf|protocols|services))$`)
 	// owner matches a package in the output of dpkg-query --search.
 	owner = regexp.MustCompile(`(?m)^(\S+): /`)
 

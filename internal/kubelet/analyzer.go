@@ -7,7 +7,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/podfiles"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/systemoom"
@@ -60,7 +59,7 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 	collector := stats.New(stats.Config{
 		Node:          e.NodeName,
 		Dir:           e.Dir,
-		Machine:       hoststats.New(e.Dir),
+		Machine:       e.host(),
 		Runtime:       e.runtime.client,
 		RuntimeSocket: strings.TrimPrefix(e.RuntimeEndpoint, "unix://"),
 		System:        stats.SystemCgroups{Kubelet: e.KubeletCgroup, Runtime: e.RuntimeCgroup, Misc: e.SystemCgroup},

@@ -3,6 +3,7 @@ package kubelet
 import (
 	"cmp"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeinfo"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
@@ -63,4 +64,12 @@ func newEnv(cfg Config) (_ *env, err error) {
 	}
 	e.nodeInfo = nodeinfo.New(info)
 	return e, nil
+}
+
+// host returns a reader of the machine's capacity and usage.
+func (e *env) host() *hoststats.Host {
+	if e.ContainerLimits {
+		return hoststats.NewLimited(e.Dir)
+	}
+	return hoststats.New(e.Dir)
 }

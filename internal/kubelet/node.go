@@ -9,7 +9,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/drain"
@@ -77,7 +76,7 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 		Version:         kubeletVersion,
 		Features:        declaredFeatures,
 		Runtime:         e.runtime.client,
-		Machine:         hoststats.New(e.Dir),
+		Machine:         e.host(),
 		MaxPods:         e.Node.MaxPods,
 		PodsPerCore:     e.Node.PodsPerCore,
 		MaxImages:       e.Node.MaxImages,

@@ -214,7 +214,7 @@ func newCRINode(e *env, resources *resourceGroup) (func() *criconfig.Node, error
 		CPUSets:              resources.cpus.CPUSets,
 		SeccompDefault:       e.SeccompDefault,
 		SeccompDir:           filepath.Join(e.Dir, "seccomp"),
-		HiddenPaths:          hoststats.New(e.Dir).ThermalThrottle(),
+		HiddenPaths:          e.host().ThermalThrottle(),
 		ServiceHost:          e.ServiceHost,
 		ServicePort:          e.ServicePort,
 		ClusterDomain:        e.ClusterDomain,

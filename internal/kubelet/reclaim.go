@@ -6,7 +6,6 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
@@ -49,7 +48,7 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 		Policy:     e.Eviction,
 		SingleNode: e.PressureTaints,
 		Dir:        e.Dir,
-		Machine:    hoststats.New(e.Dir),
+		Machine:    e.host(),
 		Runtime:    e.runtime.client,
 		Cgroups:    resources.cgroups,
 		PodMemory:  resources.cgroups.AllocatableMemory(),

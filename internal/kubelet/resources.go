@@ -8,7 +8,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/allocatable"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/cpumanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
@@ -29,7 +28,7 @@ type resourceGroup struct {
 }
 
 func newResourceGroup(e *env) (*resourceGroup, error) {
-	bounds, err := allocatable.Bounds(hoststats.New(e.Dir), e.Reservation, e.Eviction.Reservation)
+	bounds, err := allocatable.Bounds(e.host(), e.Reservation, e.Eviction.Reservation)
 	if err != nil {
 		return nil, err
 	}

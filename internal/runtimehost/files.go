@@ -9,13 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"text/template"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/logfile"
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/shimgroup"
@@ -179,12 +179,8 @@ func (c Config) portmap() object {
 // write creates the directories and writes the configuration files. hash changes whenever a running
 // containerd must be replaced.
 func (c Config) write() (hash string, err error) {
-	restrict, err := lacksSysResource("/proc/self/status")
-	if err != nil {
-		return "", err
-	}
 	c.selinux = confinesWithSELinux(os.DirFS("/"), c.Log)
-	config, err := c.render(restrict)
+	config, err := c.render(!container.CanLowerOOMScore())
 	if err != nil {
 		return "", err
 	}
@@ -245,30 +241,6 @@ func identity(path string) (string, error) {
 		return "", fmt.Errorf("%s: no inode", path)
 	}
 	return fmt.Sprintf("%s %d %d %d", path, st.Ino, info.Size(), info.ModTime().UnixNano()), nil
-}
-
-// capSysResource is CAP_SYS_RESOURCE's bit (capabilities(7)).
-const capSysResource = 24
-
-// lacksSysResource reports whether the process with the given status file lacks CAP_SYS_RESOURCE,
-// which is required to lower an OOM score.
-func lacksSysResource(statusFile string) (bool, error) {
-	data, err := os.ReadFile(statusFile)
-	if err != nil {
-		return false, err
-	}
-	for line := range strings.Lines(string(data)) {
-		value, ok := strings.CutPrefix(line, "CapEff:")
-		if !ok {
-			continue
-		}
-		caps, err := strconv.ParseUint(strings.TrimSpace(value), 16, 64)
-		if err != nil {
-			return false, fmt.Errorf("%s: CapEff: %w", statusFile, err)
-		}
-		return caps&(1<<capSysResource) == 0, nil
-	}
-	return false, fmt.Errorf("%s: no CapEff line", statusFile)
 }
 
 // logProblems returns the last lines above level info in containerd's log.

@@ -153,27 +153,6 @@ func TestCheckBinaries(t *testing.T) {
 	}
 }
 
-func TestLacksSysResource(t *testing.T) {
-	for _, tc := range []struct {
-		name, status string
-		want, ok     bool
-	}{
-		{"all", "CapInh:\t0\nCapEff:\t000001ffffffffff\n", false, true},
-		{"all but that", "CapEff:\t000001fffeffffff\n", true, true},
-		{"none", "CapEff:\t0000000000000000\n", true, true},
-		{"no line", "CapInh:\t0\n", false, false},
-		{"no number", "CapEff:\tall\n", false, false},
-	} {
-		path := filepath.Join(t.TempDir(), "status")
-		if err := os.WriteFile(path, []byte(tc.status), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		if got, err := lacksSysResource(path); got != tc.want || (err == nil) != tc.ok {
-			t.Errorf("%s: got %v, %v; want %v", tc.name, got, err, tc.want)
-		}
-	}
-}
-
 func TestEnviron(t *testing.T) {
 	got := sampleConfig().environ([]string{
 		"HTTPS_PROXY=http://proxy", "NOTIFY_SOCKET=/run/notify", "LISTEN_FDS=1", "PATH=/usr/bin", hashVariable + "=old",

@@ -29,6 +29,9 @@ func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
 	if err := doctor.Preflight(inspect.HostConfig(cfg)); err != nil {
 		return err
 	}
+	if err := prepareContainer(); err != nil {
+		return err
+	}
 	in, release, err := openInstance(ctx, cfg)
 	if err != nil {
 		return err

@@ -70,6 +70,8 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		PressureTaints: true,
 		ShutdownName:   env.in.ID,
 
+		ContainerLimits: env.followsContainerLimits(),
+
 		Client:             client,
 		ServiceHost:        env.address.String(),
 		ServicePort:        strconv.Itoa(api.Port()),

@@ -28,6 +28,8 @@ type DebianConfig struct {
 	// Files are extra files on the disk: absolute path in the machine → file or directory on the
 	// host.
 	Files map[string]string
+	// Packages are further Debian packages, for amd64.
+	Packages []string
 	// KernelArgs are added to the kernel's command line, such as systemd.mask=firewalld.service.
 	KernelArgs []string
 	// Arch is amd64, the default, or arm64. An arm64 machine has neither AppArmor nor firewalld.
@@ -71,7 +73,7 @@ func NewDebian(ctx context.Context, cfg DebianConfig) (*Machine, error) {
 		// Upstream's node tests check the kernel's configuration.
 		config := "config-" + m.kernel.version
 		files["/boot/"+config] = filepath.Join(filepath.Dir(m.kernel.image), config)
-		base, err = fetchDebian(ctx, cache, m.kernel)
+		base, err = fetchDebian(ctx, cache, m.kernel, cfg.Packages...)
 	case arm64:
 		base, m.kernel.image, err = fetchForeignDebian(ctx, cache, arch)
 	default:
@@ -112,8 +114,9 @@ func NewDebian(ctx context.Context, cfg DebianConfig) (*Machine, error) {
 
 // fetchDebian returns a tar file of Debian's root file system with the modules of k. It creates the
 // file in the cache directory unless it exists.
-func fetchDebian(ctx context.Context, cache string, k kernel) (string, error) {
-	sum := sha256.Sum256([]byte(k.version + bootstrapScript))
+func fetchDebian(ctx context.Context, cache string, k kernel, packages ...string) (string, error) {
+	extra := strings.Join(packages, ",")
+	sum := sha256.Sum256([]byte(k.version + bootstrapScript + extra))
 	path := filepath.Join(cache, fmt.Sprintf("debian-%x.tar", sum[:8]))
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
@@ -127,7 +130,7 @@ func fetchDebian(ctx context.Context, cache string, k kernel) (string, error) {
 		return "", err
 	}
 	defer func() { _ = os.RemoveAll(work) }()
-	if _, err := output(ctx, work, "sh", "-ec", bootstrapScript, "bootstrap.sh", "root.tar", suite, mirror, k.modules); err != nil {
+	if _, err := output(ctx, work, "sh", "-ec", bootstrapScript, "bootstrap.sh", "root.tar", suite, mirror, k.modules, extra); err != nil {
 		return "", err
 	}
 	return path, os.Rename(filepath.Join(work, "root.tar"), path)

@@ -21,7 +21,8 @@ func newDoctor(g *global) *cobra.Command {
 		Short: "Check whether this host can run a node",
 		Long: `Checks this host as "holdfast up" with the same flags would use it. It reports
 what prevents a node from running, what may cause problems, and the remedies. It
-changes nothing, and works before a node is started or while one is running.
+tries mounts, cgroups and a network in scratch places, and leaves no change. It
+works before a node is started or while one is running.
 
 The exit code is 0 if a node can run and 4 if it cannot; with --strict, a
 warning also gives 4.`,

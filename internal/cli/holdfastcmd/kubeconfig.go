@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/accounts"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -67,6 +68,7 @@ namespace's label pod-security.kubernetes.io/enforce prevents it.`,
 		Example: `  holdfast kubeconfig --user anna --file anna.kubeconfig           # can read everything except Secrets
   holdfast kubeconfig --user ci --role edit --namespace web --expires 24h
   holdfast kubeconfig --user anna --server edge.example.com        # by that name
+  docker exec node holdfast kubeconfig --server "$(docker port node 6443)"
   holdfast kubeconfig --service-account web/deployer
   holdfast kubeconfig --list
   holdfast kubeconfig --revoke anna
@@ -160,6 +162,10 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 		fmt.Fprintf(cmd.OutOrStdout(), "Account %s is revoked: its tokens stop working within ten seconds.\n", f.revoke)
 		return nil
 	}
+	if f.server == "auto" && len(report.APIOutside) > 0 && container.Detect() == container.Application {
+		fmt.Fprintln(cmd.ErrOrStderr(), `Note: the kubeconfig expects the API's port on the same port of the engine's host; for another, add --server "$(docker port NAME 6443)".`)
+		f.server = "127.0.0.1"
+	}
 	cluster, err := clusterEntry(f.server, report, cmd.ErrOrStderr())
 	if err != nil {
 		return err
@@ -215,11 +221,15 @@ func clusterEntry(server string, report *control.Report, notes io.Writer) (*clie
 		}
 		return &clientcmdapi.Cluster{Server: "https://" + report.APIOutside[0]}, nil
 	}
+	server, _, _ = strings.Cut(server, "\n") // "docker port" prints a line for each IP family
 	host, port := strings.TrimSuffix(strings.TrimPrefix(server, "https://"), "/"), local.Port()
 	if h, p, err := net.SplitHostPort(host); err == nil {
 		host, port = h, p
 	}
 	host = strings.Trim(host, "[]")
+	if ip := net.ParseIP(host); ip.IsUnspecified() { // a port that an engine publishes on all addresses
+		host = "127.0.0.1"
+	}
 	if host == "" || strings.ContainsAny(host, "/ @") {
 		return nil, fmt.Errorf("--server %q: want an address or a name, with or without a port", server)
 	}

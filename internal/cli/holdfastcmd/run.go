@@ -24,10 +24,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot"
 	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot/podrun"
+	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
 )
 
 // Exit codes of run that are not a container's own; package podrun has more.
@@ -131,6 +133,10 @@ func (f *runFlags) validate() error {
 func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	if err := f.validate(); err != nil {
 		return &exitError{exitRunError, err}
+	}
+	if container.IsMainProcess() && !supervisor.HasInit() {
+		process := supervisor.Init{Root: g.rootDir, Err: cmd.ErrOrStderr()}
+		return withCode(exitWith(process.RunCommand()))
 	}
 	docs, err := f.documents(cmd)
 	if err != nil {
@@ -306,6 +312,9 @@ func (f *runFlags) chooseRootDir(cmd *cobra.Command, g *global, run *oneshot.Con
 	parent := os.Getenv("TMPDIR")
 	if parent == "" {
 		parent = "/var/tmp" // images are large, and /tmp is often a tmpfs
+		if _, err := os.Stat(g.rootDir); err == nil && container.Detect() == container.Application {
+			parent = g.rootDir // the volume; a container's own filesystem cannot hold images
+		}
 	}
 	root, err := os.MkdirTemp(parent, "holdfast-run-")
 	run.Node.RootDir, run.Temporary = root, true

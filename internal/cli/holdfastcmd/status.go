@@ -20,7 +20,7 @@ import (
 
 func newStatus(g *global) *cobra.Command {
 	var format cli.Format
-	var past bool
+	var past, ready bool
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the node's problems, workloads and components",
@@ -42,6 +42,9 @@ or has errors, and 3 if it is not running.`,
 			report, err := fetchReport(cmd.Context(), in)
 			if err != nil {
 				return err
+			}
+			if ready {
+				return checkReadiness(report)
 			}
 			if past && report.PID != 0 {
 				return nodeview.PrintPast(cmd.OutOrStdout(), report.Past, format)
@@ -66,7 +69,21 @@ or has errors, and 3 if it is not running.`,
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	cmd.Flags().BoolVar(&past, "past", false, "list the problems that ended in the last week instead; they do not affect the exit code")
+	cmd.Flags().BoolVar(&ready, "ready", false, "print nothing, and exit with 0 if the node is ready, whatever its problems; for health checks")
+	cmd.MarkFlagsMutuallyExclusive("ready", "past")
+	cmd.MarkFlagsMutuallyExclusive("ready", "output")
 	return cmd
+}
+
+func checkReadiness(r *control.Report) error {
+	switch {
+	case r.PID == 0:
+		return &exitError{exitNotRunning, errors.New("the node is not running")}
+	case !r.Ready:
+		return &exitError{exitProblems, errors.New(`the node is not ready: see "holdfast status"`)}
+	default:
+		return nil
+	}
 }
 
 // omitsRootDir reports whether a remedy has a command that would act on the default root directory.

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -37,7 +38,8 @@ runs the pods in the manifest directory. It stays in the foreground unless
 --detach is given.
 
 Pods keep running through SIGTERM, a crash or an upgrade; the next "holdfast up"
-adopts them. "holdfast down" stops them.
+adopts them. "holdfast down" stops them. In a container of which this command is
+the main process, SIGTERM stops them too.
 
 Without any flag that configures the node, the flags of its last start apply;
 --config "" selects the defaults. The node's name is fixed at its first start.
@@ -62,8 +64,11 @@ with its last good settings; this command exits with 1.`,
 func up(cmd *cobra.Command, g *global, f *upflags.Flags, flagError error) (err error) {
 	ctx := cmd.Context()
 	g.applyTo(f, cmd)
+	if flagError == nil && !f.Detached && container.IsMainProcess() && !supervisor.HasInit() {
+		return upInContainer(cmd, f)
+	}
 	unit := systemdunit.Of(ctx, os.Getpid())
-	unattended := !f.Detach && !f.Detached && lastgood.Unattended(ctx, unit)
+	unattended := !f.Detach && !f.Detached && (supervisor.HasInit() || lastgood.Unattended(ctx, unit))
 	var cfg nodeconfig.Config
 	switch {
 	case errors.Is(flagError, pflag.ErrHelp), flagError != nil && !unattended:
@@ -90,6 +95,23 @@ func up(cmd *cobra.Command, g *global, f *upflags.Flags, flagError error) (err e
 		return err
 	}
 	return runNode(cmd, cfg, f)
+}
+
+// upInContainer runs the command as the main process of a container.
+func upInContainer(cmd *cobra.Command, f *upflags.Flags) error {
+	if f.Detach {
+		return errors.New(`--detach would end the container, and the node with it: omit the flag, and use "docker run -d"`)
+	}
+	process := supervisor.Init{Root: cmp.Or(f.Root(), f.RootDir), Err: cmd.ErrOrStderr()}
+	return exitWith(process.RunNode())
+}
+
+// exitWith returns the error for the exit code of a child process, which has printed its own message.
+func exitWith(code int, err error) error {
+	if err != nil || code == 0 {
+		return err
+	}
+	return &exitError{code: code}
 }
 
 // applyTo adds the global flags of cmd to f.
@@ -127,6 +149,7 @@ func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upflags.Flags) error 
 		fmt.Fprintf(out, "%6.1fs  %s\n", time.Since(start).Seconds(), step)
 	}
 	cfg.Ready = func(in *instance.Instance) {
+		supervisor.NotifyInit()
 		if !f.Detached { // otherwise the foreground process prints it
 			printWelcome(out, in, cfg.ManifestDir, time.Since(start))
 		}

@@ -8,6 +8,9 @@ const (
 	// A certificate cannot be renewed or loaded.
 	CertificateInvalid Code = "CertificateInvalid"
 
+	// The node offers more memory than the limit of its container.
+	ContainerLimitIgnored Code = "ContainerLimitIgnored"
+
 	// The DNS server is not running, or cannot be given its records.
 	DNSDown Code = "DNSDown"
 

@@ -40,6 +40,10 @@ type Image struct {
 	// image's defaults, as in a Dockerfile.
 	Entrypoint, Cmd, Env []string
 	User                 string
+	// Volumes and Ports ("6443/tcp") are declared for a container engine.
+	Volumes, Ports []string
+	// Healthcheck may be nil. It is an extension of Docker's.
+	Healthcheck *v1.HealthConfig
 	// Arch is a GOARCH value. It defaults to the running architecture.
 	Arch string
 }
@@ -98,7 +102,18 @@ func assemble(img Image) (v1.Image, error) {
 	cfg.OS, cfg.Architecture = "linux", img.Arch
 	cfg.Created = v1.Time{Time: epoch}
 	cfg.Config = v1.Config{Entrypoint: img.Entrypoint, Cmd: img.Cmd, Env: img.Env, User: img.User, WorkingDir: "/"}
+	cfg.Config.Volumes = setOf(img.Volumes)
+	cfg.Config.ExposedPorts = setOf(img.Ports)
+	cfg.Config.Healthcheck = img.Healthcheck
 	return mutate.ConfigFile(built, cfg)
+}
+
+func setOf(names []string) map[string]struct{} {
+	set := map[string]struct{}{}
+	for _, name := range names {
+		set[name] = struct{}{}
+	}
+	return set
 }
 
 // layer writes files as a tar archive, in the order of their paths.

@@ -24,6 +24,9 @@ import (
 // DefaultRoot is the default root directory.
 const DefaultRoot = "/var/lib/holdfast"
 
+// RunRoot holds the run directories of all instances.
+const RunRoot = "/run/holdfast"
+
 // ErrNone is returned by Open when the root directory contains no instance.
 var ErrNone = errors.New("no Holdfast instance here")
 
@@ -169,7 +172,7 @@ func (in *Instance) Path(elem ...string) string {
 // Run returns a path under the directory for sockets and other files that do not survive a reboot.
 // The directory is short because socket paths are limited to 107 bytes.
 func (in *Instance) Run(elem ...string) string {
-	return filepath.Join(append([]string{"/run/holdfast", in.ID}, elem...)...)
+	return filepath.Join(append([]string{RunRoot, in.ID}, elem...)...)
 }
 
 // FailedLogDir holds the logs of failed pods after their removal.

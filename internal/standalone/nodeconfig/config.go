@@ -132,6 +132,10 @@ type Config struct {
 	// edit fails and no data is at risk. Default: true, but false on a node that was created before 0.4.0.
 	AutomaticRollback *bool `json:"automaticRollback,omitempty"`
 
+	// FollowContainerLimits is whether a node in a container offers only the container's memory and CPU.
+	// Default: true, but false on a node that was created before 0.4.0.
+	FollowContainerLimits *bool `json:"followContainerLimits,omitempty"`
+
 	// StandardPaths is whether the node provides /var/log/pods, /var/log/containers and /var/lib/kubelet
 	// where no other kubelet does. Default: it does once a pod mounts them, and the node in the default
 	// root directory provides the logs from its start. True extends that to any root directory.

@@ -32,6 +32,9 @@ func (s Supervisor) startInBackground(ctx context.Context, cfg nodeconfig.Config
 	if err != nil {
 		return s.detach(ctx, cfg, f, os.Environ()) // it creates the node, or reports the error
 	}
+	if initPID := initOf(in); initPID != 0 && len(f.Given()) == 0 && !f.Verbose {
+		return s.startInContainer(ctx, in, initPID)
+	}
 	unit := bootUnit(ctx, in)
 	if unit != "" && len(f.Given()) == 0 && !f.Verbose && hasFlags(ctx, unit, cfg.Invocation.Flags) {
 		fmt.Fprintf(s.Out, "starting %s\n", unit)

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -44,6 +42,9 @@ func (s Supervisor) Restart(ctx context.Context, f *upflags.Flags) error {
 		fmt.Fprintf(s.Out, "restarting %s; pods keep running\n", unit)
 		return s.restartUnit(ctx, in, unit)
 	}
+	if initPID := initOf(in); initPID != 0 {
+		return s.restartInContainer(ctx, in, initPID, f)
+	}
 
 	cfg, err = f.Resolve("", s.Err)
 	if err != nil {
@@ -71,8 +72,8 @@ func (s Supervisor) replaceAgent(ctx context.Context, in *instance.Instance, pid
 	}
 	env := os.Environ()
 	// sudo drops variables that the agent was started with, such as its proxy.
-	if old, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ"); len(old) > 0 {
-		env = strings.Split(strings.TrimRight(string(old), "\x00"), "\x00")
+	if old := environOf(pid); old != nil {
+		env = old
 	}
 	if err := s.stopAgent(ctx, in, pid); err != nil {
 		return err

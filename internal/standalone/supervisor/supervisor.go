@@ -1,5 +1,5 @@
 // Package supervisor starts, replaces and stops the agent of a standalone node from another process:
-// in the background, or through the systemd unit that runs the node.
+// in the background, through the systemd unit that runs the node, or as the main process of a container.
 //
 // The lock of the instance identifies its agent, and the control socket shows whether that agent is
 // ready. The only goroutine waits for a detached agent, and ends when that agent or this process exits.

@@ -22,12 +22,19 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 	"k8s.io/utils/cpuset"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
 )
 
 // A Host reads the stats of the local host.
 type Host struct {
 	dir  string // the kubelet's root directory
 	root string // prefix for /proc, /sys and /etc; empty except in tests
+
+	// These describe the node's container. They are nil if the node ignores it.
+	limits   func() container.Limits
+	ownUsage func() (cgroupfs.Reading, error)
 }
 
 // New returns a Host. dir is the kubelet's root directory, whose filesystem is the node's ephemeral
@@ -51,6 +58,7 @@ func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 		v1.ResourceMemory:           *resource.NewQuantity(meminfo["MemTotal"], resource.BinarySI),
 		v1.ResourceEphemeralStorage: *resource.NewQuantity(int64(disk.Blocks*uint64(disk.Frsize)), resource.BinarySI),
 	}
+	h.limitCapacity(capacity)
 	if err := h.hugePages(capacity); err != nil {
 		return nil, v1.NodeSystemInfo{}, err
 	}
@@ -83,9 +91,13 @@ func (h *Host) Free() (stats.NodeStats, error) {
 	if err != nil {
 		return stats.NodeStats{}, err
 	}
+	memory, err := h.limitMemory(memoryOf(meminfo))
+	if err != nil {
+		return stats.NodeStats{}, err
+	}
 	swapFree := min(uint64(meminfo["SwapFree"]), uint64(meminfo["SwapTotal"]))
 	return stats.NodeStats{
-		Memory: memoryOf(meminfo),
+		Memory: memory,
 		Rlimit: &stats.RlimitStats{MaxPID: &maxPID, NumOfRunningProcesses: &tasks},
 		Swap:   &stats.SwapStats{SwapAvailableBytes: &swapFree, SwapUsageBytes: new(uint64(meminfo["SwapTotal"]) - swapFree)},
 	}, nil

@@ -10,8 +10,8 @@ import (
 
 // checks run in this order, hard requirements first.
 var checks = []func(Host) Finding{
-	root, kernel, privileges, oomScores, programs, runtimeHandlers, runtimeDatabase, endpoint, network, controllers, storage, inodes, overlay,
-	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, seccomp, appArmor, userNamespaces,
+	root, enclosure, kernel, privileges, namespaces, oomScores, programs, runtimeHandlers, runtimeDatabase, endpoint, network, controllers, storage, inodes, overlay,
+	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, podNetwork, cniState, propagation, seccomp, appArmor, userNamespaces,
 	memorySize, swap, inotify, pids, openFileLimit, dns, otherRuntimes,
 }
 
@@ -78,20 +78,19 @@ func privileges(h Host) Finding {
 	}
 	return Finding{
 		"capabilities", Error, "lacks " + strings.Join(missing, ", "),
-		"a container or a systemd unit has dropped them", "start it outside the container, or without CapabilityBoundingSet=",
+		"a container or a systemd unit has dropped them", h.privilegeRemedy("start it without CapabilityBoundingSet="),
 	}
 }
 
 func oomScores(h Host) Finding {
-	const capSysResource = 24
 	switch {
 	case h.EUID != 0:
 		return Finding{}
-	case h.Capabilities&(1<<capSysResource) != 0:
-		return ok("oom-scores", "has CAP_SYS_RESOURCE")
+	case h.LowersOOMScore:
+		return ok("oom-scores", "can be lowered")
 	}
 	return Finding{
-		"oom-scores", Note, "lacks CAP_SYS_RESOURCE",
+		"oom-scores", Note, "lacks CAP_SYS_RESOURCE, or is in a user namespace",
 		"OOM scores cannot be lowered, so the node's own processes are as likely to be killed as a pod; the private containerd is configured accordingly", "",
 	}
 }
@@ -181,6 +180,11 @@ func controllers(h Host) Finding {
 	}
 	found := fmt.Sprintf("cgroup %s: %s", mode, strings.Join(have, " "))
 	switch {
+	case len(missing) == 0 && h.Tries.Controllers != nil:
+		return Finding{
+			"cgroups", Error, fmt.Sprintf("cgroup %s: %v", mode, h.Tries.Controllers), "each pod has a cgroup",
+			h.privilegeRemedy("mount /sys/fs/cgroup writable, and start the node without ProtectControlGroups="),
+		}
 	case len(missing) > 0:
 		return Finding{
 			"cgroups", Error, fmt.Sprintf("cgroup %s lacks %s", mode, strings.Join(missing, ", ")),
@@ -205,10 +209,13 @@ func alias(v1 []string) []string {
 
 func memorySize(h Host) Finding {
 	const small = 256 << 20
+	if h.Limits.Memory > 0 {
+		h.Memory = min(h.Memory, h.Limits.Memory)
+	}
 	if h.Memory >= small {
 		return ok("memory", "%d MiB", h.Memory>>20)
 	}
-	return Finding{"memory", Warning, fmt.Sprintf("%d MiB", h.Memory>>20), "a node with a few pods uses about 150 MiB", "add memory or swap"}
+	return Finding{"memory", Warning, fmt.Sprintf("%d MiB", h.Memory>>20), "a node with a few pods uses about 150 MiB", h.inPlace("add memory or swap", "raise --memory", "raise the container's limit")}
 }
 
 func swap(h Host) Finding {

@@ -2,9 +2,13 @@ package doctor
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // Free space thresholds. The store preallocates 64 MiB for its log, and images need the rest.
@@ -15,17 +19,18 @@ const (
 )
 
 func storage(h Host) Finding {
+	const allowDevices = "mount -o remount,dev,suid, or --root-dir with another directory"
 	d := h.Disk
 	found := fmt.Sprintf("%s: %s, %d MiB free", d.Path, orUnknown(d.Type), d.Free>>20)
 	switch {
 	case d.Err != nil:
 		return Finding{"disk", Error, fmt.Sprintf("%s: %v", d.Path, d.Err), "all of the node's state is stored there", "--root-dir with another directory"}
 	case d.ReadOnly:
-		return Finding{"disk", Error, d.Path + " is mounted read-only", "all of the node's state is stored there", "mount -o remount,rw, or --root-dir with another directory"}
+		return Finding{"disk", Error, d.Path + " is mounted read-only", "all of the node's state is stored there", h.diskRemedy("mount -o remount,rw, or --root-dir with another directory")}
 	case d.NoExec:
-		return Finding{"disk", Error, d.Path + " is mounted noexec", "binaries in containers cannot be executed from there", "mount -o remount,exec, or --root-dir with another directory"}
+		return Finding{"disk", Error, d.Path + " is mounted noexec", "binaries in containers cannot be executed from there", h.diskRemedy("mount -o remount,exec, or --root-dir with another directory")}
 	case d.NoDev || d.NoSUID:
-		return Finding{"disk", Warning, d.Path + " is mounted nodev or nosuid", "devices and set-user-ID binaries in containers do not work from there", "mount -o remount,dev,suid, or --root-dir with another directory"}
+		return Finding{"disk", Warning, d.Path + " is mounted nodev or nosuid", "devices and set-user-ID binaries in containers do not work from there", h.inPlace(allowDevices, "add the options to the volume: -v holdfast:"+h.Root+":dev,suid", allowDevices)}
 	case d.Free < minDisk:
 		return Finding{"disk", Error, found, "the store alone preallocates 64 MiB", "free some space, or --root-dir on another disk"}
 	case d.Free < lowDisk:
@@ -61,8 +66,19 @@ func overlay(h Host) Finding {
 	if h.Endpoint != "" {
 		return Finding{} // an external runtime stores its images elsewhere
 	}
+	const otherDisk = "--root-dir on ext4, xfs or btrfs"
 	if kind := cmp.Or(h.ImageFS, h.Disk.Type); slices.Contains(noUpper, kind) {
-		return Finding{"overlay", Error, fmt.Sprintf("%s is %s", h.Disk.Path, kind), "overlayfs does not support it as an upper directory", "--root-dir on ext4, xfs or btrfs"}
+		return Finding{"overlay", Error, fmt.Sprintf("%s is %s", h.Disk.Path, kind), "overlayfs does not support it as an upper directory", h.diskRemedy(otherDisk)}
+	}
+	if err := h.Tries.Overlay; err != nil {
+		remedy := h.diskRemedy(otherDisk)
+		switch {
+		case errors.Is(err, unix.ENODEV):
+			remedy = h.moduleRemedy("overlay")
+		case errors.Is(err, fs.ErrPermission):
+			remedy = h.privilegeRemedy(otherDisk)
+		}
+		return Finding{"overlay", Error, fmt.Sprintf("in %s: %v", h.Disk.Path, err), "a container's root filesystem is an overlay on its image", remedy}
 	}
 	if strings.Contains(h.Filesystems, "\toverlay\n") || hasModule(h.Modules, "overlay") {
 		return ok("overlay", "the kernel has it")
@@ -70,7 +86,7 @@ func overlay(h Host) Finding {
 	if h.Modules == "" {
 		return Finding{} // the module may be loaded on demand
 	}
-	return Finding{"overlay", Error, "the kernel has no overlay filesystem", "a container's root filesystem is an overlay on its image", "modprobe overlay, or a kernel that has it"}
+	return Finding{"overlay", Error, "the kernel has no overlay filesystem", "a container's root filesystem is an overlay on its image", h.moduleRemedy("overlay")}
 }
 
 func seccomp(h Host) Finding {
@@ -81,10 +97,19 @@ func seccomp(h Host) Finding {
 }
 
 func appArmor(h Host) Finding {
-	if h.AppArmor {
+	const unconfined = "a pod with an appArmorProfile other than Unconfined does not start"
+	switch {
+	case h.Tries.AppArmor != nil:
+		return Finding{
+			"apparmor", Error, "profiles cannot be loaded: " + h.Tries.AppArmor.Error(), "containerd loads one for every container if apparmor_parser is installed",
+			h.privilegeRemedy("remove apparmor_parser, or start the node unconfined"),
+		}
+	case h.AppArmor:
 		return ok("apparmor", "on")
+	case h.KernelAppArmor:
+		return Finding{"apparmor", Note, "on in the kernel, but containerd cannot use it", unconfined, h.inPlace("install apparmor_parser", "", "")}
 	}
-	return Finding{"apparmor", Note, "off", "a pod with an appArmorProfile other than Unconfined is rejected", ""}
+	return Finding{"apparmor", Note, "off", unconfined, ""}
 }
 
 func userNamespaces(h Host) Finding {

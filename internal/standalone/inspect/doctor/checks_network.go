@@ -38,7 +38,8 @@ func iptables(h Host) Finding {
 		return Finding{
 			"iptables", Error, fmt.Sprintf("%s: %v", h.Iptables.Path, h.Iptables.Err),
 			"it implements NAT and host ports for pods",
-			"load its modules (modprobe ip_tables, or nf_tables), or choose the other back end: update-alternatives --config iptables",
+			h.inPlace("load its modules (modprobe ip_tables, or nf_tables), or choose the other back end: update-alternatives --config iptables",
+				h.moduleRemedy("nf_tables")+"; "+h.privilegeRemedy(""), h.moduleRemedy("nf_tables")),
 		}
 	}
 	return ok("iptables", "%s", h.Iptables.Version)
@@ -66,7 +67,7 @@ func feature(h Host, id, module, why string) Finding {
 	if hasModule(h.Modules, module) {
 		return ok(id, "the kernel has it")
 	}
-	return Finding{id, Error, "the kernel has no " + module, why, "modprobe " + module + ", or a kernel that has it"}
+	return Finding{id, Error, "the kernel has no " + module, why, h.moduleRemedy(module)}
 }
 
 // hasModule reports whether module appears in a list of module files or in /proc/modules.

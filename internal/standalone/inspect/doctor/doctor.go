@@ -1,7 +1,8 @@
 // Package doctor checks whether a host can run a node, and reports blockers, risks and remedies.
 //
-// Read inspects the host without changing it, in a few hundred milliseconds; Evaluate is pure. A
-// missing prerequisite is a finding, never an error.
+// Read inspects the host in a few hundred milliseconds. It tries what the start of a pod needs, in scratch
+// directories and namespaces that it removes again. Preflight only reads, so that a full disk never keeps
+// a node from starting. Evaluate is pure. A missing prerequisite is a finding, never an error.
 package doctor
 
 import (

@@ -31,7 +31,7 @@ func healthyHost() Host {
 		Ports:        []Port{{Name: "--api-port", Number: 6443}, {Name: "--kubelet-port", Number: 10250}},
 		Forwarding:   "1", Iptables: Program{Path: "/usr/sbin/iptables", Version: "iptables v1.8.9"}, ForwardPolicy: "ACCEPT",
 		Filesystems: "nodev\tproc\n\text4\n", Modules: "kernel/fs/overlayfs/overlay.ko.xz: \nkernel/net/bridge/bridge.ko\n",
-		Seccomp: true, AppArmor: true, UserNamespaces: 15000, InotifyWatches: 65536, InotifyInstances: 1024, PIDs: 32768, OpenFiles: 65536,
+		SharedRoot: true, LowersOOMScore: true, Seccomp: true, AppArmor: true, UserNamespaces: 15000, InotifyWatches: 65536, InotifyInstances: 1024, PIDs: 32768, OpenFiles: 65536,
 		Nameservers: []string{"192.0.2.1"},
 	}
 }
@@ -55,7 +55,15 @@ func TestEvaluate(t *testing.T) {
 	}{
 		{"not root", func(h *Host) { h.EUID, h.Capabilities = 1000, 0 }, "root", Error, "user 1000"},
 		{"in a container", func(h *Host) { h.Capabilities &^= 1 << 21 }, "capabilities", Error, "CAP_SYS_ADMIN"},
-		{"no CAP_SYS_RESOURCE", func(h *Host) { h.Capabilities &^= 1 << 24 }, "oom-scores", Note, "CAP_SYS_RESOURCE"},
+		{"no CAP_SYS_RESOURCE", func(h *Host) { h.LowersOOMScore = false }, "oom-scores", Note, "CAP_SYS_RESOURCE"},
+		{"ZFS before 2.2", func(h *Host) { h.Tries.Overlay = unix.EINVAL }, "overlay", Error, "invalid argument"},
+		{"read-only cgroups", func(h *Host) { h.Tries.Controllers = unix.EROFS }, "cgroups", Error, "read-only"},
+		{"no nesting", func(h *Host) { h.Tries.Namespaces = unix.EPERM }, "namespaces", Error, "not permitted"},
+		{"no veth", func(h *Host) { h.Tries.Network = unix.EOPNOTSUPP }, "pod-network", Error, "not supported"},
+		{"a read-only root filesystem", func(h *Host) { h.Tries.CNIState = unix.EROFS }, "cni-state", Error, "/var/lib/cni"},
+		{"confined by AppArmor", func(h *Host) { h.Tries.AppArmor = unix.EACCES }, "apparmor", Error, "cannot be loaded"},
+		{"a private root mount", func(h *Host) { h.SharedRoot = false }, "mount-propagation", Note, "not a shared"},
+		{"a small container", func(h *Host) { h.Limits.Memory = 128 << 20 }, "memory", Warning, "128 MiB"},
 		{"no runtime directory", func(h *Host) { h.RuntimeDir, h.RuntimeErr = "", errors.New("no containerd beside the binary") }, "runtime", Error, "beside"},
 		{"a damaged database", func(h *Host) { h.DatabaseErr = boltfile.ErrDamaged }, "runtime-database", Warning, "damaged"},
 		{"a damaged database under pods", func(h *Host) { h.DatabaseErr, h.PodsRun = boltfile.ErrDamaged, true }, "runtime-database", Error, "damaged"},

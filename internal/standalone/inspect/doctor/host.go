@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
 )
 
 // Host holds the facts read from a host. A fact that could not be read has its zero value, which
@@ -17,6 +19,12 @@ type Host struct {
 	Capabilities uint64 // effective, as in /proc/PID/status
 	Programs     []Program
 	Runtime      Endpoint // of Config.Endpoint
+
+	Container container.Kind
+	Limits    container.Limits
+	// These need root, and only Read sets them.
+	Tries          Tries
+	LowersOOMScore bool
 
 	Kernel  Kernel
 	Cgroups Cgroups
@@ -41,7 +49,9 @@ type Host struct {
 	Filesystems      string
 	Modules          string // the kernel's built-in and loadable modules
 	Seccomp          bool
-	AppArmor         bool
+	SharedRoot       bool // the mount at /
+	KernelAppArmor   bool
+	AppArmor         bool // containerd would use it
 	UserNamespaces   int64 // user.max_user_namespaces
 	InotifyWatches   int64
 	InotifyInstances int64 // fs.inotify.max_user_instances
@@ -98,6 +108,10 @@ type Port struct {
 // is done.
 func Read(ctx context.Context, cfg Config, now time.Time) Host {
 	h := ReadFiles(cfg, now)
+	if h.EUID == 0 {
+		h.Tries = try(h)
+		h.LowersOOMScore = container.CanLowerOOMScore()
+	}
 	if cfg.Endpoint != "" {
 		h.Runtime = queryRuntime(ctx, cfg.Endpoint)
 	}
@@ -129,6 +143,9 @@ func ReadFiles(cfg Config, now time.Time) Host {
 	if cfg.Endpoint == "" {
 		h.Programs = runtimePrograms(cfg.RuntimeDir, cfg.Programs)
 	}
+	h.Container = container.Detect()
+	h.Limits = container.ReadLimits()
+	h.SharedRoot = isRootShared(text("/proc/self/mountinfo"))
 	h.Kernel = probeKernel()
 	h.Cgroups = cgroups(text("/proc/self/mountinfo"), text("/proc/cgroups"), text("/sys/fs/cgroup/cgroup.controllers"))
 	h.Hybrid = strings.TrimSpace(text("/sys/fs/cgroup/unified/cgroup.controllers"))
@@ -140,7 +157,8 @@ func ReadFiles(cfg Config, now time.Time) Host {
 	h.Filesystems = text("/proc/filesystems")
 	h.Modules = modules()
 	h.Seccomp = text("/proc/sys/kernel/seccomp/actions_avail") != ""
-	h.AppArmor = strings.HasPrefix(text("/sys/module/apparmor/parameters/enabled"), "Y")
+	h.KernelAppArmor = strings.HasPrefix(text("/sys/module/apparmor/parameters/enabled"), "Y")
+	h.AppArmor = h.KernelAppArmor && containerdUsesAppArmor()
 	h.UserNamespaces = number("/proc/sys/user/max_user_namespaces")
 	h.InotifyWatches = number("/proc/sys/fs/inotify/max_user_watches")
 	h.InotifyInstances = number("/proc/sys/fs/inotify/max_user_instances")

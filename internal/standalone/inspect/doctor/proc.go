@@ -87,6 +87,27 @@ func cgroups(mountTable, controllers, unified string) Cgroups {
 	return c
 }
 
+// isRootShared reports whether the mount at / propagates to others.
+func isRootShared(mountTable string) bool {
+	mounts, _ := mountinfo.GetMountsFromReader(strings.NewReader(mountTable), nil) // empty on error
+	shared := false
+	for _, m := range mounts {
+		if m.Mountpoint == "/" {
+			shared = strings.Contains(m.Optional, "shared:")
+		}
+	}
+	return shared
+}
+
+const appArmorDir = "/sys/kernel/security/apparmor"
+
+// containerdUsesAppArmor has containerd's conditions, apart from that on the kernel.
+func containerdUsesAppArmor() bool {
+	_, errDir := os.Stat(appArmorDir)
+	_, errParser := os.Stat("/sbin/apparmor_parser")
+	return errDir == nil && errParser == nil && os.Getenv("container") == ""
+}
+
 // isController reports whether /proc/cgroups lists name.
 func isController(controllers, name string) bool {
 	for line := range strings.Lines(controllers) {

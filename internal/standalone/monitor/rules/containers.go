@@ -3,6 +3,7 @@ package rules
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
@@ -68,11 +70,18 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 		p.Code, p.Message, p.Hint = health.ImagePullFailed, cause+": cannot pull image "+imageOf(pod, s), hint
 	case reason.CreateContainerConfigError:
 		p.Hint = "create the ConfigMap or Secret that the pod refers to, or correct the pod's spec"
+	case reason.CreateContainerError:
+		if match := privateMount.FindStringSubmatch(w.Message); match != nil {
+			p.Hint = fmt.Sprintf(`run "mount --make-rshared %s" where the node runs, and repeat that at each boot`, shellword.Quote(match[1]))
+		}
 	case reason.PostStartHookError: // the message may quote the hook's output
 		p.Message = "the postStart hook of container " + s.Name + " fails"
 	}
 	return p, true
 }
+
+// privateMount matches containerd's error for a volume with mount propagation on a mount that has none.
+var privateMount = regexp.MustCompile(`is mounted on "([^"]+)" but it is not a shared`)
 
 // imageOf returns the image that a container waits for. Its status may still name the previous one.
 func imageOf(pod *v1.Pod, s *v1.ContainerStatus) string {

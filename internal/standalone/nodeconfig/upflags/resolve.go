@@ -44,6 +44,7 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 		}
 	}
 	cfg.NodeName = cmp.Or(cfg.NodeName, last.NodeName)
+	applyEnvironment(&cfg, last)
 	if cfg, err = cfg.Complete(); err != nil {
 		return cfg, err
 	}

@@ -88,7 +88,7 @@ func (f *Flags) NamedAddresses() []string {
 	if f.set.Changed("bind-address") {
 		return f.bindAddress
 	}
-	return nodeconfig.NamedAddresses(f.ConfigFile())
+	return append(nodeconfig.NamedAddresses(f.ConfigFile()), defaultAddresses()...)
 }
 
 // Settings returns the configuration file's settings, overridden by the flags that were given.

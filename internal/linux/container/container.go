@@ -1,0 +1,85 @@
+// Package container adapts a node to running inside a container: Docker's, Podman's, or a system
+// container such as LXC. It detects the container, prepares its cgroups and mounts, and reads its limits.
+//
+// The package starts no goroutines.
+package container
+
+import (
+	"bytes"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// A Kind is a kind of container.
+type Kind string
+
+// The kinds.
+const (
+	None Kind = ""
+	// Application is a container of Docker or Podman, which has no service manager.
+	Application Kind = "application"
+	// System is a container that boots like a host, such as one of Proxmox or Incus.
+	System Kind = "system"
+)
+
+// hostPIDNamespace identifies the kernel's initial PID namespace (PROC_PID_INIT_INO).
+const hostPIDNamespace = "pid:[4026531836]"
+
+// Detect returns the kind of container in which this process runs.
+func Detect() Kind {
+	// A machine whose disk was made from an image may have the files of a container.
+	if namespace, _ := os.Readlink("/proc/self/ns/pid"); namespace == hostPIDNamespace {
+		return None
+	}
+	environ, _ := os.ReadFile("/proc/1/environ") // only root can read it
+	return kindOf(exists, environ)
+}
+
+// kindOf goes by the files and the variable that container managers provide for this purpose.
+func kindOf(exists func(path string) bool, initEnviron []byte) Kind {
+	manager := ""
+	for variable := range bytes.SplitSeq(initEnviron, []byte{0}) {
+		if value, ok := bytes.CutPrefix(variable, []byte("container=")); ok {
+			manager = string(value)
+		}
+	}
+	isEngine := exists("/.dockerenv") || exists("/run/.containerenv") || slices.Contains([]string{"docker", "podman", "oci"}, manager)
+	switch {
+	case isEngine && !exists("/run/systemd/system"):
+		return Application
+	case isEngine, manager != "", exists("/run/systemd/container"):
+		return System
+	default:
+		return None
+	}
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// minimalInits are the programs that an engine runs as process 1 with --init. Each ends with its child.
+var minimalInits = []string{"docker-init", "podman-init", "catatonit", "tini", "dumb-init"}
+
+// IsMainProcess reports whether the container ends with this process, and all other processes with it.
+func IsMainProcess() bool {
+	if os.Getpid() == 1 {
+		return true
+	}
+	if os.Getppid() != 1 {
+		return false
+	}
+	// The first child is the command of the container. Any other is an orphan that process 1 has adopted.
+	children := strings.Fields(readText("/proc/1/task/1/children"))
+	isFirstChild := len(children) == 0 || children[0] == strconv.Itoa(os.Getpid())
+	return isFirstChild && slices.Contains(minimalInits, readText("/proc/1/comm"))
+}
+
+// readText returns the trimmed content of a file, or "".
+func readText(path string) string {
+	data, _ := os.ReadFile(path)
+	return strings.TrimSpace(string(data))
+}

@@ -1,0 +1,183 @@
+package doctor
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
+)
+
+// cniStateDir is where containerd's CNI library records the network of each pod.
+const cniStateDir = "/var/lib/cni"
+
+// Tries holds the results of doing what the start of a pod does. An error is nil if the step has worked,
+// or was not tried.
+type Tries struct {
+	Overlay     error // mounting and changing an overlay in the root directory
+	Controllers error // creating a cgroup with controllers
+	Namespaces  error // mounting /proc and /sys in new namespaces
+	Network     error // creating a bridge and a veth pair, and enabling forwarding
+	CNIState    error // writing to cniStateDir
+	AppArmor    error // opening the interface through which profiles are loaded
+}
+
+// try runs each step in scratch directories and namespaces, and leaves nothing behind. It needs root.
+func try(h Host) Tries {
+	t := Tries{Controllers: tryControllers(h.Cgroups)}
+	if h.Endpoint != "" {
+		return t // an external runtime does the rest, in its own places
+	}
+	t.Overlay = withScratchDir(filepath.Join(h.Root, "containerd"), tryOverlay)
+	t.CNIState = withScratchDir(cniStateDir, func(string) error { return nil })
+	t.Namespaces = inNamespaces(unix.CLONE_NEWNET|unix.CLONE_NEWIPC|unix.CLONE_NEWUTS, tryKernelMounts)
+	t.Network = inNamespaces(unix.CLONE_NEWNET, tryNetwork)
+	if h.AppArmor {
+		t.AppArmor = tryOpen(filepath.Join(appArmorDir, ".replace"))
+	}
+	return t
+}
+
+// withScratchDir calls use with a new directory in the part of a path that exists. A full disk is no
+// error, because the check of the disk reports it.
+func withScratchDir(path string, use func(dir string) error) error {
+	dir, err := os.MkdirTemp(disk(path).Path, ".holdfast-doctor-")
+	if err == nil {
+		err = errors.Join(use(dir), filetree.Remove(dir))
+	}
+	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+		return nil
+	}
+	return err
+}
+
+// inNamespaces calls f on a thread with a private mount namespace, and the further ones in flags. The
+// namespaces end with that thread.
+func inNamespaces(flags int, f func() error) error {
+	result := make(chan error)
+	go func() {
+		runtime.LockOSThread() // for good, so that the thread ends with the goroutine
+		if unix.Gettid() == unix.Getpid() {
+			// The main thread would not end, and /proc/self would show its namespaces.
+			defer runtime.UnlockOSThread()
+			result <- inNamespaces(flags, f)
+			return
+		}
+		if err := unix.Unshare(flags | unix.CLONE_NEWNS); err != nil {
+			result <- fmt.Errorf("create namespaces: %w", err)
+			return
+		}
+		if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+			result <- fmt.Errorf("change the propagation of mounts: %w", err)
+			return
+		}
+		result <- f()
+	}()
+	return <-result
+}
+
+// tryOverlay mounts an overlay in dir, and renames a file of its lower layer. That needs a whiteout and
+// extended attributes, which ZFS before 2.2 and some network filesystems lack.
+func tryOverlay(dir string) error {
+	for _, name := range []string{"lower", "upper", "work", "merged"} {
+		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
+			return err
+		}
+	}
+	if err := os.WriteFile(filepath.Join(dir, "lower", "old"), nil, 0o600); err != nil {
+		return err
+	}
+	return inNamespaces(0, func() error {
+		// The options cannot hold every path. This thread has a working directory of its own.
+		if err := unix.Chdir(dir); err != nil {
+			return err
+		}
+		const options = "lowerdir=lower,upperdir=upper,workdir=work"
+		err := unix.Mount("overlay", "merged", "overlay", 0, options+",userxattr") // as in a user namespace
+		if err != nil {
+			err = unix.Mount("overlay", "merged", "overlay", 0, options)
+		}
+		if err != nil {
+			return fmt.Errorf("mount: %w", err)
+		}
+		defer unix.Unmount("merged", unix.MNT_DETACH) //nolint:errcheck // it ends with the namespace otherwise
+		if err := unix.Rename("merged/old", "merged/new"); err != nil {
+			return fmt.Errorf("rename a file of the image: %w", err)
+		}
+		return nil
+	})
+}
+
+// tryKernelMounts mounts what every container has. The kernel rejects that in a user namespace whose own
+// /proc or /sys is partly hidden.
+func tryKernelMounts() error {
+	for _, kind := range []string{"sysfs", "proc"} {
+		if err := unix.Mount(kind, "/sys", kind, unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC|unix.MS_RDONLY, ""); err != nil && !errors.Is(err, unix.EBUSY) {
+			return fmt.Errorf("mount %s: %w", kind, err)
+		}
+	}
+	return nil
+}
+
+func tryNetwork() error {
+	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "bridge"}}); err != nil {
+		return fmt.Errorf("create a bridge: %w", err)
+	}
+	if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "host"}, PeerName: "pod"}); err != nil {
+		return fmt.Errorf("create a veth pair: %w", err)
+	}
+	return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0)
+}
+
+// tryControllers creates a cgroup, and on cgroup v2 enables the required controllers in it.
+func tryControllers(c Cgroups) error {
+	const top = "/sys/fs/cgroup"
+	if !c.V2Only {
+		for _, controller := range []string{"cpu", "memory", "pids"} {
+			if err := withScratchCgroup(filepath.Join(top, controller), func(string) error { return nil }); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+
+	if kind := strings.TrimSpace(text(top + "/cgroup.type")); kind != "" && kind != "domain" {
+		return fmt.Errorf("the container's cgroup has the type %q, and cannot pass the memory controller on", kind)
+	}
+	return withScratchCgroup(top, func(dir string) error {
+		available := strings.Fields(text(filepath.Join(dir, "cgroup.controllers")))
+		if len(available) == 0 || container.HasCrowdedCgroup() {
+			// The node enables them at the top, which this check must not change.
+			return tryOpen(top + "/cgroup.subtree_control")
+		}
+		return os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte("+"+strings.Join(available, " +")), 0)
+	})
+}
+
+func withScratchCgroup(parent string, use func(dir string) error) error {
+	dir, err := os.MkdirTemp(parent, "holdfast-doctor-")
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // the check of the hierarchy reports that
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(use(dir), os.Remove(dir))
+}
+
+// tryOpen opens a file for writing, and writes nothing.
+func tryOpen(path string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}

@@ -1,0 +1,38 @@
+package upflags
+
+import (
+	"os"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// The variables with which an image sets defaults. Unlike the image's command, they also apply when the
+// user gives a command of their own.
+const (
+	manifestDirVariable = "HOLDFAST_MANIFEST_DIR"
+	bindAddressVariable = "HOLDFAST_BIND_ADDRESS"
+)
+
+// applyEnvironment fills in the settings that neither a flag nor the configuration file has. last holds
+// those of the last start.
+func applyEnvironment(cfg *nodeconfig.Config, last nodeconfig.Config) {
+	if cfg.BindAddress == nil {
+		cfg.BindAddress = defaultAddresses()
+	}
+	dir := os.Getenv(manifestDirVariable)
+	if cfg.ManifestDir != "" || dir == "" {
+		return
+	}
+	// A directory that is no longer mounted is a problem. Another, empty one would prune every workload.
+	if _, err := os.Stat(dir); err == nil || last.ManifestDir == dir {
+		cfg.ManifestDir = dir
+	}
+}
+
+func defaultAddresses() []string {
+	if list := os.Getenv(bindAddressVariable); list != "" {
+		return strings.Split(list, ",")
+	}
+	return nil
+}

@@ -1,0 +1,262 @@
+package supervisor
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance/lastrun"
+)
+
+const (
+	// initVariable holds the PID of the init process, in the environment of its children.
+	initVariable = "HOLDFAST_INIT_PID"
+	// signalReady tells the init process that its agent is ready, and signalStart that it is to start one.
+	signalReady, signalStart = unix.SIGUSR1, unix.SIGUSR2
+
+	// The backoff between the starts of agents. An agent that has run for stableUptime resets it.
+	minStartBackoff, maxStartBackoff = 100 * time.Millisecond, 30 * time.Second
+	stableUptime                     = time.Minute
+)
+
+// HasInit reports whether this process is a child of [Init.RunNode] or [Init.RunCommand].
+func HasInit() bool { return os.Getenv(initVariable) == strconv.Itoa(os.Getppid()) }
+
+// NotifyInit tells the init process, if there is one, that the node is ready.
+func NotifyInit() {
+	if HasInit() {
+		_ = unix.Kill(os.Getppid(), signalReady) // this process ends with it
+	}
+}
+
+// An Init is the main process of a container. It repeats its own command line in a child, and does for it
+// what a host's init system would: it reaps orphans, restarts the agent, and stops the pods at the end.
+// The agent cannot reap, because it would take the exit status of the commands that it runs.
+type Init struct {
+	// Root is the node's root directory, or the one in which a command creates it.
+	Root string
+	// Err receives what the process does.
+	Err io.Writer
+
+	signals  chan os.Signal
+	children chan os.Signal
+}
+
+// begin prepares the container, and starts to receive signals.
+func (i *Init) begin() {
+	i.signals = make(chan os.Signal, 8) // for a burst of different signals
+	i.children = make(chan os.Signal, 1)
+	signal.Notify(i.signals, unix.SIGTERM, unix.SIGINT, unix.SIGHUP, signalReady, signalStart)
+	signal.Notify(i.children, unix.SIGCHLD)
+
+	// Without privileges these fail, and the child's preflight checks name the remedy.
+	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+	_ = container.DelegateCgroup()
+	_ = container.EnsureTmpfs(instance.RunRoot)
+	_ = container.AllowDevices(i.Root)
+	_ = container.ShareMounts()
+}
+
+// spawn starts this program in a process group of its own, which a terminal's Ctrl-C does not reach.
+func spawn(args []string, attr *syscall.SysProcAttr) (pid int, err error) {
+	self, err := os.Executable()
+	if err != nil {
+		return 0, err
+	}
+	attr.Setpgid = true
+	return syscall.ForkExec(self, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
+		Env:   append(os.Environ(), initVariable+"="+strconv.Itoa(os.Getpid())),
+		Files: []uintptr{0, 1, 2},
+		Sys:   attr,
+	})
+}
+
+// reap collects all children that have ended, and returns their exit codes by PID.
+func reap() map[int]int {
+	const killed = 128 // plus the signal, as in a shell
+	codes := map[int]int{}
+	for {
+		var status unix.WaitStatus
+		pid, err := unix.Wait4(-1, &status, unix.WNOHANG, nil)
+		switch {
+		case errors.Is(err, unix.EINTR):
+		case pid <= 0:
+			return codes
+		case status.Signaled():
+			codes[pid] = killed + int(status.Signal())
+		default:
+			codes[pid] = status.ExitStatus()
+		}
+	}
+}
+
+// RunCommand runs the command once, passes signals on to it, and returns its exit code.
+func (i *Init) RunCommand() (code int, err error) {
+	i.begin()
+	_, errTerminal := unix.IoctlGetInt(0, unix.TIOCGPGRP)
+	child, err := spawn(os.Args[1:], &syscall.SysProcAttr{Foreground: errTerminal == nil})
+	if err != nil {
+		return 0, err
+	}
+	for {
+		select {
+		case s := <-i.signals:
+			_ = unix.Kill(child, s.(unix.Signal)) // it may have just ended
+		case <-i.children:
+			if code, ended := reap()[child]; ended {
+				return code, nil
+			}
+		}
+	}
+}
+
+// RunNode runs agents until SIGTERM or SIGINT, and then stops the pods. It ends earlier, with the agent's
+// exit code, only if the node cannot start at all.
+func (i *Init) RunNode() (code int, err error) {
+	i.begin()
+	_ = writeInitRecord(i.Root) // see begin
+
+	var state initState
+	agent := 0
+	var started time.Time
+	due := time.After(0)
+	for {
+		select {
+		case <-due:
+			due = nil
+			started = time.Now()
+			agent, err = spawn(os.Args[1:], &syscall.SysProcAttr{})
+			if err != nil {
+				return 0, fmt.Errorf("start the agent: %w", err)
+			}
+
+		case s := <-i.signals:
+			switch {
+			case s == unix.SIGTERM || s == unix.SIGINT:
+				return i.stopNode(agent)
+			case s == signalReady:
+				state.wasReady = true
+			case s == signalStart && agent == 0:
+				due = time.After(0)
+			}
+
+		case <-i.children:
+			code, ended := reap()[agent]
+			if !ended {
+				continue
+			}
+			end := i.describeEnd(agent, code, time.Since(started))
+			agent = 0
+			switch action, delay := state.after(end); action {
+			case giveUp:
+				_, err := i.stopNode(0)
+				return code, err
+			case awaitStart:
+				fmt.Fprintln(i.Err, `The node is down. The container goes on running, and "holdfast up --detach" starts the node again.`)
+			case startAgain:
+				due = time.After(delay)
+			}
+		}
+	}
+}
+
+// An agentEnd describes how an agent has ended.
+type agentEnd struct {
+	code     int
+	uptime   time.Duration
+	wentDown bool // by "holdfast down"
+	hasNode  bool // the root directory has a node, which may have last good settings
+}
+
+func (i *Init) describeEnd(pid, code int, uptime time.Duration) agentEnd {
+	_, err := instance.Open(i.Root)
+	last, _ := lastrun.Read(i.Root)
+	return agentEnd{code: code, uptime: uptime, wentDown: last.PID == pid && last.End == lastrun.Down, hasNode: err == nil}
+}
+
+// An initAction is what follows the end of an agent.
+type initAction int
+
+const (
+	startAgain initAction = iota
+	awaitStart
+	giveUp
+)
+
+// initState is what the init process remembers of its agents.
+type initState struct {
+	wasReady bool
+	failures int // in a row
+}
+
+// after decides what follows the end of an agent. Once pods may run, the container never ends by itself.
+func (s *initState) after(end agentEnd) (initAction, time.Duration) {
+	if end.code == 0 || end.uptime > stableUptime {
+		s.failures = 0
+	}
+	if end.wentDown {
+		return awaitStart, 0
+	}
+	if end.code == 0 {
+		return startAgain, 0
+	}
+	s.failures++
+	isHopeless := !end.hasNode || s.failures >= unitStarts
+	if !s.wasReady && isHopeless {
+		return giveUp, 0
+	}
+	return startAgain, retry.Backoff(s.failures, minStartBackoff, maxStartBackoff)
+}
+
+// stopNode stops the pods gracefully, and then the agent, which is 0 if there is none. A second signal
+// ends the wait.
+func (i *Init) stopNode(agent int) (code int, err error) {
+	down := 0
+	if i.mayHavePods() {
+		down, err = spawn([]string{"down", "--root-dir", i.Root}, &syscall.SysProcAttr{})
+		if err != nil {
+			return 0, fmt.Errorf("stop the pods: %w", err)
+		}
+	}
+	for down != 0 || agent != 0 {
+		if down == 0 {
+			_ = unix.Kill(agent, unix.SIGTERM) // it had not yet opened the node, or is about to exit
+		}
+		select {
+		case s := <-i.signals:
+			if s == unix.SIGTERM || s == unix.SIGINT {
+				return 0, errors.New("interrupted again; the pods that still run are killed")
+			}
+		case <-i.children:
+			codes := reap()
+			if _, ended := codes[agent]; ended {
+				agent = 0
+			}
+			if downCode, ended := codes[down]; ended {
+				down = 0
+				code = downCode
+			}
+		}
+	}
+	return code, nil
+}
+
+// mayHavePods reports whether a node has run in this container. Another container may be using the volume.
+func (i *Init) mayHavePods() bool {
+	in, err := instance.Open(i.Root)
+	if err != nil {
+		return false
+	}
+	_, err = os.Stat(in.Run())
+	return err == nil
+}
