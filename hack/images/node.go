@@ -67,9 +67,9 @@ func nodeFiles(ctx context.Context, from source) (map[string]ociimage.File, erro
 	files["/var/lib/holdfast"] = ociimage.File{Mode: fs.ModeDir | 0o755}
 	files["/usr/bin/kubectl"] = symlink("holdfast")
 	for to, source := range map[string]string{
-		"/usr/bin/holdfast":             filepath.Join(from.bin, "holdfast"),
-		"/usr/libexec/holdfast":         filepath.Join(from.bin, "runtime"),
-		"/usr/share/holdfast/examples":  "examples",
+		"/usr/bin/holdfast":               filepath.Join(from.bin, "holdfast"),
+		"/usr/libexec/holdfast":           filepath.Join(from.bin, "runtime"),
+		"/usr/share/holdfast/examples":    "examples",
 		"/usr/share/doc/holdfast/LICENSE": "LICENSE",
 	} {
 		if err := addTree(files, to, source); err != nil {

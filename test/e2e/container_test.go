@@ -124,10 +124,10 @@ func TestContainerAsAJob(t *testing.T) {
 	}
 
 	for remedy, args := range map[string][]string{
-		"--privileged":             {podman.Image},
-		"-v holdfast:":             {"--privileged", podman.Image, "up", "--root-dir", "/srv/node"},
-		"would end the container":  {"--privileged", podman.Image, "up", "--detach"},
-		"without --read-only":      {"--privileged", "--read-only", podman.Image, "doctor"},
+		"--privileged":            {podman.Image},
+		"-v holdfast:":            {"--privileged", podman.Image, "up", "--root-dir", "/srv/node"},
+		"would end the container": {"--privileged", podman.Image, "up", "--detach"},
+		"without --read-only":     {"--privileged", "--read-only", podman.Image, "doctor"},
 	} {
 		out, err := engine.Try("", append([]string{"run", "--rm"}, args...)...)
 		if err == nil || !strings.Contains(out+err.Error(), remedy) {

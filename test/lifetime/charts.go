@@ -86,6 +86,6 @@ func interruptHook(m *model, how string) []string {
 // hookManifest returns a migration that Helm does not delete before it runs it again.
 func hookManifest() string {
 	const annotations = "{helm.sh/hook: pre-upgrade, helm.sh/hook-delete-policy: hook-succeeded}"
-	return object("batch/v1", "Job", "{name: migrate, annotations: "+annotations+"}", 
+	return object("batch/v1", "Job", "{name: migrate, annotations: "+annotations+"}",
 		`spec: {template: {spec: {restartPolicy: Never, containers: [{name: app, image: "`+archiveImage+`", args: [sleep, 10s]}]}}}`)
 }

@@ -51,7 +51,7 @@ type Host struct {
 	Seccomp          bool
 	SharedRoot       bool // the mount at /
 	KernelAppArmor   bool
-	AppArmor         bool // containerd would use it
+	AppArmor         bool  // containerd would use it
 	UserNamespaces   int64 // user.max_user_namespaces
 	InotifyWatches   int64
 	InotifyInstances int64 // fs.inotify.max_user_instances
