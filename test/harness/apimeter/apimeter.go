@@ -89,6 +89,7 @@ func Expire() Fault {
 type Meter struct {
 	mu       sync.Mutex // guards the fields below
 	since    time.Time
+	lastByte time.Time
 	usage    Usage
 	bySecond map[int64]int
 	fault    Fault
@@ -112,6 +113,13 @@ func (m *Meter) Take() Usage {
 	m.usage = Usage{ByKind: map[string]int{}}
 	m.bySecond = map[int64]int{}
 	return usage
+}
+
+// Silence returns the time since the last byte of a response.
+func (m *Meter) Silence() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return time.Since(m.lastByte)
 }
 
 // Inject applies a fault to all further requests. Nil ends it.
@@ -247,6 +255,7 @@ func (b countedBody) Read(p []byte) (int, error) {
 	b.meter.mu.Lock()
 	defer b.meter.mu.Unlock()
 	b.meter.usage.Bytes += n
+	b.meter.lastByte = time.Now()
 	return n, err
 }
 

@@ -58,10 +58,8 @@ func budgets() map[string]budget {
 			start:          cost{requests: 8, uncached: 3, lists: 2, kB: 1800},
 			watchesEnd:     cost{requests: 2},
 			versionExpired: cost{requests: 4, lists: 2, kB: 1800},
-			// The streamed list of all PVs may still be arriving when the rollout begins.
-			rollout:   cost{kB: 1800},
-			throttled: cost{requests: 14, uncached: 8, lists: 2, kB: 1800},
-			outage:    cost{requests: 40, uncached: 20, lists: 30, kB: 3500},
+			throttled:      cost{requests: 14, uncached: 8, lists: 2, kB: 1800},
+			outage:         cost{requests: 40, uncached: 20, lists: 30, kB: 3500},
 		},
 		"metrics server": {
 			watches:        3,

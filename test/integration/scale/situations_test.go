@@ -54,6 +54,8 @@ func runSituations(cluster *cluster, report func(s situation, program string, us
 		for program, b := range budgets() {
 			c.awaitWatches(c.meters[program], b.watches)
 		}
+		// A watch that begins with a list of all PVs is open long before that list has arrived.
+		c.await("the end of node cleanup's lists", func() error { return atLeast(int(c.meters["node cleanup"].Silence().Seconds()), 3) })
 		for program, meter := range c.meters {
 			usage := meter.Take()
 			c.t.Logf("%s, %s: %v", s, program, usage)
