@@ -87,6 +87,15 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 		status.RestartCount = crashRuns
 		status.State.Waiting = &v1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}
 		status.LastTerminationState.Terminated = exit
+	case "other-node":
+		pod.Spec.NodeName = "typo"
+		return pod
+	case "other-scheduler":
+		pod.Spec.SchedulerName = "typo"
+		return pod
+	case "unscheduled":
+		pod.Spec.SchedulerName = v1.DefaultSchedulerName
+		return pod
 	case "too-large", "no-port", "no-volume":
 		message := map[string]string{"too-large": "Insufficient memory", "no-port": "no free ports", "no-volume": "pod has unbound immediate PersistentVolumeClaims"}[state]
 		pod.Status.Conditions = []v1.PodCondition{{Type: v1.PodScheduled, Status: v1.ConditionFalse, Reason: v1.PodReasonUnschedulable, Message: message}}

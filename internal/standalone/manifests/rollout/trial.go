@@ -55,6 +55,8 @@ type Member struct {
 	// Ready is the number of pods that were ready before the edit, and must be again. If it is 0, the
 	// workload cannot fail the trial, and only its containers' starts count.
 	Ready int32 `json:"ready,omitempty"`
+	// WasReady is set if a ready pod was observed before the edit. Ready may be only an assumption.
+	WasReady bool `json:"wasReady,omitempty"`
 	// Generation, Pods and Runs, the IDs of started containers, are from before the edit.
 	Generation int64       `json:"generation,omitempty"`
 	Pods       []types.UID `json:"pods,omitempty"`
@@ -137,7 +139,9 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 		m.Config = m.Config || effect.config
 		m.clocks = clocks{}
 		if isServer(effect.doc.Key) {
-			m.Ready = max(m.Ready, readyBefore(w, start.Boot))
+			ready := readyBefore(w, start.Boot)
+			m.Ready = max(m.Ready, ready)
+			m.WasReady = m.WasReady || ready > 0
 			if start.Corrects || start.Repeated {
 				m.Ready = max(m.Ready, 1)
 			}
@@ -150,6 +154,7 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 		// The last good version may still be starting after a rollback.
 		if before := previous.member(object); before != nil {
 			m.Ready = max(m.Ready, before.Ready)
+			m.WasReady = m.WasReady || before.WasReady
 		}
 		t.Failure = nil
 		t.readySince = time.Time{}

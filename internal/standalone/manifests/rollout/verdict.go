@@ -138,8 +138,13 @@ func (t *Trial) isReady(s *snapshot) bool {
 }
 
 // isReady does not wait for replicas beyond those from before: if an autoscaler adds more than fit,
-// the edit is still good.
-func (m *Member) isReady(w *workload) bool { return readyPods(w) >= min(m.Ready, w.desired) }
+// the edit is still good. A DaemonSet that has left the node desires no pod, but is down.
+func (m *Member) isReady(w *workload) bool {
+	if w.excluded && m.WasReady {
+		return false
+	}
+	return readyPods(w) >= min(m.Ready, w.desired)
+}
 
 func readyPods(w *workload) int32 {
 	if w.manual {
@@ -285,6 +290,10 @@ func (s *snapshot) symptomOf(w *workload) symptom {
 			found.state = blocked
 			found.message = "a pod cannot start: " + warning
 		}
+		if cause := s.misplacement(pod); cause != "" {
+			found.state = noRoom
+			found.message = "a pod cannot be scheduled: " + cause
+		}
 		if worst == nil || found.state > worst.state {
 			worst = &found
 		}
@@ -293,6 +302,9 @@ func (s *snapshot) symptomOf(w *workload) symptom {
 		return *worst
 	}
 
+	if w.excluded {
+		return symptom{state: noRoom, message: "it has no pod, because its nodeSelector, affinity, nodeName or tolerations exclude this node"}
+	}
 	if warning := s.warning(w.creator, "FailedCreate"); warning != "" {
 		return symptom{state: noRoom, message: "a pod cannot be created: " + warning}
 	}
@@ -302,6 +314,21 @@ func (s *snapshot) symptomOf(w *workload) symptom {
 		}
 	}
 	return symptom{message: "its pods have not been replaced"}
+}
+
+// misplacement returns why no scheduler or kubelet acts on a pod, or "". The status of such a pod stays empty.
+func (s *snapshot) misplacement(pod *v1.Pod) string {
+	spec := &pod.Spec
+	isAssigned := func(node v1.Node) bool { return node.Name == spec.NodeName }
+	isIgnored := len(pod.Status.Conditions) == 0 && s.now.Sub(pod.CreationTimestamp.Time) >= flicker
+	switch {
+	case spec.NodeName != "" && len(s.nodes) > 0 && !slices.ContainsFunc(s.nodes, isAssigned):
+		return fmt.Sprintf("node %q does not exist", spec.NodeName)
+	case spec.NodeName == "" && spec.SchedulerName != v1.DefaultSchedulerName && isIgnored:
+		return fmt.Sprintf("scheduler %q does not respond", spec.SchedulerName)
+	default:
+		return ""
+	}
 }
 
 // warning returns the message of a recent warning about an object that has one of the reasons, or "".

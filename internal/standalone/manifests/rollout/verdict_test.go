@@ -7,8 +7,11 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // withDatabase adds another application, with a Service and a pod unless state is "".
@@ -32,6 +35,7 @@ type phase struct {
 
 func (p phase) snapshot(now time.Time) *snapshot {
 	s := snapshotOf(2, podIn(p.state, "new", now), now)
+	s.nodes = []v1.Node{{ObjectMeta: metav1.ObjectMeta{Name: "node"}}}
 	switch p.around {
 	case "database down":
 		return withDatabase(s, "")
@@ -64,6 +68,9 @@ func TestVerdict(t *testing.T) {
 		"no command":                  {[]phase{{"no-command", hour, ""}}, "failed after 46s: container c cannot start"},
 		"too large":                   {[]phase{{"too-large", hour, ""}}, "failed after 46s: a pod cannot be scheduled"},
 		"crashes":                     {[]phase{{"crashing", hour, ""}}, "failed after 1m0s: container c keeps exiting with code 1"},
+		"a mistyped node":             {[]phase{{"other-node", hour, ""}}, `failed after 46s: a pod cannot be scheduled: node "typo" does not exist`},
+		"a mistyped scheduler":        {[]phase{{"other-scheduler", hour, ""}}, `failed after 1m2s: a pod cannot be scheduled: scheduler "typo"`},
+		"a busy scheduler":            {[]phase{{"unscheduled", 2 * minute, ""}, {"ready", hour, ""}}, "succeeded"},
 		"ready between crashes":       {[]phase{{"crashing", 30 * second, ""}, {"ready", 40 * second, ""}, {"crashing", hour, ""}}, "failed after 1m10s"},
 		"never ready":                 {[]phase{{"slow", hour, ""}}, "failed after 10m0s: no progress for 10m0s: container c runs, but is not ready"},
 		"a slow migration":            {[]phase{{"slow", 9 * minute, ""}, {"ready", hour, ""}}, "succeeded after 10m0s"},
@@ -112,6 +119,32 @@ func runTrial(trial *Trial, phases []phase) string {
 		}
 	}
 	return "pending"
+}
+
+func TestDaemonSetThatMatchesNoNode(t *testing.T) {
+	for name, tc := range map[string]struct {
+		before string
+		start  Start
+		want   Verdict
+	}{
+		"it was ready":                      {before: "ready", want: Failed},
+		"it was not":                        {before: "crashing", want: Succeeded},
+		"it is only assumed to have served": {before: "crashing", start: Start{Repeated: true}, want: Succeeded},
+	} {
+		t.Run(name, func(t *testing.T) {
+			edit := Edit{Before: parse(t, web("web:1", "", "")), After: parse(t, web("web:1", "", "nodeSelector: {disk: typo}"))}
+			trial := begin(edit, tc.start, snapshotOf(1, podIn(tc.before, "old", epoch), epoch))
+			set := &appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{Generation: 2}, Status: appsv1.DaemonSetStatus{ObservedGeneration: 2}}
+
+			got := Pending
+			for now := epoch; got == Pending && now.Sub(epoch) < 2*time.Minute; now = now.Add(PollInterval) {
+				got = trial.observe(&snapshot{now: now, workloads: map[health.Object]*workload{webObject: daemonSetWorkload(set, nil, nil)}}, true)
+			}
+			if got != tc.want {
+				t.Errorf("verdict %v with failure %+v, want %v", got, trial.Failure, tc.want)
+			}
+		})
+	}
 }
 
 func TestOnlyWhatWasReadyCanFail(t *testing.T) {

@@ -34,6 +34,8 @@ type workload struct {
 	deadline   time.Duration
 	// manual is set if the controller does not replace all pods by itself.
 	manual bool
+	// excluded is set for a DaemonSet that has no pod because its template does not match the node.
+	excluded bool
 	// succeeded is set for a CronJob that has had a successful run.
 	succeeded bool
 	// creator is the object that has the events about pods that cannot be created.
@@ -122,6 +124,7 @@ func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevisio
 	w.collect(pods, controlledBy(d), func(pod *v1.Pod) bool {
 		return observed && pod.Labels[appsv1.DefaultDaemonSetUniqueLabelKey] == newest.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]
 	})
+	w.excluded = observed && w.desired == 0 && !slices.ContainsFunc(w.pods(), isActive)
 	return w
 }
 
