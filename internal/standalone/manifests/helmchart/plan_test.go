@@ -202,3 +202,23 @@ func TestProblemOfConfig(t *testing.T) {
 		}
 	}
 }
+
+func TestRollbackCauseSurvivesAnInterruption(t *testing.T) {
+	cause := failure{Digest: "bad", Attempts: 1, Message: "it crashes", LastGood: 1}
+	failed := revision{status: statusDeployed, failure: cause}
+	interrupted := revision{status: statusRollingBack}
+	for name, tc := range map[string]struct {
+		history history
+		want    failure
+	}{
+		"not interrupted":        {history{failed}, cause},
+		"interrupted":            {history{failed, interrupted}, cause},
+		"interrupted twice":      {history{failed, interrupted, interrupted}, cause},
+		"an interrupted upgrade": {history{failed, {status: "pending-upgrade"}}, failure{}},
+		"nothing has failed":     {history{{status: statusDeployed, failure: failure{Replaces: 1}}, interrupted}, failure{}},
+	} {
+		if got := tc.history.rollbackCause(); got != tc.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)
+		}
+	}
+}

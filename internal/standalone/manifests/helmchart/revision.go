@@ -42,11 +42,12 @@ const (
 	originAdopted = "adopted" // the release existed before its document
 )
 
-// Helm's statuses of a revision, besides those that start with "pending-".
+// Helm's statuses of a revision. All others start with "pending-".
 const (
 	statusDeployed     = "deployed"
 	statusSuperseded   = "superseded"
 	statusFailed       = "failed"
+	statusRollingBack  = "pending-rollback"
 	statusUninstalling = "uninstalling"
 	statusUninstalled  = "uninstalled"
 )
@@ -143,6 +144,20 @@ func (h history) lastGood() revision {
 		}
 	}
 	return deployed
+}
+
+// rollbackCause returns the failure that a rollback passes on to its revision, or zero. An interrupted
+// rollback has no record, so the failure is that of the revision before it.
+func (h history) rollbackCause() failure {
+	for _, r := range slices.Backward(h) {
+		if r.failure.Digest != "" {
+			return r.failure
+		}
+		if r.status != statusRollingBack {
+			break
+		}
+	}
+	return failure{}
 }
 
 // numbered returns the revision that has the number.

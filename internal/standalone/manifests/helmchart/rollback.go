@@ -42,7 +42,7 @@ func (o *operation) rollback(ctx context.Context) error {
 	}
 
 	cause := o.change(ctx, "rollback", o.release.Name, strconv.Itoa(good.number), maxHistory)
-	if ctx.Err() != nil || last.failure == (failure{}) {
+	if ctx.Err() != nil || o.history.rollbackCause() == (failure{}) {
 		return cause
 	}
 	return o.record(ctx, o.afterRollback(cause), cause)
@@ -51,7 +51,7 @@ func (o *operation) rollback(ctx context.Context) error {
 // afterRollback returns the failure that the revision of a rollback carries. cause is its error, or nil.
 func (o *operation) afterRollback(cause error) failure {
 	good := o.history.lastGood()
-	f := o.history.last().failure
+	f := o.history.rollbackCause()
 	f.Message, _, _ = strings.Cut(f.Message, rollbackFailed)
 	f.Obstacle = ""
 	f.LastGood = 0
