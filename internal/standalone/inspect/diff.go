@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 
 	v1 "k8s.io/api/core/v1"
 
@@ -23,6 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -79,6 +81,7 @@ func Diff(ctx context.Context, in *instance.Instance, paths []string, report con
 	changes := manifestdiff.Compare(applied, set.Documents, set.Kept, complete.NodeName)
 	noteNameConflicts(changes, set.Documents, report.Sources, complete.NodeName)
 	noteDeletedClaims(changes, report.Warnings)
+	noteRolledBack(changes, rollout.Edit{Before: active, After: set.Documents}, report.Problems)
 	noteFailedReleases(changes, report.Problems)
 	problems := set.Problems
 	if report.Ready {
@@ -182,6 +185,29 @@ func noteFailedReleases(changes []manifestdiff.Change, problems []health.Problem
 			if c.Action == manifestdiff.Unchanged && isOfChart && slices.Contains(notDeployed, p.Code) {
 				changes[i].Action = manifestdiff.Update
 				changes[i].Effect = "not deployed: " + p.Message
+			}
+		}
+	}
+}
+
+// noteRolledBack marks the changes of the files that the node has rolled back, and does not apply again
+// until they are edited. edit leads from the documents that the node has read to the compared ones.
+func noteRolledBack(changes []manifestdiff.Change, edit rollout.Edit, problems []health.Problem) {
+	edited := slices.Concat(edit.Added(), edit.Removed())
+	for _, c := range edit.Changed() {
+		edited = append(edited, c.Old)
+	}
+	for _, p := range problems {
+		isEdited := slices.ContainsFunc(edited, func(d manifest.Document) bool { return d.File == p.File })
+		if p.Code != health.RolledBack || isEdited {
+			continue
+		}
+		for i, c := range changes {
+			if c.Action != manifestdiff.Unchanged && strings.HasPrefix(c.Place, p.File+":") {
+				changes[i].Effect = "not applied, because this edit was rolled back"
+				if c.Effect != "" {
+					changes[i].Effect += "; at a retry, " + c.Effect
+				}
 			}
 		}
 	}

@@ -13,8 +13,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -158,6 +161,26 @@ func TestDiffReportsNameConflicts(t *testing.T) {
 		got, err := Diff(t.Context(), in, nil, control.Report{Sources: []control.Source{test.source}})
 		if err != nil || len(got.Changes) != 2 || got.Changes[1].Effect != test.want {
 			t.Errorf("%s: got %+v, %v; want %s", name, got.Changes, err, test.want)
+		}
+	}
+}
+
+func TestNoteRolledBack(t *testing.T) {
+	version := func(text string) []manifest.Document {
+		return []manifest.Document{{Key: manifest.Key{Kind: "Deployment", Name: "web"}, File: "web.yaml", Written: []byte(text)}}
+	}
+	problems := []health.Problem{{Code: health.RolledBack, File: "web.yaml"}}
+	for compared, want := range map[string]string{
+		"failed":    "not applied, because this edit was rolled back; at a retry, pods stop",
+		"corrected": "pods stop",
+	} {
+		changes := []manifestdiff.Change{
+			{Action: manifestdiff.Update, Place: "web.yaml:1", Effect: "pods stop"},
+			{Action: manifestdiff.Update, Place: "db.yaml:1"},
+		}
+		noteRolledBack(changes, rollout.Edit{Before: version("failed"), After: version(compared)}, problems)
+		if changes[0].Effect != want || changes[1].Effect != "" {
+			t.Errorf("the %s version: got %+v, want the effect %q on the first change only", compared, changes, want)
 		}
 	}
 }
