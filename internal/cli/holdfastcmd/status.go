@@ -101,6 +101,9 @@ func fetchReport(ctx context.Context, in *instance.Instance) (*control.Report, e
 	if !errors.Is(err, control.ErrNotRunning) {
 		return report, err
 	}
+	if err := in.CheckLocal(); err != nil {
+		return nil, err
+	}
 	if report, err = inspect.Offline(ctx, in); err != nil {
 		return nil, err
 	}

@@ -112,6 +112,9 @@ func (a access) copyStore(ctx context.Context, w io.Writer) error {
 	}
 	err := control.NewClient(a.in.ControlSocket()).Store(ctx, w)
 	if errors.Is(err, control.ErrNotRunning) {
+		if err := a.in.CheckLocal(); err != nil {
+			return err
+		}
 		pid, _ := a.in.Running()
 		return fmt.Errorf("process %s is starting, stopping or copying the node: wait for it", pid)
 	}

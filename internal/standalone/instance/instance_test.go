@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -83,6 +84,37 @@ func TestOpenRejects(t *testing.T) {
 	}
 }
 
+func TestLockOfAnotherContainer(t *testing.T) {
+	in, err := instance.OpenOrCreate(t.TempDir(), pick)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.Create(in.Path("up.lock"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	lock, err := filelock.Take(f)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := in.CheckLocal(); err != nil {
+		t.Errorf("the lock of an earlier release: %v", err)
+	}
+	const otherNamespace = 1
+	if err := lock.Label(otherNamespace); err != nil {
+		t.Fatal(err)
+	}
+	if err := in.CheckLocal(); !errors.Is(err, instance.ErrRunning) {
+		t.Errorf("the lock of another namespace: got %v, want ErrRunning", err)
+	}
+	if err := lock.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := in.CheckLocal(); err != nil {
+		t.Errorf("a released lock: %v", err)
+	}
+}
+
 func TestLock(t *testing.T) {
 	in, err := instance.OpenOrCreate(t.TempDir(), pick)
 	if err != nil {
@@ -94,6 +126,9 @@ func TestLock(t *testing.T) {
 	}
 	if _, err := in.Lock(); !errors.Is(err, instance.ErrRunning) {
 		t.Errorf("second Lock: %v, want ErrRunning", err)
+	}
+	if err := in.CheckLocal(); err != nil {
+		t.Errorf("CheckLocal: %v", err)
 	}
 	if pid, running := in.Running(); !running || pid == "unknown" {
 		t.Errorf("Running: %q, %v", pid, running)

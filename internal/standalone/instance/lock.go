@@ -24,10 +24,16 @@ func (in *Instance) Lock() (release func() error, err error) {
 	}
 	lock, err := filelock.Take(f)
 	if errors.Is(err, filelock.ErrHeld) {
+		if err := in.CheckLocal(); err != nil {
+			return nil, err
+		}
 		return nil, fmt.Errorf("%s: %w as process %s (see \"holdfast status --root-dir %s\")", in.Root, ErrRunning, in.holder(), in.Root)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock the instance: %w", err)
+	}
+	if namespace := pidNamespace(); namespace != 0 {
+		_ = lock.Label(namespace) // without a label the holder counts as local, like one of an earlier release
 	}
 	err = f.Truncate(0)
 	if err == nil {
@@ -45,6 +51,27 @@ func (in *Instance) Running() (pid string, running bool) {
 		return in.holder(), true
 	}
 	return "", false
+}
+
+// CheckLocal returns an error that wraps ErrRunning if a process of another PID namespace holds the
+// instance's lock, as when two containers mount one volume. The PID that Running returns then names an
+// unrelated process.
+func (in *Instance) CheckLocal() error {
+	holder := filelock.LabelOf(in.Path("up.lock"))
+	own := pidNamespace()
+	if holder == 0 || own == 0 || holder == own {
+		return nil
+	}
+	return fmt.Errorf(`the node in %s is %w in another container, or outside this one: run commands there, as with "docker exec"; a second node needs a volume of its own`, in.Root, ErrRunning)
+}
+
+// pidNamespace identifies the PID namespace of this process. It is 0 without /proc.
+func pidNamespace() int64 {
+	var stat unix.Stat_t
+	if err := unix.Stat("/proc/self/ns/pid", &stat); err != nil {
+		return 0
+	}
+	return int64(stat.Ino)
 }
 
 // CheckAccess returns an error if this user may not inspect the instance, in which case Running

@@ -59,6 +59,9 @@ func (s Supervisor) awaitPredecessor(ctx context.Context, root string) (*control
 		}
 		signaled := terminationPending(holder) // first: once the signal is delivered, the report shows it
 		report, err := queryAgent(ctx, in)
+		if errRemote := in.CheckLocal(); err != nil && errRemote != nil {
+			return nil, errRemote
+		}
 		switch {
 		case err == nil && !signaled && !isStopping(report):
 			return report, nil

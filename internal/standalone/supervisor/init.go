@@ -124,6 +124,11 @@ func (i *Init) RunCommand() (code int, err error) {
 // exit code, only if the node cannot start at all.
 func (i *Init) RunNode() (code int, err error) {
 	i.begin()
+	if in, err := instance.Open(i.Root); err == nil {
+		if err := in.CheckLocal(); err != nil {
+			return 0, err
+		}
+	}
 	_ = writeInitRecord(i.Root) // see begin
 
 	var state initState

@@ -29,6 +29,9 @@ func (s Supervisor) Restart(ctx context.Context, f *upflags.Flags) error {
 	if err != nil {
 		return err
 	}
+	if err := in.CheckLocal(); err != nil {
+		return err
+	}
 	if unit := unitOf(ctx, in); unit != "" {
 		if len(f.Given()) > 0 || f.Verbose {
 			return fmt.Errorf("the node in %s takes its flags from %s: set HOLDFAST_ARGS in /etc/default/holdfast instead", in.Root, unit)

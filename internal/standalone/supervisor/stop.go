@@ -71,6 +71,9 @@ func stopNode(ctx context.Context, in *instance.Instance, step func(string)) err
 		if !errors.Is(err, instance.ErrRunning) {
 			return fmt.Errorf("stop the node in %s: %w", in.Root, err)
 		}
+		if err := in.CheckLocal(); err != nil {
+			return err
+		}
 		if pid, running := in.Running(); running && !reported {
 			step(fmt.Sprintf("waiting for process %s, which is starting or stopping the node", pid))
 		}
@@ -97,6 +100,9 @@ const agentStopTimeout = 30 * time.Second
 
 // stopAgent terminates the process pid and waits until it has released the instance.
 func (s Supervisor) stopAgent(ctx context.Context, in *instance.Instance, pid int) error {
+	if err := in.CheckLocal(); err != nil {
+		return err
+	}
 	fmt.Fprintf(s.Out, "stopping process %d; pods keep running\n", pid)
 	for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
 		if err := unix.Kill(pid, signal); err != nil && !errors.Is(err, unix.ESRCH) {
