@@ -5,7 +5,8 @@
 #   holdfast kubectl exec ledger-NODE -- /demo cat /data/note
 #
 # Delete this file and put it back: the note is still there. The directory outlives
-# the pod, the claim and "holdfast uninstall"; remove it yourself.
+# the pod, the claim and "holdfast uninstall"; remove it yourself. If the node runs
+# in a container, mount the directory with -v, or it is erased with that container.
 apiVersion: v1
 kind: PersistentVolume
 metadata:

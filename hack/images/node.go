@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"io/fs"
 	"os"
@@ -61,6 +62,7 @@ func nodeFiles(ctx context.Context, from source) (map[string]ociimage.File, erro
 	files := baseFiles()
 	files["/root"] = ociimage.File{Mode: fs.ModeDir | 0o700}
 	files["/etc/passwd"] = ociimage.File{Mode: 0o644, Content: []byte("root:x:0:0::/root:/bin/bash\nnobody:x:65534:65534::/:/bin/false\n")}
+	files["/etc/localtime"] = ociimage.File{Mode: 0o644, Content: utcZone()} // many pods mount it
 	files["/var/tmp"] = files["/tmp"]
 	files["/var/run"] = symlink("../run")
 	files["/var/log"] = ociimage.File{Mode: fs.ModeDir | 0o755}
@@ -88,6 +90,18 @@ func nodeFiles(ctx context.Context, from source) (map[string]ociimage.File, erro
 	bundle, err := certificateBundle(from.root)
 	files["/etc/ssl/certs/ca-certificates.crt"] = ociimage.File{Mode: 0o644, Content: bundle}
 	return files, err
+}
+
+// utcZone returns the time zone UTC in the format of RFC 8536, version 1.
+func utcZone() []byte {
+	const name = "UTC\x00"
+	header := append([]byte("TZif"), make([]byte, 16)...)
+	// There are no indicators, leap seconds or transitions. There is one local time type, and its name.
+	for _, count := range []uint32{0, 0, 0, 0, 1, uint32(len(name))} {
+		header = binary.BigEndian.AppendUint32(header, count)
+	}
+	localTime := make([]byte, 6) // no offset, no daylight saving time, and the first name
+	return slices.Concat(header, localTime, []byte(name))
 }
 
 func symlink(target string) ociimage.File {

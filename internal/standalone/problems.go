@@ -88,6 +88,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 	n.addUsage(&in, growth)
 	if r.Ready {
 		in.NextStart = n.nextStartProblems(ctx, in.Objects)
+		in.Reported = append(in.Reported, n.disposableWarnings(ctx, in.Objects, in.Pods)...)
 	}
 	return in.Objects, rules.Evaluate(in)
 }

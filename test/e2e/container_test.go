@@ -29,6 +29,15 @@ const containerApp = `{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {n
     volumeMounts: [{name: data, mountPath: /data}, {name: root, mountPath: /host, readOnly: true, mountPropagation: HostToContainer}]}]}}}}
 `
 
+// disposableApp stores data in two directories that are on no volume of the container.
+const disposableApp = `{apiVersion: v1, kind: PersistentVolume, metadata: {name: disposable}, spec: {accessModes: [ReadWriteOnce], capacity: {storage: 8Mi}, hostPath: {path: /srv/claim, type: DirectoryOrCreate}}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: disposable}, spec: {storageClassName: "", volumeName: disposable, accessModes: [ReadWriteOnce], resources: {requests: {storage: 8Mi}}}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: disposable}, spec: {volumes: [{name: data, hostPath: {path: /srv/pod, type: DirectoryOrCreate}}], containers: [{
+  name: main, image: "holdfast.local/demo:latest", args: [serve], volumeMounts: [{name: data, mountPath: /data}]}]}}
+`
+
 func newPodman(t *testing.T, w *isolatedHost) *podman.Engine {
 	t.Helper()
 	return podman.New(t, filepath.Join(filepath.Dir(holdfastBin), "images", "node.tar"), string(w.host))
@@ -68,12 +77,31 @@ func TestContainer(t *testing.T) {
 	inside("holdfast doctor --strict", "an application container, 1500 MiB, 1.5 CPUs")
 	inside("kubectl get nodes -o jsonpath='{..capacity.memory} {..capacity.cpu}'", "1500Mi 1500m")
 	inside("kubectl top pods", "notes")
+	inside("test -f /etc/localtime && TZ=:/etc/localtime date +%Z%z", "UTC+0000")
 	engine.Run("healthcheck", "run", "node")
 
 	t.Log("a kubeconfig for the port that the engine has chosen")
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
 	writeFile(t, kubeconfig, engine.Run("exec", "node", "holdfast", "kubeconfig", "--server", engine.Run("port", "node", "6443")))
 	w.host.run(t, kubectlBin+" --kubeconfig "+kubeconfig+" --cache-dir "+t.TempDir()+" get deployment notes")
+
+	t.Log("other containers on the volume of the running node")
+	for _, command := range []string{"up", "status", "restart", "down", "backup /tmp/node.tar.zst"} {
+		args := []string{"run", "--rm", "--privileged", "-v", "holdfast:/var/lib/holdfast", podman.Image}
+		_, err := engine.Try("", append(args, strings.Fields(command)...)...)
+		if err == nil || !strings.Contains(err.Error(), "already running in another container") {
+			t.Errorf("%s: got %v, want an error that names the other container", command, err)
+		}
+	}
+
+	t.Log("data that would be erased with the container")
+	writeFile(t, manifests+"/disposable.yaml", disposableApp)
+	inside("holdfast status", "DataInContainer", "-v COPY:/srv/claim", "-v COPY:/srv/pod")
+	inside("holdfast backup /node.tar.zst 2>&1", "erased with this container")
+	if err := os.Remove(manifests + "/disposable.yaml"); err != nil {
+		t.Fatal(err)
+	}
+	inside("! kubectl get pods | grep disposable")
 
 	t.Log("a restart and a crash of the agent")
 	before := engine.Run("exec", "node", "sh", "-c", containers)
@@ -121,6 +149,9 @@ func TestContainerAsAJob(t *testing.T) {
 	_, err := engine.Try(pod, "run", "--rm", "-i", "--privileged", podman.Image, "run", "-f", "-")
 	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 7 {
 		t.Errorf("got %v, want the exit code 7", err)
+	}
+	if count := strings.Count(fmt.Sprint(err), "Error:"); count != 1 {
+		t.Errorf("got %d errors, want one: %v", count, err)
 	}
 
 	for remedy, args := range map[string][]string{

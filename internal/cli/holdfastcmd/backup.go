@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
@@ -167,6 +168,9 @@ func reportBackup(out *meter, done backup.Created) error {
 			return err
 		}
 		written += ", " + cli.Size(uint64(info.Size()))
+		if path, err := filepath.Abs(done.File); err == nil && container.IsDisposable(path) {
+			out.Step("Warning: " + path + ` is on no volume, and is erased with this container: copy it out with "docker cp"`)
+		}
 	}
 	out.Step("Backup complete: " + written + ". It contains keys and Secrets: protect it like the node itself.")
 	return nil

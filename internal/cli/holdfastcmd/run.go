@@ -136,7 +136,11 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	}
 	if container.IsMainProcess() && !supervisor.HasInit() {
 		process := supervisor.Init{Root: g.rootDir, Err: cmd.ErrOrStderr()}
-		return withCode(exitWith(process.RunCommand()))
+		code, err := process.RunCommand()
+		if err != nil {
+			return withCode(err)
+		}
+		return exitWith(code, nil)
 	}
 	docs, err := f.documents(cmd)
 	if err != nil {

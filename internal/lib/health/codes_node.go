@@ -11,6 +11,9 @@ const (
 	// The node offers more memory than the limit of its container.
 	ContainerLimitIgnored Code = "ContainerLimitIgnored"
 
+	// Data, a key or backups are on no volume of the node's container, and are erased with it.
+	DataInContainer Code = "DataInContainer"
+
 	// The DNS server is not running, or cannot be given its records.
 	DNSDown Code = "DNSDown"
 

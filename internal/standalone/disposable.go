@@ -1,0 +1,126 @@
+package standalone
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// systemDirs are the directories that pods mount to reach the system, and not to store data.
+var systemDirs = []string{"/etc", "/lib", "/opt/cni", "/run", "/tmp", "/usr", "/var/lib/kubelet", "/var/log", "/var/run", "/var/tmp"}
+
+// A storedPath is a path outside the root directory with data that should last as long as the node.
+type storedPath struct {
+	object health.Object
+	what   string
+	path   string
+	mount  string // the directory to put on a volume
+}
+
+// disposableWarnings returns a warning for each path whose data a new container on the node's volume would lack.
+func (n *node) disposableWarnings(ctx context.Context, objects *workloads.Objects, pods []*v1.Pod) []health.Problem {
+	// A node that is itself on no volume is meant to end with its container.
+	if container.Detect() != container.Application || container.IsDisposable(n.in.Root) {
+		return nil
+	}
+	keyFile := backup.KeyFileOf(n.in.Root)
+	paths := []storedPath{{health.Object{Kind: "Encryption"}, "the encryption key", keyFile, filepath.Dir(keyFile)}}
+	if dir := n.cfg.Backups.Dir(); dir != "" {
+		paths = append(paths, storedPath{health.Node(n.cfg.NodeName), "the backup repository", dir, dir})
+	}
+	paths = append(paths, hostPathsOf(pods, objects.Owners())...)
+	if len(objects.Claims) > 0 {
+		volumes, err := n.api.admin.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+		if err != nil {
+			n.logger("monitor").Debug("cannot list PersistentVolumes; evaluating without them", "err", err)
+		} else {
+			paths = append(paths, claimPathsOf(volumes.Items)...)
+		}
+	}
+
+	var warnings []health.Problem
+	for _, p := range paths {
+		if !container.IsDisposable(p.path) {
+			continue
+		}
+		warnings = append(warnings, health.Problem{
+			Code:     health.DataInContainer,
+			Severity: health.Warning,
+			Object:   p.object,
+			Field:    p.path,
+			Message:  p.what + " is on no volume of the node's container, and is erased when that container is removed or upgraded",
+			Hint:     fmt.Sprintf(`stop the container, copy %[1]s out with "docker cp -a", and create a new container with -v COPY:%[1]s`, p.mount),
+		})
+	}
+	return warnings
+}
+
+// claimPathsOf returns the directories of the bound hostPath and local PersistentVolumes.
+func claimPathsOf(volumes []v1.PersistentVolume) []storedPath {
+	var paths []storedPath
+	for _, volume := range volumes {
+		claim := volume.Spec.ClaimRef
+		if claim == nil || volume.Status.Phase != v1.VolumeBound {
+			continue
+		}
+		var path string
+		switch {
+		case volume.Spec.HostPath != nil:
+			path = volume.Spec.HostPath.Path
+		case volume.Spec.Local != nil:
+			path = volume.Spec.Local.Path
+		default:
+			continue
+		}
+		paths = append(paths, storedPath{workloads.Claim(claim.Namespace, claim.Name), "the claim's data", path, path})
+	}
+	return paths
+}
+
+// hostPathsOf returns the hostPath volumes in which pods can store data, once for each workload.
+func hostPathsOf(pods []*v1.Pod, owners workloads.Owners) []storedPath {
+	var paths []storedPath
+	for _, pod := range pods {
+		for _, volume := range pod.Spec.Volumes {
+			if volume.HostPath == nil || !canHoldData(volume.HostPath) || !isWritable(pod, volume.Name) {
+				continue
+			}
+			path := filepath.Clean(volume.HostPath.Path)
+			stored := storedPath{owners.OfPod(pod), "the hostPath volume", path, path}
+			if !slices.Contains(paths, stored) {
+				paths = append(paths, stored)
+			}
+		}
+	}
+	return paths
+}
+
+func canHoldData(source *v1.HostPathVolumeSource) bool {
+	special := []v1.HostPathType{v1.HostPathSocket, v1.HostPathCharDev, v1.HostPathBlockDev}
+	path := filepath.Clean(source.Path)
+	isSystem := slices.ContainsFunc(systemDirs, func(dir string) bool { return strings.HasPrefix(path+"/", dir+"/") })
+	return path != "/" && !isSystem && !slices.Contains(special, ptr.Deref(source.Type, ""))
+}
+
+// isWritable reports whether a container of a pod can write to a volume.
+func isWritable(pod *v1.Pod, volume string) bool {
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		for _, mount := range c.VolumeMounts {
+			if mount.Name == volume && !mount.ReadOnly {
+				return true
+			}
+		}
+	}
+	return false
+}
