@@ -158,6 +158,7 @@ func TestContainerAsAJob(t *testing.T) {
 		"--privileged":            {podman.Image},
 		"-v holdfast:":            {"--privileged", podman.Image, "up", "--root-dir", "/srv/node"},
 		"would end the container": {"--privileged", podman.Image, "up", "--detach"},
+		"raise --memory":          {"--privileged", "--memory", "64m", "--memory-swap", "64m", podman.Image},
 		"without --read-only":     {"--privileged", "--read-only", podman.Image, "doctor"},
 	} {
 		out, err := engine.Try("", append([]string{"run", "--rm"}, args...)...)

@@ -162,6 +162,9 @@ func (i *Init) RunNode() (code int, err error) {
 			}
 			end := i.describeEnd(agent, code, time.Since(started))
 			agent = 0
+			if code == exitKilled {
+				fmt.Fprintln(i.Err, describeKill(container.ReadLimits().Memory))
+			}
 			switch action, delay := state.after(end); action {
 			case giveUp:
 				_, err := i.stopNode(0)
@@ -173,6 +176,17 @@ func (i *Init) RunNode() (code int, err error) {
 			}
 		}
 	}
+}
+
+// exitKilled is the exit code of a process that SIGKILL has ended.
+const exitKilled = 128 + int(unix.SIGKILL)
+
+// describeKill returns the message for an agent that was killed, and so could not log a cause itself.
+func describeKill(memoryLimit int64) string {
+	if memoryLimit == 0 {
+		return "The agent was killed; dmesg shows whether the host ran out of memory."
+	}
+	return fmt.Sprintf("The agent was killed, possibly at the container's memory limit of %d MiB; raise --memory if this repeats.", memoryLimit>>20)
 }
 
 // An agentEnd describes how an agent has ended.
