@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -132,6 +133,7 @@ func TestScheduledBackups(t *testing.T) {
 	n.subtest("failures are reported and lose nothing", func(*testing.T) { testRepositoryFailures(n, repo, data) })
 	n.subtest("a claim that cannot be read retains its backup", func(*testing.T) { testUnreadableClaim(n) })
 	n.subtest("a deleted claim is restored", func(*testing.T) { testDeletedClaim(n) })
+	n.subtest("a new directory does not displace the lost one", func(*testing.T) { testLostDirectory(n) })
 	n.subtest("damage is found and healed", func(*testing.T) { testDamagedRepository(n, repo, data) })
 
 	n.holdfast("backup", "--now")
@@ -278,6 +280,41 @@ func testDeletedClaim(n *node) {
 	n.holdfast("restore", "--latest", "--claim", "gone")
 	n.wantOutput(n.noteOf("gone"), "precious")
 	n.kubectl("delete", "pvc", "gone")
+}
+
+// testLostDirectory loses the directory of a hostPath volume, in whose place an application creates a new one.
+func testLostDirectory(n *node) {
+	dir := filepath.Join(n.t.TempDir(), "data")
+	n.mustShell("mkdir " + dir + "; echo precious >" + dir + "/note")
+	n.kubectlIn(fmt.Sprintf(`---
+{apiVersion: v1, kind: PersistentVolume, metadata: {name: static},
+ spec: {capacity: {storage: 1Mi}, accessModes: [ReadWriteOnce], hostPath: {path: %s}}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: static},
+ spec: {storageClassName: "", volumeName: static, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+`, dir), "create", "-f", "-")
+	n.kubectl("wait", "--for=jsonpath={.status.phase}=Bound", "pvc/static")
+	n.holdfast("backup", "--now")
+
+	// A volume that is a single file cannot be backed up, which the status must say.
+	n.mustShell("mv " + dir + " " + dir + ".lost; echo file >" + dir)
+	n.holdfast("backup", "--now")
+	n.wantBackupProblems(health.BackupIncomplete)
+
+	n.mustShell("rm " + dir + "; mkdir " + dir)
+	for i := range 2 { // as many as the retention
+		writeFile(n.t, filepath.Join(dir, "note"), fmt.Sprintln("initialised", i))
+		n.holdfast("backup", "--now")
+	}
+	n.wantBackupProblems()
+	out := n.holdfast("restore", "--latest", "--claim", "static", "--overwrite", "--dry-run")
+	at := regexp.MustCompile(`--at (\S+) selects the last backup before that`).FindStringSubmatch(out)
+	if at == nil {
+		n.t.Fatalf("the restore names no earlier backup:\n%s", out)
+	}
+	n.holdfast("restore", "--at", at[1], "--claim", "static", "--overwrite")
+	n.wantOutput(read(n.t, filepath.Join(dir, "note")), "precious")
+	n.kubectl("delete", "pvc/static", "pv/static")
 }
 
 // testDamagedRepository loses the pack with a file that the next backup would take from its parent.

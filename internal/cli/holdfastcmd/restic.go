@@ -50,7 +50,7 @@ func (f *backupFlags) upload(cmd *cobra.Command, in *instance.Instance) error {
 	if err != nil {
 		return errors.New("the backup has failed: " + withHint(backup.FailureOf(err, in)))
 	}
-	return reportUpload(out, done)
+	return reportUpload(out, done, f.check)
 }
 
 func withHint(f offsite.Failure) string {
@@ -60,7 +60,7 @@ func withHint(f offsite.Failure) string {
 	return f.Message + "; " + f.Hint
 }
 
-func reportUpload(out *meter, done backup.Uploaded) error {
+func reportUpload(out *meter, done backup.Uploaded, mustCheck bool) error {
 	status := done.Status
 	for _, omission := range done.Omitted {
 		if !omission.Missing {
@@ -90,6 +90,9 @@ func reportUpload(out *meter, done backup.Uploaded) error {
 	}
 	if f := status.Check.Failure; f != (offsite.Failure{}) {
 		failures = append(failures, "the check of the repository has failed: "+withHint(f))
+	}
+	if mustCheck && !status.Check.Attempted.Equal(status.Succeeded) {
+		failures = append(failures, "the repository was not checked, because it is locked or unreachable: try again later")
 	}
 	if len(failures) > 0 {
 		return fmt.Errorf("the backup was stored, but:\n%s", strings.Join(failures, "\n"))

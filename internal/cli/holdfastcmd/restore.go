@@ -183,10 +183,13 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 	for _, omission := range done.Index.Omitted {
 		out.Step("Not in the backup: " + omission.String())
 	}
+	in := &instance.Instance{Root: done.Root}
 	for _, claim := range exclude {
 		out.Step("Not restored: the data of claim " + claim + ", which is excluded")
+		if f.repository.isSet() { // --latest would select what the restored node backs up meanwhile
+			out.Step(fmt.Sprintf("  To restore it later: %s restore%s --claim %s", in.Command(), f.repository.again, shellword.Quote(claim)))
+		}
 	}
-	in := &instance.Instance{Root: done.Root}
 	for _, left := range done.LeftHostPaths {
 		out.Step(fmt.Sprintf(`Not restored: the host directory %s: %v. "%s restic restore %s --target DIR" gets its files.`,
 			left.Path, left.Cause, in.Command(), shellword.Quote(left.Snapshot)))

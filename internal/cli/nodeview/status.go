@@ -68,6 +68,9 @@ func printBackups(w io.Writer, b *control.Backups, now time.Time) error {
 		if t.IsZero() {
 			return "never"
 		}
+		if t.After(now.Add(time.Second)) { // the clock was wrong then, or is now
+			return t.Local().Format(time.DateTime) + " (in the future)"
+		}
 		return cli.Age(t, now) + " ago"
 	}
 	detail := "in " + b.Repository + ", last checked " + ago(b.Checked)

@@ -173,3 +173,19 @@ default     deployment/web-with-a-long-name   0/2…
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
+
+func TestBackupFromTheFuture(t *testing.T) {
+	t.Setenv("COLUMNS", "")
+	r := report()
+	r.Backups = &control.Backups{Repository: "/mnt/usb", Last: now.AddDate(1, 0, 0), Checked: now.Add(-5 * time.Minute)}
+	var out strings.Builder
+	var format cli.Format
+	if err := nodeview.PrintReport(&out, r, format, now); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"(in the future)", "last checked 5m ago"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the report lacks %q:\n%s", want, &out)
+		}
+	}
+}

@@ -85,6 +85,9 @@ func requestVolume(ctx context.Context, client kubernetes.Interface, nodeName st
 		return err
 	}
 	className := helpers.GetPersistentVolumeClaimClass(claim)
+	if className == "" {
+		return errors.New("the claim has no storage class, and no available PersistentVolume fits it: create its PersistentVolume, and repeat the command")
+	}
 	class, err := client.StorageV1().StorageClasses().Get(ctx, className, metav1.GetOptions{})
 	if err != nil || class.Provisioner == helpers.NotSupportedProvisioner {
 		return errors.Join(fmt.Errorf(`no available volume of class %q fits the claim: see "holdfast disks"`, className), err)

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -95,6 +96,8 @@ func (o Omission) IsMount() bool { return o.Reason == "it is "+anotherMount }
 
 func (o Omission) String() string {
 	switch {
+	case strings.HasPrefix(o.Claim, "/"): // a host directory
+		return cmp.Or(o.Path, o.Claim) + ": " + o.Reason
 	case o.Claim != "" && o.Path != "":
 		return fmt.Sprintf("%s in claim %s: %s", o.Path, o.Claim, o.Reason)
 	case o.Claim != "":

@@ -94,8 +94,9 @@ type Index struct {
 
 // A Part is the snapshot of a claim, a host directory or the images in a repository.
 type Part struct {
-	Name     string    `json:"name"` // this and the next are as in catalog.Part
+	Name     string    `json:"name"` // this and the next two are as in catalog.Part
 	Identity string    `json:"identity,omitempty"`
+	Origin   string    `json:"origin,omitempty"`
 	Snapshot string    `json:"snapshot"`
 	Time     time.Time `json:"time"` // the instant of its data
 	// IsCarriedOver indicates that the volume could not be read, so this is its last good snapshot.

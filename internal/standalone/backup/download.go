@@ -36,9 +36,8 @@ func WithRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.
 		progress.Step("Warning: passing over the backup of " + catalog.FormatTime(r.Time) + ", because the repository lacks some of its snapshots")
 	}
 	for _, p := range run.Parts {
-		isRestored := len(q.Claims) == 0 || slices.Contains(q.Claims, p.Name)
-		if isRestored && content.IsEmpty(p.Snapshot) {
-			progress.Step(p.Name + ": it was empty at this backup; --at selects an earlier one")
+		if isRestored := len(q.Claims) == 0 || slices.Contains(q.Claims, p.Name); isRestored {
+			noteLostData(content, run, p, progress)
 		}
 	}
 
@@ -47,6 +46,17 @@ func WithRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.
 		source.remote = &remote{restic: client, settings: settings, run: run}
 		return use(source)
 	})
+}
+
+// noteLostData points out an earlier backup of a part, if that may be the one with the operator's data.
+func noteLostData(content *catalog.Catalog, run catalog.Run, p catalog.Part, progress claimdata.Progress) {
+	if content.IsEmpty(p.Snapshot) {
+		progress.Step(p.Name + ": it was empty at this backup; --at selects an earlier one")
+	}
+	if earlier := content.Superseded(run, p); len(earlier) > 0 {
+		progress.Step(fmt.Sprintf("%s: its data was restored, moved or lost before this backup; --at %s selects the last backup before that",
+			p.Name, catalog.FormatTime(earlier[0].Time)))
+	}
 }
 
 // Selected returns the node and the time of a backup that WithRepository has selected.

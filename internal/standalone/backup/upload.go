@@ -220,7 +220,7 @@ func (u *upload) storeState(ctx context.Context, content io.Reader, room reserve
 		run.Number = earlier[0].Number + 1
 	}
 	for _, p := range index.Parts {
-		run.Parts = append(run.Parts, catalog.Part{Snapshot: p.Snapshot, Name: p.Name, Identity: p.Identity})
+		run.Parts = append(run.Parts, catalog.Part{Snapshot: p.Snapshot, Name: p.Name, Identity: p.Identity, Origin: p.Origin})
 	}
 	_, err = u.backup(ctx, restic.Backup{Path: catalog.StatePath, File: file.File, Tags: run.AllTags()})
 	u.done.Omitted = index.Omitted

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -55,6 +56,9 @@ func (u *upload) storeVolumes(ctx context.Context) error {
 		return nil
 	})
 
+	for _, o := range others {
+		u.skip(o)
+	}
 	s.index.Omitted = slices.Concat(s.index.Omitted, others, u.gate.Unbound(s.objects))
 	s.omitHostPaths()
 	return err
@@ -81,7 +85,9 @@ func (u *upload) survey(ctx context.Context, session *claimdata.Session, v *clai
 
 	inside, err := session.Survey(ctx, v)
 	if errors.Is(err, claimdata.ErrNoData) && v.ClaimUID != "" {
-		index.Omitted = append(index.Omitted, claimdata.Omission{Claim: v.Claim, Reason: err.Error()})
+		omission := claimdata.Omission{Claim: v.Claim, Reason: err.Error()}
+		index.Omitted = append(index.Omitted, omission)
+		u.skip(omission)
 		return wellknown.BackupExclude, nil
 	}
 	index.Omitted = append(index.Omitted, inside...)
@@ -145,7 +151,28 @@ func (u *upload) storeLive(ctx context.Context, session *claimdata.Session, v *c
 
 func (u *upload) addVolume(v *claimdata.Volume, stored claimdata.Stored) {
 	part := Part{Name: v.Claim, Identity: string(v.ClaimUID), Snapshot: stored.Snapshot, Time: stored.Time, Volume: v}
+	part.Origin = originOf(v, u.state.index)
 	u.addPart(part, offsite.Failure{})
+}
+
+// originOf returns a digest that changes if a volume gets a new directory, another disk or a mount
+// inside it, or if the node is restored, perhaps to an earlier time or without this volume.
+func originOf(v *claimdata.Volume, index Index) string {
+	digest := sha256.New()
+	fmt.Fprintln(digest, v.Created.UTC(), v.Filesystem, index.StoreRestored)
+	for _, o := range index.Omitted {
+		if o.Claim == v.Claim && o.IsMount() {
+			fmt.Fprintln(digest, o.Path)
+		}
+	}
+	return fmt.Sprintf("%.4x", digest.Sum(nil))
+}
+
+// skip records a claim whose kind of volume no backup can hold, so that the node's status reports it.
+func (u *upload) skip(o claimdata.Omission) {
+	if claim := u.state.objects.Claim(o.Claim); claim != nil {
+		u.parts = append(u.parts, offsite.Part{Name: o.Claim, UID: string(claim.UID), Skipped: o.Reason})
+	}
 }
 
 // fail records that volumes could not be stored, and gives the run their last good snapshots instead.

@@ -76,6 +76,9 @@ type Part struct {
 	Name     string // NAMESPACE/NAME, an absolute path, or ImagesName
 	// Identity is the UID of a claim, or a digest of the images.
 	Identity string
+	// Origin is a digest of where a volume's data is. If it differs between two runs, the later one may
+	// have other data under the same identity, such as a directory that an application has initialised again.
+	Origin string
 }
 
 // ImagesName is the name of the part with the images.
@@ -101,7 +104,11 @@ func (r Run) AllTags() []string {
 	for _, p := range r.Parts {
 		// restic splits tags at commas.
 		name := strings.ReplaceAll(url.PathEscape(p.Name), "%2F", "/")
-		tags = append(tags, partKey+short(p.Snapshot)+":"+p.Identity+":"+name)
+		snapshot := short(p.Snapshot)
+		if p.Origin != "" {
+			snapshot += "/" + p.Origin
+		}
+		tags = append(tags, partKey+snapshot+":"+p.Identity+":"+name)
 	}
 	return tags
 }
@@ -129,7 +136,8 @@ func parseRun(s restic.Snapshot) Run {
 		case partKey:
 			if fields := strings.SplitN(value, ":", 3); len(fields) == 3 {
 				name, _ := url.PathUnescape(fields[2]) // no claim has the empty name
-				r.Parts = append(r.Parts, Part{Snapshot: fields[0], Identity: fields[1], Name: name})
+				snapshot, origin, _ := strings.Cut(fields[0], "/")
+				r.Parts = append(r.Parts, Part{Snapshot: snapshot, Identity: fields[1], Name: name, Origin: origin})
 			}
 		}
 	}

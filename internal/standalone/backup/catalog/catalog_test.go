@@ -14,14 +14,19 @@ import (
 func hour(n int) time.Time { return time.Date(2027, 1, 1, n, 0, 0, 0, time.UTC) }
 
 // run returns the snapshots of a run with the ID NODE+NUMBER. Each part is NAME:UID:SNAPSHOT, and a
-// snapshot that begins with "-" no longer exists.
+// snapshot that begins with "-" no longer exists. One that begins with "0" is empty. /ORIGIN may follow it.
 func run(node, store string, number, at int, parts ...string) (snapshots []restic.Snapshot) {
 	r := Run{Node: node, Store: store, Number: number}
 	for _, text := range parts {
 		fields := strings.Split(text, ":")
-		r.Parts = append(r.Parts, Part{Name: fields[0], Identity: fields[1], Snapshot: fields[2]})
-		if !strings.HasPrefix(fields[2], "-") {
-			snapshots = append(snapshots, restic.Snapshot{ID: fields[2], Tags: DataTags(node, fields[1])})
+		id, origin, _ := strings.Cut(fields[2], "/")
+		r.Parts = append(r.Parts, Part{Name: fields[0], Identity: fields[1], Snapshot: id, Origin: origin})
+		tags := DataTags(node, fields[1])
+		if strings.HasPrefix(id, "0") {
+			tags = append(tags, EmptyTag)
+		}
+		if !strings.HasPrefix(id, "-") {
+			snapshots = append(snapshots, restic.Snapshot{ID: id, Tags: tags})
 		}
 	}
 	return append(snapshots, restic.Snapshot{ID: fmt.Sprint(node, number), Hostname: "edge", Time: hour(at), Tags: r.AllTags()})
@@ -35,8 +40,17 @@ func catalogOf(runs ...[]restic.Snapshot) *Catalog {
 	return New(all)
 }
 
+// history returns a catalog with a run for each snapshot of one claim.
+func history(snapshots ...string) *Catalog {
+	var runs [][]restic.Snapshot
+	for i, s := range snapshots {
+		runs = append(runs, run("a", "s", i+1, i+1, "n/db:u:"+s))
+	}
+	return catalogOf(runs...)
+}
+
 func TestTagsRoundTrip(t *testing.T) {
-	want := Run{Node: "a", Store: "s", Number: 7, Parts: []Part{{"0123456789ab", "ns/db", "uid"}, {"ba9876543210", "/srv/a,b: 100%", ""}}}
+	want := Run{Node: "a", Store: "s", Number: 7, Parts: []Part{{"0123456789ab", "ns/db", "uid", "f00d"}, {"ba9876543210", "/srv/a,b: 100%", "", ""}}}
 	tags := strings.Split(strings.Join(want.AllTags(), ","), ",")
 	want.Tags = tags
 	if diff := cmp.Diff(want, parseRun(restic.Snapshot{Tags: tags})); diff != "" {
@@ -101,6 +115,26 @@ func TestRemovable(t *testing.T) {
 			"a deleted claim retains its last run, but not that run's other parts",
 			catalogOf(run("a", "s", 1, 1, "n/db:u:d1", "n/old:v:o1"), run("a", "s", 2, 2, "n/db:u:d2", "n/old:v:o1"), run("a", "s", 3, 3, "n/db:u:d3")),
 			"a1 a2 d1 d2", "a1 d1 d2",
+		},
+		{
+			"a new directory does not displace the last backup of the lost one",
+			history("d1/x", "d2/x", "d3/y", "d4/y"), "a1 a2 a3 d1 d2 d3", "a1 a3 d1 d3",
+		},
+		{
+			"nor once the runs between them are gone",
+			history("d1/x", "d2/y"), "a1 d1", "",
+		},
+		{
+			"nor does a directory that was emptied and filled again",
+			history("d1/x", "d2/x", "03/x", "d4/x"), "a1 a2 a3 d1 d2", "a1 d1",
+		},
+		{
+			"an empty directory is not worth retaining",
+			history("01/x", "02/y"), "a1 01", "a1 01",
+		},
+		{
+			"routine replacements are bounded",
+			history("d1/v", "d2/w", "d3/x", "d4/y", "d5/z"), "a1 a2 a3 a4 d1 d2 d3 d4", "a1 d1",
 		},
 	} {
 		if got := strings.Join(test.catalog.Removable("a", strings.Fields(test.expired), 1), " "); got != test.want {

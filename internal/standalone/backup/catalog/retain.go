@@ -12,6 +12,7 @@ import (
 //
 //   - the newest runs, as many as last, whatever their times;
 //   - the parts of each run that is retained, so that the node can be restored as of that run;
+//   - the last backup of a volume before its data may have been replaced or lost; see [Catalog.Superseded];
 //   - one run for each part that is retained, because only a run has the description that a restore needs.
 func (c *Catalog) Removable(node string, expired []string, last int) []string {
 	remove := sets.New[string]()
@@ -31,6 +32,21 @@ func (c *Catalog) Removable(node string, expired []string, last int) []string {
 		for _, p := range r.Parts {
 			remove.Delete(p.Snapshot)
 			described.Insert(p.Snapshot)
+		}
+	}
+
+	seen := sets.New[Part]()
+	for _, r := range runs {
+		for _, p := range r.Parts {
+			volume := Part{Name: p.Name, Identity: p.Identity}
+			if seen.Has(volume) {
+				continue
+			}
+			seen.Insert(volume)
+			for _, earlier := range c.Superseded(r, p) {
+				former, _ := earlier.Part(p.Name)
+				remove.Delete(former.Snapshot)
+			}
 		}
 	}
 
@@ -58,4 +74,26 @@ func (c *Catalog) Removable(node string, expired []string, last int) []string {
 		}
 	}
 	return append(states, parts...)
+}
+
+// maxSuperseded bounds what is retained of a volume that is replaced or emptied as a matter of routine.
+const maxSuperseded = 3
+
+// Superseded returns the runs before run after which the data of one of its parts may have been replaced
+// or lost, the newest first. Each may have the last copy of that data, whatever the backups that follow it.
+func (c *Catalog) Superseded(run Run, part Part) (runs []Run) {
+	later := part
+	for _, r := range c.Runs(run.Node) {
+		p, ok := r.Part(part.Name)
+		isEarlierBackup := ok && r.Number < run.Number && p.Identity == part.Identity
+		if !isEarlierBackup || !c.Has(p.Snapshot) {
+			continue
+		}
+		isDiscontinued := p.Origin != later.Origin || c.IsEmpty(later.Snapshot)
+		if isDiscontinued && !c.IsEmpty(p.Snapshot) {
+			runs = append(runs, r)
+		}
+		later = p
+	}
+	return runs[:min(len(runs), maxSuperseded)]
 }

@@ -57,6 +57,7 @@ func TestProblems(t *testing.T) {
 	running := attempts{since: ago(Week), started: ago(5 * time.Hour)}
 	checked := Task{Attempted: ago(Day)}
 	lacksClaim := Status{Succeeded: now, Check: checked, Parts: []Part{{Name: "shop/db", UID: "u", Failure: failure}}}
+	skipsClaim := Status{Succeeded: now, Check: checked, Parts: []Part{{Name: "shop/db", UID: "u", Skipped: "it is on NFS"}}}
 	for _, test := range []struct {
 		name   string
 		status Status
@@ -75,6 +76,8 @@ func TestProblems(t *testing.T) {
 		{"a claim is missing", lacksClaim, idle, claim(Day, ""), "BackupIncomplete error"},
 		{"it was excluded since", lacksClaim, idle, claim(Day, wellknown.BackupExclude), ""},
 		{"it was deleted since", lacksClaim, idle, nil, ""},
+		{"no run can store a claim", skipsClaim, idle, claim(Day, ""), "BackupIncomplete warning"},
+		{"the operator knows that", skipsClaim, idle, claim(Day, wellknown.BackupExclude), ""},
 		{"the check has failed", Status{Succeeded: now, Check: Task{Attempted: now, Failure: failure}}, idle, nil, "BackupCheckFailed error"},
 		{"the check never finishes", Status{Succeeded: now, Since: ago(3 * Week)}, idle, nil, "BackupCheckFailed warning"},
 		{"nothing can be deleted", Status{Succeeded: now, Check: checked, Retention: Task{Failure: failure}}, idle, nil, "BackupRetentionFailed warning"},

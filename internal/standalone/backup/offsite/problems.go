@@ -29,7 +29,7 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 	host := health.Object{Kind: "Host"}
 	all := runProblems(schedule, status, last, now)
 	for _, p := range status.Parts {
-		if p.Failure == (Failure{}) {
+		if p.Failure == (Failure{}) && p.Skipped == "" {
 			continue
 		}
 		problem := health.Problem{Code: health.BackupIncomplete, Severity: health.Error, Object: host, Field: p.Name, Hint: p.Failure.Hint}
@@ -42,6 +42,12 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 			problem.Field = ""
 		}
 		problem.Message = fmt.Sprintf("the last backup lacks it (%s): %s", lastGood(p.Time), p.Failure.Message)
+		if p.Skipped != "" {
+			problem.Severity = health.Warning
+			problem.Message = "scheduled backups omit its data: " + p.Skipped
+			problem.Hint = "move the data to a directory volume; or back it up by other means, and annotate the claim with " +
+				wellknown.Backup + "=" + wellknown.BackupExclude
+		}
 		all = append(all, problem)
 	}
 

@@ -45,6 +45,8 @@ type Part struct {
 	// Time is the instant of its last good backup, or zero.
 	Time    time.Time `json:"time,omitzero"`
 	Failure Failure   `json:"failure,omitzero"`
+	// Skipped is the reason why no run can store a claim, such as the kind of its volume.
+	Skipped string `json:"skipped,omitempty"`
 }
 
 // A Task is work that only some runs do.
