@@ -104,6 +104,8 @@ func (r *report) addFailure(op *operation, f failure) {
 	hint := "fix the chart or its values, or change the annotation " + retryAnnotation + " to try again"
 	_, isDeployed := op.history.lastWith(statusDeployed)
 	switch {
+	case op.history.last().status == statusRollingBack:
+		hint = "the release is returning to its last good version"
 	case !g.isExhausted(op.history) && f.Passing:
 		hint = "retrying"
 	case !g.isExhausted(op.history):
