@@ -1,6 +1,9 @@
 // Command holdfast-notify sends one message to a notification service. It reads the service's URL and
 // the message as JSON from standard input, because the URL holds credentials. Without a text it only
-// validates the URL.
+// checks the URL, and connects to nothing.
+//
+// It exits with 0 if the service has accepted the message, with 3 if the service has rejected the
+// message's content, so that repeating it is of no use, and with 1 after any other failure.
 //
 // It is a program and a module of its own so that its library costs the agent no memory.
 package main
@@ -10,16 +13,23 @@ import (
 	"errors"
 	"fmt"
 	"os"
+)
 
-	"github.com/nicholas-fedor/shoutrrr/pkg/router"
-	"github.com/nicholas-fedor/shoutrrr/pkg/types"
+const (
+	exitFailed   = 1
+	exitRejected = 3
 )
 
 func main() {
-	if err := run(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+	err := run()
+	if err == nil {
+		return
 	}
+	fmt.Fprintln(os.Stderr, err)
+	if errors.Is(err, errRejected) {
+		os.Exit(exitRejected)
+	}
+	os.Exit(exitFailed)
 }
 
 func run() error {
@@ -27,11 +37,8 @@ func run() error {
 	if err := json.NewDecoder(os.Stdin).Decode(&request); err != nil {
 		return fmt.Errorf("read the request: %w", err)
 	}
-	service, err := router.NewWithOptions(nil, types.SenderOptions{}, request.URL)
-	if err != nil || request.Text == "" {
-		return err
+	if request.Text == "" {
+		return check(request.URL)
 	}
-	params := types.Params{}
-	params.SetTitle(request.Title)
-	return errors.Join(service.Send(request.Text, &params)...)
+	return send(request.URL, message{request.Title, request.Text}, network)
 }

@@ -1,0 +1,150 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/nicholas-fedor/shoutrrr/pkg/router"
+	"github.com/nicholas-fedor/shoutrrr/pkg/types"
+)
+
+// errRejected is matched by the error of a message whose content the service does not accept.
+var errRejected = errors.New("the service rejects the message")
+
+// send returns nil if the service has accepted the message. connect returns the transport of its
+// HTTP requests.
+func send(serviceURL string, m message, connect func(connection) http.RoundTripper) error {
+	d, err := parseDestination(serviceURL)
+	if err != nil {
+		return err
+	}
+	transport := &checkedTransport{next: connect(d.connection()), checkBody: d.checkBody}
+	service, err := d.open(transport)
+	if err != nil {
+		return err
+	}
+	if closer, ok := service.(io.Closer); ok {
+		defer closer.Close() // flushes a message that needs no acknowledgement
+	}
+
+	m = m.fit(d.profile)
+	params := types.Params{}
+	if m.title != "" {
+		params.SetTitle(m.title)
+	}
+	err = service.Send(m.text, &params)
+	if err == nil && d.hidesFailures {
+		err = transport.failure
+	}
+	if err != nil && transport.rejected {
+		return fmt.Errorf("%w: %w", errRejected, err)
+	}
+	return err
+}
+
+// check returns an error if no message could be sent to a URL. Most services validate their
+// settings only when they send, so it sends a message up to the point at which it would connect.
+func check(serviceURL string) error {
+	d, err := parseDestination(serviceURL)
+	if err != nil {
+		return err
+	}
+	if d.notHTTP {
+		_, err := d.open(nil)
+		return err
+	}
+
+	// A service may retry a failed request, so the attempt is abandoned at the first one.
+	result := make(chan error, 1)
+	report := func(err error) {
+		select {
+		case result <- err:
+		default:
+		}
+	}
+	offline := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+		// Zulip's client asks for the server's limits before it validates its settings.
+		if d.name != "zulip" || r.URL.Path != "/api/v1/register" {
+			report(nil)
+		}
+		return nil, errors.New("a check does not connect")
+	})
+	go func() {
+		report(send(serviceURL, message{"title", "text"}, func(connection) http.RoundTripper { return offline }))
+	}()
+	return <-result
+}
+
+// A destination is a service's URL with what is known about that service.
+type destination struct {
+	profile
+	name string
+	url  *url.URL
+}
+
+func parseDestination(serviceURL string) (destination, error) {
+	u, err := url.Parse(serviceURL)
+	if err != nil {
+		return destination{}, errors.New("the URL is invalid: percent-encode its special characters")
+	}
+	name, _, _ := strings.Cut(u.Scheme, "+")
+	p, known := profiles[name]
+	if !known {
+		return destination{}, fmt.Errorf("unknown service %q: use one of %s", name, serviceNames())
+	}
+	if p.defaults != nil {
+		query := u.Query()
+		for key, value := range p.defaults {
+			if queryValue(u, key) == "" {
+				query.Set(key, value)
+			}
+		}
+		u.RawQuery = query.Encode()
+	}
+	return destination{profile: p, name: name, url: u}, nil
+}
+
+// queryValue returns a parameter of a service's URL. The library ignores the case of their names.
+func queryValue(u *url.URL, key string) string {
+	for name, values := range u.Query() {
+		if strings.EqualFold(name, key) {
+			return values[0]
+		}
+	}
+	return ""
+}
+
+// open returns the library's client of the service, which sends its HTTP requests through transport.
+// The library's router would set the transport too late for Matrix, which logs in at once.
+func (d destination) open(transport http.RoundTripper) (types.Service, error) {
+	service, err := new(router.ServiceRouter).NewService(d.name)
+	if err != nil {
+		return nil, err
+	}
+	u := d.url
+	if u.Scheme != d.name {
+		custom, ok := service.(types.CustomURLService)
+		if !ok {
+			return nil, fmt.Errorf("the scheme must be %s, not %s", d.name, u.Scheme)
+		}
+		if u, err = custom.GetServiceURLFromCustom(u); err != nil {
+			return nil, err
+		}
+	}
+
+	setTransport := func() {
+		if setter, ok := service.(types.HTTPClientSetter); ok {
+			setter.SetHTTPClient(&http.Client{Transport: transport, Timeout: requestTimeout})
+		}
+	}
+	setTransport()
+	if err := service.Initialize(u, nil); err != nil {
+		return nil, err
+	}
+	setTransport() // some services have just replaced it with their own
+	return service, nil
+}

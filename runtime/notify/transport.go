@@ -1,0 +1,107 @@
+package main
+
+import (
+	"bytes"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/nicholas-fedor/shoutrrr/pkg/format"
+)
+
+const (
+	requestTimeout = 10 * time.Second
+	maxBody        = 64 << 10
+)
+
+// faultsOfContent are the statuses with which a server rejects one message, and may accept another.
+var faultsOfContent = []int{http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusRequestURITooLong, http.StatusUnprocessableEntity}
+
+// A connection says how a service is reached.
+type connection struct{ direct, insecure bool }
+
+func (d destination) connection() connection {
+	c := connection{direct: d.direct}
+	if d.insecureKey != "" {
+		c.insecure, _ = format.ParseBool(queryValue(d.url, d.insecureKey), false) // the service rejects other values
+	}
+	return c
+}
+
+// network returns the transport that reaches a service.
+func network(c connection) http.RoundTripper {
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	if c.direct {
+		transport.Proxy = nil
+	}
+	transport.TLSClientConfig = &tls.Config{InsecureSkipVerify: c.insecure}
+	return transport
+}
+
+// A checkedTransport fails the responses that the library would take for a success, although the
+// service has not received or accepted the message. It serves one request at a time.
+type checkedTransport struct {
+	next      http.RoundTripper
+	checkBody func([]byte) error // may be nil
+
+	rejected bool  // the last response found fault with the request's content
+	failure  error // of the last request that has failed
+}
+
+func (t *checkedTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	t.rejected = false
+	response, err := t.checkedRoundTrip(request)
+	if err != nil {
+		t.failure = err
+		return nil, err
+	}
+	if response.StatusCode >= http.StatusBadRequest {
+		t.failure = fmt.Errorf("the server responds with status %d", response.StatusCode)
+		t.rejected = slices.Contains(faultsOfContent, response.StatusCode)
+	}
+	return response, nil
+}
+
+func (t *checkedTransport) checkedRoundTrip(request *http.Request) (*http.Response, error) {
+	response, err := t.next.RoundTrip(request)
+	if err != nil {
+		return nil, err
+	}
+	if dropsBody(response) {
+		response.Body.Close()
+		return nil, fmt.Errorf("the server redirects with status %d, which would drop the message: use the final address, and one that needs no login", response.StatusCode)
+	}
+	if response.StatusCode == http.StatusOK && t.checkBody != nil {
+		return t.withCheckedBody(response)
+	}
+	return response, nil
+}
+
+// dropsBody reports whether a response is a redirect after which the request is not repeated whole.
+func dropsBody(response *http.Response) bool {
+	status := response.StatusCode
+	isRedirect := status >= http.StatusMultipleChoices && status < http.StatusBadRequest
+	repeats := status == http.StatusTemporaryRedirect || status == http.StatusPermanentRedirect
+	isFollowed := repeats && response.Header.Get("Location") != ""
+	return isRedirect && !isFollowed
+}
+
+func (t *checkedTransport) withCheckedBody(response *http.Response) (*http.Response, error) {
+	defer response.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxBody))
+	if err != nil {
+		return nil, err
+	}
+	if err := t.checkBody(body); err != nil {
+		return nil, err
+	}
+	response.Body = io.NopCloser(bytes.NewReader(body))
+	return response, nil
+}
+
+type roundTripFunc func(*http.Request) (*http.Response, error)
+
+func (f roundTripFunc) RoundTrip(request *http.Request) (*http.Response, error) { return f(request) }
