@@ -4,19 +4,17 @@ import (
 	"context"
 	"errors"
 	"regexp"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/rejection"
 )
 
 // immutable matches upstream's messages about fields that cannot be updated.
 var immutable = regexp.MustCompile(`immutable|may not change once set|updates to statefulset spec|cannot change roleRef`)
-
-const fieldIsImmutable = "field is immutable"
 
 // MentionsImmutable reports whether a message of the API server is about a field that cannot be updated.
 func MentionsImmutable(message string) bool { return immutable.MatchString(message) }
@@ -33,11 +31,7 @@ func (s session) problemsOf(ctx context.Context, key manifest.Key, d manifest.Do
 	}
 	problems := make([]manifest.Problem, len(causes))
 	for i, c := range causes {
-		// Some messages continue with a diff of the whole object.
-		message, _, _ := strings.Cut(c.Message, "\n")
-		if strings.HasSuffix(message, fieldIsImmutable) {
-			message = fieldIsImmutable // the rest quotes the value, which may be a whole pod template
-		}
+		message := rejection.WithoutValues(c.Message)
 		remedy := hint(key, err)
 		if immutable.MatchString(message) {
 			remedy = s.recreateHint(ctx, key, live)

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/rejection"
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
@@ -100,7 +101,7 @@ func (w *workspace) environment() []string {
 // errorMessage returns the error in Helm's output as one line, or "".
 func errorMessage(stderr string) string {
 	_, message, _ := strings.Cut("\n"+stderr, "\nError: ")
-	message = strings.Join(strings.Fields(message), " ")
+	message = rejection.WithoutValues(strings.Join(strings.Fields(message), " "))
 	if strings.Contains(message, `APIService "`+advice.MetricsAPIService+`"`) && strings.Contains(message, "cannot be imported") {
 		return advice.MetricsServer // Helm's error is about missing labels
 	}

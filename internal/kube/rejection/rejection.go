@@ -1,0 +1,42 @@
+// Package rejection shortens the messages with which an API server rejects an object. They quote the
+// rejected value, which may be a whole pod template with its environment.
+package rejection
+
+import (
+	"encoding/json"
+	"regexp"
+	"strings"
+)
+
+// beforeValue matches what precedes a quoted object or list in the message of a field's error.
+var beforeValue = regexp.MustCompile(`(Invalid value|Unsupported value|Duplicate value|Not found): [\[{]`)
+
+// WithoutValues returns the first line of a message, without the objects and lists that it quotes. Single
+// strings and numbers remain, because they show the mistake.
+func WithoutValues(message string) string {
+	rest, _, _ := strings.Cut(message, "\n") // some messages continue with a diff of the whole object
+	var short strings.Builder
+	for {
+		match := beforeValue.FindStringSubmatchIndex(rest)
+		if match == nil {
+			return short.String() + rest
+		}
+		short.WriteString(rest[:match[3]])
+		value := rest[match[1]-1:]
+		decoder := json.NewDecoder(strings.NewReader(value))
+		if decoder.Decode(new(json.RawMessage)) != nil {
+			return short.String() + lastCause(value)
+		}
+		rest = value[decoder.InputOffset():]
+	}
+}
+
+// lastCause returns the cause that follows a value which is not JSON, such as one that a client has
+// quoted again. It returns "" if there is none.
+func lastCause(value string) string {
+	end := max(strings.LastIndex(value, "}: "), strings.LastIndex(value, "]: "))
+	if end < 0 || strings.ContainsAny(value[end+1:], `{"`) {
+		return ""
+	}
+	return value[end+1:]
+}
