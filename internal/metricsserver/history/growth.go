@@ -19,6 +19,9 @@ const (
 	// evenness is how much faster than its slowest section a window may change and still count as
 	// steady. It allows for data that is written in batches.
 	evenness = 1.5
+	// minForecastBasis is how long a filesystem must have been measured before it gets a forecast. In
+	// less time, the pulls and copies of a start look like a trend.
+	minForecastBasis = 10 * time.Minute
 	// cleanups is how often usage must have dropped within the hour to count as a cycle.
 	cleanups = 2
 )
@@ -40,10 +43,13 @@ func (f *filesystem) growth(q Query) *v1alpha1.Growth {
 	}
 	// Other users of a shared filesystem fill it too. An expansion hides the second rate.
 	rate := max(g.BytesPerSecond, sustainedRate(readings, func(r reading) int64 { return -r.available }))
+	recent := f.readings(Query{Now: q.Now, Window: v1alpha1.RecentWindow})
+	basis := time.Duration(f.latest.time-recent[0].time) * time.Second
 	switch seconds := float64(f.latest.available) / rate; {
 	case f.latest.available == 0:
 		g.TimeUntilFull = &metav1.Duration{}
-	case rate > 0 && seconds < horizon.Seconds() && !isCycle(f.readings(Query{Now: q.Now, Window: v1alpha1.RecentWindow}), rate):
+	case basis < minForecastBasis:
+	case rate > 0 && seconds < horizon.Seconds() && !isCycle(recent, rate):
 		g.TimeUntilFull = &metav1.Duration{Duration: time.Duration(seconds) * time.Second}
 	}
 	return g

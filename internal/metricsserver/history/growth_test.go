@@ -88,3 +88,16 @@ func TestOneFilesystemHasOneForecast(t *testing.T) {
 		}
 	})
 }
+
+func TestNoForecastFromTheFirstMinutes(t *testing.T) {
+	var f filesystem
+	start := time.Unix(1_800_000_000, 0)
+	for second := int64(0); second <= 900; second += 60 {
+		now := start.Add(time.Duration(second) * time.Second)
+		f.add(now, &store.Filesystem{UsedBytes: second * mi, AvailableBytes: 10*gi - second*mi})
+		g := f.growth(Query{Now: now, Window: 15 * time.Minute})
+		if hasForecast := g != nil && g.TimeUntilFull != nil; hasForecast != (second >= 600) {
+			t.Errorf("after %d s: got %+v", second, g)
+		}
+	}
+}
