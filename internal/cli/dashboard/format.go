@@ -74,6 +74,7 @@ func templateFuncs() template.FuncMap {
 		"problemURL":  problemURL,
 		"level":       problemLevel,
 		"subject":     problemSubject,
+		"splitRemedy": splitRemedy,
 		"plural":      plural,
 		"visible":     cli.Visible,
 	}

@@ -6,6 +6,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
@@ -87,8 +88,9 @@ func nodeState(node *v1.Node) state {
 	return s
 }
 
-// nodeCharts returns a node's CPU, memory and disk, with its eviction thresholds.
-func (c *cluster) nodeCharts(ctx context.Context, p *page, node *v1.Node, marks []moment) []graph {
+// nodeCharts returns a node's CPU, memory and disk, with its eviction thresholds. The disk has a
+// forecast unless one of the problems has it.
+func (c *cluster) nodeCharts(ctx context.Context, p *page, node *v1.Node, marks []moment, problems []health.Problem) []graph {
 	s := c.nodeUsage(ctx, p, node.Name)
 	usage := c.kubeletUsage(ctx, p, node.Name, s.Filesystem)
 	cpu, memory := usagePlots(s.Usage, s.History, s.Absent)
@@ -103,7 +105,8 @@ func (c *cluster) nodeCharts(ctx context.Context, p *page, node *v1.Node, marks 
 	}
 	disk.setHistory(s.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })
 	diskChart := disk.chart(p.Window(), marks)
-	if left, ok := usage.UntilEviction(); ok {
+	isReported := health.Has(about(problems, health.Node(node.Name)), health.NodeDiskFilling)
+	if left, ok := usage.UntilEviction(); ok && !isReported {
 		diskChart.Of += ", eviction in " + formatSpan(left)
 	}
 	return []graph{cpu.chart(p.Window(), marks), memory.chart(p.Window(), marks), diskChart}

@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
@@ -32,7 +33,8 @@ type overview struct {
 
 type workloadRow struct {
 	control.Workload
-	Status state
+	Status      state
+	CPU, Memory string // empty if unknown
 }
 
 func (c *cluster) overview(ctx context.Context, p *page) any {
@@ -48,6 +50,9 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 	volumes := c.volumeRows(ctx, p, nodes, "")
 	if len(volumes) > 0 {
 		o.FillsNext = &volumes[0]
+		if o.FillsNext.fillsWithNode {
+			o.FillsNext.FullIn = "" // the node's forecast is the earlier one, and the only one on the page
+		}
 	}
 
 	var rows []nodeRow
@@ -62,7 +67,7 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		if len(nodes) > 1 {
 			marks = beginnings(about(problems, health.Node(shown.Name)), nil)
 		}
-		o.Node, o.Charts = shown.Name, c.nodeCharts(ctx, p, shown.Node, marks)
+		o.Node, o.Charts = shown.Name, c.nodeCharts(ctx, p, shown.Node, marks, problems)
 	}
 	for _, row := range rows {
 		if row.Status.Level != bad {
@@ -85,15 +90,33 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		}
 	}
 	sortDescending(all, func(w workloadRow) int { return w.Status.Level.severity() })
-	o.Workloads = paginate(p, "workloads", all, 2*shortPage)
-	o.Services = paginate(p, "services", serviceRows(objects.SummarizeServices(nodeAddress(nodes))), 2*shortPage)
+	o.Workloads = paginate(p, "workloads", all, 3*shortPage)
+	c.addUsage(ctx, p, o.Workloads.Rows)
+	o.Services = paginate(p, "services", serviceRows(objects, nodeAddress(nodes)), 2*shortPage)
 	return o
+}
+
+// addUsage adds the CPU and memory of the workloads that have a measured pod.
+func (c *cluster) addUsage(ctx context.Context, p *page, rows []workloadRow) {
+	if len(rows) == 0 {
+		return
+	}
+	usage := map[health.Object]*v1alpha1.Usage{}
+	for _, u := range listMetrics[v1alpha1.WorkloadUsage](ctx, c, p, c.namespace, v1alpha1.WorkloadUsages, nil) {
+		usage[health.Object{Kind: u.Workload.Kind, Namespace: u.Namespace, Name: u.Workload.Name}] = u.Usage
+	}
+	for i, row := range rows {
+		if u := usage[health.Object{Kind: row.Kind, Namespace: row.Namespace, Name: row.Name}]; u != nil {
+			rows[i].CPU = formatCPU(u.CPU)
+			rows[i].Memory = formatBytes(u.Memory)
+		}
+	}
 }
 
 func workloadRows(all []workloads.Workload, problems []health.Problem) []workloadRow {
 	rows := make([]workloadRow, len(all))
 	for i, w := range workloads.Summarize(all, problems) {
-		rows[i] = workloadRow{w, state{workloadLevel(w.State), string(w.State)}}
+		rows[i] = workloadRow{Workload: w, Status: state{workloadLevel(w.State), string(w.State)}}
 	}
 	return rows
 }
@@ -122,5 +145,5 @@ func nodeAddress(nodes []*v1.Node) string {
 			}
 		}
 	}
-	return "NODE"
+	return unknownNode
 }

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,7 +47,11 @@ func TestEvictionLineIsTheFirstThreshold(t *testing.T) {
 - metadata: {name: node-0000}
   filesystem: {usedBytes: 700, availableBytes: 300, capacityBytes: 1050, growth: {window: 15m, timeUntilFull: 10h}}
   history: {usedBytes: {means: [700], peaks: [700], measured: 1m}}`))
-	start(t, api).shows(t, "", "disk pressure begins in 5h", "Disk 700 B 70% of 1000 B, eviction in 5h", "eviction at 850 B")
+	s := start(t, api)
+	s.shows(t, "", "disk pressure begins in 5h", "Disk 700 B 70% of 1000 B", "eviction at 850 B")
+	if strings.Contains(s.markup(t, ""), "eviction in") {
+		t.Error("the page has a second forecast")
+	}
 }
 
 func TestUnprovisionedClaimIsOneChain(t *testing.T) {

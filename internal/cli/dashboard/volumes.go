@@ -29,7 +29,8 @@ type volumeRow struct {
 	Stale           bool
 	Measured        time.Time
 
-	untilFull time.Duration
+	untilFull     time.Duration
+	fillsWithNode bool // its space is that of the node's disk
 }
 
 // setUsage fills in what is known, as "holdfast top volumes" shows it.
@@ -51,6 +52,7 @@ func claimRows(volumes []v1alpha1.VolumeMetrics) []volumeRow {
 	for i, v := range volumes {
 		row := volumeRow{Namespace: v.Namespace, Name: v.Name, Measured: v.Timestamp.Time, untilFull: never}
 		row.setUsage(v.UsedBytes, v.AvailableBytes, v.CapacityBytes)
+		row.fillsWithNode = v.LimitedBy == v1alpha1.NodeFilesystem
 		if len(v.Mounts) > 0 {
 			row.Pod, row.Node = v.Mounts[0].PodName, v.Mounts[0].NodeName
 		}

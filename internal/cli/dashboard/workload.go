@@ -3,7 +3,6 @@ package dashboard
 import (
 	"context"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -52,11 +51,6 @@ type autoscalerRow struct {
 	Name                 string
 	Min, Max, Now, Wants int32
 	Metrics              []string
-}
-
-type serviceRow struct {
-	control.Service
-	Links []link
 }
 
 // A link is text that may have a URL.
@@ -137,7 +131,7 @@ func (d *workloadDetail) addRelated(objects *workloads.Objects, w workloads.Work
 			related = append(related, workloads.Ref("Service", s))
 		}
 	}
-	d.Services = serviceRows(own.SummarizeServices(hostIP))
+	d.Services = serviceRows(&own, hostIP)
 	for _, ingress := range objects.Ingresses {
 		if hosts := ingressLinks(ingress, own.Services); len(hosts) > 0 {
 			d.Hosts = append(d.Hosts, hosts...)
@@ -211,26 +205,6 @@ func newAutoscalerRow(a *autoscalingv2.HorizontalPodAutoscaler) autoscalerRow {
 		}
 	}
 	return row
-}
-
-// serviceRows links each TCP address of the Services. Whether it speaks HTTP is not known.
-func serviceRows(services []control.Service) []serviceRow {
-	rows := make([]serviceRow, len(services))
-	for i, s := range services {
-		rows[i].Service = s
-		for _, address := range s.Addresses {
-			l := link{Text: address}
-			switch _, port, err := net.SplitHostPort(address); {
-			case err != nil || strings.Contains(port, "/"):
-			case port == "443" || port == "8443":
-				l.URL = "https://" + address
-			default:
-				l.URL = "http://" + address
-			}
-			rows[i].Links = append(rows[i].Links, l)
-		}
-	}
-	return rows
 }
 
 // ingressLinks returns the addresses at which an Ingress leads to one of the Services.

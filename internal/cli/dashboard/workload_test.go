@@ -63,7 +63,7 @@ func TestWorkloadPage(t *testing.T) {
 		"in the last week", "7 days ago", "peak 7 B", "web-5d-x", "10.96.0.5:80", "data 293% 293 B of 100 B", "Log of all pods")
 	markup := s.markup(t, web)
 	for text, want := range map[string]bool{
-		`href="https://shop.example.test/cart"`: true, `href="http://10.96.0.5:80"`: true, `href="http://10.96.0.5:53`: false, "other.example": false, "hunter2": false,
+		`href="https://shop.example.test/cart"`: true, `href="http://10.96.0.5`: false, "other.example": false, "hunter2": false,
 	} {
 		if strings.Contains(markup, text) != want {
 			t.Errorf("the page has %s: %t, want %t", text, !want, want)

@@ -1,0 +1,55 @@
+package dashboard
+
+import (
+	"net"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// unknownNode stands for the address of a node port if no node can be read.
+const unknownNode = "NODE"
+
+// otherProtocols are the usual ports of SSH, mail, DNS, MQTT and databases.
+var otherProtocols = []string{"22", "25", "53", "465", "587", "993", "1883", "3306", "5432", "5672", "6379", "8883", "27017"}
+
+type serviceRow struct {
+	control.Service
+	Links []link
+}
+
+// serviceRows returns the Services with their addresses. hostIP is the address of node ports.
+func serviceRows(objects *workloads.Objects, hostIP string) []serviceRow {
+	unreachable := sets.New(unknownNode)
+	for _, s := range objects.Services {
+		unreachable.Insert(s.Spec.ClusterIP)
+	}
+	var rows []serviceRow
+	for _, s := range objects.SummarizeServices(hostIP) {
+		row := serviceRow{Service: s}
+		for _, address := range s.Addresses {
+			row.Links = append(row.Links, link{Text: address, URL: browserURL(address, unreachable)})
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// browserURL returns "" if a browser outside the cluster cannot open an address. Whether the other ports
+// speak HTTP is not known.
+func browserURL(address string, unreachable sets.Set[string]) string {
+	host, port, err := net.SplitHostPort(address)
+	isTCP := err == nil && !strings.Contains(port, "/")
+	switch {
+	case !isTCP, unreachable.Has(host), slices.Contains(otherProtocols, port):
+		return ""
+	case port == "443", port == "8443":
+		return "https://" + address
+	default:
+		return "http://" + address
+	}
+}
