@@ -83,6 +83,7 @@ func (s *Server) newAggregator(
 		return nil, err
 	}
 	crds := custom.Informers.Apiextensions().V1().CustomResourceDefinitions()
+	a.definitions = crds.Lister()
 	definitions := crdregistration.NewCRDRegistrationController(crds, registration)
 	trust := clusterauthenticationtrust.NewClusterAuthenticationTrustController(authenticationInfo(a), a.client)
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/emicklei/go-restful/v3"
+	apiextensionslisters "k8s.io/apiextensions-apiserver/pkg/client/listers/apiextensions/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -30,6 +31,7 @@ import (
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 	"k8s.io/kubernetes/pkg/capabilities"
 
+	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/localapi/openapidoc"
 )
@@ -68,6 +70,9 @@ type api struct {
 	services    webhook.ServiceResolver
 	apiServices apiservicelisters.APIServiceLister
 
+	definitions  apiextensionslisters.CustomResourceDefinitionLister
+	customStatus *customstatus.Reader
+
 	// bootstrapped is set once the server is ready, before any controller runs.
 	bootstrapped atomic.Bool
 }
@@ -95,6 +100,7 @@ func (s *Server) newAPI(ctx context.Context, store *etcdstore.Store) (*api, erro
 	}
 	a.services = aggregator.NewEndpointServiceResolver(a.informers.Core().V1().Services().Lister(), a.endpointSlices)
 	a.storages = newStorages(store, s.cfg.SecretTransformer)
+	a.customStatus = customstatus.NewReader(a.storages.usage.store, etcdstore.KeyPrefix, a.storages.usage.writeCount)
 	if err := s.buildChain(a); err != nil {
 		return nil, errors.Join(err, a.storages.close())
 	}
@@ -109,6 +115,9 @@ func (s *Server) buildChain(a *api) error {
 		return err
 	}
 	if err := errors.Join(s.configureAuthentication(cfg, a), configureAuthorization(cfg, a.informers)); err != nil {
+		return err
+	}
+	if err := s.endRevokedSessions(cfg, a); err != nil {
 		return err
 	}
 	if err := s.configureAdmission(cfg, a); err != nil {

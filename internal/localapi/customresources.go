@@ -1,15 +1,20 @@
 package localapi
 
 import (
+	"context"
+
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	apiextensionsv1beta1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1beta1"
 	apiextensions "k8s.io/apiextensions-apiserver/pkg/apiserver"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	genericfilters "k8s.io/apiserver/pkg/endpoints/filters"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/apiserver/pkg/util/notfoundhandler"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/crdserving"
+	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
 )
 
 // newCustomResourceServer builds the server of CustomResourceDefinitions and
@@ -32,4 +37,19 @@ func (s *Server) newCustomResourceServer(cfg genericapiserver.Config, a *api) (*
 	// definitions are loaded. The garbage collector takes 404 as a deleted owner.
 	notFound := notfoundhandler.New(cfg.Serializer, genericfilters.NoMuxAndDiscoveryIncompleteKey)
 	return crdserving.New(config, notFound, s.cfg.SchemaRetention)
+}
+
+// CustomResources returns the status of the custom resources that come from a manifest or a chart. It
+// loads no schema. The server must be ready.
+func (s *Server) CustomResources(ctx context.Context) ([]customstatus.Resource, error) {
+	a := s.api.Load()
+	definitions, err := a.definitions.List(labels.Everything())
+	if err != nil {
+		return nil, err
+	}
+	var resources []schema.GroupResource
+	for _, d := range definitions {
+		resources = append(resources, schema.GroupResource{Group: d.Spec.Group, Resource: d.Spec.Names.Plural})
+	}
+	return a.customStatus.Read(ctx, resources)
 }

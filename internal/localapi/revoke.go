@@ -2,10 +2,16 @@ package localapi
 
 import (
 	"crypto/x509"
+	"fmt"
 	"net"
+	"net/http"
 
-	"k8s.io/client-go/util/connrotation"
+	"k8s.io/apiserver/pkg/authentication/serviceaccount"
+	"k8s.io/apiserver/pkg/endpoints/request"
+	genericapiserver "k8s.io/apiserver/pkg/server"
+	"k8s.io/client-go/tools/cache"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
@@ -16,7 +22,7 @@ func (s *Server) ReplaceAdmin() error {
 		return err
 	}
 	s.log.Info("replaced the administrator's certificate and revoked the earlier ones")
-	s.accepted.CloseAll()
+	s.accepted.closeAll()
 	return s.useRenewed([]string{adminFile})
 }
 
@@ -29,20 +35,50 @@ func (s *Server) VerifyClient(cert *x509.Certificate) error { return s.certs.adm
 
 // CloseOnRevocation returns a listener whose connections ReplaceAdmin closes. It is for other servers
 // that accept the administrator's certificate.
-func (s *Server) CloseOnRevocation(l net.Listener) net.Listener {
-	return trackedListener{l, s.accepted}
-}
+func (s *Server) CloseOnRevocation(l net.Listener) net.Listener { return s.accepted.track(l) }
 
-type trackedListener struct {
-	net.Listener
-
-	tracker *connrotation.ConnectionTracker
-}
-
-func (l trackedListener) Accept() (net.Conn, error) {
-	conn, err := l.Listener.Accept()
+// endRevokedSessions makes the deletion of an account, as by "holdfast kubeconfig --revoke", close the
+// connections of its watches and sessions.
+func (s *Server) endRevokedSessions(cfg *genericapiserver.Config, a *api) error {
+	accounts := a.informers.Core().V1().ServiceAccounts()
+	_, err := accounts.Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{DeleteFunc: func(obj any) {
+		name, err := cache.DeletionHandlingObjectToName(obj)
+		if err == nil && name.Namespace == wellknown.AccountsNamespace {
+			s.accepted.closeAccount(name.Name)
+		}
+	}})
 	if err != nil {
-		return nil, err
+		return fmt.Errorf("watch the accounts: %w", err)
 	}
-	return l.tracker.Track(conn), nil
+
+	existing := accounts.Lister().ServiceAccounts(wellknown.AccountsNamespace)
+	buildChain := cfg.BuildHandlerChainFunc
+	cfg.BuildHandlerChainFunc = func(next http.Handler, cfg *genericapiserver.Config) http.Handler {
+		return buildChain(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			account, ok := accountOf(r)
+			if !ok {
+				next.ServeHTTP(w, r)
+				return
+			}
+			// The token of a deleted account stays in a cache for some seconds. The check comes second, so
+			// that a deletion at this moment either fails it or finds the connection.
+			s.accepted.setAccount(r, account)
+			if _, err := existing.Get(account); err != nil {
+				http.Error(w, "the account was revoked", http.StatusUnauthorized)
+				return
+			}
+			next.ServeHTTP(w, r)
+		}), cfg)
+	}
+	return nil
+}
+
+// accountOf returns the account whose token a request has. A user whom someone impersonates has no UID.
+func accountOf(r *http.Request) (name string, ok bool) {
+	user, ok := request.UserFrom(r.Context())
+	if !ok || user.GetUID() == "" {
+		return "", false
+	}
+	namespace, name, err := serviceaccount.SplitUsername(user.GetName())
+	return name, err == nil && namespace == wellknown.AccountsNamespace
 }

@@ -23,7 +23,35 @@ func TestReleasedSchemas(t *testing.T) {
 	s := start(t, func(cfg *Config) { cfg.SchemaRetention = time.Millisecond })
 	t.Run("custom resources", func(t *testing.T) { testCustomResources(t, s) })
 	t.Run("conversion webhook", func(t *testing.T) { testConversionWebhook(t, s) })
+	t.Run("status", func(t *testing.T) { testCustomStatus(t, s) })
 	t.Run("schema", func(t *testing.T) { testSchemaApplies(t, s) })
+}
+
+func testCustomStatus(t *testing.T, s *Server) {
+	const group, count = "status.example.com", 60 // more than one page
+	apply(t, s, "", `{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: widgets.`+group+`},
+		spec: {group: `+group+`, scope: Namespaced, names: {plural: widgets, kind: Widget}, versions: [{name: v1, served: true, storage: true,
+		schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}`)
+	set := func(i int, ready string) {
+		applyEventually(t, s, "default", fmt.Sprintf(`{apiVersion: %s/v1, kind: Widget, metadata: {name: w%d, labels: {holdfast.dev/manifest: folder}},
+			status: {conditions: [{type: Ready, status: %q}]}}`, group, i, ready))
+	}
+	expectUnready := func(want int) {
+		t.Helper()
+		if got, err := s.CustomResources(t.Context()); err != nil || len(got) != want {
+			t.Errorf("got %d resources and %v, want %d", len(got), err, want)
+		}
+	}
+	for i := range count {
+		set(i, "False")
+	}
+	expectUnready(count)
+	set(0, "True")
+	expectUnready(count - 1)
+	if err := widgets(s, group, "v1", "default").Delete(t.Context(), "w1", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	expectUnready(count - 2)
 }
 
 func testSchemaApplies(t *testing.T, s *Server) {

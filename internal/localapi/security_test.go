@@ -3,17 +3,21 @@ package localapi
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/localapi/auditlog"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -38,6 +42,7 @@ func TestSecurity(t *testing.T) {
 	t.Run("external IPs", func(t *testing.T) { testDenyExternalIPs(t, s) })
 	t.Run("cipher suites", func(t *testing.T) { testCipherSuites(t, s) })
 	t.Run("audit log", func(t *testing.T) { testAuditLog(t, s, auditFile) })
+	t.Run("revoke an account", func(t *testing.T) { testRevokeAccount(t, s) })
 	t.Run("replace the administrator", func(t *testing.T) { testReplaceAdmin(t, s) })
 }
 
@@ -109,6 +114,52 @@ func testAuditLog(t *testing.T, s *Server, file string) {
 		if strings.Contains(string(log), unwanted) {
 			t.Errorf("the log contains %s", unwanted)
 		}
+	}
+}
+
+func testRevokeAccount(t *testing.T, s *Server) {
+	admin := clientFor(t, s.AdminConfig())
+	newNamespace(t, admin, wellknown.AccountsNamespace)
+	apply(t, s, "", `{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRoleBinding, metadata: {name: accounts},
+		roleRef: {kind: ClusterRole, name: cluster-admin}, subjects: [{kind: Group, name: "system:serviceaccounts:`+wellknown.AccountsNamespace+`"}]}`)
+	accounts := admin.CoreV1().ServiceAccounts(wellknown.AccountsNamespace)
+	openWatch := func(name string) (kubernetes.Interface, <-chan watch.Event) {
+		apply(t, s, wellknown.AccountsNamespace, "{apiVersion: v1, kind: ServiceAccount, metadata: {name: "+name+"}}")
+		token, err := accounts.CreateToken(t.Context(), name, &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg := tokenConfig(s, token.Status.Token)
+		cfg.Dial = new(net.Dialer).DialContext // otherwise the clients share a connection
+		client := clientFor(t, cfg)
+		var open watch.Interface
+		testkit.Eventually(t, "watch", func() (err error) {
+			open, err = client.CoreV1().Secrets("default").Watch(t.Context(), metav1.ListOptions{})
+			return err
+		})
+		t.Cleanup(open.Stop)
+		return client, open.ResultChan()
+	}
+	anna, annas := openWatch("anna")
+	_, bens := openWatch("ben")
+
+	if err := accounts.Delete(t.Context(), "anna", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Until(t, "the revoked account's watch ends", func() bool {
+		select {
+		case _, ok := <-annas:
+			return !ok
+		default:
+			return false
+		}
+	})
+	if _, err := anna.CoreV1().Secrets("default").List(t.Context(), metav1.ListOptions{}); !apierrors.IsUnauthorized(err) {
+		t.Errorf("the revoked token: got %v, want Unauthorized", err)
+	}
+	apply(t, s, "default", "{apiVersion: v1, kind: Secret, metadata: {name: later}}")
+	if event := <-bens; event.Type != watch.Added {
+		t.Errorf("the other account's watch got %+v", event)
 	}
 }
 

@@ -164,7 +164,7 @@ type Server struct {
 	// connections tracks the connections of the clients that this Server configured.
 	connections *connrotation.Dialer
 	// accepted tracks the connections of all clients.
-	accepted *connrotation.ConnectionTracker
+	accepted *clientConns
 
 	tokens     tokens
 	components componentAuth
@@ -187,7 +187,7 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{
 		cfg: cfg, log: cfg.Log, ready: make(chan struct{}),
 		connections: connrotation.NewDialer((&net.Dialer{Timeout: dialTimeout, KeepAlive: dialTimeout}).DialContext),
-		accepted:    connrotation.NewConnectionTracker(),
+		accepted:    newClientConns(),
 		components:  newComponentAuth(),
 	}
 	if err := s.listen(); err != nil {

@@ -34,6 +34,7 @@ type usage struct {
 	mu       sync.Mutex                      // guards the fields below
 	prefixes map[schema.GroupResource]string // key prefixes of the storages created so far
 	used     map[schema.GroupResource]bool   // no entry: the store was not queried yet
+	writes   map[schema.GroupResource]uint64 // how many have ended since the server started
 	changed  chan struct{}
 }
 
@@ -41,6 +42,7 @@ func newUsage(store clientv3.KV) *usage {
 	return &usage{
 		store: store, changed: make(chan struct{}),
 		prefixes: map[schema.GroupResource]string{}, used: map[schema.GroupResource]bool{},
+		writes: map[schema.GroupResource]uint64{},
 	}
 }
 
@@ -49,7 +51,7 @@ func (u *usage) track(store kubernetes.Interface, resource schema.GroupResource,
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.prefixes[resource] = prefix
-	return trackedStore{store, func() { u.markUsed(resource) }}
+	return trackedStore{Interface: store, usage: u, resource: resource}
 }
 
 // inUse reports whether the resource has had an object since the server started.
@@ -93,18 +95,38 @@ func (u *usage) markUsed(resource schema.GroupResource) {
 	}
 }
 
-// trackedStore reports the creations of one resource.
+// writeCount returns a number that changes after each write of one of the resource's objects.
+func (u *usage) writeCount(resource schema.GroupResource) uint64 {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.writes[resource]
+}
+
+func (u *usage) countWrite(resource schema.GroupResource) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.writes[resource]++
+}
+
+// trackedStore reports the writes of one resource.
 type trackedStore struct {
 	kubernetes.Interface
 
-	creating func()
+	usage    *usage
+	resource schema.GroupResource
 }
 
 // OptimisticPut reports a creation before the write, because a write that
 // returns an error may still be committed.
 func (s trackedStore) OptimisticPut(ctx context.Context, key string, value []byte, expectedRevision int64, opts kubernetes.PutOptions) (kubernetes.PutResponse, error) {
 	if expectedRevision == 0 && !slices.Contains(defaultKeys, key) {
-		s.creating()
+		s.usage.markUsed(s.resource)
 	}
+	defer s.usage.countWrite(s.resource)
 	return s.Interface.OptimisticPut(ctx, key, value, expectedRevision, opts)
+}
+
+func (s trackedStore) OptimisticDelete(ctx context.Context, key string, expectedRevision int64, opts kubernetes.DeleteOptions) (kubernetes.DeleteResponse, error) {
+	defer s.usage.countWrite(s.resource)
+	return s.Interface.OptimisticDelete(ctx, key, expectedRevision, opts)
 }

@@ -37,6 +37,7 @@ func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, release()) }()
+	previous, _ := lastrun.Read(in.Root) // a new node has none
 	lastrun.Begin(in.Root)
 	a := new(agent)
 	defer func() {
@@ -47,7 +48,7 @@ func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
 		lastrun.Finish(in.Root, end, err)
 	}()
 	cfg.Progress(fmt.Sprintf("starting node %s in %s", cfg.NodeName, in.Root))
-	if a.env, err = newEnvironment(cfg, in); err != nil {
+	if a.env, err = newEnvironment(cfg, in, previous); err != nil {
 		return err
 	}
 	return a.serve(ctx)

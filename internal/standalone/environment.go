@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/standalone/lastgood"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
@@ -39,6 +40,8 @@ type environment struct {
 	serviceRange nodeconfig.CIDRs
 	started      time.Time
 
+	afterUnplannedReboot bool
+
 	settings *lastgood.Checker
 
 	status  *control.StatusRegistry
@@ -46,8 +49,9 @@ type environment struct {
 	log     *slog.Logger
 }
 
-// newEnvironment prepares the root directory and the process for a start with cfg.
-func newEnvironment(cfg nodeconfig.Config, in *instance.Instance) (*environment, error) {
+// newEnvironment prepares the root directory and the process for a start with cfg. previous
+// describes the last agent, and may be zero.
+func newEnvironment(cfg nodeconfig.Config, in *instance.Instance, previous lastrun.Record) (*environment, error) {
 	if err := createDirs(cfg, in); err != nil {
 		return nil, err
 	}
@@ -77,6 +81,8 @@ func newEnvironment(cfg nodeconfig.Config, in *instance.Instance) (*environment,
 		status:       control.NewStatusRegistry(components...),
 		metrics:      prometheus.NewRegistry(),
 		log:          cfg.Log,
+
+		afterUnplannedReboot: previous.EndedWithHost(),
 	}
 	if e.externalRuntime() { // there is no bridge
 		e.address = serving.Uplink()

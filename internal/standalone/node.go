@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/portcheck"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/replacements"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 )
@@ -40,7 +41,9 @@ type node struct {
 
 	monitor        *monitor.Monitor
 	replacements   *replacements.Checker
-	notifier       *notifier.Notifier // nil unless configured
+	ports          *portcheck.Checker
+	notifier       *notifier.Notifier  // nil unless configured
+	heartbeat      *notifier.Heartbeat // likewise
 	serviceManager *sdnotify.Notifier
 	ready          chan struct{} // closed by announceReady
 }
@@ -92,10 +95,12 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 
 	// These report on the whole node.
 	n.replacements = replacements.New(n.api.DryRunPod)
+	n.ports = portcheck.New(portcheck.Refuses)
 	if n.monitor, err = n.newMonitor(); err != nil {
 		return nil, err
 	}
 	n.notifier = newNotifier(env, n.monitor)
+	n.heartbeat = n.newHeartbeat()
 	n.api.Handle(statusapi.Path, statusapi.Handler(n.apiStatus))
 	if n.serviceManager, err = n.newServiceManager(); err != nil {
 		return nil, err
@@ -140,6 +145,9 @@ func (n *node) run(ctx context.Context) error {
 	g.Add("monitor", n.monitor.Run)
 	if n.notifier != nil {
 		g.Add("notifications", n.notifier.Run)
+	}
+	if n.heartbeat != nil {
+		g.Add("heartbeat", n.heartbeat.Run)
 	}
 	g.Add("snapshots", after(n.ready, n.snapshots.Run))
 	if n.backups != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
@@ -60,18 +61,18 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		Reported: slices.Concat(r.Problems, r.Warnings, n.hostWarnings(), n.containerWarnings(), n.changeProblems(ctx), n.metricsAPI.Problems()),
 		Started:  r.Started,
 		Kubectl:  "holdfast kubectl",
+		Silences: n.cfg.Silences,
 	}
 	var growth *v1alpha1.Growth
 	if r.Ready {
-		// The kubelet has the other pods, with a newer status.
-		elsewhere := fields.OneTermNotEqualSelector("spec.nodeName", n.cfg.NodeName)
-		if objects, err := workloads.List(ctx, n.api.admin, elsewhere.String()); err != nil {
+		if objects, resources, err := n.listObjects(ctx); err != nil {
 			in.Reported = append(in.Reported, health.Problem{
 				Code: health.StatusIncomplete, Severity: health.Warning, Object: health.Node(n.cfg.NodeName), Message: err.Error(),
 				Hint: "if this lasts, see the node's log",
 			})
 		} else {
 			in.Objects = objects
+			in.Resources = resources
 			in.Disks = n.storage.provisioner.Entries()
 			in.Volumes, growth = n.storageMetrics(ctx, len(objects.Claims) > 0)
 			in.Reported = append(in.Reported, n.backupProblems(objects.Claims, in.Volumes)...)
@@ -87,10 +88,23 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 	slices.SortFunc(in.Pods, func(a, b *v1.Pod) int { return strings.Compare(a.Name, b.Name) })
 	n.addUsage(&in, growth)
 	if r.Ready {
+		in.Refused = n.ports.Refusals(ctx, in.Objects, n.cfg.NodeName)
 		in.NextStart = n.nextStartProblems(ctx, in.Objects)
 		in.Reported = append(in.Reported, n.disposableWarnings(ctx, in.Objects, in.Pods)...)
 	}
 	return in.Objects, rules.Evaluate(in)
+}
+
+// listObjects reads what the rules need from the API. It leaves out the node's own pods, of which the
+// kubelet has a newer status.
+func (n *node) listObjects(ctx context.Context) (*workloads.Objects, []customstatus.Resource, error) {
+	elsewhere := fields.OneTermNotEqualSelector("spec.nodeName", n.cfg.NodeName)
+	objects, err := workloads.List(ctx, n.api.admin, elsewhere.String())
+	if err != nil {
+		return nil, nil, err
+	}
+	resources, err := n.api.CustomResources(ctx)
+	return objects, resources, err
 }
 
 // changeProblems returns the problems of the node's settings, and that of a failed upgrade.

@@ -68,6 +68,7 @@ func (n *node) report(ctx context.Context) control.Report {
 	r.AddProblems(n.holds.Problems()...)
 	r.AddProblems(n.snapshots.Problems()...)
 	r.AddProblems(backup.RestoreProblems(n.in.Root)...)
+	r.AddProblems(n.rebootProblems()...)
 	r.Sources = inspect.AddSourceProblems(n.sources.describe(n.api.Address()), problems)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
@@ -93,12 +94,28 @@ func (e *environment) hostWarnings() []health.Problem {
 	return warnings
 }
 
+// rebootProblems reports an unplanned reboot for the first minutes after it.
+func (e *environment) rebootProblems() []health.Problem {
+	const shown = 10 * time.Minute
+	if !e.afterUnplannedReboot || time.Since(e.started) > shown {
+		return nil
+	}
+	return []health.Problem{{
+		Code:     health.UnplannedReboot,
+		Severity: health.Warning,
+		Object:   health.Node(e.cfg.NodeName),
+		Message:  "the host has restarted without stopping the agent first, as after a power cut or a crash of the kernel",
+		Hint:     `"journalctl --boot=-1 --lines=50" shows the host's last messages; this warning ends after ten minutes`,
+		Since:    e.started,
+	}}
+}
+
 // evaluatedReport adds the workloads, the Services and the problems that the rules find to report,
 // at the cost of requests to the API.
 func (n *node) evaluatedReport(ctx context.Context) control.Report {
 	r := n.report(ctx)
 	objects, problems := n.evaluate(ctx, r)
-	problems = n.monitor.Record(ctx, problems)
+	problems, r.Silenced = health.SplitSilenced(n.monitor.Record(ctx, problems))
 	r.Problems, r.Warnings = health.Split(problems)
 	r.Past = n.monitor.Past()
 

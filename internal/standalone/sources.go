@@ -2,8 +2,11 @@ package standalone
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"os"
+	"sync/atomic"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
@@ -44,6 +47,9 @@ type sources struct {
 	charts *helmchart.Controller
 
 	failedLogs failedLogs
+	// revision is the digest of the directory's documents, as a string. It is set only if the heartbeat
+	// carries it.
+	revision atomic.Value
 
 	// Each receives once whether the source's content is known after its first read.
 	dirRead, urlRead chan bool
@@ -173,12 +179,30 @@ func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 			s.services.SetManifests(set.Documents)
 		}
 		s.kubelet.SetManifests(set.Documents)
+		if s.env.cfg.Notifications.HeartbeatState {
+			s.revision.Store(digestOf(set.Documents))
+		}
 		s.updateObjects(set, set.Git.Name == "" && !s.env.isFallback())
 	}
 	select {
 	case s.dirRead <- set.Known:
 	default: // only the first read is awaited
 	}
+}
+
+// manifestRevision returns "" until the directory's content is known.
+func (s *sources) manifestRevision() string {
+	revision, _ := s.revision.Load().(string)
+	return revision
+}
+
+// digestOf returns a short text that is the same on all nodes with these documents.
+func digestOf(docs []manifest.Document) string {
+	hash := sha256.New()
+	for _, d := range docs {
+		hash.Write(d.Written)
+	}
+	return hex.EncodeToString(hash.Sum(nil)[:6])
 }
 
 // updateObjects passes each document to the controller of charts, or through the edit guard to the applier.

@@ -24,7 +24,8 @@ import (
 func (c *cluster) problems(ctx context.Context, p *page, objects *workloads.Objects) (current []health.Problem, past []control.PastProblem) {
 	status := c.standaloneStatus(ctx, p)
 	if status == nil {
-		return rules.Evaluate(c.rulesInput(ctx, p, objects)), nil
+		current, _ = health.SplitSilenced(rules.Evaluate(c.rulesInput(ctx, p, objects)))
+		return current, nil
 	}
 	isHidden := func(o health.Object) bool {
 		return c.namespace != "" && o.Namespace != "" && o.Namespace != c.namespace

@@ -26,7 +26,7 @@ func newCheck(g *global) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "check FILE|DIR|- ...",
-		Short: "Check manifests without a node",
+		Short: "Check manifests or a configuration file without a node",
 		Long: `Validates manifests as a node would and prints one line per problem, with file,
 line, object and field. It needs neither a node nor root, and changes nothing.
 
@@ -39,6 +39,10 @@ CustomResourceDefinition, which must be in the input. If a chart or kubectl
 installs it, use --crds-from-node or --skip-unknown-kinds. A HelmChart is checked
 without downloading or rendering its chart.
 
+A file of the kind NodeConfiguration that is given by name is checked as a start
+would check it, with the files that it names and the URLs of its notifications.
+No message is sent.
+
 It does not check what depends on a host or a running node: whether the pods
 fit, whether their images and the objects that they refer to exist, and whether
 the kernel supports AppArmor.
@@ -47,6 +51,7 @@ The exit code is 0 if there are no problems, 1 if there are, and 2 if a path
 could not be read.`,
 		Example: `  holdfast check manifests/
   holdfast check web.yaml --node-name edge-1
+  holdfast check /etc/holdfast/node.yaml
   holdfast check --skip-unknown-kinds manifests/
   helm template chart | holdfast check -
   holdfast check -o json manifests/ | jq -r '.faults[].file'`,
@@ -67,7 +72,7 @@ could not be read.`,
 				cfg.Stdin = append([]byte{}, text...)
 				cfg.Paths = slices.DeleteFunc(slices.Clone(args), func(path string) bool { return path == "-" })
 			}
-			found, err := inspect.Check(cfg)
+			found, err := inspect.Check(cmd.Context(), cfg)
 			if err == nil {
 				err = nodeview.PrintCheck(cmd.OutOrStdout(), found, format)
 			}

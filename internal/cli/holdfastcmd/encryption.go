@@ -183,7 +183,7 @@ func waitForKey(ctx context.Context, in *instance.Instance, key keyring.ID) erro
 		if err != nil {
 			return err
 		}
-		for _, p := range slices.Concat(report.Problems, report.Warnings) {
+		for _, p := range slices.Concat(report.Problems, report.Warnings, report.Silenced) {
 			if p.Code == health.EncryptionIncomplete || p.Code == health.EncryptionKeyUnavailable && p.Severity == health.Error {
 				return errors.New(p.Message)
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
 func newNotify(g *global) *cobra.Command {
@@ -87,7 +88,8 @@ func testNotifications(ctx context.Context, out io.Writer, cfg nodeconfig.Config
 		attempt(notifier.Name(i, url), func() error { return notifier.Send(ctx, filepath.Join(dir, notifier.BinaryName), url, message) })
 	}
 	if settings.HeartbeatURL != "" {
-		attempt("notifications.heartbeatURL", func() error { return notifier.Beat(ctx, settings.HeartbeatURL) })
+		state := notifier.State{Node: cfg.NodeName, Version: version.Version, Test: true}
+		attempt(notifier.HeartbeatName, func() error { return settings.Monitor().Beat(ctx, state) })
 	}
 	return failure
 }

@@ -20,7 +20,7 @@ const detailIndent = "      "
 func ProblemLine(p health.Problem) string { return cli.Visible(p.Summary()) }
 
 // printVerdict writes the errors and warnings, or that there are none.
-func printVerdict(w io.Writer, r *control.Report, width int, now time.Time) {
+func printVerdict(w io.Writer, r *control.Report, format cli.Format, width int, now time.Time) {
 	switch {
 	case len(r.Problems) > 0 || !r.Ready:
 	case len(r.Warnings) > 0:
@@ -30,6 +30,11 @@ func printVerdict(w io.Writer, r *control.Report, width int, now time.Time) {
 	}
 	printProblems(w, "Problems:", r.Problems, width, now)
 	printProblems(w, "Warnings:", r.Warnings, width, now)
+	if format == cli.Wide {
+		printProblems(w, "Silenced:", r.Silenced, width, now)
+	} else if len(r.Silenced) > 0 {
+		fmt.Fprintf(w, "\nSilenced: %s; see \"holdfast status -o wide\".\n", count(len(r.Silenced), "problem"))
+	}
 }
 
 func printProblems(w io.Writer, title string, problems []health.Problem, width int, now time.Time) {

@@ -35,7 +35,7 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 		fmt.Fprintf(w, "Version      %s\nInstance     %s\nRoot dir     %s\nManifests    %s\nAPI          %s\nKubeconfig   %s\n",
 			r.Version, r.ID, r.RootDir, r.ManifestDir, strings.Join(append([]string{r.API}, r.APIOutside...), " "), r.Kubeconfig)
 	}
-	printVerdict(w, r, width, now)
+	printVerdict(w, r, format, width, now)
 
 	var tables strings.Builder
 	for _, table := range []struct {

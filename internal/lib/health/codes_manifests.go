@@ -2,7 +2,7 @@ package health
 
 // Problems of the manifest directory and its charts.
 const (
-	// ClaimDeleting means that a claim is being deleted while a manifest's pod still uses it, so the pod loses its data when it stops.
+	// ClaimDeleting means that a claim is being deleted while a pod still uses it, so the pod loses its data when it stops.
 	ClaimDeleting Code = "ClaimDeleting"
 	// ClaimNotExpanded means that a claim is smaller than its StatefulSet's claim template and cannot be expanded.
 	ClaimNotExpanded Code = "ClaimNotExpanded"

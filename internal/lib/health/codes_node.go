@@ -32,6 +32,9 @@ const (
 	// The node's settings, or a file that they name, have become invalid since its start.
 	SettingsInvalid Code = "SettingsInvalid"
 
+	// The host has restarted without stopping the agent first, as after a power cut or a crash of the kernel.
+	UnplannedReboot Code = "UnplannedReboot"
+
 	// An upgrade did not reach a ready node, and was undone.
 	UpgradeFailed Code = "UpgradeFailed"
 

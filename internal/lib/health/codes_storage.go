@@ -18,6 +18,8 @@ const (
 	ClaimStartedEmpty Code = "ClaimStartedEmpty"
 	// VolumeDiskMissing means that the disk of a hostPath, local or adopted volume is not mounted.
 	VolumeDiskMissing Code = "VolumeDiskMissing"
+	// ExportRecordDamaged means that the list of the volumes that were exported to a cluster cannot be read.
+	ExportRecordDamaged Code = "ExportRecordDamaged"
 	// PoolHeld means that the directory of a storage class belongs to another node, or its disk is not mounted.
 	PoolHeld Code = "PoolHeld"
 )

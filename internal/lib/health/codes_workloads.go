@@ -12,7 +12,7 @@ const (
 	ContainerCannotStart Code = "ContainerCannotStart"
 	// PodUnschedulable means that no node can take a pod.
 	PodUnschedulable Code = "PodUnschedulable"
-	// PodNotReady means that a pod has not been ready for two minutes; after ten it is an error.
+	// PodNotReady means that a pod has not been ready for two minutes; it is an error after ten, or if its workload has no ready pod.
 	PodNotReady Code = "PodNotReady"
 	// PodEvicted means that the node stopped a pod that exceeded a limit, or to relieve a shortage.
 	PodEvicted Code = "PodEvicted"
@@ -34,6 +34,12 @@ const (
 	ServiceWithoutEndpoints Code = "ServiceWithoutEndpoints"
 	// TargetPortMissing means that no pod of a Service has the port that its targetPort names.
 	TargetPortMissing Code = "TargetPortMissing"
+	// TargetPortRefused means that all ready pods of a Service refuse connections to its targetPort.
+	TargetPortRefused Code = "TargetPortRefused"
+	// ResourceNotReady means that a custom resource from a manifest or a chart has not been ready for five minutes, or has stalled.
+	ResourceNotReady Code = "ResourceNotReady"
+	// RenewalOverdue means that cert-manager should have renewed a Certificate an hour ago.
+	RenewalOverdue Code = "RenewalOverdue"
 	// IngressWithoutController means that no ingress controller serves an Ingress.
 	IngressWithoutController Code = "IngressWithoutController"
 	// IngressServiceMissing means that an Ingress leads to a Service that does not exist.

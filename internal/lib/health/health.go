@@ -31,6 +31,9 @@ type Problem struct {
 	Hint    string    `json:"hint,omitempty"` // the remedy; it says so if it erases data
 	Since   time.Time `json:"since,omitzero"` // zero if unknown
 
+	// Silenced means that the owner has asked not to be told of the problem.
+	Silenced bool `json:"silenced,omitempty"`
+
 	// Source names the source of pods whose content has the problem: file, http or api.
 	Source string `json:"source,omitempty"`
 	// Pod names one of the affected pods, in the namespace of Object.
@@ -123,6 +126,18 @@ func Split(problems []Problem) (errors, warnings []Problem) {
 	return errors, warnings
 }
 
+// SplitSilenced separates the silenced problems from the others, and keeps their order.
+func SplitSilenced(problems []Problem) (shown, silenced []Problem) {
+	for _, p := range problems {
+		if p.Silenced {
+			silenced = append(silenced, p)
+		} else {
+			shown = append(shown, p)
+		}
+	}
+	return shown, silenced
+}
+
 // Join merges the lists of components that pass errors on to each other. It drops a problem whose
 // message is contained in another about the same object; of equal ones, the first is retained.
 func Join(lists ...[]Problem) []Problem {
@@ -145,6 +160,9 @@ func Join(lists ...[]Problem) []Problem {
 
 // A Code identifies a kind of problem. Codes are a public interface.
 type Code string
+
+// IsKnown reports whether this release has such a code.
+func (c Code) IsKnown() bool { return slices.Contains(knownCodes, c) }
 
 // A Severity says whether a problem needs attention now.
 type Severity string

@@ -18,6 +18,7 @@ import (
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -51,6 +52,21 @@ func (g *Gate) readExported() (exportedList, error) {
 		return exportedList{}, fmt.Errorf("%s is damaged: %w; remove it, and export again", g.cfg.ExportedFile, err)
 	}
 	return list, nil
+}
+
+// exportProblems reports a list of exported volumes that cannot be read.
+func (g *Gate) exportProblems() []health.Problem {
+	_, err := g.readExported()
+	if err == nil {
+		return nil
+	}
+	return []health.Problem{{
+		Code:     health.ExportRecordDamaged,
+		Severity: health.Warning,
+		File:     g.cfg.ExportedFile,
+		Message:  "the list of exported volumes cannot be read, so the restore of an older backup could let the node erase a volume that a cluster uses",
+		Hint:     "remove the file; if a cluster still uses volumes of this node, export again",
+	}}
 }
 
 // MarkExported records that a cluster may use the PersistentVolumes with those names, and sets their

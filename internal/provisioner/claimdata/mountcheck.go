@@ -121,7 +121,7 @@ func (g *Gate) setMissing(claim string, found *missingDisk) {
 // Problems returns what CheckMount has found about the claims for which isUsed returns true. It
 // touches no volume, so a filesystem that hangs does not block it.
 func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
-	return slices.Concat(g.missingDisks(isUsed), g.incompleteVolumes(isUsed), g.partlyWrittenDevices(isUsed))
+	return slices.Concat(g.missingDisks(isUsed), g.incompleteVolumes(isUsed), g.partlyWrittenDevices(isUsed), g.exportProblems())
 }
 
 func claimObject(claim string) health.Object {

@@ -74,7 +74,7 @@ func (u *upload) mayBeFallback(ctx context.Context) bool {
 	defer cancel()
 	report, err := control.NewClient(u.in.ControlSocket()).Report(ctx)
 	isFallback := func(p health.Problem) bool { return p.Code == health.SettingsFallback }
-	return err != nil || slices.ContainsFunc(slices.Concat(report.Problems, report.Warnings), isFallback)
+	return err != nil || slices.ContainsFunc(slices.Concat(report.Problems, report.Warnings, report.Silenced), isFallback)
 }
 
 // check verifies the repository and a part of its data, and that the newest state can be restored.

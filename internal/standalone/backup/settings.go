@@ -165,7 +165,7 @@ func separate(cfg nodeconfig.Config, in *instance.Instance) nodeconfig.Config {
 	cfg.StandardPaths = new(false)
 	cfg.Snapshots.Dir = ""
 	cfg.Backups = nodeconfig.Backups{WarnIfNone: new(false)}
-	cfg.Notifications.HeartbeatURL = "" // it would hide the failure of the original
+	cfg.Notifications = cfg.Notifications.WithoutHeartbeat() // it would hide the failure of the original
 	cfg.Security.Audit.Path = ""
 	cfg.Disks = cfg.Disks.Confined(in.VolumesDir())
 	return cfg

@@ -53,6 +53,7 @@ type Report struct {
 	Workloads    []Workload       `json:"workloads,omitempty"`
 	Services     []Service        `json:"services,omitempty"`
 	Warnings     []health.Problem `json:"warnings,omitempty"`     // they do not change the exit code
+	Silenced     []health.Problem `json:"silenced,omitempty"`     // likewise
 	Certificates []Certificate    `json:"certificates,omitempty"` // the CA first
 	Past         []PastProblem    `json:"past,omitempty"`         // the most recent first
 	Backups      *Backups         `json:"backups,omitempty"`      // nil unless backups are scheduled

@@ -66,7 +66,7 @@ func TestCheckFindsWhatHasNoEffect(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			test.cfg.NodeName, test.cfg.Stdin = "edge-1", []byte(test.text)
-			result, err := Check(test.cfg)
+			result, err := Check(t.Context(), test.cfg)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -5,6 +5,7 @@ package inspect
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 
@@ -35,9 +36,34 @@ type CheckConfig struct {
 	SkipUnknownKinds bool
 }
 
-// Check validates manifests as a node would, without needing one. It returns an error only if a
-// path cannot be read.
-func Check(cfg CheckConfig) (control.Check, error) {
+// Check validates manifests and configuration files as a node would, without needing one. It returns
+// an error only if a path cannot be read.
+func Check(ctx context.Context, cfg CheckConfig) (control.Check, error) {
+	var manifests, configurations []string
+	for _, path := range cfg.Paths {
+		if isConfiguration(path) {
+			configurations = append(configurations, path)
+		} else {
+			manifests = append(manifests, path)
+		}
+	}
+	cfg.Paths = manifests
+	result, err := checkManifests(cfg)
+	if err != nil {
+		return control.Check{}, err
+	}
+	for _, path := range configurations {
+		problems := checkConfiguration(ctx, path)
+		result.Files++
+		if len(problems) == 0 {
+			result.Documents++
+		}
+		result.Problems = append(result.Problems, problems...)
+	}
+	return result, nil
+}
+
+func checkManifests(cfg CheckConfig) (control.Check, error) {
 	complete, err := nodeconfig.Config{NodeName: cfg.NodeName}.Complete()
 	if err != nil {
 		return control.Check{}, err

@@ -65,7 +65,7 @@ func TestCheckMatchesNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Chdir(dir)
-	got, err := Check(CheckConfig{NodeName: "edge-1", Paths: []string{"."}})
+	got, err := Check(t.Context(), CheckConfig{NodeName: "edge-1", Paths: []string{"."}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestCheckNamesTheField(t *testing.T) {
 		"pod-volume.yaml":      {File: "pod-volume.yaml", Line: 6, Reason: "Refused", Object: health.Pod("default", "v"), Field: "spec.volumes[0]", Message: "iscsi: this version cannot mount such volumes", Hint: "remove the field"},
 		"pod-sysctl.yaml":      {File: "pod-sysctl.yaml", Line: 1, Reason: "Refused", Object: health.Pod("default", "s"), Message: `forbidden sysctl: "net.core.somaxconn" not allowlisted`},
 	} {
-		got, err := Check(CheckConfig{NodeName: "edge-1", Paths: []string{file}})
+		got, err := Check(t.Context(), CheckConfig{NodeName: "edge-1", Paths: []string{file}})
 		if err != nil || len(got.Problems) != 1 {
 			t.Errorf("%s: %+v, %v", file, got, err)
 			continue

@@ -48,8 +48,8 @@ type Monitor struct {
 // New returns a Monitor that records nothing until Run is called.
 func New(cfg Config) *Monitor { return &Monitor{cfg: cfg} }
 
-// Subscribe registers a function that receives the whole list after every evaluation. Calls do not
-// overlap; they must not block, modify the list or call the Monitor. Subscribe must precede Run.
+// Subscribe registers a function that receives the whole list after every evaluation, with the silenced
+// problems. Calls do not overlap; they must not block, modify the list or call the Monitor. Subscribe must precede Run.
 func (m *Monitor) Subscribe(subscriber func([]health.Problem)) {
 	m.subscribers = append(m.subscribers, subscriber)
 }
@@ -100,7 +100,8 @@ func (m *Monitor) Problems(ctx context.Context) []health.Problem {
 }
 
 // Record takes the result of an evaluation under ctx, and returns the node's list of problems: sorted,
-// and each with the time since which it has lasted. An evaluation that was cancelled is not recorded.
+// and each with the time since which it has lasted. Neither silenced problems nor an evaluation that was
+// cancelled are recorded.
 func (m *Monitor) Record(ctx context.Context, problems []health.Problem) []health.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -122,12 +123,13 @@ func (m *Monitor) Record(ctx context.Context, problems []health.Problem) []healt
 	if !m.recording || ctx.Err() != nil {
 		return problems
 	}
-	m.episodes.update(problems, time.Now())
-	m.current = slices.Clone(problems)
+	shown, silenced := health.SplitSilenced(problems)
+	m.episodes.update(shown, time.Now())
+	m.current = shown
 	for _, subscriber := range m.subscribers {
-		subscriber(m.current)
+		subscriber(slices.Concat(shown, silenced))
 	}
-	return problems
+	return slices.Concat(shown, silenced)
 }
 
 // unverified returns the earlier problems of API objects that an evaluation without the API lacks.
@@ -141,7 +143,7 @@ func unverified(before, now []health.Problem) []health.Problem {
 // unmeasured returns the last process's problems of usage that this one, after running for a while,
 // may not have had the time to find again.
 func unmeasured(inherited, now []health.Problem, running time.Duration) []health.Problem {
-	const measurement, forecast = 90 * time.Second, 5 * time.Minute
+	const measurement, forecast = 90 * time.Second, 12 * time.Minute
 	return slices.DeleteFunc(inherited, func(p health.Problem) bool {
 		var needs time.Duration
 		switch p.Code {

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -98,6 +99,9 @@ type Config struct {
 
 	// Notifications configures the messages about problems. Default: none.
 	Notifications Notifications `json:"notifications,omitzero"`
+
+	// Silences lists problems that are neither shown nor sent. Default: none.
+	Silences []health.Silence `json:"silences,omitempty"`
 
 	// Snapshots configures the periodic backups of the node's state. Default: twice a day, five
 	// retained in <rootDir>/snapshots.
@@ -286,5 +290,6 @@ func (c Config) validate() error {
 	}
 	errs = append(errs, c.validateExternalAccess()...)
 	errs = append(errs, c.validateNetwork()...)
+	errs = append(errs, c.checkSilences()...)
 	return errors.Join(append(errs, c.Kubelet.validate()...)...)
 }

@@ -6,6 +6,13 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
+	"unicode"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
 )
 
 // Notifications configures how the node tells its owner of problems. By default it sends nothing.
@@ -15,8 +22,31 @@ type Notifications struct {
 	URLs []string `json:"urls,omitempty"`
 	// ErrorsOnly leaves warnings out.
 	ErrorsOnly bool `json:"errorsOnly,omitempty"`
-	// HeartbeatURL is an HTTP URL that the node requests every five minutes.
+	// HeartbeatURL is an HTTP URL that the node requests regularly.
 	HeartbeatURL string `json:"heartbeatURL,omitempty"`
+	// HeartbeatInterval is the longest time between two heartbeats. Default 5m; at least 10s.
+	HeartbeatInterval *metav1.Duration `json:"heartbeatInterval,omitempty"`
+	// HeartbeatState makes the heartbeat a POST with the node's state as JSON.
+	HeartbeatState bool `json:"heartbeatState,omitempty"`
+	// HeartbeatFailures is the form in which the heartbeat reports that the node has errors: healthchecks
+	// or uptime-kuma. Default: it does not.
+	HeartbeatFailures notifier.FailureForm `json:"heartbeatFailures,omitempty"`
+}
+
+const defaultHeartbeatInterval, minHeartbeatInterval = 5 * time.Minute, 10 * time.Second
+
+// Monitor returns the receiver of the heartbeat.
+func (n Notifications) Monitor() notifier.Monitor {
+	m := notifier.Monitor{URL: n.HeartbeatURL, Interval: defaultHeartbeatInterval, WantsState: n.HeartbeatState, Failures: n.HeartbeatFailures}
+	if n.HeartbeatInterval != nil {
+		m.Interval = n.HeartbeatInterval.Duration
+	}
+	return m
+}
+
+// WithoutHeartbeat returns only the settings of messages.
+func (n Notifications) WithoutHeartbeat() Notifications {
+	return Notifications{URLs: n.URLs, ErrorsOnly: n.ErrorsOnly}
 }
 
 // IsSet reports whether anything is to be sent.
@@ -36,11 +66,46 @@ func (n Notifications) validate() error {
 			errs = append(errs, fmt.Errorf("notifications.urls[%d]: the URL is listed twice", i))
 		}
 	}
-	if u, err := url.Parse(n.HeartbeatURL); n.HeartbeatURL != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
-		errs = append(errs, errors.New("notifications.heartbeatURL: want an http:// or https:// URL"))
-	}
+	errs = append(errs, n.validateHeartbeat()...)
 	if n.ErrorsOnly && len(n.URLs) == 0 {
 		errs = append(errs, errors.New("notifications.errorsOnly has no effect without notifications.urls"))
 	}
 	return errors.Join(errs...)
+}
+
+func (n Notifications) validateHeartbeat() []error {
+	if n.HeartbeatURL == "" {
+		if n.HeartbeatInterval != nil || n.HeartbeatState || n.HeartbeatFailures != "" {
+			return []error{errors.New("notifications: the other settings of the heartbeat have no effect without heartbeatURL")}
+		}
+		return nil
+	}
+	var errs []error
+	u, err := url.Parse(n.HeartbeatURL)
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
+		errs = append(errs, errors.New("notifications.heartbeatURL: want an http:// or https:// URL"))
+	}
+	if interval := n.Monitor().Interval; interval < minHeartbeatInterval {
+		errs = append(errs, fmt.Errorf("notifications.heartbeatInterval: %v is too short: at least %v", interval, minHeartbeatInterval))
+	}
+	switch n.HeartbeatFailures {
+	case "", notifier.Healthchecks, notifier.UptimeKuma:
+	default:
+		errs = append(errs, fmt.Errorf("notifications.heartbeatFailures %q: want %s or %s", n.HeartbeatFailures, notifier.Healthchecks, notifier.UptimeKuma))
+	}
+	return errs
+}
+
+func (c Config) checkSilences() []error {
+	var errs []error
+	for i, s := range c.Silences {
+		if !s.Code.IsKnown() {
+			errs = append(errs, fmt.Errorf(`silences[%d].code %q: want a code that "holdfast status" shows, such as %s`, i, s.Code, health.ServiceWithoutEndpoints))
+		}
+		kind := s.Object.Kind
+		if strings.Contains(kind, "/") || (kind != "" && !unicode.IsUpper(rune(kind[0]))) {
+			errs = append(errs, fmt.Errorf(`silences[%d].object %q: write it as "holdfast status" does, such as "Service default/web"`, i, s.Object))
+		}
+	}
+	return errs
 }

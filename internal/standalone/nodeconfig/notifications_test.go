@@ -1,8 +1,13 @@
 package nodeconfig
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 func TestNotifications(t *testing.T) {
@@ -14,10 +19,37 @@ func TestNotifications(t *testing.T) {
 		"urls[1]: the URL is":  {URLs: []string{"ntfy://host/hunter2", "ntfy://host/hunter2"}},
 		"heartbeatURL: want":   {HeartbeatURL: "host/hunter2"},
 		"errorsOnly has no ef": {ErrorsOnly: true},
+		"without heartbeatURL": {HeartbeatState: true},
+		"1s is too short":      {HeartbeatURL: "https://host/hunter2", HeartbeatInterval: &metav1.Duration{Duration: time.Second}},
+		"or uptime-kuma":       {HeartbeatURL: "https://host/hunter2", HeartbeatFailures: "kuma"},
 	} {
 		err := n.validate()
 		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2")) {
 			t.Errorf("%+v: got %v, want %q without the secret", n, err, want)
+		}
+	}
+}
+
+func TestSilences(t *testing.T) {
+	for silence, want := range map[string]string{
+		`{code: ServiceWithoutEndpoints, object: "Service default/web"}`: "",
+		`{code: HostUnfit, field: swap}`:                                 "",
+		`{code: Crashloop}`:                                              `silences[0].code "Crashloop"`,
+		`{object: "Service default/web"}`:                                `silences[0].code ""`,
+		`{code: CrashLoop, object: deployment/web}`:                      `silences[0].object "deployment/web"`,
+		`{code: CrashLoop, name: web}`:                                   "name",
+	} {
+		path := filepath.Join(t.TempDir(), "node.yaml")
+		text := "apiVersion: " + APIVersion + "\nkind: " + Kind + "\nnodeName: n1\nsilences: [" + silence + "]\n"
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		cfg, err := Load(path)
+		if err == nil {
+			_, err = cfg.Complete()
+		}
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
+			t.Errorf("%s: got %v, want %q", silence, err, want)
 		}
 	}
 }

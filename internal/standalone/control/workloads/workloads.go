@@ -135,6 +135,11 @@ func Outcome(j *batchv1.Job) *batchv1.JobCondition {
 // past. It is zero if the CronJob is suspended or never runs. As for the controller, a schedule
 // without a time zone is in local time.
 func NextRun(c *batchv1.CronJob) time.Time {
+	return RunAfter(c, ptr.Deref(c.Status.LastScheduleTime, c.CreationTimestamp).Time)
+}
+
+// RunAfter is like NextRun, but returns the first time after t.
+func RunAfter(c *batchv1.CronJob, t time.Time) time.Time {
 	text := c.Spec.Schedule
 	if c.Spec.TimeZone != nil && !strings.Contains(text, "TZ") {
 		text = "TZ=" + *c.Spec.TimeZone + " " + text
@@ -146,7 +151,7 @@ func NextRun(c *batchv1.CronJob) time.Time {
 	if err != nil {
 		return time.Time{}
 	}
-	return schedule.Next(ptr.Deref(c.Status.LastScheduleTime, c.CreationTimestamp).Local())
+	return schedule.Next(t.Local())
 }
 
 // PodLabels returns the labels of the workload's pods.

@@ -41,6 +41,9 @@ type Record struct {
 	Rebooted bool   `json:"-"` // the host has restarted since
 }
 
+// EndedWithHost reports whether the host has restarted without the agent having stopped or crashed.
+func (r Record) EndedWithHost() bool { return r.Rebooted && r.End == Unrecorded && r.Crash == "" }
+
 func recordFile(root string) string { return filepath.Join(root, "logs", "last-run.json") }
 
 // CrashFile returns the file that receives a copy of the agent's crash report.

@@ -3,11 +3,13 @@
 //
 // A tracker decides what is news. Each destination has a queue, which is sent as one message and
 // retained until that succeeds. Both are stored, so that a restart neither repeats nor loses a
-// message. Run starts no goroutines.
+// message. The heartbeat is independent of them, so that a slow service does not delay it. Neither
+// Run method starts a goroutine.
 package notifier
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"time"
@@ -21,12 +23,8 @@ type Config struct {
 	// URLs name the services that receive messages, in the format of the shoutrrr library.
 	URLs       []string
 	ErrorsOnly bool
-	// HeartbeatURL, if set, is requested every five minutes while problems are being evaluated.
-	HeartbeatURL string
 	// Send sends a message, as the function of that name does.
 	Send func(ctx context.Context, url string, m Message) error
-	// Beat sends a heartbeat, as the function of that name does.
-	Beat func(ctx context.Context, url string) error
 	// File stores the tracker and the queues.
 	File string
 	// Report receives the destinations that fail.
@@ -34,12 +32,9 @@ type Config struct {
 	Log    *slog.Logger
 }
 
-const (
-	heartbeatInterval = 5 * time.Minute
-	// messageInterval is the least time between two attempts for one destination. Events that arise
-	// meanwhile are grouped.
-	messageInterval = 45 * time.Second
-)
+// messageInterval is the least time between two attempts for one destination. Events that arise
+// meanwhile are grouped.
+const messageInterval = 45 * time.Second
 
 // A Notifier follows the problems of one node.
 type Notifier struct {
@@ -50,7 +45,6 @@ type Notifier struct {
 	state        state
 	unsaved      bool
 	destinations []*destination
-	heartbeat    destination
 }
 
 // A destination is a URL with the outcome of the last attempt.
@@ -63,7 +57,6 @@ type destination struct {
 // New returns a notifier that sends nothing until Run is called.
 func New(cfg Config) *Notifier {
 	n := &Notifier{cfg: cfg, latest: make(chan []health.Problem, 1)}
-	n.heartbeat = destination{url: cfg.HeartbeatURL, name: "notifications.heartbeatURL"}
 	for i, url := range cfg.URLs {
 		n.destinations = append(n.destinations, &destination{url: url, name: Name(i, url)})
 	}
@@ -78,11 +71,12 @@ func (n *Notifier) Observe(problems []health.Problem) {
 	default:
 	}
 	n.latest <- slices.DeleteFunc(slices.Clone(problems), func(p health.Problem) bool {
-		return p.Code == health.NotificationFailed || n.cfg.ErrorsOnly && !p.IsError()
+		tooMild := n.cfg.ErrorsOnly && !p.IsError()
+		return tooMild || p.Code == health.NotificationFailed
 	})
 }
 
-// Run sends messages and heartbeats until ctx is done.
+// Run sends messages until ctx is done.
 func (n *Notifier) Run(ctx context.Context) error {
 	var err error
 	if n.state, err = load(n.cfg.File, n.cfg.URLs); err != nil {
@@ -97,19 +91,21 @@ func (n *Notifier) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case problems := <-n.latest:
-			n.enqueue(n.state.Problems.update(problems, time.Now()))
+			n.enqueue(problems)
 			n.save()
 			n.deliver(ctx)
 			n.save()
-			n.beat(ctx)
 		}
 	}
 }
 
-func (n *Notifier) enqueue(events []event) {
+func (n *Notifier) enqueue(problems []health.Problem) {
+	events, changed := n.state.Problems.update(problems, time.Now())
+	if changed {
+		n.unsaved = true
+	}
 	for _, q := range n.state.Queues {
 		q.add(events)
-		n.unsaved = n.unsaved || len(events) > 0
 	}
 }
 
@@ -120,22 +116,25 @@ func (n *Notifier) deliver(ctx context.Context) {
 			continue
 		}
 		d.attempted = time.Now()
-		if n.record(d, n.cfg.Send(ctx, d.url, q.message(n.cfg.Node))); d.err == nil {
-			*q, n.unsaved = queue{}, true
+		err := n.send(ctx, d, q)
+		n.record(d, err)
+		if err == nil {
+			*q = queue{}
+			n.unsaved = true
 		}
 	}
 }
 
-func (n *Notifier) beat(ctx context.Context) {
-	// Evaluations come once a minute, so the margin keeps a beat from slipping to the next.
-	d, interval := &n.heartbeat, heartbeatInterval-30*time.Second
-	if d.err != nil {
-		interval = messageInterval
+// send sends the events of a queue. If the service rejects their text, it sends only their number. If
+// it rejects that too, the fault is in the URL, and the events must wait until that is corrected.
+func (n *Notifier) send(ctx context.Context, d *destination, q *queue) error {
+	m := q.message(n.cfg.Node)
+	err := n.cfg.Send(ctx, d.url, m)
+	if !errors.Is(err, errRejected) {
+		return err
 	}
-	if d.url != "" && time.Since(d.attempted) >= interval {
-		d.attempted = time.Now()
-		n.record(d, n.cfg.Beat(ctx, d.url))
-	}
+	m.Text = "The service rejected the list of changes. Run holdfast status on the node."
+	return n.cfg.Send(ctx, d.url, m)
 }
 
 func (n *Notifier) record(d *destination, err error) {
@@ -147,18 +146,25 @@ func (n *Notifier) record(d *destination, err error) {
 
 func (n *Notifier) report() {
 	var problems []health.Problem
-	for _, d := range append([]*destination{&n.heartbeat}, n.destinations...) {
+	for _, d := range n.destinations {
 		if d.err != nil {
-			problems = append(problems, health.Problem{
-				Code:     health.NotificationFailed,
-				Severity: health.Warning,
-				Field:    d.name,
-				Message:  d.err.Error(),
-				Hint:     `check the URL and the network with "holdfast notify test"; messages are queued meanwhile`,
-			})
+			p := failure(d.name, d.err)
+			p.Hint += "; messages are queued meanwhile"
+			problems = append(problems, p)
 		}
 	}
 	n.cfg.Report(problems)
+}
+
+// failure returns the problem of a setting whose URL does not work.
+func failure(setting string, err error) health.Problem {
+	return health.Problem{
+		Code:     health.NotificationFailed,
+		Severity: health.Warning,
+		Field:    setting,
+		Message:  err.Error(),
+		Hint:     `check the URL and the network with "holdfast notify test"`,
+	}
 }
 
 // save stores the state if it has changed. A full disk is the time at which messages matter most, so

@@ -28,31 +28,28 @@ type world struct {
 	mu       sync.Mutex
 	offline  map[string]bool
 	received map[string][]Message
-	beats    int
+	rejects  string // messages with this text
 	reported []health.Problem
 }
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, offline: map[string]bool{}, received: map[string][]Message{}, stop: func() {}}
 	w.cfg = Config{
-		Node:         "box",
-		URLs:         []string{"a://", "b://"},
-		HeartbeatURL: "http://beat",
-		File:         filepath.Join(t.TempDir(), "history", "notifications.json"),
-		Log:          slog.New(slog.DiscardHandler),
+		Node: "box",
+		URLs: []string{"a://", "b://"},
+		File: filepath.Join(t.TempDir(), "history", "notifications.json"),
+		Log:  slog.New(slog.DiscardHandler),
 		Send: func(_ context.Context, url string, m Message) (err error) {
 			w.locked(func() {
 				if w.offline[url] {
 					err = errors.New("no route")
+				} else if w.rejects != "" && strings.Contains(m.Text, w.rejects) {
+					err = errRejected
 				} else if m.Text != "" {
 					w.received[url] = append(w.received[url], m)
 				}
 			})
 			return err
-		},
-		Beat: func(context.Context, string) error {
-			w.locked(func() { w.beats++ })
-			return nil
 		},
 		Report: func(problems []health.Problem) { w.locked(func() { w.reported = problems }) },
 	}
@@ -199,16 +196,64 @@ func TestUnusableState(t *testing.T) {
 	})
 }
 
-func TestHeartbeat(t *testing.T) {
+func TestEndTimeSurvivesRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.pass(60)
-		time.Sleep(time.Hour) // an agent that evaluates nothing is not alive
-		w.locked(func() {
-			if w.beats != 12 {
-				t.Errorf("got %d beats, want 12", w.beats)
-			}
-		})
+		w.pass(5, crash("web"))
+		w.expect("a://", "1 error")
+		ended := time.Now().Local().Format("(Jan 2 15:04)")
+		w.pass(2)
+		time.Sleep(3 * time.Hour)
+		w.restart()
+		w.pass(10)
+		if text := w.expect("a://", "1 resolved"); !strings.Contains(text, ended) {
+			t.Errorf("got %q, want the time %s", text, ended)
+		}
+	})
+}
+
+func TestRejectedMessage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.locked(func() { w.rejects = "offensive" })
+		w.pass(5, crash("offensive"))
+		w.pass(5, crash("offensive"), crash("web"))
+		if text := w.expect("a://", "1 error", "1 error"); !strings.Contains(text, "default/web") {
+			t.Errorf("got %q, want the later problem", text)
+		}
+
+		// A service that rejects everything has a wrong URL, and loses no event.
+		w.locked(func() { w.rejects = " " })
+		w.pass(5, crash("offensive"), crash("web"), crash("db"))
+		w.locked(func() { w.rejects = "" })
+		w.pass(2, crash("offensive"), crash("web"), crash("db"))
+		if text := w.expect("a://", "1 error"); !strings.Contains(text, "default/db") {
+			t.Errorf("got %q, want the problem that had to wait", text)
+		}
+	})
+}
+
+func TestSilenceIsNoEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		p := crash("web")
+		w.pass(5, p)
+		p.Silenced = true
+		w.pass(30, p)
+		w.pass(30)
+		w.expect("a://", "1 error")
+	})
+}
+
+func TestEachRebootIsOneMessage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		for range 3 {
+			w.restart()
+			w.pass(10, health.Problem{Code: health.UnplannedReboot, Severity: health.Warning})
+			w.pass(10)
+		}
+		w.expect("a://", "1 warning", "1 warning", "1 warning")
 	})
 }
 
@@ -220,17 +265,5 @@ func TestLongQueue(t *testing.T) {
 	text := q.message("box").Text
 	if !strings.HasPrefix(text, "(985 earlier changes)\nERROR ??everyone??985.yaml") || strings.Count(text, "\n") != maxLines+1 {
 		t.Errorf("got %q", text)
-	}
-}
-
-func TestRedact(t *testing.T) {
-	for url, want := range map[string]string{
-		"ntfy://ntfy.example.com/topic77":                 "post ntfy.example.com/***: s3cr@t denied",
-		"smtp://me:s3cr%40t@ntfy.example.com/?to=topic77": "post ntfy.example.com/***: *** denied",
-		"pushbullet://topic77":                            "post ntfy.example.com/***: s3cr@t denied",
-	} {
-		if got := redact("post ntfy.example.com/topic77: s3cr@t denied", url); got != want {
-			t.Errorf("%s: got %q, want %q", url, got, want)
-		}
 	}
 }

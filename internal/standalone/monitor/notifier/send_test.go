@@ -1,6 +1,7 @@
 package notifier
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -22,6 +23,10 @@ func TestSend(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.Contains(r.URL.Path, "forbidden") {
 			http.Error(w, "no access to "+r.URL.Path, http.StatusForbidden)
+			return
+		}
+		if r.URL.Path == "/too-large" {
+			w.WriteHeader(http.StatusRequestEntityTooLarge)
 			return
 		}
 		dump, _ := httputil.DumpRequest(r, true)
@@ -52,11 +57,8 @@ func TestSend(t *testing.T) {
 	if err := Send(t.Context(), binary, "generic+http://"+address+"/hook", Message{}); err != nil || len(received) > 0 {
 		t.Errorf("validation: %v, and %d requests", err, len(received))
 	}
-	if err := Beat(t.Context(), server.URL+"/ping"); err != nil || !strings.HasPrefix(<-received, "GET /ping") {
-		t.Errorf("heartbeat: %v", err)
-	}
-	if Beat(t.Context(), server.URL+"/forbidden") == nil {
-		t.Error("a rejected heartbeat is no error")
+	if err := Send(t.Context(), binary, "generic+http://"+address+"/too-large", m); !errors.Is(err, errRejected) {
+		t.Errorf("got %v, want a rejection", err)
 	}
 }
 

@@ -32,6 +32,10 @@ type entry struct {
 	Announced health.Severity `json:"announced,omitempty"` // empty before that, and after its end
 	Ended     time.Time       `json:"ended,omitzero"`      // of the last episode that was announced
 	Returns   int             `json:"returns,omitempty"`
+	// Absent is since when an announced problem has not been seen.
+	Absent time.Time `json:"absent,omitzero"`
+	// Incident means that the problem reports one moment, so that its end is no news.
+	Incident bool `json:"incident,omitempty"`
 
 	firstSeen, lastSeen time.Time // zero after a restart
 }
@@ -41,39 +45,75 @@ func (e *entry) quiet() time.Duration { return min(minQuiet<<(2*min(e.Returns, 4
 // A tracker turns successive lists of problems into events. Its keys are those of health.Key.
 type tracker map[string]*entry
 
-// update takes the current problems, and returns what has begun or ended.
-func (t tracker) update(problems []health.Problem, now time.Time) (events []event) {
+// update takes the current problems. It returns what has begun or ended, and whether the tracker must
+// be stored.
+func (t tracker) update(problems []health.Problem, now time.Time) (events []event, changed bool) {
 	for _, p := range problems {
 		key := p.Key().String()
-		if t[key] == nil {
-			t[key] = &entry{Subject: subject(p)}
+		e := t[key]
+		if p.Silenced {
+			// It has not ended, so it is forgotten without a message.
+			changed = changed || (e != nil && e.Announced != "")
+			delete(t, key)
+			continue
 		}
-		if severity, ok := t[key].see(p, now); ok {
+		if e == nil {
+			e = &entry{Subject: subject(p), Incident: p.Code == health.UnplannedReboot}
+			t[key] = e
+		}
+		if !e.Absent.IsZero() {
+			e.Absent = time.Time{}
+			changed = true
+		}
+		if severity, ok := e.see(p, now); ok {
 			events = append(events, event{Time: cmp.Or(p.Since, now), Severity: severity, Text: describe(p)})
+			changed = true
 		}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(t)) {
 		e := t[key]
-		e.lastSeen = cmp.Or(e.lastSeen, now) // while the agent was down, the problem was not absent
+		if e.lastSeen.Equal(now) {
+			continue
+		}
+		if e.Announced != "" && e.Absent.IsZero() {
+			e.Absent = now
+			changed = true
+		}
+		// After a restart, a problem needs time to show again.
+		e.lastSeen = cmp.Or(e.lastSeen, now)
 		if now.Sub(e.lastSeen) < e.quiet() {
 			continue
 		}
 		if e.Announced != "" {
-			events = append(events, event{Time: e.lastSeen, Text: e.Subject})
-			e.Announced, e.Ended = "", now
+			events = append(events, e.end(now)...)
+			changed = true
 		}
 		e.firstSeen = time.Time{}
 		if now.Sub(e.Ended) > recurrenceWindow {
 			delete(t, key)
 		}
 	}
-	return events
+	return events, changed
+}
+
+// end ends an announced problem, and returns the event that says so, if there is one.
+func (e *entry) end(now time.Time) []event {
+	ended := event{Time: e.Absent, Text: e.Subject}
+	e.Announced = ""
+	e.Absent = time.Time{}
+	if e.Incident {
+		return nil
+	}
+	e.Ended = now
+	return []event{ended}
 }
 
 // see records a sighting, and reports whether it must be announced: once it is confirmed, and again
 // if a warning becomes an error.
 func (e *entry) see(p health.Problem, now time.Time) (_ health.Severity, announce bool) {
-	e.firstSeen, e.lastSeen = cmp.Or(e.firstSeen, now), now
+	e.firstSeen = cmp.Or(e.firstSeen, now)
+	e.lastSeen = now
 	severity := cmp.Or(p.Severity, health.Error)
 	if now.Sub(e.firstSeen) < confirmAfter || e.Announced == severity || e.Announced == health.Error {
 		return "", false

@@ -2,6 +2,8 @@ package rules
 
 import (
 	"cmp"
+	"fmt"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -49,6 +51,41 @@ func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
 			p.Severity = health.Error
 		}
 		problems = append(problems, p)
+	}
+	return problems
+}
+
+// deletedClaimProblems reports the claims that exist only because a pod still uses them. The applier
+// knows the file and line of those that it reports.
+func (e *evaluation) deletedClaimProblems() []health.Problem {
+	users := map[health.Object]*v1.Pod{}
+	for _, pod := range e.Pods {
+		if workloads.HasEnded(pod) || pod.DeletionTimestamp != nil || pod.Spec.NodeName == "" {
+			continue
+		}
+		for _, claim := range workloads.ClaimsOf(pod) {
+			users[claim] = cmp.Or(users[claim], pod)
+		}
+	}
+	var problems []health.Problem
+	for _, claim := range e.Claims {
+		object := workloads.Claim(claim.Namespace, claim.Name)
+		pod := users[object]
+		deleted := claim.DeletionTimestamp
+		if pod == nil || deleted == nil || claim.Spec.VolumeName == "" || e.Now.Sub(deleted.Time) < applyGrace {
+			continue
+		}
+		isReported := func(p health.Problem) bool {
+			return p.Code == health.ClaimDeleting && (p.Object == object || p.Object == e.owners.OfPod(pod))
+		}
+		if slices.ContainsFunc(e.Reported, isReported) {
+			continue
+		}
+		problems = append(problems, health.Problem{
+			Code: health.ClaimDeleting, Severity: health.Warning, Object: object, Pod: pod.Name, Since: deleted.Time,
+			Message: "the claim is being deleted: as soon as pod " + pod.Name + " stops, its data is erased, unless the volume's reclaim policy is Retain",
+			Hint:    fmt.Sprintf(`to retain the data, first run: %s patch pv %s -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'`, e.Kubectl, claim.Spec.VolumeName),
+		})
 	}
 	return problems
 }

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
@@ -155,6 +156,23 @@ func (e *evaluation) withDeadlines(problems []health.Problem) []health.Problem {
 		}
 	}
 	return problems
+}
+
+// raiseOutages makes an error of whatever has kept all pods of an application from being ready for a
+// while, even during a rollout.
+func (e *evaluation) raiseOutages(problems []health.Problem) {
+	down := sets.New[health.Object]()
+	for _, w := range e.workloads {
+		if w.Object.Kind != "Job" && w.Desired > 0 && w.Ready == 0 {
+			down.Insert(w.Object)
+		}
+	}
+	for i, p := range problems {
+		keepsDown := p.Code == health.PodNotReady || p.Code == health.PodUnschedulable
+		if keepsDown && down.Has(p.Object) && e.Now.Sub(p.Since) > grace {
+			problems[i].Severity = health.Error
+		}
+	}
 }
 
 // autoscalerProblems reports the autoscalers that cannot work. A pod that is broken or has just

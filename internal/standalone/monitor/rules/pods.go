@@ -8,8 +8,10 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
@@ -97,7 +99,35 @@ func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, broken set
 	if broken.Has(health.Node(pod.Spec.NodeName)) && e.nodeIsDown(pod.Spec.NodeName) || broken.HasAny(workloads.ClaimsOf(pod)...) {
 		return nil
 	}
+	if isWorking(pod) {
+		return nil
+	}
 	return e.unreadyPod(pod)
+}
+
+// isWorking reports whether a pod that runs to completion has a running container other than a sidecar.
+// Such a pod is not ready while it initializes, or once one of its containers has finished.
+func isWorking(pod *v1.Pod) bool {
+	if policy := pod.Spec.RestartPolicy; policy != v1.RestartPolicyNever && policy != v1.RestartPolicyOnFailure {
+		return false
+	}
+	// An operator's pods often have such a policy too, but they serve, and so must become ready.
+	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind != "Job" && hasReadinessProbe(pod) {
+		return false
+	}
+	sidecars := sets.New[string]()
+	for _, c := range pod.Spec.InitContainers {
+		if ptr.Deref(c.RestartPolicy, "") == v1.ContainerRestartPolicyAlways {
+			sidecars.Insert(c.Name)
+		}
+	}
+	return slices.ContainsFunc(workloads.ContainerStatuses(pod), func(s *v1.ContainerStatus) bool {
+		return s.State.Running != nil && !sidecars.Has(s.Name)
+	})
+}
+
+func hasReadinessProbe(pod *v1.Pod) bool {
+	return slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool { return c.ReadinessProbe != nil })
 }
 
 func (e *evaluation) overdueTermination(pod *v1.Pod) []health.Problem {

@@ -22,9 +22,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/portcheck"
 )
 
 const (
@@ -53,6 +55,13 @@ type Input struct {
 	// Disks holds the entries of a standalone node's provisioner.
 	Disks []lifecycle.Status
 
+	// Resources holds a standalone node's custom resources that come from a manifest or a chart.
+	Resources []customstatus.Resource
+	// Refused holds the ports of a standalone node's Services that all of their ready pods refuse.
+	Refused []portcheck.Refusal
+	// Silences are those of a standalone node's settings.
+	Silences []health.Silence
+
 	Usage   []NodeUsage
 	Scrapes []v1alpha1.NodeScrape
 	Volumes []v1alpha1.VolumeMetrics
@@ -75,6 +84,7 @@ type evaluation struct {
 }
 
 // Evaluate returns all problems, including the reported ones, in the order of [health.Sort].
+// Those that the owner has silenced are marked.
 func Evaluate(in Input) []health.Problem {
 	in.Reported = withoutRuntimeSymptoms(in.Reported)
 	e := newEvaluation(in)
@@ -85,11 +95,17 @@ func Evaluate(in Input) []health.Problem {
 	problems = append(problems, e.jobProblems()...)
 	problems = append(problems, e.createProblems()...)
 	problems = e.withDeadlines(problems)
+	e.raiseOutages(problems)
+	problems = append(problems, e.unsuccessfulRuns(problems)...)
 	problems = append(problems, e.scheduleProblems(problems)...)
 	problems = append(problems, e.autoscalerProblems(problems)...)
 	problems = slices.Concat(problems, e.serviceProblems(), e.ingressProblems(), e.volumeProblems(), e.diskProblems())
 	problems = append(problems, e.emptyClaimProblems()...)
+	problems = append(problems, e.deletedClaimProblems()...)
+	problems = append(problems, e.refusalProblems(problems)...)
+	problems = append(problems, e.resourceProblems()...)
 	problems = append(problems, e.nextStartProblems(problems)...)
+	problems = e.withSilences(problems)
 	for i := range problems {
 		problems[i].Severity = cmp.Or(problems[i].Severity, health.Error)
 	}

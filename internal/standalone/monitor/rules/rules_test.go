@@ -272,6 +272,7 @@ func TestWorkloads(t *testing.T) {
 		rolling  = "replicas: 2, updatedReplicas: 1, readyReplicas: 1"
 		timedOut = `, conditions: [{type: Progressing, status: "False", message: timed out}]`
 	)
+	ranAt := func(clock string) string { return "lastScheduleTime: " + at(clock) + ", lastSuccessfulTime: " + at(clock) }
 	ofNightly := owned("CronJob", "nightly")
 	user := object("v1", "Pod", "db", "", `spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}, status: {`+unready("11:00")+`}`)
 	for name, tc := range map[string]struct {
@@ -305,13 +306,13 @@ func TestWorkloads(t *testing.T) {
 		},
 		"a later run succeeded":             {[]string{cronJob(daily, ""), job("n1", ofNightly, "09:00", "Failed"), job("n2", ofNightly, "10:00", "Complete")}, ""},
 		"a later run succeeded and is gone": {[]string{cronJob(daily, "lastSuccessfulTime: "+at("10:00")), job("n1", ofNightly, "09:00", "Failed")}, ""},
-		"on schedule":                       {[]string{cronJob(hourly, "lastScheduleTime: "+at("11:00"))}, ""},
+		"on schedule":                       {[]string{cronJob(hourly, ranAt("11:00"))}, ""},
 		"suspended":                         {[]string{cronJob(hourly+", suspend: true", "")}, ""},
 		"missed its schedule": {
-			[]string{cronJob(hourly, "lastScheduleTime: "+at("10:00"))}, "warning ScheduleMissed CronJob ns/nightly: a run that was due 60m ago has not started",
+			[]string{cronJob(hourly, ranAt("10:00"))}, "warning ScheduleMissed CronJob ns/nightly: a run that was due 60m ago has not started",
 		},
 		"held up by its last run": {
-			[]string{cronJob(hourly, "active: [{name: n1}], lastScheduleTime: "+at("10:00"))},
+			[]string{cronJob(hourly, "active: [{name: n1}], lastSuccessfulTime: "+at("09:01")+", lastScheduleTime: "+at("10:00"))},
 			"warning ScheduleMissed CronJob ns/nightly: Job n1 is still running, so a run that was due 60m ago has not started",
 		},
 

@@ -30,7 +30,7 @@ func (e *evaluation) serviceProblems() []health.Problem {
 			problems = append(problems, missingPorts(s, own)...)
 			continue
 		}
-		if len(s.Spec.Selector) == 0 || s.Spec.Type == v1.ServiceTypeExternalName || e.Now.Sub(s.CreationTimestamp.Time) < applyGrace {
+		if maySelectNothing(s) || e.Now.Sub(s.CreationTimestamp.Time) < applyGrace {
 			continue
 		}
 		// A selected workload without ready pods has its own problem, or is scaled to zero.
@@ -43,6 +43,47 @@ func (e *evaluation) serviceProblems() []health.Problem {
 				Hint:    "make spec.selector match the labels of the pods",
 			})
 		}
+	}
+	return problems
+}
+
+// maySelectNothing reports whether a Service without pods is probably intended. An operator creates
+// Services for roles that no pod may have. A chart's headless Service often only names what to monitor,
+// such as the control plane of a cluster.
+func maySelectNothing(s *v1.Service) bool {
+	if len(s.Spec.Selector) == 0 || s.Spec.Type == v1.ServiceTypeExternalName {
+		return true
+	}
+	isHeadless := s.Spec.ClusterIP == v1.ClusterIPNone
+	return len(s.OwnerReferences) > 0 || (isHeadless && isOfChart(s))
+}
+
+func isOfChart(s *v1.Service) bool {
+	return s.Labels["app.kubernetes.io/managed-by"] == "Helm" || s.Labels["heritage"] == "Helm"
+}
+
+// refusalProblems reports the ports of Input.Refused, unless one of causes explains them.
+func (e *evaluation) refusalProblems(causes []health.Problem) []health.Problem {
+	errors, _ := health.Split(causes)
+	broken := affected(errors)
+	var problems []health.Problem
+	for _, r := range e.Refused {
+		s := r.Service
+		// Generated Services often list ports of features that are turned off.
+		isGenerated := len(s.OwnerReferences) > 0 || isOfChart(s)
+		if (isGenerated && !r.AllPorts) || broken.Has(e.owners.OfPod(r.Pod)) {
+			continue
+		}
+		p := health.Problem{
+			Code: health.TargetPortRefused, Severity: health.Warning, Object: workloads.Ref("Service", s),
+			Field:   fmt.Sprintf("spec.ports[%d].targetPort", r.Index),
+			Message: fmt.Sprintf("its ready pods refuse connections to port %d", r.Port),
+			Hint:    "set targetPort to the port on which the application listens, and let it listen on all addresses, not only on localhost",
+		}
+		if r.AllPorts {
+			p.Severity = health.Error
+		}
+		problems = append(problems, p)
 	}
 	return problems
 }

@@ -1,0 +1,91 @@
+package localapi
+
+import (
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+)
+
+// clientConns holds the open connections of clients, so that a revocation can close them. It is safe
+// for concurrent use.
+type clientConns struct {
+	mu   sync.Mutex
+	open map[endpoints]*clientConn
+}
+
+// endpoints identify a connection.
+type endpoints struct{ local, remote string }
+
+type clientConn struct {
+	net.Conn
+
+	owner    *clientConns
+	key      endpoints
+	accounts []string // that have used it; guarded by owner.mu
+}
+
+func newClientConns() *clientConns { return &clientConns{open: map[endpoints]*clientConn{}} }
+
+// track returns a listener whose connections are in the set until they are closed.
+func (c *clientConns) track(l net.Listener) net.Listener { return trackedListener{l, c} }
+
+// setAccount records that an account uses the connection of a request.
+func (c *clientConns) setAccount(r *http.Request, account string) {
+	local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	if !ok {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	conn := c.open[endpoints{local.String(), r.RemoteAddr}]
+	if conn != nil && !slices.Contains(conn.accounts, account) {
+		conn.accounts = append(conn.accounts, account)
+	}
+}
+
+func (c *clientConns) closeAll() {
+	c.closeFunc(func(*clientConn) bool { return true })
+}
+
+func (c *clientConns) closeAccount(account string) {
+	c.closeFunc(func(conn *clientConn) bool { return slices.Contains(conn.accounts, account) })
+}
+
+func (c *clientConns) closeFunc(selects func(*clientConn) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for key, conn := range c.open {
+		if selects(conn) {
+			delete(c.open, key)
+			_ = conn.Conn.Close() // its server sees the end, and may close it again
+		}
+	}
+}
+
+func (conn *clientConn) Close() error {
+	conn.owner.mu.Lock()
+	if conn.owner.open[conn.key] == conn {
+		delete(conn.owner.open, conn.key)
+	}
+	conn.owner.mu.Unlock()
+	return conn.Conn.Close()
+}
+
+type trackedListener struct {
+	net.Listener
+
+	conns *clientConns
+}
+
+func (l trackedListener) Accept() (net.Conn, error) {
+	raw, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	conn := &clientConn{Conn: raw, owner: l.conns, key: endpoints{raw.LocalAddr().String(), raw.RemoteAddr().String()}}
+	l.conns.mu.Lock()
+	defer l.conns.mu.Unlock()
+	l.conns.open[conn.key] = conn
+	return conn, nil
+}

@@ -1,0 +1,141 @@
+package customstatus
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+const (
+	manifestLabel     = "holdfast.dev/manifest"
+	releaseAnnotation = "meta.helm.sh/release-name"
+
+	maxMessage = 300 // bytes
+)
+
+// A Resource is what the usual conventions, known as kstatus, say about a custom resource.
+type Resource struct {
+	Object health.Object
+	// Type names the resource for kubectl: "clusters.postgresql.cnpg.io".
+	Type string
+	// Silences is the value of its annotation that silences problems.
+	Silences string
+
+	// Stalled means that its controller has given up, and Unready that its condition Ready is false.
+	Stalled, Unready bool
+	// Cause and Since describe that condition.
+	Cause string
+	Since time.Time
+
+	// Renewal is when a Certificate of cert-manager is due for renewal, and otherwise zero.
+	Renewal time.Time
+}
+
+// stored holds the fields that are read of an object.
+type stored struct {
+	Kind     string `json:"kind"`
+	Metadata struct {
+		Name              string                  `json:"name"`
+		Namespace         string                  `json:"namespace"`
+		Labels            map[string]string       `json:"labels"`
+		Annotations       map[string]string       `json:"annotations"`
+		OwnerReferences   []metav1.OwnerReference `json:"ownerReferences"`
+		CreationTimestamp string                  `json:"creationTimestamp"`
+		DeletionTimestamp string                  `json:"deletionTimestamp"`
+	} `json:"metadata"`
+	Spec struct {
+		Suspend bool `json:"suspend"`
+	} `json:"spec"`
+	Status struct {
+		Conditions  []condition `json:"conditions"`
+		RenewalTime string      `json:"renewalTime"`
+	} `json:"status"`
+}
+
+type condition struct {
+	Type               string `json:"type"`
+	Status             string `json:"status"`
+	Reason             string `json:"reason"`
+	Message            string `json:"message"`
+	LastTransitionTime string `json:"lastTransitionTime"`
+}
+
+// parse returns the status of a stored object. It returns false if the object is not from a manifest or a
+// chart, or its status shows nothing that may become a problem.
+func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
+	// A definition may give these fields other types. The decoder skips those, and reads the rest.
+	var object stored
+	_ = json.Unmarshal(data, &object)
+	meta := &object.Metadata
+	if !object.isDeclared() || meta.DeletionTimestamp != "" || object.Spec.Suspend {
+		return Resource{}, false
+	}
+
+	r := Resource{
+		Object:   health.Object{Kind: object.Kind, Namespace: meta.Namespace, Name: meta.Name},
+		Type:     resource.String(),
+		Silences: meta.Annotations[health.SilenceAnnotation],
+	}
+	if r.Type == "certificates.cert-manager.io" {
+		r.Renewal = parseTime(object.Status.RenewalTime)
+	}
+	c, found := object.condition("Stalled", "True")
+	r.Stalled = found
+	if !found {
+		c, r.Unready = object.condition("Ready", "False")
+	}
+	if !r.Stalled && !r.Unready {
+		return r, !r.Renewal.IsZero()
+	}
+	r.Cause = c.cause()
+	r.Since = parseTime(c.LastTransitionTime)
+	if r.Since.IsZero() {
+		r.Since = parseTime(meta.CreationTimestamp)
+	}
+	return r, true
+}
+
+// isDeclared reports whether the object comes from a manifest or a chart. Operators copy labels and
+// annotations to the objects that they derive from a custom resource, whose problems it shows itself.
+func (s *stored) isDeclared() bool {
+	meta := &s.Metadata
+	isDerived := slices.ContainsFunc(meta.OwnerReferences, func(owner metav1.OwnerReference) bool {
+		group, _, _ := strings.Cut(owner.APIVersion, "/")
+		isCustom := strings.Contains(group, ".") && !strings.HasSuffix(group, ".k8s.io")
+		return isCustom && owner.Controller != nil && *owner.Controller
+	})
+	return !isDerived && (meta.Labels[manifestLabel] != "" || meta.Annotations[releaseAnnotation] != "")
+}
+
+func (s *stored) condition(kind, status string) (condition, bool) {
+	for _, c := range s.Status.Conditions {
+		if c.Type == kind && c.Status == status {
+			return c, true
+		}
+	}
+	return condition{}, false
+}
+
+// cause returns the condition's message as one short line, or else its reason.
+func (c condition) cause() string {
+	text := strings.Join(strings.Fields(c.Message), " ")
+	if text == "" {
+		text = c.Reason
+	}
+	if len(text) > maxMessage {
+		return strings.ToValidUTF8(text[:maxMessage], "") + "…"
+	}
+	return text
+}
+
+// parseTime returns the zero time for an invalid text.
+func parseTime(text string) time.Time {
+	t, _ := time.Parse(time.RFC3339, text)
+	return t
+}

@@ -1,0 +1,53 @@
+package customstatus
+
+import (
+	"fmt"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"sigs.k8s.io/yaml"
+)
+
+var certificates = schema.ParseGroupResource("certificates.cert-manager.io")
+
+func TestParse(t *testing.T) {
+	const (
+		ofFile  = `labels: {holdfast.dev/manifest: folder}, creationTimestamp: "2026-01-01T01:00:00Z"`
+		ofChart = `annotations: {meta.helm.sh/release-name: db}`
+		unready = `status: {conditions: [{type: Ready, status: "False", message: "no\nissuer", lastTransitionTime: "2026-01-01T02:00:00Z"}]}`
+	)
+	for name, tc := range map[string]struct{ meta, rest, want string }{
+		"from a file":     {ofFile, unready, "unready since 2: no issuer"},
+		"from a chart":    {ofChart, unready, "unready since 2: no issuer"},
+		"from kubectl":    {"", unready, ""},
+		"ready":           {ofFile, `status: {conditions: [{type: Ready, status: "True"}]}`, ""},
+		"reconciling":     {ofFile, `status: {conditions: [{type: Ready, status: Unknown}]}`, ""},
+		"no status":       {ofFile, "", ""},
+		"suspended":       {ofFile, "spec: {suspend: true}, " + unready, ""},
+		"being deleted":   {ofFile + `, deletionTimestamp: "2026-01-01T03:00:00Z"`, unready, ""},
+		"derived":         {ofFile + ", ownerReferences: [{apiVersion: cert-manager.io/v1, controller: true}]", unready, ""},
+		"of an Ingress":   {ofFile + ", ownerReferences: [{apiVersion: networking.k8s.io/v1, controller: true}]", unready, "unready since 2: no issuer"},
+		"stalled":         {ofFile, `status: {conditions: [{type: Stalled, status: "True", reason: RetriesExceeded}]}`, "stalled since 1: RetriesExceeded"},
+		"unusual types":   {ofFile, "spec: {suspend: never}, " + unready, "unready since 2: no issuer"},
+		"unusual status":  {ofFile, "status: {conditions: {Ready: false}}", ""},
+		"a later renewal": {ofFile, `status: {renewalTime: "2026-01-01T04:00:00Z"}`, "renewal at 4"},
+	} {
+		data, err := yaml.YAMLToJSON(fmt.Appendf(nil, "{kind: Certificate, metadata: {name: web, %s}, %s}", tc.meta, tc.rest))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got string
+		switch r, ok := parse(certificates, data); {
+		case !ok:
+		case r.Stalled:
+			got = fmt.Sprintf("stalled since %d: %s", r.Since.Hour(), r.Cause)
+		case r.Unready:
+			got = fmt.Sprintf("unready since %d: %s", r.Since.Hour(), r.Cause)
+		default:
+			got = fmt.Sprintf("renewal at %d", r.Renewal.Hour())
+		}
+		if got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}

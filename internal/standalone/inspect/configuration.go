@@ -1,0 +1,80 @@
+package inspect
+
+import (
+	"bytes"
+	"context"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// configurationKind finds the kind in a file that does not parse.
+var configurationKind = regexp.MustCompile(`(?m)^kind:\s*["']?` + nodeconfig.Kind + `\b`)
+
+// isConfiguration reports whether a path is a node's configuration file.
+func isConfiguration(path string) bool {
+	data, _, err := regularfile.ReadAll(path, manifest.MaxFileSize)
+	if err != nil {
+		return false
+	}
+	data, err = textfile.DecodeConfig(data)
+	if err != nil || !bytes.Contains(data, []byte(nodeconfig.Kind)) {
+		return false
+	}
+	var header metav1.TypeMeta
+	if yaml.Unmarshal(data, &header) != nil {
+		return configurationKind.Match(data)
+	}
+	return header.Kind == nodeconfig.Kind
+}
+
+// checkConfiguration returns what a node would reject or report of a configuration file.
+func checkConfiguration(ctx context.Context, path string) []health.Problem {
+	cfg, err := nodeconfig.Load(path)
+	if err != nil {
+		return settingsProblems(path, err)
+	}
+	cfg, err = cfg.Complete()
+	if err != nil {
+		return settingsProblems(path, err)
+	}
+	problems := settingsProblems(path, cfg.CheckPullFiles())
+	if len(cfg.Notifications.URLs) == 0 {
+		return problems
+	}
+	runtimeDir, err := runtimehost.FindRuntimeDir()
+	if err != nil {
+		return append(problems, settingsProblems(path, err)...)
+	}
+	for i, url := range cfg.Notifications.URLs {
+		if err := notifier.Send(ctx, filepath.Join(runtimeDir, notifier.BinaryName), url, notifier.Message{}); err != nil {
+			problems = append(problems, health.Problem{
+				Code: health.SettingsInvalid, Severity: health.Error, File: path, Field: notifier.Name(i, url), Message: err.Error(),
+			})
+		}
+	}
+	return problems
+}
+
+// settingsProblems returns a problem for each of the errors that err joins. err may be nil.
+func settingsProblems(path string, err error) []health.Problem {
+	if err == nil {
+		return nil
+	}
+	var problems []health.Problem
+	for line := range strings.Lines(strings.TrimPrefix(err.Error(), "configuration "+path+": ")) {
+		problems = append(problems, health.Problem{Code: health.SettingsInvalid, Severity: health.Error, File: path, Message: strings.TrimSpace(line)})
+	}
+	return problems
+}

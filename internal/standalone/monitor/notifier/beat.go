@@ -1,0 +1,133 @@
+package notifier
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// A Monitor is the outside service that receives the heartbeat.
+type Monitor struct {
+	URL        string
+	Interval   time.Duration
+	WantsState bool
+	Failures   FailureForm // empty if errors are not reported as a failure
+}
+
+// A FailureForm is a service's way of being told that what it monitors has failed.
+type FailureForm string
+
+// The forms.
+const (
+	Healthchecks FailureForm = "healthchecks" // the path ends with /fail
+	UptimeKuma   FailureForm = "uptime-kuma"  // the query has status=down
+)
+
+// A State is what a heartbeat says about its node. Its JSON keys are a public interface. It has no
+// names of objects and no messages.
+type State struct {
+	Node    string `json:"node"`
+	Version string `json:"version"`
+	Ready   bool   `json:"ready"`
+	// Manifests is a digest of the manifest directory's documents.
+	Manifests        string        `json:"manifestRevision,omitempty"`
+	Errors           []health.Code `json:"errors"`
+	Warnings         []health.Code `json:"warnings"`
+	BackupAgeSeconds *int64        `json:"backupAgeSeconds,omitempty"`
+	// Test marks the heartbeat of "holdfast notify test", which knows only the node's name and version.
+	Test bool `json:"test,omitempty"`
+}
+
+// SetLastBackup sets the age of the last good backup, unless there was none.
+func (s *State) SetLastBackup(last time.Time) {
+	if !last.IsZero() {
+		s.BackupAgeSeconds = new(int64(time.Since(last).Seconds()))
+	}
+}
+
+func (s *State) isFailing() bool { return len(s.Errors) > 0 }
+
+// Beat sends one heartbeat. The error holds none of the URL's credentials.
+func (m Monitor) Beat(ctx context.Context, state State) error {
+	ctx, cancel := context.WithTimeout(ctx, min(requestTimeout, m.Interval/2))
+	defer cancel()
+	if err := m.beat(ctx, state); err != nil {
+		return errors.New(redact(err.Error(), m.URL))
+	}
+	return nil
+}
+
+func (m Monitor) beat(ctx context.Context, state State) error {
+	request, err := m.newRequest(ctx, state)
+	if err != nil {
+		return err
+	}
+	request.Close = true
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode >= http.StatusMultipleChoices {
+		return fmt.Errorf("the server responds with status %d", response.StatusCode)
+	}
+	if response.Request.Method != request.Method {
+		return errors.New("the server redirects the request, which drops the node's state: use the final address")
+	}
+	return nil
+}
+
+func (m Monitor) newRequest(ctx context.Context, state State) (*http.Request, error) {
+	u, err := url.Parse(m.URL)
+	if err != nil {
+		return nil, err
+	}
+	if state.isFailing() {
+		u = m.Failures.urlOfFailure(u, state.Errors)
+	}
+	if !m.WantsState {
+		return http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	}
+
+	// Readers should get empty lists, not null.
+	state.Errors = append([]health.Code{}, state.Errors...)
+	state.Warnings = append([]health.Code{}, state.Warnings...)
+	body, err := json.Marshal(state)
+	if err != nil {
+		return nil, err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, u.String(), bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("Content-Type", "application/json")
+	return request, nil
+}
+
+func (f FailureForm) urlOfFailure(u *url.URL, codes []health.Code) *url.URL {
+	switch f {
+	case Healthchecks:
+		return u.JoinPath("fail")
+	case UptimeKuma:
+		var names []string
+		for _, code := range codes {
+			names = append(names, string(code))
+		}
+		query := u.Query()
+		query.Set("status", "down")
+		query.Set("msg", strings.Join(names, ", "))
+		down := *u
+		down.RawQuery = query.Encode()
+		return &down
+	default:
+		return u
+	}
+}

@@ -1,0 +1,32 @@
+package portcheck
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Refuses reports whether a connection to an address is refused. Any other outcome says nothing against
+// the port.
+//
+// It delays the last packet of the handshake and then resets the connection, so that on Linux the
+// application never accepts it.
+func Refuses(ctx context.Context, address netip.AddrPort) bool {
+	dialer := net.Dialer{KeepAlive: -1, Control: func(_, _ string, raw syscall.RawConn) error {
+		return raw.Control(func(fd uintptr) {
+			// Without these options, the application sees one empty connection.
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 0)
+			_ = unix.SetsockoptLinger(int(fd), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+		})
+	}}
+	conn, err := dialer.DialContext(ctx, "tcp", address.String())
+	if err != nil {
+		return errors.Is(err, unix.ECONNREFUSED)
+	}
+	_ = conn.Close()
+	return false
+}

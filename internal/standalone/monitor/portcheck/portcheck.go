@@ -1,0 +1,180 @@
+// Package portcheck finds the ports of Services on which no pod listens. Without a readiness probe, such
+// pods are ready, and nothing else shows that the Service is down.
+//
+// Applications may log or count connections. So a port that has once accepted one is not tried again
+// until its pod restarts, and a healthy node that is idle sends nothing.
+package portcheck
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+const (
+	// startupTime is how long after it became ready a pod may take to listen.
+	startupTime = time.Minute
+	// timeout bounds all attempts of one call.
+	timeout = 500 * time.Millisecond
+)
+
+// A Refusal is a port of a Service whose ready pods all refuse connections.
+type Refusal struct {
+	Service *v1.Service
+	Index   int     // in the Service's ports
+	Port    uint16  // of Pod
+	Pod     *v1.Pod // one of them
+	// AllPorts means that no port of the Service works.
+	AllPorts bool
+}
+
+// A Checker is safe for concurrent use.
+type Checker struct {
+	refuses func(context.Context, netip.AddrPort) bool
+
+	mu   sync.Mutex
+	good sets.Set[attempt] // those that were not refused
+}
+
+// An attempt is a connection to one run of a pod.
+type attempt struct {
+	pod        types.UID
+	readySince int64
+	address    netip.AddrPort
+}
+
+// A target is an attempt with its pod.
+type target struct {
+	attempt attempt
+	pod     *v1.Pod
+}
+
+// New returns a Checker that tries ports with a function such as [Refuses].
+func New(refuses func(context.Context, netip.AddrPort) bool) *Checker {
+	return &Checker{refuses: refuses}
+}
+
+// Refusals returns the refused TCP ports of the Services whose ready pods are all on the node.
+func (c *Checker) Refusals(ctx context.Context, objects *workloads.Objects, node string) []Refusal {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	pods := map[types.UID]*v1.Pod{}
+	for _, pod := range objects.Pods {
+		if pod.Spec.NodeName == node {
+			pods[pod.UID] = pod
+		}
+	}
+
+	var all []Refusal
+	good := sets.New[attempt]()
+	endpoints := objects.SlicesByService()
+	for _, s := range objects.Services {
+		// The port of a headless Service is often only a placeholder.
+		if s.Spec.ClusterIP == v1.ClusterIPNone || len(s.Spec.Selector) == 0 {
+			continue
+		}
+		var refusals []Refusal
+		for i, port := range s.Spec.Ports {
+			targets := targetsOf(port, endpoints[workloads.Ref("Service", s)], pods)
+			if working, ok := c.findWorking(ctx, targets); ok {
+				good.Insert(working)
+			} else if len(targets) > 0 {
+				refusals = append(refusals, Refusal{Service: s, Index: i, Port: targets[0].attempt.address.Port(), Pod: targets[0].pod})
+			}
+		}
+		for _, r := range refusals {
+			r.AllPorts = len(refusals) == len(s.Spec.Ports)
+			all = append(all, r)
+		}
+	}
+	c.good = good
+	return all
+}
+
+// findWorking returns one of the targets that does not refuse connections.
+func (c *Checker) findWorking(ctx context.Context, targets []target) (attempt, bool) {
+	for _, t := range targets {
+		if c.good.Has(t.attempt) {
+			return t.attempt, true
+		}
+	}
+	for _, t := range targets {
+		if ctx.Err() != nil {
+			return attempt{}, true // the next call tries it
+		}
+		if !c.refuses(ctx, t.attempt.address) {
+			return t.attempt, true
+		}
+	}
+	return attempt{}, false
+}
+
+// targetsOf returns the ready endpoints of a port. It returns none unless all of them can be judged.
+func targetsOf(port v1.ServicePort, endpoints []*discoveryv1.EndpointSlice, pods map[types.UID]*v1.Pod) []target {
+	if port.Protocol != v1.ProtocolTCP {
+		return nil
+	}
+	var targets []target
+	for _, slice := range endpoints {
+		i := slices.IndexFunc(slice.Ports, func(p discoveryv1.EndpointPort) bool { return ptr.Deref(p.Name, "") == port.Name })
+		if i < 0 || slice.Ports[i].Port == nil {
+			continue
+		}
+		for _, e := range slice.Endpoints {
+			if !ptr.Deref(e.Conditions.Ready, true) {
+				continue
+			}
+			t, ok := targetOf(e, uint16(*slice.Ports[i].Port), pods)
+			if !ok {
+				return nil
+			}
+			targets = append(targets, t)
+		}
+	}
+	return targets
+}
+
+// targetOf returns false unless an endpoint is a pod of the node that has had the time to listen. The
+// address must be the pod's own, since anyone who may write an EndpointSlice chooses it.
+func targetOf(e discoveryv1.Endpoint, port uint16, pods map[types.UID]*v1.Pod) (target, bool) {
+	if e.TargetRef == nil || len(e.Addresses) == 0 {
+		return target{}, false
+	}
+	pod := pods[e.TargetRef.UID]
+	if pod == nil || !slices.Contains(pod.Status.PodIPs, v1.PodIP{IP: e.Addresses[0]}) {
+		return target{}, false
+	}
+	address, err := netip.ParseAddr(e.Addresses[0])
+	since := readySince(pod)
+	if err != nil || since.IsZero() || time.Since(since) < startupTime {
+		return target{}, false
+	}
+	return target{attempt{pod.UID, since.Unix(), netip.AddrPortFrom(address, port)}, pod}, true
+}
+
+// readySince returns when a pod last became ready or started a container, or zero if it is not ready.
+func readySince(pod *v1.Pod) time.Time {
+	i := slices.IndexFunc(pod.Status.Conditions, func(c v1.PodCondition) bool { return c.Type == v1.PodReady })
+	if i < 0 || pod.Status.Conditions[i].Status != v1.ConditionTrue {
+		return time.Time{}
+	}
+	since := pod.Status.Conditions[i].LastTransitionTime.Time
+	for _, s := range pod.Status.ContainerStatuses {
+		if running := s.State.Running; running != nil && running.StartedAt.After(since) {
+			since = running.StartedAt.Time
+		}
+	}
+	return since
+}

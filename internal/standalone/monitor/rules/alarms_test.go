@@ -1,0 +1,161 @@
+package rules
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/portcheck"
+)
+
+func TestCronJobWithoutItsJobs(t *testing.T) {
+	const (
+		gone     = "error JobFailed CronJob ns/hourly: the last run failed or was stopped, and its Job is gone; "
+		isActive = ", active: [{name: j}]"
+	)
+	scheduled := "lastScheduleTime: " + at("12:00")
+	succeeded := func(clock string) string { return scheduled + ", lastSuccessfulTime: " + at(clock) }
+	for name, tc := range map[string]struct {
+		meta, status string
+		uptime       time.Duration
+		want         string
+	}{
+		"has never succeeded":          {status: scheduled, want: gone + "no run has succeeded yet"},
+		"succeeded earlier":            {status: succeeded("11:01"), want: gone + "the last success was 59m ago"},
+		"succeeded within the second":  {status: succeeded("12:00")},
+		"runs after a success":         {status: succeeded("11:01") + isActive},
+		"runs after a failure":         {status: succeeded("10:01") + isActive, want: gone + "the last success was 119m ago"},
+		"runs after the node was down": {status: succeeded("02:01") + isActive, uptime: time.Minute},
+		"runs twice":                   {status: succeeded("10:01") + ", active: [{name: i}, {name: j}]"},
+		"runs after it was resumed":    {meta: "managedFields: [{time: " + at("11:30") + "}]", status: succeeded("02:01") + isActive},
+		"was corrected":                {meta: "managedFields: [{time: " + at("12:00:01") + "}]", status: scheduled},
+	} {
+		t.Run(name, func(t *testing.T) {
+			in := input(t, object("batch/v1", "CronJob", "hourly", "creationTimestamp: "+at("01:30")+", "+tc.meta,
+				`spec: {timeZone: UTC, schedule: "0 * * * *"}, status: {`+tc.status+"}"))
+			if tc.uptime > 0 {
+				in.Started = now.Add(-tc.uptime)
+			}
+			expect(t, in, tc.want)
+		})
+	}
+}
+
+func TestPodAtWork(t *testing.T) {
+	const running, waiting = "state: {running: {}}", "state: {waiting: {reason: PodInitializing}}"
+	const unhealthy = "error PodNotReady Job ns/j: not ready"
+	for name, tc := range map[string]struct{ spec, status, want string }{
+		"in an init container":   {"", "initContainerStatuses: [{name: i, " + running + "}], " + container(waiting), ""},
+		"one container finished": {"", "containerStatuses: [{name: a, state: {terminated: {}}}, {name: b, " + running + "}]", ""},
+		"nothing runs":           {"", container(waiting), unhealthy},
+		"only a sidecar runs": {
+			"initContainers: [{name: i, restartPolicy: Always}]", "initContainerStatuses: [{name: i, " + running + "}], " + container(waiting), unhealthy,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rest := fmt.Sprintf("spec: {restartPolicy: Never, %s}, status: {%s, %s}", tc.spec, unready("11:00"), tc.status)
+			expect(t, input(t, object("v1", "Pod", "p", owned("Job", "j"), rest)), tc.want)
+		})
+	}
+}
+
+func TestOutageIsAnError(t *testing.T) {
+	const rolling = "replicas: 2, updatedReplicas: 1"
+	expect(t, input(t, deployment(rolling), replicaSet, pod("a", ofWeb, unready("11:57"))), "error PodNotReady Deployment ns/web: not ready")
+	expect(t, input(t, deployment(rolling), replicaSet, pod("a", ofWeb, unready("11:59"))))
+	expect(t, input(t, deployment("readyReplicas: 1"), replicaSet, pod("a", ofWeb, unready("11:57"))), "warning PodNotReady Deployment ns/web: not ready")
+}
+
+func TestServicesThatMaySelectNothing(t *testing.T) {
+	const ofChart = "labels: {app.kubernetes.io/managed-by: Helm}"
+	expect(t, input(t,
+		object("v1", "Service", "db-ro", owned("Cluster", "db"), "spec: {selector: {role: replica}}"),
+		object("v1", "Service", "kube-etcd", ofChart, "spec: {clusterIP: None, selector: {component: etcd}}"),
+		object("v1", "Service", "web", ofChart, "spec: {selector: {app: web}}"),
+	), "warning ServiceWithoutEndpoints Service ns/web: no endpoints: no pod has the labels app=web")
+}
+
+func TestRefusedPorts(t *testing.T) {
+	const refused = " TargetPortRefused Service ns/web: spec.ports[0].targetPort: its ready pods refuse connections to port 80"
+	for name, tc := range map[string]struct {
+		meta     string
+		allPorts bool
+		want     string
+	}{
+		"all ports":             {"", true, "error" + refused},
+		"one port":              {"", false, "warning" + refused},
+		"all generated ports":   {owned("Cluster", "db"), true, "error" + refused},
+		"one generated port":    {owned("Cluster", "db"), false, ""},
+		"one port of a chart's": {"labels: {heritage: Helm}", false, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			in := input(t, object("v1", "Service", "web", tc.meta, "spec: {}"), pod("p", "", ready))
+			in.Refused = []portcheck.Refusal{{Service: in.Services[0], Pod: in.Pods[0], Port: 80, AllPorts: tc.allPorts}}
+			expect(t, in, tc.want)
+		})
+	}
+}
+
+func TestCustomResources(t *testing.T) {
+	resource := func(name string, r customstatus.Resource) customstatus.Resource {
+		r.Object = health.Object{Kind: "Certificate", Namespace: "ns", Name: name}
+		return r
+	}
+	in := input(t)
+	in.Resources = []customstatus.Resource{
+		resource("issuing", customstatus.Resource{Unready: true, Since: now.Add(-4 * time.Minute)}),
+		resource("failed", customstatus.Resource{Unready: true, Since: now.Add(-6 * time.Minute), Cause: "no issuer"}),
+		resource("stalled", customstatus.Resource{Stalled: true, Since: now}),
+		resource("renewing", customstatus.Resource{Renewal: now.Add(-time.Minute)}),
+		resource("overdue", customstatus.Resource{Renewal: now.Add(-5 * time.Hour)}),
+	}
+	expect(t, in,
+		"error ResourceNotReady Certificate ns/failed: is not ready: no issuer",
+		"error ResourceNotReady Certificate ns/stalled: has stalled: its controller gives no reason",
+		"warning RenewalOverdue Certificate ns/overdue: its renewal was due 5h ago")
+}
+
+func TestClaimDeletedUnderAPod(t *testing.T) {
+	claim := object("v1", "PersistentVolumeClaim", "data", "finalizers: [x], deletionTimestamp: "+at("11:59"), "spec: {volumeName: pv}")
+	user := func(meta string) string {
+		return object("v1", "Pod", "db", meta, "spec: {nodeName: n1, volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}, status: {"+ready+"}")
+	}
+	expect(t, input(t, claim, user(owned("Cluster", "db"))), "warning ClaimDeleting PersistentVolumeClaim ns/data: "+
+		"the claim is being deleted: as soon as pod db stops, its data is erased, unless the volume's reclaim policy is Retain")
+	expect(t, input(t, claim, user("finalizers: [x], deletionTimestamp: "+at("12:00"))))
+
+	in := input(t, claim, user(owned("StatefulSet", "db")))
+	set := health.Object{Kind: "StatefulSet", Namespace: "ns", Name: "db"}
+	in.Reported = []health.Problem{{Code: health.ClaimDeleting, Severity: health.Warning, File: "db.yaml", Object: set, Message: "known"}}
+	expect(t, in, "warning ClaimDeleting db.yaml: StatefulSet ns/db: known")
+}
+
+func TestSilences(t *testing.T) {
+	service := func(name, codes string) string {
+		return object("v1", "Service", name, fmt.Sprintf("annotations: {holdfast.dev/silence: %q}", codes), "spec: {selector: {app: none}}")
+	}
+	in := input(t, service("annotated", "CrashLoop, ServiceWithoutEndpoints"), service("listed", ""), service("other", "CrashLoop"), service("typo", "NoEndpoints"))
+	in.Reported = []health.Problem{
+		{Code: health.HostUnfit, Object: health.Object{Kind: "Host"}, Field: "swap"},
+		{Code: health.HostUnfit, Object: health.Object{Kind: "Host"}, Field: "clock"},
+	}
+	in.Silences = []health.Silence{
+		{Code: health.ServiceWithoutEndpoints, Object: health.ParseObject("Service ns/listed")},
+		{Code: health.HostUnfit, Field: "swap"},
+	}
+	keys := func(problems []health.Problem) (all []health.Key) {
+		for _, p := range problems {
+			all = append(all, p.Key())
+		}
+		return all
+	}
+	shown, silenced := health.SplitSilenced(Evaluate(in))
+	if got, want := fmt.Sprint(keys(silenced)), "[HostUnfit Host swap ServiceWithoutEndpoints Service ns/annotated ServiceWithoutEndpoints Service ns/listed]"; got != want {
+		t.Errorf("silenced: %s, want %s", got, want)
+	}
+	if len(shown) != 4 || !health.Has(shown, health.IneffectiveField) {
+		t.Errorf("shown: %v, want the other three and the unknown code", keys(shown))
+	}
+}

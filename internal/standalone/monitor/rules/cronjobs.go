@@ -1,0 +1,89 @@
+package rules
+
+import (
+	"slices"
+	"time"
+
+	batchv1 "k8s.io/api/batch/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// unsuccessfulRuns reports the CronJobs whose last run has not succeeded, although no failed Job shows
+// it: a TTL, a history limit or the next run has deleted that. causes are the problems found so far.
+func (e *evaluation) unsuccessfulRuns(causes []health.Problem) []health.Problem {
+	errors, _ := health.Split(causes)
+	explained := affected(errors)
+	var problems []health.Problem
+	for _, c := range e.CronJobs {
+		object := workloads.Ref("CronJob", c)
+		if explained.Has(object) || !e.lastRunFailed(c) {
+			continue
+		}
+		history := "no run has succeeded yet"
+		if success := c.Status.LastSuccessfulTime; success != nil {
+			history = "the last success was " + duration.HumanDuration(e.Now.Sub(success.Time)) + " ago"
+		}
+		problems = append(problems, health.Problem{
+			Code: health.JobFailed, Severity: health.Error, Object: object,
+			Message: "the last run failed or was stopped, and its Job is gone; " + history,
+			Hint:    e.logsOfRuns(object) + "; the next successful run ends this problem",
+		})
+	}
+	return problems
+}
+
+// lastRunFailed reports whether a run has ended without success since the CronJob last succeeded or was
+// edited.
+func (e *evaluation) lastRunFailed(c *batchv1.CronJob) bool {
+	scheduled := c.Status.LastScheduleTime
+	if scheduled == nil || ptr.Deref(c.Spec.Suspend, false) {
+		return false
+	}
+	good := lastEdit(c)
+	if success := c.Status.LastSuccessfulTime; success != nil && success.After(good) {
+		good = success.Time
+	}
+	if !scheduled.After(good) {
+		return false
+	}
+	// The controller may not have noticed the latest Job yet, or its success.
+	hasLatestJob := slices.ContainsFunc(e.Jobs, func(j *batchv1.Job) bool {
+		return e.owners[j.UID] == workloads.Ref("CronJob", c) && !j.CreationTimestamp.Before(scheduled)
+	})
+	switch active := len(c.Status.Active); {
+	case active == 0:
+		return !hasLatestJob
+	case active > 1:
+		return false // the earlier run may still succeed
+	}
+
+	// The latest run is in progress, so the one before it counts. None was due while the node was down.
+	if e.Started.After(good) {
+		good = e.Started
+	}
+	due := workloads.RunAfter(c, good)
+	return !due.IsZero() && due.Before(scheduled.Time)
+}
+
+// lastEdit returns when anything but a CronJob's status was last written.
+func lastEdit(c *batchv1.CronJob) time.Time {
+	last := c.CreationTimestamp.Time
+	for _, entry := range c.ManagedFields {
+		if entry.Subresource == "" && entry.Time != nil && entry.Time.After(last) {
+			last = entry.Time.Time
+		}
+	}
+	return last
+}
+
+// logsOfRuns says where the output of a CronJob's deleted pods is. Only a standalone node retains it.
+func (e *evaluation) logsOfRuns(cronJob health.Object) string {
+	if e.Started.IsZero() {
+		return "to see the cause, raise failedJobsHistoryLimit or ttlSecondsAfterFinished"
+	}
+	return `see "holdfast logs cronjob/` + cronJob.Name + " -n " + cronJob.Namespace + ` --previous"`
+}

@@ -1,0 +1,65 @@
+package rules
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// withSilences marks the problems that a setting or an annotation silences, and adds a warning for each
+// annotation that names an unknown code.
+func (e *evaluation) withSilences(problems []health.Problem) []health.Problem {
+	silences := slices.Clone(e.Silences)
+	for object, codes := range e.silenceAnnotations() {
+		for _, name := range strings.FieldsFunc(codes, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }) {
+			code := health.Code(name)
+			if code.IsKnown() {
+				silences = append(silences, health.Silence{Code: code, Object: object})
+				continue
+			}
+			problems = append(problems, health.Problem{
+				Code: health.IneffectiveField, Severity: health.Warning, Object: object,
+				Field:   "metadata.annotations[" + health.SilenceAnnotation + "]",
+				Message: fmt.Sprintf("%.60q is not the code of a problem", name),
+				Hint:    "list codes as they are shown below each problem, such as " + string(health.ServiceWithoutEndpoints),
+			})
+		}
+	}
+	for i, p := range problems {
+		problems[i].Silenced = slices.ContainsFunc(silences, func(s health.Silence) bool { return s.Matches(p) })
+	}
+	return problems
+}
+
+// silenceAnnotations returns the value of the annotation for each object that has it.
+func (e *evaluation) silenceAnnotations() map[health.Object]string {
+	values := map[health.Object]string{}
+	for _, w := range e.workloads {
+		addSilences(values, w.Object.Kind, w.Meta)
+	}
+	addSilences(values, "Pod", e.Pods...)
+	addSilences(values, "Service", e.Services...)
+	addSilences(values, "Ingress", e.Ingresses...)
+	addSilences(values, "PersistentVolumeClaim", e.Claims...)
+	addSilences(values, "HorizontalPodAutoscaler", e.Autoscalers...)
+	for _, r := range e.Resources {
+		if r.Silences != "" {
+			values[r.Object] = r.Silences
+		}
+	}
+	return values
+}
+
+func addSilences[T metav1.Object](values map[health.Object]string, kind string, objects ...T) {
+	for _, object := range objects {
+		if codes := object.GetAnnotations()[health.SilenceAnnotation]; codes != "" {
+			values[workloads.Ref(kind, object)] = codes
+		}
+	}
+}
