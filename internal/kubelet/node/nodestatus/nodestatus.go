@@ -355,7 +355,7 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	if err != nil {
 		r.watched.distrust()
 		// The API responds but rejects writes. That does not keep the node from running pods.
-		r.setNode(node)
+		r.setNode(r.withCurrentResources(node))
 		return r.notReady(nil) == nil, err
 	}
 	return ready, nil
@@ -442,6 +442,20 @@ func (r *Reporter) syncPodCIDR(ctx context.Context, node *v1.Node) {
 		r.lastCIDRErr = text
 		r.log.Info("sent pod CIDRs to the runtime; failures are retried", "err", text)
 	}
+}
+
+// withCurrentResources returns a copy of a Node whose status is yet to be reported, with the host's
+// current capacity and allocatable resources. The stored values may predate a change of the host's
+// memory, a container's limits or the reservations, and a pod that admission rejects on that basis
+// fails permanently. The resources of device plugins are left unchanged.
+func (r *Reporter) withCurrentResources(node *v1.Node) *v1.Node {
+	capacity, _, err := r.cfg.Machine.Machine()
+	if err != nil {
+		return node // fill reports the error
+	}
+	node = node.DeepCopy()
+	setResources(&node.Status, r.cfg, facts{capacity: capacity})
+	return node
 }
 
 func (r *Reporter) setNode(node *v1.Node) {

@@ -75,7 +75,7 @@ func (r *Reporter) tryRegister(ctx context.Context) error {
 	switch {
 	case err == nil:
 		r.adopted = true
-		r.setNode(existing)
+		r.setNode(r.withCurrentResources(existing))
 		return nil
 	case r.cfg.Registration.Never:
 		return fmt.Errorf("get node, which must be registered externally (registerNode: false): %w", err)

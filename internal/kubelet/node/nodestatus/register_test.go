@@ -221,6 +221,46 @@ func TestAdoptsWithoutWrites(t *testing.T) {
 	})
 }
 
+// TestAdoptsWithCurrentResources checks that admission never sees the resources that an earlier
+// kubelet has stored: neither before the first report, nor while the API rejects reports.
+func TestAdoptsWithCurrentResources(t *testing.T) {
+	for name, memory := range map[string]string{"the host has grown": "500Mi", "the host has shrunk": "8Gi"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				stored := v1.ResourceList{v1.ResourceMemory: resource.MustParse(memory), "example.org/gpu": resource.MustParse("2")}
+				check := func(when string, node *v1.Node) {
+					t.Helper()
+					free := node.Status.Allocatable
+					gpus := free["example.org/gpu"]
+					if node.Status.Capacity.Memory().String() != "1Gi" || free.Memory().String() != "924Mi" || gpus.Value() != 2 {
+						t.Errorf("%s: capacity %v, allocatable %v; want 1Gi of memory, 924Mi of it allocatable, and 2 GPUs", when, node.Status.Capacity, free)
+					}
+				}
+				rig := newRig()
+				rig.api.readOnly = true
+				rig.api.node = &v1.Node{
+					ObjectMeta: metav1.ObjectMeta{Name: "n1"},
+					Status:     v1.NodeStatus{Capacity: stored.DeepCopy(), Allocatable: stored.DeepCopy()},
+				}
+
+				adopter := New(rig.cfg)
+				if err := adopter.tryRegister(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				check("before the first report", adopter.Node())
+
+				reporter := rig.start(t)
+				<-reporter.Ready()
+				check("after a rejected report", reporter.Node())
+
+				rig.api.set(func() { rig.api.readOnly = false })
+				after(time.Minute)
+				check("in the API", rig.api.current())
+			})
+		})
+	}
+}
+
 // TestOtherResources checks that other owners' resources are preserved, and stale ones removed.
 func TestOtherResources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -64,7 +64,8 @@ func (s *State) WriteErr() error {
 	return s.mu.writeErr
 }
 
-// Node returns the Node as last seen in the API, or nil before registration. The caller must not
+// Node returns the Node as last seen in the API, or nil before registration. Its capacity and
+// allocatable resources are the host's, even if those are not reported yet. The caller must not
 // modify it.
 func (s *State) Node() *v1.Node {
 	s.mu.Lock()
