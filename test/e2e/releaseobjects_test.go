@@ -386,3 +386,45 @@ func TestChartsAndFilesAreCheckedTogether(t *testing.T) {
 	n.waitForApp("data", "Value:later")
 	n.prints("2Mi", "get", "pvc", "files", "-o", "jsonpath={.spec.resources.requests.storage}")
 }
+
+// TestRollbackOfTakeover rolls back an upgrade that has taken objects over from two other releases, of which one still lists its object.
+func TestRollbackOfTakeover(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	n.write("from.yaml", n.inlineChart("from", configMap("moved", "k: from")))
+	n.write("lists.yaml", n.inlineChart("lists", configMap("listed", "k: from")))
+	n.write("to.yaml", n.inlineChart("to", configMap("to", "k: v")))
+	n.awaitRelease("from", "deployed")
+	n.awaitRelease("lists", "deployed")
+	n.awaitRelease("to", "deployed")
+	moved := n.uidOf("configmap/moved")
+
+	objects := configMap("to", "k: v") + configMap("moved", "k: to") + configMap("listed", "k: to") + configMap("added", "k: to")
+	n.write("to.yaml", n.inlineChart("to", objects+hookJob("migrate", "helm.sh/hook: post-upgrade", "cat, /absent-file", "", ""), "takeOwnership: true"))
+	n.waitForFileProblem(health.RolloutFailed, "to.yaml")
+	n.write("from.yaml", n.inlineChart("from", configMap("other", "k: v")))
+	n.awaitOutput("helm status from", "REVISION: 2", "STATUS: deployed")
+
+	n.holdfast("rollback", "to.yaml")
+	n.waitForFileProblem(health.RolledBack, "to.yaml")
+	n.awaitAbsent("configmap/added")
+	n.awaitOutput("kubectl get -o yaml configmap listed", "k: from")
+	if got := n.uidOf("configmap/moved"); got != moved {
+		t.Errorf("the object that was taken over has the UID %s, want %s", got, moved)
+	}
+}
+
+// TestRepeatedInstallationRetainsPassword has a first installation fail after it has created a claim and a random password.
+func TestRepeatedInstallationRetainsPassword(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	const secret = "---\n{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: '{{ randAlpha 16 }}'}}\n"
+	const late = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: late, namespace: late}}\n"
+	n.write("db.yaml", n.inlineChart("db", secret+claimOf("db", "1Mi")+late))
+	n.waitForFileProblem(health.HelmReleaseFailed, "db.yaml", "retrying")
+	first := n.kubectl("get", "secret", "db", "-o", "jsonpath={.data.password}")
+
+	n.kubectl("create", "namespace", "late")
+	n.awaitRelease("db", "deployed")
+	n.prints(first, "get", "secret", "db", "-o", "jsonpath={.data.password}")
+}

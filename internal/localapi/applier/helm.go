@@ -91,6 +91,9 @@ type HelmDeletion struct {
 	Uninstall bool
 	// Created is whether the same Helm command has created the object.
 	Created bool
+	// Irreplaceable is whether the object existed before the upgrade that is being rolled back, and no other
+	// release would create it again.
+	Irreplaceable bool
 }
 
 // DeleteForHelm deletes an object under the rules of pruning, and waits until a
@@ -158,6 +161,9 @@ func (s session) deleteForHelm(ctx context.Context, key manifest.Key, obj *objec
 		return nil
 	case holdsData(kind):
 		return s.handOver(ctx, key, obj, nil)
+	case d.Irreplaceable:
+		s.cfg.Log.Info("retaining an object that a failed upgrade has taken over", "object", key.String())
+		return nil
 	case password:
 		return s.handOver(ctx, key, obj, d.Claims)
 	}

@@ -154,7 +154,7 @@ func (s session) delete(ctx context.Context, key manifest.Key, obj *object) erro
 	if err := s.client(key).Delete(ctx, key.Name, opts); err != nil && !apierrors.IsNotFound(err) {
 		return err
 	}
-	s.cfg.Log.Info("deleted an object that was removed from the manifest directory", "object", key.String())
+	s.cfg.Log.Info("deleted an object that was removed from the manifest directory or its release", "object", key.String())
 	return nil
 }
 

@@ -50,6 +50,12 @@ type guard struct {
 	deletion applier.HelmDeletion
 	// sizes holds the sizes of the deployed revision's claims, for an upgrade.
 	sizes map[types.NamespacedName]string
+	// revision is the number of the revision that the command creates.
+	revision int
+	// retainsPasswords is set if the command must not change the values of existing Secrets.
+	retainsPasswords bool
+	// isIrreplaceable reports whether a rollback must not delete an object. It is nil for other steps.
+	isIrreplaceable func(context.Context, *metav1.PartialObjectMetadata) (bool, error)
 
 	// deleted holds the paths of the objects that Helm believes to have deleted. It
 	// waits for the retained ones among them to disappear, so they are hidden from it.
@@ -58,6 +64,8 @@ type guard struct {
 	created sync.Map
 	// tasks holds the last [rollout.Task] of each of those that it has deleted again, by [health.Object].
 	tasks sync.Map
+	// foreign holds the owners of the objects that an upgrade has found outside its release, by path.
+	foreign sync.Map
 	// hasRevision is set once Helm has created its revision, and begun to change objects.
 	hasRevision atomic.Bool
 }
@@ -67,6 +75,8 @@ type target struct {
 	resource        schema.GroupResource
 	namespace, name string
 	path            string
+	// irreplaceable is set for a deletion that the applier is to skip.
+	irreplaceable bool
 }
 
 func (g *guard) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -75,7 +85,7 @@ func (g *guard) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := target{schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}, info.Namespace, info.Name, req.URL.Path}
+	t := target{resource: schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}, namespace: info.Namespace, name: info.Name, path: req.URL.Path}
 	isRevision := t.resource == corev1.Resource("secrets") && strings.HasPrefix(t.name, revisionPrefix)
 	if !info.IsResourceRequest || isRevision || info.Subresource != "" {
 		return g.next.RoundTrip(req)
@@ -89,7 +99,7 @@ func (g *guard) RoundTrip(req *http.Request) (*http.Response, error) {
 	case "patch":
 		return g.patch(req, t, info)
 	case "delete":
-		return statusResponse(g.delete(req.Context(), t))
+		return statusResponse(g.deleteUnlessIrreplaceable(req, t))
 	case "deletecollection":
 		return statusResponse(apierrors.NewMethodNotSupported(t.resource, info.Verb))
 	default:
@@ -118,6 +128,9 @@ func (g *guard) get(req *http.Request, t target) (*http.Response, error) {
 		object := health.Object{Kind: obj.Kind, Namespace: obj.Namespace, Name: obj.Name}
 		return statusResponse(apierrors.NewBadRequest(terminatingError(object.String()).Error()))
 	}
+	if owner := applier.ReleaseOf(&obj); g.command == "upgrade" && owner != g.deletion.Release {
+		g.foreign.Store(t.path, owner)
+	}
 	resp.Body = io.NopCloser(bytes.NewReader(body))
 	return resp, nil
 }
@@ -126,6 +139,7 @@ func (g *guard) delete(ctx context.Context, t target) error {
 	d := g.deletion
 	d.Resource = t.resource
 	d.Name = t.name
+	d.Irreplaceable = t.irreplaceable
 	if t.resource != corev1.Resource("namespaces") {
 		d.Namespace = t.namespace
 	}
@@ -215,7 +229,12 @@ func (g *guard) patch(req *http.Request, t target, info *request.RequestInfo) (*
 	}
 
 	g.deleted.Delete(t.path) // server-side apply also creates
+	if resp, err := g.markTakeover(req, t); resp != nil || err != nil {
+		return resp, err
+	}
 	switch {
+	case t.resource == corev1.Resource("secrets") && g.retainsPasswords:
+		return g.patchPasswords(req, t, body)
 	case t.resource == corev1.Resource("persistentvolumeclaims"):
 		return g.patchClaim(req, info, body)
 	case t.resource == appsv1.Resource("statefulsets") && g.command == "rollback":

@@ -49,6 +49,8 @@ type operation struct {
 	chart    *chart // nil if the release has no document
 	values   values
 	failures int // of the directly preceding operations
+	// isRepeating is set if the preceding step has discarded an interrupted revision of the same version.
+	isRepeating bool
 	// restorable is set for a removal that the return of the document can undo.
 	restorable bool
 
@@ -157,6 +159,11 @@ func (o *operation) change(ctx context.Context, args ...string) error {
 	command := args[0]
 	deletion.Uninstall = command == "uninstall"
 	o.guard = &guard{next: o.transport, applier: o.cfg.Applier, cluster: o.cfg.Cluster, command: command, deletion: deletion, sizes: sizes}
+	o.guard.revision = o.history.last().number + 1
+	o.guard.retainsPasswords = o.repeatsInstallation() && len(deletion.Claims) > 0
+	if o.step == stepRollback {
+		o.guard.isIrreplaceable = o.isIrreplaceable
+	}
 	return o.serveProxy(ctx, o.guard, func(kubeconfig []byte) error {
 		args = append(args, "--kubeconfig="+o.write(kubeconfig), "--namespace="+o.release.Namespace, "--timeout="+o.chart.timeout().String())
 		return o.helmAdopting(ctx, args...)

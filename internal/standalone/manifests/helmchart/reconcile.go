@@ -235,6 +235,7 @@ func (r *round) start(ctx context.Context, planned *operation, state *releaseSta
 	op := *planned // the round goes on to read its own copy
 	op.failures = state.failures
 	op.previous = state.previous
+	op.isRepeating = state.isRepeating
 	opCtx, cancel := context.WithCancel(ctx)
 	state.step = op.step
 	state.started = r.now

@@ -44,6 +44,8 @@ type releaseState struct {
 	err       error // of the last attempt
 	failures  int
 	notBefore time.Time
+	// isRepeating is set once an interrupted revision has been discarded.
+	isRepeating bool
 
 	// absentSince is when this process has first missed the document. It is zero while there is one.
 	absentSince time.Time
@@ -73,6 +75,7 @@ func (s *releaseState) setDigest(digest string) {
 		return
 	}
 	s.digest = digest
+	s.isRepeating = false
 	s.forgetFailures()
 	s.notBefore = time.Time{}
 	if s.step == stepInstall || s.step == stepUpgrade || s.step == stepProve {
@@ -114,6 +117,7 @@ func (c *Controller) finish(r result) {
 		c.cfg.Log.Info("finished an operation on a release", "op", step, "name", r.release.String())
 		state.err = nil
 		state.previous = step
+		state.isRepeating = step == stepDiscard
 		// After a rollback, the backoff of the failed upgrade goes on.
 		if step != stepRollback {
 			state.forgetFailures()

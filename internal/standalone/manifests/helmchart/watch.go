@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 )
 
@@ -105,7 +106,7 @@ func (c *Controller) watchObjects(ctx context.Context, resource schema.GroupVers
 			OnPut: func(object) {},
 			OnDelete: func(obj object) {
 				if release := applier.ReleaseOf(obj); release.Name != "" {
-					c.deletions.add(release)
+					c.deletions.add(release, obj.Name)
 					c.changed.Notify()
 				}
 			},
@@ -117,12 +118,14 @@ func (c *Controller) watchObjects(ctx context.Context, resource schema.GroupVers
 type deletions struct {
 	mu       sync.Mutex // guards the fields below
 	releases []types.NamespacedName
-	unknown  bool // any release may have
+	names    []string // of the objects, which other releases may list too
+	unknown  bool     // any release may have
 }
 
-func (d *deletions) add(release types.NamespacedName) {
+func (d *deletions) add(release types.NamespacedName, name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.names = append(d.names, name)
 	if !slices.Contains(d.releases, release) {
 		d.releases = append(d.releases, release)
 	}
@@ -134,23 +137,26 @@ func (d *deletions) addUnknown() {
 	d.unknown = true
 }
 
-func (d *deletions) take() (releases []types.NamespacedName, unknown bool) {
+func (d *deletions) take() (releases []types.NamespacedName, names []string, unknown bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	releases = d.releases
+	names = d.names
 	unknown = d.unknown
 	d.releases = nil
+	d.names = nil
 	d.unknown = false
-	return releases, unknown
+	return releases, names, unknown
 }
 
 // noteDeletions has the objects of the affected releases verified. A deletion is also the remedy for an
 // immutable field, so a step that is blocked by one is repeated first.
 func (r *round) noteDeletions() {
-	releases, unknown := r.deletions.take()
+	releases, names, unknown := r.deletions.take()
+	wasDeleted := func(key manifest.Key) bool { return slices.Contains(names, key.Name) }
 	for release, state := range r.releases {
 		isAffected := slices.Contains(releases, release)
-		if isAffected || unknown {
+		if isAffected || unknown || slices.ContainsFunc(state.objects.keys, wasDeleted) {
 			state.objects.verified = false
 		}
 		if isAffected && state.err != nil {
