@@ -105,7 +105,7 @@ func (v *volume) vanishedHint(node lifecycle.Node) string {
 	}
 	switch {
 	case !v.pool.hasDeleted(v.name) && v.successor == "" && node.Standalone:
-		return fmt.Sprintf(`%s; or put the directory back; or get its data from a backup with "%s restore --claim"`, unbind, command(node))
+		return unbind + `; or put the directory back; or get its data from a backup with "holdfast restore --claim"`
 	case !v.pool.hasDeleted(v.name):
 		return unbind + "; or put the directory back"
 	case v.successor != "":

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -27,5 +28,12 @@ func TestDamagedVolumeNamesRestore(t *testing.T) {
 		if strings.Contains(hint, "restore --claim") != test.want {
 			t.Errorf("%s: got the hint %q", name, hint)
 		}
+	}
+}
+
+func TestVanishedVolumeNamesRestore(t *testing.T) {
+	v := &volume{name: "pvc-1", pool: &pool{}, pv: &corev1.PersistentVolume{}}
+	if hint := v.vanishedHint(lifecycle.Node{Standalone: true}); !strings.Contains(hint, `"holdfast restore --claim"`) {
+		t.Errorf("the hint is: %s", hint)
 	}
 }
