@@ -227,9 +227,29 @@ func testRepositoryFailures(n *node, repo repository, data string) {
 	n.mustShell("rm " + repo.disk + "/filler")
 
 	// A restic that is killed leaves its lock, here an exclusive one.
-	check := exec.CommandContext(n.t.Context(), holdfastBin, "--root-dir", n.root, "restic", "check", "--read-data", "--limit-download", "64")
 	n.holdfast("restic", "unlock")
-	if err := check.Start(); err != nil {
+	check := exec.CommandContext(n.t.Context(), holdfastBin, "--root-dir", n.root, "restic", "check", "--read-data", "--limit-download", "64")
+	leaveLock(n, repo, check)
+	n.holdfast("backup", "--now")
+	n.wantBackupProblems()
+
+	// This lock has the host's name and the ID of no process, as has that of a backup on another host of that name.
+	bundled := filepath.Join(testenv.RuntimeDir(n.t), "restic")
+	other := exec.CommandContext(n.t.Context(), bundled, "backup", "--no-cache", "--repo", repo.dir, "--password-file", repo.passwordFile, "--stdin")
+	if _, err := other.StdinPipe(); err != nil {
+		n.t.Fatal(err)
+	}
+	leaveLock(n, repo, other)
+	n.fails("holdfast backup --now --check", "another process has locked the repository")
+	n.holdfast("restic", "unlock", "--remove-all")
+	n.holdfast("backup", "--now")
+	n.wantBackupProblems()
+}
+
+// leaveLock starts a restic, and kills it once it has locked the repository.
+func leaveLock(n *node, repo repository, restic *exec.Cmd) {
+	n.t.Helper()
+	if err := restic.Start(); err != nil {
 		n.t.Fatal(err)
 	}
 	n.eventually("restic locks the repository", func() error {
@@ -238,11 +258,9 @@ func testRepositoryFailures(n *node, repo repository, data string) {
 		}
 		return nil
 	})
-	if err := check.Process.Kill(); err != nil || check.Wait() == nil {
+	if err := restic.Process.Kill(); err != nil || restic.Wait() == nil {
 		n.t.Fatalf("kill restic: %v", err)
 	}
-	n.holdfast("backup", "--now")
-	n.wantBackupProblems()
 }
 
 func testUnreadableClaim(n *node) {

@@ -40,7 +40,11 @@ func ExecRestic(in *instance.Instance, args []string) error {
 		}
 		return restic.Exec(binary, args, os.Environ())
 	}
-	client, err := newRestic(config.Backups, restic.Config{CacheDir: cacheDir(in)})
+	in, err = instance.Open(in.Root) // for its ID, which the caller need not have read
+	if err != nil {
+		return err
+	}
+	client, err := newRestic(config.Backups, restic.Config{NodeID: in.ID, CacheDir: cacheDir(in)})
 	if err != nil {
 		return err
 	}
@@ -253,7 +257,7 @@ func FailureOf(err error, in *instance.Instance) offsite.Failure {
 	case errors.Is(err, restic.ErrFull):
 		f.Hint = fmt.Sprintf(`the earlier backups are intact; give the storage more space, or remove old backups with "%s restic forget --prune"`, command)
 	case errors.Is(err, restic.ErrLocked):
-		f.Hint = "wait for that process; the node removes a lock that has not been renewed for 30 minutes"
+		f.Hint = "wait for that process; the node removes a lock once it has seen no renewal for 30 minutes"
 	case errors.Is(err, claimdata.ErrNoSpace):
 		f.Hint = "free some space; or, if its files need not be of one instant, annotate the claim with holdfast.dev/backup=live"
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -162,7 +163,14 @@ func (u *upload) store(ctx context.Context) error {
 func (u *upload) prepare() (err error) {
 	u.workDir = u.in.BackupsDir()
 	u.tmpDir = u.tempDir()
-	cfg := restic.Config{TempDir: u.tmpDir, UploadLimit: u.config.Backups.BytesPerSecond(), SaveMemory: true, LowPriority: u.Scheduled}
+	cfg := restic.Config{
+		NodeID:        u.in.ID,
+		SeenLocksFile: filepath.Join(u.workDir, "locks.json"),
+		TempDir:       u.tmpDir,
+		UploadLimit:   u.config.Backups.BytesPerSecond(),
+		SaveMemory:    true,
+		LowPriority:   u.Scheduled,
+	}
 	if isDiskFull := u.tmpDir != u.in.Root; !isDiskFull {
 		if err := os.MkdirAll(u.workDir, 0o700); err != nil {
 			return err

@@ -1,65 +1,19 @@
 package restic
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 )
 
-const (
-	// lockTimeout is how long a backup waits for another node to finish its maintenance.
-	lockTimeout = "10m"
-	// staleAge is the age at which restic takes any lock for stale.
-	staleAge = 30 * time.Minute
-)
+// lockTimeout is how long a backup waits for another node to finish its maintenance.
+const lockTimeout = "10m"
 
 // Init creates the repository. It fails if there is one.
 func (c *Client) Init(ctx context.Context) error {
 	return c.run(ctx, call{args: []string{"init"}, maxRetries: probeRetries})
-}
-
-// RemoveStaleLocks removes the locks of processes that no longer exist.
-func (c *Client) RemoveStaleLocks(ctx context.Context) error {
-	var ids bytes.Buffer
-	if err := c.run(ctx, call{args: []string{"list", "--no-lock", "--quiet", "locks"}, stdout: &ids}); err != nil || ids.Len() == 0 {
-		return err
-	}
-	for id := range strings.FieldsSeq(ids.String()) {
-		var l lock
-		// Its process may have removed the lock since.
-		err := c.output(ctx, call{args: []string{"cat", "--no-lock", "lock", id}, maxRetries: probeRetries}, &l)
-		switch {
-		case err != nil || !l.namesOtherProcess():
-		case l.Exclusive: // so no other process can have a lock
-			return c.run(ctx, call{args: []string{"unlock", "--remove-all"}})
-		default: // it delays only the retention and the check, until it expires
-			return nil
-		}
-	}
-	return c.run(ctx, call{args: []string{"unlock"}})
-}
-
-type lock struct {
-	Time      time.Time `json:"time"`
-	Hostname  string    `json:"hostname"`
-	Exclusive bool      `json:"exclusive"`
-	PID       int       `json:"pid"`
-}
-
-// namesOtherProcess reports whether the process ID in a recent lock has been reused, as after a reboot.
-// restic would send that process SIGHUP to see whether it exists, and then take the lock for live.
-func (l lock) namesOtherProcess() bool {
-	host, _ := os.Hostname() // without it, restic signals no process
-	if l.Hostname != host || time.Since(l.Time) > staleAge {
-		return false
-	}
-	name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", l.PID))
-	return err == nil && strings.TrimSpace(string(name)) != BinaryName
 }
 
 // A Policy says how many snapshots of each period are retained.

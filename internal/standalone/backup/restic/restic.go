@@ -38,6 +38,10 @@ type Config struct {
 	Repository      string
 	PasswordFile    string
 	EnvironmentFile string // optional
+	// NodeID tells the node's locks from those of other hosts. A client that takes no lock needs none.
+	NodeID string
+	// SeenLocksFile is where RemoveStaleLocks records the locks that it has seen.
+	SeenLocksFile string
 	// CacheDir is "" for no cache, and TempDir "" for the system's.
 	CacheDir string
 	TempDir  string
@@ -51,9 +55,10 @@ type Config struct {
 
 // A Client runs restic.
 type Client struct {
-	cfg     Config
-	env     []string
-	secrets []string
+	cfg      Config
+	env      []string
+	secrets  []string
+	hostname string // that restic sees; "" for the host's
 }
 
 // New checks and reads the files of cfg.
@@ -75,10 +80,17 @@ func New(cfg Config) (*Client, error) {
 		}
 	}
 
+	var hostname string
+	if cfg.NodeID != "" {
+		if hostname, err = lockHostname(cfg.NodeID); err != nil {
+			return nil, err
+		}
+	}
+
 	env := slices.Concat(slices.DeleteFunc(os.Environ(), isReserved), variables)
 	secrets := secretsIn(env)
 	env = append(env, "RESTIC_REPOSITORY="+cfg.Repository, "RESTIC_PASSWORD_FILE="+cfg.PasswordFile)
-	return &Client{cfg: cfg, env: env, secrets: secrets}, nil
+	return &Client{cfg: cfg, env: env, secrets: secrets, hostname: hostname}, nil
 }
 
 // Exec replaces this process with restic.
@@ -86,6 +98,10 @@ func (c *Client) Exec(args []string) error {
 	env := c.env
 	if c.cfg.CacheDir != "" {
 		env = append(slices.Clone(env), "RESTIC_CACHE_DIR="+c.cfg.CacheDir)
+	}
+	runtime.LockOSThread() // the new process has the namespaces of the thread that executes it
+	if err := c.setHostname(); err != nil {
+		return err
 	}
 	return Exec(c.cfg.Binary, args, env)
 }
@@ -146,6 +162,9 @@ func (c *Client) run(ctx context.Context, call call) error {
 	err := onOwnThread(func() error {
 		if c.cfg.LowPriority {
 			lowerPriority()
+		}
+		if err := c.setHostname(); err != nil {
+			return err
 		}
 		if call.view != nil {
 			if err := call.view.enter(cmd); err != nil {

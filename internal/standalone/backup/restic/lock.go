@@ -1,0 +1,161 @@
+package restic
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+)
+
+// Removing the lock of a running backup lets a prune delete the data of that backup, and neither
+// process notices. restic takes a lock for stale if it has this host's name and the ID of no process, or
+// if its time is long past. The first test fails for two hosts of one name, and the second for two clocks
+// that differ. So restic runs under a host name that includes the node's ID, and the lock of another
+// host is stale only once this node has seen it unchanged for staleAge.
+
+// staleAge is the age at which restic takes any lock for stale. A running restic replaces its lock, by one
+// with a new ID, every five minutes.
+const staleAge = 30 * time.Minute
+
+// lockHostname returns the host name for the locks of a node. The ID comes first, because a resolver may
+// derive its search domain from the end of the name.
+func lockHostname(nodeID string) (string, error) {
+	const maxLength = 64 // HOST_NAME_MAX
+	host, err := os.Hostname()
+	if err != nil {
+		return "", err
+	}
+	name := nodeID + "-" + host
+	return name[:min(len(name), maxLength)], nil
+}
+
+// setHostname gives the calling thread, and the processes that it starts, the host name for the node's locks.
+func (c *Client) setHostname() error {
+	if c.hostname == "" {
+		return nil
+	}
+	if err := unix.Unshare(unix.CLONE_NEWUTS); err != nil {
+		return fmt.Errorf("create a UTS namespace for restic: %w", err)
+	}
+	if err := unix.Sethostname([]byte(c.hostname)); err != nil {
+		return fmt.Errorf("set the host name for restic: %w", err)
+	}
+	return nil
+}
+
+type lock struct {
+	Time      time.Time `json:"time"`
+	Hostname  string    `json:"hostname"`
+	Exclusive bool      `json:"exclusive"`
+	PID       int       `json:"pid"`
+
+	owner     owner
+	firstSeen time.Time // by this node's clock
+}
+
+// An owner is what is known of the process that has created a lock.
+type owner int
+
+const (
+	ownerMayRun owner = iota // it runs, or is on another host
+	ownerExited
+	ownerReplaced // it has exited and another process has its ID, as after a reboot
+)
+
+func (c *Client) ownerOf(l lock) owner {
+	if l.Hostname != c.hostname {
+		return ownerMayRun
+	}
+	name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", l.PID))
+	switch {
+	case err != nil:
+		return ownerExited
+	case strings.TrimSpace(string(name)) != BinaryName:
+		return ownerReplaced
+	default:
+		return ownerMayRun
+	}
+}
+
+// RemoveStaleLocks removes the locks of processes that no longer exist.
+func (c *Client) RemoveStaleLocks(ctx context.Context) error {
+	var list bytes.Buffer
+	if err := c.run(ctx, call{args: []string{"list", "--no-lock", "--quiet", "locks"}, stdout: &list}); err != nil || list.Len() == 0 {
+		return err
+	}
+	ids := strings.Fields(list.String())
+	firstSeen := recordLocks(c.cfg.SeenLocksFile, ids, time.Now())
+
+	var locks []lock
+	for _, id := range ids {
+		var l lock
+		if err := c.output(ctx, call{args: []string{"cat", "--no-lock", "lock", id}, maxRetries: probeRetries}, &l); err != nil {
+			continue // its process may have removed the lock since
+		}
+		l.owner = c.ownerOf(l)
+		l.firstSeen = firstSeen[id]
+		locks = append(locks, l)
+	}
+	args := unlockArgs(locks, time.Now())
+	if args == nil {
+		return nil
+	}
+	return c.run(ctx, call{args: args})
+}
+
+// unlockArgs returns the command that removes stale locks and no others, or nil if there is none. restic
+// cannot remove a single lock. A shared lock that remains delays only the retention and the check.
+func unlockArgs(locks []lock, now time.Time) []string {
+	hasStale := false
+	isSafe := true
+	for _, l := range locks {
+		isStale := l.owner != ownerMayRun || now.Sub(l.firstSeen) > staleAge
+		looksExpired := now.Sub(l.Time) > staleAge
+		switch {
+		case isStale && l.Exclusive: // so no other process can have a lock
+			return []string{"unlock", "--remove-all"}
+		case !isStale && looksExpired: // restic would remove it
+			isSafe = false
+		case l.owner == ownerReplaced && !looksExpired: // restic would send the new process SIGHUP
+			isSafe = false
+		case isStale:
+			hasStale = true
+		}
+	}
+	if !hasStale || !isSafe {
+		return nil
+	}
+	return []string{"unlock"}
+}
+
+// recordLocks returns when each of the locks was first seen, and stores that in file. If the file cannot be
+// read or written, as on a full disk, the locks count as new, which only delays their removal.
+func recordLocks(file string, ids []string, now time.Time) map[string]time.Time {
+	var before map[string]time.Time
+	if data, err := os.ReadFile(file); err == nil {
+		_ = json.Unmarshal(data, &before)
+	}
+	firstSeen := make(map[string]time.Time, len(ids))
+	for _, id := range ids {
+		seen, isKnown := before[id]
+		if !isKnown || seen.After(now) {
+			seen = now
+		}
+		firstSeen[id] = seen
+	}
+	if maps.EqualFunc(before, firstSeen, time.Time.Equal) {
+		return firstSeen
+	}
+	if data, err := json.Marshal(firstSeen); err == nil {
+		_ = atomicfile.Write(file, data, 0o600)
+	}
+	return firstSeen
+}
