@@ -135,6 +135,16 @@ func TestContainer(t *testing.T) {
 	inside("holdfast status; true", "/manifests")
 	inside("kubectl exec deploy/notes -- /demo cat /data/stopped", "gracefully")
 
+	t.Log("a restart and a crash under an entry script that lacks exec")
+	engine.Run("rm", "--force", "--time", "0", "node")
+	engine.Run("run", "-d", "--name", "node", "--privileged", "-p", "127.0.0.1:8000:8000", "-v", "holdfast:/var/lib/holdfast",
+		"--entrypoint", "sh", podman.Image, "-c", "holdfast up; echo ended")
+	serves()
+	engine.Run("exec", "node", "holdfast", "restart")
+	engine.Run("exec", "node", "sh", "-c", "kill -9 $(cat /var/lib/holdfast/up.lock)")
+	inside("holdfast status --ready")
+	serves()
+
 	t.Log("a second node beside it")
 	engine.Run("run", "-d", "--name", "second", "--privileged", "-p", "127.0.0.1:8001:8000", "-v", manifests+":/manifests", podman.Image)
 	n.eventually("the second node serves", w.host.serves("127.0.0.1:8001", "hello from"))

@@ -39,7 +39,7 @@ runs the pods in the manifest directory. It stays in the foreground unless
 
 Pods keep running through SIGTERM, a crash or an upgrade; the next "holdfast up"
 adopts them. "holdfast down" stops them. In a container of which this command is
-the main process, SIGTERM stops them too.
+the main process, or whose entry script waits for it, SIGTERM stops them too.
 
 Without any flag that configures the node, the flags of its last start apply;
 --config "" selects the defaults. The node's name is fixed at its first start.
@@ -64,7 +64,7 @@ with its last good settings; this command exits with 1.`,
 func up(cmd *cobra.Command, g *global, f *upflags.Flags, flagError error) (err error) {
 	ctx := cmd.Context()
 	g.applyTo(f, cmd)
-	if flagError == nil && !f.Detached && container.IsMainProcess() && !supervisor.HasInit() {
+	if flagError == nil && !f.Detached && !supervisor.HasInit() && endsContainer(f) {
 		return upInContainer(cmd, f)
 	}
 	unit := systemdunit.Of(ctx, os.Getpid())
@@ -95,6 +95,11 @@ func up(cmd *cobra.Command, g *global, f *upflags.Flags, flagError error) (err e
 		return err
 	}
 	return runNode(cmd, cfg, f)
+}
+
+// endsContainer reports whether a container would end with this command. A script goes on after --detach.
+func endsContainer(f *upflags.Flags) bool {
+	return container.IsMainProcess() || !f.Detach && container.IsEntryScriptCommand()
 }
 
 // upInContainer runs the command as the main process of a container.

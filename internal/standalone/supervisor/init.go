@@ -4,8 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/signal"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -39,8 +42,9 @@ func NotifyInit() {
 	}
 }
 
-// An Init is the main process of a container. It repeats its own command line in a child, and does for it
-// what a host's init system would: it reaps orphans, restarts the agent, and stops the pods at the end.
+// An Init is the main process of a container, or the command for which its entry script waits.
+// It repeats its own command line in a child, and does for it what a host's init system would:
+// it reaps orphans, restarts the agent, and stops the pods at the end.
 // The agent cannot reap, because it would take the exit status of the commands that it runs.
 type Init struct {
 	// Root is the node's root directory, or the one in which a command creates it.
@@ -62,9 +66,24 @@ func (i *Init) begin() {
 	// Without privileges these fail, and the child's preflight checks name the remedy.
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 	_ = container.DelegateCgroup()
-	_ = container.EnsureTmpfs(instance.RunRoot)
+	if !hasListener(instance.RunRoot) { // the mount would hide a node that the entry script has started before
+		_ = container.EnsureTmpfs(instance.RunRoot)
+	}
 	_ = container.AllowDevices(i.Root)
 	_ = container.ShareMounts()
+}
+
+// hasListener reports whether a process listens on a socket of any node under runRoot.
+func hasListener(runRoot string) bool {
+	sockets, _ := filepath.Glob(filepath.Join(runRoot, "*", "*.sock")) // the pattern is valid
+	return slices.ContainsFunc(sockets, func(socket string) bool {
+		conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: socket})
+		if err != nil {
+			return false
+		}
+		_ = conn.Close() // nothing was written
+		return true
+	})
 }
 
 // spawn starts this program in a process group of its own, which a terminal's Ctrl-C does not reach.

@@ -1,6 +1,8 @@
 package supervisor
 
 import (
+	"net"
+	"os"
 	"testing"
 	"time"
 )
@@ -24,5 +26,26 @@ func TestAfterAgentEnds(t *testing.T) {
 		if action, delay := test.state.after(test.end); action != test.action || delay != test.delay {
 			t.Errorf("%s: got action %d after %v, want %d after %v", name, action, delay, test.action, test.delay)
 		}
+	}
+}
+
+func TestHasListener(t *testing.T) {
+	t.Chdir(t.TempDir()) // the path of a socket must be short
+	if err := os.Mkdir("node", 0o755); err != nil {
+		t.Fatal(err)
+	}
+	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: "node/containerd.sock"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !hasListener(".") {
+		t.Error("a running node was not found")
+	}
+	listener.SetUnlinkOnClose(false)
+	if err := listener.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if hasListener(".") {
+		t.Error("the socket of a killed node counts as a running node")
 	}
 }
