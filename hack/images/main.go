@@ -76,7 +76,7 @@ func main() {
 		fmt.Printf("Built %s as %s\n", archiveOf(r.name), ref)
 	}
 	if *only == "" || *only == "node" {
-		exitOnError("node", buildNode(context.Background(), sources, *registry+"/node", *tag, archiveOf))
+		exitOnError("node", buildNode(context.Background(), os.Stdout, sources, *registry+"/node", *tag, archiveOf))
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -21,7 +22,7 @@ var nodePackages = slices.Concat(diskPackages, []string{"btrfs-progs", "ca-certi
 
 // buildNode writes the image of a whole node for each source. Docker loads only archives with one
 // architecture, so those of several have it in their name.
-func buildNode(ctx context.Context, sources []source, repository, tag string, archiveOf func(name string) string) error {
+func buildNode(ctx context.Context, out io.Writer, sources []source, repository, tag string, archiveOf func(name string) string) error {
 	for _, from := range sources {
 		files, err := nodeFiles(ctx, from)
 		if err != nil {
@@ -53,7 +54,7 @@ func buildNode(ctx context.Context, sources []source, repository, tag string, ar
 		if err := writeArchive(archive, image.Refs[0], []ociimage.Image{image}); err != nil {
 			return err
 		}
-		fmt.Printf("Built %s as %s\n", archive, image.Refs[0])
+		fmt.Fprintf(out, "Built %s as %s\n", archive, image.Refs[0])
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func send(serviceURL string, m message, connect func(connection) http.RoundTripp
 		return err
 	}
 	if closer, ok := service.(io.Closer); ok {
-		defer closer.Close() // flushes a message that needs no acknowledgement
+		defer func() { _ = closer.Close() }() // flushes a message that needs no acknowledgement
 	}
 
 	m = m.fit(d.profile)

@@ -213,7 +213,7 @@ func TestCheck(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer listener.Close()
+	t.Cleanup(func() { _ = listener.Close() })
 	for _, format := range []string{
 		"matrix://user:password@%s/?disableTLS=yes", "mattermost://%s/token", "ntfy://%s/topic", "gotify://%s/Aaa.bbb.ccc.ddd",
 		"mqtt://%s/topic", "smtp://%s/?from=a@example.com&to=b@example.com",

@@ -41,11 +41,12 @@ func newWorld(t *testing.T) *world {
 		Log:  slog.New(slog.DiscardHandler),
 		Send: func(_ context.Context, url string, m Message) (err error) {
 			w.locked(func() {
-				if w.offline[url] {
+				switch {
+				case w.offline[url]:
 					err = errors.New("no route")
-				} else if w.rejects != "" && strings.Contains(m.Text, w.rejects) {
+				case w.rejects != "" && strings.Contains(m.Text, w.rejects):
 					err = errRejected
-				} else if m.Text != "" {
+				case m.Text != "":
 					w.received[url] = append(w.received[url], m)
 				}
 			})

@@ -100,7 +100,7 @@ func TestRefuses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer listener.Close()
+	t.Cleanup(func() { _ = listener.Close() })
 	if Refuses(t.Context(), netip.MustParseAddrPort(listener.Addr().String())) {
 		t.Error("a listener refuses")
 	}

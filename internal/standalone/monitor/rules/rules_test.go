@@ -272,7 +272,9 @@ func TestWorkloads(t *testing.T) {
 		rolling  = "replicas: 2, updatedReplicas: 1, readyReplicas: 1"
 		timedOut = `, conditions: [{type: Progressing, status: "False", message: timed out}]`
 	)
-	ranAt := func(clock string) string { return "lastScheduleTime: " + at(clock) + ", lastSuccessfulTime: " + at(clock) }
+	ranAt := func(clock string) string {
+		return "lastScheduleTime: " + at(clock) + ", lastSuccessfulTime: " + at(clock)
+	}
 	ofNightly := owned("CronJob", "nightly")
 	user := object("v1", "Pod", "db", "", `spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}, status: {`+unready("11:00")+`}`)
 	for name, tc := range map[string]struct {
