@@ -428,3 +428,29 @@ func TestRepeatedInstallationRetainsPassword(t *testing.T) {
 	n.awaitRelease("db", "deployed")
 	n.prints(first, "get", "secret", "db", "-o", "jsonpath={.data.password}")
 }
+
+// TestEditedInstallationRetainsPassword edits the values between two attempts of a first installation.
+func TestEditedInstallationRetainsPassword(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	const secret = "---\n{apiVersion: v1, kind: Secret, metadata: {name: %s}, " +
+		"stringData: {random: '{{ randAlpha 16 }}'}, data: {chosen: '{{ b64enc .Values.chosen }}'}}\n"
+	const late = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: %s, namespace: '{{ .Values.namespace }}'}}\n"
+	releases := map[string]string{"client": `serverSide: "false"`, "server": `serverSide: "true"`}
+	write := func(name, values string) {
+		template := fmt.Sprintf(secret, name) + claimOf(name, "1Mi") + fmt.Sprintf(late, name)
+		n.write(name+".yaml", n.inlineChart(name, template, "failurePolicy: abort", releases[name], "values: "+values))
+	}
+	for name := range releases {
+		write(name, "{chosen: old, namespace: typo}")
+	}
+
+	for name := range releases {
+		n.waitForFileProblem(health.HelmReleaseFailed, name+".yaml", "typo")
+		first := n.kubectl("get", "secret", name, "-o", "jsonpath={.data.random}")
+		write(name, "{chosen: new, namespace: default}")
+		n.awaitRelease(name, "deployed")
+		n.prints(first, "get", "secret", name, "-o", "jsonpath={.data.random}")
+		n.prints(base64.StdEncoding.EncodeToString([]byte("new")), "get", "secret", name, "-o", "jsonpath={.data.chosen}")
+	}
+}

@@ -21,6 +21,7 @@
 //	prove.go, rollback.go    the verdict on an upgrade, and the rule that protects data
 //	removal.go               removals, and the return of a document
 //	takeover.go              objects that a rollback retains; passwords.go: values that a retry retains
+//	generated.go             values that an installation retains after an edit
 //	objects.go               missing objects; sweep.go: what an abandoned revision leaves
 //	helm.go, proxy.go        the process, and its access to the API; guard.go, claims.go: the rules there
 //

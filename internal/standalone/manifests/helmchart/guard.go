@@ -54,6 +54,8 @@ type guard struct {
 	revision int
 	// retainsPasswords is set if the command must not change the values of existing Secrets.
 	retainsPasswords bool
+	// generated holds the values that the command must not change otherwise.
+	generated secretValues
 	// isIrreplaceable reports whether a rollback must not delete an object. It is nil for other steps.
 	isIrreplaceable func(context.Context, *metav1.PartialObjectMetadata) (bool, error)
 
@@ -232,9 +234,12 @@ func (g *guard) patch(req *http.Request, t target, info *request.RequestInfo) (*
 	if resp, err := g.markTakeover(req, t); resp != nil || err != nil {
 		return resp, err
 	}
+	generated := g.generated[types.NamespacedName{Namespace: t.namespace, Name: t.name}]
 	switch {
 	case t.resource == corev1.Resource("secrets") && g.retainsPasswords:
 		return g.patchPasswords(req, t, body)
+	case t.resource == corev1.Resource("secrets") && len(generated) > 0:
+		return g.sendRetaining(req, body, generated)
 	case t.resource == corev1.Resource("persistentvolumeclaims"):
 		return g.patchClaim(req, info, body)
 	case t.resource == appsv1.Resource("statefulsets") && g.command == "rollback":

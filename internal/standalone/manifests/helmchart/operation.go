@@ -51,6 +51,8 @@ type operation struct {
 	failures int // of the directly preceding operations
 	// isRepeating is set if the preceding step has discarded an interrupted revision of the same version.
 	isRepeating bool
+	// generated holds the passwords that an installation of an edited version retains.
+	generated secretValues
 	// restorable is set for a removal that the return of the document can undo.
 	restorable bool
 
@@ -161,6 +163,7 @@ func (o *operation) change(ctx context.Context, args ...string) error {
 	o.guard = &guard{next: o.transport, applier: o.cfg.Applier, cluster: o.cfg.Cluster, command: command, deletion: deletion, sizes: sizes}
 	o.guard.revision = o.history.last().number + 1
 	o.guard.retainsPasswords = o.repeatsInstallation() && len(deletion.Claims) > 0
+	o.guard.generated = o.generated
 	if o.step == stepRollback {
 		o.guard.isIrreplaceable = o.isIrreplaceable
 	}

@@ -22,10 +22,6 @@ func (o *operation) repeatsInstallation() bool {
 // patchPasswords passes a patch of a Secret on, with the values that the Secret already has. Each attempt
 // renders new random passwords, but the pods of the first one may have initialized their claims.
 func (g *guard) patchPasswords(req *http.Request, t target, body []byte) (*http.Response, error) {
-	var patch map[string]any
-	if yaml.Unmarshal(body, &patch) != nil {
-		return g.send(req, body)
-	}
 	secret, err := g.cluster.Client.CoreV1().Secrets(t.namespace).Get(req.Context(), t.name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return g.send(req, body)
@@ -33,9 +29,17 @@ func (g *guard) patchPasswords(req *http.Request, t target, body []byte) (*http.
 	if err != nil {
 		return nil, err
 	}
+	return g.sendRetaining(req, body, secret.Data)
+}
 
-	retainValues(patch, secret.Data)
-	body, err = json.Marshal(patch)
+// sendRetaining passes a patch of a Secret on, with the given values in place of the patch's own.
+func (g *guard) sendRetaining(req *http.Request, body []byte, values map[string][]byte) (*http.Response, error) {
+	var patch map[string]any
+	if yaml.Unmarshal(body, &patch) != nil {
+		return g.send(req, body)
+	}
+	retainValues(patch, values)
+	body, err := json.Marshal(patch)
 	if err != nil {
 		return nil, err
 	}
@@ -45,10 +49,8 @@ func (g *guard) patchPasswords(req *http.Request, t target, body []byte) (*http.
 // retainValues changes a patch of a Secret so that it overwrites no existing value. It leaves the patch of a
 // certificate unchanged, because the chart renders the matching CA into other objects, such as webhooks.
 func retainValues(patch map[string]any, existing map[string][]byte) {
-	for _, value := range existing {
-		if bytes.Contains(value, []byte("-----BEGIN CERTIFICATE-----")) {
-			return
-		}
+	if hasCertificate(existing) {
+		return
 	}
 	data, _ := patch["data"].(map[string]any)
 	stringData, _ := patch["stringData"].(map[string]any)
@@ -63,4 +65,13 @@ func retainValues(patch map[string]any, existing map[string][]byte) {
 			stringData[key] = string(value)
 		}
 	}
+}
+
+func hasCertificate(data map[string][]byte) bool {
+	for _, value := range data {
+		if bytes.Contains(value, []byte("-----BEGIN CERTIFICATE-----")) {
+			return true
+		}
+	}
+	return false
 }

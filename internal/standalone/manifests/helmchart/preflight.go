@@ -83,7 +83,7 @@ func (o *operation) repeatsUpgrade() bool {
 	return (last.status == statusFailed && isUnfinished) || o.previous == stepDiscard
 }
 
-// render returns the revision that an upgrade would create.
+// render returns the revision that an installation or an upgrade would create.
 func (o *operation) render(ctx context.Context, args []string) (content, error) {
 	var out bytes.Buffer
 	o.stdout = &out

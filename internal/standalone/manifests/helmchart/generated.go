@@ -1,0 +1,144 @@
+package helmchart
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"regexp"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+var (
+	// valueWord matches the parts of a URL or a configuration file, of which a password may be one.
+	valueWord = regexp.MustCompile(`[^\s:@=,;"']+`)
+	// saltedHash matches a bcrypt hash, which differs in each rendering even if its password is in the values.
+	saltedHash = regexp.MustCompile(`\$2[aby]\$\d\d\$`)
+)
+
+// secretValues holds values by Secret and key.
+type secretValues map[types.NamespacedName]map[string][]byte
+
+// findGenerated returns the existing values that an installation with Helm's arguments must retain, because
+// the chart would generate them again although the release's claims may depend on them. It serves an
+// installation whose documents have changed, so values that the edit sets must not be among them.
+func (o *operation) findGenerated(ctx context.Context, args []string) (secretValues, error) {
+	deletion, err := o.deletion(ctx)
+	if err != nil || len(deletion.Claims) == 0 {
+		return nil, err
+	}
+	var renderings [2]secretValues
+	for i := range renderings {
+		renderings[i], err = o.renderSecrets(ctx, args)
+		if err != nil {
+			// Unlike an installation, a dry run fails on a custom resource whose CRD is still in crds/.
+			o.cfg.Log.Warn("cannot find the generated passwords of a chart; installing it as it is", "name", o.release.String(), "err", err)
+			return nil, ctx.Err()
+		}
+	}
+
+	existing := secretValues{}
+	for name := range renderings[0] {
+		secret, err := o.core.Secrets(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("get Secret %s: %w", name, err)
+		}
+		existing[name] = secret.Data
+	}
+	return generatedValues(existing, renderings[0], renderings[1]), nil
+}
+
+// renderSecrets returns the Secrets that an installation would create, other than hooks.
+func (o *operation) renderSecrets(ctx context.Context, args []string) (secretValues, error) {
+	c, err := o.render(ctx, args)
+	if err != nil {
+		return nil, err
+	}
+	objects, err := c.objects(o.release.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	secrets := secretValues{}
+	for _, obj := range objects {
+		if obj.GetAPIVersion() == "v1" && obj.GetKind() == "Secret" {
+			secrets[types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}] = dataOf(obj)
+		}
+	}
+	return secrets, nil
+}
+
+// dataOf returns the values of a rendered Secret. It skips invalid values, which the API will reject.
+func dataOf(secret *unstructured.Unstructured) map[string][]byte {
+	values := map[string][]byte{}
+	data, _ := secret.Object["data"].(map[string]any)
+	for key, value := range data {
+		text, _ := value.(string)
+		if decoded, err := base64.StdEncoding.DecodeString(text); err == nil {
+			values[key] = decoded
+		}
+	}
+	stringData, _ := secret.Object["stringData"].(map[string]any)
+	for key, value := range stringData {
+		if text, isString := value.(string); isString {
+			values[key] = []byte(text)
+		}
+	}
+	return values
+}
+
+// generatedValues returns the existing values that differ between two renderings of a chart. If retaining
+// one of them might undo an edit, it returns none, because several values may contain the same password.
+func generatedValues(existing, first, second secretValues) secretValues {
+	generated := secretValues{}
+	for name, data := range existing {
+		if hasCertificate(data) {
+			continue
+		}
+		for key, value := range data {
+			a := first[name][key]
+			b := second[name][key]
+			if len(value) == 0 || bytes.Equal(a, b) {
+				continue
+			}
+			if saltedHash.Match(a) || !matchesRenderings(value, a, b) {
+				return nil
+			}
+			if generated[name] == nil {
+				generated[name] = map[string][]byte{}
+			}
+			generated[name][key] = value
+		}
+	}
+	return generated
+}
+
+// matchesRenderings reports whether a value has the words that two renderings have in common, in their places.
+func matchesRenderings(value, a, b []byte) bool {
+	words := valueWord.FindAllString(string(value), -1)
+	wordsA := valueWord.FindAllString(string(a), -1)
+	wordsB := valueWord.FindAllString(string(b), -1)
+	if len(wordsA) != len(wordsB) {
+		// The random characters include separators, so the words cannot be aligned.
+		lacksCommonWord := slices.ContainsFunc(wordsA, func(word string) bool {
+			return slices.Contains(wordsB, word) && !slices.Contains(words, word)
+		})
+		return len(value) == len(a) && !lacksCommonWord
+	}
+	for i, word := range wordsA {
+		if word != wordsB[i] {
+			continue
+		}
+		if len(words) != len(wordsA) || words[i] != word {
+			return false
+		}
+	}
+	return true
+}

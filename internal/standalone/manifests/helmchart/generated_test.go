@@ -1,0 +1,43 @@
+package helmchart
+
+import (
+	"testing"
+
+	"k8s.io/apimachinery/pkg/types"
+)
+
+func TestGeneratedValues(t *testing.T) {
+	tests := []struct {
+		name, existing, first, second string
+		// retained is the result for the value, and retainsOther that for a random password beside it.
+		retained, retainsOther bool
+	}{
+		{"a random password", "old", "aaa", "bbb", true, true},
+		{"a random password with separators", "o;l:d", "a@aaa", "bbbbb", true, true},
+		{"a password from the values", "old", "new", "new", false, true},
+		{"a removed key", "old", "", "", false, true},
+		{"an empty value", "", "aaa", "bbb", false, true},
+		{"a URL with a random password", "pg://u:old@db", "pg://u:aaa@db", "pg://u:bbb@db", true, true},
+		{"a URL with an edited host", "pg://u:old@bd", "pg://u:aaa@db", "pg://u:bbb@db", false, false},
+		{"a file with a removed line", "p=old\nx=1", "p=aaa", "p=bbb", false, false},
+		{"an edited file with separators in its password", "x=1 p=old", "x=2 p=a;a", "x=2 p=bbb", false, false},
+		{"a salted hash", "u:$2a$10$old", "u:$2a$10$aaa", "u:$2a$10$bbb", false, false},
+		{"a certificate", "-----BEGIN CERTIFICATE-----\nold", "-----BEGIN CERTIFICATE-----\na", "-----BEGIN CERTIFICATE-----\nb", false, true},
+	}
+	tested := types.NamespacedName{Name: "tested"}
+	other := types.NamespacedName{Name: "other"}
+	secrets := func(value, password string) secretValues {
+		return secretValues{tested: {"k": []byte(value)}, other: {"k": []byte(password)}}
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			got := generatedValues(secrets(test.existing, "x"), secrets(test.first, "y"), secrets(test.second, "z"))
+			if _, retained := got[tested]["k"]; retained != test.retained {
+				t.Errorf("the value is retained: %t, want %t", retained, test.retained)
+			}
+			if retained := string(got[other]["k"]) == "x"; retained != test.retainsOther {
+				t.Errorf("the other password is retained: %t, want %t", retained, test.retainsOther)
+			}
+		})
+	}
+}
