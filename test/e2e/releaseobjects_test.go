@@ -454,3 +454,22 @@ func TestEditedInstallationRetainsPassword(t *testing.T) {
 		n.prints(base64.StdEncoding.EncodeToString([]byte("new")), "get", "secret", name, "-o", "jsonpath={.data.chosen}")
 	}
 }
+
+// TestRepeatedInstallationAppliesEdit edits a password, and lets the next attempt fail before it reaches the Secret.
+func TestRepeatedInstallationAppliesEdit(t *testing.T) {
+	t.Parallel()
+	n := newIsolatedHost(t).startNode(t)
+	const secret = "---\n{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {random: '{{ randAlpha 16 }}', chosen: %s}}\n"
+	const late = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: late, namespace: typo}}\n"
+	const early = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: early, namespace: later, annotations: {helm.sh/hook: pre-install}}}\n"
+	n.write("db.yaml", n.inlineChart("db", fmt.Sprintf(secret, "old")+claimOf("db", "1Mi")+late))
+	n.waitForFileProblem(health.HelmReleaseFailed, "db.yaml", "typo")
+	random := n.kubectl("get", "secret", "db", "-o", "jsonpath={.data.random}")
+
+	n.write("db.yaml", n.inlineChart("db", fmt.Sprintf(secret, "new")+claimOf("db", "1Mi")+early))
+	n.waitForFileProblem(health.HelmReleaseFailed, "db.yaml", "later")
+	n.kubectl("create", "namespace", "later")
+	n.awaitRelease("db", "deployed")
+	n.prints(random, "get", "secret", "db", "-o", "jsonpath={.data.random}")
+	n.prints(base64.StdEncoding.EncodeToString([]byte("new")), "get", "secret", "db", "-o", "jsonpath={.data.chosen}")
+}

@@ -30,11 +30,8 @@ func (o *operation) install(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !o.repeatsInstallation() {
-		o.generated, err = o.findGenerated(ctx, args)
-		if err != nil {
-			return err
-		}
+	if err := o.classifySecrets(ctx, args); err != nil {
+		return err
 	}
 	cause := o.change(ctx, args...)
 	if cause == nil || ctx.Err() != nil {

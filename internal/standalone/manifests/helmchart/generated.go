@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/base64"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 
@@ -24,22 +25,28 @@ var (
 // secretValues holds values by Secret and key.
 type secretValues map[types.NamespacedName]map[string][]byte
 
-// findGenerated returns the existing values that an installation with Helm's arguments must retain, because
-// the chart would generate them again although the release's claims may depend on them. It serves an
-// installation whose documents have changed, so values that the edit sets must not be among them.
-func (o *operation) findGenerated(ctx context.Context, args []string) (secretValues, error) {
+// classifySecrets renders the chart twice, to tell the random values of its Secrets from those that the
+// owner has chosen. The release's claims may depend on the random ones.
+//
+// A repetition retains all but the chosen values, which an attempt that failed early may not have written.
+// Any other installation retains only the values that are certainly random.
+func (o *operation) classifySecrets(ctx context.Context, args []string) error {
 	deletion, err := o.deletion(ctx)
 	if err != nil || len(deletion.Claims) == 0 {
-		return nil, err
+		return err
 	}
 	var renderings [2]secretValues
 	for i := range renderings {
 		renderings[i], err = o.renderSecrets(ctx, args)
 		if err != nil {
 			// Unlike an installation, a dry run fails on a custom resource whose CRD is still in crds/.
-			o.cfg.Log.Warn("cannot find the generated passwords of a chart; installing it as it is", "name", o.release.String(), "err", err)
-			return nil, ctx.Err()
+			o.cfg.Log.Warn("cannot find the generated passwords of a chart", "name", o.release.String(), "err", err)
+			return ctx.Err()
 		}
+	}
+	if o.repeatsInstallation() {
+		o.chosen = chosenValues(renderings[0], renderings[1])
+		return nil
 	}
 
 	existing := secretValues{}
@@ -49,11 +56,22 @@ func (o *operation) findGenerated(ctx context.Context, args []string) (secretVal
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("get Secret %s: %w", name, err)
+			return fmt.Errorf("get Secret %s: %w", name, err)
 		}
 		existing[name] = secret.Data
 	}
-	return generatedValues(existing, renderings[0], renderings[1]), nil
+	o.generated = generatedValues(existing, renderings[0], renderings[1])
+	return nil
+}
+
+// chosenValues returns the values that are the same in two renderings of a chart.
+func chosenValues(first, second secretValues) secretValues {
+	chosen := secretValues{}
+	for name, data := range first {
+		chosen[name] = maps.Clone(data)
+		maps.DeleteFunc(chosen[name], func(key string, value []byte) bool { return !bytes.Equal(value, second[name][key]) })
+	}
+	return chosen
 }
 
 // renderSecrets returns the Secrets that an installation would create, other than hooks.

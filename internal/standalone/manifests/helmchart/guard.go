@@ -52,8 +52,10 @@ type guard struct {
 	sizes map[types.NamespacedName]string
 	// revision is the number of the revision that the command creates.
 	revision int
-	// retainsPasswords is set if the command must not change the values of existing Secrets.
+	// retainsPasswords is set if the command must not change the values of existing Secrets, other than
+	// the chosen ones.
 	retainsPasswords bool
+	chosen           secretValues
 	// generated holds the values that the command must not change otherwise.
 	generated secretValues
 	// isIrreplaceable reports whether a rollback must not delete an object. It is nil for other steps.

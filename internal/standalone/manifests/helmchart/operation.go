@@ -53,6 +53,8 @@ type operation struct {
 	isRepeating bool
 	// generated holds the passwords that an installation of an edited version retains.
 	generated secretValues
+	// chosen holds the values that a repeated installation does not retain, because they are not random.
+	chosen secretValues
 	// restorable is set for a removal that the return of the document can undo.
 	restorable bool
 
@@ -164,6 +166,7 @@ func (o *operation) change(ctx context.Context, args ...string) error {
 	o.guard.revision = o.history.last().number + 1
 	o.guard.retainsPasswords = o.repeatsInstallation() && len(deletion.Claims) > 0
 	o.guard.generated = o.generated
+	o.guard.chosen = o.chosen
 	if o.step == stepRollback {
 		o.guard.isIrreplaceable = o.isIrreplaceable
 	}

@@ -8,6 +8,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 )
 
@@ -28,6 +29,9 @@ func (g *guard) patchPasswords(req *http.Request, t target, body []byte) (*http.
 	}
 	if err != nil {
 		return nil, err
+	}
+	for key := range g.chosen[types.NamespacedName{Namespace: t.namespace, Name: t.name}] {
+		delete(secret.Data, key)
 	}
 	return g.sendRetaining(req, body, secret.Data)
 }
