@@ -13,9 +13,8 @@ import (
 
 const root = "../../.."
 
-// upstreamKubelet is the only nested module with tests; test/runner/run runs all
-// of them in the integration layer.
-const upstreamKubelet = "bench/upstreamkubelet/"
+// nestedModules are the nested modules with tests; test/runner/run runs all tests of each.
+var nestedModules = []string{"bench/upstreamkubelet", "runtime/notify"}
 
 // TestEveryTestIsInATier checks that some layer compiles and runs each test file.
 // The tests that the unit layers skip need no check: the smoke layer runs exactly those.
@@ -29,6 +28,7 @@ func TestEveryTestIsInATier(t *testing.T) {
 		selected[name] = paths
 	}
 	runs := func(file string) bool {
+		isNested := slices.ContainsFunc(nestedModules, func(dir string) bool { return strings.HasPrefix(file, dir+"/") })
 		for name, l := range layers {
 			ctxt := build.Default
 			ctxt.BuildTags = strings.Split(l.tags, ",")
@@ -36,7 +36,7 @@ func TestEveryTestIsInATier(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if compiled && (slices.Contains(selected[name], module+path.Dir(file)) || strings.HasPrefix(file, upstreamKubelet)) {
+			if compiled && (slices.Contains(selected[name], module+path.Dir(file)) || isNested) {
 				return true
 			}
 		}
