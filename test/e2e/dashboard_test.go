@@ -61,7 +61,7 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 			t.Fatal(err)
 		}
 		n.write("hello.yaml", strings.Replace(string(example), "LoadBalancer", "ClusterIP", 1))
-		tab.Shows(t, "Nothing is wrong", "Deployment in default 1/1 Ready", ":8000", "eviction at", "mean")
+		tab.Shows(t, "Nothing is wrong", "Deployment in default 1/1", "MiB Ready", ":8000", "eviction at", "mean")
 	})
 
 	n.subtest("a broken manifest", func(t *testing.T) {
