@@ -72,6 +72,7 @@ func (e *Engine) Try(stdin string, args ...string) (string, error) {
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, e.argv[0], append(e.argv[1:len(e.argv):len(e.argv)], args...)...)
 	cmd.Env = e.env
+	cmd.Dir = os.TempDir() // after an OOM kill, conmon leaves a file in its working directory
 	cmd.Stdin = strings.NewReader(stdin)
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
