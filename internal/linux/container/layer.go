@@ -2,9 +2,12 @@ package container
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
 // IsDisposable reports whether an absolute path is erased when the container is removed, because it is
@@ -19,13 +22,14 @@ func isSameMount(a, b string) bool {
 	return first != 0 && first == mountID(b)
 }
 
-// mountID returns the mount of a path, or of its nearest ancestor that exists. It is 0 before Linux 5.8.
+// mountID returns the mount of a path, or of its nearest ancestor that exists. It is 0 if that is unknown.
 func mountID(path string) uint64 {
 	for {
-		var stat unix.Statx_t
-		err := unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_MNT_ID, &stat)
+		file, err := os.OpenFile(path, unix.O_PATH, 0)
 		if err == nil {
-			return stat.Mnt_id
+			id, _ := mounttree.MountID(file) // 0 after an error
+			_ = file.Close()
+			return id
 		}
 		parent := filepath.Dir(path)
 		if !errors.Is(err, unix.ENOENT) || parent == path {

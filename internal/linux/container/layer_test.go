@@ -4,9 +4,6 @@ import "testing"
 
 func TestIsSameMount(t *testing.T) {
 	dir := t.TempDir()
-	if mountID(dir) == 0 {
-		t.Skip("the kernel does not report mount IDs")
-	}
 	if !isSameMount(dir+"/not/yet/created", dir) {
 		t.Error("a missing path is not on the mount of its ancestor")
 	}
