@@ -76,7 +76,7 @@ func (a snapshot) list(visit func(CopiedFile)) error {
 }
 
 // settledScan is Scan without the wait for the clock, and without the sync of the whole filesystem. It
-// settles each file that the next change is certain to stamp anew, because a probe has a later stamp.
+// settles each file that the next change is certain to stamp again, because a probe has a later stamp.
 func settledScan(t *testing.T, dir string) *Inventory {
 	t.Helper()
 	inventory := &Inventory{}
@@ -97,8 +97,11 @@ func settledScan(t *testing.T, dir string) *Inventory {
 		t.Fatal(err)
 	}
 	for probe := dir + ".probe"; ; {
+		if err := os.WriteFile(probe, []byte("x"), 0o600); err != nil {
+			t.Fatal(err)
+		}
 		var stat syscall.Stat_t
-		if err := errors.Join(os.WriteFile(probe, []byte("x"), 0o600), syscall.Stat(probe, &stat)); err != nil {
+		if err := syscall.Stat(probe, &stat); err != nil {
 			t.Fatal(err)
 		}
 		if time.Unix(stat.Ctim.Unix()).After(newest) {

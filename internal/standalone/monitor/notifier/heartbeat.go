@@ -112,7 +112,7 @@ func (h *Heartbeat) stateOf(problems []health.Problem, now time.Time) State {
 	h.firstSeen = map[health.Key]time.Time{}
 	var state State
 	for _, p := range problems {
-		// A problem may be older than this process, and a crash loop begins anew at each crash.
+		// A problem may be older than this process, and a crash loop begins again at each crash.
 		began := cmp.Or(before[p.Key()], p.Since, now)
 		h.firstSeen[p.Key()] = began
 		switch {
