@@ -160,10 +160,12 @@ var units = []struct {
 
 // parseSize reads a number of bytes such as 4096, 64Mi or 1G.
 func parseSize(s string) (int64, error) {
-	digits, factor := s, int64(1)
+	digits := s
+	factor := int64(1)
 	for _, u := range units {
 		if rest, ok := strings.CutSuffix(s, u.suffix); ok {
-			digits, factor = rest, u.bytes
+			digits = rest
+			factor = u.bytes
 			break
 		}
 	}

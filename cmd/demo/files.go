@@ -89,7 +89,8 @@ func listLine(out io.Writer, path, name string, info fs.FileInfo) error {
 	}
 	var uid, gid uint32
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
-		uid, gid = st.Uid, st.Gid
+		uid = st.Uid
+		gid = st.Gid
 	}
 	_, err := fmt.Fprintf(out, "%s %d:%d %d %s\n", info.Mode(), uid, gid, info.Size(), name)
 	return err

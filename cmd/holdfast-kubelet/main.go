@@ -12,7 +12,8 @@ import (
 
 func main() {
 	cmd := kubeletcmd.New("holdfast-kubelet")
-	cmd.SilenceUsage, cmd.SilenceErrors = true, true
+	cmd.SilenceUsage = true
+	cmd.SilenceErrors = true
 	err := cmd.Execute()
 	if err == nil {
 		return

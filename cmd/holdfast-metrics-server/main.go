@@ -11,7 +11,8 @@ import (
 
 func main() {
 	cmd := metricscmd.New("holdfast-metrics-server")
-	cmd.SilenceUsage, cmd.SilenceErrors = true, true
+	cmd.SilenceUsage = true
+	cmd.SilenceErrors = true
 	if err := cmd.Execute(); err != nil {
 		cli.PrintError(os.Stderr, err)
 		os.Exit(1)

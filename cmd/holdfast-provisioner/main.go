@@ -12,7 +12,8 @@ import (
 
 func main() {
 	cmd := provisionercmd.New("holdfast-provisioner")
-	cmd.SilenceUsage, cmd.SilenceErrors = true, true
+	cmd.SilenceUsage = true
+	cmd.SilenceErrors = true
 	cmd.SetArgs(goflags.Normalize(os.Args[1:], cmd.LocalFlags()))
 	if err := cmd.Execute(); err != nil {
 		cli.PrintError(os.Stderr, err)

@@ -35,7 +35,8 @@ func Wrap(line, indent string, width int) string {
 		return line
 	}
 	var b strings.Builder
-	column, hasWord := 0, false
+	column := 0
+	hasWord := false
 	for i, word := range strings.Split(line, " ") {
 		length := utf8.RuneCountInString(word)
 		switch {
@@ -47,7 +48,8 @@ func Wrap(line, indent string, width int) string {
 			column++
 		}
 		b.WriteString(word)
-		column, hasWord = column+length, hasWord || word != ""
+		column = column + length
+		hasWord = hasWord || word != ""
 	}
 	return b.String()
 }

@@ -193,7 +193,8 @@ const shutdownName = "kubelet"
 
 // newClient returns an instrumented client limited to qps requests per second; 0 is unlimited.
 func newClient(requests *componentmetrics.Requests, config *rest.Config, qps *int32, burst int32) (*kubeapi.Client, error) {
-	config.QPS, config.Burst = float32(*qps), int(burst)
+	config.QPS = float32(*qps)
+	config.Burst = int(burst)
 	if config.QPS == 0 {
 		config.QPS = -1
 	}

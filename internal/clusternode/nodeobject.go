@@ -24,7 +24,8 @@ func (n *Node) nodeSettings() (kubelet.NodeSettings, error) {
 	for _, text := range ignored {
 		n.log.Warn("--node-ip is not a valid IP address", "address", text)
 	}
-	s.IPs, s.PodCIDR = ips, k.PodCIDR
+	s.IPs = ips
+	s.PodCIDR = k.PodCIDR
 	return s, errors.Join(nodestatus.CheckLabels(n.cfg.Labels), err)
 }
 

@@ -14,7 +14,8 @@ func (n *Node) notifier() *sdnotify.Notifier {
 	close(ready)
 	started := false // the sync loop has run; only the notifier's goroutine uses it
 	cfg := n.cfg.Notify
-	cfg.Ready, cfg.Log = ready, n.log.With("component", "servicemanager")
+	cfg.Ready = ready
+	cfg.Log = n.log.With("component", "servicemanager")
 	cfg.Status = func(context.Context) string { return fmt.Sprintf("%d pods", len(n.kubelet.Pods())) }
 	cfg.Healthy = func(context.Context) error {
 		err := n.kubelet.Healthy()

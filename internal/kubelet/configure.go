@@ -25,13 +25,17 @@ import (
 // sources, listeners and the API client.
 func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	c.Configuration = k
-	c.RuntimeEndpoint, c.ImageEndpoint = k.ContainerRuntimeEndpoint, k.ImageServiceEndpoint
+	c.RuntimeEndpoint = k.ContainerRuntimeEndpoint
+	c.ImageEndpoint = k.ImageServiceEndpoint
 	c.RuntimeTimeout = k.RuntimeRequestTimeout.Duration
 	c.SingleProcessOOMKill = k.SingleProcessOOMKill
 	c.LimitedSwap = k.MemorySwap.SwapBehavior == "LimitedSwap"
-	c.LogDir, c.CgroupParent = k.PodLogsDir, k.CgroupRoot
+	c.LogDir = k.PodLogsDir
+	c.CgroupParent = k.CgroupRoot
 	c.ManifestURL = k.StaticPodURL != ""
-	c.ClusterDNS, c.ClusterDomain, c.ResolvConf = k.ClusterDNS, k.ClusterDomain, k.ResolverConfig
+	c.ClusterDNS = k.ClusterDNS
+	c.ClusterDomain = k.ClusterDomain
+	c.ResolvConf = k.ResolverConfig
 	c.ChangeDetection = k.ConfigMapAndSecretChangeDetectionStrategy
 	c.API = server.PolicyOf(k)
 	c.LeaseDuration = time.Duration(k.NodeLeaseDurationSeconds) * time.Second
@@ -44,10 +48,13 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	c.MaxRestartPeriod = k.CrashLoopBackOff.MaxContainerRestartPeriod.Duration
 	c.VolumeStatsPeriod = k.VolumeStatsAggPeriod.Duration
 	c.SyncFrequency = k.SyncFrequency.Duration
-	c.KubeletCgroup, c.SystemCgroup = k.KubeletCgroups, k.SystemCgroups
+	c.KubeletCgroup = k.KubeletCgroups
+	c.SystemCgroup = k.SystemCgroups
 	c.PodPidsLimit = *k.PodPidsLimit
-	c.NoCPUQuota, c.CPUPeriod = !*k.CPUCFSQuota, k.CPUCFSQuotaPeriod.Duration
-	c.SeccompDefault, c.UnsafeSysctls = *k.SeccompDefault, k.AllowedUnsafeSysctls
+	c.NoCPUQuota = !*k.CPUCFSQuota
+	c.CPUPeriod = k.CPUCFSQuotaPeriod.Duration
+	c.SeccompDefault = *k.SeccompDefault
+	c.UnsafeSysctls = k.AllowedUnsafeSysctls
 	if k.UserNamespaces != nil && k.UserNamespaces.IDsPerPod != nil {
 		c.UserIDsPerPod = uint32(*k.UserNamespaces.IDsPerPod) //nolint:gosec // the range is validated
 	}
@@ -56,7 +63,9 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	logs, errLogs := logRotation(k)
 	evictions, errEvictions := EvictionPolicy(k)
 	cpus, errCPUs := cpumanager.PolicyOf(k)
-	c.LogRotation, c.Eviction, c.CPUPolicy = logs, evictions, cpus
+	c.LogRotation = logs
+	c.Eviction = evictions
+	c.CPUPolicy = cpus
 	tlsConfig, _, errTLS := kubeletconfig.ParseTLS(kubeletconfig.TLSSettingsOf(k))
 	c.TLS = tlsConfig
 	return errors.Join(errLogs, errEvictions, errCPUs, errTLS)

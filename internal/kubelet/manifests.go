@@ -81,7 +81,9 @@ func checkDocument(static *podsource.Static, host podadmit.Node, d manifest.Docu
 	if rejection == nil {
 		return nil
 	}
-	field, message, hint := "", rejection.Message, ""
+	field := ""
+	message := rejection.Message
+	hint := ""
 	if rejection.Reason == reason.UnsupportedField {
 		field, message, _ = strings.Cut(rejection.Message, ": ")
 		field, _, _ = strings.Cut(field, " ") // spec.volumes[0] (cache)

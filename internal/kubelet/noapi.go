@@ -51,7 +51,8 @@ func (e *env) runEvents(ctx context.Context) error {
 	}
 	log := e.logger("events")
 	logging := e.events.broadcaster.StartEventWatcher(func(event *v1.Event) {
-		level, about := slog.LevelDebug, event.InvolvedObject
+		level := slog.LevelDebug
+		about := event.InvolvedObject
 		if event.Type == v1.EventTypeWarning {
 			level = slog.LevelWarn
 		}

@@ -138,7 +138,8 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Log:      e.logger("mirror"),
 	})
 
-	admission, changed := new(podadmit.Chain), new(topic)
+	admission := new(podadmit.Chain)
+	changed := new(topic)
 	changed.subscribe(e.checkpointer.Trigger)
 	changed.subscribe(resources.cpus.PodsPublished)
 	loop := syncloop.New(syncloop.Config{

@@ -102,7 +102,8 @@ func (s *Server) configureAdmission(cfg *genericapiserver.Config, a *api) error 
 	if err != nil {
 		return fmt.Errorf("set up admission: %w", err)
 	}
-	chain, deferred := admission.NewPlugins(), admission.NewPlugins()
+	chain := admission.NewPlugins()
+	deferred := admission.NewPlugins()
 	var order []string
 	for _, p := range s.admissionPlugins(a) {
 		if p.name == denyserviceexternalips.PluginName && !s.cfg.Security.DenyServiceExternalIPs {

@@ -150,7 +150,8 @@ func (s *Server) buildChain(a *api) error {
 	}
 
 	front.ShutdownTimeout = shutdownTimeout
-	a.handler, a.run = front.Handler, front.PrepareRun().RunWithContext
+	a.handler = front.Handler
+	a.run = front.PrepareRun().RunWithContext
 	return nil
 }
 
@@ -164,7 +165,8 @@ func (s *Server) genericConfig(a *api) *genericapiserver.Config {
 	cfg.ExternalAddress = s.Address()
 	cfg.EnableProfiling = false
 	cfg.BuildHandlerChainFunc = handlerChain
-	cfg.AuditBackend, cfg.AuditPolicyRuleEvaluator = s.cfg.Security.Audit, s.cfg.Security.AuditPolicy
+	cfg.AuditBackend = s.cfg.Security.Audit
+	cfg.AuditPolicyRuleEvaluator = s.cfg.Security.AuditPolicy
 	cfg.ShutdownWatchTerminationGracePeriod = shutdownTimeout / 2
 	cfg.StorageObjectCountTracker = nil // feeds priority and fairness, which one node does not need
 	cfg.MergedResourceConfig = resources()

@@ -77,7 +77,8 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core generi
 	}
 	cidr := defaultservicecidr.NewController(*services, s.cfg.secondaryRange(), a.client)
 	defaults := newRestorer(s.log, func(ctx context.Context) error { return bootstrap(ctx, a.client) })
-	rbac, names := a.informers.Rbac().V1(), defaultRBACNames()
+	rbac := a.informers.Rbac().V1()
+	names := defaultRBACNames()
 	return errors.Join(
 		defaults.watch(rbac.ClusterRoles().Informer(), names),
 		defaults.watch(rbac.ClusterRoleBindings().Informer(), names),
@@ -171,7 +172,8 @@ func bootstrap(ctx context.Context, client kubernetes.Interface) error {
 func waitForRBAC(ctx context.Context, client kubernetes.Interface, f informers.SharedInformerFactory) error {
 	rbac := f.Rbac().V1()
 	return wait.PollUntilContextCancel(ctx, readyPollInterval, true, func(ctx context.Context) (bool, error) {
-		roles, bindings := rbac.ClusterRoles().Informer(), rbac.ClusterRoleBindings().Informer()
+		roles := rbac.ClusterRoles().Informer()
+		bindings := rbac.ClusterRoleBindings().Informer()
 		if !roles.HasSynced() || !bindings.HasSynced() || !rbac.Roles().Informer().HasSynced() || !rbac.RoleBindings().Informer().HasSynced() {
 			return false, nil
 		}

@@ -31,7 +31,8 @@ func (s *Server) Extend(e Extension) { s.extensions = append(s.extensions, e) }
 // it protects from deletion even while they have no mirror pod. It must be called before Run and
 // KubeletClientConfig.
 func (s *Server) ConnectKubelet(dial utilnet.DialFunc, staticPods claimprotection.StaticPods) {
-	s.dialKubelet, s.staticPods = dial, staticPods
+	s.dialKubelet = dial
+	s.staticPods = staticPods
 }
 
 // Handle serves a path outside the API groups. RBAC authorizes it as a non-resource URL. It must

@@ -26,13 +26,15 @@ import (
 
 func openAPIV2Config() *openapicommon.Config {
 	c := genericapiserver.DefaultOpenAPIConfig(openAPIDefinitions(), openAPINamer())
-	c.Info.Title, c.Info.Version = "Kubernetes", KubernetesVersion
+	c.Info.Title = "Kubernetes"
+	c.Info.Version = KubernetesVersion
 	return c
 }
 
 func openAPIV3Config() *openapicommon.OpenAPIV3Config {
 	c := genericapiserver.DefaultOpenAPIV3Config(openAPIDefinitions(), openAPINamer())
-	c.Info.Title, c.Info.Version = "Kubernetes", KubernetesVersion
+	c.Info.Title = "Kubernetes"
+	c.Info.Version = KubernetesVersion
 	return c
 }
 

@@ -23,7 +23,8 @@ func Check(ctx context.Context, cfg Config) (forecasts []lifecycle.Forecast, war
 	if err != nil {
 		return nil, nil, err
 	}
-	cache, records := volumecache.New(), ledger.New(cfg.StateDir)
+	cache := volumecache.New()
+	records := ledger.New(cfg.StateDir)
 	populate := populator.New(populator.Config{Client: cfg.Client, NodeName: cfg.NodeName, Cache: cache, Log: cfg.Log})
 	if err := populate.Once(ctx); err != nil {
 		return nil, nil, err

@@ -165,7 +165,10 @@ func (p *Provisioner) onReload() notify.Signal {
 // addDiscovery adds the components that serve storageClassMap.
 func (p *Provisioner) addDiscovery() {
 	p.disks = diskprobe.NewWithConfig(diskprobe.Config{PodsDir: p.cfg.PodsDir, HealthInterval: healthScans * p.cfg.DiscoveryPeriod})
-	cfg, cache, disks, rescan := p.cfg, volumecache.New(), p.disks, p.onReload()
+	cfg := p.cfg
+	cache := volumecache.New()
+	disks := p.disks
+	rescan := p.onReload()
 	watcher := discoverer.NewWatcher(cfg.Log, rescan.Notify)
 	populate := populator.New(populator.Config{Client: cfg.Client, NodeName: cfg.NodeName, SingleNode: cfg.SingleNode, Cache: cache, Log: cfg.Log})
 	p.populator = populate

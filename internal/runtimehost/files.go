@@ -147,9 +147,11 @@ const cniVersion = "1.0.0"
 
 // plugins returns the configuration of each CNI plugin, in the order of ADD.
 func (c Config) plugins(mtu int) []object {
-	ranges, routes := [][]object{{{"subnet": c.Subnet.Masked().String()}}}, []object{{"dst": "0.0.0.0/0"}}
+	ranges := [][]object{{{"subnet": c.Subnet.Masked().String()}}}
+	routes := []object{{"dst": "0.0.0.0/0"}}
 	if c.SubnetIPv6.IsValid() {
-		ranges, routes = append(ranges, []object{{"subnet": c.SubnetIPv6.String()}}), append(routes, object{"dst": "::/0"})
+		ranges = append(ranges, []object{{"subnet": c.SubnetIPv6.String()}})
+		routes = append(routes, object{"dst": "::/0"})
 	}
 	return []object{
 		{

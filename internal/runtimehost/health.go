@@ -19,7 +19,8 @@ var errHung = errors.New("containerd is not responding")
 func (h *Host) watchHealth(ctx context.Context, conn *grpc.ClientConn) error {
 	tick := time.NewTicker(h.healthPeriod)
 	defer tick.Stop()
-	lastResponse, healthy := time.Now(), true
+	lastResponse := time.Now()
+	healthy := true
 	for {
 		select {
 		case <-ctx.Done():
@@ -37,7 +38,8 @@ func (h *Host) watchHealth(ctx context.Context, conn *grpc.ClientConn) error {
 				h.cfg.Log.Info("the container runtime is responding again", "duration", silent)
 				h.cfg.ReportProblem("")
 			}
-			lastResponse, healthy = start, true
+			lastResponse = start
+			healthy = true
 		case silent >= h.hungLimit:
 			return fmt.Errorf("%w since %s, although it is running: %w", errHung, lastResponse.UTC().Format(time.RFC3339), err)
 		case healthy:

@@ -80,7 +80,8 @@ func (r *networkReconciler) restoreHostPorts(ctx context.Context) (pending bool,
 			continue
 		}
 		plugin := r.cfg.portmap()
-		plugin["runtimeConfig"], plugin["prevResult"] = a.CapabilityArgs, a.Result
+		plugin["runtimeConfig"] = a.CapabilityArgs
+		plugin["prevResult"] = a.Result
 		if err := r.cfg.runPlugin(ctx, "ADD", plugin, id, a.NetNS); err != nil {
 			errs = append(errs, fmt.Errorf("sandbox %.12s: %w", id, err))
 			continue

@@ -110,9 +110,11 @@ func (h *Host) RemoveImage(ctx context.Context, nameOrID string, protect func(re
 	if img == nil {
 		return errors.New(`no such image: "holdfast image ls" lists them`)
 	}
-	refs, untag := slices.Concat(img.GetRepoTags(), img.GetRepoDigests()), false
+	refs := slices.Concat(img.GetRepoTags(), img.GetRepoDigests())
+	untag := false
 	if name, err := reference.ParseDockerRef(nameOrID); err == nil && len(img.GetRepoTags()) > 1 && slices.Contains(img.GetRepoTags(), name.String()) {
-		refs, untag = []string{name.String()}, true
+		refs = []string{name.String()}
+		untag = true
 	}
 	for _, ref := range refs {
 		if ref == PauseImage || ref == DemoImage {

@@ -184,7 +184,8 @@ func (c Config) attachmentFile(id string) string {
 
 // runPlugin runs one CNI plugin for a sandbox.
 func (c Config) runPlugin(ctx context.Context, command string, plugin object, id, namespace string) error {
-	plugin["cniVersion"], plugin["name"] = cniVersion, c.network()
+	plugin["cniVersion"] = cniVersion
+	plugin["name"] = c.network()
 	config, err := json.Marshal(plugin)
 	if err != nil {
 		return err

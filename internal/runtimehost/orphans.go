@@ -12,7 +12,8 @@ import (
 func (h *Host) reapOrphans(ctx context.Context, cri runtimeapi.RuntimeServiceClient) {
 	tick := time.NewTicker(h.reapPeriod)
 	defer tick.Stop()
-	starts, shims := startReaper{cfg: h.cfg, cri: cri}, shimReaper{cfg: h.cfg}
+	starts := startReaper{cfg: h.cfg, cri: cri}
+	shims := shimReaper{cfg: h.cfg}
 	for {
 		select {
 		case <-ctx.Done():

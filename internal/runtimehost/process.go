@@ -38,7 +38,8 @@ func (h *Host) adopt(ctx context.Context, hash string) (*daemon.Process, error) 
 			h.cfg.Log.Info("replacing the running container runtime", "pid", found[0].PID, "reason", why)
 		} else {
 			h.cfg.Log.Info("adopted the running container runtime", "pid", found[0].PID)
-			keep, found = found[0], found[1:]
+			keep = found[0]
+			found = found[1:]
 		}
 	}
 	defer closeAll(found)

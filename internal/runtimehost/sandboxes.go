@@ -76,7 +76,8 @@ func (c Config) confinePause(ctx context.Context, method string, req, reply any,
 	if run, ok := req.(*runtimeapi.RunPodSandboxRequest); ok && c.usesRunc(run.GetRuntimeHandler()) {
 		run = proto.CloneOf(run)
 		if p := run.GetConfig().GetLinux().GetSecurityContext().GetSeccomp(); p != nil && p.GetProfileType() == runtimeapi.SecurityProfile_RuntimeDefault {
-			p.ProfileType, p.LocalhostRef = runtimeapi.SecurityProfile_Localhost, c.pauseSeccompFile()
+			p.ProfileType = runtimeapi.SecurityProfile_Localhost
+			p.LocalhostRef = c.pauseSeccompFile()
 		}
 		req = run
 	}

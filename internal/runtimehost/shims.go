@@ -51,7 +51,8 @@ func (r *shimReaper) orphaned(pid int) (sandbox string, orphaned bool, err error
 		return "", false, nil //nolint:nilerr // the shim has exited
 	}
 	argv := strings.Split(string(cmdline), "\x00")
-	id, namespace := flagOf(argv, "-id"), flagOf(argv, "-namespace")
+	id := flagOf(argv, "-id")
+	namespace := flagOf(argv, "-namespace")
 	if id == "" || namespace == "" {
 		return "", false, nil
 	}

@@ -18,7 +18,8 @@ func (h *Host) Terminate(ctx context.Context, grace time.Duration) error {
 	limit := time.After(grace)
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	signaled, pauses := map[int]bool{}, h.cfg.pausePIDs()
+	signaled := map[int]bool{}
+	pauses := h.cfg.pausePIDs()
 	for {
 		pids, err := cgroupProcesses(h.cfg.cgroups())
 		pids = slices.DeleteFunc(pids, func(pid int) bool { return pauses[pid] || isExiting(pid) })

@@ -150,7 +150,8 @@ func (n *node) addUsage(in *rules.Input, growth *v1alpha1.Growth) {
 	}
 	usage := rules.NodeUsage{Summary: stats.Summary, Growth: growth}
 	if cfg, err := nodeconfig.EffectiveKubelet(n.cfg, n.in, "", 0); err == nil { // the kubelet was created from it
-		usage.Hard, usage.Soft = cfg.EvictionHard, cfg.EvictionSoft
+		usage.Hard = cfg.EvictionHard
+		usage.Soft = cfg.EvictionSoft
 	}
 	in.Usage = []rules.NodeUsage{usage}
 	in.Unenforced = sets.New[health.Object]()

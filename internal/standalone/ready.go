@@ -21,7 +21,8 @@ func (n *node) announceReady(ctx context.Context) error {
 	if n.runtime != nil {
 		waits = append(waits, n.runtime.Ready())
 	}
-	unread, known := n.sources.firstReads(), true
+	unread := n.sources.firstReads()
+	known := true
 	tick := time.NewTicker(progressInterval)
 	defer tick.Stop()
 	for len(waits)+len(unread) > 0 {
@@ -37,7 +38,8 @@ func (n *node) announceReady(ctx context.Context) error {
 		case <-next:
 			waits = waits[1:]
 		case ok := <-read:
-			unread, known = unread[1:], known && ok
+			unread = unread[1:]
+			known = known && ok
 			if len(unread) == 0 && known { // otherwise the kubelet would never report Synced
 				waits = append(waits, n.kubelet.Synced())
 			}

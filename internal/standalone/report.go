@@ -164,7 +164,8 @@ func reportPod(pod *v1.Pod, terminating bool) control.Pod {
 	}
 	for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 		if w := c.State.Waiting; w != nil && p.Reason == "" && w.Message != "" {
-			p.Reason, p.Message = w.Reason, "container "+c.Name+": "+w.Message
+			p.Reason = w.Reason
+			p.Message = "container " + c.Name + ": " + w.Message
 		}
 		p.Restarts += c.RestartCount
 	}
@@ -175,7 +176,8 @@ func reportPod(pod *v1.Pod, terminating bool) control.Pod {
 	}
 	if terminal := pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed; terminating && !terminal {
 		// A pod that was removed and added again still shows its predecessor's status.
-		p.Reason, p.Message = "Terminating", ""
+		p.Reason = "Terminating"
+		p.Message = ""
 	}
 	return p
 }

@@ -184,7 +184,8 @@ func newArchives(env *environment, runtime *privateRuntime, s *sources, lists *i
 		Log:       env.logger("images"),
 	}
 	if runtime != nil {
-		cfg.Runtime, cfg.Gate = runtime, runtime.imageGate
+		cfg.Runtime = runtime
+		cfg.Gate = runtime.imageGate
 	} else {
 		socket := strings.TrimPrefix(env.cfg.ContainerRuntimeEndpoint, "unix://")
 		cfg.Unused = imagedir.Unused{

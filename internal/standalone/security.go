@@ -51,7 +51,8 @@ func configureSecurity(cfg *localapi.Config, env *environment) (*encryption.Mana
 }
 
 func newAuditLog(env *environment) *auditlog.Log {
-	cfg, log := env.cfg.Security.Audit.Log(env.in.Root), env.logger("audit")
+	cfg := env.cfg.Security.Audit.Log(env.in.Root)
+	log := env.logger("audit")
 	cfg.Report = func(err error) {
 		if err == nil {
 			log.Info("the audit log is written again")

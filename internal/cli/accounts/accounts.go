@@ -212,12 +212,14 @@ func (m *Manager) List(ctx context.Context) ([]Account, error) {
 		a.Expires, _ = time.Parse(time.RFC3339, item.Annotations[expiresKey]) // zero if unknown
 		for _, b := range roles.Items {
 			if b.Labels[label] == a.Name {
-				a.Role, a.Namespace = b.RoleRef.Name, b.Namespace
+				a.Role = b.RoleRef.Name
+				a.Namespace = b.Namespace
 			}
 		}
 		for _, b := range clusterRoles.Items {
 			if b.Labels[label] == a.Name {
-				a.Role, a.Namespace = b.RoleRef.Name, ""
+				a.Role = b.RoleRef.Name
+				a.Namespace = ""
 			}
 		}
 		found = append(found, a)

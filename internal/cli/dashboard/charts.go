@@ -80,12 +80,15 @@ func (p plot) sparkline() (graph, chart.Scale) {
 		return g, chart.Scale{}
 	}
 	scale := chart.NewScale(p.series.Peaks, p.unit.base, p.unit.floor, levels...)
-	scale.Buckets, scale.Max = len(p.series.Means), cmp.Or(p.whole, scale.Max)
+	scale.Buckets = len(p.series.Means)
+	scale.Max = cmp.Or(p.whole, scale.Max)
 	for i, r := range g.Rules {
 		g.Rules[i].Y = scale.Y(r.value)
 	}
 	g.Line, g.Area = scale.Paths(p.series.Means)
-	g.Mean, g.Peak, g.Top = p.unit.format(p.series.Mean), p.unit.format(p.series.Peak), p.unit.format(scale.Max)
+	g.Mean = p.unit.format(p.series.Mean)
+	g.Peak = p.unit.format(p.series.Peak)
+	g.Top = p.unit.format(scale.Max)
 	return g, scale
 }
 
@@ -116,9 +119,11 @@ func (p plot) chart(w window, marks []moment) graph {
 
 // usagePlots returns the plots of CPU and memory, without rules.
 func usagePlots(usage *v1alpha1.Usage, history *v1alpha1.History, absent v1alpha1.Absent) (cpu, memory plot) {
-	cpu, memory = plot{title: "CPU", unit: cpuUnit(), absent: absent}, plot{title: "Memory", unit: byteUnit(), absent: absent}
+	cpu = plot{title: "CPU", unit: cpuUnit(), absent: absent}
+	memory = plot{title: "Memory", unit: byteUnit(), absent: absent}
 	if usage != nil {
-		cpu.current, memory.current = &usage.CPU, &usage.Memory
+		cpu.current = &usage.CPU
+		memory.current = &usage.Memory
 	}
 	cpu.setHistory(history, func(h *v1alpha1.History) *v1alpha1.Series { return h.CPU })
 	memory.setHistory(history, func(h *v1alpha1.History) *v1alpha1.Series { return h.Memory })

@@ -28,14 +28,16 @@ type claimDetail struct {
 
 // claimDetail returns nil if there is no such claim.
 func (c *cluster) claimDetail(ctx context.Context, p *page) any {
-	namespace, name := p.request.PathValue("namespace"), p.request.PathValue("name")
+	namespace := p.request.PathValue("namespace")
+	name := p.request.PathValue("name")
 	p.Title = name
 	claim, err := c.claims.Get(namespace, name)
 	p.note("claims", err)
 	if claim == nil {
 		return nil
 	}
-	objects, object := c.workloadObjects(p), workloads.Claim(namespace, name)
+	objects := c.workloadObjects(p)
+	object := workloads.Claim(namespace, name)
 	problems, past := c.problems(ctx, p, objects)
 	past = pastAbout(past, object)
 	d := claimDetail{
@@ -57,7 +59,8 @@ func (c *cluster) claimDetail(ctx context.Context, p *page) any {
 		if v.InodesUsed != nil && v.InodesFree != nil {
 			d.Inodes = newBar(*v.InodesUsed, *v.InodesUsed+*v.InodesFree)
 		}
-		used.current, used.absent = v.UsedBytes, v.Absent
+		used.current = v.UsedBytes
+		used.absent = v.Absent
 		used.rules = []rule{{Class: "limit", Label: "size", value: ptr.Deref(v.CapacityBytes, 0)}}
 		used.setHistory(v.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })
 	}

@@ -81,7 +81,8 @@ func newCluster(cfg Config) (*cluster, error) {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
 	c := &cluster{client: client, host: config.Host, namespace: cfg.Namespace}
-	core, apps := client.CoreV1().RESTClient(), client.AppsV1().RESTClient()
+	core := client.CoreV1().RESTClient()
+	apps := client.AppsV1().RESTClient()
 	all := func(group rest.Interface, resource string) *cache.ListWatch {
 		return cache.NewListWatchFromClient(group, resource, c.namespace, fields.Everything())
 	}

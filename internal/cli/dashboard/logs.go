@@ -57,7 +57,8 @@ func (l logPanel) Download() string {
 // podLog returns the log that the query selects: that of a container or of all, now or in their
 // previous run.
 func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
-	selected, previous := logContainer(pod, rows, p.Param("container")), p.Param("run") == "previous"
+	selected := logContainer(pod, rows, p.Param("container"))
+	previous := p.Param("run") == "previous"
 	l := logPanel{Title: selected, Stream: "logs/" + url.PathEscape(pod.Namespace) + "/" + url.PathEscape(pod.Name) + "/" + url.PathEscape(selected)}
 	choose := func(text string, current bool, pairs ...string) {
 		l.Choices = append(l.Choices, logChoice{link{text, p.With(pairs...) + "#logs"}, current})
@@ -77,7 +78,8 @@ func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 	}
 	switch {
 	case previous:
-		l.Title, l.Stream = l.Title+", previous run", l.Stream+"?run=previous"
+		l.Title = l.Title + ", previous run"
+		l.Stream = l.Stream + "?run=previous"
 		choose("Previous run", true, "run", "")
 	case restarted:
 		choose("Previous run", false, "run", "previous")
@@ -124,12 +126,15 @@ func (s *Server) serveWorkloadLog(w http.ResponseWriter, r *http.Request) {
 // serveLog sends the log of the pods in cfg, as a file or as events. A browser that reconnects
 // presents the time of its last line.
 func (s *Server) serveLog(w http.ResponseWriter, r *http.Request, cfg podlogs.Config, source func(podlogs.Line) string) {
-	cfg.Client, cfg.Previous = s.cluster.client.CoreV1(), r.FormValue("run") == "previous"
+	cfg.Client = s.cluster.client.CoreV1()
+	cfg.Previous = r.FormValue("run") == "previous"
 	if r.FormValue("download") != "" {
 		download(w, r, cfg, source)
 		return
 	}
-	cfg.Follow, cfg.MaxLine, cfg.Tail = !cfg.Previous, maxLogLine, new(int64(logTail))
+	cfg.Follow = !cfg.Previous
+	cfg.MaxLine = maxLogLine
+	cfg.Tail = new(int64(logTail))
 	if seen, err := time.Parse(time.RFC3339Nano, r.Header.Get("Last-Event-ID")); err == nil {
 		cfg.Since = seen
 	}

@@ -101,7 +101,8 @@ func (c *cluster) kubeletUsage(ctx context.Context, p *page, node string, fs *v1
 	configz, err := get[struct {
 		Config kubeletv1beta1.KubeletConfiguration `json:"kubeletconfig"`
 	}](ctx, c, configAge, nil, "/api/v1/nodes", node, "proxy/configz")
-	u.Hard, u.Soft = configz.Config.EvictionHard, configz.Config.EvictionSoft
+	u.Hard = configz.Config.EvictionHard
+	u.Soft = configz.Config.EvictionSoft
 	if err != nil {
 		p.note(what, err)
 		return u

@@ -52,7 +52,8 @@ func (c *cluster) nodeRows(ctx context.Context, p *page, nodes []*v1.Node) []nod
 func (r *nodeRow) setUsage(s *v1alpha1.NodeStats) {
 	r.Pods = s.Pods
 	if s.Usage != nil {
-		r.CPU, r.Memory = newBar(s.Usage.CPU, cpuCapacity(r.Node)), newBar(s.Usage.Memory, r.Node.Status.Capacity.Memory().Value())
+		r.CPU = newBar(s.Usage.CPU, cpuCapacity(r.Node))
+		r.Memory = newBar(s.Usage.Memory, r.Node.Status.Capacity.Memory().Value())
 	}
 	if fs := s.Filesystem; fs != nil {
 		r.Disk = newBar(fs.UsedBytes, fs.UsedBytes+fs.AvailableBytes)
@@ -94,13 +95,15 @@ func (c *cluster) nodeCharts(ctx context.Context, p *page, node *v1.Node, marks 
 	s := c.nodeUsage(ctx, p, node.Name)
 	usage := c.kubeletUsage(ctx, p, node.Name, s.Filesystem)
 	cpu, memory := usagePlots(s.Usage, s.History, s.Absent)
-	cpu.whole, memory.whole = cpuCapacity(node), node.Status.Capacity.Memory().Value()
+	cpu.whole = cpuCapacity(node)
+	memory.whole = node.Status.Capacity.Memory().Value()
 	memory.rules = evictionRules(usage, memory.whole, "memory.available")
 
 	disk := plot{title: "Disk", unit: byteUnit(), absent: s.Absent}
 	if fs := s.Filesystem; fs != nil {
 		// Reserved blocks count neither in df's percentage nor in the thresholds of Holdfast's kubelet.
-		disk.current, disk.whole = &fs.UsedBytes, fs.UsedBytes+fs.AvailableBytes
+		disk.current = &fs.UsedBytes
+		disk.whole = fs.UsedBytes + fs.AvailableBytes
 		disk.rules = evictionRules(usage, disk.whole, usage.DiskSignals("available")...)
 	}
 	disk.setHistory(s.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })

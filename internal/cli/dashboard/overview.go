@@ -42,8 +42,10 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 	objects := c.workloadObjects(p)
 	problems, past := c.problems(ctx, p, objects)
 	errors, warnings := health.Split(problems)
-	o.Errors, o.Warnings = len(errors), len(warnings)
-	o.Problems, o.Past = paginate(p, "problems", problems, shortPage), paginate(p, "past", past, shortPage)
+	o.Errors = len(errors)
+	o.Warnings = len(warnings)
+	o.Problems = paginate(p, "problems", problems, shortPage)
+	o.Past = paginate(p, "past", past, shortPage)
 	o.Problems.Rows = c.withLogs(ctx, o.Problems.Rows)
 
 	nodes := list(p, "nodes", c.nodes)

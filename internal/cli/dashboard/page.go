@@ -127,7 +127,8 @@ func (s *Server) streamView(w http.ResponseWriter, r *http.Request, v view) {
 		}
 		var changed *string
 		if !bytes.Equal(content, last) {
-			last, changed = content, new(string(content))
+			last = content
+			changed = new(string(content))
 		}
 		if events.send("", changed) != nil {
 			return

@@ -56,7 +56,8 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	}
 	switch {
 	case owner.Kind == "Pod":
-		d.Window, d.Past = p.Window(), paginate(p, "past", pastAbout(past, owner), shortPage/2)
+		d.Window = p.Window()
+		d.Past = paginate(p, "past", pastAbout(past, owner), shortPage/2)
 	case isWorkload(owner.Kind):
 		d.Workload = &link{owner.Kind + " " + owner.Name, workloadURL(owner.Kind, owner.Namespace, owner.Name)}
 	default:
@@ -68,7 +69,8 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 		uid := e.InvolvedObject.UID
 		return uid != "" && uid != pod.UID && string(uid) != pod.Annotations[staticpod.MirrorAnnotation]
 	})
-	d.Timeline, d.Events = timeline(pod, events), eventMoments(events)
+	d.Timeline = timeline(pod, events)
+	d.Events = eventMoments(events)
 
 	usage := c.podUsage(ctx, p, []cache.ObjectName{name}, d.Window, true)[name]
 	cpu, memory := podPlots(usage)
@@ -95,7 +97,8 @@ func containerRows(pod *v1.Pod, usage *v1alpha1.PodStats) []containerRow {
 		row.HasPrevious = status.LastTerminationState.Terminated != nil
 		for _, s := range cmp.Or(usage, &v1alpha1.PodStats{}).Containers {
 			if s.Name == c.Name && s.Usage != nil {
-				row.CPU, row.Memory = formatCPU(s.Usage.CPU), formatBytes(s.Usage.Memory)
+				row.CPU = formatCPU(s.Usage.CPU)
+				row.Memory = formatBytes(s.Usage.Memory)
 			}
 		}
 		rows = append(rows, row)

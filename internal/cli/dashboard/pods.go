@@ -39,7 +39,8 @@ type podRow struct {
 
 func (c *cluster) podList(ctx context.Context, p *page) any {
 	objects := c.workloadObjects(p)
-	pods, owners := slices.Clone(objects.Pods), objects.Owners()
+	pods := slices.Clone(objects.Pods)
+	owners := objects.Owners()
 	l := podList{Unfiltered: len(pods)}
 	for _, pod := range pods {
 		if len(l.Namespaces) == 0 || l.Namespaces[len(l.Namespaces)-1] != pod.Namespace {
@@ -62,7 +63,8 @@ func (c *cluster) podTable(ctx context.Context, p *page, shown table[*v1.Pod], o
 	for i, pod := range shown.Rows {
 		names[i] = cache.MetaObjectToName(pod)
 	}
-	usage, places := c.podUsage(ctx, p, names, hourWindow(), false), manifestPlaces(c.standaloneStatus(ctx, p))
+	usage := c.podUsage(ctx, p, names, hourWindow(), false)
+	places := manifestPlaces(c.standaloneStatus(ctx, p))
 	t := podTable{table: table[podRow]{pager: shown.pager}, ShowNodes: c.nodes.Len() != 1}
 	for i, pod := range shown.Rows {
 		row := newPodRow(pod, places[owners.OfPod(pod)])
@@ -76,7 +78,10 @@ func (c *cluster) podTable(ctx context.Context, p *page, shown table[*v1.Pod], o
 
 // filterPods removes the pods that the query excludes.
 func filterPods(p *page, pods []*v1.Pod) []*v1.Pod {
-	text, namespace, node, show := strings.ToLower(strings.TrimSpace(p.Param("q"))), p.Param("namespace"), p.Param("node"), p.Param("show")
+	text := strings.ToLower(strings.TrimSpace(p.Param("q")))
+	namespace := p.Param("namespace")
+	node := p.Param("node")
+	show := p.Param("show")
 	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool {
 		if namespace != "" && pod.Namespace != namespace || node != "" && pod.Spec.NodeName != node || !strings.Contains(pod.Name, text) {
 			return true

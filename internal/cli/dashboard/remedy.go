@@ -18,9 +18,13 @@ func splitRemedy(hint string) []remedyPart {
 	var parts []remedyPart
 	done := 0
 	for _, match := range command.FindAllStringSubmatchIndex(hint, -1) {
-		textEnd, start, end := match[0], match[2], match[3]
+		textEnd := match[0]
+		start := match[2]
+		end := match[3]
 		if start < 0 {
-			textEnd, start, end = match[4], match[4], match[5]
+			textEnd = match[4]
+			start = match[4]
+			end = match[5]
 		}
 		parts = append(parts, remedyPart{Text: hint[done:textEnd]}, remedyPart{Text: hint[start:end], IsCommand: true})
 		done = match[1]

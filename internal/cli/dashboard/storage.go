@@ -52,7 +52,8 @@ type disk struct {
 
 func (c *cluster) storage(ctx context.Context, p *page) any {
 	nodes, _ := c.nodes.List() // only to choose one
-	s, node := storage{ShowNodes: len(nodes) != 1}, p.Param("node")
+	s := storage{ShowNodes: len(nodes) != 1}
+	node := p.Param("node")
 	s.Volumes = paginate(p, "page", c.volumeRows(ctx, p, nodes, node), pageSize/2)
 
 	s.Backups = c.backups(ctx, p)
@@ -218,7 +219,8 @@ func diskOfVolume(pv *v1.PersistentVolume, events []v1.Event) *disk {
 		switch latest := eventMoments(own); {
 		case len(latest) == 0:
 		case latest[0].State.Text == lifecycle.ReasonCleaning:
-			e.State, e.Progress = lifecycle.StateCleaning, latest[0].Detail
+			e.State = lifecycle.StateCleaning
+			e.Progress = latest[0].Detail
 		case latest[0].State.Level == warning:
 			e.Warning = latest[0].Detail
 		default:

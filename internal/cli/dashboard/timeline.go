@@ -64,7 +64,8 @@ func timeline(pod *v1.Pod, events []v1.Event) []moment {
 func runMoments(container string, restarts int32, s v1.ContainerState) []moment {
 	start := moment{State: state{good, "Started"}, Detail: container}
 	if restarts > 0 {
-		start.State, start.Detail = state{warning, "Restarted"}, fmt.Sprintf("%s, restart %d", container, restarts)
+		start.State = state{warning, "Restarted"}
+		start.Detail = fmt.Sprintf("%s, restart %d", container, restarts)
 	}
 	switch {
 	case s.Running != nil:
@@ -89,7 +90,8 @@ func eventMoments(events []v1.Event) []moment {
 	for _, e := range slices.Backward(events) { // listed by name, which ends with the time of creation
 		m := moment{Time: cmp.Or(e.LastTimestamp.Time, e.EventTime.Time), State: state{neutral, e.Reason}, Detail: e.Message, Count: e.Count}
 		if e.Series != nil {
-			m.Time, m.Count = e.Series.LastObservedTime.Time, e.Series.Count
+			m.Time = e.Series.LastObservedTime.Time
+			m.Count = e.Series.Count
 		}
 		if e.Type == v1.EventTypeWarning {
 			m.State.Level = warning

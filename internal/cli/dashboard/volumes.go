@@ -41,7 +41,8 @@ func (r *volumeRow) setUsage(used, available, capacity *int64) {
 	if used == nil || available == nil {
 		return
 	}
-	r.Used, r.Size = formatBytes(*used), cmp.Or(r.Size, formatBytes(*used+*available))
+	r.Used = formatBytes(*used)
+	r.Size = cmp.Or(r.Size, formatBytes(*used+*available))
 	if fraction, ok := units.Fullness(*used, *available, ptr.Deref(capacity, 0)); ok {
 		r.Fill = barOf(fraction)
 	}
@@ -54,12 +55,14 @@ func claimRows(volumes []v1alpha1.VolumeMetrics) []volumeRow {
 		row.setUsage(v.UsedBytes, v.AvailableBytes, v.CapacityBytes)
 		row.fillsWithNode = v.LimitedBy == v1alpha1.NodeFilesystem
 		if len(v.Mounts) > 0 {
-			row.Pod, row.Node = v.Mounts[0].PodName, v.Mounts[0].NodeName
+			row.Pod = v.Mounts[0].PodName
+			row.Node = v.Mounts[0].NodeName
 		}
 		if g := v.Growth; g != nil {
 			row.Growth = formatGrowth(g.BytesPerSecond)
 			if g.TimeUntilFull != nil {
-				row.untilFull, row.FullIn = g.TimeUntilFull.Duration, formatSpan(g.TimeUntilFull.Duration)
+				row.untilFull = g.TimeUntilFull.Duration
+				row.FullIn = formatSpan(g.TimeUntilFull.Duration)
 			}
 		}
 		rows[i] = row
@@ -102,10 +105,13 @@ func withKubeletVolumes(rows []volumeRow, volumes []top.Volume) []volumeRow {
 		if v.PVCRef != nil {
 			claim := cache.NewObjectName(v.PVCRef.Namespace, v.PVCRef.Name)
 			if i, known := claims[claim]; known {
-				rows[i].Method, rows[i].Stale = v.Method, v.Stale
+				rows[i].Method = v.Method
+				rows[i].Stale = v.Stale
 				continue
 			}
-			row.Name, row.Kind, claims[claim] = claim.Name, "", len(rows)
+			row.Name = claim.Name
+			row.Kind = ""
+			claims[claim] = len(rows)
 		}
 		row.setUsage(signed(v.UsedBytes), signed(v.AvailableBytes), signed(v.CapacityBytes))
 		rows = append(rows, row)

@@ -190,7 +190,8 @@ func newAutoscalerRow(a *autoscalingv2.HorizontalPodAutoscaler) autoscalerRow {
 		if i < len(a.Status.CurrentMetrics) && a.Status.CurrentMetrics[i].Resource != nil {
 			current = a.Status.CurrentMetrics[i].Resource.Current
 		}
-		now, target := "unknown", m.Resource.Target
+		now := "unknown"
+		target := m.Resource.Target
 		switch {
 		case target.AverageUtilization != nil:
 			if current.AverageUtilization != nil {

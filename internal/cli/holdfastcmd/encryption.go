@@ -86,7 +86,8 @@ Backups are not listed, because the node does not know where they are.`,
 			}
 			status := encryptionStatus{Enabled: settings.Encrypts(), KeyFile: settings.KeyFile, Copies: copies}
 			if keys, err := keyring.Load(settings.KeyFile); err == nil {
-				status.ActiveKey, status.OldKeys = keys.Active(), keys.IDs()[1:]
+				status.ActiveKey = keys.Active()
+				status.OldKeys = keys.IDs()[1:]
 			} else if settings.KeyFile != "" {
 				status.KeyError = err.Error()
 			}

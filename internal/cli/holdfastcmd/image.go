@@ -132,14 +132,16 @@ collection until it is replaced or removed with "holdfast image rm".`,
 }
 
 func (s *imageStore) load(cmd *cobra.Command, file string) error {
-	source, name := cmd.InOrStdin(), "standard input"
+	source := cmd.InOrStdin()
+	name := "standard input"
 	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {
 			return err
 		}
 		defer f.Close()
-		source, name = f, file
+		source = f
+		name = file
 	}
 	stderr := cli.Escape(cmd.ErrOrStderr())
 	fmt.Fprintln(stderr, "importing from "+name)

@@ -222,9 +222,11 @@ func clusterEntry(server string, report *control.Report, notes io.Writer) (*clie
 		return &clientcmdapi.Cluster{Server: "https://" + report.APIOutside[0]}, nil
 	}
 	server, _, _ = strings.Cut(server, "\n") // "docker port" prints a line for each IP family
-	host, port := strings.TrimSuffix(strings.TrimPrefix(server, "https://"), "/"), local.Port()
+	host := strings.TrimSuffix(strings.TrimPrefix(server, "https://"), "/")
+	port := local.Port()
 	if h, p, err := net.SplitHostPort(host); err == nil {
-		host, port = h, p
+		host = h
+		port = p
 	}
 	host = strings.Trim(host, "[]")
 	if ip := net.ParseIP(host); ip.IsUnspecified() { // a port that an engine publishes on all addresses

@@ -50,7 +50,10 @@ func (m *meter) Step(text string) {
 }
 
 func (m *meter) Begin(label string, total int64) {
-	m.label, m.done, m.total, m.due = label, 0, total, time.Now().Add(firstLogInterval)
+	m.label = label
+	m.done = 0
+	m.total = total
+	m.due = time.Now().Add(firstLogInterval)
 	if m.terminal {
 		m.due = time.Now().Add(terminalInterval)
 	}
@@ -67,7 +70,8 @@ func (m *meter) Add(bytes int64) {
 	}
 	if m.terminal {
 		fmt.Fprint(m.out, clearLine+text)
-		m.due, m.lineOpen = time.Now().Add(terminalInterval), true
+		m.due = time.Now().Add(terminalInterval)
+		m.lineOpen = true
 	} else {
 		fmt.Fprintln(m.out, text)
 		m.due = time.Now().Add(logInterval)

@@ -16,7 +16,8 @@ func replaceAdmin(ctx context.Context, out io.Writer, in *instance.Instance) err
 	when := "has a new one"
 	err := control.NewClient(in.ControlSocket()).ReplaceAdmin(ctx)
 	if errors.Is(err, control.ErrNotRunning) {
-		when, err = "gets a new one at the next start", revokeStoredAdmin(in)
+		when = "gets a new one at the next start"
+		err = revokeStoredAdmin(in)
 	}
 	if err != nil {
 		return fmt.Errorf("replace the administrator's certificate: %w", err)

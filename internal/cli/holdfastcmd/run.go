@@ -321,7 +321,8 @@ func (f *runFlags) chooseRootDir(cmd *cobra.Command, g *global, run *oneshot.Con
 		}
 	}
 	root, err := os.MkdirTemp(parent, "holdfast-run-")
-	run.Node.RootDir, run.Temporary = root, true
+	run.Node.RootDir = root
+	run.Temporary = true
 	return err
 }
 

@@ -276,14 +276,17 @@ func (f *topFlags) showTotals(ctx context.Context, w io.Writer, source *top.Sour
 
 // report queries the kubelets and the metrics server, and explains on stderr what is missing.
 func (f *topFlags) report(cmd *cobra.Command, source *top.Source, scope top.Scope) (*top.Report, error) {
-	query, annotate := source.Report, source.AnnotatePods
+	query := source.Report
+	annotate := source.AnnotatePods
 	switch {
 	case f.nodes:
 		annotate = source.AnnotateNodes
 	case f.claims:
-		query, annotate = source.Claims, source.AnnotateVolumes
+		query = source.Claims
+		annotate = source.AnnotateVolumes
 	case f.volumes:
-		query, annotate = source.Volumes, source.AnnotateVolumes
+		query = source.Volumes
+		annotate = source.AnnotateVolumes
 	}
 	report, err := query(cmd.Context(), scope)
 	if err != nil {
@@ -321,7 +324,8 @@ const clearScreen = "\x1b[H\x1b[2J\x1b[3J"
 // repeat calls refresh at each interval until the command's context is done. Errors are printed and
 // retried, except at the first attempt, when the command line is a likelier cause than the cluster.
 func (f *topFlags) repeat(cmd *cobra.Command, refresh func(io.Writer) error) error {
-	out, terminal := cmd.OutOrStdout(), isTerminal(cmd.OutOrStdout())
+	out := cmd.OutOrStdout()
+	terminal := isTerminal(cmd.OutOrStdout())
 	tick := time.NewTicker(f.interval)
 	defer tick.Stop()
 	for first := true; ; first = false {

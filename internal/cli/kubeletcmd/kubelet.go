@@ -105,7 +105,9 @@ func runKubelet(cmd *cobra.Command, cfg clusternode.Config) (err error) {
 	if k.Logging.Format == "json" {
 		newLog = logging.NewJSON
 	}
-	cfg.Log, cfg.Flags, cfg.SetVerbosity = newLog(cmd.ErrOrStderr(), &logLevel), flagValues(cmd), verbosity(&logLevel)
+	cfg.Log = newLog(cmd.ErrOrStderr(), &logLevel)
+	cfg.Flags = flagValues(cmd)
+	cfg.SetVerbosity = verbosity(&logLevel)
 	if cfg.Notify, err = sdnotify.FromEnvironment(); err != nil {
 		return fmt.Errorf("read the service manager's variables: %w", err)
 	}

@@ -91,7 +91,8 @@ func validate(ctx context.Context, flags *pflag.FlagSet, opts *options, files []
 	sources := opts.Sources()
 	sources.Strict = true
 	if _, err := os.Stat(sources.Dir); sources.Dir != "" && errors.Is(err, fs.ErrNotExist) {
-		warnings, sources.Dir = append(warnings, fmt.Sprintf("--config-dir: not usable on this host: %v", err)), ""
+		warnings = append(warnings, fmt.Sprintf("--config-dir: not usable on this host: %v", err))
+		sources.Dir = ""
 	}
 	if len(configs) == 0 {
 		configs = []string{sources.File}
@@ -99,7 +100,8 @@ func validate(ctx context.Context, flags *pflag.FlagSet, opts *options, files []
 	for _, sources.File = range configs {
 		cfg, ignored, errLoad := opts.load(sources)
 		missing, errFiles := cfg.CheckFiles()
-		warnings, errs = slices.Concat(warnings, ignored, missing), append(errs, errLoad, errFiles)
+		warnings = slices.Concat(warnings, ignored, missing)
+		errs = append(errs, errLoad, errFiles)
 		_, unreadable := errors.AsType[*fs.PathError](errLoad)
 		switch {
 		case unreadable: // the findings would be about the defaults
@@ -204,7 +206,9 @@ func setFlags(flags *pflag.FlagSet, given map[string]bool, place string, args []
 	for i := 0; i < len(args); i++ {
 		name, value, hasValue := strings.Cut(args[i], "=")
 		if level, ok := strings.CutPrefix(name, "-v"); ok { // the only shorthand: -v4, -v=4 or -v 4
-			name, value, hasValue = "--v", level+value, hasValue || level != ""
+			name = "--v"
+			value = level + value
+			hasValue = hasValue || level != ""
 		}
 		flag := flags.Lookup(strings.TrimPrefix(name, "--"))
 		switch {

@@ -61,7 +61,8 @@ func run(cmd *cobra.Command, f *flags, args []string) error {
 	if err != nil {
 		return err
 	}
-	cfg.Log, cfg.Registry = f.logger(cmd.ErrOrStderr()), prometheus.NewRegistry()
+	cfg.Log = f.logger(cmd.ErrOrStderr())
+	cfg.Registry = prometheus.NewRegistry()
 	if names := inertGiven(cmd.Flags()); len(names) > 0 {
 		cfg.Log.Warn("flags are accepted for compatibility and have no effect", "flags", strings.Join(names, " "))
 	}

@@ -106,7 +106,8 @@ func (f *flags) addServing(fs *pflag.FlagSet) {
 }
 
 func (f *flags) addAccess(fs *pflag.FlagSet) {
-	c, proxy := &f.cfg, &f.cfg.Trust.FrontProxy
+	c := &f.cfg
+	proxy := &f.cfg.Trust.FrontProxy
 	fs.StringVar(&f.authenticationKubeconfig, "authentication-kubeconfig", "", "kubeconfig for TokenReviews (default the pod's service account, else --kubeconfig)")
 	fs.BoolVar(&c.SkipLookup, "authentication-skip-lookup", false, "do not read client and front proxy CAs from the ConfigMap kube-system/extension-apiserver-authentication")
 	fs.BoolVar(&c.TolerateLookupFailure, "authentication-tolerate-lookup-failure", false, "become ready even if that ConfigMap cannot be read")

@@ -74,7 +74,8 @@ func (o *options) run(cmd *cobra.Command, _ []string) error {
 	if err := o.validate(); err != nil {
 		return err
 	}
-	o.MustElect, o.Log = cmd.Flags().Changed("leader-elect"), o.logging.Logger(cmd.ErrOrStderr())
+	o.MustElect = cmd.Flags().Changed("leader-elect")
+	o.Log = o.logging.Logger(cmd.ErrOrStderr())
 	if err := o.findCluster(); err != nil {
 		return err
 	}

@@ -18,7 +18,8 @@ func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 		return err
 	}
 	w = cli.Escape(w)
-	unchanged, erasing := 0, 0
+	unchanged := 0
+	erasing := 0
 	for _, c := range d.Changes {
 		if c.ErasesData {
 			erasing++
@@ -65,7 +66,8 @@ const indent = "             "
 
 // printField writes the change of one field, as a line diff if a value has several lines.
 func printField(w io.Writer, f manifestdiff.Field) {
-	before, after := lines(f.Before), lines(f.After)
+	before := lines(f.Before)
+	after := lines(f.After)
 	if len(before) <= 1 && len(after) <= 1 {
 		fmt.Fprintf(w, "%s%s: %s -> %s\n", indent[2:], cli.Visible(f.Path), value(f.Before), value(f.After))
 		return
@@ -75,9 +77,11 @@ func printField(w io.Writer, f manifestdiff.Field) {
 	for same < min(len(before), len(after)) && before[same] == after[same] {
 		same++
 	}
-	before, after = before[same:], after[same:]
+	before = before[same:]
+	after = after[same:]
 	for len(before) > 0 && len(after) > 0 && before[len(before)-1] == after[len(after)-1] {
-		before, after = before[:len(before)-1], after[:len(after)-1]
+		before = before[:len(before)-1]
+		after = after[:len(after)-1]
 	}
 	for _, line := range before {
 		fmt.Fprintf(w, "%s- %s\n", indent, cli.Visible(line))

@@ -19,7 +19,8 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 	if done, err := format.Data(w, r); done {
 		return err
 	}
-	width, rowWidth := cli.Width(w), tableWidth(w, format)
+	width := cli.Width(w)
+	rowWidth := tableWidth(w, format)
 	w = cli.Escape(w)
 	switch {
 	case r.PID == 0:

@@ -90,7 +90,8 @@ func ReadRetained(ctx context.Context, run failedlogs.Run, cfg Config) error {
 		at, err := time.Parse(time.RFC3339Nano, stamp)
 		if err != nil {
 			// This is the rest of a long line, which a line of the other stream has interrupted.
-			at, rest = run.Ended, line
+			at = run.Ended
+			rest = line
 		}
 		if err := cfg.Emit(Line{run.Pod, run.Container, at, rest}); err != nil {
 			return err

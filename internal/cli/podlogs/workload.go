@@ -37,7 +37,9 @@ func Find(ctx context.Context, client kubernetes.Interface, namespace, text stri
 		return nil, nil, err
 	}
 	kind, name := splitName(text)
-	owners, known, matches := objects.Owners(), sets.New[string](), sets.New[health.Object]()
+	owners := objects.Owners()
+	known := sets.New[string]()
+	matches := sets.New[health.Object]()
 	for _, pod := range objects.Pods {
 		known.Insert(nameOf(owners.OfPod(pod)))
 		for _, o := range namesOf(pod, owners) {
@@ -49,7 +51,8 @@ func Find(ctx context.Context, client kubernetes.Interface, namespace, text stri
 	}
 	var names []string
 	for o := range matches {
-		w.object, names = o, append(names, nameOf(o))
+		w.object = o
+		names = append(names, nameOf(o))
 	}
 	slices.Sort(names)
 	switch {

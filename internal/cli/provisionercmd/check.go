@@ -37,7 +37,8 @@ The exit status is 1 if any volume is blocked.`,
 		Example: "  MY_NODE_NAME=node-1 " + name + " check --kubeconfig admin.conf --config-dir ./config",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			o.NodeName, o.Registerer = os.Getenv("MY_NODE_NAME"), prometheus.NewRegistry()
+			o.NodeName = os.Getenv("MY_NODE_NAME")
+			o.Registerer = prometheus.NewRegistry()
 			if err := o.validate(); err != nil {
 				return err
 			}

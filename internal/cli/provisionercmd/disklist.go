@@ -59,9 +59,12 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 			row = rest[i]
 			rest = slices.Delete(rest, i, i+1)
 		} else if i := slices.IndexFunc(volumes, shares); i >= 0 && row.unused() {
-			row.State, row.Reason = lifecycle.StateInUse, "it shares its storage with "+volumes[i].Path
+			row.State = lifecycle.StateInUse
+			row.Reason = "it shares its storage with " + volumes[i].Path
 		}
-		row.Name, row.Device, row.Model = d.Name, d.Path, d.Model
+		row.Name = d.Name
+		row.Device = d.Path
+		row.Model = d.Model
 		rows = append(rows, row)
 	}
 	rows = append(rows, rest...)
@@ -71,7 +74,8 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 			return r.PV != "" && r.PV != row.PV && strings.HasPrefix(filepath.Clean(r.Path)+"/", row.Path+"/")
 		}
 		if j := slices.IndexFunc(volumes, within); j >= 0 && row.State == lifecycle.StateHeld {
-			rows[i].State, rows[i].Reason = lifecycle.StateInUse, "PersistentVolume "+volumes[j].PV+" uses it"
+			rows[i].State = lifecycle.StateInUse
+			rows[i].Reason = "PersistentVolume " + volumes[j].PV + " uses it"
 		}
 	}
 	return rows
@@ -118,7 +122,8 @@ func statusOf(pv *corev1.PersistentVolume, id diskprobe.Identity) lifecycle.Stat
 		State: lifecycle.StateOffered, Reason: "PersistentVolume " + pv.Name + " is not the provisioner's",
 	}
 	if ref := pv.Spec.ClaimRef; ref != nil && ref.UID != "" {
-		s.State, s.Claim = lifecycle.StateBound, ref.Namespace+"/"+ref.Name
+		s.State = lifecycle.StateBound
+		s.Claim = ref.Namespace + "/" + ref.Name
 	}
 	if pv.Status.Phase == corev1.VolumeReleased || pv.Status.Phase == corev1.VolumeFailed {
 		s.State = lifecycle.StateReleased

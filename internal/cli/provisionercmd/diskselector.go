@@ -21,7 +21,8 @@ func (f *selectorFlag) String() string { return f.text }
 func (f *selectorFlag) Type() string   { return "yaml" }
 
 func (f *selectorFlag) Set(text string) error {
-	f.text, f.selector = text, &diskselector.Selector{}
+	f.text = text
+	f.selector = &diskselector.Selector{}
 	if err := yaml.UnmarshalStrict([]byte(text), f.selector); err != nil {
 		return fmt.Errorf("want a deviceSelector, such as '{minSize: 500Gi, rotational: false}': %w", err)
 	}
@@ -46,7 +47,8 @@ func (f *selectorFlag) filter(rows []DiskRow, inventory *diskprobe.Inventory) ([
 		}
 		row := rows[i]
 		if _, err := identify(d); err != nil && !row.Managed && row.unused() {
-			row.State, row.Reason = lifecycle.StateIgnored, diskselector.Unidentified(err)
+			row.State = lifecycle.StateIgnored
+			row.Reason = diskselector.Unidentified(err)
 		}
 		matched = append(matched, row)
 	}

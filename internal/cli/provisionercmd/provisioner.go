@@ -69,8 +69,11 @@ with MY_POD_UID, if both are set. Long flags may be written with one dash.`,
 	logging := goflags.AddLogging(f)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		o.NodeName, o.Namespace, o.JobImage = os.Getenv("MY_NODE_NAME"), os.Getenv("MY_NAMESPACE"), os.Getenv("JOB_CONTAINER_IMAGE")
-		o.PodName, o.PodUID = os.Getenv("MY_POD_NAME"), os.Getenv("MY_POD_UID")
+		o.NodeName = os.Getenv("MY_NODE_NAME")
+		o.Namespace = os.Getenv("MY_NAMESPACE")
+		o.JobImage = os.Getenv("JOB_CONTAINER_IMAGE")
+		o.PodName = os.Getenv("MY_POD_NAME")
+		o.PodUID = os.Getenv("MY_POD_UID")
 		if err := o.validate(); err != nil {
 			return err
 		}
@@ -101,7 +104,8 @@ func (o *options) validate() error {
 func (o *options) run(ctx context.Context, log *slog.Logger) (err error) {
 	registry := prometheus.NewRegistry()
 	componentmetrics.Register(registry)
-	o.Log, o.Registerer = log, registry
+	o.Log = log
+	o.Registerer = registry
 	if o.Client, err = o.client(); err != nil {
 		return err
 	}
@@ -127,7 +131,8 @@ func (o *options) client() (kubernetes.Interface, error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("load the kubeconfig: %w", err)
 	}
-	cfg.QPS, cfg.Burst = o.qps, o.burst
+	cfg.QPS = o.qps
+	cfg.Burst = o.burst
 	cfg.Wrap(componentmetrics.NewRequests(o.Registerer).Wrap)
 	cfg.Wrap(retryafter.Jitter)
 	return kubernetes.NewForConfig(cfg)

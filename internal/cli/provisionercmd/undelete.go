@@ -93,7 +93,8 @@ func findDeleted(deleted []lifecycle.Status, name string) (path string, _ error)
 	var found []string
 	for _, e := range deleted {
 		if slices.Contains([]string{claimdata.VolumeAt(e.Path), e.Path, e.Owner}, name) || e.Owner == "default/"+name {
-			path, found = e.Path, append(found, fmt.Sprintf("%s (%s)", claimdata.VolumeAt(e.Path), e.Reason))
+			path = e.Path
+			found = append(found, fmt.Sprintf("%s (%s)", claimdata.VolumeAt(e.Path), e.Reason))
 		}
 	}
 	switch len(found) {

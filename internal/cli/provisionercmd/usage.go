@@ -38,7 +38,8 @@ func measureUsage(ctx context.Context, rows []DiskRow) {
 		default:
 			wg.Go(func() {
 				usage, _ := diskusage.Measure(ctx, r.Path, diskusage.Options{Workers: 2}) // after an error it is a lower bound
-				r.Used, r.UsedAtLeast = int64(usage.Bytes), ctx.Err() != nil
+				r.Used = int64(usage.Bytes)
+				r.UsedAtLeast = ctx.Err() != nil
 			})
 		}
 	}

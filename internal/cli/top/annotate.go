@@ -91,7 +91,8 @@ func (s *Source) AnnotateVolumes(ctx context.Context, r *Report, scope Scope) er
 	for i := range r.Volumes {
 		if claim := r.Volumes[i].PVCRef; claim != nil {
 			if v := byName[objectKey{claim.Namespace, claim.Name}]; v != nil {
-				r.Volumes[i].Growth, r.Volumes[i].History = v.Growth, v.History
+				r.Volumes[i].Growth = v.Growth
+				r.Volumes[i].History = v.History
 				r.note(v.Absent)
 			}
 		}

@@ -86,7 +86,8 @@ func networkCells(n *v1alpha1.Network, format cli.Format) []cell {
 	}
 	cells := []cell{{header: "rx/s"}, {header: "tx/s"}}
 	if n != nil {
-		cells[0].text, cells[1].text = size(unsigned(&n.Receive)), size(unsigned(&n.Transmit))
+		cells[0].text = size(unsigned(&n.Receive))
+		cells[1].text = size(unsigned(&n.Transmit))
 	}
 	return cells
 }

@@ -136,7 +136,8 @@ func SortVolumes(all []Volume, by string) {
 
 // storage is the size of a container's writable layer and logs, or nil if both are unknown.
 func (c *Container) storage() *uint64 {
-	layer, logs := usedBytes(c.Rootfs), usedBytes(c.Logs)
+	layer := usedBytes(c.Rootfs)
+	logs := usedBytes(c.Logs)
 	if layer == nil || logs == nil {
 		return cmp.Or(layer, logs)
 	}

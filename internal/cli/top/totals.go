@@ -24,7 +24,8 @@ type Total struct {
 // Totals fetches the totals by one of Groupings from the metrics server, sorted by one of
 // TotalOrders.
 func (s *Source) Totals(ctx context.Context, scope Scope, by, order string) ([]Total, error) {
-	resource, params := v1alpha1.NamespaceUsages, scope.params("spec.nodeName", scope.Node)
+	resource := v1alpha1.NamespaceUsages
+	params := scope.params("spec.nodeName", scope.Node)
 	if by == "workload" {
 		resource = v1alpha1.WorkloadUsages
 	}
@@ -52,7 +53,8 @@ func PrintTotals(w io.Writer, all []Total, format cli.Format) error {
 		total := &all[i]
 		var cpu, memory *uint64
 		if u := total.Usage; u != nil {
-			cpu, memory = unsigned(&u.CPU), unsigned(&u.Memory)
+			cpu = unsigned(&u.CPU)
+			memory = unsigned(&u.Memory)
 		}
 		workload := ""
 		if total.Workload.Kind != "" {

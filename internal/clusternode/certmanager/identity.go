@@ -229,7 +229,8 @@ func (i *Identity) manageClient(store *Store, config *rest.Config, first *tls.Ce
 	}
 	i.api.Transport = t
 	i.api.TLSClientConfig = rest.TLSClientConfig{} // the transport carries the TLS configuration
-	i.api.Dial, i.api.Proxy = nil, nil
+	i.api.Dial = nil
+	i.api.Proxy = nil
 	return nil
 }
 

@@ -110,7 +110,8 @@ func (m *manager) use(c *tls.Certificate, since time.Time) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.current, m.since = c, since
+	m.current = c
+	m.since = since
 	select {
 	case <-m.has:
 	default:
@@ -224,7 +225,8 @@ func (m *manager) nextCheck() time.Duration {
 // needsRequest reports whether a certificate must be requested.
 func (m *manager) needsRequest() bool {
 	m.mu.Lock()
-	current, since := m.current, m.since
+	current := m.current
+	since := m.since
 	m.mu.Unlock()
 	if current == nil || expired(current) {
 		return true

@@ -43,7 +43,8 @@ func servingTemplate(node string, addresses []netip.Addr) *x509.CertificateReque
 // selfSigned returns the pair kubelet.crt and kubelet.key in dir, upstream's names, whoever created
 // it. It generates a self-signed pair if there is none or it expires soon.
 func selfSigned(dir, node string) (*tls.Certificate, error) {
-	certFile, keyFile := filepath.Join(dir, "kubelet.crt"), filepath.Join(dir, "kubelet.key")
+	certFile := filepath.Join(dir, "kubelet.crt")
+	keyFile := filepath.Join(dir, "kubelet.key")
 	pair, err := readPair(certFile, keyFile)
 	if err == nil && time.Until(pair.Leaf.NotAfter) > renewBefore {
 		return pair, nil

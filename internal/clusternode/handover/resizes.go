@@ -67,7 +67,8 @@ type podResources struct {
 }
 
 func (r Resizes) save() error {
-	allocated, actuated := map[types.UID]podResources{}, map[types.UID]podResources{}
+	allocated := map[types.UID]podResources{}
+	actuated := map[types.UID]podResources{}
 	resizing := false
 	for _, pod := range r.Pods() {
 		if staticpod.IsStatic(pod) {
@@ -75,10 +76,12 @@ func (r Resizes) save() error {
 		}
 		applied := pod
 		if hasCondition(pod, v1.PodResizeInProgress) {
-			applied, resizing = allocation.FromStatus(pod), true
+			applied = allocation.FromStatus(pod)
+			resizing = true
 		}
 		resizing = resizing || hasCondition(pod, v1.PodResizePending)
-		allocated[pod.UID], actuated[pod.UID] = resourcesOf(pod), resourcesOf(applied)
+		allocated[pod.UID] = resourcesOf(pod)
+		actuated[pod.UID] = resourcesOf(applied)
 	}
 	if !resizing && !UsedByUpstream(r.Root) {
 		return nil // 0.2.0 rejects a directory with these files

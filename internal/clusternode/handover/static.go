@@ -80,7 +80,8 @@ func (s *StaticPods) Adopt(d manifest.Document, source string, own types.UID) ty
 	uid := s.lookupLocked(d, source, own)
 	if uid != s.adopted[own] {
 		s.log.Info("adopting a static pod of the upstream kubelet", "pod", d.Key.String(), "podUID", uid)
-		s.adopted[own], s.unsaved = uid, true
+		s.adopted[own] = uid
+		s.unsaved = true
 	}
 	if s.unsaved {
 		err := s.saveLocked()

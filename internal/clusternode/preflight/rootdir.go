@@ -130,7 +130,9 @@ func checkVolumes(dir string) error {
 		errs = append(errs, err)
 		for _, path := range paths {
 			parts := strings.Split(path, "/")
-			uid, kind, name := parts[1], podvolumes.Kind(parts[3]), parts[4]
+			uid := parts[1]
+			kind := podvolumes.Kind(parts[3])
+			name := parts[4]
 			if kind != podvolumes.EmptyDir && !kind.UsableOffline() {
 				errs = append(errs, fmt.Errorf("%s: %w: volume %s of the pod with UID %s is of kind %s. Move that pod to another node while the upstream kubelet runs",
 					dir, ErrUpstream, name, uid, strings.ReplaceAll(string(kind), "~", "/")))

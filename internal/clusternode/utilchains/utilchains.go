@@ -46,7 +46,8 @@ func Run(ctx context.Context, family iptables.Family, log *slog.Logger) error {
 		default:
 			log.Warn("cannot create the iptables utility chains; will retry", "err", err)
 		}
-		complete, logged = err == nil, err != nil
+		complete = err == nil
+		logged = err != nil
 	}
 	return nil
 }

@@ -143,7 +143,8 @@ func (f *files[T]) reloadLocked() {
 	}
 	changed := err == nil || f.err == nil || f.err.Error() != err.Error()
 	if f.err = err; err == nil {
-		f.last, f.content = next, content
+		f.last = next
+		f.content = content
 	}
 	if changed && f.onReload != nil {
 		f.onReload(err)

@@ -33,7 +33,8 @@ func buildInfo() prometheus.Labels {
 	}
 	major, rest, _ := strings.Cut(strings.TrimPrefix(version.Kubernetes, "v"), ".")
 	minor, _, _ := strings.Cut(rest, ".")
-	labels["major"], labels["minor"] = major, minor
+	labels["major"] = major
+	labels["minor"] = minor
 	build, ok := debug.ReadBuildInfo()
 	if !ok {
 		return labels

@@ -129,7 +129,8 @@ func newServer(config rest.Config) (*server, error) {
 
 func (s *server) group(version schema.GroupVersion) rest.Interface {
 	config := s.config
-	config.GroupVersion, config.APIPath = &version, "/apis"
+	config.GroupVersion = &version
+	config.APIPath = "/apis"
 	if version.Group == corev1.GroupName {
 		config.APIPath = "/api"
 	}

@@ -35,7 +35,9 @@ func WaitFor[L List, T metav1.Object](ctx context.Context, client listwatch.Clie
 	defer stop()
 	finished := false
 	finish := func(object T, outcome error) {
-		result, err, finished = object, outcome, true
+		result = object
+		err = outcome
+		finished = true
 		stop()
 	}
 	check := func(object T) {

@@ -17,12 +17,16 @@ type Funcs[T Object] struct {
 }
 
 // BeginList implements Sink.
-func (f *Funcs[T]) BeginList() { f.listing, f.listed = true, nil }
+func (f *Funcs[T]) BeginList() {
+	f.listing = true
+	f.listed = nil
+}
 
 // EndList implements Sink.
 func (f *Funcs[T]) EndList() {
 	listed := f.listed
-	f.listing, f.listed = false, nil
+	f.listing = false
+	f.listed = nil
 	f.OnReplace(listed)
 }
 

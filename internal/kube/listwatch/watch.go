@@ -149,7 +149,9 @@ func (l *Loop[T]) readConfirmed(ctx context.Context, events Events[T], confirm f
 		case err != nil:
 			return l.watchFailed(err)
 		}
-		healthy, l.version, l.broken = true, object.GetResourceVersion(), 0
+		healthy = true
+		l.version = object.GetResourceVersion()
+		l.broken = 0
 		l.interrupted = false
 		l.cfg.Report(nil)
 		switch kind {
@@ -165,7 +167,8 @@ func (l *Loop[T]) readConfirmed(ctx context.Context, events Events[T], confirm f
 // watchFailed counts a failed watch, and forces a relist if resuming makes no progress.
 func (l *Loop[T]) watchFailed(err error) error {
 	if l.broken++; l.broken >= maxBroken {
-		l.version, l.broken = "", 0
+		l.version = ""
+		l.broken = 0
 	}
 	return fmt.Errorf("watch failed: %w", err)
 }

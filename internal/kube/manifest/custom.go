@@ -8,7 +8,8 @@ import (
 
 // Decode decodes a custom resource into a pointer to a struct, as strictly as a built-in object.
 func (d Document) Decode(into any) []Problem {
-	root, problems := d.root, []Problem(nil)
+	root := d.root
+	problems := []Problem(nil)
 	if root == nil {
 		root, problems = jsonTree(d.Written)
 	}
@@ -26,7 +27,8 @@ func (d Document) Decode(into any) []Problem {
 	for i := range problems {
 		problems[i].File = d.File
 		if d.root == nil {
-			problems[i].Line, problems[i].Column = d.Line, 0
+			problems[i].Line = d.Line
+			problems[i].Column = 0
 		}
 	}
 	return problems

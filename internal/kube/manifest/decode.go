@@ -127,7 +127,8 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 		return Kind{}, false
 	}
 	meta := root.get("metadata")
-	d.key.Name, d.key.Namespace = meta.str("name"), meta.str("namespace")
+	d.key.Name = meta.str("name")
+	d.key.Namespace = meta.str("namespace")
 	apiVersion := cmp.Or(root.str("apiVersion"), d.inherit.apiVersion)
 	name := cmp.Or(root.str("kind"), d.inherit.kind)
 	d.key.Kind = name
@@ -140,7 +141,8 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 		if name != "" {
 			missing = "apiVersion"
 		}
-		guess, hint := d.guess(root, missing), ""
+		guess := d.guess(root, missing)
+		hint := ""
 		if guess == "" {
 			hint = "every document needs `apiVersion:` and `kind:`"
 		}
@@ -204,7 +206,8 @@ func (d *decoder) written(root *value, k Kind) json.RawMessage {
 	if !k.isCustom() { // without a status subresource, status is ordinary data
 		delete(data, "status")
 	}
-	data["apiVersion"], data["kind"] = k.GVK.GroupVersion().String(), k.GVK.Kind
+	data["apiVersion"] = k.GVK.GroupVersion().String()
+	data["kind"] = k.GVK.Kind
 	if meta, ok := data["metadata"].(map[string]any); ok {
 		maps.DeleteFunc(meta, func(name string, _ any) bool {
 			return slices.Contains(serverFields, name) || name == "uid" && k.GVK.GroupKind() != schema.GroupKind{Kind: "Pod"}

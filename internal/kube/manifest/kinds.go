@@ -177,22 +177,27 @@ func (p *Parser) resolve(apiVersion, name string) (Kind, *Problem) {
 	problem := &Problem{Reason: ReasonUnsupported, Field: "kind", Message: fmt.Sprintf("unknown kind %q of %q", name, apiVersion)}
 	switch names := p.kindNames(); {
 	case slices.Contains(systemKinds, gvk.GroupKind()):
-		problem.Message, problem.Hint = name+" objects are created by the node", "remove the document"
+		problem.Message = name + " objects are created by the node"
+		problem.Hint = "remove the document"
 	case gvk.Group == "kustomize.config.k8s.io" && p.more != nil:
-		problem.Message, problem.Hint = "a "+name+" is not an API object", "put it in a directory as kustomization.yaml"
+		problem.Message = "a " + name + " is not an API object"
+		problem.Hint = "put it in a directory as kustomization.yaml"
 	case p.more != nil && !builtinGroup && strings.Contains(gvk.Group, ".") && gvk.Version != "":
 		return Kind{GVK: gvk}, nil // a CRD's group always has a dot
 	case otherVersion:
-		problem.Field, problem.Hint = "apiVersion", withSuggestion(other.GVK.GroupVersion().String(), "")
+		problem.Field = "apiVersion"
+		problem.Hint = withSuggestion(other.GVK.GroupVersion().String(), "")
 		problem.Message = fmt.Sprintf("%s is not a version of %s", quoteOr(apiVersion, "an empty value"), name)
 	case name == "List" && apiVersion == "v1": // a top-level list does not get here
-		problem.Message, problem.Hint = "a list in a list", "put its items into the outer list"
+		problem.Message = "a list in a list"
+		problem.Hint = "put its items into the outer list"
 	case Nearest(name, names) != "":
 		problem.Hint = withSuggestion(Nearest(name, names), "")
 	case p.more != nil || len(content.IsCIdentifier(name)) > 0:
 		problem.Hint = "`kubectl api-resources` lists the served kinds"
 	default:
-		problem.Message, problem.Hint = name+" is not supported by this source", "apply it with kubectl"
+		problem.Message = name + " is not supported by this source"
+		problem.Hint = "apply it with kubectl"
 	}
 	return Kind{}, problem
 }

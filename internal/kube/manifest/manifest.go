@@ -151,7 +151,8 @@ func (p *Parser) Parse(file string, data []byte) Result {
 		case root != nil && !root.isNull(): // more than comments
 			p.read(&one, file, root)
 		}
-		r.Documents, r.Lists = append(r.Documents, one.Documents...), append(r.Lists, one.Lists...)
+		r.Documents = append(r.Documents, one.Documents...)
+		r.Lists = append(r.Lists, one.Lists...)
 		r.addProblems(file, chunk.explain(one.Problems))
 	}
 	return r
@@ -166,11 +167,15 @@ func (p *Parser) ParseGenerated(file string, data []byte) Result {
 	r := p.Parse("", data)
 	for i := range r.Documents {
 		d := &r.Documents[i]
-		d.File, d.Line, d.root = file, 1, nil
+		d.File = file
+		d.Line = 1
+		d.root = nil
 	}
 	for i := range r.Problems {
 		problem := &r.Problems[i]
-		problem.File, problem.Line, problem.Column = file, 1, 0
+		problem.File = file
+		problem.Line = 1
+		problem.Column = 0
 	}
 	return r
 }

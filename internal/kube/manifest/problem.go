@@ -51,7 +51,9 @@ func withSuggestion(spelling, hint string) string {
 // Identity returns the problem without its time and line numbers, including those in its message,
 // which unrelated edits shift. Two problems with equal identities are the same problem.
 func Identity(p Problem) Problem {
-	p.Line, p.Column, p.Since = 0, 0, time.Time{}
+	p.Line = 0
+	p.Column = 0
+	p.Since = time.Time{}
 	p.Message = lineInText.ReplaceAllString(p.Message, "${1}0")
 	return p
 }

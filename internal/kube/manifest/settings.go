@@ -66,7 +66,8 @@ func ReadSettings[T any](file string, data []byte) (Settings, []Problem) {
 		d.sort()
 	}
 	if len(d.problems) == 0 {
-		s.APIVersion, s.Kind = s.root.str("apiVersion"), s.root.str("kind")
+		s.APIVersion = s.root.str("apiVersion")
+		s.Kind = s.root.str("kind")
 		if s.Written, err = json.Marshal(s.root.generic()); err != nil {
 			d.report(s.root.line, s.root.col, ReasonSyntax, "", err.Error(), "", "")
 		} else if err := decodes[T](s.Written); err != nil {

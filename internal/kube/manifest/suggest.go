@@ -45,7 +45,8 @@ func deref(t reflect.Type) reflect.Type {
 
 // Nearest returns the candidate that name most plausibly misspells, or "".
 func Nearest(name string, candidates []string) string {
-	best, bestDistance := "", -1
+	best := ""
+	bestDistance := -1
 	lower := strings.ToLower(name)
 	for _, c := range candidates {
 		d := distance(lower, strings.ToLower(c))
@@ -53,7 +54,8 @@ func Nearest(name string, candidates []string) string {
 			continue
 		}
 		if bestDistance < 0 || d < bestDistance {
-			best, bestDistance = c, d
+			best = c
+			bestDistance = d
 		}
 	}
 	return best
@@ -65,7 +67,8 @@ func distance(a, b string) int {
 	if len(a) > 64 || len(b) > 64 {
 		return max(len(a), len(b)) // no field name is that long
 	}
-	before, prev := make([]int, len(b)+1), make([]int, len(b)+1)
+	before := make([]int, len(b)+1)
+	prev := make([]int, len(b)+1)
 	for j := range prev {
 		prev[j] = j
 	}
@@ -82,7 +85,8 @@ func distance(a, b string) int {
 				row[j] = min(row[j], before[j-2]+1)
 			}
 		}
-		before, prev = prev, row
+		before = prev
+		prev = row
 	}
 	return prev[len(b)]
 }
@@ -207,7 +211,8 @@ func (c *checker) search(path string, fits func(name string) bool, m member) (st
 func collect(t reflect.Type, steps []string, required bool, inside map[reflect.Type]bool, visit func(place, reflect.Type)) {
 	t = deref(t)
 	for t.Kind() == reflect.Slice && t.Elem().Kind() != reflect.Uint8 {
-		steps, t = append(steps, "[]"), deref(t.Elem())
+		steps = append(steps, "[]")
+		t = deref(t.Elem())
 	}
 	if t.Kind() != reflect.Struct || inside[t] || len(steps) > 8 || reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()) {
 		return
@@ -258,7 +263,8 @@ func generalize(steps []string) []string {
 
 // treeDistance counts the steps up and down from one struct to another.
 func treeDistance(a, b []string) int {
-	a, b = slices.DeleteFunc(slices.Clone(a), isItem), slices.DeleteFunc(slices.Clone(b), isItem)
+	a = slices.DeleteFunc(slices.Clone(a), isItem)
+	b = slices.DeleteFunc(slices.Clone(b), isItem)
 	common := 0
 	for common < min(len(a), len(b)) && a[common] == b[common] {
 		common++

@@ -124,7 +124,8 @@ func (v *value) generic() any {
 // locate returns the position of a field path, or of the nearest enclosing value that is present.
 // For a mapping entry it is the position of the key.
 func (v *value) locate(path string) (line, col int) {
-	line, col = v.line, v.col
+	line = v.line
+	col = v.col
 	for _, step := range pathSteps(path) {
 		switch v.shape {
 		case mapping:
@@ -132,14 +133,17 @@ func (v *value) locate(path string) (line, col int) {
 			if !ok {
 				return line, col
 			}
-			line, col, v = v.fields[i].line, v.fields[i].col, v.fields[i].value
+			line = v.fields[i].line
+			col = v.fields[i].col
+			v = v.fields[i].value
 		case sequence:
 			i, err := strconv.Atoi(step)
 			if err != nil || i < 0 || i >= len(v.items) {
 				return line, col
 			}
 			v = v.items[i]
-			line, col = v.line, v.col
+			line = v.line
+			col = v.col
 		case scalar:
 			return line, col
 		}
@@ -159,13 +163,15 @@ func pathSteps(path string) []string {
 			if !ok {
 				return append(steps, step)
 			}
-			steps, path = append(steps, step), rest
+			steps = append(steps, step)
+			path = rest
 		default:
 			end := strings.IndexAny(path, ".[")
 			if end < 0 {
 				end = len(path)
 			}
-			steps, path = append(steps, path[:end]), path[end:]
+			steps = append(steps, path[:end])
+			path = path[end:]
 		}
 	}
 	return steps
@@ -285,9 +291,11 @@ func (b *jsonBuilder) value(depth int) (*value, error) {
 		v.data, err = number(v.text)
 		return v, err
 	case string:
-		v.text, v.data = t, t
+		v.text = t
+		v.data = t
 	case bool:
-		v.text, v.data = strconv.FormatBool(t), t
+		v.text = strconv.FormatBool(t)
+		v.data = t
 	}
 	return v, nil
 }

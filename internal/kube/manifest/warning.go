@@ -5,6 +5,7 @@ import "github.com/holdfast-dev/holdfast/internal/lib/health"
 // Warning returns a warning located at a field of the document.
 func (d Document) Warning(code health.Code, fieldPath, message, hint string) health.Problem {
 	p := d.Problem("", fieldPath, message, hint)
-	p.Code, p.Severity = code, health.Warning
+	p.Code = code
+	p.Severity = health.Warning
 	return p
 }

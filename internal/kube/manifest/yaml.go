@@ -35,7 +35,9 @@ func split(file string, data []byte) []chunk {
 		return []chunk{{data: data, json: true, yaml: true}}
 	}
 	var chunks []chunk
-	start, startLine, line := 0, 0, 0
+	start := 0
+	startLine := 0
+	line := 0
 	for off := 0; off < len(data); line++ {
 		end := len(data)
 		if i := bytes.IndexByte(data[off:], '\n'); i >= 0 {
@@ -43,7 +45,8 @@ func split(file string, data []byte) []chunk {
 		}
 		if off > start && isSeparator(data[off:end]) {
 			chunks = append(chunks, chunk{data: data[start:off], line: startLine})
-			start, startLine = off, line
+			start = off
+			startLine = line
 		}
 		off = end
 	}
@@ -165,12 +168,14 @@ func (p chunk) syntax(err error) Problem {
 	f := Problem{Line: p.line + 1, Reason: ReasonSyntax}
 	if m := yamlLine.FindStringSubmatch(msg); m != nil {
 		n, _ := strconv.Atoi(m[1])
-		f.Line, msg = p.line+n, msg[len(m[0]):]
+		f.Line = p.line + n
+		msg = msg[len(m[0]):]
 	}
 	if m := unknownAnchor.FindStringSubmatch(msg); m != nil {
 		// The name may be an unquoted password, so the alias is identified by its line.
 		before, _, _ := bytes.Cut(p.data, []byte("*"+m[1]))
-		f.Line, msg = p.line+1+bytes.Count(before, []byte("\n")), "unknown anchor"
+		f.Line = p.line + 1 + bytes.Count(before, []byte("\n"))
+		msg = "unknown anchor"
 	}
 	f.Message = "not valid YAML: " + msg
 	for _, h := range syntaxHints {
@@ -179,7 +184,8 @@ func (p chunk) syntax(err error) Problem {
 		}
 	}
 	if n := textfile.TabIndented(p.data); n > 0 {
-		f.Line, f.Hint = p.line+n, "indent with spaces, not with a tab"
+		f.Line = p.line + n
+		f.Hint = "indent with spaces, not with a tab"
 	}
 	return f
 }
@@ -215,7 +221,9 @@ func (b *yamlBuilder) value(n *yaml.Node, depth int) *value {
 		b.inAlias++
 		c := *b.value(n.Alias, depth+1)
 		b.inAlias--
-		c.line, c.col = v.line, v.col // report problems where the alias is used
+		// report problems where the alias is used
+		c.line = v.line
+		c.col = v.col
 		return &c
 	case yaml.MappingNode:
 		v.shape = mapping
@@ -256,7 +264,8 @@ func (b *yamlBuilder) limit(n *yaml.Node, depth int) {
 func (b *yamlBuilder) members(v *value, n *yaml.Node, depth int) {
 	var merges []*yaml.Node
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		k, c := n.Content[i], n.Content[i+1]
+		k := n.Content[i]
+		c := n.Content[i+1]
 		if k.Kind == yaml.AliasNode {
 			k = k.Alias
 		}

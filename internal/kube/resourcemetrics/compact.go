@@ -37,7 +37,8 @@ const CompactType = "application/vnd.holdfast.resource-metrics.v1"
 // it includes the one that started last; of volumes, those with a claim.
 func AppendCompact(dst []byte, summary *stats.Summary, failed bool) []byte {
 	summary = cmp.Or(summary, &stats.Summary{})
-	e, node := encoder{buf: dst}, &summary.Node
+	e := encoder{buf: dst}
+	node := &summary.Node
 	if node.CPU != nil {
 		e.base = max(node.CPU.Time.UnixMilli(), 0)
 	}
@@ -82,7 +83,8 @@ func latest[T any](all []T, keyOf func(*T) key) []*T {
 		return cmp.Or(strings.Compare(a.namespace, b.namespace), strings.Compare(a.name, b.name))
 	}
 	slices.SortFunc(sorted, func(x, y *T) int {
-		a, b := keyOf(x), keyOf(y)
+		a := keyOf(x)
+		b := keyOf(y)
 		return cmp.Or(byName(a, b), b.time.Compare(a.time))
 	})
 	return slices.CompactFunc(sorted, func(x, y *T) bool { return byName(keyOf(x), keyOf(y)) == 0 })
@@ -183,7 +185,8 @@ func orZero[T any](p *T) (value T) {
 }
 
 func (e *encoder) usage(cpuStats *stats.CPUStats, memoryStats *stats.MemoryStats, swap *stats.SwapStats, io *stats.IOStats) {
-	cpu, memory := orZero(cpuStats), orZero(memoryStats)
+	cpu := orZero(cpuStats)
+	memory := orZero(memoryStats)
 	e.record(func() {
 		e.time(cpu.Time.Time)
 		e.optional(cpu.UsageCoreNanoSeconds)

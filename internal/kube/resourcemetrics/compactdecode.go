@@ -63,7 +63,9 @@ func DecodeCompact(body string, maxItems int, each func(*Pod) error) (Node, erro
 	after := d.open()
 	node := Node{Failed: d.number() > 0}
 	d.base = d.number()
-	node.Usage, node.Traffic, node.Filesystem = d.usage(), d.traffic(), d.filesystem()
+	node.Usage = d.usage()
+	node.Traffic = d.traffic()
+	node.Filesystem = d.filesystem()
 	d.rest = after
 	for pod := new(Pod); d.rest != ""; {
 		if d.pod(pod, maxItems); d.malformed {
@@ -94,7 +96,8 @@ func (d *decoder) uvarint() (n uint64) {
 			return n
 		}
 	}
-	d.malformed, d.rest = d.malformed || d.rest != "", ""
+	d.malformed = d.malformed || d.rest != ""
+	d.rest = ""
 	return 0
 }
 
@@ -116,10 +119,12 @@ func (d *decoder) time() int64 {
 func (d *decoder) string() (s string) {
 	size := d.uvarint()
 	if size > uint64(len(d.rest)) {
-		d.malformed, d.rest = true, ""
+		d.malformed = true
+		d.rest = ""
 		return ""
 	}
-	s, d.rest = d.rest[:size], d.rest[size:]
+	s = d.rest[:size]
+	d.rest = d.rest[size:]
 	return s
 }
 
@@ -127,7 +132,8 @@ func (d *decoder) string() (s string) {
 // any unknown fields.
 func (d *decoder) open() (after string) {
 	record := d.string()
-	after, d.rest = d.rest, record
+	after = d.rest
+	d.rest = record
 	return after
 }
 
@@ -137,7 +143,8 @@ func (d *decoder) require(ok bool) { d.malformed = d.malformed || !ok }
 // pod replaces p, the previous pod, with the next one.
 func (d *decoder) pod(p *Pod, maxItems int) {
 	afterPod := d.open()
-	namespace, name := d.string(), d.string()
+	namespace := d.string()
+	name := d.string()
 	if namespace == "" {
 		d.require(p.Namespace != "" && name > p.Name)
 		namespace = p.Namespace
@@ -151,7 +158,9 @@ func (d *decoder) pod(p *Pod, maxItems int) {
 		after := d.open()
 		c := Container{d.string(), d.time(), d.usage(), d.number(), d.number()}
 		d.require(c.Name > previous && len(p.Containers) < maxItems)
-		p.Containers, previous, d.rest = append(p.Containers, c), c.Name, after
+		p.Containers = append(p.Containers, c)
+		previous = c.Name
+		d.rest = after
 	}
 	d.rest = afterList
 
@@ -160,7 +169,9 @@ func (d *decoder) pod(p *Pod, maxItems int) {
 		after := d.open()
 		v := Volume{d.string(), d.string(), d.time(), d.filesystem()}
 		d.require(v.Name > previous && len(p.Volumes) < maxItems)
-		p.Volumes, previous, d.rest = append(p.Volumes, v), v.Name, after
+		p.Volumes = append(p.Volumes, v)
+		previous = v.Name
+		d.rest = after
 	}
 	d.rest = afterPod
 }

@@ -118,7 +118,8 @@ func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
 	*s = Sample{Series: d.last}
 	switch {
 	case d.expected.begins(rest):
-		s.Labels, s.Expected = d.expected, true
+		s.Labels = d.expected
+		s.Expected = true
 	case len(rest) > 0 && rest[0] == '{':
 		after, reason := d.labels(rest[1:], s)
 		if reason != "" {

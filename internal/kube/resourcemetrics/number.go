@@ -46,8 +46,10 @@ func (s *Sample) fastNumber(text []byte) bool {
 
 // quotient returns the float nearest to a/b. Neither may be zero.
 func quotient(a, b uint64) float64 {
-	shiftA, shiftB := bits.LeadingZeros64(a), bits.LeadingZeros64(b)
-	a, b = a<<shiftA, b<<shiftB
+	shiftA := bits.LeadingZeros64(a)
+	shiftB := bits.LeadingZeros64(b)
+	a = a << shiftA
+	b = b << shiftB
 	q, remainder := bits.Div64(a>>1, a<<63, b)
 	// q has ten more bits than a float64 mantissa. The lowest records a remainder, to break ties.
 	return math.Ldexp(float64(q|min(remainder, 1)), shiftB-shiftA-63)
@@ -57,7 +59,8 @@ func quotient(a, b uint64) float64 {
 func digits(n int64, text []byte) (value int64, count int, rest []byte) {
 	if len(text) >= 8 {
 		if eight, ok := eightDigits(binary.LittleEndian.Uint64(text)); ok {
-			n, count = n*1e8+eight, 8
+			n = n*1e8 + eight
+			count = 8
 		}
 	}
 	for ; count < len(text) && text[count]-'0' <= 9; count++ {

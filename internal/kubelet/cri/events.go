@@ -22,7 +22,8 @@ const declineWindow = 5 * time.Second
 func (r *Runtime) Events(ctx context.Context, handle func(*runtimeapi.ContainerEventResponse)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	opened, received := time.Now(), false
+	opened := time.Now()
+	received := false
 	stream, err := r.runtime.GetContainerEvents(ctx, &runtimeapi.GetEventsRequest{})
 	for err == nil {
 		var event *runtimeapi.ContainerEventResponse

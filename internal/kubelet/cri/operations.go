@@ -23,7 +23,8 @@ type Operations struct {
 
 // NewOperations registers the metrics with to, unless it is nil.
 func NewOperations(to prometheus.Registerer) *Operations {
-	operation, handler := []string{"operation_type"}, []string{"runtime_handler"}
+	operation := []string{"operation_type"}
+	handler := []string{"runtime_handler"}
 	o := &Operations{
 		calls: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "kubelet_runtime_operations_total", Help: "Calls to the container runtime, by operation.",

@@ -47,7 +47,8 @@ func seconds(n int) metav1.Duration { return metav1.Duration{Duration: time.Dura
 
 // SetDefaults applies the defaults of upstream's kubelet 1.37, except for the eviction thresholds.
 func SetDefaults(k *v1beta1.KubeletConfiguration) {
-	k.APIVersion, k.Kind = v1beta1.SchemeGroupVersion.String(), Kind
+	k.APIVersion = v1beta1.SchemeGroupVersion.String()
+	k.Kind = Kind
 	setServingDefaults(k)
 	setNodeDefaults(k)
 	setPodDefaults(k)

@@ -102,16 +102,19 @@ func (v Variable) Args() []string {
 			word.WriteRune(c)
 			escaped = false
 		case c == '\\':
-			inWord, escaped = true, true
+			inWord = true
+			escaped = true
 		case quote != 0 && c == quote:
 			quote = 0
 		case quote == 0 && (c == '"' || c == '\''):
-			inWord, quote = true, c
+			inWord = true
+			quote = c
 		case quote != 0 || !strings.ContainsRune(" \t\n", c):
 			word.WriteRune(c)
 			inWord = true
 		case inWord:
-			args, inWord = append(args, word.String()), false
+			args = append(args, word.String())
+			inWord = false
 			word.Reset()
 		}
 	}

@@ -204,7 +204,8 @@ func (v *fieldValue) Type() string { return typeName(v.typ) }
 // Set implements pflag.Value. It defers the error of a malformed value to Load, because pflag stops
 // at the first. As upstream, a repeated flag adds to a list or map, except to the taints.
 func (v *fieldValue) Set(text string) error {
-	f, field := v.flags, v.rule.field
+	f := v.flags
+	field := v.rule.field
 	place := prefix(f.Origin) + "--" + v.rule.flag
 	value, err := parse(v.typ, v.rule, text)
 	if err != nil {
@@ -217,7 +218,8 @@ func (v *fieldValue) Set(text string) error {
 	if f.fields == nil {
 		f.fields = map[string]fieldFlag{}
 	}
-	f.fields[field], v.text = fieldFlag{place, value}, text
+	f.fields[field] = fieldFlag{place, value}
+	v.text = text
 	if field == "staticPodURLHeader" { // may hold a password
 		v.text = "<masked>"
 	}

@@ -50,7 +50,8 @@ func checkGates(k *v1beta1.KubeletConfiguration, reject, warn, unknown reportFun
 		"GracefulNodeShutdownBasedOnPodPriority": len(k.ShutdownGracePeriodByPodPriority) > 0,
 	}
 	for _, name := range slices.Sorted(maps.Keys(k.FeatureGates)) {
-		field, on := "featureGates."+name, k.FeatureGates[name]
+		field := "featureGates." + name
+		on := k.FeatureGates[name]
 		gate, ok := known[featuregate.Feature(name)]
 		isNeeded, governsField := needed[name]
 		switch {

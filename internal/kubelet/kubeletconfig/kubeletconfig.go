@@ -99,7 +99,8 @@ func Load(s Sources) (*Loaded, error) {
 	errs = append(errs, err)
 	for _, file := range dropIns {
 		patch, err := l.read(file)
-		written, errs = merged(written, patch), append(errs, err)
+		written = merged(written, patch)
+		errs = append(errs, err)
 	}
 	errs = append(errs, complete(&written, false), s.Flags.apply(written), resolvePaths(written, ".", pathFields[1:]...))
 	var k v1beta1.KubeletConfiguration
@@ -138,7 +139,8 @@ func resolvePaths(document map[string]any, dir string, fields ...string) error {
 
 // normalize rewrites the values that upstream interprets when it uses them.
 func normalize(k *v1beta1.KubeletConfiguration) {
-	k.Address, k.HealthzBindAddress = canonicalIP(k.Address), canonicalIP(k.HealthzBindAddress)
+	k.Address = canonicalIP(k.Address)
+	k.HealthzBindAddress = canonicalIP(k.HealthzBindAddress)
 	k.ClusterDNS = slices.DeleteFunc(k.ClusterDNS, func(server string) bool { return server == "" })
 	for i, server := range k.ClusterDNS {
 		k.ClusterDNS[i] = canonicalIP(server)

@@ -133,7 +133,8 @@ func parseReservedMemory(text string) ([]any, error) {
 		for _, amount := range split(amounts, ",") {
 			name, value, _ := strings.Cut(amount, "=")
 			quantity, errQuantity := resource.ParseQuantity(value)
-			limits[v1.ResourceName(name)], err = quantity, errors.Join(err, errQuantity)
+			limits[v1.ResourceName(name)] = quantity
+			err = errors.Join(err, errQuantity)
 		}
 		if err != nil || len(limits) == 0 {
 			return nil, fmt.Errorf("%q is not a reservation such as 0:memory=1Gi", item)

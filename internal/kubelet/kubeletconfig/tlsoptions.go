@@ -94,7 +94,8 @@ func cipherSuites() (ids map[string]uint16, insecure map[string]bool) {
 		}
 	}
 	for _, s := range tls.InsecureCipherSuites() {
-		ids[s.Name], insecure[s.Name] = s.ID, true
+		ids[s.Name] = s.ID
+		insecure[s.Name] = true
 	}
 	return ids, insecure
 }

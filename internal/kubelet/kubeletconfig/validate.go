@@ -239,7 +239,8 @@ func validateImages(k *v1beta1.KubeletConfiguration, report reportFunc) {
 }
 
 func validateShutdown(k *v1beta1.KubeletConfiguration, report reportFunc) {
-	total, critical := k.ShutdownGracePeriod.Duration, k.ShutdownGracePeriodCriticalPods.Duration
+	total := k.ShutdownGracePeriod.Duration
+	critical := k.ShutdownGracePeriodCriticalPods.Duration
 	for field, period := range map[string]time.Duration{"shutdownGracePeriod": total, "shutdownGracePeriodCriticalPods": critical} {
 		if period != 0 && period < time.Second {
 			report(field, "%v must be 0, or 1s or more", period)

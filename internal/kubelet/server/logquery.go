@@ -172,7 +172,8 @@ func (s *Server) writeServiceLogs(ctx context.Context, w io.Writer, q *logQuery,
 	}
 	if len(units) > 0 {
 		cmd := s.journalctl(ctx, slices.Concat([]string{"--utc", "--no-pager", "--output=short-precise"}, q.filters(), units)...)
-		cmd.Stdout, cmd.Stderr = w, w
+		cmd.Stdout = w
+		cmd.Stderr = w
 		if err := cmd.Run(); err != nil && (cmd.ProcessState == nil || ctx.Err() != nil) { // otherwise journalctl has given the reason
 			fmt.Fprintf(w, "\nerror: journal output not available: %v\n", err)
 		}

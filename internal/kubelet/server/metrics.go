@@ -124,9 +124,11 @@ func newCheckMetrics() *checkMetrics {
 func (c *checkMetrics) observe(check string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	value, status := 1.0, "success"
+	value := 1.0
+	status := "success"
 	if err != nil {
-		value, status = 0, "error"
+		value = 0
+		status = "error"
 	}
 	c.last.WithLabelValues(check, "healthz").Set(value)
 	c.outcomes.WithLabelValues(check, "healthz", status).Inc()

@@ -27,7 +27,9 @@ type target struct {
 
 // find returns a request's target. On failure it writes an error response and returns false.
 func (s *Server) find(w http.ResponseWriter, r *http.Request) (target, bool) {
-	namespace, name, container := r.PathValue("namespace"), r.PathValue("pod"), r.PathValue("container")
+	namespace := r.PathValue("namespace")
+	name := r.PathValue("pod")
+	container := r.PathValue("container")
 	invalid := slices.Concat(validation.IsDNS1123Label(namespace), validation.IsDNS1123Subdomain(name))
 	hasContainer := r.Pattern != "/portForward/{namespace}/{pod}" && r.Pattern != "/portForward/{namespace}/{pod}/{uid}"
 	if hasContainer {

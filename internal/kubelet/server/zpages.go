@@ -48,7 +48,9 @@ func (s *Server) serveStatusz(w http.ResponseWriter, r *http.Request) {
 	}, func(object map[string]any) {
 		object["startTime"] = s.startTime.UTC().Format(time.RFC3339)
 		object["uptimeSeconds"] = int64(up.Seconds())
-		object["goVersion"], object["binaryVersion"], object["paths"] = goruntime.Version(), strings.TrimPrefix(version.Kubernetes, "v"), paths
+		object["goVersion"] = goruntime.Version()
+		object["binaryVersion"] = strings.TrimPrefix(version.Kubernetes, "v")
+		object["paths"] = paths
 	})
 }
 

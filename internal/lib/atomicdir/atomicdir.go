@@ -144,7 +144,8 @@ func (w writer) write(files map[string]File) (changed bool, err error) {
 		if err := w.publish(staged); err != nil {
 			return false, errors.Join(err, w.removeStaged(staged))
 		}
-		current, changed = staged, true
+		current = staged
+		changed = true
 	}
 	linked, err := w.link(files)
 	if err != nil {

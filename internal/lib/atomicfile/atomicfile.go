@@ -14,7 +14,8 @@ import (
 // file in the same directory, renames it, and syncs the directory.
 func Write(path string, data []byte, perm fs.FileMode) error {
 	const maxBase = 255 - len(".tmp--4294967295") // NAME_MAX minus what the temporary name adds
-	dir, name := filepath.Dir(path), filepath.Base(path)
+	dir := filepath.Dir(path)
+	name := filepath.Base(path)
 	f, err := os.CreateTemp(dir, ".tmp-"+name[:min(len(name), maxBase)]+"-*")
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)

@@ -202,7 +202,8 @@ func parsePage(page []byte) ([]element, bool) {
 	if len(page) < headerSize {
 		return nil, false
 	}
-	kind, count := binary.NativeEndian.Uint16(page[8:]), int(binary.NativeEndian.Uint16(page[10:]))
+	kind := binary.NativeEndian.Uint16(page[8:])
+	count := int(binary.NativeEndian.Uint16(page[10:]))
 	if kind != leafPage && (kind != branchPage || count == 0) || headerSize+count*elementSize > len(page) {
 		return nil, false
 	}
@@ -219,7 +220,10 @@ func parsePage(page []byte) ([]element, bool) {
 // parseElement parses the element at the start of data, which extends to the end of its page.
 func parseElement(data []byte, branch bool) (element, bool) {
 	field := func(i int) uint64 { return uint64(binary.NativeEndian.Uint32(data[4*i:])) }
-	flags, offset, keySize, valueSize := field(0), field(1), field(2), field(3)
+	flags := field(0)
+	offset := field(1)
+	keySize := field(2)
+	valueSize := field(3)
 	if branch {
 		offset, keySize, valueSize = field(0), field(1), 0
 	}

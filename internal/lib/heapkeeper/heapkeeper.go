@@ -113,6 +113,8 @@ func reclaimable() int64 {
 		samples[i].Name = name
 	}
 	metrics.Read(samples[:])
-	free, objects, live := samples[0].Value.Uint64(), samples[1].Value.Uint64(), samples[2].Value.Uint64()
+	free := samples[0].Value.Uint64()
+	objects := samples[1].Value.Uint64()
+	live := samples[2].Value.Uint64()
 	return int64(free) + max(0, int64(objects)-int64(live))
 }

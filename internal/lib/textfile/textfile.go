@@ -94,7 +94,8 @@ func startsText(unit uint32) bool { return unit == 0xFEFF || unit > 0 && unit < 
 
 func fromUTF16(data []byte, order binary.ByteOrder) (text []byte, failure string) {
 	for len(data) >= 2 {
-		r, size := rune(order.Uint16(data)), 2
+		r := rune(order.Uint16(data))
+		size := 2
 		if utf16.IsSurrogate(r) {
 			if len(data) < 4 {
 				break
@@ -103,7 +104,8 @@ func fromUTF16(data []byte, order binary.ByteOrder) (text []byte, failure string
 				break
 			}
 		}
-		text, data = utf8.AppendRune(text, r), data[size:]
+		text = utf8.AppendRune(text, r)
+		data = data[size:]
 	}
 	if len(data) > 0 {
 		return text, "truncated or invalid UTF-16"
@@ -113,7 +115,8 @@ func fromUTF16(data []byte, order binary.ByteOrder) (text []byte, failure string
 
 func fromUTF32(data []byte, order binary.ByteOrder) (text []byte, failure string) {
 	for len(data) >= 4 && utf8.ValidRune(rune(order.Uint32(data))) {
-		text, data = utf8.AppendRune(text, rune(order.Uint32(data))), data[4:]
+		text = utf8.AppendRune(text, rune(order.Uint32(data)))
+		data = data[4:]
 	}
 	if len(data) > 0 {
 		return text, "truncated or invalid UTF-32"

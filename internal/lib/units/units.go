@@ -8,12 +8,14 @@ import (
 
 // Size formats n bytes with at least two significant digits: 512, 4.0Ki, 37Mi.
 func Size[N int64 | uint64](n N) string {
-	value, unit := float64(max(n, 0)), ""
+	value := float64(max(n, 0))
+	unit := ""
 	for _, next := range []string{"Ki", "Mi", "Gi", "Ti", "Pi", "Ei"} {
 		if value < 1024 {
 			break
 		}
-		value, unit = value/1024, next
+		value = value / 1024
+		unit = next
 	}
 	switch {
 	case unit == "":

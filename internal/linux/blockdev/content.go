@@ -153,7 +153,9 @@ func (s *scanner) ext() {
 		return
 	}
 	le := binary.LittleEndian
-	compat, incompat, readOnly := le.Uint32(super[0x5c:]), le.Uint32(super[0x60:]), le.Uint32(super[0x64:])
+	compat := le.Uint32(super[0x5c:])
+	incompat := le.Uint32(super[0x60:])
+	readOnly := le.Uint32(super[0x64:])
 	const (
 		hasJournal   = 0x4
 		journalDev   = 0x8

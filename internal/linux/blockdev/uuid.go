@@ -34,7 +34,9 @@ func PartitionUUID(disk io.ReaderAt, size int64, partition int) (string, error) 
 		if header == nil || string(header[:8]) != "EFI PART" {
 			continue
 		}
-		table, entries, entrySize := int64(le.Uint64(header[72:])), int64(le.Uint32(header[80:])), int64(le.Uint32(header[84:]))
+		table := int64(le.Uint64(header[72:]))
+		entries := int64(le.Uint32(header[80:]))
+		entrySize := int64(le.Uint32(header[84:]))
 		guid := s.at(table*sector+int64(partition-1)*entrySize+16, 16)
 		if guid == nil || int64(partition) > entries {
 			return "", s.err

@@ -147,9 +147,12 @@ func (t *Tree) readV1(s *scratch, group string, r *Reading, all bool) {
 	if stat := s.file(t.dirs["memory"], group, "memory.stat"); stat != nil {
 		values := s.stat(stat, v1Names)
 		r.setWorkingSet(values[0])
-		r.RSS, r.PageFaults, r.MajorPageFaults = values[1], values[2], values[3]
+		r.RSS = values[1]
+		r.PageFaults = values[2]
+		r.MajorPageFaults = values[3]
 		// The hierarchical limits may be a parent's. They only save reading files that say "unlimited".
-		memoryLimited, swapLimited := bounded(values[4]).Known, bounded(values[6]).Known
+		memoryLimited := bounded(values[4]).Known
+		swapLimited := bounded(values[6]).Known
 		if memoryLimited {
 			r.MemoryLimit = bounded(s.number(t.dirs["memory"], group, "memory.limit_in_bytes"))
 		}
@@ -183,7 +186,9 @@ func (t *Tree) readV2(s *scratch, group string, r *Reading, all bool) {
 			r.Memory = Value{anon.N + file.N, true} // the root has no memory.current; v1 reports this sum
 		}
 		r.setWorkingSet(values[0])
-		r.RSS, r.PageFaults, r.MajorPageFaults = values[1], values[2], values[3]
+		r.RSS = values[1]
+		r.PageFaults = values[2]
+		r.MajorPageFaults = values[3]
 	}
 	if all {
 		r.Swap = s.number(dir, group, "memory.swap.current")

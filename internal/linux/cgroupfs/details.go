@@ -73,7 +73,9 @@ func (t *Tree) ReadDetails(group string, d *Details) error {
 }
 
 func (t *Tree) detailsV1(s *scratch, group string, d *Details) {
-	cpu, memory, io := t.dirs["cpu"], t.dirs["memory"], t.dirs["blkio"]
+	cpu := t.dirs["cpu"]
+	memory := t.dirs["memory"]
+	io := t.dirs["blkio"]
 	d.UserCPU = s.number(t.dirs["cpuacct"], group, "cpuacct.usage_user")
 	d.SystemCPU = s.number(t.dirs["cpuacct"], group, "cpuacct.usage_sys")
 	d.Shares = s.number(cpu, group, "cpu.shares")
@@ -81,11 +83,16 @@ func (t *Tree) detailsV1(s *scratch, group string, d *Details) {
 	d.Period = s.number(cpu, group, "cpu.cfs_period_us")
 	if stat := s.file(cpu, group, "cpu.stat"); stat != nil {
 		values := s.stat(stat, v1ThrottleNames)
-		d.Periods, d.ThrottledPeriods, d.ThrottledTime = values[0], values[1], values[2]
+		d.Periods = values[0]
+		d.ThrottledPeriods = values[1]
+		d.ThrottledTime = values[2]
 	}
 	if stat := s.file(memory, group, "memory.stat"); stat != nil {
 		values := s.stat(stat, v1DetailNames)
-		d.Cache, d.Mapped, d.ActiveFile, d.InactiveFile = values[0], values[1], values[2], values[3]
+		d.Cache = values[0]
+		d.Mapped = values[1]
+		d.ActiveFile = values[2]
+		d.InactiveFile = values[3]
 	}
 	d.Kernel = s.number(memory, group, "memory.kmem.usage_in_bytes")
 	d.MaxMemory = s.number(memory, group, "memory.max_usage_in_bytes")
@@ -108,27 +115,42 @@ func (t *Tree) detailsV2(s *scratch, group string, d *Details) {
 	dir := t.dirs[""]
 	if stat := s.file(dir, group, "cpu.stat"); stat != nil {
 		values := s.stat(stat, v2CPUDetailNames)
-		d.Periods, d.ThrottledPeriods = values[0], values[1]
-		d.ThrottledTime, d.UserCPU, d.SystemCPU = microsToNanos(values[2]), microsToNanos(values[3]), microsToNanos(values[4])
+		d.Periods = values[0]
+		d.ThrottledPeriods = values[1]
+		d.ThrottledTime = microsToNanos(values[2])
+		d.UserCPU = microsToNanos(values[3])
+		d.SystemCPU = microsToNanos(values[4])
 	}
 	if weight := s.number(dir, group, "cpu.weight"); weight.Known && weight.N > 0 {
 		// Invert the shares-to-weight conversion, as cAdvisor does.
 		d.Shares = Value{2 + (weight.N-1)*262142/9999, true}
 	}
 	if quota, period, ok := bytes.Cut(s.file(dir, group, "cpu.max"), []byte{' '}); ok {
-		d.Quota, d.Period = parseNumber(quota), parseNumber(period) // "max" parses as unknown
+		// "max" parses as unknown
+		d.Quota = parseNumber(quota)
+		d.Period = parseNumber(period)
 	}
 	if stat := s.file(dir, group, "memory.stat"); stat != nil {
 		values := s.stat(stat, v2DetailNames)
-		d.Cache, d.Mapped, d.Kernel, d.ActiveFile, d.InactiveFile = values[0], values[1], values[2], values[3], values[4]
-		d.Dirty, d.Writeback, d.Scanned, d.Reclaimed = values[5], values[6], values[7], values[8]
-		d.RefaultedFile, d.RefaultedAnon = values[9], values[10]
+		d.Cache = values[0]
+		d.Mapped = values[1]
+		d.Kernel = values[2]
+		d.ActiveFile = values[3]
+		d.InactiveFile = values[4]
+		d.Dirty = values[5]
+		d.Writeback = values[6]
+		d.Scanned = values[7]
+		d.Reclaimed = values[8]
+		d.RefaultedFile = values[9]
+		d.RefaultedAnon = values[10]
 	}
 	d.MaxMemory = s.number(dir, group, "memory.peak")
 	d.MemoryReservation = s.number(dir, group, "memory.min")
 	if events := s.file(dir, group, "memory.events"); events != nil {
 		values := s.stat(events, v2EventNames)
-		d.OOMKills, d.LimitHits, d.HighHits = values[0], values[1], values[2]
+		d.OOMKills = values[0]
+		d.LimitHits = values[1]
+		d.HighHits = values[2]
 	}
 	d.TaskLimit = s.number(dir, group, "pids.max")
 	d.Devices = parseV2IO(s.file(dir, group, "io.stat"), d.Devices)
@@ -140,7 +162,8 @@ func microsToNanos(v Value) Value { return Value{v.N * 1000, v.Known} }
 // is malformed.
 func deviceOf(text []byte, all []DeviceIO) ([]DeviceIO, *DeviceIO) {
 	first, second, ok := bytes.Cut(text, []byte{':'})
-	major, minor := parseNumber(first), parseNumber(second)
+	major := parseNumber(first)
+	minor := parseNumber(second)
 	if !ok || !major.Known || !minor.Known || major.N >= 1<<32 || minor.N >= 1<<32 {
 		return all, nil
 	}

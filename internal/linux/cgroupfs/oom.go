@@ -4,9 +4,11 @@ package cgroupfs
 func (t *Tree) OOMKills(group string) Value {
 	s := t.scratch.Get().(*scratch)
 	defer t.scratch.Put(s)
-	dir, name := t.dirs["memory"], "memory.oom_control"
+	dir := t.dirs["memory"]
+	name := "memory.oom_control"
 	if t.unified {
-		dir, name = t.dirs[""], "memory.events"
+		dir = t.dirs[""]
+		name = "memory.events"
 	}
 	if data := s.file(dir, group, name); data != nil {
 		return s.stat(data, v1OOMNames)[0] // the same name in both versions

@@ -34,7 +34,8 @@ func parseStat(data []byte, names []string, into []Value) {
 	for len(data) > 0 {
 		line := data
 		if i := bytes.IndexByte(data, '\n'); i >= 0 {
-			line, data = data[:i], data[i+1:]
+			line = data[:i]
+			data = data[i+1:]
 		} else {
 			data = nil
 		}
@@ -62,7 +63,8 @@ func parsePressure(data []byte) Pressure {
 	for len(data) > 0 {
 		line := data
 		if i := bytes.IndexByte(data, '\n'); i >= 0 {
-			line, data = data[:i], data[i+1:]
+			line = data[:i]
+			data = data[i+1:]
 		} else {
 			data = nil
 		}
@@ -83,7 +85,8 @@ func parsePressureStats(line []byte, w *PressureStats) bool {
 	for len(line) > 0 {
 		field := line
 		if i := bytes.IndexByte(line, ' '); i >= 0 {
-			field, line = line[:i], line[i+1:]
+			field = line[:i]
+			line = line[i+1:]
 		} else {
 			line = nil
 		}
@@ -101,7 +104,8 @@ func parsePressureStats(line []byte, w *PressureStats) bool {
 			w.Avg300 = parsePercent(value)
 		case "total":
 			n := parseNumber(value)
-			w.Total, total = n.N, n.Known
+			w.Total = n.N
+			total = n.Known
 		}
 	}
 	return total
@@ -109,11 +113,14 @@ func parsePressureStats(line []byte, w *PressureStats) bool {
 
 // parsePercent parses a number with two decimals, the kernel's format.
 func parsePercent(data []byte) float64 {
-	whole, fraction := data, []byte(nil)
+	whole := data
+	fraction := []byte(nil)
 	if before, after, ok := bytes.Cut(data, []byte{'.'}); ok {
-		whole, fraction = before, after
+		whole = before
+		fraction = after
 	}
-	n, f := parseNumber(whole), parseNumber(fraction)
+	n := parseNumber(whole)
+	f := parseNumber(fraction)
 	if !n.Known || len(fraction) > 0 && (!f.Known || len(fraction) != 2) {
 		return 0
 	}

@@ -58,7 +58,8 @@ func (s *scratch) numbers(dir, group, name string) (all []int, ok bool) {
 		}
 		for _, c := range s.data[:n] {
 			if c == '\n' {
-				all, number = append(all, number), 0
+				all = append(all, number)
+				number = 0
 				continue
 			}
 			number = number*10 + int(c-'0')

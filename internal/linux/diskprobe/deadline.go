@@ -27,7 +27,8 @@ func withTimeout[T any](ctx context.Context, c *calls, key string, work func() (
 		value T
 		err   error
 	}
-	done, abandoned := make(chan result), make(chan struct{})
+	done := make(chan result)
+	abandoned := make(chan struct{})
 	defer close(abandoned)
 	go func() {
 		value, err := work()

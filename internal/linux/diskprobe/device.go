@@ -88,7 +88,8 @@ func (v *view) backingDevice(number uint64) (Identity, error) {
 
 // describeDevice returns the fields of an identity that do not depend on the device's content.
 func (v *view) describeDevice(number uint64) Identity {
-	known, disk := blockdev.Identify(number), blockdev.Whole(number)
+	known := blockdev.Identify(number)
+	disk := blockdev.Whole(number)
 	name := deviceName(disk)
 	id := Identity{
 		Kind: Block, Boot: v.boot, Device: number, Sequence: sequence(disk), Start: known.Start,

@@ -27,7 +27,8 @@ func Devices() ([]Device, error) {
 	}
 	var devices []Device
 	for _, number := range numbers("/sys/class/block/*") {
-		whole, size := blockdev.Whole(number), deviceSize(number)
+		whole := blockdev.Whole(number)
+		size := deviceSize(number)
 		if size == 0 || attribute(whole, "hidden") == "1" {
 			continue
 		}

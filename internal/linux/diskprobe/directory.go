@@ -12,7 +12,8 @@ import (
 
 // Contains reports whether other is the directory e or is beneath it. Both are results of Locate.
 func (e Entry) Contains(other Entry) bool {
-	a, b := e.Identity, other.Identity
+	a := e.Identity
+	b := other.Identity
 	return a.Kind == Filesystem && b.Kind == Filesystem && a.Superblock == b.Superblock && contains(a.Root, b.Root)
 }
 

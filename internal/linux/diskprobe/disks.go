@@ -46,7 +46,8 @@ func (inv *Inventory) Disks(ctx context.Context) ([]Disk, error) {
 	devices := slices.DeleteFunc(numbers("/sys/class/block/*"), func(number uint64) bool { return deviceSize(number) == 0 })
 	disks := make([]Disk, len(devices))
 	staggered(len(devices), func(i int) {
-		number, name := devices[i], deviceName(devices[i])
+		number := devices[i]
+		name := deviceName(devices[i])
 		listed := Disk{
 			Name: name, Path: "/dev/" + name, Size: deviceSize(number),
 			Model:    cmp.Or(attribute(number, "device/model"), attribute(number, "dm/name")),
@@ -55,7 +56,8 @@ func (inv *Inventory) Disks(ctx context.Context) ([]Disk, error) {
 		disk, err := withTimeout(ctx, &inv.calls, listed.Path, func() (Disk, error) { return v.examine(listed), nil }, nil)
 		if err != nil {
 			disk = listed
-			disk.State, disk.Reason = DiskFailed, err.Error()
+			disk.State = DiskFailed
+			disk.Reason = err.Error()
 		}
 		disks[i] = disk
 	})
@@ -81,17 +83,23 @@ func (v *view) examine(d Disk) Disk {
 	}
 	switch found := v.deviceHazards(d.Identity.Device); {
 	case found.has(SystemDisk):
-		d.State, d.Reason = DiskSystem, found[0].Detail
+		d.State = DiskSystem
+		d.Reason = found[0].Detail
 	case found.has(InUse):
-		d.State, d.Reason = DiskInUse, found[0].Detail
+		d.State = DiskInUse
+		d.Reason = found[0].Detail
 	case errors.Is(err, ErrReadOnly):
-		d.State, d.Reason = DiskForeign, err.Error()
+		d.State = DiskForeign
+		d.Reason = err.Error()
 	case err != nil:
-		d.State, d.Reason = DiskFailed, err.Error()
+		d.State = DiskFailed
+		d.Reason = err.Error()
 	case !findings.Empty:
-		d.State, d.Reason = DiskForeign, "it holds "+findings.Content
+		d.State = DiskForeign
+		d.Reason = "it holds " + findings.Content
 	default:
-		d.State, d.Reason = DiskFree, "no signature, and zeros at both ends"
+		d.State = DiskFree
+		d.Reason = "no signature, and zeros at both ends"
 	}
 	return d
 }

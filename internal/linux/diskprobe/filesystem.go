@@ -83,9 +83,12 @@ func (v *view) identifyMount(dir *os.File, m *mount, stat *unix.Statfs_t) (Ident
 	if err != nil {
 		return Identity{}, err
 	}
-	id.Kind, id.Size = Filesystem, int64(stat.Blocks*uint64(stat.Bsize))
-	id.Boot, id.Superblock = v.boot, m.superblock
-	id.FSType, id.Root = escape(m.fsType), escape(m.root)
+	id.Kind = Filesystem
+	id.Size = int64(stat.Blocks * uint64(stat.Bsize))
+	id.Boot = v.boot
+	id.Superblock = m.superblock
+	id.FSType = escape(m.fsType)
+	id.Root = escape(m.root)
 	id.Volatile = id.Volatile || m.fsType == "tmpfs"
 	id.FilesystemUUID = mountedUUID(dir, m.fsType)
 	switch m.fsType {
@@ -108,11 +111,17 @@ func mountedUUID(dir *os.File, fsType string) string {
 	var request, offset uintptr
 	switch fsType {
 	case "xfs":
-		request, offset = 0x80705864, 64 // XFS_IOC_FSGEOMETRY_V1
+		// XFS_IOC_FSGEOMETRY_V1
+		request = 0x80705864
+		offset = 64
 	case "btrfs":
-		request, offset = 0x8400941f, 16 // BTRFS_IOC_FS_INFO
+		// BTRFS_IOC_FS_INFO
+		request = 0x8400941f
+		offset = 16
 	default:
-		request, offset = 0x80111500, 1 // FS_IOC_GETFSUUID, since Linux 6.9
+		// FS_IOC_GETFSUUID, since Linux 6.9
+		request = 0x80111500
+		offset = 1
 	}
 	var result [1024]byte
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, dir.Fd(), request, uintptr(unsafe.Pointer(&result))); errno != 0 {

@@ -122,7 +122,8 @@ func (inv *Inventory) Scan(ctx context.Context, dir string, match func(name stri
 	}
 	listing = slices.DeleteFunc(listing, func(e os.DirEntry) bool { return match != nil && !match(e.Name()) })
 	v := inv.refresh()
-	unchanged, scan := inv.unchanged(ctx, v, dir), make([]*stampedEntry, len(listing))
+	unchanged := inv.unchanged(ctx, v, dir)
+	scan := make([]*stampedEntry, len(listing))
 	var changed []int
 	for i, e := range listing {
 		if scan[i] = unchanged[e.Name()]; scan[i] == nil {
@@ -179,10 +180,14 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampe
 		e.Err = fmt.Errorf("%q: %w", path, err)
 		return e
 	}
-	e.Kind, e.Size, e.Identity, e.stamp = h.id.Kind, h.id.Size, h.id, h.stamp
+	e.Kind = h.id.Kind
+	e.Size = h.id.Size
+	e.Identity = h.id
+	e.stamp = h.stamp
 	e.Hardware = describeHardware(h.id.Device)
 	if h.mount != nil {
-		e.mountID, e.changed = h.mount.id, h.changed
+		e.mountID = h.mount.id
+		e.changed = h.changed
 	}
 	return e
 }

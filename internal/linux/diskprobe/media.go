@@ -91,7 +91,8 @@ func readCached[T any](c *mediaCache, device uint64, what string, read func() (T
 		return read()
 	}
 	// The state is taken first, so that a write during the read invalidates the result.
-	key, state := mediaKey{device, what}, mediaState(device)
+	key := mediaKey{device, what}
+	state := mediaState(device)
 	c.mu.Lock()
 	last, ok := c.results[key]
 	c.mu.Unlock()

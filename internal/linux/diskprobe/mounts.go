@@ -63,7 +63,8 @@ func (c *mountCache) get() (*mountTable, error) {
 	if err == nil && changes == 0 && c.table != nil && time.Since(c.read) < tableLife {
 		return c.table, nil
 	}
-	c.table, c.read = nil, time.Now()
+	c.table = nil
+	c.read = time.Now()
 	c.table, err = readMounts(path)
 	return c.table, err
 }
@@ -106,7 +107,8 @@ func parseMounts(text string) (*mountTable, error) {
 			readOnly: slices.Contains(strings.Split(info.Options, ","), "ro"),
 		}
 		t.all = append(t.all, m)
-		t.byID[m.id], t.byPoint[m.point] = m, m
+		t.byID[m.id] = m
+		t.byPoint[m.point] = m
 		t.bySuperblock[m.superblock] = append(t.bySuperblock[m.superblock], m)
 	}
 	for _, m := range t.all {

@@ -29,7 +29,8 @@ type Hardware struct {
 // Overlaps reports whether two entries share storage. In addition to the cases of
 // [Identity.Overlaps], one may be stacked on the other, or both may be paths to one disk.
 func (e Entry) Overlaps(other Entry) bool {
-	a, b := e.Identity, other.Identity
+	a := e.Identity
+	b := other.Identity
 	return a.Overlaps(b) || slices.Contains(e.Hardware.Lower, b.Device) || slices.Contains(other.Hardware.Lower, a.Device) ||
 		e.secondPathOf(other)
 }
@@ -40,7 +41,8 @@ func (e Entry) secondPathOf(other Entry) bool {
 	if e.Kind == Filesystem && other.Kind == Filesystem && !agree(e.Identity.FilesystemUUID, other.Identity.FilesystemUUID) {
 		return false // two filesystems cannot occupy the same sectors
 	}
-	a, b := e.Hardware, other.Hardware
+	a := e.Hardware
+	b := other.Hardware
 	sameDisk := agree(a.WWID, b.WWID) || agree(a.SerialNumber, b.SerialNumber) && !conflict(a.WWID, b.WWID)
 	return sameDisk && e.Identity.Device != other.Identity.Device && !conflict(e.Identity.Start, other.Identity.Start)
 }
@@ -48,7 +50,8 @@ func (e Entry) secondPathOf(other Entry) bool {
 // Ambiguous reports whether two devices have the same serial number but cannot be confirmed to be
 // one disk: only one of them has a WWID, or neither has and their sizes differ.
 func (e Entry) Ambiguous(other Entry) bool {
-	a, b := e.Hardware, other.Hardware
+	a := e.Hardware
+	b := other.Hardware
 	return e.Kind == Block && other.Kind == Block && e.secondPathOf(other) &&
 		(a.WWID != b.WWID || a.WWID == "" && e.Identity.Start == other.Identity.Start && e.Size != other.Size)
 }
@@ -101,7 +104,8 @@ func (inv *Inventory) Locate(ctx context.Context, path string, onHost bool) Entr
 	if err != nil {
 		e = Entry{Err: fmt.Errorf("locate %q: %w", path, err)}
 	}
-	e.Name, e.Path = filepath.Base(path), path
+	e.Name = filepath.Base(path)
+	e.Path = path
 	return e
 }
 
@@ -141,7 +145,8 @@ func (v *view) locate(path string, onHost bool) (Entry, error) {
 	if device := m.device(); device != 0 {
 		id = v.describeDevice(device)
 	}
-	id.Kind, id.Superblock = Filesystem, m.superblock
+	id.Kind = Filesystem
+	id.Superblock = m.superblock
 	id.Root = escape(filepath.Join(m.root, strings.TrimPrefix(resolved, m.point)))
 	return Entry{Kind: Filesystem, Identity: id, Hardware: describeHardware(id.Device)}, nil
 }

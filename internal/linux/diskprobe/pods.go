@@ -50,7 +50,8 @@ func (v *view) readPodVolumes(dir string) (podVolumes, error) {
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return podVolumes{}, nil
 	}
-	found, errs := podVolumes{true, map[uint64]string{}, map[string]string{}}, []error{err}
+	found := podVolumes{true, map[uint64]string{}, map[string]string{}}
+	errs := []error{err}
 	list := func(elem ...string) []os.DirEntry {
 		entries, err := os.ReadDir(filepath.Join(dir, filepath.Join(elem...)))
 		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTDIR) {

@@ -49,7 +49,8 @@ func ReadRoot(dir *os.File) (*RootAttributes, error) {
 		return root, err
 	}
 	root.Extended = map[string][]byte{}
-	buf, total := make([]byte, maxAttributeBytes), 0
+	buf := make([]byte, maxAttributeBytes)
+	total := 0
 	for _, name := range names {
 		n, err := unix.Fgetxattr(int(dir.Fd()), name, buf)
 		if err != nil {

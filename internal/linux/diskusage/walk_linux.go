@@ -125,7 +125,8 @@ func (w *worker) count(f *directory) (used Usage, below []*directory, err error)
 			return Usage{}, nil, err
 		}
 	}
-	w.names, w.ends = w.names[:0], w.ends[:0]
+	w.names = w.names[:0]
+	w.ends = w.ends[:0]
 	for {
 		n, err := unix.ReadDirent(f.fd, w.buffer[:])
 		if errors.Is(err, unix.EINTR) {
@@ -157,7 +158,8 @@ func (w *worker) entries(f *directory, data []byte, used *Usage) error {
 		if length <= nameOffset || length > len(data) {
 			return &fs.PathError{Op: "read", Path: f.path(), Err: unix.EBADMSG}
 		}
-		kind, name := data[typeOffset], data[nameOffset:length]
+		kind := data[typeOffset]
+		name := data[nameOffset:length]
 		data = data[length:]
 		name = name[:bytes.IndexByte(name, 0)+1]
 		if len(name) == 0 || isDots(name) {
@@ -197,11 +199,14 @@ func (w *worker) subdirs(parent *directory) []*directory {
 		return nil
 	}
 	// Allocate them together: they have similar lifetimes.
-	names, all, start := string(w.names), make([]directory, len(w.ends)), 0
+	names := string(w.names)
+	all := make([]directory, len(w.ends))
+	start := 0
 	below := make([]*directory, len(w.ends))
 	for i, end := range w.ends {
 		all[i] = directory{parent: parent, name: names[start:end], fd: -1}
-		below[i], start = &all[i], end
+		below[i] = &all[i]
+		start = end
 	}
 	return below
 }

@@ -41,7 +41,8 @@ func (n Network) flows() []flow {
 		gateway := subnet.Masked().Addr().Next()
 		pod := gateway.Next()
 		add := func(hook, traffic string, p packet) {
-			p.bridge, p.network = n.Bridge, familyOf(gateway)
+			p.bridge = n.Bridge
+			p.network = familyOf(gateway)
 			if p.protocol == "" {
 				p.protocol = "tcp"
 			}

@@ -52,9 +52,11 @@ func translateRule(args, chains []string) (statements []object) {
 	for len(args) > 1 {
 		op := "=="
 		if args[0] == "!" && len(args) > 2 {
-			op, args = "!=", args[1:]
+			op = "!="
+			args = args[1:]
 		}
-		option, value := args[0], args[1]
+		option := args[0]
+		value := args[1]
 		key, elements := translateOption(option, value)
 		switch {
 		case option == "-j", option == "-g":
@@ -64,7 +66,8 @@ func translateRule(args, chains []string) (statements []object) {
 			left := object{"meta": object{"key": key}}
 			statements = append(statements, object{"match": object{"op": op, "left": left, "right": elements}})
 		default:
-			statements, args = append(statements, object{}), args[1:]
+			statements = append(statements, object{})
+			args = args[1:]
 			continue
 		}
 		args = args[2:]

@@ -78,7 +78,8 @@ func (f Family) listChains(ctx context.Context, table string, chains []string) (
 		if err != nil {
 			return "", nil, err
 		}
-		listing, opaque = listing+text, append(opaque, found...)
+		listing = listing + text
+		opaque = append(opaque, found...)
 	}
 	return listing, opaque, nil
 }

@@ -96,16 +96,20 @@ func Parse(listing string) Table {
 func splitArgs(line string) []string {
 	var args []string
 	var arg strings.Builder
-	inArg, quoted, escaped := false, false, false
+	inArg := false
+	quoted := false
+	escaped := false
 	for _, r := range strings.TrimRight(line, "\n") {
 		switch {
 		case escaped:
 			arg.WriteRune(r)
 			escaped = false
 		case r == '\\':
-			escaped, inArg = true, true
+			escaped = true
+			inArg = true
 		case r == '"':
-			quoted, inArg = !quoted, true
+			quoted = !quoted
+			inArg = true
 		case r == ' ' && !quoted:
 			if inArg {
 				args = append(args, arg.String())

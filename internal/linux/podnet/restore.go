@@ -36,7 +36,8 @@ func (n Net) AuditHostPorts(ctx context.Context, list func() ([]Sandbox, error))
 		if err := n.removeMappings(ctx, family, nat, sandboxes); err != nil {
 			return nil, err
 		}
-		all, shared := mappings(nat), hasHostPortChains(nat)
+		all := mappings(nat)
+		shared := hasHostPortChains(nat)
 		for _, s := range sandboxes {
 			if !slices.ContainsFunc(s.Addresses, subnet.Contains) || slices.Contains(incomplete, s.ID) {
 				continue

@@ -19,7 +19,8 @@ func ensureRoute(bridge netlink.Link, subnet netip.Prefix) (changed bool, err er
 	if subnet.Addr().Is6() {
 		route.Priority = ipv6Metric
 	} else {
-		route.Scope, route.Src = netlink.SCOPE_LINK, gateway(subnet).AsSlice()
+		route.Scope = netlink.SCOPE_LINK
+		route.Src = gateway(subnet).AsSlice()
 	}
 	if err := netlink.RouteAdd(route); !errors.Is(err, unix.EEXIST) {
 		return err == nil, err
@@ -58,7 +59,9 @@ const mainRulePriority = 32766
 // subnetRule has no priority, so the kernel puts it before all rules but the first.
 func subnetRule(subnet netip.Prefix) *netlink.Rule {
 	rule := netlink.NewRule()
-	rule.Family, rule.Dst, rule.Table = addressFamily(subnet.Addr()), ipNet(subnet), unix.RT_TABLE_MAIN
+	rule.Family = addressFamily(subnet.Addr())
+	rule.Dst = ipNet(subnet)
+	rule.Table = unix.RT_TABLE_MAIN
 	return rule
 }
 

@@ -74,7 +74,8 @@ func (f directory) setProject(project, flags uint32) error {
 	if err := f.ioctl(getXattr, &x); err != nil {
 		return err
 	}
-	x.project, x.flags = project, flags
+	x.project = project
+	x.flags = flags
 	return f.ioctl(setXattr, &x)
 }
 

@@ -68,9 +68,11 @@ func (n *Notifier) Run(ctx context.Context) error {
 	if n.cfg.Watchdog > 0 {
 		live = time.After(n.cfg.Watchdog / 2)
 	}
-	ready, degraded := n.cfg.Ready, n.cfg.Degraded
+	ready := n.cfg.Ready
+	degraded := n.cfg.Degraded
 	started := func() {
-		ready, degraded = nil, nil
+		ready = nil
+		degraded = nil
 		n.notify(daemon.SdNotifyReady, "STATUS="+n.cfg.Status(ctx))
 	}
 	for {

@@ -111,23 +111,27 @@ func parseEnvironment(content string, env map[string]string) error {
 func splitWords(text string) (words []string) {
 	var word strings.Builder
 	var quote rune
-	inWord, escaped := false, false
+	inWord := false
+	escaped := false
 	for _, r := range text {
 		switch {
 		case escaped:
 			word.WriteRune(r)
 			escaped = false
 		case r == '\\':
-			inWord, escaped = true, true
+			inWord = true
+			escaped = true
 		case quote != 0 && r == quote:
 			quote = 0
 		case quote == 0 && (r == '"' || r == '\''):
-			inWord, quote = true, r
+			inWord = true
+			quote = r
 		case quote != 0 || !strings.ContainsRune(" \t\r\n", r):
 			word.WriteRune(r)
 			inWord = true
 		case inWord:
-			words, inWord = append(words, word.String()), false
+			words = append(words, word.String())
+			inWord = false
 			word.Reset()
 		}
 	}

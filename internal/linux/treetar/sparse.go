@@ -95,7 +95,8 @@ func padding(size int64) []byte { return make([]byte, -size&(tarBlock-1)) }
 func sparseHeader(h *tar.Header, stored int64) ([]byte, error) {
 	records := map[string]string{"major": "1", "minor": "0", "name": h.Name, "realsize": strconv.FormatInt(h.Size, 10)}
 	outer := *h
-	outer.Format, outer.Size = tar.FormatPAX, stored
+	outer.Format = tar.FormatPAX
+	outer.Size = stored
 	outer.Name = "GNUSparseFile.0/content" // seen only by readers that do not know the format
 	outer.PAXRecords = map[string]string{}
 	maps.Copy(outer.PAXRecords, h.PAXRecords)

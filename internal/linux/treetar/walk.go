@@ -187,7 +187,8 @@ func (e *entry) header() (*tar.Header, error) {
 	var err error
 	switch e.kind() {
 	case unix.S_IFREG:
-		h.Typeflag, h.Size = tar.TypeReg, int64(e.stat.Size)
+		h.Typeflag = tar.TypeReg
+		h.Size = int64(e.stat.Size)
 	case unix.S_IFDIR:
 		h.Typeflag = tar.TypeDir
 	case unix.S_IFLNK:
@@ -196,9 +197,13 @@ func (e *entry) header() (*tar.Header, error) {
 	case unix.S_IFIFO:
 		h.Typeflag = tar.TypeFifo
 	case unix.S_IFCHR:
-		h.Typeflag, h.Devmajor, h.Devminor = tar.TypeChar, int64(e.stat.Rdev_major), int64(e.stat.Rdev_minor)
+		h.Typeflag = tar.TypeChar
+		h.Devmajor = int64(e.stat.Rdev_major)
+		h.Devminor = int64(e.stat.Rdev_minor)
 	case unix.S_IFBLK:
-		h.Typeflag, h.Devmajor, h.Devminor = tar.TypeBlock, int64(e.stat.Rdev_major), int64(e.stat.Rdev_minor)
+		h.Typeflag = tar.TypeBlock
+		h.Devmajor = int64(e.stat.Rdev_major)
+		h.Devminor = int64(e.stat.Rdev_minor)
 	}
 	if err != nil {
 		return nil, err
@@ -229,6 +234,9 @@ func (l hardLinks) header(e *entry) (*tar.Header, error) {
 	if first.unseen--; first.unseen == 0 {
 		delete(l, e.inode())
 	}
-	h.Typeflag, h.Linkname, h.Size, h.PAXRecords = tar.TypeLink, first.path, 0, nil
+	h.Typeflag = tar.TypeLink
+	h.Linkname = first.path
+	h.Size = 0
+	h.PAXRecords = nil
 	return h, nil
 }

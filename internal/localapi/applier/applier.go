@@ -195,7 +195,8 @@ func (a *Applier) Run(ctx context.Context) error {
 			return nil
 		}
 		backoff := retry.Backoff(attempt, a.cfg.Retry, a.cfg.MaxRetry)
-		retryDue, deadline = time.After(backoff), nil
+		retryDue = time.After(backoff)
+		deadline = nil
 		if err != nil {
 			a.cfg.Log.Warn("cannot apply manifests", "err", err)
 			continue

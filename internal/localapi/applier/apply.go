@@ -39,7 +39,9 @@ type applied struct {
 
 // ensure applies a document unless its object is known to match it.
 func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Document) error {
-	last, live, reverts := r.applied[key], r.live[key], 0
+	last := r.applied[key]
+	live := r.live[key]
+	reverts := 0
 	if r.autoscaled[key] {
 		r.watch(autoscalerKind, deletion)
 	}

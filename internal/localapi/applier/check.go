@@ -74,7 +74,8 @@ func documentPath(d manifest.Document, path string) string {
 			break
 		}
 		fmt.Fprintf(&converted, ".%s[%d]", match[1], i)
-		parent, path = items[i], path[len(match[0]):]
+		parent = items[i]
+		path = path[len(match[0]):]
 	}
 	return strings.TrimPrefix(converted.String()+path, ".")
 }

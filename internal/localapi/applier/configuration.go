@@ -103,7 +103,8 @@ func ownServiceAccount(spec map[string]any) {
 	name, _ := spec["serviceAccountName"].(string)
 	alias, _ := spec["serviceAccount"].(string)
 	if name = cmp.Or(name, alias); name != "" {
-		spec["serviceAccountName"], spec["serviceAccount"] = name, name
+		spec["serviceAccountName"] = name
+		spec["serviceAccount"] = name
 	}
 }
 
@@ -128,7 +129,8 @@ func withoutShadowed(env []any) []any {
 	}
 	kept := make([]any, 0, len(env))
 	for i, v := range env {
-		name, later := field(v, "name"), env[i+1:]
+		name := field(v, "name")
+		later := env[i+1:]
 		next := slices.IndexFunc(later, func(o any) bool { return field(o, "name") == name })
 		refers := func(o any) bool { return strings.Contains(field(o, "value"), "$("+name+")") }
 		if name == "" || next < 0 || slices.ContainsFunc(later[:next+1], refers) {

@@ -122,20 +122,23 @@ func (r *round) listManaged(ctx context.Context, keys []manifest.Key) {
 	}
 	r.tracked = map[schema.GroupKind]bool{}
 	for _, key := range keys {
-		kinds[kindOf(key)], r.tracked[kindOf(key)] = true, true
+		kinds[kindOf(key)] = true
+		r.tracked[kindOf(key)] = true
 	}
 	for kind := range kinds {
 		res, ok := r.resources[kind]
 		if !ok {
 			if r.incomplete != nil {
-				r.tracked[kind], r.retry = true, true
+				r.tracked[kind] = true
+				r.retry = true
 			}
 			continue
 		}
 		list, err := r.metadata.Resource(res.gvr).List(ctx, metav1.ListOptions{LabelSelector: Label})
 		if err != nil {
 			r.failed(ctx, kind.String(), err)
-			r.tracked[kind], r.unlisted[kind] = true, true
+			r.tracked[kind] = true
+			r.unlisted[kind] = true
 			continue
 		}
 		for i := range list.Items {

@@ -55,7 +55,8 @@ func (a *addresses) requestIPs(spec map[string]any) {
 	for i, ip := range a.ClusterIPs {
 		ips[i] = ip
 	}
-	spec["clusterIP"], spec["clusterIPs"] = ips[0], ips
+	spec["clusterIP"] = ips[0]
+	spec["clusterIPs"] = ips
 }
 
 func (a *addresses) requestPorts(spec map[string]any) {
@@ -77,7 +78,8 @@ func (a *Applier) FormerAddresses(service *unstructured.Unstructured) []*unstruc
 	if stone.Addresses == nil {
 		return nil
 	}
-	ips, ports := service.DeepCopy(), service.DeepCopy()
+	ips := service.DeepCopy()
+	ports := service.DeepCopy()
 	stone.Addresses.requestIPs(mapping(ips.Object, "spec"))
 	stone.Addresses.requestPorts(mapping(ports.Object, "spec"))
 	both := ips.DeepCopy()

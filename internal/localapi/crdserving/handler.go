@@ -47,7 +47,8 @@ func (s *Server) acquire(d *Definition) (*fullHandler, error) {
 	if err != nil {
 		return nil, err
 	}
-	d.handler, d.idle = h, time.AfterFunc(s.retention, d.release)
+	d.handler = h
+	d.idle = time.AfterFunc(s.retention, d.release)
 	return h, nil
 }
 
@@ -67,7 +68,8 @@ func (s *Server) newFullHandler(d *Definition) (*fullHandler, error) {
 	}
 	alive, destroy := context.WithCancel(context.Background()) //nolint:forbidigo // the handler outlives the request that needs it
 	h := &fullHandler{crd: crd, destroy: destroy}
-	generic, extra := s.config.GenericConfig, s.config.ExtraConfig
+	generic := s.config.GenericConfig
+	extra := s.config.ExtraConfig
 	options := withStorageHook(extra.CRDRESTOptionsGetter, func(cfg *storagebackend.ConfigForResource, version string) error {
 		h.codecs.Store(version, cfg.Codec)
 		return nil
@@ -122,7 +124,8 @@ func (f fixedInformer) Lister() crdlisters.CustomResourceDefinitionLister { retu
 func (f fixedInformer) Get(name string) (*apiextensionsv1.CustomResourceDefinition, error) {
 	crd := *f.crd
 	if current, err := f.CustomResourceDefinitionLister.Get(name); err == nil && current.UID == crd.UID {
-		crd.ObjectMeta, crd.Status.Conditions = current.ObjectMeta, current.Status.Conditions
+		crd.ObjectMeta = current.ObjectMeta
+		crd.Status.Conditions = current.Status.Conditions
 	}
 	return &crd, nil
 }

@@ -181,7 +181,8 @@ func (s *Store) elect(ctx context.Context, interval time.Duration) error {
 		case <-s.server.Server.ReadyNotify():
 			return nil
 		case <-replayDone:
-			replayDone, attempt = nil, ticker.C
+			replayDone = nil
+			attempt = ticker.C
 		case <-attempt:
 			err := s.server.Server.Process(ctx, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), To: &self, From: &self})
 			if err != nil && !errors.Is(err, raft.ErrStopped) { // Err reports why raft stopped
@@ -218,11 +219,16 @@ func etcdConfig(store Config, socket string, log *zap.Logger) *embed.Config {
 	cfg.AdvertiseClientUrls = cfg.ListenClientUrls
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(log)
 	cfg.QuotaBackendBytes = etcdQuota(store.quota)
-	cfg.SnapshotCount, cfg.SnapshotCatchUpEntries = snapshotEntries, catchUpEntries
-	cfg.MaxSnapFiles, cfg.MaxWalFiles = 2, 2
-	cfg.BackendBatchInterval, cfg.BackendBatchLimit = batchInterval, batchLimit
-	cfg.TickMs, cfg.ElectionMs = uint(tick.Milliseconds()), uint(5*tick.Milliseconds()) // 5 ticks is the minimum
-	cfg.AutoCompactionRetention = "0"                                                   // the API server compacts
+	cfg.SnapshotCount = snapshotEntries
+	cfg.SnapshotCatchUpEntries = catchUpEntries
+	cfg.MaxSnapFiles = 2
+	cfg.MaxWalFiles = 2
+	cfg.BackendBatchInterval = batchInterval
+	cfg.BackendBatchLimit = batchLimit
+	// 5 ticks is the minimum
+	cfg.TickMs = uint(tick.Milliseconds())
+	cfg.ElectionMs = uint(5 * tick.Milliseconds())
+	cfg.AutoCompactionRetention = "0" // the API server compacts
 	cfg.EnableGRPCGateway = false
 	cfg.Metrics = "basic"
 	return cfg

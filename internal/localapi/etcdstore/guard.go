@@ -108,9 +108,11 @@ func (g *guard) shortage(class writeClass) *health.Problem {
 	maxSize := etcdQuota(g.quota)
 	switch class {
 	case creation:
-		minFree, maxSize = MinFreeToCreate, g.maxSizeToCreate()
+		minFree = MinFreeToCreate
+		maxSize = g.maxSizeToCreate()
 	case growth:
-		minFree, maxSize = minFreeToGrow, g.quota
+		minFree = minFreeToGrow
+		maxSize = g.quota
 	case routine:
 		minFree = minFreeToWrite
 	case cleanup:

@@ -82,7 +82,8 @@ func (s *Store) reclaim(ctx context.Context, client *clientv3.Client) error {
 		if err := s.refreshSizeInUse(ctx); err != nil {
 			return err
 		}
-		s.compactedAt, s.compactedSize = began, backend.SizeInUse()
+		s.compactedAt = began
+		s.compactedSize = backend.SizeInUse()
 	}
 	gain := backend.Size() - backend.SizeInUse()
 	if (full || gain > backend.Size()/2) && gain > minDefragGain && freeBytes(s.dir) > uint64(backend.SizeInUse())+minFreeToGrow {

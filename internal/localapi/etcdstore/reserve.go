@@ -41,7 +41,8 @@ func (r *reserve) size() int64 {
 func (r *reserve) release(want uint64, keep int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	free, size := freeBytes(r.dir), r.size()
+	free := freeBytes(r.dir)
+	size := r.size()
 	if free >= want || size <= keep {
 		return
 	}

@@ -36,7 +36,9 @@ type entry struct {
 // newFragment returns a document as a fragment in JSON.
 func newFragment(document *spec.Swagger) ([]byte, error) {
 	header := *document
-	header.Definitions, header.Parameters, header.Paths = nil, nil, nil
+	header.Definitions = nil
+	header.Parameters = nil
+	header.Paths = nil
 	data, err := header.MarshalJSON()
 	if err != nil {
 		return nil, err
@@ -176,7 +178,8 @@ func (j *jsonWriter) add(e entry) error {
 	}
 	separator := ","
 	if !j.started {
-		separator, j.started = `{"definitions":{`, true
+		separator = `{"definitions":{`
+		j.started = true
 	}
 	return j.writeMember(separator, e)
 }
@@ -188,7 +191,8 @@ func (j *jsonWriter) finish() error {
 	for _, e := range j.rest {
 		separator := ","
 		if e.Key.Section != section {
-			section, separator = e.Key.Section, "},"
+			section = e.Key.Section
+			separator = "},"
 			if section != "" {
 				separator += `"` + section + `":{`
 			}

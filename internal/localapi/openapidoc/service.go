@@ -116,7 +116,8 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 func (s *Service) sync(ctx context.Context) {
-	v2, v3 := s.sourcesV2(), s.sourcesV3()
+	v2 := s.sourcesV2()
+	v3 := s.sourcesV3()
 	current := sets.New[string]()
 	for _, src := range v3 {
 		current.Insert(src.id)

@@ -117,7 +117,8 @@ func (a *Authority) create(r Request, generation string) (certPEM, keyPEM []byte
 	if template.SerialNumber, err = newSerial(); err != nil {
 		return nil, nil, err
 	}
-	template.NotBefore, template.NotAfter = a.cert.NotBefore, a.now().Add(a.cfg.Lifetime)
+	template.NotBefore = a.cert.NotBefore
+	template.NotAfter = a.now().Add(a.cfg.Lifetime)
 	if template.NotAfter.After(a.cert.NotAfter) {
 		template.NotAfter = a.cert.NotAfter
 	}

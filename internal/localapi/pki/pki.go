@@ -96,7 +96,9 @@ func Open(cfg Config) (*Authority, error) {
 	case !cert.IsCA:
 		return nil, fmt.Errorf("certificate %s is not a CA certificate (to start with a new CA, move %s away)", a.path("ca.crt"), cfg.Dir)
 	}
-	a.cert, a.key, a.pem = cert, key, encode("CERTIFICATE", cert.Raw)
+	a.cert = cert
+	a.key = key
+	a.pem = encode("CERTIFICATE", cert.Raw)
 	if generated(cert) && (cert.NotBefore.After(begin) || cert.NotAfter.Before(never)) {
 		if err := a.sign(key); err != nil {
 			return nil, err
@@ -131,7 +133,8 @@ func (a *Authority) sign(key *ecdsa.PrivateKey) error {
 	if a.cert, err = x509.ParseCertificate(der); err != nil {
 		return fmt.Errorf("parse the CA certificate: %w", err)
 	}
-	a.key, a.pem = key, encode("CERTIFICATE", der)
+	a.key = key
+	a.pem = encode("CERTIFICATE", der)
 	return nil
 }
 

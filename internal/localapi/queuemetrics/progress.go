@@ -39,7 +39,8 @@ func (p *progress) ages() (total, longest time.Duration) {
 	defer p.mu.Unlock()
 	for _, start := range p.starts {
 		age := time.Since(start)
-		total, longest = total+age, max(longest, age)
+		total = total + age
+		longest = max(longest, age)
 	}
 	return total, longest
 }

@@ -78,7 +78,8 @@ func New(cfg Config) *Handler {
 		Buckets: prometheus.ExponentialBuckets(1, 1.364, 20),
 	})}
 	cfg.Registerer.MustRegister(h.freshness)
-	standard, scrapes := []resource{h.nodeMetrics(), h.podMetrics()}, h.nodeScrapes()
+	standard := []resource{h.nodeMetrics(), h.podMetrics()}
+	scrapes := h.nodeScrapes()
 	h.versions = []groupVersion{
 		{GroupVersion: schema.GroupVersion{Group: metricsGroup, Version: "v1"}, resources: standard},
 		// Upstream's manifests route only this version, and those clusters need the scrape status
@@ -129,7 +130,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *request.RequestInfo) error {
-	res, named := h.find(info), len(info.Parts) > 1
+	res := h.find(info)
+	named := len(info.Parts) > 1
 	switch {
 	case res == nil, len(info.Parts) > 2,
 		strings.HasPrefix(info.Path, "/apis/"+info.APIGroup+"/"+info.APIVersion+"/"+info.Verb+"/"), // the legacy /watch/ and /proxy/

@@ -78,7 +78,8 @@ func (b *baselines) release() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.recent) > 0 && time.Since(b.recent[len(b.recent)-1].saved) >= baselineAge {
-		b.recent, b.size = nil, 0
+		b.recent = nil
+		b.size = 0
 	}
 }
 

@@ -126,7 +126,8 @@ func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
 			return closeField(r.appendProto(b, m, item), start)
 		}
 	}
-	held, scratch := spool{budget: r.q.handler.spools}, r.body.Buf
+	held := spool{budget: r.q.handler.spools}
+	scratch := r.body.Buf
 	defer held.release()
 	for m, item := range r.items {
 		scratch = appendItem(scratch[:0], m, item)
@@ -211,19 +212,29 @@ func (r *response[T]) appendRow(b []byte, m *inventory.Meta, item T) []byte {
 // array. YAML and indented JSON are converted item by item, to bound their memory too.
 func (r *response[T]) writeArray(frame []byte, appendItem appender[T]) {
 	f := r.q.format
-	empty, open, separator, end := "[]", "[", ",", "]"
+	empty := "[]"
+	open := "["
+	separator := ","
+	end := "]"
 	switch {
 	case f.Media == respond.YAML:
-		empty, open, separator, end = " []\n", "\n", "", ""
+		empty = " []\n"
+		open = "\n"
+		separator = ""
+		end = ""
 	case f.Pretty:
-		open, separator, end = "[\n    ", ",\n    ", "\n  ]"
+		open = "[\n    "
+		separator = ",\n    "
+		end = "\n  ]"
 	}
 	head, tail, _ := bytes.Cut(restyle(f, frame), []byte(empty))
 	r.body.Buf = append(r.body.Buf, head...)
-	before, after := open, empty
+	before := open
+	after := empty
 	r.each(func(b []byte, m *inventory.Meta, item T) []byte {
 		b = append(b, before...)
-		before, after = separator, end
+		before = separator
+		after = end
 		switch {
 		case f.Media == respond.YAML:
 			return append(b, toYAML(append(appendItem([]byte{'['}, m, item), ']'))...)

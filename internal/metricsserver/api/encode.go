@@ -172,7 +172,8 @@ func newMetaEncoder(q *query) metaEncoder {
 // needsTail reports whether tail must be rebuilt for m.
 func (e *metaEncoder) needsTail(m *inventory.Meta) bool {
 	same := e.tail != nil && m.Labels == e.labels && m.Namespace == e.namespace
-	e.namespace, e.labels = m.Namespace, m.Labels
+	e.namespace = m.Namespace
+	e.labels = m.Labels
 	return !same
 }
 
@@ -186,10 +187,12 @@ func (e *metaEncoder) appendJSON(b []byte, m *inventory.Meta) []byte {
 			tail = append(strconv.AppendUint(append(tail, `,"resourceVersion":"`...), e.version, 10), '"')
 		}
 		tail = appendTime(append(tail, `,"creationTimestamp":`...), e.now)
-		before, after := `,"labels":{`, "}"
+		before := `,"labels":{`
+		after := "}"
 		for key, value := range m.Labels.All {
 			tail = appendString(append(appendString(append(tail, before...), key), ':'), value)
-			before, after = ",", "}}"
+			before = ","
+			after = "}}"
 		}
 		tail = append(tail, after...)
 		e.tail = tail

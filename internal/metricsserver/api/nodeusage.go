@@ -40,7 +40,8 @@ func (h *Handler) allocations() map[unique.Handle[string]]allocation {
 func (h *Handler) nodeUsages() resource {
 	c := collection[sampledNode]{
 		items: func(q *query) iter.Seq2[*inventory.Meta, sampledNode] {
-			allocations, snapshotOf := h.allocations(), pinned(h.cfg.Store.Snapshot)
+			allocations := h.allocations()
+			snapshotOf := pinned(h.cfg.Store.Snapshot)
 			all := join(q.selected(h.cfg.Nodes.View(q.name)), func(node *inventory.Object) (sampledNode, bool) {
 				return sampledNode{node, allocations[node.Node], q, snapshotOf(node)}, q.named(&node.Meta)
 			})

@@ -99,13 +99,17 @@ func (d document) add(v groupVersion, r resource) {
 				parameters = append(parameters, d.parameter("query", name))
 			}
 		}
-		operation["operationId"], operation["parameters"] = id, parameters
-		operation["x-kubernetes-action"], operation[kindExtension] = action, object{"group": v.Group, "version": v.Version, "kind": r.kind}
+		operation["operationId"] = id
+		operation["parameters"] = parameters
+		operation["x-kubernetes-action"] = action
+		operation[kindExtension] = object{"group": v.Group, "version": v.Version, "kind": r.kind}
 		d.paths["/apis/"+v.String()+path] = object{"get": operation}
 	}
 	id := "MetricsV" + v.Version[1:]
-	name, namespace := d.parameter("path", "name"), d.parameter("path", "namespace")
-	labels, fields := d.parameter("query", "labelSelector"), d.parameter("query", "fieldSelector")
+	name := d.parameter("path", "name")
+	namespace := d.parameter("path", "namespace")
+	labels := d.parameter("query", "labelSelector")
+	fields := d.parameter("query", "fieldSelector")
 	if !r.namespaced {
 		get("/"+r.name, "list", "list"+id+r.kind, list, labels, fields)
 		get("/"+r.name+"/{name}", "get", "read"+id+r.kind, item, name)
@@ -124,7 +128,8 @@ func (d document) define(v groupVersion, kind, description string, schema object
 	if v.Group == metricsGroup {
 		name = "io.k8s.metrics.pkg.apis.metrics." + v.Version + "." + kind
 	}
-	schema["description"], schema[kindExtension] = description, []object{{"group": v.Group, "version": v.Version, "kind": kind}}
+	schema["description"] = description
+	schema[kindExtension] = []object{{"group": v.Group, "version": v.Version, "kind": kind}}
 	d.schemas[name] = schema
 	if d.v3 {
 		return object{"$ref": "#/components/schemas/" + name}

@@ -144,7 +144,8 @@ func (h *Handler) containerStats(p sampledPod, spec inventory.Container) v1alpha
 	named := func(c store.Container) bool { return c.Name == spec.Name }
 	if i := slices.IndexFunc(p.sampled.Containers, named); i >= 0 {
 		c := &p.sampled.Containers[i]
-		s.Measurement, s.Details = measurement(c.Usage), details(p.snapshot, c.Detail, nil, &s.Absent)
+		s.Measurement = measurement(c.Usage)
+		s.Details = details(p.snapshot, c.Detail, nil, &s.Absent)
 	} else if i := slices.IndexFunc(p.sampled.Pending, named); i >= 0 {
 		explain(&s.Absent, "usage", p.sampled.Pending[i].Gap.String())
 	} else {

@@ -171,7 +171,8 @@ func (q *query) selected(view ...[]inventory.Object) iter.Seq[*inventory.Object]
 			for i := range objects {
 				o := &objects[i]
 				if o.Labels != last {
-					last, matches = o.Labels, q.labels.Matches(o.Labels)
+					last = o.Labels
+					matches = q.labels.Matches(o.Labels)
 				}
 				if o.Pending && !q.extended() { // as upstream
 					continue

@@ -33,7 +33,8 @@ func (s *spool) write(data []byte) {
 			s.chunks = append(s.chunks, spoolChunks.Get().(*[spoolChunk]byte))
 		}
 		n := copy(s.chunks[len(s.chunks)-1][s.size%spoolChunk:], data)
-		s.size, data = s.size+n, data[n:]
+		s.size = s.size + n
+		data = data[n:]
 	}
 	s.size += len(data)
 }

@@ -59,7 +59,8 @@ func volumesOf(pods []inventory.Object, diskOf func(*inventory.Object) *store.Di
 }
 
 func (h *Handler) volumes(q *query) iter.Seq2[*inventory.Meta, *volume] {
-	view, diskOf := h.cfg.Pods.View(q.namespace, ""), pinned(h.cfg.Store.Disk)
+	view := h.cfg.Pods.View(q.namespace, "")
+	diskOf := pinned(h.cfg.Store.Disk)
 	return func(yield func(*inventory.Meta, *volume) bool) {
 		for _, pods := range view {
 			volumes := volumesOf(pods, diskOf)
@@ -76,7 +77,9 @@ func (h *Handler) volumes(q *query) iter.Seq2[*inventory.Meta, *volume] {
 }
 
 func (h *Handler) volumeUsage(v *volume) *v1alpha1.VolumeUsage {
-	u, namespace, claim := v.usage, v.meta.Namespace, v.meta.Name
+	u := v.usage
+	namespace := v.meta.Namespace
+	claim := v.meta.Name
 	if u.UsedBytes == nil {
 		explain(&u.Absent, "usedBytes", notReported+", as for a block volume")
 		return &u

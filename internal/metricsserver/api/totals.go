@@ -36,7 +36,8 @@ type grouping func(*inventory.Object) v1alpha1.Workload
 func (h *Handler) totals(resource string, groupOf grouping) collection[*v1alpha1.Totals] {
 	return collection[*v1alpha1.Totals]{
 		items: func(q *query) iter.Seq2[*inventory.Meta, *v1alpha1.Totals] {
-			view, sample := h.cfg.Pods.View(q.namespace, ""), h.sampler(q)
+			view := h.cfg.Pods.View(q.namespace, "")
+			sample := h.sampler(q)
 			all := func(yield func(*inventory.Meta, *v1alpha1.Totals) bool) {
 				for _, pods := range view {
 					for _, g := range groups(q, pods, groupOf, sample) {
@@ -157,11 +158,13 @@ func (g *group) add(pod sampledPod) {
 	}
 	limits := pod.Limits()
 	if g.MeasuredPods++; g.MeasuredPods == 1 {
-		g.Usage, g.Limits = new(v1alpha1.Usage), limits
+		g.Usage = new(v1alpha1.Usage)
+		g.Limits = limits
 	} else {
 		g.Limits = v1alpha1.Resources{CPU: sumLimits(g.Limits.CPU, limits.CPU), Memory: sumLimits(g.Limits.Memory, limits.Memory)}
 	}
-	g.Usage.CPU, g.Usage.Memory = inventory.Sum(g.Usage.CPU, u.CPU), inventory.Sum(g.Usage.Memory, u.Memory)
+	g.Usage.CPU = inventory.Sum(g.Usage.CPU, u.CPU)
+	g.Usage.Memory = inventory.Sum(g.Usage.Memory, u.Memory)
 	g.Requests = sum(g.Requests, pod.Requests())
 }
 

@@ -49,7 +49,8 @@ func (u usage) appendProto(b []byte, number byte) []byte {
 // field. All its lengths fit in one byte.
 func appendQuantityEntry(b []byte, number byte, key string, quantity []byte) []byte {
 	const first, second = 1<<3 | 2, 2<<3 | 2 // tags of the length-delimited fields 1 and 2
-	k, q := byte(len(key)), byte(len(quantity))
+	k := byte(len(key))
+	q := byte(len(quantity))
 	b = append(append(b, number<<3|2, k+q+6, first, k), key...)
 	return append(append(b, second, q+2, first, q), quantity...)
 }

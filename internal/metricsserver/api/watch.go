@@ -50,7 +50,8 @@ func (c collection[T]) watch(w http.ResponseWriter, r *http.Request, q *query) e
 	if signal := request.ServerShutdownSignalFrom(r.Context()); signal != nil {
 		shutdown = signal.ShuttingDown()
 	}
-	timeout, tick := time.NewTimer(q.watch.timeout), time.NewTicker(q.handler.cfg.WatchInterval)
+	timeout := time.NewTimer(q.watch.timeout)
+	tick := time.NewTicker(q.handler.cfg.WatchInterval)
 	defer timeout.Stop()
 	defer tick.Stop()
 	w.Header().Set("Content-Type", respond.JSON)
@@ -99,11 +100,13 @@ func (s *watcher[T]) start() error {
 // sync runs the query, and emits each difference from the known objects.
 func (s *watcher[T]) sync(emit func(watch.EventType, *response[T], *inventory.Meta, T)) {
 	s.round++
-	s.q.now, s.q.resourceVersion = time.Now(), s.q.handler.baselines.nextVersion()
+	s.q.now = time.Now()
+	s.q.resourceVersion = s.q.handler.baselines.nextVersion()
 	r := &response[T]{c: s.c, q: s.q, meta: newMetaEncoder(s.q)}
 	for m, item := range s.c.items(s.q) {
 		s.buf = s.c.json(s.buf[:0], item)
-		name, current := objectName{m.Namespace, m.Name}, sentObject{*m, maphash.Bytes(s.seed, s.buf) | 1, s.round}
+		name := objectName{m.Namespace, m.Name}
+		current := sentObject{*m, maphash.Bytes(s.seed, s.buf) | 1, s.round}
 		switch last, known := s.known[name]; {
 		case !known:
 			emit(watch.Added, r, m, item)

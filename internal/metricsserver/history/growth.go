@@ -99,10 +99,12 @@ func sustainedRate(readings []reading, value func(reading) int64) float64 {
 // isCycle reports whether space is freed regularly, as by log rotation, and is not yet scarcer than
 // it was before. A cleanup frees more than a minute's growth at rate.
 func isCycle(readings []reading, rate float64) bool {
-	drops, scarcest := 0, readings[0].available
+	drops := 0
+	scarcest := readings[0].available
 	for i := 1; i < len(readings); i++ {
 		if before := readings[i-1].available; float64(readings[i].available-before) > rate*float64(step) {
-			drops, scarcest = drops+1, min(scarcest, before)
+			drops = drops + 1
+			scarcest = min(scarcest, before)
 		}
 	}
 	// The true low point was up to a minute after the reading before the cleanup.

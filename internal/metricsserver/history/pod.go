@@ -11,7 +11,8 @@ import (
 type usage struct{ cpu, memory series }
 
 func (u *usage) add(sample store.Usage) {
-	start, end := (sample.UnixMilli-sample.Window.Milliseconds())/1000, sample.UnixMilli/1000
+	start := (sample.UnixMilli - sample.Window.Milliseconds()) / 1000
+	end := sample.UnixMilli / 1000
 	u.cpu.add(start, end, sample.CPU)
 	u.memory.add(max(start, end-step), end, sample.Memory)
 }

@@ -31,11 +31,14 @@ func (s *series) add(start, end, value int64) {
 	}
 	for minute := max(s.minute()+1, (end-1)/step-buckets+1); minute*step < end; minute++ {
 		i := minute % buckets
-		s.mean[i], s.peak[i], s.seconds[i] = 0, 0, 0
+		s.mean[i] = 0
+		s.peak[i] = 0
+		s.seconds[i] = 0
 	}
 	start = max(min(start, end-1), s.end, ((end-1)/step-buckets+1)*step)
 	for start < end {
-		i, length := start/step%buckets, min(end-start, step-start%step)
+		i := start / step % buckets
+		length := min(end-start, step-start%step)
 		s.seconds[i] += uint8(length)
 		s.mean[i] += float32((float64(value) - float64(s.mean[i])) * float64(length) / float64(s.seconds[i]))
 		s.peak[i] = max(s.peak[i], float32(value))
@@ -53,7 +56,9 @@ func (s *series) read(q Query) *v1alpha1.Series {
 	first, last := q.minutes()
 	var values []int64 // one allocation for all buckets
 	if n := last - first + 1; q.Buckets {
-		out.Means, out.Peaks, values = make([]*int64, n), make([]*int64, n), make([]int64, 0, 2*n)
+		out.Means = make([]*int64, n)
+		out.Peaks = make([]*int64, n)
+		values = make([]int64, 0, 2*n)
 	}
 	var sum, seconds float64
 	for minute := max(first, s.minute()-buckets+1); minute <= min(last, s.minute()); minute++ {
@@ -61,17 +66,22 @@ func (s *series) read(q Query) *v1alpha1.Series {
 		if s.seconds[i] == 0 {
 			continue
 		}
-		mean, peak := float64(s.mean[i]), rounded(float64(s.peak[i]))
-		sum, seconds, out.Peak = sum+mean*float64(s.seconds[i]), seconds+float64(s.seconds[i]), max(out.Peak, peak)
+		mean := float64(s.mean[i])
+		peak := rounded(float64(s.peak[i]))
+		sum = sum + mean*float64(s.seconds[i])
+		seconds = seconds + float64(s.seconds[i])
+		out.Peak = max(out.Peak, peak)
 		if q.Buckets {
 			values = append(values, rounded(mean), peak)
-			out.Means[minute-first], out.Peaks[minute-first] = &values[len(values)-2], &values[len(values)-1]
+			out.Means[minute-first] = &values[len(values)-2]
+			out.Peaks[minute-first] = &values[len(values)-1]
 		}
 	}
 	if seconds == 0 {
 		return nil
 	}
-	out.Mean, out.Measured = rounded(sum/seconds), metav1.Duration{Duration: time.Duration(seconds) * time.Second}
+	out.Mean = rounded(sum / seconds)
+	out.Measured = metav1.Duration{Duration: time.Duration(seconds) * time.Second}
 	return &out
 }
 
@@ -100,7 +110,8 @@ func (q Query) history(u *usage, f *filesystem) *v1alpha1.History {
 	first, _ := q.minutes()
 	h := &v1alpha1.History{Start: metav1.Unix(first*step, 0)}
 	if u != nil {
-		h.CPU, h.Memory = u.cpu.read(q), u.memory.read(q)
+		h.CPU = u.cpu.read(q)
+		h.Memory = u.memory.read(q)
 	}
 	if f != nil {
 		h.Used = f.used.read(q)

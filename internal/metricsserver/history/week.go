@@ -128,22 +128,28 @@ func (r *Recorder) long(k archive.Key, q Query, recent func() quantities) *v1alp
 func (q Query) seriesOf(all []archive.Bucket) *v1alpha1.Series {
 	var out v1alpha1.Series
 	if q.Buckets {
-		out.Means, out.Peaks = make([]*int64, len(all)), make([]*int64, len(all))
+		out.Means = make([]*int64, len(all))
+		out.Peaks = make([]*int64, len(all))
 	}
 	var sum, seconds float64
 	for i, b := range all {
 		if b.Seconds == 0 {
 			continue
 		}
-		mean, peak := float64(b.Mean), rounded(float64(b.Peak))
-		sum, seconds, out.Peak = sum+mean*float64(b.Seconds), seconds+float64(b.Seconds), max(out.Peak, peak)
+		mean := float64(b.Mean)
+		peak := rounded(float64(b.Peak))
+		sum = sum + mean*float64(b.Seconds)
+		seconds = seconds + float64(b.Seconds)
+		out.Peak = max(out.Peak, peak)
 		if q.Buckets {
-			out.Means[i], out.Peaks[i] = new(rounded(mean)), &peak
+			out.Means[i] = new(rounded(mean))
+			out.Peaks[i] = &peak
 		}
 	}
 	if seconds == 0 {
 		return nil
 	}
-	out.Mean, out.Measured = rounded(sum/seconds), metav1.Duration{Duration: time.Duration(seconds) * time.Second}
+	out.Mean = rounded(sum / seconds)
+	out.Measured = metav1.Duration{Duration: time.Duration(seconds) * time.Second}
 	return &out
 }

@@ -23,8 +23,10 @@ func (r *Recorder) addWorkloadsLocked(node string, snapshot *store.Snapshot, now
 		}
 		k := workloadKey(o.Namespace, recurring(o.Workload(), now))
 		sum := sums[k]
-		sum.CPU, sum.Memory = inventory.Sum(sum.CPU, total.CPU), inventory.Sum(sum.Memory, total.Memory)
-		sum.UnixMilli, sum.Window = max(sum.UnixMilli, total.UnixMilli), max(sum.Window, total.Window)
+		sum.CPU = inventory.Sum(sum.CPU, total.CPU)
+		sum.Memory = inventory.Sum(sum.Memory, total.Memory)
+		sum.UnixMilli = max(sum.UnixMilli, total.UnixMilli)
+		sum.Window = max(sum.Window, total.Window)
 		sums[k] = sum
 	}
 	for k, sum := range sums {

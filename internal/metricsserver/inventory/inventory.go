@@ -31,7 +31,9 @@ func NewLabels(set map[string]string) Labels {
 	if len(set) == 0 {
 		return Labels{}
 	}
-	keys, packed := make([]string, 0, 16), make([]byte, 0, 512) // a typical set stays on the stack
+	// a typical set stays on the stack
+	keys := make([]string, 0, 16)
+	packed := make([]byte, 0, 512)
 	keys = slices.AppendSeq(keys, maps.Keys(set))
 	slices.Sort(keys)
 	for _, key := range keys {
@@ -121,7 +123,8 @@ func (s *sorted) view(name string) []Object {
 
 func (s *sorted) unshare() {
 	if s.shared {
-		s.objects, s.shared = slices.Clone(s.objects), false
+		s.objects = slices.Clone(s.objects)
+		s.shared = false
 	}
 }
 
@@ -130,7 +133,8 @@ func (s *sorted) put(o Object) {
 	switch {
 	case !found:
 		s.unshare()
-		s.objects, s.stale = slices.Insert(s.objects, i, o), slices.Insert(s.stale, i, false)
+		s.objects = slices.Insert(s.objects, i, o)
+		s.stale = slices.Insert(s.stale, i, false)
 	case s.objects[i] != o: // most updates change only fields that are not stored
 		s.unshare()
 		s.objects[i] = o
@@ -141,7 +145,8 @@ func (s *sorted) put(o Object) {
 func (s *sorted) remove(name string) {
 	if i, found := s.find(name); found {
 		s.unshare()
-		s.objects, s.stale = slices.Delete(s.objects, i, i+1), slices.Delete(s.stale, i, i+1)
+		s.objects = slices.Delete(s.objects, i, i+1)
+		s.stale = slices.Delete(s.stale, i, i+1)
 	}
 }
 

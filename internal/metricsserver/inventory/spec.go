@@ -40,9 +40,11 @@ func (o *Object) Containers(yield func(Container) bool) {
 	for rest := o.spec.Value().containers; rest != ""; {
 		var c Container
 		c.Name, rest = unpack(rest)
-		c.Role, rest = Role(rest[0]), rest[1:]
+		c.Role = Role(rest[0])
+		rest = rest[1:]
 		for _, n := range c.numbers() {
-			*n, rest = int64(binary.LittleEndian.Uint64([]byte(rest[:8]))), rest[8:]
+			*n = int64(binary.LittleEndian.Uint64([]byte(rest[:8])))
+			rest = rest[8:]
 		}
 		if !yield(c) {
 			return
@@ -102,7 +104,9 @@ func (c *Container) appendTo(b []byte) []byte {
 
 func specOf(pod *PartialPod, pending bool) spec {
 	var cpu, memory budget
-	packed, running := make([]byte, 0, 256), make([]byte, 0, 64) // a typical pod stays on the stack
+	// a typical pod stays on the stack
+	packed := make([]byte, 0, 256)
+	running := make([]byte, 0, 64)
 	for i, list := range [...][]PartialContainer{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for _, p := range list {
 			c := Container{Name: p.Name, Requests: p.Resources.Requests.parse(), Limits: p.Resources.Limits.parse()}
@@ -120,7 +124,9 @@ func specOf(pod *PartialPod, pending bool) spec {
 		}
 	}
 	s := spec{workload: workloadOf(pod), containers: string(packed), running: string(running)}
-	requests, limits, overhead := pod.Spec.Resources.Requests.parse(), pod.Spec.Resources.Limits.parse(), pod.Spec.Overhead.parse()
+	requests := pod.Spec.Resources.Requests.parse()
+	limits := pod.Spec.Resources.Limits.parse()
+	overhead := pod.Spec.Overhead.parse()
 	s.requests.CPU, s.limits.CPU = cpu.total(requests.CPU, limits.CPU, overhead.CPU, pending)
 	s.requests.Memory, s.limits.Memory = memory.total(requests.Memory, limits.Memory, overhead.Memory, pending)
 	return s
@@ -136,11 +142,14 @@ type budget struct {
 }
 
 func (b *budget) add(role Role, request, limit int64) {
-	request, limit = Sum(b.request, request), Sum(b.limit, cmp.Or(limit, unlimited))
+	request = Sum(b.request, request)
+	limit = Sum(b.limit, cmp.Or(limit, unlimited))
 	if role == Init {
-		b.initRequest, b.initLimit = max(b.initRequest, request), max(b.initLimit, limit)
+		b.initRequest = max(b.initRequest, request)
+		b.initLimit = max(b.initLimit, limit)
 	} else {
-		b.request, b.limit = request, limit
+		b.request = request
+		b.limit = limit
 	}
 }
 

@@ -80,7 +80,9 @@ func (c *Client) adopt(k *kubelet, conn *conn) {
 	if k.address != "" {
 		c.cfg.Log.Info("scraping a node at another address", "node", k.target.Name, "from", k.address, "to", conn.address)
 	}
-	k.address, k.returnAttempts, k.returnDue = conn.address, 1, time.Now().Add(initialReturnBackoff)
+	k.address = conn.address
+	k.returnAttempts = 1
+	k.returnDue = time.Now().Add(initialReturnBackoff)
 }
 
 // returnToPreferred occasionally tries the addresses that are preferred to the one in use. It takes

@@ -35,8 +35,10 @@ func readCompact(body io.Reader, b *reportBuilder) error {
 	if err != nil {
 		return err
 	}
-	b.Detailed, b.scrapeError = true, node.Failed
-	b.Node, b.Traffic = compactSample(&node.Usage, 0, b.now), compactTraffic(node.Traffic, 0)
+	b.Detailed = true
+	b.scrapeError = node.Failed
+	b.Node = compactSample(&node.Usage, 0, b.now)
+	b.Traffic = compactTraffic(node.Traffic, 0)
 	b.Disk = func() *store.Disk { return compactDisk(text, size, time.Now()) }
 	return nil
 }
@@ -89,9 +91,11 @@ type diskSize struct{ pods, containers, volumes int }
 // compactDisk decodes the storage usage in a body that readCompact has accepted.
 func compactDisk(body string, size diskSize, now time.Time) *store.Disk {
 	disk := &store.Disk{Received: now, Pods: make([]store.PodDisk, 0, size.pods)}
-	containers, volumes := make([]store.ContainerDisk, 0, size.containers), make([]store.Volume, 0, size.volumes)
+	containers := make([]store.ContainerDisk, 0, size.containers)
+	volumes := make([]store.Volume, 0, size.volumes)
 	node, _ := resourcemetrics.DecodeCompact(body, maxItems, func(pod *resourcemetrics.Pod) error {
-		containers, volumes = containers[len(containers):], volumes[len(volumes):]
+		containers = containers[len(containers):]
+		volumes = volumes[len(volumes):]
 		for i := range pod.Containers {
 			c := &pod.Containers[i]
 			containers = appendContainerDisk(containers, c.Name, c.RootfsBytes, c.LogsBytes)

@@ -148,7 +148,9 @@ func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.
 		defer c.buffers.reports.Put(b)
 		b.begin(&k.roster, time.Now())
 		defer b.end()
-		b.URL, b.Trust, b.Requested = u.String(), k.conn.trust, requested
+		b.URL = u.String()
+		b.Trust = k.conn.trust
+		b.Requested = requested
 		b.Clock, _ = http.ParseTime(header.Get("Date")) // optional
 		if header.Get("Content-Type") == resourcemetrics.CompactType {
 			read = readCompact
@@ -245,7 +247,8 @@ func (c *Client) get(ctx context.Context, k *kubelet, u *url.URL, read func(io.R
 // exchange makes one request on the node's connection, and closes the connection unless it is
 // reusable.
 func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func(io.Reader, http.Header) error) error {
-	conn, reusable := k.conn, false
+	conn := k.conn
+	reusable := false
 	stop := context.AfterFunc(ctx, conn.close)
 	buffered := c.buffers.forConn(conn)
 	defer func() {
@@ -254,7 +257,8 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 		}
 	}()
 
-	u.Scheme, u.Host = "https", conn.address
+	u.Scheme = "https"
+	u.Host = conn.address
 	if c.cfg.PlainHTTP {
 		u.Scheme = "http"
 	}
@@ -279,7 +283,9 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	if response.ContentLength > c.cfg.MaxBodyBytes {
 		return errTooLarge
 	}
-	buffered.limit.left, buffered.limit.err = 2*min(c.cfg.MaxBodyBytes, math.MaxInt64/2), errTooLarge // allows for chunk framing
+	// allows for chunk framing
+	buffered.limit.left = 2 * min(c.cfg.MaxBodyBytes, math.MaxInt64/2)
+	buffered.limit.err = errTooLarge
 	body := &limitedReader{response.Body, c.cfg.MaxBodyBytes, errTooLarge}
 	if response.Header.Get("Content-Encoding") == "gzip" {
 		inflated := borrow[inflater](&c.buffers.inflaters)

@@ -42,7 +42,10 @@ func noSample() store.Sample { return store.Sample{Swap: store.Unknown} }
 
 func (b *reportBuilder) begin(r *roster, now time.Time) {
 	b.Report = store.Report{Node: noSample(), Containers: b.Containers[:0], Pods: b.Pods[:0]}
-	b.roster, b.added, b.now, b.scrapeError = r, nil, now.UnixMilli(), false
+	b.roster = r
+	b.added = nil
+	b.now = now.UnixMilli()
+	b.scrapeError = false
 	for i := range r.members {
 		b.Containers = append(b.Containers, store.ContainerSample{ContainerRef: r.ref(&r.members[i]), Sample: noSample()})
 	}
@@ -52,11 +55,14 @@ func (b *reportBuilder) begin(r *roster, now time.Time) {
 func (b *reportBuilder) end() {
 	const usualContainers = 1024
 	if max(cap(b.Containers), cap(b.Pods)) > usualContainers {
-		b.Containers, b.Pods = nil, nil
+		b.Containers = nil
+		b.Pods = nil
 	}
 	clear(b.Containers)
 	clear(b.Pods)
-	b.roster, b.added, b.Disk = nil, nil, nil
+	b.roster = nil
+	b.added = nil
+	b.Disk = nil
 }
 
 func validName(name string) bool { return name != "" && len(name) <= maxNameBytes }
@@ -90,7 +96,8 @@ func (b *reportBuilder) container(ref store.ContainerRef, labels resourcemetrics
 		b.Containers = append(b.Containers, store.ContainerSample{ContainerRef: ref, Sample: noSample()})
 		r.members = append(r.members, member{})
 	}
-	r.members[i].labels, r.members[r.last].successor = labels, int32(i)
+	r.members[i].labels = labels
+	r.members[r.last].successor = int32(i)
 	return b.expectedContainer(), nil
 }
 

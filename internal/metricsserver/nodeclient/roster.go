@@ -50,7 +50,8 @@ func (r *roster) arrange(order []int32, containers []store.ContainerSample) {
 	spans := make(map[string]span, len(order))
 	intern := func(name string) span {
 		if _, seen := spans[name]; !seen {
-			spans[name], names = span(len(names)<<8|len(name)), append(names, name...)
+			spans[name] = span(len(names)<<8 | len(name))
+			names = append(names, name...)
 		}
 		return spans[name]
 	}
@@ -60,7 +61,8 @@ func (r *roster) arrange(order []int32, containers []store.ContainerSample) {
 	}
 	members := make([]member, len(order))
 	for to, from := range order {
-		m, c := &r.members[from], &containers[from]
+		m := &r.members[from]
+		c := &containers[from]
 		members[to] = member{m.labels, moved[m.successor], intern(c.Namespace), intern(c.Pod), intern(c.Name)}
 	}
 	*r = roster{names: string(names), members: members, last: moved[r.last]}

@@ -75,7 +75,8 @@ func (s *socket) fill() error {
 func (s *socket) keep(unread []byte) {
 	if s.unread = unread; len(unread) == 0 {
 		s.buffers.Put(s.buffer)
-		s.buffer, s.unread = nil, nil
+		s.buffer = nil
+		s.unread = nil
 	}
 }
 
@@ -96,7 +97,8 @@ func (c *recordConn) Read(p []byte) (int, error) {
 	}
 	n, err := c.Conn.Read(p[:min(len(p), len(c.header)-c.filled)])
 	if c.filled += copy(c.header[c.filled:], p[:n]); c.filled == len(c.header) {
-		c.filled, c.left = 0, int(binary.BigEndian.Uint16(c.header[3:]))
+		c.filled = 0
+		c.left = int(binary.BigEndian.Uint16(c.header[3:]))
 	}
 	return n, err
 }

@@ -39,7 +39,8 @@ func readText(body io.Reader, b *reportBuilder) error {
 			if end < 0 {
 				continue
 			}
-			text, inLongLine = text[end:], false
+			text = text[end:]
+			inLongLine = false
 		}
 		whole := len(text)
 		if !ended {
@@ -48,14 +49,17 @@ func readText(body io.Reader, b *reportBuilder) error {
 		decoder.Continue(text[:whole])
 		for decoder.Expect(b.roster.expected()); decoder.Next(&sample); decoder.Expect(b.roster.expected()) {
 			if err := b.add(&sample); errors.Is(err, errUnusable) {
-				skipped, why = skipped+1, err
+				skipped = skipped + 1
+				why = err
 			} else if err != nil {
 				return err
 			}
 		}
 		if held = copy(buffer, text[whole:]); held == len(buffer) {
-			held, inLongLine = 0, true
-			skipped, why = skipped+1, errLongLine
+			held = 0
+			inLongLine = true
+			skipped = skipped + 1
+			why = errLongLine
 		}
 	}
 	if lines := decoder.Invalid() + skipped; lines > 0 {

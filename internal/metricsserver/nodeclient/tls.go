@@ -85,7 +85,8 @@ func (v *verifier) currentRoots() *x509.CertPool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.bundle != nil && time.Since(v.checked) >= bundleCheckPeriod {
-		v.roots, v.checked = v.bundle.CertPool(), time.Now()
+		v.roots = v.bundle.CertPool()
+		v.checked = time.Now()
 	}
 	return v.roots
 }
@@ -106,7 +107,8 @@ func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) erro
 		config.VerifyConnection = func(state tls.ConnectionState) (err error) {
 			c.trust, err = verifyChain(state.PeerCertificates, c.roots, host, t)
 			if err != nil && v.pins != "" {
-				c.trust, err = v1alpha1.ByPin, v.pins.check(t, state.PeerCertificates[0])
+				c.trust = v1alpha1.ByPin
+				err = v.pins.check(t, state.PeerCertificates[0])
 			}
 			return err
 		}
@@ -130,7 +132,8 @@ func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) erro
 // verifyChain accepts a certificate that a known CA has signed for the host that was
 // dialed, or for the node's name or host name.
 func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, host string, t *store.Target) (v1alpha1.Trust, error) {
-	leaf, options := chain[0], x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	leaf := chain[0]
+	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
 	for _, c := range chain[1:] {
 		options.Intermediates.AddCert(c)
 	}

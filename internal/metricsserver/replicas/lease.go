@@ -75,7 +75,8 @@ func (l *lease) update(ctx context.Context, changes map[id]*member) (map[id]memb
 			if err != nil {
 				return nil, err
 			}
-			value, adds = new(string(text)), true
+			value = new(string(text))
+			adds = true
 		}
 		patch.Metadata.Annotations[annotationPrefix+string(replica)] = value
 	}

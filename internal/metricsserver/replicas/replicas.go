@@ -240,7 +240,8 @@ func (s *Set) setAlive(p *peer, alive bool) bool {
 	s.mu.Lock()
 	changed := p.alive != alive
 	if changed {
-		p.alive, p.since = alive, time.Now()
+		p.alive = alive
+		p.since = time.Now()
 	}
 	s.mu.Unlock()
 	if changed {

@@ -37,7 +37,8 @@ func (s *Set) serve(ctx context.Context, listener net.Listener) {
 		<-ctx.Done()
 		_ = listener.Close() // unblocks Accept
 	})
-	config, slots := s.identity.tlsConfig(s.isMember), semaphore.NewWeighted(maxFollowers)
+	config := s.identity.tlsConfig(s.isMember)
+	slots := semaphore.NewWeighted(maxFollowers)
 	for slots.Acquire(ctx, 1) == nil {
 		socket, err := listener.Accept()
 		if err != nil {
@@ -70,7 +71,8 @@ func (s *Set) send(ctx context.Context, conn *tls.Conn) error {
 	if err := conn.HandshakeContext(handshake); err != nil {
 		return err
 	}
-	follower, encoder := idOf(conn.ConnectionState().PeerCertificates[0]), gob.NewEncoder(conn)
+	follower := idOf(conn.ConnectionState().PeerCertificates[0])
+	encoder := gob.NewEncoder(conn)
 	records, version := s.cfg.Store.Since(0)
 	for s.isMember(follower) {
 		n := min(len(records), batchRecords)

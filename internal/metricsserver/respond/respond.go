@@ -49,7 +49,8 @@ func Negotiate(r *http.Request, offered func(Format) bool) (Format, error) {
 	}
 	all := []string{JSON, YAML, Protobuf}
 	for _, clause := range goautoneg.ParseAccept(accept) {
-		p, requested := clause.Params, clause.Type+"/"+clause.SubType
+		p := clause.Params
+		requested := clause.Type + "/" + clause.SubType
 		for _, media := range all {
 			f := Format{Media: media, As: schema.GroupVersionKind{Group: p["g"], Version: p["v"], Kind: p["as"]}}
 			if (requested == media || requested == "application/*" || requested == "*/*") && offered(f) {
@@ -151,7 +152,8 @@ func Error(w http.ResponseWriter, r *http.Request, err error) {
 		known = apierrors.NewInternalError(err)
 	}
 	status := known.ErrStatus
-	status.Kind, status.APIVersion = "Status", "v1"
+	status.Kind = "Status"
+	status.APIVersion = "v1"
 	if seconds, ok := apierrors.SuggestsClientDelay(known); ok {
 		w.Header().Set("Retry-After", strconv.Itoa(seconds))
 	}

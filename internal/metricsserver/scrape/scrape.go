@@ -233,7 +233,8 @@ func (s *Scraper) dispatch(ctx context.Context, visits *sync.WaitGroup) time.Tim
 		visitCtx, cancel := context.WithCancel(ctx)
 		v := &visit{Scraper: s, schedule: s.scheduleLocked(), name: n.name, target: n.target, history: n.history, due: n.due, start: now}
 		v.skipDisk = s.startup.behind(s.waiting, now)
-		n.cancel, n.due = cancel, time.Time{}
+		n.cancel = cancel
+		n.due = time.Time{}
 		visits.Go(func() { s.finish(visitCtx, n, v, v.run(visitCtx)) })
 	}
 	return now.Add(s.cfg.Resolution)

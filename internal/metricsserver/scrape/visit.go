@@ -117,17 +117,24 @@ func (v *visit) scrapeUsage(ctx context.Context, status v1alpha1.ScrapeStatus) s
 	)
 	err := v.cfg.Client.Usage(ctx, v.target, func(report *store.Report) {
 		snapshot = v.cfg.Store.Next(v.target, report)
-		status.URL, status.Trust = report.URL, report.Trust
+		status.URL = report.URL
+		status.Trust = report.Trust
 		status.Warning = cmp.Or(v.noContainers(report), report.Warning, overCapacity(v.target, snapshot), clockSkew(report, v.start, snapshot.Received))
 		if report.Disk != nil && v.diskIsDue() {
-			disk, status.DiskFailure = report.Disk(), nil
+			disk = report.Disk()
+			status.DiskFailure = nil
 			v.scheduleDisk()
 		}
 	})
-	status.Replica, status.LastScrape, status.Duration.Duration = "", v.start, time.Since(v.start)
+	status.Replica = ""
+	status.LastScrape = v.start
+	status.Duration.Duration = time.Since(v.start)
 	if err != nil {
 		v.failures++
-		status.State, status.Failures, status.Failure, status.Warning = v1alpha1.Failing, v.failures, asFailure(err), nil
+		status.State = v1alpha1.Failing
+		status.Failures = v.failures
+		status.Failure = asFailure(err)
+		status.Warning = nil
 		if !v.target.Ready || v.start.Sub(v.target.Created) < startGrace {
 			status.State = v1alpha1.Waiting
 		}
@@ -135,8 +142,11 @@ func (v *visit) scrapeUsage(ctx context.Context, status v1alpha1.ScrapeStatus) s
 	}
 	v.failures = 0
 	nodes, containers := snapshot.Points()
-	status.State, status.Failures, status.Failure = v1alpha1.OK, 0, nil
-	status.LastSuccess, status.Points = snapshot.Received, nodes+containers
+	status.State = v1alpha1.OK
+	status.Failures = 0
+	status.Failure = nil
+	status.LastSuccess = snapshot.Received
+	status.Points = nodes + containers
 	return store.Record{Status: status, Snapshot: snapshot, Disk: disk}
 }
 
@@ -148,10 +158,12 @@ func (v *visit) scrapeSummary(ctx context.Context, usage store.Record) store.Rec
 	v.scheduleDisk()
 	status := usage.Status
 	if err == nil {
-		v.idleDue, status.DiskFailure = idleSummary(v.name, v.diskDue), nil
+		v.idleDue = idleSummary(v.name, v.diskDue)
+		status.DiskFailure = nil
 		return store.Record{Status: status, Snapshot: v.cfg.Store.WithDetails(usage.Snapshot, details), Disk: disk}
 	}
-	v.idleDue, status.DiskFailure = time.Time{}, asFailure(err)
+	v.idleDue = time.Time{}
+	status.DiskFailure = asFailure(err)
 	if reason := status.DiskFailure.Reason; reason == v1alpha1.Forbidden || reason == v1alpha1.NotFound {
 		v.diskDue = v.start.Add(max(diskDeniedBackoff, v.cfg.DiskResolution))
 		if v.diskWarning.allow() {
@@ -188,7 +200,8 @@ func (v *visit) announce(status *v1alpha1.ScrapeStatus) {
 	case warning == "":
 		v.warning = ""
 	case v.start.Sub(v.warned) >= nodeWarningPeriod:
-		v.warning, v.warned = warning, v.start
+		v.warning = warning
+		v.warned = v.start
 		v.cfg.Log.Warn("node is scraped, with a problem", "node", v.name, "reason", warning, "err", status.Warning)
 		v.event(corev1.EventTypeWarning, string(warning), status.Warning.Error())
 	}
@@ -203,7 +216,8 @@ func (v *visit) announce(status *v1alpha1.ScrapeStatus) {
 		v.cfg.Log.Info("node is scraped again", "node", v.name)
 		v.event(corev1.EventTypeNormal, reasonRecovered, "The metrics server scrapes the node again")
 	}
-	v.state, v.reason = status.State, reasonOf(status.Failure)
+	v.state = status.State
+	v.reason = reasonOf(status.Failure)
 }
 
 func (v *visit) event(eventType, reason, message string) {

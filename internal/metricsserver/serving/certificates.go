@@ -99,7 +99,8 @@ func defaultPair(s Settings, log *slog.Logger) (source, error) {
 	if c.CertFile != "" {
 		return openPair(c.CertFile, c.KeyFile, log)
 	}
-	certFile, keyFile := filepath.Join(c.Dir, "apiserver.crt"), filepath.Join(c.Dir, "apiserver.key")
+	certFile := filepath.Join(c.Dir, "apiserver.crt")
+	keyFile := filepath.Join(c.Dir, "apiserver.key")
 	if _, err := os.Stat(certFile); err == nil && c.Dir != "" {
 		return openPair(certFile, keyFile, log)
 	}

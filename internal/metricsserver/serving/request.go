@@ -52,7 +52,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		respond.Error(w, r, apierrors.NewBadRequest(err.Error()))
 		return
 	}
-	began, recorded := time.Now(), &recorder{w, http.StatusOK}
+	began := time.Now()
+	recorded := &recorder{w, http.StatusOK}
 	if err := s.serve(recorded, r, info); err != nil {
 		respond.Error(recorded, r, err)
 	}
@@ -163,7 +164,9 @@ func (m *metrics) observe(info *request.RequestInfo, served bool, code int, took
 	}
 	var group, version, resource, scope string
 	if served {
-		group, version, resource = info.APIGroup, info.APIVersion, info.Resource
+		group = info.APIGroup
+		version = info.APIVersion
+		resource = info.Resource
 		switch {
 		case info.Name != "":
 			scope = "resource"

@@ -13,7 +13,8 @@ const (
 
 // observeClock compares the node's clock in s with that in prev, and records any step.
 func (s *Snapshot) observeClock(prev *Snapshot) (stepped bool) {
-	s.ClockSet, s.OldClock = prev.ClockSet, prev.OldClock
+	s.ClockSet = prev.ClockSet
+	s.OldClock = prev.OldClock
 	if s.Clock.IsZero() || prev.Clock.IsZero() {
 		return false
 	}

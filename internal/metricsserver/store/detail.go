@@ -62,9 +62,11 @@ func (s *Snapshot) setDetails(r *Report, now time.Time, minWindow time.Duration)
 	if s.Detailed.Sub(s.ClockSet) > longestSampling {
 		oldClock = 0
 	}
-	s.Detailed, s.Node.Detail = now, r.Node.Detail
+	s.Detailed = now
+	s.Node.Detail = r.Node.Detail
 	s.Network.advance(r.Traffic, oldClock, minWindow)
-	containers, traffic := r.Containers, r.Pods
+	containers := r.Containers
+	traffic := r.Pods
 	for i := range s.Pods {
 		pod := &s.Pods[i]
 		var reading Traffic
@@ -81,7 +83,8 @@ func (s *Snapshot) setDetails(r *Report, now time.Time, minWindow time.Duration)
 				containers = containers[1:]
 			}
 			if c.Detail = (Detail{}); len(containers) > 0 && containers[0].ContainerRef == ref {
-				c.Detail, containers = containers[0].Detail, containers[1:]
+				c.Detail = containers[0].Detail
+				containers = containers[1:]
 			}
 		}
 	}

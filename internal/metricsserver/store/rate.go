@@ -135,7 +135,9 @@ func (st *step) premature(s *Series, sample Sample) bool {
 // rebase ends the current window of s at a sample, and begins the next one.
 func (st *step) rebase(s *Series, sample Sample) {
 	same := s.Base.CPU != 0 && st.sameInstance(s, sample)
-	used, window, gap := int64(0), time.Duration(0), gapRestart
+	used := int64(0)
+	window := time.Duration(0)
+	gap := gapRestart
 	switch {
 	case same:
 		used, window, gap = st.sinceBase(s, sample)
@@ -159,7 +161,10 @@ func (st *step) rebase(s *Series, sample Sample) {
 		s.BeforeReset = new(s.Base)
 	}
 	s.BaseBeforeStep = !st.byCurrentClock(s, sample)
-	s.Start, s.Base, s.BaseAge, s.Gap = cmp.Or(sample.Start, s.Start), sample.Counter, 0, gap
+	s.Start = cmp.Or(sample.Start, s.Start)
+	s.Base = sample.Counter
+	s.BaseAge = 0
+	s.Gap = gap
 }
 
 // sameInstance reports whether a sample certainly continues the counter of s. A start time can move

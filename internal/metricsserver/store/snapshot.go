@@ -114,7 +114,8 @@ func (s *Snapshot) Points() (nodes, containers int) {
 func (p *Pod) Time() (unixMilli int64, window time.Duration) {
 	for i := range p.Containers {
 		if c := &p.Containers[i]; i == 0 || c.UnixMilli < unixMilli {
-			unixMilli, window = c.UnixMilli, c.Window
+			unixMilli = c.UnixMilli
+			window = c.Window
 		}
 	}
 	return unixMilli, window
@@ -164,14 +165,17 @@ func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
 	s := &Snapshot{Received: now, Clock: r.Clock, Latency: now.Sub(cmp.Or(r.Requested, now))}
 	st := step{Snapshot: s, limits: l}
 	if prev != nil {
-		st.elapsed, st.stepped = now.Sub(prev.Received), s.observeClock(prev)
+		st.elapsed = now.Sub(prev.Received)
+		st.stepped = s.observeClock(prev)
 	}
 	if st.first = prev == nil || st.elapsed > max(longestWindow, l.maxAge); st.first {
 		prev = &Snapshot{}
 	}
-	s.Reports, s.Node = min(prev.Reports+1, settledReports), prev.Node
+	s.Reports = min(prev.Reports+1, settledReports)
+	s.Node = prev.Node
 	if !prev.Detailed.IsZero() && now.Sub(prev.Detailed) <= l.detailAge {
-		s.Detailed, s.Network = prev.Detailed, prev.Network
+		s.Detailed = prev.Detailed
+		s.Network = prev.Network
 	} else {
 		s.Node.Detail = Detail{}
 	}
@@ -187,9 +191,11 @@ func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
 func (st *step) pods(prev *Snapshot, samples []ContainerSample) []Pod {
 	pods := make([]Pod, 0, countPods(samples))
 	all := make([]Container, 0, len(samples)) // one allocation for all pods
-	detailed, earlier := !st.Detailed.IsZero(), prev.Pods
+	detailed := !st.Detailed.IsZero()
+	earlier := prev.Pods
 	for len(samples) > 0 {
-		pod, start := Pod{Namespace: samples[0].Namespace, Name: samples[0].Pod}, len(all)
+		pod := Pod{Namespace: samples[0].Namespace, Name: samples[0].Pod}
+		start := len(all)
 		var before *Pod
 		if before, earlier = seek(earlier, pod.Namespace, pod.Name); detailed && before != nil {
 			pod.Network = before.Network

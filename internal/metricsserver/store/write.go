@@ -76,12 +76,14 @@ func (s *Store) Put(r Record) {
 		return
 	}
 	s.version++
-	e.Status, e.scraped = r.Status, s.version
+	e.Status = r.Status
+	e.scraped = s.version
 	if r.Snapshot != nil {
 		e.Snapshot = r.Snapshot
 	}
 	if r.Disk != nil {
-		e.Disk, e.diskScraped = r.Disk, s.version
+		e.Disk = r.Disk
+		e.diskScraped = s.version
 	}
 	if r.OwnerSampled.After(e.OwnerSampled) {
 		e.OwnerSampled = r.OwnerSampled

@@ -197,7 +197,8 @@ func (p *Plan) Claims(action Action) (claims []string) {
 
 // place finds where the data of a volume goes.
 func (p *Plan) place(ctx context.Context, c *Change, entries []poolEntry) error {
-	s, v := p.session, c.Volume
+	s := p.session
+	v := c.Volume
 	if v.Kind == Disk || v.Kind == Block {
 		if v.fromBackup() {
 			c.Action = Defer
@@ -235,7 +236,8 @@ func (p *Plan) place(ctx context.Context, c *Change, entries []poolEntry) error 
 
 // placeSuccessor points a change at the directory that its claim has now.
 func (p *Plan) placeSuccessor(c *Change, entries []poolEntry) error {
-	s, v := p.session, c.Volume
+	s := p.session
+	v := c.Volume
 	found, err := s.succession(v, entries)
 	switch {
 	case err != nil:

@@ -177,7 +177,8 @@ func (p *Plan) connectLeft() error {
 
 // write writes the new data of a volume. Only a raw device is changed by that.
 func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
-	s, v := p.session, c.Volume
+	s := p.session
+	v := c.Volume
 	if err := p.markUnfilled(c); err != nil {
 		return err
 	}
@@ -419,7 +420,9 @@ func (p *Plan) commit(ctx context.Context, c *Change) error {
 }
 
 func (p *Plan) swapVolume(ctx context.Context, c *Change) error {
-	s, v, pool := p.session, c.Volume, c.at.pool
+	s := p.session
+	v := c.Volume
+	pool := c.at.pool
 	if c.successor != nil {
 		if err := s.rename(v, c.successor); err != nil {
 			return err
@@ -464,7 +467,8 @@ func (s *Session) erase(ctx context.Context, pool dirpool.Pool, name string) err
 }
 
 func (p *Plan) swapContent(c *Change) error {
-	s, v := p.session, c.Volume
+	s := p.session
+	v := c.Volume
 	stage := c.staged.stage
 	c.staged.stage = nil // Commit ends it
 	c.staged.created = nil

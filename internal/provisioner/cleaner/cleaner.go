@@ -258,11 +258,13 @@ func (w *wipe) removeFiles(ctx context.Context) error {
 }
 
 func (w *wipe) cleanDevice(ctx context.Context) (verified string, err error) {
-	d, passes := w.device(), max(w.spec.Passes, 1)
+	d := w.device()
+	passes := max(w.spec.Passes, 1)
 	verified = VerifiedZero
 	switch w.spec.Method {
 	case Reset:
-		verified, err = VerifiedNoSignature, d.reset(ctx)
+		verified = VerifiedNoSignature
+		err = d.reset(ctx)
 	case Zero:
 		err = d.overwrite(ctx, 0, passes)
 	case Random:

@@ -62,7 +62,8 @@ func (w *wipe) run(ctx context.Context, argv []string, env ...string) error {
 	out := &output{log: w.cleaner.log.With("path", w.req.Path)}
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Env = append(os.Environ(), env...)
-	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Stdout = out
+	cmd.Stderr = out
 	cmd.ExtraFiles = []*os.File{w.volume.Yield()}
 	err := runTethered(ctx, cmd)
 	w.volume.Release()

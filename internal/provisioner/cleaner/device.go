@@ -156,7 +156,8 @@ func (d *device) zeroOut(ctx context.Context, readBack bool) (verified string, e
 	// Markers expose a device that only claims to zero, even if the tenant's data is sparse.
 	verified, check := VerifiedZero, []extent{d.whole()}
 	if !readBack && d.size > readBackSize {
-		verified, check = VerifiedZeroedOut, d.markerExtents()
+		verified = VerifiedZeroedOut
+		check = d.markerExtents()
 		if err := d.writeMarkers(check); err != nil {
 			return "", err
 		}
@@ -182,7 +183,8 @@ func (d *device) zeroOut(ctx context.Context, readBack bool) (verified string, e
 
 // markerExtents are spread evenly from the first block to the last.
 func (d *device) markerExtents() []extent {
-	extents, blocks := make([]extent, markers), d.size/markerSize-1
+	extents := make([]extent, markers)
+	blocks := d.size/markerSize - 1
 	for i := range extents {
 		start := blocks * int64(i) / (markers - 1) * markerSize
 		extents[i] = extent{start, start + markerSize}

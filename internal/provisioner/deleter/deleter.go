@@ -161,7 +161,8 @@ func (d *Deleter) inProcess(ctx context.Context, task lifecycle.Task, progress P
 	req := request(task)
 	req.Confirm = func(ctx context.Context) error { return d.confirm(ctx, task) }
 	req.Resume, req.Checkpoint = task.Record.Checkpoint, func(c cleaner.Checkpoint) { progress("", &c) }
-	events, next := 1, time.Now().Add(firstProgress)
+	events := 1
+	next := time.Now().Add(firstProgress)
 	req.Progress = func(p cleaner.Progress) {
 		progress(p.String(), nil)
 
@@ -193,7 +194,8 @@ func (d *Deleter) inJob(ctx context.Context, task lifecycle.Task, progress Progr
 			return cleaner.Report{}, err
 		}
 		report, err := d.cleaner.Verify(ctx, req)
-		report.Started, report.Duration = started, time.Since(started)
+		report.Started = started
+		report.Duration = time.Since(started)
 		return report, err
 	})
 	if ctx.Err() != nil {

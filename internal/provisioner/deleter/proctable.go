@@ -120,14 +120,16 @@ func (t *Table) Run(ctx context.Context) error {
 		}
 		t.mu.Lock()
 		for len(t.queue) > 0 && t.running < t.cfg.Limit() {
-			r, task := t.queue[0], t.queue[0].task
+			r := t.queue[0]
+			task := t.queue[0].task
 			t.queue = t.queue[1:]
 			if r.failures > 0 {
 				task.Record.Checkpoint = cleaner.Checkpoint{} // another process may have had the volume
 			}
 			t.running++
 			attemptCtx, cancel := context.WithCancel(ctx)
-			r.cancel, r.done = cancel, make(chan struct{})
+			r.cancel = cancel
+			r.done = make(chan struct{})
 			wg.Go(func() { t.attempt(attemptCtx, r, task) })
 		}
 		t.mu.Unlock()
@@ -138,7 +140,8 @@ func (t *Table) attempt(ctx context.Context, r *row, task lifecycle.Task) {
 	result := t.cfg.Clean(ctx, task, func(text string, checkpoint *cleaner.Checkpoint) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		r.state.Progress, r.state.Checkpoint = cmp.Or(text, r.state.Progress), cmp.Or(checkpoint, r.state.Checkpoint)
+		r.state.Progress = cmp.Or(text, r.state.Progress)
+		r.state.Checkpoint = cmp.Or(checkpoint, r.state.Checkpoint)
 		t.cfg.Changed(r.task.Record.Path)
 	})
 
@@ -149,7 +152,8 @@ func (t *Table) attempt(ctx context.Context, r *row, task lifecycle.Task) {
 		result.RetryAt = time.Now().Add(retry.Backoff(r.failures, initialBackoff, maxBackoff))
 	}
 	r.cancel()
-	r.state, r.cancel = result, nil
+	r.state = result
+	r.cancel = nil
 	if r.dropped {
 		delete(t.rows, task.Record.ID)
 	}

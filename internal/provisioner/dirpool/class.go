@@ -63,7 +63,8 @@ func (c Class) contains(dir string) bool {
 // path in the configuration.
 func CheckClasses(field string, classes map[string]Class) error {
 	var errs []error
-	names, aliases := slices.Sorted(maps.Keys(classes)), map[string]bool{}
+	names := slices.Sorted(maps.Keys(classes))
+	aliases := map[string]bool{}
 	for i, name := range names {
 		c := classes[name]
 		invalid := func(format string, args ...any) {

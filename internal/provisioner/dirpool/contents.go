@@ -85,7 +85,8 @@ func (p Pool) Read() (Contents, error) {
 }
 
 func readVolume(dir string) *Volume {
-	v, data := &Volume{}, filepath.Join(dir, dataDir)
+	v := &Volume{}
+	data := filepath.Join(dir, dataDir)
 	if v.Record, v.Err = readRecord(dir); v.Err != nil {
 		return v
 	}

@@ -56,7 +56,8 @@ func (p Pool) Undelete(name, as string, r Record) error {
 		return err
 	}
 	_ = os.Remove(filepath.Join(p.volume(as), ageFile)) // If it remains, it matches no later deletion.
-	r.Deleted, r.Expires = time.Time{}, time.Time{}
+	r.Deleted = time.Time{}
+	r.Expires = time.Time{}
 	return p.Update(as, r)
 }
 

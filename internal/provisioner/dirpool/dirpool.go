@@ -119,7 +119,9 @@ func (p Pool) Import(ctx context.Context, name string, r Record, quota Quota, fi
 	if err := p.Purge(ctx, name); err != nil { // left by an interrupted import
 		return err
 	}
-	r.Version, r.Limit, r.Project = recordVersion, "", 0
+	r.Version = recordVersion
+	r.Limit = ""
+	r.Project = 0
 	if err := p.create(name, &r, quota, fill); err != nil {
 		return errors.Join(fmt.Errorf("import volume %s into %s: %w", VolumeName(name), p, err), p.Purge(context.WithoutCancel(ctx), name))
 	}

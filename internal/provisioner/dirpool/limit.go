@@ -60,7 +60,8 @@ func (r *Record) createStorage(volume string, quota Quota) error {
 	}
 	switch project, err := assignProject(dir, r.Bytes); {
 	case err == nil:
-		r.Limit, r.Project = ProjectQuota, project
+		r.Limit = ProjectQuota
+		r.Project = project
 		return nil
 	case !unavailable(err):
 		return err
@@ -133,17 +134,21 @@ func (v *Volume) measure(dir string) {
 	switch v.Limit {
 	case QuotaGroup:
 		if used, err := qgroup.Read(dir); err == nil {
-			v.Used, v.Counted, v.Enforced = int64(used.Bytes), true, used.Limit > 0
+			v.Used = int64(used.Bytes)
+			v.Counted = true
+			v.Enforced = used.Limit > 0
 		}
 	case ProjectQuota:
 		if used, err := projectquota.Read(dir); err == nil && used.Project == v.Project {
-			v.Used, v.Counted = int64(used.Bytes), true
+			v.Used = int64(used.Bytes)
+			v.Counted = true
 			v.Enforced, _ = projectEnforced(dir, used) // false after an error
 		}
 	case ImageFile:
 		var disk unix.Statfs_t
 		if v.Enforced = true; unix.Statfs(dir, &disk) == nil {
-			v.Used, v.Counted = int64((disk.Blocks-disk.Bfree)*uint64(disk.Bsize)), true
+			v.Used = int64((disk.Blocks - disk.Bfree) * uint64(disk.Bsize))
+			v.Counted = true
 		}
 	}
 }

@@ -92,8 +92,10 @@ func (n Node) beginMove(from, to Pool) (marker, error) {
 	if len(existing) > 0 || !slices.Contains([]string{"", n.ID}, target.marker.Node) {
 		return marker{}, fmt.Errorf("%s is already a pool: choose a new directory", to)
 	}
-	incomplete, moved := m, m
-	incomplete.MovingFrom, moved.MovedTo = from, to
+	incomplete := m
+	moved := m
+	incomplete.MovingFrom = from
+	moved.MovedTo = to
 	if err := to.mark(incomplete); err != nil {
 		return marker{}, err
 	}

@@ -132,8 +132,10 @@ func (n Node) Check(p Pool) error {
 	held := func(remedy, format string, args ...any) error {
 		return &HeldError{Cause: string(p) + " " + fmt.Sprintf(format, args...), Remedy: remedy}
 	}
-	m, known := o.marker, o.known
-	marked, registered := m.ID != "", known.ID != ""
+	m := o.marker
+	known := o.known
+	marked := m.ID != ""
+	registered := known.ID != ""
 	inRoot := n.Root != "" && Class{HostDir: n.Root}.contains(string(p))
 	elsewhere := registered && o.filesystem != known.Filesystem
 	owners := append([]string{"", n.ID, known.Node}, n.Predecessors...)

@@ -47,7 +47,9 @@ func lastingHazards(f Facts) error {
 }
 
 func resized(f Facts) Step {
-	state, was, now := stateOf(f.PV), f.PV.Spec.Capacity.Storage(), localpv.Capacity(f.Entry.Size)
+	state := stateOf(f.PV)
+	was := f.PV.Spec.Capacity.Storage()
+	now := localpv.Capacity(f.Entry.Size)
 	switch {
 	case f.Entry.Size < was.Value():
 		return rest(state, ReasonShrunk, "has shrunk from %s to %s", was, now)

@@ -47,7 +47,9 @@ func held(f Facts, why string) Step {
 // read, so its record takes precedence over the probe.
 func evaluate(f Facts) (_ settings.Policy, why string) {
 	const wipeIt = "; wipe it to have it offered"
-	r, found, policy := f.Record, f.Findings, f.Class.DirtyVolumePolicy
+	r := f.Record
+	found := f.Findings
+	policy := f.Class.DirtyVolumePolicy
 	device := f.Entry.Kind == diskprobe.Block
 	untouched := found.Empty || device && r.Proof.matches(found, f.Class.VolumeMode)
 	switch {

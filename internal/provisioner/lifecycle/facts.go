@@ -118,7 +118,8 @@ func (f Facts) record() Record {
 	if r.Path != f.Path {
 		r.Checkpoint = cleaner.Checkpoint{} // it may have been used in between
 	}
-	r.Path, r.Class = f.Path, f.Class
+	r.Path = f.Path
+	r.Class = f.Class
 	if f.Entry.Err == nil && r.Identity.Compare(f.Entry.Identity) == diskprobe.Same {
 		r.Identity = f.Entry.Identity
 	}

@@ -46,8 +46,12 @@ func AtRelease(f Facts) (Outcome, string) {
 	if localpv.ClaimUID(f.PV) == "" {
 		blocker = diskprobe.Findings{Hazards: f.Usage.Hazards}.Check(f.Class.Allow)
 	}
-	f.PV, f.Usage, f.JustBound, f.ProblemAge = f.PV.DeepCopy(), diskprobe.Usage{}, false, 0
-	f.PV.Status.Phase, f.PV.DeletionTimestamp = v1.VolumeReleased, nil
+	f.PV = f.PV.DeepCopy()
+	f.Usage = diskprobe.Usage{}
+	f.JustBound = false
+	f.ProblemAge = 0
+	f.PV.Status.Phase = v1.VolumeReleased
+	f.PV.DeletionTimestamp = nil
 	if localpv.ClaimUID(f.PV) == "" {
 		f.PV.Spec.ClaimRef = &v1.ObjectReference{UID: types.UID("forecast")}
 	}

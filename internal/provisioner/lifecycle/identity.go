@@ -10,7 +10,8 @@ import (
 // recreated reports whether a bound tmpfs or zram volume was recreated after a reboot. Such a
 // volume retains only its path, and its claim continues to use it.
 func recreated(f Facts) bool {
-	was, now := f.Record.Identity, f.Entry.Identity
+	was := f.Record.Identity
+	now := f.Entry.Identity
 	return f.Entry.Err == nil && stateOf(f.PV) == StateBound && was.Volatile && now.Volatile && was.Kind == now.Kind && was.Boot != now.Boot
 }
 

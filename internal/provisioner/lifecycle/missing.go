@@ -32,7 +32,8 @@ func missing(f Facts, problem Step) Step {
 	if step, ok := stalled(f, stateOf(f.PV)); ok {
 		return step
 	}
-	replaced, reclaimable := problem.Reason == ReasonReplaced, localpv.Reclaimable(f.PV)
+	replaced := problem.Reason == ReasonReplaced
+	reclaimable := localpv.Reclaimable(f.PV)
 	grace := releasedGracePeriod
 	switch {
 	case localpv.Unbound(f.PV), replaced && reclaimable && f.Record.Identity.Volatile: // its data is gone

@@ -89,14 +89,16 @@ func unsafeToOffer(f Facts) error {
 
 // rechecked returns the record of an offered volume after its content was read again.
 func rechecked(f Facts) Record {
-	r, found := f.Record, f.Findings
+	r := f.Record
+	found := f.Findings
 	if changedSinceOffer(f) {
 		why := preservedWritten
 		if r.Offer == nil && r.Proof != nil && r.Proof.Digest == "" && r.Proof.Content == found.Content && !found.Empty {
 			why = preservedResidue
 		}
 		r = r.used()
-		r.Offer, r.Preserve = nil, why
+		r.Offer = nil
+		r.Preserve = why
 		return r
 	}
 	policy := f.PV.Spec.PersistentVolumeReclaimPolicy
@@ -110,7 +112,8 @@ func rechecked(f Facts) Record {
 	if policy == classPolicy(f) {
 		offer.Policy = policy
 	}
-	r.Offer, r.Writes = &offer, found.Writes
+	r.Offer = &offer
+	r.Writes = found.Writes
 	if found.Root != nil {
 		r.Root = found.Root // an operator may prepare it for the next claim
 	}
@@ -119,7 +122,8 @@ func rechecked(f Facts) Record {
 
 // changedSinceOffer reports whether f.Findings show a write since the volume was offered.
 func changedSinceOffer(f Facts) bool {
-	r, found := f.Record, f.Findings
+	r := f.Record
+	found := f.Findings
 	switch {
 	case written(f, f.Usage.Hazards):
 		return true
@@ -145,7 +149,8 @@ func offeredEmpty(f Facts) bool {
 // been by a pod that has it. A link that a pod has left from before a reboot may lead to any
 // device, so a pod does not count against a device that has had no writes.
 func written(f Facts, hazards []diskprobe.Hazard) bool {
-	was, now := f.Record.Writes, f.Findings.Writes
+	was := f.Record.Writes
+	now := f.Findings.Writes
 	if now.Epoch != "" && now.Epoch == was.Epoch {
 		return now.Sectors != was.Sectors
 	}
@@ -163,7 +168,9 @@ func classPolicy(f Facts) v1.PersistentVolumeReclaimPolicy {
 // followClass gives an unbound PV the reclaim policy of its class: Retain always, and Delete only
 // if the class has changed and the volume is verified to be blank.
 func followClass(f Facts) (Step, bool) {
-	r, policy, want := f.Record, f.PV.Spec.PersistentVolumeReclaimPolicy, classPolicy(f)
+	r := f.Record
+	policy := f.PV.Spec.PersistentVolumeReclaimPolicy
+	want := classPolicy(f)
 	blank := r.Phase == PhaseOffered &&
 		(r.Proof != nil || f.Findings.Empty && (f.Entry.Kind != diskprobe.Block || !r.Offer.Adopted))
 	toRetain := want == v1.PersistentVolumeReclaimRetain && policy == v1.PersistentVolumeReclaimDelete

@@ -146,7 +146,8 @@ func (r Record) Describes(pv *v1.PersistentVolume) bool {
 // Observe returns the record updated for the observed state of its PV.
 func (r Record) Observe(pv *v1.PersistentVolume) Record {
 	claim := localpv.ClaimUID(pv)
-	r.PV, r.PVUID = pv.Name, pv.UID
+	r.PV = pv.Name
+	r.PVUID = pv.UID
 	r.Retain = pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete
 	if r.Retain && claim != "" {
 		r.Preserve = ""
@@ -156,7 +157,8 @@ func (r Record) Observe(pv *v1.PersistentVolume) Record {
 	case localpv.Reclaimable(pv) && r.Preserve == "":
 		r.Offer = nil
 		if r.Phase != PhaseWiped || r.ClaimUID != claim {
-			r.Phase, r.Proof = PhaseWiping, nil
+			r.Phase = PhaseWiping
+			r.Proof = nil
 		}
 		return r.withClaimOf(pv)
 	case claim != "":
@@ -171,8 +173,11 @@ func (r Record) Observe(pv *v1.PersistentVolume) Record {
 }
 
 func (r Record) withoutClaim() Record {
-	r.ClaimUID, r.Claim = "", ""
-	r.Released, r.Ephemeral, r.Stamped = false, false, false
+	r.ClaimUID = ""
+	r.Claim = ""
+	r.Released = false
+	r.Ephemeral = false
+	r.Stamped = false
 	return r
 }
 
@@ -180,7 +185,8 @@ func (r Record) withClaimOf(pv *v1.PersistentVolume) Record {
 	if r.ClaimUID != localpv.ClaimUID(pv) {
 		r = r.withoutClaim()
 	}
-	r.ClaimUID, r.Claim = localpv.ClaimUID(pv), localpv.ClaimName(pv)
+	r.ClaimUID = localpv.ClaimUID(pv)
+	r.Claim = localpv.ClaimName(pv)
 	r.Released = localpv.Released(pv)
 	r.Stamped = pv.Annotations[localpv.AnnLastClaim] == string(r.ClaimUID)
 	return r
@@ -188,7 +194,8 @@ func (r Record) withClaimOf(pv *v1.PersistentVolume) Record {
 
 // used returns the record of a volume that may hold data.
 func (r Record) used() Record {
-	r.Phase, r.Proof = PhaseUsed, nil
+	r.Phase = PhaseUsed
+	r.Proof = nil
 	return r
 }
 
@@ -196,37 +203,44 @@ func (r Record) used() Record {
 func (r Record) preserving(id diskprobe.Identity, reason string) Record {
 	r = r.used().withoutClaim()
 	r.Identity = id
-	r.Retain, r.Preserve = true, reason
+	r.Retain = true
+	r.Preserve = reason
 	return r
 }
 
 // wiping returns the record that permits the wipe of a volume without a PV. The volume's root
 // directory is not recorded: it may be a tenant's, like the files.
 func (r Record) wiping(id diskprobe.Identity) Record {
-	r.Phase, r.Identity = PhaseWiping, id
-	r.Proof, r.Preserve = nil, ""
+	r.Phase = PhaseWiping
+	r.Identity = id
+	r.Proof = nil
+	r.Preserve = ""
 	return r
 }
 
 // emptied returns the record of a used mount point that was found without files.
 func (r Record) emptied() Record {
-	r.Phase, r.Preserve = PhaseClean, ""
+	r.Phase = PhaseClean
+	r.Preserve = ""
 	return r
 }
 
 // offering returns the record that permits an offer, with the baseline for later checks.
 func (r Record) offering(id diskprobe.Identity, found *diskprobe.Findings, policy v1.PersistentVolumeReclaimPolicy) Record {
 	r = r.withoutClaim()
-	r.Phase, r.Identity = PhaseOffered, id
+	r.Phase = PhaseOffered
+	r.Identity = id
 	r.Offer = &Offer{Digest: found.Digest, Policy: policy}
-	r.Writes, r.Root = found.Writes, found.Root
+	r.Writes = found.Writes
+	r.Root = found.Root
 	return r
 }
 
 // surrendered returns the record of a released volume whose wipe an operator has requested.
 func (r Record) surrendered(id diskprobe.Identity) Record {
 	r.Identity = id
-	r.Preserve, r.Offer = "", nil
+	r.Preserve = ""
+	r.Offer = nil
 	return r
 }
 
@@ -244,7 +258,9 @@ func (r Record) Detach(last *v1.PersistentVolume) Record {
 			r.Phase = PhaseUnsure
 		}
 	}
-	r.PV, r.PVUID, r.Offer = "", "", nil
+	r.PV = ""
+	r.PVUID = ""
+	r.Offer = nil
 	r.Stamped = false
 	return r
 }
@@ -252,7 +268,10 @@ func (r Record) Detach(last *v1.PersistentVolume) Record {
 // Wiped returns the record after a successful cleaning.
 func (r Record) Wiped(c Cleaning) Record {
 	r = r.WithoutProgress()
-	r.Phase, r.Proof, r.Identity, r.Writes = PhaseWiped, c.Proof, c.Identity, c.Writes
+	r.Phase = PhaseWiped
+	r.Proof = c.Proof
+	r.Identity = c.Identity
+	r.Writes = c.Writes
 	if r.PV == "" {
 		r.Phase = PhaseClean
 	}
@@ -261,7 +280,9 @@ func (r Record) Wiped(c Cleaning) Record {
 
 // WithoutProgress returns the record without the state of a cleaning, which must have stopped.
 func (r Record) WithoutProgress() Record {
-	r.Job, r.Checkpoint, r.DirtyDigest = "", cleaner.Checkpoint{}, ""
+	r.Job = ""
+	r.Checkpoint = cleaner.Checkpoint{}
+	r.DirtyDigest = ""
 	return r
 }
 

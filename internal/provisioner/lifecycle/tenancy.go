@@ -116,7 +116,8 @@ func (r Record) Recoverable() bool { return r.Phase == PhaseUsed && r.Claim != "
 
 // inherit binds a volume without a PV to the claim that is entitled to its data.
 func inherit(f Facts) Step {
-	claim, capacity := f.Claim, localpv.Capacity(f.Entry.Size)
+	claim := f.Claim
+	capacity := localpv.Capacity(f.Entry.Size)
 	var misfit string
 	switch {
 	case f.StorageClass == nil, helpers.GetPersistentVolumeClaimClass(claim) != f.ClassName:
@@ -226,6 +227,7 @@ func stale(f Facts, why *StaleError) Step {
 		return rest(StateReleased, ReasonStale, "%s; it is being deleted", why.Cause)
 	}
 	step := rest(StateFailed, ReasonStale, "%s", why.Cause)
-	step.Code, step.Hint = health.VolumeStale, why.Hint
+	step.Code = health.VolumeStale
+	step.Hint = why.Hint
 	return step
 }

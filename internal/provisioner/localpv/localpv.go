@@ -185,7 +185,8 @@ func ForOldHostname(pv *v1.PersistentVolume, node *v1.Node) bool {
 	if !Owned(pv, node) || !Elsewhere(pv, node) {
 		return false
 	}
-	path, class := Path(pv), pv.Spec.StorageClassName
+	path := Path(pv)
+	class := pv.Spec.StorageClassName
 	generated := pv.Name == Name(filepath.Base(path), node.Name, class) || pv.Name == FallbackName(path, node.Name, class)
 	return generated && slices.Equal(AffinityKeys(pv), []string{v1.LabelHostname})
 }

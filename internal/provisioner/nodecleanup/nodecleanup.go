@@ -62,7 +62,8 @@ func New(cfg Config) (*Controller, error) {
 	registry := prometheus.NewRegistry()
 	componentmetrics.Register(registry)
 	api := rest.CopyConfig(cfg.REST)
-	api.QPS, api.Burst = 50, 100
+	api.QPS = 50
+	api.Burst = 100
 	api.Wrap(componentmetrics.NewRequests(registry).Wrap)
 	api.Wrap(retryafter.Jitter)
 	client, err := kubernetes.NewForConfig(api)

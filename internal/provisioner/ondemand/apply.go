@@ -116,7 +116,8 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	}
 	switch {
 	case adopt != "":
-		pv, detail = asAdopted(pv, adopt), "adopted "+adopt
+		pv = asAdopted(pv, adopt)
+		detail = "adopted " + adopt
 		if id := p.tenancy.ID; id != "" { // there is no record to recognize a copy by
 			pv.Annotations[localpv.AnnNodeID] = id
 		}

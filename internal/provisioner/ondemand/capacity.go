@@ -26,7 +26,8 @@ func (p *Provisioner) publish(ctx context.Context, left map[string]int64) error 
 	if err := p.writeCapacities(ctx, left); err != nil {
 		return fmt.Errorf("publish CSIStorageCapacity: %w", err)
 	}
-	p.published, p.publishedAt = left, time.Now()
+	p.published = left
+	p.publishedAt = time.Now()
 	return nil
 }
 
@@ -85,7 +86,9 @@ func (p *Provisioner) newCapacity(node *corev1.Node, class string, bytes int64) 
 	hostname := node.Labels[corev1.LabelHostname]
 	owner := metav1.OwnerReference{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}
 	if p.cfg.PodName != "" && p.cfg.PodUID != "" {
-		owner.Kind, owner.Name, owner.UID = "Pod", p.cfg.PodName, types.UID(p.cfg.PodUID)
+		owner.Kind = "Pod"
+		owner.Name = p.cfg.PodName
+		owner.UID = types.UID(p.cfg.PodUID)
 	}
 	return &storagev1.CSIStorageCapacity{
 		ObjectMeta: metav1.ObjectMeta{

@@ -56,7 +56,8 @@ func (p *Provisioner) findAdoptable(ctx context.Context, v *volume, pools []*poo
 // nothing is deleted with it.
 func asAdopted(pv *corev1.PersistentVolume, path string) *corev1.PersistentVolume {
 	metav1.SetMetaDataAnnotation(&pv.ObjectMeta, annAdopted, "true")
-	pv.Finalizers, pv.Spec.Local.Path = nil, path
+	pv.Finalizers = nil
+	pv.Spec.Local.Path = path
 	pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	return pv
 }

@@ -296,13 +296,16 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 		}
 		status := v.status(s, err, p.tenancy)
 		if warning := warnings[v]; warning != "" && status.Code == "" && err == nil {
-			status.Code, status.Warning = health.VolumeFillsDisk, warning
+			status.Code = health.VolumeFillsDisk
+			status.Warning = warning
 		}
 		entries = append(entries, status)
 	}
 	entries = append(entries, p.explainUnserved(reported)...)
 	p.reported = reported
-	left, publishable := map[string]int64{}, map[string]int64{} // by class, and by class or alias
+	// by class, and by class or alias
+	left := map[string]int64{}
+	publishable := map[string]int64{}
 	for _, pool := range pools {
 		left[pool.class] = available(pool, pools)
 		for _, name := range append([]string{pool.class}, pool.Aliases...) {
@@ -317,7 +320,9 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.entries, p.orphans, p.unready = entries, orphans(volumes), err
+	p.entries = entries
+	p.orphans = orphans(volumes)
+	p.unready = err
 	return ok && err == nil
 }
 

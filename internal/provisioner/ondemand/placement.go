@@ -139,7 +139,8 @@ func (p *Provisioner) unallocatedClaims(ctx context.Context, first *corev1.Persi
 		}
 		for i := range list.Items {
 			claim := &list.Items[i]
-			node, pool := claim.Annotations[helpers.AnnSelectedNode], poolFor(pools, claim)
+			node := claim.Annotations[helpers.AnnSelectedNode]
+			pool := poolFor(pools, claim)
 			if waiting(claim) && (node == "" || node == p.cfg.NodeName) && pool != nil && pool.Volumes[dirName(claim)] == nil {
 				claims = append(claims, claim)
 			}
@@ -153,7 +154,8 @@ func (p *Provisioner) unallocatedClaims(ctx context.Context, first *corev1.Persi
 func (pl *placement) reserve(claims []*corev1.PersistentVolumeClaim, pools []*pool) error {
 	added := map[string]*pool{}
 	for _, claim := range claims {
-		pool, name := poolFor(pools, claim), volumeName(claim)
+		pool := poolFor(pools, claim)
+		name := volumeName(claim)
 		if _, ok := pool.reserved[name]; ok {
 			continue
 		}

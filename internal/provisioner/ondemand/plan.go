@@ -109,7 +109,8 @@ func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.Persis
 // volumeOf finds the directory of a PersistentVolume. It matches by path, because a class may have
 // been renamed, and by name only if no pool has that path.
 func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
-	v, path := &volume{name: pv.Name, dirName: pv.Name, pv: pv}, pv.Spec.Local.Path
+	v := &volume{name: pv.Name, dirName: pv.Name, pv: pv}
+	path := pv.Spec.Local.Path
 	if dirpool.VolumeAt(path) == pv.Name {
 		v.dirName = filepath.Base(filepath.Dir(path))
 	}
@@ -118,7 +119,9 @@ func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
 			continue
 		}
 		if v.pool == nil || p.Volumes[v.dirName] != nil {
-			v.pool, v.dir, v.trashed = p, p.Volumes[v.dirName], slices.Contains(p.Trash, v.dirName)
+			v.pool = p
+			v.dir = p.Volumes[v.dirName]
+			v.trashed = slices.Contains(p.Trash, v.dirName)
 		}
 		if p.err == nil && !p.Initialized {
 			p.err = fmt.Errorf("%s has none of its volumes: mount its disk, or, if that is lost, delete their claims and PersistentVolumes", p.HostDir)
@@ -126,7 +129,9 @@ func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
 	}
 	if v.pool == nil && dirpool.VolumeAt(path) == pv.Name && !Adopted(pv) {
 		if p := find(pools, func(p *pool) bool { return p.err == nil && p.Volumes[v.dirName] != nil }); p != nil {
-			v.pool, v.dir, v.moved = p, p.Volumes[v.dirName], true
+			v.pool = p
+			v.dir = p.Volumes[v.dirName]
+			v.moved = true
 		}
 	}
 	return v

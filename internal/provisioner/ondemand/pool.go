@@ -91,9 +91,12 @@ func available(p *pool, pools []*pool) int64 {
 	if p.err != nil {
 		return 0
 	}
-	unallocated, free := p.Filesystem.Size, p.Filesystem.Free
+	unallocated := p.Filesystem.Size
+	free := p.Filesystem.Free
 	if p.Capacity != nil {
-		pools, unallocated, free = []*pool{p}, bytesOf(p.Capacity), math.MaxInt64
+		pools = []*pool{p}
+		unallocated = bytesOf(p.Capacity)
+		free = math.MaxInt64
 	}
 	for _, other := range sameFilesystem(p, pools) {
 		for _, v := range other.Deleted {
@@ -104,13 +107,15 @@ func available(p *pool, pools []*pool) int64 {
 	}
 	for _, other := range sameFilesystem(p, pools) {
 		for _, bytes := range other.reserved {
-			unallocated, free = max(0, unallocated-bytes), max(0, free-bytes)
+			unallocated = max(0, unallocated-bytes)
+			free = max(0, free-bytes)
 		}
 		for _, v := range other.Volumes {
 			if other.overcommit && !v.Enforced {
 				continue
 			}
-			unallocated, free = max(0, unallocated-v.Bytes), max(0, free-promised(v))
+			unallocated = max(0, unallocated-v.Bytes)
+			free = max(0, free-promised(v))
 		}
 	}
 	return min(unallocated, free) / mebibyte * mebibyte

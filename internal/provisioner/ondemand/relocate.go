@@ -61,7 +61,8 @@ func (v *volume) storeReplacement() (err error) {
 	if v.dir.Replacement != nil {
 		return nil
 	}
-	r, old := v.observed(), v.pv
+	r := v.observed()
+	old := v.pv
 	r.Replacement, err = json.Marshal(corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: old.Name, Labels: old.Labels, Annotations: old.Annotations, OwnerReferences: old.OwnerReferences, Finalizers: old.Finalizers,

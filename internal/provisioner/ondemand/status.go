@@ -47,36 +47,48 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 	status := lifecycle.Status{Mode: corev1.PersistentVolumeFilesystem}
 	status.State, status.Reason = v.state(s, err)
 	if v.claim != nil {
-		status.Class, status.Claim, status.Bytes = helpers.GetPersistentVolumeClaimClass(v.claim), claimKey(v.claim), requested(v.claim)
+		status.Class = helpers.GetPersistentVolumeClaimClass(v.claim)
+		status.Claim = claimKey(v.claim)
+		status.Bytes = requested(v.claim)
 	}
 	if v.dir != nil || v.trashed {
-		status.Class, status.Path = v.pool.class, v.hostPath()
+		status.Class = v.pool.class
+		status.Path = v.hostPath()
 	}
 	if v.dir != nil {
-		status.Bytes, status.Used = v.dir.Bytes, v.dir.Used
+		status.Bytes = v.dir.Bytes
+		status.Used = v.dir.Used
 		status.Unfilled = v.dir.Unfilled
 		if v.dir.Enforced {
 			status.Limit = string(v.dir.Limit)
 		}
 	}
 	if pv := v.pv; pv != nil {
-		status.PV, status.Class, status.Path, status.Bytes = pv.Name, pv.Spec.StorageClassName, pv.Spec.Local.Path, pv.Spec.Capacity.Storage().Value()
+		status.PV = pv.Name
+		status.Class = pv.Spec.StorageClassName
+		status.Path = pv.Spec.Local.Path
+		status.Bytes = pv.Spec.Capacity.Storage().Value()
 		status.Claim = localpv.ClaimName(pv)
 	}
 	switch {
 	case s == withhold:
-		status.Code, status.Reason, status.Hint = health.VolumeStale, v.stale.Cause, v.stale.Hint
+		status.Code = health.VolumeStale
+		status.Reason = v.stale.Cause
+		status.Hint = v.stale.Hint
 	case status.State == lifecycle.StateVanished && v.pool == nil:
-		status.Code, status.Hint = health.VolumeVanished, "restore its class in directoryClassMap; or, if the directory is another node's, "+node.UnbindHint(v.pv)
+		status.Code = health.VolumeVanished
+		status.Hint = "restore its class in directoryClassMap; or, if the directory is another node's, " + node.UnbindHint(v.pv)
 	case status.State == lifecycle.StateVanished && v.pool.err == nil:
-		status.Code, status.Hint = health.VolumeVanished, v.vanishedHint(node)
+		status.Code = health.VolumeVanished
+		status.Hint = v.vanishedHint(node)
 	case node.Standalone && status.Claim != "" && v.isDamaged(s, err):
 		status.Hint = fmt.Sprintf(`run "holdfast restore --claim %s --overwrite BACKUP", which moves the damaged volume to the trash; `+
 			"or, to start with an empty volume, delete the claim and create it again", status.Claim)
 	case status.State == lifecycle.StateTrash:
 		status.Owner = v.dir.Claim
 	case status.State == lifecycle.StateHeld && v.dir.Err == nil:
-		status.Owner, status.Code = v.dir.Claim, health.VolumeHeld
+		status.Owner = v.dir.Claim
+		status.Code = health.VolumeHeld
 		status.Hint = node.HeldHint(tenant(v.dirName, v.dir.Record))
 	case status.State == lifecycle.StateReleased && v.dir != nil && retained(v.pv):
 		status.Hint = node.RetainedHint(v.pv, tenant(v.dirName, v.dir.Record)) + "; to delete the data, set the reclaim policy to Delete"
@@ -99,7 +111,8 @@ func (v *volume) isDamaged(s step, err error) bool {
 // vanishedHint is the remedy for a PersistentVolume whose directory is not in its pool. What gives
 // the claim its newest data comes first.
 func (v *volume) vanishedHint(node lifecycle.Node) string {
-	unbind, undelete := node.UnbindHint(v.pv), fmt.Sprintf(`run "%s undelete %s"`, command(node), v.name)
+	unbind := node.UnbindHint(v.pv)
+	undelete := fmt.Sprintf(`run "%s undelete %s"`, command(node), v.name)
 	if v.successor != "" {
 		unbind += ": the claim then gets its newer data, volume " + v.successor
 	}

@@ -26,7 +26,8 @@ func undetermined(r dirpool.Record) bool { return r.ClaimUID == "" && !r.Kept &&
 // CheckPV returns nil if pv agrees with the record of the directory name. claim is the one that pv
 // refers to, or nil.
 func CheckPV(node lifecycle.Node, pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, name string, r dirpool.Record) *lifecycle.StaleError {
-	t, uid := tenant(name, r), localpv.ClaimUID(pv)
+	t := tenant(name, r)
+	uid := localpv.ClaimUID(pv)
 	sameClaim := uid == r.ClaimUID || r.ClaimUID == "" && dirpool.Prefix+string(uid) == t.Volume
 	claimExists := claim != nil || localpv.Bound(pv)
 	switch {
@@ -48,10 +49,13 @@ func CheckPV(node lifecycle.Node, pv *corev1.PersistentVolume, claim *corev1.Per
 // observed returns the record of a directory, updated for its PersistentVolume and claim.
 func (v *volume) observed() dirpool.Record {
 	r := v.dir.Record
-	r.PVUID, r.Replacement = v.pv.UID, nil
-	r.Pending, r.Kept = false, false
+	r.PVUID = v.pv.UID
+	r.Replacement = nil
+	r.Pending = false
+	r.Kept = false
 	r.Retain = v.pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
-	r.Deleted, r.Expires = time.Time{}, time.Time{}
+	r.Deleted = time.Time{}
+	r.Expires = time.Time{}
 	if uid := localpv.ClaimUID(v.pv); uid != "" {
 		r = withClaim(r, localpv.ClaimName(v.pv), uid)
 		if localpv.Bound(v.pv) || localpv.Released(v.pv) {
@@ -68,9 +72,11 @@ func (v *volume) observed() dirpool.Record {
 func withClaim(r dirpool.Record, name string, uid types.UID) dirpool.Record {
 	if r.ClaimUID != uid && r.ClaimUID != "" {
 		r.FormerClaims = append(slices.Clone(r.FormerClaims), r.ClaimUID)
-		r.Released, r.Ephemeral = false, false
+		r.Released = false
+		r.Ephemeral = false
 	}
-	r.Claim, r.ClaimUID = name, uid
+	r.Claim = name
+	r.ClaimUID = uid
 	return r
 }
 

@@ -72,7 +72,8 @@ func (p *Provisioner) expire(v *volume) error {
 // relievePressure erases the oldest deleted volume of each filesystem that is short of space or
 // inodes. It reports whether that succeeded.
 func (p *Provisioner) relievePressure(pools []*pool) (ok bool) {
-	ok, p.hasDeleted = true, false
+	ok = true
+	p.hasDeleted = false
 	for _, pool := range pools {
 		if len(pool.Deleted) == 0 {
 			continue
@@ -239,7 +240,8 @@ func (p *Provisioner) undeleteInto(ctx context.Context, old, v *volume, pools []
 		}
 	}
 	r := reassigned(old.dir.Record, claim)
-	r.ClaimUID, r.PVUID = localpv.ClaimUID(v.pv), v.pv.UID
+	r.ClaimUID = localpv.ClaimUID(v.pv)
+	r.PVUID = v.pv.UID
 	if err := v.pool.Pool().Undelete(old.dirName, v.dirName, r); err != nil {
 		return err
 	}

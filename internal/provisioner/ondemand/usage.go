@@ -53,7 +53,9 @@ func (m *meter) measure(ctx context.Context, paths []string) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.busy, m.at, m.used = false, time.Now(), used
+	m.busy = false
+	m.at = time.Now()
+	m.used = used
 	m.measured.Notify()
 }
 
@@ -71,9 +73,11 @@ func (p *Provisioner) spaceWarnings(ctx context.Context, volumes []*volume) map[
 			paths = append(paths, v.pool.Pool().Path(v.dirName))
 		}
 	}
-	measured, warnings := p.meter.usage(ctx, paths), map[*volume]string{}
+	measured := p.meter.usage(ctx, paths)
+	warnings := map[*volume]string{}
 	for _, v := range suspects {
-		used, fs := max(v.dir.Used, measured[v.pool.Pool().Path(v.dirName)]), v.pool.Filesystem
+		used := max(v.dir.Used, measured[v.pool.Pool().Path(v.dirName)])
+		fs := v.pool.Filesystem
 		if used >= fs.Size/10 || used > max(v.dir.Bytes, fs.Free) {
 			warnings[v] = fmt.Sprintf("the volume of claim %s (size %s) uses %s, and its filesystem has only %s free: delete data or enlarge the disk",
 				v.dir.Claim, quantity(v.dir.Bytes), approximate(used), approximate(fs.Free))

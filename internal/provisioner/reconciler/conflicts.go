@@ -105,7 +105,8 @@ func (r *Reconciler) resolve(ctx context.Context, scan *volumecache.Scan, path s
 	c := &r.resolved
 	c.mu.Lock()
 	if c.scan != scan {
-		c.scan, c.targets = scan, map[string]func() *diskprobe.Entry{}
+		c.scan = scan
+		c.targets = map[string]func() *diskprobe.Entry{}
 	}
 	target := c.targets[path]
 	if target == nil {
@@ -125,11 +126,13 @@ func (r *Reconciler) resolve(ctx context.Context, scan *volumecache.Scan, path s
 
 // locatePath translates a host path through the configured directories, and resolves it.
 func (r *Reconciler) locatePath(ctx context.Context, scan *volumecache.Scan, path string) *diskprobe.Entry {
-	local, longest := path, 0
+	local := path
+	longest := 0
 	translate := func(hostDir, mountDir string) {
 		hostDir = filepath.Clean(hostDir)
 		if rest, ok := strings.CutPrefix(path+"/", hostDir+"/"); ok && len(hostDir) > longest {
-			local, longest = filepath.Join(mountDir, rest), len(hostDir)
+			local = filepath.Join(mountDir, rest)
+			longest = len(hostDir)
 		}
 	}
 	for _, class := range scan.Settings.StorageClassMap {
@@ -182,7 +185,8 @@ func (r *Reconciler) recordForeignClaim(ctx context.Context, f lifecycle.Facts) 
 	for _, rec := range r.recordsAt(f.Path) {
 		if rec.PV == "" && rec.Phase == lifecycle.PhaseWiping && isVolume(&rec, &f.Entry) { // the PV was created to rescue the data
 			used := rec
-			used.Phase, used.Retain = lifecycle.PhaseUsed, true
+			used.Phase = lifecycle.PhaseUsed
+			used.Retain = true
 			if _, err := r.save(ctx, rec, used); err != nil {
 				return false, err
 			}

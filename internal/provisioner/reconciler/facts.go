@@ -104,10 +104,13 @@ func dirtiest(records []lifecycle.Record) (worst lifecycle.Record) {
 }
 
 func (r *Reconciler) factsWithPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, pv *v1.PersistentVolume) lifecycle.Facts {
-	f.PV, f.Inherited, f.ClassName = pv, localpv.Inherited(pv, r.cfg.Cache.Node()), pv.Spec.StorageClassName
+	f.PV = pv
+	f.Inherited = localpv.Inherited(pv, r.cfg.Cache.Node())
+	f.ClassName = pv.Spec.StorageClassName
 	f.StorageClass = r.cfg.Cache.StorageClass(f.ClassName)
 	f.OldHostname = !r.cfg.Node.Standalone && localpv.ForOldHostname(pv, r.cfg.Cache.Node())
-	f.Node, f.History = r.cfg.Node, r.history(pv)
+	f.Node = r.cfg.Node
+	f.History = r.history(pv)
 	if f.Record = r.recordOf(pv); f.Record.ID == "" {
 		f.Record = r.inheritedRecord(f)
 	}
@@ -119,7 +122,8 @@ func (r *Reconciler) factsWithPV(ctx context.Context, scan *volumecache.Scan, f 
 	}
 	f.Conflicts, f.ConflictsErr = r.conflicts(ctx, scan, f)
 	if other := r.detachedRecord(f.Entry); other.Phase == lifecycle.PhaseUsed && other.ID != f.Record.ID {
-		f.WasExposed, f.SharedRetained = true, other.Retain
+		f.WasExposed = true
+		f.SharedRetained = other.Retain
 	}
 	f.JustBound, f.PatchDenied, f.OriginalAttached = r.justBound(pv), r.patchDenied.Load(), r.originalAttached(scan, f)
 	r.addUsage(ctx, &f)

@@ -16,7 +16,8 @@ import (
 // writes nothing and opens no volume exclusively. The cache must have been populated and scanned;
 // of the Config only Cache, Inventory and Ledger are used.
 func (r *Reconciler) Forecast(ctx context.Context) []lifecycle.Forecast {
-	scan, forecasts := r.cfg.Cache.Scan(), []lifecycle.Forecast{}
+	scan := r.cfg.Cache.Scan()
+	forecasts := []lifecycle.Forecast{}
 	for _, pv := range r.cfg.Cache.PVs() {
 		if pv.Spec.Local == nil {
 			continue
@@ -25,7 +26,8 @@ func (r *Reconciler) Forecast(ctx context.Context) []lifecycle.Forecast {
 		forecast := lifecycle.Forecast{PV: pv.Name, Path: path, Phase: cmp.Or(pv.Status.Phase, v1.VolumePending), Outcome: lifecycle.OutcomeBlocked}
 		switch f, configured := r.locate(scan, path); {
 		case !r.owns(pv):
-			forecast.Outcome, forecast.Reason = lifecycle.OutcomeIgnored, "was not created by this node's provisioner"
+			forecast.Outcome = lifecycle.OutcomeIgnored
+			forecast.Reason = "was not created by this node's provisioner"
 		case !configured:
 			forecast.Reason = fmt.Sprintf("no class of storageClassMap has %q in its hostDir", path)
 		case scan.Failed[f.ClassName] != nil:

@@ -54,7 +54,8 @@ func (r *Reconciler) recheck(ctx context.Context, f *lifecycle.Facts) {
 
 // offer creates the PV of a volume.
 func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, step lifecycle.Step) outcome {
-	start, node := time.Now(), r.cfg.Cache.Node()
+	start := time.Now()
+	node := r.cfg.Cache.Node()
 	if err := r.prune(ctx, f); err != nil {
 		return failed(f, err)
 	}
@@ -94,7 +95,8 @@ func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecy
 	if err != nil {
 		return failed(f, err)
 	}
-	f.PV, f.Record = created, rec
+	f.PV = created
+	f.Record = rec
 	r.cfg.Metrics.Discovered(created, start)
 	r.cfg.Log.Info("volume offered", "path", f.Path, "volume", created.Name, "bytes", f.Entry.Size)
 	return outcome{report: newReport(f, step)}
@@ -208,7 +210,8 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 	if f.PV == nil || f.PV.DeletionTimestamp != nil || r.patchDenied.Load() {
 		return nil
 	}
-	annotations, spec := map[string]any{}, map[string]any{}
+	annotations := map[string]any{}
+	spec := map[string]any{}
 	if step.Reason != lifecycle.ReasonStale {
 		for key, value := range recordAnnotations(f) {
 			if value != f.PV.Annotations[key] {
@@ -218,7 +221,8 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 	}
 	condition := step.Reason
 	if step.Capacity != nil {
-		spec["capacity"], condition = v1.ResourceList{v1.ResourceStorage: *step.Capacity}, ""
+		spec["capacity"] = v1.ResourceList{v1.ResourceStorage: *step.Capacity}
+		condition = ""
 	}
 	if step.Policy != "" {
 		spec["persistentVolumeReclaimPolicy"] = step.Policy

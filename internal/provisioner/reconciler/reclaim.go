@@ -45,7 +45,9 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 	if f.Record, err = r.cfg.Ledger.Save(f.Record.Wiped(c)); err != nil {
 		return c, err
 	}
-	f.Entry.Identity, f.Findings, f.WipeRequested = c.Identity, nil, false
+	f.Entry.Identity = c.Identity
+	f.Findings = nil
+	f.WipeRequested = false
 	if err := r.cfg.Tracker.Drop(ctx, f.Record.ID); err != nil {
 		return c, err
 	}

@@ -143,7 +143,8 @@ func (r *Reconciler) Run(ctx context.Context) error {
 	var resync <-chan time.Time
 	for {
 		if p := r.cfg.Cache.Scan().Settings.MinResyncPeriod.Duration; p != period {
-			period, resync = p, time.Tick(wait.Jitter(p, 1))
+			period = p
+			resync = time.Tick(wait.Jitter(p, 1))
 		}
 		select {
 		case <-ctx.Done():
@@ -162,7 +163,8 @@ func (r *Reconciler) Run(ctx context.Context) error {
 func (r *Reconciler) setRunning(running bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.running, r.unsynced = running, r.pending.Clone()
+	r.running = running
+	r.unsynced = r.pending.Clone()
 }
 
 func (r *Reconciler) enqueue(q queue) {
@@ -226,7 +228,8 @@ func (r *Reconciler) restoreDueAt(path string, at time.Time) {
 // one that was replaced since it was last reported.
 func (r *Reconciler) Wipe(ctx context.Context, path string) error {
 	r.mu.Lock()
-	reported, running := r.reports[path], r.running
+	reported := r.reports[path]
+	running := r.running
 	r.mu.Unlock()
 	switch {
 	case !running:

@@ -24,9 +24,12 @@ type report struct {
 
 func newReport(f lifecycle.Facts, step lifecycle.Step) report {
 	s := lifecycle.Status{Class: f.ClassName, Path: f.Path, Mode: f.Class.VolumeMode, State: step.State, Reason: step.Message, LastWipe: f.Record.Proof}
-	s.Code, s.Hint = step.Code, step.Hint
+	s.Code = step.Code
+	s.Hint = step.Hint
 	if f.Entry.Err == nil {
-		s.Identity, s.Bytes, s.Limit = f.Entry.Identity, f.Entry.Size, lifecycle.LimitDisk
+		s.Identity = f.Entry.Identity
+		s.Bytes = f.Entry.Size
+		s.Limit = lifecycle.LimitDisk
 	}
 	if f.PV == nil && f.Record.Recoverable() {
 		s.Owner = f.Record.Claim

@@ -121,7 +121,9 @@ func (r *Reconciler) advanceFrom(ctx context.Context, scan *volumecache.Scan, ga
 	f := gather()
 	changed, err := r.recordForeignClaim(ctx, f)
 	if f.SharedRetained && f.WipeRequested && len(f.Conflicts) == 0 && localpv.Reclaimable(f.PV) && isVolume(&f.Record, &f.Entry) {
-		changed, err = true, r.prune(ctx, f) // the operator gives up that data
+		// the operator gives up that data
+		changed = true
+		err = r.prune(ctx, f)
 	}
 	if err != nil {
 		return failed(f, err)
@@ -225,7 +227,8 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 			f.PV == nil && f.Findings != nil && f.Entry.Kind == diskprobe.Block {
 			// Neither an offer nor a wipe may rest on cached content.
 			r.cfg.Inventory.Invalidate(f.Entry)
-			reread, step = true, lifecycle.Step{Action: lifecycle.Probe}
+			reread = true
+			step = lifecycle.Step{Action: lifecycle.Probe}
 		}
 		var c lifecycle.Cleaning
 		switch step.Action {

@@ -185,7 +185,8 @@ func (s *Settings) ClassNames() []string {
 
 func (c Class) withDefaults() Class {
 	if c.HostDir != "" && c.MountDir != "" {
-		c.HostDir, c.MountDir = filepath.Clean(c.HostDir), filepath.Clean(c.MountDir)
+		c.HostDir = filepath.Clean(c.HostDir)
+		c.MountDir = filepath.Clean(c.MountDir)
 	}
 	if c.BlockCleanerCommand == nil && c.BlockCleaner == nil {
 		c.BlockCleanerCommand = []string{"/scripts/blkdiscard.sh"}

@@ -56,7 +56,8 @@ func (r *Reporter) event(pv *v1.PersistentVolume, path, kind, reason, message st
 	var object runtime.Object = pv
 	if pv == nil {
 		prefix := fmt.Sprintf("%q: ", path) // an entry's error may already start with it
-		object, message = r.node, prefix+strings.TrimPrefix(message, prefix)
+		object = r.node
+		message = prefix + strings.TrimPrefix(message, prefix)
 	}
 	// File names and a cleaner's output may be any bytes.
 	r.recorder.Event(object, kind, reason, strings.ToValidUTF8(message, "?"))

@@ -120,7 +120,8 @@ func (m *Metrics) DeleteFailed(r lifecycle.Record) {
 }
 
 func deleteLabels(r lifecycle.Record) (mode, by string) {
-	mode, by = cmp.Or(string(r.Identity.Kind), "unknown"), "process"
+	mode = cmp.Or(string(r.Identity.Kind), "unknown")
+	by = "process"
 	if r.Job != "" || r.Proof != nil && r.Proof.Job != "" {
 		by = "job"
 	}

@@ -29,7 +29,8 @@ func (a kubeletArea) substitute() string { return a.own }
 func (a kubeletArea) owned() bool { return a.isLinked("pods") }
 
 func (a kubeletArea) isLinked(name string) bool {
-	path, own := filepath.Join(a.standard, name), filepath.Join(a.own, name)
+	path := filepath.Join(a.standard, name)
+	own := filepath.Join(a.own, name)
 	target, _ := os.Readlink(path)
 	return target == own || sameFile(path, own)
 }

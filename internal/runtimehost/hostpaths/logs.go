@@ -73,7 +73,8 @@ func checkUnused(path string) error {
 }
 
 func (a logArea) bind(name string) error {
-	source, target := filepath.Join(a.own, name), filepath.Join(a.standard, name)
+	source := filepath.Join(a.own, name)
+	target := filepath.Join(a.standard, name)
 	if err := os.MkdirAll(source, 0o755); err != nil {
 		return err
 	}

@@ -33,7 +33,8 @@ func (p *Paths) extraMounts(mounts []*runtimeapi.Mount) []*runtimeapi.Mount {
 			continue
 		}
 		extra := proto.CloneOf(m) // as restricted as the original
-		extra.HostPath, extra.ContainerPath = own, own
+		extra.HostPath = own
+		extra.ContainerPath = own
 		all = append(all, extra)
 	}
 	return all[len(mounts):]

@@ -50,7 +50,8 @@ func (g *Gate) set(sources map[string][]source) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	close(g.mu.changed)
-	g.mu.sources, g.mu.changed = sources, make(chan struct{})
+	g.mu.sources = sources
+	g.mu.changed = make(chan struct{})
 }
 
 // Intercept is a [grpc.UnaryClientInterceptor] for the kubelet's connection to the runtime. The kubelet
@@ -75,7 +76,8 @@ func (g *Gate) wait(ctx context.Context, ref string) error {
 	}
 	for first := true; ; first = false {
 		g.mu.Lock()
-		sources, changed := g.mu.sources[ref], g.mu.changed
+		sources := g.mu.sources[ref]
+		changed := g.mu.changed
 		g.mu.Unlock()
 		if !slices.ContainsFunc(sources, source.pending) {
 			return nil

@@ -135,7 +135,8 @@ func (w *watch) follow(path string, log *slog.Logger) {
 	w.close()
 	watcher, err := w.open()
 	if err == nil {
-		w.watcher, w.dir = watcher, info
+		w.watcher = watcher
+		w.dir = info
 		err = watcher.Add(path)
 	}
 	if err != nil && !w.warned {

@@ -33,15 +33,19 @@ func (d *Dir) load(ctx context.Context, file string) {
 	}
 	switch {
 	case err == nil:
-		s.failures, s.retryAt = 0, time.Time{}
+		s.failures = 0
+		s.retryAt = time.Time{}
 	case errors.Is(err, ociimage.ErrIncomplete) && s.failures == 0:
 		// The copy may only have paused, so do not report it yet.
-		s.failures, s.retryAt, err = 1, time.Now().Add(incompleteTimeout), nil
+		s.failures = 1
+		s.retryAt = time.Now().Add(incompleteTimeout)
+		err = nil
 	case errors.Is(err, errRuntime):
 		s.failures++
 		s.retryAt = time.Now().Add(retry.Backoff(s.failures, initialBackoff, maxBackoff))
 	default:
-		s.failures, s.retryAt = s.failures+1, time.Time{}
+		s.failures = s.failures + 1
+		s.retryAt = time.Time{}
 	}
 	d.files[file] = s
 	d.setProblem(file, err, hint(err))
@@ -100,7 +104,8 @@ func (d *Dir) importFile(ctx context.Context, file string, f *os.File, now stamp
 			return fmt.Errorf("%w: %w", errRuntime, err)
 		}
 		r.Images = append(r.Images, image{img.Ref, id})
-		refs, digests = append(refs, img.Ref), append(digests, img.DigestRefs()...)
+		refs = append(refs, img.Ref)
+		digests = append(digests, img.DigestRefs()...)
 	}
 	before := d.records[file].Images
 	d.records[file] = r
@@ -138,7 +143,8 @@ func (d *Dir) forget(ctx context.Context, file string) {
 	d.unpin(ctx, before)
 	d.log.Info("image archive was removed; its images may be garbage collected once unused", "file", file)
 	for name, s := range d.files { // retry files that may have conflicted with it
-		s.failures, s.retryAt = 0, time.Time{}
+		s.failures = 0
+		s.retryAt = time.Time{}
 		d.files[name] = s
 	}
 }

@@ -38,7 +38,8 @@ func (c *contents) oci(arch string) ([]tagged, error) {
 		if err := r.resolve(d, nil); err != nil {
 			return nil, err
 		}
-		others, absent = append(others, r.others...), cmp.Or(absent, r.absent)
+		others = append(others, r.others...)
+		absent = cmp.Or(absent, r.absent)
 		switch {
 		case len(r.found) > 0:
 			t := r.choose()
@@ -103,7 +104,8 @@ func (r *resolver) resolve(d v1.Descriptor, parents []v1.Descriptor) error {
 		err = r.image(path)
 	}
 	if errors.Is(err, ErrIncomplete) { // tools save an index without the platforms that they never pulled
-		r.absent, r.nativeAbsent = err, r.nativeAbsent || native(d)
+		r.absent = err
+		r.nativeAbsent = r.nativeAbsent || native(d)
 		return nil
 	}
 	return err
@@ -143,7 +145,8 @@ func (r *resolver) choose() tagged {
 	for _, c := range slices.Backward(r.found) {
 		t.ids = append(t.ids, c.id)
 		if !slices.ContainsFunc(c.path[1:], func(d v1.Descriptor) bool { return !native(d) }) {
-			best, t.targets = c, c.path
+			best = c
+			t.targets = c.path
 		}
 	}
 	if t.targets == nil || r.nativeAbsent {

@@ -99,7 +99,8 @@ func assemble(img Image) (v1.Image, error) {
 		return nil, err
 	}
 	cfg = cfg.DeepCopy()
-	cfg.OS, cfg.Architecture = "linux", img.Arch
+	cfg.OS = "linux"
+	cfg.Architecture = img.Arch
 	cfg.Created = v1.Time{Time: epoch}
 	cfg.Config = v1.Config{Entrypoint: img.Entrypoint, Cmd: img.Cmd, Env: img.Env, User: img.User, WorkingDir: "/"}
 	cfg.Config.Volumes = setOf(img.Volumes)
@@ -173,9 +174,12 @@ func writeEntry(tw *tar.Writer, name string, f File) error {
 	}
 	switch {
 	case f.Mode.IsDir():
-		h.Typeflag, h.Name = tar.TypeDir, name+"/"
+		h.Typeflag = tar.TypeDir
+		h.Name = name + "/"
 	case f.Mode&fs.ModeSymlink != 0:
-		h.Typeflag, h.Linkname, h.Size = tar.TypeSymlink, string(f.Content), 0
+		h.Typeflag = tar.TypeSymlink
+		h.Linkname = string(f.Content)
+		h.Size = 0
 		return tw.WriteHeader(h)
 	}
 	if err := tw.WriteHeader(h); err != nil {

@@ -124,7 +124,8 @@ func (a Access) ownLogins(e Endpoint, repository string, node []scopedLogin) []l
 // A CRI request carries one set of credentials, which containerd sends to any endpoint that asks unless
 // they name a server. It tries the other endpoints anonymously.
 func (a Access) attempts(registry, repository string, given *runtimeapi.AuthConfig) []*runtimeapi.AuthConfig {
-	endpoints, node := a.endpoints(registry), a.cfg.logins()
+	endpoints := a.endpoints(registry)
+	node := a.cfg.logins()
 	var attempts []*runtimeapi.AuthConfig
 	unscoped := !a.incomplete
 	for _, e := range endpoints {

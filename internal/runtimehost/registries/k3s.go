@@ -99,7 +99,8 @@ func parseRegistriesFile(data []byte) (file registriesFile, err error) {
 		case documents > 0:
 			return file, errors.New("it holds several YAML documents: merge them")
 		default:
-			file, documents = *next, 1
+			file = *next
+			documents = 1
 		}
 	}
 }
@@ -253,7 +254,8 @@ func parseEndpoint(address, registry, prefix string) (Endpoint, error) {
 	}
 	u.Path = strings.TrimRight(u.Path, "/")
 	if sameHost(u.Host, registry) {
-		u.Host, prefix = serverOf(registry), ""
+		u.Host = serverOf(registry)
+		prefix = ""
 	}
 	if prefix != "" {
 		u.Path = cmp.Or(u.Path, "/v2") + "/" + prefix
@@ -264,7 +266,10 @@ func parseEndpoint(address, registry, prefix string) (Endpoint, error) {
 // withTLS returns a valid endpoint with the given settings, or an error.
 func (e Endpoint) withTLS(tls tlsEntry) (Endpoint, error) {
 	if strings.HasPrefix(e.URL, "https:") {
-		e.CAFile, e.ClientCertFile, e.ClientKeyFile, e.InsecureSkipVerify = tls.CAFile, tls.CertFile, tls.KeyFile, tls.InsecureSkipVerify
+		e.CAFile = tls.CAFile
+		e.ClientCertFile = tls.CertFile
+		e.ClientKeyFile = tls.KeyFile
+		e.InsecureSkipVerify = tls.InsecureSkipVerify
 	}
 	var errs []error
 	for _, path := range []string{e.CAFile, e.ClientCertFile, e.ClientKeyFile} {

@@ -110,7 +110,8 @@ func (gs *Groups) restore(ctx context.Context) {
 			g := newGroup(name)
 			g.closed = gs.cfg.Outdated(s.GetId())
 			close(g.started)
-			found[name], gs.all = g, append(gs.all, g)
+			found[name] = g
+			gs.all = append(gs.all, g)
 		}
 		found[name].running[s.GetId()] = podOf(s.GetMetadata())
 	}
@@ -183,7 +184,8 @@ func (gs *Groups) reserve(p pod) (g *group, first bool) {
 // confirm reports whether a reserved place can be used, and gives it up if not.
 func (gs *Groups) confirm(ctx context.Context, g *group, p pod) bool {
 	gs.mu.Lock()
-	running, closed := slices.Collect(maps.Keys(g.running)), g.closed
+	running := slices.Collect(maps.Keys(g.running))
+	closed := g.closed
 	gs.mu.Unlock()
 	// The last of these does not stop meanwhile, since the place is reserved.
 	if ctx.Err() == nil && !closed && len(running) > 0 && gs.cfg.Responds(ctx, running) {

@@ -145,7 +145,8 @@ func claimUID(v *claimdata.Volume) types.UID {
 // that name is the better backup. keyFile decrypts that file.
 func place(temp *tempFile, path string, next successor, keyFile string) (Placement, error) {
 	p := Placement{File: path}
-	v, created := replace, time.Time{}
+	v := replace
+	created := time.Time{}
 	former, err := ReadIndex(Source{File: path, KeyFile: keyFile})
 	switch {
 	case err == nil:

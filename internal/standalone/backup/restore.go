@@ -137,7 +137,8 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	restored, present := objectsOf(store), r.presentObjects()
+	restored := objectsOf(store)
+	present := r.presentObjects()
 	gate := r.config.Gate(r.in).Succeeding(r.backup.ID, restored)
 	r.done.Inherited = gate.Inherited()
 	cfg := claimdata.SessionConfig{Progress: r.Progress, Backups: r.files()}

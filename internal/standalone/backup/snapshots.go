@@ -82,7 +82,8 @@ func readSnapshot(source Source) Snapshot {
 		return s
 	}
 	defer r.close()
-	s.Index, s.Key = r.Index, r.key
+	s.Index = r.Index
+	s.Key = r.key
 	if s.Err = r.skipFiles(); s.Err == nil {
 		s.Err = r.finish()
 	}

@@ -116,7 +116,8 @@ func (s *Snapshotter) attempt() time.Duration {
 // sync writes a snapshot if one is due and something has changed, and returns the time until the
 // next is due.
 func (s *Snapshotter) sync() (time.Duration, error) {
-	id, period := s.cfg.Instance.ID, s.cfg.Settings.Period()
+	id := s.cfg.Instance.ID
+	period := s.cfg.Settings.Period()
 	if err := s.cfg.Gate.CheckDestination(s.dir); err != nil {
 		return 0, err
 	}
@@ -141,7 +142,8 @@ func (s *Snapshotter) sync() (time.Duration, error) {
 
 // write writes a snapshot, unless the state of the node still has the digest unchanged.
 func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
-	in, gate := s.cfg.Instance, s.cfg.Gate
+	in := s.cfg.Instance
+	gate := s.cfg.Gate
 	// The store cannot grow while it is being copied, so the copy must not depend on another disk.
 	store, err := newTempFile(in.Root, reserveFor(in.Root, in.Root, gate))
 	if err != nil {

@@ -116,7 +116,8 @@ func (w reserveWriter) Write(p []byte) (int, error) {
 	if w.room == (reserve{}) || unix.Fstatfs(int(w.file.Fd()), &disk) != nil || disk.Blocks == 0 {
 		return w.file.Write(p)
 	}
-	free, dir := disk.Bfree*uint64(disk.Bsize), filepath.Dir(w.file.Name())
+	free := disk.Bfree * uint64(disk.Bsize)
+	dir := filepath.Dir(w.file.Name())
 	if w.room.node > 0 && free < w.room.node+uint64(len(p)) {
 		return 0, fmt.Errorf("%s: %w (the last %s are left to the node)", dir, unix.ENOSPC, units.Size(w.room.node))
 	}

@@ -98,7 +98,8 @@ func (r *reader) skipVolume(ctx context.Context, v *claimdata.Volume, progress c
 			return usage, context.Cause(ctx)
 		}
 		// The size of a file includes its holes, which take no room in the archive.
-		current, start := h, r.consumed.bytes
+		current := h
+		start := r.consumed.bytes
 		h, err = stream.Next()
 		stored := min(current.Size, r.consumed.bytes-start)
 		usage.Add(stored, current.Typeflag == tar.TypeDir)

@@ -21,9 +21,11 @@ func (r *StatusRegistry) Track(name string, run func(context.Context) error, rea
 				r.SetComponent(name, Running, "")
 				ready = nil
 			case err := <-ended:
-				state, message := Stopped, ""
+				state := Stopped
+				message := ""
 				if err != nil && !errors.Is(err, context.Canceled) {
-					state, message = Failing, err.Error()
+					state = Failing
+					message = err.Error()
 				}
 				r.SetComponent(name, state, message)
 				return err

@@ -125,7 +125,8 @@ func (m *Manager) step(ctx context.Context, store Store) (finished bool) {
 	if ctx.Err() != nil {
 		return false
 	}
-	m.synced, m.syncErr = keys.IDs(), err
+	m.synced = keys.IDs()
+	m.syncErr = err
 	if err == nil {
 		m.failures = 0
 	} else {
@@ -173,13 +174,15 @@ func (m *Manager) storeSettings() error {
 	if err := keyring.WriteSettings(stateDir(m.cfg.Instance), settings); err != nil {
 		return err
 	}
-	m.stored, m.dirty = settings, false
+	m.stored = settings
+	m.dirty = false
 	return nil
 }
 
 // sync rewrites what is not stored as the settings and the active key demand.
 func (m *Manager) sync(ctx context.Context, store Store, keys *keyring.Keyring) error {
-	in, encrypt := m.cfg.Instance, m.transformer.settings.Encrypts()
+	in := m.cfg.Instance
+	encrypt := m.transformer.settings.Encrypts()
 	if err := errors.Join(store.RewriteSecrets(ctx), rewriteState(in, keys, encrypt)); err != nil {
 		return err
 	}
@@ -254,7 +257,8 @@ func (m *Manager) report() {
 			Hint:    m.keyHint(),
 		}
 		if m.transformer.keys.Load() != nil { // the API still has them
-			p.Severity, p.Message = health.Warning, "snapshots and saved manifests cannot be written: "+m.keyErr.Error()
+			p.Severity = health.Warning
+			p.Message = "snapshots and saved manifests cannot be written: " + m.keyErr.Error()
 		}
 		problems = append(problems, p)
 	case lacksKey:

@@ -63,7 +63,9 @@ func Diff(ctx context.Context, in *instance.Instance, paths []string, report con
 		return control.Difference{}, err
 	}
 	if wholeDir {
-		cfg.Dir, cfg.Active, cfg.StateFile = paths[0], active, in.ManifestState()
+		cfg.Dir = paths[0]
+		cfg.Active = active
+		cfg.StateFile = in.ManifestState()
 	} else {
 		cfg.Paths = paths
 	}

@@ -25,7 +25,8 @@ func Offline(ctx context.Context, in *instance.Instance) (*control.Report, error
 	if err != nil {
 		return nil, err
 	}
-	name, dir := cmp.Or(last.NodeName, in.ID), cmp.Or(last.ManifestDir, in.ManifestDir())
+	name := cmp.Or(last.NodeName, in.ID)
+	dir := cmp.Or(last.ManifestDir, in.ManifestDir())
 	return &control.Report{
 		Node: name, RootDir: in.Root, ID: in.ID, Kubeconfig: in.Kubeconfig(), ManifestDir: dir,
 		Sources:    append(offlineSources(in, dir, name), offlineURL(in, last.ManifestURL, name)...),
@@ -40,7 +41,8 @@ func offlineURL(in *instance.Instance, url manifesturl.Source, node string) []co
 	}
 	saved, err := manifesturl.Saved(in.ManifestURLState(), manifest.New())
 	source := URLSource(node, saved)
-	source.Place, source.Message = url.Address(), "the node is not running"
+	source.Place = url.Address()
+	source.Message = "the node is not running"
 	if err != nil {
 		source.Message = err.Error()
 	}

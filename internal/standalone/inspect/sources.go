@@ -124,7 +124,8 @@ func sourceState(lastGood time.Time, failed string, known bool) control.SourceSt
 func ManifestProblems(problems []manifest.Problem) []health.Problem {
 	coded := make([]health.Problem, len(problems))
 	for i, p := range problems {
-		p.Code, p.Severity = manifestCode(p.Reason), health.Error
+		p.Code = manifestCode(p.Reason)
+		p.Severity = health.Error
 		coded[i] = p
 	}
 	return coded

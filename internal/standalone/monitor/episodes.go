@@ -60,12 +60,16 @@ func (e *episodes) update(problems []health.Problem, now time.Time) {
 		if !current[at] && (p.IsError() || !episode.IsError()) {
 			episode.Problem = summary(*p, episode.Since)
 		}
-		episode.Until, current[at] = time.Time{}, true
+		episode.Until = time.Time{}
+		current[at] = true
 		p.Since = cmp.Or(p.Since, episode.Since)
 	}
 	for i := range e.list {
 		if !current[i] && e.list[i].Until.IsZero() {
-			e.list[i].Until, e.list[i].Hint, e.changed = now, "", true // a remedy is of no use now
+			// a remedy is of no use now
+			e.list[i].Until = now
+			e.list[i].Hint = ""
+			e.changed = true
 		}
 	}
 	e.expire(now)

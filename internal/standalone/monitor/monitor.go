@@ -61,7 +61,8 @@ func (m *Monitor) Run(ctx context.Context) error {
 		m.cfg.Log.Warn("cannot read past problems; starting without them", "err", err)
 	}
 	m.mu.Lock()
-	m.episodes, m.inherited = restored, restored.ongoing()
+	m.episodes = restored
+	m.inherited = restored.ongoing()
 	m.mu.Unlock()
 
 	tick := time.NewTicker(period)
@@ -91,7 +92,8 @@ func (m *Monitor) Run(ctx context.Context) error {
 func (m *Monitor) setRecording(on bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.recording, m.started = on, time.Now()
+	m.recording = on
+	m.started = time.Now()
 }
 
 // Problems evaluates the problems now, and returns them as Record does.
@@ -174,7 +176,8 @@ func (m *Monitor) Past() []control.PastProblem {
 // save writes the episodes if they have changed, and reports whether they had.
 func (m *Monitor) save() bool {
 	m.mu.Lock()
-	changed, list := m.episodes.changed || m.saveErr != nil, slices.Clone(m.episodes.list)
+	changed := m.episodes.changed || m.saveErr != nil
+	list := slices.Clone(m.episodes.list)
 	m.episodes.changed = false
 	m.mu.Unlock()
 	if !changed {

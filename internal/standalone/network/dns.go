@@ -26,7 +26,8 @@ func newDNS(cfg ServicesConfig, factory informers.SharedInformerFactory, onListe
 	if err != nil {
 		return nil, nil, err
 	}
-	in, log := cfg.Instance, cfg.Log.With("component", "clusterdns")
+	in := cfg.Instance
+	log := cfg.Log.With("component", "clusterdns")
 	server := clusterdns.NewSupervisor(clusterdns.SupervisorConfig{
 		Binary:       filepath.Join(runtimeDir, clusterdns.BinaryName),
 		Dir:          in.DNSDir(),
@@ -69,9 +70,11 @@ func forwardingReporter(cfg ServicesConfig) func(handover.Stats) {
 
 func outageProblem(node nodeconfig.Config, outage handover.Outage) health.Problem {
 	p := health.Problem{Code: health.DNSForwardingFailing, Severity: health.Error, Since: outage.Since}
-	names, source := "outside the node", "dns.forwardZones"
+	names := "outside the node"
+	source := "dns.forwardZones"
 	if zone := strings.TrimSuffix(outage.Zone, "."); zone != "" {
-		names, p.Field = "in "+zone, fmt.Sprintf("dns.forwardZones[%q]", zone)
+		names = "in " + zone
+		p.Field = fmt.Sprintf("dns.forwardZones[%q]", zone)
 	} else if node.DNS.ForwardZones["."] == nil {
 		source = cmp.Or(node.Kubelet.ResolvConf, hostResolvConf)
 	}

@@ -62,7 +62,8 @@ func chooseSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Inst
 	if cfg.PodCIDR == "" {
 		next.IPv6 = in.SubnetIPv6
 	}
-	choice.Configured, choice.Current = next.IPv6, in.SubnetIPv6
+	choice.Configured = next.IPv6
+	choice.Current = in.SubnetIPv6
 	if err := checkIPv6Subnet(ctx, cfg, in, choice); err != nil {
 		return next, fmt.Errorf("podCIDR: %w", err)
 	}

@@ -49,7 +49,8 @@ func CheckRanges(ctx context.Context, in instance.Instance, cfg nodeconfig.Confi
 		if err != nil {
 			return err
 		}
-		in.Subnet, in.SubnetIPv6 = subnets.IPv4, subnets.IPv6
+		in.Subnet = subnets.IPv4
+		in.SubnetIPv6 = subnets.IPv6
 	}
 	_, _, err = chooseServiceRange(ctx, cfg, &in, others)
 	return err

@@ -62,7 +62,8 @@ func errRangeChanged(configured, current nodeconfig.CIDRs) error {
 }
 
 func chooseIPv4Range(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance, setting, stored nodeconfig.CIDRs) (netip.Prefix, error) {
-	configured, current := setting.IPv4, stored.IPv4
+	configured := setting.IPv4
+	current := stored.IPv4
 	switch {
 	case current.IsValid() && (!configured.IsValid() || configured == current):
 		if current.Overlaps(in.Subnet) {

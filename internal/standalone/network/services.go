@@ -90,7 +90,9 @@ func (s *Services) setDNS(socket netip.AddrPort) {
 }
 
 func (s *Services) newProxies() ([]*serviceproxy.Proxy, error) {
-	cfg, in, factory := s.cfg, s.cfg.Instance, s.informers
+	cfg := s.cfg
+	in := s.cfg.Instance
+	factory := s.informers
 	networks := []serviceproxy.Network{{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.Subnet, ServiceRange: cfg.ServiceRange.IPv4}}
 	if cfg.ServiceRange.IPv6.IsValid() {
 		networks = append(networks, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.SubnetIPv6, ServiceRange: cfg.ServiceRange.IPv6})

@@ -12,7 +12,8 @@ import (
 // settle determines the state for this start and closes s.settled. The writes that follow do not
 // delay the start, which must succeed on a full disk.
 func (s *Services) settle(ctx context.Context) error {
-	last, settings := s.state.Load(), s.cfg.Node.Network
+	last := s.state.Load()
+	settings := s.cfg.Node.Network
 	if s.cfg.APIFailed() {
 		close(s.settled)
 		<-ctx.Done()

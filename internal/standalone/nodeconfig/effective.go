@@ -16,23 +16,34 @@ func EffectiveKubelet(cfg Config, in *instance.Instance, endpoint string, port i
 	if err != nil {
 		return nil, err
 	}
-	c.Address, c.Port = localhost, int32(port)
+	c.Address = localhost
+	c.Port = int32(port)
 	c.ContainerRuntimeEndpoint = endpoint
-	c.StaticPodPath, c.StaticPodURL = cfg.ManifestDir, cfg.ManifestURL.URL
-	c.PodLogsDir, c.CgroupRoot = in.Path("logs", "pods"), in.CgroupParent()
+	c.StaticPodPath = cfg.ManifestDir
+	c.StaticPodURL = cfg.ManifestURL.URL
+	c.PodLogsDir = in.Path("logs", "pods")
+	c.CgroupRoot = in.CgroupParent()
 	c.NodeLeaseDurationSeconds = int32(leaseDuration.Seconds())
 	c.EvictionHard = cfg.Kubelet.settings().EffectiveHard()
 	if cfg.Kubelet.HealthzPort == nil {
 		c.HealthzPort = new(int32(0)) // two nodes on one host cannot share upstream's default port
 	}
 	if cfg.ContainerRuntimeEndpoint == "" {
-		c.ClusterDNS, c.ClusterDomain = []string{in.Gateway().String()}, clusterdns.Domain
+		c.ClusterDNS = []string{in.Gateway().String()}
+		c.ClusterDomain = clusterdns.Domain
 	}
-	c.TLSMinVersion, c.TLSCipherSuites = cfg.Security.TLSMinVersion, cfg.Security.TLSCipherSuites
-	c.FailSwapOn, c.FailCgroupV1 = new(false), new(false)
+	c.TLSMinVersion = cfg.Security.TLSMinVersion
+	c.TLSCipherSuites = cfg.Security.TLSCipherSuites
+	c.FailSwapOn = new(false)
+	c.FailCgroupV1 = new(false)
 	// A standalone node does not apply these.
-	c.OOMScoreAdj, c.MaxOpenFiles, c.MakeIPTablesUtilChains = nil, 0, nil
-	c.KubeAPIQPS, c.KubeAPIBurst, c.EventRecordQPS, c.EventBurst = nil, 0, nil, 0
+	c.OOMScoreAdj = nil
+	c.MaxOpenFiles = 0
+	c.MakeIPTablesUtilChains = nil
+	c.KubeAPIQPS = nil
+	c.KubeAPIBurst = 0
+	c.EventRecordQPS = nil
+	c.EventBurst = 0
 	return c, nil
 }
 

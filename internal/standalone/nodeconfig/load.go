@@ -115,7 +115,8 @@ func checkFields(mapping *yamlv3.Node, prefix string, check func(name string, va
 	var errs []error
 	seen := map[string]bool{}
 	for keys := mapping.Content; len(keys) > 0; keys = keys[2:] {
-		name, line := keys[0].Value, keys[0].Line
+		name := keys[0].Value
+		line := keys[0].Line
 		if err := check(name, keys[1]); err != nil {
 			errs = append(errs, fmt.Errorf("line %d: %w", line, err))
 		} else if seen[name] {

@@ -94,7 +94,8 @@ func Differences(last, next Config) ([]string, error) {
 	}
 	var out []string
 	for _, name := range jsonFields(reflect.TypeFor[Config]()) {
-		a, b := cmp.Or(string(was[name]), "unset"), cmp.Or(string(is[name]), "unset")
+		a := cmp.Or(string(was[name]), "unset")
+		b := cmp.Or(string(is[name]), "unset")
 		switch {
 		case a == b:
 		case strings.Contains(a+b, "{"): // a section is long, and may hold credentials

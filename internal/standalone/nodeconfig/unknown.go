@@ -29,7 +29,8 @@ func suggest(name string, valid []string) string {
 		return near
 	}
 	related := slices.DeleteFunc(slices.Clone(valid), func(key string) bool {
-		a, b := strings.ToLower(name), strings.ToLower(key)
+		a := strings.ToLower(name)
+		b := strings.ToLower(key)
 		return len(a) < 3 || !strings.HasPrefix(a, b) && !strings.HasPrefix(b, a)
 	})
 	if len(related) == 1 {

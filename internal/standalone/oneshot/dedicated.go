@@ -101,7 +101,8 @@ func (run *Config) lockDir(ctx context.Context) (release func() error, err error
 // startAndRun starts the node, runs the pod, and stops both.
 func (run *Config) startAndRun(ctx context.Context) (err error) {
 	cfg := run.Node
-	cfg.APIPort, cfg.KubeletPort = new(0), new(0)
+	cfg.APIPort = new(0)
+	cfg.KubeletPort = new(0)
 	cfg.Snapshots = nodeconfig.NoSnapshots()
 	logs := filepath.Join(cfg.RootDir, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {

@@ -68,7 +68,9 @@ func (run *Config) onNode(ctx context.Context, in *instance.Instance) (err error
 	if err != nil {
 		return fmt.Errorf("load the node's kubeconfig: %w", err)
 	}
-	cfg.QPS, cfg.Burst = -1, -1 // the API is local
+	// the API is local
+	cfg.QPS = -1
+	cfg.Burst = -1
 	client, err := kubernetes.NewForConfig(cfg)
 	if err != nil {
 		return err

@@ -63,7 +63,8 @@ func (a *API) Announce(port int) {
 	addresses, wildcard := a.cfg.BindAddresses()
 	have := a.hostAddresses()
 	if wildcard.IsValid() {
-		addresses, have = append(addresses, wildcard), append(have, wildcard.String())
+		addresses = append(addresses, wildcard)
+		have = append(have, wildcard.String())
 	}
 	for _, address := range addresses {
 		if address.IsLoopback() || !slices.Contains(have, address.String()) {

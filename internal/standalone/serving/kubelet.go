@@ -77,7 +77,8 @@ func (k *Kubelet) HealthListener() net.Listener { return k.healthz }
 // Dial is the embedded API's dialer for kubelets.
 func (k *Kubelet) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if k.files != nil && address == netip.AddrPortFrom(k.cfg.Address, uint16(k.Port())).String() {
-		network, address = "unix", k.cfg.Socket
+		network = "unix"
+		address = k.cfg.Socket
 	}
 	dialer := net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second} // as upstream's
 	return dialer.DialContext(ctx, network, address)

@@ -34,7 +34,8 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 	}
 	cfg := nodeconfig.RuntimeHost(in, log, step)
 	// These must match the configuration of a running containerd.
-	cfg.Handlers, cfg.Proxy = last.RuntimeHandlers, last.Images.Proxy
+	cfg.Handlers = last.RuntimeHandlers
+	cfg.Proxy = last.Images.Proxy
 	cfg.Access = last.Network.Access(in)
 	var errFind error
 	cfg.RuntimeDir, errFind = runtimehost.FindRuntimeDir()

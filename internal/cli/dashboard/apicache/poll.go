@@ -47,7 +47,8 @@ func Get[T any](ctx context.Context, p *Poller, r Request[T]) (T, error) {
 		value, err := r.Fetch(bounded)
 		cancel()
 		if ctx.Err() == nil { // or else the error is this caller's alone
-			e.fetched, e.err = time.Now(), err
+			e.fetched = time.Now()
+			e.err = err
 		}
 		if err == nil || apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 			e.value = value

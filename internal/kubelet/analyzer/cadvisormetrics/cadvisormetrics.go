@@ -93,7 +93,8 @@ func Append(dst []byte, machine *Machine, groups []Group) []byte {
 		dst = appendHeader(dst, f.name, f.kind, f.help)
 		w := writer{dst: dst, family: f}
 		for j := range groups {
-			w.labels, w.at = labels[j], groups[j].Reading.Time
+			w.labels = labels[j]
+			w.at = groups[j].Reading.Time
 			f.write(&w, &groups[j])
 		}
 		if dst = w.dst; w.samples == 0 {

@@ -25,7 +25,8 @@ var families = []family{
 	counter("container_blkio_device_usage_total", "Bytes read from and written to the device", func(w *writer, g *Group) {
 		for i := range g.Devices {
 			d := &g.Devices[i]
-			major, minor := strconv.FormatUint(uint64(d.IO.Major), 10), strconv.FormatUint(uint64(d.IO.Minor), 10)
+			major := strconv.FormatUint(uint64(d.IO.Major), 10)
+			minor := strconv.FormatUint(uint64(d.IO.Minor), 10)
 			w.value(float64(d.IO.ReadBytes), "device", d.Name, "major", major, "minor", minor, "operation", "Read")
 			w.value(float64(d.IO.WriteBytes), "device", d.Name, "major", major, "minor", minor, "operation", "Write")
 		}

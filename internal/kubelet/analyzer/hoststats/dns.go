@@ -57,7 +57,8 @@ func (r *Resolver) DNS() criconfig.DNS {
 		r.failure = err.Error()
 		return r.last
 	}
-	r.last, r.failure = dns, ""
+	r.last = dns
+	r.failure = ""
 	return dns
 }
 

@@ -138,7 +138,9 @@ func statsOf(disk *unix.Statfs_t) stats.FsStats {
 		CapacityBytes: new(disk.Blocks * size), AvailableBytes: new(disk.Bavail * size), UsedBytes: new((disk.Blocks - min(disk.Bfree, disk.Blocks)) * size),
 	}
 	if disk.Files > 0 {
-		s.Inodes, s.InodesFree, s.InodesUsed = new(disk.Files), new(disk.Ffree), new(disk.Files-min(disk.Ffree, disk.Files))
+		s.Inodes = new(disk.Files)
+		s.InodesFree = new(disk.Ffree)
+		s.InodesUsed = new(disk.Files - min(disk.Ffree, disk.Files))
 	}
 	return s
 }

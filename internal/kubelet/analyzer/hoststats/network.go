@@ -93,7 +93,8 @@ func (f routeFormat) defaultInterface(table string) (name string) {
 			continue
 		}
 		if name == "" || metric < lowest {
-			name, lowest = fields[f.name], metric
+			name = fields[f.name]
+			lowest = metric
 		}
 	}
 	return name

@@ -44,7 +44,8 @@ func (h *Host) Process(process int) (stats.ContainerStats, error) {
 	if err != nil {
 		return stats.ContainerStats{}, fmt.Errorf("read /proc/%s/stat: %w", pid, err)
 	}
-	now, memory := metav1.Now(), parseMeminfo(status)
+	now := metav1.Now()
+	memory := parseMeminfo(status)
 	if memory["VmRSS"] == 0 {
 		return stats.ContainerStats{}, fmt.Errorf("process %s has no resident memory: it has exited", pid)
 	}

@@ -141,7 +141,9 @@ func (m *Meter) start(ctx context.Context, age time.Duration, pod *v1.Pod) (done
 	}
 	if e.inFlight == nil && time.Since(e.started) >= max(age, idleFactor*e.took) {
 		measureCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-		e.inFlight, e.started, e.cancel = make(chan struct{}), time.Now(), cancel
+		e.inFlight = make(chan struct{})
+		e.started = time.Now()
+		e.cancel = cancel
 		go func() {
 			defer cancel()
 			m.measure(measureCtx, e, pod)
@@ -160,7 +162,9 @@ func (m *Meter) measure(ctx context.Context, e *entry, pod *v1.Pod) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	close(e.inFlight)
-	e.usage, e.took, e.inFlight = usage, work, nil
+	e.usage = usage
+	e.took = work
+	e.inFlight = nil
 }
 
 // retain forgets all other pods and cancels their measurements.

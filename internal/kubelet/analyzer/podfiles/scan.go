@@ -107,7 +107,8 @@ func (s *scanner) inspect(ctx context.Context, pod *v1.Pod) (running []*containe
 			}
 			found = newContainer(c, layout)
 		}
-		s.containers[c.ID], running = found, append(running, found)
+		s.containers[c.ID] = found
+		running = append(running, found)
 	}
 	return running, err
 }
@@ -157,7 +158,9 @@ func (s *scanner) deletedFiles(ctx context.Context, pod *v1.Pod, running []*cont
 				if !seen {
 					since = time.Now()
 				}
-				s.deleted[f.ID], found.Since, found.Bytes = since, since, f.Bytes
+				s.deleted[f.ID] = since
+				found.Since = since
+				found.Bytes = f.Bytes
 				all = append(all, found)
 			}
 		}

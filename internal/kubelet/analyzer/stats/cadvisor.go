@@ -70,18 +70,25 @@ func (c *Collector) podTargets(of *source, summary *statsapi.PodStats, layers st
 	pod := cadvisormetrics.Group{ID: of.group, Namespace: of.pod.Namespace, Pod: of.pod.Name, Created: summary.StartTime.Time, Start: summary.StartTime.Time}
 	all := []target{{group: pod}}
 	if sandbox := of.status.ReadySandbox(); sandbox != nil {
-		g, created := pod, time.Unix(0, sandbox.GetCreatedAt())
-		g.ID, g.Name, g.Image = c.cfg.PodGroups.Container(of.group, sandbox.GetId()), sandbox.GetId(), of.sandboxImage
-		g.Created, g.Start, g.Network = created, created, of.network.interfaces
+		g := pod
+		created := time.Unix(0, sandbox.GetCreatedAt())
+		g.ID = c.cfg.PodGroups.Container(of.group, sandbox.GetId())
+		g.Name = sandbox.GetId()
+		g.Image = of.sandboxImage
+		g.Created = created
+		g.Start = created
+		g.Network = of.network.interfaces
 		all = append(all, target{group: g})
 	}
 	for i := range summary.Containers {
 		container := &summary.Containers[i]
 		s := of.status.Container(container.Name)
 		t := target{group: c.containerGroup(of, s)}
-		t.group.Created, t.group.Start = s.CreatedAt, s.StartedAt
+		t.group.Created = s.CreatedAt
+		t.group.Start = s.StartedAt
 		if r := of.virtual[s.ID]; r != nil {
-			t.group.Reading, t.virtual = *r, true
+			t.group.Reading = *r
+			t.virtual = true
 		}
 		if container.Rootfs != nil {
 			t.disks = []diskUse{{layers, &statsapi.FsStats{UsedBytes: container.Rootfs.UsedBytes}}}
@@ -166,7 +173,8 @@ func (c *Collector) readGroup(g *cadvisormetrics.Group, names map[uint64]string)
 	c.countCadvisorError(c.cfg.Groups.ReadDetails(g.ID, &g.Details))
 	if g.Name != "" { // a container or sandbox
 		if processes, err := c.cfg.Groups.Processes(g.ID); err == nil {
-			g.Processes, g.Files = cgroupfs.Value{N: uint64(len(processes)), Known: true}, c.files(processes)
+			g.Processes = cgroupfs.Value{N: uint64(len(processes)), Known: true}
+			g.Files = c.files(processes)
 		}
 	}
 	for _, io := range g.Details.Devices {
@@ -205,7 +213,8 @@ func (c *Collector) files(processes []int) *cadvisormetrics.Files {
 		case all == nil:
 			all = &files
 		default:
-			all.Open, all.Sockets = all.Open+files.Open, all.Sockets+files.Sockets
+			all.Open = all.Open + files.Open
+			all.Sockets = all.Sockets + files.Sockets
 		}
 	}
 	return all

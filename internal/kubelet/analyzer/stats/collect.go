@@ -15,10 +15,14 @@ import (
 
 // collect builds one Collection.
 func (c *Collector) collect(ctx context.Context) *Collection {
-	c.lastErrors, c.failures = c.failures, map[failure]string{}
-	before, sandboxImages := c.cpu, c.sandboxImages
-	c.cpu, c.sandboxImages = make(map[string]cpuReading, len(before)), make(map[string]string, len(sandboxImages))
-	c.lastOOMs, c.ooms = c.ooms, make(map[string]oomCount, len(c.ooms))
+	c.lastErrors = c.failures
+	c.failures = map[failure]string{}
+	before := c.cpu
+	sandboxImages := c.sandboxImages
+	c.cpu = make(map[string]cpuReading, len(before))
+	c.sandboxImages = make(map[string]string, len(sandboxImages))
+	c.lastOOMs = c.ooms
+	c.ooms = make(map[string]oomCount, len(c.ooms))
 	pods := c.cfg.Pods()
 	s := &statsapi.Summary{Node: c.node(ctx, before), Pods: make([]statsapi.PodStats, 0, len(pods))}
 	collection := &Collection{
@@ -42,7 +46,8 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 			p.Network = of.network.stats()
 		}
 		collection.Volumes = append(collection.Volumes, c.addStorage(ctx, &p, &of, &s.Node))
-		s.Pods, collection.pods = append(s.Pods, p), append(collection.pods, of)
+		s.Pods = append(s.Pods, p)
+		collection.pods = append(collection.pods, of)
 	}
 	collection.Failed = len(c.failures) > 0
 	return collection
@@ -54,7 +59,9 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 	node := statsapi.NodeStats{NodeName: c.cfg.Node}
 	free, err := c.cfg.Machine.Free()
 	if c.check("machine", "", err) {
-		node.Memory, node.Rlimit, node.Swap = free.Memory, free.Rlimit, free.Swap
+		node.Memory = free.Memory
+		node.Rlimit = free.Rlimit
+		node.Swap = free.Swap
 		if node.Rlimit != nil {
 			node.Rlimit.Time = now
 		}
@@ -68,7 +75,10 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 		if own := memoryStats(r); own != nil {
 			// The amounts are the host's, which eviction acts on. The root cgroup adds the counters.
 			if host := node.Memory; host != nil {
-				own.AvailableBytes, own.WorkingSetBytes, own.UsageBytes, own.RSSBytes = host.AvailableBytes, host.WorkingSetBytes, host.UsageBytes, host.RSSBytes
+				own.AvailableBytes = host.AvailableBytes
+				own.WorkingSetBytes = host.WorkingSetBytes
+				own.UsageBytes = host.UsageBytes
+				own.RSSBytes = host.RSSBytes
 			}
 			node.Memory = own
 		}
@@ -122,7 +132,9 @@ func (c *Collector) disks(ctx context.Context, now metav1.Time) *statsapi.Runtim
 		if !c.check("filesystem of the runtime", d.path, err) {
 			continue
 		}
-		space.Time, space.UsedBytes, space.InodesUsed = now, d.used, d.inodes
+		space.Time = now
+		space.UsedBytes = d.used
+		space.InodesUsed = d.inodes
 		all[i] = &space
 	}
 	if all[0] == nil && all[1] == nil {

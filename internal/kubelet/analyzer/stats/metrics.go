@@ -73,9 +73,11 @@ func (s series) Collect(ch chan<- prometheus.Metric) {
 	}
 	for i := range last.Summary.Pods {
 		p := &last.Summary.Pods[i]
-		namespace, pod := p.PodRef.Namespace, p.PodRef.Name
+		namespace := p.PodRef.Namespace
+		pod := p.PodRef.Name
 		for j := range p.VolumeStats {
-			v, m := &p.VolumeStats[j], &last.Volumes[i][j]
+			v := &p.VolumeStats[j]
+			m := &last.Volumes[i][j]
 			labels := []string{namespace, pod, v.Name, m.Source, string(m.Method)}
 			newest := v.PVCRef != nil && claims[*v.PVCRef] == m
 			for _, f := range volumeGauges {

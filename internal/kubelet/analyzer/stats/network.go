@@ -80,7 +80,8 @@ func (n *network) stats() *statsapi.NetworkStats {
 	}
 	s := &statsapi.NetworkStats{Time: n.at, Interfaces: make([]statsapi.InterfaceStats, len(n.interfaces))}
 	for i := range n.interfaces {
-		in, out := &n.interfaces[i].Received, &n.interfaces[i].Sent
+		in := &n.interfaces[i].Received
+		out := &n.interfaces[i].Sent
 		s.Interfaces[i] = statsapi.InterfaceStats{Name: n.interfaces[i].Name, RxBytes: in.Bytes, RxErrors: in.Errors, TxBytes: out.Bytes, TxErrors: out.Errors}
 	}
 	for _, name := range []string{n.main, podInterface} {

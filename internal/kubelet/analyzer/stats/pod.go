@@ -23,8 +23,10 @@ func (c *Collector) pod(before map[string]cpuReading, of *source) (p statsapi.Po
 		p.StartTime = *pod.Status.StartTime
 	}
 	if err := c.cfg.Groups.Read(of.group, &c.reading); c.checkCgroup("cgroup of pod", of.name(), err) {
-		p.CPU, p.Memory = c.cpuStats(of.group, &c.reading, before), memoryStats(&c.reading)
-		p.IO, p.Swap = ioStats(&c.reading), swapStats(&c.reading)
+		p.CPU = c.cpuStats(of.group, &c.reading, before)
+		p.Memory = memoryStats(&c.reading)
+		p.IO = ioStats(&c.reading)
+		p.Swap = swapStats(&c.reading)
 	}
 	if of.status == nil {
 		return p, nil
@@ -35,7 +37,8 @@ func (c *Collector) pod(before map[string]cpuReading, of *source) (p statsapi.Po
 			continue // only the newest container of each name counts
 		}
 		container, own := c.container(before, of, s)
-		p.Containers, pids = append(p.Containers, container), append(pids, own...)
+		p.Containers = append(p.Containers, container)
+		pids = append(pids, own...)
 	}
 	if len(pids) > 0 && len(of.virtual) == 0 {
 		p.ProcessStats = &statsapi.ProcessStats{ProcessCount: new(uint64(len(pids)))}
@@ -59,7 +62,10 @@ func (c *Collector) container(before map[string]cpuReading, of *source, s *obser
 		of.virtual[s.ID] = r
 	}
 	if r != nil {
-		stats.CPU, stats.Memory, stats.IO, stats.Swap = c.cpuStats(group, r, before), memoryStats(r), ioStats(r), swapStats(r)
+		stats.CPU = c.cpuStats(group, r, before)
+		stats.Memory = memoryStats(r)
+		stats.IO = ioStats(r)
+		stats.Swap = swapStats(r)
 	}
 	return stats, pids
 }
@@ -122,7 +128,10 @@ func volumeStats(namespace string, m podvolumes.Measurement) statsapi.VolumeStat
 // onDisk returns used completed with the capacity and free space of disk, as upstream does.
 func onDisk(used statsapi.FsStats, disk *statsapi.FsStats) *statsapi.FsStats {
 	if disk != nil {
-		used.CapacityBytes, used.AvailableBytes, used.Inodes, used.InodesFree = disk.CapacityBytes, disk.AvailableBytes, disk.Inodes, disk.InodesFree
+		used.CapacityBytes = disk.CapacityBytes
+		used.AvailableBytes = disk.AvailableBytes
+		used.Inodes = disk.Inodes
+		used.InodesFree = disk.InodesFree
 	}
 	return &used
 }

@@ -79,7 +79,8 @@ func layerOf(s *runtimeapi.ContainerStats) (statsapi.FsStats, bool) {
 
 // readingOf returns a container's CPU and memory usage according to the runtime, or nil.
 func readingOf(s *runtimeapi.ContainerStats) *cgroupfs.Reading {
-	cpu, memory := s.GetCpu(), s.GetMemory()
+	cpu := s.GetCpu()
+	memory := s.GetMemory()
 	at := cpu.GetTimestamp()
 	if at <= 0 {
 		at = memory.GetTimestamp()

@@ -65,10 +65,13 @@ func (c *Collector) systemContainers(ctx context.Context, before map[string]cpuR
 func (c *Collector) system(name string, process int, s statsapi.ContainerStats, before map[string]cpuReading) statsapi.ContainerStats {
 	now := cpuReading{s.CPU.Time.Time, *s.CPU.UsageCoreNanoSeconds}
 	c.cpu[name] = now // cannot collide with a cgroup path, which contains a slash
-	s.Name, s.CPU.UsageNanoCores = name, rate(before[name], now)
+	s.Name = name
+	s.CPU.UsageNanoCores = rate(before[name], now)
 	// The kernel reports pressure only per cgroup.
 	if group := c.cfg.Machine.Cgroup(process); group != "" && c.cfg.Groups.Read(group, &c.reading) == nil {
-		s.CPU.PSI, s.Memory.PSI, s.IO = psi(c.reading.CPUPressure), psi(c.reading.MemoryPressure), ioStats(&c.reading)
+		s.CPU.PSI = psi(c.reading.CPUPressure)
+		s.Memory.PSI = psi(c.reading.MemoryPressure)
+		s.IO = ioStats(&c.reading)
 	}
 	return s
 }

@@ -124,7 +124,8 @@ func (a *Analyzer) startQueuedLocked(ctx context.Context, now time.Time) (next t
 		case a.inFlight[v.path] != nil: // in flight for another pod with the same path
 			next = earlier(next, now.Add(recheckInterval))
 		default:
-			v.measuring, v.requested = true, false
+			v.measuring = true
+			v.requested = false
 			running++
 			a.startLocked(ctx, first.uid, first.name, v.path)
 			next = earlier(next, now.Add(a.cfg.Timeout))
@@ -267,7 +268,9 @@ func earlier(a, b time.Time) time.Time {
 
 func (a *Analyzer) recordLocked(v *volume, r result, now time.Time) {
 	defer a.broadcastLocked()
-	v.measuring, v.took, v.finished = false, a.cost(r), now
+	v.measuring = false
+	v.took = a.cost(r)
+	v.finished = now
 	v.attempts++
 	v.due = nextAt(r.uid, now, v.took, a.cfg.Period)
 	if r.err != nil {
@@ -280,7 +283,10 @@ func (a *Analyzer) recordLocked(v *volume, r result, now time.Time) {
 	if abnormal := r.usage.Abnormal; abnormal != nil && *abnormal != "" && (v.usage.Abnormal == nil || *v.usage.Abnormal != *abnormal) {
 		a.reportAbnormal(r.uid, r.name, *abnormal)
 	}
-	v.usage, v.measured, v.failed, a.changed = r.usage, now, nil, true
+	v.usage = r.usage
+	v.measured = now
+	v.failed = nil
+	a.changed = true
 	a.took.WithLabelValues(metricSource(r.usage)).Observe(r.took.Seconds())
 }
 

@@ -144,7 +144,8 @@ type result struct {
 func New(cfg Config) *Analyzer {
 	off := cfg.Period < 0
 	if off {
-		cfg.Period, cfg.File = 0, ""
+		cfg.Period = 0
+		cfg.File = ""
 	}
 	a := &Analyzer{
 		cfg: cfg.withDefaults(), off: off, wake: notify.NewSignal(), inFlight: map[string]*attempt{},

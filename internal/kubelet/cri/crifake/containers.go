@@ -125,7 +125,9 @@ func (c *container) statusLocked() *runtimeapi.ContainerStatus {
 	}
 	if !c.finishedAt.IsZero() {
 		s.FinishedAt = c.finishedAt.UnixNano()
-		s.ExitCode, s.Reason, s.Message = c.exit.Code, c.exit.Reason, c.exit.Message
+		s.ExitCode = c.exit.Code
+		s.Reason = c.exit.Reason
+		s.Message = c.exit.Message
 	}
 	return proto.CloneOf(s)
 }
@@ -156,7 +158,8 @@ func (f *Fake) endLocked(c *container, exit Exit) {
 			exit.Reason = "Completed"
 		}
 	}
-	c.exit, c.finishedAt = exit, f.nowLocked()
+	c.exit = exit
+	c.finishedAt = f.nowLocked()
 	close(c.ended)
 	f.emitLocked(runtimeapi.ContainerEventType_CONTAINER_STOPPED_EVENT, c.id, c.sandboxID)
 }
@@ -171,7 +174,8 @@ func (s *runtimeService) CreateContainer(_ context.Context, req *runtimeapi.Crea
 	f := s.fake
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	box, config := f.sandboxes[req.GetPodSandboxId()], req.GetConfig()
+	box := f.sandboxes[req.GetPodSandboxId()]
+	config := req.GetConfig()
 	if box == nil {
 		return nil, status.Errorf(codes.NotFound, "sandbox %q: not found", req.GetPodSandboxId())
 	}
@@ -219,7 +223,8 @@ func (s *runtimeService) StartContainer(_ context.Context, req *runtimeapi.Start
 	}
 	program := f.programs[c.config.GetMetadata().GetName()]
 	if program.StartError != "" {
-		c.finishedAt, c.exit = f.nowLocked(), Exit{Code: 128, Reason: "StartError", Message: program.StartError}
+		c.finishedAt = f.nowLocked()
+		c.exit = Exit{Code: 128, Reason: "StartError", Message: program.StartError}
 		close(c.ended)
 		return nil, status.Error(codes.Unknown, program.StartError)
 	}

@@ -135,7 +135,8 @@ func (f *Fake) Stop() {
 	defer f.serving.Unlock()
 	if f.serving.server != nil {
 		f.serving.server.Stop()
-		f.serving.lis, f.serving.server = nil, nil
+		f.serving.lis = nil
+		f.serving.server = nil
 	}
 }
 
@@ -148,8 +149,10 @@ func (f *Fake) Restart() {
 func (f *Fake) serve() {
 	f.serving.Lock()
 	defer f.serving.Unlock()
-	lis, server := bufconn.Listen(64<<10), f.newServer()
-	f.serving.lis, f.serving.server = lis, server
+	lis := bufconn.Listen(64 << 10)
+	server := f.newServer()
+	f.serving.lis = lis
+	f.serving.server = server
 	f.wg.Go(func() { serveOn(server, lis) })
 }
 

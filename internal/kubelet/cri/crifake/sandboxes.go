@@ -95,7 +95,8 @@ func (f *Fake) endSandboxLocked(s *sandbox) {
 	for _, c := range f.containersOfLocked(s.id) {
 		f.endLocked(c, Exit{Code: 137})
 	}
-	s.ready, s.ip = false, ""
+	s.ready = false
+	s.ip = ""
 	f.emitLocked(runtimeapi.ContainerEventType_CONTAINER_STOPPED_EVENT, s.id, s.id)
 }
 

@@ -22,7 +22,8 @@ func (s *runtimeService) Status(context.Context, *runtimeapi.StatusRequest) (*ru
 	defer s.fake.mu.Unlock()
 	network := &runtimeapi.RuntimeCondition{Type: runtimeapi.NetworkReady, Status: s.fake.networkReady}
 	if !s.fake.networkReady {
-		network.Reason, network.Message = "NetworkPluginNotReady", "cni plugin not initialized"
+		network.Reason = "NetworkPluginNotReady"
+		network.Message = "cni plugin not initialized"
 	}
 	var handlers []*runtimeapi.RuntimeHandler
 	for _, name := range s.fake.handlers {

@@ -127,7 +127,8 @@ func (r *reader) run(ctx context.Context) error {
 	if watcher, err := fsnotify.NewWatcher(); err == nil {
 		defer func() { _ = watcher.Close() }()
 		if err := watcher.Add(filepath.Dir(r.file.Name())); err == nil {
-			changed, failed = watcher.Events, watcher.Errors
+			changed = watcher.Events
+			failed = watcher.Errors
 		}
 	}
 	tick := time.NewTicker(checkPeriod)
@@ -229,7 +230,8 @@ func (r *reader) reopen(ctx context.Context, running bool) (bool, error) {
 			if _, err := r.file.Seek(0, io.SeekStart); err != nil {
 				return false, errors.Join(err, next.Close())
 			}
-			r.offset, r.rest = 0, nil
+			r.offset = 0
+			r.rest = nil
 			r.buf.Reset(r.file)
 		}
 		return truncated, next.Close()
@@ -246,7 +248,10 @@ func (r *reader) reopen(ctx context.Context, running bool) (bool, error) {
 	if err := errors.Join(r.emit(r.rest), r.file.Close()); err != nil {
 		return false, errors.Join(err, next.Close())
 	}
-	r.file, r.offset, r.rest, r.replaced = next, 0, nil, time.Time{}
+	r.file = next
+	r.offset = 0
+	r.rest = nil
+	r.replaced = time.Time{}
 	r.buf.Reset(next)
 	return true, nil
 }

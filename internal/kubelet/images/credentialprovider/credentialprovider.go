@@ -191,7 +191,8 @@ func normalizePattern(pattern string) string {
 // identify returns the identity to pass to the plugin, or nil if the plugin must be skipped for
 // this pod.
 func (p *provider) identify(ctx context.Context, pod *v1.Pod) (*identity, error) {
-	want, name := p.TokenAttributes, pod.Spec.ServiceAccountName
+	want := p.TokenAttributes
+	name := pod.Spec.ServiceAccountName
 	switch {
 	case want == nil, name == "" && !*want.RequireServiceAccount:
 		return &identity{}, nil

@@ -39,7 +39,8 @@ func Matches(pattern, image string) bool {
 	if err != nil {
 		return false
 	}
-	want, got := hostParts(p.Host), hostParts(i.Host)
+	want := hostParts(p.Host)
+	got := hostParts(i.Host)
 	if p.Port() != i.Port() || len(want) != len(got) || !strings.HasPrefix(i.Path, p.Path) {
 		return false
 	}

@@ -51,8 +51,11 @@ func (p *provider) execute(ctx context.Context, request []byte) ([]byte, error) 
 	for _, e := range p.Env {
 		cmd.Env = append(cmd.Env, e.Name+"="+e.Value)
 	}
-	stdout, stderr := &limitedBuffer{max: maxResponseBytes}, &limitedBuffer{max: maxStderrBytes, discard: true}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(request), stdout, stderr
+	stdout := &limitedBuffer{max: maxResponseBytes}
+	stderr := &limitedBuffer{max: maxStderrBytes, discard: true}
+	cmd.Stdin = bytes.NewReader(request)
+	cmd.Stdout = stdout
+	cmd.Stderr = stderr
 	// A separate process group lets cancellation kill the plugin's children too.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

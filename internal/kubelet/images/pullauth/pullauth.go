@@ -191,18 +191,22 @@ func Add(known, more kubeletconfig.ImagePullCredentials) (sum kubeletconfig.Imag
 		i := slices.IndexFunc(sum.KubernetesSecrets, func(k kubeletconfig.ImagePullSecret) bool { return sameSecret(k, secret) })
 		switch {
 		case i < 0:
-			sum.KubernetesSecrets, changed = append(sum.KubernetesSecrets, secret), true
+			sum.KubernetesSecrets = append(sum.KubernetesSecrets, secret)
+			changed = true
 		case sum.KubernetesSecrets[i] != secret:
-			sum.KubernetesSecrets[i], changed = secret, true
+			sum.KubernetesSecrets[i] = secret
+			changed = true
 		}
 	}
 	sum.KubernetesServiceAccounts = slices.Clone(known.KubernetesServiceAccounts)
 	for _, account := range more.KubernetesServiceAccounts {
 		if !slices.Contains(sum.KubernetesServiceAccounts, account) {
-			sum.KubernetesServiceAccounts, changed = append(sum.KubernetesServiceAccounts, account), true
+			sum.KubernetesServiceAccounts = append(sum.KubernetesServiceAccounts, account)
+			changed = true
 		}
 	}
-	sum.KubernetesSecrets, sum.KubernetesServiceAccounts = latest(sum.KubernetesSecrets), latest(sum.KubernetesServiceAccounts)
+	sum.KubernetesSecrets = latest(sum.KubernetesSecrets)
+	sum.KubernetesServiceAccounts = latest(sum.KubernetesServiceAccounts)
 	return sum, changed
 }
 

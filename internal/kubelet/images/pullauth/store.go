@@ -207,7 +207,8 @@ func (s *Store) Add(id, name string, access kubeletconfig.ImagePullCredentials) 
 func (s *Store) Prune(images []*runtimeapi.Image, at time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	ids, named := map[string]bool{}, map[string]string{}
+	ids := map[string]bool{}
+	named := map[string]string{}
 	for _, image := range images {
 		ids[image.GetId()] = true
 		for _, names := range [][]string{image.GetRepoTags(), image.GetRepoDigests()} {

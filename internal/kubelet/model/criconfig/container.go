@@ -29,7 +29,8 @@ type ContainerInput struct {
 // Container returns a container's CRI configuration. It fails if the pod's security context cannot
 // be satisfied.
 func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error) {
-	pod, c := in.Pod, in.Container
+	pod := in.Pod
+	c := in.Container
 	sc, err := n.securityContext(pod, c, in.ImageUser)
 	if err != nil {
 		return nil, err

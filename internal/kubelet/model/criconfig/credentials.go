@@ -50,7 +50,8 @@ func Credentials(secrets []*v1.Secret, image string) ([]Credential, error) {
 	if err != nil {
 		return nil, fmt.Errorf("couldn't parse image name %q: %w", image, err)
 	}
-	host, repo := reference.Domain(named), reference.Path(named)
+	host := reference.Domain(named)
+	repo := reference.Path(named)
 	type found struct {
 		key string
 		Credential
@@ -131,7 +132,8 @@ func (a registryAuth) config() (*runtimeapi.AuthConfig, error) {
 	if !ok {
 		return nil, fmt.Errorf("auth has no colon")
 	}
-	out.Username, out.Password = user, password
+	out.Username = user
+	out.Password = password
 	return out, nil
 }
 
@@ -192,7 +194,8 @@ func trimAPIVersion(keyPath string) string {
 }
 
 func globHost(pattern, host string) bool {
-	want, got := strings.Split(pattern, "."), strings.Split(host, ".")
+	want := strings.Split(pattern, ".")
+	got := strings.Split(host, ".")
 	if len(want) != len(got) {
 		return false
 	}

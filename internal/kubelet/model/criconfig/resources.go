@@ -28,7 +28,8 @@ const (
 
 // Resources returns a container's CRI resources, for both creation and update.
 func (n *Node) Resources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContainerResources {
-	cpu, memory := *c.Resources.Limits.Cpu(), *c.Resources.Limits.Memory()
+	cpu := *c.Resources.Limits.Cpu()
+	memory := *c.Resources.Limits.Memory()
 	if r := pod.Spec.Resources; r != nil {
 		// A container without its own limit may use the pod's.
 		if cpu.IsZero() {

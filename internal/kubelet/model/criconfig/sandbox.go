@@ -94,7 +94,8 @@ func sandboxSecurity(pod *v1.Pod) (*runtimeapi.LinuxSandboxSecurityContext, erro
 		return out, nil
 	}
 	if psc.RunAsUser != nil { // runtimes reject a group without a user
-		out.RunAsUser, out.RunAsGroup = int64Value(psc.RunAsUser), int64Value(psc.RunAsGroup)
+		out.RunAsUser = int64Value(psc.RunAsUser)
+		out.RunAsGroup = int64Value(psc.RunAsGroup)
 	}
 	out.SelinuxOptions = selinux(psc.SELinuxOptions)
 	var err error

@@ -33,7 +33,8 @@ type ImageUser struct {
 // securityContext returns a container's CRI security context. The container's fields override the
 // pod's.
 func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*runtimeapi.LinuxContainerSecurityContext, error) {
-	sc, psc := c.SecurityContext, pod.Spec.SecurityContext
+	sc := c.SecurityContext
+	psc := pod.Spec.SecurityContext
 	if sc == nil {
 		sc = &v1.SecurityContext{}
 	}
@@ -70,7 +71,8 @@ func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*r
 		out.RunAsUsername = user.Name
 	}
 	if sc.ProcMount != nil && *sc.ProcMount == v1.UnmaskedProcMount {
-		out.MaskedPaths, out.ReadonlyPaths = []string{}, []string{}
+		out.MaskedPaths = []string{}
+		out.ReadonlyPaths = []string{}
 	}
 	return out, nil
 }
@@ -78,7 +80,8 @@ func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*r
 // checkNonRoot enforces runAsNonRoot. It also rejects a non-numeric image user, which cannot be
 // verified.
 func checkNonRoot(pod *v1.Pod, c *v1.Container, user ImageUser) error {
-	sc, psc := c.SecurityContext, pod.Spec.SecurityContext
+	sc := c.SecurityContext
+	psc := pod.Spec.SecurityContext
 	if sc == nil {
 		sc = &v1.SecurityContext{}
 	}

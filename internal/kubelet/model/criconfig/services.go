@@ -63,7 +63,8 @@ func (n *Node) apiService() *v1.Service {
 // addService adds one Service's variables: NAME_SERVICE_HOST and _PORT, one for each named port,
 // and the legacy NAME_PORT family.
 func addService(out map[string]string, s *v1.Service) {
-	prefix, host := envName(s.Name), s.Spec.ClusterIP
+	prefix := envName(s.Name)
+	host := s.Spec.ClusterIP
 	out[prefix+"_SERVICE_HOST"] = host
 	out[prefix+"_SERVICE_PORT"] = strconv.Itoa(int(s.Spec.Ports[0].Port))
 	for i, p := range s.Spec.Ports {

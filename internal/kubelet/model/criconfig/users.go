@@ -48,6 +48,7 @@ func mapMounts(mounts []*runtimeapi.Mount, ids *UserIDs) {
 		return
 	}
 	for _, m := range mounts {
-		m.UidMappings, m.GidMappings = idMappings(ids), idMappings(ids)
+		m.UidMappings = idMappings(ids)
+		m.GidMappings = idMappings(ids)
 	}
 }

@@ -55,7 +55,8 @@ type DeletedFile struct {
 // deleted files.
 func (u *Usage) Layer(containerID string, layer stats.FsStats) stats.FsStats {
 	more := u.deleted(DeletedFile{ContainerID: containerID}, layer.Time.Time).Plus(u.ImageVolumes[containerID])
-	layer.UsedBytes, layer.InodesUsed = plus(layer.UsedBytes, more.Bytes), plus(layer.InodesUsed, more.Inodes)
+	layer.UsedBytes = plus(layer.UsedBytes, more.Bytes)
+	layer.InodesUsed = plus(layer.InodesUsed, more.Inodes)
 	return layer
 }
 
@@ -65,7 +66,8 @@ func (u *Usage) Volume(m podvolumes.Measurement) podvolumes.Measurement {
 	if m.Method != podvolumes.ByWalk || more.Inodes == 0 {
 		return m
 	}
-	m.UsedBytes, m.InodesUsed = plus(m.UsedBytes, more.Bytes), plus(m.InodesUsed, more.Inodes)
+	m.UsedBytes = plus(m.UsedBytes, more.Bytes)
+	m.InodesUsed = plus(m.InodesUsed, more.Inodes)
 	if m.UsedBytes != nil && m.CapacityBytes != nil && m.AvailableBytes != nil { // the capacity may be a sizeLimit
 		m.AvailableBytes = new(min(*m.AvailableBytes, *m.CapacityBytes-min(*m.UsedBytes, *m.CapacityBytes)))
 	}

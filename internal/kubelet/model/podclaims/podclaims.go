@@ -85,7 +85,8 @@ func WithoutExtended(pod *v1.Pod) *v1.Pod {
 		containers = slices.Clone(containers)
 		for i := range containers {
 			r := &containers[i].Resources
-			r.Requests, r.Limits = maps.Clone(r.Requests), maps.Clone(r.Limits)
+			r.Requests = maps.Clone(r.Requests)
+			r.Limits = maps.Clone(r.Limits)
 			for _, mapping := range extended.RequestMappings {
 				if mapping.ContainerName == containers[i].Name {
 					delete(r.Requests, v1.ResourceName(mapping.ResourceName))

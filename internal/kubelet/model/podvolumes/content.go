@@ -46,16 +46,20 @@ func (r resolver) files(ctx context.Context) (map[string]atomicdir.File, error) 
 	var err error
 	switch v := r.volume; {
 	case v.ConfigMap != nil:
-		c.mode, c.user = v.ConfigMap.DefaultMode, v.ConfigMap.DefaultUser
+		c.mode = v.ConfigMap.DefaultMode
+		c.user = v.ConfigMap.DefaultUser
 		err = r.configMap(ctx, c, v.ConfigMap.Name, v.ConfigMap.Items, v.ConfigMap.Optional)
 	case v.Secret != nil:
-		c.mode, c.user = v.Secret.DefaultMode, v.Secret.DefaultUser
+		c.mode = v.Secret.DefaultMode
+		c.user = v.Secret.DefaultUser
 		err = r.secret(ctx, c, v.Secret.SecretName, v.Secret.Items, v.Secret.Optional)
 	case v.DownwardAPI != nil:
-		c.mode, c.user = v.DownwardAPI.DefaultMode, v.DownwardAPI.DefaultUser
+		c.mode = v.DownwardAPI.DefaultMode
+		c.user = v.DownwardAPI.DefaultUser
 		err = r.downward(c, v.DownwardAPI.Items)
 	case v.Projected != nil:
-		c.mode, c.user = v.Projected.DefaultMode, v.Projected.DefaultUser
+		c.mode = v.Projected.DefaultMode
+		c.user = v.Projected.DefaultUser
 		err = r.projected(ctx, c, v.Projected.Sources)
 	}
 	return c.files, err

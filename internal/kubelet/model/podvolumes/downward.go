@@ -78,9 +78,11 @@ func inUnits(value, divisor resource.Quantity, cpu bool) string {
 	if divisor.IsZero() {
 		divisor = resource.MustParse("1")
 	}
-	n, d := value.Value(), divisor.Value()
+	n := value.Value()
+	d := divisor.Value()
 	if cpu {
-		n, d = value.MilliValue(), divisor.MilliValue()
+		n = value.MilliValue()
+		d = divisor.MilliValue()
 	}
 	if d <= 0 {
 		d = 1

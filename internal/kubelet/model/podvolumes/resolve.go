@@ -65,7 +65,8 @@ func Resolve(ctx context.Context, pod *v1.Pod, v *v1.Volume, objects Objects, ho
 	}
 	switch {
 	case v.EmptyDir != nil:
-		out.Medium, out.Mode = v.EmptyDir.Medium, v.EmptyDir.Mode
+		out.Medium = v.EmptyDir.Medium
+		out.Mode = v.EmptyDir.Mode
 		out.Propagated = propagated(pod, v.Name)
 		out.OwnUsers = pod.Spec.HostUsers != nil && !*pod.Spec.HostUsers
 		out.SizeLimit = memorySize(pod, v.EmptyDir, host.Allocatable)
@@ -86,7 +87,8 @@ func Resolve(ctx context.Context, pod *v1.Pod, v *v1.Volume, objects Objects, ho
 	if err != nil {
 		return Volume{}, err
 	}
-	out.Files, out.Nested = files, nestedMountpoints(pod, v.Name)
+	out.Files = files
+	out.Nested = nestedMountpoints(pod, v.Name)
 	return out, nil
 }
 
@@ -158,7 +160,8 @@ func (r resolver) absolute(field, path string) error {
 // nfs resolves an NFS volume. As upstream, fsGroup does not apply.
 func (r resolver) nfs(out Volume, source *v1.NFSVolumeSource) Volume {
 	out.Kind = NFS
-	out.NFSServer, out.NFSPath = source.Server, source.Path
+	out.NFSServer = source.Server
+	out.NFSPath = source.Path
 	out.ReadOnly = out.ReadOnly || source.ReadOnly
 	out.FSGroup = nil
 	return out
@@ -210,7 +213,8 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		out.ReadOnlyByPod = source.ReadOnly && onHost && !out.ReadOnly && !hasOption(pv.Spec.MountOptions, "ro")
 		out.ReadOnly = out.ReadOnly || source.ReadOnly
 	}
-	out.Claim, out.PV = claim, pv
+	out.Claim = claim
+	out.PV = pv
 	out.OncePod = slices.Equal(pv.Spec.AccessModes, []v1.PersistentVolumeAccessMode{v1.ReadWriteOncePod})
 	switch {
 	case pv.Spec.HostPath != nil:
@@ -219,7 +223,8 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		return r.csiPersistent(out, claim, pv), nil
 	}
 	if pv.Spec.NFS != nil {
-		out.Dir, out.MountOptions = pv.Name, pv.Spec.MountOptions
+		out.Dir = pv.Name
+		out.MountOptions = pv.Spec.MountOptions
 		return r.nfs(out, pv.Spec.NFS), nil
 	}
 	if err := r.absolute("local.path of PersistentVolume "+pv.Name, pv.Spec.Local.Path); err != nil {
@@ -262,7 +267,8 @@ func isBlock(pv *v1.PersistentVolume) bool {
 // PersistentVolume must be larger than the claim's status capacity, and the claim must show that
 // node expansion is pending. Older resizers signal that only by a condition.
 func growTo(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) int64 {
-	size, reported := pv.Spec.Capacity.Storage(), claim.Status.Capacity.Storage()
+	size := pv.Spec.Capacity.Storage()
+	reported := claim.Status.Capacity.Storage()
 	if reported.IsZero() || size.Cmp(*reported) <= 0 {
 		return 0
 	}

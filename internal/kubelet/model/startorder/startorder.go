@@ -39,7 +39,8 @@ func after(pod *v1.Pod) []string {
 		}
 		namespace, name, found := strings.Cut(entry, "/")
 		if !found {
-			namespace, name = pod.Namespace, entry
+			namespace = pod.Namespace
+			name = entry
 		}
 		names = append(names, namespace+"/"+staticpod.Name(name, pod.Spec.NodeName))
 	}
@@ -94,7 +95,8 @@ func Check(pod *v1.Pod, namespace string) string {
 		}
 		in, name, found := strings.Cut(entry, "/")
 		if !found {
-			in, name = namespace, entry
+			in = namespace
+			name = entry
 		}
 		switch {
 		case len(validation.IsDNS1123Label(in)) > 0, len(validation.IsDNS1123Subdomain(name)) > 0:
@@ -201,7 +203,8 @@ func Waves(pods []*v1.Pod, class func(priority int32) int) []Wave {
 					continue
 				}
 				if next := (rank{max(r.class, own.class), max(r.depth, own.depth+1)}); next != r {
-					ranks[name], settled = next, false
+					ranks[name] = next
+					settled = false
 				}
 			}
 		}
@@ -211,7 +214,8 @@ func Waves(pods []*v1.Pod, class func(priority int32) int) []Wave {
 	}
 	sorted := slices.Clone(pods)
 	compare := func(a, b *v1.Pod) int {
-		x, y := ranks[fullName(a)], ranks[fullName(b)]
+		x := ranks[fullName(a)]
+		y := ranks[fullName(b)]
 		return cmp.Or(cmp.Compare(x.class, y.class), cmp.Compare(x.depth, y.depth))
 	}
 	slices.SortStableFunc(sorted, compare)

@@ -65,11 +65,13 @@ func IsCritical(pod *corev1.Pod) bool {
 // that they suggest, or "". among lists the known classes other than the built-in ones. As
 // upstream, the pod runs regardless.
 func PriorityWarning(pod *corev1.Pod, among []*schedulingv1.PriorityClass) string {
-	name, priority := pod.Spec.PriorityClassName, pod.Spec.Priority
+	name := pod.Spec.PriorityClassName
+	priority := pod.Spec.Priority
 	value, known := classes[name]
 	for _, class := range among {
 		if class.Name == name {
-			value, known = class.Value, true
+			value = class.Value
+			known = true
 		}
 	}
 	switch {

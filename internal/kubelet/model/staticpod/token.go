@@ -28,7 +28,8 @@ func AddToken(pod *corev1.Pod) {
 	name := tokenVolumePrefix + strings.ToLower(string(pod.UID[max(0, len(pod.UID)-5):]))
 	has := false
 	if i := slices.IndexFunc(spec.Volumes, func(v corev1.Volume) bool { return strings.HasPrefix(v.Name, tokenVolumePrefix) }); i >= 0 {
-		name, has = spec.Volumes[i].Name, true
+		name = spec.Volumes[i].Name
+		has = true
 	}
 	mounted := false
 	for _, containers := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
@@ -51,7 +52,8 @@ func mountToken(c *corev1.Container, volume string) bool {
 }
 
 func tokenSource() *corev1.ProjectedVolumeSource {
-	seconds, mode := int64(tokenSeconds), corev1.ProjectedVolumeSourceDefaultMode
+	seconds := int64(tokenSeconds)
+	mode := corev1.ProjectedVolumeSourceDefaultMode
 	return &corev1.ProjectedVolumeSource{
 		DefaultMode: &mode,
 		Sources: []corev1.VolumeProjection{

@@ -112,7 +112,8 @@ func (i *Info) HostIP() string {
 
 // CRINode returns a copy of base with the node's name, addresses, resources and runtime features.
 func (i *Info) CRINode(base criconfig.Node) *criconfig.Node {
-	base.Name, base.IPs = i.cfg.Name, i.HostIPs()
+	base.Name = i.cfg.Name
+	base.IPs = i.HostIPs()
 	if node := i.Node(); node != nil {
 		base.Allocatable = node.Status.Allocatable
 		base.MemoryCapacity = node.Status.Capacity.Memory().Value()

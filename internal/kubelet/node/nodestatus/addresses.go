@@ -203,7 +203,8 @@ func (f *AddressFinder) runtimeState(ctx context.Context) (netip.Addr, error) {
 		}
 		return netip.Addr{}, fmt.Errorf("can't get ip address of node %s: %w: set --node-ip", f.cfg.Node, err)
 	}
-	f.found, f.at = ip, time.Now()
+	f.found = ip
+	f.at = time.Now()
 	return ip, nil
 }
 

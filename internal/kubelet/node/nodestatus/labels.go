@@ -55,7 +55,8 @@ func isKubernetes(key string) bool {
 func NewLabels(hostname string, extra map[string]string) map[string]string {
 	labels := PlatformLabels()
 	labels[v1.LabelHostname] = hostname
-	labels[kubeletapis.LabelOS], labels[kubeletapis.LabelArch] = goruntime.GOOS, goruntime.GOARCH
+	labels[kubeletapis.LabelOS] = goruntime.GOOS
+	labels[kubeletapis.LabelArch] = goruntime.GOARCH
 	maps.Copy(labels, extra)
 	return labels
 }

@@ -389,7 +389,8 @@ func (r *Reporter) write(ctx context.Context, node *v1.Node) (ready bool, err er
 	// Many nodes may change or start at once, so jitter the next report by up to half a period.
 	// Later reports are regular.
 	spread := changed || r.reportedAt.IsZero()
-	r.reportedAt, r.delay = time.Now(), 0
+	r.reportedAt = time.Now()
+	r.delay = 0
 	if spread {
 		r.delay = time.Duration((r.jitter() - 0.5) * float64(r.cfg.ReportFrequency))
 	}
@@ -461,7 +462,8 @@ func (r *Reporter) withCurrentResources(node *v1.Node) *v1.Node {
 func (r *Reporter) setNode(node *v1.Node) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.node, r.mu.lastContact = node, time.Now()
+	r.mu.node = node
+	r.mu.lastContact = time.Now()
 }
 
 func (r *Reporter) setWriteErr(err error) {
@@ -485,10 +487,12 @@ func (r *Reporter) fill(ctx context.Context, node *v1.Node) []string {
 		errMachine = fmt.Errorf("read host info: %w", errMachine)
 		info = node.Status.NodeInfo
 	}
-	f.capacity, f.info = has, info
+	f.capacity = has
+	f.info = info
 	f.info.ContainerRuntimeVersion = seen.version
 	f.info.KubeletVersion = r.cfg.Version(ctx)
-	f.handlers, f.features = seen.handlers, seen.features
+	f.handlers = seen.handlers
+	f.features = seen.features
 	f.deviceCapacity, f.deviceAllocatable, f.deviceRemoved = r.cfg.Devices()
 
 	addresses, errAddresses := r.cfg.Addresses.Find(ctx, node.Status.Addresses)
@@ -523,7 +527,8 @@ func (r *Reporter) listImages(ctx context.Context) ([]v1.ContainerImage, error) 
 	if err != nil {
 		return r.images, err
 	}
-	r.images, r.imagesAt = largest(list, *r.cfg.MaxImages), time.Now()
+	r.images = largest(list, *r.cfg.MaxImages)
+	r.imagesAt = time.Now()
 	return r.images, nil
 }
 

@@ -70,7 +70,8 @@ func (r *Reporter) queryRuntime(ctx context.Context, before runtimeState) (runti
 	now.at = time.Now()
 	now.runtimeErr = conditionErr(status.GetStatus(), runtimeapi.RuntimeReady, "container runtime not ready")
 	now.networkErr = conditionErr(status.GetStatus(), runtimeapi.NetworkReady, "container runtime network not ready")
-	now.handlers, now.features = handlersOf(status), featuresOf(status)
+	now.handlers = handlersOf(status)
+	now.features = featuresOf(status)
 	return now, nil
 }
 

@@ -191,7 +191,8 @@ func conditions(f facts) []condition {
 		ready(f.notReady),
 	}
 	for i := range all {
-		all[i].LastHeartbeatTime, all[i].LastTransitionTime = f.now, f.now
+		all[i].LastHeartbeatTime = f.now
+		all[i].LastTransitionTime = f.now
 	}
 	return all
 }
@@ -245,7 +246,8 @@ func isReady(node *v1.Node) bool {
 
 // sameStatus compares two statuses, ignoring heartbeat times.
 func sameStatus(a, b *v1.NodeStatus) bool {
-	a, b = a.DeepCopy(), b.DeepCopy()
+	a = a.DeepCopy()
+	b = b.DeepCopy()
 	for _, status := range []*v1.NodeStatus{a, b} {
 		for i := range status.Conditions {
 			status.Conditions[i].LastHeartbeatTime = metav1.Time{}

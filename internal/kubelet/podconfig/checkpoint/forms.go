@@ -32,7 +32,9 @@ func refKey(ref podvolumes.Ref) checkpointfile.Key {
 // no version in the API: it has the node's status and allocated resources.
 func podForm(pod *v1.Pod) *v1.Pod {
 	p := *pod
-	p.ManagedFields, p.ResourceVersion, p.Generation = nil, "", 0
+	p.ManagedFields = nil
+	p.ResourceVersion = ""
+	p.Generation = 0
 	p.Annotations = map[string]string{}
 	for name, value := range pod.Annotations {
 		if name != staticpod.SourceAnnotation && name != staticpod.SeenAnnotation {
@@ -69,7 +71,8 @@ func conditionsOfOthers(all []v1.PodCondition) []v1.PodCondition {
 func containersForm(all []v1.ContainerStatus) []v1.ContainerStatus {
 	forms := make([]v1.ContainerStatus, 0, len(all))
 	for _, c := range all {
-		c.Ready, c.Started = false, nil
+		c.Ready = false
+		c.Started = nil
 		if c.State.Waiting != nil {
 			c.State = v1.ContainerState{} // the waiting reason changes with each attempt
 		}

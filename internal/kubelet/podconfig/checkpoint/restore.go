@@ -205,7 +205,8 @@ func (c *Checkpointer) unusable(f checkpointfile.File) {
 	if !ok {
 		u.since = time.Now()
 	}
-	u.key, u.err = f.Key, f.Err
+	u.key = f.Key
+	u.err = f.Err
 	c.mu.unusable[f.Name] = u
 }
 

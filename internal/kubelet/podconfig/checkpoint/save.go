@@ -81,7 +81,8 @@ func (c *Checkpointer) scan() error {
 			c.stored[f.Key] = storedFile{sum: sha256.Sum256(f.Object)}
 		}
 	}
-	c.scanned, c.began = true, time.Now()
+	c.scanned = true
+	c.began = time.Now()
 	return nil
 }
 
@@ -108,7 +109,9 @@ func (c *Checkpointer) items(pods []*v1.Pod) []item {
 func (c *Checkpointer) objectItems(pods []*v1.Pod) []item {
 	seen := c.cfg.Objects.Seen()
 	var items []item
-	known, knownDrivers, done := true, true, map[podvolumes.Ref]bool{}
+	known := true
+	knownDrivers := true
+	done := map[podvolumes.Ref]bool{}
 	add := func(ref podvolumes.Ref) {
 		if done[ref] {
 			return
@@ -190,7 +193,8 @@ func (c *Checkpointer) serviceItems(pods []*v1.Pod) []item {
 	for _, namespace := range slices.Compact(namespaces) {
 		w := item{key: servicesKey(namespace)}
 		if list, version, ok := c.cfg.Objects.SeenServices(namespace); ok {
-			w.version, w.object = version, func() any { return servicesForm(list) }
+			w.version = version
+			w.object = func() any { return servicesForm(list) }
 		}
 		items = append(items, w)
 	}
@@ -298,6 +302,7 @@ func (c *Checkpointer) saveContact() error {
 		return fmt.Errorf("store time of last API contact: %w", err)
 	}
 	c.usable(contactKey.File())
-	c.contact, c.began = next, now
+	c.contact = next
+	c.began = now
 	return nil
 }

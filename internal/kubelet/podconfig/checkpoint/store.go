@@ -77,7 +77,8 @@ func (s *Store) file(name string) checkpointfile.File {
 		file.Key, file.Object, err = s.decode(data)
 	}
 	if err == nil && file.Key.File() != name {
-		file.Object, err = nil, checkpointfile.ErrDamaged
+		file.Object = nil
+		err = checkpointfile.ErrDamaged
 	}
 	if err != nil {
 		file.Err = fmt.Errorf("%s: %w", filepath.Join(s.cfg.Dir, name), err)

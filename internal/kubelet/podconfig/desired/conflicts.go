@@ -44,7 +44,8 @@ func (s *source) conflicts(p *Pods) []Conflict {
 		}
 	}
 	for name := range s.waiting {
-		e, other := s.names[name], p.holders[name]
+		e := s.names[name]
+		other := p.holders[name]
 		if other == nil {
 			conflicts = append(conflicts, Conflict{s.name, e.pod, fmt.Sprintf("duplicate pod name %q: %s is waiting for source %q, which has a running pod of that name",
 				name, s.where(e), p.reserved[name].name)})
@@ -65,7 +66,8 @@ func (s *source) conflicts(p *Pods) []Conflict {
 func (p *Pods) clashConflicts(api *source) []Conflict {
 	var conflicts []Conflict
 	for name := range p.clashes {
-		e, other := api.names[name], p.holders[name]
+		e := api.names[name]
+		other := p.holders[name]
 		conflicts = append(conflicts, Conflict{api.name, e.stored, fmt.Sprintf("duplicate pod name %q: %s runs alongside %s, which therefore has no mirror pod; rename one of them",
 			name, api.where(e), other.where(other.names[name]))})
 	}

@@ -108,7 +108,8 @@ func (p *Pods) Merge(d Delivery, now time.Time) []Update {
 	switch d.Kind {
 	case Full:
 		p.applyFull(s, d, c)
-		c.first, s.seen = !s.seen, true
+		c.first = !s.seen
+		s.seen = true
 	case Delta:
 		p.applyDelta(s, d, c)
 	case Restored:

@@ -12,7 +12,8 @@ import (
 // applyFull replaces a source's entries with a full set.
 func (p *Pods) applyFull(s *source, d Delivery, c *changes) {
 	s.duplicates = nil
-	kept, known := 0, len(s.entries)
+	kept := 0
+	known := len(s.entries)
 	s.next = 0
 	for i, pod := range d.Pods {
 		e := s.find(s.next, pod)
@@ -32,7 +33,8 @@ func (p *Pods) applyFull(s *source, d Delivery, c *changes) {
 			}
 			e = p.put(s, pod)
 		}
-		e.location, e.round = d.location(i), s.round
+		e.location = d.location(i)
+		e.round = s.round
 		s.remember(e)
 	}
 	if kept < known {
@@ -70,7 +72,8 @@ func (p *Pods) applyDelta(s *source, d Delivery, c *changes) {
 		} else {
 			p.renew(s, e, pod)
 		}
-		e.location, e.round = d.location(i), s.round
+		e.location = d.location(i)
+		e.round = s.round
 	}
 	for _, uid := range d.Removed {
 		if e := s.entries[uid]; e != nil && e.round != s.round {
@@ -88,7 +91,9 @@ func (p *Pods) applyRestored(s *source, d Delivery) {
 	for i, pod := range d.Pods {
 		if s.entries[pod.UID] == nil && s.names[nameOf(pod)] == nil {
 			e := p.put(s, pod)
-			e.location, e.round, e.restored = d.location(i), s.round, true
+			e.location = d.location(i)
+			e.round = s.round
+			e.restored = true
 		}
 	}
 }
@@ -112,7 +117,8 @@ func (p *Pods) put(s *source, pod *corev1.Pod) *entry {
 func (p *Pods) renew(s *source, e *entry, pod *corev1.Pod) {
 	e.restored = false
 	if !s.sameVersion(e.pod, pod) {
-		e.pod, e.fresh = pod, true
+		e.pod = pod
+		e.fresh = true
 		p.touched = append(p.touched, e)
 	}
 }
@@ -174,7 +180,8 @@ func (p *Pods) resolve(c *changes, name types.NamespacedName, now time.Time) {
 		delete(s.waiting, name)
 		p.holders[name] = s
 	}
-	first.stored, first.fresh = adopt(first.pod, s.name, now), false
+	first.stored = adopt(first.pod, s.name, now)
+	first.fresh = false
 	c.note(c.added, first)
 	p.checkClash(name)
 }

@@ -142,7 +142,9 @@ func (g *Gate) pullAll(ctx context.Context, p *pull) {
 			remaining = remaining[1:]
 		}
 		g.mu.Lock()
-		p.done, p.failed, p.err = len(remaining) == 0, next, err
+		p.done = len(remaining) == 0
+		p.failed = next
+		p.err = err
 		g.mu.Unlock()
 		g.changed.Notify()
 		if err != nil {

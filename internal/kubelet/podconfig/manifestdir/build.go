@@ -110,7 +110,8 @@ func (b *build) read(path string) ([]byte, error) {
 	b.inputs[path] = version
 	b.racy = b.racy || time.Since(modified) <= racyWindow
 	data, err := b.scanner.fsys.ReadRegular(path)
-	base, dir := filepath.Base(path), filepath.Dir(path)
+	base := filepath.Base(path)
+	dir := filepath.Dir(path)
 	switch {
 	case err != nil:
 		return nil, err

@@ -46,5 +46,7 @@ func (s *state) revert(prev state, delayed map[manifest.Key]*manifest.Problem, n
 	}
 	s.problems = withSince(s.problems, prev.set.Problems, now)
 	set := s.makeSet(s.problems)
-	s.set.Documents, s.set.Problems, s.set.Kept = set.Documents, set.Problems, set.Kept
+	s.set.Documents = set.Documents
+	s.set.Problems = set.Problems
+	s.set.Kept = set.Kept
 }

@@ -36,7 +36,8 @@ func (k kustomizeState) equal(o kustomizeState) bool {
 }
 
 func (k kustomizeState) clone() kustomizeState {
-	k.Deferred, k.Bases = maps.Clone(k.Deferred), slices.Clone(k.Bases)
+	k.Deferred = maps.Clone(k.Deferred)
+	k.Bases = slices.Clone(k.Bases)
 	return k
 }
 

@@ -265,7 +265,8 @@ func (d *Dir) wasFile() bool {
 
 // report logs new and resolved problems.
 func (d *Dir) report(before, now Set) {
-	old, current := identities(before.Problems), identities(now.Problems)
+	old := identities(before.Problems)
+	current := identities(now.Problems)
 	for _, f := range now.Problems {
 		if !old[manifest.Identity(f)] {
 			d.log.Warn("invalid manifest; keeping the last valid version", "problem", f.String())

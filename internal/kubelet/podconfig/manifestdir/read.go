@@ -60,7 +60,8 @@ func (c ReadConfig) read() (scanResult, error) {
 	s := newScanner(Config{Dir: c.Dir, AllowFile: c.AllowFile, Recursive: c.Recursive, Parser: c.Parser, Check: c.Check, Kustomize: c.Kustomize})
 	if c.Dir != "" {
 		if saved, err := readState(c.StateFile); err == nil {
-			s.restored, s.kustomizations = c.Active, saved.Kustomize
+			s.restored = c.Active
+			s.kustomizations = saved.Kustomize
 		}
 		r := s.scan()
 		if r.failed != nil {

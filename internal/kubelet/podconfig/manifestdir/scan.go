@@ -81,7 +81,9 @@ func lstatFingerprint(path string) fingerprint {
 func fingerprintOf(info fs.FileInfo) fingerprint {
 	p := fingerprint{size: info.Size(), mtime: info.ModTime().UnixNano()}
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
-		p.dev, p.ino, p.ctime = st.Dev, st.Ino, st.Ctim.Nano()
+		p.dev = st.Dev
+		p.ino = st.Ino
+		p.ctime = st.Ctim.Nano()
 	}
 	return p
 }
@@ -139,7 +141,8 @@ func (r *scanResult) unreadable(name string, err error) *manifest.Problem {
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist): // a listed entry that does not exist is a dangling symlink
-		f.Message, f.Hint = "dangling symlink", "restore the target or remove the symlink; keeping the last valid version"
+		f.Message = "dangling symlink"
+		f.Hint = "restore the target or remove the symlink; keeping the last valid version"
 	case errors.Is(err, syscall.ELOOP):
 		f.Hint = "remove the symlink loop; keeping the last valid version"
 	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.ESTALE):

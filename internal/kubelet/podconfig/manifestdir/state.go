@@ -37,7 +37,9 @@ func (s *sharedState) put(set Set, failed *manifest.Problem, now time.Time) {
 	defer s.mu.Unlock()
 	s.state.Set = set
 	if failed == nil {
-		s.state.LastGood, s.state.Failed, s.state.Since = now, "", time.Time{}
+		s.state.LastGood = now
+		s.state.Failed = ""
+		s.state.Since = time.Time{}
 		return
 	}
 	if s.state.Failed == "" {

@@ -53,8 +53,10 @@ func (d *Dir) restore() error {
 	}
 	d.state.set = d.state.makeSet(nil)
 	d.state.set.Known = true
-	d.saved, d.savedKustomizations = d.state.set.Documents, kustomizations.clone()
-	d.scanner.restored, d.scanner.kustomizations = docs, kustomizations
+	d.saved = d.state.set.Documents
+	d.savedKustomizations = kustomizations.clone()
+	d.scanner.restored = docs
+	d.scanner.kustomizations = kustomizations
 	return nil
 }
 
@@ -129,7 +131,8 @@ func (d *Dir) save() {
 		d.log.Error("cannot save the active manifests", "err", err)
 		return
 	}
-	d.saved, d.savedKustomizations = slices.Clone(docs), s.Kustomize.clone()
+	d.saved = slices.Clone(docs)
+	d.savedKustomizations = s.Kustomize.clone()
 	if d.saved == nil {
 		d.saved = []manifest.Document{}
 	}

@@ -55,7 +55,8 @@ func (w *watch) update(r scanResult) (added bool) {
 			_ = w.watcher.Remove(dir)
 		}
 	}
-	w.dirs, w.read = r.watch, r
+	w.dirs = r.watch
+	w.read = r
 	return added
 }
 

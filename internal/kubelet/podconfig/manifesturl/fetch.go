@@ -172,7 +172,8 @@ func redirected(to target, from *url.URL, resp *http.Response) (*url.URL, error)
 		return nil, failed("", "the server returned %d without a valid Location", resp.StatusCode)
 	}
 	next := from.ResolveReference(location)
-	next.Fragment, next.User = "", nil
+	next.Fragment = ""
+	next.User = nil
 	switch {
 	case next.Scheme != "http" && next.Scheme != "https" || next.Host == "":
 		return nil, failed("", "redirect to a URL that is not http or https")

@@ -222,7 +222,8 @@ func (u *URL) checkKeyRotation() {
 		return // the request reports the error
 	}
 	if sum := sha256.Sum256(data); sum != u.keySum {
-		u.keySum, u.known = sum, validators{}
+		u.keySum = sum
+		u.known = validators{}
 	}
 }
 
@@ -266,7 +267,8 @@ func (u *URL) updateState() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	s := &u.mu.state
-	s.Set, s.ETag = u.state.set, u.known.ETag
+	s.Set = u.state.set
+	s.ETag = u.known.ETag
 	s.Failed, s.Since = u.state.failed()
 	if u.state.outage == nil {
 		s.Restored = false

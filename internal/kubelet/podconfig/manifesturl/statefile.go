@@ -64,7 +64,10 @@ func (u *URL) restore() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	s := &u.mu.state
-	s.Set, s.Restored, s.LastGood, s.ETag = u.state.set, true, saved.Answered, u.known.ETag
+	s.Set = u.state.set
+	s.Restored = true
+	s.LastGood = saved.Answered
+	s.ETag = u.known.ETag
 	return nil
 }
 

@@ -151,7 +151,8 @@ func (m *Manager) Run(ctx context.Context) error {
 // reconcile performs the actions that are due and returns the time until the next one is.
 func (m *Manager) reconcile(ctx context.Context) time.Duration {
 	m.mu.Lock()
-	snapshot, triggered := m.snapshot, m.triggered
+	snapshot := m.snapshot
+	triggered := m.triggered
 	m.triggered = false
 	m.mu.Unlock()
 

@@ -36,7 +36,9 @@ func (a *action) key() string {
 // removed if it is being deleted, is outdated or has no static pod. While an old version
 // terminates, its mirror pod is retained to show that it is still running.
 func plan(p *snapshot) []action {
-	wanted, terminating, mirrors := byName(p.static), byName(p.terminating), byName(p.mirrors)
+	wanted := byName(p.static)
+	terminating := byName(p.terminating)
+	mirrors := byName(p.mirrors)
 	var actions []action
 	for name, pod := range wanted {
 		m := mirrors[name]

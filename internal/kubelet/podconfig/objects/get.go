@@ -117,7 +117,8 @@ func (s *Store) lookup(ctx context.Context, ref podvolumes.Ref) (runtime.Object,
 		s.mu.Unlock()
 		return s.direct(ctx, ref)
 	}
-	known, requestedAt := e.known, e.requestedAt
+	known := e.known
+	requestedAt := e.requestedAt
 	s.mu.Unlock()
 	timeout, stop := s.fallbackTimer(known, requestedAt)
 	defer stop()

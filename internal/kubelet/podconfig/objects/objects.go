@@ -270,7 +270,10 @@ func (s *Store) update(e *entry, object runtime.Object) (changed bool) {
 	}
 	s.mu.Lock()
 	isNew := !e.synced || !sameVersion(e.object, object)
-	e.object, e.synced, e.err, e.outage = object, true, nil, nil
+	e.object = object
+	e.synced = true
+	e.err = nil
+	e.outage = nil
 	s.markKnownLocked(e)
 	s.mu.Unlock()
 	if isNew {

@@ -32,7 +32,8 @@ func (s *Store) polls(ref podvolumes.Ref) bool {
 
 // poll reads an object that the node may not watch, and waits until the next poll is due.
 func (t *tracker) poll(ctx context.Context) error {
-	s, e := t.store, t.entry
+	s := t.store
+	e := t.entry
 	stored, _, _ := s.last(e)
 	object, err := t.read(ctx, stored)
 	if err != nil {
@@ -51,7 +52,8 @@ func (t *tracker) poll(ctx context.Context) error {
 // server's cache, which costs etcd nothing. Only a consistent read can tell whether an older or
 // missing object there is the cache's lag or the truth.
 func (t *tracker) read(ctx context.Context, stored runtime.Object) (runtime.Object, error) {
-	s, e := t.store, t.entry
+	s := t.store
+	e := t.entry
 	if awaited := s.beginRead(e); awaited || stored == nil {
 		return s.read(ctx, e.ref)
 	}

@@ -32,7 +32,8 @@ func (e *entry) invalidateLocked() {
 		e.known = make(chan struct{})
 	default: // readers are already waiting
 	}
-	e.requestedAt, e.fresh = time.Now(), false
+	e.requestedAt = time.Now()
+	e.fresh = false
 	e.again.Notify()
 }
 

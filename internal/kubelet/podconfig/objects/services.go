@@ -99,7 +99,8 @@ func (s *services) get(ctx context.Context, namespace string) ([]*v1.Service, er
 		return nil, fmt.Errorf("wait for the list of services: %w", context.Cause(ctx))
 	}
 	s.mu.Lock()
-	synced, err := s.synced, s.err
+	synced := s.synced
+	err := s.err
 	s.mu.Unlock()
 	if !synced {
 		return nil, err

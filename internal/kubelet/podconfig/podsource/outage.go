@@ -66,6 +66,7 @@ func (o *outage) state(s *State) {
 	defer o.mu.Unlock()
 	s.LastGood = o.lastGood
 	if o.err != nil {
-		s.Failed, s.Since = o.messageLocked(), o.since
+		s.Failed = o.messageLocked()
+		s.Since = o.since
 	}
 }

@@ -39,7 +39,9 @@ func newPending() *pending {
 }
 
 func (p *pending) clear() {
-	p.full, p.pods, p.gone = false, map[types.UID]*corev1.Pod{}, map[types.UID]bool{}
+	p.full = false
+	p.pods = map[types.UID]*corev1.Pod{}
+	p.gone = map[types.UID]bool{}
 }
 
 // replace records a full set.
@@ -85,7 +87,8 @@ func (p *pending) take(source string) (d desired.Delivery, ok bool) {
 	if p.full {
 		p.delivered = make(map[types.UID]bool, len(p.pods))
 	} else {
-		d.Kind, d.Removed = desired.Delta, slices.Sorted(maps.Keys(p.gone))
+		d.Kind = desired.Delta
+		d.Removed = slices.Sorted(maps.Keys(p.gone))
 	}
 	for uid := range p.pods {
 		p.delivered[uid] = true

@@ -31,7 +31,8 @@ func newLatest[T any]() *latest[T] { return &latest[T]{wake: notify.NewSignal()}
 
 func (l *latest[T]) put(v T) {
 	l.mu.Lock()
-	l.value, l.any = v, true
+	l.value = v
+	l.any = true
 	l.mu.Unlock()
 	l.wake.Notify()
 }

@@ -97,10 +97,12 @@ func NodeHandler(source NodeSource) Handler {
 		preemption, rejection := AdmitOrPreempt(source.nodeFor(pod), pod, others)
 		var d Decision
 		if rejection != nil {
-			d.Reason, d.Message = rejection.Reason, rejection.Message
+			d.Reason = rejection.Reason
+			d.Message = rejection.Message
 		}
 		if preemption != nil {
-			d.Preempt, d.Resource = preemption.Victims, string(preemption.Resource)
+			d.Preempt = preemption.Victims
+			d.Resource = string(preemption.Resource)
 		}
 		return d
 	}

@@ -61,7 +61,8 @@ func inOrder(list v1.ResourceList) []v1.ResourceName {
 		names = append(names, name)
 	}
 	slices.SortFunc(names, func(a, b v1.ResourceName) int {
-		i, j := slices.Index(rank, a), slices.Index(rank, b)
+		i := slices.Index(rank, a)
+		j := slices.Index(rank, b)
 		if i < 0 {
 			i = len(rank)
 		}

@@ -138,7 +138,9 @@ func victims(pod *v1.Pod, others []*v1.Pod, ns shortage) ([]*v1.Pod, bool) {
 			byClass[class] = append(byClass[class], other)
 		}
 	}
-	best, burst, guaranteed := byClass[v1.PodQOSBestEffort], byClass[v1.PodQOSBurstable], byClass[v1.PodQOSGuaranteed]
+	best := byClass[v1.PodQOSBestEffort]
+	burst := byClass[v1.PodQOSBurstable]
+	guaranteed := byClass[v1.PodQOSGuaranteed]
 	guaranteedVictims, ok := closest(guaranteed, ns.less(slices.Concat(best, burst)...))
 	if !ok {
 		return nil, false

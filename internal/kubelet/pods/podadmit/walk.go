@@ -40,7 +40,8 @@ func unsupportedField(spec *v1.PodSpec) *fieldError {
 // in the fields table.
 func walk(s reflect.Value, path, key string) *fieldError {
 	for i := range s.NumField() {
-		field, value := s.Type().Field(i), s.Field(i)
+		field := s.Type().Field(i)
+		value := s.Field(i)
 		name := jsonName(field)
 		if value.IsZero() {
 			continue

@@ -41,12 +41,14 @@ func (f *Dirs) LastAttempt(namespace, name string, uid types.UID, container stri
 	if err != nil {
 		return 0, false
 	}
-	last, found := int32(0), false
+	last := int32(0)
+	found := false
 	for _, e := range entries {
 		number, _, ok := strings.Cut(e.Name(), ".log")
 		n, err := strconv.ParseInt(number, 10, 32)
 		if ok && err == nil && n >= 0 {
-			last, found = max(last, int32(n)), true
+			last = max(last, int32(n))
+			found = true
 		}
 	}
 	return last, found

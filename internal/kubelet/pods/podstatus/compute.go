@@ -108,19 +108,27 @@ func setPhase(s *v1.PodStatus, in *Input) {
 	s.Phase = phase(s, in)
 	if !terminal(s) {
 		if at, ok := deadline(in.Pod, s.StartTime); ok && !in.Now.Before(at) {
-			s.Phase, s.Reason, s.Message = v1.PodFailed, deadlineReason, deadlineMessage
+			s.Phase = v1.PodFailed
+			s.Reason = deadlineReason
+			s.Message = deadlineMessage
 		}
 	}
 	in.KillReason.apply(s)
 	if s.Phase == v1.PodPending && lostSandbox(in) {
-		s.Phase, s.Reason, s.Message = v1.PodFailed, reason.SandboxLost, sandboxLostMessage
+		s.Phase = v1.PodFailed
+		s.Reason = reason.SandboxLost
+		s.Message = sandboxLostMessage
 	}
 	if in.Interim && s.Phase != v1.PodRunning {
-		s.Phase, s.Reason, s.Message = in.Previous.Phase, in.Previous.Reason, in.Previous.Message
+		s.Phase = in.Previous.Phase
+		s.Reason = in.Previous.Reason
+		s.Message = in.Previous.Message
 	}
 	for _, last := range []*v1.PodStatus{&in.Previous, &in.Pod.Status} {
 		if terminal(last) && (last == &in.Pod.Status || !in.KillReason.appliedTo(last)) {
-			s.Phase, s.Reason, s.Message = last.Phase, last.Reason, last.Message
+			s.Phase = last.Phase
+			s.Reason = last.Reason
+			s.Message = last.Message
 			return
 		}
 	}
@@ -361,7 +369,8 @@ func normalizeState(s *v1.ContainerState, limit int) {
 	}
 	if t := s.Terminated; t != nil {
 		c := *t
-		c.StartedAt, c.FinishedAt = t.StartedAt.Rfc3339Copy(), t.FinishedAt.Rfc3339Copy()
+		c.StartedAt = t.StartedAt.Rfc3339Copy()
+		c.FinishedAt = t.FinishedAt.Rfc3339Copy()
 		c.Message = c.Message[:min(len(c.Message), limit)]
 		s.Terminated = &c
 	}

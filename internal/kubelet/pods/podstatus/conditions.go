@@ -76,7 +76,8 @@ func resizes(s *v1.PodStatus, in *Input) []v1.PodCondition {
 	if p := in.Progress; p != nil {
 		c := v1.PodCondition{Type: v1.PodResizeInProgress, Status: v1.ConditionTrue, ObservedGeneration: p.Generation}
 		if p.Error != "" {
-			c.Reason, c.Message = v1.PodReasonError, p.Error
+			c.Reason = v1.PodReasonError
+			c.Message = p.Error
 		}
 		result = append(result, c)
 	}
@@ -186,7 +187,8 @@ func containersReady(s *v1.PodStatus, in *Input) v1.PodCondition {
 	case s.Phase == v1.PodFailed:
 		c.Reason = podFailed
 	case len(unknown)+len(unready) > 0:
-		c.Reason, c.Message = containersNotReady, containersMessage(unknown, "unready", unready)
+		c.Reason = containersNotReady
+		c.Message = containersMessage(unknown, "unready", unready)
 	default:
 		c.Status = v1.ConditionTrue
 	}
@@ -210,7 +212,9 @@ func ready(in *Input, containers v1.PodCondition, others []v1.PodCondition) v1.P
 		}
 	}
 	if len(messages) > 0 {
-		c.Status, c.Reason, c.Message = v1.ConditionFalse, readinessGatesNotReady, strings.Join(messages, ", ")
+		c.Status = v1.ConditionFalse
+		c.Reason = readinessGatesNotReady
+		c.Message = strings.Join(messages, ", ")
 	}
 	return c
 }

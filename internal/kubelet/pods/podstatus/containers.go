@@ -280,7 +280,8 @@ func (c *containerInput) setReady(s *v1.ContainerStatus) {
 		return
 	}
 	if s.State.Running == nil {
-		s.Started, s.Ready = new(false), false
+		s.Started = new(false)
+		s.Ready = false
 		return
 	}
 	same := c.old != nil && c.old.ContainerID == s.ContainerID
@@ -295,7 +296,8 @@ func (c *containerInput) setReady(s *v1.ContainerStatus) {
 		healthy, known := c.Probes.Readiness(id)
 		ready = healthy || !known && same && c.old.Ready
 	}
-	s.Started, s.Ready = &started, ready
+	s.Started = &started
+	s.Ready = ready
 }
 
 // volumeMounts returns the read-only and recursive read-only status of each mount. Once the

@@ -39,7 +39,9 @@ func unready(s *v1.PodStatus, now metav1.Time) {
 			if c.Status != v1.ConditionFalse {
 				c.LastTransitionTime = now
 			}
-			c.Status, c.Reason, c.Message = v1.ConditionFalse, why, ""
+			c.Status = v1.ConditionFalse
+			c.Reason = why
+			c.Message = ""
 		}
 	}
 }
@@ -47,7 +49,9 @@ func unready(s *v1.PodStatus, now metav1.Time) {
 func terminateAll(statuses []v1.ContainerStatus) {
 	for i := range statuses {
 		if s := &statuses[i]; s.State.Terminated == nil {
-			s.State, s.Ready, s.Started = lost(lostWhenTerminated), false, new(false)
+			s.State = lost(lostWhenTerminated)
+			s.Ready = false
+			s.Started = new(false)
 		}
 	}
 }

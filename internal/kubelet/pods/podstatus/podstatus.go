@@ -150,7 +150,8 @@ func (m *Manager) ReportInterim(pod *v1.Pod, status *observed.Status, waits map[
 }
 
 func (m *Manager) report(in Input) v1.PodStatus {
-	pod, status := in.Pod, in.Observed
+	pod := in.Pod
+	status := in.Observed
 	in.Ended = m.cfg.Terminating(pod.UID) && !status.Running()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -165,15 +166,20 @@ func (m *Manager) report(in Input) v1.PodStatus {
 		return *e.status.DeepCopy()
 	}
 	if e.finished {
-		e.finished, e.fresh, e.pod, e.killReason = false, true, nil, nil
+		e.finished = false
+		e.fresh = true
+		e.pod = nil
+		e.killReason = nil
 	}
 	if predates(status, e.interim) && !in.Ended {
 		// The worker has completed a long step, and reports the observation that it began with.
-		in.Observed, in.Interim = withoutStarting(pod, e.interim, &e.status), true
+		in.Observed = withoutStarting(pod, e.interim, &e.status)
+		in.Interim = true
 	} else {
 		e.interim = nil
 	}
-	e.waits, e.ended = in.Waits, in.Ended
+	e.waits = in.Waits
+	e.ended = in.Ended
 	m.updateLocked(e, in)
 	return *e.status.DeepCopy()
 }
@@ -199,9 +205,12 @@ func (m *Manager) updateLocked(e *entry, in Input) {
 		in.Others = e.api.Status.Conditions
 	}
 	if e.pending != nil && !allocation.Differs(pod, e.wanted) {
-		e.pending, e.wanted = nil, nil
+		e.pending = nil
+		e.wanted = nil
 	}
-	in.Pending, in.Progress, in.KillReason = e.pending, e.progress, e.killReason
+	in.Pending = e.pending
+	in.Progress = e.progress
+	in.KillReason = e.killReason
 	m.computeLocked(e, in)
 }
 
@@ -258,7 +267,9 @@ func (m *Manager) notAdmitted(pod *v1.Pod, phase v1.PodPhase, why, message strin
 	e.rejected = true
 	s := *e.previous(pod).DeepCopy()
 	s.StartTime = startTime(&Input{Previous: s, Now: time.Now()})
-	s.Phase, s.Reason, s.Message = phase, why, message
+	s.Phase = phase
+	s.Reason = why
+	s.Message = message
 	s.QOSClass = qosClass(pod)
 	s.ObservedGeneration = pod.Generation
 	if terminal(&s) {
@@ -274,7 +285,9 @@ func (m *Manager) Admit(uid types.UID) {
 	defer m.mu.Unlock()
 	if e := m.entries[uid]; e != nil && e.rejected {
 		e.rejected = false
-		e.status.Phase, e.status.Reason, e.status.Message = v1.PodPending, "", ""
+		e.status.Phase = v1.PodPending
+		e.status.Reason = ""
+		e.status.Message = ""
 		m.dirtyLocked(e)
 	}
 }
@@ -334,7 +347,9 @@ func (m *Manager) ObserveMirror(static, mirror *v1.Pod) {
 	// status that the previous process reported for the containers that are still running.
 	// Otherwise each restart would show them as unready until their probes succeed again.
 	if in := e.early; in != nil && stillRunning(&mirror.Status, &e.status) {
-		in.Previous, in.Others, in.Now = fromMirror(mirror), mirror.Status.Conditions, time.Now()
+		in.Previous = fromMirror(mirror)
+		in.Others = mirror.Status.Conditions
+		in.Now = time.Now()
 		m.computeLocked(e, *in)
 	}
 	e.early = nil
@@ -417,7 +432,9 @@ func fromMirror(mirror *v1.Pod) v1.PodStatus {
 
 func (m *Manager) setLocked(e *entry, pod *v1.Pod, status v1.PodStatus) {
 	same := e.pod != nil && equality.Semantic.DeepEqual(e.status, status)
-	e.pod, e.status, e.early = pod, status, nil
+	e.pod = pod
+	e.status = status
+	e.early = nil
 	if !same || e.withheld {
 		m.dirtyLocked(e)
 	}

@@ -24,7 +24,10 @@ func (m *Manager) Refresh(uid types.UID, status *observed.Status) {
 	if e == nil || e.pod == nil || e.rejected || e.finished || e.ended || status.Time.Before(e.observedAt) {
 		return
 	}
-	in.Pod, in.Waits, in.Previous, in.Interim = e.pod, e.waits, e.status, true
+	in.Pod = e.pod
+	in.Waits = e.waits
+	in.Previous = e.status
+	in.Interim = true
 	if restartsAll(&in) {
 		return // the worker follows the progress of this restart through the status
 	}

@@ -46,7 +46,9 @@ func restarting(s *v1.PodStatus, in *Input) []v1.PodCondition {
 	case s.Phase == v1.PodFailed:
 		c.Reason = podFailed
 	case restartsAll(in) && !cleanedUp(in):
-		c.Status, c.Reason, c.Message = v1.ConditionTrue, restartingReason, restartingMessage
+		c.Status = v1.ConditionTrue
+		c.Reason = restartingReason
+		c.Message = restartingMessage
 	}
 	return []v1.PodCondition{c}
 }

@@ -86,7 +86,8 @@ func (m *Manager) next(now time.Time) (*job, time.Duration) {
 			e.dirty = false
 			continue
 		}
-		e.dirty, e.sending = false, true
+		e.dirty = false
+		e.sending = true
 		m.inFlight++
 		return &job{
 			entry: e, status: *e.status.DeepCopy(), api: e.api,
@@ -116,7 +117,8 @@ func (m *Manager) complete(j *job, api *v1.Pod, err error) {
 	again := e.dirty || err != nil // dirty if it changed while in flight
 	e.dirty = false
 	if err == nil {
-		e.failures, e.after = 0, time.Time{}
+		e.failures = 0
+		e.after = time.Time{}
 	} else {
 		m.failedLocked(j, err)
 	}
@@ -207,7 +209,9 @@ func merge(old, status v1.PodStatus, running bool) v1.PodStatus {
 	status.NodeAllocatableResourceClaimStatuses = old.NodeAllocatableResourceClaimStatuses
 	status.VolumeHealth = old.VolumeHealth
 	if running && terminal(&status) && !terminal(&old) {
-		status.Phase, status.Reason, status.Message = old.Phase, old.Reason, old.Message
+		status.Phase = old.Phase
+		status.Reason = old.Reason
+		status.Message = old.Message
 	}
 	return status
 }

@@ -164,7 +164,8 @@ func (r *run) mounts(ctx context.Context, c *v1.Container, env []criconfig.Var, 
 		}
 		mount.SelinuxRelabel = mount.SelinuxRelabel || relabel
 		if image != nil {
-			mount.Image, mount.ImageSubPath = image, sub
+			mount.Image = image
+			mount.ImageSubPath = sub
 		}
 		out = append(out, mount)
 	}

@@ -49,7 +49,8 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 	errs := make([]error, len(running))
 	var wg sync.WaitGroup
 	for i, c := range running {
-		k, owner := stop{id: c.ID, name: c.Name, grace: grace, ips: s.podIPs(status), order: order}, pod
+		k := stop{id: c.ID, name: c.Name, grace: grace, ips: s.podIPs(status), order: order}
+		owner := pod
 		if pod == nil {
 			owner = recordedPod(status, c)
 			if c.Grace != nil {

@@ -145,13 +145,15 @@ func (p *planner) sandbox(replace bool) {
 		p.out.createSandbox = true
 		return
 	}
-	newest, ready := all[0], 0
+	newest := all[0]
+	ready := 0
 	for _, s := range all {
 		if s.GetState() == runtimeapi.PodSandboxState_SANDBOX_READY {
 			ready++
 		}
 	}
-	p.out.sandboxID, p.out.attempt = newest.GetId(), newest.GetMetadata().GetAttempt()
+	p.out.sandboxID = newest.GetId()
+	p.out.attempt = newest.GetMetadata().GetAttempt()
 	network := runtimeapi.NamespaceMode_POD
 	if p.pod.Spec.HostNetwork {
 		network = runtimeapi.NamespaceMode_NODE
@@ -161,7 +163,9 @@ func (p *planner) sandbox(replace bool) {
 		newest.GetState() != runtimeapi.PodSandboxState_SANDBOX_READY,
 		newest.GetLinux().GetNamespaces().GetOptions().GetNetwork() != network,
 		!p.pod.Spec.HostNetwork && newest.GetNetwork() != nil && newest.GetNetwork().GetIp() == "":
-		p.out.createSandbox, p.out.killPod, p.out.changed = true, true, true
+		p.out.createSandbox = true
+		p.out.killPod = true
+		p.out.changed = true
 		p.out.attempt++
 	}
 }
@@ -213,7 +217,8 @@ func (p *planner) ephemeral() {
 
 // regular plans the regular containers of an initialized pod.
 func (p *planner) regular() {
-	keep, starting := 0, 0
+	keep := 0
+	starting := 0
 	for i := range p.pod.Spec.Containers {
 		c := &p.pod.Spec.Containers[i]
 		last := p.status.Container(c.Name)
@@ -302,7 +307,8 @@ func (p *planner) initialize() bool {
 	done := slices.ContainsFunc(p.pod.Spec.Containers, func(c v1.Container) bool { return p.active(c.Name) != nil })
 	passed := done // a later container has started
 	for i := len(list) - 1; i >= 0; i-- {
-		c, last := &list[i], p.active(list[i].Name)
+		c := &list[i]
+		last := p.active(list[i].Name)
 		sidecar := criconfig.IsSidecar(c)
 		switch {
 		case last == nil:
@@ -315,7 +321,9 @@ func (p *planner) initialize() bool {
 		}
 		ready, failed := p.initState(c, last)
 		if failed {
-			p.out.killPod, p.out.starts, p.out.kills = true, nil, nil
+			p.out.killPod = true
+			p.out.starts = nil
+			p.out.kills = nil
 			return false
 		}
 		switch {
@@ -368,19 +376,22 @@ func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (re
 
 // sidecar plans a running sidecar and reports whether it counts as started.
 func (p *planner) sidecar(c *v1.Container, last *observed.ContainerStatus) bool {
-	message, probe := "", (*v1.Probe)(nil)
+	message := ""
+	probe := (*v1.Probe)(nil)
 	started := true
 	if c.StartupProbe != nil {
 		healthy, known := p.probes.Startup(last.ID)
 		started = known && healthy
 		if known && !healthy {
-			message, probe = fmt.Sprintf("Init container %s failed startup probe", c.Name), c.StartupProbe
+			message = fmt.Sprintf("Init container %s failed startup probe", c.Name)
+			probe = c.StartupProbe
 		}
 	}
 	if started && last.Hash != criconfig.Hash(c) {
 		message = fmt.Sprintf("Init container %s definition changed", c.Name)
 	} else if healthy, known := p.probes.Liveness(last.ID); started && c.LivenessProbe != nil && known && !healthy {
-		message, probe = fmt.Sprintf("Init container %s failed liveness probe", c.Name), c.LivenessProbe
+		message = fmt.Sprintf("Init container %s failed liveness probe", c.Name)
+		probe = c.LivenessProbe
 	}
 	if message == "" && p.resize(c, last) {
 		message = fmt.Sprintf(resizeRestartText, c.Name)
@@ -409,7 +420,8 @@ func (p *planner) applyBackoff(s *start, backoffs backoffs, now time.Time) {
 	case s.previous == nil:
 		return
 	case s.previous.State == observed.Exited:
-		s.failed, lastExit = s.previous.FinishedAt, s.previous.FinishedAt
+		s.failed = s.previous.FinishedAt
+		lastExit = s.previous.FinishedAt
 	case slices.ContainsFunc(p.out.kills, func(k kill) bool { return k.id == s.previous.ID && k.probe != nil }):
 		// As upstream, the time since the exit before counts towards the backoff. So a container
 		// that fails its probe restarts at once, until the backoff is longer than it runs.

@@ -409,7 +409,8 @@ func (s *Syncer) remember(uid types.UID, waits map[string]reason.Wait, retryAt t
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m := s.stateLocked(uid)
-	m.waits, m.retryAt = waits, retryAt
+	m.waits = waits
+	m.retryAt = retryAt
 }
 
 // firstHook reports whether a container's preStop hook has yet to run, and marks it as run. A step

@@ -108,7 +108,8 @@ func (p *puller) pullWithEvents(ctx context.Context, q *request) (pulled, error)
 	}
 	// Records are keyed by image ID. ref is a digest with CRI-O before 1.36.
 	p.authorizer.pulled(q, image.GetId(), with)
-	took, all := time.Since(began), time.Since(requested)
+	took := time.Since(began)
+	all := time.Since(requested)
 	p.metrics.pulled(image.GetSize(), all)
 	p.events.container(q.pod, q.c.Name, v1.EventTypeNormal, reason.Pulled,
 		fmt.Sprintf("Successfully pulled image %q in %v (%v including waiting). Image size: %v bytes.",

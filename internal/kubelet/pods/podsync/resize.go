@@ -58,7 +58,8 @@ func (p *planner) resize(c *v1.Container, last *observed.ContainerStatus) (resta
 		return false
 	}
 	want, have := p.sizes(c, last)
-	w, h := sizeOf(want), sizeOf(have)
+	w := sizeOf(want)
+	h := sizeOf(have)
 	if have != nil && (w.memory != h.memory && criconfig.RestartsFor(c, v1.ResourceMemory) ||
 		(w.shares != h.shares || w.quota != h.quota) && criconfig.RestartsFor(c, v1.ResourceCPU)) || memoryRequestNeedsRestart(c, last) {
 		p.out.restarts = true
@@ -84,7 +85,8 @@ func sortResizes(all []resize) {
 
 // grows returns 0 for a resize that shrinks any resource, and 1 otherwise.
 func (z resize) grows() int {
-	w, h := sizeOf(z.want), sizeOf(z.have)
+	w := sizeOf(z.want)
+	h := sizeOf(z.have)
 	if z.have != nil && (below(w.memory, h.memory) || below(w.quota, h.quota) || w.shares < h.shares) {
 		return 0
 	}
@@ -146,12 +148,14 @@ func (r *run) widest() (wide *v1.Pod, more bool) {
 	wide = r.pod
 	for c, last := range r.running() {
 		want, have := r.sizes(c, last)
-		w, h := sizeOf(want), sizeOf(have)
+		w := sizeOf(want)
+		h := sizeOf(have)
 		if have == nil || !below(w.memory, h.memory) && !below(w.quota, h.quota) {
 			continue
 		}
 		if !more {
-			wide, more = r.pod.DeepCopy(), true
+			wide = r.pod.DeepCopy()
+			more = true
 			wide.Status.QOSClass = qos.GetPodQOS(r.pod) // the QoS class determines the cgroup and must not change
 		}
 		limits := criconfig.Container(wide, c.Name).Resources.Limits
@@ -186,7 +190,8 @@ func loosen(pod *v1.Pod, limits v1.ResourceList, name v1.ResourceName, to *resou
 // change returns the update for the runtime. There zero means unchanged, so a removed limit must be
 // sent as -1.
 func (z resize) change() *runtimeapi.LinuxContainerResources {
-	w, h := sizeOf(z.want), sizeOf(z.have)
+	w := sizeOf(z.want)
+	h := sizeOf(z.have)
 	out := proto.CloneOf(z.want)
 	if w.quota == 0 && h.quota > 0 {
 		out.CpuQuota = -1

@@ -26,7 +26,8 @@ func (s *Syncer) takeRestarts(uid types.UID) (calls restartCalls) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if m := s.mu.pods[uid]; m != nil {
-		calls, m.restarts = m.restarts, nil
+		calls = m.restarts
+		m.restarts = nil
 	}
 	return calls
 }

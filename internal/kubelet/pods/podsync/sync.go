@@ -30,7 +30,8 @@ func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.S
 		}
 		return true, nil
 	}
-	r.restartAll, r.finished = restartsAll(&api), finished(pod, &api)
+	r.restartAll = restartsAll(&api)
+	r.finished = finished(pod, &api)
 	restarts := s.takeRestarts(pod.UID)
 	if r.newSandbox = len(restarts) > 0; r.newSandbox {
 		s.crash.forget(pod.UID)

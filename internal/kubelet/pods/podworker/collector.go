@@ -45,7 +45,8 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	gauge := func(desc *prometheus.Desc, value int, labels ...string) {
 		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), labels...)
 	}
-	pods, workers := c.cfg.Pods(), c.cfg.Workers()
+	pods := c.cfg.Pods()
+	workers := c.cfg.Workers()
 	ended := map[types.UID]bool{}
 	leaving := 0 // removed static pods, whose mirror pod remains until they have terminated
 	for _, w := range workers {
@@ -91,7 +92,8 @@ func countWorkers(all []lifecycle.Info, gauge func(*prometheus.Desc, int, ...str
 	counts := map[workKey]int{}
 	for _, state := range []string{"sync", "terminating", "terminated"} {
 		for _, config := range []string{"desired", "orphan"} {
-			counts[workKey{state, config, ""}], counts[workKey{state, config, "true"}] = 0, 0
+			counts[workKey{state, config, ""}] = 0
+			counts[workKey{state, config, "true"}] = 0
 		}
 		counts[workKey{state, "runtime_only", "unknown"}] = 0
 	}
@@ -105,7 +107,8 @@ func countWorkers(all []lifecycle.Info, gauge func(*prometheus.Desc, int, ...str
 		}
 		switch {
 		case w.Pod == nil:
-			key.config, key.static = "runtime_only", "unknown"
+			key.config = "runtime_only"
+			key.static = "unknown"
 		case w.Removed:
 			key.config = "orphan"
 		}

@@ -157,7 +157,8 @@ func (k *worker) shrinkGrace(createdAt *int64) bool {
 	}
 	was := k.grace
 	if seconds := max(*want, minGrace); was == 0 || seconds < was {
-		k.grace, k.graceSince = seconds, time.Time{}
+		k.grace = seconds
+		k.graceSince = time.Time{}
 		return was != 0
 	}
 	return false
@@ -341,7 +342,8 @@ func (k *worker) sleep(ctx context.Context, p delay) bool {
 	if p.failed {
 		floor := time.NewTimer(minTriggerDelay)
 		defer floor.Stop()
-		triggers, floorOver = nil, floor.C
+		triggers = nil
+		floorOver = floor.C
 	}
 	for {
 		select {
@@ -354,7 +356,8 @@ func (k *worker) sleep(ctx context.Context, p delay) bool {
 		case <-due.C:
 			return true
 		case <-floorOver:
-			triggers, floorOver = k.triggers, nil
+			triggers = k.triggers
+			floorOver = nil
 		}
 	}
 }
@@ -375,5 +378,7 @@ func (w *Workers) logRecovery(k *worker) {
 	if k.failure != "" {
 		w.cfg.Log.Info("pod sync recovered", "pod", k.fullName, "podUID", k.uid, "failures", k.failures)
 	}
-	k.failures, k.failure, k.failingSince = 0, "", time.Time{}
+	k.failures = 0
+	k.failure = ""
+	k.failingSince = time.Time{}
 }

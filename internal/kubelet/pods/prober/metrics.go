@@ -41,7 +41,8 @@ func (m *metrics) observe(w *worker, ok bool, err error, took time.Duration) {
 	if result != "failed" { // as upstream: a failure's duration is mostly its timeout
 		m.duration.With(labels).Observe(took.Seconds())
 	}
-	labels["result"], labels["pod_uid"] = result, string(w.key.uid)
+	labels["result"] = result
+	labels["pod_uid"] = string(w.key.uid)
 	m.total.With(labels).Inc()
 }
 

@@ -114,7 +114,9 @@ func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
 		}
 	}
 	w.p.forget(w)
-	w.id, w.onHold, w.streak = c.ID, false, 0
+	w.id = c.ID
+	w.onHold = false
+	w.streak = 0
 	w.due = now
 	if !c.StartedAt.IsZero() {
 		w.due = c.StartedAt.Add(seconds(w.probe.InitialDelaySeconds))

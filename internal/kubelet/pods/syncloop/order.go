@@ -71,7 +71,8 @@ func (l *Loop) syncOrder() (changed bool) {
 			continue
 		}
 		if why != t.why {
-			t.why, changed = why, true
+			t.why = why
+			changed = true
 			l.reportDependencyWait(p, why)
 		}
 	}

@@ -37,8 +37,10 @@ func (l *Loop) publish() {
 	defer l.cfg.Published()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.pods, l.mu.problems = published(l.mu.pods, l.pods, l.touched), problems
-	l.mu.rejected, l.mu.seen = maps.Clone(l.rejected), l.seen.Has(staticpod.SourceAPI)
+	l.mu.pods = published(l.mu.pods, l.pods, l.touched)
+	l.mu.problems = problems
+	l.mu.rejected = maps.Clone(l.rejected)
+	l.mu.seen = l.seen.Has(staticpod.SourceAPI)
 	l.touched = nil
 }
 

@@ -35,7 +35,8 @@ func (r *resize) problem() health.Problem {
 		Since:    r.since,
 	}
 	if r.pending.Reason == v1.PodReasonInfeasible {
-		p.Code, p.Message = health.ResizeInfeasible, "resize infeasible: "+r.pending.Message
+		p.Code = health.ResizeInfeasible
+		p.Message = "resize infeasible: " + r.pending.Message
 		p.Hint = "resize the pod back, or recreate it with the new resources"
 	}
 	return p
@@ -162,7 +163,8 @@ func (l *Loop) admitResize(uid types.UID, r *resize) {
 
 // postponeResize reports why a resize is not allocated, in the pod's condition and in an event.
 func (l *Loop) postponeResize(r *resize, conditionReason, eventReason, message string) {
-	p, uid := r.wanted, r.wanted.UID
+	p := r.wanted
+	uid := r.wanted.UID
 	now := allocation.Pending{Reason: conditionReason, Message: message, Generation: p.Generation}
 	if r.pending == now {
 		return

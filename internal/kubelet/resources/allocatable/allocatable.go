@@ -88,7 +88,8 @@ func (e *Enforcer) enforce(ctx context.Context) {
 			return
 		}
 	}
-	podsLimited, pending := false, slices.Clone(e.Reserved)
+	podsLimited := false
+	pending := slices.Clone(e.Reserved)
 	for {
 		podsLimited = podsLimited || e.limitPods(ctx)
 		pending = slices.DeleteFunc(pending, func(r podcgroup.Reserved) bool { return e.limitReserved(ctx, r) })

@@ -53,7 +53,8 @@ func requestsOf(pod *v1.Pod) []request {
 
 // peak returns the highest number of CPUs that the containers use at the same time.
 func peak(requests []request) int {
-	most, running := 0, 0
+	most := 0
+	running := 0
 	for _, r := range requests {
 		most = max(most, running+r.count)
 		if !r.exits {
@@ -75,7 +76,8 @@ func (t topology) assign(requests []request, free cpuset.CPUSet, previous assign
 	var busy cpuset.CPUSet
 	for _, r := range requests {
 		if cpus := previous[r.container]; !r.exits && cpus.Size() == r.count && cpus.IsSubsetOf(free.Difference(busy)) {
-			out[r.container], busy = cpus, busy.Union(cpus)
+			out[r.container] = cpus
+			busy = busy.Union(cpus)
 		}
 	}
 	// The pod's CPUs are chosen together and then divided, so it holds no more than its peak.
@@ -96,7 +98,8 @@ func (t topology) assign(requests []request, free cpuset.CPUSet, previous assign
 			sidecars = sidecars.Union(cpus)
 		default:
 			cpus = t.take(pool.Difference(busy), r.count)
-			busy, sidecars = busy.Union(cpus), sidecars.Union(cpus)
+			busy = busy.Union(cpus)
+			sidecars = sidecars.Union(cpus)
 		}
 		out[r.container] = cpus
 	}
@@ -111,7 +114,8 @@ func (t topology) take(free cpuset.CPUSet, count int) cpuset.CPUSet {
 	for depth := range levels {
 		for _, group := range fullestFirst(levels[:depth+1], free) {
 			if group.Size() <= count-taken.Size() && group.IsSubsetOf(free) {
-				taken, free = taken.Union(group), free.Difference(group)
+				taken = taken.Union(group)
+				free = free.Difference(group)
 			}
 		}
 	}
@@ -141,7 +145,8 @@ func fullestFirst(levels [][]cpuset.CPUSet, free cpuset.CPUSet) []cpuset.CPUSet 
 	rank := map[int][]int{} // by CPU
 	for _, groups := range levels {
 		for _, group := range groups {
-			available, id := group.Intersection(free).Size(), lowest(group)
+			available := group.Intersection(free).Size()
+			id := lowest(group)
 			for _, cpu := range group.UnsortedList() {
 				rank[cpu] = append(rank[cpu], available, id)
 			}

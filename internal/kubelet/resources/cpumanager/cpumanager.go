@@ -117,7 +117,8 @@ func New(cfg Config) (*Manager, error) {
 		return m, nil
 	}
 	m.metrics = newMetrics(cfg.Metrics)
-	m.mu.pods, m.mu.assigned = map[types.UID]*podState{}, map[types.UID]assignment{}
+	m.mu.pods = map[types.UID]*podState{}
+	m.mu.assigned = map[types.UID]assignment{}
 	m.mu.unpublished = sets.New[types.UID]()
 	if err := m.refreshTopology(); err != nil {
 		return nil, err

@@ -93,7 +93,8 @@ func (m *Manager) refreshTopology() error {
 	if err != nil {
 		return err
 	}
-	m.mu.topology, m.mu.reserved = t, m.cfg.Policy.reserve(t)
+	m.mu.topology = t
+	m.mu.reserved = m.cfg.Policy.reserve(t)
 	m.cfg.Log.Info("managing CPUs", "detail", fmt.Sprintf("usable %s, reserved %s", cpus, m.mu.reserved))
 	for uid, containers := range m.mu.assigned {
 		m.setLocked(uid, containers.within(cpus.Difference(m.mu.reserved)))
@@ -137,7 +138,8 @@ func (m *Manager) pin(ctx context.Context, running []Container, desired func(Con
 	pinned := make(map[string]string, len(running))
 	for _, c := range running {
 		// The runtime's report is cached, and does not show an update by this process.
-		current, want := cmp.Or(m.pinned[c.ID], c.CPUs), desired(c).String()
+		current := cmp.Or(m.pinned[c.ID], c.CPUs)
+		want := desired(c).String()
 		if current != want {
 			if err := m.cfg.Pin(ctx, c.ID, want); err != nil {
 				errs = append(errs, err)

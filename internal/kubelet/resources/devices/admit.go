@@ -169,7 +169,8 @@ func (m *Manager) allocateContainer(ctx context.Context, uid types.UID, c *v1.Co
 	allocated := map[string]sets.Set[string]{}
 	for _, resource := range slices.Sorted(maps.Keys(requested)) {
 		m.mu.Lock()
-		n, p := m.needLocked(uid, c.Name, resource, requested[resource]), m.mu.resources[resource].plugin()
+		n := m.needLocked(uid, c.Name, resource, requested[resource])
+		p := m.mu.resources[resource].plugin()
 		m.mu.Unlock()
 		n.reusable = reusable[resource]
 		satisfied, err := n.satisfied()

@@ -75,7 +75,8 @@ func (m *Manager) allocateLate(ctx context.Context, pod *v1.Pod, c *v1.Container
 func (m *Manager) preStart(ctx context.Context, resource string, ids []string) error {
 	m.mu.Lock()
 	s := m.mu.resources[resource]
-	required, p := s != nil && s.preStartRequired, s.plugin()
+	required := s != nil && s.preStartRequired
+	p := s.plugin()
 	m.mu.Unlock()
 	switch {
 	case !required:

@@ -130,7 +130,8 @@ func (m *Manager) connect(p *plugin) {
 	}
 	closeAt(s, p.socket)
 	s.plugins = append(s.plugins, p)
-	s.stopped, s.preStartRequired = time.Time{}, p.options.GetPreStartRequired()
+	s.stopped = time.Time{}
+	s.preStartRequired = p.options.GetPreStartRequired()
 }
 
 // disconnect removes a plugin. A resource without plugins has no allocatable devices.
@@ -143,7 +144,8 @@ func (m *Manager) disconnect(p *plugin) {
 	}
 	s.plugins = slices.DeleteFunc(s.plugins, func(other *plugin) bool { return other == p })
 	if len(s.plugins) == 0 {
-		s.stopped, s.listed = time.Now(), false
+		s.stopped = time.Now()
+		s.listed = false
 	}
 	m.mu.Unlock()
 	m.cfg.Changed(nil)
@@ -184,7 +186,8 @@ func (m *Manager) updateDevices(p *plugin, listed []*pluginapi.Device) {
 		return
 	}
 	before := s.devices
-	s.devices, s.listed = map[string]*pluginapi.Device{}, true
+	s.devices = map[string]*pluginapi.Device{}
+	s.listed = true
 	pods := sets.New[types.UID]()
 	for _, d := range listed {
 		s.devices[d.GetID()] = d

@@ -23,7 +23,8 @@ const socketName = "kubelet.sock"
 
 // socketDirs returns the directories in which to serve registrations.
 func (m *Manager) socketDirs(ctx context.Context) []string {
-	dir, extra := m.cfg.Dir, m.cfg.ExtraDir
+	dir := m.cfg.Dir
+	extra := m.cfg.ExtraDir
 	if extra == "" || sameDir(dir, extra) {
 		return []string{dir}
 	}

@@ -17,7 +17,8 @@ import (
 func (m *Manager) Resources() (capacity, allocatable v1.ResourceList, removed []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	capacity, allocatable = v1.ResourceList{}, v1.ResourceList{}
+	capacity = v1.ResourceList{}
+	allocatable = v1.ResourceList{}
 	for name, s := range m.mu.resources {
 		if len(s.plugins) == 0 && time.Since(s.stopped) > m.cfg.Grace {
 			removed = append(removed, name)

@@ -122,7 +122,8 @@ func (m *Manager) records() []record {
 	records := make([]record, 0, len(m.mu.claims))
 	for _, c := range m.mu.claims {
 		r := c.record
-		r.PodUIDs, r.DriverState = r.PodUIDs.Clone(), maps.Clone(r.DriverState)
+		r.PodUIDs = r.PodUIDs.Clone()
+		r.DriverState = maps.Clone(r.DriverState)
 		records = append(records, r)
 	}
 	return records

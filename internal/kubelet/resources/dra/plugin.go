@@ -127,7 +127,8 @@ func (m *Manager) setConnected(p *plugin, connected bool) (waiting sets.Set[type
 	p.connected = connected
 	m.syncWipeLocked(p.driver)
 	if connected {
-		waiting, m.mu.waiting = m.mu.waiting, sets.New[types.UID]()
+		waiting = m.mu.waiting
+		m.mu.waiting = sets.New[types.UID]()
 	}
 	return waiting
 }

@@ -122,7 +122,8 @@ func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, containers []con
 		found := false
 		for i := range usage.Containers {
 			if usage.Containers[i].Name == name {
-				usage.Containers[i].Logs, found = &fs, true
+				usage.Containers[i].Logs = &fs
+				found = true
 			}
 		}
 		if !found { // the container is not running

@@ -33,7 +33,8 @@ func message(t threshold, o observation, l layout, c candidate) (text string, an
 		if request, ok := c.pod.Spec.Resources.Requests[name]; ok {
 			used := resource.NewQuantity(c.used, resource.BinarySI)
 			fmt.Fprintf(&b, "Pod %s was using %s, request is %s, has larger consumption of %v. ", c.pod.Name, used, &request, name)
-			annotations[offendingPod], annotations[offendingPodUsage] = c.pod.Name, used.String()
+			annotations[offendingPod] = c.pod.Name
+			annotations[offendingPodUsage] = used.String()
 		}
 	}
 	var names, usages []string
@@ -46,7 +47,8 @@ func message(t threshold, o observation, l layout, c candidate) (text string, an
 		}
 		text := resource.NewQuantity(used, resource.BinarySI).String()
 		fmt.Fprintf(&b, "Container %s was using %s, request is %s, has larger consumption of %v. ", u.Name, text, &request, name)
-		names, usages = append(names, u.Name), append(usages, text)
+		names = append(names, u.Name)
+		usages = append(usages, text)
 	}
 	if t.signal.isDisk() {
 		b.WriteString(describeItems(name, onDisk(t.signal, l, &c.usage)))

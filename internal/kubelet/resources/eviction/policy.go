@@ -165,7 +165,8 @@ func setReclaim(all []threshold, by map[string]string, errs *[]error) {
 		found := false
 		for i := range all {
 			if all[i].signal == Signal(name) {
-				all[i].reclaim, found = &value, true
+				all[i].reclaim = &value
+				found = true
 			}
 		}
 		if !found {

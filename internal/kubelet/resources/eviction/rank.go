@@ -40,7 +40,8 @@ func rank(s Signal, l layout, pods []*v1.Pod, usage func(*v1.Pod) (podUsage, boo
 		if s == PIDAvailable {
 			return cmp.Or(priority, cmp.Compare(b.used, a.used))
 		}
-		overA, overB := a.over(s.resource()), b.over(s.resource())
+		overA := a.over(s.resource())
+		overB := b.over(s.resource())
 		return cmp.Or(positiveFirst(overA, overB), priority, cmp.Compare(overB, overA))
 	})
 	return all

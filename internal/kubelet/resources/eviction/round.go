@@ -229,7 +229,8 @@ func (m *Manager) publish(now []v1.NodeConditionType, seen observations) {
 	}
 	m.mu.Lock()
 	before := m.mu.conditions
-	m.mu.conditions, m.mu.low = now, low
+	m.mu.conditions = now
+	m.mu.low = low
 	m.mu.Unlock()
 	changed := !slices.Equal(before, now)
 	if changed {

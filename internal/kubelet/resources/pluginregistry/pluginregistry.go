@@ -175,7 +175,9 @@ func (r *Registry) list(watcher *fsnotify.Watcher) {
 
 func (r *Registry) observeLocked(s *socket, current identity) {
 	if s.current != current {
-		s.current, s.due, s.failures = current, time.Now(), 0
+		s.current = current
+		s.due = time.Now()
+		s.failures = 0
 	}
 }
 
@@ -183,7 +185,8 @@ func (r *Registry) observeLocked(s *socket, current identity) {
 func (r *Registry) startDue(ctx context.Context, work *sync.WaitGroup) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now, next := time.Now(), r.cfg.Period
+	now := time.Now()
+	next := r.cfg.Period
 	for path, s := range r.mu.sockets {
 		switch wait := s.due.Sub(now); {
 		case s.busy:
@@ -204,7 +207,9 @@ func (r *Registry) startDue(ctx context.Context, work *sync.WaitGroup) time.Dura
 // the current socket.
 func (r *Registry) reconcile(ctx context.Context, s *socket) {
 	r.mu.Lock()
-	current, attempted, old := s.current, s.attempted, s.registered
+	current := s.current
+	attempted := s.attempted
+	old := s.registered
 	s.attempted = current
 	r.mu.Unlock()
 	log := r.cfg.Log.With("path", s.path)
@@ -222,7 +227,8 @@ func (r *Registry) reconcile(ctx context.Context, s *socket) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s.busy, s.registered = false, old
+	s.busy = false
+	s.registered = old
 	r.settleLocked(ctx, s, current, err)
 	r.wake.Notify()
 }
@@ -243,7 +249,8 @@ func (r *Registry) settleLocked(ctx context.Context, s *socket, current identity
 		s.failures++
 		s.due = time.Now().Add(retry.Backoff(s.failures, r.cfg.FirstRetry, r.cfg.MaxRetry))
 	default:
-		s.failures, s.due = 0, time.Time{}
+		s.failures = 0
+		s.due = time.Time{}
 	}
 }
 

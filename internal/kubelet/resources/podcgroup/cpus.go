@@ -11,9 +11,11 @@ import (
 // CPUs returns the CPUs that the cgroup of all pods may use, or will inherit when it is created. It
 // returns none if they are unknown.
 func (m *Manager) CPUs() cpuset.CPUSet {
-	mount, file := m.tree.dirs["cpuset"], "cpuset.effective_cpus"
+	mount := m.tree.dirs["cpuset"]
+	file := "cpuset.effective_cpus"
 	if m.tree.unified {
-		mount, file = m.tree.dirs[""], "cpuset.cpus.effective"
+		mount = m.tree.dirs[""]
+		file = "cpuset.cpus.effective"
 	}
 	if mount == "" {
 		return cpuset.CPUSet{}

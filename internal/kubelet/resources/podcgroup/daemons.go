@@ -29,7 +29,8 @@ func (m *Manager) EnforceReserved(ctx context.Context, r Reserved) error {
 	if err := m.Resolve(ctx); err != nil {
 		return err
 	}
-	group, systemd := path.Join("/", r.Cgroup), m.layout.Load().Systemd
+	group := path.Join("/", r.Cgroup)
+	systemd := m.layout.Load().Systemd
 	if slice := sliceOf(group); systemd && (m.tree.has(slice) || !m.tree.has(group)) {
 		group = slice
 	}
@@ -69,9 +70,13 @@ func reservedProperties(unified bool, r Reserved) properties {
 
 // reserve writes the amounts of r that are not zero.
 func (t tree) reserve(group string, r Reserved) error {
-	memory, memoryFile, pids := "memory", "memory.limit_in_bytes", "pids"
+	memory := "memory"
+	memoryFile := "memory.limit_in_bytes"
+	pids := "pids"
 	if t.unified {
-		memory, memoryFile, pids = "", "memory.max", ""
+		memory = ""
+		memoryFile = "memory.max"
+		pids = ""
 		// Without the parent's controllers the files would be missing, and the limits skipped.
 		if err := t.createLeaf(group); err != nil {
 			return err

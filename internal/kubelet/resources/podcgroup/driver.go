@@ -74,7 +74,8 @@ func newLayout(d Driver, parent string) *layout {
 		l.parent = d.below(l.parent, name)
 	}
 	l.pods = d.below(l.parent, podsGroup)
-	l.burstable, l.bestEffort = d.below(l.pods, burstableGroup), d.below(l.pods, bestEffortGroup)
+	l.burstable = d.below(l.pods, burstableGroup)
+	l.bestEffort = d.below(l.pods, bestEffortGroup)
 	return l
 }
 

@@ -43,7 +43,8 @@ func ReservationOf(k *kubeletconfig.KubeletConfiguration) (Reservation, error) {
 		reserved := Reserved{Kind: of.kind + " reserved", Cgroup: of.cgroup, MilliCPU: amounts.Cpu().MilliValue()}
 		switch {
 		case slices.Contains(k.EnforceNodeAllocatable, of.kind+"-reserved"):
-			reserved.Memory, reserved.PIDs = amounts.Memory().Value(), amounts.Name(pids, resource.DecimalSI).Value()
+			reserved.Memory = amounts.Memory().Value()
+			reserved.PIDs = amounts.Name(pids, resource.DecimalSI).Value()
 			r.Cgroups = append(r.Cgroups, reserved)
 		case slices.Contains(k.EnforceNodeAllocatable, of.kind+"-reserved-compressible"):
 			r.Cgroups = append(r.Cgroups, reserved)
@@ -77,7 +78,8 @@ func parseAmounts(field string, amounts map[string]string) (v1.ResourceList, err
 func (r Reservation) Check(capacity, withheld v1.ResourceList) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(capacity)) {
-		reserved, all := withheld[name].DeepCopy(), capacity[name]
+		reserved := withheld[name].DeepCopy()
+		all := capacity[name]
 		reserved.Add(r.Resources[name])
 		if reserved.Cmp(all) > 0 {
 			errs = append(errs, fmt.Errorf("invalid Node Allocatable configuration. Resource %q has a reservation of %s but capacity of %s. Expected capacity >= reservation",

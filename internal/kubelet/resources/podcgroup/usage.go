@@ -40,9 +40,11 @@ func (m *Manager) WorkingSet() (uint64, error) {
 // workingSet returns a cgroup's memory usage minus its inactive file pages, as cAdvisor computes
 // it.
 func (t tree) workingSet(group string) (uint64, error) {
-	used, inactive := "memory.usage_in_bytes", "total_inactive_file"
+	used := "memory.usage_in_bytes"
+	inactive := "total_inactive_file"
 	if t.unified {
-		used, inactive = "memory.current", "inactive_file"
+		used = "memory.current"
+		inactive = "inactive_file"
 	}
 	all, err := t.number("memory", group, used)
 	if err != nil {

@@ -196,7 +196,8 @@ func (c *Cache) earliestLocked() (earliest time.Time) {
 	for _, waiting := range c.waiters {
 		for _, w := range waiting {
 			if first || w.newerThan.Before(earliest) {
-				earliest, first = w.newerThan, false
+				earliest = w.newerThan
+				first = false
 			}
 		}
 	}

@@ -159,7 +159,9 @@ func (h *health) ended(c call) {
 func (h *health) setListed(began time.Time, pods int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.listed, h.unlisted, h.pods = began, time.Time{}, pods
+	h.listed = began
+	h.unlisted = time.Time{}
+	h.pods = pods
 }
 
 func (h *health) setUnlisted(began time.Time) {

@@ -78,7 +78,8 @@ func (i *inbox) markUnowned(id string) {
 
 func (i *inbox) streamOpened(now time.Time) {
 	i.mu.Lock()
-	i.stream.opened, i.stream.firstEvent = now, time.Time{}
+	i.stream.opened = now
+	i.stream.firstEvent = time.Time{}
 	i.mu.Unlock()
 	i.wake.Notify()
 }
@@ -112,13 +113,16 @@ func (i *inbox) drain() batch {
 	defer i.mu.Unlock()
 	b := batch{stream: i.stream}
 	if len(i.marks) > 0 {
-		b.marks, i.marks = i.marks, map[types.UID]mark{}
+		b.marks = i.marks
+		i.marks = map[types.UID]mark{}
 	}
 	if len(i.deferred) > 0 {
-		b.deferred, i.deferred = i.deferred, map[types.UID]bool{}
+		b.deferred = i.deferred
+		i.deferred = map[types.UID]bool{}
 	}
 	if len(i.unowned) > 0 {
-		b.unowned, i.unowned = i.unowned, map[string]struct{}{}
+		b.unowned = i.unowned
+		i.unowned = map[string]struct{}{}
 	}
 	i.stream.broke = false
 	return b

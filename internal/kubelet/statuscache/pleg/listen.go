@@ -21,7 +21,8 @@ const (
 
 // listen keeps the event stream open until ctx is done.
 func (g *Generator) listen(ctx context.Context) {
-	wait, was := minReconnect, error(nil)
+	wait := minReconnect
+	was := error(nil)
 	for {
 		opened := time.Now()
 		g.inbox.streamOpened(opened)
@@ -38,7 +39,9 @@ func (g *Generator) listen(ctx context.Context) {
 			return
 		}
 		if received || time.Since(opened) > maxReconnect {
-			wait, was = minReconnect, nil // the stream worked, so this is a new failure
+			// the stream worked, so this is a new failure
+			wait = minReconnect
+			was = nil
 		}
 		g.logStreamEnd(err, was)
 		was = err

@@ -166,7 +166,8 @@ func (l *loop) startList(ctx context.Context, calls *sync.WaitGroup, now time.Ti
 		l.metrics.listInterval.Observe(now.Sub(l.listBegan).Seconds())
 	}
 	l.slowly = l.reliesOnStream(now)
-	l.listing, l.listBegan = true, now
+	l.listing = true
+	l.listBegan = now
 	l.health.began(call{name: listCall}, now)
 	calls.Go(func() {
 		listCtx, cancel := context.WithTimeout(ctx, l.cfg.Threshold)
@@ -183,7 +184,8 @@ func (l *loop) startList(ctx context.Context, calls *sync.WaitGroup, now time.Ti
 }
 
 func (l *loop) startInspection(ctx context.Context, calls *sync.WaitGroup, p *slot) {
-	uid, began := p.uid, time.Now()
+	uid := p.uid
+	began := time.Now()
 	l.health.began(call{inspectCall, uid}, began)
 	calls.Go(func() {
 		inspectCtx, cancel := context.WithTimeout(ctx, l.cfg.InspectTimeout)
@@ -246,7 +248,8 @@ func (l *loop) markOwners(ids map[string]struct{}, now time.Time) {
 
 func (l *loop) handleList(result listResult) {
 	now := time.Now()
-	l.listing, l.listEnded = false, now
+	l.listing = false
+	l.listEnded = now
 	l.health.ended(call{name: listCall})
 	l.metrics.listTime.Observe(now.Sub(result.began).Seconds())
 	if result.err != nil {
@@ -320,7 +323,8 @@ func (l *loop) absent(p *slot, began time.Time) {
 }
 
 func (l *loop) handleInspection(result inspectResult) {
-	p, now := result.slot, time.Now()
+	p := result.slot
+	now := time.Now()
 	l.health.ended(call{inspectCall, p.uid})
 	l.metrics.inspectTime.Observe(now.Sub(result.began).Seconds())
 	failedBefore := p.failures > 0
@@ -365,7 +369,8 @@ func (l *loop) gone(p *slot, at time.Time) {
 		l.resetSlowPeriod(time.Now())
 		l.out.push(observed.Event{UID: p.uid, Kind: observed.PodGone})
 	}
-	p.seen, p.notified = nil, false
+	p.seen = nil
+	p.notified = false
 	p.sawStreamEvent()
 	if !p.due && !p.busy {
 		l.slots.drop(p)
@@ -376,7 +381,8 @@ func (l *loop) gone(p *slot, at time.Time) {
 func (l *loop) missedEvent(p *slot) {
 	p.sawStreamEvent()
 	l.metrics.missed.Inc()
-	l.distrustUntil, l.slow = time.Now().Add(distrust), l.cfg.SlowPeriod
+	l.distrustUntil = time.Now().Add(distrust)
+	l.slow = l.cfg.SlowPeriod
 	l.log.Debug("event stream missed a change; relisting more often for a while", "podUID", p.uid)
 }
 

@@ -129,7 +129,10 @@ type slot struct {
 }
 
 // sawStreamEvent records that the event stream reported the pod.
-func (p *slot) sawStreamEvent() { p.byList, p.unreported = false, false }
+func (p *slot) sawStreamEvent() {
+	p.byList = false
+	p.unreported = false
+}
 
 // slots holds all slots and the two queues of due ones. It is passive and not safe for concurrent
 // use.
@@ -197,15 +200,18 @@ func (s *slots) take() *slot {
 	var p *slot
 	switch {
 	case len(s.queue) > 0:
-		p, s.queue = s.queue[0], s.queue[1:]
+		p = s.queue[0]
+		s.queue = s.queue[1:]
 	case len(s.suspects) > 0 && s.suspectRunning < s.suspectLimit:
-		p, s.suspects = s.suspects[0], s.suspects[1:]
+		p = s.suspects[0]
+		s.suspects = s.suspects[1:]
 		s.suspectRunning++
 	default:
 		return nil
 	}
 	s.running++
-	p.due, p.busy = false, true
+	p.due = false
+	p.busy = true
 	return p
 }
 
@@ -219,7 +225,9 @@ func (s *slots) complete(p *slot, err error, began, now time.Time) {
 	p.busy = false
 	p.suspect = errors.Is(err, context.DeadlineExceeded)
 	if err == nil {
-		p.failures, p.failedAt, p.inspectedAt = 0, time.Time{}, began
+		p.failures = 0
+		p.failedAt = time.Time{}
+		p.inspectedAt = began
 		delete(s.failing, p.uid)
 	} else {
 		if p.failures == 0 {

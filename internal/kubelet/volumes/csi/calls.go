@@ -71,7 +71,9 @@ func (h *Host) call(ctx context.Context, d *driver, name string, do func(ctx con
 func (h *Host) queryDriver(ctx context.Context, d *driver) error {
 	err := h.call(ctx, d, "NodeGetInfo", func(ctx context.Context, c spec.NodeClient) error {
 		info, err := c.NodeGetInfo(ctx, &spec.NodeGetInfoRequest{})
-		d.NodeID, d.MaxVolumes, d.Topology = info.GetNodeId(), info.GetMaxVolumesPerNode(), info.GetAccessibleTopology().GetSegments()
+		d.NodeID = info.GetNodeId()
+		d.MaxVolumes = info.GetMaxVolumesPerNode()
+		d.Topology = info.GetAccessibleTopology().GetSegments()
 		return err
 	})
 	if err != nil {

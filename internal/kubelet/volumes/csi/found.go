@@ -10,7 +10,9 @@ import (
 // Found completes a volume found on disk, whichever kubelet created it, with its path, its name in
 // the pod, and whether it is usable as is.
 func (h *Host) Found(f podvolumes.Found) podvolumes.Found {
-	f.Path, f.Name, f.Complete = h.layout.containerSource(f.PodUID, f.ID), "", false
+	f.Path = h.layout.containerSource(f.PodUID, f.ID)
+	f.Name = ""
+	f.Complete = false
 	r, err := readRecord(h.layout.record(f.PodUID, f.ID))
 	if err != nil {
 		return f // TearDown reports the error

@@ -76,7 +76,8 @@ func condition(unknown []byte) *string {
 		if number != conditionField {
 			return
 		}
-		abnormal, text := false, ""
+		abnormal := false
+		text := ""
 		eachField(message, func(number protowire.Number, value uint64, data []byte) {
 			if number == abnormalField {
 				abnormal = value != 0

@@ -40,7 +40,8 @@ func (l layout) owner(path string) (uid types.UID, id podvolumes.ID, ok bool) {
 	if !ok || len(parts) < 4 || parts[2] != string(podvolumes.CSI) {
 		return "", podvolumes.ID{}, false
 	}
-	uid, id = types.UID(parts[0]), podvolumes.ID{Kind: podvolumes.CSI, Dir: parts[3], Block: parts[1] == "volumeDevices"}
+	uid = types.UID(parts[0])
+	id = podvolumes.ID{Kind: podvolumes.CSI, Dir: parts[3], Block: parts[1] == "volumeDevices"}
 	return uid, id, l.containerSource(uid, id) == path
 }
 

@@ -21,7 +21,8 @@ func (h *Host) Refresh(ctx context.Context) time.Duration {
 		drivers = append(drivers, d)
 	}
 	h.mu.Unlock()
-	next, changed := refreshCheckInterval, false
+	next := refreshCheckInterval
+	changed := false
 	for _, d := range drivers {
 		period := h.refreshPeriod(ctx, d.Name)
 		if period == 0 {

@@ -72,7 +72,8 @@ func settingsOf(name string, s *storagev1.CSIDriverSpec) settings {
 	if s.NodeAllocatableUpdatePeriodSeconds != nil {
 		out.refresh = time.Duration(*s.NodeAllocatableUpdatePeriodSeconds) * time.Second
 	}
-	out.modes, out.tokens = s.VolumeLifecycleModes, s.TokenRequests
+	out.modes = s.VolumeLifecycleModes
+	out.tokens = s.TokenRequests
 	out.tokensAsSecret = s.ServiceAccountTokenInSecrets != nil && *s.ServiceAccountTokenInSecrets
 	return out
 }

@@ -38,7 +38,8 @@ func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 		return "", fmt.Errorf("wait for another operation on the volume: %w", err)
 	}
 	defer unlock()
-	target, containerSource := h.layout.target(v.PodUID, v.ID), h.layout.containerSource(v.PodUID, v.ID)
+	target := h.layout.target(v.PodUID, v.ID)
+	containerSource := h.layout.containerSource(v.PodUID, v.ID)
 	done, err := h.isDone(target, v)
 	if err != nil {
 		return "", err

@@ -74,7 +74,8 @@ func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 
 // removeRecords removes a pod's ready marker and then its record or symlink.
 func (h *Host) removeRecords(uid types.UID, id podvolumes.ID) error {
-	ready, containerSource := h.layout.Ready(uid, id), h.layout.Volume(uid, id)
+	ready := h.layout.Ready(uid, id)
+	containerSource := h.layout.Volume(uid, id)
 	if id.Block {
 		return remove(ready, filepath.Dir(ready), containerSource)
 	}

@@ -67,7 +67,8 @@ func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, rejecte
 			return nil, nil, fmt.Errorf("annotation %s of Node %s cannot be read; remove it: %w", nodeIDs, node.Name, err)
 		}
 	}
-	before, labels := maps.Clone(ids), map[string]string{}
+	before := maps.Clone(ids)
+	labels := map[string]string{}
 	rejected = map[string]error{}
 	for _, name := range slices.Sorted(maps.Keys(drivers)) {
 		d := drivers[name]

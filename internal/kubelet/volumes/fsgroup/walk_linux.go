@@ -53,7 +53,8 @@ func (s *setter) walkDir(fd int, path string, depth int) {
 	w := walker{setter: s, fd: fd, path: path, depth: depth, private: stat.Uid == 0 && stat.Mode&0o022 == 0}
 	now := w.read()
 	for len(now) > 0 && !s.stopped.Load() {
-		names, next := now, w.read()
+		names := now
+		next := w.read()
 		if len(next) > 0 {
 			w.share(func() { w.entries(names) })
 		} else {
@@ -118,7 +119,8 @@ func (w *walker) read() listing {
 
 // entries changes the files in one batch.
 func (w *walker) entries(batch listing) {
-	lastChanged, seen := false, int64(0)
+	lastChanged := false
+	seen := int64(0)
 	for name := range batch.names {
 		if w.stopped.Load() {
 			break

@@ -224,7 +224,10 @@ func (m *Manager) maintain(ctx context.Context, p *projection) {
 		failures = 0
 		stopWarning()
 		stopWarning = m.warn(p, got)
-		m.set(p, func() { p.issued, p.failing = &got.Certificate, nil })
+		m.set(p, func() {
+			p.issued = &got.Certificate
+			p.failing = nil
+		})
 		due := got.refresh.Add(jitter(p.key))
 		for now := time.Now(); now.Before(due) && retry.Sleep(ctx, min(due.Sub(now), renewalCheckInterval)); now = time.Now() {
 			continue

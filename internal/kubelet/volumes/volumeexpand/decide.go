@@ -49,7 +49,8 @@ func markFailed(claim *v1.PersistentVolumeClaim, growErr error, infeasible bool,
 	for i := range out.Status.Conditions {
 		c := &out.Status.Conditions[i]
 		if c.Type == v1.PersistentVolumeClaimNodeResizeError {
-			c.Status, c.Message = v1.ConditionTrue, message
+			c.Status = v1.ConditionTrue
+			c.Message = message
 			return out
 		}
 	}

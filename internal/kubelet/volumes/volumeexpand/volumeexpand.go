@@ -70,7 +70,8 @@ func (e *Expander) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	case ctx.Err() != nil:
 		return growErr // cancellation is not a failure to record
 	}
-	infeasible, later := errors.Is(growErr, podvolumes.ErrCannotGrow), errors.Is(growErr, podvolumes.ErrGrowsLater)
+	infeasible := errors.Is(growErr, podvolumes.ErrCannotGrow)
+	later := errors.Is(growErr, podvolumes.ErrGrowsLater)
 	e.cfg.Events.Eventf(claim, v1.EventTypeWarning, reason.VolumeResizeFailed, "volume %s cannot grow to %s: %v", v.PV.Name, size.String(), growErr)
 	_, err := e.patch(ctx, claim, markFailed(claim, growErr, infeasible, time.Now()))
 	if later && err == nil {

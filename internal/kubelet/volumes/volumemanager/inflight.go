@@ -45,7 +45,8 @@ func (m *Manager) bindSubPath(ctx context.Context, st *podState, p *binding) {
 	path, err := m.cfg.SubPaths.BindSubPath(ctx, p.spec)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	p.path, p.err = path, err
+	p.path = path
+	p.err = err
 	delete(st.bindings, p.spec)
 	close(p.done)
 	m.wake.Notify() // the pod's unmount may be waiting for the binding

@@ -50,7 +50,8 @@ func (m *Manager) useLocked(st *podState, resolved []resolution) {
 	if st.intent != intentMount {
 		return // dropped concurrently; entries recorded now would never be removed
 	}
-	st.uses, st.blocked = nil, false
+	st.uses = nil
+	st.blocked = false
 	for i := range resolved {
 		r := &resolved[i]
 		if r.volume == nil {

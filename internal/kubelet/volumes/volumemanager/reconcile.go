@@ -141,7 +141,11 @@ func (m *Manager) work(ctx context.Context, st *podState, slots chan struct{}) {
 // reconcile makes one attempt to bring a pod to its desired state.
 func (m *Manager) reconcile(ctx context.Context, st *podState) {
 	m.mu.Lock()
-	generation, want, sweep, pod, names := st.generation, st.intent, st.sweep, st.pod, maps.Clone(st.names)
+	generation := st.generation
+	want := st.intent
+	sweep := st.sweep
+	pod := st.pod
+	names := maps.Clone(st.names)
 	m.mu.Unlock()
 
 	var resolved []resolution
@@ -219,7 +223,11 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 		}
 		m.update(st, s.id, func(before volumeState) volumeState {
 			now := initialState(s.volume)
-			now.path, now.readOnly, now.complete, now.verified, now.grown = path, s.volume.ReadOnly, s.id.Kind.UsableOffline(), true, before.grown
+			now.path = path
+			now.readOnly = s.volume.ReadOnly
+			now.complete = s.id.Kind.UsableOffline()
+			now.verified = true
+			now.grown = before.grown
 			if s.volume.ReadOnlyByPod {
 				now.source = s.volume.HostPath
 			}
@@ -282,7 +290,8 @@ func (m *Manager) name(st *podState, name string, id podvolumes.ID) {
 func (m *Manager) settle(ctx context.Context, st *podState, generation uint64, want intent, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	st.busy, st.operation = false, operation{}
+	st.busy = false
+	st.operation = operation{}
 	defer st.broadcast()
 	defer m.wake.Notify() // the pod may be due again, and a slow one released its slot earlier
 	m.notifyInUseLocked()

@@ -24,7 +24,9 @@ func (m *Manager) WaitForMount(ctx context.Context, pod *v1.Pod) error {
 	st := m.stateLocked(pod.UID)
 	before := st.pod
 	fresh := before == nil || st.intent != intentMount
-	st.pod, st.intent, st.sweep = pod, intentMount, false
+	st.pod = pod
+	st.intent = intentMount
+	st.sweep = false
 	changed := fresh || !sameContent(before, pod)
 	mounts := fresh || changed && !sameVolumes(before, pod)
 	m.mu.Unlock()
@@ -59,7 +61,10 @@ func (m *Manager) Unmount(ctx context.Context, uid types.UID) error {
 
 // dropLocked marks a pod for unmounting.
 func (m *Manager) dropLocked(st *podState) {
-	st.intent, st.pod, st.uses, st.blocked = intentUnmount, nil, nil, false
+	st.intent = intentUnmount
+	st.pod = nil
+	st.uses = nil
+	st.blocked = false
 	m.requestLocked(st)
 }
 
@@ -222,7 +227,10 @@ func (m *Manager) SubPath(ctx context.Context, spec podvolumes.SubPath) (string,
 	if st != nil && st.intent == intentMount {
 		id := st.names[spec.Volume]
 		have := st.volumes[id]
-		spec.VolumePath, spec.ReadOnly, spec.Source, spec.Content = have.path, have.readOnly, have.source, id.Kind.HasContent()
+		spec.VolumePath = have.path
+		spec.ReadOnly = have.readOnly
+		spec.Source = have.source
+		spec.Content = id.Kind.HasContent()
 	}
 	if spec.VolumePath == "" {
 		m.mu.Unlock()

@@ -153,7 +153,8 @@ func (h *Host) formatAndMount(ctx context.Context, device, target string, plan d
 		// mount-utils formats whenever blkid finds nothing, which includes a corrupt or temporarily
 		// unreadable superblock. Only the plan may decide to format.
 		if strings.HasPrefix(name, "mkfs.") && !plan.format {
-			name, args = "false", nil
+			name = "false"
+			args = nil
 		}
 		return run.CommandContext(ctx, name, args...)
 	}})

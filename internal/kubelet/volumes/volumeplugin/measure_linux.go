@@ -68,7 +68,9 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 	if err != nil {
 		return podvolumes.Usage{}, err
 	}
-	usage.Method, usage.UsedBytes, usage.InodesUsed = podvolumes.ByWalk, &counted.Bytes, &counted.Inodes
+	usage.Method = podvolumes.ByWalk
+	usage.UsedBytes = &counted.Bytes
+	usage.InodesUsed = &counted.Inodes
 	return usage, nil
 }
 
@@ -106,14 +108,18 @@ func detached(path string) (*os.File, error) {
 // byQuota overrides the used bytes and inodes with a project's. If the project has a limit, statfs
 // has already reported it as the capacity.
 func byQuota(usage podvolumes.Usage, quota projectquota.Usage) podvolumes.Usage {
-	usage.Method, usage.UsedBytes, usage.InodesUsed = podvolumes.ByQuota, &quota.Bytes, &quota.Inodes
+	usage.Method = podvolumes.ByQuota
+	usage.UsedBytes = &quota.Bytes
+	usage.InodesUsed = &quota.Inodes
 	return usage
 }
 
 // bySubvolume overrides the usage with a btrfs qgroup's. statfs ignores the subvolume's limit, and
 // qgroups do not count inodes.
 func bySubvolume(usage podvolumes.Usage, group qgroup.Usage) podvolumes.Usage {
-	usage.Method, usage.UsedBytes, usage.InodesUsed = podvolumes.ByQuota, &group.Bytes, nil
+	usage.Method = podvolumes.ByQuota
+	usage.UsedBytes = &group.Bytes
+	usage.InodesUsed = nil
 	if group.Limit > 0 {
 		return usage.Within(group.Limit)
 	}
@@ -126,11 +132,14 @@ func usageOf(disk *unix.Statfs_t) podvolumes.Usage {
 	var u podvolumes.Usage
 	if disk.Blocks > 0 {
 		size := uint64(disk.Frsize) //nolint:gosec // never negative
-		u.CapacityBytes, u.AvailableBytes = new(disk.Blocks*size), new(disk.Bavail*size)
+		u.CapacityBytes = new(disk.Blocks * size)
+		u.AvailableBytes = new(disk.Bavail * size)
 		u.UsedBytes = new((disk.Blocks - min(disk.Bfree, disk.Blocks)) * size)
 	}
 	if disk.Files > 0 {
-		u.Inodes, u.InodesFree, u.InodesUsed = new(disk.Files), new(disk.Ffree), new(disk.Files-min(disk.Ffree, disk.Files))
+		u.Inodes = new(disk.Files)
+		u.InodesFree = new(disk.Ffree)
+		u.InodesUsed = new(disk.Files - min(disk.Ffree, disk.Files))
 	}
 	return u
 }

@@ -48,7 +48,8 @@ const nfsV3 = "vers=3"
 func parseNFSOptions(list []string, readOnly bool) (nfsOptions, error) {
 	o := nfsOptions{versions: nfsVersions, port: nfsPort}
 	var version string
-	explicitPort, udp := false, false
+	explicitPort := false
+	udp := false
 	for option := range strings.SplitSeq(strings.Join(list, ","), ",") {
 		name, value, _ := strings.Cut(strings.TrimSpace(option), "=")
 		f, general := mountFlags[name]
@@ -64,11 +65,14 @@ func parseNFSOptions(list []string, readOnly bool) (nfsOptions, error) {
 		case name == "addr" || name == "clientaddr" || name == "mountaddr":
 			return nfsOptions{}, fmt.Errorf("mountOptions: %s is not allowed: the node derives it from nfs.server", name)
 		case name == "vers" || name == "nfsvers":
-			o.versions, version = []string{""}, value
+			o.versions = []string{""}
+			version = value
 		case name == "v3" || name == "v4" || name == "v4.0" || name == "v4.1" || name == "v4.2":
-			o.versions, version = []string{""}, name[1:]
+			o.versions = []string{""}
+			version = name[1:]
 		case name == "port":
-			explicitPort, o.port = true, value
+			explicitPort = true
+			o.port = value
 		case name == "proto" && strings.HasPrefix(value, "udp") || name == "udp":
 			udp = true
 		}

@@ -79,7 +79,8 @@ func resolveInside(volume, path string) (string, bool) {
 	if err != nil {
 		return "", false
 	}
-	existing, missing := filepath.Clean(path), ""
+	existing := filepath.Clean(path)
+	missing := ""
 	for ; existing != "."; existing, missing = filepath.Dir(existing), filepath.Join(filepath.Base(existing), missing) {
 		resolved, err := filepath.EvalSymlinks(filepath.Join(root, existing))
 		if errors.Is(err, fs.ErrNotExist) {

@@ -115,7 +115,8 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 		if h.prepareHostPath != nil {
 			h.prepareHostPath(v.HostPath)
 		}
-		dir, err = v.HostPath, setUpHostPath(v)
+		dir = v.HostPath
+		err = setUpHostPath(v)
 	case podvolumes.ConfigMap, podvolumes.Secret, podvolumes.Projected, podvolumes.DownwardAPI:
 		err = h.setUpContent(dir, v)
 	case podvolumes.NFS:

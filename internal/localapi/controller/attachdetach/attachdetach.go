@@ -57,7 +57,8 @@ type Controller struct {
 
 // New returns a Controller and registers its informers.
 func New(cfg Config) *Controller {
-	core, storage := cfg.Informers.Core().V1(), cfg.Informers.Storage().V1()
+	core := cfg.Informers.Core().V1()
+	storage := cfg.Informers.Storage().V1()
 	return &Controller{
 		client: cfg.Client, log: cfg.Log,
 		pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
@@ -134,7 +135,8 @@ func (c *Controller) detach(ctx context.Context, snap snapshot, a *storagev1.Vol
 	if err != nil {
 		return err
 	}
-	snap.pods, snap.nodes = nil, map[string]*corev1.Node{node.Name: node}
+	snap.pods = nil
+	snap.nodes = map[string]*corev1.Node{node.Name: node}
 	for i := range pods.Items {
 		snap.pods = append(snap.pods, &pods.Items[i])
 	}

@@ -45,7 +45,8 @@ func affinitySatisfied(pod *corev1.Pod, snap *snapshot) bool {
 		return true
 	}
 	terms := pod.Spec.Affinity.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution
-	anyMatch, first := false, true
+	anyMatch := false
+	first := true
 	satisfied := true
 	for _, t := range terms {
 		if !snap.hasLabel(t.TopologyKey) {

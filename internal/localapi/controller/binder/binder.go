@@ -79,7 +79,8 @@ type Binder struct {
 
 // New returns a Binder and registers its informers.
 func New(cfg Config) *Binder {
-	core, storage := cfg.Informers.Core().V1(), cfg.Informers.Storage().V1()
+	core := cfg.Informers.Core().V1()
+	storage := cfg.Informers.Storage().V1()
 	backoff := newRejectionBackoff()
 	return &Binder{
 		gate: claimGate{check: cfg.CheckClaim, retry: backoff.expired},

@@ -58,7 +58,8 @@ type snapshot struct {
 // affecting snap.
 func (snap *snapshot) withPods(pods []*corev1.Pod) *snapshot {
 	trial := *snap
-	trial.pods, trial.volumes = pods, slices.Clone(snap.volumes)
+	trial.pods = pods
+	trial.volumes = slices.Clone(snap.volumes)
 	return &trial
 }
 
@@ -127,7 +128,8 @@ func conditionTaints(node *corev1.Node) []corev1.Taint {
 		key := pressureTaints[c.Type]
 		active := c.Status == corev1.ConditionTrue
 		if c.Type == corev1.NodeReady {
-			key, active = corev1.TaintNodeNotReady, !active
+			key = corev1.TaintNodeNotReady
+			active = !active
 		}
 		if key != "" && active {
 			derived = append(derived, corev1.Taint{Key: key, Effect: corev1.TaintEffectNoSchedule})
@@ -155,7 +157,8 @@ func resources(pod *corev1.Pod, snap *snapshot) []string {
 	}
 	requests := resource.PodRequests(pod, resource.PodResourcesOptions{})
 	for _, name := range sortedNames(requests) {
-		quantity, left := requests[name], free[name]
+		quantity := requests[name]
+		left := free[name]
 		if quantity.Cmp(apiresource.Quantity{}) > 0 && quantity.Cmp(left) > 0 && !slices.Contains(snap.provided, name) {
 			reasons = append(reasons, "Insufficient "+string(name))
 		}

@@ -56,7 +56,8 @@ func (g *claimGate) endRound() {
 	if len(g.waiting) > 0 {
 		g.timer = time.AfterFunc(gateRetryPeriod, g.retry.Notify)
 	}
-	g.last, g.waiting = g.waiting, nil
+	g.last = g.waiting
+	g.waiting = nil
 }
 
 func (g *claimGate) stop() {

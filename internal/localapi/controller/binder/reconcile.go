@@ -55,7 +55,8 @@ func (b *Binder) reconcile(ctx context.Context) error {
 
 // prune drops the state of pods that are deleted, or that the cache has caught up with.
 func (b *Binder) prune(pods []*corev1.Pod) {
-	unbound, live := map[types.UID]bool{}, map[types.UID]bool{}
+	unbound := map[types.UID]bool{}
+	live := map[types.UID]bool{}
 	for _, pod := range pods {
 		unbound[pod.UID] = pod.Spec.NodeName == ""
 		live[pod.UID] = pod.DeletionTimestamp == nil

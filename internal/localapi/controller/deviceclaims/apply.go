@@ -69,7 +69,8 @@ func (p Plan) reserve(ctx context.Context, client kubernetes.Interface, claim *r
 	if resourceclaim.IsReservedForPod(p.pod, claim, false) {
 		return nil
 	}
-	claims, allocation := client.ResourceV1().ResourceClaims(claim.Namespace), p.assigned[claim]
+	claims := client.ResourceV1().ResourceClaims(claim.Namespace)
+	allocation := p.assigned[claim]
 	claim = claim.DeepCopy()
 	// The finalizer makes the claim controller deallocate the claim after its last pod.
 	if allocation != nil && !slices.Contains(claim.Finalizers, resourcev1.Finalizer) {

@@ -24,7 +24,8 @@ func Needed(pod *corev1.Pod, node *corev1.Node) bool {
 func absentResources(pod *corev1.Pod, node *corev1.Node) []corev1.ResourceName {
 	requests := resource.PodRequests(pod, resource.PodResourcesOptions{})
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(requests)), func(name corev1.ResourceName) bool {
-		requested, allocatable := requests[name], node.Status.Allocatable[name]
+		requested := requests[name]
+		allocatable := node.Status.Allocatable[name]
 		return !strings.Contains(string(name), "/") || requested.IsZero() || !allocatable.IsZero()
 	})
 }

@@ -38,7 +38,8 @@ type Inventory struct {
 
 // Load reads an Inventory. It is outdated once a plan with writes has been applied.
 func Load(ctx context.Context, client kubernetes.Interface, node *corev1.Node) (*Inventory, error) {
-	api, all := client.ResourceV1(), metav1.ListOptions{}
+	api := client.ResourceV1()
+	all := metav1.ListOptions{}
 	classes, classesErr := api.DeviceClasses().List(ctx, all)
 	published, slicesErr := api.ResourceSlices().List(ctx, all)
 	rules, rulesErr := api.DeviceTaintRules().List(ctx, all)

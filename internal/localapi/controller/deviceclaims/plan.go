@@ -81,10 +81,13 @@ func (inv *Inventory) Plan(ctx context.Context, pod *corev1.Pod, now time.Time) 
 
 func (p *Plan) addExtendedClaim(inv *Inventory) {
 	desired := inv.extendedRequests(p.pod)
-	p.Provided, p.mappings = desired.resources, desired.mappings
+	p.Provided = desired.resources
+	p.mappings = desired.mappings
 	p.extended = inv.extendedClaim(p.pod)
 	if p.extended != nil && !equality.Semantic.DeepEqual(p.extended.Spec.Devices.Requests, desired.requests) {
-		p.obsolete, p.extended = p.extended, nil // another class or a device plugin provides the resource now
+		// another class or a device plugin provides the resource now
+		p.obsolete = p.extended
+		p.extended = nil
 	}
 	if p.extended == nil && len(desired.requests) > 0 {
 		p.extended = newExtendedClaim(p.pod, desired.requests)
@@ -136,7 +139,8 @@ func (p *Plan) checkAllocation(claim *resourcev1.ResourceClaim, allocation *reso
 			p.unusable = append(p.unusable, claim)
 		}
 	} else if unmet != "" && (p.Waiting == "" || deadline.Before(p.Deadline)) {
-		p.Waiting, p.Deadline = "waiting for "+unmet, deadline
+		p.Waiting = "waiting for " + unmet
+		p.Deadline = deadline
 	}
 }
 

@@ -64,7 +64,8 @@ type Controller struct {
 
 // New returns a Controller and registers its informers.
 func New(cfg Config) *Controller {
-	services, endpoints := cfg.Informers.Core().V1().Services(), cfg.Informers.Core().V1().Endpoints()
+	services := cfg.Informers.Core().V1().Services()
+	endpoints := cfg.Informers.Core().V1().Endpoints()
 	slices := cfg.Informers.Discovery().V1().EndpointSlices()
 	return &Controller{
 		cfg:       cfg,
@@ -115,7 +116,8 @@ func (c *Controller) reconcileService(ctx context.Context) error {
 		}, metav1.CreateOptions{})
 	case err == nil && !equality.Semantic.DeepEqual(service.Spec.Ports, ports):
 		service = service.DeepCopy()
-		service.Spec.Type, service.Spec.Ports = corev1.ServiceTypeClusterIP, ports
+		service.Spec.Type = corev1.ServiceTypeClusterIP
+		service.Spec.Ports = ports
 		_, err = client.Update(ctx, service, metav1.UpdateOptions{})
 	}
 	return ignoreStale(err)

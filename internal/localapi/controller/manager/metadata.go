@@ -73,7 +73,8 @@ func (f *anyInformers) onMissing(resource schema.GroupVersionResource, informer 
 	defer f.mu.Unlock()
 	switch {
 	case informer.missingSince.IsZero() || informer.version != version:
-		informer.missingSince, informer.version = time.Now(), version
+		informer.missingSince = time.Now()
+		informer.version = version
 	case time.Since(informer.missingSince) >= goneAfter && f.custom[resource] == informer:
 		informer.stop()
 		delete(f.custom, resource)

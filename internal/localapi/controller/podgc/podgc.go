@@ -203,7 +203,8 @@ func evicted(p *corev1.Pod) bool {
 // that has no final phase is marked as failed first: no kubelet will do that, and
 // a Job may wait for it before it creates a replacement.
 func (c *Collector) delete(ctx context.Context, pod *corev1.Pod, why string) error {
-	client, name := c.cfg.Client.CoreV1().Pods(pod.Namespace), pod.Namespace+"/"+pod.Name
+	client := c.cfg.Client.CoreV1().Pods(pod.Namespace)
+	name := pod.Namespace + "/" + pod.Name
 	var err error
 	if !terminated(pod) {
 		patch := fmt.Sprintf(`{"metadata": {"uid": %q}, "status": {"phase": %q}}`, pod.UID, corev1.PodFailed)

@@ -89,7 +89,8 @@ func (d *Dir) days() ([]string, error) {
 func (d *Dir) Append(f Frame) error {
 	day := d.fileOf(f.Start)
 	if _, err := os.Stat(day); day != d.day || err != nil {
-		d.day, d.encoder = day, encoder{}
+		d.day = day
+		d.encoder = encoder{}
 	}
 	data := d.encoder.append(nil, f)
 	err := d.prune(int64(len(data)))
@@ -128,7 +129,8 @@ func (d *Dir) prune(growth int64) error {
 		}
 		return 0
 	}
-	total, retained := size(d.day)+growth, 1
+	total := size(d.day) + growth
+	retained := 1
 	if total > maxBytes {
 		return fmt.Errorf("%s has reached the limit of %d MiB", d.day, maxBytes>>20)
 	}

@@ -82,7 +82,9 @@ func (d *decoder) decode(data []byte, visit func(Frame)) {
 		if !found || len(rest) < 8 {
 			return
 		}
-		length, sum, body := uint64(order.Uint32(rest)), order.Uint32(rest[4:]), rest[8:]
+		length := uint64(order.Uint32(rest))
+		sum := order.Uint32(rest[4:])
+		body := rest[8:]
 		if length < 8 || length > uint64(len(body)) || crc32.ChecksumIEEE(body[:length]) != sum {
 			data = rest
 			continue
@@ -112,7 +114,8 @@ func (d *decoder) decodeEntry(b []byte) []byte {
 		if len(parts) != 3 {
 			return nil
 		}
-		d.keys[id], b = Key{parts[0], parts[1], parts[2]}, b[end:]
+		d.keys[id] = Key{parts[0], parts[1], parts[2]}
+		b = b[end:]
 	}
 	key, known := d.keys[id]
 	entry := Entry{Key: key}

@@ -152,7 +152,8 @@ func (g *Guard) authorize(r *http.Request, who delegatedauth.User, info *request
 }
 
 func matchPath(pattern, path string) bool {
-	pattern, path = strings.TrimPrefix(pattern, "/"), strings.TrimPrefix(path, "/")
+	pattern = strings.TrimPrefix(pattern, "/")
+	path = strings.TrimPrefix(path, "/")
 	prefix, wild := strings.CutSuffix(pattern, "*")
 	return pattern == path || wild && strings.HasPrefix(path, prefix)
 }

@@ -156,7 +156,8 @@ func failure(job *batchv1.Job) error {
 func owner(r lifecycle.Record) string { return cmp.Or(string(r.PVUID), r.ID) }
 
 func (c *Controller) newJob(task lifecycle.Task, now time.Time) *batchv1.Job {
-	node, class := c.cache.Node(), task.Record.Class
+	node := c.cache.Node()
+	class := task.Record.Class
 	hostname := node.Labels[v1.LabelHostname]
 	meta := metav1.ObjectMeta{
 		Name:        task.Record.Job,

@@ -176,7 +176,8 @@ func (f *dirWatches) set(dirs []string) {
 	if f.inotify < 0 {
 		return
 	}
-	old, failed := f.names, map[string]bool{}
+	old := f.names
+	failed := map[string]bool{}
 	f.names = map[int][]string{}
 	for _, dir := range dirs {
 		err := f.add(filepath.Clean(dir), "")

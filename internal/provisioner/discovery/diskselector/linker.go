@@ -78,7 +78,9 @@ func (l *Linker) Sync(s *Selector, hostDir, mountDir string) error {
 // desired returns the devices that must have a link, by its name.
 func (l *Linker) desired(s *Selector, devices []diskprobe.Device, hostDir string) map[string]diskprobe.Device {
 	var warnings []string
-	desired, selected, identify := map[string]diskprobe.Device{}, s.Select(devices), l.inventory.StableIDs()
+	desired := map[string]diskprobe.Device{}
+	selected := s.Select(devices)
+	identify := l.inventory.StableIDs()
 	for _, d := range devices {
 		matches := slices.Contains(selected, d)
 		switch id, err := identify(d); {
@@ -106,7 +108,8 @@ var unsafeRuns = regexp.MustCompile(`[^A-Za-z0-9.]+`)
 // it, so it must never change.
 func LinkName(id string) string {
 	const maxReadable = 64
-	readable, sum := unsafeRuns.ReplaceAllString(id, "-"), sha256.Sum256([]byte(id))
+	readable := unsafeRuns.ReplaceAllString(id, "-")
+	sum := sha256.Sum256([]byte(id))
 	return fmt.Sprintf("%s%s-%x", Prefix, readable[:min(len(readable), maxReadable)], sum[:6])
 }
 

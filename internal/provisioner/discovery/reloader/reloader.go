@@ -66,7 +66,8 @@ func (r *Reloader) reload() {
 	s, problems, err := settings.Load(r.cfg.Dir)
 	valid := 1.0
 	if err != nil {
-		valid, problems = 0, []string{"keeping the last valid configuration: " + err.Error()}
+		valid = 0
+		problems = []string{"keeping the last valid configuration: " + err.Error()}
 	} else if !reflect.DeepEqual(s, r.Settings()) {
 		r.current.Store(s)
 		r.cfg.Log.Info("configuration reloaded", "dir", r.cfg.Dir)

@@ -112,13 +112,16 @@ func (c *Collector) Run(ctx context.Context) error {
 
 // findOrphans returns the orphans in the caches, carrying over their progress from before.
 func (c *Collector) findOrphans(cached *caches, before orphans, now time.Time) orphans {
-	nodes, found, count := cached.nodeSet(), orphans{}, 0
+	nodes := cached.nodeSet()
+	found := orphans{}
+	count := 0
 	for _, pv := range list[*v1.PersistentVolume](cached.volumes) {
 		if pv.Spec.Local == nil || !slices.Contains(c.cfg.Classes, pv.Spec.StorageClassName) || !nodes.lost(pv) {
 			continue
 		}
 		count++
-		target, uid := targetOf(pv), pv.UID
+		target := targetOf(pv)
+		uid := pv.UID
 		if target == targetNone {
 			continue
 		}

@@ -61,7 +61,9 @@ func (c *Collector) announce(ctx context.Context, o *orphan) {
 	if c.cfg.DryRun {
 		return
 	}
-	ref, node, now := o.pv.Spec.ClaimRef, strings.Join(hosts(o.pv), ", "), metav1.Now()
+	ref := o.pv.Spec.ClaimRef
+	node := strings.Join(hosts(o.pv), ", ")
+	now := metav1.Now()
 	log := c.cfg.Log.With("namespace", ref.Namespace, "object", ref.Name, "volume", o.pv.Name, "node", node)
 	log.Info("the node of a claim is gone", "duration", c.cfg.ClaimDelay)
 	_, err := c.cfg.Client.CoreV1().Events(ref.Namespace).Create(ctx, &v1.Event{

@@ -194,7 +194,8 @@ func (l *Ledger) load(dir string, owner bool) error {
 		if err != nil {
 			return fmt.Errorf("record %s: %w; if you remove it, its volume counts as new", file, err)
 		}
-		s.ID, s.file = id, file
+		s.ID = id
+		s.file = file
 		loaded = append(loaded, s)
 	}
 	l.mu.Lock()

@@ -65,7 +65,8 @@ func (c *Catalog) matching(q Query) ([]Run, error) {
 	if len(c.runs) == 0 {
 		return nil, errors.New("the repository has no complete backup of a node")
 	}
-	nodes, claims := sets.New[string](), sets.New[string]()
+	nodes := sets.New[string]()
+	claims := sets.New[string]()
 	var ofNode, matching []Run
 	for _, r := range c.runs {
 		nodes.Insert(fmt.Sprintf("%s (ID %s)", r.Hostname, r.Node))

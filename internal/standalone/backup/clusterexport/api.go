@@ -25,7 +25,8 @@ type Client struct {
 // NewClient returns a client with the credentials of config, which must be an administrator's.
 func NewClient(config *rest.Config) (*Client, error) {
 	config = rest.CopyConfig(config)
-	config.QPS, config.WarningHandler = -1, rest.NoWarnings{}
+	config.QPS = -1
+	config.WarningHandler = rest.NoWarnings{}
 	groups, errGroups := discovery.NewDiscoveryClientForConfig(config)
 	objects, errObjects := dynamic.NewForConfig(config)
 	if err := errors.Join(errGroups, errObjects); err != nil {

@@ -71,7 +71,10 @@ func (p *planner) convertKind(original, obj *object) error {
 // cleanMetadata leaves what the user declared. The controllers in the cluster add their finalizers
 // again, and apply.sh the owner references, which need the new UIDs.
 func cleanMetadata(obj *object) {
-	name, namespace, labels, annotations := obj.GetName(), obj.GetNamespace(), obj.GetLabels(), obj.GetAnnotations()
+	name := obj.GetName()
+	namespace := obj.GetNamespace()
+	labels := obj.GetLabels()
+	annotations := obj.GetAnnotations()
 	delete(obj.Object, "metadata")
 	obj.SetName(name)
 	obj.SetNamespace(namespace)

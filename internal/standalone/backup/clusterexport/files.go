@@ -38,7 +38,8 @@ type ownership struct {
 
 // arrange returns the files that have objects, in order.
 func arrange(entries []entry) []*File {
-	files, byUID := map[stage]*File{}, map[types.UID]entry{}
+	files := map[stage]*File{}
+	byUID := map[types.UID]entry{}
 	for _, e := range entries {
 		if files[e.stage] == nil {
 			files[e.stage] = &File{Name: fmt.Sprintf("%d-%s.yaml", e.stage, e.stage), Kinds: map[string]int{}, stage: e.stage}
@@ -49,11 +50,14 @@ func arrange(entries []entry) []*File {
 		byUID[e.original.GetUID()] = e
 	}
 	for _, e := range entries {
-		o, last := ownership{dependent: e.exported}, e.stage
+		o := ownership{dependent: e.exported}
+		last := e.stage
 		for _, ref := range e.original.GetOwnerReferences() {
 			if owner, ok := byUID[ref.UID]; ok {
 				ref.Name = owner.exported.GetName()
-				o.refs, o.owners, last = append(o.refs, ref), append(o.owners, owner.exported), max(last, owner.stage)
+				o.refs = append(o.refs, ref)
+				o.owners = append(o.owners, owner.exported)
+				last = max(last, owner.stage)
 			}
 		}
 		if len(o.refs) > 0 {

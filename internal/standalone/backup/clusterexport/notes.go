@@ -36,7 +36,8 @@ func (p *planner) noteText(t topic, subject string) {
 	}
 	i := slices.IndexFunc(p.Notes, func(n *Note) bool { return n.Code == t.code })
 	if i < 0 {
-		i, p.Notes = len(p.Notes), append(p.Notes, &Note{Code: t.code, Message: t.message, Hint: t.hint})
+		i = len(p.Notes)
+		p.Notes = append(p.Notes, &Note{Code: t.code, Message: t.message, Hint: t.hint})
 	}
 	if n := p.Notes[i]; !slices.Contains(n.Subjects, subject) {
 		n.Subjects = append(n.Subjects, subject)

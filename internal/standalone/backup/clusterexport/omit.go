@@ -44,7 +44,8 @@ func (p *planner) isBeingDeleted(obj *object) bool {
 
 // isBuiltIn reports whether the node created an object at its start. A cluster has its own.
 func (p *planner) isBuiltIn(obj *object) bool {
-	name, namespace := obj.GetName(), obj.GetNamespace()
+	name := obj.GetName()
+	namespace := obj.GetNamespace()
 	switch kindOf(obj) {
 	case kindNode:
 		return true
@@ -94,7 +95,8 @@ func hasDefaultsLabel(obj *object) bool {
 // isGenerated reports whether a controller creates an object again in the cluster. Other objects
 // with an owner, such as an operator's Secrets, may hold state that exists nowhere else.
 func (p *planner) isGenerated(obj *object) bool {
-	kind, owner := kindOf(obj), metav1.GetControllerOf(obj)
+	kind := kindOf(obj)
+	owner := metav1.GetControllerOf(obj)
 	switch {
 	case kind == kindEndpoints:
 		service := p.find(kindService, obj.GetNamespace(), obj.GetName())

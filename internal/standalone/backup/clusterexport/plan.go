@@ -94,7 +94,8 @@ func NewPlan(source Source, nodeName string) (*Plan, error) {
 		customKinds: sets.New[string](),
 	}
 	for _, obj := range source.Objects {
-		p.byUID[obj.GetUID()], p.byID[idOf(obj)] = obj, obj
+		p.byUID[obj.GetUID()] = obj
+		p.byID[idOf(obj)] = obj
 		if kindOf(obj) == kindCRD {
 			p.customKinds.Insert(field(obj, "spec", "names", "kind") + "." + field(obj, "spec", "group"))
 		}

@@ -17,8 +17,11 @@ import (
 // ordinary one, because in a cluster it could use no claim, Secret or ConfigMap.
 func (p *planner) convertPod(original *object, pod *corev1.Pod) {
 	spec := &pod.Spec
-	spec.NodeName, spec.EphemeralContainers = "", nil
-	spec.Priority, spec.PreemptionPolicy, spec.Overhead = nil, nil, nil
+	spec.NodeName = ""
+	spec.EphemeralContainers = nil
+	spec.Priority = nil
+	spec.PreemptionPolicy = nil
+	spec.Overhead = nil
 	removeTokenVolume(spec)
 	if runsOnce(original) {
 		p.note(topicUnfinishedPod, original, "")

@@ -27,7 +27,8 @@ func (p *planner) claimOf(pv *object) *object {
 }
 
 func (p *planner) omitsVolume(pv *object) (bool, topic) {
-	claim, used := p.claimOf(pv), field(pv, "spec", "claimRef", "uid") != ""
+	claim := p.claimOf(pv)
+	used := field(pv, "spec", "claimRef", "uid") != ""
 	retained := field(pv, "spec", "persistentVolumeReclaimPolicy") == string(corev1.PersistentVolumeReclaimRetain)
 	switch {
 	case pv.GetAnnotations()[wellknown.VolumeCondition] == wellknown.VolumeStale:
@@ -50,7 +51,8 @@ func (p *planner) convertVolume(original *object, pv *corev1.PersistentVolume) {
 	if ref := pv.Spec.ClaimRef; ref != nil {
 		ref.ResourceVersion = ""
 		if claim := p.claimOf(original); ref.UID == "" || claim != nil && p.exports(claim) {
-			v.Claim, ref.UID = localpv.ClaimName(pv), ""
+			v.Claim = localpv.ClaimName(pv)
+			ref.UID = ""
 		} else { // with the UID of a claim that it does not have, the cluster finds the volume Released
 			p.note(topicReleasedVolume, original, "was "+localpv.ClaimName(pv))
 		}
@@ -61,7 +63,8 @@ func (p *planner) convertVolume(original *object, pv *corev1.PersistentVolume) {
 
 	switch {
 	case pv.Spec.Local != nil, pv.Spec.HostPath != nil:
-		v.Path, p.pinned = localpv.Path(pv), true
+		v.Path = localpv.Path(pv)
+		p.pinned = true
 		delete(pv.Annotations, localpv.AnnProvisionedBy) // a provisioner ignores what it did not create
 		// On another node a pod would get whatever is at the path, or an empty directory.
 		pv.Spec.NodeAffinity = &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{

@@ -52,7 +52,8 @@ func excerpt(text string, line int) (_ string, withheld bool) {
 	if line > len(lines) {
 		return "", false
 	}
-	first, last := line-1, line
+	first := line - 1
+	last := line
 	for first > 0 && !strings.HasPrefix(lines[first], "---") {
 		first--
 	}

@@ -44,7 +44,9 @@ type Objects struct {
 func List(ctx context.Context, client kubernetes.Interface, podFields string) (*Objects, error) {
 	var o Objects
 	g, ctx := errgroup.WithContext(ctx)
-	apps, core, networking := client.AppsV1(), client.CoreV1(), client.NetworkingV1()
+	apps := client.AppsV1()
+	core := client.CoreV1()
+	networking := client.NetworkingV1()
 	g.Go(list(ctx, apps.Deployments("").List, "", &o.Deployments))
 	g.Go(list(ctx, apps.StatefulSets("").List, "", &o.StatefulSets))
 	g.Go(list(ctx, apps.DaemonSets("").List, "", &o.DaemonSets))

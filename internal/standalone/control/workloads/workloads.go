@@ -42,20 +42,24 @@ func (o *Objects) Workloads() []Workload {
 	}
 	for _, d := range o.DaemonSets {
 		w := newWorkload("DaemonSet", &d.ObjectMeta, &d.Spec.Template)
-		w.Ready, w.Desired, w.Updated = d.Status.NumberReady, d.Status.DesiredNumberScheduled, d.Status.UpdatedNumberScheduled
+		w.Ready = d.Status.NumberReady
+		w.Desired = d.Status.DesiredNumberScheduled
+		w.Updated = d.Status.UpdatedNumberScheduled
 		w.Updating = d.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType && w.Updated < d.Status.CurrentNumberScheduled
 		all = append(all, w)
 	}
 	for _, r := range o.ReplicaSets {
 		if !controlledBy(r, "Deployment") {
 			w := newWorkload("ReplicaSet", &r.ObjectMeta, &r.Spec.Template)
-			w.Ready, w.Desired = r.Status.ReadyReplicas, ptr.Deref(r.Spec.Replicas, 1)
+			w.Ready = r.Status.ReadyReplicas
+			w.Desired = ptr.Deref(r.Spec.Replicas, 1)
 			all = append(all, w)
 		}
 	}
 	for _, r := range o.ReplicationControllers {
 		w := newWorkload("ReplicationController", &r.ObjectMeta, r.Spec.Template)
-		w.Ready, w.Desired = r.Status.ReadyReplicas, ptr.Deref(r.Spec.Replicas, 1)
+		w.Ready = r.Status.ReadyReplicas
+		w.Desired = ptr.Deref(r.Spec.Replicas, 1)
 		all = append(all, w)
 	}
 	for _, j := range o.Jobs {
@@ -83,7 +87,9 @@ func newWorkload(kind string, meta *metav1.ObjectMeta, template *v1.PodTemplateS
 
 func ofDeployment(d *appsv1.Deployment) Workload {
 	w := newWorkload("Deployment", &d.ObjectMeta, &d.Spec.Template)
-	w.Ready, w.Desired, w.Updated = d.Status.ReadyReplicas, ptr.Deref(d.Spec.Replicas, 1), d.Status.UpdatedReplicas
+	w.Ready = d.Status.ReadyReplicas
+	w.Desired = ptr.Deref(d.Spec.Replicas, 1)
+	w.Updated = d.Status.UpdatedReplicas
 	w.Updating = w.Updated < d.Status.Replicas
 	if d.Spec.Paused {
 		w.outcome = control.WorkloadPaused
@@ -99,7 +105,9 @@ func ofDeployment(d *appsv1.Deployment) Workload {
 
 func ofStatefulSet(s *appsv1.StatefulSet) Workload {
 	w := newWorkload("StatefulSet", &s.ObjectMeta, &s.Spec.Template)
-	w.Ready, w.Desired, w.Updated = s.Status.ReadyReplicas, ptr.Deref(s.Spec.Replicas, 1), s.Status.UpdatedReplicas
+	w.Ready = s.Status.ReadyReplicas
+	w.Desired = ptr.Deref(s.Spec.Replicas, 1)
+	w.Updated = s.Status.UpdatedReplicas
 	// With OnDelete or a partition, older pods remain on purpose.
 	strategy := s.Spec.UpdateStrategy
 	partitioned := strategy.RollingUpdate != nil && ptr.Deref(strategy.RollingUpdate.Partition, 0) > 0
@@ -109,7 +117,8 @@ func ofStatefulSet(s *appsv1.StatefulSet) Workload {
 
 func ofJob(j *batchv1.Job) Workload {
 	w := newWorkload("Job", &j.ObjectMeta, &j.Spec.Template)
-	w.Ready, w.Desired = j.Status.Succeeded, ptr.Deref(j.Spec.Completions, 1)
+	w.Ready = j.Status.Succeeded
+	w.Desired = ptr.Deref(j.Spec.Completions, 1)
 	switch outcome := Outcome(j); {
 	case outcome != nil && outcome.Type == batchv1.JobComplete:
 		w.outcome = control.WorkloadComplete

@@ -160,10 +160,12 @@ func controllers(h Host) Finding {
 			"mount -t cgroup2 cgroup2 /sys/fs/cgroup",
 		}
 	}
-	have, mode := c.V1, "v1"
+	have := c.V1
+	mode := "v1"
 	switch {
 	case c.V2Only:
-		have, mode = c.V2, "v2"
+		have = c.V2
+		mode = "v2"
 	case c.V2Mounted:
 		mode = "hybrid"
 	}

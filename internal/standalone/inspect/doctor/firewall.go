@@ -41,7 +41,8 @@ func hostFirewall(h Host) Finding {
 	const id, why = "host-firewall", "a node's own rules do not override that chain"
 	var found, remedies []string
 	for _, b := range h.Firewall.Blocks {
-		found, remedies = append(found, b.String()), append(remedies, b.Remedy())
+		found = append(found, b.String())
+		remedies = append(remedies, b.Remedy())
 	}
 	switch {
 	case len(found) > 0:

@@ -123,7 +123,8 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 			continue
 		}
 		if pid, taken := listeners[p.Number]; taken {
-			p.Owner, p.Ours = describe(pid), pid != 0 && pid == cfg.NodePID
+			p.Owner = describe(pid)
+			p.Ours = pid != 0 && pid == cfg.NodePID
 		}
 		h.Ports = append(h.Ports, p)
 	}
@@ -151,7 +152,8 @@ func ReadFiles(cfg Config, now time.Time) Host {
 	h.Hybrid = strings.TrimSpace(text("/sys/fs/cgroup/unified/cgroup.controllers"))
 	h.Memory, h.Swap = memory(text("/proc/meminfo"))
 	h.Unsynced = unsynced()
-	h.Disk, h.ImageFS = disk(cfg.Root), disk(filepath.Join(cfg.Root, "containerd")).Type
+	h.Disk = disk(cfg.Root)
+	h.ImageFS = disk(filepath.Join(cfg.Root, "containerd")).Type
 	h.Forwarding = strings.TrimSpace(text("/proc/sys/net/ipv4/ip_forward"))
 	h.Iptables = findIptables()
 	h.Filesystems = text("/proc/filesystems")

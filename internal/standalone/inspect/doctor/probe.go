@@ -82,7 +82,8 @@ func findIptables() Program {
 	if p.Path, p.Err = exec.LookPath("iptables"); p.Err != nil {
 		for _, path := range []string{"/usr/sbin/iptables", "/sbin/iptables"} {
 			if executable(path) == nil {
-				p.Path, p.Err = path, nil
+				p.Path = path
+				p.Err = nil
 				break
 			}
 		}

@@ -70,9 +70,11 @@ func cgroups(mountTable, controllers, unified string) Cgroups {
 	for _, m := range mounts {
 		switch m.FSType {
 		case "cgroup2":
-			c.Known, c.V2Mounted = true, true
+			c.Known = true
+			c.V2Mounted = true
 			if m.Mountpoint == "/sys/fs/cgroup" {
-				c.V2Only, c.V2 = true, strings.Fields(unified)
+				c.V2Only = true
+				c.V2 = strings.Fields(unified)
 			}
 		case "cgroup":
 			c.Known = true

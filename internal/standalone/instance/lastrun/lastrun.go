@@ -72,7 +72,9 @@ func Finish(root string, end End, err error) {
 
 // write overwrites the record in place, which unlike an atomic replacement works on a full disk.
 func write(root string, r Record) {
-	r.PID, r.BootID, r.Time = os.Getpid(), bootID(), time.Now()
+	r.PID = os.Getpid()
+	r.BootID = bootID()
+	r.Time = time.Now()
 	data, err := json.Marshal(r)
 	if err != nil || os.MkdirAll(filepath.Dir(recordFile(root)), 0o755) != nil {
 		return

@@ -42,7 +42,8 @@ func retainingKeys(parser *manifest.Parser, back rollout.Edit) []manifest.Docume
 func awaitedAdditions(edit rollout.Edit) []manifest.Key {
 	var keys []manifest.Key
 	for _, change := range edit.Changed() {
-		before, after := rollout.DataOf(change.Old.Object), rollout.DataOf(change.New.Object)
+		before := rollout.DataOf(change.Old.Object)
+		after := rollout.DataOf(change.New.Object)
 		isAdded := func(key string) bool {
 			_, had := before[key]
 			_, has := after[key]

@@ -66,8 +66,10 @@ func (w *workspace) helm(ctx context.Context, stdin string, args ...string) erro
 	}
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, w.program, args...)
-	cmd.Dir, cmd.Env = w.dir, w.environment()
-	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
+	cmd.Dir = w.dir
+	cmd.Env = w.environment()
+	cmd.Stdin = strings.NewReader(stdin)
+	cmd.Stderr = &stderr
 	cmd.Stdout = w.stdout
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = stopTimeout

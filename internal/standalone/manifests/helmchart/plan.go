@@ -200,7 +200,8 @@ func planFailed(g goal, h history) step {
 // needsRollback reports whether the last revision, which has failed, is to be rolled back. An upgrade
 // that is still desired is repeated instead, if it was only interrupted or its cause may pass.
 func needsRollback(g goal, h history) bool {
-	last, good := h.last(), h.lastGood()
+	last := h.last()
+	good := h.lastGood()
 	isRollback := last.digest == good.digest
 	isDesired := last.digest == g.digest
 	switch {

@@ -202,7 +202,8 @@ func (c *Controller) histories(ctx context.Context, namespace string) (map[types
 
 // revisionOf reads the metadata of a Secret, and reports whether it is that of a revision.
 func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
-	labels, annotations := secret.Labels, secret.Annotations
+	labels := secret.Labels
+	annotations := secret.Annotations
 	number, err := strconv.Atoi(labels["version"])
 	if err != nil {
 		return revision{}, false

@@ -20,7 +20,8 @@ func (e *unrestorableError) Error() string { return e.obstacle }
 // rollback returns to the last good revision, and passes the failure on to the new one. If there is an
 // obstacle, it only records that.
 func (o *operation) rollback(ctx context.Context) error {
-	last, good := o.history.last(), o.history.lastGood()
+	last := o.history.last()
+	good := o.history.lastGood()
 	obstacle, err := o.obstacle(ctx)
 	if err != nil {
 		return err
@@ -106,7 +107,8 @@ func (o *operation) failedEdit(ctx context.Context) (*rollout.Edit, content, err
 // obstacle returns why the last revision must not be rolled back without the operator, or "". It needs no
 // record of the upgrade, which a crash may have interrupted.
 func (o *operation) obstacle(ctx context.Context) (string, error) {
-	last, good := o.history.last(), o.history.lastGood()
+	last := o.history.last()
+	good := o.history.lastGood()
 	isRequested := last.failure.Requested || good.digest == o.values.digest
 	hasBegun := last.digest == good.digest // the last revision is that of a rollback
 	policy := o.chart.policy()

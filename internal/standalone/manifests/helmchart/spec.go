@@ -241,7 +241,8 @@ func newChartSet(docs []manifest.Document) chartSet {
 		}
 		problems := Check(d)
 		c.invalid = len(problems) > 0
-		set.charts[c.release()], all = c, append(all, c)
+		set.charts[c.release()] = c
+		all = append(all, c)
 		set.problems = append(set.problems, problems...)
 		set.warnings = append(set.warnings, chartWarnings(c)...)
 	}
@@ -264,7 +265,8 @@ func (s *chartSet) configure(charts []*chart, d manifest.Document) {
 	}
 	var decoded document[configSpec]
 	if problems := d.Decode(&decoded); len(problems) > 0 {
-		charts[i].invalid, s.problems = true, append(s.problems, problems...)
+		charts[i].invalid = true
+		s.problems = append(s.problems, problems...)
 	}
 	charts[i].config = decoded.Spec
 	s.warnings = append(s.warnings, configWarnings(d, &decoded.Spec)...)

@@ -72,7 +72,9 @@ func (c *Change) noteSetClaims(before, after *appsv1.StatefulSet) {
 		return
 	}
 	const remove = appsv1.DeletePersistentVolumeClaimRetentionPolicyType
-	was, now := before.Spec.PersistentVolumeClaimRetentionPolicy, after.Spec.PersistentVolumeClaimRetentionPolicy // both are defaulted
+	// both are defaulted
+	was := before.Spec.PersistentVolumeClaimRetentionPolicy
+	now := after.Spec.PersistentVolumeClaimRetentionPolicy
 	first, end := ordinals(before)
 	nowFirst, nowEnd := ordinals(after)
 	if now.WhenScaled == remove && first < end && (nowFirst > first || nowEnd < end) {

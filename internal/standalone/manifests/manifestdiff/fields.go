@@ -21,7 +21,8 @@ type Field struct {
 
 // fields returns the fields that differ between two versions of an object, ordered by path.
 func fields(before, after manifest.Document) []Field {
-	old, now := decode(before.Written), decode(after.Written)
+	old := decode(before.Written)
+	now := decode(after.Written)
 	if after.Key.Kind == "Secret" {
 		mask(old, now)
 	}

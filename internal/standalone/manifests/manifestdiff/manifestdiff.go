@@ -63,7 +63,8 @@ func Compare(before, after []manifest.Document, kept []manifest.Key, node string
 		c := Change{Object: d.Key.String(), Place: place(d)}
 		switch {
 		case ok && slices.Contains(kept, d.Key):
-			c.Action, c.Effect = Keep, "its document is invalid; the active version is retained"
+			c.Action = Keep
+			c.Effect = "its document is invalid; the active version is retained"
 		case ok:
 			c.update(was, d, node)
 		default:

@@ -25,7 +25,8 @@ func maskValues(before, after map[string]any, secret func(name string) bool) {
 		case both && reflect.DeepEqual(old, now):
 			after[name] = "***"
 		case both:
-			before[name], after[name] = "*** (before)", "*** (after)"
+			before[name] = "*** (before)"
+			after[name] = "*** (after)"
 		}
 	}
 	for name := range after {

@@ -78,8 +78,10 @@ func (c *Cluster) listPods(ctx context.Context) ([]*v1.Pod, error) {
 }
 
 func (c *Cluster) readWorkload(ctx context.Context, object health.Object, pods []*v1.Pod) (*workload, error) {
-	apps, batch := c.Client.AppsV1(), c.Client.BatchV1()
-	namespace, name := object.Namespace, object.Name
+	apps := c.Client.AppsV1()
+	batch := c.Client.BatchV1()
+	namespace := object.Namespace
+	name := object.Name
 	switch object.Kind {
 	case kindDeployment:
 		deployment, err := apps.Deployments(namespace).Get(ctx, name, metav1.GetOptions{})

@@ -28,7 +28,8 @@ func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
 			})
 		}
 	}
-	reported, used := affected(known), sets.New[health.Object]()
+	reported := affected(known)
+	used := sets.New[health.Object]()
 	for _, pod := range e.Pods {
 		if !workloads.HasEnded(pod) {
 			used.Insert(workloads.ClaimsOf(pod)...)
@@ -43,7 +44,8 @@ func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
 		case claim.Status.Phase == v1.ClaimLost:
 			p.Message = "its volume " + claim.Spec.VolumeName + " no longer exists"
 		case claim.Status.Phase == v1.ClaimPending && event != nil:
-			p.Message, p.Since = event.Message, claim.CreationTimestamp.Time
+			p.Message = event.Message
+			p.Since = claim.CreationTimestamp.Time
 		default:
 			continue
 		}

@@ -67,7 +67,9 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 		if !e.Started.IsZero() && w.Reason != reason.InvalidImageName {
 			hint += ownImageHint
 		}
-		p.Code, p.Message, p.Hint = health.ImagePullFailed, cause+": cannot pull image "+imageOf(pod, s), hint
+		p.Code = health.ImagePullFailed
+		p.Message = cause + ": cannot pull image " + imageOf(pod, s)
+		p.Hint = hint
 	case reason.CreateContainerConfigError:
 		p.Hint = "create the ConfigMap or Secret that the pod refers to, or correct the pod's spec"
 	case reason.CreateContainerError:
@@ -109,14 +111,17 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	}
 	switch {
 	case exit.Reason == reason.OOMKilled && exit.ExitCode != 0:
-		p.Code, p.Hint = health.OutOfMemory, moreMemory
+		p.Code = health.OutOfMemory
+		p.Hint = moreMemory
 		if e.Now.Sub(exit.FinishedAt.Time) <= recent {
 			p.Severity = cmp.Or(p.Severity, health.Warning)
 		}
 	case exit.Reason == startError:
-		p.Code, p.Hint = health.ContainerCannotStart, "check its command, working directory and mounts against the image"
+		p.Code = health.ContainerCannotStart
+		p.Hint = "check its command, working directory and mounts against the image"
 	case e.failsLiveness(pod, exit):
-		p.Message, p.Hint = "container "+s.Name+" is restarted because its liveness probe fails", e.describePod(pod)
+		p.Message = "container " + s.Name + " is restarted because its liveness probe fails"
+		p.Hint = e.describePod(pod)
 	case exit.ExitCode == 0:
 		p.Hint = "a command that finishes belongs in a Job"
 	}

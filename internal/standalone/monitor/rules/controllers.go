@@ -30,7 +30,8 @@ func (e *evaluation) jobProblems() []health.Problem {
 	}
 	for _, c := range e.CronJobs {
 		// The Job of a successful run is deleted at once if the history limit is 0.
-		owner, success := workloads.Ref("CronJob", c), c.Status.LastSuccessfulTime
+		owner := workloads.Ref("CronJob", c)
+		success := c.Status.LastSuccessfulTime
 		if job := last[owner]; job != nil && success != nil && success.After(workloads.Outcome(job).LastTransitionTime.Time) {
 			delete(last, owner)
 		}
@@ -52,7 +53,8 @@ func (e *evaluation) jobProblems() []health.Problem {
 		}
 		p.Message = strings.TrimSpace(fmt.Sprintf("%s (%s)", p.Message, outcome.Reason))
 		if owner.Kind == "CronJob" {
-			p.Message, p.Hint = "the last run failed: "+p.Message, "remove the cause; the next successful run ends this problem"
+			p.Message = "the last run failed: " + p.Message
+			p.Hint = "remove the cause; the next successful run ends this problem"
 		}
 		problems = append(problems, p)
 	}
@@ -79,7 +81,8 @@ func (e *evaluation) scheduleProblems(causes []health.Problem) []health.Problem 
 	explained := affected(slices.DeleteFunc(slices.Clone(causes), func(p health.Problem) bool { return p.Code == health.JobFailed }))
 	var problems []health.Problem
 	for _, c := range e.CronJobs {
-		object, due := workloads.Ref("CronJob", c), workloads.NextRun(c)
+		object := workloads.Ref("CronJob", c)
+		due := workloads.NextRun(c)
 		if due.IsZero() || e.Now.Sub(due) <= grace || explained.Has(object) {
 			continue
 		}
@@ -189,7 +192,8 @@ func (e *evaluation) autoscalerProblems(causes []health.Problem) []health.Proble
 		if i < 0 {
 			continue
 		}
-		c, object := a.Status.Conditions[i], workloads.Ref("HorizontalPodAutoscaler", a)
+		c := a.Status.Conditions[i]
+		object := workloads.Ref("HorizontalPodAutoscaler", a)
 		p := health.Problem{
 			Code: health.AutoscalerFailing, Severity: health.Error, Object: object, Since: c.LastTransitionTime.Time,
 			Message: cmp.Or(afterLast(c.Message, "replica count: ", "current scale: "), c.Reason), Hint: "see " + e.command("describe", object),
@@ -197,9 +201,11 @@ func (e *evaluation) autoscalerProblems(causes []health.Problem) []health.Proble
 		wait := grace
 		switch {
 		case strings.Contains(c.Message, "missing request"):
-			wait, p.Hint = 0, "set that request on every container of the target: utilization is a percentage of it"
+			wait = 0
+			p.Hint = "set that request on every container of the target: utilization is a percentage of it"
 		case c.Reason == "FailedGetScale":
-			wait, p.Hint = 30*time.Second, "correct spec.scaleTargetRef"
+			wait = 30 * time.Second
+			p.Hint = "correct spec.scaleTargetRef"
 		case broken.Has(workloads.TargetOf(a)):
 			continue
 		}

@@ -87,8 +87,10 @@ func (e *evaluation) diskProblems() []health.Problem {
 			continue
 		}
 		if p, found := u.diskProblem(); found {
-			p.Code, p.Object = health.NodeDiskFilling, health.Node(u.Summary.Node.NodeName)
-			p.Message, p.Hint = "the disk "+p.Message, `free disk space; "holdfast top pods -A --sort-by storage" and "holdfast top volumes -A" show what pods use`
+			p.Code = health.NodeDiskFilling
+			p.Object = health.Node(u.Summary.Node.NodeName)
+			p.Message = "the disk " + p.Message
+			p.Hint = `free disk space; "holdfast top pods -A --sort-by storage" and "holdfast top volumes -A" show what pods use`
 			problems = append(problems, p)
 		}
 	}
@@ -98,8 +100,10 @@ func (e *evaluation) diskProblems() []health.Problem {
 // diskProblem warns before a threshold is crossed. From then on the kubelet reports the pressure.
 func (u NodeUsage) diskProblem() (_ health.Problem, found bool) {
 	s := spaceOf(u.Summary.Node.Fs)
-	size, inodes := s.used+s.available, s.inodesUsed+s.inodesFree
-	reserve, inodeReserve := u.diskReserve("available", size), u.diskReserve("inodesFree", inodes)
+	size := s.used + s.available
+	inodes := s.inodesUsed + s.inodesFree
+	reserve := u.diskReserve("available", size)
+	inodeReserve := u.diskReserve("inodesFree", inodes)
 	if size == 0 || s.available < reserve || s.inodesFree < inodeReserve {
 		return health.Problem{}, false
 	}

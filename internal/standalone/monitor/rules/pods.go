@@ -28,14 +28,16 @@ func (e *evaluation) podProblems(causes []health.Problem) []health.Problem {
 			reported[p.Object] = append(reported[p.Object], p)
 		}
 	}
-	broken, usage := affected(causes), e.podUsage()
+	broken := affected(causes)
+	usage := e.podUsage()
 	var found []health.Problem
 	for _, pod := range e.Pods {
 		name := health.Pod(pod.Namespace, pod.Name)
 		problems := e.diagnose(pod, reported[name], broken)
 		problems = append(problems, e.usageProblems(pod, usage[name], problems)...)
 		for _, p := range problems {
-			p.Object, p.Pod = e.owners.OfPod(pod), pod.Name
+			p.Object = e.owners.OfPod(pod)
+			p.Pod = pod.Name
 			found = append(found, p)
 		}
 	}
@@ -148,7 +150,8 @@ func (e *evaluation) overdueTermination(pod *v1.Pod) []health.Problem {
 // eviction counts. An eviction is an error only for a static pod, which should still be running.
 func (e *evaluation) failedPod(pod *v1.Pod) []health.Problem {
 	name := health.Pod(pod.Namespace, pod.Name)
-	evicted, replaced := pod.Status.Reason == reason.Evicted, e.owners.OfPod(pod) != name
+	evicted := pod.Status.Reason == reason.Evicted
+	replaced := e.owners.OfPod(pod) != name
 	p := health.Problem{
 		Code: health.PodFailed, Severity: health.Warning, Message: pod.Status.Reason + ": " + pod.Status.Message, Since: failedAt(pod),
 		Hint: "remove the cause and create the pod again; " + e.command("delete", name) + " ends this problem",
@@ -157,7 +160,8 @@ func (e *evaluation) failedPod(pod *v1.Pod) []health.Problem {
 	case replaced && (!evicted || e.Now.Sub(p.Since) > recent):
 		return nil
 	case replaced:
-		p.Code, p.Hint = health.PodEvicted, "raise the pod's requests or limits, or free the resource"
+		p.Code = health.PodEvicted
+		p.Hint = "raise the pod's requests or limits, or free the resource"
 	case evicted:
 		p.Code = health.PodEvicted
 	case pod.Status.Message != "":
@@ -166,7 +170,8 @@ func (e *evaluation) failedPod(pod *v1.Pod) []health.Problem {
 		p.Message, p.Log = failure(pod)
 	}
 	if staticpod.IsStatic(pod) || staticpod.IsMirror(pod) {
-		p.Severity, p.Hint = health.Error, "remove the cause; editing the pod's manifest starts it again"
+		p.Severity = health.Error
+		p.Hint = "remove the cause; editing the pod's manifest starts it again"
 	}
 	return []health.Problem{p}
 }
@@ -204,7 +209,8 @@ func failure(pod *v1.Pod) (string, health.Log) {
 func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 	p := health.Problem{Code: health.PodNotReady, Message: "a pod is still starting", Since: createdAt(pod), Hint: e.describePod(pod)}
 	if name := pod.Spec.SchedulerName; pod.Spec.NodeName == "" && name != "" && name != v1.DefaultSchedulerName {
-		p.Message, p.Hint = fmt.Sprintf("waiting for the scheduler %q", name), "unless you run that scheduler, remove spec.schedulerName"
+		p.Message = fmt.Sprintf("waiting for the scheduler %q", name)
+		p.Hint = "unless you run that scheduler, remove spec.schedulerName"
 	}
 	for _, c := range pod.Status.Conditions {
 		switch {
@@ -216,11 +222,13 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 				Hint: unschedulableHint(c.Message),
 			}}
 		case c.Type == v1.PodReady:
-			p.Message, p.Since = cmp.Or(c.Message, p.Message), c.LastTransitionTime.Time
+			p.Message = cmp.Or(c.Message, p.Message)
+			p.Since = c.LastTransitionTime.Time
 		}
 	}
 	if pod.Status.Reason != "" && pod.Status.Message != "" { // the node holds it back
-		p.Severity, p.Message = health.Error, pod.Status.Reason+": "+pod.Status.Message
+		p.Severity = health.Error
+		p.Message = pod.Status.Reason + ": " + pod.Status.Message
 		return []health.Problem{p}
 	}
 	if p.Since.IsZero() || e.Now.Sub(p.Since) <= grace {

@@ -46,9 +46,11 @@ func (s space) shortage() (_ health.Problem, found bool) {
 	size := units.Size(cmp.Or(s.capacity, s.used+s.available))
 	switch {
 	case bytes > 1-fullFraction && s.available < fullBytes:
-		p.Severity, p.Message = health.Error, fmt.Sprintf("is full: %s of %s", units.Size(s.used), size)
+		p.Severity = health.Error
+		p.Message = fmt.Sprintf("is full: %s of %s", units.Size(s.used), size)
 	case s.hasInodes && s.inodesFree == 0:
-		p.Severity, p.Message = health.Error, fmt.Sprintf("is full: no inodes are left, with %d files", s.inodesUsed)
+		p.Severity = health.Error
+		p.Message = fmt.Sprintf("is full: no inodes are left, with %d files", s.inodesUsed)
 	case units.Percent(bytes) >= NearlyFull:
 		p.Message = fmt.Sprintf("is %d%% full: %s of %s", units.Percent(bytes), units.Size(s.used), size)
 	case s.hasInodes && units.Percent(inodes) >= NearlyFull:
@@ -78,7 +80,8 @@ func (e *evaluation) volumeProblems() []health.Problem {
 		object := workloads.Claim(v.Namespace, v.Name)
 		p, found := e.claimShortage(object, &v.VolumeUsage)
 		if size := sizes[object]; size > 0 && *v.UsedBytes > size && e.mayOutgrow(object, &v.VolumeUsage, size) {
-			p, found = overSize(*v.UsedBytes, size), true
+			p = overSize(*v.UsedBytes, size)
+			found = true
 		} else if found && v.LimitedBy == v1alpha1.SharedFilesystem && len(v.Mounts) > 0 {
 			shared := filesystem{v.Mounts[0].NodeName, ptr.Deref(v.Inodes, 0)}
 			found = !seen.Has(shared)
@@ -114,13 +117,16 @@ func (e *evaluation) claimShortage(claim health.Object, v *v1alpha1.VolumeUsage)
 		used: *v.UsedBytes, available: *v.AvailableBytes, capacity: ptr.Deref(v.CapacityBytes, 0),
 		inodesUsed: ptr.Deref(v.InodesUsed, 0), inodesFree: ptr.Deref(v.InodesFree, 0), hasInodes: v.InodesFree != nil && ptr.Deref(v.Inodes, 0) > 0,
 	}
-	subject, hint := "the volume ", "delete data that you do not need, or enlarge the claim"
+	subject := "the volume "
+	hint := "delete data that you do not need, or enlarge the claim"
 	switch v.LimitedBy {
 	case v1alpha1.NodeFilesystem:
 		return health.Problem{}, false
 	case v1alpha1.SharedFilesystem:
-		subject, hint = "the filesystem that the volume shares ", "free space on that filesystem"
-		s.used, s.inodesUsed = s.capacity-s.available, ptr.Deref(v.Inodes, 0)-s.inodesFree
+		subject = "the filesystem that the volume shares "
+		hint = "free space on that filesystem"
+		s.used = s.capacity - s.available
+		s.inodesUsed = ptr.Deref(v.Inodes, 0) - s.inodesFree
 	}
 	p, found := s.shortage()
 	fullness, _ := units.Fullness(s.used, s.available, 0)
@@ -135,7 +141,8 @@ func (e *evaluation) claimShortage(claim health.Object, v *v1alpha1.VolumeUsage)
 	if v.LimitedBy == "" && e.Unenforced.Has(claim) {
 		p.Severity = health.Warning // writes go on
 	}
-	p.Message, p.Hint = subject+p.Message, hint
+	p.Message = subject + p.Message
+	p.Hint = hint
 	return p, found
 }
 
@@ -196,7 +203,8 @@ func emptyDirProblems(pod *v1.Pod, stats *statsapi.PodStats) []health.Problem {
 		s.available = s.capacity - min(s.used, s.capacity)
 		s.hasInodes = s.hasInodes && dir.Medium == v1.StorageMediumMemory
 		if p, found := s.shortage(); found && s.capacity > 0 {
-			p.Message, p.Hint = "emptyDir "+volume.Name+" "+p.Message, "raise its sizeLimit, or delete data that you do not need"
+			p.Message = "emptyDir " + volume.Name + " " + p.Message
+			p.Hint = "raise its sizeLimit, or delete data that you do not need"
 			problems = append(problems, p)
 		}
 	}

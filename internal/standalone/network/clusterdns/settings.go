@@ -189,7 +189,8 @@ func (b *zoneBuilder) addForwardZone(name string, resolvers Addresses) (err erro
 	for _, resolver := range resolvers {
 		address, err := netip.ParseAddrPort(resolver)
 		if addr, errAddr := netip.ParseAddr(resolver); errAddr == nil {
-			address, err = netip.AddrPortFrom(addr, dnsPort), nil
+			address = netip.AddrPortFrom(addr, dnsPort)
+			err = nil
 		}
 		if err != nil || address.Port() == 0 {
 			return fmt.Errorf("%q is not a resolver: want an IP address, with or without a port", resolver)

@@ -175,7 +175,8 @@ func (e *Enforcer) syncLoop(ctx context.Context) {
 
 func (e *Enforcer) runRound(ctx context.Context) error {
 	e.mu.Lock()
-	current, dns := e.next, e.dns
+	current := e.next
+	dns := e.dns
 	e.next = &round{done: make(chan struct{})}
 	e.mu.Unlock()
 	defer close(current.done)

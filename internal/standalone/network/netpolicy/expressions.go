@@ -46,7 +46,8 @@ func matchFamily(of netip.Addr) clause {
 }
 
 func matchEstablished() clause {
-	mask, zero := binary.NativeEndian.AppendUint32(nil, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), make([]byte, 4)
+	mask := binary.NativeEndian.AppendUint32(nil, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
+	zero := make([]byte, 4)
 	return clause{
 		&expr.Ct{Key: expr.CtKeySTATE, Register: 1},
 		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: mask, Xor: zero},
@@ -92,9 +93,11 @@ func between(first, last []byte) expr.Any {
 
 // loadAddress loads an address from the header of like's family.
 func loadAddress(s side, like netip.Addr, register uint32) expr.Any {
-	offset, size := uint32(12), uint32(4)
+	offset := uint32(12)
+	size := uint32(4)
 	if like.Is6() {
-		offset, size = 8, 16
+		offset = 8
+		size = 16
 	}
 	return &expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: offset + uint32(s)*size, Len: size}
 }

@@ -186,7 +186,8 @@ func (w *world) selectPods(namespace string, p networkingv1.NetworkPolicyPeer) [
 
 // matcher compiles the selectors of a peer in a policy of namespace.
 func (w *world) matcher(namespace string, p networkingv1.NetworkPolicyPeer) func(pod) bool {
-	pods, namespaces := selector(p.PodSelector), selector(p.NamespaceSelector)
+	pods := selector(p.PodSelector)
+	namespaces := selector(p.NamespaceSelector)
 	return func(candidate pod) bool {
 		if p.NamespaceSelector == nil {
 			return candidate.namespace == namespace && pods.Matches(candidate.labels)
@@ -254,7 +255,8 @@ func groupByPort(pods []pod, names []portName) []portGroup {
 			port := portRange{declared.Protocol, uint16(declared.ContainerPort), uint16(declared.ContainerPort)}
 			i := slices.IndexFunc(groups, func(g portGroup) bool { return g.port == port })
 			if i < 0 {
-				i, groups = len(groups), append(groups, portGroup{port: port})
+				i = len(groups)
+				groups = append(groups, portGroup{port: port})
 			}
 			groups[i].pods = slices.Compact(append(groups[i].pods, p.addr))
 		}

@@ -46,7 +46,8 @@ type addressSet struct {
 // render translates the rulesets of all families. revision marks the result as the agent's latest.
 func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) *content {
 	c := &content{table: table, rules: map[string][]*nftables.Rule{}, index: map[string]*nftables.Set{}}
-	in, out := matchInterface(expr.MetaKeyIIFNAME, bridge), matchInterface(expr.MetaKeyOIFNAME, bridge)
+	in := matchInterface(expr.MetaKeyIIFNAME, bridge)
+	out := matchInterface(expr.MetaKeyOIFNAME, bridge)
 	for _, chain := range []string{chainForward, chainInput} {
 		c.add(chain, "revision "+revision, matchEstablished(), verdict(expr.VerdictAccept))
 		c.add(chain, "", in, matchNeighbourDiscovery(), verdict(expr.VerdictAccept))
@@ -135,7 +136,8 @@ func (c *content) set(keyType nftables.SetDatatype, keys [][]byte) *nftables.Set
 	for _, key := range keys {
 		s.elements = append(s.elements, nftables.SetElement{Key: key})
 	}
-	c.sets, c.index[identity] = append(c.sets, s), s.Set
+	c.sets = append(c.sets, s)
+	c.index[identity] = s.Set
 	return s.Set
 }
 

@@ -45,9 +45,11 @@ func listSandboxes(ctx context.Context, runtime Runtime, known map[string]*sandb
 	}
 	all := map[string]*sandbox{}
 	for _, item := range list.GetItems() {
-		s, previous := &sandbox{PodSandbox: item}, known[item.GetId()]
+		s := &sandbox{PodSandbox: item}
+		previous := known[item.GetId()]
 		if previous != nil {
-			s.addresses, s.object = previous.addresses, previous.object
+			s.addresses = previous.addresses
+			s.object = previous.object
 		}
 		// A sandbox that is not ready retains its addresses, and containers, until it is stopped.
 		ready := item.GetState() == runtimeapi.PodSandboxState_SANDBOX_READY
@@ -94,7 +96,8 @@ func podsIn(subnet netip.Prefix, sandboxes map[string]*sandbox) []pod {
 func (s *sandbox) pod(addr netip.Addr) pod {
 	p := pod{addr: addr, namespace: s.GetMetadata().GetNamespace(), labels: s.GetLabels()}
 	if s.object != nil {
-		p.labels, p.ports = s.object.Labels, namedPorts(s.object)
+		p.labels = s.object.Labels
+		p.ports = namedPorts(s.object)
 	}
 	return p
 }

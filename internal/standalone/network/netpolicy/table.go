@@ -94,12 +94,14 @@ func (t *table) apply(desired []ruleset) (repaired bool, err error) {
 		}
 		repaired = true
 	}
-	t.comments, t.verified = nil, iptables.Generation{}
+	t.comments = nil
+	t.verified = iptables.Generation{}
 	c := render(tableOf(t.id), t.bridge, rand.Text()[:8], desired)
 	if err := replace(conn, c); err != nil {
 		return false, fmt.Errorf("write the nftables table %s: %w", c.table.Name, err)
 	}
-	t.applied, t.comments = desired, map[string][][]byte{}
+	t.applied = desired
+	t.comments = map[string][][]byte{}
 	for chain, rules := range c.rules {
 		for _, r := range rules {
 			t.comments[chain] = append(t.comments[chain], r.UserData)

@@ -75,7 +75,8 @@ func bind(ports []*servicePort, host *hostState, network Network) (bindings []bi
 				continue
 			}
 			b.except = append(b.except, taken...)
-			bound[key], bindings = append(bound[key], b), append(bindings, b)
+			bound[key] = append(bound[key], b)
+			bindings = append(bindings, b)
 		}
 	}
 	return bindings, conflicts

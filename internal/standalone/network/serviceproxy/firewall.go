@@ -72,7 +72,8 @@ func (f *firewall) observe(tables map[string]iptables.Table) (damaged bool) {
 			}
 		}
 	}
-	f.misplaced, f.opaque = map[chain]int{}, map[chain]bool{}
+	f.misplaced = map[chain]int{}
+	f.opaque = map[chain]bool{}
 	for _, hook := range hooks {
 		f.opaque[hook.target] = slices.Contains(tables[hook.target.table].Opaque, hook.builtin)
 		if count, shadowed := f.findHook(tables[hook.target.table], hook.builtin, hook.target); count != 1 || shadowed {
@@ -118,7 +119,8 @@ func (f *firewall) apply(ctx context.Context, desired ruleset) error {
 			return err
 		}
 	}
-	f.applied, f.misplaced = desired, map[chain]int{}
+	f.applied = desired
+	f.misplaced = map[chain]int{}
 	return nil
 }
 

@@ -55,7 +55,8 @@ func (c conflict) problem() health.Problem {
 		Message: c.message, Hint: "free the port or choose another",
 	}
 	if c.noAddress {
-		p.Code, p.Hint = health.LoadBalancerIPUnavailable, "add the address to an interface of the host, or remove it from the Service to use all addresses"
+		p.Code = health.LoadBalancerIPUnavailable
+		p.Hint = "add the address to an interface of the host, or remove it from the Service to use all addresses"
 	}
 	return p
 }

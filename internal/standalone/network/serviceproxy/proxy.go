@@ -200,7 +200,8 @@ func (p *Proxy) syncLoop(ctx context.Context, hostChanged <-chan struct{}) {
 			}
 			continue
 		}
-		failures, inspect = 0, false
+		failures = 0
+		inspect = false
 		select {
 		case <-ctx.Done():
 			return
@@ -234,7 +235,8 @@ func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
 	}
 	errPending := s.deletePendingConnections() // before WaitDrained returns
 	p.mu.Lock()
-	p.listed, p.ports = true, s.sorted
+	p.listed = true
+	p.ports = s.sorted
 	close(p.synced)
 	p.synced = make(chan struct{})
 	p.mu.Unlock()
@@ -260,7 +262,9 @@ func (p *Proxy) WaitDrained(ctx context.Context, pod netip.Addr) {
 	defer cancel()
 	for {
 		p.mu.Lock()
-		listed, ports, synced := p.listed, p.ports, p.synced
+		listed := p.listed
+		ports := p.ports
+		synced := p.synced
 		p.mu.Unlock()
 		if listed && !slices.ContainsFunc(ports, func(s *servicePort) bool { return slices.Contains(s.active, pod) }) {
 			return

@@ -235,7 +235,8 @@ func (n Network) portChain(s *servicePort, purpose string) chain {
 func (n Network) balance(s *servicePort, endpoints []netip.AddrPort) []string {
 	var sticky, random []string
 	for i, endpoint := range endpoints {
-		match, target := "-p "+s.clusterIP.protocol, " -j DNAT --to-destination "+endpoint.String()
+		match := "-p " + s.clusterIP.protocol
+		target := " -j DNAT --to-destination " + endpoint.String()
 		var chance, remember string
 		if left := len(endpoints) - i; left > 1 {
 			chance = " -m statistic --mode random --probability " + strconv.FormatFloat(1/float64(left), 'f', 10, 64)
@@ -300,7 +301,8 @@ func (n Network) addBinding(r ruleset, b binding, target chain) {
 	if !b.addr.IsValid() && !n.isIPv6() && len(b.onHost) < len(b.target.external) {
 		// The kernel cannot route a packet from 127.0.0.1 to another host. If no endpoint is on this
 		// one, the closed port refuses the connection.
-		local, loopback := n.portChain(b.target, "loopback"), "-d 127.0.0.0/8 "+b.match()
+		local := n.portChain(b.target, "loopback")
+		loopback := "-d 127.0.0.0/8 " + b.match()
 		r[local] = n.balance(b.target, b.onHost)
 		admit(loopback, local)
 		r.add(from, "%s -j RETURN", loopback)

@@ -68,7 +68,8 @@ type servicePort struct {
 }
 
 func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []proxy.Endpoint, nodeName string) *servicePort {
-	protocol, port := strings.ToLower(string(info.Protocol())), uint16(info.Port())
+	protocol := strings.ToLower(string(info.Protocol()))
+	port := uint16(info.Port())
 	s := &servicePort{
 		service: name.NamespacedName, name: name.String(), created: info.created,
 		clusterIP: frontend{protocol, toAddr(info.ClusterIP()), port}, affinity: info.StickyMaxAgeSeconds(),
@@ -94,7 +95,8 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 	}
 
 	cluster, local, _, _ := proxy.CategorizeEndpoints(endpoints, info, nodeName, nil)
-	s.internal, s.external = addrPorts(cluster), addrPorts(cluster)
+	s.internal = addrPorts(cluster)
+	s.external = addrPorts(cluster)
 	if info.InternalPolicyLocal() {
 		s.internal = addrPorts(local)
 	}

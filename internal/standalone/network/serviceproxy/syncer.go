@@ -85,7 +85,9 @@ func (s *syncer) inspect(ctx context.Context) error {
 	if overlap != nil && s.host.overlap == nil {
 		s.cfg.Log.Warn("the Service range overlaps a network of the host; routing only this node's pods", "address", overlap.Prefix, "owner", overlap.By)
 	}
-	s.host.overlap, s.host.liberalConntrack, s.loopback = overlap, conntrackIsLiberal(), false
+	s.host.overlap = overlap
+	s.host.liberalConntrack = conntrackIsLiberal()
+	s.loopback = false
 	if err := s.enableBridgeNetfilter(); err != nil {
 		return err
 	}
@@ -108,7 +110,8 @@ func (s *syncer) enableBridgeNetfilter() error {
 		return fmt.Errorf("bridge %s: %w", s.cfg.Network.Bridge, err)
 	}
 	if index := bridge.Attrs().Index; index != s.bridgeIndex || !s.host.bridgeNetfilter {
-		s.bridgeIndex, s.host.bridgeNetfilter = index, podnet.FilterBridge(s.cfg.Network.Bridge, s.cfg.Network.family()) == nil
+		s.bridgeIndex = index
+		s.host.bridgeNetfilter = podnet.FilterBridge(s.cfg.Network.Bridge, s.cfg.Network.family()) == nil
 	}
 	return nil
 }

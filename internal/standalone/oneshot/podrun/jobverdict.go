@@ -58,7 +58,9 @@ func (h *jobHistory) add(pod *v1.Pod) verdict {
 
 func (h *jobHistory) record(pod *v1.Pod, at time.Time, code int, message string) {
 	if !at.Before(h.failedAt) {
-		h.failedAt, h.code, h.message = at, code, fmt.Sprintf("pod %s: %s", name(pod), message)
+		h.failedAt = at
+		h.code = code
+		h.message = fmt.Sprintf("pod %s: %s", name(pod), message)
 	}
 }
 

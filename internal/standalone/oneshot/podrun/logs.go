@@ -160,12 +160,14 @@ func (f *follower) next() (int, bool) {
 	if err != nil {
 		return 0, false // not created yet, or already removed
 	}
-	next, found := 0, false
+	next := 0
+	found := false
 	for _, e := range entries {
 		base, isLog := strings.CutSuffix(e.Name(), ".log")
 		n, err := strconv.Atoi(base)
 		if isLog && err == nil && n > f.last && (!found || n < next) {
-			next, found = n, true
+			next = n
+			found = true
 		}
 	}
 	return next, found
@@ -188,7 +190,8 @@ func (f *follower) write(ctx context.Context, run int) error {
 // running reports whether an attempt may still write.
 func (f *follower) running(run int) bool {
 	f.mu.Lock()
-	final, s := f.mu.final, f.mu.status
+	final := f.mu.final
+	s := f.mu.status
 	f.mu.Unlock()
 	count := int(s.RestartCount)
 	if final || count > run || count == run && (s.State.Terminated != nil || s.State.Waiting != nil && s.LastTerminationState.Terminated != nil) {

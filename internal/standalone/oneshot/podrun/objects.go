@@ -62,7 +62,8 @@ func (r *Runner) createObjects(ctx context.Context) ([]createdObject, error) {
 
 // createWorkload creates the Pod or the Job. start begins to watch it.
 func (r *Runner) createWorkload(ctx context.Context) (start func(context.Context, *session) workload, err error) {
-	p, opts := r.plan, metav1.CreateOptions{FieldManager: fieldManager}
+	p := r.plan
+	opts := metav1.CreateOptions{FieldManager: fieldManager}
 	if node := p.spec.NodeName; node != "" {
 		if _, err := r.cfg.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{}); apierrors.IsNotFound(err) {
 			return nil, failf(CodeRejected, "%s: nodeName %q is not this node: remove the field", location(p.doc), node)
@@ -143,7 +144,8 @@ func (r *Runner) resource(ctx context.Context, d manifest.Document) (dynamic.Res
 		if err != nil {
 			return nil, err
 		}
-		plural.Resource, namespaced = served.Name, served.Namespaced
+		plural.Resource = served.Name
+		namespaced = served.Namespaced
 	}
 	if !namespaced {
 		return r.cfg.Objects.Resource(plural), nil

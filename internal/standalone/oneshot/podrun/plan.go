@@ -82,13 +82,15 @@ func (p *plan) prepare(o Options) error {
 	var annotations map[string]string
 	if pod, ok := p.doc.Object.(*v1.Pod); ok {
 		p.pod = pod.DeepCopy()
-		p.spec, annotations = &p.pod.Spec, p.pod.Annotations
+		p.spec = &p.pod.Spec
+		annotations = p.pod.Annotations
 	} else {
 		p.job = new(batchv1.Job)
 		if err := json.Unmarshal(p.doc.Written, p.job); err != nil {
 			return err
 		}
-		p.spec, annotations = &p.job.Spec.Template.Spec, p.job.Spec.Template.Annotations
+		p.spec = &p.job.Spec.Template.Spec
+		annotations = p.job.Spec.Template.Annotations
 		if err := checkJob(&p.job.Spec, o); err != nil {
 			return err
 		}
@@ -119,7 +121,8 @@ func (p *plan) prepare(o Options) error {
 		if policy := ptr.Deref(p.main.RestartPolicy, v1.ContainerRestartPolicy(p.spec.RestartPolicy)); policy != v1.ContainerRestartPolicyNever || len(p.main.RestartPolicyRules) > 0 {
 			return fmt.Errorf("container %s may be restarted, and --stdin can be read only once: set restartPolicy: Never", p.main.Name)
 		}
-		p.main.Stdin, p.main.StdinOnce = true, true
+		p.main.Stdin = true
+		p.main.StdinOnce = true
 	}
 	return nil
 }

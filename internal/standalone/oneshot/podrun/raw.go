@@ -46,7 +46,8 @@ func (s *session) startRaw(ctx context.Context) error {
 	if err != nil {
 		return failf(CodeFailed, "create the socket for raw output: %w", err)
 	}
-	socket, original := filepath.Join(dir, "socket"), *s.plan.main
+	socket := filepath.Join(dir, "socket")
+	original := *s.plan.main
 	relay, err := rawstdio.Listen(rawstdio.Config{
 		Socket: socket, Stdout: s.cfg.Stdout, Stderr: s.cfg.Stderr,
 		Args: func(ctx context.Context) ([]string, error) { return s.cfg.RawHost.imageArgs(ctx, &original) },

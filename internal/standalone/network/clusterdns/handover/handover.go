@@ -126,7 +126,8 @@ func (c *Client) Sockets(ctx context.Context) (*net.UDPConn, *net.TCPListener, e
 	if err != nil || len(fds) != 2 {
 		return nil, nil, errors.Join(fmt.Errorf("the name server sent %d sockets, want 2", len(fds)), err)
 	}
-	udpFile, tcpFile := os.NewFile(uintptr(fds[0]), "udp"), os.NewFile(uintptr(fds[1]), "tcp")
+	udpFile := os.NewFile(uintptr(fds[0]), "udp")
+	tcpFile := os.NewFile(uintptr(fds[1]), "tcp")
 	defer udpFile.Close()
 	defer tcpFile.Close()
 	udp, err := net.FilePacketConn(udpFile)

@@ -111,13 +111,15 @@ func cacheTTL(response *dns.Msg) uint32 {
 	if response.Truncated || response.Rcode != dns.RcodeSuccess && response.Rcode != dns.RcodeNameError {
 		return 0
 	}
-	ttl, hasSOA := uint32(maxCacheTTL), false
+	ttl := uint32(maxCacheTTL)
+	hasSOA := false
 	for _, rr := range dataRecords(response) {
 		ttl = min(ttl, rr.Header().Ttl)
 	}
 	for _, rr := range response.Ns {
 		if soa, ok := rr.(*dns.SOA); ok {
-			ttl, hasSOA = min(ttl, soa.Minttl), true
+			ttl = min(ttl, soa.Minttl)
+			hasSOA = true
 		}
 	}
 	if negative := len(response.Answer) == 0 || response.Rcode == dns.RcodeNameError; negative && !hasSOA {

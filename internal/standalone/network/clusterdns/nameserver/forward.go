@@ -70,7 +70,8 @@ func (f *forwarder) forward(ctx context.Context, to upstream, network string, qu
 		if response.Rcode != dns.RcodeServerFailure && response.Rcode != dns.RcodeRefused {
 			return response, nil
 		}
-		last, err = response, fmt.Errorf("the response is %s", dns.RcodeToString[response.Rcode])
+		last = response
+		err = fmt.Errorf("the response is %s", dns.RcodeToString[response.Rcode])
 	}
 	return last, cause(err)
 }
@@ -134,7 +135,8 @@ func isResponseTo(response, query *dns.Msg) bool {
 	if len(response.Question) == 0 {
 		return len(response.Answer) == 0
 	}
-	got, want := response.Question[0], query.Question[0]
+	got := response.Question[0]
+	want := query.Question[0]
 	return got.Qtype == want.Qtype && strings.EqualFold(got.Name, want.Name)
 }
 

@@ -70,7 +70,8 @@ func (m *monitor) failed(to upstream, question dns.Question, responded bool, err
 	m.counters.ForwardFailures++
 	if m.unlogged++; now.Sub(m.logged) >= failureLogInterval {
 		m.log.Warn("cannot forward a DNS query", "name", question.Name, "address", to.String(), "err", err, "failures", m.unlogged)
-		m.logged, m.unlogged = now, 0
+		m.logged = now
+		m.unlogged = 0
 	}
 
 	s := m.streaks[to.zone]
@@ -82,7 +83,10 @@ func (m *monitor) failed(to upstream, question dns.Question, responded bool, err
 	if !responded || question.Name != s.question.Name {
 		s.failures++
 	}
-	s.Resolvers, s.Cause, s.last, s.question = to.String(), err.Error(), now, question
+	s.Resolvers = to.String()
+	s.Cause = err.Error()
+	s.last = now
+	s.question = question
 }
 
 // outages returns the current outages, sorted by zone.

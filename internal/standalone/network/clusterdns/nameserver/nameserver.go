@@ -107,7 +107,8 @@ func (s *Server) inherit(ctx context.Context) (*os.Process, error) {
 	}
 	if s.Address().Addr() != s.cfg.Address.Addr() {
 		err = errors.Join(s.udp.Close(), s.tcp.Close())
-		s.udp, s.tcp = nil, nil
+		s.udp = nil
+		s.tcp = nil
 	}
 	return previous, err
 }
@@ -128,7 +129,8 @@ func (s *Server) bind(ctx context.Context) (err error) {
 		if udp, err = cfg.ListenPacket(ctx, "udp4", address.String()); err == nil {
 			var tcp net.Listener
 			if tcp, err = cfg.Listen(ctx, "tcp4", udp.LocalAddr().String()); err == nil {
-				s.udp, s.tcp = udp.(*net.UDPConn), tcp.(*net.TCPListener)
+				s.udp = udp.(*net.UDPConn)
+				s.tcp = tcp.(*net.TCPListener)
 				return nil
 			}
 			_ = udp.Close()

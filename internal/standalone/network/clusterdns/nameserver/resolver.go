@@ -86,7 +86,8 @@ func (r *resolver) begin(message []byte, client netip.Addr, network string) *exc
 
 // resolve fills the response from the zone and follows aliases within it.
 func (r *resolver) resolve(e *exchange) {
-	name, qtype := e.query.Question[0].Name, e.query.Question[0].Qtype
+	name := e.query.Question[0].Name
+	qtype := e.query.Question[0].Qtype
 	owner := name // of the next answers; a rewrite leaves it unchanged
 	z := r.zone.get()
 	for range maxAliases {
@@ -106,7 +107,8 @@ func (r *resolver) resolve(e *exchange) {
 			continue
 		case len(records) == 1 && records[0].Type == zonefile.CNAME && qtype != dns.TypeCNAME:
 			e.response.Answer = append(e.response.Answer, resourceRecords(owner, records, dns.TypeCNAME)...)
-			name, owner = records[0].Value, records[0].Value
+			name = records[0].Value
+			owner = records[0].Value
 			continue
 		}
 		answers := resourceRecords(owner, records, qtype)
@@ -154,7 +156,8 @@ func (r *resolver) upstreamOf(z zone, name string) (to upstream) {
 // beginForwarding completes the response from the cache, or else leaves the query for finish.
 func (r *resolver) beginForwarding(e *exchange, z zone, name string, exists bool) {
 	query := new(dns.Msg).SetQuestion(name, e.query.Question[0].Qtype)
-	query.CheckingDisabled, query.AuthenticatedData = e.query.CheckingDisabled, e.query.AuthenticatedData
+	query.CheckingDisabled = e.query.CheckingDisabled
+	query.AuthenticatedData = e.query.AuthenticatedData
 	if opt := e.query.IsEdns0(); opt != nil {
 		query.SetEdns0(uint16(e.maxUDPSize()), opt.Do())
 	}
@@ -216,7 +219,8 @@ func (e *exchange) complete(upstream *dns.Msg) {
 			rr.Header().Name = name
 		}
 	}
-	e.response.Rcode, e.response.Truncated = upstream.Rcode, upstream.Truncated
+	e.response.Rcode = upstream.Rcode
+	e.response.Truncated = upstream.Truncated
 	if e.pending.exists && upstream.Rcode == dns.RcodeNameError {
 		e.response.Rcode = dns.RcodeSuccess
 	}
@@ -232,7 +236,8 @@ func (e *exchange) complete(upstream *dns.Msg) {
 }
 
 func (e *exchange) fail() {
-	e.response.Rcode, e.response.Answer = dns.RcodeServerFailure, nil
+	e.response.Rcode = dns.RcodeServerFailure
+	e.response.Answer = nil
 }
 
 func (e *exchange) maxUDPSize() int {

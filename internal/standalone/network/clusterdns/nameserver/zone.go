@@ -57,7 +57,8 @@ func parseZone(data []byte, self netip.Addr) (zone, error) {
 	z := make(map[string][]zonefile.Record, len(records))
 	z[podSuffix[1:]] = nil
 	for _, namespace := range file.Namespaces {
-		z[namespace+serviceSuffix], z[namespace+podSuffix] = nil, nil
+		z[namespace+serviceSuffix] = nil
+		z[namespace+podSuffix] = nil
 	}
 	for i, r := range records {
 		if r.Type == zonefile.A || r.Type == zonefile.AAAA {
