@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // newBackupScheduler creates the component that starts the backups to a repository. It returns nil if
@@ -53,7 +53,7 @@ func (n *node) backupProblems(claims []*v1.PersistentVolumeClaim, usage []v1alph
 // loadRestoredImages loads the images that a restore has left, and removes their archive.
 func (n *node) loadRestoredImages(ctx context.Context) error {
 	const reporter = "restored images"
-	file := n.in.Path(backup.RestoredImages)
+	file := n.in.Path(instance.RestoredImages)
 	for attempt := 1; ; attempt++ {
 		err := n.loadImages(ctx, file)
 		if err == nil || errors.Is(err, fs.ErrNotExist) {

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/restic"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -199,7 +200,7 @@ func (r *restoration) stageImages(ctx context.Context) (err error) {
 	if r.DryRun {
 		return r.remote.restic.Dump(ctx, part.Snapshot, catalog.ImagesPath, io.Discard)
 	}
-	file, err := os.OpenFile(r.stage.Path(RestoredImages), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	file, err := os.OpenFile(r.stage.Path(instance.RestoredImages), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}

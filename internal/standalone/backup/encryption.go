@@ -11,9 +11,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// defaultKeyFile is the key file of a node that names no other, in its root directory.
-const defaultKeyFile = "encryption.key"
-
 // seal passes write a writer to w that encrypts, if the node encrypts its Secrets: the manifests and
 // keys in a backup are as sensitive as they are.
 func seal(in *instance.Instance, w io.Writer, write func(io.Writer) error) error {
@@ -31,7 +28,7 @@ func seal(in *instance.Instance, w io.Writer, write func(io.Writer) error) error
 // wins if it has all keys of the backup. Otherwise the restored node gets a file with the keys of both,
 // because the host's other backups need its own.
 func (r *restoration) adoptKey() error {
-	staged := r.stage.Path(defaultKeyFile)
+	staged := r.stage.Path(instance.KeyFile)
 	if !exists(staged) {
 		return nil
 	}
@@ -43,14 +40,14 @@ func (r *restoration) adoptKey() error {
 
 	present, err := keyring.Load(r.KeyFile)
 	if err != nil {
-		r.KeyFile = r.in.Path(defaultKeyFile)
+		r.KeyFile = r.in.Path(instance.KeyFile)
 		return nil //nolint:nilerr // this host has no usable key file, and the commit sets a damaged one aside
 	}
 	merged := present.Merge(carried)
 	if len(merged.IDs()) == len(present.IDs()) {
 		return os.Remove(staged)
 	}
-	r.KeyFile = r.in.Path(defaultKeyFile)
+	r.KeyFile = r.in.Path(instance.KeyFile)
 	return merged.SaveAs(staged)
 }
 
@@ -64,12 +61,12 @@ func (r *restoration) stageKey() error {
 	if settings.KeyFile == "" {
 		return nil
 	}
-	if own := r.in.Path(defaultKeyFile); r.done.IsCopy && settings.KeyFile != own {
+	if own := r.in.Path(instance.KeyFile); r.done.IsCopy && settings.KeyFile != own {
 		keys, err := os.ReadFile(settings.KeyFile)
 		if err != nil {
 			return fmt.Errorf("copy the key file: %w", err)
 		}
-		if err := os.WriteFile(r.stage.Path(defaultKeyFile), keys, 0o600); err != nil {
+		if err := os.WriteFile(r.stage.Path(instance.KeyFile), keys, 0o600); err != nil {
 			return err
 		}
 		settings.KeyFile = own
@@ -82,7 +79,7 @@ func (r *restoration) stageKey() error {
 func KeyFileOf(root string) string {
 	in := instance.Instance{Root: root}
 	settings, _ := keyring.ReadSettings(in.Path("state")) // with damaged settings, the default is the best guess
-	return cmp.Or(settings.KeyFile, in.Path(defaultKeyFile))
+	return cmp.Or(settings.KeyFile, in.Path(instance.KeyFile))
 }
 
 // unseal returns the content of a backup that may be encrypted.

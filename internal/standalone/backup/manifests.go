@@ -13,10 +13,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// restoredManifests receives the manifests of a backup if the default manifest directory is not the
-// node's to replace. It is relative to the root directory.
-const restoredManifests = "restored-manifests"
-
 // stageManifests prepares the replacement of the default manifest directory. What the operator has
 // linked into it, and git's own files, are retained.
 func (r *restoration) stageManifests() error {
@@ -26,9 +22,9 @@ func (r *restoration) stageManifests() error {
 		return err
 	}
 	present := r.in.ManifestDir()
-	if leadsElsewhere(present) {
-		r.done.Start.RestoredManifests = r.in.Path(restoredManifests)
-		return os.Rename(staged, r.stage.Path(restoredManifests))
+	if leadsElsewhere(present) { // Such a directory is not the node's to replace.
+		r.done.Start.RestoredManifests = r.in.Path(instance.RestoredManifests)
+		return os.Rename(staged, r.stage.Path(instance.RestoredManifests))
 	}
 	r.done.Start.RestoredManifests = present
 

@@ -82,7 +82,7 @@ func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
 	}
 
 	r.Progress.Step("replacing the contents of " + root)
-	aside, err := stage.Commit(slices.Concat([]string{backupInstance, "etcd", backupManifests, restoredManifests, defaultKeyFile, RestoredImages}, backupDirs), time.Now())
+	aside, err := stage.Commit(instance.ReplacedByRestore(), time.Now())
 	if exists(aside) {
 		job.done.Aside = aside
 	}
@@ -210,16 +210,13 @@ func (r *restoration) stageFiles() (err error) {
 		return err
 	}
 
-	// Images are not backed up, so the archives must be imported again.
-	if err := os.Remove(r.stage.Path("state", "images.json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	for _, file := range instance.DroppedByRestore() {
+		if err := os.Remove(r.stage.Path(file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 	}
-	for _, newer := range []string{
-		"pki/admin.generation",  // or an administrator's certificate that was revoked since would be valid again
-		"state/encryption.json", // or a backup from before encryption was turned on would turn it off
-		"state/exported.json",   // because a cluster still uses the volumes that were exported since
-	} {
-		if err := r.stage.retain(newer); err != nil {
+	for _, file := range instance.PreservedByRestore() {
+		if err := r.stage.retain(file); err != nil {
 			return err
 		}
 	}

@@ -208,7 +208,7 @@ func TestInspectEncryptedBackup(t *testing.T) {
 func TestUnfinishedRestoreIsReportedUntilItIsRepeated(t *testing.T) {
 	n := newTestNode(t, nodeconfig.Config{})
 	source := n.snapshot()
-	tree(t, n.Root, map[string]string{UnfinishedFile: ""})
+	tree(t, n.Root, map[string]string{instance.UnfinishedRestore: ""})
 
 	n.restore(RestoreConfig{RootDir: n.Root, Source: source, DryRun: true})
 	if problems := RestoreProblems(n.Root); len(problems) != 1 {

@@ -1,9 +1,7 @@
 package backup
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -63,10 +61,6 @@ func keyChange(cfg nodeconfig.Config, keyFile string) KeyChange {
 // and flags may not exist here, and reads the default manifest directory.
 func (r *restoration) stageSettings() error {
 	staged := &instance.Instance{Root: r.stage.Path()}
-	// The backup may be of a start whose settings were still on trial. Their predecessors are not this node's.
-	if err := os.Remove(staged.LastGoodSettings()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
 	current, _ := nodeconfig.LoadSaved(r.in) // damaged settings are replaced like missing ones
 	r.done.Start = Start{Unit: current.Invocation.Unit, ManifestDir: r.in.ManifestDir()}
 

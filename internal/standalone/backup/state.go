@@ -24,15 +24,11 @@ import (
 // Names inside a backup, relative to the root directory.
 const (
 	backupStore     = "store.db" // a snapshot; on disk the store is an etcd data directory
-	backupInstance  = "instance.json"
+	backupInstance  = instance.IdentityFile
 	backupManifests = "manifests"
 
 	gitDir = ".git"
 )
-
-// backupDirs are archived verbatim because they cannot be reproduced. Images, containers and
-// logs are not backed up.
-var backupDirs = []string{"pki", "state", filepath.Join("containerd", "certs.d"), filepath.Join("kubelet", "seccomp")}
 
 // A state is what every backup of a node holds. The content of its files is never in memory.
 type state struct {
@@ -98,7 +94,7 @@ func readState(in *instance.Instance, gate *claimdata.Gate, store string, option
 		},
 	}
 
-	for _, dir := range backupDirs {
+	for _, dir := range instance.BackedUpDirs() {
 		if err := s.addDir(in.Path(dir), dir, options); err != nil {
 			return nil, err
 		}

@@ -11,10 +11,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
-
-// stageName is the directory of a restore in progress, under the root directory.
-const stageName = ".restore"
 
 // planVersion is the format version of a plan.
 const planVersion = 1
@@ -49,7 +47,9 @@ func NewStage(root string) (*Stage, error) {
 	return s, nil
 }
 
-func stageOf(root string) *Stage { return &Stage{root: root, dir: filepath.Join(root, stageName)} }
+func stageOf(root string) *Stage {
+	return &Stage{root: root, dir: filepath.Join(root, instance.RestoreStage)}
+}
 
 // newTrialStage returns a stage for root in the directory of temporary files. It is never committed.
 func newTrialStage(root string) (*Stage, error) {
@@ -104,7 +104,7 @@ func (s *Stage) Commit(paths []string, now time.Time) (aside string, err error) 
 
 // asideName returns an unused name in root for the files that are replaced now.
 func asideName(root string, now time.Time) string {
-	return filepath.Base(datedName(filepath.Join(root, "replaced"), now))
+	return filepath.Base(datedName(filepath.Join(root, instance.ReplacedPrefix), now))
 }
 
 // Finish completes a committed restore of root. It does nothing if there is none.

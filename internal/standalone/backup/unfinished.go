@@ -17,25 +17,25 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// UnfinishedFile is an empty file in the root directory. It exists from the time at which a restore
-// begins to write volumes until the node's state is replaced too.
-const UnfinishedFile = ".restore-unfinished"
-
-// UnfinishedClaimsFile is in the root directory. It lists the claims whose own restore has begun and
-// has not succeeded, one on each line.
-const UnfinishedClaimsFile = ".restore-claims-unfinished"
+// Two files in the root directory record a restore that has not finished:
+//
+//   - [instance.UnfinishedRestore] is empty. It exists from the time at which the restore of a node begins
+//     to write volumes until the node's state is replaced too.
+//   - [instance.UnfinishedClaims] lists the claims whose own restore has begun and has not succeeded, one
+//     on each line.
 
 // isRestoreUnfinished reports whether a restore of the node in root, or of some of its claims, is running
 // or must be repeated.
 func isRestoreUnfinished(root string) bool {
-	return exists(filepath.Join(root, UnfinishedFile)) || exists(filepath.Join(root, UnfinishedClaimsFile))
+	return exists(filepath.Join(root, instance.UnfinishedRestore)) || exists(filepath.Join(root, instance.UnfinishedClaims))
 }
 
 // applyVolumes applies the plan of a node's restore, so that an interruption is reported afterwards.
 func applyVolumes(ctx context.Context, root string, plan *claimdata.Plan, source claimdata.Source) error {
-	file := filepath.Join(root, UnfinishedFile)
+	file := filepath.Join(root, instance.UnfinishedRestore)
 	if !plan.TouchesVolumes() || exists(file) {
 		return plan.Apply(ctx, source)
 	}
@@ -50,7 +50,7 @@ func applyVolumes(ctx context.Context, root string, plan *claimdata.Plan, source
 }
 
 func markFinished(root string) error {
-	err := os.Remove(filepath.Join(root, UnfinishedFile))
+	err := os.Remove(filepath.Join(root, instance.UnfinishedRestore))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -86,7 +86,7 @@ func filledClaims(plan *claimdata.Plan) []string {
 }
 
 func unfinishedClaims(root string) []string {
-	data, _ := os.ReadFile(filepath.Join(root, UnfinishedClaimsFile)) // there is usually no such file
+	data, _ := os.ReadFile(filepath.Join(root, instance.UnfinishedClaims)) // there is usually no such file
 	return strings.Fields(string(data))
 }
 
@@ -103,7 +103,7 @@ func editUnfinishedClaims(root string, add, remove []string) error {
 	}
 	defer unix.Flock(int(dir.Fd()), unix.LOCK_UN) //nolint:errcheck // closing releases it too
 
-	file := filepath.Join(root, UnfinishedClaimsFile)
+	file := filepath.Join(root, instance.UnfinishedClaims)
 	before := sets.New(unfinishedClaims(root)...)
 	after := before.Clone().Insert(add...).Delete(remove...)
 	switch {
@@ -122,7 +122,7 @@ func RestoreProblems(root string) []health.Problem {
 }
 
 func claimRestoreProblems(root string) []health.Problem {
-	file := filepath.Join(root, UnfinishedClaimsFile)
+	file := filepath.Join(root, instance.UnfinishedClaims)
 	info, err := os.Lstat(file)
 	if err != nil {
 		return nil
@@ -139,7 +139,7 @@ func claimRestoreProblems(root string) []health.Problem {
 }
 
 func nodeRestoreProblems(root string) []health.Problem {
-	file := filepath.Join(root, UnfinishedFile)
+	file := filepath.Join(root, instance.UnfinishedRestore)
 	info, err := os.Lstat(file)
 	if err != nil {
 		return nil

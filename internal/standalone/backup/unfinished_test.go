@@ -9,11 +9,12 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 func TestBackupRetainsFileWhileRestoreIsUnfinished(t *testing.T) {
-	for _, marker := range []string{UnfinishedFile, UnfinishedClaimsFile} {
+	for _, marker := range []string{instance.UnfinishedRestore, instance.UnfinishedClaims} {
 		t.Run(marker, func(t *testing.T) {
 			n := newTestNode(t, nodeconfig.Config{})
 			source := n.snapshot()

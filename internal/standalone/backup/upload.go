@@ -126,7 +126,7 @@ func (u *upload) saveStatus() {
 
 // store stores the claims, and last the state that names their snapshots.
 func (u *upload) store(ctx context.Context) error {
-	if exists(u.in.Path(UnfinishedFile)) {
+	if exists(u.in.Path(instance.UnfinishedRestore)) {
 		return errors.New("a restore of the node is unfinished, so its data may be a mixture: repeat the restore")
 	}
 	if err := u.prepare(); err != nil {
@@ -198,7 +198,7 @@ func (u *upload) addKey() {
 		u.parts = append(u.parts, offsite.Part{Name: name, Failure: FailureOf(err, u.in)})
 		return
 	}
-	u.state.sources = append(u.state.sources, source{name: defaultKeyFile, path: settings.KeyFile})
+	u.state.sources = append(u.state.sources, source{name: instance.KeyFile, path: settings.KeyFile})
 }
 
 // storeState completes the run. Its archive is neither compressed nor encrypted, so that restic can

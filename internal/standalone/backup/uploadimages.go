@@ -14,12 +14,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/restic"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
-
-// RestoredImages is the archive of images, relative to the root directory, that a restore leaves for
-// the agent to load.
-const RestoredImages = "restored-images.tar"
 
 // storeImages stores the images that were loaded or come from an archive, and so may be in no registry.
 func (u *upload) storeImages(ctx context.Context) error {
@@ -28,7 +25,7 @@ func (u *upload) storeImages(ctx context.Context) error {
 		return nil
 	}
 	var failure offsite.Failure
-	if canList := u.running && !exists(u.in.Path(RestoredImages)); canList {
+	if canList := u.running && !exists(u.in.Path(instance.RestoredImages)); canList {
 		err := u.storePresentImages(ctx)
 		if err == nil || ctx.Err() != nil || isRepositoryFailure(err) {
 			return err

@@ -3,7 +3,6 @@ package encryption
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -62,9 +61,9 @@ func otherCopies(in *instance.Instance) ([]Copy, error) {
 	for _, s := range snapshots {
 		copies = append(copies, snapshotCopy(s))
 	}
-	replaced, errReplaced := fs.Glob(os.DirFS(in.Root), "replaced-*")
-	for _, name := range replaced {
-		copies = append(copies, dirCopy(in.Path(name), Replaced))
+	replaced, errReplaced := in.ReplacedDirs()
+	for _, dir := range replaced {
+		copies = append(copies, dirCopy(dir, Replaced))
 	}
 	return append(copies, manifestCopies(in)...), errors.Join(errSnapshots, errReplaced)
 }

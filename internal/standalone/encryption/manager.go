@@ -66,7 +66,7 @@ type Manager struct {
 
 // DefaultKeyFile returns the path of a node's key file unless another is configured. Backups do not
 // include it, and uninstall retains it.
-func DefaultKeyFile(in *instance.Instance) string { return in.Path("encryption.key") }
+func DefaultKeyFile(in *instance.Instance) string { return in.Path(instance.KeyFile) }
 
 func stateDir(in *instance.Instance) string { return in.Path("state") }
 

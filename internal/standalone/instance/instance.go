@@ -4,6 +4,8 @@
 // An instance is a root directory. Its ID, generated at the first start, determines every name
 // outside that directory: the run directory, the bridge, the cgroup parent and the firewall chains.
 // Instances therefore coexist on a host, and each can be removed without affecting the others.
+//
+// layout.go lists what the root directory contains, and what is backed up, restored and uninstalled.
 package instance
 
 import (
@@ -78,7 +80,7 @@ func Open(root string) (*Instance, error) {
 	if err != nil {
 		return nil, fmt.Errorf("root directory: %w", err)
 	}
-	path := filepath.Join(root, "instance.json")
+	path := filepath.Join(root, IdentityFile)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s: %w (start one with \"holdfast up --root-dir %s\")", root, ErrNone, root)
@@ -143,7 +145,7 @@ func (in *Instance) write() error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(in.Path("instance.json"), append(data, '\n'), 0o644)
+	return atomicfile.Write(in.Path(IdentityFile), append(data, '\n'), 0o644)
 }
 
 func newID() string {
@@ -196,16 +198,13 @@ func (in *Instance) LastGoodSettings() string { return in.Path("state", "last-go
 // ManifestURLState is the file that persists the manifest URL's last valid response.
 func (in *Instance) ManifestURLState() string { return in.Path("state", "manifest-url.json") }
 
-// VolumesDir is the default pool of directory volumes. Backups omit it, and
-// uninstall retains it.
+// VolumesDir is the default pool of directory volumes.
 func (in *Instance) VolumesDir() string { return in.Path("volumes") }
 
 // BackupsDir holds the status and the caches of scheduled backups. It is disposable.
 func (in *Instance) BackupsDir() string { return in.Path("backup-cache") }
 
-// DiskRecordsDir holds the provisioner's records of what is on each disk.
-// Uninstall retains it. Backups omit it, because an outdated record could
-// declare a used disk clean.
+// DiskRecordsDir contains the provisioner's records of what is on each disk.
 func (in *Instance) DiskRecordsDir() string { return in.Path("disk-records") }
 
 // Kubeconfig is the administrator's kubeconfig for the embedded API, mode 0600.

@@ -52,21 +52,8 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 	if last.ManifestDir != "" && last.ManifestDir != in.ManifestDir() {
 		kept = append(kept, last.ManifestDir)
 	}
-	replaced, err := filepath.Glob(in.Path("replaced-*"))
-	if err != nil {
-		return nil, notes, err
-	}
-	for _, dir := range replaced { // left by restores; their manifests are retained
-		for _, name := range []string{"etcd", "pki", "state", "kubelet", "containerd", "instance.json"} {
-			if err := filetree.Remove(filepath.Join(dir, name)); err != nil {
-				return nil, notes, fmt.Errorf("remove the node's state: %w", err)
-			}
-		}
-	}
-	for _, dir := range []string{"kubelet", "logs", "openapi-cache", "history", "backup-cache", "etcd", "pki", "state"} {
-		if err := mounttree.Remove(in.Path(dir)); err != nil {
-			return nil, notes, fmt.Errorf("remove the node's state: %w", err)
-		}
+	if err := removeTrees(in); err != nil {
+		return nil, notes, fmt.Errorf("remove the node's state: %w", err)
 	}
 	notes = append(notes, releaseVolumes(ctx, in, last)...)
 	if err := upgrade.DefaultState.Remove(in); err != nil {
@@ -76,13 +63,36 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 		return nil, notes, err
 	}
 	// Remove the identity last, so that an interrupted uninstall can be repeated.
-	for _, path := range []string{in.Kubeconfig(), in.Path(backup.UnfinishedFile), in.Path(backup.UnfinishedClaimsFile), in.Path(backup.RestoredImages), in.Path("up.lock"), in.Path("instance.json")} {
-		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for _, file := range instance.UninstalledFiles() {
+		if err := os.Remove(in.Path(file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, notes, fmt.Errorf("remove the node's state: %w", err)
 		}
 	}
 	more, err := leftovers(in.Root)
 	return append(kept, more...), notes, err
+}
+
+// removeTrees removes the directories with the node's state, and the earlier versions of that state that
+// restores have moved aside. Both contain keys and Secrets.
+func removeTrees(in *instance.Instance) error {
+	replaced, err := in.ReplacedDirs()
+	if err != nil {
+		return err
+	}
+	for _, dir := range replaced {
+		for _, name := range instance.ReplacedState() {
+			if err := filetree.Remove(filepath.Join(dir, name)); err != nil {
+				return err
+			}
+		}
+	}
+
+	for _, dir := range instance.UninstalledTrees() {
+		if err := mounttree.Remove(in.Path(dir)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // removeSlices removes the cgroups that pods have on an external runtime with the systemd driver.
