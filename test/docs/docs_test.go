@@ -87,8 +87,17 @@ func TestLinks(t *testing.T) {
 				t.Errorf("%s: broken link: %s has no heading #%s", name, target, anchor)
 			}
 		}
-		if strings.HasPrefix(name, "docs/") && !strings.Contains(all["README.md"], "("+name+")") {
-			t.Errorf("README.md does not link to %s", name)
+	}
+}
+
+// TestIndex checks that the manual's index links to every page.
+func TestIndex(t *testing.T) {
+	const index = "docs/README.md"
+	all := pages(t)
+	for name := range all {
+		page, inManual := strings.CutPrefix(name, "docs/")
+		if inManual && name != index && !strings.Contains(all[index], "("+page+")") {
+			t.Errorf("%s does not link to %s", index, name)
 		}
 	}
 }
@@ -96,7 +105,7 @@ func TestLinks(t *testing.T) {
 // TestPagesNamedInCode checks the paths of pages in messages and comments.
 func TestPagesNamedInCode(t *testing.T) {
 	all := pages(t)
-	for _, name := range regexp.MustCompile(`\bdocs/[a-z/-]+\.md`).FindAllString(sources(t), -1) {
+	for _, name := range regexp.MustCompile(`\bdocs/[a-z0-9/-]+\.md`).FindAllString(sources(t), -1) {
 		if _, ok := all[name]; !ok {
 			t.Errorf("the code names %s, which does not exist", name)
 		}
@@ -259,7 +268,7 @@ func sources(t *testing.T) string {
 // of the configuration file and every flag of "holdfast up".
 func TestConfigurationIsComplete(t *testing.T) {
 	all := pages(t)
-	page := all["docs/standalone/configuration.md"]
+	page := all["docs/reference/configuration.md"]
 	file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, "internal/standalone/nodeconfig/config.go"), nil, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
@@ -274,7 +283,7 @@ func TestConfigurationIsComplete(t *testing.T) {
 		if name, _, _ := strings.Cut(strings.TrimSuffix(tag, "\"`"), ","); name != "-" {
 			fields++
 			if !strings.Contains(page, "`"+name+"`") && name != "apiVersion" && name != "kind" {
-				t.Errorf("docs/standalone/configuration.md does not name the field %s", name)
+				t.Errorf("docs/reference/configuration.md does not name the field %s", name)
 			}
 		}
 		return true
@@ -289,7 +298,7 @@ func TestConfigurationIsComplete(t *testing.T) {
 	up, _, _ = strings.Cut(up, "\n## ")
 	for _, match := range regexp.MustCompile("(?m)^\\| `.*(--[a-z-]+)").FindAllStringSubmatch(up, -1) {
 		if !strings.Contains(page, "`"+match[1]+"`") {
-			t.Errorf("docs/standalone/configuration.md does not name the flag %s", match[1])
+			t.Errorf("docs/reference/configuration.md does not name the flag %s", match[1])
 		}
 	}
 }
@@ -298,7 +307,7 @@ func TestConfigurationIsComplete(t *testing.T) {
 // troubleshooting tables. An ellipsis stands for a variable part.
 func TestQuotedMessages(t *testing.T) {
 	source, quoted := sources(t), regexp.MustCompile("`([^`]+)`")
-	rows := regexp.MustCompile("(?m)^\\| (`[^|]+)").FindAllStringSubmatch(read(t, "docs/troubleshooting.md"), -1)
+	rows := regexp.MustCompile("(?m)^\\| (`[^|]+)").FindAllStringSubmatch(read(t, "docs/recover/troubleshooting.md"), -1)
 	if len(rows) < 20 {
 		t.Errorf("found only %d rows with messages", len(rows))
 	}
@@ -306,7 +315,7 @@ func TestQuotedMessages(t *testing.T) {
 		for _, message := range quoted.FindAllStringSubmatch(row[1], -1) {
 			for part := range strings.SplitSeq(message[1], "…") {
 				if !strings.Contains(source, strings.TrimSpace(part)) {
-					t.Errorf("docs/troubleshooting.md quotes %q, which is not in the code", message[1])
+					t.Errorf("docs/recover/troubleshooting.md quotes %q, which is not in the code", message[1])
 				}
 			}
 		}

@@ -81,7 +81,7 @@ var invalid = regexp.MustCompile("(?ms)^```yaml\n# ([a-z-]+\\.yaml)\n(.*?)^```\n
 // TestProblemsInPages checks that each invalid manifest in the manual yields the messages below it.
 // The comment with the file's name does not count as a line.
 func TestProblemsInPages(t *testing.T) {
-	matches := invalid.FindAllStringSubmatch(pages(t)["docs/standalone/manifests.md"], -1)
+	matches := invalid.FindAllStringSubmatch(pages(t)["docs/deploy/manifests.md"], -1)
 	if len(matches) < 5 {
 		t.Errorf("only %d broken manifests were found", len(matches))
 	}
@@ -96,7 +96,7 @@ func TestProblemsInPages(t *testing.T) {
 			got.WriteString(problem.String() + "\n")
 		}
 		if got.String() != want {
-			t.Errorf("%s says\n%s, and docs/standalone/manifests.md says\n%s", name, got.String(), want)
+			t.Errorf("%s says\n%s, and docs/deploy/manifests.md says\n%s", name, got.String(), want)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func (n *node) mustShell(script string) string {
 	return out
 }
 
-// TestBackupPage runs the commands of docs/how-to/backup.md, in their order.
+// TestBackupPage runs the commands of docs/backup/files.md and docs/recover/restore.md, in their order.
 func TestBackupPage(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "restic")
@@ -60,7 +60,8 @@ func TestBackupPage(t *testing.T) {
 	}
 	paths := strings.NewReplacer("/mnt/usb", t.TempDir(), "/var/lib/holdfast", n.root, "/srv/trial", trial.root)
 	blocks, scripts := regexp.MustCompile("(?ms)^```sh\n(.*?)^```"), 0
-	for section := range strings.SplitSeq(read(t, filepath.Join("..", "..", "docs", "how-to", "backup.md")), "\n## ") {
+	text := read(t, "../../docs/backup/files.md") + read(t, "../../docs/recover/restore.md")
+	for section := range strings.SplitSeq(text, "\n## ") {
 		title, _, _ := strings.Cut(section, "\n")
 		if prepare := before[title]; prepare != nil {
 			prepare()

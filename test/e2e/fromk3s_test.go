@@ -147,7 +147,7 @@ func certificatePEM(der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
-// TestFromK3s runs the commands of docs/how-to/from-k3s.md on a tree as k3s leaves it. Scripts stand in
+// TestFromK3s runs the commands of docs/install/from-k3s.md on a tree as k3s leaves it. Scripts stand in
 // for k3s's programs, and a small chart for Traefik's.
 func TestFromK3s(t *testing.T) {
 	t.Parallel()
@@ -234,7 +234,7 @@ auths:
 		})
 		r.follow([]string{"holdfast status"})
 	}
-	for _, block := range r.blocks("how-to/from-k3s.md") {
+	for _, block := range r.blocks("install/from-k3s.md") {
 		if strings.HasSuffix(block, "\nholdfast status\n") {
 			works()
 		}

@@ -49,7 +49,7 @@ func TestPrometheus(t *testing.T) {
 		return host.host.getURL(ip+":9090", "http://prometheus"+path)
 	}
 	queries := []string{`count(up == 1) == 4`, `kubelet_running_pods`, `apiserver_request_total`, `prometheus_build_info{namespace="monitoring"}`}
-	rows := regexp.MustCompile("(?m)^\\| [^|]+ \\| `([^`]+)` \\|$").FindAllStringSubmatch(read(t, "../../docs/how-to/monitoring.md"), -1)
+	rows := regexp.MustCompile("(?m)^\\| [^|]+ \\| `([^`]+)` \\|$").FindAllStringSubmatch(read(t, "../../docs/watch/prometheus.md"), -1)
 	if len(rows) == 0 {
 		t.Fatal("the how-to has no queries")
 	}

@@ -82,7 +82,7 @@ func (r reader) follow(blocks []string) (output string) {
 func TestGettingStarted(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
-	out := r.follow(r.blocks("getting-started.md"))
+	out := r.follow(r.blocks("install/getting-started.md"))
 	if err := containsAll(out, "my application", "keep a copy of each: docker.io/library/myapp:1\n", "rolled back", "precious", "deleted"); err != nil {
 		t.Error(err)
 	}
@@ -91,12 +91,12 @@ func TestGettingStarted(t *testing.T) {
 func TestFromCompose(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
-	tutorial := r.blocks("getting-started.md")
+	tutorial := r.blocks("install/getting-started.md")
 	loadImage := tutorial[0]
 	writeManifest := strings.Replace(tutorial[1], r.root+"/manifests/myapp.yaml", "myapp.yaml", 1)
 	writeTree(t, r.home, map[string]string{"docker/volumes/myapp_data/_data/note": "moved\n"})
 	r.follow([]string{loadImage, writeManifest})
-	r.follow(r.blocks("how-to/from-compose.md"))
+	r.follow(r.blocks("install/from-compose.md"))
 	if got := r.follow([]string{"holdfast kubectl exec deployment/myapp -- cat /data/note"}); got != "moved\n" {
 		t.Errorf("the application reads %q", got)
 	}

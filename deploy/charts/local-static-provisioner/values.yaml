@@ -1,5 +1,5 @@
 # The names are those of upstream's chart, local-static-provisioner, except where
-# a comment says "Holdfast only". docs/storage/provisioner.md explains the settings.
+# a comment says "Holdfast only". docs/cluster/provisioner.md explains the settings.
 
 # One entry per storage class of disks. All keys but name, storageClass, reclaimPolicy and
 # allowedTopologies go into the provisioner's storageClassMap as they are.
@@ -22,7 +22,7 @@ classes:
 # Holdfast only. Classes whose volumes are directories created on demand. Their
 # StorageClass is created unless storageClass is false. For example:
 #   - {name: scratch, hostDir: /var/lib/scratch, capacity: 100Gi}
-# docs/storage/directories.md lists the keys.
+# docs/reference/volumes.md lists the keys.
 directoryClasses: []
 
 # Labels for every new volume, and labels of the node to copy to it.

@@ -1,5 +1,5 @@
 # Upstream has no chart for this controller. The names follow the provisioner's
-# chart and the controller's flags; docs/storage/wiping.md explains them.
+# chart and the controller's flags; docs/cluster/provisioner.md explains them.
 
 # Required: the classes whose data is lost with the node.
 storageClassNames: []

@@ -21,12 +21,12 @@ import (
 var update = flag.Bool("update", false, "rewrite the list of codes")
 
 const (
-	page       = "../../../docs/troubleshooting.md"
+	page       = "../../../docs/reference/problem-codes.md"
 	listBegins = `<!-- Generated from internal/lib/health/codes_*.go by "go generate ./internal/lib/health". Do not edit. -->` + "\n"
 	listEnds   = "<!-- End of the generated list. -->\n"
 )
 
-// TestCodesAreDocumented checks that the troubleshooting page lists every code with its comment.
+// TestCodesAreDocumented checks that the reference lists every code with its comment.
 func TestCodesAreDocumented(t *testing.T) {
 	text, err := os.ReadFile(page)
 	if err != nil {

@@ -1,7 +1,7 @@
 //go:build full
 
 // Package export tests the way from a standalone node to a kubeadm cluster and back, with the
-// commands of docs/how-to/to-cluster.md.
+// commands of docs/cluster/to-cluster.md.
 package export
 
 import (

@@ -66,7 +66,7 @@ func (h *host) want(script, want string) {
 // follow runs the shell block in a section of the how-to, and returns its output.
 func (h *host) follow(title string) string {
 	h.t.Helper()
-	_, section, _ := strings.Cut(read(h.t, "../../../docs/how-to/to-cluster.md"), "\n## "+title+"\n")
+	_, section, _ := strings.Cut(read(h.t, "../../../docs/cluster/to-cluster.md"), "\n## "+title+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	blocks := regexp.MustCompile("(?ms)^```sh\n(.*?)^```").FindAllStringSubmatch(section, -1)
 	if len(blocks) != 1 {

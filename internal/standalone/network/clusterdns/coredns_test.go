@@ -75,7 +75,7 @@ func TestSameAnswersAsCoreDNS(t *testing.T) {
 	t.Logf("compared %d queries", len(g.names)*len(queryTypes))
 }
 
-// intended reports whether a difference is one of those that docs/standalone/dns.md lists.
+// intended reports whether a difference is one of those that docs/deploy/dns.md lists.
 func (g *generator) intended(name string, qtype uint16, got, want string) bool {
 	name = strings.ToLower(name)
 	switch {
