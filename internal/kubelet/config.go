@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/netip"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/kubelet/config/v1beta1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/delegatedauth"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
@@ -216,6 +218,8 @@ type Config struct {
 	ReadOnlyListeners []net.Listener
 	// API controls access and the set of routes. The zero value means upstream's defaults.
 	API server.Policy
+	// Admit, if not nil, may reject an authenticated request; see server.Config.
+	Admit func(*http.Request, delegatedauth.User) bool
 	// Certificate returns the serving certificate. It is called at each handshake.
 	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 	// ClientCAs verifies client certificates. It is called at each handshake and request.

@@ -18,6 +18,7 @@ func newServerGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer *
 		Listeners:      e.Listeners,
 		HealthListener: e.HealthListener,
 		ReadOnly:       e.ReadOnlyListeners,
+		Admit:          e.Admit,
 		Certificate:    e.Certificate,
 		ClientCAs:      e.ClientCAs,
 		TLS:            e.TLS,

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 
+	authenticationv1 "k8s.io/api/authentication/v1"
 	"k8s.io/apiserver/pkg/authentication/serviceaccount"
 	"k8s.io/apiserver/pkg/endpoints/request"
 	genericapiserver "k8s.io/apiserver/pkg/server"
@@ -51,19 +52,12 @@ func (s *Server) endRevokedSessions(cfg *genericapiserver.Config, a *api) error 
 		return fmt.Errorf("watch the accounts: %w", err)
 	}
 
-	existing := accounts.Lister().ServiceAccounts(wellknown.AccountsNamespace)
+	s.accounts = accounts.Lister().ServiceAccounts(wellknown.AccountsNamespace)
 	buildChain := cfg.BuildHandlerChainFunc
 	cfg.BuildHandlerChainFunc = func(next http.Handler, cfg *genericapiserver.Config) http.Handler {
 		return buildChain(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			account, ok := accountOf(r)
-			if !ok {
-				next.ServeHTTP(w, r)
-				return
-			}
-			// The token of a deleted account stays in a cache for some seconds. The check comes second, so
-			// that a deletion at this moment either fails it or finds the connection.
-			s.accepted.setAccount(r, account)
-			if _, err := existing.Get(account); err != nil {
+			user, ok := request.UserFrom(r.Context())
+			if ok && !s.AdmitAccount(r, authenticationv1.UserInfo{Username: user.GetName(), UID: user.GetUID()}) {
 				http.Error(w, "the account was revoked", http.StatusUnauthorized)
 				return
 			}
@@ -73,12 +67,18 @@ func (s *Server) endRevokedSessions(cfg *genericapiserver.Config, a *api) error 
 	return nil
 }
 
-// accountOf returns the account whose token a request has. A user whom someone impersonates has no UID.
-func accountOf(r *http.Request) (name string, ok bool) {
-	user, ok := request.UserFrom(r.Context())
-	if !ok || user.GetUID() == "" {
-		return "", false
+// AdmitAccount returns false if a request comes from an account that was revoked, whose token stays
+// in caches for a while. It also arranges that a later revocation closes the request's connection, if
+// that was accepted through CloseOnRevocation.
+func (s *Server) AdmitAccount(r *http.Request, user authenticationv1.UserInfo) bool {
+	namespace, account, err := serviceaccount.SplitUsername(user.Username)
+	isAccount := err == nil && namespace == wellknown.AccountsNamespace
+	isImpersonated := user.UID == ""
+	if !isAccount || isImpersonated {
+		return true
 	}
-	namespace, name, err := serviceaccount.SplitUsername(user.GetName())
-	return name, err == nil && namespace == wellknown.AccountsNamespace
+	// The check comes second, so that a deletion at this moment either fails it or finds the connection.
+	s.accepted.setAccount(r, account)
+	_, err = s.accounts.Get(account)
+	return err == nil
 }

@@ -17,6 +17,7 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apiserver/pkg/storage/value"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
+	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/connrotation"
 
@@ -165,6 +166,8 @@ type Server struct {
 	connections *connrotation.Dialer
 	// accepted tracks the connections of all clients.
 	accepted *clientConns
+	// accounts lists those of "holdfast kubeconfig".
+	accounts corelisters.ServiceAccountNamespaceLister
 
 	tokens     tokens
 	components componentAuth

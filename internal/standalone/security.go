@@ -69,8 +69,9 @@ func newAuditLog(env *environment) *auditlog.Log {
 	return auditlog.New(cfg)
 }
 
-// applyRevocation makes the kubelet's server reject revoked certificates, as the API does.
+// applyRevocation makes the kubelet's server reject revoked certificates and accounts, as the API does.
 func applyRevocation(cfg *kubelet.Config, api *apiServer) {
+	cfg.Admit = api.AdmitAccount
 	cfg.TLS.VerifyConnection = func(state tls.ConnectionState) error {
 		if len(state.PeerCertificates) == 0 {
 			return nil

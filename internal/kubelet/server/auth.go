@@ -14,6 +14,8 @@ import (
 // reviewCacheSize is the number of entries in each cache of token and access reviews.
 const reviewCacheSize = 1000
 
+var errRevoked = errors.New("the credentials were revoked")
+
 // user is the identity of a request's sender.
 type user = delegatedauth.User
 
@@ -22,6 +24,9 @@ type user = delegatedauth.User
 func (s *Server) withAuth(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who, err := s.authenticate(r)
+		if err == nil && s.cfg.Admit != nil && !s.cfg.Admit(r, who) {
+			err = errRevoked
+		}
 		if err != nil {
 			s.log.Debug("rejected unauthenticated request", "path", r.URL.Path, "err", err)
 			http.Error(w, "Unauthorized", http.StatusUnauthorized)

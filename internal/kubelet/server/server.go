@@ -96,6 +96,9 @@ type Config struct {
 	ClientCAs    func() *x509.CertPool                                // called at each handshake and request; if nil, no client certificate is accepted
 	TokenReviews delegatedauth.TokenReviewClient                      // if nil, no bearer token is accepted
 	AccessReview delegatedauth.AccessReviewClient
+	// Admit, if not nil, is called for each authenticated request. It returns false if the sender's
+	// credentials were revoked, which a cached token review does not show.
+	Admit func(*http.Request, delegatedauth.User) bool
 
 	Node     string // the Node against which requests are authorized
 	Pods     pods
