@@ -43,7 +43,7 @@ func Load(path string) (Config, error) {
 			field := typeErr.Field[strings.LastIndex(typeErr.Field, ".")+1:]
 			err = fmt.Errorf("%s: want %s, not %s", field, typeErr.Type.Kind(), typeErr.Value)
 			if typeErr.Type.Kind() == reflect.String && (typeErr.Value == "number" || typeErr.Value == "bool") {
-				err = fmt.Errorf("%w: quote the value", err)
+				err = fmt.Errorf("%w: quote the value, and give a duration its unit, such as \"30s\"", err)
 			}
 		}
 		return Config{}, fmt.Errorf("configuration %s: %w", path, err)
