@@ -127,7 +127,7 @@ test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(B
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds
-	@$(MAKE) -k -j1 race test-skew faults ageing lifetime fuzz guest-arm64 guest-small conformance
+	@$(MAKE) -k -j1 race test-skew faults ageing silence lifetime fuzz guest-arm64 guest-small conformance
 
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
@@ -162,6 +162,9 @@ lifetime: build $(BIN)/tools/v0.2.0 $(BIN)/tools/v0.3.0 ## an operator's steps a
 
 ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts leave nothing in the node: hours (root; HOLDFAST_AGEING_PODS=5000)
 	@./test/runner/run ageing
+
+silence: build $(addprefix $(BIN)/tools/,kubectl traefik cert-manager) ## check that a healthy, busy node sends no notification for an hour (root)
+	@./test/runner/run silence
 
 # Only the kubeadm suite needs these.
 FOR_KUBEADM := $(if $(filter-out kubeadm,$(SUITE)),,images $(addprefix $(BIN)/tools/,kubeadm kube-proxy coredns))
@@ -328,4 +331,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-skew test-soak faults ageing lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-skew test-soak faults ageing silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane fuzz bench fmt lint verify check big clean

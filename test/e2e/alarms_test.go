@@ -31,16 +31,31 @@ func alarmService(name, meta, app string, targetPort int) string {
 		name, meta, app, targetPort)
 }
 
+// breakableFirewall gives a node that has not started an iptables-restore that fails once the returned
+// function was called.
+func breakableFirewall(n *node) (breakIt func()) {
+	dir := n.t.TempDir()
+	broken := filepath.Join(dir, "broken")
+	script := fmt.Sprintf("#!/bin/sh\n[ ! -e %s ] && PATH=%s:/usr/sbin exec iptables-restore \"$@\"\n", broken, os.Getenv("PATH"))
+	if err := os.WriteFile(filepath.Join(dir, "iptables-restore"), []byte(script), 0o700); err != nil {
+		n.t.Fatal(err)
+	}
+	n.env = append(n.env, "PATH="+dir+":"+os.Getenv("PATH"))
+	return func() { writeFile(n.t, broken, "") }
+}
+
 // TestAlarms breaks a node in many ways at once, beside things that only look broken. It expects one
 // message for each fault, and no other.
 func TestAlarms(t *testing.T) {
 	t.Parallel()
 	host := newIsolatedHost(t)
 	hook := serveWebhook(t, host)
-	n := host.startNode(t,
+	n := host.newNode(t,
 		`notifications: {urls: ["generic+http://127.0.0.1:8099/hook"], heartbeatURL: "http://127.0.0.1:8099/beat", `+
 			`heartbeatInterval: 30s, heartbeatState: true, heartbeatFailures: healthchecks}`,
 		`silences: [{code: HostUnfit}, {code: NodeDiskFilling}]`)
+	breakFirewall := breakableFirewall(n)
+	n.up()
 	writeFile := func(name, text string) {
 		if err := os.WriteFile(filepath.Join(n.root, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -86,6 +101,10 @@ func TestAlarms(t *testing.T) {
   containers: [{`+alarmImage+`, args: [pause], volumeMounts: [{name: v, mountPath: /data}]}]}}`, "apply", "-f", "-")
 			n.running("user")
 			n.kubectl("delete", "pvc", "data", "--wait=false")
+		}},
+		{message: "ERROR Node edge-1: ServiceRulesFailed", cause: func() {
+			breakFirewall()
+			n.write("later.yaml", alarmService("later", "", "web", 8080))
 		}},
 		{message: "WARNING " + n.root + "/state/exported.json: ExportRecordDamaged", cause: func() { writeFile("state/exported.json", "{") }},
 	}

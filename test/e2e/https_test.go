@@ -28,11 +28,20 @@ import (
 // TestHTTPS runs examples/https: cert-manager from its own chart, in a registry with a
 // password, issues the certificate with which Traefik serves an application.
 func TestHTTPS(t *testing.T) {
+	w := newIsolatedHost(t)
+	n := w.startNode(t)
+	servesSite := deployHTTPS(w, n)
+	n.eventually("the site is served with a certificate from the CA", servesSite)
+	n.awaitChartProblem()
+	n.holdfast("check", "--crds-from-node", filepath.Join(n.root, "manifests"))
+}
+
+// deployHTTPS deploys examples/https, and returns a check that the site is served with a valid certificate.
+func deployHTTPS(w *isolatedHost, n *node) (servesSite func() error) {
+	t := n.t
 	const examples = "../../examples"
 	traefik, certManager := mustAbs(filepath.Join(binDir, "tools", "traefik")), mustAbs(filepath.Join(binDir, "tools", "cert-manager"))
 	testenv.Need(t, traefik, certManager)
-	w := newIsolatedHost(t)
-	n := w.startNode(t)
 	ingress, chart := read(t, examples+"/ingress/traefik.yaml"), read(t, examples+"/https/cert-manager.yaml")
 	version := regexp.MustCompile(`version: (\S+)`).FindStringSubmatch(chart)[1]
 
@@ -76,7 +85,7 @@ func TestHTTPS(t *testing.T) {
 		DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots},
 		DialContext: func(context.Context, string, string) (net.Conn, error) { return w.lan.dial("tcp", hostAddress+":443") },
 	}}
-	n.eventually("the site is served with a certificate from the CA", func() error {
+	return func() error {
 		resp, err := client.Get("https://site.example.com/")
 		if err != nil {
 			return err
@@ -84,7 +93,5 @@ func TestHTTPS(t *testing.T) {
 		defer resp.Body.Close()
 		body, err := io.ReadAll(resp.Body)
 		return errors.Join(err, containsAll(string(body), "hello from site-"))
-	})
-	n.awaitChartProblem()
-	n.holdfast("check", "--crds-from-node", filepath.Join(n.root, "manifests"))
+	}
 }

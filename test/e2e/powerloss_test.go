@@ -35,9 +35,21 @@ func fetch(t *testing.T, url string) (string, error) {
 	return string(body), err
 }
 
-// reboot simulates a power loss: it kills the node's processes, unmounts its mounts, and removes
-// its state from the kernel and /run.
+// reboot simulates a power loss, which also resets the node's network.
 func (n *node) reboot() *instance.Instance {
+	n.t.Helper()
+	in := n.losePower()
+	if n.netns != "" {
+		deleteNetwork(n.t, n.netns)
+		makeNetwork(n.t, n.netns)
+		return in
+	}
+	forget(n.t, in)
+	return in
+}
+
+// losePower kills the node's processes, unmounts its mounts, and removes its state from /run.
+func (n *node) losePower() *instance.Instance {
 	n.t.Helper()
 	in, err := instance.Open(n.root)
 	if err != nil {
@@ -62,12 +74,6 @@ func (n *node) reboot() *instance.Instance {
 			n.t.Fatal(err)
 		}
 	}
-	if n.netns != "" {
-		deleteNetwork(n.t, n.netns)
-		makeNetwork(n.t, n.netns)
-		return in
-	}
-	forget(n.t, in)
 	return in
 }
 

@@ -1,0 +1,63 @@
+//go:build full && soak
+
+package e2e
+
+import (
+	"flag"
+	"fmt"
+	"regexp"
+	"slices"
+	"testing"
+	"time"
+)
+
+var silentFor = flag.Duration("silent-for", time.Hour, "how long TestHealthyNodeIsSilent runs")
+
+// TestHealthyNodeIsSilent runs cert-manager from its chart, Traefik, CronJobs, rollouts and scheduled
+// backups through a restart and a power cut. The only message may be that of the power cut.
+func TestHealthyNodeIsSilent(t *testing.T) {
+	host := newIsolatedHost(t)
+	hook := serveWebhook(t, host)
+	repo := newRepository(t)
+	n := host.startNode(t,
+		`notifications: {urls: ["generic+http://127.0.0.1:8099/hook"]}`,
+		fmt.Sprintf(`backups: {repository: %s, passwordFile: %s, schedule: "@every 10m"}`, repo.dir, repo.passwordFile),
+		// These two describe the host that runs the test, whose disk other work may be filling.
+		`silences: [{code: HostUnfit}, {code: NodeDiskFilling}]`)
+	began := time.Now()
+
+	n.write("jobs.yaml", "---\n"+alarmCronJob("short", "", "ttlSecondsAfterFinished: 0,", `exit, "0"`)+
+		"\n---\n"+alarmCronJob("long", "concurrencyPolicy: Forbid,", "", "sleep, 150s"))
+	n.write("storage.yaml", read(t, "../../examples/storage.yaml"))
+	servesSite := deployHTTPS(host, n)
+
+	const rounds = 12
+	for round := range rounds {
+		switch round {
+		case rounds / 3:
+			n.holdfast("down")
+			n.up()
+		case 2 * rounds / 3:
+			in := n.losePower()
+			host.host.run(t, "ip link delete "+in.Bridge())
+			writeFile(t, n.root+"/logs/last-run.json", `{"pid": 1, "bootID": "an earlier boot"}`)
+			n.up()
+		}
+		probed := fmt.Sprintf(`env: [{name: ROUND, value: "%d"}], readinessProbe: {httpGet: {port: 8080}, initialDelaySeconds: 20}`, round)
+		n.write("web.yaml", "---\n"+alarmDeployment("web", probed)+"\n---\n"+alarmService("web", "", "web", 8080))
+		n.eventually("the site is served", servesSite)
+
+		// The passing of time is what is tested.
+		time.Sleep(time.Until(began.Add(*silentFor * time.Duration(round+1) / rounds)))
+	}
+
+	n.awaitOutput("kubectl get deployment web -o jsonpath={.metadata.generation}/{.status.readyReplicas}", fmt.Sprint(rounds, "/1"))
+	n.awaitOutput("restic snapshots", "/holdfast/")
+	var got []string
+	for _, match := range regexp.MustCompile(`((?:ERROR|WARNING|RESOLVED) .*) \(.*\)\n`).FindAllStringSubmatch(hook.text(), -1) {
+		got = append(got, match[1])
+	}
+	if want := []string{"WARNING Node edge-1: UnplannedReboot"}; !slices.Equal(got, want) {
+		t.Errorf("got the messages %q, want %q:\n%s", got, want, hook.text())
+	}
+}
