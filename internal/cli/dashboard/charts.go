@@ -19,6 +19,14 @@ type unit struct {
 func cpuUnit() unit  { return unit{formatCPU, 1000, 10e6} }
 func byteUnit() unit { return unit{formatBytes, 1024, 1 << 20} }
 
+func byteRateUnit() unit {
+	return unit{func(n int64) string { return formatBytes(n) + "/s" }, 1024, 16 << 10}
+}
+
+func basisPointUnit() unit {
+	return unit{func(n int64) string { return fmt.Sprintf("%.0f%%", float64(n)/100) }, 1000, 100_00}
+}
+
 // A rule is a horizontal line, such as a limit.
 type rule struct {
 	Class, Label string
@@ -60,7 +68,9 @@ type plot struct {
 // setHistory selects one quantity of a history, which may be nil.
 func (p *plot) setHistory(h *v1alpha1.History, quantity func(*v1alpha1.History) *v1alpha1.Series) {
 	if h != nil {
-		p.start, p.step, p.series = h.Start.Time, cmp.Or(h.Step.Duration, v1alpha1.Step), quantity(h)
+		p.start = h.Start.Time
+		p.step = cmp.Or(h.Step.Duration, v1alpha1.Step)
+		p.series = quantity(h)
 	}
 }
 
@@ -129,6 +139,36 @@ func usagePlots(usage *v1alpha1.Usage, history *v1alpha1.History, absent v1alpha
 	memory.setHistory(history, func(h *v1alpha1.History) *v1alpha1.Series { return h.Memory })
 	return cpu, memory
 }
+
+// activityCharts returns the charts of disk I/O and CPU throttling that have any value.
+func activityCharts(a v1alpha1.Activity, history *v1alpha1.History, w window, marks []moment) []graph {
+	read := plot{title: "Disk reads", unit: byteRateUnit(), current: a.DiskRead}
+	read.setHistory(history, func(h *v1alpha1.History) *v1alpha1.Series { return h.DiskRead })
+	written := plot{title: "Disk writes", unit: byteRateUnit(), current: a.DiskWritten}
+	written.setHistory(history, func(h *v1alpha1.History) *v1alpha1.Series { return h.DiskWritten })
+	throttled := plot{title: "CPU throttling", unit: basisPointUnit(), current: a.Throttled}
+	throttled.setHistory(history, func(h *v1alpha1.History) *v1alpha1.Series { return h.Throttled })
+
+	var charts []graph
+	for _, p := range []plot{read, written} {
+		if !p.hasValues() {
+			continue
+		}
+		g := p.chart(w, marks)
+		if p.series != nil {
+			g.Of = formatBytes(p.series.Total()) + " in total"
+		}
+		charts = append(charts, g)
+	}
+	if throttled.hasValues() {
+		g := throttled.chart(w, marks)
+		g.Of = "of periods"
+		charts = append(charts, g)
+	}
+	return charts
+}
+
+func (p plot) hasValues() bool { return p.current != nil || p.series != nil }
 
 // podPlots returns a pod's CPU and memory against its requests and limits. s may be nil.
 func podPlots(s *v1alpha1.PodStats) (cpu, memory plot) {

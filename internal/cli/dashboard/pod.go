@@ -21,6 +21,7 @@ type podDetail struct {
 	Past       table[control.PastProblem]
 	Window     window
 	Charts     []graph
+	Activity   []graph
 	Network    *v1alpha1.Network
 	Containers []containerRow
 	Timeline   []moment
@@ -78,6 +79,7 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	d.Charts = []graph{cpu.chart(d.Window, failures), memory.chart(d.Window, failures)}
 	if usage != nil {
 		d.Network = usage.Network
+		d.Activity = activityCharts(usage.Activity, usage.History, d.Window, failures)
 	}
 	d.Containers = containerRows(pod, usage)
 	d.Log = podLog(p, pod, d.Containers)

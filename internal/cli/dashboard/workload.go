@@ -33,6 +33,7 @@ type workloadDetail struct {
 	Problems []health.Problem
 	Past     table[control.PastProblem]
 	Charts   []graph
+	Activity []graph
 	Pods     podTable
 	Services []serviceRow
 	Hosts    []link
@@ -107,7 +108,7 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 	d.Problems = c.withLogs(ctx, about(problems, related...))
 	past = pastAbout(past, related...)
 	d.Past = paginate(p, "past", past, shortPage/2)
-	d.Charts = c.workloadCharts(ctx, p, w.Object, beginnings(d.Problems, past))
+	d.Charts, d.Activity = c.workloadCharts(ctx, p, w.Object, beginnings(d.Problems, past))
 	return d
 }
 
@@ -283,7 +284,7 @@ func (c *cluster) workloadEvents(ctx context.Context, p *page, objects *workload
 	return eventMoments(events)
 }
 
-func (c *cluster) workloadCharts(ctx context.Context, p *page, w health.Object, marks []moment) []graph {
+func (c *cluster) workloadCharts(ctx context.Context, p *page, w health.Object, marks []moment) (usage, activity []graph) {
 	var totals v1alpha1.Totals
 	name := v1alpha1.Workload{Kind: w.Kind, Name: w.Name}.ResourceName()
 	if items := listMetrics[v1alpha1.WorkloadUsage](ctx, c, p, w.Namespace, v1alpha1.WorkloadUsages, p.Window().query(name)); len(items) > 0 {
@@ -291,5 +292,6 @@ func (c *cluster) workloadCharts(ctx context.Context, p *page, w health.Object, 
 	}
 	cpu, memory := usagePlots(totals.Usage, totals.History, totals.Absent)
 	cpu.rules, memory.rules = resourceRules(totals.Requests, totals.Limits)
-	return []graph{cpu.chart(p.Window(), marks), memory.chart(p.Window(), marks)}
+	usage = []graph{cpu.chart(p.Window(), marks), memory.chart(p.Window(), marks)}
+	return usage, activityCharts(totals.Activity, totals.History, p.Window(), marks)
 }

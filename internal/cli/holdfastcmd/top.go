@@ -93,6 +93,8 @@ func newTopPods(g *global) *cobra.Command {
 		Long: `Shows each pod's CPU usage, memory working set and ephemeral storage: its
 containers' writable layers and logs, and its ephemeral volumes. CPU/REQ, CPU/LIM,
 MEM/REQ and MEM/LIM are usage as a percentage of the request and the limit.
+READ/S and WRITTEN/S are disk I/O, and with --window READ and WRITTEN are its
+totals. THROTTLED is the share of CPU periods in which the limit was used up.
 
 With --by it shows totals from the metrics server instead, which the role "view"
 allows. MEASURED is how many of the pods a total covers. A standalone node keeps
@@ -103,6 +105,7 @@ Exit code 1 means that a node did not respond; the other nodes' pods are shown.`
   holdfast top pods -A --sort-by cpu --watch
   holdfast top pods web-edge-1 --containers --window 15m
   holdfast top pods -A --by workload --window 7d
+  holdfast top pods -A --window 1d --sort-by written
   holdfast top pods -n web -o json | jq '.[].cpu.usageNanoCores'`,
 		Aliases: []string{"pod"},
 	}
@@ -209,6 +212,8 @@ func (f *topFlags) check(orders, args []string) error {
 		return errors.New("--window: history is kept by workload, not by namespace: use --by workload")
 	case f.containers && f.window.IsLong():
 		return errors.New("--window: the history of containers reaches back 1h; for more, use --by workload")
+	case f.containers:
+		return top.CheckOrder(f.sortBy, top.ContainerOrders)
 	case f.by == "":
 		return top.CheckOrder(f.sortBy, orders)
 	case !slices.Contains(top.Groupings, f.by):

@@ -74,6 +74,7 @@ func TestTopRejects(t *testing.T) {
 		"top pods web --by workload":               `omit the name "web"`,
 		"top pods --by namespace --window 5m":      "kept by workload",
 		"top pods --containers --window 1d":        "reaches back 1h",
+		"top pods --containers --sort-by written":  "want one of name, cpu, memory, storage",
 		"top pods --by workload --sort-by storage": "want one of name, cpu, memory",
 		"top pods -n web -A":                       "[namespace all-namespaces]",
 		"top nodes a b":                            "at most 1 arg",

@@ -105,6 +105,29 @@ func TestAnnotatedPods(t *testing.T) {
 		"default web app 250m 40Mi 8.0Ki - - - 80%")
 }
 
+func TestActivity(t *testing.T) {
+	perSecond := func(n int64) *v1alpha1.Series {
+		return &v1alpha1.Series{Mean: n, Measured: metav1.Duration{Duration: 1024 * time.Second}}
+	}
+	workload := func(name string, a v1alpha1.Activity, h *v1alpha1.History) v1alpha1.WorkloadUsage {
+		return v1alpha1.WorkloadUsage{ObjectMeta: inDefault(name), Totals: v1alpha1.Totals{Workload: v1alpha1.Workload{Kind: "Job", Name: name}, Activity: a, History: h}}
+	}
+	source := metricsServer(t, "/workloadusages?series=true&window=1h0m0s",
+		workload("busy-now",
+			v1alpha1.Activity{DiskRead: new(int64(0)), DiskWritten: new(int64(2 << 20)), Throttled: new(int64(50_00))},
+			&v1alpha1.History{DiskRead: perSecond(0), DiskWritten: perSecond(2 << 10), Throttled: perSecond(5_00)}),
+		workload("busy-before", v1alpha1.Activity{}, &v1alpha1.History{DiskRead: perSecond(20), DiskWritten: perSecond(20 << 20)}),
+	)
+	totals, err := source.Totals(t.Context(), Scope{Window: time.Hour}, "workload", "written")
+	if err != nil {
+		t.Fatal(err)
+	}
+	expectTable(t, func(b *bytes.Buffer) error { return PrintTotals(b, totals, cli.Table) },
+		"NAMESPACE WORKLOAD MEASURED CPU MEMORY READ/S WRITTEN/S THROTTLED READ WRITTEN THROTTLED-MEAN",
+		"default job/busy-before 0/0 - - - - - 20Ki 20Gi -",
+		"default job/busy-now 0/0 - - 0 2.0Mi 50% 0 2.0Mi 5%")
+}
+
 func TestAnnotatedVolumesAndNodes(t *testing.T) {
 	scope := Scope{Node: "a"}
 	r := reportOf(t, scope)

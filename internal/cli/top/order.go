@@ -14,9 +14,12 @@ import (
 // The values of --sort-by for each table. Names sort ascending, numbers descending, and unknown
 // values last.
 var (
-	NodeOrders   = []string{"name", "cpu", "memory", "disk"}
-	PodOrders    = []string{"name", "cpu", "memory", "storage"}
-	VolumeOrders = []string{"name", "used", "size", "full", "inodes", "age", "full-in"}
+	NodeOrders      = []string{"name", "cpu", "memory", "disk"}
+	PodOrders       = slices.Concat(ContainerOrders, activityOrders)
+	ContainerOrders = []string{"name", "cpu", "memory", "storage"}
+	VolumeOrders    = []string{"name", "used", "size", "full", "inodes", "age", "full-in"}
+
+	activityOrders = []string{"read", "written", "throttled"}
 )
 
 // value is a number that may be unknown.
@@ -80,6 +83,9 @@ func SortPods(all []Pod, by string) {
 			return of(workingSet(p.Memory))
 		case "storage":
 			return of(usedBytes(p.EphemeralStorage))
+		case "read", "written", "throttled":
+			m := orZero(p.Metrics)
+			return activityKey(by, m.Activity, m.History)
 		default:
 			return value{}
 		}
@@ -89,7 +95,7 @@ func SortPods(all []Pod, by string) {
 	})
 }
 
-// SortContainers sorts by one of PodOrders.
+// SortContainers sorts by one of ContainerOrders.
 func SortContainers(all []Container, by string) {
 	key := func(c *Container) value {
 		switch by {

@@ -83,8 +83,14 @@ func PrintPods(w io.Writer, all []Pod, format cli.Format) error {
 			row = append(row, count(storage.InodesUsed), size(swap(p.Swap)), processes, size(network.RxBytes), size(network.TxBytes), p.NodeName)
 		}
 		m := orZero(p.Metrics)
-		t.add(row, shareCells(cores(p.CPU), workingSet(p.Memory), m.Requests, m.Limits),
-			detailCells(m.Details, format), networkCells(m.Network, format), usageHistoryCells(m.History))
+		groups := [][]cell{
+			shareCells(cores(p.CPU), workingSet(p.Memory), m.Requests, m.Limits),
+			detailCells(m.Details, format),
+			networkCells(m.Network, format),
+			usageHistoryCells(m.History),
+		}
+		groups = append(groups, activityCells(m.Activity, m.History)...)
+		t.add(row, groups...)
 	}
 	return t.write(w)
 }

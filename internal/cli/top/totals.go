@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
@@ -12,7 +13,7 @@ import (
 // The values of --by, and those of --sort-by with it.
 var (
 	Groupings   = []string{"namespace", "workload"}
-	TotalOrders = []string{"name", "cpu", "memory"}
+	TotalOrders = slices.Concat([]string{"name", "cpu", "memory"}, activityOrders)
 )
 
 // A Total is the usage of the pods of one namespace or workload.
@@ -29,13 +30,18 @@ func (s *Source) Totals(ctx context.Context, scope Scope, by, order string) ([]T
 	if by == "workload" {
 		resource = v1alpha1.WorkloadUsages
 	}
-	if order != "name" {
+	if order == "cpu" || order == "memory" {
 		params.Set(v1alpha1.ParamSortBy, order)
 	}
 	items, err := list[v1alpha1.WorkloadUsage](ctx, s, v1alpha1.Path, scope.Namespace, resource, params) // both kinds have these fields
 	totals := make([]Total, len(items))
 	for i := range items {
 		totals[i] = Total{items[i].Namespace, items[i].Totals}
+	}
+	if slices.Contains(activityOrders, order) {
+		slices.SortStableFunc(totals, func(a, b Total) int {
+			return descending(activityKey(order, a.Activity, a.History), activityKey(order, b.Activity, b.History))
+		})
 	}
 	return totals, err
 }
@@ -60,9 +66,14 @@ func PrintTotals(w io.Writer, all []Total, format cli.Format) error {
 		if total.Workload.Kind != "" {
 			workload = total.Workload.String()
 		}
-		t.add([]any{total.Namespace}, []cell{{"workload", workload}},
-			[]cell{{"measured", fmt.Sprintf("%d/%d", total.MeasuredPods, total.Pods)}, {"cpu", milli(cpu)}, {"memory", size(memory)}},
-			shareCells(cpu, memory, total.Requests, total.Limits), usageHistoryCells(total.History))
+		groups := [][]cell{
+			{{"workload", workload}},
+			{{"measured", fmt.Sprintf("%d/%d", total.MeasuredPods, total.Pods)}, {"cpu", milli(cpu)}, {"memory", size(memory)}},
+			shareCells(cpu, memory, total.Requests, total.Limits),
+			usageHistoryCells(total.History),
+		}
+		groups = append(groups, activityCells(total.Activity, total.History)...)
+		t.add([]any{total.Namespace}, groups...)
 	}
 	return t.write(w)
 }

@@ -18,11 +18,12 @@ import (
 // The form is a sequence of records: the node, and then its pods, sorted by namespace and name.
 //
 //	node       = failed:number time:number usage traffic filesystem
-//	pod        = namespace:string name:string start:time traffic ephemeral:number [container] [volume]
+//	pod        = namespace:string name:string start:time traffic ephemeral:number [container] [volume] activity
 //	container  = name:string start:time usage rootfs:number logs:number
 //	volume     = name:string claim:string time filesystem
 //	usage      = time cpu:number workingSet:number swap:number rss:number stall×3 (CPU, memory, I/O)
 //	traffic    = time rx:number tx:number
+//	activity   = time read:number written:number periods:number throttled:number
 //	filesystem = used:number capacity:number available:number inodesUsed:number inodes:number inodesFree:number
 //	stall      = some:number full:number (avg60, in hundredths of a percent)
 //
@@ -34,8 +35,8 @@ import (
 const CompactType = "application/vnd.holdfast.resource-metrics.v1"
 
 // AppendCompact is like Append for the compact form. Of several pods or containers with one name,
-// it includes the one that started last; of volumes, those with a claim.
-func AppendCompact(dst []byte, summary *stats.Summary, failed bool) []byte {
+// it includes the one that started last; of volumes, those with a claim. activity is by pod UID.
+func AppendCompact(dst []byte, summary *stats.Summary, activity map[string]Activity, failed bool) []byte {
 	summary = cmp.Or(summary, &stats.Summary{})
 	e := encoder{buf: dst}
 	node := &summary.Node
@@ -55,7 +56,12 @@ func AppendCompact(dst []byte, summary *stats.Summary, failed bool) []byte {
 	})
 	namespace := ""
 	for _, pod := range latest(summary.Pods, podKey) {
-		e.record(func() { e.pod(pod, namespace) })
+		e.record(func() {
+			e.pod(pod, namespace)
+			if a, ok := activity[pod.PodRef.UID]; ok {
+				e.activity(a)
+			}
+		})
 		namespace = pod.PodRef.Namespace
 	}
 	return e.buf
@@ -223,6 +229,19 @@ func (e *encoder) traffic(n *stats.NetworkStats) {
 			e.time(n.Time.Time)
 			e.number(*n.RxBytes)
 			e.number(*n.TxBytes)
+		}
+	})
+}
+
+func (e *encoder) activity(a Activity) {
+	e.record(func() {
+		e.time(time.UnixMilli(a.Time))
+		for _, n := range [...]int64{a.Read, a.Written, a.Periods, a.Throttled} {
+			if n == Absent {
+				e.absent()
+			} else {
+				e.number(uint64(n))
+			}
 		}
 	})
 }

@@ -30,7 +30,7 @@ func compactSummary() *stats.Summary {
 		Swap:   &stats.SwapStats{SwapUsageBytes: n(0)},
 		IO:     &stats.IOStats{PSI: &stats.PSIStats{Some: stats.PSIData{Avg60: 12.34}}},
 	}
-	web := stats.PodReference{Namespace: "shop", Name: "web"}
+	web := stats.PodReference{Namespace: "shop", Name: "web", UID: "w"}
 	return &stats.Summary{
 		Node: stats.NodeStats{CPU: &stats.CPUStats{Time: at(0), UsageCoreNanoSeconds: n(math.MaxInt64 + 11)}, Fs: &fs, Network: network},
 		Pods: []stats.PodStats{
@@ -80,15 +80,29 @@ func TestCompact(t *testing.T) {
 			Volumes: []rm.Volume{{Name: "data", Claim: "orders", Time: collected - 60_000, Filesystem: fs}},
 		},
 	}
+	for i := range wantPods {
+		wantPods[i].Activity = rm.Activity{Read: no, Written: no, Periods: no, Throttled: no}
+	}
 	old, err := hex.DecodeString(released)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, body := range map[string][]byte{"current": rm.AppendCompact(nil, compactSummary(), true), "released": old} {
+	for name, body := range map[string][]byte{"current": rm.AppendCompact(nil, compactSummary(), nil, true), "released": old} {
 		node, pods, err := decodeCompact(string(body))
 		if diff := cmp.Diff([]any{node, pods}, []any{wantNode, wantPods}, cmpopts.EquateEmpty()); diff != "" || err != nil {
 			t.Errorf("%s: %v (-got +want):\n%s", name, err, diff)
 		}
+	}
+}
+
+func TestCompactActivity(t *testing.T) {
+	want := rm.Activity{Time: collected + 3, Read: 0, Written: 20 << 30, Periods: rm.Absent, Throttled: rm.Absent}
+	_, pods, err := decodeCompact(string(rm.AppendCompact(nil, compactSummary(), map[string]rm.Activity{"w": want}, false)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if pods[0].Activity.Time != 0 || pods[1].Activity != want {
+		t.Errorf("got %+v and %+v, want none and %+v", pods[0].Activity, pods[1].Activity, want)
 	}
 }
 
@@ -98,8 +112,8 @@ func TestCompactRecords(t *testing.T) {
 		body string
 		want error
 	}{
-		"no summary":            {string(rm.AppendCompact(nil, nil, true)), nil},
-		"fields of the future":  {node + "\x0c\x01n\x01p\x00\x00\x00\x00\x00new", nil},
+		"no summary":            {string(rm.AppendCompact(nil, nil, nil, true)), nil},
+		"fields of the future":  {node + "\x0d\x01n\x01p\x00\x00\x00\x00\x00\x00new", nil},
 		"empty":                 {"", rm.ErrMalformed},
 		"text":                  {"node_memory_working_set_bytes 1\n", rm.ErrMalformed},
 		"cut off":               {node + "\x04\x01n\x01", rm.ErrMalformed},
@@ -117,7 +131,7 @@ func TestCompactRecords(t *testing.T) {
 }
 
 func FuzzCompact(f *testing.F) {
-	f.Add(string(rm.AppendCompact(nil, compactSummary(), false)))
+	f.Add(string(rm.AppendCompact(nil, compactSummary(), nil, false)))
 	f.Fuzz(func(t *testing.T, body string) {
 		_, pods, _ := decodeCompact(body)
 		for i, p := range pods {

@@ -29,6 +29,7 @@ type (
 		EphemeralBytes  int64
 		Containers      []Container
 		Volumes         []Volume
+		Activity        Activity
 	}
 	// A Container is the latest instance of a container.
 	Container struct {
@@ -52,6 +53,9 @@ type (
 	Stall struct{ Some, Full int64 }
 	// Traffic is the cumulative bytes of the default network interface.
 	Traffic struct{ Time, Rx, Tx int64 }
+	// Activity is the cumulative bytes that a pod has read from disks and written to them, and the CPU
+	// periods of its containers that have a limit, with those in which they were throttled.
+	Activity struct{ Time, Read, Written, Periods, Throttled int64 }
 	// A Filesystem is the usage of a filesystem.
 	Filesystem struct{ UsedBytes, CapacityBytes, AvailableBytes, InodesUsed, Inodes, InodesFree int64 }
 )
@@ -151,7 +155,10 @@ func (d *decoder) pod(p *Pod, maxItems int) {
 	} else {
 		d.require(namespace > p.Namespace && name != "")
 	}
-	*p = Pod{namespace, name, d.time(), d.traffic(), d.number(), p.Containers[:0], p.Volumes[:0]}
+	*p = Pod{Namespace: namespace, Name: name, Containers: p.Containers[:0], Volumes: p.Volumes[:0]}
+	p.Start = d.time()
+	p.Traffic = d.traffic()
+	p.EphemeralBytes = d.number()
 
 	afterList := d.open()
 	for previous := ""; d.rest != "" && !d.malformed; {
@@ -164,7 +171,7 @@ func (d *decoder) pod(p *Pod, maxItems int) {
 	}
 	d.rest = afterList
 
-	d.open()
+	afterList = d.open()
 	for previous := ""; d.rest != "" && !d.malformed; {
 		after := d.open()
 		v := Volume{d.string(), d.string(), d.time(), d.filesystem()}
@@ -173,6 +180,9 @@ func (d *decoder) pod(p *Pod, maxItems int) {
 		previous = v.Name
 		d.rest = after
 	}
+	d.rest = afterList
+
+	p.Activity = d.activity()
 	d.rest = afterPod
 }
 
@@ -190,6 +200,13 @@ func (d *decoder) traffic() Traffic {
 	t := Traffic{d.time(), d.number(), d.number()}
 	d.rest = after
 	return t
+}
+
+func (d *decoder) activity() Activity {
+	after := d.open()
+	a := Activity{d.time(), d.number(), d.number(), d.number(), d.number()}
+	d.rest = after
+	return a
 }
 
 func (d *decoder) filesystem() Filesystem {

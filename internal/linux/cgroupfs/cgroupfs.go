@@ -5,8 +5,8 @@
 // accounted as in cAdvisor, so the numbers match the upstream kubelet's. Reading a cgroup does not
 // allocate, because a node has hundreds and reads them every few seconds.
 //
-// The package reads the cgroup filesystems, /proc/pressure and, once, the mount table. It starts no
-// goroutines and is safe for concurrent use.
+// The package reads the cgroup filesystems, /proc, /sys/dev/block and, once, the mount table. It starts
+// no goroutines and is safe for concurrent use.
 package cgroupfs
 
 import (
@@ -76,10 +76,13 @@ const noLimit = 1 << 62
 // A Tree is the host's cgroup hierarchy. A cgroup is named by its path below the mount points, such
 // as /kubepods/pod1234; "/" is the whole host.
 type Tree struct {
-	unified  bool              // cgroup v2 only
-	dirs     map[string]string // mount point by v1 controller, or "" for the v2 hierarchy
-	pressure string            // directory of the host's PSI files
-	scratch  sync.Pool
+	unified      bool              // cgroup v2 only
+	dirs         map[string]string // mount point by v1 controller, or "" for the v2 hierarchy
+	pressure     string            // directory of the host's PSI files
+	proc         string            // the mount point of procfs
+	blockDevices string            // the directory of sysfs that links to each block device by its number
+	scratch      sync.Pool
+	disks        sync.Map // the results of isDisk, by device number
 }
 
 const root = "/sys/fs/cgroup" // the same on every distribution
@@ -111,7 +114,7 @@ func New() (*Tree, error) {
 }
 
 func newTree(unified bool, dirs map[string]string) *Tree {
-	t := &Tree{unified: unified, dirs: dirs, pressure: "/proc/pressure"}
+	t := &Tree{unified: unified, dirs: dirs, pressure: "/proc/pressure", proc: "/proc", blockDevices: "/sys/dev/block"}
 	t.scratch.New = func() any { return &scratch{data: make([]byte, 16<<10)} }
 	return t
 }

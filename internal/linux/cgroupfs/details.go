@@ -126,7 +126,7 @@ func (t *Tree) detailsV2(s *scratch, group string, d *Details) {
 		d.Shares = Value{2 + (weight.N-1)*262142/9999, true}
 	}
 	if quota, period, ok := bytes.Cut(s.file(dir, group, "cpu.max"), []byte{' '}); ok {
-		// "max" parses as unknown
+		// A quota of "max" parses as unknown.
 		d.Quota = parseNumber(quota)
 		d.Period = parseNumber(period)
 	}

@@ -38,6 +38,16 @@ func (s *scratch) file(dir, group, name string) []byte {
 	return s.data[:n]
 }
 
+// exists reports whether a cgroup file can be opened.
+func (s *scratch) exists(dir, group, name string) bool {
+	fd := s.open(dir, group, name)
+	if fd < 0 {
+		return false
+	}
+	_ = unix.Close(fd) // read-only
+	return true
+}
+
 // numbers reads a file of any length with one number per line.
 func (s *scratch) numbers(dir, group, name string) (all []int, ok bool) {
 	fd := s.open(dir, group, name)

@@ -94,7 +94,7 @@ func (s *shop) scrape(times int) {
 		traffic := store.Traffic{Time: now.UnixMilli(), Rx: 1000 * seconds, Tx: 10 * seconds}
 		report := &store.Report{
 			Node:     store.Sample{Counter: store.Counter{Time: now.UnixMilli(), CPU: 1e9 * seconds}, Memory: 512 * mi},
-			Detailed: true, Pods: []store.PodTraffic{{Namespace: "shop", Name: "web-1", Traffic: traffic}},
+			Detailed: true, Pods: []store.PodCounters{{Namespace: "shop", Name: "web-1", Traffic: traffic}},
 		}
 		for ref, l := range s.running {
 			l.total += l.millicores * 1e3 * period.Milliseconds()

@@ -87,9 +87,14 @@ func (h *Handler) podStats(p sampledPod) *v1alpha1.PodStats {
 	if p.Pending {
 		s.Phase = corev1.PodPending
 	}
-	if total, ok := p.total(); !ok {
+	total, measured := p.total()
+	if measured {
+		s.Measurement = measurement(total)
+		s.Activity = activity(p.sampled.Activity.Rates())
+	} else {
 		explain(&s.Absent, "usage", h.whyNoTotal(p.Object))
-	} else if s.Measurement = measurement(total); p.q.details {
+	}
+	if measured && p.q.details {
 		s.Details = details(p.snapshot, podDetail(p.sampled), &p.sampled.Network, &s.Absent)
 	}
 	s.History = h.historyOf(p.q, &s.Absent, func(q history.Query) *v1alpha1.History { return h.cfg.History.Pod(p.Object, "", q) })

@@ -67,6 +67,17 @@ func details(s *store.Snapshot, d store.Detail, network *store.Network, absent *
 	return out
 }
 
+func activity(r store.ActivityRates) v1alpha1.Activity {
+	scaled := func(rate, factor float64) *int64 {
+		if rate == store.Unknown {
+			return nil
+		}
+		return new(int64(math.Round(min(rate*factor, 1<<62))))
+	}
+	const basisPoints = 100_00
+	return v1alpha1.Activity{DiskRead: scaled(r.Read, 1), DiskWritten: scaled(r.Written, 1), Throttled: scaled(r.ThrottledShare(), basisPoints)}
+}
+
 func stalled(s store.Stall) *float64 {
 	if !s.Known {
 		return nil

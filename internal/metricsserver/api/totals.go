@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/history"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
@@ -70,7 +71,7 @@ func (h *Handler) keepsWorkloads() bool { return h.cfg.History != nil && h.cfg.H
 func (h *Handler) withHistory(q *query, current iter.Seq2[*inventory.Meta, *v1alpha1.Totals]) iter.Seq2[*inventory.Meta, *v1alpha1.Totals] {
 	all := map[objectName]*group{}
 	for m, totals := range current {
-		all[objectName{m.Namespace, m.Name}] = &group{*m, *totals}
+		all[objectName{m.Namespace, m.Name}] = &group{meta: *m, Totals: *totals}
 	}
 	for name, g := range h.pastWorkloads(q) {
 		all[name] = cmp.Or(all[name], g)
@@ -107,7 +108,7 @@ func (h *Handler) pastWorkloads(q *query) map[objectName]*group {
 		for _, w := range workloads {
 			m := inventory.Meta{Namespace: namespace, Name: w.ResourceName()}
 			if (q.namespace == "" || q.namespace == namespace) && q.named(&m) && q.matchesFields(&m, node) {
-				past[objectName{namespace, m.Name}] = &group{m, v1alpha1.Totals{Workload: w, Absent: v1alpha1.Absent{"usage": "it has no pods now"}}}
+				past[objectName{namespace, m.Name}] = &group{meta: m, Totals: v1alpha1.Totals{Workload: w, Absent: v1alpha1.Absent{"usage": "it has no pods now"}}}
 			}
 		}
 	}
@@ -117,6 +118,7 @@ func (h *Handler) pastWorkloads(q *query) map[objectName]*group {
 type group struct {
 	meta inventory.Meta
 	v1alpha1.Totals
+	rates store.ActivityRates // of the measured pods
 }
 
 // groups sums the selected pods of one namespace, and returns the groups sorted by name. A selector
@@ -129,7 +131,11 @@ func groups(q *query, pods []inventory.Object, groupOf grouping, sample func(*in
 		workload := groupOf(pod)
 		g := byWorkload[workload]
 		if g == nil {
-			g = &group{inventory.Meta{Namespace: pod.Namespace, Name: pod.Namespace}, v1alpha1.Totals{Workload: workload}}
+			g = &group{
+				meta:   inventory.Meta{Namespace: pod.Namespace, Name: pod.Namespace},
+				Totals: v1alpha1.Totals{Workload: workload},
+				rates:  store.NoActivityRates(),
+			}
 			if workload.Kind != "" {
 				g.meta.Name = workload.ResourceName()
 			}
@@ -142,6 +148,7 @@ func groups(q *query, pods []inventory.Object, groupOf grouping, sample func(*in
 		}
 	}
 	for _, g := range selected {
+		g.Activity = activity(g.rates)
 		if g.Usage == nil {
 			explain(&g.Absent, "usage", "none of its pods is measured; podusages give the reasons")
 		}
@@ -165,6 +172,7 @@ func (g *group) add(pod sampledPod) {
 	}
 	g.Usage.CPU = inventory.Sum(g.Usage.CPU, u.CPU)
 	g.Usage.Memory = inventory.Sum(g.Usage.Memory, u.Memory)
+	g.rates = g.rates.Plus(pod.sampled.Activity.Rates())
 	g.Requests = sum(g.Requests, pod.Requests())
 }
 

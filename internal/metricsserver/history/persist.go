@@ -46,8 +46,8 @@ type disk struct {
 	scans  map[scanKey]scan
 }
 
-// quantities are an object's CPU, memory and disk, in the order of an archive's entry. Any may be nil.
-type quantities [3]*series
+// quantities are an object's series, in the order of archive.Buckets. Any may be nil.
+type quantities [archive.Quantities]*series
 
 // Persist makes the Recorder of a cluster of one node keep a week of history in a directory, and
 // record it by workload. Call it first, and then Run.
@@ -108,7 +108,7 @@ func (r *Recorder) restore(now int64) error {
 		}
 		from = min(from, f.Start)
 		for _, e := range f.Entries {
-			for i, s := range r.restoredLocked(e.Key) {
+			for i, s := range r.restoredLocked(&e) {
 				s.restore(f.Start, e.Buckets[i])
 			}
 		}
@@ -121,8 +121,9 @@ func (r *Recorder) restore(now int64) error {
 	}))
 }
 
-// restoredLocked returns the series into which an object's history is restored.
-func (r *Recorder) restoredLocked(k archive.Key) quantities {
+// restoredLocked returns the series into which an entry is restored.
+func (r *Recorder) restoredLocked(e *archive.Entry) quantities {
+	k := e.Key
 	n := ensure(r.nodes, r.disk.node)
 	switch k.Kind {
 	case kindNode:
@@ -134,11 +135,15 @@ func (r *Recorder) restoredLocked(k archive.Key) quantities {
 			n.volumes++
 		}
 		return v.quantities()
-	case kindContainer:
-		return ensure(r.disk.restored, k).quantities()
-	default:
-		return ensure(r.disk.workloads, k).quantities()
 	}
+
+	usages := r.disk.workloads
+	if k.Kind == kindContainer {
+		usages = r.disk.restored
+	}
+	u := ensure(usages, k)
+	u.activity.allocateFor(&e.Buckets)
+	return u.quantities()
 }
 
 // ensure returns an element of m, which it adds if it is missing.
@@ -149,9 +154,21 @@ func ensure[K comparable, V any](m map[K]*V, k K) *V {
 	return m[k]
 }
 
-func (n *node) quantities() quantities   { return quantities{&n.usage.cpu, &n.usage.memory, &n.fs.used} }
-func (v *volume) quantities() quantities { return quantities{2: &v.fs.used} }
-func (u *usage) quantities() quantities  { return quantities{&u.cpu, &u.memory} }
+func (n *node) quantities() quantities {
+	return quantities{archive.CPU: &n.usage.cpu, archive.Memory: &n.usage.memory, archive.Used: &n.fs.used}
+}
+
+func (v *volume) quantities() quantities { return quantities{archive.Used: &v.fs.used} }
+
+func (u *usage) quantities() quantities {
+	return quantities{
+		archive.CPU:       &u.cpu,
+		archive.Memory:    &u.memory,
+		archive.Read:      u.activity.read,
+		archive.Written:   u.activity.written,
+		archive.Throttled: u.activity.throttled,
+	}
+}
 
 // containerKey names a container of one incarnation of a pod, or its total if container is empty.
 func containerKey(k key, uid uint32, container string) archive.Key {
@@ -248,7 +265,7 @@ func framesOf(objects iter.Seq2[archive.Key, quantities], from, until, length in
 	for start := max(from, (newest-buckets*step)/length*length); start < newest && start+length <= until; start += length {
 		f := archive.Frame{Start: start}
 		for k, all := range objects {
-			if e := (archive.Entry{Key: k, Buckets: all.sum(start, start+length)}); e.Buckets != ([3]archive.Bucket{}) {
+			if e := (archive.Entry{Key: k, Buckets: all.sum(start, start+length)}); e.Buckets != (archive.Buckets{}) {
 				f.Entries = append(f.Entries, e)
 			}
 		}
@@ -260,7 +277,7 @@ func framesOf(objects iter.Seq2[archive.Key, quantities], from, until, length in
 }
 
 // sum merges the minutes from start to end.
-func (q quantities) sum(start, end int64) (sums [3]archive.Bucket) {
+func (q quantities) sum(start, end int64) (sums archive.Buckets) {
 	for i, s := range q {
 		if s == nil {
 			continue

@@ -49,7 +49,8 @@ func (r rig) serve(revision string, cpu int64, d time.Duration) {
 		time.Sleep(period)
 		var snapshot store.Snapshot
 		for _, name := range names {
-			snapshot.Pods = append(snapshot.Pods, store.Pod{Namespace: "ns", Name: name, Containers: []store.Container{using("app", cpu, 1)}})
+			activity := store.Activity{Window: period, Means: store.ActivityRates{Written: 10 * float64(cpu), Periods: 1000, Throttled: float64(cpu)}}
+			snapshot.Pods = append(snapshot.Pods, store.Pod{Namespace: "ns", Name: name, Containers: []store.Container{using("app", cpu, 1)}, Activity: activity})
 		}
 		r.Stored("n1", &snapshot, nil)
 		r.measure(names[0], "data", cpu, 1)
@@ -92,6 +93,18 @@ func TestHistoryOutlivesRestartsAndRollouts(t *testing.T) {
 		r, stop = startPersistent(t, dir)
 		defer stop()
 		week := r.Workload("ns", web, lasting(v1alpha1.MaxWindow))
+		for _, test := range []struct {
+			series *v1alpha1.Series
+			want   string
+		}{
+			{week.DiskRead, "mean 0, peak 0, for 3h0m0s"},
+			{week.DiskWritten, "mean 4000, peak 8000, for 3h0m0s"},
+			{week.Throttled, "mean 2000, peak 4000, for 3h0m0s"},
+		} {
+			if got := summary(test.series); got != test.want {
+				t.Errorf("the workload's activity: got %q, want %q", got, test.want)
+			}
+		}
 		if got := summary(week.CPU); got != "mean 400, peak 800, for 3h0m0s" || len(week.CPU.Means) != 169 || week.Step.Duration != time.Hour {
 			t.Errorf("the week: %s, in %d steps of %v", got, len(week.CPU.Means), week.Step)
 		}

@@ -7,8 +7,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
-// A usage is the history of CPU and memory.
-type usage struct{ cpu, memory series }
+// A usage is the history of CPU and memory. That of a pod or workload also has an activity.
+type usage struct {
+	cpu, memory series
+	activity    activity
+}
 
 func (u *usage) add(sample store.Usage) {
 	start := (sample.UnixMilli - sample.Window.Milliseconds()) / 1000
@@ -52,11 +55,13 @@ func (p *pod) find(name string) *container {
 func (p *pod) add(o *inventory.Object, sampled *store.Pod) {
 	if len(p.containers) == 1 && p.containers[0].usage == p.total {
 		if only := &p.containers[0]; len(sampled.Containers) > 1 || sampled.Containers[0].Name != only.name {
-			only.usage = new(*p.total) // an ephemeral container counts only in the total
+			// An ephemeral container counts only in the total.
+			only.usage = &usage{cpu: p.total.cpu, memory: p.total.memory}
 		}
 	}
 	if total, ok := sampled.Total(); ok && o.Unmeasured(sampled.Has) == "" {
 		p.total.add(total)
+		p.total.activity.add(sampled.Activity.Rates(), total.UnixMilli, sampled.Activity.Window)
 	}
 	for i := range sampled.Containers {
 		c := p.find(sampled.Containers[i].Name)

@@ -50,8 +50,11 @@ func (s *series) add(start, end, value int64) {
 // minute returns the minute of the newest bucket.
 func (s *series) minute() int64 { return (s.end - 1) / step }
 
-// read returns nil if nothing was measured in the window.
+// read returns nil if nothing was measured in the window. s may be nil.
 func (s *series) read(q Query) *v1alpha1.Series {
+	if s == nil {
+		return nil
+	}
 	var out v1alpha1.Series
 	first, last := q.minutes()
 	var values []int64 // one allocation for all buckets
@@ -112,6 +115,9 @@ func (q Query) history(u *usage, f *filesystem) *v1alpha1.History {
 	if u != nil {
 		h.CPU = u.cpu.read(q)
 		h.Memory = u.memory.read(q)
+		h.DiskRead = u.activity.read.read(q)
+		h.DiskWritten = u.activity.written.read(q)
+		h.Throttled = u.activity.throttled.read(q)
 	}
 	if f != nil {
 		h.Used = f.used.read(q)

@@ -24,7 +24,7 @@ type scan map[archive.Key][]point
 
 type point struct {
 	index   int64 // of the step
-	buckets [3]archive.Bucket
+	buckets archive.Buckets
 }
 
 // IsLong reports whether the query reaches back further than the history in memory.
@@ -93,7 +93,7 @@ func (r *Recorder) long(k archive.Key, q Query, recent func() quantities) *v1alp
 	}
 	archived, until := r.scan(q, isWorkload(k))
 	start, length, count := q.steps()
-	var all [3][]archive.Bucket
+	var all [archive.Quantities][]archive.Bucket
 	for i := range all {
 		all[i] = make([]archive.Bucket, count)
 	}
@@ -115,8 +115,14 @@ func (r *Recorder) long(k archive.Key, q Query, recent func() quantities) *v1alp
 	r.mu.RUnlock()
 
 	h := &v1alpha1.History{
-		Start: metav1.Unix(start, 0), Step: metav1.Duration{Duration: time.Duration(length) * time.Second},
-		CPU: q.seriesOf(all[0]), Memory: q.seriesOf(all[1]), Used: q.seriesOf(all[2]),
+		Start:       metav1.Unix(start, 0),
+		Step:        metav1.Duration{Duration: time.Duration(length) * time.Second},
+		CPU:         q.seriesOf(all[archive.CPU]),
+		Memory:      q.seriesOf(all[archive.Memory]),
+		Used:        q.seriesOf(all[archive.Used]),
+		DiskRead:    q.seriesOf(all[archive.Read]),
+		DiskWritten: q.seriesOf(all[archive.Written]),
+		Throttled:   q.seriesOf(all[archive.Throttled]),
 	}
 	if h.CPU == nil && h.Memory == nil && h.Used == nil {
 		return nil

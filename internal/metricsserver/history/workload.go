@@ -13,7 +13,12 @@ import (
 
 // addWorkloadsLocked records the sum of each workload's measured pods.
 func (r *Recorder) addWorkloadsLocked(node string, snapshot *store.Snapshot, now time.Time) {
-	sums := map[archive.Key]store.Usage{}
+	type workloadSum struct {
+		store.Usage
+		activity       store.ActivityRates
+		activityWindow time.Duration
+	}
+	sums := map[archive.Key]workloadSum{}
 	for i := range snapshot.Pods {
 		sampled := &snapshot.Pods[i]
 		o, known := r.inventory.Get(sampled.Namespace, sampled.Name)
@@ -22,15 +27,22 @@ func (r *Recorder) addWorkloadsLocked(node string, snapshot *store.Snapshot, now
 			continue
 		}
 		k := workloadKey(o.Namespace, recurring(o.Workload(), now))
-		sum := sums[k]
+		sum, seen := sums[k]
+		if !seen {
+			sum.activity = store.NoActivityRates()
+		}
 		sum.CPU = inventory.Sum(sum.CPU, total.CPU)
 		sum.Memory = inventory.Sum(sum.Memory, total.Memory)
 		sum.UnixMilli = max(sum.UnixMilli, total.UnixMilli)
 		sum.Window = max(sum.Window, total.Window)
+		sum.activity = sum.activity.Plus(sampled.Activity.Rates())
+		sum.activityWindow = max(sum.activityWindow, sampled.Activity.Window)
 		sums[k] = sum
 	}
 	for k, sum := range sums {
-		ensure(r.disk.workloads, k).add(sum)
+		u := ensure(r.disk.workloads, k)
+		u.add(sum.Usage)
+		u.activity.add(sum.activity, sum.UnixMilli, sum.activityWindow)
 	}
 }
 

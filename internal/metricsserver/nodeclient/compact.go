@@ -45,7 +45,12 @@ func readCompact(body io.Reader, b *reportBuilder) error {
 
 func (b *reportBuilder) addCompact(pod *resourcemetrics.Pod) error {
 	valid := validName(pod.Namespace) && validName(pod.Name)
-	b.Pods = append(b.Pods, store.PodTraffic{Namespace: pod.Namespace, Name: pod.Name, Traffic: compactTraffic(pod.Traffic, pod.Start)})
+	b.Pods = append(b.Pods, store.PodCounters{
+		Namespace: pod.Namespace,
+		Name:      pod.Name,
+		Traffic:   compactTraffic(pod.Traffic, pod.Start),
+		Activity:  compactActivity(pod.Activity, pod.Start),
+	})
 	for i := range pod.Containers {
 		c := &pod.Containers[i]
 		if valid = valid && validName(c.Name); c.Usage.CPU > 0 || c.Usage.WorkingSet > 0 {
@@ -83,6 +88,13 @@ func compactTraffic(t resourcemetrics.Traffic, start int64) store.Traffic {
 		return store.Traffic{}
 	}
 	return store.Traffic{Time: t.Time, Start: start, Rx: t.Rx, Tx: t.Tx}
+}
+
+func compactActivity(a resourcemetrics.Activity, start int64) store.ActivityCounters {
+	if a.Time == 0 {
+		return store.ActivityCounters{}
+	}
+	return store.ActivityCounters{Time: a.Time, Start: start, Read: a.Read, Written: a.Written, Periods: a.Periods, Throttled: a.Throttled}
 }
 
 // A diskSize counts the elements of a Disk, so that each kind takes one allocation.

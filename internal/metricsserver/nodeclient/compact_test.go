@@ -82,7 +82,7 @@ func TestInvalidCompactResponses(t *testing.T) {
 		words  string
 	}{
 		{"<html>", v1alpha1.BrokenBody, "malformed"},
-		{string(resourcemetrics.AppendCompact(nil, nil, true)), v1alpha1.EmptyBody, "could not collect"},
+		{string(resourcemetrics.AppendCompact(nil, nil, nil, true)), v1alpha1.EmptyBody, "could not collect"},
 		{compactBody(holdfastKubelet(t, kubeletsim.Pod{Namespace: "n", Name: strings.Repeat("x", 254)})), v1alpha1.BrokenBody, "longer than"},
 		{compactBody(holdfastKubelet(t, many...)), v1alpha1.BodyTooLarge, "more than 10000"},
 	} {

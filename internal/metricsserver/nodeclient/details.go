@@ -107,7 +107,7 @@ func readSummaryDetails(body io.Reader, now time.Time) (*store.Disk, *store.Repo
 	byName := func(a, b *podDetails) int { return store.ComparePods(a.Namespace, a.Name, b.Namespace, b.Name) }
 	for _, pod := range slices.SortedFunc(maps.Values(latest), byName) {
 		disk.Pods = append(disk.Pods, pod.PodDisk)
-		report.Pods = append(report.Pods, store.PodTraffic{Namespace: pod.Namespace, Name: pod.Name, Traffic: pod.traffic})
+		report.Pods = append(report.Pods, store.PodCounters{Namespace: pod.Namespace, Name: pod.Name, Traffic: pod.traffic})
 		report.Containers = append(report.Containers, pod.containers...)
 	}
 	return disk, report, nil

@@ -30,10 +30,11 @@ type Traffic struct {
 	Rx, Tx int64
 }
 
-// A PodTraffic is the Traffic of a pod.
-type PodTraffic struct {
+// PodCounters are the counters that a kubelet reports for a pod as a whole.
+type PodCounters struct {
 	Namespace, Name string
 	Traffic
+	Activity ActivityCounters
 }
 
 // Network is the latest Traffic, and its rates since the previous one.
@@ -66,16 +67,19 @@ func (s *Snapshot) setDetails(r *Report, now time.Time, minWindow time.Duration)
 	s.Node.Detail = r.Node.Detail
 	s.Network.advance(r.Traffic, oldClock, minWindow)
 	containers := r.Containers
-	traffic := r.Pods
+	counters := r.Pods
 	for i := range s.Pods {
 		pod := &s.Pods[i]
-		var reading Traffic
-		for ; len(traffic) > 0 && ComparePods(traffic[0].Namespace, traffic[0].Name, pod.Namespace, pod.Name) <= 0; traffic = traffic[1:] {
-			if traffic[0].Name == pod.Name && traffic[0].Namespace == pod.Namespace {
-				reading = traffic[0].Traffic
+		var reading PodCounters
+		for len(counters) > 0 && ComparePods(counters[0].Namespace, counters[0].Name, pod.Namespace, pod.Name) <= 0 {
+			if counters[0].Name == pod.Name && counters[0].Namespace == pod.Namespace {
+				reading = counters[0]
 			}
+			counters = counters[1:]
 		}
-		pod.Network.advance(reading, oldClock, minWindow)
+		pod.Network.advance(reading.Traffic, oldClock, minWindow)
+		pod.Activity.advance(reading.Activity, oldClock, minWindow)
+
 		for j := range pod.Containers {
 			c := &pod.Containers[j]
 			ref := ContainerRef{pod.Namespace, pod.Name, c.Name}

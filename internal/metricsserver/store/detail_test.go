@@ -18,7 +18,10 @@ func detailed(at float64, rx int64) *Report {
 	r := report(container("app", s))
 	r.Detailed, r.Node = true, s
 	r.Traffic = Traffic{Time: s.Time, Rx: 2 * rx}
-	r.Pods = []PodTraffic{{"shop", "gone", Traffic{Time: s.Time}}, {"shop", "web", Traffic{Time: s.Time, Start: s.Start, Rx: rx, Tx: rx / 10}}}
+	r.Pods = []PodCounters{
+		{Namespace: "shop", Name: "gone", Traffic: Traffic{Time: s.Time}},
+		{Namespace: "shop", Name: "web", Traffic: Traffic{Time: s.Time, Start: s.Start, Rx: rx, Tx: rx / 10}},
+	}
 	return r
 }
 

@@ -45,8 +45,8 @@ type Report struct {
 	Containers []ContainerSample
 	// Detailed is set if the source offers each Sample's Detail, and Traffic and Pods.
 	Detailed bool
-	Traffic  Traffic      // of the node
-	Pods     []PodTraffic // sorted by namespace and name
+	Traffic  Traffic       // of the node
+	Pods     []PodCounters // sorted by namespace and name
 	// Disk decodes the storage usage in the response. It is nil if there is none.
 	Disk func() *Disk
 	// Clock is the node's time of the response, in whole seconds; zero if not reported.

@@ -37,6 +37,7 @@ type Pod struct {
 	Containers      []Container // those with a Usage, sorted by name
 	Pending         []Container // those without, sorted by name
 	Network         Network
+	Activity        Activity
 }
 
 // A Container is the Series of a container.
@@ -197,8 +198,10 @@ func (st *step) pods(prev *Snapshot, samples []ContainerSample) []Pod {
 		pod := Pod{Namespace: samples[0].Namespace, Name: samples[0].Pod}
 		start := len(all)
 		var before *Pod
-		if before, earlier = seek(earlier, pod.Namespace, pod.Name); detailed && before != nil {
+		before, earlier = seek(earlier, pod.Namespace, pod.Name)
+		if detailed && before != nil {
 			pod.Network = before.Network
+			pod.Activity = before.Activity
 		}
 		for ; len(samples) > 0 && samples[0].Pod == pod.Name && samples[0].Namespace == pod.Namespace; samples = samples[1:] {
 			c := Container{Name: samples[0].Name}

@@ -41,6 +41,11 @@ type History struct {
 	CPU    *Series         `json:"cpuNanoCores,omitempty"`
 	Memory *Series         `json:"memoryBytes,omitempty"`
 	Used   *Series         `json:"usedBytes,omitempty"` // of a volume or a node's filesystem
+
+	// These are the fields of the Activity of a pod or workload.
+	DiskRead    *Series `json:"diskReadBytesPerSecond,omitempty"`
+	DiskWritten *Series `json:"diskWrittenBytesPerSecond,omitempty"`
+	Throttled   *Series `json:"cpuThrottledBasisPoints,omitempty"`
 }
 
 // A Series is the history of one quantity.
@@ -55,6 +60,9 @@ type Series struct {
 	Means []*int64 `json:"means,omitempty"`
 	Peaks []*int64 `json:"peaks,omitempty"`
 }
+
+// Total returns how much a rate per second adds up to in the measured part of the window.
+func (s *Series) Total() int64 { return int64(min(float64(s.Mean)*s.Measured.Seconds(), 1<<62)) }
 
 // Growth is the trend of a volume or filesystem up to its latest measurement. Only a change that
 // lasted throughout the window counts, so a single large write or deletion does not.

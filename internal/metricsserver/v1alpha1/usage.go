@@ -30,6 +30,16 @@ type Measurement struct {
 	Usage     *Usage          `json:"usage,omitempty"`
 }
 
+// Activity is the disk I/O and CPU throttling of a pod, or of several, between the last two samples.
+// Only Holdfast's kubelet reports it.
+type Activity struct {
+	DiskRead    *int64 `json:"diskReadBytesPerSecond,omitempty"`
+	DiskWritten *int64 `json:"diskWrittenBytesPerSecond,omitempty"`
+	// Throttled is the share of CPU periods in which a container used up its limit, in hundredths of a
+	// percent. It is nil if no container has a CPU limit.
+	Throttled *int64 `json:"cpuThrottledBasisPoints,omitempty"`
+}
+
 // Details are the stats that a list contains only with [ParamDetails].
 type Details struct {
 	RSSBytes *int64    `json:"rssBytes,omitempty"`
@@ -98,13 +108,14 @@ type PodStats struct {
 	Phase       corev1.PodPhase `json:"phase"` // Pending while the pod initializes
 	Workload    Workload        `json:"workload"`
 	Measurement `json:",inline"`
+	Activity    `json:",inline"`
 	// Requests is what the scheduler reserves. Limits is the pod-level limit, or else that of the
 	// containers that can still run; there is none if one of them has none. Both are from the spec.
 	Requests   Resources `json:"requests,omitzero"`
 	Limits     Resources `json:"limits,omitzero"`
 	Details    `json:",inline"`
 	Containers []ContainerStats `json:"containers,omitempty"` // served with the Details; init containers first
-	History    *History         `json:"history,omitempty"`    // of CPU and Memory
+	History    *History         `json:"history,omitempty"`    // of CPU, Memory and the Activity
 	Absent     Absent           `json:"absent,omitempty"`
 }
 
@@ -153,10 +164,11 @@ type NamespaceUsage struct {
 // Totals are sums over pods. Usage, Requests and Limits all cover the same MeasuredPods, so that
 // their ratios are true. There is no limit for a resource if one of those pods has none.
 type Totals struct {
-	Workload     Workload  `json:"workload,omitzero"` // zero for a namespace
-	Pods         int       `json:"pods"`
-	MeasuredPods int       `json:"measuredPods"`
-	Usage        *Usage    `json:"usage,omitempty"`
+	Workload     Workload `json:"workload,omitzero"` // zero for a namespace
+	Pods         int      `json:"pods"`
+	MeasuredPods int      `json:"measuredPods"`
+	Usage        *Usage   `json:"usage,omitempty"`
+	Activity     `json:",inline"`
 	Requests     Resources `json:"requests,omitzero"`
 	Limits       Resources `json:"limits,omitzero"`
 	History      *History  `json:"history,omitempty"` // of a workload, whatever the selectors choose

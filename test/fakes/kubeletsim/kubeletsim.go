@@ -248,7 +248,7 @@ func (k *Kubelet) serveResource(w http.ResponseWriter, r *http.Request, at insta
 	space := workspaces.Get().(*workspace)
 	defer workspaces.Put(space)
 	if k.cfg.Compact && strings.Contains(r.Header.Get("Accept"), resourcemetrics.CompactType) {
-		space.body = resourcemetrics.AppendCompact(space.body[:0], k.summary(at, true), false)
+		space.body = resourcemetrics.AppendCompact(space.body[:0], k.summary(at, true), nil, false)
 		w.Header().Set("Content-Type", resourcemetrics.CompactType)
 		w.Header().Set("Content-Length", strconv.Itoa(len(space.body)))
 		_, _ = w.Write(space.body)

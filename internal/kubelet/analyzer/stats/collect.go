@@ -9,6 +9,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
@@ -27,6 +28,7 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 	s := &statsapi.Summary{Node: c.node(ctx, before), Pods: make([]statsapi.PodStats, 0, len(pods))}
 	collection := &Collection{
 		Summary: s, Volumes: make([][]podvolumes.Measurement, 0, len(pods)), pods: make([]source, 0, len(pods)), host: c.host, layers: c.images[1].path,
+		activity: make(map[string]resourcemetrics.Activity, len(pods)),
 	}
 	c.updateContainers(ctx, pods)
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
@@ -44,6 +46,7 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 		if of.status.ReadySandbox() != nil {
 			of.network, of.sandboxImage = c.podNetwork(ctx, &of, pids), c.sandboxImage(ctx, &of, sandboxImages)
 			p.Network = of.network.stats()
+			collection.activity[string(pod.UID)] = c.activity(&of, pids)
 		}
 		collection.Volumes = append(collection.Volumes, c.addStorage(ctx, &p, &of, &s.Node))
 		s.Pods = append(s.Pods, p)

@@ -49,7 +49,7 @@ func (c *Collector) CompactMetrics(ctx context.Context) ([]byte, error) {
 		return nil, err
 	}
 	e := &last.compact
-	e.once.Do(func() { e.data = resourcemetrics.AppendCompact(nil, last.Summary, last.Failed) })
+	e.once.Do(func() { e.data = resourcemetrics.AppendCompact(nil, last.Summary, last.activity, last.Failed) })
 	return e.data, nil
 }
 

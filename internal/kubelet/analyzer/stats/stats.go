@@ -31,6 +31,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
@@ -69,6 +70,8 @@ type groups interface {
 	ReadDetails(group string, d *cgroupfs.Details) error
 	Processes(group string) (ids []int, err error)
 	OOMKills(group string) cgroupfs.Value
+	DiskIO(group string, pids []int) (read, written cgroupfs.Value)
+	Throttling(group string) (periods, throttled cgroupfs.Value)
 }
 
 // podGroups maps pods and containers to cgroup paths.
@@ -222,6 +225,8 @@ type Collection struct {
 	Failed bool
 	// Volumes holds the volume measurements of each pod, in the order of Summary.Pods.
 	Volumes [][]podvolumes.Measurement
+
+	activity map[string]resourcemetrics.Activity // of the running pods, by UID
 
 	// Inputs for the cAdvisor metrics.
 	pods      []source // in the order of Summary.Pods

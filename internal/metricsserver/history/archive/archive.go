@@ -41,10 +41,24 @@ type Bucket struct {
 	Mean, Peak float32
 }
 
-// An Entry is the usage of one object: CPU, memory and disk.
+// The indexes of the quantities in Buckets.
+const (
+	CPU = iota
+	Memory
+	Used
+	Read
+	Written
+	Throttled
+	Quantities // the number of quantities
+)
+
+// Buckets are all quantities of one object in one interval.
+type Buckets [Quantities]Bucket
+
+// An Entry is the usage of one object.
 type Entry struct {
 	Key     Key
-	Buckets [3]Bucket
+	Buckets Buckets
 }
 
 // A Frame is the usage in the interval that begins at Start, in Unix seconds.

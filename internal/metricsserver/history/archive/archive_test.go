@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"encoding/hex"
 	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
@@ -23,8 +24,8 @@ func frame(at int64, pods int) Frame {
 	b := Bucket{interval, float32(at % 1000), 2000}
 	for i := range pods {
 		f.Entries = append(f.Entries,
-			Entry{Key{"StatefulSet", "a-long-namespace", fmt.Sprint("a-long-name-of-a-workload-", i)}, [3]Bucket{b, b}},
-			Entry{Key{"claim", "a-long-namespace", fmt.Sprint("data-a-long-name-of-a-workload-", i)}, [3]Bucket{2: b}})
+			Entry{Key{"StatefulSet", "a-long-namespace", fmt.Sprint("a-long-name-of-a-workload-", i)}, Buckets{CPU: b, Memory: b, Read: {Seconds: interval}, Written: b}},
+			Entry{Key{"claim", "a-long-namespace", fmt.Sprint("data-a-long-name-of-a-workload-", i)}, Buckets{Used: b}})
 	}
 	return f
 }
@@ -72,7 +73,7 @@ func TestLimits(t *testing.T) {
 	if week := count(t, d, end-7*day); week != 7*day/interval || frames != maxDays*day/interval {
 		t.Errorf("%d frames of the last week and %d in all, want a whole week and one more day", week, frames)
 	}
-	if perMinute := total / int64(frames) / 5; total > 15<<20 || perMinute > 2<<10 {
+	if perMinute := total / int64(frames) / 5; total > 17<<20 || perMinute > 2<<10 {
 		t.Errorf("%d bytes, and %d a minute", total, perMinute)
 	}
 
@@ -107,6 +108,37 @@ func TestDamageLosesOnlyItsFrames(t *testing.T) {
 		if frames := count(t, d, 0); frames < 19 {
 			t.Fatalf("%d of 21 frames are left after damage to two", frames)
 		}
+	}
+}
+
+// released is a frame of two workloads as release 0.3.0 encoded it.
+const released = "48465501420000005ec58e0600b34a6b000000004cb6a2f6c6fc44548108004a6f62006e7300612c010000803f0000004065bba2f6c6ff44548208004a6f62006e7300622c010000803f00000040"
+
+func TestExtensions(t *testing.T) {
+	b := Bucket{interval, 1, 2}
+	plain := Frame{Start: start, Entries: []Entry{{Key{"Job", "ns", "a"}, Buckets{CPU: b}}, {Key{"Job", "ns", "b"}, Buckets{Memory: b}}}}
+	if got := hex.EncodeToString(new(encoder).append(nil, plain)); got != released {
+		t.Errorf("a frame without extensions has changed: %s", got)
+	}
+
+	extended := Frame{Start: start, Entries: slices.Clone(plain.Entries)}
+	extended.Entries[0].Buckets[Read] = Bucket{Seconds: 60}
+	extended.Entries[0].Buckets[Throttled] = b
+	data := new(encoder).append(nil, extended)
+	var got []Entry
+	collect := func(f Frame) { got = slices.Clone(f.Entries) }
+	new(decoder).decode(data, collect)
+	if !slices.Equal(got, extended.Entries) {
+		t.Errorf("got %v, want %v", got, extended.Entries)
+	}
+
+	// Release 0.3.0 ignores the flag, so it reads the frame as if the flag were not set.
+	flags := headerSize + 8 + entryHeaderSize + 2 + len("Job ns a") + bucketSize + entryHeaderSize - 1
+	data[flags] &^= isExtension
+	order.PutUint32(data[len(magic)+4:], crc32.ChecksumIEEE(data[headerSize:]))
+	new(decoder).decode(data, collect)
+	if !slices.Equal(got, plain.Entries) {
+		t.Errorf("an older reader gets %v, want %v", got, plain.Entries)
 	}
 }
 

@@ -1,0 +1,56 @@
+package stats
+
+import (
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
+)
+
+// activity reads the counters of a running pod for which the Summary has no fields. pids are the
+// pod's processes.
+func (c *Collector) activity(of *source, pids []int) resourcemetrics.Activity {
+	read, written := c.cfg.Groups.DiskIO(of.group, pids)
+	periods, throttled := c.throttling(of)
+	return resourcemetrics.Activity{
+		Time:      time.Now().UnixMilli(),
+		Read:      orAbsent(read),
+		Written:   orAbsent(written),
+		Periods:   orAbsent(periods),
+		Throttled: orAbsent(throttled),
+	}
+}
+
+// throttling sums the CPU periods of a pod's running containers. The result is unknown if none of
+// them has a CPU limit.
+func (c *Collector) throttling(of *source) (periods, throttled cgroupfs.Value) {
+	podLimited := of.pod.Spec.Resources != nil && hasCPULimit(of.pod.Spec.Resources)
+	for _, spec := range slices.Concat(of.pod.Spec.InitContainers, of.pod.Spec.Containers) {
+		if !podLimited && !hasCPULimit(&spec.Resources) {
+			continue
+		}
+		status := of.status.Container(spec.Name)
+		if status == nil || status.State != observed.Running {
+			continue
+		}
+		ownPeriods, ownThrottled := c.cfg.Groups.Throttling(c.cfg.PodGroups.Container(of.group, status.ID))
+		if ownPeriods.Known && ownThrottled.Known {
+			periods = cgroupfs.Value{N: periods.N + ownPeriods.N, Known: true}
+			throttled = cgroupfs.Value{N: throttled.N + ownThrottled.N, Known: true}
+		}
+	}
+	return periods, throttled
+}
+
+func hasCPULimit(r *v1.ResourceRequirements) bool { return !r.Limits.Cpu().IsZero() }
+
+func orAbsent(v cgroupfs.Value) int64 {
+	if !v.Known {
+		return resourcemetrics.Absent
+	}
+	return int64(v.N)
+}

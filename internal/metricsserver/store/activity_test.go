@@ -1,0 +1,46 @@
+package store
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+func TestActivityRates(t *testing.T) {
+	const hour = 3_600_000
+	first := ActivityCounters{Time: 2 * hour, Start: hour, Read: 100, Written: 1000, Periods: 50, Throttled: 5}
+	for name, test := range map[string]struct {
+		next     ActivityCounters
+		oldClock int64
+		want     string // read, written, throttled share
+	}{
+		"steady":                 {ActivityCounters{2*hour + 10_000, hour, 200, 3000, 150, 30}, 0, "10 200 0.25"},
+		"idle":                   {ActivityCounters{2*hour + 10_000, hour, 100, 1000, 50, 5}, 0, "0 0 0"},
+		"no CPU limit":           {ActivityCounters{2*hour + 10_000, hour, 200, 3000, Unknown, Unknown}, 0, "10 200 -1"},
+		"a container restarted":  {ActivityCounters{2*hour + 10_000, hour, 200, 3000, 7, 6}, 0, "10 200 -1"},
+		"a new pod of that name": {ActivityCounters{2*hour + 10_000, 2*hour + 5000, 500, 5000, 10, 10}, 0, "100 1000 1"},
+		"an old pod, first seen": {ActivityCounters{2*hour + 10_000, hour + 1000, 500, 5000, 10, 10}, 0, "-1 -1 -1"},
+		"the clock was set":      {ActivityCounters{3 * hour, hour, 200, 3000, 150, 30}, 2 * hour, "-1 -1 -1"},
+		"too soon":               {ActivityCounters{2*hour + 500, hour, 200, 3000, 150, 30}, 0, "-1 -1 -1"},
+		"not reported":           {ActivityCounters{}, 0, "-1 -1 -1"},
+	} {
+		var a Activity
+		a.advance(first, 0, time.Second)
+		a.advance(test.next, test.oldClock, time.Second)
+		a.advance(test.next, test.oldClock, time.Second) // a kubelet may repeat its sample
+		rates := a.Rates()
+		if got := fmt.Sprint(rates.Read, rates.Written, rates.ThrottledShare()); got != test.want {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+func TestActivityRatesOfSeveralPods(t *testing.T) {
+	sum := NoActivityRates()
+	for _, pod := range []ActivityRates{{1, 2, 10, 10}, {3, 4, 30, 0}, {5, 6, Unknown, Unknown}, NoActivityRates()} {
+		sum = sum.Plus(pod)
+	}
+	if sum.Read != 9 || sum.Written != 12 || sum.ThrottledShare() != 0.25 {
+		t.Errorf("got %+v", sum)
+	}
+}
