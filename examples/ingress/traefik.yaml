@@ -82,6 +82,10 @@ spec:
             - --ping
             - --providers.kubernetesingress
             - --providers.kubernetesingress.ingressendpoint.publishedservice=traefik/traefik
+            # For the Gateway API, uncomment these lines; see ../gateway/class.yaml.
+            # - --providers.kubernetesgateway
+            # - --providers.kubernetesgateway.statusaddress.service.namespace=traefik
+            # - --providers.kubernetesgateway.statusaddress.service.name=traefik
             - --global.checknewversion=false
             - --global.sendanonymoususage=false
           ports:

@@ -326,10 +326,11 @@ func TestQuotedMessages(t *testing.T) {
 // test/conformance checks against the results.
 func TestConformanceTotals(t *testing.T) {
 	totals := regexp.MustCompile(`(?m)^\| all \| (\d+) \| (\d+) \|`).FindAllStringSubmatch(read(t, "test/conformance/README.md"), -1)
-	if len(totals) < 2 {
-		t.Fatalf("found %d totals, want one for each suite", len(totals))
+	if len(totals) != 5 {
+		t.Fatalf("found %d totals, want one for each of the five suites", len(totals))
 	}
-	for name, totals := range map[string][][]string{"docs/compatibility.md": totals, "README.md": totals[:2]} {
+	cluster, kubeadm, node := totals[0], totals[1], totals[4]
+	for name, totals := range map[string][][]string{"docs/compatibility.md": totals, "README.md": {cluster, kubeadm, node}} {
 		for _, total := range totals {
 			if want := total[2] + " of " + total[1]; !strings.Contains(read(t, name), want) {
 				t.Errorf("%s does not say %q", name, want)

@@ -53,8 +53,24 @@ func newReader(t *testing.T) reader {
 }
 
 // blocks returns the shell blocks of a page.
-func (r reader) blocks(page string) (scripts []string) {
-	for _, match := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```").FindAllStringSubmatch(read(r.t, "../../docs/"+page), -1) {
+func (r reader) blocks(page string) []string {
+	return r.blocksIn(read(r.t, "../../docs/"+page))
+}
+
+// section returns the shell blocks of one section of a page.
+func (r reader) section(page, title string) []string {
+	r.t.Helper()
+	_, text, _ := strings.Cut(read(r.t, "../../docs/"+page), "\n## "+title+"\n")
+	text, _, _ = strings.Cut(text, "\n## ")
+	scripts := r.blocksIn(text)
+	if len(scripts) == 0 {
+		r.t.Fatalf("%s has no section %q with commands", page, title)
+	}
+	return scripts
+}
+
+func (r reader) blocksIn(text string) (scripts []string) {
+	for _, match := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```").FindAllStringSubmatch(text, -1) {
 		script := r.paths.Replace(match[1])
 		if strings.HasPrefix(script, "holdfast status | grep") { // status fails while it has the problem that the reader looks for
 			script = "set +o pipefail\n" + script
@@ -79,23 +95,69 @@ func (r reader) follow(blocks []string) (output string) {
 	return output
 }
 
+// readmeCommands returns the commands of the README's first example, which run in a checkout.
+// It leaves the dashboard out, because that command runs until it is interrupted.
+func (r reader) readmeCommands() (scripts []string) {
+	_, example, _ := strings.Cut(read(r.t, "../../README.md"), "```console\n")
+	example, _, _ = strings.Cut(example, "```")
+	for _, match := range regexp.MustCompile(`(?m)^\$ (?:sudo )?(.*)$`).FindAllStringSubmatch(example, -1) {
+		if !strings.HasPrefix(match[1], "holdfast dashboard") {
+			scripts = append(scripts, "cd ../..\n"+r.paths.Replace(match[1]))
+		}
+	}
+	return scripts
+}
+
+// awaitText repeats a script until it succeeds and prints the texts.
+func (r reader) awaitText(script string, texts ...string) {
+	r.t.Helper()
+	r.eventually(script+" prints "+strings.Join(texts, ", "), func() error {
+		out, err := r.shell(script)
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return containsAll(out, texts...)
+	})
+}
+
+// TestGettingStarted runs the README's example and then the tutorial on one node, as a newcomer does.
 func TestGettingStarted(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
-	out := r.follow(r.blocks("install/getting-started.md"))
-	if err := containsAll(out, "my application", "keep a copy of each: docker.io/library/myapp:1\n", "rolled back", "precious", "deleted"); err != nil {
-		t.Error(err)
+	if err := containsAll(r.follow(r.readmeCommands()), "hello from hello-", "READY"); err != nil {
+		t.Fatal(err)
 	}
+
+	const page = "install/getting-started.md"
+	for _, step := range []struct{ section, want string }{
+		{"Run an application", "hello from myapp-"},
+		{"Break the manifest", `did you mean "image"`},
+		{"Break the application", "rolled back"},
+		{"Lose the data", "precious"},
+		{"Run your own image", "myapp:1"},
+	} {
+		if err := containsAll(r.follow(r.section(page, step.section)), step.want); err != nil {
+			t.Fatalf("%s: %v", step.section, err)
+		}
+	}
+	r.awaitText("curl localhost:8090", "my application")
+	r.awaitText("holdfast backup "+r.home+"/later.tar.gz", "keep a copy of each: docker.io/library/myapp:1\n")
+	if err := containsAll(r.follow(r.section(page, "Clean up")), "deleted"); err != nil {
+		t.Fatal(err)
+	}
+	r.awaitText("curl localhost:8000", "hello from hello-")
 }
 
 func TestFromCompose(t *testing.T) {
 	t.Parallel()
 	r := newReader(t)
-	tutorial := r.blocks("install/getting-started.md")
-	loadImage := tutorial[0]
-	writeManifest := strings.Replace(tutorial[1], r.root+"/manifests/myapp.yaml", "myapp.yaml", 1)
+	const tutorial = "install/getting-started.md"
 	writeTree(t, r.home, map[string]string{"docker/volumes/myapp_data/_data/note": "moved\n"})
-	r.follow([]string{loadImage, writeManifest})
+	// The reader starts from the tutorial's manifest, with their own image, outside the manifest directory.
+	for _, section := range []string{"Run an application", "Run your own image"} {
+		first := r.section(tutorial, section)[0]
+		r.mustShell(strings.ReplaceAll(first, r.root+"/manifests/myapp.yaml", "myapp.yaml"))
+	}
 	r.follow(r.blocks("install/from-compose.md"))
 	if got := r.follow([]string{"holdfast kubectl exec deployment/myapp -- cat /data/note"}); got != "moved\n" {
 		t.Errorf("the application reads %q", got)
