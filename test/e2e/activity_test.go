@@ -23,7 +23,7 @@ func TestDiskIOAndThrottling(t *testing.T) {
 
 	// first returns the history of the workload that sorts first.
 	first := func(order, want string) (*v1alpha1.History, error) {
-		out, err := n.queryJSON("top", "pods", "--window", "1d", "--sort-by", order, "-o", "json")
+		out, err := n.queryJSON("top", "pods", "--by", "workload", "--window", "1d", "--sort-by", order, "-o", "json")
 		if err != nil {
 			return nil, err
 		}
@@ -37,7 +37,7 @@ func TestDiskIOAndThrottling(t *testing.T) {
 		return totals[0].History, nil
 	}
 	check := func() error {
-		writer, err := first("written", "writer-edge-1")
+		writer, err := first("written", "writer")
 		if err != nil {
 			return err
 		}
