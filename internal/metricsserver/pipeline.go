@@ -52,7 +52,7 @@ type PipelineConfig struct {
 	MaxAge time.Duration
 	// EphemeralStorage adds that key to the usage in metrics.k8s.io.
 	EphemeralStorage bool
-	// History retains the last hour of usage, in under 2 KB a container.
+	// History retains the last hour of usage, in 1 to 3 KB a container.
 	History bool
 	// HistoryDir, with History, retains a week in that directory. It is for a cluster whose only
 	// node is HistoryNode.

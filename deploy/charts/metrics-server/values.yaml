@@ -18,7 +18,7 @@ defaultArgs:
   - --metric-resolution=15s
 
 # Holdfast only. Retains the last hour of usage, for peaks, sparklines and the time
-# until a volume is full. Each replica needs under 2 KB more a container.
+# until a volume is full. Each replica needs 1 to 3 KB more a container.
 history:
   enabled: false
 
