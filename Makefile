@@ -122,7 +122,7 @@ triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/kube-proxy $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed $(RELEASES) ## unit, integration, end-to-end and lifetime tests, then the guest (root)
+test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(BIN)/tools/coredns $(BIN)/tools/kube-proxy $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed $(BIN)/tools/sops $(RELEASES) ## unit, integration, end-to-end and lifetime tests, then the guest (root)
 	@./test/runner/run unit integration e2e lifetime guest
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
@@ -132,13 +132,13 @@ test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and c
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
 
-integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns $(BIN)/tools/kube-proxy ## tests of components on real parts (root)
+integration: build images $(PEERS) $(NFPM) $(BIN)/tools/coredns $(BIN)/tools/kube-proxy $(BIN)/tools/sops ## tests of components on real parts (root)
 	@./test/runner/run integration
 
 test-skew: build $(SMOKE_PEERS) $(BIN)/tools/upstream-kubelet $(BIN)/tools/kubernetes-1.34 ## the programs for clusters against older control planes (root)
 	@./test/runner/run skew
 
-e2e: build images $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(RELEASES) $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed ## black box: the binary, a real containerd, kubectl (root)
+e2e: build images $(PEERS) $(BIN)/tools/cert-manager $(BIN)/tools/traefik $(RELEASES) $(BIN)/tools/crun $(BIN)/tools/prometheus $(BIN)/tools/rsyslog $(BIN)/tools/weed $(BIN)/tools/sops ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
 
 test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-user (PACKAGES=./...)
@@ -201,7 +201,7 @@ fmt: $(LINT) ## format the code
 
 lint: $(LINT) ## run the linters
 	@CGO_ENABLED=0 $(LINT) run ./...
-	@for module in bench/upstreamkubelet runtime/notify; do (cd $$module && CGO_ENABLED=0 ../../$(LINT) run --config ../../.golangci.yml ./...) || exit; done
+	@for module in bench/upstreamkubelet runtime/notify runtime/git; do (cd $$module && CGO_ENABLED=0 ../../$(LINT) run --config ../../.golangci.yml ./...) || exit; done
 
 verify: $(LINT) $(BIN)/tools/deadcode ## check generated files, go.mod, formatting and dead code
 	@./hack/verify
@@ -261,6 +261,9 @@ $(BIN)/tools/kubernetes-1.34:
 # Debian's crun is too old for containerd.
 $(BIN)/tools/crun:
 	@$(call from-conda,crun=1.27)
+
+$(BIN)/tools/sops:
+	@$(call from-conda,go-sops)
 
 # SeaweedFS, as an S3 server.
 $(BIN)/tools/weed:

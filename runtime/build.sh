@@ -2,7 +2,7 @@
 # Builds the binaries that Holdfast runs pods with, from the modules pinned in
 # this directory's go.mod:
 #
-#   OUTDIR/{containerd,containerd-shim-runc-v2,ctr,runc,pause,demo,holdfast-dns,holdfast-notify}
+#   OUTDIR/{containerd,containerd-shim-runc-v2,ctr,runc,pause,demo,holdfast-dns,holdfast-notify,holdfast-git}
 #   OUTDIR/{runc,pause}.libraries
 #   OUTDIR/cni/{bridge,host-local,loopback,portmap}
 #
@@ -83,9 +83,11 @@ build 0 "" "$about" cni/loopback "$plugins/plugins/main/loopback"
 build 0 "" "$about" cni/host-local "$plugins/plugins/ipam/host-local"
 build 0 "" "$about" cni/portmap "$plugins/plugins/meta/portmap"
 
-echo "build holdfast-notify"
-CGO_ENABLED=0 go build -C "$here/notify" -trimpath -buildvcs=false -ldflags "-s -w -buildid=" -o "$out/holdfast-notify.new" .
-replace holdfast-notify
+for name in notify git; do
+	echo "build holdfast-$name"
+	CGO_ENABLED=0 go build -C "$here/$name" -trimpath -buildvcs=false -ldflags "-s -w -buildid=" -o "$out/holdfast-$name.new" .
+	replace "holdfast-$name"
+done
 
 # In a module of its own, because it needs Holdfast's version of the Kubernetes libraries, not containerd's.
 echo "build helm"

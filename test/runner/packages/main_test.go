@@ -14,7 +14,7 @@ import (
 const root = "../../.."
 
 // nestedModules are the nested modules with tests; test/runner/run runs all tests of each.
-var nestedModules = []string{"bench/upstreamkubelet", "runtime/notify"}
+var nestedModules = []string{"bench/upstreamkubelet", "runtime/notify", "runtime/git"}
 
 // TestEveryTestIsInATier checks that some layer compiles and runs each test file.
 // The tests that the unit layers skip need no check: the smoke layer runs exactly those.

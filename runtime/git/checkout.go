@@ -1,0 +1,174 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+	"syscall"
+
+	"github.com/go-git/go-git/v5/plumbing"
+	"github.com/go-git/go-git/v5/plumbing/filemode"
+	"github.com/go-git/go-git/v5/plumbing/object"
+	"github.com/go-git/go-git/v5/plumbing/storer"
+)
+
+// The reasons for which a path is omitted.
+const (
+	omittedSubmodule = "it is a submodule, and submodules are not fetched"
+	omittedLFS       = "it is stored in Git LFS, which is not fetched"
+	omittedLink      = "it is a symlink that leaves the repository"
+	omittedLoop      = "it is a symlink in a loop"
+)
+
+// lfsPointer begins the file that stands in for a file in Git LFS.
+const lfsPointer = "version https://git-lfs.github.com/spec/"
+
+// A checkout is the writing of one tree.
+type checkout struct {
+	objects  storer.EncodedObjectStorer
+	root     *os.Root
+	maxBytes int64
+
+	entries int
+	bytes   int64
+	links   map[string]string // targets by path
+	omitted map[string]string // reasons by path
+}
+
+// checkOut writes a tree to the new directory dir, and returns the paths that it has omitted, each with
+// the reason. No link in dir leads out of it.
+func checkOut(objects storer.EncodedObjectStorer, tree plumbing.Hash, dir string, maxBytes int64) (map[string]string, error) {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return nil, err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
+
+	c := &checkout{objects: objects, root: root, maxBytes: maxBytes, links: map[string]string{}, omitted: map[string]string{}}
+	if err := c.writeTree("", tree); err != nil {
+		return nil, describeWriteError(err)
+	}
+	// The links come last, so that nothing is written through one.
+	if err := c.writeLinks(); err != nil {
+		return nil, describeWriteError(err)
+	}
+	return c.omitted, nil
+}
+
+// describeWriteError tells the errors of a commit's names from those of the host.
+func describeWriteError(err error) error {
+	if errors.Is(err, fs.ErrExist) || errors.Is(err, syscall.ENAMETOOLONG) {
+		return rejectf("the commit has a path that is too long, or exists twice: %v", err)
+	}
+	return fmt.Errorf("write the files of the commit: %w", err)
+}
+
+func (c *checkout) writeTree(dir string, hash plumbing.Hash) error {
+	tree, err := object.GetTree(c.objects, hash)
+	if err != nil {
+		return rejectf("the directory %q of the commit is invalid: %v", dir, err)
+	}
+	for _, entry := range tree.Entries {
+		if !isValidName(entry.Name) {
+			return rejectf("the commit has the invalid name %q in the directory %q", entry.Name, dir)
+		}
+		c.entries++
+		if c.entries > maxEntries {
+			return errTooManyEntries
+		}
+		if err := c.writeEntry(path.Join(dir, entry.Name), entry); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func isValidName(name string) bool {
+	return name != "" && name != "." && name != ".." && !strings.EqualFold(name, ".git") && !strings.Contains(name, "/")
+}
+
+func (c *checkout) writeEntry(name string, entry object.TreeEntry) error {
+	if entry.Mode == filemode.Submodule {
+		c.omitted[name] = omittedSubmodule
+		return nil
+	}
+	if entry.Mode == filemode.Dir {
+		if err := c.root.Mkdir(name, 0o700); err != nil {
+			return err
+		}
+		return c.writeTree(name, entry.Hash)
+	}
+
+	content, err := c.readBlob(entry.Hash)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s: %w", name, err)
+	case entry.Mode == filemode.Symlink:
+		c.links[name] = string(content)
+		return nil
+	case bytes.HasPrefix(content, []byte(lfsPointer)):
+		c.omitted[name] = omittedLFS
+		return nil
+	default:
+		return c.root.WriteFile(name, content, 0o600)
+	}
+}
+
+// readBlob counts a blob each time, because any number of paths can share one.
+func (c *checkout) readBlob(hash plumbing.Hash) ([]byte, error) {
+	blob, err := object.GetBlob(c.objects, hash)
+	if err != nil {
+		return nil, err
+	}
+	c.bytes += blob.Size
+	if c.bytes > c.maxBytes {
+		return nil, errTooLarge(c.maxBytes)
+	}
+	r, err := blob.Reader()
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(r)
+}
+
+// writeLinks creates the links, and removes those that leave the directory. A link's text does not show
+// that, because the way may lead through other links.
+func (c *checkout) writeLinks() error {
+	for name, target := range c.links {
+		if target == "" || strings.ContainsRune(target, 0) {
+			return rejectf("the symlink %q of the commit is invalid", name)
+		}
+		if err := c.root.Symlink(target, name); err != nil {
+			return err
+		}
+	}
+
+	var unsafe []string
+	for name := range c.links {
+		_, err := c.root.Stat(name)
+		switch {
+		case err == nil, errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
+			continue
+		case errors.Is(err, syscall.ELOOP):
+			c.omitted[name] = omittedLoop
+		default:
+			c.omitted[name] = omittedLink
+		}
+		unsafe = append(unsafe, name)
+	}
+	for _, name := range unsafe {
+		if err := c.root.Remove(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,149 @@
+// Command holdfast-git fetches one commit of a git repository, and writes its files to a directory. It
+// reads a request as JSON from standard input, because that may hold credentials, and prints a result as
+// JSON. If the commit cannot be fetched, it prints the cause to standard error and exits with 1.
+//
+// It retains no clone. A poll reads one ref, and a fetch downloads one commit without its history. So
+// nothing grows, a force push is a change like any other, and a killed process damages nothing.
+//
+// go-git decodes the pack and its objects. The requests are made here (protocol.go), because go-git speaks
+// only version 0 of the protocol, in which every poll downloads the names of all refs.
+//
+// It is a program and a module of its own so that its libraries cost the agent no memory.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-git/go-git/v5/plumbing/object"
+)
+
+// A request names a commit, and says how to reach it. Package gitrepo has the same type.
+type request struct {
+	Scheme, User, Host, Path string // the parts of the repository's URL
+	Ref                      string
+
+	TokenFile, CAFile          string
+	SSHKeyFile, KnownHostsFile string
+	AllowedSignersFile         string
+	Proxy                      string
+
+	// Known lists the commits that need not be downloaded.
+	Known []string
+	// Dir receives the files. It must not exist.
+	Dir      string
+	MaxBytes int64
+	Timeout  time.Duration
+}
+
+// A result describes the commit that the ref points to. Package gitrepo has the same type.
+type result struct {
+	Commit string
+	// The other fields are empty if Commit is among the known ones.
+	Subject string
+	// Rejected says why the commit's files must not be used.
+	Rejected string
+	// Omitted holds the paths that were not written, each with the reason.
+	Omitted map[string]string
+}
+
+// A rejection is an error of the commit itself, which another attempt would only repeat.
+type rejection string
+
+func (r rejection) Error() string { return string(r) }
+
+func rejectf(format string, args ...any) error { return rejection(fmt.Sprintf(format, args...)) }
+
+func main() {
+	if err := run(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+func run() error {
+	// This process inherits the agent's protection from the OOM killer, but should be its first victim.
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // a fetch works without it
+
+	var req request
+	if err := json.NewDecoder(os.Stdin).Decode(&req); err != nil {
+		return fmt.Errorf("read the request: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), req.Timeout)
+	defer cancel()
+
+	res, err := fetch(ctx, req)
+	if reason, ok := errors.AsType[rejection](err); ok {
+		res.Rejected = string(reason)
+		err = nil
+	}
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("the fetch did not finish within %v (manifestRepository.timeout)", req.Timeout)
+	}
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(os.Stdout).Encode(res)
+}
+
+// fetch carries out a request. With a rejection, the result describes the commit as far as it is known.
+func fetch(ctx context.Context, req request) (result, error) {
+	var res result
+	signers, err := readSigners(req.AllowedSignersFile)
+	if err != nil {
+		return res, err
+	}
+	conn, err := connect(ctx, req)
+	if err != nil {
+		return res, err
+	}
+	defer conn.close()
+
+	server, err := greet(ctx, conn)
+	if err != nil {
+		return res, err
+	}
+	target, err := server.resolve(ctx, req.Ref)
+	if err != nil {
+		return res, err
+	}
+	res.Commit = target.commit.String()
+	if slices.Contains(req.Known, res.Commit) {
+		return res, nil
+	}
+
+	pack, err := server.download(ctx, target.object)
+	if err != nil {
+		return res, err
+	}
+	objects, err := readPack(pack, req.MaxBytes)
+	if err != nil {
+		return res, err
+	}
+	commit, err := object.GetCommit(objects, target.commit)
+	if err != nil {
+		return res, rejectf("%s is not a commit", req.Ref)
+	}
+	res.Subject, _, _ = strings.Cut(strings.TrimSpace(commit.Message), "\n")
+
+	if req.AllowedSignersFile != "" {
+		if err := verifyCommit(commit, signers); err != nil {
+			return res, err
+		}
+	}
+	res.Omitted, err = checkOut(objects, commit.TreeHash, req.Dir, req.MaxBytes)
+	return res, err
+}
+
+func connect(ctx context.Context, req request) (connection, error) {
+	if req.Scheme == "ssh" {
+		return dialSSH(ctx, req)
+	}
+	return newHTTPConnection(req)
+}

@@ -1,0 +1,157 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/url"
+	"os"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/crypto/ssh/knownhosts"
+)
+
+// An sshConnection is a session that runs git-upload-pack. It reads the command's output.
+type sshConnection struct {
+	client *ssh.Client
+	stdin  io.Writer
+	stdout io.Reader
+	stderr io.Reader
+}
+
+func dialSSH(ctx context.Context, req request) (*sshConnection, error) {
+	server := url.URL{Host: req.Host}
+	address := net.JoinHostPort(server.Hostname(), cmp.Or(server.Port(), "22"))
+	config, err := sshConfig(req, address)
+	if err != nil {
+		return nil, err
+	}
+
+	conn, err := dial(ctx, req.Proxy, address)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() }) // package ssh takes no context
+	secured, channels, requests, err := ssh.NewClientConn(conn, address, config)
+	if err != nil {
+		return nil, describeHandshake(err, req)
+	}
+
+	c := &sshConnection{client: ssh.NewClient(secured, channels, requests)}
+	if err := c.start(req.Path); err != nil {
+		return nil, errors.Join(fmt.Errorf("run git-upload-pack: %w", err), c.client.Close())
+	}
+	return c, nil
+}
+
+func sshConfig(req request, address string) (*ssh.ClientConfig, error) {
+	pem, err := os.ReadFile(req.SSHKeyFile)
+	if err != nil {
+		return nil, fmt.Errorf("manifestRepository.sshKeyFile: %w", err)
+	}
+	key, err := ssh.ParsePrivateKey(pem)
+	if err != nil {
+		return nil, fmt.Errorf("manifestRepository.sshKeyFile: %s must be a private key without a passphrase: %w", req.SSHKeyFile, err)
+	}
+	checkHost, err := knownhosts.New(req.KnownHostsFile)
+	if err != nil {
+		return nil, fmt.Errorf("manifestRepository.knownHostsFile: %w", err)
+	}
+	return &ssh.ClientConfig{
+		User:              cmp.Or(req.User, "git"),
+		Auth:              []ssh.AuthMethod{ssh.PublicKeys(key)},
+		HostKeyCallback:   checkHost,
+		HostKeyAlgorithms: knownAlgorithms(checkHost, address),
+	}, nil
+}
+
+// knownAlgorithms returns the algorithms of a host's known keys, followed by all others. A server has
+// several keys, and would otherwise present one that the file lacks.
+func knownAlgorithms(checkHost ssh.HostKeyCallback, address string) []string {
+	// Package knownhosts lists a host's keys only in the error for another key.
+	other, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize)) // the size is valid
+	mismatch, ok := errors.AsType[*knownhosts.KeyError](checkHost(address, &net.TCPAddr{}, other))
+	if !ok {
+		return nil
+	}
+	var algorithms []string
+	for _, known := range mismatch.Want {
+		if known.Key.Type() == ssh.KeyAlgoRSA {
+			algorithms = append(algorithms, ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256)
+		} else {
+			algorithms = append(algorithms, known.Key.Type())
+		}
+	}
+	if len(algorithms) == 0 {
+		return nil
+	}
+	return append(algorithms, ssh.SupportedAlgorithms().HostKeys...)
+}
+
+func describeHandshake(err error, req request) error {
+	keyErr, isKeyErr := errors.AsType[*knownhosts.KeyError](err)
+	switch {
+	case isKeyErr && len(keyErr.Want) == 0:
+		return fmt.Errorf("%s has no key of %s; add the output of ssh-keyscan, after comparing it with the server's fingerprint", req.KnownHostsFile, req.Host)
+	case isKeyErr:
+		return fmt.Errorf("the host key of %s differs from the key in %s; replace that only if the server's key is known to have changed", req.Host, req.KnownHostsFile)
+	case strings.Contains(err.Error(), "unable to authenticate"):
+		return fmt.Errorf("the server rejects the key in %s; add its public key to the repository's deploy keys", req.SSHKeyFile)
+	default:
+		return err
+	}
+}
+
+func (c *sshConnection) start(path string) error {
+	session, err := c.client.NewSession()
+	if err != nil {
+		return err
+	}
+	_ = session.Setenv("GIT_PROTOCOL", "version=2") // a server that rejects it speaks version 0
+
+	c.stdin, err = session.StdinPipe()
+	if err != nil {
+		return err
+	}
+	c.stdout, err = session.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	c.stderr, err = session.StderrPipe()
+	if err != nil {
+		return err
+	}
+	return session.Start("git-upload-pack '" + strings.ReplaceAll(path, "'", `'\''`) + "'")
+}
+
+// Read reads the command's output. Every response marks its own end, so the end of the output is a
+// failure, which the command explains on standard error.
+func (c *sshConnection) Read(p []byte) (int, error) {
+	n, err := c.stdout.Read(p)
+	if !errors.Is(err, io.EOF) {
+		return n, err
+	}
+	message, _ := io.ReadAll(io.LimitReader(c.stderr, 500)) // without it, the error is only less helpful
+	if len(message) == 0 {
+		return n, err
+	}
+	return n, fmt.Errorf("the server reports: %s", message)
+}
+
+func (c *sshConnection) greeting(context.Context) (io.Reader, error) { return c, nil }
+
+func (c *sshConnection) send(_ context.Context, body []byte, _ bool) (io.Reader, error) {
+	_, err := c.stdin.Write(body)
+	return c, err
+}
+
+func (c *sshConnection) close() {
+	// The flush only keeps the server from logging an error, so neither step matters to the result.
+	_, _ = io.WriteString(c.stdin, flushPacket)
+	_ = c.client.Close()
+}
