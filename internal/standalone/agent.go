@@ -90,6 +90,10 @@ func (a *agent) serve(ctx context.Context) error {
 		Rollback:     a.rollBack,
 		ReplaceAdmin: a.replaceAdmin,
 		ImagesLoaded: a.imagesLoaded,
+
+		FetchRepository:  a.fetchRepository,
+		ForgetRepository: a.forgetRepository,
+
 		Down: func(ctx context.Context, step func(string)) error {
 			down.Add(1) // before stop, because serve waits once the node has returned
 			defer down.Done()

@@ -15,7 +15,7 @@
 //	supervisor  starting, replacing and stopping the agent from another process
 //	serving     the listeners and TLS of the API and the kubelet
 //	network     address ranges, Services, DNS and NetworkPolicies
-//	manifests   what the manifest directory may hold beyond pods
+//	manifests   what the manifest directory may hold beyond pods, and the manifest repository
 //	control     the control socket and the status report
 //	monitor     the list of problems, its history and notifications
 //	inspect     reports that need no running node: check, diff, doctor

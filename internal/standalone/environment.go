@@ -155,8 +155,8 @@ func (e *environment) reportChangedSettings() error {
 
 	var warnings []health.Problem
 	for _, flag := range e.cfg.Invocation.Omitted(e.last.Invocation) {
-		if strings.HasPrefix(flag, "--manifest-url=") {
-			flag = "--manifest-url" // the value may hold credentials
+		if name, _, _ := strings.Cut(flag, "="); name == "--manifest-url" || name == "--manifest-repository" {
+			flag = name // the value may hold credentials
 		}
 		warnings = append(warnings, health.Problem{
 			Code:     health.FlagOmitted,

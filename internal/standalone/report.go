@@ -65,6 +65,7 @@ func (n *node) report(ctx context.Context) control.Report {
 	problems := n.kubelet.Problems()
 	r.AddProblems(problems...)
 	r.AddProblems(n.storage.problems(pods)...)
+	r.AddProblems(n.sources.repositoryProblems()...)
 	r.AddProblems(n.holds.Problems()...)
 	r.AddProblems(n.snapshots.Problems()...)
 	r.AddProblems(backup.RestoreProblems(n.in.Root)...)

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"os"
+	"slices"
 	"sync/atomic"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -23,24 +24,27 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/editguard"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/sops"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 )
 
-// sources reads the manifest directory and the manifest URL, and passes their pods to the kubelet
+// sources reads the manifest directory, repository and URL, and passes their pods to the kubelet
 // and their other objects to the API.
 type sources struct {
 	env      *environment
 	kubelet  *kubelet.Kubelet
 	services *network.Services // nil with an external runtime
 
-	dir     *manifestdir.Dir
-	url     *manifesturl.URL // nil unless configured
-	edits   *editguard.Controller
-	objects *applier.Applier
-	events  *applier.Recorder
+	dir        *manifestdir.Dir
+	repository *gitrepo.Repository // nil unless one is or was configured
+	url        *manifesturl.URL    // nil unless configured
+	edits      *editguard.Controller
+	objects    *applier.Applier
+	events     *applier.Recorder
 	// charts is nil on a node that already applied HelmChart documents to the API under
 	// 0.2.0. A controller that its user installed acts on them, and would uninstall
 	// their releases if they were pruned.
@@ -66,10 +70,13 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		Events: limited.CoreV1().Events(metav1.NamespaceDefault),
 		Log:    env.logger("problemevents"),
 	})
+	parser := apikinds.NewParser()
+	secrets := sops.New(env.cfg.Security.SOPSAgeKeyFile, parser)
 	s.objects, err = applier.New(applier.Config{
 		API:           api.AdminConfig(),
 		StateFile:     env.in.AppliedState(),
 		TombstoneFile: env.in.Path("state", "pruned.json"),
+		Decrypt:       secrets.Decrypt,
 		Warn:          func(warnings []health.Problem) { env.status.SetProblems("object warnings", warnings) },
 		Report:        func(problems []manifest.Problem) { s.setProblems("objects", problems) },
 		Log:           env.logger("objects"),
@@ -77,13 +84,14 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 	if err != nil {
 		return nil, err
 	}
-	parser := apikinds.NewParser()
 	cluster := s.newCluster(api)
 	s.edits, err = s.newEditGuard(api, cluster, parser)
 	if err != nil {
 		return nil, err
 	}
-	check := inspect.DocumentCheck(k.CheckManifest)
+	check := inspect.DocumentCheck(func(d manifest.Document) []manifest.Problem {
+		return slices.Concat(k.CheckManifest(d), secrets.Check(d))
+	})
 	if applier.AcceptsGroup(env.in.AppliedState(), helmchart.Group) {
 		check = exceptCharts(check)
 	} else if s.charts, err = s.newCharts(api, cluster, parser); err != nil {
@@ -104,6 +112,7 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		Metrics:    env.metrics,
 		Log:        env.logger(componentManifests),
 	})
+	s.repository = s.newRepository(parser, check)
 	if !env.cfg.ManifestURL.IsSet() {
 		return s, nil
 	}
@@ -157,6 +166,9 @@ func (s *sources) addReaders(g *rungroup.Group) {
 	}
 	g.Add("edits", s.edits.Run)
 	g.Add(componentManifests, s.env.status.Track(componentManifests, s.dir.Run, nil))
+	if s.repository != nil {
+		g.Add("repository", s.repository.Run)
+	}
 	if s.url != nil {
 		g.Add(componentManifestURL, s.env.status.Track(componentManifestURL, s.url.Run, nil))
 	}
@@ -182,7 +194,8 @@ func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 		if s.env.cfg.Notifications.HeartbeatState {
 			s.revision.Store(digestOf(set.Documents))
 		}
-		s.updateObjects(set, set.Git.Name == "" && !s.env.isFallback())
+		isComplete := set.Git.Name == "" && !set.RevisionLost
+		s.updateObjects(set, isComplete && !s.env.isFallback())
 	}
 	select {
 	case s.dirRead <- set.Known:
@@ -190,8 +203,12 @@ func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 	}
 }
 
-// manifestRevision returns "" until the directory's content is known.
+// manifestRevision returns the repository's applied commit, or else the digest of the directory's documents.
+// It returns "" until the directory's content is known.
 func (s *sources) manifestRevision() string {
+	if status := s.repositoryStatus(); status != nil && status.Applied != nil {
+		return status.Applied.Name
+	}
 	revision, _ := s.revision.Load().(string)
 	return revision
 }
@@ -255,7 +272,7 @@ func (s *sources) setProblems(reporter string, problems []manifest.Problem) {
 // describe describes every pod source, in order of precedence.
 func (s *sources) describe(apiAddress string) []control.Source {
 	cfg := &s.env.cfg
-	all := []control.Source{inspect.DirSource(cfg.ManifestDir, cfg.NodeName, s.dir.State())}
+	all := inspect.FileSources(cfg.ManifestDir, cfg.NodeName, s.dir.State(), s.repositoryStatus())
 	if s.url != nil {
 		all = append(all, inspect.URLSource(cfg.NodeName, s.url.State()))
 	}
@@ -267,7 +284,8 @@ func createManifestDir(dir string, in *instance.Instance) error {
 	if dir != in.ManifestDir() {
 		return nil // a user's directory may appear later, for example as a mount
 	}
-	if docs, _ := manifestdir.Saved(in.ManifestState(), apikinds.NewParser()); len(docs) > 0 {
+	docs, _ := manifestdir.Saved(in.ManifestState(), apikinds.NewParser())
+	if slices.ContainsFunc(docs, func(d manifest.Document) bool { return !manifestdir.InRevision(d.File) }) {
 		return nil // it has gone missing, and an empty replacement would remove the running pods
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {

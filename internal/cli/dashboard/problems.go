@@ -131,7 +131,7 @@ func problemSubject(p health.Problem) string {
 // problemURL returns the page that says more about a problem, or "".
 func problemURL(p health.Problem) string {
 	switch o := p.Object; {
-	case p.Reason != "":
+	case p.Reason != "", o == health.Object{Kind: "Repository"}:
 		return "sources"
 	case o.Kind == "Node":
 		return ".?node=" + url.QueryEscape(o.Name)

@@ -43,7 +43,12 @@ func (c *cluster) sources(ctx context.Context, p *page) any {
 }
 
 func sourceViews(status *statusapi.Status) []sourceView {
-	titles := map[string]string{staticpod.SourceFile: "Manifest directory", staticpod.SourceHTTP: "Manifest URL", staticpod.SourceAPI: "API"}
+	titles := map[string]string{
+		staticpod.SourceFile: "Manifest directory",
+		control.SourceGit:    "Manifest repository",
+		staticpod.SourceHTTP: "Manifest URL",
+		staticpod.SourceAPI:  "API",
+	}
 	views := make([]sourceView, len(status.Sources))
 	for i, s := range status.Sources {
 		views[i] = sourceView{Source: s, Title: cmp.Or(titles[s.Name], s.Name), Status: state{good, string(s.State)}}
@@ -52,16 +57,19 @@ func sourceViews(status *statusapi.Status) []sourceView {
 			problems = problemsOf(s, status)
 			views[i].Files = manifestFiles(s, problems)
 		}
-		if s.State != control.SourceOK {
+		switch {
+		case s.State != control.SourceOK:
 			views[i].Status.Level = bad
-		} else if len(problems) > 0 { // "ok" only means that the source can be read
+		case s.Repository != nil && s.Repository.Rejected != nil:
+			views[i].Status = state{bad, "commit rejected"}
+		case len(problems) > 0: // "ok" only means that the source can be read
 			views[i].Status = state{bad, plural(len(problems), "error")}
 		}
 	}
 	return views
 }
 
-// problemsOf returns a source's problems. Those of the manifest directory include what the API has
+// problemsOf returns a source's problems. Those of the manifest directory and repository include what the API has
 // rejected, which the source itself does not know.
 func problemsOf(source control.Source, status *statusapi.Status) []health.Problem {
 	listedBy := func(p health.Problem, s control.Source) bool {
@@ -69,8 +77,12 @@ func problemsOf(source control.Source, status *statusapi.Status) []health.Proble
 	}
 	return slices.DeleteFunc(slices.Clone(status.Problems), func(p health.Problem) bool {
 		ofOther := slices.ContainsFunc(status.Sources, func(s control.Source) bool { return s.Name != source.Name && listedBy(p, s) })
-		ofDirectory := source.Name == staticpod.SourceFile && !ofOther && p.Reason != "" && p.Reason != manifest.ReasonImageArchive
-		return !ofDirectory && !listedBy(p, source)
+		owner := staticpod.SourceFile
+		if strings.HasPrefix(p.File, control.SourceGit+":") {
+			owner = control.SourceGit
+		}
+		ofItsFiles := source.Name == owner && !ofOther && p.Reason != "" && p.Reason != manifest.ReasonImageArchive
+		return !ofItsFiles && !listedBy(p, source)
 	})
 }
 

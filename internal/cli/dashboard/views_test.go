@@ -121,6 +121,31 @@ func TestStandalone(t *testing.T) {
 	}
 }
 
+func TestRepositoryView(t *testing.T) {
+	const hostile = "<img src=x>"
+	api := clustersim.Generate(1, 1)
+	api.Set("status", statusapi.Status{
+		Problems: []health.Problem{{File: "git:web.yaml", Line: 2, Reason: "NotApplied", Message: "no such image"}},
+		Sources: []control.Source{{Name: "file", State: control.SourceOK}, {
+			Name: control.SourceGit, State: control.SourceOK, LastGood: time.Now(),
+			Repository: &control.Repository{
+				Ref: "main", Paths: []string{"common"},
+				Applied: &control.Commit{Name: "aaaaaaaaaaaaaaaa", Subject: "good", Since: time.Now()},
+				Rejected: &control.Commit{
+					Name: "bbbbbbbbbbbbbbbb", Subject: hostile, Since: time.Now(),
+					Problems: []health.Problem{{File: "git:db.yaml", Line: 7, Message: "unknown field"}},
+				},
+			},
+		}},
+	})
+	s := start(t, api)
+	s.shows(t, "sources", "Manifest directory ok", "Manifest repository commit rejected", "aaaaaaaaaaaa (good)", "bbbbbbbbbbbb ("+hostile+")",
+		"Last contact", "git:db.yaml:7", "git:web.yaml 1 error")
+	if markup := s.markup(t, "sources"); strings.Contains(markup, "<img src=x") {
+		t.Errorf("the page has foreign markup:\n%s", markup)
+	}
+}
+
 func TestTimeline(t *testing.T) {
 	pod := decode[v1.Pod](t, `
 metadata: {creationTimestamp: "2026-01-01T00:00:00Z"}

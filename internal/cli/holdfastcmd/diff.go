@@ -1,15 +1,19 @@
 package holdfastcmd
 
 import (
+	"errors"
+
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
 func newDiff(g *global) *cobra.Command {
 	var format cli.Format
+	var workTree string
 	cmd := &cobra.Command{
 		Use:   "diff [DIR|FILE...]",
 		Short: "Show what manifests would change on the node",
@@ -34,9 +38,13 @@ would be rejected, and 2 if the comparison failed.`,
 		Example: `  holdfast diff                     # edits that are not applied
   holdfast diff ~/new-manifests
   holdfast diff web.yaml
+  holdfast diff --repository ~/fleet
   holdfast diff -o json | jq '.changes[] | select(.erasesData)'`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("repository") && (workTree == "" || len(args) > 0) {
+				return &exitError{exitUsage, errors.New("--repository needs the directory of a work tree, and takes no other arguments")}
+			}
 			in, err := g.open()
 			if err != nil {
 				return &exitError{exitUsage, err}
@@ -45,7 +53,12 @@ would be rejected, and 2 if the comparison failed.`,
 			if err != nil {
 				return &exitError{exitUsage, err}
 			}
-			found, err := inspect.Diff(cmd.Context(), in, args, *report)
+			var found control.Difference
+			if workTree != "" {
+				found, err = inspect.DiffRepository(cmd.Context(), in, workTree, *report)
+			} else {
+				found, err = inspect.Diff(cmd.Context(), in, args, *report)
+			}
 			if err == nil {
 				err = nodeview.PrintDiff(cmd.OutOrStdout(), found, format)
 			}
@@ -59,6 +72,7 @@ would be rejected, and 2 if the comparison failed.`,
 		},
 		ValidArgsFunction: cli.CompleteManifests,
 	}
+	cmd.Flags().StringVar(&workTree, "repository", "", "work tree of the manifest repository, to compare with the applied commit")
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &exitError{exitUsage, err} })
 	return cmd

@@ -2,16 +2,21 @@ package holdfastcmd
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/upgrade"
 )
 
 func newInstall() *cobra.Command {
 	var noStart bool
+	var f upflags.Flags
 	cmd := &cobra.Command{
 		Use:   "install",
 		Short: "Install this file as a systemd service, or upgrade to it",
@@ -21,10 +26,13 @@ restarts no container. An upgrade checks the new version before it replaces
 anything, and is undone if the node does not become ready.
 
 It works with holdfast_VERSION_ARCH.bin from "make packages", which carries its
-container runtime. The node's flags go into HOLDFAST_ARGS in
-/etc/default/holdfast.`,
-		Example: "  sudo ./holdfast_VERSION_amd64.bin install\n  sudo ./holdfast_VERSION_amd64.bin install --no-start",
-		Args:    cobra.NoArgs,
+container runtime. The flags that configure the node are checked, and saved in
+HOLDFAST_ARGS in /etc/default/holdfast beside those that are there. If they give
+the node a manifest repository, the command also waits for its first fetch, and
+exits as "holdfast sources fetch" does.`,
+		Example: "  sudo ./holdfast_VERSION_amd64.bin install\n  sudo ./holdfast_VERSION_amd64.bin install --no-start\n" +
+			"  sudo ./holdfast_VERSION_amd64.bin install --manifest-repository https://git.example.com/ops/fleet.git",
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := cli.NeedRoot(cmd); err != nil {
 				return err
@@ -32,9 +40,30 @@ container runtime. The node's flags go into HOLDFAST_ARGS in
 			if cmd.Flags().Changed("root-dir") {
 				return errors.New("install takes no --root-dir: put it into HOLDFAST_ARGS in /etc/default/holdfast")
 			}
-			return upgrade.Install(cmd.Context(), supervisor.NodeUnit, !noStart, cmd.OutOrStdout())
+			options := upgrade.InstallOptions{Start: !noStart}
+			var cfg nodeconfig.Config
+			if len(f.Given()) > 0 {
+				var err error
+				options.Environment, cfg, err = upgrade.PrepareFlags(&f)
+				if err != nil {
+					return fmt.Errorf("nothing was installed: %w", err)
+				}
+			}
+			if err := upgrade.Install(cmd.Context(), supervisor.NodeUnit, options, cmd.OutOrStdout()); err != nil {
+				return err
+			}
+			if noStart || !cfg.ManifestRepository.IsSet() {
+				return nil
+			}
+
+			in, err := instance.Open(cfg.RootDir)
+			if err != nil {
+				return err
+			}
+			return fetchRepository(cmd.Context(), in, "", cmd.OutOrStdout())
 		},
 	}
+	f.BindSettings(cmd.Flags())
 	cmd.Flags().BoolVar(&noStart, "no-start", false, "install the files, but neither enable nor restart the service")
 	return cmd
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -22,7 +23,8 @@ that has failed or has not yet proved itself. The node does this by itself,
 unless the new version may have changed data: check first that the old version
 can read it. The file is left unchanged, and its next edit is applied as usual.
 
-FILE is the name that "holdfast status" shows, or a path to that file.`,
+FILE is the name that "holdfast status" shows, or a path to that file. The name
+of a file in the manifest repository begins with "git:".`,
 		Example:           `  holdfast rollback myapp.yaml`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: cli.CompleteManifests,
@@ -60,6 +62,9 @@ FILE is the name that "holdfast status" shows, or a path to that file.`,
 // manifestName returns the name, relative to the manifest directory, of the file that an argument
 // refers to. A name in that directory takes precedence over a path from the working directory.
 func manifestName(dir, arg string) string {
+	if manifestdir.InRevision(arg) {
+		return arg
+	}
 	if filepath.IsLocal(arg) {
 		if _, err := os.Lstat(filepath.Join(dir, arg)); err == nil {
 			return filepath.Clean(arg)
@@ -77,6 +82,9 @@ func manifestName(dir, arg string) string {
 }
 
 func nothingToRollBack(dir, file string) error {
+	if manifestdir.InRevision(file) {
+		return fmt.Errorf(`%s has nothing to roll back: check its name in "holdfast sources"; to return to an older version, revert the commit`, file)
+	}
 	if _, err := os.Lstat(filepath.Join(dir, file)); err != nil {
 		return fmt.Errorf(`%s is not in the manifest directory %s: use the name that "holdfast status" shows`, file, dir)
 	}

@@ -246,6 +246,10 @@ func (f *runFlags) documents(cmd *cobra.Command) ([]manifest.Document, error) {
 		result := parser.Parse(file, data)
 		for _, d := range result.Documents {
 			result.Problems = append(result.Problems, manifest.CheckRunnable(d)...)
+			if d.IsEncrypted() {
+				result.Problems = append(result.Problems, d.Problem(manifest.ReasonRejected, manifest.SOPSField,
+					"this command does not decrypt Secrets", "use: sops --decrypt FILE | holdfast run -f -"))
+			}
 		}
 		if len(result.Problems) > 0 {
 			lines := []error{fmt.Errorf("%s is invalid; nothing was started", file)}

@@ -18,6 +18,8 @@ func newSources(g *global) *cobra.Command {
 		Short: "Show where the node's pods come from",
 		Long: `Shows each source of pods: its state, its last successful read, the objects that
 it provides with file and line, problems in its documents, and ignored files.
+For a manifest repository it adds the applied commit, a rejected one with its
+causes, and the last contact.
 
 An unavailable source removes nothing: its last valid content remains applied.
 The states are:
@@ -56,5 +58,6 @@ the node is not running; the saved state is then shown.`,
 		},
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
+	cmd.AddCommand(newSourcesFetch(g), newSourcesForget(g))
 	return cmd
 }

@@ -30,6 +30,9 @@ func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now 
 				fmt.Fprintf(w, "  since %s%s\n", cli.Age(s.Since, now), retentionNote(s))
 			}
 		}
+		if s.Repository != nil {
+			printRejection(w, s, width, now)
+		}
 		unhealthy = unhealthy || s.Unhealthy()
 		printProblems(w, "Problems in source "+s.Name+":", s.Problems, width, now)
 		if len(s.Ignored) > 0 {
@@ -45,7 +48,7 @@ func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now 
 	return nil
 }
 
-// printSources writes one line per source.
+// printSources writes one line per source, and the revisions of a repository.
 func printSources(w io.Writer, sources []control.Source, now time.Time) error {
 	grid := cli.NewGrid(w, "source", "state", "last success", "pods", "others", "problems", "place")
 	for _, s := range sources {
@@ -61,7 +64,16 @@ func printSources(w io.Writer, sources []control.Source, now time.Time) error {
 		}
 		grid.Row(s.Name, s.State, lastGood, pods, len(s.Objects)-pods, len(s.Problems), s.Place)
 	}
-	return grid.Flush()
+	if err := grid.Flush(); err != nil {
+		return err
+	}
+	for _, s := range sources {
+		if s.Repository != nil {
+			fmt.Fprintln(w)
+			printRevisions(w, s, now)
+		}
+	}
+	return nil
 }
 
 // printSourceObjects writes one line per applied object.

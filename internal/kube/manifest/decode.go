@@ -82,14 +82,25 @@ func (d *decoder) list(root *value) (items []*value, inherit typeMeta, ok bool) 
 
 // document decodes the object at root. It reports false if there are problems.
 func (d *decoder) document(root *value) (Document, bool) {
+	if d.hasEncryptedType(root) {
+		return Document{}, false
+	}
 	k, ok := d.identify(root)
 	if !ok {
 		return Document{}, false
 	}
-	if k.isCustom() {
-		d.checkCustom(root)
-	} else {
-		d.check(root, k.Scheme.AllKnownTypes()[k.GVK])
+	isEncrypted := !k.isCustom() && root.get(SOPSField) != nil
+	plain := root
+	if isEncrypted {
+		d.checkEncrypted(root)
+		plain = withPlaceholders(root)
+	}
+	switch {
+	case len(d.problems) > 0: // the checks below would stumble over the ciphertext
+	case k.isCustom():
+		d.checkCustom(plain)
+	default:
+		d.check(plain, k.Scheme.AllKnownTypes()[k.GVK])
 	}
 	if len(d.problems) > 0 {
 		d.sort()
@@ -99,13 +110,18 @@ func (d *decoder) document(root *value) (Document, bool) {
 	doc := Document{
 		File: d.file, Line: root.line, Key: d.key, GVK: k.GVK, Written: written, root: root, podTemplate: k.PodTemplate,
 	}
+	if isEncrypted {
+		written = d.written(plain, k)
+	}
 	obj, err := typed(k, written)
 	if err != nil {
 		d.report(root.line, root.col, ReasonWrongType, "", err.Error(), "", "")
 		return Document{}, false
 	}
 	doc.Object = obj
-	if d.validate(k, obj, root); len(d.problems) > 0 {
+	d.validate(k, obj, root)
+	d.problems = append(d.problems, checkPlainSecret(doc)...)
+	if len(d.problems) > 0 {
 		d.sort()
 		return Document{}, false
 	}
@@ -209,9 +225,10 @@ func (d *decoder) written(root *value, k Kind) json.RawMessage {
 	data["apiVersion"] = k.GVK.GroupVersion().String()
 	data["kind"] = k.GVK.Kind
 	if meta, ok := data["metadata"].(map[string]any); ok {
-		maps.DeleteFunc(meta, func(name string, _ any) bool {
-			return slices.Contains(serverFields, name) || name == "uid" && k.GVK.GroupKind() != schema.GroupKind{Kind: "Pod"}
-		})
+		maps.DeleteFunc(meta, func(name string, _ any) bool { return slices.Contains(serverFields, name) })
+		if k.GVK.GroupKind() != (schema.GroupKind{Kind: "Pod"}) {
+			delete(meta, "uid")
+		}
 		delete(meta, "namespace")
 		if d.key.Namespace != "" {
 			meta["namespace"] = d.key.Namespace
@@ -319,7 +336,8 @@ func quoted(s string) []string {
 }
 
 func lowerFirst(s string) string {
-	if s == "" || len(s) > 1 && s[1] >= 'A' && s[1] <= 'Z' {
+	isAcronym := len(s) > 1 && s[1] >= 'A' && s[1] <= 'Z'
+	if s == "" || isAcronym {
 		return s
 	}
 	return strings.ToLower(s[:1]) + s[1:]

@@ -55,6 +55,7 @@ type Document struct {
 	// Object is the typed object of the external version, such as a *v1.Pod, with
 	// upstream's defaults. For a custom resource it is an *unstructured.Unstructured,
 	// and the namespace here and in Key is as written, because the scope is unknown.
+	// The values of a Secret are placeholders if [Document.IsEncrypted].
 	Object runtime.Object
 
 	// Written is the document as JSON with sorted keys and without defaults. The effective
@@ -165,6 +166,16 @@ func (p *Parser) ParseGenerated(file string, data []byte) Result {
 		return Result{}
 	}
 	r := p.Parse("", data)
+	var valid []Document
+	for _, d := range r.Documents {
+		problems := checkGeneratedSecret(d)
+		if len(problems) == 0 {
+			valid = append(valid, d)
+		}
+		r.Problems = append(r.Problems, problems...)
+	}
+	r.Documents = valid
+
 	for i := range r.Documents {
 		d := &r.Documents[i]
 		d.File = file
@@ -236,7 +247,11 @@ func (p *Parser) Restore(file string, line int, written []byte) (Document, error
 		return Document{}, fmt.Errorf("restore a document of %s: %s", file, d.problems[0].Message)
 	}
 	doc := Document{File: file, Line: line, Key: d.key, GVK: k.GVK, Written: d.written(root, k), podTemplate: k.PodTemplate}
-	obj, err := typed(k, doc.Written)
+	plain := doc.Written
+	if doc.IsEncrypted() {
+		plain = d.written(withPlaceholders(root), k)
+	}
+	obj, err := typed(k, plain)
 	if err != nil {
 		return Document{}, fmt.Errorf("restore %s of %s: %w", doc.Key, file, err)
 	}

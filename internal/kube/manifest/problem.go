@@ -28,6 +28,7 @@ const (
 	ReasonImageArchive Reason = "ImageArchive"    // an image archive cannot be imported
 	ReasonHelm         Reason = "HelmRelease"     // Helm cannot install, upgrade or remove a release
 
+	ReasonDecryption       Reason = "Decryption"       // the node cannot decrypt a Secret that SOPS has encrypted
 	ReasonImageUnavailable Reason = "ImageUnavailable" // an edit waits for an image that cannot be pulled
 )
 

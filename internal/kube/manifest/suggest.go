@@ -26,7 +26,7 @@ func (f *fields) addAll(t reflect.Type) {
 	for sf := range t.Fields() {
 		name, opts, _ := strings.Cut(sf.Tag.Get("json"), ",")
 		switch {
-		case name == "-" || !sf.IsExported() && !sf.Anonymous:
+		case name == "-", !sf.IsExported() && !sf.Anonymous:
 		case name == "" && (sf.Anonymous || strings.Contains(opts, "inline")):
 			f.addAll(deref(sf.Type))
 		case name != "":
@@ -223,7 +223,8 @@ func collect(t reflect.Type, steps []string, required bool, inside map[reflect.T
 	for _, name := range known.names {
 		f := known.byName[name]
 		visit(place{steps, name, required}, f.Type)
-		if len(steps) == 0 && name == "status" || name == "managedFields" || name == "ephemeralContainers" {
+		isStatus := len(steps) == 0 && name == "status"
+		if isStatus || name == "managedFields" || name == "ephemeralContainers" {
 			continue
 		}
 		must := required && (name == "metadata" || name == "spec" || !strings.Contains(f.Tag.Get("json"), "omitempty"))

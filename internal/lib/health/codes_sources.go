@@ -8,6 +8,12 @@ const (
 	ManifestInvalid Code = "ManifestInvalid"
 	// ManifestNotApplied means that the API rejects a valid document, or an edit waits for an image, a Secret, a ConfigMap or a claim.
 	ManifestNotApplied Code = "ManifestNotApplied"
+	// RevisionRejected means that the newest commit of the manifest repository has an error, is not signed as required, or waits for a confirmation; the last good commit remains applied.
+	RevisionRejected Code = "RevisionRejected"
+	// RepositoryUnreachable means that the manifest repository has not been fetched for three intervals, or never; the last good commit remains applied.
+	RepositoryUnreachable Code = "RepositoryUnreachable"
+	// RepositoryDetached means that the settings no longer name the manifest repository, whose objects are retained until `holdfast sources forget`.
+	RepositoryDetached Code = "RepositoryDetached"
 	// ImageArchiveInvalid means that a file in the images directory cannot be imported.
 	ImageArchiveInvalid Code = "ImageArchiveInvalid"
 	// ImageListFailed means that a text file in the images directory is invalid, or lists an image that cannot be pulled.

@@ -77,6 +77,9 @@ type Config struct {
 	// backoff limits how often one object is reverted. The defaults are 250 ms and
 	// 1 min.
 	Retry, MaxRetry time.Duration
+	// Decrypt returns an encrypted document as JSON with its plaintext. Run requires it; without it,
+	// DryRun skips such documents.
+	Decrypt func(manifest.Document) ([]byte, error)
 	// Log receives one line for each created, changed and pruned object. Required.
 	Log *slog.Logger
 	// Report receives all problems whenever they change. It is called from Run.
@@ -207,7 +210,8 @@ func (a *Applier) Run(ctx context.Context) error {
 		a.publishProgress(desired)
 		// A new CRD triggers a reconcile, but discovery may lag behind it. So a
 		// missing kind is retried for a while, and not forever.
-		if !r.retry && (!r.missingKind || backoff >= a.cfg.MaxRetry) {
+		awaitsKind := r.missingKind && backoff < a.cfg.MaxRetry
+		if !r.retry && !awaitsKind {
 			retryDue = nil
 		}
 		if r.next > 0 {

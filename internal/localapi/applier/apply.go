@@ -47,7 +47,8 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 	}
 	sameDocument := bytes.Equal(last.doc.Written, d.Written) && last.doc.File == d.File
 	if sameDocument && last.autoscaled == r.autoscaled[key] && last.stamp == r.stamps[key] {
-		if r.unlisted[kindOf(key)] || live != nil && live.DeletionTimestamp == nil && ownedFields(live) == last.fields {
+		isIntact := live != nil && live.DeletionTimestamp == nil && ownedFields(live) == last.fields
+		if r.unlisted[kindOf(key)] || isIntact {
 			return nil
 		}
 		// Back off, in case a controller keeps changing the same field.
@@ -91,7 +92,7 @@ func (r *round) apply(ctx context.Context, key manifest.Key, d manifest.Document
 }
 
 func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key manifest.Key, d manifest.Document) (fields string, err error) {
-	obj, err := configuration(key, d, LabelValue)
+	obj, err := r.plainConfiguration(key, d, LabelValue)
 	if err != nil {
 		return "", err
 	}
@@ -115,7 +116,7 @@ func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key
 }
 
 func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key manifest.Key, d manifest.Document, old *object) (fields string, err error) {
-	obj, err := configuration(key, d, labelFor(old))
+	obj, err := r.plainConfiguration(key, d, labelFor(old))
 	if err != nil {
 		return "", err
 	}

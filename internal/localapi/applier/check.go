@@ -3,6 +3,7 @@ package applier
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -34,11 +35,17 @@ func CheckAnnotations(d manifest.Document) []manifest.Problem {
 
 // CheckListKeys returns the lists of a built-in object that have two items with the
 // same key, such as two names for one container port. They are valid for "kubectl
-// create", but server-side apply rejects them. The first call loads the schemas of
-// all built-in kinds, which takes a few megabytes for good.
+// create", but server-side apply rejects them.
 func CheckListKeys(d manifest.Document) []manifest.Problem {
+	if d.IsEncrypted() {
+		return nil // a Secret has no such lists
+	}
 	obj, err := configuration(d.Key, d, LabelValue)
 	if err != nil || kindOf(d.Key) == podKind {
+		return nil
+	}
+	// The schemas of the built-in kinds take a few megabytes for good, so they are loaded only if needed.
+	if !mayRepeatKey(obj.Object) {
 		return nil
 	}
 	_, err = applyconfigurations.NewTypeConverter(scheme.Scheme).ObjectToTyped(obj)
@@ -51,6 +58,45 @@ func CheckListKeys(d manifest.Document) []manifest.Problem {
 		}
 	}
 	return problems
+}
+
+// listKeys has, for each list of a built-in kind, one of the fields that identify its items.
+var listKeys = []string{"name", "containerPort", "port", "mountPath", "devicePath", "ip", "topologyKey", "type", "uid", "resourceName"}
+
+// mayRepeatKey reports whether a list in a value has two items that are equal, or agree in one of listKeys.
+func mayRepeatKey(value any) bool {
+	switch value := value.(type) {
+	case map[string]any:
+		return slices.ContainsFunc(slices.Collect(maps.Values(value)), mayRepeatKey)
+	case []any:
+		seen := map[string]bool{}
+		for _, item := range value {
+			for _, identity := range identitiesOf(item) {
+				if seen[identity] {
+					return true
+				}
+				seen[identity] = true
+			}
+		}
+		return slices.ContainsFunc(value, mayRepeatKey)
+	default:
+		return false
+	}
+}
+
+// identitiesOf returns the values of listKeys that an item has, or else the whole item.
+func identitiesOf(item any) []string {
+	var identities []string
+	fields, _ := item.(map[string]any)
+	for _, key := range listKeys {
+		if value, ok := fields[key]; ok {
+			identities = append(identities, fmt.Sprint(key, "=", value))
+		}
+	}
+	if identities == nil {
+		return []string{fmt.Sprint(item)}
+	}
+	return identities
 }
 
 // namedItem matches the first step of a field path that selects a list item by name.

@@ -12,7 +12,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// configuration returns the object to apply for a document.
+// A decryptionError is the failure of Config.Decrypt.
+type decryptionError struct{ error }
+
+// plainConfiguration returns the object to apply for a document, which it decrypts if necessary.
+func (a *Applier) plainConfiguration(key manifest.Key, d manifest.Document, label string) (*unstructured.Unstructured, error) {
+	if d.IsEncrypted() {
+		plaintext, err := a.cfg.Decrypt(d)
+		if err != nil {
+			return nil, decryptionError{err}
+		}
+		d.Written = plaintext
+	}
+	return configuration(key, d, label)
+}
+
+// configuration returns the object to apply for a document that is not encrypted.
 func configuration(key manifest.Key, d manifest.Document, label string) (*unstructured.Unstructured, error) {
 	obj := &unstructured.Unstructured{}
 	if err := obj.UnmarshalJSON(d.Written); err != nil {

@@ -35,6 +35,9 @@ func (a *Applier) DryRun(ctx context.Context, edits []manifest.Edit) ([]Rejectio
 		if !slices.Contains(s.resources[kindOf(key)].versions, d.GVK.Version) {
 			continue // the edit may add the version to its CRD
 		}
+		if d.IsEncrypted() && a.cfg.Decrypt == nil {
+			continue
+		}
 		old, err := s.client(key).Get(ctx, key.Name, metav1.GetOptions{})
 		switch {
 		case apierrors.IsNotFound(err):
@@ -53,7 +56,7 @@ func (a *Applier) DryRun(ctx context.Context, edits []manifest.Edit) ([]Rejectio
 
 // dryRun sends what update would.
 func (s session) dryRun(ctx context.Context, key manifest.Key, edit manifest.Edit, old *object) error {
-	obj, err := configuration(key, edit.New, labelFor(old))
+	obj, err := s.plainConfiguration(key, edit.New, labelFor(old))
 	if err != nil {
 		return err
 	}

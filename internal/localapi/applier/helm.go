@@ -55,9 +55,18 @@ func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedNam
 		errs = append(errs, err)
 		return len(refs) > 0 || ReleaseOf(obj) == release
 	}
-	claims, errClaims := s.list(ctx, claimKind, "")
-	statefulSets, errSets := listTyped[appsv1.StatefulSet](ctx, s, statefulSetKind, "")
-	pods, errPods := listTyped[corev1.Pod](ctx, s, podKind, "")
+	claims, err := s.list(ctx, claimKind, "")
+	if err != nil {
+		return nil, err
+	}
+	statefulSets, err := listTyped[appsv1.StatefulSet](ctx, s, statefulSetKind, "")
+	if err != nil {
+		return nil, err
+	}
+	pods, err := listTyped[corev1.Pod](ctx, s, podKind, "")
+	if err != nil {
+		return nil, err
+	}
 	statefulSets = slices.DeleteFunc(statefulSets, func(set appsv1.StatefulSet) bool { return !isMember(&set) })
 
 	names := sets.New[string]()
@@ -77,7 +86,7 @@ func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedNam
 			}
 		}
 	}
-	return sets.List(names), errors.Join(append(errs, errClaims, errSets, errPods)...)
+	return sets.List(names), errors.Join(errs...) // the objects are independent
 }
 
 // A HelmDeletion is Helm's request to delete an object of a release.

@@ -127,7 +127,8 @@ func (s session) detachData(ctx context.Context, owner *object) error {
 		return err
 	}
 	data, err := descendants.findData(ctx, owner.Namespace)
-	if err != nil || len(data) == 0 && sets == 0 {
+	ownsNoData := len(data) == 0 && sets == 0
+	if err != nil || ownsNoData {
 		return err
 	}
 	// A generated password is as necessary as the data that it protects.
@@ -178,7 +179,8 @@ func (a ancestry) retainSetClaims(ctx context.Context, namespace string) (count 
 		if err != nil {
 			return 0, err
 		}
-		if len(set.Spec.VolumeClaimTemplates) == 0 || set.DeletionTimestamp != nil || !a.known[set.UID] && len(refs) == 0 {
+		isUnrelated := !a.known[set.UID] && len(refs) == 0
+		if len(set.Spec.VolumeClaimTemplates) == 0 || set.DeletionTimestamp != nil || isUnrelated {
 			continue
 		}
 		count++

@@ -25,6 +25,9 @@ func isImmutable(err error) bool {
 
 // problemsOf converts an apply error to one problem for each field that it names. live may be nil.
 func (s session) problemsOf(ctx context.Context, key manifest.Key, d manifest.Document, live *object, err error) []manifest.Problem {
+	if _, ok := errors.AsType[decryptionError](err); ok {
+		return []manifest.Problem{d.Problem(manifest.ReasonDecryption, manifest.SOPSField, err.Error(), "")}
+	}
 	causes := []metav1.StatusCause{{Message: err.Error()}}
 	if details := detailsOf(err); len(details.Causes) > 0 {
 		causes = details.Causes

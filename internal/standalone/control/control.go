@@ -227,19 +227,7 @@ func (c *Client) Down(ctx context.Context, step func(string)) error {
 
 // RestartPod replaces a pod's sandbox and containers, and returns when the new ones are starting.
 func (c *Client) RestartPod(ctx context.Context, namespace, name string) error {
-	body, err := c.do(ctx, http.MethodPost, "/restart?"+url.Values{"namespace": {namespace}, "name": {name}}.Encode())
-	if err != nil {
-		return err
-	}
-	defer body.Close()
-	var p Progress
-	if err := json.NewDecoder(body).Decode(&p); err != nil {
-		return fmt.Errorf("read the node's response: %w", err)
-	}
-	if p.Error != "" {
-		return errors.New(p.Error)
-	}
-	return nil
+	return c.request(ctx, "/restart?"+url.Values{"namespace": {namespace}, "name": {name}}.Encode())
 }
 
 func (c *Client) do(ctx context.Context, method, path string) (io.ReadCloser, error) {

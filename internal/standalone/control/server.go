@@ -35,6 +35,11 @@ type ServerConfig struct {
 	// another version was active. It is called concurrently.
 	Rollback func(ctx context.Context, file string) (bool, error)
 
+	// FetchRepository and ForgetRepository serve the Client's methods of the same names. They are called
+	// concurrently.
+	FetchRepository  func(ctx context.Context, confirm string) error
+	ForgetRepository func(context.Context) error
+
 	// ReplaceAdmin replaces the administrator's certificate. It is called concurrently.
 	ReplaceAdmin func() error
 
@@ -84,6 +89,8 @@ func (s *Server) Run(ctx context.Context) error {
 	mux.HandleFunc("POST /images", s.imagesLoaded)
 	mux.HandleFunc("POST /restart", s.restartPod)
 	mux.HandleFunc("POST /rollback", s.rollback)
+	mux.HandleFunc("POST /repository/fetch", s.fetchRepository)
+	mux.HandleFunc("POST /repository/forget", s.forgetRepository)
 	if s.cfg.Disks != nil {
 		mux.Handle("/entries", s.cfg.Disks)
 		mux.Handle("/wipe", s.cfg.Disks)
@@ -114,11 +121,7 @@ func (s *Server) report(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) restartPod(w http.ResponseWriter, r *http.Request) {
-	result := Progress{Done: true}
-	if err := s.cfg.RestartPod(r.Context(), r.FormValue("namespace"), r.FormValue("name")); err != nil {
-		result = Progress{Error: err.Error()}
-	}
-	_ = json.NewEncoder(w).Encode(result) // fails only if the client has disconnected
+	respond(w, s.cfg.RestartPod(r.Context(), r.FormValue("namespace"), r.FormValue("name")))
 }
 
 // store sends a snapshot of the store. After a failure midway it aborts the connection, so that the

@@ -8,7 +8,7 @@ import (
 
 // A Source is a source of the node's pods.
 type Source struct {
-	Name  string      `json:"name"`            // file, http or api
+	Name  string      `json:"name"`            // file, git, http or api
 	Place string      `json:"place,omitempty"` // the directory, the URL without credentials, or the API's address
 	State SourceState `json:"state"`
 
@@ -23,6 +23,8 @@ type Source struct {
 	Objects  []SourceObject   `json:"objects"`
 	Problems []health.Problem `json:"faults"` // of its documents
 	Ignored  []IgnoredFile    `json:"ignored,omitempty"`
+
+	Repository *Repository `json:"repository,omitempty"` // only for the source git
 }
 
 // SourceState is the health of a source. In every state, its last valid content remains applied.
@@ -56,5 +58,16 @@ type IgnoredFile struct {
 	Reason string `json:"reason"`
 }
 
-// Unhealthy reports whether the source is unavailable or has problems.
-func (s Source) Unhealthy() bool { return s.State != SourceOK || len(s.Problems) > 0 }
+// Unhealthy reports whether the source is unavailable, has problems, or has a rejected commit.
+func (s Source) Unhealthy() bool {
+	hasRejected := s.Repository != nil && s.Repository.Rejected != nil
+	return s.State != SourceOK || len(s.Problems) > 0 || hasRejected
+}
+
+// PodSource returns the source that the kubelet names for this source's pods.
+func (s Source) PodSource() string {
+	if s.Name == SourceGit {
+		return "file"
+	}
+	return s.Name
+}

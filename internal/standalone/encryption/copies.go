@@ -1,12 +1,15 @@
 package encryption
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -96,8 +99,14 @@ func manifestCopies(in *instance.Instance) (copies []Copy) {
 	data, _ := os.ReadFile(in.ManifestState())
 	last, _ := nodeconfig.LoadSaved(in)
 	for _, file := range keyring.SecretSources(data) {
+		if manifestdir.InRevision(file) {
+			continue // the file is not on this host
+		}
 		if !filepath.IsAbs(file) {
 			file = filepath.Join(last.ManifestDir, file)
+		}
+		if text, _ := os.ReadFile(file); bytes.Contains(text, []byte(manifest.CiphertextPrefix)) {
+			continue // SOPS has encrypted it
 		}
 		copies = append(copies, Copy{Path: file, Kind: Manifest, Content: Content{Plaintext: true}})
 	}

@@ -50,6 +50,7 @@ func checkConfiguration(ctx context.Context, path string) []health.Problem {
 		return settingsProblems(path, err)
 	}
 	problems := settingsProblems(path, cfg.CheckPullFiles())
+	problems = append(problems, settingsProblems(path, cfg.ManifestRepository.CheckFiles())...)
 	if len(cfg.Notifications.URLs) == 0 {
 		return problems
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/manifestdiff"
@@ -35,6 +36,16 @@ import (
 // The applied state is read from disk, so the node need not be running. A running node's report
 // adds the effects that depend on its state, and its API the edits that it would hold.
 func Diff(ctx context.Context, in *instance.Instance, paths []string, report control.Report) (control.Difference, error) {
+	return diff(ctx, in, paths, "", report)
+}
+
+// DiffRepository is like Diff, for a work tree that would replace the applied commit of the manifest
+// repository.
+func DiffRepository(ctx context.Context, in *instance.Instance, workTree string, report control.Report) (control.Difference, error) {
+	return diff(ctx, in, nil, workTree, report)
+}
+
+func diff(ctx context.Context, in *instance.Instance, paths []string, workTree string, report control.Report) (control.Difference, error) {
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return control.Difference{}, err
@@ -62,10 +73,15 @@ func Diff(ctx context.Context, in *instance.Instance, paths []string, report con
 	if err != nil {
 		return control.Difference{}, err
 	}
+	var rejected []manifest.Problem
 	if wholeDir {
 		cfg.Dir = paths[0]
 		cfg.Active = active
 		cfg.StateFile = in.ManifestState()
+		cfg.Revision, rejected, err = desiredRevision(in, last, workTree, cfg)
+		if err != nil {
+			return control.Difference{}, err
+		}
 	} else {
 		cfg.Paths = paths
 	}
@@ -85,7 +101,7 @@ func Diff(ctx context.Context, in *instance.Instance, paths []string, report con
 	noteDeletedClaims(changes, report.Warnings)
 	noteRolledBack(changes, rollout.Edit{Before: active, After: set.Documents}, report.Problems)
 	noteFailedReleases(changes, report.Problems)
-	problems := set.Problems
+	problems := slices.Concat(rejected, set.Problems)
 	if report.Ready {
 		predictions, err := predict(ctx, in, applied, set.Documents, others)
 		if err != nil {
@@ -102,6 +118,23 @@ func Diff(ctx context.Context, in *instance.Instance, paths []string, report con
 	}, nil
 }
 
+// desiredRevision returns the revision of a work tree, or the stored revision if workTree is empty. For a work
+// tree that the node would reject, it returns the stored revision and the causes.
+func desiredRevision(in *instance.Instance, last nodeconfig.Config, workTree string, cfg manifestdir.ReadConfig) (manifestdir.Revision, []manifest.Problem, error) {
+	saved, _ := gitrepo.Saved(in.RepositoryState(), cfg.Parser, last.ManifestRepository, last.NodeName)
+	if workTree == "" {
+		return saved.Revision, nil, nil
+	}
+	if !last.ManifestRepository.IsSet() {
+		return manifestdir.Revision{}, nil, gitrepo.ErrNotConfigured
+	}
+	set, err := CheckRevision(gitrepo.Checkout{Dir: workTree, Paths: saved.Paths}, cfg.Parser, cfg.Check)
+	if err != nil || len(set.Problems) > 0 {
+		return saved.Revision, set.Problems, err
+	}
+	return manifestdir.Revision{Documents: set.Documents}, nil, nil
+}
+
 // loadApplied returns the manifest directory's active documents, and the same
 // without the edits that the API server has not accepted.
 func loadApplied(in *instance.Instance, parser *manifest.Parser) (active, applied []manifest.Document, err error) {
@@ -114,7 +147,9 @@ func loadApplied(in *instance.Instance, parser *manifest.Parser) (active, applie
 	}
 	externalHelm := slices.ContainsFunc(applied, helmchart.IsDocument)
 	for _, d := range active {
-		if _, ok := d.Object.(*v1.Pod); ok || helmchart.IsDocument(d) && !externalHelm {
+		_, isPod := d.Object.(*v1.Pod)
+		isOwnChart := helmchart.IsDocument(d) && !externalHelm
+		if isPod || isOwnChart {
 			applied = append(applied, d)
 		}
 	}
@@ -144,7 +179,7 @@ func noteNameConflicts(changes []manifestdiff.Change, docs []manifest.Document, 
 	owners := map[string]string{} // source name by namespace/name on the node
 	for _, s := range sources {
 		for _, o := range s.Objects {
-			if s.Name != staticpod.SourceFile && o.Kind == "Pod" {
+			if s.PodSource() != staticpod.SourceFile && o.Kind == "Pod" {
 				owners[o.Namespace+"/"+cmp.Or(o.Pod, o.Name)] = s.Name
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/apikinds"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -29,7 +30,7 @@ func Offline(ctx context.Context, in *instance.Instance) (*control.Report, error
 	dir := cmp.Or(last.ManifestDir, in.ManifestDir())
 	return &control.Report{
 		Node: name, RootDir: in.Root, ID: in.ID, Kubeconfig: in.Kubeconfig(), ManifestDir: dir,
-		Sources:    append(offlineSources(in, dir, name), offlineURL(in, last.ManifestURL, name)...),
+		Sources:    append(offlineSources(in, dir, name, last.ManifestRepository), offlineURL(in, last.ManifestURL, name)...),
 		Components: []control.Component{}, Pods: []control.Pod{}, Images: []control.Image{}, Problems: []health.Problem{stopped},
 	}, nil
 }
@@ -49,13 +50,20 @@ func offlineURL(in *instance.Instance, url manifesturl.Source, node string) []co
 	return []control.Source{source}
 }
 
-// offlineSources describes the manifest directory of a stopped node from its saved state.
-func offlineSources(in *instance.Instance, dir, node string) []control.Source {
-	docs, err := manifestdir.Saved(in.ManifestState(), apikinds.NewParser())
-	source := DirSource(dir, node, manifestdir.State{Set: manifestdir.Set{Documents: docs, Known: docs != nil}})
-	source.Message = "the node is not running"
-	if err != nil {
-		source.Message = err.Error()
+// offlineSources describes the manifest directory and repository of a stopped node from its saved state.
+func offlineSources(in *instance.Instance, dir, node string, settings gitrepo.Settings) []control.Source {
+	parser := apikinds.NewParser()
+	var repository *gitrepo.Status
+	if saved, exists := gitrepo.Saved(in.RepositoryState(), parser, settings, node); exists {
+		repository = &saved
 	}
-	return []control.Source{source}
+	docs, err := manifestdir.Saved(in.ManifestState(), parser)
+	sources := FileSources(dir, node, manifestdir.State{Set: manifestdir.Set{Documents: docs, Known: docs != nil}}, repository)
+	for i := range sources {
+		sources[i].Message = "the node is not running"
+		if err != nil {
+			sources[i].Message = err.Error()
+		}
+	}
+	return sources
 }

@@ -85,8 +85,10 @@ func APISource(address string, pods []*v1.Pod, s podsource.State) control.Source
 func AddSourceProblems(sources []control.Source, problems []health.Problem) []control.Source {
 	for i := range sources {
 		for _, f := range problems {
-			if f.Source == sources[i].Name {
+			if f.Source == sources[i].PodSource() {
 				markLeftOut(sources[i].Objects, f.Object)
+			}
+			if f.Source == sources[i].Name {
 				f.Reason = manifest.ReasonDuplicate
 				sources[i].Problems = append(sources[i].Problems, f)
 			}

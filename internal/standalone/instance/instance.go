@@ -198,6 +198,9 @@ func (in *Instance) LastGoodSettings() string { return in.Path("state", "last-go
 // ManifestURLState is the file that persists the manifest URL's last valid response.
 func (in *Instance) ManifestURLState() string { return in.Path("state", "manifest-url.json") }
 
+// RepositoryState is the file that persists the manifest repository's applied revision.
+func (in *Instance) RepositoryState() string { return in.Path("state", "manifest-repository.json") }
+
 // VolumesDir is the default pool of directory volumes.
 func (in *Instance) VolumesDir() string { return in.Path("volumes") }
 

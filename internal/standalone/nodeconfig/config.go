@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/diskconfig"
 )
@@ -42,6 +43,10 @@ type Config struct {
 
 	// ManifestURL is an additional source of pods. Default: none.
 	ManifestURL manifesturl.Source `json:"manifestURL,omitzero"`
+
+	// ManifestRepository is a git repository whose manifests are applied beside those of ManifestDir.
+	// Default: none.
+	ManifestRepository gitrepo.Settings `json:"manifestRepository,omitzero"`
 
 	// NodeName is the name of the Node object. Default: the name of the last start, and at the
 	// first start the host name in lower case. An invalid or changed name fails the start.
@@ -214,6 +219,9 @@ func (c Config) withDefaults() (Config, error) {
 	if c.ManifestURL, err = c.ManifestURL.Absolute(); err != nil {
 		return c, fmt.Errorf("manifestURL: %w", err)
 	}
+	if c.ManifestRepository, err = c.ManifestRepository.Absolute(); err != nil {
+		return c, fmt.Errorf("manifestRepository: %w", err)
+	}
 	if c.Images, err = c.Images.Absolute(); err != nil {
 		return c, fmt.Errorf("images: %w", err)
 	}
@@ -278,6 +286,7 @@ func (c Config) validate() error {
 	if err := c.ManifestURL.Check("manifestURL"); err != nil {
 		errs = append(errs, err)
 	}
+	errs = append(errs, c.ManifestRepository.Validate())
 	if err := c.checkImages(); err != nil {
 		errs = append(errs, err)
 	}

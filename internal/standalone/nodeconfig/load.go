@@ -18,6 +18,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/gitrepo"
 )
 
 // Load reads a configuration file. It rejects unknown fields, because a user would rely on a field
@@ -69,8 +70,11 @@ func checkShape(data []byte) error {
 		}
 		return err
 	}
-	if err := dec.Decode(&more); !errors.Is(err, io.EOF) {
-		return errors.Join(errors.New("the file contains more than one document"), err)
+	switch err := dec.Decode(&more); {
+	case err == nil:
+		return errors.New("the file contains more than one document")
+	case !errors.Is(err, io.EOF):
+		return fmt.Errorf("the file contains more than one document: %w", err)
 	}
 	if doc.Kind != yamlv3.DocumentNode || doc.Content[0].Kind != yamlv3.MappingNode {
 		return fmt.Errorf("the file contains no fields (it must begin with \"apiVersion: %s\")", APIVersion)
@@ -90,6 +94,8 @@ func checkShape(data []byte) error {
 			errs = append(errs, checkKubelet(keys[1])...)
 		case "snapshots":
 			errs = append(errs, checkSection[Snapshots]("snapshots", keys[1])...)
+		case "manifestRepository":
+			errs = append(errs, checkSection[gitrepo.Settings]("manifestRepository", keys[1])...)
 		case "manifestURL":
 			errs = append(errs, checkManifestURL(keys[1])...)
 		default:

@@ -22,8 +22,9 @@ func (c *Config) Anchor(dir string) {
 		&c.ManifestURL.CAFile, &c.ManifestURL.CertFile, &c.ManifestURL.KeyFile, &c.ManifestURL.BearerTokenFile, &c.ManifestURL.SignatureKeyFile,
 		&c.Images.RegistriesFile, &c.Images.DockerConfigFile,
 		&c.ImageCredentialProviderConfig, &c.ImageCredentialProviderBinDir,
-		&c.Security.EncryptionKeyFile, &c.Security.Audit.Path, &c.Security.Audit.PolicyFile,
+		&c.Security.EncryptionKeyFile, &c.Security.SOPSAgeKeyFile, &c.Security.Audit.Path, &c.Security.Audit.PolicyFile,
 	}
+	paths = append(paths, c.ManifestRepository.Files()...)
 	for i := range c.Images.Credentials {
 		paths = append(paths, &c.Images.Credentials[i].PasswordFile)
 	}

@@ -87,9 +87,12 @@ func Differences(last, next Config) ([]string, error) {
 	if next.KubeletPort != nil && *next.KubeletPort == 0 {
 		next.KubeletPort = last.KubeletPort
 	}
-	was, errLast := fieldsOf(last)
-	is, errNext := fieldsOf(next)
-	if err := errors.Join(errLast, errNext); err != nil {
+	was, err := fieldsOf(last)
+	if err != nil {
+		return nil, err
+	}
+	is, err := fieldsOf(next)
+	if err != nil {
 		return nil, err
 	}
 	var out []string

@@ -29,6 +29,9 @@ type Security struct {
 	// EncryptionKeyFile is the key file, which is created when encryption is turned on. Default: that
 	// of the last start, initially <rootDir>/encryption.key.
 	EncryptionKeyFile string `json:"encryptionKeyFile,omitempty"`
+	// SOPSAgeKeyFile holds the age keys that decrypt the Secrets that SOPS has encrypted. It requires
+	// EncryptSecrets, and is read whenever it is needed. Default: none.
+	SOPSAgeKeyFile string `json:"sopsAgeKeyFile,omitempty"`
 
 	// Audit configures the audit log.
 	Audit Audit `json:"audit,omitzero"`
@@ -115,7 +118,7 @@ func (s Security) TLS() kubeletconfig.TLSSettings {
 // completeSecurity applies the profile and makes the section's paths absolute.
 func (c *Config) completeSecurity() (err error) {
 	s := &c.Security
-	for _, path := range []*string{&s.EncryptionKeyFile, &s.Audit.Path, &s.Audit.PolicyFile} {
+	for _, path := range []*string{&s.EncryptionKeyFile, &s.SOPSAgeKeyFile, &s.Audit.Path, &s.Audit.PolicyFile} {
 		if *path == "" {
 			continue
 		}
@@ -156,7 +159,7 @@ func (c *Config) harden() {
 // checkSecurity returns all errors of the section security, and of serviceAccountIssuer.
 func (c Config) checkSecurity() error {
 	s := c.Security
-	errs := []error{s.Audit.check(), c.checkKeyFile(), checkCipherSuites(s), checkIssuer(c.ServiceAccountIssuer)}
+	errs := []error{s.Audit.check(), c.checkKeyFile(), c.checkAgeKeyFile(), checkCipherSuites(s), checkIssuer(c.ServiceAccountIssuer)}
 	if s.Profile != "" && s.Profile != Hardened {
 		errs = append(errs, fmt.Errorf("security.profile %q is unknown: the only profile is %s", s.Profile, Hardened))
 	}
@@ -171,10 +174,27 @@ func (c Config) checkSecurity() error {
 func (c Config) checkKeyFile() error {
 	file := c.Security.EncryptionKeyFile
 	within := func(dir string) bool { return strings.HasPrefix(file, dir+string(filepath.Separator)) }
-	if within(c.ManifestDir) || within(c.RootDir) && filepath.Dir(file) != c.RootDir {
+	isBelowRoot := within(c.RootDir) && filepath.Dir(file) != c.RootDir
+	if within(c.ManifestDir) || isBelowRoot {
 		return fmt.Errorf("security.encryptionKeyFile %s is in a directory that the node manages: put it on another medium, or directly in %s", file, c.RootDir)
 	}
 	return nil
+}
+
+// checkAgeKeyFile rejects settings with which decrypted Secrets, or their key, would be stored as plaintext.
+func (c Config) checkAgeKeyFile() error {
+	s := c.Security
+	encrypts := s.EncryptSecrets != nil && *s.EncryptSecrets
+	switch {
+	case s.SOPSAgeKeyFile == "":
+		return nil
+	case !encrypts:
+		return errors.New("security.sopsAgeKeyFile requires security.encryptSecrets: true, or the node would store the decrypted Secrets as plaintext")
+	case strings.HasPrefix(s.SOPSAgeKeyFile, c.ManifestDir+string(filepath.Separator)):
+		return fmt.Errorf("security.sopsAgeKeyFile %s is in the manifest directory, beside the files that it protects: move it, for example to /etc/holdfast", s.SOPSAgeKeyFile)
+	default:
+		return nil
+	}
 }
 
 func checkCipherSuites(s Security) error {

@@ -31,7 +31,8 @@ func suggest(name string, valid []string) string {
 	related := slices.DeleteFunc(slices.Clone(valid), func(key string) bool {
 		a := strings.ToLower(name)
 		b := strings.ToLower(key)
-		return len(a) < 3 || !strings.HasPrefix(a, b) && !strings.HasPrefix(b, a)
+		sharesPrefix := strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
+		return len(a) < 3 || !sharesPrefix
 	})
 	if len(related) == 1 {
 		return related[0]

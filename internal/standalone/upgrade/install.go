@@ -39,9 +39,17 @@ const self = "/proc/self/exe"
 //go:embed holdfast-guard
 var guardScript []byte
 
-// Install installs this binary, which must carry its runtime, with the unit. If start is set, it also
-// restarts the unit and waits for the outcome. An upgrade that fails its check changes nothing.
-func Install(ctx context.Context, unit systemdunit.Unit, start bool, out io.Writer) error {
+// InstallOptions modify an installation.
+type InstallOptions struct {
+	// Start restarts the unit, and waits for the outcome.
+	Start bool
+	// Environment, unless it is empty, replaces EnvironmentFile. See PrepareFlags.
+	Environment Environment
+}
+
+// Install installs this binary, which must carry its runtime, with the unit. An upgrade that fails its check
+// changes nothing.
+func Install(ctx context.Context, unit systemdunit.Unit, options InstallOptions, out io.Writer) error {
 	carried, err := payload.Open(self)
 	if errors.Is(err, payload.ErrNone) {
 		return errors.New(`this holdfast does not carry its runtime: install it with its package, or from a checkout with "make install"`)
@@ -56,7 +64,13 @@ func Install(ctx context.Context, unit systemdunit.Unit, start bool, out io.Writ
 	if err := installFiles(ctx, carried, unit, out); err != nil {
 		return err
 	}
-	if !start {
+	if options.Environment != "" {
+		if err := options.Environment.write(); err != nil {
+			return err
+		}
+		fmt.Fprintln(out, "Saved the flags in "+EnvironmentFile)
+	}
+	if !options.Start {
 		fmt.Fprintln(out, "To start the node: systemctl daemon-reload && systemctl enable --now holdfast")
 		return nil
 	}

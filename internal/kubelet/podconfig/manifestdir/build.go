@@ -48,7 +48,7 @@ func (b *build) ok() bool { return len(b.file.problems) == 0 && !b.file.unfinish
 
 // current reports whether building again would give the same result.
 func (b *build) current() bool {
-	if b.racy || b.wait > 0 || b.readErr != nil || !b.missingSince.IsZero() {
+	if b.racy || b.wait > 0 || b.readErr != nil || !b.missingSince.IsZero() || b.file.awaitsHost() {
 		return false
 	}
 	for path, was := range b.inputs {

@@ -19,7 +19,8 @@ type scanResult struct {
 	ignored []string          // files that are not manifests
 	git     GitOperation      // zero if none is in progress
 
-	noRemoval bool // see Config.NoRemoval
+	noRemoval bool     // see Config.NoRemoval
+	revision  Revision // its documents are in files too
 
 	again     time.Duration // when to rescan a possibly incomplete file; 0 if there is none
 	readError bool          // an existing path could not be read
@@ -62,7 +63,7 @@ type entry struct {
 }
 
 func (s state) equal(o state) bool {
-	return s.set.Known == o.set.Known && s.set.Git == o.set.Git &&
+	return s.set.Known == o.set.Known && s.set.Git == o.set.Git && s.set.RevisionLost == o.set.RevisionLost &&
 		slices.EqualFunc(s.set.Documents, o.set.Documents, manifest.Document.Equal) &&
 		slices.Equal(s.set.Problems, o.set.Problems) &&
 		slices.Equal(s.set.Kept, o.set.Kept) &&
@@ -71,7 +72,7 @@ func (s state) equal(o state) bool {
 
 // fold computes the active documents after a scan:
 //
-//   - An unreadable directory changes nothing.
+//   - An unreadable directory changes none of its documents, and a revision that is unknown none of its own.
 //   - A file with a problem removes nothing: its valid documents are applied and its other
 //     documents are retained. A file that may still be being written retains all of its documents.
 //   - Among documents with the same key, the one in the active document's file wins, then one with
@@ -84,10 +85,15 @@ func (s state) equal(o state) bool {
 // It returns the next state and the time until a missing document is due for removal, or 0 if none
 // is missing.
 func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state, time.Duration) {
-	if r.failed != nil {
-		return prev.scanFailed(*r.failed, now), 0
-	}
 	next := state{active: map[manifest.Key]entry{}}
+	if r.failed != nil {
+		// A repository goes on without the directory, provided that the directory's documents are known.
+		followsRevision := prev.set.Known && len(r.revision.Documents) > 0
+		if !followsRevision {
+			return prev.scanFailed(*r.failed, r.revision.Lost, now), 0
+		}
+		next.problems = append(next.problems, *r.failed)
+	}
 	for _, name := range slices.Sorted(maps.Keys(r.files)) {
 		next.problems = append(next.problems, r.files[name].problems...)
 	}
@@ -100,28 +106,36 @@ func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state,
 	next.set.Known = true
 	next.set.Ignored = r.ignored
 	next.set.Git = r.git
+	next.set.RevisionLost = r.revision.Lost
 	return next, wait
 }
 
 // scanFailed retains every document and adds the problem. It resets the settle time of missing
 // documents, which may return with the directory.
-func (s state) scanFailed(f manifest.Problem, now time.Time) state {
+func (s state) scanFailed(f manifest.Problem, revisionLost bool, now time.Time) state {
 	next := state{active: map[manifest.Key]entry{}, problems: s.problems}
 	for key, e := range s.active {
 		next.active[key] = entry{document: e.document, kept: true}
 	}
-	problems := append([]manifest.Problem{f}, s.problems...)
+	problems := append([]manifest.Problem{f}, slices.DeleteFunc(slices.Clone(s.problems), manifest.SameAs(f))...)
 	next.set = next.makeSet(withSince(problems, s.set.Problems, now))
 	next.set.Known = s.set.Known
 	next.set.Ignored = s.set.Ignored
 	next.set.Git = s.set.Git
+	next.set.RevisionLost = revisionLost
 	return next
 }
 
 // broken reports whether the file exists but is invalid, incomplete or unreadable.
 func (r scanResult) broken(name string) bool {
-	return len(r.files[name].problems) > 0 || r.files[name].unfinished ||
-		slices.ContainsFunc(r.lost, func(dir string) bool { return within(dir, name) })
+	switch f := r.files[name]; {
+	case len(f.problems) > 0, f.unfinished:
+		return true
+	case InRevision(name):
+		return r.revision.Unknown
+	default:
+		return r.failed != nil || slices.ContainsFunc(r.lost, func(dir string) bool { return within(dir, name) })
+	}
 }
 
 // keepBroken retains the active documents that a broken file does not define.

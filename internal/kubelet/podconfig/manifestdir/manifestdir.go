@@ -6,6 +6,8 @@
 // for a settle time before it is removed. A state file, the only file that the package writes,
 // preserves this across restarts.
 //
+// The commit of a repository joins the directory's files as a [Revision].
+//
 // The pure function [fold] makes the decisions. Run owns all state in one goroutine and calls
 // Publish from it.
 package manifestdir
@@ -18,11 +20,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 const (
@@ -48,6 +52,9 @@ type Set struct {
 	Ignored []string
 	// Git is the git operation that is in progress, if any. No document is removed meanwhile.
 	Git GitOperation
+	// RevisionLost is [Revision.Lost]. Documents may then lack some that were active, so the receiver
+	// must prune nothing.
+	RevisionLost bool
 }
 
 // Config configures a Dir.
@@ -121,7 +128,9 @@ type Dir struct {
 	saved               []manifest.Document
 	savedKustomizations kustomizeState
 
-	shared sharedState
+	shared   sharedState
+	revision atomic.Pointer[Revision] // never nil
+	revised  notify.Signal
 }
 
 // New returns a watcher of cfg.Dir. It starts nothing.
@@ -131,13 +140,16 @@ func New(cfg Config) *Dir {
 		cfg.Dir = abs // file events carry absolute paths
 	}
 	log := cfg.Log.With("dir", cfg.Dir)
-	return &Dir{
+	d := &Dir{
 		cfg:     cfg,
 		log:     log,
 		scanner: newScanner(cfg),
 		watch:   newWatch(log),
 		metrics: newMetrics(cfg.Metrics),
+		revised: notify.NewSignal(),
 	}
+	d.revision.Store(&Revision{})
+	return d
 }
 
 // Run watches until ctx is done and then returns nil. It fails if the state file was written by a
@@ -161,6 +173,7 @@ func (d *Dir) Run(ctx context.Context) error {
 		case <-period.C:
 		case <-due:
 		case <-d.cfg.Gate.Changed():
+		case <-d.revised:
 		case <-check.C:
 			if d.watch.replaced() {
 				d.log.Debug("a watched directory was replaced")
@@ -221,18 +234,22 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	if d.began.IsZero() {
 		d.began = now
 	}
-	if r.absent && (d.cfg.Optional && len(d.state.active) == 0 || d.wasFile()) {
+	mayBeAbsent := d.cfg.Optional && len(d.state.active) == 0
+	if r.absent && (mayBeAbsent || d.wasFile()) {
 		r.failed = nil
 	}
+	r.addRevision(*d.revision.Load())
 	r.noRemoval = d.cfg.NoRemoval
 	next, wait := fold(d.state, r, now, d.cfg.Settle)
 	next.revert(d.state, d.cfg.Gate.Delay(next.edits(d.state)), now)
+	if wait > 0 {
+		r.rescanWithin(wait)
+	}
+	wait = r.again
+
 	// A pod whose manifest was deleted while the agent was stopped must not start for the length of
 	// the settle time, so the first set is delayed. Running pods are unaffected: nothing is removed
 	// before the first set.
-	if wait == 0 || r.again > 0 && r.again < wait {
-		wait = r.again
-	}
 	waits := !d.published && wait > 0 && now.Sub(d.began) < d.cfg.Settle
 	changed := !waits && (!next.equal(d.state) || !d.published)
 	d.report(d.state.set, next.set)

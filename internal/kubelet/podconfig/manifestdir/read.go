@@ -1,6 +1,7 @@
 package manifestdir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,6 +20,10 @@ type ReadConfig struct {
 	Dir string
 	// Paths are directories and files. File names start with the path as given.
 	Paths []string
+	// Root, if set, is the directory at which Paths start.
+	Root string
+	// Revision is read together with the files.
+	Revision Revision
 	// Stdin, if not nil, is read as a file named "-".
 	Stdin []byte
 	// AllowFile, Recursive, Parser, Check and Kustomize are as in [Config].
@@ -44,6 +49,8 @@ func Read(cfg ReadConfig) (set Set, manifests int, err error) {
 	if err != nil {
 		return Set{}, 0, err
 	}
+	manifests = len(r.files)
+	r.addRevision(cfg.Revision)
 	before := state{active: map[manifest.Key]entry{}}
 	for _, d := range cfg.Active {
 		before.active[d.Key] = entry{document: d}
@@ -52,12 +59,12 @@ func Read(cfg ReadConfig) (set Set, manifests int, err error) {
 	for i := range after.set.Problems {
 		after.set.Problems[i].Since = time.Time{} // meaningless for a single read
 	}
-	return after.set, len(r.files), nil
+	return after.set, manifests, nil
 }
 
 func (c ReadConfig) read() (scanResult, error) {
 	// A settle time of zero does not wait for writers.
-	s := newScanner(Config{Dir: c.Dir, AllowFile: c.AllowFile, Recursive: c.Recursive, Parser: c.Parser, Check: c.Check, Kustomize: c.Kustomize})
+	s := newScanner(Config{Dir: cmp.Or(c.Dir, c.Root), AllowFile: c.AllowFile, Recursive: c.Recursive, Parser: c.Parser, Check: c.Check, Kustomize: c.Kustomize})
 	if c.Dir != "" {
 		if saved, err := readState(c.StateFile); err == nil {
 			s.restored = c.Active
@@ -90,7 +97,7 @@ func (c ReadConfig) read() (scanResult, error) {
 
 // readPath reads one of ReadConfig.Paths.
 func (w *walk) readPath(path string) error {
-	info, err := os.Stat(path)
+	info, err := os.Stat(filepath.Join(w.dir, path))
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -271,8 +272,17 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 		return file{unfinished: true}
 	}
 	f := w.checked(cmp.Or(w.coreParser, w.parser).Parse(name, data))
-	w.cache[name] = cached{version, w.coreParser != nil, f}
+	if f.awaitsHost() {
+		delete(w.cache, name)
+	} else {
+		w.cache[name] = cached{version, w.coreParser != nil, f}
+	}
 	return f
+}
+
+// awaitsHost reports whether a file has a problem that can end without an edit, as when a key is installed.
+func (f file) awaitsHost() bool {
+	return slices.ContainsFunc(f.problems, func(p manifest.Problem) bool { return p.Reason == manifest.ReasonDecryption })
 }
 
 // rescanWithin requests another scan within the given time.

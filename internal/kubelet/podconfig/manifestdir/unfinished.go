@@ -50,7 +50,9 @@ func endsInsideLine(name string, data []byte) bool {
 		return false // reported as a problem, which changes nothing
 	}
 	text := bytes.TrimSpace(data)
-	if len(text) == 0 || strings.EqualFold(path.Ext(name), ".json") || text[0] == '{' && text[len(text)-1] == '}' {
+	isObject := bytes.HasPrefix(text, []byte("{")) && bytes.HasSuffix(text, []byte("}"))
+	isJSON := isObject || strings.EqualFold(path.Ext(name), ".json")
+	if len(text) == 0 || isJSON {
 		return false
 	}
 	return data[len(data)-1] != '\n'

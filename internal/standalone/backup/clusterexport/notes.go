@@ -96,6 +96,7 @@ func (p *planner) noteSettings() {
 		{"dns", "the Corefile in the ConfigMap kube-system/coredns", cfg.DNS},
 		{"images", "the configuration of each node's container runtime, and imagePullSecrets", cfg.Images},
 		{"kubelet", "the KubeletConfiguration that kubeadm is given", cfg.Kubelet},
+		{"manifestRepository", "a GitOps controller; its present objects are exported", cfg.ManifestRepository},
 		{"manifestURL", "a GitOps controller; its present pods are exported", cfg.ManifestURL},
 		{"notifications", "Prometheus and Alertmanager", cfg.Notifications},
 		{"security", "kube-apiserver's flags for encryption, auditing and admission", cfg.Security},

@@ -3,6 +3,7 @@ package editguard
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
 
@@ -62,6 +63,9 @@ func awaitedAdditions(edit rollout.Edit) []manifest.Key {
 
 // copyKeys returns a ConfigMap or Secret with some keys of another version.
 func copyKeys(parser *manifest.Parser, to, from manifest.Document, keys []string) (manifest.Document, error) {
+	if to.IsEncrypted() || from.IsEncrypted() {
+		return manifest.Document{}, errors.New("an encrypted value is valid only in its own document")
+	}
 	var target, source map[string]any
 	if err := json.Unmarshal(to.Written, &target); err != nil {
 		return manifest.Document{}, err

@@ -1,6 +1,10 @@
 package manifestdiff
 
-import "reflect"
+import (
+	"reflect"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
 
 // lastApplied is the annotation in which kubectl stores the whole object, including its values.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
@@ -10,6 +14,10 @@ func mask(before, after map[string]any) {
 	for _, name := range []string{"data", "stringData"} {
 		maskValues(mapping(before[name]), mapping(after[name]), func(string) bool { return true })
 	}
+	// SOPS's own fields change with every edit, and are not applied.
+	delete(before, manifest.SOPSField)
+	delete(after, manifest.SOPSField)
+
 	annotations := func(doc map[string]any) map[string]any { return mapping(mapping(doc["metadata"])["annotations"]) }
 	maskValues(annotations(before), annotations(after), func(name string) bool { return name == lastApplied })
 }

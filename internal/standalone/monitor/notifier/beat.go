@@ -37,7 +37,7 @@ type State struct {
 	Node    string `json:"node"`
 	Version string `json:"version"`
 	Ready   bool   `json:"ready"`
-	// Manifests is a digest of the manifest directory's documents.
+	// Manifests is the applied commit of the manifest repository, or else a digest of the manifest directory's documents.
 	Manifests        string        `json:"manifestRevision,omitempty"`
 	Errors           []health.Code `json:"errors"`
 	Warnings         []health.Code `json:"warnings"`

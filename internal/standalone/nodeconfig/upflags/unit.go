@@ -24,12 +24,18 @@ func OfUnit(ctx context.Context, unit systemdunit.Unit) (*Flags, error) {
 	if err != nil || len(command.Args) == 0 || filepath.Base(command.Args[0]) != "holdfast" {
 		return nil, ErrOtherCommand
 	}
-	f := &Flags{dir: command.Dir}
+	return OfCommand(command.Args[1:], command.Dir, command.Env["HOLDFAST_ROOT_DIR"])
+}
+
+// OfCommand returns the flags among the arguments of a holdfast that runs in dir. defaultRoot is its
+// HOLDFAST_ROOT_DIR, or "".
+func OfCommand(args []string, dir, defaultRoot string) (*Flags, error) {
+	f := &Flags{dir: dir}
 	flags := pflag.NewFlagSet("up", pflag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	f.Bind(flags)
-	flags.StringVar(&f.RootDir, "root-dir", cmp.Or(command.Env["HOLDFAST_ROOT_DIR"], instance.DefaultRoot), "")
-	if err := flags.Parse(command.Args[1:]); err != nil {
+	flags.StringVar(&f.RootDir, "root-dir", cmp.Or(defaultRoot, instance.DefaultRoot), "")
+	if err := flags.Parse(args); err != nil {
 		return nil, err
 	}
 	if !slices.Equal(flags.Args(), []string{"up"}) {

@@ -5,10 +5,12 @@
 package upflags
 
 import (
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -30,6 +32,7 @@ type Flags struct {
 	config      string
 	manifestDir string
 	manifestURL string
+	repository  gitrepo.Settings
 	nodeName    string
 	apiPort     int
 	bindAddress []string
@@ -66,6 +69,12 @@ func (f *Flags) BindSettings(all *pflag.FlagSet) {
 	flags.StringVar(&f.config, "config", "", "configuration file (kind NodeConfiguration); flags override it")
 	flags.StringVar(&f.manifestDir, "manifest-dir", "", `directory to read manifests from (default "<root-dir>/manifests")`)
 	flags.StringVar(&f.manifestURL, "manifest-url", "", "additional URL to read pods from: https://, http:// or unix:///path/of/socket:/path (default none)")
+	flags.StringVar(&f.repository.URL, "manifest-repository", "", "git repository to read manifests from: https://, ssh:// or USER@HOST:PATH (default none)")
+	flags.StringVar(&f.repository.Ref, "manifest-repository-ref", "", "its branch, tag or commit (default its default branch)")
+	flags.StringSliceVar(&f.repository.Paths, "manifest-repository-paths", nil, "its directories to read, with {node} for the node's name (default all)")
+	flags.StringVar(&f.repository.TokenFile, "manifest-repository-token-file", "", "file with its token, for https:// (default none)")
+	flags.StringVar(&f.repository.SSHKeyFile, "manifest-repository-ssh-key-file", "", "file with the private key, for SSH")
+	flags.StringVar(&f.repository.KnownHostsFile, "manifest-repository-known-hosts-file", "", "file with the server's host keys, for SSH")
 	flags.StringVar(&f.nodeName, "node-name", "", "name of the node, fixed at its first start (default the host name)")
 	flags.IntVar(&f.apiPort, "api-port", nodeconfig.DefaultAPIPort, "port of the Kubernetes API, 0 for any free one")
 	flags.StringSliceVar(&f.bindAddress, "bind-address", nil, "host addresses on which to expose the API to other hosts, 0.0.0.0 for all IPv4 addresses, :: for all (default none: loopback and pods)")
@@ -110,6 +119,7 @@ func (f *Flags) Settings() (nodeconfig.Config, error) {
 	if given("manifest-url") {
 		cfg.ManifestURL.URL = f.manifestURL
 	}
+	f.overrideRepository(&cfg.ManifestRepository)
 	if given("node-name") {
 		cfg.NodeName = f.nodeName
 	}
@@ -139,6 +149,43 @@ func (f *Flags) Settings() (nodeconfig.Config, error) {
 	}
 	cfg.Anchor(f.dir)
 	return cfg, nil
+}
+
+func (f *Flags) overrideRepository(s *gitrepo.Settings) {
+	given := f.set.Changed
+	if given("manifest-repository") {
+		s.URL = f.repository.URL
+	}
+	if given("manifest-repository-ref") {
+		s.Ref = f.repository.Ref
+	}
+	if given("manifest-repository-paths") {
+		s.Paths = f.repository.Paths
+	}
+	if given("manifest-repository-token-file") {
+		s.TokenFile = f.repository.TokenFile
+	}
+	if given("manifest-repository-ssh-key-file") {
+		s.SSHKeyFile = f.repository.SSHKeyFile
+	}
+	if given("manifest-repository-known-hosts-file") {
+		s.KnownHostsFile = f.repository.KnownHostsFile
+	}
+}
+
+// MakePathsAbsolute resolves the flags that name files, for a start in another working directory.
+func (f *Flags) MakePathsAbsolute() error {
+	for _, path := range append(f.repository.Files(), &f.config, &f.manifestDir, &f.providers, &f.providerBin) {
+		if *path == "" {
+			continue
+		}
+		absolute, err := filepath.Abs(*path)
+		if err != nil {
+			return err
+		}
+		*path = absolute
+	}
+	return nil
 }
 
 // Given returns the flags on the command line that configure the node. The result is never nil.

@@ -1,0 +1,131 @@
+package holdfastcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// commitPrefix matches a commit's name, or an abbreviation as git prints it.
+var commitPrefix = regexp.MustCompile(`^[0-9a-f]{7,40}$`)
+
+func newSourcesFetch(g *global) *cobra.Command {
+	var confirm string
+	cmd := &cobra.Command{
+		Use:   "fetch",
+		Short: "Fetch the manifest repository now",
+		Long: `Makes the node poll its manifest repository, and waits until it has accepted or
+rejected the commit. A commit that was rejected before is checked again. The
+rollout of an accepted commit follows; "holdfast status" shows its progress.
+
+The exit code is 0 if the commit is applied, 4 if it is rejected, and 1 if the
+repository cannot be fetched.`,
+		Example: `  holdfast sources fetch
+  holdfast sources fetch --confirm 3f2a9c1e7b40   # this commit may remove all objects`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("confirm") && !commitPrefix.MatchString(confirm) {
+				return fmt.Errorf(`--confirm %q: want at least 7 digits of the commit that "holdfast status" shows`, confirm)
+			}
+			in, err := openRunning(cmd, g)
+			if err != nil {
+				return err
+			}
+			return fetchRepository(cmd.Context(), in, confirm, cmd.OutOrStdout())
+		},
+	}
+	cmd.Flags().StringVar(&confirm, "confirm", "", "commit that may remove all objects of the repository")
+	return cmd
+}
+
+// fetchRepository makes a node fetch, and prints the outcome.
+func fetchRepository(ctx context.Context, in *instance.Instance, confirm string, out io.Writer) error {
+	if err := control.NewClient(in.ControlSocket()).FetchRepository(ctx, confirm); err != nil {
+		return fmt.Errorf("fetch the manifest repository: %w", err)
+	}
+	source, err := repositorySource(ctx, in)
+	if err != nil {
+		return err
+	}
+	nodeview.PrintRepository(out, source, time.Now())
+	if source.Repository.Rejected != nil {
+		return &exitError{code: exitProblems}
+	}
+	return nil
+}
+
+func newSourcesForget(g *global) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "forget",
+		Short: "Remove the objects of a repository that is no longer configured",
+		Long: `A node retains the last revision of a repository that its settings no longer
+name. This command deletes that revision, so its objects are pruned like those
+of deleted files: claims and their data are retained. An object that the
+manifest directory also defines is taken over from there, without a restart.
+
+Without --yes, it lists the objects of the revision and changes nothing.`,
+		Example: "  holdfast sources forget\n  holdfast sources forget --yes",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			in, err := openRunning(cmd, g)
+			if err != nil {
+				return err
+			}
+			source, err := repositorySource(cmd.Context(), in)
+			if err != nil {
+				return err
+			}
+			out := cli.Escape(cmd.OutOrStdout())
+			if !yes {
+				fmt.Fprintln(out, "These objects are pruned, unless the manifest directory defines them:")
+				for _, o := range source.Objects {
+					fmt.Fprintf(out, "  %s %s (%s)\n", o.Kind, cli.Visible(o.Name), cli.Visible(o.Place))
+				}
+				return errors.New("nothing was removed: repeat the command with --yes")
+			}
+			if err := control.NewClient(in.ControlSocket()).ForgetRepository(cmd.Context()); err != nil {
+				return err
+			}
+			fmt.Fprintln(out, "The stored revision is deleted, and its objects are being pruned.")
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "delete the stored revision")
+	return cmd
+}
+
+// openRunning returns the instance of a node that runs, for a command that needs root.
+func openRunning(cmd *cobra.Command, g *global) (*instance.Instance, error) {
+	if err := cli.NeedRoot(cmd); err != nil {
+		return nil, err
+	}
+	in, err := g.open()
+	if err != nil {
+		return nil, err
+	}
+	return in, checkAPI(in)
+}
+
+func repositorySource(ctx context.Context, in *instance.Instance) (control.Source, error) {
+	report, err := fetchReport(ctx, in)
+	if err != nil {
+		return control.Source{}, err
+	}
+	for _, source := range report.Sources {
+		if source.Repository != nil {
+			return source, nil
+		}
+	}
+	return control.Source{}, errors.New("the node has no manifest repository")
+}

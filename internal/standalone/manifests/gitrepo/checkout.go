@@ -1,0 +1,166 @@
+package gitrepo
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+)
+
+// AllowEmptyFile, in one of the configured directories, confirms that a commit may have no objects.
+const AllowEmptyFile = ".allow-empty"
+
+// A Checkout is a directory with the files of a commit.
+type Checkout struct {
+	Dir string
+	// Paths are the directories and files to read, relative to Dir.
+	Paths []string
+	// Omitted holds the paths of the commit that Dir lacks, each with the reason.
+	Omitted map[string]string
+}
+
+// Read reads the paths as the manifest directory is read, with the Parser, Check and Kustomize of cfg.
+// The file names in the result begin with [manifestdir.RevisionPrefix]. A missing path is a problem, and so
+// is a kustomization that refers to something outside the checkout.
+func (c Checkout) Read(cfg manifestdir.ReadConfig) (manifestdir.Set, error) {
+	dir, err := filepath.Abs(c.Dir)
+	if err != nil {
+		return manifestdir.Set{}, err
+	}
+	c.Dir, err = filepath.EvalSymlinks(dir) // builds see resolved paths
+	if err != nil {
+		return manifestdir.Set{}, err
+	}
+
+	set := manifestdir.Set{Problems: c.checkPaths()}
+	if len(set.Problems) == 0 {
+		cfg.Root = c.Dir
+		cfg.Paths = c.Paths
+		cfg.Recursive = true
+		cfg.Kustomize = c.confine(cfg.Kustomize)
+		set, _, err = manifestdir.Read(cfg)
+		if err != nil {
+			return manifestdir.Set{}, err
+		}
+	}
+
+	for i := range set.Documents {
+		set.Documents[i].File = manifestdir.RevisionPrefix + set.Documents[i].File
+	}
+	for i := range set.Problems {
+		set.Problems[i].File = manifestdir.RevisionPrefix + set.Problems[i].File
+	}
+	for i := range set.Ignored {
+		set.Ignored[i] = manifestdir.RevisionPrefix + set.Ignored[i]
+	}
+	return set, nil
+}
+
+// checkPaths returns the problems of paths that are missing, or lack some of their files.
+func (c Checkout) checkPaths() []manifest.Problem {
+	var problems []manifest.Problem
+	for _, name := range slices.Sorted(maps.Keys(c.Omitted)) {
+		if slices.ContainsFunc(c.Paths, func(path string) bool { return c.needs(path, name) }) {
+			problems = append(problems, manifest.Problem{
+				File: name, Reason: manifest.ReasonUnreadable,
+				Message: c.Omitted[name], Hint: "commit its content as ordinary files, or move it out of manifestRepository.paths",
+			})
+		}
+	}
+	if len(problems) > 0 {
+		return problems
+	}
+
+	for _, path := range c.Paths {
+		if _, err := os.Stat(filepath.Join(c.Dir, path)); err != nil {
+			problems = append(problems, manifest.Problem{
+				File: path, Reason: manifest.ReasonUnreadable,
+				Message: "the commit lacks this path of manifestRepository.paths",
+				Hint:    "add it; git needs a file in a directory, such as .gitkeep",
+			})
+		}
+	}
+	return problems
+}
+
+// needs reports whether reading a configured path would reach an omitted one.
+func (c Checkout) needs(path, omitted string) bool {
+	if _, ok := below(omitted, path); ok {
+		return true
+	}
+	if resolved, err := filepath.EvalSymlinks(filepath.Join(c.Dir, path)); err == nil {
+		path, _ = below(c.Dir, resolved)
+	}
+	rest, ok := below(path, omitted)
+	isHidden := strings.Contains("/"+rest, "/.")
+	return ok && !isHidden
+}
+
+// below returns path relative to dir, and whether it is dir or inside it.
+func below(dir, path string) (string, bool) {
+	rest, err := filepath.Rel(dir, path)
+	return rest, err == nil && filepath.IsLocal(rest)
+}
+
+// allowsEmpty reports whether one of the paths has the file AllowEmptyFile.
+func (c Checkout) allowsEmpty() bool {
+	return slices.ContainsFunc(c.Paths, func(path string) bool {
+		_, err := os.Lstat(filepath.Join(c.Dir, path, AllowEmptyFile))
+		return err == nil
+	})
+}
+
+// confine returns a build that fails if it refers to a path that is outside the checkout, or omitted.
+func (c Checkout) confine(build manifestdir.BuildFunc) manifestdir.BuildFunc {
+	return func(dir string, inputs manifestdir.Inputs) ([]byte, error) {
+		confined := &confinedInputs{checkout: c, inputs: inputs}
+		objects, err := build(dir, confined)
+		return objects, cmp.Or(confined.violation, err) // kustomize would report only a missing file
+	}
+}
+
+type confinedInputs struct {
+	checkout  Checkout
+	inputs    manifestdir.Inputs
+	violation error // the first one
+}
+
+func (in *confinedInputs) Read(path string) ([]byte, error) {
+	if !in.allows(path) {
+		return nil, fs.ErrNotExist
+	}
+	return in.inputs.Read(path)
+}
+
+func (in *confinedInputs) Track(path string) {
+	if in.allows(path) {
+		in.inputs.Track(path)
+	}
+}
+
+func (in *confinedInputs) allows(path string) bool {
+	err := in.checkout.checkInput(path)
+	in.violation = cmp.Or(in.violation, err)
+	return err == nil
+}
+
+func (c Checkout) checkInput(path string) error {
+	name, isInside := below(c.Dir, path)
+	if !isInside {
+		return errors.New("it refers to a path outside the repository")
+	}
+	for omitted, reason := range c.Omitted {
+		if _, ok := below(omitted, name); ok {
+			return fmt.Errorf("%s: %s", omitted, reason)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,129 @@
+package gitrepo
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+const (
+	// firstBackoff is short, because the network is often not up yet when a node starts.
+	firstBackoff = 5 * time.Second
+	// maxStartDelay spreads the first polls of the nodes that return from one power cut.
+	maxStartDelay = 10 * time.Second
+	// maxRecheckBackoff limits the time between the downloads of a commit that the node cannot decrypt.
+	maxRecheckBackoff = time.Hour
+)
+
+// state is what the loop carries from one poll to the next. Its pointers' targets are immutable.
+type state struct {
+	applied *revision // nil if there is none, or if damage is set
+	damage  error     // why the stored revision is unreadable
+
+	rejected *rejection // nil unless the ref points to a rejected commit
+
+	lastContact  time.Time // zero if there was none in this run
+	failure      error     // of the last poll
+	failures     int       // consecutive
+	failingSince time.Time
+}
+
+// A rejection is a commit that has changed nothing.
+type rejection struct {
+	commit, subject string
+	selection       string
+	since           time.Time
+	problems        []manifest.Problem
+	// removesAll is set if the commit is valid, and waits for a confirmation.
+	removesAll bool
+
+	// A problem of the host can end without a new commit, so such a commit is checked again.
+	checks    int
+	recheckAt time.Time // zero for never
+}
+
+// revision returns what the reader of the manifest directory is to apply.
+func (s state) revision(isConfigured bool) manifestdir.Revision {
+	if s.applied != nil {
+		return manifestdir.Revision{Documents: s.applied.documents}
+	}
+	isLost := s.damage != nil
+	return manifestdir.Revision{Unknown: isConfigured || isLost, Lost: isLost}
+}
+
+// isApplied reports whether a commit has been accepted with the settings of this selection.
+func (s state) isApplied(commit, selection string) bool {
+	return s.applied != nil && s.applied.Commit == commit && s.applied.Selection == selection
+}
+
+// knownCommits returns the commits whose download would change nothing.
+func (s state) knownCommits(selection string, recheck bool, now time.Time) []string {
+	var known []string
+	if s.applied != nil && s.applied.Selection == selection {
+		known = append(known, s.applied.Commit)
+	}
+	if r := s.rejected; r != nil && r.selection == selection {
+		isDue := !r.recheckAt.IsZero() && now.After(r.recheckAt)
+		if !recheck && !isDue {
+			known = append(known, r.commit)
+		}
+	}
+	return known
+}
+
+// reject records a rejection. It continues the previous one if that was of the same commit.
+func (s *state) reject(r rejection, interval time.Duration, now time.Time) {
+	r.since = now
+	r.checks = 1
+	if previous := s.rejected; previous != nil && previous.commit == r.commit {
+		r.since = previous.since
+		r.checks = previous.checks + 1
+	}
+	if slices.ContainsFunc(r.problems, func(p manifest.Problem) bool { return p.Reason == manifest.ReasonDecryption }) {
+		r.recheckAt = now.Add(retry.Backoff(r.checks, interval/2, maxRecheckBackoff))
+	}
+	s.rejected = &r
+}
+
+// recordPoll records the outcome of a poll. err may be nil.
+func (s *state) recordPoll(err error, now time.Time) {
+	s.failure = err
+	if err == nil {
+		s.failures = 0
+		s.failingSince = time.Time{}
+		return
+	}
+	if s.failures == 0 {
+		s.failingSince = now
+	}
+	s.failures++
+}
+
+// startDelay returns the time until the first poll. A node without a revision has nothing to run.
+func (s state) startDelay(interval time.Duration) time.Duration {
+	if s.applied == nil {
+		return 0
+	}
+	return rand.N(min(interval, maxStartDelay))
+}
+
+// pollDelay returns the time until the next poll.
+func (s state) pollDelay(interval time.Duration) time.Duration {
+	if s.failures > 0 {
+		return retry.JitteredBackoff(s.failures, min(firstBackoff, interval), 2*interval)
+	}
+	tenth := interval / 10
+	return interval - tenth + rand.N(2*tenth)
+}
+
+// staysUnreachable reports whether the polls have failed for long enough to warn.
+func (s state) staysUnreachable(interval time.Duration, now time.Time) bool {
+	if s.failure == nil {
+		return false
+	}
+	return s.applied == nil || now.Sub(s.failingSince) >= min(3*interval, time.Hour)
+}

@@ -1,0 +1,80 @@
+package gitrepo
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+func TestKnownCommits(t *testing.T) {
+	start := time.Unix(1e9, 0)
+	for _, test := range []struct {
+		name      string
+		reason    manifest.Reason
+		selection string
+		recheck   bool
+		elapsed   time.Duration
+		want      []string
+	}{
+		{"an invalid commit stays known", manifest.ReasonSyntax, "s", false, 24 * time.Hour, []string{"good", "bad"}},
+		{"the operator requests a fetch", manifest.ReasonSyntax, "s", true, 0, []string{"good"}},
+		{"the settings have changed", manifest.ReasonSyntax, "other", false, 0, nil},
+		{"a key is missing", manifest.ReasonDecryption, "s", false, time.Minute, []string{"good", "bad"}},
+		{"a key may have been installed", manifest.ReasonDecryption, "s", false, defaultInterval, []string{"good"}},
+	} {
+		s := state{applied: &revision{origin: origin{Commit: "good", Selection: "s"}}}
+		s.reject(rejection{commit: "bad", selection: "s", problems: []manifest.Problem{{Reason: test.reason}}}, defaultInterval, start)
+		if diff := cmp.Diff(s.knownCommits(test.selection, test.recheck, start.Add(test.elapsed)), test.want); diff != "" {
+			t.Errorf("%s (-got +want):\n%s", test.name, diff)
+		}
+	}
+}
+
+func TestPollDelay(t *testing.T) {
+	for _, test := range []struct {
+		failures    int
+		least, most time.Duration
+	}{
+		{0, 270 * time.Second, 330 * time.Second},
+		{1, 2500 * time.Millisecond, 5 * time.Second},
+		{3, 10 * time.Second, 20 * time.Second},
+		{100, 5 * time.Minute, 10 * time.Minute},
+	} {
+		seen := map[time.Duration]bool{}
+		for range 100 {
+			delay := state{failures: test.failures}.pollDelay(defaultInterval)
+			seen[delay] = true
+			if delay < test.least || delay > test.most {
+				t.Fatalf("after %d failures: got %v, want %v to %v", test.failures, delay, test.least, test.most)
+			}
+		}
+		if len(seen) == 1 {
+			t.Errorf("after %d failures: the delay has no jitter", test.failures)
+		}
+	}
+}
+
+func TestStaysUnreachable(t *testing.T) {
+	start := time.Unix(1e9, 0)
+	s := state{applied: &revision{}}
+	for _, step := range []struct {
+		at   time.Duration
+		err  error
+		want bool
+	}{
+		{0, errors.New("away"), false},
+		{14 * time.Minute, errors.New("away"), false},
+		{15 * time.Minute, errors.New("away"), true},
+		{16 * time.Minute, nil, false},
+		{17 * time.Minute, errors.New("away"), false},
+	} {
+		s.recordPoll(step.err, start.Add(step.at))
+		if got := s.staysUnreachable(defaultInterval, start.Add(step.at)); got != step.want {
+			t.Errorf("at %v: got %t, want %t", step.at, got, step.want)
+		}
+	}
+}

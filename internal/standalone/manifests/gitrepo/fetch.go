@@ -1,0 +1,107 @@
+package gitrepo
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os/exec"
+	"runtime"
+	"strings"
+	"syscall"
+	"time"
+	"unicode"
+)
+
+// BinaryName is the program that fetches, in the runtime directory.
+const BinaryName = "holdfast-git"
+
+// killDelay is how long that program may outlast its own timeout.
+const killDelay = 15 * time.Second
+
+// A request and a result are the input and the output of holdfast-git, where their fields are described.
+type (
+	request struct {
+		Scheme, User, Host, Path string
+		Ref                      string
+
+		TokenFile, CAFile          string
+		SSHKeyFile, KnownHostsFile string
+		AllowedSignersFile         string
+		Proxy                      string
+
+		Known    []string
+		Dir      string
+		MaxBytes int64
+		Timeout  time.Duration
+	}
+	result struct {
+		Commit   string
+		Subject  string
+		Rejected string
+		Omitted  map[string]string
+	}
+)
+
+// fetch resolves the ref, and writes the files of its commit to dir unless the commit is among the known
+// ones.
+func fetch(ctx context.Context, binary string, s Settings, known []string, dir string) (result, error) {
+	e, err := parseURL(s.URL)
+	if err != nil {
+		return result{}, fmt.Errorf("manifestRepository.url: %w", err)
+	}
+	input, err := json.Marshal(request{
+		Scheme: e.scheme, User: e.user, Host: e.host, Path: e.path, Ref: s.ref(),
+		TokenFile: s.TokenFile, CAFile: s.CAFile, SSHKeyFile: s.SSHKeyFile, KnownHostsFile: s.KnownHostsFile,
+		AllowedSignersFile: s.AllowedSignersFile, Proxy: s.Proxy,
+		Known: known, Dir: dir, MaxBytes: s.maxBytes(), Timeout: s.timeout(),
+	})
+	if err != nil {
+		return result{}, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, s.timeout()+killDelay)
+	defer cancel()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, binary)
+	cmd.Stdin = bytes.NewReader(input)
+	cmd.Stderr = &stderr
+
+	// The process must not outlive a killed agent, whose successor uses the same directory. The kernel
+	// sends the signal when the starting thread ends, so that thread is retained.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	runtime.LockOSThread()
+	output, err := cmd.Output()
+	runtime.UnlockOSThread()
+
+	if err != nil && cmd.ProcessState.ExitCode() == 1 {
+		return result{}, errors.New(oneLine(stderr.String(), maxMessage))
+	}
+	if err != nil {
+		return result{}, fmt.Errorf("run %s: %w", BinaryName, err)
+	}
+	var res result
+	if err := json.Unmarshal(output, &res); err != nil {
+		return result{}, fmt.Errorf("read the output of %s: %w", BinaryName, err)
+	}
+	res.Subject = oneLine(res.Subject, maxSubject)
+	res.Rejected = oneLine(res.Rejected, maxMessage)
+	return res, nil
+}
+
+// The limits, in characters, of the texts that a server or a committer chooses.
+const (
+	maxMessage = 600
+	maxSubject = 72
+)
+
+// oneLine returns text without control characters, and cut to a limit.
+func oneLine(text string, limit int) string {
+	isSeparator := func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
+	runes := []rune(strings.Join(strings.FieldsFunc(text, isSeparator), " "))
+	if len(runes) > limit {
+		return string(runes[:limit]) + "…"
+	}
+	return string(runes)
+}

@@ -1,0 +1,277 @@
+package gitrepo
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"os"
+	"path"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// Settings are the section manifestRepository of a node's configuration. Its files are read for each
+// fetch, so they can be replaced without a restart.
+type Settings struct {
+	// URL is https://HOST/PATH, ssh://USER@HOST/PATH or USER@HOST:PATH. http:// is allowed on loopback.
+	// If it is empty, no other field may be set.
+	URL string `json:"url,omitempty"`
+	// Ref is a branch, a tag or the full name of a commit. Default: the repository's default branch.
+	Ref string `json:"ref,omitempty"`
+	// Paths are the directories and files to read, in which {node} stands for the node's name. A commit
+	// that lacks one is rejected. Default: the whole repository.
+	Paths []string `json:"paths,omitempty"`
+	// Interval is the time between two polls, with 10% jitter. Default 5m; at least 1s.
+	Interval *metav1.Duration `json:"interval,omitempty"`
+
+	// TokenFile holds the token or password for HTTP. The user is that of the URL, or else "git".
+	TokenFile string `json:"tokenFile,omitempty"`
+	// CAFile holds the PEM certificates that verify the server. Default: the host's trust store.
+	CAFile string `json:"caFile,omitempty"`
+	// SSHKeyFile holds a private key without a passphrase, and KnownHostsFile the server's keys. SSH
+	// needs both.
+	SSHKeyFile     string `json:"sshKeyFile,omitempty"`
+	KnownHostsFile string `json:"knownHostsFile,omitempty"`
+	// Proxy is an http:// or socks5:// URL. Default: HTTPS_PROXY for HTTPS, and none for SSH.
+	Proxy string `json:"proxy,omitempty"`
+
+	// AllowedSignersFile lists SSH public keys. If it is set, a commit that none of them has signed is
+	// rejected.
+	AllowedSignersFile string `json:"allowedSignersFile,omitempty"`
+
+	// Timeout bounds one fetch. Default 2m; at least 1s.
+	Timeout *metav1.Duration `json:"timeout,omitempty"`
+	// MaxBytes limits the files of a commit, including those outside Paths. Default 32Mi; at most 1Gi.
+	MaxBytes *resource.Quantity `json:"maxBytes,omitempty"`
+}
+
+const (
+	defaultInterval = 5 * time.Minute
+	defaultTimeout  = 2 * time.Minute
+	defaultMaxBytes = 32 << 20
+	largestMaxBytes = 1 << 30
+
+	nodePlaceholder = "{node}"
+)
+
+// IsSet reports whether there is a repository.
+func (s Settings) IsSet() bool { return s.URL != "" }
+
+func (s Settings) ref() string { return cmp.Or(s.Ref, "HEAD") }
+
+func (s Settings) interval() time.Duration {
+	if s.Interval == nil {
+		return defaultInterval
+	}
+	return s.Interval.Duration
+}
+
+func (s Settings) timeout() time.Duration {
+	if s.Timeout == nil {
+		return defaultTimeout
+	}
+	return s.Timeout.Duration
+}
+
+func (s Settings) maxBytes() int64 {
+	if s.MaxBytes == nil {
+		return defaultMaxBytes
+	}
+	return s.MaxBytes.Value()
+}
+
+// PathsOf returns the paths that the node with this name reads.
+func (s Settings) PathsOf(node string) []string {
+	if len(s.Paths) == 0 {
+		return []string{"."}
+	}
+	paths := make([]string, len(s.Paths))
+	for i, p := range s.Paths {
+		paths[i] = path.Clean(strings.ReplaceAll(p, nodePlaceholder, node))
+	}
+	return paths
+}
+
+// Files returns the fields that name files.
+func (s *Settings) Files() []*string {
+	return []*string{&s.TokenFile, &s.CAFile, &s.SSHKeyFile, &s.KnownHostsFile, &s.AllowedSignersFile}
+}
+
+// Absolute returns s with absolute file paths.
+func (s Settings) Absolute() (Settings, error) {
+	for _, file := range s.Files() {
+		if *file == "" {
+			continue
+		}
+		absolute, err := filepath.Abs(*file)
+		if err != nil {
+			return s, err
+		}
+		*file = absolute
+	}
+	return s, nil
+}
+
+// Address returns the URL for display. It lacks the user of an HTTP URL, which may be a token.
+func (s Settings) Address() string {
+	e, err := parseURL(s.URL)
+	switch {
+	case err != nil:
+		return ""
+	case e.scheme == "ssh":
+		return s.URL
+	default:
+		return e.scheme + "://" + e.host + e.path
+	}
+}
+
+// Validate returns all errors of the settings. They quote no URL. It reads no file, because a node must
+// start its applications although it cannot fetch.
+func (s Settings) Validate() error {
+	if !s.IsSet() {
+		if len(s.Paths) == 0 {
+			s.Paths = nil
+		}
+		if reflect.ValueOf(s).IsZero() {
+			return nil
+		}
+		return errors.New("manifestRepository.url: required when the section has other settings")
+	}
+
+	var errs []error
+	report := func(field, format string, args ...any) {
+		errs = append(errs, fmt.Errorf("manifestRepository.%s: %s", field, fmt.Sprintf(format, args...)))
+	}
+	if e, err := parseURL(s.URL); err != nil {
+		report("url", "%v", err)
+	} else {
+		s.validateAccess(e, report)
+	}
+	if !isValidRef(s.ref()) {
+		report("ref", "%q is not the name of a branch, a tag or a commit", s.Ref)
+	}
+	for i, p := range s.Paths {
+		field := fmt.Sprintf("paths[%d]", i)
+		switch {
+		case !filepath.IsLocal(p):
+			report(field, "%q is not in the repository: want a relative path, such as nodes/%s", p, nodePlaceholder)
+		case strings.ContainsAny(strings.ReplaceAll(p, nodePlaceholder, ""), "{}*?"):
+			report(field, "%q: the only placeholder is %s, and there are no patterns", p, nodePlaceholder)
+		}
+	}
+	if s.Proxy != "" && !isValidProxy(s.Proxy) {
+		report("proxy", "want http://HOST:PORT or socks5://HOST:PORT")
+	}
+	if s.interval() < time.Second {
+		report("interval", "%v is too short: at least 1s", s.interval())
+	}
+	if s.timeout() < time.Second {
+		report("timeout", "%v is too short: at least 1s", s.timeout())
+	}
+	if n := s.maxBytes(); n < 1 || n > largestMaxBytes {
+		report("maxBytes", "%v is out of range: 1 to 1Gi", s.MaxBytes)
+	}
+	return errors.Join(errs...)
+}
+
+// validateAccess checks that the credentials are those of the URL's scheme.
+func (s Settings) validateAccess(e endpoint, report func(field, format string, args ...any)) {
+	isSSH := e.scheme == "ssh"
+	for _, f := range []struct {
+		name, value        string
+		isUsed, isRequired bool
+	}{
+		{"tokenFile", s.TokenFile, !isSSH, false},
+		{"caFile", s.CAFile, e.scheme == "https", false},
+		{"sshKeyFile", s.SSHKeyFile, isSSH, isSSH},
+		{"knownHostsFile", s.KnownHostsFile, isSSH, isSSH},
+		{"proxy", s.Proxy, e.scheme != "http", false},
+	} {
+		switch {
+		case f.value != "" && !f.isUsed:
+			report(f.name, "not used with %s: remove it, or change the URL", e.scheme)
+		case f.value == "" && f.isRequired:
+			report(f.name, "required with ssh")
+		}
+	}
+	if !isSSH && e.user != "" && s.TokenFile == "" {
+		report("url", "it has a user, but tokenFile is not set; a token belongs in that file")
+	}
+}
+
+// CheckFiles returns an error for each file of the settings that cannot be read.
+func (s Settings) CheckFiles() error {
+	var errs []error
+	for _, file := range s.Files() {
+		if *file == "" {
+			continue
+		}
+		if _, err := os.ReadFile(*file); err != nil {
+			errs = append(errs, fmt.Errorf("manifestRepository: %w", err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// invalidRef matches what git-check-ref-format(1) forbids, and a name that looks like an option.
+var invalidRef = regexp.MustCompile(`[\x00-\x20\x7f~^:?*\[\\]|\.\.|@\{|//|^[-/]|[./]$`)
+
+func isValidRef(ref string) bool { return !invalidRef.MatchString(ref) }
+
+func isValidProxy(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && u.Hostname() != "" && slices.Contains([]string{"http", "socks5", "socks5h"}, u.Scheme)
+}
+
+// An endpoint is a parsed URL.
+type endpoint struct{ scheme, user, host, path string }
+
+// scpLike matches git's short form of an SSH URL.
+var scpLike = regexp.MustCompile(`^([^@/:\s]+)@([^@/:\s]+):([^@\s]+)$`)
+
+// parseURL returns errors that do not quote the URL, which may hold a password.
+func parseURL(text string) (endpoint, error) {
+	const want = "want https://HOST/PATH, ssh://USER@HOST/PATH or USER@HOST:PATH"
+	if parts := scpLike.FindStringSubmatch(text); parts != nil {
+		return endpoint{scheme: "ssh", user: parts[1], host: parts[2], path: parts[3]}, nil
+	}
+	u, err := url.Parse(text)
+	if err != nil || u.Hostname() == "" {
+		return endpoint{}, errors.New(want)
+	}
+
+	_, hasPassword := u.User.Password()
+	switch {
+	case !slices.Contains([]string{"https", "http", "ssh"}, u.Scheme):
+		return endpoint{}, errors.New(want)
+	case hasPassword:
+		return endpoint{}, errors.New("it holds a password; put that into a file, and name the file in tokenFile")
+	case u.RawQuery != "" || u.Fragment != "":
+		return endpoint{}, errors.New("remove the part from ? or #; the branch goes into ref")
+	case u.Scheme == "http" && !isLoopback(u.Hostname()):
+		return endpoint{}, errors.New("http:// is allowed only on loopback, because anyone on the way could run pods on the node: use https:// or ssh://")
+	}
+
+	e := endpoint{scheme: u.Scheme, user: u.User.Username(), host: u.Host, path: u.Path}
+	if e.scheme == "ssh" && strings.HasPrefix(e.path, "/~") { // as in git, this is a home directory
+		e.path = e.path[1:]
+	}
+	return e, nil
+}
+
+func isLoopback(host string) bool {
+	address, err := netip.ParseAddr(host)
+	if err != nil {
+		return host == "localhost"
+	}
+	return address.IsLoopback()
+}

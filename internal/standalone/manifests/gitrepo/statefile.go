@@ -1,0 +1,109 @@
+package gitrepo
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+)
+
+const stateVersion = 1
+
+// A revision is an accepted commit.
+type revision struct {
+	origin
+	documents []manifest.Document
+}
+
+// An origin says where the documents of a revision came from.
+type origin struct {
+	Address string   `json:"address"`
+	Ref     string   `json:"ref"`
+	Paths   []string `json:"paths"`
+	// Selection is the digest of the settings with which the commit was accepted.
+	Selection string `json:"selection"`
+
+	Commit   string    `json:"commit"`
+	Subject  string    `json:"subject,omitempty"`
+	Accepted time.Time `json:"accepted"`
+	Ignored  []string  `json:"ignored,omitempty"`
+}
+
+// stateFile is a revision on disk. The keyring encrypts the Secrets in a list of the shape of Documents.
+type stateFile struct {
+	Version int `json:"version"`
+	origin
+	Documents []savedDocument `json:"documents"`
+	Checksum  string          `json:"checksum"`
+}
+
+type savedDocument struct {
+	File    string          `json:"file"`
+	Line    int             `json:"line"`
+	Written json.RawMessage `json:"written"`
+}
+
+// checksum detects a document that is damaged or missing, whose object would otherwise be pruned. It
+// leaves out the content of Secrets, because a digest would let its reader confirm a guess.
+func checksum(commit string, docs []manifest.Document) string {
+	hash := sha256.New()
+	fmt.Fprintln(hash, commit)
+	for _, d := range docs {
+		fmt.Fprintf(hash, "%q %q\n", d.File, d.Key)
+		if d.Key.Kind != "Secret" {
+			hash.Write(d.Written)
+		}
+	}
+	return fmt.Sprintf("%x", hash.Sum(nil))
+}
+
+func save(path string, r *revision) error {
+	state := stateFile{Version: stateVersion, origin: r.origin, Documents: []savedDocument{}, Checksum: checksum(r.Commit, r.documents)}
+	for _, d := range r.documents {
+		state.Documents = append(state.Documents, savedDocument{d.File, d.Line, d.Written})
+	}
+	var data bytes.Buffer
+	encoder := json.NewEncoder(&data)
+	encoder.SetEscapeHTML(false) // Written must round-trip byte for byte
+	if err := encoder.Encode(state); err != nil {
+		return err
+	}
+	return keyring.WriteState(path, data.Bytes())
+}
+
+// load returns the stored revision, or nil if there is none.
+func load(path string, parser *manifest.Parser) (*revision, error) {
+	data, err := keyring.ReadState(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	var state stateFile
+	if err := json.Unmarshal(data, &state); err != nil {
+		return nil, fmt.Errorf("%s is damaged: %w", path, err)
+	}
+	if state.Version != stateVersion {
+		return nil, fmt.Errorf("%s has version %d, and this release reads %d", path, state.Version, stateVersion)
+	}
+
+	r := &revision{origin: state.origin}
+	for _, saved := range state.Documents {
+		d, err := parser.Restore(saved.File, saved.Line, saved.Written)
+		if err != nil {
+			return nil, fmt.Errorf("%s is damaged: %w", path, err)
+		}
+		r.documents = append(r.documents, d)
+	}
+	if checksum(r.Commit, r.documents) != state.Checksum {
+		return nil, fmt.Errorf("%s is damaged, or the encryption key of its Secrets is unavailable", path)
+	}
+	return r, nil
+}

@@ -1,0 +1,176 @@
+// Package sops decrypts the Secrets that SOPS has encrypted for an age key, with the host's sops binary.
+//
+// A document retains its ciphertext everywhere in the node. It is decrypted only to be checked and to be
+// sent to the API, so the plaintext is in no state file.
+//
+// Each document is decrypted by itself, after kustomize may have renamed it. SOPS's MAC covers the whole
+// original file, and is therefore not verified. Each value is still authenticated together with its key.
+package sops
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// timeout bounds one run of sops.
+const timeout = 30 * time.Second
+
+// The exit codes of sops.
+const (
+	exitCannotDecryptValue = 25
+	exitNoMatchingKey      = 128
+)
+
+// foreignKeys are the fields of SOPS's metadata with which it would contact a key service or run gpg.
+var foreignKeys = []string{"kms", "gcp_kms", "azure_kv", "hc_vault", "hckms", "pgp", "key_groups"}
+
+// A failure is why a document cannot be decrypted.
+type failure struct {
+	cause, remedy string
+	// isLasting is set if another attempt with the same document and key file would fail too.
+	isLasting bool
+}
+
+func (f *failure) Error() string { return "cannot be decrypted: " + f.cause }
+
+// A Decrypter decrypts documents. It is safe for concurrent use.
+type Decrypter struct {
+	keyFile string
+	parser  *manifest.Parser
+
+	mu      sync.Mutex // guards the field below, and serializes the runs of sops
+	results map[manifest.Key]result
+}
+
+// A result is the outcome for the last version of a Secret. A check precedes each apply, and an invalid
+// file is checked at each scan.
+type result struct {
+	inputs    [sha256.Size]byte // of the document and the key file
+	plaintext []byte
+	failure   *failure
+}
+
+// New returns a Decrypter for the age keys in keyFile, which is read for each document. If keyFile is
+// empty, every document fails with a remedy.
+func New(keyFile string, parser *manifest.Parser) *Decrypter {
+	return &Decrypter{keyFile: keyFile, parser: parser, results: map[manifest.Key]result{}}
+}
+
+// Check returns the problems of an encrypted document that only its decryption shows. They hold no value.
+func (s *Decrypter) Check(d manifest.Document) []manifest.Problem {
+	if !d.IsEncrypted() {
+		return nil
+	}
+	plaintext, failed := s.decrypt(d)
+	if failed != nil {
+		return []manifest.Problem{d.Problem(manifest.ReasonDecryption, manifest.SOPSField, failed.Error(), failed.remedy)}
+	}
+	var problems []manifest.Problem
+	for _, p := range s.parser.Parse("decrypted.json", plaintext).Problems {
+		problems = append(problems, d.Problem(manifest.ReasonInvalid, p.Field, "the decrypted value is invalid",
+			`check it with: sops --decrypt FILE | holdfast check -`))
+	}
+	return problems
+}
+
+// Decrypt returns an encrypted document as JSON with its plaintext.
+func (s *Decrypter) Decrypt(d manifest.Document) ([]byte, error) {
+	plaintext, failed := s.decrypt(d)
+	if failed != nil {
+		return nil, fmt.Errorf("%w; %s", failed, failed.remedy)
+	}
+	return plaintext, nil
+}
+
+func (s *Decrypter) decrypt(d manifest.Document) ([]byte, *failure) {
+	if s.keyFile == "" {
+		return nil, &failure{
+			cause:  "the node has no age key",
+			remedy: `set security.sopsAgeKeyFile and security.encryptSecrets, and run "holdfast restart"`,
+		}
+	}
+	keys, err := os.ReadFile(s.keyFile)
+	if err != nil {
+		return nil, &failure{cause: err.Error(), remedy: "put the node's age key there; no restart is needed"}
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	inputs := sha256.Sum256(slices.Concat(d.Written, keys))
+	if last := s.results[d.Key]; last.inputs == inputs {
+		return last.plaintext, last.failure
+	}
+	plaintext, failed := s.run(d.Written)
+	if failed == nil || failed.isLasting {
+		s.results[d.Key] = result{inputs: inputs, plaintext: plaintext, failure: failed}
+	}
+	return plaintext, failed
+}
+
+// run runs sops. It discards the messages of sops, because they can quote values.
+func (s *Decrypter) run(document []byte) ([]byte, *failure) {
+	binary, err := exec.LookPath("sops")
+	if err != nil {
+		return nil, &failure{cause: "sops is not installed", remedy: "install it as /usr/local/bin/sops; no restart is needed"}
+	}
+	document, err = withAgeKeysOnly(document)
+	if err != nil {
+		return nil, &failure{cause: "the field sops is invalid", remedy: "encrypt the file again"}
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), timeout) //nolint:forbidigo // the check of a document has no context
+	defer cancel()
+	cmd := exec.CommandContext(ctx, binary, "--decrypt", "--ignore-mac", "--input-type", "json", "--output-type", "json", "/dev/stdin")
+	cmd.Stdin = bytes.NewReader(document)
+	cmd.Dir = "/"
+	cmd.WaitDelay = time.Second
+	// Without a home directory, sops finds no key of root's. PATH is for the plugins of age.
+	cmd.Env = []string{"SOPS_AGE_KEY_FILE=" + s.keyFile, "HOME=/nonexistent", "PATH=" + os.Getenv("PATH")}
+	plaintext, err := cmd.Output()
+
+	switch code := cmd.ProcessState.ExitCode(); {
+	case code == exitNoMatchingKey:
+		return nil, &failure{
+			cause:     "it is not encrypted for a key in " + s.keyFile,
+			remedy:    `add the node's public key to .sops.yaml, and run "sops updatekeys FILE"`,
+			isLasting: true,
+		}
+	case code == exitCannotDecryptValue:
+		return nil, &failure{
+			cause:     "a value was changed, renamed or merged after its encryption",
+			remedy:    `restore the file, and edit it only with "sops FILE"`,
+			isLasting: true,
+		}
+	case err != nil:
+		return nil, &failure{cause: binary + " fails: " + err.Error(), remedy: `"sops --decrypt FILE" shows its message`}
+	case !json.Valid(plaintext):
+		return nil, &failure{cause: binary + " prints no JSON", remedy: "install sops 3.7 or newer"}
+	default:
+		return plaintext, nil
+	}
+}
+
+func withAgeKeysOnly(document []byte) ([]byte, error) {
+	var fields map[string]any
+	if err := json.Unmarshal(document, &fields); err != nil {
+		return nil, err
+	}
+	metadata, ok := fields[manifest.SOPSField].(map[string]any)
+	if !ok {
+		return nil, errors.New("no metadata")
+	}
+	maps.DeleteFunc(metadata, func(name string, _ any) bool { return slices.Contains(foreignKeys, name) })
+	return json.Marshal(fields)
+}
