@@ -5,9 +5,6 @@
 // would stay resident indefinitely. A Keeper leaves startup alone, for speed. It then lowers the GC
 // percentage and periodically returns memory to the kernel when enough can be reclaimed.
 //
-// Startup also touches most pages of the binary, which would stay resident although few are used
-// again. The Keeper releases them too.
-//
 // A Keeper changes process-wide runtime settings, so a process has at most one. An explicit GOGC is
 // respected. Run starts no goroutines.
 package heapkeeper
@@ -27,8 +24,6 @@ const (
 	gcPercent = 50
 	// minReclaimBytes is the smallest gain that justifies a forced collection.
 	minReclaimBytes = 6 << 20
-	// maxFileBytes is the resident size of files above which the binary's pages are released.
-	maxFileBytes = 32 << 20
 	// settleDelay separates the check at readiness from the second one, by which time the pods that
 	// were adopted or started with the node are running.
 	settleDelay = 5 * time.Second
@@ -69,7 +64,6 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 	for wait := settleDelay; ; wait = checkInterval {
 		k.reclaim()
-		k.trimProgram()
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
@@ -86,16 +80,6 @@ func (k *Keeper) reclaim() {
 	}
 	k.free()
 	k.cfg.Log.Debug("returned memory to the kernel", "freed", before-k.reclaimable())
-}
-
-// trimProgram releases the binary's pages if more are resident than an idle node uses.
-func (k *Keeper) trimProgram() {
-	if residentFileBytes() <= maxFileBytes {
-		return
-	}
-	if err := releaseProgram(); err != nil {
-		k.cfg.Log.Debug("cannot release the binary's pages", "err", err)
-	}
 }
 
 // heapMetrics are the runtime metrics that reclaimable reads.
