@@ -1,5 +1,5 @@
 // Package notify wakes goroutines: on demand with a coalescing Signal, and for periodic work at
-// aligned times.
+// aligned times or only when its result has readers.
 package notify
 
 // A Signal tells a receiver that there is work, without carrying data. Any number of calls to
