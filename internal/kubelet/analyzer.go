@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/layerstats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/podfiles"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/systemoom"
@@ -21,6 +22,7 @@ import (
 type analyzerGroup struct {
 	volumeStats *volumestats.Analyzer
 	podFiles    *podfiles.Meter
+	layers      *layerstats.Meter // nil if the runtime measures layers by itself
 	stats       *stats.Collector
 	systemOOM   *systemoom.Watcher
 }
@@ -56,7 +58,7 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 		Log: e.logger("podfiles"),
 	})
 
-	collector := stats.New(stats.Config{
+	statsConfig := stats.Config{
 		Node:          e.NodeName,
 		Dir:           e.Dir,
 		Machine:       e.host(),
@@ -73,9 +75,15 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 		Events:        e.events,
 		Metrics:       e.Metrics,
 		Log:           e.logger("stats"),
-	})
-	systemOOM := &systemoom.Watcher{Recorder: e.events, Node: e.nodeInfo.Reference(), Log: e.logger("systemoom")}
-	return &analyzerGroup{volumeStats: volumeStats, podFiles: podFiles, stats: collector, systemOOM: systemOOM}, nil
+	}
+	var layers *layerstats.Meter
+	if e.Snapshotter != nil {
+		layers = layerstats.New(e.Snapshotter(e.runtime.conn), e.logger("layerstats"))
+		statsConfig.Layers = layers
+	}
+	collector := stats.New(statsConfig)
+	systemOOM := &systemoom.Watcher{Recorder: e.events, Node: e.nodeInfo.Reference(), OnKill: collector.Trigger, Log: e.logger("systemoom")}
+	return &analyzerGroup{volumeStats: volumeStats, podFiles: podFiles, layers: layers, stats: collector, systemOOM: systemOOM}, nil
 }
 
 // volumePaths provides the paths of both filesystem and block volumes.

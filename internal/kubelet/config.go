@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/delegatedauth"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/layerstats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
@@ -28,6 +29,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
 
@@ -47,6 +49,9 @@ type Config struct {
 	// LeaseDuration is the duration of the node's Lease, which is renewed every quarter of it.
 	// Default: 40s.
 	LeaseDuration time.Duration
+	// LeaseReaders and NodeReaders, if not nil, let the kubelet skip the heartbeats that no client
+	// would see; see nodestatus.Config.
+	LeaseReaders, NodeReaders *notify.Readers
 	// PressureTaints means that this is the only node and that no node lifecycle controller runs.
 	// The kubelet then taints the Node while pressure blocks new pods; see eviction.Manager.Blocking.
 	PressureTaints bool
@@ -89,6 +94,9 @@ type Config struct {
 	PLEGThreshold   time.Duration // age of the last relist at which the node becomes NotReady; default: 3m
 	// RuntimeInterceptors wrap each call of the runtime.
 	RuntimeInterceptors []grpc.UnaryClientInterceptor
+	// Snapshotter is for a runtime that does not measure writable layers periodically. It returns the
+	// client with which the kubelet measures them. Default: the runtime's stats are used.
+	Snapshotter func(grpc.ClientConnInterface) layerstats.Snapshotter
 
 	// The API server and the pod sources.
 
@@ -103,8 +111,7 @@ type Config struct {
 	// ChangeDetection selects how changes to ConfigMaps and Secrets are detected. Default: Watch.
 	ChangeDetection v1beta1.ResourceChangeDetectionStrategy
 	// Joined means that the API server is a cluster's, which many nodes share. The kubelet then
-	// watches its Node, backs off for longer, and polls claims, which the node authorizer does not
-	// let it watch.
+	// backs off for longer, and polls claims, which the node authorizer does not let it watch.
 	Joined bool
 	// CheckLocalVolume, if not nil, returns an error for a local or hostPath PersistentVolume that no pod may use.
 	CheckLocalVolume func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error

@@ -121,6 +121,9 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	components.Add("pod workers", k.pods.workers.Run)
 
 	// These observe the pods or send requests to the workers, and stop before the workers do.
+	if k.analyzer.layers != nil {
+		components.Add("layers", k.analyzer.layers.Run)
+	}
 	components.Add("pod files", k.analyzer.podFiles.Run)
 	components.Add("evictions", k.reclaim.evictions.Run)
 	components.Add("volume stats", k.analyzer.volumeStats.Run)

@@ -54,7 +54,7 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 		pressureTaints = reclaim.evictions.Blocking
 	}
 	var nodeWatch listwatch.Client[*v1.NodeList]
-	if e.Joined {
+	if !e.noAPI {
 		nodeWatch = e.Client.Nodes
 	}
 	kubeletVersion := e.Node.KubeletVersion
@@ -67,6 +67,8 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 		Nodes:           e.Client.Nodes,
 		Watch:           nodeWatch,
 		Leases:          e.Client.Leases(v1.NamespaceNodeLease),
+		LeaseReaders:    e.LeaseReaders,
+		NodeReaders:     e.NodeReaders,
 		Registration:    e.Node.Registration,
 		Hostname:        hostname,
 		Addresses:       newAddressFinder(e, hostname),

@@ -44,28 +44,32 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 		Log:        e.logger("logrotate"),
 	})
 
-	evictions := eviction.New(eviction.Config{
-		Policy:     e.Eviction,
-		SingleNode: e.PressureTaints,
-		Dir:        e.Dir,
-		Machine:    e.host(),
-		Runtime:    e.runtime.client,
-		Cgroups:    resources.cgroups,
-		PodMemory:  resources.cgroups.AllocatableMemory(),
-		Logs:       pods.dirs,
-		Volumes:    analyzer.volumeStats,
-		Files:      analyzer.podFiles,
-		IsRunning:  e.runtime.isContainerRunning,
-		Workers:    pods.workers,
-		Statuses:   pods.statuses,
-		Known:      pods.loop.Synced(),
-		Images:     images.DeleteUnused,
-		Containers: func(ctx context.Context) error { return pods.syncer.RemoveFinished(ctx, pods.removable()) },
-		Changed:    e.nodeState.Trigger,
-		Node:       e.nodeInfo.Reference(),
-		Recorder:   e.events,
-		Metrics:    e.Metrics,
-		Log:        e.logger("eviction"),
-	})
+	evictionConfig := eviction.Config{
+		Policy:            e.Eviction,
+		SingleNode:        e.PressureTaints,
+		Dir:               e.Dir,
+		Machine:           e.host(),
+		Runtime:           e.runtime.client,
+		Cgroups:           resources.cgroups,
+		PodMemory:         resources.cgroups.AllocatableMemory(),
+		Logs:              pods.dirs,
+		Volumes:           analyzer.volumeStats,
+		Files:             analyzer.podFiles,
+		RunningContainers: e.runtime.runningContainerIDs,
+		Workers:           pods.workers,
+		Statuses:          pods.statuses,
+		Known:             pods.loop.Synced(),
+		Images:            images.DeleteUnused,
+		Containers:        func(ctx context.Context) error { return pods.syncer.RemoveFinished(ctx, pods.removable()) },
+		Changed:           e.nodeState.Trigger,
+		Node:              e.nodeInfo.Reference(),
+		Recorder:          e.events,
+		Metrics:           e.Metrics,
+		Log:               e.logger("eviction"),
+	}
+	if analyzer.layers != nil {
+		evictionConfig.Layers = analyzer.layers
+	}
+	evictions := eviction.New(evictionConfig)
 	return &reclaimGroup{images: images, logs: logs, evictions: evictions}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"google.golang.org/grpc"
 	"k8s.io/apimachinery/pkg/types"
@@ -68,11 +67,18 @@ func (g *runtimeGroup) isRunning(uid types.UID) bool {
 	return err == nil && status.Running()
 }
 
-// isContainerRunning reports whether a pod's container is running.
-func (g *runtimeGroup) isContainerRunning(uid types.UID, id string) bool {
+// runningContainerIDs returns the IDs of a pod's running containers.
+func (g *runtimeGroup) runningContainerIDs(uid types.UID) (ids []string) {
 	status, err := g.cache.Get(uid)
-	return err == nil && status != nil &&
-		slices.ContainsFunc(status.Containers, func(c observed.ContainerStatus) bool { return c.ID == id && c.State == observed.Running })
+	if err != nil || status == nil {
+		return nil
+	}
+	for i := range status.Containers {
+		if c := &status.Containers[i]; c.State == observed.Running {
+			ids = append(ids, c.ID)
+		}
+	}
+	return ids
 }
 
 // runningContainers returns the cached status of every running container.

@@ -1,6 +1,8 @@
 package kubelet
 
 import (
+	"context"
+
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
@@ -10,8 +12,8 @@ import (
 // provisionedBy is the annotation of a PersistentVolume that a provisioner has created.
 const provisionedBy = "pv.kubernetes.io/provisioned-by"
 
-// Stats returns the last collection of stats, or nil before the first. It must not be modified.
-func (k *Kubelet) Stats() *stats.Collection { return k.analyzer.stats.Latest() }
+// Stats returns a current collection of stats, or nil before the first. It must not be modified.
+func (k *Kubelet) Stats(ctx context.Context) *stats.Collection { return k.analyzer.stats.Latest(ctx) }
 
 // provisionedSize returns the size of the local volume that was provisioned for a claim, or 0. The
 // size of a volume that an administrator wrote is often a guess, and does not count.

@@ -120,6 +120,7 @@ func (s *Server) buildChain(a *api) error {
 	if err := s.endRevokedSessions(cfg, a); err != nil {
 		return err
 	}
+	s.awaitHeartbeats(cfg)
 	if err := s.configureAdmission(cfg, a); err != nil {
 		return err
 	}

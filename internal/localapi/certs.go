@@ -63,7 +63,7 @@ func (s *Server) useRenewed(names []string) error {
 	s.serving.changed()
 	// A connection stays authenticated by the certificate of its handshake, and its requests are
 	// rejected once that expires.
-	s.connections.CloseAll()
+	s.dialed.closeAll()
 	if s.cfg.AdminRenewed != nil && slices.Contains(names, adminFile) {
 		return s.cfg.AdminRenewed()
 	}
@@ -137,7 +137,7 @@ func (s *Server) clientConfig(leaf *pki.Leaf) *rest.Config {
 	return &rest.Config{
 		Host: "https://" + s.Address(),
 		Transport: utilnet.SetTransportDefaults(&http.Transport{
-			DialContext:        s.connections.DialContext,
+			DialContext:        s.dial,
 			DisableCompression: true, // the traffic never leaves the host
 			TLSClientConfig: &tls.Config{
 				MinVersion: tls.VersionTLS12,

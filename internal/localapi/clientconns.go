@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// clientConns holds the open connections of clients, so that a revocation can close them. It is safe
+// clientConns holds open connections of clients, so that they can be recognized and closed. It is safe
 // for concurrent use.
 type clientConns struct {
 	mu   sync.Mutex
@@ -30,15 +30,36 @@ func newClientConns() *clientConns { return &clientConns{open: map[endpoints]*cl
 // track returns a listener whose connections are in the set until they are closed.
 func (c *clientConns) track(l net.Listener) net.Listener { return trackedListener{l, c} }
 
-// setAccount records that an account uses the connection of a request.
-func (c *clientConns) setAccount(r *http.Request, account string) {
-	local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	if !ok {
-		return
-	}
+// add returns a connection that is in the set until it is closed.
+func (c *clientConns) add(raw net.Conn, key endpoints) net.Conn {
+	conn := &clientConn{Conn: raw, owner: c, key: key}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	conn := c.open[endpoints{local.String(), r.RemoteAddr}]
+	c.open[key] = conn
+	return conn
+}
+
+// endpointsOf identifies the connection of a request.
+func endpointsOf(r *http.Request) endpoints {
+	local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	if !ok {
+		return endpoints{}
+	}
+	return endpoints{local.String(), r.RemoteAddr}
+}
+
+// carries reports whether a request arrived over one of the connections.
+func (c *clientConns) carries(r *http.Request) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.open[endpointsOf(r)] != nil
+}
+
+// setAccount records that an account uses the connection of a request.
+func (c *clientConns) setAccount(r *http.Request, account string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	conn := c.open[endpointsOf(r)]
 	if conn != nil && !slices.Contains(conn.accounts, account) {
 		conn.accounts = append(conn.accounts, account)
 	}
@@ -83,9 +104,5 @@ func (l trackedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn := &clientConn{Conn: raw, owner: l.conns, key: endpoints{raw.LocalAddr().String(), raw.RemoteAddr().String()}}
-	l.conns.mu.Lock()
-	defer l.conns.mu.Unlock()
-	l.conns.open[conn.key] = conn
-	return conn, nil
+	return l.conns.add(raw, endpoints{raw.LocalAddr().String(), raw.RemoteAddr().String()}), nil
 }

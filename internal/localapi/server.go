@@ -19,8 +19,8 @@ import (
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/util/connrotation"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/kubernetesservice"
@@ -162,8 +162,8 @@ type Server struct {
 	extensions []Extension
 	paths      map[string]http.Handler // see Handle
 
-	// connections tracks the connections of the clients that this Server configured.
-	connections *connrotation.Dialer
+	// dialed tracks the connections of the clients that this Server configured.
+	dialed *clientConns
 	// accepted tracks the connections of all clients.
 	accepted *clientConns
 	// accounts lists those of "holdfast kubeconfig".
@@ -171,6 +171,7 @@ type Server struct {
 
 	tokens     tokens
 	components componentAuth
+	heartbeats Heartbeats
 
 	api   atomic.Pointer[api]             // nil until Run has built it
 	store atomic.Pointer[etcdstore.Store] // nil while the store is closed
@@ -189,9 +190,10 @@ func New(cfg Config) (*Server, error) {
 	setBookmarkInterval()
 	s := &Server{
 		cfg: cfg, log: cfg.Log, ready: make(chan struct{}),
-		connections: connrotation.NewDialer((&net.Dialer{Timeout: dialTimeout, KeepAlive: dialTimeout}).DialContext),
-		accepted:    newClientConns(),
-		components:  newComponentAuth(),
+		dialed:     newClientConns(),
+		accepted:   newClientConns(),
+		components: newComponentAuth(),
+		heartbeats: Heartbeats{Lease: notify.NewReaders(heartbeatTimeout), Node: notify.NewReaders(heartbeatTimeout)},
 	}
 	if err := s.listen(); err != nil {
 		return nil, errors.Join(err, s.Close())

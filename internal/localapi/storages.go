@@ -8,7 +8,6 @@ import (
 	"path"
 	"slices"
 	"sync"
-	"time"
 
 	"go.etcd.io/etcd/client/v3/kubernetes"
 	resourcev1 "k8s.io/api/resource/v1"
@@ -28,13 +27,9 @@ import (
 	"k8s.io/apiserver/pkg/storage/value/encrypt/identity"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/kubernetes/pkg/kubeapiserver"
-	"k8s.io/utils/clock"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
-
-// compactInterval is how far back a watch can start.
-const compactInterval = 5 * time.Minute
 
 // storages creates the storage of every resource on one in-process client of
 // the store. Upstream's factory opens a connection per resource, with buffers
@@ -44,12 +39,11 @@ const compactInterval = 5 * time.Minute
 // some twenty goroutines per resource, meant to shield an etcd from thousands
 // of watchers. Here a resource has a few, and etcd is in this process.
 type storages struct {
-	options   *genericoptions.EtcdOptions
-	client    *kubernetes.Client
-	lists     listLimiter
-	compactor compactor
-	usage     *usage
-	secrets   value.Transformer // nil unless Secrets are encrypted
+	options *genericoptions.EtcdOptions
+	client  *kubernetes.Client
+	lists   listLimiter
+	usage   *usage
+	secrets value.Transformer // nil unless Secrets are encrypted
 
 	mu sync.Mutex
 	// open are the storages that were not destroyed yet. Upstream's providers also
@@ -57,18 +51,12 @@ type storages struct {
 	open map[*resourceStorage]struct{} // guarded by mu
 }
 
-// compactor is upstream's unexported compactor, which bounds the history.
-type compactor interface {
-	etcd3.Compactor
-	Stop()
-}
-
 func newStorages(store *etcdstore.Store, secrets value.Transformer) *storages {
 	options := genericoptions.NewEtcdOptions(storagebackend.NewDefaultConfig(etcdstore.KeyPrefix, nil))
 	options.DefaultStorageMediaType = runtime.ContentTypeProtobuf
 	options.EnableWatchCache = false
 	options.StorageConfig.Transport.ServerList = []string{store.Endpoint()} // for health checks
-	options.StorageConfig.CompactionInterval = compactInterval
+	options.StorageConfig.CompactionInterval = 0                            // the store compacts itself
 	// Two tickers for metrics that are not scraped here.
 	options.StorageConfig.CountMetricPollPeriod = 0
 	options.StorageConfig.DBMetricPollInterval = 0
@@ -81,8 +69,7 @@ func newStorages(store *etcdstore.Store, secrets value.Transformer) *storages {
 	shared.Kubernetes = lists
 	return &storages{
 		options: options, client: shared, lists: lists, usage: newUsage(client), secrets: secrets,
-		compactor: etcd3.NewCompactor(client, compactInterval, clock.RealClock{}, nil),
-		open:      map[*resourceStorage]struct{}{},
+		open: map[*resourceStorage]struct{}{},
 	}
 }
 
@@ -143,7 +130,8 @@ func (s *storages) newStorage(
 	versioner := storage.APIObjectVersioner{}
 	client := &kubernetes.Client{Client: s.client.Client}
 	client.Kubernetes = s.usage.track(s.client.Kubernetes, cfg.GroupResource, path.Join(cfg.Prefix, prefix))
-	raw, err := etcd3.New(client, s.compactor, cfg.Codec, newObject, newList, cfg.Prefix, prefix, cfg.GroupResource,
+	// Only a watch cache would consult the compactor.
+	raw, err := etcd3.New(client, nil, cfg.Codec, newObject, newList, cfg.Prefix, prefix, cfg.GroupResource,
 		transformer, cfg.LeaseManagerConfig, etcd3.NewDefaultDecoder(cfg.Codec, versioner), versioner)
 	if err != nil {
 		return nil, nil, fmt.Errorf("create the storage of %s: %w", cfg.GroupResource, err)
@@ -175,7 +163,6 @@ func (s *storages) close() error {
 	for _, r := range open {
 		r.destroy()
 	}
-	s.compactor.Stop()
 	// Close returns the error of the client's own canceled context.
 	if err := s.client.Close(); !errors.Is(err, s.client.Ctx().Err()) {
 		return fmt.Errorf("close the store's client: %w", err)

@@ -1,6 +1,7 @@
 package metricsserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -14,6 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/api"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
@@ -35,6 +37,9 @@ const warmUpPeriods = 2
 // watchChecks is how many times a scrape period a watch checks for changes.
 const watchChecks = 3
 
+// scrapeWait is how long a request waits for a scrape before it is served from the previous one.
+const scrapeWait = 3 * time.Second
+
 // PipelineConfig configures a Pipeline.
 type PipelineConfig struct {
 	// API is the cluster's API server. Required.
@@ -45,6 +50,9 @@ type PipelineConfig struct {
 	Nodes inventory.Selection
 	// Resolution is the scrape period, and Timeout bounds one scrape. Both are required.
 	Resolution, Timeout time.Duration
+	// OnDemand, for a cluster of one node, scrapes only once a minute while no client reads. A request
+	// then waits for a scrape.
+	OnDemand bool
 	// VolumeResolution is the period for volumes and ephemeral storage. Zero disables their
 	// collection.
 	VolumeResolution time.Duration
@@ -57,6 +65,8 @@ type PipelineConfig struct {
 	// HistoryDir, with History, retains a week in that directory. It is for a cluster whose only
 	// node is HistoryNode.
 	HistoryDir, HistoryNode string
+	// HistorySpoolDir holds the history that is yet to be written to HistoryDir. It should be in memory.
+	HistorySpoolDir string
 	// Peers shards the nodes among replicas if it names a Lease. Default: this replica scrapes all.
 	Peers replicas.Settings
 	// Registry and Log are required.
@@ -75,6 +85,7 @@ type Pipeline struct {
 	cluster apiclient.Client
 	watches apiclient.Client
 	store   *store.Store
+	readers *notify.Readers   // nil unless OnDemand is set
 	history *history.Recorder // nil unless it is persistent
 	pods    *apiwatch.Watcher[inventory.PartialPod, *inventory.PartialPod]
 	nodes   *apiwatch.Watcher[corev1.Node, *corev1.Node]
@@ -104,12 +115,16 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	p := &Pipeline{cfg: cfg, cluster: cluster, watches: watches, events: scrape.NewEventRecorder(cluster, cfg.Log)}
 	pods := new(inventory.Pods)
 	samples := store.Config{Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, MaxAge: cfg.MaxAge}
+	if cfg.OnDemand {
+		p.readers = notify.NewReaders(scrapeWait)
+		samples.MaxAge = cmp.Or(cfg.MaxAge, scrape.IdlePeriod+2*cfg.Resolution)
+	}
 	var recorder *history.Recorder
 	if cfg.History {
 		recorder = history.New(pods, func() { p.store.Demand() })
 		samples.Observer = recorder
 		if cfg.HistoryDir != "" {
-			recorder.Persist(cfg.HistoryNode, cfg.HistoryDir, cfg.Log)
+			recorder.Persist(cfg.HistoryNode, cfg.HistoryDir, cfg.HistorySpoolDir, cfg.Log)
 			p.history = recorder
 		}
 	}
@@ -127,17 +142,17 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	}
 	p.scraper = scrape.New(scrape.Config{
 		Store: p.store, Client: kubelets, Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, Timeout: cfg.Timeout,
-		AlwaysDemand: cfg.EphemeralStorage, HasPods: pods.AnyRunning,
+		Readers: p.readers, AlwaysDemand: cfg.EphemeralStorage, HasPods: pods.AnyRunning,
 		Owns: owns, Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
 	})
 	nodes := inventory.NewNodes(func(node *corev1.Node) { p.scraper.Set(target(node, cfg.Nodes)) }, p.scraper.Remove)
 	p.pods = apiwatch.New(apiwatch.Config{API: cluster, WatchAPI: watches, Path: "/api/v1/pods", FieldSelector: inventory.PodSelector, Log: cfg.Log}, pods)
 	p.nodes = apiwatch.New(apiwatch.Config{API: cluster, WatchAPI: watches, Path: "/api/v1/nodes", Log: cfg.Log}, nodes)
 	p.API = api.New(api.Config{
-		Pods: pods, Nodes: nodes, Store: p.store, History: recorder, WatchInterval: cfg.Resolution / watchChecks,
+		Pods: pods, Nodes: nodes, Store: p.store, History: recorder, Readers: p.readers, WatchInterval: cfg.Resolution / watchChecks,
 		EphemeralStorage: cfg.EphemeralStorage, Registerer: cfg.Registry,
 	})
-	p.StorageSeries = scrape.NewStorageCollector(p.store, pods.Runs)
+	p.StorageSeries = freshCollector{scrape.NewStorageCollector(p.store, pods.Runs), p.readers}
 	return p, nil
 }
 
@@ -156,10 +171,31 @@ func (p *Pipeline) Run(ctx context.Context) error {
 		defer time.AfterFunc(warmUpPeriods*p.cfg.Resolution, func() { p.warm.Store(true) }).Stop()
 		return p.scraper.Run(ctx)
 	})
+	if p.history != nil {
+		components.Add("last sample", p.sampleAtStop)
+	}
 	if p.peers != nil {
 		components.Add("replicas", p.peers.Run)
 	}
 	return components.Run(ctx)
+}
+
+// sampleAtStop catches up on a skipped scrape when ctx is done, so that the history ends at the stop.
+func (p *Pipeline) sampleAtStop(ctx context.Context) error {
+	<-ctx.Done()
+	p.readers.Read(context.WithoutCancel(ctx))
+	return nil
+}
+
+// A freshCollector catches up on a skipped scrape before it collects.
+type freshCollector struct {
+	prometheus.Collector
+	readers *notify.Readers
+}
+
+func (c freshCollector) Collect(metrics chan<- prometheus.Metric) {
+	c.readers.Read(context.Background())
+	c.Collector.Collect(metrics)
 }
 
 // Problems reports that the history cannot be written. It needs a HistoryDir.

@@ -10,6 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 var errHung = errors.New("containerd is not responding")
@@ -17,7 +19,7 @@ var errHung = errors.New("containerd is not responding")
 // watchHealth probes containerd until ctx is done. It returns errHung once containerd has been
 // unresponsive for hungLimit.
 func (h *Host) watchHealth(ctx context.Context, conn *grpc.ClientConn) error {
-	tick := time.NewTicker(h.healthPeriod)
+	tick := notify.NewTicker(h.healthPeriod)
 	defer tick.Stop()
 	lastResponse := time.Now()
 	healthy := true

@@ -17,6 +17,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
 )
@@ -114,7 +115,7 @@ func (w *shimWatcher) run(ctx context.Context, cri runtimeapi.RuntimeServiceClie
 	if w.draining.Load() {
 		period = min(period, time.Second)
 	}
-	for retry.Sleep(ctx, period) {
+	for retry.Sleep(ctx, notify.UntilTick(period)) {
 		hung, refused, err := w.scan(ctx)
 		if err := ignoreCancel(ctx, errors.Join(err, sockets.scan(refused))); err != nil {
 			w.cfg.Log.Warn("cannot check the shims; will retry", "err", err)

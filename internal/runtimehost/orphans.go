@@ -2,38 +2,74 @@ package runtimehost
 
 import (
 	"context"
-	"time"
+	"os"
+	"slices"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// reapOrphans periodically removes the containers and shims that containerd has lost track of, until
-// ctx is done.
+// idleScanTicks is how many periods pass between scans for orphans while no task comes or goes.
+const idleScanTicks = 60
+
+// reapOrphans removes the containers and shims that containerd has lost track of, until ctx is done.
+//
+// An orphan is the remainder of a task that was being created or deleted. So the scans, which read all
+// of /proc, follow changes to the directories of tasks, and continue until nothing is left to watch.
 func (h *Host) reapOrphans(ctx context.Context, cri runtimeapi.RuntimeServiceClient) {
-	tick := time.NewTicker(h.reapPeriod)
+	tick := notify.NewTicker(h.reapPeriod)
 	defer tick.Stop()
 	starts := startReaper{cfg: h.cfg, cri: cri}
 	shims := shimReaper{cfg: h.cfg}
-	for {
+	var lastChanges []int64
+	settled := false // the last scan followed no change, and found nothing in progress
+	for ticks := 0; ; ticks++ {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+		changes := h.cfg.taskChangeTimes()
+		changed := !slices.Equal(changes, lastChanges)
+		lastChanges = changes
+		if settled && !changed && ticks%idleScanTicks != 0 {
+			continue
+		}
+
 		// Reap containers first, because they keep their shims in use.
-		removed, err := starts.scan(ctx)
-		if ignoreCancel(ctx, err) != nil {
-			h.cfg.Log.Warn("cannot remove containers whose start was interrupted; will retry", "err", err)
+		removed, errStarts := starts.scan(ctx)
+		if ignoreCancel(ctx, errStarts) != nil {
+			h.cfg.Log.Warn("cannot remove containers whose start was interrupted; will retry", "err", errStarts)
 		}
 		for _, id := range removed {
 			h.cfg.Log.Info("removed a container whose start was interrupted", "object", id)
 		}
-		ended, err := shims.scan()
-		if err != nil {
-			h.cfg.Log.Warn("cannot kill orphaned shims; will retry", "err", err)
+		ended, errShims := shims.scan()
+		if errShims != nil {
+			h.cfg.Log.Warn("cannot kill orphaned shims; will retry", "err", errShims)
 		}
 		for _, sandbox := range ended {
 			h.cfg.Log.Info("killed an orphaned shim", "object", sandbox)
 		}
+		failed := errStarts != nil || errShims != nil
+		inProgress := starts.unstarted > 0 || len(shims.suspects) > 0
+		settled = !changed && !failed && !inProgress
 	}
+}
+
+// taskChangeTimes returns the modification times of the directories that have an entry for each task,
+// shim or OCI container, in nanoseconds. That of a missing directory is 0.
+func (c Config) taskChangeTimes() []int64 {
+	dirs := []string{c.bundle(criNamespace, ""), c.shimSockets()}
+	for _, oci := range c.ociRuntimes() {
+		dirs = append(dirs, oci.root)
+	}
+	times := make([]int64, len(dirs))
+	for i, dir := range dirs {
+		if info, err := os.Stat(dir); err == nil {
+			times[i] = info.ModTime().UnixNano()
+		}
+	}
+	return times
 }

@@ -28,9 +28,10 @@ const reapTimeout = 30 * time.Second
 //
 // A container whose start has succeeded, or still may, is never touched.
 type startReaper struct {
-	cfg      Config
-	cri      runtimeapi.RuntimeServiceClient
-	suspects map[string]leftover // the result of the last scan, by ID
+	cfg       Config
+	cri       runtimeapi.RuntimeServiceClient
+	suspects  map[string]leftover // the result of the last scan, by ID
+	unstarted int                 // containers in the last scan, including those that may still start
 }
 
 // A leftover is how far an interrupted start got, which determines how to clean it up.
@@ -47,10 +48,12 @@ const (
 func (r *startReaper) scan(ctx context.Context) (removed []string, err error) {
 	previous := r.suspects
 	r.suspects = map[string]leftover{}
+	r.unstarted = 0
 	var errs []error
 	for _, oci := range r.cfg.ociRuntimes() {
 		ids, err := oci.unstarted()
 		errs = append(errs, err)
+		r.unstarted += len(ids)
 		for _, id := range ids {
 			ctx, cancel := context.WithTimeout(ctx, reapTimeout)
 			left, err := r.classify(ctx, id)

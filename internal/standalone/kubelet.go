@@ -8,15 +8,18 @@ import (
 	"strconv"
 	"sync"
 
+	"google.golang.org/grpc"
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/layerstats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
@@ -73,6 +76,8 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		ContainerLimits: env.followsContainerLimits(),
 
 		Client:             client,
+		LeaseReaders:       api.Heartbeats().Lease,
+		NodeReaders:        api.Heartbeats().Node,
 		ServiceHost:        env.address.String(),
 		ServicePort:        strconv.Itoa(api.Port()),
 		AllowAPIReferences: true,
@@ -108,6 +113,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 			AgentPorts: []int{api.Port(), endpoint.Port()},
 		}}
 		cfg.RuntimeInterceptors = append(runtime.Interceptors(), services.Intercept)
+		cfg.Snapshotter = func(conn grpc.ClientConnInterface) layerstats.Snapshotter { return runtimehost.NewSnapshotter(conn) }
 		cfg.ExternalAddresses = services.ExternalAddresses
 		cfg.WaitDrained = services.WaitDrained
 		cfg.Forwarder = env.address

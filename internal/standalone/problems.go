@@ -86,7 +86,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 	}
 	// The first of a workload's pods stands for all, and should be the same one each time.
 	slices.SortFunc(in.Pods, func(a, b *v1.Pod) int { return strings.Compare(a.Name, b.Name) })
-	n.addUsage(&in, growth)
+	n.addUsage(ctx, &in, growth)
 	if r.Ready {
 		in.Refused = n.ports.Refusals(ctx, in.Objects, n.cfg.NodeName)
 		in.NextStart = n.nextStartProblems(ctx, in.Objects)
@@ -142,9 +142,9 @@ func listMetrics[T any](ctx context.Context, n *node, resource string, query url
 	return list.Items
 }
 
-// addUsage adds the kubelet's last stats to the input of the rules.
-func (n *node) addUsage(in *rules.Input, growth *v1alpha1.Growth) {
-	stats := n.kubelet.Stats()
+// addUsage adds the kubelet's stats to the input of the rules.
+func (n *node) addUsage(ctx context.Context, in *rules.Input, growth *v1alpha1.Growth) {
+	stats := n.kubelet.Stats(ctx)
 	if stats == nil {
 		return
 	}

@@ -20,6 +20,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 // Config configures a Rotator. Fields without a default are required.
@@ -44,7 +46,7 @@ func New(cfg Config) *Rotator {
 
 // Run checks the file immediately and then once per period, until ctx is done.
 func (r *Rotator) Run(ctx context.Context) error {
-	tick := time.NewTicker(r.cfg.Period)
+	tick := notify.NewTicker(r.cfg.Period)
 	defer tick.Stop()
 	failing := false
 	for {

@@ -36,7 +36,7 @@ const (
 	// batchInterval and batchLimit are the time and the number of writes after which the log is
 	// committed to the database. Acknowledged writes are in the log, which is synced each time, so
 	// large values only lengthen the replay after a crash. The default of 100 ms writes about 40
-	// KiB per lease renewal and wakes ten times a second.
+	// KiB per update and wakes ten times a second.
 	batchInterval, batchLimit = 30 * time.Second, 500
 	// tick is raft's clock period. No peer needs heartbeats, and elect does not wait for a tick.
 	tick = time.Second
@@ -56,6 +56,7 @@ type Store struct {
 	lock   io.Closer // of dir; nil unless opened by Open
 
 	// The fields below are owned by maintain.
+	retention     retention
 	allocated     int64     // preallocated length of the database
 	compactedAt   time.Time // start of the last early compaction
 	compactedSize int64     // bytes in use after it
@@ -228,7 +229,7 @@ func etcdConfig(store Config, socket string, log *zap.Logger) *embed.Config {
 	// 5 ticks is the minimum
 	cfg.TickMs = uint(tick.Milliseconds())
 	cfg.ElectionMs = uint(5 * tick.Milliseconds())
-	cfg.AutoCompactionRetention = "0" // the API server compacts
+	cfg.AutoCompactionRetention = "0" // see retention
 	cfg.EnableGRPCGateway = false
 	cfg.Metrics = "basic"
 	return cfg

@@ -12,6 +12,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 const (
@@ -26,11 +28,11 @@ const (
 	commitsToCount = 4
 )
 
-// maintain keeps the store's files small until ctx is done. The API server compacts the history and
+// maintain keeps the store's files small until ctx is done. Compaction drops old history and
 // the database reuses that space, but only defragmentation returns it to the filesystem.
 func (s *Store) maintain(ctx context.Context) {
 	client := s.Client()
-	tick := time.NewTicker(maintenanceInterval)
+	tick := notify.NewTicker(maintenanceInterval)
 	defer tick.Stop()
 	wasShort := false
 	for {
@@ -42,7 +44,11 @@ func (s *Store) maintain(ctx context.Context) {
 			s.log.Info("the store accepts new objects again")
 		}
 		wasShort = shortage != nil
-		if err := errors.Join(s.reclaim(ctx, client), s.guard.reserve.refill()); err != nil && ctx.Err() == nil {
+		// The three tasks are independent.
+		errHistory := s.dropOldHistory(ctx, client, time.Now())
+		errReclaim := s.reclaim(ctx, client)
+		errReserve := s.guard.reserve.refill()
+		if err := errors.Join(errHistory, errReclaim, errReserve); err != nil && ctx.Err() == nil {
 			s.log.Warn("store maintenance failed; will retry", "err", err)
 		}
 		select {
@@ -131,7 +137,7 @@ func (s *Store) refreshSizeInUse(ctx context.Context) error {
 	return nil
 }
 
-// compact drops all history, of which the API server would retain five minutes. Watchers that are
+// compact drops all history, of which five minutes are normally retained. Watchers that are
 // behind must list again.
 func (s *Store) compact(ctx context.Context, client *clientv3.Client) error {
 	now, err := client.Get(ctx, KeyPrefix, clientv3.WithCountOnly())

@@ -100,7 +100,7 @@ func TestEventsAreBounded(t *testing.T) {
 		if _, err := client.Revoke(t.Context(), lease.ID); err != nil { // as when it expires
 			t.Fatal(err)
 		}
-		if err := s.compact(t.Context(), client); err != nil { // as the API server does after five minutes
+		if err := s.compact(t.Context(), client); err != nil { // as happens after five minutes
 			t.Fatal(err)
 		}
 		s.server.Server.Backend().ForceCommit()

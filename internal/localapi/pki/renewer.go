@@ -5,6 +5,8 @@ import (
 	"errors"
 	"log/slog"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 // authority reissues the certificates that are due.
@@ -47,7 +49,7 @@ func NewRenewer(cfg RenewerConfig) *Renewer {
 
 // Run renews until ctx is done.
 func (r *Renewer) Run(ctx context.Context) error {
-	tick := time.NewTicker(r.cfg.Interval)
+	tick := notify.NewTicker(r.cfg.Interval)
 	defer tick.Stop()
 	for {
 		r.check()

@@ -21,6 +21,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/history"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
@@ -37,6 +38,8 @@ type Config struct {
 	Store *store.Store
 	// History is nil if history is disabled.
 	History *history.Recorder
+	// Readers, if not nil, learns of each request, which waits for a scrape that was skipped.
+	Readers *notify.Readers
 	// WatchInterval is how often a watch checks for changes. Default: 5 s.
 	WatchInterval time.Duration
 	// EphemeralStorage adds that key to the usage of nodes and containers in metrics.k8s.io.
@@ -148,6 +151,8 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 	if err != nil {
 		return err
 	}
+	stop := h.cfg.Readers.Watch(r.Context())
+	defer stop()
 	if q.handler, q.resourceVersion = h, h.cfg.Store.Version(); q.extended() {
 		q.resourceVersion = h.baselines.nextVersion()
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/history/archive"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 )
@@ -20,6 +21,9 @@ const (
 	frameSeconds = 5 * step
 	// settleSeconds is how long after a frame's end a volume's measurement of it may arrive.
 	settleSeconds = 3 * step
+	// batchSeconds is the interval at which frames are written to the archive, and so how much history
+	// a power cut loses. The minutes in memory must outlast it.
+	batchSeconds = 6 * frameSeconds
 	// adoptionPeriod is how long a restored pod's history waits for the pod's first sample.
 	adoptionPeriod = 10 * time.Minute
 
@@ -31,10 +35,12 @@ const (
 
 // A disk extends a Recorder's history to a week.
 type disk struct {
-	dir    *archive.Dir
-	node   string
-	log    *slog.Logger
-	loaded chan struct{}
+	dir     *archive.Dir
+	spool   *archive.Dir // has the frames of the current batch, for the successor of a killed process
+	spooled int64        // the end of the last of them; owned by Run
+	node    string
+	log     *slog.Logger
+	loaded  chan struct{}
 
 	// Guarded by the Recorder's mu.
 	workloads map[archive.Key]*usage
@@ -50,10 +56,11 @@ type disk struct {
 type quantities [archive.Quantities]*series
 
 // Persist makes the Recorder of a cluster of one node keep a week of history in a directory, and
-// record it by workload. Call it first, and then Run.
-func (r *Recorder) Persist(node, dir string, log *slog.Logger) {
+// record it by workload. The directory is written twice an hour, and spoolDir, which should be in memory,
+// in between. Call it first, and then Run.
+func (r *Recorder) Persist(node, dir, spoolDir string, log *slog.Logger) {
 	r.disk = &disk{
-		dir: archive.New(dir), node: node, log: log, loaded: make(chan struct{}),
+		dir: archive.New(dir), spool: archive.New(spoolDir), node: node, log: log, loaded: make(chan struct{}),
 		workloads: map[archive.Key]*usage{}, restored: map[archive.Key]*usage{},
 	}
 }
@@ -78,14 +85,15 @@ func (r *Recorder) Run(ctx context.Context) error {
 	if err := r.restore(started.Unix()); err != nil {
 		r.disk.log.Warn("cannot read part of the usage history; continuing without it", "err", err)
 	}
-	r.archive(started.Unix()) // before new samples displace what was restored
+	r.archive(settledBy(started.Unix(), frameSeconds)) // before new samples displace what was restored
 	close(r.disk.loaded)
-	tick := time.NewTicker(time.Minute)
+	tick := notify.NewTicker(time.Minute)
 	defer tick.Stop()
 	for {
 		select {
 		case now := <-tick.C:
-			r.archive(now.Unix())
+			r.archive(settledBy(now.Unix(), batchSeconds))
+			r.spool(settledBy(now.Unix(), frameSeconds))
 			r.releaseMemory(now.Sub(started) > adoptionPeriod)
 		case <-ctx.Done():
 			if err := r.disk.dir.SaveRecent(r.recentFrames()); err != nil {
@@ -96,8 +104,8 @@ func (r *Recorder) Run(ctx context.Context) error {
 	}
 }
 
-// restore reads the minutes that the last process saved. If it was killed, the archive has the same
-// time in coarser steps.
+// restore reads the minutes that the last process saved. If it was killed, the archive and the
+// spool have the same time in coarser steps.
 func (r *Recorder) restore(now int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -113,12 +121,16 @@ func (r *Recorder) restore(now int64) error {
 			}
 		}
 	}
-	err := r.disk.dir.ScanRecent(load)
-	return errors.Join(err, r.disk.dir.Scan(from-frameSeconds, func(f archive.Frame) {
-		if load(f); f.Start <= now {
+	// Each source is read even if another is damaged.
+	errRecent := r.disk.dir.ScanRecent(load)
+	errDays := r.disk.dir.Scan(from-frameSeconds, func(f archive.Frame) {
+		load(f)
+		if f.Start <= now {
 			r.disk.archived = max(r.disk.archived, f.Start+frameSeconds)
 		}
-	}))
+	})
+	errSpool := r.disk.spool.ScanRecent(load)
+	return errors.Join(errRecent, errDays, errSpool)
 }
 
 // restoredLocked returns the series into which an entry is restored.
@@ -209,9 +221,26 @@ func (r *Recorder) archivedLocked(yield func(archive.Key, quantities) bool) {
 	}
 }
 
-// archive appends the frames that are complete by now.
-func (r *Recorder) archive(now int64) {
-	until := (now - settleSeconds) / frameSeconds * frameSeconds
+// settledBy returns the end of the last interval of a length whose measurements have all arrived by now.
+func settledBy(now, length int64) int64 { return (now - settleSeconds) / length * length }
+
+// spool saves the frames up to until that are not archived yet. An error is not a problem of the node,
+// because it costs history only if the process is killed.
+func (r *Recorder) spool(until int64) {
+	if until == r.disk.spooled {
+		return
+	}
+	r.disk.spooled = until
+	r.mu.RLock()
+	frames := framesOf(r.archivedLocked, r.disk.archived, until, frameSeconds)
+	r.mu.RUnlock()
+	if err := r.disk.spool.SaveRecent(frames); err != nil {
+		r.disk.log.Debug("cannot spool the usage history", "err", err)
+	}
+}
+
+// archive appends the frames up to until.
+func (r *Recorder) archive(until int64) {
 	r.mu.RLock()
 	frames := framesOf(r.archivedLocked, r.disk.archived, until, frameSeconds)
 	r.mu.RUnlock()

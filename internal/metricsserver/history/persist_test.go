@@ -23,7 +23,7 @@ var web = v1alpha1.Workload{Kind: "Deployment", Name: "web"}
 func startPersistent(t *testing.T, dir string) (r rig, stop func()) {
 	t.Helper()
 	r = newRig()
-	r.Persist("n1", dir, slog.New(slog.DiscardHandler))
+	r.Persist("n1", dir, filepath.Join(dir, "spool"), slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- r.Run(ctx) }()
@@ -151,13 +151,13 @@ func TestUnwritableDirectory(t *testing.T) {
 		}
 		r, stop := startPersistent(t, dir)
 		defer stop()
-		if r.serve("1", 100, 20*time.Minute); r.Err() == nil {
+		if r.serve("1", 100, 40*time.Minute); r.Err() == nil {
 			t.Error("no error is reported")
 		}
 		if err := os.Remove(dir); err != nil {
 			t.Fatal(err)
 		}
-		r.serve("1", 100, 70*time.Minute)
+		r.serve("1", 100, 50*time.Minute)
 		if got := summary(r.Workload("ns", web, lasting(24*time.Hour)).CPU); r.Err() != nil || got != "mean 200, peak 200, for 1h30m0s" {
 			t.Errorf("after the repair: %s, error %v", got, r.Err())
 		}
@@ -171,4 +171,23 @@ func TestRunsOfACronJobAreOneWorkload(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
 	}
+}
+
+func TestPowerCutLosesHalfAnHour(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		r, stop := startPersistent(t, dir)
+		r.serve("1", 100, 59*time.Minute)
+		stop()
+		for _, file := range []string{"usage-recent", "spool/usage-recent"} {
+			if err := os.Remove(filepath.Join(dir, file)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		r, stop = startPersistent(t, dir)
+		defer stop()
+		if got := summary(r.Workload("ns", web, lasting(24*time.Hour)).CPU); got != "mean 200, peak 200, for 30m0s" {
+			t.Errorf("the day: %s", got)
+		}
+	})
 }

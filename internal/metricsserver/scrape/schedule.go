@@ -21,6 +21,14 @@ const (
 	maxBackoffPeriods = 4
 )
 
+// IdlePeriod is the time between scrapes without readers; see Config.Readers. It is the step of the
+// history.
+const IdlePeriod = time.Minute
+
+// idlePhase puts the scrapes without readers between the slots in which a kubelet measures volumes, so
+// that each sees the next measurement, and just before the full minute, whose periodic work then shares it.
+const idlePhase = IdlePeriod - 2*time.Second
+
 // A schedule computes when nodes are due. Phases follow the wall clock, so they agree across
 // replicas; the returned times retain their monotonic reading.
 type schedule struct {
@@ -64,6 +72,15 @@ func (s schedule) regular(node string, last time.Time) time.Time {
 func (s schedule) nextSlot(node string, t time.Time) time.Time {
 	return notify.Align(t, s.period, s.phase(node, s.period))
 }
+
+// idleScrape returns when a node that was scraped at t is due without readers.
+func idleScrape(t time.Time) time.Time {
+	return notify.Align(t.Add(time.Second), IdlePeriod, idlePhase)
+}
+
+// expiry returns from when a reader gets a new scrape in place of that at t. It is less than a period,
+// so that a client that reads once a period never gets the same sample twice.
+func (s schedule) expiry(t time.Time) time.Time { return t.Add(s.period * 2 / 3) }
 
 // idleSummary returns when, at or after t, a node's Summary is due without demand. Nodes are spread
 // evenly over the idle period.

@@ -3,7 +3,7 @@
 // There are no rounds. Each node has its own phase in the period, derived from a hash of its name,
 // and each scrape publishes its result independently, so a hung kubelet delays no other node.
 //
-// Scraper.Run is the scheduler, woken by a timer, Set, Remove and Rebalance. It starts one
+// Scraper.Run is the scheduler, woken by a timer, a reader, Set, Remove and Rebalance. It starts one
 // goroutine per visit, at most one per node, which alone uses that node's connection. It waits for
 // them when its context is done. EventRecorder.Run sends events and starts no goroutines. A
 // Scraper's methods are safe for concurrent use.
@@ -53,6 +53,9 @@ type Config struct {
 	Client client
 	// Resolution is the scrape period.
 	Resolution time.Duration
+	// Readers, if not nil, reduces the scrapes to one in IdlePeriod while no client reads the store. It
+	// is for a single node, since the first visit that ends releases the readers.
+	Readers *notify.Readers
 	// DiskResolution is the period for storage, rounded to a multiple of Resolution; 0 disables it.
 	// Where that takes a Summary, it applies only while there is demand (see store.Store.Demand).
 	DiskResolution time.Duration
@@ -210,11 +213,22 @@ func (s *Scraper) Run(ctx context.Context) error {
 		select {
 		case <-time.After(time.Until(next)):
 		case <-s.wake:
+		case <-s.cfg.Readers.Waiting():
+			s.scrapeNow()
 		case <-period.C:
 			s.endPeriod()
 		case <-ctx.Done():
 			return nil
 		}
+	}
+}
+
+// scrapeNow makes all nodes due.
+func (s *Scraper) scrapeNow() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, n := range s.nodes {
+		s.dueByLocked(n, time.Now())
 	}
 }
 

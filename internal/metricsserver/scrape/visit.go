@@ -36,6 +36,7 @@ type history struct {
 	failures  int       // consecutive, on this replica
 	diskDue   time.Time // zero means as soon as the node has usage
 	idleDue   time.Time // likewise, for a Summary without demand
+	restUntil time.Time // when a scrape is due without readers; zero if the node needs every scrape
 	empty     int       // consecutive reports without containers, while pods were running
 	delegated bool      // the last slot was left to another replica
 	// The last logged values.
@@ -55,8 +56,26 @@ type visit struct {
 	skipDisk   bool // the startup is behind, so skip the Summary, which costs several times as much as usage
 }
 
-// run performs the visit and returns when the node is next due.
+// run performs the visit, unless no client would see its result. It returns when the node is next due.
 func (v *visit) run(ctx context.Context) time.Time {
+	if v.start.Before(v.restUntil) && v.cfg.Readers.Skip() {
+		return v.restUntil
+	}
+	defer v.cfg.Readers.Updated()
+	v.restUntil = time.Time{}
+	next := v.scrape(ctx)
+	if _, hasUsage := v.cfg.Store.Snapshot(v.name).NodeUsage(); v.cfg.Readers == nil || v.failures > 0 || !hasUsage {
+		return next
+	}
+	v.restUntil = idleScrape(v.start)
+	if expiry := v.schedule.expiry(v.start); expiry.Before(v.restUntil) {
+		return expiry
+	}
+	return v.restUntil
+}
+
+// scrape returns when the node is next due if it is scraped in every period.
+func (v *visit) scrape(ctx context.Context) time.Time {
 	next := v.schedule.regular(v.name, v.start)
 	if v.target == nil {
 		v.cfg.Client.Forget(v.name)

@@ -26,6 +26,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
@@ -153,7 +154,7 @@ func (d *Dir) Run(ctx context.Context) error {
 	if err := d.restore(); err != nil {
 		return err
 	}
-	tick := time.NewTicker(d.period)
+	tick := notify.NewTicker(d.period)
 	defer tick.Stop()
 	for {
 		d.watch.follow(d.cfg.Dir, d.log)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -65,17 +66,17 @@ func (m *Monitor) Run(ctx context.Context) error {
 	m.inherited = restored.ongoing()
 	m.mu.Unlock()
 
-	tick := time.NewTicker(period)
-	defer tick.Stop()
 	select {
 	case <-m.cfg.Ready:
-	case <-tick.C:
+	case <-time.After(period):
 	case <-ctx.Done():
 		return nil
 	}
 	m.setRecording(true)
 	defer m.save()
 	defer m.setRecording(false) // components that stop have problems that are none
+	tick := notify.NewTicker(period)
+	defer tick.Stop()
 	for saved := (time.Time{}); ; {
 		m.Problems(ctx)
 		if time.Since(saved) >= saveInterval && m.save() {

@@ -152,7 +152,10 @@ func (*Host) Listener(ctx context.Context, path string) (process int, err error)
 	var peer *unix.Ucred
 	var credErr error
 	err = raw.Control(func(fd uintptr) { peer, credErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
-	if err = errors.Join(err, credErr); err != nil {
+	if err == nil {
+		err = credErr
+	}
+	if err != nil {
 		return 0, fmt.Errorf("get the peer credentials of %s: %w", path, err)
 	}
 	return int(peer.Pid), nil

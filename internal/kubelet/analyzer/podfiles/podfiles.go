@@ -19,6 +19,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 const (
@@ -85,7 +86,7 @@ func New(cfg Config) *Meter {
 // Run measures each pod once a minute until ctx is done. It then cancels all measurements.
 func (m *Meter) Run(ctx context.Context) error {
 	defer m.retain(nil)
-	ticker := time.NewTicker(checkInterval)
+	ticker := notify.NewTicker(checkInterval)
 	defer ticker.Stop()
 	for {
 		pods := m.cfg.Pods()

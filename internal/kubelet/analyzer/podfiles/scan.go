@@ -174,7 +174,10 @@ func place(pod *v1.Pod, running []*container, m diskusage.Mount) (ephemeral.Dele
 		name, _, _ := strings.Cut(rest, "/") // the rest is a subPath
 		return ephemeral.DeletedFile{Volume: name}, true
 	}
-	i := slices.IndexFunc(running, func(c *container) bool { return m == c.layer || len(c.volumes) > 0 && isBelow(m.Root, c.id) })
+	i := slices.IndexFunc(running, func(c *container) bool {
+		inImageVolume := len(c.volumes) > 0 && isBelow(m.Root, c.id)
+		return m == c.layer || inImageVolume
+	})
 	if i < 0 {
 		return ephemeral.DeletedFile{}, false
 	}

@@ -30,6 +30,7 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 		Summary: s, Volumes: make([][]podvolumes.Measurement, 0, len(pods)), pods: make([]source, 0, len(pods)), host: c.host, layers: c.images[1].path,
 		activity: make(map[string]resourcemetrics.Activity, len(pods)),
 	}
+	c.updateLayers(ctx, pods, s.Node.Runtime)
 	c.updateContainers(ctx, pods)
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()

@@ -1,6 +1,7 @@
 package stats
 
 import (
+	"context"
 	"strings"
 	"time"
 
@@ -63,7 +64,7 @@ func (s series) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector. It exports only the last collection, so deleted pods
 // leave no series behind.
 func (s series) Collect(ch chan<- prometheus.Metric) {
-	last := s.c.last.Load()
+	last := s.c.Latest(context.Background())
 	if last == nil {
 		return
 	}

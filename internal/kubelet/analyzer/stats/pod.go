@@ -86,7 +86,7 @@ func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, of *so
 	for i := range p.Containers {
 		container := &p.Containers[i]
 		id := of.status.Container(container.Name).ID
-		if layer, ok := layerOf(c.containers[id]); ok {
+		if layer, ok := c.layer(id); ok {
 			container.Rootfs = onDisk(other.Layer(id, layer), layers)
 			sum.add(container.Rootfs)
 		}

@@ -11,6 +11,7 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
@@ -29,7 +30,9 @@ type query struct {
 // CPU. On failure it retains the previous values and their timestamps.
 func (c *Collector) updateContainers(ctx context.Context, pods []*v1.Pod) {
 	now := query{time.Now(), c.images[1]}
-	if now.at.Sub(c.queried.at) < maxLayerAge && now.disk.sameUsage(c.queried.disk) && !slices.ContainsFunc(pods, c.needsRuntime) {
+	layersAreCurrent := now.at.Sub(c.queried.at) < maxLayerAge && now.disk.sameUsage(c.queried.disk)
+	needsLayers := c.cfg.Layers == nil && !layersAreCurrent
+	if !needsLayers && !slices.ContainsFunc(pods, c.needsRuntime) {
 		return
 	}
 	c.queried = query{}
@@ -47,20 +50,77 @@ func (c *Collector) updateContainers(ctx context.Context, pods []*v1.Pod) {
 }
 
 // needsRuntime reports whether a pod needs new stats from the runtime in every collection: it has a
-// limit that they enforce, or a container that is new or runs on another kernel.
+// container that runs on another kernel or, if the runtime measures the layers, one that is new or has
+// a limit.
 func (c *Collector) needsRuntime(pod *v1.Pod) bool {
-	limited := func(c v1.Container) bool { return !c.Resources.Limits.StorageEphemeral().IsZero() }
-	if slices.ContainsFunc(pod.Spec.Containers, limited) || slices.ContainsFunc(pod.Spec.InitContainers, limited) {
+	measuresLayers := c.cfg.Layers == nil
+	if measuresLayers && hasStorageLimit(pod) {
 		return true
 	}
-	status, err := c.cfg.Statuses.Get(pod.UID)
-	return err == nil && status != nil && slices.ContainsFunc(status.Containers, func(s observed.ContainerStatus) bool {
-		if s.State != observed.Running || status.Container(s.Name).ID != s.ID {
-			return false
+	return slices.ContainsFunc(c.runningContainers(pod), func(id string) bool {
+		if measuresLayers && c.containers[id] == nil {
+			return true
 		}
-		pids, _ := c.cfg.Groups.Processes(c.cfg.PodGroups.Container(c.cfg.PodGroups.Group(pod), s.ID))
-		return len(pids) == 0 || c.containers[s.ID] == nil
+		pids, _ := c.cfg.Groups.Processes(c.cfg.PodGroups.Container(c.cfg.PodGroups.Group(pod), id))
+		return len(pids) == 0
 	})
+}
+
+func hasStorageLimit(pod *v1.Pod) bool {
+	limited := func(c v1.Container) bool { return !c.Resources.Limits.StorageEphemeral().IsZero() }
+	return slices.ContainsFunc(pod.Spec.Containers, limited) || slices.ContainsFunc(pod.Spec.InitContainers, limited)
+}
+
+// runningContainers returns the IDs of the newest container of each name, if that is running.
+func (c *Collector) runningContainers(pod *v1.Pod) (ids []string) {
+	status, err := c.cfg.Statuses.Get(pod.UID)
+	if err != nil || status == nil {
+		return nil
+	}
+	for i := range status.Containers {
+		s := &status.Containers[i]
+		if s.State == observed.Running && status.Container(s.Name).ID == s.ID {
+			ids = append(ids, s.ID)
+		}
+	}
+	return ids
+}
+
+// updateLayers measures the layers that are due, and replaces the usage that the
+// runtime has reported for its filesystems, which is then out of date.
+func (c *Collector) updateLayers(ctx context.Context, pods []*v1.Pod, disks *statsapi.RuntimeStats) {
+	if c.cfg.Layers == nil || disks == nil || disks.ImageFs == nil {
+		return
+	}
+	running := map[string]bool{}
+	for _, pod := range pods {
+		for _, id := range c.runningContainers(pod) {
+			running[id] = true
+		}
+	}
+	disk := disks.ImageFs
+	diskUsed := ptr.Deref(disk.CapacityBytes, 0) - ptr.Deref(disk.AvailableBytes, 0)
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+	defer cancel()
+	if c.check("writable layers", "", c.cfg.Layers.Update(ctx, running, diskUsed, maxLayerWait)) {
+		if bytes, inodes, ok := c.cfg.Layers.Total(); ok {
+			c.allLayers = &ephemeral.Amount{Bytes: bytes, Inodes: inodes}
+		}
+	}
+	for _, fs := range []*statsapi.FsStats{disks.ImageFs, disks.ContainerFs} {
+		if fs != nil && c.allLayers != nil {
+			fs.UsedBytes = &c.allLayers.Bytes
+			fs.InodesUsed = &c.allLayers.Inodes
+		}
+	}
+}
+
+// layer returns the usage of a container's writable layer, if it has been measured.
+func (c *Collector) layer(id string) (statsapi.FsStats, bool) {
+	if c.cfg.Layers != nil {
+		return c.cfg.Layers.Layer(id)
+	}
+	return layerOf(c.containers[id])
 }
 
 // sameUsage reports whether the runtime has reported the same usage for d and other.

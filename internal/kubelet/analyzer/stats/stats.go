@@ -1,13 +1,14 @@
 // Package stats collects the resource usage of the node and its pods, containers and volumes into
 // upstream's Summary, and derives the metrics endpoints from it.
 //
-// Collection runs on a timer, and requests are served from the last collection, in which every
-// value has a timestamp. However many clients there are and however slow the runtime is, only one
-// collection runs at a time and requests wait only for the first. The CPU rate, usageNanoCores, is
-// computed from two consecutive collections.
+// Requests are served from the last collection, in which every value has a timestamp. A request that
+// finds it older than a few seconds triggers a new one; without requests there is one a minute. However
+// many clients there are and however slow the runtime is, only one collection runs at a time, and a
+// request waits for it only briefly. The CPU rate, usageNanoCores, is computed from two consecutive
+// collections.
 //
-// Most stats are read directly from cgroups. The runtime provides image and writable layer usage,
-// and everything for containers that run on another kernel, as with gVisor and Kata. Packages
+// Most stats are read directly from cgroups. The runtime or package layerstats provides the usage of layers,
+// and the runtime everything for containers that run on another kernel, as with gVisor and Kata. Packages
 // volumestats and podfiles provide the other disk usage. The pod list is the desired state, so a pod
 // whose containers are down has volume stats until it has finished. A read error affects only its
 // own entry and is logged once and counted; unknown values are omitted, never reported as 0. The
@@ -36,6 +37,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
@@ -101,6 +104,23 @@ type files interface {
 	Usage(uid types.UID) ephemeral.Usage
 }
 
+// layers measures the layers of images and containers; see layerstats.Meter.
+type layers interface {
+	Update(ctx context.Context, running map[string]bool, diskUsed uint64, timeout time.Duration) error
+	Layer(container string) (statsapi.FsStats, bool)
+	Total() (bytes, inodes uint64, ok bool)
+}
+
+const (
+	// idlePeriod is the time between collections without requests. It is just over a minute, so that a
+	// client that reads once a minute causes all collections.
+	idlePeriod = 65 * time.Second
+	// maxWait is how long a request waits for a collection before it is served from the previous one.
+	maxWait = 2 * time.Second
+	// maxLayerWait is how long a collection waits for the walks of layers.
+	maxLayerWait = maxWait / 4
+)
+
 // Config configures a Collector. Fields are required unless noted otherwise.
 type Config struct {
 	Node      string
@@ -118,16 +138,19 @@ type Config struct {
 	Logs          logs
 	Volumes       volumes
 	Files         files
+	Layers        layers                // optional; replaces the runtime's stats of layers
 	Events        events                // receives OOM kills that a container survives; optional
 	Metrics       prometheus.Registerer // optional
 	Log           *slog.Logger
 
-	Period  time.Duration // interval between collections; default 10s
+	// MaxAge is how long a collection is served. The default, 8s, gives a client that polls every 10s
+	// a new one each time.
+	MaxAge  time.Duration
 	Timeout time.Duration // for each runtime call, and for all pods' logs and sandboxes; default 5s
 }
 
 func (c Config) withDefaults() Config {
-	c.Period = cmp.Or(c.Period, 10*time.Second)
+	c.MaxAge = cmp.Or(c.MaxAge, 8*time.Second)
 	c.Timeout = cmp.Or(c.Timeout, 5*time.Second)
 	return c
 }
@@ -137,14 +160,17 @@ type Collector struct {
 	cfg    Config
 	errors *prometheus.CounterVec
 
-	last  atomic.Pointer[Collection]
-	first chan struct{} // closed once last is set
+	last    atomic.Pointer[Collection]
+	first   chan struct{} // closed once last is set
+	readers *notify.Readers
+	trigger notify.Signal
 
 	// Owned by Run, without a lock.
 	cpu            map[string]cpuReading                 // by cgroup path
 	containers     map[string]*runtimeapi.ContainerStats // as last reported by the runtime, by ID
 	queried        query                                 // from which containers comes; zero after a failure
 	images         [2]disk                               // image and container filesystems, likewise
+	allLayers      *ephemeral.Amount                     // the last complete total of Config.Layers, or nil
 	sandboxImages  map[string]string                     // by sandbox ID
 	failures       map[failure]string                    // errors of the current collection
 	lastErrors     map[failure]string                    // and of the previous one
@@ -173,7 +199,7 @@ type cpuReading struct {
 func New(cfg Config) *Collector {
 	c := &Collector{
 		cfg: cfg.withDefaults(), first: make(chan struct{}), cpu: map[string]cpuReading{}, containers: map[string]*runtimeapi.ContainerStats{},
-		started: time.Now(),
+		started: time.Now(), readers: notify.NewReaders(maxWait), trigger: notify.NewSignal(),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "holdfast_stats_errors_total", Help: "Errors reading stats for the Summary, by source",
 		}, []string{"part"}),
@@ -186,9 +212,8 @@ func New(cfg Config) *Collector {
 
 // Run collects until ctx is done.
 func (c *Collector) Run(ctx context.Context) error {
-	ticker := time.NewTicker(c.cfg.Period)
-	defer ticker.Stop()
 	for {
+		began := time.Now()
 		collection := c.collect(ctx)
 		if ctx.Err() != nil {
 			return nil
@@ -196,27 +221,49 @@ func (c *Collector) Run(ctx context.Context) error {
 		if c.last.Swap(collection) == nil {
 			close(c.first)
 		}
-		select {
-		case <-ctx.Done():
+		c.readers.Updated()
+		if !c.awaitNeed(ctx, began) {
 			return nil
-		case <-ticker.C:
 		}
 	}
 }
 
-// Last returns the last collection, waiting only if there is none yet. The caller must not modify
-// it.
+// awaitNeed waits until the collection that began at a time needs a successor. It reports whether ctx
+// is still active.
+func (c *Collector) awaitNeed(ctx context.Context, began time.Time) bool {
+	if !retry.Sleep(ctx, time.Until(began.Add(c.cfg.MaxAge))) {
+		return false
+	}
+	if c.readers.Skip() {
+		select {
+		case <-c.readers.Waiting():
+		case <-c.trigger:
+		case <-time.After(time.Until(began.Add(idlePeriod))):
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// Trigger requests a collection as soon as the last one has expired. It does not block.
+func (c *Collector) Trigger() { c.trigger.Notify() }
+
+// Last returns a current collection or, if that takes too long, the previous one. It waits for the
+// first until ctx is done. The caller must not modify the result.
 func (c *Collector) Last(ctx context.Context) (*Collection, error) {
 	select {
 	case <-c.first:
-		return c.last.Load(), nil
+		return c.Latest(ctx), nil
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
 }
 
-// Latest is like Last, but returns nil rather than wait.
-func (c *Collector) Latest() *Collection { return c.last.Load() }
+// Latest is like Last, but returns nil rather than wait for the first collection.
+func (c *Collector) Latest(ctx context.Context) *Collection {
+	c.readers.Read(ctx)
+	return c.last.Load()
+}
 
 // A Collection is an immutable snapshot of the node's stats.
 type Collection struct {

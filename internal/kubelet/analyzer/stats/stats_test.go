@@ -252,7 +252,7 @@ func TestContainersDown(t *testing.T) {
 	})
 }
 
-// While the runtime hangs, any number of requests are served from the last collection and only one
+// While the runtime hangs, requests wait only briefly and are served from the last collection, and only one
 // runtime call is in flight.
 func TestRuntimeHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -270,10 +270,10 @@ func TestRuntimeHangs(t *testing.T) {
 		}
 		var runtimeCalls int
 		w.set(func() { runtimeCalls = w.runtimeCalls })
-		if since := time.Since(began); since != 0 || runtimeCalls != 2 {
+		if since := time.Since(began); since != maxWait || runtimeCalls != 2 {
 			t.Errorf("50 requests took %v and called the runtime %d times", since, runtimeCalls-1)
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(4 * time.Second) // past the runtime's timeout
 		synctest.Wait()
 		got := last(t, c)
 		if r := got.Summary.Pods[0].Containers[0].Rootfs; r == nil || r.Time.Unix() != 1_700_000_000 || !got.Failed {

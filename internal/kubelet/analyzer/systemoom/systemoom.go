@@ -30,11 +30,16 @@ const maxRecord = 8192
 // begins with "Memory cgroup out of memory".
 const killRecord = `^[0-7],[^;]*;Out of memory[^:]*: Killed process (\d+) \((.*)\) total-vm:`
 
-// A Watcher reports OOM kills. All fields are required.
+// anyKillRecord also matches the kills in a cgroup.
+const anyKillRecord = `^[0-7],[^;]*;[^:]*ut of memory[^:]*: Killed process `
+
+// A Watcher reports OOM kills. All fields but OnKill are required.
 type Watcher struct {
 	Recorder record.EventRecorder
 	Node     *v1.ObjectReference
 	Log      *slog.Logger
+	// OnKill is called after each OOM kill, also in a cgroup. It must not block.
+	OnKill func()
 }
 
 // Run reports kills until ctx is done. An unreadable kernel log, as in a container, is only logged.
@@ -64,6 +69,7 @@ func (w *Watcher) follow(ctx context.Context) error {
 // fails.
 func (w *Watcher) report(log io.Reader) error {
 	kill := regexp.MustCompile(killRecord)
+	anyKill := regexp.MustCompile(anyKillRecord)
 	buffer := make([]byte, maxRecord)
 	for {
 		n, err := log.Read(buffer)
@@ -72,6 +78,9 @@ func (w *Watcher) report(log io.Reader) error {
 		}
 		if err != nil {
 			return err
+		}
+		if w.OnKill != nil && anyKill.Match(buffer[:n]) {
+			w.OnKill()
 		}
 		if match := kill.FindSubmatch(buffer[:n]); match != nil {
 			w.Recorder.Eventf(w.Node, v1.EventTypeWarning, reason.SystemOOM, "System OOM encountered, victim process: %s, pid: %s", match[2], match[1])

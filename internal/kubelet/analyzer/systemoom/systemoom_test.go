@@ -32,7 +32,8 @@ func (r *records) Read(buffer []byte) (int, error) {
 func TestReport(t *testing.T) {
 	const usage = " total-vm:1052432kB, anon-rss:901120kB, file-rss:4kB, shmem-rss:0kB, UID:0 pgtables:1820kB oom_score_adj:1000\n"
 	recorder := record.NewFakeRecorder(10)
-	w := Watcher{Recorder: recorder, Node: &v1.ObjectReference{Kind: "Node", Name: "n1"}}
+	kills := 0
+	w := Watcher{Recorder: recorder, Node: &v1.ObjectReference{Kind: "Node", Name: "n1"}, OnKill: func() { kills++ }}
 	err := w.report(&records{
 		"6,901,5000,-;oom-kill:constraint=CONSTRAINT_NONE,nodemask=(null),cpuset=/,mems_allowed=0,global_oom,task_memcg=/,task=stress,pid=41,uid=0\n",
 		"3,902,5001,-;Out of memory: Killed process 41 (stress)" + usage,
@@ -43,6 +44,9 @@ func TestReport(t *testing.T) {
 	})
 	if !errors.Is(err, io.EOF) {
 		t.Errorf("got %v, want EOF", err)
+	}
+	if kills != 3 {
+		t.Errorf("OnKill was called %d times, want it for the kill in a cgroup too", kills)
 	}
 	close(recorder.Events)
 	var got []string

@@ -78,7 +78,6 @@ func parse(data []byte) (record, error) {
 
 // save persists the stats if they have changed.
 func (a *Analyzer) save() {
-	a.saved = time.Now()
 	if a.cfg.File == "" || !a.changed {
 		return
 	}

@@ -40,7 +40,8 @@ func claimOf(pod *v1.Pod, v *v1.Volume) string {
 // isEphemeral reports whether a volume counts toward the pod's ephemeral storage. The list is
 // upstream's.
 func isEphemeral(v *v1.Volume) bool {
-	return v.EmptyDir != nil && v.EmptyDir.Medium == v1.StorageMediumDefault || v.ConfigMap != nil || v.GitRepo != nil
+	isDiskEmptyDir := v.EmptyDir != nil && v.EmptyDir.Medium == v1.StorageMediumDefault
+	return isDiskEmptyDir || v.ConfigMap != nil || v.GitRepo != nil
 }
 
 // withSizeLimit returns usage with the volume's sizeLimit, if it has one, as the capacity.

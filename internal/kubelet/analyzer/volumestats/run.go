@@ -8,6 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
@@ -17,8 +18,6 @@ const (
 	// recheckInterval is the polling interval for a volume that is not mounted yet, or whose path
 	// is being measured already.
 	recheckInterval = time.Second
-	// savePeriod is how often the stats are persisted while the kubelet runs.
-	savePeriod = 10 * time.Minute
 	// cancelFactor is the multiple of Config.Timeout after which a measurement is cancelled.
 	cancelFactor = 10
 )
@@ -31,7 +30,6 @@ func (a *Analyzer) Run(ctx context.Context) error {
 		a.cfg.Log.Info("volumeStatsAggPeriod is negative; measuring volumes only for storage limits and disk pressure")
 	}
 	a.load()
-	a.saved = time.Now()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var next time.Time // when schedule must run again
@@ -41,7 +39,7 @@ func (a *Analyzer) Run(ctx context.Context) error {
 			for _, t := range a.inFlight {
 				t.cancel()
 			}
-			a.save()
+			a.save() // only now: each save wakes the disk, and measuring recovers what a crash loses
 			return nil
 		case r := <-a.done:
 			if at := a.handleResult(ctx, r); at.Before(next) {
@@ -51,9 +49,6 @@ func (a *Analyzer) Run(ctx context.Context) error {
 			next = a.schedule(ctx, time.Now())
 		case <-timer.C:
 			next = a.schedule(ctx, time.Now())
-		}
-		if time.Since(a.saved) > savePeriod {
-			a.save()
 		}
 		timer.Reset(time.Until(next))
 	}
@@ -92,7 +87,8 @@ func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 		}
 		for name, v := range a.mu.pods[pod.UID] {
 			switch {
-			case v.measuring || a.off && !v.requested:
+			case v.measuring:
+			case a.off && !v.requested:
 			case !v.requested && now.Before(v.due):
 				wait(v.due)
 			case a.inFlight[v.path] != nil: // hung, or in flight for another pod with the same path
@@ -280,8 +276,9 @@ func (a *Analyzer) recordLocked(v *volume, r result, now time.Time) {
 	if v.failed != nil {
 		a.cfg.Log.Info("volume measurement recovered", "podUID", r.uid, "volume", r.name)
 	}
-	if abnormal := r.usage.Abnormal; abnormal != nil && *abnormal != "" && (v.usage.Abnormal == nil || *v.usage.Abnormal != *abnormal) {
-		a.reportAbnormal(r.uid, r.name, *abnormal)
+	abnormal := ptr.Deref(r.usage.Abnormal, "")
+	if abnormal != "" && abnormal != ptr.Deref(v.usage.Abnormal, "") {
+		a.reportAbnormal(r.uid, r.name, abnormal)
 	}
 	v.usage = r.usage
 	v.measured = now
@@ -307,7 +304,8 @@ func (a *Analyzer) reportAbnormal(uid types.UID, name, why string) {
 // any other slow attempt, or one that outlived its cancellation, was blocked on a device or a
 // server.
 func (a *Analyzer) cost(r result) time.Duration {
-	isWalk := r.err == nil && r.usage.Method == podvolumes.ByWalk || errors.Is(r.err, context.DeadlineExceeded)
+	finishedWalk := r.err == nil && r.usage.Method == podvolumes.ByWalk
+	isWalk := finishedWalk || errors.Is(r.err, context.DeadlineExceeded)
 	if !isWalk || r.took > (cancelFactor+1)*a.cfg.Timeout {
 		return 0
 	}

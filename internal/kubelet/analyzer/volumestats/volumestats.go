@@ -92,8 +92,7 @@ type Analyzer struct {
 	// Owned by Run, without a lock.
 	inFlight map[string]*attempt // by path, including hung attempts
 	queue    []queued            // volumes that are due, in FIFO order
-	saved    time.Time
-	changed  bool // since the last save
+	changed  bool                // since the last save
 
 	mu struct {
 		sync.Mutex

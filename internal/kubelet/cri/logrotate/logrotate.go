@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 // runtime reopens a running container's log.
@@ -75,7 +76,7 @@ func (r *Rotator) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	tick := time.NewTicker(r.cfg.Policy.Interval)
+	tick := notify.NewTicker(r.cfg.Policy.Interval)
 	defer tick.Stop()
 	for {
 		r.checkAll(ctx)

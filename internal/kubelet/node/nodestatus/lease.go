@@ -18,15 +18,23 @@ import (
 func (r *Reporter) renew(ctx context.Context) {
 	var lease *coordinationv1.Lease // as last written; nil if it must be read first
 	failures := 0
-	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
+	renewed := false // by the last attempt
+	for delay := time.Duration(0); r.awaitRenewal(ctx, delay); {
 		delay = r.cfg.LeaseDuration / 4
 		if r.deleted.Load() {
 			lease = nil
+			r.cfg.LeaseReaders.Updated()
+			continue
+		}
+		if renewed && r.cfg.LeaseReaders.Skip() {
+			lease = nil // another client may change it before the next renewal
 			continue
 		}
 
 		var err error
 		lease, err = r.tryRenew(ctx, lease)
+		r.cfg.LeaseReaders.Updated()
+		renewed = err == nil
 		if ctx.Err() != nil {
 			return
 		}
@@ -45,6 +53,17 @@ func (r *Reporter) renew(ctx context.Context) {
 		r.watched.distrust()
 		delay = retry.JitteredBackoff(failures, initialBackoff, maxBackoff)
 	}
+}
+
+// awaitRenewal waits for delay, or until a client needs a renewal that was skipped. It reports whether
+// ctx is still active.
+func (r *Reporter) awaitRenewal(ctx context.Context, delay time.Duration) bool {
+	select {
+	case <-time.After(delay):
+	case <-r.cfg.LeaseReaders.Waiting():
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
 }
 
 // tryRenew updates the Lease's renew time and returns the Lease. After an error it returns nil,

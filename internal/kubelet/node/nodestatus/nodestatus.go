@@ -32,6 +32,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -120,6 +121,10 @@ type Config struct {
 	// Watch, if not nil, follows the Node, so that a comparison costs no request. Otherwise each
 	// comparison reads the Node.
 	Watch listwatch.Client[*v1.NodeList]
+
+	// LeaseReaders and NodeReaders, if not nil, know the clients that read the Lease and the Node. A
+	// renewal, or the report of an unchanged status, is then skipped until a client would see it.
+	LeaseReaders, NodeReaders *notify.Readers
 
 	// Version returns the Kubernetes version to report as kubeletVersion. It is called at each
 	// comparison, on Run's goroutine.
@@ -262,8 +267,9 @@ func (r *Reporter) reportLoop(ctx context.Context) {
 		if !wasReady {
 			period = r.cfg.StartPeriod
 		}
-		timer := time.NewTimer(period)
+		timer := time.NewTimer(notify.UntilTick(period))
 		triggered := false
+		awaited := false
 		select {
 		case <-ctx.Done():
 			timer.Stop()
@@ -271,14 +277,21 @@ func (r *Reporter) reportLoop(ctx context.Context) {
 		case <-r.trigger:
 			timer.Stop()
 			triggered = true
+		case <-r.cfg.NodeReaders.Waiting():
+			timer.Stop()
+			awaited = true
 		case <-timer.C:
 		}
 		changed := r.pollRuntime(ctx) || r.readinessDiffers()
 		urgent := changed && !time.Now().Before(r.retryAt)
-		periodic := time.Since(comparedAt) >= r.cfg.StatusFrequency
-		if triggered || urgent || periodic {
+		// The margin keeps a late tick from postponing the comparison by a whole period.
+		periodic := time.Since(comparedAt) > r.cfg.StatusFrequency-period/2
+		if triggered || awaited || urgent || periodic {
 			wasReady = r.report(ctx) || wasReady // once ready, keep the slower period
 			comparedAt = time.Now()
+		}
+		if awaited {
+			r.cfg.NodeReaders.Updated() // even if the report has failed
 		}
 	}
 }
@@ -372,7 +385,7 @@ func (r *Reporter) write(ctx context.Context, node *v1.Node) (ready bool, err er
 	desired := node.DeepCopy()
 	reasons := r.fill(ctx, desired)
 	changed := !sameStatus(&node.Status, &desired.Status) && !r.lastWrite.repeats(node, desired)
-	if !changed && time.Since(r.reportedAt) < r.cfg.ReportFrequency+r.delay {
+	if !changed && !r.needsHeartbeat() {
 		r.setNode(node)
 		return isReady(node), nil
 	}
@@ -384,6 +397,7 @@ func (r *Reporter) write(ctx context.Context, node *v1.Node) (ready bool, err er
 	if err != nil {
 		return false, fmt.Errorf("patch node status: %w", err)
 	}
+	r.cfg.NodeReaders.Updated()
 	r.lastWrite = statusWrite{sent: &desired.Status, stored: &node.Status}
 
 	// Many nodes may change or start at once, so jitter the next report by up to half a period.
@@ -397,6 +411,15 @@ func (r *Reporter) write(ctx context.Context, node *v1.Node) (ready bool, err er
 	r.setNode(node)
 	r.emitEvents(node, reasons)
 	return isReady(node), nil
+}
+
+// needsHeartbeat reports whether a status that has not changed is to be reported now.
+func (r *Reporter) needsHeartbeat() bool {
+	if r.reportedAt.IsZero() {
+		return true
+	}
+	due := time.Since(r.reportedAt) >= r.cfg.ReportFrequency+r.delay
+	return due && !r.cfg.NodeReaders.Skip()
 }
 
 // reportLocally updates the Node in State and returns whether it is ready.

@@ -147,7 +147,7 @@ func (c *Checkpointer) Trigger() {
 
 // Run keeps the checkpoint current until ctx is done, then syncs one last time.
 func (c *Checkpointer) Run(ctx context.Context) error {
-	timer := time.NewTicker(c.cfg.Period)
+	timer := notify.NewTicker(c.cfg.Period)
 	defer timer.Stop()
 	for {
 		c.sync()

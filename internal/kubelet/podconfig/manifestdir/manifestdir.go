@@ -160,9 +160,9 @@ func (d *Dir) Run(ctx context.Context) error {
 		return err
 	}
 	d.shared.put(d.state.set, nil, time.Time{})
-	period := time.NewTicker(d.cfg.Period)
+	period := notify.NewTicker(d.cfg.Period)
 	defer period.Stop()
-	check := time.NewTicker(replaceCheckInterval)
+	check := notify.NewTicker(replaceCheckInterval)
 	defer check.Stop()
 
 	due := after(d.sync(ctx))

@@ -20,6 +20,9 @@ const (
 	// maxPollInterval bounds the wait for a container that is not running. AddPod normally wakes
 	// the worker; the poll is a fallback.
 	maxPollInterval = 10 * time.Second
+
+	// minAlignedPeriod is the shortest period for which a shift by half a second does not matter.
+	minAlignedPeriod = 5 * time.Second
 )
 
 // A worker runs one probe of one container.
@@ -99,9 +102,20 @@ func (w *worker) step(ctx context.Context, now time.Time) time.Duration {
 	if w.startedBefore(container) { // a static pod's mirror may have arrived since adopt
 		return poll
 	}
-	w.due = now.Add(w.period())
 	w.runProbe(ctx, w.ip(status))
+	w.due = w.nextDue(now)
 	return max(time.Until(w.due), 0)
+}
+
+// nextDue returns the time of the probe that follows one which began at now. The probes of healthy
+// containers move to the nearest whole second, so that they wake the node together. Exec probes are too
+// heavy to be run in bursts, and failures are counted at their exact period.
+func (w *worker) nextDue(now time.Time) time.Time {
+	due := now.Add(w.period())
+	if !w.last || w.probe.Exec != nil || w.period() < minAlignedPeriod {
+		return due
+	}
+	return notify.Align(due.Add(-time.Second/2), time.Second, 0)
 }
 
 // adopt resets the worker for a new container. It returns false while it is unknown whether that

@@ -261,7 +261,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	if l.cfg.Sweep != nil {
 		wg.Go(func() { l.runSweeper(ctx) })
 	}
-	housekeeping := time.NewTicker(l.cfg.Housekeeping)
+	housekeeping := notify.NewTicker(l.cfg.Housekeeping)
 	defer housekeeping.Stop()
 	for {
 		l.markIteration()

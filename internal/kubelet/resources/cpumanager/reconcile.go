@@ -10,13 +10,13 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/cpuset"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 // Run reconciles after each change and once per period, until ctx is done. Without the static
@@ -36,7 +36,7 @@ func (m *Manager) Run(ctx context.Context) error {
 
 // repeat calls step until it is done or ctx is.
 func (m *Manager) repeat(ctx context.Context, step func(context.Context) (done bool, err error)) {
-	ticker := time.NewTicker(m.cfg.Policy.Period)
+	ticker := notify.NewTicker(m.cfg.Policy.Period)
 	defer ticker.Stop()
 	for {
 		done, err := step(ctx)

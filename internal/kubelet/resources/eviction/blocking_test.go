@@ -54,8 +54,8 @@ func TestBlocking(t *testing.T) {
 				m := New(Config{
 					Policy: policy, SingleNode: test.singleNode, Dir: nodeDir, Machine: largeDisks{disks},
 					Runtime: h, Cgroups: h, Logs: h, Volumes: h, Files: otherFiles{h}, Workers: h, Statuses: h,
-					IsRunning: func(types.UID, string) bool { return true },
-					Images:    h.removeImages, Containers: h.removeContainers, Changed: func() {},
+					RunningContainers: func(types.UID) []string { return []string{"c"} },
+					Images:            h.removeImages, Containers: h.removeContainers, Changed: func() {},
 					Recorder: &record.FakeRecorder{}, Node: &v1.ObjectReference{},
 					Metrics: prometheus.NewRegistry(), Log: slog.New(slog.DiscardHandler),
 				})

@@ -33,6 +33,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 // machine provides the host's resource usage. Calls read current values and do not block.
@@ -111,8 +112,10 @@ type Config struct {
 	Files     files
 	Workers   workers
 	Statuses  statuses
-	// IsRunning reports whether a pod's container is running. It must not block.
-	IsRunning func(uid types.UID, containerID string) bool
+	// RunningContainers returns the IDs of a pod's running containers. It must not block.
+	RunningContainers func(uid types.UID) []string
+	// Layers, if not nil, replaces the runtime's stats of writable layers.
+	Layers layers
 
 	// Images removes unused images and Containers removes exited containers. They may block, and
 	// are called from one goroutine.
@@ -149,6 +152,8 @@ type Manager struct {
 
 	// Owned by Run, without a lock.
 	history    history
+	lastSeen   observations      // in the previous round
+	mountsAt   time.Time         // when the runtime last reported mounts
 	mounts     mounts            // as last reported by the runtime
 	lastErrors map[string]string // last error of each failing source
 
@@ -176,21 +181,21 @@ func New(cfg Config) *Manager {
 func (m *Manager) Run(ctx context.Context) error {
 	if m.cfg.Known != nil {
 		m.evaluate(ctx)
-		m.sleep(ctx, m.cfg.Known)
+		sleep(ctx, m.cfg.Period, m.cfg.Known)
 	}
 	for ctx.Err() == nil {
 		if victims := m.round(ctx); len(victims) > 0 {
 			m.waitForCleanup(ctx, victims)
 			continue
 		}
-		m.sleep(ctx, nil)
+		sleep(ctx, notify.UntilTick(m.cfg.Period), nil)
 	}
 	return nil
 }
 
-// sleep waits for one period, or until early is closed.
-func (m *Manager) sleep(ctx context.Context, early <-chan struct{}) {
-	timer := time.NewTimer(m.cfg.Period)
+// sleep waits for d, or until early is closed.
+func sleep(ctx context.Context, d time.Duration, early <-chan struct{}) {
+	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():

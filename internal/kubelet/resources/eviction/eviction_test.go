@@ -273,8 +273,8 @@ func startKnown(t *testing.T, h *host, settings Settings, known <-chan struct{})
 	r := &rig{t: t, host: h, events: record.NewFakeRecorder(1000), metrics: prometheus.NewRegistry()}
 	r.Manager = New(Config{
 		Policy: p, Dir: nodeDir, Machine: h, Runtime: h, Cgroups: h, Logs: h, Volumes: h, Files: otherFiles{h}, Workers: h, Statuses: h,
-		IsRunning: func(_ types.UID, id string) bool { return id != exitedID },
-		Images:    h.removeImages, Containers: h.removeContainers, Changed: func() { h.do(func() { h.say("changed") }) }, Known: known,
+		RunningContainers: func(types.UID) []string { return []string{"c"} },
+		Images:            h.removeImages, Containers: h.removeContainers, Changed: func() { h.do(func() { h.say("changed") }) }, Known: known,
 		Recorder: r.events, Node: &v1.ObjectReference{Kind: "Node", Name: "n"}, Metrics: r.metrics, Log: slog.New(slog.DiscardHandler),
 	})
 	testkit.Run(t, r.Run)
@@ -383,7 +383,7 @@ func TestUnrelievablePressure(t *testing.T) {
 		h.others, h.slow = 950, 2*time.Second
 		r := start(t, h, hard("nodefs.available", "100", "pid.available", "750"))
 		r.after(time.Second, "DiskPressure PIDPressure", "changed", "remove containers", "Evicted forks disrupted=true", "kill forks in 1s")
-		r.after(10*time.Second, "DiskPressure PIDPressure", "remove containers")
+		r.after(5*time.Second, "DiskPressure PIDPressure", "remove containers")
 		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0].Message, "nodefs.available is 50, less than 100: no evictable pod uses this resource") {
 			t.Errorf("problems %v", problems)
 		}

@@ -3,6 +3,7 @@ package eviction
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -31,6 +32,7 @@ func (m *Manager) evictOverLimits(ctx context.Context, l layout) []evicted {
 	if len(limited) == 0 {
 		return nil
 	}
+	m.refreshLayers(ctx, slices.DeleteFunc(slices.Clone(limited), limitsOnlyVolumes), limitLayerTimeout)
 	containers, err := m.containers(ctx)
 	m.logChange("containers", err)
 	m.refresh(ctx, limited)
@@ -56,6 +58,12 @@ func hasStorageLimit(pod *v1.Pod) bool {
 	}
 	_, limited := limitOf(pod)
 	return limited
+}
+
+// limitsOnlyVolumes reports whether none of a pod's limits counts its writable layers.
+func limitsOnlyVolumes(pod *v1.Pod) bool {
+	_, limited := limitOf(pod)
+	return !limited
 }
 
 func limitOf(pod *v1.Pod) (resource.Quantity, bool) {

@@ -35,10 +35,14 @@ const (
 // unknown.
 func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Pod) map[types.UID]podUsage {
 	all := map[types.UID]podUsage{}
+	_, holdsLayers := l.holds(s)
+	needsLayers := s.isDisk() && holdsLayers
+	if needsLayers && !m.refreshLayers(ctx, pods, m.cfg.Timeout) {
+		return all // without a layer that is being measured, the wrong pod might rank first
+	}
 	containers, err := m.containers(ctx)
 	m.logChange("containers", err)
-	_, layers := l.holds(s)
-	if err != nil && s.isDisk() && layers {
+	if err != nil && needsLayers {
 		return all // the usage of writable layers is unknown
 	}
 	if s.isDisk() {
@@ -160,9 +164,15 @@ func (m *Manager) containers(ctx context.Context) (map[types.UID][]container, er
 	now := time.Now()
 	for _, c := range list {
 		uid := types.UID(c.GetAttributes().GetLabels()[runtimelabels.PodUID])
-		if id := c.GetAttributes().GetId(); m.cfg.IsRunning(uid, id) {
-			all[uid] = append(all[uid], container{id, containerStats(c, now)})
+		id := c.GetAttributes().GetId()
+		if !slices.Contains(m.cfg.RunningContainers(uid), id) {
+			continue
 		}
+		usage := containerStats(c, now)
+		if m.cfg.Layers != nil {
+			usage.Rootfs = m.freshLayer(id)
+		}
+		all[uid] = append(all[uid], container{id, usage})
 	}
 	return all, nil
 }

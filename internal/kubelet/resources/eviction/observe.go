@@ -78,7 +78,14 @@ func (m *Manager) observeDisk(seen observations, path string, bytes, inodesFree 
 
 var errNoImageFS = errors.New("the container runtime reports no image filesystem")
 
+// maxMountsAge is how long the runtime's mount points are reused. They change only with its
+// configuration.
+const maxMountsAge = time.Minute
+
 func (m *Manager) updateMounts(ctx context.Context) {
+	if time.Since(m.mountsAt) < maxMountsAge {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
 	resp, err := m.cfg.Runtime.ImageFS(ctx)
@@ -89,6 +96,7 @@ func (m *Manager) updateMounts(ctx context.Context) {
 	if err != nil {
 		return
 	}
+	m.mountsAt = time.Now()
 	m.mounts = mounts{images: mountOf(resp.GetImageFilesystems()), layers: mountOf(resp.GetContainerFilesystems())}
 	if m.mounts.layers == "" {
 		m.mounts.layers = m.mounts.images // older runtimes do not report a separate container filesystem

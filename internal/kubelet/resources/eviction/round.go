@@ -31,6 +31,10 @@ func (m *Manager) round(ctx context.Context) []evicted {
 	if ctx.Err() != nil {
 		return nil
 	}
+	if m.cfg.Policy.nearsDiskThreshold(m.lastSeen, seen) {
+		m.refreshLayers(ctx, m.running(), 0)
+	}
+	m.lastSeen = seen
 	if victims := m.evictOverLimits(ctx, l); len(victims) > 0 || ctx.Err() != nil {
 		return victims
 	}

@@ -30,6 +30,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 const (
@@ -82,7 +84,7 @@ func (c *Collector) Run(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), c.synced...) {
 		return ctx.Err()
 	}
-	tick := time.NewTicker(period)
+	tick := notify.NewTicker(period)
 	defer tick.Stop()
 	for {
 		if err := c.collect(ctx); err != nil && ctx.Err() == nil {

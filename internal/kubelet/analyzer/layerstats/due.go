@@ -1,0 +1,53 @@
+package layerstats
+
+import "time"
+
+const (
+	// minRest is the shortest time between two walks of a layer for readers, as in containerd.
+	minRest = 5 * time.Second
+	// minRefreshRest keeps the steps of one eviction round from repeating a walk.
+	minRefreshRest = time.Second
+	// roundPeriod is the time between two eviction rounds.
+	roundPeriod = 10 * time.Second
+	// restPerFile keeps the walks of a layer at about 0.03 % of a CPU: a file takes some 3 µs, and a
+	// layer of 100,000 files then rests for 17 minutes. The count is used rather than the duration of
+	// the walk, which on a busy host is mostly waiting.
+	restPerFile = 10 * time.Millisecond
+	maxRest     = 30 * time.Minute
+	// busyRestPerFile applies once the usage of the filesystem has changed by significantChange bytes,
+	// which the layer may have caused.
+	busyRestPerFile   = restPerFile / 20
+	significantChange = 256 << 20
+)
+
+// A measurement is the usage of a layer, and the circumstances in which it was measured. The zero
+// value stands for none.
+type measurement struct {
+	bytes, inodes uint64
+	began, ended  time.Time
+	running       bool   // the layer's container was running
+	diskUsed      uint64 // bytes in use on the filesystem
+}
+
+// isBestAvailable reports whether a caller that can wait for timeout should use this measurement: it
+// ended after the last eviction round, and another would take too long.
+func (m measurement) isBestAvailable(now time.Time, timeout time.Duration) bool {
+	return now.Sub(m.ended) <= roundPeriod && m.ended.Sub(m.began) > timeout
+}
+
+// isDue reports whether a reader of the layer's usage should get a new measurement.
+func (m measurement) isDue(now time.Time, running bool, diskUsed uint64) bool {
+	if m.began.IsZero() {
+		return true
+	}
+	if !running {
+		// Only a running container changes its layer, so one walk after its exit suffices.
+		return m.running
+	}
+	perFile := restPerFile
+	if max(diskUsed, m.diskUsed)-min(diskUsed, m.diskUsed) >= significantChange {
+		perFile = busyRestPerFile
+	}
+	rest := min(max(time.Duration(m.inodes)*perFile, minRest), maxRest) //nolint:gosec // no filesystem has that many files
+	return now.Sub(m.ended) >= rest
+}

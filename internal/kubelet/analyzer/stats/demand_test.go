@@ -1,0 +1,79 @@
+package stats
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+)
+
+func TestCollectsOnDemand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, stop := run(t, newWorld().config())
+		defer stop()
+		age := func(collection *Collection) time.Duration {
+			return time.Since(collection.Summary.Node.Memory.Time.Time)
+		}
+		after := func(d time.Duration) *Collection {
+			time.Sleep(d)
+			synctest.Wait()
+			return c.last.Load()
+		}
+
+		if got := age(after(time.Minute)); got != time.Minute {
+			t.Errorf("without requests, the collection after a minute is %v old", got)
+		}
+		if got := age(after(5 * time.Second)); got != 0 {
+			t.Errorf("after the idle period, the collection is %v old", got)
+		}
+		for range 10 {
+			after(10 * time.Second)
+			if got := age(last(t, c)); got != 0 {
+				t.Errorf("a client that polls got a collection that is %v old", got)
+			}
+		}
+		if previous := after(time.Second); last(t, c) != previous {
+			t.Error("a second client caused another collection")
+		}
+		c.Trigger()
+		if got := age(after(c.cfg.MaxAge - time.Second)); got != 0 {
+			t.Errorf("after a trigger, the collection is %v old", got)
+		}
+	})
+}
+
+// meteredLayers has a writable layer for each running container, and an image.
+type meteredLayers struct{ running map[string]bool }
+
+func (l *meteredLayers) Update(_ context.Context, running map[string]bool, _ uint64, _ time.Duration) error {
+	l.running = running
+	return nil
+}
+
+func (l *meteredLayers) Layer(id string) (statsapi.FsStats, bool) {
+	return statsapi.FsStats{UsedBytes: new(uint64(70))}, l.running[id]
+}
+
+func (*meteredLayers) Total() (bytes, inodes uint64, ok bool) { return 170, 9, true }
+
+func TestMeteredLayersNeedNoContainerStats(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		cfg := w.config()
+		cfg.Layers = new(meteredLayers)
+		c, stop := run(t, cfg)
+		s := last(t, c).Summary
+		stop()
+		if got := *s.Pods[0].Containers[0].Rootfs.UsedBytes; got != 70 {
+			t.Errorf("the layer has %d bytes", got)
+		}
+		if disks := s.Node.Runtime; *disks.ImageFs.UsedBytes != 170 || *disks.ContainerFs.InodesUsed != 9 {
+			t.Errorf("the runtime's filesystems: %+v, %+v", disks.ImageFs, disks.ContainerFs)
+		}
+		if w.runtimeCalls != 0 {
+			t.Errorf("the runtime was asked for container stats %d times", w.runtimeCalls)
+		}
+	})
+}

@@ -1,0 +1,74 @@
+package eviction
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+)
+
+const (
+	// limitLayerTimeout is how long a round waits for the layers of pods with a limit. The next round
+	// uses the result of a longer walk.
+	limitLayerTimeout = time.Second
+	// lookaheadRounds is how many rounds before a filling disk would cross a threshold all layers are
+	// measured, so that the pods can be ranked at once when it does.
+	lookaheadRounds = 6
+)
+
+// layers measures writable layers on request, for a runtime that does not do so by itself.
+type layers interface {
+	// Refresh starts measuring the layers of containers, and waits for at most timeout.
+	Refresh(ctx context.Context, containers []string, timeout time.Duration)
+	// Layer returns the last measurement. It does not block.
+	Layer(container string) (stats.FsStats, bool)
+	// MeasuringSince returns when a running measurement began, or the zero time. It does not block.
+	MeasuringSince(container string) time.Time
+}
+
+// nearsDiskThreshold reports whether a disk that continues to fill as it has between two observations
+// crosses a threshold within lookaheadRounds.
+func (p *Policy) nearsDiskThreshold(before, now observations) bool {
+	expected := maps.Clone(now)
+	for signal, o := range now {
+		consumed := before[signal].available - o.available
+		if consumed <= 0 {
+			delete(expected, signal)
+			continue
+		}
+		o.available -= lookaheadRounds * consumed
+		expected[signal] = o
+	}
+	return slices.ContainsFunc(p.thresholds, func(t threshold) bool {
+		return t.signal.isDisk() && t.crossed(expected, false)
+	})
+}
+
+// refreshLayers measures the writable layers of pods, if the runtime needs to be asked, and waits for at
+// most timeout. It reports whether the pods can be ranked: false means that a layer's usage is unknown
+// but about to be known. A walk that takes too long for a fresh result is not waited for.
+func (m *Manager) refreshLayers(ctx context.Context, pods []*v1.Pod, timeout time.Duration) (complete bool) {
+	if m.cfg.Layers == nil {
+		return true
+	}
+	var ids []string
+	for _, pod := range pods {
+		ids = append(ids, m.cfg.RunningContainers(pod.UID)...)
+	}
+	m.cfg.Layers.Refresh(ctx, ids, timeout)
+	return !slices.ContainsFunc(ids, func(id string) bool {
+		return m.freshLayer(id) == nil && time.Since(m.cfg.Layers.MeasuringSince(id)) < staleAfter
+	})
+}
+
+// freshLayer returns the usage of a container's layer according to Config.Layers, or nil.
+func (m *Manager) freshLayer(id string) *stats.FsStats {
+	layer, ok := m.cfg.Layers.Layer(id)
+	if !ok || time.Since(layer.Time.Time) >= staleAfter {
+		return nil
+	}
+	return &layer
+}

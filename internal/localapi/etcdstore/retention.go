@@ -1,0 +1,43 @@
+package etcdstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// retentionPeriod is how far back a watch can start, as upstream. History is dropped after one to two
+// such periods.
+const retentionPeriod = 5 * time.Minute
+
+// retention bounds the store's history. Upstream's compactor coordinates with other servers through a
+// key that it writes in every period, so it would never let an idle store rest.
+type retention struct {
+	markedAt  time.Time
+	marked    int64 // the revision at markedAt
+	compacted int64 // the revision of the last compaction
+}
+
+// dropOldHistory compacts the store up to the revision that it had a period ago. It writes nothing if
+// no revision has been added since the last compaction.
+func (s *Store) dropOldHistory(ctx context.Context, client *clientv3.Client, now time.Time) error {
+	r := &s.retention
+	// The margin absorbs the jitter of maintenance runs.
+	if now.Sub(r.markedAt) < retentionPeriod-time.Second {
+		return nil
+	}
+	if r.marked > r.compacted {
+		_, err := client.Compact(ctx, r.marked)
+		if err != nil && !errors.Is(err, rpctypes.ErrCompacted) {
+			return fmt.Errorf("compact the store: %w", err)
+		}
+		r.compacted = r.marked
+	}
+	r.markedAt = now
+	r.marked = s.server.Server.KV().Rev()
+	return nil
+}
