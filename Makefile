@@ -193,7 +193,7 @@ controlplane: $(BIN)/tools/controlplane $(BIN)/tools/kubectl ## a real control p
 fuzz: ## every fuzz target for 30 s
 	@./test/runner/run fuzz
 
-bench: deps-bench build $(BIN)/tools/controlplane $(BIN)/tools/crun ## measure, and write the tables in the docs: hours (root; PART=docs: one hour)
+bench: deps-bench build $(BIN)/tools/controlplane $(BIN)/tools/crun ## measure, and write the tables in the docs: hours (root; PART=docs: two)
 	@./bench/run $(PART)
 
 fmt: $(LINT) ## format the code

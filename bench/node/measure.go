@@ -270,7 +270,7 @@ func (m *meter) sample(ctx context.Context, pods int) (sample, error) {
 func components(processes []procfs.Process, self int) map[string]usage {
 	groups := map[string]usage{}
 	for _, p := range processes {
-		name, u := component(p.Name), usage{1, p.Anon + p.PageTables, p.RSS, p.PSS, p.CPU + p.ChildCPU, p.Written}
+		name, u := component(p.Name), usage{1, p.Anon + p.PageTables, p.CPU + p.ChildCPU, p.Written}
 		if p.PID == 1 || p.PID == self {
 			name, u = "exited", usage{CPU: p.ChildCPU}
 		}

@@ -21,7 +21,7 @@ func example() *results {
 			workload: {Processes: pods, Memory: 1 << 40, CPU: time.Hour},
 		}}
 	}
-	u := usage{Processes: 1, Memory: 50 << 20, RSS: 130 << 20, PSS: 120 << 20, CPU: 300 * time.Millisecond, Written: 10 << 10}
+	u := usage{Processes: 1, Memory: 50 << 20, CPU: 300 * time.Millisecond, Written: 10 << 10}
 	return &results{
 		Method: method{Sizes: sizes{0, 10, 110, 250}, IdleAt: sizes{0, 50}, Starts: 3, CRDs: 40, Rollouts: 30},
 		Contenders: []result{{
@@ -54,8 +54,6 @@ func TestTables(t *testing.T) {
 		"| each further pod, 10 → 110 | 1.0 MiB | 1.0 MiB (1.0) |",
 		"| each further pod, 110 → 250 | 1.0 MiB | – |",
 		"| anonymous memory, 10 pods after 30 rollouts | 70 MiB | – |",
-		"| resident memory, as `ps` shows it, 0 pods | 130 MiB | 0 MiB |",
-		"| PSS, 0 pods | 120 MiB | 0 MiB |",
 		"| idle CPU, 0 pods | 1.0 % | 0 % |",
 		"| idle disk writes, 0 pods | 20 KiB/min | 0 KiB/min |",
 		"| anonymous memory, 40 CRDs | 90 MiB | – |",

@@ -79,15 +79,13 @@ type sample struct {
 // usage is the resource usage of a group of processes.
 type usage struct {
 	Processes int           `json:"processes"`
-	Memory    int64         `json:"memory"` // anonymous memory and page tables
-	RSS       int64         `json:"rss,omitempty"`
-	PSS       int64         `json:"pss"`
+	Memory    int64         `json:"memory"`        // anonymous memory and page tables
 	CPU       time.Duration `json:"cpu,omitempty"` // including reaped children
 	Written   int64         `json:"written,omitempty"`
 }
 
 func (u usage) plus(v usage) usage {
-	return usage{u.Processes + v.Processes, u.Memory + v.Memory, u.RSS + v.RSS, u.PSS + v.PSS, u.CPU + v.CPU, u.Written + v.Written}
+	return usage{u.Processes + v.Processes, u.Memory + v.Memory, u.CPU + v.CPU, u.Written + v.Written}
 }
 
 // total is the usage of the contender, which excludes the workload.

@@ -43,24 +43,6 @@ func memoryRow(pods int) row {
 	return sampleRow("anonymous memory", "MiB", pods, func(s sample) float64 { return mib(s.total().Memory) })
 }
 
-// residentRow is the sum of what ps shows for the processes of an empty node. With pods that sum
-// would count the shims' shared binary many times.
-func residentRow() row {
-	return sampleRow("resident memory, as `ps` shows it", "MiB", 0, func(s sample) float64 { return mib(s.total().RSS) })
-}
-
-func agentResidentRow() row {
-	return row{"of that, Holdfast's agent", "MiB", func(r *result) (float64, bool) {
-		s, _ := r.at(0)
-		u, ok := s.Components[agent]
-		return mib(u.RSS), ok
-	}}
-}
-
-func pssRow(pods int) row {
-	return sampleRow("PSS", "MiB", pods, func(s sample) float64 { return mib(s.total().PSS) })
-}
-
 // idleRow is a rate over a sample's idle period.
 func idleRow(label, unit string, pods int, rate func(usage, time.Duration) float64) row {
 	return row{fmt.Sprintf("idle %s, %d pods", label, pods), unit, func(r *result) (float64, bool) {
@@ -146,7 +128,7 @@ func (m method) rows() []row {
 			}
 		}
 	}
-	memory := slices.Concat(each(m.Sizes, memoryRow), growth, agedRows(m.Rollouts), []row{residentRow(), agentResidentRow()}, each(m.Sizes, pssRow))
+	memory := slices.Concat(each(m.Sizes, memoryRow), growth, agedRows(m.Rollouts))
 	return slices.Concat(memory, each(idle, cpuRow), each(idle, writesRow), crdRows(m.CRDs), []row{
 		startRow("ready", func(s coldStart) time.Duration { return s.Ready }),
 		responseRow(),
@@ -180,7 +162,7 @@ func (r *results) comparison() string {
 
 // headlines returns the README's chart and table.
 func (r *results) headlines() string {
-	rows := []row{residentRow(), memoryRow(0), memoryRow(defaultMaxPods), cpuRow(50), responseRow(), burstTimeRow()}
+	rows := []row{memoryRow(0), memoryRow(defaultMaxPods), cpuRow(50), responseRow(), burstTimeRow()}
 	return fmt.Sprintf("![Memory of the node by number of pods](%s)\n\n%s", chartFile, r.table(rows, false))
 }
 

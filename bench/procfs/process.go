@@ -21,7 +21,6 @@ type Process struct {
 	PID        int
 	Name       string // base name of the first argument
 	PageTables int64
-	PSS        int64
 	ChildCPU   time.Duration // of the children that it has reaped
 }
 
@@ -51,7 +50,7 @@ func hasMemory(dir string) bool {
 
 func readProcess(dir string) (p Process, err error) {
 	text := map[string]string{}
-	for _, name := range []string{"cmdline", "stat", "status", "smaps_rollup"} {
+	for _, name := range []string{"cmdline", "stat", "status"} {
 		data, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil {
 			return p, err
@@ -60,12 +59,11 @@ func readProcess(dir string) (p Process, err error) {
 	}
 	command, _, _ := strings.Cut(text["cmdline"], "\x00")
 	p.Name = filepath.Base(command)
-	var errs [5]error
+	var errs [4]error
 	p.PID, errs[0] = strconv.Atoi(filepath.Base(dir))
 	p.Usage, errs[1] = ReadUsage(p.PID)
 	p.PageTables, errs[2] = kibField(text["status"], "VmPTE:")
-	p.PSS, errs[3] = kibField(text["smaps_rollup"], "Pss:")
-	p.ChildCPU, errs[4] = childCPU(text["stat"])
+	p.ChildCPU, errs[3] = childCPU(text["stat"])
 	return p, errors.Join(errs[:]...)
 }
 

@@ -33,7 +33,7 @@ func TestReadProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p.PID != os.Getpid() || p.Name == "" || p.Anon <= 0 || p.PageTables <= 0 || p.PSS <= 0 {
+	if p.PID != os.Getpid() || p.Name == "" || p.Anon <= 0 || p.PageTables <= 0 {
 		t.Errorf("got %+v for process %d", p, os.Getpid())
 	}
 }

@@ -40,7 +40,7 @@ if [[ -e /sys/fs/cgroup/cgroup.controllers ]]; then
 fi
 mount --make-rshared /
 
-# Both ends of the uplink are here, so no packet leaves. The address is hostAddress in host.go.
+# Both ends of the uplink are here, so no packet leaves. The address is Address in isolated.go.
 echo bench >/proc/sys/kernel/hostname
 ip link set lo up
 ip link add uplink up type veth peer name gateway

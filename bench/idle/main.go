@@ -1,0 +1,145 @@
+// Command idle measures what a node costs while nothing happens: its CPU, its wake-ups, its writes at
+// the block device, and the smallest memory limit under which it works.
+//
+// Each case is a node on an isolated host, and all run side by side. They do not disturb each other,
+// because only CPU time and counters are read. The memory limits are searched while the other nodes
+// settle, since a node that thrashes does slow the others down.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-dev/holdfast/bench/page"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+// manyPods is the size of the node with pods.
+const manyPods = 30
+
+// options are the command's flags.
+type options struct {
+	bin          string
+	docs         bool
+	settle, idle time.Duration
+	files        int
+	limits       limitRange
+}
+
+// results has nil for a part that was not measured.
+type results struct {
+	costs  []cost
+	limits []limit
+}
+
+func main() {
+	if err := run(context.Background()); err != nil {
+		fmt.Fprintln(os.Stderr, "bench/idle:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context) error {
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	var o options
+	flag.StringVar(&o.bin, "bin", "bin/holdfast", "the binary to measure, beside its directory runtime")
+	flag.BoolVar(&o.docs, "docs", false, "write the tables into README.md and docs/performance.md")
+	flag.DurationVar(&o.settle, "settle", 11*time.Minute, "rest before the idle period; a node compacts its store and takes a snapshot ten minutes after its start")
+	flag.DurationVar(&o.idle, "idle", 30*time.Minute, "length of the idle period; 0 skips it. The usage history is written every 30 minutes")
+	flag.IntVar(&o.files, "files", 100_000, "number of files in one container; 0 skips that node")
+	flag.IntVar(&o.limits.low, "limit-low", 96, "a memory limit in MiB that is known to be too small")
+	flag.IntVar(&o.limits.high, "limit-high", 592, "the largest memory limit to try, in MiB; 0 skips the search")
+	flag.IntVar(&o.limits.step, "limit-step", 16, "precision of the search, in MiB")
+	flag.Parse()
+	if o.limits.step < 1 {
+		return errors.New("-limit-step must be at least 1")
+	}
+	var err error
+	if o.bin, err = filepath.Abs(o.bin); err != nil {
+		return err
+	}
+	head, err := page.Head("idle", fmt.Sprintf("An idle period of %.0f minutes, after %.0f of rest. Single", o.idle.Minutes(), o.settle.Minutes()))
+	if err != nil {
+		return err
+	}
+
+	r, err := measure(ctx, o)
+	if err != nil {
+		return err
+	}
+	fmt.Fprint(os.Stdout, head+r.table())
+	if !o.docs {
+		return nil
+	}
+	if err := page.Replace("docs/performance.md", "idle", head+r.table()); err != nil {
+		return err
+	}
+	return page.Replace("README.md", "idle", r.headlines())
+}
+
+func measure(ctx context.Context, o options) (r results, err error) {
+	var nodes []*idleNode
+	defer func() {
+		for _, n := range nodes {
+			err = errors.Join(err, n.remove())
+		}
+	}()
+	for _, c := range o.cases() {
+		say("starting the node with %s", c)
+		n, err := startIdle(ctx, o.bin, c)
+		if err != nil {
+			return r, fmt.Errorf("the node with %s: %w", c, err)
+		}
+		nodes = append(nodes, n)
+	}
+	settled := time.Now().Add(o.settle)
+
+	if o.limits.high > 0 {
+		if r.limits, err = findLimits(ctx, o); err != nil {
+			return r, err
+		}
+	}
+	if len(nodes) == 0 {
+		return r, nil
+	}
+	if !retry.Sleep(ctx, time.Until(settled)) {
+		return r, ctx.Err()
+	}
+
+	say("idle until %s", time.Now().Add(o.idle).Format(time.TimeOnly))
+	r.costs = make([]cost, len(nodes))
+	group, ctx := errgroup.WithContext(ctx)
+	for i, n := range nodes {
+		group.Go(func() (err error) {
+			r.costs[i], err = n.measure(ctx, o.idle)
+			return err
+		})
+	}
+	return r, group.Wait()
+}
+
+func (o options) cases() []idleCase {
+	if o.idle <= 0 {
+		return nil
+	}
+	cases := []idleCase{{}, {pods: manyPods}}
+	if o.files > 0 {
+		cases = append(cases, idleCase{pods: manyPods, files: o.files})
+	}
+	return cases
+}
+
+// say prints a progress message.
+func say(format string, args ...any) {
+	fmt.Fprintf(os.Stderr, time.Now().Format(time.TimeOnly)+" "+format+"\n", args...)
+}
