@@ -37,7 +37,10 @@ func (s *Store) dropOldHistory(ctx context.Context, client *clientv3.Client, now
 		}
 		r.compacted = r.marked
 	}
-	r.markedAt = now
 	r.marked = s.server.Server.KV().Rev()
+	if r.markedAt.IsZero() {
+		r.compacted = r.marked // the history of earlier processes is dropped with the writes of the start
+	}
+	r.markedAt = now
 	return nil
 }

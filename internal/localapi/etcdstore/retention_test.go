@@ -35,6 +35,7 @@ func TestDropOldHistory(t *testing.T) {
 		return err
 	}
 
+	wait(1)
 	old := put()
 	put()
 	wait(5)

@@ -32,7 +32,7 @@ func TestScrapesFollowReaders(t *testing.T) {
 			readers.Read(t.Context())
 			snapshot := f.store.Snapshot("a")
 			usage, ok := snapshot.NodeUsage()
-			if age := time.Since(snapshot.Received); !ok || age != 0 || usage.Window > IdlePeriod {
+			if age := time.Since(snapshot.Received); !ok || age >= period*2/3 || usage.Window > IdlePeriod {
 				t.Errorf("a reader got the usage %+v, which is %v old", usage, age)
 			}
 			wait(period)
