@@ -72,7 +72,7 @@ func newWorld() *world {
 func (w *world) config() stats.Config {
 	return stats.Config{
 		Node: "node", Dir: "/", Pods: func() []*v1.Pod { return w.pods }, Statuses: w, Groups: w, PodGroups: w, Machine: w, Runtime: w, RuntimeSocket: "/run/runtime.sock",
-		Logs: w, Volumes: w, Files: w, Log: slog.New(slog.DiscardHandler), Period: time.Hour,
+		Logs: w, Volumes: w, Files: w, Log: slog.New(slog.DiscardHandler), MaxAge: time.Hour,
 	}
 }
 
