@@ -63,14 +63,14 @@ func deployHTTPS(w *isolatedHost, n *node) (servesSite func() error) {
 	n.kubectl("-n", "kube-system", "create", "secret", "docker-registry", "registry",
 		"--docker-server", address, "--docker-username", registryUser, "--docker-password", registryPassword)
 
-	// All files arrive at once. The test's build of cert-manager lacks the health endpoint and the startup check.
+	// All files arrive at once. The test's build of cert-manager lacks metrics, the health endpoint and the startup check.
 	n.write("traefik.yaml", ingress)
 	n.write("issuer.yaml", read(t, examples+"/https/issuer.yaml"))
 	n.write("site.yaml", read(t, examples+"/https/site.yaml"))
 	n.write("cert-manager.yaml", strings.Replace(chart, "oci://quay.io/jetstack", "oci://"+address, 1)+fmt.Sprintf(`
   repoCA: %q
   dockerRegistrySecret: {name: registry}
-  values: {securityContext: {runAsUser: 1000}, livenessProbe: {enabled: false}, startupapicheck: {enabled: false},
+  values: {securityContext: {runAsUser: 1000}, livenessProbe: {enabled: false}, startupapicheck: {enabled: false}, prometheus: {enabled: false},
     webhook: {securityContext: {runAsUser: 1000}}, cainjector: {securityContext: {runAsUser: 1000}}}
 `, ca))
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -26,8 +27,10 @@ func TestHealthyNodeIsSilent(t *testing.T) {
 		`silences: [{code: HostUnfit}, {code: NodeDiskFilling}]`)
 	began := time.Now()
 
-	n.write("jobs.yaml", "---\n"+alarmCronJob("short", "", "ttlSecondsAfterFinished: 0,", `exit, "0"`)+
-		"\n---\n"+alarmCronJob("long", "concurrencyPolicy: Forbid,", "", "sleep, 150s"))
+	short := alarmCronJob("short", "", "ttlSecondsAfterFinished: 0,", `exit, "0"`)
+	long := alarmCronJob("long", "concurrencyPolicy: Forbid,", "", "sleep, 150s")
+	// With the default backoff limit, a Job that the power cut interrupts runs again.
+	n.write("jobs.yaml", strings.ReplaceAll("---\n"+short+"\n---\n"+long, "backoffLimit: 0, ", ""))
 	n.write("storage.yaml", read(t, "../../examples/storage.yaml"))
 	servesSite := deployHTTPS(host, n)
 
@@ -45,13 +48,13 @@ func TestHealthyNodeIsSilent(t *testing.T) {
 		}
 		probed := fmt.Sprintf(`env: [{name: ROUND, value: "%d"}], readinessProbe: {httpGet: {port: 8080}, initialDelaySeconds: 20}`, round)
 		n.write("web.yaml", "---\n"+alarmDeployment("web", probed)+"\n---\n"+alarmService("web", "", "web", 8080))
+		n.awaitOutput("kubectl get deployment web -o jsonpath={.status.observedGeneration}/{.status.replicas}/{.status.readyReplicas}", fmt.Sprint(round+1, "/1/1"))
 		n.eventually("the site is served", servesSite)
 
 		// The passing of time is what is tested.
 		time.Sleep(time.Until(began.Add(*silentFor * time.Duration(round+1) / rounds)))
 	}
 
-	n.awaitOutput("kubectl get deployment web -o jsonpath={.metadata.generation}/{.status.readyReplicas}", fmt.Sprint(rounds, "/1"))
 	n.awaitOutput("restic snapshots", "/holdfast/")
 	var got []string
 	for _, match := range regexp.MustCompile(`((?:ERROR|WARNING|RESOLVED) .*) \(.*\)\n`).FindAllStringSubmatch(hook.text(), -1) {

@@ -19,10 +19,11 @@ import (
 
 var smallMemory = flag.Int("memory", 512, "memory of TestSmallMachine's guest, in MiB")
 
-// certManagerValues fit cert-manager's chart to the tests' build, which lacks the health endpoint
+// certManagerValues fit cert-manager's chart to the tests' build, which lacks metrics, the health endpoint
 // and the startup check.
 const certManagerValues = `crds: {enabled: true}
 startupapicheck: {enabled: false}
+prometheus: {enabled: false}
 securityContext: {runAsUser: 1000}
 livenessProbe: {enabled: false}
 cainjector:
