@@ -107,7 +107,7 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		Parser:     parser,
 		Check:      check,
 		Gate:       k.ImageGate(),
-		Kustomize:  kustomize.Build,
+		Kustomize:  kustomize.BuildWithLog(env.logger(componentManifests)),
 		Publish:    s.publishDir,
 		Metrics:    env.metrics,
 		Log:        env.logger(componentManifests),

@@ -7,6 +7,7 @@ package kustomize
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,12 +21,23 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 )
 
-// building serializes builds, because kustomize keeps its schema in global variables.
+// building serializes builds, because kustomize stores its schema in global variables.
 var building sync.Mutex
 
-// Build returns the objects of the kustomization in dir as YAML. A Component has
-// none by itself. Build implements [manifestdir.BuildFunc].
-func Build(dir string, inputs manifestdir.Inputs) (objects []byte, err error) {
+// Build returns the objects of the kustomization in dir as YAML. A Component has no objects by
+// itself. Build implements [manifestdir.BuildFunc], and accepts deprecated fields silently.
+func Build(dir string, inputs manifestdir.Inputs) ([]byte, error) {
+	return build(dir, inputs, slog.New(slog.DiscardHandler))
+}
+
+// BuildWithLog returns a function like [Build] that logs a warning for each deprecated field.
+func BuildWithLog(log *slog.Logger) manifestdir.BuildFunc {
+	return func(dir string, inputs manifestdir.Inputs) ([]byte, error) {
+		return build(dir, inputs, log)
+	}
+}
+
+func build(dir string, inputs manifestdir.Inputs, log *slog.Logger) (objects []byte, err error) {
 	building.Lock()
 	defer building.Unlock()
 	defer func() {
@@ -34,15 +46,21 @@ func Build(dir string, inputs manifestdir.Inputs) (objects []byte, err error) {
 			err = fmt.Errorf("kustomize failed: %v", r)
 		}
 	}()
-	files := &localFS{FileSystem: filesys.MakeFsOnDisk(), root: dir, inputs: inputs}
+
+	deprecations := &deprecations{log: log}
+	defer deprecations.restoreStderr()
+
+	files := &localFS{FileSystem: filesys.MakeFsOnDisk(), root: dir, inputs: inputs, deprecations: deprecations}
 	built, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(files, dir)
 	switch {
-	case files.rejected != nil: // kustomize replaces this error with a misleading one
+	case files.rejected != nil: // kustomize replaces this error with a misleading error
 		return nil, files.rejected
 	case files.component:
 		return nil, nil
 	case err != nil:
-		return nil, errors.New(strings.Join(strings.Fields(strings.ReplaceAll(err.Error(), dir+"/", "")), " "))
+		message := strings.ReplaceAll(err.Error(), dir+"/", "")
+		oneLine := strings.Join(strings.Fields(message), " ")
+		return nil, errors.New(oneLine)
 	}
 	return built.AsYaml()
 }
@@ -51,8 +69,9 @@ func Build(dir string, inputs manifestdir.Inputs) (objects []byte, err error) {
 // would make it use the network.
 type localFS struct {
 	filesys.FileSystem
-	root   string
-	inputs manifestdir.Inputs
+	root         string
+	inputs       manifestdir.Inputs
+	deprecations *deprecations
 
 	component bool // the root is a Component
 	rejected  error
@@ -64,7 +83,7 @@ func (f *localFS) CleanedAbs(path string) (filesys.ConfirmedDir, string, error) 
 	return f.FileSystem.CleanedAbs(path)
 }
 
-// ReadFile reads a kustomization, or a file that one refers to.
+// ReadFile reads a kustomization, or a file that a kustomization refers to.
 func (f *localFS) ReadFile(path string) ([]byte, error) {
 	data, err := f.inputs.Read(path)
 	if err != nil {
@@ -75,7 +94,10 @@ func (f *localFS) ReadFile(path string) ([]byte, error) {
 		if err := k.Unmarshal(data); err != nil {
 			return data, nil //nolint:nilerr // kustomize decodes it the same way, and reports the error
 		}
-		f.component = f.component || filepath.Dir(path) == f.root && k.Kind == types.ComponentKind
+		if filepath.Dir(path) == f.root && k.Kind == types.ComponentKind {
+			f.component = true
+		}
+		f.deprecations.report(path, &k)
 		err = checkKustomization(&k)
 	} else {
 		err = checkPlugins(data)

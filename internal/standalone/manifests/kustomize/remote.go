@@ -2,7 +2,6 @@ package kustomize
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -33,7 +32,7 @@ func checkPaths(paths ...string) error {
 func fileOf(source string) string { return source[strings.Index(source, "=")+1:] }
 
 func checkKustomization(k *types.Kustomization) error {
-	if len(k.HelmCharts)+len(k.HelmChartInflationGenerator) > 0 { // kustomize still honours deprecated fields
+	if len(k.HelmCharts) > 0 || len(k.HelmChartInflationGenerator) > 0 { // kustomize still honours deprecated fields
 		return errors.New("helmCharts is not supported; use the output of `helm template`, or `helm install`")
 	}
 	plugins := slices.Concat(k.Generators, k.Transformers, k.Validators)
@@ -60,7 +59,8 @@ func checkKustomization(k *types.Kustomization) error {
 		sources = append(sources, g.KvPairSources)
 	}
 	for _, s := range sources {
-		paths = append(append(paths, s.EnvSource), s.EnvSources...)
+		paths = append(paths, s.EnvSource)
+		paths = append(paths, s.EnvSources...)
 		for _, source := range s.FileSources {
 			paths = append(paths, source, fileOf(source))
 		}
@@ -77,7 +77,8 @@ func checkPlugins(data []byte) error {
 	if !bytes.Contains(data, []byte(konfig.BuiltinPluginApiVersion)) {
 		return nil
 	}
-	for dec := yaml.NewDecoder(bytes.NewReader(data)); ; {
+	dec := yaml.NewDecoder(bytes.NewReader(data))
+	for {
 		var doc any
 		if err := dec.Decode(&doc); err != nil {
 			return nil //nolint:nilerr // the end, or something that kustomize cannot use as a plugin either
@@ -88,16 +89,22 @@ func checkPlugins(data []byte) error {
 	}
 }
 
+// checkPluginValue checks a YAML value, which is stored under key. inPlugin is set if the value is part of
+// the configuration of a built-in plugin.
 func checkPluginValue(value any, key string, inPlugin bool) error {
-	var errs []error
 	switch v := value.(type) {
 	case map[string]any:
+		isPlugin := v["apiVersion"] == konfig.BuiltinPluginApiVersion
 		for key, child := range v {
-			errs = append(errs, checkPluginValue(child, key, inPlugin || v["apiVersion"] == konfig.BuiltinPluginApiVersion))
+			if err := checkPluginValue(child, key, inPlugin || isPlugin); err != nil {
+				return err
+			}
 		}
 	case []any:
 		for _, item := range v {
-			errs = append(errs, checkPluginValue(item, key, inPlugin))
+			if err := checkPluginValue(item, key, inPlugin); err != nil {
+				return err
+			}
 		}
 	case string:
 		if inPlugin && slices.Contains(pathKeys, strings.ToLower(key)) {
@@ -106,5 +113,5 @@ func checkPluginValue(value any, key string, inPlugin bool) error {
 			}
 		}
 	}
-	return cmp.Or(errs...)
+	return nil
 }
