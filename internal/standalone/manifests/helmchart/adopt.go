@@ -24,7 +24,7 @@ var foreignObject = regexp.MustCompile(`(\w+) "([^"]+)" in namespace "([^"]*)" e
 
 const claimKind = "PersistentVolumeClaim"
 
-// retainedKinds holds the kinds of the objects that outlive their release.
+// retainedKinds maps the kinds of the objects that outlive their release to their resources.
 var retainedKinds = map[string]schema.GroupVersionResource{
 	claimKind:                  corev1.SchemeGroupVersion.WithResource("persistentvolumeclaims"),
 	"PersistentVolume":         corev1.SchemeGroupVersion.WithResource("persistentvolumes"),
@@ -33,9 +33,9 @@ var retainedKinds = map[string]schema.GroupVersionResource{
 	"CustomResourceDefinition": {Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"},
 }
 
-// helmAdopting runs a Helm command. If the chart has a claim that exists and has no owner, such as one
-// that was created to import data, the release adopts the claim and the command runs again. It also
-// adopts what a removed release has left, as after a rename.
+// helmAdopting runs a Helm command. If the chart has a claim that exists without an owner, such as a claim
+// that was created to import data, the release adopts the claim and the command runs again. The release
+// also adopts the objects that a removed release has left, as after a rename.
 func (o *operation) helmAdopting(ctx context.Context, args ...string) error {
 	adopted := map[health.Object]bool{}
 	for {
@@ -62,7 +62,7 @@ func (o *operation) helmAdopting(ctx context.Context, args ...string) error {
 	}
 }
 
-// adopt marks an object as one of the release, and reports whether it may.
+// adopt marks an object as part of the release, if that is allowed. It reports whether it has done so.
 func (o *operation) adopt(ctx context.Context, object health.Object) (bool, error) {
 	client := o.metadata.Resource(retainedKinds[object.Kind]).Namespace(object.Namespace)
 	obj, err := client.Get(ctx, object.Name, metav1.GetOptions{})
@@ -82,8 +82,9 @@ func (o *operation) adopt(ctx context.Context, object health.Object) (bool, erro
 	}
 	isDefined := slices.ContainsFunc(o.desired.Load().others, func(d manifest.Document) bool { return rollout.ObjectOf(d.Key) == object })
 	owner := ownerOf(obj, isDefined, isOtherRelease)
+	isOrphanOfRelease := owner == "" && applier.ReleaseOf(obj).Name != ""
 	switch {
-	case object.Kind != claimKind && (owner != "" || applier.ReleaseOf(obj).Name == ""):
+	case object.Kind != claimKind && !isOrphanOfRelease:
 		return false, nil
 	case owner != "":
 		return false, &fieldError{

@@ -16,7 +16,7 @@ import (
 // or the extension of an archive.
 var archiveSuffix = regexp.MustCompile(`^($|[:@]|-v?\d+\.|\.tgz|\.tar\.gz)`)
 
-// hasName reports whether the chart has a name, as far as that is known without a download.
+// hasName reports whether the chart has the given name, as far as that is known without a download.
 func (s *chartSpec) hasName(name string) bool {
 	if s.ChartContent != "" {
 		data, _ := s.archive() // the document has been checked
@@ -42,8 +42,11 @@ func nameInArchive(data []byte) string {
 			continue
 		}
 		text, err := io.ReadAll(files)
+		if err != nil {
+			return ""
+		}
 		var metadata chartMetadata
-		if err != nil || yaml.Unmarshal(text, &metadata) != nil {
+		if err := yaml.Unmarshal(text, &metadata); err != nil {
 			return ""
 		}
 		return metadata.Name

@@ -36,7 +36,8 @@ func Check(d manifest.Document) []manifest.Problem {
 		c.report("apiVersion", fmt.Sprintf("unknown version %q", d.GVK.Version), "write "+Group+"/v1")
 	case d.Key.Kind == chartKind:
 		var decoded document[chartSpec]
-		if c.problems = d.Decode(&decoded); len(c.problems) == 0 {
+		c.problems = d.Decode(&decoded)
+		if len(c.problems) == 0 {
 			c.release(&decoded.Spec)
 			c.source(&decoded.Spec)
 			c.values(&decoded.Spec.configSpec)
@@ -44,7 +45,8 @@ func Check(d manifest.Document) []manifest.Problem {
 		}
 	case d.Key.Kind == configKind:
 		var decoded document[configSpec]
-		if c.problems = d.Decode(&decoded); len(c.problems) == 0 {
+		c.problems = d.Decode(&decoded)
+		if len(c.problems) == 0 {
 			c.values(&decoded.Spec)
 		}
 	default:
@@ -115,6 +117,7 @@ func (c *checker) source(s *chartSpec) {
 	case strings.Contains(s.Chart, "://"):
 		c.url("spec.chart", s.Chart)
 	case s.Repo == "" && strings.HasPrefix(s.Chart, stablePrefix):
+		// The chart is in the default repository.
 	case s.Repo == "":
 		c.report("spec.repo", fmt.Sprintf("required, because %q is not a URL", s.Chart), "add the URL of the chart's repository")
 	case strings.Contains(s.Chart, "/") && !isOCI(s.Repo):
@@ -126,7 +129,8 @@ func (c *checker) source(s *chartSpec) {
 }
 
 func (c *checker) url(field, text string) {
-	switch u, err := url.Parse(text); {
+	u, err := url.Parse(text)
+	switch {
 	case err != nil || u.Host == "" || !slices.Contains([]string{"https", "http", "oci"}, u.Scheme):
 		c.report(field, "not a valid URL", "begin it with https://, http:// or oci://")
 	case u.User != nil:
@@ -141,7 +145,8 @@ func checkArchive(data []byte) error {
 		return errors.New("not a gzip archive")
 	}
 	found := false
-	for files := tar.NewReader(io.LimitReader(unpacked, maxUnpacked)); ; {
+	files := tar.NewReader(io.LimitReader(unpacked, maxUnpacked))
+	for {
 		header, err := files.Next()
 		switch {
 		case errors.Is(err, io.EOF) && found:
@@ -151,7 +156,9 @@ func checkArchive(data []byte) error {
 		case err != nil:
 			return fmt.Errorf("the archive is damaged or too large: %w", err)
 		}
-		found = found || path.Base(header.Name) == "Chart.yaml"
+		if path.Base(header.Name) == "Chart.yaml" {
+			found = true
+		}
 	}
 }
 

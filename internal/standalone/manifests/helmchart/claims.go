@@ -34,14 +34,16 @@ func (o *operation) claimSizes(ctx context.Context) (map[types.NamespacedName]st
 	}
 	for _, obj := range objects {
 		if obj.GetKind() == "PersistentVolumeClaim" {
-			sizes[types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}], _, _ = unstructured.NestedString(obj.Object, storageField...)
+			size, _, _ := unstructured.NestedString(obj.Object, storageField...)
+			sizes[types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}] = size
 		}
 	}
 	return sizes, nil
 }
 
-// patchClaim passes a patch of a claim on, but does not try to shrink the claim unless an upgrade asks
-// for a new size. A claim is larger than its revision says after the rollback of an expansion.
+// patchClaim forwards a patch of a claim. After the rollback of an expansion, a claim is larger than its
+// revision says, and the API would reject a patch that shrinks it. So the patch gets the claim's present
+// size, unless an upgrade requests a new size.
 func (g *guard) patchClaim(req *http.Request, info *request.RequestInfo, body []byte) (*http.Response, error) {
 	var patch map[string]any
 	if yaml.Unmarshal(body, &patch) != nil {
@@ -61,7 +63,7 @@ func (g *guard) patchClaim(req *http.Request, info *request.RequestInfo, body []
 	return g.sendWith(req, patch, claim.Spec.Resources.Requests.Storage().String(), storageField...)
 }
 
-// rollBackStatefulSet passes the patch of a rollback on. If that scales the StatefulSet down, the claims of
+// rollBackStatefulSet forwards the patch of a rollback. If the patch scales the StatefulSet down, the claims of
 // the removed replicas are retained, whatever the chart says.
 func (g *guard) rollBackStatefulSet(req *http.Request, info *request.RequestInfo, body []byte) (*http.Response, error) {
 	var patch map[string]any
@@ -73,7 +75,7 @@ func (g *guard) rollBackStatefulSet(req *http.Request, info *request.RequestInfo
 	if !isNumber {
 		replicas = 1 // the default
 	}
-	// A server-side apply also removes the fields that it does not have.
+	// A server-side apply without the field resets the replicas to the default, so it can scale down too.
 	if !isPatched && !isApply(req) {
 		return g.send(req, body)
 	}
@@ -86,7 +88,7 @@ func (g *guard) rollBackStatefulSet(req *http.Request, info *request.RequestInfo
 	return g.sendWith(req, patch, retain, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled")
 }
 
-// sendWith passes a patch on with one field set.
+// sendWith sets one field of a patch, and forwards the patch.
 func (g *guard) sendWith(req *http.Request, patch map[string]any, value string, field ...string) (*http.Response, error) {
 	parent := field[:len(field)-1]
 	if old, _, _ := unstructured.NestedFieldNoCopy(patch, parent...); old == nil {

@@ -36,16 +36,16 @@ type Config struct {
 	LookupLocal LocalLookup
 	// ManifestDir is the directory to which the files of problems are relative.
 	ManifestDir string
-	// CacheDir holds downloaded charts, and WorkDir temporary files with credentials.
+	// CacheDir contains downloaded charts, and WorkDir contains temporary files with credentials.
 	// Both are created when they are needed.
 	CacheDir, WorkDir string
-	// Cluster and Parser serve the checks and trials of upgrades.
+	// Cluster and Parser are used for the checks and trials of upgrades.
 	Cluster *rollout.Cluster
 	Parser  *manifest.Parser
-	// Automatic is whether those apply to a chart without a rollback policy.
+	// Automatic enables those checks and trials for charts that have no rollback policy.
 	Automatic bool
-	// Report receives all problems after each reconcile. Those in others have a code and a severity,
-	// and may have log lines. It is called from Run.
+	// Report receives all problems after each reconcile. The problems in others have a code and a
+	// severity, and may have log lines. Report is called from Run.
 	Report func(problems []manifest.Problem, others []health.Problem)
 	// Log receives the start and the result of each Helm command.
 	Log *slog.Logger
@@ -75,7 +75,7 @@ type Controller struct {
 
 type desiredState struct {
 	chartSet
-	// others holds the directory's documents of other kinds, and invalid its problems.
+	// others are the directory's documents of other kinds, and invalid are the directory's problems.
 	others  []manifest.Document
 	invalid []manifest.Problem
 	prune   bool
@@ -120,7 +120,14 @@ func (c *Controller) Update(docs []manifest.Document, problems []manifest.Proble
 		desired.others = others
 	}
 	old := c.desired.Swap(desired)
-	if old == nil || old.prune != prune || len(old.charts)+len(old.warnings)+len(charts) > 0 {
+	if old == nil || old.prune != prune {
+		c.inputChanged.Notify()
+		return
+	}
+
+	// A node without charts is not woken by the edits of other files.
+	hadCharts := len(old.charts) > 0 || len(old.warnings) > 0
+	if hadCharts || len(charts) > 0 {
 		c.inputChanged.Notify()
 	}
 }
@@ -141,7 +148,8 @@ func (c *Controller) Run(ctx context.Context) error {
 	secrets := secretWatch{Controller: c}
 	objects := objectWatches{Controller: c}
 	var due <-chan time.Time
-	for failures := 0; ; {
+	failures := 0
+	for {
 		select {
 		case <-ctx.Done():
 			return nil

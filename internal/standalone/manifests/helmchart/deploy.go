@@ -16,11 +16,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// patientAttempts is how often, in about 90 s, an upgrade may meet a passing failure while its workloads
-// are not ready. After that, the new version is probably the cause: it may be the webhook that is away.
+// patientAttempts is how often an upgrade may fail for a transient cause while its workloads are not ready,
+// which takes about 90 s. After that, the new version is probably the cause: the unreachable webhook may
+// be part of the release.
 const patientAttempts = 6
 
-// passingCause matches the errors that say nothing about the chart or its values.
+// passingCause matches transient errors, which say nothing about the chart or its values.
 var passingCause = regexp.MustCompile(`failed calling webhook|conversion webhook for|currently unable to handle the request|` +
 	`too many requests|the object has been modified|is being deleted|is being terminated|etcdserver:|no matches for kind`)
 
@@ -40,7 +41,7 @@ func (o *operation) install(ctx context.Context) error {
 
 	f := o.failureOf(ctx, cause)
 	cause = o.record(ctx, f, cause)
-	// Helm does not limit the history of an installation. The last failure is enough.
+	// Helm does not limit the history of an installation, so the records of the earlier failures are deleted.
 	if errors.Is(cause, errRecorded) {
 		if err := o.deleteRevisions(ctx, o.history); err != nil {
 			return err
@@ -64,7 +65,8 @@ func (o *operation) upgrade(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		isWatched = isWatched && trial != nil && trial.CanFail()
+		canFail := trial != nil && trial.CanFail()
+		isWatched = isWatched && canFail
 	}
 	if last.status == statusFailed && last.failure.Obstacle != "" {
 		if err := o.adoptFailed(ctx); err != nil {
@@ -115,7 +117,12 @@ func (o *operation) checkNamespace(ctx context.Context) error {
 	case o.chart.spec.CreateNamespace:
 		return nil
 	default:
-		return &fieldError{"spec.targetNamespace", "namespace " + o.release.Namespace + " does not exist", "set spec.createNamespace to true", true}
+		return &fieldError{
+			field:   "spec.targetNamespace",
+			message: "namespace " + o.release.Namespace + " does not exist",
+			hint:    "set spec.createNamespace to true",
+			missing: true,
+		}
 	}
 }
 
@@ -151,7 +158,8 @@ func (o *operation) recordFailedUpgrade(ctx context.Context, cause error) error 
 		}
 		f.Passing = isReady
 	}
-	// Helm has rewritten the Secret of the deployed revision, without the record that it had failed.
+	// Helm has rewritten the Secret of the deployed revision, which drops the record of its failure.
+	// The new revision carries that record from now on.
 	if obstacle := o.history.obstacle(); obstacle != "" {
 		f.Obstacle = obstacle
 		f.LastGood = o.history.lastGood().number
@@ -159,9 +167,9 @@ func (o *operation) recordFailedUpgrade(ctx context.Context, cause error) error 
 	return o.record(ctx, f, cause)
 }
 
-// adoptFailed makes a failed revision that was not rolled back the deployed one, which changes no object.
+// adoptFailed turns a failed revision that was not rolled back into the deployed revision. No object changes.
 // Helm computes an upgrade from the deployed revision, and would otherwise leave in place the fields and
-// objects that only the failed one has.
+// objects that only the failed revision has.
 func (o *operation) adoptFailed(ctx context.Context) error {
 	last := o.history.last()
 	failed, err := o.contentOf(ctx, last)
@@ -173,7 +181,7 @@ func (o *operation) adoptFailed(ctx context.Context) error {
 	f.Unfinished = true
 	err = o.change(ctx, "rollback", o.release.Name, strconv.Itoa(last.number), "--no-hooks", maxHistory)
 	if err != nil {
-		// The API may reject the failed revision, and the upgrade is what corrects that.
+		// The API may reject the objects of the failed revision. The upgrade may correct them, so it continues.
 		o.cfg.Log.Warn("cannot make the failed revision the base of an upgrade", "name", o.release.String(), "err", err)
 	}
 	if err := o.record(ctx, f, nil); err != nil {

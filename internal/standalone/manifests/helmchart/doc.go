@@ -3,13 +3,13 @@
 // never reach the API.
 //
 // Helm is the stock program, and runs only for the length of one command. It does not wait for
-// readiness: package rollout judges an upgrade once its hooks have ended. Helm reaches the API
+// readiness: package rollout evaluates an upgrade once its hooks have ended. Helm reaches the API
 // through a proxy that passes its deletions to the applier, which retains claims, whatever they
 // need, and the objects of other owners.
 //
 // The package has no state file. What is installed, and what has failed, is recorded
 // in the metadata of the Secrets in which Helm stores each revision. So a restart runs
-// no Helm, and a restored store brings its own truth.
+// no Helm command, and the records in a restored store match the objects in that store.
 //
 //	spec.go, check.go        the documents; invalid.go: a HelmChartConfig that is not among them
 //	revision.go, release.go  the record in the API, and the objects that it lists
@@ -20,8 +20,8 @@
 //	deploy.go                installations and upgrades; preflight.go: the checks before an upgrade
 //	prove.go, rollback.go    the verdict on an upgrade, and the rule that protects data
 //	removal.go               removals, and the return of a document
-//	takeover.go              objects that a rollback retains; passwords.go: values that a retry retains
-//	generated.go             values that an installation retains after an edit
+//	takeover.go              objects that a rollback retains
+//	passwords.go             passwords that an installation retains; generated.go: how they are found
 //	objects.go               missing objects; sweep.go: what an abandoned revision leaves
 //	helm.go, proxy.go        the process, and its access to the API; guard.go, claims.go: the rules there
 //

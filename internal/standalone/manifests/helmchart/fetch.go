@@ -39,7 +39,10 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 	spec := &o.chart.spec
 	if spec.ChartContent != "" {
 		data, err := spec.archive()
-		return o.write(data), err
+		if err != nil {
+			return "", err
+		}
+		return o.write(data), nil
 	}
 	cached := filepath.Join(o.cfg.CacheDir, cacheName(spec))
 	if _, err := os.Stat(cached); err == nil {
@@ -54,10 +57,12 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 	})
 	if _, located := errors.AsType[*fieldError](err); located {
 		return "", err
-	} else if err != nil {
+	}
+	if err != nil {
 		return "", &fieldError{field: "spec.chart", message: "cannot download the chart: " + err.Error(), hint: "check its name, version and credentials; retrying"}
 	}
-	if err = os.MkdirAll(o.cfg.CacheDir, 0o700); err == nil {
+	err = os.MkdirAll(o.cfg.CacheDir, 0o700)
+	if err == nil {
 		err = atomicfile.Write(cached, data, 0o600)
 	}
 	if err != nil {
@@ -109,8 +114,11 @@ func (w *workspace) download(ctx context.Context, reference string, flags []stri
 		return nil, err
 	}
 	files, err := os.ReadDir(dir)
-	if err != nil || len(files) != 1 {
-		return nil, errors.Join(fmt.Errorf("helm pull wrote %d files", len(files)), err)
+	if err != nil {
+		return nil, err
+	}
+	if len(files) != 1 {
+		return nil, fmt.Errorf("helm pull wrote %d files", len(files))
 	}
 	data, err := os.ReadFile(filepath.Join(dir, files[0].Name()))
 	if err != nil {
@@ -144,7 +152,8 @@ func (o *operation) secretData(ctx context.Context, field, name string, keys ...
 	}
 	found := make([]string, len(keys))
 	for i, key := range keys {
-		if found[i] = strings.TrimRight(string(secret.Data[key]), "\r\n"); found[i] == "" {
+		found[i] = strings.TrimRight(string(secret.Data[key]), "\r\n")
+		if found[i] == "" {
 			return nil, &fieldError{field: field, message: fmt.Sprintf("Secret %s/%s has no key %q", secret.Namespace, name, key), hint: "add the key"}
 		}
 	}
@@ -157,7 +166,7 @@ type credentials struct {
 	certificate, key string
 }
 
-// credentials returns those of spec.authSecret, or else those in the URL of the repository.
+// credentials returns the credentials in spec.authSecret, or else those in the URL of the repository.
 func (o *operation) credentials(ctx context.Context) (credentials, error) {
 	const field = "spec.authSecret"
 	spec := &o.chart.spec
@@ -215,7 +224,8 @@ func (o *operation) registryConfig(ctx context.Context, auth credentials) ([]byt
 	}
 	config.Auths = map[string]any{}
 	if u, err := url.Parse(o.chart.spec.reference()); err == nil && u.Scheme == "oci" && auth.user != "" {
-		config.Auths[credentialsKey(u.Host)] = map[string]string{"auth": base64.StdEncoding.EncodeToString([]byte(auth.user + ":" + auth.password))}
+		login := base64.StdEncoding.EncodeToString([]byte(auth.user + ":" + auth.password))
+		config.Auths[credentialsKey(u.Host)] = map[string]string{"auth": login}
 	}
 	if name := o.chart.spec.DockerRegistrySecret.Name; name != "" {
 		data, err := o.secretData(ctx, field, name, corev1.DockerConfigJsonKey)
@@ -232,22 +242,30 @@ func (o *operation) registryConfig(ctx context.Context, auth credentials) ([]byt
 // trimCache removes the archives that no chart has used for cacheGrace.
 func (c *Controller) trimCache(set chartSet) {
 	files, err := os.ReadDir(c.cfg.CacheDir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		c.cfg.Log.Warn("cannot remove unused charts", "dir", c.cfg.CacheDir, "err", err)
+	}
+
 	unused := map[string]time.Time{}
 	for _, file := range files {
-		if unused[file.Name()] = c.unusedSince[file.Name()]; unused[file.Name()].IsZero() {
-			unused[file.Name()] = time.Now()
+		since, isKnown := c.unusedSince[file.Name()]
+		if !isKnown {
+			since = time.Now()
 		}
+		unused[file.Name()] = since
 	}
 	for _, ch := range set.charts {
 		delete(unused, cacheName(&ch.spec))
 	}
-	for name, since := range unused {
-		if time.Since(since) > cacheGrace {
-			err = errors.Join(err, os.Remove(filepath.Join(c.cfg.CacheDir, name)))
-		}
-	}
 	c.unusedSince = unused
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		c.cfg.Log.Warn("cannot remove unused charts", "dir", c.cfg.CacheDir, "err", err)
+
+	for name, since := range unused {
+		if time.Since(since) <= cacheGrace {
+			continue
+		}
+		err := os.Remove(filepath.Join(c.cfg.CacheDir, name))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			c.cfg.Log.Warn("cannot remove unused charts", "dir", c.cfg.CacheDir, "err", err)
+		}
 	}
 }

@@ -22,14 +22,12 @@ var (
 	saltedHash = regexp.MustCompile(`\$2[aby]\$\d\d\$`)
 )
 
-// secretValues holds values by Secret and key.
+// secretValues maps the name of a Secret to its values, by key.
 type secretValues map[types.NamespacedName]map[string][]byte
 
-// classifySecrets renders the chart twice, to tell the random values of its Secrets from those that the
-// owner has chosen. The release's claims may depend on the random ones.
-//
-// A repetition retains all but the chosen values, which an attempt that failed early may not have written.
-// Any other installation retains only the values that are certainly random.
+// classifySecrets renders the chart twice, to distinguish the random values of its Secrets from the values
+// that the owner has chosen. The data in the release's claims may depend on the random values.
+// [guard.patchSecret] uses the result.
 func (o *operation) classifySecrets(ctx context.Context, args []string) error {
 	deletion, err := o.deletion(ctx)
 	if err != nil || len(deletion.Claims) == 0 {
@@ -113,7 +111,7 @@ func dataOf(secret *unstructured.Unstructured) map[string][]byte {
 }
 
 // generatedValues returns the existing values that differ between two renderings of a chart. If retaining
-// one of them might undo an edit, it returns none, because several values may contain the same password.
+// any such value might undo an edit, it returns no values, because several may contain the same password.
 func generatedValues(existing, first, second secretValues) secretValues {
 	generated := secretValues{}
 	for name, data := range existing {

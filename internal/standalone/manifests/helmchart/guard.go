@@ -36,7 +36,7 @@ const (
 	revisionPrefix = "sh.helm.release.v1."
 )
 
-// taskKinds holds the kinds of the hooks that have containers.
+// taskKinds maps the resources of the hooks that have containers to their kinds.
 var taskKinds = map[schema.GroupResource]string{batchv1.Resource("jobs"): "Job", corev1.Resource("pods"): "Pod"}
 
 // A guard is the transport of the proxy between one Helm command and the API. It applies the rules for
@@ -48,27 +48,28 @@ type guard struct {
 	command string // such as "upgrade"
 	// deletion has the fields that all deletions of the command share.
 	deletion applier.HelmDeletion
-	// sizes holds the sizes of the deployed revision's claims, for an upgrade.
+	// sizes are the sizes of the deployed revision's claims. They are set only for an upgrade.
 	sizes map[types.NamespacedName]string
 	// revision is the number of the revision that the command creates.
 	revision int
-	// retainsPasswords is set if the command must not change the values of existing Secrets, other than
-	// the chosen ones.
+	// retainsPasswords is set if the command repeats an installation. It may then change only the chosen
+	// values of existing Secrets.
 	retainsPasswords bool
 	chosen           secretValues
-	// generated holds the values that the command must not change otherwise.
+	// generated are the values that any other installation must not change.
 	generated secretValues
 	// isIrreplaceable reports whether a rollback must not delete an object. It is nil for other steps.
 	isIrreplaceable func(context.Context, *metav1.PartialObjectMetadata) (bool, error)
 
-	// deleted holds the paths of the objects that Helm believes to have deleted. It
-	// waits for the retained ones among them to disappear, so they are hidden from it.
+	// deleted contains the paths of the objects whose deletion Helm has requested. Helm waits for each of
+	// them to disappear, so the guard hides the objects that the applier has retained.
 	deleted sync.Map
-	// created holds the paths of the hooks that the command has created.
+	// created contains the paths of the hooks that the command has created.
 	created sync.Map
-	// tasks holds the last [rollout.Task] of each of those that it has deleted again, by [health.Object].
+	// tasks maps the [health.Object] of each hook that the command has created and deleted to its last
+	// [rollout.Task].
 	tasks sync.Map
-	// foreign holds the owners of the objects that an upgrade has found outside its release, by path.
+	// foreign maps the path of each object that an upgrade has found outside its release to the owner.
 	foreign sync.Map
 	// hasRevision is set once Helm has created its revision, and begun to change objects.
 	hasRevision atomic.Bool
@@ -79,7 +80,7 @@ type target struct {
 	resource        schema.GroupResource
 	namespace, name string
 	path            string
-	// irreplaceable is set for a deletion that the applier is to skip.
+	// irreplaceable is set if the applier must retain the object instead of deleting it.
 	irreplaceable bool
 }
 
@@ -111,7 +112,8 @@ func (g *guard) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// get rejects an object that is terminating while Helm decides which objects it adopts.
+// get forwards a read, unless Helm believes that it has deleted the object. While Helm decides which
+// objects it adopts, get also rejects a terminating object, and records the objects of other owners.
 func (g *guard) get(req *http.Request, t target) (*http.Response, error) {
 	if _, isHidden := g.deleted.Load(t.path); isHidden {
 		return statusResponse(apierrors.NewNotFound(t.resource, t.name))
@@ -139,6 +141,7 @@ func (g *guard) get(req *http.Request, t target) (*http.Response, error) {
 	return resp, nil
 }
 
+// delete passes a deletion to the applier, which may retain the object. In both cases Helm no longer sees it.
 func (g *guard) delete(ctx context.Context, t target) error {
 	d := g.deletion
 	d.Resource = t.resource
@@ -152,7 +155,8 @@ func (g *guard) delete(ctx context.Context, t target) error {
 	ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
 	defer cancel()
 	if kind := taskKinds[t.resource]; kind != "" && d.Created {
-		// The policy hook-failed deletes the evidence. Without it, Helm's own error is reported.
+		// The delete policy hook-failed removes a hook before its failure can be inspected, so its state is
+		// saved first. If that fails, Helm's own error is reported.
 		object := health.Object{Kind: kind, Namespace: t.namespace, Name: t.name}
 		if task, err := g.cluster.InspectTask(ctx, object); err == nil {
 			g.tasks.Store(object, task)
@@ -172,7 +176,8 @@ func (g *guard) deletedTask(object health.Object) rollout.Task {
 	return task
 }
 
-// create gives a returning Service its addresses, and makes room for a hook.
+// create forwards a creation. A Service that existed before gets its former addresses, and a hook replaces
+// the hook of an earlier command.
 func (g *guard) create(req *http.Request, t target) (*http.Response, error) {
 	body, err := io.ReadAll(req.Body)
 	if err != nil {
@@ -198,8 +203,8 @@ func (g *guard) create(req *http.Request, t target) (*http.Response, error) {
 	return g.send(req, body)
 }
 
-// createHook replaces what an earlier command has left of a hook. If that must be retained, it stands in
-// for the new object.
+// createHook creates a hook, after deleting the object of the same name that an earlier command has left.
+// If the applier retains that object, Helm receives it in place of a new object.
 func (g *guard) createHook(req *http.Request, t target, body []byte) (*http.Response, error) {
 	defer g.deleted.Delete(t.path)
 	for {
@@ -236,12 +241,9 @@ func (g *guard) patch(req *http.Request, t target, info *request.RequestInfo) (*
 	if resp, err := g.markTakeover(req, t); resp != nil || err != nil {
 		return resp, err
 	}
-	generated := g.generated[types.NamespacedName{Namespace: t.namespace, Name: t.name}]
 	switch {
-	case t.resource == corev1.Resource("secrets") && g.retainsPasswords:
-		return g.patchPasswords(req, t, body)
-	case t.resource == corev1.Resource("secrets") && len(generated) > 0:
-		return g.sendRetaining(req, body, generated)
+	case t.resource == corev1.Resource("secrets"):
+		return g.patchSecret(req, t, body)
 	case t.resource == corev1.Resource("persistentvolumeclaims"):
 		return g.patchClaim(req, info, body)
 	case t.resource == appsv1.Resource("statefulsets") && g.command == "rollback":
@@ -253,8 +255,8 @@ func (g *guard) patch(req *http.Request, t target, info *request.RequestInfo) (*
 	}
 }
 
-// applyHook is createHook for a release that uses server-side apply, which would take an old Job for the
-// new one, and overwrite a retained Secret.
+// applyHook is createHook for a release that uses server-side apply. A plain apply would mistake the Job
+// of an earlier command for the new Job, and would overwrite a retained Secret.
 func (g *guard) applyHook(req *http.Request, t target, body []byte) (*http.Response, error) {
 	defer g.deleted.Delete(t.path)
 	if err := g.delete(req.Context(), t); err != nil {
@@ -289,7 +291,8 @@ func isApply(req *http.Request) bool {
 	return req.Header.Get("Content-Type") == string(types.ApplyYAMLPatchType)
 }
 
-// createWithFormerAddresses returns no response if the Service has none that are still valid.
+// createWithFormerAddresses creates a Service with the addresses that it had before its deletion. It returns
+// no response if none of them is still valid.
 func (g *guard) createWithFormerAddresses(req *http.Request, service *unstructured.Unstructured) (*http.Response, error) {
 	for _, candidate := range g.applier.FormerAddresses(service) {
 		body, err := candidate.MarshalJSON()
@@ -305,7 +308,7 @@ func (g *guard) createWithFormerAddresses(req *http.Request, service *unstructur
 	return nil, nil
 }
 
-// send passes a request on with another body.
+// send forwards a request with the given body.
 func (g *guard) send(req *http.Request, body []byte) (*http.Response, error) {
 	req = req.Clone(req.Context())
 	req.Body = io.NopCloser(bytes.NewReader(body))

@@ -1,7 +1,6 @@
 package helmchart
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,7 +38,7 @@ func FindHelm() (string, error) {
 	return path, nil
 }
 
-// A workspace is the home directory of the Helm commands of one step. It holds
+// A workspace is the home directory of the Helm commands of one step. It contains
 // values and credentials, so it is private and short-lived.
 type workspace struct {
 	program string
@@ -55,7 +54,10 @@ type workspace struct {
 func (w *workspace) write(data []byte) string {
 	w.files++
 	path := filepath.Join(w.dir, fmt.Sprint("input-", w.files))
-	w.err = cmp.Or(w.err, os.WriteFile(path, data, 0o600))
+	err := os.WriteFile(path, data, 0o600)
+	if w.err == nil {
+		w.err = err
+	}
 	return path
 }
 
@@ -78,10 +80,14 @@ func (w *workspace) helm(ctx context.Context, stdin string, args ...string) erro
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	if err := cmd.Run(); err != nil {
-		return errors.New(cmp.Or(errorMessage(stderr.String()), "helm: "+err.Error()))
+	err := cmd.Run()
+	if err == nil {
+		return nil
 	}
-	return nil
+	if message := errorMessage(stderr.String()); message != "" {
+		return errors.New(message)
+	}
+	return fmt.Errorf("helm: %w", err)
 }
 
 // environment hides the agent's own Helm configuration and plugins, if it has any.

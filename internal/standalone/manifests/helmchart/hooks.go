@@ -64,7 +64,8 @@ func (o *operation) awaitHooks(ctx context.Context) error {
 		return err
 	}
 	for _, h := range c.Hooks {
-		if h.isTask() && h.LastRun.Phase != "" && h.LastRun.Phase != "Succeeded" {
+		mayBeRunning := h.LastRun.Phase != "" && h.LastRun.Phase != "Succeeded"
+		if h.isTask() && mayBeRunning {
 			if err := o.awaitTask(ctx, h.object(o.release.Namespace)); err != nil {
 				return err
 			}
@@ -80,7 +81,7 @@ func (o *operation) awaitTask(ctx context.Context, object health.Object) error {
 		if err != nil {
 			return err
 		}
-		// The second limit holds if the clock has been set back.
+		// The second limit applies if the clock has been set back.
 		isOverdue := time.Since(task.Created) > o.chart.timeout() || time.Since(began) > o.chart.timeout()
 		if !task.Working || isOverdue {
 			return nil
@@ -91,8 +92,8 @@ func (o *operation) awaitTask(ctx context.Context, object health.Object) error {
 	}
 }
 
-// failedHook returns why a hook of the revision that Helm has just created has failed, or nil if that is
-// unknown. Helm's own error stands then.
+// failedHook returns why a hook of the revision that Helm has just created has failed. It returns nil if
+// the cause is unknown, and the caller then reports Helm's own error.
 func (o *operation) failedHook(ctx context.Context) *rollout.Failure {
 	r, exists, err := o.newRevision(ctx)
 	if err != nil || !exists {

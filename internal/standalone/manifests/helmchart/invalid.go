@@ -2,7 +2,6 @@ package helmchart
 
 import (
 	"bytes"
-	"cmp"
 	"io"
 	"os"
 	"path/filepath"
@@ -15,7 +14,7 @@ import (
 // maxPeek is how much of a file that cannot be parsed is searched for a HelmChartConfig.
 const maxPeek = 4 << 20
 
-// invalidConfigOf returns a file with a problem that may be in the HelmChartConfig of a chart, or "".
+// invalidConfigOf returns the name of an invalid file that may contain the HelmChartConfig of a chart, or "".
 func (r *round) invalidConfigOf(ch *chart) string {
 	for _, p := range r.desired.invalid {
 		if isProblemOfConfig(p, ch, r.peek) {
@@ -36,7 +35,8 @@ func isProblemOfConfig(p manifest.Problem, ch *chart, read func(file string) []b
 	// The kind itself may be what is misspelled.
 	kind := strings.ToLower(p.Object.Kind)
 	isConfig := strings.HasPrefix(kind, "helmchart") && p.Object.Kind != chartKind
-	return isConfig && p.Object.Name == name && cmp.Or(p.Object.Namespace, ch.namespace()) == ch.namespace()
+	isInNamespace := p.Object.Namespace == "" || p.Object.Namespace == ch.namespace()
+	return isConfig && p.Object.Name == name && isInNamespace
 }
 
 // hasWord reports whether a text has a name, other than as a part of a longer name.

@@ -25,11 +25,12 @@ type objectState struct {
 	keys      []manifest.Key
 	resources []schema.GroupVersionResource
 
-	// verified is set while no object can have gone missing unnoticed.
+	// verified is set once all objects have been found, until the deletion of an object is observed.
 	verified bool
 	missing  []missingObject
 
-	// These limit how often objects are created again, in case another client keeps deleting them.
+	// repairs and lastRepair limit how often objects are created again, in case another client
+	// deletes them repeatedly.
 	repairs    int
 	lastRepair time.Time
 }
@@ -137,7 +138,9 @@ func (r *round) repair(ctx context.Context, op *operation, keys []manifest.Key) 
 		if !slices.Contains(keys, key) {
 			continue
 		}
-		if holdsData(key) || (restricts(key) && !r.isGuarded(op.chart)) {
+		// A node with the old defaults leaves a deleted restriction to the operator.
+		staysDeleted := restricts(key) && !r.isGuarded(op.chart)
+		if storesData(key) || staysDeleted {
 			missing = append(missing, missingObject{key: key})
 			continue
 		}
@@ -150,13 +153,13 @@ func (r *round) repair(ctx context.Context, op *operation, keys []manifest.Key) 
 	return missing, nil
 }
 
-// holdsData reports whether an object would be empty if it were created again.
-func holdsData(key manifest.Key) bool {
+// storesData reports whether an object has data, which would be missing if the object were created again.
+func storesData(key manifest.Key) bool {
 	return key.Group == "" && (key.Kind == "PersistentVolumeClaim" || key.Kind == "PersistentVolume")
 }
 
-// restricts reports whether an object can cut off what runs. On an upgraded node, the operator may have
-// deleted it for that reason.
+// restricts reports whether an object can block running workloads. On an upgraded node, the operator may
+// have deleted the object for that reason.
 func restricts(key manifest.Key) bool {
 	return key.Group == "admissionregistration.k8s.io" || slices.Contains([]string{"NetworkPolicy", "ResourceQuota", "LimitRange"}, key.Kind)
 }
@@ -173,7 +176,7 @@ func (m missingObject) problem(doc manifest.Document) health.Problem {
 		if errors.Is(m.err, applier.ErrKindNotServed) {
 			p.Hint = "apply the CRD of that kind again; Helm creates those in a chart's crds/ only at its installation"
 		}
-	case holdsData(m.key):
+	case storesData(m.key):
 		p.Hint = "restore it from a backup; or, for a new and empty one, " + upgrade
 	default:
 		p.Hint = "to create it, " + upgrade + `; with "automaticRollback: true" in its configuration, the node does that by itself`

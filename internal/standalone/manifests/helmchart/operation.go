@@ -1,7 +1,6 @@
 package helmchart
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,7 +33,12 @@ func referenceError(field, kind, namespace, name string, err error) error {
 	if !apierrors.IsNotFound(err) {
 		return fmt.Errorf("get %s %s/%s: %w", kind, namespace, name, err)
 	}
-	return &fieldError{field, fmt.Sprintf("%s %s/%s does not exist", kind, namespace, name), "create it in the namespace of the HelmChart", true}
+	return &fieldError{
+		field:   field,
+		message: fmt.Sprintf("%s %s/%s does not exist", kind, namespace, name),
+		hint:    "create it in the namespace of the HelmChart",
+		missing: true,
+	}
 }
 
 // An operation takes one step for one release.
@@ -43,7 +47,7 @@ type operation struct {
 	workspace
 
 	step     step
-	previous step // the last one that has succeeded
+	previous step // the last step that has succeeded
 	release  types.NamespacedName
 	history  history
 	chart    *chart // nil if the release has no document
@@ -51,9 +55,9 @@ type operation struct {
 	failures int // of the directly preceding operations
 	// isRepeating is set if the preceding step has discarded an interrupted revision of the same version.
 	isRepeating bool
-	// generated holds the passwords that an installation of an edited version retains.
+	// generated are the passwords that an installation of an edited version retains.
 	generated secretValues
-	// chosen holds the values that a repeated installation does not retain, because they are not random.
+	// chosen are the values that a repeated installation does not retain, because they are not random.
 	chosen secretValues
 	// restorable is set for a removal that the return of the document can undo.
 	restorable bool
@@ -134,18 +138,19 @@ func (o *operation) newRevision(ctx context.Context) (r revision, exists bool, e
 	return h.last(), h.last().number > o.history.last().number, nil
 }
 
-// record marks the revision that Helm has just created. It returns cause, which may be
-// nil, and marks it with errRecorded if there is such a revision.
+// record stores f on the revision that Helm has just created, if there is such a revision. cause is the
+// error of the Helm command, or nil. record returns cause, wrapped in errRecorded if f has been stored.
 func (o *operation) record(ctx context.Context, f failure, cause error) error {
 	r, exists, err := o.newRevision(ctx)
-	if err != nil || !exists {
-		return cmp.Or(cause, err)
+	if err == nil && exists {
+		err = o.mark(ctx, o.release.Namespace, r, r.exempt, f)
 	}
-	if err := o.mark(ctx, o.release.Namespace, r, r.exempt, f); err != nil {
-		return cmp.Or(cause, err)
-	}
+
 	if cause == nil {
-		return nil
+		return err
+	}
+	if err != nil || !exists {
+		return cause
 	}
 	return fmt.Errorf("%w: %w", errRecorded, cause)
 }
@@ -162,11 +167,18 @@ func (o *operation) change(ctx context.Context, args ...string) error {
 	}
 	command := args[0]
 	deletion.Uninstall = command == "uninstall"
-	o.guard = &guard{next: o.transport, applier: o.cfg.Applier, cluster: o.cfg.Cluster, command: command, deletion: deletion, sizes: sizes}
-	o.guard.revision = o.history.last().number + 1
-	o.guard.retainsPasswords = o.repeatsInstallation() && len(deletion.Claims) > 0
-	o.guard.generated = o.generated
-	o.guard.chosen = o.chosen
+	o.guard = &guard{
+		next:             o.transport,
+		applier:          o.cfg.Applier,
+		cluster:          o.cfg.Cluster,
+		command:          command,
+		deletion:         deletion,
+		sizes:            sizes,
+		revision:         o.history.last().number + 1,
+		retainsPasswords: o.repeatsInstallation() && len(deletion.Claims) > 0,
+		chosen:           o.chosen,
+		generated:        o.generated,
+	}
 	if o.step == stepRollback {
 		o.guard.isIrreplaceable = o.isIrreplaceable
 	}

@@ -20,9 +20,20 @@ func (o *operation) repeatsInstallation() bool {
 	return o.isRepeating || o.history.last().digest == o.values.digest
 }
 
-// patchPasswords passes a patch of a Secret on, with the values that the Secret already has. Each attempt
-// renders new random passwords, but the pods of the first one may have initialized their claims.
-func (g *guard) patchPasswords(req *http.Request, t target, body []byte) (*http.Response, error) {
+// patchSecret forwards a patch of a Secret without overwriting the passwords that the release's data depends
+// on. Each rendering of a chart has new random passwords, but the pods of an earlier installation may have
+// initialized their claims with the old passwords. There are two rules:
+//
+//   - A repeated installation has no edit to apply. It retains every value that is not known to be chosen,
+//     so it is safe even if the chart cannot be rendered in advance.
+//   - Any other installation may carry an edit. It retains only the values that are known to be random,
+//     so it never undoes the edit.
+func (g *guard) patchSecret(req *http.Request, t target, body []byte) (*http.Response, error) {
+	name := types.NamespacedName{Namespace: t.namespace, Name: t.name}
+	if !g.retainsPasswords {
+		return g.sendRetaining(req, body, g.generated[name])
+	}
+
 	secret, err := g.cluster.Client.CoreV1().Secrets(t.namespace).Get(req.Context(), t.name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return g.send(req, body)
@@ -30,14 +41,18 @@ func (g *guard) patchPasswords(req *http.Request, t target, body []byte) (*http.
 	if err != nil {
 		return nil, err
 	}
-	for key := range g.chosen[types.NamespacedName{Namespace: t.namespace, Name: t.name}] {
+	for key := range g.chosen[name] {
 		delete(secret.Data, key)
 	}
 	return g.sendRetaining(req, body, secret.Data)
 }
 
-// sendRetaining passes a patch of a Secret on, with the given values in place of the patch's own.
+// sendRetaining forwards a patch of a Secret, with the given values in place of the patch's own.
 func (g *guard) sendRetaining(req *http.Request, body []byte, values map[string][]byte) (*http.Response, error) {
+	if len(values) == 0 {
+		return g.send(req, body)
+	}
+
 	var patch map[string]any
 	if yaml.Unmarshal(body, &patch) != nil {
 		return g.send(req, body)

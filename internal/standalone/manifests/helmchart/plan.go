@@ -42,8 +42,8 @@ type goal struct {
 	overridesObstacles bool
 }
 
-// isExhausted reports whether the goal has failed and is not attempted again. Without a limit, an
-// installation is always repeated. An upgrade disturbs what runs, so only a passing failure repeats it.
+// isExhausted reports whether the goal has failed and is not attempted again. Without a limit, an installation
+// is always repeated. An upgrade disturbs running pods, so it is repeated only after a transient failure.
 func (g goal) isExhausted(h history) bool {
 	f := h.last().failure
 	switch {
@@ -58,7 +58,8 @@ func (g goal) isExhausted(h history) bool {
 	}
 }
 
-// forbidsRollback reports whether an obstacle stands. An edit that is undone is a request for the rollback.
+// forbidsRollback reports whether an obstacle prevents the rollback of the last revision. An operator who
+// restores the last good version of the document has requested the rollback, which overrides the obstacle.
 func (g goal) forbidsRollback(h history) bool {
 	isUndone := h.lastGood().digest == g.digest
 	return h.last().failure.Obstacle != "" && !g.overridesObstacles && !isUndone
@@ -66,7 +67,7 @@ func (g goal) forbidsRollback(h history) bool {
 
 // An absence describes a release whose document is missing.
 type absence struct {
-	// mayReturn is set during the first minutes.
+	// mayReturn is set until the document has been missing for returnWindow.
 	mayReturn bool
 	// hasDeleteHooks is set if the removal runs hooks, which cannot be undone.
 	hasDeleteHooks bool
@@ -74,7 +75,7 @@ type absence struct {
 	hasInstallHooks bool
 }
 
-// deferral returns why a release goes on running while its document may return, or "".
+// deferral returns why the removal of a release waits in case its document returns, or "" if it does not wait.
 func (a absence) deferral(h history) string {
 	status := h.last().status
 	hasBegun := status == statusUninstalling || status == statusUninstalled
@@ -93,22 +94,30 @@ func (a absence) deferral(h history) string {
 // planRemoval returns the step for a release that has no document.
 func planRemoval(h history, a absence) step {
 	last := h.last()
-	switch {
-	case last.origin != originCreated || last.exempt:
+
+	// A release that existed before its document, or is exempt from pruning, is never removed.
+	if last.origin != originCreated || last.exempt {
 		return stepNone
-	case a.deferral(h) != "":
-		return stepNone
-	case last.status != statusUninstalled || !last.removed:
-		return stepUninstall
-	case last.restorable && a.mayReturn:
-		return stepNone
-	default:
-		return stepPurge
 	}
+	if a.deferral(h) != "" {
+		return stepNone
+	}
+
+	// Helm marks a release as uninstalled before the Jobs of its hooks have been deleted.
+	isUninstalled := last.status == statusUninstalled && last.removed
+	if !isUninstalled {
+		return stepUninstall
+	}
+
+	// The history is needed for as long as a returning document could restore the release from it.
+	if last.restorable && a.mayReturn {
+		return stepNone
+	}
+	return stepPurge
 }
 
-// plan returns the step that brings a release closer to its goal. A pending revision
-// is abandoned if it is known that no Helm process works on it.
+// plan returns the step that brings a release closer to its goal. abandoned is set if it is known that
+// no Helm process is working on the last revision.
 func plan(g goal, h history, abandoned bool) step {
 	last := h.last()
 	switch {
@@ -141,6 +150,7 @@ func planReturn(last revision) step {
 	}
 }
 
+// planDeployed returns the step for a release whose last revision is deployed.
 func planDeployed(g goal, h history) step {
 	last := h.last()
 	hasFailed := last.failure.LastGood > 0
@@ -159,6 +169,8 @@ func planDeployed(g goal, h history) step {
 	}
 }
 
+// planInterrupted returns the step for a release whose last revision was left pending by a Helm process
+// that has ended.
 func planInterrupted(g goal, h history) step {
 	last := h.last()
 	_, isDeployed := h.lastWith(statusDeployed)
@@ -169,18 +181,19 @@ func planInterrupted(g goal, h history) step {
 	case g.forbidsRollback(h), isRestore:
 		return stepDiscard
 	case isDeployed && last.failure.Digest == g.digest:
-		return stepRollback
+		return stepRollback // the interruption is recorded as a failure, and no obstacle remains
 	case last.digest == g.digest:
-		return stepDiscard
+		return stepDiscard // the same version is attempted again
 	case isDeployed:
-		return stepRollback
+		return stepRollback // the document has changed since, so the half-applied version is undone
 	case h.wasDeployed() || last.origin != originCreated:
-		return stepDiscard
+		return stepDiscard // the release has worked or was adopted, so its objects must not be removed
 	default:
-		return stepClear
+		return stepClear // the objects are those of a first installation that never finished
 	}
 }
 
+// planFailed returns the step for a release whose last revision has failed.
 func planFailed(g goal, h history) step {
 	last := h.last()
 	switch {
@@ -198,7 +211,7 @@ func planFailed(g goal, h history) step {
 }
 
 // needsRollback reports whether the last revision, which has failed, is to be rolled back. An upgrade
-// that is still desired is repeated instead, if it was only interrupted or its cause may pass.
+// that is still desired is repeated instead, if it was only interrupted or its cause is transient.
 func needsRollback(g goal, h history) bool {
 	last := h.last()
 	good := h.lastGood()

@@ -17,10 +17,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// A heldError is why an upgrade has not been started. The problem is that of one of the release's objects.
-type heldError struct{ problem manifest.Problem }
+// A blockedError is why an upgrade has not been started. Its problem is about one of the release's objects.
+type blockedError struct{ problem manifest.Problem }
 
-func (e *heldError) Error() string {
+func (e *blockedError) Error() string {
 	p := e.problem
 	if p.Field == "" {
 		return fmt.Sprintf("%s: %s", p.Object, p.Message)
@@ -37,8 +37,8 @@ func (c *Controller) isGuarded(ch *chart) bool {
 // isBlockedByImmutable reports whether the desired version has failed on an immutable field. lastErr is the
 // error of the last operation, or nil.
 func (o *operation) isBlockedByImmutable(lastErr error) bool {
-	if held, ok := errors.AsType[*heldError](lastErr); ok {
-		return applier.MentionsImmutable(held.problem.Message)
+	if blocked, ok := errors.AsType[*blockedError](lastErr); ok {
+		return applier.MentionsImmutable(blocked.problem.Message)
 	}
 	f := o.history.last().failure
 	return f.Digest == o.values.digest && applier.MentionsImmutable(f.Message)
@@ -64,7 +64,8 @@ func (o *operation) prepare(ctx context.Context, args []string) (*rollout.Trial,
 		o.cfg.Log.Warn("cannot check an upgrade; leaving it to Helm", "name", o.release.String(), "err", err)
 		return nil, nil //nolint:nilnil // Helm may know more
 	}
-	// An edit of another file may provide what the new version needs, and remove what the old one needs.
+	// A simultaneous edit of another file is checked against the workloads of the new version, because it may
+	// provide what the new version needs and remove what only the old version needs.
 	o.workloads.setPlanned(o.release, edit.After)
 	if !rollout.SkipsPreflight([]manifest.Document{o.chart.doc}) {
 		if err := o.preflight(ctx, o.withOthers(edit), after); err != nil {
@@ -80,7 +81,8 @@ func (o *operation) prepare(ctx context.Context, args []string) (*rollout.Trial,
 func (o *operation) repeatsUpgrade() bool {
 	last := o.history.last()
 	isUnfinished := last.failure == failure{} || last.failure.Passing
-	return (last.status == statusFailed && isUnfinished) || o.previous == stepDiscard
+	hasFailedPartway := last.status == statusFailed && isUnfinished
+	return hasFailedPartway || o.previous == stepDiscard
 }
 
 // render returns the revision that an installation or an upgrade would create.
@@ -116,23 +118,24 @@ func (o *operation) withOthers(edit rollout.Edit) rollout.Edit {
 	return edit
 }
 
-// helmCluster returns the cluster with a dry run for Helm's edits. That merges fields differently from
-// Helm, so only the objections that are certain count: an immutable field, and a webhook that is away.
+// helmCluster returns the cluster with a dry run that suits Helm's edits. The dry run merges fields differently
+// from Helm, so only two rejections count, which are certain: an immutable field and an unreachable webhook.
 func (o *operation) helmCluster() *rollout.Cluster {
-	// A release that is half upgraded goes on, since that shows whether its own webhook is at fault.
+	// A half-upgraded release does not wait for a webhook, because the webhook may be its own broken one.
 	awaitsWebhooks := o.step == stepUpgrade && o.history.last().status == statusDeployed && o.history.obstacle() == ""
 	cluster := *o.cfg.Cluster
 	cluster.DryRun = func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error) {
 		rejected, err := o.cfg.Cluster.DryRun(ctx, edits)
-		return slices.DeleteFunc(rejected, func(r applier.Rejection) bool {
+		isUncertain := func(r applier.Rejection) bool {
 			isAwaited := awaitsWebhooks && passingCause.MatchString(r.Problems[0].Message)
 			return !r.Immutable && !isAwaited
-		}), err
+		}
+		return slices.DeleteFunc(rejected, isUncertain), err
 	}
 	return &cluster
 }
 
-// preflight returns a heldError if the upgrade cannot work. Helm applies a release as a whole, so a check
+// preflight returns a blockedError if the upgrade cannot work. Helm applies a release as a whole, so a check
 // is skipped if a part of the release may provide what it looks for.
 func (o *operation) preflight(ctx context.Context, edit rollout.Edit, after content) error {
 	cluster := o.helmCluster()
@@ -144,13 +147,13 @@ func (o *operation) preflight(ctx context.Context, edit rollout.Edit, after cont
 	hasHooks := slices.ContainsFunc(after.Hooks, hook.precedesUpgrade)
 	hasProducers := slices.ContainsFunc(edit.Added(), isCustomResource) || len(findings.Prerequisites) > 0
 	if findings.Blocked() && !hasHooks && !hasProducers {
-		return &heldError{findings.Problems()[0]}
+		return &blockedError{findings.Problems()[0]}
 	}
 	if len(findings.Prerequisites) > 0 || slices.ContainsFunc(edit.Added(), isPullSecret) {
 		return nil
 	}
 	if problem := cluster.Pull(ctx, findings.Images); problem != nil {
-		return &heldError{*problem}
+		return &blockedError{*problem}
 	}
 	return nil
 }

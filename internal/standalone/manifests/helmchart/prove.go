@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// recordUnproved stores, on the revision of an upgrade, what its rollout is judged by. trial may be nil.
+// recordUnproved marks the revision of an upgrade as not yet proved, and stores its trial, which may be nil.
 func (o *operation) recordUnproved(ctx context.Context, trial *rollout.Trial) error {
 	r, exists, err := o.newRevision(ctx)
 	if err != nil || !exists {
@@ -57,8 +57,11 @@ func (o *operation) prove(ctx context.Context) error {
 	if now.number != last.number || now.failure != last.failure {
 		return nil // another client has changed the release, or the operator has requested a rollback
 	}
-	if err := o.mark(ctx, o.release.Namespace, now, now.exempt, f); err != nil || found == nil {
+	if err := o.mark(ctx, o.release.Namespace, now, now.exempt, f); err != nil {
 		return err
+	}
+	if found == nil {
+		return nil
 	}
 	return fmt.Errorf("%w: %s", errRecorded, f.Message)
 }
@@ -71,7 +74,7 @@ func (o *operation) awaitVerdict(ctx context.Context) (*rollout.Failure, error) 
 	case err != nil || trial == nil:
 		return nil, err
 	case last.digest != o.values.digest:
-		return o.judgeNow(ctx, trial)
+		return o.decideNow(ctx, trial)
 	case last.failure.LastGood > 0:
 		return nil, o.observe(ctx, trial, rollout.SlowPollInterval, func(v rollout.Verdict) bool { return v == rollout.Succeeded })
 	case !o.isGuarded(o.chart):
@@ -81,9 +84,12 @@ func (o *operation) awaitVerdict(ctx context.Context) (*rollout.Failure, error) 
 	if o.chart.spec.Timeout != nil {
 		trial.Timeout = o.chart.timeout()
 	}
-	// A failure that an outage may explain is judged again when the outage has ended.
+	// A failure that an outage may explain is evaluated again when the outage has ended.
 	err = o.observe(ctx, trial, rollout.PollInterval, func(v rollout.Verdict) bool {
-		return v == rollout.Succeeded || (v == rollout.Failed && trial.Failure.Outage == "")
+		if v == rollout.Failed {
+			return trial.Failure.Outage == ""
+		}
+		return v == rollout.Succeeded
 	})
 	return trial.Failure, err
 }
@@ -94,7 +100,8 @@ func (o *operation) awaitReadiness(ctx context.Context, trial *rollout.Trial) (*
 	began := time.Now()
 	trial.Timeout = o.chart.timeout()
 	err := o.observe(ctx, trial, rollout.PollInterval, func(v rollout.Verdict) bool {
-		return trial.IsReady() || (v == rollout.Failed && time.Since(began) >= trial.Timeout)
+		hasTimedOut := v == rollout.Failed && time.Since(began) >= trial.Timeout
+		return trial.IsReady() || hasTimedOut
 	})
 	if err != nil || trial.IsReady() {
 		return nil, err
@@ -117,10 +124,13 @@ func (o *operation) observe(ctx context.Context, trial *rollout.Trial, interval 
 	}
 }
 
-// judgeNow ends a trial without waiting, since another edit is to be applied.
-func (o *operation) judgeNow(ctx context.Context, trial *rollout.Trial) (*rollout.Failure, error) {
-	if _, err := o.cfg.Cluster.Observe(ctx, trial, true); err != nil || trial.LooksGood() {
+// decideNow ends a trial without waiting, since another edit is to be applied.
+func (o *operation) decideNow(ctx context.Context, trial *rollout.Trial) (*rollout.Failure, error) {
+	if _, err := o.cfg.Cluster.Observe(ctx, trial, true); err != nil {
 		return nil, err
+	}
+	if trial.LooksGood() {
+		return nil, nil //nolint:nilnil // there is no failure
 	}
 	return &rollout.Failure{Object: o.object(), Message: "its pods were not ready at the next edit"}, nil
 }

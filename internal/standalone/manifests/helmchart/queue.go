@@ -11,13 +11,13 @@ import (
 const (
 	// maxRunning limits the Helm processes that are at work, each of which takes tens of megabytes.
 	maxRunning = 3
-	// slowAfter is the age at which a step is taken to wait for a hook, an image or a pod. Such a step can
-	// last for minutes, so it counts only towards maxSteps.
+	// slowAfter is the age at which a step is assumed to be waiting for a hook, an image or a pod. Such a
+	// step can last for minutes, so it counts towards maxSteps but not towards maxRunning.
 	slowAfter = 30 * time.Second
 	maxSteps  = 6
 )
 
-// A peer is what one release means for the step of another.
+// A peer is the state of a release, as far as it can delay the step of another release.
 type peer struct {
 	release types.NamespacedName
 	// step is the running step, and age the time since its start.
@@ -35,7 +35,7 @@ type candidate struct {
 	step    step
 	// isNew is set if the step creates a release that has no objects.
 	isNew bool
-	// hasChart reports whether the release has the chart of a name.
+	// hasChart reports whether the release's chart has the given name.
 	hasChart func(name string) bool
 }
 
@@ -71,7 +71,7 @@ func admit(c candidate, peers []peer) (ok bool, cause string) {
 	return hasRoom && !awaitsRemoval, ""
 }
 
-// replaces reports whether the release looks like another one under a new name or in a new namespace.
+// replaces reports whether the candidate looks like the peer under a new name or in a new namespace.
 // The two must not run together, because their pods may use the same data.
 func (c candidate) replaces(p peer) bool {
 	if c.step == stepRestore && p.isDeferred {

@@ -27,7 +27,7 @@ type round struct {
 	desired *desiredState
 	now     time.Time
 
-	// leaving holds the releases that still have objects, although their documents are gone.
+	// leaving contains the releases that still have objects, although their documents are gone.
 	leaving map[types.NamespacedName]peer
 
 	report report
@@ -35,8 +35,11 @@ type round struct {
 }
 
 func (r *round) wakeAfter(d time.Duration) {
-	if d > 0 {
-		r.next = min(cmp.Or(r.next, d), d)
+	if d <= 0 {
+		return
+	}
+	if r.next == 0 || d < r.next {
+		r.next = d
 	}
 }
 
@@ -56,14 +59,20 @@ func (r *round) reconcile(ctx context.Context) error {
 	r.leaving = map[types.NamespacedName]peer{}
 	releases := r.sortedReleases()
 	for _, release := range releases {
-		if r.desired.charts[release] == nil && r.desired.prune {
-			errs = append(errs, r.syncRemoval(ctx, r.newOperation(release, histories[release])))
+		hasDocument := r.desired.charts[release] != nil
+		if hasDocument || !r.desired.prune {
+			continue
 		}
+		op := r.newOperation(release, histories[release])
+		errs = append(errs, r.syncRemoval(ctx, op))
 	}
 	for _, release := range releases {
-		if ch := r.desired.charts[release]; ch != nil && !ch.invalid {
-			errs = append(errs, r.syncChart(ctx, r.newOperation(release, histories[release])))
+		ch := r.desired.charts[release]
+		if ch == nil || ch.invalid {
+			continue
 		}
+		op := r.newOperation(release, histories[release])
+		errs = append(errs, r.syncChart(ctx, op))
 	}
 	r.cfg.Report(r.report.problems, r.report.others)
 	r.trimCache(r.desired.chartSet)
@@ -72,7 +81,8 @@ func (r *round) reconcile(ctx context.Context) error {
 	if again {
 		r.wakeAfter(sweepInterval)
 	}
-	return errors.Join(append(errs, err)...) // the releases and the sweep are independent
+	errs = append(errs, err)
+	return errors.Join(errs...) // the releases and the sweep are independent
 }
 
 func (r *round) sortedReleases() []types.NamespacedName {
@@ -91,7 +101,9 @@ func (r *round) track(histories map[types.NamespacedName]history) {
 	if first {
 		r.releases = map[types.NamespacedName]*releaseState{}
 	}
-	for _, release := range slices.Concat(slices.Collect(maps.Keys(histories)), slices.Collect(maps.Keys(r.desired.charts))) {
+	releases := slices.Collect(maps.Keys(histories))
+	releases = slices.AppendSeq(releases, maps.Keys(r.desired.charts))
+	for _, release := range releases {
 		if r.releases[release] == nil {
 			r.releases[release] = &releaseState{}
 		}
@@ -116,7 +128,11 @@ func (r *round) syncRemoval(ctx context.Context, op *operation) error {
 	state := r.releases[op.release]
 	defer r.report.addRemoval(op, state)
 	state.setDigest("")
-	state.absentSince = cmp.Or(state.absentSince, r.now)
+	if state.absentSince.IsZero() {
+		state.absentSince = r.now
+	}
+
+	// Some releases are never removed, however long their documents are missing.
 	if planRemoval(op.history, absence{}) == stepNone {
 		return nil
 	}
@@ -124,7 +140,8 @@ func (r *round) syncRemoval(ctx context.Context, op *operation) error {
 	left := returnWindow - r.now.Sub(state.absentSince)
 	a := absence{mayReturn: left > 0}
 	if op.history.isInstalled() {
-		// After the five minutes, the removal itself reports a revision that cannot be read.
+		// An unreadable revision delays the removal only during returnWindow. After that, the removal
+		// itself reports the error.
 		if err := state.departure.load(ctx, op); err != nil && a.mayReturn {
 			return err
 		}
@@ -142,13 +159,14 @@ func (r *round) syncRemoval(ctx context.Context, op *operation) error {
 	r.wakeAfter(left)
 
 	op.step = planRemoval(op.history, a)
-	// Removing the file for a moment is the remedy for an immutable field, so the old objects must not return.
+	// The remedy for an immutable field is to remove the file for a moment. The release is then
+	// installed afresh, because a restore would bring the old objects back.
 	op.restorable = op.history.last().status == statusDeployed && !state.blockedByImmutable
 	r.startIfDue(ctx, op, state)
 	return nil
 }
 
-// syncChart plans the step of a release with a document, starts it if it is due, and looks after its objects.
+// syncChart plans the step of a release with a document, starts it if it is due, and repairs missing objects.
 func (r *round) syncChart(ctx context.Context, op *operation) error {
 	state := r.releases[op.release]
 	defer r.report.addChart(op, state)
@@ -177,7 +195,8 @@ func (r *round) syncChart(ctx context.Context, op *operation) error {
 
 func (r *round) planChart(ctx context.Context, op *operation, state *releaseState) error {
 	g := goal{digest: op.values.digest, retries: op.chart.retries(), overridesObstacles: op.chart.policy() == rollout.Always}
-	op.step = plan(g, op.history, op.history.last().number <= state.settled)
+	isAbandoned := op.history.last().number <= state.settled
+	op.step = plan(g, op.history, isAbandoned)
 	if err := r.markDocument(ctx, op); err != nil {
 		return err
 	}
@@ -220,7 +239,9 @@ func (r *round) startIfDue(ctx context.Context, op *operation, state *releaseSta
 		return
 	}
 	// A rollback and a trial do not wait for the backoff of the upgrade before them.
-	isUrgent := state.err == nil && (op.step == stepProve || (op.step == stepRollback && !op.history.last().failure.Passing))
+	isUrgentRollback := op.step == stepRollback && !op.history.last().failure.Passing
+	isUrgentStep := op.step == stepProve || isUrgentRollback
+	isUrgent := isUrgentStep && state.err == nil
 	if left := state.notBefore.Sub(r.now); left > 0 && !isUrgent {
 		r.wakeAfter(left)
 		return
@@ -232,7 +253,7 @@ func (r *round) startIfDue(ctx context.Context, op *operation, state *releaseSta
 
 func (r *round) start(ctx context.Context, planned *operation, state *releaseState) {
 	r.cfg.Log.Info("starting an operation on a release", "op", planned.step, "name", planned.release.String())
-	op := *planned // the round goes on to read its own copy
+	op := *planned // the goroutine needs a copy, because the round still reads planned
 	op.failures = state.failures
 	op.previous = state.previous
 	op.isRepeating = state.isRepeating
@@ -244,7 +265,7 @@ func (r *round) start(ctx context.Context, planned *operation, state *releaseSta
 	c.running.Go(func() {
 		err := op.run(opCtx)
 		select {
-		case c.results <- result{op.release, err, opCtx.Err() != nil}:
+		case c.results <- result{release: op.release, err: err, cancelled: opCtx.Err() != nil}:
 		case <-ctx.Done():
 		}
 	})

@@ -48,8 +48,8 @@ func (c content) wasApplied() bool {
 	return !slices.ContainsFunc(c.Hooks, func(h hook) bool { return h.precedesUpgrade() && h.LastRun.Phase != "Succeeded" })
 }
 
-// objects returns the objects of a revision, in the order in which Helm creates them. Those that name no
-// namespace get that of the release, whatever their scope.
+// objects returns the objects of a revision, in the order in which Helm creates them. An object without a
+// namespace gets the namespace of the release, whatever its scope.
 func (c content) objects(namespace string) ([]*unstructured.Unstructured, error) {
 	var objects []*unstructured.Unstructured
 	decoder := yaml.NewYAMLToJSONDecoder(strings.NewReader(c.Manifest))
@@ -101,12 +101,12 @@ func (c content) documents(parser *manifest.Parser, ch *chart) ([]manifest.Docum
 	return docs, nil
 }
 
-// workloads returns the documents that keep pods, as far as they can be decoded.
+// workloads returns the documents that maintain pods, as far as they can be decoded.
 func (c content) workloads(parser *manifest.Parser, ch *chart) []manifest.Document {
 	objects, _ := c.objects(ch.release().Namespace)
 	var docs []manifest.Document
 	for _, obj := range objects {
-		if !keepsPods(keyOf(obj)) {
+		if !maintainsPods(keyOf(obj)) {
 			continue
 		}
 		if d, err := documentOf(obj, parser, ch); err == nil {

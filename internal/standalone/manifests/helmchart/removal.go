@@ -16,9 +16,9 @@ import (
 // hookAttempts is how often a removal is attempted before its hooks are skipped.
 const hookAttempts = 2
 
-// A departure holds what the removal of a release depends on, so that its last revision is read only once.
+// A departure caches the facts that the removal of a release depends on, so that its last revision is read only once.
 type departure struct {
-	revision                        int // 0 until one has been read
+	revision                        int // 0 until a revision has been read
 	chart                           string
 	hasDeleteHooks, hasInstallHooks bool
 }
@@ -49,6 +49,7 @@ func (o *operation) uninstall(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Helm is about to overwrite the status, which shows whether the release can be restored.
 	if last.status != statusUninstalling && last.status != statusUninstalled {
 		labels := map[string]any{restorableLabel: strconv.FormatBool(o.restorable), replacesLabel: nil}
 		if err := o.patchRevision(ctx, o.release.Namespace, last, labels, nil); err != nil {
@@ -64,11 +65,14 @@ func (o *operation) uninstall(ctx context.Context) error {
 	if err := o.deleteHookTasks(ctx, deletion); err != nil {
 		return err
 	}
-	return o.patchRevision(ctx, o.release.Namespace, last, nil, map[string]any{removedAnnotation: strings.Join(deletion.Claims, ",")})
+	// The annotation marks the removal as complete. A restore checks that the listed claims still exist.
+	annotations := map[string]any{removedAnnotation: strings.Join(deletion.Claims, ",")}
+	return o.patchRevision(ctx, o.release.Namespace, last, nil, annotations)
 }
 
-// restore creates the objects of an uninstalled release again as they were, and runs no hook. If the
-// release's data or objects have gone elsewhere since, it deletes the history, and an installation follows.
+// restore creates the objects of an uninstalled release again as they were, and runs no hook. If a claim has
+// been deleted since, or an object has a new owner, the old release cannot work. Then restore deletes the
+// history instead, so that the next step is an installation.
 func (o *operation) restore(ctx context.Context) error {
 	last := o.history.last()
 	c, err := o.contentOf(ctx, last)
@@ -94,7 +98,8 @@ func (o *operation) restore(ctx context.Context) error {
 		return terminatingError(inventory.Terminating[0].String())
 	}
 
-	// Such a hook usually writes a CA bundle into the webhook. Without a digest, an upgrade follows.
+	// A post-upgrade hook usually writes the CA bundle into a webhook, and a restore runs no hooks.
+	// A digest that matches no document causes an upgrade after the restore, which runs the hook.
 	if slices.ContainsFunc(keys, needsCABundle) && slices.ContainsFunc(c.Hooks, hook.followsUpgrade) {
 		if err := o.patchRevision(ctx, o.release.Namespace, last, map[string]any{digestLabel: "restored"}, nil); err != nil {
 			return err
@@ -110,7 +115,8 @@ func (o *operation) restore(ctx context.Context) error {
 	return cause
 }
 
-// forgetFailedRestore puts the history back, so that the next step is another restore.
+// forgetFailedRestore returns the history to its state before a failed restore, so that the next step is
+// another restore.
 func (o *operation) forgetFailedRestore(ctx context.Context) error {
 	failed, exists, err := o.newRevision(ctx)
 	if err != nil || !exists {

@@ -66,21 +66,23 @@ func (r *report) addChart(op *operation, state *releaseState) {
 	}
 
 	f := op.history.last().failure
-	if n := len(op.history); state.isRunning() && state.step != stepProve && f == (failure{}) && n > 1 {
+	isRunningHelm := state.isRunning() && state.step != stepProve
+	if n := len(op.history); isRunningHelm && f == (failure{}) && n > 1 {
 		f = op.history[n-2].failure // the running operation has added a revision
 	}
 	trial := rollout.Trial{RolledBack: f.RolledBack, Failure: &rollout.Failure{Message: f.Message, Log: f.Log}}
 	located, isLocated := errors.AsType[*fieldError](state.err)
-	held, isHeld := errors.AsType[*heldError](state.err)
+	blocked, isBlocked := errors.AsType[*blockedError](state.err)
 	unrestorable, isUnrestorable := errors.AsType[*unrestorableError](state.err)
 	hasFailed := f != failure{} && f.Digest == op.values.digest
 	switch {
-	case isHeld:
-		hint := "the upgrade is not started, and the last good version stays active; " + held.problem.Hint
-		r.problems = append(r.problems, doc.Problem(held.problem.Reason, "", held.Error(), strings.TrimSuffix(hint, "; ")))
+	case isBlocked:
+		hint := "the upgrade is not started, and the last good version stays active; " + blocked.problem.Hint
+		r.problems = append(r.problems, doc.Problem(blocked.problem.Reason, "", blocked.Error(), strings.TrimSuffix(hint, "; ")))
 	case isUnrestorable:
 		r.others = append(r.others, trial.Problem(doc, unrestorable.obstacle))
 	case isLocated && located.missing && state.failures <= missingGrace:
+		// The missing object may be applied in a moment.
 	case isLocated:
 		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, located.field, located.message, located.hint))
 	case state.err != nil && passingCause.MatchString(state.err.Error()):
@@ -98,7 +100,7 @@ func (r *report) addChart(op *operation, state *releaseState) {
 	}
 }
 
-// addFailure adds a recorded failure that is neither rolled back by the rules of an edit, nor kept from that.
+// addFailure adds a recorded failure for which the trial has neither a rollback nor an obstacle to report.
 func (r *report) addFailure(op *operation, f failure) {
 	g := goal{digest: op.values.digest, retries: op.chart.retries()}
 	hint := "fix the chart or its values, or change the annotation " + retryAnnotation + " to try again"

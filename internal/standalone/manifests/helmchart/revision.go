@@ -25,15 +25,15 @@ const (
 	digestLabel = "holdfast.dev/chart-digest"
 	// exemptLabel is "false" while the document is exempt from pruning.
 	exemptLabel = applier.PruneAnnotation
-	// replacesLabel holds the number of the last good revision, on that of an upgrade. It stands in for
-	// the failure's Replaces if the agent stops between the end of Helm and that record.
+	// replacesLabel is set on the revision of an upgrade, to the number of the last good revision. It supplies
+	// failure.Replaces if the agent stops after Helm has ended and before the failure annotation is written.
 	replacesLabel = "holdfast.dev/chart-replaces"
 	// restorableLabel is "true" on an uninstalled revision that the return of its document restores.
 	restorableLabel = "holdfast.dev/chart-restorable"
 
-	// failureAnnotation holds a failure as JSON, on the last revision.
+	// failureAnnotation contains a failure as JSON, on the last revision.
 	failureAnnotation = "holdfast.dev/chart-failure"
-	// trialAnnotation holds the trial of an upgrade as JSON, until the upgrade has proved itself.
+	// trialAnnotation contains the trial of an upgrade as JSON, until the upgrade has proved itself.
 	trialAnnotation = "holdfast.dev/chart-trial"
 	// removedAnnotation marks the end of a removal, and lists the claims that were retained.
 	removedAnnotation = "holdfast.dev/chart-removed"
@@ -76,12 +76,13 @@ type failure struct {
 	Digest   string `json:"digest"`
 	Attempts int    `json:"attempts"`
 	Message  string `json:"message"`
-	// Log holds the last lines of a container that has crashed.
+	// Log contains the last lines of a container that has crashed.
 	Log health.Log `json:"log,omitzero"`
 
-	// Passing is set if the cause may end by itself, as when a webhook is away.
+	// Passing is set if the cause is transient, such as an unreachable webhook.
 	Passing bool `json:"passing,omitempty"`
-	// Unfinished is set on a deployed revision that is the copy of a failed one. Ready pods do not make it good.
+	// Unfinished is set on a deployed revision that is the copy of a failed revision. It counts as
+	// failed even if its pods are ready.
 	Unfinished bool `json:"unfinished,omitempty"`
 
 	// Obstacle is why the revision is not rolled back, and Requested is set once the operator has
@@ -90,12 +91,12 @@ type failure struct {
 	Requested bool   `json:"requested,omitempty"`
 	// RolledBack is set on the revision that a rollback of a guarded chart has created.
 	RolledBack bool `json:"rolledBack,omitempty"`
-	// LastGood is the number of the last revision that worked, if the deployed one has failed.
+	// LastGood is the number of the last revision that worked, if the deployed revision has failed.
 	LastGood int `json:"lastGood,omitempty"`
-	// Replaces is the number of the last revision that worked, on a deployed one that has yet to prove
-	// itself. Nothing has failed then, and only Attempts and Inherited are set besides.
+	// Replaces is set on a deployed revision that has yet to prove itself, to the number of the last revision
+	// that worked. Nothing has failed then, and the only other fields in use are Attempts and Inherited.
 	Replaces int `json:"replaces,omitempty"`
-	// Inherited is the obstacle of an earlier revision, past which a rollback would lead.
+	// Inherited is the obstacle of an earlier failed revision. A rollback would undo that revision too.
 	Inherited string `json:"inherited,omitempty"`
 }
 
@@ -231,7 +232,7 @@ func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
 	return r, true
 }
 
-// mark sets the exemption and the failure of a revision, unless it has them.
+// mark sets the exemption and the failure of a revision. It writes nothing if both are unchanged.
 func (c *Controller) mark(ctx context.Context, namespace string, r revision, exempt bool, f failure) error {
 	if r.exempt == exempt && r.failure == f {
 		return nil

@@ -17,8 +17,8 @@ type unrestorableError struct{ obstacle string }
 
 func (e *unrestorableError) Error() string { return e.obstacle }
 
-// rollback returns to the last good revision, and passes the failure on to the new one. If there is an
-// obstacle, it only records that.
+// rollback returns to the last good revision, and copies the failure to the revision that this creates. If
+// there is an obstacle, rollback only records the obstacle.
 func (o *operation) rollback(ctx context.Context) error {
 	last := o.history.last()
 	good := o.history.lastGood()
@@ -82,7 +82,7 @@ func (o *operation) recordObstacle(ctx context.Context, obstacle string) error {
 	return o.mark(ctx, o.release.Namespace, last, last.exempt, f)
 }
 
-// failedEdit returns the edit from the last good revision to the last one, and the content of the latter.
+// failedEdit returns the edit from the last good revision to the last revision, and the last revision's content.
 // The edit is nil if their objects cannot be decoded.
 func (o *operation) failedEdit(ctx context.Context) (*rollout.Edit, content, error) {
 	before, err := o.contentOf(ctx, o.history.lastGood())
@@ -112,7 +112,10 @@ func (o *operation) obstacle(ctx context.Context) (string, error) {
 	isRequested := last.failure.Requested || good.digest == o.values.digest
 	hasBegun := last.digest == good.digest // the last revision is that of a rollback
 	policy := o.chart.policy()
-	if isRequested || hasBegun || policy == rollout.Always || !o.isGuarded(o.chart) {
+	if isRequested || hasBegun {
+		return "", nil
+	}
+	if policy == rollout.Always || !o.isGuarded(o.chart) {
 		return "", nil
 	}
 	if earlier := o.history.obstacle(); earlier != "" {
@@ -136,7 +139,7 @@ func (o *operation) obstacle(ctx context.Context) (string, error) {
 	return trial.Obstacle(policy, true), nil
 }
 
-// checkRollback gives the rollback the checks of an edit, and returns its obstacle or "".
+// checkRollback runs the checks of an edit on the rollback. It returns why the rollback cannot work, or "".
 func (o *operation) checkRollback(ctx context.Context) (string, error) {
 	if !o.isGuarded(o.chart) {
 		return "", nil
@@ -154,8 +157,8 @@ func (o *operation) checkRollback(ctx context.Context) (string, error) {
 	return obstacle, err
 }
 
-// Rollback requests the rollback of the failed releases of a file that the node does not roll back by
-// itself, and reports whether there are any. It is safe for concurrent use.
+// Rollback requests the rollback of those failed releases of a file that the node does not roll back by
+// itself. It reports whether the file has any such release. It is safe for concurrent use.
 func (c *Controller) Rollback(ctx context.Context, file string) (bool, error) {
 	desired := c.desired.Load()
 	if desired == nil {

@@ -27,7 +27,7 @@ const (
 
 	// retryAnnotation makes a chart count as edited when its value changes.
 	retryAnnotation = rollout.RetryAnnotation
-	// waitAnnotation is "false" for a chart whose upgrades are not judged by readiness.
+	// waitAnnotation is "false" for a chart whose upgrades succeed even if its pods are not ready.
 	waitAnnotation = "holdfast.dev/wait"
 
 	defaultTimeout = 5 * time.Minute

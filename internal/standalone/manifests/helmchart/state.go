@@ -47,7 +47,7 @@ type releaseState struct {
 	// isRepeating is set once an interrupted revision has been discarded.
 	isRepeating bool
 
-	// absentSince is when this process has first missed the document. It is zero while there is one.
+	// absentSince is when this process first noticed that the document is missing, or zero.
 	absentSince time.Time
 	departure   departure
 	// blockedByImmutable is set if the last edit could not be applied because a field is immutable.
@@ -69,7 +69,7 @@ func (s *releaseState) forgetFailures() {
 	s.failures = 0
 }
 
-// setDigest starts afresh after an edit, and cancels what works towards the earlier version.
+// setDigest forgets the failures after an edit, and cancels an operation that deploys the earlier version.
 func (s *releaseState) setDigest(digest string) {
 	if s.digest == digest {
 		return
@@ -107,6 +107,7 @@ func (c *Controller) finish(r result) {
 
 	switch {
 	case r.cancelled:
+		// The next reconcile plans the release again.
 	case r.err != nil:
 		c.cfg.Log.Warn("Helm failed", "op", step, "name", r.release.String(), "err", r.err)
 		state.fail(fmt.Errorf("the %s failed: %w", step.noun(), r.err))

@@ -9,16 +9,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// sweep replaces the pods and Jobs of the releases' abandoned revisions, for which an upgrade would wait in
-// vain. It reports whether it must run again.
+// sweep deletes the pods and Jobs of the releases' abandoned revisions, because an upgrade would wait
+// for them forever. It reports whether it must run again.
 func (c *Controller) sweep(ctx context.Context, desired *desiredState) (again bool, err error) {
 	if len(desired.charts) == 0 {
 		return false, nil
 	}
-	again, err = c.sweeper.Sweep(ctx, rollout.Scope{Owns: func(_ string, obj metav1.Object) bool {
-		// An operator may copy the annotations of its custom resource.
+	owns := func(_ string, obj metav1.Object) bool {
+		// An operator may copy the annotations of its custom resource to objects that are not the release's.
 		return desired.charts[applier.ReleaseOf(obj)] != nil && metav1.GetControllerOf(obj) == nil
-	}})
+	}
+	again, err = c.sweeper.Sweep(ctx, rollout.Scope{Owns: owns})
 	for _, state := range c.releases {
 		if state.step == stepUpgrade {
 			again = true // Helm may not have applied its objects yet

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// takeoverAnnotation holds a takeover as JSON, on the object.
+	// takeoverAnnotation contains a takeover as JSON, on the object.
 	takeoverAnnotation = "holdfast.dev/chart-takeover"
 	// takeoverManager is the field manager of that annotation. It is not Helm's, whose apply would remove it.
 	takeoverManager = "holdfast-takeover"
@@ -84,7 +84,8 @@ func (g *guard) deleteUnlessIrreplaceable(req *http.Request, t target) error {
 }
 
 // isIrreplaceable reports whether an object existed before the upgrade that is being rolled back, and would
-// not return after its deletion. If its former release still lists it, that release creates its own version again.
+// not return after its deletion. An object returns if its former release still lists it, because the node
+// creates the missing objects of a release.
 func (o *operation) isIrreplaceable(ctx context.Context, obj *metav1.PartialObjectMetadata) (bool, error) {
 	var t takeover
 	_ = json.Unmarshal([]byte(obj.Annotations[takeoverAnnotation]), &t) // usually absent
@@ -114,7 +115,8 @@ func (o *operation) isIrreplaceable(ctx context.Context, obj *metav1.PartialObje
 	}
 	isRepaired := slices.ContainsFunc(keys, func(key manifest.Key) bool {
 		inNamespace := obj.Namespace == "" || key.Namespace == obj.Namespace
-		return key.Kind == obj.Kind && key.Name == obj.Name && inNamespace && !restricts(key)
+		isSameObject := key.Kind == obj.Kind && key.Name == obj.Name && inNamespace
+		return isSameObject && !restricts(key)
 	})
 	return !isRepaired, nil
 }

@@ -25,7 +25,7 @@ const dialTimeout = 30 * time.Second
 type LocalLookup func(ctx context.Context, namespace, host string) []netip.Addr
 
 // withLocalNames calls download. Helm uses the host's resolvers, so if the chart's source is a name that
-// only the node knows, Helm's commands meanwhile connect through a tunnel.
+// only the node knows, the Helm commands in download connect through a tunnel.
 func (o *operation) withLocalNames(ctx context.Context, download func() error) error {
 	lookup := func(ctx context.Context, host string) []netip.Addr {
 		return o.cfg.LookupLocal(ctx, o.chart.namespace(), host)

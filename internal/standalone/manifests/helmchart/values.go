@@ -68,7 +68,8 @@ func (c *Controller) loadValuesSecret(ctx context.Context, namespace string, ref
 	secret, err := c.core.Secrets(namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) && ref.IgnoreUpdates {
 		return nil, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, referenceError(field, "Secret", namespace, ref.Name, err)
 	}
 	var files [][]byte
@@ -106,7 +107,8 @@ func (w *workspace) valueFlags(v values, set map[string]any) []string {
 		flags = append(flags, "--values="+w.write(file))
 	}
 	for _, key := range slices.Sorted(maps.Keys(set)) {
-		switch text, isString := set[key].(string); {
+		text, isString := set[key].(string)
+		switch {
 		case set[key] == nil:
 			flags = append(flags, "--set="+key+"=null")
 		case !isString, typedValue.MatchString(text):

@@ -59,17 +59,20 @@ func (w *secretWatch) onChange(secret *metav1.PartialObjectMetadata) {
 }
 
 func (c *chart) namesSecret(name string) bool {
-	return name == c.spec.AuthSecret.Name || name == c.spec.DockerRegistrySecret.Name ||
-		slices.ContainsFunc(slices.Concat(c.spec.ValuesSecrets, c.config.ValuesSecrets), func(s valuesSecret) bool { return s.Name == name })
+	if name == c.spec.AuthSecret.Name || name == c.spec.DockerRegistrySecret.Name {
+		return true
+	}
+	valuesSecrets := slices.Concat(c.spec.ValuesSecrets, c.config.ValuesSecrets)
+	return slices.ContainsFunc(valuesSecrets, func(s valuesSecret) bool { return s.Name == name })
 }
 
-// objectWatches notice the deletion of the objects of releases. There is one for each resource.
+// objectWatches notice the deletion of the objects of releases. There is one watch for each resource.
 type objectWatches struct {
 	*Controller
 	cancel map[schema.GroupVersionResource]context.CancelFunc
 }
 
-// update starts and stops watches, so that exactly the releases' resources have one.
+// update starts and stops watches, so that exactly the resources of the releases' objects are watched.
 func (w *objectWatches) update(ctx context.Context) {
 	next := map[schema.GroupVersionResource]context.CancelFunc{}
 	for _, state := range w.releases {
@@ -100,7 +103,7 @@ func (c *Controller) watchObjects(ctx context.Context, resource schema.GroupVers
 		Sink: &listwatch.Funcs[object]{
 			Keep: listwatch.DropManagedFields[object],
 			OnReplace: func([]object) {
-				c.deletions.addUnknown() // covers the time without a watch
+				c.deletions.addUnknown() // an object may have been deleted before the watch began
 				c.changed.Notify()
 			},
 			OnPut: func(object) {},
@@ -114,12 +117,12 @@ func (c *Controller) watchObjects(ctx context.Context, resource schema.GroupVers
 	}).Run(ctx) // a reconcile reports the errors of the same resource
 }
 
-// deletions holds the releases that have lost an object since the last reconcile. It is safe for concurrent use.
+// deletions records the releases that have lost an object since the last reconcile. It is safe for concurrent use.
 type deletions struct {
 	mu       sync.Mutex // guards the fields below
 	releases []types.NamespacedName
 	names    []string // of the objects, which other releases may list too
-	unknown  bool     // any release may have
+	unknown  bool     // any release may have lost an object
 }
 
 func (d *deletions) add(release types.NamespacedName, name string) {
@@ -149,8 +152,8 @@ func (d *deletions) take() (releases []types.NamespacedName, names []string, unk
 	return releases, names, unknown
 }
 
-// noteDeletions has the objects of the affected releases verified. A deletion is also the remedy for an
-// immutable field, so a step that is blocked by one is repeated first.
+// noteDeletions marks the objects of the affected releases for verification. A deletion is also the remedy
+// for an immutable field, so it ends the backoff of a failed step.
 func (r *round) noteDeletions() {
 	releases, names, unknown := r.deletions.take()
 	wasDeleted := func(key manifest.Key) bool { return slices.Contains(names, key.Name) }

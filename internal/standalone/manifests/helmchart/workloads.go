@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A workloadIndex holds the documents of the releases that have pods, so that an edit of a ConfigMap or
+// A workloadIndex stores the documents of the releases' workloads, so that an edit of a ConfigMap or
 // Secret can be checked against them. It is safe for concurrent use.
 type workloadIndex struct {
 	mu       sync.Mutex // guards the fields below
@@ -18,8 +18,8 @@ type workloadIndex struct {
 	planned  map[types.NamespacedName][]manifest.Document // by an upgrade that has not finished
 }
 
-// Workloads returns the documents of all releases that have pods. For a release that is about to be
-// upgraded, they are those of the new version. It is safe for concurrent use.
+// Workloads returns the documents of the workloads of all releases. For a release that is about to be
+// upgraded, it returns the workloads of the new version. It is safe for concurrent use.
 func (c *Controller) Workloads() []manifest.Document {
 	return c.workloads.except(types.NamespacedName{})
 }
@@ -49,7 +49,7 @@ func (w *workloadIndex) setDeployed(release types.NamespacedName, docs []manifes
 	w.deployed[release] = docs
 }
 
-// setPlanned takes the workloads among the documents of an upgrade. docs is nil if no upgrade is due.
+// setPlanned stores the workloads among the documents of an upgrade. docs is nil if no upgrade is due.
 func (w *workloadIndex) setPlanned(release types.NamespacedName, docs []manifest.Document) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -60,7 +60,7 @@ func (w *workloadIndex) setPlanned(release types.NamespacedName, docs []manifest
 	if w.planned == nil {
 		w.planned = map[types.NamespacedName][]manifest.Document{}
 	}
-	w.planned[release] = slices.DeleteFunc(slices.Clone(docs), func(d manifest.Document) bool { return !keepsPods(d.Key) })
+	w.planned[release] = slices.DeleteFunc(slices.Clone(docs), func(d manifest.Document) bool { return !maintainsPods(d.Key) })
 }
 
 func (w *workloadIndex) forget(release types.NamespacedName) {
@@ -70,7 +70,8 @@ func (w *workloadIndex) forget(release types.NamespacedName) {
 	delete(w.planned, release)
 }
 
-// keepsPods reports whether the objects of a kind go on creating pods.
-func keepsPods(key manifest.Key) bool {
-	return key.Group == "apps" || (key.Group == "batch" && key.Kind == "CronJob")
+// maintainsPods reports whether the objects of a kind continue to create pods.
+func maintainsPods(key manifest.Key) bool {
+	isCronJob := key.Group == "batch" && key.Kind == "CronJob"
+	return key.Group == "apps" || isCronJob
 }
