@@ -108,7 +108,7 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 			return control.Difference{}, fmt.Errorf("check the edits against the node: %w", err)
 		}
 		for _, prediction := range predictions {
-			noteHeld(changes, prediction.Held)
+			noteHeld(changes, prediction.Blocked)
 			problems = append(problems, prediction.Problems...)
 		}
 	}

@@ -20,9 +20,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// CheckCustomResources validates the custom resources among docs against the
-// CustomResourceDefinitions among docs, or else the installed ones, as the API
-// server would. A resource whose definition is missing has a problem with
+// CheckCustomResources validates the custom resources among docs as the API server would. It uses the
+// CustomResourceDefinitions among docs, or else the installed definitions.
+// A resource whose definition is missing has a problem with
 // [manifest.ReasonUnsupported].
 func CheckCustomResources(docs []manifest.Document, installed ...apiextensionsv1.CustomResourceDefinition) map[manifest.Key][]manifest.Problem {
 	crds := map[schema.GroupKind]*apiextensionsv1.CustomResourceDefinition{}

@@ -39,17 +39,17 @@ type Config struct {
 	Parser *manifest.Parser
 	// StateFile persists the records, and AppliedFile is the Applier's state file.
 	StateFile, AppliedFile string
-	// KeyFile holds the key of the digests in pod templates. It is created when a workload needs one.
+	// KeyFile contains the key of the digests in pod templates. It is created when a workload needs a digest.
 	KeyFile string
-	// Automatic is whether a file without a policy is rolled back by itself.
+	// Automatic enables the rollback of files that have no rollback policy.
 	Automatic bool
-	// Report receives, after each reconcile, why edits are held, and the problems of their rollouts.
-	// The latter may have log lines. It is called from Run.
-	Report func(held []manifest.Problem, rollouts []health.Problem)
+	// Report receives, after each reconcile, why edits are blocked, and the problems of rollouts.
+	// The problems of rollouts may have log lines. Report is called from Run.
+	Report func(blocked []manifest.Problem, rollouts []health.Problem)
 	Log    *slog.Logger
 }
 
-// A Controller holds back edits that cannot work, and rolls back those that turn out not to.
+// A Controller blocks the edits that cannot work, and rolls back the edits that fail after they are applied.
 type Controller struct {
 	cfg      Config
 	desired  atomic.Pointer[desiredState]
@@ -62,7 +62,7 @@ type Controller struct {
 	records   map[string]*record                 // by file
 	state     stateFile
 	published *output            // nil until the first reconcile has succeeded
-	held      []manifest.Problem // as last reported
+	blocked   []manifest.Problem // as last reported
 	stamper   stamper
 	sweeper   rollout.Sweeper
 	sweepDue  bool
@@ -81,21 +81,21 @@ type output struct {
 	prune  bool
 }
 
-// A record is the state of a file whose latest version has not proved itself. It has a hold, a
+// A record is the state of a file whose latest version has not proved itself. It has a pending edit, a
 // trial or both.
 type record struct {
-	Hold *hold `json:"hold,omitempty"`
+	Pending *pendingEdit `json:"hold,omitempty"`
 
-	// Trial belongs to the version with Digest, which is the last one that was released.
+	// Trial belongs to the last version that was released, and Digest identifies that version.
 	Trial  *rollout.Trial `json:"trial,omitempty"`
 	Digest string         `json:"digest,omitempty"`
 	// Obstacle is why a failed trial is not rolled back.
 	Obstacle string `json:"obstacle,omitempty"`
-	// Partners holds the other files that were on trial for the workload that caused a rollback.
+	// Partners are the other files that were on trial for the workload that caused a rollback.
 	Partners []string `json:"partners,omitempty"`
 
 	good []manifest.Document // the last good version, while there is a trial
-	back *hold               // a rollback that waits for its images; may be nil
+	back *pendingEdit        // a rollback that waits for its images; may be nil
 }
 
 func (r *record) isRolledBack() bool { return r.Trial != nil && r.Trial.RolledBack }
@@ -105,7 +105,7 @@ func (r *record) isOnTrial() bool { return r.Trial != nil && !r.Trial.RolledBack
 
 func (r *record) closeTrial() {
 	r.dropBack()
-	*r = record{Hold: r.Hold}
+	*r = record{Pending: r.Pending}
 }
 
 func (r *record) dropBack() {
@@ -127,7 +127,7 @@ func New(cfg Config) *Controller {
 
 // Update sets the desired documents, as [applier.Applier.Update] does. It never blocks.
 func (c *Controller) Update(docs []manifest.Document, prune bool) {
-	c.desired.Store(&desiredState{docs, prune})
+	c.desired.Store(&desiredState{docs: docs, prune: prune})
 	c.wake.Notify()
 }
 
@@ -176,15 +176,16 @@ func (c *Controller) Run(ctx context.Context) error {
 type round struct {
 	*Controller
 	*desiredState
-	// files holds the desired documents by file, without static pods, which the kubelet has at once.
+	// files maps each file to its desired documents. It omits static pods, which go straight to the kubelet.
 	files   map[string][]manifest.Document
 	defined map[manifest.Key]string // the file of each desired document
 
 	request *request // may be nil
 
-	// failed holds the files whose policy and data allow a rollback, and undecided those whose trial or
-	// rollback is in progress.
-	failed, undecided []string
+	// failed are the files whose trial has failed, and whose policy and data allow a rollback.
+	failed []string
+	// undecided are the files whose trial or rollback is in progress.
+	undecided []string
 
 	backoff time.Duration // after which something that has failed is repeated
 	next    time.Duration // until the next reconcile, or 0
@@ -208,7 +209,12 @@ func groupByFile(docs []manifest.Document) (files map[string][]manifest.Document
 	return files, defined
 }
 
-func (r *round) wakeAfter(d time.Duration) { r.next = min(cmp.Or(r.next, d), d) }
+// wakeAfter schedules the next reconcile in d at the latest.
+func (r *round) wakeAfter(d time.Duration) {
+	if r.next == 0 || d < r.next {
+		r.next = d
+	}
+}
 
 func (r *round) reconcile(ctx context.Context) error {
 	if r.records == nil {
@@ -224,8 +230,9 @@ func (r *round) reconcile(ctx context.Context) error {
 			edited = append(edited, file)
 		}
 	}
-	// New objects and other files do not wait for the checks. The first output does, so that it
-	// cannot be older than the API if the applier's state file is.
+	// New objects and unedited files do not wait for the checks of the edits. The first output after a
+	// start does wait: the applier's state file may be older than the API, and publishing its documents
+	// would undo an edit that has been applied.
 	hasNewObjects := r.published != nil && len(r.choose()) > len(r.published.docs)
 	if len(edited) > 0 && hasNewObjects {
 		if err := r.publish(ctx); err != nil {
@@ -252,16 +259,18 @@ func (r *round) reconcile(ctx context.Context) error {
 	return errors.Join(errs...) // the files are independent
 }
 
-// followFiles moves objects and records along with their documents, and drops those of removed files.
+// followFiles updates the active documents and the records when a document moves to another file. It drops
+// the documents and the records of removed files.
 func (r *round) followFiles() {
 	for file, rec := range r.records {
 		if r.files[file] != nil {
 			continue
 		}
 		delete(r.records, file)
-		rec.dropHold()
+		rec.dropPending()
 		rec.dropBack()
-		if renamed := r.renamedTo(file); renamed != "" && r.records[renamed] == nil && rec.Trial != nil {
+		renamed := r.renamedTo(file)
+		if renamed != "" && r.records[renamed] == nil && rec.Trial != nil {
 			for i := range rec.good {
 				rec.good[i].File = renamed
 			}
@@ -280,7 +289,7 @@ func (r *round) followFiles() {
 	}
 }
 
-// renamedTo returns the file that has the objects of a removed one now, or "".
+// renamedTo returns the file that now has the objects of a removed file, or "".
 func (r *round) renamedTo(file string) string {
 	for _, d := range r.activeIn(file) {
 		if now := r.defined[d.Key]; now != "" {
@@ -312,7 +321,8 @@ func sortDocuments(docs []manifest.Document) {
 func (r *round) activate(file string, docs []manifest.Document) {
 	maps.DeleteFunc(r.active, func(_ manifest.Key, d manifest.Document) bool { return d.File == file })
 	for _, d := range docs {
-		if cmp.Or(r.defined[d.Key], file) == file {
+		definedIn := r.defined[d.Key]
+		if definedIn == "" || definedIn == file {
 			r.active[d.Key] = d
 		}
 	}
@@ -320,9 +330,9 @@ func (r *round) activate(file string, docs []manifest.Document) {
 
 // publish saves the records, and then passes the active documents to the applier if they have changed.
 func (r *round) publish(ctx context.Context) error {
-	maps.DeleteFunc(r.records, func(_ string, rec *record) bool { return rec.Hold == nil && rec.Trial == nil })
+	maps.DeleteFunc(r.records, func(_ string, rec *record) bool { return rec.Pending == nil && rec.Trial == nil })
 	if err := r.state.save(r.records); err != nil {
-		// An edit may be what frees the disk, so it does not wait.
+		// The edit is applied nevertheless, because it may be what frees the disk.
 		r.cfg.Log.Error("cannot save the last good version of the manifests", "err", err)
 		r.wakeAfter(r.backoff)
 	}
@@ -347,7 +357,7 @@ func (r *round) choose() []manifest.Document {
 	chosen := maps.Clone(r.active)
 	for _, d := range r.docs {
 		rec := r.records[d.File]
-		isEarly := rec != nil && rec.Hold != nil && slices.Contains(rec.Hold.Early, d.Key)
+		isEarly := rec != nil && rec.Pending != nil && slices.Contains(rec.Pending.Early, d.Key)
 		if isEarly || rollout.IsStaticPod(d.Key) {
 			chosen[d.Key] = d
 		}
@@ -362,28 +372,28 @@ func (o *output) equal(other *output) bool {
 }
 
 func (r *round) report() {
-	var held []manifest.Problem
+	var blocked []manifest.Problem
 	var rollouts []health.Problem
 	for _, file := range slices.Sorted(maps.Keys(r.records)) {
 		rec := r.records[file]
-		if rec.Hold != nil {
-			held = append(held, rec.Hold.problems...)
-			rollouts = append(rollouts, rec.Hold.warnings...)
+		if rec.Pending != nil {
+			blocked = append(blocked, rec.Pending.problems...)
+			rollouts = append(rollouts, rec.Pending.warnings...)
 		}
-		// A rollback is history once the file has been edited again.
-		isRolledBack := rec.isRolledBack() && rec.Hold == nil
+		// A rollback is no longer reported once the file has been edited again.
+		isRolledBack := rec.isRolledBack() && rec.Pending == nil
 		isFailing := rec.isOnTrial() && rec.Trial.Failure != nil && rec.Obstacle != ""
 		if isRolledBack || isFailing {
 			rollouts = append(rollouts, rec.Trial.Problem(r.placeOf(file, rec.Trial.Failure), rec.Obstacle))
 		}
 	}
-	for _, p := range held {
-		if !slices.ContainsFunc(r.held, manifest.SameAs(p)) {
+	for _, p := range blocked {
+		if !slices.ContainsFunc(r.blocked, manifest.SameAs(p)) {
 			r.cfg.Log.Warn("cannot apply an edit; keeping the last good version", "problem", p.Summary())
 		}
 	}
-	r.held = held
-	r.cfg.Report(held, rollouts)
+	r.blocked = blocked
+	r.cfg.Report(blocked, rollouts)
 }
 
 // placeOf returns the document of a file at which a failure is reported. failure may be nil.

@@ -1,7 +1,7 @@
 // Package editguard stands between the manifest directory and the applier, and chooses the version of
 // each file that is applied. A kustomization counts as one file. Package rollout makes the decisions.
 //
-//	                 ┌── blocked, or pulling ──► held: new objects are created, and the others unchanged
+//	                 ┌── blocked, or pulling ──► pending: new objects are created, and the others unchanged
 //	an edit ─► preflight                           │
 //	                 └──────────► released ◄───────┘
 //	                                 │
@@ -10,11 +10,11 @@
 //	    failed ─── no obstacle, or "holdfast rollback" ───► rolled back, until the next edit
 //
 // A file in none of these states has no record. The state file therefore exists only around edits, and
-// an idle Controller sends no requests. The version that is active is not in it: at a start, that is
-// what the applier has accepted.
+// an idle Controller sends no requests. The state file does not contain the active version: at a start,
+// the active version is what the applier has accepted.
 //
-// A record is written before the applier gets the documents that it describes. So after a crash the
-// node never returns to an old version by accident, past the rule that protects data.
+// A record is written before the applier gets the documents that it describes. So the rule that protects
+// data also applies after a crash, and the node never returns to an old version by accident.
 //
 //	controller.go   the loop
 //	edit.go         preflight and release; pull.go: the images

@@ -15,14 +15,14 @@ import (
 // file or a controller is about to provide.
 const quietTime = 5 * time.Second
 
-// A hold is an edit that has not passed its checks.
-type hold struct {
+// A pendingEdit is an edit that has not passed its checks.
+type pendingEdit struct {
 	Digest string `json:"digest"`
-	// Added holds the objects that the edit has created, which are not part of the last good version.
+	// Added are the objects that the edit has created, which are not part of the last good version.
 	Added []manifest.Key `json:"added,omitempty"`
-	// Early holds the changed documents that the applier gets nevertheless.
+	// Early are the changed documents that the applier gets although the edit is pending.
 	Early []manifest.Key `json:"early,omitempty"`
-	// Ran holds the workloads that the hold protects.
+	// Ran are the workloads that have run, which the checks protect.
 	Ran []health.Object `json:"ran,omitempty"`
 
 	since    time.Time
@@ -32,19 +32,20 @@ type hold struct {
 	warnings []health.Problem
 }
 
-func (r *record) dropHold() {
-	if r.Hold != nil {
-		r.Hold.pull.stop()
+func (r *record) dropPending() {
+	if r.Pending != nil {
+		r.Pending.pull.stop()
 	}
-	r.Hold = nil
+	r.Pending = nil
 }
 
-// admit activates the documents of a file that need no check, and reports whether others are left.
+// admit activates the documents of a file that need no check. It reports whether the file has an edit that
+// must be checked.
 func (r *round) admit(file string) (edited bool) {
 	docs := r.files[file]
 	rec := r.records[file]
 	if rec != nil && rec.Trial != nil && rec.Digest == digestOf(docs) {
-		rec.dropHold()
+		rec.dropPending()
 		if rec.isRolledBack() {
 			docs = rec.good
 		}
@@ -63,57 +64,59 @@ func (r *round) admit(file string) (edited bool) {
 		rec = &record{}
 		r.records[file] = rec
 	}
-	h := r.holdFor(rec, digestOf(docs))
+	pending := r.pendingFor(rec, digestOf(docs))
 	for _, d := range edit.Added() {
-		// The two sides of a rename must not run at once. Configuration runs nothing.
+		// The old and the new object of a rename must not run together. A ConfigMap or Secret runs nothing.
 		isConfig := d.Key.Group == "" && (d.Key.Kind == "ConfigMap" || d.Key.Kind == "Secret")
 		if isConfig || !edit.IsRename(d.Key) {
-			h.Added = append(h.Added, d.Key)
+			pending.Added = append(pending.Added, d.Key)
 		}
 	}
 	for _, d := range docs {
-		if slices.Contains(h.Added, d.Key) {
+		if slices.Contains(pending.Added, d.Key) {
 			r.active[d.Key] = d
 		}
 	}
 	// An object that only a withdrawn edit had is not part of any good version.
 	for _, d := range edit.Removed() {
-		if slices.Contains(h.Added, d.Key) {
+		if slices.Contains(pending.Added, d.Key) {
 			delete(r.active, d.Key)
 		}
 	}
 	return true
 }
 
-// holdFor returns the hold of a version of a file. It takes over from that of an earlier version.
-func (r *round) holdFor(rec *record, digest string) *hold {
-	if rec.Hold == nil {
-		rec.Hold = &hold{}
+// pendingFor returns the pending edit for a version of a file. It continues the pending edit of an
+// earlier version, if there is one.
+func (r *round) pendingFor(rec *record, digest string) *pendingEdit {
+	if rec.Pending == nil {
+		rec.Pending = &pendingEdit{}
 	}
-	h := rec.Hold
-	if h.Digest != digest {
-		h.Digest = digest
-		h.Early = nil
-		h.since = time.Time{}
+	pending := rec.Pending
+	if pending.Digest != digest {
+		pending.Digest = digest
+		pending.Early = nil
+		pending.since = time.Time{}
 	}
-	if h.since.IsZero() {
-		h.since = time.Now()
-		h.boot = r.published == nil
+	if pending.since.IsZero() {
+		pending.since = time.Now()
+		pending.boot = r.published == nil
 	}
-	return h
+	return pending
 }
 
-// editOf returns the edit of a file that has a hold.
+// editOf returns the changes of a file that has a pending edit.
 func (r *round) editOf(file string) rollout.Edit {
-	added := r.records[file].Hold.Added
+	added := r.records[file].Pending.Added
 	edit := rollout.Edit{After: r.files[file]}
 	edit.Before = slices.DeleteFunc(r.activeIn(file), func(d manifest.Document) bool { return slices.Contains(added, d.Key) })
 	for _, d := range r.docs {
 		if d.File == file && !rollout.IsStaticPod(d.Key) {
 			continue
 		}
-		// Of two files that are edited together, each is checked against the other's new version.
-		if other := r.records[d.File]; other != nil && other.isRolledBack() && other.Hold == nil {
+		// Two files that are edited together are checked against each other's new versions. A file that was
+		// rolled back counts with its active version.
+		if other := r.records[d.File]; other != nil && other.isRolledBack() && other.Pending == nil {
 			if active, ok := r.active[d.Key]; ok {
 				d = active
 			}
@@ -131,26 +134,29 @@ func (r *round) releaseWorkloads() []manifest.Document {
 
 // checkEdit releases the edit of a file if it passes its checks, and otherwise records why not.
 func (r *round) checkEdit(ctx context.Context, file string) error {
-	h := r.records[file].Hold
+	pending := r.records[file].Pending
 	edit := r.editOf(file)
-	findings, err := r.cfg.Cluster.Preflight(ctx, edit, h.Ran)
+	findings, err := r.cfg.Cluster.Preflight(ctx, edit, pending.Ran)
 	if err != nil {
 		return fmt.Errorf("check %s: %w", file, err)
 	}
-	h.Ran = findings.Ran
-	wasEarly := len(h.Early)
+	pending.Ran = findings.Ran
+	earlyBefore := len(pending.Early)
 	if len(findings.Missing) > 0 {
 		findings.Prerequisites = append(findings.Prerequisites, awaitedAdditions(edit)...)
 	}
-	h.addEarly(findings)
-	h.problems = nil
-	h.warnings = nil
+	pending.addEarly(findings)
+	pending.problems = nil
+	pending.warnings = nil
 
-	isFirstPull := h.pull == nil && len(h.Early)+len(h.Added) > 0
-	isApplying := len(h.Early) > wasEarly || (isFirstPull && !r.cfg.Applier.Settled())
+	// Documents that the applier has just received may still be on their way to the API.
+	hasNewEarly := len(pending.Early) > earlyBefore
+	isFirstPull := pending.pull == nil && len(pending.Early)+len(pending.Added) > 0
+	awaitsApplier := isFirstPull && !r.cfg.Applier.Settled()
+	isApplying := hasNewEarly || awaitsApplier
 	switch {
 	case findings.Blocked():
-		r.explain(h, findings)
+		r.explain(pending, findings)
 		r.wakeAfter(r.backoff)
 		return nil
 	case len(findings.Images) == 0:
@@ -158,17 +164,17 @@ func (r *round) checkEdit(ctx context.Context, file string) error {
 	case isApplying:
 		r.wakeAfter(r.backoff) // the pull may need a Secret that is being applied
 		return nil
-	case r.hasImages(ctx, h, findings.Images):
+	case r.hasImages(ctx, pending, findings.Images):
 		return r.release(ctx, file, edit)
 	default:
 		return nil
 	}
 }
 
-// addEarly chooses the changed documents that do not wait. One with an immutable field is among them,
-// although the API server rejects it: the remedy is to delete its object, and the applier must then
-// create the new version.
-func (h *hold) addEarly(findings rollout.Findings) {
+// addEarly chooses the changed documents that do not wait for the checks. They include a document that
+// changes an immutable field, although the API server rejects it: the remedy is to delete its object, and
+// the applier must then create the new version.
+func (pending *pendingEdit) addEarly(findings rollout.Findings) {
 	keys := findings.Prerequisites
 	for _, rejection := range findings.Rejected {
 		if rejection.Immutable {
@@ -176,48 +182,48 @@ func (h *hold) addEarly(findings rollout.Findings) {
 		}
 	}
 	for _, key := range keys {
-		if !slices.Contains(h.Early, key) {
-			h.Early = append(h.Early, key)
+		if !slices.Contains(pending.Early, key) {
+			pending.Early = append(pending.Early, key)
 		}
 	}
 }
 
 // explain records why an edit is blocked.
-func (r *round) explain(h *hold, findings rollout.Findings) {
+func (r *round) explain(pending *pendingEdit, findings rollout.Findings) {
 	for _, rejection := range findings.Rejected {
-		if !slices.Contains(h.Early, rejection.Key) { // the applier reports those
-			h.addProblems(rejection.Problems...)
+		if !slices.Contains(pending.Early, rejection.Key) { // the applier reports the rejections of early documents
+			pending.addProblems(rejection.Problems...)
 		}
 	}
-	quietFor := quietTime - time.Since(h.since)
+	quietFor := quietTime - time.Since(pending.since)
 	for _, missing := range findings.Missing {
 		if missing.External && quietFor > 0 {
 			r.wakeAfter(quietFor)
 			continue
 		}
-		h.addProblems(missing.Problem)
+		pending.addProblems(missing.Problem)
 	}
 }
 
-func (h *hold) addProblems(problems ...manifest.Problem) {
+func (pending *pendingEdit) addProblems(problems ...manifest.Problem) {
 	for _, p := range problems {
-		p.Hint = heldHint(p.Hint)
-		h.problems = append(h.problems, p)
+		p.Hint = blockedHint(p.Hint)
+		pending.problems = append(pending.problems, p)
 	}
 }
 
-func heldHint(remedy string) string {
-	const held = "the edit is not applied, and the last good version stays active"
+func blockedHint(remedy string) string {
+	const blocked = "the edit is not applied, and the last good version stays active"
 	if remedy == "" {
-		return held
+		return blocked
 	}
-	return held + "; " + remedy
+	return blocked + "; " + remedy
 }
 
 // release activates an edit that has passed its checks, and puts it on trial.
 func (r *round) release(ctx context.Context, file string, edit rollout.Edit) error {
 	rec := r.records[file]
-	start := rollout.Start{Previous: rec.Trial, Boot: rec.Hold.boot, Replaced: rec.Hold.Early}
+	start := rollout.Start{Previous: rec.Trial, Boot: rec.Pending.boot, Replaced: rec.Pending.Early}
 	good := edit.Before
 	if rec.isOnTrial() {
 		if _, err := r.cfg.Cluster.Observe(ctx, rec.Trial, r.isApplied(file)); err != nil {
@@ -236,7 +242,7 @@ func (r *round) release(ctx context.Context, file string, edit rollout.Edit) err
 	}
 
 	obstacle := rec.Obstacle
-	rec.dropHold()
+	rec.dropPending()
 	rec.closeTrial()
 	r.activate(file, edit.After)
 	isUndone := digestOf(good) == digestOf(edit.After)

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// retainingKeys returns the documents that a rollback restores. Their ConfigMaps and Secrets retain those
+// retainingKeys returns the documents that a rollback restores. Their ConfigMaps and Secrets retain the
 // keys of the failed version that the pods of other files and of Helm releases need.
 func retainingKeys(parser *manifest.Parser, back rollout.Edit) []manifest.Document {
 	docs := slices.Clone(back.After)
@@ -30,7 +30,7 @@ func retainingKeys(parser *manifest.Parser, back rollout.Edit) []manifest.Docume
 		if len(keys) == 0 {
 			continue
 		}
-		// After an error, the checks of the rollback find the key missing.
+		// If the copy fails, the checks of the rollback report the missing key.
 		if merged, err := copyKeys(parser, good, failed, keys); err == nil {
 			docs[i] = merged
 		}
@@ -39,7 +39,7 @@ func retainingKeys(parser *manifest.Parser, back rollout.Edit) []manifest.Docume
 }
 
 // awaitedAdditions returns the ConfigMaps and Secrets to which an edit only adds keys, if the pods of another
-// file need one of those. Two edits that wait for each other's keys would otherwise wait for ever.
+// file need an added key. Two edits that need each other's keys would otherwise wait forever.
 func awaitedAdditions(edit rollout.Edit) []manifest.Key {
 	var keys []manifest.Key
 	for _, change := range edit.Changed() {

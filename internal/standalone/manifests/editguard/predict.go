@@ -10,14 +10,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// A Prediction is an edit of one file that the node would hold.
+// A Prediction is an edit of one file that the node would block.
 type Prediction struct {
 	Problems []manifest.Problem
-	// Held has the objects that would stay as they are.
-	Held []manifest.Key
+	// Blocked are the objects that would be left unchanged.
+	Blocked []manifest.Key
 }
 
-// Predict runs the checks that the node would if desired replaced applied. It changes nothing, and pulls
+// Predict runs the checks that the node would run if desired replaced applied. It changes nothing, and pulls
 // no image. others are applied documents that stay as they are.
 func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, others []manifest.Document) ([]Prediction, error) {
 	files, defined := groupByFile(desired)
@@ -40,14 +40,14 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, ot
 		if err != nil {
 			return nil, fmt.Errorf("check %s: %w", file, err)
 		}
-		// What another file provides would be there a moment later.
+		// An object that another file provides would exist a moment later, so it does not count as missing.
 		findings.Missing = slices.DeleteFunc(findings.Missing, func(m rollout.Missing) bool { return m.External && m.IsProvidedBy(desired) })
 		if !findings.Blocked() {
 			continue
 		}
 		prediction := Prediction{Problems: findings.Problems()}
 		for _, d := range edit.Before {
-			prediction.Held = append(prediction.Held, d.Key)
+			prediction.Blocked = append(prediction.Blocked, d.Key)
 		}
 		predictions = append(predictions, prediction)
 	}

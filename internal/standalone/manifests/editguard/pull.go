@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// The backoff of a failed pull, as for a container's own.
+// The backoff of a failed pull, which matches the kubelet's backoff for a container's image.
 const minPullBackoff, maxPullBackoff = 2 * time.Second, 5 * time.Minute
 
 // A pull fetches the images of one edit.
@@ -38,18 +38,18 @@ func (p *pull) stop() {
 
 // hasImages reports whether the images of an edit are on the node. If not, it pulls them in the
 // background, and records how that is going.
-func (r *round) hasImages(ctx context.Context, h *hold, images []rollout.Image) bool {
+func (r *round) hasImages(ctx context.Context, pending *pendingEdit, images []rollout.Image) bool {
 	names := make([]string, len(images))
 	for i, image := range images {
 		names[i] = image.Container.Image
 	}
-	if h.pull == nil || !slices.Equal(h.pull.images, names) {
-		h.pull.stop()
-		h.pull = &pull{images: names}
+	if pending.pull == nil || !slices.Equal(pending.pull.images, names) {
+		pending.pull.stop()
+		pending.pull = &pull{images: names}
 	}
-	p := h.pull
-	if p.digest != h.Digest { // the edit may have corrected the credentials
-		p.digest = h.Digest
+	p := pending.pull
+	if p.digest != pending.Digest { // the edit may have corrected the credentials
+		p.digest = pending.Digest
 		p.notBefore = time.Time{}
 	}
 	p.collect()
@@ -57,27 +57,30 @@ func (r *round) hasImages(ctx context.Context, h *hold, images []rollout.Image) 
 		return true
 	}
 
-	switch backoff := time.Until(p.notBefore); {
+	backoff := time.Until(p.notBefore)
+	switch {
 	case p.result != nil:
+		// An attempt is running.
 	case backoff > 0:
 		r.wakeAfter(backoff)
 	default:
 		r.startPull(ctx, p, images)
 	}
-	switch quietFor := quietTime - time.Since(h.since); {
+	quietFor := quietTime - time.Since(pending.since)
+	switch {
 	case p.problem != nil:
-		h.addProblems(*p.problem)
+		pending.addProblems(*p.problem)
 	case quietFor > 0:
 		r.wakeAfter(quietFor)
 	default:
 		first := images[0]
-		h.warnings = append(h.warnings, first.Document.Warning(health.ManifestNotApplied, first.Field,
+		pending.warnings = append(pending.warnings, first.Document.Warning(health.ManifestNotApplied, first.Field,
 			"the edit waits until its images have been pulled", "the last good version stays active meanwhile"))
 	}
 	return false
 }
 
-// collect takes the result of the running attempt, if it has ended.
+// collect records the result of the running attempt, if it has ended.
 func (p *pull) collect() {
 	select {
 	case p.problem = <-p.result:
@@ -95,7 +98,7 @@ func (p *pull) collect() {
 func (c *Controller) startPull(ctx context.Context, p *pull, images []rollout.Image) {
 	c.cfg.Log.Info("fetching the new images before applying an edit", "file", images[0].Document.File, "images", p.images)
 	ctx, cancel := context.WithCancel(ctx)
-	result := make(chan *manifest.Problem, 1) // the attempt may have been abandoned
+	result := make(chan *manifest.Problem, 1) // buffered, because an abandoned attempt has no receiver
 	p.cancel = cancel
 	p.result = result
 	c.running.Go(func() {
@@ -107,10 +110,10 @@ func (c *Controller) startPull(ctx context.Context, p *pull, images []rollout.Im
 // retryPulls ends the backoff of all pulls.
 func (c *Controller) retryPulls() {
 	for _, rec := range c.records {
-		for _, h := range []*hold{rec.Hold, rec.back} {
-			if h != nil && h.pull != nil {
-				h.pull.notBefore = time.Time{}
-				h.pull.failures = 0
+		for _, pending := range []*pendingEdit{rec.Pending, rec.back} {
+			if pending != nil && pending.pull != nil {
+				pending.pull.notBefore = time.Time{}
+				pending.pull.failures = 0
 			}
 		}
 	}

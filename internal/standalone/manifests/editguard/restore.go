@@ -12,17 +12,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// restore returns the documents of a file after a rollback from the failed version to the good one.
+// restore returns the documents of a file after a rollback from the failed version to the good version.
 //
-// Some objects are left as the failed version has them. An object that it has added stays, because
-// another file may use it by now, unless it has taken the place of one that returns, or restricts the
-// pods that return. Some kinds cannot go back: see isIrreversible. And no claim is ever deleted.
+// Some objects are left as the failed version has them:
+//   - An object that the failed version has added is retained, because another file may use it by now.
+//     It is removed only if it has replaced a restored object, or restricts the restored pods.
+//   - An object whose deletion may delete claims is always retained.
+//   - Some kinds cannot return to an earlier version: see isIrreversible.
 func restore(good, failed []manifest.Document) []manifest.Document {
 	var docs []manifest.Document
 	for _, d := range good {
 		current, isReplaced := rollout.Find(failed, d.Key)
 		switch {
-		case rollout.IsJob(d.Key), isReplaced && isIrreversible(d):
+		case rollout.IsJob(d.Key):
+		// A restored Job would run again.
+		case isReplaced && isIrreversible(d):
+			// The next loop adds the failed version instead.
 		case isReplaced && !bytes.Equal(current.Written, d.Written):
 			docs = append(docs, retainingClaims(d))
 		default:
@@ -33,7 +38,8 @@ func restore(good, failed []manifest.Document) []manifest.Document {
 	for _, d := range failed {
 		_, isOld := rollout.Find(good, d.Key)
 		isInTheWay := edit.IsRename(d.Key) || rollout.Restricts(d, good)
-		isRetained := !isOld && (!isInTheWay || mayOwnClaims(d))
+		isRemovable := isInTheWay && !mayOwnClaims(d)
+		isRetained := !isOld && !isRemovable
 		if isIrreversible(d) || isRetained {
 			docs = append(docs, d)
 		}

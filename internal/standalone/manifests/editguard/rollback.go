@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// rollbacks holds the restored documents of the files that are to be rolled back together.
+// rollbacks maps the files that are to be rolled back together to their restored documents.
 type rollbacks map[string][]manifest.Document
 
 // rollBackFailed rolls back the failed files whose last good version passes the checks of an edit.
@@ -21,7 +21,8 @@ func (r *round) rollBackFailed(ctx context.Context) error {
 		planned[file] = restore(r.records[file].good, r.activeIn(file))
 	}
 	obstacles := map[string]string{}
-	// Each file is checked against the others' restored versions, so one that drops out repeats the checks.
+	// Each file is checked against the restored versions of the other files. So if a file drops out of
+	// the plan, the remaining files are checked again.
 	for checked := 0; checked != len(planned); {
 		checked = len(planned)
 		for file := range planned {
@@ -65,7 +66,8 @@ func (r *round) rollBackFailed(ctx context.Context) error {
 func (r *round) checkRollback(ctx context.Context, file string, planned rollbacks) (obstacle string, isPulling bool, err error) {
 	rec := r.records[file]
 	back := r.wayBack(file, planned)
-	obstacle, images, err := r.cfg.Cluster.CheckRollback(ctx, rec.Trial, back, slices.Concat(slices.Collect(maps.Values(planned))...))
+	restored := slices.Concat(slices.Collect(maps.Values(planned))...)
+	obstacle, images, err := r.cfg.Cluster.CheckRollback(ctx, rec.Trial, back, restored)
 	if err != nil || obstacle != "" {
 		return obstacle, false, err
 	}
@@ -75,17 +77,17 @@ func (r *round) checkRollback(ctx context.Context, file string, planned rollback
 	}
 
 	if rec.back == nil {
-		rec.back = &hold{since: time.Now()}
+		rec.back = &pendingEdit{since: time.Now()}
 	}
-	h := rec.back
-	h.problems = nil
-	h.warnings = nil
+	pending := rec.back
+	pending.problems = nil
+	pending.warnings = nil
 	switch {
-	case r.hasImages(ctx, h, images):
+	case r.hasImages(ctx, pending, images):
 		return "", false, nil
-	case len(h.problems) > 0:
-		return rollout.Unrestorable(h.problems[0]), false, nil
-	case len(h.warnings) > 0:
+	case len(pending.problems) > 0:
+		return rollout.Unrestorable(pending.problems[0]), false, nil
+	case len(pending.warnings) > 0:
 		return "the images of the last good version are still being pulled", false, nil
 	default:
 		return "", true, nil
@@ -114,6 +116,8 @@ func (r *round) retainKeys(file string, planned rollbacks) []manifest.Document {
 	return retainingKeys(r.cfg.Parser, r.wayBack(file, planned))
 }
 
+// rollBack activates the restored documents of a file. It also records the other files that are on trial for
+// the failed workload, for retryPartners.
 func (r *round) rollBack(file string, restored []manifest.Document) {
 	rec := r.records[file]
 	for name, other := range r.records {
@@ -129,7 +133,7 @@ func (r *round) rollBack(file string, restored []manifest.Document) {
 	r.activate(file, restored)
 }
 
-// retryPartners tries the edits again that were rolled back together with a file that has now been
+// retryPartners repeats the edits that were rolled back together with a file that has now been
 // corrected, because the correction may need them.
 func (r *round) retryPartners() {
 	for file, rec := range r.records {

@@ -26,8 +26,8 @@ import (
 )
 
 // A stamper computes the digest of the configuration of each workload that restarts when that changes.
-// The digest follows the documents that are applied, so it waits with a held edit and returns with a
-// rollback.
+// The digest follows the documents that are applied, so a pending edit does not change it, and a
+// rollback restores it.
 type stamper struct {
 	cfg     Config
 	wake    notify.Signal
@@ -79,8 +79,8 @@ func (s *stamper) stamps(ctx context.Context, docs []manifest.Document) (map[man
 	return stamps, nil
 }
 
-// stampOf returns the stamp of a workload. It is the present one if new pods could not start, so that
-// the deletion of a Secret does not stop the pods that run.
+// stampOf returns the stamp of a workload. If new pods could not start, it returns the present stamp, so
+// that the deletion of a Secret does not stop the running pods.
 func (s *stamper) stampOf(ctx context.Context, d manifest.Document, content map[manifest.Key]rollout.Data) (string, error) {
 	if !rollout.CanStartWith(d, content) {
 		return s.cfg.Cluster.Stamp(ctx, d.Key)
@@ -92,8 +92,8 @@ func (s *stamper) stampOf(ctx context.Context, d manifest.Document, content map[
 	return digestOfConfig(s.key, rollout.ConfigOf(d), content), nil
 }
 
-// loadKey reads the key, or creates it. It keeps the readers of a workload from confirming a guess of a
-// Secret's value.
+// loadKey reads the key of the digests, or creates it. Without a key, anyone who can read a workload could
+// use its stamp to confirm a guess of a Secret's value.
 func (s *stamper) loadKey() error {
 	if s.key != nil {
 		return nil

@@ -22,7 +22,7 @@ const stateVersion = 1
 type savedState struct {
 	Version int                `json:"version"`
 	Files   map[string]*record `json:"files"`
-	// Documents holds the last good versions. The keyring encrypts the Secrets in a list of this shape.
+	// Documents are the last good versions. The keyring encrypts the Secrets in a list of this shape.
 	Documents []savedDocument `json:"documents"`
 }
 
@@ -76,7 +76,7 @@ func (f *stateFile) save(records map[string]*record) error {
 	state := savedState{Version: stateVersion, Files: records, Documents: []savedDocument{}}
 	for _, file := range slices.Sorted(maps.Keys(records)) {
 		for _, d := range records[file].good {
-			state.Documents = append(state.Documents, savedDocument{file, d.Line, d.Written})
+			state.Documents = append(state.Documents, savedDocument{File: file, Line: d.Line, Written: d.Written})
 		}
 	}
 	var data bytes.Buffer
@@ -126,19 +126,20 @@ func (r *round) load() {
 	for file, rec := range records {
 		if rec.isRolledBack() && r.runsFailedVersion(file, rec) {
 			// The node stopped before it applied the rollback, or a release that knows no rollbacks has
-			// run since. The failed version may have touched data meanwhile, so it is judged again.
+			// run since. The failed version may have changed data meanwhile, so its trial is resumed.
 			rec.Trial.RolledBack = false
 		}
 		r.records[file] = rec
 	}
 }
 
-// runsFailedVersion reports whether a workload of a file that was rolled back is active as the file has it.
+// runsFailedVersion reports whether a workload of a rolled-back file is still active in its failed version.
 func (r *round) runsFailedVersion(file string, rec *record) bool {
 	if rec.Digest != digestOf(r.files[file]) {
 		return false
 	}
-	return slices.ContainsFunc(rollout.Edit{Before: rec.good, After: r.files[file]}.Changed(), func(c manifest.Edit) bool {
+	edit := rollout.Edit{Before: rec.good, After: r.files[file]}
+	return slices.ContainsFunc(edit.Changed(), func(c manifest.Edit) bool {
 		return rec.Trial.Watches(c.New.Key) && bytes.Equal(r.active[c.New.Key].Written, c.New.Written)
 	})
 }

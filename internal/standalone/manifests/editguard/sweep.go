@@ -11,7 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// sweep replaces the pods and Jobs of abandoned revisions, from each change of the output until none is left.
+// sweep deletes the pods and Jobs of abandoned revisions. It runs after each change of the output, and is
+// repeated until no such pod or Job is left.
 func (r *round) sweep(ctx context.Context) error {
 	if !r.sweepDue || !r.cfg.Applier.Settled() {
 		return nil
@@ -23,7 +24,7 @@ func (r *round) sweep(ctx context.Context) error {
 		return nil
 	}
 
-	// A Job's template is immutable, so its new version can only replace it.
+	// A Job's template is immutable, so the Job must be deleted before its new version can be applied.
 	var unapplied []manifest.Edit
 	for _, d := range docs {
 		if rollout.IsJob(d.Key) && !r.cfg.Applier.IsApplied(d) {

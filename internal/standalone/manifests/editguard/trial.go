@@ -81,8 +81,8 @@ func (r *request) respond() {
 	}
 }
 
-// Rollback returns a file to its last good version, whatever its policy. It reports false if the
-// active version is the last good one, and returns an error if that version fails the checks of an edit.
+// Rollback returns a file to its last good version, whatever its policy. It reports false if the last good
+// version is already active, and returns an error if that version fails the checks of an edit.
 func (c *Controller) Rollback(ctx context.Context, file string) (bool, error) {
 	r := &request{file: file, done: make(chan struct{})}
 	select {

@@ -13,7 +13,10 @@ import (
 
 // Note adds to the effect of a change.
 func (c *Change) Note(effect string) {
-	c.Effect = strings.TrimPrefix(c.Effect+"; "+effect, "; ")
+	if c.Effect != "" {
+		c.Effect += "; "
+	}
+	c.Effect += effect
 }
 
 // Erases adds an effect that erases data.
@@ -31,7 +34,8 @@ func (c *Change) stopPods(d manifest.Document) {
 	}
 	var names []string
 	for _, v := range pod.Spec.Volumes {
-		if v.Ephemeral != nil || v.EmptyDir != nil && v.EmptyDir.Medium == v1.StorageMediumDefault {
+		isEmptyDirOnDisk := v.EmptyDir != nil && v.EmptyDir.Medium == v1.StorageMediumDefault
+		if v.Ephemeral != nil || isEmptyDirOnDisk {
 			names = append(names, v.Name)
 		}
 	}
@@ -72,12 +76,14 @@ func (c *Change) noteSetClaims(before, after *appsv1.StatefulSet) {
 		return
 	}
 	const remove = appsv1.DeletePersistentVolumeClaimRetentionPolicyType
-	// both are defaulted
+	// The parser has defaulted both policies, so neither is nil.
 	was := before.Spec.PersistentVolumeClaimRetentionPolicy
 	now := after.Spec.PersistentVolumeClaimRetentionPolicy
 	first, end := ordinals(before)
 	nowFirst, nowEnd := ordinals(after)
-	if now.WhenScaled == remove && first < end && (nowFirst > first || nowEnd < end) {
+	hadReplicas := first < end
+	losesOrdinals := nowFirst > first || nowEnd < end
+	if now.WhenScaled == remove && hadReplicas && losesOrdinals {
 		c.Erases("the data of the removed replicas is erased, because whenScaled is Delete")
 	}
 	if now.WhenDeleted == remove && was.WhenDeleted != remove {

@@ -116,8 +116,10 @@ func (d *differ) lists(path string, before, after []any) {
 	both := func(of, in []any) []any {
 		return slices.DeleteFunc(slices.Clone(of), func(name any) bool { return !slices.Contains(in, name) })
 	}
-	if old, now := both(oldNames, nowNames), both(nowNames, oldNames); !slices.Equal(old, now) {
-		d.add(path+" (order)", old, now)
+	oldOrder := both(oldNames, nowNames)
+	nowOrder := both(nowNames, oldNames)
+	if !slices.Equal(oldOrder, nowOrder) {
+		d.add(path+" (order)", oldOrder, nowOrder)
 	}
 }
 

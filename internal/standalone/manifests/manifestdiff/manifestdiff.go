@@ -49,9 +49,9 @@ type Change struct {
 	ErasesData bool `json:"erasesData,omitempty"` // Effect says which
 }
 
-// Compare returns the changes from before to after on one node, ordered by object. kept lists the
-// documents that after retains from before.
-func Compare(before, after []manifest.Document, kept []manifest.Key, node string) []Change {
+// Compare returns the changes from before to after on one node, ordered by object. retained lists the
+// documents that after has taken from before, because their new versions are invalid.
+func Compare(before, after []manifest.Document, retained []manifest.Key, node string) []Change {
 	changes := []Change{}
 	old := map[manifest.Key]manifest.Document{}
 	for _, d := range before {
@@ -62,7 +62,7 @@ func Compare(before, after []manifest.Document, kept []manifest.Key, node string
 		delete(old, d.Key)
 		c := Change{Object: d.Key.String(), Place: place(d)}
 		switch {
-		case ok && slices.Contains(kept, d.Key):
+		case ok && slices.Contains(retained, d.Key):
 			c.Action = Keep
 			c.Effect = "its document is invalid; the active version is retained"
 		case ok:
@@ -90,7 +90,8 @@ func Compare(before, after []manifest.Document, kept []manifest.Key, node string
 
 func removal(d manifest.Document) Change {
 	c := Change{Action: Remove, Object: d.Key.String(), Place: place(d)}
-	switch pod, _ := d.Pod(); {
+	pod, _ := d.Pod()
+	switch {
 	case helmchart.IsDocument(d):
 		c.Effect = helmEffect(Remove, d, manifest.Document{})
 	case applier.Exempt(d.Meta()):
@@ -122,6 +123,7 @@ func (c *Change) updateObject(before, after manifest.Document) {
 	case helmchart.IsDocument(after):
 		c.Effect = helmEffect(Update, before, after)
 	case equality.Semantic.DeepEqual(was, now):
+		// The pod template is unchanged.
 	case after.Key.Kind == "Deployment" || after.Key.Kind == "StatefulSet" || after.Key.Kind == "DaemonSet":
 		c.Effect = "its pods are replaced according to its update strategy"
 		c.stopPods(before)
@@ -140,8 +142,8 @@ func (c *Change) update(before, after manifest.Document, node string) {
 	if bytes.Equal(before.Written, after.Written) {
 		return
 	}
-	was, is := before.Object.(*v1.Pod)
-	if is {
+	was, isPod := before.Object.(*v1.Pod)
+	if isPod {
 		now := after.Object.(*v1.Pod)
 		switch {
 		case uid(before, was, node) != uid(after, now, node):

@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// PolicyAnnotation holds a [Policy]. On any document of a group, it applies to all of them.
+	// PolicyAnnotation sets a [Policy]. On any document of a group, it applies to the whole group.
 	PolicyAnnotation = "holdfast.dev/rollback"
 	// PreflightAnnotation is "false" on any document of a group whose edits are applied unchecked.
 	PreflightAnnotation = "holdfast.dev/preflight"
-	// DeadlineAnnotation holds the progress deadline of a workload, as a duration.
+	// DeadlineAnnotation sets the progress deadline of a workload, as a duration.
 	DeadlineAnnotation = "holdfast.dev/progress-deadline"
 	// RestartAnnotation is "true" on a workload whose pods are replaced when a ConfigMap or Secret
 	// that they use changes.

@@ -61,9 +61,10 @@ type effect struct {
 	doc manifest.Document
 	// live is the object that runs the pods before the edit. It differs from doc after a rename.
 	live health.Object
-	// template is set if the edit changes the pod template, and config if it changes or removes a
-	// ConfigMap or Secret that the pods use.
-	template, config bool
+	// template is set if the edit changes the pod template.
+	template bool
+	// config is set if the edit changes or removes a ConfigMap or Secret that the pods use.
+	config bool
 }
 
 // effects returns the documents whose existing pods the edit concerns, in any group.
@@ -105,8 +106,8 @@ func (e Edit) Affected() []manifest.Document {
 	return docs
 }
 
-// IsRename reports whether an added document may take the place of a removed one: the edit removes one
-// of the same kind, or its predecessor.
+// IsRename reports whether an added document may replace a removed document. That is so if the edit removes
+// a document of the same kind, or the predecessor of the added document.
 func (e Edit) IsRename(added manifest.Key) bool {
 	if d, ok := Find(e.After, added); ok {
 		if _, hasPredecessor := e.predecessorOf(d); hasPredecessor {
@@ -116,8 +117,8 @@ func (e Edit) IsRename(added manifest.Key) bool {
 	return slices.ContainsFunc(e.Removed(), func(d manifest.Document) bool { return d.Key.Group == added.Group && d.Key.Kind == added.Kind })
 }
 
-// predecessorOf returns the server that an added one replaces: a removed one, of any kind, that has the
-// same name or whose pods have the same labels.
+// predecessorOf returns the server that an added server replaces. That is a removed server of any kind that
+// has the same name, or whose pods have the same labels.
 func (e Edit) predecessorOf(added manifest.Document) (manifest.Key, bool) {
 	newPod, _ := added.Pod()
 	if newPod == nil || !isServer(added.Key) {
@@ -164,14 +165,15 @@ func changesTemplate(c manifest.Edit) bool {
 	return !equality.Semantic.DeepEqual(before, after) || RestartsOnChange(c.Old) != RestartsOnChange(c.New)
 }
 
-// isServer reports whether a kind keeps pods running, and rolls its template out by itself.
+// isServer reports whether a kind maintains running pods, and rolls its template out by itself.
 func isServer(key manifest.Key) bool {
 	return key.Group == "apps" && slices.Contains([]string{kindDeployment, kindStatefulSet, kindDaemonSet}, key.Kind)
 }
 
 // isWorkload reports whether a snapshot has the objects of a kind.
 func isWorkload(key manifest.Key) bool {
-	return isServer(key) || IsJob(key) || (key.Group == "batch" && key.Kind == kindCronJob)
+	isCronJob := key.Group == "batch" && key.Kind == kindCronJob
+	return isServer(key) || IsJob(key) || isCronJob
 }
 
 // IsJob reports whether a key is that of a Job.

@@ -19,7 +19,7 @@ type Task struct {
 	Created time.Time
 	// Working is set while a container runs, or may be about to.
 	Working bool
-	// Failure says why the task has not succeeded. It is nil if it has, or if nothing shows why not.
+	// Failure says why the task has not succeeded. It is nil after a success, and if the cause is unknown.
 	Failure *Failure
 }
 
@@ -66,7 +66,7 @@ func (c *Cluster) InspectTask(ctx context.Context, object health.Object) (Task, 
 	return task, nil
 }
 
-// taskOf judges a task by its newest pod.
+// taskOf derives the state of a task from its newest pod.
 func (s *snapshot) taskOf(w *workload, created time.Time) Task {
 	task := Task{Created: created}
 	if len(w.current) == 0 {

@@ -100,7 +100,7 @@ func (c *Cluster) addPullSecrets(ctx context.Context, e Edit, pod *v1.Pod) error
 	return nil
 }
 
-// Pull makes images available, in order. It returns the problem of the first that fails, or nil.
+// Pull makes images available, in order. It returns the problem of the first image that fails, or nil.
 func (c *Cluster) Pull(ctx context.Context, images []Image) *manifest.Problem {
 	for _, image := range images {
 		if err := c.Prefetch(ctx, image.Pod, &image.Container); err != nil {

@@ -110,8 +110,8 @@ func (l *needList) addContainer(prefix string, c *v1.Container) {
 	}
 }
 
-// addConfig adds the ConfigMaps, Secrets and keys that one field of a pod requires. They are what the
-// field lacks if no object exists, and what it lacks if all objects are empty.
+// addConfig adds the ConfigMaps, Secrets and keys that one field of a pod requires. It finds the objects by
+// checking the field as if no object existed, and the keys by checking it as if all objects were empty.
 func (l *needList) addConfig(field string, part v1.PodSpec) {
 	pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: l.namespace}, Spec: part}
 	absent := func(ref podvolumes.Ref) (runtime.Object, error) {
@@ -128,8 +128,8 @@ func (l *needList) addConfig(field string, part v1.PodSpec) {
 	}
 }
 
-// Data is the content of a ConfigMap or Secret. It is nil if the object does not exist, and empty for
-// an object of another kind that does.
+// Data is the content of a ConfigMap or Secret. It is nil if the object does not exist. For an existing
+// object of another kind, it is empty.
 type Data map[string][]byte
 
 // DataOf returns the content of an object.
@@ -159,6 +159,7 @@ func (data Data) after(e Edit, key manifest.Key) Data {
 	case !wasDefined && !isDefined:
 		return data
 	case !isDefined:
+		// The edit removes the document. The object survives if it moves to another file or is never pruned.
 		_, hasMoved := Find(e.Others, key)
 		if hasMoved || key.Kind == kindClaim || applier.Exempt(old.Meta()) {
 			return data

@@ -85,7 +85,7 @@ func nodeProblem(nodes []v1.Node) string {
 }
 
 // isDown reports whether a Service, on which a workload may depend, has lost its pods or is waiting
-// for them. own holds the workload's own Services.
+// for them. own are the workload's own Services.
 func (t *Trial) isDown(service *v1.Service, own []v1.Service, s *snapshot) bool {
 	pods := podsOf(service, s)
 	if len(service.Spec.Selector) == 0 || countReady(pods) > 0 {
@@ -93,11 +93,11 @@ func (t *Trial) isDown(service *v1.Service, own []v1.Service, s *snapshot) bool 
 	}
 	isStarting := false
 	for _, pod := range pods {
-		// A client of the workload is down because the workload is.
+		// If the Service is a client of the workload, the workload's failure may be what has brought it down.
 		if slices.ContainsFunc(own, func(o v1.Service) bool { return mentions(pod, o.Name) }) {
 			return false
 		}
-		// Two bad edits at one time must not excuse each other.
+		// If the Service's own pods are new and crash, it has a bad edit too, which excuses no other edit.
 		isRecent := s.now.Sub(pod.CreationTimestamp.Time) < DefaultDeadline
 		isReplacement := pod.CreationTimestamp.After(t.Began.Add(-flicker))
 		if isReplacement && restartsOf(pod) > 0 && len(runsOf(pod)) > 0 {
@@ -116,8 +116,10 @@ func (w *workload) isBehind(service *v1.Service) bool {
 		return false
 	}
 	selector := labels.SelectorFromValidatedSet(service.Spec.Selector)
-	return selector.Matches(labels.Set(w.template.Labels)) ||
-		slices.ContainsFunc(w.pods(), func(pod *v1.Pod) bool { return selector.Matches(labels.Set(pod.Labels)) })
+	if selector.Matches(labels.Set(w.template.Labels)) {
+		return true
+	}
+	return slices.ContainsFunc(w.pods(), func(pod *v1.Pod) bool { return selector.Matches(labels.Set(pod.Labels)) })
 }
 
 // podsOf returns the active pods that a Service selects.
@@ -146,7 +148,8 @@ func servedServices(s *snapshot) []string {
 	return served
 }
 
-// serviceID includes the selector, so that a Service that an edit has cut off is not taken for an outage.
+// serviceID identifies a Service with its selector. So a Service that loses its pods because an edit has
+// changed its selector does not count as an outage.
 func serviceID(service *v1.Service) string {
 	return service.Namespace + "/" + service.Name + " " + labels.Set(service.Spec.Selector).String()
 }

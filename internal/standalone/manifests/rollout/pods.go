@@ -24,7 +24,7 @@ type state int
 
 const (
 	starting state = iota // nothing has failed
-	noRoom                // it does not fit, or the API rejects it; that may end when another pod does
+	noRoom                // the pod does not fit, or the API rejects it; the end of another pod may resolve that
 	blocked               // a container cannot be created
 	crashed               // a container is down after an exit
 )
@@ -42,7 +42,7 @@ type symptom struct {
 	lastStart time.Time
 }
 
-// cannotStart reports whether the pod is stuck before one of its containers.
+// cannotStart reports whether the pod is stuck before the start of one of its containers.
 func (s symptom) cannotStart() bool { return s.state == noRoom || s.state == blocked }
 
 // diagnose returns why a pod is not ready.
@@ -89,7 +89,8 @@ func diagnoseContainer(s *v1.ContainerStatus) symptom {
 	case exit.Reason == startError:
 		_, cause, _ := strings.Cut(exit.Message, "unable to start container process: ")
 		return symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, cmp.Or(cause, exit.Message))}
-	case s.State.Terminated != nil && exit.ExitCode == 0: // an init container that is done; any other goes on to back off
+	case s.State.Terminated != nil && exit.ExitCode == 0:
+		// This is a finished init container. Any other container that exits is in CrashLoopBackOff next.
 		return symptom{}
 	}
 

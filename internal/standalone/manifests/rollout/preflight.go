@@ -17,16 +17,16 @@ import (
 // Findings are the result of the checks before an edit. The edit may be applied if it is not
 // blocked, once its images have been pulled.
 type Findings struct {
-	// Rejected holds the documents that the API server would reject.
+	// Rejected are the documents that the API server would reject.
 	Rejected []applier.Rejection
-	// Missing holds the keys and objects that pods would lack.
+	// Missing are the keys and objects that pods would lack.
 	Missing []Missing
-	// Images holds the images that the edit introduces to workloads that run.
+	// Images are the images that the edit introduces to running workloads.
 	Images []Image
 	// Prerequisites are changed documents that must be applied before the checks can pass: the
 	// credentials of a registry, and the custom resources that may produce what is missing.
 	Prerequisites []manifest.Key
-	// Ran holds the workloads that the checks protect.
+	// Ran are the workloads that have run, which the checks protect.
 	Ran []health.Object
 }
 
@@ -59,10 +59,10 @@ func (f Findings) Problems() []manifest.Problem {
 	return problems
 }
 
-// Preflight checks an edit, and changes nothing. ran is the Ran of earlier findings for the group,
-// which a reboot must not make it forget.
+// Preflight checks an edit, and changes nothing. ran is the Ran of earlier findings for the group, so that a
+// workload stays protected even if a reboot has removed the evidence that it ran.
 //
-// The checks protect what runs. The edit of a group none of whose workloads has ever started passes.
+// The checks protect running workloads. If no workload of a group has ever started, every edit passes.
 func (c *Cluster) Preflight(ctx context.Context, e Edit, ran []health.Object) (Findings, error) {
 	if SkipsPreflight(e.After) {
 		return Findings{}, nil
@@ -96,7 +96,8 @@ func (c *Cluster) check(ctx context.Context, e Edit, ran []health.Object) (Findi
 	}
 	for _, effect := range effects {
 		d := effect.doc
-		isProtected := IsStaticPod(d.Key) || (hasRun(effect.live) && !IsJob(d.Key))
+		hasRunningPods := hasRun(effect.live) && !IsJob(d.Key)
+		isProtected := IsStaticPod(d.Key) || hasRunningPods
 		if !isProtected {
 			continue
 		}

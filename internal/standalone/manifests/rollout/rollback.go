@@ -21,8 +21,8 @@ func Unrestorable(p manifest.Problem) string {
 	return fmt.Sprintf("%s%s: %s", unrestorable, p.Object, p.Message)
 }
 
-// CheckRollback gives the rollback of a trial the checks of an edit. back leads from the active
-// documents to the restored ones, and restored holds those of groups that are rolled back with it.
+// CheckRollback runs the checks of an edit on the rollback of a trial. back leads from the active documents
+// to the restored documents. restored are the documents of the groups that are rolled back together.
 // It returns an obstacle, or else the images that must be pulled first.
 func (c *Cluster) CheckRollback(ctx context.Context, t *Trial, back Edit, restored []manifest.Document) (obstacle string, images []Image, err error) {
 	f, err := c.check(ctx, back, t.objects())
@@ -47,7 +47,7 @@ func (f Findings) obstacle() string {
 }
 
 // Exposure returns an obstacle if a rollback removes a NetworkPolicy that also guards pods other than
-// those of good, the last good version. Otherwise it returns "".
+// the pods of good, the last good version. Otherwise it returns "".
 func (c *Cluster) Exposure(ctx context.Context, back Edit, good []manifest.Document) (string, error) {
 	if !slices.ContainsFunc(back.Removed(), isNetworkPolicy) {
 		return "", nil
@@ -61,7 +61,7 @@ func (c *Cluster) Exposure(ctx context.Context, back Edit, good []manifest.Docum
 
 func exposure(back Edit, good []manifest.Document, pods []*v1.Pod) string {
 	if slices.ContainsFunc(back.Added(), isNetworkPolicy) {
-		return "" // the policy from before a rename returns
+		return "" // the rollback undoes a rename, so another policy replaces the removed policy
 	}
 	own := slices.Concat(good, back.Removed())
 	for _, c := range back.Changed() {
@@ -87,7 +87,7 @@ func describes(d manifest.Document, pod *v1.Pod) bool {
 	return labels.SelectorFromValidatedSet(template.Labels).Matches(labels.Set(pod.Labels))
 }
 
-// Restricts reports whether an object may keep the pods of the documents from starting, or cut them off.
+// Restricts reports whether an object may prevent the pods of the documents from starting, or block their traffic.
 func Restricts(object manifest.Document, docs []manifest.Document) bool {
 	return slices.ContainsFunc(docs, func(d manifest.Document) bool {
 		pod, _ := d.Pod()

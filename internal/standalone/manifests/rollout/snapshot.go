@@ -55,6 +55,7 @@ func (c *Cluster) snapshot(ctx context.Context, objects []health.Object) (*snaps
 		w, err := c.readWorkload(ctx, object, s.pods)
 		switch {
 		case apierrors.IsNotFound(err):
+			// The snapshot omits a workload that does not exist.
 		case err != nil:
 			return nil, fmt.Errorf("read %s: %w", object, err)
 		default:
@@ -201,8 +202,8 @@ func (c *Cluster) Begin(ctx context.Context, e Edit, start Start) (*Trial, error
 	return t, nil
 }
 
-// Reconstruct returns a trial for [Trial.Obstacle], for an edit that has been applied without one. It cannot
-// tell which containers ran before the edit, so it counts all of the present templates as new.
+// Reconstruct returns a trial for [Trial.Obstacle], for an edit that has been applied without a trial. It is
+// unknown which containers ran before the edit, so all containers of the present templates count as new.
 func (c *Cluster) Reconstruct(ctx context.Context, e Edit) (*Trial, error) {
 	s, err := c.snapshot(ctx, workloadsOf(concernedBy(e)))
 	if err != nil {
@@ -218,8 +219,8 @@ func (c *Cluster) Reconstruct(ctx context.Context, e Edit) (*Trial, error) {
 	return t, err
 }
 
-// operatorStorage describes a claim that a custom resource among the documents owns, as that of a
-// database does, or returns "".
+// operatorStorage describes a claim that a custom resource among the documents owns, such as the claim of a
+// database cluster. It returns "" if there is none.
 func (c *Cluster) operatorStorage(ctx context.Context, docs []manifest.Document) (string, error) {
 	if !slices.ContainsFunc(docs, isCustom) {
 		return "", nil
@@ -253,7 +254,7 @@ func (c *Cluster) Observe(ctx context.Context, t *Trial, applied bool) (Verdict,
 	before := t.Failure
 	verdict := t.observe(s, applied)
 	if f := t.Failure; f != before && f != nil && f.Log.Container != "" {
-		// The pod is gone after a rollback.
+		// The log is saved now, because a rollback deletes the pod.
 		f.Log.Tail = c.LogTail(ctx, health.Problem{Object: f.Object, Pod: f.Pod, Log: f.Log})
 	}
 	return verdict, nil

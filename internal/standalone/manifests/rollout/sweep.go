@@ -18,8 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A Sweeper removes what an abandoned revision has left in the way of the present one. A StatefulSet
-// waits for ever for a pod that is not ready, and a CronJob with the policy Forbid for a Job that
+// A Sweeper deletes the pods and Jobs of an abandoned revision that block the present revision. A StatefulSet
+// waits forever for a pod that is not ready, and a CronJob with the policy Forbid waits forever for a Job that
 // cannot start. Deployments and DaemonSets replace such pods by themselves.
 //
 // A Sweeper is not safe for concurrent use.
@@ -27,8 +27,8 @@ type Sweeper struct {
 	Cluster *Cluster
 	Log     *slog.Logger
 
-	// replaced holds the pods that have been deleted during the rollouts in progress. A controller may
-	// create a pod with its earlier revision again, and that pod must get the time to start.
+	// replaced contains the pods that have been deleted during the rollouts in progress. Each is deleted only
+	// once: a controller may create a pod with its earlier revision again, and that pod needs time to start.
 	replaced map[replacement]bool
 }
 
@@ -40,9 +40,9 @@ type replacement struct {
 
 // A Scope says what a sweep may touch.
 type Scope struct {
-	// Owns selects the StatefulSets and CronJobs. Those of other owners behave as upstream's.
+	// Owns selects the StatefulSets and CronJobs to sweep. All others behave as they do upstream.
 	Owns func(kind string, obj metav1.Object) bool
-	// Superseded holds Jobs whose documents have another template now.
+	// Superseded are the Jobs whose documents have another template now.
 	Superseded []manifest.Key
 }
 
@@ -88,8 +88,9 @@ func (sw *Sweeper) sweepPods(ctx context.Context, scope Scope) (again bool, err 
 	return again, nil
 }
 
+// replace deletes a stuck pod, so that its StatefulSet creates it again from the present revision.
 func (sw *Sweeper) replace(ctx context.Context, set *appsv1.StatefulSet, pod *v1.Pod) error {
-	key := replacement{set.UID, set.Generation, pod.Name}
+	key := replacement{set: set.UID, generation: set.Generation, pod: pod.Name}
 	if sw.replaced[key] {
 		return nil
 	}
@@ -160,9 +161,9 @@ func (c *Cluster) abandonedJobs(ctx context.Context, scope Scope) ([]batchv1.Job
 	}), nil
 }
 
-// stuckPods returns the pods of earlier revisions that keep a StatefulSet from rolling out the present
-// one, and whether there are pods of earlier revisions at all. A pod that has been ready and is only
-// recovering, as after a reboot, is left to the controller.
+// stuckPods returns the pods of earlier revisions that prevent a StatefulSet from rolling out the present
+// revision. It also reports whether there are pods of earlier revisions at all. A pod that has been ready
+// and is only recovering, as after a reboot, is left to the controller.
 func stuckPods(set *appsv1.StatefulSet, pods []*v1.Pod) (stuck []*v1.Pod, rolling bool) {
 	w := statefulSetWorkload(set, pods)
 	switch {
@@ -172,15 +173,16 @@ func stuckPods(set *appsv1.StatefulSet, pods []*v1.Pod) (stuck []*v1.Pod, rollin
 		return nil, true
 	}
 	for _, pod := range w.previous {
-		if isUnready(pod) && (wasNeverReady(pod) || isLooping(pod)) {
+		isBroken := wasNeverReady(pod) || isLooping(pod)
+		if isUnready(pod) && isBroken {
 			stuck = append(stuck, pod)
 		}
 	}
 	return stuck, len(w.previous) > 0
 }
 
-// cannotStart reports whether a Job is stuck before its containers. One with a container that runs,
-// or may be about to, never is.
+// cannotStart reports whether a Job is stuck before the start of its containers. It is false if a container
+// runs or may be about to, so that a sweep never interrupts the work of a Job.
 func (s *snapshot) cannotStart(job *batchv1.Job) bool {
 	w := jobWorkload(job, s.pods)
 	w.creator = job.UID

@@ -21,7 +21,7 @@ import (
 type Trial struct {
 	Began   time.Time `json:"began"`
 	Members []*Member `json:"members,omitempty"`
-	// Served holds the Services that had a ready pod before the edit. See [serviceID].
+	// Served are the Services that had a ready pod before the edit. See [serviceID].
 	Served []string `json:"served,omitempty"`
 
 	// Storage describes a persistent volume that the group can write to, if there is one.
@@ -79,18 +79,18 @@ type Failure struct {
 	Conclusive bool `json:"conclusive,omitempty"`
 }
 
-// Start holds the circumstances in which a trial begins.
+// Start describes the circumstances in which a trial begins.
 type Start struct {
 	// Previous is the trial of the edit before, unless that edit has proved itself.
 	Previous *Trial
 	// Boot is set if the node has just started, so that workloads have had no time to become ready.
 	Boot bool
-	// Corrects is set if the edit follows one that has failed, and whose trial is lost. Nothing then
-	// tells which workloads were ready, so all must become ready.
+	// Corrects is set if the edit follows a failed edit whose trial is lost. It is then unknown which
+	// workloads were ready, so all must become ready.
 	Corrects bool
 	// Repeated is set if the edit itself was applied before. It implies Corrects.
 	Repeated bool
-	// Replaced holds the documents whose objects the operator has deleted, so that the edit could change
+	// Replaced are the documents whose objects the operator has deleted, so that the edit could change
 	// an immutable field. The pods that were ready are gone, and the new version may already run.
 	Replaced []manifest.Key
 }
@@ -105,14 +105,21 @@ func concernedBy(e Edit) []manifest.Document {
 	return slices.DeleteFunc(docs, func(d manifest.Document) bool { return !isWorkload(d.Key) })
 }
 
+// begin returns the trial of an edit. s is the state of the API before the edit is applied.
 func begin(e Edit, start Start, s *snapshot) *Trial {
 	t := &Trial{Began: s.now, Served: servedServices(s)}
 	previous := cmp.Or(start.Previous, &Trial{})
 	if !previous.RolledBack {
 		t.inherit(previous)
 	}
-	t.Storage = cmp.Or(t.Storage, storageOf(slices.Concat(e.After, e.Before, concernedBy(e))))
-	t.Hook = cmp.Or(t.Hook, hookOf(e))
+	if t.Storage == "" {
+		t.Storage = storageOf(slices.Concat(e.After, e.Before, concernedBy(e)))
+	}
+	if t.Hook == "" {
+		t.Hook = hookOf(e)
+	}
+
+	// New workloads and new replicas cannot fail the trial, but their containers may change data.
 
 	for _, d := range e.Added() {
 		if isWorkload(d.Key) && t.member(ObjectOf(d.Key)) == nil {
@@ -125,6 +132,7 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 			t.Members = append(t.Members, newMember(object, w))
 		}
 	}
+	// The affected workloads must become as ready as they were.
 	for _, effect := range e.effects() {
 		object := ObjectOf(effect.doc.Key)
 		w := s.workloads[effect.live]
@@ -186,13 +194,15 @@ func reconstruct(e Edit, s *snapshot) *Trial {
 	return t
 }
 
-// inherit continues a trial that is still open. The way back then leads past both edits, so
-// whatever the first one did to data still counts.
+// inherit continues a trial that is still open. A rollback then undoes both edits, so whatever the first
+// edit did to data still counts.
 func (t *Trial) inherit(previous *Trial) {
 	for _, m := range previous.Members {
 		t.Members = append(t.Members, new(*m))
 	}
-	t.Served = slices.Compact(slices.Sorted(slices.Values(slices.Concat(t.Served, previous.Served))))
+	t.Served = append(t.Served, previous.Served...)
+	slices.Sort(t.Served)
+	t.Served = slices.Compact(t.Served)
 	t.Storage = previous.Storage
 	t.Started = previous.Started
 	t.Hook = previous.Hook
@@ -208,12 +218,13 @@ func newMember(object health.Object, w *workload) *Member {
 	return m
 }
 
-// readyBefore returns the number of pods that were ready before an edit. At a boot, those count that
-// have run and are not failing.
+// readyBefore returns the number of pods that were ready before an edit. At a boot, a pod also counts if
+// it has run and is not failing.
 func readyBefore(w *workload, boot bool) int32 {
 	var n int32
 	for _, pod := range w.pods() {
-		returning := boot && isActive(pod) && len(runsOf(pod)) > 0 && !wasNeverReady(pod) && !isLooping(pod)
+		hasWorked := len(runsOf(pod)) > 0 && !wasNeverReady(pod)
+		returning := boot && isActive(pod) && hasWorked && !isLooping(pod)
 		if isReady(pod) || returning {
 			n++
 		}
@@ -221,9 +232,11 @@ func readyBefore(w *workload, boot bool) int32 {
 	return n
 }
 
+// isLooping reports whether a pod cannot start, or is in the backoff after a crash.
 func isLooping(pod *v1.Pod) bool {
 	s := diagnose(pod)
-	return s.cannotStart() || (s.state == crashed && s.log.Previous)
+	isBackingOff := s.state == crashed && s.log.Previous
+	return s.cannotStart() || isBackingOff
 }
 
 // hookOf names what an edit starts besides the containers of its servers. A Job may migrate a
@@ -235,7 +248,8 @@ func hookOf(e Edit) string {
 		}
 	}
 	for _, c := range e.Changed() {
-		if changesCustomSpec(c) || (IsJob(c.New.Key) && changesTemplate(c)) {
+		replacesJob := IsJob(c.New.Key) && changesTemplate(c)
+		if changesCustomSpec(c) || replacesJob {
 			return c.New.Key.String()
 		}
 	}
@@ -323,6 +337,7 @@ func (m *Member) hasNewRun(w *workload) bool {
 // Obstacle returns why the edit must not be rolled back without the operator, or "". The trial must
 // just have been observed. automatic is the node's setting, which a policy overrides.
 func (t *Trial) Obstacle(policy Policy, automatic bool) string {
+	mayHaveStarted := t.Started || t.imminent
 	switch {
 	case policy == IfSafe && !automatic:
 		return disabled
@@ -334,7 +349,7 @@ func (t *Trial) Obstacle(policy Policy, automatic bool) string {
 		return ""
 	case t.Hook != "":
 		return t.Hook + " may have changed data"
-	case t.Storage != "" && (t.Started || t.imminent):
+	case t.Storage != "" && mayHaveStarted:
 		return "the new version may have changed the data in " + t.Storage
 	default:
 		return ""

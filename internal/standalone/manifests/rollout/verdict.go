@@ -21,7 +21,7 @@ const (
 
 	// stuckGrace is how long a pod may be unable to start. It outlasts the kubelet's first three attempts.
 	stuckGrace = 45 * time.Second
-	// crashGrace is how long a container may keep crashing, and crashRuns how often it must have.
+	// A container fails a trial once it has crashed for crashGrace, and in at least crashRuns runs.
 	crashGrace = time.Minute
 	crashRuns  = 3
 	// settleTime is how long all pods must stay ready. A container without a readiness probe is ready
@@ -30,10 +30,10 @@ const (
 
 	// flicker is how long a pod may seem to be starting between two failed attempts.
 	flicker = 15 * time.Second
-	// maxStep limits the time that counts between two observations, for a host that was suspended or an
-	// API that was away.
+	// maxStep limits the time that counts between two observations, in case the host was suspended or the
+	// API was unreachable.
 	maxStep = 3 * SlowPollInterval
-	// eventLifetime is how long a warning stands for a failure that goes on.
+	// eventLifetime is how long a warning event counts as evidence that a failure continues.
 	eventLifetime = 2 * time.Minute
 )
 
@@ -54,7 +54,7 @@ type clocks struct {
 
 	// waited is the time without progress, and excused the time beyond it that an outage explains.
 	waited, excused time.Duration
-	// outageFor is the length of the present outage, and lastOutage the end of the last long one.
+	// outageFor is the length of the present outage, and lastOutage is the end of the last long outage.
 	outageFor  time.Duration
 	lastOutage time.Time
 
@@ -79,11 +79,14 @@ func (t *Trial) observe(s *snapshot, applied bool) Verdict {
 			continue
 		}
 		found := m.observe(w, s, t.outage(m, w, s), t.Timeout)
-		// A failure that is certainly the edit's takes precedence.
 		if found == nil {
 			continue
 		}
-		if failure == nil || (failure.Outage != "" && found.Outage == "") {
+		if failure == nil {
+			failure = found
+		}
+		// A failure that is certainly the edit's takes precedence over a failure that an outage may explain.
+		if failure.Outage != "" && found.Outage == "" {
 			failure = found
 		}
 	}
@@ -121,10 +124,11 @@ func (t *Trial) noteHealth(s *snapshot, ready bool) {
 	}
 	isReturning := t.wasHealthy && s.now.Sub(t.firstObserved) < settleTime
 	hasCrashed := slices.ContainsFunc(t.Members, func(m *Member) bool { return !m.clocks.crashedSince.IsZero() })
-	t.Healthy = (ready || isReturning) && !hasCrashed && !t.hasNewPodRestarted(s)
+	isUp := ready || isReturning
+	t.Healthy = isUp && !hasCrashed && !t.hasNewPodRestarted(s)
 }
 
-// continues reports whether a failure is a later observation of an earlier one, which may be nil.
+// continues reports whether f is a later observation of an earlier failure, which may be nil.
 func (f *Failure) continues(earlier *Failure) bool {
 	return earlier != nil && earlier.Object == f.Object && earlier.Outage == f.Outage && earlier.Conclusive == f.Conclusive
 }
@@ -137,8 +141,9 @@ func (t *Trial) isReady(s *snapshot) bool {
 	})
 }
 
-// isReady does not wait for replicas beyond those from before: if an autoscaler adds more than fit,
-// the edit is still good. A DaemonSet that has left the node desires no pod, but is down.
+// isReady reports whether a workload has as many ready pods as before the edit. It does not wait for more: if
+// an autoscaler adds more replicas than fit, the edit is still good. A DaemonSet whose template no longer
+// matches the node desires no pod, but counts as not ready.
 func (m *Member) isReady(w *workload) bool {
 	if w.excluded && m.WasReady {
 		return false
@@ -185,10 +190,13 @@ func restartsOf(pod *v1.Pod) int32 {
 }
 
 // observe advances the clocks of one workload, and returns its failure or nil. outage is what else
-// may explain that it is not ready, and timeout is that of the trial.
+// may explain that it is not ready, and timeout is the trial's Timeout.
 func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.Duration) *Failure {
 	c := &m.clocks
-	step := min(s.now.Sub(cmp.Or(c.last, s.now)), maxStep)
+	var step time.Duration
+	if !c.last.IsZero() {
+		step = min(s.now.Sub(c.last), maxStep)
+	}
 	c.last = s.now
 	if ready := readyPods(w); ready > c.best && timeout == 0 {
 		c.best = ready
@@ -215,7 +223,7 @@ func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.D
 	}
 	c.outageFor = 0
 
-	// The new version has had no chance while its predecessor uses its grace period.
+	// The wait does not count while an old pod is stopping, because the new version may be unable to start yet.
 	isStoppingNow := func(pod *v1.Pod) bool { return isStopping(pod, s.now) }
 	if !slices.ContainsFunc(w.previous, isStoppingNow) {
 		c.waited += step
@@ -238,8 +246,8 @@ func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.D
 	}
 }
 
-// excuse records an outage. One that lasts discounts the failures so far; the restart of another pod
-// only delays the verdict.
+// excuse records an outage. A long outage discounts the failures so far. A short outage, such as the restart
+// of another pod, only delays the verdict.
 func (c *clocks) excuse(now time.Time, step time.Duration) {
 	c.excused += step
 	c.outageFor += step
@@ -273,7 +281,9 @@ func (c *clocks) crashing(now time.Time, s symptom) bool {
 	if !s.lastStart.After(c.lastOutage) {
 		return false
 	}
-	c.crashedSince = cmp.Or(c.crashedSince, now)
+	if c.crashedSince.IsZero() {
+		c.crashedSince = now
+	}
 	return s.runs >= crashRuns && now.Sub(c.crashedSince) >= crashGrace
 }
 
@@ -286,7 +296,8 @@ func (s *snapshot) symptomOf(w *workload) symptom {
 		}
 		found := diagnose(pod)
 		hasSandbox := condition(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
-		if warning := s.warning(pod.UID, reason.FailedMount, reason.FailedCreatePodSandBox); found.state == starting && !hasSandbox && warning != "" {
+		warning := s.warning(pod.UID, reason.FailedMount, reason.FailedCreatePodSandBox)
+		if found.state == starting && !hasSandbox && warning != "" {
 			found.state = blocked
 			found.message = "a pod cannot start: " + warning
 		}

@@ -41,8 +41,8 @@ type workload struct {
 	// creator is the object that has the events about pods that cannot be created.
 	creator types.UID
 
-	// current holds the pods of the present template, and previous all others. Until the controller
-	// has seen the template, all pods are previous ones.
+	// current are the pods of the present template, and previous are all others. Until the controller
+	// has seen the template, all pods are in previous.
 	current, previous []*v1.Pod
 }
 
@@ -144,7 +144,7 @@ func cronJobWorkload(c *batchv1.CronJob, jobs []batchv1.Job, pods []*v1.Pod) *wo
 	return w
 }
 
-// deadlineOf returns the progress deadline in a workload's annotation, or else its own.
+// deadlineOf returns the progress deadline in a workload's annotation, or else own, the deadline in its spec.
 func deadlineOf(obj metav1.Object, own time.Duration) time.Duration {
 	if d, err := time.ParseDuration(obj.GetAnnotations()[DeadlineAnnotation]); err == nil && d > 0 {
 		return d
