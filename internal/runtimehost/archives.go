@@ -38,8 +38,8 @@ func (h *Host) Image(ctx context.Context, ref string) (id string, pinned bool, e
 	return id, pinned, err
 }
 
-// Import imports an archive that contains the given images, and pins them. Their names are taken
-// from any existing images.
+// Import imports an archive that contains the given images, and pins them. If an existing image has one of
+// their names, the name moves to the imported image.
 func (h *Host) Import(ctx context.Context, archive io.Reader, images []ociimage.Named) error {
 	return h.withImages(func(client runtimeapi.ImageServiceClient) error {
 		return h.importArchive(ctx, client, archive, images)
@@ -61,7 +61,8 @@ func (h *Host) withImages(f func(runtimeapi.ImageServiceClient) error) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(f(runtimeapi.NewImageServiceClient(conn)), conn.Close())
+	err = f(runtimeapi.NewImageServiceClient(conn))
+	return errors.Join(err, conn.Close())
 }
 
 func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageServiceClient, archive io.Reader, images []ociimage.Named) error {
@@ -82,7 +83,8 @@ func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageService
 	if err := syncDisk(h.cfg.RootDir); err != nil {
 		return err
 	}
-	// Only the archive's own names pin an image, so that it can be collected once they refer to another.
+	// Only the names in the archive pin an image, and its digest references do not. So the image can be
+	// collected once those names refer to another image.
 	for _, img := range images {
 		for _, ref := range img.DigestRefs() {
 			if slices.ContainsFunc(images, func(other ociimage.Named) bool { return other.Ref == ref }) {
@@ -102,7 +104,11 @@ func awaitImages(ctx context.Context, client runtimeapi.ImageServiceClient, imag
 	for _, img := range images {
 		for _, ref := range append(img.DigestRefs(), img.Ref) {
 			err := awaitImage(ctx, client, ref, func(id string, pinned bool) bool {
-				return slices.Contains(img.IDs, id) && (pinned || ref != img.Ref)
+				needsPin := ref == img.Ref
+				if needsPin && !pinned {
+					return false
+				}
+				return slices.Contains(img.IDs, id)
 			})
 			if err != nil {
 				return err

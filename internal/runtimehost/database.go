@@ -17,7 +17,7 @@ import (
 )
 
 // A store is containerd's root directory: its two databases, and the layers that they describe. It
-// holds nothing that a pod needs after a reboot, except for images.
+// contains nothing that a pod needs after a reboot, except for images.
 type store string
 
 func (c Config) store() store { return store(filepath.Join(c.containerdDir(), "root")) }
@@ -29,11 +29,11 @@ const snapshotterDir = "io.containerd.snapshotter.v1.overlayfs"
 func (s store) metadataDB() string { return s.path("io.containerd.metadata.v1.bolt", "meta.db") }
 func (s store) snapshotDB() string { return s.path(snapshotterDir, "metadata.db") }
 
-// damagedDir holds the databases that were last set aside. The node warns while it exists.
+// damagedDir contains the databases that were last set aside. The node warns while it exists.
 func (s store) damagedDir() string { return s.path("damaged") }
 
 // CheckDatabase checks the databases of the private containerd in a node's root directory. The error
-// is [boltfile.ErrDamaged] if one is damaged, and [boltfile.ErrInUse] while containerd runs.
+// is [boltfile.ErrDamaged] if a database is damaged, and [boltfile.ErrInUse] while containerd runs.
 func CheckDatabase(rootDir string) error {
 	_, err := Config{RootDir: rootDir}.store().check()
 	return err
@@ -46,7 +46,7 @@ func (s store) check() (path string, err error) {
 			return path, err
 		}
 	}
-	// containerd would create this one again, and then fail to find the layers of every image.
+	// containerd would create an empty snapshot database, and then fail to find the layers of every image.
 	if info, err := os.Stat(s.snapshotDB()); err != nil || info.Size() == 0 {
 		if layers, _ := names(s.path(snapshotterDir, "snapshots")); len(layers) > 0 {
 			return s.snapshotDB(), fmt.Errorf("%s is %w: it is missing or empty", s.snapshotDB(), boltfile.ErrDamaged)
@@ -78,7 +78,10 @@ func (s store) reset(damaged string) error {
 		return err
 	}
 	entries, err := fs.Glob(os.DirFS(string(s)), "io.containerd.*/*")
-	errs := []error{err}
+	if err != nil {
+		return err
+	}
+	var errs []error
 	for _, entry := range entries {
 		if s.path(entry) != damaged {
 			errs = append(errs, filetree.Remove(s.path(entry)))
@@ -95,10 +98,14 @@ func (s store) reset(damaged string) error {
 func (h *Host) repairDatabase() error {
 	path, damage := h.cfg.store().check()
 	if !errors.Is(damage, boltfile.ErrDamaged) {
-		return nil // if an error lasts, containerd reports it
+		return nil // containerd itself reports any other error that persists
 	}
-	if running, err := h.HasPods(); running || err != nil {
+	running, err := h.HasPods()
+	if err != nil {
 		return err
+	}
+	if running {
+		return nil
 	}
 	h.cfg.Progress("containerd's database is damaged; setting it aside")
 	if err := h.cfg.store().reset(path); err != nil {
@@ -117,8 +124,8 @@ func (c Config) explainFailure(err error) error {
 	return fmt.Errorf("%w; the end of %s: %s%s", err, c.logFile(), logProblems(c.logFile()), c.diskFullHint())
 }
 
-// DatabaseProblems returns a warning if a damaged database has been set aside, with those of the
-// needed images that the runtime lacks. needed is called only then.
+// DatabaseProblems returns a warning if a damaged database has been set aside. The warning lists the needed
+// images that the runtime lacks. needed is called only if there is a warning.
 func (h *Host) DatabaseProblems(ctx context.Context, needed func() []string) []health.Problem {
 	dir := h.cfg.store().damagedDir()
 	info, err := os.Stat(dir)
@@ -139,7 +146,7 @@ func (h *Host) DatabaseProblems(ctx context.Context, needed func() []string) []h
 	}}
 }
 
-// missingImages returns those of refs that the runtime is known to lack, sorted.
+// missingImages returns the refs that the runtime is known to lack, sorted.
 func (h *Host) missingImages(ctx context.Context, refs []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -54,7 +54,13 @@ func TestDamagedDatabase(t *testing.T) {
 		"snapshots":      func() error { return zeroPages(s.snapshotDB()) },
 		"snapshots lost": func() error { return os.Truncate(s.snapshotDB(), 0) },
 	} {
-		if err := errors.Join(h.Stop(t.Context()), damage(), os.RemoveAll(s.damagedDir())); err != nil {
+		if err := h.Stop(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if err := damage(); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.RemoveAll(s.damagedDir()); err != nil {
 			t.Fatal(err)
 		}
 		h, stop := run(t, cfg)

@@ -213,7 +213,7 @@ func (c Config) write() (hash string, err error) {
 		c.pauseSeccompFile(): pauseSeccomp,
 	} {
 		if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
-			continue // skipping the write and sync keeps a warm start fast
+			continue // a warm start is faster without the write and its sync
 		}
 		if err := atomicfile.Write(path, data, 0o644); err != nil {
 			return "", err

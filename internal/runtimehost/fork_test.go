@@ -12,9 +12,15 @@ func TestFindContainerdIgnoresForkedChild(t *testing.T) {
 	cfg.RootDir = t.TempDir()
 	cmd := exec.Command("sh", "-c", "(echo forked; read line); exit 0", "--config", cfg.configFile())
 	cmd.Args[0] = "containerd"
-	in, errIn := cmd.StdinPipe()
-	out, errOut := cmd.StdoutPipe()
-	if err := errors.Join(errIn, errOut, cmd.Start()); err != nil {
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	defer func() {

@@ -37,7 +37,13 @@ func (c Config) readAttachment(id string) (attachment, podnet.Sandbox) {
 		IPs []struct{ Address netip.Prefix }
 	}
 	s := podnet.Sandbox{ID: id}
-	if json.Unmarshal(data, &a) != nil || json.Unmarshal(a.CapabilityArgs, &args) != nil || json.Unmarshal(a.Result, &result) != nil {
+	if json.Unmarshal(data, &a) != nil {
+		return a, s
+	}
+	if json.Unmarshal(a.CapabilityArgs, &args) != nil {
+		return a, s
+	}
+	if json.Unmarshal(a.Result, &result) != nil {
 		return a, s
 	}
 	for _, ip := range result.IPs {
@@ -51,7 +57,7 @@ func (c Config) readAttachment(id string) (attachment, podnet.Sandbox) {
 }
 
 // restoreHostPorts runs the portmap plugin again for running pods that have lost their rules.
-// pending is whether a pod that is starting or stopping needs another check.
+// pending is set if a pod is starting or stopping, so that the check must be repeated.
 func (r *networkReconciler) restoreHostPorts(ctx context.Context) (pending bool, err error) {
 	attachments := map[string]attachment{}
 	// A sandbox's lease precedes its mappings and outlasts them.
@@ -60,7 +66,9 @@ func (r *networkReconciler) restoreHostPorts(ctx context.Context) (pending bool,
 		sandboxes := make([]podnet.Sandbox, len(ids))
 		for i, id := range ids {
 			attachments[id], sandboxes[i] = r.cfg.readAttachment(id)
-			pending = pending || attachments[id].NetNS == ""
+			if attachments[id].NetNS == "" {
+				pending = true
+			}
 		}
 		return sandboxes, err
 	})

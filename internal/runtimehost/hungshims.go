@@ -2,7 +2,6 @@ package runtimehost
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -36,7 +35,7 @@ const (
 // A hungShim is a bundled shim that does not respond.
 type hungShim struct {
 	pid   int
-	tasks []task // those that have a process, which may be a zombie
+	tasks []task // the tasks that have a process, which may be a zombie
 	since time.Time
 }
 
@@ -50,13 +49,13 @@ func (s hungShim) pods() []string {
 	return slices.Compact(pods)
 }
 
-// A shimWatcher finds hung shims, and replaces them when they block other work. Replacing one
-// restarts all its pods, which otherwise keep running.
+// A shimWatcher finds hung shims, and replaces them when they block other work. It waits until then
+// because a replacement restarts all pods of the shim, which would otherwise continue to run.
 type shimWatcher struct {
 	cfg                         Config
 	hungTimeout, replaceTimeout time.Duration
 
-	// draining is set while the node stops, which every hung shim blocks.
+	// draining is set while the node stops. Every hung shim then blocks other work.
 	draining atomic.Bool
 	// killed is set once a shim has been killed.
 	killed atomic.Bool
@@ -64,7 +63,7 @@ type shimWatcher struct {
 	mu struct {
 		sync.Mutex
 		hung  map[int]hungShim     // by PID, as of the last scan
-		calls map[string]time.Time // by task: when a call failed, or zero while one is in flight
+		calls map[string]time.Time // by task: when a call failed, or zero while a call is in flight
 	}
 }
 
@@ -105,7 +104,7 @@ func (w *shimWatcher) intercept(ctx context.Context, method string, req, reply a
 	return err
 }
 
-// run scans the shims once per period until ctx is done. It also removes the sockets of those that
+// run scans the shims once per period until ctx is done. It also removes the sockets of the shims that
 // have exited.
 func (w *shimWatcher) run(ctx context.Context, cri runtimeapi.RuntimeServiceClient, period time.Duration) {
 	var replacements sync.WaitGroup
@@ -117,8 +116,13 @@ func (w *shimWatcher) run(ctx context.Context, cri runtimeapi.RuntimeServiceClie
 	}
 	for retry.Sleep(ctx, notify.UntilTick(period)) {
 		hung, refused, err := w.scan(ctx)
-		if err := ignoreCancel(ctx, errors.Join(err, sockets.scan(refused))); err != nil {
+		if ignoreCancel(ctx, err) != nil {
 			w.cfg.Log.Warn("cannot check the shims; will retry", "err", err)
+		}
+		// A scan that has failed to list the sockets reports none, so it leads to no removal.
+		err = sockets.scan(refused)
+		if ignoreCancel(ctx, err) != nil {
+			w.cfg.Log.Warn("cannot remove the socket of a shim that has exited; will retry", "err", err)
 		}
 		for _, shim := range hung {
 			if !w.blocks(shim) {
@@ -148,7 +152,7 @@ func (w *shimWatcher) replaceAll(ctx context.Context, cri runtimeapi.RuntimeServ
 	replacements.Wait()
 }
 
-// scan pings every shim. It returns the hung ones, and the sockets on which no shim listens.
+// scan pings every shim. It returns the hung shims, and the sockets on which no shim listens.
 func (w *shimWatcher) scan(ctx context.Context) (hung []hungShim, refused []string, err error) {
 	began := time.Now()
 	silent, refused, err := pingAll(ctx, w.cfg.shimSockets(), w.hungTimeout)
@@ -167,7 +171,8 @@ func (w *shimWatcher) scan(ctx context.Context) (hung []hungShim, refused []stri
 	w.mu.hung = map[int]hungShim{}
 	for i := range hung {
 		shim := &hung[i]
-		if shim.since = previous[shim.pid].since; shim.since.IsZero() {
+		shim.since = previous[shim.pid].since
+		if shim.since.IsZero() {
 			shim.since = began
 			w.cfg.Log.Warn("a shim is not responding", "pid", shim.pid, "pods", strings.Join(shim.pods(), " "))
 		}
@@ -260,10 +265,11 @@ func (c Config) shimsAt(sockets []string) ([]hungShim, error) {
 		}
 	}
 	var shims []hungShim
+	isOwnShim := func(argv []string) bool {
+		return filepath.Base(argv[0]) == bundledShim && hasFlag(argv, "-address", c.socket())
+	}
 	for pid, tasks := range byShim {
-		if matches(pid, func(argv []string) bool {
-			return filepath.Base(argv[0]) == bundledShim && hasFlag(argv, "-address", c.socket())
-		}) {
+		if matches(pid, isOwnShim) {
 			shims = append(shims, hungShim{pid: pid, tasks: tasks})
 		}
 	}

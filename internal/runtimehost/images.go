@@ -47,14 +47,14 @@ func awaitReady(ctx context.Context, conn *grpc.ClientConn, timeout time.Duratio
 	defer tick.Stop()
 	for {
 		resp, err := client.Status(ctx, &runtimeapi.StatusRequest{}, grpc.WaitForReady(true))
-		switch {
-		case status.Code(err) == codes.Unimplemented:
+		if status.Code(err) == codes.Unimplemented {
 			return errNoCRI // permanent: plugins load only at startup
-		case err != nil:
-		default:
-			if err = unready(resp.GetStatus()); err == nil {
-				return nil
-			}
+		}
+		if err == nil {
+			err = unready(resp.GetStatus())
+		}
+		if err == nil {
+			return nil
 		}
 		select {
 		case <-ctx.Done():
@@ -75,14 +75,15 @@ func unready(reported *runtimeapi.RuntimeStatus) error {
 	}
 	var errs []error
 	for _, c := range reported.GetConditions() {
-		if (c.GetType() == runtimeapi.RuntimeReady || c.GetType() == runtimeapi.NetworkReady) && !c.GetStatus() {
+		isRequired := c.GetType() == runtimeapi.RuntimeReady || c.GetType() == runtimeapi.NetworkReady
+		if isRequired && !c.GetStatus() {
 			errs = append(errs, fmt.Errorf("%s is false: %s: %s", c.GetType(), c.GetReason(), c.GetMessage()))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// ensureImages imports the pause and demo images unless identical ones are present.
+// ensureImages imports the pause and demo images unless identical images are present.
 func (h *Host) ensureImages(ctx context.Context, conn *grpc.ClientConn) error {
 	images, err := bundledImages(os.DirFS(h.cfg.RuntimeDir))
 	if err != nil {
@@ -99,9 +100,12 @@ func (h *Host) ensureImages(ctx context.Context, conn *grpc.ClientConn) error {
 // bundledImages returns the images that are built from binaries of the runtime directory. Their
 // content determines their digests.
 func bundledImages(runtimeDir fs.FS) ([]ociimage.Image, error) {
-	pause, errPause := fs.ReadFile(runtimeDir, "pause")
-	demo, errDemo := fs.ReadFile(runtimeDir, "demo")
-	if err := errors.Join(errPause, errDemo); err != nil {
+	pause, err := fs.ReadFile(runtimeDir, "pause")
+	if err != nil {
+		return nil, err
+	}
+	demo, err := fs.ReadFile(runtimeDir, "demo")
+	if err != nil {
 		return nil, err
 	}
 	dir := func(mode fs.FileMode) ociimage.File { return ociimage.File{Mode: fs.ModeDir | mode} }
@@ -132,14 +136,18 @@ func (h *Host) ensureImage(ctx context.Context, client runtimeapi.ImageServiceCl
 		return err
 	}
 	ref := img.Refs[0]
-	has, isPinned, err := image(ctx, client, ref)
-	if has == id && isPinned || err != nil {
+	presentID, isPinned, err := image(ctx, client, ref)
+	if err != nil {
 		return err
 	}
-	if has != "" && has != id {
-		// containerd has pinned the pause image under its ID too, where it would stay forever.
-		if err := h.Pin(ctx, has, false); err != nil {
-			h.cfg.Log.Warn("cannot unpin a replaced image", "image", has, "err", err)
+	if presentID == id && isPinned {
+		return nil
+	}
+
+	if presentID != "" && presentID != id {
+		// containerd has also pinned the old pause image under its ID, so it would never be collected.
+		if err := h.Pin(ctx, presentID, false); err != nil {
+			h.cfg.Log.Warn("cannot unpin a replaced image", "image", presentID, "err", err)
 		}
 	}
 	h.cfg.Progress("importing the image " + ref)

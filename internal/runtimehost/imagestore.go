@@ -60,7 +60,8 @@ func (h *Host) LoadImages(ctx context.Context, r io.Reader) (ociimage.Archive, e
 			return ociimage.Archive{}, err
 		}
 		defer buffer.Close()
-		if err := os.Remove(buffer.Name()); err != nil { // so that an interruption leaves nothing
+		// The file is unlinked at once, so that an interruption leaves nothing behind.
+		if err := os.Remove(buffer.Name()); err != nil {
 			return ociimage.Archive{}, err
 		}
 		if _, err := io.Copy(buffer, r); err != nil {
@@ -112,9 +113,12 @@ func (h *Host) RemoveImage(ctx context.Context, nameOrID string, protect func(re
 	}
 	refs := slices.Concat(img.GetRepoTags(), img.GetRepoDigests())
 	untag := false
-	if name, err := reference.ParseDockerRef(nameOrID); err == nil && len(img.GetRepoTags()) > 1 && slices.Contains(img.GetRepoTags(), name.String()) {
-		refs = []string{name.String()}
-		untag = true
+	if name, err := reference.ParseDockerRef(nameOrID); err == nil {
+		tags := img.GetRepoTags()
+		untag = len(tags) > 1 && slices.Contains(tags, name.String())
+		if untag {
+			refs = []string{name.String()}
+		}
 	}
 	for _, ref := range refs {
 		if ref == PauseImage || ref == DemoImage {
@@ -140,6 +144,9 @@ func (h *Host) RemoveImage(ctx context.Context, nameOrID string, protect func(re
 // checkUnused returns an error if a container that has not exited uses an image.
 func checkUnused(ctx context.Context, client runtimeapi.RuntimeServiceClient, img *runtimeapi.Image) error {
 	resp, err := client.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
+	if err != nil {
+		return err
+	}
 	for _, c := range resp.GetContainers() {
 		uses := c.GetImageId() == img.GetId() || c.GetImageRef() == img.GetId()
 		if uses && c.GetState() != runtimeapi.ContainerState_CONTAINER_EXITED {
@@ -147,5 +154,5 @@ func checkUnused(ctx context.Context, client runtimeapi.RuntimeServiceClient, im
 			return fmt.Errorf("pod %s/%s uses it: delete or update that pod first", labels["io.kubernetes.pod.namespace"], labels["io.kubernetes.pod.name"])
 		}
 	}
-	return err
+	return nil
 }

@@ -170,9 +170,10 @@ func (n node) start(ctx context.Context, container string) error {
 
 func (n node) removePod(sandbox string) {
 	n.t.Helper()
-	_, err1 := n.StopPodSandbox(n.t.Context(), &runtimeapi.StopPodSandboxRequest{PodSandboxId: sandbox})
-	_, err2 := n.RemovePodSandbox(n.t.Context(), &runtimeapi.RemovePodSandboxRequest{PodSandboxId: sandbox})
-	if err := errors.Join(err1, err2); err != nil {
+	if _, err := n.StopPodSandbox(n.t.Context(), &runtimeapi.StopPodSandboxRequest{PodSandboxId: sandbox}); err != nil {
+		n.t.Fatal(err)
+	}
+	if _, err := n.RemovePodSandbox(n.t.Context(), &runtimeapi.RemovePodSandboxRequest{PodSandboxId: sandbox}); err != nil {
 		n.t.Fatal(err)
 	}
 }

@@ -376,7 +376,10 @@ func TestBrokenRuntimeSaysWhy(t *testing.T) {
 		}
 	}
 	script := "#!/bin/sh\necho cannot work here >&2\nexit 1\n"
-	if err := errors.Join(os.Remove(cfg.binary("containerd")), os.WriteFile(cfg.binary("containerd"), []byte(script), 0o755)); err != nil {
+	if err := os.Remove(cfg.binary("containerd")); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(cfg.binary("containerd"), []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	err := New(cfg).Run(t.Context())
@@ -389,7 +392,10 @@ func TestContainerdWithoutCRISaysWhy(t *testing.T) {
 	cfg := testConfig(t, "nocri")
 	// Put a file where the snapshotter expects a directory.
 	snapshots := filepath.Join(cfg.containerdDir(), "root", "io.containerd.snapshotter.v1.overlayfs")
-	if err := errors.Join(os.MkdirAll(filepath.Dir(snapshots), 0o711), os.WriteFile(snapshots, nil, 0o600)); err != nil {
+	if err := os.MkdirAll(filepath.Dir(snapshots), 0o711); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(snapshots, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	err := New(cfg).Run(t.Context())

@@ -35,11 +35,11 @@ func (c Config) networkState() (networkState, error) {
 	if err != nil {
 		return networkState{}, err
 	}
-	probe, err := names(cniCache)
+	cached, err := names(cniCache)
 	if err != nil {
 		return networkState{}, err
 	}
-	for _, name := range probe {
+	for _, name := range cached {
 		if id, ok := strings.CutPrefix(name, c.network()+"-"); ok {
 			leases = append(leases, strings.TrimSuffix(id, "-"+podInterface))
 		}
@@ -78,8 +78,8 @@ func (c Config) leased() ([]string, error) {
 }
 
 // emptyNamespaces returns the paths of the instance's network namespaces that have no processes.
-// That includes those of exited sandboxes; removing one before its sandbox is stopped is harmless,
-// as a reboot does the same.
+// That includes the namespaces of exited sandboxes. Removing such a namespace before its sandbox is
+// stopped is harmless, as a reboot does the same.
 func (c Config) emptyNamespaces() ([]string, error) {
 	dir := c.criState("netns")
 	files, err := names(dir)
@@ -147,7 +147,9 @@ func (h *Host) releaseLeaked(ctx context.Context, conn *grpc.ClientConn, previou
 }
 
 func removeNamespace(path string) error {
-	if err := unix.Unmount(path, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) { // not mounted, or already removed
+	err := unix.Unmount(path, unix.MNT_DETACH)
+	isUnmounted := errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) // not a mount point, or already removed
+	if err != nil && !isUnmounted {
 		return fmt.Errorf("unmount %s: %w", path, err)
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -37,7 +37,7 @@ func (h *Host) reapOrphans(ctx context.Context, cri runtimeapi.RuntimeServiceCli
 			continue
 		}
 
-		// Reap containers first, because they keep their shims in use.
+		// Containers are removed first, because a shim that has a container does not count as orphaned.
 		removed, errStarts := starts.scan(ctx)
 		if ignoreCancel(ctx, errStarts) != nil {
 			h.cfg.Log.Warn("cannot remove containers whose start was interrupted; will retry", "err", errStarts)

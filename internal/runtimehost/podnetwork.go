@@ -26,10 +26,10 @@ type networkReconciler struct {
 	cfg      Config
 	net      podnet.Net
 	problems []health.Problem // last reported
-	// detached is whether pods may have lost the bridge since they were last attached.
+	// detached is set if pods may have lost the bridge since they were last attached.
 	detached bool
-	// failed is whether the last reconciliation had an error. A single one is not reported: it is
-	// usually a race with a pod that stops or a firewall that reloads.
+	// failed is set if the last reconcile had an error. An error is reported only in the second reconcile in
+	// a row: a single error is usually a race with a pod that stops or a firewall that reloads.
 	failed bool
 }
 
@@ -51,12 +51,15 @@ func (h *Host) watchNetwork(ctx context.Context) (stop func(), err error) {
 	}, nil
 }
 
+// run reconciles after each change, and after a backoff while the last reconcile is not done.
 func (r *networkReconciler) run(ctx context.Context, changed <-chan struct{}, done bool) {
-	for attempts := 0; ; done = r.reconcile(ctx) {
+	attempts := 0
+	for {
 		var again <-chan time.Time
-		if attempts++; done {
+		if done {
 			attempts = 0
 		} else {
+			attempts++
 			again = time.After(retry.Backoff(attempts, time.Second, maxBackoff))
 		}
 		select {
@@ -65,6 +68,7 @@ func (r *networkReconciler) run(ctx context.Context, changed <-chan struct{}, do
 		case <-changed:
 		case <-again:
 		}
+		done = r.reconcile(ctx)
 	}
 }
 
@@ -73,8 +77,11 @@ func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
 	var problems []health.Problem
 	failed := false
 	check := func(operation string, err error) {
-		failed = failed || err != nil
-		if err != nil && r.failed {
+		if err == nil {
+			return
+		}
+		failed = true
+		if r.failed {
 			problems = append(problems, health.Problem{
 				Code:     health.PodNetworkFailed,
 				Severity: health.Error,
@@ -88,7 +95,9 @@ func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
 	if changed && err == nil {
 		r.cfg.Log.Warn("repaired the pod network after another process changed it", "bridge", r.cfg.Bridge)
 	}
-	r.detached = r.detached || changed
+	if changed {
+		r.detached = true
+	}
 	joined, errZone := hostfirewall.JoinZone(ctx, r.cfg.Bridge)
 	check("add the pod bridge to a firewalld zone", errZone)
 	if joined {
@@ -123,18 +132,28 @@ func (r *networkReconciler) updatePods() error {
 		}
 		r.cfg.Log.Info("changed the MTU of pods to the uplink's", "bytes", cmp.Or(mtu, podnet.DefaultMTU))
 	}
-	if ok, err := r.net.HasMTU(mtu); err != nil || ok && !r.detached {
+	hasMTU, err := r.net.HasMTU(mtu)
+	if err != nil {
 		return err
 	}
+	if hasMTU && !r.detached {
+		return nil
+	}
+
 	dir := r.cfg.criState("netns")
 	namespaces, err := names(dir)
-	errs := []error{err}
+	if err != nil {
+		return err
+	}
+	var errs []error
 	for _, name := range namespaces {
 		errs = append(errs, r.net.RepairPod(filepath.Join(dir, name), mtu))
 	}
-	err = errors.Join(errs...)
-	r.detached = r.detached && err != nil
-	return err
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	r.detached = false
+	return nil
 }
 
 // diagnose finds the routes and firewall rules of other software that cut pods off.

@@ -19,7 +19,8 @@ import (
 // containerd.
 const hashVariable = "HOLDFAST_CONTAINERD_HASH"
 
-// adopt returns this instance's running containerd if it can be reused, or nil. It stops any other.
+// adopt returns this instance's running containerd if it can be reused, or nil. It stops every other
+// containerd of the instance, because two of them cannot share its database and socket.
 func (h *Host) adopt(ctx context.Context, hash string) (*daemon.Process, error) {
 	found, err := h.cfg.findContainerd()
 	if err != nil {
@@ -32,18 +33,19 @@ func (h *Host) adopt(ctx context.Context, hash string) (*daemon.Process, error) 
 	}
 	defer func() { _ = conn.Close() }() // fails only if it is closed
 
-	var keep *daemon.Process
+	var adopted *daemon.Process
 	if len(found) > 0 {
 		if why := h.whyReplace(ctx, conn, found[0], hash); why != "" {
 			h.cfg.Log.Info("replacing the running container runtime", "pid", found[0].PID, "reason", why)
 		} else {
 			h.cfg.Log.Info("adopted the running container runtime", "pid", found[0].PID)
-			keep = found[0]
+			adopted = found[0]
 			found = found[1:]
 		}
 	}
 	defer closeAll(found)
-	if keep == nil { // while the old containerd may still know the containers' stop signals
+	// Hung shims are replaced first, while the old containerd may still report the containers' stop signals.
+	if adopted == nil {
 		h.shims.replaceAll(ctx, runtimeapi.NewRuntimeServiceClient(conn))
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -52,13 +54,13 @@ func (h *Host) adopt(ctx context.Context, hash string) (*daemon.Process, error) 
 	for _, p := range found {
 		h.cfg.Progress("stopping the old container runtime")
 		if err := p.Stop(ctx, h.stopTimeout); err != nil {
-			if keep != nil {
-				keep.Close()
+			if adopted != nil {
+				adopted.Close()
 			}
 			return nil, fmt.Errorf("stop the old containerd: %w", err)
 		}
 	}
-	return keep, nil
+	return adopted, nil
 }
 
 // whyReplace returns the reason that the containerd p cannot be reused, or "".
@@ -80,7 +82,7 @@ func (h *Host) whyReplace(ctx context.Context, conn *grpc.ClientConn, p *daemon.
 func (h *Host) start(hash string) (*daemon.Process, error) {
 	h.cfg.Progress("starting the container runtime")
 	log, err := logfile.Open(h.cfg.logFile())
-	if err != nil { // a full disk must not keep containerd from starting
+	if err != nil { // a full disk must not prevent containerd from starting
 		h.cfg.Log.Warn("cannot open the container runtime's log; discarding its output", "err", err)
 	}
 	defer log.Close()
@@ -103,6 +105,7 @@ func (c Config) environ(base []string) []string {
 		name, value, _ := strings.Cut(entry, "=")
 		switch name {
 		case "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_FDS", "LISTEN_PID", "LISTEN_FDNAMES", "XDG_RUNTIME_DIR", hashVariable:
+			// The variable is dropped.
 		case "PATH":
 			path = value + ":" + path
 		default:

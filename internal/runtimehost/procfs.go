@@ -50,7 +50,7 @@ func closeAll(processes []*daemon.Process) {
 	}
 }
 
-// reap reaps pid if it is a child of this process. init reaps any other.
+// reap reaps pid if it is a child of this process. init reaps all other processes.
 func reap(pid int) { _, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil) }
 
 func matches(pid int, match func(argv []string) bool) bool {
@@ -58,7 +58,8 @@ func matches(pid int, match func(argv []string) bool) bool {
 	if err != nil || len(data) == 0 { // exited, or a zombie
 		return false
 	}
-	return match(strings.Split(strings.TrimRight(string(data), "\x00"), "\x00")) && sameNamespace(pid) && hasExeced(pid)
+	argv := strings.Split(strings.TrimRight(string(data), "\x00"), "\x00")
+	return match(argv) && sameNamespace(pid) && hasExeced(pid)
 }
 
 // hasExeced reports whether a process has called exec since it was forked. Until then it shows the
@@ -103,11 +104,12 @@ func childrenOf(parents ...int) ([]int, error) {
 	}
 	return slices.DeleteFunc(pids, func(p int) bool {
 		stat, ok := statOf(p)
-		return !ok || !slices.Contains(parents, stat.parent) || stat.state == "Z"
+		isLiveChild := ok && slices.Contains(parents, stat.parent) && stat.state != "Z"
+		return !isLiveChild
 	}), nil
 }
 
-// A procStat holds fields of /proc/PID/stat.
+// A procStat contains fields of /proc/PID/stat.
 type procStat struct {
 	state  string
 	parent int

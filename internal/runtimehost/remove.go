@@ -31,7 +31,8 @@ func (h *Host) Stop(ctx context.Context) error {
 	if err := h.cfg.validate(); err != nil {
 		return fmt.Errorf("stop the container runtime: %w", err)
 	}
-	// Stop containerd first, or it would race to clean up after the dying shims.
+	// containerd is stopped first, or it would race to clean up after the dying shims. The remaining
+	// processes are killed even after an error, so that as little as possible survives.
 	var errs []error
 	running, err := h.cfg.findContainerd()
 	errs = append(errs, err)
@@ -61,13 +62,18 @@ func (h *Host) StopPods(ctx context.Context, stopPods func(context.Context) erro
 	case <-h.Ready():
 		err = stopPods(ctx)
 		// Calls also fail while containerd cleans up after a killed shim.
-		for attempt := 1; err != nil && h.shims.killed.Load() && attempt <= 5; attempt++ {
+		const maxAttempts = 5
+		for attempt := 1; attempt <= maxAttempts; attempt++ {
+			if err == nil || !h.shims.killed.Load() {
+				break
+			}
 			if retry.Sleep(ctx, retry.Backoff(attempt, time.Second, maxBackoff)) {
 				err = stopPods(ctx)
 			}
 		}
 		stop()
-		return true, errors.Join(err, <-ended)
+		errRun := <-ended
+		return true, errors.Join(err, errRun)
 	case err = <-ended:
 		return false, err
 	}
@@ -107,11 +113,17 @@ func (h *Host) killRemaining(ctx context.Context) error {
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for began := time.Now(); ; {
-		// A PID namespace cannot end until its zombies are reaped, which a hung shim never does.
-		left, err := h.killOnce(time.Since(began) > daemon.KillTimeout/2)
-		if len(left) == 0 || err != nil {
+	began := time.Now()
+	for {
+		// A PID namespace cannot end until its zombies are reaped, which a hung shim never does. So after
+		// half the timeout, the shims are killed together with the containers.
+		allAtOnce := time.Since(began) > daemon.KillTimeout/2
+		left, err := h.killOnce(allAtOnce)
+		if err != nil {
 			return err
+		}
+		if len(left) == 0 {
+			return nil
 		}
 		select {
 		case <-ctx.Done():
@@ -177,7 +189,8 @@ func (h *Host) Remove(ctx context.Context) (notes []string, err error) {
 		errs = append(errs, removeCgroup(dir))
 	}
 	notes, err = h.net().Remove(ctx)
-	errs = append(errs, err, h.cfg.removeCNICache())
+	errs = append(errs, err)
+	errs = append(errs, h.cfg.removeCNICache())
 	if err := hostfirewall.LeaveZone(ctx, h.cfg.Bridge); err != nil {
 		notes = append(notes, fmt.Sprintf("firewalld lists %s until its next reload: %v", h.cfg.Bridge, err))
 	}
@@ -198,7 +211,7 @@ func (h *Host) Remove(ctx context.Context) (notes []string, err error) {
 }
 
 // cgroups returns the instance's cgroup directory in the v2 hierarchy, or in every v1 and hybrid
-// one.
+// hierarchy.
 func (c Config) cgroups() []string {
 	const root = "/sys/fs/cgroup"
 	pattern := filepath.Join(root, "*", c.CgroupParent)
@@ -218,11 +231,14 @@ func cgroupProcesses(dirs []string) ([]int, error) {
 	var pids []int
 	for _, dir := range dirs {
 		err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-			if errors.Is(err, fs.ErrNotExist) || err == nil && d.Name() != "cgroup.procs" {
-				return nil // removed, or another file
+			if errors.Is(err, fs.ErrNotExist) {
+				return nil // the cgroup has been removed
 			}
 			if err != nil {
 				return err
+			}
+			if d.Name() != "cgroup.procs" {
+				return nil
 			}
 			data, err := os.ReadFile(path)
 			if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.EOPNOTSUPP) {

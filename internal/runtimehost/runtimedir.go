@@ -35,11 +35,12 @@ func FindRuntimeDir() (string, error) {
 		strings.Join(candidates, " or "))
 }
 
-// runtimeDirs returns the directories that may hold the runtime of the binary at exe, best first.
+// runtimeDirs returns the directories that may contain the runtime of the binary at exe, best first.
 func runtimeDirs(exe string) []string {
 	dir := filepath.Dir(exe)
 	dirs := []string{filepath.Join(dir, "runtime")}
-	// Only a bin directory has a prefix. The parent of another one may be /tmp.
+	// Only a bin directory has an installation prefix. The parent of another directory may be writable
+	// by anyone.
 	if prefix, base := filepath.Split(dir); base == "bin" {
 		dirs = append(dirs, filepath.Join(prefix, "libexec", "holdfast"))
 	}
@@ -53,7 +54,7 @@ func UnpackedDir(executable string) string {
 }
 
 func unpackRuntime(executable string) (string, error) {
-	carried, err := payload.Open("/proc/self/exe") // the path may hold a newer version by now
+	carried, err := payload.Open("/proc/self/exe") // the executable's path may lead to a newer version by now
 	if err != nil {
 		return "", err
 	}

@@ -222,7 +222,8 @@ func (h *Host) Run(ctx context.Context) error {
 		},
 		Monitor: func(ctx context.Context, p *daemon.Process) error { return h.monitor(ctx, p, previous) },
 		Failed: func(err error) error {
-			if earlyDeaths++; !h.isReady() && earlyDeaths >= maxEarlyDeaths {
+			earlyDeaths++
+			if !h.isReady() && earlyDeaths >= maxEarlyDeaths {
 				return fmt.Errorf("container runtime: %w", err)
 			}
 			h.cfg.ReportProblem(strings.ReplaceAll(err.Error(), "\n", " | ") + "; restarting it")
@@ -270,10 +271,16 @@ func (h *Host) prepare(ctx context.Context) (hash string, err error) {
 // ensure adopts or starts containerd. After a start it also returns the pod networks that existed
 // before.
 func (h *Host) ensure(ctx context.Context, hash string) (p *daemon.Process, previous networkState, err error) {
-	if p, err = h.adopt(ctx, hash); p != nil || err != nil {
-		return p, previous, err
+	p, err = h.adopt(ctx, hash)
+	if err != nil {
+		return nil, previous, err
 	}
-	if previous, err = h.cfg.networkState(); err != nil {
+	if p != nil {
+		return p, previous, nil
+	}
+
+	previous, err = h.cfg.networkState()
+	if err != nil {
 		h.cfg.Log.Warn("cannot scan for leaked pod networks", "err", err)
 	}
 	if err := h.repairDatabase(); err != nil {
@@ -315,7 +322,7 @@ func (h *Host) monitor(ctx context.Context, p *daemon.Process, previous networkS
 	return nil
 }
 
-// makeReady waits for containerd, releases the networks that an earlier one leaked, and imports the
+// makeReady waits for containerd, releases the networks that an earlier containerd leaked, and imports the
 // bundled images.
 func (h *Host) makeReady(ctx context.Context, conn *grpc.ClientConn, previous networkState) error {
 	if err := awaitReady(ctx, conn, readyTimeout); err != nil {

@@ -19,8 +19,8 @@ import (
 const DefaultPodsPerShim = 10
 
 // Interceptors returns the interceptors for the kubelet's connection to containerd. They make the
-// sandboxes of the default handler cheaper: these share shims, and get a small seccomp profile.
-// They also show when a hung shim blocks the kubelet, and give each mirror its own credentials.
+// sandboxes of the default handler cheaper, by sharing shims and by using a small seccomp profile.
+// They also detect when a hung shim blocks the kubelet, and give each mirror its own credentials.
 func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 	groups := shimgroup.New(shimgroup.Config{
 		Size:     cmp.Or(h.cfg.PodsPerShim, DefaultPodsPerShim),
@@ -75,7 +75,8 @@ var pauseSeccomp []byte
 func (c Config) confinePause(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	if run, ok := req.(*runtimeapi.RunPodSandboxRequest); ok && c.usesRunc(run.GetRuntimeHandler()) {
 		run = proto.CloneOf(run)
-		if p := run.GetConfig().GetLinux().GetSecurityContext().GetSeccomp(); p != nil && p.GetProfileType() == runtimeapi.SecurityProfile_RuntimeDefault {
+		p := run.GetConfig().GetLinux().GetSecurityContext().GetSeccomp()
+		if p != nil && p.GetProfileType() == runtimeapi.SecurityProfile_RuntimeDefault {
 			p.ProfileType = runtimeapi.SecurityProfile_Localhost
 			p.LocalhostRef = c.pauseSeccompFile()
 		}

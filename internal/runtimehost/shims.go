@@ -15,8 +15,8 @@ type shimReaper struct {
 	suspects map[int]string // sandbox IDs, by PID, of the shims that appeared orphaned in the last scan
 }
 
-// scan kills the shims that appear orphaned in two consecutive scans; one that is starting or
-// exiting may appear so briefly. It returns their sandbox IDs.
+// scan kills the shims that appear orphaned in two consecutive scans, and returns their sandbox IDs. One
+// scan is not enough, because a shim that is starting or exiting may briefly appear orphaned.
 func (r *shimReaper) scan() (ended []string, err error) {
 	shims, err := r.cfg.findShims()
 	if err != nil {
@@ -28,8 +28,10 @@ func (r *shimReaper) scan() (ended []string, err error) {
 	for _, p := range shims {
 		id, orphaned, err := r.orphaned(p.PID)
 		switch {
-		case err != nil || !orphaned:
+		case err != nil:
 			errs = append(errs, err)
+		case !orphaned:
+			// The shim is in use.
 		case previous[p.PID] != id:
 			r.suspects[p.PID] = id
 		default:
@@ -43,8 +45,8 @@ func (r *shimReaper) scan() (ended []string, err error) {
 }
 
 // orphaned reports whether a shim has neither containers nor the bundle of the sandbox that started
-// it. The bundle alone says little: the shim may be shared, or the pause process was killed and the
-// pod's containers still run.
+// it. A missing bundle alone proves nothing: the shim may be shared, or the pause process was killed and
+// the pod's containers still run.
 func (r *shimReaper) orphaned(pid int) (sandbox string, orphaned bool, err error) {
 	cmdline, err := os.ReadFile(procPath(pid, "cmdline"))
 	if err != nil {
@@ -59,6 +61,9 @@ func (r *shimReaper) orphaned(pid int) (sandbox string, orphaned bool, err error
 	if _, err := os.Stat(r.cfg.bundle(namespace, id)); !errors.Is(err, fs.ErrNotExist) {
 		return id, false, err
 	}
-	below, err := childrenOf(pid)
-	return id, len(below) == 0, err
+	children, err := childrenOf(pid)
+	if err != nil {
+		return id, false, err
+	}
+	return id, len(children) == 0, nil
 }

@@ -34,7 +34,8 @@ func ping(ctx context.Context, socket string, timeout time.Duration) error {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	// A ttrpc frame header: no payload, stream 1, type request, no flags. The response is an error.
 	header := []byte{0, 0, 0, 0, 0, 0, 0, 1, 1, 0}
-	if _, err = conn.Write(header); err == nil {
+	_, err = conn.Write(header)
+	if err == nil {
 		_, err = io.ReadFull(conn, header)
 	}
 	if err != nil && ctx.Err() != nil {
@@ -76,10 +77,14 @@ func (c Config) shimResponds(ctx context.Context, sandboxes []string) bool {
 	return false
 }
 
-// pingAll pings the sockets in dir concurrently, and returns the paths of those that are silent and of
-// those that refuse the connection.
+// pingAll pings the sockets in dir concurrently. It returns the paths of the sockets that are silent and
+// of the sockets that refuse the connection.
 func pingAll(ctx context.Context, dir string, timeout time.Duration) (silent, refused []string, err error) {
 	sockets, err := names(dir)
+	if err != nil {
+		return nil, nil, err
+	}
+
 	results := make([]error, len(sockets))
 	var pings sync.WaitGroup
 	for i := range sockets {
@@ -95,7 +100,7 @@ func pingAll(ctx context.Context, dir string, timeout time.Duration) (silent, re
 			refused = append(refused, sockets[i])
 		}
 	}
-	return silent, refused, errors.Join(err, ctx.Err())
+	return silent, refused, ctx.Err()
 }
 
 // A socketReaper removes the sockets of shims that have exited. A shared shim never removes its own.
@@ -103,8 +108,8 @@ type socketReaper struct {
 	suspects []string // the sockets that refused a connection in the last scan
 }
 
-// scan removes the sockets that refuse connections in two consecutive scans; a new one does so until
-// its shim listens.
+// scan removes the sockets that refuse connections in two consecutive scans. One scan is not enough,
+// because a new socket refuses connections until its shim listens.
 func (r *socketReaper) scan(refused []string) error {
 	previous := r.suspects
 	r.suspects = nil

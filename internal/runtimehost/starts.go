@@ -18,7 +18,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// reapTimeout bounds the work on one container, so that a hung one does not block the others.
+// reapTimeout bounds the work on one container, so that a hung container does not block the others.
 const reapTimeout = 30 * time.Second
 
 // A startReaper removes containers, including sandbox containers, that were created but will never
@@ -59,10 +59,12 @@ func (r *startReaper) scan(ctx context.Context) (removed []string, err error) {
 			left, err := r.classify(ctx, id)
 			switch {
 			case err != nil || left == noLeftover:
+				// A container is removed only if it is certainly a leftover.
 			case previous[id] != left:
 				r.suspects[id] = left
 			default:
-				if err = r.remove(ctx, oci, id, left); err == nil {
+				err = r.remove(ctx, oci, id, left)
+				if err == nil {
 					removed = append(removed, id)
 				}
 			}
@@ -81,7 +83,9 @@ func (r *startReaper) classify(ctx context.Context, id string) (leftover, error)
 	if missing(r.cfg.bundle(criNamespace, id)) {
 		return ociContainer, nil
 	}
-	if _, err := r.cri.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: id}); status.Code(err) != codes.NotFound {
+	// If CRI knows the ID as a container, the kubelet will start or remove it.
+	_, err := r.cri.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: id})
+	if status.Code(err) != codes.NotFound {
 		return noLeftover, err
 	}
 	sandbox, err := r.cri.PodSandboxStatus(ctx, &runtimeapi.PodSandboxStatusRequest{PodSandboxId: id})
@@ -90,7 +94,8 @@ func (r *startReaper) classify(ctx context.Context, id string) (leftover, error)
 		return sandboxTask, nil
 	case status.Code(err) != codes.NotFound:
 		return noLeftover, err
-	case missing(r.cfg.criState("sandboxes", id)): // the only sign of a sandbox that is still being created
+	case missing(r.cfg.criState("sandboxes", id)):
+		// CRI does not list a sandbox that it is still creating; only this directory shows that it does.
 		return sandboxTask, nil
 	}
 	return noLeftover, nil
@@ -100,7 +105,8 @@ func (r *startReaper) remove(ctx context.Context, oci ociRuntime, id string, lef
 	if left == ociContainer {
 		return oci.delete(ctx, id)
 	}
-	switch err := r.cfg.ctr(ctx, nil, "tasks", "delete", "--force", id); {
+	err := r.cfg.ctr(ctx, nil, "tasks", "delete", "--force", id)
+	switch {
 	case err == nil:
 		return r.cfg.ctr(ctx, nil, "containers", "delete", id)
 	case strings.Contains(err.Error(), "not found"): // containerd failed to remove the bundle
@@ -138,13 +144,24 @@ func (c Config) ociRuntimes() []ociRuntime {
 // runc instead would cost a process per scan.
 func (o ociRuntime) unstarted() ([]string, error) {
 	ids, err := names(o.root)
-	return slices.DeleteFunc(ids, func(id string) bool {
+	if err != nil {
+		return nil, err
+	}
+
+	var unstarted []string
+	for _, id := range ids {
 		if strings.HasPrefix(id, ".") {
-			return true // the runtime's own file, not a container
+			continue // the runtime's own file, not a container
 		}
 		files, err := names(filepath.Join(o.root, id))
-		return err != nil || len(files) > 0 && !slices.Contains(files, "exec.fifo")
-	}), err
+		if err != nil {
+			continue // a container whose state is unknown must not be removed
+		}
+		if len(files) == 0 || slices.Contains(files, "exec.fifo") {
+			unstarted = append(unstarted, id)
+		}
+	}
+	return unstarted, nil
 }
 
 // delete kills a container and removes its directory and cgroups. Cgroups that runc has not

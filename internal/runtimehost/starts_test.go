@@ -244,7 +244,10 @@ func (n *riggedNode) testSlowStarts(t *testing.T) {
 func (n *riggedNode) testBundleWithoutTask(t *testing.T) {
 	const id = "stale"
 	state := filepath.Join(n.cfg.runcRoot(), criNamespace, id)
-	if err := errors.Join(os.MkdirAll(state, 0o700), os.Mkdir(n.cfg.bundle(criNamespace, id), 0o700)); err != nil {
+	if err := os.MkdirAll(state, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(n.cfg.bundle(criNamespace, id), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	n.scan(t)

@@ -59,8 +59,11 @@ func (t task) stop(ctx context.Context, cri runtimeapi.RuntimeServiceClient, shi
 		return // it has exited
 	}
 	defer p.Close()
-	if stat, _ := statOf(t.pid); stat.parent != shimPID || p.Signal(signal) != nil {
-		return // the PID was reused; otherwise containerd kills the container after its shim
+	if stat, _ := statOf(t.pid); stat.parent != shimPID {
+		return // the PID has been reused
+	}
+	if err := p.Signal(signal); err != nil {
+		return // containerd kills the container after the death of its shim
 	}
 	ctx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()

@@ -22,9 +22,12 @@ func (h *Host) Terminate(ctx context.Context, grace time.Duration) error {
 	pauses := h.cfg.pausePIDs()
 	for {
 		pids, err := cgroupProcesses(h.cfg.cgroups())
-		pids = slices.DeleteFunc(pids, func(pid int) bool { return pauses[pid] || isExiting(pid) })
-		if err != nil || len(pids) == 0 {
+		if err != nil {
 			return err
+		}
+		pids = slices.DeleteFunc(pids, func(pid int) bool { return pauses[pid] || isExiting(pid) })
+		if len(pids) == 0 {
+			return nil
 		}
 		for _, pid := range pids {
 			if !signaled[pid] {

@@ -13,7 +13,7 @@ const tryTimeout = 30 * time.Second
 
 // Try returns an error if the runtime in dir is incomplete, if one of its binaries cannot run on this
 // host, or if containerd rejects the configuration with these handlers. It starts no daemon, and does
-// not affect a running one.
+// not affect a running containerd.
 func Try(ctx context.Context, dir string, handlers []Handler) error {
 	c := Config{RuntimeDir: dir, RootDir: "/nonexistent/root", RunDir: "/nonexistent/run", Handlers: handlers}
 	if err := c.checkBinaries(); err != nil {

@@ -37,7 +37,7 @@ const (
 type Config struct {
 	// KubeletDir is the kubelet's root directory.
 	KubeletDir string
-	// LogDir holds the directories pods and containers.
+	// LogDir contains the directories pods and containers.
 	LogDir string
 }
 
@@ -162,7 +162,7 @@ func checkEmpty(path string) error {
 	return &inUseError{path}
 }
 
-// locked calls f while it holds a lock on a directory, which it creates, to exclude other nodes.
+// locked creates a directory, and calls f with a lock on it that excludes other nodes.
 func locked(dir string, f func() error) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// kubeletDirs are the entries of a kubeletArea. The first shows who owns it.
+// kubeletDirs are the entries of a kubeletArea. The first entry shows which node owns the area.
 var kubeletDirs = [...]string{"pods", "plugins", "plugins_registry", "device-plugins", "pod-resources", "seccomp"}
 
 // A kubeletArea is the entries of /var/lib/kubelet that pods use.
@@ -44,7 +44,8 @@ func (a kubeletArea) claim() error {
 				}
 			}
 		}
-		// A pod's DirectoryOrCreate may have left empty directories.
+		// A pod's DirectoryOrCreate may have left empty directories where the symlinks belong. They are
+		// removed only after all entries have been found to be empty.
 		var empty []string
 		for _, name := range slices.DeleteFunc(slices.Clone(kubeletDirs[:]), a.isLinked) {
 			dirs, err := emptyTree(filepath.Join(a.standard, name))

@@ -63,13 +63,22 @@ func checkUnused(path string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	mounts, errMounts := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
-		return m.Mountpoint != resolved || m.Root == "/", false
+	if err != nil {
+		return err
+	}
+
+	// A bind mount has a directory of its filesystem as its root, unlike a volume that is dedicated to logs.
+	bindMounts, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
+		isBindMount := m.Mountpoint == resolved && m.Root != "/"
+		return !isBindMount, false
 	})
-	if len(mounts) > 0 {
+	if err != nil {
+		return err
+	}
+	if len(bindMounts) > 0 {
 		return &inUseError{path}
 	}
-	return errors.Join(err, errMounts)
+	return nil
 }
 
 func (a logArea) bind(name string) error {
@@ -78,7 +87,8 @@ func (a logArea) bind(name string) error {
 	if err := os.MkdirAll(source, 0o755); err != nil {
 		return err
 	}
-	switch err := os.Mkdir(target, 0o755); {
+	err := os.Mkdir(target, 0o755)
+	switch {
 	case err == nil:
 		_ = os.WriteFile(a.marker(name), nil, 0o600) // at worst, an empty directory is left behind
 	case !errors.Is(err, fs.ErrExist):
@@ -101,6 +111,7 @@ func (a logArea) release() error {
 				continue
 			}
 		}
+		// The mount point is removed only if this node has created it.
 		if os.Remove(a.marker(name)) == nil {
 			_ = unix.Rmdir(target) // fails if another kubelet uses it by now
 		}

@@ -29,7 +29,8 @@ func (p *Paths) extraMounts(mounts []*runtimeapi.Mount) []*runtimeapi.Mount {
 	all := slices.Clone(mounts)
 	for _, m := range mounts {
 		own := p.ownPath(filepath.Clean(m.GetHostPath()))
-		if own == "" || slices.ContainsFunc(all, func(other *runtimeapi.Mount) bool { return filepath.Clean(other.GetContainerPath()) == own }) {
+		isAtOwnPath := func(other *runtimeapi.Mount) bool { return filepath.Clean(other.GetContainerPath()) == own }
+		if own == "" || slices.ContainsFunc(all, isAtOwnPath) {
 			continue
 		}
 		extra := proto.CloneOf(m) // as restricted as the original
@@ -40,15 +41,16 @@ func (p *Paths) extraMounts(mounts []*runtimeapi.Mount) []*runtimeapi.Mount {
 	return all[len(mounts):]
 }
 
-// ownPath returns the path that a container needs besides a standard one, or "".
+// ownPath returns the node's own path that a container needs in addition to a standard path, or "".
 func (p *Paths) ownPath(path string) string {
-	// The directory of a driver's own socket needs none.
+	// The directory of a driver's own socket needs no second mount.
 	forVolumes := path == varLibKubelet || path == varLibKubelet+"/plugins" ||
 		within(path, varLibKubelet+"/pods") || within(path, varLibKubelet+"/plugins/kubernetes.io")
+	forLogs := path == varLog || path == containerLinks
 	switch {
 	case forVolumes && p.kubelet.owned():
 		return filepath.Join(p.kubelet.own, strings.TrimPrefix(path, varLibKubelet))
-	case (path == varLog || path == containerLinks) && p.logs.owned():
+	case forLogs && p.logs.owned():
 		return filepath.Join(p.logs.own, "pods")
 	default:
 		return ""

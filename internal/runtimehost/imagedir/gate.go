@@ -32,8 +32,8 @@ type Gate struct {
 	}
 }
 
-// A source is an archive of an image, and the version of it that needs no more work. The zero value
-// stands for an import in progress.
+// A source is an archive of an image, with the stamp of its version that needs no further import. The
+// zero value stands for an import in progress.
 type source struct {
 	path string
 	stamp
@@ -96,8 +96,8 @@ func (g *Gate) wait(ctx context.Context, ref string) error {
 	}
 }
 
-// pending checks the file itself, because the Dir may not have noticed a change yet. A missing file
-// may be about to be replaced.
+// pending reports whether the archive is waiting for an import. It checks the file itself, because the
+// Dir may not have noticed a change yet. A missing file is pending too: it may be about to be replaced.
 func (s source) pending() bool {
 	if s.path == "" {
 		return true

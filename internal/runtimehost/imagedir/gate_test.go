@@ -3,7 +3,6 @@ package imagedir
 import (
 	"bytes"
 	"context"
-	"errors"
 	"os"
 	"testing"
 	"testing/synctest"
@@ -65,7 +64,10 @@ func TestRecordWithoutDigests(t *testing.T) {
 		w.advance(soon)
 		w.stop()
 		state, err := os.ReadFile(w.state)
-		if err := errors.Join(err, os.WriteFile(w.state, bytes.ReplaceAll(state, []byte(`,"digests":true`), nil), 0o600)); err != nil {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(w.state, bytes.ReplaceAll(state, []byte(`,"digests":true`), nil), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		w.run()

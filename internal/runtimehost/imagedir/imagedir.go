@@ -73,7 +73,7 @@ type Config struct {
 	Report func(problems []manifest.Problem)
 	// Imported receives the fully qualified names of newly imported images.
 	Imported func(refs []string)
-	// Gate, if not nil, is kept up to date.
+	// Gate, if not nil, is updated after each scan and import.
 	Gate *Gate
 	// Lists, if not nil, receives the text files of the directory.
 	Lists *Lists
@@ -183,7 +183,7 @@ func (d *Dir) Run(ctx context.Context) error {
 	}
 }
 
-// reconcile performs the steps that are due. It returns when the next one is due, or zero if none
+// reconcile performs the steps that are due. It returns when the next step is due, or zero if none
 // is scheduled.
 func (d *Dir) reconcile(ctx context.Context) (next time.Time) {
 	if d.cfg.Runtime == nil {

@@ -79,7 +79,8 @@ func (l *Lists) set(files map[string]stamp) {
 func (l *Lists) Run(ctx context.Context) error {
 	l.restore()
 	var due <-chan time.Time
-	for failures := 0; ; {
+	failures := 0
+	for {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -122,7 +123,7 @@ func (l *Lists) reconcile(ctx context.Context) (complete bool) {
 				return false
 			}
 		}
-		if len(failed) > 1 { // they usually have one cause
+		if len(failed) > 1 { // the failures usually have one cause, so only the first is reported
 			failed[0].Message += fmt.Sprintf(" (and %d more of this file)", len(failed)-1)
 		}
 		if len(failed) > 0 {
@@ -135,7 +136,7 @@ func (l *Lists) reconcile(ctx context.Context) (complete bool) {
 		l.cfg.Report(problems)
 	}
 
-	// An invalid file may still be meant to list the images that are pinned.
+	// Nothing is unpinned while a file is invalid, because that file may be meant to list the pinned images.
 	if allValid {
 		if err := l.unpinExcept(ctx, listed); err != nil {
 			l.cfg.Log.Warn("cannot unpin an image that is no longer listed", "err", err)
@@ -163,7 +164,7 @@ func (l *Lists) provide(ctx context.Context, ref string) error {
 	if err != nil || pinned {
 		return err
 	}
-	// The record comes first, so that a crash leaves no pin without one.
+	// The record is saved first, so that a crash leaves no unrecorded pin, which would never be removed.
 	l.pinned[ref] = id
 	if err := l.save(); err != nil {
 		return err
@@ -187,7 +188,8 @@ func (l *Lists) unpinExcept(ctx context.Context, listed map[string]bool) error {
 		if err != nil {
 			return err
 		}
-		// Another image of that name has been loaded or imported, and may exist nowhere else.
+		// If the ID differs, another image has been loaded or imported under the name. That image may
+		// exist nowhere else, so it stays pinned.
 		if pinned && id == recordedID {
 			if err := l.cfg.Runtime.Pin(ctx, ref, false); err != nil {
 				return err
@@ -240,7 +242,7 @@ func readList(path string) (entries []listEntry, line int, err error) {
 	return parseList(data)
 }
 
-// parseList rejects a file as a whole, so that no word of a README.txt is taken for an image.
+// parseList rejects a file as a whole, so that no word of a README.txt is mistaken for an image.
 func parseList(data []byte) (entries []listEntry, line int, err error) {
 	text, err := textfile.Decode(data)
 	if err != nil {

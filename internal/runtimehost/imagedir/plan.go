@@ -86,6 +86,7 @@ func plan(now time.Time, files map[string]fileState, records map[string]record, 
 		r, known := records[file]
 		switch {
 		case s.unusable:
+			// The file can never be imported.
 		case known && r.same(s.stamp):
 			due(file, check, checked.Add(checkPeriod))
 		case s.failures == 0:
@@ -127,15 +128,16 @@ func owner(records map[string]record, file string, images []ociimage.Named) (oth
 
 // unclaimed returns the names in before that no record contains.
 func unclaimed(before []image, records map[string]record) []string {
-	held := map[string]bool{}
+	claimed := map[string]bool{}
 	for _, r := range records {
 		for _, img := range r.Images {
-			held[img.Ref] = true
+			claimed[img.Ref] = true
 		}
 	}
+
 	var free []string
 	for _, img := range before {
-		if !held[img.Ref] {
+		if !claimed[img.Ref] {
 			free = append(free, img.Ref)
 		}
 	}

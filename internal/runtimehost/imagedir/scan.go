@@ -47,11 +47,15 @@ func (d *Dir) scan(now time.Time) {
 			continue // a tool's temporary file, such as a copy in progress
 		}
 		info, err := os.Stat(filepath.Join(d.cfg.Dir, name)) // follows symlinks
+		isRegular := err == nil && info.Mode().IsRegular()
+		isSpecial := err == nil && !isRegular // a directory, a device or the like
+		isArchive := hasExtension(name, extensions) || hasExtension(name, unsupportedExtensions)
 		switch {
-		case errors.Is(err, fs.ErrNotExist) && e.Type() != fs.ModeSymlink: // just removed
-		case hasExtension(name, []string{listExtension}) && err == nil && info.Mode().IsRegular():
+		case errors.Is(err, fs.ErrNotExist) && e.Type() != fs.ModeSymlink:
+		// The file has just been removed.
+		case isRegular && hasExtension(name, []string{listExtension}):
 			lists[filepath.Join(d.cfg.Dir, name)] = stamp{info.Size(), info.ModTime()}
-		case !hasExtension(name, extensions) && !hasExtension(name, unsupportedExtensions), err == nil && !info.Mode().IsRegular():
+		case !isArchive || isSpecial:
 			d.ignore(name)
 		default:
 			files[name] = d.observe(name, info, err, now)
@@ -110,9 +114,14 @@ func (d *Dir) markMissing(now time.Time) {
 // version again.
 func (d *Dir) clearStaleProblems() {
 	for name := range d.problems {
+		if name == "" {
+			continue // the problem of the directory itself
+		}
 		s, present := d.files[name]
 		r, known := d.records[name]
-		if name != "" && (!present || known && !s.unusable && s.failures == 0 && r.same(s.stamp)) {
+		isHealthy := !s.unusable && s.failures == 0
+		matchesImport := known && isHealthy && r.same(s.stamp)
+		if !present || matchesImport {
 			d.setProblem(name, nil, "")
 		}
 	}
@@ -129,8 +138,11 @@ type watch struct {
 // follow watches the directory that is currently at path.
 func (w *watch) follow(path string, log *slog.Logger) {
 	info, err := os.Stat(path)
-	if err != nil || w.watcher != nil && os.SameFile(info, w.dir) {
-		return // missing, or already watched
+	if err != nil {
+		return // the next scan reports a missing directory
+	}
+	if w.watcher != nil && os.SameFile(info, w.dir) {
+		return // it is already watched
 	}
 	w.close()
 	watcher, err := w.open()
@@ -161,7 +173,8 @@ func (w *watch) errors() <-chan error {
 
 // debounce discards events for the given delay. It returns false if ctx is done first.
 func (w *watch) debounce(ctx context.Context, delay time.Duration) bool {
-	for end := time.After(delay); ; {
+	end := time.After(delay)
+	for {
 		select {
 		case <-ctx.Done():
 			return false

@@ -44,7 +44,7 @@ func (d *Dir) load(ctx context.Context, file string) {
 		s.failures++
 		s.retryAt = time.Now().Add(retry.Backoff(s.failures, initialBackoff, maxBackoff))
 	default:
-		s.failures = s.failures + 1
+		s.failures++
 		s.retryAt = time.Time{}
 	}
 	d.files[file] = s
@@ -137,12 +137,14 @@ func (s contextReader) Seek(offset int64, whence int) (int64, error) { return s.
 func (d *Dir) forget(ctx context.Context, file string) {
 	before := d.records[file].Images
 	delete(d.records, file)
-	for _, img := range before { // another file may be about to provide them
+	// Another file may be about to provide these names, so pods wait for the end of this reconcile.
+	for _, img := range before {
 		d.unsettled = append(d.unsettled, img.Ref)
 	}
 	d.unpin(ctx, before)
 	d.log.Info("image archive was removed; its images may be garbage collected once unused", "file", file)
-	for name, s := range d.files { // retry files that may have conflicted with it
+	// The files that have failed may have conflicted with the removed file, so they are retried.
+	for name, s := range d.files {
 		s.failures = 0
 		s.retryAt = time.Time{}
 		d.files[name] = s
@@ -168,7 +170,9 @@ func (d *Dir) check(ctx context.Context, file string) {
 	replaced := false
 	for _, img := range d.records[file].Images {
 		id, pinned, err := d.cfg.Runtime.Image(ctx, img.Ref)
-		replaced = replaced || id != img.ID
+		if id != img.ID {
+			replaced = true
+		}
 		switch {
 		case err != nil:
 			d.log.Debug("cannot check imported image", "image", img.Ref, "err", err)
@@ -183,7 +187,10 @@ func (d *Dir) check(ctx context.Context, file string) {
 			}
 		}
 	}
-	if !d.records[file].Digests && !replaced && d.files[file].failures == 0 {
+	// An import by an early release left out the digest references. Another import adds them, unless
+	// it would overwrite an image that has been pulled since.
+	lacksDigests := !d.records[file].Digests
+	if lacksDigests && !replaced && d.files[file].failures == 0 {
 		d.load(ctx, file)
 	}
 }

@@ -63,10 +63,9 @@ func (n Named) digestRef(target v1.Descriptor) string {
 }
 
 // ReadArchive lists the images in a Docker archive or OCI layout, as a tar file from `docker save`,
-// `podman save`, skopeo or similar, plain or compressed with gzip or zstd.
-// It ignores images that are not for arch, a
-// GOARCH value that defaults to the running one. It checks that all referenced files are present,
-// but not their content. The error may be ErrIncomplete or ErrNoName.
+// `podman save`, skopeo or similar, plain or compressed with gzip or zstd. It ignores images that are
+// not for arch, a GOARCH value that defaults to the running architecture. It checks that all referenced
+// files are present, but not their content. The error may be ErrIncomplete or ErrNoName.
 //
 // If r is not compressed, ReadArchive seeks past content that it does not need.
 func ReadArchive(r io.ReadSeeker, arch string) (Archive, error) {
@@ -154,7 +153,8 @@ type contents struct {
 func readContents(r io.Reader) (*contents, error) {
 	c := &contents{sizes: map[string]int64{}, json: map[string][]byte{}, links: map[string]string{}}
 	left := maxAllJSON
-	for tr := tar.NewReader(r); ; {
+	tr := tar.NewReader(r)
+	for {
 		h, err := tr.Next()
 		if errors.Is(err, io.EOF) {
 			return c, nil
@@ -198,8 +198,11 @@ func readJSON(r io.Reader) ([]byte, error) {
 	if errors.Is(err, io.EOF) {
 		return nil, nil // an empty file
 	}
-	if err != nil || first[0] != '{' && first[0] != '[' {
+	if err != nil {
 		return nil, err
+	}
+	if first[0] != '{' && first[0] != '[' {
+		return nil, nil
 	}
 	rest, err := io.ReadAll(r)
 	return slices.Concat(first[:], rest), err
@@ -347,5 +350,7 @@ func (c *contents) config(name string) (id string, platform *v1.Platform, err er
 
 // fits reports whether an image for p runs on arch. An unspecified platform matches.
 func fits(p *v1.Platform, arch string) bool {
-	return (p.OS == "" || p.OS == "linux") && (p.Architecture == "" || p.Architecture == arch)
+	fitsOS := p.OS == "" || p.OS == "linux"
+	fitsArch := p.Architecture == "" || p.Architecture == arch
+	return fitsOS && fitsArch
 }

@@ -199,7 +199,10 @@ func TestDigests(t *testing.T) {
 				return
 			}
 			var rewritten bytes.Buffer
-			if err := errors.Join(err, Rewrite(&rewritten, bytes.NewReader(zipped(t, data)), a.Images)); err != nil {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := Rewrite(&rewritten, bytes.NewReader(zipped(t, data)), a.Images); err != nil {
 				t.Fatal(err)
 			}
 			want := []string{"reg:5000/app:1"}

@@ -39,7 +39,9 @@ func (c *contents) oci(arch string) ([]tagged, error) {
 			return nil, err
 		}
 		others = append(others, r.others...)
-		absent = cmp.Or(absent, r.absent)
+		if absent == nil {
+			absent = r.absent
+		}
 		switch {
 		case len(r.found) > 0:
 			t := r.choose()
@@ -73,16 +75,17 @@ type candidate struct {
 	path []v1.Descriptor // from the layout's entry to the image's manifest
 }
 
-// native reports whether containerd selects an entry of an index that fits its architecture. It skips
-// variants other than the usual one.
+// native reports whether containerd would select an entry of an index that fits its architecture.
+// containerd skips all variants of an architecture other than the usual variant.
 func native(d v1.Descriptor) bool {
 	usual := map[string]string{"amd64": "v1", "arm64": "v8", "arm": "v7"}
 	return d.Platform == nil || d.Platform.Variant == "" || d.Platform.Variant == usual[d.Platform.Architecture]
 }
 
-// resolve follows a descriptor, which parents lead to.
+// resolve collects the images below a descriptor. parents are the indexes that lead to the descriptor.
 func (r *resolver) resolve(d v1.Descriptor, parents []v1.Descriptor) error {
-	if *r.visits++; *r.visits > maxDescriptors || len(parents) > maxDepth {
+	*r.visits++
+	if *r.visits > maxDescriptors || len(parents) > maxDepth {
 		return errors.New("its indexes are nested too deeply")
 	}
 	if d.Platform != nil && d.Platform.OS != "" && !fits(d.Platform, r.arch) {
@@ -95,20 +98,33 @@ func (r *resolver) resolve(d v1.Descriptor, parents []v1.Descriptor) error {
 	var err error
 	switch {
 	case d.MediaType.IsIndex():
-		var index v1.IndexManifest
-		err = r.decode(blobPath(d.Digest), &index)
-		for _, child := range index.Manifests {
-			err = cmp.Or(err, r.resolve(child, path))
-		}
+		err = r.index(path)
 	case d.MediaType.IsImage():
 		err = r.image(path)
 	}
-	if errors.Is(err, ErrIncomplete) { // tools save an index without the platforms that they never pulled
+	// Tools save an index without the platforms that they never pulled, so a missing entry is no error yet.
+	if errors.Is(err, ErrIncomplete) {
 		r.absent = err
-		r.nativeAbsent = r.nativeAbsent || native(d)
+		if native(d) {
+			r.nativeAbsent = true
+		}
 		return nil
 	}
 	return err
+}
+
+// index reads the index at the end of path, and resolves its entries.
+func (r *resolver) index(path []v1.Descriptor) error {
+	var index v1.IndexManifest
+	if err := r.decode(blobPath(path[len(path)-1].Digest), &index); err != nil {
+		return err
+	}
+	for _, child := range index.Manifests {
+		if err := r.resolve(child, path); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // image reads the manifest at the end of path, and checks that its blobs are present.
@@ -137,8 +153,9 @@ func (r *resolver) image(path []v1.Descriptor) error {
 	return nil
 }
 
-// choose decides what the name refers to. That is the entry itself, as after a pull, unless containerd
-// would select an absent image from it, or none. Then it is the manifest of an image that is present.
+// choose decides what the name refers to. Usually that is the layout's entry itself, as after a pull. If
+// containerd would select an absent image from the entry, or no image, the name refers to the manifest of
+// an image that is present.
 func (r *resolver) choose() tagged {
 	var t tagged
 	best := r.found[0]
@@ -189,14 +206,15 @@ func Rewrite(w io.Writer, archive io.Reader, images []Named) error {
 	return tw.Close()
 }
 
-// copyFiles copies the regular files of an archive, except for one.
+// copyFiles copies the regular files of an archive, other than the file named except.
 func copyFiles(tw *tar.Writer, archive io.Reader, except string) error {
 	in, _, err := decompress(archive)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	for tr := tar.NewReader(in); ; {
+	tr := tar.NewReader(in)
+	for {
 		h, err := tr.Next()
 		if errors.Is(err, io.EOF) {
 			return nil

@@ -50,7 +50,7 @@ type Image struct {
 
 // A File is a regular file, directory or symlink in an Image, owned by root.
 type File struct {
-	// Mode holds the permission bits, plus fs.ModeDir or fs.ModeSymlink for those types.
+	// Mode is the permission bits, plus fs.ModeDir or fs.ModeSymlink for those types.
 	Mode fs.FileMode
 	// Content is a file's data or a symlink's target. It is empty for a directory.
 	Content []byte
@@ -139,11 +139,14 @@ func layer(files map[string]File) ([]byte, error) {
 // withParentDirs validates files and adds their missing parent directories.
 func withParentDirs(files map[string]File) (map[string]File, error) {
 	all := make(map[string]File, len(files))
+	const supportedBits = fs.ModePerm | fs.ModeDir | fs.ModeSymlink | fs.ModeSticky | fs.ModeSetuid | fs.ModeSetgid
 	for name, f := range files {
+		hasOtherBits := f.Mode&^supportedBits != 0
+		hasTwoTypes := f.Mode.IsDir() && f.Mode&fs.ModeSymlink != 0
 		switch {
 		case !path.IsAbs(name) || path.Clean(name) != name || name == "/":
 			return nil, fmt.Errorf("path %q is not absolute and clean", name)
-		case f.Mode&^(fs.ModePerm|fs.ModeDir|fs.ModeSymlink|fs.ModeSticky|fs.ModeSetuid|fs.ModeSetgid) != 0 || f.Mode.IsDir() && f.Mode&fs.ModeSymlink != 0:
+		case hasOtherBits || hasTwoTypes:
 			return nil, fmt.Errorf("path %q is not a file, directory or symlink", name)
 		case f.Mode.IsDir() && len(f.Content) > 0:
 			return nil, fmt.Errorf("path %q is a directory but has content", name)

@@ -148,7 +148,10 @@ func unpack(t *testing.T, archive []byte, dir string) {
 			t.Errorf("%s does not hold what its name says", h.Name)
 		}
 		path := filepath.Join(dir, h.Name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, content, 0o644)); err != nil {
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, content, 0o644); err != nil {
 			t.Fatal(err)
 		}
 	})

@@ -65,7 +65,7 @@ func (c Config) Access() (Access, error) {
 }
 
 // withoutRepeats retains the first of the endpoints that lead to the same API. containerd ignores all
-// mirrors of a registry if its file has one twice.
+// mirrors of a registry if its file lists an endpoint twice.
 func (m Mirror) withoutRepeats() Mirror {
 	unique := Mirror{Registry: m.Registry}
 	seen := map[string]bool{}
@@ -96,8 +96,11 @@ func (a Access) endpoints(registry string) []Endpoint {
 	if all == nil {
 		all = a.mirrorOf("*").Endpoints
 	}
-	if len(all) > 0 && (a.cfg.DisableFallback || sameHost(all[len(all)-1].host(), registry)) {
-		return all
+	if len(all) > 0 {
+		endsWithRegistry := sameHost(all[len(all)-1].host(), registry)
+		if a.cfg.DisableFallback || endsWithRegistry {
+			return all
+		}
 	}
 	return append(slices.Clone(all), Endpoint{URL: "https://" + serverOf(registry)})
 }
@@ -127,16 +130,23 @@ func (a Access) attempts(registry, repository string, given *runtimeapi.AuthConf
 	endpoints := a.endpoints(registry)
 	node := a.cfg.logins()
 	var attempts []*runtimeapi.AuthConfig
+	// unscoped remains set if every endpoint may receive the given credentials, and none has its own.
 	unscoped := !a.incomplete
+	mayForward := a.cfg.ForwardCredentials == nil || *a.cfg.ForwardCredentials
 	for _, e := range endpoints {
 		isRegistry := sameHost(e.host(), registry)
 		own := a.ownLogins(e, repository, node)
 		if isRegistry {
-			own = a.ownLogins(e, repository, nil) // the kubelet provides the others
+			own = a.ownLogins(e, repository, nil) // the kubelet already provides the node's logins for the registry
 		}
-		forward := len(own) == 0 && (a.cfg.ForwardCredentials == nil || *a.cfg.ForwardCredentials)
-		unscoped = unscoped && len(own) == 0 && (isRegistry || forward)
-		if given != nil && (isRegistry || forward) {
+		hasOwn := len(own) > 0
+		isForwarded := mayForward && !hasOwn
+		getsGiven := isRegistry || isForwarded
+		if hasOwn || !getsGiven {
+			unscoped = false
+		}
+
+		if given != nil && getsGiven {
 			auth := proto.CloneOf(given)
 			auth.ServerAddress = e.URL
 			attempts = append(attempts, auth)
@@ -175,7 +185,8 @@ func (a Access) Interceptor(logFile string) grpc.UnaryClientInterceptor {
 			attempt := proto.CloneOf(pull)
 			attempt.Auth = auth
 			failures.begin()
-			if err = invoke(ctx, method, attempt, reply, conn, opts...); err == nil || ctx.Err() != nil {
+			err = invoke(ctx, method, attempt, reply, conn, opts...)
+			if err == nil || ctx.Err() != nil {
 				return err
 			}
 			failures.collect(Endpoint{URL: auth.GetServerAddress()}.host())
@@ -199,7 +210,11 @@ func (a Access) Problems() []health.Problem {
 				continue
 			}
 			i := slices.IndexFunc(node, func(l scopedLogin) bool {
-				return l.isFor(m.Registry) || m.Registry == "*" && a.mirrorOf(l.hosts).Endpoints == nil
+				if l.isFor(m.Registry) {
+					return true
+				}
+				// The wildcard mirror serves every registry that has no mirror of its own.
+				return m.Registry == "*" && a.mirrorOf(l.hosts).Endpoints == nil
 			})
 			if i < 0 {
 				continue

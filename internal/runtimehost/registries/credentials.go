@@ -69,11 +69,17 @@ func (l login) withAuth(auth string) (login, error) {
 	if auth == "" {
 		return l, nil
 	}
+	errInvalid := errors.New("auth is not base64 of user:password")
 	raw, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(auth, "=")) // some tools omit the padding
-	var ok bool
-	if l.username, l.password, ok = strings.Cut(string(raw), ":"); err != nil || !ok {
-		return login{}, errors.New("auth is not base64 of user:password")
+	if err != nil {
+		return login{}, errInvalid
 	}
+	username, password, ok := strings.Cut(string(raw), ":")
+	if !ok {
+		return login{}, errInvalid
+	}
+	l.username = username
+	l.password = password
 	return l, nil
 }
 
@@ -131,11 +137,13 @@ type scopedLogin struct {
 	hosts, path string
 }
 
-// logins reads the node's credentials. It skips unreadable ones, which Secrets reports.
+// logins reads the node's credentials. It skips unreadable files, which Secrets reports.
 func (c Config) logins() []scopedLogin {
 	var all []scopedLogin
 	add := func(key string, l login) {
-		hosts, path, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(key, "https://"), "http://"), "/")
+		key = strings.TrimPrefix(key, "https://")
+		key = strings.TrimPrefix(key, "http://")
+		hosts, path, _ := strings.Cut(key, "/")
 		all = append(all, scopedLogin{l, hosts, trimAPIVersion(path)})
 	}
 	for _, cred := range c.Credentials {

@@ -30,8 +30,8 @@ func (f *endpointFailures) begin() {
 	}
 }
 
-// collect is called after a failed attempt, with the host that its credentials were for. An unreadable
-// log only costs detail.
+// collect is called after a failed attempt, with the host that its credentials were for. If the log is
+// unreadable, the error of the pull only lacks the details.
 func (f *endpointFailures) collect(authenticated string) {
 	log, err := os.Open(f.logFile)
 	if err != nil {
@@ -63,7 +63,8 @@ func (f *endpointFailures) addTo(err error) error {
 	for _, host := range f.hosts {
 		parts = append(parts, host+": "+f.causes[host])
 	}
-	if len(parts) == 0 || len(parts) == 1 && f.hosts[0] == serverOf(reference.Domain(f.image)) {
+	onlyRegistry := len(parts) == 1 && f.hosts[0] == serverOf(reference.Domain(f.image))
+	if len(parts) == 0 || onlyRegistry {
 		return err // no mirror was involved
 	}
 	return status.Errorf(s.Code(), "%s; endpoints: %s", s.Message(), strings.Join(parts, "; "))
@@ -71,8 +72,8 @@ func (f *endpointFailures) addTo(err error) error {
 
 var (
 	logField = regexp.MustCompile(`(\w+)=("(?:\\.|[^"\\])*"|\S*)`)
-	// verbiage also covers the words by which the kubelet recognizes an unreachable registry, which a
-	// mirror's failure must not suggest.
+	// verbiage matches the parts of an error that are omitted. They include the words by which the kubelet
+	// recognizes an unreachable registry, which a mirror's failure must not suggest.
 	verbiage = regexp.MustCompile(`failed to do request: \w+ "[^"]*": |dial tcp( \S+)?: |^pull access denied[^:]*: `)
 )
 
@@ -88,7 +89,9 @@ func parseFailure(line string, image reference.Named) (host, cause string) {
 		fields[match[1]] = value
 	}
 	message, response, _ := strings.Cut(fields["msg"], " after status: ")
-	if message != "trying next host" && message != "fetch failed" || !strings.Contains(fields["url"], "/"+reference.Path(image)+"/manifests/") {
+	isFailure := message == "trying next host" || message == "fetch failed"
+	isAboutImage := strings.Contains(fields["url"], "/"+reference.Path(image)+"/manifests/")
+	if !isFailure || !isAboutImage {
 		return "", ""
 	}
 	return fields["host"], cmp.Or(response, verbiage.ReplaceAllString(fields["error"], ""))

@@ -18,9 +18,9 @@ const header = "# Written by Holdfast from images.mirrors of the node's configur
 
 const hostsFile = "hosts.toml"
 
-// WriteHosts writes the mirrors to dir, which containerd reads at each pull, and removes stale
-// ones. Files that Holdfast did not write are left unchanged; it is an error if one covers the same
-// registry as a mirror.
+// WriteHosts writes the mirrors to dir, which containerd reads at each pull, and removes the files of
+// mirrors that are no longer configured. Files that Holdfast did not write are left unchanged; it is an
+// error if such a file covers the same registry as a mirror.
 func (a Access) WriteHosts(dir string) error {
 	var errs []error
 	desired := map[string]bool{}
@@ -36,6 +36,7 @@ func (a Access) WriteHosts(dir string) error {
 	}
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name(), hostsFile)
+		// If the registries file is unusable, its mirrors are unknown, so no file can be shown to be stale.
 		if a.incomplete || desired[e.Name()] || !isManaged(path) {
 			continue
 		}
@@ -67,7 +68,7 @@ func (m Mirror) write(dir string, noFallback bool) error {
 	old, err := os.ReadFile(path)
 	switch {
 	case err == nil && bytes.Equal(old, want):
-		return nil // skipping the write and sync keeps a warm start fast
+		return nil // a warm start is faster without the write and its sync
 	case err == nil && !bytes.HasPrefix(old, []byte(header)):
 		return fmt.Errorf("%s was not written by Holdfast and already configures %s: remove that file, or this mirror", path, m.Registry)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):

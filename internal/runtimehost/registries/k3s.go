@@ -86,9 +86,11 @@ func parseRegistriesFile(data []byte) (file registriesFile, err error) {
 	}
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
-	for documents := 0; ; {
+	documents := 0
+	for {
 		var next *registriesFile
-		switch err := decoder.Decode(&next); {
+		err := decoder.Decode(&next)
+		switch {
 		case errors.Is(err, io.EOF):
 			return file, nil
 		case err != nil && textfile.TabIndented(text) > 0:
@@ -179,7 +181,8 @@ func (a *Access) addConfig(host string, config configEntry, tls map[string]tlsEn
 	if err != nil {
 		return err
 	}
-	if l.identityToken == "" && (l.username == "") != (l.password == "") {
+	isHalfLogin := (l.username == "") != (l.password == "")
+	if isHalfLogin && l.identityToken == "" {
 		return errors.New("auth needs both username and password")
 	}
 	if l != (login{}) {

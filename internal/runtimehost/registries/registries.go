@@ -24,7 +24,7 @@ import (
 type Config struct {
 	// Mirrors are tried before their registries.
 	Mirrors []Mirror `json:"mirrors,omitempty"`
-	// DisableFallback keeps a pull from trying a registry after its mirrors, unless it is listed as
+	// DisableFallback prevents a pull from trying a registry after its mirrors, unless it is listed as
 	// its own endpoint.
 	DisableFallback bool `json:"disableFallback,omitempty"`
 	// ForwardCredentials is whether a mirror without credentials of its own receives those for the
@@ -61,7 +61,7 @@ type Endpoint struct {
 	OverridePath bool `json:"overridePath,omitempty"`
 	// Capabilities are the allowed operations: "resolve" (tag to digest) and "pull". Default: both.
 	Capabilities []string `json:"capabilities,omitempty"`
-	// CAFile holds PEM CA certificates to trust in addition to the system's. Default: none.
+	// CAFile contains PEM CA certificates to trust in addition to the system's. Default: none.
 	CAFile string `json:"caFile,omitempty"`
 	// ClientCertFile and ClientKeyFile are the PEM files of a client certificate. Set both or
 	// neither.
@@ -79,12 +79,12 @@ type Credential struct {
 	Registry string `json:"registry"`
 	// Username is required.
 	Username string `json:"username"`
-	// PasswordFile holds the password or token; trailing newlines are ignored. It is required and
+	// PasswordFile contains the password or token; trailing newlines are ignored. It is required and
 	// must have mode 0600.
 	PasswordFile string `json:"passwordFile"`
 }
 
-// A Proxy holds proxy settings. An empty field defaults to the node's environment.
+// A Proxy contains proxy settings. An empty field defaults to the node's environment.
 type Proxy struct {
 	// HTTPProxy and HTTPSProxy are the proxies for http:// and https:// servers, as http://,
 	// https:// or socks5:// URLs.
@@ -106,7 +106,8 @@ func (c Config) Absolute() (Config, error) {
 		errs = append(errs, err)
 		return full
 	}
-	c.DockerConfigFile, c.RegistriesFile = abs(c.DockerConfigFile), abs(c.RegistriesFile)
+	c.DockerConfigFile = abs(c.DockerConfigFile)
+	c.RegistriesFile = abs(c.RegistriesFile)
 	c.Credentials = append([]Credential(nil), c.Credentials...) // nil if empty, to match a decoded Config
 	for i := range c.Credentials {
 		c.Credentials[i].PasswordFile = abs(c.Credentials[i].PasswordFile)
@@ -117,7 +118,9 @@ func (c Config) Absolute() (Config, error) {
 		m.Endpoints = append([]Endpoint(nil), m.Endpoints...)
 		for j := range m.Endpoints {
 			e := &m.Endpoints[j]
-			e.CAFile, e.ClientCertFile, e.ClientKeyFile = abs(e.CAFile), abs(e.ClientCertFile), abs(e.ClientKeyFile)
+			e.CAFile = abs(e.CAFile)
+			e.ClientCertFile = abs(e.ClientCertFile)
+			e.ClientKeyFile = abs(e.ClientKeyFile)
 		}
 	}
 	return c, errors.Join(errs...)
@@ -210,7 +213,7 @@ func (e Endpoint) problems() map[string]error {
 	switch {
 	case err != nil:
 		errs["url"] = err
-	case u.Scheme != "https" && u.Scheme != "http" || u.Host == "":
+	case !slices.Contains([]string{"https", "http"}, u.Scheme) || u.Host == "":
 		errs["url"] = fmt.Errorf("%q: want https://host[:port], or http:// for one without TLS", e.URL)
 	case u.User != nil:
 		errs["url"] = errors.New("must not contain a user name: credentials go under images.credentials")

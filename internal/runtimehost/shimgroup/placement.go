@@ -9,8 +9,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// spread is the number of groups over which a workload's replicas are spread before any two share
-// one. With two, the replacement for a replica that is still terminating could join the other.
+// spread is the number of groups over which a workload's replicas are spread before any two share a
+// group. With only two groups, the replacement for a terminating replica could join the other replica.
 const spread = 3
 
 // A pod identifies the pod of a sandbox.
@@ -31,13 +31,17 @@ func podOf(m *runtimeapi.PodSandboxMetadata) pod {
 
 // hasReplica reports whether another pod of p's workload runs or starts in the group.
 func (g *group) hasReplica(p pod) bool {
+	if p.workload == "" {
+		return false
+	}
 	isReplica := func(other pod) bool { return other.workload == p.workload && other.uid != p.uid }
-	return p.workload != "" && (slices.ContainsFunc(g.starting, isReplica) || slices.ContainsFunc(slices.Collect(maps.Values(g.running)), isReplica))
+	running := slices.Collect(maps.Values(g.running))
+	return slices.ContainsFunc(g.starting, isReplica) || slices.ContainsFunc(running, isReplica)
 }
 
 func (g *group) size() int { return len(g.running) + len(g.starting) }
 
-// place returns the group that p should join, or nil for a new one. It prefers the fullest, so that
+// place returns the group that p should join, or nil for a new group. It prefers the fullest group, so that
 // sparse groups empty and their shims exit.
 func place(groups []*group, p pod, size int, now time.Time) *group {
 	occupied := 0
@@ -48,10 +52,14 @@ func place(groups []*group, p pod, size int, now time.Time) *group {
 	}
 	var best *group
 	for _, g := range groups {
-		switch {
-		case g.closed, now.Before(g.avoidUntil), g.size() >= size, slices.Contains(g.failed, p.uid):
-		case occupied < spread && g.hasReplica(p):
-		case best == nil || g.size() > best.size():
+		isOpen := !g.closed && !now.Before(g.avoidUntil) && g.size() < size
+		if !isOpen || slices.Contains(g.failed, p.uid) {
+			continue
+		}
+		if occupied < spread && g.hasReplica(p) {
+			continue
+		}
+		if best == nil || g.size() > best.size() {
 			best = g
 		}
 	}

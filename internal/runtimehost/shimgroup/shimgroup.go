@@ -84,8 +84,8 @@ type group struct {
 // New returns Groups without sandboxes.
 func New(cfg Config) *Groups { return &Groups{cfg: cfg} }
 
-// restore learns of the groups that an earlier agent started. After an error they stay unknown for
-// now, which costs only memory.
+// restore reads the groups that an earlier agent started. After an error, new sandboxes do not join those
+// groups until a later attempt succeeds, which costs only memory.
 func (gs *Groups) restore(ctx context.Context) {
 	gs.restoring.Lock()
 	defer gs.restoring.Unlock()
@@ -136,7 +136,9 @@ func (gs *Groups) start(ctx context.Context, p pod, run func(group string) (stri
 		g.running[id] = p
 	} else {
 		g.failed = append(g.failed, p.uid)
-		g.closed = g.closed || len(g.failed) >= gs.cfg.Size
+		if len(g.failed) >= gs.cfg.Size {
+			g.closed = true
+		}
 	}
 	select {
 	case <-g.started:
@@ -173,7 +175,8 @@ func (gs *Groups) reserve(p pod) (g *group, first bool) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	g = place(gs.all, p, gs.cfg.Size, time.Now())
-	if first = g == nil; first {
+	first = g == nil
+	if first {
 		g = newGroup(rand.Text())
 		gs.all = append(gs.all, g)
 	}
@@ -181,14 +184,15 @@ func (gs *Groups) reserve(p pod) (g *group, first bool) {
 	return g, first
 }
 
-// confirm reports whether a reserved place can be used, and gives it up if not.
+// confirm reports whether a reserved place can be used, and releases the place if not.
 func (gs *Groups) confirm(ctx context.Context, g *group, p pod) bool {
 	gs.mu.Lock()
 	running := slices.Collect(maps.Keys(g.running))
 	closed := g.closed
 	gs.mu.Unlock()
-	// The last of these does not stop meanwhile, since the place is reserved.
-	if ctx.Err() == nil && !closed && len(running) > 0 && gs.cfg.Responds(ctx, running) {
+	// The shim cannot exit meanwhile: while a place is reserved, the group's last sandbox does not stop.
+	isJoinable := !closed && len(running) > 0
+	if ctx.Err() == nil && isJoinable && gs.cfg.Responds(ctx, running) {
 		return true
 	}
 
@@ -201,10 +205,11 @@ func (gs *Groups) confirm(ctx context.Context, g *group, p pod) bool {
 	return false
 }
 
-// releaseLocked ends a sandbox's time as starting.
+// releaseLocked removes a sandbox from the starting sandboxes of its group.
 func (gs *Groups) releaseLocked(g *group, p pod) {
 	i := slices.Index(g.starting, p)
-	if g.starting = slices.Delete(g.starting, i, i+1); len(g.starting) == 0 && g.idle != nil {
+	g.starting = slices.Delete(g.starting, i, i+1)
+	if len(g.starting) == 0 && g.idle != nil {
 		close(g.idle)
 		g.idle = nil
 	}
@@ -218,7 +223,7 @@ func (gs *Groups) pruneLocked() {
 
 // leave removes a sandbox from its group, if it has one, and returns when it may be stopped.
 func (gs *Groups) leave(ctx context.Context, id string) {
-	gs.restore(ctx) // or a later one could find this sandbox while it stops
+	gs.restore(ctx) // otherwise a later restore could add this sandbox while it stops
 	if idle := gs.remove(id); idle != nil {
 		select {
 		case <-idle:
@@ -237,7 +242,8 @@ func (gs *Groups) remove(id string) <-chan struct{} {
 		if _, ok := g.running[id]; !ok {
 			continue
 		}
-		if delete(g.running, id); len(g.running) > 0 || len(g.starting) == 0 {
+		delete(g.running, id)
+		if len(g.running) > 0 || len(g.starting) == 0 {
 			return nil
 		}
 		if g.idle == nil {
