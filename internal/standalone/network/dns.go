@@ -92,7 +92,9 @@ func dnsReporter(cfg ServicesConfig, component, hint string) func(error) {
 			cfg.Status.SetProblems(component, nil)
 			return
 		}
-		since = cmp.Or(since, time.Now())
+		if since.IsZero() {
+			since = time.Now()
+		}
 		cfg.Status.SetProblems(component, []health.Problem{{
 			Code:     health.DNSDown,
 			Severity: health.Error,

@@ -77,13 +77,23 @@ func checkIPv6Subnet(ctx context.Context, cfg nodeconfig.Config, in *instance.In
 		return errors.New("the IPv6 subnet cannot change while pods run: stop them first (holdfast down)")
 	}
 	if choice.Configured.IsValid() {
-		_, err := choice.Choose()
-		return errors.Join(err, cfg.Kubelet.CheckMaxPods(choice.Configured), podnet.SupportsIPv6(ctx))
+		// The checks are independent, so the operator sees all problems at once.
+		_, errChoice := choice.Choose()
+		errMaxPods := cfg.Kubelet.CheckMaxPods(choice.Configured)
+		errSupport := podnet.SupportsIPv6(ctx)
+		return errors.Join(errChoice, errMaxPods, errSupport)
 	}
-	configured, errConfigured := cfg.ServiceRanges()
-	stored, errStored := nodeconfig.LoadServiceRange(in)
+
+	configured, err := cfg.ServiceRanges()
+	if err != nil {
+		return err
+	}
+	stored, err := nodeconfig.LoadServiceRange(in)
+	if err != nil {
+		return err
+	}
 	if configured.IPv6.IsValid() || stored.IPv6.IsValid() {
 		return fmt.Errorf("the node has IPv6 Services, so its pods need an IPv6 subnet too, as in %s,fd00:77::/64", in.Subnet)
 	}
-	return errors.Join(errConfigured, errStored)
+	return nil
 }

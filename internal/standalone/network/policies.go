@@ -19,8 +19,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/netpolicy"
 )
 
-// newEnforcer also returns the enforcer's connection to the runtime, which is idle until a policy
-// exists.
+// newEnforcer creates the enforcer of NetworkPolicies. It also returns the enforcer's connection to the
+// runtime, which is idle until a policy exists.
 func newEnforcer(cfg ServicesConfig, client kubernetes.Interface) (*netpolicy.Enforcer, *grpc.ClientConn, error) {
 	runtime, err := grpc.NewClient(cfg.RuntimeEndpoint,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -71,7 +71,8 @@ func (s *Services) EnforcesPolicies() bool {
 	return current != nil && !current.IgnorePolicies
 }
 
-// runPolicies closes ready once no pod can start before its policies are known.
+// runPolicies enforces NetworkPolicies, or reports that they have no effect. It closes ready once no pod can
+// start before its policies are known.
 func (s *Services) runPolicies(ctx context.Context, ready chan<- struct{}) error {
 	defer func() { _ = s.runtime.Close() }() // nothing is buffered
 	if !s.EnforcesPolicies() {

@@ -27,8 +27,8 @@ func FirstSubnet(cfg nodeconfig.Config, others []*instance.Instance) (netip.Pref
 	return choice.Choose()
 }
 
-// SettleRanges gives an instance the pod subnets and the Service range for a start with cfg, and
-// returns it, also with an error. The registry of instances must be locked.
+// SettleRanges gives an instance the pod subnets and the Service range for a start with cfg. It returns
+// the updated instance, even after an error. The registry of instances must be locked.
 func SettleRanges(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance) (_ *instance.Instance, err error) {
 	if cfg.ContainerRuntimeEndpoint == "" {
 		if in, err = settleSubnets(ctx, cfg, in, others); err != nil {

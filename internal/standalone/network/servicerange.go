@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
@@ -13,7 +14,7 @@ import (
 )
 
 // settleServiceRange gives a new instance its Service range, and checks the configuration against
-// the range of an existing one. The registry must be locked.
+// the range of an existing instance. The registry must be locked.
 func settleServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance) error {
 	current, next, err := chooseServiceRange(ctx, cfg, in, others)
 	if err != nil || next == current {
@@ -22,7 +23,7 @@ func settleServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance
 	return nodeconfig.SaveServiceRange(in, next)
 }
 
-// chooseServiceRange returns the instance's stored range and the one to use, and changes nothing.
+// chooseServiceRange returns the instance's stored range and the range to use, and changes nothing.
 func chooseServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance) (current, next nodeconfig.CIDRs, err error) {
 	configured, err := cfg.ServiceRanges()
 	if err != nil {
@@ -32,7 +33,8 @@ func chooseServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance
 	if err != nil {
 		return current, next, err
 	}
-	if current.IPv6.IsValid() && configured.IPv4.IsValid() && configured != current && nodeconfig.HasStore(in) {
+	isChanged := configured.IPv4.IsValid() && configured != current
+	if current.IPv6.IsValid() && isChanged && nodeconfig.HasStore(in) {
 		return current, next, errRangeChanged(configured, current)
 	}
 	next = configured
@@ -64,8 +66,9 @@ func errRangeChanged(configured, current nodeconfig.CIDRs) error {
 func chooseIPv4Range(ctx context.Context, cfg nodeconfig.Config, in *instance.Instance, others []*instance.Instance, setting, stored nodeconfig.CIDRs) (netip.Prefix, error) {
 	configured := setting.IPv4
 	current := stored.IPv4
+	agreesWithCurrent := !configured.IsValid() || configured == current
 	switch {
-	case current.IsValid() && (!configured.IsValid() || configured == current):
+	case current.IsValid() && agreesWithCurrent:
 		if current.Overlaps(in.Subnet) {
 			return current, fmt.Errorf("the pod subnet %s overlaps the node's Service range %s: set another podCIDR", in.Subnet, current)
 		}
@@ -79,7 +82,7 @@ func chooseIPv4Range(ctx context.Context, cfg nodeconfig.Config, in *instance.In
 		if err != nil {
 			return current, fmt.Errorf("choose a Service range: %w", err)
 		}
-		used = append(append(used, onHost...), claimedRanges(others)...)
+		used = slices.Concat(used, onHost, claimedRanges(others))
 	} else if !configured.IsValid() {
 		configured = netip.MustParsePrefix(localapi.DefaultServiceCIDR)
 	}

@@ -1,7 +1,6 @@
 package network
 
 import (
-	"errors"
 	"net/netip"
 	"os"
 	"strings"
@@ -33,7 +32,10 @@ func TestSettleServiceRange(t *testing.T) {
 			in := &instance.Instance{Root: t.TempDir(), ID: "abc123", Subnet: netip.MustParsePrefix("10.77.0.0/24")}
 			if tc.recorded != "" {
 				recorded, err := nodeconfig.Config{ServiceCIDR: tc.recorded}.ServiceRanges()
-				if err := errors.Join(err, nodeconfig.SaveServiceRange(in, recorded)); err != nil {
+				if err != nil {
+					t.Fatal(err)
+				}
+				if err := nodeconfig.SaveServiceRange(in, recorded); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -33,7 +33,7 @@ type ServicesConfig struct {
 	API          *rest.Config
 	// APIFailed reports whether the API will not serve. The late components then do not wait for it.
 	APIFailed func() bool
-	// APIPort is the API's port on the bridge, and RuntimeEndpoint that of the private containerd.
+	// APIPort is the API's port on the bridge, and RuntimeEndpoint is the socket of the private containerd.
 	APIPort         int
 	RuntimeEndpoint string
 	Status          *control.StatusRegistry
@@ -41,7 +41,7 @@ type ServicesConfig struct {
 	Log             *slog.Logger
 }
 
-// Services holds the components that route Services, resolve their names and enforce
+// Services owns the components that route Services, resolve their names and enforce
 // NetworkPolicies.
 type Services struct {
 	cfg       ServicesConfig
@@ -53,7 +53,7 @@ type Services struct {
 	policies  *netpolicy.Enforcer
 	runtime   *grpc.ClientConn // the enforcer's
 
-	// state is that of the last start, which may be nil, until settled is closed.
+	// Until settled is closed, state is the state of the last start, which may be nil.
 	state   atomic.Pointer[state]
 	settled chan struct{}
 }
@@ -144,7 +144,7 @@ func (s *Services) AddEarly(g *rungroup.Group, bridgeReady <-chan struct{}) {
 	}
 }
 
-// AddLate adds the components that need the API. Those added after it start once pods can reach
+// AddLate adds the components that need the API. Components added after it start once pods can reach
 // the DNS server, and NetworkPolicies are known.
 func (s *Services) AddLate(g *rungroup.Group) {
 	g.AddReady("network state", s.settle, s.settled)

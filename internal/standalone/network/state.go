@@ -70,18 +70,23 @@ func saveState(in *instance.Instance, s state) error {
 	return atomicfile.Write(statePath(in), append(data, '\n'), 0o600)
 }
 
-// nextState returns the state for this start. Exemptions begin if last is nil, and each ends for
-// good once it is not needed. Without any, the API is not queried.
+// nextState returns the state for this start. Exemptions begin if last is nil, and each exemption ends for
+// good once it is not needed. If there are no exemptions, the API is not queried.
 func nextState(ctx context.Context, client kubernetes.Interface, settings nodeconfig.Network, last *state) (state, error) {
-	next := state{LoadBalancersReleased: last != nil && last.LoadBalancersReleased && !settings.ServesLoadBalancers()}
-	if enforced := settings.EnforcePolicies; (last == nil || last.IgnorePolicies) && (enforced == nil || !*enforced) {
+	isJustUpgraded := last == nil
+	wasReleased := !isJustUpgraded && last.LoadBalancersReleased
+	next := state{LoadBalancersReleased: wasReleased && !settings.ServesLoadBalancers()}
+
+	mayIgnorePolicies := isJustUpgraded || last.IgnorePolicies
+	isEnforcedBySetting := settings.EnforcePolicies != nil && *settings.EnforcePolicies
+	if mayIgnorePolicies && !isEnforcedBySetting {
 		policies, err := client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll).List(ctx, metav1.ListOptions{Limit: 1})
 		if err != nil {
 			return next, fmt.Errorf("list NetworkPolicies: %w", err)
 		}
 		next.IgnorePolicies = len(policies.Items) > 0
 	}
-	if last != nil && len(last.Unpinned) == 0 {
+	if !isJustUpgraded && len(last.Unpinned) == 0 {
 		return next, nil
 	}
 	services, err := client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
@@ -91,7 +96,11 @@ func nextState(ctx context.Context, client kubernetes.Interface, settings nodeco
 	next.Unpinned = serviceproxy.Pins{}
 	for _, service := range services.Items {
 		requested := serviceproxy.RequestedAddresses(&service)
-		if requested != "" && serviceproxy.IsDefaultLoadBalancer(&service) && (last == nil || last.Unpinned[service.UID] == requested) {
+		if requested == "" || !serviceproxy.IsDefaultLoadBalancer(&service) {
+			continue
+		}
+		// A Service loses its exemption when it requests other addresses.
+		if isJustUpgraded || last.Unpinned[service.UID] == requested {
 			next.Unpinned[service.UID] = requested
 		}
 	}

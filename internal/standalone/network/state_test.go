@@ -1,7 +1,6 @@
 package network
 
 import (
-	"errors"
 	"os"
 	"testing"
 
@@ -55,9 +54,15 @@ func TestStateAcrossStarts(t *testing.T) {
 				t.Fatal(err)
 			}
 			for i, s := range tc.starts {
-				last, errLoad := loadState(in)
-				got, errNext := nextState(t.Context(), fake.NewSimpleClientset(s.objects...), nodeconfig.Network{EnforcePolicies: s.enforce}, last)
-				if err := errors.Join(errLoad, errNext, saveState(in, got)); err != nil || !got.equal(s.want) {
+				last, err := loadState(in)
+				if err != nil {
+					t.Fatal(err)
+				}
+				got, err := nextState(t.Context(), fake.NewSimpleClientset(s.objects...), nodeconfig.Network{EnforcePolicies: s.enforce}, last)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if err := saveState(in, got); err != nil || !got.equal(s.want) {
 					t.Errorf("start %d: got %+v, %v; want %+v", i, got, err, s.want)
 				}
 			}

@@ -43,7 +43,7 @@ type PublisherConfig struct {
 	Log    *slog.Logger
 }
 
-// A Publisher keeps the zone file up to date.
+// A Publisher writes the zone file whenever the records change.
 type Publisher struct {
 	cfg       PublisherConfig
 	changed   notify.Signal
@@ -74,12 +74,13 @@ func NewPublisher(cfg PublisherConfig) (*Publisher, error) {
 }
 
 // Run publishes the records until ctx is done. The previous zone file remains
-// until the informers have synced, and the last one remains after Run returns.
+// until the informers have synced, and the last zone file remains after Run returns.
 func (p *Publisher) Run(ctx context.Context) error {
 	if !cache.WaitFor(ctx, "", p.synced...) {
 		return nil
 	}
-	for failures := 0; ; {
+	failures := 0
+	for {
 		err := p.publish()
 		p.cfg.Report(err)
 		delay := minPublishInterval
@@ -115,7 +116,8 @@ func (p *Publisher) publish() error {
 	if digest == p.published {
 		return nil
 	}
-	if err = createDir(p.cfg.Dir); err == nil {
+	err = createDir(p.cfg.Dir)
+	if err == nil {
 		err = atomicfile.Write(filepath.Join(p.cfg.Dir, zonefile.Name), data, 0o644)
 	}
 	if err != nil {

@@ -31,7 +31,9 @@ func records(services []*v1.Service, endpointSlices []*discoveryv1.EndpointSlice
 	hasKubeDNS := false
 	for _, service := range services {
 		key := types.NamespacedName{Namespace: service.Namespace, Name: service.Name}
-		hasKubeDNS = hasKubeDNS || key == kubeDNS
+		if key == kubeDNS {
+			hasKubeDNS = true
+		}
 		name := serviceName(key)
 		if service.Spec.Type == v1.ServiceTypeExternalName {
 			set.addAlias(name, service.Spec.ExternalName)
@@ -62,7 +64,7 @@ func serviceName(service types.NamespacedName) string {
 	return service.Name + "." + service.Namespace + ".svc." + Domain + "."
 }
 
-// A recordSet collects records. It may hold duplicates.
+// A recordSet collects records. It may contain duplicates.
 type recordSet []zonefile.Record
 
 func (s *recordSet) add(records ...zonefile.Record) { *s = append(*s, records...) }
@@ -74,7 +76,7 @@ type port struct {
 	number   int32
 }
 
-// addAlias adds the record of an ExternalName Service. An address is no valid target.
+// addAlias adds the record of an ExternalName Service. It adds nothing if the target is an IP address.
 func (s *recordSet) addAlias(name, target string) {
 	if _, err := netip.ParseAddr(target); err != nil {
 		s.add(zonefile.Record{Name: name, Type: zonefile.CNAME, Value: strings.TrimSuffix(target, ".") + "."})
@@ -120,7 +122,7 @@ func (s *recordSet) addEndpoints(service string, slice *discoveryv1.EndpointSlic
 			}
 			s.addBackend(service, host, addr, ports)
 			s.addNamedPorts(service, host, addr, ports)
-			if hostname == "" && addr.Is6() { // the name that it had in 0.2.0
+			if hostname == "" && addr.Is6() { // clients may still use the longer name that 0.2.0 gave it
 				s.add(addressRecord(addressLabel(addr.StringExpanded())+"."+service, addr))
 			}
 		}

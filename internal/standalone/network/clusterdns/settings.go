@@ -29,7 +29,7 @@ type Settings struct {
 	ForwardZones map[string]Addresses `json:"forwardZones,omitempty"`
 }
 
-// Addresses is a list that may be written as its only element.
+// Addresses is a list. A list of one address may be written as a plain string.
 type Addresses []string
 
 // UnmarshalJSON implements [json.Unmarshaler].

@@ -49,7 +49,7 @@ type SupervisorConfig struct {
 	PodSubnet, ServiceRange netip.Prefix
 	// ResolvConf is the path of the file that lists the upstream resolvers.
 	ResolvConf string
-	// OnListen receives the server's address each time one is adopted or started.
+	// OnListen receives the server's address each time a server is adopted or started.
 	OnListen func(netip.AddrPort)
 	// OnStats receives the running server's stats at each probe.
 	OnStats func(handover.Stats)
@@ -62,7 +62,7 @@ type SupervisorConfig struct {
 type Supervisor struct {
 	cfg       SupervisorConfig
 	attempted chan struct{}
-	port      uint16 // of the last server, which the next one prefers
+	port      uint16 // of the last server, which the next server prefers
 }
 
 // NewSupervisor returns a Supervisor that has started nothing yet.
@@ -117,8 +117,8 @@ func (s *Supervisor) revision() (string, error) {
 	return hex.EncodeToString(digest.Sum(nil)[:8]), nil
 }
 
-// ensure adopts the running server if its revision is current, and otherwise
-// starts one, which takes over from the running one.
+// ensure adopts the running server if its revision is current. Otherwise it
+// starts a new server, which takes over the sockets of the running server.
 func (s *Supervisor) ensure(ctx context.Context) (*daemon.Process, error) {
 	revision, err := s.revision()
 	if err != nil {
@@ -156,7 +156,7 @@ func (s *Supervisor) start(ctx context.Context, revision string) error {
 		return err
 	}
 	log, err := logfile.Open(s.cfg.LogFile)
-	if err != nil { // a full disk must not keep the server from starting
+	if err != nil { // a full disk must not prevent the server from starting
 		s.cfg.Log.Warn("cannot open the DNS server's log; discarding its output", "err", err)
 	}
 	defer log.Close()
@@ -189,7 +189,11 @@ func (s *Supervisor) start(ctx context.Context, revision string) error {
 // listens reports whether the control socket belongs to the process pid.
 func (s *Supervisor) listens(ctx context.Context, pid int) bool {
 	client, err := handover.Dial(ctx, s.cfg.Dir)
-	return err == nil && client.Close() == nil && client.PID == pid
+	if err != nil {
+		return false
+	}
+	_ = client.Close() // nothing has been written
+	return client.PID == pid
 }
 
 // monitor probes the server until ctx is done or it hangs.

@@ -1,7 +1,7 @@
 // Package netpolicy enforces NetworkPolicies on a standalone node.
 //
 // The rules are in one nftables table, "inet holdfast-ID", drawn in render.go. A packet must pass
-// every table, so no rule of the host's firewall overrides them, and they hold while the agent is
+// every table, so no rule of the host's firewall overrides them, and they apply while the agent is
 // stopped. Each change replaces them all in one transaction.
 //
 //	policies ── API, manifest directory ─┐
@@ -13,5 +13,5 @@
 // sandbox, so no container runs unprotected.
 //
 // Without policies there is no table, and one watch of the API. Run's goroutine alone touches the
-// kernel. It owns those of the informers and of the watcher of the host's network.
+// kernel. It owns the goroutines of the informers and of the watcher of the host's network.
 package netpolicy

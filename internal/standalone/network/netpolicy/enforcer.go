@@ -38,7 +38,7 @@ type Config struct {
 	Log    *slog.Logger
 }
 
-// An Enforcer keeps the kernel's rules in line with the NetworkPolicies. Its methods may be called
+// An Enforcer syncs the kernel's rules with the NetworkPolicies. Its methods may be called
 // concurrently.
 type Enforcer struct {
 	cfg      Config
@@ -85,8 +85,8 @@ func (e *Enforcer) SetDNS(socket netip.AddrPort) {
 	e.changed.Notify()
 }
 
-// SetManifests sets the policies of the manifest directory, with the API's defaults. Each applies
-// while the API has none of its name, because a static pod may start before that is created.
+// SetManifests sets the policies of the manifest directory, with the API's defaults. Each applies while
+// the API has no policy of the same name, because a static pod may start before the applier has created it.
 func (e *Enforcer) SetManifests(policies []*networkingv1.NetworkPolicy) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -120,7 +120,7 @@ func (e *Enforcer) Ready() <-chan struct{} { return e.ready }
 // are retried and reported.
 //
 // Without an API it applies the manifest directory's policies alone, unless the kernel has the rules
-// of an earlier run: those may protect running pods by policies that are now unknown.
+// of an earlier run: those rules may protect running pods by policies that are now unknown.
 func (e *Enforcer) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -142,7 +142,8 @@ func (e *Enforcer) Run(ctx context.Context) error {
 
 func (e *Enforcer) syncLoop(ctx context.Context) {
 	defer e.stopSession()
-	for failures := 0; ; {
+	failures := 0
+	for {
 		err := e.runRound(ctx)
 		if ctx.Err() != nil {
 			return

@@ -36,7 +36,7 @@ func (e *Enforcer) protect(ctx context.Context, config *runtimeapi.PodSandboxCon
 	if len(policies) == 0 || network == runtimeapi.NamespaceMode_NODE {
 		return nil
 	}
-	// A pod that no policy selects waits too: it may be the peer of one that is.
+	// A pod that no policy selects waits too, because it may be the peer of a selected pod.
 	err := errNotListed
 	if e.syncing.Load() {
 		err = e.syncNow(ctx)

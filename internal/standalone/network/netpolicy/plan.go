@@ -55,14 +55,17 @@ type peer struct {
 	addrRange
 }
 
-// A portRange holds destination ports. The zero value matches all packets, of any protocol.
+// A portRange is a range of destination ports. The zero value matches all packets, of any protocol.
 type portRange struct {
 	protocol    v1.Protocol
 	first, last uint16
 }
 
 func (r portRange) contains(protocol v1.Protocol, port uint16) bool {
-	return r.protocol == "" || r.protocol == protocol && r.first <= port && port <= r.last
+	if r.protocol == "" {
+		return true
+	}
+	return r.protocol == protocol && r.first <= port && port <= r.last
 }
 
 // plan translates policies into rules. Equal worlds yield equal rulesets.
@@ -87,7 +90,8 @@ func (w *world) plan() ruleset {
 			}
 		}
 	}
-	r.ingress.isolated, r.egress.isolated = sortedSet(r.ingress.isolated), sortedSet(r.egress.isolated)
+	r.ingress.isolated = sortedSet(r.ingress.isolated)
+	r.egress.isolated = sortedSet(r.egress.isolated)
 	return r
 }
 
@@ -100,7 +104,7 @@ type scope struct {
 
 func (s scope) name() string { return s.policy.Namespace + "/" + s.policy.Name }
 
-// ingress looks named ports up in the selected pods.
+// ingress translates an ingress rule. Its named ports are those of the selected pods.
 func (s scope) ingress(written networkingv1.NetworkPolicyIngressRule) []rule {
 	var rules []rule
 	numbered, named := splitPorts(written.Ports)
@@ -116,7 +120,7 @@ func (s scope) ingress(written networkingv1.NetworkPolicyIngressRule) []rule {
 	return rules
 }
 
-// egress looks named ports up in the pods among the peers.
+// egress translates an egress rule. Its named ports are those of the pods among the peers.
 func (s scope) egress(written networkingv1.NetworkPolicyEgressRule) []rule {
 	var rules []rule
 	numbered, named := splitPorts(written.Ports)
@@ -142,7 +146,7 @@ func (s scope) egress(written networkingv1.NetworkPolicyEgressRule) []rule {
 	return rules
 }
 
-// peers returns nothing if the written peers match no address of the family.
+// peers translates the peers of a rule. It returns nothing if they match no address of the family.
 func (s scope) peers(written []networkingv1.NetworkPolicyPeer) []peer {
 	if len(written) == 0 {
 		return []peer{{}}
@@ -200,7 +204,7 @@ func (w *world) matcher(namespace string, p networkingv1.NetworkPolicyPeer) func
 	}
 }
 
-// selector matches everything for nil.
+// selector compiles a label selector. A nil selector matches everything.
 func selector(written *metav1.LabelSelector) labels.Selector {
 	if written == nil {
 		return labels.Everything()
@@ -227,7 +231,8 @@ func splitPorts(written []networkingv1.NetworkPolicyPort) (numbered []portRange,
 		return []portRange{{}}, nil
 	}
 	for _, p := range written {
-		switch protocol := ptr.Deref(p.Protocol, v1.ProtocolTCP); {
+		protocol := ptr.Deref(p.Protocol, v1.ProtocolTCP)
+		switch {
 		case p.Port == nil:
 			numbered = append(numbered, portRange{protocol, 0, 65535})
 		case p.Port.Type == intstr.String:
@@ -272,7 +277,7 @@ func addresses(pods []pod) []netip.Addr {
 	return all
 }
 
-// sortedSet modifies its argument.
+// sortedSet sorts addresses and removes duplicates. It modifies its argument.
 func sortedSet(all []netip.Addr) []netip.Addr {
 	slices.SortFunc(all, netip.Addr.Compare)
 	return slices.Compact(all)

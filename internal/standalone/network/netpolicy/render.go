@@ -12,7 +12,7 @@ import (
 
 // The chains of the table. Only the first packet of a connection gets beyond the base chains:
 //
-//	forward ─┬─ bridged   from pod to pod: what cannot be attributed to one
+//	forward ─┬─ bridged   from pod to pod: hairpins, and addresses that identify no single pod
 //	         ├─ egress    from the bridge
 //	         └─ ingress   to the bridge
 //	input ───── egress    from the bridge to the host
@@ -30,7 +30,7 @@ const (
 // maxComment is the longest comment, in bytes, that nft reads back from a saved ruleset.
 const maxComment = 128
 
-// content is what the table holds besides its chains.
+// content is the rules and sets of the table.
 type content struct {
 	table *nftables.Table
 	rules map[string][]*nftables.Rule // by chain

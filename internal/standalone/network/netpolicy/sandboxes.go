@@ -53,7 +53,9 @@ func listSandboxes(ctx context.Context, runtime Runtime, known map[string]*sandb
 		}
 		// A sandbox that is not ready retains its addresses, and containers, until it is stopped.
 		ready := item.GetState() == runtimeapi.PodSandboxState_SANDBOX_READY
-		if previous == nil || previous.GetState() != item.GetState() || !ready && len(s.addresses) > 0 {
+		isNewOrChanged := previous == nil || previous.GetState() != item.GetState()
+		mayHaveReleased := !ready && len(s.addresses) > 0
+		if isNewOrChanged || mayHaveReleased {
 			if s.addresses, err = sandboxAddresses(ctx, runtime, item.GetId()); err != nil {
 				return nil, err
 			}
@@ -63,7 +65,7 @@ func listSandboxes(ctx context.Context, runtime Runtime, known map[string]*sandb
 	return all, nil
 }
 
-// sandboxAddresses returns none for a sandbox on the host network.
+// sandboxAddresses returns the addresses of a sandbox, or none if it uses the host network.
 func sandboxAddresses(ctx context.Context, runtime Runtime, id string) ([]netip.Addr, error) {
 	response, err := runtime.PodSandboxStatus(ctx, &runtimeapi.PodSandboxStatusRequest{PodSandboxId: id})
 	if err != nil && status.Code(err) != codes.NotFound {
@@ -92,7 +94,8 @@ func podsIn(subnet netip.Prefix, sandboxes map[string]*sandbox) []pod {
 	return slices.SortedFunc(maps.Values(byAddress), func(a, b pod) int { return a.addr.Compare(b.addr) })
 }
 
-// pod falls back on the labels with which the sandbox was created.
+// pod returns what policies see of a sandbox. Without an API object, it has the labels with which the
+// sandbox was created.
 func (s *sandbox) pod(addr netip.Addr) pod {
 	p := pod{addr: addr, namespace: s.GetMetadata().GetNamespace(), labels: s.GetLabels()}
 	if s.object != nil {
@@ -102,7 +105,7 @@ func (s *sandbox) pod(addr netip.Addr) pod {
 	return p
 }
 
-// namedPorts includes those of sidecars.
+// namedPorts returns the named ports of a pod's containers, including its sidecars.
 func namedPorts(pod *v1.Pod) []v1.ContainerPort {
 	var ports []v1.ContainerPort
 	for _, c := range pod.Spec.InitContainers {

@@ -15,7 +15,7 @@ import (
 type server struct {
 	// socket is where connections arrive, after any translation.
 	socket netip.AddrPort
-	// pod is what selectors see. Its ports are the usual ones, whatever the socket's.
+	// pod is what selectors see. Its ports are the server's usual ports, even if the socket has another.
 	pod pod
 	// aliases are the addresses that an ipBlock may name.
 	aliases []netip.Addr
@@ -59,8 +59,9 @@ func (s scope) protocolsTo(server server, written networkingv1.NetworkPolicyEgre
 	numbered, named := splitPorts(written.Ports)
 	var protocols []v1.Protocol
 	for _, port := range server.pod.ports {
-		if slices.ContainsFunc(numbered, func(r portRange) bool { return r.contains(port.Protocol, uint16(port.ContainerPort)) }) ||
-			slices.ContainsFunc(named, func(n portName) bool { return n.matches(port) }) {
+		isNumbered := slices.ContainsFunc(numbered, func(r portRange) bool { return r.contains(port.Protocol, uint16(port.ContainerPort)) })
+		isNamed := slices.ContainsFunc(named, func(n portName) bool { return n.matches(port) })
+		if isNumbered || isNamed {
 			protocols = append(protocols, port.Protocol)
 		}
 	}

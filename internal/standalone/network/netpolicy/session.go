@@ -1,9 +1,7 @@
 package netpolicy
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -26,7 +24,7 @@ import (
 // listTimeout bounds the wait for the first lists of pods and namespaces.
 const listTimeout = 30 * time.Second
 
-// A session holds what is needed only while policies exist. The sync loop alone uses it.
+// A session is the state that is needed only while policies exist. The sync loop alone uses it.
 type session struct {
 	cfg              Config
 	pods, namespaces cache.SharedIndexInformer
@@ -50,15 +48,21 @@ func startSession(ctx context.Context, cfg Config, changed func()) (*session, er
 	handler := cache.ResourceEventHandlerFuncs{
 		AddFunc: func(any) { changed() },
 		UpdateFunc: func(old, obj any) {
-			if a, b := old.(metav1.Object), obj.(metav1.Object); a.GetUID() != b.GetUID() || !maps.Equal(a.GetLabels(), b.GetLabels()) {
+			before := old.(metav1.Object)
+			after := obj.(metav1.Object)
+			if before.GetUID() != after.GetUID() || !maps.Equal(before.GetLabels(), after.GetLabels()) {
 				changed()
 			}
 		},
 		DeleteFunc: func(any) { changed() },
 	}
-	_, errPods := s.pods.AddEventHandler(handler)
-	_, errNamespaces := s.namespaces.AddEventHandler(handler)
-	if err := errors.Join(errPods, errNamespaces, s.pods.SetTransform(trimPod)); err != nil {
+	if _, err := s.pods.AddEventHandler(handler); err != nil {
+		return nil, err
+	}
+	if _, err := s.namespaces.AddEventHandler(handler); err != nil {
+		return nil, err
+	}
+	if err := s.pods.SetTransform(trimPod); err != nil {
 		return nil, err
 	}
 	watcher, err := netwatch.Open(false)
@@ -134,7 +138,16 @@ func (s *session) sync(ctx context.Context, policies []*networkingv1.NetworkPoli
 	if repaired {
 		s.cfg.Log.Warn("restored the rules of NetworkPolicies after another process changed them")
 	}
-	return cmp.Or(err, s.filterBridge(ctx), errRuntime)
+	// The bridge is configured even after a failed write, so that the previous rules apply to it.
+	errBridge := s.filterBridge(ctx)
+	switch {
+	case err != nil:
+		return err
+	case errBridge != nil:
+		return errBridge
+	default:
+		return errRuntime
+	}
 }
 
 // matchObjects finds each sandbox's pod, or its mirror pod, in the API.
@@ -142,7 +155,13 @@ func (s *session) matchObjects() {
 	for _, sandbox := range s.sandboxes {
 		m := sandbox.GetMetadata()
 		obj, _, _ := s.pods.GetStore().GetByKey(m.GetNamespace() + "/" + m.GetName()) // a store in memory cannot fail
-		if pod, ok := obj.(*v1.Pod); ok && (string(pod.UID) == m.GetUid() || pod.Annotations[v1.MirrorPodAnnotationKey] == m.GetUid()) {
+		pod, ok := obj.(*v1.Pod)
+		if !ok {
+			continue
+		}
+		isSamePod := string(pod.UID) == m.GetUid()
+		isMirror := pod.Annotations[v1.MirrorPodAnnotationKey] == m.GetUid()
+		if isSamePod || isMirror {
 			sandbox.object = pod
 		}
 	}

@@ -29,8 +29,8 @@ type table struct {
 	id, bridge string
 
 	applied []ruleset
-	// comments are those of the applied rules, by chain. They include a random revision, so they
-	// also tell an older copy, restored with the host's saved ruleset, from the current one.
+	// comments are the comments of the applied rules, by chain. They include a random revision, so they
+	// also reveal an older copy of the table that was restored with the host's saved ruleset.
 	comments map[string][][]byte
 	// verified is the generation at which the kernel last had the applied rules.
 	verified iptables.Generation
@@ -58,7 +58,13 @@ func chainsOf(t *nftables.Table) []*nftables.Chain {
 // newConn returns a client that opens a socket for each call.
 func newConn() (*nftables.Conn, error) {
 	return nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error {
-		return errors.Join(c.SetReadBuffer(socketBuffer), c.SetWriteBuffer(socketBuffer), c.SetDeadline(time.Now().Add(kernelTimeout)))
+		if err := c.SetReadBuffer(socketBuffer); err != nil {
+			return err
+		}
+		if err := c.SetWriteBuffer(socketBuffer); err != nil {
+			return err
+		}
+		return c.SetDeadline(time.Now().Add(kernelTimeout))
 	}))
 }
 
@@ -80,7 +86,8 @@ func tableExists(id string) bool {
 	return found != nil
 }
 
-// apply makes the kernel hold desired. repaired is whether another process had changed the table.
+// apply writes desired to the kernel, unless it is there already. repaired is set if another process had
+// changed the table.
 func (t *table) apply(desired []ruleset) (repaired bool, err error) {
 	conn, err := newConn()
 	if err != nil {
@@ -115,16 +122,18 @@ func (t *table) isIntact(conn *nftables.Conn) bool {
 	if found == nil || found.Flags != 0 {
 		return false
 	}
+	hasComment := func(r *nftables.Rule, comment []byte) bool { return bytes.Equal(r.UserData, comment) }
 	for _, chain := range chainsOf(found) {
 		rules, err := conn.GetRules(found, chain)
-		if err != nil || !slices.EqualFunc(rules, t.comments[chain.Name], func(r *nftables.Rule, comment []byte) bool { return bytes.Equal(r.UserData, comment) }) {
+		if err != nil || !slices.EqualFunc(rules, t.comments[chain.Name], hasComment) {
 			return false
 		}
 	}
 	return true
 }
 
-// replace retains the base chains: a packet could slip through between an old and a new one.
+// replace replaces the rules and sets of the table in one transaction. It retains the base chains, because
+// a packet could slip through between an old and a new base chain.
 func replace(conn *nftables.Conn, c *content) error {
 	found, err := findTable(conn, c.table)
 	var old []*nftables.Set
@@ -137,7 +146,7 @@ func replace(conn *nftables.Conn, c *content) error {
 	conn.AddTable(c.table)
 	conn.FlushTable(c.table)
 	for _, set := range old {
-		if !set.Anonymous { // those are removed with their rules
+		if !set.Anonymous { // anonymous sets are removed with their rules
 			conn.DelSet(set)
 		}
 	}

@@ -24,7 +24,7 @@ type binding struct {
 	target *servicePort
 	// except are the host's addresses on which an occupant or an older Service has the port.
 	except []netip.Addr
-	// onHost are those of the target's external endpoints that are pods or the host itself.
+	// onHost are the target's external endpoints that are pods or the host itself.
 	onHost []netip.AddrPort
 }
 
@@ -32,7 +32,7 @@ type binding struct {
 type conflict struct {
 	service      types.NamespacedName
 	loadBalancer bool
-	// noAddress is whether the host lacks a pinned address, rather than the port being taken.
+	// noAddress is set if the host lacks a pinned address. Otherwise the port is in use.
 	noAddress bool
 	message   string
 }
@@ -58,7 +58,8 @@ func bind(ports []*servicePort, host *hostState, network Network) (bindings []bi
 				continue
 			}
 			if e.loadBalancer && e.addr.IsValid() && !slices.Contains(host.addresses, e.addr) {
-				conflicts = append(conflicts, conflict{port.service, true, true, fmt.Sprintf("the requested address %s is not an address of the host", e.addr)})
+				message := fmt.Sprintf("the requested address %s is not an address of the host", e.addr)
+				conflicts = append(conflicts, conflict{service: port.service, loadBalancer: true, noAddress: true, message: message})
 				continue
 			}
 			b := binding{exposure: e, target: port, onHost: endpointsOnHost(port.external, host, network)}
@@ -71,7 +72,7 @@ func bind(ports []*servicePort, host *hostState, network Network) (bindings []bi
 				if network.isIPv6() {
 					message = "IPv6: " + message
 				}
-				conflicts = append(conflicts, conflict{port.service, e.loadBalancer, false, message})
+				conflicts = append(conflicts, conflict{service: port.service, loadBalancer: e.loadBalancer, message: message})
 				continue
 			}
 			b.except = append(b.except, taken...)
@@ -95,6 +96,7 @@ func (b binding) checkServices(older []binding, host *hostState) (owner string, 
 		name := "Service " + o.target.service.String()
 		switch {
 		case o.target == b.target:
+			// The exposures of one Service port do not conflict.
 		case o.addr == b.addr:
 			return name, nil
 		case !o.addr.IsValid() && slices.Contains(host.addresses, b.addr):
@@ -121,7 +123,8 @@ func (b binding) checkOccupants(occupants []occupant, host *hostState, gateway n
 		case o.socket && slices.Contains(b.target.serving, netip.AddrPortFrom(gateway, o.port)):
 			// The socket is the Service's own endpoint, a pod on the host network.
 		case b.addr.IsValid():
-			if o.addr == b.addr || !o.addr.IsValid() && slices.Contains(host.addresses, b.addr) {
+			coversAddress := !o.addr.IsValid() && slices.Contains(host.addresses, b.addr)
+			if o.addr == b.addr || coversAddress {
 				return o.owner, nil
 			}
 		case !o.addr.IsValid() || slices.Contains(host.published, o.addr):

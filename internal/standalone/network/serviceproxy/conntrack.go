@@ -13,8 +13,8 @@ import (
 
 // udpRoutes maps UDP frontends to the endpoints that their flows may lead to.
 //
-// UDP has no end of a connection: as long as a client keeps sending, its conntrack
-// entry pins it to a removed endpoint, or to none if it started before the rule.
+// A UDP flow has no end: as long as a client sends, its conntrack entry pins it to a
+// removed endpoint, or to no endpoint if the flow started before the rule existed.
 type udpRoutes map[frontend][]netip.AddrPort
 
 func (n Network) udpRoutes(ports []*servicePort, bindings []binding, dns netip.AddrPort) udpRoutes {
@@ -44,8 +44,8 @@ type staleFlows struct {
 	hostAddresses     []netip.Addr
 }
 
-// isStale takes a flow's client, the destination it sends to, and the source of the
-// replies, which is the endpoint.
+// isStale reports whether a flow contradicts the current routes. Its arguments are the flow's client,
+// the destination that it sends to, and the source of the replies, which is the endpoint.
 func (s staleFlows) isStale(client netip.Addr, destination, endpoint netip.AddrPort) bool {
 	if s.network.ServiceRange.Contains(destination.Addr()) && !s.network.reachesClusterIPs(client) {
 		return false // a flow of another cluster with the same range
@@ -81,8 +81,12 @@ type pendingConnections []netip.Addr
 // MatchConntrackFlow implements netlink.CustomConntrackFilter.
 func (p pendingConnections) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	tcp, ok := flow.ProtoInfo.(*netlink.ProtoInfoTCP)
+	if !ok || tcp.State != nl.TCP_CONNTRACK_SYN_SENT {
+		return false
+	}
 	endpoint := toAddr(flow.Reverse.SrcIP)
-	return ok && tcp.State == nl.TCP_CONNTRACK_SYN_SENT && endpoint != toAddr(flow.Forward.DstIP) && slices.Contains(p, endpoint)
+	isTranslated := endpoint != toAddr(flow.Forward.DstIP)
+	return isTranslated && slices.Contains(p, endpoint)
 }
 
 // deleteFlows deletes the conntrack entries that the filter selects.

@@ -31,12 +31,12 @@ var hooks = []struct {
 // unknown stands for the rules of a chain that exists but must be rewritten.
 var unknown = []string{"?"}
 
-// A firewall tracks what the kernel holds of the proxy's chains.
+// A firewall tracks the state of the proxy's chains in the kernel.
 type firewall struct {
 	network Network
 	applied ruleset
 	// misplaced has the hooks that are missing or in the wrong place, with the
-	// number of jumps to delete before one is inserted.
+	// number of jumps to delete before a new jump is inserted.
 	misplaced map[chain]int
 	// opaque has the hooks whose jumps iptables cannot delete.
 	opaque map[chain]bool
@@ -80,7 +80,8 @@ func (f *firewall) observe(tables map[string]iptables.Table) (damaged bool) {
 			f.misplaced[hook.target] = count
 		}
 	}
-	damaged = len(f.applied) > 0 && (len(f.misplaced) > 0 || !maps.EqualFunc(found, f.applied, slices.Equal))
+	differs := len(f.misplaced) > 0 || !maps.EqualFunc(found, f.applied, slices.Equal)
+	damaged = len(f.applied) > 0 && differs
 	f.applied = found
 	return damaged
 }
@@ -98,9 +99,15 @@ func (f *firewall) findHook(table iptables.Table, builtin string, target chain) 
 		if rule.Chain != builtin {
 			continue
 		}
-		if to := rule.Value("-j"); to == f.network.chainPrefix()+target.name && len(rule.Args) == 2 {
+		to := rule.Value("-j")
+		if to == f.network.chainPrefix()+target.name && len(rule.Args) == 2 {
 			count++
-		} else if count == 0 && (slices.Contains(shadows, to) || target == filterOutput && rule.Value("-o") == "hf-+") {
+			continue
+		}
+
+		matchesBridges := target == filterOutput && rule.Value("-o") == "hf-+"
+		takesPackets := slices.Contains(shadows, to) || matchesBridges
+		if count == 0 && takesPackets {
 			shadowed = true
 		}
 	}
@@ -128,7 +135,9 @@ func (f *firewall) apply(ctx context.Context, desired ruleset) error {
 func (f *firewall) deleteOpaqueJumps(desired ruleset) error {
 	for _, hook := range hooks {
 		_, misplaced := f.misplaced[hook.target]
-		if _, retained := desired[hook.target]; !f.opaque[hook.target] || retained && !misplaced {
+		_, isDesired := desired[hook.target]
+		isRetained := isDesired && !misplaced
+		if isRetained || !f.opaque[hook.target] {
 			continue
 		}
 		if err := f.network.family().DeleteJumps(hook.target.table, hook.builtin, f.network.chainPrefix()+hook.target.name); err != nil {
@@ -188,15 +197,15 @@ func (f *firewall) planHooks(table string, desired ruleset) string {
 		}
 		jump := f.network.jump(hook.target)
 		count, misplaced := f.misplaced[hook.target]
-		_, wanted := desired[hook.target]
+		_, isDesired := desired[hook.target]
 		if !misplaced {
-			if wanted {
+			if isDesired {
 				continue
 			}
 			count = 1
 		}
 		commands.WriteString(strings.Repeat(fmt.Sprintf("-D %s %s\n", hook.builtin, jump), count))
-		if wanted {
+		if isDesired {
 			fmt.Fprintf(&commands, "-I %s 1 %s\n", hook.builtin, jump)
 		}
 	}

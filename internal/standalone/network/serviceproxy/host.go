@@ -13,7 +13,7 @@ import (
 
 // hostState is what the rules depend on besides Services.
 type hostState struct {
-	// addresses are the host's of the proxy's family. published are those in the
+	// addresses are the host's addresses of the proxy's family. published are the addresses in the
 	// status of LoadBalancer Services.
 	addresses, published []netip.Addr
 	// overlap is another user of the Service range, or nil.
@@ -25,10 +25,10 @@ type hostState struct {
 	occupants        []occupant
 }
 
-// natOccupants returns the ports that other nat rules translate: those of hostPort
-// pods, Docker, kube-proxy and other instances. held are the frontends that this
-// instance serves. If two instances claimed one at once, the lower ID keeps it.
-func (n Network) natOccupants(nat iptables.Table, held map[frontend]bool) []occupant {
+// natOccupants returns the ports that other nat rules translate: the ports of hostPort
+// pods, Docker, kube-proxy and other instances. served are the frontends that this instance
+// serves. If two instances claimed a frontend at once, the instance with the lower ID wins.
+func (n Network) natOccupants(nat iptables.Table, served map[frontend]bool) []occupant {
 	var occupants []occupant
 	for _, rule := range nat.Rules {
 		port, err := strconv.ParseUint(rule.Value("--dport"), 10, 16)
@@ -41,9 +41,12 @@ func (n Network) natOccupants(nat iptables.Table, held map[frontend]bool) []occu
 		}
 		rest, isInstance := strings.CutPrefix(rule.Chain, instancePrefix)
 		id, name, _ := strings.Cut(rest, "-S-")
-		switch target := rule.Value("-j"); {
+		target := rule.Value("-j")
+		switch {
 		case isInstance:
-			if target == "RETURN" || name == clusterIPs.name || n.ID < id && held[o.frontend] {
+			claimsNoHostPort := target == "RETURN" || name == clusterIPs.name
+			hasLostToUs := n.ID < id && served[o.frontend]
+			if claimsNoHostPort || hasLostToUs {
 				continue
 			}
 			o.owner = "another Holdfast node on this host (" + id + ")"
@@ -64,11 +67,11 @@ func (n Network) natOccupants(nat iptables.Table, held map[frontend]bool) []occu
 // socketOccupants returns the listening sockets on the ports that Services expose.
 // owners caches the names of their processes, which take a scan of /proc to find.
 func (n Network) socketOccupants(ports []*servicePort, owners map[podnet.Listener]string) ([]occupant, map[podnet.Listener]string, error) {
-	wanted := map[frontend]bool{}
+	exposed := map[frontend]bool{}
 	var protocols []string
 	for _, port := range ports {
 		for _, e := range port.exposures {
-			wanted[frontend{protocol: e.protocol, port: e.port}] = true
+			exposed[frontend{protocol: e.protocol, port: e.port}] = true
 			if !slices.Contains(protocols, e.protocol) {
 				protocols = append(protocols, e.protocol)
 			}
@@ -82,13 +85,15 @@ func (n Network) socketOccupants(ports []*servicePort, owners map[podnet.Listene
 			return nil, owners, fmt.Errorf("list the host's sockets: %w", err)
 		}
 		for _, l := range listeners {
-			if !wanted[frontend{protocol: protocol, port: uint16(l.Port)}] {
+			if !exposed[frontend{protocol: protocol, port: uint16(l.Port)}] {
 				continue
 			}
-			if current[l] = owners[l]; current[l] == "" {
+			current[l] = owners[l]
+			if current[l] == "" {
 				current[l] = l.Process()
 			}
-			occupants = append(occupants, occupant{frontend{protocol, l.Addr, uint16(l.Port)}, current[l], true})
+			f := frontend{protocol: protocol, addr: l.Addr, port: uint16(l.Port)}
+			occupants = append(occupants, occupant{frontend: f, owner: current[l], socket: true})
 		}
 	}
 	return occupants, current, nil

@@ -20,7 +20,7 @@ const (
 // pinnedAnnotation, if "true", applies the requested addresses of a Service in Config.Unpinned.
 const pinnedAnnotation = "holdfast.dev/pinned"
 
-// IsDefaultLoadBalancer reports whether a Service is a LoadBalancer without a class. One with a
+// IsDefaultLoadBalancer reports whether a Service is a LoadBalancer without a class. A LoadBalancer with a
 // class belongs to the controller of that class.
 func IsDefaultLoadBalancer(service *v1.Service) bool {
 	return service.Spec.Type == v1.ServiceTypeLoadBalancer && service.Spec.LoadBalancerClass == nil
@@ -58,7 +58,8 @@ func (n Network) parsePin(service *v1.Service) pin {
 	p := pin{set: true}
 	for text := range strings.SplitSeq(RequestedAddresses(service), ",") {
 		text = strings.TrimSpace(text)
-		switch addr := toAddr(netutils.ParseIPSloppy(text)); {
+		addr := toAddr(netutils.ParseIPSloppy(text))
+		switch {
 		case !addr.IsGlobalUnicast():
 			p.unusable = append(p.unusable, text)
 		case addr.Is6() == n.isIPv6():
@@ -78,7 +79,7 @@ func (c Config) isUnpinned(service *v1.Service) bool {
 	return ok && recorded == RequestedAddresses(service)
 }
 
-// clients are those that a load balancer admits in one IP family. The zero value admits all.
+// clients are the clients that a load balancer admits in one IP family. The zero value admits all.
 type clients struct {
 	restricted bool
 	// ranges may be empty although restricted is set, for example if all are of the other family.
@@ -97,8 +98,8 @@ func sourceRanges(service *v1.Service) []string {
 	return nil
 }
 
-// clients accepts every form that the API has ever stored: padded, with host bits or leading zeros,
-// and IPv4 mapped into IPv6. A range that it cannot parse admits no client.
+// clients parses the source ranges of a Service. It accepts every form that the API has ever stored: padded,
+// with host bits or leading zeros, and IPv4 mapped into IPv6. A range that it cannot parse admits no client.
 func (n Network) clients(service *v1.Service) clients {
 	written := sourceRanges(service)
 	c := clients{restricted: len(written) > 0}
@@ -112,6 +113,7 @@ func (n Network) clients(service *v1.Service) clients {
 		r := netip.PrefixFrom(addr, ones-(size-addr.BitLen()))
 		switch {
 		case addr.Is6() != n.isIPv6() || slices.Contains(c.ranges, r):
+			// The range is of the other family, or a duplicate.
 		case r.Bits() == 0:
 			return clients{}
 		default:

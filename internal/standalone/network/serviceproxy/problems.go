@@ -40,9 +40,13 @@ func (s *syncer) problems(errSync error) []health.Problem {
 			continue
 		}
 		seen[port.service] = true
-		// The proxy of a Service's first family reports what both have in common.
 		service, err := s.cfg.Services.Lister().Services(port.service.Namespace).Get(port.service.Name)
-		if err == nil && (len(service.Spec.IPFamilies) == 0 || service.Spec.IPFamilies[0] == s.cfg.Network.ipFamily()) {
+		if err != nil {
+			continue
+		}
+		// The problems of a dual-stack Service are reported only by the proxy of its first family.
+		families := service.Spec.IPFamilies
+		if len(families) == 0 || families[0] == s.cfg.Network.ipFamily() {
 			problems = append(problems, s.cfg.loadBalancerProblems(service, &s.host)...)
 		}
 	}
@@ -74,7 +78,9 @@ func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []hea
 	}
 	if c.isUnpinned(service) {
 		hint := "the host lacks that address: remove it from the Service, or add it to an interface"
-		if p := c.Network.parsePin(service); len(p.unusable)+len(without(p.addresses, host.addresses)) == 0 {
+		p := c.Network.parsePin(service)
+		hostHasAll := len(p.unusable) == 0 && len(without(p.addresses, host.addresses)) == 0
+		if hostHasAll {
 			hint = fmt.Sprintf(`once clients use no other address, run "holdfast kubectl annotate -n %s service %s %s=true"`, service.Namespace, service.Name, pinnedAnnotation)
 		}
 		problems = append(problems, health.Problem{

@@ -57,7 +57,7 @@ type Config struct {
 	Log          *slog.Logger
 }
 
-// A Proxy keeps the kernel's rules in line with the Services of the API.
+// A Proxy syncs the kernel's rules with the Services of the API.
 type Proxy struct {
 	cfg             Config
 	serviceChanges  *proxy.ServiceChangeTracker
@@ -72,7 +72,7 @@ type Proxy struct {
 	dns    netip.AddrPort
 	listed bool           // the API's Services have been applied
 	ports  []*servicePort // as applied
-	synced chan struct{}  // closed and replaced when ports is
+	synced chan struct{}  // closed and replaced whenever ports is replaced
 }
 
 // New registers the Proxy's event handlers.
@@ -136,11 +136,16 @@ func handled(service *v1.Service) *v1.Service {
 func (p *Proxy) onEndpointSlice(previous, current *discoveryv1.EndpointSlice) {
 	const label = discoveryv1.LabelServiceName
 	changed := false
-	if previous != nil && (current == nil || current.Labels[label] != previous.Labels[label]) {
-		changed = p.endpointChanges.EndpointSliceUpdate(previous, true)
+	if previous != nil {
+		hasLeftService := current == nil || current.Labels[label] != previous.Labels[label]
+		if hasLeftService && p.endpointChanges.EndpointSliceUpdate(previous, true) {
+			changed = true
+		}
 	}
 	if current != nil && current.Labels[label] != "" {
-		changed = p.endpointChanges.EndpointSliceUpdate(current, false) || changed
+		if p.endpointChanges.EndpointSliceUpdate(current, false) {
+			changed = true
+		}
 	}
 	if changed {
 		p.changed.Notify()
@@ -184,7 +189,9 @@ func (p *Proxy) Run(ctx context.Context) error {
 func (p *Proxy) syncLoop(ctx context.Context, hostChanged <-chan struct{}) {
 	attempted := sync.OnceFunc(func() { close(p.attempted) })
 	s := newSyncer(p.cfg)
-	for failures, inspect := 0, true; ; {
+	failures := 0
+	inspect := true
+	for {
 		err := p.sync(ctx, s, inspect)
 		if ctx.Err() != nil {
 			return
@@ -195,7 +202,8 @@ func (p *Proxy) syncLoop(ctx context.Context, hostChanged <-chan struct{}) {
 			failures++
 			delay := retry.Backoff(failures, 100*time.Millisecond, 30*time.Second)
 			p.cfg.Log.Warn("cannot sync the rules of Services", "err", err, "backoff", delay)
-			if inspect = true; !retry.Sleep(ctx, delay) {
+			inspect = true
+			if !retry.Sleep(ctx, delay) {
 				return
 			}
 			continue
@@ -233,7 +241,7 @@ func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
 	if err := s.apply(ctx, dns); err != nil {
 		return err
 	}
-	errPending := s.deletePendingConnections() // before WaitDrained returns
+	errPending := s.deletePendingConnections() // this must happen before WaitDrained returns
 	p.mu.Lock()
 	p.listed = true
 	p.ports = s.sorted
@@ -241,7 +249,8 @@ func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
 	p.synced = make(chan struct{})
 	p.mu.Unlock()
 	p.status.set(s.outcome())
-	return errors.Join(errPending, s.deleteStaleFlows(dns))
+	errStale := s.deleteStaleFlows(dns)
+	return errors.Join(errPending, errStale) // the two cleanups are independent
 }
 
 func (p *Proxy) report(s *syncer, errSync error) {

@@ -26,8 +26,8 @@ func FreeRange(used []podnet.Used) (netip.Prefix, error) {
 	return netip.Prefix{}, ErrNoRange
 }
 
-// candidateRanges starts with the range that manifests with a fixed cluster IP
-// usually assume. No candidate overlaps one of podnet's for the pods.
+// candidateRanges yields the possible Service ranges. The first is the range that manifests with a
+// fixed cluster IP usually assume. No candidate overlaps one of podnet's candidates for the pods.
 func candidateRanges() iter.Seq[netip.Prefix] {
 	return func(yield func(netip.Prefix) bool) {
 		if !yield(netip.MustParsePrefix("10.96.0.0/16")) {
@@ -43,7 +43,7 @@ func candidateRanges() iter.Seq[netip.Prefix] {
 	}
 }
 
-// Overlap returns the first of used that overlaps r, or nil.
+// Overlap returns the first network in used that overlaps r, or nil.
 func Overlap(r netip.Prefix, used []podnet.Used) *podnet.Used {
 	i := slices.IndexFunc(used, func(u podnet.Used) bool { return u.Prefix.Overlaps(r) })
 	if i < 0 {
@@ -54,7 +54,8 @@ func Overlap(r netip.Prefix, used []podnet.Used) *podnet.Used {
 
 // CheckRange returns an error if r cannot be the Service range of any node.
 func CheckRange(r netip.Prefix) error {
-	switch addr := r.Addr(); {
+	addr := r.Addr()
+	switch {
 	case !addr.Is4():
 		return errors.New("not an IPv4 range such as 10.96.0.0/16")
 	case r.Masked() != r:

@@ -89,9 +89,9 @@ type Network struct {
 	ID string
 	// Bridge is the name of the pods' bridge.
 	Bridge string
-	// PodSubnet holds the pods' addresses. The first one is the bridge's.
+	// PodSubnet contains the pods' addresses. Its first address is the bridge's.
 	PodSubnet netip.Prefix
-	// ServiceRange holds the cluster IPs.
+	// ServiceRange contains the cluster IPs.
 	ServiceRange netip.Prefix
 	// Allowed are the networks of other hosts that may connect to cluster IPs.
 	Allowed []netip.Prefix
@@ -206,7 +206,7 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 // portRules are the rules of one Service port. They are cached, so that a sync
 // formats only what changed.
 type portRules struct {
-	// chains pick an endpoint. external names the one for the exposures.
+	// chains pick an endpoint. external names the chain for the exposures.
 	chains   ruleset
 	external chain
 	// dispatch is the port's rule in the chain of cluster IPs.
@@ -268,7 +268,7 @@ func (n Network) serviceRules(ports []*servicePort, rules map[*servicePort]portR
 		}
 	}
 	// A pod that reaches itself through a Service must not see its own address as
-	// the source. All other clients keep theirs: pods route replies via the host.
+	// the source. All other clients retain their address: pods route replies via the host.
 	for _, pod := range slices.SortedFunc(maps.Keys(pods), netip.Addr.Compare) {
 		r.add(masquerade, "-s %s -d %s -j MASQUERADE", pod, pod)
 	}
@@ -300,7 +300,7 @@ func (n Network) addBinding(r ruleset, b binding, target chain) {
 	}
 	if !b.addr.IsValid() && !n.isIPv6() && len(b.onHost) < len(b.target.external) {
 		// The kernel cannot route a packet from 127.0.0.1 to another host. If no endpoint is on this
-		// one, the closed port refuses the connection.
+		// host, the closed port refuses the connection.
 		local := n.portChain(b.target, "loopback")
 		loopback := "-d 127.0.0.0/8 " + b.match()
 		r[local] = n.balance(b.target, b.onHost)
@@ -326,7 +326,8 @@ func (f frontend) match() string {
 	return match
 }
 
-// comment needs no escaping: the API accepts only DNS labels for these names.
+// comment returns the match that names the port in a rule. The name needs no escaping, because the API
+// accepts only DNS labels for its parts.
 func (s *servicePort) comment() string { return `-m comment --comment "` + s.name + `"` }
 
 // hash returns a stable name for something that belongs to the port.

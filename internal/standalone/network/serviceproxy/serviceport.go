@@ -24,7 +24,13 @@ type portInfo struct {
 }
 
 func (c Config) newPortInfo(_ *v1.ServicePort, service *v1.Service, base *proxy.BaseServicePortInfo) proxy.ServicePort {
-	return &portInfo{base, service.CreationTimestamp.Time, c.isHostBalanced(service), c.pin(service), c.Network.clients(service)}
+	return &portInfo{
+		BaseServicePortInfo: base,
+		created:             service.CreationTimestamp.Time,
+		hostBalanced:        c.isHostBalanced(service),
+		pin:                 c.pin(service),
+		clients:             c.Network.clients(service),
+	}
 }
 
 // UsesClusterEndpoints and UsesLocalEndpoints make proxy.CategorizeEndpoints return
@@ -83,10 +89,10 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 			s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, toAddr(ip), port}, clients: info.clients})
 		}
 	case !info.pin.set:
-		s.exposures = append(s.exposures, exposure{frontend{protocol: protocol, port: port}, true, info.clients})
+		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol: protocol, port: port}, loadBalancer: true, clients: info.clients})
 	default:
 		for _, addr := range info.pin.addresses {
-			s.exposures = append(s.exposures, exposure{frontend{protocol, addr, port}, true, info.clients})
+			s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, addr, port}, loadBalancer: true, clients: info.clients})
 		}
 	}
 	s.hostBalanced = info.hostBalanced
@@ -105,7 +111,8 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 	}
 	for _, e := range endpoints {
 		target, err := netip.ParseAddrPort(e.String())
-		if err != nil || !e.IsServing() && !e.IsReady() {
+		isUsable := e.IsServing() || e.IsReady()
+		if err != nil || !isUsable {
 			continue
 		}
 		s.serving = append(s.serving, target)

@@ -44,6 +44,12 @@ type outcome struct {
 	conflicts []conflict
 }
 
+func (o outcome) equal(other outcome) bool {
+	return slices.Equal(o.addresses, other.addresses) &&
+		maps.EqualFunc(o.balanced, other.balanced, slices.Equal) &&
+		slices.Equal(o.conflicts, other.conflicts)
+}
+
 // A warning is an event that is emitted once for as long as its cause lasts.
 type warning struct {
 	service         types.UID
@@ -72,14 +78,15 @@ func newStatusWriter(cfg Config) *statusWriter {
 func (w *statusWriter) set(o outcome) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !slices.Equal(o.addresses, w.outcome.addresses) || !maps.EqualFunc(o.balanced, w.outcome.balanced, slices.Equal) || !slices.Equal(o.conflicts, w.outcome.conflicts) {
+	if !o.equal(w.outcome) {
 		w.outcome = o
 		w.changed.Notify()
 	}
 }
 
 func (w *statusWriter) run(ctx context.Context) {
-	for failures := 0; ; {
+	failures := 0
+	for {
 		var due <-chan time.Time
 		if !w.recheck.IsZero() {
 			due = time.After(time.Until(w.recheck))
@@ -93,7 +100,10 @@ func (w *statusWriter) run(ctx context.Context) {
 		w.mu.Lock()
 		o := w.outcome
 		w.mu.Unlock()
-		err := errors.Join(w.writeStatus(ctx, o), w.emitWarnings(ctx, o))
+		// The status and the events are independent.
+		errStatus := w.writeStatus(ctx, o)
+		errEvents := w.emitWarnings(ctx, o)
+		err := errors.Join(errStatus, errEvents)
 		if err == nil || ctx.Err() != nil {
 			failures = 0
 			continue
@@ -106,8 +116,8 @@ func (w *statusWriter) run(ctx context.Context) {
 	}
 }
 
-// writeStatus gives its addresses to each Service whose ports are all
-// served. The others stay pending.
+// writeStatus writes the addresses of each Service whose ports are all served. The
+// other Services stay pending.
 func (w *statusWriter) writeStatus(ctx context.Context, o outcome) error {
 	w.recheck = time.Time{}
 	var errs []error
@@ -191,8 +201,8 @@ func (w *statusWriter) reportContention() {
 	}
 }
 
-// ingress returns a Service's status with addresses in place of those of n's
-// family. The other family's belong to its own proxy, and IPv4 comes first.
+// ingress returns a Service's status, with addresses in place of the entries of n's family. The
+// entries of the other family are retained, because another proxy writes them. IPv4 comes first.
 func (n Network) ingress(service *v1.Service, addresses []netip.Addr) []v1.LoadBalancerIngress {
 	var own, other []v1.LoadBalancerIngress
 	for _, addr := range addresses {

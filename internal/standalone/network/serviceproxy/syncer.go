@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
 
-// A syncer holds the state of the sync loop.
+// A syncer is the state of the sync loop.
 type syncer struct {
 	cfg      Config
 	firewall firewall
@@ -29,7 +29,7 @@ type syncer struct {
 	bindings  []binding
 	conflicts []conflict
 	udp       udpRoutes // as of the last conntrack cleanup
-	// inherited holds the endpoints of the first sync that are still active. It is nil before that.
+	// inherited are the endpoints of the first sync that are still active. It is nil before that sync.
 	inherited sets.Set[netip.Addr]
 
 	translated []occupant
@@ -66,11 +66,11 @@ func (s *syncer) inspect(ctx context.Context) error {
 		s.cfg.Log.Warn("another process changed the rules of Services; restoring them")
 		s.udp = nil // flows that started meanwhile are untranslated
 	}
-	held := map[frontend]bool{}
+	served := map[frontend]bool{}
 	for _, b := range s.bindings {
-		held[b.frontend] = true
+		served[b.frontend] = true
 	}
-	s.translated = network.natOccupants(tables["nat"], held)
+	s.translated = network.natOccupants(tables["nat"], served)
 	if s.host.addresses, s.host.published, err = podnet.HostAddresses(network.isIPv6()); err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (s *syncer) enableBridgeNetfilter() error {
 	return nil
 }
 
-// applyBase applies the rules that do not depend on the API, and keeps those that
+// applyBase applies the rules that do not depend on the API, and retains the rules that
 // an earlier run wrote for Services.
 func (s *syncer) applyBase(ctx context.Context, dns netip.AddrPort) error {
 	desired := ruleset{}
@@ -150,7 +150,10 @@ func (s *syncer) update(serviceChanges *proxy.ServiceChangeTracker, endpointChan
 		if updated.Has(name.NamespacedName) {
 			port := newServicePort(name, info.(*portInfo), s.endpoints[name], s.cfg.NodeName)
 			s.rules[port] = s.cfg.Network.portRules(port)
-			exposed = exposed || slices.ContainsFunc(port.exposures, func(e exposure) bool { return !known[e.frontend] })
+			isNew := func(e exposure) bool { return !known[e.frontend] }
+			if slices.ContainsFunc(port.exposures, isNew) {
+				exposed = true
+			}
 		}
 	}
 	s.sorted = slices.SortedFunc(maps.Keys(s.rules), oldestFirst)
@@ -193,8 +196,8 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 	return nil
 }
 
-// deletePendingConnections scans the conntrack table when an endpoint of the first sync goes. After a
-// reboot those endpoints are dead, and their addresses are about to belong to other pods.
+// deletePendingConnections deletes the unanswered connections to each endpoint of the first sync that is
+// removed. After a reboot those endpoints are dead, and their addresses are about to belong to other pods.
 func (s *syncer) deletePendingConnections() error {
 	if s.inherited != nil && s.inherited.Len() == 0 {
 		return nil
@@ -239,8 +242,10 @@ func (s *syncer) outcome() outcome {
 	}
 	excepted := map[types.NamespacedName][]netip.Addr{}
 	for _, b := range s.bindings {
-		switch name := b.target.service; {
+		name := b.target.service
+		switch {
 		case !b.loadBalancer:
+			// The binding does not appear in the status.
 		case !b.addr.IsValid():
 			excepted[name] = append(excepted[name], b.except...)
 			o.balanced[name] = without(s.host.published, excepted[name])

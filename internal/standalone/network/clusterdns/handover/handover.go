@@ -91,7 +91,8 @@ func Dial(ctx context.Context, dir string) (*Client, error) {
 		if err != nil {
 			return err
 		}
-		if c.PID = int(peer.Pid); c.PID == 0 {
+		c.PID = int(peer.Pid)
+		if c.PID == 0 {
 			return errors.New("the process is in another PID namespace")
 		}
 		return nil
@@ -119,12 +120,18 @@ func (c *Client) Sockets(ctx context.Context) (*net.UDPConn, *net.TCPListener, e
 		return nil, nil, err
 	}
 	messages, err := unix.ParseSocketControlMessage(control)
-	if err != nil || len(messages) != 1 {
-		return nil, nil, errors.Join(errors.New("the name server sent no sockets"), err)
+	if err != nil {
+		return nil, nil, fmt.Errorf("the name server sent no sockets: %w", err)
+	}
+	if len(messages) != 1 {
+		return nil, nil, errors.New("the name server sent no sockets")
 	}
 	fds, err := unix.ParseUnixRights(&messages[0])
-	if err != nil || len(fds) != 2 {
-		return nil, nil, errors.Join(fmt.Errorf("the name server sent %d sockets, want 2", len(fds)), err)
+	if err != nil {
+		return nil, nil, fmt.Errorf("the name server sent no sockets: %w", err)
+	}
+	if len(fds) != 2 {
+		return nil, nil, fmt.Errorf("the name server sent %d sockets, want 2", len(fds))
 	}
 	udpFile := os.NewFile(uintptr(fds[0]), "udp")
 	tcpFile := os.NewFile(uintptr(fds[1]), "tcp")

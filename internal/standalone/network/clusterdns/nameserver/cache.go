@@ -16,7 +16,7 @@ const (
 	entryOverhead = 192
 )
 
-// A cacheKey holds everything that an upstream response depends on.
+// A cacheKey contains everything that an upstream response depends on.
 type cacheKey struct {
 	// resolvers is part of the key so that a change of network takes effect at once.
 	resolvers string
@@ -45,7 +45,7 @@ type cacheEntry struct {
 
 func (e cacheEntry) size() int { return len(e.response) + entryOverhead }
 
-// A cache holds recent responses of upstream resolvers. The zero value is empty. It is safe for
+// A cache stores recent responses of upstream resolvers. The zero value is empty. It is safe for
 // concurrent use.
 type cache struct {
 	mu      sync.Mutex // guards the fields below
@@ -105,10 +105,11 @@ func (c *cache) removeLocked(key cacheKey) {
 	}
 }
 
-// cacheTTL returns for how many seconds a response may be cached. A negative one needs an SOA record
-// that says so (RFC 2308).
+// cacheTTL returns for how many seconds a response may be cached. A negative response is cached only if
+// it has an SOA record (RFC 2308).
 func cacheTTL(response *dns.Msg) uint32 {
-	if response.Truncated || response.Rcode != dns.RcodeSuccess && response.Rcode != dns.RcodeNameError {
+	isConclusive := response.Rcode == dns.RcodeSuccess || response.Rcode == dns.RcodeNameError
+	if response.Truncated || !isConclusive {
 		return 0
 	}
 	ttl := uint32(maxCacheTTL)
@@ -122,13 +123,14 @@ func cacheTTL(response *dns.Msg) uint32 {
 			hasSOA = true
 		}
 	}
-	if negative := len(response.Answer) == 0 || response.Rcode == dns.RcodeNameError; negative && !hasSOA {
+	isNegative := len(response.Answer) == 0 || response.Rcode == dns.RcodeNameError
+	if isNegative && !hasSOA {
 		return 0
 	}
 	return ttl
 }
 
-// dataRecords returns the records of all sections except OPT, whose TTL field holds flags.
+// dataRecords returns the records of all sections except OPT, whose TTL field contains flags.
 func dataRecords(m *dns.Msg) []dns.RR {
 	var all []dns.RR
 	for _, section := range [][]dns.RR{m.Answer, m.Ns, m.Extra} {

@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// A cachedFile holds the parsed content of a file and reloads it on use if the
+// A cachedFile stores the parsed content of a file and reloads it on use if the
 // file has changed. A stat per query costs less than an idle watcher, and works
 // for a resolv.conf that is a symlink or a bind mount.
 type cachedFile[T any] struct {
@@ -27,7 +27,7 @@ func (c *cachedFile[T]) get() T {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	info, err := fs.Stat(c.fs, c.name)
-	if err != nil || c.info != nil && os.SameFile(info, c.info) && info.ModTime().Equal(c.info.ModTime()) && info.Size() == c.info.Size() {
+	if err != nil || c.isLoadedLocked(info) {
 		return c.value
 	}
 	c.info = info
@@ -35,6 +35,14 @@ func (c *cachedFile[T]) get() T {
 		c.log.Error("cannot reload file; keeping the previous content", "file", c.name, "err", err)
 	}
 	return c.value
+}
+
+// isLoadedLocked reports whether info describes the version of the file that was read last.
+func (c *cachedFile[T]) isLoadedLocked(info fs.FileInfo) bool {
+	if c.info == nil || !os.SameFile(info, c.info) {
+		return false
+	}
+	return info.ModTime().Equal(c.info.ModTime()) && info.Size() == c.info.Size()
 }
 
 func (c *cachedFile[T]) loadLocked() error {

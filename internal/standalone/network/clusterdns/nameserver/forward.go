@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// upstreamTimeout is the wait for one of several resolvers; a single one gets twice that. Both fit
+	// upstreamTimeout is the wait for one of several resolvers; a sole resolver gets twice that. Both fit
 	// into the five seconds after which a pod's C library retries.
 	upstreamTimeout = 2 * time.Second
 	// resendInterval is the wait after which a UDP query counts as lost and is sent again. A late
-	// response to the earlier one is still accepted.
+	// response to the earlier query is still accepted.
 	resendInterval = 700 * time.Millisecond
 	// maxResolvers is the C library's limit.
 	maxResolvers = 3
@@ -51,7 +51,7 @@ type forwarder struct {
 	first sync.Map
 }
 
-// forward returns the first conclusive response. Without one it returns an error, and the last
+// forward returns the first conclusive response. If there is none, it returns an error, and the last
 // response if there was any.
 func (f *forwarder) forward(ctx context.Context, to upstream, network string, query *dns.Msg) (last *dns.Msg, err error) {
 	timeout := upstreamTimeout
@@ -76,7 +76,7 @@ func (f *forwarder) forward(ctx context.Context, to upstream, network string, qu
 	return last, cause(err)
 }
 
-// cause removes the socket's addresses from an error; its random port would make each one unique.
+// cause removes the socket's addresses from an error, because the random port would make each error unique.
 func cause(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return errors.New("no response")
@@ -127,7 +127,8 @@ func attempt(conn *dns.Conn, query *dns.Msg, wait time.Duration) (*dns.Msg, erro
 	}
 }
 
-// isResponseTo accepts a response without a question, as some errors are.
+// isResponseTo reports whether a response belongs to a query. It accepts a response without a question,
+// because some resolvers omit the question from their errors.
 func isResponseTo(response, query *dns.Msg) bool {
 	if !response.Response || response.Id != query.Id {
 		return false

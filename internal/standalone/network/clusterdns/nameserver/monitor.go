@@ -15,7 +15,7 @@ import (
 const (
 	// outageAfter is the number of consecutive failures that make an outage.
 	outageAfter = 3
-	// outageExpiry ends an outage that no client has met for that long.
+	// outageExpiry ends an outage if no client's query has failed for that long.
 	outageExpiry = 5 * time.Minute
 	// failureLogInterval limits the log to one failure in that time.
 	failureLogInterval = 10 * time.Second
@@ -68,7 +68,8 @@ func (m *monitor) failed(to upstream, question dns.Question, responded bool, err
 	defer m.mu.Unlock()
 	now := time.Now()
 	m.counters.ForwardFailures++
-	if m.unlogged++; now.Sub(m.logged) >= failureLogInterval {
+	m.unlogged++
+	if now.Sub(m.logged) >= failureLogInterval {
 		m.log.Warn("cannot forward a DNS query", "name", question.Name, "address", to.String(), "err", err, "failures", m.unlogged)
 		m.logged = now
 		m.unlogged = 0

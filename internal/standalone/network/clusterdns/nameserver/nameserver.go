@@ -32,14 +32,14 @@ const ownerCheckInterval = 5 * time.Second
 
 // Config configures a Server. All fields are required.
 type Config struct {
-	// Dir holds the zone file and the control socket.
+	// Dir contains the zone file and the control socket.
 	Dir string
 	// Address is the node's address on the pod network. Its port is a preference:
 	// if it is 0 or in use, the server picks a free one.
 	Address netip.AddrPort
-	// PodSubnet holds the only clients that get answers.
+	// PodSubnet contains the only clients that get answers.
 	PodSubnet netip.Prefix
-	// ServiceRange holds the cluster IPs. Reverse lookups in it and in PodSubnet
+	// ServiceRange contains the cluster IPs. Reverse lookups in it and in PodSubnet
 	// are not forwarded.
 	ServiceRange netip.Prefix
 	// ResolvConf is the path of the file that lists the upstream resolvers.
@@ -49,7 +49,7 @@ type Config struct {
 	Log      *slog.Logger
 }
 
-// A Server holds the sockets of a name server.
+// A Server owns the sockets of a name server.
 type Server struct {
 	cfg      Config
 	dir      *os.Root
@@ -125,22 +125,29 @@ func (s *Server) bind(ctx context.Context) (err error) {
 	const attempts = 20
 	address := s.cfg.Address
 	for range attempts {
-		var udp net.PacketConn
-		if udp, err = cfg.ListenPacket(ctx, "udp4", address.String()); err == nil {
-			var tcp net.Listener
-			if tcp, err = cfg.Listen(ctx, "tcp4", udp.LocalAddr().String()); err == nil {
-				s.udp = udp.(*net.UDPConn)
-				s.tcp = tcp.(*net.TCPListener)
-				return nil
-			}
-			_ = udp.Close()
-		}
+		err = s.bindAt(ctx, cfg, address)
 		if !errors.Is(err, syscall.EADDRINUSE) {
 			break
 		}
 		address = netip.AddrPortFrom(address.Addr(), 0)
 	}
 	return err
+}
+
+// bindAt opens the UDP socket at an address, and the TCP socket with the same port.
+func (s *Server) bindAt(ctx context.Context, cfg net.ListenConfig, address netip.AddrPort) error {
+	udp, err := cfg.ListenPacket(ctx, "udp4", address.String())
+	if err != nil {
+		return err
+	}
+	tcp, err := cfg.Listen(ctx, "tcp4", udp.LocalAddr().String())
+	if err != nil {
+		_ = udp.Close()
+		return err
+	}
+	s.udp = udp.(*net.UDPConn)
+	s.tcp = tcp.(*net.TCPListener)
+	return nil
 }
 
 // listenControl replaces the control socket atomically, so that a client always
@@ -189,14 +196,19 @@ func (s *Server) Serve(ctx context.Context) error {
 	<-ctx.Done()
 	// Deadlines end the loops and leave the UDP socket open for pending responses.
 	now := time.Now()
-	err := errors.Join(s.udp.SetReadDeadline(now), s.tcp.SetDeadline(now), s.control.Close())
+	errUDP := s.udp.SetReadDeadline(now)
+	errTCP := s.tcp.SetDeadline(now)
+	errControl := s.control.Close()
 	wg.Wait()
-	return errors.Join(append(errs, err)...)
+
+	errs = append(errs, errUDP, errTCP, errControl)
+	return errors.Join(errs...)
 }
 
 func (s *Server) close() {
 	if s.udp != nil {
-		_, _ = s.udp.Close(), s.tcp.Close()
+		_ = s.udp.Close()
+		_ = s.tcp.Close()
 	}
 	if s.control != nil {
 		_ = s.control.Close()
@@ -230,7 +242,8 @@ func (s *Server) watchOwnership(ctx context.Context) error {
 		case <-tick.C:
 		}
 		current, err := s.dir.Stat(handover.SocketName)
-		if errors.Is(err, os.ErrNotExist) || err == nil && !os.SameFile(current, s.socket) {
+		isReplaced := err == nil && !os.SameFile(current, s.socket)
+		if errors.Is(err, os.ErrNotExist) || isReplaced {
 			s.cfg.Log.Info("control socket was removed or replaced; exiting")
 			return nil
 		}

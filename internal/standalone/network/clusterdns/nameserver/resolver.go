@@ -64,12 +64,16 @@ type forwarding struct {
 // message that gets no response.
 func (r *resolver) begin(message []byte, client netip.Addr, network string) *exchange {
 	e := &exchange{network: network, query: new(dns.Msg), response: new(dns.Msg)}
-	if !r.podSubnet.Contains(client.Unmap()) || e.query.Unpack(message) != nil || e.query.Response {
+	if !r.podSubnet.Contains(client.Unmap()) {
+		return nil
+	}
+	if err := e.query.Unpack(message); err != nil || e.query.Response {
 		return nil
 	}
 	e.response.SetReply(e.query)
 	e.response.RecursionAvailable = true
-	switch opt := e.query.IsEdns0(); {
+	opt := e.query.IsEdns0()
+	switch {
 	case e.query.Opcode != dns.OpcodeQuery:
 		e.response.Rcode = dns.RcodeNotImplemented
 	case len(e.query.Question) != 1:
@@ -130,8 +134,12 @@ func (r *resolver) resolve(e *exchange) {
 // isUpstream reports whether the answer is for upstream resolvers to give. A name from the settings
 // overrides only addresses, so that the TXT and MX records of a public name remain visible.
 func (r *resolver) isUpstream(name string, qtype uint16, exists bool) bool {
+	if r.isLocal(name) {
+		return false
+	}
 	overridden := []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME, dns.TypePTR, dns.TypeANY}
-	return !r.isLocal(name) && (!exists || !slices.Contains(overridden, qtype))
+	isOverridden := exists && slices.Contains(overridden, qtype)
+	return !isOverridden
 }
 
 // isLocal reports whether name can exist only in the zone.
@@ -144,7 +152,8 @@ func (r *resolver) isLocal(name string) bool {
 
 // upstreamOf returns the resolvers for a name.
 func (r *resolver) upstreamOf(z zone, name string) (to upstream) {
-	if to.zone, to.resolvers = z.forwardZone(name); len(to.resolvers) == 0 {
+	to.zone, to.resolvers = z.forwardZone(name)
+	if len(to.resolvers) == 0 {
 		to.resolvers = r.hostResolvers.get()
 	}
 	if len(to.resolvers) == 0 {
@@ -169,7 +178,7 @@ func (r *resolver) beginForwarding(e *exchange, z zone, name string, exists bool
 	}
 }
 
-// finish completes the response with that of an upstream resolver, if needed.
+// finish completes the response by querying an upstream resolver, if needed.
 func (r *resolver) finish(ctx context.Context, e *exchange) {
 	f := e.pending
 	if f == nil {

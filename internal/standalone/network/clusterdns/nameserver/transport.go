@@ -108,7 +108,16 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn) {
 		}
 		s.resolver.finish(context.WithoutCancel(ctx), e)
 		response, err := s.resolver.pack(e)
-		if err != nil || conn.SetWriteDeadline(time.Now().Add(idleTimeout)) != nil || writeFrame(conn, response) != nil || ctx.Err() != nil {
+		if err != nil {
+			return
+		}
+		if err := conn.SetWriteDeadline(time.Now().Add(idleTimeout)); err != nil {
+			return
+		}
+		if err := writeFrame(conn, response); err != nil {
+			return
+		}
+		if ctx.Err() != nil {
 			return
 		}
 	}

@@ -62,7 +62,9 @@ func parseZone(data []byte, self netip.Addr) (zone, error) {
 	}
 	for i, r := range records {
 		if r.Type == zonefile.A || r.Type == zonefile.AAAA {
-			if addr, err := netip.ParseAddr(r.Value); err != nil || addr.Is4() != (r.Type == zonefile.A) {
+			addr, err := netip.ParseAddr(r.Value)
+			isWrongFamily := addr.Is4() != (r.Type == zonefile.A)
+			if err != nil || isWrongFamily {
 				return zone{}, fmt.Errorf("%s record of %s: invalid address %q", r.Type, r.Name, r.Value)
 			}
 		}
@@ -79,7 +81,8 @@ func parseZone(data []byte, self netip.Addr) (zone, error) {
 			}
 		}
 	}
-	for name, resolvers := range file.Forward { // a query to this server would loop
+	// This server is removed from the forward zones, because a query to itself would loop.
+	for name, resolvers := range file.Forward {
 		file.Forward[name] = slices.DeleteFunc(resolvers, func(r netip.AddrPort) bool { return r == netip.AddrPortFrom(self, 53) })
 	}
 	return zone{names: z, anyNamespace: file.Namespaces == nil, forward: file.Forward}, nil
@@ -88,7 +91,8 @@ func parseZone(data []byte, self netip.Addr) (zone, error) {
 // lookup returns the records of a name and whether the name exists.
 func (z zone) lookup(name string) (records []zonefile.Record, exists bool) {
 	name = strings.ToLower(name)
-	if records, exists = z.names[name]; exists {
+	records, exists = z.names[name]
+	if exists {
 		return records, true
 	}
 	if rest, ok := strings.CutSuffix(name, podSuffix); ok {

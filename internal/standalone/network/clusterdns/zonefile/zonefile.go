@@ -29,7 +29,7 @@ const (
 	SRV   Type = "SRV"
 )
 
-// Rewrite gives a name the addresses of another. Unlike a CNAME, it is invisible to clients.
+// Rewrite gives a name the addresses of another name. Unlike a CNAME, it is invisible to clients.
 const Rewrite Type = "REWRITE"
 
 // A Record is one resource record. Names are in lower case and end with a dot. Outside the
