@@ -50,8 +50,8 @@ import (
 type admissionPlugin struct {
 	name     string
 	register func(*admission.Plugins)
-	// trigger is the resource that configures the plugin, if it has nothing to do
-	// without such an object. See lazyPlugin.
+	// trigger is the resource that configures the plugin, if the plugin has nothing to do
+	// without an object of that resource. See lazyPlugin.
 	trigger string
 }
 
@@ -155,9 +155,9 @@ func initLazyPlugin(plugins *admission.Plugins, name string, common admission.Pl
 }
 
 // A lazyPlugin creates a plugin with the first request after its trigger
-// resource came into use. The plugins have informers and pollers, and the one for
-// mutating policies fetches the OpenAPI documents every five seconds. A new
-// plugin holds requests until its informers have synced, so none slips through.
+// resource came into use. That saves an idle node the plugins' informers and pollers; the plugin
+// for mutating policies fetches the OpenAPI documents every five seconds. A new plugin blocks
+// requests until its informers have synced, so no request slips through.
 type lazyPlugin struct {
 	api     *api
 	trigger schema.GroupResource
@@ -186,7 +186,9 @@ func (l *lazyPlugin) Validate(ctx context.Context, a admission.Attributes, o adm
 func (l *lazyPlugin) pluginFor(ctx context.Context, a admission.Attributes) (admission.Interface, error) {
 	// The server's own writes at startup are exempt. A webhook's pod starts only
 	// after the server is ready, so the webhook would block startup forever.
-	if caller := a.GetUserInfo(); !l.api.bootstrapped.Load() && caller != nil && caller.GetName() == user.APIServerUser {
+	caller := a.GetUserInfo()
+	isOwnRequest := caller != nil && caller.GetName() == user.APIServerUser
+	if isOwnRequest && !l.api.bootstrapped.Load() {
 		return nil, nil
 	}
 	if used, err := l.api.storages.usage.inUse(ctx, l.trigger); err != nil || !used {

@@ -95,7 +95,7 @@ func (s *Server) newAggregator(
 		go forgetDeletedCRDs(ctx, crds, s.log)
 		go definitions.Run(1, ctx.Done())
 		go func() {
-			// Started earlier, it would delete the APIServices of custom resources.
+			// If it started earlier, the registration would delete the APIServices of custom resources.
 			definitions.WaitForInitialSync()
 			registration.Run(registrationWorkers, ctx.Done())
 		}()
@@ -103,7 +103,7 @@ func (s *Server) newAggregator(
 		// that the server stops, and a hook's error would end the process.
 		_ = wait.PollUntilContextCancel(ctx, readyPollInterval, true, func(context.Context) (bool, error) {
 			if s.Shortage() != nil && apiServices.Informer().HasSynced() {
-				return true, nil // the store may not accept those that a new release adds
+				return true, nil // the store may reject the APIServices that a new release adds
 			}
 			return !slices.ContainsFunc(local, func(service *apiregistrationv1.APIService) bool {
 				_, err := a.apiServices.Get(service.Name)
@@ -114,7 +114,7 @@ func (s *Server) newAggregator(
 	})
 }
 
-// ensureAPIServices creates those of services that do not exist.
+// ensureAPIServices creates the services that do not exist.
 func ensureAPIServices(
 	ctx context.Context, client apiregistrationclient.APIServicesGetter, existing apiservicelisters.APIServiceLister, services []*apiregistrationv1.APIService,
 ) error {

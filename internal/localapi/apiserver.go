@@ -114,7 +114,10 @@ func (s *Server) buildChain(a *api) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(s.configureAuthentication(cfg, a), configureAuthorization(cfg, a.informers)); err != nil {
+	if err := s.configureAuthentication(cfg, a); err != nil {
+		return err
+	}
+	if err := configureAuthorization(cfg, a.informers); err != nil {
 		return err
 	}
 	if err := s.endRevokedSessions(cfg, a); err != nil {
@@ -218,8 +221,8 @@ func protobuf() rest.ContentConfig {
 }
 
 // serverInformers runs informers until the server stops, whichever component
-// starts them. An informer cannot be restarted, so one that stopped with its
-// first user (an admission policy, say) would be dead for the next.
+// starts them. An informer cannot be restarted, so if it stopped with its first
+// user, such as an admission policy, the next user would get a dead informer.
 type serverInformers struct {
 	informers.SharedInformerFactory
 

@@ -19,8 +19,8 @@ const (
 	bookmarkInterval = time.Minute
 	// lastBookmark is how long before its deadline a watch gets a bookmark.
 	lastBookmark = 2 * time.Second
-	// shortWatch is the longest watch for which that is done. A longer one, such as an informer's, has
-	// had recent periodic bookmarks by then.
+	// shortWatch is the longest watch that gets that last bookmark. A longer watch, such as an
+	// informer's, has had recent periodic bookmarks by then.
 	shortWatch = 3 * bookmarkInterval
 )
 

@@ -79,31 +79,42 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core generi
 	defaults := newRestorer(s.log, func(ctx context.Context) error { return bootstrap(ctx, a.client) })
 	rbac := a.informers.Rbac().V1()
 	names := defaultRBACNames()
-	return errors.Join(
-		defaults.watch(rbac.ClusterRoles().Informer(), names),
-		defaults.watch(rbac.ClusterRoleBindings().Informer(), names),
-		defaults.watch(rbac.Roles().Informer(), names),
-		server.AddPostStartHook(name, s.unlessStoreIsFull(hook)),
-		server.AddPostStartHook("start-default-service-cidr", func(ctx genericapiserver.PostStartHookContext) error {
-			cidr.Start(ctx)
-			return nil
-		}),
-		server.AddPostStartHook("bootstrap-default-objects", func(ctx genericapiserver.PostStartHookContext) error {
-			go defaults.run(ctx)
-			err := bootstrap(ctx, a.client)
-			if err != nil && s.Shortage() != nil {
-				defaults.missing.Notify() // a server that exits would leave no way to delete anything
-				err = nil
-			}
-			if err == nil {
-				err = waitForRBAC(ctx, a.client, a.informers)
-			}
-			if ctx.Err() != nil {
-				return nil // the server stops; a hook's error would end the process
-			}
+	for _, informer := range []cache.SharedIndexInformer{rbac.ClusterRoles().Informer(), rbac.ClusterRoleBindings().Informer(), rbac.Roles().Informer()} {
+		if err := defaults.watch(informer, names); err != nil {
 			return err
-		}),
-	)
+		}
+	}
+
+	if err := server.AddPostStartHook(name, s.unlessStoreIsFull(hook)); err != nil {
+		return err
+	}
+
+	startCIDR := func(ctx genericapiserver.PostStartHookContext) error {
+		cidr.Start(ctx)
+		return nil
+	}
+	if err := server.AddPostStartHook("start-default-service-cidr", startCIDR); err != nil {
+		return err
+	}
+
+	return server.AddPostStartHook("bootstrap-default-objects", func(ctx genericapiserver.PostStartHookContext) error {
+		go defaults.run(ctx)
+
+		err := bootstrap(ctx, a.client)
+		if err != nil && s.Shortage() != nil {
+			// The objects are created later. If the server exited, the operator could delete nothing to free space.
+			defaults.missing.Notify()
+			err = nil
+		}
+		if err == nil {
+			err = waitForRBAC(ctx, a.client, a.informers)
+		}
+
+		if ctx.Err() != nil {
+			return nil // the server stops; a hook's error would end the process
+		}
+		return err
+	})
 }
 
 // unlessStoreIsFull makes a hook that writes optional while the store may reject writes: it then
@@ -166,7 +177,7 @@ func bootstrap(ctx context.Context, client kubernetes.Interface) error {
 	return group.Wait()
 }
 
-// waitForRBAC waits until the authorizer's caches have synced and hold the
+// waitForRBAC waits until the authorizer's caches have synced and contain the
 // cluster roles and bindings that bootstrap wrote. Until then a permitted
 // request, such as the kubelet's first, would be forbidden.
 func waitForRBAC(ctx context.Context, client kubernetes.Interface, f informers.SharedInformerFactory) error {
@@ -174,17 +185,20 @@ func waitForRBAC(ctx context.Context, client kubernetes.Interface, f informers.S
 	return wait.PollUntilContextCancel(ctx, readyPollInterval, true, func(ctx context.Context) (bool, error) {
 		roles := rbac.ClusterRoles().Informer()
 		bindings := rbac.ClusterRoleBindings().Informer()
-		if !roles.HasSynced() || !bindings.HasSynced() || !rbac.Roles().Informer().HasSynced() || !rbac.RoleBindings().Informer().HasSynced() {
-			return false, nil
+		for _, informer := range []cache.SharedIndexInformer{roles, bindings, rbac.Roles().Informer(), rbac.RoleBindings().Informer()} {
+			if !informer.HasSynced() {
+				return false, nil
+			}
 		}
 		// The lists are read in each attempt, because a client may delete an object.
 		storedRoles, rolesErr := client.RbacV1().ClusterRoles().List(ctx, metav1.ListOptions{})
 		storedBindings, bindingsErr := client.RbacV1().ClusterRoleBindings().List(ctx, metav1.ListOptions{})
-		return rolesErr == nil && bindingsErr == nil && cached(roles.GetStore(), storedRoles) && cached(bindings.GetStore(), storedBindings), nil
+		areListed := rolesErr == nil && bindingsErr == nil
+		return areListed && cached(roles.GetStore(), storedRoles) && cached(bindings.GetStore(), storedBindings), nil
 	})
 }
 
-// cached reports whether store holds each object of list in the same version.
+// cached reports whether store contains each object of list in the same version.
 func cached(store cache.Store, list runtime.Object) bool {
 	return meta.EachListItem(list, func(obj runtime.Object) error {
 		item, found, err := store.Get(obj)

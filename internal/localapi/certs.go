@@ -130,7 +130,7 @@ func (s *Server) KubeletClientConfig() *rest.Config {
 func (s *Server) AdminConfig() *rest.Config { return s.clientConfig(s.certs.admin) }
 
 // clientConfig fetches the certificate at each handshake, so that a new connection uses a renewed
-// one.
+// certificate.
 func (s *Server) clientConfig(leaf *pki.Leaf) *rest.Config {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(s.pki.CertPEM())

@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// clientConns holds open connections of clients, so that they can be recognized and closed. It is safe
+// clientConns tracks the open connections of clients, so that they can be recognized and closed. It is safe
 // for concurrent use.
 type clientConns struct {
 	mu   sync.Mutex
@@ -22,7 +22,7 @@ type clientConn struct {
 
 	owner    *clientConns
 	key      endpoints
-	accounts []string // that have used it; guarded by owner.mu
+	accounts []string // the accounts that have used the connection; guarded by owner.mu
 }
 
 func newClientConns() *clientConns { return &clientConns{open: map[endpoints]*clientConn{}} }

@@ -10,8 +10,8 @@ import (
 	printerstorage "k8s.io/kubernetes/pkg/printers/storage"
 )
 
-// compactGroups releases about 4 MiB that upstream retains for installed groups
-// and that make no difference to what is served.
+// compactGroups releases about 4 MiB that upstream retains for installed groups,
+// and that the server does not need to serve them.
 func compactGroups(groups []*genericapiserver.APIGroupInfo) {
 	var printers rest.TableConvertor
 	for _, group := range groups {

@@ -25,7 +25,7 @@ type componentAuth struct {
 	secret string // never leaves the process
 }
 
-// A componentUser is a user that componentAuth authenticated. No other code creates one.
+// A componentUser is a user that componentAuth authenticated. No other code creates such a user.
 type componentUser struct{ user.Info }
 
 func newComponentAuth() componentAuth { return componentAuth{rand.Text()} }

@@ -69,15 +69,19 @@ func deleteSeries(gatherer prometheus.Gatherer, registerer prometheus.Registerer
 
 // labelsOf returns the labels by which a series refers to the resource, or nil if it does not.
 func labelsOf(resource schema.GroupResource, metric *dto.Metric) prometheus.Labels {
-	var group, name bool
+	var hasGroup, hasResource bool
 	for _, label := range metric.GetLabel() {
 		if label.GetValue() == resource.String() {
 			return prometheus.Labels{label.GetName(): label.GetValue()}
 		}
-		group = group || label.GetName() == "group" && label.GetValue() == resource.Group
-		name = name || label.GetName() == "resource" && label.GetValue() == resource.Resource
+		if label.GetName() == "group" && label.GetValue() == resource.Group {
+			hasGroup = true
+		}
+		if label.GetName() == "resource" && label.GetValue() == resource.Resource {
+			hasResource = true
+		}
 	}
-	if group && name {
+	if hasGroup && hasResource {
 		return prometheus.Labels{"group": resource.Group, "resource": resource.Resource}
 	}
 	return nil
@@ -89,7 +93,7 @@ type metricVector interface {
 }
 
 // vectorOf returns the registered vector of a family, or nil. Upstream does not export its vectors,
-// but a registry returns the existing collector when an equal one is registered.
+// but a registry returns the existing collector when an equal collector is registered.
 func vectorOf(registerer prometheus.Registerer, family *dto.MetricFamily) metricVector {
 	var names []string
 	for _, label := range family.GetMetric()[0].GetLabel() {

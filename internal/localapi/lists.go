@@ -23,7 +23,7 @@ const (
 type listLimiter struct {
 	kubernetes.Interface
 
-	large chan struct{} // holds a token while a large list is served
+	large chan struct{} // contains a token while a large list is served
 }
 
 func newListLimiter(store kubernetes.Interface) listLimiter {
@@ -38,14 +38,21 @@ func (l listLimiter) List(ctx context.Context, prefix string, opts kubernetes.Li
 	}
 	opts.Limit = listPageSize
 	page, err := l.Interface.List(ctx, prefix, opts)
-	// Only a request's context is certain to end.
-	if info, ok := request.RequestInfoFrom(ctx); ok && info.Verb == "list" && err == nil && opts.Continue == "" && isLargeList(page) {
-		err = l.awaitTurn(ctx)
+	if err != nil {
+		return page, err
 	}
-	return page, err
+
+	// The token is released when ctx ends, and only a request's context is certain to end.
+	info, ok := request.RequestInfoFrom(ctx)
+	isListRequest := ok && info.Verb == "list"
+	isFirstPage := opts.Continue == ""
+	if isListRequest && isFirstPage && isLargeList(page) {
+		return page, l.awaitTurn(ctx)
+	}
+	return page, nil
 }
 
-// isLargeList extrapolates from the first page. A list that fits in one is in memory already.
+// isLargeList extrapolates from the first page. A list that fits in one page is in memory already.
 func isLargeList(first kubernetes.ListResponse) bool {
 	read := int64(len(first.Kvs))
 	if read == 0 || read == first.Count {
@@ -58,7 +65,7 @@ func isLargeList(first kubernetes.ListResponse) bool {
 	return size/read*first.Count >= largeListBytes
 }
 
-// awaitTurn takes the token until ctx is done, or gives up on it after largeListTimeout.
+// awaitTurn takes the token until ctx is done. After largeListTimeout it continues without the token.
 func (l listLimiter) awaitTurn(ctx context.Context) error {
 	select {
 	case l.large <- struct{}{}:

@@ -21,8 +21,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
-// A configuration holds the schemas of all types, so one is created for each
-// use and not retained.
+// openAPIV2Config returns a new configuration. A configuration contains the schemas of all types, so it
+// is created for each use and not retained.
 
 func openAPIV2Config() *openapicommon.Config {
 	c := genericapiserver.DefaultOpenAPIConfig(openAPIDefinitions(), openAPINamer())

@@ -248,7 +248,7 @@ func (s *Server) kubeletClient() kubeletclient.KubeletClientConfig {
 }
 
 // proxyTransport carries the proxy subresources of pods, services and nodes. As upstream, it
-// verifies no certificate, because the name to expect in a pod's is unknown.
+// verifies no certificate, because the name to expect in a pod's certificate is unknown.
 func proxyTransport() *http.Transport {
 	return utilnet.SetTransportDefaults(&http.Transport{
 		DialContext:     (&net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}).DialContext,

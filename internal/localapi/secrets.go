@@ -29,7 +29,8 @@ func (s *Server) RewriteSecrets(ctx context.Context) error {
 	}
 	client := a.storages.client
 	var first error
-	for from := secretsPrefix; ; {
+	from := secretsPrefix
+	for {
 		page, err := client.KV.Get(ctx, from, clientv3.WithRange(clientv3.GetPrefixRangeEnd(secretsPrefix)), clientv3.WithLimit(rewritePage))
 		if err != nil {
 			return errors.Join(first, fmt.Errorf("list Secrets: %w", err))

@@ -12,7 +12,7 @@ import (
 	podsecurityv1 "k8s.io/pod-security-admission/admission/api/v1"
 )
 
-// Security holds the optional restrictions of a Server. The zero value has upstream's defaults.
+// Security contains the optional restrictions of a Server. The zero value has upstream's defaults.
 type Security struct {
 	// PodSecurity is the Pod Security level of namespaces that have no label for it, except
 	// kube-system. Default: privileged.

@@ -83,7 +83,7 @@ type Config struct {
 	SecretTransformer value.Transformer
 	// Preemption lets a pending pod displace pods of lower priority.
 	Preemption bool
-	// Security holds optional restrictions.
+	// Security contains optional restrictions.
 	Security Security
 	// Metrics receives the store's metrics. May be nil.
 	Metrics prometheus.Registerer
@@ -125,7 +125,7 @@ func (c Config) validate() error {
 	}
 	if host, _, err := net.SplitHostPort(c.Listen[0]); err != nil {
 		errs = append(errs, fmt.Errorf("listen address %q: %w", c.Listen[0], err))
-	} else if ip := net.ParseIP(host); ip == nil || !ip.IsLoopback() && !ip.IsUnspecified() {
+	} else if ip := net.ParseIP(host); !ip.IsLoopback() && !ip.IsUnspecified() {
 		errs = append(errs, fmt.Errorf("listen address %q: the first must be a loopback IP address, or 0.0.0.0 or :: for all addresses", c.Listen[0]))
 	}
 	if _, err := netip.ParsePrefix(c.ServiceCIDR); err != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
-// servingCertificate provides the API's certificate to upstream's server, which uses a renewed one
+// servingCertificate provides the API's certificate to upstream's server, which uses a renewed certificate
 // from the next handshake on.
 type servingCertificate struct {
 	leaf *pki.Leaf

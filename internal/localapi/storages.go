@@ -172,7 +172,7 @@ func (s *storages) close() error {
 
 // A resourceStorage ends its watches when it is destroyed, as a watch cache
 // would. The storage of a custom resource is replaced when its definition
-// changes, and a surviving watch would keep pruning objects by the old schema.
+// changes, and a surviving watch would continue to prune objects by the old schema.
 type resourceStorage struct {
 	storage.Interface
 

@@ -35,12 +35,12 @@ const (
 	tokenCacheTTL = 10 * time.Second
 )
 
-// tokens holds what service account tokens are signed and verified with.
+// tokens contains the issuers and keys with which service account tokens are signed and verified.
 type tokens struct {
 	issuer string
 	key    crypto.Signer
 
-	// These include the previous ones.
+	// These include the previous issuers and keys.
 	issuers    []string
 	publicKeys serviceaccount.PublicKeysGetter
 }
@@ -48,8 +48,10 @@ type tokens struct {
 func (s *Server) prepareTokens() error {
 	issuers, err := s.pki.TokenIssuers(s.cfg.TokenIssuer)
 	if s.cfg.TokenIssuer != "" {
-		// An issuer is set for outside verifiers, some of which accept only RS256.
-		err = errors.Join(err, s.pki.UseRSATokenKey())
+		// An issuer is set for outside verifiers, some of which accept only RS256. The key is needed
+		// whether or not the issuer has been recorded.
+		errKey := s.pki.UseRSATokenKey()
+		err = errors.Join(err, errKey)
 	}
 	if err != nil { // a full disk must not prevent the start
 		s.log.Warn("cannot store the token issuer and its key; will retry at the next start", "err", err)
@@ -99,8 +101,8 @@ func (t tokens) installDiscovery(server *genericapiserver.GenericAPIServer) erro
 }
 
 // tokenGetter looks up the object that a token is bound to. Tokens are rarely bound to Secrets and
-// webhook configurations, so those are read without an informer. One for Secrets would also keep the
-// server from becoming ready while their encryption key is missing.
+// webhook configurations, so those are read without an informer. An informer for Secrets would also
+// prevent the server from becoming ready while their encryption key is missing.
 type tokenGetter struct {
 	serviceaccount.ServiceAccountTokenGetter
 

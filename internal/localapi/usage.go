@@ -72,9 +72,10 @@ func (u *usage) inUse(ctx context.Context, resource schema.GroupResource) (bool,
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.used[resource] = u.used[resource] || slices.ContainsFunc(found.Kvs, func(kv *mvccpb.KeyValue) bool {
-		return !slices.Contains(defaultKeys, string(kv.Key))
-	})
+	isUse := func(kv *mvccpb.KeyValue) bool { return !slices.Contains(defaultKeys, string(kv.Key)) }
+	hasObjects := slices.ContainsFunc(found.Kvs, isUse)
+	// A creation may have marked the resource as used since the query.
+	u.used[resource] = u.used[resource] || hasObjects
 	return u.used[resource], nil
 }
 

@@ -23,7 +23,7 @@ import (
 //go:embed policy.yaml
 var defaultPolicy []byte
 
-// LoadPolicy reads a Policy of audit.k8s.io/v1 from a file, or returns the default one if file is "".
+// LoadPolicy reads a Policy of audit.k8s.io/v1 from a file, or returns the default policy if file is "".
 func LoadPolicy(file string) (audit.PolicyRuleEvaluator, error) {
 	if file == "" {
 		return parsePolicy(defaultPolicy)
@@ -61,8 +61,8 @@ type Config struct {
 	MaxSize    int    // in MiB, at which the file is rotated
 	MaxBackups int    // number of rotated files that are retained
 	MaxAge     int    // in days, after which a rotated file is removed; 0 for no limit
-	// Report receives the error of each write that fails after one that succeeded, and nil when
-	// writes succeed again. Calls do not overlap.
+	// Report receives the error when writes begin to fail, and nil when they succeed again.
+	// Calls do not overlap.
 	Report func(error)
 }
 

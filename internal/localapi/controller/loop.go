@@ -60,7 +60,8 @@ func (l Loop) Run(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), synced...) {
 		return ctx.Err()
 	}
-	for failures := 0; ; {
+	failures := 0
+	for {
 		var backoff <-chan time.Time
 		if err := l.Reconcile(ctx); err == nil {
 			failures = 0

@@ -58,7 +58,7 @@ func newDefinition(crd *apiextensionsv1.CustomResourceDefinition) (*Definition, 
 			d.Versions = append(d.Versions, v.Name)
 		}
 	}
-	// With the digest, the shared handler notices a new schema and ends the watches of the old one.
+	// With the digest, the shared handler notices a new schema and ends the watches of the old schema.
 	d.placeholder = &apiextensionsv1.CustomResourceValidation{OpenAPIV3Schema: &apiextensionsv1.JSONSchemaProps{
 		Type: "object", XPreserveUnknownFields: new(true), Description: d.Digest,
 	}}

@@ -119,7 +119,7 @@ func (f fixedInformer) Informer() cache.SharedIndexInformer {
 
 func (f fixedInformer) Lister() crdlisters.CustomResourceDefinitionLister { return f }
 
-// Get returns the definition with its current metadata and conditions. A deleted one has no
+// Get returns the definition with its current metadata and conditions. A deleted definition has no
 // conditions: its handler serves no request, but still decodes the last events of its watches.
 func (f fixedInformer) Get(name string) (*apiextensionsv1.CustomResourceDefinition, error) {
 	crd := *f.crd

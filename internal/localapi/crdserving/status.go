@@ -21,8 +21,12 @@ type statusTransport struct {
 
 func (t statusTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	response, err := t.next.RoundTrip(r)
-	if err != nil || !isStatusUpdate(r) || response.StatusCode != http.StatusOK || response.Header.Get("Content-Type") != runtime.ContentTypeProtobuf {
+	if err != nil {
 		return response, err
+	}
+	isProtobuf := response.Header.Get("Content-Type") == runtime.ContentTypeProtobuf
+	if !isStatusUpdate(r) || response.StatusCode != http.StatusOK || !isProtobuf {
+		return response, nil
 	}
 	original := response.Body
 	defer original.Close()

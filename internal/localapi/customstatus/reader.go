@@ -48,7 +48,7 @@ func (r *Reader) Read(ctx context.Context, defined []schema.GroupResource) ([]Re
 	var all []Resource
 	current := make(map[schema.GroupResource]reading, len(defined))
 	for _, resource := range defined {
-		// The count comes first, so that a write during the read causes another one.
+		// The count comes first, so that a write during the read causes another read.
 		writes := r.writeCount(resource)
 		if last, ok := r.last[resource]; !ok || last.writes != writes {
 			resources, err := r.read(ctx, resource)

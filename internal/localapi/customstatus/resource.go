@@ -37,7 +37,7 @@ type Resource struct {
 	Renewal time.Time
 }
 
-// stored holds the fields that are read of an object.
+// stored contains the fields of an object that this package reads.
 type stored struct {
 	Kind     string `json:"kind"`
 	Metadata struct {
@@ -69,7 +69,7 @@ type condition struct {
 // parse returns the status of a stored object. It returns false if the object is not from a manifest or a
 // chart, or its status shows nothing that may become a problem.
 func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
-	// A definition may give these fields other types. The decoder skips those, and reads the rest.
+	// A definition may give these fields other types. The decoder skips such fields, and reads the rest.
 	var object stored
 	_ = json.Unmarshal(data, &object)
 	meta := &object.Metadata
@@ -101,8 +101,9 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 	return r, true
 }
 
-// isDeclared reports whether the object comes from a manifest or a chart. Operators copy labels and
-// annotations to the objects that they derive from a custom resource, whose problems it shows itself.
+// isDeclared reports whether the object comes from a manifest or a chart. An object that an operator has derived
+// from a custom resource does not count, although it may have copied labels and annotations: the custom
+// resource shows its problems.
 func (s *stored) isDeclared() bool {
 	meta := &s.Metadata
 	isDerived := slices.ContainsFunc(meta.OwnerReferences, func(owner metav1.OwnerReference) bool {
@@ -110,7 +111,8 @@ func (s *stored) isDeclared() bool {
 		isCustom := strings.Contains(group, ".") && !strings.HasSuffix(group, ".k8s.io")
 		return isCustom && owner.Controller != nil && *owner.Controller
 	})
-	return !isDerived && (meta.Labels[manifestLabel] != "" || meta.Annotations[releaseAnnotation] != "")
+	hasMark := meta.Labels[manifestLabel] != "" || meta.Annotations[releaseAnnotation] != ""
+	return hasMark && !isDerived
 }
 
 func (s *stored) condition(kind, status string) (condition, bool) {

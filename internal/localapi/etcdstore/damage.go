@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	// lockTimeout is for the database's own lock, which is uncontended while the store's lock is
-	// held.
+	// lockTimeout is for the database's own lock, which is uncontended while the store is locked.
 	lockTimeout = time.Second
 	// minFreeForNewStore is the space that a new store allocates: three log segments and the
 	// initial database.
@@ -68,7 +67,7 @@ func checkFreeSpace(dir string) error {
 }
 
 // checkFiles checks the store's files before etcd opens them. etcd would treat an incomplete store
-// as a new one, and it opens its database in a goroutine where corruption crashes the process.
+// as a new store, and it opens its database in a goroutine where corruption crashes the process.
 func checkFiles(dir string) error {
 	logs, err := filepath.Glob(filepath.Join(walDir(dir), "*.wal"))
 	if err != nil {
@@ -91,7 +90,10 @@ func checkFiles(dir string) error {
 	if len(logs) == 0 {
 		return fmt.Errorf("%s contains no write-ahead log", walDir(dir))
 	}
-	return errors.Join(checkLog(walDir(dir)), checkDatabase(DatabaseFile(dir)))
+	// The two checks are independent, and the error names all damage.
+	errLog := checkLog(walDir(dir))
+	errDatabase := checkDatabase(DatabaseFile(dir))
+	return errors.Join(errLog, errDatabase)
 }
 
 // checkLog reads the whole write-ahead log. A torn last record is not corruption, because its write

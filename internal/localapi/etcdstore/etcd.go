@@ -71,8 +71,8 @@ var setLogSegment = sync.OnceFunc(func() { wal.SegmentSizeBytes = logSegment })
 
 // Config configures a Store. All exported fields are required.
 type Config struct {
-	Dir    string // holds the data
-	RunDir string // holds the socket; created with mode 0700
+	Dir    string // contains the data
+	RunDir string // contains the socket; created with mode 0700
 	quota  int64  // maximum size of the database in bytes; default: storeQuota
 	Log    *slog.Logger
 	elect  time.Duration // default: electInterval
@@ -115,8 +115,8 @@ func startEtcd(ctx context.Context, cfg Config) (*Store, error) {
 	s.preallocate()
 	if len(server.Server.Alarms()) > 0 {
 		s.guard.alarm.Store(true)
-		// An alarm outlives the process, and 0.2.0 raised it at a lower size. The API's start needs
-		// it cleared; after a failure, maintenance retries.
+		// An alarm outlives the process, and 0.2.0 raised it at a lower size. The API cannot start
+		// until the alarm is cleared. After a failure, maintenance retries.
 		client := s.Client()
 		defer func() { _ = client.Close() }() // returns only its own cancellation
 		if err := s.reclaim(ctx, client); err != nil {
@@ -226,7 +226,7 @@ func etcdConfig(store Config, socket string, log *zap.Logger) *embed.Config {
 	cfg.MaxWalFiles = 2
 	cfg.BackendBatchInterval = batchInterval
 	cfg.BackendBatchLimit = batchLimit
-	// 5 ticks is the minimum
+	// etcd requires an election timeout of at least five ticks.
 	cfg.TickMs = uint(tick.Milliseconds())
 	cfg.ElectionMs = uint(5 * tick.Milliseconds())
 	cfg.AutoCompactionRetention = "0" // see retention

@@ -33,7 +33,7 @@ const (
 	// cleanupPeriod is how long after a deletion all routine writes count as part of it. The final
 	// status of a pod and the removal of finalizers follow only after the pod's grace period.
 	cleanupPeriod = 15 * time.Minute
-	// maxUncommitted bounds the bytes held in memory until the next commit to the database.
+	// maxUncommitted bounds the bytes that stay in memory until the next commit to the database.
 	maxUncommitted = 1 << 20
 )
 
@@ -116,6 +116,7 @@ func (g *guard) shortage(class writeClass) *health.Problem {
 	case routine:
 		minFree = minFreeToWrite
 	case cleanup:
+		// A cleanup has no limit of its own.
 	}
 	if free := freeBytes(g.dir); free < minFree {
 		return &health.Problem{
@@ -226,7 +227,8 @@ func (g guarded) OptimisticDelete(ctx context.Context, key string, expectedRevis
 func (g guarded) classify(ctx context.Context, key string, size int, create bool) (writeClass, error) {
 	if create {
 		needed := slices.ContainsFunc(routinePrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
-		if size <= maxRoutineGrowth && (needed || !g.guard.ready.Load()) {
+		isPrivileged := needed || !g.guard.ready.Load()
+		if size <= maxRoutineGrowth && isPrivileged {
 			return routine, nil
 		}
 		return creation, nil
@@ -248,5 +250,9 @@ func (g guarded) classify(ctx context.Context, key string, size int, create bool
 // begins with an update if the object has finalizers or a grace period.
 func isCleanupRequest(ctx context.Context) bool {
 	info, ok := request.RequestInfoFrom(ctx)
-	return ok && (info.Verb == "delete" || info.Verb == "deletecollection" || info.Subresource == "eviction" || info.Subresource == "scale")
+	if !ok {
+		return false
+	}
+	deletes := info.Verb == "delete" || info.Verb == "deletecollection" || info.Subresource == "eviction"
+	return deletes || info.Subresource == "scale"
 }

@@ -166,7 +166,10 @@ func TestReserve(t *testing.T) {
 		}
 	}
 
-	if err := errors.Join(hog.Truncate(0), s.guard.reserve.refill()); err != nil {
+	if err := hog.Truncate(0); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.guard.reserve.refill(); err != nil {
 		t.Fatal(err)
 	}
 	if got := s.guard.reserve.size(); got != reserveSize || s.Shortage() != nil {

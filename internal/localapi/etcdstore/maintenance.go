@@ -28,7 +28,7 @@ const (
 	commitsToCount = 4
 )
 
-// maintain keeps the store's files small until ctx is done. Compaction drops old history and
+// maintain limits the size of the store's files until ctx is done. Compaction drops old history and
 // the database reuses that space, but only defragmentation returns it to the filesystem.
 func (s *Store) maintain(ctx context.Context) {
 	client := s.Client()
@@ -92,7 +92,9 @@ func (s *Store) reclaim(ctx context.Context, client *clientv3.Client) error {
 		s.compactedSize = backend.SizeInUse()
 	}
 	gain := backend.Size() - backend.SizeInUse()
-	if (full || gain > backend.Size()/2) && gain > minDefragGain && freeBytes(s.dir) > uint64(backend.SizeInUse())+minFreeToGrow {
+	isMostlyFree := gain > backend.Size()/2
+	isDue := full || isMostlyFree
+	if isDue && gain > minDefragGain && s.hasSpaceForCopy() {
 		before := backend.Size()
 		if err := backend.Defrag(); err != nil {
 			return fmt.Errorf("defragment the store: %w", err)
@@ -106,6 +108,11 @@ func (s *Store) reclaim(ctx context.Context, client *clientv3.Client) error {
 	return nil
 }
 
+// hasSpaceForCopy reports whether the disk has space for the copy of the database that defragmentation writes.
+func (s *Store) hasSpaceForCopy() bool {
+	return freeBytes(s.dir) > uint64(s.SizeInUse())+minFreeToGrow
+}
+
 // compactionDue reports whether dropping the history early may end a shortage, or must prevent
 // etcd's alarm. It makes watchers list again, so routine writes to a full store do not each cause it.
 func (s *Store) compactionDue() bool {
@@ -115,12 +122,14 @@ func (s *Store) compactionDue() bool {
 	}
 	lastCleanup := s.guard.lastCleanup.Load()
 	deleted := lastCleanup != nil && lastCleanup.After(s.compactedAt)
-	return deleted || size-s.compactedSize > s.quota/16 || time.Since(s.compactedAt) >= maintenanceInterval
+	hasGrown := size-s.compactedSize > s.quota/16
+	isOverdue := time.Since(s.compactedAt) >= maintenanceInterval
+	return deleted || hasGrown || isOverdue
 }
 
 // refreshSizeInUse updates the reported size in use. The database counts the pages that a commit
-// freed only at a later commit, once their readers are gone, and an idle store has none. So this
-// forces commits that change nothing.
+// freed only at a later commit, once their readers are gone, and an idle store has no later commit. So
+// refreshSizeInUse forces commits that change nothing.
 func (s *Store) refreshSizeInUse(ctx context.Context) error {
 	backend := s.server.Server.Backend()
 	backend.ForceCommit()

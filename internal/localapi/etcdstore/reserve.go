@@ -11,14 +11,14 @@ import (
 )
 
 const (
-	// reserveSize is the disk space that the store holds back for a full disk.
+	// reserveSize is the disk space that the store sets aside for a full disk.
 	reserveSize = 32 << 20
 	// minFreeToBoot is the free space that ReleaseReserve aims for. The container runtime and the
 	// pods need some too.
 	minFreeToBoot = 16 << 20
 )
 
-// A reserve is a file that occupies disk space without holding data. It shrinks just before a write
+// A reserve is a file that occupies disk space and contains no data. It shrinks just before a write
 // that the disk has no space for, because the process that filled the disk would take whatever is
 // released early. Its methods may be called concurrently.
 type reserve struct {
@@ -36,18 +36,19 @@ func (r *reserve) size() int64 {
 	return info.Size()
 }
 
-// release shrinks the reserve, to no less than keep bytes, until the disk has want bytes free. A
+// release shrinks the reserve, to no less than minSize bytes, until the disk has want bytes free. A
 // failure shows as a lack of free space.
-func (r *reserve) release(want uint64, keep int64) {
+func (r *reserve) release(want uint64, minSize int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	free := freeBytes(r.dir)
 	size := r.size()
-	if free >= want || size <= keep {
+	if free >= want || size <= minSize {
 		return
 	}
 	const margin = 1 << 20 // for the writes that follow, and the filesystem's rounding
-	_ = os.Truncate(r.path(), max(size-int64(want-free)-margin, keep))
+	missing := int64(want-free) + margin
+	_ = os.Truncate(r.path(), max(size-missing, minSize))
 }
 
 // refill restores the reserve if that leaves enough space to create objects.

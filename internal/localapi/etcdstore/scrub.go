@@ -16,9 +16,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// etcd has no call that retires its log. It starts a new segment when one is full, and deletes those
-// that are older than both the last two and its last snapshot. These writes fill more than two
-// segments, and cause a snapshot after the first.
+// etcd has no call that retires its log. It starts a new segment when a segment is full, and deletes the
+// segments that are older than both the last two and its last snapshot. So Scrub writes a filler: enough
+// to fill more than two segments, and to cause a snapshot after the first.
 const (
 	fillerKey     = "/holdfast.dev/filler"
 	fillerWrites  = 2*snapshotEntries + 24

@@ -96,7 +96,7 @@ func Restore(ctx context.Context, dir, snapshot string, now time.Time, log *slog
 	return errors.Join(err, lock.Close())
 }
 
-// importKeys copies the keys and leases of the database from into the empty database to, which
+// importKeys copies the keys and leases of the database at from into the empty database at to. The target
 // retains its other buckets, such as its position in the log.
 func importKeys(to, from string, now time.Time) error {
 	source, err := bolt.Open(from, 0o600, &bolt.Options{ReadOnly: true, Timeout: lockTimeout})

@@ -72,7 +72,7 @@ func (s *Store) Close() error {
 // Size returns the size of the database file in bytes.
 func (s *Store) Size() int64 { return s.server.Server.Backend().Size() }
 
-// SizeInUse returns how many bytes of the database file hold data.
+// SizeInUse returns how many bytes of the database file contain data.
 func (s *Store) SizeInUse() int64 { return s.server.Server.Backend().SizeInUse() }
 
 // Quota returns the size in bytes to which the database may grow.
@@ -84,7 +84,7 @@ func lockDir(dir string) (io.Closer, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the store's directory: %w", err)
 	}
-	// etcd's own locks block forever; this one fails at once.
+	// etcd's own locks block forever, whereas this lock fails at once.
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("open the store's lock: %w", err)
@@ -126,7 +126,7 @@ func checkFormat(dir string) error {
 }
 
 // writeFormat records the format version once the store has served. A store that has this file and
-// lacks etcd's is damaged; one without it is new.
+// lacks etcd's files is damaged. A store without this file is new.
 func writeFormat(dir string) error {
 	text := strconv.Itoa(Format) + "\n"
 	if current, err := os.ReadFile(formatFile(dir)); err == nil && string(current) == text {

@@ -26,7 +26,7 @@ const maxSizeHint = 8 << 20
 type item struct {
 	id     string
 	format format
-	// build is called with cache.building held.
+	// build is called with cache.building locked.
 	build func() ([]byte, error)
 }
 

@@ -93,7 +93,8 @@ func decodeFragment(data []byte) ([]entry, error) {
 		var fields [3][]byte
 		for i := range fields {
 			var n int
-			if fields[i], n = protowire.ConsumeBytes(data); n < 0 {
+			fields[i], n = protowire.ConsumeBytes(data)
+			if n < 0 {
 				return nil, fmt.Errorf("decode a fragment: %w", protowire.ParseError(n))
 			}
 			data = data[n:]

@@ -52,8 +52,8 @@ type Config struct {
 	Build string
 	// Routes are the built-in routes, each with its own root path.
 	Routes []*restful.WebService
-	// V2 and V3 return the configurations for Routes. One holds the schemas of all types, so it is
-	// not retained.
+	// V2 and V3 return the configurations for Routes. A configuration contains the schemas of all types,
+	// so it is not retained.
 	V2 func() *common.Config
 	V3 func() *common.OpenAPIV3Config
 	// Extensions and Definitions are the further sources of documents.
@@ -81,7 +81,8 @@ type source struct {
 // New returns a Service. It builds no document.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, cache: newCache(cfg.Dir, cfg.DiskFull, cfg.Log), changed: make(chan struct{}, 1)}
-	s.staticV2, s.staticV3 = s.staticSourcesV2(), s.staticSourcesV3()
+	s.staticV2 = s.staticSourcesV2()
+	s.staticV3 = s.staticSourcesV3()
 	return s
 }
 
@@ -98,7 +99,7 @@ func (s *Service) DefinitionsChanged() {
 	}
 }
 
-// Run builds the expensive documents before a client waits for them, and removes outdated ones,
+// Run builds the expensive documents before a client waits for them, and removes outdated documents,
 // until ctx is done. Requests are served without it too.
 func (s *Service) Run(ctx context.Context) {
 	quiet := time.NewTimer(prefetchDelay)

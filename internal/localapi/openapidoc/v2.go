@@ -44,7 +44,8 @@ func (s *Service) ServeV2(w http.ResponseWriter, r *http.Request) {
 	if acceptsGzip(r) {
 		w.Header().Set("Content-Encoding", "gzip")
 		compressor, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
-		if err = s.writeV2(compressor, sources, f); err == nil {
+		err = s.writeV2(compressor, sources, f)
+		if err == nil {
 			err = compressor.Close()
 		}
 	} else {
@@ -57,7 +58,7 @@ func (s *Service) ServeV2(w http.ResponseWriter, r *http.Request) {
 		if r.Context().Err() == nil {
 			s.cfg.Log.Warn("cannot serve the OpenAPI document of version 2", "err", err)
 		}
-		panic(http.ErrAbortHandler) // the client must not take the part that was sent for the whole
+		panic(http.ErrAbortHandler) // the client must not mistake the part that was sent for the whole
 	}
 }
 
@@ -70,8 +71,8 @@ func acceptsGzip(r *http.Request) bool {
 	return false
 }
 
-// writeV2 merges the fragments, with one of them in memory at a time. Of the entries that several
-// have, such as the definition of ObjectMeta, the first is used.
+// writeV2 merges the fragments, with one fragment in memory at a time. If several fragments have the
+// same entry, such as the definition of ObjectMeta, the first is used.
 func (s *Service) writeV2(w io.Writer, sources []source, f format) error {
 	var document documentWriter = &jsonWriter{w: w}
 	if f == formatProtobuf {

@@ -48,7 +48,7 @@ func notMissing(err error) error {
 	return err
 }
 
-// save writes the key first, so that a certificate on disk always has one.
+// save writes the key first, so that a certificate on disk always has a key.
 func (a *Authority) save(name string, certPEM []byte, key *ecdsa.PrivateKey) error {
 	if err := a.saveKey(name, key); err != nil {
 		return err

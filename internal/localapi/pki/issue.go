@@ -36,7 +36,7 @@ type Pair struct {
 	CertFile, KeyFile string
 }
 
-// A Leaf is a certificate that Renew keeps valid. Its methods may be called concurrently with
+// A Leaf is a certificate that Renew reissues before it expires. Its methods may be called concurrently with
 // Renew.
 type Leaf struct {
 	request Request
@@ -56,8 +56,8 @@ func (l *Leaf) Pair() Pair { return l.current.Load().pair }
 // TLS returns the current certificate for a handshake.
 func (l *Leaf) TLS() *tls.Certificate { return l.current.Load().tls }
 
-// Issue returns the certificate for r: the stored one if it is still valid, else a new one. A
-// corrupt one is replaced silently, since no client depends on it. Later calls of Renew include it.
+// Issue returns the stored certificate for r if it is still valid, or else a new certificate. A corrupt
+// certificate is replaced silently, since no client depends on it. Later calls of Renew include the result.
 func (a *Authority) Issue(r Request) (*Leaf, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -77,7 +77,7 @@ func (a *Authority) Issue(r Request) (*Leaf, error) {
 	return leaf, a.activateLocked(leaf, encode("CERTIFICATE", cert.Raw), keyPEM)
 }
 
-// Renew reissues the certificates that are due and returns their base names. One that cannot be
+// Renew reissues the certificates that are due and returns their base names. A certificate that cannot be
 // reissued is left unchanged.
 func (a *Authority) Renew() (renewed []string, err error) {
 	a.mu.Lock()
@@ -133,7 +133,7 @@ func (a *Authority) create(r Request, generation string) (certPEM, keyPEM []byte
 	return certPEM, keyPEM, a.save(r.File, certPEM, key)
 }
 
-// activateLocked makes a stored certificate the leaf's current one.
+// activateLocked makes a stored certificate the leaf's current certificate.
 func (a *Authority) activateLocked(leaf *Leaf, certPEM, keyPEM []byte) error {
 	file := leaf.request.File
 	pair, err := tls.X509KeyPair(certPEM, keyPEM)
@@ -181,15 +181,20 @@ func (r Request) template() *x509.Certificate {
 // and all names of want. A certificate that expires too late, because the clock was ahead, is
 // accepted: a clock that resets at each boot must not shorten it.
 func (a *Authority) satisfies(cert, want *x509.Certificate) bool {
-	return !cert.NotBefore.After(a.cert.NotBefore) &&
-		(a.now().Before(a.renewal(cert)) || !cert.NotAfter.Before(a.cert.NotAfter)) &&
-		bytes.Equal(cert.RawIssuer, a.cert.RawSubject) &&
-		cert.CheckSignatureFrom(a.cert) == nil &&
-		cert.Subject.CommonName == want.Subject.CommonName &&
-		slices.Equal(sorted(cert.Subject.Organization), sorted(want.Subject.Organization)) &&
-		slices.Equal(cert.ExtKeyUsage, want.ExtKeyUsage) &&
-		containsAll(cert.DNSNames, want.DNSNames) &&
+	// A certificate that expires with its CA is never due, because a renewal could not extend it.
+	isDue := !a.now().Before(a.renewal(cert)) && cert.NotAfter.Before(a.cert.NotAfter)
+	startsTooLate := cert.NotBefore.After(a.cert.NotBefore)
+	if isDue || startsTooLate {
+		return false
+	}
+
+	isFromCA := bytes.Equal(cert.RawIssuer, a.cert.RawSubject) && cert.CheckSignatureFrom(a.cert) == nil
+	hasSubject := cert.Subject.CommonName == want.Subject.CommonName &&
+		slices.Equal(sorted(cert.Subject.Organization), sorted(want.Subject.Organization))
+	hasUsage := slices.Equal(cert.ExtKeyUsage, want.ExtKeyUsage)
+	hasNames := containsAll(cert.DNSNames, want.DNSNames) &&
 		containsAll(ipStrings(cert.IPAddresses), ipStrings(want.IPAddresses))
+	return isFromCA && hasSubject && hasUsage && hasNames
 }
 
 // renewal returns when a certificate is due for renewal.

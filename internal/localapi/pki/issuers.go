@@ -13,8 +13,8 @@ import (
 // issuersFile lists, one on each line, the issuers that have been configured.
 const issuersFile = "sa.issuers"
 
-// TokenIssuers records the issuer of service account tokens, unless it is "", and returns all that
-// were ever recorded, so that their tokens stay valid. If the record fails it returns them too.
+// TokenIssuers records the issuer of service account tokens, unless it is "". It returns all issuers that
+// were ever recorded, so that their tokens stay valid. It returns the issuers even with an error.
 func (a *Authority) TokenIssuers(current string) ([]string, error) {
 	data, err := os.ReadFile(a.path(issuersFile))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -1,6 +1,6 @@
 // Package pki manages the certificates and keys of one Holdfast instance.
 //
-// It owns one directory (mode 0700) that holds the CA in ca.crt and ca.key, the key for service
+// It owns one directory (mode 0700) that contains the CA in ca.crt and ca.key, the key for service
 // account tokens in sa.key, and NAME.crt and NAME.key for each issued certificate. Keys have mode
 // 0600. Issue and Renew retain a valid certificate, and reissue one that lacks a name or is past
 // two thirds of its lifetime.
@@ -47,7 +47,7 @@ const authorityName = "holdfast"
 
 // Config configures an Authority.
 type Config struct {
-	// Dir holds the files. Required.
+	// Dir contains the files. Required.
 	Dir string
 	// Lifetime is how long an issued certificate is valid. It is renewed when a third of that
 	// remains. Default: DefaultLifetime.
@@ -99,7 +99,8 @@ func Open(cfg Config) (*Authority, error) {
 	a.cert = cert
 	a.key = key
 	a.pem = encode("CERTIFICATE", cert.Raw)
-	if generated(cert) && (cert.NotBefore.After(begin) || cert.NotAfter.Before(never)) {
+	hasLimitedValidity := cert.NotBefore.After(begin) || cert.NotAfter.Before(never)
+	if generated(cert) && hasLimitedValidity {
 		if err := a.sign(key); err != nil {
 			return nil, err
 		}

@@ -27,7 +27,7 @@ type RenewerConfig struct {
 
 const defaultInterval = time.Minute
 
-// A Renewer renews the certificates of one CA. It polls rather than sleeping until one is due,
+// A Renewer renews the certificates of one CA. It polls rather than sleeping until a certificate is due,
 // because the clock can jump by years when it is first set, and because the required names change
 // with the host's addresses.
 type Renewer struct {

@@ -48,7 +48,7 @@ func (a *Authority) Revoke(leaf *Leaf) error {
 }
 
 // RevokeStored revokes the certificates with the base name file in a directory that no process
-// uses. The next Issue creates a new one.
+// uses. The next Issue creates a new certificate.
 func RevokeStored(dir, file string) error { return writeGeneration(dir, file, rand.Text()) }
 
 func writeGeneration(dir, file, generation string) error {

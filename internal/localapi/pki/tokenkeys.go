@@ -22,7 +22,7 @@ const (
 )
 
 // TokenKeys returns the keys of service account tokens, creating an RSA key if there is none. The
-// first signs, and all verify. A corrupt key is an error, because a new one would invalidate every
+// first key signs, and all verify. A corrupt key is an error, because a new key would invalidate every
 // pod's token.
 func (a *Authority) TokenKeys() ([]crypto.Signer, error) {
 	current, err := readSigner(a.path(tokenKeyFile))

@@ -84,7 +84,7 @@ func relevant(before, after any) bool {
 		return before.Spec.NodeName != after.Spec.NodeName || terminal(before) != terminal(after)
 	case *corev1.Node:
 		return !equality.Semantic.DeepEqual(before.(*corev1.Node).Status.VolumesInUse, after.Status.VolumesInUse)
-	default: // few, and rarely updated
+	default: // the other objects are few, and rarely updated
 		return true
 	}
 }
@@ -115,14 +115,32 @@ func (c *Controller) reconcile(ctx context.Context) error {
 }
 
 func (c *Controller) takeSnapshot() (snapshot, error) {
-	pods, err := c.pods.List(labels.Everything())
-	nodes, errNodes := c.nodes.List(labels.Everything())
-	claims, errClaims := c.claims.List(labels.Everything())
-	volumes, errVolumes := c.volumes.List(labels.Everything())
-	drivers, errDrivers := c.drivers.List(labels.Everything())
-	attachments, errAttachments := c.attachments.List(labels.Everything())
-	return newSnapshot(pods, nodes, claims, volumes, drivers, attachments),
-		errors.Join(err, errNodes, errClaims, errVolumes, errDrivers, errAttachments)
+	everything := labels.Everything()
+	pods, err := c.pods.List(everything)
+	if err != nil {
+		return snapshot{}, err
+	}
+	nodes, err := c.nodes.List(everything)
+	if err != nil {
+		return snapshot{}, err
+	}
+	claims, err := c.claims.List(everything)
+	if err != nil {
+		return snapshot{}, err
+	}
+	volumes, err := c.volumes.List(everything)
+	if err != nil {
+		return snapshot{}, err
+	}
+	drivers, err := c.drivers.List(everything)
+	if err != nil {
+		return snapshot{}, err
+	}
+	attachments, err := c.attachments.List(everything)
+	if err != nil {
+		return snapshot{}, err
+	}
+	return newSnapshot(pods, nodes, claims, volumes, drivers, attachments), nil
 }
 
 // detach deletes an attachment if a live read confirms that the volume is unused.

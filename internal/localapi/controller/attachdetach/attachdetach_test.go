@@ -193,10 +193,13 @@ func TestNeverDetachedBelowAPod(t *testing.T) {
 	second.Name, second.Spec.CSI.VolumeHandle, second.Spec.ClaimRef.UID = "pv2", "h2", "c2"
 	secondClaim.Name, secondClaim.UID, secondClaim.Spec.VolumeName = "c2", "c2", "pv2"
 	secondPod.Name, secondPod.Spec.Volumes[0].PersistentVolumeClaim.ClaimName = "p2", "c2"
-	_, err := client.CoreV1().PersistentVolumes().Create(t.Context(), second, metav1.CreateOptions{})
-	_, err2 := client.CoreV1().PersistentVolumeClaims("ns").Create(t.Context(), secondClaim, metav1.CreateOptions{})
-	_, err3 := pods.Create(t.Context(), secondPod, metav1.CreateOptions{})
-	if err := errors.Join(err, err2, err3); err != nil {
+	if _, err := client.CoreV1().PersistentVolumes().Create(t.Context(), second, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := client.CoreV1().PersistentVolumeClaims("ns").Create(t.Context(), secondClaim, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := pods.Create(t.Context(), secondPod, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	want(t, client, 2)

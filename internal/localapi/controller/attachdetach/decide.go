@@ -38,8 +38,9 @@ func index[T metav1.Object](list []T, key func(metav1.Object) string) map[string
 	return all
 }
 
-// decide returns the attachments to create and to delete, sorted by name. One that is being deleted
-// is in neither list, and is recreated once it is gone. Those of other controllers are left alone.
+// decide returns the attachments to create and to delete, sorted by name. An attachment that is being
+// deleted is in neither list, and is recreated once it is gone. The attachments of other controllers are
+// left alone.
 func decide(snap snapshot) (attach, detach []*storagev1.VolumeAttachment) {
 	desired := map[string]*storagev1.VolumeAttachment{}
 	for _, pod := range snap.pods {
@@ -59,7 +60,8 @@ func decide(snap snapshot) (attach, detach []*storagev1.VolumeAttachment) {
 		}
 	}
 	for name, a := range snap.attachments {
-		if desired[name] == nil && a.DeletionTimestamp == nil && managed(a) && snap.unused(a) {
+		isUndesired := desired[name] == nil && a.DeletionTimestamp == nil
+		if isUndesired && managed(a) && snap.unused(a) {
 			detach = append(detach, a)
 		}
 	}
@@ -69,8 +71,8 @@ func decide(snap snapshot) (attach, detach []*storagev1.VolumeAttachment) {
 	return attach, detach
 }
 
-// managed reports whether an attachment is of the kind that attachmentOf creates. For any other,
-// the Node's volumesInUse cannot tell whether it is still needed.
+// managed reports whether an attachment is of the kind that attachmentOf creates. For any other
+// attachment, the Node's volumesInUse does not show whether it is still needed.
 func managed(a *storagev1.VolumeAttachment) bool {
 	digest, ok := strings.CutPrefix(a.Name, "csi-")
 	return ok && len(digest) == hex.EncodedLen(sha256.Size) && a.Spec.Source.PersistentVolumeName != nil

@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// interPodReasons returns the affinity and spread rules that keep pod off the node. With one node,
+// interPodReasons returns the affinity and spread rules that exclude pod from the node. With one node,
 // each topology that the node has a label for is that node, so a term only tests whether some pod
 // on it matches.
 func interPodReasons(pod *corev1.Pod, snap *snapshot) []string {
@@ -16,26 +16,50 @@ func interPodReasons(pod *corev1.Pod, snap *snapshot) []string {
 	if !affinitySatisfied(pod, snap) {
 		reasons = append(reasons, reasonAffinity)
 	}
-	if slices.ContainsFunc(antiAffinityTerms(pod), func(t corev1.PodAffinityTerm) bool {
-		return snap.hasLabel(t.TopologyKey) && slices.ContainsFunc(snap.pods, func(other *corev1.Pod) bool { return snap.matches(t, pod, other) })
-	}) {
+	if violatesAntiAffinity(pod, snap) {
 		reasons = append(reasons, reasonAntiAffinity)
 	}
-	if slices.ContainsFunc(snap.pods, func(other *corev1.Pod) bool {
-		return slices.ContainsFunc(antiAffinityTerms(other), func(t corev1.PodAffinityTerm) bool {
-			return snap.hasLabel(t.TopologyKey) && snap.matches(t, other, pod)
-		})
-	}) {
+	if violatesExistingAntiAffinity(pod, snap) {
 		reasons = append(reasons, reasonExistingAnti)
 	}
-	// A single domain has no skew. A constraint fails only if the node lacks its label or it
-	// requires more domains.
-	if slices.ContainsFunc(pod.Spec.TopologySpreadConstraints, func(c corev1.TopologySpreadConstraint) bool {
-		return c.WhenUnsatisfiable == corev1.DoNotSchedule && (!snap.hasLabel(c.TopologyKey) || snap.exceedsSkew(c, pod))
-	}) {
+	if violatesSpread(pod, snap) {
 		reasons = append(reasons, reasonSpread)
 	}
 	return reasons
+}
+
+// violatesAntiAffinity reports whether an anti-affinity term of pod matches a pod on the node.
+func violatesAntiAffinity(pod *corev1.Pod, snap *snapshot) bool {
+	return slices.ContainsFunc(snap.pods, func(other *corev1.Pod) bool { return snap.repels(pod, other) })
+}
+
+// violatesExistingAntiAffinity reports whether an anti-affinity term of a pod on the node matches pod.
+func violatesExistingAntiAffinity(pod *corev1.Pod, snap *snapshot) bool {
+	return slices.ContainsFunc(snap.pods, func(other *corev1.Pod) bool { return snap.repels(other, pod) })
+}
+
+// repels reports whether an anti-affinity term of owner forbids it to share the node with other.
+func (snap *snapshot) repels(owner, other *corev1.Pod) bool {
+	for _, term := range antiAffinityTerms(owner) {
+		if snap.hasLabel(term.TopologyKey) && snap.matches(term, owner, other) {
+			return true
+		}
+	}
+	return false
+}
+
+// violatesSpread reports whether a topology spread constraint excludes pod. A single domain has no
+// skew, so a constraint fails only if the node lacks its label or it requires more domains.
+func violatesSpread(pod *corev1.Pod, snap *snapshot) bool {
+	for _, c := range pod.Spec.TopologySpreadConstraints {
+		if c.WhenUnsatisfiable != corev1.DoNotSchedule {
+			continue
+		}
+		if !snap.hasLabel(c.TopologyKey) || snap.exceedsSkew(c, pod) {
+			return true
+		}
+	}
+	return false
 }
 
 // affinitySatisfied reports whether each required affinity term matches a pod on the node. As
@@ -45,19 +69,25 @@ func affinitySatisfied(pod *corev1.Pod, snap *snapshot) bool {
 		return true
 	}
 	terms := pod.Spec.Affinity.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution
-	anyMatch := false
-	first := true
-	satisfied := true
+	anyTermMatches := false
+	allTermsMatch := true
+	matchesOwnTerms := true
 	for _, t := range terms {
 		if !snap.hasLabel(t.TopologyKey) {
 			return false
 		}
-		found := slices.ContainsFunc(snap.pods, func(other *corev1.Pod) bool { return snap.matches(t, pod, other) })
-		anyMatch = anyMatch || found
-		satisfied = satisfied && found
-		first = first && snap.matches(t, pod, pod)
+		if slices.ContainsFunc(snap.pods, func(other *corev1.Pod) bool { return snap.matches(t, pod, other) }) {
+			anyTermMatches = true
+		} else {
+			allTermsMatch = false
+		}
+		if !snap.matches(t, pod, pod) {
+			matchesOwnTerms = false
+		}
 	}
-	return satisfied || first && !anyMatch
+
+	mayBeFirst := matchesOwnTerms && !anyTermMatches
+	return allTermsMatch || mayBeFirst
 }
 
 func antiAffinityTerms(pod *corev1.Pod) []corev1.PodAffinityTerm {

@@ -55,6 +55,7 @@ func (r rejectionBackoff) reason(pod *corev1.Pod) string {
 // because it was deleted.
 func rejected(pod *corev1.Pod) bool {
 	created := func(s corev1.ContainerStatus) bool { return s.ContainerID != "" }
-	return pod.Status.Phase == corev1.PodFailed && pod.DeletionTimestamp == nil &&
-		!slices.ContainsFunc(pod.Status.InitContainerStatuses, created) && !slices.ContainsFunc(pod.Status.ContainerStatuses, created)
+	hasFailed := pod.Status.Phase == corev1.PodFailed && pod.DeletionTimestamp == nil
+	hadContainer := slices.ContainsFunc(pod.Status.InitContainerStatuses, created) || slices.ContainsFunc(pod.Status.ContainerStatuses, created)
+	return hasFailed && !hadContainer
 }

@@ -42,8 +42,8 @@ type Config struct {
 	Node string
 	// CheckClaim may be nil.
 	CheckClaim ClaimCheck
-	// Preemption lets a pod displace pods of lower priority. Without it, the message of a pod that
-	// would says so.
+	// Preemption lets a pod displace pods of lower priority. If it is off, the status of a pod that
+	// would displace others says so.
 	Preemption bool
 	// Log receives bindings and preemptions (info) and failed writes (warn). Required.
 	Log *slog.Logger

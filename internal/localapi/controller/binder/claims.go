@@ -8,7 +8,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 )
 
-// A claimPlan holds the writes that are needed to bind a pod's claims.
+// A claimPlan lists the writes that are needed to bind a pod's claims.
 type claimPlan struct {
 	prebind   []*corev1.PersistentVolume      // with their claim reference set
 	provision []*corev1.PersistentVolumeClaim // to be annotated with the node
@@ -32,8 +32,8 @@ func claimNames(pod *corev1.Pod) []string {
 	return names
 }
 
-// planClaims returns why the pod's claims keep it off the node, and a plan for those that wait for
-// a consumer. The chosen volumes are reserved in snap, so that the next pod does not get them.
+// planClaims returns why the pod's claims exclude it from the node, and a plan for the claims that wait
+// for a consumer. The chosen volumes are reserved in snap, so that the next pod does not get them.
 func planClaims(pod *corev1.Pod, snap *snapshot) (reasons []string, s claimPlan) {
 	chosen := map[string]*corev1.PersistentVolume{}
 	for _, name := range claimNames(pod) {
@@ -99,7 +99,8 @@ func (snap *snapshot) unboundClaim(claim *corev1.PersistentVolumeClaim, chosen m
 		return nil // the volume controller is binding it
 	}
 	found, err := volume.FindMatchingVolume(claim, snap.volumes, snap.node, chosen, false, true)
-	if prebound := found != nil && volume.IsVolumeBoundToClaim(found, claim); !prebound && snap.mustWait != nil {
+	prebound := found != nil && volume.IsVolumeBoundToClaim(found, claim)
+	if !prebound && snap.mustWait != nil {
 		if reason := snap.mustWait(claim); reason != "" {
 			return []string{reason}
 		}

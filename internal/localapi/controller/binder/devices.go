@@ -66,7 +66,8 @@ func (b *Binder) reportDeviceError(ctx context.Context, pod *corev1.Pod, err err
 	if err == nil || apierrors.IsConflict(err) || apierrors.IsNotFound(err) {
 		return nil
 	}
-	return errors.Join(fmt.Errorf("pod %s/%s: %w", pod.Namespace, pod.Name, err), b.report(ctx, pod, podStatus{message: err.Error()}))
+	errReport := b.report(ctx, pod, podStatus{message: err.Error()})
+	return errors.Join(fmt.Errorf("pod %s/%s: %w", pod.Namespace, pod.Name, err), errReport)
 }
 
 // wakeAt schedules a reconciliation in place of the one scheduled before. A zero time only cancels.

@@ -45,7 +45,7 @@ type snapshot struct {
 	// mustWait returns why a pending claim gets no volume yet, or "". May be nil.
 	mustWait func(*corev1.PersistentVolumeClaim) string
 
-	// nominated are the pending pods that hold a place against those considered after them.
+	// nominated are the pending pods that reserve their resources against the pods considered after them.
 	nominated []*corev1.Pod
 	devices   *deviceclaims.Inventory // nil until a pod needs it, and after a write
 	// provided are the extended resources that the pod under consideration gets as devices.
@@ -216,7 +216,8 @@ func hostPorts(pod *corev1.Pod) []hostPort {
 
 // conflicts reports whether p and q cannot both be bound.
 func (p hostPort) conflicts(q hostPort) bool {
-	return p.port == q.port && p.protocol == q.protocol && (p.ip == q.ip || p.any() || q.any())
+	sharesAddress := p.ip == q.ip || p.any() || q.any()
+	return p.port == q.port && p.protocol == q.protocol && sharesAddress
 }
 
 func (p hostPort) any() bool { return p.ip == "" || p.ip == "0.0.0.0" }

@@ -11,22 +11,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// gateRetryPeriod is how often a waiting claim is checked again. What it waits for is on the node's
-// disks, and may change without any API object doing so.
+// gateRetryPeriod is how often a waiting claim is checked again. The claim waits for a change on the
+// node's disks, which need not change any API object.
 const gateRetryPeriod = 5 * time.Second
 
 // A ClaimCheck returns an error for a pending claim that must not be given a volume yet. Its text
 // continues a sentence that begins with the claim.
 type ClaimCheck func(*corev1.PersistentVolumeClaim) error
 
-// A claimGate keeps a claim from getting an empty volume while data is kept for it.
+// A claimGate prevents a claim from getting an empty volume while the node has data that belongs to the claim.
 type claimGate struct {
 	check  ClaimCheck // may be nil
 	retry  notify.Signal
 	events record.EventRecorder
 
 	timer         *time.Timer
-	waiting, last map[types.UID]string // reasons in this reconciliation, and in the previous one
+	waiting, last map[types.UID]string // the reasons in this reconciliation, and in the previous reconciliation
 }
 
 // reason returns why a pending claim must wait, or "". It emits an event on the claim, because a

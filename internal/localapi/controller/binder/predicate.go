@@ -13,11 +13,13 @@ func relevant(before, after any) bool {
 	switch after := after.(type) {
 	case *corev1.Pod:
 		before := before.(*corev1.Pod)
-		return after.Spec.NodeName == "" && before.ResourceVersion != after.ResourceVersion ||
-			terminal(before) != terminal(after) ||
-			(before.DeletionTimestamp == nil) != (after.DeletionTimestamp == nil) ||
-			!equality.Semantic.DeepEqual(before.Spec, after.Spec) ||
-			!maps.Equal(before.Labels, after.Labels)
+		isPendingAndChanged := after.Spec.NodeName == "" && before.ResourceVersion != after.ResourceVersion
+		hasEnded := terminal(before) != terminal(after)
+		wasDeleted := (before.DeletionTimestamp == nil) != (after.DeletionTimestamp == nil)
+		if isPendingAndChanged || hasEnded || wasDeleted {
+			return true
+		}
+		return !equality.Semantic.DeepEqual(before.Spec, after.Spec) || !maps.Equal(before.Labels, after.Labels)
 	case *corev1.Node:
 		before := before.(*corev1.Node)
 		return !equality.Semantic.DeepEqual(before.Spec, after.Spec) ||

@@ -30,9 +30,11 @@ func (b *Binder) preemptOrReport(ctx context.Context, pod *corev1.Pod, snap *sna
 	case !b.preemption:
 		return b.report(ctx, pod, podStatus{message: message + preemptionDisabled})
 	}
-	err := b.preempt(ctx, pod, snap)
+	// The pod is nominated even if a deletion fails, because other victims may already be terminating.
+	errPreempt := b.preempt(ctx, pod, snap)
 	snap.nominated = append(snap.nominated, pod)
-	return errors.Join(err, b.report(ctx, pod, podStatus{message: message + preemptionStarted, nominated: true}))
+	errReport := b.report(ctx, pod, podStatus{message: message + preemptionStarted, nominated: true})
+	return errors.Join(errPreempt, errReport)
 }
 
 // preempt deletes the victims of pod that are not terminating yet.
@@ -46,7 +48,7 @@ func (b *Binder) preempt(ctx context.Context, pod *corev1.Pod, snap *snapshot) e
 	if len(victims) == 0 {
 		return nil
 	}
-	// A deletion cannot be undone, so the cache is not trusted that the preemptor still waits.
+	// A deletion cannot be undone, so a live read must confirm that the preemptor is still waiting.
 	current, err := b.client.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil

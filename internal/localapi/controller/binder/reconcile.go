@@ -104,12 +104,24 @@ func (b *Binder) takeSnapshot(pods []*corev1.Pod) (*snapshot, error) {
 	if apierrors.IsNotFound(err) {
 		return nil, nil
 	}
-	claims, claimsErr := b.claims.List(labels.Everything())
-	volumes, volumesErr := b.volumes.List(labels.Everything())
-	namespaces, namespacesErr := b.namespaces.List(labels.Everything())
-	classes, classesErr := b.classes.List(labels.Everything())
-	if err := errors.Join(err, claimsErr, volumesErr, namespacesErr, classesErr); err != nil {
-		return nil, fmt.Errorf("list: %w", err)
+	if err != nil {
+		return nil, fmt.Errorf("get the node: %w", err)
+	}
+	claims, err := b.claims.List(labels.Everything())
+	if err != nil {
+		return nil, fmt.Errorf("list claims: %w", err)
+	}
+	volumes, err := b.volumes.List(labels.Everything())
+	if err != nil {
+		return nil, fmt.Errorf("list volumes: %w", err)
+	}
+	namespaces, err := b.namespaces.List(labels.Everything())
+	if err != nil {
+		return nil, fmt.Errorf("list namespaces: %w", err)
+	}
+	classes, err := b.classes.List(labels.Everything())
+	if err != nil {
+		return nil, fmt.Errorf("list storage classes: %w", err)
 	}
 	snap := &snapshot{
 		node: node, volumes: volumes, namespaces: map[string]labels.Set{}, claims: map[string]*corev1.PersistentVolumeClaim{},
@@ -167,7 +179,7 @@ func (b *Binder) prepare(ctx context.Context, pod *corev1.Pod, snap *snapshot) (
 	return true, nil
 }
 
-// retainNomination keeps the replacements of a pod's victims from taking the freed resources.
+// retainNomination prevents the replacements of a pod's victims from taking the freed resources.
 func (b *Binder) retainNomination(pod *corev1.Pod, snap *snapshot) {
 	if b.reported[pod.UID].nominated || pod.Status.NominatedNodeName == b.node {
 		snap.nominated = append(snap.nominated, pod)

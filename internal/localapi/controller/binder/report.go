@@ -17,14 +17,14 @@ import (
 // A podStatus says why a pod is not bound.
 type podStatus struct {
 	message string
-	// nominated holds the pod's place against pods that do not have a higher priority.
+	// nominated reserves the pod's resources against pods that do not have a higher priority.
 	nominated bool
 	// routine marks a wait that is part of a normal start, and so gets no warning event.
 	routine bool
 }
 
 // unavailable returns the scheduler's message, which prefixes each reason with its number of nodes.
-// A reason that concerns no node, such as a missing claim, has none.
+// A reason that concerns no node, such as a missing claim, has no number.
 func unavailable(reasons []string) string {
 	var parts []string
 	for _, reason := range reasons {

@@ -101,7 +101,9 @@ func chargeBudgets(pod *corev1.Pod, budgets []policyv1.PodDisruptionBudget, allo
 		}
 		if _, charged := budget.Status.DisruptedPods[pod.Name]; !charged {
 			allowed[i]--
-			permitted = permitted && allowed[i] >= 0
+			if allowed[i] < 0 {
+				permitted = false
+			}
 		}
 	}
 	return permitted

@@ -79,8 +79,10 @@ func (c *Controller) reconcile(ctx context.Context) error {
 		if err != nil {
 			continue // unbound, or the volume is not cached yet
 		}
-		switch size, ok := expansion(claim, pv); {
-		case !ok:
+		size, isDue := expansion(claim, pv)
+		switch {
+		case !isDue:
+			continue
 		case discovered(pv) && size.Cmp(*pv.Spec.Capacity.Storage()) > 0:
 			err = c.reject(ctx, claim, pv)
 		default:
@@ -96,7 +98,9 @@ func (c *Controller) reconcile(ctx context.Context) error {
 
 // expansion returns the requested size of a claim, and whether it must be handed to the node.
 func expansion(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) (size resource.Quantity, ok bool) {
-	if ref := pv.Spec.ClaimRef; pv.Spec.Local == nil || claim.Status.Phase != corev1.ClaimBound || ref == nil || ref.UID != claim.UID {
+	ref := pv.Spec.ClaimRef
+	isBound := claim.Status.Phase == corev1.ClaimBound && ref != nil && ref.UID == claim.UID
+	if pv.Spec.Local == nil || !isBound {
 		return resource.Quantity{}, false
 	}
 	if pv.Annotations[volume.AnnDynamicallyProvisioned] == wellknown.DirectoryProvisioner {

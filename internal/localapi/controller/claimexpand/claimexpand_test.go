@@ -149,7 +149,13 @@ func TestDiscoveredDiskKeepsItsSize(t *testing.T) {
 		pv.Annotations = map[string]string{"pv.kubernetes.io/provisioned-by": "local-volume-provisioner-node"}
 		client := fake.NewClientset(claim, pv)
 		c := New(Config{Client: client, Informers: informers.NewSharedInformerFactory(client, 0), Log: slog.New(slog.DiscardHandler)})
-		if err := errors.Join(c.informers[0].GetStore().Add(claim), c.informers[1].GetStore().Add(pv), c.reconcile(t.Context())); err != nil {
+		if err := c.informers[0].GetStore().Add(claim); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.informers[1].GetStore().Add(pv); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if actions := client.Actions(); len(actions) != 1 || actions[0].GetSubresource() != "status" {

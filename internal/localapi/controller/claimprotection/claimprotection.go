@@ -1,4 +1,4 @@
-// Package claimprotection keeps a deleted PersistentVolumeClaim from disappearing while a pod uses
+// Package claimprotection prevents a deleted PersistentVolumeClaim from disappearing while a pod uses
 // it, including a static pod.
 //
 // Upstream's controller does the work, but it knows only the pods in the API. A static pod is
@@ -27,7 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// finalizer is the one that upstream's claim protection removes.
+// finalizer is the finalizer that upstream's claim protection removes.
 const finalizer = "kubernetes.io/pvc-protection"
 
 // recheckInterval is how often a deferred claim is compared with the static pods.
@@ -111,11 +111,19 @@ func (c *Controller) inUse(claim *v1.PersistentVolumeClaim) bool {
 		return false
 	}
 	pods, known := c.staticPods()
-	return !known || slices.ContainsFunc(pods, func(pod *v1.Pod) bool {
-		return pod.Namespace == claim.Namespace && slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool {
-			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name
-		})
-	})
+	if !known {
+		return true // any static pod may use the claim
+	}
+
+	isClaim := func(v v1.Volume) bool {
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name
+	}
+	for _, pod := range pods {
+		if pod.Namespace == claim.Namespace && slices.ContainsFunc(pod.Spec.Volumes, isClaim) {
+			return true
+		}
+	}
+	return false
 }
 
 // clientset, coreClient and claimClient pass upstream's updates of claims through deferRelease.

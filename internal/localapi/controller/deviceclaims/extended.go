@@ -41,12 +41,18 @@ func (l classList) classFor(name corev1.ResourceName) *resourcev1.DeviceClass {
 		if ptr.Deref(class.Spec.ExtendedResourceName, "") != string(name) {
 			continue
 		}
-		if best == nil || best.CreationTimestamp.Before(&class.CreationTimestamp) ||
-			best.CreationTimestamp.Equal(&class.CreationTimestamp) && class.Name < best.Name {
+		if best == nil || takesPrecedence(class, best) {
 			best = class
 		}
 	}
 	return best
+}
+
+func takesPrecedence(class, other *resourcev1.DeviceClass) bool {
+	if class.CreationTimestamp.Equal(&other.CreationTimestamp) {
+		return class.Name < other.Name
+	}
+	return other.CreationTimestamp.Before(&class.CreationTimestamp)
 }
 
 // extendedRequests translates a pod's extended resources into the requests of one claim.
@@ -67,7 +73,7 @@ func (inv *Inventory) extendedRequests(pod *corev1.Pod) extendedRequests {
 }
 
 // add adds the requests for one resource. Each container and sidecar has its own devices. An init
-// container borrows those of the containers that start after it, and all init containers share one
+// container borrows the devices of the containers that start after it, and all init containers share one
 // further request for what they still lack.
 func (e *extendedRequests) add(pod *corev1.Pod, name corev1.ResourceName, class string) {
 	index := len(e.resources)

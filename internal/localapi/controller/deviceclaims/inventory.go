@@ -8,7 +8,6 @@ package deviceclaims
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -40,13 +39,25 @@ type Inventory struct {
 func Load(ctx context.Context, client kubernetes.Interface, node *corev1.Node) (*Inventory, error) {
 	api := client.ResourceV1()
 	all := metav1.ListOptions{}
-	classes, classesErr := api.DeviceClasses().List(ctx, all)
-	published, slicesErr := api.ResourceSlices().List(ctx, all)
-	rules, rulesErr := api.DeviceTaintRules().List(ctx, all)
-	claims, claimsErr := api.ResourceClaims(metav1.NamespaceAll).List(ctx, all)
-	templates, templatesErr := api.ResourceClaimTemplates(metav1.NamespaceAll).List(ctx, all)
-	if err := errors.Join(classesErr, slicesErr, rulesErr, claimsErr, templatesErr); err != nil {
-		return nil, fmt.Errorf("list devices and their claims: %w", err)
+	classes, err := api.DeviceClasses().List(ctx, all)
+	if err != nil {
+		return nil, fmt.Errorf("list DeviceClasses: %w", err)
+	}
+	published, err := api.ResourceSlices().List(ctx, all)
+	if err != nil {
+		return nil, fmt.Errorf("list ResourceSlices: %w", err)
+	}
+	rules, err := api.DeviceTaintRules().List(ctx, all)
+	if err != nil {
+		return nil, fmt.Errorf("list DeviceTaintRules: %w", err)
+	}
+	claims, err := api.ResourceClaims(metav1.NamespaceAll).List(ctx, all)
+	if err != nil {
+		return nil, fmt.Errorf("list ResourceClaims: %w", err)
+	}
+	templates, err := api.ResourceClaimTemplates(metav1.NamespaceAll).List(ctx, all)
+	if err != nil {
+		return nil, fmt.Errorf("list ResourceClaimTemplates: %w", err)
 	}
 	for i := range published.Items {
 		addTaints(&published.Items[i], rules.Items)
@@ -82,7 +93,7 @@ func addTaints(slice *resourcev1.ResourceSlice, rules []resourcev1.DeviceTaintRu
 	}
 }
 
-// allocated returns the devices, and the shares of devices, that claims hold.
+// allocated returns the devices, and the shares of devices, that are allocated to claims.
 func (inv *Inventory) allocated() structured.AllocatedState {
 	state := structured.AllocatedState{
 		AllocatedDevices:         sets.New[structured.DeviceID](),

@@ -53,7 +53,8 @@ func (inv *Inventory) Plan(ctx context.Context, pod *corev1.Pod, now time.Time) 
 	p := Plan{pod: pod}
 	p.addExtendedClaim(inv)
 	for i := range pod.Spec.ResourceClaims {
-		if p.addClaim(inv, &pod.Spec.ResourceClaims[i]); p.Reason != "" {
+		p.addClaim(inv, &pod.Spec.ResourceClaims[i])
+		if p.Reason != "" {
 			return p, nil
 		}
 	}
@@ -85,7 +86,7 @@ func (p *Plan) addExtendedClaim(inv *Inventory) {
 	p.mappings = desired.mappings
 	p.extended = inv.extendedClaim(p.pod)
 	if p.extended != nil && !equality.Semantic.DeepEqual(p.extended.Spec.Devices.Requests, desired.requests) {
-		// another class or a device plugin provides the resource now
+		// Another class or a device plugin provides the resource now.
 		p.obsolete = p.extended
 		p.extended = nil
 	}
@@ -103,7 +104,8 @@ func (p *Plan) addClaim(inv *Inventory, entry *corev1.PodResourceClaim) {
 	if err != nil {
 		template := ptr.Deref(entry.ResourceClaimTemplateName, "")
 		p.Reason = fmt.Sprintf("resourceclaimtemplate %q not found", template)
-		if p.Creating = find(inv.templates, p.pod.Namespace, template) != nil; p.Creating {
+		p.Creating = find(inv.templates, p.pod.Namespace, template) != nil
+		if p.Creating {
 			p.Reason = fmt.Sprintf("resourceclaim is not created yet from template %q", template)
 		}
 		return
@@ -111,7 +113,8 @@ func (p *Plan) addClaim(inv *Inventory, entry *corev1.PodResourceClaim) {
 	if name == nil { // the controller found that no claim is needed
 		return
 	}
-	switch claim := find(inv.claims, p.pod.Namespace, *name); {
+	claim := find(inv.claims, p.pod.Namespace, *name)
+	switch {
 	case claim == nil:
 		p.Reason = fmt.Sprintf("resourceclaim %q not found", *name)
 	case claim.DeletionTimestamp != nil:
@@ -135,10 +138,16 @@ func (p *Plan) checkAllocation(claim *resourcev1.ResourceClaim, allocation *reso
 	}
 	if failure != "" {
 		p.Reason = fmt.Sprintf("resourceclaim %q: %s", claim.Name, failure)
-		if !slices.ContainsFunc(claim.Status.ReservedFor, func(c resourcev1.ResourceClaimConsumerReference) bool { return c.UID != p.pod.UID }) {
+		// A claim is deallocated only if no other pod has reserved it.
+		isOtherPod := func(c resourcev1.ResourceClaimConsumerReference) bool { return c.UID != p.pod.UID }
+		if !slices.ContainsFunc(claim.Status.ReservedFor, isOtherPod) {
 			p.unusable = append(p.unusable, claim)
 		}
-	} else if unmet != "" && (p.Waiting == "" || deadline.Before(p.Deadline)) {
+		return
+	}
+
+	endsFirst := p.Waiting == "" || deadline.Before(p.Deadline)
+	if unmet != "" && endsFirst {
 		p.Waiting = "waiting for " + unmet
 		p.Deadline = deadline
 	}
@@ -188,7 +197,7 @@ func (inv *Inventory) allocate(ctx context.Context, claims []*resourcev1.Resourc
 	}
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
-	// The features that the API server has on.
+	// These are the features that the API server has enabled.
 	features := structured.Features{
 		AdminAccess: true, PrioritizedList: true, PartitionableDevices: true, DeviceTaints: true,
 		DeviceBindingAndStatus: true, ConsumableCapacity: true, FractionalCapacityRange: true,

@@ -39,8 +39,8 @@ const (
 type Endpoint struct {
 	// ClusterIP is the first address of the Service range.
 	ClusterIP netip.Addr
-	// Target is where pods reach the API. If its address is unset, or one that
-	// Kubernetes forbids in endpoints (such as loopback), the Service has none.
+	// Target is where pods reach the API. If its address is unset, or Kubernetes forbids it
+	// in endpoints (as it does loopback), the Service has no endpoint.
 	Target netip.AddrPort
 }
 
@@ -87,11 +87,14 @@ func (c *Controller) Run(ctx context.Context) error {
 
 func (c *Controller) reconcile(ctx context.Context) error {
 	// The Service comes first: the endpoints controller deletes Endpoints that
-	// have none.
+	// have no Service.
 	if err := c.reconcileService(ctx); err != nil {
 		return fmt.Errorf("write the Service: %w", err)
 	}
-	if err := errors.Join(c.reconcileEndpoints(ctx), c.reconcileSlice(ctx)); err != nil {
+	// The Endpoints and the EndpointSlice are independent.
+	errEndpoints := c.reconcileEndpoints(ctx)
+	errSlice := c.reconcileSlice(ctx)
+	if err := errors.Join(errEndpoints, errSlice); err != nil {
 		return fmt.Errorf("write the endpoints: %w", err)
 	}
 	return nil
@@ -160,11 +163,15 @@ func (c *Controller) reconcileSlice(ctx context.Context) error {
 	switch {
 	case apierrors.IsNotFound(err):
 		_, err = client.Create(ctx, desired, metav1.CreateOptions{})
-	case err == nil && (!equality.Semantic.DeepEqual(current.Endpoints, desired.Endpoints) || !equality.Semantic.DeepEqual(current.Ports, desired.Ports)):
+	case err == nil && !sameTargets(current, desired):
 		desired.ResourceVersion = current.ResourceVersion
 		_, err = client.Update(ctx, desired, metav1.UpdateOptions{})
 	}
 	return ignoreStale(err)
+}
+
+func sameTargets(a, b *discoveryv1.EndpointSlice) bool {
+	return equality.Semantic.DeepEqual(a.Endpoints, b.Endpoints) && equality.Semantic.DeepEqual(a.Ports, b.Ports)
 }
 
 func (c *Controller) targetPort() int32 { return int32(c.cfg.Endpoint.Target.Port()) }

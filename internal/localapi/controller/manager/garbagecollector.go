@@ -35,7 +35,7 @@ func (m *Manager) garbageCollector(ctx context.Context, client client, _ informe
 	), nil
 }
 
-// syncMonitors keeps the collector's set of watched resources current. Sync
+// syncMonitors updates the collector's set of watched resources. Sync
 // only polls, so it is restarted whenever another resource comes into use.
 func (m *Manager) syncMonitors(ctx context.Context, gc *garbagecollector.GarbageCollector, client client) {
 	used := preferredResources{client.Discovery(), func() ([]*metav1.APIResourceList, error) {
@@ -73,7 +73,7 @@ func filterInUse(ctx context.Context, usage Usage, extra sets.Set[schema.GroupRe
 		if err != nil {
 			continue // the collector ignores it too
 		}
-		kept := &metav1.APIResourceList{GroupVersion: list.GroupVersion}
+		retained := &metav1.APIResourceList{GroupVersion: list.GroupVersion}
 		for _, resource := range list.APIResources {
 			name := gv.WithResource(resource.Name).GroupResource()
 			used, err := usage.InUse(ctx, name)
@@ -81,10 +81,10 @@ func filterInUse(ctx context.Context, usage Usage, extra sets.Set[schema.GroupRe
 				return nil, err
 			}
 			if used || extra.Has(name) {
-				kept.APIResources = append(kept.APIResources, resource)
+				retained.APIResources = append(retained.APIResources, resource)
 			}
 		}
-		filtered = append(filtered, kept)
+		filtered = append(filtered, retained)
 	}
 	return filtered, nil
 }

@@ -23,7 +23,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// A gatedFactory returns the informers of a shared factory, but holds back their
+// A gatedFactory returns the informers of a shared factory, but defers their
 // events until open is closed. Upstream's constructors register event handlers
 // before they set the fields that the handlers read, which is safe only with
 // informers that have not started.

@@ -51,8 +51,8 @@ type Usage interface {
 
 // Config configures a Manager. All fields but StaticPods, CheckClaim and Preemption are required.
 type Config struct {
-	// REST is the API server's own configuration. As returns one with full permissions that acts as a
-	// user; program is the name of its field manager.
+	// REST is the API server's own configuration. As returns a configuration with full permissions that
+	// acts as a user; program is the name of its field manager.
 	REST *rest.Config
 	As   func(program, username string) *rest.Config
 	// Informers is shared with the API server. The manager starts the informers
@@ -80,8 +80,8 @@ type Config struct {
 // A Manager runs the controllers.
 type Manager struct {
 	cfg Config
-	// anyInformers serves every resource: built-in ones with full objects,
-	// others with metadata only.
+	// anyInformers serves every resource: built-in resources with full objects,
+	// and the others with metadata only.
 	anyInformers informerfactory.InformerFactory
 	ready        chan struct{}
 

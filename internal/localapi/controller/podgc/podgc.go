@@ -40,7 +40,7 @@ const (
 	// that a user can see why they were replaced.
 	maxReplaced = 3
 	// period is the time between two collections. A pod is an orphan if its node is
-	// missing in two consecutive ones; upstream waits 40 s.
+	// missing in two consecutive collections; upstream waits 40 s.
 	period = time.Minute
 )
 
@@ -141,31 +141,35 @@ func withoutNode(pods []*corev1.Pod, nodes []*corev1.Node) []*corev1.Pod {
 	return slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return exists[p.Spec.NodeName] })
 }
 
-// replaced returns, for each ReplicaSet and ReplicationController, its terminated
-// pods except the newest keep. These controllers leave one pod behind for every
-// eviction and shutdown. The others delete their pods, or report them as a Job does.
-func replaced(pods []*corev1.Pod, keep int) []*corev1.Pod {
+// replaced returns the terminated pods of each ReplicaSet and ReplicationController, other than
+// its newest limit pods. These controllers leave one pod behind for every eviction and shutdown.
+// Other controllers delete their pods, or report them as a Job does.
+func replaced(pods []*corev1.Pod, limit int) []*corev1.Pod {
 	candidates := slices.DeleteFunc(collectable(pods), func(p *corev1.Pod) bool {
 		owner := metav1.GetControllerOfNoCopy(p)
-		return owner == nil || owner.Kind != "ReplicaSet" && owner.Kind != "ReplicationController"
+		if owner == nil {
+			return true
+		}
+		return owner.Kind != "ReplicaSet" && owner.Kind != "ReplicationController"
 	})
 	slices.SortFunc(candidates, func(p, q *corev1.Pod) int { return compareAge(q, p) })
 	var obsolete []*corev1.Pod
 	seen := map[types.UID]int{}
 	for _, pod := range candidates {
 		owner := metav1.GetControllerOfNoCopy(pod).UID
-		if seen[owner]++; seen[owner] > keep {
+		seen[owner]++
+		if seen[owner] > limit {
 			obsolete = append(obsolete, pod)
 		}
 	}
 	return obsolete
 }
 
-// surplus returns the terminated pods to delete so that keep remain: evicted pods
+// surplus returns the terminated pods to delete so that at most limit remain: evicted pods
 // first, then the oldest.
-func surplus(pods []*corev1.Pod, keep int) []*corev1.Pod {
+func surplus(pods []*corev1.Pod, limit int) []*corev1.Pod {
 	candidates := collectable(pods)
-	if len(candidates) <= keep {
+	if len(candidates) <= limit {
 		return nil
 	}
 	slices.SortFunc(candidates, func(p, q *corev1.Pod) int {
@@ -177,7 +181,7 @@ func surplus(pods []*corev1.Pod, keep int) []*corev1.Pod {
 		}
 		return 1
 	})
-	return candidates[:len(candidates)-keep]
+	return candidates[:len(candidates)-limit]
 }
 
 // collectable returns the terminated pods that are not being deleted.

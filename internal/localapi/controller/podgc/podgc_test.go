@@ -143,7 +143,10 @@ func TestUnscheduledTerminating(t *testing.T) {
 	client := fake.NewClientset(pod)
 	f := informers.NewSharedInformerFactory(client, 0)
 	c := New(Config{Client: client, Informers: f, Log: slog.New(slog.DiscardHandler)})
-	if err := errors.Join(f.Core().V1().Pods().Informer().GetStore().Add(pod), c.collect(t.Context())); err != nil {
+	if err := f.Core().V1().Pods().Informer().GetStore().Add(pod); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.collect(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	var got []string
