@@ -124,7 +124,9 @@ func (f *files[T]) get() (T, error) {
 	}
 	fresh := slices.ContainsFunc(stamps, func(s stamp) bool { return s.fresh })
 	// Retry after an error: a file may have become readable without changing.
-	if f.err != nil || f.content == nil || fresh || !slices.Equal(stamps, f.stamps) {
+	isLoaded := f.err == nil && f.content != nil
+	mayHaveChanged := fresh || !slices.Equal(stamps, f.stamps)
+	if !isLoaded || mayHaveChanged {
 		f.stamps = stamps
 		f.reloadLocked()
 	}
@@ -134,19 +136,22 @@ func (f *files[T]) get() (T, error) {
 // reloadLocked reads the files and applies their content if it is new and valid.
 func (f *files[T]) reloadLocked() {
 	content, err := f.read()
-	if err == nil && f.err == nil && f.content != nil && slices.EqualFunc(content, f.content, bytes.Equal) {
+	isLoaded := f.err == nil && f.content != nil
+	if err == nil && isLoaded && slices.EqualFunc(content, f.content, bytes.Equal) {
 		return
 	}
 	next := f.last
 	if err == nil {
 		next, err = f.parse(content)
 	}
-	changed := err == nil || f.err == nil || f.err.Error() != err.Error()
-	if f.err = err; err == nil {
+	repeatsError := err != nil && f.err != nil && f.err.Error() == err.Error()
+	f.err = err
+	if err == nil {
 		f.last = next
 		f.content = content
 	}
-	if changed && f.onReload != nil {
+
+	if !repeatsError && f.onReload != nil {
 		f.onReload(err)
 	}
 }

@@ -48,7 +48,7 @@ type Config struct {
 type Reviewer struct {
 	cfg       Config
 	users     Cache[User]
-	rejected  Cache[error] // separate, so that invalid tokens cannot evict valid ones
+	rejected  Cache[error] // separate, so that invalid tokens cannot evict valid tokens
 	decisions Cache[Decision]
 }
 

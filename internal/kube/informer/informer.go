@@ -1,4 +1,4 @@
-// Package informer creates client-go informers that list again after a restore of etcd. Those of
+// Package informer creates client-go informers that list again after a restore of etcd. The informers of
 // client-go's own constructors resume their watches, and silently miss changes.
 package informer
 

@@ -107,7 +107,7 @@ func serverVersion(ctx context.Context, client rest.Interface) (*version.Info, e
 	return info, nil
 }
 
-// A server holds the state that the clients of all groups share.
+// A server is the state that the clients of all groups share.
 type server struct {
 	config rest.Config
 	http   *http.Client
@@ -135,7 +135,9 @@ func (s *server) group(version schema.GroupVersion) rest.Interface {
 		config.APIPath = "/api"
 	}
 	client, err := rest.RESTClientForConfigAndClient(&config, s.http)
-	s.err = cmp.Or(s.err, err)
+	if s.err == nil {
+		s.err = err
+	}
 	return client
 }
 

@@ -6,7 +6,7 @@ import (
 
 // Funcs is a [Sink] that receives each list as a whole.
 type Funcs[T Object] struct {
-	// Keep may trim an object, and returns false to drop it. Default: keep all.
+	// Keep may trim an object, and returns false to drop it. Default: no object is dropped.
 	Keep      func(T) bool
 	OnReplace func([]T)
 	OnPut     func(T)
@@ -34,6 +34,7 @@ func (f *Funcs[T]) EndList() {
 func (f *Funcs[T]) Put(object T) {
 	switch {
 	case f.Keep != nil && !f.Keep(object):
+		// The object is dropped.
 	case f.listing:
 		f.listed = append(f.listed, object)
 	default:

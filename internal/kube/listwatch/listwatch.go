@@ -108,7 +108,8 @@ func New[T Object](cfg Config[T]) *Loop[T] {
 
 // Run repeats Sync until ctx is done. Meanwhile the sink retains its state through any outage.
 func (l *Loop[T]) Run(ctx context.Context) {
-	for failures := 0; ; {
+	failures := 0
+	for {
 		began := time.Now()
 		err := l.Sync(ctx)
 		if ctx.Err() != nil {
@@ -184,7 +185,7 @@ func (l *Loop[T]) List(ctx context.Context) error {
 	return l.listPages(ctx, l.cfg.PageSize)
 }
 
-// listPages delivers the collection in responses of pageSize objects, or in one if that is zero.
+// listPages delivers the collection in responses of pageSize objects, or in one response if pageSize is zero.
 func (l *Loop[T]) listPages(ctx context.Context, pageSize int64) error {
 	first := metav1.ListOptions{FieldSelector: l.cfg.FieldSelector, LabelSelector: l.cfg.LabelSelector, Limit: pageSize}
 	options := first

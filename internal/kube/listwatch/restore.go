@@ -55,7 +55,7 @@ func checkServerVersion(watched metav1.ListOptions, listVersion func(metav1.List
 	cached.ResourceVersion = "1"
 	cached.ResourceVersionMatch = metav1.ResourceVersionMatchNotOlderThan
 
-	// The cache of one server may lag behind that of another, so only etcd can confirm a restore.
+	// The cache of one server may lag behind the cache of another, so only etcd can confirm a restore.
 	for _, options := range []metav1.ListOptions{cached, consistent} {
 		version, err := listVersion(options)
 		if err != nil {

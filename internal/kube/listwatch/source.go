@@ -48,7 +48,7 @@ func (s typed[T, L]) List(ctx context.Context, options metav1.ListOptions, put f
 	if err != nil {
 		return metav1.ListMeta{}, err
 	}
-	// Each item is a copy, so that one that is retained does not pin the whole page.
+	// Each item is a copy, so that a retained item does not pin the whole page.
 	err = meta.EachListItemWithAlloc(list, func(item runtime.Object) error {
 		object, err := as[T](item)
 		if err == nil {

@@ -56,12 +56,18 @@ func (l *Loop[T]) stream(ctx context.Context, follow func(context.Context, Event
 		if kind == watch.Added {
 			l.cfg.Sink.Put(object)
 		}
-		if o, ok := any(object).(metav1.Object); ok && kind == watch.Bookmark && o.GetAnnotations()[metav1.InitialEventsAnnotationKey] == "true" {
+		if kind == watch.Bookmark && endsInitialEvents(object) {
 			slow.Stop()
 			l.endList(object.GetResourceVersion())
 			return true, follow(ctx, events)
 		}
 	}
+}
+
+// endsInitialEvents reports whether the object of a bookmark marks the end of a streaming list.
+func endsInitialEvents(bookmark Object) bool {
+	object, ok := bookmark.(metav1.Object)
+	return ok && object.GetAnnotations()[metav1.InitialEventsAnnotationKey] == "true"
 }
 
 // watch resumes from the last resource version.
@@ -134,9 +140,12 @@ func (l *Loop[T]) readConfirmed(ctx context.Context, events Events[T], confirm f
 		<-reported
 		return true
 	})
-	for healthy := false; ; {
+	healthy := false
+	for {
 		kind, object, err := events.Next()
-		healthy = lasted() || healthy
+		if lasted() {
+			healthy = true
+		}
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
@@ -166,7 +175,8 @@ func (l *Loop[T]) readConfirmed(ctx context.Context, events Events[T], confirm f
 
 // watchFailed counts a failed watch, and forces a relist if resuming makes no progress.
 func (l *Loop[T]) watchFailed(err error) error {
-	if l.broken++; l.broken >= maxBroken {
+	l.broken++
+	if l.broken >= maxBroken {
 		l.version = ""
 		l.broken = 0
 	}
