@@ -140,7 +140,7 @@ func (h *Host) releaseLeaked(ctx context.Context, conn *grpc.ClientConn, previou
 	for _, id := range previous.sandboxes {
 		if !known[id] {
 			h.cfg.Log.Info("releasing the leaked network of an unknown sandbox", "object", id)
-			errs = append(errs, h.releaseNetwork(ctx, id))
+			errs = append(errs, h.releaseNetwork(ctx, id, h.cfg.attachmentFile(id)))
 		}
 	}
 	return errors.Join(errs...)
@@ -159,8 +159,8 @@ func removeNamespace(path string) error {
 }
 
 // releaseNetwork runs CNI DEL, in reverse plugin order, for a sandbox whose network namespace is
-// gone.
-func (h *Host) releaseNetwork(ctx context.Context, id string) error {
+// gone. It then removes the file record, which is libcni's record of the sandbox.
+func (h *Host) releaseNetwork(ctx context.Context, id, record string) error {
 	plugins := h.cfg.plugins(0) // the MTU is irrelevant to DEL
 	slices.Reverse(plugins)
 	var errs []error
@@ -172,11 +172,16 @@ func (h *Host) releaseNetwork(ctx context.Context, id string) error {
 			errs = append(errs, fmt.Errorf("release the network of %s: %w", id, err))
 		}
 	}
-	result := h.cfg.attachmentFile(id)
-	if err := os.Remove(result); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		errs = append(errs, err)
+
+	// After a failure the record is retained. Once the lease has been released, the next start of
+	// containerd has no other way to find the sandbox.
+	if err := errors.Join(errs...); err != nil {
+		return err
 	}
-	return errors.Join(errs...)
+	if err := os.Remove(record); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // attachmentFile returns the path of libcni's record of a sandbox.
