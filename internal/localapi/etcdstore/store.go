@@ -119,7 +119,7 @@ func checkFormat(dir string) error {
 	case err != nil || version < 1:
 		return openError(dir, fmt.Errorf("%s contains %q, not a format version", file, data))
 	case version > Format:
-		return fmt.Errorf("%w: format %d, this release reads up to %d: install the newer Holdfast again, or downgrade with"+
+		return fmt.Errorf("%w: format %d, this release reads up to %d: install the newer Holdfast again, or downgrade with "+
 			"\"holdfast restore FILE\" and a backup from this release or an older one", ErrNewerFormat, version, Format)
 	}
 	return nil
