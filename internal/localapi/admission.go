@@ -102,6 +102,7 @@ func (s *Server) configureAdmission(cfg *genericapiserver.Config, a *api) error 
 	if err != nil {
 		return fmt.Errorf("set up admission: %w", err)
 	}
+
 	chain := admission.NewPlugins()
 	deferred := admission.NewPlugins()
 	var order []string
@@ -121,6 +122,7 @@ func (s *Server) configureAdmission(cfg *genericapiserver.Config, a *api) error 
 		})}
 		chain.Register(p.name, func(io.Reader) (admission.Interface, error) { return lazy, nil })
 	}
+
 	configs := admissionConfig{podSecurity: s.cfg.Security.PodSecurity, kubelet: NodeUser(s.cfg.NodeName)}
 	if cfg.AdmissionControl, err = chain.NewFromPlugins(order, configs, initializers, admission.Decorators{}); err != nil {
 		return fmt.Errorf("set up admission: %w", err)

@@ -91,6 +91,7 @@ func (s *Server) newAPI(ctx context.Context, store *etcdstore.Store) (*api, erro
 	if a.client, err = kubernetes.NewForConfig(a.loopback); err != nil {
 		return nil, fmt.Errorf("create the loopback client: %w", err)
 	}
+
 	a.informers = serverInformers{
 		informers.NewSharedInformerFactoryWithOptions(a.client, informerResync, informers.WithTransform(dropManagedFields)), a.stop,
 	}
@@ -98,6 +99,7 @@ func (s *Server) newAPI(ctx context.Context, store *etcdstore.Store) (*api, erro
 	if a.endpointSlices, err = proxy.NewEndpointSliceIndexerGetter(a.informers.Discovery().V1().EndpointSlices()); err != nil {
 		return nil, fmt.Errorf("index EndpointSlices: %w", err)
 	}
+
 	a.services = aggregator.NewEndpointServiceResolver(a.informers.Core().V1().Services().Lister(), a.endpointSlices)
 	a.storages = newStorages(store, s.cfg.SecretTransformer)
 	a.customStatus = customstatus.NewReader(a.storages.usage.store, etcdstore.KeyPrefix, a.storages.usage.writeCount)
@@ -117,6 +119,7 @@ func (s *Server) buildChain(a *api) error {
 	if err := s.configureAuthentication(cfg, a); err != nil {
 		return err
 	}
+
 	if err := configureAuthorization(cfg, a.informers); err != nil {
 		return err
 	}
@@ -132,6 +135,7 @@ func (s *Server) buildChain(a *api) error {
 	if err != nil {
 		return fmt.Errorf("create the server of custom resources: %w", err)
 	}
+
 	builtinConfig := *cfg // Complete modifies it
 	builtin, err := builtinConfig.Complete(a.informers).New("holdfast", custom.GenericAPIServer)
 	if err != nil {
@@ -140,6 +144,7 @@ func (s *Server) buildChain(a *api) error {
 	if err := s.install(builtin, &builtinConfig, factory, a); err != nil {
 		return err
 	}
+
 	front, err := s.newAggregator(*cfg, a, builtin, custom.CustomResourceDefinitions)
 	if err != nil {
 		return fmt.Errorf("create the API aggregator: %w", err)

@@ -61,6 +61,7 @@ func configureAuthorization(cfg *genericapiserver.Config, f informers.SharedInfo
 	if err != nil {
 		return fmt.Errorf("create the authorizer: %w", err)
 	}
+
 	cfg.Authorization.Authorizer = authz
 	cfg.RuleResolver = byRole
 	return nil

@@ -71,10 +71,12 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core generi
 	if err != nil {
 		return fmt.Errorf("set up the core group: %w", err)
 	}
+
 	_, services, err := net.ParseCIDR(s.cfg.ServiceCIDR)
 	if err != nil {
 		return fmt.Errorf("service CIDR: %w", err)
 	}
+
 	cidr := defaultservicecidr.NewController(*services, s.cfg.secondaryRange(), a.client)
 	defaults := newRestorer(s.log, func(ctx context.Context) error { return bootstrap(ctx, a.client) })
 	rbac := a.informers.Rbac().V1()
@@ -154,18 +156,21 @@ func bootstrap(ctx context.Context, client kubernetes.Interface) error {
 	for _, name := range systemNamespaces {
 		group.Go(func() error { return ensureNamespace(ctx, client, name) })
 	}
+
 	for _, class := range schedulingapiv1.SystemPriorityClasses() {
 		group.Go(func() error {
 			_, err := client.SchedulingV1().PriorityClasses().Create(ctx, class, metav1.CreateOptions{})
 			return ignoreExists("priority class "+class.Name, err)
 		})
 	}
+
 	for _, role := range clusterRoles() {
 		group.Go(func() error { return ensureRole(client, role) })
 	}
 	if err := group.Wait(); err != nil {
 		return err
 	}
+
 	for _, binding := range clusterRoleBindings() {
 		group.Go(func() error { return ensureBinding(client, binding) })
 	}

@@ -43,6 +43,7 @@ func (s *Server) prepareCertificates() error {
 	if err := s.prepareTokens(); err != nil {
 		return err
 	}
+
 	for leaf, request := range map[**pki.Leaf]pki.Request{
 		&s.certs.serving:    {File: "apiserver", User: "kube-apiserver", Names: s.servingNames(), MoreNames: s.cfg.MoreNames},
 		&s.certs.admin:      {File: adminFile, User: "kubernetes-admin", Groups: []string{user.SystemPrivilegedGroup}},

@@ -33,6 +33,7 @@ func forgetDeletedCRDs(ctx context.Context, definitions apiextensionsinformers.C
 	if err != nil {
 		return // the informer has stopped with the server
 	}
+
 	for {
 		name, stopped := deleted.Get()
 		if stopped {

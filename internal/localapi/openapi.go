@@ -52,6 +52,7 @@ func (s *Server) installOpenAPI(a *api, builtin, front *genericapiserver.Generic
 	if err != nil {
 		return err
 	}
+
 	a.routes = routesOf(builtin, front, custom.GenericAPIServer)
 	cfg := openapidoc.Config{
 		Dir: s.cfg.OpenAPIDir, DiskFull: func() bool { return s.Shortage() != nil }, Build: build,

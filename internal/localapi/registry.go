@@ -124,14 +124,17 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 	if err != nil {
 		return err
 	}
+
 	info, err := core.NewRESTStorage(cfg.MergedResourceConfig, cfg.RESTOptionsGetter)
 	if err != nil {
 		return fmt.Errorf("create the storage of the core group: %w", err)
 	}
+
 	s.cfg.allowOwnKubelet(info.VersionedResourcesStorageMap[corev1.SchemeGroupVersion.Version])
 	if err := server.InstallLegacyAPIGroup(genericapiserver.DefaultLegacyAPIPrefix, &info); err != nil {
 		return fmt.Errorf("install the core group: %w", err)
 	}
+
 	groups, err := otherGroups(cfg, a)
 	if err != nil {
 		return err
@@ -139,11 +142,13 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 	if err := server.InstallAPIGroups(groups...); err != nil {
 		return fmt.Errorf("install the API groups: %w", err)
 	}
+
 	compactGroups(append(groups, &info))
 	shareParameters(server.Handler.GoRestfulContainer)
 	for _, e := range s.extensions {
 		installExtension(server, e)
 	}
+
 	for path, h := range s.paths {
 		server.Handler.NonGoRestfulMux.Handle(path, h)
 	}
@@ -198,10 +203,12 @@ func (s *Server) coreProvider(cfg *genericapiserver.Config, factory serverstorag
 	if err != nil {
 		return nil, fmt.Errorf("create the token issuer: %w", err)
 	}
+
 	_, services, err := net.ParseCIDR(s.cfg.ServiceCIDR)
 	if err != nil {
 		return nil, fmt.Errorf("service CIDR: %w", err)
 	}
+
 	core, err := corerest.New(corerest.Config{
 		GenericConfig: corerest.GenericConfig{
 			StorageFactory:        factory,

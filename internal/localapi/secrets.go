@@ -27,6 +27,7 @@ func (s *Server) RewriteSecrets(ctx context.Context) error {
 	if a == nil {
 		return ErrNoStore
 	}
+
 	client := a.storages.client
 	var first error
 	from := secretsPrefix

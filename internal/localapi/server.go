@@ -186,6 +186,7 @@ func New(cfg Config) (*Server, error) {
 	if err := utilfeature.DefaultMutableFeatureGate.Set(features); err != nil {
 		return nil, fmt.Errorf("embedded API: %w", err)
 	}
+
 	demoteRoutineErrors()
 	setBookmarkInterval()
 	s := &Server{
@@ -198,6 +199,7 @@ func New(cfg Config) (*Server, error) {
 	if err := s.listen(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
+
 	if err := s.prepareCertificates(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
@@ -237,6 +239,7 @@ func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 	if err != nil {
 		return errors.Join(err, s.Close())
 	}
+
 	controllers, err := s.newControllerManager(a)
 	if err != nil {
 		return errors.Join(err, a.storages.close(), s.Close())
@@ -341,6 +344,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			return l.Close()
 		}
 	}
+
 	info := *a.secure
 	info.Listener = s.CloseOnRevocation(l)
 	done, _, err := info.Serve(a.handler, shutdownTimeout, ctx.Done())

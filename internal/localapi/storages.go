@@ -88,6 +88,7 @@ func (s *storages) configure(cfg *genericapiserver.Config) (serverstorage.Storag
 	if err != nil {
 		return nil, fmt.Errorf("configure the storage: %w", err)
 	}
+
 	if err := s.options.ApplyWithStorageFactoryTo(storageFactory, cfg); err != nil {
 		return nil, fmt.Errorf("configure the storage: %w", err)
 	}

@@ -56,14 +56,17 @@ func (s *Server) prepareTokens() error {
 	if err != nil { // a full disk must not prevent the start
 		s.log.Warn("cannot store the token issuer and its key; will retry at the next start", "err", err)
 	}
+
 	keys, err := s.pki.TokenKeys()
 	if err != nil {
 		return err
 	}
+
 	var public []any
 	for _, key := range keys {
 		public = append(public, key.Public())
 	}
+
 	s.tokens = tokens{issuer: cmp.Or(s.cfg.TokenIssuer, defaultIssuer), key: keys[0], issuers: append(issuers, defaultIssuer)}
 	if s.tokens.publicKeys, err = serviceaccount.StaticPublicKeysGetter(public); err != nil {
 		return fmt.Errorf("load the token keys: %w", err)

@@ -66,10 +66,12 @@ func (u *usage) inUse(ctx context.Context, resource schema.GroupResource) (bool,
 	if !ok { // a custom resource, whose storage is created by the first request
 		prefix = path.Join(etcdstore.KeyPrefix, resource.Group, resource.Resource)
 	}
+
 	found, err := u.store.Get(ctx, prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(2), clientv3.WithSerializable())
 	if err != nil {
 		return false, fmt.Errorf("check the store for %s: %w", resource, err)
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	isUse := func(kv *mvccpb.KeyValue) bool { return !slices.Contains(defaultKeys, string(kv.Key)) }

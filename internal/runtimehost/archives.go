@@ -77,12 +77,14 @@ func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageService
 	if err != nil {
 		return err
 	}
+
 	// containerd does not sync the layers that it unpacks here and never verifies them, so a power
 	// loss would leave empty files. Its own option, import --local --sync-fs, records the image
 	// before unpacking it.
 	if err := syncDisk(h.cfg.RootDir); err != nil {
 		return err
 	}
+
 	// Only the names in the archive pin an image, and its digest references do not. So the image can be
 	// collected once those names refer to another image.
 	for _, img := range images {

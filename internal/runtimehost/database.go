@@ -64,6 +64,7 @@ func (s store) reset(damaged string) error {
 	if err := os.Mkdir(s.damagedDir(), 0o700); err != nil {
 		return err
 	}
+
 	setAside := func(path string) error {
 		if err := os.Rename(path, filepath.Join(s.damagedDir(), filepath.Base(path))); !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -74,6 +75,7 @@ func (s store) reset(damaged string) error {
 	if other == damaged {
 		other = s.snapshotDB()
 	}
+
 	if err := setAside(other); err != nil {
 		return err
 	}
@@ -81,12 +83,14 @@ func (s store) reset(damaged string) error {
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, entry := range entries {
 		if s.path(entry) != damaged {
 			errs = append(errs, filetree.Remove(s.path(entry)))
 		}
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
@@ -100,6 +104,7 @@ func (h *Host) repairDatabase() error {
 	if !errors.Is(damage, boltfile.ErrDamaged) {
 		return nil // containerd itself reports any other error that persists
 	}
+
 	running, err := h.HasPods()
 	if err != nil {
 		return err
@@ -107,10 +112,12 @@ func (h *Host) repairDatabase() error {
 	if running {
 		return nil
 	}
+
 	h.cfg.Progress("containerd's database is damaged; setting it aside")
 	if err := h.cfg.store().reset(path); err != nil {
 		return fmt.Errorf("%w; set it aside: %w", damage, err)
 	}
+
 	h.cfg.Log.Warn("set containerd's damaged database aside; archives are imported again, and other images must be pulled",
 		"err", damage, "dir", h.cfg.store().damagedDir())
 	return nil
@@ -132,10 +139,12 @@ func (h *Host) DatabaseProblems(ctx context.Context, needed func() []string) []h
 	if err != nil {
 		return nil
 	}
+
 	message := "containerd's database was damaged and has been replaced, which removed all images that are not in archives"
 	if lost := h.missingImages(ctx, needed()); len(lost) > 0 {
 		message += "; these must be pulled or loaded again: " + strings.Join(lost, ", ")
 	}
+
 	return []health.Problem{{
 		Code:     health.RuntimeDatabaseReset,
 		Severity: health.Warning,

@@ -105,10 +105,12 @@ func (c Config) render(restrict bool) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	oomScore := -999 // killing the runtime would free little memory
 	if restrict {
 		oomScore = 0
 	}
+
 	var buf bytes.Buffer
 	err = t.Execute(&buf, map[string]any{
 		"Root":       string(c.store()),
@@ -153,6 +155,7 @@ func (c Config) plugins(mtu int) []object {
 		ranges = append(ranges, []object{{"subnet": c.SubnetIPv6.String()}})
 		routes = append(routes, object{"dst": "::/0"})
 	}
+
 	return []object{
 		{
 			"type":        "bridge",
@@ -186,14 +189,17 @@ func (c Config) write() (hash string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	mtu, err := podnet.Net{Subnet: c.Subnet, SubnetIPv6: c.SubnetIPv6}.UplinkMTU()
 	if err != nil {
 		return "", err
 	}
+
 	conflist, err := c.conflist(mtu)
 	if err != nil {
 		return "", err
 	}
+
 	netDir := filepath.Join(c.cniDir(), "net.d")
 	for dir, mode := range map[string]os.FileMode{
 		c.containerdDir():         0o711,
@@ -222,10 +228,12 @@ func (c Config) write() (hash string, err error) {
 	if err := c.Registries.WriteHosts(c.certsDir()); err != nil {
 		return "", err
 	}
+
 	binary, err := identity(c.binary("containerd"))
 	if err != nil {
 		return "", err
 	}
+
 	// containerd reads the proxy variables only at startup.
 	proxy := strings.Join(registries.ProxyOf(c.Proxy.Environ(os.Environ())), "\x00")
 	return fmt.Sprintf("%x", sha256.Sum256(append(config, binary+proxy...))), nil

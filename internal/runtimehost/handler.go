@@ -67,6 +67,7 @@ func (h Handler) check() error {
 	for _, problem := range validation.IsDNS1123Label(h.Name) {
 		errs = append(errs, fmt.Errorf("name: %s", problem))
 	}
+
 	if h.Name == bundledHandler {
 		errs = append(errs, fmt.Errorf("name: %s is reserved for the bundled handler; choose another name", bundledHandler))
 	}
@@ -75,6 +76,7 @@ func (h Handler) check() error {
 			errs = append(errs, fmt.Errorf("%s: %q is not a clean absolute path", field, path))
 		}
 	}
+
 	switch {
 	case (h.Binary == "") == (h.Shim == ""):
 		errs = append(errs, errors.New("set either binary, an OCI runtime such as /usr/bin/crun, or shim, a containerd shim such as /usr/local/bin/containerd-shim-runsc-v1"))

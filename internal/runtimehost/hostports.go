@@ -40,12 +40,14 @@ func (c Config) readAttachment(id string) (attachment, podnet.Sandbox) {
 	if json.Unmarshal(data, &a) != nil {
 		return a, s
 	}
+
 	if json.Unmarshal(a.CapabilityArgs, &args) != nil {
 		return a, s
 	}
 	if json.Unmarshal(a.Result, &result) != nil {
 		return a, s
 	}
+
 	for _, ip := range result.IPs {
 		s.Addresses = append(s.Addresses, ip.Address.Addr())
 	}
@@ -75,10 +77,12 @@ func (r *networkReconciler) restoreHostPorts(ctx context.Context) (pending bool,
 	if err != nil || len(incomplete) == 0 {
 		return pending, err
 	}
+
 	empty, err := r.cfg.emptyNamespaces()
 	if err != nil {
 		return true, err
 	}
+
 	var errs []error
 	for _, id := range incomplete {
 		a := attachments[id]

@@ -88,6 +88,7 @@ func (w *shimWatcher) intercept(ctx context.Context, method string, req, reply a
 	default:
 		return invoke(ctx, method, req, reply, conn, opts...)
 	}
+
 	w.mu.Lock()
 	w.mu.calls[id] = time.Time{}
 	w.mu.Unlock()
@@ -178,6 +179,7 @@ func (w *shimWatcher) scan(ctx context.Context) (hung []hungShim, refused []stri
 		}
 		w.mu.hung[shim.pid] = *shim
 	}
+
 	maps.DeleteFunc(w.mu.calls, func(_ string, failed time.Time) bool {
 		return !failed.IsZero() && time.Since(failed) > failedCallMemory
 	})
@@ -209,6 +211,7 @@ func (w *shimWatcher) replace(ctx context.Context, cri runtimeapi.RuntimeService
 	if w.draining.Load() {
 		w.cfg.Progress("a shim is not responding; signalling the containers of " + pods + " directly")
 	}
+
 	p, err := daemon.Open(shim.pid)
 	if err != nil {
 		return // it has exited
@@ -220,15 +223,18 @@ func (w *shimWatcher) replace(ctx context.Context, cri runtimeapi.RuntimeService
 			stops.Go(func() { t.stop(ctx, cri, shim.pid) })
 		}
 	}
+
 	stops.Wait()
 	if ctx.Err() != nil {
 		return
 	}
+
 	w.killed.Store(true)
 	if err := p.Kill(ctx); err != nil {
 		w.cfg.Log.Warn("cannot kill a shim; will retry", "pid", shim.pid, "err", err)
 		return
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.mu.hung, shim.pid)
@@ -264,6 +270,7 @@ func (c Config) shimsAt(sockets []string) ([]hungShim, error) {
 			byShim[pid] = append(byShim[pid], t)
 		}
 	}
+
 	var shims []hungShim
 	isOwnShim := func(argv []string) bool {
 		return filepath.Base(argv[0]) == bundledShim && hasFlag(argv, "-address", c.socket())

@@ -104,10 +104,12 @@ func bundledImages(runtimeDir fs.FS) ([]ociimage.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	demo, err := fs.ReadFile(runtimeDir, "demo")
 	if err != nil {
 		return nil, err
 	}
+
 	dir := func(mode fs.FileMode) ociimage.File { return ociimage.File{Mode: fs.ModeDir | mode} }
 	return []ociimage.Image{
 		{
@@ -135,6 +137,7 @@ func (h *Host) ensureImage(ctx context.Context, client runtimeapi.ImageServiceCl
 	if err != nil {
 		return err
 	}
+
 	ref := img.Refs[0]
 	presentID, isPinned, err := image(ctx, client, ref)
 	if err != nil {

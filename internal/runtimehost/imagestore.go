@@ -35,6 +35,7 @@ func (h *Host) ListImages(ctx context.Context) ([]StoredImage, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
 	}
+
 	all := []StoredImage{}
 	for _, img := range resp.GetImages() {
 		digests := append([]string{}, img.GetRepoDigests()...)
@@ -69,6 +70,7 @@ func (h *Host) LoadImages(ctx context.Context, r io.Reader) (ociimage.Archive, e
 		}
 		file = io.NewSectionReader(buffer, 0, math.MaxInt64)
 	}
+
 	archive, err := ociimage.ReadArchive(file, "")
 	if err != nil {
 		return archive, err
@@ -107,10 +109,12 @@ func (h *Host) RemoveImage(ctx context.Context, nameOrID string, protect func(re
 	if err != nil {
 		return err
 	}
+
 	img := resp.GetImage()
 	if img == nil {
 		return errors.New(`no such image: "holdfast image ls" lists them`)
 	}
+
 	refs := slices.Concat(img.GetRepoTags(), img.GetRepoDigests())
 	untag := false
 	if name, err := reference.ParseDockerRef(nameOrID); err == nil {
@@ -120,6 +124,7 @@ func (h *Host) RemoveImage(ctx context.Context, nameOrID string, protect func(re
 			refs = []string{name.String()}
 		}
 	}
+
 	for _, ref := range refs {
 		if ref == PauseImage || ref == DemoImage {
 			return fmt.Errorf("%s is built in", ref)
@@ -128,12 +133,14 @@ func (h *Host) RemoveImage(ctx context.Context, nameOrID string, protect func(re
 			return err
 		}
 	}
+
 	if untag {
 		if err := h.cfg.ctr(ctx, nil, "images", "rm", refs[0]); err != nil {
 			return err
 		}
 		return awaitImage(ctx, client, refs[0], func(id string, _ bool) bool { return id == "" })
 	}
+
 	if err := checkUnused(ctx, runtimeapi.NewRuntimeServiceClient(conn), img); err != nil {
 		return err
 	}

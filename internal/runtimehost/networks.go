@@ -59,6 +59,7 @@ func (c Config) leased() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var ids []string
 	for _, name := range files {
 		if name == "lock" || strings.HasPrefix(name, "last_reserved_ip") {
@@ -86,6 +87,7 @@ func (c Config) emptyNamespaces() ([]string, error) {
 	if err != nil || len(files) == 0 {
 		return nil, err
 	}
+
 	used := map[string]bool{}
 	links, _ := filepath.Glob("/proc/[0-9]*/ns/net") // the pattern is valid
 	for _, link := range links {
@@ -93,6 +95,7 @@ func (c Config) emptyNamespaces() ([]string, error) {
 			used[target] = true
 		}
 	}
+
 	var empty []string
 	for _, name := range files {
 		var stat unix.Stat_t
@@ -129,14 +132,17 @@ func (h *Host) releaseLeaked(ctx context.Context, conn *grpc.ClientConn, previou
 	if err != nil {
 		return fmt.Errorf("list sandboxes: %w", err)
 	}
+
 	known := map[string]bool{}
 	for _, s := range list.GetItems() {
 		known[s.GetId()] = true
 	}
+
 	var errs []error
 	for _, path := range previous.namespaces {
 		errs = append(errs, removeNamespace(path))
 	}
+
 	for _, id := range previous.sandboxes {
 		if !known[id] {
 			h.cfg.Log.Info("releasing the leaked network of an unknown sandbox", "object", id)

@@ -95,6 +95,7 @@ func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
 	if changed && err == nil {
 		r.cfg.Log.Warn("repaired the pod network after another process changed it", "bridge", r.cfg.Bridge)
 	}
+
 	if changed {
 		r.detached = true
 	}
@@ -103,6 +104,7 @@ func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
 	if joined {
 		r.cfg.Log.Info("added the pod bridge to a firewalld zone", "bridge", r.cfg.Bridge, "to", hostfirewall.Zone)
 	}
+
 	pending, err := r.restoreHostPorts(ctx)
 	check("restore host ports", err)
 	check("update the interfaces of pods", r.updatePods())
@@ -121,10 +123,12 @@ func (r *networkReconciler) updatePods() error {
 	if err != nil {
 		return err
 	}
+
 	conflist, err := r.cfg.conflist(mtu)
 	if err != nil {
 		return err
 	}
+
 	path := r.cfg.conflistFile()
 	if old, err := os.ReadFile(path); err != nil || !bytes.Equal(old, conflist) {
 		if err := atomicfile.Write(path, conflist, 0o644); err != nil { // containerd watches the directory
@@ -132,6 +136,7 @@ func (r *networkReconciler) updatePods() error {
 		}
 		r.cfg.Log.Info("changed the MTU of pods to the uplink's", "bytes", cmp.Or(mtu, podnet.DefaultMTU))
 	}
+
 	hasMTU, err := r.net.HasMTU(mtu)
 	if err != nil {
 		return err
@@ -145,10 +150,12 @@ func (r *networkReconciler) updatePods() error {
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, name := range namespaces {
 		errs = append(errs, r.net.RepairPod(filepath.Join(dir, name), mtu))
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
@@ -168,10 +175,12 @@ func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]health
 			Hint:     `run "holdfast down" and start the node with another podCIDR, or with none for a free one`,
 		})
 	}
+
 	network := hostfirewall.Network{Bridge: r.cfg.Bridge, Subnets: r.net.Subnets(), Uplink: podnet.Uplink()}
 	if len(r.net.AgentPorts) > 0 {
 		network.APIPort = r.net.AgentPorts[0]
 	}
+
 	blocks, errBlocks := hostfirewall.Check(ctx, network)
 	for _, b := range blocks {
 		hint := b.Remedy()

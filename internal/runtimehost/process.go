@@ -26,6 +26,7 @@ func (h *Host) adopt(ctx context.Context, hash string) (*daemon.Process, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	conn, err := h.connect()
 	if err != nil {
 		closeAll(found)
@@ -51,6 +52,7 @@ func (h *Host) adopt(ctx context.Context, hash string) (*daemon.Process, error) 
 			return nil, err
 		}
 	}
+
 	for _, p := range found {
 		h.cfg.Progress("stopping the old container runtime")
 		if err := p.Stop(ctx, h.stopTimeout); err != nil {
@@ -101,6 +103,7 @@ func (c Config) environ(base []string) []string {
 	if !slices.ContainsFunc(base, func(entry string) bool { return strings.HasPrefix(entry, "GOGC=") }) {
 		env = append(env, "GOGC=50")
 	}
+
 	for _, entry := range base {
 		name, value, _ := strings.Cut(entry, "=")
 		switch name {

@@ -23,6 +23,7 @@ func find(match func(argv []string) bool) ([]*daemon.Process, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var found []*daemon.Process
 	for _, pid := range pids {
 		if !matches(pid, match) {

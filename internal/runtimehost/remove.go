@@ -31,6 +31,7 @@ func (h *Host) Stop(ctx context.Context) error {
 	if err := h.cfg.validate(); err != nil {
 		return fmt.Errorf("stop the container runtime: %w", err)
 	}
+
 	// containerd is stopped first, or it would race to clean up after the dying shims. The remaining
 	// processes are killed even after an error, so that as little as possible survives.
 	var errs []error
@@ -42,6 +43,7 @@ func (h *Host) Stop(ctx context.Context) error {
 		p.Close()
 		h.cfg.Log.Info("stopped the container runtime", "pid", p.PID)
 	}
+
 	errs = append(errs, h.killRemaining(ctx))
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("stop the container runtime: %w", err)
@@ -146,14 +148,17 @@ func (h *Host) killOnce(allAtOnce bool) (left []int, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var parents []int
 	for _, p := range shims {
 		parents = append(parents, p.PID)
 	}
+
 	below, err := childrenOf(parents...)
 	if err != nil {
 		return nil, err
 	}
+
 	containers = append(containers, below...)
 	var errs []error
 	for _, pid := range containers {
@@ -161,6 +166,7 @@ func (h *Host) killOnce(allAtOnce bool) (left []int, err error) {
 			errs = append(errs, fmt.Errorf("kill %d: %w", pid, err))
 		}
 	}
+
 	if len(containers) > 0 && !allAtOnce {
 		return containers, errors.Join(errs...)
 	}
@@ -180,20 +186,24 @@ func (h *Host) Remove(ctx context.Context) (notes []string, err error) {
 	if err := h.cfg.validate(); err != nil {
 		return nil, fmt.Errorf("remove the container runtime: %w", err)
 	}
+
 	// A container that still runs needs its network and its files.
 	if err := h.Stop(ctx); err != nil {
 		return nil, err
 	}
+
 	var errs []error
 	for _, dir := range h.cfg.cgroups() {
 		errs = append(errs, removeCgroup(dir))
 	}
+
 	notes, err = h.net().Remove(ctx)
 	errs = append(errs, err)
 	errs = append(errs, h.cfg.removeCNICache())
 	if err := hostfirewall.LeaveZone(ctx, h.cfg.Bridge); err != nil {
 		notes = append(notes, fmt.Sprintf("firewalld lists %s until its next reload: %v", h.cfg.Bridge, err))
 	}
+
 	for _, dir := range []string{h.cfg.containerdDir(), h.cfg.cniDir(), h.cfg.RunDir} {
 		errs = append(errs, mounttree.Remove(dir))
 	}
@@ -202,6 +212,7 @@ func (h *Host) Remove(ctx context.Context) (notes []string, err error) {
 			errs = append(errs, err)
 		}
 	}
+
 	removeIfEmpty(filepath.Dir(h.cfg.logFile()))
 	removeIfEmpty(filepath.Dir(h.cfg.RunDir)) // shared by all instances
 	if err := errors.Join(errs...); err != nil {

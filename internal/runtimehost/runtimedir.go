@@ -25,6 +25,7 @@ func FindRuntimeDir() (string, error) {
 	if dir, err := unpackRuntime(exe); !errors.Is(err, payload.ErrNone) {
 		return dir, err
 	}
+
 	candidates := runtimeDirs(exe)
 	for _, dir := range candidates {
 		if _, err := os.Stat(filepath.Join(dir, "containerd")); err == nil {

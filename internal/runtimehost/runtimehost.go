@@ -205,6 +205,7 @@ func (h *Host) Run(ctx context.Context) error {
 	if err != nil {
 		return ignoreCancel(ctx, fmt.Errorf("container runtime: %w", err))
 	}
+
 	stopWatching, err := h.watchNetwork(ctx)
 	if err != nil {
 		return fmt.Errorf("pod network: %w", err)

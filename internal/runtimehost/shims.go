@@ -22,6 +22,7 @@ func (r *shimReaper) scan() (ended []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	previous := r.suspects
 	r.suspects = map[int]string{}
 	var errs []error
@@ -52,6 +53,7 @@ func (r *shimReaper) orphaned(pid int) (sandbox string, orphaned bool, err error
 	if err != nil {
 		return "", false, nil //nolint:nilerr // the shim has exited
 	}
+
 	argv := strings.Split(string(cmdline), "\x00")
 	id := flagOf(argv, "-id")
 	namespace := flagOf(argv, "-namespace")
@@ -61,6 +63,7 @@ func (r *shimReaper) orphaned(pid int) (sandbox string, orphaned bool, err error
 	if _, err := os.Stat(r.cfg.bundle(namespace, id)); !errors.Is(err, fs.ErrNotExist) {
 		return id, false, err
 	}
+
 	children, err := childrenOf(pid)
 	if err != nil {
 		return id, false, err

@@ -91,6 +91,7 @@ func pingAll(ctx context.Context, dir string, timeout time.Duration) (silent, re
 		sockets[i] = filepath.Join(dir, sockets[i])
 		pings.Go(func() { results[i] = ping(ctx, sockets[i], timeout) })
 	}
+
 	pings.Wait()
 	for i, result := range results {
 		switch {

@@ -83,11 +83,13 @@ func (r *startReaper) classify(ctx context.Context, id string) (leftover, error)
 	if missing(r.cfg.bundle(criNamespace, id)) {
 		return ociContainer, nil
 	}
+
 	// If CRI knows the ID as a container, the kubelet will start or remove it.
 	_, err := r.cri.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: id})
 	if status.Code(err) != codes.NotFound {
 		return noLeftover, err
 	}
+
 	sandbox, err := r.cri.PodSandboxStatus(ctx, &runtimeapi.PodSandboxStatusRequest{PodSandboxId: id})
 	switch {
 	case sandbox.GetStatus().GetState() == runtimeapi.PodSandboxState_SANDBOX_NOTREADY:

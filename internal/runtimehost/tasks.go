@@ -62,6 +62,7 @@ func (t task) stop(ctx context.Context, cri runtimeapi.RuntimeServiceClient, shi
 	if stat, _ := statOf(t.pid); stat.parent != shimPID {
 		return // the PID has been reused
 	}
+
 	if err := p.Signal(signal); err != nil {
 		return // containerd kills the container after the death of its shim
 	}

@@ -19,10 +19,12 @@ func Try(ctx context.Context, dir string, handlers []Handler) error {
 	if err := c.checkBinaries(); err != nil {
 		return err
 	}
+
 	config, err := c.render(false)
 	if err != nil {
 		return err
 	}
+
 	for _, argv := range [][]string{
 		{"containerd", "--config", "/dev/stdin", "config", "dump"},
 		{bundledShim, "-v"},

@@ -140,10 +140,12 @@ func (f *files[T]) reloadLocked() {
 	if err == nil && isLoaded && slices.EqualFunc(content, f.content, bytes.Equal) {
 		return
 	}
+
 	next := f.last
 	if err == nil {
 		next, err = f.parse(content)
 	}
+
 	repeatsError := err != nil && f.err != nil && f.err.Error() == err.Error()
 	f.err = err
 	if err == nil {

@@ -39,6 +39,7 @@ func buildInfo() prometheus.Labels {
 	if !ok {
 		return labels
 	}
+
 	for _, setting := range build.Settings {
 		switch setting.Key {
 		case "vcs.revision":

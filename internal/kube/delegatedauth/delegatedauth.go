@@ -72,6 +72,7 @@ func (r *Reviewer) AuthenticateToken(ctx context.Context, token string) (User, e
 	if err, ok := r.rejected.Get(key); ok {
 		return User{}, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, ReviewTimeout)
 	defer cancel()
 	review, err := r.cfg.Tokens.Create(ctx, &authenticationv1.TokenReview{Spec: authenticationv1.TokenReviewSpec{Token: token}}, metav1.CreateOptions{})
@@ -109,6 +110,7 @@ func (r *Reviewer) Authorize(ctx context.Context, user User, attributes Attribut
 	for name, values := range user.Extra {
 		spec.Extra[name] = authorizationv1.ExtraValue(values)
 	}
+
 	key, err := spec.Marshal() // deterministic: it sorts map keys
 	if err != nil {
 		return Decision{}, fmt.Errorf("review access: %w", err)
@@ -116,12 +118,14 @@ func (r *Reviewer) Authorize(ctx context.Context, user User, attributes Attribut
 	if decision, ok := r.decisions.Get(key); ok {
 		return decision, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, ReviewTimeout)
 	defer cancel()
 	review, err := r.cfg.Access.Create(ctx, &authorizationv1.SubjectAccessReview{Spec: spec}, metav1.CreateOptions{})
 	if err != nil {
 		return Decision{}, fmt.Errorf("review access: %w", err)
 	}
+
 	decision := Decision{Allowed: review.Status.Allowed && !review.Status.Denied, Reason: review.Status.Reason}
 	ttl := r.cfg.DenyTTL
 	if decision.Allowed {

@@ -45,6 +45,7 @@ func New(config *rest.Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create API client: %w", err)
 	}
+
 	var (
 		authentication = s.group(authenticationv1.SchemeGroupVersion)
 		authorization  = s.group(authorizationv1.SchemeGroupVersion)
@@ -58,6 +59,7 @@ func New(config *rest.Config) (*Client, error) {
 	if s.err != nil {
 		return nil, fmt.Errorf("create API client: %w", s.err)
 	}
+
 	return &Client{
 		Pods:                   resource[corev1.Pod, corev1.PodList](core, "pods"),
 		ConfigMaps:             resource[corev1.ConfigMap, corev1.ConfigMapList](core, "configmaps"),

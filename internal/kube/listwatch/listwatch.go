@@ -147,6 +147,7 @@ func (l *Loop[T]) Sync(ctx context.Context) error {
 	if apierrors.IsResourceExpired(err) {
 		l.oldest = l.version
 	}
+
 	l.version = ""
 	if resumed || errors.Is(err, errOutdated) {
 		return nil
@@ -165,6 +166,7 @@ func (l *Loop[T]) listAndWatch(ctx context.Context) error {
 		}
 		l.cfg.Stream = !errors.Is(err, errListTimeout)
 	}
+
 	if err := l.listPages(ctx, l.cfg.PageSize); err != nil {
 		return err
 	}
@@ -193,6 +195,7 @@ func (l *Loop[T]) listPages(ctx context.Context, pageSize int64) error {
 	if l.oldest != "" {
 		options.ResourceVersionMatch = metav1.ResourceVersionMatchNotOlderThan
 	}
+
 	l.cfg.Sink.BeginList()
 	for {
 		page, err := l.listPage(ctx, options)

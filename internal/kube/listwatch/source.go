@@ -44,10 +44,12 @@ func (s typed[T, L]) List(ctx context.Context, options metav1.ListOptions, put f
 	if err != nil {
 		return metav1.ListMeta{}, err
 	}
+
 	page, err := meta.ListAccessor(list)
 	if err != nil {
 		return metav1.ListMeta{}, err
 	}
+
 	// Each item is a copy, so that a retained item does not pin the whole page.
 	err = meta.EachListItemWithAlloc(list, func(item runtime.Object) error {
 		object, err := as[T](item)

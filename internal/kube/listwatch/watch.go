@@ -82,6 +82,7 @@ func (l *Loop[T]) watch(ctx context.Context) error {
 	if anyLost() {
 		l.interrupted = true
 	}
+
 	if apierrors.IsForbidden(err) {
 		l.version = "" // a sink may discard what its user may no longer see
 	}

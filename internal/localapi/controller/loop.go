@@ -57,6 +57,7 @@ func (l Loop) Run(ctx context.Context) error {
 		defer func() { _ = informer.RemoveEventHandler(handler) }() // fails only for a foreign handler
 		synced = append(synced, handler.HasSynced)
 	}
+
 	if !cache.WaitForCacheSync(ctx.Done(), synced...) {
 		return ctx.Err()
 	}

@@ -42,12 +42,14 @@ func newDefinition(crd *apiextensionsv1.CustomResourceDefinition) (*Definition, 
 	if err != nil {
 		return nil, fmt.Errorf("encode the definition %s: %w", crd.Name, err)
 	}
+
 	var compressed bytes.Buffer
 	w := gzip.NewWriter(&compressed)
 	_, err = w.Write(spec)
 	if err := errors.Join(err, w.Close()); err != nil {
 		return nil, fmt.Errorf("compress the definition %s: %w", crd.Name, err)
 	}
+
 	sum := sha256.Sum256(spec)
 	d := &Definition{
 		Name: crd.Name, Group: crd.Spec.Group, Digest: hex.EncodeToString(sum[:]),
@@ -58,6 +60,7 @@ func newDefinition(crd *apiextensionsv1.CustomResourceDefinition) (*Definition, 
 			d.Versions = append(d.Versions, v.Name)
 		}
 	}
+
 	// With the digest, the shared handler notices a new schema and ends the watches of the old schema.
 	d.placeholder = &apiextensionsv1.CustomResourceValidation{OpenAPIV3Schema: &apiextensionsv1.JSONSchemaProps{
 		Type: "object", XPreserveUnknownFields: new(true), Description: d.Digest,

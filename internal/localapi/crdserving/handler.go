@@ -66,6 +66,7 @@ func (s *Server) newFullHandler(d *Definition) (*fullHandler, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	alive, destroy := context.WithCancel(context.Background()) //nolint:forbidigo // the handler outlives the request that needs it
 	h := &fullHandler{crd: crd, destroy: destroy}
 	generic := s.config.GenericConfig

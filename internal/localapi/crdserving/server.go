@@ -95,10 +95,12 @@ func (s *Server) extractSchemas(obj any) (any, error) {
 	if !ok {
 		return obj, nil
 	}
+
 	current := s.definition(crd.Name)
 	if current != nil && len(crd.Spec.Versions) > 0 && crd.Spec.Versions[0].Schema == current.placeholder {
 		return crd, nil // an informer transforms the objects of a streamed list twice
 	}
+
 	d, err := newDefinition(crd)
 	if err != nil {
 		return nil, err
@@ -106,6 +108,7 @@ func (s *Server) extractSchemas(obj any) (any, error) {
 	if current != nil && current.uid == d.uid && current.Digest == d.Digest && equality.Semantic.DeepEqual(current.acceptedNames, d.acceptedNames) {
 		d = current
 	}
+
 	for i := range crd.Spec.Versions {
 		crd.Spec.Versions[i].Schema = d.placeholder
 	}

@@ -24,16 +24,19 @@ func (t statusTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return response, err
 	}
+
 	isProtobuf := response.Header.Get("Content-Type") == runtime.ContentTypeProtobuf
 	if !isStatusUpdate(r) || response.StatusCode != http.StatusOK || !isProtobuf {
 		return response, nil
 	}
+
 	original := response.Body
 	defer original.Close()
 	body, err := withoutSchemas(original)
 	if err != nil {
 		return nil, fmt.Errorf("read the response to a status update: %w", err)
 	}
+
 	response.Body = io.NopCloser(bytes.NewReader(body))
 	response.ContentLength = int64(len(body))
 	return response, nil

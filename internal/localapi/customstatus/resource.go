@@ -85,6 +85,7 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 	if r.Type == "certificates.cert-manager.io" {
 		r.Renewal = parseTime(object.Status.RenewalTime)
 	}
+
 	c, found := object.condition("Stalled", "True")
 	r.Stalled = found
 	if !found {
@@ -93,6 +94,7 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 	if !r.Stalled && !r.Unready {
 		return r, !r.Renewal.IsZero()
 	}
+
 	r.Cause = c.cause()
 	r.Since = parseTime(c.LastTransitionTime)
 	if r.Since.IsZero() {

@@ -73,10 +73,12 @@ func checkFiles(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	_, errDB := os.Stat(DatabaseFile(dir))
 	if errDB != nil && !errors.Is(errDB, fs.ErrNotExist) {
 		return errDB
 	}
+
 	_, err = os.Stat(formatFile(dir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // the store never served: etcd creates what is missing
@@ -87,9 +89,11 @@ func checkFiles(dir string) error {
 	if errDB != nil {
 		return fmt.Errorf("%s is missing", DatabaseFile(dir))
 	}
+
 	if len(logs) == 0 {
 		return fmt.Errorf("%s contains no write-ahead log", walDir(dir))
 	}
+
 	// The two checks are independent, and the error names all damage.
 	errLog := checkLog(walDir(dir))
 	errDatabase := checkDatabase(DatabaseFile(dir))
@@ -127,6 +131,7 @@ func checkDatabase(file string) (err error) {
 	if err != nil {
 		return fmt.Errorf("open %s: %w", file, err)
 	}
+
 	err = db.View(func(tx *bolt.Tx) error {
 		info, err := os.Stat(file)
 		if err != nil {

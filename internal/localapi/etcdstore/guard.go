@@ -118,6 +118,7 @@ func (g *guard) shortage(class writeClass) *health.Problem {
 	case cleanup:
 		// A cleanup has no limit of its own.
 	}
+
 	if free := freeBytes(g.dir); free < minFree {
 		return &health.Problem{
 			Code: health.StoreDiskFull, Severity: health.Error,
@@ -125,6 +126,7 @@ func (g *guard) shortage(class writeClass) *health.Problem {
 			Hint:    `free some space; deleting objects and "kubectl scale" still work`,
 		}
 	}
+
 	if size := g.size(); size > maxSize || g.alarm.Load() {
 		return &health.Problem{
 			Code: health.StoreFull, Severity: health.Error,
@@ -147,10 +149,12 @@ func (g *guard) admit(class writeClass) error {
 		g.reserve.release(minFreeToWrite, 0)
 	default:
 	}
+
 	problem := g.shortage(class)
 	if problem == nil {
 		return nil
 	}
+
 	return &apierrors.StatusError{ErrStatus: metav1.Status{
 		Status: metav1.StatusFailure, Code: http.StatusInsufficientStorage, Reason: reasonFull,
 		Message: problem.Message + ": " + problem.Hint,
@@ -201,12 +205,14 @@ func (g guarded) OptimisticPut(ctx context.Context, key string, value []byte, ex
 			return kubernetes.PutResponse{}, err
 		}
 	}
+
 	resp, err := g.Interface.OptimisticPut(ctx, key, value, expectedRevision, opts)
 	if err != nil && rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(rpctypes.ErrNoSpace) {
 		g.guard.alarm.Store(true)
 		g.guard.requestMaintenance()
 		return resp, cmp.Or(g.guard.admit(creation), err)
 	}
+
 	if err == nil {
 		g.guard.wrote(len(value))
 	}
@@ -233,6 +239,7 @@ func (g guarded) classify(ctx context.Context, key string, size int, create bool
 		}
 		return creation, nil
 	}
+
 	if strings.HasPrefix(key, KeyPrefix+"/events/") {
 		return growth, nil // not worth the reserve
 	}

@@ -91,6 +91,7 @@ func (s *Store) reclaim(ctx context.Context, client *clientv3.Client) error {
 		s.compactedAt = began
 		s.compactedSize = backend.SizeInUse()
 	}
+
 	gain := backend.Size() - backend.SizeInUse()
 	isMostlyFree := gain > backend.Size()/2
 	isDue := full || isMostlyFree
@@ -101,6 +102,7 @@ func (s *Store) reclaim(ctx context.Context, client *clientv3.Client) error {
 		}
 		s.log.Info("store defragmented", "freed", before-backend.Size())
 	}
+
 	s.preallocate()
 	if full && backend.Size() < etcdQuota(s.guard.maxSizeToCreate()) {
 		return s.clearAlarm(ctx, client)

@@ -41,6 +41,7 @@ func (s *Store) Scrub(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	client := s.Client()
 	filler := strings.Repeat("-", fillerSize)
 	var group errgroup.Group
@@ -51,6 +52,7 @@ func (s *Store) Scrub(ctx context.Context) error {
 			return err
 		})
 	}
+
 	if err := group.Wait(); err != nil {
 		return fmt.Errorf("advance the store's log: %w", err)
 	}
@@ -60,6 +62,7 @@ func (s *Store) Scrub(ctx context.Context) error {
 	if err := s.compact(ctx, client); err != nil {
 		return err
 	}
+
 	backend := s.server.Server.Backend()
 	if freeBytes(s.dir) < uint64(backend.SizeInUse())+minFreeToGrow {
 		return fmt.Errorf("the disk of %s has no space for a copy of the store", s.dir)

@@ -103,10 +103,12 @@ func importKeys(to, from string, now time.Time) error {
 	if err != nil {
 		return fmt.Errorf("open %s: %w", from, err)
 	}
+
 	target, err := bolt.Open(to, 0o600, &bolt.Options{NoSync: true, NoFreelistSync: true, Timeout: lockTimeout})
 	if err != nil {
 		return errors.Join(fmt.Errorf("open %s: %w", to, err), source.Close())
 	}
+
 	err = source.View(func(tx *bolt.Tx) error {
 		for _, bucket := range [][]byte{schema.Key.Name(), schema.Lease.Name()} {
 			if err := copyBucket(target, tx.Bucket(bucket), bucket); err != nil {
@@ -118,6 +120,7 @@ func importKeys(to, from string, now time.Time) error {
 	if err == nil {
 		err = target.Update(func(tx *bolt.Tx) error { return raiseRevision(tx, now) })
 	}
+
 	if err == nil {
 		err = target.Sync()
 	}
@@ -160,6 +163,7 @@ func raiseRevision(tx *bolt.Tx, now time.Time) error {
 	if len(last) >= 8 {
 		revision += int64(binary.BigEndian.Uint64(last))
 	}
+
 	value, err := proto.Marshal(&mvccpb.KeyValue{
 		Key: []byte(RestoredKey), Value: []byte(now.UTC().Format(time.RFC3339)),
 		CreateRevision: revision, ModRevision: revision, Version: 1,

@@ -84,11 +84,13 @@ func lockDir(dir string) (io.Closer, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the store's directory: %w", err)
 	}
+
 	// etcd's own locks block forever, whereas this lock fails at once.
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("open the store's lock: %w", err)
 	}
+
 	lock, err := filelock.Take(f)
 	if errors.Is(err, filelock.ErrHeld) {
 		return nil, fmt.Errorf("%w: %s (stop it with holdfast down, or choose another root directory)", ErrLocked, dir)
@@ -114,6 +116,7 @@ func checkFormat(dir string) error {
 	if err != nil {
 		return fmt.Errorf("read the store's format version: %w", err)
 	}
+
 	version, err := strconv.Atoi(strings.TrimSpace(string(data)))
 	switch {
 	case err != nil || version < 1:

@@ -68,6 +68,7 @@ func (c *cache) getLocked(it item) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var compressed bytes.Buffer
 	w := gzip.NewWriter(&compressed)
 	_, err = w.Write(data)
@@ -119,10 +120,12 @@ func (c *cache) read(it item, buffer []byte) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	r, err := gzip.NewReader(bytes.NewReader(compressed))
 	if err != nil {
 		return nil, err
 	}
+
 	// A gzip file ends with the size of its content.
 	size := binary.LittleEndian.Uint32(compressed[len(compressed)-4:])
 	data := bytes.NewBuffer(buffer[:0])

@@ -43,6 +43,7 @@ func newFragment(document *spec.Swagger) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var topLevel map[string]json.RawMessage
 	if err := json.Unmarshal(data, &topLevel); err != nil {
 		return nil, err
@@ -124,6 +125,7 @@ func entryToProtobuf(e entry) ([]byte, error) {
 	if e.Key.Section != "" {
 		value = map[string]any{e.Key.Name: value}
 	}
+
 	// The parser requires three fields, which are removed again unless the entry is one of them.
 	fields := map[string]any{"swagger": "2.0", "info": map[string]string{"title": "", "version": ""}, sectionPaths: struct{}{}}
 	field := cmp.Or(e.Key.Section, e.Key.Name)
@@ -132,6 +134,7 @@ func entryToProtobuf(e entry) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	document, err := openapiv2.ParseDocument(data)
 	if err != nil {
 		return nil, err
@@ -142,6 +145,7 @@ func entryToProtobuf(e entry) ([]byte, error) {
 	if field != "info" {
 		document.Info = nil
 	}
+
 	if field != sectionPaths {
 		document.Paths = nil
 	}

@@ -123,21 +123,25 @@ func (s *Service) sync(ctx context.Context) {
 	for _, src := range v3 {
 		current.Insert(src.id)
 	}
+
 	var expensive []item
 	for _, src := range v2 {
 		current.Insert(src.id)
 		expensive = append(expensive, s.itemV2(src, formatJSON), s.itemV2(src, formatProtobuf))
 	}
+
 	s.cache.retain(current)
 	if s.cfg.Dir == "" {
 		return
 	}
+
 	// Version 3 is requested by group, and only these two are large.
 	for _, path := range []string{"api/v1", "apis/apps/v1"} {
 		if src, ok := v3[path]; ok {
 			expensive = append(expensive, s.itemV3(src, formatJSON))
 		}
 	}
+
 	built := false
 	for _, it := range expensive {
 		if ctx.Err() != nil {
@@ -151,6 +155,7 @@ func (s *Service) sync(ctx context.Context) {
 			s.cfg.Log.Warn("cannot build an OpenAPI document", "err", err)
 		}
 	}
+
 	if built {
 		debug.FreeOSMemory() // an idle process would retain the garbage for minutes
 	}
@@ -172,6 +177,7 @@ func negotiate(w http.ResponseWriter, r *http.Request, version string) (format, 
 	if accept == "" {
 		accept = "*/*"
 	}
+
 	protobuf := "com.github.proto-openapi.spec." + version + ".v1.0+protobuf"
 	deprecated := "com.github.proto-openapi.spec." + version + "@v1.0+protobuf"
 	for _, clause := range goautoneg.ParseAccept(accept) {

@@ -26,11 +26,13 @@ func (s *Service) ServeV2(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
+
 	sources := s.sourcesV2()
 	var ids []string
 	for _, src := range sources {
 		ids = append(ids, src.id)
 	}
+
 	etag := strconv.Quote(s.id(ids...))
 	w.Header().Set("Etag", etag)
 	w.Header().Add("Vary", "Accept-Encoding")
@@ -51,6 +53,7 @@ func (s *Service) ServeV2(w http.ResponseWriter, r *http.Request) {
 	} else {
 		err = s.writeV2(buffered, sources, f)
 	}
+
 	if err == nil {
 		err = buffered.Flush()
 	}
@@ -78,6 +81,7 @@ func (s *Service) writeV2(w io.Writer, sources []source, f format) error {
 	if f == formatProtobuf {
 		document = protobufWriter{w}
 	}
+
 	seen := map[key]bool{}
 	var buffer []byte
 	for _, src := range sources {
@@ -158,6 +162,7 @@ func (s *Service) buildCustomV2(d *crdserving.Definition) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var documents []*spec.Swagger
 	for _, version := range d.Versions {
 		document, err := builder.BuildOpenAPIV2(crd, version, builder.Options{V2: true, IncludeSelectableFields: true})
@@ -168,6 +173,7 @@ func (s *Service) buildCustomV2(d *crdserving.Definition) ([]byte, error) {
 		document.Definitions = handler.PruneDefaults(document.Definitions) // as for the built-in kinds
 		documents = append(documents, document)
 	}
+
 	merged, err := builder.MergeSpecs(&spec.Swagger{}, documents...)
 	if err != nil {
 		return nil, err

@@ -48,20 +48,24 @@ func (s *Service) ServeV3(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
+
 	f, ok := negotiate(w, r, "v3")
 	if !ok {
 		return
 	}
+
 	hash := r.URL.Query().Get("hash")
 	if hash != "" && hash != src.id {
 		http.Redirect(w, r, urlV3(name, src), http.StatusMovedPermanently)
 		return
 	}
+
 	data, err := s.cache.get(s.itemV3(src, f), nil)
 	if err != nil {
 		http.Error(w, fmt.Sprintf("build the OpenAPI document of %s: %v", name, err), http.StatusInternalServerError)
 		return
 	}
+
 	w.Header().Set("Etag", strconv.Quote(src.id))
 	if hash != "" {
 		w.Header().Set("Cache-Control", "public, immutable")
@@ -95,6 +99,7 @@ func (s *Service) sourcesV3() map[string]source {
 			members[gv] = append(members[gv], d)
 		}
 	}
+
 	sources := map[string]source{}
 	for gv, definitions := range members {
 		inputs := []string{"v3", gv.version}
@@ -115,6 +120,7 @@ func (s *Service) staticSourcesV3() map[string]source {
 		name := strings.TrimPrefix(service.RootPath(), "/")
 		sources[name] = source{s.id("v3", name), func() ([]byte, error) { return s.buildBuiltinV3(service, name) }}
 	}
+
 	for _, e := range s.cfg.Extensions {
 		for name, data := range e.OpenAPIV3() {
 			sources[name] = source{s.id("v3", string(data)), func() ([]byte, error) {
@@ -166,6 +172,7 @@ func (s *Service) buildCustomV3(definitions []*crdserving.Definition, version st
 		}
 		documents = append(documents, document)
 	}
+
 	merged, err := builder.MergeSpecsV3(documents...)
 	if err != nil {
 		return nil, err

@@ -22,14 +22,17 @@ func (a *Authority) load(name string) (*x509.Certificate, *ecdsa.PrivateKey, err
 	if err != nil {
 		return nil, nil, fmt.Errorf("read certificate: %w", err)
 	}
+
 	block, _ := pem.Decode(data)
 	if block == nil {
 		return nil, nil, fmt.Errorf("read certificate %s: no PEM block", certFile)
 	}
+
 	cert, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
 		return nil, nil, fmt.Errorf("read certificate %s: %w", certFile, err)
 	}
+
 	key, err := readKey(a.path(name + ".key"))
 	if err != nil {
 		return nil, nil, fmt.Errorf("key of %s: %w", certFile, notMissing(err))

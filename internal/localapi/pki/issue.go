@@ -112,16 +112,19 @@ func (a *Authority) create(r Request, generation string) (certPEM, keyPEM []byte
 	if err != nil {
 		return nil, nil, err
 	}
+
 	template := r.template()
 	template.Subject.SerialNumber = generation
 	if template.SerialNumber, err = newSerial(); err != nil {
 		return nil, nil, err
 	}
+
 	template.NotBefore = a.cert.NotBefore
 	template.NotAfter = a.now().Add(a.cfg.Lifetime)
 	if template.NotAfter.After(a.cert.NotAfter) {
 		template.NotAfter = a.cert.NotAfter
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key.Public(), a.key)
 	if err != nil {
 		return nil, nil, fmt.Errorf("sign certificate %q: %w", r.File, err)
@@ -157,10 +160,12 @@ func (r Request) template() *x509.Certificate {
 	if r.MoreNames != nil {
 		names = append(names, r.MoreNames()...)
 	}
+
 	usage := x509.ExtKeyUsageClientAuth
 	if len(names) > 0 {
 		usage = x509.ExtKeyUsageServerAuth
 	}
+
 	t := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: r.User, Organization: r.Groups},
 		KeyUsage:    x509.KeyUsageDigitalSignature,
@@ -245,10 +250,12 @@ func (a *Authority) Problems() []error {
 		errs = append(errs, fmt.Errorf("the CA %s expires on %s: replace it and its key, or move %s away to get a new one, and fetch every kubeconfig again",
 			a.CertFile(), end.Format(time.DateOnly), a.cfg.Dir))
 	}
+
 	if now.Before(a.cert.NotBefore) {
 		errs = append(errs, fmt.Errorf("the clock says %s and the CA %s is valid from %s: set the clock",
 			now.UTC().Format(time.DateTime+" UTC"), a.CertFile(), a.cert.NotBefore.Format(time.DateOnly)))
 	}
+
 	for _, leaf := range a.leaves {
 		current := leaf.current.Load()
 		// Half of the renewal period has passed.

@@ -80,6 +80,7 @@ func Open(cfg Config) (*Authority, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the certificate directory: %w", err)
 	}
+
 	a := &Authority{cfg: cfg}
 	cert, key, err := a.load("ca")
 	switch {
@@ -96,6 +97,7 @@ func Open(cfg Config) (*Authority, error) {
 	case !cert.IsCA:
 		return nil, fmt.Errorf("certificate %s is not a CA certificate (to start with a new CA, move %s away)", a.path("ca.crt"), cfg.Dir)
 	}
+
 	a.cert = cert
 	a.key = key
 	a.pem = encode("CERTIFICATE", cert.Raw)
@@ -120,6 +122,7 @@ func (a *Authority) sign(key *ecdsa.PrivateKey) error {
 	if err != nil {
 		return err
 	}
+
 	template := &x509.Certificate{
 		SerialNumber: serial, NotBefore: begin, NotAfter: never,
 		Subject:               pkix.Name{CommonName: authorityName},
@@ -131,6 +134,7 @@ func (a *Authority) sign(key *ecdsa.PrivateKey) error {
 	if err != nil {
 		return fmt.Errorf("sign the CA certificate: %w", err)
 	}
+
 	if a.cert, err = x509.ParseCertificate(der); err != nil {
 		return fmt.Errorf("parse the CA certificate: %w", err)
 	}

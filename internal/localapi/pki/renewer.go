@@ -66,6 +66,7 @@ func (r *Renewer) check() {
 	for _, name := range renewed {
 		r.cfg.Log.Info("certificate renewed", "file", name)
 	}
+
 	r.pending = append(r.pending, renewed...)
 	if len(r.pending) > 0 {
 		errUse := r.cfg.Renewed(r.pending)
@@ -74,6 +75,7 @@ func (r *Renewer) check() {
 		}
 		err = errors.Join(err, errUse)
 	}
+
 	message := ""
 	if err != nil {
 		message = err.Error()

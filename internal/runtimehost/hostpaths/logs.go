@@ -75,6 +75,7 @@ func checkUnused(path string) error {
 	if err != nil {
 		return err
 	}
+
 	if len(bindMounts) > 0 {
 		return &inUseError{path}
 	}

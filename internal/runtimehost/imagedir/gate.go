@@ -74,6 +74,7 @@ func (g *Gate) wait(ctx context.Context, ref string) error {
 	case <-time.After(startTimeout):
 	case <-ctx.Done():
 	}
+
 	for first := true; ; first = false {
 		g.mu.Lock()
 		sources := g.mu.sources[ref]
@@ -115,6 +116,7 @@ func (d *Dir) updateGate() {
 	for _, ref := range d.unsettled {
 		sources[ref] = []source{{}}
 	}
+
 	_, unreadable := d.problems[""]
 	for file, r := range d.records {
 		state := d.files[file]

@@ -239,6 +239,7 @@ func (d *Dir) publish(loading string) {
 		}
 		all = append(all, a)
 	}
+
 	d.mu.Lock()
 	d.mu.archives = all
 	d.mu.Unlock()
@@ -248,6 +249,7 @@ func (d *Dir) publish(loading string) {
 	for _, file := range slices.Sorted(maps.Keys(d.problems)) {
 		problems = append(problems, d.problems[file])
 	}
+
 	d.metrics.observe(imported, problems)
 	if slices.Equal(problems, d.reported) {
 		return

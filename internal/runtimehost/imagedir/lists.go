@@ -131,6 +131,7 @@ func (l *Lists) reconcile(ctx context.Context) (complete bool) {
 			problems = append(problems, failed[0])
 		}
 	}
+
 	if !slices.Equal(problems, l.reported) {
 		l.reported = problems
 		l.cfg.Report(problems)
@@ -160,10 +161,12 @@ func (l *Lists) provide(ctx context.Context, ref string) error {
 	if l.cfg.Runtime == nil {
 		return nil
 	}
+
 	id, pinned, err := l.cfg.Runtime.Image(ctx, ref)
 	if err != nil || pinned {
 		return err
 	}
+
 	// The record is saved first, so that a crash leaves no unrecorded pin, which would never be removed.
 	l.pinned[ref] = id
 	if err := l.save(); err != nil {
@@ -248,6 +251,7 @@ func parseList(data []byte) (entries []listEntry, line int, err error) {
 	if err != nil {
 		return nil, 0, err
 	}
+
 	for i, name := range strings.Split(string(text), "\n") {
 		name, _, _ = strings.Cut(name, "#")
 		name = strings.TrimSpace(name)

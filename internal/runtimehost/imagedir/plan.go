@@ -81,6 +81,7 @@ func plan(now time.Time, files map[string]fileState, records map[string]record, 
 			due(file, forget, missingSince.Add(settle))
 		}
 	}
+
 	for _, file := range slices.Sorted(maps.Keys(files)) {
 		s := files[file]
 		r, known := records[file]

@@ -35,10 +35,12 @@ func (d *Dir) scan(now time.Time) {
 	if errors.Is(err, fs.ErrNotExist) && len(d.records) == 0 {
 		err = nil // treat it as empty
 	}
+
 	d.setProblem("", err, "restore the directory or make it readable; imported images are retained")
 	if err != nil {
 		return
 	}
+
 	files := map[string]fileState{}
 	lists := map[string]stamp{}
 	for _, e := range entries {
@@ -61,6 +63,7 @@ func (d *Dir) scan(now time.Time) {
 			files[name] = d.observe(name, info, err, now)
 		}
 	}
+
 	if d.cfg.Lists != nil {
 		d.cfg.Lists.set(lists)
 	}
@@ -144,6 +147,7 @@ func (w *watch) follow(path string, log *slog.Logger) {
 	if w.watcher != nil && os.SameFile(info, w.dir) {
 		return // it is already watched
 	}
+
 	w.close()
 	watcher, err := w.open()
 	if err == nil {

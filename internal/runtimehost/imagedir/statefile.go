@@ -26,10 +26,12 @@ func (d *Dir) restore() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	var s stateFile
 	if err == nil {
 		err = json.Unmarshal(data, &s)
 	}
+
 	switch {
 	case err != nil:
 		d.log.Warn("cannot read the record of imported archives; importing them again", "err", err)
@@ -37,6 +39,7 @@ func (d *Dir) restore() error {
 	case s.Version > stateVersion:
 		return fmt.Errorf("%s has version %d, but this release supports %d: start the release that wrote it, or delete the file", d.cfg.StateFile, s.Version, stateVersion)
 	}
+
 	maps.Copy(d.records, s.Archives)
 	d.saved = string(data)
 	return nil

@@ -28,6 +28,7 @@ func (d *Dir) load(ctx context.Context, file string) {
 		d.publish(file)
 		err = d.importFile(ctx, file, f, now)
 	}
+
 	if ctx.Err() != nil {
 		return
 	}
@@ -47,6 +48,7 @@ func (d *Dir) load(ctx context.Context, file string) {
 		s.failures++
 		s.retryAt = time.Time{}
 	}
+
 	d.files[file] = s
 	d.setProblem(file, err, hint(err))
 	d.publish("")
@@ -84,18 +86,21 @@ func (d *Dir) importFile(ctx context.Context, file string, f *os.File, now stamp
 	if other, ref := owner(d.records, file, archive.Images); other != "" {
 		return &conflictError{other, ref}
 	}
+
 	if !d.records[file].same(now) {
 		for _, img := range archive.Images {
 			d.unsettled = append(d.unsettled, img.Ref)
 		}
 		d.updateGate()
 	}
+
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
 	if err := d.cfg.Runtime.Import(ctx, f, archive.Images); err != nil {
 		return fmt.Errorf("%w: %w", errRuntime, err)
 	}
+
 	r := record{stamp: now, Digests: true}
 	var refs, digests []string
 	for _, img := range archive.Images {
@@ -107,6 +112,7 @@ func (d *Dir) importFile(ctx context.Context, file string, f *os.File, now stamp
 		refs = append(refs, img.Ref)
 		digests = append(digests, img.DigestRefs()...)
 	}
+
 	before := d.records[file].Images
 	d.records[file] = r
 	d.unpin(ctx, before)
@@ -187,6 +193,7 @@ func (d *Dir) check(ctx context.Context, file string) {
 			}
 		}
 	}
+
 	// An import by an early release left out the digest references. Another import adds them, unless
 	// it would overwrite an image that has been pulled since.
 	lacksDigests := !d.records[file].Digests

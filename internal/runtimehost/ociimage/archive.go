@@ -76,6 +76,7 @@ func ReadArchive(r io.ReadSeeker, arch string) (Archive, error) {
 	if err != nil {
 		return Archive{}, incomplete(err)
 	}
+
 	var tags []tagged
 	switch {
 	case c.has("oci-layout"): // containerd prefers it, too
@@ -266,6 +267,7 @@ func named(tags []tagged) (Archive, error) {
 		}
 		byRef[ref.String()] = Named{Ref: ref.String(), IDs: t.ids, Targets: t.targets} // the last wins, as in containerd
 	}
+
 	for _, n := range byRef {
 		a.Images = append(a.Images, n)
 	}
@@ -290,6 +292,7 @@ func (c *contents) docker(arch string) ([]tagged, error) {
 	if err := c.decode("manifest.json", &images); err != nil {
 		return nil, err
 	}
+
 	var all []tagged
 	var others []string
 	for _, img := range images {

@@ -23,14 +23,17 @@ func BuildIndex(w io.Writer, ref string, images []Image) error {
 		}
 		manifests = append(manifests, manifest)
 	}
+
 	index, err := json.Marshal(v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex, Manifests: manifests})
 	if err != nil {
 		return err
 	}
+
 	digest, size, err := v1.SHA256(bytes.NewReader(index))
 	if err != nil {
 		return err
 	}
+
 	top, err := json.Marshal(v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex, Manifests: []v1.Descriptor{{
 		MediaType: types.OCIImageIndex, Digest: digest, Size: size,
 		Annotations: map[string]string{nameAnnotations[0]: ref, nameAnnotations[1]: ref},

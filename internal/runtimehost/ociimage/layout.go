@@ -29,6 +29,7 @@ func (c *contents) oci(arch string) ([]tagged, error) {
 	if err := c.decode("index.json", &index); err != nil {
 		return nil, err
 	}
+
 	var all []tagged
 	var others []string
 	var absent error
@@ -51,6 +52,7 @@ func (c *contents) oci(arch string) ([]tagged, error) {
 			return nil, r.absent
 		}
 	}
+
 	if len(all) == 0 && absent != nil {
 		return nil, absent
 	}
@@ -94,6 +96,7 @@ func (r *resolver) resolve(d v1.Descriptor, parents []v1.Descriptor) error {
 		}
 		return nil
 	}
+
 	path := append(slices.Clone(parents), d)
 	var err error
 	switch {
@@ -102,6 +105,7 @@ func (r *resolver) resolve(d v1.Descriptor, parents []v1.Descriptor) error {
 	case d.MediaType.IsImage():
 		err = r.image(path)
 	}
+
 	// Tools save an index without the platforms that they never pulled, so a missing entry is no error yet.
 	if errors.Is(err, ErrIncomplete) {
 		r.absent = err
@@ -136,6 +140,7 @@ func (r *resolver) image(path []v1.Descriptor) error {
 	if !m.Config.MediaType.IsConfig() {
 		return nil // an artifact, not an image
 	}
+
 	id, platform, err := r.config(blobPath(m.Config.Digest))
 	if err != nil {
 		return err
@@ -144,6 +149,7 @@ func (r *resolver) image(path []v1.Descriptor) error {
 		r.others = append(r.others, platform.String())
 		return nil
 	}
+
 	for _, l := range m.Layers {
 		if size, ok := r.sizes[blobPath(l.Digest)]; !ok || size != l.Size {
 			return fmt.Errorf("%w: layer %s is missing", ErrIncomplete, l.Digest)
@@ -188,14 +194,17 @@ func Rewrite(w io.Writer, archive io.Reader, images []Named) error {
 			}
 		}
 	}
+
 	if len(index.Manifests) == 0 {
 		_, err := io.Copy(w, archive)
 		return err
 	}
+
 	data, err := json.Marshal(index)
 	if err != nil {
 		return err
 	}
+
 	tw := tar.NewWriter(w)
 	if err := copyFiles(tw, archive, "index.json"); err != nil {
 		return err

@@ -84,6 +84,7 @@ func assemble(img Image) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	base := mutate.MediaType(mutate.ConfigMediaType(empty.Image, types.OCIConfigJSON), types.OCIManifestSchema1)
 	// The layer is uncompressed, because these images are only copied locally, once.
 	built, err := mutate.Append(base, mutate.Addendum{
@@ -94,10 +95,12 @@ func assemble(img Image) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	cfg, err := built.ConfigFile()
 	if err != nil {
 		return nil, err
 	}
+
 	cfg = cfg.DeepCopy()
 	cfg.OS = "linux"
 	cfg.Architecture = img.Arch
@@ -155,6 +158,7 @@ func withParentDirs(files map[string]File) (map[string]File, error) {
 		}
 		all[name] = f
 	}
+
 	for name := range files {
 		for dir := path.Dir(name); dir != "/"; dir = path.Dir(dir) {
 			if f, ok := all[dir]; !ok {
@@ -185,6 +189,7 @@ func writeEntry(tw *tar.Writer, name string, f File) error {
 		h.Size = 0
 		return tw.WriteHeader(h)
 	}
+
 	if err := tw.WriteHeader(h); err != nil {
 		return err
 	}
@@ -210,10 +215,12 @@ func writeArchive(w io.Writer, built v1.Image, refs []string) (id string, err er
 	if err != nil {
 		return "", err
 	}
+
 	index, err := ociIndex(built, refs)
 	if err != nil {
 		return "", err
 	}
+
 	docker, err := json.Marshal([]map[string]any{{
 		"Config":   blobs[0].path,
 		"RepoTags": refs,
@@ -222,6 +229,7 @@ func writeArchive(w io.Writer, built v1.Image, refs []string) (id string, err er
 	if err != nil {
 		return "", err
 	}
+
 	tw := tar.NewWriter(w)
 	entries := []blob{
 		{"index.json", index},
@@ -231,6 +239,7 @@ func writeArchive(w io.Writer, built v1.Image, refs []string) (id string, err er
 	if err := writeBlobs(tw, slices.Concat(blobs, entries)); err != nil {
 		return "", err
 	}
+
 	if err := tw.Close(); err != nil {
 		return "", err
 	}
@@ -262,30 +271,37 @@ func blobsOf(built v1.Image) ([]blob, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	cfg, err := built.RawConfigFile()
 	if err != nil {
 		return nil, err
 	}
+
 	digest, err := built.Digest()
 	if err != nil {
 		return nil, err
 	}
+
 	manifest, err := built.RawManifest()
 	if err != nil {
 		return nil, err
 	}
+
 	layers, err := built.Layers()
 	if err != nil {
 		return nil, err
 	}
+
 	layerName, err := layers[0].Digest()
 	if err != nil {
 		return nil, err
 	}
+
 	rc, err := layers[0].Uncompressed()
 	if err != nil {
 		return nil, err
 	}
+
 	content, err := io.ReadAll(rc)
 	if err := errors.Join(err, rc.Close()); err != nil {
 		return nil, err
@@ -302,14 +318,17 @@ func ociIndex(built v1.Image, refs []string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	size, err := built.Size()
 	if err != nil {
 		return nil, err
 	}
+
 	cfg, err := built.ConfigFile()
 	if err != nil {
 		return nil, err
 	}
+
 	index := v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex}
 	for _, ref := range refs {
 		index.Manifests = append(index.Manifests, v1.Descriptor{

@@ -158,6 +158,7 @@ func (a Access) attempts(registry, repository string, given *runtimeapi.AuthConf
 			attempts = append(attempts, &runtimeapi.AuthConfig{ServerAddress: e.URL, Username: l.username, Password: l.password, IdentityToken: l.identityToken})
 		}
 	}
+
 	switch {
 	case unscoped:
 		return []*runtimeapi.AuthConfig{given}

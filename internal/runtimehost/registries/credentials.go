@@ -109,6 +109,7 @@ func parseDockerConfig(path string, data []byte) (map[string]login, error) {
 	if err := json.Unmarshal(data, &config); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+
 	switch {
 	case config.CredsStore != "":
 		return nil, fmt.Errorf("%s stores its credentials in %q (credsStore), which is not supported: log in with a configuration without it", path, config.CredsStore)
@@ -117,6 +118,7 @@ func parseDockerConfig(path string, data []byte) (map[string]login, error) {
 	case len(config.Auths) == 0:
 		return nil, fmt.Errorf("%s holds no credentials (auths)", path)
 	}
+
 	logins := map[string]login{}
 	for registry, a := range config.Auths {
 		if a.Auth == "" && a.Username == "" && a.IdentityToken == "" && a.RegistryToken == "" {
@@ -151,6 +153,7 @@ func (c Config) logins() []scopedLogin {
 			add(cred.Registry, login{username: cred.Username, password: password})
 		}
 	}
+
 	if c.DockerConfigFile != "" {
 		_, logins, _ := readDockerConfig(c.DockerConfigFile)
 		for _, key := range slices.Sorted(maps.Keys(logins)) {
@@ -199,6 +202,7 @@ func (c Config) Secrets() ([]*v1.Secret, error) {
 		}
 		add(fmt.Sprintf("images.credentials[%d].passwordFile", i), data, err)
 	}
+
 	if c.DockerConfigFile != "" {
 		data, _, err := readDockerConfig(c.DockerConfigFile)
 		add("images.dockerConfigFile", data, err)

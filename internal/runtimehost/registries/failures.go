@@ -42,6 +42,7 @@ func (f *endpointFailures) collect(authenticated string) {
 	if f.causes == nil {
 		f.causes = map[string]string{}
 	}
+
 	for line := range strings.Lines(string(data)) {
 		host, cause := parseFailure(line, f.image)
 		if host == "" {

@@ -30,10 +30,12 @@ func (a Access) WriteHosts(dir string) error {
 			errs = append(errs, fmt.Errorf("the mirror of %s: %w", m.Registry, err))
 		}
 	}
+
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(append(errs, err)...)
 	}
+
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name(), hostsFile)
 		// If the registries file is unusable, its mirrors are unknown, so no file can be shown to be stale.
@@ -65,6 +67,7 @@ func (m Mirror) write(dir string, noFallback bool) error {
 	if err != nil {
 		return err
 	}
+
 	old, err := os.ReadFile(path)
 	switch {
 	case err == nil && bytes.Equal(old, want):
@@ -74,6 +77,7 @@ func (m Mirror) write(dir string, noFallback bool) error {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
@@ -124,11 +128,13 @@ func (e Endpoint) settings(b *bytes.Buffer, indent, before string) error {
 	if indent != "" {
 		b.WriteString("]")
 	}
+
 	b.WriteString("\n")
 	capabilities := e.Capabilities
 	if len(capabilities) == 0 {
 		capabilities = []string{"pull", "resolve"}
 	}
+
 	put("capabilities", capabilities)
 	if e.OverridePath {
 		put("override_path", true)
@@ -139,6 +145,7 @@ func (e Endpoint) settings(b *bytes.Buffer, indent, before string) error {
 	if e.ClientCertFile != "" {
 		put("client", [][]string{{e.ClientCertFile, e.ClientKeyFile}})
 	}
+
 	if e.InsecureSkipVerify {
 		put("skip_verify", true)
 	}

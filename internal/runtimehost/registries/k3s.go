@@ -84,6 +84,7 @@ func parseRegistriesFile(data []byte) (file registriesFile, err error) {
 	if err != nil {
 		return file, err
 	}
+
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
 	documents := 0
@@ -117,11 +118,13 @@ func (a *Access) add(file registriesFile) error {
 			errs = append(errs, fmt.Errorf("auths[%q]: %w", hostOfKey(key), err))
 		}
 	}
+
 	for _, key := range byPrecedence(file.Configs) {
 		if err := a.addConfig(hostOfKey(key), file.Configs[key], tls); err != nil {
 			errs = append(errs, fmt.Errorf("configs[%q]: %w", hostOfKey(key), err))
 		}
 	}
+
 	mirrors := map[string]mirrorEntry{}
 	for _, key := range byPrecedence(file.Mirrors) {
 		registry := hostOfKey(key)
@@ -129,11 +132,13 @@ func (a *Access) add(file registriesFile) error {
 			mirrors[registry] = file.Mirrors[key]
 		}
 	}
+
 	for _, registry := range slices.Sorted(maps.Keys(mirrors)) {
 		if err := a.addMirror(registry, mirrors[registry], tls); err != nil {
 			errs = append(errs, fmt.Errorf("mirrors[%q]: %w", registry, err))
 		}
 	}
+
 	for _, server := range slices.Sorted(maps.Keys(tls)) {
 		if err := a.addRegistryTLS(server, tls[server]); err != nil {
 			errs = append(errs, fmt.Errorf("configs[%q]: %w", server, err))
@@ -177,10 +182,12 @@ func (a *Access) addConfig(host string, config configEntry, tls map[string]tlsEn
 	if err := checkRegistry(host); err != nil {
 		return err
 	}
+
 	l, err := login{config.Auth.Username, config.Auth.Password, config.Auth.IdentityToken}.withAuth(config.Auth.Auth)
 	if err != nil {
 		return err
 	}
+
 	isHalfLogin := (l.username == "") != (l.password == "")
 	if isHalfLogin && l.identityToken == "" {
 		return errors.New("auth needs both username and password")
@@ -207,6 +214,7 @@ func (a *Access) addMirror(registry string, entry mirrorEntry, tls map[string]tl
 	case a.mirrorOf(registry).Endpoints != nil:
 		return errors.New("images.mirrors has this registry too: remove one of the two")
 	}
+
 	m := Mirror{Registry: registry}
 	for i, address := range entry.Endpoint {
 		e, err := parseEndpoint(address, registry, prefix)
@@ -247,19 +255,23 @@ func parseEndpoint(address, registry, prefix string) (Endpoint, error) {
 	if guess {
 		address = "https://" + address
 	}
+
 	u, err := url.Parse(address)
 	if err != nil {
 		return Endpoint{}, errors.New("not a valid URL") // err could reveal a password
 	}
+
 	local := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
 	if guess && local && u.Port() != "" && u.Port() != "443" {
 		u.Scheme = "http"
 	}
+
 	u.Path = strings.TrimRight(u.Path, "/")
 	if sameHost(u.Host, registry) {
 		u.Host = serverOf(registry)
 		prefix = ""
 	}
+
 	if prefix != "" {
 		u.Path = cmp.Or(u.Path, "/v2") + "/" + prefix
 	}
@@ -274,12 +286,14 @@ func (e Endpoint) withTLS(tls tlsEntry) (Endpoint, error) {
 		e.ClientKeyFile = tls.KeyFile
 		e.InsecureSkipVerify = tls.InsecureSkipVerify
 	}
+
 	var errs []error
 	for _, path := range []string{e.CAFile, e.ClientCertFile, e.ClientKeyFile} {
 		if path != "" && !filepath.IsAbs(path) {
 			errs = append(errs, fmt.Errorf("tls: %q is not an absolute path", path))
 		}
 	}
+
 	keys := strings.NewReplacer("caFile", "tls.ca_file", "clientCertFile", "tls.cert_file", "clientKeyFile", "tls.key_file", "images.credentials", "configs")
 	problems := e.fileProblems()
 	maps.Copy(problems, e.problems())

@@ -112,6 +112,7 @@ func (c Config) Absolute() (Config, error) {
 	for i := range c.Credentials {
 		c.Credentials[i].PasswordFile = abs(c.Credentials[i].PasswordFile)
 	}
+
 	c.Mirrors = append([]Mirror(nil), c.Mirrors...)
 	for i := range c.Mirrors {
 		m := &c.Mirrors[i]
@@ -139,6 +140,7 @@ func (c Config) Check(field string) error {
 		seen[m.Registry] = true
 		errs = append(errs, m.check(at))
 	}
+
 	for i, cred := range c.Credentials {
 		errs = append(errs, cred.check(fmt.Sprintf("%s.credentials[%d]", field, i)))
 	}
@@ -160,16 +162,19 @@ func (c Config) CheckFiles(field string) error {
 			}
 		}
 	}
+
 	for i, cred := range c.Credentials {
 		if _, err := cred.password(); err != nil {
 			errs = append(errs, fmt.Errorf("%s.credentials[%d].passwordFile: %w", field, i, err))
 		}
 	}
+
 	if c.DockerConfigFile != "" {
 		if _, _, err := readDockerConfig(c.DockerConfigFile); err != nil {
 			errs = append(errs, fmt.Errorf("%s.dockerConfigFile: %w", field, err))
 		}
 	}
+
 	if _, err := c.Access(); err != nil {
 		errs = append(errs, fmt.Errorf("%s.registriesFile: %w", field, err))
 	}
@@ -220,6 +225,7 @@ func (e Endpoint) problems() map[string]error {
 	case u.RawQuery != "" || u.Fragment != "":
 		errs["url"] = fmt.Errorf("%q: must not contain a query or fragment", e.URL)
 	}
+
 	if e.OverridePath && err == nil && strings.Trim(u.Path, "/") == "" {
 		errs["overridePath"] = fmt.Errorf("the URL %q has no path", e.URL)
 	}
@@ -228,6 +234,7 @@ func (e Endpoint) problems() map[string]error {
 			errs["capabilities"] = fmt.Errorf("%q: want pull, resolve or both", c)
 		}
 	}
+
 	if err == nil && u.Scheme == "http" {
 		for name, is := range map[string]bool{
 			"caFile": e.CAFile != "", "clientCertFile": e.ClientCertFile != "", "clientKeyFile": e.ClientKeyFile != "", "insecureSkipVerify": e.InsecureSkipVerify,
@@ -238,6 +245,7 @@ func (e Endpoint) problems() map[string]error {
 		}
 		return errs
 	}
+
 	if e.ClientCertFile != "" && e.ClientKeyFile == "" {
 		errs["clientKeyFile"] = errors.New("required with clientCertFile")
 	}

@@ -50,6 +50,7 @@ func place(groups []*group, p pod, size int, now time.Time) *group {
 			occupied++
 		}
 	}
+
 	var best *group
 	for _, g := range groups {
 		isOpen := !g.closed && !now.Before(g.avoidUntil) && g.size() < size

@@ -140,6 +140,7 @@ func (gs *Groups) start(ctx context.Context, p pod, run func(group string) (stri
 			g.closed = true
 		}
 	}
+
 	select {
 	case <-g.started:
 	default:

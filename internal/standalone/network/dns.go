@@ -26,6 +26,7 @@ func newDNS(cfg ServicesConfig, factory informers.SharedInformerFactory, onListe
 	if err != nil {
 		return nil, nil, err
 	}
+
 	in := cfg.Instance
 	log := cfg.Log.With("component", "clusterdns")
 	server := clusterdns.NewSupervisor(clusterdns.SupervisorConfig{

@@ -23,6 +23,7 @@ func settleSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Inst
 			return in, err
 		}
 	}
+
 	if next.IPv6 == in.SubnetIPv6 {
 		return in, nil
 	}
@@ -44,6 +45,7 @@ func chooseSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Inst
 	if err != nil {
 		return next, err
 	}
+
 	choice := podnet.Choice{Configured: configured.IPv4, Claims: claimedRanges(others)}
 	if choice.Routes, err = podnet.UsedSubnets(in.Bridge()); err != nil {
 		return next, err
@@ -51,6 +53,7 @@ func chooseSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Inst
 	if choice.Running, err = runtimehost.New(nodeconfig.RuntimeHost(in, cfg.Log, nil)).HasProcesses(); err != nil {
 		return next, err
 	}
+
 	choice.Current = in.Subnet
 	if next.IPv4, err = choice.Choose(); err != nil {
 		return next, fmt.Errorf("choose a subnet for the pods: %w", err)
@@ -58,10 +61,12 @@ func chooseSubnets(ctx context.Context, cfg nodeconfig.Config, in *instance.Inst
 	if err := cfg.Kubelet.CheckMaxPods(next.IPv4); err != nil {
 		return next, err
 	}
+
 	next.IPv6 = configured.IPv6
 	if cfg.PodCIDR == "" {
 		next.IPv6 = in.SubnetIPv6
 	}
+
 	choice.Configured = next.IPv6
 	choice.Current = in.SubnetIPv6
 	if err := checkIPv6Subnet(ctx, cfg, in, choice); err != nil {
@@ -88,6 +93,7 @@ func checkIPv6Subnet(ctx context.Context, cfg nodeconfig.Config, in *instance.In
 	if err != nil {
 		return err
 	}
+
 	stored, err := nodeconfig.LoadServiceRange(in)
 	if err != nil {
 		return err

@@ -32,6 +32,7 @@ func newEnforcer(cfg ServicesConfig, client kubernetes.Interface) (*netpolicy.En
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect to the container runtime: %w", err)
 	}
+
 	in := cfg.Instance
 	report := cfg.Status.Reporter("network policies", health.Node(cfg.Node.NodeName))
 	enforcer, err := netpolicy.New(netpolicy.Config{

@@ -29,14 +29,17 @@ func chooseServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance
 	if err != nil {
 		return current, next, err
 	}
+
 	current, err = nodeconfig.LoadServiceRange(in)
 	if err != nil {
 		return current, next, err
 	}
+
 	isChanged := configured.IPv4.IsValid() && configured != current
 	if current.IPv6.IsValid() && isChanged && nodeconfig.HasStore(in) {
 		return current, next, errRangeChanged(configured, current)
 	}
+
 	next = configured
 	if !configured.IPv4.IsValid() {
 		next.IPv6 = current.IPv6
@@ -47,6 +50,7 @@ func chooseServiceRange(ctx context.Context, cfg nodeconfig.Config, in *instance
 	if next.IPv6.Overlaps(in.SubnetIPv6) {
 		return current, next, fmt.Errorf("the pod subnet %s overlaps the node's Service range %s: set another podCIDR", in.SubnetIPv6, next.IPv6)
 	}
+
 	if next.IPv6 != current.IPv6 && cfg.ContainerRuntimeEndpoint == "" {
 		used, err := podnet.UsedSubnets(in.Bridge())
 		if err != nil {
@@ -76,6 +80,7 @@ func chooseIPv4Range(ctx context.Context, cfg nodeconfig.Config, in *instance.In
 	case nodeconfig.HasStore(in):
 		return current, errRangeChanged(setting, stored)
 	}
+
 	used := []podnet.Used{{Prefix: in.Subnet, By: "this node's pods"}}
 	if cfg.ContainerRuntimeEndpoint == "" { // otherwise the range is not routed
 		onHost, err := serviceproxy.UsedRanges(ctx, in.Bridge())
@@ -86,6 +91,7 @@ func chooseIPv4Range(ctx context.Context, cfg nodeconfig.Config, in *instance.In
 	} else if !configured.IsValid() {
 		configured = netip.MustParsePrefix(localapi.DefaultServiceCIDR)
 	}
+
 	if !configured.IsValid() {
 		return serviceproxy.FreeRange(used)
 	}

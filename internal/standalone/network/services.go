@@ -64,11 +64,13 @@ func NewServices(cfg ServicesConfig) (*Services, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	factory := informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(dropManagedFields))
 	last, err := loadState(cfg.Instance)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Services{cfg: cfg, client: client, informers: factory, settled: make(chan struct{})}
 	s.state.Store(last)
 	if s.proxies, err = s.newProxies(); err != nil {
@@ -77,6 +79,7 @@ func NewServices(cfg ServicesConfig) (*Services, error) {
 	if s.policies, s.runtime, err = newEnforcer(cfg, client); err != nil {
 		return nil, err
 	}
+
 	if s.dns, s.records, err = newDNS(cfg, factory, s.setDNS); err != nil {
 		return nil, err
 	}
@@ -97,6 +100,7 @@ func (s *Services) newProxies() ([]*serviceproxy.Proxy, error) {
 	if cfg.ServiceRange.IPv6.IsValid() {
 		networks = append(networks, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.SubnetIPv6, ServiceRange: cfg.ServiceRange.IPv6})
 	}
+
 	var proxies []*serviceproxy.Proxy
 	for _, n := range networks {
 		n.Allowed = cfg.Node.Network.Access(in).AllowedIn(iptables.FamilyOf(n.PodSubnet.Addr()))

@@ -19,6 +19,7 @@ func (s *Services) settle(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
+
 	var next state
 	ok := s.retry(ctx, func() (err error) {
 		next, err = nextState(ctx, s.client, settings, last)
@@ -27,6 +28,7 @@ func (s *Services) settle(ctx context.Context) error {
 	if !ok {
 		return nil
 	}
+
 	s.state.Store(new(next))
 	s.reportAccess()
 	close(s.settled)

@@ -51,6 +51,7 @@ func loadState(in *instance.Instance) (*state, error) {
 	case err != nil:
 		return nil, err
 	}
+
 	var s state
 	if err := json.Unmarshal(data, &s); err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w (remove it; the next start recreates it)", statePath(in), err)
@@ -86,6 +87,7 @@ func nextState(ctx context.Context, client kubernetes.Interface, settings nodeco
 		}
 		next.IgnorePolicies = len(policies.Items) > 0
 	}
+
 	if !isJustUpgraded && len(last.Unpinned) == 0 {
 		return next, nil
 	}
@@ -93,6 +95,7 @@ func nextState(ctx context.Context, client kubernetes.Interface, settings nodeco
 	if err != nil {
 		return next, fmt.Errorf("list Services: %w", err)
 	}
+
 	next.Unpinned = serviceproxy.Pins{}
 	for _, service := range services.Items {
 		requested := serviceproxy.RequestedAddresses(&service)

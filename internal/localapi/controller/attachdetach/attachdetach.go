@@ -95,6 +95,7 @@ func (c *Controller) reconcile(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	attach, detach := decide(snap)
 	var errs []error
 	for _, a := range attach {
@@ -106,6 +107,7 @@ func (c *Controller) reconcile(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("attach %s: %w", *a.Spec.Source.PersistentVolumeName, err))
 		}
 	}
+
 	for _, a := range detach {
 		if err := c.detach(ctx, snap, a); err != nil {
 			errs = append(errs, fmt.Errorf("detach %s: %w", *a.Spec.Source.PersistentVolumeName, err))
@@ -120,22 +122,27 @@ func (c *Controller) takeSnapshot() (snapshot, error) {
 	if err != nil {
 		return snapshot{}, err
 	}
+
 	nodes, err := c.nodes.List(everything)
 	if err != nil {
 		return snapshot{}, err
 	}
+
 	claims, err := c.claims.List(everything)
 	if err != nil {
 		return snapshot{}, err
 	}
+
 	volumes, err := c.volumes.List(everything)
 	if err != nil {
 		return snapshot{}, err
 	}
+
 	drivers, err := c.drivers.List(everything)
 	if err != nil {
 		return snapshot{}, err
 	}
+
 	attachments, err := c.attachments.List(everything)
 	if err != nil {
 		return snapshot{}, err
@@ -149,19 +156,23 @@ func (c *Controller) detach(ctx context.Context, snap snapshot, a *storagev1.Vol
 	if err != nil {
 		return err
 	}
+
 	pods, err := c.client.CoreV1().Pods("").List(ctx, metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("spec.nodeName", a.Spec.NodeName).String()})
 	if err != nil {
 		return err
 	}
+
 	snap.pods = nil
 	snap.nodes = map[string]*corev1.Node{node.Name: node}
 	for i := range pods.Items {
 		snap.pods = append(snap.pods, &pods.Items[i])
 	}
+
 	snap.attachments = map[string]*storagev1.VolumeAttachment{a.Name: a}
 	if _, still := decide(snap); len(still) == 0 {
 		return nil
 	}
+
 	uid := a.UID
 	err = c.client.StorageV1().VolumeAttachments().Delete(ctx, a.Name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &uid}})
 	if apierrors.IsNotFound(err) {

@@ -54,17 +54,20 @@ func decide(snap snapshot) (attach, detach []*storagev1.VolumeAttachment) {
 			}
 		}
 	}
+
 	for name, a := range desired {
 		if snap.attachments[name] == nil {
 			attach = append(attach, a)
 		}
 	}
+
 	for name, a := range snap.attachments {
 		isUndesired := desired[name] == nil && a.DeletionTimestamp == nil
 		if isUndesired && managed(a) && snap.unused(a) {
 			detach = append(detach, a)
 		}
 	}
+
 	for _, list := range [][]*storagev1.VolumeAttachment{attach, detach} {
 		slices.SortFunc(list, func(a, b *storagev1.VolumeAttachment) int { return cmp.Compare(a.Name, b.Name) })
 	}
@@ -90,6 +93,7 @@ func (snap snapshot) volume(pod *corev1.Pod, v *corev1.Volume) *corev1.Persisten
 			return nil
 		}
 	}
+
 	if claim == nil || claim.Spec.VolumeName == "" {
 		return nil
 	}
@@ -97,6 +101,7 @@ func (snap snapshot) volume(pod *corev1.Pod, v *corev1.Volume) *corev1.Persisten
 	if pv == nil || pv.Spec.CSI == nil || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID {
 		return nil
 	}
+
 	// A driver without a CSIDriver object needs attaching, as upstream.
 	if d := snap.drivers[pv.Spec.CSI.Driver]; d != nil && d.Spec.AttachRequired != nil && !*d.Spec.AttachRequired {
 		return nil

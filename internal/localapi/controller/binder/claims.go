@@ -50,6 +50,7 @@ func planClaims(pod *corev1.Pod, snap *snapshot) (reasons []string, s claimPlan)
 			reasons = append(reasons, snap.unboundClaim(claim, chosen, &s)...)
 		}
 	}
+
 	if len(reasons) > 0 {
 		return reasons, claimPlan{}
 	}
@@ -98,6 +99,7 @@ func (snap *snapshot) unboundClaim(claim *corev1.PersistentVolumeClaim, chosen m
 	if claim.Spec.VolumeName != "" {
 		return nil // the volume controller is binding it
 	}
+
 	found, err := volume.FindMatchingVolume(claim, snap.volumes, snap.node, chosen, false, true)
 	prebound := found != nil && volume.IsVolumeBoundToClaim(found, claim)
 	if !prebound && snap.mustWait != nil {
@@ -105,6 +107,7 @@ func (snap *snapshot) unboundClaim(claim *corev1.PersistentVolumeClaim, chosen m
 			return []string{reason}
 		}
 	}
+
 	switch {
 	case err != nil:
 		return []string{err.Error()}

@@ -24,6 +24,7 @@ func (b *Binder) scheduleWithDevices(ctx context.Context, pod *corev1.Pod, snap 
 			return err
 		}
 	}
+
 	plan, err := snap.devices.Plan(ctx, pod, time.Now())
 	if err != nil {
 		return b.reportDeviceError(ctx, pod, err)
@@ -36,6 +37,7 @@ func (b *Binder) scheduleWithDevices(ctx context.Context, pod *corev1.Pod, snap 
 		}
 		return b.reportDeviceError(ctx, pod, err) // the claim's change triggers the next reconciliation
 	}
+
 	if plan.Reason != "" {
 		return b.report(ctx, pod, podStatus{message: unavailable([]string{plan.Reason}), routine: plan.Creating})
 	}
@@ -45,11 +47,13 @@ func (b *Binder) scheduleWithDevices(ctx context.Context, pod *corev1.Pod, snap 
 	if ready, err := b.prepare(ctx, pod, snap); !ready {
 		return err
 	}
+
 	snap.devices = nil
 	if err := plan.Reserve(ctx, b.client); err != nil {
 		b.retainNomination(pod, snap)
 		return b.reportDeviceError(ctx, pod, err)
 	}
+
 	if plan.Waiting == "" {
 		return b.bind(ctx, pod, snap)
 	}

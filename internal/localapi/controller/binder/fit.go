@@ -98,10 +98,12 @@ func taints(pod *corev1.Pod, node *corev1.Node) []string {
 			return []string{reasonUnschedulable}
 		}
 	}
+
 	all := node.Spec.Taints
 	if metav1.GetControllerOfNoCopy(pod) != nil {
 		all = slices.Concat(all, conditionTaints(node))
 	}
+
 	taint, found := schedulinghelpers.FindMatchingUntoleratedTaint(logger, all, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
 		return t.Effect == corev1.TaintEffectNoSchedule || t.Effect == corev1.TaintEffectNoExecute
 	}, false)
@@ -144,10 +146,12 @@ func resources(pod *corev1.Pod, snap *snapshot) []string {
 	if free == nil {
 		return nil // not reported yet; the kubelet's own admission still applies
 	}
+
 	var reasons []string
 	if limit, ok := free[corev1.ResourcePods]; ok && int64(len(snap.pods)) >= limit.Value() {
 		reasons = append(reasons, reasonPods)
 	}
+
 	for _, other := range snap.pods {
 		for name, quantity := range resource.PodRequests(other, resource.PodResourcesOptions{UseStatusResources: true}) {
 			left := free[name]
@@ -155,6 +159,7 @@ func resources(pod *corev1.Pod, snap *snapshot) []string {
 			free[name] = left
 		}
 	}
+
 	requests := resource.PodRequests(pod, resource.PodResourcesOptions{})
 	for _, name := range sortedNames(requests) {
 		quantity := requests[name]
@@ -206,6 +211,7 @@ func hostPorts(pod *corev1.Pod) []hostPort {
 	for i := range pod.Spec.Containers {
 		add(&pod.Spec.Containers[i])
 	}
+
 	for i := range pod.Spec.InitContainers {
 		if always := pod.Spec.InitContainers[i].RestartPolicy; always != nil && *always == corev1.ContainerRestartPolicyAlways {
 			add(&pod.Spec.InitContainers[i])

@@ -44,10 +44,12 @@ func (b *Binder) preempt(ctx context.Context, pod *corev1.Pod, snap *snapshot) e
 	if err != nil {
 		return fmt.Errorf("list disruption budgets: %w", err)
 	}
+
 	victims := slices.DeleteFunc(selectVictims(pod, snap, budgets.Items), func(p *corev1.Pod) bool { return p.DeletionTimestamp != nil })
 	if len(victims) == 0 {
 		return nil
 	}
+
 	// A deletion cannot be undone, so a live read must confirm that the preemptor is still waiting.
 	current, err := b.client.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
@@ -56,6 +58,7 @@ func (b *Binder) preempt(ctx context.Context, pod *corev1.Pod, snap *snapshot) e
 	if err != nil {
 		return fmt.Errorf("get pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
+
 	if current.UID != pod.UID || !awaitsBinding(current) {
 		return nil
 	}
@@ -79,12 +82,14 @@ func (b *Binder) deleteVictim(ctx context.Context, victim, preemptor *corev1.Pod
 	if err == nil {
 		err = b.client.CoreV1().Pods(victim.Namespace).Delete(ctx, victim.Name, *metav1.NewPreconditionDeleteOptions(string(victim.UID)))
 	}
+
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
+
 	b.log.Info("pod preempted", "pod", victim.Namespace+"/"+victim.Name, "preemptor", preemptor.Namespace+"/"+preemptor.Name)
 	b.events.Eventf(victim, corev1.EventTypeNormal, "Preempted", "Preempted by pod %s on node %s", preemptor.UID, b.node)
 	return nil

@@ -29,6 +29,7 @@ func (b *Binder) reconcile(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list pods: %w", err)
 	}
+
 	b.prune(pods)
 	defer b.gate.endRound()
 	pending := pendingPods(pods, b.assumed)
@@ -39,6 +40,7 @@ func (b *Binder) reconcile(ctx context.Context) error {
 	if snap == nil {
 		return b.reportAll(ctx, pending, "no nodes available to schedule pods")
 	}
+
 	var errs []error
 	// A static pod is never bound, yet it is the first consumer of its claims.
 	for _, pod := range snap.pods {
@@ -46,6 +48,7 @@ func (b *Binder) reconcile(ctx context.Context) error {
 			errs = append(errs, b.apply(ctx, s))
 		}
 	}
+
 	for _, pod := range pending {
 		errs = append(errs, b.schedule(ctx, pod, snap))
 	}
@@ -107,22 +110,27 @@ func (b *Binder) takeSnapshot(pods []*corev1.Pod) (*snapshot, error) {
 	if err != nil {
 		return nil, fmt.Errorf("get the node: %w", err)
 	}
+
 	claims, err := b.claims.List(labels.Everything())
 	if err != nil {
 		return nil, fmt.Errorf("list claims: %w", err)
 	}
+
 	volumes, err := b.volumes.List(labels.Everything())
 	if err != nil {
 		return nil, fmt.Errorf("list volumes: %w", err)
 	}
+
 	namespaces, err := b.namespaces.List(labels.Everything())
 	if err != nil {
 		return nil, fmt.Errorf("list namespaces: %w", err)
 	}
+
 	classes, err := b.classes.List(labels.Everything())
 	if err != nil {
 		return nil, fmt.Errorf("list storage classes: %w", err)
 	}
+
 	snap := &snapshot{
 		node: node, volumes: volumes, namespaces: map[string]labels.Set{}, claims: map[string]*corev1.PersistentVolumeClaim{},
 		classes: map[string]bool{}, static: map[string]bool{}, mustWait: b.gate.reason,
@@ -132,18 +140,21 @@ func (b *Binder) takeSnapshot(pods []*corev1.Pod) (*snapshot, error) {
 			snap.pods = append(snap.pods, pod)
 		}
 	}
+
 	snap.pods = slices.AppendSeq(snap.pods, maps.Values(b.assumed))
 	for i, pod := range snap.pods {
 		if b.preempted[pod.UID] {
 			snap.pods[i] = asTerminating(pod)
 		}
 	}
+
 	for _, c := range claims {
 		snap.claims[claimKey(c.Namespace, c.Name)] = c
 	}
 	for _, n := range namespaces {
 		snap.namespaces[n.Name] = n.Labels
 	}
+
 	for _, c := range classes {
 		snap.classes[c.Name] = c.VolumeBindingMode != nil && *c.VolumeBindingMode == storagev1.VolumeBindingWaitForFirstConsumer
 		snap.static[c.Name] = c.Provisioner == noProvisioner
@@ -197,6 +208,7 @@ func (b *Binder) bind(ctx context.Context, pod *corev1.Pod, snap *snapshot) erro
 	if err != nil {
 		return fmt.Errorf("bind pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
+
 	b.log.Info("pod bound", "pod", pod.Namespace+"/"+pod.Name, "node", b.node)
 	b.events.Eventf(pod, corev1.EventTypeNormal, "Scheduled", "Successfully assigned %s/%s to %s", pod.Namespace, pod.Name, b.node)
 	onNode := pod.DeepCopy()
@@ -215,6 +227,7 @@ func (b *Binder) apply(ctx context.Context, s claimPlan) error {
 			errs = append(errs, fmt.Errorf("reserve volume %s for its claim: %w", v.Name, err))
 		}
 	}
+
 	for _, c := range s.provision {
 		patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 			"resourceVersion": c.ResourceVersion,

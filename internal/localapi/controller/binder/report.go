@@ -52,6 +52,7 @@ func (b *Binder) report(ctx context.Context, pod *corev1.Pod, status podStatus) 
 	if last == status {
 		return nil
 	}
+
 	condition := corev1.PodCondition{
 		Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonUnschedulable,
 		Message: status.message, ObservedGeneration: pod.Generation, LastTransitionTime: metav1.Now(),
@@ -66,10 +67,12 @@ func (b *Binder) report(ctx context.Context, pod *corev1.Pod, status podStatus) 
 			condition.LastTransitionTime = old.LastTransitionTime
 		}
 	}
+
 	var nominated *string
 	if status.nominated {
 		nominated = &b.node
 	}
+
 	err := b.patchStatus(ctx, pod, map[string]any{"conditions": []corev1.PodCondition{condition}, "nominatedNodeName": nominated})
 	if apierrors.IsNotFound(err) {
 		return nil

@@ -29,6 +29,7 @@ func selectVictims(pod *corev1.Pod, snap *snapshot, budgets []policyv1.PodDisrup
 	for i := range budgets {
 		allowed[i] = budgets[i].Status.DisruptionsAllowed
 	}
+
 	var protected, unprotected, terminating []*corev1.Pod
 	for _, candidate := range candidates {
 		switch {
@@ -40,6 +41,7 @@ func selectVictims(pod *corev1.Pod, snap *snapshot, budgets []policyv1.PodDisrup
 			protected = append(protected, candidate)
 		}
 	}
+
 	var victims []*corev1.Pod
 	for _, candidate := range slices.Concat(protected, unprotected, terminating) {
 		if more := append(slices.Clip(remaining), candidate); fitsAmong(pod, more, snap) {

@@ -73,6 +73,7 @@ func (c *Controller) reconcile(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list claims: %w", err)
 	}
+
 	var errs []error
 	for _, claim := range claims {
 		pv, err := c.volumes.Get(claim.Spec.VolumeName)
@@ -106,10 +107,12 @@ func expansion(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume)
 	if pv.Annotations[volume.AnnDynamicallyProvisioned] == wellknown.DirectoryProvisioner {
 		return resource.Quantity{}, false // only its provisioner knows the free space
 	}
+
 	size = claim.Spec.Resources.Requests[corev1.ResourceStorage]
 	if has := claim.Status.Capacity[corev1.ResourceStorage]; size.Cmp(has) <= 0 {
 		return resource.Quantity{}, false
 	}
+
 	allocated := claim.Status.AllocatedResources[corev1.ResourceStorage]
 	switch claim.Status.AllocatedResourceStatuses[corev1.ResourceStorage] {
 	case corev1.PersistentVolumeClaimNodeResizeInProgress:
@@ -159,6 +162,7 @@ func (c *Controller) expand(ctx context.Context, claim *corev1.PersistentVolumeC
 			return fmt.Errorf("set the volume's capacity to %s: %w", size.String(), err)
 		}
 	}
+
 	after := pending(claim, size, time.Now())
 	if _, err := c.client.CoreV1().PersistentVolumeClaims(claim.Namespace).UpdateStatus(ctx, after, metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("mark the resize as pending: %w", err)
@@ -177,6 +181,7 @@ func pending(claim *corev1.PersistentVolumeClaim, size resource.Quantity, now ti
 	if status.AllocatedResourceStatuses == nil {
 		status.AllocatedResourceStatuses = map[corev1.ResourceName]corev1.ClaimResourceStatus{}
 	}
+
 	status.AllocatedResources[corev1.ResourceStorage] = size
 	status.AllocatedResourceStatuses[corev1.ResourceStorage] = corev1.PersistentVolumeClaimNodeResizePending
 	status.Conditions = slices.DeleteFunc(status.Conditions, func(c corev1.PersistentVolumeClaimCondition) bool {

@@ -22,6 +22,7 @@ func (p Plan) Release(ctx context.Context, client kubernetes.Interface) (bool, e
 	if p.obsolete != nil {
 		released = append(slices.Clip(released), p.obsolete)
 	}
+
 	for _, claim := range released {
 		claims := client.ResourceV1().ResourceClaims(claim.Namespace)
 		free := claim.DeepCopy()
@@ -49,6 +50,7 @@ func (p Plan) Reserve(ctx context.Context, client kubernetes.Interface) error {
 			extended = &corev1.PodExtendedResourceClaimStatus{ResourceClaimName: claim.Name, RequestMappings: p.mappings}
 		}
 	}
+
 	if equality.Semantic.DeepEqual(extended, p.pod.Status.ExtendedResourceClaimStatus) {
 		return nil
 	}
@@ -84,6 +86,7 @@ func (p Plan) reserve(ctx context.Context, client kubernetes.Interface, claim *r
 			return err
 		}
 	}
+
 	if allocation != nil {
 		claim.Status.Allocation = allocation
 	}

@@ -109,6 +109,7 @@ func (e *extendedRequests) add(pod *corev1.Pod, name corev1.ResourceName, class 
 			initCount = max(initCount, count)
 		}
 	}
+
 	e.requests = append(e.requests, later...)
 	if initCount > 0 {
 		e.requests = append(e.requests, exactRequest(initRequest, class, initCount))

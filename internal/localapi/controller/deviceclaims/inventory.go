@@ -43,22 +43,27 @@ func Load(ctx context.Context, client kubernetes.Interface, node *corev1.Node) (
 	if err != nil {
 		return nil, fmt.Errorf("list DeviceClasses: %w", err)
 	}
+
 	published, err := api.ResourceSlices().List(ctx, all)
 	if err != nil {
 		return nil, fmt.Errorf("list ResourceSlices: %w", err)
 	}
+
 	rules, err := api.DeviceTaintRules().List(ctx, all)
 	if err != nil {
 		return nil, fmt.Errorf("list DeviceTaintRules: %w", err)
 	}
+
 	claims, err := api.ResourceClaims(metav1.NamespaceAll).List(ctx, all)
 	if err != nil {
 		return nil, fmt.Errorf("list ResourceClaims: %w", err)
 	}
+
 	templates, err := api.ResourceClaimTemplates(metav1.NamespaceAll).List(ctx, all)
 	if err != nil {
 		return nil, fmt.Errorf("list ResourceClaimTemplates: %w", err)
 	}
+
 	for i := range published.Items {
 		addTaints(&published.Items[i], rules.Items)
 	}

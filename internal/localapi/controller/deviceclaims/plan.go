@@ -58,6 +58,7 @@ func (inv *Inventory) Plan(ctx context.Context, pod *corev1.Pod, now time.Time) 
 			return p, nil
 		}
 	}
+
 	var unallocated []*resourcev1.ResourceClaim
 	for _, claim := range p.claims {
 		if claim.Status.Allocation == nil {
@@ -66,6 +67,7 @@ func (inv *Inventory) Plan(ctx context.Context, pod *corev1.Pod, now time.Time) 
 			p.checkAllocation(claim, claim.Status.Allocation, inv.node, now)
 		}
 	}
+
 	if p.Reason != "" || len(unallocated) == 0 {
 		return p, nil
 	}
@@ -110,6 +112,7 @@ func (p *Plan) addClaim(inv *Inventory, entry *corev1.PodResourceClaim) {
 		}
 		return
 	}
+
 	if name == nil { // the controller found that no claim is needed
 		return
 	}
@@ -136,6 +139,7 @@ func (p *Plan) checkAllocation(claim *resourcev1.ResourceClaim, allocation *reso
 	case failure == "" && unmet != "" && !now.Before(deadline):
 		failure = "timed out waiting for " + unmet
 	}
+
 	if failure != "" {
 		p.Reason = fmt.Sprintf("resourceclaim %q: %s", claim.Name, failure)
 		// A claim is deallocated only if no other pod has reserved it.
@@ -195,6 +199,7 @@ func (inv *Inventory) allocate(ctx context.Context, claims []*resourcev1.Resourc
 			}
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 	// These are the features that the API server has enabled.
@@ -206,6 +211,7 @@ func (inv *Inventory) allocate(ctx context.Context, claims []*resourcev1.Resourc
 	if err != nil {
 		return nil, "", fmt.Errorf("create the device allocator: %w", err)
 	}
+
 	results, err = allocator.Allocate(ctx, inv.node, claims)
 	switch {
 	case err != nil && ctx.Err() != nil:

@@ -111,6 +111,7 @@ func (c *Controller) reconcileService(ctx context.Context) error {
 		// cluster IP as allocated rather than the Service as existing.
 		service, err = client.Get(ctx, name, metav1.GetOptions{})
 	}
+
 	switch {
 	case apierrors.IsNotFound(err):
 		_, err = client.Create(ctx, &corev1.Service{
@@ -138,6 +139,7 @@ func (c *Controller) reconcileEndpoints(ctx context.Context) error {
 			Ports:     []corev1.EndpointPort{{Name: portName, Protocol: corev1.ProtocolTCP, Port: c.targetPort()}},
 		}}
 	}
+
 	current, err := c.endpoints.Get(name)
 	switch {
 	case apierrors.IsNotFound(err):
@@ -159,6 +161,7 @@ func (c *Controller) reconcileSlice(ctx context.Context) error {
 	if address := c.cfg.Endpoint.Target.Addr(); address.IsGlobalUnicast() {
 		desired.Endpoints = []discoveryv1.Endpoint{{Addresses: []string{address.String()}, Conditions: discoveryv1.EndpointConditions{Ready: new(true)}}}
 	}
+
 	current, err := c.slices.Get(name)
 	switch {
 	case apierrors.IsNotFound(err):

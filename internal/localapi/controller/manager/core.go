@@ -77,6 +77,7 @@ func (m *Manager) resourceQuotas(ctx context.Context, client client, f informers
 	if err != nil {
 		return nil, err
 	}
+
 	discover := client.Discovery().ServerPreferredNamespacedResources
 	c, err := resourcequota.NewController(ctx, &resourcequota.ControllerOptions{
 		QuotaClient:               client.CoreV1(),

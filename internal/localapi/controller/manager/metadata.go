@@ -54,6 +54,7 @@ func (f *anyInformers) ForResource(resource schema.GroupVersionResource) (inform
 		informer.missingSince = time.Time{}
 		return informer, nil
 	}
+
 	indexers := cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc}
 	informer := &customInformer{GenericInformer: metadatainformer.NewFilteredMetadataInformer(f.client, resource, metav1.NamespaceAll, 0, indexers, nil)}
 	f.custom[resource] = informer

@@ -116,14 +116,17 @@ func (m *Manager) horizontalPodAutoscalers(ctx context.Context, client client, f
 	if err != nil {
 		return nil, err
 	}
+
 	resource, err := resourcemetrics.NewForConfig(client.config)
 	if err != nil {
 		return nil, err
 	}
+
 	external, err := external_metrics.NewForConfig(client.config)
 	if err != nil {
 		return nil, err
 	}
+
 	customAPIs := custom_metrics.NewAvailableAPIsGetter(client.Discovery())
 	c := podautoscaler.NewHorizontalController(ctx, client.CoreV1(), scales, client.AutoscalingV2(), m.cfg.Mapper,
 		metrics.NewRESTMetricsClient(resource, custom_metrics.NewForConfig(client.config, m.cfg.Mapper, customAPIs), external),

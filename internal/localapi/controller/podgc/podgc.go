@@ -103,10 +103,12 @@ func (c *Collector) collect(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list pods: %w", err)
 	}
+
 	nodes, err := c.nodes.List(labels.Everything())
 	if err != nil {
 		return fmt.Errorf("list nodes: %w", err)
 	}
+
 	var errs []error
 	suspects := map[types.UID]bool{}
 	for _, pod := range withoutNode(pods, nodes) {
@@ -115,16 +117,19 @@ func (c *Collector) collect(ctx context.Context) error {
 			errs = append(errs, c.delete(ctx, pod, "its node does not exist"))
 		}
 	}
+
 	c.suspects = suspects
 	for _, pod := range pods {
 		if pod.DeletionTimestamp != nil && pod.Spec.NodeName == "" && !terminated(pod) {
 			errs = append(errs, c.delete(ctx, pod, "it was deleted before it was scheduled"))
 		}
 	}
+
 	obsolete := replaced(pods, maxReplaced)
 	for _, pod := range obsolete {
 		errs = append(errs, c.delete(ctx, pod, "it terminated and was replaced"))
 	}
+
 	pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return slices.Contains(obsolete, p) })
 	for _, pod := range surplus(pods, c.cfg.MaxTerminated) {
 		errs = append(errs, c.delete(ctx, pod, "there are too many terminated pods"))
@@ -216,11 +221,13 @@ func (c *Collector) delete(ctx context.Context, pod *corev1.Pod, why string) err
 		patch := fmt.Sprintf(`{"metadata": {"uid": %q}, "status": {"phase": %q}}`, pod.UID, corev1.PodFailed)
 		_, err = client.Patch(ctx, pod.Name, types.MergePatchType, []byte(patch), metav1.PatchOptions{}, "status")
 	}
+
 	if err == nil {
 		err = client.Delete(ctx, pod.Name, metav1.DeleteOptions{
 			GracePeriodSeconds: new(int64), Preconditions: metav1.NewUIDPreconditions(string(pod.UID)),
 		})
 	}
+
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return nil
 	}

@@ -29,11 +29,13 @@ func CheckCustomResources(docs []manifest.Document, installed ...apiextensionsv1
 	for _, crd := range installed {
 		crds[schema.GroupKind{Group: crd.Spec.Group, Kind: crd.Spec.Names.Kind}] = &crd
 	}
+
 	for _, d := range docs {
 		if crd, ok := d.Object.(*apiextensionsv1.CustomResourceDefinition); ok {
 			crds[schema.GroupKind{Group: crd.Spec.Group, Kind: crd.Spec.Names.Kind}] = crd
 		}
 	}
+
 	all := map[manifest.Key][]manifest.Problem{}
 	for _, d := range docs {
 		if obj, ok := d.Object.(*unstructured.Unstructured); ok {
@@ -51,10 +53,12 @@ func checkCustomResource(d manifest.Document, obj *unstructured.Unstructured, cr
 			fmt.Sprintf("no CustomResourceDefinition for kind %q of %q", d.GVK.Kind, d.GVK.GroupVersion()),
 			"add it to the manifests, or use --crds-from-node or --skip-unknown-kinds")}
 	}
+
 	if !apihelpers.HasServedCRDVersion(crd, d.GVK.Version) {
 		return []manifest.Problem{d.Problem(manifest.ReasonInvalid, "apiVersion",
 			fmt.Sprintf("CustomResourceDefinition %s does not serve version %q", crd.Name, d.GVK.Version), "use one of its served versions")}
 	}
+
 	structural, validator, err := compile(crd, d.GVK.Version)
 	if err != nil {
 		return []manifest.Problem{d.Problem(manifest.ReasonInvalid, "kind", fmt.Sprintf("schema of CustomResourceDefinition %s: %v", crd.Name, err), "")}

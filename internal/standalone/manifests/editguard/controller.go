@@ -230,6 +230,7 @@ func (r *round) reconcile(ctx context.Context) error {
 			edited = append(edited, file)
 		}
 	}
+
 	// New objects and unedited files do not wait for the checks of the edits. The first output after a
 	// start does wait: the applier's state file may be older than the API, and publishing its documents
 	// would undo an edit that has been applied.
@@ -244,16 +245,19 @@ func (r *round) reconcile(ctx context.Context) error {
 	for _, file := range edited {
 		errs = append(errs, r.checkEdit(ctx, file))
 	}
+
 	if err := r.publish(ctx); err != nil {
 		return err
 	}
 	for _, file := range names {
 		errs = append(errs, r.observe(ctx, file))
 	}
+
 	errs = append(errs, r.rollBackFailed(ctx))
 	if err := r.publish(ctx); err != nil {
 		return err
 	}
+
 	r.report()
 	errs = append(errs, r.sweep(ctx))
 	return errors.Join(errs...) // the files are independent
@@ -277,6 +281,7 @@ func (r *round) followFiles() {
 			r.records[renamed] = rec
 		}
 	}
+
 	for key, d := range r.active {
 		file, isDefined := r.defined[key]
 		switch {
@@ -346,6 +351,7 @@ func (r *round) publish(ctx context.Context) error {
 	if old := r.published; old != nil && old.equal(out) {
 		return nil
 	}
+
 	r.published = out
 	r.sweepDue = true
 	r.cfg.Applier.Update(out.docs, out.stamps, out.prune)
@@ -387,6 +393,7 @@ func (r *round) report() {
 			rollouts = append(rollouts, rec.Trial.Problem(r.placeOf(file, rec.Trial.Failure), rec.Obstacle))
 		}
 	}
+
 	for _, p := range blocked {
 		if !slices.ContainsFunc(r.blocked, manifest.SameAs(p)) {
 			r.cfg.Log.Warn("cannot apply an edit; keeping the last good version", "problem", p.Summary())

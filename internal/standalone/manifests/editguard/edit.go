@@ -64,6 +64,7 @@ func (r *round) admit(file string) (edited bool) {
 		rec = &record{}
 		r.records[file] = rec
 	}
+
 	pending := r.pendingFor(rec, digestOf(docs))
 	for _, d := range edit.Added() {
 		// The old and the new object of a rename must not run together. A ConfigMap or Secret runs nothing.
@@ -72,11 +73,13 @@ func (r *round) admit(file string) (edited bool) {
 			pending.Added = append(pending.Added, d.Key)
 		}
 	}
+
 	for _, d := range docs {
 		if slices.Contains(pending.Added, d.Key) {
 			r.active[d.Key] = d
 		}
 	}
+
 	// An object that only a withdrawn edit had is not part of any good version.
 	for _, d := range edit.Removed() {
 		if slices.Contains(pending.Added, d.Key) {
@@ -140,11 +143,13 @@ func (r *round) checkEdit(ctx context.Context, file string) error {
 	if err != nil {
 		return fmt.Errorf("check %s: %w", file, err)
 	}
+
 	pending.Ran = findings.Ran
 	earlyBefore := len(pending.Early)
 	if len(findings.Missing) > 0 {
 		findings.Prerequisites = append(findings.Prerequisites, awaitedAdditions(edit)...)
 	}
+
 	pending.addEarly(findings)
 	pending.problems = nil
 	pending.warnings = nil
@@ -236,6 +241,7 @@ func (r *round) release(ctx context.Context, file string, edit rollout.Edit) err
 			good = rec.good
 		}
 	}
+
 	trial, err := r.cfg.Cluster.Begin(ctx, edit, start)
 	if err != nil {
 		return fmt.Errorf("begin the rollout of %s: %w", file, err)

@@ -73,6 +73,7 @@ func copyKeys(parser *manifest.Parser, to, from manifest.Document, keys []string
 	if err := json.Unmarshal(from.Written, &source); err != nil {
 		return manifest.Document{}, err
 	}
+
 	for _, field := range []string{"data", "binaryData", "stringData"} {
 		for _, key := range keys {
 			value, found, _ := unstructured.NestedString(source, field, key)
@@ -87,6 +88,7 @@ func copyKeys(parser *manifest.Parser, to, from manifest.Document, keys []string
 			}
 		}
 	}
+
 	written, err := json.Marshal(target)
 	if err != nil {
 		return manifest.Document{}, err

@@ -43,15 +43,18 @@ func (r *round) hasImages(ctx context.Context, pending *pendingEdit, images []ro
 	for i, image := range images {
 		names[i] = image.Container.Image
 	}
+
 	if pending.pull == nil || !slices.Equal(pending.pull.images, names) {
 		pending.pull.stop()
 		pending.pull = &pull{images: names}
 	}
+
 	p := pending.pull
 	if p.digest != pending.Digest { // the edit may have corrected the credentials
 		p.digest = pending.Digest
 		p.notBefore = time.Time{}
 	}
+
 	p.collect()
 	if p.done {
 		return true
@@ -66,6 +69,7 @@ func (r *round) hasImages(ctx context.Context, pending *pendingEdit, images []ro
 	default:
 		r.startPull(ctx, p, images)
 	}
+
 	quietFor := quietTime - time.Since(pending.since)
 	switch {
 	case p.problem != nil:

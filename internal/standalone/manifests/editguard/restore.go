@@ -34,6 +34,7 @@ func restore(good, failed []manifest.Document) []manifest.Document {
 			docs = append(docs, d)
 		}
 	}
+
 	edit := rollout.Edit{Before: good, After: failed}
 	for _, d := range failed {
 		_, isOld := rollout.Find(good, d.Key)

@@ -20,6 +20,7 @@ func (r *round) rollBackFailed(ctx context.Context) error {
 	for _, file := range r.failed {
 		planned[file] = restore(r.records[file].good, r.activeIn(file))
 	}
+
 	obstacles := map[string]string{}
 	// Each file is checked against the restored versions of the other files. So if a file drops out of
 	// the plan, the remaining files are checked again.
@@ -50,6 +51,7 @@ func (r *round) rollBackFailed(ctx context.Context) error {
 		r.undecided = append(r.undecided, file)
 		r.wakeAfter(minBackoff)
 	}
+
 	for file, obstacle := range obstacles {
 		// The rollback of another file may yet fix the workload, or remove the obstacle.
 		sharesFailure := func(other string) bool { return r.records[other].Trial.Shares(r.records[file].Trial.Failure) }
@@ -71,6 +73,7 @@ func (r *round) checkRollback(ctx context.Context, file string, planned rollback
 	if err != nil || obstacle != "" {
 		return obstacle, false, err
 	}
+
 	obstacle, err = r.cfg.Cluster.Exposure(ctx, back, rec.good)
 	if err != nil || obstacle != "" || len(images) == 0 {
 		return obstacle, false, err

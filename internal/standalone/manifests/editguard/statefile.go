@@ -55,6 +55,7 @@ func (f *stateFile) load(parser *manifest.Parser) (map[string]*record, error) {
 	if state.Version > stateVersion {
 		return nil, fmt.Errorf("%s has version %d, and this release reads %d", f.path, state.Version, stateVersion)
 	}
+
 	maps.DeleteFunc(state.Files, func(_ string, rec *record) bool { return rec == nil })
 	for _, saved := range state.Documents {
 		d, err := parser.Restore(saved.File, saved.Line, saved.Written)
@@ -79,6 +80,7 @@ func (f *stateFile) save(records map[string]*record) error {
 			state.Documents = append(state.Documents, savedDocument{File: file, Line: d.Line, Written: d.Written})
 		}
 	}
+
 	var data bytes.Buffer
 	encoder := json.NewEncoder(&data)
 	encoder.SetEscapeHTML(false) // Written must round-trip byte for byte
@@ -88,6 +90,7 @@ func (f *stateFile) save(records map[string]*record) error {
 	if bytes.Equal(data.Bytes(), f.saved) {
 		return nil
 	}
+
 	if err := keyring.WriteState(f.path, data.Bytes()); err != nil {
 		return err
 	}
@@ -114,6 +117,7 @@ func (r *round) load() {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.cfg.Log.Warn("cannot restore the applied manifests", "err", err)
 	}
+
 	for _, d := range accepted {
 		r.active[d.Key] = d
 	}
@@ -122,6 +126,7 @@ func (r *round) load() {
 	if err != nil {
 		r.cfg.Log.Warn("cannot restore the last good version of the manifests", "err", err)
 	}
+
 	r.records = map[string]*record{}
 	for file, rec := range records {
 		if rec.isRolledBack() && r.runsFailedVersion(file, rec) {

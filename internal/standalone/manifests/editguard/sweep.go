@@ -31,10 +31,12 @@ func (r *round) sweep(ctx context.Context) error {
 			unapplied = append(unapplied, manifest.Edit{New: d})
 		}
 	}
+
 	rejected, err := r.cfg.Cluster.DryRun(ctx, unapplied)
 	if err != nil {
 		return err
 	}
+
 	scope := rollout.Scope{Owns: func(kind string, obj metav1.Object) bool {
 		object := health.Object{Kind: kind, Namespace: obj.GetNamespace(), Name: obj.GetName()}
 		return slices.ContainsFunc(docs, func(d manifest.Document) bool { return needsSweep(d) && rollout.ObjectOf(d.Key) == object })
@@ -44,6 +46,7 @@ func (r *round) sweep(ctx context.Context) error {
 			scope.Superseded = append(scope.Superseded, rejection.Key)
 		}
 	}
+
 	r.sweepDue, err = r.sweeper.Sweep(ctx, scope)
 	if r.sweepDue {
 		r.wakeAfter(r.backoff)

@@ -15,10 +15,12 @@ func (r *round) observe(ctx context.Context, file string) error {
 	if rec == nil || !rec.isOnTrial() {
 		return nil
 	}
+
 	verdict, err := r.cfg.Cluster.Observe(ctx, rec.Trial, r.isApplied(file))
 	if err != nil {
 		return fmt.Errorf("observe the rollout of %s: %w", file, err)
 	}
+
 	switch verdict {
 	case rollout.Pending:
 		r.undecided = append(r.undecided, file)
@@ -103,6 +105,7 @@ func (r *round) serveRequest(ctx context.Context) {
 	if rec == nil || !rec.isOnTrial() {
 		return
 	}
+
 	restored := restore(rec.good, r.activeIn(file))
 	restored = r.retainKeys(file, rollbacks{file: restored})
 	back := r.wayBack(file, rollbacks{file: restored})

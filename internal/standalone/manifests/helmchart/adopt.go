@@ -72,6 +72,7 @@ func (o *operation) adopt(ctx context.Context, object health.Object) (bool, erro
 	if obj.DeletionTimestamp != nil {
 		return false, terminatingError(object.String())
 	}
+
 	releases, err := o.histories(ctx, "")
 	if err != nil {
 		return false, err
@@ -102,6 +103,7 @@ func (o *operation) adopt(ctx context.Context, object health.Object) (bool, erro
 	if err != nil {
 		return false, err
 	}
+
 	if _, err := client.Patch(ctx, object.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "helm"}); err != nil {
 		return false, fmt.Errorf("adopt %s: %w", object, err)
 	}

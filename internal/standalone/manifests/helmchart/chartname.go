@@ -32,6 +32,7 @@ func nameInArchive(data []byte) string {
 	if err != nil {
 		return ""
 	}
+
 	files := tar.NewReader(io.LimitReader(unpacked, maxUnpacked))
 	for {
 		header, err := files.Next()

@@ -77,6 +77,7 @@ func (c *checker) release(s *chartSpec) {
 	if wait, ok := c.doc.Meta().GetAnnotations()[waitAnnotation]; ok && wait != "true" && wait != "false" {
 		c.report("metadata.annotations["+waitAnnotation+"]", fmt.Sprintf("unsupported value %q", wait), `write "true" or "false"`)
 	}
+
 	if s.Timeout != nil && s.Timeout.Duration <= 0 {
 		c.report("spec.timeout", "must be positive", "write a duration such as 10m")
 	}
@@ -106,6 +107,7 @@ func (c *checker) source(s *chartSpec) {
 		}
 		return
 	}
+
 	if s.Repo != "" {
 		c.url("spec.repo", s.repository())
 	}
@@ -123,6 +125,7 @@ func (c *checker) source(s *chartSpec) {
 	case strings.Contains(s.Chart, "/") && !isOCI(s.Repo):
 		c.report("spec.chart", fmt.Sprintf("%q is not the name of a chart", s.Chart), "write "+path.Base(s.Chart))
 	}
+
 	if s.RepoCA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(s.RepoCA)) {
 		c.report("spec.repoCA", "it holds no certificate", "write the CA's certificate in PEM format")
 	}
@@ -144,6 +147,7 @@ func checkArchive(data []byte) error {
 	if err != nil {
 		return errors.New("not a gzip archive")
 	}
+
 	found := false
 	files := tar.NewReader(io.LimitReader(unpacked, maxUnpacked))
 	for {

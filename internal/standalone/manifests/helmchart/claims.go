@@ -24,14 +24,17 @@ func (o *operation) claimSizes(ctx context.Context) (map[types.NamespacedName]st
 	if !isDeployed || o.step != stepUpgrade {
 		return sizes, nil
 	}
+
 	c, err := o.contentOf(ctx, deployed)
 	if err != nil {
 		return nil, err
 	}
+
 	objects, err := c.objects(o.release.Namespace)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, obj := range objects {
 		if obj.GetKind() == "PersistentVolumeClaim" {
 			size, _, _ := unstructured.NestedString(obj.Object, storageField...)
@@ -70,11 +73,13 @@ func (g *guard) rollBackStatefulSet(req *http.Request, info *request.RequestInfo
 	if yaml.Unmarshal(body, &patch) != nil {
 		return g.send(req, body)
 	}
+
 	value, isPatched, _ := unstructured.NestedFieldNoCopy(patch, "spec", "replicas")
 	replicas, isNumber := value.(float64)
 	if !isNumber {
 		replicas = 1 // the default
 	}
+
 	// A server-side apply without the field resets the replicas to the default, so it can scale down too.
 	if !isPatched && !isApply(req) {
 		return g.send(req, body)

@@ -90,14 +90,17 @@ func New(cfg Config) (*Controller, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
+
 	core, err := corev1client.NewForConfigAndClient(api, client)
 	if err != nil {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
+
 	meta, err := metadata.NewForConfigAndClient(api, client)
 	if err != nil {
 		return nil, fmt.Errorf("create the metadata client: %w", err)
 	}
+
 	return &Controller{
 		cfg:          cfg,
 		transport:    client.Transport,

@@ -34,6 +34,7 @@ func (o *operation) install(ctx context.Context) error {
 	if err := o.classifySecrets(ctx, args); err != nil {
 		return err
 	}
+
 	cause := o.change(ctx, args...)
 	if cause == nil || ctx.Err() != nil {
 		return cause
@@ -58,6 +59,7 @@ func (o *operation) upgrade(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	isWatched := o.chart.waits() && o.history.lastGood().number > 0
 	var trial *rollout.Trial
 	if o.isGuarded(o.chart) {
@@ -68,6 +70,7 @@ func (o *operation) upgrade(ctx context.Context) error {
 		canFail := trial != nil && trial.CanFail()
 		isWatched = isWatched && canFail
 	}
+
 	if last.status == statusFailed && last.failure.Obstacle != "" {
 		if err := o.adoptFailed(ctx); err != nil {
 			return err
@@ -78,6 +81,7 @@ func (o *operation) upgrade(ctx context.Context) error {
 	if isWatched {
 		replaces = strconv.Itoa(o.history.lastGood().number)
 	}
+
 	cause := o.change(ctx, append(args, "--labels="+replacesLabel+"="+replaces)...)
 	switch {
 	case ctx.Err() != nil:
@@ -176,6 +180,7 @@ func (o *operation) adoptFailed(ctx context.Context) error {
 	if err != nil || !failed.wasApplied() {
 		return err
 	}
+
 	f := last.failure
 	f.LastGood = o.history.lastGood().number
 	f.Unfinished = true
@@ -184,6 +189,7 @@ func (o *operation) adoptFailed(ctx context.Context) error {
 		// The API may reject the objects of the failed revision. The upgrade may correct them, so it continues.
 		o.cfg.Log.Warn("cannot make the failed revision the base of an upgrade", "name", o.release.String(), "err", err)
 	}
+
 	if err := o.record(ctx, f, nil); err != nil {
 		return err
 	}

@@ -44,10 +44,12 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 		}
 		return o.write(data), nil
 	}
+
 	cached := filepath.Join(o.cfg.CacheDir, cacheName(spec))
 	if _, err := os.Stat(cached); err == nil {
 		return cached, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	var data []byte
@@ -61,6 +63,7 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", &fieldError{field: "spec.chart", message: "cannot download the chart: " + err.Error(), hint: "check its name, version and credentials; retrying"}
 	}
+
 	err = os.MkdirAll(o.cfg.CacheDir, 0o700)
 	if err == nil {
 		err = atomicfile.Write(cached, data, 0o600)
@@ -78,6 +81,7 @@ func (o *operation) pull(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	auth, err := o.credentials(ctx)
 	if err != nil {
 		return nil, err
@@ -85,6 +89,7 @@ func (o *operation) pull(ctx context.Context) ([]byte, error) {
 	if auth.certificate != "" {
 		flags = append(flags, "--cert-file="+o.write([]byte(auth.certificate)), "--key-file="+o.write([]byte(auth.key)))
 	}
+
 	reference := spec.reference()
 	if reference == "" {
 		add := slices.Concat([]string{"repo", "add", "source", spec.repository(), fmt.Sprint("--pass-credentials=", spec.AuthPassCredentials)}, flags)
@@ -96,6 +101,7 @@ func (o *operation) pull(ctx context.Context) ([]byte, error) {
 		}
 		reference = "source/" + strings.TrimPrefix(spec.Chart, stablePrefix)
 	}
+
 	// A repository's index can point to a registry too.
 	registry, err := o.registryConfig(ctx, auth)
 	if err != nil {
@@ -113,6 +119,7 @@ func (w *workspace) download(ctx context.Context, reference string, flags []stri
 	if err := w.helm(ctx, "", append([]string{"pull", reference, "--destination=" + dir}, flags...)...); err != nil {
 		return nil, err
 	}
+
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
@@ -120,6 +127,7 @@ func (w *workspace) download(ctx context.Context, reference string, flags []stri
 	if len(files) != 1 {
 		return nil, fmt.Errorf("helm pull wrote %d files", len(files))
 	}
+
 	data, err := os.ReadFile(filepath.Join(dir, files[0].Name()))
 	if err != nil {
 		return nil, err
@@ -176,6 +184,7 @@ func (o *operation) credentials(ctx context.Context) (credentials, error) {
 	if spec.AuthSecret.Name == "" {
 		return urlCredentials(spec.Repo), nil
 	}
+
 	secret, err := o.core.Secrets(o.chart.namespace()).Get(ctx, spec.AuthSecret.Name, metav1.GetOptions{})
 	if err != nil {
 		return credentials{}, referenceError(field, "Secret", o.chart.namespace(), spec.AuthSecret.Name, err)
@@ -187,10 +196,12 @@ func (o *operation) credentials(ctx context.Context) (credentials, error) {
 		c.user = value(corev1.BasicAuthUsernameKey)
 		c.password = value(corev1.BasicAuthPasswordKey)
 	}
+
 	if value(corev1.TLSCertKey) != "" && value(corev1.TLSPrivateKeyKey) != "" {
 		c.certificate = value(corev1.TLSCertKey)
 		c.key = value(corev1.TLSPrivateKeyKey)
 	}
+
 	if c == (credentials{}) {
 		message := fmt.Sprintf(`Secret %s/%s has neither the keys "username" and "password", nor "tls.crt" and "tls.key"`, secret.Namespace, secret.Name)
 		return credentials{}, &fieldError{field: field, message: message, hint: "add the keys"}
@@ -227,6 +238,7 @@ func (o *operation) registryConfig(ctx context.Context, auth credentials) ([]byt
 		login := base64.StdEncoding.EncodeToString([]byte(auth.user + ":" + auth.password))
 		config.Auths[credentialsKey(u.Host)] = map[string]string{"auth": login}
 	}
+
 	if name := o.chart.spec.DockerRegistrySecret.Name; name != "" {
 		data, err := o.secretData(ctx, field, name, corev1.DockerConfigJsonKey)
 		if err != nil {
@@ -254,6 +266,7 @@ func (c *Controller) trimCache(set chartSet) {
 		}
 		unused[file.Name()] = since
 	}
+
 	for _, ch := range set.charts {
 		delete(unused, cacheName(&ch.spec))
 	}

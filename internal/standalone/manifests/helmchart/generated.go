@@ -33,6 +33,7 @@ func (o *operation) classifySecrets(ctx context.Context, args []string) error {
 	if err != nil || len(deletion.Claims) == 0 {
 		return err
 	}
+
 	var renderings [2]secretValues
 	for i := range renderings {
 		renderings[i], err = o.renderSecrets(ctx, args)
@@ -42,6 +43,7 @@ func (o *operation) classifySecrets(ctx context.Context, args []string) error {
 			return ctx.Err()
 		}
 	}
+
 	if o.repeatsInstallation() {
 		o.chosen = chosenValues(renderings[0], renderings[1])
 		return nil
@@ -148,6 +150,7 @@ func matchesRenderings(value, a, b []byte) bool {
 		})
 		return len(value) == len(a) && !lacksCommonWord
 	}
+
 	for i, word := range wordsA {
 		if word != wordsB[i] {
 			continue

@@ -90,6 +90,7 @@ func (g *guard) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	t := target{resource: schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}, namespace: info.Namespace, name: info.Name, path: req.URL.Path}
 	isRevision := t.resource == corev1.Resource("secrets") && strings.HasPrefix(t.name, revisionPrefix)
 	if !info.IsResourceRequest || isRevision || info.Subresource != "" {
@@ -129,11 +130,13 @@ func (g *guard) get(req *http.Request, t target) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var obj metav1.PartialObjectMetadata
 	if json.Unmarshal(body, &obj) == nil && obj.DeletionTimestamp != nil {
 		object := health.Object{Kind: obj.Kind, Namespace: obj.Namespace, Name: obj.Name}
 		return statusResponse(apierrors.NewBadRequest(terminatingError(object.String()).Error()))
 	}
+
 	if owner := applier.ReleaseOf(&obj); g.command == "upgrade" && owner != g.deletion.Release {
 		g.foreign.Store(t.path, owner)
 	}
@@ -162,6 +165,7 @@ func (g *guard) delete(ctx context.Context, t target) error {
 			g.tasks.Store(object, task)
 		}
 	}
+
 	if err := g.applier.DeleteForHelm(ctx, d); err != nil {
 		return err
 	}
@@ -183,11 +187,13 @@ func (g *guard) create(req *http.Request, t target) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var obj unstructured.Unstructured
 	if obj.UnmarshalJSON(body) != nil { // a revision, in protobuf
 		g.hasRevision.Store(true)
 		return g.send(req, body)
 	}
+
 	t.name = obj.GetName()
 	t.path += "/" + t.name
 	if applier.IsHook(&obj) && t.name != "" {
@@ -232,6 +238,7 @@ func (g *guard) patch(req *http.Request, t target, info *request.RequestInfo) (*
 	if err != nil {
 		return nil, err
 	}
+
 	var obj metav1.PartialObjectMetadata
 	if isApply(req) && yaml.Unmarshal(body, &obj) == nil && applier.IsHook(&obj) {
 		return g.applyHook(req, t, body)
@@ -241,6 +248,7 @@ func (g *guard) patch(req *http.Request, t target, info *request.RequestInfo) (*
 	if resp, err := g.markTakeover(req, t); resp != nil || err != nil {
 		return resp, err
 	}
+
 	switch {
 	case t.resource == corev1.Resource("secrets"):
 		return g.patchSecret(req, t, body)

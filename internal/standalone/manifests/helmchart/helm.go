@@ -84,6 +84,7 @@ func (w *workspace) helm(ctx context.Context, stdin string, args ...string) erro
 	if err == nil {
 		return nil
 	}
+
 	if message := errorMessage(stderr.String()); message != "" {
 		return errors.New(message)
 	}

@@ -59,10 +59,12 @@ func (o *operation) awaitHooks(ctx context.Context) error {
 	if last.number == 0 || last.status == statusDeployed {
 		return nil
 	}
+
 	c, err := o.contentOf(ctx, last)
 	if err != nil {
 		return err
 	}
+
 	for _, h := range c.Hooks {
 		mayBeRunning := h.LastRun.Phase != "" && h.LastRun.Phase != "Succeeded"
 		if h.isTask() && mayBeRunning {
@@ -99,10 +101,12 @@ func (o *operation) failedHook(ctx context.Context) *rollout.Failure {
 	if err != nil || !exists {
 		return nil
 	}
+
 	c, err := o.contentOf(ctx, r)
 	if err != nil {
 		return nil
 	}
+
 	i := slices.IndexFunc(c.Hooks, func(h hook) bool { return h.isTask() && h.LastRun.Phase == "Failed" })
 	if i < 0 {
 		return nil

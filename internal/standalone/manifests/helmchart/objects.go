@@ -50,6 +50,7 @@ func (r *round) syncObjects(ctx context.Context, op *operation, state *releaseSt
 		*objects = objectState{}
 		return nil
 	}
+
 	if objects.revision != deployed.number {
 		if err := r.loadObjects(ctx, op, deployed, objects); err != nil {
 			return err
@@ -66,6 +67,7 @@ func (r *round) syncObjects(ctx context.Context, op *operation, state *releaseSt
 			return fmt.Errorf("compare release %s with its objects: %w", op.release, err)
 		}
 	}
+
 	if !objects.verified {
 		r.wakeAfter(max(objects.backoffLeft(r.now), minBackoff))
 	}
@@ -106,6 +108,7 @@ func (r *round) verify(ctx context.Context, op *operation, objects *objectState)
 	if err != nil {
 		return err
 	}
+
 	objects.resources = inventory.Resources
 	objects.missing = nil
 	if len(inventory.Missing) == 0 {
@@ -128,10 +131,12 @@ func (r *round) repair(ctx context.Context, op *operation, keys []manifest.Key) 
 	if err != nil {
 		return nil, err
 	}
+
 	all, err := c.objects(op.release.Namespace)
 	if err != nil {
 		return nil, err
 	}
+
 	var missing []missingObject
 	for _, obj := range all {
 		key := keyOf(obj)

@@ -77,6 +77,7 @@ func (o *operation) run(ctx context.Context) (err error) {
 	if err := o.awaitHooks(ctx); err != nil {
 		return err
 	}
+
 	if o.step == stepDiscard {
 		return o.deleteRevisions(ctx, history{o.history.last()})
 	}
@@ -161,10 +162,12 @@ func (o *operation) change(ctx context.Context, args ...string) error {
 	if err != nil {
 		return err
 	}
+
 	sizes, err := o.claimSizes(ctx)
 	if err != nil {
 		return err
 	}
+
 	command := args[0]
 	deletion.Uninstall = command == "uninstall"
 	o.guard = &guard{
@@ -182,6 +185,7 @@ func (o *operation) change(ctx context.Context, args ...string) error {
 	if o.step == stepRollback {
 		o.guard.isIrreplaceable = o.isIrreplaceable
 	}
+
 	return o.serveProxy(ctx, o.guard, func(kubeconfig []byte) error {
 		args = append(args, "--kubeconfig="+o.write(kubeconfig), "--namespace="+o.release.Namespace, "--timeout="+o.chart.timeout().String())
 		return o.helmAdopting(ctx, args...)

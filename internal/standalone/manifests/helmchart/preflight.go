@@ -51,19 +51,23 @@ func (o *operation) prepare(ctx context.Context, args []string) (*rollout.Trial,
 	if !isDeployed {
 		return nil, nil //nolint:nilnil // no version has worked
 	}
+
 	before, err := o.contentOf(ctx, deployed)
 	if err != nil {
 		return nil, err
 	}
+
 	after, err := o.render(ctx, args)
 	if err != nil {
 		return nil, err
 	}
+
 	edit, err := o.editOf(before, after)
 	if err != nil {
 		o.cfg.Log.Warn("cannot check an upgrade; leaving it to Helm", "name", o.release.String(), "err", err)
 		return nil, nil //nolint:nilnil // Helm may know more
 	}
+
 	// A simultaneous edit of another file is checked against the workloads of the new version, because it may
 	// provide what the new version needs and remove what only the old version needs.
 	o.workloads.setPlanned(o.release, edit.After)
@@ -72,6 +76,7 @@ func (o *operation) prepare(ctx context.Context, args []string) (*rollout.Trial,
 			return nil, err
 		}
 	}
+
 	// The last good version may still be starting after a rollback.
 	corrects := o.history.obstacle() != "" || o.history.last().failure.RolledBack
 	return o.cfg.Cluster.Begin(ctx, edit, rollout.Start{Corrects: corrects, Repeated: o.repeatsUpgrade()})
@@ -152,6 +157,7 @@ func (o *operation) preflight(ctx context.Context, edit rollout.Edit, after cont
 	if len(findings.Prerequisites) > 0 || slices.ContainsFunc(edit.Added(), isPullSecret) {
 		return nil
 	}
+
 	if problem := cluster.Pull(ctx, findings.Images); problem != nil {
 		return &blockedError{*problem}
 	}

@@ -37,6 +37,7 @@ func (o *operation) prove(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var f failure
 	if found != nil {
 		f = failure{
@@ -53,6 +54,7 @@ func (o *operation) prove(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	now := h.last()
 	if now.number != last.number || now.failure != last.failure {
 		return nil // another client has changed the release, or the operator has requested a rollback
@@ -84,6 +86,7 @@ func (o *operation) awaitVerdict(ctx context.Context) (*rollout.Failure, error) 
 	if o.chart.spec.Timeout != nil {
 		trial.Timeout = o.chart.timeout()
 	}
+
 	// A failure that an outage may explain is evaluated again when the outage has ended.
 	err = o.observe(ctx, trial, rollout.PollInterval, func(v rollout.Verdict) bool {
 		if v == rollout.Failed {
@@ -159,10 +162,12 @@ func (o *operation) trialBetween(ctx context.Context, good, next revision) (*rol
 	if err != nil {
 		return nil, err
 	}
+
 	after, err := o.contentOf(ctx, next)
 	if err != nil {
 		return nil, err
 	}
+
 	edit, err := o.editOf(before, after)
 	if err != nil {
 		o.cfg.Log.Warn("cannot watch an upgrade", "name", o.release.String(), "err", err)

@@ -29,14 +29,17 @@ func (c *Controller) serveProxy(ctx context.Context, g *guard, use func(kubeconf
 	if err != nil {
 		return err
 	}
+
 	certificate, err := loopbackCertificate()
 	if err != nil {
 		return fmt.Errorf("create a certificate for Helm: %w", err)
 	}
+
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return fmt.Errorf("listen for Helm: %w", err)
 	}
+
 	token := rand.Text()
 	server := &http.Server{
 		Handler:           proxyHandler(target, g, token),

@@ -64,6 +64,7 @@ func admit(c candidate, peers []peer) (ok bool, cause string) {
 			working++
 		}
 	}
+
 	if len(slow) >= maxSteps {
 		return false, "one of the releases " + strings.Join(slow, ", ")
 	}
@@ -103,6 +104,7 @@ func (r *round) mayStart(op *operation) bool {
 		c.isNew = !op.history.isInstalled()
 		c.hasChart = op.chart.spec.hasName
 	}
+
 	peers := r.peers()
 	ok, cause := admit(c, peers)
 	if ok {
@@ -111,6 +113,7 @@ func (r *round) mayStart(op *operation) bool {
 	if cause != "" {
 		r.report.addWait(op, cause)
 	}
+
 	for _, p := range peers {
 		if p.step != stepNone {
 			r.wakeAfter(slowAfter - p.age)

@@ -49,6 +49,7 @@ func (r *round) reconcile(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	r.track(histories)
 	r.noteDeletions()
 	r.report.problems = slices.Clone(r.desired.problems)
@@ -66,6 +67,7 @@ func (r *round) reconcile(ctx context.Context) error {
 		op := r.newOperation(release, histories[release])
 		errs = append(errs, r.syncRemoval(ctx, op))
 	}
+
 	for _, release := range releases {
 		ch := r.desired.charts[release]
 		if ch == nil || ch.invalid {
@@ -101,6 +103,7 @@ func (r *round) track(histories map[types.NamespacedName]history) {
 	if first {
 		r.releases = map[types.NamespacedName]*releaseState{}
 	}
+
 	releases := slices.Collect(maps.Keys(histories))
 	releases = slices.AppendSeq(releases, maps.Keys(r.desired.charts))
 	for _, release := range releases {
@@ -111,6 +114,7 @@ func (r *round) track(histories map[types.NamespacedName]history) {
 			state.settled = histories[release].last().number
 		}
 	}
+
 	for release, state := range r.releases {
 		if r.desired.charts[release] != nil {
 			continue
@@ -153,6 +157,7 @@ func (r *round) syncRemoval(ctx context.Context, op *operation) error {
 			r.report.addDeferredRemoval(op, deferral)
 		}
 	}
+
 	if state.isRunning() {
 		return nil
 	}
@@ -203,6 +208,7 @@ func (r *round) planChart(ctx context.Context, op *operation, state *releaseStat
 	if op.step != stepUpgrade {
 		r.workloads.setPlanned(op.release, nil)
 	}
+
 	if state.isRunning() {
 		if op.step != stepProve {
 			state.cancel() // the operator has requested a rollback, or has run Helm

@@ -49,6 +49,7 @@ func (o *operation) uninstall(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	// Helm is about to overwrite the status, which shows whether the release can be restored.
 	if last.status != statusUninstalling && last.status != statusUninstalled {
 		labels := map[string]any{restorableLabel: strconv.FormatBool(o.restorable), replacesLabel: nil}
@@ -56,15 +57,18 @@ func (o *operation) uninstall(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if last.status != statusUninstalled {
 		noHooks := o.step == stepClear || o.failures >= hookAttempts
 		if err := o.change(ctx, "uninstall", o.release.Name, "--keep-history", "--ignore-not-found", fmt.Sprint("--no-hooks=", noHooks)); err != nil {
 			return err
 		}
 	}
+
 	if err := o.deleteHookTasks(ctx, deletion); err != nil {
 		return err
 	}
+
 	// The annotation marks the removal as complete. A restore checks that the listed claims still exist.
 	annotations := map[string]any{removedAnnotation: strings.Join(deletion.Claims, ",")}
 	return o.patchRevision(ctx, o.release.Namespace, last, nil, annotations)
@@ -79,14 +83,17 @@ func (o *operation) restore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	keys, err := c.keys(o.release.Namespace)
 	if err != nil {
 		return err
 	}
+
 	inventory, err := o.cfg.Applier.InspectRelease(ctx, o.release, keys)
 	if err != nil {
 		return err
 	}
+
 	hasClaims, err := o.hasClaims(ctx, last.claims)
 	if err != nil {
 		return err
@@ -105,6 +112,7 @@ func (o *operation) restore(ctx context.Context) error {
 			return err
 		}
 	}
+
 	cause := o.change(ctx, "rollback", o.release.Name, strconv.Itoa(last.number), "--no-hooks", maxHistory)
 	if cause == nil || ctx.Err() != nil {
 		return cause

@@ -70,6 +70,7 @@ func (r *report) addChart(op *operation, state *releaseState) {
 	if n := len(op.history); isRunningHelm && f == (failure{}) && n > 1 {
 		f = op.history[n-2].failure // the running operation has added a revision
 	}
+
 	trial := rollout.Trial{RolledBack: f.RolledBack, Failure: &rollout.Failure{Message: f.Message, Log: f.Log}}
 	located, isLocated := errors.AsType[*fieldError](state.err)
 	blocked, isBlocked := errors.AsType[*blockedError](state.err)
@@ -121,6 +122,7 @@ func (r *report) addFailure(op *operation, f failure) {
 		r.problems = append(r.problems, p)
 		return
 	}
+
 	p.Code = health.HelmReleaseFailed
 	p.Severity = health.Error
 	p.Log = f.Log

@@ -209,6 +209,7 @@ func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
 	if err != nil {
 		return revision{}, false
 	}
+
 	r := revision{
 		secret:     secret.Name,
 		number:     number,

@@ -34,6 +34,7 @@ func (o *operation) rollback(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	isCorrected := o.values.digest != last.digest && o.values.digest != good.digest
 	if obstacle != "" && isCorrected {
 		return o.recordObstacle(ctx, obstacle) // so that the correction goes ahead
@@ -89,15 +90,18 @@ func (o *operation) failedEdit(ctx context.Context) (*rollout.Edit, content, err
 	if err != nil {
 		return nil, content{}, err
 	}
+
 	after, err := o.contentOf(ctx, o.history.last())
 	if err != nil {
 		return nil, content{}, err
 	}
+
 	edit, err := o.editOf(before, after)
 	if err != nil {
 		o.cfg.Log.Warn("cannot decode the objects of a release", "name", o.release.String(), "err", err)
 		return nil, after, nil
 	}
+
 	if !after.wasApplied() {
 		edit.After = edit.Before
 	}
@@ -115,6 +119,7 @@ func (o *operation) obstacle(ctx context.Context) (string, error) {
 	if isRequested || hasBegun {
 		return "", nil
 	}
+
 	if policy == rollout.Always || !o.isGuarded(o.chart) {
 		return "", nil
 	}
@@ -129,6 +134,7 @@ func (o *operation) obstacle(ctx context.Context) (string, error) {
 	if edit == nil {
 		return "it is unknown whether the release has data", nil
 	}
+
 	trial, err := o.cfg.Cluster.Reconstruct(ctx, *edit)
 	if err != nil {
 		return "", err
@@ -164,6 +170,7 @@ func (c *Controller) Rollback(ctx context.Context, file string) (bool, error) {
 	if desired == nil {
 		return false, nil
 	}
+
 	requested := false
 	for release, ch := range desired.charts {
 		if ch.doc.File != file {

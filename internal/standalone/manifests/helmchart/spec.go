@@ -246,6 +246,7 @@ func newChartSet(docs []manifest.Document) chartSet {
 		set.problems = append(set.problems, problems...)
 		set.warnings = append(set.warnings, chartWarnings(c)...)
 	}
+
 	for _, d := range docs {
 		if IsDocument(d) && d.Key.Kind == configKind {
 			set.configure(all, d)

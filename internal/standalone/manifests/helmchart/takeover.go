@@ -34,11 +34,13 @@ func (g *guard) markTakeover(req *http.Request, t target) (*http.Response, error
 	if !isForeign {
 		return nil, nil
 	}
+
 	from, _ := owner.(types.NamespacedName)
 	record, err := json.Marshal(takeover{Revision: g.revision, From: from})
 	if err != nil {
 		return nil, err
 	}
+
 	body, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": map[string]string{takeoverAnnotation: string(record)}}})
 	if err != nil {
 		return nil, err
@@ -68,6 +70,7 @@ func (g *guard) deleteUnlessIrreplaceable(req *http.Request, t target) error {
 	if resp.StatusCode == http.StatusNotFound {
 		return g.delete(req.Context(), t)
 	}
+
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("get %s: %s", t.path, resp.Status)
 	}
@@ -76,6 +79,7 @@ func (g *guard) deleteUnlessIrreplaceable(req *http.Request, t target) error {
 	if err := json.NewDecoder(resp.Body).Decode(&obj); err != nil {
 		return fmt.Errorf("decode %s: %w", t.path, err)
 	}
+
 	t.irreplaceable, err = g.isIrreplaceable(req.Context(), &obj)
 	if err != nil {
 		return err
@@ -100,19 +104,23 @@ func (o *operation) isIrreplaceable(ctx context.Context, obj *metav1.PartialObje
 	if err != nil {
 		return false, err
 	}
+
 	last := all[t.From].last()
 	if last.status != statusDeployed {
 		return true, nil
 	}
+
 	former := operation{Controller: o.Controller, release: t.From}
 	c, err := former.contentOf(ctx, last)
 	if err != nil {
 		return false, err
 	}
+
 	keys, err := c.keys(t.From.Namespace)
 	if err != nil {
 		return false, fmt.Errorf("decode release %s: %w", t.From, err)
 	}
+
 	isRepaired := slices.ContainsFunc(keys, func(key manifest.Key) bool {
 		inNamespace := obj.Namespace == "" || key.Namespace == obj.Namespace
 		isSameObject := key.Kind == obj.Kind && key.Name == obj.Name && inNamespace

@@ -56,6 +56,7 @@ func serveTunnel(ctx context.Context, lookup func(context.Context, string) []net
 	if err != nil {
 		return fmt.Errorf("listen for Helm: %w", err)
 	}
+
 	credentials := "helm:" + rand.Text()
 	errorLog := slog.NewLogLogger(log.Handler(), slog.LevelDebug)
 	t := &tunnel{lookup: lookup, authorization: "Basic " + base64.StdEncoding.EncodeToString([]byte(credentials))}
@@ -130,11 +131,13 @@ func (t *tunnel) dial(ctx context.Context, network, address string) (net.Conn, e
 	if err != nil {
 		return nil, err
 	}
+
 	dialer := net.Dialer{Timeout: dialTimeout}
 	addresses := t.lookup(ctx, host)
 	if len(addresses) == 0 {
 		return dialer.DialContext(ctx, network, address)
 	}
+
 	for _, addr := range addresses {
 		var conn net.Conn
 		conn, err = dialer.DialContext(ctx, network, net.JoinHostPort(addr.String(), port))

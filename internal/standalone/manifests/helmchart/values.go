@@ -58,6 +58,7 @@ func (c *Controller) loadValues(ctx context.Context, ch *chart) (values, error) 
 			}
 		}
 	}
+
 	var err error
 	v.digest, err = digestOf(identity...)
 	return v, err
@@ -72,6 +73,7 @@ func (c *Controller) loadValuesSecret(ctx context.Context, namespace string, ref
 	if err != nil {
 		return nil, referenceError(field, "Secret", namespace, ref.Name, err)
 	}
+
 	var files [][]byte
 	for _, key := range ref.Keys {
 		data, ok := secret.Data[key]
@@ -106,6 +108,7 @@ func (w *workspace) valueFlags(v values, set map[string]any) []string {
 	for _, file := range v.files {
 		flags = append(flags, "--values="+w.write(file))
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(set)) {
 		text, isString := set[key].(string)
 		switch {

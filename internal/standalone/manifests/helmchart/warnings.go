@@ -31,12 +31,14 @@ func chartWarnings(c *chart) []health.Problem {
 		warn("metadata.annotations["+unmanagedAnnotation+"]", "it has no effect: every HelmChart in the manifest directory is installed",
 			"remove the annotation; or, for no release, the document")
 	}
+
 	if c.spec.Driver == "configmap" {
 		warn("spec.driver", "it has no effect: releases are stored in Secrets", removeField)
 	}
 	if c.spec.AuthSecret.Name != "" && c.spec.isArchiveURL() {
 		warn("spec.authSecret", "it has no effect: credentials are sent only to a repository or a registry", "set spec.repo, and the chart's name in spec.chart")
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(c.spec.Set)) {
 		text, _ := c.spec.Set[key].(string)
 		if strings.Contains(strings.ReplaceAll(text, `\,`, ""), `\`) {

@@ -80,11 +80,13 @@ func (w *objectWatches) update(ctx context.Context) {
 			next[resource] = w.cancel[resource]
 		}
 	}
+
 	for resource, cancel := range w.cancel {
 		if next[resource] == nil {
 			cancel()
 		}
 	}
+
 	for resource := range next {
 		if next[resource] == nil {
 			ctx, cancel := context.WithCancel(ctx)

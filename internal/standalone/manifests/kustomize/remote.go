@@ -41,20 +41,24 @@ func checkKustomization(k *types.Kustomization) error {
 			return err
 		}
 	}
+
 	paths := slices.Concat(plugins, k.Resources, k.Bases, k.Components, k.Crds, k.Configurations, []string{k.OpenAPI["path"]}) //nolint:staticcheck // as above
 	for _, p := range slices.Concat(k.Patches, k.PatchesJson6902) {                                                            //nolint:staticcheck // as above
 		paths = append(paths, p.Path)
 	}
+
 	for _, p := range k.PatchesStrategicMerge { //nolint:staticcheck // as above
 		paths = append(paths, string(p))
 	}
 	for _, r := range k.Replacements {
 		paths = append(paths, r.Path)
 	}
+
 	var sources []types.KvPairSources
 	for _, g := range k.ConfigMapGenerator {
 		sources = append(sources, g.KvPairSources)
 	}
+
 	for _, g := range k.SecretGenerator {
 		sources = append(sources, g.KvPairSources)
 	}

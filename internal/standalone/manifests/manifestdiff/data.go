@@ -72,6 +72,7 @@ func (c *Change) noteSetClaims(before, after *appsv1.StatefulSet) {
 			}
 		}
 	}
+
 	if len(after.Spec.VolumeClaimTemplates) == 0 {
 		return
 	}
@@ -86,6 +87,7 @@ func (c *Change) noteSetClaims(before, after *appsv1.StatefulSet) {
 	if now.WhenScaled == remove && hadReplicas && losesOrdinals {
 		c.Erases("the data of the removed replicas is erased, because whenScaled is Delete")
 	}
+
 	if now.WhenDeleted == remove && was.WhenDeleted != remove {
 		c.Note("from now on, deleting it with kubectl erases the data of its claims")
 	}

@@ -105,6 +105,7 @@ func (d *differ) lists(path string, before, after []any) {
 		}
 		return
 	}
+
 	for i, name := range nowNames {
 		d.compare(item(path, i), at(before, slices.Index(oldNames, name)), after[i])
 	}
@@ -113,6 +114,7 @@ func (d *differ) lists(path string, before, after []any) {
 			d.add(item(path, i), before[i], nil)
 		}
 	}
+
 	both := func(of, in []any) []any {
 		return slices.DeleteFunc(slices.Clone(of), func(name any) bool { return !slices.Contains(in, name) })
 	}

@@ -57,6 +57,7 @@ func Compare(before, after []manifest.Document, retained []manifest.Key, node st
 	for _, d := range before {
 		old[d.Key] = d
 	}
+
 	for _, d := range after {
 		was, ok := old[d.Key]
 		delete(old, d.Key)
@@ -81,6 +82,7 @@ func Compare(before, after []manifest.Document, retained []manifest.Key, node st
 		}
 		changes = append(changes, c)
 	}
+
 	for _, d := range old {
 		changes = append(changes, removal(d))
 	}
@@ -142,6 +144,7 @@ func (c *Change) update(before, after manifest.Document, node string) {
 	if bytes.Equal(before.Written, after.Written) {
 		return
 	}
+
 	was, isPod := before.Object.(*v1.Pod)
 	if isPod {
 		now := after.Object.(*v1.Pod)
@@ -157,6 +160,7 @@ func (c *Change) update(before, after manifest.Document, node string) {
 	} else {
 		c.updateObject(before, after)
 	}
+
 	c.noteData(before, after)
 	c.Action = Update
 	c.Fields = fields(before, after)

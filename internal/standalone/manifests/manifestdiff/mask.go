@@ -37,6 +37,7 @@ func maskValues(before, after map[string]any, secret func(name string) bool) {
 			after[name] = "*** (after)"
 		}
 	}
+
 	for name := range after {
 		if _, both := before[name]; !both && secret(name) {
 			after[name] = "***"

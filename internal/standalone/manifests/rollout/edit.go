@@ -73,6 +73,7 @@ func (e Edit) effects() []effect {
 	for _, d := range e.Removed() {
 		edited[d.Key] = true
 	}
+
 	templates := map[manifest.Key]bool{}
 	for _, c := range e.Changed() {
 		edited[c.New.Key] = true
@@ -87,6 +88,7 @@ func (e Edit) effects() []effect {
 			effects = append(effects, found)
 		}
 	}
+
 	for _, d := range e.Added() {
 		if old, isRenamed := e.predecessorOf(d); isRenamed {
 			effects = append(effects, effect{doc: d, live: ObjectOf(old), template: true})

@@ -29,6 +29,7 @@ func (c *Cluster) InspectTask(ctx context.Context, object health.Object) (Task, 
 	if err != nil {
 		return Task{}, err
 	}
+
 	s := &snapshot{now: time.Now(), pods: pods}
 	if err := c.addSurroundings(ctx, s); err != nil {
 		return Task{}, err

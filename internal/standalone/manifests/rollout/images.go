@@ -49,6 +49,7 @@ func (c *Cluster) addImages(ctx context.Context, e Edit, d manifest.Document, w 
 	if template == nil {
 		return nil
 	}
+
 	pod := template.DeepCopy()
 	pod.Namespace = d.Key.Namespace
 	pod.Name = d.Key.Name
@@ -60,6 +61,7 @@ func (c *Cluster) addImages(ctx context.Context, e Edit, d manifest.Document, w 
 	if len(images) == 0 {
 		return nil
 	}
+
 	for _, image := range images {
 		image.Document = d
 		f.Images = append(f.Images, image)
@@ -83,12 +85,14 @@ func (c *Cluster) addPullSecrets(ctx context.Context, e Edit, pod *v1.Pod) error
 	if len(pod.Spec.ImagePullSecrets) > 0 {
 		return nil
 	}
+
 	key := manifest.Key{Kind: kindServiceAccount, Namespace: pod.Namespace, Name: pod.Spec.ServiceAccountName}
 	d, _ := Find(e.After, key)
 	if account, ok := d.Object.(*v1.ServiceAccount); ok && len(account.ImagePullSecrets) > 0 {
 		pod.Spec.ImagePullSecrets = account.ImagePullSecrets
 		return nil
 	}
+
 	account, err := c.Client.CoreV1().ServiceAccounts(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil

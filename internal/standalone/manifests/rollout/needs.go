@@ -62,16 +62,19 @@ func needsOf(d manifest.Document) []need {
 	if pod == nil {
 		return nil
 	}
+
 	list := needList{namespace: d.Key.Namespace}
 	if name := pod.Spec.ServiceAccountName; name != "" && name != "default" {
 		list.addObject(prefix+"spec.serviceAccountName", kindServiceAccount, name)
 	}
+
 	for i, c := range pod.Spec.InitContainers {
 		list.addContainer(fmt.Sprintf("%sspec.initContainers[%d]", prefix, i), &c)
 	}
 	for i, c := range pod.Spec.Containers {
 		list.addContainer(fmt.Sprintf("%sspec.containers[%d]", prefix, i), &c)
 	}
+
 	for i, volume := range pod.Spec.Volumes {
 		field := fmt.Sprintf("%sspec.volumes[%d]", prefix, i)
 		switch {
@@ -166,6 +169,7 @@ func (data Data) after(e Edit, key manifest.Key) Data {
 		}
 		return nil
 	}
+
 	result := Data{}
 	maps.Copy(result, data)
 	for name := range DataOf(old.Object) {
@@ -212,6 +216,7 @@ func (c *Cluster) Data(ctx context.Context, key manifest.Key) (Data, error) {
 	default:
 		obj, err = core.ServiceAccounts(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 	}
+
 	switch {
 	case apierrors.IsNotFound(err):
 		return nil, nil

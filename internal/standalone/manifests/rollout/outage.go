@@ -91,6 +91,7 @@ func (t *Trial) isDown(service *v1.Service, own []v1.Service, s *snapshot) bool 
 	if len(service.Spec.Selector) == 0 || countReady(pods) > 0 {
 		return false
 	}
+
 	isStarting := false
 	for _, pod := range pods {
 		// If the Service is a client of the workload, the workload's failure may be what has brought it down.

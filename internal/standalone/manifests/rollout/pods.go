@@ -56,6 +56,7 @@ func diagnose(pod *v1.Pod) symptom {
 		}
 		return found
 	}
+
 	for _, status := range containerStatuses(pod) {
 		if s := diagnoseContainer(&status); s.state != starting {
 			s.pod = pod.Name
@@ -81,6 +82,7 @@ func diagnoseContainer(s *v1.ContainerStatus) symptom {
 	if slices.Contains([]string{reason.CrashLoopBackOff, reason.RunContainerError, reason.PostStartHookError}, waiting.Reason) {
 		exit = s.LastTerminationState.Terminated
 	}
+
 	switch {
 	case exit == nil && waiting.Reason == reason.RunContainerError:
 		return symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, waiting.Message)}

@@ -78,6 +78,7 @@ func (c *Cluster) check(ctx context.Context, e Edit, ran []health.Object) (Findi
 	if err != nil {
 		return Findings{}, err
 	}
+
 	var f Findings
 	for object, w := range s.workloads {
 		if w.hasRun() || slices.Contains(ran, object) {
@@ -94,6 +95,7 @@ func (c *Cluster) check(ctx context.Context, e Edit, ran []health.Object) (Findi
 		}
 		f.Rejected = slices.DeleteFunc(rejected, e.mayResolve)
 	}
+
 	for _, effect := range effects {
 		d := effect.doc
 		hasRunningPods := hasRun(effect.live) && !IsJob(d.Key)
@@ -123,6 +125,7 @@ func (e Edit) mayResolve(r applier.Rejection) bool {
 	for _, c := range e.Changed() {
 		others = append(others, c.New)
 	}
+
 	return slices.ContainsFunc(others, func(d manifest.Document) bool {
 		if d.Key == r.Key {
 			return false
@@ -181,6 +184,7 @@ func (f *Findings) addMissing(e Edit, user manifest.Document, n need, cause stri
 	default:
 		m.Problem = user.Problem(manifest.ReasonNotApplied, n.field, "after the edit, "+cause, "restore it, or correct the reference")
 	}
+
 	isKnown := func(other Missing) bool {
 		return other.Problem.Object == m.Problem.Object && other.Problem.Message == m.Problem.Message
 	}

@@ -46,11 +46,13 @@ func (c *Cluster) snapshot(ctx context.Context, objects []health.Object) (*snaps
 	if len(objects) == 0 {
 		return s, nil
 	}
+
 	var err error
 	s.pods, err = c.listPods(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, object := range objects {
 		w, err := c.readWorkload(ctx, object, s.pods)
 		switch {
@@ -148,14 +150,17 @@ func (c *Cluster) addSurroundings(ctx context.Context, s *snapshot) error {
 	if err != nil {
 		return fmt.Errorf("list nodes: %w", err)
 	}
+
 	services, err := core.Services("").List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list Services: %w", err)
 	}
+
 	warnings, err := core.Events("").List(ctx, metav1.ListOptions{FieldSelector: "type=" + v1.EventTypeWarning})
 	if err != nil {
 		return fmt.Errorf("list events: %w", err)
 	}
+
 	s.nodes = nodes.Items
 	s.services = services.Items
 	s.warnings = warnings.Items
@@ -183,14 +188,17 @@ func (c *Cluster) Begin(ctx context.Context, e Edit, start Start) (*Trial, error
 		}
 		return begin(e, start, &snapshot{now: time.Now()}), nil
 	}
+
 	s, err := c.snapshot(ctx, workloadsOf(slices.Concat(concerned, e.Removed())))
 	if err != nil {
 		return nil, err
 	}
+
 	services, err := c.Client.CoreV1().Services("").List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("list Services: %w", err)
 	}
+
 	s.services = services.Items
 	t := begin(e, start, s)
 	if t.Storage == "" {

@@ -65,14 +65,17 @@ func (sw *Sweeper) sweepPods(ctx context.Context, scope Scope) (again bool, err 
 	if err != nil {
 		return true, fmt.Errorf("list StatefulSets: %w", err)
 	}
+
 	sets := slices.DeleteFunc(list.Items, func(set appsv1.StatefulSet) bool { return !scope.Owns(kindStatefulSet, &set) })
 	if len(sets) == 0 {
 		return false, nil
 	}
+
 	pods, err := c.listPods(ctx)
 	if err != nil {
 		return true, err
 	}
+
 	for _, set := range sets {
 		stuck, rolling := stuckPods(&set, pods)
 		again = again || rolling
@@ -82,6 +85,7 @@ func (sw *Sweeper) sweepPods(ctx context.Context, scope Scope) (again bool, err 
 			}
 		}
 	}
+
 	if !again {
 		sw.replaced = nil
 	}
@@ -94,6 +98,7 @@ func (sw *Sweeper) replace(ctx context.Context, set *appsv1.StatefulSet, pod *v1
 	if sw.replaced[key] {
 		return nil
 	}
+
 	err := sw.Cluster.Client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, ifUnchanged(pod))
 	if hasChanged(err) {
 		return nil
@@ -101,6 +106,7 @@ func (sw *Sweeper) replace(ctx context.Context, set *appsv1.StatefulSet, pod *v1
 	if err != nil {
 		return fmt.Errorf("delete pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
+
 	sw.Log.Info("replacing a pod of an abandoned revision that is not ready", "pod", pod.Namespace+"/"+pod.Name)
 	if sw.replaced == nil {
 		sw.replaced = map[replacement]bool{}
@@ -115,14 +121,17 @@ func (sw *Sweeper) sweepJobs(ctx context.Context, scope Scope) (again bool, err 
 	if err != nil || len(jobs) == 0 {
 		return false, err
 	}
+
 	pods, err := c.listPods(ctx)
 	if err != nil {
 		return true, err
 	}
+
 	s := &snapshot{now: time.Now(), pods: pods}
 	if err := c.addSurroundings(ctx, s); err != nil {
 		return true, err
 	}
+
 	for _, job := range jobs {
 		if !s.cannotStart(&job) {
 			continue
@@ -145,14 +154,17 @@ func (c *Cluster) abandonedJobs(ctx context.Context, scope Scope) ([]batchv1.Job
 	if err != nil {
 		return nil, fmt.Errorf("list CronJobs: %w", err)
 	}
+
 	owned := slices.DeleteFunc(cronJobs.Items, func(c batchv1.CronJob) bool { return !scope.Owns(kindCronJob, &c) })
 	if len(owned)+len(scope.Superseded) == 0 {
 		return nil, nil
 	}
+
 	jobs, err := c.Client.BatchV1().Jobs("").List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("list Jobs: %w", err)
 	}
+
 	return slices.DeleteFunc(jobs.Items, func(job batchv1.Job) bool {
 		key := manifest.Key{Group: batchv1.GroupName, Kind: kindJob, Namespace: job.Namespace, Name: job.Name}
 		outdated := slices.ContainsFunc(owned, func(c batchv1.CronJob) bool { return metav1.IsControlledBy(&job, &c) && isOutdated(&job, &c) })

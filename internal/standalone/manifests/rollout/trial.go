@@ -115,6 +115,7 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 	if t.Storage == "" {
 		t.Storage = storageOf(slices.Concat(e.After, e.Before, concernedBy(e)))
 	}
+
 	if t.Hook == "" {
 		t.Hook = hookOf(e)
 	}
@@ -126,12 +127,14 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 			t.Members = append(t.Members, &Member{Object: ObjectOf(d.Key)})
 		}
 	}
+
 	for _, d := range e.scaledUp() {
 		object := ObjectOf(d.Key)
 		if w := s.workloads[object]; w != nil && t.member(object) == nil {
 			t.Members = append(t.Members, newMember(object, w))
 		}
 	}
+
 	// The affected workloads must become as ready as they were.
 	for _, effect := range e.effects() {
 		object := ObjectOf(effect.doc.Key)
@@ -167,6 +170,7 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 		t.Failure = nil
 		t.readySince = time.Time{}
 	}
+
 	for _, key := range start.Replaced {
 		if isServer(key) {
 			t.watchReplacement(ObjectOf(key))

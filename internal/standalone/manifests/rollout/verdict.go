@@ -68,6 +68,7 @@ func (t *Trial) observe(s *snapshot, applied bool) Verdict {
 	for _, w := range s.workloads {
 		w.deadline = cmp.Or(t.Timeout, w.deadline)
 	}
+
 	var failure *Failure
 	for _, m := range t.Members {
 		w := s.workloads[m.Object]
@@ -197,12 +198,14 @@ func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.D
 	if !c.last.IsZero() {
 		step = min(s.now.Sub(c.last), maxStep)
 	}
+
 	c.last = s.now
 	if ready := readyPods(w); ready > c.best && timeout == 0 {
 		c.best = ready
 		c.waited = 0
 		c.excused = 0
 	}
+
 	if m.isReady(w) {
 		return nil
 	}
@@ -228,6 +231,7 @@ func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.D
 	if !slices.ContainsFunc(w.previous, isStoppingNow) {
 		c.waited += step
 	}
+
 	mayGetRoom := found.state == noRoom && slices.ContainsFunc(s.pods, isStoppingNow)
 	isStuck := found.cannotStart() && !mayGetRoom && c.stuck(s.now)
 	isCrashing := found.state == crashed && c.crashing(s.now, found)
@@ -309,6 +313,7 @@ func (s *snapshot) symptomOf(w *workload) symptom {
 			worst = &found
 		}
 	}
+
 	if worst != nil {
 		return *worst
 	}
@@ -319,6 +324,7 @@ func (s *snapshot) symptomOf(w *workload) symptom {
 	if warning := s.warning(w.creator, "FailedCreate"); warning != "" {
 		return symptom{state: noRoom, message: "a pod cannot be created: " + warning}
 	}
+
 	for _, pod := range w.current {
 		if pod.Status.Phase == v1.PodFailed && len(runsOf(pod)) == 0 {
 			return symptom{state: noRoom, pod: pod.Name, message: "the node rejects a pod: " + pod.Status.Message}

@@ -120,6 +120,7 @@ func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevisio
 			newest = revision
 		}
 	}
+
 	observed := d.Status.ObservedGeneration >= d.Generation
 	w.collect(pods, controlledBy(d), func(pod *v1.Pod) bool {
 		return observed && pod.Labels[appsv1.DefaultDaemonSetUniqueLabelKey] == newest.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]

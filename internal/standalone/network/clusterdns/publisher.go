@@ -58,6 +58,7 @@ func NewPublisher(cfg PublisherConfig) (*Publisher, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p := &Publisher{cfg: cfg, changed: notify.NewSignal(), settings: settings}
 	handler := cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(any) { p.changed.Notify() },
@@ -108,14 +109,17 @@ func (p *Publisher) publish() error {
 	if err != nil {
 		return err
 	}
+
 	data, err := zonefile.Encode(zone)
 	if err != nil {
 		return err
 	}
+
 	digest := sha256.Sum256(data)
 	if digest == p.published {
 		return nil
 	}
+
 	err = createDir(p.cfg.Dir)
 	if err == nil {
 		err = atomicfile.Write(filepath.Join(p.cfg.Dir, zonefile.Name), data, 0o644)

@@ -27,6 +27,7 @@ func records(services []*v1.Service, endpointSlices []*discoveryv1.EndpointSlice
 		key := sliceService(slice)
 		byService[key] = append(byService[key], slice)
 	}
+
 	var set recordSet
 	hasKubeDNS := false
 	for _, service := range services {
@@ -44,6 +45,7 @@ func records(services []*v1.Service, endpointSlices []*discoveryv1.EndpointSlice
 			set.addEndpoints(name, slice, service.Spec.ClusterIP == v1.ClusterIPNone)
 		}
 	}
+
 	if !hasKubeDNS {
 		set.add(addressRecord(serviceName(kubeDNS), server))
 	}
@@ -104,6 +106,7 @@ func (s *recordSet) addEndpoints(service string, slice *discoveryv1.EndpointSlic
 	for _, p := range slice.Ports {
 		ports = append(ports, port{ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, v1.ProtocolTCP), ptr.Deref(p.Port, 0)})
 	}
+
 	for _, endpoint := range slice.Endpoints {
 		if !ptr.Deref(endpoint.Conditions.Ready, true) {
 			continue

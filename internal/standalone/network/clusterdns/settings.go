@@ -58,12 +58,14 @@ func (s Settings) LocalNames(namespace, host string) []string {
 	if strings.HasSuffix(name, "."+Domain) {
 		return []string{name + "."}
 	}
+
 	var names []string
 	if !isAbsolute {
 		for _, domain := range []string{namespace + ".svc." + Domain, "svc." + Domain, Domain} {
 			names = append(names, name+"."+domain+".")
 		}
 	}
+
 	if s.covers(name + ".") {
 		names = append(names, name+".")
 	}
@@ -145,6 +147,7 @@ func (b *zoneBuilder) addHost(name string, addresses Addresses) error {
 	if len(addresses) == 0 {
 		return errors.New("want at least one IP address")
 	}
+
 	for _, address := range addresses {
 		addr, err := netip.ParseAddr(address)
 		if err != nil || addr.Zone() != "" {
@@ -180,12 +183,14 @@ func (b *zoneBuilder) addForwardZone(name string, resolvers Addresses) (err erro
 			return err
 		}
 	}
+
 	if len(resolvers) == 0 {
 		return errors.New("want at least one resolver")
 	}
 	if b.zone.Forward == nil {
 		b.zone.Forward = map[string][]netip.AddrPort{}
 	}
+
 	for _, resolver := range resolvers {
 		address, err := netip.ParseAddrPort(resolver)
 		if addr, errAddr := netip.ParseAddr(resolver); errAddr == nil {

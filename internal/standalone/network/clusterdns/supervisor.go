@@ -80,6 +80,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	if _, err := s.revision(); err != nil {
 		return fmt.Errorf("%w (install the runtime directory that belongs to this version of Holdfast)", err)
 	}
+
 	return daemon.Supervisor{
 		Name:    BinaryName,
 		LogFile: s.cfg.LogFile,
@@ -124,6 +125,7 @@ func (s *Supervisor) ensure(ctx context.Context) (*daemon.Process, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p, info, err := probe(ctx, s.cfg.Dir)
 	if err != nil && !errors.Is(err, handover.ErrNotRunning) {
 		return nil, err
@@ -145,6 +147,7 @@ func (s *Supervisor) ensure(ctx context.Context) (*daemon.Process, error) {
 		}
 		s.cfg.Log.Info("started the DNS server", "pid", p.PID, "address", info.Address)
 	}
+
 	s.port = info.Address.Port()
 	s.cfg.OnListen(info.Address)
 	return p, nil
@@ -180,6 +183,7 @@ func (s *Supervisor) start(ctx context.Context, revision string) error {
 	if err == nil && s.listens(context.WithoutCancel(ctx), child.PID) {
 		return nil
 	}
+
 	err = errors.Join(err, child.Kill(ctx))
 	tail := logfile.Tail(s.cfg.LogFile)
 	lastLine := tail[strings.LastIndexByte(tail, '\n')+1:]
@@ -223,6 +227,7 @@ func probe(ctx context.Context, dir string) (*daemon.Process, handover.Info, err
 	if err != nil {
 		return nil, handover.Info{}, err
 	}
+
 	info, err := client.Info(ctx)
 	if err == nil {
 		return p, info, nil

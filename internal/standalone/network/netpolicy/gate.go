@@ -36,6 +36,7 @@ func (e *Enforcer) protect(ctx context.Context, config *runtimeapi.PodSandboxCon
 	if len(policies) == 0 || network == runtimeapi.NamespaceMode_NODE {
 		return nil
 	}
+
 	// A pod that no policy selects waits too, because it may be the peer of a selected pod.
 	err := errNotListed
 	if e.syncing.Load() {
@@ -44,6 +45,7 @@ func (e *Enforcer) protect(ctx context.Context, config *runtimeapi.PodSandboxCon
 	if err == nil {
 		return nil
 	}
+
 	i := slices.IndexFunc(policies, func(p *networkingv1.NetworkPolicy) bool {
 		return p.Namespace == config.GetMetadata().GetNamespace() && selector(&p.Spec.PodSelector).Matches(labels.Set(config.GetLabels()))
 	})

@@ -90,6 +90,7 @@ func (w *world) plan() ruleset {
 			}
 		}
 	}
+
 	r.ingress.isolated = sortedSet(r.ingress.isolated)
 	r.egress.isolated = sortedSet(r.egress.isolated)
 	return r
@@ -137,6 +138,7 @@ func (s scope) egress(written networkingv1.NetworkPolicyEgressRule) []rule {
 			rules = append(rules, rule{s.name(), selected, peer{list: group.pods}, group.port})
 		}
 	}
+
 	for _, server := range s.servers {
 		for _, protocol := range s.protocolsTo(server, written) {
 			port := server.socket.Port()
@@ -164,6 +166,7 @@ func (s scope) peers(written []networkingv1.NetworkPolicyPeer) []peer {
 			}
 		}
 	}
+
 	if len(pods) > 0 {
 		peers = append(peers, peer{list: sortedSet(pods)})
 	}

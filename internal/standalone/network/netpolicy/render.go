@@ -52,6 +52,7 @@ func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) 
 		c.add(chain, "revision "+revision, matchEstablished(), verdict(expr.VerdictAccept))
 		c.add(chain, "", in, matchNeighbourDiscovery(), verdict(expr.VerdictAccept))
 	}
+
 	c.add(chainForward, "", in, out, jump(chainBridged))
 	c.add(chainForward, "", in, jump(chainEgress))
 	c.add(chainForward, "", out, jump(chainIngress))
@@ -62,6 +63,7 @@ func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) 
 		c.addDirection(chainEgress, r.egress, source, destination)
 		c.addDirection(chainIngress, r.ingress, destination, source)
 	}
+
 	// Every pod has a link-local address, also in an IPv4 network, and receives broadcasts.
 	// Neither kind of address identifies a pod, so both would get around its isolation.
 	const linkLocal = "fe80::/10"

@@ -43,6 +43,7 @@ func listSandboxes(ctx context.Context, runtime Runtime, known map[string]*sandb
 	if err != nil {
 		return nil, fmt.Errorf("list sandboxes: %w", err)
 	}
+
 	all := map[string]*sandbox{}
 	for _, item := range list.GetItems() {
 		s := &sandbox{PodSandbox: item}

@@ -56,6 +56,7 @@ func (s scope) protocolsTo(server server, written networkingv1.NetworkPolicyEgre
 	if len(written.To) > 0 && !slices.ContainsFunc(written.To, isServer) {
 		return nil
 	}
+
 	numbered, named := splitPorts(written.Ports)
 	var protocols []v1.Protocol
 	for _, port := range server.pod.ports {

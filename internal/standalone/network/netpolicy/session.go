@@ -59,16 +59,19 @@ func startSession(ctx context.Context, cfg Config, changed func()) (*session, er
 	if _, err := s.pods.AddEventHandler(handler); err != nil {
 		return nil, err
 	}
+
 	if _, err := s.namespaces.AddEventHandler(handler); err != nil {
 		return nil, err
 	}
 	if err := s.pods.SetTransform(trimPod); err != nil {
 		return nil, err
 	}
+
 	watcher, err := netwatch.Open(false)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	if !cfg.APIFailed() {
@@ -77,6 +80,7 @@ func startSession(ctx context.Context, cfg Config, changed func()) (*session, er
 			wg.Go(func() { informer.RunWithContext(ctx) })
 		}
 	}
+
 	wg.Go(func() { watcher.Run(ctx) })
 	s.hostChanged = watcher.Changed()
 	s.stop = func() {
@@ -110,22 +114,26 @@ func (s *session) sync(ctx context.Context, policies []*networkingv1.NetworkPoli
 	if !cache.WaitFor(listCtx, "", s.listed...) {
 		return fmt.Errorf("list pods and namespaces: %w", listCtx.Err())
 	}
+
 	sandboxes, errRuntime := listSandboxes(ctx, s.cfg.Runtime, s.sandboxes)
 	if errRuntime == nil {
 		s.sandboxes = sandboxes
 	} else if s.sandboxes == nil {
 		return errRuntime
 	}
+
 	s.matchObjects()
 	servers, err := s.servers(dns)
 	if err != nil {
 		return err
 	}
+
 	namespaces := map[string]labels.Set{}
 	for _, obj := range s.namespaces.GetStore().List() {
 		namespace := obj.(*v1.Namespace)
 		namespaces[namespace.Name] = namespace.Labels
 	}
+
 	var desired []ruleset
 	for _, subnet := range s.cfg.Subnets {
 		w := world{subnet: subnet, policies: policies, pods: podsIn(subnet, s.sandboxes), namespaces: namespaces}
@@ -134,10 +142,12 @@ func (s *session) sync(ctx context.Context, policies []*networkingv1.NetworkPoli
 		}
 		desired = append(desired, w.plan())
 	}
+
 	repaired, err := s.table.apply(desired)
 	if repaired {
 		s.cfg.Log.Warn("restored the rules of NetworkPolicies after another process changed them")
 	}
+
 	// The bridge is configured even after a failed write, so that the previous rules apply to it.
 	errBridge := s.filterBridge(ctx)
 	switch {
@@ -192,6 +202,7 @@ func (s *session) filterBridge(ctx context.Context) error {
 	if err := podnet.LoadBridgeNetfilter(ctx); err != nil {
 		return fmt.Errorf("load br_netfilter: %w", err)
 	}
+
 	for _, family := range []iptables.Family{iptables.IPv4, iptables.IPv6} {
 		if err := podnet.FilterBridge(s.cfg.Bridge, family); err != nil {
 			return err

@@ -101,12 +101,14 @@ func (t *table) apply(desired []ruleset) (repaired bool, err error) {
 		}
 		repaired = true
 	}
+
 	t.comments = nil
 	t.verified = iptables.Generation{}
 	c := render(tableOf(t.id), t.bridge, rand.Text()[:8], desired)
 	if err := replace(conn, c); err != nil {
 		return false, fmt.Errorf("write the nftables table %s: %w", c.table.Name, err)
 	}
+
 	t.applied = desired
 	t.comments = map[string][][]byte{}
 	for chain, rules := range c.rules {
@@ -143,6 +145,7 @@ func replace(conn *nftables.Conn, c *content) error {
 	if err != nil {
 		return err
 	}
+
 	conn.AddTable(c.table)
 	conn.FlushTable(c.table)
 	for _, set := range old {
@@ -150,20 +153,24 @@ func replace(conn *nftables.Conn, c *content) error {
 			conn.DelSet(set)
 		}
 	}
+
 	for _, set := range c.sets {
 		if err := conn.AddSet(set.Set, set.elements); err != nil {
 			return err
 		}
 	}
+
 	chains := chainsOf(c.table)
 	for _, chain := range chains {
 		conn.AddChain(chain)
 	}
+
 	for _, chain := range chains {
 		for _, r := range c.rules[chain.Name] {
 			conn.AddRule(r)
 		}
 	}
+
 	err = conn.Flush()
 	if errno, ok := errors.AsType[unix.Errno](err); ok {
 		return errno // the first cause, not one line for each rule that depends on it

@@ -50,6 +50,7 @@ func bind(ports []*servicePort, host *hostState, network Network) (bindings []bi
 		key := frontend{protocol: o.protocol, port: o.port}
 		occupants[key] = append(occupants[key], o)
 	}
+
 	bound := map[frontend][]binding{} // by protocol and port
 	for _, port := range ports {
 		for _, e := range port.exposures {

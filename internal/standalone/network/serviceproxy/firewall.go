@@ -72,6 +72,7 @@ func (f *firewall) observe(tables map[string]iptables.Table) (damaged bool) {
 			}
 		}
 	}
+
 	f.misplaced = map[chain]int{}
 	f.opaque = map[chain]bool{}
 	for _, hook := range hooks {
@@ -80,6 +81,7 @@ func (f *firewall) observe(tables map[string]iptables.Table) (damaged bool) {
 			f.misplaced[hook.target] = count
 		}
 	}
+
 	differs := len(f.misplaced) > 0 || !maps.EqualFunc(found, f.applied, slices.Equal)
 	damaged = len(f.applied) > 0 && differs
 	f.applied = found
@@ -95,6 +97,7 @@ func (f *firewall) findHook(table iptables.Table, builtin string, target chain) 
 	if target.table == "nat" {
 		shadows = []string{"KUBE-SERVICES", "CNI-HOSTPORT-DNAT", "DOCKER"}
 	}
+
 	for _, rule := range table.Rules {
 		if rule.Chain != builtin {
 			continue
@@ -157,6 +160,7 @@ func (f *firewall) plan(desired ruleset) string {
 			changed = append(changed, c)
 		}
 	}
+
 	for c := range f.applied {
 		if _, ok := desired[c]; !ok {
 			changed = append(changed, c)

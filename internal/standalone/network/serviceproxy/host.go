@@ -77,6 +77,7 @@ func (n Network) socketOccupants(ports []*servicePort, owners map[podnet.Listene
 			}
 		}
 	}
+
 	var occupants []occupant
 	current := map[podnet.Listener]string{}
 	for _, protocol := range protocols {

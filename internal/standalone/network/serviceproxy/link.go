@@ -40,10 +40,12 @@ func (n Network) removeRoute() error {
 	if err != nil {
 		return err
 	}
+
 	routes, err := netlink.RouteList(link, n.addressFamily())
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return err
 	}
+
 	for _, route := range routes {
 		if route.Protocol != routeProtocol {
 			continue

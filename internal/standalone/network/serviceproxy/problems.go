@@ -22,6 +22,7 @@ func (s *syncer) problems(errSync error) []health.Problem {
 			Hint:    "the previous rules stay in effect, and the sync is retried",
 		})
 	}
+
 	if o := s.host.overlap; o != nil {
 		problems = append(problems, health.Problem{
 			Code: health.ServiceRangeOverlaps, Severity: health.Error, Object: node,
@@ -29,11 +30,13 @@ func (s *syncer) problems(errSync error) []health.Problem {
 			Hint:    "from the host, use a NodePort or LoadBalancer Service, or free the range",
 		})
 	}
+
 	for _, c := range s.conflicts {
 		if p := c.problem(); !slices.Contains(problems, p) {
 			problems = append(problems, p)
 		}
 	}
+
 	seen := map[types.NamespacedName]bool{}
 	for _, port := range s.sorted {
 		if !port.hostBalanced || seen[port.service] {
@@ -76,6 +79,7 @@ func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []hea
 			Hint:    "correct it, or remove it from the Service to use all addresses",
 		})
 	}
+
 	if c.isUnpinned(service) {
 		hint := "the host lacks that address: remove it from the Service, or add it to an interface"
 		p := c.Network.parsePin(service)
@@ -89,12 +93,14 @@ func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []hea
 			Hint:    hint,
 		})
 	}
+
 	var open []string
 	for _, port := range service.Spec.Ports {
 		if port.NodePort != 0 {
 			open = append(open, fmt.Sprint(port.NodePort))
 		}
 	}
+
 	if len(open) > 0 && c.Network.clients(service).restricted {
 		problems = append(problems, health.Problem{
 			Code: health.NodePortUnrestricted, Severity: health.Warning, Object: object, Field: "spec.allocateLoadBalancerNodePorts",

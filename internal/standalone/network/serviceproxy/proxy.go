@@ -90,6 +90,7 @@ func New(cfg Config) (*Proxy, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	endpointSlices, err := cfg.EndpointSlices.Informer().AddEventHandler(handler(p.onEndpointSlice))
 	if err != nil {
 		return nil, err
@@ -173,6 +174,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 	if err := podnet.LoadBridgeNetfilter(ctx); err != nil {
 		p.cfg.Log.Warn("cannot load br_netfilter; a pod reached through a Service sees the node as its client", "err", err)
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { watcher.Run(ctx) })
@@ -232,6 +234,7 @@ func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
 			return err
 		}
 	}
+
 	p.mu.Lock()
 	dns := p.dns
 	p.mu.Unlock()
@@ -241,6 +244,7 @@ func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
 	if err := s.apply(ctx, dns); err != nil {
 		return err
 	}
+
 	errPending := s.deletePendingConnections() // this must happen before WaitDrained returns
 	p.mu.Lock()
 	p.listed = true

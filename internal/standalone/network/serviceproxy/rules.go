@@ -153,6 +153,7 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 	for _, protocol := range []string{"udp", "tcp"} {
 		r.add(natPrerouting, "%s -p %s -j DNAT --to-destination %s", fromPods, protocol, netip.AddrPortFrom(gateway, closedPort))
 	}
+
 	r.add(natPrerouting, "%s -j ACCEPT", fromPods) // skip the rules of a cluster with the same range
 	if host.overlap == nil {
 		toRange := "-d " + n.ServiceRange.String()
@@ -176,10 +177,12 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 		// localhost tries 127.0.0.1.
 		r.add(natOutput, "-d ::1 -j RETURN")
 	}
+
 	for _, c := range []chain{natPrerouting, natOutput} {
 		r.add(c, "%s", n.jump(externalIPs))
 		r.add(c, "-m addrtype --dst-type LOCAL %s", n.jump(hostPorts))
 	}
+
 	for _, c := range []chain{filterOutput, filterForward} {
 		r.add(c, "-m conntrack --ctstate NEW %s", n.jump(deny))
 	}
@@ -192,6 +195,7 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 		r.add(filterInput, "-i %s -s 127.0.0.0/8 -j DROP", n.Bridge)
 		r.add(filterInput, "-i %s -d 127.0.0.0/8 -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP", n.Bridge)
 	}
+
 	// The name server and endpoints on the host network, despite a host firewall.
 	r.add(filterInput, "-d %s -m conntrack --ctstate DNAT -j ACCEPT", gateway)
 
@@ -257,6 +261,7 @@ func (n Network) serviceRules(ports []*servicePort, rules map[*servicePort]portR
 	for _, c := range sharedChains {
 		r[c] = nil
 	}
+
 	pods := map[netip.Addr]bool{}
 	for _, s := range ports {
 		maps.Copy(r, rules[s].chains)
@@ -267,11 +272,13 @@ func (n Network) serviceRules(ports []*servicePort, rules map[*servicePort]portR
 			}
 		}
 	}
+
 	// A pod that reaches itself through a Service must not see its own address as
 	// the source. All other clients retain their address: pods route replies via the host.
 	for _, pod := range slices.SortedFunc(maps.Keys(pods), netip.Addr.Compare) {
 		r.add(masquerade, "-s %s -d %s -j MASQUERADE", pod, pod)
 	}
+
 	for _, b := range bindings {
 		n.addBinding(r, b, rules[b.target].external)
 	}
@@ -286,6 +293,7 @@ func (n Network) addBinding(r ruleset, b binding, target chain) {
 			r.add(deny, "%s -m conntrack ! --ctstate DNAT %s", b.match(), rejection(b.protocol))
 		}
 	}
+
 	for _, addr := range b.except {
 		r.add(from, "%s -j RETURN", frontend{b.protocol, addr, b.port}.match())
 	}
@@ -307,6 +315,7 @@ func (n Network) addBinding(r ruleset, b binding, target chain) {
 		admit(loopback, local)
 		r.add(from, "%s -j RETURN", loopback)
 	}
+
 	admit(b.match(), target)
 	for _, endpoint := range b.target.external {
 		if n.PodSubnet.Contains(endpoint.Addr()) {

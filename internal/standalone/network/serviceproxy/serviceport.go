@@ -83,6 +83,7 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 	if info.NodePort() != 0 {
 		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol: protocol, port: uint16(info.NodePort())}})
 	}
+
 	switch {
 	case !info.hostBalanced:
 		for _, ip := range info.LoadBalancerVIPs() {
@@ -95,6 +96,7 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 			s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, addr, port}, loadBalancer: true, clients: info.clients})
 		}
 	}
+
 	s.hostBalanced = info.hostBalanced
 	for _, ip := range info.ExternalIPs() {
 		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, toAddr(ip), port}})
@@ -109,6 +111,7 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 	if info.ExternalPolicyLocal() {
 		s.external = addrPorts(local)
 	}
+
 	for _, e := range endpoints {
 		target, err := netip.ParseAddrPort(e.String())
 		isUsable := e.IsServing() || e.IsReady()

@@ -135,6 +135,7 @@ func (w *statusWriter) writeStatus(ctx context.Context, o outcome) error {
 			errs = append(errs, fmt.Errorf("update the status of Service %s: %w", name, err))
 		}
 	}
+
 	maps.DeleteFunc(w.written, func(name types.NamespacedName, _ statusWrite) bool { return !served[name] })
 	w.reportContention()
 	return errors.Join(errs...)
@@ -153,6 +154,7 @@ func (w *statusWriter) writeAddresses(ctx context.Context, name types.Namespaced
 		}
 		return nil
 	}
+
 	if service.ResourceVersion == last.replaced {
 		return nil // the informer has yet to deliver the last write
 	}
@@ -172,6 +174,7 @@ func (w *statusWriter) writeAddresses(ctx context.Context, name types.Namespaced
 	if err != nil {
 		return err
 	}
+
 	write := statusWrite{service: service.UID, replaced: service.ResourceVersion, addresses: addresses, at: time.Now()}
 	if isRepeat {
 		write.repeats = last.repeats + 1

@@ -66,10 +66,12 @@ func (s *syncer) inspect(ctx context.Context) error {
 		s.cfg.Log.Warn("another process changed the rules of Services; restoring them")
 		s.udp = nil // flows that started meanwhile are untranslated
 	}
+
 	served := map[frontend]bool{}
 	for _, b := range s.bindings {
 		served[b.frontend] = true
 	}
+
 	s.translated = network.natOccupants(tables["nat"], served)
 	if s.host.addresses, s.host.published, err = podnet.HostAddresses(network.isIPv6()); err != nil {
 		return err
@@ -77,14 +79,17 @@ func (s *syncer) inspect(ctx context.Context) error {
 	if len(s.host.published) == 0 {
 		s.host.published = []netip.Addr{network.gateway()}
 	}
+
 	used, err := usedRanges(tables["nat"], network.Bridge)
 	if err != nil {
 		return err
 	}
+
 	overlap := Overlap(network.ServiceRange, used)
 	if overlap != nil && s.host.overlap == nil {
 		s.cfg.Log.Warn("the Service range overlaps a network of the host; routing only this node's pods", "address", overlap.Prefix, "owner", overlap.By)
 	}
+
 	s.host.overlap = overlap
 	s.host.liberalConntrack = conntrackIsLiberal()
 	s.loopback = false
@@ -137,6 +142,7 @@ func (s *syncer) update(serviceChanges *proxy.ServiceChangeTracker, endpointChan
 	if len(updated) == 0 {
 		return false
 	}
+
 	known := map[frontend]bool{}
 	for port := range s.rules {
 		if updated.Has(port.service) {
@@ -146,6 +152,7 @@ func (s *syncer) update(serviceChanges *proxy.ServiceChangeTracker, endpointChan
 			}
 		}
 	}
+
 	for name, info := range s.services {
 		if updated.Has(name.NamespacedName) {
 			port := newServicePort(name, info.(*portInfo), s.endpoints[name], s.cfg.NodeName)
@@ -156,6 +163,7 @@ func (s *syncer) update(serviceChanges *proxy.ServiceChangeTracker, endpointChan
 			}
 		}
 	}
+
 	s.sorted = slices.SortedFunc(maps.Keys(s.rules), oldestFirst)
 	if exposed {
 		s.sockets.at = time.Time{}
@@ -180,6 +188,7 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 		}
 		s.sockets.at = time.Now()
 	}
+
 	s.host.occupants = slices.Concat(s.sockets.occupants, s.translated)
 	s.bindings, s.conflicts = bind(s.sorted, &s.host, network)
 	desired := network.serviceRules(s.sorted, s.rules, s.bindings)
@@ -206,6 +215,7 @@ func (s *syncer) deletePendingConnections() error {
 	for _, port := range s.sorted {
 		active.Insert(port.active...)
 	}
+
 	if s.inherited == nil {
 		s.inherited = active
 	}
@@ -240,6 +250,7 @@ func (s *syncer) outcome() outcome {
 			o.balanced[port.service] = nil
 		}
 	}
+
 	excepted := map[types.NamespacedName][]netip.Addr{}
 	for _, b := range s.bindings {
 		name := b.target.service
@@ -253,6 +264,7 @@ func (s *syncer) outcome() outcome {
 			o.balanced[name] = append(o.balanced[name], b.addr)
 		}
 	}
+
 	for _, c := range s.conflicts {
 		if c.loadBalancer {
 			o.balanced[c.service] = nil

@@ -85,6 +85,7 @@ func Dial(ctx context.Context, dir string) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Client{conn: conn.(*net.UnixConn)}
 	err = withFD(c.conn, func(fd int) error {
 		peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
@@ -119,6 +120,7 @@ func (c *Client) Sockets(ctx context.Context) (*net.UDPConn, *net.TCPListener, e
 	if err != nil {
 		return nil, nil, err
 	}
+
 	messages, err := unix.ParseSocketControlMessage(control)
 	if err != nil {
 		return nil, nil, fmt.Errorf("the name server sent no sockets: %w", err)
@@ -126,6 +128,7 @@ func (c *Client) Sockets(ctx context.Context) (*net.UDPConn, *net.TCPListener, e
 	if len(messages) != 1 {
 		return nil, nil, errors.New("the name server sent no sockets")
 	}
+
 	fds, err := unix.ParseUnixRights(&messages[0])
 	if err != nil {
 		return nil, nil, fmt.Errorf("the name server sent no sockets: %w", err)
@@ -133,6 +136,7 @@ func (c *Client) Sockets(ctx context.Context) (*net.UDPConn, *net.TCPListener, e
 	if len(fds) != 2 {
 		return nil, nil, fmt.Errorf("the name server sent %d sockets, want 2", len(fds))
 	}
+
 	udpFile := os.NewFile(uintptr(fds[0]), "udp")
 	tcpFile := os.NewFile(uintptr(fds[1]), "tcp")
 	defer udpFile.Close()
@@ -141,6 +145,7 @@ func (c *Client) Sockets(ctx context.Context) (*net.UDPConn, *net.TCPListener, e
 	if err != nil {
 		return nil, nil, err
 	}
+
 	tcp, err := net.FileListener(tcpFile)
 	if err != nil {
 		return nil, nil, errors.Join(err, udp.Close())

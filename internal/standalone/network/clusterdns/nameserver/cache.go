@@ -75,6 +75,7 @@ func (c *cache) put(key cacheKey, response *dns.Msg) {
 	if ttl == 0 {
 		return
 	}
+
 	response.Compress = true
 	packed, err := response.Pack()
 	if err != nil || len(packed) > udpSize {
@@ -87,6 +88,7 @@ func (c *cache) put(key cacheKey, response *dns.Msg) {
 	if c.entries == nil {
 		c.entries = map[cacheKey]cacheEntry{}
 	}
+
 	c.removeLocked(key)
 	for other := range c.entries { // in random order
 		if c.size+entry.size() <= maxCacheSize {
@@ -112,17 +114,20 @@ func cacheTTL(response *dns.Msg) uint32 {
 	if response.Truncated || !isConclusive {
 		return 0
 	}
+
 	ttl := uint32(maxCacheTTL)
 	hasSOA := false
 	for _, rr := range dataRecords(response) {
 		ttl = min(ttl, rr.Header().Ttl)
 	}
+
 	for _, rr := range response.Ns {
 		if soa, ok := rr.(*dns.SOA); ok {
 			ttl = min(ttl, soa.Minttl)
 			hasSOA = true
 		}
 	}
+
 	isNegative := len(response.Answer) == 0 || response.Rcode == dns.RcodeNameError
 	if isNegative && !hasSOA {
 		return 0

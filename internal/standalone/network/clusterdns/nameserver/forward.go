@@ -58,6 +58,7 @@ func (f *forwarder) forward(ctx context.Context, to upstream, network string, qu
 	if len(to.resolvers) == 1 {
 		timeout *= 2
 	}
+
 	preferred, _ := f.first.Load(to.zone)
 	first := max(0, slices.IndexFunc(to.resolvers, func(r netip.AddrPort) bool { return r == preferred }))
 	for i := range to.resolvers {

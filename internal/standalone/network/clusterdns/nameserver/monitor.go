@@ -80,10 +80,12 @@ func (m *monitor) failed(to upstream, question dns.Question, responded bool, err
 		s = &streak{Outage: handover.Outage{Zone: to.zone, Since: now}}
 		m.streaks[to.zone] = s
 	}
+
 	// A resolver that keeps failing for one name is no outage: that name's servers may be down.
 	if !responded || question.Name != s.question.Name {
 		s.failures++
 	}
+
 	s.Resolvers = to.String()
 	s.Cause = err.Error()
 	s.last = now

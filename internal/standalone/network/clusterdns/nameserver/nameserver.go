@@ -68,6 +68,7 @@ func Listen(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Server{cfg: cfg, dir: dir, resolver: newResolver(cfg, dir)}
 	previous, err := s.inherit(ctx)
 	if err == nil && s.udp == nil {
@@ -80,6 +81,7 @@ func Listen(ctx context.Context, cfg Config) (*Server, error) {
 		s.close()
 		return nil, err
 	}
+
 	if previous != nil {
 		_ = previous.Signal(syscall.SIGTERM) // it also exits once it sees the new control socket
 		_ = previous.Release()
@@ -102,6 +104,7 @@ func (s *Server) inherit(ctx context.Context) (*os.Process, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if s.udp, s.tcp, err = client.Sockets(ctx); err != nil {
 		return nil, err
 	}
@@ -193,6 +196,7 @@ func (s *Server) Serve(ctx context.Context) error {
 			}
 		})
 	}
+
 	<-ctx.Done()
 	// Deadlines end the loops and leave the UDP socket open for pending responses.
 	now := time.Now()

@@ -70,6 +70,7 @@ func (r *resolver) begin(message []byte, client netip.Addr, network string) *exc
 	if err := e.query.Unpack(message); err != nil || e.query.Response {
 		return nil
 	}
+
 	e.response.SetReply(e.query)
 	e.response.RecursionAvailable = true
 	opt := e.query.IsEdns0()
@@ -126,6 +127,7 @@ func (r *resolver) resolve(e *exchange) {
 		e.response.Extra = z.targetAddresses(answers)
 		return
 	}
+
 	// As in CoreDNS, an alias that leads to no record is a name without data.
 	e.response.Answer = nil
 	e.response.Ns = []dns.RR{authority(name)}
@@ -184,6 +186,7 @@ func (r *resolver) finish(ctx context.Context, e *exchange) {
 	if f == nil {
 		return
 	}
+
 	r.monitor.count(func(c *handover.Counters) { c.Forwarded++ })
 	response, err := r.forwarder.forward(ctx, f.to, e.network, f.query)
 	if err != nil {
@@ -192,6 +195,7 @@ func (r *resolver) finish(ctx context.Context, e *exchange) {
 		r.monitor.succeeded(f.to.zone)
 		r.cache.put(f.key, response)
 	}
+
 	if response == nil {
 		e.fail()
 		return
@@ -228,11 +232,13 @@ func (e *exchange) complete(upstream *dns.Msg) {
 			rr.Header().Name = name
 		}
 	}
+
 	e.response.Rcode = upstream.Rcode
 	e.response.Truncated = upstream.Truncated
 	if e.pending.exists && upstream.Rcode == dns.RcodeNameError {
 		e.response.Rcode = dns.RcodeSuccess
 	}
+
 	e.response.AuthenticatedData = upstream.AuthenticatedData && !e.pending.exists
 	e.response.Answer = append(e.response.Answer, upstream.Answer...)
 	e.response.Ns = upstream.Ns

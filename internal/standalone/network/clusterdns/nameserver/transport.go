@@ -94,6 +94,7 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn) {
 	if !s.cfg.PodSubnet.Contains(client) {
 		return
 	}
+
 	for {
 		if conn.SetReadDeadline(time.Now().Add(idleTimeout)) != nil {
 			return

@@ -47,6 +47,7 @@ func parseZone(data []byte, self netip.Addr) (zone, error) {
 	if err != nil {
 		return zone{}, err
 	}
+
 	records := file.Records
 	records = append(records,
 		zonefile.Record{Name: apex, Type: typeSOA},
@@ -60,6 +61,7 @@ func parseZone(data []byte, self netip.Addr) (zone, error) {
 		z[namespace+serviceSuffix] = nil
 		z[namespace+podSuffix] = nil
 	}
+
 	for i, r := range records {
 		if r.Type == zonefile.A || r.Type == zonefile.AAAA {
 			addr, err := netip.ParseAddr(r.Value)
@@ -81,6 +83,7 @@ func parseZone(data []byte, self netip.Addr) (zone, error) {
 			}
 		}
 	}
+
 	// This server is removed from the forward zones, because a query to itself would loop.
 	for name, resolvers := range file.Forward {
 		file.Forward[name] = slices.DeleteFunc(resolvers, func(r netip.AddrPort) bool { return r == netip.AddrPortFrom(self, 53) })
@@ -98,6 +101,7 @@ func (z zone) lookup(name string) (records []zonefile.Record, exists bool) {
 	if rest, ok := strings.CutSuffix(name, podSuffix); ok {
 		return z.lookupPod(name, strings.Split(rest, "."))
 	}
+
 	_, parent, _ := strings.Cut(name, ".")
 	alternative := "*." + parent
 	if rest, ok := strings.CutSuffix(name, serviceSuffix); ok && strings.Count(rest, ".") == 3 {
