@@ -143,7 +143,7 @@ func testMetricsServerWarning(t *testing.T, s *Server) {
 	client := clientFor(t, s.AdminConfig()).RESTClient()
 	for name, want := range map[string]int{"v1beta1.metrics.k8s.io": 1, "v1.apps": 0} {
 		got := client.Get().AbsPath("/apis/apiregistration.k8s.io/v1/apiservices", name).Do(t.Context()).Warnings()
-		if len(got) != want || want > 0 && !strings.Contains(got[0].Text, "built into Holdfast") {
+		if len(got) != want || (want > 0 && !strings.Contains(got[0].Text, "built into Holdfast")) {
 			t.Errorf("APIService %s: got warnings %v, want %d", name, got, want)
 		}
 	}

@@ -331,7 +331,7 @@ func testWarnings(t *testing.T, s *Server) {
 		if _, err := tryApply(t, config, step.namespace, step.document); err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Join(warnings, "\n"); !strings.Contains(got, step.want) || step.want == "" && got != "" {
+		if got := strings.Join(warnings, "\n"); !strings.Contains(got, step.want) || (step.want == "" && got != "") {
 			t.Errorf("%s: got warnings %q, want %q", step.document, got, step.want)
 		}
 	}

@@ -68,7 +68,7 @@ func testRuntimeClasses(t *testing.T, s *Server) {
 				t.Errorf("%s: selector %v, tolerations %v", name, made.Spec.NodeSelector, made.Spec.Tolerations)
 			}
 		}
-		if got := made.Spec.Overhead; len(got) > 0 != (want != "") || want != "" && got.Memory().String() != want {
+		if got := made.Spec.Overhead; (len(got) > 0) != (want != "") || (want != "" && got.Memory().String() != want) {
 			t.Errorf("%s: overhead %v, want %s", name, got, want)
 		}
 	}

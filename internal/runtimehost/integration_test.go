@@ -303,7 +303,7 @@ func TestContainerdHangsLater(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"", "not responding since ", "although it is running", ""} {
-		if got := <-problems; !strings.Contains(got, want) || want == "" && got != "" {
+		if got := <-problems; !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("reported %q, want %q", got, want)
 		}
 	}

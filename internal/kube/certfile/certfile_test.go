@@ -86,7 +86,7 @@ func TestPair(t *testing.T) {
 		if got != nil {
 			name = got.Leaf.Subject.CommonName
 		}
-		if name != step.want || (err == nil) != (step.err == "") || err != nil && !strings.Contains(err.Error(), step.err) {
+		if name != step.want || (err == nil) != (step.err == "") || (err != nil && !strings.Contains(err.Error(), step.err)) {
 			t.Errorf("%s: got the certificate of %q and %v, want that of %q and %q", step.name, name, err, step.want, step.err)
 		}
 		if len(reloads) != step.reloads {
@@ -138,7 +138,7 @@ func TestPool(t *testing.T) {
 		for _, c := range step.known {
 			want.AddCert(c)
 		}
-		if !got.Equal(want) || (err == nil) != (step.err == "") || err != nil && !strings.Contains(err.Error(), step.err) {
+		if !got.Equal(want) || (err == nil) != (step.err == "") || (err != nil && !strings.Contains(err.Error(), step.err)) {
 			t.Errorf("%s: got %v, expected CAs: %v, want %q", step.name, err, got.Equal(want), step.err)
 		}
 	}

@@ -155,7 +155,7 @@ func TestReadArchive(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got, err := ReadArchive(bytes.NewReader(test.data), "amd64")
 			if test.is != nil || test.wantErr != "" {
-				if err == nil || test.is != nil && !errors.Is(err, test.is) || !strings.Contains(err.Error(), test.wantErr) {
+				if err == nil || (test.is != nil && !errors.Is(err, test.is)) || !strings.Contains(err.Error(), test.wantErr) {
 					t.Errorf("got %+v, %v; want %v, %q", got, err, test.is, test.wantErr)
 				}
 				return

@@ -107,7 +107,7 @@ func TestCheck(t *testing.T) {
 			if err == nil {
 				err = test.config.CheckFiles("images")
 			}
-			if test.want == "" && err != nil || test.want != "" && (err == nil || !strings.Contains(err.Error(), test.want)) {
+			if (test.want == "" && err != nil) || (test.want != "" && (err == nil || !strings.Contains(err.Error(), test.want))) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}
 		})

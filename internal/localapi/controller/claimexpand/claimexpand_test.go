@@ -79,7 +79,7 @@ func TestExpansion(t *testing.T) {
 	}
 	for _, tt := range tests {
 		size, ok := expansion(tt.claim, tt.pv)
-		if want := tt.want != ""; ok != want || ok && size.Cmp(resource.MustParse(tt.want)) != 0 {
+		if want := tt.want != ""; ok != want || (ok && size.Cmp(resource.MustParse(tt.want)) != 0) {
 			t.Errorf("%s: %s, %v, want %q", tt.name, size.String(), ok, tt.want)
 		}
 	}

@@ -51,7 +51,7 @@ func TestCheck(t *testing.T) {
 			for _, p := range Check(parse(t, header+test.spec)[0]) {
 				got += strings.Replace(p.String(), "HelmChart kube-system/shop: ", "", 1)
 			}
-			if !strings.HasPrefix(got, test.want) || test.want == "" && got != "" || strings.Contains(got, "secret") {
+			if !strings.HasPrefix(got, test.want) || (test.want == "" && got != "") || strings.Contains(got, "secret") {
 				t.Errorf("got %q, want %q and no secret", got, test.want)
 			}
 		})

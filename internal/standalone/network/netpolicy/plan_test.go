@@ -71,7 +71,7 @@ func modelAllows(w *world, kind networkingv1.PolicyType, c connection) bool {
 		case p.Port.Type == intstr.String:
 			return slices.Contains(server.ports, v1.ContainerPort{Name: p.Port.StrVal, Protocol: c.protocol, ContainerPort: port})
 		default:
-			return port == p.Port.IntVal || p.EndPort != nil && p.Port.IntVal < port && port <= *p.EndPort
+			return port == p.Port.IntVal || (p.EndPort != nil && p.Port.IntVal < port && port <= *p.EndPort)
 		}
 	}
 	admits := func(peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) bool {
@@ -84,10 +84,10 @@ func modelAllows(w *world, kind networkingv1.PolicyType, c connection) bool {
 		}
 		isolated = true
 		for _, r := range p.Spec.Ingress {
-			allowed = allowed || kind == networkingv1.PolicyTypeIngress && admits(r.From, r.Ports)
+			allowed = allowed || (kind == networkingv1.PolicyTypeIngress && admits(r.From, r.Ports))
 		}
 		for _, r := range p.Spec.Egress {
-			allowed = allowed || kind == networkingv1.PolicyTypeEgress && admits(r.To, r.Ports)
+			allowed = allowed || (kind == networkingv1.PolicyTypeEgress && admits(r.To, r.Ports))
 		}
 	}
 	return !isolated || allowed
