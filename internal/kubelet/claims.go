@@ -25,8 +25,8 @@ func newClaimManager(e *env, changed *podTopic) (*dra.Manager, error) {
 		Slices:     e.Client.ResourceSlices,
 		Registered: e.nodeState.Registered(),
 		InUse: func(uid types.UID) bool {
-			holders, known := e.podView.deviceHolders()
-			return !known || holders.Has(uid) || e.runtime.isRunning(uid)
+			users, known := e.podView.deviceUsers()
+			return !known || users.Has(uid) || e.runtime.isRunning(uid)
 		},
 		Changed: changed.publish,
 		Metrics: e.Metrics,

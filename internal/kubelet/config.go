@@ -58,7 +58,7 @@ type Config struct {
 	// ContainerLimits makes the Node's capacity, usage and evictions follow the limits of the container
 	// in which the kubelet runs, if there is one.
 	ContainerLimits bool
-	// Shutdown holds the pods' grace periods, by priority, when the host shuts down. If empty,
+	// Shutdown contains the pods' grace periods, by priority, when the host shuts down. If empty,
 	// graceful node shutdown is disabled.
 	Shutdown []nodeshutdown.Period
 	// ShutdownName distinguishes this kubelet's logind drop-in file from those of others on the host.
@@ -66,7 +66,7 @@ type Config struct {
 
 	// Directories. The paths are absolute.
 
-	// Dir is the existing root directory, which holds pod volumes and the kubelet's state. New
+	// Dir is the existing root directory, which contains pod volumes and the kubelet's state. New
 	// creates the subdirectory seccomp for the profiles that pods name in localhostProfile.
 	Dir string
 	// LogDir is the existing directory of pod logs.
@@ -79,7 +79,7 @@ type Config struct {
 	// DevicePluginDir, if not empty, serves device plugin registrations in addition to the directory
 	// device-plugins in Dir.
 	DevicePluginDir string
-	// DeviceCheckpointDir holds the device allocations. Default: the directory device-plugins in Dir.
+	// DeviceCheckpointDir contains the device allocations. Default: the directory device-plugins in Dir.
 	DeviceCheckpointDir string
 	// AdoptedUID, if not nil, returns the UID under which an upstream kubelet started a static pod.
 	AdoptedUID podsource.UIDFunc
@@ -117,7 +117,7 @@ type Config struct {
 	CheckLocalVolume func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.
 	CheckHostPath func(path string) error
-	// ConfineHostPath, if not nil, keeps pods from writing to the host; see podvolumes.Host.
+	// ConfineHostPath, if not nil, prevents pods from writing to the host; see podvolumes.Host.
 	ConfineHostPath func(path string, ownData bool) (_ string, readOnly bool)
 	// AllowAPIReferences lets static pods refer to API objects.
 	AllowAPIReferences bool
@@ -166,9 +166,9 @@ type Config struct {
 	// the system containers "kubelet", "runtime" and "misc". By default the first two are measured
 	// as processes, and there is no "misc".
 	KubeletCgroup, RuntimeCgroup, SystemCgroup string
-	// Reservation holds the resources that pods may not use. If nil, the pods have no common limit.
+	// Reservation contains the resources that pods may not use. If nil, the pods have no common limit.
 	Reservation *podcgroup.Reservation
-	// Eviction holds the thresholds of node pressure. The zero value has none; upstream's default is
+	// Eviction contains the thresholds of node pressure. The zero value has none; upstream's default is
 	// eviction.DefaultPolicy.
 	Eviction eviction.Policy
 	// SingleProcessOOMKill is upstream's field of that name. If nil, an OOM kill takes the whole
@@ -212,7 +212,7 @@ type Config struct {
 	ImageGC    imagegc.Policy // the zero value means upstream's defaults
 	// ImageCredentials, if not nil, returns the node's pull secrets, which are tried after a pod's.
 	ImageCredentials func() ([]*v1.Secret, error)
-	// CredentialProviders, if not nil, configures the plugins that are tried after those.
+	// CredentialProviders, if not nil, configures the plugins that are tried after ImageCredentials.
 	CredentialProviders *credentialprovider.ProviderConfig
 
 	// The kubelet's HTTP API. Run closes the listeners.
@@ -270,7 +270,7 @@ type NodeSettings struct {
 type Checkpoint struct {
 	// Dir is an absolute path. It is created with mode 0700.
 	Dir string
-	// KeyFile, if not empty, holds the key that encrypts the checkpoint: 32 bytes in base64, with
+	// KeyFile, if not empty, contains the key that encrypts the checkpoint: 32 bytes in base64, with
 	// mode 0600. While the file is unusable, nothing is saved or restored.
 	KeyFile string
 	// MaxAge is how long after the last contact with the API stopped pods are still started from the

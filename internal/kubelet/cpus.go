@@ -16,7 +16,7 @@ func newCPUManager(e *env, cgroups *podcgroup.Manager, changed func(types.UID)) 
 		Dir:     e.Dir,
 		Sys:     os.DirFS("/sys"),
 		Allowed: cgroups.CPUs,
-		Holders: e.podView.deviceHolders,
+		Users:   e.podView.deviceUsers,
 		Running: e.runtime.containerCPUs,
 		Pin:     e.runtime.client.PinContainer,
 		Changed: changed,

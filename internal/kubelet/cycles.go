@@ -73,11 +73,11 @@ func (v *podView) admitted() (pods []*v1.Pod, known bool) {
 	return v.pods.loop.Admitted()
 }
 
-func (v *podView) deviceHolders() (pods sets.Set[types.UID], known bool) {
+func (v *podView) deviceUsers() (pods sets.Set[types.UID], known bool) {
 	if v.pods == nil {
 		return nil, false
 	}
-	return v.pods.deviceHolders()
+	return v.pods.deviceUsers()
 }
 
 // An objectView lets the checkpointer save the content of the object store, which in turn falls

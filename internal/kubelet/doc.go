@@ -39,11 +39,11 @@
 //	server         serves the kubelet's HTTP API: logs, exec, port forwarding, metrics
 //	cri            is the client of the container runtime
 //	kubeletconfig  loads and validates a KubeletConfiguration
-//	model          holds the types and pure functions that the others share
+//	model          contains the types and pure functions that the others share
 //
 // # This package
 //
 // [New] lists the groups of components in dependency order, and each group has a file with its
-// constructor. [Kubelet.Run] lists the components in start order. cycles.go holds the few values
+// constructor. [Kubelet.Run] lists the components in start order. cycles.go contains the few values
 // through which a component calls one that is constructed after it.
 package kubelet

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
 )
 
-// env holds what all groups share: the configuration, the connections to the outside, and the
+// env contains what all groups share: the configuration, the connections to the outside, and the
 // current view of the node.
 type env struct {
 	Config
@@ -30,10 +30,12 @@ type env struct {
 func newEnv(cfg Config) (_ *env, err error) {
 	noAPI := cfg.Client == nil
 	if noAPI {
-		if cfg.Client, err = newFailingClient(); err != nil {
+		cfg.Client, err = newFailingClient()
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	runtime, err := newRuntimeGroup(&cfg)
 	if err != nil {
 		return nil, err

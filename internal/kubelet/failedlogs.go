@@ -23,8 +23,8 @@ type logRetainingSyncer struct {
 	store    *failedlogs.Store
 	log      *slog.Logger
 
-	// stopping holds, by UID, the failedlogs.Termination of each pod whose stop has begun. A repeated
-	// attempt would take the exits that the first one has caused for failures.
+	// stopping maps the UID of each pod whose stop has begun to its failedlogs.Termination. Without it, a
+	// repeated attempt would mistake the exits that the first attempt caused for failures.
 	stopping sync.Map
 }
 
@@ -41,7 +41,7 @@ func retainFailedLogs(e *env, syncer podworker.Syncer, statuses *podstatus.Manag
 	}
 }
 
-// SyncTerminating never fails because of a log: a full disk must not keep a pod from terminating.
+// SyncTerminating never fails because of a log: a full disk must not prevent a pod from terminating.
 func (s *logRetainingSyncer) SyncTerminating(ctx context.Context, pod *v1.Pod, status *observed.Status, grace *int64) error {
 	// A pod that arrives in a terminal phase was stopped by an earlier kubelet process.
 	if lifecycle.Terminal(pod) {

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
 )
 
-// Freezer returns the freezer, which keeps pods from writing to a claim while it is copied.
+// Freezer returns the freezer, which prevents pods from writing to a claim while it is copied.
 func (k *Kubelet) Freezer() *freezer.Freezer { return k.pods.freezer }
 
 func newFreezer(e *env, resources *resourceGroup) *freezer.Freezer {
@@ -55,15 +55,15 @@ func (s thawingSyncer) SyncTerminating(ctx context.Context, pod *v1.Pod, status 
 	return s.Syncer.SyncTerminating(ctx, pod, status, grace)
 }
 
-// heldVolumes makes a pod wait for its claims while they are held.
-type heldVolumes struct {
+// lockAwareVolumes makes a pod wait for its claims while the freezer has locked them.
+type lockAwareVolumes struct {
 	*volumemanager.Manager
 	freezer *freezer.Freezer
 }
 
-// WaitForMount waits before the mount, which may change the group of files, and after it, because a
-// hold may have begun meanwhile.
-func (v heldVolumes) WaitForMount(ctx context.Context, pod *v1.Pod) error {
+// WaitForMount waits for the claims twice: before the mount, which may change the group of files, and after
+// the mount, because a claim may have been locked meanwhile.
+func (v lockAwareVolumes) WaitForMount(ctx context.Context, pod *v1.Pod) error {
 	if err := v.freezer.WaitForClaims(ctx, pod); err != nil {
 		return err
 	}

@@ -49,11 +49,13 @@ func New(cfg Config) (_ *Kubelet, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	volumes := newVolumeGroup(env, objects, resources)
 	pods, err := newPodGroup(env, objects, resources, volumes)
 	if err != nil {
 		return nil, err
 	}
+
 	sources := newSourceGroup(env, objects, pods)
 	analyzer, err := newAnalyzerGroup(env, objects, resources, volumes, pods)
 	if err != nil {
@@ -86,7 +88,7 @@ func New(cfg Config) (_ *Kubelet, err error) {
 }
 
 // Run runs the node's pods until ctx is done or a component fails. It returns after every
-// component has stopped. The pods keep running.
+// component has stopped. The pods continue to run.
 func (k *Kubelet) Run(ctx context.Context) error {
 	// Components start without waiting for each other, and stop one by one from the bottom up. Each
 	// is therefore listed before the components that give it work.
@@ -109,6 +111,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	if !k.env.noAPI {
 		components.Add("mirror pods", k.pods.mirrors.Run)
 	}
+
 	components.Add("node registration", k.pods.triggerMirrorsOn(k.env.nodeState.Registered()))
 	components.Add("CSI node", k.volumes.csiNode.Run)
 	components.Add("volumes", k.volumes.manager.Run)

@@ -68,6 +68,7 @@ func checkDocument(static *podsource.Static, host podadmit.Node, d manifest.Docu
 	if pod == nil || len(problems) > 0 {
 		return problems
 	}
+
 	pod = pod.DeepCopy()
 	pod.UID = cmp.Or(pod.UID, "placeholder")
 	if prefix == "" { // a static pod
@@ -77,6 +78,7 @@ func checkDocument(static *podsource.Static, host podadmit.Node, d manifest.Docu
 		}
 		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, staticpod.SourceAnnotation, staticpod.SourceFile)
 	}
+
 	rejection := podadmit.Admit(host, pod, nil)
 	if rejection == nil {
 		return nil

@@ -68,7 +68,10 @@ func metricNames(t *testing.T) []string {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := errors.Join(k.Run(ctx), k.Close()); err != nil { // Run stops the event broadcaster
+	if err := k.Run(ctx); err != nil { // Run stops the event broadcaster
+		t.Error(err)
+	}
+	if err := k.Close(); err != nil {
 		t.Error(err)
 	}
 	descriptions := make(chan *prometheus.Desc)

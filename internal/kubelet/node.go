@@ -45,6 +45,7 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 	if e.Reservation != nil {
 		reserved = e.Reservation.Resources
 	}
+
 	port := 0
 	if len(e.Listeners) > 0 {
 		port = e.Listeners[0].Addr().(*net.TCPAddr).Port
@@ -53,6 +54,7 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 	if e.PressureTaints {
 		pressureTaints = reclaim.evictions.Blocking
 	}
+
 	var nodeWatch listwatch.Client[*v1.NodeList]
 	if !e.noAPI {
 		nodeWatch = e.Client.Nodes
@@ -61,6 +63,7 @@ func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *
 	if kubeletVersion == nil {
 		kubeletVersion = func(context.Context) string { return version.Kubernetes }
 	}
+
 	reporter := nodestatus.New(nodestatus.Config{
 		State:           e.nodeState,
 		Node:            e.NodeName,

@@ -29,9 +29,9 @@ func (g *podGroup) active() []*v1.Pod {
 	return active
 }
 
-// deviceHolders returns the pods that may be using devices: the active ones, and those that a
+// deviceUsers returns the pods that may be using devices: the active ones, and those that a
 // worker is still terminating. They are known once the sync loop has synced.
-func (g *podGroup) deviceHolders() (pods sets.Set[types.UID], known bool) {
+func (g *podGroup) deviceUsers() (pods sets.Set[types.UID], known bool) {
 	select {
 	case <-g.loop.Synced():
 	default:
@@ -62,7 +62,7 @@ func (g *podGroup) desiredImages() (names []string, known bool) {
 }
 
 // removable returns the finished pods whose containers may be removed. A static pod that completed
-// keeps them, because it would otherwise run again after a kubelet restart.
+// retains them, because it would otherwise run again after a kubelet restart.
 func (g *podGroup) removable() []*v1.Pod {
 	var pods []*v1.Pod
 	for _, info := range g.workers.Snapshot() {

@@ -60,13 +60,13 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	}
 	dirs := poddir.New(e.Dir, e.LogDir).WithLinks(e.LogLinks)
 
-	holds := newFreezer(e, resources)
+	podFreezer := newFreezer(e, resources)
 	probeMetrics := prometheus.NewRegistry()
 	probes := prober.New(prober.Config{
 		Handler:  prober.NewHandler(e.runtime.client, version.Kubernetes),
 		Statuses: e.runtime.cache,
 		Reported: e.podView,
-		Frozen:   holds.FrozenSince,
+		Frozen:   podFreezer.FrozenSince,
 		HostIP:   e.nodeInfo.HostIP,
 		Events:   e.events,
 		Metrics:  probeMetrics,
@@ -90,7 +90,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		NetworkReady:     e.nodeState.NetworkErr,
 		Objects:          objects.store,
 		Services:         e.services(objects),
-		Volumes:          heldVolumes{volumes.manager, holds},
+		Volumes:          lockAwareVolumes{volumes.manager, podFreezer},
 		Cgroups:          resources.cgroups,
 		Devices:          devices,
 		PrepareClaims:    resources.claims.Prepare,
@@ -108,9 +108,13 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Log:              e.logger("podsync"),
 	})
 
-	steps := thawingSyncer{drainingSyncer{unpreparingSyncer{syncer, resources.claims}, e.WaitDrained}, holds}
+	// Each wrapper adds one step to a pod's termination. The last wrapper is called first.
+	var steps podworker.Syncer = unpreparingSyncer{syncer, resources.claims}
+	steps = drainingSyncer{steps, e.WaitDrained}
+	steps = thawingSyncer{steps, podFreezer}
+	steps = retainFailedLogs(e, steps, statuses, dirs)
 	workers := podworker.New(podworker.Config{
-		Syncer:     retainFailedLogs(e, steps, statuses, dirs),
+		Syncer:     steps,
 		Cache:      e.runtime.cache,
 		BeforeSync: e.runtime.pleg.DeferInspection,
 		Refresh:    e.runtime.pleg.Trigger,
@@ -161,7 +165,9 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		NodeRefreshed: e.nodeState.Refreshed(),
 		Preempted:     newPreemptionCounter(e.Metrics),
 		Sweep: func(ctx context.Context, known func(types.UID) bool) error {
-			if err := errors.Join(volumes.manager.Sweep(ctx, known), dirs.SweepLogs(known)); err != nil {
+			volumesErr := volumes.manager.Sweep(ctx, known)
+			logsErr := dirs.SweepLogs(known) // independent of the volumes
+			if err := errors.Join(volumesErr, logsErr); err != nil {
 				return err
 			}
 			return resources.cgroups.Sweep(ctx, known)
@@ -174,7 +180,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	e.Metrics.MustRegister(podworker.NewCollector(podworker.CollectorConfig{Node: e.NodeName, Pods: loop.Pods, Workers: workers.Snapshot}))
 
 	g := &podGroup{
-		loop: loop, workers: workers, syncer: syncer, statuses: statuses, prober: probes, freezer: holds, mirrors: mirrors,
+		loop: loop, workers: workers, syncer: syncer, statuses: statuses, prober: probes, freezer: podFreezer, mirrors: mirrors,
 		dirs: dirs, pullRecords: pullRecords, probeMetrics: probeMetrics, admission: admission, changed: changed,
 	}
 	e.podView.attach(g)
@@ -225,6 +231,7 @@ func newCRINode(e *env, resources *resourceGroup) (func() *criconfig.Node, error
 	if e.LimitedSwap && !fixed.LimitedSwap {
 		e.logger("podsync").Warn("swapBehavior LimitedSwap has no effect: it needs cgroup v2 with swap accounting")
 	}
+
 	if err := os.MkdirAll(fixed.SeccompDir, 0o750); err != nil {
 		return nil, fmt.Errorf("create the seccomp profile directory: %w", err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 )
 
-// reclaimGroup keeps the node from running out of disk space, memory and process IDs.
+// reclaimGroup prevents the node from running out of disk space, memory and process IDs.
 type reclaimGroup struct {
 	images    *imagegc.Collector
 	logs      *logrotate.Rotator

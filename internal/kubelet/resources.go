@@ -52,6 +52,7 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if single := e.SingleProcessOOMKill; single != nil && !*single && !cgroups.V2() {
 		return nil, errors.New("kubelet.singleProcessOOMKill: false needs cgroup v2, which this host does not use: remove the field")
 	}
@@ -67,7 +68,8 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 	}
 
 	cpusChanged := new(podTopic)
-	if cpus, err = newCPUManager(e, cgroups, cpusChanged.publish); err != nil {
+	cpus, err = newCPUManager(e, cgroups, cpusChanged.publish)
+	if err != nil {
 		return nil, err
 	}
 
@@ -76,7 +78,7 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		Dir:           filepath.Join(e.Dir, "device-plugins"),
 		ExtraDir:      e.DevicePluginDir,
 		CheckpointDir: e.DeviceCheckpointDir,
-		Holders:       e.podView.deviceHolders,
+		Users:         e.podView.deviceUsers,
 		Changed: func(affected []types.UID) {
 			e.nodeState.Trigger()
 			for _, uid := range affected {
@@ -89,6 +91,7 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	claims, err := newClaimManager(e, devicesChanged)
 	if err != nil {
 		return nil, err

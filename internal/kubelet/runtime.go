@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
 )
 
-// runtimeGroup holds the client of the container runtime and the state observed through it.
+// runtimeGroup contains the client of the container runtime and the state observed through it.
 type runtimeGroup struct {
 	conn      *grpc.ClientConn
 	imageConn *grpc.ClientConn // nil if the runtime is also the image service
@@ -34,8 +34,10 @@ func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
 	}
 	var imageConn *grpc.ClientConn
 	if cfg.ImageEndpoint != "" && cfg.ImageEndpoint != cfg.RuntimeEndpoint {
-		if imageConn, err = cri.Dial(cfg.ImageEndpoint); err != nil {
-			return nil, errors.Join(fmt.Errorf("image service %s: %w", cfg.ImageEndpoint, err), conn.Close())
+		imageConn, err = cri.Dial(cfg.ImageEndpoint)
+		if err != nil {
+			err = fmt.Errorf("image service %s: %w", cfg.ImageEndpoint, err)
+			return nil, errors.Join(err, conn.Close())
 		}
 	}
 	client := cri.New(conn, cri.Config{Timeout: cfg.RuntimeTimeout, ImageConn: imageConn, Log: cfg.logger("cri")})

@@ -34,6 +34,7 @@ func newSourceGroup(e *env, objects *objectGroup, pods *podGroup) *sourceGroup {
 		objects.store.Subscribe(static.ObjectChanged)
 		return static
 	}
+
 	api := podsource.APIConfig{
 		Node:    e.NodeName,
 		Client:  e.Client,

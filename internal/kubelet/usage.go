@@ -23,7 +23,11 @@ func (g *objectGroup) provisionedSize(namespace, name string) int64 {
 		return 0
 	}
 	pv, _ := g.store.Cached(podvolumes.Ref{Kind: podvolumes.RefPersistentVolume, Name: claim.Spec.VolumeName}).(*v1.PersistentVolume)
-	if pv == nil || pv.Spec.Local == nil && pv.Spec.HostPath == nil || pv.Annotations[provisionedBy] == "" {
+	if pv == nil {
+		return 0
+	}
+	isLocal := pv.Spec.Local != nil || pv.Spec.HostPath != nil
+	if !isLocal || pv.Annotations[provisionedBy] == "" {
 		return 0
 	}
 	return pv.Spec.Capacity.Storage().Value()

@@ -80,7 +80,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		SubPaths: host,
 		Dirs:     host,
 		Grower:   expander,
-		Holder:   objects.store,
+		Cache:    objects.store,
 		Objects:  objects.store,
 		Host: func() podvolumes.Host {
 			return podvolumes.Host{
@@ -102,8 +102,8 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 	return &volumeGroup{manager: manager, csi: csiHost, csiNode: csiNode, plugins: plugins}
 }
 
-// csiDriversHolder takes the place of a pod UID when the object store watches CSIDrivers.
-const csiDriversHolder = types.UID("CSI drivers")
+// csiDriversUser takes the place of a pod UID when the object store watches CSIDrivers.
+const csiDriversUser = types.UID("CSI drivers")
 
 // publishCSIDrivers watches the CSIDriver objects of the registered drivers and lists the drivers
 // in the CSINode.
@@ -114,7 +114,7 @@ func publishCSIDrivers(registered []csi.Driver, objects *objectGroup, csiNode *c
 		names = append(names, d.Name)
 		drivers = append(drivers, csinode.Driver(d))
 	}
-	objects.store.HoldCSIDrivers(csiDriversHolder, names)
+	objects.store.AcquireCSIDrivers(csiDriversUser, names)
 	csiNode.Set(drivers)
 }
 

@@ -32,26 +32,27 @@ type Progress struct {
 	Generation int64  // of the pod when the resize was allocated
 }
 
-// Keep returns pod with the resources of started, an earlier version of the same pod.
-func Keep(pod, started *v1.Pod) *v1.Pod {
+// Preserve returns pod with the resources of started, an earlier version of the same pod.
+func Preserve(pod, started *v1.Pod) *v1.Pod {
 	if !Differs(pod, started) {
 		return pod
 	}
 	p := *pod
 	p.Spec.Resources = started.Spec.Resources
-	p.Spec.InitContainers = keep(pod.Spec.InitContainers, started.Spec.InitContainers)
-	p.Spec.Containers = keep(pod.Spec.Containers, started.Spec.Containers)
+	p.Spec.InitContainers = withResourcesOf(pod.Spec.InitContainers, started.Spec.InitContainers)
+	p.Spec.Containers = withResourcesOf(pod.Spec.Containers, started.Spec.Containers)
 	return &p
 }
 
-func keep(containers, started []v1.Container) []v1.Container {
-	kept := slices.Clone(containers)
-	for i := range kept {
-		if previous := named(started, kept[i].Name); previous != nil {
-			kept[i].Resources = previous.Resources
+// withResourcesOf returns a copy of containers in which each has the resources of its namesake in started.
+func withResourcesOf(containers, started []v1.Container) []v1.Container {
+	out := slices.Clone(containers)
+	for i := range out {
+		if previous := named(started, out[i].Name); previous != nil {
+			out[i].Resources = previous.Resources
 		}
 	}
-	return kept
+	return out
 }
 
 // Differs reports whether two versions of a pod request different resources.
@@ -76,7 +77,7 @@ func named(containers []v1.Container, name string) *v1.Container {
 }
 
 // FromStatus returns pod with the resources reported in its status, which are those that a previous
-// kubelet allocated. A container without resources in the status keeps those of its spec.
+// kubelet allocated. A container without resources in the status retains those of its spec.
 func FromStatus(pod *v1.Pod) *v1.Pod {
 	p := *pod
 	// The upstream kubelet also reports totals for a pod that has no pod-level resources.

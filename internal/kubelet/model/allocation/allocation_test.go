@@ -41,7 +41,7 @@ func TestKeep(t *testing.T) {
 			if got := Differs(test.now, started); got != test.differs {
 				t.Errorf("Differs = %v", got)
 			}
-			kept := Keep(test.now, started)
+			kept := Preserve(test.now, started)
 			if Differs(kept, started) || kept.Labels["new"] != "label" || kept.Spec.Containers[0].Image != "i" {
 				t.Errorf("kept %+v", kept)
 			}

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// ClusterTrustBundles are held as a single list, because pods select them by signer and labels.
+// ClusterTrustBundles are cached as a single list, because pods select them by signer and labels.
 
 // errNoBundles is returned by TrustBundles when the API server does not serve the kind, as opposed
 // to one bundle being missing.
@@ -58,7 +58,7 @@ func bundles(items []object) *certificatesv1.ClusterTrustBundleList {
 	return list
 }
 
-// bundleEvent applies a watch event to a copy of the list, because readers may hold the old one.
+// bundleEvent applies a watch event to a copy of the list, because readers may still use the old list.
 func (s *Store) bundleEvent(e *entry, what watch.EventType, bundle *certificatesv1.ClusterTrustBundle) {
 	s.mu.Lock()
 	before, _ := e.object.(*certificatesv1.ClusterTrustBundleList)

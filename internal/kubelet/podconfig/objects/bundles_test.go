@@ -52,10 +52,10 @@ func TestTrustBundles(t *testing.T) {
 		_, err := client.Create(t.Context(), bundle("a", "1"), metav1.CreateOptions{})
 		check(err)
 		if got := w.bundles(); got != "a=1" || w.called("watch clustertrustbundles") != 0 {
-			t.Errorf("without a holder: %s, watched %d times", got, w.called("watch clustertrustbundles"))
+			t.Errorf("without a user: %s, watched %d times", got, w.called("watch clustertrustbundles"))
 		}
 
-		w.store.Hold(trusting("p"))
+		w.store.Acquire(trusting("p"))
 		w.wantNotified("uid-1")
 		lists := w.called("list clustertrustbundles")
 		_, err = client.Create(t.Context(), bundle("b", "2"), metav1.CreateOptions{})
@@ -84,7 +84,7 @@ func TestTrustBundles(t *testing.T) {
 func TestTrustBundlesAreNotServed(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.fail(apierrors.NewNotFound(schema.GroupResource{}, ""))
-		w.store.Hold(trusting("p"))
+		w.store.Acquire(trusting("p"))
 		if got := w.bundles(); !strings.Contains(got, "does not serve") {
 			t.Errorf("err = %s", got)
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// Cached returns the last seen version of a held object, or nil. It never waits or sends a request.
+// Cached returns the last seen version of an acquired object, or nil. It never waits or sends a request.
 func (s *Store) Cached(ref podvolumes.Ref) runtime.Object {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -21,10 +21,10 @@ func (s *Store) Cached(ref podvolumes.Ref) runtime.Object {
 	return nil
 }
 
-// errUnknown is returned by Current for an object that is not held, or whose watch has failed.
+// errUnknown is returned by Current for an object that is not acquired, or whose watch has failed.
 var errUnknown = errors.New("the object's current state is unknown")
 
-// Current returns a held object only if its state is known to be current. It sends a request only for
+// Current returns an acquired object only if its state is known to be current. It sends a request only for
 // an immutable object, whose deletion no watch reports.
 func (s *Store) Current(ctx context.Context, ref podvolumes.Ref) (runtime.Object, error) {
 	object, current := s.cachedIfCurrent(ref)

@@ -71,7 +71,7 @@ func joinErrors(err, storedErr error) error {
 	return fmt.Errorf("%w; %w", err, storedErr)
 }
 
-// Seen returns every held object that has been read from the API server, however long ago. A nil
+// Seen returns every acquired object that has been read from the API server, however long ago. A nil
 // value is an object that does not exist.
 func (s *Store) Seen() map[podvolumes.Ref]runtime.Object {
 	s.mu.Lock()

@@ -119,7 +119,7 @@ func TestFallback(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withCheckpoint(t, down, stored{}, func(t *testing.T, w *world) {
-				w.store.Hold(podOf("p", "a", "b"))
+				w.store.Acquire(podOf("p", "a", "b"))
 				if cm, token, services := values(t, w.store); cm != "kept" || token != "kept" || services != 1 {
 					t.Errorf("got %s, %s, %d services", cm, token, services)
 				}
@@ -137,7 +137,7 @@ func TestFallback(t *testing.T) {
 					t.Errorf("the API is back: got %s, %s, %d services", cm, token, services)
 				}
 				if n := len(w.notified()); n == 0 {
-					t.Error("no holder was notified of the change")
+					t.Error("no user was notified of the change")
 				}
 				if seen := w.store.Seen(); seen[podvolumes.Ref{Kind: podvolumes.RefConfigMap, Namespace: "ns", Name: "a"}] == nil || len(seen) != 2 {
 					t.Errorf("seen: %v", seen)
@@ -163,7 +163,7 @@ func TestFallback(t *testing.T) {
 func TestFallbackNeverOverrules(t *testing.T) {
 	t.Run("not there", func(t *testing.T) {
 		withCheckpoint(t, nil, stored{}, func(t *testing.T, w *world) {
-			w.store.Hold(podOf("p", "a"))
+			w.store.Acquire(podOf("p", "a"))
 			if _, err := w.store.GetConfigMap(t.Context(), "ns", "a"); !apierrors.IsNotFound(err) {
 				t.Errorf("got %v, want not found", err)
 			}
@@ -175,7 +175,7 @@ func TestFallbackNeverOverrules(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withCheckpoint(t, down, stored{}, func(t *testing.T, w *world) {
-				w.store.Hold(podOf("p", "a"))
+				w.store.Acquire(podOf("p", "a"))
 				if cm, token, services := values(t, w.store); cm == "kept" || token == "kept" || services != 0 {
 					t.Errorf("got %s, %s, %d services", cm, token, services)
 				}
@@ -193,7 +193,7 @@ func TestFallbackIsQuick(t *testing.T) {
 		}
 		s := New(Config{Client: kubeapitest.Client(client), Log: slog.New(slog.DiscardHandler), Checkpoint: stored{}})
 		testkit.Run(t, s.Run)
-		s.Hold(podOf("p", "a"))
+		s.Acquire(podOf("p", "a"))
 		began := time.Now()
 		if cm, token, services := values(t, s); cm != "kept" || token != "kept" || services != 1 {
 			t.Errorf("got %s, %s, %d services", cm, token, services)
@@ -203,14 +203,14 @@ func TestFallbackIsQuick(t *testing.T) {
 		}
 		s.Release("p")
 		if cm, _, _ := values(t, s); cm != "kept" {
-			t.Errorf("without a holder: %s", cm)
+			t.Errorf("without a user: %s", cm)
 		}
 	})
 }
 
-// TestFallbackWithoutHolder checks that the checkpoint also serves objects that are not held: a
-// PersistentVolume is read before its holders are known.
-func TestFallbackWithoutHolder(t *testing.T) {
+// TestFallbackWithoutUser checks that the checkpoint also serves objects that are not acquired: a
+// PersistentVolume is read before its users are known.
+func TestFallbackWithoutUser(t *testing.T) {
 	withCheckpoint(t, errors.New("connection refused"), stored{}, func(t *testing.T, w *world) {
 		if cm, err := w.store.GetConfigMap(t.Context(), "ns", "a"); err != nil || cm.Data["k"] != "kept" {
 			t.Errorf("got %v, %v", cm, err)
@@ -230,7 +230,7 @@ func TestFallbackWithoutHolder(t *testing.T) {
 func TestFallbackIsDamaged(t *testing.T) {
 	down := errors.New("connection refused")
 	withCheckpoint(t, down, stored{checkpointfile.ErrDamaged}, func(t *testing.T, w *world) {
-		w.store.Hold(podOf("p", "a"))
+		w.store.Acquire(podOf("p", "a"))
 		_, err := w.store.GetConfigMap(t.Context(), "ns", "a")
 		if !errors.Is(err, down) || !errors.Is(err, checkpointfile.ErrDamaged) {
 			t.Errorf("got %v", err)

@@ -29,8 +29,8 @@ var resources = map[podvolumes.RefKind]schema.GroupResource{
 	podvolumes.RefTrustBundle:      {Group: certificatesv1.GroupName, Resource: "clustertrustbundles"},
 }
 
-// GetConfigMap returns a ConfigMap. If a pod holds it, it comes from the cache, after waiting for
-// the first response if necessary. Otherwise it is read from the API server.
+// GetConfigMap returns a ConfigMap. If a pod has acquired it, it comes from the cache, after waiting for the
+// first response if necessary. Otherwise it is read from the API server.
 func (s *Store) GetConfigMap(ctx context.Context, namespace, name string) (*v1.ConfigMap, error) {
 	return get[*v1.ConfigMap](ctx, s, podvolumes.Ref{Kind: podvolumes.RefConfigMap, Namespace: namespace, Name: name})
 }
@@ -45,11 +45,11 @@ func (s *Store) GetClaim(ctx context.Context, namespace, name string) (*v1.Persi
 	return get[*v1.PersistentVolumeClaim](ctx, s, podvolumes.Ref{Kind: podvolumes.RefClaim, Namespace: namespace, Name: name})
 }
 
-// GetPersistentVolume returns a PersistentVolume; see GetConfigMap. The holders of its bound claim
-// become holders of the volume.
+// GetPersistentVolume returns a PersistentVolume; see GetConfigMap. The users of its bound claim
+// become users of the volume.
 func (s *Store) GetPersistentVolume(ctx context.Context, name string) (*v1.PersistentVolume, error) {
 	ref := podvolumes.Ref{Kind: podvolumes.RefPersistentVolume, Name: name}
-	s.holdWithClaim(ref)
+	s.acquireWithClaim(ref)
 	return get[*v1.PersistentVolume](ctx, s, ref)
 }
 
@@ -75,22 +75,22 @@ func (s *Store) Token(ctx context.Context, namespace, serviceAccount string, req
 	return s.tokens.get(ctx, namespace, serviceAccount, request)
 }
 
-// holdWithClaim adds the holders of a PersistentVolume's bound claim to the volume.
-func (s *Store) holdWithClaim(ref podvolumes.Ref) {
+// acquireWithClaim adds the users of a PersistentVolume's bound claim to the volume.
+func (s *Store) acquireWithClaim(ref podvolumes.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	holders := map[types.UID]bool{}
+	users := map[types.UID]bool{}
 	for _, e := range s.mu.entries {
 		claim, ok := e.object.(*v1.PersistentVolumeClaim)
 		if !ok || claim.Spec.VolumeName != ref.Name {
 			continue
 		}
-		for uid := range e.holders {
-			holders[uid] = true
+		for uid := range e.users {
+			users[uid] = true
 		}
 	}
-	for uid := range holders {
-		s.holdLocked(uid, ref)
+	for uid := range users {
+		s.acquireLocked(uid, ref)
 	}
 }
 
@@ -117,6 +117,7 @@ func (s *Store) lookup(ctx context.Context, ref podvolumes.Ref) (runtime.Object,
 		s.mu.Unlock()
 		return s.direct(ctx, ref)
 	}
+
 	known := e.known
 	requestedAt := e.requestedAt
 	s.mu.Unlock()
@@ -130,6 +131,7 @@ func (s *Store) lookup(ctx context.Context, ref podvolumes.Ref) (runtime.Object,
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for the first read of %s: %w", ref, context.Cause(ctx))
 	}
+
 	object, synced, err := s.last(e)
 	switch {
 	case !synced && err == nil:

@@ -1,16 +1,16 @@
 // Package objects caches the API objects that the node's pods reference.
 //
 // Each referenced ConfigMap, Secret, claim, PersistentVolume, RuntimeClass and CSIDriver is watched
-// by name from Hold to Release, once however many pods use it. Reading a held object costs no
+// by name from Acquire to Release, once however many pods use it. Reading an acquired object costs no
 // request, and returns the last seen version while the API server is unreachable. Immutable objects
-// are not watched, but read again for each new holder. Config.Strategy can replace the watches of
+// are not watched, but read again for each new user. Config.Strategy can replace the watches of
 // ConfigMaps and Secrets with polling, and Config.PollClaims those of claims and PersistentVolumes.
 // Service account tokens are cached and renewed. Services, which pods see
 // as environment variables, share one watch that starts at the first read.
 //
 // If the API server has not responded since startup, reads fall back to Config.Checkpoint.
 //
-// Run starts one goroutine per held object, which exits when the object is released, and one for
+// Run starts one goroutine per acquired object, which exits when the object is released, and one for
 // all services. All stop when the context is done. A Store is safe for concurrent use. Returned
 // objects are shared and must not be modified. API errors are passed through for use with
 // apierrors.
@@ -43,7 +43,7 @@ type Config struct {
 	Log    *slog.Logger
 
 	// Strategy selects how changes to ConfigMaps and Secrets are detected. Watch is the default.
-	// Cache rereads an object when it is older than Age or gains a holder. Get additionally sends
+	// Cache rereads an object when it is older than Age or gains a user. Get additionally sends
 	// every read to the API server.
 	Strategy kubeletconfig.ResourceChangeDetectionStrategy
 	// Age returns the TTL of objects that are not watched. It must be safe for concurrent use. The
@@ -90,16 +90,16 @@ type Store struct {
 	mu struct {
 		sync.Mutex
 		entries     map[podvolumes.Ref]*entry
-		held        map[types.UID]map[podvolumes.Ref]bool
+		acquired    map[types.UID]map[podvolumes.Ref]bool
 		pending     []*entry // entries whose watch has not started
 		subscribers []func(types.UID)
 	}
 }
 
-// An entry is one held object. The fields after again are guarded by Store.mu.
+// An entry is one acquired object. The fields after again are guarded by Store.mu.
 type entry struct {
 	ref   podvolumes.Ref
-	stop  chan struct{} // closed when the last holder releases the object
+	stop  chan struct{} // closed when the last user releases the object
 	again notify.Signal // ends the wait for the next request; ignored by a running watch
 
 	known       chan struct{} // closed at the first response or error to a request sent after requestedAt
@@ -107,7 +107,7 @@ type entry struct {
 	fresh       bool          // the request in flight was sent after requestedAt
 
 	cancel  context.CancelFunc // stops the watch; nil until it starts
-	holders map[types.UID]bool
+	users   map[types.UID]bool
 	object  runtime.Object // nil if the object does not exist
 	synced  bool           // object came from the API server, however long ago
 	err     error          // why the first read failed; nil once synced
@@ -124,11 +124,11 @@ func New(cfg Config) *Store {
 		s.services.timeout = s.cfg.Timeout
 	}
 	s.mu.entries = map[podvolumes.Ref]*entry{}
-	s.mu.held = map[types.UID]map[podvolumes.Ref]bool{}
+	s.mu.acquired = map[types.UID]map[podvolumes.Ref]bool{}
 	return s
 }
 
-// Subscribe registers changed to be called for each holder when an object is first read, changes or
+// Subscribe registers changed to be called for each user when an object is first read, changes or
 // is deleted. changed runs on the watch goroutines and must not block. Call Subscribe before Run.
 func (s *Store) Subscribe(changed func(uid types.UID)) {
 	s.mu.Lock()
@@ -136,7 +136,7 @@ func (s *Store) Subscribe(changed func(uid types.UID)) {
 	s.mu.subscribers = append(s.mu.subscribers, changed)
 }
 
-// Run watches the held objects until ctx is done and all its goroutines have exited.
+// Run watches the acquired objects until ctx is done and all its goroutines have exited.
 func (s *Store) Run(ctx context.Context) error {
 	var watches sync.WaitGroup
 	defer watches.Wait()
@@ -162,21 +162,20 @@ func (s *Store) Run(ctx context.Context) error {
 	}
 }
 
-// Hold caches every object that a pod references until Release. Calling it again replaces the pod's
+// Acquire caches every object that a pod references until Release. Calling it again replaces the pod's
 // references.
-func (s *Store) Hold(pod *v1.Pod) {
-	s.hold(pod.UID, podvolumes.Refs(pod))
+func (s *Store) Acquire(pod *v1.Pod) {
+	s.acquire(pod.UID, podvolumes.Refs(pod))
 }
 
-// HoldRuntimeClasses holds exactly these RuntimeClasses for a holder that is not a pod.
-func (s *Store) HoldRuntimeClasses(holder types.UID, names []string) {
-	s.hold(holder, refsTo(podvolumes.RefRuntimeClass, names))
+// AcquireRuntimeClasses caches exactly these RuntimeClasses for a user that is not a pod.
+func (s *Store) AcquireRuntimeClasses(user types.UID, names []string) {
+	s.acquire(user, refsTo(podvolumes.RefRuntimeClass, names))
 }
 
-// HoldCSIDrivers holds exactly these CSIDrivers for a holder that is not a pod and holds nothing
-// else.
-func (s *Store) HoldCSIDrivers(holder types.UID, names []string) {
-	s.hold(holder, refsTo(podvolumes.RefCSIDriver, names))
+// AcquireCSIDrivers caches exactly these CSIDrivers for a user that is not a pod and acquires nothing else.
+func (s *Store) AcquireCSIDrivers(user types.UID, names []string) {
+	s.acquire(user, refsTo(podvolumes.RefCSIDriver, names))
 }
 
 func refsTo(kind podvolumes.RefKind, names []string) []podvolumes.Ref {
@@ -187,25 +186,25 @@ func refsTo(kind podvolumes.RefKind, names []string) []podvolumes.Ref {
 	return refs
 }
 
-// hold replaces a holder's references with refs. PersistentVolumes held through claims are
+// acquire replaces a user's references with refs. PersistentVolumes acquired through claims are
 // retained.
-func (s *Store) hold(holder types.UID, refs []podvolumes.Ref) {
+func (s *Store) acquire(user types.UID, refs []podvolumes.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for ref := range s.mu.held[holder] {
+	for ref := range s.mu.acquired[user] {
 		if !slices.Contains(refs, ref) && ref.Kind != podvolumes.RefPersistentVolume {
-			s.dropLocked(holder, ref)
+			s.dropLocked(user, ref)
 		}
 	}
 	for _, ref := range refs {
-		s.holdLocked(holder, ref)
+		s.acquireLocked(user, ref)
 	}
 }
 
-// Release drops everything held for a pod, including its tokens and certificates.
+// Release drops everything acquired for a pod, including its tokens and certificates.
 func (s *Store) Release(uid types.UID) {
 	s.mu.Lock()
-	for ref := range s.mu.held[uid] {
+	for ref := range s.mu.acquired[uid] {
 		s.dropLocked(uid, ref)
 	}
 	s.mu.Unlock()
@@ -215,20 +214,20 @@ func (s *Store) Release(uid types.UID) {
 	}
 }
 
-func (s *Store) holdLocked(uid types.UID, ref podvolumes.Ref) {
-	if s.mu.held[uid][ref] {
+func (s *Store) acquireLocked(uid types.UID, ref podvolumes.Ref) {
+	if s.mu.acquired[uid][ref] {
 		return
 	}
-	if s.mu.held[uid] == nil {
-		s.mu.held[uid] = map[podvolumes.Ref]bool{}
+	if s.mu.acquired[uid] == nil {
+		s.mu.acquired[uid] = map[podvolumes.Ref]bool{}
 	}
-	s.mu.held[uid][ref] = true
+	s.mu.acquired[uid][ref] = true
 	e := s.mu.entries[ref]
 	switch {
 	case e == nil:
 		e = &entry{
 			ref: ref, stop: make(chan struct{}), again: notify.NewSignal(), known: make(chan struct{}), requestedAt: time.Now(),
-			fresh: true, holders: map[types.UID]bool{},
+			fresh: true, users: map[types.UID]bool{},
 		}
 		s.mu.entries[ref] = e
 		s.mu.pending = append(s.mu.pending, e)
@@ -239,17 +238,17 @@ func (s *Store) holdLocked(uid types.UID, ref podvolumes.Ref) {
 	case e.outage != nil:
 		e.again.Notify() // the new pod should not wait for the end of a long backoff
 	}
-	e.holders[uid] = true
+	e.users[uid] = true
 }
 
 func (s *Store) dropLocked(uid types.UID, ref podvolumes.Ref) {
-	delete(s.mu.held[uid], ref)
-	if len(s.mu.held[uid]) == 0 {
-		delete(s.mu.held, uid)
+	delete(s.mu.acquired[uid], ref)
+	if len(s.mu.acquired[uid]) == 0 {
+		delete(s.mu.acquired, uid)
 	}
 	e := s.mu.entries[ref]
-	delete(e.holders, uid)
-	if len(e.holders) > 0 {
+	delete(e.users, uid)
+	if len(e.users) > 0 {
 		return
 	}
 	delete(s.mu.entries, ref)
@@ -261,7 +260,7 @@ func (s *Store) dropLocked(uid types.UID, ref podvolumes.Ref) {
 }
 
 // update stores an object from the API server. If the object has changed, update notifies its
-// holders and returns true.
+// users and returns true.
 func (s *Store) update(e *entry, object runtime.Object) (changed bool) {
 	if object != nil {
 		if accessor, err := meta.Accessor(object); err == nil {
@@ -277,7 +276,7 @@ func (s *Store) update(e *entry, object runtime.Object) (changed bool) {
 	s.markKnownLocked(e)
 	s.mu.Unlock()
 	if isNew {
-		s.notifyHolders(e)
+		s.notifyUsers(e)
 	}
 	return isNew
 }
@@ -337,17 +336,17 @@ func (s *Store) Problems() []health.Problem {
 	return problems
 }
 
-// notifyHolders calls the subscribers for each holder of an object, outside the lock.
-func (s *Store) notifyHolders(e *entry) {
+// notifyUsers calls the subscribers for each user of an object, outside the lock.
+func (s *Store) notifyUsers(e *entry) {
 	s.mu.Lock()
-	holders := make([]types.UID, 0, len(e.holders))
-	for uid := range e.holders {
-		holders = append(holders, uid)
+	users := make([]types.UID, 0, len(e.users))
+	for uid := range e.users {
+		users = append(users, uid)
 	}
 	subscribers := slices.Clone(s.mu.subscribers)
 	s.mu.Unlock()
 	for _, changed := range subscribers {
-		for _, uid := range holders {
+		for _, uid := range users {
 			changed(uid)
 		}
 	}

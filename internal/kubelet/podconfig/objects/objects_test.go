@@ -117,7 +117,7 @@ func (w *world) called(what string) int {
 	return w.calls[what]
 }
 
-// notified returns the holders notified since the last call.
+// notified returns the users notified since the last call.
 func (w *world) notified() []types.UID {
 	synctest.Wait()
 	w.mu.Lock()
@@ -188,7 +188,7 @@ func podOf(uid types.UID, configMaps ...string) *v1.Pod {
 func TestWatch(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.put("other", "x", false)
-		w.store.Hold(podOf("p1", "cm"))
+		w.store.Acquire(podOf("p1", "cm"))
 		w.wantValue("cm", "")
 		w.wantNotified("p1") // that it does not exist
 		w.put("cm", "1", false)
@@ -205,7 +205,7 @@ func TestWatch(t *testing.T) {
 		w.wantNotified("p1")
 		w.wantValue("cm", "")
 		if n := w.called("get configmaps"); n != 0 {
-			t.Errorf("%d reads of a held object", n)
+			t.Errorf("%d reads of an acquired object", n)
 		}
 	})
 }
@@ -214,10 +214,10 @@ func TestRuntimeClasses(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		pod := podOf("p1")
 		pod.Spec.RuntimeClassName = new("safe")
-		w.store.Hold(pod)
+		w.store.Acquire(pod)
 		w.wantNotified("p1") // that it does not exist
-		w.store.HoldRuntimeClasses("s", []string{"safe", "fast"})
-		w.wantNotified("s") // for the class that was not held before
+		w.store.AcquireRuntimeClasses("s", []string{"safe", "fast"})
+		w.wantNotified("s") // for the class that was not acquired before
 		want := `runtimeclass.node.k8s.io "safe" not found`
 		if _, err := w.store.GetRuntimeClass(t.Context(), "safe"); !apierrors.IsNotFound(err) || err.Error() != want {
 			t.Errorf("got %v, want %s", err, want)
@@ -227,17 +227,17 @@ func TestRuntimeClasses(t *testing.T) {
 			t.Fatal(err)
 		}
 		if notified := w.notified(); len(notified) != 2 {
-			t.Errorf("notified %v, want both holders", notified)
+			t.Errorf("notified %v, want both users", notified)
 		}
 		if got, err := w.store.GetRuntimeClass(t.Context(), "safe"); err != nil || got.Handler != "h" {
 			t.Errorf("got %+v, %v", got, err)
 		}
-		w.store.HoldRuntimeClasses("s", nil)
+		w.store.AcquireRuntimeClasses("s", nil)
 		w.store.Release("p1")
 		w.store.mu.Lock()
 		defer w.store.mu.Unlock()
-		if len(w.store.mu.entries)+len(w.store.mu.held) != 0 {
-			t.Errorf("left: %v %v", w.store.mu.entries, w.store.mu.held)
+		if len(w.store.mu.entries)+len(w.store.mu.acquired) != 0 {
+			t.Errorf("left: %v %v", w.store.mu.entries, w.store.mu.acquired)
 		}
 	})
 }
@@ -246,10 +246,10 @@ func TestRuntimeClasses(t *testing.T) {
 func TestShared(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.put("cm", "1", false)
-		w.store.Hold(podOf("p1", "cm"))
+		w.store.Acquire(podOf("p1", "cm"))
 		w.notified()
-		w.store.Hold(podOf("p2", "cm", "own"))
-		w.store.Hold(podOf("p2", "cm", "own"))
+		w.store.Acquire(podOf("p2", "cm", "own"))
+		w.store.Acquire(podOf("p2", "cm", "own"))
 		w.notified()
 		if n := w.called("watch configmaps"); n != 2 {
 			t.Errorf("%d watches, want 2", n)
@@ -257,7 +257,7 @@ func TestShared(t *testing.T) {
 		w.store.Release("p1")
 		w.put("cm", "2", false)
 		w.wantNotified("p2")
-		w.store.Hold(podOf("p2", "own")) // no longer references it
+		w.store.Acquire(podOf("p2", "own")) // no longer references it
 		synctest.Wait()
 		w.put("cm", "3", false)
 		w.wantNotified()
@@ -269,8 +269,8 @@ func TestShared(t *testing.T) {
 		w.store.Release("p2")
 		w.store.mu.Lock()
 		defer w.store.mu.Unlock()
-		if len(w.store.mu.entries)+len(w.store.mu.held) != 0 {
-			t.Errorf("left: %v %v", w.store.mu.entries, w.store.mu.held)
+		if len(w.store.mu.entries)+len(w.store.mu.acquired) != 0 {
+			t.Errorf("left: %v %v", w.store.mu.entries, w.store.mu.acquired)
 		}
 	})
 }
@@ -278,7 +278,7 @@ func TestShared(t *testing.T) {
 func TestImmutable(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.put("cm", "1", true)
-		w.store.Hold(podOf("p1", "cm"))
+		w.store.Acquire(podOf("p1", "cm"))
 		w.wantNotified("p1")
 		w.wantValue("cm", "1")
 		if n := w.called("watch configmaps"); n != 0 {
@@ -300,22 +300,22 @@ func TestImmutableIsRecreated(t *testing.T) {
 		t.Run(string(strategy), func(t *testing.T) {
 			runWith(t, Config{Strategy: strategy}, func(_ *testing.T, w *world) {
 				w.put("cm", "1", true)
-				w.store.Hold(podOf("p1", "cm"))
+				w.store.Acquire(podOf("p1", "cm"))
 				w.wantValue("cm", "1")
 
 				w.put("cm", "2", true)
-				w.store.Hold(podOf("p2", "cm"))
+				w.store.Acquire(podOf("p2", "cm"))
 				w.wantValue("cm", "2")
 
 				// An outage must not block the pods that already run.
 				w.fail(errors.New("no route"))
-				w.store.Hold(podOf("p3", "cm"))
+				w.store.Acquire(podOf("p3", "cm"))
 				w.wantValue("cm", "2")
 				w.fail(nil)
 
 				// The next object of that name may be mutable.
 				w.put("cm", "3", false)
-				w.store.Hold(podOf("p4", "cm"))
+				w.store.Acquire(podOf("p4", "cm"))
 				time.Sleep(time.Second)
 				w.wantValue("cm", "3")
 				w.put("cm", "4", false)
@@ -355,7 +355,7 @@ func TestWatchResumes(t *testing.T) {
 			return <-watches
 		}
 
-		w.store.Hold(podOf("p1", "cm"))
+		w.store.Acquire(podOf("p1", "cm"))
 		events := next("5")
 		events.Action(watch.Bookmark, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{ResourceVersion: "9"}})
 		events.Stop()
@@ -380,7 +380,7 @@ func TestRetriesAreSpread(t *testing.T) {
 		const objects = 200
 		w.fail(errors.New("connection refused"))
 		for i := range objects {
-			w.store.Hold(podOf(types.UID(strconv.Itoa(i)), strconv.Itoa(i)))
+			w.store.Acquire(podOf(types.UID(strconv.Itoa(i)), strconv.Itoa(i)))
 		}
 		time.Sleep(5 * time.Minute)
 
@@ -406,11 +406,11 @@ func TestServerUnavailable(t *testing.T) {
 	away := errors.New("connection refused")
 	run(t, func(t *testing.T, w *world) {
 		w.put("cm", "1", false)
-		w.store.Hold(podOf("p1", "cm"))
+		w.store.Acquire(podOf("p1", "cm"))
 		w.wantNotified("p1")
 		w.fail(away)
 		w.wantValue("cm", "1")
-		w.store.Hold(podOf("p2", "new"))
+		w.store.Acquire(podOf("p2", "new"))
 		if _, err := w.store.GetConfigMap(t.Context(), "ns", "new"); !errors.Is(err, away) {
 			t.Errorf("err = %v", err)
 		}
@@ -437,7 +437,7 @@ func TestForbiddenToList(t *testing.T) {
 		})
 		pod := podOf("p1")
 		pod.Spec.Volumes = []v1.Volume{{VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "c"}}}}
-		w.store.Hold(pod)
+		w.store.Acquire(pod)
 		if _, err := w.store.GetClaim(t.Context(), "ns", "c"); !apierrors.IsNotFound(err) {
 			t.Errorf("err = %v", err)
 		}
@@ -451,7 +451,7 @@ func TestForbiddenToList(t *testing.T) {
 		if got, err := w.store.GetClaim(t.Context(), "ns", "c"); err != nil || got.Spec.VolumeName != "pv" {
 			t.Errorf("%v, %v", got, err)
 		}
-		// The bound volume is held and released with the claim.
+		// The bound volume is acquired and released with the claim.
 		if _, err := w.store.GetPersistentVolume(t.Context(), "pv"); !apierrors.IsNotFound(err) {
 			t.Errorf("err = %v", err)
 		}
@@ -461,7 +461,7 @@ func TestForbiddenToList(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.wantNotified("p1")
-		w.store.Hold(pod) // does not release the volume
+		w.store.Acquire(pod) // does not release the volume
 		if _, err := w.store.GetPersistentVolume(t.Context(), "pv"); err != nil || w.called("get persistentvolumes") != 0 {
 			t.Errorf("%v, %d reads", err, w.called("get persistentvolumes"))
 		}
@@ -472,7 +472,7 @@ func TestForbiddenToList(t *testing.T) {
 func TestReadHonoursContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{Client: kubeapitest.Client(fake.NewClientset()), Log: slog.New(slog.DiscardHandler)}) // never run
-		s.Hold(podOf("p", "cm"))
+		s.Acquire(podOf("p", "cm"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := s.GetConfigMap(ctx, "ns", "cm"); !errors.Is(err, context.DeadlineExceeded) {
@@ -501,7 +501,8 @@ func TestToken(t *testing.T) {
 		want := func(token string) {
 			t.Helper()
 			got, err := w.store.Token(t.Context(), "ns", "sa", request)
-			if token == "" && err == nil || token != "" && (err != nil || got.Status.Token != token) {
+			wrongToken := err == nil && got.Status.Token != token
+			if (err == nil) != (token != "") || wrongToken {
 				t.Errorf("got %v, %v, want %q", got, err, token)
 			}
 		}

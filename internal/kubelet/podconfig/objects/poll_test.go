@@ -78,7 +78,7 @@ func (w *world) requestsIn(d time.Duration) (all, uncached int) {
 func TestPollClaims(t *testing.T) {
 	runWith(t, Config{PollClaims: true}, func(t *testing.T, w *world) {
 		w.putStorage("1", v1.ClaimPending, "1Gi")
-		w.store.Hold(podWithClaim("p1"))
+		w.store.Acquire(podWithClaim("p1"))
 		time.Sleep(time.Hour)
 		w.putStorage("2", v1.ClaimBound, "1Gi")
 		time.Sleep(waitingPoll + time.Millisecond)
@@ -108,7 +108,7 @@ func TestPollClaims(t *testing.T) {
 		w.wantStorage("3")
 
 		w.putStorage("4", v1.ClaimBound, "1Gi")
-		w.store.Hold(podWithClaim("p2"))
+		w.store.Acquire(podWithClaim("p2"))
 		w.wantStorage("4") // a new pod does not wait for the next poll
 
 		if got := w.called("list persistentvolumeclaims") + w.called("list persistentvolumes"); got != 0 {

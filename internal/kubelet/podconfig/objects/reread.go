@@ -38,7 +38,7 @@ func (e *entry) invalidateLocked() {
 }
 
 // beginRead records that a request is about to be sent, whose response is new enough for all
-// current holders. It reports whether readers are waiting for that response.
+// current users. It reports whether readers are waiting for that response.
 func (s *Store) beginRead(e *entry) (awaited bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -94,7 +94,7 @@ func (s *Store) reread(ctx context.Context, e *entry) error {
 	}
 	s.update(e, object)
 	if immutable(object) {
-		return errAwaitHolder
+		return errAwaitUser
 	}
 	e.sleep(ctx, s.cfg.Age())
 	return nil

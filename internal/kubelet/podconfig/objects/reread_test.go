@@ -32,7 +32,7 @@ func TestCacheStrategy(t *testing.T) {
 	runWith(t, Config{Strategy: kubeletconfig.TTLCacheChangeDetectionStrategy}, func(_ *testing.T, w *world) {
 		w.put("cm", "1", false)
 		gets := w.called("get configmaps")
-		w.store.Hold(podOf("p1", "cm"))
+		w.store.Acquire(podOf("p1", "cm"))
 		w.wantValue("cm", "1")
 		w.wantNotified("p1")
 		w.put("cm", "2", false)
@@ -46,13 +46,13 @@ func TestCacheStrategy(t *testing.T) {
 
 		// A new pod sees the current version and shares later reads.
 		w.put("cm", "3", false)
-		w.store.Hold(podOf("p2", "cm"))
+		w.store.Acquire(podOf("p2", "cm"))
 		w.wantValue("cm", "3")
 		w.wantGets(&gets, 1)
 		if notified := w.notified(); len(notified) != 2 {
 			w.t.Errorf("notified %v, want both pods", notified)
 		}
-		w.store.Hold(podOf("p2", "cm")) // already held
+		w.store.Acquire(podOf("p2", "cm")) // already acquired
 		w.wantGets(&gets, 0)
 
 		w.fail(errors.New("no route"))
@@ -75,7 +75,7 @@ func TestCacheStrategy(t *testing.T) {
 func TestCacheRereadsAfterHold(t *testing.T) {
 	runWith(t, Config{Strategy: kubeletconfig.TTLCacheChangeDetectionStrategy}, func(t *testing.T, w *world) {
 		w.put("cm", "1", false)
-		w.store.Hold(podOf("p1", "cm"))
+		w.store.Acquire(podOf("p1", "cm"))
 		w.wantValue("cm", "1")
 		w.put("cm", "2", false)
 		slow := make(chan struct{})
@@ -94,13 +94,13 @@ func TestCacheRereadsAfterHold(t *testing.T) {
 		})
 		time.Sleep(time.Minute)
 		synctest.Wait() // the slow request is in flight
-		w.store.Hold(podOf("p2", "cm"))
+		w.store.Acquire(podOf("p2", "cm"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		time.AfterFunc(time.Millisecond, func() { close(slow) })
 		cm, err := w.store.GetConfigMap(ctx, "ns", "cm")
 		if err != nil || cm.Data["k"] != "2" {
-			t.Errorf("got %v, %v, want the response to a request sent after Hold", cm, err)
+			t.Errorf("got %v, %v, want the response to a request sent after Acquire", cm, err)
 		}
 	})
 }
@@ -108,7 +108,7 @@ func TestCacheRereadsAfterHold(t *testing.T) {
 func TestGetStrategy(t *testing.T) {
 	runWith(t, Config{Strategy: kubeletconfig.GetChangeDetectionStrategy}, func(_ *testing.T, w *world) {
 		w.put("cm", "1", false)
-		w.store.Hold(podOf("p1", "cm"))
+		w.store.Acquire(podOf("p1", "cm"))
 		w.wantNotified("p1")
 		gets := w.called("get configmaps")
 		w.wantValue("cm", "1")
@@ -133,7 +133,7 @@ func TestGetStrategy(t *testing.T) {
 func TestImmutableIsReadOnce(t *testing.T) {
 	runWith(t, Config{Strategy: kubeletconfig.TTLCacheChangeDetectionStrategy}, func(_ *testing.T, w *world) {
 		w.put("cm", "1", true)
-		w.store.Hold(podOf("p1", "cm"))
+		w.store.Acquire(podOf("p1", "cm"))
 		w.wantValue("cm", "1")
 		gets := w.called("get configmaps")
 		time.Sleep(time.Hour)
@@ -146,7 +146,7 @@ func TestAge(t *testing.T) {
 	age := func() time.Duration { return 5 * time.Minute }
 	runWith(t, Config{Strategy: kubeletconfig.TTLCacheChangeDetectionStrategy, Age: age}, func(_ *testing.T, w *world) {
 		w.put("cm", "1", false)
-		w.store.Hold(podOf("p1", "cm"))
+		w.store.Acquire(podOf("p1", "cm"))
 		w.wantValue("cm", "1")
 		gets := w.called("get configmaps")
 		time.Sleep(5*time.Minute - time.Second)

@@ -182,6 +182,7 @@ func (s *services) watch(ctx context.Context, client *kubeapi.Client, backoff li
 			s.revision.Add(1)
 		}
 	}
+
 	listwatch.New(listwatch.Config[*v1.Service]{
 		Source:         listwatch.Typed[*v1.Service](client.Services(metav1.NamespaceAll)),
 		FieldSelector:  withClusterIP,

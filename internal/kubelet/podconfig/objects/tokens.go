@@ -47,9 +47,11 @@ func (t tokens) get(ctx context.Context, namespace, account string, request *aut
 	t.mu.Unlock()
 	now := time.Now()
 	// A token that is not valid yet was issued before the clock was set back.
-	if cached != nil && now.Before(podvolumes.RefreshAt(cached)) && now.Add(clockSlack).After(podvolumes.IssuedAt(cached)) {
+	isCurrent := cached != nil && now.Before(podvolumes.RefreshAt(cached))
+	if isCurrent && now.Add(clockSlack).After(podvolumes.IssuedAt(cached)) {
 		return cached, nil
 	}
+
 	fresh, err := t.create(ctx, namespace, account, request)
 	switch {
 	case err == nil:
@@ -61,6 +63,7 @@ func (t tokens) get(ctx context.Context, namespace, account string, request *aut
 	default:
 		return t.fromCheckpoint(namespace, account, request, fmt.Errorf("request a token: %w", err))
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for key, old := range t.mu.cached { // evict expired tokens of static and unreleased pods

@@ -1,7 +1,6 @@
 package objects
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,10 +19,10 @@ import (
 // stableAfter is how long an attempt must last for its failure to count as the first of a series.
 const stableAfter = time.Minute
 
-// errAwaitHolder ends an attempt after which no request is needed until the entry is invalidated.
-var errAwaitHolder = errors.New("the object is read again for its next holder")
+// errAwaitUser ends an attempt after which no request is needed until the entry is invalidated.
+var errAwaitUser = errors.New("the object is read again for its next user")
 
-// A tracker keeps one entry current. Only the entry's goroutine uses it.
+// A tracker updates one entry. Only the entry's goroutine uses it.
 type tracker struct {
 	store *Store
 	entry *entry
@@ -33,14 +32,14 @@ type tracker struct {
 	sameReads int                     // consecutive polls that returned the same version
 }
 
-// watch keeps one entry current until it is released or ctx is done, by list and watch or by
+// watch updates one entry until it is released or ctx is done, by list and watch or by
 // repeated reads.
 func (s *Store) watch(ctx context.Context, e *entry) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.mu.Lock()
 	e.cancel = cancel
-	dropped := len(e.holders) == 0
+	dropped := len(e.users) == 0
 	s.mu.Unlock()
 	if dropped {
 		return
@@ -59,9 +58,9 @@ func (s *Store) watch(ctx context.Context, e *entry) {
 		}
 		switch {
 		case err == nil:
-		case errors.Is(err, errAwaitHolder):
+		case errors.Is(err, errAwaitUser):
 			failures = 0
-			t.awaitHolder(ctx)
+			t.awaitUser(ctx)
 		default:
 			failures++
 			t.backOff(ctx, failures, err)
@@ -92,8 +91,8 @@ func (t *tracker) sync(ctx context.Context) error {
 	return nil
 }
 
-// awaitHolder waits until the entry is invalidated or ctx is done.
-func (t *tracker) awaitHolder(ctx context.Context) {
+// awaitUser waits until the entry is invalidated or ctx is done.
+func (t *tracker) awaitUser(ctx context.Context) {
 	t.loop = nil
 	select {
 	case <-t.entry.again:
@@ -124,7 +123,10 @@ func (t *tracker) follow(ctx context.Context) error {
 	ctx, t.stopWatch = context.WithCancelCause(ctx)
 	defer t.stopWatch(nil)
 	err := t.loop.Sync(ctx)
-	if err = cmp.Or(context.Cause(ctx), err); err != nil {
+	if cause := context.Cause(ctx); cause != nil {
+		err = cause
+	}
+	if err != nil {
 		return fmt.Errorf("watch %s: %w", t.entry.ref, err)
 	}
 	return nil
@@ -161,11 +163,11 @@ func (t *tracker) handleEvent(what watch.EventType, o object) {
 }
 
 // update stores a version from the watch. It ends the watch if the object is immutable, or if a
-// new holder needs a newer response.
+// new user needs a newer response.
 func (t *tracker) update(found runtime.Object) {
 	t.store.update(t.entry, found)
 	if immutable(found) || t.store.invalidated(t.entry) {
-		t.stopWatch(errAwaitHolder)
+		t.stopWatch(errAwaitUser)
 	}
 }
 

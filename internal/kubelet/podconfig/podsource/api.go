@@ -62,7 +62,7 @@ func NewAPI(cfg APIConfig) *API {
 	return a
 }
 
-// newLoop returns the loop that keeps a.pods current. Its lists are consistent reads: the server's
+// newLoop returns the loop that updates a.pods. Its lists are consistent reads: the server's
 // cache could lack a pod that is running here.
 func (a *API) newLoop(client listwatch.Client[*corev1.PodList], stream bool) *listwatch.Loop[*corev1.Pod] {
 	return listwatch.New(listwatch.Config[*corev1.Pod]{
@@ -113,7 +113,7 @@ func (a *API) State() State {
 }
 
 // Run delivers the full set and then deltas until ctx is done, and returns nil. Nothing is
-// delivered while the server is unavailable, so existing pods keep running. If the watch's resource
+// delivered while the server is unavailable, so existing pods continue to run. If the watch's resource
 // version has expired, the full set is delivered again.
 func (a *API) Run(ctx context.Context) error {
 	var wg sync.WaitGroup

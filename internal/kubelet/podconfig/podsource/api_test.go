@@ -360,7 +360,8 @@ func TestAPIRestore(t *testing.T) {
 				testkit.Run(t, api.Run)
 				time.Sleep(time.Minute)
 				synctest.Wait()
-				if test.requested != (len(requested) == 1) || test.requested && requested[0] != test.after {
+				wrongRequest := test.requested && len(requested) == 1 && requested[0] != test.after
+				if test.requested != (len(requested) == 1) || wrongRequest {
 					t.Errorf("requested at %v", requested)
 				}
 				if restored := len(test.remembered) > 0 && test.requested; api.State().Restored != restored {

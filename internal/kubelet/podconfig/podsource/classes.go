@@ -19,32 +19,32 @@ const classTimeout = 5 * time.Second
 
 // classes provides the API's RuntimeClasses.
 type classes interface {
-	// HoldRuntimeClasses caches exactly these classes for a holder, which is notified of their
+	// AcquireRuntimeClasses caches exactly these classes for a user, which is notified of their
 	// changes.
-	HoldRuntimeClasses(holder types.UID, names []string)
+	AcquireRuntimeClasses(user types.UID, names []string)
 	// GetRuntimeClass returns a class. For a missing one the error satisfies apierrors.IsNotFound.
 	GetRuntimeClass(ctx context.Context, name string) (*nodev1.RuntimeClass, error)
 }
 
-// ObjectChanged must be called with the holder of each RuntimeClass that is first read or has
+// ObjectChanged must be called with the user of each RuntimeClass that is first read or has
 // changed.
-func (s *Static) ObjectChanged(holder types.UID) {
-	if holder == s.holder() {
+func (s *Static) ObjectChanged(user types.UID) {
+	if user == s.user() {
 		s.docs.again()
 	}
 }
 
-func (s *Static) holder() types.UID { return types.UID("source " + s.cfg.Source) }
+func (s *Static) user() types.UID { return types.UID("source " + s.cfg.Source) }
 
 // resolveClasses looks up the RuntimeClasses that the pods in docs reference. A class defined in
 // docs takes precedence, because it is about to be applied to the API. A class deleted from the API
 // is retained while a pod references it, because that pod's overhead still applies.
 func (s *Static) resolveClasses(ctx context.Context, docs []manifest.Document) {
 	names, defined := classesIn(docs)
-	if len(names) > 0 || s.holds {
-		s.cfg.Classes.HoldRuntimeClasses(s.holder(), names)
+	if len(names) > 0 || s.usesClasses {
+		s.cfg.Classes.AcquireRuntimeClasses(s.user(), names)
 	}
-	s.holds = len(names) > 0
+	s.usesClasses = len(names) > 0
 	ctx, cancel := context.WithTimeout(ctx, classTimeout)
 	defer cancel()
 	known := map[string]*nodev1.RuntimeClass{}
@@ -85,7 +85,8 @@ func (s *Static) getClass(ctx context.Context, name string) *nodev1.RuntimeClass
 	if err == nil {
 		return class
 	}
-	if class = s.known[name]; class == nil {
+	class = s.known[name]
+	if class == nil {
 		s.cfg.Log.Warn("cannot get runtime class; static pods run without its overhead and scheduling constraints", "object", "RuntimeClass "+name, "err", err)
 	}
 	return class

@@ -24,12 +24,12 @@ type apiClasses struct {
 	changes chan types.UID // the holders to notify
 }
 
-func (c *apiClasses) HoldRuntimeClasses(holder types.UID, names []string) {
+func (c *apiClasses) AcquireRuntimeClasses(user types.UID, names []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !slices.Equal(c.held, names) {
 		select {
-		case c.changes <- holder: // it is known now
+		case c.changes <- user: // it is known now
 		default:
 		}
 	}
@@ -92,14 +92,14 @@ func TestRuntimeClasses(t *testing.T) {
 			api.memory["safe"] = memory
 		}
 		api.mu.Unlock()
-		f.ObjectChanged(f.holder())
+		f.ObjectChanged(f.user())
 	}
 
-	f.ObjectChanged(f.holder()) // no delivery: the active documents are not known yet
+	f.ObjectChanged(f.user()) // no delivery: the active documents are not known yet
 	f.Update(documents(t, classyPod))
 	step("no class", "0")
-	if holder := <-api.changes; holder != f.holder() {
-		t.Errorf("held for %q", holder)
+	if user := <-api.changes; user != f.user() {
+		t.Errorf("acquired for %q", user)
 	}
 	change("64Mi")
 	step("it comes", "64Mi")

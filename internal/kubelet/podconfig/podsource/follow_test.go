@@ -164,7 +164,8 @@ func TestHungServer(t *testing.T) {
 				if delivered != test.pods || api.State().Pods != test.pods {
 					t.Errorf("%d deliveries of %d pods, want %d", delivered, api.State().Pods, test.pods)
 				}
-				if (len(problems) > 0) != (test.problem != "") || len(problems) > 0 && !strings.Contains(problems[0].Message, test.problem) {
+				wrongText := len(problems) > 0 && !strings.Contains(problems[0].Message, test.problem)
+				if (len(problems) > 0) != (test.problem != "") || wrongText {
 					t.Errorf("problems %v, want %q", problems, test.problem)
 				}
 			})

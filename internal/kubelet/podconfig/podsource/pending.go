@@ -23,11 +23,11 @@ type pending struct {
 
 	// mu guards the fields below.
 	mu sync.Mutex
-	// delivered holds the pods that the receiver has.
+	// delivered contains the pods that the receiver has.
 	delivered map[types.UID]bool
 	// full is set while pods is a pending full set.
 	full bool
-	// pods holds new and changed pods. gone is a subset of delivered and disjoint from pods.
+	// pods contains new and changed pods. gone is a subset of delivered and disjoint from pods.
 	pods map[types.UID]*corev1.Pod
 	gone map[types.UID]bool
 }

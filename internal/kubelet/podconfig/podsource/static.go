@@ -26,7 +26,7 @@ type StaticConfig struct {
 	// accounts; a pod with a service account then gets its token. The default, false, is upstream's
 	// rule.
 	AllowAPIReferences bool
-	// Classes provides RuntimeClasses. The source holds those that its pods reference, and their
+	// Classes provides RuntimeClasses. The source acquires the classes that its pods reference, and their
 	// changes must be passed to ObjectChanged.
 	Classes classes
 	// AdoptedUID is called for each pod whose manifest sets no UID. Optional.
@@ -46,9 +46,9 @@ type Static struct {
 
 	// Accessed only by Run's goroutine.
 
-	warned map[types.UID]bool              // pods in the last delivery whose priority warning was logged
-	known  map[string]*nodev1.RuntimeClass // by name: the classes used in the last delivery
-	holds  bool                            // the source holds at least one class
+	warned      map[types.UID]bool              // pods in the last delivery whose priority warning was logged
+	known       map[string]*nodev1.RuntimeClass // by name: the classes used in the last delivery
+	usesClasses bool                            // the source has acquired at least one class
 }
 
 // NewStatic returns the source. Call Run to start it.

@@ -1,7 +1,7 @@
-// Package freezer keeps pods from writing to a claim while its data is copied.
+// Package freezer prevents pods from writing to a claim while its data is copied.
 //
-// A hold on a claim freezes the cgroups of the pods that use it, and keeps others from starting. It
-// never delays a termination: a pod that must stop is thawed, and the hold fails.
+// A lock on a claim freezes the cgroups of the pods that use the claim, and blocks other such pods
+// from starting. A lock never delays a termination: a pod that must stop is thawed, and the lock fails.
 //
 // The package starts no goroutines, and a Freezer is safe for concurrent use.
 package freezer
@@ -31,7 +31,7 @@ const (
 	thawMemory = time.Hour
 )
 
-// ErrInUse is returned for an exclusive hold on a claim that a running pod uses.
+// ErrInUse is returned for an exclusive lock on a claim that a running pod uses.
 var ErrInUse = errors.New("the claim is in use")
 
 // cgroups controls the processes of pods. A pod without a cgroup is never an error.
@@ -45,41 +45,41 @@ type cgroups interface {
 // Config configures a Freezer. All fields are required.
 type Config struct {
 	Cgroups cgroups
-	// Pods returns the pods that may have containers, and Terminating whether one is being stopped.
+	// Pods returns the pods that may have containers. Terminating reports whether a pod is being stopped.
 	Pods        func() []*v1.Pod
 	Terminating func(types.UID) bool
 	Log         *slog.Logger
 }
 
-// A Freezer grants holds on claims.
+// A Freezer grants locks on claims.
 type Freezer struct {
 	cfg Config
 
 	mu     sync.Mutex              // guards the fields below
-	holds  map[string]*hold        // by claim, as NAMESPACE/NAME
+	locks  map[string]*claimLock   // by claim, as NAMESPACE/NAME
 	thawed map[types.UID]time.Time // when the last freeze of a pod ended
 }
 
-type hold struct {
+type claimLock struct {
 	frozen   sets.Set[types.UID] // guarded by Freezer.mu
 	cancel   context.CancelCauseFunc
 	released chan struct{} // closed once its pods are thawed
 }
 
-// New returns a Freezer without holds.
+// New returns a Freezer without locks.
 func New(cfg Config) *Freezer {
-	return &Freezer{cfg: cfg, holds: map[string]*hold{}, thawed: map[types.UID]time.Time{}}
+	return &Freezer{cfg: cfg, locks: map[string]*claimLock{}, thawed: map[types.UID]time.Time{}}
 }
 
-// Recover thaws the pods that an earlier process left frozen. It must not overlap a hold.
+// Recover thaws the pods that an earlier process left frozen. It must not overlap a lock.
 func (f *Freezer) Recover(ctx context.Context) error { return f.cfg.Cgroups.ThawAll(ctx) }
 
-// A Request asks for a hold.
+// A Request asks for a lock.
 type Request struct {
 	Claim string `json:"claim"` // NAMESPACE/NAME
-	// MoreClaims are held along with Claim, such as those that share its directory.
+	// MoreClaims are locked along with Claim. An example is a claim that shares its directory.
 	MoreClaims []string `json:"moreClaims,omitempty"`
-	// Pods use the data through no claim. They are treated like the pods of the claims.
+	// Pods lists the pods that use the data without a claim. They are treated like the pods of the claims.
 	Pods []types.UID `json:"pods,omitempty"`
 	// Exclusive is for replacing the data: no running pod may use the claim.
 	Exclusive bool `json:"exclusive,omitempty"`
@@ -89,21 +89,21 @@ func (r Request) claims() []string { return append([]string{r.Claim}, r.MoreClai
 
 // affects reports whether a pod uses the data of the request.
 func (r Request) affects(pod *v1.Pod) bool {
-	isHeld := func(claim string) bool { return slices.Contains(r.claims(), claim) }
-	return slices.Contains(r.Pods, pod.UID) || slices.ContainsFunc(ClaimsOf(pod), isHeld)
+	isLocked := func(claim string) bool { return slices.Contains(r.claims(), claim) }
+	return slices.Contains(r.Pods, pod.UID) || slices.ContainsFunc(ClaimsOf(pod), isLocked)
 }
 
-// Hold holds a claim while use runs, and passes it the running pods that are frozen. The context of
-// use is cancelled if the hold fails. Hold returns nil only if no pod ran before use returned.
-func (f *Freezer) Hold(ctx context.Context, r Request, use func(ctx context.Context, frozen []*v1.Pod)) (err error) {
+// WithLock locks a claim while use runs, and passes the frozen running pods to use. The context of use is
+// cancelled if the lock fails. WithLock returns nil only if no pod ran before use returned.
+func (f *Freezer) WithLock(ctx context.Context, r Request, use func(ctx context.Context, frozen []*v1.Pod)) (err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	h := &hold{frozen: sets.New[types.UID](), cancel: cancel, released: make(chan struct{})}
-	if err := f.add(r.claims(), h); err != nil {
+	lock := &claimLock{frozen: sets.New[types.UID](), cancel: cancel, released: make(chan struct{})}
+	if err := f.add(r.claims(), lock); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, f.remove(h)) }()
-	running, err := f.freeze(ctx, r, h)
+	defer func() { err = errors.Join(err, f.remove(lock)) }()
+	running, err := f.freeze(ctx, r, lock)
 	if err != nil {
 		return err
 	}
@@ -117,29 +117,29 @@ func (f *Freezer) Hold(ctx context.Context, r Request, use func(ctx context.Cont
 	return context.Cause(ctx)
 }
 
-func (f *Freezer) add(claims []string, h *hold) error {
+func (f *Freezer) add(claims []string, lock *claimLock) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, claim := range claims {
-		if f.holds[claim] != nil {
+		if f.locks[claim] != nil {
 			return fmt.Errorf("another backup, export or import of claim %s is in progress: wait for it to finish", claim)
 		}
 	}
 	for _, claim := range claims {
-		f.holds[claim] = h
+		f.locks[claim] = lock
 	}
 	return nil
 }
 
-// remove ends a hold, and thaws the pods that no other hold has frozen.
-func (f *Freezer) remove(h *hold) (err error) {
+// remove ends a lock, and thaws the pods that no other lock has frozen.
+func (f *Freezer) remove(lock *claimLock) (err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	defer close(h.released)
-	maps.DeleteFunc(f.holds, func(_ string, other *hold) bool { return other == h })
+	defer close(lock.released)
+	maps.DeleteFunc(f.locks, func(_ string, other *claimLock) bool { return other == lock })
 	maps.DeleteFunc(f.thawed, func(_ types.UID, at time.Time) bool { return time.Since(at) > thawMemory })
-	for uid := range h.frozen {
-		if f.holdOfLocked(uid) == nil {
+	for uid := range lock.frozen {
+		if f.frozenByLocked(uid) == nil {
 			err = errors.Join(err, f.cfg.Cgroups.Thaw(uid))
 			f.thawed[uid] = time.Now()
 		}
@@ -147,17 +147,19 @@ func (f *Freezer) remove(h *hold) (err error) {
 	return err
 }
 
-// freeze freezes every pod of the claim, including those that are about to start, and returns the
-// ones that have processes.
-func (f *Freezer) freeze(ctx context.Context, r Request, h *hold) (running []*v1.Pod, _ error) {
+// freeze freezes every pod of the claim, including pods that are about to start, and returns the pods that
+// have processes.
+func (f *Freezer) freeze(ctx context.Context, r Request, lock *claimLock) (running []*v1.Pod, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, freezeTimeout)
 	defer cancel()
 	pods, err := f.awaitTerminations(ctx, r)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, pod := range pods {
-		switch has, err := f.cfg.Cgroups.HasProcesses(pod.UID); {
+		has, err := f.cfg.Cgroups.HasProcesses(pod.UID)
+		switch {
 		case err != nil:
 			return nil, err
 		case has && r.Exclusive:
@@ -166,11 +168,13 @@ func (f *Freezer) freeze(ctx context.Context, r Request, h *hold) (running []*v1
 			running = append(running, pod)
 		}
 	}
+
 	for _, pod := range pods {
 		f.mu.Lock()
-		h.frozen.Insert(pod.UID)
+		lock.frozen.Insert(pod.UID)
 		f.mu.Unlock()
-		if f.cfg.Terminating(pod.UID) { // since the wait, so Release may have missed this hold
+		// The pod may have begun to terminate after the wait above, in which case Release missed this lock.
+		if f.cfg.Terminating(pod.UID) {
 			return nil, errTerminated(pod)
 		}
 		if err := f.cfg.Cgroups.Freeze(ctx, pod.UID); err != nil {
@@ -212,10 +216,11 @@ func ClaimsOf(pod *v1.Pod) (claims []string) {
 	return claims
 }
 
-func (f *Freezer) holdOfLocked(uid types.UID) *hold {
-	for _, h := range f.holds {
-		if h.frozen.Has(uid) {
-			return h
+// frozenByLocked returns a lock that has frozen a pod, or nil. The caller has locked f.mu.
+func (f *Freezer) frozenByLocked(uid types.UID) *claimLock {
+	for _, lock := range f.locks {
+		if lock.frozen.Has(uid) {
+			return lock
 		}
 	}
 	return nil
@@ -225,38 +230,38 @@ func (f *Freezer) holdOfLocked(uid types.UID) *hold {
 func (f *Freezer) FrozenSince(uid types.UID, start time.Time) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.holdOfLocked(uid) != nil || f.thawed[uid].After(start)
+	return f.frozenByLocked(uid) != nil || f.thawed[uid].After(start)
 }
 
 // WaitThawed blocks while a pod is frozen.
 func (f *Freezer) WaitThawed(ctx context.Context, uid types.UID) error {
 	for {
 		f.mu.Lock()
-		h := f.holdOfLocked(uid)
+		lock := f.frozenByLocked(uid)
 		f.mu.Unlock()
-		if h == nil {
+		if lock == nil {
 			return nil
 		}
 		select {
-		case <-h.released:
+		case <-lock.released:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// WaitForClaims blocks while a claim of the pod is held. A pod calls it once its cgroup exists and
-// before it starts a container, so that a hold either stops it here or freezes it.
+// WaitForClaims blocks while a claim of the pod is locked. The pod's worker calls it after the pod's cgroup
+// exists and before a container starts, so that a lock either blocks the pod here or freezes it.
 func (f *Freezer) WaitForClaims(ctx context.Context, pod *v1.Pod) error {
 	for _, claim := range ClaimsOf(pod) {
 		f.mu.Lock()
-		h := f.holds[claim]
+		lock := f.locks[claim]
 		f.mu.Unlock()
-		if h == nil {
+		if lock == nil {
 			continue
 		}
 		select {
-		case <-h.released:
+		case <-lock.released:
 			return f.WaitForClaims(ctx, pod)
 		case <-ctx.Done():
 			return fmt.Errorf("claim %s is being backed up or imported: %w", claim, ctx.Err())
@@ -265,13 +270,13 @@ func (f *Freezer) WaitForClaims(ctx context.Context, pod *v1.Pod) error {
 	return nil
 }
 
-// Release ends the holds that have frozen a pod, and returns once it is thawed. It precedes the
-// pod's termination.
+// Release cancels the locks that have frozen a pod, and returns once the pod is thawed. It is called before
+// the pod is terminated.
 func (f *Freezer) Release(ctx context.Context, pod *v1.Pod) error {
 	f.mu.Lock()
-	for _, h := range f.holds {
-		if h.frozen.Has(pod.UID) {
-			h.cancel(errTerminated(pod))
+	for _, lock := range f.locks {
+		if lock.frozen.Has(pod.UID) {
+			lock.cancel(errTerminated(pod))
 		}
 	}
 	f.mu.Unlock()

@@ -76,11 +76,11 @@ func (w *world) wantFrozen(t *testing.T, want ...types.UID) {
 	}
 }
 
-// hold starts a hold, and returns the function that ends it.
-func (w *world) hold(ctx context.Context, r Request) (end func() error) {
+// lock takes a lock, and returns the function that ends it.
+func (w *world) lock(ctx context.Context, r Request) (end func() error) {
 	done, result := make(chan struct{}), make(chan error, 1)
 	go func() {
-		result <- w.Hold(ctx, r, func(ctx context.Context, _ []*v1.Pod) {
+		result <- w.WithLock(ctx, r, func(ctx context.Context, _ []*v1.Pod) {
 			select {
 			case <-done:
 			case <-ctx.Done():
@@ -103,22 +103,24 @@ func pod(name string, claims ...string) *v1.Pod {
 	return p
 }
 
-func TestOverlappingHolds(t *testing.T) {
+func TestOverlappingLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(pod("both", "a", "b"), pod("one", "a"), pod("other", "c"))
 		before := time.Now()
-		endA, endB := w.hold(t.Context(), Request{Claim: "ns/a"}), w.hold(t.Context(), Request{Claim: "ns/b"})
-		if err := w.hold(t.Context(), Request{Claim: "ns/a"})(); err == nil {
-			t.Error("a claim was held twice")
+		endA, endB := w.lock(t.Context(), Request{Claim: "ns/a"}), w.lock(t.Context(), Request{Claim: "ns/b"})
+		if err := w.lock(t.Context(), Request{Claim: "ns/a"})(); err == nil {
+			t.Error("a claim was locked twice")
 		}
-		if err := w.hold(t.Context(), Request{Claim: "ns/c", Exclusive: true})(); !errors.Is(err, ErrInUse) {
-			t.Errorf("an exclusive hold: got %v, want ErrInUse", err)
+		if err := w.lock(t.Context(), Request{Claim: "ns/c", Exclusive: true})(); !errors.Is(err, ErrInUse) {
+			t.Errorf("an exclusive lock: got %v, want ErrInUse", err)
 		}
 		w.wantFrozen(t, "both", "one")
 		time.Sleep(time.Second)
-		errA := endA()
+		if err := endA(); err != nil {
+			t.Error(err)
+		}
 		w.wantFrozen(t, "both")
-		if err := errors.Join(errA, endB()); err != nil {
+		if err := endB(); err != nil {
 			t.Error(err)
 		}
 		w.wantFrozen(t)
@@ -131,25 +133,28 @@ func TestOverlappingHolds(t *testing.T) {
 func TestNewPodWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
-		end := w.hold(t.Context(), Request{Claim: "ns/a", Exclusive: true})
+		end := w.lock(t.Context(), Request{Claim: "ns/a", Exclusive: true})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		if err := w.WaitForClaims(ctx, pod("new", "b", "a")); err == nil || !strings.Contains(err.Error(), "ns/a") {
-			t.Errorf("during the hold: got %v", err)
+			t.Errorf("during the lock: got %v", err)
 		}
 		started := make(chan error)
 		go func() { started <- w.WaitForClaims(t.Context(), pod("new", "a")) }()
 		synctest.Wait()
-		if err := errors.Join(end(), <-started); err != nil {
+		if err := end(); err != nil {
+			t.Error(err)
+		}
+		if err := <-started; err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-func TestTerminationEndsTheHold(t *testing.T) {
+func TestTerminationEndsTheLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(pod("db", "a"), pod("reader", "a"))
-		end := w.hold(t.Context(), Request{Claim: "ns/a"})
+		end := w.lock(t.Context(), Request{Claim: "ns/a"})
 		if err := w.Release(t.Context(), pod("db", "a")); err != nil {
 			t.Fatal(err)
 		}
@@ -160,11 +165,11 @@ func TestTerminationEndsTheHold(t *testing.T) {
 	})
 }
 
-func TestHoldWaitsForTermination(t *testing.T) {
+func TestLockWaitsForTermination(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(pod("old", "a"), pod("new", "a"))
 		w.terminating.Insert("old")
-		end := w.hold(t.Context(), Request{Claim: "ns/a"})
+		end := w.lock(t.Context(), Request{Claim: "ns/a"})
 		w.wantFrozen(t)
 		w.locked(func() { w.pods = w.pods[1:] })
 		time.Sleep(time.Second)

@@ -24,7 +24,7 @@ type prober interface {
 	Readiness(containerID string) (healthy, known bool)
 }
 
-// An Input holds everything from which a pod's status is computed.
+// An Input contains everything from which a pod's status is computed.
 type Input struct {
 	Pod        *v1.Pod
 	Observed   *observed.Status       // nil if nothing is known to run
@@ -69,6 +69,7 @@ func Compute(in Input) v1.PodStatus {
 			s.Resources = in.Previous.Resources.DeepCopy() // until the containers have been resized
 		}
 	}
+
 	setAddresses(&s, &in)
 	s.InitContainerStatuses = containerStatuses(&in, initContainers)
 	s.ContainerStatuses = containerStatuses(&in, regularContainers)
@@ -113,6 +114,7 @@ func setPhase(s *v1.PodStatus, in *Input) {
 			s.Message = deadlineMessage
 		}
 	}
+
 	in.KillReason.apply(s)
 	if s.Phase == v1.PodPending && lostSandbox(in) {
 		s.Phase = v1.PodFailed
@@ -124,14 +126,18 @@ func setPhase(s *v1.PodStatus, in *Input) {
 		s.Reason = in.Previous.Reason
 		s.Message = in.Previous.Message
 	}
+
+	// A terminal phase is final, unless the kill reason set it before the containers had exited.
 	for _, last := range []*v1.PodStatus{&in.Previous, &in.Pod.Status} {
-		if terminal(last) && (last == &in.Pod.Status || !in.KillReason.appliedTo(last)) {
+		provisional := last == &in.Previous && in.KillReason.appliedTo(last)
+		if terminal(last) && !provisional {
 			s.Phase = last.Phase
 			s.Reason = last.Reason
 			s.Message = last.Message
 			return
 		}
 	}
+
 	if s.Phase == in.Previous.Phase && s.Reason == "" {
 		s.Reason = cmp.Or(in.Previous.Reason, in.Pod.Status.Reason)
 		s.Message = cmp.Or(in.Previous.Message, in.Pod.Status.Message)
@@ -144,7 +150,10 @@ const sandboxLostMessage = "The pod's sandbox stopped before all of its containe
 // would repeat the containers that have run, which their restart policy forbids.
 func lostSandbox(in *Input) bool {
 	o := in.Observed
-	if o == nil || len(o.Sandboxes) == 0 || len(o.Containers) == 0 || o.Running() || in.Ended {
+	if o == nil || len(o.Sandboxes) == 0 || len(o.Containers) == 0 {
+		return false // the pod has not run yet
+	}
+	if o.Running() || in.Ended {
 		return false
 	}
 	return !slices.ContainsFunc(in.Pod.Spec.Containers, func(c v1.Container) bool { return podutil.IsContainerRestartable(in.Pod.Spec, c) })
@@ -170,6 +179,7 @@ func phase(s *v1.PodStatus, in *Input) v1.PodPhase {
 			t.addInit(state, c, &in.Pod.Spec)
 		}
 	}
+
 	for i := range in.Pod.Spec.Containers {
 		c := &in.Pod.Spec.Containers[i]
 		t.add(stateOf(s.ContainerStatuses, c.Name), c, &in.Pod.Spec)
@@ -220,7 +230,9 @@ func (t *tally) addSidecar(cs *v1.ContainerStatus) {
 		t.unknown++
 	case cs.State.Running != nil:
 		t.running++
-		t.sidecarPending = t.sidecarPending || cs.Started == nil || !*cs.Started
+		if cs.Started == nil || !*cs.Started {
+			t.sidecarPending = true
+		}
 	case lastTermination(cs) != nil: // an exited sidecar does not count
 	case cs.State.Waiting != nil:
 		t.waiting++
@@ -307,6 +319,7 @@ func setAddresses(s *v1.PodStatus, in *Input) {
 	if len(s.HostIPs) > 0 {
 		s.HostIP = s.HostIPs[0].IP
 	}
+
 	var ips []string
 	if in.Observed != nil {
 		ips = in.Observed.IPs
@@ -314,6 +327,7 @@ func setAddresses(s *v1.PodStatus, in *Input) {
 	if in.Pod.Spec.HostNetwork && len(ips) == 0 {
 		ips = in.HostIPs
 	}
+
 	primaryIs6 := len(in.HostIPs) > 0 && is6(in.HostIPs[0])
 	for _, want6 := range []bool{primaryIs6, !primaryIs6} {
 		for _, ip := range ips {
@@ -323,6 +337,7 @@ func setAddresses(s *v1.PodStatus, in *Input) {
 			}
 		}
 	}
+
 	if len(s.PodIPs) == 0 && in.Ended {
 		s.PodIPs = slices.Clone(in.Previous.PodIPs)
 	}

@@ -39,6 +39,7 @@ func conditions(s *v1.PodStatus, in *Input) []v1.PodCondition {
 			all = append(all, c)
 		}
 	}
+
 	containers := containersReady(s, in)
 	own := []v1.PodCondition{
 		readyToStart(in), initialized(s, in), ready(in, containers, all), containers,
@@ -50,6 +51,7 @@ func conditions(s *v1.PodStatus, in *Input) []v1.PodCondition {
 		all = slices.DeleteFunc(all, func(c v1.PodCondition) bool { return c.Type == v1.DisruptionTarget })
 		own = append(own, in.KillReason.condition())
 	}
+
 	for i := range own {
 		c := &own[i]
 		c.ObservedGeneration = cmp.Or(c.ObservedGeneration, in.Pod.Generation)
@@ -138,6 +140,7 @@ func initialized(s *v1.PodStatus, in *Input) v1.PodCondition {
 			incomplete = append(incomplete, c.Name)
 		}
 	}
+
 	if s.Phase == v1.PodSucceeded && len(unknown) == 0 {
 		yes.Reason = podCompleted
 		return yes
@@ -147,10 +150,12 @@ func initialized(s *v1.PodStatus, in *Input) v1.PodCondition {
 			return yes
 		}
 	}
+
 	if podutil.AllContainersCouldRestart(&in.Pod.Spec) && isTrue(&in.Previous, v1.PodInitialized) {
 		return yes // stays true even when the init containers run again
 	}
-	if no.Message = containersMessage(unknown, "incomplete", incomplete); no.Message != "" {
+	no.Message = containersMessage(unknown, "incomplete", incomplete)
+	if no.Message != "" {
 		return no
 	}
 	return yes
@@ -164,6 +169,7 @@ func containersReady(s *v1.PodStatus, in *Input) v1.PodCondition {
 		c.Reason = unknownContainerStatuses
 		return c
 	}
+
 	var unknown, unready []string
 	check := func(statuses []v1.ContainerStatus, name string) {
 		switch cs := stateOf(statuses, name); {
@@ -173,11 +179,13 @@ func containersReady(s *v1.PodStatus, in *Input) v1.PodCondition {
 			unready = append(unready, name)
 		}
 	}
+
 	for i := range in.Pod.Spec.InitContainers {
 		if ic := &in.Pod.Spec.InitContainers[i]; podutil.IsRestartableInitContainer(ic) {
 			check(s.InitContainerStatuses, ic.Name)
 		}
 	}
+
 	for i := range in.Pod.Spec.Containers {
 		check(s.ContainerStatuses, in.Pod.Spec.Containers[i].Name)
 	}

@@ -92,7 +92,7 @@ func runs(o *observed.Status, name string) []*observed.ContainerStatus {
 	return found
 }
 
-// A containerInput holds everything from which one container's status is computed.
+// A containerInput contains everything from which one container's status is computed.
 type containerInput struct {
 	*Input
 	spec  *v1.Container
@@ -126,7 +126,8 @@ func (c *containerInput) mayBeReplaced() bool {
 	if !c.Interim || c.group != regularContainers || c.Pod.DeletionTimestamp != nil {
 		return false
 	}
-	if run.State != observed.Exited || c.old == nil || c.old.State.Running == nil || podutil.ContainerShouldRestart(*c.spec, c.Pod.Spec, run.ExitCode) {
+	justExited := run.State == observed.Exited && c.old != nil && c.old.State.Running != nil
+	if !justExited || podutil.ContainerShouldRestart(*c.spec, c.Pod.Spec, run.ExitCode) {
 		return false
 	}
 	return run.Hash != criconfig.Hash(c.spec) || podutil.IsContainerRestartable(c.Pod.Spec, *c.spec)
@@ -151,6 +152,7 @@ func (c *containerInput) fromRuntime() v1.ContainerStatus {
 	if c.Progress != nil && c.old != nil && c.old.ContainerID == s.ContainerID && c.old.Resources != nil {
 		s.Resources = c.old.Resources.DeepCopy() // unchanged until the resize completes
 	}
+
 	switch {
 	case len(c.ran) > 1:
 		s.LastTerminationState = c.state(c.ran[1])
@@ -160,6 +162,7 @@ func (c *containerInput) fromRuntime() v1.ContainerStatus {
 	default:
 		s.LastTerminationState = c.old.LastTerminationState
 	}
+
 	if run.State == observed.Unknown && c.old != nil && c.old.State.Running != nil {
 		// The container was running and no longer is. Reporting it as waiting would make a run-once
 		// pod run twice.
@@ -196,6 +199,7 @@ func (c *containerInput) withoutRuntime() v1.ContainerStatus {
 	if c.old != nil && c.old.State.Terminated != nil {
 		return *c.old.DeepCopy()
 	}
+
 	first := reason.ContainerCreating
 	if len(c.Pod.Spec.InitContainers) > 0 {
 		first = reason.PodInitializing
@@ -209,6 +213,7 @@ func (c *containerInput) withoutRuntime() v1.ContainerStatus {
 		s.RestartCount = c.old.RestartCount
 		s.LastTerminationState = *c.old.LastTerminationState.DeepCopy()
 	}
+
 	switch {
 	case c.group == initContainers && !podutil.IsRestartableInitContainer(c.spec) && regularCreated(c.Input):
 		s.State = v1.ContainerState{Terminated: &v1.ContainerStateTerminated{Reason: reason.Completed, Message: lostInit}}
@@ -271,7 +276,7 @@ func (c *containerInput) shouldStart() bool {
 
 // setReady sets Started and Ready. An init container is ready once it has succeeded; other
 // containers when they are running and their probes succeed. Before the first probe result a
-// container keeps its previously reported state, so that a kubelet restart does not make pods
+// container retains its previously reported state, so that a kubelet restart does not make pods
 // unready.
 func (c *containerInput) setReady(s *v1.ContainerStatus) {
 	if c.group == initContainers && !podutil.IsRestartableInitContainer(c.spec) {
@@ -284,17 +289,25 @@ func (c *containerInput) setReady(s *v1.ContainerStatus) {
 		s.Ready = false
 		return
 	}
+
 	same := c.old != nil && c.old.ContainerID == s.ContainerID
 	id := c.ran[0].ID
 	started := c.spec.StartupProbe == nil || c.Probes == nil
 	if !started {
 		healthy, known := c.Probes.Startup(id)
-		started = healthy || !known && same && c.old.Started != nil && *c.old.Started
+		started = healthy
+		if !known {
+			started = same && c.old.Started != nil && *c.old.Started
+		}
 	}
+
 	ready := started && c.group != ephemeralContainers
 	if ready && c.spec.ReadinessProbe != nil && c.Probes != nil {
 		healthy, known := c.Probes.Readiness(id)
-		ready = healthy || !known && same && c.old.Ready
+		ready = healthy
+		if !known {
+			ready = same && c.old.Ready
+		}
 	}
 	s.Started = &started
 	s.Ready = ready

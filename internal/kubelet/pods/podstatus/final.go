@@ -8,9 +8,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// final returns the last status of a pod that has stopped for good, like upstream's TerminatePod. A
-// container whose exit is unknown counts as failed. The phase becomes terminal, except for a static
-// pod, which may be started again.
+// final returns the last status of a pod that has stopped permanently, like upstream's TerminatePod. A
+// container whose exit is unknown counts as failed. The phase becomes terminal, except for a static pod, which
+// may be started again.
 func final(pod *v1.Pod, last *v1.PodStatus, now metav1.Time) v1.PodStatus {
 	s := *last.DeepCopy()
 	if wasInitialized(pod, &s) {
@@ -35,7 +35,9 @@ func unready(s *v1.PodStatus, now metav1.Time) {
 	}
 	for i := range s.Conditions {
 		c := &s.Conditions[i]
-		if (c.Type == v1.PodReady || c.Type == v1.ContainersReady) && (c.Status == v1.ConditionTrue || c.Reason != why) {
+		isReadiness := c.Type == v1.PodReady || c.Type == v1.ContainersReady
+		outdated := c.Status == v1.ConditionTrue || c.Reason != why
+		if isReadiness && outdated {
 			if c.Status != v1.ConditionFalse {
 				c.LastTransitionTime = now
 			}

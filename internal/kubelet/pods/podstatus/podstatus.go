@@ -109,7 +109,7 @@ type entry struct {
 	observedAt time.Time              // of the observation from which status was computed
 	waits      map[string]reason.Wait // as last reported
 	ended      bool                   // as of the last report, nothing runs or will run again
-	interim    *observed.Status       // the last observation passed to Refresh; nil once a report is as new
+	interim    *observed.Status       // the last observation passed to Refresh; nil once a report is at least as new
 
 	pending    *allocation.Pending  // a pending resize; nil if none
 	wanted     *v1.Pod              // with pending: the pod with the requested resources
@@ -162,6 +162,7 @@ func (m *Manager) report(in Input) v1.PodStatus {
 		e.rejected = true
 		m.setLocked(e, pod, *e.previous(pod).DeepCopy())
 	}
+
 	if e.rejected {
 		return *e.status.DeepCopy()
 	}
@@ -255,8 +256,8 @@ func (m *Manager) Reject(pod *v1.Pod, why, message string) {
 	m.notAdmitted(pod, v1.PodFailed, why, rejectedText+message)
 }
 
-// Hold is like Reject, but leaves the pod Pending, so that its controller does not replace it.
-func (m *Manager) Hold(pod *v1.Pod, why, message string) {
+// Block is like Reject, but leaves the pod Pending, so that its controller does not replace it.
+func (m *Manager) Block(pod *v1.Pod, why, message string) {
 	m.notAdmitted(pod, v1.PodPending, why, message)
 }
 
@@ -379,13 +380,13 @@ func (e *entry) setAPI(pod *v1.Pod) bool {
 	return true
 }
 
-// Forget drops every pod for which keep returns false. It is meant for pods that have neither a
+// Forget drops every pod for which retain returns false. It is meant for pods that have neither a
 // source nor a worker.
-func (m *Manager) Forget(keep func(uid types.UID) bool) {
+func (m *Manager) Forget(retain func(uid types.UID) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for uid, e := range m.entries {
-		if !e.sending && !keep(uid) {
+		if !e.sending && !retain(uid) {
 			e.dirty = false // next drops it from the queue
 			delete(m.entries, uid)
 		}
@@ -401,10 +402,10 @@ func (m *Manager) entryLocked(uid types.UID) *entry {
 	return e
 }
 
-// previous returns the base for the next status: the last computed one, or else what a previous
-// kubelet process reported to the API. A terminal mirror is ignored, as if it had arrived late:
-// any client may have written it, and only the runtime says whether a static pod has completed. The
-// result must not be modified.
+// previous returns the base for the next status: the last computed status, or else what a previous kubelet
+// process reported to the API. A mirror pod with a terminal phase is ignored, because any client may have
+// written that phase, and only the runtime knows whether a static pod has completed. The result must not be
+// modified.
 func (e *entry) previous(pod *v1.Pod) *v1.PodStatus {
 	switch {
 	case e.pod != nil:

@@ -21,7 +21,11 @@ func (m *Manager) Refresh(uid types.UID, status *observed.Status) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e := m.entries[uid]
-	if e == nil || e.pod == nil || e.rejected || e.finished || e.ended || status.Time.Before(e.observedAt) {
+	if e == nil || e.pod == nil {
+		return
+	}
+	isOver := e.rejected || e.finished || e.ended
+	if isOver || status.Time.Before(e.observedAt) {
 		return
 	}
 	in.Pod = e.pod
@@ -47,7 +51,8 @@ func withoutStarting(pod *v1.Pod, status *observed.Status, reported *v1.PodStatu
 		}
 		spec := criconfig.Container(pod, c.Name)
 		hasHook := spec != nil && spec.Lifecycle != nil && spec.Lifecycle.PostStart != nil
-		return c.State == observed.Created || c.State == observed.Running && hasHook
+		mayBeInHook := c.State == observed.Running && hasHook
+		return c.State == observed.Created || mayBeInHook
 	})
 	return &filtered
 }

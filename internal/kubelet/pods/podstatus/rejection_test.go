@@ -38,7 +38,7 @@ func TestHold(t *testing.T) {
 		defer w.stop()
 		w.running.Store(false)
 		w.Observe(w.api.get("web"))
-		w.Hold(w.api.get("web"), "UnsupportedField", "spec.resourceClaims")
+		w.Block(w.api.get("web"), "UnsupportedField", "spec.resourceClaims")
 		synctest.Wait()
 		if s := w.api.get("web").Status; s.Phase != v1.PodPending || s.Reason != "UnsupportedField" || s.Message != "spec.resourceClaims" {
 			t.Errorf("got %s, %q, %q", s.Phase, s.Reason, s.Message)

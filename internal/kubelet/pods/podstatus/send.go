@@ -114,6 +114,7 @@ func (m *Manager) complete(j *job, api *v1.Pod, err error) {
 	if api != nil {
 		e.setAPI(api) // the watch may already have delivered a newer version
 	}
+
 	again := e.dirty || err != nil // dirty if it changed while in flight
 	e.dirty = false
 	if err == nil {
@@ -159,7 +160,8 @@ func (m *Manager) syncStatus(ctx context.Context, j *job) (*v1.Pod, error) {
 		if isGone(err) {
 			j.gone = true
 			return nil, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, fmt.Errorf("patch status of pod %s/%s: %w", api.Namespace, api.Name, err)
 		}
 		j.futile = nil
@@ -168,10 +170,13 @@ func (m *Manager) syncStatus(ctx context.Context, j *job) (*v1.Pod, error) {
 		}
 		api = response
 	}
+
 	// Like upstream, delete only after the API shows a terminal phase.
-	if !j.finished || j.mirror || api.DeletionTimestamp == nil || !terminal(&api.Status) {
+	awaitsDeletion := j.finished && !j.mirror && api.DeletionTimestamp != nil
+	if !awaitsDeletion || !terminal(&api.Status) {
 		return response, nil
 	}
+
 	err = pods.Delete(ctx, api.Name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(0)),
 		Preconditions:      metav1.NewUIDPreconditions(string(api.UID)),
@@ -197,11 +202,13 @@ func merge(old, status v1.PodStatus, running bool) v1.PodStatus {
 			all = append(all, c)
 		}
 	}
+
 	for _, c := range status.Conditions {
 		if slices.Contains(kubeletConditions, c.Type) {
 			all = append(all, c)
 		}
 	}
+
 	status.Conditions = withDisruption(all, &status, terminal(&status) && !running)
 	status.NominatedNodeName = old.NominatedNodeName
 	status.ResourceClaimStatuses = old.ResourceClaimStatuses

@@ -11,7 +11,9 @@ import (
 // they can restart without the API server.
 func (l *Loop) Admitted() (pods []*v1.Pod, seen bool) {
 	l.mu.Lock()
-	all, rejected, seen := l.mu.pods, l.mu.rejected, l.mu.seen
+	all := l.mu.pods
+	rejected := l.mu.rejected
+	seen = l.mu.seen
 	l.mu.Unlock()
 	for _, p := range all {
 		if _, ok := rejected[p.UID]; !ok && !staticpod.IsStatic(p) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
@@ -87,12 +88,14 @@ func (l *Loop) add(pods []*v1.Pod, restored bool) {
 		return cmp.Compare(a.CreationTimestamp.Unix(), b.CreationTimestamp.Unix())
 	})
 	// Adopt all allocations first: each uses capacity that another pod's resize may request.
-	l.adoptAllocations(slices.DeleteFunc(slices.Clone(pods), func(p *v1.Pod) bool { return !running.Has(p.UID) }))
+	alreadyRunning := slices.DeleteFunc(slices.Clone(pods), func(p *v1.Pod) bool { return !running.Has(p.UID) })
+	l.adoptAllocations(alreadyRunning)
 	for _, p := range pods {
 		l.observe(p)
 		p = l.allocated(p)
 		l.setPod(p)
-		if !restored && !running.Has(p.UID) && !mustTerminate(p) && !l.admit(p) {
+		needsAdmission := !restored && !running.Has(p.UID) && !mustTerminate(p)
+		if needsAdmission && !l.admit(p) {
 			continue
 		}
 		l.start(p)
@@ -105,7 +108,8 @@ func (l *Loop) create(p *v1.Pod) {
 	if staticpod.IsStatic(p) {
 		known := l.states()
 		for _, o := range l.cfg.Runtime.Pods() {
-			if o.UID == p.UID || o.Namespace != p.Namespace || o.Name != p.Name || l.pods[o.UID] != nil {
+			sameName := o.Namespace == p.Namespace && o.Name == p.Name
+			if !sameName || o.UID == p.UID || l.pods[o.UID] != nil {
 				continue
 			}
 			if _, ok := known[o.UID]; !ok {
@@ -127,7 +131,7 @@ func (l *Loop) update(p *v1.Pod) {
 		}
 		return
 	}
-	if l.held(p) && !mustTerminate(p) {
+	if l.staysPending(p) && !mustTerminate(p) {
 		return
 	}
 	if l.pendingAdmission.Has(p.UID) && mustTerminate(p) {
@@ -135,10 +139,16 @@ func (l *Loop) update(p *v1.Pod) {
 		l.start(p) // terminates at once, without admission
 		return
 	}
-	if l.awaitingDependencies[p.UID] != nil || l.awaitingPreemption[p.UID] != nil || l.pendingAdmission.Has(p.UID) {
+	if l.waitsToStart(p.UID) {
 		return // the latest version is used when the pod starts
 	}
 	l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Update, Pod: p, Mirror: l.mirrorOf(p)})
+}
+
+// waitsToStart reports whether a pod's start waits for its admission, for its dependencies or for
+// preempted pods to terminate.
+func (l *Loop) waitsToStart(uid types.UID) bool {
+	return l.pendingAdmission.Has(uid) || l.awaitingDependencies[uid] != nil || l.awaitingPreemption[uid] != nil
 }
 
 // reconcile handles a change to a pod's status in the API. Conditions set by other components may
@@ -170,15 +180,16 @@ func (l *Loop) remove(p *v1.Pod) {
 	l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Remove, Pod: p})
 }
 
-// admit runs admission and reports whether the pod was admitted. A rejected API pod is killed, as
-// upstream does, and its controller creates a replacement. A static pod has no controller, so
-// housekeeping retries its admission. See also held.
+// admit runs admission and reports whether the pod was admitted. A rejected API pod is killed, as upstream
+// does, and its controller creates a replacement. A static pod has no controller, so housekeeping retries its
+// admission. See also staysPending.
 func (l *Loop) admit(p *v1.Pod) bool {
 	v := l.cfg.Admit(p, l.active(p))
 	if v.Wait {
 		l.pendingAdmission.Insert(p.UID)
 		return false
 	}
+
 	l.pendingAdmission.Delete(p.UID)
 	was, before := l.rejected[p.UID]
 	if v.Reason == "" || len(v.Preempt) > 0 {
@@ -190,17 +201,20 @@ func (l *Loop) admit(p *v1.Pod) bool {
 		}
 		return true
 	}
+
 	now := rejection{v.Reason, v.Message}
 	l.rejected[p.UID] = now
 	if before && was == now {
 		return false
 	}
+
 	l.cfg.Log.Warn("pod rejected", "pod", fullName(p), "podUID", p.UID, "reason", v.Reason, "detail", v.Message)
 	l.cfg.Recorder.Event(p, v1.EventTypeWarning, v.Reason, v.Message)
-	if l.held(p) {
-		l.cfg.Statuses.Hold(p, v.Reason, v.Message)
+	if l.staysPending(p) {
+		l.cfg.Statuses.Block(p, v.Reason, v.Message)
 		return false
 	}
+
 	l.cfg.Statuses.Reject(p, v.Reason, v.Message)
 	if !staticpod.IsStatic(p) {
 		l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: p})
@@ -208,11 +222,11 @@ func (l *Loop) admit(p *v1.Pod) bool {
 	return false
 }
 
-// held reports whether an API pod was rejected for an unsupported feature. Such a pod stays Pending
-// and gets no worker until it must terminate. The scheduler does not know the limitation, so each
-// replacement of a failed pod would fail too, without end. A pod that has run under another kubelet
-// fails instead: it cannot return to Pending, and must stop being ready.
-func (l *Loop) held(p *v1.Pod) bool {
+// staysPending reports whether an API pod was rejected for an unsupported feature. Such a pod stays Pending
+// and gets no worker until it must terminate. The scheduler does not know the limitation, so each replacement
+// of a failed pod would fail too, without end. A pod that has run under another kubelet fails instead: it
+// cannot return to Pending, and must stop being ready.
+func (l *Loop) staysPending(p *v1.Pod) bool {
 	return l.rejected[p.UID].reason == reason.UnsupportedField && !staticpod.IsStatic(p) && p.Status.Phase != v1.PodRunning
 }
 
@@ -221,7 +235,10 @@ func (l *Loop) held(p *v1.Pod) bool {
 func (l *Loop) retryPendingAdmissions() {
 	for uid := range l.pendingAdmission {
 		p := l.pods[uid]
-		if p != nil && (mustTerminate(p) || l.admit(p)) {
+		if p == nil {
+			continue
+		}
+		if mustTerminate(p) || l.admit(p) {
 			l.pendingAdmission.Delete(uid)
 			l.start(p)
 		}
@@ -229,13 +246,14 @@ func (l *Loop) retryPendingAdmissions() {
 	l.publish()
 }
 
-// active returns the pods that hold node resources, except one.
+// active returns the pods that use node resources, other than except.
 func (l *Loop) active(except *v1.Pod) []*v1.Pod {
 	states := l.states()
 	var active []*v1.Pod
 	for uid, p := range l.pods {
 		_, rejected := l.rejected[uid]
-		if uid == except.UID || rejected || lifecycle.Terminal(p) || states[uid].State >= lifecycle.Terminated {
+		terminated := lifecycle.Terminal(p) || states[uid].State >= lifecycle.Terminated
+		if uid == except.UID || rejected || terminated {
 			continue
 		}
 		active = append(active, p)
@@ -274,6 +292,7 @@ func (l *Loop) handleMirrors(op desired.Op, mirrors []*v1.Pod) {
 	for _, p := range l.terminating(lifecycle.Finished) {
 		terminating[fullName(p)] = append(terminating[fullName(p)], p)
 	}
+
 	l.staticVersion++
 	for _, m := range mirrors {
 		name := fullName(m)
@@ -308,7 +327,9 @@ func (l *Loop) terminating(last lifecycle.State) []*v1.Pod {
 // setMirrors passes the current static and mirror pods to the mirror pod manager.
 func (l *Loop) setMirrors() {
 	l.lastMirrorSync = mirrorState{l.staticVersion, l.allSeen()}
-	l.cfg.Mirrors.Set(slices.Collect(maps.Values(l.static)), l.removedStaticPods(), slices.Collect(maps.Values(l.mirrors)), l.allSeen())
+	static := slices.Collect(maps.Values(l.static))
+	mirrors := slices.Collect(maps.Values(l.mirrors))
+	l.cfg.Mirrors.Set(static, l.removedStaticPods(), mirrors, l.allSeen())
 }
 
 func (l *Loop) allSeen() bool { return l.cfg.Desired.SeenAllSources(l.seen) }

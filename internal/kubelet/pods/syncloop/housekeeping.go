@@ -22,6 +22,7 @@ func (l *Loop) housekeep(orphans bool) {
 		l.admitResizes()
 		l.publish()
 	}
+
 	l.addMissing()
 	if l.syncOrder() {
 		l.publish()
@@ -30,6 +31,7 @@ func (l *Loop) housekeep(orphans bool) {
 		l.setMirrors()
 		return // a source that has not reported yet may own any existing pod
 	}
+
 	l.cfg.Workers.SyncKnown(func(uid types.UID) bool { return l.pods[uid] != nil || l.deferredStops[uid] != nil })
 	if orphans {
 		l.terminateOrphans()
@@ -60,19 +62,23 @@ func (l *Loop) addMissing() {
 		if _, working := states[uid]; working {
 			continue
 		}
-		if _, rejected := l.rejected[uid]; !rejected && l.awaitingDependencies[uid] == nil && l.awaitingPreemption[uid] == nil && !l.pendingAdmission.Has(uid) {
+		_, rejected := l.rejected[uid]
+		if !rejected && !l.waitsToStart(uid) {
 			l.start(p)
 		}
 	}
 }
 
 // terminateOrphans stops and removes the pods that only the runtime knows. A desired pod that still
-// waits for its dependencies is not an orphan: the runtime may hold its containers from before a
+// waits for its dependencies is not an orphan: the runtime may have its containers from before a
 // reboot, and its files must be retained.
 func (l *Loop) terminateOrphans() {
 	states := l.states()
 	for _, o := range l.cfg.Runtime.Pods() {
-		if _, working := states[o.UID]; !working && l.pods[o.UID] == nil && len(o.Sandboxes)+len(o.Containers) > 0 {
+		_, hasWorker := states[o.UID]
+		isDesired := l.pods[o.UID] != nil
+		inRuntime := len(o.Sandboxes)+len(o.Containers) > 0
+		if inRuntime && !hasWorker && !isDesired {
 			l.cfg.Log.Info("terminating orphaned pod", "pod", o.Namespace+"/"+o.Name, "podUID", o.UID)
 			l.cfg.Workers.Update(orphan(&o))
 		}

@@ -76,6 +76,7 @@ func (l *Loop) syncOrder() (changed bool) {
 			l.reportDependencyWait(p, why)
 		}
 	}
+
 	for uid, p := range l.deferredStops {
 		if !l.hasTerminatingDependents(p) {
 			delete(l.deferredStops, uid)

@@ -45,7 +45,7 @@ func (l *Loop) publish() {
 }
 
 // published returns the desired pods ordered by namespace and name, given the previous list and the
-// pods touched since. It does not modify before, which readers may still hold. A few changes cost a
+// pods touched since. It does not modify before, which readers may still use. A few changes cost a
 // copy rather than a sort.
 func published(before []*v1.Pod, wanted map[types.UID]*v1.Pod, touched []*v1.Pod) []*v1.Pod {
 	if len(touched) == 0 {

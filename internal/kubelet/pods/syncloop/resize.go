@@ -46,7 +46,7 @@ func (r *resize) problem() health.Problem {
 // requested resize for admitResizes. Static pods are returned unchanged: editing their resources
 // creates a new pod.
 func (l *Loop) allocated(p *v1.Pod) *v1.Pod {
-	if staticpod.IsStatic(p) || l.held(p) {
+	if staticpod.IsStatic(p) || l.staysPending(p) {
 		return p
 	}
 	started := l.pods[p.UID]
@@ -54,17 +54,18 @@ func (l *Loop) allocated(p *v1.Pod) *v1.Pod {
 		return p
 	}
 	if mustTerminate(p) || !allocation.Differs(p, started) {
-		current := allocation.Keep(p, started)
+		current := allocation.Preserve(p, started)
 		l.forgetResize(current)
 		return current
 	}
+
 	r := l.resizes[p.UID]
 	if r == nil {
 		r = &resize{since: time.Now()}
 		l.resizes[p.UID] = r
 	}
 	r.wanted = p
-	current := allocation.Keep(p, started)
+	current := allocation.Preserve(p, started)
 	if r.pending.Generation != p.Generation {
 		// Until the resize is admitted or deferred, the status must not report this generation as
 		// observed, or clients would consider the resize complete.
@@ -86,7 +87,7 @@ func (l *Loop) forgetResize(p *v1.Pod) {
 func (l *Loop) adoptAllocations(pods []*v1.Pod) {
 	for _, p := range pods {
 		if !staticpod.IsStatic(p) && l.pods[p.UID] == nil {
-			l.setPod(allocation.Keep(p, allocation.FromStatus(p)))
+			l.setPod(allocation.Preserve(p, allocation.FromStatus(p)))
 		}
 	}
 }
@@ -176,11 +177,11 @@ func (l *Loop) postponeResize(r *resize, conditionReason, eventReason, message s
 	emitted := r.pending.Generation
 	r.pending = now
 	l.cfg.Resizes.SetPending(p, &now)
-	if emitted == now.Generation || l.awaitingDependencies[uid] != nil || l.awaitingPreemption[uid] != nil || l.pendingAdmission.Has(uid) {
+	if emitted == now.Generation || l.waitsToStart(uid) {
 		l.cfg.Workers.Trigger(uid)
 		return
 	}
-	current := allocation.Keep(p, l.pods[uid])
+	current := allocation.Preserve(p, l.pods[uid])
 	l.setPod(current)
 	l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Update, Pod: current})
 }

@@ -12,7 +12,7 @@
 //     admission.
 //   - An API pod with an unsupported feature stays Pending, so that its controller
 //     does not replace it in a loop.
-//   - A pod keeps the resources it was admitted with until a resize is admitted.
+//   - A pod retains the resources it was admitted with until a resize is admitted.
 //   - A static pod starts only after older pods of the same name have terminated,
 //     including those created by a previous kubelet process.
 //   - A critical pod that preempts others starts once they have terminated.
@@ -59,14 +59,14 @@ type statuses interface {
 	Observe(pod *v1.Pod)
 	ObserveMirror(static, mirror *v1.Pod)
 	Reject(pod *v1.Pod, reason, message string)
-	Hold(pod *v1.Pod, reason, message string)
+	Block(pod *v1.Pod, reason, message string)
 	Admit(uid types.UID)
 }
 
 // statusStore accesses the statuses that the status manager has stored.
 type statusStore interface {
 	Get(uid types.UID) (v1.PodStatus, bool)
-	Forget(keep func(uid types.UID) bool)
+	Forget(retain func(uid types.UID) bool)
 	// SetKillReason records why the node kills a pod that is still desired.
 	SetKillReason(uid types.UID, reason, message string, disrupted bool)
 }
@@ -108,7 +108,7 @@ type Config struct {
 	// NodeRefreshed is like Decided, for admissions that wait for the Node to be read again.
 	NodeRefreshed <-chan struct{}
 
-	// Admit decides whether the node admits pod next to others, the pods that hold resources. Nil
+	// Admit decides whether the node admits pod next to others, the pods that use resources. Nil
 	// admits every pod.
 	Admit func(pod *v1.Pod, others []*v1.Pod) Verdict
 	// CheckResize returns an error for a resize that the node can never apply. Optional.
@@ -144,6 +144,7 @@ func (c Config) withDefaults() Config {
 	if c.Preempted == nil {
 		c.Preempted = func(string) {}
 	}
+
 	if c.Published == nil {
 		c.Published = func() {}
 	}
@@ -153,6 +154,7 @@ func (c Config) withDefaults() Config {
 	if c.Resizes == nil {
 		c.Resizes = noResizes{}
 	}
+
 	c.Housekeeping = cmp.Or(c.Housekeeping, 2*time.Second)
 	c.ListPoll = cmp.Or(c.ListPoll, 20*time.Millisecond)
 	c.StallAfter = cmp.Or(c.StallAfter, 5*time.Minute)
@@ -257,6 +259,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	if !l.waitForList(ctx) {
 		return nil
 	}
+
 	l.reserveNames()
 	if l.cfg.Sweep != nil {
 		wg.Go(func() { l.runSweeper(ctx) })

@@ -167,7 +167,7 @@ func (w *world) ObserveMirror(p, m *v1.Pod) {
 
 func (w *world) Reject(p *v1.Pod, why, _ string) { w.record("reject %s %s", p.UID, why) }
 
-func (w *world) Hold(p *v1.Pod, why, _ string) { w.record("hold %s %s", p.UID, why) }
+func (w *world) Block(p *v1.Pod, why, _ string) { w.record("hold %s %s", p.UID, why) }
 
 func (w *world) SetPending(_ *v1.Pod, pending *allocation.Pending) {
 	w.mu.Lock()

@@ -13,11 +13,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// An assignment holds the exclusive CPUs of a pod's containers, by name. It is not modified once it
+// An assignment contains the exclusive CPUs of a pod's containers, by name. It is not modified once it
 // has been stored.
 type assignment map[string]cpuset.CPUSet
 
-// cpus returns all CPUs that the pod holds.
+// cpus returns all CPUs that are assigned to the pod.
 func (a assignment) cpus() cpuset.CPUSet {
 	return cpuset.New().Union(slices.Collect(maps.Values(a))...)
 }
@@ -25,7 +25,7 @@ func (a assignment) cpus() cpuset.CPUSet {
 // within returns the entries of a that use only the given CPUs.
 func (a assignment) within(cpus cpuset.CPUSet) assignment {
 	out := maps.Clone(a)
-	maps.DeleteFunc(out, func(_ string, held cpuset.CPUSet) bool { return !held.IsSubsetOf(cpus) })
+	maps.DeleteFunc(out, func(_ string, assigned cpuset.CPUSet) bool { return !assigned.IsSubsetOf(cpus) })
 	return out
 }
 
@@ -45,7 +45,8 @@ func requestsOf(pod *v1.Pod) []request {
 	var requests []request
 	for i, c := range criconfig.Containers(pod) {
 		if milli := c.Resources.Requests.Cpu().MilliValue(); milli > 0 && milli%1000 == 0 {
-			requests = append(requests, request{c.Name, int(milli / 1000), i < len(pod.Spec.InitContainers) && !criconfig.IsSidecar(c)})
+			exits := i < len(pod.Spec.InitContainers) && !criconfig.IsSidecar(c)
+			requests = append(requests, request{container: c.Name, count: int(milli / 1000), exits: exits})
 		}
 	}
 	return requests
@@ -71,7 +72,7 @@ func (t topology) assign(requests []request, free cpuset.CPUSet, previous assign
 	if need > free.Size() {
 		return nil, fmt.Errorf("not enough cpus available to satisfy request: requested=%d, available=%d", need, free.Size())
 	}
-	// Containers that keep running go first, so that no other container is given their CPUs.
+	// Containers that continue to run go first, so that no other container is given their CPUs.
 	out := assignment{}
 	var busy cpuset.CPUSet
 	for _, r := range requests {
@@ -80,18 +81,20 @@ func (t topology) assign(requests []request, free cpuset.CPUSet, previous assign
 			busy = busy.Union(cpus)
 		}
 	}
-	// The pod's CPUs are chosen together and then divided, so it holds no more than its peak.
+
+	// The pod's CPUs are chosen together and then divided, so the pod gets no more than its peak.
 	pool := busy
 	pool = pool.Union(t.take(previous.cpus().Intersection(free).Difference(pool), need-pool.Size()))
 	pool = pool.Union(t.take(free.Difference(pool), need-pool.Size()))
 
-	var sidecars cpuset.CPUSet // of the containers that have started and keep running
+	var sidecars cpuset.CPUSet // of the containers that have started and continue to run
 	for _, r := range requests {
 		cpus, retained := out[r.container]
 		switch {
 		case r.exits:
 			usable := pool.Difference(sidecars)
-			if cpus = previous[r.container]; cpus.Size() != r.count || !cpus.IsSubsetOf(usable) {
+			cpus = previous[r.container]
+			if cpus.Size() != r.count || !cpus.IsSubsetOf(usable) {
 				cpus = t.take(usable, r.count)
 			}
 		case retained:

@@ -23,7 +23,7 @@ type checkpointData struct {
 	Entries       map[string]map[string]string `json:"entries,omitempty"` // by pod UID and container
 }
 
-// checkpoint is version 4 of upstream's format. It holds the content twice: in the fields of
+// checkpoint is version 4 of upstream's format. It contains the content twice: in the fields of
 // version 2, which older kubelets read, and as a JSON string.
 type checkpoint struct {
 	checkpointData
@@ -75,9 +75,11 @@ func decodeCheckpoint(file []byte) (policy string, assigned map[types.UID]assign
 			if tooLarge.MatchString(list) {
 				return "", nil, fmt.Errorf("container %q of pod %q: %q is out of range", name, uid, list)
 			}
-			if containers[name], err = cpuset.Parse(list); err != nil {
+			cpus, err := cpuset.Parse(list)
+			if err != nil {
 				return "", nil, fmt.Errorf("container %q of pod %q: %w", name, uid, err)
 			}
+			containers[name] = cpus
 		}
 		assigned[types.UID(uid)] = containers
 	}

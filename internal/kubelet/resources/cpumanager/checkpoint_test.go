@@ -45,7 +45,8 @@ func FuzzDecodeCheckpoint(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if file, err = encodeCheckpoint(cpuset.New(), assigned); err != nil {
+		file, err = encodeCheckpoint(cpuset.New(), assigned)
+		if err != nil {
 			t.Fatal(err)
 		}
 		_, again, err := decodeCheckpoint(file)

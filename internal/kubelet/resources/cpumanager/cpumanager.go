@@ -7,7 +7,7 @@
 //   - No CPU is assigned to two pods, or to two containers that run at the same time.
 //   - A container retains its CPUs across restarts of itself, the kubelet and the host, for as long
 //     as they are online and not reserved.
-//   - The kubelet starts whatever the checkpoint holds, and with a full disk.
+//   - The kubelet starts whatever the checkpoint contains, and with a full disk.
 //   - A pod that has run is not rejected. If too few CPUs are free, it runs on the shared pool until
 //     there are enough.
 //
@@ -48,7 +48,7 @@ type Container struct {
 	CPUs     string // as the runtime last reported them; empty if the container is not pinned
 }
 
-// Config configures a Manager. All fields are required. Allowed, Holders, Running and Changed must
+// Config configures a Manager. All fields are required. Allowed, Users, Running and Changed must
 // neither block nor call the Manager.
 type Config struct {
 	Policy Policy
@@ -57,8 +57,8 @@ type Config struct {
 
 	// Allowed returns the CPUs that the cgroup of all pods may use, or none if they are unknown.
 	Allowed func() cpuset.CPUSet
-	// Holders returns the pods that may be using CPUs, and whether that set is complete.
-	Holders func() (pods sets.Set[types.UID], known bool)
+	// Users returns the pods that may be using CPUs, and whether that set is complete.
+	Users func() (pods sets.Set[types.UID], known bool)
 	// Running returns the running containers, and whether that list is current.
 	Running func() (containers []Container, known bool)
 	// Pin moves a running container to the given CPUs.
@@ -89,7 +89,7 @@ type Manager struct {
 		reserved cpuset.CPUSet
 		assigned map[types.UID]assignment // includes the checkpoint's pods that are not in pods yet
 		pods     map[types.UID]*podState
-		// unpublished holds the admitted pods that Holders may not list yet.
+		// unpublished contains the admitted pods that Users may not list yet.
 		unpublished sets.Set[types.UID]
 		adopted     bool  // every container that ran at startup has been seen
 		err         error // of the last reconciliation
@@ -147,7 +147,7 @@ func (m *Manager) load() (policy string, assigned map[types.UID]assignment) {
 	return policy, assigned
 }
 
-// Admit assigns exclusive CPUs to a pod that qualifies. others are the other pods that hold
+// Admit assigns exclusive CPUs to a pod that qualifies. others are the other pods that use
 // resources. It fails if too few CPUs are free for a new pod. Call PodsPublished afterwards.
 func (m *Manager) Admit(pod *v1.Pod, others []*v1.Pod) error {
 	if !m.cfg.Policy.Static || len(requestsOf(pod)) == 0 {
@@ -159,7 +159,8 @@ func (m *Manager) Admit(pod *v1.Pod, others []*v1.Pod) error {
 	if m.mu.pods[pod.UID] != nil {
 		return nil // a resize, which CheckResize has allowed
 	}
-	_, known := m.cfg.Holders()
+
+	_, known := m.cfg.Users()
 	if known {
 		// The scheduler no longer counts a removed pod, so that one terminates on the shared pool.
 		active := sets.New(pod.UID)
@@ -173,16 +174,18 @@ func (m *Manager) Admit(pod *v1.Pod, others []*v1.Pod) error {
 			m.trackLocked(other)
 		}
 	}
+
 	m.trackLocked(pod)
-	// Until all pods are known, the CPUs may be held by pods that no longer exist.
-	if err := m.mu.pods[pod.UID].err; err != nil && known && len(pod.Status.ContainerStatuses) == 0 {
+	// Until all pods are known, the CPUs may be assigned to pods that no longer exist.
+	isNew := len(pod.Status.ContainerStatuses) == 0
+	if err := m.mu.pods[pod.UID].err; err != nil && known && isNew {
 		delete(m.mu.pods, pod.UID)
 		return err
 	}
 	return nil
 }
 
-// PodsPublished reports that Holders lists the pods admitted so far. It must not be called
+// PodsPublished reports that Users lists the pods admitted so far. It must not be called
 // concurrently with Admit.
 func (m *Manager) PodsPublished() {
 	m.mu.Lock()
@@ -240,7 +243,8 @@ func (m *Manager) trackLocked(pod *v1.Pod) {
 	}
 	m.mu.pods[pod.UID] = s
 	m.metrics.requests.Add(float64(len(s.requests)))
-	if m.assignLocked(s); s.err != nil {
+	m.assignLocked(s)
+	if s.err != nil {
 		m.metrics.errors.Inc()
 	}
 	m.work.Notify()
@@ -265,6 +269,7 @@ func (m *Manager) adoptLocked(running []Container, complete bool) {
 	for uid := range m.mu.pods {
 		unclaimed = unclaimed.Difference(m.mu.assigned[uid].cpus())
 	}
+
 	for _, c := range running {
 		cpus, err := cpuset.Parse(c.CPUs)
 		if err != nil || cpus.IsEmpty() || !cpus.IsSubsetOf(unclaimed) || m.mu.pods[c.Pod] != nil {
@@ -296,7 +301,7 @@ func (m *Manager) retainLocked(pods sets.Set[types.UID]) {
 	maps.DeleteFunc(m.mu.pods, func(uid types.UID, _ *podState) bool { return !pods.Has(uid) })
 }
 
-// sharedLocked returns the CPUs that no pod holds.
+// sharedLocked returns the CPUs that are assigned to no pod.
 func (m *Manager) sharedLocked() cpuset.CPUSet {
 	shared := m.mu.topology.cpus
 	for _, containers := range m.mu.assigned {

@@ -52,12 +52,12 @@ func (n *node) restart() {
 		Policy: n.policy, Dir: n.dir, Sys: n.sys, Metrics: prometheus.NewRegistry(), Log: slog.New(slog.DiscardHandler),
 		Allowed: func() cpuset.CPUSet { return cpuset.CPUSet{} },
 		Changed: func(uid types.UID) { n.changed = append(n.changed, uid) },
-		Holders: func() (sets.Set[types.UID], bool) {
-			holders := sets.New[types.UID]()
+		Users: func() (sets.Set[types.UID], bool) {
+			users := sets.New[types.UID]()
 			for _, pod := range n.pods {
-				holders.Insert(pod.UID)
+				users.Insert(pod.UID)
 			}
-			return holders, n.synced
+			return users, n.synced
 		},
 		Running: func() (all []Container, known bool) {
 			for _, name := range slices.Sorted(maps.Keys(n.running)) {
@@ -153,7 +153,7 @@ func TestAdmission(t *testing.T) {
 	if err := n.Admit(guaranteed("d", "1"), n.pods); err != nil {
 		t.Fatal(err)
 	}
-	n.want("b=2 shared=0,3") // although Holders does not list d yet
+	n.want("b=2 shared=0,3") // although Users does not list d yet
 }
 
 func TestResize(t *testing.T) {
@@ -272,7 +272,10 @@ func TestUnused(t *testing.T) {
 	}
 	stop := testkit.Run(t, m.Run)
 	pod := guaranteed("a", "1")
-	if err := errors.Join(m.Admit(pod, nil), m.CheckResize(guaranteed("a", "2"), pod)); err != nil || !m.CPUSets(pod).Of("main").IsEmpty() {
+	if err := m.Admit(pod, nil); err != nil {
+		t.Fatal(err)
+	}
+	if err := m.CheckResize(guaranteed("a", "2"), pod); err != nil || !m.CPUSets(pod).Of("main").IsEmpty() {
 		t.Errorf("got the CPUs %v, %v", m.CPUSets(pod), err)
 	}
 	m.PodsPublished()
@@ -284,7 +287,13 @@ func TestUnused(t *testing.T) {
 
 func TestTopologyPolicy(t *testing.T) {
 	aligned := Policy{Topology: "single-numa-node"}
-	if err := errors.Join(aligned.CheckHost(sysfs(1, 2, 2)), aligned.CheckHost(fstest.MapFS{}), Policy{Static: true}.CheckHost(sysfs(2, 2, 2))); err != nil {
+	if err := aligned.CheckHost(sysfs(1, 2, 2)); err != nil {
+		t.Error(err)
+	}
+	if err := aligned.CheckHost(fstest.MapFS{}); err != nil {
+		t.Error(err)
+	}
+	if err := (Policy{Static: true}).CheckHost(sysfs(2, 2, 2)); err != nil {
 		t.Error(err)
 	}
 	if _, err := New(Config{Policy: aligned, Sys: sysfs(2, 2, 2)}); err == nil || !strings.Contains(err.Error(), "this host has 2") {

@@ -16,7 +16,7 @@ const (
 	policyStatic = "static"
 )
 
-// A Policy holds the settings of the CPU and topology managers. The zero value pins nothing.
+// A Policy contains the settings of the CPU and topology managers. The zero value pins nothing.
 type Policy struct {
 	// Static gives exclusive CPUs to the containers that qualify.
 	Static bool

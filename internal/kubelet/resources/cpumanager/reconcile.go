@@ -43,7 +43,8 @@ func (m *Manager) repeat(ctx context.Context, step func(context.Context) (done b
 		if ctx.Err() != nil {
 			return
 		}
-		if m.report(err); done {
+		m.report(err)
+		if done {
 			return
 		}
 		select {
@@ -74,7 +75,10 @@ func (m *Manager) reconcile(ctx context.Context) (done bool, err error) {
 	errPin := m.pin(ctx, running, func(c Container) cpuset.CPUSet {
 		return criconfig.CPUSets{Exclusive: assigned[c.Pod], Shared: shared}.Of(c.Name)
 	})
-	return false, errors.Join(errTopology, errPin, m.save())
+
+	// The assignments are saved even if they could not be applied: the next kubelet needs them.
+	errSave := m.save()
+	return false, errors.Join(errTopology, errPin, errSave)
 }
 
 // refreshTopology follows CPUs that go offline or come online. A pod that loses a CPU is assigned
@@ -108,15 +112,17 @@ func (m *Manager) rebalance(running []Container, complete bool) (assigned map[ty
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.adoptLocked(running, complete)
-	if holders, known := m.cfg.Holders(); known {
-		m.retainLocked(holders.Union(m.mu.unpublished))
+	if users, known := m.cfg.Users(); known {
+		m.retainLocked(users.Union(m.mu.unpublished))
 	}
 	for _, s := range m.podsLocked() {
 		if len(m.mu.assigned[s.pod.UID]) == len(s.requests) {
 			continue
 		}
 		wasExclusive := s.err == nil
-		if m.assignLocked(s); wasExclusive != (s.err == nil) {
+		m.assignLocked(s)
+		isExclusive := s.err == nil
+		if isExclusive != wasExclusive {
 			m.cfg.Changed(s.pod.UID)
 		}
 	}

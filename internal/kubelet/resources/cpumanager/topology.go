@@ -36,10 +36,13 @@ func numaNodes(sys fs.FS) ([]int, error) {
 // readTopology returns the topology of the given online CPUs.
 func readTopology(sys fs.FS, cpus cpuset.CPUSet) (t topology, err error) {
 	t = topology{cpus: cpus, numa: map[int]cpuset.CPUSet{}}
-	if t.sockets, err = readGroups(sys, cpus, "core_siblings_list"); err != nil {
+	t.sockets, err = readGroups(sys, cpus, "core_siblings_list")
+	if err != nil {
 		return t, err
 	}
-	if t.cores, err = readGroups(sys, cpus, "thread_siblings_list"); err != nil {
+
+	t.cores, err = readGroups(sys, cpus, "thread_siblings_list")
+	if err != nil {
 		return t, err
 	}
 	ids, err := numaNodes(sys)
@@ -49,6 +52,7 @@ func readTopology(sys fs.FS, cpus cpuset.CPUSet) (t topology, err error) {
 	if len(ids) == 0 {
 		t.numa[0] = cpus
 	}
+
 	for _, id := range ids {
 		members, err := readList(sys, "devices/system/node/node"+strconv.Itoa(id)+"/cpulist")
 		if err != nil {

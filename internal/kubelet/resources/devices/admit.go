@@ -19,11 +19,11 @@ import (
 type job struct {
 	pod    *v1.Pod
 	only   string              // container name; empty means all containers
-	others sets.Set[types.UID] // other pods that hold resources; nil if unknown
+	others sets.Set[types.UID] // other pods that use resources; nil if unknown
 	done   chan<- error        // buffered; set only for a single container's job
 }
 
-// Admit allocates devices to pod. others are the other pods that hold resources. known is false
+// Admit allocates devices to pod. others are the other pods that use resources. known is false
 // while the allocation is pending; call Admit again when Decided signals. Errors use upstream's
 // wording.
 func (m *Manager) Admit(pod *v1.Pod, others []*v1.Pod) (known bool, err error) {
@@ -148,14 +148,14 @@ func (m *Manager) reclaim(j *job) {
 	if j.others == nil {
 		return
 	}
-	holders, known := m.cfg.Holders()
+	users, known := m.cfg.Users()
 	if !known {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	active := func(uid types.UID) bool {
-		return uid == j.pod.UID || j.others.Has(uid) || holders.Has(uid) || m.mu.waiting.Has(uid)
+		return uid == j.pod.UID || j.others.Has(uid) || users.Has(uid) || m.mu.waiting.Has(uid)
 	}
 	maps.DeleteFunc(m.mu.allocated, func(uid types.UID, _ map[string]map[string]grant) bool { return !active(uid) })
 	maps.DeleteFunc(m.mu.results, func(uid types.UID, _ error) bool { return !active(uid) })

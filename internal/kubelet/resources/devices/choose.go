@@ -11,7 +11,7 @@ type need struct {
 	resource   string
 	count      int
 	has        sets.Set[string] // already allocated to the container; nil if none
-	reusable   sets.Set[string] // held by the pod's earlier init containers
+	reusable   sets.Set[string] // allocated to the pod's earlier init containers
 	registered bool             // a plugin serves or once served the resource
 	healthy    sets.Set[string]
 	used       sets.Set[string] // allocated to any pod
@@ -38,7 +38,7 @@ func (n need) satisfied() (bool, error) {
 // be included, and the total count.
 func choose(n need, prefer func(available, include []string, count int) ([]string, error)) ([]string, error) {
 	chosen := sets.New[string]()
-	updateDevices := func(from sets.Set[string]) {
+	chooseFrom := func(from sets.Set[string]) {
 		for _, id := range sets.List(from) {
 			if chosen.Len() == n.count {
 				return
@@ -46,11 +46,13 @@ func choose(n need, prefer func(available, include []string, count int) ([]strin
 			chosen.Insert(id)
 		}
 	}
-	updateDevices(n.reusable)
+
+	chooseFrom(n.reusable)
 	left := n.count - chosen.Len()
 	if left == 0 {
 		return sets.List(chosen), nil
 	}
+
 	free := n.healthy.Difference(n.used)
 	if free.Len() < left {
 		return nil, fmt.Errorf("requested number of devices unavailable for %s. Requested: %d, Available: %d", n.resource, left, free.Len())
@@ -59,7 +61,7 @@ func choose(n need, prefer func(available, include []string, count int) ([]strin
 	if err != nil {
 		return nil, fmt.Errorf("device plugin GetPreferredAllocation rpc failed with err: %w", err)
 	}
-	updateDevices(sets.New(preferred...).Intersection(free))
-	updateDevices(free)
+	chooseFrom(sets.New(preferred...).Intersection(free))
+	chooseFrom(free)
 	return sets.List(chosen), nil
 }

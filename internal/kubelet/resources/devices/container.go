@@ -115,21 +115,25 @@ func (g *merged) add(response *pluginapi.ContainerAllocateResponse) {
 			g.Env = append(g.Env, criconfig.Var{Name: name, Value: response.GetEnvs()[name]})
 		}
 	}
+
 	for _, d := range response.GetDevices() {
 		if g.first("device", d.GetContainerPath()) {
 			g.Devices = append(g.Devices, &runtimeapi.Device{ContainerPath: d.GetContainerPath(), HostPath: d.GetHostPath(), Permissions: d.GetPermissions()})
 		}
 	}
+
 	for _, mount := range response.GetMounts() {
 		if g.first("mount", mount.GetContainerPath()) {
 			g.Mounts = append(g.Mounts, &runtimeapi.Mount{ContainerPath: mount.GetContainerPath(), HostPath: mount.GetHostPath(), Readonly: mount.GetReadOnly()})
 		}
 	}
+
 	for _, d := range response.GetCdiDevices() {
 		if g.first("CDI", d.GetName()) {
 			g.CDIDevices = append(g.CDIDevices, &runtimeapi.CDIDevice{Name: d.GetName()})
 		}
 	}
+
 	for name, value := range response.GetAnnotations() {
 		if g.first("annotation", name) {
 			if g.Annotations == nil {

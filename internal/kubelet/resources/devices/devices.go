@@ -43,18 +43,18 @@ const recordFile = "kubelet_internal_checkpoint"
 
 // Config configures a Manager. Dir, Metrics and Log are required.
 type Config struct {
-	// Dir holds the registration socket, kubelet.sock, and the plugins' sockets. It is created with
+	// Dir contains the registration socket, kubelet.sock, and the plugins' sockets. It is created with
 	// mode 0750 if needed.
 	Dir string
 	// ExtraDir is a second such directory, for plugins that ignore the kubelet's root directory. It
 	// is not used while another kubelet listens there. Optional.
 	ExtraDir string
-	// CheckpointDir holds the checkpoint. Default: Dir.
+	// CheckpointDir contains the checkpoint. Default: Dir.
 	CheckpointDir string
-	// Holders returns the pods that may still use devices in addition to those passed to Admit, and
+	// Users returns the pods that may still use devices in addition to those passed to Admit, and
 	// whether that set is complete. Optional.
-	Holders func() (pods sets.Set[types.UID], known bool)
-	// Changed is called when the result of Resources changes, with the pods that hold a device
+	Users func() (pods sets.Set[types.UID], known bool)
+	// Changed is called when the result of Resources changes, with the pods that have a device
 	// whose health changed. It must not block. Optional.
 	Changed func(pods []types.UID)
 	Metrics prometheus.Registerer // for upstream's kubelet_device_plugin_* metrics
@@ -69,8 +69,8 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	if c.Holders == nil {
-		c.Holders = func() (sets.Set[types.UID], bool) { return nil, true }
+	if c.Users == nil {
+		c.Users = func() (sets.Set[types.UID], bool) { return nil, true }
 	}
 	if c.Changed == nil {
 		c.Changed = func([]types.UID) {}
@@ -90,7 +90,7 @@ type Manager struct {
 	work      notify.Signal // a job is queued
 	decided   notify.Signal
 
-	saving sync.Mutex // held while the checkpoint is written; locked before mu
+	saving sync.Mutex // locked while the checkpoint is written; locked before mu
 
 	mu struct {
 		sync.Mutex

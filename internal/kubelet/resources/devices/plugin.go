@@ -79,8 +79,10 @@ func dial(ctx context.Context, resource, socket string) (*plugin, error) {
 		return nil, err
 	}
 	p := &plugin{resource: resource, socket: socket, client: pluginapi.NewDevicePluginClient(conn), close: sync.OnceValue(conn.Close)}
-	if p.options, err = p.client.GetDevicePluginOptions(ctx, &pluginapi.Empty{}, grpc.WaitForReady(true)); err != nil {
-		return nil, errors.Join(fmt.Errorf("failed to get device plugin options: %w", err), p.close())
+	p.options, err = p.client.GetDevicePluginOptions(ctx, &pluginapi.Empty{}, grpc.WaitForReady(true))
+	if err != nil {
+		err = fmt.Errorf("failed to get device plugin options: %w", err)
+		return nil, errors.Join(err, p.close())
 	}
 	return p, nil
 }
@@ -185,6 +187,7 @@ func (m *Manager) updateDevices(p *plugin, listed []*pluginapi.Device) {
 		m.mu.Unlock()
 		return
 	}
+
 	before := s.devices
 	s.devices = map[string]*pluginapi.Device{}
 	s.listed = true
@@ -192,9 +195,10 @@ func (m *Manager) updateDevices(p *plugin, listed []*pluginapi.Device) {
 	for _, d := range listed {
 		s.devices[d.GetID()] = d
 		if was, ok := before[d.GetID()]; !ok || was.GetHealth() != d.GetHealth() {
-			pods.Insert(m.mu.allocated.holders(p.resource, d.GetID())...)
+			pods.Insert(m.mu.allocated.users(p.resource, d.GetID())...)
 		}
 	}
+
 	healthy := len(s.healthy())
 	m.mu.Unlock()
 	if before == nil { // persist the new resource for the next restart

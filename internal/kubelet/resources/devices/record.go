@@ -32,7 +32,7 @@ type grant struct {
 // ids returns the sorted device IDs.
 func (g grant) ids() []string { return slices.Sorted(maps.Keys(g.devices)) }
 
-// assignments holds the grants by pod, container and resource.
+// assignments contains the grants by pod, container and resource.
 type assignments map[types.UID]map[string]map[string]grant
 
 func (a assignments) set(uid types.UID, container, resource string, g grant) {
@@ -74,8 +74,8 @@ func (a assignments) used(resource string) sets.Set[string] {
 	return used
 }
 
-// holders returns the pods to which a device is allocated.
-func (a assignments) holders(resource, id string) []types.UID {
+// users returns the pods to which a device is allocated.
+func (a assignments) users(resource, id string) []types.UID {
 	var pods []types.UID
 	a.all(resource, func(uid types.UID, g grant) {
 		if _, ok := g.devices[id]; ok {

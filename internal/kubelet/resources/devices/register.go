@@ -15,7 +15,7 @@ import (
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 )
 
-// maxRegistration limits a registration request, which holds only a few names, in bytes.
+// maxRegistration limits a registration request, which contains only a few names, in bytes.
 const maxRegistration = 64 << 10
 
 // socketName is the name of the registration socket.
@@ -28,7 +28,8 @@ func (m *Manager) socketDirs(ctx context.Context) []string {
 	if extra == "" || sameDir(dir, extra) {
 		return []string{dir}
 	}
-	switch conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(extra, socketName)); {
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(extra, socketName))
+	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ECONNREFUSED):
 		return []string{dir, extra}
 	case err == nil:
@@ -44,9 +45,12 @@ func (m *Manager) socketDirs(ctx context.Context) []string {
 // a if needed.
 func sameDir(a, b string) bool {
 	_ = os.MkdirAll(a, 0o750) // listen reports a failure
+	if a == b {
+		return true
+	}
 	infoA, errA := os.Stat(a)
 	infoB, errB := os.Stat(b)
-	return a == b || errA == nil && errB == nil && os.SameFile(infoA, infoB)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
 // serve serves registrations in dir until ctx is done and all have finished. A failure to listen is
@@ -82,6 +86,7 @@ func listen(dir string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("device plugin directory: %w", err)
 	}
+
 	for _, e := range entries {
 		if e.Type() != fs.ModeSocket {
 			continue
@@ -90,13 +95,18 @@ func listen(dir string) (net.Listener, error) {
 			return nil, fmt.Errorf("remove an old socket: %w", err)
 		}
 	}
+
 	path := filepath.Join(dir, socketName)
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: path})
 	if err != nil {
 		return nil, err
 	}
+
 	file, err := os.Stat(path)
-	if err := errors.Join(err, os.Chmod(path, 0o600)); err != nil {
+	if err != nil {
+		return nil, errors.Join(err, listener.Close())
+	}
+	if err := os.Chmod(path, 0o600); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
 	return socket{listener, file}, nil

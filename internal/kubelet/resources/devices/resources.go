@@ -32,7 +32,7 @@ func (m *Manager) Resources() (capacity, allocatable v1.ResourceList, removed []
 }
 
 // AdjustAllocatable returns the allocatable resources to use when admitting a pod: for each device
-// resource that the pod holds, at least the number allocated. A pod that has its devices must pass
+// resource that the pod has, at least the number allocated. A pod that has its devices must pass
 // the check even if the Node in the API is out of date. The argument is not modified.
 func (m *Manager) AdjustAllocatable(uid types.UID, allocatable v1.ResourceList) v1.ResourceList {
 	m.mu.Lock()

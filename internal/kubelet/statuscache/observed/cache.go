@@ -13,10 +13,9 @@ import (
 // A Cache stores the last inspection of every pod and lets readers wait for a newer one. It is safe
 // for concurrent use, but expects a single writer.
 //
-// Each entry is current as of some time: that of its last inspection, or the global time if that is
-// later, because the relist at the global time showed no change to the pod. A pod without an entry
-// did not exist in the runtime at the global time. Hold exempts a pod from the global time while it
-// is being inspected.
+// Each entry is current as of some time: the time of its last inspection, or the global time if that is later,
+// because the relist at the global time showed no change to the pod. A pod without an entry did not exist in
+// the runtime at the global time. MarkStale exempts a pod from the global time while it is being inspected.
 //
 // A reader that needs data newer than t is served once that time is after t. readyLocked applies
 // this rule to new and waiting readers alike.
@@ -28,7 +27,7 @@ import (
 //	   │                    ▼  │
 //	   └────────────────── tombstone
 //
-// Hold and SetObservedTime create a tombstone for a pod without an entry.
+// MarkStale and SetObservedTime create a tombstone for a pod without an entry.
 //
 // The zero Cache is not usable; call NewCache.
 type Cache struct {
@@ -49,7 +48,7 @@ type entry struct {
 	err      error   // from the last inspection
 	modified time.Time
 	seen     time.Time // the last time at which the entry was known to be current
-	held     time.Time // zero unless held
+	staleAt  time.Time // when MarkStale was called; zero unless the entry is stale
 }
 
 // A waiter is one blocked call to GetNewerThan.
@@ -150,9 +149,9 @@ func (c *Cache) SetObservedTime(uid types.UID, t time.Time) {
 	c.wakeLocked(uid)
 }
 
-// Hold records that the pod was found changed at t and will be inspected. The global time does not
+// MarkStale records that the pod was found changed at t and will be inspected. The global time does not
 // apply to the pod until an inspection that began at or after t is Set.
-func (c *Cache) Hold(uid types.UID, t time.Time) {
+func (c *Cache) MarkStale(uid types.UID, t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.entries[uid]
@@ -161,12 +160,12 @@ func (c *Cache) Hold(uid types.UID, t time.Time) {
 		c.entries[uid] = e
 		c.tombstones[uid] = struct{}{}
 	}
-	if t.After(e.held) && !e.seen.After(t) {
-		e.held = t
+	if t.After(e.staleAt) && !e.seen.After(t) {
+		e.staleAt = t
 	}
 }
 
-// UpdateTime sets the global time, declaring every entry that is not held current as of t, and
+// UpdateTime sets the global time, declaring every entry that is not stale current as of t, and
 // wakes the waiters that this satisfies. The global time never moves backwards.
 func (c *Cache) UpdateTime(t time.Time) {
 	c.mu.Lock()
@@ -176,7 +175,7 @@ func (c *Cache) UpdateTime(t time.Time) {
 	}
 	c.global = t
 	for uid := range c.tombstones {
-		if e := c.entries[uid]; e.held.IsZero() && !e.seen.After(t) {
+		if e := c.entries[uid]; e.staleAt.IsZero() && !e.seen.After(t) {
 			delete(c.tombstones, uid)
 			delete(c.entries, uid)
 		}
@@ -204,13 +203,13 @@ func (c *Cache) earliestLocked() (earliest time.Time) {
 	return earliest
 }
 
-// touchLocked marks e as current at t, releases an earlier hold, and updates the tombstone index.
+// touchLocked marks e as current at t, clears an earlier stale mark, and updates the tombstone index.
 func (c *Cache) touchLocked(uid types.UID, e *entry, t time.Time) {
 	if t.After(e.seen) {
 		e.seen = t
 	}
-	if !t.Before(e.held) {
-		e.held = time.Time{}
+	if !t.Before(e.staleAt) {
+		e.staleAt = time.Time{}
 	}
 	if e.status == nil && e.err == nil {
 		c.tombstones[uid] = struct{}{}
@@ -225,7 +224,10 @@ func (c *Cache) readyLocked(uid types.UID, t time.Time) bool {
 	if e == nil {
 		return c.global.After(t)
 	}
-	return e.seen.After(t) || e.held.IsZero() && c.global.After(t)
+	if e.seen.After(t) {
+		return true
+	}
+	return e.staleAt.IsZero() && c.global.After(t)
 }
 
 func (c *Cache) resultLocked(uid types.UID) result {

@@ -35,7 +35,7 @@ func fail(err error, t int) op { return func(c *Cache) { c.Set("a", nil, err, at
 func seen(t int) op            { return func(c *Cache) { c.SetObservedTime("a", at(t)) } }
 func global(t int) op          { return func(c *Cache) { c.UpdateTime(at(t)) } }
 func gone(t int) op            { return func(c *Cache) { c.Delete("a", at(t)) } }
-func hold(t int) op            { return func(c *Cache) { c.Hold("a", at(t)) } }
+func hold(t int) op            { return func(c *Cache) { c.MarkStale("a", at(t)) } }
 
 // TestGetNewerThan runs each case twice: against a cache that is already in that state, and against
 // one that reaches it while the reader waits.
@@ -186,7 +186,7 @@ func TestForgets(t *testing.T) {
 		case 1:
 			c.SetObservedTime(uid, at(2)) // never known
 		case 2:
-			c.Hold(uid, at(1))
+			c.MarkStale(uid, at(1))
 			c.Delete(uid, at(2))
 		}
 	}
@@ -221,7 +221,8 @@ func TestModel(t *testing.T) {
 			case 0:
 				// The model rejects writes older than the data or, for a pod without data, older
 				// than the time at which it was known to be absent.
-				if when < m.mod || m.name == "" && when < m.asOf {
+				beforeListing := m.name == "" && when < m.asOf
+				if when < m.mod || beforeListing {
 					break
 				}
 				name := fmt.Sprint("s", step)
@@ -298,7 +299,7 @@ func TestWakesReadyWaiters(t *testing.T) {
 				case 5:
 					c.Delete(uid, when)
 				case 6:
-					c.Hold(uid, when)
+					c.MarkStale(uid, when)
 				case 7:
 					if len(readers) > 0 {
 						gone := random.IntN(len(readers))
@@ -362,7 +363,7 @@ func TestStress(t *testing.T) {
 			case 2:
 				c.Delete(uid, now)
 			case 3:
-				c.Hold(uid, now)
+				c.MarkStale(uid, now)
 			}
 		}
 		c.UpdateTime(now)

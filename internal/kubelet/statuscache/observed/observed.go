@@ -1,4 +1,4 @@
-// Package observed holds the state that the container runtime reports: a summary of each pod
+// Package observed stores the state that the container runtime reports: a summary of each pod
 // ([Pod]), the detailed inspection of one pod ([Status]), and the status cache, which stores the
 // last inspection of each pod ([Cache]).
 //

@@ -6,7 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// deferrals holds the pods that a worker is syncing. A sync changes its pod several times, but the
+// deferrals contains the pods that a worker is syncing. A sync changes its pod several times, but the
 // result is needed only at the end, when the worker calls Trigger and one inspection covers all
 // changes. A sync may take long, so each deferral has a deadline.
 type deferrals map[types.UID]*deferral
@@ -44,8 +44,8 @@ func (q deferrals) pending(uid types.UID) bool {
 	return p != nil && p.pending
 }
 
-// expire removes the expired deferrals. It returns those of their pods that need an inspection, and
-// the next deadline that has one, or zero.
+// expire removes the expired deferrals and returns their pods that need an inspection. next is the earliest
+// deadline of the remaining deferrals that have a pending inspection, or zero.
 func (q deferrals) expire(now time.Time) (due []types.UID, next time.Time) {
 	for uid, p := range q {
 		if p.until.After(now) {

@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A Call is a runtime call that has not succeeded yet.
+// A pendingCall is a runtime call that has not succeeded yet.
 type pendingCall struct {
 	Name    string    // listCall or inspectCall
 	Pod     types.UID // empty for listCall

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// known holds the runtime's pods as of the last relist and later inspections.
+// known contains the runtime's pods as of the last relist and later inspections.
 type known struct {
 	mu   sync.Mutex // guards pods
 	pods map[types.UID]observed.Pod

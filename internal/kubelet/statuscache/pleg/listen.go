@@ -19,10 +19,10 @@ const (
 	noEventsWait = time.Minute // the runtime may be upgraded
 )
 
-// listen keeps the event stream open until ctx is done.
+// listen reads the event stream, and reopens it, until ctx is done.
 func (g *Generator) listen(ctx context.Context) {
 	wait := minReconnect
-	was := error(nil)
+	var was error
 	for {
 		opened := time.Now()
 		g.inbox.streamOpened(opened)
@@ -39,7 +39,7 @@ func (g *Generator) listen(ctx context.Context) {
 			return
 		}
 		if received || time.Since(opened) > maxReconnect {
-			// the stream worked, so this is a new failure
+			// The stream worked, so this is a new failure.
 			wait = minReconnect
 			was = nil
 		}

@@ -1,5 +1,5 @@
 // Package pleg is the pod lifecycle event generator (PLEG). It watches the container runtime and
-// keeps the status cache current.
+// updates the status cache.
 //
 // It relists all pods periodically, follows the runtime's event stream if there is one, and
 // inspects each pod that changed. It is the status cache's only writer, and sends an event for each

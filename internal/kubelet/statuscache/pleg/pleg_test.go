@@ -373,7 +373,7 @@ func TestKeepsIPs(t *testing.T) {
 		{"another pod", observed.Status{UID: "b"}, nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			got := l.keepIPs(&test.status)
+			got := l.withLastIPs(&test.status)
 			if diff := cmp.Diff(test.wantIPs, got.IPs); diff != "" {
 				t.Errorf("IPs (-want +got):\n%s", diff)
 			}

@@ -212,6 +212,7 @@ func (l *loop) readInbox() {
 	for uid := range in.deferred {
 		l.deferred.begin(uid, now.Add(l.cfg.MaxDeferral))
 	}
+
 	for uid, m := range in.marks {
 		p := l.slots.byUID[uid]
 		if m.streamed && p != nil {
@@ -237,7 +238,11 @@ func (l *loop) readInbox() {
 // owner is either already removed, or new and covered by its sandbox's event.
 func (l *loop) markOwners(ids map[string]struct{}, now time.Time) {
 	for _, p := range l.slots.byUID {
-		if slices.ContainsFunc(p.seen, func(r recorded) bool { _, ok := ids[r.id]; return ok }) {
+		owns := slices.ContainsFunc(p.seen, func(r recorded) bool {
+			_, ok := ids[r.id]
+			return ok
+		})
+		if owns {
 			p.sawStreamEvent()
 			if !l.deferred.absorb(p.uid, now) {
 				l.slots.mark(p)
@@ -260,6 +265,7 @@ func (l *loop) handleList(result listResult) {
 		l.health.setUnlisted(result.began)
 		return
 	}
+
 	if !l.listed {
 		l.log.Info("pod relist recovered")
 	}
@@ -275,6 +281,7 @@ func (l *loop) handleList(result listResult) {
 		p.listed = l.number
 		l.compare(p, &result.pods[i], result.began)
 	}
+
 	for _, p := range l.slots.byUID {
 		if p.unreported {
 			l.missedEvent(p)
@@ -284,7 +291,7 @@ func (l *loop) handleList(result listResult) {
 		}
 	}
 	l.health.setListed(result.began, len(result.pods))
-	l.cfg.Cache.UpdateTime(result.began) // changed pods are on hold
+	l.cfg.Cache.UpdateTime(result.began) // this skips the changed pods, which are marked stale
 }
 
 // compare marks a pod for inspection if the relist that started at began differs from the pod's
@@ -300,11 +307,12 @@ func (l *loop) compare(p *slot, pod *observed.Pod, began time.Time) {
 	if p.failures > 0 && !p.busy {
 		return // inspected at its retry time
 	}
-	if !p.busy && !p.due && !l.deferred.pending(p.uid) && !l.reliableSince(began).IsZero() {
+	eventReceived := p.busy || p.due || l.deferred.pending(p.uid)
+	if !eventReceived && !l.reliableSince(began).IsZero() {
 		p.byList = true
 		l.slow = l.cfg.SlowPeriod // until it is known whether the event was late or missed
 	}
-	l.cfg.Cache.Hold(pod.UID, began)
+	l.cfg.Cache.MarkStale(pod.UID, began)
 	l.slots.mark(p)
 }
 
@@ -337,6 +345,7 @@ func (l *loop) handleInspection(result inspectResult) {
 		l.cfg.Cache.Set(p.uid, nil, result.err, result.began)
 		return
 	}
+
 	if failedBefore {
 		l.log.Info("pod inspection recovered", "podUID", p.uid)
 	}
@@ -345,6 +354,7 @@ func (l *loop) handleInspection(result inspectResult) {
 		l.gone(p, result.began)
 		return
 	}
+
 	changed := p.seen == nil || !p.seen.matches(&pod)
 	if changed {
 		p.unreported = p.unreported || p.byList
@@ -352,7 +362,7 @@ func (l *loop) handleInspection(result inspectResult) {
 		l.known.put(pod)
 	}
 	p.byList = false
-	l.cfg.Cache.Set(p.uid, l.keepIPs(result.status), nil, result.began)
+	l.cfg.Cache.Set(p.uid, l.withLastIPs(result.status), nil, result.began)
 	if changed || failedBefore {
 		l.resetSlowPeriod(now)
 		p.notified = true
@@ -386,19 +396,19 @@ func (l *loop) missedEvent(p *slot) {
 	l.log.Debug("event stream missed a change; relisting more often for a while", "podUID", p.uid)
 }
 
-// keepIPs fills in the previous IPs if the status has none because the sandbox has stopped.
+// withLastIPs fills in the previous IPs if the status has none because the sandbox has stopped.
 // Upstream also reports them until the pod is removed.
-func (l *loop) keepIPs(s *observed.Status) *observed.Status {
+func (l *loop) withLastIPs(s *observed.Status) *observed.Status {
 	if len(s.IPs) > 0 || s.ReadySandbox() != nil {
 		return s
 	}
 	old, _ := l.cfg.Cache.Get(s.UID) // an error from an intervening inspection does not matter
-	kept := *s
-	kept.IPs = old.IPs
-	return &kept
+	filled := *s
+	filled.IPs = old.IPs
+	return &filled
 }
 
-// An outbox holds the undelivered events, at most one per pod.
+// An outbox contains the undelivered events, at most one per pod.
 type outbox struct {
 	order []types.UID
 	kinds map[types.UID]observed.EventKind

@@ -19,7 +19,7 @@ const (
 	maxRetry = 10 * time.Second
 )
 
-// A record holds the state of each sandbox and container of a pod. It is a slice rather than a map
+// A record contains the state of each sandbox and container of a pod. It is a slice rather than a map
 // because a pod has few, and their order rarely changes.
 type record []recorded
 
@@ -84,6 +84,7 @@ func podOf(s *observed.Status) observed.Pod {
 			CreatedAt: time.Unix(0, box.GetCreatedAt()),
 		})
 	}
+
 	for i := range s.Containers {
 		c := &s.Containers[i]
 		p.Containers = append(p.Containers, observed.Container{
@@ -134,7 +135,7 @@ func (p *slot) sawStreamEvent() {
 	p.unreported = false
 }
 
-// slots holds all slots and the two queues of due ones. It is passive and not safe for concurrent
+// slots contains all slots and the two queues of due ones. It is passive and not safe for concurrent
 // use.
 type slots struct {
 	byUID   map[types.UID]*slot
@@ -237,6 +238,7 @@ func (s *slots) complete(p *slot, err error, began, now time.Time) {
 		p.retryAt = now.Add(retry.Backoff(p.failures, minRetry, maxRetry))
 		s.failing[p.uid] = p
 	}
+
 	if p.again {
 		p.again = false
 		s.mark(p)

@@ -5,7 +5,6 @@ package volumemanager_test
 import (
 	"bufio"
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -76,7 +75,10 @@ func newMortality(t *testing.T) *mortality {
 	m := &mortality{t: t, dir: t.TempDir(), data: t.TempDir(), pod: mortalPod()}
 	for _, name := range []string{"a", "b", "below/c"} {
 		file := filepath.Join(m.data, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte("kept"), 0o600)); err != nil {
+		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(file, []byte("kept"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -49,7 +49,8 @@ func (d *disk) begin(op string, uid types.UID, name string) (end func(), err err
 	key := strings.TrimSpace(op + " " + name)
 	d.mu.Lock()
 	d.log = append(d.log, strings.TrimSpace(fmt.Sprintf("%s %s %s", op, uid, name)))
-	if d.working[uid]++; d.working[uid] > 1 {
+	d.working[uid]++
+	if d.working[uid] > 1 {
 		d.log = append(d.log, fmt.Sprintf("TWO OPERATIONS AT ONCE ON %s", uid))
 	}
 	d.peak = max(d.peak, len(d.working))
@@ -60,7 +61,8 @@ func (d *disk) begin(op string, uid types.UID, name string) (end func(), err err
 	}
 	d.mu.Lock()
 	return func() {
-		if d.working[uid]--; d.working[uid] == 0 {
+		d.working[uid]--
+		if d.working[uid] == 0 {
 			delete(d.working, uid)
 		}
 		d.mu.Unlock()
@@ -182,35 +184,35 @@ func (d *disk) content(uid types.UID, id podvolumes.ID) string {
 
 // api fakes the API objects, and tracks which pods hold them.
 type api struct {
-	mu     sync.Mutex
-	values map[string]string
-	down   error
-	held   map[types.UID]bool
-	notify func(types.UID)
-	modes  []v1.PersistentVolumeAccessMode // of the PersistentVolume
-	size   v1.ResourceList                 // of the PersistentVolume
-	shown  v1.ResourceList                 // capacity in the claim's status
+	mu       sync.Mutex
+	values   map[string]string
+	down     error
+	acquired map[types.UID]bool
+	notify   func(types.UID)
+	modes    []v1.PersistentVolumeAccessMode // of the PersistentVolume
+	size     v1.ResourceList                 // of the PersistentVolume
+	shown    v1.ResourceList                 // capacity in the claim's status
 }
 
-func (a *api) Hold(pod *v1.Pod) {
+func (a *api) Acquire(pod *v1.Pod) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.held[pod.UID] = true
+	a.acquired[pod.UID] = true
 }
 
 func (a *api) Release(uid types.UID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	delete(a.held, uid)
+	delete(a.acquired, uid)
 }
 
-// set changes a ConfigMap, or removes it if value is "", and notifies its holders.
+// set changes a ConfigMap, or removes it if value is "", and notifies its users.
 func (a *api) set(name, value string) {
 	a.setQuietly(name, value)
 	a.mu.Lock()
-	held := slices.Collect(maps.Keys(a.held))
+	acquired := slices.Collect(maps.Keys(a.acquired))
 	a.mu.Unlock()
-	for _, uid := range held {
+	for _, uid := range acquired {
 		a.notify(uid)
 	}
 }
@@ -301,7 +303,7 @@ type world struct {
 func run(t *testing.T, d *disk, body func(t *testing.T, w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, disk: d, api: &api{values: map[string]string{}, held: map[types.UID]bool{}}}
+		w := &world{t: t, disk: d, api: &api{values: map[string]string{}, acquired: map[types.UID]bool{}}}
 		w.start()
 		body(t, w)
 		if w.stop != nil {
@@ -319,7 +321,7 @@ func run(t *testing.T, d *disk, body func(t *testing.T, w *world)) {
 
 func (w *world) start() {
 	w.Manager = New(Config{
-		Log: slog.New(slog.DiscardHandler), Mounts: w.disk, Grower: w.disk, SubPaths: w.disk, Dirs: w.disk, Holder: w.api, Objects: w.api, Parallel: 2,
+		Log: slog.New(slog.DiscardHandler), Mounts: w.disk, Grower: w.disk, SubPaths: w.disk, Dirs: w.disk, Cache: w.api, Objects: w.api, Parallel: 2,
 	})
 	w.api.notify = w.Trigger
 	ctx, cancel := context.WithCancel(w.t.Context())
@@ -339,7 +341,7 @@ func (w *world) restart() {
 	if err := w.stop(); err != nil {
 		w.t.Error(err)
 	}
-	w.api.held = map[types.UID]bool{}
+	w.api.acquired = map[types.UID]bool{}
 	w.start()
 }
 

@@ -257,7 +257,10 @@ func TestDeadDisk(t *testing.T) {
 	n := newNode(t)
 	n.put("settings", "1")
 	source, other := filepath.Join(d.dir, "volume"), filepath.Join(d.dir, "of/another/volume")
-	if err := errors.Join(os.MkdirAll(filepath.Join(source, "sub"), 0o755), os.MkdirAll(other, 0o755)); err != nil {
+	if err := os.MkdirAll(filepath.Join(source, "sub"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.MkdirAll(other, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	d.remount() // the kernel has nothing cached for the other volume

@@ -58,7 +58,7 @@ func (n *node) start() {
 	log := slog.New(slog.DiscardHandler)
 	store := objects.New(objects.Config{Client: kubeapitest.Client(n.api), Log: log})
 	host := volumeplugin.New(volumeplugin.Config{Dir: n.dir, Log: log})
-	n.Manager = volumemanager.New(volumemanager.Config{Log: log, Mounts: host, SubPaths: host, Dirs: host, Holder: store, Objects: store})
+	n.Manager = volumemanager.New(volumemanager.Config{Log: log, Mounts: host, SubPaths: host, Dirs: host, Cache: store, Objects: store})
 	store.Subscribe(n.Trigger)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 2)
@@ -305,7 +305,7 @@ func BenchmarkMount(b *testing.B) {
 	}
 	store := objects.New(objects.Config{Client: kubeapitest.Client(api), Log: log})
 	host := volumeplugin.New(volumeplugin.Config{Dir: dir, Log: log})
-	m := volumemanager.New(volumemanager.Config{Log: log, Mounts: host, SubPaths: host, Dirs: host, Holder: store, Objects: store})
+	m := volumemanager.New(volumemanager.Config{Log: log, Mounts: host, SubPaths: host, Dirs: host, Cache: store, Objects: store})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 2)
 	go func() { done <- store.Run(ctx) }()

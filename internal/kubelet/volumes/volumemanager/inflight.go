@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// stuckAfter is how long an operation runs before it is reported as a problem. Most that take
+// stuckAfter is how long an operation runs before it is reported as a problem. Most operations that take
 // longer are blocked on an unresponsive disk or server.
 const stuckAfter = 10 * time.Second
 

@@ -43,9 +43,8 @@ func (m *Manager) notifyInUseLocked() {
 	}
 }
 
-// useLocked records the volumes that a pod is about to use and puts a hold on those that it may not
-// use yet. It reserves ReadWriteOncePod volumes immediately, so that only one of two concurrent
-// pods gets them.
+// useLocked records the volumes that a pod is about to use, and blocks the volumes that the pod may not use
+// yet. It reserves ReadWriteOncePod volumes immediately, so that only one of two concurrent pods gets them.
 func (m *Manager) useLocked(st *podState, resolved []resolution) {
 	if st.intent != intentMount {
 		return // dropped concurrently; entries recorded now would never be removed
@@ -65,16 +64,17 @@ func (m *Manager) useLocked(st *podState, resolved []resolution) {
 		}
 		if other := m.userLocked(r.volume.PV.Name, st.uid); other != nil {
 			st.blocked = true
-			r.hold = fmt.Errorf("%s: volume uses the ReadWriteOncePod access mode and is already in use by another pod, %s", podvolumes.Describe(r.name), other.object())
+			r.blocked = fmt.Errorf("%s: volume uses the ReadWriteOncePod access mode and is already in use by another pod, %s", podvolumes.Describe(r.name), other.object())
 			continue
 		}
 		st.volumes[r.id] = initialState(r.volume)
 	}
+
 	m.notifyInUseLocked()
 	for i := range resolved {
 		r := &resolved[i]
-		if r.volume != nil && r.hold == nil && r.volume.InUse != "" && !m.cfg.Reported(r.volume.InUse) {
-			r.hold = &unreportedError{r.name}
+		if r.volume != nil && r.blocked == nil && r.volume.InUse != "" && !m.cfg.Reported(r.volume.InUse) {
+			r.blocked = &unreportedError{r.name}
 		}
 	}
 }

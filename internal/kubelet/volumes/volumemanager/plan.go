@@ -14,7 +14,7 @@ type op string
 const (
 	setUp         op = "set up"
 	grow          op = "grow"
-	keep          op = "keep" // leave the volume as it is
+	retain        op = "retain" // leave the volume as it is
 	cleanSubPaths op = "unmount the subPaths"
 	tearDown      op = "tear down"
 	removePod     op = "remove the pod's directory"
@@ -23,16 +23,16 @@ const (
 // A step is one operation on a pod's volumes.
 type step struct {
 	op     op
-	id     podvolumes.ID      // for keep and tearDown
-	name   string             // the volume's name in the pod, for setUp and keep
+	id     podvolumes.ID      // for retain and tearDown
+	name   string             // the volume's name in the pod, for setUp and retain
 	volume *podvolumes.Volume // for setUp and grow
-	err    error              // for keep: why the content cannot be updated, if that is the reason
+	err    error              // for retain: why the content cannot be updated, if that is the reason
 }
 
 // String describes the step for logs and problem reports.
 func (s step) String() string {
 	switch s.op {
-	case setUp, grow, keep:
+	case setUp, grow, retain:
 		return string(s.op) + " " + podvolumes.Describe(s.name)
 	case tearDown:
 		return fmt.Sprintf("%s volume %s of kind %s", s.op, s.id.Dir, s.id.Kind)
@@ -43,11 +43,11 @@ func (s step) String() string {
 
 // A resolution is the result of resolving one of a pod's volumes.
 type resolution struct {
-	id     podvolumes.ID // if err is set, the existing volume of this name, or zero
-	name   string
-	volume *podvolumes.Volume
-	err    error
-	hold   error // why a resolved volume cannot be set up yet
+	id      podvolumes.ID // if err is set, the existing volume of this name, or zero
+	name    string
+	volume  *podvolumes.Volume
+	err     error
+	blocked error // why a resolved volume cannot be set up yet
 }
 
 // plan returns the ordered steps that bring a pod's volumes to the desired state, and the errors of
@@ -71,16 +71,17 @@ func planMount(resolved []resolution, actual map[podvolumes.ID]volumeState) (ste
 		have, exists := actual[r.id]
 		err := r.err
 		if err == nil && !have.verified {
-			err = r.hold
+			err = r.blocked
 		}
+		needsSetUp := !exists || !have.verified || r.id.Kind.RequiresRemount()
 		switch {
-		case err == nil && (!exists || !have.verified || r.id.Kind.RequiresRemount()):
+		case err == nil && needsSetUp:
 			steps = append(steps, step{op: setUp, name: r.name, id: r.id, volume: r.volume})
 		case err == nil:
 			// Already set up, perhaps under another name for the same claim: record the name.
-			steps = append(steps, step{op: keep, name: r.name, id: r.id})
+			steps = append(steps, step{op: retain, name: r.name, id: r.id})
 		case exists && have.complete:
-			steps = append(steps, step{op: keep, name: r.name, id: r.id, err: err})
+			steps = append(steps, step{op: retain, name: r.name, id: r.id, err: err})
 		default:
 			errs = append(errs, err)
 		}

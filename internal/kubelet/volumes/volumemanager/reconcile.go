@@ -105,7 +105,8 @@ func (m *Manager) startDue(ctx context.Context, work *sync.WaitGroup, slots chan
 				work.Go(func() { m.bindSubPath(ctx, st, p) })
 			}
 		}
-		if st.busy || st.due.IsZero() || st.intent == intentUnmount && len(st.bindings) > 0 {
+		waitsForBindings := st.intent == intentUnmount && len(st.bindings) > 0
+		if st.busy || st.due.IsZero() || waitsForBindings {
 			continue // the operation in flight wakes the loop when it finishes
 		}
 		if wait := st.due.Sub(now); wait > 0 {
@@ -156,6 +157,7 @@ func (m *Manager) reconcile(ctx context.Context, st *podState) {
 	if want == intentMount && st.intent == intentMount {
 		m.useLocked(st, resolved)
 	}
+
 	actual := maps.Clone(st.volumes)
 	m.mu.Unlock()
 	steps, errs := plan(want, sweep, resolved, actual)
@@ -186,8 +188,8 @@ func (m *Manager) hasIntent(st *podState, want intent) bool {
 	return st.intent == want
 }
 
-// resolve resolves each of a pod's volumes against the API. If that fails for a volume, names
-// identifies the existing one, if any.
+// resolve resolves each of a pod's volumes against the API. If that fails for a volume, the result has the ID
+// under which names lists the volume, if it does.
 func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, names map[string]podvolumes.ID) []resolution {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.ResolveTimeout)
 	defer cancel()
@@ -248,7 +250,7 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 			v.grown = s.volume.GrowTo
 			return v
 		})
-	case keep:
+	case retain:
 		m.name(st, s.name, s.id)
 		if s.err != nil {
 			m.cfg.Log.Debug("cannot update volume; keeping its content", "podUID", st.uid, "volume", s.name, "err", s.err)
@@ -298,6 +300,7 @@ func (m *Manager) settle(ctx context.Context, st *podState, generation uint64, w
 	if ctx.Err() != nil {
 		return
 	}
+
 	m.logLocked(st, err)
 	if st.err == nil {
 		st.failing = time.Now()
@@ -312,7 +315,7 @@ func (m *Manager) settle(ctx context.Context, st *podState, generation uint64, w
 	case want == intentUnmount:
 		st.gone = true
 		delete(m.mu.pods, st.uid)
-		m.cfg.Holder.Release(st.uid)
+		m.cfg.Cache.Release(st.uid)
 		m.unblockLocked()
 		return
 	default:

@@ -61,7 +61,7 @@ type podState struct {
 	err       error         // error of the last attempt, if any
 	failing   time.Time     // start of the current series of failures
 	failures  int           // consecutive
-	blocked   bool          // the last attempt needed a volume that another pod holds
+	blocked   bool          // the last attempt needed a volume that another pod uses
 	due       time.Time     // time of the next attempt; zero means only on request
 	busy      bool          // a goroutine is reconciling the pod
 	operation operation     // its current step

@@ -210,11 +210,11 @@ func TestInUse(t *testing.T) {
 		w.mu.Lock()
 		st := w.stateLocked("a")
 		st.intent = intentMount
-		held := resolved()
-		w.useLocked(st, held)
+		waiting := resolved()
+		w.useLocked(st, waiting)
 		w.mu.Unlock()
-		if !errors.Is(held[0].hold, podvolumes.ErrWaiting) {
-			t.Errorf("it is not held back: %v", held[0].hold)
+		if !errors.Is(waiting[0].blocked, podvolumes.ErrWaiting) {
+			t.Errorf("it is not blocked: %v", waiting[0].blocked)
 		}
 		if diff := cmp.Diff(w.InUse(), []v1.UniqueVolumeName{name}); diff != "" {
 			t.Errorf("in use before it is mounted (-got +want):\n%s", diff)
@@ -228,8 +228,8 @@ func TestInUse(t *testing.T) {
 		w.dropLocked(st)
 		w.notifyInUseLocked()
 		w.mu.Unlock()
-		if free[0].hold != nil {
-			t.Errorf("held back: %v", free[0].hold)
+		if free[0].blocked != nil {
+			t.Errorf("blocked: %v", free[0].blocked)
 		}
 		if diff := cmp.Diff(w.InUse(), []v1.UniqueVolumeName{name}); diff != "" {
 			t.Errorf("in use until it is gone (-got +want):\n%s", diff)

@@ -7,7 +7,7 @@
 //
 // Volumes found at startup are left alone until a caller decides on their pod, so a restart neither
 // mounts anything twice nor removes anything. If the API objects behind a volume are unavailable, a
-// pod that already has the volume keeps its content.
+// pod that already has the volume retains its content.
 //
 // Goroutines: Run schedules the work. It starts at most one goroutine per pod, and one per subPath
 // being bound, so a hung mount blocks only its own pod; such a goroutine may outlive Run. All
@@ -53,9 +53,9 @@ type podDirs interface {
 	RemovePod(ctx context.Context, uid types.UID) error
 }
 
-// holder caches a pod's API objects between Hold and Release.
-type holder interface {
-	Hold(pod *v1.Pod)
+// objectCache caches a pod's API objects between Acquire and Release.
+type objectCache interface {
+	Acquire(pod *v1.Pod)
 	Release(uid types.UID)
 }
 
@@ -66,7 +66,7 @@ type Config struct {
 	Grower   grower // nil disables expansion
 	SubPaths subPaths
 	Dirs     podDirs
-	Holder   holder
+	Cache    objectCache
 	Objects  podvolumes.Objects
 	// Host returns the host information that volume content may refer to. It must not block.
 	Host func() podvolumes.Host

@@ -81,8 +81,8 @@ func TestMountAndUnmount(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.wantSteps("bindSubPath a x", "cleanSubPaths a", "tearDown a cm", "tearDown a data", "tearDown a pv")
-		if len(w.Paths("a"))+len(d.volumes)+len(d.parts)+len(w.api.held) != 0 {
-			t.Errorf("left: %v %v %v %v", w.Paths("a"), d.volumes, d.parts, w.api.held)
+		if len(w.Paths("a"))+len(d.volumes)+len(d.parts)+len(w.api.acquired) != 0 {
+			t.Errorf("left: %v %v %v %v", w.Paths("a"), d.volumes, d.parts, w.api.acquired)
 		}
 		if err := w.unmountWithin("a", time.Minute); err != nil {
 			t.Errorf("again: %v", err)
@@ -97,7 +97,7 @@ func TestMountAndUnmount(t *testing.T) {
 func TestPodWithoutVolumes(t *testing.T) {
 	run(t, newDisk(), func(t *testing.T, w *world) {
 		w.mount(podOf("a"))
-		if !w.api.held["a"] {
+		if !w.api.acquired["a"] {
 			t.Error("its objects are not held")
 		}
 		if err := w.unmountWithin("a", time.Second); err != nil {
@@ -344,7 +344,7 @@ func TestRemountDuringUnmount(t *testing.T) {
 		go func() { done <- w.mountWithin(pod, time.Minute) }()
 		synctest.Wait()
 		close(release)
-		if err := <-done; err != nil || len(d.volumes) != 1 || !w.api.held["a"] {
+		if err := <-done; err != nil || len(d.volumes) != 1 || !w.api.acquired["a"] {
 			t.Errorf("%v, have %v", err, d.volumes)
 		}
 		time.Sleep(time.Minute)

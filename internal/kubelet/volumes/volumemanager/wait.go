@@ -28,11 +28,14 @@ func (m *Manager) WaitForMount(ctx context.Context, pod *v1.Pod) error {
 	st.intent = intentMount
 	st.sweep = false
 	changed := fresh || !sameContent(before, pod)
-	mounts := fresh || changed && !sameVolumes(before, pod)
+	mounts := fresh
+	if changed && !fresh {
+		mounts = !sameVolumes(before, pod)
+	}
 	m.mu.Unlock()
 
 	if changed {
-		m.cfg.Holder.Hold(pod) // first, so that the objects are being fetched when the attempt starts
+		m.cfg.Cache.Acquire(pod) // first, so that the objects are being fetched when the attempt starts
 		m.mu.Lock()
 		m.requestLocked(st)
 		if mounts {
@@ -236,6 +239,7 @@ func (m *Manager) SubPath(ctx context.Context, spec podvolumes.SubPath) (string,
 		m.mu.Unlock()
 		return "", fmt.Errorf("%s: the volume is not mounted", describeSubPath(spec))
 	}
+
 	p := st.bindings[spec]
 	if p == nil {
 		p = &binding{spec: spec, since: time.Now(), done: make(chan struct{})}

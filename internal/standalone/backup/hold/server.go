@@ -263,7 +263,7 @@ func (s *Server) handle(ctx context.Context, conn net.Conn) {
 // hold holds claims for as long as a command needs them.
 func (s *Server) hold(ctx context.Context, c *command, r freezer.Request) error {
 	var errStall error
-	err := s.cfg.Freezer.Hold(ctx, r, func(ctx context.Context, frozen []*v1.Pod) {
+	err := s.cfg.Freezer.WithLock(ctx, r, func(ctx context.Context, frozen []*v1.Pod) {
 		var granted response
 		for _, pod := range frozen {
 			granted.Pods = append(granted.Pods, Pod{pod.Name, pod.UID})

@@ -1,5 +1,5 @@
 // Package checkpoint encodes device allocations in the upstream kubelet's format, so that either
-// kubelet can replace the other while pods hold devices.
+// kubelet can replace the other while pods use devices.
 //
 // The format's checksum covers a dump of Go values. The names of this package, of its types and of
 // their fields, and the order of the fields, are therefore part of the format.
@@ -16,7 +16,7 @@ import (
 // NoNUMANode is the key in DevicesPerNUMA of the devices that report no topology.
 const NoNUMANode = -1
 
-// DevicesPerNUMA holds device IDs by NUMA node. A device may be listed under several.
+// DevicesPerNUMA contains device IDs by NUMA node. A device may be listed under several.
 type DevicesPerNUMA map[int64][]string
 
 // A PodDevicesEntry is one container's allocation of one resource.
