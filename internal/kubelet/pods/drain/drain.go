@@ -53,7 +53,7 @@ type syncer interface {
 type Drainer struct {
 	Runtime runtime
 
-	// Desired holds the pods whose spec is known; Syncer stops those. Any other pod gets the grace
+	// Desired contains the pods whose spec is known; Syncer stops those. Any other pod gets the grace
 	// period recorded on its containers, and no hooks. Both fields are optional.
 	Desired []*v1.Pod
 	Syncer  syncer
@@ -72,7 +72,8 @@ func (d Drainer) Stop(ctx context.Context, progress func(string)) error {
 		progress("stopping " + describe(group))
 		errs = append(errs, d.stopGroup(ctx, group))
 	}
-	return errors.Join(append(errs, d.stopDeadSandboxes(ctx, pods))...)
+	errs = append(errs, d.stopDeadSandboxes(ctx, pods))
+	return errors.Join(errs...)
 }
 
 // Remove removes every container and sandbox. The pods must have been stopped.
@@ -169,6 +170,8 @@ func (d Drainer) stopPod(ctx context.Context, pod observed.Pod) error {
 		})
 	}
 	wg.Wait()
+
+	// The sandboxes are stopped even if a container did not stop, because that kills what is left.
 	for _, s := range pod.Sandboxes {
 		errs = append(errs, d.Runtime.StopSandbox(ctx, s.ID))
 	}
@@ -176,7 +179,7 @@ func (d Drainer) stopPod(ctx context.Context, pod observed.Pod) error {
 }
 
 // stopDeadSandboxes stops the sandboxes that exited on their own, for example because their shim
-// was killed while containerd was down. Until then they hold a network namespace, an address and
+// was killed while containerd was down. Until then they occupy a network namespace, an address and
 // host ports.
 func (d Drainer) stopDeadSandboxes(ctx context.Context, pods []observed.Pod) error {
 	var errs []error

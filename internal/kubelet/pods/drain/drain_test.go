@@ -42,7 +42,8 @@ func (s *slowStopper) SyncTerminating(_ context.Context, pod *v1.Pod, _ *observe
 		}
 	}
 	s.mu.Lock()
-	if s.now[priority(pod)]--; s.now[priority(pod)] == 0 {
+	s.now[priority(pod)]--
+	if s.now[priority(pod)] == 0 {
 		delete(s.now, priority(pod))
 	}
 	s.mu.Unlock()

@@ -43,7 +43,7 @@ type Run struct {
 	Cause       string    `json:"cause"`       // such as "exited with code 1"
 	Ended       time.Time `json:"ended"`
 
-	// Path is the file that holds the run's log.
+	// Path is the file that contains the run's log.
 	Path string `json:"-"`
 }
 
@@ -56,8 +56,8 @@ type Owner struct {
 // A Termination is what is known about a pod that the kubelet has stopped.
 type Termination struct {
 	Pod *v1.Pod
-	// Observed and Reported are the pod's state in the runtime and in the API before it was stopped.
-	// Exits that the stop has caused are therefore not in them.
+	// Observed and Reported are the pod's state in the runtime and in the API before the pod was stopped. They
+	// therefore do not show the exits that the stop caused.
 	Observed *observed.Status
 	Reported v1.PodStatus
 	// Reason is the reason in the pod's status afterwards.
@@ -81,6 +81,7 @@ func Select(t Termination) []Run {
 			Container: c.Name, ContainerID: c.ID, Cause: cause, Ended: ended, Path: c.LogPath,
 		})
 	}
+
 	for _, c := range slices.Concat(t.Pod.Spec.InitContainers, t.Pod.Spec.Containers) {
 		last, previous := lastRuns(t.Observed, c.Name)
 		switch {
@@ -158,7 +159,8 @@ func (t Termination) wasUnready(name string) bool {
 	return slices.ContainsFunc(statuses, func(s v1.ContainerStatus) bool { return s.Name == name && !s.Ready })
 }
 
-// scheduledJob matches the name that a CronJob gives to a Job: its own, and the minutes since 1970.
+// scheduledJob matches the name that a CronJob gives to a Job: the CronJob's name, followed by the minutes
+// since 1970.
 var scheduledJob = regexp.MustCompile(`^(.+)-\d{8}$`)
 
 // ownersOf derives a pod's owners from its metadata, because the controllers may be deleted already.

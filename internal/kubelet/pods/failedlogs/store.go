@@ -20,9 +20,10 @@ import (
 const (
 	// totalLimit is the size of all retained logs, in bytes.
 	totalLimit = 32 << 20
-	// runLimit is how many bytes are retained of the end of one log.
+	// runLimit is the number of bytes that are retained from the end of one log.
 	runLimit = 1 << 20
-	// minCharge is the least that a file counts for against totalLimit, which also bounds their number.
+	// minCharge is the minimum size with which a file counts against totalLimit. It thereby also limits the
+	// number of files.
 	minCharge = 64 << 10
 	// maxHeader bounds the first line of a file.
 	maxHeader = 4 << 10
@@ -54,6 +55,7 @@ func (s *Store) Save(run Run) error {
 	if err != nil {
 		return fmt.Errorf("read the log: %w", err)
 	}
+
 	header, err := json.Marshal(run)
 	if err != nil {
 		return err
@@ -69,7 +71,9 @@ func (s *Store) Save(run Run) error {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return err
 	}
-	if err := s.reclaim(s.limit - max(int64(len(content)), minCharge)); err != nil {
+
+	charge := max(int64(len(content)), minCharge)
+	if err := s.reclaim(s.limit - charge); err != nil {
 		return fmt.Errorf("remove older logs: %w", err)
 	}
 	return atomicfile.Write(path, content, 0o600)
@@ -114,7 +118,8 @@ func (s *Store) reclaim(budget int64) error {
 			files = append(files, file)
 		}
 	}
-	for _, path := range append(remove, excess(files, budget)...) {
+	remove = append(remove, excess(files, budget)...)
+	for _, path := range remove {
 		if err := os.Remove(path); err != nil {
 			return err
 		}

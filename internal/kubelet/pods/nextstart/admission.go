@@ -14,9 +14,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 )
 
-// rejections admits the pods again, oldest first as after a reboot, and returns those that fail. A
-// running pod is exempt from admission, so it survives a change of the node's labels, taints,
-// reservations or settings until then.
+// rejections runs admission for the pods again, oldest first as after a reboot, and returns the pods that
+// fail. A running pod is exempt from admission, so a change of the node's labels, taints, reservations or
+// settings does not affect it until its next start.
 func (n Node) rejections(pods []*v1.Pod) map[types.UID][]obstacle {
 	const remedy = "undo the change to the node's labels, taints or settings, or adapt the pod to it"
 	pods = slices.Clone(pods)
@@ -43,9 +43,9 @@ func (n Node) rejections(pods []*v1.Pod) map[types.UID][]obstacle {
 	return rejected
 }
 
-// withUnlimitedDevices returns the node with an ample supply of each extended resource that the pods
-// use. A device plugin withdraws its devices whenever it restarts, and the device manager reports
-// those that stay away.
+// withUnlimitedDevices returns the node with an ample supply of each extended resource that the pods use. A
+// device plugin withdraws its devices whenever it restarts, so their absence is no reason for a warning here.
+// The device manager reports the devices that do not return.
 func withUnlimitedDevices(n podadmit.Node, pods []*v1.Pod) podadmit.Node {
 	if n.Node == nil {
 		return n

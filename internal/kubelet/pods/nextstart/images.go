@@ -39,6 +39,7 @@ func (n Node) missingImage(pod *v1.Pod, c *v1.Container) (_ obstacle, found bool
 	if policy == v1.PullAlways && n.hasImageOfLastRun(pod, c) {
 		return obstacle{}, false // the container falls back on that image if the pull fails
 	}
+
 	image, err := n.Image(ref)
 	switch {
 	case err != nil:
@@ -73,7 +74,8 @@ func (n Node) hasImageOfLastRun(pod *v1.Pod, c *v1.Container) bool {
 	return err == nil && image != nil
 }
 
-// lostPullSecret returns the name of a pod's first pull secret, if it has some and none of them exists.
+// lostPullSecret returns the name of a pod's first pull secret, if the pod names pull secrets and none of them
+// exists.
 func (n Node) lostPullSecret(pod *v1.Pod) (name string, lost bool) {
 	secrets := pod.Spec.ImagePullSecrets
 	if len(secrets) == 0 {

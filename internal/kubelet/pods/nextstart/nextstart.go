@@ -1,4 +1,4 @@
-// Package nextstart finds what would keep running pods from starting again, as after a reboot, and
+// Package nextstart finds what would prevent running pods from starting again, as after a reboot, and
 // the configuration that they would only see then.
 //
 // It reports only what it knows: an object, image or file whose state cannot be read is assumed to be
@@ -40,7 +40,7 @@ type Node struct {
 	CheckHandler func(name string) error
 	// HostPathMissing reports whether the path of a hostPath volume is known not to exist.
 	HostPathMissing func(path string) bool
-	// ProfileMissing reports the same of a localhost seccomp profile.
+	// ProfileMissing reports whether a localhost seccomp profile is known not to exist.
 	ProfileMissing func(name string) bool
 	// Status returns the runtime's last status of a pod, or nil.
 	Status func(types.UID) *observed.Status
@@ -146,7 +146,8 @@ func (n Node) missingHandler(pod *v1.Pod) []obstacle {
 	return nil
 }
 
-// lacksHandler reports whether the runtime lists its handlers, which older ones do not, without this one.
+// lacksHandler reports whether the runtime's list of handlers lacks the named handler. Older runtimes have no
+// such list, and the result is then false.
 func (n Node) lacksHandler(name string) bool {
 	node := n.Admission.Node
 	if name == "" || node == nil || len(node.Status.RuntimeHandlers) == 0 {

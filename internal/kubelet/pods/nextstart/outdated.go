@@ -20,6 +20,7 @@ func (n Node) outdatedConfig(pod *v1.Pod) []health.Problem {
 	if status == nil || runsToCompletion {
 		return nil
 	}
+
 	var changed []string
 	for i, c := range criconfig.Containers(pod) {
 		run := status.Container(c.Name)
@@ -33,6 +34,7 @@ func (n Node) outdatedConfig(pod *v1.Pod) []health.Problem {
 			changed = append(changed, configuse.Changed(run.ConfigFingerprint, pod, c, n.Object, n.FingerprintKey)...)
 		}
 	}
+
 	if len(changed) == 0 {
 		return nil
 	}

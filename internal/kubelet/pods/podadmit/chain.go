@@ -20,7 +20,7 @@ type Decision struct {
 
 func (d Decision) admits() bool { return d.Reason == "" && !d.Wait && len(d.Preempt) == 0 }
 
-// A Handler decides on one aspect of a pod's admission. others are the pods that hold resources on
+// A Handler decides on one aspect of a pod's admission. others are the pods that use resources on
 // the node. A Handler must not block.
 type Handler func(pod *v1.Pod, others []*v1.Pod) Decision
 
@@ -55,7 +55,7 @@ func ShutdownHandler(shutdownErr func() error) Handler {
 type deviceAllocator interface {
 	// Admit allocates a pod's devices. known is false while the allocation is in progress.
 	Admit(pod *v1.Pod, others []*v1.Pod) (known bool, err error)
-	// AdjustAllocatable returns allocatable with at least the devices that the pod holds.
+	// AdjustAllocatable returns allocatable with at least the devices that the pod has.
 	AdjustAllocatable(uid types.UID, allocatable v1.ResourceList) v1.ResourceList
 }
 
@@ -108,7 +108,7 @@ func NodeHandler(source NodeSource) Handler {
 	}
 }
 
-// nodeFor returns the Node to check a pod against. The pod may hold devices that the API's Node
+// nodeFor returns the Node to check a pod against. The pod may have devices that the API's Node
 // does not list as allocatable.
 func (s NodeSource) nodeFor(pod *v1.Pod) Node {
 	n := Node{AppArmor: s.AppArmor(), Pressure: s.Pressure(), UnsafeSysctls: s.UnsafeSysctls}

@@ -23,7 +23,7 @@ var no = rule{whole: true, unsupported: true}
 // serve both operating systems.
 var windows = rule{whole: true}
 
-// fields holds the rule for every field of a pod spec. A test checks that none is missing, and a
+// fields contains the rule for every field of a pod spec. A test checks that none is missing, and a
 // field added by a later API version is rejected until it gets a rule. Fields of all kinds of
 // containers are listed under "container", those of lifecycle hooks under "hook".
 var fields = map[string]rule{

@@ -100,9 +100,11 @@ func predicate(name, why string) *Rejection {
 
 // placement rejects a pod whose selector, affinity or node name does not match this node.
 func placement(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
-	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(n.Node); err != nil {
+	ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(n.Node)
+	if err != nil {
 		return predicate(reasonNodeAffinity, err.Error())
-	} else if !ok {
+	}
+	if !ok {
 		return predicate(reasonNodeAffinity, "node(s) didn't match Pod's node affinity/selector")
 	}
 	if pod.Spec.NodeName != "" && pod.Spec.NodeName != n.Node.Name {

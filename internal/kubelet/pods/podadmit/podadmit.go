@@ -40,7 +40,7 @@ type Node struct {
 	UnsafeSysctls []string
 }
 
-// Admit returns why the node rejects pod, or nil. others are the pods that hold resources on the
+// Admit returns why the node rejects pod, or nil. others are the pods that use resources on the
 // node, excluding pod itself and terminated pods.
 func Admit(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 	for _, reject := range checks(n, resources) {

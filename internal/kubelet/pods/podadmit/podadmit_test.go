@@ -256,7 +256,8 @@ func TestCheckSysctls(t *testing.T) {
 	}
 	for entry, want := range tests {
 		err := CheckSysctls([]string{"net.core.somaxconn", entry})
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		wrongText := err != nil && !strings.Contains(err.Error(), want)
+		if (err == nil) != (want == "") || wrongText {
 			t.Errorf("%s: got %v, want %q", entry, err, want)
 		}
 	}

@@ -11,11 +11,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// pressure rejects BestEffort pods under memory pressure, and all pods under any other pressure.
-// Static and critical pods are admitted, as by upstream's eviction manager. Unlike upstream, so is a
-// pod that this node started before a reboot: the eviction manager evicts it if that helps.
+// pressure rejects BestEffort pods under memory pressure, and all pods under any other pressure. Static and
+// critical pods are admitted, as by upstream's eviction manager. Unlike upstream, pressure also admits a pod
+// that this node started before a reboot. The eviction manager evicts that pod if doing so helps.
 func pressure(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
-	if len(n.Pressure) == 0 || isStatic(pod) || staticpod.IsCritical(pod) || len(pod.Status.ContainerStatuses) > 0 {
+	startedBefore := len(pod.Status.ContainerStatuses) > 0
+	exempt := isStatic(pod) || staticpod.IsCritical(pod) || startedBefore
+	if len(n.Pressure) == 0 || exempt {
 		return nil
 	}
 	if slices.Equal(n.Pressure, []v1.NodeConditionType{v1.NodeMemoryPressure}) {

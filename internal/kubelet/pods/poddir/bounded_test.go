@@ -11,7 +11,8 @@ func TestOldTerminationLogsAreRemoved(t *testing.T) {
 	var path string
 	for attempt := range int32(5) {
 		var err error
-		if path, err = dirs.TerminationLog("u", "c", attempt); err != nil {
+		path, err = dirs.TerminationLog("u", "c", attempt)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -17,8 +17,8 @@ func (f *Dirs) WithLinks(dir string) *Dirs {
 	return &Dirs{root: f.root, logs: f.logs, links: dir}
 }
 
-// LinkLog creates the link POD_NAMESPACE_CONTAINER-ID.log to the log at path. The link is removed
-// with the log. A missing log is created first, because a collector may skip a dangling link for good.
+// LinkLog creates the link POD_NAMESPACE_CONTAINER-ID.log to the log at path. The link is removed with the
+// log. A missing log is created first, because a log shipper may never retry a dangling link.
 func (f *Dirs) LinkLog(pod *v1.Pod, container, id, path string) error {
 	if f.links == "" {
 		return nil
@@ -69,8 +69,11 @@ func (f *Dirs) unlink(path string) error {
 	for _, e := range entries {
 		link := filepath.Join(f.links, e.Name())
 		target, err := os.Readlink(link)
-		if err != nil || target != path && !strings.HasPrefix(target, path+"/") {
-			continue // not a link, or a link to another log
+		if err != nil {
+			continue // not a link
+		}
+		if target != path && !strings.HasPrefix(target, path+"/") {
+			continue // a link to another log
 		}
 		if err := os.Remove(link); !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)

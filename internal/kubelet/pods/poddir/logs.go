@@ -109,7 +109,8 @@ func (f *Dirs) SweepLogs(known func(types.UID) bool) error {
 	var errs []error
 	for _, e := range entries {
 		parts := strings.Split(e.Name(), "_") // no component contains an underscore
-		if !e.IsDir() || len(parts) != 3 || parts[2] == "" || known(types.UID(parts[2])) {
+		isPodLogDir := e.IsDir() && len(parts) == 3 && parts[2] != ""
+		if !isPodLogDir || known(types.UID(parts[2])) {
 			continue
 		}
 		errs = append(errs, f.removeLogDir(filepath.Join(f.logs, e.Name())))

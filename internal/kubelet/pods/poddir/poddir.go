@@ -61,13 +61,18 @@ func (f *Dirs) WriteHosts(uid types.UID, content []byte) (string, error) {
 	}
 	path := criconfig.HostsPath(f.root, uid)
 	// The pod can write to the file, so it may be of any size.
-	switch have, err := f.ReadIn(filepath.Dir(path), filepath.Base(path), int64(len(content))); {
+	have, err := f.ReadIn(filepath.Dir(path), filepath.Base(path), int64(len(content)))
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return path, atomicfile.Write(path, content, 0o644)
 	case err == nil && bytes.Equal(have, content):
 		return path, nil
 	}
-	return path, errors.Join(os.WriteFile(path, content, 0o644), os.Chmod(path, 0o644)) //nolint:gosec // containers of any user read it
+
+	if err := os.WriteFile(path, content, 0o644); err != nil { //nolint:gosec // containers of any user read it
+		return path, err
+	}
+	return path, os.Chmod(path, 0o644) //nolint:gosec // containers of any user read it
 }
 
 // TerminationLog creates the empty termination message file for one attempt of a container. The
@@ -81,6 +86,7 @@ func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (s
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return "", err
 	}
+
 	path := filepath.Join(dir, fmt.Sprint(attempt))
 	// An existing file of this attempt belongs to a container that never ran. Remove it too, so that a
 	// symlink is not followed.
@@ -88,6 +94,7 @@ func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (s
 	if err != nil {
 		return "", err
 	}
+
 	for _, e := range existing {
 		if e.Name() == fmt.Sprint(attempt-1) {
 			continue
@@ -96,11 +103,13 @@ func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (s
 			return "", err
 		}
 	}
+
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o666) //nolint:gosec // see above
 	if err != nil {
 		return "", err
 	}
-	return path, errors.Join(file.Chmod(0o666), file.Close()) // undo the umask
+	err = file.Chmod(0o666) // undo the umask
+	return path, errors.Join(err, file.Close())
 }
 
 // checkNames rejects names that are not a single path element.

@@ -161,10 +161,16 @@ func TestReadIn(t *testing.T) {
 	dir := filepath.Join(root, "volume")
 	write(t, filepath.Join(root, "outside"), "secret")
 	write(t, filepath.Join(dir, "sub", "file"), "text")
-	if err := errors.Join(
-		os.Symlink("sub/file", filepath.Join(dir, "inside")), os.Symlink("../outside", filepath.Join(dir, "out")),
-		os.Symlink(filepath.Join(root, "outside"), filepath.Join(dir, "absolute")), syscall.Mkfifo(filepath.Join(dir, "pipe"), 0o600),
-	); err != nil {
+	if err := os.Symlink("sub/file", filepath.Join(dir, "inside")); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink("../outside", filepath.Join(dir, "out")); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(filepath.Join(root, "outside"), filepath.Join(dir, "absolute")); err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Mkfifo(filepath.Join(dir, "pipe"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]string{

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// inLogs calls do with the pod log directory and the log's path relative to it. os.Root keeps
+// inLogs calls do with the pod log directory and the log's path relative to that directory. os.Root prevents
 // symlinks from escaping the directory, which a pod may have mounted.
 func (f *Dirs) inLogs(path string, do func(dir *os.Root, name string) error) error {
 	name, err := filepath.Rel(f.logs, path)
@@ -22,7 +22,8 @@ func (f *Dirs) inLogs(path string, do func(dir *os.Root, name string) error) err
 	if err != nil {
 		return err
 	}
-	return errors.Join(do(dir, name), dir.Close())
+	err = do(dir, name)
+	return errors.Join(err, dir.Close())
 }
 
 // LogSize returns the size of a log in bytes. A missing log is fs.ErrNotExist, and anything but a

@@ -18,8 +18,9 @@ import (
 // HasStaleMounts reports whether a running container's mounts lead into a pod directory other than
 // the current one, because the root directory was changed, emptied or replaced by a copy.
 //
-// The evidence is the termination message file, which either kubelet creates for each container and
-// retains while that runs. Unlike the container's mount table, it works with every runtime.
+// The evidence is the termination message file, which both Holdfast and the upstream kubelet create for each
+// container and retain while the container runs. Unlike the container's mount table, the file is available
+// with every runtime.
 func (f *Dirs) HasStaleMounts(uid types.UID, c *observed.ContainerStatus) bool {
 	below := criconfig.ContainerDir("/", uid, c.Name)
 	for _, m := range c.Mounts {
@@ -31,8 +32,8 @@ func (f *Dirs) HasStaleMounts(uid types.UID, c *observed.ContainerStatus) bool {
 	return false
 }
 
-// isStale reports whether current is not the file that was mounted from the path mounted at the
-// given time. An I/O error proves nothing.
+// isStale reports whether the file at current differs from the file that a container mounted from the path
+// mounted at the given time. An I/O error is not taken as proof of a stale mount.
 func isStale(mounted, current string, at time.Time) bool {
 	theirs, errMounted := os.Stat(mounted)
 	ours, errCurrent := os.Stat(current)
@@ -46,8 +47,8 @@ func isStale(mounted, current string, at time.Time) bool {
 	if err := unix.Statx(unix.AT_FDCWD, current, 0, unix.STATX_BTIME, &stat); err != nil || stat.Mask&unix.STATX_BTIME == 0 {
 		return false
 	}
-	// A copy is younger than the container, and than its own content. The second test holds even if
-	// the clock was set back while the container started.
+	// A copy was created after the container started, and after the modification time that it inherited. The
+	// second test guards against a clock that was set back while the container started.
 	created := time.Unix(stat.Btime.Sec, int64(stat.Btime.Nsec))
 	return created.After(at) && created.After(ours.ModTime())
 }

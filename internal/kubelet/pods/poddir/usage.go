@@ -30,9 +30,11 @@ func (f *Dirs) LogUsage(ctx context.Context, pod *v1.Pod) (map[string]stats.FsSt
 		if !e.IsDir() {
 			continue
 		}
-		if logs[e.Name()], err = count(ctx, filepath.Join(dir, e.Name())); err != nil {
+		usage, err := count(ctx, filepath.Join(dir, e.Name()))
+		if err != nil {
 			return nil, err
 		}
+		logs[e.Name()] = usage
 	}
 	return logs, nil
 }

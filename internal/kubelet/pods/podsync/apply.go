@@ -30,7 +30,7 @@ type run struct {
 
 	restartAll bool             // the status has the condition AllContainersRestarting
 	newSandbox bool             // Restart was called
-	finished   sets.Set[string] // the containers that the status shows as exited for good
+	finished   sets.Set[string] // the containers that have exited and will not restart
 
 	imageVolumes map[string]imageVolume // pulled so far, by volume name
 
@@ -45,13 +45,23 @@ func (r *run) do(ctx context.Context) error {
 	if err := r.prepare(ctx); err != nil {
 		return err
 	}
+	// checkMounts emits events, so it is skipped if the sandbox is replaced anyway.
+	newSandbox := r.newSandbox || r.checkMounts()
 	acts := plan(planInput{
-		pod: r.pod, status: r.status, probes: r.s.cfg.Probes, backoffs: podBackoffs{r.s.crash, r.pod}, sizes: r.sizes, now: time.Now(),
-		restartAll: r.restartAll, newSandbox: r.newSandbox || r.checkMounts(), finished: r.finished,
+		pod:        r.pod,
+		status:     r.status,
+		probes:     r.s.cfg.Probes,
+		backoffs:   podBackoffs{r.s.crash, r.pod},
+		sizes:      r.sizes,
+		now:        time.Now(),
+		restartAll: r.restartAll,
+		newSandbox: newSandbox,
+		finished:   r.finished,
 	})
 	if len(acts.resets) > 0 {
 		return r.reset(ctx, acts.resets) // the resulting runtime events trigger the next sync
 	}
+
 	if err := r.stop(ctx, acts); err != nil {
 		return err
 	}
@@ -62,6 +72,7 @@ func (r *run) do(ctx context.Context) error {
 	if err := r.resize(ctx, acts); err != nil {
 		return err
 	}
+
 	r.s.cfg.Probes.AddPod(r.pod)
 	r.id = acts.sandboxID
 	if acts.createSandbox {
@@ -141,11 +152,13 @@ func (r *run) create(ctx context.Context, acts actions) error {
 		}
 		return fmt.Errorf("prepare dynamic resources: %w", err)
 	}
+
 	warnings, err := r.configure(ctx, acts.attempt)
 	if err != nil {
 		r.s.events.warn(r.pod, reason.FailedCreatePodSandBox, failedSandboxText, err)
 		return fmt.Errorf("configure sandbox: %w", err)
 	}
+
 	r.s.events.warnings(r.pod, warnings)
 	if err := r.s.cfg.Dirs.CreateLogDir(r.pod.Namespace, r.pod.Name, r.pod.UID, ""); err != nil {
 		return fmt.Errorf("create log directory: %w", err)
@@ -157,6 +170,7 @@ func (r *run) create(ctx context.Context, acts actions) error {
 		}
 		return fmt.Errorf("create sandbox: %w", err)
 	}
+
 	status, err := r.s.cfg.Runtime.Inspect(ctx, r.pod.UID)
 	if err != nil {
 		if ctx.Err() == nil {
@@ -171,8 +185,9 @@ func (r *run) create(ctx context.Context, acts actions) error {
 	return nil
 }
 
-// awaitAddresses waits while a Service still leads to a new sandbox's address. After a reboot pods get
-// each other's addresses, and a container would otherwise answer the requests for another application.
+// awaitAddresses waits while a Service still sends traffic to the new sandbox's address. After a reboot a pod
+// may get the former address of another pod, and would then receive requests that are meant for that
+// application.
 func (r *run) awaitAddresses(ctx context.Context) {
 	if r.s.cfg.WaitDrained == nil || r.pod.Spec.HostNetwork {
 		return
@@ -195,6 +210,7 @@ func (r *run) runSandbox(ctx context.Context) (id string, err error) {
 	if r.pod.Spec.HostNetwork {
 		ports = nil // the pod binds its ports directly
 	}
+
 	listeners, err := r.s.cfg.HostPorts.Check(ctx, ports)
 	if err != nil {
 		return "", err
@@ -202,10 +218,13 @@ func (r *run) runSandbox(ctx context.Context) (id string, err error) {
 	for _, l := range listeners {
 		r.s.events.warn(r.pod, reason.HostPortConflict, "%s: traffic to that port now goes to the pod instead", l)
 	}
-	if id, err = r.s.cfg.Runtime.RunSandbox(ctx, r.sandbox, handler); err != nil {
+
+	id, err = r.s.cfg.Runtime.RunSandbox(ctx, r.sandbox, handler)
+	if err != nil {
 		return "", err
 	}
 	if err := r.s.cfg.HostPorts.Confirm(ctx, id, ports); err != nil {
+		// Stop the new sandbox, because its port rules would divert the other node's traffic.
 		return "", errors.Join(err, r.s.cfg.Runtime.StopSandbox(ctx, id))
 	}
 	return id, nil
@@ -284,12 +303,28 @@ func (e *startError) Error() string {
 
 func (e *startError) Unwrap() error { return e.err }
 
+// failedStart returns a startError that shows err in the container's state and in an event.
+func failedStart(waitReason string, err error) *startError {
+	return &startError{
+		wait:  reason.Wait{Reason: waitReason, Message: err.Error()},
+		event: err.Error(),
+		err:   err,
+	}
+}
+
+// configError returns the startError of a container whose configuration cannot be built yet.
+func (r *run) configError(err error) *startError {
+	failed := failedStart(reason.CreateContainerConfigError, err)
+	failed.retryAt = time.Now().Add(r.s.cfg.ConfigRetry)
+	return failed
+}
+
 // failed records why a container did not start. It returns the error for the worker, or nil if the
 // container only has to wait.
 func (r *run) failed(st start, err error) error {
-	var why *startError
-	if !errors.As(err, &why) {
-		why = &startError{wait: reason.Wait{Reason: reason.CreateContainerError, Message: err.Error()}, event: err.Error(), err: err}
+	why, ok := errors.AsType[*startError](err)
+	if !ok {
+		why = failedStart(reason.CreateContainerError, err)
 	}
 	name := st.container.Name
 	changed := r.old[name] != why.wait
@@ -318,6 +353,7 @@ func (r *run) startOne(ctx context.Context, st start) error {
 		}
 		return &startError{wait: st.wait, retryAt: st.until}
 	}
+
 	past := r.history(st)
 	if err := r.pullVolumes(ctx, st.container, past.ran); err != nil {
 		return err
@@ -326,29 +362,31 @@ func (r *run) startOne(ctx context.Context, st start) error {
 	if err != nil {
 		return err
 	}
+
 	config, err := r.containerConfig(ctx, st, image)
 	if err != nil {
-		return &startError{
-			wait:    reason.Wait{Reason: reason.CreateContainerConfigError, Message: err.Error()},
-			retryAt: time.Now().Add(r.s.cfg.ConfigRetry), event: err.Error(), err: err,
-		}
+		return r.configError(err)
 	}
 	id, err := r.s.cfg.Runtime.CreateContainer(ctx, r.id, config, r.sandbox)
 	if err != nil {
-		return &startError{wait: reason.Wait{Reason: reason.CreateContainerError, Message: err.Error()}, event: err.Error(), err: err}
+		return failedStart(reason.CreateContainerError, err)
 	}
+
 	r.s.rememberSize(r.pod.UID, id, config.GetLinux().GetResources())
 	if !st.failed.IsZero() {
-		// Only after creation: an attempt that fails earlier is not a run that could crash.
+		// The backoff grows only once the container exists, because an attempt that fails earlier is not a
+		// crash.
 		r.s.crash.lengthen(r.pod.UID, backoffKey(st.container), st.failed, time.Now())
 	}
+
 	r.s.events.container(r.pod, st.container.Name, v1.EventTypeNormal, reason.Created, "Container created")
 	// Link before starting, so that a running container has its link even if the kubelet crashes.
-	if err := r.s.cfg.Dirs.LinkLog(r.pod, st.container.Name, id, filepath.Join(r.sandbox.GetLogDirectory(), config.GetLogPath())); err != nil {
+	logPath := filepath.Join(r.sandbox.GetLogDirectory(), config.GetLogPath())
+	if err := r.s.cfg.Dirs.LinkLog(r.pod, st.container.Name, id, logPath); err != nil {
 		r.s.log.Warn("cannot create container log symlink", "pod", r.name(), "container", st.container.Name, "err", err)
 	}
 	if err := r.s.cfg.Runtime.StartContainer(ctx, id); err != nil {
-		return &startError{wait: reason.Wait{Reason: reason.RunContainerError, Message: err.Error()}, event: err.Error(), err: err}
+		return failedStart(reason.RunContainerError, err)
 	}
 	r.s.events.container(r.pod, st.container.Name, v1.EventTypeNormal, reason.Started, "Container started")
 	return r.postStart(ctx, st.container, id)

@@ -16,8 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// records persists which images this node pulled, and with which credentials. image is the
-// reference in the pod spec, name is that without the tag, and id is the runtime's reference.
+// records persists which images this node pulled, and with which credentials. In its methods, image is the
+// reference in the pod spec, name is the reference without its tag, and id is the runtime's reference.
 type records interface {
 	// Begin records the intent to pull, and End completes it. known means that the image, if now
 	// present, has a record; otherwise the intent is retained.
@@ -65,6 +65,7 @@ func (r authorizer) evaluate(q *request, image *runtimeapi.Image) (allowed bool,
 		r.log.Warn("cannot read image pull record; pulling the image again", "image", q.c.Image, "err", err)
 		return false, "error"
 	}
+
 	name, err := pullauth.Name(q.c.Image)
 	if err != nil {
 		return false, "error" // unreachable: the runtime resolved the reference
@@ -73,6 +74,7 @@ func (r authorizer) evaluate(q *request, image *runtimeapi.Image) (allowed bool,
 	if !r.policy.RequiresVerification(name, pulled && !image.GetPinned()) {
 		return true, "credentialPolicyAllowed"
 	}
+
 	allowed, learned := pullauth.Authorize(record, name, q.credentials)
 	if learned != nil {
 		err := r.records.Add(image.GetId(), name, kubeletconfig.ImagePullCredentials{KubernetesSecrets: []kubeletconfig.ImagePullSecret{*learned}})

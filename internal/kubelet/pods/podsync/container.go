@@ -26,16 +26,19 @@ func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*run
 	if err != nil {
 		return nil, err
 	}
+
 	snapshot := r.newObjectSnapshot()
 	env, err := r.env(ctx, c, snapshot)
 	if err != nil {
 		return nil, err
 	}
+
 	attempt := r.attempt(st)
 	mounts, err := r.mounts(ctx, c, env, attempt)
 	if err != nil {
 		return nil, err
 	}
+
 	devices, err := r.devices(c)
 	if err != nil {
 		return nil, err
@@ -47,6 +50,7 @@ func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*run
 	if err := r.s.cfg.Dirs.CreateLogDir(r.pod.Namespace, r.pod.Name, r.pod.UID, c.Name); err != nil {
 		return nil, err
 	}
+
 	config, err := r.node.Container(criconfig.ContainerInput{
 		Pod: r.pod, Container: c, Attempt: attempt,
 		ImageRef: image.ref, ImageUser: image.user,
@@ -169,6 +173,7 @@ func (r *run) mounts(ctx context.Context, c *v1.Container, env []criconfig.Var, 
 		}
 		out = append(out, mount)
 	}
+
 	if criconfig.NeedsHostsFile(r.pod, c, r.status.IPs) {
 		path, err := r.hosts()
 		if err != nil {

@@ -26,7 +26,8 @@ type crashing struct {
 
 // change performs a mutating call, unless the caller crashes first.
 func (d *crashing) change(ctx context.Context, do func() error) error {
-	if d.left--; d.left >= 0 {
+	d.left--
+	if d.left >= 0 {
 		return do()
 	}
 	if d.left == -1 && d.after {

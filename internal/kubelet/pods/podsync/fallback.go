@@ -27,10 +27,14 @@ type history struct {
 
 func (r *run) history(st start) history {
 	if st.previous == nil {
-		// Init containers are removed with their sandbox, but a regular one proves that they ran. Of
-		// a container that the runtime has lost, the logs remain.
+		// Init containers are removed with their sandbox, but an existing regular container proves
+		// that they ran.
 		initialized := slices.ContainsFunc(r.pod.Spec.Containers, func(c v1.Container) bool { return r.status.Container(c.Name) != nil })
-		return history{ran: st.init && initialized || r.attempt(st) > 0}
+		if st.init && initialized {
+			return history{ran: true}
+		}
+		// If the runtime has lost the container, its logs still show earlier attempts.
+		return history{ran: r.attempt(st) > 0}
 	}
 	if st.previous.Hash != criconfig.Hash(st.container) {
 		return history{}
@@ -41,12 +45,15 @@ func (r *run) history(st start) history {
 // substitute returns the local image that replaces a failed pull under the policy Always, or nil.
 // named is the image that has the requested name, or nil.
 //
-// A container that has run gets the image of its last run. Otherwise the pod must be authorized to
-// use the named image, and one of these must hold: the container has run; the image is pinned, as
-// those from archives are; or the registry is unreachable and the pod has a controller, which
-// replaces pods at a reboot.
+// A container that has run gets the image of its last run. Otherwise the pod must be authorized to use the
+// named image, and one of three conditions must be met: the container has run; the image is pinned, as images
+// from archives are; or the registry is unreachable and the pod has a controller, which replaces its pods at a
+// reboot.
 func (p *puller) substitute(ctx context.Context, q *request, named *runtimeapi.Image, failed error) *runtimeapi.Image {
-	if !p.fallback || q.policy != v1.PullAlways || errors.Is(failed, errQPS) || errors.Is(failed, observed.ErrSignatureValidation) {
+	if !p.fallback || q.policy != v1.PullAlways {
+		return nil
+	}
+	if errors.Is(failed, errQPS) || errors.Is(failed, observed.ErrSignatureValidation) {
 		return nil
 	}
 	if q.past.image != "" {
@@ -54,8 +61,12 @@ func (p *puller) substitute(ctx context.Context, q *request, named *runtimeapi.I
 			return last
 		}
 	}
+	if named == nil {
+		return nil
+	}
 	replacement := metav1.GetControllerOfNoCopy(q.pod) != nil && unreachable(failed)
-	if named != nil && (q.past.ran || named.GetPinned() || replacement) && p.authorizer.allows(q, named) {
+	eligible := q.past.ran || named.GetPinned() || replacement
+	if eligible && p.authorizer.allows(q, named) {
 		return named
 	}
 	return nil

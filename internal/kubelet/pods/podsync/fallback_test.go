@@ -22,7 +22,10 @@ func rebooted(t *testing.T, fallback bool) *world {
 	w.fake.OfferImage(latest)
 	w.main().Image = latest
 	w.mustSync()
-	if err := errors.Join(w.fake.Exit(w.newest("main").ID, 255), w.fake.KillSandbox(w.inspect().Sandboxes[0].GetId())); err != nil {
+	if err := w.fake.Exit(w.newest("main").ID, 255); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.fake.KillSandbox(w.inspect().Sandboxes[0].GetId()); err != nil {
 		t.Fatal(err)
 	}
 	w.fake.Fail("PullImage", errNoRoute)

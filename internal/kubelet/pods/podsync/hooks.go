@@ -106,6 +106,7 @@ func hookRequest(ctx context.Context, c *v1.Container, get *v1.HTTPGetAction, ip
 		}
 		host = ips[0]
 	}
+
 	port, err := hookPort(c, get.Port)
 	if err != nil {
 		return nil, err
@@ -114,6 +115,7 @@ func hookRequest(ctx context.Context, c *v1.Container, get *v1.HTTPGetAction, ip
 	if err != nil {
 		target = &url.URL{Path: get.Path}
 	}
+
 	target.Scheme = strings.ToLower(string(get.Scheme))
 	if target.Scheme == "" {
 		target.Scheme = "http"
@@ -122,6 +124,7 @@ func hookRequest(ctx context.Context, c *v1.Container, get *v1.HTTPGetAction, ip
 	if !path.IsAbs(target.Path) {
 		target.Path = "/" + target.Path
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target.String(), http.NoBody)
 	if err != nil {
 		return nil, err

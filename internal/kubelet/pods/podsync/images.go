@@ -51,7 +51,7 @@ type puller struct {
 
 // An imageLock is a lock whose wait can be cancelled.
 type imageLock struct {
-	free  chan struct{} // holds one value while unlocked
+	free  chan struct{} // contains one value while unlocked
 	users int           // guarded by puller.mu
 }
 
@@ -100,11 +100,13 @@ func (p *puller) ensureAgain(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 	q := &request{pod: pod, c: c, policy: criconfig.PullPolicy(c), sandbox: sandbox, past: past}
 	defer p.metrics.count(q)
 	var err error
-	if q.ref, err = criconfig.Image(c.Image); err != nil {
+	q.ref, err = criconfig.Image(c.Image)
+	if err != nil {
 		message := fmt.Sprintf("Failed to apply default image tag %q: %v", c.Image, err)
 		p.events.container(pod, c.Name, v1.EventTypeWarning, reason.InspectFailed, message)
 		return pulled{}, &startError{wait: reason.Wait{Reason: reason.InvalidImageName, Message: message}, event: reason.InvalidImageName, err: err}
 	}
+
 	q.credentials = sync.OnceValue(func() []criconfig.Credential { return p.keyring.credentials(ctx, pod, q.ref) })
 	if q.policy != v1.PullAlways {
 		image, err := p.present(ctx, q)
@@ -112,6 +114,7 @@ func (p *puller) ensureAgain(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 			return found(image), err
 		}
 	}
+
 	q.required = "true"
 	if err := p.checkBackoff(pod, c); err != nil {
 		return pulled{}, err
@@ -119,6 +122,7 @@ func (p *puller) ensureAgain(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 	if criconfig.IsLocal(q.ref) {
 		return pulled{}, p.recordFailure(pod, c, errNoRegistry)
 	}
+
 	waited, release, err := p.lockImage(ctx, q.ref)
 	if err != nil {
 		return pulled{}, err
@@ -202,19 +206,26 @@ func (p *puller) lockImage(ctx context.Context, ref string) (waited bool, releas
 		t.free <- struct{}{}
 		p.mu.locks[ref] = t
 	}
+
 	waited = t.users > 0
 	t.users++
 	p.mu.Unlock()
 	leave := func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if t.users--; t.users == 0 {
+		t.users--
+		if t.users == 0 {
 			delete(p.mu.locks, ref)
 		}
 	}
+
 	select {
 	case <-t.free:
-		return waited, func() { t.free <- struct{}{}; leave() }, nil
+		release = func() {
+			t.free <- struct{}{}
+			leave()
+		}
+		return waited, release, nil
 	case <-ctx.Done():
 		leave()
 		return waited, nil, ctx.Err()
@@ -230,7 +241,10 @@ func (p *puller) ranWith(pod *v1.Pod, c *v1.Container, image *runtimeapi.Image) 
 	}
 	for _, statuses := range [][]v1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
 		for _, s := range statuses {
-			if s.Name == c.Name && s.ImageID != "" && (s.ImageID == image.GetId() || slices.Contains(image.GetRepoDigests(), s.ImageID)) {
+			if s.Name != c.Name || s.ImageID == "" {
+				continue
+			}
+			if s.ImageID == image.GetId() || slices.Contains(image.GetRepoDigests(), s.ImageID) {
 				return true
 			}
 		}

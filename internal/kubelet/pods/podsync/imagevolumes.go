@@ -3,12 +3,9 @@ package podsync
 import (
 	"context"
 	"slices"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
-
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
 // An imageVolume is the image spec of an image volume, or the error from pulling it.
@@ -26,10 +23,7 @@ func (r *run) pullVolumes(ctx context.Context, c *v1.Container, ran bool) error 
 			continue
 		}
 		if err := r.node.CheckImageVolumes(); err != nil {
-			return &startError{
-				wait:    reason.Wait{Reason: reason.CreateContainerConfigError, Message: err.Error()},
-				retryAt: time.Now().Add(r.s.cfg.ConfigRetry), event: err.Error(), err: err,
-			}
+			return r.configError(err)
 		}
 		v, pulled := r.imageVolumes[c.VolumeMounts[i].Name]
 		if !pulled {
@@ -58,7 +52,8 @@ func (r *run) imageSource(volume string) *v1.ImageVolumeSource {
 	return r.pod.Spec.Volumes[i].Image
 }
 
-// pullVolume pulls like a container without a name, so that events refer to the pod.
+// pullVolume pulls a volume's image. It passes a container without a name, so that the events refer to the
+// pod.
 func (r *run) pullVolume(ctx context.Context, source *v1.ImageVolumeSource, past history) imageVolume {
 	handler, err := r.handler(ctx)
 	if err != nil {

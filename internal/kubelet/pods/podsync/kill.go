@@ -45,6 +45,7 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 			running = append(running, c)
 		}
 	}
+
 	order := newStopOrder(pod, running)
 	errs := make([]error, len(running))
 	var wg sync.WaitGroup
@@ -59,16 +60,19 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 		}
 		wg.Go(func() { errs[i] = s.killContainer(ctx, owner, k) })
 	}
+
 	wg.Wait()
 	if err := errors.Join(errs...); err != nil {
-		return err
+		return err // stopping a sandbox would kill the remaining containers without a grace period
 	}
+
+	var sandboxErrs []error
 	for _, sandbox := range status.Sandboxes {
 		if err := s.cfg.Runtime.StopSandbox(ctx, sandbox.GetId()); err != nil {
-			errs = append(errs, err)
+			sandboxErrs = append(sandboxErrs, err)
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(sandboxErrs...)
 }
 
 // recordedPod returns as much of an orphan's spec as the preStop hook of c needs, or nil if c has no
@@ -113,11 +117,13 @@ func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 		}
 		s.events.container(pod, k.name, v1.EventTypeNormal, reason.Killing, k.message)
 		c := criconfig.Container(pod, k.name)
-		if c != nil && c.Lifecycle != nil && c.Lifecycle.PreStop != nil && k.grace > 0 && s.firstHook(pod.UID, k.id) {
+		hasHook := c != nil && c.Lifecycle != nil && c.Lifecycle.PreStop != nil
+		if hasHook && k.grace > 0 && s.firstHook(pod.UID, k.id) {
 			end := s.preStop(ctx, pod, c, k)
 			defer end()
 		}
 	}
+
 	k.order.wait(ctx, k.name, time.Until(deadline))
 	if err := ctx.Err(); err != nil {
 		return err
@@ -184,6 +190,7 @@ func newStopOrder(pod *v1.Pod, running []*observed.ContainerStatus) *stopOrder {
 	for i := range pod.Spec.Containers {
 		later = append(later, pod.Spec.Containers[i].Name)
 	}
+
 	t := &stopOrder{ended: map[string]chan struct{}{}, after: map[string][]string{}, closed: map[string]bool{}}
 	for _, c := range running {
 		t.ended[c.Name] = make(chan struct{})
@@ -198,6 +205,7 @@ func newStopOrder(pod *v1.Pod, running []*observed.ContainerStatus) *stopOrder {
 		t.after[c.Name] = later
 		later = append(slices.Clip(later), c.Name)
 	}
+
 	if !sidecars {
 		return nil
 	}

@@ -95,7 +95,7 @@ func plan(in planInput) actions {
 	return p.out
 }
 
-// A planInput holds everything from which a plan is computed.
+// A planInput contains everything from which a plan is computed.
 type planInput struct {
 	pod      *v1.Pod
 	status   *observed.Status
@@ -109,8 +109,8 @@ type planInput struct {
 	newSandbox bool // replace the sandbox, even if it is healthy
 }
 
-// finished returns the regular and ephemeral containers that have exited for good. The pod's status
-// retains that when the runtime's record of a container is removed.
+// finished returns the regular and ephemeral containers that have exited and will not restart. The pod's
+// status still shows them after the runtime's record of a container is removed.
 func finished(pod *v1.Pod, status *v1.PodStatus) sets.Set[string] {
 	names := sets.New[string]()
 	for i := range status.ContainerStatuses {
@@ -145,6 +145,7 @@ func (p *planner) sandbox(replace bool) {
 		p.out.createSandbox = true
 		return
 	}
+
 	newest := all[0]
 	ready := 0
 	for _, s := range all {
@@ -152,17 +153,18 @@ func (p *planner) sandbox(replace bool) {
 			ready++
 		}
 	}
+
 	p.out.sandboxID = newest.GetId()
 	p.out.attempt = newest.GetMetadata().GetAttempt()
 	network := runtimeapi.NamespaceMode_POD
 	if p.pod.Spec.HostNetwork {
 		network = runtimeapi.NamespaceMode_NODE
 	}
-	switch {
-	case replace, ready > 1,
-		newest.GetState() != runtimeapi.PodSandboxState_SANDBOX_READY,
-		newest.GetLinux().GetNamespaces().GetOptions().GetNetwork() != network,
-		!p.pod.Spec.HostNetwork && newest.GetNetwork() != nil && newest.GetNetwork().GetIp() == "":
+
+	notReady := newest.GetState() != runtimeapi.PodSandboxState_SANDBOX_READY
+	wrongNetwork := newest.GetLinux().GetNamespaces().GetOptions().GetNetwork() != network
+	lostIP := !p.pod.Spec.HostNetwork && newest.GetNetwork() != nil && newest.GetNetwork().GetIp() == ""
+	if replace || ready > 1 || notReady || wrongNetwork || lostIP {
 		p.out.createSandbox = true
 		p.out.killPod = true
 		p.out.changed = true
@@ -178,6 +180,7 @@ func (p *planner) fresh() {
 		p.out.createSandbox = false
 		return
 	}
+
 	var starts []start
 	created := false
 	for i := range spec.Containers {
@@ -187,12 +190,15 @@ func (p *planner) fresh() {
 			created = true
 			continue
 		}
-		created = created || last != nil && last.State != observed.Unknown
+		if last != nil && last.State != observed.Unknown {
+			created = true
+		}
 		if last != nil && last.State == observed.Exited && !podutil.ContainerShouldRestart(*c, *spec, last.ExitCode) {
 			continue
 		}
 		starts = append(starts, start{container: c, previous: last})
 	}
+
 	if len(starts) == 0 && created {
 		p.out.createSandbox = false
 		return
@@ -217,7 +223,7 @@ func (p *planner) ephemeral() {
 
 // regular plans the regular containers of an initialized pod.
 func (p *planner) regular() {
-	keep := 0
+	running := 0
 	starting := 0
 	for i := range p.pod.Spec.Containers {
 		c := &p.pod.Spec.Containers[i]
@@ -231,7 +237,7 @@ func (p *planner) regular() {
 		}
 		message, probe, restart := p.killReason(c, last)
 		if message == "" {
-			keep++
+			running++
 			continue
 		}
 		if restart {
@@ -241,7 +247,8 @@ func (p *planner) regular() {
 		}
 		p.out.kills = append(p.out.kills, kill{id: last.ID, name: c.Name, message: message, probe: probe})
 	}
-	if keep == 0 && starting == 0 {
+
+	if running == 0 && starting == 0 {
 		// Only sidecars remain, and they must not keep the pod alive.
 		p.out.killPod = true
 		p.out.kills = nil
@@ -249,7 +256,7 @@ func (p *planner) regular() {
 	}
 }
 
-// start plans a start. A container in an unknown state is stopped first, so that two of the same
+// start plans a start. A container in an unknown state is stopped first, so that two containers of the same
 // name never run together.
 func (p *planner) start(c *v1.Container, last *observed.ContainerStatus, init bool) {
 	if last != nil && last.State == observed.Unknown {
@@ -272,7 +279,7 @@ func (p *planner) shouldStart(c *v1.Container, last *observed.ContainerStatus) b
 }
 
 // killReason returns why a running container must be killed and whether it restarts. message is
-// empty if the container can keep running.
+// empty if the container can continue to run.
 func (p *planner) killReason(c *v1.Container, last *observed.ContainerStatus) (message string, probe *v1.Probe, restart bool) {
 	restart = p.pod.Spec.RestartPolicy != v1.RestartPolicyNever
 	if c.RestartPolicy != nil {
@@ -327,7 +334,7 @@ func (p *planner) initialize() bool {
 			return false
 		}
 		switch {
-		case !ready:
+		case !ready: // the next init container must wait
 		case i == len(list)-1:
 			done = true
 		case !passed:
@@ -335,6 +342,7 @@ func (p *planner) initialize() bool {
 		}
 		passed = true
 	}
+
 	if !passed {
 		p.start(&list[0], p.status.Container(list[0].Name), true)
 	}
@@ -354,7 +362,7 @@ func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (re
 	switch last.State {
 	case observed.Running:
 		if !sidecar {
-			p.resize(c, last) // validation forbids a restart policy for resizing these
+			p.resize(c, last) // validation forbids resize restart policies on plain init containers
 			return false, false
 		}
 		return p.sidecar(c, last), false
@@ -367,6 +375,7 @@ func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (re
 		again = sidecar || podutil.IsContainerRestartable(p.pod.Spec, *c) // no exit code is available
 	default:
 	}
+
 	if !again {
 		return false, true
 	}
@@ -377,7 +386,7 @@ func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (re
 // sidecar plans a running sidecar and reports whether it counts as started.
 func (p *planner) sidecar(c *v1.Container, last *observed.ContainerStatus) bool {
 	message := ""
-	probe := (*v1.Probe)(nil)
+	var probe *v1.Probe
 	started := true
 	if c.StartupProbe != nil {
 		healthy, known := p.probes.Startup(last.ID)
@@ -387,12 +396,17 @@ func (p *planner) sidecar(c *v1.Container, last *observed.ContainerStatus) bool 
 			probe = c.StartupProbe
 		}
 	}
-	if started && last.Hash != criconfig.Hash(c) {
+
+	alive, livenessKnown := p.probes.Liveness(last.ID)
+	livenessFailed := c.LivenessProbe != nil && livenessKnown && !alive
+	switch {
+	case started && last.Hash != criconfig.Hash(c):
 		message = fmt.Sprintf("Init container %s definition changed", c.Name)
-	} else if healthy, known := p.probes.Liveness(last.ID); started && c.LivenessProbe != nil && known && !healthy {
+	case started && livenessFailed:
 		message = fmt.Sprintf("Init container %s failed liveness probe", c.Name)
 		probe = c.LivenessProbe
 	}
+
 	if message == "" && p.resize(c, last) {
 		message = fmt.Sprintf(resizeRestartText, c.Name)
 	}
@@ -423,17 +437,19 @@ func (p *planner) applyBackoff(s *start, backoffs backoffs, now time.Time) {
 		s.failed = s.previous.FinishedAt
 		lastExit = s.previous.FinishedAt
 	case slices.ContainsFunc(p.out.kills, func(k kill) bool { return k.id == s.previous.ID && k.probe != nil }):
-		// As upstream, the time since the exit before counts towards the backoff. So a container
-		// that fails its probe restarts at once, until the backoff is longer than it runs.
+		// As upstream, the backoff is counted from the container's previous exit. A container that fails its
+		// probe therefore restarts at once, until the backoff exceeds its run time.
 		s.failed = now
-		if i := slices.IndexFunc(p.status.Containers, func(c observed.ContainerStatus) bool {
+		i := slices.IndexFunc(p.status.Containers, func(c observed.ContainerStatus) bool {
 			return c.Name == s.container.Name && c.State == observed.Exited
-		}); i >= 0 {
+		})
+		if i >= 0 {
 			lastExit = p.status.Containers[i].FinishedAt
 		}
 	default:
 		return
 	}
+
 	until, length := backoffs.until(backoffKey(s.container), lastExit)
 	if !now.Before(until) {
 		return
@@ -470,6 +486,7 @@ func planRemovals(pod *v1.Pod, status *observed.Status, planned actions) removal
 			needed[c.SandboxID] = true
 		}
 	}
+
 	for i, s := range status.Sandboxes {
 		if i > 0 && s.GetState() != runtimeapi.PodSandboxState_SANDBOX_READY && !needed[s.GetId()] {
 			out.sandboxes = append(out.sandboxes, s.GetId())

@@ -178,7 +178,8 @@ func (m *model) settle(history string) {
 	if !last.killPod && len(last.starts) == 0 {
 		for i := range m.pod.Spec.Containers {
 			c := m.status.Container(m.pod.Spec.Containers[i].Name)
-			if c == nil || c.State != observed.Running && m.pod.Spec.RestartPolicy == v1.RestartPolicyAlways {
+			mustRun := m.pod.Spec.RestartPolicy == v1.RestartPolicyAlways
+			if c == nil || (mustRun && c.State != observed.Running) {
 				m.t.Fatalf("%s does not run:\n%s", m.pod.Spec.Containers[i].Name, history)
 			}
 		}

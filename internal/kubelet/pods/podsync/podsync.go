@@ -95,7 +95,8 @@ type volumes interface {
 // the API server. waits is keyed by container name.
 type statuses interface {
 	Report(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait) v1.PodStatus
-	// ReportInterim is for an observation made during a sync, whose exits may be the sync's own doing.
+	// ReportInterim reports an observation made during a sync, in which the sync itself may have caused
+	// containers to exit.
 	ReportInterim(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait)
 	// SetProgress records the resize in progress for the next Report; nil for none.
 	SetProgress(uid types.UID, progress *allocation.Progress)
@@ -174,8 +175,8 @@ type results interface {
 
 // hostPorts detects conflicts over host ports.
 type hostPorts interface {
-	// Check returns an error if a pod of another node on this host uses one of the ports. listeners
-	// describes the host processes that listen on one.
+	// Check returns an error if a pod of another node on this host uses one of the ports. listeners describes
+	// the host processes that listen on any of the ports.
 	Check(ctx context.Context, ports []*runtimeapi.PortMapping) (listeners []string, err error)
 	// Confirm returns an error if another node claimed one of the ports while the sandbox was being
 	// created.
@@ -281,12 +282,14 @@ func (c Config) withDefaults() Config {
 	if c.ImageCredentials == nil {
 		c.ImageCredentials = func() ([]*v1.Secret, error) { return nil, nil }
 	}
+
 	if c.Providers == nil {
 		c.Providers = noProviders{}
 	}
 	if c.Records == nil {
 		c.Records = noRecords{}
 	}
+
 	c.Pulls.MaxParallel = cmp.Or(c.Pulls.MaxParallel, 1)
 	c.Pulls.QPS = cmp.Or(c.Pulls.QPS, 5)
 	c.Pulls.Burst = cmp.Or(c.Pulls.Burst, 10)
@@ -299,12 +302,14 @@ func (c Config) withDefaults() Config {
 	if c.Devices == nil {
 		c.Devices = noDevices{}
 	}
+
 	if c.PrepareClaims == nil {
 		c.PrepareClaims = func(context.Context, *v1.Pod) error { return nil }
 	}
 	if c.HTTP == nil {
 		c.HTTP = hookClient()
 	}
+
 	c.MountNotice = cmp.Or(c.MountNotice, 2*time.Second)
 	c.MountWait = cmp.Or(c.MountWait, 2*time.Minute+3*time.Second)
 	c.ResizeRetry = cmp.Or(c.ResizeRetry, 10*time.Second)

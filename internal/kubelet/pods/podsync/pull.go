@@ -98,6 +98,7 @@ func (p *puller) pullWithEvents(ctx context.Context, q *request) (pulled, error)
 		p.authorizer.failed(q, err)
 		return pulled{}, err
 	}
+
 	image, err := p.runtime.Image(ctx, ref)
 	if err == nil && image == nil {
 		err = fmt.Errorf("image %q is gone after it was pulled", ref)
@@ -106,6 +107,7 @@ func (p *puller) pullWithEvents(ctx context.Context, q *request) (pulled, error)
 		p.authorizer.end(q, false)
 		return pulled{}, err
 	}
+
 	// Records are keyed by image ID. ref is a digest with CRI-O before 1.36.
 	p.authorizer.pulled(q, image.GetId(), with)
 	took := time.Since(began)
@@ -155,7 +157,9 @@ func (p *puller) fallBack(ctx context.Context, q *request, failed error) (pulled
 		return pulled{}, p.recordFailure(q.pod, q.c, failed)
 	}
 	allowed := p.authorizer.allows(q, image)
-	if allowed && q.policy != v1.PullAlways || p.ranWith(q.pod, q.c, image) { // in the first case it arrived meanwhile, from an archive
+	// The image may have been imported from an archive during the pull.
+	arrived := allowed && q.policy != v1.PullAlways
+	if arrived || p.ranWith(q.pod, q.c, image) {
 		p.clearFailure(q.pod, q.c)
 		p.reportPresent(q)
 		return found(image), nil

@@ -25,9 +25,8 @@ func restartsAll(status *v1.PodStatus) bool {
 	})
 }
 
-// resets returns the containers to remove so that the pod starts over in its sandbox. The
-// containers that triggered the restart come last: as long as one exists, it shows that the reset
-// is incomplete.
+// resets returns the containers to remove so that the pod starts over in its sandbox. The containers that
+// triggered the restart come last, because their presence shows that an interrupted reset is incomplete.
 func resets(pod *v1.Pod, status *observed.Status) []observed.ContainerStatus {
 	var first, last []observed.ContainerStatus
 	for _, list := range [][]v1.Container{pod.Spec.Containers, pod.Spec.InitContainers} {

@@ -42,11 +42,14 @@ func sizeOf(r *runtimeapi.LinuxContainerResources) size {
 	return s
 }
 
-// differs reports whether a container must be updated to get the desired resources. Its swap limit
-// counts only if one is desired, and follows the memory request.
+// differs reports whether a container must be updated to get the desired resources. The swap limit, which
+// follows the memory request, is compared only if the desired resources have a swap limit.
 func differs(want, have *runtimeapi.LinuxContainerResources) bool {
+	if sizeOf(want) != sizeOf(have) {
+		return true
+	}
 	swap, limited := want.GetUnified()[criconfig.SwapMax]
-	return sizeOf(want) != sizeOf(have) || limited && swap != have.GetUnified()[criconfig.SwapMax]
+	return limited && swap != have.GetUnified()[criconfig.SwapMax]
 }
 
 // below reports whether a limit is tighter than another.
@@ -58,10 +61,7 @@ func (p *planner) resize(c *v1.Container, last *observed.ContainerStatus) (resta
 		return false
 	}
 	want, have := p.sizes(c, last)
-	w := sizeOf(want)
-	h := sizeOf(have)
-	if have != nil && (w.memory != h.memory && criconfig.RestartsFor(c, v1.ResourceMemory) ||
-		(w.shares != h.shares || w.quota != h.quota) && criconfig.RestartsFor(c, v1.ResourceCPU)) || memoryRequestNeedsRestart(c, last) {
+	if limitsNeedRestart(c, want, have) || memoryRequestNeedsRestart(c, last) {
 		p.out.restarts = true
 		return true
 	}
@@ -70,6 +70,21 @@ func (p *planner) resize(c *v1.Container, last *observed.ContainerStatus) (resta
 	}
 	p.out.resizes = append(p.out.resizes, resize{id: last.ID, name: c.Name, want: want, have: have})
 	return false
+}
+
+// limitsNeedRestart reports whether a container's cgroup settings change for a resource whose resize
+// policy requires a restart. have is nil if the current settings are unknown.
+func limitsNeedRestart(c *v1.Container, want, have *runtimeapi.LinuxContainerResources) bool {
+	if have == nil {
+		return false
+	}
+	desired := sizeOf(want)
+	actual := sizeOf(have)
+	if desired.memory != actual.memory && criconfig.RestartsFor(c, v1.ResourceMemory) {
+		return true
+	}
+	cpuChanged := desired.shares != actual.shares || desired.quota != actual.quota
+	return cpuChanged && criconfig.RestartsFor(c, v1.ResourceCPU)
 }
 
 // memoryRequestNeedsRestart reports whether a container's memory request has changed since its
@@ -105,8 +120,9 @@ func (r *run) beginResize() {
 	unequal := r.unequal()
 	s.mu.Lock()
 	m := s.stateLocked(r.pod.UID)
-	switch {
-	case m.allocated != nil && allocation.Differs(m.allocated, r.pod), m.progress == nil && unequal:
+	allocationChanged := m.allocated != nil && allocation.Differs(m.allocated, r.pod)
+	untracked := m.progress == nil && unequal // for example after a kubelet restart
+	if allocationChanged || untracked {
 		m.progress = &allocation.Progress{Generation: r.pod.Generation}
 	}
 	m.allocated = r.pod
@@ -123,7 +139,9 @@ func (r *run) beginResize() {
 // ones.
 func (r *run) unequal() bool {
 	for c, last := range r.running() {
-		if want, have := r.sizes(c, last); have != nil && differs(want, have) || memoryRequestNeedsRestart(c, last) {
+		want, have := r.sizes(c, last)
+		cgroupDiffers := have != nil && differs(want, have)
+		if cgroupDiffers || memoryRequestNeedsRestart(c, last) {
 			return true
 		}
 	}
@@ -134,7 +152,11 @@ func (r *run) unequal() bool {
 func (r *run) running() func(yield func(*v1.Container, *observed.ContainerStatus) bool) {
 	return func(yield func(*v1.Container, *observed.ContainerStatus) bool) {
 		for _, c := range criconfig.Containers(r.pod) {
-			if last := r.status.Container(c.Name); last != nil && last.State == observed.Running && !yield(c, last) {
+			last := r.status.Container(c.Name)
+			if last == nil || last.State != observed.Running {
+				continue
+			}
+			if !yield(c, last) {
 				return
 			}
 		}
@@ -150,7 +172,8 @@ func (r *run) widest() (wide *v1.Pod, more bool) {
 		want, have := r.sizes(c, last)
 		w := sizeOf(want)
 		h := sizeOf(have)
-		if have == nil || !below(w.memory, h.memory) && !below(w.quota, h.quota) {
+		shrinks := below(w.memory, h.memory) || below(w.quota, h.quota)
+		if have == nil || !shrinks {
 			continue
 		}
 		if !more {
@@ -187,7 +210,7 @@ func loosen(pod *v1.Pod, limits v1.ResourceList, name v1.ResourceName, to *resou
 	}
 }
 
-// change returns the update for the runtime. There zero means unchanged, so a removed limit must be
+// change returns the update for the runtime. The runtime reads zero as unchanged, so a removed limit must be
 // sent as -1.
 func (z resize) change() *runtimeapi.LinuxContainerResources {
 	w := sizeOf(z.want)
@@ -218,7 +241,7 @@ func (r *run) resize(ctx context.Context, acts actions) error {
 	defer r.s.mu.Unlock()
 	m := r.s.stateLocked(r.pod.UID)
 	switch {
-	case err == nil && (m.progress == nil || acts.restarts):
+	case err == nil && (m.progress == nil || acts.restarts): // no resize is in progress, or it waits for the restarted containers
 	case err == nil:
 		m.progress = nil
 		r.s.events.normal(r.pod, reason.ResizeCompleted, "%s", allocation.EventMessage("completed", r.pod, ""))

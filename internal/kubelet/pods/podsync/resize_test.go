@@ -94,7 +94,8 @@ func TestPlanResize(t *testing.T) {
 				pod: pod, status: status,
 				probes: noProbes{}, backoffs: planBackoffs{}, now: epoch,
 				sizes: func(c *v1.Container, _ *observed.ContainerStatus) (want, have *runtimeapi.LinuxContainerResources) {
-					if want = test.want[c.Name]; want == nil {
+					want = test.want[c.Name]
+					if want == nil {
 						want = was
 					}
 					return want, test.have

@@ -14,7 +14,7 @@ const staleMountsText = "Container %s has mounts from a directory that the kubel
 
 // checkMounts emits an event if a running container has stale mounts, and reports whether the pod
 // must restart. The whole pod restarts, so that its init containers fill the new volumes. A pod whose
-// containers could not start again keeps running.
+// containers could not start again continues to run.
 func (r *run) checkMounts() (restart bool) {
 	i := slices.IndexFunc(r.status.Containers, func(c observed.ContainerStatus) bool {
 		return c.State == observed.Running && r.s.cfg.Dirs.HasStaleMounts(r.pod.UID, &c)
@@ -23,7 +23,8 @@ func (r *run) checkMounts() (restart bool) {
 		return false
 	}
 	name := r.status.Containers[i].Name
-	if !slices.ContainsFunc(r.pod.Spec.Containers, func(c v1.Container) bool { return podutil.IsContainerRestartable(r.pod.Spec, c) }) {
+	restartable := slices.ContainsFunc(r.pod.Spec.Containers, func(c v1.Container) bool { return podutil.IsContainerRestartable(r.pod.Spec, c) })
+	if !restartable {
 		r.s.events.warn(r.pod, reason.StaleMounts, staleMountsText, name, "the restart policy forbids a restart, so delete the pod if it needs them")
 		return false
 	}

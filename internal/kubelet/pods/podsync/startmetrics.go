@@ -48,6 +48,7 @@ func newStartMetrics(to prometheus.Registerer) *startMetrics {
 			Buckets: []float64{.5, 1, 2, 3, 4, 5, 6, 8, 10, 20, 30, 45, 60, 120, 180, 240, 300, 360, 480, 600, 900, 1200, 1800, 2700, 3600},
 		})
 	}
+
 	m := &startMetrics{
 		pods:                 counter("kubelet_started_pods_total", "Number of attempts to start a pod sandbox."),
 		podErrors:            counter("kubelet_started_pods_errors_total", "Number of failed attempts to start a pod sandbox."),
@@ -100,7 +101,7 @@ func (m *startMetrics) container(pod *v1.Pod, st start, err error) {
 		kind = "ephemeral_container"
 	}
 	m.containers.WithLabelValues(kind).Inc()
-	if why := (*startError)(nil); errors.As(err, &why) {
+	if why, ok := errors.AsType[*startError](err); ok {
 		m.containerErrors.WithLabelValues(kind, why.wait.Reason).Inc()
 	}
 }

@@ -30,20 +30,25 @@ func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.S
 		}
 		return true, nil
 	}
+
 	r.restartAll = restartsAll(&api)
 	r.finished = finished(pod, &api)
 	restarts := s.takeRestarts(pod.UID)
-	if r.newSandbox = len(restarts) > 0; r.newSandbox {
+	r.newSandbox = len(restarts) > 0
+	if r.newSandbox {
 		s.crash.forget(pod.UID)
 		s.puller.forget(pod.UID)
 	}
+
 	err = r.do(ctx)
 	restarts.finish(err)
 	if ctx.Err() != nil {
 		return false, ctx.Err()
 	}
+
 	s.remember(pod.UID, r.waits, r.retryAt)
-	switch changed := r.endResize() || !maps.Equal(r.old, r.waits); {
+	changed := r.endResize() || !maps.Equal(r.old, r.waits)
+	switch {
 	case changed && r.status != status: // observed after the sandbox was created
 		s.cfg.Statuses.ReportInterim(pod, r.status, r.waits)
 	case changed:
@@ -63,7 +68,8 @@ func (r *run) prepare(ctx context.Context) error {
 	wide, narrow := r.widest()
 	r.narrow = narrow
 	var err error
-	if r.cgroup, err = r.s.cfg.Cgroups.Ensure(ctx, wide); err != nil {
+	r.cgroup, err = r.s.cfg.Cgroups.Ensure(ctx, wide)
+	if err != nil {
 		r.s.events.warn(r.pod, reason.FailedToCreatePodContainer, "unable to ensure pod container exists: %v", err)
 		return fmt.Errorf("create cgroup: %w", err)
 	}
@@ -160,7 +166,9 @@ func (s *Syncer) RemoveFinished(ctx context.Context, pods []*v1.Pod) error {
 		if status.Running() {
 			continue // the UID was added again
 		}
-		errs = append(errs, s.removeAll(ctx, status), s.cfg.Dirs.RemoveLogs(pod.Namespace, pod.Name, pod.UID))
+		// Each step frees space on its own, so the logs are removed even if the runtime fails.
+		errs = append(errs, s.removeAll(ctx, status))
+		errs = append(errs, s.cfg.Dirs.RemoveLogs(pod.Namespace, pod.Name, pod.UID))
 	}
 	return errors.Join(errs...)
 }
@@ -169,7 +177,8 @@ func (s *Syncer) RemoveFinished(ctx context.Context, pods []*v1.Pod) error {
 // deleted, the newest container of each name is retained for its log and exit code.
 func (s *Syncer) SyncRemains(ctx context.Context, pod *v1.Pod, status *observed.Status) error {
 	if pod.DeletionTimestamp == nil {
-		(&run{s: s, pod: pod}).remove(ctx, planRemovals(pod, status, actions{}))
+		r := &run{s: s, pod: pod}
+		r.remove(ctx, planRemovals(pod, status, actions{}))
 		return nil
 	}
 	if err := s.removeAll(ctx, status); err != nil {

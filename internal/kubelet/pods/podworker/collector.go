@@ -55,6 +55,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 			leaving++
 		}
 	}
+
 	counts := map[bool]struct{ desired, active int }{}
 	debugged := 0
 	for _, pod := range pods {
@@ -66,6 +67,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 		counts[staticpod.IsStatic(pod)] = count
 		debugged += len(pod.Spec.EphemeralContainers)
 	}
+
 	gauge(nodeName, 1, c.cfg.Node)
 	for _, static := range []bool{false, true} {
 		gauge(desired, counts[static].desired, staticLabel(static))
@@ -97,6 +99,7 @@ func countWorkers(all []lifecycle.Info, gauge func(*prometheus.Desc, int, ...str
 		}
 		counts[workKey{state, "runtime_only", "unknown"}] = 0
 	}
+
 	for _, w := range all {
 		key := workKey{"sync", "desired", ""}
 		switch {

@@ -106,6 +106,7 @@ func (c Config) withDefaults() Config {
 	if c.Busy == nil {
 		c.Busy = func(types.UID) {}
 	}
+
 	if c.RetryAt == nil {
 		c.RetryAt = func(*v1.Pod) (time.Time, bool) { return time.Time{}, false }
 	}
@@ -115,6 +116,7 @@ func (c Config) withDefaults() Config {
 	if c.Finished == nil {
 		c.Finished = func(*v1.Pod) {}
 	}
+
 	c.Resync = cmp.Or(c.Resync, time.Minute)
 	c.BusyPeriod = cmp.Or(c.BusyPeriod, time.Second)
 	c.RetryMin = cmp.Or(c.RetryMin, 100*time.Millisecond)

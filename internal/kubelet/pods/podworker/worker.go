@@ -70,7 +70,7 @@ type worker struct {
 	done     chan struct{} // closed when the worker has finished
 }
 
-// A job holds the inputs of one step.
+// A job contains the inputs of one step.
 type job struct {
 	ctx    context.Context //nolint:containedctx // the step's own, made and cancelled by the worker
 	cancel context.CancelFunc
@@ -132,20 +132,21 @@ func startsTermination(req *lifecycle.Request) bool {
 	}
 }
 
-// shrinkGrace sets the grace period to the shorter of the deletion grace period and the requested
-// one, falling back to the pod's spec. It never extends the period, and reports whether it
-// shortened one that was already set.
-func (k *worker) shrinkGrace(createdAt *int64) bool {
+// shrinkGrace sets the grace period to the shorter of the deletion grace period and the requested period,
+// falling back to the pod's spec. It never extends the period, and reports whether it shortened a period that
+// was already set.
+func (k *worker) shrinkGrace(requested *int64) bool {
 	if k.pod == nil {
 		k.grace = minGrace
 		return false
 	}
 	var want *int64
-	for _, s := range []*int64{k.pod.DeletionGracePeriodSeconds, createdAt} {
+	for _, s := range []*int64{k.pod.DeletionGracePeriodSeconds, requested} {
 		if s != nil && (want == nil || *s < *want) {
 			want = s
 		}
 	}
+
 	if want == nil && k.grace == 0 {
 		want = k.pod.Spec.TerminationGracePeriodSeconds
 		if want == nil {
@@ -155,6 +156,7 @@ func (k *worker) shrinkGrace(createdAt *int64) bool {
 	if want == nil {
 		return false
 	}
+
 	was := k.grace
 	if seconds := max(*want, minGrace); was == 0 || seconds < was {
 		k.grace = seconds
@@ -169,16 +171,29 @@ func (w *Workers) begin(ctx context.Context, k *worker) *job {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if k.state == lifecycle.Waiting {
-		if queue := w.mu.queues[k.fullName]; staticpod.IsStatic(k.pod) && len(queue) > 0 && queue[0] != k {
+		queue := w.mu.queues[k.fullName]
+		hasPredecessor := len(queue) > 0 && queue[0] != k
+		if staticpod.IsStatic(k.pod) && hasPredecessor {
 			return nil
 		}
 		k.state = lifecycle.Syncing
 	}
-	j := &job{state: k.state, pod: k.pod, mirror: k.mirror, orphan: k.orphan, after: k.last, grace: k.grace, began: time.Now(), first: !k.begun}
+
+	j := &job{
+		state:  k.state,
+		pod:    k.pod,
+		mirror: k.mirror,
+		orphan: k.orphan,
+		grace:  k.grace,
+		after:  k.last,
+		began:  time.Now(),
+		first:  !k.begun,
+	}
 	if j.first {
 		k.begun = true
 		w.metrics.observeStart(j, k.createdAt)
 	}
+
 	if k.state == lifecycle.Terminating {
 		now := time.Now()
 		if k.graceSince.IsZero() {
@@ -211,6 +226,7 @@ func (w *Workers) advance(k *worker, j *job, terminal bool, err error) (next del
 		w.logFailure(k, j, err)
 		return delay{time: w.untilDeadline(k, j, w.backoff(k)), failed: true}, true
 	}
+
 	w.logRecovery(k)
 	switch {
 	case j.state == lifecycle.Syncing && k.state == lifecycle.Syncing && !terminal:
@@ -221,12 +237,14 @@ func (w *Workers) advance(k *worker, j *job, terminal bool, err error) (next del
 	case j.state == lifecycle.Terminating:
 		k.state = lifecycle.Terminated
 		if j.orphan != nil {
-			return delay{}, w.finishLocked(k, now)
+			w.finishLocked(k, now)
+			return delay{}, false
 		}
 	case j.state == lifecycle.Terminated && j.orphan == nil && k.removed:
 		k.orphan = remains(k.pod) // the pod was removed, so its logs are not needed
 	case j.state == lifecycle.Terminated:
-		return delay{}, w.finishLocked(k, now)
+		w.finishLocked(k, now)
+		return delay{}, false
 	}
 	return delay{}, true
 }
@@ -236,9 +254,8 @@ func remains(pod *v1.Pod) *lifecycle.Orphan {
 	return &lifecycle.Orphan{UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name}
 }
 
-// finishLocked finishes a worker and unblocks the next one with its name or UID. It always returns
-// false, meaning that there is no next step.
-func (w *Workers) finishLocked(k *worker, now time.Time) bool {
+// finishLocked finishes a worker and unblocks the next worker with the same name or UID.
+func (w *Workers) finishLocked(k *worker, now time.Time) {
 	k.state = lifecycle.Finished
 	close(k.done)
 	w.leaveQueueLocked(k)
@@ -246,11 +263,11 @@ func (w *Workers) finishLocked(k *worker, now time.Time) bool {
 		delete(w.mu.workers, k.uid)
 		if k.restart != nil {
 			// Older statuses in the cache belong to the old instance.
-			w.addLocked(k.restart).last = now
+			successor := w.addLocked(k.restart)
+			successor.last = now
 		}
 	}
 	w.ended.Notify()
-	return false
 }
 
 func (w *Workers) leaveQueueLocked(k *worker) {
@@ -294,8 +311,8 @@ func (w *Workers) resync(k *worker, now time.Time) time.Duration {
 	return d
 }
 
-// pendingDeadline returns the deadline of pod, unless the step j began after the deadline of its own
-// version of the pod. Such a step finds the deadline exceeded by itself.
+// pendingDeadline returns the deadline of pod. It reports false if the step j began after the deadline of the
+// pod version that j syncs, because such a step detects the exceeded deadline by itself.
 func (w *Workers) pendingDeadline(pod *v1.Pod, j *job) (time.Time, bool) {
 	if j.state != lifecycle.Syncing {
 		return time.Time{}, false
@@ -345,6 +362,7 @@ func (k *worker) sleep(ctx context.Context, p delay) bool {
 		triggers = nil
 		floorOver = floor.C
 	}
+
 	for {
 		select {
 		case <-ctx.Done():

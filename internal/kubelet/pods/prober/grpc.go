@@ -28,6 +28,7 @@ func (h *Handler) call(ctx context.Context, action *v1.GRPCAction, podIP string,
 	if action.Mode != nil && *action.Mode == v1.GRPCProbeModeTLS {
 		creds = credentials.NewTLS(&tls.Config{InsecureSkipVerify: true}) // as for HTTPS
 	}
+
 	addr := net.JoinHostPort(host, strconv.Itoa(int(action.Port)))
 	conn, err := grpc.NewClient("passthrough:///"+addr,
 		grpc.WithUserAgent(h.agent),

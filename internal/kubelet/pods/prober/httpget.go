@@ -51,6 +51,7 @@ func (h *Handler) get(ctx context.Context, action *v1.HTTPGetAction, c *v1.Conta
 	if action.Protocol != nil && *action.Protocol == v1.HTTPProtocolHTTP2 {
 		client = h.h2c
 	}
+
 	resp, err := client.Do(req)
 	if err != nil {
 		if errors.Is(ctx.Err(), context.Canceled) {
@@ -63,6 +64,7 @@ func (h *Handler) get(ctx context.Context, action *v1.HTTPGetAction, c *v1.Conta
 	if err != nil {
 		return false, "", err
 	}
+
 	switch {
 	case resp.StatusCode < 200 || resp.StatusCode >= 400:
 		// Omit the body: readers of events may not be allowed to see it
@@ -84,6 +86,7 @@ func (h *Handler) request(ctx context.Context, action *v1.HTTPGetAction, c *v1.C
 	if err != nil {
 		return nil, err
 	}
+
 	target, err := url.Parse(action.Path)
 	if err != nil {
 		target = &url.URL{Path: action.Path} // the pod was admitted, so use the path verbatim
@@ -92,17 +95,20 @@ func (h *Handler) request(ctx context.Context, action *v1.HTTPGetAction, c *v1.C
 	if strings.EqualFold(string(action.Scheme), string(v1.URISchemeHTTPS)) {
 		target.Scheme = "https"
 	}
+
 	target.Host = net.JoinHostPort(host, strconv.Itoa(int(port)))
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target.String(), nil)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, header := range action.HTTPHeaders {
 		req.Header.Add(header.Name, header.Value)
 	}
 	if _, ok := req.Header["User-Agent"]; !ok {
 		req.Header.Set("User-Agent", h.agent)
 	}
+
 	switch _, ok := req.Header["Accept"]; {
 	case !ok:
 		req.Header.Set("Accept", "*/*")

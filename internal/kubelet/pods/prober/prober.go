@@ -5,7 +5,7 @@
 // up by container ID. When one changes, the pod's UID is sent on Updates.
 //
 // A result is known only once the probe's threshold has been reached. Until then, including after a
-// kubelet restart, callers keep the previous state, so a restart neither makes a pod unready nor
+// kubelet restart, callers retain the previous state, so a restart neither makes a pod unready nor
 // kills a container.
 //
 // Run's goroutine sends the updates and starts one goroutine per probe. That goroutine owns the
@@ -229,7 +229,10 @@ func (p *Prober) Run(ctx context.Context) error {
 				cancel()
 				continue
 			}
-			wg.Go(func() { defer cancel(); w.run(wctx) })
+			wg.Go(func() {
+				defer cancel()
+				w.run(wctx)
+			})
 		}
 		if offered == "" {
 			offered = p.takeChanged()

@@ -9,6 +9,7 @@ func (p *Prober) set(w *worker, id string, healthy bool) {
 	if w.removed {
 		return
 	}
+
 	have, known := p.results[id][w.key.kind]
 	if known && have == healthy {
 		return
@@ -26,6 +27,7 @@ func (p *Prober) set(w *worker, id string, healthy bool) {
 			}
 		}
 	}
+
 	if !slices.Contains(p.changed, w.key.uid) {
 		p.changed = append(p.changed, w.key.uid)
 	}

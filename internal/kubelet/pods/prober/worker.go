@@ -33,9 +33,9 @@ const (
 //	 ▲   ▲                          │   ▲         probing
 //	 │   └── container exited or ───┘   └─ result ─┘ │ liveness failed, or
 //	 │       was replaced                            ▼ startup decided
-//	 └────────────── container replaced ───────── on hold
+//	 └────────────── container replaced ───────── paused
 //
-// A worker on hold does not probe: an exec in a container that is being killed can corrupt it
+// A paused worker does not probe: an exec in a container that is being killed can corrupt it
 // (kubernetes/kubernetes#21751), and a startup probe is done after its first result.
 type worker struct {
 	p     *Prober
@@ -48,12 +48,12 @@ type worker struct {
 	// Guarded by p.mu.
 	removed  bool
 	cancel   func() // nil until started
-	resultID string // the container for which p.results holds this worker's result
+	resultID string // the container for which p.results contains this worker's result
 
 	// Accessed only by the worker's goroutine.
 	id     string    // the container last seen
 	due    time.Time // time of the next probe
-	onHold bool
+	paused bool
 	last   bool // the last result
 	streak int  // consecutive occurrences of last
 }
@@ -93,7 +93,7 @@ func (w *worker) step(ctx context.Context, now time.Time) time.Duration {
 	if container.ID != w.id && !w.adopt(container, now) {
 		return poll
 	}
-	if container.State != observed.Running || w.onHold || w.blocked() {
+	if container.State != observed.Running || w.paused || w.blocked() {
 		return poll
 	}
 	if wait := w.due.Sub(now); wait > 0 {
@@ -129,7 +129,7 @@ func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
 	}
 	w.p.forget(w)
 	w.id = c.ID
-	w.onHold = false
+	w.paused = false
 	w.streak = 0
 	w.due = now
 	if !c.StartedAt.IsZero() {
@@ -153,7 +153,7 @@ func (w *worker) startedBefore(c *observed.ContainerStatus) bool {
 	if reported, _ := w.p.cfg.Reported.Get(w.key.uid); !reportedStarted(&reported, w.key.container, c.ID) {
 		return false
 	}
-	w.onHold = true
+	w.paused = true
 	w.p.set(w, c.ID, true)
 	return true
 }
@@ -200,10 +200,12 @@ func (w *worker) runProbe(ctx context.Context, ip string) {
 	var output string
 	var err error
 	for range attempts {
-		if ok, output, err = w.p.cfg.Handler.Probe(ctx, w.probe, w.c, w.id, ip); err == nil || ctx.Err() != nil {
+		ok, output, err = w.p.cfg.Handler.Probe(ctx, w.probe, w.c, w.id, ip)
+		if err == nil || ctx.Err() != nil {
 			break
 		}
 	}
+
 	if ctx.Err() != nil || w.frozenSince(began) {
 		return
 	}
@@ -221,11 +223,12 @@ func (w *worker) runProbe(ctx context.Context, ip string) {
 	if ok {
 		threshold = w.probe.SuccessThreshold
 	}
+
 	if w.streak < int(threshold) {
 		return
 	}
 	if w.key.kind == startup || (w.key.kind == liveness && !ok) {
-		w.onHold = true
+		w.paused = true
 	}
 	w.p.set(w, w.id, ok)
 }
