@@ -1,7 +1,6 @@
 package csi_test
 
 import (
-	"errors"
 	"io"
 	"os"
 	"os/exec"
@@ -107,15 +106,18 @@ func TestKilledWhileRemovingDevice(t *testing.T) {
 			for _, name := range tt.left {
 				path := filepath.Join(w.dir, name)
 				err := os.MkdirAll(filepath.Dir(path), 0o750)
+				if err != nil {
+					t.Fatal(err)
+				}
 				switch name {
 				case link:
-					err = errors.Join(err, os.Symlink(filepath.Join(w.dir, publish, "a"), path))
+					err = os.Symlink(filepath.Join(w.dir, publish, "a"), path)
 				case ready:
-					err = errors.Join(err, os.WriteFile(path, []byte("data"), 0o600))
+					err = os.WriteFile(path, []byte("data"), 0o600)
 				case data + "/vol_data.json":
-					err = errors.Join(err, os.WriteFile(path, []byte(record), 0o600))
+					err = os.WriteFile(path, []byte(record), 0o600)
 				default:
-					err = errors.Join(err, os.Mkdir(path, 0o750))
+					err = os.Mkdir(path, 0o750)
 				}
 				if err != nil {
 					t.Fatal(err)
@@ -181,8 +183,16 @@ func TestDeviceOfUpstream(t *testing.T) {
 	link := w.setUp(v)
 	dev := filepath.Join(w.dir, "plugins/kubernetes.io/csi/volumeDevices/pv/dev")
 	point := filepath.Join(dev, "a")
-	err := errors.Join(os.RemoveAll(filepath.Join(w.dir, "pods/a/plugins")), os.Mkdir(dev, 0o750), os.WriteFile(point, nil, 0o600), unix.Mount(device, point, "", unix.MS_BIND, ""))
-	if err != nil {
+	if err := os.RemoveAll(filepath.Join(w.dir, "pods/a/plugins")); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(dev, 0o750); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(point, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Mount(device, point, "", unix.MS_BIND, ""); err != nil {
 		t.Fatal(err)
 	}
 	if out, err := exec.CommandContext(t.Context(), "losetup", "--find", "--show", point).CombinedOutput(); err != nil {
@@ -206,7 +216,10 @@ func TestDeviceOfUpstream(t *testing.T) {
 func (w *world) provide(device string) {
 	w.t.Helper()
 	data := w.driver.Data("handle-of-pv")
-	if err := errors.Join(os.MkdirAll(filepath.Dir(data), 0o750), os.Symlink(device, data)); err != nil {
+	if err := os.MkdirAll(filepath.Dir(data), 0o750); err != nil {
+		w.t.Fatal(err)
+	}
+	if err := os.Symlink(device, data); err != nil {
 		w.t.Fatal(err)
 	}
 }

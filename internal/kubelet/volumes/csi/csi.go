@@ -97,7 +97,7 @@ type volume struct{ driver, handle string }
 // lock serializes the operations on one volume. waiting counts its holder and waiters, and is
 // guarded by Host.mu.
 type lock struct {
-	held    chan struct{} // capacity 1; full while locked
+	token   chan struct{} // capacity 1; full while locked
 	waiting int
 }
 
@@ -127,21 +127,28 @@ func (h *Host) lock(ctx context.Context, v volume) (unlock func(), err error) {
 	h.mu.Lock()
 	l := h.mu.locks[v]
 	if l == nil {
-		l = &lock{held: make(chan struct{}, 1)}
+		l = &lock{token: make(chan struct{}, 1)}
 		h.mu.locks[v] = l
 	}
+
 	l.waiting++
 	h.mu.Unlock()
 	leave := func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if l.waiting--; l.waiting == 0 {
+		l.waiting--
+		if l.waiting == 0 {
 			delete(h.mu.locks, v)
 		}
 	}
+
 	select {
-	case l.held <- struct{}{}:
-		return func() { <-l.held; leave() }, nil
+	case l.token <- struct{}{}:
+		unlock = func() {
+			<-l.token
+			leave()
+		}
+		return unlock, nil
 	case <-ctx.Done():
 		leave()
 		return nil, context.Cause(ctx)

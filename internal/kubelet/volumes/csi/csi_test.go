@@ -422,22 +422,22 @@ func TestKilledWhileRemoving(t *testing.T) {
 	}
 	staging := filepath.Join(w.dir, "plugins/kubernetes.io/csi", driverName, podvolumes.CSIStagingDir("handle-of-pv"))
 	w.tearDown(v)
-	for _, state := range []func() error{
-		func() error { return os.MkdirAll(dir, 0o750) },
-		func() error { return errors.Join(os.MkdirAll(dir, 0o750), os.MkdirAll(filepath.Dir(ready), 0o750)) },
-		func() error {
-			return errors.Join(os.MkdirAll(dir, 0o750), os.WriteFile(filepath.Join(dir, "vol_data.json"), record, 0o600))
-		},
-		func() error {
-			return errors.Join(os.MkdirAll(dir, 0o750), os.WriteFile(filepath.Join(dir, "vol_data.json"), record, 0o600), os.MkdirAll(staging, 0o750))
-		},
-		func() error {
-			return errors.Join(os.MkdirAll(dir, 0o750), os.WriteFile(filepath.Join(dir, "vol_data.json"), record, 0o600),
-				os.MkdirAll(filepath.Join(staging, "globalmount"), 0o750), os.WriteFile(filepath.Join(staging, "vol_data.json"), record, 0o600))
-		},
+	for _, state := range []struct{ dirs, records []string }{
+		{dirs: []string{dir}},
+		{dirs: []string{dir, filepath.Dir(ready)}},
+		{dirs: []string{dir}, records: []string{dir}},
+		{dirs: []string{dir, staging}, records: []string{dir}},
+		{dirs: []string{dir, filepath.Join(staging, "globalmount")}, records: []string{dir, staging}},
 	} {
-		if err := state(); err != nil {
-			t.Fatal(err)
+		for _, path := range state.dirs {
+			if err := os.MkdirAll(path, 0o750); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, parent := range state.records {
+			if err := os.WriteFile(filepath.Join(parent, "vol_data.json"), record, 0o600); err != nil {
+				t.Fatal(err)
+			}
 		}
 		w.restart()
 		w.tearDown(v)

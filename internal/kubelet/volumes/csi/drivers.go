@@ -42,9 +42,13 @@ func (h *Host) Register(ctx context.Context, name, endpoint string, versions []s
 	if err != nil {
 		return fmt.Errorf("CSI driver %s: %w", name, err)
 	}
-	if other := h.find(name); other != nil && other.endpoint != endpoint && !other.version.LessThan(highest) {
+
+	other := h.find(name)
+	registeredElsewhere := other != nil && other.endpoint != endpoint
+	if registeredElsewhere && !other.version.LessThan(highest) {
 		return fmt.Errorf("CSI driver %s is already registered at %s, with version %s", name, other.endpoint, other.version)
 	}
+
 	d := &driver{Driver: Driver{Name: name}, endpoint: endpoint, version: highest, lastQueried: time.Now()}
 	if err := h.queryDriver(ctx, d); err != nil {
 		return fmt.Errorf("CSI driver %s: %w", name, err)
@@ -53,8 +57,8 @@ func (h *Host) Register(ctx context.Context, name, endpoint string, versions []s
 	h.mu.drivers[name] = d
 	h.mu.Unlock()
 	h.cfg.Changed()
-	// Prefetch the CSIDriver, which is now held and may come from the checkpoint, so that Attaches
-	// is correct before the first pod arrives. After a failure, SetUp fetches it.
+	// Prefetch the CSIDriver, which is now cached and may come from the checkpoint, so that Attaches is
+	// correct before the first pod arrives. After a failure, SetUp fetches it.
 	ctx, cancel := context.WithTimeout(ctx, settingsTimeout)
 	defer cancel()
 	if _, err := h.settings(ctx, name); err != nil {

@@ -25,6 +25,7 @@ func (h *Host) Found(f podvolumes.Found) podvolumes.Found {
 			f.InUse = podvolumes.CSIUniqueName(r.Driver, r.Handle)
 		}
 	}
+
 	mark, err := os.ReadFile(h.layout.Ready(f.PodUID, f.ID))
 	if err != nil {
 		return f // setup was interrupted, or done by the upstream kubelet

@@ -39,8 +39,8 @@ func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	return h.expand(ctx, d, v, staging, h.layout.target(v.PodUID, v.ID))
 }
 
-// growStaged expands a volume after staging and before publishing, which is the only time that some
-// drivers can. A rejection is left for Grow to record in the claim.
+// growStaged expands a volume after staging and before publishing, which is the only time at which some
+// drivers can expand it. A rejection is left for Grow to record in the claim.
 func (j *job) growStaged(ctx context.Context, vol volume, staging string) error {
 	if j.v.GrowTo == 0 || j.v.Block {
 		return nil

@@ -45,7 +45,7 @@ func (l layout) owner(path string) (uid types.UID, id podvolumes.ID, ok bool) {
 	return uid, id, l.containerSource(uid, id) == path
 }
 
-// record returns the directory that holds the record of a pod's volume.
+// record returns the directory that contains the record of a pod's volume.
 func (l layout) record(uid types.UID, id podvolumes.ID) string {
 	if id.Block {
 		return filepath.Join(l.devices(), id.Dir, "data")

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
-// A record holds what is needed to unpublish and unstage a volume without the API. The JSON keys
+// A record contains what is needed to unpublish and unstage a volume without the API. The JSON keys
 // are upstream's. It contains no secrets.
 type record struct {
 	Spec       string `json:"specVolID,omitempty"` // the volume's name in the pod, or its PersistentVolume's name

@@ -30,11 +30,14 @@ func (h *Host) Refresh(ctx context.Context) time.Duration {
 		}
 		wait := time.Until(d.lastQueried.Add(period))
 		if wait <= 0 {
-			changed = h.refresh(ctx, d) || changed
+			if h.refresh(ctx, d) {
+				changed = true
+			}
 			wait = period
 		}
 		next = min(next, wait)
 	}
+
 	if changed {
 		h.cfg.Changed()
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// settings holds the relevant fields of a CSIDriver object.
+// settings contains the relevant fields of a CSIDriver object.
 type settings struct {
 	driver         string
 	known          bool          // the CSIDriver exists
@@ -129,20 +129,21 @@ func (h *Host) tokens(ctx context.Context, v *podvolumes.Volume, requests []stor
 	}
 	all := map[string]authenticationv1.TokenRequestStatus{}
 	for _, request := range requests {
-		queryDriver := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
+		tokenRequest := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
 			Audiences: []string{}, ExpirationSeconds: request.ExpirationSeconds,
 			BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: v.Pod.Name, UID: v.PodUID},
 		}}
 		if request.Audience != "" {
-			queryDriver.Spec.Audiences = []string{request.Audience}
+			tokenRequest.Spec.Audiences = []string{request.Audience}
 		}
-		resp, err := h.cfg.Objects.Token(ctx, v.Pod.Namespace, v.CSI.ServiceAccount, queryDriver)
+		resp, err := h.cfg.Objects.Token(ctx, v.Pod.Namespace, v.CSI.ServiceAccount, tokenRequest)
 		if err != nil {
 			ref := podvolumes.Ref{Kind: podvolumes.RefServiceAccount, Namespace: v.Pod.Namespace, Name: v.CSI.ServiceAccount}
 			return "", &podvolumes.WaitingError{Ref: ref, Volume: v.Name, Err: err}
 		}
 		all[request.Audience] = resp.Status
 	}
+
 	data, err := json.Marshal(all)
 	if err != nil {
 		return "", fmt.Errorf("encode tokens: %w", err)

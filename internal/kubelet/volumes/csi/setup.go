@@ -29,9 +29,13 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 }
 
 func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) {
-	if err := errors.Join(ctx.Err(), checkNames(string(v.PodUID), v.Dir, v.CSI.Driver)); err != nil {
+	if err := ctx.Err(); err != nil {
 		return "", err
 	}
+	if err := checkNames(string(v.PodUID), v.Dir, v.CSI.Driver); err != nil {
+		return "", err
+	}
+
 	vol := volume{v.CSI.Driver, v.CSI.Handle}
 	unlock, err := h.lock(ctx, vol)
 	if err != nil {
@@ -44,6 +48,7 @@ func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	if err != nil {
 		return "", err
 	}
+
 	want, err := h.settings(ctx, v.CSI.Driver)
 	switch {
 	case done && (err != nil || !want.republish):
@@ -51,6 +56,7 @@ func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	case err != nil:
 		return "", err
 	}
+
 	if err := want.checkMode(v.CSI); err != nil {
 		return "", err
 	}
@@ -58,11 +64,12 @@ func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	if err != nil {
 		return "", err
 	}
+
 	published, err := h.attached(ctx, v, want)
 	if err != nil {
 		return "", err
 	}
-	job := job{h, d, v, want, published, target, done}
+	job := job{h: h, d: d, v: v, want: want, published: published, target: target, again: done}
 	if err := job.run(ctx, vol); err != nil {
 		return "", err
 	}
@@ -78,9 +85,11 @@ func (h *Host) isDone(target string, v *podvolumes.Volume) (bool, error) {
 	if known {
 		return true, nil
 	}
-	if _, err := os.Lstat(h.layout.Ready(v.PodUID, v.ID)); isNotExist(err) {
+	_, err := os.Lstat(h.layout.Ready(v.PodUID, v.ID))
+	if isNotExist(err) {
 		return false, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return false, err
 	}
 	isMount, err := mounted(target)
@@ -219,8 +228,12 @@ func link(target, path string) error {
 // forget removes the record after a final publish error. There is nothing to unpublish, and the
 // driver may be unavailable when the pod is deleted.
 func (j *job) forget(staging string, err error) error {
-	if !final(err) || j.again || staging != "" || removeTarget(j.target) != nil {
+	mayBeInUse := !final(err) || j.again || staging != ""
+	if mayBeInUse {
 		return nil
+	}
+	if removeTarget(j.target) != nil {
+		return nil // the driver left something behind, and TearDown needs the record to clean it up
 	}
 	return j.h.removeRecords(j.v.PodUID, j.v.ID)
 }
@@ -228,17 +241,17 @@ func (j *job) forget(staging string, err error) error {
 // readOnlySuffix ends the ready marker of a read-only volume.
 const readOnlySuffix = "\nro"
 
-// mark writes the ready marker, which holds the volume's name in the pod.
+// mark writes the ready marker, which contains the volume's name in the pod.
 func (j *job) mark() error {
 	path := j.h.layout.Ready(j.v.PodUID, j.v.ID)
 	if err := os.MkdirAll(filepath.Dir(path), dirMode); err != nil {
 		return err
 	}
-	setDone := j.v.Name
+	marker := j.v.Name
 	if j.v.ReadOnly {
-		setDone += readOnlySuffix
+		marker += readOnlySuffix
 	}
-	if err := atomicfile.Write(path, []byte(setDone), 0o600); err != nil {
+	if err := atomicfile.Write(path, []byte(marker), 0o600); err != nil {
 		return err
 	}
 	j.h.setDone(j.target, true)
@@ -254,6 +267,7 @@ func (j *job) stage(ctx context.Context, vol volume, dir string) error {
 	if done {
 		return nil
 	}
+
 	secrets, err := h.secrets(ctx, j.v, j.v.CSI.StageSecret)
 	if err != nil {
 		return err
@@ -261,11 +275,13 @@ func (j *job) stage(ctx context.Context, vol volume, dir string) error {
 	if err := os.MkdirAll(dir, dirMode); err != nil {
 		return err
 	}
-	if r := (record{Handle: vol.handle, Driver: vol.driver}); !j.v.Block {
+	if !j.v.Block {
+		r := record{Handle: vol.handle, Driver: vol.driver}
 		if err := r.write(filepath.Dir(dir)); err != nil {
 			return err
 		}
 	}
+
 	err = h.call(ctx, j.d, "NodeStageVolume", func(ctx context.Context, c spec.NodeClient) error {
 		_, err := c.NodeStageVolume(ctx, &spec.NodeStageVolumeRequest{
 			VolumeId: vol.handle, PublishContext: j.published, StagingTargetPath: dir,
@@ -279,6 +295,7 @@ func (j *job) stage(ctx context.Context, vol volume, dir string) error {
 	if err := j.growStaged(ctx, vol, dir); err != nil {
 		return err
 	}
+
 	h.mu.Lock()
 	h.mu.staged[dir] = true
 	h.mu.Unlock()

@@ -25,6 +25,7 @@ func (h *Host) Measure(ctx context.Context, path string) (podvolumes.Usage, erro
 	if err != nil {
 		return usage, err
 	}
+
 	d, err := h.driver(r.Driver)
 	if err != nil {
 		return usage, err
@@ -52,6 +53,7 @@ func (h *Host) Measure(ctx context.Context, path string) (podvolumes.Usage, erro
 	if err != nil {
 		return usage, err
 	}
+
 	if abnormal := h.health(ctx, d, r, uid, id); abnormal != nil {
 		usage.Abnormal = abnormal
 	}
@@ -75,8 +77,11 @@ func usageValues(u *spec.VolumeUsage) (total, used, available *uint64) {
 	if u.GetTotal() > 0 {
 		total = new(uint64(u.GetTotal()))
 	}
-	if u.GetUsed() >= 0 && u.GetAvailable() >= 0 && (u.GetUsed() > 0 || u.GetAvailable() > 0) {
-		used, available = new(uint64(u.GetUsed())), new(uint64(u.GetAvailable())) //nolint:gosec // not negative
+	valid := u.GetUsed() >= 0 && u.GetAvailable() >= 0
+	reported := u.GetUsed() > 0 || u.GetAvailable() > 0
+	if valid && reported {
+		used = new(uint64(u.GetUsed()))           //nolint:gosec // not negative
+		available = new(uint64(u.GetAvailable())) //nolint:gosec // not negative
 	}
 	return total, used, available
 }

@@ -2,7 +2,6 @@ package csi
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -16,7 +15,10 @@ import (
 // TearDown unpublishes a pod's volume, and unstages it after its last pod. A missing volume is not
 // an error. The driver must be registered.
 func (h *Host) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) error {
-	if err := errors.Join(ctx.Err(), checkNames(string(uid), id.Dir)); err != nil {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := checkNames(string(uid), id.Dir); err != nil {
 		return err
 	}
 	if err := h.tearDown(ctx, uid, id); err != nil {
@@ -39,6 +41,7 @@ func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 	case err != nil:
 		return err
 	}
+
 	vol := r.volume()
 	unlock, err := h.lock(ctx, vol)
 	if err != nil {
@@ -54,6 +57,7 @@ func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 			return err
 		}
 	}
+
 	err = h.call(ctx, d, "NodeUnpublishVolume", func(ctx context.Context, c spec.NodeClient) error {
 		_, err := c.NodeUnpublishVolume(ctx, &spec.NodeUnpublishVolumeRequest{VolumeId: vol.handle, TargetPath: target})
 		return err
@@ -75,14 +79,14 @@ func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 // removeRecords removes a pod's ready marker and then its record or symlink.
 func (h *Host) removeRecords(uid types.UID, id podvolumes.ID) error {
 	ready := h.layout.Ready(uid, id)
-	containerSource := h.layout.Volume(uid, id)
+	dir := h.layout.Volume(uid, id)
 	if id.Block {
-		return remove(ready, filepath.Dir(ready), containerSource)
+		return remove(ready, filepath.Dir(ready), dir)
 	}
-	if err := remove(ready, filepath.Dir(ready), filepath.Join(containerSource, recordName), containerSource); err != nil {
+	if err := remove(ready, filepath.Dir(ready), filepath.Join(dir, recordName), dir); err != nil {
 		return err
 	}
-	h.users.remove(containerSource)
+	h.users.remove(dir)
 	return nil
 }
 
@@ -93,6 +97,7 @@ func (h *Host) unstage(ctx context.Context, d *driver, vol volume, uid types.UID
 	if !exists(parent) && !id.Block {
 		return nil // never staged; a block volume still has its shared record to remove
 	}
+
 	others, err := h.others(vol, uid, id)
 	if err != nil || others {
 		return err
@@ -106,6 +111,7 @@ func (h *Host) unstage(ctx context.Context, d *driver, vol volume, uid types.UID
 			return err
 		}
 	}
+
 	h.mu.Lock()
 	delete(h.mu.staged, staging)
 	delete(h.mu.grown, vol)

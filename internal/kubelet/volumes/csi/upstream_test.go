@@ -29,13 +29,16 @@ func TestUpstreamsRecords(t *testing.T) {
 	write := func(dir, text string) error {
 		return os.WriteFile(filepath.Join(dir, "vol_data.json"), []byte(text+"\n"), 0o644)
 	}
-	err := errors.Join(
-		os.RemoveAll(filepath.Join(w.dir, "pods/a/plugins")),
-		write(filepath.Dir(target), `{"attachmentID":"csi-0","driverName":"disks.example.com","nodeName":"n1","specVolID":"pv","volumeHandle":"handle-of-pv","volumeLifecycleMode":"Persistent"}`),
-		write(filepath.Dir(inTarget), `{"attachmentID":"csi-0","driverName":"disks.example.com","nodeName":"n1","seLinuxMountContext":"","specVolID":"scratch","volumeHandle":"csi-of-ascratch","volumeLifecycleMode":"Ephemeral"}`),
-		write(filepath.Join(w.dir, "plugins/kubernetes.io/csi", driverName, podvolumes.CSIStagingDir("handle-of-pv")), `{"driverName":"disks.example.com","volumeHandle":"handle-of-pv"}`),
-	)
-	if err != nil {
+	if err := os.RemoveAll(filepath.Join(w.dir, "pods/a/plugins")); err != nil {
+		t.Fatal(err)
+	}
+	if err := write(filepath.Dir(target), `{"attachmentID":"csi-0","driverName":"disks.example.com","nodeName":"n1","specVolID":"pv","volumeHandle":"handle-of-pv","volumeLifecycleMode":"Persistent"}`); err != nil {
+		t.Fatal(err)
+	}
+	if err := write(filepath.Dir(inTarget), `{"attachmentID":"csi-0","driverName":"disks.example.com","nodeName":"n1","seLinuxMountContext":"","specVolID":"scratch","volumeHandle":"csi-of-ascratch","volumeLifecycleMode":"Ephemeral"}`); err != nil {
+		t.Fatal(err)
+	}
+	if err := write(filepath.Join(w.dir, "plugins/kubernetes.io/csi", driverName, podvolumes.CSIStagingDir("handle-of-pv")), `{"driverName":"disks.example.com","volumeHandle":"handle-of-pv"}`); err != nil {
 		t.Fatal(err)
 	}
 	w.restart()
@@ -146,7 +149,10 @@ func TestMounted(t *testing.T) {
 	otherTarget := w.setUp(other)
 	record := filepath.Join(filepath.Dir(otherTarget), "vol_data.json")
 	text, err := os.ReadFile(record)
-	if err := errors.Join(err, os.WriteFile(record, nil, 0o600)); err != nil {
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(record, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	w.restart()
@@ -162,7 +168,10 @@ func TestMounted(t *testing.T) {
 
 	// A mount without a record is left alone and reported.
 	dir := filepath.Join(w.dir, "pods/c/volumes/kubernetes.io~csi/pv/mount")
-	if err := errors.Join(os.MkdirAll(dir, 0o750), unix.Mount("tmpfs", dir, "tmpfs", 0, "")); err != nil {
+	if err := os.MkdirAll(dir, 0o750); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, ""); err != nil {
 		t.Fatal(err)
 	}
 	c := persistent("c", "pv")

@@ -1,7 +1,6 @@
 package csi
 
 import (
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -16,7 +15,7 @@ import (
 // since otherwise every teardown would reread hundreds of them. Block volumes are tracked by their
 // symlinks instead.
 type users struct {
-	mu sync.Mutex // guards the fields below; held while records are read
+	mu sync.Mutex // guards the fields below; locked while records are read
 
 	read    bool
 	volumes map[string]volume // by the directory of a pod's volume
@@ -45,11 +44,13 @@ func (u *users) others(l layout, v volume, dir string) (bool, error) {
 	if err := u.readLocked(l); err != nil {
 		return false, err
 	}
+
 	for other, theirs := range u.volumes {
 		if other != dir && theirs == v {
 			return true, nil
 		}
 	}
+
 	for _, other := range u.unknown {
 		if other == dir {
 			continue
@@ -103,7 +104,15 @@ func (h *Host) others(vol volume, uid types.UID, id podvolumes.ID) (bool, error)
 // upstream kubelet published the volume but has removed the symlink.
 func (h *Host) othersOfDevice(uid types.UID, id podvolumes.ID) (bool, error) {
 	links, err := filepath.Glob(h.layout.Volume("*", id))
-	targets, targetErr := filepath.Glob(h.layout.target("*", id))
+	if err != nil {
+		return false, err
+	}
+	targets, err := filepath.Glob(h.layout.target("*", id))
+	if err != nil {
+		return false, err
+	}
+
 	own := []string{h.layout.Volume(uid, id), h.layout.target(uid, id)}
-	return slices.ContainsFunc(slices.Concat(links, targets), func(path string) bool { return !slices.Contains(own, path) }), errors.Join(err, targetErr)
+	isOther := func(path string) bool { return !slices.Contains(own, path) }
+	return slices.ContainsFunc(slices.Concat(links, targets), isOther), nil
 }

@@ -214,7 +214,8 @@ func (w *world) wantNothing() {
 			return err
 		}
 		_, device, _ := strings.Cut(path, "/csi/volumeDevices/")
-		if !entry.IsDir() || strings.HasSuffix(path, "mount") || device != "" && device != "staging" && device != "publish" {
+		isDevice := device != "" && device != "staging" && device != "publish"
+		if !entry.IsDir() || strings.HasSuffix(path, "mount") || isDevice {
 			w.t.Errorf("left: %s", path)
 		}
 		return nil

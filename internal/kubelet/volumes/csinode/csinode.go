@@ -76,7 +76,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Publisher keeps the API in sync with the node's registered drivers.
+// A Publisher synchronizes the API with the node's registered drivers.
 type Publisher struct {
 	cfg  Config
 	wake notify.Signal
@@ -116,6 +116,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
+
 	var refresher sync.WaitGroup
 	defer refresher.Wait()
 	if p.cfg.Refresh != nil {
@@ -124,6 +125,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 			}
 		})
 	}
+
 	failures := 0
 	for {
 		var again <-chan time.Time
@@ -181,11 +183,13 @@ func (p *Publisher) publish(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("get node: %w", err)
 	}
+
 	// As upstream, a driver whose topology conflicts with the Node's labels is not published.
 	patch, rejected, err := nodePatch(node, drivers)
 	if err != nil {
 		return err
 	}
+
 	for name := range rejected {
 		delete(drivers, name)
 	}
@@ -194,6 +198,7 @@ func (p *Publisher) publish(ctx context.Context) error {
 			return fmt.Errorf("patch node: %w", err)
 		}
 	}
+
 	errs := []error{p.syncCSINode(ctx, node, drivers)}
 	for _, err := range rejected {
 		errs = append(errs, err)
@@ -218,6 +223,7 @@ func (p *Publisher) syncCSINode(ctx context.Context, node *v1.Node, drivers map[
 		}
 		have = nil
 	}
+
 	if have == nil {
 		created := &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{
 			Name:            node.Name,
@@ -229,6 +235,7 @@ func (p *Publisher) syncCSINode(ctx context.Context, node *v1.Node, drivers map[
 		}
 		return nil
 	}
+
 	desired := have.DeepCopy()
 	if !merge(desired, drivers) {
 		return nil

@@ -59,7 +59,7 @@ func ownedBy(c *storagev1.CSINode, node *v1.Node) bool {
 
 // nodePatch returns the merge patch that updates the Node's ID annotation and topology labels, or
 // nil if they are current. As upstream, it retains the labels of a removed driver, since another
-// driver may use them. rejected holds the drivers whose topology conflicts with existing labels.
+// driver may use them. rejected contains the drivers whose topology conflicts with existing labels.
 func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, rejected map[string]error, err error) {
 	ids := map[string]string{}
 	if text := node.Annotations[nodeIDs]; text != "" {
@@ -67,6 +67,7 @@ func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, rejecte
 			return nil, nil, fmt.Errorf("annotation %s of Node %s cannot be read; remove it: %w", nodeIDs, node.Name, err)
 		}
 	}
+
 	before := maps.Clone(ids)
 	labels := map[string]string{}
 	rejected = map[string]error{}
@@ -87,6 +88,7 @@ func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, rejecte
 			}
 		}
 	}
+
 	metadata := map[string]any{}
 	if !maps.Equal(before, ids) {
 		var value any // null removes the annotation
@@ -99,12 +101,14 @@ func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, rejecte
 		}
 		metadata["annotations"] = map[string]any{nodeIDs: value}
 	}
+
 	if len(labels) > 0 {
 		metadata["labels"] = labels
 	}
 	if len(metadata) == 0 {
 		return nil, rejected, nil
 	}
+
 	metadata["uid"] = node.UID
 	// Fail if the annotation has changed concurrently.
 	metadata["resourceVersion"] = node.ResourceVersion

@@ -63,7 +63,13 @@ func (l listing) names(yield func(cname) bool) {
 }
 
 func isDots(name cname) bool {
-	return name[0] == '.' && (name[1] == 0 || name[1] == '.' && name[2] == 0)
+	if name[0] != '.' {
+		return false
+	}
+	if name[1] == 0 {
+		return true
+	}
+	return name[1] == '.' && name[2] == 0
 }
 
 const statMask = unix.STATX_TYPE | unix.STATX_MODE | unix.STATX_NLINK | unix.STATX_UID | unix.STATX_GID

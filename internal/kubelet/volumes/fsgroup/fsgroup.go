@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	maxDepth    = 1000 // maximum directory depth; each level holds an open descriptor
+	maxDepth    = 1000 // maximum directory depth; each level needs an open descriptor
 	maxWorkers  = 8    // maximum goroutines per call, also limited by GOMAXPROCS
 	maxExamples = 3    // length limit of Result.Examples
 
@@ -85,7 +85,7 @@ type setter struct {
 	slots   chan struct{} // semaphore with one token per working goroutine
 	files   atomic.Int64
 	stopped atomic.Bool // by an error or by cancellation
-	links   sync.Mutex  // held while changing a file that has several hard links
+	links   sync.Mutex  // locked while changing a file that has several hard links
 
 	mu struct {
 		sync.Mutex

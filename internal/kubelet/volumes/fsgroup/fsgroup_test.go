@@ -182,9 +182,11 @@ func TestSetTwice(t *testing.T) {
 	changes := func() map[string]unix.Timespec {
 		all := map[string]unix.Timespec{}
 		must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+			if err != nil {
+				return err
+			}
 			var stat unix.Stat_t
-			all[path] = unix.Timespec{}
-			err = errors.Join(err, unix.Lstat(path, &stat))
+			err = unix.Lstat(path, &stat)
 			all[path] = stat.Ctim
 			return err
 		}))

@@ -50,6 +50,7 @@ func (s *setter) walkDir(fd int, path string, depth int) {
 		s.fail(&fs.PathError{Op: "stat", Path: path, Err: err})
 		return
 	}
+
 	w := walker{setter: s, fd: fd, path: path, depth: depth, private: stat.Uid == 0 && stat.Mode&0o022 == 0}
 	now := w.read()
 	for len(now) > 0 && !s.stopped.Load() {
@@ -62,6 +63,7 @@ func (s *setter) walkDir(fd int, path string, depth int) {
 		}
 		now = next
 	}
+
 	w.wait()
 	if s.stopped.Load() {
 		return
@@ -185,6 +187,7 @@ func (w *walker) opened(name cname) outcome {
 		w.fail(&fs.PathError{Op: "stat", Path: w.pathOf(name), Err: err})
 		return skipped
 	}
+
 	if isDir(&stat) {
 		w.subdir(fd, w.pathOf(name))
 		return skipped
@@ -199,6 +202,7 @@ func (w *walker) opened(name cname) outcome {
 			return skipped
 		}
 	}
+
 	if stat.Gid == w.gid && missing(&stat) == 0 {
 		return unchanged
 	}
@@ -240,7 +244,7 @@ func missing(stat *unix.Statx_t) uint32 {
 }
 
 // change sets the group and permissions of name in the directory open as fd, or of fd's own file if
-// name is itself. stat holds its current attributes.
+// name is itself. stat contains its current attributes.
 func (s *setter) change(fd int, name cname, stat *unix.Statx_t) error {
 	again := missing(stat) != 0
 	if stat.Gid != s.gid {
@@ -248,7 +252,10 @@ func (s *setter) change(fd int, name cname, stat *unix.Statx_t) error {
 			return err
 		}
 		// chown clears a file's set-ID bits.
-		again = again || stat.Mode&(unix.S_ISUID|unix.S_ISGID) != 0 && !isDir(stat)
+		hasSetID := stat.Mode&(unix.S_ISUID|unix.S_ISGID) != 0
+		if hasSetID && !isDir(stat) {
+			again = true
+		}
 	}
 	if !again || stat.Mode&unix.S_IFMT == unix.S_IFLNK {
 		return nil

@@ -71,11 +71,13 @@ func (m *Manager) createRequest(ctx context.Context, p *projection, k privateKey
 	if err != nil {
 		return nil, err
 	}
+
 	name := cmp.Or(pod.Spec.ServiceAccountName, "default")
 	account, err := m.cfg.Accounts(pod.Namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("get the pod's service account: %w", err)
 	}
+
 	request := &certificatesv1.PodCertificateRequest{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: pod.Namespace, Name: "req-" + strings.ToLower(rand.Text()),

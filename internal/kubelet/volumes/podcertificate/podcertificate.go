@@ -1,7 +1,7 @@
 // Package podcertificate obtains the certificates for podCertificate projections. It generates a
 // key, submits a PodCertificateRequest to the signer, and renews the certificate before it expires.
 //
-// Keys and certificates are held only in memory. As upstream, after a restart all of them are
+// Keys and certificates are stored only in memory. As upstream, after a restart all of them are
 // requested again, and a running pod uses its volume's existing files meanwhile. A denied or failed
 // request is final for the life of the pod.
 //
@@ -171,11 +171,13 @@ func (m *Manager) PodCertificate(_ context.Context, pod *v1.Pod, volume string, 
 
 func sourceOf(pod *v1.Pod, volume string, index int) (*v1.PodCertificateProjection, error) {
 	i := slices.IndexFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.Name == volume })
-	if i < 0 || pod.Spec.Volumes[i].Projected == nil || index >= len(pod.Spec.Volumes[i].Projected.Sources) ||
-		pod.Spec.Volumes[i].Projected.Sources[index].PodCertificate == nil {
-		return nil, fmt.Errorf("volume %q has no podCertificate at source index %d", volume, index)
+	if i >= 0 && pod.Spec.Volumes[i].Projected != nil {
+		sources := pod.Spec.Volumes[i].Projected.Sources
+		if index < len(sources) && sources[index].PodCertificate != nil {
+			return sources[index].PodCertificate, nil
+		}
 	}
-	return pod.Spec.Volumes[i].Projected.Sources[index].PodCertificate, nil
+	return nil, fmt.Errorf("volume %q has no podCertificate at source index %d", volume, index)
 }
 
 // Release forgets the certificates of a pod.
@@ -228,9 +230,20 @@ func (m *Manager) maintain(ctx context.Context, p *projection) {
 			p.issued = &got.Certificate
 			p.failing = nil
 		})
-		due := got.refresh.Add(jitter(p.key))
-		for now := time.Now(); now.Before(due) && retry.Sleep(ctx, min(due.Sub(now), renewalCheckInterval)); now = time.Now() {
-			continue
+		sleepUntil(ctx, got.refresh.Add(jitter(p.key)))
+	}
+}
+
+// sleepUntil waits until the wall clock reaches due or ctx is done. It sleeps in short steps,
+// because the wall clock may jump.
+func sleepUntil(ctx context.Context, due time.Time) {
+	for {
+		left := time.Until(due)
+		if left <= 0 {
+			return
+		}
+		if !retry.Sleep(ctx, min(left, renewalCheckInterval)) {
+			return
 		}
 	}
 }

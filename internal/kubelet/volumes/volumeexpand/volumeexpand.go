@@ -50,10 +50,12 @@ func (e *Expander) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	claim := v.Claim
 	if next := markInProgress(claim); next != nil {
 		var err error
-		if claim, err = e.patch(ctx, claim, next); err != nil {
+		claim, err = e.patch(ctx, claim, next)
+		if err != nil {
 			return fmt.Errorf("grow %s: %w", podvolumes.Describe(v.Name), err)
 		}
 	}
+
 	size := v.PV.Spec.Capacity[v1.ResourceStorage]
 	log := e.cfg.Log.With("podUID", v.PodUID, "volume", v.PV.Name)
 	growCtx, cancel := context.WithTimeout(ctx, timeout)
@@ -70,6 +72,7 @@ func (e *Expander) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	case ctx.Err() != nil:
 		return growErr // cancellation is not a failure to record
 	}
+
 	infeasible := errors.Is(growErr, podvolumes.ErrCannotGrow)
 	later := errors.Is(growErr, podvolumes.ErrGrowsLater)
 	e.cfg.Events.Eventf(claim, v1.EventTypeWarning, reason.VolumeResizeFailed, "volume %s cannot grow to %s: %v", v.PV.Name, size.String(), growErr)

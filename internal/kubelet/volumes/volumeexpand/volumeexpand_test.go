@@ -110,7 +110,9 @@ func TestGrow(t *testing.T) {
 				Claims: kubeapitest.Client(client).PersistentVolumeClaims, Events: events, Log: slog.New(slog.DiscardHandler),
 			})
 			err := e.Grow(t.Context(), v)
-			if (err == nil) != (tt.err == "") || err != nil && !strings.Contains(err.Error(), tt.err) || err != nil && tt.grow != nil && !errors.Is(err, tt.grow) {
+			wrongText := err != nil && !strings.Contains(err.Error(), tt.err)
+			wrongCause := err != nil && tt.grow != nil && !errors.Is(err, tt.grow)
+			if (err == nil) != (tt.err == "") || wrongText || wrongCause {
 				t.Errorf("err = %v, want %q", err, tt.err)
 			}
 			if want := tt.tell; (grown == 1) != want {

@@ -37,23 +37,28 @@ func (h *Host) setUpBlock(ctx context.Context, link string, v *podvolumes.Volume
 	if err != nil {
 		return err
 	}
+
 	// A pod that already has the device may have opened it exclusively, and can still share it.
-	if !slices.ContainsFunc(users, func(u rawUser) bool { return u.number == dev.Number }) {
+	alreadyShared := slices.ContainsFunc(users, func(u rawUser) bool { return u.number == dev.Number })
+	if !alreadyShared {
 		if err := dev.Busy(); err != nil {
 			return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
 		}
 	}
+
 	marker := v.Name
 	if v.ReadOnly {
 		marker += readOnlySuffix
 	}
 	ready := h.layout.Ready(v.PodUID, v.ID)
-	if err := mark(ready, marker); err != nil { // before the symlink, so that reconstruction always finds the name
+	// The marker is written before the symlink, so that reconstruction always finds the volume's name.
+	if err := mark(ready, marker); err != nil {
 		return err
 	}
 	if err := makeDir(filepath.Dir(link)); err != nil {
 		return err
 	}
+
 	fresh := filepath.Join(filepath.Dir(ready), "device")
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -88,6 +93,7 @@ func (h *Host) Unmap(uid types.UID, id podvolumes.ID) error {
 	if !exists(point) {
 		return nil
 	}
+
 	loops, err := filepath.Glob("/sys/block/loop*/loop/backing_file")
 	if err != nil {
 		return err
@@ -97,10 +103,12 @@ func (h *Host) Unmap(uid types.UID, id podvolumes.ID) error {
 		if err != nil || strings.TrimSuffix(string(backing), "\n") != point {
 			continue // unrelated, or detached concurrently
 		}
-		if err := detachLoop(filepath.Join("/dev", filepath.Base(filepath.Dir(filepath.Dir(file))))); err != nil {
+		sysDir := filepath.Dir(filepath.Dir(file)) // such as /sys/block/loop0
+		if err := detachLoop(filepath.Join("/dev", filepath.Base(sysDir))); err != nil {
 			return err
 		}
 	}
+
 	if err := unmount(point); err != nil {
 		return err
 	}

@@ -88,7 +88,8 @@ func TestBlockRejected(t *testing.T) {
 	write(t, file, "data")
 	for path, want := range map[string]string{file: "not a block device", "/dev/null": "not a block device", file + "-gone": "no such file"} {
 		link, err := setUpFor(t, h, uid, raw("pv-1", path))
-		if err == nil || !strings.Contains(err.Error(), want) || exists(link) && link != "" {
+		linked := link != "" && exists(link)
+		if err == nil || !strings.Contains(err.Error(), want) || linked {
 			t.Errorf("%s: %v", path, err)
 		}
 	}

@@ -27,6 +27,7 @@ func (h *Host) setUpContent(dir string, v *podvolumes.Volume) error {
 			return err
 		}
 	}
+
 	mode := fs.FileMode(0o755)
 	if v.FSGroup != nil {
 		if err := os.Lchown(dir, -1, int(*v.FSGroup)); err != nil {
@@ -40,6 +41,7 @@ func (h *Host) setUpContent(dir string, v *podvolumes.Volume) error {
 	if err := makeNested(dir, v.Nested); err != nil {
 		return err
 	}
+
 	changed, err := atomicdir.Write(dir, v.Files, atomicdir.Options{GID: v.FSGroup})
 	if changed {
 		h.log.Debug("volume content written", "podUID", v.PodUID, "volume", v.Name)
@@ -63,5 +65,6 @@ func makeNested(dir string, nested []string) error {
 		}
 		errs = append(errs, root.MkdirAll(name, 0o755))
 	}
-	return errors.Join(append(errs, root.Close())...)
+	errs = append(errs, root.Close())
+	return errors.Join(errs...)
 }

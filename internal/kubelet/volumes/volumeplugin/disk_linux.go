@@ -32,12 +32,14 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 	}
 	defer func() { _ = dev.Close() }() // read-only use; Wipe opens its own descriptor
 	target := h.layout.Disk(v.Dir)
-	for _, point := range []string{target, h.layout.Volume(v.PodUID, v.ID)} { // the pod's mount suffices if the global one was unmounted externally
+	// Check whether the device is mounted already. The pod's own mount suffices if another process has
+	// unmounted the global mount.
+	for _, point := range []string{target, h.layout.Volume(v.PodUID, v.ID)} {
 		on, err := deviceOn(point)
 		switch {
 		case err != nil:
 			return "", err
-		case on == nil:
+		case on == nil: // nothing is mounted here
 		case on.Source == dev.Path || unix.Mkdev(uint32(on.Major), uint32(on.Minor)) == dev.Number:
 			return point, h.forgetFormatting(v.Dir)
 		default:
@@ -46,12 +48,14 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 	}
 
 	defer h.locks.lock(deviceKey(dev.Number))()
-	switch users, err := h.rawUsers(dev.Number); {
+	users, err := h.rawUsers(dev.Number)
+	switch {
 	case err != nil:
 		return "", err
 	case len(users) > 0:
 		return "", fmt.Errorf("%s is in use as a raw device by the pod with UID %s: cannot mount its filesystem", dev.Path, users[0].pod)
 	}
+
 	if err := dev.Busy(); err != nil {
 		return "", err
 	}
@@ -59,11 +63,13 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 	if err != nil {
 		return "", err
 	}
+
 	interrupted, err := h.formatting(v.Dir, dev)
 	if err != nil {
 		return "", err
 	}
-	plan, err := planDisk(content, disk{fsType: v.FSType, readOnly: v.ReadOnly || dev.ReadOnly || slices.Contains(v.MountOptions, "ro"), interrupted: interrupted})
+	readOnly := v.ReadOnly || dev.ReadOnly || slices.Contains(v.MountOptions, "ro")
+	plan, err := planDisk(content, disk{fsType: v.FSType, readOnly: readOnly, interrupted: interrupted})
 	if err != nil {
 		return "", fmt.Errorf("%s %w", dev.Path, err)
 	}
@@ -75,12 +81,15 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 			return "", err
 		}
 		if plan.wipe {
+			// The marker proves that the device was blank before, so its content is only what
+			// Holdfast's own interrupted mkfs wrote.
 			if err := dev.Wipe(); err != nil {
 				return "", err
 			}
 		}
 		h.log.Info("formatting blank device", "volume", v.Dir, "path", dev.Path, "bytes", dev.Size)
 	}
+
 	if err := makeDir(target); err != nil {
 		return "", err
 	}
@@ -94,7 +103,7 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 	return target, h.forgetFormatting(v.Dir)
 }
 
-// A disk holds the inputs of planDisk other than the device's content.
+// A disk contains the inputs of planDisk other than the device's content.
 type disk struct {
 	fsType      string // from the PersistentVolume; empty means any
 	readOnly    bool   // the device must not be written
@@ -114,12 +123,14 @@ const defaultFSType = "ext4" // as upstream
 // Holdfast's own interrupted format.
 func planDisk(content blockdev.Content, d disk) (diskPlan, error) {
 	have := content.Filesystem()
+	// The signature of an unfinished mkfs is not data.
+	hasOtherData := len(content.Names) > 0 && !content.Unfinished
 	switch {
 	case strings.Trim(d.fsType, "abcdefghijklmnopqrstuvwxyz0123456789_-") != "":
 		return diskPlan{}, fmt.Errorf("cannot have the filesystem %q: spec.local.fsType is not a valid filesystem type", d.fsType)
 	case have != "" && (d.fsType == "" || d.fsType == have):
 		return diskPlan{fsType: have}, nil
-	case have != "" || len(content.Names) > 0 && !content.Unfinished:
+	case have != "" || hasOtherData:
 		want := "a blank device or a filesystem is required"
 		if d.fsType != "" {
 			want = fmt.Sprintf("spec.local.fsType is %s", d.fsType)
@@ -130,6 +141,7 @@ func planDisk(content blockdev.Content, d disk) (diskPlan, error) {
 	case d.readOnly:
 		return diskPlan{}, fmt.Errorf("has no filesystem and is read-only, so it cannot be formatted")
 	}
+
 	plan := diskPlan{fsType: d.fsType, format: true, wipe: !content.Blank()}
 	if plan.fsType == "" {
 		plan.fsType = defaultFSType
@@ -162,6 +174,7 @@ func (h *Host) formatAndMount(ctx context.Context, device, target string, plan d
 	if err == nil {
 		return nil
 	}
+
 	var why mount.MountError
 	errors.As(err, &why)
 	err = errors.New(oneLine(err.Error()))
@@ -227,7 +240,10 @@ func (h *Host) releaseDisk(ctx context.Context, pv string) error {
 // deviceOn returns the topmost mount on path, or nil if there is none.
 func deviceOn(path string) (*mount.MountInfo, error) {
 	isMount, err := mounted(path)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && !isMount {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil //nolint:nilnil // neither a mount nor an error
+	}
+	if err == nil && !isMount {
 		return nil, nil //nolint:nilnil // neither a mount nor an error
 	}
 	if err != nil && !stale(err) {
@@ -264,7 +280,7 @@ func (h *Host) formatting(pv string, dev *blockdev.Device) (bool, error) {
 	}
 	var mark formatMark
 	if err := json.Unmarshal(data, &mark); err != nil || mark.Version != formatMarkVersion {
-		return false, nil // a foreign or truncated marker proves nothing
+		return false, nil // a marker that is truncated or of another version does not show that the device was blank
 	}
 	return mark.Device.Same(dev.Identity()), nil
 }
@@ -316,9 +332,11 @@ func (h *Host) rawUsers(number uint64) ([]rawUser, error) {
 		}
 		for _, block := range blocks {
 			var stat unix.Stat_t
-			if err := unix.Stat(block.Path, &stat); errors.Is(err, unix.ENOENT) {
+			err := unix.Stat(block.Path, &stat)
+			if errors.Is(err, unix.ENOENT) {
 				continue // the device has disappeared, and its number with it
-			} else if err != nil {
+			}
+			if err != nil {
 				return nil, &fs.PathError{Op: "stat", Path: block.Path, Err: err}
 			}
 			if stat.Mode&unix.S_IFMT == unix.S_IFBLK && blockdev.Overlap(stat.Rdev, number) {

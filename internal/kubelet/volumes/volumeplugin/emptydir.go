@@ -21,8 +21,11 @@ func (h *Host) setUpEmptyDir(ctx context.Context, dir string, v *podvolumes.Volu
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	inMemory := v.Medium == v1.StorageMediumMemory
-	if err == nil && (isMount || !inMemory && v.PageSize == 0) && exists(ready) {
+	onDisk := !inMemory && v.PageSize == 0
+	present := err == nil && (isMount || onDisk)
+	if present && exists(ready) {
 		return nil
 	}
 	if err := makeDir(filepath.Dir(dir)); err != nil {
@@ -31,6 +34,7 @@ func (h *Host) setUpEmptyDir(ctx context.Context, dir string, v *podvolumes.Volu
 	if err := os.Mkdir(dir, dirMode); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+
 	mode := fs.FileMode(0o777)
 	if inMemory {
 		mode |= fs.ModeSticky // the kernel's default for tmpfs, which upstream preserves
@@ -40,9 +44,10 @@ func (h *Host) setUpEmptyDir(ctx context.Context, dir string, v *podvolumes.Volu
 			return err
 		}
 	}
-	if v.PageSize == 0 && !inMemory {
+	if onDisk {
 		h.assignProject(dir, v)
 	}
+
 	if v.Mode != nil {
 		mode = fileMode(uint32(*v.Mode))
 	}

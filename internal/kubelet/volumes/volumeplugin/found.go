@@ -67,6 +67,7 @@ func (h *Host) foundIn(uid types.UID, top string, block bool) ([]podvolumes.Foun
 	if block {
 		listNames = entries // symlinks, and files with a device mounted on them
 	}
+
 	var found []podvolumes.Found
 	for _, kind := range kinds {
 		names, err := listNames(filepath.Join(top, kind))
@@ -91,7 +92,7 @@ func (h *Host) foundIn(uid types.UID, top string, block bool) ([]podvolumes.Foun
 }
 
 // complete reports whether a pod can use a volume without its API objects: a content volume must
-// hold published content, and a PersistentVolume must be mounted or linked.
+// contain published content, and a PersistentVolume must be mounted or linked.
 func (h *Host) complete(uid types.UID, id podvolumes.ID) bool {
 	dir := h.layout.Volume(uid, id)
 	if id.Block {
@@ -107,7 +108,10 @@ func (h *Host) complete(uid types.UID, id podvolumes.ID) bool {
 			return false
 		}
 	}
-	return id.Kind == podvolumes.Local || id.Kind.HasContent() && atomicdir.Complete(dir)
+	if id.Kind == podvolumes.Local {
+		return true
+	}
+	return id.Kind.HasContent() && atomicdir.Complete(dir)
 }
 
 // subdirs returns the names of the directories in dir, or none if dir does not exist.

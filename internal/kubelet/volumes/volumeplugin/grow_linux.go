@@ -35,6 +35,7 @@ func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	if dev.Size < v.GrowTo {
 		return fmt.Errorf("%s has %d bytes, but %d are required: %w", dev.Path, dev.Size, v.GrowTo, podvolumes.ErrCannotGrow)
 	}
+
 	if v.Block {
 		return nil
 	}

@@ -35,6 +35,7 @@ func setUpHostPath(v *podvolumes.Volume) error {
 	if err != nil {
 		return fmt.Errorf("hostPath type %s: %w", want, err)
 	}
+
 	is, ok := typeChecks[want]
 	switch {
 	case !ok:

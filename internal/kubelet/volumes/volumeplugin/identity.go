@@ -24,9 +24,9 @@ func recordedIdentity(v *podvolumes.Volume) (_ diskprobe.Identity, ok bool) {
 	return id, err == nil
 }
 
-// checkCurrent fails for a local PersistentVolume that contradicts the provisioner's record of its
-// volume, as one from an older backup does: the pod would see another claim's data. It also
-// fails for a pod's own hostPath whose files are being replaced.
+// checkCurrent fails for a local PersistentVolume that contradicts the provisioner's record of its volume.
+// That happens to a PersistentVolume from an older backup, and the pod would then see another claim's data.
+// checkCurrent also fails for a pod's own hostPath whose files are being replaced.
 func (h *Host) checkCurrent(ctx context.Context, v *podvolumes.Volume) (err error) {
 	switch {
 	case v.PV == nil && h.checkHostPath != nil:
@@ -52,12 +52,15 @@ func (h *Host) checkIdentity(ctx context.Context, v *podvolumes.Volume, path str
 		return nil
 	}
 	var found string
-	switch e := h.disks.Inspect(ctx, path); {
+	e := h.disks.Inspect(ctx, path)
+	switch {
 	case errors.Is(e.Err, diskprobe.ErrTimeout), ctx.Err() != nil:
 		return errors.Join(e.Err, ctx.Err())
 	case errors.Is(e.Err, diskprobe.ErrNotMountPoint):
 		found = "a directory with nothing mounted on it"
-	case want.Compare(e.Identity) != diskprobe.Different, want.Volatile && e.Identity.Volatile: // a volatile identity changes on every boot
+	case want.Compare(e.Identity) != diskprobe.Different:
+		return nil
+	case want.Volatile && e.Identity.Volatile: // a volatile identity changes on every boot
 		return nil
 	default:
 		found = e.Identity.Describe()

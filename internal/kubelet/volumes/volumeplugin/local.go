@@ -25,6 +25,7 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 	if err != nil {
 		return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
 	}
+
 	info, err := os.Stat(source)
 	if err != nil {
 		return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
@@ -34,6 +35,7 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 	if err := makeDir(dir); err != nil {
 		return err
 	}
+
 	isMount, err := mounted(dir)
 	if err != nil {
 		return err
@@ -43,24 +45,30 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 			return err
 		}
 	}
+
 	options := []string{"bind"}
 	switch {
 	case info.IsDir():
 		options = append(options, v.MountOptions...)
 	case info.Mode().Type() == fs.ModeDevice:
-		defer h.locks.lock(volumeKey(v.Dir))() // until the bind mount exists, so that another pod's teardown cannot unmount the disk
-		if source, err = h.mountDisk(ctx, v); err != nil {
+		// The lock lasts until the bind mount exists, so that another pod's teardown cannot unmount
+		// the disk in between.
+		defer h.locks.lock(volumeKey(v.Dir))()
+		source, err = h.mountDisk(ctx, v)
+		if err != nil {
 			return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
 		}
 	default:
 		return fmt.Errorf("local PersistentVolume %s: %s is a %s, not a directory or a block device", v.Dir, v.HostPath, describe(info.Mode()))
 	}
+
 	if isMount {
 		if err := sameDir(source, dir); err != nil {
 			return err
 		}
 		return mark(h.layout.Ready(v.PodUID, v.ID), v.Name)
 	}
+
 	shared, err := h.usedByPods(source)
 	if err != nil {
 		return err
@@ -73,6 +81,7 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 	if v.ReadOnly {
 		options = append(options, "ro")
 	}
+
 	if err := h.mounter.MountSensitiveWithoutSystemd(source, dir, "", options, nil); err != nil {
 		return errors.Join(fmt.Errorf("bind %s: %w", source, err), unmount(dir))
 	}
@@ -136,9 +145,14 @@ func UnmountLocal(dir string) error {
 	errs := []error{err}
 	for _, pod := range pods {
 		uid := types.UID(pod.Name())
-		if local := layout.Volume(uid, podvolumes.ID{Kind: podvolumes.Local}); exists(local) {
-			errs = append(errs, mounttree.Unmount(layout.SubPaths(uid)), mounttree.Unmount(local))
+		local := layout.Volume(uid, podvolumes.ID{Kind: podvolumes.Local})
+		if !exists(local) {
+			continue
 		}
+		// These are separate mounts, so a failure to unmount one is no reason to leave the others.
+		errs = append(errs, mounttree.Unmount(layout.SubPaths(uid)))
+		errs = append(errs, mounttree.Unmount(local))
 	}
-	return errors.Join(append(errs, mounttree.Unmount(layout.Disk("")))...)
+	errs = append(errs, mounttree.Unmount(layout.Disk("")))
+	return errors.Join(errs...)
 }

@@ -7,11 +7,12 @@ import "sync"
 type locks struct {
 	mu struct {
 		sync.Mutex
-		held map[string]*held
+		byKey map[string]*keyLock
 	}
 }
 
-type held struct {
+// A keyLock is the mutex of one key. users counts the callers that have locked it or wait for it.
+type keyLock struct {
 	sync.Mutex
 	users int
 }
@@ -19,13 +20,13 @@ type held struct {
 // lock locks key and returns the function that unlocks it.
 func (l *locks) lock(key string) (unlock func()) {
 	l.mu.Lock()
-	if l.mu.held == nil {
-		l.mu.held = map[string]*held{}
+	if l.mu.byKey == nil {
+		l.mu.byKey = map[string]*keyLock{}
 	}
-	own := l.mu.held[key]
+	own := l.mu.byKey[key]
 	if own == nil {
-		own = &held{}
-		l.mu.held[key] = own
+		own = &keyLock{}
+		l.mu.byKey[key] = own
 	}
 	own.users++
 	l.mu.Unlock()
@@ -34,8 +35,9 @@ func (l *locks) lock(key string) (unlock func()) {
 		own.Unlock()
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if own.users--; own.users == 0 {
-			delete(l.mu.held, key)
+		own.users--
+		if own.users == 0 {
+			delete(l.mu.byKey, key)
 		}
 	}
 }

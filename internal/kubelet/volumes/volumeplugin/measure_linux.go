@@ -38,6 +38,7 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 	if file.Mode&unix.S_IFMT == unix.S_IFBLK {
 		return measureDevice(path)
 	}
+
 	var disk unix.Statfs_t
 	if err := unix.Statfs(path, &disk); err != nil {
 		return podvolumes.Usage{}, &fs.PathError{Op: "statfs", Path: path, Err: err}
@@ -46,6 +47,7 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 	if usage.CapacityBytes == nil && disk.Files == 0 {
 		return podvolumes.Usage{}, podvolumes.ErrNoUsage
 	}
+
 	own, err := h.ownFilesystem(path)
 	if err != nil {
 		return podvolumes.Usage{}, err
@@ -59,11 +61,13 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 			return byQuota(usage, quota), nil
 		}
 	}
+
 	if uint32(disk.Type) == unix.BTRFS_SUPER_MAGIC {
 		if group, err := qgroup.Read(path); err == nil {
 			return bySubvolume(usage, group), nil
 		}
 	}
+
 	counted, err := walk(ctx, path)
 	if err != nil {
 		return podvolumes.Usage{}, err

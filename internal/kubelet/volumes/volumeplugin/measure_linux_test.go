@@ -119,7 +119,10 @@ func TestMeasureMounts(t *testing.T) {
 	// The kernel reuses mount IDs.
 	h := New(Config{Dir: "/", Log: slog.New(slog.DiscardHandler)})
 	for _, source := range []string{whole, sub, whole} {
-		if err := errors.Join(unix.Unmount(part, unix.MNT_DETACH), unix.Mount(source, part, "", unix.MS_BIND, "")); err != nil {
+		if err := unix.Unmount(part, unix.MNT_DETACH); err != nil {
+			t.Fatal(err)
+		}
+		if err := unix.Mount(source, part, "", unix.MS_BIND, ""); err != nil {
 			t.Fatal(err)
 		}
 		if u, err := h.Measure(t.Context(), part); err != nil || (u.Method == podvolumes.ByFilesystem) != (source == whole) {

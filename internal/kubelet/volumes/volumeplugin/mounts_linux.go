@@ -32,7 +32,7 @@ func mountTmpfs(dir string, size int64, mode uint32) error {
 	return nil
 }
 
-// mountHugePages mounts a hugetlbfs with pages of pageSize bytes on dir. It holds at most size
+// mountHugePages mounts a hugetlbfs with pages of pageSize bytes on dir. It stores at most size
 // bytes, rounded up to whole pages; 0 leaves only the limits of the host and the pod's cgroup.
 func mountHugePages(dir string, pageSize, size int64) error {
 	options := fmt.Sprintf("pagesize=%d", pageSize)
@@ -78,12 +78,15 @@ func mountPoints() ([]string, error) {
 	return points, nil
 }
 
-// unmount removes every mount on path. A missing mount or path is not an error. A busy mount is:
-// its users must exit first.
+// unmount removes every mount on path. A missing mount or path is not an error. A busy mount is an error,
+// because its users must exit first.
 func unmount(path string) error {
 	for {
 		isMount, err := mounted(path)
-		if errors.Is(err, fs.ErrNotExist) || err == nil && !isMount {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		if err == nil && !isMount {
 			return nil
 		}
 		if err != nil && !stale(err) {
@@ -114,7 +117,7 @@ func bind(fd int, target string) error {
 // byFD returns a path to the file open as fd, regardless of renames.
 func byFD(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
 
-// detach lazily unmounts path. Processes that use the mount can continue to.
+// detach lazily unmounts path. Processes that use the mount can continue to use it.
 func detach(path string) error {
 	if err := unix.Unmount(path, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH); err != nil {
 		return &fs.PathError{Op: "detach", Path: path, Err: err}
@@ -159,7 +162,9 @@ func eachName(ctx context.Context, fd int, path string, do func(name string) err
 		names, err := f.Readdirnames(1024)
 		for _, name := range names {
 			if ctx.Err() != nil {
-				return errors.Join(append(errs, context.Cause(ctx), f.Close())...)
+				errs = append(errs, context.Cause(ctx))
+				errs = append(errs, f.Close())
+				return errors.Join(errs...)
 			}
 			if err := do(name); err != nil && len(errs) < 5 {
 				errs = append(errs, err)
@@ -173,7 +178,8 @@ func eachName(ctx context.Context, fd int, path string, do func(name string) err
 			break
 		}
 	}
-	return errors.Join(append(errs, f.Close())...)
+	errs = append(errs, f.Close())
+	return errors.Join(errs...)
 }
 
 // closeFD closes a descriptor that was not written to.

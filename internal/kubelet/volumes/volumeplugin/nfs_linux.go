@@ -50,7 +50,8 @@ func (h *Host) setUpNFS(ctx context.Context, dir string, v *podvolumes.Volume) e
 		return err
 	}
 	if err := mountNFS(ctx, v.NFSServer, v.NFSPath, dir, options); err != nil {
-		return errors.Join(fmt.Errorf("mount %s: %w", nfsSource(v.NFSServer, v.NFSPath), err), removeEmpty(dir))
+		err = fmt.Errorf("mount %s: %w", nfsSource(v.NFSServer, v.NFSPath), err)
+		return errors.Join(err, removeEmpty(dir))
 	}
 	return mark(h.layout.Ready(v.PodUID, v.ID), v.Name)
 }
@@ -105,10 +106,13 @@ func negotiate(versions []string, mount func(version string) error) error {
 			return nil
 		}
 		failed := versions[i]
-		switch v3 := slices.Index(versions, nfsV3); {
-		case i < len(versions)-1 && (errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL)):
-		case i < v3 && (errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EPERM)):
-			i = v3 - 1
+		v3 := slices.Index(versions, nfsV3)
+		unsupported := errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL)
+		maybeOnlyV3 := errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EPERM)
+		switch {
+		case unsupported && i < len(versions)-1: // continue with the next version
+		case maybeOnlyV3 && i < v3:
+			i = v3 - 1 // the loop's increment leads to version 3
 		default:
 			return fmt.Errorf("%s%s: %w", strings.Join(failures, ""), failed, err)
 		}
@@ -165,8 +169,9 @@ func unmountNFS(ctx context.Context, dir string, timeout time.Duration) error {
 	select {
 	case err = <-graceful:
 	case <-timer.C:
-		// MNT_FORCE aborts hung requests, including the call above, which still holds the mount.
-		for err = unix.EBUSY; errors.Is(err, unix.EBUSY) && ctx.Err() == nil; {
+		// MNT_FORCE aborts hung requests, including the call above, which still references the mount.
+		err = unix.EBUSY
+		for errors.Is(err, unix.EBUSY) && ctx.Err() == nil {
 			err = unix.Unmount(dir, unix.UMOUNT_NOFOLLOW|unix.MNT_FORCE)
 			select {
 			case err = <-graceful:

@@ -73,12 +73,14 @@ func parseNFSOptions(list []string, readOnly bool) (nfsOptions, error) {
 		case name == "port":
 			explicitPort = true
 			o.port = value
-		case name == "proto" && strings.HasPrefix(value, "udp") || name == "udp":
+		case name == "udp", name == "proto" && strings.HasPrefix(value, "udp"):
 			udp = true
 		}
 		o.data = append(o.data, strings.TrimSpace(option))
 	}
-	if udp || o.port == "0" || version == "3" && !explicitPort { // version 3 may use the portmapper
+
+	mayUsePortmapper := version == "3" && !explicitPort
+	if udp || o.port == "0" || mayUsePortmapper {
 		o.port = ""
 	}
 	if version == "" && !explicitPort && !udp {

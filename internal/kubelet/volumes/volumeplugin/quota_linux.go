@@ -99,6 +99,7 @@ func (h *Host) quota(ctx context.Context, path string) (used projectquota.Usage,
 	if used.Limit > 0 { // set by assignProject, so the pod cannot evade it
 		return used, true
 	}
+
 	due, faked := h.checks.due(path, time.Now())
 	if faked {
 		h.checks.put(path, check{time.Now(), true})
@@ -107,13 +108,17 @@ func (h *Host) quota(ctx context.Context, path string) (used projectquota.Usage,
 	if !due {
 		return used, true
 	}
+
 	counted, err := diskusage.Measure(ctx, path, diskusage.Options{Background: true})
 	if err != nil {
 		return used, true // verify at the next measurement
 	}
-	if used, err = projectquota.Read(path); err != nil { // reread, to include data written during the walk
+	// Read the quota again, to include the data that was written during the walk.
+	used, err = projectquota.Read(path)
+	if err != nil {
 		return used, false
 	}
+
 	faked = isFaked(used, counted)
 	if faked {
 		h.log.Warn("volume has files outside its project quota; measuring it by walking from now on",

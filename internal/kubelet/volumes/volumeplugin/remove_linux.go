@@ -27,10 +27,15 @@ func removeTree(ctx context.Context, path string) error {
 	}
 	defer closeFD(parent)
 	name := filepath.Base(path)
-	for { // each round flattens what was nested too deeply for it
+
+	// Each round moves the directories that are nested too deeply to the top, for the next round.
+	for {
 		r := remover{top: -1}
-		if err := r.remove(ctx, parent, name, path, 0); err != nil || !r.moved {
+		if err := r.remove(ctx, parent, name, path, 0); err != nil {
 			return err
+		}
+		if !r.moved {
+			return nil
 		}
 	}
 }
@@ -54,6 +59,7 @@ func (r *remover) remove(ctx context.Context, parent int, name, path string, dep
 	case !errors.Is(err, unix.EISDIR) && !errors.Is(err, unix.EPERM):
 		return &fs.PathError{Op: "remove", Path: path, Err: err}
 	}
+
 	if depth >= maxOpen {
 		return r.flatten(parent, name, path)
 	}
@@ -74,6 +80,7 @@ func (r *remover) remove(ctx context.Context, parent int, name, path string, dep
 	if depth == 0 {
 		r.top = fd
 	}
+
 	err = eachName(ctx, fd, path, func(name string) error {
 		return r.remove(ctx, fd, name, filepath.Join(path, name), depth+1)
 	})
@@ -83,6 +90,7 @@ func (r *remover) remove(ctx context.Context, parent int, name, path string, dep
 	if r.moved && depth == 0 {
 		return nil // not empty yet; another round follows
 	}
+
 	err = unix.Unlinkat(parent, name, unix.AT_REMOVEDIR)
 	if errors.Is(err, unix.EPERM) {
 		return immutable(path)

@@ -60,7 +60,8 @@ type endsAfter struct {
 }
 
 func (e *endsAfter) Err() error {
-	if e.asks--; e.asks < 0 {
+	e.asks--
+	if e.asks < 0 {
 		return context.Canceled
 	}
 	return nil

@@ -21,12 +21,15 @@ func ensureShared(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	var top mountinfo.Info
 	for _, m := range mounts {
-		if strings.HasPrefix(dir+"/", strings.TrimSuffix(m.Mountpoint, "/")+"/") && len(m.Mountpoint) >= len(top.Mountpoint) {
+		containsDir := strings.HasPrefix(dir+"/", strings.TrimSuffix(m.Mountpoint, "/")+"/")
+		if containsDir && len(m.Mountpoint) >= len(top.Mountpoint) {
 			top = *m
 		}
 	}
+
 	if strings.Contains(top.Optional, "shared:") {
 		return nil
 	}

@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A privileged pod can create mounts in its volume. With Bidirectional propagation they appear on
-// the host and outlive the pod, as do other volumes that the runtime mounted inside that one. For a
-// disk-backed volume, upstream deletes the content of such mounts and then retries removing their
-// mount points forever; other volumes it fails to unmount.
+// A privileged pod can create mounts in its volume. With Bidirectional propagation they appear on the host and
+// outlive the pod, as do other volumes that the runtime mounted inside the volume. For a disk-backed volume,
+// upstream deletes the content of such mounts and then retries removing their mount points forever. For other
+// volumes, upstream's unmount fails.
 
 // retryAfterDetach calls do. If that fails with EBUSY, it detaches the mounts below dir, a
 // terminated pod's volume, and calls do again. The content of those mounts is not touched.
@@ -33,8 +33,8 @@ func (h *Host) retryAfterDetach(ctx context.Context, dir string, do func() error
 	return do()
 }
 
-// detachBelow lazily unmounts everything below dir and returns the number of mounts that it
-// detached directly. Processes that use one of them can continue to.
+// detachBelow lazily unmounts everything below dir and returns the number of mounts that it detached directly.
+// Processes that use such a mount can continue to use it.
 //
 // The unmount must not reach outside the volume. Each mount point is opened relative to dir without
 // following symlinks, which another pod sharing the volume could create. Each mount is also made
@@ -49,6 +49,7 @@ func detachBelow(ctx context.Context, dir string) (detached int, err error) {
 	if len(tops) == 0 {
 		return 0, nil
 	}
+
 	fd, err := openAt(unix.AT_FDCWD, dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return 0, err
@@ -59,6 +60,7 @@ func detachBelow(ctx context.Context, dir string) (detached int, err error) {
 			return 0, err
 		}
 	}
+
 	for len(tops) > 0 { // each round may uncover mounts that were hidden under others
 		for _, point := range tops {
 			if err := ctx.Err(); err != nil {
@@ -69,7 +71,8 @@ func detachBelow(ctx context.Context, dir string) (detached int, err error) {
 			}
 			detached++
 		}
-		if points, err = mountPoints(); err != nil {
+		points, err = mountPoints()
+		if err != nil {
 			return detached, err
 		}
 		tops = topsBelow(points, dir)
@@ -81,9 +84,13 @@ func detachBelow(ctx context.Context, dir string) (detached int, err error) {
 func topsBelow(points []string, dir string) []string {
 	var tops []string
 	for _, point := range slices.Sorted(slices.Values(points)) {
-		if strings.HasPrefix(point, dir+"/") && !slices.ContainsFunc(tops, func(top string) bool {
+		if !strings.HasPrefix(point, dir+"/") {
+			continue
+		}
+		covered := slices.ContainsFunc(tops, func(top string) bool {
 			return point == top || strings.HasPrefix(point, top+"/")
-		}) {
+		})
+		if !covered {
 			tops = append(tops, point)
 		}
 	}

@@ -33,10 +33,13 @@ func (h *Host) BindSubPath(ctx context.Context, s SubPath) (string, error) {
 }
 
 func (h *Host) bindSubPath(s SubPath) (string, error) {
-	err := errors.Join(checkName(string(s.PodUID)), checkName(s.Volume), checkName(s.Container), checkSubPath(s.Path))
-	if err != nil {
+	if err := checkNames(string(s.PodUID), s.Volume, s.Container); err != nil {
 		return "", err
 	}
+	if err := checkSubPath(s.Path); err != nil {
+		return "", err
+	}
+
 	volume, err := openAt(unix.AT_FDCWD, s.VolumePath, unix.O_PATH, 0)
 	if err != nil {
 		return "", err
@@ -50,17 +53,20 @@ func (h *Host) bindSubPath(s SubPath) (string, error) {
 			fd, err = openAt(volume, s.Path, unix.O_PATH, resolveBelow)
 		}
 	}
+
 	switch {
-	case !errors.Is(err, fs.ErrNotExist):
+	case !errors.Is(err, fs.ErrNotExist): // the path exists, or another error is handled below
 	case s.Content:
 		return h.emptySubPath(s)
 	case !s.ReadOnly:
 		fd, err = makeBelow(volume, s.Path)
 	case s.Source != "":
-		if err = h.makeInSource(volume, s); err == nil {
+		err = h.makeInSource(volume, s)
+		if err == nil {
 			fd, err = openAt(volume, s.Path, unix.O_PATH, resolveBelow) // through the read-only mount
 		}
 	}
+
 	if errors.Is(err, unix.EXDEV) {
 		return "", errors.New("the path escapes the volume")
 	}
@@ -81,9 +87,12 @@ func resolveInside(volume, path string) (string, bool) {
 	}
 	existing := filepath.Clean(path)
 	missing := ""
-	for ; existing != "."; existing, missing = filepath.Dir(existing), filepath.Join(filepath.Base(existing), missing) {
+	for existing != "." {
 		resolved, err := filepath.EvalSymlinks(filepath.Join(root, existing))
 		if errors.Is(err, fs.ErrNotExist) {
+			// Move the last element from the existing part to the missing part.
+			missing = filepath.Join(filepath.Base(existing), missing)
+			existing = filepath.Dir(existing)
 			continue
 		}
 		if err != nil {
@@ -107,13 +116,18 @@ func (h *Host) makeInSource(volume int, s SubPath) error {
 		return err
 	}
 	defer closeFD(source)
-	var a, b unix.Stat_t
-	if err := errors.Join(unix.Fstat(volume, &a), unix.Fstat(source, &b)); err != nil {
+
+	var volumeStat, sourceStat unix.Stat_t
+	if err := unix.Fstat(volume, &volumeStat); err != nil {
 		return err
 	}
-	if a.Dev != b.Dev || a.Ino != b.Ino {
+	if err := unix.Fstat(source, &sourceStat); err != nil {
+		return err
+	}
+	if volumeStat.Dev != sourceStat.Dev || volumeStat.Ino != sourceStat.Ino {
 		return fmt.Errorf("%s no longer leads to the mounted volume", s.Source)
 	}
+
 	fd, err := makeBelow(source, s.Path)
 	if err != nil {
 		return err
@@ -138,6 +152,7 @@ func (h *Host) bindOpened(s SubPath, fd int) (string, error) {
 			return target, nil
 		}
 	}
+
 	if isMount || stale(err) {
 		// The content has been replaced. A running container retains the old mount.
 		if err := detach(target); err != nil {
@@ -205,7 +220,8 @@ func makeBelow(volume int, path string) (int, error) {
 			return -1, err
 		}
 		err = makeIn(parent, elem, top)
-		if err = errors.Join(err, unix.Close(parent)); err != nil {
+		err = errors.Join(err, unix.Close(parent))
+		if err != nil {
 			return -1, err
 		}
 	}
@@ -226,11 +242,25 @@ func makeIn(parent int, name string, top unix.Stat_t) error {
 	if err != nil {
 		return err
 	}
-	err = unix.Fchmod(fd, top.Mode&0o7777)
-	if top.Mode&unix.S_ISGID != 0 { // a volume with an fsGroup
-		err = errors.Join(unix.Fchown(fd, -1, int(top.Gid)), unix.Fchmod(fd, top.Mode&0o7777))
-	}
+	err = copyPermissions(fd, top)
 	return errors.Join(err, unix.Close(fd))
+}
+
+// copyPermissions gives the directory open as fd the mode of top and, in a volume with an fsGroup,
+// also its group.
+func copyPermissions(fd int, top unix.Stat_t) error {
+	mode := top.Mode & 0o7777
+	if err := unix.Fchmod(fd, mode); err != nil {
+		return err
+	}
+	if top.Mode&unix.S_ISGID == 0 {
+		return nil
+	}
+
+	if err := unix.Fchown(fd, -1, int(top.Gid)); err != nil {
+		return err
+	}
+	return unix.Fchmod(fd, mode) // a change of the group may clear the setuid and setgid bits
 }
 
 // checkSubPath repeats the API's validation, which does not see the expansion of a subPathExpr.
@@ -248,7 +278,10 @@ func checkSubPath(path string) error {
 
 // CleanSubPaths unmounts all of a pod's subPaths and removes their directory.
 func (h *Host) CleanSubPaths(ctx context.Context, uid types.UID) error {
-	if err := errors.Join(ctx.Err(), checkName(string(uid))); err != nil {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := checkNames(string(uid)); err != nil {
 		return err
 	}
 	top := h.layout.SubPaths(uid)

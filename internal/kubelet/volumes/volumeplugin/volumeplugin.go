@@ -17,7 +17,6 @@ package volumeplugin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -101,11 +100,13 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	if err := checkID(v.PodUID, v.ID); err != nil {
 		return "", fmt.Errorf("set up %s: %w", podvolumes.Describe(v.Name), err)
 	}
+
 	dir := h.layout.Volume(v.PodUID, v.ID)
 	var err error
 	switch v.Kind {
 	case podvolumes.EmptyDir:
-		if err = h.setUpEmptyDir(ctx, dir, v); err == nil && v.Propagated {
+		err = h.setUpEmptyDir(ctx, dir, v)
+		if err == nil && v.Propagated {
 			err = ensureShared(dir)
 		}
 	case podvolumes.HostPath:
@@ -152,6 +153,7 @@ func (h *Host) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 	if id.Kind == podvolumes.HostPath {
 		return nil
 	}
+
 	var err error
 	if id.Block {
 		err = h.tearDownBlock(uid, id)
@@ -179,6 +181,7 @@ func (h *Host) tearDown(ctx context.Context, dir string, id podvolumes.ID) error
 	if err != nil {
 		return err
 	}
+
 	switch id.Kind {
 	case podvolumes.Local:
 		// Release the disk first: while dir exists, a restart retries this.
@@ -202,7 +205,7 @@ func (h *Host) RemovePod(ctx context.Context, uid types.UID) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := checkName(string(uid)); err != nil {
+	if err := checkNames(string(uid)); err != nil {
 		return err
 	}
 	if err := removeTree(ctx, h.layout.Pod(uid)); err != nil {
@@ -214,12 +217,15 @@ func (h *Host) RemovePod(ctx context.Context, uid types.UID) error {
 // checkID rejects names that would escape the pod's directory. The API validates them too, but a
 // volume found on disk has not passed through it.
 func checkID(uid types.UID, id podvolumes.ID) error {
-	return errors.Join(checkName(string(uid)), checkName(string(id.Kind)), checkName(id.Dir))
+	return checkNames(string(uid), string(id.Kind), id.Dir)
 }
 
-func checkName(name string) error {
-	if name == "" || name == "." || name == ".." || filepath.Base(name) != name {
-		return fmt.Errorf("%q is not a valid directory name", name)
+// checkNames rejects names that are not a single path element.
+func checkNames(names ...string) error {
+	for _, name := range names {
+		if name == "" || name == "." || name == ".." || filepath.Base(name) != name {
+			return fmt.Errorf("%q is not a valid directory name", name)
+		}
 	}
 	return nil
 }
