@@ -53,7 +53,7 @@ func accountKey(id *identity, kind kubeletconfig.ServiceAccountTokenCacheType) s
 	return string(key)
 }
 
-// A cache holds the responses of one plugin.
+// A cache contains the responses of one plugin.
 type cache struct {
 	mu      sync.Mutex // guards entries
 	entries map[cacheKey]cacheEntry

@@ -51,6 +51,7 @@ func LoadConfig(path, binDir string) (*ProviderConfig, error) {
 	if err := checkBinDir(binDir); err != nil {
 		return nil, err
 	}
+
 	c := &ProviderConfig{BinDir: binDir}
 	hash := sha256.New()
 	var errs []error
@@ -61,7 +62,7 @@ func LoadConfig(path, binDir string) (*ProviderConfig, error) {
 			errs = append(errs, err)
 			continue
 		}
-		// The length prefix keeps different lists of files from having the same hash.
+		// The length prefix prevents different lists of files from having the same hash.
 		if err := binary.Write(hash, binary.BigEndian, uint64(len(data))); err != nil {
 			return nil, err
 		}
@@ -126,6 +127,7 @@ func decodeConfig(data []byte) ([]kubeletconfig.CredentialProvider, error) {
 	if err := dec.Decode(&more); !errors.Is(err, io.EOF) {
 		return nil, errors.Join(errors.New("file contains more than one document"), err)
 	}
+
 	var head struct {
 		APIVersion string `json:"apiVersion"`
 		Kind       string `json:"kind"`
@@ -136,6 +138,7 @@ func decodeConfig(data []byte) ([]kubeletconfig.CredentialProvider, error) {
 	if head.Kind != fileKind || !slices.Contains(fileVersions, head.APIVersion) {
 		return nil, fmt.Errorf("apiVersion is %q and kind is %q; want %q and %q", head.APIVersion, head.Kind, fileVersions[0], fileKind)
 	}
+
 	var config kubeletconfig.CredentialProviderConfig
 	if err := yaml.UnmarshalStrict(data, &config); err != nil {
 		return nil, locateError(&doc, err)
@@ -143,6 +146,7 @@ func decodeConfig(data []byte) ([]kubeletconfig.CredentialProvider, error) {
 	if len(config.Providers) == 0 {
 		return nil, errors.New("providers: must not be empty")
 	}
+
 	for i := range config.Providers {
 		if head.APIVersion != fileVersions[0] && config.Providers[i].TokenAttributes != nil {
 			return nil, fmt.Errorf("providers[%d].tokenAttributes: requires apiVersion %s", i, fileVersions[0])

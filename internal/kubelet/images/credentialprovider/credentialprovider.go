@@ -150,8 +150,8 @@ func (p *provider) fetch(ctx context.Context, pod *v1.Pod, repository string) ([
 		return nil, err
 	}
 	defer release()
-	auth, cacheEntry := p.cache.get(repository, id.key)
-	if !cacheEntry {
+	auth, cached := p.cache.get(repository, id.key)
+	if !cached {
 		resp, err := p.run(ctx, repository, id)
 		if err != nil {
 			return nil, err
@@ -162,6 +162,7 @@ func (p *provider) fetch(ctx context.Context, pod *v1.Pod, repository string) ([
 		p.store(resp, repository, id)
 		auth = resp.Auth
 	}
+
 	entries := make([]entry, 0, len(auth))
 	for pattern, a := range auth {
 		entries = append(entries, entry{normalizePattern(pattern), criconfig.Credential{
@@ -199,6 +200,7 @@ func (p *provider) identify(ctx context.Context, pod *v1.Pod) (*identity, error)
 	case name == "":
 		return nil, nil
 	}
+
 	account, err := p.plugins.cfg.Accounts.GetServiceAccount(ctx, pod.Namespace, name)
 	if err != nil {
 		return nil, fmt.Errorf("service account %s/%s: %w", pod.Namespace, name, err)
@@ -216,11 +218,13 @@ func (p *provider) identify(ctx context.Context, pod *v1.Pod) (*identity, error)
 		}
 		id.annotations[key] = value
 	}
+
 	for _, key := range want.OptionalServiceAccountAnnotationKeys {
 		if value, ok := account.Annotations[key]; ok {
 			id.annotations[key] = value
 		}
 	}
+
 	request := podvolumes.TokenRequest(pod, &v1.ServiceAccountTokenProjection{Audience: want.ServiceAccountTokenAudience})
 	request.UID = account.UID
 	token, err := p.plugins.cfg.Accounts.Token(ctx, pod.Namespace, name, request)

@@ -286,7 +286,8 @@ func TestServiceAccount(t *testing.T) {
 			w := newWorld(t, p)
 			w.account, w.pod.Spec.ServiceAccountName = account(), "s"
 			_, err := w.Credentials(t.Context(), w.pod, "a.example/x")
-			if works != (err == nil) || err != nil && !strings.Contains(err.Error(), "requires tokenAttributes.cacheType: Token") {
+			wrongText := err != nil && !strings.Contains(err.Error(), "requires tokenAttributes.cacheType: Token")
+			if works != (err == nil) || wrongText {
 				t.Errorf("%s: got %v", kind, err)
 			}
 		}

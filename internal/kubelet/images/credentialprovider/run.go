@@ -20,7 +20,7 @@ const (
 	maxResponseBytes = 1 << 20 // limits a plugin's standard output
 	maxStderrBytes   = 1 << 10 // limits how much of its standard error is logged
 	// outputWaitDelay is how long to wait for the output pipes to close after a plugin has exited,
-	// since a child process may hold them open.
+	// since a child process may leave them open.
 	outputWaitDelay = time.Second
 )
 
@@ -51,6 +51,7 @@ func (p *provider) execute(ctx context.Context, request []byte) ([]byte, error) 
 	for _, e := range p.Env {
 		cmd.Env = append(cmd.Env, e.Name+"="+e.Value)
 	}
+
 	stdout := &limitedBuffer{max: maxResponseBytes}
 	stderr := &limitedBuffer{max: maxStderrBytes, discard: true}
 	cmd.Stdin = bytes.NewReader(request)
@@ -67,6 +68,7 @@ func (p *provider) execute(ctx context.Context, request []byte) ([]byte, error) 
 	if errors.Is(err, exec.ErrWaitDelay) { // the plugin itself succeeded
 		err = cmd.Cancel()
 	}
+
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()

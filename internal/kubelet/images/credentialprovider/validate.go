@@ -14,39 +14,43 @@ import (
 // location at.
 func check(at string, p *kubeletconfig.CredentialProvider) error {
 	var errs []error
-	decodeErr := func(field, format string, args ...any) {
+	report := func(field, format string, args ...any) {
 		errs = append(errs, fmt.Errorf("%s.%s: %w", at, field, fmt.Errorf(format, args...)))
 	}
 	if err := checkName(p.Name); err != nil {
-		decodeErr("name", "%w", err)
+		report("name", "%w", err)
 	}
 	if !slices.Contains(protocolVersions, p.APIVersion) {
-		decodeErr("apiVersion", "%q: want %s", p.APIVersion, strings.Join(protocolVersions, ", "))
+		report("apiVersion", "%q: want %s", p.APIVersion, strings.Join(protocolVersions, ", "))
 	}
 	if len(p.MatchImages) == 0 {
-		decodeErr("matchImages", "must not be empty")
+		report("matchImages", "must not be empty")
 	}
+
 	for i, pattern := range p.MatchImages {
 		if _, err := parsePattern(pattern); err != nil {
-			decodeErr(fmt.Sprintf("matchImages[%d]", i), "%w", err)
+			report(fmt.Sprintf("matchImages[%d]", i), "%w", err)
 		}
 	}
+
 	switch {
 	case p.DefaultCacheDuration == nil:
-		decodeErr("defaultCacheDuration", "is required; set 0s to disable caching")
+		report("defaultCacheDuration", "is required; set 0s to disable caching")
 	case p.DefaultCacheDuration.Duration < 0:
-		decodeErr("defaultCacheDuration", "%v must not be negative", p.DefaultCacheDuration.Duration)
+		report("defaultCacheDuration", "%v must not be negative", p.DefaultCacheDuration.Duration)
 	}
+
 	for i, e := range p.Env {
 		if e.Name == "" || strings.ContainsAny(e.Name, "=\x00") || strings.Contains(e.Value, "\x00") {
-			decodeErr(fmt.Sprintf("env[%d]", i), "%q is not a valid variable name, or its value contains a null byte", e.Name)
+			report(fmt.Sprintf("env[%d]", i), "%q is not a valid variable name, or its value contains a null byte", e.Name)
 		}
 	}
+
 	if p.TokenAttributes != nil {
 		if p.APIVersion != latest {
-			decodeErr("tokenAttributes", "requires apiVersion %s", latest)
+			report("tokenAttributes", "requires apiVersion %s", latest)
 		}
-		checkToken(p.TokenAttributes, func(field, format string, args ...any) { decodeErr("tokenAttributes."+field, format, args...) })
+		checkToken(p.TokenAttributes, func(field, format string, args ...any) { report("tokenAttributes."+field, format, args...) })
 	}
 	return errors.Join(errs...)
 }
@@ -59,18 +63,19 @@ func checkName(name string) error {
 	return nil
 }
 
-func checkToken(a *kubeletconfig.ServiceAccountTokenAttributes, decodeErr func(field, format string, args ...any)) {
+func checkToken(a *kubeletconfig.ServiceAccountTokenAttributes, report func(field, format string, args ...any)) {
 	if a.ServiceAccountTokenAudience == "" {
-		decodeErr("serviceAccountTokenAudience", "is required")
+		report("serviceAccountTokenAudience", "is required")
 	}
 	if a.RequireServiceAccount == nil {
-		decodeErr("requireServiceAccount", "is required")
+		report("requireServiceAccount", "is required")
 	} else if !*a.RequireServiceAccount && len(a.RequiredServiceAccountAnnotationKeys) > 0 {
-		decodeErr("requiredServiceAccountAnnotationKeys", "must be empty when requireServiceAccount is false")
+		report("requiredServiceAccountAnnotationKeys", "must be empty when requireServiceAccount is false")
 	}
 	if a.CacheType != kubeletconfig.TokenServiceAccountTokenCacheType && a.CacheType != kubeletconfig.ServiceAccountServiceAccountTokenCacheType {
-		decodeErr("cacheType", "%q: want %s or %s", a.CacheType, kubeletconfig.ServiceAccountServiceAccountTokenCacheType, kubeletconfig.TokenServiceAccountTokenCacheType)
+		report("cacheType", "%q: want %s or %s", a.CacheType, kubeletconfig.ServiceAccountServiceAccountTokenCacheType, kubeletconfig.TokenServiceAccountTokenCacheType)
 	}
+
 	seen := map[string]bool{}
 	for _, list := range []struct {
 		field string
@@ -82,10 +87,10 @@ func checkToken(a *kubeletconfig.ServiceAccountTokenAttributes, decodeErr func(f
 		for i, key := range list.keys {
 			field := fmt.Sprintf("%s[%d]", list.field, i)
 			for _, problem := range validation.IsQualifiedName(strings.ToLower(key)) {
-				decodeErr(field, "%q: %s", key, problem)
+				report(field, "%q: %s", key, problem)
 			}
 			if seen[key] {
-				decodeErr(field, "%q is a duplicate", key)
+				report(field, "%q is a duplicate", key)
 			}
 			seen[key] = true
 		}

@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -63,7 +64,7 @@ type Config struct {
 // A Collector garbage collects images.
 type Collector struct {
 	cfg       Config
-	sem       chan struct{} // holds one token while no collection runs; guards the fields below
+	sem       chan struct{} // contains one token while no collection runs; guards the fields below
 	records   map[string]history
 	firstScan time.Time // time of the first scan
 	removed   *prometheus.CounterVec
@@ -212,6 +213,7 @@ func (c *Collector) freeSpace(ctx context.Context, candidates []candidate, now t
 		c.cfg.Events.Event(c.cfg.Node, v1.EventTypeWarning, reason.InvalidDiskCapacity, err.Error())
 		return err
 	}
+
 	excess := c.cfg.Policy.excess(space)
 	if excess == 0 {
 		return nil
@@ -239,21 +241,24 @@ func (c *Collector) scan(ctx context.Context, now time.Time) ([]candidate, error
 	if err != nil {
 		return nil, err
 	}
+
 	c.cfg.Listed(images, now)
 	used, err := c.cfg.Runtime.UsedImages(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	sandbox, err := c.cfg.Runtime.SandboxImage(ctx)
 	if err != nil {
 		return nil, err
 	}
 	retained := sets.New[string]()
-	for _, ref := range append(append(used, desired...), sandbox) {
+	for _, ref := range slices.Concat(used, desired, []string{sandbox}) {
 		if ref != "" {
 			retained.Insert(names(ref)...)
 		}
 	}
+
 	first := c.records == nil
 	if first {
 		c.firstScan = now
@@ -280,7 +285,8 @@ func (c *Collector) free(ctx context.Context, candidates []candidate, bytes int6
 		c.removed.WithLabelValues(why).Inc()
 		freed += image.size
 	}
-	return freed, errors.Join(append(errs, ctx.Err())...)
+	errs = append(errs, ctx.Err())
+	return freed, errors.Join(errs...)
 }
 
 // bytesText formats a byte count for messages.

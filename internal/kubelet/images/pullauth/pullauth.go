@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// maxLearned caps the secrets added to a record merely because they hold known credentials, as
+// maxLearned caps the secrets added to a record merely because they contain known credentials, as
 // upstream does. Otherwise a namespace recreated every hour would grow the record forever.
 const maxLearned = 100
 
@@ -88,8 +88,11 @@ func (p Policy) RequiresVerification(name string, pulled bool) bool {
 		return true
 	case kubeletconfig.NeverVerifyAllowlistedImages:
 		return !slices.ContainsFunc(p.Allowlist, func(pattern string) bool {
+			if name == pattern {
+				return true
+			}
 			prefix, wildcard := strings.CutSuffix(pattern, "*")
-			return wildcard && strings.HasPrefix(name, prefix) || name == pattern
+			return wildcard && strings.HasPrefix(name, prefix)
 		})
 	default:
 		return pulled
@@ -186,6 +189,7 @@ func Add(known, more kubeletconfig.ImagePullCredentials) (sum kubeletconfig.Imag
 	if more.NodePodsAccessible {
 		return kubeletconfig.ImagePullCredentials{NodePodsAccessible: true}, true
 	}
+
 	sum.KubernetesSecrets = slices.Clone(known.KubernetesSecrets)
 	for _, secret := range more.KubernetesSecrets {
 		i := slices.IndexFunc(sum.KubernetesSecrets, func(k kubeletconfig.ImagePullSecret) bool { return sameSecret(k, secret) })
@@ -198,6 +202,7 @@ func Add(known, more kubeletconfig.ImagePullCredentials) (sum kubeletconfig.Imag
 			changed = true
 		}
 	}
+
 	sum.KubernetesServiceAccounts = slices.Clone(known.KubernetesServiceAccounts)
 	for _, account := range more.KubernetesServiceAccounts {
 		if !slices.Contains(sum.KubernetesServiceAccounts, account) {

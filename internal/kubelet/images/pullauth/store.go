@@ -33,7 +33,7 @@ const (
 //	image_manager/pulling/sha256-…  ImagePullIntent: a pull has started; keyed by image name
 //	image_manager/pulled/sha256-…   ImagePulledRecord: who may use an image; keyed by image ID
 //
-// The files hold kubelet.config.k8s.io/v1beta1 JSON and are named by the hash of their key. Looking
+// The files contain kubelet.config.k8s.io/v1beta1 JSON and are named by the hash of their key. Looking
 // up a file that is corrupt or of another version is an error, and every pod must then pull the
 // image again. A Store is safe for concurrent use.
 type Store struct {
@@ -41,7 +41,7 @@ type Store struct {
 
 	mu       sync.Mutex     // guards the files and the fields below
 	inFlight map[string]int // number of running pulls, by image
-	// unsure holds the images of pulls with an unknown outcome. Their intents are retained until
+	// unsure contains the images of pulls with an unknown outcome. Their intents are retained until
 	// Prune has checked whether the image exists.
 	unsure  map[string]bool
 	intents prometheus.Gauge
@@ -71,6 +71,7 @@ func NewStore(dir string, metrics prometheus.Registerer) (*Store, error) {
 		}
 		gauge.Set(float64(len(files)))
 	}
+
 	if metrics != nil {
 		metrics.MustRegister(s.intents, s.records)
 	}
@@ -100,7 +101,8 @@ func (s *Store) End(image string, known bool) error {
 	if !known {
 		s.unsure[image] = true
 	}
-	if s.inFlight[image]--; s.inFlight[image] > 0 {
+	s.inFlight[image]--
+	if s.inFlight[image] > 0 {
 		return nil
 	}
 	delete(s.inFlight, image)
@@ -123,7 +125,8 @@ func (s *Store) Lookup(image, id string, names []string) (record *kubeletconfig.
 	if err != nil || record != nil {
 		return record, true, err
 	}
-	if record, err = s.adoptLocked(id, names); err != nil || record != nil {
+	record, err = s.adoptLocked(id, names)
+	if err != nil || record != nil {
 		return record, true, err
 	}
 	found, finished, err := s.findIntentLocked(image, names)
@@ -136,9 +139,9 @@ func (s *Store) Lookup(image, id string, names []string) (record *kubeletconfig.
 	return nil, found, nil
 }
 
-// adoptLocked copies to an image's ID the record that is stored under one of its digests, and
-// returns it, or nil. A kubelet that keys records by the result of the pull leaves those with CRI-O
-// before 1.36.
+// adoptLocked copies the record that is stored under one of an image's digests to the image's ID. It returns
+// that record, or nil. Such records are left by a kubelet that keys them by the result of the pull, which is a
+// digest with CRI-O before 1.36.
 func (s *Store) adoptLocked(id string, names []string) (*kubeletconfig.ImagePulledRecord, error) {
 	for _, name := range names {
 		if !strings.Contains(name, "@") {
@@ -167,6 +170,7 @@ func (s *Store) findIntentLocked(image string, names []string) (found, finished 
 	if err != nil {
 		return false, false, err
 	}
+
 	own := path(s.pulling, image)
 	finished = true
 	for _, file := range files {
@@ -177,7 +181,8 @@ func (s *Store) findIntentLocked(image string, names []string) (found, finished 
 		} else if err != nil || !aliases[Normalize(intent.Image)] {
 			continue
 		}
-		if found = true; s.inFlight[intent.Image] > 0 {
+		found = true
+		if s.inFlight[intent.Image] > 0 {
 			finished = false
 		}
 	}
@@ -218,7 +223,11 @@ func (s *Store) Prune(images []*runtimeapi.Image, at time.Time) error {
 			}
 		}
 	}
-	return errors.Join(s.pruneIntentsLocked(named, at), s.pruneRecordsLocked(ids, at))
+
+	// Intents and records are pruned independently of each other.
+	intentsErr := s.pruneIntentsLocked(named, at)
+	recordsErr := s.pruneRecordsLocked(ids, at)
+	return errors.Join(intentsErr, recordsErr)
 }
 
 func (s *Store) pruneIntentsLocked(named map[string]string, at time.Time) error {
@@ -226,8 +235,11 @@ func (s *Store) pruneIntentsLocked(named map[string]string, at time.Time) error 
 	errs := []error{err}
 	for _, file := range files {
 		info, err := os.Lstat(file)
-		if err != nil || info.ModTime().After(at) {
+		if err != nil {
 			errs = append(errs, err)
+			continue
+		}
+		if info.ModTime().After(at) {
 			continue // newer than the image list
 		}
 		var intent kubeletconfig.ImagePullIntent
@@ -299,11 +311,12 @@ func (s *Store) writeLocked(dir, key string, object any) error {
 		return err
 	}
 	file := path(dir, key)
-	_, before := os.Lstat(file)
+	_, err = os.Lstat(file)
+	isNew := err != nil
 	if err := atomicfile.Write(file, append(data, '\n'), 0o600); err != nil {
 		return err
 	}
-	if before != nil {
+	if isNew {
 		s.gauge(dir).Inc()
 	}
 	return nil

@@ -1,7 +1,6 @@
 package pullauth
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -110,10 +109,16 @@ func TestUnknownOutcome(t *testing.T) {
 func TestIntentIsRetained(t *testing.T) {
 	for name, begin := range map[string]func(s *Store){
 		"before": func(s *Store) {
-			must(t, errors.Join(s.Begin(image), s.End(image, false), s.Begin(image), s.End(image, true)))
+			must(t, s.Begin(image))
+			must(t, s.End(image, false))
+			must(t, s.Begin(image))
+			must(t, s.End(image, true))
 		},
 		"beside": func(s *Store) {
-			must(t, errors.Join(s.Begin(image), s.Begin(image), s.End(image, false), s.End(image, true)))
+			must(t, s.Begin(image))
+			must(t, s.Begin(image))
+			must(t, s.End(image, false))
+			must(t, s.End(image, true))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -123,9 +128,12 @@ func TestIntentIsRetained(t *testing.T) {
 		})
 	}
 	s := open(t, t.TempDir())
-	must(t, errors.Join(s.Begin(image), s.End(image, false), s.Prune(nil, time.Now().Add(time.Minute))))
+	must(t, s.Begin(image))
+	must(t, s.End(image, false))
+	must(t, s.Prune(nil, time.Now().Add(time.Minute)))
 	want(t, s, false, nil) // the image never arrived
-	must(t, errors.Join(s.Begin(image), s.End(image, true)))
+	must(t, s.Begin(image))
+	must(t, s.End(image, true))
 	want(t, s, false, nil)
 }
 
