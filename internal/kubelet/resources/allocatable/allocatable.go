@@ -91,9 +91,14 @@ func (e *Enforcer) enforce(ctx context.Context) {
 	podsLimited := false
 	pending := slices.Clone(e.Reserved)
 	for {
-		podsLimited = podsLimited || e.limitPods(ctx)
+		if !podsLimited {
+			podsLimited = e.limitPods(ctx)
+		}
 		pending = slices.DeleteFunc(pending, func(r podcgroup.Reserved) bool { return e.limitReserved(ctx, r) })
-		if podsLimited && len(pending) == 0 || !retry.Sleep(ctx, time.Minute) {
+		if podsLimited && len(pending) == 0 {
+			return
+		}
+		if !retry.Sleep(ctx, time.Minute) {
 			return
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	drav1 "k8s.io/kubelet/pkg/apis/dra/v1"
 )
 
-// A claim is the state of a ResourceClaim on this node. Changing it takes both the claim's lock (see
-// Manager.lock) and Manager.mu; either suffices for reading.
+// A claim is the state of a ResourceClaim on this node. Changing it requires both the claim's lock (see
+// Manager.lock) and Manager.mu. Either lock suffices for reading.
 type claim struct {
 	record
 	// prepared is not stored, because a reboot may undo what a driver did. The first new sandbox
@@ -93,7 +93,8 @@ func (m *Manager) lock(ctx context.Context, keys []types.NamespacedName) (unlock
 	}, nil
 }
 
-// tryLock marks the claims as busy until done is closed, or returns the channel of one that is busy.
+// tryLock marks the claims as busy until done is closed. If a claim is busy already, tryLock marks nothing and
+// returns that claim's channel.
 func (m *Manager) tryLock(keys []types.NamespacedName, done chan struct{}) (other chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

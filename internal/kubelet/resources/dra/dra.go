@@ -1,6 +1,6 @@
-// Package dra is the node's side of dynamic resource allocation. It has DRA drivers prepare the
-// devices of a pod's ResourceClaims before the pod starts, and unprepare them after the last pod
-// that uses them has stopped.
+// Package dra is the node's side of dynamic resource allocation. It calls DRA drivers to prepare the devices
+// of a pod's ResourceClaims before the pod starts, and to unprepare them after the last pod that uses them has
+// stopped.
 //
 //	Prepare:   verify the claim ─► record the pod ─► NodePrepareResources ─► record the devices
 //	Unprepare: NodeUnprepareResources, if no other pod is recorded ─► remove the record
@@ -9,10 +9,10 @@
 // it and removed only after the driver has released it, and both calls are idempotent, so a crash at
 // any point leaks no device.
 //
-// Goroutines: Prepare and Unprepare work in their callers'. Run starts, and waits for, two for each
-// plugin (its connection and its health reports), one for each absent driver whose ResourceSlices are
-// to be deleted, and one that releases the claims of pods that were removed while the kubelet was not
-// running. On a node without drivers and claims, none remains after the start.
+// Goroutines: Prepare and Unprepare work in their callers' goroutines. Run starts two goroutines for each
+// plugin (for its connection and its health reports), one for each absent driver whose ResourceSlices are to
+// be deleted, and one that releases the claims of pods that were removed while the kubelet was not running.
+// Run waits for all of them. On a node without drivers and claims, none remains after the start.
 package dra
 
 import (
@@ -68,7 +68,7 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		claims map[types.NamespacedName]*claim
-		// busy holds the claims that are being prepared or unprepared. The channel is closed afterwards.
+		// busy contains the claims that are being prepared or unprepared. The channel is closed afterwards.
 		busy    map[types.NamespacedName]chan struct{}
 		plugins map[string][]*plugin     // by driver, oldest first
 		wipes   map[string]chan struct{} // pending, by driver; closed when the driver returns
@@ -127,7 +127,7 @@ func (m *Manager) Problems() []health.Problem {
 	}}
 }
 
-// notify reports changed pods. The caller must not hold mu.
+// notify reports changed pods. The caller must not have locked mu.
 func (m *Manager) notify(pods sets.Set[types.UID]) {
 	for uid := range pods {
 		m.cfg.Changed(uid)

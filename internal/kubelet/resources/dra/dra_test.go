@@ -59,7 +59,8 @@ func TestSharedClaim(t *testing.T) {
 			b.Spec.Containers[0].Resources.Claims[0].Request = "r1"
 			n.claim("c", []string{gpus, gpus}, a, b)
 
-			n.must(errors.Join(n.Prepare(ctx, a), n.Prepare(ctx, b)))
+			n.must(n.Prepare(ctx, a))
+			n.must(n.Prepare(ctx, b))
 			n.wantDevices(a, firstGPU, secondGPU)
 			n.wantDevices(b, secondGPU)
 			n.must(n.Unprepare(ctx, a.UID))
@@ -141,7 +142,8 @@ func TestReplacedClaim(t *testing.T) {
 	n.must(n.api.Tracker().Add(replacement))
 
 	wantError(t, n.Prepare(ctx, b), "UID c-uid")
-	n.must(errors.Join(n.Unprepare(ctx, a.UID), n.Prepare(ctx, b)))
+	n.must(n.Unprepare(ctx, a.UID))
+	n.must(n.Prepare(ctx, b))
 	n.wantDevices(b, gpus+"/device=new-dev-0")
 }
 
@@ -165,7 +167,8 @@ func TestFailingDriver(t *testing.T) {
 	n.must(n.Prepare(ctx, a))
 	gpu.Intercept(dradriver.Unprepare, fail)
 	wantError(t, n.Unprepare(ctx, a.UID), "on fire")
-	n.must(errors.Join(n.Prepare(ctx, b), n.Unprepare(ctx, a.UID)))
+	n.must(n.Prepare(ctx, b))
+	n.must(n.Unprepare(ctx, a.UID))
 	n.wantPrepared(gpu, "c")
 	n.wantPrepared(nic, "c")
 }
@@ -200,7 +203,8 @@ func TestRestart(t *testing.T) {
 	stays, removed := newPod("stays", "c"), newPod("removed", "d")
 	n.claim("c", []string{gpus}, stays)
 	n.claim("d", []string{gpus}, removed)
-	n.must(errors.Join(n.Prepare(ctx, stays), n.Prepare(ctx, removed)))
+	n.must(n.Prepare(ctx, stays))
+	n.must(n.Prepare(ctx, removed))
 	d.Stop()
 	n.stop()
 	n.removed.Insert(removed.UID)
@@ -236,7 +240,8 @@ func TestFullDisk(t *testing.T) {
 	n.wantPrepared(d)
 
 	restore()
-	n.must(errors.Join(n.Prepare(ctx, fresh), n.Unprepare(ctx, fresh.UID)))
+	n.must(n.Prepare(ctx, fresh))
+	n.must(n.Unprepare(ctx, fresh.UID))
 	n.wantNoCheckpoint()
 }
 
@@ -313,7 +318,8 @@ func TestInvalidPlugin(t *testing.T) {
 
 func TestUnused(t *testing.T) {
 	n, pod := startNode(t), newPod("a")
-	n.must(errors.Join(n.Prepare(t.Context(), pod), n.Unprepare(t.Context(), pod.UID)))
+	n.must(n.Prepare(t.Context(), pod))
+	n.must(n.Unprepare(t.Context(), pod.UID))
 	n.wantDevices(pod)
 	testkit.Until(t, "the slices are listed", func() bool { return len(n.api.Actions()) > 0 })
 	n.stop()

@@ -82,6 +82,7 @@ func (m *Manager) setHealth(p *plugin, reports []*healthv1.DeviceHealth, now tim
 	if p.health == nil {
 		p.health = map[deviceID]deviceHealth{}
 	}
+
 	changed := sets.New[deviceID]()
 	for id, h := range p.health {
 		if now.After(h.expires) {
@@ -89,6 +90,7 @@ func (m *Manager) setHealth(p *plugin, reports []*healthv1.DeviceHealth, now tim
 			changed.Insert(id)
 		}
 	}
+
 	for _, report := range reports {
 		id := deviceID{report.GetDevice().GetPoolName(), report.GetDevice().GetDeviceName()}
 		old, known := p.health[id]
@@ -101,7 +103,7 @@ func (m *Manager) setHealth(p *plugin, reports []*healthv1.DeviceHealth, now tim
 			changed.Insert(id)
 		}
 	}
-	return m.holdersLocked(p.driver, changed)
+	return m.usersLocked(p.driver, changed)
 }
 
 // clearHealth forgets a plugin's reports, and returns the pods that they concerned.
@@ -110,11 +112,11 @@ func (m *Manager) clearHealth(p *plugin) sets.Set[types.UID] {
 	defer m.mu.Unlock()
 	reported := sets.KeySet(p.health)
 	p.health = nil
-	return m.holdersLocked(p.driver, reported)
+	return m.usersLocked(p.driver, reported)
 }
 
-// holdersLocked returns the pods that hold any of a driver's devices.
-func (m *Manager) holdersLocked(driver string, ids sets.Set[deviceID]) sets.Set[types.UID] {
+// usersLocked returns the pods that use any of the given devices of a driver.
+func (m *Manager) usersLocked(driver string, ids sets.Set[deviceID]) sets.Set[types.UID] {
 	pods := sets.New[types.UID]()
 	for _, c := range m.mu.claims {
 		if slices.ContainsFunc(c.DriverState[driver].Devices, func(d device) bool { return ids.Has(deviceID{d.PoolName, d.DeviceName}) }) {
@@ -146,7 +148,7 @@ func healthOf(report *healthv1.DeviceHealth, now time.Time) deviceHealth {
 		h.status = v1.ResourceHealthStatusUnknown
 	}
 	if seconds := report.GetHealthCheckTimeoutSeconds(); seconds > 0 {
-		const century = 100 * 365 * 24 * 60 * 60 // a Duration overflows after three
+		const century = 100 * 365 * 24 * 60 * 60 // in seconds; a Duration overflows after three centuries
 		h.expires = now.Add(time.Duration(min(seconds, century)) * time.Second)
 	}
 	// The API would reject the whole status of a pod with a longer message.

@@ -50,6 +50,7 @@ func (m *Manager) Register(_ context.Context, driver, endpoint string, services 
 	if slices.ContainsFunc(m.mu.plugins[driver], func(p *plugin) bool { return p.endpoint == endpoint }) {
 		return fmt.Errorf("DRA driver %s is already registered with endpoint %s", driver, endpoint)
 	}
+
 	conn, err := dial(endpoint, m.metrics.interceptor(driver))
 	if err != nil {
 		return fmt.Errorf("connect to DRA driver %s: %w", driver, err)
@@ -74,7 +75,8 @@ func (m *Manager) Deregister(driver, endpoint string) {
 		return
 	}
 	_ = plugins[i].conn.Close() // ends serve; fails only if that has closed it
-	if m.mu.plugins[driver] = slices.Delete(plugins, i, i+1); len(m.mu.plugins[driver]) == 0 {
+	m.mu.plugins[driver] = slices.Delete(plugins, i, i+1)
+	if len(m.mu.plugins[driver]) == 0 {
 		delete(m.mu.plugins, driver)
 	}
 	m.syncWipeLocked(driver)
@@ -133,8 +135,8 @@ func (m *Manager) setConnected(p *plugin, connected bool) (waiting sets.Set[type
 	return waiting
 }
 
-// pluginFor returns the plugin that should serve a pod: the driver's newest that is connected, or
-// else its newest, whose first connection may be under way.
+// pluginFor returns the plugin that should serve a pod: the driver's newest connected plugin, or else its
+// newest plugin, whose first connection may be under way.
 func (m *Manager) pluginFor(driver string, pod types.UID) (*plugin, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

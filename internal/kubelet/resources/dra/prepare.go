@@ -18,8 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podclaims"
 )
 
-// Prepare has the drivers prepare a pod's claims. Call it before creating the pod's sandbox. Whether
-// or not it succeeds, call Unprepare once the pod has stopped.
+// Prepare calls the drivers to prepare a pod's claims. Call it before creating the pod's sandbox. Whether or
+// not it succeeds, call Unprepare once the pod has stopped.
 func (m *Manager) Prepare(ctx context.Context, pod *v1.Pod) (err error) {
 	refs, err := podclaims.OfPod(pod)
 	if err != nil || len(refs) == 0 {
@@ -48,15 +48,18 @@ func (m *Manager) Prepare(ctx context.Context, pod *v1.Pod) (err error) {
 			pending = append(pending, c)
 		}
 	}
+
 	// Find every plugin before recording anything. A pod whose driver was never there can then be
 	// deleted without it.
 	batches := byDriver(pending, resourcev1.SkipNodeOperationNodePrepareResources)
 	drivers := slices.Sorted(maps.Keys(batches))
 	plugins := make([]*plugin, len(drivers))
 	for i, driver := range drivers {
-		if plugins[i], err = m.pluginFor(driver, pod.UID); err != nil {
+		p, err := m.pluginFor(driver, pod.UID)
+		if err != nil {
 			return err
 		}
+		plugins[i] = p
 	}
 
 	if err := m.addPod(pod.UID, claims); err != nil {
@@ -67,6 +70,7 @@ func (m *Manager) Prepare(ctx context.Context, pod *v1.Pod) (err error) {
 			return fmt.Errorf("NodePrepareResources of DRA driver %s: %w", p.driver, err)
 		}
 	}
+
 	// A container that restarts after the kubelet did gets its devices from the checkpoint.
 	if err := m.checkpoint.save(m.records); err != nil {
 		return err
@@ -92,12 +96,14 @@ func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, ref podclaims.Claim)
 	if err != nil {
 		return nil, err
 	}
+
 	const acceptPodGroups = false // DRAWorkloadResourceClaims is off by default
 	if ref.Generated {
 		if err := resourceclaim.IsForPod(pod, object, acceptPodGroups); err != nil {
 			return nil, err
 		}
 	}
+
 	switch {
 	case !resourceclaim.IsReservedForPod(pod, object, acceptPodGroups):
 		return nil, errors.New("not reserved for this pod; if the pod sets spec.nodeName, which bypasses the scheduler, use a nodeSelector instead")
@@ -129,7 +135,7 @@ func (m *Manager) addPod(uid types.UID, claims []*claim) error {
 	return err
 }
 
-// callPrepare has one driver prepare claims, and notes the devices that it returns.
+// callPrepare calls one driver to prepare claims, and records the devices that it returns.
 func (m *Manager) callPrepare(ctx context.Context, p *plugin, claims []*claim) error {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.CallTimeout)
 	defer cancel()
@@ -137,6 +143,7 @@ func (m *Manager) callPrepare(ctx context.Context, p *plugin, claims []*claim) e
 	if err != nil {
 		return err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, c := range claims {

@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// A driver publishes its devices in ResourceSlices, and cannot be relied on to delete them when it is
-// removed. The kubelet does, so that the scheduler stops allocating devices that nothing can prepare.
+// A driver publishes its devices in ResourceSlices, and cannot be relied on to delete them when it is removed.
+// The kubelet deletes them, so that the scheduler stops allocating devices that nothing can prepare.
 
 // findAbsentDrivers starts the wipe delay of each driver that has ResourceSlices for this node and is
 // not connected. Unlike upstream, which deletes all slices at its start, this leaves a running
@@ -67,6 +67,7 @@ func (m *Manager) wipe(ctx context.Context, driver string, returned <-chan struc
 	case <-ctx.Done():
 		return
 	}
+
 	selector := fields.Set{resourcev1.ResourceSliceSelectorNodeName: m.cfg.Node, resourcev1.ResourceSliceSelectorDriver: driver}
 	m.untilDone(ctx, "delete", func(ctx context.Context) error {
 		select {

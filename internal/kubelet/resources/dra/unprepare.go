@@ -16,9 +16,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// Unprepare ends a pod's use of its claims, and has the drivers unprepare those that no other pod
-// uses. Call it after the pod's containers have stopped, until it succeeds. Only then may the API see
-// the pod as terminated, because the control plane then allocates the devices again.
+// Unprepare ends a pod's use of its claims, and calls the drivers to unprepare the claims that no other pod
+// uses. Call it after the pod's containers have stopped, until it succeeds. Only then may the API see the pod
+// as terminated, because the control plane then allocates the devices again.
 func (m *Manager) Unprepare(ctx context.Context, uid types.UID) (err error) {
 	var keys []types.NamespacedName
 	m.mu.Lock()
@@ -61,7 +61,9 @@ func (m *Manager) Unprepare(ctx context.Context, uid types.UID) (err error) {
 		p, err := m.pluginFor(driver, uid)
 		if err != nil {
 			errs = append(errs, err)
-		} else if err := m.callUnprepare(ctx, p, batches[driver]); err != nil {
+			continue
+		}
+		if err := m.callUnprepare(ctx, p, batches[driver]); err != nil {
 			errs = append(errs, fmt.Errorf("NodeUnprepareResources of DRA driver %s: %w", driver, err))
 		}
 	}
@@ -98,15 +100,16 @@ func (m *Manager) removePod(uid types.UID, claims []*claim) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, c := range claims {
-		if c.PodUIDs.Delete(uid); len(c.PodUIDs) == 0 {
+		c.PodUIDs.Delete(uid)
+		if len(c.PodUIDs) == 0 {
 			delete(m.mu.claims, c.key())
 		}
 	}
 }
 
-// releaseOrphans unprepares the claims of pods that were removed while the kubelet was not running,
-// and so have no worker that would. It returns when no claim is recorded: any later claim belongs to
-// a pod that has one.
+// releaseOrphans unprepares the claims of pods that were removed while the kubelet was not running, since such
+// pods have no worker to do it. It returns when no claim is recorded: any later claim belongs to a pod that
+// has a worker.
 func (m *Manager) releaseOrphans(ctx context.Context) {
 	for attempt := 1; ; attempt++ {
 		pods := sets.New[types.UID]()

@@ -6,18 +6,17 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// The least that a filesystem must have available for a pod to start on it.
+// A pod can start on a filesystem only if these amounts are available.
 const (
 	minFreeBytes  = 100 << 20
 	minFreeInodes = 1000
 )
 
-// Blocking returns the conditions that keep new pods off the node. The caller must not modify the
-// result.
+// Blocking returns the conditions that block new pods. The caller must not modify the result.
 //
-// In a cluster these are all of Conditions, because the pods can run elsewhere. With
-// Config.SingleNode they cannot, so DiskPressure blocks them only after a pod was evicted for it, or
-// while there is too little space to run one.
+// In a cluster these are all of Conditions, because the pods can run elsewhere. With Config.SingleNode they
+// cannot, so DiskPressure blocks them only after a pod was evicted for it, or while there is too little space
+// to run a pod.
 func (m *Manager) Blocking() []v1.NodeConditionType {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -42,6 +42,7 @@ func (p *Policy) decide(h history, seen observations, now time.Time) (history, v
 			v.act = append(v.act, i)
 		}
 	}
+
 	for condition, at := range next.last {
 		if now.Sub(at) < p.transitionPeriod {
 			v.conditions = append(v.conditions, condition)

@@ -40,7 +40,7 @@ import (
 type machine interface {
 	// Free returns memory and PID usage.
 	Free() (stats.NodeStats, error)
-	// Filesystem returns the stats and device number of the filesystem that holds path.
+	// Filesystem returns the stats and device number of the filesystem that contains path.
 	Filesystem(path string) (fs stats.FsStats, device uint64, err error)
 }
 

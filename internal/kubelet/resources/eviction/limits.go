@@ -29,6 +29,7 @@ func (m *Manager) evictOverLimits(ctx context.Context, l layout) []evicted {
 			limited = append(limited, pod)
 		}
 	}
+
 	if len(limited) == 0 {
 		return nil
 	}
@@ -80,6 +81,7 @@ func overLimit(pod *v1.Pod, u *podUsage, l layout) (signal, text string) {
 			return emptyDirLimit, fmt.Sprintf("Usage of EmptyDir volume %q exceeds the limit %q. ", v.Name, limit)
 		}
 	}
+
 	uses := map[string]int64{}
 	for i := range u.Containers {
 		c := &u.Containers[i]
@@ -88,6 +90,7 @@ func overLimit(pod *v1.Pod, u *podUsage, l layout) (signal, text string) {
 			uses[c.Name] += usedBytes(c.Rootfs)
 		}
 	}
+
 	all := u.items(v1.ResourceEphemeralStorage, true, true)
 	if limit, ok := limitOf(pod); ok && sum(all) > limit.Value() {
 		return podLimit, fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. %s", &limit, describeItems(v1.ResourceEphemeralStorage, all))

@@ -21,7 +21,7 @@ import (
 // kubelet writes those, not the pod.
 const emptyDir = "emptyDir"
 
-// staleAfter is the maximum age of stats that are normally ten seconds old at most.
+// staleAfter is the age at which stats are no longer used. They are normally at most ten seconds old.
 const staleAfter = time.Minute
 
 // Timeouts for refreshing the volume stats of all pods and for measuring the logs of one. Anything
@@ -35,8 +35,8 @@ const (
 // unknown.
 func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Pod) map[types.UID]podUsage {
 	all := map[types.UID]podUsage{}
-	_, holdsLayers := l.holds(s)
-	needsLayers := s.isDisk() && holdsLayers
+	_, containsLayers := l.contains(s)
+	needsLayers := s.isDisk() && containsLayers
 	if needsLayers && !m.refreshLayers(ctx, pods, m.cfg.Timeout) {
 		return all // without a layer that is being measured, the wrong pod might rank first
 	}
@@ -48,6 +48,7 @@ func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Po
 	if s.isDisk() {
 		m.refresh(ctx, pods)
 	}
+
 	for _, pod := range pods {
 		var usage podUsage
 		var err error
@@ -84,9 +85,9 @@ func (m *Manager) measureCgroup(pod *v1.Pod, containers []container) (usage podU
 	return usage, nil
 }
 
-// refresh measures the pods' volumes whose stats predate the last round, and then their other files.
-// In that order, and after the layers, a deleted file counts only if it was open while they were
-// measured, so it is never added to data that has replaced it.
+// refresh measures the pods' volumes whose stats predate the last round, and then their other files. The order
+// matters, and the layers must have been measured before. A deleted file then counts only if it was open while
+// the layers and volumes were measured, so it is never added to the data that has replaced it.
 func (m *Manager) refresh(ctx context.Context, pods []*v1.Pod) {
 	volumesCtx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
@@ -105,6 +106,7 @@ func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, containers []con
 	if err != nil {
 		return podUsage{}, err
 	}
+
 	volumes := slices.DeleteFunc(slices.Clone(m.cfg.Volumes.Volumes(pod)), func(v podvolumes.Measurement) bool {
 		return !v.Ephemeral || v.Source != emptyDir || v.Stale
 	})
@@ -116,12 +118,14 @@ func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, containers []con
 		}
 		usage.Containers = append(usage.Containers, c.ContainerStats)
 	}
+
 	for _, v := range volumes {
 		v = other.Volume(v)
 		usage.VolumeStats = append(usage.VolumeStats, stats.VolumeStats{Name: v.Name, FsStats: stats.FsStats{
 			Time: metav1.NewTime(v.Time), UsedBytes: v.UsedBytes, InodesUsed: v.InodesUsed,
 		}})
 	}
+
 	for name, fs := range logs {
 		found := false
 		for i := range usage.Containers {
@@ -144,8 +148,9 @@ func current(other ephemeral.Usage, containers []container, volumes []podvolumes
 	if time.Since(other.Time) >= staleAfter {
 		return ephemeral.Usage{}
 	}
-	if slices.ContainsFunc(containers, func(c container) bool { return c.Rootfs != nil && c.Rootfs.Time.After(other.Time) }) ||
-		slices.ContainsFunc(volumes, func(v podvolumes.Measurement) bool { return v.Time.After(other.Time) }) {
+	newerLayer := slices.ContainsFunc(containers, func(c container) bool { return c.Rootfs != nil && c.Rootfs.Time.After(other.Time) })
+	newerVolume := slices.ContainsFunc(volumes, func(v podvolumes.Measurement) bool { return v.Time.After(other.Time) })
+	if newerLayer || newerVolume {
 		other.Deleted = nil
 	}
 	return other

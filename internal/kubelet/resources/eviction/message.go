@@ -37,6 +37,7 @@ func message(t threshold, o observation, l layout, c candidate) (text string, an
 			annotations[offendingPodUsage] = used.String()
 		}
 	}
+
 	var names, usages []string
 	for i := range c.usage.Containers {
 		u := &c.usage.Containers[i]
@@ -50,6 +51,7 @@ func message(t threshold, o observation, l layout, c candidate) (text string, an
 		names = append(names, u.Name)
 		usages = append(usages, text)
 	}
+
 	if t.signal.isDisk() {
 		b.WriteString(describeItems(name, onDisk(t.signal, l, &c.usage)))
 	}
@@ -77,10 +79,13 @@ func formatOf(name v1.ResourceName) resource.Format {
 // containerUses returns a container's memory or disk usage in bytes. Other resources are never
 // known per container.
 func containerUses(name v1.ResourceName, u *stats.ContainerStats) (used int64, known bool) {
+	hasMemory := u.Memory != nil && u.Memory.WorkingSetBytes != nil
+	hasRootfs := u.Rootfs != nil && u.Rootfs.UsedBytes != nil
+	hasLogs := u.Logs != nil && u.Logs.UsedBytes != nil
 	switch {
-	case name == v1.ResourceMemory && u.Memory != nil && u.Memory.WorkingSetBytes != nil:
+	case name == v1.ResourceMemory && hasMemory:
 		return value(u.Memory.WorkingSetBytes), true
-	case name == v1.ResourceEphemeralStorage && u.Rootfs != nil && u.Rootfs.UsedBytes != nil && u.Logs != nil && u.Logs.UsedBytes != nil:
+	case name == v1.ResourceEphemeralStorage && hasRootfs && hasLogs:
 		return value(u.Rootfs.UsedBytes) + value(u.Logs.UsedBytes), true
 	}
 	return 0, false

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// Settings holds the eviction* fields and mergeDefaultEvictionSettings of KubeletConfiguration. Map
+// Settings contains the eviction* fields and mergeDefaultEvictionSettings of KubeletConfiguration. Map
 // keys are signals; amounts are quantities or percentages of capacity.
 type Settings struct {
 	Hard              map[string]string // amounts; nil means DefaultHard, empty means none
@@ -100,6 +101,7 @@ func Parse(s Settings) (Policy, error) {
 	if p.maxPodGrace < 0 {
 		errs = append(errs, fmt.Errorf("evictionMaxPodGracePeriod %d must not be negative", s.MaxPodGracePeriod))
 	}
+
 	p.thresholds = thresholds("evictionHard", s.EffectiveHard(), &errs)
 	soft := thresholds("evictionSoft", s.Soft, &errs)
 	setGrace(soft, s, &errs)
@@ -108,6 +110,7 @@ func Parse(s Settings) (Policy, error) {
 	if !s.PodsUnbounded {
 		p.thresholds = withAllocatable(p.thresholds)
 	}
+
 	slices.SortStableFunc(p.thresholds, func(a, b threshold) int { return a.signal.urgency() - b.signal.urgency() })
 	if err := errors.Join(errs...); err != nil {
 		return Policy{}, err
@@ -237,7 +240,7 @@ func parseReclaim(name, text string) (amount, error) {
 func parseAmount(text string) (amount, error) {
 	if number, ok := strings.CutSuffix(text, "%"); ok {
 		percent, err := strconv.ParseFloat(number, 32)
-		if err != nil || percent != percent { // rejects NaN
+		if err != nil || math.IsNaN(percent) {
 			return amount{}, fmt.Errorf("%q is not a percentage, such as 10%%", text)
 		}
 		return amount{fraction: percent / 100}, nil

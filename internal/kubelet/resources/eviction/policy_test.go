@@ -182,7 +182,9 @@ func FuzzParse(f *testing.F) {
 			if th.signal.urgency() < 0 || th.grace < 0 {
 				t.Errorf("threshold %+v", th)
 			}
-			if got := th.value.of(1000); th.value.quantity == nil && (got < 0 || got > 1000) || got < 0 {
+			got := th.value.of(1000)
+			overCapacity := th.value.quantity == nil && got > 1000
+			if got < 0 || overCapacity {
 				t.Errorf("%q of 1000 is %d", value, got)
 			}
 		}

@@ -67,7 +67,7 @@ func describeCrossed(t threshold, seen observations) string {
 	return fmt.Sprintf("%s is %s, less than %s", t.signal, t.signal.format(o.available), t.signal.format(t.value.of(o.capacity)))
 }
 
-// format returns an amount of a signal's resource, for people.
+// format formats an amount of a signal's resource for messages.
 func (s Signal) format(n int64) string {
 	if name := s.resource(); name == v1.ResourceMemory || name == v1.ResourceEphemeralStorage {
 		return units.Size(n)

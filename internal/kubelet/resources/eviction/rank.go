@@ -35,6 +35,7 @@ func rank(s Signal, l layout, pods []*v1.Pod, usage func(*v1.Pod) (podUsage, boo
 			all = append(all, candidate{pod: pod, used: used, usage: u})
 		}
 	}
+
 	slices.SortStableFunc(all, func(a, b candidate) int {
 		priority := cmp.Compare(corev1helpers.PodPriority(a.pod), corev1helpers.PodPriority(b.pod))
 		if s == PIDAvailable {
@@ -85,7 +86,7 @@ func uses(s Signal, l layout, u *podUsage) int64 {
 
 // onDisk returns a pod's usage on the filesystem of a signal.
 func onDisk(s Signal, l layout, u *podUsage) []item {
-	local, layers := l.holds(s)
+	local, layers := l.contains(s)
 	return u.items(s.resource(), local, layers)
 }
 

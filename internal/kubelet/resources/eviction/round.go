@@ -87,9 +87,12 @@ func (m *Manager) act(ctx context.Context, act []int, seen observations, l layou
 		}
 		if why != "" {
 			unrelieved[t.signal] = why
-			diskUnrelieved = diskUnrelieved || t.signal.isDisk()
+			if t.signal.isDisk() {
+				diskUnrelieved = true
+			}
 		}
 	}
+
 	if diskUnrelieved {
 		m.setEvictedForDisk(false)
 	}
@@ -98,11 +101,11 @@ func (m *Manager) act(ctx context.Context, act []int, seen observations, l layou
 }
 
 // reclaim frees unused space on the filesystem of a signal. Exited containers are removed first
-// because they hold references to images.
+// because they reference images.
 func (m *Manager) reclaim(ctx context.Context, s Signal, l layout) {
 	err := m.cfg.Containers(ctx)
 	m.logChange("dead containers", err)
-	if l.holdsImages(s) {
+	if l.containsImages(s) {
 		err := m.cfg.Images(ctx)
 		m.logChange("unused images", err)
 	}
@@ -111,13 +114,14 @@ func (m *Manager) reclaim(ctx context.Context, s Signal, l layout) {
 // evictOne evicts the highest-ranked pod, or returns why no pod is evicted.
 func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, l layout) (e *evicted, why string) {
 	if !t.crossed(seen, true) {
-		return nil, "" // reclaim cleared this threshold, but not another one of the same disk
+		return nil, "" // reclaim cleared this threshold, though not another threshold of the same disk
 	}
 	pods := m.running()
 	usages := m.measure(ctx, t.signal, l, pods)
 	if ctx.Err() != nil {
 		return nil, ""
 	}
+
 	order := rank(t.signal, l, pods, func(p *v1.Pod) (podUsage, bool) {
 		u, ok := usages[p.UID]
 		return u, ok
@@ -128,6 +132,7 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 	if t.signal.isDisk() {
 		m.setEvictedForDisk(true) // first, so that the pod's replacement waits
 	}
+
 	m.metrics.age.WithLabelValues(string(t.signal)).Observe(time.Since(seen[t.signal].at).Seconds())
 	first := order[0]
 	grace := int64(minGrace)
@@ -241,8 +246,11 @@ func (m *Manager) publish(now []v1.NodeConditionType, seen observations) {
 		m.cfg.Log.Warn("node pressure conditions changed", "conditions", now, "detail", strings.Join(why, "; "))
 	}
 	m.diskExhausted = m.cfg.Policy.exhaustsDisk(seen)
-	m.evictedForDisk = m.evictedForDisk && slices.Contains(now, v1.NodeDiskPressure)
-	if m.publishBlocking() || changed {
+	if !slices.Contains(now, v1.NodeDiskPressure) {
+		m.evictedForDisk = false
+	}
+	blockingChanged := m.publishBlocking()
+	if changed || blockingChanged {
 		m.cfg.Changed()
 	}
 }

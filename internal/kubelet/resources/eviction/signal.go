@@ -73,7 +73,7 @@ type observation struct {
 	at                  time.Time
 }
 
-// observations holds the readings of one round. A signal that could not be read is absent and never
+// observations contains the readings of one round. A signal that could not be read is absent and never
 // acted on.
 type observations map[Signal]observation
 
@@ -84,9 +84,9 @@ type layout struct {
 	layersWithImages  bool // containerfs is imagefs
 }
 
-// holds reports which pod data is on the filesystem of a signal: logs and volumes (local), and
+// contains reports which pod data is on the filesystem of a signal: logs and volumes (local), and
 // writable layers.
-func (l layout) holds(s Signal) (local, layers bool) {
+func (l layout) contains(s Signal) (local, layers bool) {
 	switch s {
 	case NodeFSAvailable, NodeFSInodesFree:
 		return true, l.layersWithVolumes
@@ -97,8 +97,8 @@ func (l layout) holds(s Signal) (local, layers bool) {
 	}
 }
 
-// holdsImages reports whether images are on the filesystem of a signal.
-func (l layout) holdsImages(s Signal) bool {
+// containsImages reports whether images are on the filesystem of a signal.
+func (l layout) containsImages(s Signal) bool {
 	switch s {
 	case NodeFSAvailable, NodeFSInodesFree:
 		return l.imagesWithVolumes

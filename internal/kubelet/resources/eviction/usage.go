@@ -25,8 +25,8 @@ type item struct {
 	used int64
 }
 
-// items returns a pod's usage of ephemeral storage or inodes: that on the kubelet's filesystem if
-// local is set, and that on the runtime's if layers is.
+// items returns a pod's usage of ephemeral storage or inodes. It includes the usage on the kubelet's
+// filesystem if local is set, and the usage on the runtime's filesystem if layers is set.
 func (u *podUsage) items(name v1.ResourceName, local, layers bool) (all []item) {
 	add := func(counts bool, what string, f *stats.FsStats) {
 		switch {
@@ -37,6 +37,7 @@ func (u *podUsage) items(name v1.ResourceName, local, layers bool) (all []item) 
 			all = append(all, item{what, value(f.UsedBytes)})
 		}
 	}
+
 	for i := range u.VolumeStats {
 		add(local, "emptyDir "+u.VolumeStats[i].Name, &u.VolumeStats[i].FsStats)
 	}
@@ -45,8 +46,13 @@ func (u *podUsage) items(name v1.ResourceName, local, layers bool) (all []item) 
 		add(layers, "the filesystem of container "+c.Name, c.Rootfs)
 		add(local, "the logs of container "+c.Name, c.Logs)
 	}
+
 	for _, f := range u.files {
-		add(f.Runtime && layers || !f.Runtime && local, f.Name, &stats.FsStats{UsedBytes: &f.Bytes, InodesUsed: &f.Inodes})
+		counts := local
+		if f.Runtime {
+			counts = layers
+		}
+		add(counts, f.Name, &stats.FsStats{UsedBytes: &f.Bytes, InodesUsed: &f.Inodes})
 	}
 	return all
 }

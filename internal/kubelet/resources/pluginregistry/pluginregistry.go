@@ -51,7 +51,7 @@ type Handler interface {
 
 // Config configures a Registry.
 type Config struct {
-	Dir      string             // holds the plugins' sockets; created if needed
+	Dir      string             // contains the plugins' sockets; created if needed
 	Handlers map[string]Handler // by upstream's plugin type, such as CSIPlugin
 	Log      *slog.Logger
 
@@ -73,7 +73,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Registry keeps the plugins of one directory registered.
+// A Registry registers and deregisters the plugins of one directory.
 type Registry struct {
 	cfg  Config
 	wake notify.Signal
@@ -153,6 +153,7 @@ func (r *Registry) list(watcher *fsnotify.Watcher) {
 			r.cfg.Log.Debug("cannot watch directory; polling it", "dir", dir, "err", err)
 		}
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for path, current := range found {
@@ -166,6 +167,7 @@ func (r *Registry) list(watcher *fsnotify.Watcher) {
 	if err != nil {
 		return // after a partial scan, a missing socket may still exist
 	}
+
 	for path, s := range r.mu.sockets {
 		if _, exists := found[path]; !exists {
 			r.observeLocked(s, identity{})
@@ -188,9 +190,11 @@ func (r *Registry) startDue(ctx context.Context, work *sync.WaitGroup) time.Dura
 	now := time.Now()
 	next := r.cfg.Period
 	for path, s := range r.mu.sockets {
-		switch wait := s.due.Sub(now); {
+		wait := s.due.Sub(now)
+		removed := s.current == identity{}
+		switch {
 		case s.busy:
-		case s.current == identity{} && s.registered == nil:
+		case removed && s.registered == nil:
 			delete(r.mu.sockets, path)
 		case s.due.IsZero():
 		case wait > 0:
@@ -218,13 +222,16 @@ func (r *Registry) reconcile(ctx context.Context, s *socket) {
 		log.Info("deregistered plugin", "object", old.plugin.Name)
 		old = nil
 	}
+
 	var err error
-	if (current != identity{} && old == nil) {
+	exists := current != identity{}
+	if exists && old == nil {
 		old, err = r.register(ctx, s.path)
 		if err == nil {
 			log.Info("registered plugin", "object", old.plugin.Name)
 		}
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s.busy = false
@@ -235,8 +242,11 @@ func (r *Registry) reconcile(ctx context.Context, s *socket) {
 
 // settleLocked records the result of an attempt and schedules the next.
 func (r *Registry) settleLocked(ctx context.Context, s *socket, current identity, err error) {
-	if err != nil && ctx.Err() == nil && (s.err == nil || s.err.Error() != err.Error()) {
-		r.cfg.Log.Warn("cannot register plugin; retrying", "path", s.path, "err", err)
+	if err != nil && ctx.Err() == nil {
+		repeated := s.err != nil && s.err.Error() == err.Error()
+		if !repeated {
+			r.cfg.Log.Warn("cannot register plugin; retrying", "path", s.path, "err", err)
+		}
 	}
 	if s.err == nil {
 		s.failing = time.Now()

@@ -26,6 +26,7 @@ func (r *Registry) register(ctx context.Context, path string) (_ *registered, er
 	if err != nil {
 		return nil, err
 	}
+
 	handler := r.cfg.Handlers[kind]
 	if handler == nil {
 		return nil, r.reject(ctx, client, fmt.Errorf("plugins of type %s are not supported by this version, only %s", quote(kind), r.types()))
@@ -33,6 +34,7 @@ func (r *Registry) register(ctx context.Context, path string) (_ *registered, er
 	if err := handler.Register(ctx, p); err != nil {
 		return nil, r.reject(ctx, client, err)
 	}
+
 	err = r.notifyStatus(ctx, client, &registration.RegistrationStatus{PluginRegistered: true})
 	if err != nil && ctx.Err() == nil {
 		handler.Deregister(p) // the plugin does not know that it is registered, and may be exiting
@@ -58,7 +60,8 @@ func (r *Registry) getInfo(ctx context.Context, client registration.Registration
 
 // reject notifies a plugin of a registration error, and returns that error.
 func (r *Registry) reject(ctx context.Context, client registration.RegistrationClient, why error) error {
-	return errors.Join(why, r.notifyStatus(ctx, client, &registration.RegistrationStatus{Error: why.Error()}))
+	notifyErr := r.notifyStatus(ctx, client, &registration.RegistrationStatus{Error: why.Error()})
+	return errors.Join(why, notifyErr)
 }
 
 func (r *Registry) notifyStatus(ctx context.Context, client registration.RegistrationClient, s *registration.RegistrationStatus) error {

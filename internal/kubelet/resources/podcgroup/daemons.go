@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// Reserved holds the limits of an existing cgroup of the host's daemons. A zero amount leaves the
+// Reserved contains the limits of an existing cgroup of the host's daemons. A zero amount leaves the
 // cgroup's setting unchanged.
 type Reserved struct {
 	Kind     string // "kube reserved" or "system reserved", for events
@@ -82,6 +82,7 @@ func (t tree) reserve(group string, r Reserved) error {
 			return err
 		}
 	}
+
 	var errs []error
 	if r.MilliCPU > 0 {
 		errs = append(errs, t.setShares(group, cpuShares(r.MilliCPU)))

@@ -61,7 +61,7 @@ func (d Driver) container(id string) string {
 	}
 }
 
-// A layout holds the paths of the cgroups that all pods share, for one driver.
+// A layout contains the paths of the cgroups that all pods share, for one driver.
 type layout struct {
 	Driver
 	parent, pods, burstable, bestEffort string

@@ -31,9 +31,9 @@ func (t tree) freezer() (freezer, bool) {
 	return freezer{mount: mount, control: "freezer.state", freeze: "FROZEN", thaw: "THAWED", state: "freezer.state", frozen: "FROZEN"}, ok
 }
 
-// Freeze suspends the processes of a pod, and returns once none is left in a system call. Processes
-// that join its cgroup later are suspended too. The caller must Thaw the pod even after an error. A
-// pod without a cgroup is not an error.
+// Freeze suspends the processes of a pod, and returns once all of them have left their system calls. Processes
+// that join its cgroup later are suspended too. The caller must Thaw the pod even after an error. A pod
+// without a cgroup is not an error.
 func (m *Manager) Freeze(ctx context.Context, uid types.UID) error {
 	f, ok := m.tree.freezer()
 	if !ok {
@@ -102,10 +102,11 @@ func (m *Manager) ThawAll(ctx context.Context) error {
 		return err
 	}
 	uids, err := m.List()
+	errs := []error{err}
 	for _, uid := range uids {
-		err = errors.Join(err, m.Thaw(uid))
+		errs = append(errs, m.Thaw(uid))
 	}
-	return err
+	return errors.Join(errs...)
 }
 
 // HasProcesses reports whether any process is in the cgroups of a pod.

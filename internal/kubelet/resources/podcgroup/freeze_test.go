@@ -21,7 +21,10 @@ func TestFreeze(t *testing.T) {
 	if err != nil {
 		t.Skipf("no cgroups: %v", err)
 	}
-	if err := errors.Join(m.Freeze(t.Context(), "missing"), m.Thaw("missing")); err != nil {
+	if err := m.Freeze(t.Context(), "missing"); err != nil {
+		t.Errorf("a pod without a cgroup: %v", err)
+	}
+	if err := m.Thaw("missing"); err != nil {
 		t.Errorf("a pod without a cgroup: %v", err)
 	}
 	group, err := m.Ensure(t.Context(), podWith("u", nothing))
@@ -29,9 +32,15 @@ func TestFreeze(t *testing.T) {
 		t.Fatal(err)
 	}
 	cat := exec.Command("cat")
-	in, errIn := cat.StdinPipe()
-	out, errOut := cat.StdoutPipe()
-	if err := errors.Join(errIn, errOut, cat.Start()); err != nil {
+	in, err := cat.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := cat.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cat.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -44,7 +53,13 @@ func TestFreeze(t *testing.T) {
 	}
 	f, _ := m.tree.freezer()
 	container := filepath.Join(f.mount, group, "container")
-	if err := errors.Join(os.Mkdir(container, 0o755), write(container, "cgroup.procs", number(int64(cat.Process.Pid))), m.Freeze(t.Context(), "u")); err != nil {
+	if err := os.Mkdir(container, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := write(container, "cgroup.procs", number(int64(cat.Process.Pid))); err != nil {
+		t.Fatal(err)
+	}
+	if err := m.Freeze(t.Context(), "u"); err != nil {
 		t.Fatal(err)
 	}
 	if has, err := m.HasProcesses("u"); !has || err != nil {
@@ -89,11 +104,13 @@ func TestDestroyKillsFrozenProcess(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := errors.Join(
-		os.Mkdir(container, 0o755),
-		write(container, "cgroup.procs", number(int64(stray.Process.Pid))),
-		f.freezeGroup(ctx, group+"/container"),
-	); err != nil {
+	if err := os.Mkdir(container, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := write(container, "cgroup.procs", number(int64(stray.Process.Pid))); err != nil {
+		t.Fatal(err)
+	}
+	if err := f.freezeGroup(ctx, group+"/container"); err != nil {
 		t.Fatal(err)
 	}
 	if err := m.Destroy(ctx, "u"); err != nil || m.tree.has(group) {

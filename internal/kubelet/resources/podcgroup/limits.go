@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -19,7 +20,7 @@ const (
 	minQuota      = 1_000   // microseconds
 )
 
-// limits holds the settings of a pod's cgroup.
+// limits contains the settings of a pod's cgroup.
 type limits struct {
 	class     v1.PodQOSClass
 	milliCPU  int64            // CPU request
@@ -78,11 +79,11 @@ func everyContainerLimits(pod *v1.Pod, name v1.ResourceName) bool {
 
 // hugePageSize returns the kernel's name for the page size of a hugepages-<size> resource.
 func hugePageSize(name v1.ResourceName) (string, bool) {
-	text := string(name)
-	if len(text) <= len(v1.ResourceHugePagesPrefix) || text[:len(v1.ResourceHugePagesPrefix)] != v1.ResourceHugePagesPrefix {
+	text, ok := strings.CutPrefix(string(name), v1.ResourceHugePagesPrefix)
+	if !ok {
 		return "", false
 	}
-	size, err := resource.ParseQuantity(text[len(v1.ResourceHugePagesPrefix):])
+	size, err := resource.ParseQuantity(text)
 	if err != nil {
 		return "", false
 	}

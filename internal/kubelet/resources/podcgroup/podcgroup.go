@@ -117,7 +117,15 @@ func newManager(cfg Config, t tree) (*Manager, error) {
 	if len(t.dirs) == 0 {
 		return nil, errors.New("no cgroup filesystem is mounted")
 	}
-	m := &Manager{cfg: cfg, tree: t, took: newDurations(cfg.Metrics), burstable: map[types.UID]int64{}, present: map[types.UID]bool{}, units: units{applied: map[string]properties{}}, resolved: cfg.Driver == nil}
+	m := &Manager{
+		cfg:       cfg,
+		tree:      t,
+		took:      newDurations(cfg.Metrics),
+		burstable: map[types.UID]int64{},
+		present:   map[types.UID]bool{},
+		units:     units{applied: map[string]properties{}},
+		resolved:  cfg.Driver == nil,
+	}
 	m.layout.Store(newLayout(Driver{}, cfg.Parent))
 	return m, nil
 }
@@ -176,6 +184,7 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	if err := m.ensureTopLocked(ctx); err != nil {
 		return "", err
 	}
+
 	operation := "create"
 	if m.present[pod.UID] {
 		operation = "update"
@@ -187,6 +196,7 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	if m.cfg.HasExclusiveCPUs != nil && m.cfg.HasExclusiveCPUs(pod) {
 		want.quota = 0
 	}
+
 	group := m.layout.Load().pod(want.class, pod.UID)
 	if err := m.createLocked(ctx, group, podProperties(m.V2(), want)); err != nil {
 		return "", err
@@ -243,7 +253,8 @@ func (m *Manager) EnforceAllocatable(ctx context.Context) error {
 // done, Destroy removes what it can and returns ErrBusy.
 func (m *Manager) Destroy(ctx context.Context, uid types.UID) error {
 	defer m.took.observe("destroy", time.Now())
-	for applied := false; ; {
+	logged := false
+	for {
 		err := m.remove(ctx, uid)
 		if !errors.Is(err, ErrBusy) {
 			return err
@@ -252,8 +263,8 @@ func (m *Manager) Destroy(ctx context.Context, uid types.UID) error {
 		if errKill != nil {
 			return errors.Join(err, errKill)
 		}
-		if len(killed) > 0 && !applied {
-			applied = true
+		if len(killed) > 0 && !logged {
+			logged = true
 			m.cfg.Log.Warn("killed stray processes in a pod cgroup", "podUID", uid, "pid", killed)
 		}
 		select {
@@ -351,8 +362,9 @@ func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
 		if known(uid) {
 			continue
 		}
-		switch err := m.remove(ctx, uid); {
-		case errors.Is(err, ErrBusy):
+		err := m.remove(ctx, uid)
+		switch {
+		case errors.Is(err, ErrBusy): // left for the next sweep
 		case err != nil:
 			errs = append(errs, err)
 		default:
@@ -416,6 +428,7 @@ func (m *Manager) ensureTopLocked(ctx context.Context) error {
 	if err := m.resolveLocked(ctx); err != nil {
 		return err
 	}
+
 	l := m.layout.Load()
 	if m.cfg.NodeMilliCPU > 0 {
 		for _, group := range []string{l.parent, l.pods} {
@@ -427,11 +440,13 @@ func (m *Manager) ensureTopLocked(ctx context.Context) error {
 			}
 		}
 	}
+
 	for _, group := range l.classes() {
 		if err := m.createLocked(ctx, group, nil); err != nil {
 			return err
 		}
 	}
+
 	if err := m.setWeightLocked(ctx, l.bestEffort, minShares); err != nil {
 		return err
 	}

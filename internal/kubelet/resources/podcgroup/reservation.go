@@ -50,6 +50,7 @@ func ReservationOf(k *kubeletconfig.KubeletConfiguration) (Reservation, error) {
 			r.Cgroups = append(r.Cgroups, reserved)
 		}
 	}
+
 	// As upstream, the number of reserved CPUs replaces both CPU reservations.
 	if cpus, err := cpuset.Parse(k.ReservedSystemCPUs); err != nil {
 		errs = append(errs, fmt.Errorf("reservedSystemCPUs: %w", err))

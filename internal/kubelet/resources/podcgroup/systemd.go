@@ -49,6 +49,7 @@ func (u *units) ensure(ctx context.Context, group string, want properties) error
 	if started && maps.Equal(all, applied) {
 		return nil
 	}
+
 	var list []systemd.Property
 	for _, name := range []string{"CPUAccounting", "MemoryAccounting", "TasksAccounting", "IOAccounting"} {
 		list = append(list, systemd.Property{Name: name, Value: dbus.MakeVariant(true)})
@@ -120,6 +121,7 @@ func runJob(ctx context.Context, queue func(ctx context.Context, conn *systemd.C
 	if err := queue(ctx, conn, done); err != nil {
 		return err
 	}
+
 	select {
 	case result := <-done:
 		if result != jobDone {

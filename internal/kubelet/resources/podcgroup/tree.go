@@ -74,7 +74,7 @@ func (t tree) create(group string) error {
 	return delegate(filepath.Join(t.dirs[""], group))
 }
 
-// createLeaf is create for a cgroup that holds processes, which under v2 must not delegate
+// createLeaf is create for a cgroup that contains processes, which under v2 must not delegate
 // controllers.
 func (t tree) createLeaf(group string) error {
 	for _, mount := range t.mounts() {
@@ -186,12 +186,19 @@ func (t tree) setShares(group string, shares int64) error {
 	return t.write("cpu", group, "cpu.shares", number(shares))
 }
 
-// bound sets a cgroup's memory limit in bytes and its PID limit. 0 means unlimited.
+// bound sets a cgroup's memory limit in bytes and its PID limit. 0 means unlimited. The two limits are
+// independent: the kernel rejects a memory limit below the current usage, and the PID limit must apply even
+// then.
 func (t tree) bound(group string, memory, pids int64) error {
+	var memoryErr, pidsErr error
 	if t.unified {
-		return errors.Join(t.write("", group, "memory.max", orElse(memory, "max")), t.write("", group, "pids.max", orElse(pids, "max")))
+		memoryErr = t.write("", group, "memory.max", orElse(memory, "max"))
+		pidsErr = t.write("", group, "pids.max", orElse(pids, "max"))
+	} else {
+		memoryErr = t.write("memory", group, "memory.limit_in_bytes", orElse(memory, "-1"))
+		pidsErr = t.write("pids", group, "pids.max", orElse(pids, "max"))
 	}
-	return errors.Join(t.write("memory", group, "memory.limit_in_bytes", orElse(memory, "-1")), t.write("pids", group, "pids.max", orElse(pids, "max")))
+	return errors.Join(memoryErr, pidsErr)
 }
 
 func (t tree) setV1(group string, l limits) error {
@@ -219,12 +226,12 @@ func (t tree) setV2(group string, l limits) error {
 			return err
 		}
 	}
-	return errors.Join(
-		t.write("", group, "cpu.max", fmt.Sprintf("%s %d", orElse(l.quota, "max"), l.period)),
-		t.write("", group, "memory.max", orElse(l.memory, "max")),
-		t.write("", group, "pids.max", orElse(l.pids, "max")),
-		t.setHugePages("", group, ".max", l.hugePages),
-	)
+
+	// The controllers are independent, so a limit that fails does not prevent the others.
+	cpuErr := t.write("", group, "cpu.max", fmt.Sprintf("%s %d", orElse(l.quota, "max"), l.period))
+	boundErr := t.bound(group, l.memory, l.pids)
+	hugePagesErr := t.setHugePages("", group, ".max", l.hugePages)
+	return errors.Join(cpuErr, boundErr, hugePagesErr)
 }
 
 // setHugePages limits every page size that the kernel supports to the pod's request, which is zero
@@ -291,7 +298,8 @@ func write(dir, name, value string) error {
 		return err
 	}
 	_, err = f.WriteString(value)
-	if err = errors.Join(err, f.Close()); err != nil {
+	err = errors.Join(err, f.Close())
+	if err != nil {
 		return fmt.Errorf("write %q: %w", value, err)
 	}
 	return nil
@@ -312,15 +320,18 @@ func removeDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, entry := range entries {
 		if entry.IsDir() {
 			errs = append(errs, removeDir(filepath.Join(dir, entry.Name())))
 		}
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
@@ -341,7 +352,8 @@ func (t tree) processes(group string) ([]int, error) {
 		err := filepath.WalkDir(filepath.Join(mount, group), func(name string, entry fs.DirEntry, err error) error {
 			if errors.Is(err, fs.ErrNotExist) { // missing, or removed during the walk
 				return nil
-			} else if err != nil || entry.Name() != "cgroup.procs" {
+			}
+			if err != nil || entry.Name() != "cgroup.procs" {
 				return err
 			}
 			data, err := os.ReadFile(name)
@@ -370,7 +382,8 @@ func (t tree) children(group string) ([]string, error) {
 		entries, err := os.ReadDir(filepath.Join(mount, group))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
 		for _, entry := range entries {

@@ -19,7 +19,8 @@ func (m *Manager) Usage(uid types.UID) (workingSet, processes uint64, err error)
 		return 0, 0, err
 	}
 	for _, group := range m.layout.Load().candidates(uid) {
-		if workingSet, err = m.tree.workingSet(group); err != nil {
+		workingSet, err = m.tree.workingSet(group)
+		if err != nil {
 			continue
 		}
 		processes, err = m.tree.number("pids", group, "pids.current")
@@ -46,6 +47,7 @@ func (t tree) workingSet(group string) (uint64, error) {
 		used = "memory.current"
 		inactive = "inactive_file"
 	}
+
 	all, err := t.number("memory", group, used)
 	if err != nil {
 		return 0, err
@@ -54,6 +56,7 @@ func (t tree) workingSet(group string) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	content, err := os.ReadFile(file)
 	if err != nil {
 		return 0, err
@@ -76,7 +79,7 @@ func statValue(content []byte, name string) (uint64, bool) {
 	return 0, false
 }
 
-// number reads a cgroup file that holds one number.
+// number reads a cgroup file that contains one number.
 func (t tree) number(controller, group, name string) (uint64, error) {
 	file, err := t.file(controller, group, name)
 	if err != nil {

@@ -18,7 +18,7 @@ type version1 struct {
 	*Server
 }
 
-// List returns the pods that hold resources.
+// List returns the pods that use resources.
 func (s version1) List(context.Context, *podresourcesv1.ListPodResourcesRequest) (*podresourcesv1.ListPodResourcesResponse, error) {
 	s.metrics.count("v1", s.metrics.list)
 	var out podresourcesv1.ListPodResourcesResponse

@@ -37,7 +37,7 @@ const (
 	burst             = 10
 )
 
-// maxRequest limits a request, which holds at most two names, in bytes.
+// maxRequest limits a request, which contains at most two names, in bytes.
 const maxRequest = 64 << 10
 
 // pods provides the node's pods. It must be safe for concurrent use.
@@ -60,7 +60,7 @@ type Config struct {
 	Socket string // its directory is created with mode 0750 if needed
 	Pods   pods
 	CPUs   cpus
-	// Active returns the pods that hold resources, that is, have not terminated.
+	// Active returns the pods that use resources, that is, have not terminated.
 	Active func() []*v1.Pod
 	// Devices returns the devices of a container, and Allocatable all healthy devices.
 	Devices     func(uid types.UID, container string) []*podresourcesv1.ContainerDevices

@@ -26,6 +26,7 @@ func hostRange(ctx context.Context, perPod uint32) (criconfig.UserIDs, error) {
 		}
 		return criconfig.UserIDs{}, err
 	}
+
 	getsubids, err := exec.LookPath("getsubids")
 	if errors.Is(err, exec.ErrNotFound) {
 		return allBut(perPod), nil
@@ -33,6 +34,7 @@ func hostRange(ctx context.Context, perPod uint32) (criconfig.UserIDs, error) {
 	if err != nil {
 		return criconfig.UserIDs{}, err
 	}
+
 	users, err := exec.CommandContext(ctx, getsubids, owner).Output()
 	if err != nil {
 		return criconfig.UserIDs{}, fmt.Errorf("get the subordinate UIDs of user %s: %w", owner, err)
@@ -49,7 +51,9 @@ func hostRange(ctx context.Context, perPod uint32) (criconfig.UserIDs, error) {
 
 // allBut returns all 32-bit IDs except the first perPod, rounded down to a multiple of perPod.
 func allBut(perPod uint32) criconfig.UserIDs {
-	return criconfig.UserIDs{First: perPod, Count: -perPod / perPod * perPod}
+	const all = 1 << 32
+	slots := (all - uint64(perPod)) / uint64(perPod)
+	return criconfig.UserIDs{First: perPod, Count: uint32(slots) * perPod}
 }
 
 // parseSubIDs parses the output of getsubids, which must be the single line "0: kubelet FIRST
@@ -63,9 +67,12 @@ func parseSubIDs(text string) (criconfig.UserIDs, error) {
 	if len(fields) != 4 || fields[1] != owner {
 		return criconfig.UserIDs{}, fmt.Errorf("unexpected getsubids output %q", lines[0])
 	}
-	first, firstErr := strconv.ParseUint(fields[2], 10, 32)
-	count, countErr := strconv.ParseUint(fields[3], 10, 32)
-	if err := errors.Join(firstErr, countErr); err != nil {
+	first, err := strconv.ParseUint(fields[2], 10, 32)
+	if err != nil {
+		return criconfig.UserIDs{}, fmt.Errorf("unexpected getsubids output %q: %w", lines[0], err)
+	}
+	count, err := strconv.ParseUint(fields[3], 10, 32)
+	if err != nil {
 		return criconfig.UserIDs{}, fmt.Errorf("unexpected getsubids output %q: %w", lines[0], err)
 	}
 	return criconfig.UserIDs{First: uint32(first), Count: uint32(count)}, nil

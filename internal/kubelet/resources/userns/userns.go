@@ -66,7 +66,7 @@ type Users struct {
 func New(cfg Config) *Users { return &Users{cfg: cfg.withDefaults()} }
 
 // Allocate returns a pod's existing ID range, or allocates the first free one. The pod's directory
-// must exist. An unreadable file of any pod blocks all new allocations, since it may hold any
+// must exist. An unreadable file of any pod blocks all new allocations, since it may contain any
 // range.
 func (u *Users) Allocate(ctx context.Context, uid types.UID) (criconfig.UserIDs, error) {
 	if !criconfig.IsPathElement(string(uid)) {
@@ -76,9 +76,10 @@ func (u *Users) Allocate(ctx context.Context, uid types.UID) (criconfig.UserIDs,
 	defer u.mu.Unlock()
 	path := filepath.Join(criconfig.PodDir(u.cfg.Dir, uid), fileName)
 	ids, err := read(path)
-	if err == nil || !errors.Is(err, fs.ErrNotExist) {
+	if !errors.Is(err, fs.ErrNotExist) {
 		return ids, err
 	}
+
 	host, err := u.host(ctx)
 	if err != nil {
 		return criconfig.UserIDs{}, err
@@ -87,6 +88,7 @@ func (u *Users) Allocate(ctx context.Context, uid types.UID) (criconfig.UserIDs,
 	if err != nil {
 		return criconfig.UserIDs{}, err
 	}
+
 	ids, ok := free(host, u.cfg.PerPod, allocated)
 	if !ok {
 		return criconfig.UserIDs{}, errors.New("could not find an empty slot to allocate a user namespace")
@@ -147,7 +149,9 @@ func free(host criconfig.UserIDs, per uint32, allocated []criconfig.UserIDs) (cr
 }
 
 func overlap(a, b criconfig.UserIDs) bool {
-	return uint64(a.First) < uint64(b.First)+uint64(b.Count) && uint64(b.First) < uint64(a.First)+uint64(a.Count)
+	endA := uint64(a.First) + uint64(a.Count)
+	endB := uint64(b.First) + uint64(b.Count)
+	return uint64(a.First) < endB && uint64(b.First) < endA
 }
 
 // mappings is the format of the file.
@@ -194,7 +198,8 @@ func parse(text []byte) (criconfig.UserIDs, error) {
 		return criconfig.UserIDs{}, errors.New("want exactly one user mapping and an identical group mapping")
 	}
 	ids := criconfig.UserIDs{First: m.Users[0].Host, Count: m.Users[0].Count}
-	if m.Users[0].Pod != 0 || ids.Count == 0 || uint64(ids.First)+uint64(ids.Count) > 1<<32 {
+	pastLastID := uint64(ids.First)+uint64(ids.Count) > 1<<32
+	if m.Users[0].Pod != 0 || ids.Count == 0 || pastLastID {
 		return criconfig.UserIDs{}, fmt.Errorf("invalid mapping of %d IDs from host ID %d to pod ID %d", ids.Count, ids.First, m.Users[0].Pod)
 	}
 	return ids, nil

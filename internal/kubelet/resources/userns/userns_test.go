@@ -170,7 +170,8 @@ func TestParseSubIDs(t *testing.T) {
 	}
 	for text, test := range tests {
 		got, err := parseSubIDs(text)
-		if got != test.want || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
+		wrongText := err != nil && !strings.Contains(err.Error(), test.err)
+		if got != test.want || (err == nil) != (test.err == "") || wrongText {
 			t.Errorf("%q: got %v, %v; want %v, %q", text, got, err, test.want, test.err)
 		}
 	}
