@@ -11,7 +11,7 @@
 //	                                 └ older than MaxAge: only pods that are still running
 //
 // The checkpoint's age is the longer of the wall clock time since the last contact and the time
-// that the node has run without contact. The second keeps the checkpoint aging when the clock is
+// that the node has run without contact. The second makes the checkpoint age even when the clock is
 // set back, as on a host without a battery-backed clock.
 //
 // Run's goroutine is the only writer, so callers never wait for a write. It syncs on Trigger,
@@ -54,7 +54,7 @@ type storageWriter interface {
 // objects provides the last seen version of the objects that pods use. No method blocks, and
 // results are never modified.
 type objects interface {
-	// Seen returns the objects that pods hold. A nil value is an object known not to exist; an
+	// Seen returns the objects that pods use. A nil value is an object known not to exist; an
 	// object that has not been read yet is omitted.
 	Seen() map[podvolumes.Ref]runtime.Object
 	Tokens() map[checkpointfile.Key]*authenticationv1.TokenRequest
@@ -145,7 +145,7 @@ func (c *Checkpointer) Trigger() {
 	}
 }
 
-// Run keeps the checkpoint current until ctx is done, then syncs one last time.
+// Run updates the checkpoint until ctx is done, then syncs one last time.
 func (c *Checkpointer) Run(ctx context.Context) error {
 	timer := notify.NewTicker(c.cfg.Period)
 	defer timer.Stop()

@@ -550,14 +550,16 @@ type dying struct {
 var errKilled = errors.New("killed")
 
 func (d *dying) Write(key checkpointfile.Key, object []byte) error {
-	if *d.left--; *d.left < 0 {
+	*d.left--
+	if *d.left < 0 {
 		return errKilled
 	}
 	return d.storage.Write(key, object)
 }
 
 func (d *dying) Remove(file string) error {
-	if *d.left--; *d.left < 0 {
+	*d.left--
+	if *d.left < 0 {
 		return errKilled
 	}
 	return d.storage.Remove(file)

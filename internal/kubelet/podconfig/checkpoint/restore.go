@@ -45,6 +45,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 			return nil
 		}
 	}
+
 	files, err := c.cfg.Store.Files()
 	if err != nil {
 		c.cfg.Log.Warn("cannot read checkpoint", "err", err)
@@ -53,6 +54,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 		c.mu.failure = failure{err, time.Now()}
 		return nil
 	}
+
 	r := restored{pods: map[types.UID]bool{}, at: time.Now()}
 	var pods []*v1.Pod
 	for i := range files {
@@ -63,7 +65,8 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 			f.Err = json.Unmarshal(f.Object, &r.contact)
 		case f.Key.Kind == checkpointfile.Pod:
 			pod := &v1.Pod{}
-			if f.Err = json.Unmarshal(f.Object, pod); f.Err == nil {
+			f.Err = json.Unmarshal(f.Object, pod)
+			if f.Err == nil {
 				pods = append(pods, pod)
 			}
 		}
@@ -72,6 +75,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 			c.unusable(*f)
 		}
 	}
+
 	slices.SortFunc(pods, func(a, b *v1.Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.UID, b.UID))
 	})
@@ -88,6 +92,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 	if len(pods)+len(r.skipped) > 0 {
 		c.cfg.Log.Warn("API server is unreachable; running pods from the checkpoint", "pods", len(pods), "rejected", len(r.skipped), "lastContact", r.contact.LastContact)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.restored = r
@@ -148,6 +153,7 @@ func (c *Checkpointer) Problems() []health.Problem {
 	if r := c.mu.restored; !seen {
 		problems = append(problems, c.restoredProblems(r)...)
 	}
+
 	for name, u := range c.mu.unusable {
 		problems = append(problems, health.Problem{
 			Code:     health.CheckpointFailed,
@@ -157,6 +163,7 @@ func (c *Checkpointer) Problems() []health.Problem {
 			Since:    u.since,
 		})
 	}
+
 	if f := c.mu.failure; f.err != nil {
 		problems = append(problems, health.Problem{
 			Code:     health.CheckpointFailed,
@@ -184,6 +191,7 @@ func (c *Checkpointer) restoredProblems(r restored) []health.Problem {
 			Message:  fmt.Sprintf("%d running from the checkpoint of %s because the API server has not responded since startup", len(r.pods), when),
 		})
 	}
+
 	if len(r.skipped) > 0 {
 		problems = append(problems, health.Problem{
 			Code:     health.RunningFromCheckpoint,

@@ -30,8 +30,9 @@ type item struct {
 	object func() any
 }
 
-// save updates the files. Objects are written before the pods that use them and removed after them,
-// so that a stored pod always finds its dependencies.
+// save updates the files. Objects are written before the pods that use them and removed after them, so that a
+// crash leaves no stored pod without its dependencies. A file that cannot be written or removed does not stop
+// the others, and is retried in the next sync.
 func (c *Checkpointer) save() error {
 	if err := c.scan(); err != nil {
 		return err
@@ -44,6 +45,7 @@ func (c *Checkpointer) save() error {
 	if err := c.cfg.Store.Check(); err != nil {
 		return err
 	}
+
 	errs := []error{c.saveContact()}
 	wanted := make(map[checkpointfile.Key]bool, len(items))
 	for _, w := range items {
@@ -52,6 +54,7 @@ func (c *Checkpointer) save() error {
 			errs = append(errs, err)
 		}
 	}
+
 	if seen {
 		errs = append(errs, c.removeUnwanted(wanted))
 	}
@@ -67,6 +70,7 @@ func (c *Checkpointer) scan() error {
 	if err != nil {
 		return err
 	}
+
 	for _, f := range files {
 		switch {
 		case f.Err != nil:
@@ -104,13 +108,14 @@ func (c *Checkpointer) items(pods []*v1.Pod) []item {
 	return items
 }
 
-// objectItems returns the objects that the pods reference. Claims lead to PersistentVolumes and
-// those to CSIDrivers; stored ones are retained until these chains are fully known.
+// objectItems returns the objects that the pods reference. Claims lead to PersistentVolumes, and
+// PersistentVolumes lead to CSIDrivers. Stored objects of these two kinds are retained until these chains are
+// fully known.
 func (c *Checkpointer) objectItems(pods []*v1.Pod) []item {
 	seen := c.cfg.Objects.Seen()
 	var items []item
-	known := true
-	knownDrivers := true
+	knownClaims := true
+	knownVolumes := true
 	done := map[podvolumes.Ref]bool{}
 	add := func(ref podvolumes.Ref) {
 		if done[ref] {
@@ -126,6 +131,7 @@ func (c *Checkpointer) objectItems(pods []*v1.Pod) []item {
 			items = append(items, item{key: refKey(ref)})
 		}
 	}
+
 	for _, pod := range pods {
 		for i := range pod.Spec.Volumes {
 			if source := pod.Spec.Volumes[i].CSI; source != nil {
@@ -138,7 +144,9 @@ func (c *Checkpointer) objectItems(pods []*v1.Pod) []item {
 				continue
 			}
 			object, ok := seen[ref]
-			known = known && ok
+			if !ok {
+				knownClaims = false
+			}
 			claim, ok := object.(*v1.PersistentVolumeClaim)
 			if !ok || claim.Spec.VolumeName == "" {
 				continue
@@ -146,14 +154,21 @@ func (c *Checkpointer) objectItems(pods []*v1.Pod) []item {
 			volume := podvolumes.Ref{Kind: podvolumes.RefPersistentVolume, Name: claim.Spec.VolumeName}
 			add(volume)
 			object, ok = seen[volume]
-			knownDrivers = knownDrivers && ok
+			if !ok {
+				knownVolumes = false
+			}
 			if pv, ok := object.(*v1.PersistentVolume); ok && pv.Spec.CSI != nil {
 				add(podvolumes.Ref{Kind: podvolumes.RefCSIDriver, Name: pv.Spec.CSI.Driver})
 			}
 		}
 	}
+
+	mayBeUsed := map[checkpointfile.Kind]bool{
+		checkpointfile.PersistentVolume: !knownClaims,
+		checkpointfile.CSIDriver:        !knownClaims || !knownVolumes,
+	}
 	for key := range c.stored {
-		if key.Kind == checkpointfile.PersistentVolume && !known || key.Kind == checkpointfile.CSIDriver && (!known || !knownDrivers) {
+		if mayBeUsed[key.Kind] {
 			items = append(items, item{key: key})
 		}
 	}
@@ -204,7 +219,8 @@ func (c *Checkpointer) serviceItems(pods []*v1.Pod) []item {
 // write writes an object if it differs from the stored one.
 func (c *Checkpointer) write(w item) error {
 	have, exists := c.stored[w.key]
-	if w.object == nil || exists && w.version != nil && have.version == w.version {
+	sameVersion := exists && w.version != nil && have.version == w.version
+	if w.object == nil || sameVersion {
 		return nil
 	}
 	data, err := json.Marshal(w.object())
@@ -227,15 +243,17 @@ func (c *Checkpointer) write(w item) error {
 // complete.
 func (c *Checkpointer) removeUnwanted(wanted map[checkpointfile.Key]bool) error {
 	var unwanted []checkpointfile.Key
-	keep := map[string]bool{contactKey.File(): true}
+	retained := map[string]bool{contactKey.File(): true}
 	for key := range wanted {
-		keep[key.File()] = true
+		retained[key.File()] = true
 	}
+
 	for key := range c.stored {
 		if !wanted[key] {
 			unwanted = append(unwanted, key)
 		}
 	}
+
 	slices.SortFunc(unwanted, func(a, b checkpointfile.Key) int { return rank(a) - rank(b) })
 	var errs []error
 	for _, key := range unwanted {
@@ -246,8 +264,9 @@ func (c *Checkpointer) removeUnwanted(wanted map[checkpointfile.Key]bool) error 
 		delete(c.stored, key)
 		c.usable(key.File())
 	}
+
 	for name := range c.unreadable {
-		if keep[name] {
+		if retained[name] {
 			continue // overwritten once the API server has delivered the object
 		}
 		if err := c.cfg.Store.Remove(name); err != nil {
@@ -279,10 +298,12 @@ type contact struct {
 func (c *Checkpointer) saveContact() error {
 	now := time.Now()
 	next := contact{LastContact: c.cfg.LastContact()}
-	switch silent := now.Sub(next.LastContact); {
-	case next.LastContact.IsZero(), silent > c.cfg.ContactPeriod: // the API server is unreachable
+	unreachable := next.LastContact.IsZero() || now.Sub(next.LastContact) > c.cfg.ContactPeriod
+	switch {
+	case unreachable:
 		ran := now.Sub(c.began)
-		if ran < c.cfg.ContactPeriod || c.contact.LastContact.IsZero() && next.LastContact.IsZero() {
+		neverReached := c.contact.LastContact.IsZero() && next.LastContact.IsZero()
+		if ran < c.cfg.ContactPeriod || neverReached {
 			return nil
 		}
 		if next.LastContact.IsZero() {
@@ -290,10 +311,12 @@ func (c *Checkpointer) saveContact() error {
 		}
 		next.Offline = c.contact.Offline + ran
 	case c.contact.LastContact.IsZero(), c.contact.Offline > 0, next.LastContact.Before(c.contact.LastContact):
+		// This is the first contact, the end of an outage, or the clock was set back: write at once.
 	case next.LastContact.Sub(c.contact.LastContact) < c.cfg.ContactPeriod:
 		c.began = now
 		return nil
 	}
+
 	data, err := json.Marshal(next)
 	if err == nil {
 		err = c.cfg.Store.Write(contactKey, data)
@@ -301,6 +324,7 @@ func (c *Checkpointer) saveContact() error {
 	if err != nil {
 		return fmt.Errorf("store time of last API contact: %w", err)
 	}
+
 	c.usable(contactKey.File())
 	c.contact = next
 	c.began = now

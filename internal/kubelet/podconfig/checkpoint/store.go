@@ -18,7 +18,7 @@ import (
 type StoreConfig struct {
 	// Dir is the absolute path of the directory, which is created if missing.
 	Dir string
-	// KeyFile holds the encryption key: 32 bytes in base64, readable only by its owner. If empty,
+	// KeyFile contains the encryption key: 32 bytes in base64, readable only by its owner. If empty,
 	// files are not encrypted.
 	KeyFile string
 }
@@ -34,7 +34,7 @@ type StoreConfig struct {
 type Store struct {
 	cfg StoreConfig
 
-	writing sync.Mutex // held while a temporary file exists
+	writing sync.Mutex // locked while a temporary file exists
 
 	mu     sync.Mutex             // guards the field below
 	cipher *checkpointfile.Cipher // nil if not loaded yet or not configured
@@ -86,8 +86,8 @@ func (s *Store) file(name string) checkpointfile.File {
 	return file
 }
 
-// read reads a file up to the size limit. Symlinks that leave the directory are not followed; one
-// that points to another object is detected by the key that Decode returns.
+// read reads a file up to the size limit. Symlinks that leave the directory are not followed. A symlink to
+// another object's file is detected by the key that Decode returns.
 func (s *Store) read(name string) (data []byte, err error) {
 	root, err := os.OpenRoot(s.cfg.Dir)
 	if err != nil {

@@ -1,7 +1,7 @@
-// Package checkpointfile defines the format of checkpoint files, each of which holds one object.
+// Package checkpointfile defines the format of checkpoint files, each of which contains one object.
 //
 // A file consists of a one-line JSON header followed by the object's JSON. Without a key, the
-// header holds the object's SHA-256 to detect corruption. With a key, the object is encrypted with
+// header contains the object's SHA-256 to detect corruption. With a key, the object is encrypted with
 // AES-256-GCM under a random nonce. Its kind, namespace and name are authenticated too, so that a
 // file cannot be passed off as another object's, but remain readable so that an operator can
 // identify the file.
@@ -185,6 +185,7 @@ func Decode(data []byte, c *Cipher) (key Key, object []byte, err error) {
 	if err := json.Unmarshal(line, &h); err != nil || h.Magic != magic {
 		return Key{}, nil, ErrDamaged
 	}
+
 	key = Key{h.Kind, h.Namespace, h.Name}
 	switch {
 	case h.Version > version:
@@ -201,6 +202,7 @@ func Decode(data []byte, c *Cipher) (key Key, object []byte, err error) {
 	case c != nil:
 		return key, nil, ErrPlain
 	}
+
 	if sum := sha256.Sum256(body); hex.EncodeToString(sum[:]) != h.SHA256 {
 		return key, nil, ErrDamaged
 	}

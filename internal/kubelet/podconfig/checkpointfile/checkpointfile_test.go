@@ -110,7 +110,9 @@ func TestParseKey(t *testing.T) {
 		"two": strings.Repeat(base64.StdEncoding.EncodeToString(make([]byte, 32))+"\n", 2),
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := checkpointfile.ParseKey([]byte(text)); err == nil || text != "" && strings.Contains(err.Error(), text) {
+			_, err := checkpointfile.ParseKey([]byte(text))
+			disclosed := err != nil && text != "" && strings.Contains(err.Error(), text)
+			if err == nil || disclosed {
 				t.Errorf("got %v, want an error that does not show the key", err)
 			}
 		})

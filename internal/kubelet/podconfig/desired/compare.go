@@ -21,11 +21,13 @@ func adopt(pod *corev1.Pod, source string, now time.Time) *corev1.Pod {
 	return &p
 }
 
-// sameVersion reports whether two deliveries of a pod are known to be identical without comparing
-// them. The API server gives each version a new resourceVersion; the one in a manifest means
-// nothing.
+// sameVersion reports whether two deliveries of a pod are known to be identical without comparing them. The
+// API server gives each version a new resourceVersion. The resourceVersion in a manifest means nothing.
 func (s *source) sameVersion(a, b *corev1.Pod) bool {
-	return a == b || !s.static && a.ResourceVersion != "" && a.ResourceVersion == b.ResourceVersion
+	if a == b {
+		return true
+	}
+	return !s.static && a.ResourceVersion != "" && a.ResourceVersion == b.ResourceVersion
 }
 
 // change compares a delivered pod with the stored one, and returns the pod to store and the
@@ -91,7 +93,10 @@ func sameRun(a, b corev1.ContainerStatus) bool {
 }
 
 func equalPointers[T comparable](a, b *T) bool {
-	return a == b || a != nil && b != nil && *a == *b
+	if a == nil || b == nil {
+		return a == b
+	}
+	return *a == *b
 }
 
 // local lists the annotations that the node sets and sources do not know.

@@ -43,9 +43,10 @@ func (s *source) conflicts(p *Pods) []Conflict {
 				name, s.where(e), s.where(first))})
 		}
 	}
+
 	for name := range s.waiting {
 		e := s.names[name]
-		other := p.holders[name]
+		other := p.owners[name]
 		if other == nil {
 			conflicts = append(conflicts, Conflict{s.name, e.pod, fmt.Sprintf("duplicate pod name %q: %s is waiting for source %q, which has a running pod of that name",
 				name, s.where(e), p.reserved[name].name)})
@@ -54,6 +55,7 @@ func (s *source) conflicts(p *Pods) []Conflict {
 		conflicts = append(conflicts, Conflict{s.name, e.pod, fmt.Sprintf("duplicate pod name %q: %s is ignored because %s is active; rename one of them",
 			name, s.where(e), other.where(other.names[name]))})
 	}
+
 	for _, t := range s.duplicates {
 		e := s.entries[t.pod.UID]
 		conflicts = append(conflicts, Conflict{s.name, t.pod, fmt.Sprintf("duplicate pod UID %q: %s is ignored because %s comes first; remove metadata.uid from one of them",
@@ -67,7 +69,7 @@ func (p *Pods) clashConflicts(api *source) []Conflict {
 	var conflicts []Conflict
 	for name := range p.clashes {
 		e := api.names[name]
-		other := p.holders[name]
+		other := p.owners[name]
 		conflicts = append(conflicts, Conflict{api.name, e.stored, fmt.Sprintf("duplicate pod name %q: %s runs alongside %s, which therefore has no mirror pod; rename one of them",
 			name, api.where(e), other.where(other.names[name]))})
 	}
@@ -77,10 +79,10 @@ func (p *Pods) clashConflicts(api *source) []Conflict {
 // checkClash records whether a name belongs both to a static pod and to an API pod other than its
 // mirror.
 func (p *Pods) checkClash(name types.NamespacedName) {
-	if len(p.holders) == 0 && len(p.clashes) == 0 {
+	if len(p.owners) == 0 && len(p.clashes) == 0 {
 		return
 	}
-	if p.holders[name] != nil {
+	if p.owners[name] != nil {
 		if api := p.sources[staticpod.SourceAPI]; api != nil {
 			if e := api.names[name]; e != nil && e.stored != nil && !staticpod.IsMirror(e.stored) {
 				p.clashes[name] = true

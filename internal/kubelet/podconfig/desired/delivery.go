@@ -12,11 +12,11 @@ type Kind int
 const (
 	// Full is the source's complete set of pods. A pod that is not in it was removed.
 	Full Kind = iota
-	// Delta holds the changes since the source's last delivery: new and changed pods, each once,
+	// Delta contains the changes since the source's last delivery: new and changed pods, each once,
 	// and removed ones. A pod that was removed and added again under the same UID appears only in
 	// Pods.
 	Delta
-	// Restored holds checkpointed pods of a source that has not reported yet. It does not mark the
+	// Restored contains checkpointed pods of a source that has not reported yet. It does not mark the
 	// source as seen.
 	Restored
 )
@@ -29,7 +29,7 @@ type Delivery struct {
 	Pods   []*corev1.Pod
 	// Removed lists the pods that a Delta removes.
 	Removed []types.UID
-	// Locations holds the origin of each of Pods for messages, such as web.yaml:3. If nil, messages
+	// Locations contains the origin of each of Pods for messages, such as web.yaml:3. If nil, messages
 	// use the UID.
 	Locations []string
 }

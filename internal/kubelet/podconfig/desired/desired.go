@@ -1,4 +1,4 @@
-// Package desired holds the pods that this node should run. It merges the deliveries of all sources
+// Package desired tracks the pods that this node should run. It merges the deliveries of all sources
 // and turns each into ordered updates: ADD, UPDATE, DELETE, REMOVE and RECONCILE. It corresponds to
 // upstream's PodConfig, including the older snapshot modes.
 //
@@ -29,14 +29,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// Pods holds the pods of all sources.
+// Pods contains the pods of all sources.
 type Pods struct {
 	mode    Mode
 	sources map[string]*source
 	ordered []*source // by name
 
-	holders  map[types.NamespacedName]*source // for each name, the source of the active static pod
-	freed    []types.NamespacedName           // names that lost their holder in this delivery
+	owners   map[types.NamespacedName]*source // for each name, the source of the active static pod
+	freed    []types.NamespacedName           // names that lost their owner in this delivery
 	reserved map[types.NamespacedName]*source // names of running pods whose static source has not reported yet
 	clashes  map[types.NamespacedName]bool    // names that are active both in the API and in a static source
 	touched  []*entry                         // in this delivery; a field so that its storage is reused
@@ -46,7 +46,7 @@ type Pods struct {
 func New(sources ...string) *Pods {
 	p := &Pods{
 		sources:  map[string]*source{},
-		holders:  map[types.NamespacedName]*source{},
+		owners:   map[types.NamespacedName]*source{},
 		clashes:  map[types.NamespacedName]bool{},
 		reserved: map[types.NamespacedName]*source{},
 	}

@@ -1,7 +1,6 @@
 package desired
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -12,7 +11,7 @@ import (
 // applyFull replaces a source's entries with a full set.
 func (p *Pods) applyFull(s *source, d Delivery, c *changes) {
 	s.duplicates = nil
-	kept := 0
+	retained := 0
 	known := len(s.entries)
 	s.next = 0
 	for i, pod := range d.Pods {
@@ -22,7 +21,7 @@ func (p *Pods) applyFull(s *source, d Delivery, c *changes) {
 			continue
 		}
 		if e != nil && (e.pod == pod || nameOf(e.pod) == nameOf(pod)) {
-			kept++
+			retained++
 			p.renew(s, e, pod)
 			e.order = s.next
 			s.next++
@@ -37,13 +36,15 @@ func (p *Pods) applyFull(s *source, d Delivery, c *changes) {
 		e.round = s.round
 		s.remember(e)
 	}
-	if kept < known {
+
+	if retained < known {
 		for _, e := range s.entries {
 			if e.round != s.round {
 				p.remove(s, e, c)
 			}
 		}
 	}
+
 	s.last = trim(s.last, s.next)
 	for name := range s.shared {
 		s.reorder(name)
@@ -75,11 +76,13 @@ func (p *Pods) applyDelta(s *source, d Delivery, c *changes) {
 		e.location = d.location(i)
 		e.round = s.round
 	}
+
 	for _, uid := range d.Removed {
 		if e := s.entries[uid]; e != nil && e.round != s.round {
 			p.remove(s, e, c)
 		}
 	}
+
 	s.duplicates = slices.DeleteFunc(s.duplicates, func(t duplicate) bool {
 		e := s.entries[t.pod.UID]
 		return e == nil || e.round == s.round
@@ -130,7 +133,7 @@ func (p *Pods) remove(s *source, e *entry, c *changes) {
 		c.note(OpRemove, e)
 		e.stored = nil
 		if s.static {
-			delete(p.holders, name)
+			delete(p.owners, name)
 			p.freed = append(p.freed, name)
 		}
 	}
@@ -168,18 +171,24 @@ func (p *Pods) resolve(c *changes, name types.NamespacedName, now time.Time) {
 			e.stored = nil
 		}
 	}
+
 	if first.stored != nil {
 		p.compare(c, first)
 		return
 	}
 	if s.static {
-		if holder := cmp.Or(p.holders[name], p.reserved[name]); holder != nil && holder != s {
+		owner := p.owners[name]
+		if owner == nil {
+			owner = p.reserved[name]
+		}
+		if owner != nil && owner != s {
 			s.waiting[name] = true
 			return
 		}
 		delete(s.waiting, name)
-		p.holders[name] = s
+		p.owners[name] = s
 	}
+
 	first.stored = adopt(first.pod, s.name, now)
 	first.fresh = false
 	c.note(c.added, first)
@@ -209,7 +218,7 @@ func (p *Pods) promoteWaiting(now time.Time) []*changes {
 	for _, s := range p.ordered {
 		c := &changes{source: s, added: OpAdd}
 		for _, name := range p.freed {
-			if s.waiting[name] && p.holders[name] == nil {
+			if s.waiting[name] && p.owners[name] == nil {
 				p.resolve(c, name, now)
 			}
 		}
@@ -224,7 +233,7 @@ func (p *Pods) promoteWaiting(now time.Time) []*changes {
 // Reserve reserves a name for a static source whose pod with that name is still running from a
 // previous kubelet process. No other static source gets the name until this one has delivered a
 // full set. Otherwise the order in which sources report after a restart would decide which pod
-// keeps running. Reserve ignores sources that are unknown or have already reported.
+// continues to run. Reserve ignores sources that are unknown or have already reported.
 func (p *Pods) Reserve(name types.NamespacedName, source string) {
 	if s := p.sources[source]; s != nil && s.static && !s.seen {
 		p.reserved[name] = s

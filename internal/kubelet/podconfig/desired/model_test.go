@@ -77,7 +77,10 @@ func (m *model) put(source string, pod *corev1.Pod) {
 		m.lists[source] = slices.Insert(m.lists[source], i, pod) // the first with its UID: no earlier one was removed
 		return
 	}
-	m.drop(source, func(p *corev1.Pod) bool { return p.UID == pod.UID || m.restored[p] && nameOf(p) == nameOf(pod) })
+	m.drop(source, func(p *corev1.Pod) bool {
+		restoredNamesake := m.restored[p] && nameOf(p) == nameOf(pod)
+		return p.UID == pod.UID || restoredNamesake
+	})
 	m.lists[source] = append(m.lists[source], pod)
 }
 
@@ -138,7 +141,9 @@ func (m *model) diff(source string, first bool, added string) []string {
 	var updates []Update
 	announce := first && len(byOp["ADD"])+len(byOp["UPDATE"])+len(byOp["DELETE"]) == 0
 	for op := range OpSet {
-		if pods := byOp[op.String()]; len(pods) > 0 || op == OpAdd && announce {
+		pods := byOp[op.String()]
+		announces := op == OpAdd && announce
+		if len(pods) > 0 || announces {
 			updates = append(updates, Update{op, source, pods})
 		}
 	}

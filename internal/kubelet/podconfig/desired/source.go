@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// A source holds the latest pods of one source. Its indexes keep the cost of a change proportional
+// A source contains the latest pods of one source. Its indexes keep the cost of a change proportional
 // to its size: only applyFull iterates over all pods.
 type source struct {
 	name   string
@@ -111,7 +111,8 @@ func (s *source) link(e *entry) {
 		for before.next != nil && before.next.order <= e.order {
 			before = before.next
 		}
-		before.next, e.next = e, before.next
+		e.next = before.next
+		before.next = e
 	}
 	if first != nil {
 		s.shared[name] = true

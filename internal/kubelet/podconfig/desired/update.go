@@ -79,10 +79,16 @@ func (p *Pods) updates(changes []*changes) []Update {
 		}
 		return updates
 	}
+
 	snapshot := false
 	for _, c := range changes {
-		snapshot = snapshot || c.first || c.has(OpRemove, OpAdd, OpRestore) || p.mode == Snapshot && c.has(OpUpdate, OpDelete)
+		setChanged := c.first || c.has(OpRemove, OpAdd, OpRestore)
+		podChanged := p.mode == Snapshot && c.has(OpUpdate, OpDelete)
+		if setChanged || podChanged {
+			snapshot = true
+		}
 	}
+
 	if snapshot {
 		updates = append(updates, Update{OpSet, changes[0].source.name, p.All()})
 	}

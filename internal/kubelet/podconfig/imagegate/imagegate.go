@@ -131,7 +131,9 @@ func (g *Gate) Run(ctx context.Context) error {
 }
 
 func (g *Gate) pullAll(ctx context.Context, p *pull) {
-	for remaining, failures := p.images, 0; len(remaining) > 0; {
+	remaining := p.images
+	failures := 0
+	for len(remaining) > 0 {
 		next := &remaining[0]
 		g.cfg.Log.Info("fetching the new image before replacing the pod", "pod", p.document.Key.String(), "image", next.container.Image)
 		err := g.cfg.Pull(ctx, p.document, &next.container)

@@ -19,6 +19,7 @@ func (u *URL) parse(r response) (payload, error) {
 	if r.signature != nil {
 		a.signed = &signed{Body: r.body, Signature: r.signature}
 	}
+
 	for _, d := range reading.Documents {
 		d.File = u.address
 		var problems []manifest.Problem
@@ -31,6 +32,7 @@ func (u *URL) parse(r response) (payload, error) {
 			a.documents = append(a.documents, d)
 		}
 	}
+
 	for i := range a.problems {
 		a.problems[i].File = u.address
 	}
@@ -41,7 +43,7 @@ func (u *URL) parse(r response) (payload, error) {
 	return a, nil
 }
 
-// emptyList reports whether a result without documents consists of lists that could hold pods.
+// emptyList reports whether a result without documents consists of lists that could contain pods.
 func emptyList(r manifest.Result) bool {
 	return len(r.Lists) > 0 && !slices.ContainsFunc(r.Lists, func(kind string) bool { return kind != "List" && kind != "PodList" })
 }

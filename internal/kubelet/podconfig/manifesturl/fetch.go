@@ -119,7 +119,8 @@ func (c *client) request(ctx context.Context, to target, known validators, limit
 			return r, err
 		}
 		resp.Body.Close() // the body is not needed
-		if next, err = redirected(to, next, resp); err != nil {
+		next, err = redirected(to, next, resp)
+		if err != nil {
 			return response{}, err
 		}
 	}
@@ -174,8 +175,9 @@ func redirected(to target, from *url.URL, resp *http.Response) (*url.URL, error)
 	next := from.ResolveReference(location)
 	next.Fragment = ""
 	next.User = nil
+	isHTTP := next.Scheme == "http" || next.Scheme == "https"
 	switch {
-	case next.Scheme != "http" && next.Scheme != "https" || next.Host == "":
+	case !isHTTP || next.Host == "":
 		return nil, failed("", "redirect to a URL that is not http or https")
 	case from.Scheme == "https" && next.Scheme == "http":
 		return nil, failed("use an https:// URL that does not redirect", "a redirect leads from https to http, on %s", next.Host)
@@ -199,10 +201,11 @@ func (c *client) transport(to target, trusted bool) (*http.Transport, error) {
 		}
 		return t, nil
 	}
-	var err error
-	if t.TLSClientConfig, err = c.source.tlsConfig(); err != nil {
+	tlsConfig, err := c.source.tlsConfig()
+	if err != nil {
 		return nil, err
 	}
+	t.TLSClientConfig = tlsConfig
 	if !trusted {
 		t.TLSClientConfig.Certificates = nil
 	}
@@ -236,6 +239,7 @@ func (c *client) prepare(ctx context.Context, to target, next *url.URL, known va
 			req.SetBasicAuth(user.Username(), password)
 		}
 	}
+
 	if known.ETag != "" {
 		req.Header.Set("If-None-Match", known.ETag)
 	}
@@ -256,6 +260,7 @@ func readResponse(ctx context.Context, resp *http.Response, known validators, li
 	case resp.ContentLength > limit:
 		return response{}, tooLarge(limit)
 	}
+
 	body, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	if int64(len(body)) > limit {
 		return response{}, tooLarge(limit)
@@ -269,6 +274,7 @@ func readResponse(ctx context.Context, resp *http.Response, known validators, li
 	if len(bytes.TrimSpace(body)) == 0 {
 		return response{}, failed("serve an empty list to remove every pod: {apiVersion: v1, kind: List, items: []}", "the response is empty")
 	}
+
 	if endUnknown(resp) && !json.Valid(body) {
 		return response{}, failed("configure the server to send Content-Length, or serve JSON",
 			"the response has no length, so truncated YAML would go undetected")
@@ -324,7 +330,9 @@ func describe(ctx context.Context, err error) string {
 		}
 		return "the address of " + dns.Name + " cannot be looked up"
 	}
-	if slow, ok := errors.AsType[net.Error](err); errors.Is(ctx.Err(), context.DeadlineExceeded) || ok && slow.Timeout() {
+	netErr, isNetErr := errors.AsType[net.Error](err)
+	netTimeout := isNetErr && netErr.Timeout()
+	if netTimeout || errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return "the request timed out"
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok {

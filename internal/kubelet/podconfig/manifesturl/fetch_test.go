@@ -284,7 +284,8 @@ func TestCheck(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := test.source.Check("manifestURL")
-			if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
+			wrongText := err != nil && !strings.Contains(err.Error(), test.want)
+			if (err == nil) != (test.want == "") || wrongText {
 				t.Errorf("got %v, want %q in it", err, test.want)
 			}
 			if err != nil && strings.Contains(err.Error(), "secret") {

@@ -38,7 +38,7 @@ type state struct {
 // An entry is an active document.
 type entry struct {
 	document manifest.Document
-	kept     bool    // invalid in the last payload, or missing from a partial one
+	retained bool    // invalid in the last payload, or missing from a partial one
 	signed   *signed // the response that provided the document
 }
 
@@ -63,13 +63,16 @@ func fold(prev state, a payload, now time.Time) state {
 			next.problems = append(next.problems, duplicate(d, first.document))
 		}
 	}
+
 	invalid := map[manifest.Key]bool{}
 	for _, f := range a.problems {
 		invalid[keyOf(f)] = true
 	}
 	for key, e := range prev.active {
-		if _, there := next.active[key]; !there && (a.partial || invalid[key]) {
-			e.kept = true
+		_, present := next.active[key]
+		mayStillBeDesired := a.partial || invalid[key]
+		if !present && mayStillBeDesired {
+			e.retained = true
 			next.active[key] = e
 		}
 	}
@@ -112,7 +115,7 @@ func (s state) finish(prev state, now time.Time) state {
 	s.set = Set{Known: s.known, Problems: withSince(problems, prev.set.Problems, now)}
 	for key, e := range s.active {
 		s.set.Documents = append(s.set.Documents, e.document)
-		if e.kept || s.outage != nil {
+		if e.retained || s.outage != nil {
 			s.set.Kept = append(s.set.Kept, key)
 		}
 	}

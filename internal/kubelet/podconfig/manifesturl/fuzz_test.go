@@ -39,8 +39,11 @@ func FuzzBody(f *testing.F) {
 			}
 		}
 		for key := range before.active {
-			if e, there := after.active[key]; !there && a.partial || there && !named[key] != e.kept {
-				t.Errorf("%s: active %v, kept %v, named %v, partial %v", key, there, e.kept, named[key], a.partial)
+			e, there := after.active[key]
+			lost := !there && a.partial
+			misflagged := there && e.retained == named[key]
+			if lost || misflagged {
+				t.Errorf("%s: active %v, retained %v, named %v, partial %v", key, there, e.retained, named[key], a.partial)
 			}
 		}
 		if len(after.active) == 0 && len(a.problems) == len(a.documents) && len(a.problems) != 0 {

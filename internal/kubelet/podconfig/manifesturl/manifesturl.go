@@ -2,9 +2,9 @@
 // active documents and problems.
 //
 // No pod leaves the set by accident. A pod is removed only when it is missing from a complete 200
-// response that holds at least one valid document or an explicit empty list. An empty, truncated or
+// response that contains at least one valid document or an explicit empty list. An empty, truncated or
 // garbled body, a web page, a server or network error and a bad signature remove nothing. Neither
-// does a restart, because a state file, the only file that the package writes, holds the last valid
+// does a restart, because a state file, the only file that the package writes, contains the last valid
 // documents.
 //
 // The set is unknown until the first response, in this run or an earlier one, and the receiver must
@@ -166,6 +166,7 @@ func (u *URL) poll(ctx context.Context, within time.Duration) time.Duration {
 	if ctx.Err() != nil {
 		return 0 // cancellation is not a server failure
 	}
+
 	u.failures++
 	if err == nil {
 		u.failures = 0
@@ -177,6 +178,7 @@ func (u *URL) poll(ctx context.Context, within time.Duration) time.Duration {
 	if err == nil {
 		u.save()
 	}
+
 	u.updateState()
 	if changed {
 		u.published = true
@@ -198,6 +200,7 @@ func (u *URL) next(ctx context.Context, within time.Duration) (state, error) {
 	if err != nil {
 		return u.requestFailed(err), err
 	}
+
 	next := u.state.unchanged(time.Now())
 	if sum := sha256.Sum256(slices.Concat(r.body, r.signature)); sum != u.parsed {
 		a, err := u.parse(r)
@@ -207,6 +210,7 @@ func (u *URL) next(ctx context.Context, within time.Duration) (state, error) {
 		u.parsed = sum
 		next = fold(u.state, a, time.Now())
 	}
+
 	u.known = validators{}
 	if len(next.problems) == 0 {
 		u.known = r.validators // otherwise a 304 after a restart would hide the problems

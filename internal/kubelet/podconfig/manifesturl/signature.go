@@ -61,6 +61,7 @@ func (ks keys) verify(body, signature []byte) error {
 	if raw, err := base64.StdEncoding.DecodeString(string(text)); err == nil {
 		spellings = append(spellings, raw)
 	}
+
 	digest := sha256.Sum256(body)
 	for _, key := range ks {
 		for _, sig := range spellings {

@@ -23,22 +23,22 @@ import (
 // `manifestURL` section of the node configuration. Files are read for each request, so their
 // contents can be rotated.
 type Source struct {
-	// URL is an http://, https:// or unix:// URL. The last holds a socket path and a request path:
+	// URL is an http://, https:// or unix:// URL. The last contains a socket path and a request path:
 	// unix:///run/pods.sock:/pods. If URL is empty, no other field may be set.
 	URL string `json:"url,omitempty"`
 	// Headers are sent with each request, only to the URL's own origin.
 	Headers map[string][]string `json:"headers,omitempty"`
-	// CAFile holds the PEM CA certificates for verifying the server. The default is the host's
+	// CAFile contains the PEM CA certificates for verifying the server. The default is the host's
 	// trust store.
 	CAFile string `json:"caFile,omitempty"`
-	// CertFile and KeyFile hold the PEM client certificate and key.
+	// CertFile and KeyFile contain the PEM client certificate and key.
 	CertFile string `json:"certFile,omitempty"`
 	KeyFile  string `json:"keyFile,omitempty"`
-	// BearerTokenFile holds a token, which is never sent unencrypted to another host. The file need
+	// BearerTokenFile contains a token, which is never sent unencrypted to another host. The file need
 	// not exist at startup.
 	BearerTokenFile string `json:"bearerTokenFile,omitempty"`
-	// SignatureKeyFile holds one or more PEM public keys, Ed25519 or ECDSA P-256. If it is set, a
-	// response is accepted only if URL.sig holds its signature by one of them.
+	// SignatureKeyFile contains one or more PEM public keys, Ed25519 or ECDSA P-256. If it is set, a
+	// response is accepted only if URL.sig contains its signature by one of them.
 	SignatureKeyFile string `json:"signatureKeyFile,omitempty"`
 	// Period is the interval between requests, with 10% jitter. The default is 20s, like upstream's
 	// httpCheckFrequency; the minimum is 1s.
@@ -101,11 +101,13 @@ func (s Source) Check(field string) error {
 	report := func(name, format string, args ...any) {
 		errs = append(errs, fmt.Errorf(field+"."+name+": "+format, args...))
 	}
+
 	t, err := parseTarget(s.URL)
 	if err != nil {
 		report("url", "%w", err)
 		return errors.Join(errs...) // the other checks need the URL
 	}
+
 	for name := range s.Headers {
 		if why := badHeader(name, s.Headers[name]); why != "" {
 			report("headers", "%q: %s", name, why)
@@ -114,6 +116,7 @@ func (s Source) Check(field string) error {
 			report("headers", "%q: bearerTokenFile also sets it; remove one of the two", name)
 		}
 	}
+
 	if t.url.Scheme != "https" {
 		for name, file := range map[string]string{"caFile": s.CAFile, "certFile": s.CertFile, "keyFile": s.KeyFile} {
 			if file != "" {
@@ -127,6 +130,7 @@ func (s Source) Check(field string) error {
 	if s.BearerTokenFile != "" && t.inTheClear() {
 		report("bearerTokenFile", "the token would cross the network in the clear: use an https:// URL")
 	}
+
 	if len(errs) == 0 {
 		if _, err := s.tlsConfig(); err != nil {
 			errs = append(errs, fmt.Errorf("%s.%w", field, err))
@@ -141,6 +145,7 @@ func (s Source) Check(field string) error {
 	if s.timeout() < time.Second {
 		report("timeout", "%v is too short: at least 1s", s.timeout())
 	}
+
 	if n := s.maxBytes(); n < 1 || n > manifest.MaxFileSize {
 		report("maxBytes", "%v is out of range: 1 to 10Mi", s.MaxBytes)
 	}

@@ -23,7 +23,7 @@ type stateFile struct {
 	Answered   time.Time       `json:"answered,omitzero"` // when the file was written
 	validators                 // of an entirely valid response
 	Documents  []savedDocument `json:"documents"`
-	// Signed holds the responses that provided the active documents, if signatures are required.
+	// Signed contains the responses that provided the active documents, if signatures are required.
 	Signed []*signed `json:"signed,omitempty"`
 }
 
@@ -53,6 +53,7 @@ func (u *URL) restore() error {
 		u.log.Warn("cannot use the saved manifests; running pods are left unchanged until the URL responds", "err", err)
 		return nil
 	}
+
 	u.state = state{active: active, known: true}
 	u.state = u.state.finish(state{}, time.Time{})
 	if saved.Address == u.address {
@@ -61,6 +62,7 @@ func (u *URL) restore() error {
 	if data, err := u.cfg.Source.keyFile(); err == nil {
 		u.keySum = sha256.Sum256(data)
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	s := &u.mu.state
@@ -207,18 +209,30 @@ func (u *URL) save() {
 		}
 		s.Documents = append(s.Documents, sd)
 	}
-	content, err := json.Marshal(s)
-	if err == nil && bytes.Equal(content, u.saved) {
-		return
-	}
-	s.Answered = time.Now().UTC().Truncate(time.Second)
-	data, errDated := json.Marshal(s)
-	if err = errors.Join(err, errDated); err == nil {
-		err = keyring.WriteState(u.cfg.StateFile, data)
-	}
-	if err != nil {
+	if err := u.writeIfChanged(s); err != nil {
 		u.log.Error("cannot save the documents of the manifest URL", "err", err)
-		return
+	}
+}
+
+// writeIfChanged writes the state file, unless it already has the content of s.
+func (u *URL) writeIfChanged(s stateFile) error {
+	// The comparison leaves out the time of writing, which always differs.
+	content, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	if bytes.Equal(content, u.saved) {
+		return nil
+	}
+
+	s.Answered = time.Now().UTC().Truncate(time.Second)
+	data, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	if err := keyring.WriteState(u.cfg.StateFile, data); err != nil {
+		return err
 	}
 	u.saved = content
+	return nil
 }

@@ -108,7 +108,7 @@ func New(cfg Config) *Manager {
 	}
 }
 
-// Set replaces the Manager's input. static holds the desired static pods, terminating the removed
+// Set replaces the Manager's input. static contains the desired static pods, terminating the removed
 // ones that have not finished yet, and mirrors the mirror pods in the API. prune means that all
 // sources have been seen, so any other mirror pod is an orphan. The Manager retains the slices.
 func (m *Manager) Set(static, terminating, mirrors []*v1.Pod, prune bool) {
@@ -207,6 +207,7 @@ func (m *Manager) attempt(ctx context.Context, a *action, p *progress) time.Dura
 	if err != nil && ctx.Err() != nil {
 		return m.cfg.RetryMax // stopping
 	}
+
 	delay := m.cfg.Settle
 	if err != nil {
 		p.failures++
@@ -214,9 +215,11 @@ func (m *Manager) attempt(ctx context.Context, a *action, p *progress) time.Dura
 	} else {
 		p.failures = 0
 	}
+
 	p.done = err == nil
 	p.after = time.Now().Add(delay)
-	if transient := errors.Is(err, errNoNode) || errors.Is(err, errOutdated) || errors.Is(err, errNoClass); !transient || p.failures > maxTransientFailures {
+	transient := errors.Is(err, errNoNode) || errors.Is(err, errOutdated) || errors.Is(err, errNoClass)
+	if !transient || p.failures > maxTransientFailures {
 		m.setProblem(a.name, err)
 		m.report(a, err)
 	}
@@ -273,6 +276,7 @@ func (m *Manager) create(ctx context.Context, pod *v1.Pod) error {
 	if apierrors.IsForbidden(err) && pod.Spec.RuntimeClassName != nil {
 		return fmt.Errorf("%w: create mirror pod: %w", errNoClass, err)
 	}
+
 	if !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create mirror pod: %w", err)
 	}
@@ -286,6 +290,7 @@ func (m *Manager) create(ctx context.Context, pod *v1.Pod) error {
 	case !staticpod.IsMirror(existing):
 		return errors.New("a pod with this name exists in the API and is not a mirror pod; delete it or rename the static pod")
 	}
+
 	if err := m.remove(ctx, existing); err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// A snapshot holds the desired and the actual state.
+// A snapshot contains the desired and the actual state.
 type snapshot struct {
 	static      []*v1.Pod // desired static pods
 	terminating []*v1.Pod // removed static pods that have not finished
@@ -42,15 +42,20 @@ func plan(p *snapshot) []action {
 	var actions []action
 	for name, pod := range wanted {
 		m := mirrors[name]
-		switch old := terminating[name]; {
+		old := terminating[name]
+		switch {
 		case m == nil && old == nil:
 			actions = append(actions, action{name: name, create: pod})
-		case m == nil || m.DeletionTimestamp == nil && staticpod.Mirrors(m, pod):
-		case old != nil && m.DeletionTimestamp == nil && staticpod.Mirrors(m, old):
+		case m == nil: // the mirror pod is created once the old version has finished
+		case m.DeletionTimestamp != nil:
+			actions = append(actions, action{name: name, remove: m})
+		case staticpod.Mirrors(m, pod): // up to date
+		case old != nil && staticpod.Mirrors(m, old): // shows the old version until that has finished
 		default:
 			actions = append(actions, action{name: name, remove: m})
 		}
 	}
+
 	for name, m := range mirrors {
 		if wanted[name] == nil && terminating[name] == nil && p.prune {
 			actions = append(actions, action{name: name, remove: m})
