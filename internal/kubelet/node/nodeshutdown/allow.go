@@ -36,7 +36,8 @@ func (l *Logind) Allow(ctx context.Context, wait time.Duration) error {
 	ticker := time.NewTicker(reloadPollInterval)
 	defer ticker.Stop()
 	for range reloadPolls {
-		if current, err = l.wait(ctx); err != nil || current >= wait {
+		current, err = l.wait(ctx)
+		if err != nil || current >= wait {
 			return err
 		}
 		select {

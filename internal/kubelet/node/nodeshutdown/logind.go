@@ -97,6 +97,7 @@ func (l *Logind) Watch(ctx context.Context) (<-chan bool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("watch logind: %w", err)
 	}
+
 	var down bool
 	if err := l.property(ctx, "PreparingForShutdown", &down); err != nil {
 		return nil, err
@@ -111,7 +112,8 @@ func (l *Logind) Watch(ctx context.Context) (<-chan bool, error) {
 			case changes <- down:
 			}
 			var ok bool
-			if down, ok = next(signals); !ok {
+			down, ok = next(signals)
+			if !ok {
 				return
 			}
 		}

@@ -1,7 +1,7 @@
 // Package nodeshutdown implements graceful node shutdown: it terminates pods in order before the
 // host powers off or reboots.
 //
-// The [Manager] holds a delay inhibitor from systemd-logind. When logind announces a shutdown, the
+// The [Manager] acquires a delay inhibitor from systemd-logind. When logind announces a shutdown, the
 // manager terminates the pods and releases the inhibitor once they have stopped or their time is
 // up. It also emits an event about the Node and records when the shutdown started and ended. As
 // upstream, pods are grouped by priority and each group has its own grace period. Within a group, a
@@ -90,7 +90,7 @@ type Manager struct {
 	cfg     Config
 	metrics *metrics
 
-	release     func() error // releases the inhibitor, if one is held; owned by Run
+	release     func() error // releases the inhibitor, if one was acquired; owned by Run
 	termination *termination // nil unless the host is shutting down; owned by Run
 
 	mu struct {
@@ -193,6 +193,7 @@ func (m *Manager) watch(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	for {
 		select {
 		case <-ctx.Done():

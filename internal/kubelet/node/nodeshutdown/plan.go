@@ -40,7 +40,7 @@ func total(periods []Period) time.Duration {
 	return sum
 }
 
-// A group holds the pods that share a period.
+// A group contains the pods that share a period.
 type group struct {
 	Period
 	waves [][]*v1.Pod // terminated one after another

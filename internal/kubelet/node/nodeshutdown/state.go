@@ -19,7 +19,7 @@ type state struct {
 	EndTime   time.Time `json:"endTime"` // zero if the shutdown is in progress or was interrupted
 }
 
-// metrics holds upstream's graceful shutdown gauges.
+// metrics contains upstream's graceful shutdown gauges.
 type metrics struct {
 	start, end prometheus.Gauge
 }

@@ -18,6 +18,7 @@ func (m *Manager) terminatePods(ctx context.Context) (terminated []*v1.Pod) {
 		case <-m.cfg.Known:
 		}
 	}
+
 	start := time.Now()
 	m.save(state{StartTime: start})
 	defer func() {

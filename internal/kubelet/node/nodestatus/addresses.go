@@ -24,11 +24,11 @@ const (
 	lookupTimeout = 2 * time.Second // for one DNS lookup
 )
 
-// AddressConfig holds the settings that determine a node's addresses.
+// AddressConfig contains the settings that determine a node's addresses.
 type AddressConfig struct {
 	Node     string // the node's name, which is looked up in DNS
 	Hostname string // reported as Hostname; used like IPs if it is an IP address
-	// IPs holds at most one address per family, primary first. An unspecified address (0.0.0.0 or
+	// IPs contains at most one address per family, primary first. An unspecified address (0.0.0.0 or
 	// ::) selects the preferred family.
 	IPs []netip.Addr
 	// ExternalCloud leaves the addresses to the cloud controller: existing ones are left unchanged.
@@ -49,7 +49,8 @@ func ParseIPs(text string) (ips []netip.Addr, ignored []string, err error) {
 			ignored = append(ignored, field)
 		}
 	}
-	if len(ips) > 2 || len(ips) == 2 && (ips[0].Is4() == ips[1].Is4() || slices.ContainsFunc(ips, netip.Addr.IsUnspecified)) {
+	dualStack := len(ips) == 2 && ips[0].Is4() != ips[1].Is4() && !slices.ContainsFunc(ips, netip.Addr.IsUnspecified)
+	if len(ips) > 1 && !dualStack {
 		return nil, ignored, fmt.Errorf("--node-ip %q: specify a single IP, or a dual-stack pair of specific addresses", text)
 	}
 	return ips, ignored, nil
@@ -78,9 +79,13 @@ type host struct {
 
 // NewAddressFinder returns an AddressFinder for this host. It performs no I/O.
 func NewAddressFinder(cfg AddressConfig) *AddressFinder {
-	return &AddressFinder{cfg: cfg, host: host{local: interfaces, lookup: func(ctx context.Context, name string) ([]netip.Addr, error) {
-		return net.DefaultResolver.LookupNetIP(ctx, "ip", name)
-	}, route: utilnet.ResolveBindAddress}}
+	return &AddressFinder{cfg: cfg, host: host{
+		local: interfaces,
+		lookup: func(ctx context.Context, name string) ([]netip.Addr, error) {
+			return net.DefaultResolver.LookupNetIP(ctx, "ip", name)
+		},
+		route: utilnet.ResolveBindAddress,
+	}}
 }
 
 // FixedAddresses returns an AddressFinder that always reports ips, primary first. If external
@@ -124,13 +129,15 @@ func (f *AddressFinder) Find(ctx context.Context, have []v1.NodeAddress) ([]v1.N
 			return f.report(), nil
 		}
 	}
+
 	if f.specified() {
 		return f.report(f.cfg.IPs...), nil
 	}
 	if ip, err := netip.ParseAddr(f.cfg.Hostname); err == nil {
 		return f.report(ip), nil
 	}
-	ip, err := f.runtimeState(ctx)
+
+	ip, err := f.discover(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +147,8 @@ func (f *AddressFinder) Find(ctx context.Context, have []v1.NodeAddress) ([]v1.N
 func (f *AddressFinder) reportFixed() (all []v1.NodeAddress, err error) {
 	var external []netip.Addr
 	if f.external != nil {
-		if external, err = f.external(); err != nil {
+		external, err = f.external()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -190,7 +198,7 @@ func usable(ip netip.Addr, local []netip.Addr) error {
 
 // discover finds an address by the node's name, or else by the default route. The result is cached
 // for addressTTL, and for longer while discovery fails.
-func (f *AddressFinder) runtimeState(ctx context.Context) (netip.Addr, error) {
+func (f *AddressFinder) discover(ctx context.Context) (netip.Addr, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.found.IsValid() && time.Since(f.at) < addressTTL {
@@ -214,6 +222,7 @@ func (f *AddressFinder) discoverUncached(ctx context.Context) (netip.Addr, error
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("list host addresses: %w", err)
 	}
+
 	lookupCtx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	named, _ := f.host.lookup(lookupCtx, f.cfg.Node) // node names often do not resolve
@@ -230,6 +239,7 @@ func (f *AddressFinder) discoverUncached(ctx context.Context) (netip.Addr, error
 			second = ip
 		}
 	}
+
 	if second.IsValid() {
 		return second, nil
 	}
@@ -237,6 +247,7 @@ func (f *AddressFinder) discoverUncached(ctx context.Context) (netip.Addr, error
 	if preferV6 {
 		preferred = net.IPv6zero
 	}
+
 	routed, err := f.host.route(preferred)
 	if err != nil {
 		return netip.Addr{}, err

@@ -12,9 +12,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// renew renews the node's Lease every quarter of its duration until ctx is done. After a failure it
-// retries with backoff, and logs only the first one. A deleted Node gets no Lease, which the garbage
-// collector would delete again each time.
+// renew renews the node's Lease every quarter of its duration until ctx is done. After a failure it retries
+// with backoff, and logs only the first failure. A deleted Node gets no Lease, because the garbage collector
+// would delete that Lease again each time.
 func (r *Reporter) renew(ctx context.Context) {
 	var lease *coordinationv1.Lease // as last written; nil if it must be read first
 	failures := 0
@@ -80,7 +80,8 @@ func (r *Reporter) tryRenew(ctx context.Context, have *coordinationv1.Lease) (*c
 				return nil, fmt.Errorf("create lease: %w", err)
 			}
 			return created, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, fmt.Errorf("get lease: %w", err)
 		}
 	}

@@ -186,6 +186,7 @@ func (c Config) withDefaults() Config {
 	if c.State == nil {
 		c.State = NewState()
 	}
+
 	if c.Pressure == nil {
 		c.Pressure = func() []v1.NodeConditionType { return nil }
 	}
@@ -201,7 +202,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Reporter keeps one Node up to date, and publishes what it learns in its State.
+// A Reporter updates one Node, and publishes what it learns in its State.
 type Reporter struct {
 	*State
 
@@ -287,7 +288,9 @@ func (r *Reporter) reportLoop(ctx context.Context) {
 		// The margin keeps a late tick from postponing the comparison by a whole period.
 		periodic := time.Since(comparedAt) > r.cfg.StatusFrequency-period/2
 		if triggered || awaited || urgent || periodic {
-			wasReady = r.report(ctx) || wasReady // once ready, keep the slower period
+			if r.report(ctx) {
+				wasReady = true // from now on the slower period applies
+			}
 			comparedAt = time.Now()
 		}
 		if awaited {
@@ -312,6 +315,7 @@ func (r *Reporter) report(ctx context.Context) bool {
 	if ctx.Err() != nil {
 		return false
 	}
+
 	completeRefresh()
 	r.scheduleRetry(err)
 	if text := textOf(err); text != r.lastErr {
@@ -350,6 +354,7 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	if r.cfg.Local {
 		return r.reportLocally(callCtx), nil
 	}
+
 	node, err := r.getNode(callCtx)
 	if apierrors.IsNotFound(err) {
 		return false, r.handleDeletion(callCtx)
@@ -360,6 +365,7 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	if r.deleted.Swap(false) {
 		r.adopted = true // another client has created the Node again
 	}
+
 	r.syncPodCIDR(callCtx, node)
 	ready, err := r.write(callCtx, node)
 	if !apierrors.IsConflict(err) { // a concurrent change, which the next report reads
@@ -367,7 +373,7 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	}
 	if err != nil {
 		r.watched.distrust()
-		// The API responds but rejects writes. That does not keep the node from running pods.
+		// The API responds but rejects writes. That does not prevent the node from running pods.
 		r.setNode(r.withCurrentResources(node))
 		return r.notReady(nil) == nil, err
 	}
@@ -376,12 +382,15 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 
 // write updates the metadata, taints and status of node in the API, and returns whether it is ready.
 func (r *Reporter) write(ctx context.Context, node *v1.Node) (ready bool, err error) {
-	if node, err = r.reconcileMetadata(ctx, node); err != nil {
+	node, err = r.reconcileMetadata(ctx, node)
+	if err != nil {
 		return false, err
 	}
-	if node, err = r.taint(ctx, node); err != nil {
+	node, err = r.taint(ctx, node)
+	if err != nil {
 		return false, err
 	}
+
 	desired := node.DeepCopy()
 	reasons := r.fill(ctx, desired)
 	changed := !sameStatus(&node.Status, &desired.Status) && !r.lastWrite.repeats(node, desired)
@@ -389,6 +398,7 @@ func (r *Reporter) write(ctx context.Context, node *v1.Node) (ready bool, err er
 		r.setNode(node)
 		return isReady(node), nil
 	}
+
 	data, err := statusPatch(node, desired)
 	if err != nil {
 		return false, fmt.Errorf("compute the status patch: %w", err)
@@ -534,7 +544,9 @@ func (r *Reporter) fill(ctx context.Context, node *v1.Node) []string {
 		r.rebootReported = true
 		r.cfg.Events.Eventf(r.reference(), v1.EventTypeWarning, "Rebooted", "Node %s has been rebooted, boot id: %s", r.cfg.Node, f.info.BootID)
 	}
-	if text := textOf(errors.Join(errMachine, errAddresses, errImages)); text != r.lastPartialErr && ctx.Err() == nil {
+
+	text := textOf(errors.Join(errMachine, errAddresses, errImages))
+	if text != r.lastPartialErr && ctx.Err() == nil {
 		r.lastPartialErr = text
 		r.log.Warn("node status is incomplete", "err", cmp.Or(text, "recovered"))
 	}

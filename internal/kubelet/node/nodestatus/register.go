@@ -27,7 +27,7 @@ const (
 // errDeleted is the error of each report while the Node is deleted.
 var errDeleted = errors.New("the Node was deleted; restart the kubelet to register it again")
 
-// register retries until the Node exists in the API. It keeps polling the runtime meanwhile,
+// register retries until the Node exists in the API. It continues to poll the runtime meanwhile,
 // because pods that are already known may start before registration.
 func (r *Reporter) register(ctx context.Context) error {
 	pollCtx, done := context.WithCancel(ctx)
@@ -68,7 +68,7 @@ func (r *Reporter) pollPeriod() time.Duration {
 }
 
 // tryRegister adopts the existing Node, or creates it unless Registration.Never is set. Adoption
-// only reads, so a webhook or a full store that rejects writes cannot keep the node's pods from
+// only reads, so a webhook or a full store that rejects writes cannot prevent the node's pods from
 // starting.
 func (r *Reporter) tryRegister(ctx context.Context) error {
 	existing, err := r.cfg.Nodes.Get(ctx, r.cfg.Node, metav1.GetOptions{})

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// State holds what a Reporter has learned about the node. It is separate from the Reporter so that
+// State contains what a Reporter has learned about the node. It is separate from the Reporter so that
 // the components on which the Reporter depends can read it too. It is safe for concurrent use.
 type State struct {
 	trigger    notify.Signal // wakes the Reporter

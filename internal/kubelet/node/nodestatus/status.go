@@ -18,7 +18,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// facts holds the inputs of a node status.
+// facts contains the inputs of a node status.
 type facts struct {
 	now       metav1.Time
 	capacity  v1.ResourceList // nil if it could not be read
@@ -78,12 +78,14 @@ func setResources(status *v1.NodeStatus, cfg Config, f facts) {
 	if status.Allocatable == nil {
 		status.Allocatable = v1.ResourceList{}
 	}
+
 	for name := range status.Capacity {
 		if _, has := f.capacity[name]; !has && isHugePages(name) {
 			delete(status.Capacity, name)
 			delete(status.Allocatable, name)
 		}
 	}
+
 	maps.Copy(status.Capacity, f.capacity)
 	status.Capacity[v1.ResourcePods] = *resource.NewQuantity(maxPods(cfg, f.capacity), resource.DecimalSI)
 	maps.Copy(status.Capacity, f.deviceCapacity)
@@ -91,6 +93,7 @@ func setResources(status *v1.NodeStatus, cfg Config, f facts) {
 		// Zero instead of absent shows that a device plugin owns the resource.
 		status.Capacity[v1.ResourceName(name)] = *resource.NewQuantity(0, resource.DecimalSI)
 	}
+
 	for name := range status.Allocatable {
 		if _, has := status.Capacity[name]; !has && isExtended(name) {
 			delete(status.Allocatable, name)
@@ -157,11 +160,13 @@ func allocatable(capacity, reserved, evictionReserve v1.ResourceList) v1.Resourc
 		}
 		free[name] = left
 	}
+
 	for _, list := range []v1.ResourceList{reserved, evictionReserve} {
 		for name, amount := range list {
 			subtract(name, amount)
 		}
 	}
+
 	for name, amount := range capacity {
 		if isHugePages(name) {
 			subtract(v1.ResourceMemory, amount) // huge pages are preallocated from memory
@@ -197,7 +202,7 @@ func conditions(f facts) []condition {
 	return all
 }
 
-// pressure returns one pressure condition. texts holds upstream's reason, message and event reason
+// pressure returns one pressure condition. texts contains upstream's reason, message and event reason
 // for True, followed by those for False.
 func pressure(kind v1.NodeConditionType, has []v1.NodeConditionType, texts ...string) condition {
 	status := v1.ConditionTrue
@@ -219,8 +224,8 @@ func ready(notReady []error) condition {
 	}, "NodeReady"}
 }
 
-// setCondition sets a condition, preserving its last transition time, and reports whether an event
-// is due. As upstream, none is for a new node's Ready condition.
+// setCondition sets a condition, preserving its last transition time, and reports whether an event is due. As
+// upstream, a new node's Ready condition causes no event.
 func setCondition(status *v1.NodeStatus, c v1.NodeCondition) bool {
 	i := slices.IndexFunc(status.Conditions, func(have v1.NodeCondition) bool { return have.Type == c.Type })
 	if i < 0 {
@@ -276,6 +281,7 @@ func statusPatch(node, desired *v1.Node) ([]byte, error) {
 	if replace {
 		next.Status.Addresses = node.Status.Addresses
 	}
+
 	before, err := json.Marshal(node)
 	if err != nil {
 		return nil, err
@@ -284,6 +290,7 @@ func statusPatch(node, desired *v1.Node) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	data, err := strategicpatch.CreateTwoWayMergePatch(before, after, v1.Node{})
 	if err != nil {
 		return nil, err
@@ -304,6 +311,7 @@ func statusPatch(node, desired *v1.Node) ([]byte, error) {
 		}
 		status["addresses"] = addresses
 	}
+
 	if node.UID != "" {
 		patch["metadata"] = map[string]any{"uid": node.UID}
 	}

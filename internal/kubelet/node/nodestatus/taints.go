@@ -26,7 +26,8 @@ func (r *Reporter) taint(ctx context.Context, node *v1.Node) (*v1.Node, error) {
 		return node, nil
 	}
 	desired := withPressureTaints(node.Spec.Taints, r.cfg.PressureTaints())
-	if len(desired) == len(node.Spec.Taints) && !slices.ContainsFunc(desired, func(t v1.Taint) bool { return !hasTaint(node.Spec.Taints, t) }) {
+	anyMissing := slices.ContainsFunc(desired, func(t v1.Taint) bool { return !hasTaint(node.Spec.Taints, t) })
+	if len(desired) == len(node.Spec.Taints) && !anyMissing {
 		return node, nil
 	}
 	// The resource version prevents overwriting a concurrent change to the taints.
