@@ -25,7 +25,8 @@ func (r *Runtime) RemoveContainer(ctx context.Context, id string) error {
 	}
 	err := remove()
 	if status.Code(err) == codes.FailedPrecondition {
-		switch errTask := r.deleteTask(ctx, id); {
+		errTask := r.deleteTask(ctx, id)
+		switch {
 		case errTask == nil:
 			err = remove()
 		case status.Code(errTask) != codes.Unimplemented: // the runtime is containerd

@@ -4,7 +4,7 @@
 // The only call outside CRI deletes the task that containerd leaves after a canceled start. It uses
 // containerd's own API on the same socket.
 //
-// The package holds no state, makes no decisions and runs no goroutines of its own. Each method
+// The package has no state, makes no decisions and runs no goroutines of its own. Each method
 // makes one or a few calls, with a timeout in addition to its context. All methods are safe for
 // concurrent use.
 //

@@ -201,7 +201,8 @@ func TestStopSettles(t *testing.T) {
 			}
 			lists := 0
 			defer fake.Inject(crifake.Fault{Op: test.list, Match: func(any) bool {
-				if lists++; lists == 3 {
+				lists++
+				if lists == 3 {
 					if err := test.end(); err != nil {
 						t.Error(err)
 					}

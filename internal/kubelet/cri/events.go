@@ -27,13 +27,15 @@ func (r *Runtime) Events(ctx context.Context, handle func(*runtimeapi.ContainerE
 	stream, err := r.runtime.GetContainerEvents(ctx, &runtimeapi.GetEventsRequest{})
 	for err == nil {
 		var event *runtimeapi.ContainerEventResponse
-		if event, err = stream.Recv(); err == nil {
+		event, err = stream.Recv()
+		if err == nil {
 			received = true
 			handle(event)
 		}
 	}
+	declined := errors.Is(err, io.EOF) && !received && time.Since(opened) < declineWindow
 	switch {
-	case status.Code(err) == codes.Unimplemented, errors.Is(err, io.EOF) && !received && time.Since(opened) < declineWindow:
+	case status.Code(err) == codes.Unimplemented, declined:
 		return fmt.Errorf("container events: %w", ErrNoEvents)
 	case errors.Is(err, io.EOF):
 		return errors.New("container events: the runtime closed the stream")

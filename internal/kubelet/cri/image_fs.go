@@ -7,7 +7,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// ImageFS returns the filesystems that hold images and writable layers, with the runtime's usage of
+// ImageFS returns the filesystems that contain images and writable layers, with the runtime's usage of
 // them.
 func (r *Runtime) ImageFS(ctx context.Context) (*runtimeapi.ImageFsInfoResponse, error) {
 	ctx, cancel := r.deadline(ctx)

@@ -35,7 +35,8 @@ func (r *Runtime) Inspect(ctx context.Context, uid types.UID) (*observed.Status,
 	got.IPs = podIPs(got.ReadySandbox())
 	if len(got.Containers) > 0 {
 		var err error
-		if got.Runtime, err = r.runtimeName(ctx); err != nil {
+		got.Runtime, err = r.runtimeName(ctx)
+		if err != nil {
 			return nil, fmt.Errorf("inspect pod %s: %w", uid, err)
 		}
 	}
@@ -49,17 +50,21 @@ func (r *Runtime) inspectSandboxes(ctx context.Context, to *observed.Status) err
 	if err != nil {
 		return fmt.Errorf("list sandboxes: %w", translate(err))
 	}
+
 	for _, s := range list.GetItems() {
 		got, err := r.runtime.PodSandboxStatus(ctx, &runtimeapi.PodSandboxStatusRequest{PodSandboxId: s.GetId()})
-		if err := translate(err); errors.Is(err, ErrNotFound) {
+		err = translate(err)
+		if errors.Is(err, ErrNotFound) {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return fmt.Errorf("inspect sandbox %q: %w", s.GetId(), err)
 		}
 		to.Sandboxes = append(to.Sandboxes, got.GetStatus())
 		to.Name = cmp.Or(to.Name, s.GetLabels()[runtimelabels.PodName])
 		to.Namespace = cmp.Or(to.Namespace, s.GetLabels()[runtimelabels.PodNamespace])
 	}
+
 	slices.SortFunc(to.Sandboxes, func(a, b *runtimeapi.PodSandboxStatus) int {
 		return newestFirst(a.GetMetadata().GetAttempt(), b.GetMetadata().GetAttempt(), timeOf(a.GetCreatedAt()), timeOf(b.GetCreatedAt()))
 	})
@@ -73,11 +78,14 @@ func (r *Runtime) inspectContainers(ctx context.Context, to *observed.Status) er
 	if err != nil {
 		return fmt.Errorf("list containers: %w", translate(err))
 	}
+
 	for _, c := range list.GetContainers() {
 		got, err := r.runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: c.GetId()})
-		if err := translate(err); errors.Is(err, ErrNotFound) {
+		err = translate(err)
+		if errors.Is(err, ErrNotFound) {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return fmt.Errorf("inspect container %q: %w", c.GetId(), err)
 		}
 		status := r.containerStatus(got.GetStatus())
@@ -86,6 +94,7 @@ func (r *Runtime) inspectContainers(ctx context.Context, to *observed.Status) er
 		to.Name = cmp.Or(to.Name, c.GetLabels()[runtimelabels.PodName])
 		to.Namespace = cmp.Or(to.Namespace, c.GetLabels()[runtimelabels.PodNamespace])
 	}
+
 	slices.SortFunc(to.Containers, func(a, b observed.ContainerStatus) int {
 		return cmp.Or(newestFirst(a.RestartCount, b.RestartCount, a.CreatedAt, b.CreatedAt), cmp.Compare(a.Name, b.Name))
 	})
@@ -130,10 +139,10 @@ func (r *Runtime) preStop(c *runtimeapi.ContainerStatus) (hook *v1.LifecycleHand
 	if !ok {
 		return nil, nil
 	}
-	err := errors.Join(
-		json.Unmarshal([]byte(annotation), &hook),
-		json.Unmarshal([]byte(cmp.Or(c.GetAnnotations()[runtimelabels.ContainerPorts], "null")), &ports),
-	)
+	err := json.Unmarshal([]byte(annotation), &hook)
+	if text := c.GetAnnotations()[runtimelabels.ContainerPorts]; err == nil && text != "" {
+		err = json.Unmarshal([]byte(text), &ports)
+	}
 	if err != nil {
 		r.log.Warn("cannot decode the container's recorded preStop hook", "container", c.GetId(), "err", err)
 		return nil, nil

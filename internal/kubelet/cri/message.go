@@ -45,7 +45,8 @@ func ownMessage(c *runtimeapi.ContainerStatus) string {
 	policy := corev1.TerminationMessagePolicy(c.GetAnnotations()[runtimelabels.TerminationPolicy])
 	// A container that did not start wrote no log.
 	started := c.GetReason() != "ContainerCannotRun" && c.GetReason() != "StartError"
-	if text != "" || policy != corev1.TerminationMessageFallbackToLogsOnError || c.GetExitCode() == 0 || !started {
+	fallBackToLog := policy == corev1.TerminationMessageFallbackToLogsOnError && c.GetExitCode() != 0 && started
+	if text != "" || !fallBackToLog {
 		return text
 	}
 	text, err = logTail(c.GetLogPath())

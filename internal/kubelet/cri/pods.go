@@ -49,6 +49,7 @@ func join(sandboxes []*runtimeapi.PodSandbox, containers []*runtimeapi.Container
 		}
 		return pods[uid]
 	}
+
 	for _, s := range sandboxes {
 		if p := owner(s.GetLabels()); p != nil {
 			p.Source = s.GetAnnotations()[staticpod.SourceAnnotation]
@@ -60,6 +61,7 @@ func join(sandboxes []*runtimeapi.PodSandbox, containers []*runtimeapi.Container
 			})
 		}
 	}
+
 	for _, c := range containers {
 		if p := owner(c.GetLabels()); p != nil {
 			p.Containers = append(p.Containers, observed.Container{
@@ -72,6 +74,7 @@ func join(sandboxes []*runtimeapi.PodSandbox, containers []*runtimeapi.Container
 			})
 		}
 	}
+
 	all := make([]observed.Pod, 0, len(pods))
 	for _, p := range pods {
 		slices.SortFunc(p.Sandboxes, func(a, b observed.Sandbox) int {

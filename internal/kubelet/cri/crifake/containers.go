@@ -33,7 +33,7 @@ type container struct {
 // A Program is the behaviour of the containers with a given name.
 type Program struct {
 	Exit        *Exit  // exit immediately; if nil, run until stopped or until Fake.Exit
-	IgnoresTerm bool   // keep running until the grace period expires
+	IgnoresTerm bool   // run until the grace period expires
 	Output      string // written to the log at start
 	StartError  string // if set, the start fails with this message
 	Memory      uint64 // memory usage in bytes
@@ -123,6 +123,7 @@ func (c *container) statusLocked() *runtimeapi.ContainerStatus {
 	if !c.startedAt.IsZero() {
 		s.StartedAt = c.startedAt.UnixNano()
 	}
+
 	if !c.finishedAt.IsZero() {
 		s.FinishedAt = c.finishedAt.UnixNano()
 		s.ExitCode = c.exit.Code
@@ -182,11 +183,13 @@ func (s *runtimeService) CreateContainer(_ context.Context, req *runtimeapi.Crea
 	if config.GetMetadata() == nil {
 		return nil, status.Error(codes.InvalidArgument, "container config has no metadata")
 	}
+
 	for _, other := range f.containersOfLocked(box.id) {
 		if proto.Equal(other.config.GetMetadata(), config.GetMetadata()) {
 			return nil, status.Errorf(codes.Unknown, "name of container %s attempt %d is reserved for %q", config.GetMetadata().GetName(), config.GetMetadata().GetAttempt(), other.id)
 		}
 	}
+
 	image := f.imageLocked(config.GetImage().GetImage())
 	if image == nil {
 		return nil, status.Errorf(codes.NotFound, "image %q: not found", config.GetImage().GetImage())
@@ -221,6 +224,7 @@ func (s *runtimeService) StartContainer(_ context.Context, req *runtimeapi.Start
 	if !f.sandboxes[c.sandboxID].ready {
 		return nil, status.Errorf(codes.Unknown, "sandbox %q is not running", c.sandboxID)
 	}
+
 	program := f.programs[c.config.GetMetadata().GetName()]
 	if program.StartError != "" {
 		c.finishedAt = f.nowLocked()
@@ -231,6 +235,7 @@ func (s *runtimeService) StartContainer(_ context.Context, req *runtimeapi.Start
 	if err := c.writeLog(program.Output); err != nil {
 		return nil, status.Error(codes.Unknown, err.Error())
 	}
+
 	c.startedAt = f.nowLocked()
 	f.emitLocked(runtimeapi.ContainerEventType_CONTAINER_STARTED_EVENT, c.id, c.sandboxID)
 	if program.Exit != nil {

@@ -83,7 +83,8 @@ func Start(t testing.TB) *Fake {
 	f.feed.on = true
 	f.serve()
 	reconnect := backoff.DefaultConfig
-	reconnect.BaseDelay, reconnect.MaxDelay = reconnect.BaseDelay/100, reconnect.BaseDelay/10
+	reconnect.BaseDelay = 10 * time.Millisecond
+	reconnect.MaxDelay = 100 * time.Millisecond
 	conn, err := grpc.NewClient("passthrough:///crifake",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(f.dial),
@@ -129,7 +130,7 @@ func (f *Fake) AddHandler(name string) {
 }
 
 // Stop simulates killing the runtime's daemon: connections and event streams break and calls fail,
-// but containers keep running.
+// but containers continue to run.
 func (f *Fake) Stop() {
 	f.serving.Lock()
 	defer f.serving.Unlock()

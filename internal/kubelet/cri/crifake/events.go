@@ -67,8 +67,8 @@ func (f *feed) sendLocked(event *runtimeapi.ContainerEventResponse) {
 	}
 }
 
-// emitLocked sends an event for a sandbox or container, with the current status of its pod. f.mu
-// must be held.
+// emitLocked sends an event for a sandbox or container, with the current status of its pod. The caller must
+// have locked f.mu.
 func (f *Fake) emitLocked(kind runtimeapi.ContainerEventType, id, sandboxID string) {
 	f.feed.mu.Lock()
 	defer f.feed.mu.Unlock()

@@ -22,7 +22,7 @@ type Fault struct {
 	Err   error              // returned to the caller; a non-status error gets the code Unknown
 }
 
-// faults holds the active faults and the call history.
+// faults contains the active faults and the call history.
 type faults struct {
 	mu      sync.Mutex // guards the fields below
 	active  []*Fault
@@ -86,7 +86,10 @@ func (f *faults) find(op string, req any) (fault Fault, changed <-chan struct{},
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i, a := range f.active {
-		if a.Op != op || a.Match != nil && !a.Match(req) {
+		if a.Op != op {
+			continue
+		}
+		if a.Match != nil && !a.Match(req) {
 			continue
 		}
 		fault = *a

@@ -111,11 +111,13 @@ func (s *runtimeService) RunPodSandbox(_ context.Context, req *runtimeapi.RunPod
 	if h := req.GetRuntimeHandler(); !slices.Contains(f.handlers, h) {
 		return nil, status.Errorf(codes.Unknown, "no runtime for %q is configured", h)
 	}
+
 	for _, other := range f.sandboxes {
 		if proto.Equal(other.config.GetMetadata(), meta) {
 			return nil, status.Errorf(codes.Unknown, "name of sandbox %s/%s attempt %d is reserved for %q", meta.GetNamespace(), meta.GetName(), meta.GetAttempt(), other.id)
 		}
 	}
+
 	box := &sandbox{
 		id:        f.newIDLocked("sandbox"),
 		config:    proto.CloneOf(req.GetConfig()),

@@ -22,7 +22,7 @@ const stampFormat = "2006-01-02T15:04:05.000000000Z07:00"
 // silently.
 const checkPeriod = time.Second
 
-// settleTime is how long a follower keeps reading a file after it was replaced. A runtime creates
+// settleTime is how long a follower continues to read a file after it was replaced. A runtime creates
 // the new file before it has finished writing to the old one.
 const settleTime = 500 * time.Millisecond
 
@@ -120,6 +120,7 @@ func (r *reader) run(ctx context.Context) error {
 		}
 		return r.emit(r.rest) // a last line that the runtime was still writing
 	}
+
 	// inotify instances are scarce (fs.inotify.max_user_instances is often 128). Without a watch,
 	// the periodic check picks up new entries.
 	var changed chan fsnotify.Event
@@ -219,6 +220,7 @@ func (r *reader) reopen(ctx context.Context, running bool) (bool, error) {
 	} else if err != nil {
 		return false, err
 	}
+
 	latest, err := next.Stat()
 	if err != nil {
 		return false, errors.Join(err, next.Close())
@@ -236,6 +238,7 @@ func (r *reader) reopen(ctx context.Context, running bool) (bool, error) {
 		}
 		return truncated, next.Close()
 	}
+
 	if r.replaced.IsZero() {
 		r.replaced = time.Now()
 	}
@@ -245,7 +248,11 @@ func (r *reader) reopen(ctx context.Context, running bool) (bool, error) {
 	if err := r.drain(ctx); err != nil {
 		return false, errors.Join(err, next.Close())
 	}
-	if err := errors.Join(r.emit(r.rest), r.file.Close()); err != nil {
+	if err := r.emit(r.rest); err != nil {
+		return false, errors.Join(err, next.Close()) // Read closes r.file
+	}
+
+	if err := r.file.Close(); err != nil {
 		return false, errors.Join(err, next.Close())
 	}
 	r.file = next
@@ -268,6 +275,7 @@ func (r *reader) emit(line []byte) error {
 		}
 		return nil
 	}
+
 	begins := !r.open[entry.Stream]
 	r.open[entry.Stream] = entry.Partial
 	out := r.Stdout
@@ -282,6 +290,7 @@ func (r *reader) emit(line []byte) error {
 			return err
 		}
 	}
+
 	if err := r.write(out, entry.Text); err != nil {
 		return err
 	}
@@ -300,7 +309,8 @@ func (r *reader) write(out io.Writer, text []byte) error {
 		return err
 	}
 	if r.left >= 0 {
-		if r.left -= int64(n); r.left == 0 {
+		r.left -= int64(n)
+		if r.left == 0 {
 			return errLimit
 		}
 	}

@@ -41,7 +41,8 @@ func tailStart(f io.ReaderAt, size, n int64) (int64, error) {
 				return 0, err
 			}
 			if done {
-				if lines++; lines > n {
+				lines++
+				if lines > n {
 					return next, nil
 				}
 			}
@@ -49,6 +50,7 @@ func tailStart(f io.ReaderAt, size, n int64) (int64, error) {
 		}
 		right = left
 	}
+
 	if next > 0 { // the first entry of the file
 		done, err := endsLine(f, 0, next == size)
 		if err != nil {

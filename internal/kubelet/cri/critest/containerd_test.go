@@ -84,7 +84,8 @@ func startContainerd(t *testing.T, name, bin, extra string) subject {
 	number := slices.Index([]string{"bundled", "debian"}, name)
 	runc, err := exec.LookPath(filepath.Join(bin, "runc"))
 	if err != nil {
-		if runc, err = exec.LookPath("runc"); err != nil {
+		runc, err = exec.LookPath("runc")
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -95,7 +96,10 @@ func startContainerd(t *testing.T, name, bin, extra string) subject {
 			filepath.Join(root, "root"), state, socket, pauseImage, filepath.Join(extra, "cni"), conf, runc),
 		filepath.Join(conf, "10-test.conflist"): fmt.Sprintf(conflistText, bridge, filepath.Join(state, "leases"), number),
 	} {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o600)); err != nil {
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -66,7 +66,8 @@ func testImagesInUse(t *testing.T, s subject) {
 		t.Fatal(err)
 	}
 	pause, err := s.Image(t.Context(), s.pause)
-	if err != nil || sandbox != s.pause && !pause.GetPinned() {
+	protected := sandbox == s.pause || pause.GetPinned()
+	if err != nil || !protected {
 		t.Errorf("the sandbox image is %q, and %v, %v is not pinned", sandbox, pause, err)
 	}
 }

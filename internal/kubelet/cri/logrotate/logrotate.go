@@ -1,7 +1,7 @@
 // Package logrotate bounds the logs of running containers. It renames a log that has grown too
 // large, makes the runtime reopen it, compresses older files and deletes the oldest.
 //
-// No line is lost: the runtime keeps writing to the renamed file until it reopens the log, and a
+// No line is lost: the runtime continues to write to the renamed file until it reopens the log, and a
 // rotation that was interrupted between those steps is completed by the next check.
 //
 // Run checks the log sizes once per interval, using up to Policy.Workers goroutines that exit at
@@ -137,11 +137,13 @@ func (r *Rotator) rotate(ctx context.Context, id, path string) error {
 			return err
 		}
 	}
+
 	for _, name := range compress {
 		if err := r.cfg.Writer.CompressLog(name); err != nil {
 			return fmt.Errorf("compress %s: %w", name, err)
 		}
 	}
+
 	name := nextName(path, rotated, time.Now())
 	if err := r.cfg.Writer.RenameLog(path, name); err != nil {
 		return err
