@@ -37,7 +37,7 @@ var subresources = []struct {
 // GetRequestAttributes.
 func attributes(method, path string) (verb string, need []string) {
 	for _, row := range subresources {
-		if below, ok := strings.CutPrefix(path, row.path); ok && (below == "" || below[0] == '/') {
+		if path == row.path || strings.HasPrefix(path, row.path+"/") {
 			return verbs[method], row.need
 		}
 	}

@@ -43,7 +43,8 @@ func TestTooManyConnections(t *testing.T) {
 	c := &conns{open: map[*conn]struct{}{}}
 	var last *conn
 	for i := range maxConnections {
-		if last = c.add(nopConn{}); last == nil {
+		last = c.add(nopConn{})
+		if last == nil {
 			t.Fatalf("connection %d was rejected", i)
 		}
 	}

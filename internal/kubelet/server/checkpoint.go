@@ -28,6 +28,7 @@ func (s *Server) serveCheckpoint(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusNotFound) // as upstream
 		return
 	}
+
 	target, ok := s.find(w, r)
 	if !ok {
 		return
@@ -36,10 +37,12 @@ func (s *Server) serveCheckpoint(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
+
 	// The file name follows upstream.
 	file := filepath.Join(s.cfg.CheckpointDir, fmt.Sprintf("checkpoint-%s_%s-%s-%s.tar",
 		target.pod.Name, target.pod.Namespace, target.container, time.Now().Format(time.RFC3339)))
-	if err = os.MkdirAll(s.cfg.CheckpointDir, 0o700); err == nil {
+	err = os.MkdirAll(s.cfg.CheckpointDir, 0o700)
+	if err == nil {
 		err = s.cfg.Checkpoints.CheckpointContainer(r.Context(), id, file, timeout)
 	}
 	if err != nil {

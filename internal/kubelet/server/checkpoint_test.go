@@ -87,7 +87,8 @@ func FuzzCheckpointTimeout(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, given string) {
 		got, err := checkpointTimeout([]string{given})
-		if got < 0 || got > maxCheckpoint || err != nil && got != 0 {
+		valueWithError := err != nil && got != 0
+		if got < 0 || got > maxCheckpoint || valueWithError {
 			t.Errorf("checkpointTimeout(%q) = %s, %v, want 0 to %s", given, got, err, maxCheckpoint)
 		}
 	})

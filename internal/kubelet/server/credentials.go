@@ -47,10 +47,15 @@ func splitProtocols(lists []string) (token string, others []string) {
 				continue
 			}
 			text, err := base64.RawURLEncoding.DecodeString(encoded)
-			bad = bad || err != nil || token != "" || len(text) == 0 || slices.ContainsFunc(text, func(c byte) bool { return c <= ' ' || c > '~' })
+			printable := !slices.ContainsFunc(text, func(c byte) bool { return c <= ' ' || c > '~' })
+			valid := err == nil && len(text) > 0 && printable
+			if !valid || token != "" {
+				bad = true
+			}
 			token = string(text)
 		}
 	}
+
 	if bad || len(others) == 0 {
 		return "", others
 	}

@@ -127,7 +127,9 @@ func FuzzAccept(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, accept string) {
 		ver, text, ok := acceptedPage(accept, "Statusz")
-		if ok != (text || ver != "") || text && ver != "" {
+		either := text || ver != ""
+		both := text && ver != ""
+		if ok != either || both {
 			t.Errorf("acceptedPage(%q) = %q, %t, %t", accept, ver, text, ok)
 		}
 	})
@@ -151,7 +153,10 @@ func TestAllocatedPods(t *testing.T) {
 	} {
 		code, body := r.get(path)
 		var pod v1.Pod
-		if err := json.Unmarshal([]byte(body), &pod); code != want || code == http.StatusOK && (err != nil || pod.Name != "web" || pod.Kind != "Pod") {
+		err := json.Unmarshal([]byte(body), &pod)
+		isWeb := err == nil && pod.Name == "web" && pod.Kind == "Pod"
+		wrongBody := code == http.StatusOK && !isWeb
+		if code != want || wrongBody {
 			t.Errorf("GET %s = %d %q, want %d", path, code, body, want)
 		}
 	}

@@ -10,7 +10,8 @@ import (
 // returning it, because the health port is unauthenticated.
 func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	alwaysHealthy := func() error { return nil }
-	checks := append([]Check{{"ping", alwaysHealthy}, {"log", alwaysHealthy}}, s.cfg.Checks...) // logging is unbuffered and cannot fall behind
+	// The check "log" always passes, because logging is unbuffered and cannot fall behind.
+	checks := append([]Check{{"ping", alwaysHealthy}, {"log", alwaysHealthy}}, s.cfg.Checks...)
 	if name := r.PathValue("check"); name != "" {
 		checks = named(checks, name)
 		if len(checks) == 0 {
@@ -18,6 +19,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	var report strings.Builder
 	healthy := true
 	for _, check := range checks {
@@ -31,6 +33,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 		}
 		fmt.Fprintf(&report, "[+]%s ok\n", check.Name)
 	}
+
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	switch {

@@ -33,6 +33,7 @@ func logOptions(query url.Values) (*v1.PodLogOptions, error) {
 	} else if tail != "" {
 		opts.TailLines = d.number("tail")
 	}
+
 	stream := v1.LogStreamAll
 	if query.Has("stream") {
 		stream = query.Get("stream")

@@ -54,6 +54,7 @@ func parseLogQuery(values url.Values) (logQuery, error) {
 			q.services = append(q.services, name)
 		}
 	}
+
 	if values.Has("query") && len(q.files)+len(q.services) == 0 {
 		errs = append(errs, errors.New("query: may not be empty"))
 	}
@@ -64,6 +65,7 @@ func parseLogQuery(values url.Values) (logQuery, error) {
 		}
 		return t
 	}
+
 	integer := func(name string) *int {
 		if values.Get(name) == "" {
 			return nil
@@ -74,7 +76,11 @@ func parseLogQuery(values url.Values) (logQuery, error) {
 		}
 		return &n
 	}
-	q.since, q.until, q.boot, q.tailLines = instant("sinceTime"), instant("untilTime"), integer("boot"), integer("tailLines")
+
+	q.since = instant("sinceTime")
+	q.until = instant("untilTime")
+	q.boot = integer("boot")
+	q.tailLines = integer("tailLines")
 	return q, errors.Join(errs...)
 }
 
@@ -139,6 +145,7 @@ func (s *Server) serveLogQuery(w http.ResponseWriter, r *http.Request, logs fs.F
 		http.Error(w, err.Error(), http.StatusNotAcceptable)
 		return
 	}
+
 	if len(q.files) == 1 {
 		name := path.Join(".", strings.ReplaceAll(q.files[0], `\`, "/"))
 		if info, err := fs.Stat(logs, name); err != nil || info.IsDir() {
@@ -148,6 +155,7 @@ func (s *Server) serveLogQuery(w http.ResponseWriter, r *http.Request, logs fs.F
 		http.ServeFileFS(w, r, logs, name)
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), logQueryTimeout)
 	defer cancel()
 	w.Header().Set("Content-Type", "text/plain;charset=UTF-8")
@@ -170,11 +178,15 @@ func (s *Server) writeServiceLogs(ctx context.Context, w io.Writer, q *logQuery,
 			others = append(others, name)
 		}
 	}
+
 	if len(units) > 0 {
 		cmd := s.journalctl(ctx, slices.Concat([]string{"--utc", "--no-pager", "--output=short-precise"}, q.filters(), units)...)
 		cmd.Stdout = w
 		cmd.Stderr = w
-		if err := cmd.Run(); err != nil && (cmd.ProcessState == nil || ctx.Err() != nil) { // otherwise journalctl has given the reason
+		err := cmd.Run()
+		// A journalctl that ran and exited by itself has already written the reason for its failure.
+		explained := cmd.ProcessState != nil && ctx.Err() == nil
+		if err != nil && !explained {
 			fmt.Fprintf(w, "\nerror: journal output not available: %v\n", err)
 		}
 	}
@@ -182,6 +194,7 @@ func (s *Server) writeServiceLogs(ctx context.Context, w io.Writer, q *logQuery,
 		fmt.Fprintf(w, "\noptions present and query resolved to log files for %v\ntry without specifying options\n", others)
 		return
 	}
+
 	for _, name := range others {
 		switch err := copyServiceLog(w, logs, name); {
 		case errors.Is(err, fs.ErrNotExist):
@@ -205,7 +218,8 @@ func (s *Server) journalctl(ctx context.Context, args ...string) *exec.Cmd {
 func copyServiceLog(w io.Writer, logs fs.FS, service string) error {
 	for _, name := range []string{service, service + ".log", service + "/" + service + ".log"} {
 		info, err := fs.Stat(logs, name)
-		if errors.Is(err, fs.ErrNotExist) || err == nil && info.IsDir() {
+		isDir := err == nil && info.IsDir()
+		if isDir || errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		f, err := logs.Open(name)

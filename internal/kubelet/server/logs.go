@@ -29,6 +29,7 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusUnprocessableEntity)
 		return
 	}
+
 	target, ok := s.find(w, r)
 	if !ok {
 		return
@@ -38,6 +39,7 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	dir, err := os.OpenRoot(s.cfg.LogDir)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -50,13 +52,15 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("container %q has no log file in the pod logs directory", target.container), http.StatusInternalServerError)
 		return
 	}
+
 	out := &logWriter{ResponseWriter: w}
-	err = crilog.Read(r.Context(), s.readOptions(target, container, opts, out, func() (*os.File, error) { return dir.Open(name) }))
+	open := func() (*os.File, error) { return dir.Open(name) }
+	err = crilog.Read(r.Context(), s.readOptions(target, container, opts, out, open))
 	switch {
 	case err == nil || errors.Is(err, context.Canceled):
-	case errors.Is(err, fs.ErrNotExist) && !out.startTime:
+	case errors.Is(err, fs.ErrNotExist) && !out.started:
 		http.Error(w, fmt.Sprintf("container %q in pod %q has no log", target.container, target.pod.Name), http.StatusNotFound)
-	case !out.startTime:
+	case !out.started:
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 	default:
 		s.log.Debug("log stream was interrupted", "container", container.ID, "err", err)
@@ -104,10 +108,12 @@ func instance(t target, previous bool) (*observed.ContainerStatus, error) {
 	var started []*observed.ContainerStatus // newest first
 	for i := range t.status.Containers {
 		c := &t.status.Containers[i]
-		if c.Name == t.container && (c.State == observed.Running || c.State == observed.Exited) {
+		hasStarted := c.State == observed.Running || c.State == observed.Exited
+		if c.Name == t.container && hasStarted {
 			started = append(started, c)
 		}
 	}
+
 	if previous {
 		// While a container waits to restart, its newest instance is the previous one.
 		last := 1
@@ -141,13 +147,13 @@ func waiting(pod *v1.Pod, name string) (isWaiting bool, why string) {
 // logWriter is a ResponseWriter that tracks whether the response has started.
 type logWriter struct {
 	http.ResponseWriter
-	startTime bool
+	started bool
 }
 
 // Write implements http.ResponseWriter. It disables content sniffing, because logs are always text.
 func (w *logWriter) Write(p []byte) (int, error) {
-	if !w.startTime {
-		w.startTime = true
+	if !w.started {
+		w.started = true
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 	}

@@ -149,7 +149,9 @@ func FuzzLogOptions(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if opts.TailLines != nil && *opts.TailLines < 0 || opts.LimitBytes != nil && *opts.LimitBytes < 1 {
+		badTail := opts.TailLines != nil && *opts.TailLines < 0
+		badLimit := opts.LimitBytes != nil && *opts.LimitBytes < 1
+		if badTail || badLimit {
 			t.Errorf("%q gave %+v", raw, opts)
 		}
 	})

@@ -20,7 +20,7 @@ func serveMetrics(from prometheus.Gatherer) http.HandlerFunc {
 	}).ServeHTTP
 }
 
-// metrics counts requests under upstream's names. The path label holds only known prefixes, so that
+// metrics counts requests under upstream's names. The path label contains only known prefixes, so that
 // clients cannot create series.
 type metrics struct {
 	requests   *prometheus.CounterVec

@@ -33,7 +33,9 @@ func (s *Server) serveAllocatedPods(w http.ResponseWriter, _ *http.Request) {
 // serveAllocatedPod handles /allocatedPods for a single pod.
 func (s *Server) serveAllocatedPod(w http.ResponseWriter, r *http.Request) {
 	pod, ok := s.cfg.Pods.PodByName(r.PathValue("namespace"), r.PathValue("pod"))
-	if uid := types.UID(r.PathValue("uid")); !ok || !allocated(pod) || uid != "" && uid != pod.UID {
+	uid := types.UID(r.PathValue("uid"))
+	otherInstance := ok && uid != "" && uid != pod.UID
+	if !ok || otherInstance || !allocated(pod) {
 		http.Error(w, "pod not found", http.StatusNotFound)
 		return
 	}
@@ -42,7 +44,7 @@ func (s *Server) serveAllocatedPod(w http.ResponseWriter, r *http.Request) {
 	s.writeJSON(w, one)
 }
 
-// allocated reports whether a pod holds node resources. Rejected and terminated pods do not.
+// allocated reports whether a pod uses node resources. Rejected and terminated pods do not.
 func allocated(pod *v1.Pod) bool {
 	return pod.Status.Phase != v1.PodFailed && pod.Status.Phase != v1.PodSucceeded
 }

@@ -19,11 +19,13 @@ func (s *Server) servePortForward(w http.ResponseWriter, r *http.Request) {
 	var ports []int32
 	if wsstream.IsWebSocketRequest(r) && !tunnel {
 		var err error
-		if ports, err = portsOf(r.URL.Query()["port"]); err != nil {
+		ports, err = portsOf(r.URL.Query()["port"])
+		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
 	}
+
 	target, ok := s.find(w, r)
 	if !ok {
 		return
@@ -33,11 +35,13 @@ func (s *Server) servePortForward(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("pod %q has no running sandbox", target.pod.Name), http.StatusNotFound)
 		return
 	}
+
 	url, err := s.cfg.Runtime.PortForward(r.Context(), &runtimeapi.PortForwardRequest{PodSandboxId: sandbox.GetId(), Port: ports})
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
+
 	var via bridge
 	if tunnel {
 		via = wsbridge.Tunnel

@@ -108,6 +108,7 @@ func (s *Server) debugging() []route {
 	if s.cfg.Configuration != nil {
 		routes = append(routes, route{"/configz", getOnly, s.serveConfigz})
 	}
+
 	if s.policy.NoSystemLogs {
 		routes = append(routes, disabled("logs endpoint is disabled.", "/logs/"))
 	} else {
@@ -118,12 +119,14 @@ func (s *Server) debugging() []route {
 	} else {
 		routes = append(routes, route{"/debug/pprof/{profile...}", getOnly, serveProfile})
 	}
+
 	switch {
 	case s.policy.NoDebugFlags:
 		routes = append(routes, disabled("flags endpoint is disabled.", "/debug/flags/v"))
 	case s.cfg.SetVerbosity != nil:
 		routes = append(routes, route{"/debug/flags/v", nil, s.serveVerbosity})
 	}
+
 	if s.cfg.Flags != nil {
 		routes = append(routes, route{"/flagz", nil, s.serveFlagz})
 	}

@@ -15,6 +15,7 @@ func (s *Server) serveRun(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, `query parameter "cmd" is required`, http.StatusBadRequest)
 		return
 	}
+
 	id, ok := s.findRunning(w, r)
 	if !ok {
 		return
@@ -29,6 +30,7 @@ func (s *Server) serveRun(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
+
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	for _, part := range [][]byte{stdout, stderr} {

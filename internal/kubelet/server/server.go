@@ -110,7 +110,7 @@ type Config struct {
 	SystemLogs string
 	// Journalctl is the binary that reads the journal for log queries. Default: journalctl in PATH.
 	Journalctl string
-	// CheckpointDir holds container checkpoints. It is created on first use.
+	// CheckpointDir contains container checkpoints. It is created on first use.
 	CheckpointDir string
 	Checkpoints   checkpoints
 	Metrics       prometheus.Gatherer // /metrics; optional
@@ -169,11 +169,14 @@ func (s *Server) Run(ctx context.Context) error {
 		goruntime.SetBlockProfileRate(1)
 		defer goruntime.SetBlockProfileRate(0)
 	}
+
 	conns := &conns{open: map[*conn]struct{}{}}
-	api := s.httpServer(base, s.metrics.count("readwrite", s.sessions.count(s.withAuth(mux(s.routes(s.debugging())...)))))
+	apiHandler := s.withAuth(mux(s.routes(s.debugging())...))
+	api := s.httpServer(base, s.metrics.count("readwrite", s.sessions.count(apiHandler)))
 	api.TLSConfig = s.tlsConfig()
 	api.ConnState = conns.state
-	readOnly := s.httpServer(base, s.metrics.count("readonly", s.sessions.count(mux(s.routes(debuggingOff())...))))
+	readOnlyHandler := mux(s.routes(debuggingOff())...)
+	readOnly := s.httpServer(base, s.metrics.count("readonly", s.sessions.count(readOnlyHandler)))
 	servers := []*http.Server{api, readOnly}
 	failed := make(chan error, len(s.cfg.Listeners)+len(s.cfg.ReadOnly)+1) // one slot per listener
 	var wg sync.WaitGroup
@@ -181,6 +184,7 @@ func (s *Server) Run(ctx context.Context) error {
 	for _, l := range s.cfg.Listeners {
 		wg.Go(func() { failed <- api.ServeTLS(listener{l, conns}, "", "") })
 	}
+
 	for _, l := range s.cfg.ReadOnly {
 		wg.Go(func() { failed <- readOnly.Serve(listener{l, conns}) })
 	}
@@ -196,6 +200,7 @@ func (s *Server) Run(ctx context.Context) error {
 	case err = <-failed:
 		err = fmt.Errorf("serve the kubelet API: %w", err)
 	}
+
 	cancel() // ends followed logs
 	s.sessions.close()
 	grace, stop := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
@@ -205,6 +210,7 @@ func (s *Server) Run(ctx context.Context) error {
 			err = errors.Join(err, server.Close())
 		}
 	}
+
 	conns.closeAll() // hijacked connections, which Shutdown does not close
 	<-s.sessions.idle
 	wg.Wait()

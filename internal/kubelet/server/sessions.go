@@ -49,7 +49,8 @@ func (s *sessions) enter() (reason string) {
 func (s *sessions) leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.n--; s.closed && s.n == 0 {
+	s.n--
+	if s.closed && s.n == 0 {
 		close(s.idle)
 	}
 }
@@ -58,7 +59,8 @@ func (s *sessions) leave() {
 func (s *sessions) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed = true; s.n == 0 {
+	s.closed = true
+	if s.n == 0 {
 		close(s.idle)
 	}
 }
@@ -123,8 +125,8 @@ func (c *conns) state(of net.Conn, state http.ConnState) {
 	}
 }
 
-// closeIdle closes sessions that have been idle for the given time, at most a quarter of it late. A
-// negative time disables it.
+// closeIdle closes sessions that have been idle for the given duration. It may notice a session up to a
+// quarter of that duration late. A negative duration disables the timeout.
 func (c *conns) closeIdle(ctx context.Context, idle time.Duration) {
 	if idle < 0 {
 		return

@@ -57,7 +57,7 @@ func (s *Server) serveStats(w http.ResponseWriter, r *http.Request, contentType 
 	}
 }
 
-// writeGzip does not pool its compressor, which would hold a megabyte between scrapes.
+// writeGzip does not pool its compressor, which would occupy a megabyte between scrapes.
 func writeGzip(w http.ResponseWriter, data []byte) error {
 	compressor, err := gzip.NewWriterLevel(w, gzip.BestSpeed)
 	if err != nil {

@@ -59,7 +59,8 @@ func TestResourceMetricsAreNegotiated(t *testing.T) {
 		var body io.Reader = w.Body
 		if w.Header().Get("Content-Encoding") == "gzip" {
 			var err error
-			if body, err = gzip.NewReader(body); err != nil {
+			body, err = gzip.NewReader(body)
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

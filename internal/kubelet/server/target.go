@@ -39,6 +39,7 @@ func (s *Server) find(w http.ResponseWriter, r *http.Request) (target, bool) {
 		http.Error(w, fmt.Sprintf("invalid pod or container name: %s", invalid[0]), http.StatusBadRequest)
 		return target{}, false
 	}
+
 	pod, ok := s.cfg.Pods.PodByName(namespace, name)
 	if uid := types.UID(r.PathValue("uid")); ok && uid != "" && uid != pod.UID {
 		ok = false
@@ -51,6 +52,7 @@ func (s *Server) find(w http.ResponseWriter, r *http.Request) (target, bool) {
 		http.Error(w, fmt.Sprintf("container %q not found in pod %q", container, name), http.StatusNotFound)
 		return target{}, false
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), firstInspection)
 	defer cancel()
 	status, err := s.cfg.Statuses.GetNewerThan(ctx, pod.UID, time.Time{})

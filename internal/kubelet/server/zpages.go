@@ -100,7 +100,8 @@ func acceptedPage(accept, kind string) (ver string, text, ok bool) {
 		case "text/plain", "text/*", "*/*":
 			return "", true, true
 		case "application/json":
-			if params["as"] == kind && params["g"] == pageGroup && (params["v"] == "v1beta1" || params["v"] == "v1alpha1") {
+			knownVersion := params["v"] == "v1beta1" || params["v"] == "v1alpha1"
+			if params["as"] == kind && params["g"] == pageGroup && knownVersion {
 				return params["v"], false, true
 			}
 		}

@@ -49,7 +49,8 @@ func Command(w http.ResponseWriter, r *http.Request, session *url.URL, streams S
 	}
 	err = run(r.Context(), session, streams.options(channels))
 	result := statusOf(err)
-	// No deadline: a client that is behind, as with a pager, may take a missing status for success.
+	// This write has no deadline, because a client that reads slowly, as with a pager, may mistake a missing
+	// status for success.
 	message, _ := json.Marshal(result)                 // a Status always encodes
 	_, _ = channels[protocol.StreamErr].Write(message) // the client may have disconnected
 	if r.Context().Err() != nil || result.Reason == protocol.NonZeroExitCodeReason {
@@ -132,7 +133,8 @@ func newSizes(channel io.Reader) sizes {
 // Next returns nil once the channel is closed. Everything after an invalid size is discarded.
 func (s sizes) Next() *remotecommand.TerminalSize {
 	var size remotecommand.TerminalSize
-	if s.limit.N = maxSizeBytes; s.decoder.Decode(&size) != nil {
+	s.limit.N = maxSizeBytes
+	if err := s.decoder.Decode(&size); err != nil {
 		_, _ = io.Copy(io.Discard, s.limit.R)
 		return nil
 	}

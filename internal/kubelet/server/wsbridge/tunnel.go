@@ -30,7 +30,8 @@ func Tunnel(w http.ResponseWriter, r *http.Request, session *url.URL) error {
 		return reject(w, http.StatusInternalServerError, fmt.Errorf("dial the runtime: %w", err))
 	}
 	defer runtime.Close()
-	defer context.AfterFunc(r.Context(), func() { _ = runtime.Close() })()
+	stop := context.AfterFunc(r.Context(), func() { _ = runtime.Close() })
+	defer stop()
 
 	if err := upgradeRequest(r, session).Write(runtime); err != nil {
 		return reject(w, http.StatusInternalServerError, fmt.Errorf("send the upgrade request to the runtime: %w", err))
@@ -74,7 +75,8 @@ func splice(client, runtime net.Conn, fromRuntime io.Reader) {
 	var copies sync.WaitGroup
 	pump := func(to io.Writer, from io.Reader) {
 		_, _ = io.Copy(to, from)
-		_, _ = client.Close(), runtime.Close()
+		_ = client.Close()
+		_ = runtime.Close()
 	}
 	copies.Go(func() { pump(runtime, client) })
 	pump(client, fromRuntime)

@@ -215,7 +215,10 @@ func TestTunnel(t *testing.T) {
 		t.Errorf("got %q in %q, %v", got, conn.Subprotocol(), err)
 	}
 	conn, _ = dial(t, tunnel(runtime), outer)
-	if err := errors.Join(conn.Close(), <-ended); err != nil {
+	if err := conn.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-ended; err != nil {
 		t.Errorf("the client left: %v", err)
 	}
 	for want, to := range map[int]*url.URL{http.StatusForbidden: runtime, http.StatusInternalServerError: {Scheme: "http", Host: "127.0.0.1:0"}} {
