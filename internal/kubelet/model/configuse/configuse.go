@@ -96,6 +96,7 @@ func volumeReferences(pod *v1.Pod, v *v1.Volume) []reference {
 		r.asFiles = true
 		references = append(references, r)
 	}
+
 	switch {
 	case v.ConfigMap != nil:
 		add(podvolumes.RefConfigMap, v.ConfigMap.Name, v.ConfigMap.Optional, v.ConfigMap.Items)

@@ -117,6 +117,7 @@ func newFingerprint(pod *v1.Pod, c *v1.Container, get Getter, key []byte) (finge
 		mac.Write(data)
 		return hex.EncodeToString(mac.Sum(nil)[:8])
 	}
+
 	f := fingerprint{Key: digest(nil), Digests: map[string]string{}}
 	for object, data := range content {
 		f.Digests[object] = digest(data)
@@ -124,7 +125,7 @@ func newFingerprint(pod *v1.Pod, c *v1.Container, get Getter, key []byte) (finge
 	return f, nil
 }
 
-// values holds what a container gets from ConfigMaps and Secrets, by variable or by path.
+// values contains what a container gets from ConfigMaps and Secrets, by variable or by path.
 type values map[string]value
 
 type value struct {

@@ -128,7 +128,8 @@ func TestRunAsNonRoot(t *testing.T) {
 				p.Spec.SecurityContext = &v1.PodSecurityContext{RunAsNonRoot: new(true), RunAsUser: test.user}
 			})
 			_, err := testNode().Container(ContainerInput{Pod: pod, Container: &pod.Spec.Containers[0], ImageUser: test.image})
-			if test.want == "" && err != nil || test.want != "" && (err == nil || !strings.HasPrefix(err.Error(), test.want)) {
+			wrongText := err != nil && !strings.HasPrefix(err.Error(), test.want)
+			if (err == nil) != (test.want == "") || wrongText {
 				t.Errorf("got %v, want %q", err, test.want)
 			}
 		})

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 )
 
-// ContainerInput holds the inputs of a container's configuration, other than the Node.
+// ContainerInput contains the inputs of a container's configuration, other than the Node.
 type ContainerInput struct {
 	Pod        *v1.Pod
 	Container  *v1.Container
@@ -35,6 +35,7 @@ func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error)
 	if err != nil {
 		return nil, err
 	}
+
 	sc.NamespaceOptions.UsernsOptions = userNamespace(in.Users)
 	in.Env = slices.Concat(in.Allocation.Env, in.Env)
 	in.Mounts = slices.Concat(in.Allocation.Mounts, in.Mounts)
@@ -44,6 +45,7 @@ func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error)
 		sc.NamespaceOptions.Pid = runtimeapi.NamespaceMode_TARGET
 		sc.NamespaceOptions.TargetId = in.TargetID
 	}
+
 	vars := map[string]string{}
 	for _, v := range in.Env {
 		vars[v.Name] = v.Value
@@ -76,9 +78,13 @@ func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error)
 }
 
 func expandAll(list []string, vars map[string]string) []string {
+	lookup := func(name string) (string, bool) {
+		value, ok := vars[name]
+		return value, ok
+	}
 	var out []string
 	for _, s := range list {
-		out = append(out, Expand(s, func(name string) (string, bool) { v, ok := vars[name]; return v, ok }))
+		out = append(out, Expand(s, lookup))
 	}
 	return out
 }
@@ -117,6 +123,7 @@ func containerAnnotations(pod *v1.Pod, c *v1.Container, attempt int32) map[strin
 			out[runtimelabels.ContainerPorts] = encode(c.Ports)
 		}
 	}
+
 	if g := pod.Spec.TerminationGracePeriodSeconds; g != nil {
 		out[runtimelabels.PodGracePeriod] = strconv.FormatInt(*g, 10)
 	}

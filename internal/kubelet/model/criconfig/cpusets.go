@@ -5,7 +5,7 @@ import (
 	"k8s.io/utils/cpuset"
 )
 
-// CPUSets holds the CPUs on which a pod's containers run. The zero value pins nothing.
+// CPUSets lists the CPUs on which a pod's containers run. The zero value pins nothing.
 type CPUSets struct {
 	Exclusive map[string]cpuset.CPUSet // by container name
 	Shared    cpuset.CPUSet            // for the other containers

@@ -78,6 +78,7 @@ func Credentials(secrets []*v1.Secret, image string) ([]Credential, error) {
 			}}})
 		}
 	}
+
 	slices.SortStableFunc(all, func(a, b found) int {
 		return cmp.Or(cmp.Compare(len(b.key), len(a.key)), strings.Compare(a.key, b.key))
 	})
@@ -176,7 +177,8 @@ func matches(key, host, repo string) bool {
 		keyPath += "/" // team/ does not cover teammate
 	}
 	repo += "/"
-	return globHost(keyHost, host) && (strings.HasPrefix(repo, keyPath) || strings.HasPrefix(repo, trimAPIVersion(keyPath)))
+	pathMatches := strings.HasPrefix(repo, keyPath) || strings.HasPrefix(repo, trimAPIVersion(keyPath))
+	return globHost(keyHost, host) && pathMatches
 }
 
 // keyScope returns a key without its URL parts, so that a longer result is more specific.

@@ -13,7 +13,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// A Node holds the node properties that a pod's configuration depends on.
+// A Node contains the node properties that a pod's configuration depends on.
 type Node struct {
 	Name string
 	IPs  []string // primary first; status.hostIP fails if empty
@@ -135,8 +135,8 @@ func Container(pod *v1.Pod, name string) *v1.Container {
 	return nil
 }
 
-// IsSidecar reports whether an init container is restartable: one that keeps
-// running beside the regular containers.
+// IsSidecar reports whether an init container is restartable, that is, continues to run beside the regular
+// containers.
 func IsSidecar(c *v1.Container) bool {
 	return c.RestartPolicy != nil && *c.RestartPolicy == v1.ContainerRestartPolicyAlways
 }

@@ -6,7 +6,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// A DeviceAllocation holds the devices allocated to a container and the settings that their plugins
+// A DeviceAllocation contains the devices allocated to a container and the settings that their plugins
 // require.
 type DeviceAllocation struct {
 	Env         []Var // overridden by the container's own variables

@@ -19,7 +19,7 @@ const (
 	maxSearchChars = 2048
 )
 
-// DNS holds the settings of a resolv.conf.
+// DNS contains the settings of a resolv.conf.
 type DNS struct {
 	Servers  []string
 	Searches []string
@@ -42,7 +42,8 @@ func ParseResolvConf(text []byte) DNS {
 			d.Searches = nil
 			for _, s := range fields[1:] {
 				// A trailing dot is insignificant, and a lone dot is not a domain.
-				if s = strings.TrimSuffix(s, "."); s != "" {
+				s = strings.TrimSuffix(s, ".")
+				if s != "" {
 					d.Searches = append(d.Searches, s)
 				}
 			}
@@ -58,7 +59,10 @@ func mergeOptions(have, more []string) []string {
 	out := slices.Clone(have)
 	for _, o := range more {
 		name, _, _ := strings.Cut(o, ":")
-		i := slices.IndexFunc(out, func(s string) bool { n, _, _ := strings.Cut(s, ":"); return n == name })
+		i := slices.IndexFunc(out, func(s string) bool {
+			other, _, _ := strings.Cut(s, ":")
+			return other == name
+		})
 		if i >= 0 {
 			out[i] = o
 		} else {
@@ -89,6 +93,7 @@ func (n *Node) PodDNS(pod *v1.Pod) (*runtimeapi.DNSConfig, []Warning) {
 		base.Options = []string{"ndots:5"}
 	default:
 	}
+
 	if c := pod.Spec.DNSConfig; c != nil {
 		base.Servers = unique(base.Servers, c.Nameservers)
 		base.Searches = unique(base.Searches, c.Searches)
@@ -153,22 +158,24 @@ func limitDNS(d DNS) (DNS, []Warning) {
 		d.Servers = d.Servers[:maxServers]
 		warnings = append(warnings, Warning{reason.DNSConfigForming, "Nameserver limits were exceeded, some nameservers have been omitted, the applied nameserver line is: " + strings.Join(d.Servers, " ")})
 	}
-	kept := make([]string, 0, len(d.Searches))
+
+	searches := make([]string, 0, len(d.Searches))
 	chars := -1 // no space precedes the first domain
 	for _, s := range d.Searches {
 		// glibc aborts on a domain that is too long.
 		if len(s) > validation.DNS1123SubdomainMaxLength {
 			continue
 		}
-		if len(kept) == maxSearches || chars+1+len(s) > maxSearchChars {
+		if len(searches) == maxSearches || chars+1+len(s) > maxSearchChars {
 			break
 		}
-		kept = append(kept, s)
+		searches = append(searches, s)
 		chars += 1 + len(s)
 	}
-	if len(kept) < len(d.Searches) {
-		warnings = append(warnings, Warning{reason.DNSConfigForming, "Search Line limits were exceeded, some search paths have been omitted, the applied search line is: " + strings.Join(kept, " ")})
+
+	if len(searches) < len(d.Searches) {
+		warnings = append(warnings, Warning{reason.DNSConfigForming, "Search Line limits were exceeded, some search paths have been omitted, the applied search line is: " + strings.Join(searches, " ")})
 	}
-	d.Searches = kept
+	d.Searches = searches
 	return d, warnings
 }

@@ -41,6 +41,7 @@ func (n *Node) Env(pod *v1.Pod, c *v1.Container, src EnvSources) ([]Var, error) 
 			return nil, err
 		}
 	}
+
 	services := n.serviceEnv(pod, src.Services)
 	lookup := func(name string) (string, bool) {
 		if v, ok := e.value[name]; ok {
@@ -49,6 +50,7 @@ func (n *Node) Env(pod *v1.Pod, c *v1.Container, src EnvSources) ([]Var, error) 
 		v, ok := services[name]
 		return v, ok
 	}
+
 	for i := range c.Env {
 		v := &c.Env[i]
 		if v.Value != "" || v.ValueFrom == nil {
@@ -63,6 +65,7 @@ func (n *Node) Env(pod *v1.Pod, c *v1.Container, src EnvSources) ([]Var, error) 
 			e.set(v.Name, value)
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(services)) {
 		if _, ok := e.value[name]; !ok {
 			e.set(name, services[name])
@@ -116,7 +119,7 @@ func (e *env) addFrom(from *v1.EnvFromSource, src EnvSources) error {
 
 // ignoreIfOptional returns nil if err reports that an optional object is missing.
 func ignoreIfOptional(err error, optional *bool) error {
-	if optional != nil && *optional && apierrors.IsNotFound(err) {
+	if isTrue(optional) && apierrors.IsNotFound(err) {
 		return nil
 	}
 	return err
@@ -138,7 +141,7 @@ func (n *Node) valueFrom(pod *v1.Pod, c *v1.Container, from *v1.EnvVarSource, sr
 			return "", false, ignoreIfOptional(err, ref.Optional)
 		}
 		value, ok = cm.Data[ref.Key]
-		if !ok && (ref.Optional == nil || !*ref.Optional) {
+		if !ok && !isTrue(ref.Optional) {
 			return "", false, fmt.Errorf("couldn't find key %v in ConfigMap %v/%v", ref.Key, pod.Namespace, ref.Name)
 		}
 		return value, ok, nil
@@ -151,7 +154,7 @@ func (n *Node) valueFrom(pod *v1.Pod, c *v1.Container, from *v1.EnvVarSource, sr
 			return "", false, ignoreIfOptional(err, ref.Optional)
 		}
 		bytes, ok := secret.Data[ref.Key]
-		if !ok && (ref.Optional == nil || !*ref.Optional) {
+		if !ok && !isTrue(ref.Optional) {
 			return "", false, fmt.Errorf("couldn't find key %v in Secret %v/%v", ref.Key, pod.Namespace, ref.Name)
 		}
 		return string(bytes), ok, nil

@@ -82,7 +82,8 @@ func quoted(lines []string, i int, first string) (value string, last int, err er
 		text, after, ok := strings.Cut(rest, "'")
 		out.WriteString(text)
 		if ok {
-			if after = strings.TrimLeft(after, " \t"); after != "" && after[0] != '#' {
+			after = strings.TrimLeft(after, " \t")
+			if after != "" && after[0] != '#' {
 				return "", 0, fmt.Errorf("line %d: unexpected text after the closing quote", at+1)
 			}
 			return out.String(), at, nil

@@ -35,7 +35,8 @@ func TestEnvFileValue(t *testing.T) {
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			got, err := envFileValue(test.in, "A")
-			if got != test.want || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
+			wrongText := err != nil && !strings.Contains(err.Error(), test.err)
+			if got != test.want || (err == nil) != (test.err == "") || wrongText {
 				t.Errorf("got %q, %v; want %q, %q", got, err, test.want, test.err)
 			}
 		})
@@ -48,7 +49,8 @@ func FuzzEnvFileValue(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		value, err := envFileValue(s, "A")
-		if strings.Contains(value, "'") || err != nil && value != "" {
+		valueWithError := err != nil && value != ""
+		if strings.Contains(value, "'") || valueWithError {
 			t.Errorf("%q has the value %q, %v", s, value, err)
 		}
 		if err == nil && !strings.ContainsAny(s, "\r") {

@@ -241,7 +241,8 @@ func TestImage(t *testing.T) {
 	for ref, test := range tests {
 		t.Run(ref, func(t *testing.T) {
 			got, err := Image(ref)
-			if got != test.want && test.want != "" || (err != nil) != (test.want == "") {
+			wrong := test.want != "" && got != test.want
+			if wrong || (err != nil) != (test.want == "") {
 				t.Errorf("got %q and %v, want %q", got, err, test.want)
 			}
 			if got := PullPolicy(&v1.Container{Image: ref}); got != test.policy {

@@ -28,6 +28,7 @@ func SubPath(m *v1.VolumeMount, env []Var) (string, error) {
 			return "", fmt.Errorf("missing value for %q", missing)
 		}
 	}
+
 	if sub == "" {
 		return "", nil
 	}
@@ -98,7 +99,9 @@ func VolumeDevice(d *v1.VolumeDevice, hostPath string, readOnly bool) *runtimeap
 
 // readOnly reports whether a volume is read-only regardless of its mounts.
 func readOnly(v *v1.Volume) bool {
-	return kubeletWritten(v) || v.Image != nil || v.NFS != nil && v.NFS.ReadOnly || v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly
+	readOnlyNFS := v.NFS != nil && v.NFS.ReadOnly
+	readOnlyClaim := v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly
+	return kubeletWritten(v) || v.Image != nil || readOnlyNFS || readOnlyClaim
 }
 
 // kubeletWritten reports whether the kubelet writes a volume's content.

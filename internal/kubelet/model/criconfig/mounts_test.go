@@ -32,7 +32,8 @@ func TestRecursiveReadOnly(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			test.mount.Name = "v"
 			got, err := RecursiveReadOnly(&test.mount, test.can)
-			if got != test.want || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
+			wrongText := err != nil && !strings.Contains(err.Error(), test.err)
+			if got != test.want || (err == nil) != (test.err == "") || wrongText {
 				t.Errorf("got %v, %v; want %v, %q", got, err, test.want, test.err)
 			}
 		})

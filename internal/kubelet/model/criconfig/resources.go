@@ -39,6 +39,7 @@ func (n *Node) Resources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContaine
 			memory = *r.Limits.Memory()
 		}
 	}
+
 	request, ok := c.Resources.Requests[v1.ResourceCPU]
 	if !ok {
 		request = cpu
@@ -47,13 +48,13 @@ func (n *Node) Resources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContaine
 	if _, exclusive := cpus.Exclusive[c.Name]; exclusive {
 		cpu = resource.Quantity{} // its CPUs bound the container, and a quota would only throttle it
 	}
+
 	out := n.linuxResources(request, cpu, memory)
 	out.CpusetCpus = cpus.Of(c.Name).String()
 	out.OomScoreAdj = n.oomScore(pod, c)
 	out.HugepageLimits = hugepages(c.Resources.Limits)
 	if n.CgroupV2 && !n.SingleProcessOOMKill {
-		// An OOM kill takes all processes of the container, so that none keeps running without its
-		// peers.
+		// An OOM kill ends all processes of the container, so that none continues without its peers.
 		out.Unified = map[string]string{"memory.oom.group": "1"}
 	}
 	if n.LimitedSwap {
@@ -118,6 +119,7 @@ func (n *Node) oomScore(pod *v1.Pod, c *v1.Container) int64 {
 		return oomBestEffort
 	default:
 	}
+
 	if n.MemoryCapacity == 0 {
 		return oomBestEffort - 1
 	}

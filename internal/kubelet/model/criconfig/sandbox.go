@@ -28,10 +28,12 @@ func (n *Node) Sandbox(pod *v1.Pod, attempt uint32, cgroupParent string, users *
 		if err != nil {
 			return nil, nil, err
 		}
-		if out.Hostname, err = kernelHostname(pod, name, domain); err != nil {
+		out.Hostname, err = kernelHostname(pod, name, domain)
+		if err != nil {
 			return nil, nil, err
 		}
 	}
+
 	sc, err := sandboxSecurity(pod)
 	if err != nil {
 		return nil, nil, err
@@ -89,6 +91,7 @@ func sandboxSecurity(pod *v1.Pod) (*runtimeapi.LinuxSandboxSecurityContext, erro
 			out.Privileged = true
 		}
 	}
+
 	psc := pod.Spec.SecurityContext
 	if psc == nil {
 		return out, nil
@@ -97,6 +100,7 @@ func sandboxSecurity(pod *v1.Pod) (*runtimeapi.LinuxSandboxSecurityContext, erro
 		out.RunAsUser = int64Value(psc.RunAsUser)
 		out.RunAsGroup = int64Value(psc.RunAsGroup)
 	}
+
 	out.SelinuxOptions = selinux(psc.SELinuxOptions)
 	var err error
 	out.SupplementalGroups, out.SupplementalGroupsPolicy, err = supplementalGroups(psc)

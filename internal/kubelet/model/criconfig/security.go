@@ -44,6 +44,7 @@ func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*r
 	if err := checkNonRoot(pod, c, user); err != nil {
 		return nil, err
 	}
+
 	groups, policy, err := supplementalGroups(psc)
 	if err != nil {
 		return nil, err
@@ -51,6 +52,7 @@ func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*r
 	if user == (ImageUser{}) {
 		user.UID = new(int64(0)) // runtimes reject a group without a user
 	}
+
 	out := &runtimeapi.LinuxContainerSecurityContext{
 		Capabilities:             capabilities(sc.Capabilities),
 		Privileged:               isTrue(sc.Privileged),
@@ -70,6 +72,7 @@ func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*r
 	if first(sc.RunAsUser, psc.RunAsUser) == nil {
 		out.RunAsUsername = user.Name
 	}
+
 	if sc.ProcMount != nil && *sc.ProcMount == v1.UnmaskedProcMount {
 		out.MaskedPaths = []string{}
 		out.ReadonlyPaths = []string{}
@@ -91,6 +94,7 @@ func checkNonRoot(pod *v1.Pod, c *v1.Container, user ImageUser) error {
 	if !isTrue(first(sc.RunAsNonRoot, psc.RunAsNonRoot)) {
 		return nil
 	}
+
 	where := fmt.Sprintf("(pod: %q, container: %s)", pod.Name+"_"+pod.Namespace+"("+string(pod.UID)+")", c.Name)
 	switch uid := first(sc.RunAsUser, psc.RunAsUser); {
 	case uid != nil && *uid == 0:

@@ -33,6 +33,7 @@ func (n *Node) serviceEnv(pod *v1.Pod, services []*v1.Service) map[string]string
 			linked = append(linked, s)
 		}
 	}
+
 	if n.ServiceHost != "" {
 		api = n.apiService()
 	}
@@ -40,6 +41,7 @@ func (n *Node) serviceEnv(pod *v1.Pod, services []*v1.Service) map[string]string
 	if api != nil && !slices.ContainsFunc(linked, func(s *v1.Service) bool { return s.Name == apiServiceName }) {
 		addService(out, api)
 	}
+
 	for _, s := range linked {
 		addService(out, s)
 	}

@@ -33,9 +33,9 @@ func setSwapLimit(r *runtimeapi.LinuxContainerResources, bytes int64) {
 	r.Unified[SwapMax] = strconv.FormatInt(bytes, 10)
 }
 
-// swapLimit returns the bytes of swap that a container may use under LimitedSwap: the share of the
-// host's swap that it requests of the host's memory. As upstream, only burstable pods that are
-// neither static nor critical get any, and only for containers that request less than their limit.
+// swapLimit returns the bytes of swap that a container may use under LimitedSwap. A container that requests a
+// given share of the host's memory gets the same share of its swap. As upstream, only burstable pods that are
+// neither static nor critical get swap, and only for containers that request less than their limit.
 func (n *Node) swapLimit(pod *v1.Pod, c *v1.Container) int64 {
 	request := c.Resources.Requests.Memory().Value()
 	critical := pod.Spec.Priority != nil && *pod.Spec.Priority >= scheduling.SystemCriticalPriority

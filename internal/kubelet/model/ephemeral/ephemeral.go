@@ -1,5 +1,5 @@
 // Package ephemeral describes the disk space that a pod uses where neither the container runtime nor
-// a walk of its volumes and logs sees it. It holds only types and pure functions.
+// a walk of its volumes and logs sees it. It contains only types and pure functions.
 package ephemeral
 
 import (
@@ -29,7 +29,7 @@ func (a Amount) Plus(b Amount) Amount { return Amount{a.Bytes + b.Bytes, a.Inode
 type Usage struct {
 	Time  time.Time
 	Files []File
-	// ImageVolumes holds, by container ID, the directories that the runtime created for an image's
+	// ImageVolumes lists, by container ID, the directories that the runtime created for an image's
 	// VOLUME instructions.
 	ImageVolumes map[string]Amount
 	Deleted      []DeletedFile
@@ -45,8 +45,8 @@ type File struct {
 // A DeletedFile has no name any more, but occupies space because a process has it open or mapped.
 // Either Volume or ContainerID is set.
 type DeletedFile struct {
-	Volume      string // the emptyDir that holds it
-	ContainerID string // the container whose writable layer or image volume holds it
+	Volume      string // the emptyDir that contains it
+	ContainerID string // the container whose writable layer or image volume contains it
 	Bytes       uint64
 	Since       time.Time // when it was first seen deleted
 }
@@ -54,13 +54,15 @@ type DeletedFile struct {
 // Layer returns the runtime's stats of a container's writable layer plus its image volumes and
 // deleted files.
 func (u *Usage) Layer(containerID string, layer stats.FsStats) stats.FsStats {
-	more := u.deleted(DeletedFile{ContainerID: containerID}, layer.Time.Time).Plus(u.ImageVolumes[containerID])
+	deleted := u.deleted(DeletedFile{ContainerID: containerID}, layer.Time.Time)
+	more := deleted.Plus(u.ImageVolumes[containerID])
 	layer.UsedBytes = plus(layer.UsedBytes, more.Bytes)
 	layer.InodesUsed = plus(layer.InodesUsed, more.Inodes)
 	return layer
 }
 
-// Volume returns m plus the volume's deleted files. Only a directory walk misses those.
+// Volume returns m plus the volume's deleted files, if m comes from a directory walk. The other methods
+// already count deleted files.
 func (u *Usage) Volume(m podvolumes.Measurement) podvolumes.Measurement {
 	more := u.deleted(DeletedFile{Volume: m.Name}, m.Time)
 	if m.Method != podvolumes.ByWalk || more.Inodes == 0 {
@@ -69,13 +71,14 @@ func (u *Usage) Volume(m podvolumes.Measurement) podvolumes.Measurement {
 	m.UsedBytes = plus(m.UsedBytes, more.Bytes)
 	m.InodesUsed = plus(m.InodesUsed, more.Inodes)
 	if m.UsedBytes != nil && m.CapacityBytes != nil && m.AvailableBytes != nil { // the capacity may be a sizeLimit
-		m.AvailableBytes = new(min(*m.AvailableBytes, *m.CapacityBytes-min(*m.UsedBytes, *m.CapacityBytes)))
+		left := *m.CapacityBytes - min(*m.UsedBytes, *m.CapacityBytes)
+		m.AvailableBytes = new(min(*m.AvailableBytes, left))
 	}
 	return m
 }
 
-// deleted sums the files in a place that were already deleted when it was walked. The walk may have
-// counted any other.
+// deleted sums the files in a place that were already deleted when it was walked. The walk may have counted a
+// file that was deleted later.
 func (u *Usage) deleted(place DeletedFile, walked time.Time) (sum Amount) {
 	for _, f := range u.Deleted {
 		if f.Volume == place.Volume && f.ContainerID == place.ContainerID && f.Since.Before(walked) {

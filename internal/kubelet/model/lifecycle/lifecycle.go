@@ -73,7 +73,7 @@ type State int
 // The states, in order.
 const (
 	Waiting     State = iota // another instance of the static pod must terminate first
-	Syncing                  // containers are started, restarted and kept running
+	Syncing                  // containers are started and restarted
 	Terminating              // no container starts; running ones are stopped
 	Terminated               // no container runs; volumes and cgroups are being released
 	Finished                 // cleanup is complete

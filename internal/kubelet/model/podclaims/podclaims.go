@@ -96,6 +96,7 @@ func WithoutExtended(pod *v1.Pod) *v1.Pod {
 		}
 		return containers
 	}
+
 	stripped := *pod
 	stripped.Spec.InitContainers = strip(pod.Spec.InitContainers)
 	stripped.Spec.Containers = strip(pod.Spec.Containers)

@@ -53,7 +53,10 @@ func fsUser(pod *v1.Pod) *int64 {
 		if sc := c.SecurityContext; sc != nil && sc.RunAsUser != nil {
 			own = sc.RunAsUser
 		}
-		if own == nil || user != nil && *user != *own {
+		if own == nil {
+			return nil
+		}
+		if user != nil && *user != *own {
 			return nil
 		}
 		user = own

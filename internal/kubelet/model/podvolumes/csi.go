@@ -13,7 +13,7 @@ import (
 // CSIPlugin is the name of upstream's volume plugin for CSI.
 const CSIPlugin = "kubernetes.io/csi"
 
-// CSIAttributes describes a volume to its CSI driver. It refers to Secrets by name and never holds
+// CSIAttributes describes a volume to its CSI driver. It refers to Secrets by name and never contains
 // their data.
 type CSIAttributes struct {
 	Driver    string

@@ -44,6 +44,7 @@ func resourceField(pod *v1.Pod, ref *v1.ResourceFieldSelector, allocatable v1.Re
 			own = c
 		}
 	}
+
 	if own == nil {
 		return "", fmt.Errorf("the pod has no container %q", ref.ContainerName)
 	}
@@ -57,11 +58,13 @@ func resourceField(pod *v1.Pod, ref *v1.ResourceFieldSelector, allocatable v1.Re
 			return "", fmt.Errorf("unsupported container resource %q", ref.Resource)
 		}
 	}
+
 	var value resource.Quantity
 	switch which {
 	case "limits":
 		limit, ok := own.Resources.Limits[resourceName]
-		if (!ok || limit.IsZero()) && !hugePages {
+		unset := !ok || limit.IsZero()
+		if unset && !hugePages {
 			limit = allocatable[resourceName]
 		}
 		value = limit

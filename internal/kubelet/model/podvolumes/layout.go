@@ -35,7 +35,7 @@ func (l Layout) Volume(uid types.UID, id ID) string {
 
 // Ready returns the path of the marker file that records that a volume has been set up. From then
 // on, an emptyDir's content and permissions belong to the pod. The marker of a local
-// PersistentVolume holds the volume's name in the pod and, for a block volume, whether it is
+// PersistentVolume contains the volume's name in the pod and, for a block volume, whether it is
 // read-only.
 func (l Layout) Ready(uid types.UID, id ID) string {
 	return filepath.Join(l.Pod(uid), "plugins", string(id.Kind), id.Dir, "ready")

@@ -13,17 +13,20 @@ func memorySize(pod *v1.Pod, source *v1.EmptyDirVolumeSource, allocatable v1.Res
 		return 0
 	}
 	size := allocatable.Memory().Value()
-	less := func(limit int64) {
-		if limit > 0 && (size == 0 || limit < size) {
+	lowerTo := func(limit int64) {
+		if limit <= 0 {
+			return
+		}
+		if size == 0 || limit < size {
 			size = limit
 		}
 	}
 	if limited(pod) {
 		limits := resource.PodLimits(pod, resource.PodResourcesOptions{})
-		less(limits.Memory().Value())
+		lowerTo(limits.Memory().Value())
 	}
 	if source.SizeLimit != nil {
-		less(source.SizeLimit.Value())
+		lowerTo(source.SizeLimit.Value())
 	}
 	return size
 }

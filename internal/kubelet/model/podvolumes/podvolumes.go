@@ -38,7 +38,7 @@ func (k Kind) HasContent() bool {
 	return k == ConfigMap || k == Secret || k == Projected || k == DownwardAPI
 }
 
-// UsableOffline reports whether a pod can keep using such a volume when the API objects that define
+// UsableOffline reports whether a pod can continue to use such a volume when the API objects that define
 // it are unavailable.
 func (k Kind) UsableOffline() bool { return k.HasContent() || k == Local || k == NFS || k == CSI }
 
@@ -46,8 +46,8 @@ func (k Kind) UsableOffline() bool { return k.HasContent() || k == Local || k ==
 // its content may change.
 func (k Kind) RequiresRemount() bool { return k.HasContent() || k == CSI }
 
-// InMemory reports whether such a volume's content is kept off the disk. Only ConfigMaps are known
-// not to be secret.
+// InMemory reports whether such a volume's content is stored in memory instead of on the disk. Only ConfigMaps
+// are known not to be secret.
 func (k Kind) InMemory() bool { return k.HasContent() && k != ConfigMap }
 
 // An ID identifies a volume within a pod's directory.

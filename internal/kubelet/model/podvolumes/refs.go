@@ -60,6 +60,7 @@ func Refs(pod *v1.Pod) []Ref {
 			refs = append(refs, Ref{kind, pod.Namespace, name})
 		}
 	}
+
 	for i := range pod.Spec.Volumes {
 		volumeRefs(&pod.Spec.Volumes[i], add)
 		add(RefClaim, ClaimName(pod, &pod.Spec.Volumes[i]))
@@ -67,6 +68,7 @@ func Refs(pod *v1.Pod) []Ref {
 			refs = append(refs, TrustBundles)
 		}
 	}
+
 	for c := range containers(pod) {
 		for _, from := range c.EnvFrom {
 			if from.ConfigMapRef != nil {
@@ -88,12 +90,14 @@ func Refs(pod *v1.Pod) []Ref {
 			}
 		}
 	}
+
 	for _, pull := range pod.Spec.ImagePullSecrets {
 		add(RefSecret, pull.Name)
 	}
 	if class := pod.Spec.RuntimeClassName; class != nil && *class != "" {
 		refs = append(refs, Ref{Kind: RefRuntimeClass, Name: *class})
 	}
+
 	slices.SortFunc(refs, func(a, b Ref) int {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
 	})

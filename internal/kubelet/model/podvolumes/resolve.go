@@ -34,7 +34,7 @@ type Objects interface {
 	Token(ctx context.Context, namespace, serviceAccount string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error)
 }
 
-// Host holds the node properties that volumes depend on.
+// Host contains the node properties that volumes depend on.
 type Host struct {
 	Allocatable v1.ResourceList // the default for limits that a container does not set
 	// Labels are matched against a PersistentVolume's node affinity. If nil, the affinity is not
@@ -63,6 +63,7 @@ func Resolve(ctx context.Context, pod *v1.Pod, v *v1.Volume, objects Objects, ho
 			out.FSPolicy = *sc.FSGroupChangePolicy
 		}
 	}
+
 	switch {
 	case v.EmptyDir != nil:
 		out.Medium = v.EmptyDir.Medium
@@ -83,6 +84,7 @@ func Resolve(ctx context.Context, pod *v1.Pod, v *v1.Volume, objects Objects, ho
 	case v.PersistentVolumeClaim != nil, v.Ephemeral != nil:
 		return r.claim(ctx, out)
 	}
+
 	files, err := r.files(ctx)
 	if err != nil {
 		return Volume{}, err
@@ -114,7 +116,8 @@ func (r resolver) hugePages(out Volume) (Volume, error) {
 		return out, nil
 	}
 	var err error
-	if out.PageSize, err = hugePageSize(r.pod, out.Medium); err != nil {
+	out.PageSize, err = hugePageSize(r.pod, out.Medium)
+	if err != nil {
 		return Volume{}, fmt.Errorf("%s: %w", Describe(r.volume.Name), err)
 	}
 	if limit := r.volume.EmptyDir.SizeLimit; limit != nil {
@@ -137,7 +140,7 @@ func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume,
 	return r.confine(out), nil
 }
 
-// confine keeps a pod from writing to the host, if the node demands that.
+// confine prevents a pod from writing to the host, if the node demands that.
 func (r resolver) confine(out Volume) Volume {
 	if r.host.Confine == nil {
 		return out
@@ -180,7 +183,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		return Volume{}, r.waiting(RefClaim, name, err)
 	}
 	if r.volume.Ephemeral != nil {
-		// A claim of the same name that the pod does not own holds another workload's data.
+		// A claim of the same name that the pod does not own contains another workload's data.
 		if err := ephemeral.VolumeIsForPod(r.pod, claim); err != nil {
 			return Volume{}, r.waiting(RefClaim, name, err)
 		}
@@ -188,6 +191,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	if claim.DeletionTimestamp != nil && !slices.Contains(claim.Finalizers, claimProtection) {
 		return Volume{}, r.waiting(RefClaim, name, errors.New("the claim is being deleted and cannot be used by a new pod"))
 	}
+
 	if claim.Status.Phase != v1.ClaimBound || claim.Spec.VolumeName == "" {
 		return Volume{}, r.waiting(RefClaim, name, fmt.Errorf("not bound to a volume yet (phase %s)", cmp.Or(string(claim.Status.Phase), "unknown")))
 	}
@@ -201,12 +205,14 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	if err := SupportedPV(pv); err != nil {
 		return Volume{}, fmt.Errorf("%s: %w", Describe(r.volume.Name), err)
 	}
+
 	if err := checkAffinity(pv.Spec.NodeAffinity, r.host.Labels); err != nil {
 		return Volume{}, fmt.Errorf("%s: PersistentVolume %s is not for this node: %w", Describe(r.volume.Name), pv.Name, err)
 	}
 	if err := r.checkVolumeMode(pv); err != nil {
 		return Volume{}, err
 	}
+
 	out.ReadOnly = readOnlyModes(pv.Spec.AccessModes)
 	if source := r.volume.PersistentVolumeClaim; source != nil {
 		onHost := pv.Spec.Local != nil || pv.Spec.HostPath != nil
@@ -222,6 +228,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	case pv.Spec.CSI != nil:
 		return r.csiPersistent(out, claim, pv), nil
 	}
+
 	if pv.Spec.NFS != nil {
 		out.Dir = pv.Name
 		out.MountOptions = pv.Spec.MountOptions
@@ -230,6 +237,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	if err := r.absolute("local.path of PersistentVolume "+pv.Name, pv.Spec.Local.Path); err != nil {
 		return Volume{}, err
 	}
+
 	out.ID = ID{Kind: Local, Dir: pv.Name, Block: isBlock(pv)}
 	out.HostPath = filepath.Clean(pv.Spec.Local.Path)
 	if out.Block {
@@ -325,7 +333,10 @@ func checkAffinity(affinity *v1.VolumeNodeAffinity, labels map[string]string) er
 	if matches {
 		return nil
 	}
-	return cmp.Or(err, errors.New("no matching NodeSelectorTerms"))
+	if err != nil {
+		return err
+	}
+	return errors.New("no matching NodeSelectorTerms")
 }
 
 // propagated reports whether a container mounts the volume with mount propagation.

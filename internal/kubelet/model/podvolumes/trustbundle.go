@@ -25,7 +25,8 @@ func (r resolver) trustBundle(ctx context.Context, c *content, source *v1.Cluste
 	if err != nil {
 		return fmt.Errorf("%s: clusterTrustBundle for %s: %w", Describe(r.volume.Name), source.Path, err)
 	}
-	if len(chosen) == 0 && (source.Optional == nil || !*source.Optional) {
+	isOptional := source.Optional != nil && *source.Optional
+	if len(chosen) == 0 && !isOptional {
 		return r.waiting(RefTrustBundle, describeBundles(source), errNoBundle)
 	}
 	r.putPrivately(c, source.Path, anchors(chosen), source.User)
@@ -84,11 +85,12 @@ func anchors(bundles []certificatesv1.ClusterTrustBundle) []byte {
 func blocks(text []byte) [][]byte {
 	var all [][]byte
 	for {
-		var block *pem.Block
-		if block, text = pem.Decode(text); block == nil {
+		block, rest := pem.Decode(text)
+		if block == nil {
 			return all
 		}
 		all = append(all, block.Bytes)
+		text = rest
 	}
 }
 

@@ -63,7 +63,7 @@ type Measurement struct {
 	Claim string
 	// Unenforced is set if the capacity is the size of the claim, which writes can exceed.
 	Unenforced bool
-	// Ephemeral is set if the volume counts toward the pod's ephemeral storage: it holds the pod's
+	// Ephemeral is set if the volume counts toward the pod's ephemeral storage: it stores the pod's
 	// own data on the node's disk.
 	Ephemeral bool
 	Source    string // the source's field name, such as emptyDir or configMap

@@ -111,7 +111,7 @@ const (
 const VolumeConditionAbnormal = "VolumeConditionAbnormal"
 
 // OOMKilling is the reason of the event emitted when a container survives the OOM kill of one of its
-// processes. The node problem detector uses the same.
+// processes. The node problem detector uses the same reason.
 const OOMKilling = "OOMKilling"
 
 // SystemOOM is the reason of the Node's event for a process that was killed because the host ran out

@@ -59,7 +59,7 @@ type Wait struct {
 	Invalid bool   // only a manifest change can end the wait
 }
 
-// Waits returns why a pod that is not running may not start yet. static holds the static pods by
+// Waits returns why a pod that is not running may not start yet. static contains the static pods by
 // namespace/name, and status returns a pod's current status.
 func Waits(pod *v1.Pod, static map[string]*v1.Pod, status func(types.UID) (v1.PodStatus, bool)) Wait {
 	names := after(pod)
@@ -90,7 +90,8 @@ func Waits(pod *v1.Pod, static map[string]*v1.Pod, status func(types.UID) (v1.Po
 // "". namespace is the pod's namespace.
 func Check(pod *v1.Pod, namespace string) string {
 	for entry := range strings.SplitSeq(pod.Annotations[Annotation], ",") {
-		if entry = strings.TrimSpace(entry); entry == "" {
+		entry = strings.TrimSpace(entry)
+		if entry == "" {
 			continue
 		}
 		in, name, found := strings.Cut(entry, "/")
@@ -189,6 +190,7 @@ func Waves(pods []*v1.Pod, class func(priority int32) int) []Wave {
 	for _, p := range pods {
 		ranks[fullName(p)] = rank{class: class(priority(p))}
 	}
+
 	// len(pods) rounds settle every chain. Cycles would never settle and are skipped.
 	for range pods {
 		settled := true
@@ -202,7 +204,8 @@ func Waves(pods []*v1.Pod, class func(priority int32) int) []Wave {
 				if !known {
 					continue
 				}
-				if next := (rank{max(r.class, own.class), max(r.depth, own.depth+1)}); next != r {
+				next := rank{class: max(r.class, own.class), depth: max(r.depth, own.depth+1)}
+				if next != r {
 					ranks[name] = next
 					settled = false
 				}
@@ -212,12 +215,14 @@ func Waves(pods []*v1.Pod, class func(priority int32) int) []Wave {
 			break
 		}
 	}
+
 	sorted := slices.Clone(pods)
 	compare := func(a, b *v1.Pod) int {
 		x := ranks[fullName(a)]
 		y := ranks[fullName(b)]
 		return cmp.Or(cmp.Compare(x.class, y.class), cmp.Compare(x.depth, y.depth))
 	}
+
 	slices.SortStableFunc(sorted, compare)
 	var waves []Wave
 	for len(sorted) > 0 {

@@ -46,7 +46,10 @@ func ApplyPriorityClass(p *corev1.Pod, among []*schedulingv1.PriorityClass) {
 func defaultClass(among []*schedulingv1.PriorityClass) string {
 	var found *schedulingv1.PriorityClass
 	for _, class := range among {
-		if class.GlobalDefault && (found == nil || class.Value < found.Value) {
+		if !class.GlobalDefault {
+			continue
+		}
+		if found == nil || class.Value < found.Value {
 			found = class
 		}
 	}
@@ -74,6 +77,7 @@ func PriorityWarning(pod *corev1.Pod, among []*schedulingv1.PriorityClass) strin
 			known = true
 		}
 	}
+
 	switch {
 	case name == "" && priority == nil:
 		return ""

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 )
 
 func TestPriority(t *testing.T) {
@@ -50,7 +51,7 @@ func TestPriority(t *testing.T) {
 			if adds := tt.among != nil && tt.class != "system-node-critical" && (tt.class != "" || tt.written == nil); adds != (got.Spec.PreemptionPolicy != nil) {
 				t.Errorf("preemption policy: got %v", got.Spec.PreemptionPolicy)
 			}
-			if got, want := got.Spec.Priority, tt.want; (got == nil) != (want == nil) || got != nil && *got != *want {
+			if got, want := got.Spec.Priority, tt.want; !ptr.Equal(got, want) {
 				t.Errorf("priority: got %v, want %v", got, want)
 			}
 			if got := PriorityWarning(p, tt.among); (got == "") != (tt.warning == "") || !strings.HasPrefix(got, tt.warning) {

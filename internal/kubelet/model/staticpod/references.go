@@ -78,6 +78,7 @@ func (r *references) volume(path string, v *corev1.Volume) {
 	if v.Projected == nil {
 		return
 	}
+
 	for i, s := range v.Projected.Sources {
 		at := fmt.Sprintf("%s.projected.sources[%d]", path, i)
 		r.addIf(s.ConfigMap != nil, at+".configMap", "configmaps")

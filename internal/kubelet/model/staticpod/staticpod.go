@@ -21,18 +21,18 @@ import (
 
 // Pod annotations, with upstream's names.
 const (
-	// SourceAnnotation holds the source that a pod came from.
+	// SourceAnnotation is the source that a pod came from.
 	SourceAnnotation = "kubernetes.io/config.source"
-	// HashAnnotation holds a static pod's UID. It distinguishes the current mirror from that of an
+	// HashAnnotation is a static pod's UID. It distinguishes the current mirror from that of an
 	// older version.
 	HashAnnotation = "kubernetes.io/config.hash"
-	// SeenAnnotation holds when the node first saw the pod, as [TimeFormat].
+	// SeenAnnotation is when the node first saw the pod, as [TimeFormat].
 	SeenAnnotation = "kubernetes.io/config.seen"
-	// MirrorAnnotation marks a mirror pod and holds the static pod's hash.
+	// MirrorAnnotation marks a mirror pod and contains the static pod's hash.
 	MirrorAnnotation = "kubernetes.io/config.mirror"
 )
 
-// RevisionAnnotation holds the hash of a manifest that sets its own UID. It distinguishes the
+// RevisionAnnotation is the hash of a manifest that sets its own UID. It distinguishes the
 // versions of such a pod, which all have the same [HashAnnotation].
 const RevisionAnnotation = "holdfast.dev/config.revision"
 
@@ -140,12 +140,14 @@ func MirrorOf(pod *corev1.Pod, node string, nodeUID types.UID) *corev1.Pod {
 // Mirrors reports whether mirror represents this version of the static pod.
 func Mirrors(mirror, pod *corev1.Pod) bool {
 	hash, ok := mirror.Annotations[MirrorAnnotation]
-	return ok && hash == pod.Annotations[HashAnnotation] && mirror.Annotations[RevisionAnnotation] == pod.Annotations[RevisionAnnotation] &&
-		mirror.Name == pod.Name && mirror.Namespace == pod.Namespace && sameEmptyKeys(mirror, pod)
+	sameHash := ok && hash == pod.Annotations[HashAnnotation]
+	sameRevision := mirror.Annotations[RevisionAnnotation] == pod.Annotations[RevisionAnnotation]
+	sameName := mirror.Name == pod.Name && mirror.Namespace == pod.Namespace
+	return sameHash && sameRevision && sameName && sameEmptyKeys(mirror, pod)
 }
 
-// sameEmptyKeys reports whether mirror was created with the empty values that pod has. The mirror's
-// own are no evidence of that, because other clients may add some.
+// sameEmptyKeys reports whether mirror was created with the empty values that pod has. The mirror's current
+// empty values do not prove that, because other clients may add some.
 func sameEmptyKeys(mirror, pod *corev1.Pod) bool {
 	want := emptyKeys(pod)
 	if recorded, ok := mirror.Annotations[EmptyKeysAnnotation]; ok {

@@ -164,7 +164,8 @@ func FuzzUID(f *testing.F) {
 	f.Fuzz(func(t *testing.T, written []byte) {
 		a, errA := UID(written, "n", SourceFile)
 		b, errB := UID(written, "n", SourceFile)
-		if a != b || (errA == nil) != (errB == nil) || errA == nil && len(a) != 32 {
+		wrongLength := errA == nil && len(a) != 32
+		if a != b || (errA == nil) != (errB == nil) || wrongLength {
 			t.Errorf("%q %v, then %q %v", a, errA, b, errB)
 		}
 	})

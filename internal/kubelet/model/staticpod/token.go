@@ -21,23 +21,28 @@ const (
 // derived from the pod's UID, so it is stable.
 func AddToken(pod *corev1.Pod) {
 	spec := &pod.Spec
-	automount := spec.AutomountServiceAccountToken
-	if spec.ServiceAccountName == "" || automount != nil && !*automount {
+	disabled := spec.AutomountServiceAccountToken != nil && !*spec.AutomountServiceAccountToken
+	if spec.ServiceAccountName == "" || disabled {
 		return
 	}
-	name := tokenVolumePrefix + strings.ToLower(string(pod.UID[max(0, len(pod.UID)-5):]))
-	has := false
+
+	suffix := string(pod.UID[max(0, len(pod.UID)-5):])
+	name := tokenVolumePrefix + strings.ToLower(suffix)
+	hasVolume := false
 	if i := slices.IndexFunc(spec.Volumes, func(v corev1.Volume) bool { return strings.HasPrefix(v.Name, tokenVolumePrefix) }); i >= 0 {
 		name = spec.Volumes[i].Name
-		has = true
+		hasVolume = true
 	}
+
 	mounted := false
 	for _, containers := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
 		for i := range containers {
-			mounted = mountToken(&containers[i], name) || mounted
+			if mountToken(&containers[i], name) {
+				mounted = true
+			}
 		}
 	}
-	if mounted && !has {
+	if mounted && !hasVolume {
 		spec.Volumes = append(spec.Volumes, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{Projected: tokenSource()}})
 	}
 }

@@ -29,12 +29,14 @@ func UID(written []byte, node, source string) (types.UID, error) {
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return "", errors.New("compute pod UID: unexpected data after the object")
 	}
+
 	delete(doc, "status")
 	if meta, ok := doc["metadata"].(map[string]any); ok {
 		if annotations, ok := meta["annotations"].(map[string]any); ok {
 			maps.DeleteFunc(annotations, func(name string, _ any) bool { return isKubeletAnnotation(name) })
 		}
 	}
+
 	canonical, err := json.Marshal(prune(doc)) // sorts keys
 	if err != nil {
 		return "", fmt.Errorf("compute pod UID: %w", err)
@@ -48,7 +50,7 @@ func UID(written []byte, node, source string) (types.UID, error) {
 	return types.UID(hex.EncodeToString(h.Sum(nil)[:16])), nil
 }
 
-// prune removes map entries whose value is null or empty. It keeps list items, whose count and
+// prune removes map entries whose value is null or empty. It retains list items, whose count and
 // position are significant.
 func prune(v any) any {
 	switch t := v.(type) {

@@ -29,6 +29,7 @@ func UpstreamUIDs(written []byte, node, source, location string) ([]types.UID, e
 	if err := coreconversion.Convert_v1_Pod_To_core_Pod(&external, &pod, nil); err != nil {
 		return nil, fmt.Errorf("compute upstream's pod UID: %w", err)
 	}
+
 	origin := "url:" + location
 	if source == SourceFile {
 		origin = "host:" + node + "file:" + location
@@ -37,8 +38,10 @@ func UpstreamUIDs(written []byte, node, source, location string) ([]types.UID, e
 	if pod.Namespace == metav1.NamespaceDefault {
 		namespaces = append(namespaces, "")
 	}
+
 	var uids []types.UID
-	for _, pod.Namespace = range namespaces {
+	for _, namespace := range namespaces {
+		pod.Namespace = namespace
 		h := fnv.New128a()
 		fmt.Fprint(h, dump.ForHash(&pod), origin)
 		uids = append(uids, types.UID(hex.EncodeToString(h.Sum(nil))))
