@@ -9,7 +9,7 @@ import (
 	"k8s.io/kubelet/config/v1beta1"
 )
 
-// defaultEvictionHard holds the upstream kubelet's default hard eviction thresholds on Linux.
+// defaultEvictionHard lists the upstream kubelet's default hard eviction threslists on Linux.
 var defaultEvictionHard = map[string]string{
 	"memory.available": "100Mi", "nodefs.available": "10%", "nodefs.inodesFree": "5%", "imagefs.available": "15%", "imagefs.inodesFree": "5%",
 }

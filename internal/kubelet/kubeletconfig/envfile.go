@@ -21,7 +21,10 @@ var (
 
 // IsEnvironmentFile reports whether a file is an environment file rather than a configuration.
 func IsEnvironmentFile(file string, data []byte) bool {
-	return strings.HasSuffix(file, ".env") || assignment.Match(data) && !strings.Contains(string(data), Kind)
+	if strings.HasSuffix(file, ".env") {
+		return true
+	}
+	return assignment.Match(data) && !strings.Contains(string(data), Kind)
 }
 
 // ParseEnvironmentFile parses a file as EnvironmentFile= does (systemd.exec(5)). The error lists the
@@ -34,10 +37,12 @@ func ParseEnvironmentFile(file string, data []byte) ([]Variable, error) {
 	var variables []Variable
 	var errs []error
 	for rest := text; ; {
-		if rest = strings.TrimLeft(rest, " \t\n"); rest == "" {
+		rest = strings.TrimLeft(rest, " \t\n")
+		if rest == "" {
 			return variables, errors.Join(errs...)
 		}
-		place := fmt.Sprintf("%s:%d", file, 1+strings.Count(text[:len(text)-len(rest)], "\n"))
+		before := text[:len(text)-len(rest)]
+		place := fmt.Sprintf("%s:%d", file, 1+strings.Count(before, "\n"))
 		line, next, _ := strings.Cut(rest, "\n")
 		name, _, assigns := strings.Cut(line, "=")
 		switch {
@@ -46,7 +51,9 @@ func ParseEnvironmentFile(file string, data []byte) ([]Variable, error) {
 			errs = append(errs, fmt.Errorf("%s: systemd skips a line that is not of the form NAME=VALUE: remove it, or end the previous line with \\", place))
 		default:
 			value, after, closed := cutValue(rest[len(name)+1:])
-			switch name, next = strings.TrimRight(name, " \t"), after; {
+			name = strings.TrimRight(name, " \t")
+			next = after // a value may span lines
+			switch {
 			case !variableName.MatchString(name):
 				errs = append(errs, fmt.Errorf("%s: systemd skips the variable %+q: write only the name before =, without export or a byte order mark", place, name))
 			case !closed:
@@ -63,29 +70,54 @@ func ParseEnvironmentFile(file string, data []byte) ([]Variable, error) {
 // the first unquoted character.
 func cutValue(text string) (value, rest string, closed bool) {
 	var b strings.Builder
-	for text = strings.TrimLeft(text, " \t"); text != "" && (text[0] == '"' || text[0] == '\''); text = strings.TrimLeft(text[1:], " \t") {
-		quote := text[0]
-		for text = text[1:]; text != "" && text[0] != quote; text = text[1:] {
-			if quote == '"' && text[0] == '\\' && len(text) > 1 && strings.IndexByte("\"\\`$\n", text[1]) >= 0 {
-				if text = text[1:]; text[0] == '\n' {
-					continue
-				}
-			}
-			b.WriteByte(text[0])
-		}
-		if text == "" {
+	text = strings.TrimLeft(text, " \t")
+	for strings.HasPrefix(text, `"`) || strings.HasPrefix(text, "'") {
+		text, closed = copyQuoted(&b, text)
+		if !closed {
 			return b.String(), "", false
 		}
+		text = strings.TrimLeft(text, " \t")
 	}
-	for ; text != "" && text[0] != '\n'; text = text[1:] {
+
+	for text != "" && text[0] != '\n' {
 		if text[0] == '\\' && len(text) > 1 {
-			if text = text[1:]; text[0] == '\n' {
-				continue
-			}
+			copyEscaped(&b, text[1])
+			text = text[2:]
+			continue
 		}
 		b.WriteByte(text[0])
+		text = text[1:]
 	}
 	return strings.TrimRight(b.String(), " \t"), text, true
+}
+
+// copyQuoted copies the content of the quoted string at the start of text to b, and returns the text
+// after the closing quote. A backslash escapes only in double quotes, and only certain characters.
+func copyQuoted(b *strings.Builder, text string) (rest string, closed bool) {
+	const escapable = "\"\\`$\n"
+	quote := text[0]
+	text = text[1:]
+	for text != "" {
+		if text[0] == quote {
+			return text[1:], true
+		}
+		backslash := quote == '"' && text[0] == '\\' && len(text) > 1
+		if backslash && strings.IndexByte(escapable, text[1]) >= 0 {
+			copyEscaped(b, text[1])
+			text = text[2:]
+			continue
+		}
+		b.WriteByte(text[0])
+		text = text[1:]
+	}
+	return "", false
+}
+
+// copyEscaped copies the character after a backslash to b. An escaped newline only continues the line.
+func copyEscaped(b *strings.Builder, c byte) {
+	if c != '\n' {
+		b.WriteByte(c)
+	}
 }
 
 // Args splits the value as $NAME in ExecStart= does: at spaces outside quotes, which are removed.
@@ -118,6 +150,7 @@ func (v Variable) Args() []string {
 			word.Reset()
 		}
 	}
+
 	if inWord {
 		args = append(args, word.String())
 	}

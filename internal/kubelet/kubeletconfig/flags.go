@@ -13,7 +13,7 @@ import (
 	"k8s.io/kubelet/config/v1beta1"
 )
 
-// Flags holds the upstream kubelet's command-line flags, both those that set a configuration field
+// Flags contains the upstream kubelet's command-line flags, both those that set a configuration field
 // and those that have none. The zero value is ready for AddTo. It is not safe for concurrent use.
 type Flags struct {
 	ConfigFile string // --config; optional
@@ -22,7 +22,7 @@ type Flags struct {
 	Kubeconfig          string // address of and credentials for the API server
 	BootstrapKubeconfig string // credentials for requesting a client certificate; optional
 	CertDir             string // certificate directory; default: pki in RootDir
-	RootDir             string // holds pod volumes and the kubelet's state
+	RootDir             string // contains pod volumes and the kubelet's state
 
 	HostnameOverride string // the Node's name; default: the host name
 	NodeIP           string // one address or a dual-stack pair; default: by the default route
@@ -114,6 +114,7 @@ func (f *Flags) AddTo(fs *pflag.FlagSet) {
 			f.addField(fs, r)
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(unusedFlags)) {
 		added := fs.VarPF(&unusedValue{flags: f, name: name}, name, "", "has no effect")
 		added.Hidden = true
@@ -172,7 +173,7 @@ func (f *Flags) apply(document map[string]any) error {
 			before, _ := document[name].(map[string]any)
 			document[name] = merged(before, value.(map[string]any))
 		case name == "seccompDefault" && value == false: // upstream's flag can only enable it
-		case (name == "address" || name == "healthzBindAddress") && value == "":
+		case name == "address" && value == "", name == "healthzBindAddress" && value == "":
 		default:
 			store(document, name, value)
 		}
@@ -220,7 +221,7 @@ func (v *fieldValue) Set(text string) error {
 	}
 	f.fields[field] = fieldFlag{place, value}
 	v.text = text
-	if field == "staticPodURLHeader" { // may hold a password
+	if field == "staticPodURLHeader" { // may contain a password
 		v.text = "<masked>"
 	}
 	return nil
@@ -294,10 +295,11 @@ func (v *unusedValue) Set(text string) error {
 func typeOf(field string) reflect.Type {
 	t := reflect.TypeFor[v1beta1.KubeletConfiguration]()
 	for step := range strings.SplitSeq(field, ".") {
-		var ok bool
-		if t, ok = fieldType(t, step); !ok {
+		below, ok := fieldType(t, step)
+		if !ok {
 			panic("kubeletconfig: no field " + field)
 		}
+		t = below
 	}
 	return t
 }

@@ -43,6 +43,7 @@ func checkGates(k *v1beta1.KubeletConfiguration, reject, warn, unknown reportFun
 	if err := logsapi.AddFeatureGates(gates); err != nil {
 		return fmt.Errorf("add the logging feature gates: %w", err)
 	}
+
 	known := gates.GetAll()
 	needed := map[string]bool{
 		"RotateKubeletServerCertificate":         k.ServerTLSBootstrap,

@@ -75,7 +75,8 @@ func (l *Loaded) Locate(err error) error {
 	var errs []error
 	for line := range strings.SplitSeq(err.Error(), "\n") {
 		field, _, _ := strings.Cut(line, " ")
-		errs = append(errs, errors.New(prefix(l.Place(strings.TrimSuffix(field, ":")))+line))
+		place := l.Place(strings.TrimSuffix(field, ":"))
+		errs = append(errs, errors.New(prefix(place)+line))
 	}
 	return errors.Join(errs...)
 }
@@ -93,8 +94,11 @@ func Load(s Sources) (*Loaded, error) {
 		written, err = l.read(s.File)
 		// As upstream, defaults that depend on other fields are derived from the file, and its
 		// paths are resolved, before the drop-ins apply.
-		errs = append(errs, err, resolvePaths(written, filepath.Dir(s.File), pathFields...), complete(&written, true))
+		errs = append(errs, err)
+		errs = append(errs, resolvePaths(written, filepath.Dir(s.File), pathFields...))
+		errs = append(errs, complete(&written, true))
 	}
+
 	dropIns, err := dropIns(s.Dir)
 	errs = append(errs, err)
 	for _, file := range dropIns {
@@ -102,14 +106,20 @@ func Load(s Sources) (*Loaded, error) {
 		written = merged(written, patch)
 		errs = append(errs, err)
 	}
-	errs = append(errs, complete(&written, false), s.Flags.apply(written), resolvePaths(written, ".", pathFields[1:]...))
+	errs = append(errs, complete(&written, false))
+	errs = append(errs, s.Flags.apply(written))
+	errs = append(errs, resolvePaths(written, ".", pathFields[1:]...))
+
 	var k v1beta1.KubeletConfiguration
 	if err := convert(written, &k); err != nil {
-		return l, errors.Join(append(errs, err)...)
+		errs = append(errs, err)
+		return l, errors.Join(errs...)
 	}
+
 	normalize(&k)
 	l.Kubelet = k
-	return l, errors.Join(append(errs, l.check())...)
+	errs = append(errs, l.check())
+	return l, errors.Join(errs...)
 }
 
 // Warnings returns one line for each setting that is ineffective or discouraged.
@@ -118,7 +128,7 @@ func (l *Loaded) Warnings() []string {
 	return slices.Concat(l.flags.Warnings(), l.warnings, notes)
 }
 
-// pathFields are the fields that may hold a relative path. The first may do so only in the main
+// pathFields are the fields that may contain a relative path. The first may do so only in the main
 // file.
 var pathFields = []string{"podLogsDir", "staticPodPath", "authentication.x509.clientCAFile", "tlsCertFile", "tlsPrivateKeyFile", "resolvConf", "volumePluginDir"}
 
@@ -199,8 +209,8 @@ func complete(written *map[string]any, first bool) error {
 	return nil
 }
 
-// Document returns k for encoding as a file. Unlike k itself, it retains the two collections that
-// differ in meaning from their absence when they are empty.
+// Document returns k for encoding as a file. Unlike the encoding of k itself, it retains evictionHard and
+// enforceNodeAllocatable when they are empty, because empty and absent differ in meaning.
 func Document(k *v1beta1.KubeletConfiguration) any {
 	return struct {
 		*v1beta1.KubeletConfiguration `json:",inline"`
@@ -272,7 +282,9 @@ func (l *Loaded) check() error {
 	if l.strict {
 		unknown = reject
 	}
-	errs := []error{checkRules(&l.Kubelet, reject, warn), checkGates(&l.Kubelet, reject, warn, unknown)}
+	var errs []error
+	errs = append(errs, checkRules(&l.Kubelet, reject, warn))
+	errs = append(errs, checkGates(&l.Kubelet, reject, warn, unknown))
 	dropUnusedEvictions(&l.Kubelet, warn)
 	validate(&l.Kubelet, reject)
 	l.warnings = append(l.warnings, warnings...)
@@ -299,7 +311,8 @@ func lookup(document map[string]any, field string) (any, bool) {
 		if !ok {
 			return nil, false
 		}
-		if at, ok = mapping[step]; !ok {
+		at, ok = mapping[step]
+		if !ok {
 			return nil, false
 		}
 	}

@@ -45,7 +45,9 @@ func TestWarnings(t *testing.T) {
 			t.Errorf("%s: %v", setting, err)
 			continue
 		}
-		if got := l.Warnings(); len(got) != min(1, len(want)) || want != "" && !strings.Contains(got[0], want) {
+		got := l.Warnings()
+		wrongText := len(got) > 0 && !strings.Contains(got[0], want)
+		if len(got) != min(1, len(want)) || wrongText {
 			t.Errorf("%s: got warnings %q, want %q", setting, got, want)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/csv"
 	"errors"
 	"fmt"
+	"math"
 	"reflect"
 	"strconv"
 	"strings"
@@ -40,6 +41,7 @@ func parse(t reflect.Type, r rule, text string) (any, error) {
 		}
 		return text, nil
 	}
+
 	switch t.Kind() {
 	case reflect.Bool:
 		b, err := strconv.ParseBool(text)
@@ -49,7 +51,7 @@ func parse(t reflect.Type, r rule, text string) (any, error) {
 		return b, nil
 	case reflect.Int32, reflect.Int64, reflect.Uint32:
 		n, err := strconv.ParseInt(text, 0, 64)
-		if err != nil || t.Kind() == reflect.Int32 && n != int64(int32(n)) || t.Kind() == reflect.Uint32 && n != int64(uint32(n)) { //nolint:gosec // the conversions are the range check
+		if err != nil || !fits(n, t.Kind()) {
 			return nil, fmt.Errorf("%q is not an integer in range", text)
 		}
 		return n, nil
@@ -59,6 +61,18 @@ func parse(t reflect.Type, r rule, text string) (any, error) {
 		return parseMap(t, r, text)
 	default:
 		return parseList(text)
+	}
+}
+
+// fits reports whether an integer of the given kind can represent n.
+func fits(n int64, kind reflect.Kind) bool {
+	switch kind {
+	case reflect.Int32:
+		return n >= math.MinInt32 && n <= math.MaxInt32
+	case reflect.Uint32:
+		return n >= 0 && n <= math.MaxUint32
+	default:
+		return true
 	}
 }
 
@@ -84,7 +98,8 @@ func typeName(t reflect.Type) string {
 func split(text, separator string) []string {
 	var items []string
 	for item := range strings.SplitSeq(text, separator) {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			items = append(items, item)
 		}
 	}
@@ -102,7 +117,8 @@ func parseList(text string) ([]any, error) {
 		return nil, fmt.Errorf("%q is not a list such as a,b: %w", text, err)
 	}
 	for _, item := range items {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			list = append(list, item)
 		}
 	}
@@ -127,21 +143,32 @@ func parseVModule(text string) ([]any, error) {
 func parseReservedMemory(text string) ([]any, error) {
 	list := []any{}
 	for _, item := range split(text, ";") {
-		node, amounts, _ := strings.Cut(item, ":")
-		n, err := strconv.ParseInt(node, 10, 32)
-		limits := v1.ResourceList{}
-		for _, amount := range split(amounts, ",") {
-			name, value, _ := strings.Cut(amount, "=")
-			quantity, errQuantity := resource.ParseQuantity(value)
-			limits[v1.ResourceName(name)] = quantity
-			err = errors.Join(err, errQuantity)
-		}
-		if err != nil || len(limits) == 0 {
+		reservation, ok := parseReservation(item)
+		if !ok {
 			return nil, fmt.Errorf("%q is not a reservation such as 0:memory=1Gi", item)
 		}
-		list = append(list, v1beta1.MemoryReservation{NumaNode: int32(n), Limits: limits})
+		list = append(list, reservation)
 	}
 	return list, nil
+}
+
+// parseReservation parses `0:memory=1Gi,hugepages-2Mi=4Mi`.
+func parseReservation(text string) (_ v1beta1.MemoryReservation, ok bool) {
+	node, amounts, _ := strings.Cut(text, ":")
+	n, err := strconv.ParseInt(node, 10, 32)
+	if err != nil {
+		return v1beta1.MemoryReservation{}, false
+	}
+	limits := v1.ResourceList{}
+	for _, amount := range split(amounts, ",") {
+		name, value, _ := strings.Cut(amount, "=")
+		quantity, err := resource.ParseQuantity(value)
+		if err != nil {
+			return v1beta1.MemoryReservation{}, false
+		}
+		limits[v1.ResourceName(name)] = quantity
+	}
+	return v1beta1.MemoryReservation{NumaNode: int32(n), Limits: limits}, len(limits) > 0
 }
 
 // parseMap parses `a=b,c=d`, or `a<b,c<d` for eviction thresholds.
@@ -153,7 +180,9 @@ func parseMap(t reflect.Type, r rule, text string) (map[string]any, error) {
 	all := map[string]any{}
 	for _, item := range split(text, ",") {
 		name, value, ok := strings.Cut(item, separator)
-		if name, value = strings.TrimSpace(name), strings.TrimSpace(value); !ok || name == "" {
+		name = strings.TrimSpace(name)
+		value = strings.TrimSpace(value)
+		if !ok || name == "" {
 			return nil, fmt.Errorf("%q is not of the form name%svalue", item, separator)
 		}
 		if t.Elem().Kind() != reflect.Bool {
@@ -174,7 +203,8 @@ func parseHeaders(text string) (map[string]any, error) {
 	all := map[string]any{}
 	for _, item := range split(text, ",") {
 		name, value, ok := strings.Cut(item, ":")
-		if name = strings.TrimSpace(name); !ok || name == "" {
+		name = strings.TrimSpace(name)
+		if !ok || name == "" {
 			return nil, errors.New("a header is not of the form Name:value") // omit the value, which may be secret
 		}
 		before, _ := all[name].([]any)
@@ -194,9 +224,9 @@ func parseTaints(text string) ([]any, error) {
 		if !ok || rest == "" || effect == "" {
 			return nil, fmt.Errorf("%q is not a taint such as dedicated=gpu:NoSchedule", item)
 		}
-		taint := map[string]any{"effect": effect}
-		key, value, ok := strings.Cut(rest, "=")
-		if taint["key"] = key; ok && value != "" {
+		key, value, _ := strings.Cut(rest, "=")
+		taint := map[string]any{"key": key, "effect": effect}
+		if value != "" {
 			taint["value"] = value
 		}
 		taints = append(taints, taint)

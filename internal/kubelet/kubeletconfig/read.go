@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
-// read adds a file as a layer and returns its content, less the fields that cannot be read.
+// read adds a file as a layer and returns its content, without the fields that cannot be read.
 func (l *Loaded) read(file string) (map[string]any, error) {
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -24,15 +24,17 @@ func (l *Loaded) read(file string) (map[string]any, error) {
 	settings, problems := manifest.ReadSettings[v1beta1.KubeletConfiguration]("", data)
 	var errs []error
 	for _, p := range problems {
-		if p.File = file; tolerated(p) && !l.strict {
+		p.File = file
+		if tolerated(p) && !l.strict {
 			l.warnings = append(l.warnings, p.String())
 		} else {
 			errs = append(errs, errors.New(p.String()))
 		}
 	}
+
 	content, err := decode(settings.Written, data, problems)
 	switch {
-	case err != nil && len(errs) > 0: // they explain it better
+	case err != nil && len(errs) > 0: // the collected problems explain the failure better
 		return nil, errors.Join(errs...)
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", file, err)
@@ -41,8 +43,9 @@ func (l *Loaded) read(file string) (map[string]any, error) {
 	version, _ := content["apiVersion"].(string)
 	kind, _ := content["kind"].(string)
 	if want := v1beta1.SchemeGroupVersion.String(); version != want || kind != Kind {
-		return nil, errors.Join(append(errs, fmt.Errorf("%s:%d: apiVersion is %q and kind is %q: set apiVersion: %s and kind: %s",
-			file, settings.Line("kind"), version, kind, want, Kind))...)
+		errs = append(errs, fmt.Errorf("%s:%d: apiVersion is %q and kind is %q: set apiVersion: %s and kind: %s",
+			file, settings.Line("kind"), version, kind, want, Kind))
+		return nil, errors.Join(errs...)
 	}
 	return content, errors.Join(errs...)
 }
@@ -57,16 +60,19 @@ func tolerated(p manifest.Problem) bool {
 // keys. Top-level fields that contain a wrong type are left out.
 func decode(written, data []byte, problems []manifest.Problem) (content map[string]any, err error) {
 	if len(problems) > 0 {
-		if data, err = textfile.DecodeConfig(data); err != nil {
+		data, err = textfile.DecodeConfig(data)
+		if err != nil {
 			return nil, err
 		}
-		if written, err = yaml.YAMLToJSON(data); err != nil {
+		written, err = yaml.YAMLToJSON(data)
+		if err != nil {
 			return nil, err
 		}
 	}
 	if err := utiljson.Unmarshal(written, &content); err != nil {
 		return nil, err
 	}
+
 	for _, p := range problems {
 		switch {
 		case p.Reason == manifest.ReasonWrongType:

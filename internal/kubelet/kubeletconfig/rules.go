@@ -191,6 +191,7 @@ func checkRules(k *v1beta1.KubeletConfiguration, reject, warn reportFunc) error 
 	if err := convert(&standard, &byDefault); err != nil {
 		return err
 	}
+
 	for _, r := range rules {
 		if r.supported() {
 			continue

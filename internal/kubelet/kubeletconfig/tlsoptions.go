@@ -12,7 +12,7 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 )
 
-// TLSSettings holds the KubeletConfiguration fields that select the TLS versions, cipher suites and
+// TLSSettings contains the KubeletConfiguration fields that select the TLS versions, cipher suites and
 // key exchanges of the kubelet's API.
 type TLSSettings struct {
 	MinVersion       string   // tlsMinVersion; default VersionTLS12
@@ -47,6 +47,7 @@ func ParseTLS(s TLSSettings) (c *tls.Config, notes []string, err error) {
 			notes = append(notes, "tlsMinVersion "+s.MinVersion+" allows an insecure version: every client supports VersionTLS12")
 		}
 	}
+
 	suites, insecure := cipherSuites()
 	var tls13 []string
 	for _, name := range s.CipherSuites {
@@ -63,6 +64,7 @@ func ParseTLS(s TLSSettings) (c *tls.Config, notes []string, err error) {
 			notes = append(notes, "tlsCipherSuites: "+name+" is not secure")
 		}
 	}
+
 	switch {
 	case c.MinVersion == tls.VersionTLS13 && len(s.CipherSuites) > 0:
 		notes = append(notes, "tlsCipherSuites has no effect with tlsMinVersion VersionTLS13: TLS 1.3 suites are not configurable")
@@ -72,10 +74,12 @@ func ParseTLS(s TLSSettings) (c *tls.Config, notes []string, err error) {
 			c.MinVersion = tls.VersionTLS13
 		}
 	}
+
 	curves, err := curves(s.CurvePreferences)
 	c.CurvePreferences = curves
-	if errs = append(errs, err); errors.Join(errs...) != nil {
-		return nil, nil, errors.Join(errs...)
+	errs = append(errs, err)
+	if err := errors.Join(errs...); err != nil {
+		return nil, nil, err
 	}
 	return c, notes, nil
 }

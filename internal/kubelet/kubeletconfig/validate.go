@@ -88,6 +88,7 @@ func validateNumbers(k *v1beta1.KubeletConfiguration, report reportFunc) {
 			report(n.field, "%d must be from %d to %d", n.value, n.low, n.high)
 		}
 	}
+
 	if k.UserNamespaces != nil && k.UserNamespaces.IDsPerPod != nil {
 		if n := *k.UserNamespaces.IDsPerPod; n < 65536 || n%65536 != 0 || n > math.MaxUint32 {
 			report("userNamespaces.idsPerPod", "%d must be a multiple of 65536, and less than 1<<32", n)
@@ -114,6 +115,7 @@ func validateChoices(k *v1beta1.KubeletConfiguration, report reportFunc) {
 			report(c.field, "%q is unknown: use one of %s", c.value, strings.Join(c.choices, ", "))
 		}
 	}
+
 	if on := k.EnableSystemLogQuery; on != nil && *on && !*k.EnableSystemLogHandler {
 		report("enableSystemLogQuery", "needs enableSystemLogHandler: true")
 	}
@@ -165,6 +167,7 @@ func validateAddresses(k *v1beta1.KubeletConfiguration, report reportFunc) {
 			report(field, "%q is not an IP address such as 127.0.0.1", value)
 		}
 	}
+
 	address("address", k.Address)
 	if len(validation.IsDNS1123Subdomain(strings.ToLower(k.HealthzBindAddress))) > 0 { // it may be a host name
 		address("healthzBindAddress", k.HealthzBindAddress)
@@ -172,15 +175,19 @@ func validateAddresses(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	for field, endpoint := range map[string]string{
 		"containerRuntimeEndpoint": k.ContainerRuntimeEndpoint, "imageServiceEndpoint": cmp.Or(k.ImageServiceEndpoint, "/"),
 	} {
-		if !strings.HasPrefix(strings.TrimPrefix(strings.TrimPrefix(endpoint, "unix://"), "unix:"), "/") {
+		path := strings.TrimPrefix(endpoint, "unix://")
+		path = strings.TrimPrefix(path, "unix:")
+		if !strings.HasPrefix(path, "/") {
 			report(field, "%q is not a socket such as unix:///run/containerd/containerd.sock", endpoint)
 		}
 	}
+
 	for _, cidr := range split(k.PodCIDR, ",") {
 		if _, _, err := netutils.ParseCIDRSloppy(cidr); err != nil {
 			report("podCIDR", "%q is not a network such as 10.244.0.0/24", cidr)
 		}
 	}
+
 	for _, server := range k.ClusterDNS {
 		address("clusterDNS", server)
 	}
@@ -198,7 +205,8 @@ func validatePaths(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	} {
 		// Log paths are compared with those that the runtime reports.
 		unclean := field == "podLogsDir" && filepath.Clean(path) != strings.TrimRight(path, "/")
-		if path != "" && (!filepath.IsAbs(path) || unclean) {
+		valid := filepath.IsAbs(path) && !unclean
+		if path != "" && !valid {
 			report(field, "%q must be an absolute path without . and ..", path)
 		}
 	}
@@ -246,12 +254,15 @@ func validateShutdown(k *v1beta1.KubeletConfiguration, report reportFunc) {
 			report(field, "%v must be 0, or 1s or more", period)
 		}
 	}
+
 	if critical > total {
 		report("shutdownGracePeriodCriticalPods", "%v must not exceed shutdownGracePeriod, which is %v", critical, total)
 	}
-	if len(k.ShutdownGracePeriodByPodPriority) > 0 && (total != 0 || critical != 0) {
+	hasPeriods := total != 0 || critical != 0
+	if hasPeriods && len(k.ShutdownGracePeriodByPodPriority) > 0 {
 		report("shutdownGracePeriodByPodPriority", "cannot be combined with shutdownGracePeriod or shutdownGracePeriodCriticalPods")
 	}
+
 	seen := map[int32]bool{}
 	for i, p := range k.ShutdownGracePeriodByPodPriority {
 		field := fmt.Sprintf("shutdownGracePeriodByPodPriority[%d]", i)
@@ -287,11 +298,11 @@ func validateTaints(taints []v1.Taint, report reportFunc) {
 		if t.TimeAdded != nil {
 			report(field, "timeAdded of %s is set by the cluster: remove it", t.Key)
 		}
-		if id := (identity{t.Key, t.Effect}); seen[id] {
+		id := identity{t.Key, t.Effect}
+		if seen[id] {
 			report(field, "%s:%s is listed twice", t.Key, t.Effect)
-		} else {
-			seen[id] = true
 		}
+		seen[id] = true
 	}
 }
 
@@ -314,7 +325,8 @@ func validateReserved(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	if k.CPUManagerPolicy == "static" {
 		validateStaticCPUs(k, report)
 	}
-	if k.ReservedSystemCPUs != "" && k.KubeReservedCgroup+k.SystemReservedCgroup != "" {
+	hasCgroup := k.KubeReservedCgroup != "" || k.SystemReservedCgroup != ""
+	if k.ReservedSystemCPUs != "" && hasCgroup {
 		report("reservedSystemCPUs", "cannot be combined with kubeReservedCgroup or systemReservedCgroup")
 	}
 }
