@@ -202,13 +202,19 @@ func (t tree) bound(group string, memory, pids int64) error {
 }
 
 func (t tree) setV1(group string, l limits) error {
-	return errors.Join(
-		t.setPeriodV1(group, l.period),
-		t.write("cpu", group, "cpu.cfs_quota_us", orElse(l.quota, "-1")),
-		t.write("memory", group, "memory.limit_in_bytes", orElse(l.memory, "-1")),
-		t.write("pids", group, "pids.max", orElse(l.pids, "max")),
-		t.setHugePages("hugetlb", group, ".limit_in_bytes", l.hugePages),
-	)
+	// The controllers are independent, so a limit that fails does not prevent the others.
+	cpuErr := t.setCPUV1(group, l)
+	boundErr := t.bound(group, l.memory, l.pids)
+	hugePagesErr := t.setHugePages("hugetlb", group, ".limit_in_bytes", l.hugePages)
+	return errors.Join(cpuErr, boundErr, hugePagesErr)
+}
+
+// setCPUV1 writes the CFS period and then the quota, which is correct only for that period.
+func (t tree) setCPUV1(group string, l limits) error {
+	if err := t.setPeriodV1(group, l.period); err != nil {
+		return err
+	}
+	return t.write("cpu", group, "cpu.cfs_quota_us", orElse(l.quota, "-1"))
 }
 
 // setPeriodV1 changes the CFS period. It lifts the quota first, because the kernel rejects a ratio
@@ -217,7 +223,10 @@ func (t tree) setPeriodV1(group string, period int64) error {
 	if have, err := t.number("cpu", group, "cpu.cfs_period_us"); err == nil && have == uint64(period) {
 		return nil
 	}
-	return errors.Join(t.write("cpu", group, "cpu.cfs_quota_us", "-1"), t.write("cpu", group, "cpu.cfs_period_us", number(period)))
+	if err := t.write("cpu", group, "cpu.cfs_quota_us", "-1"); err != nil {
+		return err
+	}
+	return t.write("cpu", group, "cpu.cfs_period_us", number(period))
 }
 
 func (t tree) setV2(group string, l limits) error {
