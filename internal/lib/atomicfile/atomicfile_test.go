@@ -2,6 +2,7 @@ package atomicfile_test
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -42,5 +43,75 @@ func TestWriteMissingDir(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "gone", "state.json")
 	if err := atomicfile.Write(path, nil, 0o600); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("got %v, want not exist", err)
+	}
+}
+
+// wantOnlyFile checks that path has that content, and that its directory has no other file.
+func wantOnlyFile(t *testing.T, path, content string) {
+	t.Helper()
+	got, err := os.ReadFile(path)
+	if err != nil || string(got) != content {
+		t.Errorf("got %q, %v; want %q", got, err, content)
+	}
+	entries, err := os.ReadDir(filepath.Dir(path))
+	if err != nil || len(entries) != 1 {
+		t.Errorf("the directory has %v, %v; want only %s", entries, err, filepath.Base(path))
+	}
+}
+
+func TestWriteFuncFailureLeavesOldContent(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "archive")
+	if err := atomicfile.WriteUnsynced(path, []byte("old"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	errSource := errors.New("the source has failed")
+	err := atomicfile.WriteFunc(path, 0o600, func(w io.Writer) error {
+		if _, err := io.WriteString(w, "partial"); err != nil {
+			return err
+		}
+		return errSource
+	})
+	if !errors.Is(err, errSource) {
+		t.Errorf("got %v, want %v", err, errSource)
+	}
+	wantOnlyFile(t, path, "old")
+}
+
+func TestCommit(t *testing.T) {
+	dir := t.TempDir()
+	f, err := os.CreateTemp(dir, "temp")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if _, err := f.WriteString("new"); err != nil {
+		t.Fatal(err)
+	}
+
+	path := filepath.Join(dir, "archive")
+	if err := atomicfile.Commit(f, path); err != nil {
+		t.Fatal(err)
+	}
+	wantOnlyFile(t, path, "new")
+}
+
+func TestSymlinkAfterCrash(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "current")
+	temp := path + ".new"
+	for _, link := range []string{path, temp} {
+		if err := os.Symlink("old", link); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if err := atomicfile.Symlink("new", path, temp); err != nil {
+		t.Fatal(err)
+	}
+	if target, err := os.Readlink(path); err != nil || target != "new" {
+		t.Errorf("the link leads to %q, %v; want new", target, err)
+	}
+	if _, err := os.Lstat(temp); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the temporary link: got %v, want not exist", err)
 	}
 }
