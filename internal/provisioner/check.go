@@ -29,13 +29,19 @@ func Check(ctx context.Context, cfg Config) (forecasts []lifecycle.Forecast, war
 	if err := populate.Once(ctx); err != nil {
 		return nil, nil, err
 	}
+
 	if err := records.Load(); err != nil {
 		return nil, nil, fmt.Errorf("read the state directory: %w", err)
 	}
 	disks := diskprobe.NewWithConfig(diskprobe.Config{PodsDir: cfg.PodsDir})
 	discoverer.New(discoverer.Config{
-		Cache: cache, Inventory: disks, Settings: func() *settings.Settings { return s }, Acquire: records.Load, Reserved: ledger.Subdir,
-		Watch: func([]string) {}, Warn: func(_, message string) { warnings = append(warnings, message) },
+		Cache:     cache,
+		Inventory: disks,
+		Settings:  func() *settings.Settings { return s },
+		Acquire:   records.Load,
+		Reserved:  ledger.Subdir,
+		Watch:     func([]string) {},
+		Warn:      func(_, message string) { warnings = append(warnings, message) },
 	}).Scan(ctx)
 	if warning := reconciler.PodsWarning(disks); warning != "" {
 		warnings = append(warnings, warning)

@@ -13,14 +13,24 @@ import (
 // addDirectories adds the components that serve directoryClassMap.
 func (p *Provisioner) addDirectories() (err error) {
 	p.directories, err = ondemand.New(ondemand.Config{
-		Client: p.cfg.Client, NodeName: p.cfg.NodeName, Namespace: p.cfg.Namespace, SingleNode: p.cfg.SingleNode,
-		PodName: p.cfg.PodName, PodUID: p.cfg.PodUID, PodsDir: p.cfg.PodsDir,
-		Pools: dirpool.Node{ID: p.cfg.NodeID, StateDir: p.cfg.StateDir, Root: p.cfg.RootDir, New: p.cfg.NewNode}, EvictionThreshold: p.cfg.EvictionThreshold,
-		NoErase: p.cfg.NoErase, Events: p.recorder, Registerer: p.cfg.Registerer, Log: p.cfg.Log,
+		Client:            p.cfg.Client,
+		NodeName:          p.cfg.NodeName,
+		Namespace:         p.cfg.Namespace,
+		SingleNode:        p.cfg.SingleNode,
+		PodName:           p.cfg.PodName,
+		PodUID:            p.cfg.PodUID,
+		PodsDir:           p.cfg.PodsDir,
+		Pools:             dirpool.Node{ID: p.cfg.NodeID, StateDir: p.cfg.StateDir, Root: p.cfg.RootDir, New: p.cfg.NewNode},
+		EvictionThreshold: p.cfg.EvictionThreshold,
+		NoErase:           p.cfg.NoErase,
+		Events:            p.recorder,
+		Registerer:        p.cfg.Registerer,
+		Log:               p.cfg.Log,
 	})
 	if err != nil {
 		return err
 	}
+
 	p.directories.SetClasses(p.settings().DirectoryClassMap)
 	reloaded := p.onReload()
 	p.components.Add("directory volumes", p.directories.Run)

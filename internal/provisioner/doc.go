@@ -12,10 +12,10 @@
 //
 //	claims ─► ondemand ─► dirpool (directory volumes)
 //
-// The populator and the discoverer keep a cache of the API and of the host. For each changed path
-// the reconciler gathers facts, calls the pure state machine in lifecycle, and executes the step
-// that it returns. A record is persisted before the step that it permits, so a crash at any point
-// repeats work but loses no obligation.
+// The populator and the discoverer maintain a cache of the API and of the host. For each changed
+// path the reconciler gathers facts, calls the pure state machine in lifecycle, and executes the
+// step that it returns. A record is persisted before the step that it permits, so a crash at any
+// point repeats work but loses no obligation.
 //
 // Where to start reading:
 //

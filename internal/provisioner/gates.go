@@ -33,8 +33,8 @@ func (p *Provisioner) CheckMount(pv *v1.PersistentVolume, claim *v1.PersistentVo
 	return nil
 }
 
-// CheckClaim returns an error if a pending claim must not get another volume, because data is kept
-// for it. A standalone node's binder calls it, which may be before Run.
+// CheckClaim returns an error if a pending claim must not get another volume, because data is
+// retained for it. A standalone node's binder calls it, which may be before Run.
 func (p *Provisioner) CheckClaim(claim *v1.PersistentVolumeClaim) error {
 	var path string
 	if p.reconciler != nil {
@@ -45,6 +45,7 @@ func (p *Provisioner) CheckClaim(claim *v1.PersistentVolumeClaim) error {
 	if path == "" && wantsDisk {
 		path = p.directories.Reserved(claim)
 	}
+
 	switch named := claim.Annotations[lifecycle.AnnRecover]; {
 	case path != "":
 		return fmt.Errorf(`waits for its data at %s (see "holdfast disks"); the annotation %s selects that data by name, or an empty volume with the value %q`,

@@ -52,8 +52,7 @@ type Config struct {
 	Settings         *settings.Settings
 	ConfigDir        string
 	ConfigSyncPeriod time.Duration
-	// StateDir holds the records of volumes. Default: each discovery directory
-	// holds its own.
+	// StateDir contains the records of volumes. Default: each discovery directory contains its own.
 	StateDir string
 	// PodsDir is the kubelet's pods directory, which shows the volumes that containers use. If it
 	// cannot be read, the provisioner works without it and warns. Default: DefaultPodsDir.
@@ -99,8 +98,8 @@ type Provisioner struct {
 	settings   func() *settings.Settings
 	reloaded   []notify.Signal
 	ledger     *ledger.Ledger
-	disks      *diskprobe.Inventory   // nil if reconciler is
-	populator  *populator.Populator   // nil if reconciler is
+	disks      *diskprobe.Inventory   // nil without a reconciler
+	populator  *populator.Populator   // nil without a reconciler
 	reconciler *reconciler.Reconciler // nil if discovery can never be needed
 
 	directories *ondemand.Provisioner
@@ -108,29 +107,44 @@ type Provisioner struct {
 
 // New validates cfg and returns a provisioner. It starts nothing.
 func New(cfg Config) (*Provisioner, error) {
-	if cfg.Client == nil || cfg.NodeName == "" || (cfg.Settings == nil) == (cfg.ConfigDir == "") {
+	hasOneSource := (cfg.Settings == nil) != (cfg.ConfigDir == "")
+	if cfg.Client == nil || cfg.NodeName == "" || !hasOneSource {
 		return nil, errors.New("a provisioner needs a client, a node name, and either settings or their directory")
 	}
 	cfg = cfg.withDefaults()
-	p := &Provisioner{cfg: cfg, recorder: &recorder{}, metrics: telemetry.New(cfg.Registerer), ledger: ledger.New(cfg.StateDir)}
+	p := &Provisioner{
+		cfg:      cfg,
+		recorder: &recorder{},
+		metrics:  telemetry.New(cfg.Registerer),
+		ledger:   ledger.New(cfg.StateDir),
+	}
 	p.events = telemetry.NewReporter(p.recorder, cfg.NodeName, cfg.Log)
 	if err := p.addSettings(); err != nil {
 		return nil, err
 	}
+
 	if err := p.addDirectories(); err != nil {
 		return nil, err
 	}
-	if cfg.Settings == nil || len(cfg.Settings.StorageClassMap) > 0 || p.ledger.HasState() {
+	// Settings that are reloaded may gain a class, and records may be left from a removed class.
+	mayNeedDiscovery := cfg.Settings == nil || len(cfg.Settings.StorageClassMap) > 0 || p.ledger.HasState()
+	if mayNeedDiscovery {
 		p.addDiscovery()
 	}
 	if cfg.SingleNode {
 		// CheckMount and CheckClaim are called before Run, which reports a record that cannot be read.
 		_ = p.ledger.Load()
 	}
-	p.components.Add("taint remover", nodetaint.New(nodetaint.Config{
-		Nodes: cfg.Client.CoreV1().Nodes(), NodeName: cfg.NodeName, Settings: p.settings, Reloaded: p.onReload(), Log: cfg.Log,
-		Settled: func(s *settings.Settings) bool { return p.reconciler == nil || p.reconciler.Settled(s) },
-	}).Run)
+
+	remover := nodetaint.New(nodetaint.Config{
+		Nodes:    cfg.Client.CoreV1().Nodes(),
+		NodeName: cfg.NodeName,
+		Settings: p.settings,
+		Reloaded: p.onReload(),
+		Log:      cfg.Log,
+		Settled:  func(s *settings.Settings) bool { return p.reconciler == nil || p.reconciler.Settled(s) },
+	})
+	p.components.Add("taint remover", remover.Run)
 	return p, nil
 }
 
@@ -140,7 +154,11 @@ func (p *Provisioner) addSettings() error {
 		return s.Complete()
 	}
 	r, err := reloader.New(reloader.Config{
-		Dir: p.cfg.ConfigDir, Period: p.cfg.ConfigSyncPeriod, Warn: p.events.NodeWarning, Valid: p.metrics.ConfigValid, Log: p.cfg.Log,
+		Dir:    p.cfg.ConfigDir,
+		Period: p.cfg.ConfigSyncPeriod,
+		Warn:   p.events.NodeWarning,
+		Valid:  p.metrics.ConfigValid,
+		Log:    p.cfg.Log,
 		Changed: func() {
 			for _, signal := range p.reloaded {
 				signal.Notify()
@@ -170,18 +188,36 @@ func (p *Provisioner) addDiscovery() {
 	disks := p.disks
 	rescan := p.onReload()
 	watcher := discoverer.NewWatcher(cfg.Log, rescan.Notify)
-	populate := populator.New(populator.Config{Client: cfg.Client, NodeName: cfg.NodeName, SingleNode: cfg.SingleNode, Cache: cache, Log: cfg.Log})
+	populate := populator.New(populator.Config{
+		Client:     cfg.Client,
+		NodeName:   cfg.NodeName,
+		SingleNode: cfg.SingleNode,
+		Cache:      cache,
+		Log:        cfg.Log,
+	})
 	p.populator = populate
 	discover := discoverer.New(discoverer.Config{
-		Cache: cache, Inventory: disks, Settings: p.settings, Acquire: p.ledger.Acquire, Reserved: ledger.Subdir,
-		Watch: watcher.SetDirs, Changed: rescan, Period: cfg.DiscoveryPeriod, Warn: p.events.NodeWarning,
-		Prepare: p.linkSelected(cache),
+		Cache:     cache,
+		Inventory: disks,
+		Settings:  p.settings,
+		Acquire:   p.ledger.Acquire,
+		Reserved:  ledger.Subdir,
+		Watch:     watcher.SetDirs,
+		Changed:   rescan,
+		Period:    cfg.DiscoveryPeriod,
+		Warn:      p.events.NodeWarning,
+		Prepare:   p.linkSelected(cache),
 	})
 	jobs := cleanupjob.New(cfg.Client.BatchV1().Jobs(cfg.Namespace), cfg.JobImage, cache, p.metrics)
 	wiper := deleter.New(deleter.Config{
-		PVs: cfg.Client.CoreV1().PersistentVolumes(), Jobs: jobs, Inventory: disks, Settings: p.settings,
-		Events: p.events, Metrics: p.metrics, Log: cfg.Log,
-		Unshared: func(ctx context.Context, task lifecycle.Task) error { return p.reconciler.ConfirmWipe(ctx, task) },
+		PVs:       cfg.Client.CoreV1().PersistentVolumes(),
+		Jobs:      jobs,
+		Inventory: disks,
+		Settings:  p.settings,
+		Events:    p.events,
+		Metrics:   p.metrics,
+		Log:       cfg.Log,
+		Unshared:  func(ctx context.Context, task lifecycle.Task) error { return p.reconciler.ConfirmWipe(ctx, task) },
 	})
 	table := deleter.NewTable(deleter.TableConfig{
 		Clean:   wiper.Clean,
@@ -189,8 +225,20 @@ func (p *Provisioner) addDiscovery() {
 		Changed: cache.Touch,
 	})
 	p.reconciler = reconciler.New(reconciler.Config{
-		Client: cfg.Client, Node: p.node(), Cache: cache, Inventory: disks, Ledger: p.ledger, Tracker: table, Jobs: jobs, ResetRoot: wiper.ResetRoot,
-		VerifyCache: populate.Verify, ListPVs: populate.ListPVs, Period: cfg.DiscoveryPeriod, Events: p.events, Metrics: p.metrics, Log: cfg.Log,
+		Client:      cfg.Client,
+		Node:        p.node(),
+		Cache:       cache,
+		Inventory:   disks,
+		Ledger:      p.ledger,
+		Tracker:     table,
+		Jobs:        jobs,
+		ResetRoot:   wiper.ResetRoot,
+		VerifyCache: populate.Verify,
+		ListPVs:     populate.ListPVs,
+		Period:      cfg.DiscoveryPeriod,
+		Events:      p.events,
+		Metrics:     p.metrics,
+		Log:         cfg.Log,
 	})
 	p.components.AddReady("populator", populate.Run, populate.Synced())
 	p.components.Add("hotplug watcher", watcher.Run)
@@ -212,7 +260,8 @@ func (p *Provisioner) cleaningLimit() int {
 func (p *Provisioner) Run(ctx context.Context) error {
 	stop := p.recorder.start(p.cfg.Client, p.cfg.NodeName)
 	defer stop()
-	return errors.Join(p.components.Run(ctx), p.ledger.Close())
+	err := p.components.Run(ctx)
+	return errors.Join(err, p.ledger.Close())
 }
 
 // Ready returns nil once the first discovery has finished and at least one class is usable.
@@ -221,7 +270,10 @@ func (p *Provisioner) Ready() error {
 	if p.reconciler == nil {
 		return p.directories.Ready()
 	}
-	return errors.Join(p.ledger.Healthy(), p.reconciler.Ready(), p.directories.Ready())
+	errLedger := p.ledger.Healthy()
+	errDisks := p.reconciler.Ready()
+	errDirectories := p.directories.Ready()
+	return errors.Join(errLedger, errDisks, errDirectories)
 }
 
 // Warnings returns the current problems of the installation that concern no single entry.

@@ -4,11 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
 
@@ -45,21 +44,7 @@ or from this command.`,
 }
 
 func exportFile(name, path string) error {
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-")
-	if pathErr, ok := errors.AsType[*os.PathError](err); ok {
-		return fmt.Errorf("write %s: %w", path, pathErr.Err) // report the destination, not the temporary file
-	}
-	if err != nil {
-		return err
-	}
-	err = errors.Join(exportImage(f, name), f.Chmod(0o644), f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return nil
+	return atomicfile.WriteFunc(path, 0o644, func(w io.Writer) error { return exportImage(w, name) })
 }
 
 // exportImage writes the pause or the demo image as an OCI archive.

@@ -172,7 +172,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source backup.
 	case f.overwrite:
 		cfg.Conflict = claimdata.Overwrite
 	case f.keepVolumes:
-		cfg.Conflict = claimdata.Keep
+		cfg.Conflict = claimdata.Preserve
 	}
 	done, err := backup.Restore(ctx, cfg)
 	out.endLine()

@@ -82,6 +82,7 @@ func (o *options) run(cmd *cobra.Command, _ []string) error {
 	if len(o.Classes) == 0 {
 		o.Log.Warn("nothing will be deleted: --storageclass-names is empty")
 	}
+
 	controller, err := nodecleanup.New(o.Config)
 	if err != nil {
 		return err
@@ -115,9 +116,11 @@ func (o *options) findCluster() (err error) {
 	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(
 		&clientcmd.ClientConfigLoadingRules{ExplicitPath: o.kubeconfig},
 		&clientcmd.ConfigOverrides{ClusterInfo: clientcmdapi.Cluster{Server: o.endpoint}})
-	if o.REST, err = loader.ClientConfig(); clientcmd.IsEmptyConfig(err) {
+	o.REST, err = loader.ClientConfig()
+	if clientcmd.IsEmptyConfig(err) {
 		return errors.New("no cluster is configured: give --kubeconfig, or run this in a pod with a service account")
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("--kubeconfig: %w", err)
 	}
 	namespace, _, err := loader.Namespace()

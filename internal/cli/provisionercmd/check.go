@@ -42,7 +42,8 @@ The exit status is 1 if any volume is blocked.`,
 			if err := o.validate(); err != nil {
 				return err
 			}
-			if o.Client, err = o.client(); err != nil {
+			o.Client, err = o.client()
+			if err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), checkTimeout)

@@ -47,10 +47,17 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 			volumes = append(volumes, DiskRow{Name: path, Status: statusOf(&pv, inspect(path))})
 		}
 	}
+
 	var rows []DiskRow
 	rest := slices.Clone(volumes)
 	for _, d := range disks {
-		row := DiskRow{Status: lifecycle.Status{Path: d.Path, Identity: d.Identity, Bytes: d.Size, State: stateOf(d.State), Reason: d.Reason}}
+		row := DiskRow{Status: lifecycle.Status{
+			Path:     d.Path,
+			Identity: d.Identity,
+			Bytes:    d.Size,
+			State:    stateOf(d.State),
+			Reason:   d.Reason,
+		}}
 		is := func(r DiskRow) bool {
 			return r.Identity.Kind == diskprobe.Block && r.Identity.Device == d.Identity.Device
 		}
@@ -67,6 +74,7 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 		row.Model = d.Model
 		rows = append(rows, row)
 	}
+
 	rows = append(rows, rest...)
 	// A leftover directory may have been given a new PersistentVolume manually.
 	for i, row := range rows {
@@ -92,10 +100,12 @@ func (r DiskRow) CheckWipe() error {
 	switch {
 	case r.Code == health.VolumeStale:
 		return fmt.Errorf("%q is not wiped: %s", r.Name, r.Explain())
-	case erasable(r.State),
-		r.State == lifecycle.StateFree && !r.Managed,                           // only its ends are known to be blank
-		r.State == lifecycle.StateFailed && r.Managed && r.Identity.Kind != "": // it may be released and unidentified
+	case erasable(r.State):
 		return nil
+	case r.State == lifecycle.StateFree && !r.Managed:
+		return nil // Only the ends of the device are known to be blank.
+	case r.State == lifecycle.StateFailed && r.Managed && r.Identity.Kind != "":
+		return nil // The volume may be released and unidentified.
 	case r.State == lifecycle.StateBound:
 		return fmt.Errorf("%q is not wiped: claim %s has it", r.Name, r.Claim)
 	case r.Reason != "":
@@ -118,13 +128,19 @@ func pathOf(pv *corev1.PersistentVolume) string {
 
 func statusOf(pv *corev1.PersistentVolume, id diskprobe.Identity) lifecycle.Status {
 	s := lifecycle.Status{
-		Class: pv.Spec.StorageClassName, Path: pathOf(pv), Identity: id, Bytes: pv.Spec.Capacity.Storage().Value(), PV: pv.Name,
-		State: lifecycle.StateOffered, Reason: "PersistentVolume " + pv.Name + " is not the provisioner's",
+		Class:    pv.Spec.StorageClassName,
+		Path:     pathOf(pv),
+		Identity: id,
+		Bytes:    pv.Spec.Capacity.Storage().Value(),
+		PV:       pv.Name,
+		State:    lifecycle.StateOffered,
+		Reason:   "PersistentVolume " + pv.Name + " is not the provisioner's",
 	}
 	if ref := pv.Spec.ClaimRef; ref != nil && ref.UID != "" {
 		s.State = lifecycle.StateBound
 		s.Claim = ref.Namespace + "/" + ref.Name
 	}
+
 	if pv.Status.Phase == corev1.VolumeReleased || pv.Status.Phase == corev1.VolumeFailed {
 		s.State = lifecycle.StateReleased
 	}
@@ -170,6 +186,7 @@ func printDisks(w io.Writer, rows []DiskRow, format cli.Format, now time.Time) e
 	if format == cli.Wide {
 		heads = append(heads, "volume", "path", "model", "last wipe")
 	}
+
 	grid := cli.NewGrid(w, append(heads, "why")...)
 	for _, r := range rows {
 		cells := []any{r.Name, cli.Size(uint64(r.Bytes)), r.State, r.Class, cmp.Or(r.Claim, r.Owner), r.usage()}

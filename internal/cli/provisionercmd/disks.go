@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -71,7 +70,8 @@ and directory volumes. Without a running node it shows the disks alone.
 			} else if err != nil {
 				return err
 			}
-			if rows, err = selector.filter(rows, m.inventory); err != nil {
+			rows, err = selector.filter(rows, m.inventory)
+			if err != nil {
 				return err
 			}
 			measureUsage(cmd.Context(), rows)
@@ -138,6 +138,7 @@ func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the host's disks: %w", err)
 	}
+
 	var running bool
 	in, err := m.open()
 	if err == nil {
@@ -149,6 +150,7 @@ func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
 	} else if !errors.Is(err, instance.ErrNone) {
 		return nil, err
 	}
+
 	if !running {
 		return joinDisks(disks, nil, nil, nil), errNodeDown
 	}
@@ -157,6 +159,7 @@ func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	api, err := coreClient(in)
 	if err != nil {
 		return nil, err
@@ -196,16 +199,22 @@ func (m *host) confirm(cmd *cobra.Command, name string, shown DiskRow) error {
 		return err
 	}
 	now, err := m.wipeable(cmd.Context(), name)
-	if err == nil && (now.Identity != shown.Identity || now.Path != shown.Path) {
+	if err != nil {
+		return err
+	}
+	if now.Identity != shown.Identity || now.Path != shown.Path {
 		return fmt.Errorf("nothing was wiped: %q has changed in the meantime", name)
 	}
-	return err
+	return nil
 }
 
 // wipeDevice wipes a device that is in no class.
 func (m *host) wipeDevice(cmd *cobra.Command, row DiskRow) error {
-	report, err := cleaner.New(cleaner.Config{Inventory: m.inventory, Log: slog.New(slog.DiscardHandler)}).Clean(cmd.Context(), cleaner.Request{
-		Path: row.Device, Identity: row.Identity, Spec: cleaner.Spec{Method: cleaner.Discard},
+	wiper := cleaner.New(cleaner.Config{Inventory: m.inventory})
+	report, err := wiper.Clean(cmd.Context(), cleaner.Request{
+		Path:     row.Device,
+		Identity: row.Identity,
+		Spec:     cleaner.Spec{Method: cleaner.Discard},
 		Progress: func(p cleaner.Progress) { fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), p) },
 	})
 	if err != nil {

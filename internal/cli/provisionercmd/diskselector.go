@@ -38,6 +38,7 @@ func (f *selectorFlag) filter(rows []DiskRow, inventory *diskprobe.Inventory) ([
 	if err != nil {
 		return nil, fmt.Errorf("list the host's disks: %w", err)
 	}
+
 	var matched []DiskRow
 	identify := inventory.StableIDs()
 	for _, d := range f.selector.Select(devices) {

@@ -27,7 +27,8 @@ is lost for good. The other node, if it still exists, loses the directory.`,
 		Example: "  " + name + " takeover /srv/volumes",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return reportTakeover(cmd, args[0], client.Takeover(cmd.Context(), args[0]))
+			err := client.Takeover(cmd.Context(), args[0])
+			return reportTakeover(cmd, args[0], err)
 		},
 	}
 }
@@ -39,8 +40,8 @@ func reportTakeover(cmd *cobra.Command, dir string, err error) error {
 	return err
 }
 
-// newDisksTakeover also works on a stopped node, whose pool a restore may need, and on the directory of
-// a volume that is in no pool.
+// newDisksTakeover returns a takeover command that also works on a stopped node, whose pool a
+// restore may need, and on the directory of a volume that is in no pool.
 func newDisksTakeover(m *host) *cobra.Command {
 	cmd := newTakeover("holdfast disks", &m.node)
 	cmd.Short = "Let this node use a directory of volumes or backups as it is now"
@@ -70,6 +71,7 @@ func (m *host) takeover(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	in, err := m.open()
 	if err != nil {
 		return err
@@ -120,9 +122,12 @@ an interrupted move, or run "holdfast disks takeover DIR" to abandon it.`,
 			if err := cli.NeedRoot(cmd); err != nil {
 				return err
 			}
-			from, errFrom := filepath.Abs(args[0])
-			to, errTo := filepath.Abs(args[1])
-			if err := errors.Join(errFrom, errTo); err != nil {
+			from, err := filepath.Abs(args[0])
+			if err != nil {
+				return err
+			}
+			to, err := filepath.Abs(args[1])
+			if err != nil {
 				return err
 			}
 			return m.whileStopped(func(gate *claimdata.Gate) error {

@@ -106,9 +106,11 @@ func (o *options) run(ctx context.Context, log *slog.Logger) (err error) {
 	componentmetrics.Register(registry)
 	o.Log = log
 	o.Registerer = registry
-	if o.Client, err = o.client(); err != nil {
+	o.Client, err = o.client()
+	if err != nil {
 		return err
 	}
+
 	p, err := provisioner.New(o.Config)
 	if err != nil {
 		return err
@@ -123,7 +125,7 @@ func (o *options) run(ctx context.Context, log *slog.Logger) (err error) {
 }
 
 func (o *options) client() (kubernetes.Interface, error) {
-	// Not ~/.kube/config: a process that wipes disks must not guess its cluster.
+	// ~/.kube/config is not loaded, because a process that wipes disks must not guess its cluster.
 	rules := &clientcmd.ClientConfigLoadingRules{ExplicitPath: o.kubeconfig, Precedence: filepath.SplitList(os.Getenv("KUBECONFIG"))}
 	cfg, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{}).ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {

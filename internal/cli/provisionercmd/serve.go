@@ -26,7 +26,7 @@ func (o *options) addServers(ctx context.Context, components *rungroup.Group, p 
 		components.Add("metrics", serve(l, o.handler(p.Ready, promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))))
 	}
 	if o.control.Socket != "" {
-		// Not fatal: upstream runs on a read-only root filesystem, so this binary must too.
+		// A failure is not fatal: upstream runs on a read-only root filesystem, so this binary must too.
 		if l, err := controlsocket.Listen(ctx, o.control.Socket); err != nil {
 			o.Log.Warn("the status and wipe commands will not work: give another --control-socket", "err", err)
 		} else {
@@ -58,7 +58,9 @@ func (o *options) handler(ready func() error, metrics http.Handler) http.Handler
 func serve(l net.Listener, h http.Handler) func(context.Context) error {
 	return func(ctx context.Context) error {
 		server := &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 5 * time.Minute}
-		defer context.AfterFunc(ctx, func() { _ = server.Close() })()
+		stopClosing := context.AfterFunc(ctx, func() { _ = server.Close() })
+		defer stopClosing()
+
 		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			return err
 		}

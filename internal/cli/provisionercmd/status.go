@@ -45,6 +45,7 @@ func printEntries(w io.Writer, entries []lifecycle.Status, format cli.Format) er
 	if format == cli.Wide {
 		heads = append(heads, "claim", "last wipe")
 	}
+
 	grid := cli.NewGrid(w, append(heads, "why")...)
 	for _, e := range entries {
 		var size, wipe string

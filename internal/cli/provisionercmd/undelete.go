@@ -67,7 +67,8 @@ stopped. Otherwise the data waits for the claim to be created.`,
 			if err != nil {
 				return err
 			}
-			if u.Path, err = findDeleted(deleted, args[0]); err != nil {
+			u.Path, err = findDeleted(deleted, args[0])
+			if err != nil {
 				return err
 			}
 			outcome, err := client.Undelete(cmd.Context(), u)
@@ -84,7 +85,10 @@ stopped. Otherwise the data waits for the claim to be created.`,
 
 func trash(ctx context.Context, client *controlsocket.Client) ([]lifecycle.Status, error) {
 	entries, err := client.Entries(ctx)
-	return slices.DeleteFunc(entries, func(e lifecycle.Status) bool { return e.State != lifecycle.StateTrash }), err
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(entries, func(e lifecycle.Status) bool { return e.State != lifecycle.StateTrash }), nil
 }
 
 // findDeleted returns the path of the one deleted volume that has name as its name, path or claim.

@@ -26,11 +26,13 @@ func measureUsage(ctx context.Context, rows []DiskRow) {
 	for _, m := range mounts {
 		points[unix.Mkdev(uint32(m.Major), uint32(m.Minor))] = m.Mountpoint
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for i := range rows {
 		switch r := &rows[i]; {
 		case r.Used > 0 || !r.holdsData():
+			continue
 		case r.Identity.Kind == diskprobe.Block:
 			r.Used = filesystemUsage(points[r.Identity.Device])
 		case r.Identity.Kind == diskprobe.Filesystem && r.Identity.Root == "/":

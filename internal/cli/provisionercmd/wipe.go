@@ -68,11 +68,15 @@ func confirm(cmd *cobra.Command, client *controlsocket.Client, path string) erro
 	if err := prompt(cmd, shown); err != nil {
 		return err
 	}
+
 	now, err := entryAt(cmd.Context(), client, path)
-	if err == nil && now.Identity != shown.Identity {
+	if err != nil {
+		return err
+	}
+	if now.Identity != shown.Identity {
 		return fmt.Errorf("nothing was wiped: %q has changed in the meantime", path)
 	}
-	return err
+	return nil
 }
 
 // prompt returns nil if the user confirms the wipe of the shown entry.
@@ -96,7 +100,8 @@ func prompt(cmd *cobra.Command, shown lifecycle.Status) error {
 func follow(cmd *cobra.Command, client *controlsocket.Client, path string) error {
 	var shown string
 	for polls := 1; retry.Sleep(cmd.Context(), retry.Backoff(polls, 50*time.Millisecond, 2*time.Second)); polls++ {
-		switch e, err := entryAt(cmd.Context(), client, path); {
+		e, err := entryAt(cmd.Context(), client, path)
+		switch {
 		case errors.Is(err, errNoEntry) && claimdata.VolumeAt(path) != "":
 			fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%q is deleted\n", path)
 			return nil

@@ -22,7 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 )
 
-// Host holds the facts about a host that the checks need.
+// Host contains the facts about a host that the checks need.
 type Host struct {
 	CgroupV2 bool     // all controllers are in the unified hierarchy
 	Swaps    []string // active swap files and devices
@@ -46,8 +46,10 @@ func Read() (Host, error) {
 		return Host{}, fmt.Errorf("check for swap: %w", err)
 	}
 	return Host{
-		CgroupV2: cgroups.IsCgroup2UnifiedMode(), Swaps: parseSwaps(swaps),
-		NoSwapControl: lacksSwapControl(os.DirFS("/sys/fs/cgroup")), Untuned: untuned(os.DirFS("/proc/sys")),
+		CgroupV2:      cgroups.IsCgroup2UnifiedMode(),
+		Swaps:         parseSwaps(swaps),
+		NoSwapControl: lacksSwapControl(os.DirFS("/sys/fs/cgroup")),
+		Untuned:       untuned(os.DirFS("/proc/sys")),
 	}, nil
 }
 

@@ -100,6 +100,7 @@ func inspect(dir string) (marked bool, err error) {
 	data, _, err := regularfile.ReadAll(path, maxMark)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
+		// The directory is new, or only an upstream kubelet has used it.
 	case err != nil:
 		return false, fmt.Errorf("root directory: %w", err)
 	default:
@@ -149,13 +150,14 @@ func takeLock(dir string) (io.Closer, error) {
 		return nil, fmt.Errorf("lock the root directory: %w", err)
 	}
 	lock, err := filelock.Take(f)
-	if errors.Is(err, filelock.ErrHeld) {
+	if errors.Is(err, filelock.ErrLocked) {
 		holder, _, _ := regularfile.ReadAll(path, 32) // only for the message
 		return nil, fmt.Errorf("%s: %w as process %s: stop that one, or give this one another --root-dir", dir, ErrRunning, strings.TrimSpace(string(holder)))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock the root directory: %w", err)
 	}
+
 	err = f.Truncate(0)
 	if err == nil {
 		_, err = fmt.Fprintln(f, os.Getpid())

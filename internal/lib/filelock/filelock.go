@@ -13,23 +13,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Held briefly takes a shared lock, so Take retries while only shared locks are in its way.
+// IsLocked briefly takes a shared lock, so Take retries while only shared locks are in its way.
 const (
 	maxAttempts   = 200
 	retryInterval = 10 * time.Millisecond
 )
 
-// ErrHeld is returned when another process holds the lock.
-var ErrHeld = errors.New("locked by another process")
+// ErrLocked is returned when another process has locked the file.
+var ErrLocked = errors.New("locked by another process")
 
 // A Lock is an open file that is locked.
 type Lock struct{ *os.File }
 
-// Take locks f exclusively. On failure it closes f. If another Lock is held, Take returns ErrHeld
-// without waiting.
+// Take locks f exclusively. On failure it closes f. If the file has another Lock, Take returns
+// ErrLocked without waiting.
 func Take(f *os.File) (Lock, error) {
 	err := flock(f, unix.LOCK_EX)
-	for i := 1; i < maxAttempts && errors.Is(err, ErrHeld) && !lockedExclusively(f); i++ {
+	for i := 1; i < maxAttempts && errors.Is(err, ErrLocked) && !lockedExclusively(f); i++ {
 		<-time.After(retryInterval)
 		err = flock(f, unix.LOCK_EX)
 	}
@@ -39,12 +39,15 @@ func Take(f *os.File) (Lock, error) {
 	return Lock{f}, nil
 }
 
-// Close unlocks and closes the file. Closing alone would leave the lock held by any child process
-// that is between fork and exec.
-func (l Lock) Close() error { return errors.Join(flock(l.File, unix.LOCK_UN), l.File.Close()) }
+// Close unlocks and closes the file. Closing alone would not release the lock while a child process
+// is between fork and exec.
+func (l Lock) Close() error {
+	err := flock(l.File, unix.LOCK_UN)
+	return errors.Join(err, l.File.Close())
+}
 
-// Held reports whether there is a Lock on path. It is false if path cannot be opened.
-func Held(path string) bool {
+// IsLocked reports whether there is a Lock on path. It is false if path cannot be opened.
+func IsLocked(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
 		return false
@@ -59,13 +62,13 @@ func lockedExclusively(f *os.File) bool {
 	if err == nil {
 		err = flock(f, unix.LOCK_UN)
 	}
-	return errors.Is(err, ErrHeld)
+	return errors.Is(err, ErrLocked)
 }
 
 func flock(f *os.File, how int) error {
 	switch err := unix.Flock(int(f.Fd()), how|unix.LOCK_NB); {
 	case errors.Is(err, unix.EWOULDBLOCK):
-		return ErrHeld
+		return ErrLocked
 	case err != nil:
 		return &fs.PathError{Op: "flock", Path: f.Name(), Err: err}
 	}

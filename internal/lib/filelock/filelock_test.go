@@ -28,20 +28,20 @@ func open(t *testing.T, path string) *os.File {
 
 func TestOneAtATime(t *testing.T) {
 	dir := t.TempDir()
-	if filelock.Held(dir) || filelock.Held(filepath.Join(dir, "absent")) {
+	if filelock.IsLocked(dir) || filelock.IsLocked(filepath.Join(dir, "absent")) {
 		t.Error("held before it was taken")
 	}
 	lock, err := filelock.Take(open(t, dir))
 	must(t, err)
 	second := open(t, dir)
-	if _, err := filelock.Take(second); !errors.Is(err, filelock.ErrHeld) || !filelock.Held(dir) {
-		t.Errorf("while it is taken: %v, held %v", err, filelock.Held(dir))
+	if _, err := filelock.Take(second); !errors.Is(err, filelock.ErrLocked) || !filelock.IsLocked(dir) {
+		t.Errorf("while it is taken: %v, held %v", err, filelock.IsLocked(dir))
 	}
 	if err := second.Close(); !errors.Is(err, os.ErrClosed) {
 		t.Errorf("the file that could not be locked is still open: %v", err)
 	}
 	must(t, lock.Close())
-	if filelock.Held(dir) {
+	if filelock.IsLocked(dir) {
 		t.Error("held after Close")
 	}
 }
@@ -55,7 +55,7 @@ func TestNotLeftWithAChild(t *testing.T) {
 	must(t, err)
 	defer func() { must(t, unix.Close(inherited)) }()
 	must(t, lock.Close())
-	if filelock.Held(dir) {
+	if filelock.IsLocked(dir) {
 		t.Error("held after Close")
 	}
 }
@@ -78,7 +78,7 @@ func TestTakeWaitsForSharedLocks(t *testing.T) {
 					taken <- err
 				}()
 				synctest.Wait()
-				want := filelock.ErrHeld
+				want := filelock.ErrLocked
 				if released {
 					must(t, unix.Flock(int(reader.Fd()), unix.LOCK_UN))
 					want = nil

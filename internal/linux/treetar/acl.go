@@ -88,6 +88,7 @@ func parseACLEntry(text string, lookup idLookup) (_ aclEntry, name string, _ err
 	if err != nil {
 		return aclEntry{}, "", err
 	}
+
 	permissions, err := parsePermissions(fields[2])
 	if err != nil {
 		return aclEntry{}, "", err
@@ -104,6 +105,7 @@ func parseACLEntry(text string, lookup idLookup) (_ aclEntry, name string, _ err
 	if id, err := strconv.ParseUint(number, 10, 32); err == nil && id != noID {
 		return aclEntry{tag, permissions, uint32(id)}, name, nil
 	}
+
 	id, found := lookup(tag, name)
 	if !found {
 		return aclEntry{}, name, errUnknownName
@@ -166,7 +168,8 @@ func (a posixACL) normalize() (posixACL, error) {
 	}
 	hasNames := a.has(tagUser) || a.has(tagGroup)
 	if hasNames && !a.has(tagMask) {
-		a = append(a, aclEntry{tagMask, a.permissions(tagUser) | a.permissions(tagOwningGroup) | a.permissions(tagGroup), noID})
+		mask := a.permissions(tagUser) | a.permissions(tagOwningGroup) | a.permissions(tagGroup)
+		a = append(a, aclEntry{tag: tagMask, permissions: mask, id: noID})
 	}
 
 	compare := func(x, y aclEntry) int { return cmp.Or(cmp.Compare(x.tag, y.tag), cmp.Compare(x.id, y.id)) }

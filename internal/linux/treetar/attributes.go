@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The PAX records that hold attributes.
+// The PAX records that store attributes.
 const (
 	// xattrPrefix starts the record of an extended attribute.
 	xattrPrefix = "SCHILY.xattr."
@@ -30,13 +30,13 @@ const (
 
 const selinuxLabel = "security.selinux"
 
-// The extended attributes that hold POSIX ACLs.
+// The extended attributes that store POSIX ACLs.
 const (
 	accessACL  = "system.posix_acl_access"
 	defaultACL = "system.posix_acl_default"
 )
 
-// A PAX key cannot contain "=". GNU tar escapes it in the same way.
+// escapeXattr escapes "=", which a PAX key cannot contain, in the same way as GNU tar.
 func escapeXattr(name string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(name, "%", "%25"), "=", "%3D")
 }
@@ -53,12 +53,16 @@ func unescapeXattr(key string) string {
 // readXattrs returns the extended attributes of a file as PAX records.
 func readXattrs(path string) (map[string]string, error) {
 	names, err := readSized(func(buf []byte) (int, error) { return unix.Llistxattr(path, buf) })
-	if errors.Is(err, unix.ENOTSUP) || err == nil && names == "" {
+	if errors.Is(err, unix.ENOTSUP) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, os.NewSyscallError("listxattr", err)
 	}
+	if names == "" {
+		return nil, nil
+	}
+
 	records := map[string]string{}
 	for name := range strings.SplitSeq(strings.TrimSuffix(names, "\x00"), "\x00") {
 		value, err := readSized(func(buf []byte) (int, error) { return unix.Lgetxattr(path, name, buf) })
@@ -77,7 +81,8 @@ func readSized(read func(buf []byte) (int, error)) (string, error) {
 		return "", err
 	}
 	buf := make([]byte, size)
-	if size, err = read(buf); err != nil {
+	size, err = read(buf)
+	if err != nil {
 		return "", err
 	}
 	return string(buf[:size]), nil
@@ -130,6 +135,7 @@ func (r *restorer) readRecords() {
 			r.xattrs[unescapeXattr(name)] = string(decoded)
 		}
 	}
+
 	if label := r.header.PAXRecords[selinuxRecord]; label != "" {
 		r.xattrs[selinuxLabel] = label
 	}
@@ -169,7 +175,7 @@ func (r *restorer) setXattr(kind attributeKind, name string, value []byte) error
 	return r.tolerate(kind, fmt.Errorf("set %.100q: %w", name, err))
 }
 
-// attributesAreTooLarge tells two meanings of ENOSPC apart: ext4 and btrfs also return it for
+// attributesAreTooLarge distinguishes two meanings of ENOSPC: ext4 and btrfs also return it for
 // extended attributes that do not fit into one block.
 func (r *restorer) attributesAreTooLarge() bool {
 	const (
@@ -207,6 +213,7 @@ func (r *restorer) setModeAndACLs() error {
 		mode &^= unix.S_IRWXG
 		mode |= uint32(access.owningGroupPermissions()) << 3
 	}
+
 	err := unix.Fchmodat(r.dirFD(), r.name, mode, 0)
 	if err := r.tolerate(kindMode, os.NewSyscallError("chmod", err)); err != nil {
 		return err
@@ -244,6 +251,7 @@ func (r *restorer) acl(xattr, record string) (acl posixACL, present bool) {
 		r.lost.add(kindACL, fmt.Errorf("it is invalid: %w", err))
 		return nil, true
 	}
+
 	if len(unknown) > 0 {
 		r.lost.add(kindACLEntry, fmt.Errorf("%w %.100q (GNU tar stores IDs with --xattrs)", errUnknownName, unknown[0]))
 	}
@@ -271,7 +279,7 @@ func (r *restorer) tolerate(kind attributeKind, err error) error {
 }
 
 // isHostSpecific reports whether an extended attribute may be meaningless on another filesystem or
-// host, and holds nothing that an application has stored.
+// host, and contains nothing that an application has stored.
 func isHostSpecific(name string) bool {
 	return name == selinuxLabel || strings.HasPrefix(name, "btrfs.") || strings.HasPrefix(name, "trusted.SGI_")
 }

@@ -73,8 +73,8 @@ func NewCapture(ctx context.Context, tree Tree, cfg CaptureConfig) (*Capture, er
 	return c, nil
 }
 
-// currentRecord returns the record of a file. That of the scan, which may be nil, saves reading the
-// attributes again.
+// currentRecord returns the record of a file. If the file is unchanged, it reuses scanned, which
+// may be nil, instead of reading the attributes again.
 func currentRecord(e *entry, scanned *record) (*record, error) {
 	if scanned == nil || scanned.stamp != e.stamp() {
 		return newRecord(e)
@@ -102,6 +102,7 @@ func (c *Capture) setAside(ctx context.Context, e *entry, r *record) (err error)
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
+
 	if unix.IoctlFileClone(int(to.Fd()), int(from.Fd())) == nil {
 		return nil
 	}
@@ -161,6 +162,7 @@ func (c *Capture) BuildOutline(ctx context.Context, dir string) (Ledger, error) 
 			names[r.inode()] = append(names[r.inode()], r)
 		}
 	}
+
 	ledger := Ledger{}
 	for _, r := range c.records {
 		if ctx.Err() != nil {
@@ -221,8 +223,9 @@ func (c *Capture) addToOutline(b *builder, r *record, names []*record, ledger Le
 	return nil
 }
 
-// distinctTime returns the modification time with which the archiver reads a changed file. That is its
-// own time, unless the file has changed without getting a new one: then it is one tick later.
+// distinctTime returns the modification time with which the archiver reads a changed file. That is
+// the file's own time, unless the file has changed without getting a new time: then it is one tick
+// later.
 func (c *Capture) distinctTime(names []*record) time.Time {
 	tick := time.Nanosecond
 	if names[0].changed.Nsec == 0 {

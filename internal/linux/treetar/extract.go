@@ -93,6 +93,7 @@ func writeContent(ctx context.Context, f *os.File, h *tar.Header, content io.Rea
 			return err
 		}
 	}
+
 	for offset := int64(0); offset < h.Size; {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -116,9 +117,9 @@ func writeContent(ctx context.Context, f *os.File, h *tar.Header, content io.Rea
 	return nil
 }
 
-// A builder creates a tree. It holds the directories from the top down to the last entry open, and
-// sets the attributes of each when it leaves it: until then new entries would change its time and
-// inherit its ACL.
+// A builder creates a tree. The directories from the top down to the last entry are open, and the
+// builder sets the attributes of each when it leaves it: until then new entries would change the
+// directory's time and inherit its ACL.
 type builder struct {
 	root  *os.Root
 	top   *os.File
@@ -198,6 +199,7 @@ func (b *builder) add(h *tar.Header, fill func(*os.File) error) error {
 	if name == "." {
 		return errors.New("the top of the tree must be a directory")
 	}
+
 	parent, err := b.enter(path.Dir(name))
 	if err != nil {
 		return err
@@ -268,7 +270,9 @@ func (b *builder) restore(n node, path string, h *tar.Header) error {
 
 func (n node) create(h *tar.Header, fill func(*os.File) error) error {
 	mknod := func(kind uint32) error {
-		return os.NewSyscallError("mknod", unix.Mknodat(n.dirFD(), n.name, kind|0o600, int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor)))))
+		device := unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor))
+		err := unix.Mknodat(n.dirFD(), n.name, kind|0o600, int(device))
+		return os.NewSyscallError("mknod", err)
 	}
 	switch h.Typeflag {
 	case tar.TypeReg, tar.TypeCont, tar.TypeGNUSparse:
@@ -276,7 +280,8 @@ func (n node) create(h *tar.Header, fill func(*os.File) error) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(fill(f), f.Close())
+		err = fill(f)
+		return errors.Join(err, f.Close())
 	case tar.TypeSymlink:
 		return os.NewSyscallError("symlink", unix.Symlinkat(h.Linkname, n.dirFD(), n.name))
 	case tar.TypeFifo:

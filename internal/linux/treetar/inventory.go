@@ -124,8 +124,9 @@ func (r *record) header() *tar.Header {
 // package, it takes memory for each file.
 type Inventory struct{ records []*record }
 
-// Scan lists a tree that may be in use. If a file is read after Scan has returned, and is later found
-// with the stamp that Scan has settled, then it still has the content that was read.
+// Scan lists a tree that may be in use. It marks a file as settled if any later change is certain
+// to give the file another stamp. A settled file that is read after Scan has returned, and that
+// still has its stamp afterwards, therefore has the content that was read.
 func Scan(ctx context.Context, tree Tree) (*Inventory, error) {
 	top, err := os.OpenFile(tree.Dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
@@ -176,9 +177,9 @@ func stampsEveryWrite(dir *os.File) (bool, error) {
 	return slices.Contains(reliable, uint32(disk.Type)), nil
 }
 
-// awaitWrite waits for a write call that is in progress, which has stamped the file when it began. A
-// search for data and a read take the lock that such a call holds: the search on ext4 and btrfs, and
-// the read on XFS.
+// awaitWrite waits for a write call that is in progress, which has stamped the file when it began.
+// Such a call locks the inode. A search for data waits for that lock on ext4 and btrfs, and a read
+// waits for it on XFS.
 func (e *entry) awaitWrite() error {
 	f, err := e.openContent()
 	if err != nil {

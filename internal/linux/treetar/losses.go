@@ -19,7 +19,7 @@ const (
 	kindFlags    attributeKind = "the file flags"
 )
 
-// losses holds the kinds of attribute that one file did not get, each with its first cause.
+// losses has the kinds of attribute that one file did not get, each with its first cause.
 type losses map[attributeKind]error
 
 func (l losses) add(kind attributeKind, cause error) {

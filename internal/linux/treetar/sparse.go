@@ -20,8 +20,8 @@ const (
 	tarBlock = 512
 	// holeSize is the granularity with which holes are recreated.
 	holeSize = 4096
-	// maxExtents keeps the map of a sparse file below the 1 MiB that archive/tar reads. Further holes
-	// are written as zeros, and become holes again when they are extracted.
+	// maxExtents limits the map of a sparse file to less than the 1 MiB that archive/tar reads. Further
+	// holes are written as zeros, and become holes again when they are extracted.
 	maxExtents = 16384
 
 	sparsePrefix = "GNU.sparse."
@@ -33,7 +33,8 @@ const (
 // An extent is a range of a file, in bytes.
 type extent struct{ offset, length int64 }
 
-// findData returns the ranges of a file that hold data, if it has holes. The last one ends at size.
+// findData returns the ranges of a file that contain data, if it has holes. The last range ends at
+// size.
 func findData(f *os.File, size int64) (extents []extent, sparse bool) {
 	if size <= holeSize {
 		return nil, false
@@ -41,15 +42,18 @@ func findData(f *os.File, size int64) (extents []extent, sparse bool) {
 	if hole, err := f.Seek(0, unix.SEEK_HOLE); err != nil || hole >= size {
 		return nil, false
 	}
+
 	for offset := int64(0); offset < size; {
 		start, err := f.Seek(offset, unix.SEEK_DATA)
-		if errors.Is(err, unix.ENXIO) || err == nil && start >= size {
+		noMoreData := errors.Is(err, unix.ENXIO) || (err == nil && start >= size)
+		if noMoreData {
 			return append(extents, extent{size, 0}), true
 		}
 		if err != nil {
 			return nil, false
 		}
-		if offset, err = f.Seek(start, unix.SEEK_HOLE); err != nil {
+		offset, err = f.Seek(start, unix.SEEK_HOLE)
+		if err != nil {
 			return nil, false
 		}
 		if offset > size || len(extents) == maxExtents-1 {
@@ -69,6 +73,7 @@ func (w *Writer) writeSparse(ctx context.Context, h *tar.Header, f *os.File, ext
 		extentMap = fmt.Appendf(extentMap, "%d\n%d\n", e.offset, e.length)
 		data += e.length
 	}
+
 	extentMap = append(extentMap, padding(int64(len(extentMap)))...)
 	header, err := sparseHeader(h, int64(len(extentMap))+data)
 	if err != nil {
@@ -80,6 +85,7 @@ func (w *Writer) writeSparse(ctx context.Context, h *tar.Header, f *os.File, ext
 	if _, err := w.stream.Write(append(header, extentMap...)); err != nil {
 		return err
 	}
+
 	for _, e := range extents {
 		if err := w.copyExtent(ctx, w.stream, f, e); err != nil {
 			return err
@@ -103,6 +109,7 @@ func sparseHeader(h *tar.Header, stored int64) ([]byte, error) {
 	for key, value := range records {
 		outer.PAXRecords[standInPrefix+key] = value
 	}
+
 	var encoded bytes.Buffer
 	if err := tar.NewWriter(&encoded).WriteHeader(&outer); err != nil {
 		return nil, err

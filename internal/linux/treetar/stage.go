@@ -12,7 +12,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -29,8 +28,8 @@ import (
 //	new, old        the old content is being moved to old
 //	incoming, old   the new content is being moved into place
 //
-// Creating old commits the replacement. Whoever finds a stage with old completes it, and whoever
-// finds one without discards it.
+// Creating old commits the replacement. Recover completes a stage that has old, and discards a
+// stage that does not.
 const (
 	stageDir    = ".holdfast-import"
 	newDir      = stageDir + "/new"
@@ -47,8 +46,8 @@ const (
 // ErrBusy is returned for a tree whose content another process is replacing.
 var ErrBusy = errors.New("another import or restore of it is in progress")
 
-// IsEmpty reports whether a tree holds no data. What a filesystem or an abandoned stage put there
-// does not count, nor do the directories that lead to its foreign paths.
+// IsEmpty reports whether a tree contains no data. What a filesystem or an abandoned stage put
+// there does not count, nor do the directories that lead to its foreign paths.
 func IsEmpty(tree Tree) (bool, error) {
 	root, err := os.OpenRoot(tree.Dir)
 	if err != nil {
@@ -61,7 +60,7 @@ func IsEmpty(tree Tree) (bool, error) {
 	return mover{root, tree.Foreign}.isEmpty(".", ".")
 }
 
-// A Stage holds the new content of a tree. Commit or Discard ends it.
+// A Stage contains the new content of a tree. The caller must call either Commit or Discard.
 type Stage struct {
 	mover
 	dir  string
@@ -83,6 +82,7 @@ func NewStage(tree Tree) (*Stage, error) {
 	if errors.Is(err, fs.ErrExist) {
 		err = ErrBusy
 	}
+
 	if err == nil {
 		err = s.acquire()
 	}
@@ -106,7 +106,7 @@ func (s *Stage) acquire() error {
 		return err
 	}
 	s.lock, err = filelock.Take(dir)
-	if errors.Is(err, filelock.ErrHeld) {
+	if errors.Is(err, filelock.ErrLocked) {
 		return ErrBusy
 	}
 	return err
@@ -148,12 +148,15 @@ func (s *Stage) Discard() error {
 	return errors.Join(err, s.close())
 }
 
-func (s *Stage) close() error { return errors.Join(s.lock.Close(), s.root.Close()) }
+func (s *Stage) close() error {
+	err := s.lock.Close()
+	return errors.Join(err, s.root.Close())
+}
 
 // remove removes a directory of the stage, or the stage itself.
 func (s *Stage) remove(name string) error {
 	return inDir(s.root, path.Dir(name), func(parent *os.File) error {
-		return filetree.Remove("/proc/self/fd/" + strconv.Itoa(int(parent.Fd())) + "/" + path.Base(name))
+		return filetree.Remove(node{parent, path.Base(name)}.procPath())
 	})
 }
 
@@ -197,7 +200,8 @@ func (s *Stage) begin() error {
 	return s.lock.Sync()
 }
 
-// complete can be repeated after a crash at any point.
+// complete moves the old content out and the new content in, and removes the stage. It can be
+// repeated after a crash at any point.
 func (s *Stage) complete(rescue Rescue) error {
 	if exists(s.root, newDir) {
 		// The old content retains the owner and mode of its top directory, for an undo.
@@ -236,7 +240,7 @@ func (s *Stage) complete(rescue Rescue) error {
 	if err := rescue(filepath.Join(s.dir, oldDir)); err != nil {
 		return err
 	}
-	// What is left of the new content goes first, so that HasLegacyStage is never true meanwhile.
+	// The rest of the new content is removed first, so that HasLegacyStage is never true meanwhile.
 	if err := s.remove(incomingDir); err != nil {
 		return err
 	}
@@ -280,9 +284,9 @@ func HasLegacyStage(dir string) bool {
 	return errOld == nil && hasNewContent && errors.Is(errRecord, fs.ErrNotExist)
 }
 
-// Recover ends the replacement of a tree's content that a crash has interrupted. Afterwards the tree
-// has all of its old content or all of its new. The error is ErrBusy if the replacement is still
-// running.
+// Recover completes or discards the replacement of a tree's content that a crash has interrupted.
+// Afterwards the tree has all of its old content or all of its new. The error is ErrBusy if the
+// replacement is still running.
 func Recover(tree Tree, rescue Rescue) error {
 	if !HasStage(tree.Dir) {
 		return nil
@@ -291,10 +295,12 @@ func Recover(tree Tree, rescue Rescue) error {
 	if err != nil {
 		return err
 	}
+
 	s := &Stage{mover: mover{root, tree.Foreign}, dir: tree.Dir}
 	if err := s.acquire(); err != nil {
 		return errors.Join(err, root.Close())
 	}
+	// A replacement that was never committed has not touched the old content.
 	if info, err := root.Lstat(oldDir); err != nil || !info.IsDir() {
 		return s.Discard()
 	}
@@ -349,13 +355,15 @@ func (m mover) moveAll(from, to, dir string) error {
 		}
 		for _, name := range names {
 			if path.Join(to, name) == lostAndFound {
-				_ = m.root.Remove(lostAndFound) // the rename reports one that is not empty
+				// The new content brings its own lost+found. If the old one is not empty, the rename fails.
+				_ = m.root.Remove(lostAndFound)
 			}
 			if err := m.root.Rename(path.Join(from, name), path.Join(to, name)); err != nil {
 				return err
 			}
 		}
 	}
+
 	for _, name := range m.waysAt(dir) {
 		if err := m.moveWay(path.Join(from, name), path.Join(to, name), path.Join(dir, name)); err != nil {
 			return err
@@ -388,7 +396,7 @@ func (m mover) isDir(name string) bool {
 	return err == nil && info.IsDir()
 }
 
-// isEmpty reports whether at, which stands for the directory dir of the tree, holds no data.
+// isEmpty reports whether at, which stands for the directory dir of the tree, contains no data.
 func (m mover) isEmpty(at, dir string) (bool, error) {
 	names, err := m.someNames(at, dir)
 	if err != nil || len(names) > 0 {

@@ -54,10 +54,18 @@ func Fill(dir string, top Attributes, fill func() error) (warnings []string, err
 		return nil, err
 	}
 
-	h := &tar.Header{Typeflag: tar.TypeDir, Uid: top.UID, Gid: top.GID, Mode: top.Mode, ModTime: top.Modified, PAXRecords: map[string]string{}}
+	h := &tar.Header{
+		Typeflag:   tar.TypeDir,
+		Uid:        top.UID,
+		Gid:        top.GID,
+		Mode:       top.Mode,
+		ModTime:    top.Modified,
+		PAXRecords: map[string]string{},
+	}
 	for key, value := range top.Records {
 		h.PAXRecords[key] = string(value)
 	}
+
 	lost, err := n.restore(h, accounts{})
 	if err != nil {
 		return nil, err

@@ -122,6 +122,7 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 	if e.kind() == unix.S_IFSOCK || path.Base(e.path) == stageDir {
 		return nil
 	}
+
 	isDir := e.kind() == unix.S_IFDIR
 	isMount := e.stat.Mnt_id != w.mount
 	if isMount && w.visitMount != nil {
@@ -134,6 +135,7 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 	if err := w.visit(e); err != nil {
 		return w.fail(e.path, err)
 	}
+
 	if isForeign || !isDir {
 		return nil
 	}
@@ -142,6 +144,7 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 		return w.fail(e.path, err)
 	}
 	defer dir.Close()
+
 	for {
 		names, err := dir.Readdirnames(dirBatch)
 		if errors.Is(err, io.EOF) {
@@ -168,7 +171,11 @@ func (w walker) walkChild(ctx context.Context, n node, path string) error {
 
 // fail adds the path to an error, unless the error is tolerated.
 func (w walker) fail(path string, err error) error {
-	if err == nil || w.inUse && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR)) {
+	if err == nil {
+		return nil
+	}
+	hasVanished := errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR)
+	if w.inUse && hasVanished {
 		return nil
 	}
 	return fmt.Errorf("%s: %w", path, err)
@@ -212,7 +219,7 @@ func (e *entry) header() (*tar.Header, error) {
 	return h, err
 }
 
-// hardLinks holds the first name of each file whose other names have not all been seen.
+// hardLinks stores the first name of each file whose other names have not all been seen.
 type hardLinks map[inode]*firstName
 
 type firstName struct {
@@ -231,7 +238,9 @@ func (l hardLinks) header(e *entry) (*tar.Header, error) {
 		l[e.inode()] = &firstName{e.path, e.stat.Nlink - 1}
 		return h, nil
 	}
-	if first.unseen--; first.unseen == 0 {
+
+	first.unseen--
+	if first.unseen == 0 {
 		delete(l, e.inode())
 	}
 	h.Typeflag = tar.TypeLink

@@ -92,7 +92,7 @@ func lockDir(dir string) (io.Closer, error) {
 	}
 
 	lock, err := filelock.Take(f)
-	if errors.Is(err, filelock.ErrHeld) {
+	if errors.Is(err, filelock.ErrLocked) {
 		return nil, fmt.Errorf("%w: %s (stop it with holdfast down, or choose another root directory)", ErrLocked, dir)
 	}
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 type baseline struct {
 	Snapshot string
 	Ledger   treetar.Ledger
-	// Digest is that of the files that the snapshot holds exactly. It is "" for a draft.
+	// Digest covers exactly the files in the snapshot. It is "" for a draft.
 	Digest string
 }
 
@@ -43,14 +43,18 @@ func (c StoreConfig) loadBaseline(v *Volume) baseline {
 	return b
 }
 
-// saveBaseline ignores failures, because a full disk must not prevent a backup to another one. The
-// baseline before remains correct for its own snapshot.
+// saveBaseline ignores failures, because a full disk must not prevent a backup to another disk. The
+// previous baseline remains correct for its own snapshot.
 func (c StoreConfig) saveBaseline(v *Volume, b baseline) {
 	var data bytes.Buffer
 	file := c.baselineFile(v)
-	if gob.NewEncoder(&data).Encode(b) == nil && os.MkdirAll(filepath.Dir(file), 0o700) == nil {
-		_ = atomicfile.Write(file, data.Bytes(), 0o600)
+	if err := gob.NewEncoder(&data).Encode(b); err != nil {
+		return
 	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return
+	}
+	_ = atomicfile.Write(file, data.Bytes(), 0o600)
 }
 
 func (c StoreConfig) dropBaseline(v *Volume) error {

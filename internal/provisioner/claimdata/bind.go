@@ -22,8 +22,8 @@ const (
 	bindPollInterval = 200 * time.Millisecond
 )
 
-// Bind gives a claim of the running node with that name its volume, which it would otherwise get only
-// with its first pod. A missing claim is created from spec, unless that is nil.
+// Bind gives a claim its volume, which the claim would otherwise get only with its first pod. The
+// node nodeName must be running. A missing claim is created from spec, unless spec is nil.
 func (s *Session) Bind(ctx context.Context, client kubernetes.Interface, nodeName, claimKey string, spec *corev1.PersistentVolumeClaimSpec) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, bindTimeout, errors.New(`the claim gets no volume: see "holdfast status"`))
 	defer cancel()
@@ -37,6 +37,7 @@ func (s *Session) Bind(ctx context.Context, client kubernetes.Interface, nodeNam
 		s.progress.Step(claimKey + ": creating the claim")
 		claim, err = claims.Create(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: *spec}, metav1.CreateOptions{})
 	}
+
 	switch {
 	case err != nil:
 		return err
@@ -45,6 +46,7 @@ func (s *Session) Bind(ctx context.Context, client kubernetes.Interface, nodeNam
 	case claim.Spec.VolumeName != "":
 		return nil
 	}
+
 	s.progress.Step(claimKey + ": waiting for its volume")
 	if err := requestVolume(ctx, client, nodeName, claim); err != nil {
 		return err
@@ -69,6 +71,7 @@ func requestVolume(ctx context.Context, client kubernetes.Interface, nodeName st
 	if err != nil {
 		return err
 	}
+
 	pvs := make([]*corev1.PersistentVolume, len(list.Items))
 	for i := range list.Items {
 		pvs[i] = &list.Items[i]
@@ -84,6 +87,7 @@ func requestVolume(ctx context.Context, client kubernetes.Interface, nodeName st
 		}
 		return err
 	}
+
 	className := helpers.GetPersistentVolumeClaimClass(claim)
 	if className == "" {
 		return errors.New("the claim has no storage class, and no available PersistentVolume fits it: create its PersistentVolume, and repeat the command")

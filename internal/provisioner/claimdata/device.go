@@ -42,8 +42,9 @@ func (f filesystem) close() {
 	}
 }
 
-// hostDirs returns the directories through which a container can have got the filesystem's files. The
-// mount that openFilesystem creates is in no mount table, so for a device these are its other mounts.
+// hostDirs returns the directories through which a container may have access to the filesystem's
+// files. The mount that openFilesystem creates is in no mount table, so for a device the result is
+// the device's other mounts.
 func (f filesystem) hostDirs() (dirs []string, _ error) {
 	if f.mount == nil {
 		return []string{f.dir}, nil
@@ -61,9 +62,9 @@ func (f filesystem) hostDirs() (dirs []string, _ error) {
 	return dirs, nil
 }
 
-// openFilesystem opens the volume at path. The filesystem of a device is mounted outside the directory
-// tree, so the mount ends with this process however that ends. A blank device is formatted if format
-// is set, and otherwise appears empty.
+// openFilesystem opens the volume at path. The filesystem of a device is mounted outside the
+// directory tree, so the mount disappears when this process exits, even if it is killed. A blank
+// device is formatted if format is set, and otherwise appears empty.
 func openFilesystem(ctx context.Context, v *Volume, path string, format bool) (filesystem, error) {
 	if !isDevice(path) {
 		return filesystem{dir: path}, nil
@@ -72,6 +73,7 @@ func openFilesystem(ctx context.Context, v *Volume, path string, format bool) (f
 	if err != nil {
 		return filesystem{}, err
 	}
+
 	content, err := device.Scan()
 	if err := errors.Join(err, device.Close()); err != nil {
 		return filesystem{}, err
@@ -89,8 +91,10 @@ func openFilesystem(ctx context.Context, v *Volume, path string, format bool) (f
 	case fsType == "":
 		return filesystem{}, fmt.Errorf("%s has no filesystem that can be mounted: %s", path, content)
 	}
+
 	mount, err := mountDetached(path, fsType, false)
-	if errors.Is(err, unix.EBUSY) && !format { // its pods have it mounted read-only
+	if errors.Is(err, unix.EBUSY) && !format {
+		// The volume's pods have it mounted read-only, and a second mount must match.
 		mount, err = mountDetached(path, fsType, true)
 	}
 	if err != nil {
@@ -116,6 +120,7 @@ func mountDetached(device, fsType string, readOnly bool) (*os.File, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("fsconfig", err)
 	}
+
 	mount, err := unix.Fsmount(fd, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NOEXEC)
 	if err != nil {
 		return nil, os.NewSyscallError("fsmount", err)
@@ -124,10 +129,12 @@ func mountDetached(device, fsType string, readOnly bool) (*os.File, error) {
 }
 
 func openDevice(path string, flags int) (device *os.File, size int64, err error) {
-	if device, err = os.OpenFile(path, flags, 0); err != nil {
+	device, err = os.OpenFile(path, flags, 0)
+	if err != nil {
 		return nil, 0, err
 	}
-	if size, err = device.Seek(0, io.SeekEnd); err != nil {
+	size, err = device.Seek(0, io.SeekEnd)
+	if err != nil {
 		return nil, 0, errors.Join(err, device.Close())
 	}
 	return device, size, nil
@@ -140,7 +147,13 @@ func (s *Session) readDevice(ctx context.Context, v *Volume, path string, w *Wri
 	}
 	defer device.Close()
 	s.progress.Begin(v.Claim, size)
-	return w.WriteFile(ctx, &tar.Header{Typeflag: tar.TypeReg, Name: top + "/" + ImageName, Mode: 0o600, Size: size, ModTime: time.Now()}, device)
+	return w.WriteFile(ctx, &tar.Header{
+		Typeflag: tar.TypeReg,
+		Name:     top + "/" + ImageName,
+		Mode:     0o600,
+		Size:     size,
+		ModTime:  time.Now(),
+	}, device)
 }
 
 // checkDevice returns an error unless that many bytes can be written to a raw device. It reports
@@ -157,6 +170,7 @@ func (s *Session) checkDevice(ctx context.Context, v *Volume, path string, bytes
 	if !scan {
 		return true, nil
 	}
+
 	s.progress.Begin(v.Claim+" (checking that it is blank)", bytes)
 	err = s.eachChunk(ctx, io.NewSectionReader(device, 0, bytes), bytes, func(chunk []byte, _ int64) error {
 		if !isZero(chunk) {
@@ -178,12 +192,14 @@ func (s *Session) writeDevice(ctx context.Context, v *Volume, devicePath string,
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if err != nil || path.Clean(h.Name) != ImageName || !h.FileInfo().Mode().IsRegular() {
+	hasImage := err == nil && path.Clean(h.Name) == ImageName && h.FileInfo().Mode().IsRegular()
+	if !hasImage {
 		return fmt.Errorf("the claim is a raw device, so the archive must hold only the file %s", ImageName)
 	}
 	if h.Size == 0 {
 		return fmt.Errorf("%s in the archive is empty", ImageName)
 	}
+
 	hasData, err := s.checkDevice(ctx, v, devicePath, h.Size, !mayOverwrite)
 	if err != nil {
 		return err
@@ -212,6 +228,7 @@ func (s *Session) writeDevice(ctx context.Context, v *Volume, devicePath string,
 	if err == nil {
 		err = checkEnded(from)
 	}
+
 	if err == nil {
 		err = device.Sync()
 	}
@@ -221,6 +238,7 @@ func (s *Session) writeDevice(ctx context.Context, v *Volume, devicePath string,
 	case err != nil:
 		return fmt.Errorf("%s is partly written: %w; no pod gets it until a restore or an import with --overwrite succeeds", devicePath, err)
 	}
+
 	if _, err := s.endRawWrite(v.Path); err != nil {
 		return err
 	}

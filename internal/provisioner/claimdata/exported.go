@@ -25,8 +25,8 @@ import (
 )
 
 // A volume that was exported to a cluster is marked in three places. The annotation of its
-// PersistentVolume is lost if an older store is restored. The record of a Directory stays with its
-// data. Config.ExportedFile covers the volumes without a record, and is all that 0.3.0 reads.
+// PersistentVolume is lost if an older store is restored. The record of a Directory is stored with
+// its data. Config.ExportedFile covers the volumes without a record, and is all that 0.3.0 reads.
 const (
 	// AnnExported marks a PersistentVolume that a cluster may be using.
 	AnnExported = "holdfast.dev/exported"
@@ -87,6 +87,7 @@ func (g *Gate) MarkExported(ctx context.Context, client typedv1.PersistentVolume
 			list.Volumes = append(list.Volumes, pv.UID)
 		}
 	}
+
 	data, err := json.Marshal(list)
 	if err != nil {
 		return err
@@ -115,7 +116,8 @@ func (g *Gate) directoryOfPV(pv *corev1.PersistentVolume) (_ poolVolume, ok bool
 	}
 	v := &Volume{Path: localpv.Path(pv)}
 	pool := g.poolOf(v)
-	return poolVolume{pool, v.dirName()}, pool.Has(v.dirName()) && g.cfg.Owner.Check(pool) == nil
+	ok = pool.Has(v.dirName()) && g.cfg.Owner.Check(pool) == nil
+	return poolVolume{pool, v.dirName()}, ok
 }
 
 // recordOfPV returns the record of a PersistentVolume's directory, or the zero value.
@@ -146,9 +148,9 @@ func protect(ctx context.Context, client typedv1.PersistentVolumeInterface, pv *
 // be read. Repeating the call does not help.
 var ErrExportedDamaged = errors.New("cannot read the list of exported volumes")
 
-// ProtectExported protects the exported volumes again whose PersistentVolumes come from a backup that
-// is older than the export. The annotation distinguishes those from the ones whose reclaim policy the
-// operator has changed since.
+// ProtectExported sets the reclaim policy of exported volumes to Retain again, if their
+// PersistentVolumes come from a backup that is older than the export. Such a PersistentVolume lacks
+// the annotation, unlike a PersistentVolume whose reclaim policy the operator has changed since.
 func (g *Gate) ProtectExported(ctx context.Context, client typedv1.PersistentVolumeInterface) error {
 	exported, err := g.readExported()
 	if err != nil {
@@ -157,6 +159,7 @@ func (g *Gate) ProtectExported(ctx context.Context, client typedv1.PersistentVol
 	if len(exported.Volumes) == 0 {
 		return nil
 	}
+
 	list, err := client.List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list PersistentVolumes: %w", err)
@@ -178,13 +181,13 @@ func (g *Gate) isExported(v *Volume, record dirpool.Record) bool {
 	if record.Exported || v.pv == nil {
 		return record.Exported
 	}
-	exported, _ := g.readExported() // the other marks remain
+	exported, _ := g.readExported() // If the list is damaged, the annotation still counts.
 	return metav1.HasAnnotation(v.pv.ObjectMeta, AnnExported) || slices.Contains(exported.Volumes, v.pv.UID)
 }
 
-// checkNotInCluster returns an error if a volume was exported and a pod of another kubelet on this host
-// has it. Stopping that kubelet leaves its pods running, and two instances of a database on one
-// directory corrupt it.
+// checkNotInCluster returns an error if a volume was exported and a pod of another kubelet on this
+// host uses it. Stopping that kubelet leaves its pods running, and two instances of a database on
+// one directory corrupt it.
 func (g *Gate) checkNotInCluster(v *Volume, dir string) error {
 	if !g.isExported(v, g.recordOfPV(v.pv)) {
 		return nil
@@ -194,6 +197,7 @@ func (g *Gate) checkNotInCluster(v *Volume, dir string) error {
 	if err != nil {
 		return fmt.Errorf("check that no cluster uses it: %w", err)
 	}
+
 	for _, m := range mounts {
 		// The node's own mounts can appear under other paths too, so they are recognized by the UID.
 		pod := podOfMount(m.Mountpoint, v.pv.Name)
@@ -210,6 +214,7 @@ func (g *Gate) checkNotInCluster(v *Volume, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, w := range writers {
 		if w.Pod != "" && !w.own {
 			return fmt.Errorf("it was exported, and is in use by %s: %s", w, remedy)

@@ -40,22 +40,22 @@ import (
 // Config describes a node's storage. All paths are absolute.
 type Config struct {
 	// Owner identifies the node to its pools. Its Root is the node's root directory, and its StateDir
-	// also holds the records of mounts.
+	// also contains the records of mounts.
 	Owner dirpool.Node
 	// Classes are the directory classes, by name. DefaultClass is the one for a volume whose own class
 	// no longer exists.
 	Classes      map[string]dirpool.Class
 	DefaultClass string
-	// DefaultPool may hold volumes even if no class uses it any longer.
+	// DefaultPool may contain volumes even if no class uses it any longer.
 	DefaultPool dirpool.Pool
 	// Command runs holdfast for this node, in the commands that an operator is told to paste.
 	Command string
-	// PodsDir is the kubelet's directory of pods, and PodLogsDir that of their logs.
+	// PodsDir is the kubelet's directory of pods, and PodLogsDir is the directory of their logs.
 	PodsDir    string
 	PodLogsDir string
 	// ExportedFile lists the PersistentVolumes that were exported to a cluster.
 	ExportedFile string
-	// SnapshotDir holds the node's snapshots.
+	// SnapshotDir contains the node's snapshots.
 	SnapshotDir string
 	// OtherNodes has the root directories of the other nodes on this host, by ID.
 	OtherNodes map[string]string
@@ -73,7 +73,7 @@ type Config struct {
 type Gate struct {
 	cfg Config
 
-	// mu guards the fields below, which have what CheckMount has last found, by claim.
+	// mu guards the fields below, which store the last findings of CheckMount, by claim.
 	mu         sync.Mutex
 	missing    map[string]missingDisk
 	incomplete map[string]string // the directory of a volume whose import 0.3.0 did not finish
@@ -84,7 +84,7 @@ func New(cfg Config) *Gate {
 	return &Gate{cfg: cfg, missing: map[string]missingDisk{}, incomplete: map[string]string{}}
 }
 
-// pools returns every directory that may hold directory volumes, sorted.
+// pools returns every directory that may contain directory volumes, sorted.
 func (g *Gate) pools() []dirpool.Pool {
 	pools := []dirpool.Pool{g.cfg.DefaultPool}
 	for _, class := range g.cfg.Classes {

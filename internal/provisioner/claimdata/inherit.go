@@ -11,18 +11,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
 )
 
-// Succeeding returns the gate of a node that is restored from a backup of the node with the ID former,
-// whose store has the objects restored. The pools that have survived that node count as this node's,
-// and Inherit makes them so. A pool of another node on this host never does.
+// Succeeding returns the gate of a node that is being restored from a backup. former is the ID of
+// the node that wrote the backup, and restored are the objects in the backup's store. The pools
+// that have survived the former node count as this node's, and Inherit records that. A pool of
+// another node on this host never counts.
 func (g *Gate) Succeeding(former string, restored Objects) *Gate {
 	cfg := g.cfg
 	cfg.Owner.Predecessors = nil
 	for _, pool := range g.pools() {
 		owner := pool.Owner()
-		if _, isHere := cfg.OtherNodes[owner]; isHere || owner == "" || owner == cfg.Owner.ID {
+		_, isOtherLocalNode := cfg.OtherNodes[owner]
+		if isOtherLocalNode || owner == "" || owner == cfg.Owner.ID {
 			continue
 		}
-		// The node may have been restored before, and then had another ID than that of its backup.
+		// The former node may itself have been restored, so that the pool's marker and the backup have
+		// different IDs.
 		if owner == former || hasVolumeOf(pool, restored) {
 			cfg.Owner.Predecessors = append(cfg.Owner.Predecessors, owner)
 		}
@@ -60,9 +63,10 @@ func (g *Gate) Inherit() error {
 	return nil
 }
 
-// UpdateRestored edits a PersistentVolume from the backup of the node with the ID former, and reports
-// whether it has changed it. What has protected the volume's data since the backup is not undone;
-// present are the objects of the store that is replaced, if that can be read.
+// UpdateRestored edits a PersistentVolume from the backup of the node with the ID former, and
+// reports whether it has changed the object. A Retain policy or an export that is newer than the
+// backup remains in effect. present are the objects of the store that is replaced, if that store
+// can be read.
 func (g *Gate) UpdateRestored(pv *corev1.PersistentVolume, former string, present Objects) (changed bool) {
 	record := g.recordOfPV(pv)
 	retain := record.Retain
@@ -73,6 +77,7 @@ func (g *Gate) UpdateRestored(pv *corev1.PersistentVolume, former string, presen
 			exported = exported || metav1.HasAnnotation(newer.ObjectMeta, AnnExported)
 		}
 	}
+
 	if exported && !metav1.HasAnnotation(pv.ObjectMeta, AnnExported) {
 		metav1.SetMetaDataAnnotation(&pv.ObjectMeta, AnnExported, "true")
 		retain = true
@@ -86,8 +91,8 @@ func (g *Gate) UpdateRestored(pv *corev1.PersistentVolume, former string, presen
 	id := g.cfg.Owner.ID
 	switch {
 	case g.cfg.ConfineDir != "" && ondemand.Adopted(pv):
-		// A confined node is a copy. It has a directory of its own in place of an adopted one, which the
-		// provisioner would hold as the original's. It has no copy of a disk.
+		// A confined node is a copy. It gets a directory of its own in place of the adopted directory, so
+		// its provisioner must not hold the volume as another node's.
 		ondemand.Disown(pv)
 		changed = true
 	case g.cfg.ConfineDir == "" && id != former && pv.Annotations[localpv.AnnNodeID] == former:

@@ -60,6 +60,7 @@ func (s *Session) locateDirectory(v *Volume) (place, error) {
 	if err := pool.FinishSwaps(); err != nil {
 		return place{}, err
 	}
+
 	if !pool.Has(name) {
 		err := fmt.Errorf("%w: no pool of this node has the volume %s: mount its disk, or restore or import its data", errLost, name)
 		return place{path: realPath(pool.Path(name)), pool: pool}, err
@@ -74,6 +75,7 @@ func (s *Session) locateDirectory(v *Volume) (place, error) {
 			return place{}, fmt.Errorf("PersistentVolume %s %w", v.pv.Name, stale)
 		}
 	}
+
 	path, err := s.attach(pool, name)
 	if errors.Is(err, dirpool.ErrDamaged) {
 		err = fmt.Errorf(`%w; to replace it, run "%s restore --claim %s --overwrite BACKUP"`, err, s.cfg.Command, v.Claim)
@@ -91,9 +93,9 @@ func (g *Gate) checkPool(pool dirpool.Pool) error {
 	return err
 }
 
-// poolOf returns the pool that has a Directory or, if none does, the one that should. Like the
-// provisioner, it searches all pools if the path names none of a class: the pool may have been moved,
-// or the node restored into another root directory.
+// poolOf returns the pool that contains a Directory or, if no pool does, the pool where it belongs.
+// Like the provisioner, it searches all pools if the path is not in the pool of a class: the pool
+// may have been moved, or the node restored into another root directory.
 func (g *Gate) poolOf(v *Volume) dirpool.Pool {
 	named, name := dirpool.At(v.Path)
 	if g.IsPool(string(named)) {
@@ -160,7 +162,8 @@ func (s *Session) locateDisk(ctx context.Context, v *Volume) (place, error) {
 	return place{path: path}, err
 }
 
-// checkIdentity applies the kubelet's rule for mounting a disk: it must not be provably another one.
+// checkIdentity applies the kubelet's rule for mounting a disk: it must not be provably another
+// disk.
 func checkIdentity(ctx context.Context, v *Volume) error {
 	want, err := diskprobe.ParseIdentity(v.pv.Annotations[diskprobe.Annotation])
 	if err != nil || v.pv.Annotations["holdfast.dev/skip-identity-check"] == "true" {
@@ -179,7 +182,7 @@ func checkIdentity(ctx context.Context, v *Volume) error {
 	return nil
 }
 
-// newDiskRemedy says how a claim gets the disk that has taken the place of its own.
+// newDiskRemedy says how a claim gets the disk that has replaced the claim's original disk.
 func newDiskRemedy(v *Volume) string {
 	return fmt.Sprintf(`delete the claim and that PersistentVolume, run "holdfast disks wipe %s" if "holdfast disks" lists the new disk `+
 		`as foreign data, and then run "holdfast restore --claim %s BACKUP"`, shellword.Quote(v.Path), v.Claim)

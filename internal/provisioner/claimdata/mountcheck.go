@@ -92,7 +92,7 @@ func (g *Gate) checkDiskForPod(v *Volume) error {
 	missing, isMissing := errors.AsType[*MissingDiskError](g.checkDisk(path))
 	if !isMissing {
 		g.setMissing(v.Claim, nil)
-		// Neither a full disk nor a damaged record may keep a pod from its data.
+		// Neither a full disk nor a damaged record may block a pod from its data.
 		_ = g.acceptDisk(path)
 		return nil
 	}
@@ -121,7 +121,12 @@ func (g *Gate) setMissing(claim string, found *missingDisk) {
 // Problems returns what CheckMount has found about the claims for which isUsed returns true. It
 // touches no volume, so a filesystem that hangs does not block it.
 func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
-	return slices.Concat(g.missingDisks(isUsed), g.incompleteVolumes(isUsed), g.partlyWrittenDevices(isUsed), g.exportProblems())
+	return slices.Concat(
+		g.missingDisks(isUsed),
+		g.incompleteVolumes(isUsed),
+		g.partlyWrittenDevices(isUsed),
+		g.exportProblems(),
+	)
 }
 
 func claimObject(claim string) health.Object {

@@ -57,7 +57,7 @@ func (e *MissingDiskError) Error() string { return e.cause() + ": " + e.remedy()
 // Is matches errLost if a new disk is there to be filled.
 func (e *MissingDiskError) Is(target error) bool { return e.Replaced && target == errLost }
 
-// A sighting is what a directory is on now.
+// A sighting describes the mount and the filesystem that a directory is on now.
 type sighting struct {
 	resolved   string // its path without symlinks
 	point      string
@@ -103,10 +103,12 @@ func sight(path string) (sighting, error) {
 	now := sighting{resolved: realPath(path)}
 	var err error
 	// This comes before the mount table is read, because it triggers an automount.
-	if now.filesystem, err = diskprobe.FilesystemName(directoryOf(now.resolved)); err != nil {
+	now.filesystem, err = diskprobe.FilesystemName(directoryOf(now.resolved))
+	if err != nil {
 		return now, err
 	}
-	if now.point, err = mountPointOf(now.resolved); err != nil {
+	now.point, err = mountPointOf(now.resolved)
+	if err != nil {
 		return now, err
 	}
 	empty, err := treetar.IsEmpty(treetar.Tree{Dir: now.resolved})
@@ -189,22 +191,26 @@ func (g *Gate) CheckDestination(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, m := range records {
-		if m.Filesystem == "" && within(now.resolved, m.Point) && !within(now.point, m.Point) {
+		isDestination := m.Filesystem == ""
+		isBelowBarePoint := within(now.resolved, m.Point) && !within(now.point, m.Point)
+		if isDestination && isBelowBarePoint {
 			return &MissingDiskError{Mount: Mount{Path: dir, Point: m.Point}}
 		}
 	}
+
 	point, err := g.ownMount(now.resolved)
 	if err != nil || point == "" {
 		return err
 	}
-	// A full disk must not prevent a backup to another one. The next backup tries again.
+	// A full disk must not prevent a backup to another disk. The next backup tries again.
 	_ = g.writeMount(Mount{Path: point, Point: point})
 	return nil
 }
 
-// acceptDirectory is the takeover of a directory that is no pool. It reports whether a record
-// concerned the directory.
+// acceptDirectory takes over a directory that is not a pool. It reports whether a record concerned
+// the directory.
 func (g *Gate) acceptDirectory(dir string) (known bool, _ error) {
 	records, err := g.readMounts()
 	if err != nil {
@@ -218,6 +224,7 @@ func (g *Gate) acceptDirectory(dir string) (known bool, _ error) {
 			}
 		}
 	}
+
 	// The file is checked directly, so that a damaged record can be replaced.
 	if _, err := os.Lstat(g.mountFile(volumeMount(dir))); err != nil {
 		return known, nil //nolint:nilerr // there is no record
@@ -253,11 +260,11 @@ func (g *Gate) AddMounts(records []Mount) error {
 
 func (g *Gate) mountsDir() string { return filepath.Join(g.cfg.Owner.StateDir, "mounts") }
 
-// volumeMount returns a record that has the file of the volume at path.
+// volumeMount returns a placeholder for which mountFile returns the file of the volume at path.
 func volumeMount(path string) Mount { return Mount{Path: path, Filesystem: "unknown"} }
 
-// mountFile returns the file of a record. Each has its own, because the agent and a command may
-// write at the same time.
+// mountFile returns the file of a record. Each record has its own file, because the agent and a
+// command may write at the same time.
 func (g *Gate) mountFile(m Mount) string {
 	kind := "volume"
 	if m.Filesystem == "" {

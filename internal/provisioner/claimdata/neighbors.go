@@ -19,7 +19,8 @@ import (
 type enclave struct {
 	path string // relative to the top of the volume, which is "."
 	what string // completes "it is"
-	// claim is set if the enclave is the directory of another claim. A backup does not omit that.
+	// claim is set if the enclave is the directory of another claim. A backup does not omit such a
+	// directory.
 	claim string
 }
 
@@ -36,6 +37,7 @@ func (g *Gate) enclaves(dir string, backups []string) (found []enclave) {
 	for _, id := range slices.Sorted(maps.Keys(g.cfg.OtherNodes)) {
 		add(g.cfg.OtherNodes[id], "the root directory of another node")
 	}
+
 	for _, pool := range g.pools() {
 		add(string(pool), "a pool of directory volumes")
 	}
@@ -64,7 +66,8 @@ func mountsIn(dir string) (found []enclave, _ error) {
 	return found, nil
 }
 
-// outermost drops the enclaves that are inside others. Of equal ones it retains the first.
+// outermost drops the enclaves that are inside others. Of enclaves with the same path it retains
+// the first.
 func outermost(all []enclave) (outer []enclave) {
 	for i, e := range all {
 		covered := false
@@ -184,7 +187,7 @@ func (g *Gate) writers(dir string, except []string) ([]writer, error) {
 	writers := make([]writer, len(containers))
 	for i, c := range containers {
 		writers[i] = writer{Container: c, own: g.hasPod(c.Pod), name: g.podName(c.Pod)}
-		// A copy of the node has pods with the same UIDs, which only their cgroups tell apart.
+		// A copy of the node has pods with the same UIDs, which differ only in their cgroups.
 		for id := range g.cfg.OtherNodes {
 			if c.InCgroup("holdfast-" + id) {
 				writers[i].own = false

@@ -24,15 +24,15 @@ type Conflict int
 const (
 	Reject    Conflict = iota // change nothing at all
 	Overwrite                 // replace the data
-	Keep                      // leave the data, and fill the other claims
+	Preserve                  // leave the data, and fill the other claims
 )
 
 // A Target is a volume that is to get new data.
 type Target struct {
 	// Volume is from Objects, or from the index of a backup whose store is being restored.
 	Volume *Volume
-	// Need is what the new data occupies. It is zero for a stream of unknown size, and an empty one then
-	// does not replace data.
+	// Need is the space that the new data occupies. It is zero for a stream of unknown size. Such a
+	// stream is rejected if it turns out to be empty and the volume has data.
 	Need Usage
 }
 
@@ -90,7 +90,8 @@ type Plan struct {
 	conflict Conflict
 	// stopsFirst indicates a dry run beside a node whose pods will have stopped.
 	stopsFirst bool
-	// sequential indicates that there is no room for the old and the new data of all volumes at once.
+	// sequential indicates that the disks lack the space for the old and the new data of all volumes at
+	// once.
 	sequential bool
 	// changed indicates that Apply has begun to swap a volume.
 	changed bool
@@ -131,7 +132,7 @@ func (*HasDataError) Is(target error) bool { return target == ErrHasData }
 // PlanOptions modify the checks of a Plan.
 type PlanOptions struct {
 	Conflict Conflict
-	// IgnoreOwnPods is for a caller that has the node stopped before it applies the plan.
+	// IgnoreOwnPods is for a caller that stops the node before it applies the plan.
 	IgnoreOwnPods bool
 }
 
@@ -145,6 +146,7 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 		// A pool that cannot be read matters only to its own volumes, whose checks report it.
 		entries, _ = s.entries(s.pools())
 	}
+
 	refused := &RefusedError{}
 	for _, target := range targets {
 		c := &Change{Target: target}
@@ -154,12 +156,14 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 		}
 		p.Changes = append(p.Changes, c)
 	}
+
 	p.findShared()
 	for _, c := range p.Changes {
 		if err := p.decide(ctx, c, options); err != nil {
 			refused.add(c.Volume.Claim, err)
 		}
 	}
+
 	if len(refused.Claims) > 0 {
 		return nil, refused
 	}
@@ -170,9 +174,12 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 	if err := p.allotRoom(ctx); err != nil {
 		return nil, err
 	}
+
 	for _, c := range p.Changes {
 		isRawWrite := c.writes() && c.Volume.Kind == Block
-		p.Early = p.Early || p.sequential || isRawWrite
+		if p.sequential || isRawWrite {
+			p.Early = true
+		}
 	}
 	return p, nil
 }
@@ -195,7 +202,7 @@ func (p *Plan) Claims(action Action) (claims []string) {
 	return claims
 }
 
-// place finds where the data of a volume goes.
+// place finds the directory or device that is to receive the data of a volume.
 func (p *Plan) place(ctx context.Context, c *Change, entries []poolEntry) error {
 	s := p.session
 	v := c.Volume
@@ -205,10 +212,11 @@ func (p *Plan) place(ctx context.Context, c *Change, entries []poolEntry) error 
 			return nil
 		}
 		if s.agent == nil {
-			// After a restore, the disk may hold the data of a claim that is newer than the store.
+			// After a restore, the disk may contain the data of a claim that is newer than the store.
 			return errors.New(`only a running node can confirm that the disk is this claim's: start it with "holdfast up --detach"`)
 		}
 	}
+
 	if v.Kind == Directory && v.fromBackup() && v.Record == nil {
 		return errors.New("the backup lacks the record of its volume")
 	}
@@ -228,6 +236,7 @@ func (p *Plan) place(ctx context.Context, c *Change, entries []poolEntry) error 
 		// What an interrupted command has left on the disk must not count as used.
 		return s.recoverDevice(ctx, v, c.at.path)
 	}
+
 	if v.Kind == Directory && v.fromBackup() {
 		return p.placeSuccessor(c, entries)
 	}
@@ -242,7 +251,7 @@ func (p *Plan) placeSuccessor(c *Change, entries []poolEntry) error {
 	switch {
 	case err != nil:
 		return err
-	case found.obstacle != nil && p.conflict == Keep:
+	case found.obstacle != nil && p.conflict == Preserve:
 		return fmt.Errorf("it cannot retain its data: %w: with --overwrite it gets the data of the backup, and that data stays where it is", found.obstacle)
 	case found.obstacle != nil && p.conflict == Reject:
 		c.Action = Leave
@@ -260,7 +269,7 @@ func (p *Plan) placeSuccessor(c *Change, entries []poolEntry) error {
 	return nil
 }
 
-// findShared marks the volumes whose data comes with that of another.
+// findShared marks the volumes that get their data along with another volume of the plan.
 func (p *Plan) findShared() {
 	for i, c := range p.Changes {
 		if c.Volume.Kind != Path {
@@ -290,6 +299,7 @@ func (p *Plan) decide(ctx context.Context, c *Change, options PlanOptions) error
 	if err := p.findEnclaves(c); err != nil {
 		return err
 	}
+
 	hasData, err := p.hasData(ctx, c)
 	if err != nil {
 		return err
@@ -322,6 +332,7 @@ func (p *Plan) findEnclaves(c *Change) error {
 	if err != nil {
 		return err
 	}
+
 	enclaves := slices.Concat(s.enclaves(c.at.path, s.backups), mounts)
 	for _, n := range c.neighbors {
 		relative, inside := below(n.dir, c.at.path)
@@ -333,8 +344,9 @@ func (p *Plan) findEnclaves(c *Change) error {
 	return nil
 }
 
-// ownsItsData reports whether the data of a claim inside another's volume does not come with that of
-// the outer claim: it gets its own, or it has some that is not to be replaced.
+// ownsItsData reports whether a claim inside the volume of another claim must be excluded when the
+// outer claim gets new data. That is so if the inner claim gets its own new data, or has data that
+// is not to be replaced.
 func (p *Plan) ownsItsData(n neighbor) bool {
 	for _, c := range p.Changes {
 		if c.Volume.Claim == n.claim && c.at.path == n.dir {
@@ -362,6 +374,7 @@ func (p *Plan) hasData(ctx context.Context, c *Change) (bool, error) {
 	case c.Volume.Kind == Block:
 		return p.session.checkDevice(ctx, c.Volume, c.at.path, c.Need.Space, p.conflict != Overwrite)
 	}
+
 	filesystem, err := openFilesystem(ctx, c.Volume, c.at.path, false)
 	if err != nil { // only a device is mounted
 		return false, fmt.Errorf("%w: repair it with fsck; or %s", err, wipeRemedy)
@@ -371,7 +384,7 @@ func (p *Plan) hasData(ctx context.Context, c *Change) (bool, error) {
 	return !empty, err
 }
 
-// wipeRemedy is for a whole disk that cannot hold its old data while it gets the new.
+// wipeRemedy is for a whole disk that is too small for its old and its new data together.
 const wipeRemedy = `give its data up by deleting the claim, which wipes the disk unless the reclaim policy is Retain, ` +
 	`and then run "holdfast restore --claim", which creates the claim again`
 
@@ -384,7 +397,9 @@ func checkReplaceable(c *Change) error {
 	if len(c.enclaves) > 0 && c.enclaves[0].path == "." {
 		return fmt.Errorf("%s is %s", v.Path, c.enclaves[0].what)
 	}
-	passedOn := v.Kind == Directory && v.fromBackup() && !c.lost && c.at.record.Claim != v.Record.Claim
+
+	isRestoredDirectory := v.Kind == Directory && v.fromBackup()
+	passedOn := isRestoredDirectory && !c.lost && c.at.record.Claim != v.Record.Claim
 	if passedOn {
 		return fmt.Errorf("its volume has since been given to claim %s", c.at.record.Claim)
 	}
@@ -402,16 +417,17 @@ func checkReplaceable(c *Change) error {
 // checkUnused returns an error if a container can write to the data that a change replaces.
 func (p *Plan) checkUnused(c *Change, ignoreOwnPods bool) error {
 	if isDevice(c.at.path) {
-		return nil // the hold covers its claim, and the kernel rejects a second exclusive user
+		return nil // Apply excludes the claim's pods, and the kernel rejects a second exclusive user.
 	}
-	// The pods of the claims inside it count, although their directories are left unchanged: those
-	// directories may be reached through the ones that are replaced.
+	// The pods of the claims inside the volume count too, although their directories are left
+	// unchanged: the paths to those directories may lead through directories that are replaced.
 	var except []string
 	for _, e := range c.enclaves {
 		if e.claim == "" {
 			except = append(except, e.path)
 		}
 	}
+
 	writers, err := p.session.writers(c.at.path, except)
 	if err != nil {
 		return err
@@ -437,12 +453,14 @@ func (p *Plan) addNotes(c *Change) {
 			c.notef("%s is %s, and is left unchanged", path, e.what)
 		}
 	}
+
 	for _, n := range c.neighbors {
 		isTarget := slices.ContainsFunc(p.Changes, func(other *Change) bool { return other.Volume.Claim == n.claim })
 		if within(c.at.path, n.dir) && !isTarget && v.Kind == Path {
 			c.notef("claim %s shares its directory, and sees the new data too", n.claim)
 		}
 	}
+
 	if c.Action == Replace && p.session.isExported(v, c.at.record) {
 		c.notef("it was exported, so its present data may be a cluster's")
 	}

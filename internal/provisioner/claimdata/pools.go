@@ -47,15 +47,16 @@ func (g *Gate) MovePool(ctx context.Context, from, to string, started func(volum
 	if within(realPath(from), realPath(to)) || within(realPath(to), realPath(from)) {
 		return "", fmt.Errorf("%s and %s overlap: choose a directory on the new disk", from, to)
 	}
+
 	pool := dirpool.Pool(from)
 	if g.cfg.Owner.Check(pool) == nil {
 		if err := sweep(pool); err != nil {
 			return "", err
 		}
 	}
-	err := g.cfg.Owner.Move(ctx, pool, dirpool.Pool(to), g.cfg.Classes[class].Quota, func(name string, v *dirpool.Volume) {
-		started(dirpool.VolumeName(name), v.Claim)
-	})
+
+	report := func(name string, v *dirpool.Volume) { started(dirpool.VolumeName(name), v.Claim) }
+	err := g.cfg.Owner.Move(ctx, pool, dirpool.Pool(to), g.cfg.Classes[class].Quota, report)
 	if errors.Is(err, dirpool.ErrMounted) {
 		return "", fmt.Errorf(`%w: stop its pods with "holdfast down"`, err)
 	}
@@ -74,7 +75,7 @@ func (g *Gate) DetachImages() error {
 	return errors.Join(errs...)
 }
 
-// PoolsWithData returns the node's pools that hold volumes or cannot be read.
+// PoolsWithData returns the node's pools that contain volumes or cannot be read.
 func (g *Gate) PoolsWithData() (dirs []string) {
 	for _, pool := range g.pools() {
 		if errors.Is(g.cfg.Owner.Check(pool), dirpool.ErrHeld) {
@@ -106,13 +107,13 @@ func (g *Gate) Release(ctx context.Context) (notes []string) {
 	return notes
 }
 
-// release stops at the first error. A pool that is released although its volumes are not marked as
-// kept would let the PersistentVolumes of an old backup erase them.
+// release stops at the first error. If a pool were released although MarkKept has failed, the
+// PersistentVolumes of an old backup could erase its volumes.
 func (g *Gate) release(ctx context.Context, pool dirpool.Pool) error {
 	if err := sweep(pool); err != nil {
 		return err
 	}
-	if err := pool.Keep(); err != nil {
+	if err := pool.MarkKept(); err != nil {
 		return err
 	}
 	if err := pool.DetachAll(); err != nil {

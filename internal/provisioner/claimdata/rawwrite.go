@@ -97,13 +97,9 @@ func (g *Gate) endRawWrite(path string) (existed bool, _ error) {
 	if err != nil {
 		return true, err
 	}
-	// A record that came back after a power cut would keep pods from a complete device.
-	dir, err := os.Open(g.cfg.Owner.StateDir)
-	if err != nil {
-		return true, err
-	}
-	defer dir.Close()
-	return true, dir.Sync()
+	// The removal is synced: a record that came back after a power cut would block pods from a complete
+	// device.
+	return true, atomicfile.SyncDir(g.cfg.Owner.StateDir)
 }
 
 func readRawWrite(file string) (rawWrite, error) {
@@ -130,6 +126,7 @@ func (g *Gate) checkWritten(v *Volume) error {
 	if err != nil {
 		return fmt.Errorf("%s may be partly written: %w: %s", v.Path, err, g.rawWriteRemedy(rawWrite{Path: v.Path, Claim: v.Claim}))
 	}
+
 	isPartlyWritten, err := w.concerns(v)
 	if err != nil {
 		return err

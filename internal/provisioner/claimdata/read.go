@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
-// ErrNoData is matched by the error for a volume that has nothing which a backup could hold.
+// ErrNoData is matched by the error for a volume that has nothing which a backup could contain.
 var ErrNoData = errors.New("it has no data of its own")
 
 // Check returns an error unless the data of a volume is there, and is the claim's own.
@@ -45,6 +45,7 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	if info, err := os.Stat(at.path); err == nil && !info.IsDir() {
 		return nil, fmt.Errorf("%w: %s is not a directory", ErrNoData, v.Path)
 	}
+
 	enclaves := s.enclaves(at.path, s.backups)
 	if len(enclaves) > 0 && enclaves[0].path == "." {
 		return nil, fmt.Errorf("%w: %s is %s", ErrNoData, v.Path, enclaves[0].what)
@@ -62,20 +63,24 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	v.Usage = survey.Usage
 	v.subvolumes = survey.Subvolumes
 	v.foreign = tree.Foreign
-	if v.Mount, err = s.ownMount(realPath(s.diskDir(v, at))); err != nil {
+	v.Mount, err = s.ownMount(realPath(s.diskDir(v, at)))
+	if err != nil {
 		return nil, err
 	}
+
 	if v.Mount != "" {
-		if v.Filesystem, err = diskprobe.FilesystemName(directoryOf(v.Mount)); err != nil {
+		v.Filesystem, err = diskprobe.FilesystemName(directoryOf(v.Mount))
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	switch v.Kind {
 	case Directory:
 		v.Record = &at.record
 	case Path:
 		v.Created = birthTime(at.path)
-		// A full disk must not prevent a backup to another one. The next mount or backup tries again.
+		// A full disk must not prevent a backup to another disk. The next mount or backup tries again.
 		_ = s.acceptDisk(s.confine(v.Path))
 	default:
 	}
@@ -86,6 +91,7 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	if treetar.HasLegacyStage(at.path) {
 		enclaves = append(enclaves, enclave{path: legacyStage, what: "the rest of an import that Holdfast 0.3.0 did not finish"})
 	}
+
 	var omitted []Omission
 	for _, e := range outermost(enclaves) {
 		path := filepath.Join(at.path, e.path)
@@ -99,7 +105,7 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 // isHidden reports whether an enclave is a temporary file of the running command.
 func isHidden(e enclave) bool { return strings.HasPrefix(filepath.Base(e.path), ".tmp-") }
 
-// diskDir returns a directory that is on the disk which holds a volume.
+// diskDir returns a directory that is on the disk which stores a volume.
 func (s *Session) diskDir(v *Volume, at place) string {
 	if v.Kind == Directory {
 		return string(at.pool) // the data may be in an image file, which is a mount
@@ -125,6 +131,7 @@ func (s *Session) Read(ctx context.Context, v *Volume, w *Writer, top string) er
 			return err
 		}
 	}
+
 	return s.whileFrozen(ctx, v, at, "until it is read", func(ctx context.Context) error {
 		// A restore may have failed since the survey.
 		if err := s.checkWritten(v); err != nil {
@@ -168,6 +175,7 @@ func (s *Session) copyVolume(ctx context.Context, v *Volume, at place, scratch *
 	if !scratch.canClone(at.path) {
 		return false, nil
 	}
+
 	// Without this, the clone would write the dirty pages while the pods are frozen.
 	if err := scratch.flush(); err != nil {
 		return false, err
@@ -184,6 +192,7 @@ func (s *Session) copyVolume(ctx context.Context, v *Volume, at place, scratch *
 	if err != nil {
 		return false, err
 	}
+
 	if errClone != nil { // such as a file with the attribute nodatacow, or a full disk
 		s.progress.Step(fmt.Sprintf("%s: no reflink copy is possible: %v", v.Claim, errClone))
 		return false, filetree.Remove(scratch.data())
@@ -201,10 +210,11 @@ func (s *Session) whileFrozen(ctx context.Context, v *Volume, at place, purpose 
 	return s.freeze(ctx, request, v.Claim, purpose, use)
 }
 
-// freeze runs use under a hold, and announces it with the name of what is read.
-func (s *Session) freeze(ctx context.Context, request HoldRequest, name, purpose string, use func(context.Context) error) error {
+// freeze runs use while the pods of the request are frozen, and announces that with the name of
+// what is read.
+func (s *Session) freeze(ctx context.Context, request FreezeRequest, name, purpose string, use func(context.Context) error) error {
 	var since time.Time
-	err := s.hold(ctx, request, func(ctx context.Context, frozen []string) error {
+	err := s.requestFreeze(ctx, request, func(ctx context.Context, frozen []string) error {
 		if len(frozen) == 0 {
 			s.progress.Step(name + ": reading; no pod of the node uses it")
 		} else {
@@ -219,10 +229,10 @@ func (s *Session) freeze(ctx context.Context, request HoldRequest, name, purpose
 	return err
 }
 
-// freezeRequest returns the hold under which a volume is read, and warns of the writers that no hold
-// can stop.
-func (s *Session) freezeRequest(v *Volume, at place) (HoldRequest, error) {
-	r := HoldRequest{Claims: []string{v.Claim}}
+// freezeRequest returns the pods to freeze while a volume is read, and warns of the writers that
+// the node cannot freeze.
+func (s *Session) freezeRequest(v *Volume, at place) (FreezeRequest, error) {
+	r := FreezeRequest{Claims: []string{v.Claim}}
 	for _, n := range s.neighbors(v, at.path) {
 		// The pods of a claim that is omitted from this volume write nothing that is read.
 		relative, inside := below(n.dir, at.path)
@@ -231,6 +241,7 @@ func (s *Session) freezeRequest(v *Volume, at place) (HoldRequest, error) {
 			r.Claims = append(r.Claims, n.claim)
 		}
 	}
+
 	if isDevice(at.path) {
 		return r, nil
 	}
@@ -238,6 +249,7 @@ func (s *Session) freezeRequest(v *Volume, at place) (HoldRequest, error) {
 	if err != nil {
 		return r, err
 	}
+
 	for _, w := range writers {
 		if w.own {
 			r.Pods = append(r.Pods, types.UID(w.Pod))

@@ -21,10 +21,10 @@ import (
 )
 
 // A recordingAgent grants every hold.
-type recordingAgent struct{ holds []HoldRequest }
+type recordingAgent struct{ requests []FreezeRequest }
 
-func (a *recordingAgent) Hold(ctx context.Context, r HoldRequest, use func(context.Context, []string) error) error {
-	a.holds = append(a.holds, r)
+func (a *recordingAgent) Freeze(ctx context.Context, r FreezeRequest, use func(context.Context, []string) error) error {
+	a.requests = append(a.requests, r)
 	return use(ctx, nil)
 }
 
@@ -48,8 +48,8 @@ func TestHoldCoversSharedDirectories(t *testing.T) {
 	must(t, err)
 	must(t, plan.Apply(t.Context(), a))
 
-	if len(agent.holds) != 2 {
-		t.Fatalf("got the holds %+v, want one for each operation", agent.holds)
+	if len(agent.requests) != 2 {
+		t.Fatalf("got the holds %+v, want one for each operation", agent.requests)
 	}
 	for i, hold := range agent.holds {
 		if !slices.Equal(hold.Claims, want) || hold.Exclusive != (i == 1) {

@@ -16,8 +16,8 @@ import (
 // legacyStage is the directory in a volume that has the files of an import which 0.3.0 did not finish.
 const legacyStage = ".holdfast-import"
 
-// recoverTree ends a replacement of the content of a volume that a crash has interrupted, so that the
-// filesystem has all of its old data or all of its new.
+// recoverTree completes or undoes the replacement of a volume's content after a crash has
+// interrupted it, so that the filesystem has all of its old data or all of its new.
 //
 // A replacement that 0.3.0 has left is completed only if the data is about to be replaced again. Pods
 // may have worked on the incomplete volume for weeks, and completing it would replace what they wrote.
@@ -29,6 +29,7 @@ func (g *Gate) recoverTree(v *Volume, top filesystem, replacing bool) error {
 	if treetar.HasLegacyStage(dir) && !replacing {
 		return nil
 	}
+
 	mounts, err := mountsIn(dir)
 	if err != nil {
 		return err
@@ -77,8 +78,8 @@ func (g *Gate) checkNoWriter(top filesystem, foreign []string) error {
 	return nil
 }
 
-// recoverDevice is recoverTree for a filesystem on a device. That must be mounted to see its stage,
-// which is done only if noteDeviceSwap was called.
+// recoverDevice is recoverTree for a filesystem on a device. The device must be mounted to see its
+// stage, so recoverDevice mounts it only if noteDeviceSwap was called.
 func (g *Gate) recoverDevice(ctx context.Context, v *Volume, path string) error {
 	if _, err := os.Lstat(g.deviceSwapFile(v)); err != nil || v.Kind == Block {
 		return nil //nolint:nilerr // no replacement has begun

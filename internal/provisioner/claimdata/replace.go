@@ -72,19 +72,18 @@ func (p *Plan) Apply(ctx context.Context, source Source) error {
 			}
 		}
 	}
+
 	return p.session.Exclude(ctx, claims, func(ctx context.Context) error {
 		done, err := p.apply(ctx, source)
+		// What was written and not committed is removed in reverse order, so that an inner volume is
+		// cleaned up before the directories above it.
 		for _, c := range slices.Backward(p.Changes) {
 			err = errors.Join(err, c.discard())
 		}
-		switch {
-		case err == nil:
-			return nil
-		case len(done) > 0:
+		if err != nil && len(done) > 0 {
 			return fmt.Errorf("%w\nOnly these claims have their new data: %s. Correct the cause and repeat the command", err, strings.Join(done, ", "))
-		default:
-			return err
 		}
+		return err
 	})
 }
 
@@ -126,6 +125,7 @@ func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error
 			return done, err
 		}
 	}
+
 	if err := source.Finish(ctx); err != nil {
 		return done, err
 	}
@@ -136,6 +136,7 @@ func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error
 			return done, err
 		}
 	}
+
 	// From here on the command is not interrupted, so that all claims are of the same instant.
 	for _, c := range pending {
 		if err := commit(c); err != nil {
@@ -157,12 +158,13 @@ func (p *Plan) recheck(ctx context.Context, c *Change) error {
 	return nil
 }
 
-// connectLeft gives the restored claims the data that they retain.
+// connectLeft assigns the existing data on disk to the restored claims that get no new data.
 func (p *Plan) connectLeft() error {
 	for _, c := range p.Changes {
 		var err error
 		switch {
 		case c.Action != Leave && c.Action != Share:
+			continue
 		case c.successor != nil:
 			err = p.session.rename(c.Volume, c.successor)
 		case c.Volume.Kind == Path:
@@ -212,6 +214,7 @@ func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
 	} else {
 		err = p.stage(ctx, c, fill)
 	}
+
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		err = fmt.Errorf("%w (the new data needs room beside the old: free some space, or expand the claim)", err)
 	}
@@ -276,7 +279,7 @@ func (c *Change) checkNotEmptied(dir string) error {
 	return err
 }
 
-// record returns the record that a Directory has once its data is replaced, but for its limit.
+// record returns the record that a Directory has once its data is replaced, except for its limit.
 func (c *Change) record() dirpool.Record {
 	v := c.Volume
 	var record dirpool.Record
@@ -287,7 +290,12 @@ func (c *Change) record() dirpool.Record {
 		record = withProtection(*v.Record, c.at.record)
 		record.Bytes = max(record.Bytes, c.at.record.Bytes)
 	case c.lost:
-		record = dirpool.Record{Claim: v.Claim, ClaimUID: v.ClaimUID, PVUID: v.pv.UID, Bytes: v.pv.Spec.Capacity.Storage().Value()}
+		record = dirpool.Record{
+			Claim:    v.Claim,
+			ClaimUID: v.ClaimUID,
+			PVUID:    v.pv.UID,
+			Bytes:    v.pv.Spec.Capacity.Storage().Value(),
+		}
 	default:
 		record = c.at.record
 	}
@@ -305,6 +313,7 @@ func (p *Plan) build(ctx context.Context, c *Change, fill func(dir string) error
 	if err != nil {
 		return err
 	}
+
 	c.staged = &staged{scratch: scratch}
 
 	record := c.record()
@@ -322,6 +331,7 @@ func (p *Plan) build(ctx context.Context, c *Change, fill func(dir string) error
 	if err != nil {
 		return err
 	}
+
 	if record.Limit == "" {
 		record.Bytes = former
 	}
@@ -336,7 +346,8 @@ func (p *Plan) build(ctx context.Context, c *Change, fill func(dir string) error
 // stage writes the new data into a stage inside the volume.
 func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error) error {
 	c.staged = &staged{}
-	for dir, existing := c.at.path, nearestExisting(c.at.path); dir != existing; dir = filepath.Dir(dir) {
+	existing := nearestExisting(c.at.path)
+	for dir := c.at.path; dir != existing; dir = filepath.Dir(dir) {
 		c.staged.created = append(c.staged.created, dir)
 	}
 	if len(c.staged.created) > 0 {
@@ -344,6 +355,7 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 			return err
 		}
 	}
+
 	filesystem, err := openFilesystem(ctx, c.Volume, c.at.path, true)
 	if err != nil {
 		return err
@@ -358,6 +370,7 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 			return err
 		}
 	}
+
 	stage, err := treetar.NewStage(treeOf(filesystem.dir, c.enclaves))
 	if err != nil {
 		return err
@@ -375,6 +388,7 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 		path := filepath.Join(c.at.path, e.path)
 		switch {
 		case !collides, e.claim != "":
+			continue
 		case e.what == anotherMount:
 			return fmt.Errorf("the new data has files in %s, which is now another mount: unmount it", path)
 		default:
@@ -392,6 +406,7 @@ func (c *Change) discard() error {
 	}
 	c.staged = nil
 	defer staged.filesystem.close()
+
 	if staged.scratch != nil {
 		return staged.scratch.remove()
 	}
@@ -400,6 +415,7 @@ func (c *Change) discard() error {
 			return err
 		}
 	}
+
 	// A pod must not find an empty directory in the place of a lost one.
 	for _, dir := range staged.created {
 		_ = os.Remove(dir) // it fails if the directory has been filled
@@ -416,9 +432,11 @@ func (p *Plan) commit(ctx context.Context, c *Change) error {
 	} else {
 		err = p.swapContent(c)
 	}
+	// The scratch directory or stage is removed whether or not the swap has succeeded.
 	return errors.Join(err, c.discard())
 }
 
+// swapVolume replaces a whole Directory by the new volume that build has written.
 func (p *Plan) swapVolume(ctx context.Context, c *Change) error {
 	s := p.session
 	v := c.Volume
@@ -436,14 +454,19 @@ func (p *Plan) swapVolume(ctx context.Context, c *Change) error {
 		}
 		c.at.record = present
 	}
+
 	record := withStorage(c.record(), c.staged.record)
 	replaced, err := pool.Swap(v.dirName(), c.staged.scratch.volume(), record, s.trashPeriod(v.storageClass()))
 	if err != nil {
 		return err
 	}
 	// A pod that waits for the volume need not wait for the provisioner to mount its image file.
-	if _, err := s.attach(pool, v.dirName()); err != nil || replaced == "" {
+	if _, err := s.attach(pool, v.dirName()); err != nil {
 		return err
+	}
+
+	if replaced == "" {
+		return nil
 	}
 	if c.trash == "" {
 		return s.erase(ctx, pool, replaced)
@@ -452,7 +475,7 @@ func (p *Plan) swapVolume(ctx context.Context, c *Change) error {
 	return nil
 }
 
-// erase deletes a volume that was replaced, so that its space is free for the next claim.
+// erase purges a replaced volume from the trash, so that its space is free for the next claim.
 func (s *Session) erase(ctx context.Context, pool dirpool.Pool, name string) error {
 	s.progress.Step("erasing " + pool.DeletedPath(name))
 	err := pool.Expire(name)
@@ -460,17 +483,19 @@ func (s *Session) erase(ctx context.Context, pool dirpool.Pool, name string) err
 		err = pool.Purge(ctx, name)
 	}
 	// The provisioner of a running node may have been quicker.
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, filelock.ErrHeld) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, filelock.ErrLocked) {
 		return nil
 	}
 	return err
 }
 
+// swapContent replaces the files in a volume's directory by the files in its stage.
 func (p *Plan) swapContent(c *Change) error {
 	s := p.session
 	v := c.Volume
 	stage := c.staged.stage
-	c.staged.stage = nil // Commit ends it
+	// From here on, discard must touch neither the stage nor the directories that were created for it.
+	c.staged.stage = nil
 	c.staged.created = nil
 
 	isOnDevice := c.staged.filesystem.mount != nil
@@ -480,6 +505,7 @@ func (p *Plan) swapContent(c *Change) error {
 			return errors.Join(err, stage.Discard())
 		}
 	}
+
 	err := stage.Commit(func(old string) error {
 		if c.trash == "" {
 			return nil
@@ -511,13 +537,14 @@ func (p *Plan) swapContent(c *Change) error {
 // fails, it retains them inside the volume. It calls report with where they are.
 func (g *Gate) rescue(v *Volume, pool dirpool.Pool, old string, report func(string)) error {
 	if empty, err := treetar.IsEmpty(treetar.Tree{Dir: old}); err != nil || empty {
-		return nil //nolint:nilerr // an interrupted call has moved it
+		return nil //nolint:nilerr // an interrupted call has already moved the files
 	}
 	// The backups of 0.3.0 lack the UID.
 	name := dirpool.Prefix + cmp.Or(string(v.ClaimUID), "path")
 	if v.Kind == Directory {
 		name = v.dirName()
 	}
+
 	record := dirpool.Record{Claim: v.Claim, Bytes: max(v.Spec.Resources.Requests.Storage().Value(), 1)}
 	err := g.cfg.Owner.Register(pool)
 	if err == nil {

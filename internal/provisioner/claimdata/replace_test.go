@@ -44,7 +44,7 @@ func TestReplace(t *testing.T) {
 		"lost":      {present: nil, want: newFiles()},
 		"empty":     {present: files{}, want: newFiles()},
 		"reject":    {present: oldFiles(), err: ErrHasData, want: oldFiles()},
-		"keep":      {present: oldFiles(), conflict: Keep, want: oldFiles()},
+		"keep":      {present: oldFiles(), conflict: Preserve, want: oldFiles()},
 		"overwrite": {present: oldFiles(), conflict: Overwrite, want: newFiles(), trashed: true},
 	}
 	for kind, create := range kinds {
@@ -328,11 +328,11 @@ func TestRestoreOfClaimWithNewerVolume(t *testing.T) {
 		volumes  int
 	}{
 		"no flag":                     {records{newer: owned}, Reject, "", 1},
-		"keep":                        {records{newer: owned}, Keep, newer, 1},
+		"keep":                        {records{newer: owned}, Preserve, newer, 1},
 		"overwrite":                   {records{newer: owned}, Overwrite, "backup", 1},
-		"the old volume was retained": {records{backedUp: released, newer: owned}, Keep, newer, 2},
-		"the old volume is in use":    {records{backedUp: owned, newer: owned}, Keep, backedUp, 2},
-		"two newer volumes":           {records{newer: owned, "pvc-3_shop_db": owned}, Keep, "", 2},
+		"the old volume was retained": {records{backedUp: released, newer: owned}, Preserve, newer, 2},
+		"the old volume is in use":    {records{backedUp: owned, newer: owned}, Preserve, backedUp, 2},
+		"two newer volumes":           {records{newer: owned, "pvc-3_shop_db": owned}, Preserve, "", 2},
 		"the newer claim was deleted": {records{newer: released}, Reject, "backup", 2},
 		"another namespace":           {records{"pvc-2_blog_db": {Claim: "blog/db"}}, Reject, "backup", 2},
 	} {

@@ -77,8 +77,8 @@ func detachedView(dir string) (*os.File, error) {
 	return mount, nil
 }
 
-// restrict makes a mount read-only. It also keeps its reader, which is root, from following a link that
-// a pod has just put in the place of a directory. Kernels before 5.14 can do neither.
+// restrict makes a mount read-only. It also prevents the reader, which is root, from following a
+// link that a pod has just put in the place of a directory. Kernels before 5.14 can do neither.
 func restrict(mount *os.File) {
 	attributes := &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY | unix.MOUNT_ATTR_NOSYMFOLLOW}
 	_ = unix.MountSetattr(int(mount.Fd()), "", unix.AT_EMPTY_PATH, attributes)
@@ -95,7 +95,8 @@ func (s *Session) uploadInUse(ctx context.Context, repository Repository, path s
 		u.Mount = filesystem.mount
 		restrict(u.Mount)
 	} else {
-		if u.Mount, err = detachedView(filesystem.dir); err != nil {
+		u.Mount, err = detachedView(filesystem.dir)
+		if err != nil {
 			return "", err
 		}
 		defer u.Mount.Close()

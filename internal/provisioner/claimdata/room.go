@@ -51,6 +51,7 @@ func diskOf(dir string) (disk, error) {
 	if err != nil {
 		return disk{}, err
 	}
+
 	block := uint64(stat.Bsize)
 	d := disk{
 		id:         diskID{filesystem: name, blocks: stat.Blocks},
@@ -81,7 +82,7 @@ func nearestExisting(path string) string {
 }
 
 // trashReserve returns the available bytes below which the node erases the trash on a disk, and
-// whether the trash there holds anything.
+// whether the trash there contains anything.
 func (g *Gate) trashReserve(d disk) (reserve int64, inUse bool) {
 	pools := slices.DeleteFunc(g.poolsNear(d.dir), func(pool dirpool.Pool) bool {
 		other, err := diskOf(string(pool))
@@ -115,7 +116,7 @@ func (g *Gate) TrashReserve(dir string) uint64 {
 	return uint64(reserve + margin + d.free - d.available)
 }
 
-// A demand is the room that a change needs on a disk.
+// A demand is the space that a change needs on a disk.
 type demand struct {
 	change *Change
 	disk   disk
@@ -123,7 +124,7 @@ type demand struct {
 }
 
 // allotRoom chooses where the new data of each volume is written, and what becomes of its old data.
-// The old data is removed only once the new is complete, so each disk needs room for both.
+// The old data is removed only once the new is complete, so each disk needs space for both.
 func (p *Plan) allotRoom(ctx context.Context) error {
 	refused := &RefusedError{}
 	var demands []demand
@@ -142,6 +143,7 @@ func (p *Plan) allotRoom(ctx context.Context) error {
 		}
 		demands = append(demands, d)
 	}
+
 	if len(refused.Claims) > 0 {
 		return refused
 	}
@@ -155,6 +157,7 @@ func (p *Plan) allotRoom(ctx context.Context) error {
 			p.sequential = true
 		}
 	}
+
 	if p.sequential {
 		if err := p.checkSequence(ctx, demands); err != nil {
 			return err
@@ -185,6 +188,7 @@ func (p *Plan) checkSequence(ctx context.Context, demands []demand) error {
 		}
 		used[d.disk.id] += d.bytes - freed
 	}
+
 	if len(refused.Claims) > 0 {
 		return refused
 	}
@@ -232,6 +236,7 @@ func (p *Plan) chooseMethod(ctx context.Context, c *Change) (demand, error) {
 			return d, nil
 		}
 	}
+
 	filesystem, err := openFilesystem(ctx, c.Volume, c.at.path, false)
 	if err != nil {
 		return demand{}, err
@@ -241,6 +246,7 @@ func (p *Plan) chooseMethod(ctx context.Context, c *Change) (demand, error) {
 	if err != nil {
 		return demand{}, err
 	}
+
 	// What an interrupted command has written is removed before the new data is written.
 	abandoned, err := treetar.StagedSpace(ctx, filesystem.dir)
 	if err != nil {
@@ -263,6 +269,7 @@ func (p *Plan) sizeVolume(c *Change) (demand, error) {
 	default:
 		c.quota = dirpool.QuotaAuto
 	}
+
 	c.size = dirpool.Fit(c.record().Bytes, c.quota, c.Need.Space, c.Need.Files)
 
 	// A command that was killed on a stopped node has left what it wrote, which must not count as used.
@@ -309,6 +316,7 @@ func (p *Plan) chooseUndo(c *Change, d disk, written int64) {
 	if c.build {
 		pool = c.at.pool
 	}
+
 	switch {
 	case c.Volume.Kind == Block:
 		c.notef(erased + "as far as the new data reaches, while that is written, because it is a raw device")

@@ -35,7 +35,8 @@ func (s *Session) newScratch(ctx context.Context, pool dirpool.Pool) (*scratch, 
 	done := func() {}
 	if s.agent != nil {
 		var err error
-		if done, err = s.agent.Scratch(ctx, dir); err != nil {
+		done, err = s.agent.Scratch(ctx, dir)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -43,6 +44,7 @@ func (s *Session) newScratch(ctx context.Context, pool dirpool.Pool) (*scratch, 
 		done()
 		return nil, err
 	}
+
 	lock, err := lockDir(dir)
 	if err != nil {
 		done()
@@ -99,9 +101,11 @@ func (s *scratch) canClone(dir string) bool {
 	if errFrom != nil || errTo != nil || from != to {
 		return false
 	}
+
 	var files [2]*os.File
 	for i := range files {
-		if files[i], err = os.CreateTemp(s.lock.Name(), "probe"); err != nil {
+		files[i], err = os.CreateTemp(s.lock.Name(), "probe")
+		if err != nil {
 			return false
 		}
 		defer files[i].Close()
@@ -109,7 +113,10 @@ func (s *scratch) canClone(dir string) bool {
 	return unix.IoctlFileClone(int(files[0].Fd()), int(files[1].Fd())) == nil
 }
 
-func (s *scratch) flush() error { return os.NewSyscallError("syncfs", unix.Syncfs(int(s.lock.Fd()))) }
+func (s *scratch) flush() error {
+	err := unix.Syncfs(int(s.lock.Fd()))
+	return os.NewSyscallError("syncfs", err)
+}
 
 // Sweep completes the swaps that a crash has interrupted in the node's pools, and removes the scratch
 // directories that no process uses.
@@ -123,8 +130,12 @@ func (g *Gate) Sweep() error {
 	return errors.Join(errs...)
 }
 
+// sweep does the work of Sweep in one pool. A swap that has begun no longer needs its scratch
+// directory, so those directories are removed even if a swap cannot be completed.
 func sweep(pool dirpool.Pool) error {
-	return errors.Join(pool.FinishSwaps(), sweepScratch(string(pool)))
+	errSwaps := pool.FinishSwaps()
+	errScratch := sweepScratch(string(pool))
+	return errors.Join(errSwaps, errScratch)
 }
 
 // sweepScratch removes the scratch directories in dir that no process uses.
@@ -137,11 +148,13 @@ func sweepScratch(dir string) error {
 		}
 		lock, err := lockDir(filepath.Join(dir, e.Name()))
 		switch {
-		case errors.Is(err, filelock.ErrHeld), errors.Is(err, fs.ErrNotExist):
+		case errors.Is(err, filelock.ErrLocked), errors.Is(err, fs.ErrNotExist):
+			// A running command uses the directory, or has just removed it.
 		case err != nil:
 			errs = append(errs, err)
 		default:
-			errs = append(errs, RemoveScratch(lock.Name()), lock.Close())
+			errs = append(errs, RemoveScratch(lock.Name()))
+			errs = append(errs, lock.Close())
 		}
 	}
 	return errors.Join(errs...)

@@ -23,18 +23,18 @@ type Progress interface {
 
 // An Agent is the process that runs the node.
 type Agent interface {
-	// Hold keeps pods away from claims while use runs, and passes it the names of the pods that are
-	// frozen for that. The context of use is cancelled if the hold fails.
-	Hold(ctx context.Context, r HoldRequest, use func(ctx context.Context, frozen []string) error) error
-	// Scratch has the agent call RemoveScratch if this process is killed before it calls done.
+	// Freeze freezes the running pods of claims and delays new pods while use runs. It passes use the
+	// names of the frozen pods. The context of use is cancelled if the freeze fails.
+	Freeze(ctx context.Context, r FreezeRequest, use func(ctx context.Context, frozen []string) error) error
+	// Scratch makes the agent call RemoveScratch if this process is killed before it calls done.
 	Scratch(ctx context.Context, dir string) (done func(), err error)
 }
 
-// A HoldRequest says which pods an Agent is to keep away.
-type HoldRequest struct {
+// A FreezeRequest says which pods an Agent is to freeze.
+type FreezeRequest struct {
 	Claims []string    // NAMESPACE/NAME; at least one
 	Pods   []types.UID // that use the data through no claim
-	// Exclusive makes the hold fail instead of freezing a running pod.
+	// Exclusive makes the request fail instead of freezing a running pod.
 	Exclusive bool
 	// Activity returns a number that changes while the command makes progress. It is safe for
 	// concurrent use.
@@ -43,7 +43,7 @@ type HoldRequest struct {
 
 // SessionConfig configures a Session.
 type SessionConfig struct {
-	// Agent is nil if the node is stopped. The caller then holds the node's lock, and has checked that
+	// Agent is nil if the node is stopped. The caller has then locked the node, and has checked that
 	// none of its pods runs.
 	Agent    Agent
 	Progress Progress
@@ -58,10 +58,10 @@ type Session struct {
 	progress Progress
 	backups  []string
 
-	volumes  []*Volume     // of all claims; see SetObjects
-	activity atomic.Uint64 // counts the files and chunks that were copied
-	attached []poolVolume  // the image files that this session has mounted
-	held     map[string]bool
+	volumes  []*Volume       // of all claims; see SetObjects
+	activity atomic.Uint64   // counts the files and chunks that were copied
+	attached []poolVolume    // the image files that this session has mounted
+	frozen   map[string]bool // the claims whose pods this session has frozen or excluded
 }
 
 // A poolVolume names a directory volume.
@@ -72,7 +72,7 @@ type poolVolume struct {
 
 // Open begins a session, which the caller closes.
 func (g *Gate) Open(cfg SessionConfig) *Session {
-	return &Session{Gate: g, agent: cfg.Agent, progress: cfg.Progress, backups: cfg.Backups, held: map[string]bool{}}
+	return &Session{Gate: g, agent: cfg.Agent, progress: cfg.Progress, backups: cfg.Backups, frozen: map[string]bool{}}
 }
 
 // SetObjects tells the session which claims the node has, so that it finds those that share a
@@ -112,29 +112,32 @@ func (s *Session) advance(bytes int64) {
 	s.progress.Add(bytes)
 }
 
-// Exclude runs use while no pod of the claims runs. It fails if one does, and makes new ones wait.
+// Exclude runs use while no pod of the claims runs. It fails if a pod is running, and makes new
+// pods wait.
 func (s *Session) Exclude(ctx context.Context, claims []string, use func(context.Context) error) error {
-	return s.hold(ctx, HoldRequest{Claims: claims, Exclusive: true}, func(ctx context.Context, _ []string) error { return use(ctx) })
+	request := FreezeRequest{Claims: claims, Exclusive: true}
+	return s.requestFreeze(ctx, request, func(ctx context.Context, _ []string) error { return use(ctx) })
 }
 
-// hold is Agent.Hold for the claims that the session does not hold yet.
-func (s *Session) hold(ctx context.Context, r HoldRequest, use func(ctx context.Context, frozen []string) error) error {
+// requestFreeze calls Agent.Freeze for the claims that the session has not frozen yet.
+func (s *Session) requestFreeze(ctx context.Context, r FreezeRequest, use func(ctx context.Context, frozen []string) error) error {
 	var claims []string
 	for _, claim := range r.Claims {
-		if !s.held[claim] {
-			s.held[claim] = true
+		if !s.frozen[claim] {
+			s.frozen[claim] = true
 			claims = append(claims, claim)
 		}
 	}
 	defer func() {
 		for _, claim := range claims {
-			delete(s.held, claim)
+			delete(s.frozen, claim)
 		}
 	}()
+
 	if s.agent == nil || len(claims) == 0 {
 		return use(ctx, nil)
 	}
 	r.Claims = claims
 	r.Activity = s.activity.Load
-	return s.agent.Hold(ctx, r, use)
+	return s.agent.Freeze(ctx, r, use)
 }

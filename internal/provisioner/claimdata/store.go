@@ -22,7 +22,7 @@ const (
 	// upload before it.
 	draftBytes = 32 << 20
 	draftFiles = 500
-	// maxDrafts bounds the attempts to catch up with a volume that keeps changing.
+	// maxDrafts bounds the attempts to catch up with a volume that changes continually.
 	maxDrafts = 3
 )
 
@@ -75,6 +75,7 @@ func (s *Session) Store(ctx context.Context, volumes []*Volume, cfg StoreConfig)
 			}
 		}
 	}()
+
 	for _, v := range volumes {
 		m := &member{Volume: v, baseline: cfg.loadBaseline(v)}
 		members = append(members, m)
@@ -84,7 +85,7 @@ func (s *Session) Store(ctx context.Context, volumes []*Volume, cfg StoreConfig)
 	}
 
 	for _, m := range members {
-		if m.scanned != nil && m.baseline.holds(m.scanned) {
+		if m.scanned != nil && m.baseline.matches(m.scanned) {
 			stored = append(stored, Stored{m.baseline.Snapshot, began})
 		}
 	}
@@ -102,6 +103,7 @@ func (s *Session) Store(ctx context.Context, volumes []*Volume, cfg StoreConfig)
 	if err != nil {
 		return nil, err
 	}
+
 	stored = nil
 	for _, m := range members {
 		snapshot, err := s.uploadCapture(ctx, m, cfg)
@@ -113,8 +115,8 @@ func (s *Session) Store(ctx context.Context, volumes []*Volume, cfg StoreConfig)
 	return stored, nil
 }
 
-// holds reports whether the snapshot of a baseline has exactly the files of an inventory.
-func (b baseline) holds(files *treetar.Inventory) bool {
+// matches reports whether the snapshot of a baseline has exactly the files of an inventory.
+func (b baseline) matches(files *treetar.Inventory) bool {
 	return b.Digest != "" && b.Digest == files.Digest()
 }
 
@@ -136,12 +138,14 @@ func namesOf(members []*member) string {
 
 // catchUp scans a volume, and uploads drafts until little is left that the repository lacks.
 func (s *Session) catchUp(ctx context.Context, m *member, cfg StoreConfig) (err error) {
-	if m.at, err = s.locate(ctx, m.Volume); err != nil || m.Kind == Block {
+	m.at, err = s.locate(ctx, m.Volume)
+	if err != nil || m.Kind == Block {
 		return err
 	}
 	for drafts := 0; ; drafts++ {
 		err := withTree(ctx, m, func(tree treetar.Tree) (err error) {
-			if m.scanned, err = treetar.Scan(ctx, tree); err != nil {
+			m.scanned, err = treetar.Scan(ctx, tree)
+			if err != nil {
 				return err
 			}
 			return m.describe(m.scanned, tree.Dir)
@@ -154,7 +158,9 @@ func (s *Session) catchUp(ctx context.Context, m *member, cfg StoreConfig) (err 
 			return nil
 		}
 		if isMuch(missing.Disguised) {
-			m.baseline = baseline{} // such as after chown -R, which leaves the modification times unchanged
+			// Many files changed without a new modification time, as after chown -R. Without a baseline the
+			// draft reads them all.
+			m.baseline = baseline{}
 		}
 		if err := s.uploadDraft(ctx, m, cfg); err != nil {
 			return err
@@ -207,7 +213,8 @@ func (s *Session) uploadDraft(ctx context.Context, m *member, cfg StoreConfig) e
 // frozen if those files are known not to fit.
 func (s *Session) prepareScratch(ctx context.Context, m *member, cfg StoreConfig) (err error) {
 	dir := s.scratchParent(m, cfg)
-	if m.budget, err = s.SpareSpace(dir); err != nil {
+	m.budget, err = s.SpareSpace(dir)
+	if err != nil {
 		return err
 	}
 	m.scratch, err = s.newScratch(ctx, dirpool.Pool(dir))
@@ -221,12 +228,14 @@ func (s *Session) prepareScratch(ctx context.Context, m *member, cfg StoreConfig
 	var need int64
 	switch {
 	case m.Kind == Block:
-		if need, err = deviceSize(m.at.path); err != nil {
+		need, err = deviceSize(m.at.path)
+		if err != nil {
 			return err
 		}
 	case !m.scratch.canClone(m.at.path):
 		need = m.scanned.Compare(m.baseline.Ledger).All.Space
 	}
+
 	if need > m.budget {
 		return fmt.Errorf("%w: they have %sB, and %s can spare %sB", ErrNoSpace, units.Size(need), dir, units.Size(m.budget))
 	}
@@ -268,10 +277,12 @@ func (g *Gate) SpareSpace(dir string) (int64, error) {
 	}
 	// A disk that is nearly full still gets a backup of small changes.
 	const smallChanges = 32 << 20
-	return max(d.available-threshold-d.size/100, min(d.available/4, smallChanges)), nil
+	spare := d.available - threshold - d.size/100
+	minimum := min(d.available/4, smallChanges)
+	return max(spare, minimum), nil
 }
 
-// captureAll sets the changed files of all members aside, and returns the instant that they are of.
+// captureAll sets the changed files of all members aside, and returns the instant of the capture.
 func (s *Session) captureAll(ctx context.Context, members []*member) (instant time.Time, _ error) {
 	first := members[0]
 	mayUseSnapshot := len(members) == 1 && first.Kind == Directory && !first.subvolumes
@@ -282,7 +293,7 @@ func (s *Session) captureAll(ctx context.Context, members []*member) (instant ti
 		return instant, err
 	}
 
-	var request HoldRequest
+	var request FreezeRequest
 	for _, m := range members {
 		r, err := s.freezeRequest(m.Volume, m.at)
 		if err != nil {
@@ -291,6 +302,7 @@ func (s *Session) captureAll(ctx context.Context, members []*member) (instant ti
 		request.Claims = append(request.Claims, r.Claims...)
 		request.Pods = append(request.Pods, r.Pods...)
 	}
+
 	err := s.freeze(ctx, request, namesOf(members), "while the changed files are set aside", func(ctx context.Context) error {
 		instant = time.Now()
 		var copied int64
@@ -310,7 +322,8 @@ func (s *Session) captureAll(ctx context.Context, members []*member) (instant ti
 // captureFrozen repeats the checks of a volume, which a restore may have changed during a draft, and
 // captures it.
 func (s *Session) captureFrozen(ctx context.Context, m *member) (copied int64, err error) {
-	if m.at, err = s.locate(ctx, m.Volume); err != nil {
+	m.at, err = s.locate(ctx, m.Volume)
+	if err != nil {
 		return 0, err
 	}
 	if err := s.checkWritten(m.Volume); err != nil {
@@ -319,6 +332,7 @@ func (s *Session) captureFrozen(ctx context.Context, m *member) (copied int64, e
 	if m.Kind == Block {
 		return s.copyDevice(ctx, m)
 	}
+
 	err = withTree(ctx, m, func(tree treetar.Tree) error {
 		if treetar.IsCommitted(tree.Dir) && !treetar.HasLegacyStage(tree.Dir) {
 			return errors.New("a restore of it was interrupted during the backup")
@@ -366,6 +380,7 @@ func (s *Session) copyDevice(ctx context.Context, m *member) (copied int64, err 
 	if err := os.Mkdir(m.outline(), 0o700); err != nil {
 		return 0, err
 	}
+
 	image, err := os.OpenFile(filepath.Join(m.outline(), ImageName), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return 0, err
@@ -405,13 +420,14 @@ func (s *Session) uploadCapture(ctx context.Context, m *member, cfg StoreConfig)
 	u := Upload{Volume: m.Volume, Pass: Final, Progress: s.advance}
 	var next baseline
 	if m.capture != nil {
-		if m.baseline.holds(&m.capture.Inventory) {
+		if m.baseline.matches(&m.capture.Inventory) {
 			return m.baseline.Snapshot, nil
 		}
 		if err := os.Mkdir(m.outline(), 0o700); err != nil {
 			return "", err
 		}
-		if next.Ledger, err = m.capture.BuildOutline(ctx, m.outline()); err != nil {
+		next.Ledger, err = m.capture.BuildOutline(ctx, m.outline())
+		if err != nil {
 			return "", err
 		}
 		next.Digest = m.capture.Digest()
@@ -419,7 +435,8 @@ func (s *Session) uploadCapture(ctx context.Context, m *member, cfg StoreConfig)
 		u.Empty = !m.capture.HasFiles()
 	}
 
-	if u.Mount, err = detachedView(m.outline()); err != nil {
+	u.Mount, err = detachedView(m.outline())
+	if err != nil {
 		return "", err
 	}
 	defer u.Mount.Close()

@@ -73,7 +73,8 @@ func (s *Session) uploadFiles(ctx context.Context, repository Repository, at pla
 			return err
 		}
 		v.Top = &top
-		if u.Empty, err = treetar.IsEmpty(tree); err != nil || !isDevice(at.path) {
+		u.Empty, err = treetar.IsEmpty(tree)
+		if err != nil || !isDevice(at.path) {
 			return err
 		}
 		// Survey does not mount a device.

@@ -26,8 +26,8 @@ func (e poolEntry) path() string {
 	return e.pool.Path(e.name)
 }
 
-// entries returns the volumes in those of the pools that are the node's own. With an error, the
-// volumes of some pools are missing.
+// entries returns the volumes in the given pools, skipping pools that are not the node's own. With
+// an error, the volumes of some pools are missing.
 func (g *Gate) entries(pools []dirpool.Pool) ([]poolEntry, error) {
 	var entries []poolEntry
 	var errs []error
@@ -79,8 +79,9 @@ func (g *Gate) Unbound(objects Objects) (omitted []Omission) {
 	return omitted
 }
 
-// HasIntactCopy reports whether a pool or its trash has the data of a backup's volume, and that data is
-// readable. An image file that is not mounted is not known to be.
+// HasIntactCopy reports whether a pool or its trash has the data of a backup's volume, and that
+// data is readable. An image file that is not mounted does not count, because its content is
+// unknown.
 func (g *Gate) HasIntactCopy(v *Volume) bool {
 	if v.Kind != Directory {
 		return false
@@ -95,7 +96,7 @@ func (g *Gate) HasIntactCopy(v *Volume) bool {
 // A succession describes the directories that a claim has got since a backup, under other names than
 // the backup's. A claim that is created again has a new PersistentVolume, and so a new directory name.
 type succession struct {
-	// hasData indicates that one of them holds data.
+	// hasData indicates that one of the directories contains data.
 	hasData bool
 	// obstacle is the reason why the claim of the backup cannot have that data, or nil.
 	obstacle error
@@ -164,7 +165,7 @@ func (g *Gate) reaches(v *Volume, pool dirpool.Pool) bool {
 }
 
 // rename gives the claim's present directory the name and record that the backup's PersistentVolume
-// expects. A directory that has that name is retained under another. No pod may run.
+// expects. A directory that already has that name is retained under another name. No pod may run.
 func (s *Session) rename(v *Volume, successor *poolEntry) error {
 	if err := s.setAside(v); err != nil {
 		return err
@@ -172,10 +173,12 @@ func (s *Session) rename(v *Volume, successor *poolEntry) error {
 	if err := successor.pool.Detach(successor.name); err != nil {
 		return err
 	}
-	return successor.pool.Transfer(successor.name, v.dirName(), withStorage(*v.Record, successor.Record))
+	record := withStorage(*v.Record, successor.Record)
+	return successor.pool.Transfer(successor.name, v.dirName(), record)
 }
 
-// withStorage returns the record of a backup's volume for the directory that has the record present.
+// withStorage returns the record saved, from a backup, with the size and limit of the record
+// present.
 func withStorage(saved, present dirpool.Record) dirpool.Record {
 	saved.Bytes = present.Bytes
 	saved.Limit = present.Limit
@@ -183,7 +186,8 @@ func withStorage(saved, present dirpool.Record) dirpool.Record {
 	return withProtection(saved, present)
 }
 
-// withProtection returns the record of a backup's volume, with what has protected its data since.
+// withProtection returns the record saved, from a backup, with the marks Retain and Exported that
+// the volume has gained since.
 func withProtection(saved, present dirpool.Record) dirpool.Record {
 	saved.Retain = saved.Retain || present.Retain
 	saved.Exported = saved.Exported || present.Exported
@@ -200,6 +204,7 @@ func (s *Session) setAside(v *Volume) error {
 	if err != nil {
 		return err
 	}
+
 	record.Released = record.Released || record.Claim == v.Claim
 	name := fmt.Sprintf("%s-replaced-%d", dirpool.VolumeName(v.dirName()), time.Now().Unix())
 	if err := pool.Detach(v.dirName()); err != nil {

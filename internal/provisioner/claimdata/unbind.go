@@ -26,11 +26,13 @@ import (
 // It prints each step to out. Between the deletion of the claim and its creation, this process has the
 // only copy of the claim, so ctx should not be cancelled.
 func Unbind(ctx context.Context, api typedv1.CoreV1Interface, name string, entries func(context.Context) ([]lifecycle.Status, error), out io.Writer) error {
-	// The object is read before the verdict, so that the deletions cannot hit a successor of that name.
+	// The object is read before the provisioner's entries. A new PersistentVolume that takes the name
+	// afterwards has another UID, so the deletions cannot hit it.
 	pv, errGet := api.PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
 	if errGet != nil && !apierrors.IsNotFound(errGet) {
 		return errGet
 	}
+
 	all, err := entries(ctx)
 	if err != nil {
 		return err
@@ -41,6 +43,7 @@ func Unbind(ctx context.Context, api typedv1.CoreV1Interface, name string, entri
 			stale = append(stale, e)
 		}
 	}
+
 	if errGet != nil {
 		return reportMissing(out, name, stale)
 	}
@@ -66,8 +69,8 @@ func reportMissing(out io.Writer, name string, stale []lifecycle.Status) error {
 	return nil
 }
 
-// unbind deletes the claim first. A claim that outlives its PersistentVolume may be given the data,
-// and its deletion would then count as giving that up.
+// unbind deletes the claim before the PersistentVolume. A claim that outlived its PersistentVolume
+// could be given the retained data, and deleting that claim would then erase the data.
 func unbind(ctx context.Context, api typedv1.CoreV1Interface, pv *corev1.PersistentVolume, out io.Writer) error {
 	claim, err := boundClaim(ctx, api, pv)
 	if err != nil {
@@ -81,7 +84,10 @@ func unbind(ctx context.Context, api typedv1.CoreV1Interface, pv *corev1.Persist
 	if err := api.PersistentVolumes().Delete(ctx, pv.Name, *metav1.NewPreconditionDeleteOptions(string(pv.UID))); ignoreGone(err) != nil {
 		return fmt.Errorf("delete PersistentVolume %s: %w", pv.Name, err)
 	}
+
 	fmt.Fprintf(out, "PersistentVolume %s is deleted\n", pv.Name)
+	// A claim that was being deleted is not wanted, and a pod's controller recreates an ephemeral
+	// claim.
 	if claim == nil || claim.DeletionTimestamp != nil || lifecycle.Ephemeral(claim) {
 		return nil
 	}
@@ -92,31 +98,40 @@ func unbind(ctx context.Context, api typedv1.CoreV1Interface, pv *corev1.Persist
 	return nil
 }
 
-// boundClaim returns the claim that pv names if that is bound to pv, or else nil.
-func boundClaim(ctx context.Context, api typedv1.CoreV1Interface, pv *corev1.PersistentVolume) (claim *corev1.PersistentVolumeClaim, err error) {
-	if ref := pv.Spec.ClaimRef; ref != nil {
-		claim, err = api.PersistentVolumeClaims(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
-		if err != nil || claim.Spec.VolumeName != pv.Name {
-			return nil, ignoreGone(err)
-		}
+// boundClaim returns the claim that pv names, or nil if that claim is not bound to pv.
+func boundClaim(ctx context.Context, api typedv1.CoreV1Interface, pv *corev1.PersistentVolume) (*corev1.PersistentVolumeClaim, error) {
+	ref := pv.Spec.ClaimRef
+	if ref == nil {
+		return nil, nil
+	}
+
+	claim, err := api.PersistentVolumeClaims(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+	if err != nil {
+		return nil, ignoreGone(err)
+	}
+	if claim.Spec.VolumeName != pv.Name {
+		return nil, nil
 	}
 	return claim, nil
 }
 
-// deleteClaim does not wait for the claim's pods, which cannot have started, and which may be static.
+// deleteClaim deletes a claim and the pods that a controller will recreate. It removes the claim's
+// finalizers instead of waiting for its pods, which cannot have started, and which may be static.
 func deleteClaim(ctx context.Context, api typedv1.CoreV1Interface, claim *corev1.PersistentVolumeClaim, out io.Writer) error {
 	claims := api.PersistentVolumeClaims(claim.Namespace)
 	pods, err := api.Pods(claim.Namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list pods: %w", err)
 	}
-	if err = claims.Delete(ctx, claim.Name, *metav1.NewPreconditionDeleteOptions(string(claim.UID))); err == nil {
+	err = claims.Delete(ctx, claim.Name, *metav1.NewPreconditionDeleteOptions(string(claim.UID)))
+	if err == nil {
 		patch := fmt.Appendf(nil, `{"metadata":{"uid":%q,"finalizers":null}}`, claim.UID)
 		_, err = claims.Patch(ctx, claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 	}
 	if ignoreGone(err) != nil {
 		return fmt.Errorf("delete claim %s/%s: %w", claim.Namespace, claim.Name, err)
 	}
+
 	fmt.Fprintf(out, "claim %s/%s is deleted\n", claim.Namespace, claim.Name)
 	for _, pod := range pods.Items {
 		if !recreatedWith(&pod, claim.Name) {
@@ -131,11 +146,16 @@ func deleteClaim(ctx context.Context, api typedv1.CoreV1Interface, claim *corev1
 }
 
 // recreateClaim creates an unbound copy of a deleted claim, unless a manifest or a StatefulSet has
-// been quicker. Helm would do so only at the next upgrade, and nothing would for kubectl.
+// been quicker. Helm would recreate the claim only at the next upgrade, and a claim that was
+// created with kubectl would never return.
 func recreateClaim(ctx context.Context, api typedv1.CoreV1Interface, old *corev1.PersistentVolumeClaim) error {
 	claim := &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace: old.Namespace, Name: old.Name, Labels: old.Labels, Annotations: maps.Clone(old.Annotations), OwnerReferences: old.OwnerReferences,
+			Namespace:       old.Namespace,
+			Name:            old.Name,
+			Labels:          old.Labels,
+			Annotations:     maps.Clone(old.Annotations),
+			OwnerReferences: old.OwnerReferences,
 		},
 		Spec: old.Spec,
 	}
@@ -146,6 +166,7 @@ func recreateClaim(ctx context.Context, api typedv1.CoreV1Interface, old *corev1
 	} {
 		delete(claim.Annotations, key)
 	}
+
 	claims := api.PersistentVolumeClaims(old.Namespace)
 	claim, err := claims.Create(ctx, claim, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
@@ -154,6 +175,7 @@ func recreateClaim(ctx context.Context, api typedv1.CoreV1Interface, old *corev1
 	if err != nil {
 		return err
 	}
+
 	// The fields return to their managers, whose next server-side apply would otherwise conflict.
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": claim.UID, "managedFields": old.ManagedFields}})
 	if err == nil {
@@ -170,7 +192,9 @@ func recreatedWith(pod *corev1.Pod, claim string) bool {
 		}
 		return v.Ephemeral != nil && pod.Name+"-"+v.Name == claim
 	})
-	return uses && metav1.GetControllerOfNoCopy(pod) != nil && !metav1.HasAnnotation(pod.ObjectMeta, corev1.MirrorPodAnnotationKey)
+	hasController := metav1.GetControllerOfNoCopy(pod) != nil
+	isMirror := metav1.HasAnnotation(pod.ObjectMeta, corev1.MirrorPodAnnotationKey)
+	return uses && hasController && !isMirror
 }
 
 // ignoreGone ignores the errors for an object that is deleted, or replaced by one with another UID.

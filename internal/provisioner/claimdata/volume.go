@@ -55,8 +55,8 @@ type Volume struct {
 	Mount string `json:"mount,omitempty"`
 	// Filesystem is the name of what is mounted there; see [diskprobe.FilesystemName].
 	Filesystem string `json:"filesystem,omitempty"`
-	// Created is when the directory of a Path was created, if its filesystem records that. It tells the
-	// directory from one that was created in its place.
+	// Created is when the directory of a Path was created, if its filesystem records that. It
+	// distinguishes the directory from another directory that was created in its place.
 	Created time.Time `json:"created,omitzero"`
 
 	// Top is set by Store and StoreLive, for all but a raw device.
@@ -81,13 +81,14 @@ func (v *Volume) storageClass() string { return ptr.Deref(v.Spec.StorageClassNam
 // fromBackup reports whether the volume's API objects are in a backup, and not in the node's store.
 func (v *Volume) fromBackup() bool { return v.pv == nil }
 
-// An Omission is something that a backup does not hold. Its JSON form is in the index of a backup.
+// An Omission is something that a backup does not contain. Its JSON form is in the index of a
+// backup.
 type Omission struct {
 	// Claim is set if the omission concerns a claim. Without Path, all of its data is omitted.
 	Claim  string `json:"claim,omitempty"`
 	Path   string `json:"path,omitempty"`
 	Reason string `json:"reason"`
-	// Missing indicates that the backup was meant to hold the data, which could not be read.
+	// Missing indicates that the backup was meant to contain the data, which could not be read.
 	Missing bool `json:"missing,omitempty"`
 }
 
@@ -133,6 +134,7 @@ func (o Objects) List() (volumes []*Volume, omitted []Omission) {
 			volumes = append(volumes, v)
 		}
 	}
+
 	for _, pv := range o.Volumes {
 		if pv.Status.Phase == corev1.VolumeReleased {
 			reason := fmt.Sprintf("the data of PersistentVolume %s, whose claim %s was deleted", pv.Name, localpv.ClaimName(pv))

@@ -4,12 +4,11 @@
 // descriptor; the built-in methods use no path after that. Devices are written and read back
 // without the page cache. Every method may be interrupted at any point and restarted.
 //
-// A Cleaner is safe for concurrent use. It holds no per-volume state: scheduling, timeouts and
+// A Cleaner is safe for concurrent use. It has no per-volume state: scheduling, timeouts and
 // concurrency are the caller's responsibility.
 package cleaner
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,7 +55,12 @@ type Cleaner struct {
 
 // New returns a Cleaner.
 func New(cfg Config) *Cleaner {
-	c := &Cleaner{inventory: cfg.Inventory, limiter: rate.NewLimiter(rate.Inf, chunkSize), log: cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))}
+	log := cfg.Log
+	if log == nil {
+		log = slog.New(slog.DiscardHandler)
+	}
+
+	c := &Cleaner{inventory: cfg.Inventory, limiter: rate.NewLimiter(rate.Inf, chunkSize), log: log}
 	c.SetBytesPerSecond(cfg.BytesPerSecond)
 	return c
 }
@@ -132,7 +136,7 @@ type Report struct {
 	Started  time.Time
 	Duration time.Duration
 	Identity diskprobe.Identity // of the volume afterwards
-	Findings diskprobe.Findings // its content afterwards, read while it was still held
+	Findings diskprobe.Findings // the content afterwards, read while the volume was still locked
 	Output   string             // the last lines that a command printed
 }
 
@@ -150,10 +154,11 @@ func (c *Cleaner) Check(ctx context.Context, req Request) error {
 		return err
 	}
 	volume, err := c.inventory.Acquire(ctx, req.Path, req.Identity, req.Allow)
-	if err == nil {
-		volume.Release()
+	if err != nil {
+		return err
 	}
-	return err
+	volume.Release()
+	return nil
 }
 
 // ResetRoot resets the root directory of an empty mount point to req.Root. It deletes no files,
@@ -172,19 +177,29 @@ func (c *Cleaner) VerifyBlank(ctx context.Context, req Request) (Report, error) 
 	return report, err
 }
 
+// resolveSpec returns the Spec that is executed for the request.
 func (req Request) resolveSpec() (Spec, error) {
 	spec, err := req.Spec.resolve(req.Identity.Kind)
-	if err == nil && spec.Method == Mkfs && req.Mounted && req.FSType != "" {
-		if spec.FSType = cmp.Or(spec.FSType, req.FSType); spec.FSType != req.FSType {
-			err = fmt.Errorf("fsType: is %s, but the class's fsType is %s; set both to the same", spec.FSType, req.FSType)
-		} else {
-			err = spec.Validate(req.Identity.Kind)
-		}
+	if err == nil {
+		spec, err = req.applyFSType(spec)
 	}
 	if err != nil {
 		return Spec{}, fmt.Errorf("cleaner of %q: %w", req.Path, err)
 	}
 	return spec, nil
+}
+
+// applyFSType makes the method Mkfs create the filesystem that the kubelet is going to mount.
+func (req Request) applyFSType(spec Spec) (Spec, error) {
+	if spec.Method != Mkfs || !req.Mounted || req.FSType == "" {
+		return spec, nil
+	}
+	if spec.FSType != "" && spec.FSType != req.FSType {
+		return Spec{}, fmt.Errorf("fsType: is %s, but the class's fsType is %s; set both to the same", spec.FSType, req.FSType)
+	}
+
+	spec.FSType = req.FSType
+	return spec, spec.Validate(req.Identity.Kind)
 }
 
 // Verify verifies a volume on which another process, such as a Job, has executed the Spec.
@@ -200,10 +215,12 @@ func (c *Cleaner) withVolume(ctx context.Context, req Request, work func(*wipe, 
 		return Report{}, err
 	}
 	w := &wipe{cleaner: c, req: req, spec: spec}
-	if w.volume, err = c.inventory.Acquire(ctx, req.Path, req.Identity, req.Allow); err != nil {
+	w.volume, err = c.inventory.Acquire(ctx, req.Path, req.Identity, req.Allow)
+	if err != nil {
 		return Report{}, err
 	}
-	defer func() { w.volume.Release() }() // running a command replaces it
+	defer func() { w.volume.Release() }() // Running a command replaces w.volume.
+
 	verified, err := work(w, ctx)
 	var found diskprobe.Findings
 	if err == nil {
@@ -212,9 +229,15 @@ func (c *Cleaner) withVolume(ctx context.Context, req Request, work func(*wipe, 
 	if err != nil {
 		return Report{}, fmt.Errorf("clean %q (%s): %w", req.Path, spec.Method, err)
 	}
+
 	return Report{
-		Method: string(spec.Method), Verified: verified, Started: started, Duration: time.Since(started),
-		Identity: w.volume.Identity, Findings: found, Output: w.output,
+		Method:   string(spec.Method),
+		Verified: verified,
+		Started:  started,
+		Duration: time.Since(started),
+		Identity: w.volume.Identity,
+		Findings: found,
+		Output:   w.output,
 	}, nil
 }
 
@@ -275,6 +298,7 @@ func (w *wipe) cleanDevice(ctx context.Context) (verified string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	w.volume.Identity.FilesystemUUID = ""
 	w.forgetPartitions()
 	if w.spec.Method == Mkfs {
@@ -293,6 +317,7 @@ func (w *wipe) verify(ctx context.Context) (string, error) {
 		d := w.device()
 		return VerifiedZero, d.verifyZero(ctx, d.whole())
 	}
+
 	block := w.volume.Identity.Kind == diskprobe.Block
 	if !block {
 		if err := resetRoot(w.volume.File, w.req.Root); err != nil {
@@ -300,11 +325,18 @@ func (w *wipe) verify(ctx context.Context) (string, error) {
 		}
 		return VerifiedEmpty, w.sync()
 	}
-	switch found, err := w.volume.Content(); {
-	case err != nil:
+
+	found, err := w.volume.Content()
+	if err != nil {
 		return "", err
-	case len(found.Signatures) == 0 && !found.Empty && (w.req.Mounted || w.spec.Method == Reset):
-		// As after wipefs. Holdfast's kubelet formats a device only if its ends are zero.
+	}
+
+	onlySignaturesErased := len(found.Signatures) == 0 && !found.Empty
+	mustBeBlank := w.req.Mounted || w.spec.Method == Reset
+	switch {
+	case onlySignaturesErased && mustBeBlank:
+		// A cleaner such as wipefs leaves data at the ends of the device. Holdfast's kubelet formats a
+		// device only if its ends are zero.
 		d := w.device()
 		return VerifiedNoSignature, d.zeroExtents(ctx, d.signatureExtents())
 	case !found.Empty && found.Digest == w.req.DirtyDigest:
@@ -321,14 +353,19 @@ func (w *wipe) verify(ctx context.Context) (string, error) {
 // left that content, if the next pod could not use it, or if the volume has gained a user.
 func (w *wipe) finalCheck() (diskprobe.Findings, error) {
 	found, err := w.volume.Content()
-	mayFormat := w.volume.Identity.Kind == diskprobe.Block && (w.spec.Method == Mkfs || w.spec.Method == Command)
-	switch {
-	case err != nil:
+	if err != nil {
 		return found, err
+	}
+
+	mayFormat := w.volume.Identity.Kind == diskprobe.Block && (w.spec.Method == Mkfs || w.spec.Method == Command)
+	hasWrongType := w.req.FSType != "" && found.Filesystem != w.req.FSType
+	isMountable := found.Filesystem != "" && !hasWrongType
+	switch {
 	case found.Empty:
+	// An empty volume is a valid result of every method.
 	case !mayFormat:
 		return found, fmt.Errorf("%w: it still holds %s", ErrNotClean, found.Content)
-	case w.req.Mounted && (found.Filesystem == "" || w.req.FSType != "" && found.Filesystem != w.req.FSType):
+	case w.req.Mounted && !isMountable:
 		return found, fmt.Errorf("%w: the cleaner left %s, which no pod could mount; it must leave a blank device or one %s",
 			ErrNotClean, found.Content, strings.TrimSpace(w.req.FSType+" filesystem"))
 	}
@@ -346,11 +383,14 @@ func (w *wipe) sync() error {
 // devices that do not support partitions, and no data depends on it.
 func (w *wipe) forgetPartitions() { _ = unix.IoctlSetInt(int(w.volume.File.Fd()), unix.BLKRRPART, 0) }
 
+// device returns the volume as a device, positioned at the request's checkpoint if that is valid.
 func (w *wipe) device() *device {
 	d := newDevice(blockFile{w.volume.File}, w.volume.Identity.Size, w.cleaner.limiter, w.progress)
 	plan := fmt.Sprint(w.spec.Method, "/", w.spec.Passes, "/", d.size)
-	if r := w.req.Resume; r.Plan == plan && r.Pass >= 0 && r.Offset >= 0 && r.Offset%chunkSize == 0 {
-		d.resume = position{r.Pass, r.Offset}
+	resume := w.req.Resume
+	isValidPosition := resume.Pass >= 0 && resume.Offset >= 0 && resume.Offset%chunkSize == 0
+	if resume.Plan == plan && isValidPosition {
+		d.resume = position{resume.Pass, resume.Offset}
 	}
 	if w.req.Checkpoint != nil {
 		d.checkpoint = func(p position) { w.req.Checkpoint(Checkpoint{plan, p.pass, p.offset}) }

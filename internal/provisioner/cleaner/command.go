@@ -31,11 +31,15 @@ func (w *wipe) command(ctx context.Context) error {
 	if err := w.run(ctx, w.spec.Command, "LOCAL_PV_BLKDEVICE="+w.req.Path); err != nil {
 		return err
 	}
+
 	after, err := w.volume.Content()
-	if err == nil && after.Digest == before.Digest && len(before.Signatures) > 0 {
+	if err != nil {
+		return err
+	}
+	if after.Digest == before.Digest && len(before.Signatures) > 0 {
 		return fmt.Errorf("%w: %s succeeded, but left the %s on it untouched", ErrNotClean, w.spec.Command[0], before.Content)
 	}
-	return err
+	return nil
 }
 
 // mkfs passes the device as an inherited descriptor, which a changed link cannot redirect.
@@ -55,8 +59,8 @@ func (w *wipe) mkfs(ctx context.Context) error {
 }
 
 // run executes a program with the volume's lock as descriptor 3. Acquiring the volume again
-// afterwards proves that the path still leads to it and that no child of the program still holds
-// it.
+// afterwards proves that the path still leads to the volume, and that no child of the program still
+// has it open.
 func (w *wipe) run(ctx context.Context, argv []string, env ...string) error {
 	w.progress(Progress{Step: "running " + argv[0]})
 	out := &output{log: w.cleaner.log.With("path", w.req.Path)}
@@ -69,12 +73,16 @@ func (w *wipe) run(ctx context.Context, argv []string, env ...string) error {
 	w.volume.Release()
 	w.output = out.tail()
 	if err != nil {
-		err = fmt.Errorf("%s: %w", argv[0], cmp.Or(context.Cause(ctx), err))
+		if cause := context.Cause(ctx); cause != nil {
+			err = cause
+		}
+		err = fmt.Errorf("%s: %w", argv[0], err)
 		if w.output != "" {
 			err = fmt.Errorf("%w; its last output: %s", err, w.output)
 		}
 		return err
 	}
+
 	volume, err := w.cleaner.inventory.Acquire(ctx, w.req.Path, w.volume.Identity, w.req.Allow)
 	if err != nil {
 		return fmt.Errorf("after %s: %w", argv[0], err)
@@ -87,7 +95,7 @@ func (w *wipe) run(ctx context.Context, argv []string, env ...string) error {
 // this process dies, even by SIGKILL.
 //
 // A parent-death signal would reach a script but not the dd that it started. So the group leader is
-// a shell that waits for EOF on a pipe that only this process holds open.
+// a shell that waits for EOF on a pipe that only this process has open.
 func runTethered(ctx context.Context, cmd *exec.Cmd) error {
 	guard := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", "-c", "trap '' HUP INT TERM; read -r _; kill -s KILL 0")
 	guard.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -97,7 +105,8 @@ func runTethered(ctx context.Context, cmd *exec.Cmd) error {
 	if err := guard.Start(); err != nil {
 		return fmt.Errorf("start its guard: %w", err)
 	}
-	group := guard.Process.Pid // not reused before the guard is waited for
+
+	group := guard.Process.Pid // The kernel does not reuse the ID before guard.Wait returns.
 	killGroup := func() error { return syscall.Kill(-group, syscall.SIGKILL) }
 
 	// The death signal covers a command that leaves the group. It is sent when the thread that
@@ -111,8 +120,9 @@ func runTethered(ctx context.Context, cmd *exec.Cmd) error {
 	if errors.Is(err, exec.ErrWaitDelay) {
 		err = errors.New("it exited while a process that it started was still running")
 	}
+
 	err = errors.Join(err, killGroup())
-	_ = guard.Wait() // it was killed
+	_ = guard.Wait() // The error only says that the guard was killed.
 	// As PID 1 of a container, this process must reap the group's orphans.
 	for {
 		if _, waitErr := syscall.Wait4(-group, nil, 0, nil); waitErr != nil {
@@ -136,7 +146,11 @@ func (o *output) Write(p []byte) (int, error) {
 	for _, b := range p {
 		if b == '\n' || b == '\r' { // progress meters end their lines with \r
 			o.flush()
-		} else if o.line = append(o.line, b); len(o.line) == longestLine {
+			continue
+		}
+
+		o.line = append(o.line, b)
+		if len(o.line) == longestLine {
 			o.flush()
 		}
 	}
@@ -146,7 +160,8 @@ func (o *output) Write(p []byte) (int, error) {
 func (o *output) flush() {
 	if line := bytes.TrimSpace(o.line); len(line) > 0 {
 		o.log.Info("cleaner output", "output", string(line))
-		o.last = append(append(o.last, '\n'), line...)
+		o.last = append(o.last, '\n')
+		o.last = append(o.last, line...)
 		o.last = o.last[max(0, len(o.last)-tailSize):]
 	}
 	o.line = o.line[:0]

@@ -60,7 +60,7 @@ func (f blockFile) Discard(offset, length int64) error {
 
 // ZeroOut issues the kernel's write-zeroes operation. Punching a hole lets the device deallocate
 // the range, so that a thin device remains thin, and fails unless the device guarantees zeros.
-// BLKZEROOUT keeps the range allocated, and writes zeros itself if the device cannot.
+// BLKZEROOUT leaves the range allocated, and writes zeros itself if the device cannot.
 func (f blockFile) ZeroOut(offset, length int64) error {
 	if unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, offset, length) == nil {
 		return nil
@@ -97,13 +97,19 @@ type device struct {
 	lastCheckpoint time.Time
 
 	zeros   []byte
-	buffers chan []byte // inFlight chunks; a request in flight holds one
+	buffers chan []byte // inFlight chunks; each request in flight uses one of them
 }
 
 func newDevice(s storage, size int64, limiter *rate.Limiter, progress func(Progress)) *device {
 	d := &device{
-		storage: s, size: size, limiter: limiter, progress: progress, checkpoint: func(position) {}, lastCheckpoint: time.Now(),
-		zeros: blockdev.AlignedBuffer(chunkSize), buffers: make(chan []byte, inFlight),
+		storage:        s,
+		size:           size,
+		limiter:        limiter,
+		progress:       progress,
+		checkpoint:     func(position) {},
+		lastCheckpoint: time.Now(),
+		zeros:          blockdev.AlignedBuffer(chunkSize),
+		buffers:        make(chan []byte, inFlight),
 	}
 	for range inFlight {
 		d.buffers <- blockdev.AlignedBuffer(chunkSize)
@@ -154,7 +160,8 @@ func (d *device) zeroExtents(ctx context.Context, extents []extent) error {
 // operation or does not honor it, zeroOut overwrites the device instead.
 func (d *device) zeroOut(ctx context.Context, readBack bool) (verified string, err error) {
 	// Markers expose a device that only claims to zero, even if the tenant's data is sparse.
-	verified, check := VerifiedZero, []extent{d.whole()}
+	verified = VerifiedZero
+	check := []extent{d.whole()}
 	if !readBack && d.size > readBackSize {
 		verified = VerifiedZeroedOut
 		check = d.markerExtents()
@@ -162,6 +169,7 @@ func (d *device) zeroOut(ctx context.Context, readBack bool) (verified string, e
 			return "", err
 		}
 	}
+
 	zeroErr := d.zeroRanges(ctx)
 	if ctx.Err() != nil {
 		return "", context.Cause(ctx)
@@ -171,17 +179,21 @@ func (d *device) zeroOut(ctx context.Context, readBack bool) (verified string, e
 			return verified, err
 		}
 	}
+
+	// The zero-out has failed, so the progress recorded so far is void. If this attempt was resumed, it
+	// covered only part of the device, and is repeated from the start.
 	resumed := d.resume != position{}
 	d.resume = position{}
 	d.checkpoint(d.resume)
 	if resumed {
 		return d.zeroOut(ctx, readBack)
 	}
-	d.checkpoint = func(position) {} // a resumed wipe would trust the device with the remainder
+	// The overwrite saves no checkpoints. A resumed wipe would use the zero-out again for the rest.
+	d.checkpoint = func(position) {}
 	return VerifiedZero, d.overwrite(ctx, 0, 1)
 }
 
-// markerExtents are spread evenly from the first block to the last.
+// markerExtents returns the places of the markers, spread evenly from the first block to the last.
 func (d *device) markerExtents() []extent {
 	extents := make([]extent, markers)
 	blocks := d.size/markerSize - 1
@@ -206,10 +218,12 @@ func (d *device) writeMarkers(extents []extent) error {
 	return nil
 }
 
-// zeroRanges issues one request at a time. The kernel serializes concurrent ones, but splits each
-// into many device requests that are in flight together.
+// zeroRanges issues one zero-out request at a time. The kernel serializes concurrent requests, but
+// splits each into many device requests that are in flight together.
 func (d *device) zeroRanges(ctx context.Context) error {
-	for offset, size := d.resume.offset, int64(firstRange); offset < d.size; {
+	offset := d.resume.offset
+	size := int64(firstRange)
+	for offset < d.size {
 		d.progress(Progress{"zeroing", offset, d.size})
 		if d.limiter.Limit() != rate.Inf {
 			size = chunkSize
@@ -227,7 +241,8 @@ func (d *device) zeroRanges(ctx context.Context) error {
 		} else if elapsed > rangeDuration {
 			size = max(size/4, chunkSize)
 		}
-		if offset += n; d.checkpointDue() {
+		offset += n
+		if d.checkpointDue() {
 			if err := d.saveCheckpoint(position{0, offset}); err != nil {
 				return err
 			}
@@ -240,7 +255,8 @@ func (d *device) zeroRanges(ctx context.Context) error {
 // and reads the device back.
 func (d *device) overwrite(ctx context.Context, randomPasses, zeroPasses int) error {
 	passes := randomPasses + zeroPasses
-	for pass, start := d.resume.pass, d.resume.offset; pass < passes; pass, start = pass+1, 0 {
+	start := d.resume.offset
+	for pass := d.resume.pass; pass < passes; pass++ {
 		write := d.writeZeros
 		if pass < randomPasses {
 			write = d.writeRandom
@@ -249,9 +265,11 @@ func (d *device) overwrite(ctx context.Context, randomPasses, zeroPasses int) er
 		if err := d.chunks(ctx, step, extent{start, d.size}, write, &pass); err != nil {
 			return err
 		}
-		if err := d.storage.Sync(); err != nil { // or the device's cache could merge the passes
+		// Without a sync, the device's cache could merge the passes.
+		if err := d.storage.Sync(); err != nil {
 			return err
 		}
+		start = 0
 	}
 	return d.verifyZero(ctx, d.whole())
 }
@@ -270,14 +288,18 @@ func (d *device) writeRandom(buf []byte, offset int64) error {
 }
 
 func (d *device) verifyZero(ctx context.Context, extents ...extent) error {
-	for _, e := range extents {
-		err := d.chunks(ctx, "verifying", e, func(buf []byte, offset int64) error {
-			if _, err := d.storage.ReadAt(buf, offset); err != nil || bytes.Equal(buf, d.zeros[:len(buf)]) {
-				return err
-			}
+	checkChunk := func(buf []byte, offset int64) error {
+		if _, err := d.storage.ReadAt(buf, offset); err != nil {
+			return err
+		}
+		if !bytes.Equal(buf, d.zeros[:len(buf)]) {
 			return fmt.Errorf("%w: the device returns data where it should return zeros", ErrNotClean)
-		}, nil)
-		if err != nil {
+		}
+		return nil
+	}
+
+	for _, e := range extents {
+		if err := d.chunks(ctx, "verifying", e, checkChunk, nil); err != nil {
 			return err
 		}
 	}
@@ -285,8 +307,8 @@ func (d *device) verifyZero(ctx context.Context, extents ...extent) error {
 }
 
 // chunks calls do for each chunk of an extent, with a buffer of the chunk's size, at the permitted
-// rate and up to inFlight at a time. It returns when all calls have. If pass is not nil, it saves
-// checkpoints of that pass.
+// rate and up to inFlight at a time. It returns when all calls have returned. If pass is not nil,
+// it saves checkpoints of that pass.
 func (d *device) chunks(ctx context.Context, step string, e extent, do func(buf []byte, offset int64) error, pass *int) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -294,7 +316,8 @@ func (d *device) chunks(ctx context.Context, step string, e extent, do func(buf 
 	for offset := e.start; offset < e.end; offset += chunkSize {
 		d.progress(Progress{step, offset, d.size})
 		if pass != nil && d.checkpointDue() {
-			if requests.Wait(); ctx.Err() == nil {
+			requests.Wait()
+			if ctx.Err() == nil {
 				if err := d.saveCheckpoint(position{*pass, offset}); err != nil {
 					return err
 				}

@@ -32,6 +32,7 @@ func resetRoot(dir *os.File, want *diskprobe.RootAttributes) error {
 	if err := removeAttributes(dir, want); err != nil {
 		return err
 	}
+
 	got, err := diskprobe.ReadRoot(dir)
 	if err != nil {
 		return err
@@ -40,18 +41,24 @@ func resetRoot(dir *os.File, want *diskprobe.RootAttributes) error {
 	if want != nil {
 		target = *want
 	}
-	if got.Extended != nil { // the permanent attributes, and those that want has
+	if got.Extended != nil {
+		// What remains now are the permanent attributes and the desired attributes.
 		recorded := target.Extended
 		target.Extended = maps.Clone(got.Extended)
 		maps.Copy(target.Extended, recorded)
 	}
+
 	if err := applyRoot(dir, got, &target); err != nil {
 		return fmt.Errorf("reset its root directory: %w", err)
 	}
-	if got, err = diskprobe.ReadRoot(dir); err == nil && !reflect.DeepEqual(*got, target) {
+	got, err = diskprobe.ReadRoot(dir)
+	if err != nil {
+		return err
+	}
+	if !reflect.DeepEqual(*got, target) {
 		return errors.New("the attributes of its root directory cannot be reset; recreate the filesystem")
 	}
-	return err
+	return nil
 }
 
 // checkEmpty fails if dir contains anything. An empty lost+found is removed, because a tenant can
@@ -63,8 +70,10 @@ func checkEmpty(dir *os.File) error {
 	}
 	defer list.Close()
 	names, _ := list.Readdirnames(2) // the final check reports read errors
-	if slices.Equal(names, []string{"lost+found"}) && unix.Unlinkat(int(dir.Fd()), names[0], unix.AT_REMOVEDIR) == nil {
-		return nil
+	if slices.Equal(names, []string{"lost+found"}) {
+		if err := unix.Unlinkat(int(dir.Fd()), names[0], unix.AT_REMOVEDIR); err == nil {
+			return nil
+		}
 	}
 	if len(names) > 0 {
 		return errors.New("it still holds files")
@@ -77,7 +86,13 @@ func checkEmpty(dir *os.File) error {
 // remains open: pods that do not run as root may depend on it.
 func neutralRoot(got *diskprobe.RootAttributes) diskprobe.RootAttributes {
 	const operatorFlags = 0x20000000 | 0x800000 | 0x4 // FS_PROJINHERIT_FL, FS_NOCOW_FL, FS_COMPR_FL
-	root := diskprobe.RootAttributes{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()), Mode: 0o755, Flags: got.Flags & operatorFlags, Project: got.Project}
+	root := diskprobe.RootAttributes{
+		UID:     uint32(os.Geteuid()),
+		GID:     uint32(os.Getegid()),
+		Mode:    0o755,
+		Flags:   got.Flags & operatorFlags,
+		Project: got.Project,
+	}
 	if got.UID == 0 && got.Mode&0o777 == 0o777 {
 		root.Mode = got.Mode & 0o1777
 	}
@@ -88,7 +103,8 @@ func neutralRoot(got *diskprobe.RootAttributes) diskprobe.RootAttributes {
 func removeAttributes(dir *os.File, want *diskprobe.RootAttributes) error {
 	names, err := diskprobe.ListAttributes(dir)
 	for _, name := range names {
-		if permanent(name) || want != nil && want.Extended[name] != nil {
+		isDesired := want != nil && want.Extended[name] != nil
+		if permanent(name) || isDesired {
 			continue
 		}
 		if err := unix.Fremovexattr(int(dir.Fd()), name); err != nil && !errors.Is(err, unix.ENODATA) {
@@ -98,7 +114,8 @@ func removeAttributes(dir *os.File, want *diskprobe.RootAttributes) error {
 	return err
 }
 
-// applyRoot changes only what differs, so that an unchanged directory needs no privileges.
+// applyRoot changes only what differs, so that an unchanged directory needs no privileges. The
+// attributes are independent of each other, so it attempts all of them and reports every failure.
 func applyRoot(dir *os.File, got, want *diskprobe.RootAttributes) error {
 	fd := int(dir.Fd())
 	var errs []error
@@ -108,6 +125,7 @@ func applyRoot(dir *os.File, got, want *diskprobe.RootAttributes) error {
 	if got.Mode != want.Mode {
 		errs = append(errs, os.NewSyscallError("chmod", unix.Fchmod(fd, want.Mode)))
 	}
+
 	for name, value := range want.Extended {
 		if old, ok := got.Extended[name]; !ok || !bytes.Equal(old, value) {
 			errs = append(errs, os.NewSyscallError("setxattr", unix.Fsetxattr(fd, name, value, 0)))

@@ -34,7 +34,9 @@ func TestRootIsRestored(t *testing.T) {
 			disktest.Mkfs(t, fsType, d.Path)
 			disktest.Mount(t, d.Path, dir, fsType)
 			fresh := rootOf(t, dir)
-			must(t, errors.Join(os.Chown(dir, 1000, 1000), unix.Chmod(dir, 0o770), unix.Setxattr(dir, "user.operator", []byte("rack 4"), 0)))
+			must(t, os.Chown(dir, 1000, 1000))
+			must(t, unix.Chmod(dir, 0o770))
+			must(t, unix.Setxattr(dir, "user.operator", []byte("rack 4"), 0))
 			recorded := rootOf(t, dir)
 
 			for _, tc := range []struct {
@@ -47,10 +49,11 @@ func TestRootIsRestored(t *testing.T) {
 				{"nothing recorded", Spec{}, nil, fresh},
 			} {
 				soil(t, dir+"/file", 64)
-				must(t, errors.Join(
-					os.Chown(dir, 1234, 5678), unix.Chmod(dir, 0o3700), os.Chtimes(dir, time.Unix(1234, 0), time.Unix(1234, 0)),
-					os.MkdirAll(dir+"/lost+found", 0o700), unix.Setxattr(dir+"/lost+found", "user.note", []byte(secret), 0),
-				))
+				must(t, os.Chown(dir, 1234, 5678))
+				must(t, unix.Chmod(dir, 0o3700))
+				must(t, os.Chtimes(dir, time.Unix(1234, 0), time.Unix(1234, 0)))
+				must(t, os.MkdirAll(dir+"/lost+found", 0o700))
+				must(t, unix.Setxattr(dir+"/lost+found", "user.note", []byte(secret), 0))
 				for name, value := range map[string]string{
 					"user.operator": secret, "user.empty": "", "trusted.note": secret, "security.note": secret,
 					"system.posix_acl_access": acl, "system.posix_acl_default": acl,

@@ -26,9 +26,9 @@ const (
 	Discard Method = "discard"
 	// Zero overwrites the device with zeros and reads all of it.
 	Zero Method = "zero"
-	// Random overwrites the device with random bytes, and then does as Zero.
+	// Random overwrites the device with random bytes, and then proceeds like Zero.
 	Random Method = "random"
-	// Mkfs does as Discard, and then creates a filesystem.
+	// Mkfs proceeds like Discard, and then creates a filesystem.
 	Mkfs Method = "mkfs"
 	// Remove deletes everything in a mounted filesystem.
 	Remove Method = "remove"
@@ -84,10 +84,12 @@ func (s Spec) Validate(kind diskprobe.Kind) error {
 	default:
 		errs = append(errs, fmt.Errorf("method: %q is none of reset, discard, zero, random, mkfs, remove and command", method))
 	}
+
 	if len(s.Command) > 0 && method != Command {
 		errs = append(errs, fmt.Errorf("command: method %s runs none; remove one of the two", method))
 	}
-	if s.Passes < 0 || s.Passes > 0 && method != Zero && method != Random {
+	overwrites := method == Zero || method == Random
+	if s.Passes < 0 || (s.Passes > 0 && !overwrites) {
 		errs = append(errs, errors.New("passes: must be positive, and is only for the methods zero and random"))
 	}
 	if s.FSType != "" && (method != Mkfs || mkfsFlags[s.FSType] == "") {
@@ -107,16 +109,19 @@ func (s Spec) resolve(kind diskprobe.Kind) (Spec, error) {
 	if err := s.Validate(kind); err != nil {
 		return Spec{}, err
 	}
-	if s.Method = s.method(kind); s.Method != Command || !stockScript(s.Command[0], os.ReadFile) {
+	s.Method = s.method(kind)
+	if s.Method != Command || !stockScript(s.Command[0], os.ReadFile) {
 		return s, nil
 	}
+
 	builtin := scriptSpecs[s.Command[0]]
 	if builtin.Passes > 0 && len(s.Command) > 1 {
 		passes, err := strconv.ParseUint(s.Command[1], 10, 16)
 		if err != nil {
 			return Spec{}, fmt.Errorf("command: the argument of %s is a number of passes, not %q", s.Command[0], s.Command[1])
 		}
-		if builtin.Passes = int(passes); passes == 0 {
+		builtin.Passes = int(passes)
+		if passes == 0 {
 			builtin.Method = Zero
 		}
 	}

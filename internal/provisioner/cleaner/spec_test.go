@@ -35,7 +35,7 @@ func TestResolve(t *testing.T) {
 		{spec: Spec{Method: Mkfs, FSType: "../x"}, badField: "fsType"},
 	} {
 		got, err := tc.spec.resolve(diskprobe.Block)
-		if err != nil && !strings.HasPrefix(err.Error(), tc.badField+":") || err == nil && !cmp.Equal(got, tc.want) {
+		if (err != nil && !strings.HasPrefix(err.Error(), tc.badField+":")) || (err == nil && !cmp.Equal(got, tc.want)) {
 			t.Errorf("%+v: got %+v, %v, want %+v or an error about %q", tc.spec, got, err, tc.want, tc.badField)
 		}
 	}

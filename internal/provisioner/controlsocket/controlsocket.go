@@ -67,7 +67,11 @@ func Handler(p provisioner) http.Handler {
 	})
 	mux.HandleFunc("POST /undelete", func(w http.ResponseWriter, r *http.Request) {
 		query := r.URL.Query()
-		outcome, err := p.Undelete(r.Context(), lifecycle.Undeletion{Path: query.Get("path"), Claim: query.Get("claim"), Replace: query.Get("replace") == "true"})
+		outcome, err := p.Undelete(r.Context(), lifecycle.Undeletion{
+			Path:    query.Get("path"),
+			Claim:   query.Get("claim"),
+			Replace: query.Get("replace") == "true",
+		})
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusConflict)
 			return
@@ -139,6 +143,7 @@ func (c Client) do(ctx context.Context, method, target string) ([]byte, error) {
 		return nil, fmt.Errorf("reach the provisioner (run this as root where it runs, such as with kubectl exec): %w", err)
 	}
 	defer resp.Body.Close()
+
 	body, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode != http.StatusOK {
 		return nil, errors.New(string(bytes.TrimSpace(body)))

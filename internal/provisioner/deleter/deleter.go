@@ -112,8 +112,12 @@ func (d *Deleter) verifyBlank(ctx context.Context, task lifecycle.Task, progress
 
 func succeeded(r lifecycle.Record, report cleaner.Report) lifecycle.Cleaning {
 	proof := &lifecycle.Proof{
-		PVUID: r.PVUID, Job: r.Job, Method: report.Method, Verified: report.Verified,
-		Started: report.Started.UTC(), Seconds: report.Duration.Seconds(),
+		PVUID:    r.PVUID,
+		Job:      r.Job,
+		Method:   report.Method,
+		Verified: report.Verified,
+		Started:  report.Started.UTC(),
+		Seconds:  report.Duration.Seconds(),
 	}
 	if r.Identity.Kind == diskprobe.Block {
 		proof.Content = report.Findings.Content
@@ -131,7 +135,8 @@ func (d *Deleter) ResetRoot(ctx context.Context, task lifecycle.Task) error {
 	return d.cleaner.ResetRoot(ctx, req)
 }
 
-// confirm reads the PVs from the API and checks the kubelet's pods again: the cache may be stale, and the task may have been queued for
+// confirm returns an error unless the wipe is still permitted. It reads the PVs from the API and
+// checks the kubelet's pods again: the cache may be stale, and the task may have been queued for
 // hours.
 func (d *Deleter) confirm(ctx context.Context, task lifecycle.Task) error {
 	if err := d.cfg.Unshared(ctx, task); err != nil {
@@ -140,27 +145,34 @@ func (d *Deleter) confirm(ctx context.Context, task lifecycle.Task) error {
 	if task.PV == nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	pv, err := d.cfg.PVs.Get(ctx, task.PV.Name, metav1.GetOptions{})
 	if err != nil {
 		return fmt.Errorf("confirm that the PersistentVolume is released: %w", err)
 	}
-	if pv.UID != task.PV.UID || !localpv.Reclaimable(pv) || localpv.ClaimUID(pv) != task.Record.ClaimUID {
+
+	isUnchanged := pv.UID == task.PV.UID && localpv.ClaimUID(pv) == task.Record.ClaimUID
+	if !isUnchanged || !localpv.Reclaimable(pv) {
 		return errors.New("not wiped: the PersistentVolume has changed since it was released")
 	}
 	usage, err := d.cfg.Inventory.Usage(ctx, task.Entry, pv.Name)
-	if err == nil && usage.Pod != "" {
+	if err != nil {
+		return err
+	}
+	if usage.Pod != "" {
 		return fmt.Errorf("not wiped: the kubelet has it set up for the pod with UID %s", usage.Pod)
 	}
-	return err
+	return nil
 }
 
 func (d *Deleter) inProcess(ctx context.Context, task lifecycle.Task, progress Progress) (cleaner.Report, error) {
 	progress("started", nil)
 	req := request(task)
 	req.Confirm = func(ctx context.Context) error { return d.confirm(ctx, task) }
-	req.Resume, req.Checkpoint = task.Record.Checkpoint, func(c cleaner.Checkpoint) { progress("", &c) }
+	req.Resume = task.Record.Checkpoint
+	req.Checkpoint = func(c cleaner.Checkpoint) { progress("", &c) }
 	events := 1
 	next := time.Now().Add(firstProgress)
 	req.Progress = func(p cleaner.Progress) {
@@ -174,6 +186,7 @@ func (d *Deleter) inProcess(ctx context.Context, task lifecycle.Task, progress P
 	}
 	d.cfg.Metrics.Running.Inc()
 	defer d.cfg.Metrics.Running.Dec()
+
 	report, err := withTimeout(ctx, task, func(ctx context.Context) (cleaner.Report, error) {
 		return d.cleaner.Clean(ctx, req)
 	})
@@ -188,8 +201,15 @@ func (d *Deleter) inProcess(ctx context.Context, task lifecycle.Task, progress P
 func (d *Deleter) inJob(ctx context.Context, task lifecycle.Task, progress Progress) (cleaner.Report, error) {
 	progress("in Job "+task.Record.Job, nil)
 	req := request(task)
+	checkBeforeJob := func(ctx context.Context) error {
+		if err := d.cleaner.Check(ctx, req); err != nil {
+			return err
+		}
+		return d.confirm(ctx, task)
+	}
+
 	report, err := withTimeout(ctx, task, func(ctx context.Context) (cleaner.Report, error) {
-		started, err := d.cfg.Jobs.Complete(ctx, task, func() error { return errors.Join(d.cleaner.Check(ctx, req), d.confirm(ctx, task)) })
+		started, err := d.cfg.Jobs.Complete(ctx, task, func() error { return checkBeforeJob(ctx) })
 		if err != nil {
 			return cleaner.Report{}, err
 		}
@@ -201,6 +221,7 @@ func (d *Deleter) inJob(ctx context.Context, task lifecycle.Task, progress Progr
 	if ctx.Err() != nil {
 		return report, ctx.Err()
 	}
+	// The Job is removed after a failure too, so that the next attempt starts a new Job.
 	return report, errors.Join(err, d.cfg.Jobs.Remove(ctx, task.Record.Job))
 }
 
@@ -219,7 +240,13 @@ func withTimeout(ctx context.Context, task lifecycle.Task, clean func(context.Co
 func request(task lifecycle.Task) cleaner.Request {
 	r := task.Record
 	return cleaner.Request{
-		Path: task.Entry.Path, Identity: r.Identity, Allow: r.Class.Allow, Spec: r.Class.Cleaner(r.Identity.Kind),
-		Mounted: r.Class.VolumeMode != v1.PersistentVolumeBlock, FSType: r.Class.FSType, Root: r.Root, DirtyDigest: r.DirtyDigest,
+		Path:        task.Entry.Path,
+		Identity:    r.Identity,
+		Allow:       r.Class.Allow,
+		Spec:        r.Class.Cleaner(r.Identity.Kind),
+		Mounted:     r.Class.VolumeMode != v1.PersistentVolumeBlock,
+		FSType:      r.Class.FSType,
+		Root:        r.Root,
+		DirtyDigest: r.DirtyDigest,
 	}
 }

@@ -1,7 +1,6 @@
 package deleter
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -76,7 +75,8 @@ func (t *Table) Ensure(task lifecycle.Task) lifecycle.Cleaning {
 		t.rows[task.Record.ID] = r
 	}
 	due := !time.Now().Before(r.state.RetryAt) || !reflect.DeepEqual(task.Record.Class, r.task.Record.Class)
-	if !known || r.state.Err != nil && due {
+	isRetry := r.state.Err != nil && due
+	if !known || isRetry {
 		r.state = lifecycle.Cleaning{Progress: "queued"}
 		t.queue = append(t.queue, r)
 	}
@@ -96,6 +96,7 @@ func (t *Table) Drop(ctx context.Context, id string) error {
 		t.mu.Unlock()
 		return nil
 	}
+
 	r.dropped = true
 	r.cancel()
 	done := r.done
@@ -124,7 +125,8 @@ func (t *Table) Run(ctx context.Context) error {
 			task := t.queue[0].task
 			t.queue = t.queue[1:]
 			if r.failures > 0 {
-				task.Record.Checkpoint = cleaner.Checkpoint{} // another process may have had the volume
+				// Another process may have written to the volume since the failed attempt.
+				task.Record.Checkpoint = cleaner.Checkpoint{}
 			}
 			t.running++
 			attemptCtx, cancel := context.WithCancel(ctx)
@@ -140,8 +142,12 @@ func (t *Table) attempt(ctx context.Context, r *row, task lifecycle.Task) {
 	result := t.cfg.Clean(ctx, task, func(text string, checkpoint *cleaner.Checkpoint) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		r.state.Progress = cmp.Or(text, r.state.Progress)
-		r.state.Checkpoint = cmp.Or(checkpoint, r.state.Checkpoint)
+		if text != "" {
+			r.state.Progress = text
+		}
+		if checkpoint != nil {
+			r.state.Checkpoint = checkpoint
+		}
 		t.cfg.Changed(r.task.Record.Path)
 	})
 
@@ -151,12 +157,14 @@ func (t *Table) attempt(ctx context.Context, r *row, task lifecycle.Task) {
 		r.failures++
 		result.RetryAt = time.Now().Add(retry.Backoff(r.failures, initialBackoff, maxBackoff))
 	}
+
 	r.cancel()
 	r.state = result
 	r.cancel = nil
 	if r.dropped {
 		delete(t.rows, task.Record.ID)
 	}
+
 	close(r.done)
 	t.running--
 	t.wake.Notify()

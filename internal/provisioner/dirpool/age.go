@@ -13,7 +13,7 @@ const ageFile = "age.json"
 
 type savedAge struct {
 	Version int `json:"version"`
-	// Deleted is that of the record. It shows that the file is not left from an earlier deletion.
+	// Deleted repeats Record.Deleted. It shows that the file is not left from an earlier deletion.
 	Deleted time.Time `json:"deleted"`
 	Seconds int64     `json:"seconds"`
 }

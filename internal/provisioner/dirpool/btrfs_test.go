@@ -1,7 +1,6 @@
 package dirpool
 
 import (
-	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -34,5 +33,6 @@ func TestBtrfs(t *testing.T) {
 	btrfs("subvolume", "create", nested)
 	must(t, os.WriteFile(filepath.Join(nested, "file"), nil, 0o600))
 	btrfs("subvolume", "snapshot", "-r", nested, nested+"-snapshot")
-	must(t, errors.Join(p.Discard(name), p.Purge(t.Context(), name)))
+	must(t, p.Discard(name))
+	must(t, p.Purge(t.Context(), name))
 }

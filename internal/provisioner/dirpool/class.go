@@ -105,7 +105,9 @@ func CheckClasses(field string, classes map[string]Class) error {
 			aliases[alias] = true
 		}
 		for _, other := range names[:i] {
-			if o := classes[other]; !c.SharesPool(o) && (c.Overlaps(o.HostDir) || c.Pool() == o.Pool()) {
+			o := classes[other]
+			overlaps := c.Overlaps(o.HostDir) || c.Pool() == o.Pool()
+			if overlaps && !c.SharesPool(o) {
 				invalid(": its directory overlaps that of class %s: use the same hostDir and mountDir, or separate directories", other)
 			}
 		}

@@ -18,8 +18,8 @@ type Contents struct {
 	// volumes were removed from the bare mount point of an unmounted disk.
 	Initialized bool
 	Volumes     map[string]*Volume // by name
-	Deleted     map[string]*Volume // by name
-	Trash       []string           // names
+	Deleted     map[string]*Volume // the trash, by name
+	Purging     []string           // the names of the volumes that are being erased for good
 	Filesystem  Filesystem
 }
 
@@ -60,7 +60,8 @@ func (p Pool) Read() (Contents, error) {
 	if err != nil {
 		return Contents{}, err
 	}
-	trash, hasTrash, err := list(p.trash(""))
+
+	purging, hasPurgingDir, err := list(p.purging(""))
 	if err != nil {
 		return Contents{}, err
 	}
@@ -68,14 +69,19 @@ func (p Pool) Read() (Contents, error) {
 	if err != nil {
 		return Contents{}, err
 	}
+
 	_, errMarker := os.Lstat(p.markerFile())
 	c := Contents{
-		Initialized: hasTrash || len(names) > 0 || errMarker == nil,
-		Volumes:     map[string]*Volume{}, Deleted: map[string]*Volume{}, Trash: trash, Filesystem: filesystem,
+		Initialized: hasPurgingDir || len(names) > 0 || errMarker == nil,
+		Volumes:     map[string]*Volume{},
+		Deleted:     map[string]*Volume{},
+		Purging:     purging,
+		Filesystem:  filesystem,
 	}
 	for _, name := range names {
 		c.Volumes[name] = readVolume(p.volume(name))
 	}
+
 	for _, name := range deleted {
 		v := readVolume(p.deleted(name))
 		v.Age = readAge(p.deleted(name), v.Deleted)
@@ -87,13 +93,16 @@ func (p Pool) Read() (Contents, error) {
 func readVolume(dir string) *Volume {
 	v := &Volume{}
 	data := filepath.Join(dir, dataDir)
-	if v.Record, v.Err = readRecord(dir); v.Err != nil {
+	v.Record, v.Err = readRecord(dir)
+	if v.Err != nil {
 		return v
 	}
+
 	v.measure(data)
 	if v.Limit == ImageFile {
 		v.Reservation = image(dir).reservation()
-		if v.Detached = !image(dir).mounted(); v.Detached {
+		v.Detached = !image(dir).mounted()
+		if v.Detached {
 			return v
 		}
 		data = image(dir).data()
@@ -138,15 +147,17 @@ func readFilesystem(dir string) (Filesystem, error) {
 	if err != nil {
 		return Filesystem{}, &fs.PathError{Op: "stat", Path: dir, Err: err}
 	}
+
 	var disk unix.Statfs_t
 	if err := unix.Statfs(dir, &disk); err != nil {
 		return Filesystem{}, &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}
 	block := uint64(disk.Bsize)
 	return Filesystem{
-		Device: file.Dev,
-		Size:   int64((disk.Blocks - disk.Bfree + disk.Bavail) * block),
-		Free:   int64(disk.Bavail * block),
-		Inodes: int64(disk.Files), FreeInodes: int64(disk.Ffree),
+		Device:     file.Dev,
+		Size:       int64((disk.Blocks - disk.Bfree + disk.Bavail) * block),
+		Free:       int64(disk.Bavail * block),
+		Inodes:     int64(disk.Files),
+		FreeInodes: int64(disk.Ffree),
 	}, nil
 }

@@ -14,9 +14,9 @@ func (p Pool) deleted(name string) string { return filepath.Join(string(p), dele
 // DeletedPath is Path for a deleted volume.
 func (p Pool) DeletedPath(name string) string { return filepath.Join(p.deleted(name), dataDir) }
 
-// Delete takes a volume out of the pool and retains it, under the name as, for Undelete. An earlier
-// deleted volume of that name is retained too, under another name. The error matches ErrMounted as
-// for Discard.
+// Delete moves a volume to the trash, under the name as, where it is retained for Undelete. An
+// earlier deleted volume of that name is retained too, under another name. The error matches
+// ErrMounted as for Discard.
 func (p Pool) Delete(name, as string, period time.Duration) error {
 	r, err := p.Record(name)
 	if err != nil {
@@ -49,7 +49,8 @@ func (p Pool) vacateDeleted(name string) error {
 
 // Undelete moves a deleted volume back into the pool, under the name as and with the record r.
 func (p Pool) Undelete(name, as string, r Record) error {
-	if err := r.write(p.deleted(name)); err != nil { // with its expiry, in case of a crash
+	// The record still has its expiry, so that a crash leaves a valid volume in the trash.
+	if err := r.write(p.deleted(name)); err != nil {
 		return err
 	}
 	if err := p.rename(p.deleted(name), p.volume(as)); err != nil {
@@ -61,12 +62,12 @@ func (p Pool) Undelete(name, as string, r Record) error {
 	return p.Update(as, r)
 }
 
-// Expire moves a deleted volume to the trash.
+// Expire moves a volume from the trash to the purging directory, from which it cannot be undeleted.
 func (p Pool) Expire(name string) error {
-	if err := os.MkdirAll(p.trash(""), 0o700); err != nil {
+	if err := os.MkdirAll(p.purging(""), 0o700); err != nil {
 		return err
 	}
-	return p.rename(p.deleted(name), p.trash(name))
+	return p.rename(p.deleted(name), p.purging(name))
 }
 
 func (p Pool) expireAll() error {

@@ -1,22 +1,25 @@
-// Package dirpool stores volumes as subdirectories of one directory, a pool. Their size is
-// enforced by a project quota on ext4 and xfs, by a subvolume's quota group on btrfs, or on any
-// filesystem by an image file.
+// Package dirpool stores volumes as subdirectories of one directory, a pool. Their size is enforced
+// by a project quota on ext4 and xfs, by a subvolume's quota group on btrfs, or on any filesystem
+// by an image file.
 //
 //	POOL/.pool.json         the marker, which names the pool's Node
-//	POOL/NAME/              mode 0700, which keeps other users of the host out
+//	POOL/NAME/              mode 0700, which locks other users of the host out
 //	POOL/NAME/volume.json   the Record
 //	POOL/NAME/data/         the directory that pods mount
-//	POOL/.deleted/NAME/     a deleted volume that can still be undeleted
-//	POOL/.trash/NAME/       a volume that is being created or purged
+//	POOL/.deleted/NAME/     the trash: a deleted volume that can still be undeleted
+//	POOL/.trash/NAME/       the purging directory: a volume that is being created or purged
 //	POOL/.swap/NAME/        a volume that is taking the place of another; see swap.go
 //
 // NAME is pvc-UID_NAMESPACE_CLAIM or just pvc-UID, where pvc-UID is the name of the
 // PersistentVolume. Methods identify a volume by NAME.
 //
-// A volume is built in the trash and renamed into place, and renamed back before anything in it is
-// deleted. After a crash a volume is therefore either complete or in the trash, and everything in
-// the trash may be purged. Pods cannot reach anything above data, so the paths down to it can be
-// trusted.
+// A volume is built in the purging directory and renamed into place, and is renamed back before
+// anything in it is erased. After a crash a volume is therefore either complete or in the purging
+// directory, where everything may be erased. Pods cannot reach anything above data, so the paths
+// down to data can be trusted.
+//
+// Despite its name on disk, which released versions depend on, the purging directory is not the
+// trash: nothing in it can be undeleted.
 //
 // Methods are safe for concurrent use on different volumes.
 package dirpool
@@ -33,6 +36,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -44,8 +48,8 @@ const (
 	// Prefix starts the name of every volume. Other entries of a pool are ignored.
 	Prefix = "pvc-"
 
-	trashDir   = ".trash"
-	deletedDir = ".deleted"
+	purgingDir = ".trash"   // volumes that are erased for good
+	deletedDir = ".deleted" // the trash
 	dataDir    = "data"
 )
 
@@ -93,11 +97,11 @@ func At(path string) (_ Pool, name string) {
 
 func (p Pool) volume(name string) string { return filepath.Join(string(p), name) }
 
-func (p Pool) trash(name string) string { return filepath.Join(string(p), trashDir, name) }
+func (p Pool) purging(name string) string { return filepath.Join(string(p), purgingDir, name) }
 
-// Create makes an empty volume of size bytes for a claim. The error matches ErrNoQuota
-// if quota is QuotaRequired and the filesystem has none. With any error the name may
-// be left in the trash, and cannot be used before it is purged.
+// Create creates an empty volume of size bytes for a claim. The error matches ErrNoQuota if quota
+// is QuotaRequired and the filesystem has no quotas. After any error the name may be left in the
+// purging directory, and cannot be used before it is purged.
 func (p Pool) Create(name, claim string, size int64, quota Quota) (Record, error) {
 	r := Record{Version: recordVersion, Claim: claim, Bytes: size, Pending: true}
 	if err := p.create(name, &r, quota, nil); err != nil {
@@ -116,32 +120,36 @@ func (p Pool) Import(ctx context.Context, name string, r Record, quota Quota, fi
 	if _, err := os.Lstat(p.volume(name)); err == nil {
 		return &fs.PathError{Op: "import", Path: p.volume(name), Err: fs.ErrExist}
 	}
-	if err := p.Purge(ctx, name); err != nil { // left by an interrupted import
+
+	// An interrupted import may have left an incomplete copy.
+	if err := p.Purge(ctx, name); err != nil {
 		return err
 	}
 	r.Version = recordVersion
 	r.Limit = ""
 	r.Project = 0
 	if err := p.create(name, &r, quota, fill); err != nil {
-		return errors.Join(fmt.Errorf("import volume %s into %s: %w", VolumeName(name), p, err), p.Purge(context.WithoutCancel(ctx), name))
+		err = fmt.Errorf("import volume %s into %s: %w", VolumeName(name), p, err)
+		// The incomplete copy is useless, and is erased even if the import was cancelled.
+		return errors.Join(err, p.Purge(context.WithoutCancel(ctx), name))
 	}
 	return nil
 }
 
-// create builds a volume in the trash and moves it into place. fill may be nil.
+// create builds a volume in the purging directory and moves it into place. fill may be nil.
 func (p Pool) create(name string, r *Record, quota Quota, fill func(dir string) error) (err error) {
-	dir := p.trash(name)
+	dir := p.purging(name)
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	held, err := lock(dir)
+	locked, err := lock(dir)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, held.Close()) }()
+	defer func() { err = errors.Join(err, locked.Close()) }()
 	if err := r.build(dir, quota, fill); err != nil {
 		return err
 	}
@@ -157,6 +165,7 @@ func (r *Record) build(dir string, quota Quota, fill func(dir string) error) err
 	if err != nil {
 		return err
 	}
+
 	// Like an emptyDir, it is writable by whichever user the pod runs as.
 	if err := os.Chmod(data, 0o777); err != nil {
 		return err
@@ -169,6 +178,7 @@ func (r *Record) build(dir string, quota Quota, fill func(dir string) error) err
 	if err := image(dir).unmount(); err != nil {
 		return err
 	}
+
 	if fill != nil {
 		if err := syncFilesystem(dir); err != nil {
 			return err
@@ -195,25 +205,31 @@ func (p Pool) Record(name string) (Record, error) { return readRecord(p.volume(n
 // Update replaces the record of a volume.
 func (p Pool) Update(name string, r Record) error { return r.write(p.volume(name)) }
 
-// Keep marks the volumes as Kept. It skips those whose claim was deleted, and those whose record is
-// unreadable.
-func (p Pool) Keep() error {
+// MarkKept sets [Record.Kept] in every volume. It skips volumes whose claim was deleted, and
+// volumes whose record is unreadable.
+func (p Pool) MarkKept() error {
 	names, _, err := list(string(p))
 	for _, name := range names {
-		if r, errRecord := p.Record(name); errRecord == nil && !r.Released {
-			r.Kept = true
-			err = errors.Join(err, p.Update(name, r))
+		r, errRecord := p.Record(name)
+		if errRecord != nil || r.Released {
+			continue
 		}
+		r.Kept = true
+		err = errors.Join(err, p.Update(name, r))
 	}
 	return err
 }
 
-// DiscardEphemeral moves the generic ephemeral volumes to the trash, except those that their reclaim
-// policy has retained, or that were exported.
+// DiscardEphemeral moves the generic ephemeral volumes to the purging directory. It skips volumes
+// that their reclaim policy has retained, and volumes that were exported.
 func (p Pool) DiscardEphemeral() error {
 	names, _, err := list(string(p))
 	for _, name := range names {
-		if r, errRecord := p.Record(name); errRecord == nil && r.Ephemeral && !r.Released && !r.Exported {
+		r, errRecord := p.Record(name)
+		if errRecord != nil || !r.Ephemeral {
+			continue
+		}
+		if !r.Released && !r.Exported {
 			err = errors.Join(err, p.Discard(name))
 		}
 	}
@@ -241,9 +257,9 @@ func (p Pool) Resize(name string, size int64) error {
 	return r.write(p.volume(name))
 }
 
-// Discard moves a volume to the trash. The error matches ErrMounted if this process can see a mount
-// of it or inside it.
-func (p Pool) Discard(name string) error { return p.remove(name, p.trash(name)) }
+// Discard moves a volume to the purging directory, from which it cannot be undeleted. The error
+// matches ErrMounted if this process can see a mount of the volume or inside it.
+func (p Pool) Discard(name string) error { return p.remove(name, p.purging(name)) }
 
 // remove moves a volume out of the pool, unless it is mounted.
 func (p Pool) remove(name, to string) error {
@@ -270,25 +286,28 @@ func (p Pool) CheckUnmounted(name string) error {
 	device := image(p.volume(name)).device()
 	for _, m := range mounts {
 		ofImage := unix.Mkdev(uint32(m.Major), uint32(m.Minor)) == device && m.Root != "/"
-		if ofImage || strings.Contains(m.Root+"/", data) || strings.Contains(m.Mountpoint+"/", data) {
+		ofData := strings.Contains(m.Root+"/", data)
+		insideData := strings.Contains(m.Mountpoint+"/", data)
+		if ofImage || ofData || insideData {
 			return fmt.Errorf("%w at %s", ErrMounted, m.Mountpoint)
 		}
 	}
 	return nil
 }
 
-// Purge deletes a volume from the trash, without a timeout. It does not follow links or cross
-// mounts. An interrupted purge is resumed by the next call.
+// Purge erases a volume in the purging directory, without a timeout. It does not follow links or
+// cross mounts. An interrupted purge is resumed by the next call.
 func (p Pool) Purge(ctx context.Context, name string) (err error) {
-	dir := p.trash(name)
-	held, err := lock(dir)
+	dir := p.purging(name)
+	locked, err := lock(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, held.Close()) }()
+	defer func() { err = errors.Join(err, locked.Close()) }()
+
 	if err := image(dir).unmount(); err != nil {
 		return err
 	}
@@ -298,19 +317,19 @@ func (p Pool) Purge(ctx context.Context, name string) (err error) {
 	if r, err := readRecord(dir); err == nil {
 		errLimit = r.setLimit(dir, 0)
 	}
-	if err := filetree.RemoveContents(ctx, held.File, nil); err != nil {
+	if err := filetree.RemoveContents(ctx, locked.File, nil); err != nil {
 		return fmt.Errorf("delete %s: %w", dir, errors.Join(err, errLimit))
 	}
 	return os.Remove(dir)
 }
 
-// Tidy purges the deleted volumes and the trash, so that an uninstalled provisioner leaves only
+// Tidy erases the trash and the purging directory, so that an uninstalled provisioner leaves only
 // complete volumes.
 func (p Pool) Tidy(ctx context.Context) error {
 	if err := p.expireAll(); err != nil {
 		return err
 	}
-	names, exists, err := list(p.trash(""))
+	names, exists, err := list(p.purging(""))
 	if err != nil || !exists {
 		return err
 	}
@@ -319,29 +338,41 @@ func (p Pool) Tidy(ctx context.Context) error {
 			return err
 		}
 	}
-	return os.Remove(p.trash(""))
+	return os.Remove(p.purging(""))
 }
 
-// lock opens an entry of the trash and locks it until it is closed. Otherwise a second provisioner,
-// started by mistake, could continue purging a volume that the first has just moved into place.
+// lock opens an entry of the purging directory and locks it until it is closed. Otherwise a second
+// provisioner, started by mistake, could continue purging a volume that the first has just moved
+// into place.
 func lock(dir string) (filelock.Lock, error) {
 	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return filelock.Lock{}, err
 	}
-	held, err := filelock.Take(f)
+	locked, err := filelock.Take(f)
 	if err != nil {
 		return filelock.Lock{}, fmt.Errorf("lock %s against other provisioners: %w", dir, err)
 	}
-	opened, errOpened := f.Stat()
-	named, errNamed := os.Lstat(dir)
-	if err = errors.Join(errOpened, errNamed); err == nil && !os.SameFile(opened, named) {
-		err = unix.ESTALE
+	if err := checkStillAt(f, dir); err != nil {
+		return filelock.Lock{}, errors.Join(fmt.Errorf("%s was moved by another provisioner: %w", dir, err), locked.Close())
 	}
+	return locked, nil
+}
+
+// checkStillAt returns an error unless path still leads to the open file f.
+func checkStillAt(f *os.File, path string) error {
+	opened, err := f.Stat()
 	if err != nil {
-		return filelock.Lock{}, errors.Join(fmt.Errorf("%s was moved by another provisioner: %w", dir, err), held.Close())
+		return err
 	}
-	return held, nil
+	named, err := os.Lstat(path)
+	if err != nil {
+		return err
+	}
+	if !os.SameFile(opened, named) {
+		return unix.ESTALE
+	}
+	return nil
 }
 
 // rename moves a volume into or out of the pool, durably.
@@ -349,10 +380,5 @@ func (p Pool) rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	f, err := os.Open(string(p))
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return f.Sync()
+	return atomicfile.SyncDir(string(p))
 }

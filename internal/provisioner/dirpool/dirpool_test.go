@@ -76,14 +76,17 @@ func TestLife(t *testing.T) {
 	must(t, os.Mkdir(filepath.Dir(outside), 0o700))
 	must(t, os.WriteFile(outside, nil, 0o600))
 	must(t, os.Symlink(filepath.Dir(outside), filepath.Join(p.Path(name), "link")))
-	must(t, errors.Join(confirm(p), p.Resize(name, 2*mib), p.Tidy(t.Context())))
+	must(t, confirm(p))
+	must(t, p.Resize(name, 2*mib))
+	must(t, p.Tidy(t.Context()))
 	want.Pending, want.Empty, want.Bytes = false, false, 2*mib
 	if got := *read(t, p).Volumes[name]; !cmp.Equal(got, want) {
 		t.Errorf("in use: got %+v, want %+v", got, want)
 	}
 
-	must(t, errors.Join(p.Discard(name), p.Purge(t.Context(), name)))
-	if c := read(t, p); !c.Initialized || len(c.Volumes)+len(c.Trash) > 0 {
+	must(t, p.Discard(name))
+	must(t, p.Purge(t.Context(), name))
+	if c := read(t, p); !c.Initialized || len(c.Volumes)+len(c.Purging) > 0 {
 		t.Errorf("deleted: %+v; want an empty pool", c)
 	}
 	if _, err := os.Stat(outside); err != nil {
@@ -110,18 +113,20 @@ func TestDamagedRecord(t *testing.T) {
 	if v := read(t, p).Volumes[name]; v.Err == nil || v.Pending || v.Empty {
 		t.Errorf("got %+v; want an error, and nothing that makes it look abandoned", v)
 	}
-	must(t, errors.Join(p.Discard(name), p.Purge(t.Context(), name)))
+	must(t, p.Discard(name))
+	must(t, p.Purge(t.Context(), name))
 }
 
 func TestPurgeLeavesWhatAnotherBuilds(t *testing.T) {
 	p := Pool(t.TempDir())
-	must(t, os.MkdirAll(p.trash(name), 0o700))
-	other, err := lock(p.trash(name))
+	must(t, os.MkdirAll(p.purging(name), 0o700))
+	other, err := lock(p.purging(name))
 	must(t, err)
-	if err := p.Purge(t.Context(), name); !errors.Is(err, filelock.ErrHeld) {
+	if err := p.Purge(t.Context(), name); !errors.Is(err, filelock.ErrLocked) {
 		t.Errorf("got %v, want ErrHeld", err)
 	}
-	must(t, errors.Join(other.Close(), p.Purge(t.Context(), name)))
+	must(t, other.Close())
+	must(t, p.Purge(t.Context(), name))
 }
 
 func TestMountedStays(t *testing.T) {
@@ -145,7 +150,10 @@ const victimPool = "DIRPOOL_TEST_VICTIM"
 
 func TestMain(m *testing.M) {
 	if p := Pool(os.Getenv(victimPool)); p != "" {
-		if err := errors.Join(deathpoint.Arm(), live(p)); err != nil {
+		if err := deathpoint.Arm(); err != nil {
+			panic(err)
+		}
+		if err := live(p); err != nil {
 			panic(err)
 		}
 		return
@@ -155,12 +163,31 @@ func TestMain(m *testing.M) {
 
 // live runs the whole lifecycle of a volume. It creates two entries before it confirms the volume.
 func live(p Pool) error {
-	_, err := p.Create(name, "default/data", mib, QuotaNever)
-	return errors.Join(err,
-		os.Mkdir(filepath.Join(p.Path(name), "a"), 0o700), os.Mkdir(filepath.Join(p.Path(name), "b"), 0o700),
-		confirm(p), p.Resize(name, 2*mib),
-		p.Delete(name, name, time.Hour), p.Undelete(name, name, Record{Version: recordVersion, Bytes: mib}),
-		p.Discard(name), p.Purge(context.Background(), name))
+	if _, err := p.Create(name, "default/data", mib, QuotaNever); err != nil {
+		return err
+	}
+	if err := os.Mkdir(filepath.Join(p.Path(name), "a"), 0o700); err != nil {
+		return err
+	}
+	if err := os.Mkdir(filepath.Join(p.Path(name), "b"), 0o700); err != nil {
+		return err
+	}
+	if err := confirm(p); err != nil {
+		return err
+	}
+	if err := p.Resize(name, 2*mib); err != nil {
+		return err
+	}
+	if err := p.Delete(name, name, time.Hour); err != nil {
+		return err
+	}
+	if err := p.Undelete(name, name, Record{Version: recordVersion, Bytes: mib}); err != nil {
+		return err
+	}
+	if err := p.Discard(name); err != nil {
+		return err
+	}
+	return p.Purge(context.Background(), name)
 }
 
 func TestDiesAnywhere(t *testing.T) {
@@ -178,10 +205,11 @@ func TestDiesAnywhere(t *testing.T) {
 			return
 		}
 		if v := read(t, p).Deleted[name]; v != nil {
-			must(t, errors.Join(v.Err, p.Undelete(name, name, v.Record)))
+			must(t, v.Err)
+			must(t, p.Undelete(name, name, v.Record))
 		}
 		if v := read(t, p).Volumes[name]; v != nil {
-			if files, _ := os.ReadDir(p.Path(name)); v.Err != nil || !v.Pending && len(files) != 2 {
+			if files, _ := os.ReadDir(p.Path(name)); v.Err != nil || (!v.Pending && len(files) != 2) {
 				t.Fatalf("after %q: %+v with %d files; want a whole volume", result.Steps, v, len(files))
 			}
 			must(t, p.Discard(name))
@@ -210,7 +238,7 @@ func TestCheckClasses(t *testing.T) {
 		"m.a.quota":                   {"a": {HostDir: "/srv", Quota: "true"}},
 		"m.b: its directory overlaps": {"a": {HostDir: "/srv/a/b"}, "b": {HostDir: "/srv/a/"}},
 	} {
-		if err := CheckClasses("m", classes); (err == nil) != (want == "") || err != nil && !strings.HasPrefix(err.Error(), want) {
+		if err := CheckClasses("m", classes); (err == nil) != (want == "") || (err != nil && !strings.HasPrefix(err.Error(), want)) {
 			t.Errorf("%v: got %v, want %q", classes, err, want)
 		}
 	}

@@ -11,23 +11,23 @@ const (
 	bytesPerInode = 16 * kibibyte
 )
 
-// Fit returns size, in bytes, if a volume of that size and kind holds files that occupy space bytes.
-// Otherwise it returns a larger size that does.
+// Fit returns size, in bytes, if a volume of that size and kind can store files that occupy space
+// bytes. Otherwise it returns a larger size that can.
 func Fit(size int64, quota Quota, space, files int64) int64 {
-	if quota == QuotaNever || holds(size, quota, space, files) {
+	if quota == QuotaNever || fits(size, quota, space, files) {
 		return size
 	}
 	space += space / 100 * fitHeadroomPercent
 	files += files / 100 * fitHeadroomPercent
 	size = max(size, space) / mebibyte * mebibyte
-	for !holds(size, quota, space, files) {
+	for !fits(size, quota, space, files) {
 		size += max(1, size/mebibyte/64) * mebibyte
 	}
 	return size
 }
 
-// holds errs on the side of false.
-func holds(size int64, quota Quota, space, files int64) bool {
+// fits reports whether the files fit into a volume of that size. In doubt it returns false.
+func fits(size int64, quota Quota, space, files int64) bool {
 	if quota != QuotaImage {
 		// btrfs counts its metadata against the limit, and reserves more of it while it writes.
 		return space+space/50+files*kibibyte+256*kibibyte <= size

@@ -54,7 +54,7 @@ func (p Pool) Attach(name string) error {
 	return loop.DisableDirectIO()
 }
 
-// DetachAll unmounts the image files of all volumes. Pods that use one keep it.
+// DetachAll unmounts the image files of all volumes. Mounts in pods are left unchanged.
 func (p Pool) DetachAll() error {
 	names, _, err := list(string(p))
 	for _, name := range names {
@@ -71,8 +71,9 @@ func (i image) create(size int64) error {
 	if err := i.allocate(size); err != nil {
 		return err
 	}
-	// The usage type keeps a small volume from getting 1 KiB blocks, which it would keep as it grows.
-	// A discard, and the lazy zeroing of inode tables, would give the allocated space back.
+
+	// The usage type prevents a small volume from getting 1 KiB blocks, which would remain as it grows.
+	// A discard, and the lazy zeroing of inode tables, would release the allocated space.
 	options := "nodiscard,lazy_itable_init=0,lazy_journal_init=0"
 	if err := run("mkfs.ext4", "-q", "-F", "-T", "default", "-b", "4096", "-m", "0", "-E", options, i.file()); err != nil {
 		return err
@@ -83,6 +84,7 @@ func (i image) create(size int64) error {
 	if err := os.Mkdir(i.point(), 0o700); err != nil {
 		return err
 	}
+
 	if err := i.mount(); err != nil {
 		return err
 	}
@@ -104,6 +106,7 @@ func (i image) allocate(size int64) error {
 	if err != nil {
 		return err
 	}
+
 	size = max(size, info.Size())
 	grows := size > info.Size()
 	err = unix.Fallocate(int(f.Fd()), 0, 0, size)
@@ -116,6 +119,7 @@ func (i image) allocate(size int64) error {
 	if err == nil {
 		return f.Sync()
 	}
+
 	err = &fs.PathError{Op: "allocate", Path: i.file(), Err: err}
 	if grows {
 		// The failed call may have extended the file partly.
@@ -135,7 +139,10 @@ func (i image) openLoop() (blockdev.Loop, error) {
 // device returns the device that is mounted, or 0.
 func (i image) device() uint64 {
 	var outer, inner unix.Stat_t
-	if unix.Lstat(string(i), &outer) != nil || unix.Lstat(i.point(), &inner) != nil || outer.Dev == inner.Dev {
+	if unix.Lstat(string(i), &outer) != nil || unix.Lstat(i.point(), &inner) != nil {
+		return 0
+	}
+	if outer.Dev == inner.Dev {
 		return 0
 	}
 	return inner.Dev
@@ -156,14 +163,16 @@ func (i image) mount() error {
 	if err != nil {
 		return err
 	}
-	held := filelock.Lock{File: file}
-	defer held.Close() //nolint:errcheck // nothing was written
+
+	locked := filelock.Lock{File: file}
+	defer locked.Close() //nolint:errcheck // nothing was written
 	if err := unix.Flock(int(file.Fd()), unix.LOCK_EX); err != nil {
 		return &fs.PathError{Op: "lock", Path: i.file(), Err: err}
 	}
 	if i.mounted() {
 		return nil
 	}
+
 	loop, err := i.openLoop()
 	if err != nil {
 		return err
@@ -178,6 +187,7 @@ func (i image) mount() error {
 			return err
 		}
 	}
+
 	err = unix.Mount(loop.Name(), i.point(), "ext4", 0, "")
 	if errors.Is(err, unix.EINVAL) || IsCorruption(err) {
 		return fmt.Errorf("%w: mount %s: %w", ErrDamaged, i.file(), err)
@@ -217,6 +227,7 @@ func (i image) grow(size int64) error {
 	if err := i.allocate(size); err != nil {
 		return err
 	}
+
 	loop, err := i.openLoop()
 	if err != nil {
 		return err
@@ -225,7 +236,9 @@ func (i image) grow(size int64) error {
 	if err := loop.Refresh(); err != nil {
 		return err
 	}
-	// A mounted filesystem grows only with CAP_SYS_RESOURCE. e2fsck fails while a pod has it.
+
+	// A mounted filesystem grows only with CAP_SYS_RESOURCE, so the fallback is to unmount it. The
+	// fallback fails while a pod uses the volume.
 	if errOnline := run("resize2fs", loop.Name()); errOnline != nil {
 		if err := i.growOffline(loop); err != nil {
 			return fmt.Errorf("%w; stop the volume's pods so that it can grow unmounted", errOnline)
@@ -250,7 +263,8 @@ func (i image) growOffline(loop blockdev.Loop) (err error) {
 func check(loop blockdev.Loop, flags ...string) error {
 	const uncorrected = 4 // lower exit codes report repairs
 	err := run("e2fsck", append(flags, "-p", loop.Name())...)
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() > 0 && exit.ExitCode() < uncorrected {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if ok && exit.ExitCode() > 0 && exit.ExitCode() < uncorrected {
 		return nil
 	}
 	return err

@@ -49,7 +49,8 @@ func TestImage(t *testing.T) {
 	if written += fill(t, filepath.Join(p.Path(name), "second")); written < 12*mib || written > 16*mib {
 		t.Errorf("expanded to 16 MiB it took %d bytes", written)
 	}
-	must(t, errors.Join(p.Discard(name), p.Tidy(t.Context())))
+	must(t, p.Discard(name))
+	must(t, p.Tidy(t.Context()))
 }
 
 // A restarted provisioner in a container must find the loop device that pods still use.
@@ -61,9 +62,11 @@ func TestImageInUse(t *testing.T) {
 	if err := p.Discard(name); !errors.Is(err, ErrMounted) {
 		t.Errorf("got %v, want ErrMounted", err)
 	}
-	must(t, errors.Join(p.DetachAll(), p.Attach(name)))
+	must(t, p.DetachAll())
+	must(t, p.Attach(name))
 	var used, attached unix.Stat_t
-	must(t, errors.Join(unix.Stat(pod, &used), unix.Stat(p.Path(name), &attached)))
+	must(t, unix.Stat(pod, &used))
+	must(t, unix.Stat(p.Path(name), &attached))
 	if used.Dev != attached.Dev {
 		t.Error("the file has two loop devices")
 	}
@@ -102,7 +105,8 @@ func TestCopyHasLostItsQuota(t *testing.T) {
 		p := Pool(t.TempDir())
 		r := create(t, p, mib, QuotaNever)
 		r.Limit = limit
-		must(t, errors.Join(p.Update(name, r), p.Resize(name, 2*mib)))
+		must(t, p.Update(name, r))
+		must(t, p.Resize(name, 2*mib))
 		if v := read(t, p).Volumes[name]; v.Enforced || v.Bytes != 2*mib {
 			t.Errorf("%s: got %+v, want 2 MiB that nothing enforces", limit, v)
 		}

@@ -48,17 +48,21 @@ func (r *Record) createStorage(volume string, quota Quota) error {
 		r.Limit = ImageFile
 		return image(volume).create(r.Bytes)
 	}
-	switch err := qgroup.Create(dir, uint64(r.Bytes)); {
+
+	err := qgroup.Create(dir, uint64(r.Bytes))
+	switch {
 	case err == nil:
 		r.Limit = QuotaGroup
 		return nil
 	case !unavailable(err):
 		return err
 	}
+
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	switch project, err := assignProject(dir, r.Bytes); {
+	project, err := assignProject(dir, r.Bytes)
+	switch {
 	case err == nil:
 		r.Limit = ProjectQuota
 		r.Project = project
@@ -116,6 +120,7 @@ func (r *Record) setLimit(volume string, size int64) error {
 	case r.Limit == ProjectQuota:
 		switch used, err := projectquota.Read(dir); {
 		case errors.Is(err, projectquota.ErrNone):
+			// The volume has lost its quota.
 		case err != nil:
 			return err
 		case used.Project != r.Project: // root in a pod can move its directory, even to a neighbour's project
@@ -146,7 +151,8 @@ func (v *Volume) measure(dir string) {
 		}
 	case ImageFile:
 		var disk unix.Statfs_t
-		if v.Enforced = true; unix.Statfs(dir, &disk) == nil {
+		v.Enforced = true
+		if unix.Statfs(dir, &disk) == nil {
 			v.Used = int64((disk.Blocks - disk.Bfree) * uint64(disk.Bsize))
 			v.Counted = true
 		}

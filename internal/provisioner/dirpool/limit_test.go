@@ -39,7 +39,8 @@ func checkUnlimited(t *testing.T, p Pool) {
 	if r := create(t, p, mib, QuotaAuto); r.Limit != "" {
 		t.Errorf("the limit is %q, want none", r.Limit)
 	}
-	must(t, errors.Join(p.Discard(name), p.Purge(t.Context(), name)))
+	must(t, p.Discard(name))
+	must(t, p.Purge(t.Context(), name))
 }
 
 // checkLimited tests that a volume is limited to its size, and that a full one can be expanded and
@@ -60,7 +61,8 @@ func checkLimited(t *testing.T, p Pool, want Limit) {
 	if written += fill(t, filepath.Join(p.Path(name), "second")); written < 10*mib || written > 16*mib {
 		t.Errorf("expanded to 16 MiB it took %d bytes", written)
 	}
-	must(t, errors.Join(p.Discard(name), p.Tidy(t.Context())))
+	must(t, p.Discard(name))
+	must(t, p.Tidy(t.Context()))
 	if left, err := os.ReadDir(string(p)); len(left) > 0 || err != nil {
 		t.Errorf("got %v, %v; want nothing left", left, err)
 	}

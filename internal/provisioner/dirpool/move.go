@@ -18,7 +18,7 @@ import (
 
 // Move copies the volumes of a pool to another directory, each with a new limit of the kind that
 // quota selects; an image file remains one. It calls started before each volume. The error matches
-// ErrMounted while a pod has one.
+// ErrMounted while a pod uses one of the volumes.
 //
 // The source is left complete, but is held from the start, and the target is held until the end. An
 // interrupted move is therefore resumed by the next call. Deleted volumes are not copied.
@@ -32,6 +32,7 @@ func (n Node) Move(ctx context.Context, from, to Pool, quota Quota, started func
 			return fmt.Errorf("%s: %w", VolumeName(name), err)
 		}
 	}
+
 	m, err := n.beginMove(from, to)
 	if err != nil {
 		return err
@@ -42,11 +43,15 @@ func (n Node) Move(ctx context.Context, from, to Pool, quota Quota, started func
 		if v.Err != nil {
 			return v.Err
 		}
-		err := to.Import(ctx, name, v.Record, from.quotaOfCopy(ctx, name, v, quota), func(dir string) error { return from.copyData(ctx, name, dir) })
+		copyData := func(dir string) error { return from.copyData(ctx, name, dir) }
+		copyQuota := from.quotaOfCopy(ctx, name, v, quota)
+		err := to.Import(ctx, name, v.Record, copyQuota, copyData)
+		// A volume that exists was copied completely by an interrupted move.
 		if err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
 	}
+
 	if err := from.DetachAll(); err != nil {
 		return err
 	}
@@ -76,29 +81,40 @@ func (p Pool) quotaOfCopy(ctx context.Context, name string, v *Volume, class Quo
 
 // beginMove marks both pools, and returns the marker that the target gets at the end.
 func (n Node) beginMove(from, to Pool) (marker, error) {
-	source, errSource := n.read(from)
-	target, errTarget := n.read(to)
-	existing, _, errList := list(string(to))
-	if err := errors.Join(errSource, errTarget, errList); err != nil {
+	source, err := n.read(from)
+	if err != nil {
 		return marker{}, err
 	}
+	target, err := n.read(to)
+	if err != nil {
+		return marker{}, err
+	}
+
+	existing, _, err := list(string(to))
+	if err != nil {
+		return marker{}, err
+	}
+
 	m := marker{Version: recordVersion, ID: cmp.Or(source.marker.ID, rand.Text()), Node: n.ID}
+	// An interrupted move has marked both pools already.
 	if source.marker.MovedTo == to && target.marker.MovingFrom == from {
 		return m, nil
 	}
 	if err := n.Check(from); err != nil {
 		return marker{}, err
 	}
-	if len(existing) > 0 || !slices.Contains([]string{"", n.ID}, target.marker.Node) {
+
+	ownedByOtherNode := target.marker.Node != "" && target.marker.Node != n.ID
+	if len(existing) > 0 || ownedByOtherNode {
 		return marker{}, fmt.Errorf("%s is already a pool: choose a new directory", to)
 	}
 	incomplete := m
-	moved := m
 	incomplete.MovingFrom = from
-	moved.MovedTo = to
 	if err := to.mark(incomplete); err != nil {
 		return marker{}, err
 	}
+	moved := m
+	moved.MovedTo = to
 	return m, from.mark(moved)
 }
 

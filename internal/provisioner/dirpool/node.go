@@ -16,18 +16,18 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-// A Node is the owner of pools. Two files tie a pool to it. The marker in the pool names the node,
-// which keeps out a copy of the node. The registration in StateDir names the pool's filesystem,
-// which distinguishes a new pool from one whose disk is not mounted.
+// A Node is the owner of pools. Two files tie a pool to its node. The marker in the pool names the
+// node, which locks out a copy of the node. The registration in StateDir names the pool's
+// filesystem, which distinguishes a new pool from a pool whose disk is not mounted.
 type Node struct {
 	// ID differs between a node and a copy of it.
 	ID string
-	// StateDir holds the registrations. Without it there are none.
+	// StateDir contains the registrations. If it is empty, no pool is registered.
 	StateDir string
 	// Root, if set, is the node's root directory. A pool in it is the node's, whatever its marker says.
 	Root string
-	// New indicates that the node never ran 0.2.0, which wrote no markers, so that volumes in a pool
-	// without one are another node's.
+	// New indicates that the node never ran 0.2.0, which wrote no markers. Volumes in a pool without a
+	// marker then belong to another node.
 	New bool
 	// Predecessors are the IDs of nodes that this one replaces. Their pools are the node's.
 	Predecessors []string
@@ -96,8 +96,8 @@ func readJSON(path string, value any, version *int) error {
 	return nil
 }
 
-// filesystem names the filesystem of a pool. That of StateDir has no name of its own, so that the
-// two can be moved to another disk together.
+// filesystem returns the name of a pool's filesystem. The filesystem of StateDir gets a fixed name,
+// so that the pool and StateDir can be moved to another disk together.
 func (n Node) filesystem(p Pool) (string, error) {
 	name, err := diskprobe.FilesystemName(string(p))
 	if own, errOwn := diskprobe.FilesystemName(n.StateDir); errOwn == nil && own == name {
@@ -113,6 +113,8 @@ type ownership struct {
 	filesystem string
 }
 
+// read reads the marker, the filesystem's name and the registration of a pool. The three are
+// independent: after an error, the result still has those that could be read.
 func (n Node) read(p Pool) (o ownership, err error) {
 	err = readJSON(p.markerFile(), &o.marker, &o.marker.Version)
 	if n.StateDir == "" {
@@ -120,7 +122,8 @@ func (n Node) read(p Pool) (o ownership, err error) {
 	}
 	var errFilesystem error
 	o.filesystem, errFilesystem = n.filesystem(p)
-	return o, errors.Join(err, errFilesystem, readJSON(n.registrationFile(p), &o.known, &o.known.Version))
+	errRegistration := readJSON(n.registrationFile(p), &o.known, &o.known.Version)
+	return o, errors.Join(err, errFilesystem, errRegistration)
 }
 
 // Check returns an error unless the node may use the pool. It writes nothing.
@@ -139,14 +142,17 @@ func (n Node) Check(p Pool) error {
 	inRoot := n.Root != "" && Class{HostDir: n.Root}.contains(string(p))
 	elsewhere := registered && o.filesystem != known.Filesystem
 	owners := append([]string{"", n.ID, known.Node}, n.Predecessors...)
+	namesOtherNode := marked && !slices.Contains(owners, m.Node)
+	isUnknown := !marked && !registered
+
 	switch {
 	case m.MovedTo != "":
 		return held("set the hostDir of its class to that directory", "was moved to %s", m.MovedTo)
 	case m.MovingFrom != "":
 		return held("stop the node and repeat the move", "is an incomplete copy of %s", m.MovingFrom)
-	case marked && !inRoot && !slices.Contains(owners, m.Node):
+	case namesOtherNode && !inRoot:
 		return held("give its class another hostDir", "belongs to the node %s", m.Node)
-	case !marked && !registered && !inRoot && n.New && p.hasUnkeptVolume():
+	case isUnknown && !inRoot && n.New && p.hasUnkeptVolume():
 		return held("give its class another hostDir", "belongs to a node that runs Holdfast 0.2.0 or older")
 	case elsewhere && m.ID != known.ID:
 		return held("mount its disk", "is not on its filesystem (%s)", known.Filesystem)
@@ -163,6 +169,7 @@ func (p Pool) Owner() string {
 	return m.Node
 }
 
+// hasUnkeptVolume reports whether the pool has a volume that no uninstallation has marked as Kept.
 func (p Pool) hasUnkeptVolume() bool {
 	names, _, _ := list(string(p)) // Read reports the error
 	return slices.ContainsFunc(names, func(name string) bool {
@@ -172,7 +179,7 @@ func (p Pool) hasUnkeptVolume() bool {
 }
 
 // Register records that the pool, which it creates if necessary, is the node's and where it is now.
-// It overrides whatever Check objects to, and writes only what has changed.
+// It overrides every objection of Check, and writes only the files that have changed.
 func (n Node) Register(p Pool) error {
 	o, _ := n.read(p) // a damaged file is replaced
 	return n.write(p, o, n.ID)
@@ -188,12 +195,14 @@ func (n Node) write(p Pool, o ownership, owner string) error {
 	if n.StateDir == "" {
 		return nil
 	}
+
 	next := registration{Version: recordVersion, Path: p, ID: m.ID, Node: n.ID, Filesystem: o.filesystem}
 	for _, former := range append(slices.Clone(o.known.Former), o.known.Filesystem) {
 		if o.known.ID == m.ID && former != o.filesystem {
 			next.Former = append(next.Former, former)
 		}
 	}
+
 	if reflect.DeepEqual(next, o.known) {
 		return nil
 	}
@@ -210,8 +219,8 @@ func (p Pool) mark(m marker) error {
 	return writeJSON(p.markerFile(), m)
 }
 
-// Release lets the next node take a pool that has passed Check. The registration remains as long as
-// the pool has volumes, so that a reinstalled node waits for its disk.
+// Release lets the next node use a pool that has passed Check. The registration remains as long as
+// the pool has volumes, so that a reinstalled node waits for the pool's disk.
 func (n Node) Release(p Pool) error {
 	names, _, err := list(string(p))
 	if err != nil {
@@ -224,6 +233,7 @@ func (n Node) Release(p Pool) error {
 		}
 		return n.write(p, o, "")
 	}
+
 	for _, file := range []string{p.markerFile(), n.registrationFile(p)} {
 		if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

@@ -20,7 +20,11 @@ func newNode(t *testing.T, id string) Node { return Node{ID: id, StateDir: t.Tem
 func wantHeld(t *testing.T, n Node, p Pool, cause string) {
 	t.Helper()
 	err := n.Check(p)
-	if cause == "" && err != nil || cause != "" && (!errors.Is(err, ErrHeld) || !strings.Contains(err.Error(), cause)) {
+	isExpected := err == nil
+	if cause != "" {
+		isExpected = errors.Is(err, ErrHeld) && strings.Contains(err.Error(), cause)
+	}
+	if !isExpected {
 		t.Errorf("node %s: got %v, want %q", n.ID, err, cause)
 	}
 }
@@ -46,13 +50,14 @@ func TestPoolWithoutMarker(t *testing.T) {
 	create(t, p, mib, QuotaNever)
 	wantHeld(t, Node{ID: "upgraded", StateDir: t.TempDir()}, p, "")
 	wantHeld(t, newNode(t, "copy"), p, "0.2.0")
-	must(t, p.Keep())
+	must(t, p.MarkKept())
 	wantHeld(t, newNode(t, "reinstalled"), p, "")
 }
 
 func TestEmptyPoolLeavesNothing(t *testing.T) {
 	p, n := Pool(t.TempDir()), newNode(t, "a")
-	must(t, errors.Join(n.Register(p), n.Release(p)))
+	must(t, n.Register(p))
+	must(t, n.Release(p))
 	for _, dir := range []string{string(p), n.StateDir} {
 		if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {
 			t.Errorf("%s: got %v, %v; want nothing left", dir, left, err)
@@ -82,7 +87,8 @@ func TestPoolOnAnotherFilesystem(t *testing.T) {
 	disktest.Unmount(t, elsewhere)
 	disktest.Mount(t, device, point, "ext4")
 	wantHeld(t, n, p, "")
-	must(t, errors.Join(n.Register(p), n.Release(p)))
+	must(t, n.Register(p))
+	must(t, n.Release(p))
 
 	t.Log("the disk is not mounted when the node is installed again")
 	n.ID = "b"
@@ -129,7 +135,9 @@ func TestMove(t *testing.T) {
 	for _, name := range []string{name, second} {
 		var dir, file unix.Stat_t
 		text, err := os.ReadFile(filepath.Join(to.Path(name), ".link"))
-		must(t, errors.Join(err, unix.Stat(to.Path(name), &dir), unix.Stat(filepath.Join(to.Path(name), "file"), &file)))
+		must(t, err)
+		must(t, unix.Stat(to.Path(name), &dir))
+		must(t, unix.Stat(filepath.Join(to.Path(name), "file"), &file))
 		if string(text) != name || dir.Mode&0o777 != 0o750 || file.Nlink != 2 {
 			t.Errorf("%s: got %q, mode %o and %d links", name, text, dir.Mode, file.Nlink)
 		}

@@ -29,7 +29,7 @@ type Record struct {
 	Project uint32 `json:"project,omitempty"` // with ProjectQuota
 	// Pending is true from Create until a PersistentVolume is observed.
 	Pending bool `json:"pending,omitempty"`
-	// Kept is true from Keep until a PersistentVolume is observed: the node was uninstalled along
+	// Kept is true from MarkKept until a PersistentVolume is observed: the node was uninstalled along
 	// with the volume's claim.
 	Kept bool `json:"kept,omitempty"`
 
@@ -43,7 +43,7 @@ type Record struct {
 	// Ephemeral indicates that the claim was a pod's generic ephemeral volume.
 	Ephemeral bool `json:"ephemeral,omitempty"`
 	// Retain indicates that the reclaim policy was Retain when the PersistentVolume was last observed.
-	// The restore of an older store does not turn that back into Delete.
+	// Restoring an older store does not change the policy back to Delete.
 	Retain bool `json:"retain,omitempty"`
 	// Exported indicates that the volume was exported, so that a cluster may be using it.
 	Exported bool `json:"exported,omitempty"`

@@ -12,7 +12,8 @@ import (
 )
 
 // An Unreserved says why the pool's filesystem does not guarantee the space of an image file. The
-// volume may then get I/O errors when that filesystem is full. The zero value means that it does.
+// volume may then get I/O errors when that filesystem is full. The zero value means that the space
+// is guaranteed.
 type Unreserved string
 
 // The reasons.

@@ -30,7 +30,7 @@ const (
 // A swapPlan is the content of swapFile.
 type swapPlan struct {
 	Version int `json:"version"`
-	// As is the name of the old volume among the deleted ones, and Period how long it stays there.
+	// As is the name of the old volume in the trash, and Period is how long it is retained there.
 	As     string        `json:"as"`
 	Period time.Duration `json:"period"`
 }
@@ -126,7 +126,7 @@ func (p Pool) FinishSwaps() error {
 	})
 }
 
-// withSwapLock keeps the agent from completing a swap at which a command is still working.
+// withSwapLock prevents the agent from completing a swap on which a command is still working.
 func (p Pool) withSwapLock(do func() error) error {
 	dir, err := os.Open(string(p))
 	if err != nil {
@@ -140,10 +140,11 @@ func (p Pool) withSwapLock(do func() error) error {
 	if err := do(); err != nil {
 		return err
 	}
-	_ = os.Remove(p.swap("")) // it fails if there is none
+	_ = os.Remove(p.swap("")) // This fails if the directory is missing or another swap is unfinished.
 	return nil
 }
 
+// finishSwap performs the steps of a swap that remain, according to the names in its directory.
 func (p Pool) finishSwap(name string) error {
 	if exists(p.swap(name, swapNew)) {
 		if exists(p.volume(name)) {
@@ -159,6 +160,7 @@ func (p Pool) finishSwap(name string) error {
 			return err
 		}
 	}
+
 	if exists(p.swap(name, swapOld)) {
 		data, err := os.ReadFile(p.swap(name, swapFile))
 		if err != nil {
@@ -175,13 +177,13 @@ func (p Pool) finishSwap(name string) error {
 	return filetree.Remove(p.swap(name))
 }
 
-// retire moves the volume in dir to the deleted volumes. Without a readable record it stays there
+// retire moves the volume in dir to the trash. A volume without a readable record remains there
 // until an operator wipes it.
 func (p Pool) retire(dir, as string, period time.Duration) error {
 	if r, err := readRecord(dir); err == nil {
 		r.Deleted = time.Now().UTC()
 		r.Expires = r.Deleted.Add(period)
-		// A disk without the space to record the deletion has none for a trash either.
+		// If the disk is too full to record the deletion, the volume is moved without an expiry time.
 		err := r.write(dir)
 		if err != nil && !errors.Is(err, unix.ENOSPC) {
 			return err
@@ -203,6 +205,7 @@ func (p Pool) Receive(dir, name string, r Record, period time.Duration) (as stri
 	if err := os.MkdirAll(p.deleted(as), 0o700); err != nil {
 		return "", err
 	}
+
 	err := r.write(p.deleted(as))
 	if err == nil {
 		err = p.rename(dir, p.DeletedPath(as))
@@ -210,7 +213,9 @@ func (p Pool) Receive(dir, name string, r Record, period time.Duration) (as stri
 	if err == nil {
 		return as, nil
 	}
-	if exists(p.DeletedPath(as)) { // only the sync has failed
+
+	// If the data has moved, only the sync has failed, and the directory must not be removed.
+	if exists(p.DeletedPath(as)) {
 		return as, err
 	}
 	return "", errors.Join(err, filetree.Remove(p.deleted(as)))

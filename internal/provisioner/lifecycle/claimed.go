@@ -34,7 +34,8 @@ func stateOf(pv *v1.PersistentVolume) State {
 // inService reports what needs attention on an offered or bound volume.
 func inService(f Facts) Step {
 	step := resized(f)
-	if err := lastingHazards(f); err != nil && step.Reason == "" && !f.Record.Retain {
+	err := lastingHazards(f)
+	if err != nil && step.Reason == "" && !f.Record.Retain {
 		return rest(step.State, ReasonWipeBlocked, "will not be wiped at its release: %v", err)
 	}
 	return step
@@ -50,12 +51,13 @@ func resized(f Facts) Step {
 	state := stateOf(f.PV)
 	was := f.PV.Spec.Capacity.Storage()
 	now := localpv.Capacity(f.Entry.Size)
+	isExpandable := f.StorageClass != nil && ptr.Deref(f.StorageClass.AllowVolumeExpansion, false)
 	switch {
 	case f.Entry.Size < was.Value():
 		return rest(state, ReasonShrunk, "has shrunk from %s to %s", was, now)
 	case now.Cmp(*was) <= 0:
 		return Step{Action: Rest, State: state}
-	case state == StateBound && (f.StorageClass == nil || !ptr.Deref(f.StorageClass.AllowVolumeExpansion, false)):
+	case state == StateBound && !isExpandable:
 		return rest(state, ReasonGrown, "has grown from %s to %s; set allowVolumeExpansion in StorageClass %q to raise its capacity", was, now, f.ClassName)
 	}
 	step := rest(state, ReasonGrown, "has grown from %s to %s", was, now)
@@ -63,6 +65,7 @@ func resized(f Facts) Step {
 	return step
 }
 
+// released decides about a PV whose claim was deleted.
 func released(f Facts) Step {
 	switch policy := f.PV.Spec.PersistentVolumeReclaimPolicy; {
 	case policy == v1.PersistentVolumeReclaimRetain:
@@ -74,11 +77,15 @@ func released(f Facts) Step {
 	case !localpv.Reclaimable(f.PV):
 		return rest(StateFailed, "", "its PersistentVolume has failed: %s", f.PV.Status.Message)
 	}
+
 	for _, c := range f.Conflicts {
-		if c.Pool || c.PV != nil && (!localpv.Reclaimable(c.PV) || !localpv.Discovered(c.PV)) {
+		// Only another discovered PV that is itself due to be wiped may share the storage.
+		sharedWithLivePV := c.PV != nil && (!localpv.Reclaimable(c.PV) || !localpv.Discovered(c.PV))
+		if c.Pool || sharedWithLivePV {
 			return rest(StateFailed, ReasonFailedDelete, "not wiped: %s", c)
 		}
 	}
+
 	if f.SharedRetained {
 		return rest(StateHeld, ReasonPreserved, "may hold data of another PersistentVolume's claim that is to be retained; wipe it to have it offered")
 	}
@@ -88,7 +95,8 @@ func released(f Facts) Step {
 // clean starts the wipe once no pod has the volume. A pod's containers can outlive the Pod object
 // and the claim, for example after a forced deletion.
 func clean(f Facts, waiting State) Step {
-	switch i := slices.IndexFunc(f.Usage.Hazards, func(h diskprobe.Hazard) bool { return h.Pod }); {
+	i := slices.IndexFunc(f.Usage.Hazards, func(h diskprobe.Hazard) bool { return h.Pod })
+	switch {
 	case f.CheckErr != nil:
 		return poll(rest(waiting, "", "not wiped yet: %v", f.CheckErr))
 	case f.ConflictsErr != nil:

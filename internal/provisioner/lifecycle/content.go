@@ -13,8 +13,11 @@ import (
 // byContent decides about a volume that has no PV and no other user.
 func byContent(f Facts) Step {
 	r := f.record()
-	switch policy, why := evaluate(f); {
-	case policy == settings.Wipe, policy == settings.Hold && f.WipeRequested:
+	policy, why := evaluate(f)
+	switch {
+	case policy == settings.Wipe:
+		return save(r.wiping(f.Entry.Identity))
+	case policy == settings.Hold && f.WipeRequested:
 		return save(r.wiping(f.Entry.Identity))
 	case policy == settings.Hold:
 		return held(f, why)
@@ -51,9 +54,11 @@ func evaluate(f Facts) (_ settings.Policy, why string) {
 	found := f.Findings
 	policy := f.Class.DirtyVolumePolicy
 	device := f.Entry.Kind == diskprobe.Block
-	untouched := found.Empty || device && r.Proof.matches(found, f.Class.VolumeMode)
+	untouched := found.Empty || (device && r.Proof.matches(found, f.Class.VolumeMode))
 	switch {
-	case !device && found.Empty, r.Phase == PhaseClean && untouched:
+	case !device && found.Empty:
+		return settings.Offer, ""
+	case r.Phase == PhaseClean && untouched:
 		return settings.Offer, ""
 	case f.Lookalike != "":
 		return settings.Hold, fmt.Sprintf("is indistinguishable from the used volume that was at %q", f.Lookalike) + wipeIt
@@ -70,7 +75,7 @@ func evaluate(f Facts) (_ settings.Policy, why string) {
 	case r.dirty():
 		return settings.Hold, "may hold a claim's data" + wipeIt
 
-	// No claim has had it.
+		// In the remaining cases, no claim has ever used the volume.
 	case found.Empty && policy != settings.Wipe:
 		return settings.Offer, ""
 	case device && !f.Class.AllowsSignatures(found.Signatures):

@@ -21,12 +21,18 @@ func Decide(f Facts) Step {
 
 func withPV(f Facts) Step {
 	problem, mismatched := mismatch(f.Entry, expectedIdentity(f))
-	surrendered := f.WipeRequested && localpv.Reclaimable(f.PV) && (!mismatched || problem.Reason == ReasonUnidentified)
-	if f.claimed() && !surrendered && !mismatched && mustRecheckAtBinding(f) && f.Findings == nil {
+	// An operator may request the wipe of a released volume that cannot be identified, but not of a
+	// volume that is provably another.
+	mayBeOwnVolume := !mismatched || problem.Reason == ReasonUnidentified
+	surrendered := f.WipeRequested && localpv.Reclaimable(f.PV) && mayBeOwnVolume
+	isInUseByClaim := f.claimed() && !surrendered && !mismatched
+	if isInUseByClaim && mustRecheckAtBinding(f) && f.Findings == nil {
 		return Step{Action: Recheck}
 	}
+
 	deleting := f.PV.DeletionTimestamp != nil
-	switch r := observed(f, mismatched, surrendered); {
+	r := observed(f, mismatched, surrendered)
+	switch {
 	case !reflect.DeepEqual(r, f.Record):
 		return save(r)
 	case deleting && mismatched:
@@ -61,6 +67,7 @@ func observed(f Facts, mismatched, surrendered bool) Record {
 			r.Offer = nil
 		}
 	}
+
 	r = r.Observe(f.PV)
 	if f.Claim != nil {
 		r.Ephemeral = Ephemeral(f.Claim)
@@ -88,7 +95,7 @@ func withoutPV(f Facts) Step {
 		return step
 	}
 	switch r := f.record(); {
-	// Is it a volume of its own?
+	// These cases reject an entry that is not a volume of its own.
 	case f.Entry.Err != nil && f.recorded():
 		return rest(StateVanished, "", "%v", f.Entry.Err)
 	case f.Entry.Err != nil:
@@ -98,7 +105,7 @@ func withoutPV(f Facts) Step {
 	case len(f.Conflicts) > 0:
 		return rest(StateInUse, ReasonNotOffered, "%s", f.Conflicts[0])
 
-	// Does the record settle it?
+		// In these cases the record alone decides.
 	case f.recorded() && !reflect.DeepEqual(r, f.Record):
 		return save(r)
 	case r.Phase == PhaseWiping:
@@ -106,7 +113,7 @@ func withoutPV(f Facts) Step {
 	case r.Recoverable() && f.Claim != nil && !f.WipeRequested:
 		return inherit(f)
 
-	// What is on it, and what uses it?
+		// The remaining cases depend on the volume's content and on its users.
 	case f.Findings == nil:
 		return Step{Action: Probe}
 	case f.writtenWhileIdle():

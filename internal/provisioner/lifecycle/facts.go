@@ -32,10 +32,10 @@ type Facts struct {
 	Class        settings.Class
 	StorageClass *storagev1.StorageClass
 
-	// PV is nil if there is none.
+	// PV is nil if the volume has no PersistentVolume.
 	PV *v1.PersistentVolume
-	// Claim is the claim of PV or, without a PV, the one that is entitled to the volume's data. It is
-	// nil if there is none, or if it was not read.
+	// Claim is the claim of PV or, without a PV, the claim that is entitled to the volume's data. It is
+	// nil if there is no such claim, or if it was not read.
 	Claim *v1.PersistentVolumeClaim
 	// WipeRequested is set if an operator has requested the wipe of this entry.
 	WipeRequested bool
@@ -116,7 +116,7 @@ func (c Conflict) String() string {
 func (f Facts) record() Record {
 	r := f.Record
 	if r.Path != f.Path {
-		r.Checkpoint = cleaner.Checkpoint{} // it may have been used in between
+		r.Checkpoint = cleaner.Checkpoint{} // The volume may have been written to while it moved.
 	}
 	r.Path = f.Path
 	r.Class = f.Class
@@ -134,12 +134,14 @@ func (f Facts) claimed() bool { return localpv.ClaimUID(f.PV) != "" }
 
 // claimedElsewhere reports whether a claim has or had the volume through another PV.
 func (f Facts) claimedElsewhere() bool {
-	return f.WasExposed || slices.ContainsFunc(f.Conflicts, func(c Conflict) bool { return c.PV != nil && !localpv.Unbound(c.PV) })
+	isClaimed := func(c Conflict) bool { return c.PV != nil && !localpv.Unbound(c.PV) }
+	return f.WasExposed || slices.ContainsFunc(f.Conflicts, isClaimed)
 }
 
 // writtenWhileIdle reports whether a volume that is new or clean was written to. It needs Findings.
 func (f Facts) writtenWhileIdle() bool {
-	return (!f.recorded() || f.Record.Phase == PhaseClean) && written(f, f.Findings.Hazards)
+	isIdle := !f.recorded() || f.Record.Phase == PhaseClean
+	return isIdle && written(f, f.Findings.Hazards)
 }
 
 // hazards returns what rules out both an offer and a wipe. It needs Findings.

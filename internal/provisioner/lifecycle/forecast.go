@@ -42,6 +42,7 @@ func AtRelease(f Facts) (Outcome, string) {
 	if localpv.Unbound(f.PV) && classPolicy(f) == v1.PersistentVolumeReclaimRetain {
 		return OutcomeRetained, fmt.Sprintf("it is unbound and follows StorageClass %q, whose reclaim policy is Retain", f.ClassName)
 	}
+
 	blocker := lastingHazards(f)
 	if localpv.ClaimUID(f.PV) == "" {
 		blocker = diskprobe.Findings{Hazards: f.Usage.Hazards}.Check(f.Class.Allow)
@@ -55,10 +56,14 @@ func AtRelease(f Facts) (Outcome, string) {
 	if localpv.ClaimUID(f.PV) == "" {
 		f.PV.Spec.ClaimRef = &v1.ObjectReference{UID: types.UID("forecast")}
 	}
+
 	step := Decide(f)
-	for ; step.Action == Save; step = Decide(f) {
-		f.Record, f.History = step.Record, step.Record
+	for step.Action == Save {
+		f.Record = step.Record
+		f.History = step.Record
+		step = Decide(f)
 	}
+
 	switch {
 	case step.State == StateHeld:
 		return OutcomeRetained, step.Message
@@ -67,6 +72,7 @@ func AtRelease(f Facts) (Outcome, string) {
 	case blocker != nil:
 		return OutcomeBlocked, blocker.Error()
 	}
+
 	how := f.Class.Cleaner(f.Entry.Kind).Describe(f.Entry.Kind)
 	switch {
 	case f.Retired:

@@ -12,16 +12,30 @@ import (
 func recreated(f Facts) bool {
 	was := f.Record.Identity
 	now := f.Entry.Identity
-	return f.Entry.Err == nil && stateOf(f.PV) == StateBound && was.Volatile && now.Volatile && was.Kind == now.Kind && was.Boot != now.Boot
+	isBound := f.Entry.Err == nil && stateOf(f.PV) == StateBound
+	isSameVolatileKind := was.Volatile && now.Volatile && was.Kind == now.Kind
+	return isBound && isSameVolatileKind && was.Boot != now.Boot
 }
 
 // Exposed reports whether the claim of f.PV may have accessed a volume other than its own: the
 // kubelet follows the path without checking where it leads.
 func Exposed(f Facts) bool {
 	r := f.Record
-	settled := localpv.Reclaimable(f.PV) && (r.Phase == PhaseWiping || r.Phase == PhaseWiped) // the claim was deleted earlier
-	return localpv.ClaimUID(f.PV) != "" && !settled && f.Entry.Err == nil && !recreated(f) &&
-		r.Identity.Kind != "" && r.Identity.Compare(f.Entry.Identity) != diskprobe.Same
+	if localpv.ClaimUID(f.PV) == "" || f.Entry.Err != nil {
+		return false
+	}
+
+	// Once the wipe is due, the claim was deleted before the path changed.
+	wipeIsDue := r.Phase == PhaseWiping || r.Phase == PhaseWiped
+	if localpv.Reclaimable(f.PV) && wipeIsDue {
+		return false
+	}
+	if recreated(f) {
+		return false
+	}
+
+	isIdentified := r.Identity.Kind != ""
+	return isIdentified && r.Identity.Compare(f.Entry.Identity) != diskprobe.Same
 }
 
 // firstIdentity returns the identity of a PV that has no record. Upstream's PVs have no identity
@@ -34,12 +48,16 @@ func firstIdentity(f Facts) diskprobe.Identity {
 		}
 		return diskprobe.Identity{}
 	}
+	if f.Entry.Err != nil {
+		return diskprobe.Identity{}
+	}
+
 	capacity := f.PV.Spec.Capacity.Storage()
-	switch {
-	case f.Entry.Err != nil,
-		f.Entry.Kind != diskprobe.Block && localpv.Mode(f.PV) == v1.PersistentVolumeBlock,
-		f.Entry.Kind == diskprobe.Block && f.Entry.Size < capacity.Value(),
-		f.Inherited && !localpv.Capacity(f.Entry.Size).Equal(*capacity):
+	isDevice := f.Entry.Kind == diskprobe.Block
+	hasWrongMode := !isDevice && localpv.Mode(f.PV) == v1.PersistentVolumeBlock
+	isTooSmall := isDevice && f.Entry.Size < capacity.Value()
+	hasOtherCapacity := f.Inherited && !localpv.Capacity(f.Entry.Size).Equal(*capacity)
+	if hasWrongMode || isTooSmall || hasOtherCapacity {
 		return diskprobe.Identity{}
 	}
 	return f.Entry.Identity

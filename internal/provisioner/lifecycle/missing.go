@@ -35,13 +35,15 @@ func missing(f Facts, problem Step) Step {
 	replaced := problem.Reason == ReasonReplaced
 	reclaimable := localpv.Reclaimable(f.PV)
 	grace := releasedGracePeriod
+	volatileDataIsGone := replaced && reclaimable && f.Record.Identity.Volatile
+	checksIdentity := f.PV.Annotations[localpv.AnnSkipIdentityCheck] != "true"
 	switch {
-	case localpv.Unbound(f.PV), replaced && reclaimable && f.Record.Identity.Volatile: // its data is gone
+	case localpv.Unbound(f.PV), volatileDataIsGone:
 		problem.Action = Withdraw
 		return problem
 	case !replaced || len(f.Conflicts) > 0:
 		return problem
-	case stateOf(f.PV) == StateBound && !f.OriginalAttached && f.PV.Annotations[localpv.AnnSkipIdentityCheck] != "true":
+	case stateOf(f.PV) == StateBound && !f.OriginalAttached && checksIdentity:
 		grace = cmp.Or(f.Class.LostVolumeGracePeriod.Duration, settings.DefaultLostVolumeGracePeriod)
 	case !reclaimable || f.Record.Phase != PhaseWiping:
 		return problem
@@ -63,7 +65,12 @@ func missing(f Facts, problem Step) Step {
 	replacement := fmt.Sprintf("was %s and has been replaced by the empty %s", f.Record.Identity.Describe(), f.Entry.Identity.Describe())
 	switch {
 	case !reclaimable:
-		return poll(Step{Action: ReportLoss, State: StateFailed, Reason: ReasonLost, Message: replacement + "; its data is lost, and its claim must be deleted to get a new volume"})
+		return poll(Step{
+			Action:  ReportLoss,
+			State:   StateFailed,
+			Reason:  ReasonLost,
+			Message: replacement + "; its data is lost, and its claim must be deleted to get a new volume",
+		})
 	case f.Entry.Kind == diskprobe.Block && !f.ReplacementBlank:
 		problem.Action = Verify
 		return problem

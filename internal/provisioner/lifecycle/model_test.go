@@ -95,7 +95,7 @@ func (w *world) facts() Facts {
 		f.Findings = &diskprobe.Findings{Signatures: []string{"ext4"}, Content: "ext4", Digest: "ext4"}
 	}
 	for _, claim := range w.claims {
-		if w.pv == nil && (claim.UID == w.record.ClaimUID || claim.Spec.VolumeName == "" && w.node.Entitles(claim, w.record.Tenant())) {
+		if w.pv == nil && (claim.UID == w.record.ClaimUID || (claim.Spec.VolumeName == "" && w.node.Entitles(claim, w.record.Tenant()))) {
 			f.Claim = claim
 		}
 	}
@@ -114,7 +114,7 @@ func (w *world) settle(wipeRequested bool) {
 		switch step := Decide(f); step.Action {
 		case Save:
 			w.record = step.Record
-			w.mayWipe = w.mayWipe || wipeRequested && w.record.Phase == PhaseWiping
+			w.mayWipe = w.mayWipe || (wipeRequested && w.record.Phase == PhaseWiping)
 		case Clean:
 			if w.writer != nil && !w.mayWipe {
 				w.fatalf("wiped the data of claim %s", w.writer.UID)

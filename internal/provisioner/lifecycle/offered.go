@@ -20,6 +20,7 @@ func offered(f Facts) Step {
 	}
 	switch {
 	case f.Record.Phase != PhaseOffered:
+		// The volume may contain data, so there is no baseline to compare it with.
 	case f.CheckErr != nil:
 		return poll(rest(StateOffered, "", "%v", f.CheckErr))
 	case f.Findings == nil:
@@ -29,6 +30,7 @@ func offered(f Facts) Step {
 			return Step{Action: Save, Record: r, Confirm: true}
 		}
 	}
+
 	if step, ok := followClass(f); ok {
 		return step
 	}
@@ -38,6 +40,7 @@ func offered(f Facts) Step {
 	if err := unsafeToOffer(f); err != nil {
 		return withdraw(err.Error())
 	}
+
 	step := inService(f)
 	if step.Reason == ReasonShrunk {
 		step.Action = Withdraw
@@ -61,12 +64,15 @@ func withdrawalReason(f Facts) string {
 	case f.OldHostname && f.Record.Phase == PhaseOffered:
 		return "selects a hostname label that the node no longer has"
 	}
+
 	for _, c := range f.Conflicts {
-		// Of two unbound PVs one is retained: the one from another source, else the first by name.
-		if c.Pool || c.PV != nil && (!localpv.Unbound(c.PV) || !localpv.Discovered(c.PV) || c.PV.Name < f.PV.Name) {
+		// Of two unbound PVs, the PV from another source is retained, or else the first by name.
+		otherPVWins := c.PV != nil && (!localpv.Unbound(c.PV) || !localpv.Discovered(c.PV) || c.PV.Name < f.PV.Name)
+		if c.Pool || otherPVWins {
 			return c.String()
 		}
 	}
+
 	// With a ClaimUID, an operator has removed the claimRef to pass the data on.
 	if f.Record.Phase == PhaseUsed && f.Record.ClaimUID == "" {
 		return "may hold a claim's data"
@@ -74,9 +80,9 @@ func withdrawalReason(f Facts) string {
 	return ""
 }
 
-// unsafeToOffer returns the hazards that withdraw an unbound PV. Where the volume was placed is
-// accepted for a PV that another provisioner offered, and only a pod counts against one whose data
-// an operator is passing on.
+// unsafeToOffer returns the hazards that withdraw an unbound PV. If another provisioner offered the
+// PV, the hazards that a configuration could allow are ignored. If an operator is passing the
+// volume's data on, only the use by a pod counts.
 func unsafeToOffer(f Facts) error {
 	hazards := slices.DeleteFunc(slices.Clone(f.Usage.Hazards), func(h diskprobe.Hazard) bool {
 		if f.Record.Offer == nil || f.Record.Phase != PhaseOffered {
@@ -93,7 +99,8 @@ func rechecked(f Facts) Record {
 	found := f.Findings
 	if changedSinceOffer(f) {
 		why := preservedWritten
-		if r.Offer == nil && r.Proof != nil && r.Proof.Digest == "" && r.Proof.Content == found.Content && !found.Empty {
+		wipeLackedDigest := r.Offer == nil && r.Proof != nil && r.Proof.Digest == ""
+		if wipeLackedDigest && r.Proof.Content == found.Content && !found.Empty {
 			why = preservedResidue
 		}
 		r = r.used()
@@ -101,6 +108,7 @@ func rechecked(f Facts) Record {
 		r.Preserve = why
 		return r
 	}
+
 	policy := f.PV.Spec.PersistentVolumeReclaimPolicy
 	offer := Offer{Digest: found.Digest, Policy: policy, Adopted: true}
 	switch {
@@ -109,6 +117,7 @@ func rechecked(f Facts) Record {
 	case f.StorageClass != nil && !f.PV.CreationTimestamp.Before(&f.StorageClass.CreationTimestamp):
 		offer.Policy = classPolicy(f) // a class is immutable, so a difference is the operator's edit of the PV
 	}
+
 	if policy == classPolicy(f) {
 		offer.Policy = policy
 	}
@@ -129,7 +138,8 @@ func changedSinceOffer(f Facts) bool {
 		return true
 	case r.Offer != nil:
 		// An operator who has emptied a mount point has left nothing to protect.
-		return found.Digest != r.Offer.Digest && (!found.Empty || f.Entry.Kind == diskprobe.Block)
+		isEmptiedMountPoint := found.Empty && f.Entry.Kind != diskprobe.Block
+		return found.Digest != r.Offer.Digest && !isEmptiedMountPoint
 	case found.Empty:
 		return false
 	case r.Proof != nil:
@@ -142,7 +152,9 @@ func changedSinceOffer(f Facts) bool {
 // whose PVs have no identity, offers any content, and a wipe may leave a new filesystem.
 func offeredEmpty(f Facts) bool {
 	annotations := f.PV.Annotations
-	return annotations[localpv.AnnIdentity] != "" && annotations[localpv.AnnLastWipe] == "" && f.Class.DirtyVolumePolicy != settings.Offer
+	hasIdentity := annotations[localpv.AnnIdentity] != ""
+	wasWiped := annotations[localpv.AnnLastWipe] != ""
+	return hasIdentity && !wasWiped && f.Class.DirtyVolumePolicy != settings.Offer
 }
 
 // written reports whether the volume was written to since f.Record.Writes was taken, or may have
@@ -165,16 +177,33 @@ func classPolicy(f Facts) v1.PersistentVolumeReclaimPolicy {
 	return ptr.Deref(f.StorageClass.ReclaimPolicy, v1.PersistentVolumeReclaimDelete)
 }
 
+// offeredBlank reports whether an offered volume is known to contain no data. A device that another
+// provisioner offered is not, because only its ends were read.
+func offeredBlank(f Facts) bool {
+	r := f.Record
+	switch {
+	case r.Phase != PhaseOffered:
+		return false
+	case r.Proof != nil:
+		return true
+	case !f.Findings.Empty:
+		return false
+	default:
+		return f.Entry.Kind != diskprobe.Block || !r.Offer.Adopted
+	}
+}
+
 // followClass gives an unbound PV the reclaim policy of its class: Retain always, and Delete only
 // if the class has changed and the volume is verified to be blank.
 func followClass(f Facts) (Step, bool) {
 	r := f.Record
 	policy := f.PV.Spec.PersistentVolumeReclaimPolicy
 	want := classPolicy(f)
-	blank := r.Phase == PhaseOffered &&
-		(r.Proof != nil || f.Findings.Empty && (f.Entry.Kind != diskprobe.Block || !r.Offer.Adopted))
+	blank := offeredBlank(f)
 	toRetain := want == v1.PersistentVolumeReclaimRetain && policy == v1.PersistentVolumeReclaimDelete
-	toDelete := want == v1.PersistentVolumeReclaimDelete && policy == v1.PersistentVolumeReclaimRetain && blank && r.Offer.Policy == policy
+	classNowDeletes := want == v1.PersistentVolumeReclaimDelete && policy == v1.PersistentVolumeReclaimRetain
+	// A policy that differs from the offer's was set by an operator, and is left unchanged.
+	toDelete := classNowDeletes && blank && r.Offer.Policy == policy
 	message := fmt.Sprintf("StorageClass %q has the reclaim policy %s", f.ClassName, want)
 	switch {
 	case !toRetain && !toDelete:
@@ -182,7 +211,7 @@ func followClass(f Facts) (Step, bool) {
 	case !f.PatchDenied:
 		return Step{Action: Rest, State: StateOffered, Message: message, Policy: want}, true
 	case blank && localpv.Unbound(f.PV):
-		return withdraw(message), true // and offer it again with that policy
+		return withdraw(message), true // The volume is then offered again with the new policy.
 	}
 	return Step{}, false // preserveReason protects the next claim's data
 }
@@ -196,13 +225,14 @@ const (
 	preservedClass   = "was claimed while its StorageClass had the reclaim policy Retain"
 )
 
-// preserveReason returns why the data of a claimed volume must survive the release, or "". These
-// are the races with the binder that [offered] has lost.
+// preserveReason returns why the data of a claimed volume must survive the release, or "". In each
+// case [offered] would have withdrawn or changed the PV, but the volume controller bound it first.
 func preserveReason(f Facts, mismatched bool) string {
 	r := f.Record
+	offeredWithRetain := r.Offer != nil && r.Offer.Policy == v1.PersistentVolumeReclaimRetain
+	classRetains := classPolicy(f) == v1.PersistentVolumeReclaimRetain
 	switch {
-	case r.Phase == PhaseOffered && classPolicy(f) == v1.PersistentVolumeReclaimRetain &&
-		(r.Offer == nil || r.Offer.Policy != v1.PersistentVolumeReclaimRetain):
+	case r.Phase == PhaseOffered && classRetains && !offeredWithRetain:
 		return preservedClass
 	case mismatched || !awaitsFirstPod(f):
 		return ""

@@ -3,7 +3,7 @@
 // facts and executes the steps.
 //
 // Read record.go for the phases and the transitions between them, and then decide.go. tenancy.go
-// decides whose data a volume holds, and which API objects are not to be believed.
+// decides whose data a volume contains, and which API objects are stale.
 package lifecycle
 
 import (
@@ -79,7 +79,7 @@ type Record struct {
 	Offer *Offer `json:"offer,omitempty"`
 	// Writes is the device's write counter when it was last known to be unused.
 	Writes diskprobe.WriteCounter `json:"writes,omitzero"`
-	// Root holds the attributes that a wipe restores on the root directory of a mount point.
+	// Root has the attributes that a wipe restores on the root directory of a mount point.
 	Root *diskprobe.RootAttributes `json:"root,omitempty"`
 	// Preserve, if set, is the reason why the data must be retained although the PV's reclaim policy
 	// is Delete. It is cleared once the policy of a claimed PV has been changed to match.
@@ -128,11 +128,12 @@ func (p *Proof) matches(found *diskprobe.Findings, mode v1.PersistentVolumeMode)
 	// Proofs without a digest record whatever was found after the wipe, even after a zeroing method
 	// and even if no pod could mount it.
 	zeroing := []cleaner.Method{cleaner.Discard, cleaner.Zero, cleaner.Random}
-	return p.Content == found.Content && !slices.Contains(zeroing, cleaner.Method(p.Method)) &&
-		(mode == v1.PersistentVolumeBlock || found.Filesystem != "")
+	wasZeroed := slices.Contains(zeroing, cleaner.Method(p.Method))
+	isUsable := mode == v1.PersistentVolumeBlock || found.Filesystem != ""
+	return p.Content == found.Content && !wasZeroed && isUsable
 }
 
-// dirty reports whether the volume may hold data whose wipe has not been requested.
+// dirty reports whether the volume may contain data whose wipe has not been requested.
 func (r Record) dirty() bool { return r.Phase == PhaseUsed || r.Phase == PhaseUnsure }
 
 // Describes reports whether pv is the PV of this record.
@@ -152,6 +153,7 @@ func (r Record) Observe(pv *v1.PersistentVolume) Record {
 	if r.Retain && claim != "" {
 		r.Preserve = ""
 	}
+
 	r.Retain = r.Retain || r.Preserve != ""
 	switch {
 	case localpv.Reclaimable(pv) && r.Preserve == "":
@@ -192,7 +194,7 @@ func (r Record) withClaimOf(pv *v1.PersistentVolume) Record {
 	return r
 }
 
-// used returns the record of a volume that may hold data.
+// used returns the record of a volume that may contain data.
 func (r Record) used() Record {
 	r.Phase = PhaseUsed
 	r.Proof = nil

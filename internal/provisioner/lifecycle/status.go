@@ -75,7 +75,7 @@ type Status struct {
 	PV   string                  `json:"pv,omitempty"`
 	// Claim is NAMESPACE/NAME.
 	Claim string `json:"claim,omitempty"`
-	// Owner is NAMESPACE/NAME of the claim whose data a volume without a claim holds.
+	// Owner is set for a volume without a claim. It is NAMESPACE/NAME of the claim that wrote the data.
 	Owner string `json:"owner,omitempty"`
 	// Unfilled indicates that an import into the claim's empty volume has not succeeded.
 	Unfilled bool  `json:"unfilled,omitempty"`
@@ -111,6 +111,7 @@ func (s Status) Problem() (_ health.Problem, ok bool) {
 	case s.Code == health.VolumeHeld, s.Code != "" && s.Warning != "":
 		p.Severity = health.Warning
 	case s.Code != "":
+		// The status names its problem itself.
 	case s.State == StateFailed:
 		p.Code = health.VolumeFailed
 	case s.State == StateVanished && s.PV != "":
@@ -118,6 +119,7 @@ func (s Status) Problem() (_ health.Problem, ok bool) {
 	default:
 		return health.Problem{}, false
 	}
+
 	p.Object = health.Object{Kind: "StorageClass", Name: s.Class}
 	if s.PV != "" {
 		p.Object = health.Object{Kind: "PersistentVolume", Name: s.PV}
@@ -133,6 +135,7 @@ type Undeletion struct {
 	Path string
 	// Claim is NAMESPACE/NAME. Default: the claim that had the volume.
 	Claim string
-	// Replace permits deleting what the claim's present volume holds. That can be undeleted in turn.
+	// Replace permits moving the claim's present volume to the trash, from which it can be undeleted in
+	// turn.
 	Replace bool
 }

@@ -18,7 +18,8 @@ import (
 const (
 	// AnnRecover on a new claim names the data of an earlier claim in its namespace, as pvc-UID.
 	AnnRecover = "holdfast.dev/recover-volume"
-	// RecoverNone is the value of AnnRecover that requests an empty volume although data is kept for the claim's name.
+	// RecoverNone is the value of AnnRecover that requests an empty volume although data is retained
+	// for the claim's name.
 	RecoverNone = "none"
 )
 
@@ -35,7 +36,9 @@ type Node struct {
 // Foreign reports whether pv was created by another standalone node.
 func (n Node) Foreign(pv *v1.PersistentVolume) bool {
 	id := pv.Annotations[localpv.AnnNodeID]
-	return n.ID != "" && id != n.ID && (id != "" || n.New)
+	// A PV without the annotation is this node's if the node once ran 0.2.0.
+	isUnmarkedOwn := id == "" && !n.New
+	return n.ID != "" && id != n.ID && !isUnmarkedOwn
 }
 
 // A Tenant is the last claim that had a volume, disk or directory.
@@ -111,7 +114,7 @@ func (r Record) Tenant() Tenant {
 	return Tenant{Claim: r.Claim, Volume: "pvc-" + string(r.ClaimUID), Released: r.Released, Ephemeral: r.Ephemeral}
 }
 
-// Recoverable reports whether the volume holds the data of a known claim.
+// Recoverable reports whether the volume contains the data of a known claim.
 func (r Record) Recoverable() bool { return r.Phase == PhaseUsed && r.Claim != "" }
 
 // inherit binds a volume without a PV to the claim that is entitled to its data.
@@ -129,40 +132,44 @@ func inherit(f Facts) Step {
 	default:
 		return Step{Action: Create, Record: f.record(), State: StateBound, Heir: claim}
 	}
+
 	step := poll(rest(StateHeld, ReasonNotOffered, "holds the data that claim %s/%s waits for, but the claim does not fit", claim.Namespace, claim.Name))
 	step.Code = health.VolumeHeld
 	step.Hint = fmt.Sprintf("create the claim again with %s, or annotate it with %s=%s to get an empty volume", misfit, AnnRecover, RecoverNone)
 	return step
 }
 
-// A StaleError says why a PV is not to be believed. Such a PV permits no mount, offer or wipe.
+// A StaleError says why a PV contradicts the record of its volume. Such a PV permits no mount,
+// offer or wipe.
 type StaleError struct{ Cause, Hint string }
 
 func (e *StaleError) Error() string { return e.Cause + "; " + e.Hint }
 
-// Stale returns nil if pv agrees with the record r. That is the PV's own record or, if it has none,
-// the record of the volume that it names, or zero.
+// Stale returns nil if pv agrees with the record r. r is the PV's own record or, if the PV has
+// none, the record of the volume that it names, or zero.
 func Stale(pv *v1.PersistentVolume, r Record, node Node) *StaleError {
 	own := r.Describes(pv)
 	switch {
 	case own && !r.isNewerThan(pv):
 		return nil
 	case own:
-	case pv.Annotations[localpv.AnnIdentity] == "": // upstream's, which keeps no records
+	// The PV has returned to an earlier state, as after the restore of an older store.
+	case pv.Annotations[localpv.AnnIdentity] == "": // The PV is upstream's, which writes no records.
 		return nil
 	case r.Phase == "" || r.Preserve == preservedForeign:
 		return node.CheckOrigin(pv)
-	case r.Phase == PhaseUsed && localpv.Bound(pv) && (localpv.ClaimUID(pv) == r.ClaimUID || node.Keeps(r.Tenant(), pv)):
+	case r.Phase == PhaseUsed && localpv.Bound(pv) && (localpv.ClaimUID(pv) == r.ClaimUID || node.Retains(r.Tenant(), pv)):
 		return nil
 	}
+
 	if r.Recoverable() {
 		return node.Outdated(pv, r.Tenant())
 	}
 	return node.Outdated(pv, Tenant{})
 }
 
-// Keeps reports whether the data of t is kept for the name of the claim that pv refers to.
-func (n Node) Keeps(t Tenant, pv *v1.PersistentVolume) bool {
+// Retains reports whether the data of t is retained for the name of the claim that pv refers to.
+func (n Node) Retains(t Tenant, pv *v1.PersistentVolume) bool {
 	return n.Standalone && t.Owns() && t.Claim == localpv.ClaimName(pv)
 }
 
@@ -187,7 +194,7 @@ func (n Node) UnbindHint(pv *v1.PersistentVolume) string {
 }
 
 // Outdated returns the error for a PV that is older than its volume's record, or is a copy. t is
-// zero if the volume holds no known claim's data.
+// zero if the volume contains no known claim's data.
 func (n Node) Outdated(pv *v1.PersistentVolume, t Tenant) *StaleError {
 	e := &StaleError{
 		Cause: "comes from an older backup or an export, and its volume has been wiped or used since",
@@ -200,7 +207,8 @@ func (n Node) Outdated(pv *v1.PersistentVolume, t Tenant) *StaleError {
 	return e
 }
 
-// isNewerThan reports whether pv, the record's own PV, is in a state that it had left.
+// isNewerThan reports whether pv, the record's own PV, is in a state that the record has already
+// left.
 func (r Record) isNewerThan(pv *v1.PersistentVolume) bool {
 	switch claim := localpv.ClaimUID(pv); {
 	case r.ClaimUID == "":
@@ -209,13 +217,17 @@ func (r Record) isNewerThan(pv *v1.PersistentVolume) bool {
 		return localpv.Bound(pv) && (r.Phase == PhaseWiping || r.Phase == PhaseWiped)
 	case r.Stamped:
 		return types.UID(pv.Annotations[localpv.AnnLastClaim]) != r.ClaimUID
-	default: // without the permission to stamp; an operator who passes data on leaves this annotation
-		return r.Phase == PhaseUsed && !r.Released && localpv.Unbound(pv) && !metav1.HasAnnotation(pv.ObjectMeta, helpers.AnnBoundByController)
+	default:
+		// RBAC did not permit stamping the PV. An operator who removes the claimRef to pass the data on
+		// leaves AnnBoundByController in place, which an older copy of the PV lacks.
+		claimStillExists := r.Phase == PhaseUsed && !r.Released
+		wasEverBound := metav1.HasAnnotation(pv.ObjectMeta, helpers.AnnBoundByController)
+		return claimStillExists && localpv.Unbound(pv) && !wasEverBound
 	}
 }
 
-// stale decides about a PV that is not to be believed. Nothing about it is recorded, except that
-// another node's volume must not be taken for a new one.
+// stale decides about a PV that contradicts the record of its volume. Nothing about the PV is
+// recorded, except that another node's volume must not be mistaken for a new volume.
 func stale(f Facts, why *StaleError) Step {
 	present := f.Entry.Err == nil && firstIdentity(f).Compare(f.Entry.Identity) == diskprobe.Same
 	switch {
@@ -223,7 +235,7 @@ func stale(f Facts, why *StaleError) Step {
 		return save(f.record().preserving(f.Entry.Identity, preservedForeign))
 	case localpv.Unbound(f.PV) && f.PV.DeletionTimestamp == nil:
 		return withdraw(why.Cause)
-	case !localpv.Bound(f.PV) && f.PV.DeletionTimestamp != nil: // which needs no operator
+	case !localpv.Bound(f.PV) && f.PV.DeletionTimestamp != nil: // The deletion needs no operator.
 		return rest(StateReleased, ReasonStale, "%s; it is being deleted", why.Cause)
 	}
 	step := rest(StateFailed, ReasonStale, "%s", why.Cause)

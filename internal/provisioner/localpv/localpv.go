@@ -90,7 +90,9 @@ func New(node *v1.Node, s *settings.Settings, sc *storagev1.StorageClass, entry 
 	class := s.StorageClassMap[sc.Name]
 	affinity := &v1.NodeSelector{NodeSelectorTerms: append([]v1.NodeSelectorTerm{{
 		MatchExpressions: []v1.NodeSelectorRequirement{{
-			Key: v1.LabelHostname, Operator: v1.NodeSelectorOpIn, Values: []string{node.Labels[v1.LabelHostname]},
+			Key:      v1.LabelHostname,
+			Operator: v1.NodeSelectorOpIn,
+			Values:   []string{node.Labels[v1.LabelHostname]},
 		}},
 	}}, class.Selector...)}
 	pv := &v1.PersistentVolume{
@@ -118,6 +120,7 @@ func New(node *v1.Node, s *settings.Settings, sc *storagev1.StorageClass, entry 
 			pv.Labels[key] = value
 		}
 	}
+
 	maps.Copy(pv.Labels, s.LabelsForPV)
 	if class.FSType != "" {
 		pv.Spec.Local.FSType = &class.FSType
@@ -215,12 +218,16 @@ var uidSuffix = regexp.MustCompile(`^(-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}
 // name. pv must be [OnNode].
 func Owned(pv *v1.PersistentVolume, node *v1.Node) bool {
 	rest, ok := strings.CutPrefix(pv.Annotations[AnnProvisionedBy], ProvisionerName(node, true))
-	return ok && pv.Spec.Local != nil && (rest == "-"+string(node.UID) || uidSuffix.MatchString(rest))
+	if !ok || pv.Spec.Local == nil {
+		return false
+	}
+	return rest == "-"+string(node.UID) || uidSuffix.MatchString(rest)
 }
 
 // Inherited reports whether an [Owned] pv was created for an earlier Node.
 func Inherited(pv *v1.PersistentVolume, node *v1.Node) bool {
-	return !slices.Contains([]string{ProvisionerName(node, false), ProvisionerName(node, true)}, pv.Annotations[AnnProvisionedBy])
+	by := pv.Annotations[AnnProvisionedBy]
+	return by != ProvisionerName(node, false) && by != ProvisionerName(node, true)
 }
 
 // HasPath reports whether pv is a local or hostPath volume.
@@ -260,7 +267,13 @@ func ClaimName(pv *v1.PersistentVolume) string {
 
 // ClaimRef returns the reference that binds a PV to claim.
 func ClaimRef(claim *v1.PersistentVolumeClaim) *v1.ObjectReference {
-	return &v1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID}
+	return &v1.ObjectReference{
+		APIVersion: "v1",
+		Kind:       "PersistentVolumeClaim",
+		Namespace:  claim.Namespace,
+		Name:       claim.Name,
+		UID:        claim.UID,
+	}
 }
 
 // Bound reports whether the volume controller has seen the claim of pv.

@@ -70,13 +70,22 @@ func New(cfg Config) (*Controller, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
+
 	nodes, err := metadata.NewForConfig(api)
 	if err != nil {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
 	work := collector.New(collector.Config{
-		Client: client, Metadata: nodes, Classes: cfg.Classes, ClaimDelay: cfg.ClaimDelay, Interval: cfg.Interval,
-		Resync: cfg.Resync, Workers: cfg.Workers, DryRun: cfg.DryRun, Registerer: registry, Log: cfg.Log,
+		Client:     client,
+		Metadata:   nodes,
+		Classes:    cfg.Classes,
+		ClaimDelay: cfg.ClaimDelay,
+		Interval:   cfg.Interval,
+		Resync:     cfg.Resync,
+		Workers:    cfg.Workers,
+		DryRun:     cfg.DryRun,
+		Registerer: registry,
+		Log:        cfg.Log,
 	}).Run
 	if cfg.Elect && !cfg.DryRun {
 		host, err := os.Hostname()
@@ -84,8 +93,14 @@ func New(cfg Config) (*Controller, error) {
 			return nil, fmt.Errorf("get the hostname for the replica's identity: %w", err)
 		}
 		work = election.New(election.Config{
-			Client: client, Namespace: cfg.LeaseNamespace, Name: cmp.Or(cfg.LeaseName, leaseName(cfg.Classes)),
-			Identity: host + "_" + rand.Text(), Optional: !cfg.MustElect, Work: work, Registerer: registry, Log: cfg.Log,
+			Client:     client,
+			Namespace:  cfg.LeaseNamespace,
+			Name:       cmp.Or(cfg.LeaseName, leaseName(cfg.Classes)),
+			Identity:   host + "_" + rand.Text(),
+			Optional:   !cfg.MustElect,
+			Work:       work,
+			Registerer: registry,
+			Log:        cfg.Log,
 		}).Run
 	}
 	return &Controller{cfg: cfg, metrics: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), work: work}, nil
@@ -94,7 +109,8 @@ func New(cfg Config) (*Controller, error) {
 // leaseName depends on the classes, so that controllers for different ones do not
 // lock each other out.
 func leaseName(classes []string) string {
-	sum := sha256.Sum256([]byte(strings.Join(slices.Sorted(slices.Values(classes)), ",")))
+	sorted := slices.Sorted(slices.Values(classes))
+	sum := sha256.Sum256([]byte(strings.Join(sorted, ",")))
 	return fmt.Sprintf("local-volume-node-cleanup-%x", sum[:4])
 }
 
@@ -115,7 +131,9 @@ func (c *Controller) serve(ctx context.Context) error {
 	}
 	c.cfg.Log.Info("serving metrics", "address", listener.Addr().String())
 	server := &http.Server{Handler: http.HandlerFunc(c.serveHTTP), ReadHeaderTimeout: 10 * time.Second}
-	defer context.AfterFunc(ctx, func() { _ = server.Close() })() // Serve returns the relevant error
+	stopClosing := context.AfterFunc(ctx, func() { _ = server.Close() }) // Serve returns the relevant error.
+	defer stopClosing()
+
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}

@@ -88,7 +88,7 @@ func (v *volume) damage() error {
 
 func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) error {
 	if p.purges.busy(v.dirName) {
-		return errStale // an earlier attempt is still being purged from the same trash entry
+		return errStale // An earlier attempt is still being purged under the same name.
 	}
 	class, err := p.cfg.Client.StorageV1().StorageClasses().Get(ctx, helpers.GetPersistentVolumeClaimClass(v.claim), metav1.GetOptions{})
 	if err != nil {
@@ -97,18 +97,22 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	if err := checkClaim(v.claim, class, p.cfg.SingleNode); err != nil {
 		return err
 	}
+
 	node, err := p.node(ctx)
 	if err != nil {
 		return err
 	}
 	var adopt string
 	if v.dir == nil {
-		if adopt, err = p.allocate(ctx, v, pools); errors.Is(err, errStale) {
+		adopt, err = p.allocate(ctx, v, pools)
+		if errors.Is(err, errStale) {
 			return err
-		} else if err != nil {
+		}
+		if err != nil {
 			return errors.Join(err, p.reschedule(ctx, v.claim))
 		}
 	}
+
 	var detail string
 	pv := newPV(v, class, node)
 	if !p.cfg.SingleNode {
@@ -118,7 +122,8 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	case adopt != "":
 		pv = asAdopted(pv, adopt)
 		detail = "adopted " + adopt
-		if id := p.tenancy.ID; id != "" { // there is no record to recognize a copy by
+		// An adopted directory has no record, so only this annotation exposes a copy of the node.
+		if id := p.tenancy.ID; id != "" {
 			pv.Annotations[localpv.AnnNodeID] = id
 		}
 	case v.dir.Err != nil:
@@ -130,6 +135,7 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	default:
 		detail = "with existing data; " + describeLimit(v.dir)
 	}
+
 	_, err = p.cfg.Client.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
 		return nil // the informer is lagging
@@ -152,12 +158,21 @@ func (p *Provisioner) allocate(ctx context.Context, v *volume, pools []*pool) (a
 	if v.pool.err != nil {
 		return "", v.pool.err
 	}
-	if err := p.recoverVolume(ctx, v, pools); err != nil || v.dir != nil {
+	if err := p.recoverVolume(ctx, v, pools); err != nil {
 		return "", err
 	}
-	if path, err := p.findAdoptable(ctx, v, pools); err != nil || path != "" {
-		return path, err
+	if v.dir != nil {
+		return "", nil
 	}
+
+	path, err := p.findAdoptable(ctx, v, pools)
+	if err != nil {
+		return "", err
+	}
+	if path != "" {
+		return path, nil
+	}
+
 	if err := p.admitPod(ctx, v, pools); err != nil {
 		return "", err
 	}
@@ -170,7 +185,8 @@ func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) erro
 	size := requested(v.claim)
 	errCapacity := checkCapacity(v.pool, pools, size)
 	isImage := v.pool.Quota == dirpool.QuotaImage
-	if errCapacity != nil && (!v.pool.overcommit || isImage) {
+	mayOvercommit := v.pool.overcommit && !isImage
+	if errCapacity != nil && !mayOvercommit {
 		return errCapacity
 	}
 	if isImage {
@@ -178,14 +194,18 @@ func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) erro
 			return err
 		}
 	}
+
 	if err := p.cfg.Pools.Register(v.pool.Pool()); err != nil {
 		return fmt.Errorf("register the pool: %w", err)
 	}
 	record, err := v.pool.Pool().Create(v.dirName, claimKey(v.claim), size, v.pool.Quota)
 	if err != nil {
+		// The failed attempt may have left an incomplete volume, which blocks its name.
 		return errors.Join(err, v.pool.Pool().Purge(ctx, v.dirName))
 	}
-	// Only creating a volume shows whether the filesystem enforces its size.
+
+	// Only creating a volume shows whether the filesystem enforces its size. An enforced size must not
+	// be overcommitted, so the new and empty volume is erased again.
 	if errCapacity != nil && record.Limit != "" {
 		if err := v.pool.Pool().Discard(v.dirName); err != nil {
 			return errors.Join(errCapacity, err)
@@ -230,9 +250,11 @@ func (p *Provisioner) node(ctx context.Context) (*corev1.Node, error) {
 func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.PersistentVolume {
 	// A PV for existing data is retained, because the policy of its previous PV is unknown.
 	policy := corev1.PersistentVolumeReclaimRetain
-	if v.dir != nil && v.dir.Pending && (v.dir.Empty || v.dir.Detached) && class.ReclaimPolicy != nil {
+	isNew := v.dir != nil && v.dir.Pending && (v.dir.Empty || v.dir.Detached)
+	if isNew && class.ReclaimPolicy != nil {
 		policy = *class.ReclaimPolicy
 	}
+
 	hostname := node.Labels[corev1.LabelHostname]
 	return &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{
@@ -250,7 +272,11 @@ func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.
 			MountOptions:                  class.MountOptions,
 			ClaimRef:                      localpv.ClaimRef(v.claim),
 			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
-				MatchExpressions: []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{hostname}}},
+				MatchExpressions: []corev1.NodeSelectorRequirement{{
+					Key:      corev1.LabelHostname,
+					Operator: corev1.NodeSelectorOpIn,
+					Values:   []string{hostname},
+				}},
 			}}}},
 		},
 	}
@@ -268,13 +294,17 @@ func (v *volume) size() int64 {
 // filesystem to grow, so the kubelet is not involved.
 func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) error {
 	size := max(requested(v.claim), v.size())
-	if !Adopted(v.pv) { // which has no limit
-		if err := p.resize(v.pool, pools, v.dirName, size); errors.Is(err, errStale) {
+	// An adopted directory has no limit.
+	if !Adopted(v.pv) {
+		err := p.resize(v.pool, pools, v.dirName, size)
+		if errors.Is(err, errStale) {
 			return err
-		} else if err != nil {
+		}
+		if err != nil {
 			return errors.Join(err, p.setResizeError(ctx, v.claim, err.Error()))
 		}
 	}
+
 	patch := fmt.Appendf(nil, `{"metadata":{"uid":%q},"spec":{"capacity":{"storage":%q}}}`, v.pv.UID, quantity(size))
 	if _, err := p.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, v.name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 		return fmt.Errorf("raise the capacity of the PersistentVolume: %w", err)
@@ -316,7 +346,10 @@ func (p *Provisioner) setResizeError(ctx context.Context, claim *corev1.Persiste
 	}
 	claim = withoutResizeError(claim)
 	claim.Status.Conditions = append(claim.Status.Conditions, corev1.PersistentVolumeClaimCondition{
-		Type: corev1.PersistentVolumeClaimControllerResizeError, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now(), Message: message,
+		Type:               corev1.PersistentVolumeClaimControllerResizeError,
+		Status:             corev1.ConditionTrue,
+		LastTransitionTime: metav1.Now(),
+		Message:            message,
 	})
 	return p.updateStatus(ctx, claim)
 }
@@ -338,32 +371,42 @@ func (p *Provisioner) updateStatus(ctx context.Context, claim *corev1.Persistent
 	return nil
 }
 
-// discard cannot be undone, so it first verifies with the API server that the informer's copy of
-// the PersistentVolume, or its absence, is current.
+// discard moves a volume to the trash or, without a trash period, to the purging directory. That
+// may be irrevocable, so discard first verifies with the API server that the informer's copy of the
+// PersistentVolume, or its absence, is current.
 func (p *Provisioner) discard(ctx context.Context, v *volume, pools []*pool) error {
 	live, err := p.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, v.name, metav1.GetOptions{})
 	if ignoreNotFound(err) != nil {
 		return fmt.Errorf("get the PersistentVolume: %w", err)
 	}
-	// The PV of that name may belong to another directory, of which this one is a copy.
+	// The PersistentVolume of that name may belong to another directory, of which this directory is a
+	// copy.
 	exists := err == nil && live.Spec.Local != nil && live.Spec.Local.Path == v.hostPath()
-	if exists != (v.pv != nil) || exists && live.ResourceVersion != v.pv.ResourceVersion {
+	if exists != (v.pv != nil) {
 		return errStale
 	}
-	if err := p.checkUnused(ctx, v.hostPath(), pools, func(pv *corev1.PersistentVolume) bool { return pv.Name == v.name }); err != nil {
+	if exists && live.ResourceVersion != v.pv.ResourceVersion {
+		return errStale
+	}
+
+	isOwnPV := func(pv *corev1.PersistentVolume) bool { return pv.Name == v.name }
+	if err := p.checkUnused(ctx, v.hostPath(), pools, isOwnPV); err != nil {
 		return err
 	}
 	if period := p.trashPeriod(v); period > 0 {
-		// Without the space to record the deletion, there is none for a trash either.
-		if err := v.pool.Pool().Delete(v.dirName, v.dirName, period); !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
+		err := v.pool.Pool().Delete(v.dirName, v.dirName, period)
+		// If the disk is too full to record the deletion, the volume is purged at once to free space.
+		isDiskFull := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+		if !isDiskFull {
 			return p.thenSync(err)
 		}
 	}
+
 	if err := v.pool.Pool().Discard(v.dirName); err != nil {
 		return err
 	}
 	p.cfg.Log.Info("deleting a directory volume", "volume", v.name, "object", v.dir.Claim)
-	v.trashed = true
+	v.purging = true
 	p.changed.Notify()
 	return nil
 }

@@ -17,7 +17,8 @@ import (
 // publish reports the available bytes of each class to the scheduler: on every change, and once per
 // period to restore deleted objects.
 func (p *Provisioner) publish(ctx context.Context, left map[string]int64) error {
-	if p.cfg.SingleNode || maps.Equal(left, p.published) && time.Since(p.publishedAt) < period {
+	isCurrent := maps.Equal(left, p.published) && time.Since(p.publishedAt) < period
+	if p.cfg.SingleNode || isCurrent {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
@@ -57,6 +58,7 @@ func (p *Provisioner) writeCapacities(ctx context.Context, left map[string]int64
 	if err != nil {
 		return err
 	}
+
 	missing := map[string]*storagev1.CSIStorageCapacity{}
 	for class, bytes := range left {
 		c := p.newCapacity(node, class, bytes)
@@ -74,6 +76,7 @@ func (p *Provisioner) writeCapacities(ctx context.Context, left map[string]int64
 		}
 		delete(missing, have.Name)
 	}
+
 	for _, want := range missing {
 		_, err := client.Create(ctx, want, metav1.CreateOptions{})
 		errs = append(errs, err)
@@ -90,6 +93,7 @@ func (p *Provisioner) newCapacity(node *corev1.Node, class string, bytes int64) 
 		owner.Name = p.cfg.PodName
 		owner.UID = types.UID(p.cfg.PodUID)
 	}
+
 	return &storagev1.CSIStorageCapacity{
 		ObjectMeta: metav1.ObjectMeta{
 			Name:            "directory-" + digest(string(owner.UID)+"/"+hostname+"/"+class),

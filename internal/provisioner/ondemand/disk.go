@@ -27,23 +27,28 @@ type readResult struct {
 }
 
 func (r *reader) read(ctx context.Context, pool dirpool.Pool) (dirpool.Contents, error) {
-	if last, ok := r.hung[pool]; !ok || len(last) > 0 {
-		delete(r.hung, pool)
-		done := make(chan readResult, 1)
-		go func() { // a system call cannot be cancelled: this may outlive Run
-			contents, err := r.readOwn(pool)
-			done <- readResult{contents, err}
-		}()
-		select {
-		case got := <-done:
-			return got.contents, got.err
-		case <-ctx.Done():
-			return dirpool.Contents{}, ctx.Err()
-		case <-time.After(r.timeout):
-			r.hung[pool] = done
-		}
+	errHung := fmt.Errorf("the filesystem of %s did not respond within %v", pool, r.timeout)
+	if last, ok := r.hung[pool]; ok && len(last) == 0 {
+		return dirpool.Contents{}, errHung // The last read has not returned yet.
 	}
-	return dirpool.Contents{}, fmt.Errorf("the filesystem of %s did not respond within %v", pool, r.timeout)
+	delete(r.hung, pool)
+
+	// A system call cannot be cancelled, so this goroutine may outlive Run.
+	done := make(chan readResult, 1)
+	go func() {
+		contents, err := r.readOwn(pool)
+		done <- readResult{contents, err}
+	}()
+
+	select {
+	case got := <-done:
+		return got.contents, got.err
+	case <-ctx.Done():
+		return dirpool.Contents{}, ctx.Err()
+	case <-time.After(r.timeout):
+		r.hung[pool] = done
+		return dirpool.Contents{}, errHung
+	}
 }
 
 // readOwn returns no volumes of a pool that is held, so that no step can touch them.
@@ -61,14 +66,14 @@ func (r *reader) readOwn(pool dirpool.Pool) (dirpool.Contents, error) {
 	return contents, err
 }
 
-// parallelPurges is the number of volumes that are deleted concurrently, so that a large one does
+// parallelPurges is the number of volumes that are purged concurrently, so that a large volume does
 // not block the rest and the disk is not saturated.
 const parallelPurges = 4
 
-// A purger empties the trash in the background. It is safe for concurrent use.
+// A purger erases volumes for good, in the background. It is safe for concurrent use.
 type purger struct {
 	attempted notify.Signal // notified after each attempt
-	slots     chan struct{} // holds a token for each running attempt
+	slots     chan struct{} // contains a token for each running attempt
 	running   sync.WaitGroup
 
 	mu   sync.Mutex
@@ -94,7 +99,7 @@ func (p *purger) ensure(ctx context.Context, pool dirpool.Pool, name string) err
 	return err
 }
 
-// busy reports whether a purge of the volume may still touch the trash.
+// busy reports whether a purge of the volume may still touch the purging directory.
 func (p *purger) busy(name string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -120,7 +125,8 @@ func (p *purger) attempt(ctx context.Context, pool dirpool.Pool, name string) (d
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.last[name] = err; err == nil {
+	p.last[name] = err
+	if err == nil {
 		delete(p.last, name)
 	}
 	p.attempted.Notify()

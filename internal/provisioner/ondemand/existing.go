@@ -25,26 +25,32 @@ func (p *Provisioner) findAdoptable(ctx context.Context, v *volume, pools []*poo
 		return "", nil
 	}
 	entries, err := os.ReadDir(v.pool.AdoptFrom)
-	if err != nil { // an empty volume would hide the data of a disk that is mounted late
+	// Creating an empty volume instead would hide the data of a disk that is mounted late.
+	if err != nil {
 		return "", fmt.Errorf("adoptFrom of class %s: %w", v.pool.class, err)
 	}
+
 	var found []string
 	want := v.claim.Namespace + "_" + v.claim.Name
 	for _, e := range entries {
 		volume, rest, _ := strings.Cut(e.Name(), "_")
-		if e.IsDir() && (e.Name() == want || rest == want && strings.HasPrefix(volume, dirpool.Prefix)) {
+		isLocalPathName := rest == want && strings.HasPrefix(volume, dirpool.Prefix)
+		if e.IsDir() && (e.Name() == want || isLocalPathName) {
 			found = append(found, filepath.Join(v.pool.AdoptFrom, e.Name()))
 		}
 	}
+
 	if len(found) == 0 {
 		return "", nil
 	}
 	if len(found) > 1 {
 		return "", fmt.Errorf("several directories could be adopted: rename all but one of %q", found)
 	}
+
 	err = p.checkUnused(ctx, found[0], pools, func(pv *corev1.PersistentVolume) bool {
-		// An earlier claim of this name may have adopted it.
-		return pv.Name == v.name || Adopted(pv) && pv.Status.Phase == corev1.VolumeReleased
+		// An earlier claim of this name may have adopted the directory.
+		isReleasedAdoption := Adopted(pv) && pv.Status.Phase == corev1.VolumeReleased
+		return pv.Name == v.name || isReleasedAdoption
 	})
 	if err != nil {
 		return "", fmt.Errorf("adopt %s: %w", found[0], err)

@@ -106,7 +106,7 @@ func TestRecovery(t *testing.T) {
 					writeMarker(t, class.HostPath(name), name)
 				}
 				if tc.kept {
-					must(t, class.Pool().Keep())
+					must(t, class.Pool().MarkKept())
 				}
 				claim := assignedClaim("data", "2Mi")
 				claim.Annotations[lifecycle.AnnRecover] = tc.annotation

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -45,6 +46,7 @@ func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*p
 			return fmt.Errorf("%w: it contains the directory of class %s", errInUse, other.class)
 		}
 	}
+
 	node, err := p.node(ctx)
 	if err != nil {
 		return err
@@ -79,7 +81,7 @@ func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*p
 	}
 
 	// The informer has only this provisioner's volumes.
-	others, err := pvscan.Filter{Keep: isCandidate}.List(ctx, p.cfg.Client)
+	others, err := pvscan.Filter{Match: isCandidate}.List(ctx, p.cfg.Client)
 	if err != nil {
 		return err
 	}
@@ -115,7 +117,8 @@ func translate(path string, pools []*pool) (string, bool) {
 // rejectOverlaps sets the error of pools that overlap through links or mounts, which the validation
 // of their paths cannot detect.
 func (p *Provisioner) rejectOverlaps(ctx context.Context, pools []*pool) {
-	if find(pools, func(other *pool) bool { return !other.SharesPool(pools[0].Class) }) == nil {
+	isSeparate := func(other *pool) bool { return !other.SharesPool(pools[0].Class) }
+	if !slices.ContainsFunc(pools, isSeparate) {
 		return
 	}
 	located := map[*pool]diskprobe.Entry{}
@@ -124,9 +127,13 @@ func (p *Provisioner) rejectOverlaps(ctx context.Context, pools []*pool) {
 			located[pool] = p.inventory.Locate(ctx, string(pool.Pool()), false)
 		}
 	}
+
 	for _, a := range pools {
 		for _, b := range pools {
-			if a.err == nil && !a.SharesPool(b.Class) && (located[a].Contains(located[b]) || located[b].Contains(located[a])) {
+			if a.err != nil || a.SharesPool(b.Class) {
+				continue
+			}
+			if located[a].Contains(located[b]) || located[b].Contains(located[a]) {
 				a.err = fmt.Errorf("%s and %s of class %s overlap through a link or mount: use the same hostDir, or separate directories", a.HostDir, b.HostDir, b.class)
 			}
 		}

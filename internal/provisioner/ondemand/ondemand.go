@@ -7,7 +7,7 @@
 // therefore resumes after a crash at any point, and detects a directory without a PersistentVolume
 // as well as the reverse.
 //
-// Run's goroutine performs the syncs; the trash is emptied in the background.
+// Run's goroutine performs the syncs; volumes are purged in the background.
 package ondemand
 
 import (
@@ -49,7 +49,7 @@ const (
 type Config struct {
 	Client   kubernetes.Interface
 	NodeName string
-	// Namespace holds the CSIStorageCapacity objects. It is unused with SingleNode.
+	// Namespace contains the CSIStorageCapacity objects. It is unused with SingleNode.
 	Namespace string
 	// SingleNode indicates that the cluster has no other node. No capacity is published, a claim
 	// that does not fit waits instead of being rescheduled, and all access modes and binding modes
@@ -62,7 +62,8 @@ type Config struct {
 	PodsDir string
 	// Pools identifies this node to its pools. Its ID defaults to NodeName.
 	Pools dirpool.Node
-	// NoErase leaves released volumes and the trash as they are, even if space runs out.
+	// NoErase leaves released volumes, the trash and unfinished purges as they are, even if space runs
+	// out.
 	NoErase bool
 	// EvictionThreshold returns the free bytes below which a filesystem of that size is under
 	// pressure. Default: the kubelet's.
@@ -114,13 +115,16 @@ func New(cfg Config) (*Provisioner, error) {
 	tenancy := lifecycle.Node{Standalone: cfg.SingleNode, ID: cfg.Pools.ID, New: cfg.Pools.New}
 	cfg.Pools.ID = cmp.Or(cfg.Pools.ID, cfg.NodeName)
 	p := &Provisioner{
-		cfg: cfg, changed: changed, requests: make(chan request), metrics: newMetrics(cfg.Registerer),
+		cfg:        cfg,
+		changed:    changed,
+		requests:   make(chan request),
+		metrics:    newMetrics(cfg.Registerer),
 		tenancy:    tenancy,
 		blockers:   map[string]string{},
 		trashClock: trashClock{log: cfg.Log},
 		meter:      meter{measured: changed},
 		inventory:  diskprobe.NewWithConfig(diskprobe.Config{PodsDir: cfg.PodsDir}),
-		placement:  placement{reservations: map[string]hold{}, ceilings: map[string]hold{}},
+		placement:  placement{reservations: map[string]allowance{}, ceilings: map[string]allowance{}},
 		purges:     purger{attempted: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
 		disk:       reader{node: cfg.Pools, log: cfg.Log, timeout: diskTimeout, hung: map[dirpool.Pool]chan readResult{}},
 		unready:    errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
@@ -185,7 +189,7 @@ func (p *Provisioner) Refresh(ctx context.Context) error {
 	return p.execute(ctx, func(context.Context) error { return nil })
 }
 
-// execute has Run call do. When it returns, Entries reflects the result.
+// execute calls do on Run's goroutine. When execute returns, Entries reflects the result.
 func (p *Provisioner) execute(ctx context.Context, do func(context.Context) error) error {
 	r := request{do, make(chan error, 1)}
 	select {
@@ -211,12 +215,14 @@ func (p *Provisioner) Run(ctx context.Context) error {
 			return nil
 		}
 	}
+
 	var informers sync.WaitGroup
 	defer informers.Wait()
 	defer p.purges.running.Wait()
 	defer p.meter.running.Wait()
 	defer p.trashClock.stop()
 	defer p.withdraw(context.WithoutCancel(ctx))
+
 	var synced []cache.InformerSynced
 	for _, informer := range []cache.SharedIndexInformer{p.pvs, p.claims, p.storageClasses} {
 		if informer != nil {
@@ -224,6 +230,7 @@ func (p *Provisioner) Run(ctx context.Context) error {
 			synced = append(synced, informer.HasSynced)
 		}
 	}
+
 	if !cache.WaitForCacheSync(ctx.Done(), synced...) {
 		return nil
 	}
@@ -280,17 +287,20 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 	for _, v := range volumes {
 		s := decide(v)
 		if p.cfg.NoErase && s.erases() {
-			s = keep
+			s = noAction
 		}
 		err := p.apply(ctx, s, v, pools)
-		ok = ok && err == nil
+		if err != nil {
+			ok = false
+		}
 		switch {
 		case ctx.Err() != nil:
 			return false
 		case errors.Is(err, errStale) || apierrors.IsConflict(err):
 			err = nil // not a failure: the next sync has the current state
 		case err != nil:
-			if reported[v.name] = err.Error(); reported[v.name] != p.reported[v.name] {
+			reported[v.name] = err.Error()
+			if reported[v.name] != p.reported[v.name] {
 				p.reportFailure(s, v, err)
 			}
 		}
@@ -301,11 +311,11 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 		}
 		entries = append(entries, status)
 	}
+
 	entries = append(entries, p.explainUnserved(reported)...)
 	p.reported = reported
-	// by class, and by class or alias
-	left := map[string]int64{}
-	publishable := map[string]int64{}
+	left := map[string]int64{}        // bytes by class
+	publishable := map[string]int64{} // bytes by class or alias
 	for _, pool := range pools {
 		left[pool.class] = available(pool, pools)
 		for _, name := range append([]string{pool.class}, pool.Aliases...) {
@@ -313,6 +323,7 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 		}
 		entries = append(entries, pool.status(left[pool.class], p.tenancy))
 	}
+
 	p.metrics.observe(pools, left)
 	err := p.publish(ctx, publishable)
 	if err != nil && ctx.Err() == nil {
@@ -320,6 +331,7 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.entries = entries
 	p.orphans = orphans(volumes)
 	p.unready = err
@@ -331,6 +343,7 @@ func (p *Provisioner) wipe(ctx context.Context, path string) error {
 	for _, v := range volumes {
 		switch {
 		case v.dir == nil || v.hostPath() != path:
+			continue
 		case v.deleted:
 			return p.expire(v)
 		case v.pv != nil || v.claim != nil:

@@ -261,7 +261,8 @@ func testCrash(f *fixture) {
 	for _, name := range []string{volumeName(halfMade), volumeName(unpublished), "pvc-whose-claim-is-gone"} {
 		f.must(pool.Create(name, "default/data", mebibyte, dirpool.QuotaNever))
 	}
-	f.must(nil, errors.Join(pool.Discard(dirName(halfDeleted)), pool.Discard(volumeName(halfMade))))
+	f.must(nil, pool.Discard(dirName(halfDeleted)))
+	f.must(nil, pool.Discard(volumeName(halfMade)))
 	a.start()
 	f.awaitNoPV(halfDeleted)
 	for _, claim := range []*corev1.PersistentVolumeClaim{halfMade, unpublished} {
@@ -553,11 +554,11 @@ func (a *agent) awaitState(file string, want lifecycle.State) {
 	})
 }
 
-// awaitVolumes waits until the pool has want volumes and an empty trash.
+// awaitVolumes waits until the pool has want volumes and nothing left to purge.
 func (a *agent) awaitVolumes(want int) {
 	a.f.t.Helper()
 	a.f.Eventually(fmt.Sprintf("the pool has %d volumes", want), func(context.Context) (bool, error) {
 		got, err := a.class.Pool().Read()
-		return err == nil && len(got.Volumes) == want && len(got.Trash) == 0, errors.Join(err, fmt.Errorf("got %+v", got))
+		return err == nil && len(got.Volumes) == want && len(got.Purging) == 0, errors.Join(err, fmt.Errorf("got %+v", got))
 	})
 }

@@ -22,33 +22,36 @@ import (
 //
 // Its state only bridges the scheduler's next attempt, and may be lost in a restart.
 type placement struct {
-	// reservations hold capacity for the remaining claims of admitted pods, by volume name.
-	reservations map[string]hold
+	// reservations set capacity aside for the remaining claims of admitted pods, by volume name.
+	reservations map[string]allowance
 	// ceilings lower the published capacity after a pod was rejected, by class. Otherwise the
 	// scheduler could choose this node again and again.
-	ceilings map[string]hold
+	ceilings map[string]allowance
 	warned   bool // about the missing permission to list pods
 }
 
-type hold struct {
+// An allowance is a number of bytes in a class that applies for a limited time.
+type allowance struct {
 	class   string
 	bytes   int64
 	expires time.Time
 }
 
-func newHold(class string, bytes int64) hold { return hold{class, bytes, time.Now().Add(period)} }
+func newAllowance(class string, bytes int64) allowance {
+	return allowance{class: class, bytes: bytes, expires: time.Now().Add(period)}
+}
 
-func dropExpired(holds map[string]hold) {
-	maps.DeleteFunc(holds, func(_ string, h hold) bool { return !time.Now().Before(h.expires) })
+func dropExpired(allowances map[string]allowance) {
+	maps.DeleteFunc(allowances, func(_ string, a allowance) bool { return !time.Now().Before(a.expires) })
 }
 
 // reservedIn returns the reserved bytes of a class by volume name.
 func (pl *placement) reservedIn(class string) map[string]int64 {
 	dropExpired(pl.reservations)
 	reserved := map[string]int64{}
-	for name, h := range pl.reservations {
-		if h.class == class {
-			reserved[name] = h.bytes
+	for name, a := range pl.reservations {
+		if a.class == class {
+			reserved[name] = a.bytes
 		}
 	}
 	return reserved
@@ -73,6 +76,7 @@ func (p *Provisioner) admitPod(ctx context.Context, v *volume, pools []*pool) er
 		delete(v.pool.reserved, v.name)
 		delete(p.placement.reservations, v.name)
 	}()
+
 	if _, ok := v.pool.reserved[v.name]; ok {
 		return nil
 	}
@@ -87,6 +91,7 @@ func (p *Provisioner) admitPod(ctx context.Context, v *volume, pools []*pool) er
 	if err != nil {
 		return fmt.Errorf("list pending pods: %w", err)
 	}
+
 	var rejected error
 	for i := range pods.Items {
 		names := claimNames(&pods.Items[i])
@@ -141,7 +146,9 @@ func (p *Provisioner) unallocatedClaims(ctx context.Context, first *corev1.Persi
 			claim := &list.Items[i]
 			node := claim.Annotations[helpers.AnnSelectedNode]
 			pool := poolFor(pools, claim)
-			if waiting(claim) && (node == "" || node == p.cfg.NodeName) && pool != nil && pool.Volumes[dirName(claim)] == nil {
+			mayUseThisNode := node == "" || node == p.cfg.NodeName
+			lacksDirectory := pool != nil && pool.Volumes[dirName(claim)] == nil
+			if waiting(claim) && mayUseThisNode && lacksDirectory {
 				claims = append(claims, claim)
 			}
 		}
@@ -165,13 +172,15 @@ func (pl *placement) reserve(claims []*corev1.PersistentVolumeClaim, pools []*po
 			}
 			largest := slices.MaxFunc(claims, func(a, b *corev1.PersistentVolumeClaim) int { return cmp.Compare(requested(a), requested(b)) })
 			class := poolFor(pools, largest).class
-			pl.ceilings[class] = newHold(class, requested(largest)-mebibyte)
+			pl.ceilings[class] = newAllowance(class, requested(largest)-mebibyte)
 			return err
 		}
-		pool.reserved[name], added[name] = requested(claim), pool
+		pool.reserved[name] = requested(claim)
+		added[name] = pool
 	}
+
 	for name, pool := range added {
-		pl.reservations[name] = newHold(pool.class, pool.reserved[name])
+		pl.reservations[name] = newAllowance(pool.class, pool.reserved[name])
 	}
 	return nil
 }

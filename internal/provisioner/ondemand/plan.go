@@ -24,17 +24,17 @@ type volume struct {
 	dirName string // of the directory in the pool
 	pool    *pool
 	dir     *dirpool.Volume
-	trashed bool
+	purging bool // the directory is being erased for good
 	pv      *corev1.PersistentVolume
 	claim   *corev1.PersistentVolumeClaim
 
-	// deleted indicates that dir can be undeleted, and is not in the pool.
+	// deleted indicates that dir is in the trash, from which it can be undeleted.
 	deleted bool
 	// stale is set if pv contradicts the record of dir.
 	stale *lifecycle.StaleError
 	// moved indicates that the path of pv is where dir was before its pool was moved.
 	moved bool
-	// successor names the volume that holds newer data for the claim of pv, whose directory is gone.
+	// successor names the volume that has newer data for the claim of pv, whose directory is gone.
 	successor string
 }
 
@@ -64,13 +64,14 @@ func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.Persis
 	distribute(pools, pvs, claims)
 	byDir := map[string]*volume{} // by directory name
 	for _, p := range pools {
-		for _, name := range p.Trash {
-			byDir[name] = &volume{name: dirpool.VolumeName(name), dirName: name, pool: p, trashed: true}
+		for _, name := range p.Purging {
+			byDir[name] = &volume{name: dirpool.VolumeName(name), dirName: name, pool: p, purging: true}
 		}
 		for name, dir := range p.Volumes {
 			byDir[name] = &volume{name: dirpool.VolumeName(name), dirName: name, pool: p, dir: dir}
 		}
 	}
+
 	byPV := map[string]*volume{} // by name
 	for _, pv := range pvs {
 		v := volumeOf(pv, pools)
@@ -80,6 +81,7 @@ func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.Persis
 			v.pool.withPV = append(v.pool.withPV, v)
 		}
 	}
+
 	for _, claim := range claims {
 		name := volumeName(claim)
 		existing := cmp.Or(byPV[name], byDir[dirName(claim)], byDir[name])
@@ -96,7 +98,9 @@ func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.Persis
 			byDir[dirName(claim)] = &volume{name: name, dirName: dirName(claim), claim: claim, pool: poolFor(pools, claim)}
 		}
 	}
-	volumes := slices.AppendSeq(slices.Collect(maps.Values(byPV)), maps.Values(byDir))
+
+	volumes := slices.Collect(maps.Values(byPV))
+	volumes = slices.AppendSeq(volumes, maps.Values(byDir))
 	for _, p := range pools {
 		for name, dir := range p.Deleted {
 			volumes = append(volumes, &volume{name: dirpool.VolumeName(name), dirName: name, pool: p, dir: dir, deleted: true})
@@ -121,12 +125,13 @@ func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
 		if v.pool == nil || p.Volumes[v.dirName] != nil {
 			v.pool = p
 			v.dir = p.Volumes[v.dirName]
-			v.trashed = slices.Contains(p.Trash, v.dirName)
+			v.purging = slices.Contains(p.Purging, v.dirName)
 		}
 		if p.err == nil && !p.Initialized {
 			p.err = fmt.Errorf("%s has none of its volumes: mount its disk, or, if that is lost, delete their claims and PersistentVolumes", p.HostDir)
 		}
 	}
+
 	if v.pool == nil && dirpool.VolumeAt(path) == pv.Name && !Adopted(pv) {
 		if p := find(pools, func(p *pool) bool { return p.err == nil && p.Volumes[v.dirName] != nil }); p != nil {
 			v.pool = p
@@ -145,23 +150,23 @@ func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
 //	                                ▼                             removeFinalizer
 //	                              purge ─► deletePV ─► removeFinalizer
 //
-// With a trashPeriod, discard leaves the directory as a deleted volume, which is purged once it has
+// With a trashPeriod, discard moves the directory to the trash, and it is purged once it has
 // expired.
 //
 // The values are those of the step label of holdfast_directory_failures_total.
 type step string
 
 const (
-	keep            step = "keep"
+	noAction        step = "keep"
 	provision       step = "provision" // create the directory and the PersistentVolume, as needed
 	confirm         step = "confirm"   // record on disk what has become of the PersistentVolume
 	attach          step = "attach"    // mount the image file
 	relocate        step = "relocate"  // replace the PersistentVolume by one with the directory's new path
 	withhold        step = "hold"      // the PersistentVolume is stale
-	expire          step = "expire"    // move a deleted volume to the trash
+	expire          step = "expire"    // move a volume from the trash to the purging directory
 	expand          step = "expand"
-	discard         step = "discard" // move the directory to the trash
-	purge           step = "purge"   // delete it from the trash
+	discard         step = "discard" // move the directory to the trash or the purging directory
+	purge           step = "purge"   // erase the directory for good
 	deletePV        step = "deletePV"
 	removeFinalizer step = "letGo"
 	report          step = "report" // the PersistentVolume has no usable directory
@@ -175,18 +180,18 @@ func (s step) erases() bool { return s == discard || s == expire || s == purge }
 // does not.
 func decide(v *volume) step {
 	switch {
-	case v.trashed:
+	case v.purging:
 		return purge
 	case v.deleted && expired(v.dir):
 		return expire
 	case v.deleted:
-		return keep
+		return noAction
 	case v.pv == nil:
 		return withoutPV(v)
 	case Adopted(v.pv) && v.claim != nil && needsExpansion(v.claim):
 		return expand
 	case Adopted(v.pv):
-		return keep
+		return noAction
 	default:
 		return withPV(v)
 	}
@@ -198,10 +203,12 @@ func withoutPV(v *volume) step {
 		return relocate
 	case v.claim != nil:
 		return provision
-	case v.dir.Pending && v.dir.Empty, tenant(v.dirName, v.dir.Record).Abandoned():
+	case v.dir.Pending && v.dir.Empty:
+		return discard // The claim was deleted before it got its PersistentVolume.
+	case tenant(v.dirName, v.dir.Record).Abandoned():
 		return discard
 	default:
-		return keep
+		return noAction
 	}
 }
 
@@ -232,15 +239,16 @@ func withPV(v *volume) step {
 	case v.dir.UnsafeIO:
 		return attach
 	default:
-		return keep
+		return noAction
 	}
 }
 
 // reclaimable reports whether the data of pv is to be deleted. The phase lags behind when an
 // administrator has just removed the claim reference to rescue the volume.
 func reclaimable(pv *corev1.PersistentVolume) bool {
-	return pv.Status.Phase == corev1.VolumeReleased && pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID != "" &&
-		pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
+	hasClaimRef := pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID != ""
+	isReleased := pv.Status.Phase == corev1.VolumeReleased && hasClaimRef
+	return isReleased && pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
 }
 
 // retained reports whether pv is released, and can be deleted without loss of its data. pv may be nil.

@@ -53,7 +53,11 @@ func (p *Provisioner) readPools(ctx context.Context) []*pool {
 		next := &pool{Class: classes[name], class: name, overcommit: p.cfg.SingleNode && classes[name].Capacity == nil}
 		next.reserved = p.placement.reservedIn(name)
 		if first := find(pools, func(other *pool) bool { return other.SharesPool(next.Class) }); first != nil {
-			next.Contents = dirpool.Contents{Initialized: first.Initialized, Filesystem: first.Filesystem, Volumes: map[string]*dirpool.Volume{}}
+			next.Contents = dirpool.Contents{
+				Initialized: first.Initialized,
+				Filesystem:  first.Filesystem,
+				Volumes:     map[string]*dirpool.Volume{},
+			}
 			next.err = first.err
 		} else {
 			next.Contents, next.err = p.disk.read(ctx, next.Pool())
@@ -74,9 +78,12 @@ func distribute(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.
 	for _, pv := range pvs {
 		classOf[pv.Name] = pv.Spec.StorageClassName
 	}
+
 	for _, from := range pools {
 		for name, dir := range from.Volumes {
-			if to := find(pools, func(p *pool) bool { return p.serves(classOf[dirpool.VolumeName(name)]) }); to != nil && to != from && to.SharesPool(from.Class) {
+			class := classOf[dirpool.VolumeName(name)]
+			to := find(pools, func(p *pool) bool { return p.serves(class) })
+			if to != nil && to != from && to.SharesPool(from.Class) {
 				to.Volumes[name] = dir
 				delete(from.Volumes, name)
 			}
@@ -98,6 +105,7 @@ func available(p *pool, pools []*pool) int64 {
 		unallocated = bytesOf(p.Capacity)
 		free = math.MaxInt64
 	}
+
 	for _, other := range sameFilesystem(p, pools) {
 		for _, v := range other.Deleted {
 			if p.Capacity == nil {
@@ -105,6 +113,7 @@ func available(p *pool, pools []*pool) int64 {
 			}
 		}
 	}
+
 	for _, other := range sameFilesystem(p, pools) {
 		for _, bytes := range other.reserved {
 			unallocated = max(0, unallocated-bytes)

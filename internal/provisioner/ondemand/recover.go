@@ -11,19 +11,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
-// recoverVolume gives a new claim the directory of an earlier one, if it is entitled to one, and
-// then sets v.dir.
+// recoverVolume gives a new claim the directory of an earlier claim, if the new claim is entitled
+// to a directory, and then sets v.dir.
 func (p *Provisioner) recoverVolume(ctx context.Context, v *volume, pools []*pool) error {
 	old, err := findRecoverable(p.tenancy, v, pools)
 	if err != nil || old == nil {
 		return err
 	}
-	// A static pod outlives the store with its mounts, and is the user that the data is kept for.
+	// A static pod and its mounts outlive the store. On a single node such a pod is the intended user
+	// of the retained data, so a mount is no obstacle.
 	check := p.checkUnused
 	if p.cfg.SingleNode && old.dir.Claim == claimKey(v.claim) {
 		check = p.checkUnshared
 	}
-	if err := check(ctx, old.hostPath(), pools, func(*corev1.PersistentVolume) bool { return false }); err != nil {
+
+	exemptNone := func(*corev1.PersistentVolume) bool { return false }
+	if err := check(ctx, old.hostPath(), pools, exemptNone); err != nil {
 		return fmt.Errorf("recover volume %s: %w", old.name, err)
 	}
 	if size := requested(v.claim); size > old.dir.Bytes {
@@ -31,6 +34,7 @@ func (p *Provisioner) recoverVolume(ctx context.Context, v *volume, pools []*poo
 			return err
 		}
 	}
+
 	r := reassigned(old.dir.Record, claimKey(v.claim))
 	r.ClaimUID = v.claim.UID
 	if err := old.pool.Pool().Transfer(old.dirName, v.dirName, r); err != nil {
@@ -38,15 +42,23 @@ func (p *Provisioner) recoverVolume(ctx context.Context, v *volume, pools []*poo
 	}
 	delete(old.pool.Volumes, old.dirName)
 	old.dir.Record = r
-	v.dir, v.pool.Volumes[v.dirName] = old.dir, old.dir
+	v.dir = old.dir
+	v.pool.Volumes[v.dirName] = old.dir
 	return nil
 }
 
-// reassigned returns the record of data that is now kept for the claim NAMESPACE/NAME.
+// reassigned returns the record of data that is now retained for the claim NAMESPACE/NAME.
 func reassigned(r dirpool.Record, claim string) dirpool.Record {
 	return dirpool.Record{
-		Version: r.Version, Bytes: r.Bytes, Limit: r.Limit, Project: r.Project, Deleted: r.Deleted, Expires: r.Expires,
-		Claim: claim, ClaimUID: r.ClaimUID, Exported: r.Exported,
+		Version:  r.Version,
+		Bytes:    r.Bytes,
+		Limit:    r.Limit,
+		Project:  r.Project,
+		Deleted:  r.Deleted,
+		Expires:  r.Expires,
+		Claim:    claim,
+		ClaimUID: r.ClaimUID,
+		Exported: r.Exported,
 	}
 }
 
@@ -62,6 +74,7 @@ func findRecoverable(node lifecycle.Node, v *volume, pools []*pool) (*volume, er
 	for _, old := range found {
 		names = append(names, old.name)
 	}
+
 	slices.Sort(names)
 	choose := fmt.Sprintf("set the claim's annotation %s to one of %q, or to %q for an empty volume", lifecycle.AnnRecover, names, lifecycle.RecoverNone)
 	switch {
@@ -76,6 +89,7 @@ func findRecoverable(node lifecycle.Node, v *volume, pools []*pool) (*volume, er
 	case len(found) > 1:
 		return nil, fmt.Errorf("there are several volumes of earlier claims with this name: %s", choose)
 	}
+
 	switch old := found[0]; {
 	case old.pv != nil:
 		return nil, fmt.Errorf("its data is held by the stale PersistentVolume %s: %s", old.name, node.UnbindHint(old.pv))
@@ -96,7 +110,8 @@ func candidates(node lifecycle.Node, claim *corev1.PersistentVolumeClaim, pools 
 		for name, dir := range p.Volumes {
 			t := tenant(name, dir.Record)
 			t.Released = dir.Released
-			if !node.Entitles(claim, t) || dir.Pending && dir.Empty { // an abandoned attempt is about to be discarded
+			isAboutToBeDiscarded := dir.Pending && dir.Empty
+			if !node.Entitles(claim, t) || isAboutToBeDiscarded {
 				continue
 			}
 			switch i := slices.IndexFunc(p.withPV, func(v *volume) bool { return v.dirName == name }); {
@@ -127,7 +142,7 @@ func retainer(node lifecycle.Node, claim *corev1.PersistentVolumeClaim, pools []
 // pv's claim, or "".
 func successor(node lifecycle.Node, pv *corev1.PersistentVolume, volumes []*volume) string {
 	for _, v := range volumes {
-		if v.orphaned() && node.Keeps(tenant(v.dirName, v.dir.Record), pv) {
+		if v.orphaned() && node.Retains(tenant(v.dirName, v.dir.Record), pv) {
 			return v.name
 		}
 	}

@@ -28,25 +28,33 @@ func (p *Provisioner) relocate(ctx context.Context, v *volume) error {
 	pvs := p.cfg.Client.CoreV1().PersistentVolumes()
 	if v.pv == nil {
 		var pv corev1.PersistentVolume
-		if err := json.Unmarshal(v.dir.Replacement, &pv); err != nil || pv.Spec.Local == nil {
-			return errors.Join(errors.New("the replacement in the volume's record is not a local PersistentVolume"), err)
+		if err := json.Unmarshal(v.dir.Replacement, &pv); err != nil {
+			return fmt.Errorf("the replacement in the volume's record is not a local PersistentVolume: %w", err)
+		}
+		if pv.Spec.Local == nil {
+			return errors.New("the replacement in the volume's record is not a local PersistentVolume")
 		}
 		pv.Spec.Local.Path = v.hostPath()
-		if _, err := pvs.Create(ctx, &pv, metav1.CreateOptions{}); apierrors.IsAlreadyExists(err) {
+		_, err := pvs.Create(ctx, &pv, metav1.CreateOptions{})
+		if apierrors.IsAlreadyExists(err) {
 			return errStale
-		} else if err != nil {
+		}
+		if err != nil {
 			return fmt.Errorf("create the PersistentVolume: %w", err)
 		}
 		p.cfg.Log.Info("relocated a directory volume", "volume", v.name, "path", v.hostPath())
 		return nil
 	}
+
 	if err := p.checkNotMounted(v); err != nil {
 		return err
 	}
 	if err := v.storeReplacement(); err != nil {
 		return err
 	}
-	// The finalizers go last: the protection controller would add its own again.
+
+	// The finalizers are removed only after the deletion has begun. Before that, the protection
+	// controller would add its finalizer again.
 	if v.pv.DeletionTimestamp == nil {
 		return p.deletePV(ctx, v.pv)
 	}
@@ -65,7 +73,11 @@ func (v *volume) storeReplacement() (err error) {
 	old := v.pv
 	r.Replacement, err = json.Marshal(corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{
-			Name: old.Name, Labels: old.Labels, Annotations: old.Annotations, OwnerReferences: old.OwnerReferences, Finalizers: old.Finalizers,
+			Name:            old.Name,
+			Labels:          old.Labels,
+			Annotations:     old.Annotations,
+			OwnerReferences: old.OwnerReferences,
+			Finalizers:      old.Finalizers,
 		},
 		Spec: old.Spec,
 	})
@@ -82,9 +94,10 @@ func (p *Provisioner) checkNotMounted(v *volume) error {
 	if err != nil {
 		return fmt.Errorf("read the mount table: %w", err)
 	}
-	if slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool {
+	isPodMount := func(m *mountinfo.Info) bool {
 		return filepath.Base(m.Mountpoint) == v.name && strings.HasPrefix(m.Mountpoint, p.cfg.PodsDir+"/")
-	}) {
+	}
+	if slices.ContainsFunc(mounts, isPodMount) {
 		return fmt.Errorf("a pod still uses %s, so the copy in %s may be outdated: stop the pod, and copy the volume again", v.pv.Spec.Local.Path, v.pool.HostDir)
 	}
 	return nil

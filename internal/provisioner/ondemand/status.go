@@ -51,10 +51,11 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 		status.Claim = claimKey(v.claim)
 		status.Bytes = requested(v.claim)
 	}
-	if v.dir != nil || v.trashed {
+	if v.dir != nil || v.purging {
 		status.Class = v.pool.class
 		status.Path = v.hostPath()
 	}
+
 	if v.dir != nil {
 		status.Bytes = v.dir.Bytes
 		status.Used = v.dir.Used
@@ -70,6 +71,7 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 		status.Bytes = pv.Spec.Capacity.Storage().Value()
 		status.Claim = localpv.ClaimName(pv)
 	}
+
 	switch {
 	case s == withhold:
 		status.Code = health.VolumeStale
@@ -108,8 +110,8 @@ func (v *volume) isDamaged(s step, err error) bool {
 	return errors.Is(err, dirpool.ErrDamaged)
 }
 
-// vanishedHint is the remedy for a PersistentVolume whose directory is not in its pool. What gives
-// the claim its newest data comes first.
+// vanishedHint is the remedy for a PersistentVolume whose directory is not in its pool. The action
+// that gives the claim its newest data comes first.
 func (v *volume) vanishedHint(node lifecycle.Node) string {
 	unbind := node.UnbindHint(v.pv)
 	undelete := fmt.Sprintf(`run "%s undelete %s"`, command(node), v.name)
@@ -142,7 +144,7 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 		return lifecycle.StateReleased, "adopted, and never deleted; remove the directory and the PersistentVolume manually"
 	case v.pv != nil && Adopted(v.pv):
 		return lifecycle.StateBound, "adopted; " + describeLimit(&dirpool.Volume{})
-	case v.trashed || v.dir == nil || s == discard:
+	case v.purging || v.dir == nil || s == discard:
 		return lifecycle.StateCleaning, "it is being deleted"
 	case v.deleted:
 		return lifecycle.StateTrash, "deleted; it can be undeleted until " + expiry(v.dir).Format(time.DateTime)
@@ -185,14 +187,25 @@ func describeLimit(dir *dirpool.Volume) string {
 func (p *pool) status(left int64, node lifecycle.Node) lifecycle.Status {
 	if held, ok := errors.AsType[*dirpool.HeldError](p.err); ok {
 		return lifecycle.Status{
-			Class: p.class, Path: p.HostDir, State: lifecycle.StateFailed, Reason: held.Cause, Code: health.PoolHeld,
-			Hint: fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, pass it to %q", held.Remedy, command(node)+" takeover"),
+			Class:  p.class,
+			Path:   p.HostDir,
+			State:  lifecycle.StateFailed,
+			Reason: held.Cause,
+			Code:   health.PoolHeld,
+			Hint:   fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, pass it to %q", held.Remedy, command(node)+" takeover"),
 		}
 	}
 	if p.err != nil {
 		return lifecycle.Status{Class: p.class, Path: p.HostDir, State: lifecycle.StateFailed, Reason: p.err.Error()}
 	}
-	return lifecycle.Status{Class: p.class, Path: p.HostDir, Bytes: left, State: lifecycle.StateFree, Reason: "capacity for directory volumes"}
+
+	return lifecycle.Status{
+		Class:  p.class,
+		Path:   p.HostDir,
+		Bytes:  left,
+		State:  lifecycle.StateFree,
+		Reason: "capacity for directory volumes",
+	}
 }
 
 type metrics struct {
@@ -227,6 +240,7 @@ func (m *metrics) observe(pools []*pool, left map[string]int64) {
 			m.available.DeleteLabelValues(class)
 		}
 	}
+
 	m.classes = left
 	for _, p := range pools {
 		var sum float64

@@ -17,18 +17,25 @@ import (
 
 // tenant returns the last claim of the directory name.
 func tenant(name string, r dirpool.Record) lifecycle.Tenant {
-	return lifecycle.Tenant{Claim: r.Claim, Volume: dirpool.VolumeName(name), Released: r.Released || undetermined(r), Ephemeral: r.Ephemeral}
+	return lifecycle.Tenant{
+		Claim:     r.Claim,
+		Volume:    dirpool.VolumeName(name),
+		Released:  r.Released || undetermined(r),
+		Ephemeral: r.Ephemeral,
+	}
 }
 
 // undetermined reports whether it is unknown if the claim was deleted, which 0.2.0 did not record.
 func undetermined(r dirpool.Record) bool { return r.ClaimUID == "" && !r.Kept && !r.Released }
 
-// CheckPV returns nil if pv agrees with the record of the directory name. claim is the one that pv
-// refers to, or nil.
+// CheckPV returns nil if pv agrees with the record of the directory name. claim is the claim that
+// pv refers to, or nil.
 func CheckPV(node lifecycle.Node, pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, name string, r dirpool.Record) *lifecycle.StaleError {
 	t := tenant(name, r)
 	uid := localpv.ClaimUID(pv)
-	sameClaim := uid == r.ClaimUID || r.ClaimUID == "" && dirpool.Prefix+string(uid) == t.Volume
+	// 0.2.0 recorded no claim UID, but named the volume after it.
+	namedAfterClaim := r.ClaimUID == "" && dirpool.Prefix+string(uid) == t.Volume
+	sameClaim := uid == r.ClaimUID || namedAfterClaim
 	claimExists := claim != nil || localpv.Bound(pv)
 	switch {
 	case slices.Contains(r.FormerClaims, uid):
@@ -39,7 +46,9 @@ func CheckPV(node lifecycle.Node, pv *corev1.PersistentVolume, claim *corev1.Per
 		return nil
 	case r.Replacement != nil:
 		return nil
-	case claimExists && (sameClaim || node.Keeps(t, pv)), claim != nil && node.Entitles(claim, t):
+	case claimExists && (sameClaim || node.Retains(t, pv)):
+		return nil
+	case claim != nil && node.Entitles(claim, t):
 		return nil
 	default:
 		return node.Outdated(pv, t)
@@ -62,6 +71,7 @@ func (v *volume) observed() dirpool.Record {
 			r.Released = localpv.Released(v.pv)
 		}
 	}
+
 	if v.claim != nil {
 		r.Ephemeral = lifecycle.Ephemeral(v.claim)
 	}
@@ -109,11 +119,12 @@ func (p *Provisioner) CheckMount(pv *corev1.PersistentVolume, claim *corev1.Pers
 	if dirpool.VolumeAt(pv.Spec.Local.Path) != pv.Name {
 		return nil
 	}
+
 	pool, name := dirpool.At(pv.Spec.Local.Path)
 	if to := p.movedTo(pool, name); to != "" {
 		return fmt.Errorf("it has moved to %s; waiting for the provisioner to replace the PersistentVolume", to)
 	}
-	// A file that cannot be read is reported by the sync, and must not keep pods from their data.
+	// A file that cannot be read is reported by the sync, and must not block pods from their data.
 	if err := p.cfg.Pools.Check(pool); isHeld(err) {
 		return err
 	}

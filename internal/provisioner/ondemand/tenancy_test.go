@@ -168,8 +168,8 @@ func TestAnotherNodesPool(t *testing.T) {
 	})
 }
 
-// trashed returns the deleted volumes.
-func (n singleNode) trashed() []lifecycle.Status {
+// purging returns the deleted volumes.
+func (n singleNode) purging() []lifecycle.Status {
 	return slices.DeleteFunc(n.Entries(), func(s lifecycle.Status) bool { return s.State != lifecycle.StateTrash })
 }
 
@@ -197,12 +197,12 @@ func TestTrashExpires(t *testing.T) {
 		n := startSingleNode(t, class, assignedClaim("data", "1Mi"), assignedClaim("wiped", "1Mi"))
 		n.deleteWithData(t, "data", "data")
 		n.deleteWithData(t, "wiped", "wiped")
-		got := n.trashed()
+		got := n.purging()
 		if len(got) != 2 || got[0].Owner != "default/data" || readMarker(got[0].Path) != "data" {
 			t.Fatalf("got %+v, want both volumes in the trash", n.Entries())
 		}
 		must(t, n.Wipe(t.Context(), got[1].Path))
-		if settle(); len(n.trashed()) != 1 {
+		if settle(); len(n.purging()) != 1 {
 			t.Errorf("after a wipe: %+v", n.Entries())
 		}
 		time.Sleep(time.Minute + trashCheckPeriod)
@@ -215,7 +215,7 @@ func TestTrashExpires(t *testing.T) {
 func TestNoEraseRetainsTheTrash(t *testing.T) {
 	class := smallPool(t)
 	synctest.Test(t, func(t *testing.T) {
-		deleteAt(t, class.Pool(), "pvc-trashed", time.Now(), time.Minute)
+		deleteAt(t, class.Pool(), "pvc-purging", time.Now(), time.Minute)
 		n := startSingleNodeWith(t, Config{NoErase: true}, class, assignedClaim("released", "1Mi"))
 		released := n.pv(t, "released").Spec.Local.Path
 		n.deleteWithData(t, "released", "released")
@@ -223,7 +223,7 @@ func TestNoEraseRetainsTheTrash(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join(class.HostDir, "other"), make([]byte, 9*mebibyte), 0o600))
 		time.Sleep(time.Minute + trashCheckPeriod)
 		settle()
-		if len(n.trashed()) != 1 || readMarker(released) != "released" {
+		if len(n.purging()) != 1 || readMarker(released) != "released" {
 			t.Errorf("got %+v, want both volumes where they were", n.Entries())
 		}
 	})
@@ -237,7 +237,7 @@ func TestTrashYieldsOldestFirst(t *testing.T) {
 		n.deleteWithData(t, "newer", strings.Repeat("x", 2*mebibyte))
 		must(t, os.WriteFile(filepath.Join(class.HostDir, "other"), make([]byte, 5*mebibyte), 0o600))
 		time.Sleep(trashCheckPeriod)
-		if settle(); len(n.trashed()) != 1 || n.trashed()[0].Owner != "default/newer" {
+		if settle(); len(n.purging()) != 1 || n.purging()[0].Owner != "default/newer" {
 			t.Errorf("got %+v, want only the newer volume in the trash", n.Entries())
 		}
 	})
@@ -279,7 +279,7 @@ func TestUndelete(t *testing.T) {
 			u.Replace = true
 			_, err := n.Undelete(t.Context(), u)
 			must(t, err)
-			if got := n.trashed(); len(got) != 1 || readMarker(got[0].Path) != "new" {
+			if got := n.purging(); len(got) != 1 || readMarker(got[0].Path) != "new" {
 				t.Errorf("got %+v, want the new data in the trash", got)
 			}
 			return dir
@@ -290,7 +290,7 @@ func TestUndelete(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := startSingleNode(t, class, assignedClaim("data", "1Mi"))
 				n.deleteWithData(t, "data", "old")
-				if got := readMarker(test(t, n, lifecycle.Undeletion{Path: n.trashed()[0].Path})); got != "old" {
+				if got := readMarker(test(t, n, lifecycle.Undeletion{Path: n.purging()[0].Path})); got != "old" {
 					t.Errorf("the claim has %q, want its old data", got)
 				}
 			})

@@ -56,15 +56,15 @@ func (p *pool) hasDeleted(volume string) bool {
 	return false
 }
 
-// expire starts erasing a deleted volume.
+// expire takes a volume out of the trash and starts purging it. It cannot be undeleted afterwards.
 func (p *Provisioner) expire(v *volume) error {
 	if err := v.pool.Pool().Expire(v.dirName); err != nil {
 		return err
 	}
 	p.cfg.Log.Info("erasing a deleted directory volume", "volume", v.name, "object", v.dir.Claim)
 	delete(v.pool.Deleted, v.dirName)
-	v.pool.Trash = append(v.pool.Trash, v.dirName)
-	v.trashed = true
+	v.pool.Purging = append(v.pool.Purging, v.dirName)
+	v.purging = true
 	p.changed.Notify()
 	return nil
 }
@@ -79,7 +79,10 @@ func (p *Provisioner) relievePressure(pools []*pool) (ok bool) {
 			continue
 		}
 		p.hasDeleted = true
-		if fs := pool.Filesystem; p.spare(pool, pools) < 0 || fs.FreeInodes < fs.Inodes/100*minFreeInodesPercent {
+		fs := pool.Filesystem
+		lacksSpace := p.spare(pool, pools) < 0
+		lacksInodes := fs.FreeInodes < fs.Inodes/100*minFreeInodesPercent
+		if lacksSpace || lacksInodes {
 			if _, err := p.expireOldest(pool, pools); err != nil {
 				p.cfg.Log.Warn("cannot erase a deleted directory volume", "dir", pool.HostDir, "err", err)
 				ok = false
@@ -117,21 +120,25 @@ func (p *Provisioner) makeSpace(in *pool, pools []*pool, bytes int64) error {
 	if p.spare(in, pools) >= bytes {
 		return nil
 	}
-	if erasing, err := p.expireOldest(in, pools); err != nil || !erasing {
+	erasing, err := p.expireOldest(in, pools)
+	if err != nil {
 		return err
 	}
-	return errStale
+	if erasing {
+		return errStale
+	}
+	return nil
 }
 
-// expireOldest starts erasing the oldest deleted volume on a pool's filesystem, unless an erasure is
-// under way there, which may free enough. It reports whether one is under way now.
+// expireOldest starts purging the oldest volume in the trash on a pool's filesystem, unless a purge
+// is in progress there, which may free enough space. It reports whether a purge is in progress now.
 func (p *Provisioner) expireOldest(in *pool, pools []*pool) (erasing bool, _ error) {
 	if p.cfg.NoErase {
 		return false, nil
 	}
 	var oldest *volume
 	for _, other := range sameFilesystem(in, pools) {
-		if slices.ContainsFunc(other.Trash, func(name string) bool { return !p.purges.failing(name) }) {
+		if slices.ContainsFunc(other.Purging, func(name string) bool { return !p.purges.failing(name) }) {
 			return true, nil
 		}
 		for name, dir := range other.Deleted {
@@ -140,17 +147,19 @@ func (p *Provisioner) expireOldest(in *pool, pools []*pool) (erasing bool, _ err
 			}
 		}
 	}
+
 	if oldest == nil {
 		return false, nil
 	}
 	return true, p.expire(oldest)
 }
 
-// Undelete takes a volume out of the trash, and describes the outcome. A claim that is bound gets the
-// data at once, and any other when it is next provisioned.
+// Undelete takes a volume out of the trash, and describes the outcome. A bound claim gets the data
+// at once, and an unbound claim gets it when the claim is next provisioned.
 func (p *Provisioner) Undelete(ctx context.Context, u lifecycle.Undeletion) (string, error) {
 	namespace, name, _ := strings.Cut(u.Claim, "/")
-	if u.Claim != "" && len(validation.IsDNS1123Label(namespace))+len(validation.IsDNS1123Subdomain(name)) > 0 {
+	isValid := len(validation.IsDNS1123Label(namespace)) == 0 && len(validation.IsDNS1123Subdomain(name)) == 0
+	if u.Claim != "" && !isValid {
 		return "", fmt.Errorf("claim %q: want NAMESPACE/NAME", u.Claim)
 	}
 	outcomes := make(chan string, 1)
@@ -173,6 +182,7 @@ func (p *Provisioner) undelete(ctx context.Context, u lifecycle.Undeletion) (out
 	if i < 0 {
 		return "", fmt.Errorf("%s is not in the trash", u.Path)
 	}
+
 	old := volumes[i]
 	if old.dir.Err != nil {
 		return "", old.dir.Err
@@ -180,19 +190,25 @@ func (p *Provisioner) undelete(ctx context.Context, u lifecycle.Undeletion) (out
 	if u.Claim == "" {
 		u.Claim = old.dir.Claim
 	}
+
 	for _, v := range volumes {
 		if v.pv != nil && localpv.ClaimName(v.pv) == u.Claim && !localpv.Released(v.pv) {
-			return fmt.Sprintf("claim %s has the data of %s", u.Claim, old.name), p.undeleteInto(ctx, old, v, pools, u.Replace)
+			outcome = fmt.Sprintf("claim %s has the data of %s", u.Claim, old.name)
+			return outcome, p.undeleteInto(ctx, old, v, pools, u.Replace)
 		}
 	}
+
 	if slices.ContainsFunc(volumes, func(v *volume) bool { return v.pv != nil && v.name == old.name }) {
 		return "", fmt.Errorf("the PersistentVolume %s still exists: try again once it is deleted", old.name)
 	}
 	if err := p.checkNotBoundElsewhere(ctx, u, volumes); err != nil {
 		return "", err
 	}
+
 	r := reassigned(old.dir.Record, u.Claim)
-	r.Kept = true // so that no PersistentVolume of its past is believed
+	// With Kept set, CheckPV rejects an earlier PersistentVolume of this directory as stale, should the
+	// restore of an older store bring it back.
+	r.Kept = true
 	outcome = old.name + " is out of the trash; " + p.tenancy.RecoveryHint(lifecycle.Tenant{Claim: u.Claim, Volume: old.name})
 	return outcome, old.pool.Pool().Undelete(old.dirName, old.dirName, r)
 }
@@ -208,6 +224,7 @@ func (p *Provisioner) checkNotBoundElsewhere(ctx context.Context, u lifecycle.Un
 	if err != nil {
 		return fmt.Errorf("get claim %s: %w", u.Claim, err)
 	}
+
 	isBound := claim.Status.Phase == corev1.ClaimBound && claim.DeletionTimestamp == nil
 	isDirectory := slices.ContainsFunc(volumes, func(v *volume) bool { return v.pv != nil && v.name == claim.Spec.VolumeName })
 	if !isBound || isDirectory {
@@ -231,6 +248,7 @@ func (p *Provisioner) undeleteInto(ctx context.Context, old, v *volume, pools []
 	case v.dir != nil && !v.dir.Empty && !replace:
 		return fmt.Errorf("claim %s has a new volume that is not empty: pass --replace to move that to the trash, or name another claim with --claim", claim)
 	}
+
 	if v.dir != nil {
 		if err := p.checkUnused(ctx, v.hostPath(), pools, func(pv *corev1.PersistentVolume) bool { return pv.Name == v.name }); err != nil {
 			return fmt.Errorf("stop the pods of claim %s first: %w", claim, err)
@@ -239,6 +257,7 @@ func (p *Provisioner) undeleteInto(ctx context.Context, old, v *volume, pools []
 			return err
 		}
 	}
+
 	r := reassigned(old.dir.Record, claim)
 	r.ClaimUID = localpv.ClaimUID(v.pv)
 	r.PVUID = v.pv.UID
@@ -251,8 +270,8 @@ func (p *Provisioner) undeleteInto(ctx context.Context, old, v *volume, pools []
 	return nil
 }
 
-// displace deletes the directory of a volume that is in use by a claim. It gets a name of its own,
-// because the volume may be deleted again.
+// displace moves the current directory of a claim's volume to the trash, to make way for undeleted
+// data. The directory gets a name of its own there, because the volume may be deleted again.
 func (p *Provisioner) displace(v *volume) error {
 	name := fmt.Sprintf("%s-replaced-%d", v.name, time.Now().Unix())
 	period := max(p.trashPeriod(v), DefaultTrashPeriod)

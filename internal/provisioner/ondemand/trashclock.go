@@ -69,7 +69,8 @@ func (c *trashClock) stop() {
 	}
 }
 
-// save does not retry before the next save is due, because a failure only delays an erasure.
+// save saves the age of a volume. It does not retry before the next save is due, because a failure
+// only delays a purge.
 func (c *trashClock) save(key trashKey, entry *trashEntry) {
 	entry.savedAge = entry.dir.Age
 	if err := key.pool.SaveAge(key.name, entry.dir); err != nil {
@@ -80,7 +81,8 @@ func (c *trashClock) save(key trashKey, entry *trashEntry) {
 // expired reports whether a deleted volume has been in the trash for its whole period.
 func expired(dir *dirpool.Volume) bool { return dir.Err == nil && dir.Age >= dir.TrashPeriod() }
 
-// expiry returns when a deleted volume will expire, by the present clock, if the node keeps running.
+// expiry returns when a deleted volume will expire, by the present clock, if the node runs without
+// a break.
 func expiry(dir *dirpool.Volume) time.Time { return time.Now().Add(dir.TrashPeriod() - dir.Age) }
 
 // deletedBefore reports whether a has been in the trash for longer than b.

@@ -31,11 +31,11 @@ func TestTrashIgnoresStepsOfTheClock(t *testing.T) {
 		deleteAt(t, class.Pool(), "pvc-future", time.Now().AddDate(20, 0, 0), 10*time.Minute)
 		n := startSingleNode(t, class)
 		time.Sleep(9 * time.Minute)
-		if settle(); len(n.trashed()) != 2 {
+		if settle(); len(n.purging()) != 2 {
 			t.Errorf("before the end of the period: %+v", n.Entries())
 		}
 		time.Sleep(2 * time.Minute)
-		if settle(); len(n.trashed()) != 0 {
+		if settle(); len(n.purging()) != 0 {
 			t.Errorf("after the period: %+v", n.Entries())
 		}
 	})

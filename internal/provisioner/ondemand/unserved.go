@@ -36,7 +36,8 @@ func (p *Provisioner) explainUnserved(reported map[string]string) (entries []lif
 			continue
 		}
 		v := &volume{name: volumeName(claim), claim: claim}
-		if reported[v.name] = err.Error(); reported[v.name] != p.reported[v.name] {
+		reported[v.name] = err.Error()
+		if reported[v.name] != p.reported[v.name] {
 			p.reportFailure(provision, v, err)
 		}
 		entries = append(entries, v.status(provision, err, p.tenancy))

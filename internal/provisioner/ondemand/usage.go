@@ -35,7 +35,10 @@ type meter struct {
 func (m *meter) usage(ctx context.Context, paths []string) map[string]int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	incomplete := slices.ContainsFunc(paths, func(path string) bool { _, ok := m.used[path]; return !ok })
+	incomplete := slices.ContainsFunc(paths, func(path string) bool {
+		_, ok := m.used[path]
+		return !ok
+	})
 	if len(paths) == 0 {
 		m.used = nil
 	} else if !m.busy && (incomplete || time.Since(m.at) >= measurePeriod) {
@@ -65,7 +68,10 @@ func (p *Provisioner) spaceWarnings(ctx context.Context, volumes []*volume) map[
 	var suspects []*volume
 	var paths []string
 	for _, v := range volumes {
-		if v.dir == nil || v.deleted || v.dir.Limit == dirpool.ImageFile || v.pool.Filesystem.Free >= v.pool.Filesystem.Size/100*lowSpacePercent {
+		if v.dir == nil || v.deleted || v.dir.Limit == dirpool.ImageFile {
+			continue
+		}
+		if fs := v.pool.Filesystem; fs.Free >= fs.Size/100*lowSpacePercent {
 			continue
 		}
 		suspects = append(suspects, v)
@@ -73,6 +79,7 @@ func (p *Provisioner) spaceWarnings(ctx context.Context, volumes []*volume) map[
 			paths = append(paths, v.pool.Pool().Path(v.dirName))
 		}
 	}
+
 	measured := p.meter.usage(ctx, paths)
 	warnings := map[*volume]string{}
 	for _, v := range suspects {

@@ -3,7 +3,6 @@ package ondemand
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -37,25 +36,38 @@ func (p *Provisioner) createInformers() error {
 	client := p.cfg.Client
 	p.pvs = informer.New(client, client.CoreV1().PersistentVolumes(), &corev1.PersistentVolume{}, informer.Options{LabelSelector: p.selector()})
 	p.claims = informer.New(client, client.CoreV1().PersistentVolumeClaims(metav1.NamespaceAll), &corev1.PersistentVolumeClaim{}, informer.Options{})
-	_, errPVs := p.pvs.AddEventHandler(trigger)
-	_, errClaims := p.claims.AddEventHandler(cache.FilteringResourceEventHandler{Handler: trigger, FilterFunc: func(obj any) bool {
-		_, foreign := obj.(*metav1.ObjectMeta)
-		return !foreign
-	}})
-	var errClasses error
-	if p.cfg.SingleNode {
-		p.storageClasses = informer.New(client, client.StorageV1().StorageClasses(), &storagev1.StorageClass{}, informer.Options{})
-		_, errClasses = p.storageClasses.AddEventHandler(trigger)
+	if err := p.claims.SetTransform(p.trim); err != nil {
+		return err
 	}
-	return errors.Join(errPVs, errClaims, errClasses, p.claims.SetTransform(p.trim))
+
+	if _, err := p.pvs.AddEventHandler(trigger); err != nil {
+		return err
+	}
+	isUntrimmed := func(obj any) bool {
+		_, trimmed := obj.(*metav1.ObjectMeta)
+		return !trimmed
+	}
+	if _, err := p.claims.AddEventHandler(cache.FilteringResourceEventHandler{Handler: trigger, FilterFunc: isUntrimmed}); err != nil {
+		return err
+	}
+	if !p.cfg.SingleNode {
+		return nil
+	}
+
+	p.storageClasses = informer.New(client, client.StorageV1().StorageClasses(), &storagev1.StorageClass{}, informer.Options{})
+	_, err := p.storageClasses.AddEventHandler(trigger)
+	return err
 }
 
 // trim reduces a claim that does not concern this node to its name. The API server cannot select
 // claims by node.
 func (p *Provisioner) trim(obj any) (any, error) {
 	claim, ok := obj.(*corev1.PersistentVolumeClaim)
-	if !ok || p.concerns(claim) || p.cfg.SingleNode && waiting(claim) {
+	if !ok || p.concerns(claim) {
 		return obj, nil
+	}
+	if p.cfg.SingleNode && waiting(claim) {
+		return obj, nil // explainUnserved needs the claim's class.
 	}
 	return &metav1.ObjectMeta{Namespace: claim.Namespace, Name: claim.Name, ResourceVersion: claim.ResourceVersion}, nil
 }
@@ -63,7 +75,8 @@ func (p *Provisioner) trim(obj any) (any, error) {
 // concerns reports whether this node may have to provision or expand the volume of a claim. A claim
 // that needs expansion or recovers data may have been bound manually to one of this node's volumes.
 func (p *Provisioner) concerns(claim *corev1.PersistentVolumeClaim) bool {
-	return p.selected(claim) || needsExpansion(claim) || metav1.HasAnnotation(claim.ObjectMeta, lifecycle.AnnRecover) && !waiting(claim)
+	boundForRecovery := metav1.HasAnnotation(claim.ObjectMeta, lifecycle.AnnRecover) && !waiting(claim)
+	return p.selected(claim) || needsExpansion(claim) || boundForRecovery
 }
 
 // waiting reports whether a claim still needs a volume.
@@ -74,8 +87,8 @@ func waiting(claim *corev1.PersistentVolumeClaim) bool {
 // selected reports whether the volume controller and the scheduler have assigned the claim to this
 // provisioner.
 func (p *Provisioner) selected(claim *corev1.PersistentVolumeClaim) bool {
-	return claim.Annotations[helpers.AnnStorageProvisioner] == dirpool.Provisioner &&
-		(p.cfg.SingleNode || claim.Annotations[helpers.AnnSelectedNode] == p.cfg.NodeName)
+	forThisNode := p.cfg.SingleNode || claim.Annotations[helpers.AnnSelectedNode] == p.cfg.NodeName
+	return forThisNode && claim.Annotations[helpers.AnnStorageProvisioner] == dirpool.Provisioner
 }
 
 // objects returns this node's objects from the informers. Callers must not modify them.

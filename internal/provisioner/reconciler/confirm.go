@@ -17,7 +17,7 @@ import (
 // API, because the task may have been queued for hours, and the cache may be stale.
 func (r *Reconciler) ConfirmWipe(ctx context.Context, task lifecycle.Task) error {
 	if r.cfg.Node.Standalone {
-		return nil // its watch has no selector, and its API is in this process
+		return nil // A standalone node's watch has no selector, and its API is in this process.
 	}
 	return r.checkUnshared(ctx, lifecycle.Facts{Path: task.Record.Path, Entry: task.Entry, PV: task.PV}, time.Now())
 }
@@ -57,6 +57,7 @@ func (r *Reconciler) sharesStorage(ctx context.Context, scan *volumecache.Scan, 
 	if err == nil && id.Compare(f.Entry.Identity) == diskprobe.Same {
 		return true, nil
 	}
+
 	entry := scan.Entries[path]
 	if entry != nil && (entry.Err == nil || localpv.Discovered(pv)) {
 		return overlap(&f.Entry, &entry.Entry), nil

@@ -41,6 +41,7 @@ func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f li
 	for _, pv := range r.cfg.Cache.PVsWith(f.Entry.Identity) {
 		addPath(localpv.Path(pv))
 	}
+
 	aliases := map[string]*volumecache.Entry{}
 	for path, other := range scan.Entries {
 		if path != f.Path && overlap(&f.Entry, &other.Entry) {
@@ -51,9 +52,12 @@ func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f li
 			}
 		}
 	}
+
 	for _, pv := range r.cfg.Cache.PVsOutside(scan) {
 		path := localpv.Path(pv)
-		if path == f.Path || scan.Entries[path] != nil && localpv.Discovered(pv) { // which has vanished
+		// A discovered PV whose entry is in the scan, with an error, has vanished.
+		hasVanished := scan.Entries[path] != nil && localpv.Discovered(pv)
+		if path == f.Path || hasVanished {
 			continue
 		}
 		if target := r.resolve(ctx, scan, path); overlap(&f.Entry, target) {
@@ -62,6 +66,7 @@ func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f li
 			err = fmt.Errorf("PersistentVolume %s may share its storage: %w", pv.Name, target.Err)
 		}
 	}
+
 	for _, pool := range scan.Settings.DirectoryClassMap {
 		if target := r.resolve(ctx, scan, pool.HostDir); overlap(&f.Entry, target) {
 			conflicts = append(conflicts, lifecycle.Conflict{Path: pool.HostDir, Pool: true})
@@ -69,16 +74,21 @@ func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f li
 			err = fmt.Errorf("the directory volumes in %q may share its storage: %w", pool.HostDir, target.Err)
 		}
 	}
+
 	// Records also know of a PV that is being created, of an adopted one whose entry was renamed, and
 	// of a volume that is between two PVs.
-	for _, rec := range r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
+	mayConflict := func(rec *lifecycle.Record) bool {
 		if alias := aliases[rec.Path]; alias != nil && isVolume(rec, &alias.Entry) {
 			return rec.Phase != lifecycle.PhaseClean || isVolume(rec, &f.Entry)
 		}
 		return rec.Path != f.Path && rec.PV != "" && isVolume(rec, &f.Entry)
-	}) {
+	}
+	for _, rec := range r.cfg.Ledger.Select(mayConflict) {
 		addPath(rec.Path)
-		if f.PV == nil && (rec.PV != "" || r.detachedRecord(f.Entry).Path != f.Path || !isVolume(&rec, &f.Entry)) {
+		if f.PV != nil {
+			continue
+		}
+		if rec.PV != "" || r.detachedRecord(f.Entry).Path != f.Path || !isVolume(&rec, &f.Entry) {
 			conflicts = append(conflicts, lifecycle.Conflict{Path: rec.Path})
 		}
 	}
@@ -108,12 +118,14 @@ func (r *Reconciler) resolve(ctx context.Context, scan *volumecache.Scan, path s
 		c.scan = scan
 		c.targets = map[string]func() *diskprobe.Entry{}
 	}
+
 	target := c.targets[path]
 	if target == nil {
 		// Other workers share the result, so it must not depend on this one's deadline.
 		target = sync.OnceValue(func() *diskprobe.Entry { return r.locatePath(context.WithoutCancel(ctx), scan, path) })
 		c.targets[path] = target
 	}
+
 	c.mu.Unlock()
 	entry := target()
 	if unresolved(entry) { // it delays wipes, so the next call tries again
@@ -159,6 +171,7 @@ func (r *Reconciler) syncOverlapping(ctx context.Context, scan *volumecache.Scan
 	if unresolved(target) && scan.Entries[path] == nil && slices.ContainsFunc(pvs, r.foreignClaim) {
 		return target.Err // a deleted PV must not be forgotten before its claim's use is recorded
 	}
+
 	for other, e := range scan.Entries {
 		if !overlap(target, &e.Entry) {
 			continue
@@ -169,7 +182,8 @@ func (r *Reconciler) syncOverlapping(ctx context.Context, scan *volumecache.Scan
 				return err
 			}
 		}
-		if e := scan.Entries[path]; e == nil || e.Err != nil { // aliases poll, and would queue each other forever
+		// Aliases are polled. Touching them too would make two aliases queue each other forever.
+		if e := scan.Entries[path]; e == nil || e.Err != nil {
 			r.cfg.Cache.Touch(other)
 		}
 	}
@@ -183,7 +197,8 @@ func (r *Reconciler) recordForeignClaim(ctx context.Context, f lifecycle.Facts) 
 		return false, nil
 	}
 	for _, rec := range r.recordsAt(f.Path) {
-		if rec.PV == "" && rec.Phase == lifecycle.PhaseWiping && isVolume(&rec, &f.Entry) { // the PV was created to rescue the data
+		// A PV that appears while the wipe is due was created to rescue the data, so the wipe is revoked.
+		if rec.PV == "" && rec.Phase == lifecycle.PhaseWiping && isVolume(&rec, &f.Entry) {
 			used := rec
 			used.Phase = lifecycle.PhaseUsed
 			used.Retain = true
@@ -200,7 +215,8 @@ func (r *Reconciler) recordExposure(ctx context.Context, f lifecycle.Facts) erro
 	if f.PV == nil || !lifecycle.Exposed(f) {
 		return nil
 	}
-	if f.CheckErr == nil && len(f.Usage.Hazards) == 0 && f.Entry.Kind == diskprobe.Filesystem && len(r.recordsOf(f.Entry)) == 0 {
+	isUnused := f.CheckErr == nil && len(f.Usage.Hazards) == 0
+	if isUnused && f.Entry.Kind == diskprobe.Filesystem && len(r.recordsOf(f.Entry)) == 0 {
 		if found, err := r.cfg.Inventory.Recheck(ctx, f.Entry); err == nil && found.Empty {
 			f.Findings = &found // the root directory of a replacement, before a pod changes it
 		}
@@ -208,23 +224,29 @@ func (r *Reconciler) recordExposure(ctx context.Context, f lifecycle.Facts) erro
 	return r.recordUse(f, f.Record.Retain)
 }
 
-// recordUse records that f.Entry may hold a claim's data. It adds a record, because another worker
-// may be writing the volume's existing one.
+// recordUse records that f.Entry may contain a claim's data. It adds a record, because another
+// worker may be writing the volume's existing record.
 func (r *Reconciler) recordUse(f lifecycle.Facts, retain bool) error {
 	known := r.recordsOf(f.Entry)
 	used := lifecycle.Record{
-		Phase: lifecycle.PhaseUsed, Identity: f.Entry.Identity, Path: f.Path, Class: f.Class,
-		Retain: retain || len(known) == 0, // an unknown volume may hold other data, which must not be destroyed
+		Phase:    lifecycle.PhaseUsed,
+		Identity: f.Entry.Identity,
+		Path:     f.Path,
+		Class:    f.Class,
+		Retain:   retain || len(known) == 0, // an unknown volume may hold other data, which must not be destroyed
 	}
 	if f.Findings != nil && len(known) == 0 {
 		used.Root = f.Findings.Root
 	}
+
 	for _, rec := range known {
-		if rec.PV == "" && rec.Phase == lifecycle.PhaseUsed && (rec.Retain || !retain) {
+		isProtectiveEnough := rec.Retain || !retain
+		if rec.PV == "" && rec.Phase == lifecycle.PhaseUsed && isProtectiveEnough {
 			return nil
 		}
 		used.Root = cmp.Or(used.Root, rec.Root)
 	}
+
 	if _, err := r.cfg.Ledger.Save(used); err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package reconciler
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -17,7 +16,10 @@ func TestUnresolved(t *testing.T) {
 		}
 	}
 	dir := t.TempDir()
-	if err := errors.Join(os.WriteFile(dir+"/file", nil, 0o600), os.Symlink("loop", dir+"/loop")); err != nil {
+	if err := os.WriteFile(dir+"/file", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink("loop", dir+"/loop"); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"file", "missing/child", "file/child", "loop"} {

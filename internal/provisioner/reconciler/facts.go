@@ -28,6 +28,7 @@ func (r *Reconciler) locate(scan *volumecache.Scan, path string) (lifecycle.Fact
 			return lifecycle.Facts{Path: path, ClassName: name, Class: classes[name]}, true
 		}
 	}
+
 	for _, rec := range r.recordsAt(path) {
 		if _, ok := rec.Class.MountPath(path); ok {
 			return lifecycle.Facts{Path: path, Class: rec.Class}, true
@@ -85,7 +86,8 @@ func mayBeVolume(rec *lifecycle.Record, path string, entry *diskprobe.Entry) boo
 	if rec.Identity.Kind == "" {
 		return rec.Path == path
 	}
-	return (rec.Path == path || rec.Identity.Size == entry.Size) && rec.Identity.Compare(entry.Identity) == diskprobe.Unknown
+	isSimilar := rec.Path == path || rec.Identity.Size == entry.Size
+	return isSimilar && rec.Identity.Compare(entry.Identity) == diskprobe.Unknown
 }
 
 // dirtiest returns the record that requires the most caution, or a zero record. A disk has several
@@ -111,21 +113,26 @@ func (r *Reconciler) factsWithPV(ctx context.Context, scan *volumecache.Scan, f 
 	f.OldHostname = !r.cfg.Node.Standalone && localpv.ForOldHostname(pv, r.cfg.Cache.Node())
 	f.Node = r.cfg.Node
 	f.History = r.history(pv)
-	if f.Record = r.recordOf(pv); f.Record.ID == "" {
+	f.Record = r.recordOf(pv)
+	if f.Record.ID == "" {
 		f.Record = r.inheritedRecord(f)
 	}
+
 	class := scan.Settings.StorageClassMap[f.ClassName]
 	if _, ok := class.MountPath(f.Path); ok {
 		f.Class = class
 	} else {
 		f.Retired = true
 	}
+
 	f.Conflicts, f.ConflictsErr = r.conflicts(ctx, scan, f)
 	if other := r.detachedRecord(f.Entry); other.Phase == lifecycle.PhaseUsed && other.ID != f.Record.ID {
 		f.WasExposed = true
 		f.SharedRetained = other.Retain
 	}
-	f.JustBound, f.PatchDenied, f.OriginalAttached = r.justBound(pv), r.patchDenied.Load(), r.originalAttached(scan, f)
+	f.JustBound = r.justBound(pv)
+	f.PatchDenied = r.patchDenied.Load()
+	f.OriginalAttached = r.originalAttached(scan, f)
 	r.addUsage(ctx, &f)
 	return f
 }
@@ -153,7 +160,8 @@ func (r *Reconciler) addUsage(ctx context.Context, f *lifecycle.Facts) {
 	if claimed {
 		pv = f.PV.Name
 	}
-	if f.PV != nil && !localpv.Reclaimable(f.PV) && (!claimed || f.Record.Offer == nil) {
+	awaitsFirstPod := claimed && f.Record.Offer != nil
+	if f.PV != nil && !localpv.Reclaimable(f.PV) && !awaitsFirstPod {
 		f.Usage, f.CheckErr = r.cfg.Inventory.ScannedUsage(ctx, f.Entry, pv)
 		if f.CheckErr == nil && (claimed || len(f.Usage.Hazards) == 0) {
 			return
@@ -189,13 +197,14 @@ func (r *Reconciler) factsWithoutPV(ctx context.Context, scan *volumecache.Scan,
 	case len(f.Conflicts) > 0 && f.Record.Path != f.Path:
 		f.Record = lifecycle.Record{} // it belongs to the other entry
 	case f.Record.ID == "":
-		f.Lookalike = dirtiest(r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
+		isLookalike := func(rec *lifecycle.Record) bool {
 			if rec.Phase == lifecycle.PhaseClean || !mayBeVolume(rec, f.Path, &f.Entry) {
 				return false
 			}
 			there := scan.Entries[rec.Path]
 			return there == nil || !isVolume(rec, &there.Entry) // otherwise that volume is present elsewhere
-		})).Path
+		}
+		f.Lookalike = dirtiest(r.cfg.Ledger.Select(isLookalike)).Path
 	case f.Record.Phase == lifecycle.PhaseWiping:
 		r.addUsage(ctx, &f)
 	}

@@ -23,7 +23,12 @@ func (r *Reconciler) Forecast(ctx context.Context) []lifecycle.Forecast {
 			continue
 		}
 		path := localpv.Path(pv)
-		forecast := lifecycle.Forecast{PV: pv.Name, Path: path, Phase: cmp.Or(pv.Status.Phase, v1.VolumePending), Outcome: lifecycle.OutcomeBlocked}
+		forecast := lifecycle.Forecast{
+			PV:      pv.Name,
+			Path:    path,
+			Phase:   cmp.Or(pv.Status.Phase, v1.VolumePending),
+			Outcome: lifecycle.OutcomeBlocked,
+		}
 		switch f, configured := r.locate(scan, path); {
 		case !r.owns(pv):
 			forecast.Outcome = lifecycle.OutcomeIgnored

@@ -11,8 +11,8 @@ import (
 // storageLocks serialize workers on the same path, and on the same storage under different paths.
 // The zero value is ready for use.
 type storageLocks struct {
-	mu   sync.Mutex
-	held []*storageLock
+	mu     sync.Mutex
+	active []*storageLock
 }
 
 type storageLock struct {
@@ -34,7 +34,7 @@ func (l *storageLocks) lock(ctx context.Context, path string, entry diskprobe.En
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.held = slices.DeleteFunc(l.held, func(o *storageLock) bool { return o == want })
+		l.active = slices.DeleteFunc(l.active, func(o *storageLock) bool { return o == want })
 		close(want.released)
 	}, nil
 }
@@ -43,12 +43,12 @@ func (l *storageLocks) lock(ctx context.Context, path string, entry diskprobe.En
 func (l *storageLocks) tryLock(want *storageLock) *storageLock {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, other := range l.held {
+	for _, other := range l.active {
 		if other.path == want.path || overlap(&want.entry, &other.entry) {
 			return other
 		}
 	}
-	l.held = append(l.held, want)
+	l.active = append(l.active, want)
 	return nil
 }
 

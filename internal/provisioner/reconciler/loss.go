@@ -30,7 +30,8 @@ func (r *Reconciler) observe(path string, entry diskprobe.Entry) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	last, known := r.observations[path]
-	if now := (observation{entry.Identity, fmt.Sprint(entry.Err), last.since}); !known || now != last {
+	now := observation{identity: entry.Identity, err: fmt.Sprint(entry.Err), since: last.since}
+	if !known || now != last {
 		now.since = time.Now()
 		r.observations[path] = now
 	}
@@ -60,17 +61,20 @@ func (r *Reconciler) verifyReplacement(ctx context.Context, f *lifecycle.Facts) 
 		return c, err
 	}
 	rec := lifecycle.Record{ID: verificationID(f.Path), Identity: f.Entry.Identity, Path: f.Path, Class: f.Class}
-	if c = r.cfg.Tracker.Ensure(lifecycle.Task{Record: rec, Entry: f.Entry, VerifyOnly: true}); c.Proof == nil {
+	c = r.cfg.Tracker.Ensure(lifecycle.Task{Record: rec, Entry: f.Entry, VerifyOnly: true})
+	if c.Proof == nil {
 		return c, nil
 	}
 	if err := r.cfg.Tracker.Drop(ctx, rec.ID); err != nil {
 		return c, err
 	}
+
 	if c.Identity.Compare(f.Entry.Identity) != diskprobe.Same {
 		return c, errStale
 	}
 	rec.ID = ""
-	if rec, err = r.cfg.Ledger.Save(rec.Wiped(c)); err != nil {
+	rec, err = r.cfg.Ledger.Save(rec.Wiped(c))
+	if err != nil {
 		return c, err
 	}
 	f.ReplacementBlank = true
@@ -81,15 +85,16 @@ func (r *Reconciler) verifyReplacement(ctx context.Context, f *lifecycle.Facts) 
 func (r *Reconciler) reportLoss(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) outcome {
 	out := r.rest(ctx, f, step)
 	if out.err == nil && f.Class.LostVolumePolicy == settings.DeleteClaim {
-		if out.err = r.deleteClaim(ctx, f.PV.Spec.ClaimRef); out.err != nil {
+		out.err = r.deleteClaim(ctx, f.PV.Spec.ClaimRef)
+		if out.err != nil {
 			out.Reason += ": " + out.err.Error()
 		}
 	}
 	return out
 }
 
-// deleteClaim deletes a claim and the pods on this node that keep it from disappearing. Pods without
-// a controller are left alone, because nothing would recreate them.
+// deleteClaim deletes a claim and the pods on this node that block its deletion. Pods without a
+// controller are left alone, because nothing would recreate them.
 func (r *Reconciler) deleteClaim(ctx context.Context, claim *v1.ObjectReference) error {
 	core := r.cfg.Client.CoreV1()
 	// Pods are listed first: if the claim still exists afterwards, they are not its successor's.
@@ -99,18 +104,24 @@ func (r *Reconciler) deleteClaim(ctx context.Context, claim *v1.ObjectReference)
 	if err != nil {
 		return fmt.Errorf("list the pods of claim %s/%s: %w", claim.Namespace, claim.Name, err)
 	}
+
 	err = core.PersistentVolumeClaims(claim.Namespace).Delete(ctx, claim.Name, *metav1.NewPreconditionDeleteOptions(string(claim.UID)))
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("delete claim %s/%s: %w", claim.Namespace, claim.Name, err)
 	}
+
 	for _, pod := range pods.Items {
 		_, mirror := pod.Annotations[v1.MirrorPodAnnotationKey]
 		usesClaim := slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool {
-			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name || v.Ephemeral != nil && pod.Name+"-"+v.Name == claim.Name
+			if v.PersistentVolumeClaim != nil {
+				return v.PersistentVolumeClaim.ClaimName == claim.Name
+			}
+			return v.Ephemeral != nil && pod.Name+"-"+v.Name == claim.Name
 		})
-		if !usesClaim || mirror || metav1.GetControllerOf(&pod) == nil || pod.DeletionTimestamp != nil {
+		isRecreated := !mirror && metav1.GetControllerOf(&pod) != nil
+		if !usesClaim || !isRecreated || pod.DeletionTimestamp != nil {
 			continue
 		}
 		err := core.Pods(pod.Namespace).Delete(ctx, pod.Name, *metav1.NewPreconditionDeleteOptions(string(pod.UID)))

@@ -24,10 +24,12 @@ import (
 // probe fills in f.Findings.
 func (r *Reconciler) probe(ctx context.Context, scan *volumecache.Scan, f *lifecycle.Facts) error {
 	if job := r.jobName(scan, *f); job != "" && f.Record.ID == "" {
-		// Upstream was cleaning it when its PV was deleted.
-		if exists, err := r.cfg.Jobs.Exists(ctx, job); err != nil {
+		// Upstream may have been cleaning the volume when its PV was deleted.
+		exists, err := r.cfg.Jobs.Exists(ctx, job)
+		if err != nil {
 			return err
-		} else if exists {
+		}
+		if exists {
 			return fmt.Errorf("job %s of an earlier PersistentVolume may be cleaning it; delete the Job once it has finished", job)
 		}
 	}
@@ -68,6 +70,7 @@ func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecy
 		node = node.DeepCopy()
 		node.UID = now.UID
 	}
+
 	pv := localpv.New(node, scan.Settings, f.StorageClass, f.Entry)
 	if id := r.cfg.Node.ID; id != "" {
 		pv.Annotations[localpv.AnnNodeID] = id
@@ -95,6 +98,7 @@ func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecy
 	if err != nil {
 		return failed(f, err)
 	}
+
 	f.PV = created
 	f.Record = rec
 	r.cfg.Metrics.Discovered(created, start)
@@ -115,14 +119,18 @@ func (r *Reconciler) create(ctx context.Context, pv *v1.PersistentVolume, old, r
 		rec, err = r.cfg.Ledger.Save(rec.Observe(created))
 		return created, rec, err
 	}
+
+	// If the PV was certainly not created, no claim can get the volume, and the record is reverted.
 	var undoErr error
 	switch {
-	case !rejected(err): // the PV may exist despite the error, so the record is retained
+	case !rejected(err):
+		// The PV may exist despite the error, so the record is retained.
 	case old.ID == "":
 		undoErr = r.cfg.Ledger.Delete(rec.ID)
 	default:
 		_, undoErr = r.cfg.Ledger.Save(old)
 	}
+
 	if undoErr != nil {
 		return nil, old, undoErr
 	}
@@ -158,18 +166,8 @@ func (r *Reconciler) confirmCollision(ctx context.Context, pv *v1.PersistentVolu
 // prune deletes the records that are obsolete once the volume can be offered. The record of a
 // removed dirty disk is retained in case the disk returns.
 func (r *Reconciler) prune(ctx context.Context, f lifecycle.Facts) error {
-	for _, rec := range r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
-		if rec.PV != "" || rec.ID == f.Record.ID {
-			return false
-		}
-		if rec.Phase == lifecycle.PhaseClean && rec.Identity.Kind == diskprobe.Block && rec.Identity.Serial != "" &&
-			rec.Identity.Serial == f.Entry.Identity.Serial && rec.Identity.Start == f.Entry.Identity.Start {
-			return true // another path to the disk is no longer known to be clean
-		}
-		tmpfs := rec.Identity.Volatile && rec.Identity.Kind == diskprobe.Filesystem
-		return isVolume(rec, &f.Entry) ||
-			rec.Path == f.Path && (rec.Phase == lifecycle.PhaseClean || tmpfs || f.Record.Proof != nil && mayBeVolume(rec, f.Path, &f.Entry))
-	}) {
+	obsolete := r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return isObsolete(rec, &f) })
+	for _, rec := range obsolete {
 		if err := r.stopCleaning(ctx, rec); err != nil {
 			return err
 		}
@@ -178,6 +176,33 @@ func (r *Reconciler) prune(ctx context.Context, f lifecycle.Facts) error {
 		}
 	}
 	return nil
+}
+
+// isObsolete reports whether the record of the volume f supersedes rec.
+func isObsolete(rec *lifecycle.Record, f *lifecycle.Facts) bool {
+	if rec.PV != "" || rec.ID == f.Record.ID {
+		return false
+	}
+	if isVolume(rec, &f.Entry) {
+		return true
+	}
+
+	// Once the disk is offered, another path to it is no longer known to be clean.
+	was := rec.Identity
+	now := f.Entry.Identity
+	hasSerial := was.Kind == diskprobe.Block && was.Serial != ""
+	isSameDisk := hasSerial && was.Serial == now.Serial && was.Start == now.Start
+	if rec.Phase == lifecycle.PhaseClean && isSameDisk {
+		return true
+	}
+
+	// An earlier volume at the same path is forgotten only if it can have no data left.
+	if rec.Path != f.Path {
+		return false
+	}
+	wasTmpfs := was.Volatile && was.Kind == diskprobe.Filesystem
+	wasJustWiped := f.Record.Proof != nil && mayBeVolume(rec, f.Path, &f.Entry)
+	return rec.Phase == lifecycle.PhaseClean || wasTmpfs || wasJustWiped
 }
 
 // nodeLabels returns the labels of this node's PVs. A standalone node has no other node to hide them
@@ -219,6 +244,7 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 			}
 		}
 	}
+
 	condition := step.Reason
 	if step.Capacity != nil {
 		spec["capacity"] = v1.ResourceList{v1.ResourceStorage: *step.Capacity}
@@ -227,13 +253,16 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 	if step.Policy != "" {
 		spec["persistentVolumeReclaimPolicy"] = step.Policy
 	}
+
 	switch condition {
 	case f.PV.Annotations[localpv.AnnCondition]:
+		// The annotation is up to date.
 	case "":
 		annotations[localpv.AnnCondition] = nil
 	default:
 		annotations[localpv.AnnCondition] = condition
 	}
+
 	labels := map[string]string{}
 	elsewhere := localpv.Elsewhere(f.PV, r.cfg.Cache.Node()) // the labels would hide a copy from its node
 	for key, value := range r.nodeLabels() {
@@ -241,6 +270,7 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 			labels[key] = value
 		}
 	}
+
 	if len(labels)+len(annotations)+len(spec) == 0 {
 		return nil
 	}
@@ -251,6 +281,7 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 	if err != nil {
 		return err
 	}
+
 	_, err = r.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, f.PV.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 	switch {
 	case err == nil, apierrors.IsConflict(err), apierrors.IsNotFound(err): // the watch delivers the newer version

@@ -1,7 +1,6 @@
 package reconciler
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -28,11 +27,14 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 			return c, err
 		}
 		f.Record.Job = job
-		if f.Record, err = r.cfg.Ledger.Save(f.Record); err != nil {
+		f.Record, err = r.cfg.Ledger.Save(f.Record)
+		if err != nil {
 			return c, err
 		}
 	}
-	if c = r.cfg.Tracker.Ensure(lifecycle.Task{Record: f.Record, Entry: f.Entry, PV: f.PV}); c.Proof == nil {
+
+	c = r.cfg.Tracker.Ensure(lifecycle.Task{Record: f.Record, Entry: f.Entry, PV: f.PV})
+	if c.Proof == nil {
 		switch {
 		case c.Err != nil:
 			err = r.saveCheckpoint(f, cleaner.Checkpoint{})
@@ -41,8 +43,10 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 		}
 		return c, err
 	}
+
 	// The tracker retains the result until it is persisted.
-	if f.Record, err = r.cfg.Ledger.Save(f.Record.Wiped(c)); err != nil {
+	f.Record, err = r.cfg.Ledger.Save(f.Record.Wiped(c))
+	if err != nil {
 		return c, err
 	}
 	f.Entry.Identity = c.Identity
@@ -59,7 +63,8 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 // nothing if the Job may have started.
 func (r *Reconciler) saveDirtyDigest(ctx context.Context, f *lifecycle.Facts, job string) error {
 	kind := f.Entry.Kind
-	if kind != diskprobe.Block || f.Record.DirtyDigest != "" || f.Record.Job != "" || !f.Class.Cleaner(kind).Custom(kind) {
+	isFirstAttempt := f.Record.DirtyDigest == "" && f.Record.Job == ""
+	if kind != diskprobe.Block || !isFirstAttempt || !f.Class.Cleaner(kind).Custom(kind) {
 		return nil
 	}
 	if job != "" {
@@ -67,6 +72,7 @@ func (r *Reconciler) saveDirtyDigest(ctx context.Context, f *lifecycle.Facts, jo
 			return err
 		}
 	}
+
 	r.cfg.Inventory.Invalidate(f.Entry)
 	found, err := r.cfg.Inventory.Recheck(ctx, f.Entry)
 	if err != nil {
@@ -100,7 +106,15 @@ func (r *Reconciler) jobName(scan *volumecache.Scan, f lifecycle.Facts) string {
 	if !scan.Settings.UseJobForCleaning || f.Entry.Kind != diskprobe.Block || f.Class.BlockCleaner != nil {
 		return ""
 	}
-	return cmp.Or(f.Record.Job, "cleanup-"+cmp.Or(f.Record.PV, localpv.Name(f.Entry.Name, r.cfg.Cache.Node().Name, f.ClassName)))
+	if f.Record.Job != "" {
+		return f.Record.Job
+	}
+
+	pvName := f.Record.PV
+	if pvName == "" {
+		pvName = localpv.Name(f.Entry.Name, r.cfg.Cache.Node().Name, f.ClassName)
+	}
+	return "cleanup-" + pvName
 }
 
 func (r *Reconciler) awaitCleaning(ctx context.Context, f lifecycle.Facts, c lifecycle.Cleaning) outcome {
@@ -118,8 +132,11 @@ func (r *Reconciler) awaitCleaning(ctx context.Context, f lifecycle.Facts, c lif
 
 // stopCleaning returns once nothing writes to the volume on behalf of rec.
 func (r *Reconciler) stopCleaning(ctx context.Context, rec lifecycle.Record) error {
-	if err := r.cfg.Tracker.Drop(ctx, rec.ID); err != nil || rec.Job == "" {
+	if err := r.cfg.Tracker.Drop(ctx, rec.ID); err != nil {
 		return err
+	}
+	if rec.Job == "" {
+		return nil
 	}
 	return r.cfg.Jobs.Remove(ctx, rec.Job)
 }
@@ -134,6 +151,7 @@ func (r *Reconciler) remove(ctx context.Context, f lifecycle.Facts, step lifecyc
 	r.cfg.Metrics.Request("delete", start, err)
 	switch {
 	case apierrors.IsNotFound(err):
+		// Another client has deleted the PV already.
 	case apierrors.IsConflict(err):
 		return failed(f, errStale)
 	case err != nil:

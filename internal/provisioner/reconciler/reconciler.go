@@ -60,8 +60,8 @@ type Config struct {
 	Ledger    ledger
 	Tracker   tracker
 	Jobs      jobs
-	// VerifyCache reports whether the cache has lacked no PV of this node since the given time. It is
-	// expensive. If it returns false, the cache is being completed.
+	// VerifyCache reports whether the cache has contained every PV of this node since the given time.
+	// It is expensive. If it returns false, the cache is being completed.
 	VerifyCache func(ctx context.Context, since time.Time) (bool, error)
 	// ListPVs returns this node's PVs as the API had them at or after the given time. It is expensive.
 	ListPVs func(ctx context.Context, since time.Time) ([]*v1.PersistentVolume, error)
@@ -238,6 +238,7 @@ func (r *Reconciler) Wipe(ctx context.Context, path string) error {
 		return fmt.Errorf("%q is not an entry of a discovery directory", path)
 	}
 	defer r.cfg.Cache.Touch(path)
+
 	out := r.sync(ctx, trigger{path: path, at: time.Now(), wipe: &reported.Identity})
 	if out.err != nil || out.State == lifecycle.StateCleaning {
 		return out.err

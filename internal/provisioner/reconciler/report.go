@@ -23,7 +23,14 @@ type report struct {
 }
 
 func newReport(f lifecycle.Facts, step lifecycle.Step) report {
-	s := lifecycle.Status{Class: f.ClassName, Path: f.Path, Mode: f.Class.VolumeMode, State: step.State, Reason: step.Message, LastWipe: f.Record.Proof}
+	s := lifecycle.Status{
+		Class:    f.ClassName,
+		Path:     f.Path,
+		Mode:     f.Class.VolumeMode,
+		State:    step.State,
+		Reason:   step.Message,
+		LastWipe: f.Record.Proof,
+	}
 	s.Code = step.Code
 	s.Hint = step.Hint
 	if f.Entry.Err == nil {
@@ -31,11 +38,14 @@ func newReport(f lifecycle.Facts, step lifecycle.Step) report {
 		s.Bytes = f.Entry.Size
 		s.Limit = lifecycle.LimitDisk
 	}
+
 	if f.PV == nil && f.Record.Recoverable() {
 		s.Owner = f.Record.Claim
 	}
 	if f.PV != nil {
-		s.PV, s.Mode, s.Claim = f.PV.Name, localpv.Mode(f.PV), localpv.ClaimName(f.PV)
+		s.PV = f.PV.Name
+		s.Mode = localpv.Mode(f.PV)
+		s.Claim = localpv.ClaimName(f.PV)
 		if s.State == lifecycle.StateVanished {
 			s.Hint = "attach or mount its disk again"
 		}
@@ -70,13 +80,16 @@ func (r *Reconciler) publish(path string, out outcome) {
 	}
 
 	old := r.reports[path]
-	if r.reports[path] = out.report; out.State == "" {
+	r.reports[path] = out.report
+	if out.State == "" {
 		delete(r.reports, path)
 		delete(r.observations, path)
 	}
+
 	r.cfg.Metrics.StatusChanged(old.Status, out.Status)
 	switch {
 	case out.event == "", out.event == old.event && out.Reason == old.Reason:
+		// There is nothing new to emit.
 	case out.event == lifecycle.ReasonGrown:
 		r.cfg.Events.Normal(out.pv, path, out.event, out.Reason)
 	default:
@@ -84,7 +97,9 @@ func (r *Reconciler) publish(path string, out outcome) {
 		if out.concernsClaim() {
 			r.cfg.Events.ClaimWarning(out.pv, out.event, out.Explain())
 		}
-		if out.pv != nil && localpv.Reclaimable(out.pv) && out.State != lifecycle.StateHeld && out.event != lifecycle.ReasonInUse && out.event != lifecycle.ReasonWithdrawn {
+		wipeIsDue := out.pv != nil && localpv.Reclaimable(out.pv) && out.State != lifecycle.StateHeld
+		isFailure := out.event != lifecycle.ReasonInUse && out.event != lifecycle.ReasonWithdrawn
+		if wipeIsDue && isFailure {
 			r.cfg.Metrics.DeleteFailed(out.record)
 		}
 	}
@@ -102,7 +117,10 @@ func (r *Reconciler) Entries() []lifecycle.Status {
 	scan := r.cfg.Cache.Scan()
 	for _, name := range slices.Sorted(maps.Keys(scan.Failed)) {
 		entries = append(entries, lifecycle.Status{
-			Class: name, Path: scan.Settings.StorageClassMap[name].HostDir, State: lifecycle.StateFailed, Reason: scan.Failed[name].Error(),
+			Class:  name,
+			Path:   scan.Settings.StorageClassMap[name].HostDir,
+			State:  lifecycle.StateFailed,
+			Reason: scan.Failed[name].Error(),
 		})
 	}
 	return entries

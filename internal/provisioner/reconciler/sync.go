@@ -1,7 +1,6 @@
 package reconciler
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,15 +46,20 @@ func (r *Reconciler) sync(ctx context.Context, why trigger) outcome {
 	path := why.path
 	stepCtx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	// The lock is held until the outcome is published, so that it cannot overwrite a newer one.
+	// The path remains locked until the outcome is published, so that it cannot overwrite a newer
+	// outcome.
 	unlock, err := r.paths.lock(stepCtx, path, diskprobe.Entry{})
 	if err != nil {
 		return outcome{err: err}
 	}
 	defer unlock()
+
 	out := r.syncPath(stepCtx, why)
 	if !out.verifying {
-		out.err = cmp.Or(out.err, r.cfg.Tracker.Drop(stepCtx, verificationID(path)))
+		errDrop := r.cfg.Tracker.Drop(stepCtx, verificationID(path))
+		if out.err == nil {
+			out.err = errDrop
+		}
 	}
 	if ctx.Err() == nil {
 		r.publish(path, out)
@@ -75,6 +79,7 @@ func (r *Reconciler) syncPath(ctx context.Context, why trigger) outcome {
 		r.cfg.Cache.ForgetDeleted(deleted)
 		return r.unconfigured(path, live)
 	}
+
 	if err := r.checkDirectory(scan, f); err != nil {
 		return outcome{report: newReport(f, lifecycle.Step{State: lifecycle.StateFailed, Message: err.Error()}), poll: true}
 	}
@@ -99,6 +104,7 @@ func (r *Reconciler) syncLocked(ctx context.Context, scan *volumecache.Scan, f l
 	if err := r.detachRecords(ctx, f.Path, live, deleted); err != nil {
 		return failed(f, err)
 	}
+
 	r.cfg.Cache.ForgetDeleted(deleted)
 
 	owned := r.owned(live)
@@ -108,7 +114,10 @@ func (r *Reconciler) syncLocked(ctx context.Context, scan *volumecache.Scan, f l
 	// Upstream can create two PVs for one path.
 	var out outcome
 	for _, pv := range owned {
-		if next := r.advanceFrom(ctx, scan, func() lifecycle.Facts { return r.factsWithPV(ctx, scan, f, pv) }); out.err == nil {
+		gather := func() lifecycle.Facts { return r.factsWithPV(ctx, scan, f, pv) }
+		next := r.advanceFrom(ctx, scan, gather)
+		// Every PV is advanced, and the first failure is reported.
+		if out.err == nil {
 			out = next
 		}
 	}
@@ -120,24 +129,31 @@ func (r *Reconciler) syncLocked(ctx context.Context, scan *volumecache.Scan, f l
 func (r *Reconciler) advanceFrom(ctx context.Context, scan *volumecache.Scan, gather func() lifecycle.Facts) outcome {
 	f := gather()
 	changed, err := r.recordForeignClaim(ctx, f)
-	if f.SharedRetained && f.WipeRequested && len(f.Conflicts) == 0 && localpv.Reclaimable(f.PV) && isVolume(&f.Record, &f.Entry) {
-		// the operator gives up that data
-		changed = true
-		err = r.prune(ctx, f)
-	}
 	if err != nil {
 		return failed(f, err)
+	}
+
+	// By requesting the wipe, the operator gives up the data that another PV's claim left on the
+	// volume.
+	givesUpSharedData := f.SharedRetained && f.WipeRequested && len(f.Conflicts) == 0
+	if givesUpSharedData && localpv.Reclaimable(f.PV) && isVolume(&f.Record, &f.Entry) {
+		if err := r.prune(ctx, f); err != nil {
+			return failed(f, err)
+		}
+		changed = true
 	}
 	if changed {
 		f = gather()
 	}
-	if f.Claim, err = r.claim(ctx, f); err != nil {
+
+	f.Claim, err = r.claim(ctx, f)
+	if err != nil {
 		return failed(f, err)
 	}
 	return r.advance(ctx, scan, f)
 }
 
-// checkDirectory returns an error unless this provisioner holds the lock of the volume's discovery
+// checkDirectory returns an error unless this provisioner has locked the volume's discovery
 // directory.
 func (r *Reconciler) checkDirectory(scan *volumecache.Scan, f lifecycle.Facts) error {
 	err := scan.Failed[f.ClassName]
@@ -156,7 +172,8 @@ func (r *Reconciler) unconfigured(path string, live []*v1.PersistentVolume) outc
 	for _, pv := range r.owned(live) {
 		if localpv.Reclaimable(pv) {
 			return outcome{report: newReport(lifecycle.Facts{Path: path, PV: pv, ClassName: pv.Spec.StorageClassName}, lifecycle.Step{
-				State: lifecycle.StateReleased, Reason: lifecycle.ReasonFailedDelete,
+				State:   lifecycle.StateReleased,
+				Reason:  lifecycle.ReasonFailedDelete,
 				Message: fmt.Sprintf("not wiped: no class of storageClassMap has %q in its hostDir", path),
 			})}
 		}
@@ -173,10 +190,14 @@ func (r *Reconciler) detachRecords(ctx context.Context, path string, live, delet
 		var last *v1.PersistentVolume
 		if i := slices.IndexFunc(deleted, func(pv *v1.PersistentVolume) bool { return pv.UID == rec.PVUID }); i >= 0 {
 			last = deleted[i]
-		} else if err := r.confirmGone(ctx, rec); err != nil {
-			return err
-		} else if err := r.stopCleaning(ctx, rec); err != nil { // a claim may have been bound and deleted during the cleaning
-			return err
+		} else {
+			if err := r.confirmGone(ctx, rec); err != nil {
+				return err
+			}
+			// The deletion was not observed, so a claim may have been bound and deleted during the cleaning.
+			if err := r.stopCleaning(ctx, rec); err != nil {
+				return err
+			}
 		}
 		if _, err := r.save(ctx, rec, rec.Detach(last)); err != nil {
 			return err
@@ -206,12 +227,16 @@ func (r *Reconciler) awaitInCache(ctx context.Context, pv *v1.PersistentVolume) 
 	if !localpv.Hidden(pv, r.cfg.Cache.Node().Name) {
 		return errStale
 	}
-	return cmp.Or(r.verifyCache(ctx, time.Now()), errStale)
+	if err := r.verifyCache(ctx, time.Now()); err != nil {
+		return err
+	}
+	return errStale
 }
 
 // advance executes steps until one has to wait.
 func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) outcome {
-	for reread := false; ctx.Err() == nil; {
+	reread := false
+	for ctx.Err() == nil {
 		if f.PV == nil && scan.Entries[f.Path] == nil && !needsTracking(f) {
 			return outcome{err: r.stopCleaning(ctx, f.Record)}
 		}
@@ -223,8 +248,9 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 		if err := r.checkNoHiddenPV(ctx, scan, f, step); err != nil {
 			return failed(f, err)
 		}
-		if decisive := step.Action == lifecycle.Create || step.Record.Phase == lifecycle.PhaseWiping; decisive && !reread &&
-			f.PV == nil && f.Findings != nil && f.Entry.Kind == diskprobe.Block {
+		offersOrWipes := step.Action == lifecycle.Create || step.Record.Phase == lifecycle.PhaseWiping
+		usesDeviceContent := f.PV == nil && f.Findings != nil && f.Entry.Kind == diskprobe.Block
+		if offersOrWipes && usesDeviceContent && !reread {
 			// Neither an offer nor a wipe may rest on cached content.
 			r.cfg.Inventory.Invalidate(f.Entry)
 			reread = true
@@ -241,13 +267,16 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 		case lifecycle.ResetRoot:
 			err = r.resetRoot(ctx, &f, step)
 		case lifecycle.Clean:
-			if c, err = r.clean(ctx, scan, &f); err == nil && c.Proof == nil {
+			c, err = r.clean(ctx, scan, &f)
+			if err == nil && c.Proof == nil {
 				return r.awaitCleaning(ctx, f, c)
 			}
 		case lifecycle.Verify:
-			if c, err = r.verifyReplacement(ctx, &f); err == nil && c.Proof == nil {
+			c, err = r.verifyReplacement(ctx, &f)
+			if err == nil && c.Proof == nil {
 				out := outcome{report: newReport(f, step), retryAt: c.RetryAt, verifying: true}
-				if out.Progress = c.Progress; c.Err != nil {
+				out.Progress = c.Progress
+				if c.Err != nil {
 					out.Reason += fmt.Sprintf(" (the replacement is not blank, or cannot be read: %v)", c.Err)
 				}
 				return out
@@ -273,7 +302,7 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 // suffices for the wipe of a released volume: other PVs delay that wipe, but do not revoke it.
 func (r *Reconciler) checkNoHiddenPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, step lifecycle.Step) error {
 	if r.cfg.Node.Standalone {
-		return nil // its watch has no selector, and its API is in this process
+		return nil // A standalone node's watch has no selector, and its API is in this process.
 	}
 	decidesOnWipe := step.Action == lifecycle.Save && step.Record.Phase == lifecycle.PhaseWiping && f.Record.Phase != lifecycle.PhaseWiping
 	if decidesOnWipe && (f.PV == nil || f.WipeRequested) {
@@ -309,13 +338,16 @@ func (r *Reconciler) verifyCache(ctx context.Context, since time.Time) error {
 func (r *Reconciler) saveStep(ctx context.Context, f *lifecycle.Facts, step lifecycle.Step) (err error) {
 	if step.Confirm {
 		pv, err := r.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, f.PV.Name, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) || err == nil && pv.ResourceVersion != f.PV.ResourceVersion {
+		hasChanged := err == nil && pv.ResourceVersion != f.PV.ResourceVersion
+		if hasChanged || apierrors.IsNotFound(err) {
 			return errStale
-		} else if err != nil {
+		}
+		if err != nil {
 			return fmt.Errorf("get PersistentVolume %s: %w", f.PV.Name, err)
 		}
 	}
-	if f.Record, err = r.save(ctx, f.Record, step.Record); err == nil {
+	f.Record, err = r.save(ctx, f.Record, step.Record)
+	if err == nil {
 		f.History = f.Record
 	}
 	return err
@@ -325,8 +357,11 @@ func (r *Reconciler) saveStep(ctx context.Context, f *lifecycle.Facts, step life
 // reported: its wipe is due, or it has failed in a configured class. An entry that has been removed
 // is not reported; its record remains, in case it returns.
 func needsTracking(f lifecycle.Facts) bool {
-	return !errors.Is(f.Entry.Err, fs.ErrNotExist) &&
-		(f.Record.Phase == lifecycle.PhaseWiping || f.Record.Phase != "" && f.Entry.Err != nil && f.ClassName != "")
+	if errors.Is(f.Entry.Err, fs.ErrNotExist) {
+		return false
+	}
+	hasFailed := f.Record.Phase != "" && f.Entry.Err != nil && f.ClassName != ""
+	return f.Record.Phase == lifecycle.PhaseWiping || hasFailed
 }
 
 // save replaces the record old. A cleaning that the change invalidates is stopped first.
@@ -341,8 +376,10 @@ func (r *Reconciler) save(ctx context.Context, old, next lifecycle.Record) (life
 }
 
 func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) outcome {
-	// A disk may be slow to respond because it is being wiped.
-	if (step.Reason != "" || f.Entry.Err != nil) && !errors.Is(f.Entry.Err, diskprobe.ErrTimeout) {
+	// A problem stops a running wipe. A timeout does not, because a disk may be slow to respond while
+	// it is being wiped.
+	hasProblem := step.Reason != "" || f.Entry.Err != nil
+	if hasProblem && !errors.Is(f.Entry.Err, diskprobe.ErrTimeout) {
 		if err := r.stopCleaning(ctx, f.Record); err != nil {
 			return failed(f, err)
 		}
@@ -354,11 +391,11 @@ func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle
 			}
 		}
 	}
-	out := outcome{
-		report: newReport(f, step),
-		err:    r.patch(ctx, f, step),
-		poll:   step.Poll || f.PV == nil && f.Findings != nil || len(f.Conflicts) > 0 || r.differsFromScan(f),
-	}
+
+	dependsOnContent := f.PV == nil && f.Findings != nil
+	out := outcome{report: newReport(f, step)}
+	out.err = r.patch(ctx, f, step)
+	out.poll = step.Poll || dependsOnContent || len(f.Conflicts) > 0 || r.differsFromScan(f)
 	if step.RetryAfter > 0 {
 		out.retryAt = time.Now().Add(step.RetryAfter)
 	}
@@ -372,7 +409,12 @@ func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle
 // case they would not report the end of that state either.
 func (r *Reconciler) differsFromScan(f lifecycle.Facts) bool {
 	scanned := r.cfg.Cache.Scan().Entries[f.Path]
-	return scanned != nil && (scanned.Identity != f.Entry.Identity || (scanned.Err == nil) != (f.Entry.Err == nil))
+	if scanned == nil {
+		return false
+	}
+	scanFailed := scanned.Err != nil
+	entryFailed := f.Entry.Err != nil
+	return scanned.Identity != f.Entry.Identity || scanFailed != entryFailed
 }
 
 func failed(f lifecycle.Facts, err error) outcome {

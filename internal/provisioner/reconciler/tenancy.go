@@ -3,7 +3,6 @@ package reconciler
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -24,7 +23,8 @@ func (r *Reconciler) history(pv *v1.PersistentVolume) lifecycle.Record {
 	}
 	return dirtiest(r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
 		match := rec.Identity.Compare(id)
-		return match == diskprobe.Same || match == diskprobe.Unknown && rec.Path == localpv.Path(pv)
+		mayBeSame := match == diskprobe.Unknown && rec.Path == localpv.Path(pv)
+		return match == diskprobe.Same || mayBeSame
 	}))
 }
 
@@ -82,8 +82,9 @@ func (r *Reconciler) heir(ctx context.Context, f lifecycle.Facts) (*v1.Persisten
 	name := localpv.Name(f.Entry.Name, r.cfg.Cache.Node().Name, f.ClassName)
 	inherits := func(claim *v1.PersistentVolumeClaim) bool {
 		records := r.inheritances(claim)
-		return claim.DeletionTimestamp == nil && slices.Contains([]string{"", name}, claim.Spec.VolumeName) &&
-			len(records) == 1 && records[0].ID == f.Record.ID
+		mayBind := claim.Spec.VolumeName == "" || claim.Spec.VolumeName == name
+		isOnlyInheritance := len(records) == 1 && records[0].ID == f.Record.ID
+		return claim.DeletionTimestamp == nil && mayBind && isOnlyInheritance
 	}
 	// A held disk is polled for as long as it is held, so the server's cache is asked first.
 	candidate, err := r.findClaim(ctx, namespace, metav1.ListOptions{ResourceVersion: "0"}, inherits)
@@ -109,6 +110,7 @@ func (r *Reconciler) findClaim(ctx context.Context, namespace string, options me
 	if err != nil {
 		return nil, fmt.Errorf("list the claims of namespace %s: %w", namespace, err)
 	}
+
 	for i := range list.Items {
 		if match(&list.Items[i]) {
 			return &list.Items[i], nil

@@ -71,7 +71,7 @@ func readFiles(dir string) (map[string]string, error) {
 
 // Parse returns the complete settings for the data of a ConfigMap. Like upstream, it accepts YAML
 // 1.1 and keys in any case. An unknown key is a warning rather than an error, so that any ConfigMap
-// that upstream accepts keeps working.
+// that upstream accepts continues to work.
 func Parse(data map[string]string) (s *Settings, warnings []string, err error) {
 	s = &Settings{}
 	var errs []error
@@ -87,13 +87,15 @@ func Parse(data map[string]string) (s *Settings, warnings []string, err error) {
 			err = yaml.Unmarshal(text, &tree)
 		}
 		if err == nil && tree != nil {
-			err = yaml.Unmarshal(text, reflect.ValueOf(s).Elem().FieldByIndex(field.Index).Addr().Interface())
+			target := reflect.ValueOf(s).Elem().FieldByIndex(field.Index)
+			err = yaml.Unmarshal(text, target.Addr().Interface())
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", key, err))
 		}
 		warnings = append(warnings, unknownKeys(key, tree, field.Type)...)
 	}
+
 	if len(errs) > 0 {
 		return nil, nil, errors.Join(errs...)
 	}

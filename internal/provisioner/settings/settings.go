@@ -122,7 +122,7 @@ const (
 // DefaultLostVolumeGracePeriod leaves time for mounts and links that appear late during a boot.
 const DefaultLostVolumeGracePeriod = 5 * time.Minute
 
-// A Policy determines what happens to a volume that may hold data and has no PV.
+// A Policy determines what happens to a volume that may contain data and has no PV.
 type Policy string
 
 // The policies. None wipes data that a PV retained, and none offers the data of an earlier claim.
@@ -146,6 +146,7 @@ func (s *Settings) Complete() error {
 	for _, err := range metavalidation.ValidateLabels(s.LabelsForPV, field.NewPath("labelsForPV")) {
 		p = append(p, err)
 	}
+
 	for _, name := range s.ClassNames() {
 		c := s.StorageClassMap[name].withDefaults()
 		s.StorageClassMap[name] = c
@@ -158,7 +159,8 @@ func (s *Settings) Complete() error {
 				"storageClassMap.%s.hostDir: a class with a deviceSelector cannot share its directory with class %s", name, other)
 		}
 	}
-	return errors.Join(append(p, s.validateDirectories()...)...)
+	p = append(p, s.validateDirectories()...)
+	return errors.Join(p...)
 }
 
 func (s *Settings) validateDirectories() problems {
@@ -167,7 +169,7 @@ func (s *Settings) validateDirectories() problems {
 		for _, other := range s.ClassNames() {
 			p.check(name != other, "directoryClassMap.%s: is in storageClassMap, too", name)
 			p.check(!slices.Contains(s.DirectoryClassMap[name].Aliases, other), "directoryClassMap.%s.aliases: %q is a class in storageClassMap", name, other)
-			// A disk that holds a pool would be offered, and wiped with all its volumes.
+			// A disk that contains a pool would be offered, and wiped with all its volumes.
 			p.check(!s.DirectoryClassMap[name].Overlaps(s.StorageClassMap[other].HostDir),
 				"directoryClassMap.%s.hostDir: overlaps the discovery directory of class %s", name, other)
 			adopted := dirpool.Class{HostDir: s.DirectoryClassMap[name].AdoptFrom}
@@ -210,6 +212,7 @@ func (c Class) validate(jobs bool) (p problems) {
 	for _, hazard := range c.Allow {
 		oneOf(&p, "allow", hazard, diskprobe.SystemDisk, diskprobe.MountedElsewhere)
 	}
+
 	for glob := range strings.SplitSeq(c.NamePattern, ",") {
 		_, err := path.Match(glob, "") // unlike filepath's, it checks the whole pattern
 		p.check(err == nil, "namePattern: %q is not a valid glob", glob)
@@ -227,6 +230,7 @@ func (c Class) validate(jobs bool) (p problems) {
 		p.check(c.BlockCleanerCommand == nil, "blockCleaner: set either this or blockCleanerCommand")
 		p.check(!jobs, "blockCleaner: a Job runs a command; use blockCleanerCommand or turn useJobForCleaning off")
 	}
+
 	p.check(c.FSCleanerCommand == nil || len(c.FSCleanerCommand) > 0, "fsCleanerCommand: is empty; name a command or leave the key out")
 	p.check(c.CleanTimeout.Duration > 0, "cleanTimeout: must be positive")
 	p.check(len(c.AllowedSignatures) == 0 || c.DirtyVolumePolicy != Hold, "allowedSignatures: needs dirtyVolumePolicy Wipe or Offer")
@@ -270,8 +274,15 @@ func (c Class) Cleaner(kind diskprobe.Kind) cleaner.Spec {
 
 // AllowsSignatures reports whether AllowedSignatures covers all of found.
 func (c Class) AllowsSignatures(found []string) bool {
-	return slices.Contains(c.AllowedSignatures, "*") ||
-		!slices.ContainsFunc(found, func(s string) bool { return !slices.Contains(c.AllowedSignatures, s) })
+	if slices.Contains(c.AllowedSignatures, "*") {
+		return true
+	}
+	for _, signature := range found {
+		if !slices.Contains(c.AllowedSignatures, signature) {
+			return false
+		}
+	}
+	return true
 }
 
 type problems []error

@@ -1,7 +1,6 @@
 package settings
 
 import (
-	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -85,10 +84,16 @@ func TestInvalid(t *testing.T) {
 // The kubelet adds and removes the links of keys after it has swapped ..data.
 func TestLoadDuringAnUpdate(t *testing.T) {
 	t.Chdir(t.TempDir())
-	if err := errors.Join(
-		os.Mkdir("..2", 0o755), os.WriteFile("..2/setPVOwnerRef", []byte("true"), 0o644),
-		os.Symlink("..2", "..data"), os.Symlink("..data/labelsForPV", "labelsForPV"),
-	); err != nil {
+	if err := os.Mkdir("..2", 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile("..2/setPVOwnerRef", []byte("true"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink("..2", "..data"); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink("..data/labelsForPV", "labelsForPV"); err != nil {
 		t.Fatal(err)
 	}
 	if s, warnings, err := Load("."); err != nil || warnings != nil || !s.SetPVOwnerRef {

@@ -41,7 +41,13 @@ func (r *Reporter) Warning(pv *v1.PersistentVolume, path, reason, message string
 // ClaimWarning emits an event on the claim of pv, where the claim's owner can see it.
 func (r *Reporter) ClaimWarning(pv *v1.PersistentVolume, reason, message string) {
 	if ref := pv.Spec.ClaimRef; ref != nil {
-		claim := &v1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: ref.Namespace, Name: ref.Name, UID: ref.UID}
+		claim := &v1.ObjectReference{
+			APIVersion: "v1",
+			Kind:       "PersistentVolumeClaim",
+			Namespace:  ref.Namespace,
+			Name:       ref.Name,
+			UID:        ref.UID,
+		}
 		r.recorder.Event(claim, v1.EventTypeWarning, reason, fmt.Sprintf("PersistentVolume %s %s", pv.Name, message))
 	}
 }

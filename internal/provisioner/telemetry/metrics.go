@@ -17,7 +17,7 @@ import (
 
 const upstream = "local_volume_provisioner_"
 
-// Metrics holds the metrics of one provisioner.
+// Metrics are the metrics of one provisioner.
 type Metrics struct {
 	// In-process cleanings. As upstream, the last two only increase.
 	Running, Succeeded, Failed prometheus.Gauge
@@ -111,7 +111,9 @@ func (m *Metrics) Deleted(pv *v1.PersistentVolume, r lifecycle.Record) {
 	if len(r.Class.BlockCleanerCommand) > 0 {
 		command = r.Class.BlockCleanerCommand[0] // as upstream, for filesystems too
 	}
-	m.deleteTime.WithLabelValues(mode, by, capacityLabel(pv.Spec.Capacity.Storage().Value()), command).Observe(time.Since(r.Proof.Started).Seconds())
+	capacity := capacityLabel(pv.Spec.Capacity.Storage().Value())
+	elapsed := time.Since(r.Proof.Started)
+	m.deleteTime.WithLabelValues(mode, by, capacity, command).Observe(elapsed.Seconds())
 }
 
 // DeleteFailed counts a failure to clean a volume or to delete its released PV.
@@ -122,7 +124,8 @@ func (m *Metrics) DeleteFailed(r lifecycle.Record) {
 func deleteLabels(r lifecycle.Record) (mode, by string) {
 	mode = cmp.Or(string(r.Identity.Kind), "unknown")
 	by = "process"
-	if r.Job != "" || r.Proof != nil && r.Proof.Job != "" {
+	wasWipedByJob := r.Proof != nil && r.Proof.Job != ""
+	if r.Job != "" || wasWipedByJob {
 		by = "job"
 	}
 	return mode, by

@@ -216,7 +216,7 @@ func (r *restoration) restoreHostPaths(ctx context.Context, session *claimdata.S
 			continue
 		}
 		target := claimdata.Target{Volume: p.Volume, Need: needOf(p.Volume)}
-		plan, err := session.Plan(ctx, []claimdata.Target{target}, claimdata.PlanOptions{Conflict: claimdata.Keep, IgnoreOwnPods: true})
+		plan, err := session.Plan(ctx, []claimdata.Target{target}, claimdata.PlanOptions{Conflict: claimdata.Preserve, IgnoreOwnPods: true})
 		switch {
 		case err != nil:
 		case len(plan.Claims(claimdata.Leave)) > 0:

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -87,14 +88,11 @@ func (t *tempFile) writer() io.Writer { return reserveWriter{t.File, t.room} }
 
 // commit durably gives the file its final name.
 func (t *tempFile) commit(path string) error {
-	if err := t.Sync(); err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	if err := os.Rename(t.Name(), path); err != nil {
+	if err := atomicfile.Commit(t.File, path); err != nil {
 		return err
 	}
 	t.committed = true
-	return syncDir(filepath.Dir(path))
+	return nil
 }
 
 // remove closes the file, and removes it unless it was committed.

@@ -61,11 +61,11 @@ func (a yieldingAgent) awaitCommands(ctx context.Context) (filelock.Lock, error)
 	return awaitLock(ctx, a.in, claimsLock, unix.LOCK_EX, func() { a.progress.Step("waiting for another backup, export, import or restore") })
 }
 
-func (a yieldingAgent) Hold(ctx context.Context, r claimdata.HoldRequest, use func(context.Context, []string) error) error {
+func (a yieldingAgent) Freeze(ctx context.Context, r claimdata.FreezeRequest, use func(context.Context, []string) error) error {
 	lock, err := a.awaitCommands(ctx)
 	if err != nil {
 		return err
 	}
-	err = a.Agent.Hold(ctx, r, use)
+	err = a.Agent.Freeze(ctx, r, use)
 	return errors.Join(err, lock.Close())
 }

@@ -23,7 +23,7 @@ func (in *Instance) Lock() (release func() error, err error) {
 		return nil, fmt.Errorf("lock the instance: %w", err)
 	}
 	lock, err := filelock.Take(f)
-	if errors.Is(err, filelock.ErrHeld) {
+	if errors.Is(err, filelock.ErrLocked) {
 		if err := in.CheckLocal(); err != nil {
 			return nil, err
 		}
@@ -47,7 +47,7 @@ func (in *Instance) Lock() (release func() error, err error) {
 
 // Running reports whether a process holds the instance's lock, and its PID.
 func (in *Instance) Running() (pid string, running bool) {
-	if filelock.Held(in.Path("up.lock")) {
+	if filelock.IsLocked(in.Path("up.lock")) {
 		return in.holder(), true
 	}
 	return "", false

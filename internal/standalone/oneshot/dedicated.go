@@ -86,7 +86,7 @@ func (run *Config) lockDir(ctx context.Context) (release func() error, err error
 		if err == nil {
 			return lock.Close, nil
 		}
-		if !errors.Is(err, filelock.ErrHeld) {
+		if !errors.Is(err, filelock.ErrLocked) {
 			return nil, err
 		}
 		if !reported {

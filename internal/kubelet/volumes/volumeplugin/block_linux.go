@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
@@ -60,13 +61,7 @@ func (h *Host) setUpBlock(ctx context.Context, link string, v *podvolumes.Volume
 	}
 
 	fresh := filepath.Join(filepath.Dir(ready), "device")
-	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err := os.Symlink(dev.Path, fresh); err != nil {
-		return err
-	}
-	return os.Rename(fresh, link)
+	return atomicfile.Symlink(dev.Path, link, fresh)
 }
 
 // readOnlySuffix ends the ready marker of a read-only block volume.

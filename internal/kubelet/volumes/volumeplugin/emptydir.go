@@ -10,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
 // setUpEmptyDir creates an emptyDir on disk, tmpfs or hugetlbfs. Once the ready marker exists, the
@@ -95,8 +96,5 @@ func mark(path, text string) error {
 	if err := makeDir(filepath.Dir(path)); err != nil {
 		return err
 	}
-	if err := os.WriteFile(path+".tmp", []byte(text), 0o640); err != nil {
-		return err
-	}
-	return os.Rename(path+".tmp", path)
+	return atomicfile.WriteUnsynced(path, []byte(text), 0o640)
 }

@@ -55,12 +55,19 @@ func New(jobs typedbatchv1.JobInterface, image string, cache *volumecache.Cache,
 // done.
 func (c *Controller) Complete(ctx context.Context, task lifecycle.Task, check func() error) (time.Time, error) {
 	job, err := c.get(ctx, task.Record.Job)
-	if err == nil && (job == nil || job.DeletionTimestamp != nil || job.Labels[labelPVUID] != owner(task.Record)) {
-		job, err = c.create(ctx, task, check) // the success of an earlier PV's Job proves nothing
-	}
 	if err != nil {
 		return time.Time{}, err
 	}
+
+	// The success of an earlier PV's Job proves nothing, so such a Job is replaced.
+	isCurrent := job != nil && job.DeletionTimestamp == nil && job.Labels[labelPVUID] == owner(task.Record)
+	if !isCurrent {
+		job, err = c.create(ctx, task, check)
+		if err != nil {
+			return time.Time{}, err
+		}
+	}
+
 	for polls := 1; job.Status.Succeeded == 0; polls++ {
 		if err := failure(job); err != nil {
 			return time.Time{}, err
@@ -68,8 +75,10 @@ func (c *Controller) Complete(ctx context.Context, task lifecycle.Task, check fu
 		if !retry.Sleep(ctx, retry.JitteredBackoff(polls, firstPoll, maxPoll)) {
 			return time.Time{}, ctx.Err()
 		}
-		switch now, err := c.get(ctx, job.Name); {
-		case err != nil: // the Job continues while the API is unreachable
+		now, err := c.get(ctx, job.Name)
+		switch {
+		case err != nil:
+			// The Job continues while the API is unreachable.
 		case now == nil || now.UID != job.UID:
 			return time.Time{}, fmt.Errorf("job %s was deleted before it had finished", job.Name)
 		default:
@@ -89,6 +98,7 @@ func (c *Controller) create(ctx context.Context, task lifecycle.Task, check func
 	if err := check(); err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	start := time.Now()
@@ -119,7 +129,8 @@ func (c *Controller) Remove(ctx context.Context, name string) error {
 				PropagationPolicy: new(metav1.DeletePropagationForeground),
 				Preconditions:     &metav1.Preconditions{UID: &job.UID},
 			})
-			if c.metrics.Request("delete", start, err); err != nil && !apierrors.IsNotFound(err) {
+			c.metrics.Request("delete", start, err)
+			if err != nil && !apierrors.IsNotFound(err) {
 				return fmt.Errorf("delete Job %s: %w", name, err)
 			}
 		}
@@ -167,6 +178,7 @@ func (c *Controller) newJob(task lifecycle.Task, now time.Time) *batchv1.Job {
 	if len(node.Name) > validation.LabelValueMaxLength {
 		meta.Labels[v1.LabelHostname] = hostname
 	}
+
 	hash := fnv.New32a()
 	hash.Write([]byte(class.HostDir + class.MountDir))
 	volume := fmt.Sprintf("mount-%x", hash.Sum32())
@@ -177,7 +189,9 @@ func (c *Controller) newJob(task lifecycle.Task, now time.Time) *batchv1.Job {
 		// Two nodes may share a hostname label, and the other has other disks.
 		Affinity: &v1.Affinity{NodeAffinity: &v1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: &v1.NodeSelector{
 			NodeSelectorTerms: []v1.NodeSelectorTerm{{MatchFields: []v1.NodeSelectorRequirement{{
-				Key: metav1.ObjectNameField, Operator: v1.NodeSelectorOpIn, Values: []string{node.Name},
+				Key:      metav1.ObjectNameField,
+				Operator: v1.NodeSelectorOpIn,
+				Values:   []string{node.Name},
 			}}}},
 		}}},
 		Tolerations: c.cache.Scan().Settings.JobTolerations,

@@ -37,10 +37,10 @@ type Config struct {
 	Warn func(reason, message string)
 }
 
-// maxScanDelay bounds the delay between two scans while changes keep arriving.
+// maxScanDelay bounds the delay between two scans while changes arrive continually.
 const maxScanDelay = 50 * time.Millisecond
 
-// A Discoverer keeps the discovery entries in a cache up to date.
+// A Discoverer updates the discovery entries in a cache.
 type Discoverer struct {
 	cfg     Config
 	scanned chan struct{} // closed by Run
@@ -60,9 +60,11 @@ func (d *Discoverer) Run(ctx context.Context) error {
 	if err := d.cfg.Acquire(); err != nil {
 		d.cfg.Warn(lifecycle.ReasonClassFailed, err.Error())
 	}
-	if d.Scan(ctx); ctx.Err() != nil {
+	d.Scan(ctx)
+	if ctx.Err() != nil {
 		return nil
 	}
+
 	close(d.scanned)
 	for {
 		select {
@@ -93,6 +95,7 @@ func (d *Discoverer) Scan(ctx context.Context) {
 		}
 		d.cfg.Watch(dirs)
 	}
+
 	for _, name := range scan.Settings.ClassNames() {
 		err := d.scanClass(ctx, scan, name)
 		if ctx.Err() != nil {
@@ -102,7 +105,8 @@ func (d *Discoverer) Scan(ctx context.Context) {
 			continue
 		}
 		err = fmt.Errorf("class %q: %w", name, err)
-		if scan.Failed[name] = err; err.Error() != fmt.Sprint(last.Failed[name]) {
+		scan.Failed[name] = err
+		if err.Error() != fmt.Sprint(last.Failed[name]) {
 			d.cfg.Warn(lifecycle.ReasonClassFailed, err.Error())
 		}
 	}
@@ -118,13 +122,15 @@ func (d *Discoverer) scanClass(ctx context.Context, scan *volumecache.Scan, name
 			return err
 		}
 	}
+
 	entries, err := d.cfg.Inventory.Scan(ctx, class.MountDir, func(entry string) bool {
 		return entry != d.cfg.Reserved && class.Matches(entry)
 	})
 	if err != nil {
 		return err
 	}
-	// After the scan, which has a timeout and so proves that the directory responds.
+
+	// The directory is locked after the scan, which has a timeout and so proves that it responds.
 	if err := d.cfg.Acquire(class.MountDir); err != nil {
 		return err
 	}

@@ -67,12 +67,14 @@ func (w *Watcher) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("create an eventfd: %w", err)
 	}
+
 	interrupt := os.NewFile(uintptr(fd), "eventfd")
 	defer interrupt.Close()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	wg.Go(func() {
 		for done := false; !done; {
 			select {
@@ -181,10 +183,12 @@ func (f *dirWatches) set(dirs []string) {
 	f.names = map[int][]string{}
 	for _, dir := range dirs {
 		err := f.add(filepath.Clean(dir), "")
-		if failed[dir] = err != nil && !missing(err); failed[dir] && !f.failed[dir] {
+		failed[dir] = err != nil && !missing(err)
+		if failed[dir] && !f.failed[dir] {
 			f.log.Warn("new entries of a directory will be found by the periodic scan only", "dir", dir, "err", err)
 		}
 	}
+
 	f.failed = failed
 	for watch := range old {
 		if f.names[watch] == nil {

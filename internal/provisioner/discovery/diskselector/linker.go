@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -53,6 +54,7 @@ func (l *Linker) Sync(s *Selector, hostDir, mountDir string) error {
 	if err := os.MkdirAll(mountDir, 0o755); err != nil {
 		return err
 	}
+
 	entries, err := os.ReadDir(mountDir)
 	if err != nil {
 		return err
@@ -62,12 +64,15 @@ func (l *Linker) Sync(s *Selector, hostDir, mountDir string) error {
 	for name, device := range desired {
 		errs = append(errs, link(device, filepath.Join(mountDir, name), bootLink(hostDir, name)))
 	}
+
 	for _, e := range entries {
-		if _, ok := desired[e.Name()]; ok || !strings.HasPrefix(e.Name(), Prefix) || e.Type() != fs.ModeSymlink {
+		_, isDesired := desired[e.Name()]
+		isOwnLink := strings.HasPrefix(e.Name(), Prefix) && e.Type() == fs.ModeSymlink
+		if isDesired || !isOwnLink {
 			continue
 		}
 		errs = append(errs, remove(bootLink(hostDir, e.Name())))
-		// Otherwise the link remains, and works again as soon as its disk returns.
+		// The link of a claimed disk remains, so that it works again as soon as the disk returns.
 		if !l.claimed(filepath.Join(hostDir, e.Name())) {
 			errs = append(errs, remove(filepath.Join(mountDir, e.Name())))
 		}
@@ -88,7 +93,8 @@ func (l *Linker) desired(s *Selector, devices []diskprobe.Device, hostDir string
 			desired[LinkName(id)] = d
 		case err != nil && matches:
 			warning := d.Path + " " + Unidentified(err)
-			if warnings = append(warnings, warning); !slices.Contains(l.warned[hostDir], warning) {
+			warnings = append(warnings, warning)
+			if !slices.Contains(l.warned[hostDir], warning) {
 				l.warn(warning)
 			}
 		}
@@ -128,13 +134,15 @@ func link(d diskprobe.Device, path, fallback string) error {
 	entries, _ := os.ReadDir(byIDDir) // missing without udev
 	for _, e := range entries {
 		target := filepath.Join(byIDDir, e.Name())
-		if slices.ContainsFunc(hardwareIDs, func(kind string) bool { return strings.HasPrefix(e.Name(), kind) }) && deviceAt(target) == d.Number {
+		isHardwareID := slices.ContainsFunc(hardwareIDs, func(kind string) bool { return strings.HasPrefix(e.Name(), kind) })
+		if isHardwareID && deviceAt(target) == d.Number {
 			if err := symlink(target, path); err != nil {
 				return err
 			}
 			return remove(fallback)
 		}
 	}
+
 	if err := os.MkdirAll(bootDir, 0o755); err != nil {
 		return err
 	}
@@ -150,15 +158,8 @@ func symlink(target, path string) error {
 	if current, _ := os.Readlink(path); current == target {
 		return nil
 	}
-	// With Prefix, so that Sync removes the leftover of a crash from a discovery directory.
-	temp := path + ".new"
-	if err := remove(temp); err != nil {
-		return err
-	}
-	if err := os.Symlink(target, temp); err != nil {
-		return err
-	}
-	return os.Rename(temp, path)
+	// The temporary name starts with Prefix too, so Sync removes it if a crash leaves it behind.
+	return atomicfile.Symlink(target, path, path+".new")
 }
 
 func remove(path string) error {

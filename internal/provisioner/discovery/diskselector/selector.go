@@ -1,8 +1,8 @@
 // Package diskselector selects block devices by their properties.
 //
-// A Linker keeps a link to each selected device in the discovery directory of a class. From there
-// on a selected device is an ordinary entry, and passes the same checks before it is offered or
-// wiped as one that an operator linked.
+// A Linker maintains a link to each selected device in the discovery directory of a class. From
+// there on a selected device is an ordinary entry, and passes the same checks before it is offered
+// or wiped as an entry that an operator linked.
 package diskselector
 
 import (
@@ -39,12 +39,15 @@ func (s *Selector) Validate() error {
 	if s.MinSize == nil && s.MaxSize == nil && s.Rotational == nil && len(s.Models)+len(s.Paths) == 0 {
 		errs = append(errs, errors.New("it would match every disk: set minSize, maxSize, models, rotational or paths"))
 	}
-	if s.MinSize != nil && s.MinSize.Sign() < 0 || s.MaxSize != nil && s.MaxSize.Sign() <= 0 {
+	isMinInvalid := s.MinSize != nil && s.MinSize.Sign() < 0
+	isMaxInvalid := s.MaxSize != nil && s.MaxSize.Sign() <= 0
+	if isMinInvalid || isMaxInvalid {
 		errs = append(errs, errors.New("minSize and maxSize: want a size, such as 500Gi"))
 	}
 	if s.MinSize != nil && s.MaxSize != nil && s.MinSize.Cmp(*s.MaxSize) > 0 {
 		errs = append(errs, fmt.Errorf("minSize: %s is above maxSize %s", s.MinSize, s.MaxSize))
 	}
+
 	for _, glob := range s.Models {
 		if _, err := path.Match(glob, ""); err != nil || glob == "" {
 			errs = append(errs, fmt.Errorf("models: %q is not a valid glob", glob))
@@ -72,21 +75,36 @@ func (s *Selector) Select(devices []diskprobe.Device) []diskprobe.Device {
 
 // matches evaluates s for one device. atPaths has the numbers of the devices that Paths lead to.
 func (s *Selector) matches(d diskprobe.Device, atPaths map[uint64]bool) bool {
-	partition := d.Whole != d.Number
 	switch {
-	case len(s.Paths) == 0 && (partition || !d.Physical),
-		// The partitions of a selectable disk may be those of its tenant.
-		len(s.Paths) > 0 && (!atPaths[d.Number] || partition && atPaths[d.Whole]),
-		s.MinSize != nil && s.MinSize.CmpInt64(d.Size) > 0,
-		s.MaxSize != nil && s.MaxSize.CmpInt64(d.Size) < 0,
-		s.Rotational != nil && *s.Rotational != d.Rotational:
+	case !s.matchesPaths(d, atPaths):
 		return false
+	case s.MinSize != nil && s.MinSize.CmpInt64(d.Size) > 0:
+		return false
+	case s.MaxSize != nil && s.MaxSize.CmpInt64(d.Size) < 0:
+		return false
+	case s.Rotational != nil && *s.Rotational != d.Rotational:
+		return false
+	case len(s.Models) == 0:
+		return true
 	}
-	return len(s.Models) == 0 || slices.ContainsFunc(s.Models, func(glob string) bool {
+
+	return slices.ContainsFunc(s.Models, func(glob string) bool {
 		// A model is not a path: * must also match a slash.
 		ok, _ := path.Match(strings.ReplaceAll(glob, "/", "\x00"), strings.ReplaceAll(d.Model, "/", "\x00"))
 		return ok && d.Model != ""
 	})
+}
+
+// matchesPaths evaluates s.Paths, or its default, for one device.
+func (s *Selector) matchesPaths(d diskprobe.Device, atPaths map[uint64]bool) bool {
+	isPartition := d.Whole != d.Number
+	if len(s.Paths) == 0 {
+		return d.Physical && !isPartition
+	}
+	if isPartition && atPaths[d.Whole] {
+		return false // The partitions of a selectable disk may be those of its tenant.
+	}
+	return atPaths[d.Number]
 }
 
 // deviceAt returns the number of the block device that path leads to, or zero.

@@ -44,11 +44,17 @@ type nodeLabels struct {
 }
 
 func newNodeLabels() *nodeLabels {
-	return &nodeLabels{pollNow: notify.NewSignal(), reading: make(chan struct{}, 1), keys: sets.New[string](), endWatch: func() {}}
+	return &nodeLabels{
+		pollNow:  notify.NewSignal(),
+		reading:  make(chan struct{}, 1),
+		keys:     sets.New[string](),
+		endWatch: func() {},
+	}
 }
 
-// observe must be called before the watch compares pv with the Node. Either that comparison then
-// has a new label, or the label's change causes a list.
+// observe records the label keys by which pv selects nodes. It must be called before the watch
+// compares pv with the Node. If a label changes concurrently, then either that comparison sees the
+// new value, or the change causes a new list.
 func (l *nodeLabels) observe(pv *v1.PersistentVolume) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -101,7 +107,7 @@ func (l *nodeLabels) lacksHostname() bool {
 	return l.noHostname
 }
 
-// pollNode keeps the labels of the cache's Node current until ctx is done.
+// pollNode updates the labels of the cache's Node until ctx is done.
 func (p *Populator) pollNode(ctx context.Context) {
 	limiter := flowcontrol.NewTokenBucketRateLimiter(nodePollsPerSecond, nodePollBurst)
 	for {
@@ -133,6 +139,7 @@ func (p *Populator) refreshNode(ctx context.Context, since time.Time) error {
 	case <-ctx.Done():
 		return fmt.Errorf("get the Node: %w", ctx.Err())
 	}
+
 	if !p.labels.readAt.Before(since) {
 		return nil
 	}
@@ -141,9 +148,10 @@ func (p *Populator) refreshNode(ctx context.Context, since time.Time) error {
 	nodes := p.cfg.Client.CoreV1().Nodes()
 	node, err := nodes.Get(ctx, p.cfg.NodeName, metav1.GetOptions{ResourceVersion: "0"})
 	if err == nil && !maps.Equal(p.withHostname(node.Labels), p.cfg.Cache.Node().Labels) {
-		// The cache of this server may be older than that of the last read.
+		// The API server's cache may be older than the last read, so a consistent read confirms the change.
 		node, err = nodes.Get(ctx, p.cfg.NodeName, metav1.GetOptions{})
 	}
+
 	switch {
 	case apierrors.IsNotFound(err): // the last labels apply until the node registers again
 	case err != nil:
@@ -178,6 +186,7 @@ func (p *Populator) setLabels(labels map[string]string) {
 	if maps.Equal(before, node.Labels) {
 		return
 	}
+
 	p.cfg.Cache.SetNode(node)
 	l.changedAt = time.Now()
 	for key := range l.keys {

@@ -57,7 +57,7 @@ type Config struct {
 	Log        *slog.Logger
 }
 
-// A Populator keeps the API objects in a cache up to date.
+// A Populator updates the API objects in a cache.
 type Populator struct {
 	cfg    Config
 	synced chan struct{} // closed by Run
@@ -74,9 +74,15 @@ type Populator struct {
 
 // New returns a populator. It starts nothing.
 func New(cfg Config) *Populator {
-	p := &Populator{cfg: cfg, synced: make(chan struct{}), unselect: notify.NewSignal(), mislabelled: newPVQueue(), labels: newNodeLabels()}
-	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Keep: p.reaches})
-	p.hidden = pvscan.NewShared(cfg.Client, pvscan.Filter{Selector: localpv.LabelledSelector, Keep: p.isHidden})
+	p := &Populator{
+		cfg:         cfg,
+		synced:      make(chan struct{}),
+		unselect:    notify.NewSignal(),
+		mislabelled: newPVQueue(),
+		labels:      newNodeLabels(),
+	}
+	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Match: p.reaches})
+	p.hidden = pvscan.NewShared(cfg.Client, pvscan.Filter{Selector: localpv.LabelledSelector, Match: p.isHidden})
 	return p
 }
 
@@ -128,6 +134,7 @@ func (p *Populator) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("watch StorageClasses: %w", err)
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { classes.RunWithContext(ctx) })
@@ -140,6 +147,7 @@ func (p *Populator) Run(ctx context.Context) error {
 	if !p.cfg.SingleNode {
 		wg.Go(func() { p.pollNode(ctx) })
 	}
+
 	select {
 	case <-listed:
 		if cache.WaitFor(ctx, "", handler.HasSyncedChecker()) {
@@ -147,7 +155,7 @@ func (p *Populator) Run(ctx context.Context) error {
 		}
 	case <-ctx.Done():
 	}
-	return nil // once the goroutines have
+	return nil // The deferred Wait blocks until ctx is done and the goroutines have returned.
 }
 
 // Once fills the cache without watching or retrying. It is an alternative to Run.
@@ -162,7 +170,7 @@ func (p *Populator) Once(ctx context.Context) error {
 	for i := range classes.Items {
 		p.setClass(&classes.Items[i])
 	}
-	pvs, err := pvscan.Filter{Keep: p.reaches}.List(ctx, p.cfg.Client)
+	pvs, err := pvscan.Filter{Match: p.reaches}.List(ctx, p.cfg.Client)
 	if err != nil {
 		return err
 	}

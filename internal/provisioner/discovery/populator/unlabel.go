@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
-// A pvQueue holds the last version of each PV that was added. It is safe for concurrent use.
+// A pvQueue stores the last version of each PV that was added. It is safe for concurrent use.
 type pvQueue struct {
 	added notify.Signal
 

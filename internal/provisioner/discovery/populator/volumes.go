@@ -38,6 +38,7 @@ func (p *Populator) Verify(ctx context.Context, since time.Time) (bool, error) {
 	if unselected := p.unselected.Load(); unselected != nil {
 		return !since.Before(*unselected), nil
 	}
+
 	hidden, err := p.hidden.Since(ctx, p.labels.unchangedSince(scanSince))
 	if err != nil {
 		return false, err
@@ -78,8 +79,8 @@ func (p *Populator) reaches(pv *v1.PersistentVolume) bool {
 	if localpv.Reaches(pv, p.cfg.Cache.Node()) {
 		return true
 	}
-	mayHoldData := localpv.ClaimUID(pv) != "" || localpv.Discovered(pv)
-	return mayHoldData && p.isCached(pv)
+	mayHaveData := localpv.ClaimUID(pv) != "" || localpv.Discovered(pv)
+	return mayHaveData && p.isCached(pv)
 }
 
 func (p *Populator) isCached(pv *v1.PersistentVolume) bool {
@@ -94,7 +95,7 @@ func (p *Populator) isHidden(pv *v1.PersistentVolume) bool {
 	return p.reaches(pv) && localpv.Hidden(pv, p.cfg.NodeName)
 }
 
-// reveal makes the populator watch all PVs, because of the hidden one.
+// reveal makes the populator watch all PVs, because the selector has hidden a PV of this node.
 func (p *Populator) reveal(hidden *v1.PersistentVolume) {
 	p.cfg.Log.Warn("a PersistentVolume of this node has another node's holdfast.dev/node-hash labels; watching all PersistentVolumes", "volume", hidden.Name)
 	p.unselect.Notify()
@@ -141,8 +142,8 @@ func (p *Populator) watchVolumes(ctx context.Context, selector string, removed f
 	}
 }
 
-// keep reports whether the watch delivers pv to the cache.
-func (p *Populator) keep(pv *v1.PersistentVolume) bool {
+// shouldCache reports whether the watch delivers pv to the cache.
+func (p *Populator) shouldCache(pv *v1.PersistentVolume) bool {
 	if !localpv.HasPath(pv) {
 		return false
 	}
@@ -163,7 +164,7 @@ func (p *Populator) keep(pv *v1.PersistentVolume) bool {
 func (p *Populator) watchUntilRelabelled(ctx context.Context, selector string, removed func(*v1.PersistentVolume), listed func()) {
 	ctx, cancel := p.labels.beginWatch(ctx)
 	defer cancel()
-	cfg := pvscan.Filter{Selector: selector, Keep: p.keep}.LoopConfig(p.cfg.Client, &listwatch.Funcs[*v1.PersistentVolume]{
+	cfg := pvscan.Filter{Selector: selector, Match: p.shouldCache}.LoopConfig(p.cfg.Client, &listwatch.Funcs[*v1.PersistentVolume]{
 		OnReplace: func(pvs []*v1.PersistentVolume) {
 			pvs = slices.DeleteFunc(pvs, func(pv *v1.PersistentVolume) bool { return !p.reaches(pv) })
 			p.cfg.Cache.ReplacePVs(pvs)
@@ -191,7 +192,7 @@ func (p *Populator) watchUntilRelabelled(ctx context.Context, selector string, r
 // handleRemoval handles a PV that has left the selection. The server reports a PV that got another
 // node's labels as deleted, and the disk of such a PV must not be taken for free.
 func (p *Populator) handleRemoval(ctx context.Context, last *v1.PersistentVolume) {
-	// Nothing but the end of its claim delays the deletion of a PV.
+	// Only its claim delays the deletion of a PV, so a terminating PV without a claim is really gone.
 	if last.DeletionTimestamp != nil && last.Status.Phase != v1.VolumeBound {
 		p.cfg.Cache.DeletePV(last)
 		return

@@ -29,8 +29,8 @@ const (
 type Filter struct {
 	// Selector is a label selector, which the server evaluates. Default: everything.
 	Selector string
-	// Keep is evaluated by the client.
-	Keep func(*v1.PersistentVolume) bool
+	// Match is evaluated by the client.
+	Match func(*v1.PersistentVolume) bool
 }
 
 // LoopConfig returns the configuration of a loop that delivers the matching PersistentVolumes to
@@ -38,7 +38,7 @@ type Filter struct {
 func (f Filter) LoopConfig(client kubernetes.Interface, sink *listwatch.Funcs[*v1.PersistentVolume]) listwatch.Config[*v1.PersistentVolume] {
 	sink.Keep = func(pv *v1.PersistentVolume) bool {
 		pv.ManagedFields = nil
-		return f.Keep(pv)
+		return f.Match(pv)
 	}
 	return listwatch.Config[*v1.PersistentVolume]{
 		Source:        listwatch.Typed[*v1.PersistentVolume](client.CoreV1().PersistentVolumes()),

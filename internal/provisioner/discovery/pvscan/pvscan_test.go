@@ -26,7 +26,7 @@ func TestScansAreShared(t *testing.T) {
 			lists.Add(1)
 			return true, &v1.PersistentVolumeList{Items: make([]v1.PersistentVolume, 1)}, <-responses
 		})
-		shared := NewShared(client, Filter{Keep: func(*v1.PersistentVolume) bool { return true }})
+		shared := NewShared(client, Filter{Match: func(*v1.PersistentVolume) bool { return true }})
 		testkit.Run(t, func(ctx context.Context) error {
 			shared.Run(ctx)
 			return nil

@@ -30,7 +30,7 @@ type Config struct {
 	Log   *slog.Logger
 }
 
-// A Reloader holds the active settings.
+// A Reloader provides the active settings.
 type Reloader struct {
 	cfg      Config
 	current  atomic.Pointer[settings.Settings]
@@ -73,6 +73,7 @@ func (r *Reloader) reload() {
 		r.cfg.Log.Info("configuration reloaded", "dir", r.cfg.Dir)
 		r.cfg.Changed()
 	}
+
 	r.cfg.Valid.Set(valid)
 	for _, problem := range problems {
 		if !slices.Contains(r.reported, problem) {

@@ -1,4 +1,4 @@
-// Package volumecache holds the last observed state of a node's local volumes: their PVs and
+// Package volumecache stores the last observed state of a node's local volumes: their PVs and
 // StorageClasses, which the populator writes, and the entries of the discovery directories, which
 // the discoverer writes. Volumes are keyed by host path.
 //
@@ -29,7 +29,7 @@ type Scan struct {
 	Settings *settings.Settings
 	// Entries are keyed by host path.
 	Entries map[string]*Entry
-	// Failed holds, by class, the error that excluded its directory from Entries.
+	// Failed has, by class, the error that excluded its directory from Entries.
 	Failed map[string]error
 }
 
@@ -40,8 +40,18 @@ type Entry struct {
 }
 
 func (e *Entry) equal(o *Entry) bool {
-	return o != nil && e.Class == o.Class && e.Size == o.Size && e.Identity == o.Identity && e.Activity == o.Activity &&
-		(e.Err == nil && o.Err == nil || fmt.Sprint(e.Err) == fmt.Sprint(o.Err))
+	if o == nil {
+		return false
+	}
+
+	sameVolume := e.Size == o.Size && e.Identity == o.Identity && e.Activity == o.Activity
+	if e.Class != o.Class || !sameVolume {
+		return false
+	}
+	if e.Err == nil && o.Err == nil {
+		return true
+	}
+	return fmt.Sprint(e.Err) == fmt.Sprint(o.Err)
 }
 
 // A Cache also tracks which paths have changed, for one consumer.
@@ -144,6 +154,7 @@ func (c *Cache) SetScan(scan *Scan) {
 			c.touchLocked(path)
 		}
 	}
+
 	for path := range scan.Entries {
 		if old.Entries[path] == nil {
 			c.touchLocked(path)
@@ -165,7 +176,8 @@ func (c *Cache) Scan() *Scan {
 func (c *Cache) SetStorageClass(name string, sc *storagev1.StorageClass) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.classes[name] = sc; sc == nil {
+	c.classes[name] = sc
+	if sc == nil {
 		delete(c.classes, name)
 	}
 	for path, e := range c.scan.Entries {

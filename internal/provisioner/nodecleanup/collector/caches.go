@@ -1,7 +1,6 @@
 package collector
 
 import (
-	"errors"
 	"maps"
 
 	v1 "k8s.io/api/core/v1"
@@ -14,7 +13,7 @@ import (
 
 var nodesResource = v1.SchemeGroupVersion.WithResource("nodes")
 
-// caches holds the informers.
+// caches contains the informers.
 type caches struct {
 	nodes, volumes cache.SharedIndexInformer
 }
@@ -35,7 +34,17 @@ func (c *Collector) newCaches(changed notify.Signal) (*caches, error) {
 			}
 		},
 	})
-	return cached, errors.Join(err, cached.nodes.SetTransform(trim), cached.volumes.SetTransform(trim))
+	if err != nil {
+		return nil, err
+	}
+
+	if err := cached.nodes.SetTransform(trim); err != nil {
+		return nil, err
+	}
+	if err := cached.volumes.SetTransform(trim); err != nil {
+		return nil, err
+	}
+	return cached, nil
 }
 
 // trim drops the bulk of an object, which no decision reads.

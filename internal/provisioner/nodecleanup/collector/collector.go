@@ -83,6 +83,7 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 	var informers sync.WaitGroup
 	defer informers.Wait()
+
 	informers.Go(func() { cached.nodes.RunWithContext(ctx) })
 	informers.Go(func() { cached.volumes.RunWithContext(ctx) })
 	if !cache.WaitForCacheSync(ctx.Done(), cached.nodes.HasSynced, cached.volumes.HasSynced) {
@@ -94,7 +95,8 @@ func (c *Collector) Run(ctx context.Context) error {
 	interval := time.NewTicker(c.cfg.Interval)
 	defer interval.Stop()
 	var known orphans
-	for sweep := true; ; {
+	sweep := true
+	for {
 		now := time.Now()
 		known = c.findOrphans(cached, known, now)
 		c.advance(ctx, cached, known.ready(now, sweep))
@@ -116,7 +118,8 @@ func (c *Collector) findOrphans(cached *caches, before orphans, now time.Time) o
 	found := orphans{}
 	count := 0
 	for _, pv := range list[*v1.PersistentVolume](cached.volumes) {
-		if pv.Spec.Local == nil || !slices.Contains(c.cfg.Classes, pv.Spec.StorageClassName) || !nodes.lost(pv) {
+		isInScope := pv.Spec.Local != nil && slices.Contains(c.cfg.Classes, pv.Spec.StorageClassName)
+		if !isInScope || !nodes.lost(pv) {
 			continue
 		}
 		count++
@@ -132,7 +135,8 @@ func (c *Collector) findOrphans(cached *caches, before orphans, now time.Time) o
 		if o == nil {
 			o = &orphan{target: target, due: now.Add(c.cfg.ClaimDelay)}
 		}
-		o.pv, found[uid] = pv, o
+		o.pv = pv
+		found[uid] = o
 	}
 	c.metrics.orphans.Set(float64(count))
 	return found
@@ -156,7 +160,8 @@ func (all orphans) ready(now time.Time, sweep bool) []*orphan {
 func (all orphans) nextDue(now time.Time) <-chan time.Time {
 	var first time.Time
 	for _, o := range all {
-		if o.target == targetClaim && o.due.After(now) && (first.IsZero() || o.due.Before(first)) {
+		isFirst := first.IsZero() || o.due.Before(first)
+		if o.target == targetClaim && o.due.After(now) && isFirst {
 			first = o.due
 		}
 	}
@@ -174,6 +179,7 @@ func (c *Collector) advance(ctx context.Context, cached *caches, ready []*orphan
 	for _, o := range ready {
 		o.failed = true // cleared on success
 	}
+
 	live, err := c.liveNodes(ctx)
 	if err != nil {
 		c.warn(ctx, err)

@@ -75,7 +75,8 @@ func withFixture(t *testing.T, test func(*fixture)) {
 }
 
 func (w *fixture) start() (m *metrics, stop func()) {
-	w.must(errors.Join(w.client.Tracker().Add(w.pv), w.client.Tracker().Add(w.claim)))
+	w.must(w.client.Tracker().Add(w.pv))
+	w.must(w.client.Tracker().Add(w.claim))
 	c := New(w.cfg)
 	return c.metrics, testkit.Run(w.t, c.Run)
 }

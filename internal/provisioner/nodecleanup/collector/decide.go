@@ -82,18 +82,20 @@ const (
 // targetOf says what to delete for a volume whose node is gone.
 //
 //	Bound ── claim deleted ─► Released, policy Delete ─► volume deleted
-//	                      └─► Released, other policy: kept
+//	                      └─► Released, other policy: retained
 //	Available, any policy ─────────────────────────────► volume deleted
-//	Pending, Failed: kept
+//	Pending, Failed: retained
 func targetOf(pv *v1.PersistentVolume) target {
-	switch phase := pv.Status.Phase; {
+	phase := pv.Status.Phase
+	isBeingBound := pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID != ""
+	switch {
 	case phase == v1.VolumeBound && pv.Spec.ClaimRef != nil:
 		return targetClaim
 	case pv.DeletionTimestamp != nil && waitsForNode(pv):
 		return targetVolume
 	case pv.DeletionTimestamp != nil:
 		return targetNone
-	case phase == v1.VolumeAvailable && (pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID == ""): // with a UID it is being bound
+	case phase == v1.VolumeAvailable && !isBeingBound:
 		return targetVolume
 	case phase == v1.VolumeReleased && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete:
 		return targetVolume

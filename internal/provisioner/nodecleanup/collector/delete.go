@@ -40,9 +40,11 @@ func (c *Collector) step(ctx context.Context, o *orphan) error {
 	case err == nil && claim.UID == ref.UID && claim.Spec.VolumeName == "":
 		return fmt.Errorf("claim %s/%s is still being bound to volume %s", ref.Namespace, ref.Name, o.pv.Name)
 	case err != nil, claim.UID != ref.UID, claim.Spec.VolumeName != o.pv.Name, claim.DeletionTimestamp != nil:
+		// The claim is gone or terminating, or the name belongs to a claim of another volume.
 		o.done = true
 		return nil
 	}
+
 	if !o.warned {
 		c.announce(ctx, o)
 		o.warned = true
@@ -67,14 +69,22 @@ func (c *Collector) announce(ctx context.Context, o *orphan) {
 	log := c.cfg.Log.With("namespace", ref.Namespace, "object", ref.Name, "volume", o.pv.Name, "node", node)
 	log.Info("the node of a claim is gone", "duration", c.cfg.ClaimDelay)
 	_, err := c.cfg.Client.CoreV1().Events(ref.Namespace).Create(ctx, &v1.Event{
-		ObjectMeta:     metav1.ObjectMeta{Name: recordutil.GenerateEventName(ref.Name, now.UnixNano()), Namespace: ref.Namespace},
-		InvolvedObject: v1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: ref.Namespace, Name: ref.Name, UID: ref.UID},
-		Type:           v1.EventTypeWarning,
-		Reason:         reasonNodeDeleted,
+		ObjectMeta: metav1.ObjectMeta{Name: recordutil.GenerateEventName(ref.Name, now.UnixNano()), Namespace: ref.Namespace},
+		InvolvedObject: v1.ObjectReference{
+			APIVersion: "v1",
+			Kind:       "PersistentVolumeClaim",
+			Namespace:  ref.Namespace,
+			Name:       ref.Name,
+			UID:        ref.UID,
+		},
+		Type:   v1.EventTypeWarning,
+		Reason: reasonNodeDeleted,
 		Message: fmt.Sprintf("Volume %s is on node %s, which was deleted. This claim will be deleted at %s unless the node returns.",
 			o.pv.Name, node, o.due.UTC().Format(time.RFC3339)),
 		Source:         v1.EventSource{Component: component},
-		FirstTimestamp: now, LastTimestamp: now, Count: 1,
+		FirstTimestamp: now,
+		LastTimestamp:  now,
+		Count:          1,
 	}, metav1.CreateOptions{})
 	if err != nil {
 		log.Warn("cannot create the event for a claim", "err", err)
@@ -87,7 +97,8 @@ func (c *Collector) deleteClaim(ctx context.Context, claim *v1.PersistentVolumeC
 		log.Info("dry run: would delete claim")
 		return nil
 	}
-	switch err := c.cfg.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).Delete(ctx, claim.Name, ifUnchanged(claim)); {
+	err := c.cfg.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).Delete(ctx, claim.Name, ifUnchanged(claim))
+	switch {
 	case err == nil:
 		c.metrics.claimsDeleted.Inc()
 		log.Info("deleted claim")
@@ -105,7 +116,8 @@ func (c *Collector) deleteVolume(ctx context.Context, pv *v1.PersistentVolume) e
 		log.Info("dry run: would delete volume")
 		return nil
 	}
-	switch err := c.finalizeAndDelete(ctx, pv); {
+	err := c.finalizeAndDelete(ctx, pv)
+	switch {
 	case err == nil:
 		c.metrics.volumesDeleted.WithLabelValues(phase).Inc()
 		log.Info("deleted volume")
@@ -116,12 +128,15 @@ func (c *Collector) deleteVolume(ctx context.Context, pv *v1.PersistentVolume) e
 	return nil
 }
 
+// finalizeAndDelete deletes a volume. It first removes the finalizer of the node's provisioner,
+// which is gone along with its node and would block the deletion forever.
 func (c *Collector) finalizeAndDelete(ctx context.Context, pv *v1.PersistentVolume) (err error) {
 	volumes := c.cfg.Client.CoreV1().PersistentVolumes()
 	if waitsForNode(pv) {
 		patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"$deleteFromPrimitiveList/finalizers":[%q]}}`,
 			pv.ResourceVersion, volume.PVDeletionProtectionFinalizer)
-		if pv, err = volumes.Patch(ctx, pv.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		pv, err = volumes.Patch(ctx, pv.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
+		if err != nil {
 			return fmt.Errorf("remove its finalizer: %w", err)
 		}
 	}

@@ -78,6 +78,7 @@ func (c *Candidate) Run(ctx context.Context) error {
 		}
 		allowed, err = c.allowed(ctx)
 	}
+
 	if !allowed {
 		err := fmt.Errorf("leader election needs get, create and update on leases.coordination.k8s.io in namespace %s: add that rule to this account's Role", c.cfg.Namespace)
 		if !c.cfg.Optional {
@@ -86,6 +87,7 @@ func (c *Candidate) Run(ctx context.Context) error {
 		c.cfg.Log.Warn("leader election is off: run one replica only", "reason", err)
 		return c.cfg.Work(ctx)
 	}
+
 	for ctx.Err() == nil {
 		if err := c.term(ctx); err != nil {
 			return err
@@ -101,7 +103,11 @@ func (c *Candidate) allowed(ctx context.Context) (bool, error) {
 	for _, verb := range []string{"get", "create", "update"} {
 		review, err := c.cfg.Client.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, &authorizationv1.SelfSubjectAccessReview{
 			Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &authorizationv1.ResourceAttributes{
-				Verb: verb, Group: coordinationv1.GroupName, Resource: "leases", Namespace: c.cfg.Namespace, Name: c.cfg.Name,
+				Verb:      verb,
+				Group:     coordinationv1.GroupName,
+				Resource:  "leases",
+				Namespace: c.cfg.Namespace,
+				Name:      c.cfg.Name,
 			}},
 		}, metav1.CreateOptions{})
 		if err != nil {
@@ -123,10 +129,14 @@ func (c *Candidate) term(ctx context.Context) error {
 	}
 	termCtx, endTerm := context.WithCancel(ctx)
 	defer endTerm()
+
 	elected := make(chan struct{})
-	// Not ReleaseOnCancel: that releases first, and stops the work afterwards.
+	// ReleaseOnCancel is not set, because it releases the Lease before the work has stopped.
 	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
-		Lock: lock, LeaseDuration: leaseDuration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod,
+		Lock:          lock,
+		LeaseDuration: leaseDuration,
+		RenewDeadline: renewDeadline,
+		RetryPeriod:   retryPeriod,
 		Callbacks: leaderelection.LeaderCallbacks{
 			OnStartedLeading: func(context.Context) { close(elected) },
 			OnStoppedLeading: endTerm,
@@ -135,6 +145,7 @@ func (c *Candidate) term(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("set up leader election: %w", err)
 	}
+
 	log := c.cfg.Log.With("object", lock.Describe())
 	log.Info("waiting for the Lease")
 	var renewing sync.WaitGroup

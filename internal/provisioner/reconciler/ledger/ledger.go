@@ -29,7 +29,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
-// Subdir holds the records in a state directory or a discovery directory.
+// Subdir contains the records in a state directory or a discovery directory.
 const Subdir = ".holdfast"
 
 const (
@@ -38,7 +38,7 @@ const (
 	hangThreshold = 15 * time.Second
 )
 
-// ErrLocked is returned when another provisioner holds the lock of a directory.
+// ErrLocked is returned when another provisioner has locked a directory.
 var ErrLocked = errors.New("another provisioner on this node uses it; this one takes over when that one stops")
 
 // stored is the content of a file.
@@ -52,7 +52,7 @@ type stored struct {
 	file string
 }
 
-// A Ledger holds the records of all directories that it has acquired.
+// A Ledger stores the records of all directories that it has acquired.
 type Ledger struct {
 	stateDir string
 
@@ -80,7 +80,9 @@ func (l *Ledger) HasState() bool {
 // their records. Directories that are already locked are skipped. Errors match ErrLocked, or
 // fs.ErrNotExist for a missing directory.
 func (l *Ledger) Acquire(dirs ...string) error {
-	defer l.track(cmp.Or(l.stateDir, strings.Join(dirs, ", ")))()
+	done := l.track(cmp.Or(l.stateDir, strings.Join(dirs, ", ")))
+	defer done()
+
 	l.acquiring.Lock()
 	defer l.acquiring.Unlock()
 	if l.stateDir != "" {
@@ -89,6 +91,7 @@ func (l *Ledger) Acquire(dirs ...string) error {
 		}
 		dirs = append([]string{l.stateDir}, dirs...)
 	}
+
 	for _, dir := range dirs {
 		if err := l.acquireLocked(dir); err != nil {
 			return fmt.Errorf("acquire %s: %w", dir, err)
@@ -134,11 +137,12 @@ func (l *Ledger) acquireLocked(dir string) error {
 		return err
 	}
 	// Compare by inode: a directory may have two paths, or be replaced at one.
-	if slices.ContainsFunc(l.locks, func(held filelock.Lock) bool { return sameFile(held.File, f) }) {
+	if slices.ContainsFunc(l.locks, func(lock filelock.Lock) bool { return sameFile(lock.File, f) }) {
 		return f.Close()
 	}
+
 	lock, err := filelock.Take(f)
-	if errors.Is(err, filelock.ErrHeld) {
+	if errors.Is(err, filelock.ErrLocked) {
 		return ErrLocked
 	}
 	if err != nil {
@@ -179,6 +183,7 @@ func (l *Ledger) load(dir string, owner bool) error {
 	if err != nil {
 		return err
 	}
+
 	var loaded []*stored
 	for _, f := range files {
 		id, ok := strings.CutSuffix(f.Name(), ".json")
@@ -198,6 +203,7 @@ func (l *Ledger) load(dir string, owner bool) error {
 		s.file = file
 		loaded = append(loaded, s)
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range loaded {
@@ -236,7 +242,9 @@ func checkPrivate(dir string) error {
 		return err
 	}
 	stat, ok := info.Sys().(*syscall.Stat_t)
-	if !ok || !info.IsDir() || int(stat.Uid) != os.Geteuid() || info.Mode()&0o022 != 0 {
+	isOwnDir := ok && info.IsDir() && int(stat.Uid) == os.Geteuid()
+	isWritableByOthers := info.Mode()&0o022 != 0
+	if !isOwnDir || isWritableByOthers {
 		return fmt.Errorf("%s must be a directory that only user %d can write to", dir, os.Geteuid())
 	}
 	return nil
@@ -249,11 +257,7 @@ func createPrivate(dir string) error {
 	} else if err != nil {
 		return err
 	}
-	parent, err := os.Open(filepath.Dir(dir))
-	if err != nil {
-		return err
-	}
-	return errors.Join(parent.Sync(), parent.Close())
+	return atomicfile.SyncDir(filepath.Dir(dir))
 }
 
 // Select returns the matching records, sorted by ID. match must neither retain nor modify its
@@ -278,7 +282,9 @@ func (l *Ledger) Save(r lifecycle.Record) (lifecycle.Record, error) {
 	}
 	old := l.get(r.ID)
 	dir := filepath.Join(cmp.Or(l.stateDir, r.Class.MountDir), Subdir)
-	defer l.track(filepath.Dir(dir))()
+	done := l.track(filepath.Dir(dir))
+	defer done()
+
 	s := &stored{Version: version, Generation: old.Generation + 1, Record: r, file: filepath.Join(dir, r.ID+".json")}
 	if err := s.write(); err != nil {
 		// Report only the errno: the name of the temporary file differs every time.
@@ -287,6 +293,7 @@ func (l *Ledger) Save(r lifecycle.Record) (lifecycle.Record, error) {
 		}
 		return r, fmt.Errorf("record the volume's state in %s (--state-dir sets the place): %w", dir, err)
 	}
+
 	l.mu.Lock()
 	l.records[r.ID] = s
 	l.mu.Unlock()
@@ -298,8 +305,12 @@ func (s *stored) supersede(old *stored) error {
 	if old.file == "" || old.file == s.file {
 		return nil
 	}
+	// Without a readable new copy the old copy is retained. Two paths may also lead to one file.
 	mine, err := os.Stat(s.file)
-	if other, _ := os.Stat(old.file); err != nil || os.SameFile(mine, other) {
+	if err != nil {
+		return nil //nolint:nilerr // the generation identifies the newer copy
+	}
+	if other, err := os.Stat(old.file); err == nil && os.SameFile(mine, other) {
 		return nil
 	}
 	return remove(old.file)
@@ -319,7 +330,9 @@ func (s *stored) write() error {
 // Delete removes a record, if it exists.
 func (l *Ledger) Delete(id string) error {
 	file := l.get(id).file
-	defer l.track(filepath.Dir(filepath.Dir(file)))()
+	done := l.track(filepath.Dir(filepath.Dir(file)))
+	defer done()
+
 	if err := remove(file); err != nil {
 		return err
 	}

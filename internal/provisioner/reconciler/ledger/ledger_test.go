@@ -48,9 +48,11 @@ func TestMoveToAStateDirectory(t *testing.T) {
 	must(t, open(t, "", dir).Close())
 
 	// As after a crash before the old copy was removed, and one during a write.
-	must(t, errors.Join(os.WriteFile(file, stale, 0o600), os.WriteFile(file+"-123", []byte("{"), 0o600)))
+	must(t, os.WriteFile(file, stale, 0o600))
+	must(t, os.WriteFile(file+"-123", []byte("{"), 0o600))
 	l = open(t, stateDir, dir, r)
-	must(t, errors.Join(l.Delete(r.ID), l.Close()))
+	must(t, l.Delete(r.ID))
+	must(t, l.Close())
 	open(t, stateDir, dir)
 }
 
@@ -77,7 +79,9 @@ func TestRefused(t *testing.T) {
 		"only user":     {0o777, `{"version":1,"phase":"Wiping"}`},
 	} {
 		dir := filepath.Join(t.TempDir(), Subdir)
-		must(t, errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, tc.mode), os.WriteFile(dir+"/a.json", []byte(tc.text), 0o600)))
+		must(t, os.Mkdir(dir, 0o700))
+		must(t, os.Chmod(dir, tc.mode))
+		must(t, os.WriteFile(dir+"/a.json", []byte(tc.text), 0o600))
 		if err := New("").Acquire(filepath.Dir(dir)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", tc.text, err, want)
 		}

@@ -1,5 +1,5 @@
-// Package nodetaint removes the taint that keeps pods off a new node until its volumes are offered.
-// It does so once: a taint that is added again is left in place.
+// Package nodetaint removes the taint that blocks pods from a new node until its volumes are
+// offered. It does so once: a taint that is added again is left in place.
 package nodetaint
 
 import (

@@ -28,10 +28,10 @@ var errAgentExited = errors.New("the agent has exited: run the command again onc
 // A Client is the command's side. It implements [claimdata.Agent].
 type Client struct{ Instance *instance.Instance }
 
-// Hold holds claims on the running node while use runs, and passes it the names of the pods that are
-// frozen. The context of use is cancelled if the hold fails. Hold returns nil only if no pod could
+// Freeze holds claims on the running node while use runs, and passes it the names of the pods that are
+// frozen. The context of use is cancelled if the hold fails. Freeze returns nil only if no pod could
 // write to the claims before use returned.
-func (c Client) Hold(ctx context.Context, r claimdata.HoldRequest, use func(ctx context.Context, frozen []string) error) error {
+func (c Client) Freeze(ctx context.Context, r claimdata.FreezeRequest, use func(ctx context.Context, frozen []string) error) error {
 	s, err := open(ctx, c.Instance, request{Request: freezer.Request{
 		Claim:      r.Claims[0],
 		MoreClaims: r.Claims[1:],
