@@ -68,7 +68,7 @@ func Write(dir string, files map[string]File, opts Options) (changed bool, err e
 	return changed, nil
 }
 
-// Complete reports whether dir holds content published by Write.
+// Complete reports whether dir contains content published by Write.
 func Complete(dir string) bool {
 	info, err := os.Stat(path.Join(dir, dataLink))
 	return err == nil && info.IsDir()
@@ -91,6 +91,7 @@ func CheckPath(name string) error {
 	case path.Clean(name) == ".":
 		return fmt.Errorf("file path %q names no file", name)
 	}
+
 	for item := range strings.SplitSeq(name, "/") {
 		if item == ".." {
 			return fmt.Errorf("file path %q contains \"..\"", name)
@@ -115,6 +116,7 @@ func cleanPaths(files map[string]File) (map[string]File, error) {
 		}
 		clean[path.Clean(name)] = files[name]
 	}
+
 	for name := range clean {
 		for parent := path.Dir(name); parent != "."; parent = path.Dir(parent) {
 			if _, ok := clean[parent]; ok {
@@ -125,7 +127,7 @@ func cleanPaths(files map[string]File) (map[string]File, error) {
 	return clean, nil
 }
 
-// writer holds the state of one Write.
+// A writer is the state of one Write.
 type writer struct {
 	root *os.Root
 	opts Options
@@ -147,6 +149,7 @@ func (w writer) write(files map[string]File) (changed bool, err error) {
 		current = staged
 		changed = true
 	}
+
 	linked, err := w.link(files)
 	if err != nil {
 		return changed, err
@@ -164,7 +167,8 @@ func (w writer) current() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if target != path.Base(target) || !strings.HasPrefix(target, "..") || target == ".." || target == dataLink {
+	isStagedName := target == path.Base(target) && strings.HasPrefix(target, "..")
+	if !isStagedName || target == ".." || target == dataLink {
 		return "", nil // not created by Write; the next publish replaces it
 	}
 	if info, err := w.root.Lstat(target); err != nil || !info.IsDir() {
@@ -173,8 +177,8 @@ func (w writer) current() (string, error) {
 	return target, nil
 }
 
-// same reports whether the published directory holds exactly files. An unreadable entry counts as
-// different, so it is rewritten.
+// same reports whether the published directory contains exactly files. An unreadable entry counts
+// as different, so it is rewritten.
 func (w writer) same(current string, files map[string]File) bool {
 	left := len(files)
 	err := fs.WalkDir(w.root.FS(), current, func(name string, entry fs.DirEntry, err error) error {
@@ -193,18 +197,24 @@ func (w writer) same(current string, files map[string]File) bool {
 
 func (w writer) sameFile(name string, file File) bool {
 	info, err := w.root.Lstat(name)
-	if err != nil || !info.Mode().IsRegular() || info.Mode().Perm() != file.Mode.Perm() || info.Size() != int64(len(file.Data)) {
+	if err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	if info.Mode().Perm() != file.Mode.Perm() || info.Size() != int64(len(file.Data)) {
 		return false
 	}
 	if !sameOwner(info, file.UID, w.opts.GID) {
 		return false
 	}
+
 	f, err := w.root.Open(name)
 	if err != nil {
 		return false
 	}
+	defer f.Close()
+
 	data, err := io.ReadAll(f)
-	return errors.Join(err, f.Close()) == nil && bytes.Equal(data, file.Data)
+	return err == nil && bytes.Equal(data, file.Data)
 }
 
 // stage writes files into a new directory and returns its name, which is "" only if the directory
@@ -226,6 +236,7 @@ func (w writer) stage(files map[string]File) (string, error) {
 		staged = name
 		break
 	}
+
 	if err := w.setDirPermissions(staged); err != nil {
 		return staged, err
 	}
@@ -255,12 +266,14 @@ func (w writer) stageFile(staged, name string, file File) error {
 			return err
 		}
 	}
+
 	full = path.Join(staged, name)
 	f, err := w.root.OpenFile(full, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	return errors.Join(w.fill(f, file), f.Close())
+	err = w.fill(f, file)
+	return errors.Join(err, f.Close())
 }
 
 // fill gives a new file its content, its owner and its mode.
@@ -362,10 +375,12 @@ func (w writer) prune(current string, files map[string]File) (changed bool, err 
 	if err != nil {
 		return false, err
 	}
+
 	for _, entry := range entries {
 		name := entry.Name()
 		switch {
 		case name == dataLink, name == current, tops[name]:
+			continue
 		case strings.HasPrefix(name, ".."):
 			err = errors.Join(err, w.removeTree(name))
 			changed = true

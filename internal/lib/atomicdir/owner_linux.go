@@ -12,5 +12,7 @@ func sameOwner(info fs.FileInfo, uid, gid *int64) bool {
 	if !ok {
 		return false
 	}
-	return (uid == nil || int64(stat.Uid) == *uid) && (gid == nil || int64(stat.Gid) == *gid)
+	sameUser := uid == nil || int64(stat.Uid) == *uid
+	sameGroup := gid == nil || int64(stat.Gid) == *gid
+	return sameUser && sameGroup
 }

@@ -1,8 +1,8 @@
 // Package boltfile checks the structure of a bbolt database.
 //
-// It reads the pages itself, because bbolt's own check cannot be survived: on a damaged file that
-// panics in a goroutine of its own, faults in its memory map, or follows a cycle forever. bbolt has no
-// checksums beyond its header, so a damaged value in an intact page goes unnoticed.
+// It reads the pages itself, because bbolt's own check can kill the process: on a damaged file it
+// panics in a goroutine of its own, faults in its memory map, or follows a cycle forever. bbolt has
+// no checksums beyond its header, so a damaged value in an intact page goes unnoticed.
 package boltfile
 
 import (
@@ -24,8 +24,8 @@ var (
 	ErrInUse = errors.New("in use")
 )
 
-// Check returns nil if the database at path is intact. An empty file is, since bbolt initializes it.
-// An error other than ErrDamaged says nothing about the content.
+// Check returns nil if the database at path is intact. An empty file counts as intact, since bbolt
+// initializes it. An error other than ErrDamaged says nothing about the content.
 func Check(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -37,6 +37,7 @@ func Check(path string) error {
 	} else if err != nil {
 		return fmt.Errorf("lock %s: %w", path, err)
 	}
+
 	info, err := f.Stat()
 	if err != nil || info.Size() == 0 {
 		return err
@@ -117,6 +118,7 @@ func check(r io.ReaderAt, size uint64) error {
 	case m.Pages > size/uint64(m.PageSize):
 		return damaged("it is truncated")
 	}
+
 	w := walker{r: r, pageSize: uint64(m.PageSize), seen: make([]bool, m.Pages)}
 	if m.Freelist != noFreelist {
 		if page, err := w.read(m.Freelist); err != nil {
@@ -145,6 +147,7 @@ func (w *walker) read(id uint64) ([]byte, error) {
 	if _, err := w.r.ReadAt(header, int64(id*w.pageSize)); err != nil {
 		return nil, err
 	}
+
 	n := 1 + uint64(binary.NativeEndian.Uint32(header[12:]))
 	if binary.NativeEndian.Uint64(header) != id || id+n > pages {
 		return nil, damaged("page %d was overwritten", id)
@@ -170,13 +173,16 @@ func (w *walker) tree(id uint64, low, high []byte) error {
 	if !ok {
 		return damaged("page %d is malformed", id)
 	}
+
 	for i, e := range elements {
 		next := high
 		if i+1 < len(elements) {
 			next = elements[i+1].key
 		}
+		isTooLow := bytes.Compare(e.key, low) < 0
+		isTooHigh := next != nil && bytes.Compare(e.key, next) >= 0
 		switch {
-		case bytes.Compare(e.key, low) < 0 || next != nil && bytes.Compare(e.key, next) >= 0:
+		case isTooLow || isTooHigh:
 			err = damaged("the keys of page %d are out of order", id)
 		case e.branch:
 			err = w.tree(e.child, e.key, next)
@@ -204,13 +210,19 @@ func parsePage(page []byte) ([]element, bool) {
 	}
 	kind := binary.NativeEndian.Uint16(page[8:])
 	count := int(binary.NativeEndian.Uint16(page[10:]))
-	if kind != leafPage && (kind != branchPage || count == 0) || headerSize+count*elementSize > len(page) {
+	isBranch := kind == branchPage && count > 0
+	if kind != leafPage && !isBranch {
 		return nil, false
 	}
+	if headerSize+count*elementSize > len(page) {
+		return nil, false
+	}
+
 	elements := make([]element, count)
 	for i := range elements {
 		var ok bool
-		if elements[i], ok = parseElement(page[headerSize+i*elementSize:], kind == branchPage); !ok {
+		elements[i], ok = parseElement(page[headerSize+i*elementSize:], kind == branchPage)
+		if !ok {
 			return nil, false
 		}
 	}
@@ -225,8 +237,12 @@ func parseElement(data []byte, branch bool) (element, bool) {
 	keySize := field(2)
 	valueSize := field(3)
 	if branch {
-		offset, keySize, valueSize = field(0), field(1), 0
+		// A branch element has no flags and no value.
+		offset = field(0)
+		keySize = field(1)
+		valueSize = 0
 	}
+
 	if keySize == 0 || offset+keySize+valueSize > uint64(len(data)) {
 		return element{}, false
 	}
@@ -236,6 +252,7 @@ func parseElement(data []byte, branch bool) (element, bool) {
 	case branch:
 		e.child = binary.NativeEndian.Uint64(data[8:])
 	case flags&bucketFlag == 0:
+		// An ordinary value refers to no page.
 	case len(value) < bucketSize:
 		return element{}, false
 	default:

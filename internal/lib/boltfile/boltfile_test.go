@@ -65,7 +65,10 @@ func TestIntact(t *testing.T) {
 		if err := Check(path); !errors.Is(err, ErrInUse) {
 			t.Errorf("while it is open: %v", err)
 		}
-		if err := errors.Join(db.Close(), Check(path)); err != nil {
+		if err := db.Close(); err != nil {
+			t.Error(err)
+		}
+		if err := Check(path); err != nil {
 			t.Error(err)
 		}
 	}
@@ -89,7 +92,10 @@ func TestDamage(t *testing.T) {
 		"the second":       {func(b []byte) []byte { clear(b[pageSize : 2*pageSize]); return b }, nil},
 		"empty":            {func([]byte) []byte { return nil }, nil},
 	} {
-		if err := errors.Join(db.Close(), os.WriteFile(path, test.edit(bytes.Clone(intact)), 0o600)); err != nil {
+		if err := db.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, test.edit(bytes.Clone(intact)), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if err := Check(path); !errors.Is(err, test.want) {

@@ -70,6 +70,7 @@ func remove(path string) error {
 	if len(r.levels) == 0 {
 		return nil // The name was a file or an empty directory.
 	}
+
 	for len(r.levels) > 0 {
 		if err := r.step(); err != nil {
 			return err
@@ -90,6 +91,7 @@ func RemoveContents(ctx context.Context, dir *os.File, progress func(removed int
 	if err := r.descend(dir, "."); err != nil {
 		return err
 	}
+
 	for len(r.levels) > 0 {
 		if err := context.Cause(ctx); err != nil {
 			return err

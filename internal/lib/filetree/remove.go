@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// openLevels is the number of directories that a remover keeps open. It returns to higher ones
-	// through "..".
+	// openLevels is the number of directories that a remover has open at a time. It returns to higher
+	// directories through "..".
 	openLevels = 32
 	// namesPerRead is the number of names that are read from a directory at a time.
 	namesPerRead = 256
@@ -93,6 +93,7 @@ func (r *remover) remove(dir *os.File, name string) error {
 	if errors.Is(err, unix.EACCES) {
 		return err
 	}
+
 	err = r.descend(dir, name)
 	if errors.Is(err, unix.ENOENT) {
 		return nil
@@ -238,8 +239,8 @@ func ignoringEINTR(call func() (int, error)) (int, error) {
 	}
 }
 
-// Unprotect clears the immutable and append-only flags of a file; see ioctl_iflags(2). If that
-// fails, so does the change that follows, with the more useful error.
+// Unprotect clears the immutable and append-only flags of a file; see ioctl_iflags(2). It ignores a
+// failure, because the caller's next change then fails too, with a more useful error.
 func Unprotect(file *os.File) {
 	const protected = 0x10 | 0x20 // FS_IMMUTABLE_FL, FS_APPEND_FL
 	flags, err := unix.IoctlGetUint32(int(file.Fd()), unix.FS_IOC_GETFLAGS)
@@ -248,7 +249,8 @@ func Unprotect(file *os.File) {
 	}
 }
 
-// makeSubvolumeWritable does nothing to a directory that is no btrfs subvolume.
+// makeSubvolumeWritable clears the read-only flag of a btrfs subvolume. It does nothing to any
+// other directory.
 func makeSubvolumeWritable(dir *os.File) {
 	const setFlags = 0x4008941a // BTRFS_IOC_SUBVOL_SETFLAGS
 	var none uint64

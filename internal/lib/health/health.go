@@ -31,7 +31,7 @@ type Problem struct {
 	Hint    string    `json:"hint,omitempty"` // the remedy; it says so if it erases data
 	Since   time.Time `json:"since,omitzero"` // zero if unknown
 
-	// Silenced means that the owner has asked not to be told of the problem.
+	// Silenced means that the owner has turned off notifications of the problem.
 	Silenced bool `json:"silenced,omitempty"`
 
 	// Source names the source of pods whose content has the problem: file, http or api.
@@ -39,7 +39,7 @@ type Problem struct {
 	// Pod names one of the affected pods, in the namespace of Object.
 	Pod string `json:"pod,omitempty"`
 
-	// Log and Text may hold secrets. A view fills them in, if its user may read them.
+	// Log and Text may contain secrets. A view fills them in, if its user may read them.
 	Log      Log    `json:"log,omitzero"`
 	Text     string `json:"text,omitempty"`     // the content of Line
 	Withheld bool   `json:"withheld,omitempty"` // set instead of Text if the line looks secret
@@ -113,7 +113,7 @@ func Has(problems []Problem, code Code) bool {
 	return slices.ContainsFunc(problems, func(p Problem) bool { return p.Code == code })
 }
 
-// Split separates errors from warnings, and keeps their order. errors is never nil.
+// Split separates errors from warnings, and preserves their order. errors is never nil.
 func Split(problems []Problem) (errors, warnings []Problem) {
 	errors = []Problem{}
 	for _, p := range problems {
@@ -126,7 +126,7 @@ func Split(problems []Problem) (errors, warnings []Problem) {
 	return errors, warnings
 }
 
-// SplitSilenced separates the silenced problems from the others, and keeps their order.
+// SplitSilenced separates the silenced problems from the others, and preserves their order.
 func SplitSilenced(problems []Problem) (shown, silenced []Problem) {
 	for _, p := range problems {
 		if p.Silenced {
@@ -146,7 +146,9 @@ func Join(lists ...[]Problem) []Problem {
 	for i, p := range all {
 		repeated := false
 		for j, other := range all {
-			if other.Object == p.Object && strings.Contains(other.Message, p.Message) && (other.Message != p.Message || j < i) {
+			isIncluded := other.Object == p.Object && strings.Contains(other.Message, p.Message)
+			isLongerOrEarlier := other.Message != p.Message || j < i
+			if isIncluded && isLongerOrEarlier {
 				repeated = true
 			}
 		}

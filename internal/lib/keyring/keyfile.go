@@ -48,7 +48,8 @@ func parse(data []byte) ([]key, error) {
 	var keys []key
 	for i, line := range strings.Split(string(text), "\n") {
 		line, _, _ = strings.Cut(line, "#")
-		if line = strings.TrimSpace(line); line == "" {
+		line = strings.TrimSpace(line)
+		if line == "" {
 			continue
 		}
 		raw, err := base64.StdEncoding.DecodeString(line)
@@ -57,6 +58,7 @@ func parse(data []byte) ([]key, error) {
 		}
 		keys = append(keys, key(raw))
 	}
+
 	if len(keys) == 0 {
 		return nil, errors.New("the file contains no key")
 	}
@@ -77,7 +79,8 @@ func Create(file string) error {
 // Rotate adds a new active key to a key file and returns its ID. All other keys are retained.
 func Rotate(file string) (ID, error) {
 	k := newKey()
-	return k.id(), update(file, func(keys []key) []key { return slices.Insert(keys, 0, k) })
+	err := update(file, func(keys []key) []key { return slices.Insert(keys, 0, k) })
+	return k.id(), err
 }
 
 // Remove deletes keys from a key file. The active key is never removed.
@@ -119,7 +122,7 @@ func newKey() (k key) {
 	return k
 }
 
-// withLock calls f while it holds the lock on a directory, for which it waits.
+// withLock locks a directory, waiting if necessary, and calls f.
 func withLock(dir string, f func() error) error {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -128,5 +131,7 @@ func withLock(dir string, f func() error) error {
 	if err := unix.Flock(int(d.Fd()), unix.LOCK_EX); err != nil {
 		return errors.Join(&fs.PathError{Op: "flock", Path: dir, Err: err}, d.Close())
 	}
-	return errors.Join(f(), filelock.Lock{File: d}.Close())
+	lock := filelock.Lock{File: d}
+	err = f()
+	return errors.Join(err, lock.Close())
 }

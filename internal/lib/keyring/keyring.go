@@ -1,4 +1,4 @@
-// Package keyring holds the keys with which a node encrypts Secrets at rest.
+// Package keyring manages the keys with which a node encrypts Secrets at rest.
 //
 // A key file has one key on each line, as 32 bytes in base64. The first is the active key, which
 // encrypts; the others only decrypt. A sealed value has the format of kube-apiserver's secretbox

@@ -14,12 +14,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// A state file is a JSON object whose lists hold saved manifests. These members of an entry are
-// sealed, and the rest stays readable, so that pods can be restored without the key.
+// A state file is a JSON object whose lists contain saved manifests. These members of an entry are
+// sealed, and the rest remains readable, so that pods can be restored without the key.
 const (
-	// documentMember holds an API object. It is sealed if that is a Secret.
+	// documentMember contains an API object. It is sealed if the object is a Secret.
 	documentMember = "written"
-	// bodyMember holds the response that documents came from. It is sealed if any is a Secret.
+	// bodyMember contains the response that documents came from. It is sealed if any document is a
+	// Secret.
 	bodyMember = "body"
 )
 
@@ -43,7 +44,7 @@ func ReadState(path string) ([]byte, error) {
 
 // WriteState replaces a state file atomically, with mode 0600, and encrypts its Secrets if the
 // settings of its directory say so. It then fails while the key file is unusable, even without a
-// Secret in data: the file may hold entries that ReadState omitted.
+// Secret in data: the file may contain entries that ReadState omitted.
 func WriteState(path string, data []byte) error {
 	return withLock(filepath.Dir(path), func() error {
 		settings, err := ReadSettings(filepath.Dir(path))
@@ -57,7 +58,8 @@ func WriteState(path string, data []byte) error {
 			}
 			if s, ok := decodeState(data); ok && s.hasPlaintext() {
 				s.seal(keys)
-				if data, err = s.encode(); err != nil {
+				data, err = s.encode()
+				if err != nil {
 					return err
 				}
 			}
@@ -84,7 +86,8 @@ func (r *Keyring) RewriteState(path string, encrypt bool) error {
 		if encrypt {
 			s.seal(r)
 		}
-		if data, err = s.encode(); err != nil {
+		data, err = s.encode()
+		if err != nil {
 			return err
 		}
 		return atomicfile.Write(path, data, 0o600)
@@ -103,8 +106,12 @@ func SecretSources(data []byte) []string {
 	s, _ := decodeState(data)
 	files := map[string]bool{}
 	for _, e := range s.entries() {
+		_, isSealed := decodeSealed(e[documentMember])
+		if !isSealed && !e.isSecret() {
+			continue
+		}
 		var file string
-		if _, sealed := decodeSealed(e[documentMember]); (sealed || e.isSecret()) && json.Unmarshal(e["file"], &file) == nil {
+		if err := json.Unmarshal(e["file"], &file); err == nil {
 			files[file] = true
 		}
 	}
@@ -180,7 +187,10 @@ func (s state) open(keys *Keyring) error {
 	var errs []error
 	for name, list := range s.lists {
 		s.lists[name] = slices.DeleteFunc(list, func(e entry) bool {
-			err := errors.Join(e.open(keys, documentMember), e.open(keys, bodyMember))
+			err := e.open(keys, documentMember)
+			if err == nil {
+				err = e.open(keys, bodyMember)
+			}
 			errs = append(errs, err)
 			return err != nil
 		})

@@ -34,7 +34,7 @@ type Config struct {
 	Period  time.Duration // between size checks; default 30s
 }
 
-// A Rotator keeps one file within its size limit.
+// A Rotator enforces the size limit of one file.
 type Rotator struct{ cfg Config }
 
 // New returns a Rotator; call Run to start it.
@@ -73,6 +73,7 @@ func (r *Rotator) check() error {
 	if err != nil {
 		return err
 	}
+
 	current, err := os.Stat(r.cfg.Path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist): // another process moved or removed it
@@ -84,6 +85,7 @@ func (r *Rotator) check() error {
 	case open.Size() <= r.cfg.MaxSize:
 		return nil
 	}
+
 	if err := os.Rename(r.cfg.Path, r.cfg.Path+".1"); err != nil {
 		return err
 	}

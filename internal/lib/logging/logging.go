@@ -60,12 +60,16 @@ type demotingHandler struct {
 
 // Enabled always accepts informational records, so that Handle can record the last message.
 func (d demotingHandler) Enabled(ctx context.Context, level slog.Level) bool {
-	return level >= slog.LevelInfo || level >= slog.LevelDebug && d.Handler.Enabled(ctx, level)
+	if level >= slog.LevelInfo {
+		return true
+	}
+	return level >= slog.LevelDebug && d.Handler.Enabled(ctx, level)
 }
 
 func (d demotingHandler) Handle(ctx context.Context, r slog.Record) error {
 	d.lastMessage.Store(&r.Message)
-	if r.Level = demote(r.Level); !d.Handler.Enabled(ctx, r.Level) {
+	r.Level = demote(r.Level)
+	if !d.Handler.Enabled(ctx, r.Level) {
 		return nil
 	}
 	return d.Handler.Handle(ctx, r)

@@ -21,5 +21,8 @@ func Slot(key string, t time.Time, period time.Duration) time.Time {
 // Align returns the first time at or after t that is phase past a wall-clock multiple of unit. It
 // preserves t's monotonic reading.
 func Align(t time.Time, unit, phase time.Duration) time.Time {
-	return t.Add(((phase-time.Duration(t.UnixNano()))%unit + unit) % unit)
+	// The second remainder makes a negative first remainder positive.
+	remainder := (phase - time.Duration(t.UnixNano())) % unit
+	wait := (remainder + unit) % unit
+	return t.Add(wait)
 }

@@ -14,14 +14,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
-// marker is the archive's comment. It tells a payload from a zip file among a program's data.
+// marker is the archive's comment. It distinguishes a payload from a zip file among a program's
+// data.
 const marker = "holdfast payload 1"
 
 // stampFile names the file that identifies what was unpacked into a directory.
@@ -45,7 +45,14 @@ func Write(w io.Writer, program io.Reader, tree fs.FS) error {
 		}
 		return add(archive, tree, name)
 	})
-	return errors.Join(err, archive.SetComment(marker), archive.Close())
+	if err != nil {
+		return err
+	}
+
+	if err := archive.SetComment(marker); err != nil {
+		return err
+	}
+	return archive.Close()
 }
 
 func add(archive *zip.Writer, tree fs.FS, name string) error {
@@ -58,6 +65,7 @@ func add(archive *zip.Writer, tree fs.FS, name string) error {
 	if err != nil {
 		return err
 	}
+
 	header := &zip.FileHeader{Name: name, Method: zip.Deflate}
 	header.SetMode(0o644)
 	if info.Mode()&0o100 != 0 {
@@ -88,9 +96,10 @@ func Open(executable string) (Payload, error) {
 	}
 }
 
-// Unpack makes dir hold exactly the payload's files, and writes nothing if it does already. Every
-// file is verified against its checksum before the directory is replaced in one step. A file whose
-// content is unchanged keeps its inode, so that a process that runs it does not count as outdated.
+// Unpack makes dir contain exactly the payload's files, and writes nothing if it does already.
+// Every file is verified against its checksum before the directory is replaced in one step. A file
+// whose content is unchanged retains its inode, so that a process that runs it does not count as
+// outdated.
 func (p Payload) Unpack(dir string) error {
 	return p.UnpackIf(dir, func(string) error { return nil })
 }
@@ -104,6 +113,7 @@ func (p Payload) UnpackIf(dir string, approve func(unpacked string) error) error
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return err
 	}
+
 	parent, err := os.Open(filepath.Dir(dir))
 	if err != nil {
 		return err
@@ -113,30 +123,41 @@ func (p Payload) UnpackIf(dir string, approve func(unpacked string) error) error
 		return fmt.Errorf("lock %s: %w", parent.Name(), err)
 	}
 	defer unix.Flock(int(parent.Fd()), unix.LOCK_UN) //nolint:errcheck // closing it unlocks too, unless a child has inherited it
+
 	if p.isIn(dir) {
 		return approve(dir)
 	}
 
 	stage := dir + ".new"
-	err = filetree.Remove(stage)
+	err = p.replace(parent, dir, stage, approve)
+	// After a success the stage has the old files, and after a failure it has incomplete new files.
+	return errors.Join(err, filetree.Remove(stage))
+}
+
+// replace writes the payload's files to stage, and exchanges stage with dir. parent is the open
+// directory that contains both.
+func (p Payload) replace(parent *os.File, dir, stage string, approve func(unpacked string) error) error {
+	// A crash may have left a stage behind.
+	if err := filetree.Remove(stage); err != nil {
+		return err
+	}
+
 	for _, file := range p.File {
-		if err == nil {
-			err = extract(file, filepath.Join(stage, file.Name), filepath.Join(dir, file.Name))
+		if err := extract(file, filepath.Join(stage, file.Name), filepath.Join(dir, file.Name)); err != nil {
+			return err
 		}
 	}
-	if err == nil {
-		err = os.WriteFile(filepath.Join(stage, stampFile), p.stamp(), 0o644)
+	if err := os.WriteFile(filepath.Join(stage, stampFile), p.stamp(), 0o644); err != nil {
+		return err
 	}
-	if err == nil {
-		err = unix.Syncfs(int(parent.Fd()))
+	if err := unix.Syncfs(int(parent.Fd())); err != nil {
+		return err
 	}
-	if err == nil {
-		err = approve(stage)
+
+	if err := approve(stage); err != nil {
+		return err
 	}
-	if err == nil {
-		err = exchange(stage, dir)
-	}
-	return errors.Join(err, filetree.Remove(stage))
+	return exchange(stage, dir)
 }
 
 // stamp identifies the payload's content.
@@ -152,10 +173,17 @@ func (p Payload) stamp() []byte {
 // truncated.
 func (p Payload) isIn(dir string) bool {
 	stamp, err := os.ReadFile(filepath.Join(dir, stampFile))
-	return err == nil && bytes.Equal(stamp, p.stamp()) && !slices.ContainsFunc(p.File, func(file *zip.File) bool {
+	if err != nil || !bytes.Equal(stamp, p.stamp()) {
+		return false
+	}
+
+	for _, file := range p.File {
 		info, err := os.Stat(filepath.Join(dir, file.Name))
-		return err != nil || uint64(info.Size()) != file.UncompressedSize64
-	})
+		if err != nil || uint64(info.Size()) != file.UncompressedSize64 {
+			return false
+		}
+	}
+	return true
 }
 
 // extract writes a file to path, or links to current if that is the same.
@@ -166,11 +194,16 @@ func extract(file *zip.File, path, current string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	if want, have := digest(file.Open), digest(func() (io.ReadCloser, error) { return os.Open(current) }); want == "" {
+
+	want := digest(file.Open)
+	if want == "" {
 		return fmt.Errorf("the executable is damaged: %s does not match its checksum", file.Name)
-	} else if want == have {
+	}
+	have := digest(func() (io.ReadCloser, error) { return os.Open(current) })
+	if want == have {
 		return os.Link(current, path)
 	}
+
 	content, err := file.Open()
 	if err != nil {
 		return err
@@ -180,8 +213,12 @@ func extract(file *zip.File, path, current string) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = io.Copy(out, content)
-	return errors.Join(err, out.Chmod(file.Mode().Perm()), out.Close())
+	if err == nil {
+		err = out.Chmod(file.Mode().Perm())
+	}
+	return errors.Join(err, out.Close())
 }
 
 // digest returns the SHA-256 of some content, or "" if it cannot be read.

@@ -78,6 +78,7 @@ func toUTF8(data []byte) (text []byte, failure string) {
 			return fromUTF16(data, order)
 		}
 	}
+
 	if utf8.Valid(data) {
 		return data, ""
 	}
@@ -90,7 +91,11 @@ func toUTF8(data []byte) (text []byte, failure string) {
 	}
 }
 
-func startsText(unit uint32) bool { return unit == 0xFEFF || unit > 0 && unit < utf8.RuneSelf }
+// startsText reports whether a code unit is a byte order mark or an ASCII character other than NUL.
+func startsText(unit uint32) bool {
+	isASCII := unit > 0 && unit < utf8.RuneSelf
+	return isASCII || unit == 0xFEFF
+}
 
 func fromUTF16(data []byte, order binary.ByteOrder) (text []byte, failure string) {
 	for len(data) >= 2 {
@@ -100,13 +105,16 @@ func fromUTF16(data []byte, order binary.ByteOrder) (text []byte, failure string
 			if len(data) < 4 {
 				break
 			}
-			if r, size = utf16.DecodeRune(r, rune(order.Uint16(data[2:]))), 4; r == utf8.RuneError {
+			r = utf16.DecodeRune(r, rune(order.Uint16(data[2:])))
+			size = 4
+			if r == utf8.RuneError {
 				break
 			}
 		}
 		text = utf8.AppendRune(text, r)
 		data = data[size:]
 	}
+
 	if len(data) > 0 {
 		return text, "truncated or invalid UTF-16"
 	}
@@ -148,7 +156,11 @@ func CheckPasted(text []byte) error {
 		if r == '\u00A0' || r == '\u202F' {
 			name = "a no-break space"
 		}
-		return &Error{Line: n, Message: fmt.Sprintf("the line contains %s (%U)", name, r), Hint: "replace it with an ordinary space"}
+		return &Error{
+			Line:    n,
+			Message: fmt.Sprintf("the line contains %s (%U)", name, r),
+			Hint:    "replace it with an ordinary space",
+		}
 	}
 	return nil
 }
@@ -159,7 +171,10 @@ func TabIndented(text []byte) int {
 	n := 0
 	for line := range bytes.Lines(text) {
 		n++
-		if content := bytes.TrimLeft(line, " \t"); len(bytes.TrimSpace(content)) > 0 && bytes.Contains(line[:len(line)-len(content)], []byte("\t")) {
+		content := bytes.TrimLeft(line, " \t")
+		indentation := line[:len(line)-len(content)]
+		isBlank := len(bytes.TrimSpace(content)) == 0
+		if !isBlank && bytes.Contains(indentation, []byte("\t")) {
 			return n
 		}
 	}

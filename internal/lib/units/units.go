@@ -17,6 +17,7 @@ func Size[N int64 | uint64](n N) string {
 		value = value / 1024
 		unit = next
 	}
+
 	switch {
 	case unit == "":
 		return strconv.FormatFloat(value, 'f', 0, 64)

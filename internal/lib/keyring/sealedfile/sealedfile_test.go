@@ -49,7 +49,8 @@ func TestSealedFile(t *testing.T) {
 	if _, err := NewWriter(io.Discard, dir); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("writing without the key file: got %v", err)
 	}
-	must(t, errors.Join(keyring.Create(keyFile), keyring.Create(otherFile)))
+	must(t, keyring.Create(keyFile))
+	must(t, keyring.Create(otherFile))
 	file := write(t, dir, content)
 	if bytes.Contains(file, []byte("password")) {
 		t.Error("the file is not encrypted")
