@@ -96,11 +96,12 @@ func (s *scanner) at(offset int64, n int) []byte {
 		return nil
 	}
 	data := make([]byte, n)
-	if _, err := s.r.ReadAt(data, offset); err != nil && !errors.Is(err, io.EOF) {
+	_, err := s.r.ReadAt(data, offset)
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF // The device is shorter than the size it reports.
+	}
+	if err != nil {
 		s.err = err
-		return nil
-	} else if err != nil {
-		s.err = io.ErrUnexpectedEOF // the device is shorter than the size it reports
 		return nil
 	}
 	return data
@@ -152,6 +153,7 @@ func (s *scanner) ext() {
 		s.found("ext2")
 		return
 	}
+
 	le := binary.LittleEndian
 	compat := le.Uint32(super[0x5c:])
 	incompat := le.Uint32(super[0x60:])
@@ -233,6 +235,7 @@ func (s *scanner) bootSector() {
 	}
 	switch {
 	case slices.Contains(s.names, "ntfs") || slices.Contains(s.names, "exfat") || slices.Contains(s.names, "BitLocker"):
+		// The sector belongs to the format that was already detected.
 	case fat(82, "FAT32   ", "MSWIN") || fat(54, "FAT12   ", "FAT16   ", "FAT     ", "MSDOS", "MSWIN"):
 		s.found("vfat")
 	case partitions(first[446:510]):

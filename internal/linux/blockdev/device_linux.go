@@ -40,6 +40,7 @@ func Open(path string) (*Device, error) {
 	if info.Mode().Type() != os.ModeDevice { // opening anything else could block forever
 		return nil, fmt.Errorf("%s is %w", path, ErrNoDevice)
 	}
+
 	file, err := os.OpenFile(real, os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
@@ -120,15 +121,19 @@ func (d *Device) users() string {
 			users = append(users, "mounted on "+info.MountPoint)
 		}
 	}
+
 	for _, dir := range []string{"holders", "*/holders"} { // including those of its partitions
 		holders, _ := filepath.Glob(filepath.Join(d.sysfs(), dir, "*"))
 		for _, holder := range holders {
 			users = append(users, "part of "+filepath.Base(holder))
 		}
 	}
-	if swaps, _ := os.ReadFile("/proc/swaps"); slices.ContainsFunc(strings.Split(string(swaps), "\n"), func(line string) bool {
+
+	swaps, _ := os.ReadFile("/proc/swaps") // absent on a kernel without swap support
+	namesDevice := func(line string) bool {
 		return strings.HasPrefix(line, d.Path+" ") || strings.HasPrefix(line, d.Path+"\t")
-	}) {
+	}
+	if slices.ContainsFunc(strings.Split(string(swaps), "\n"), namesDevice) {
 		users = append(users, "swapped to")
 	}
 	if len(users) == 0 {
@@ -171,7 +176,7 @@ func Overlap(a, b uint64) bool {
 }
 
 // Wipe zeroes the first and the last MiB, which removes all signatures. The caller must know that
-// the device holds no valuable data. It fails if the device is in use.
+// the device contains no valuable data. It fails if the device is in use.
 func (d *Device) Wipe() (err error) {
 	file, err := d.openExclusive(os.O_WRONLY)
 	if err != nil {
@@ -218,6 +223,7 @@ func Identify(number uint64) Identity {
 		id.Start = readLine(filepath.Join(dir, "start"))
 		disk = filepath.Dir(dir)
 	}
+
 	id.Sequence = readLine(filepath.Join(disk, "diskseq"))
 	for _, name := range []string{"wwid", "device/wwid", "serial", "device/serial"} {
 		if id.Serial == "" {
@@ -232,8 +238,9 @@ func (a Identity) Same(b Identity) bool {
 	if a.Size != b.Size || a.Start != b.Start || a.Serial != b.Serial {
 		return false
 	}
-	thisBoot := a.Boot != "" && a.Boot == b.Boot && a.Number == b.Number && a.Sequence != "" && a.Sequence == b.Sequence
-	return thisBoot || a.Serial != ""
+	sameBoot := a.Boot != "" && a.Boot == b.Boot
+	sameAttachment := a.Number == b.Number && a.Sequence != "" && a.Sequence == b.Sequence
+	return (sameBoot && sameAttachment) || a.Serial != ""
 }
 
 // readLine returns the content of a one-line file, or "" if it cannot be read.

@@ -30,7 +30,8 @@ func (r DirectReader) ReadAt(p []byte, offset int64) (int, error) {
 	if err != nil {
 		return 0, &os.PathError{Op: "read", Path: r.File.Name(), Err: err}
 	}
-	if n = copy(p, buf[min(skip, n):n]); n < len(p) {
+	n = copy(p, buf[min(skip, n):n])
+	if n < len(p) {
 		return n, io.EOF
 	}
 	return n, nil

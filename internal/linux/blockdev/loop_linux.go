@@ -42,9 +42,11 @@ func OpenLoop(path string, options LoopOptions) (Loop, error) {
 	if dev != nil || err != nil {
 		return Loop{File: dev, Reused: true}, err
 	}
+
 	// Another process can take a free device first.
 	for range 64 {
-		if dev, err = attachLoop(file, options); !errors.Is(err, unix.EBUSY) {
+		dev, err = attachLoop(file, options)
+		if !errors.Is(err, unix.EBUSY) {
 			break
 		}
 	}
@@ -87,12 +89,14 @@ func findLoop(file *os.File) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, attribute := range attached {
 		backing, err := os.ReadFile(attribute)
 		if err != nil || filepath.Base(strings.TrimSpace(string(backing))) != filepath.Base(file.Name()) {
 			continue // detached concurrently, or unrelated
 		}
-		dev, err := os.OpenFile(filepath.Join("/dev", filepath.Base(filepath.Dir(filepath.Dir(attribute)))), os.O_RDWR, 0)
+		name := filepath.Base(filepath.Dir(filepath.Dir(attribute))) // such as loop0
+		dev, err := os.OpenFile(filepath.Join("/dev", name), os.O_RDWR, 0)
 		if errors.Is(err, unix.ENXIO) {
 			continue // it is being detached
 		}
@@ -118,11 +122,13 @@ func attachLoop(file *os.File, options LoopOptions) (*os.File, error) {
 		config.Info.Flags |= unix.LO_FLAGS_DIRECT_IO
 	}
 	if options.NoDiscard {
-		// This fails in a container whose /dev does not show new devices. An existing one must do.
+		// This fails in a container whose /dev does not show new devices, which then uses an existing
+		// device.
 		if dev, err := attachWithoutDiscard(control, config); err == nil {
 			return dev, nil
 		}
 	}
+
 	number, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 )
 
 // FilesystemUUID returns the UUID of the ext, XFS or btrfs filesystem on a device of size bytes, or
-// "" if it holds none of these. It returns only read errors.
+// "" if it contains none of these. It returns only read errors.
 func FilesystemUUID(r io.ReaderAt, size int64) (string, error) {
 	s := &scanner{r: r, size: size}
 	var uuid []byte
@@ -46,6 +46,7 @@ func PartitionUUID(disk io.ReaderAt, size int64, partition int) (string, error) 
 		}
 		return FormatUUID(guid), nil
 	}
+
 	if mbr := s.at(0, 512); mbr != nil && string(mbr[510:]) == "\x55\xaa" && le.Uint32(mbr[440:]) != 0 {
 		return fmt.Sprintf("%08x-%02x", le.Uint32(mbr[440:]), partition), nil
 	}

@@ -37,7 +37,7 @@ func Detect() Kind {
 	return kindOf(exists, environ)
 }
 
-// kindOf goes by the files and the variable that container managers provide for this purpose.
+// kindOf decides by the files and the variable that container managers provide for this purpose.
 func kindOf(exists func(path string) bool, initEnviron []byte) Kind {
 	manager := ""
 	for variable := range bytes.SplitSeq(initEnviron, []byte{0}) {

@@ -37,6 +37,7 @@ func DelegateCgroup() error {
 	if err := os.Mkdir(leaf, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+
 	controllers := strings.Fields(readText(filepath.Join(cgroupRoot, "cgroup.controllers")))
 	enable := []byte("+" + strings.Join(controllers, " +"))
 
@@ -111,15 +112,16 @@ func AllowDevices(dir string) error {
 	return nil
 }
 
-// CanLowerOOMScore tries whether this process may protect others from the OOM killer. Its capabilities do
-// not tell: in a user namespace it has CAP_SYS_RESOURCE, and the kernel rejects the write nevertheless.
+// CanLowerOOMScore tests whether this process may protect others from the OOM killer. Its
+// capabilities do not show that: in a user namespace it has CAP_SYS_RESOURCE, and the kernel
+// rejects the write nevertheless.
 func CanLowerOOMScore() bool {
 	const file, lowest = "/proc/self/oom_score_adj", -999
 	old, err := strconv.Atoi(readText(file))
 	if err != nil {
 		return false
 	}
-	// A process may always return to a score that it has inherited, so the try goes below that.
+	// A process may always return to a score that it has inherited, so the test uses a lower score.
 	probe := max(min(lowest, old-1), -1000)
 	if err := os.WriteFile(file, []byte(strconv.Itoa(probe)), 0); err != nil {
 		return false

@@ -25,15 +25,15 @@ func (c Container) InCgroup(name string) bool {
 	return strings.Contains(c.cgroups, "/"+name+"/") || strings.Contains(c.cgroups, "/"+slice+"/")
 }
 
-// Writers returns the containers on this host that can write to the directory at path. They are found
-// by what they have mounted, whichever claim, node or engine they belong to. A container that has only
-// one of the relative paths except mounted, or a part of one, is not returned.
+// Writers returns the containers on this host that can write to the directory at path. They are
+// found by their mounts, whichever claim, node or engine they belong to. except lists paths
+// relative to path: a container whose mounts are all within those paths is not returned.
 //
 // A mount of a parent directory counts only in a pod, because sandboxed programs have many. A mount of
 // the host's whole root directory does not count, nor do the mounts that come with it.
 //
 // It has no timeout, because it reads the mounts of every container, which is slow on a busy host. It
-// touches no volume but the one at path.
+// touches no other volume.
 func (inv *Inventory) Writers(path string, except []string) ([]Container, error) {
 	v := inv.newView()
 	dir, err := v.locate(path, false)
@@ -115,7 +115,7 @@ func writableMount(dir region, container, own *mountTable, countParents bool) *m
 	return nil
 }
 
-// volumeOf returns the mount that a container was given on purpose, and with which it got m. A
+// volumeOf returns the mount that a container was given on purpose, and that brought m with it. A
 // recursive bind mount brings copies of the mounts below its source, and leaves them writable.
 func volumeOf(m *mount, own *mountTable) *mount {
 	const deepestNesting = 64 // a table that changed while it was read can have a cycle

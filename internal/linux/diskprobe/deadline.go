@@ -23,6 +23,7 @@ func withTimeout[T any](ctx context.Context, c *calls, key string, work func() (
 	if _, hangs := c.overdue.Load(key); hangs {
 		return none, ErrTimeout
 	}
+
 	type result struct {
 		value T
 		err   error
@@ -30,6 +31,7 @@ func withTimeout[T any](ctx context.Context, c *calls, key string, work func() (
 	done := make(chan result)
 	abandoned := make(chan struct{})
 	defer close(abandoned)
+
 	go func() {
 		value, err := work()
 		select {
@@ -43,6 +45,7 @@ func withTimeout[T any](ctx context.Context, c *calls, key string, work func() (
 	}()
 	timer := time.NewTimer(c.timeout)
 	defer timer.Stop()
+
 	select {
 	case r := <-done:
 		return r.value, r.err

@@ -44,9 +44,15 @@ func (v *view) identifyDevice(file *os.File) (Identity, error) {
 	if err != nil {
 		return Identity{}, err
 	}
-	if readOnly, err := unix.IoctlGetUint32(int(file.Fd()), unix.BLKROGET); err != nil || readOnly != 0 {
-		return Identity{}, cmp.Or(err, ErrReadOnly)
+
+	readOnly, err := unix.IoctlGetUint32(int(file.Fd()), unix.BLKROGET)
+	if err != nil {
+		return Identity{}, err
 	}
+	if readOnly != 0 {
+		return Identity{}, ErrReadOnly
+	}
+
 	id := v.describeDevice(stat.Rdev)
 	id.Size = size
 	id.FilesystemUUID, err = readCached(v.media, stat.Rdev, "filesystem UUID", func() (string, error) {
@@ -59,8 +65,11 @@ func (v *view) identifyDevice(file *os.File) (Identity, error) {
 // continues to report its size.
 func (v *view) readableSize(file *os.File, number uint64) (int64, error) {
 	size, err := file.Seek(0, io.SeekEnd)
-	if err != nil || size == 0 {
-		return 0, cmp.Or(err, ErrNoCapacity)
+	if err != nil {
+		return 0, err
+	}
+	if size == 0 {
+		return 0, ErrNoCapacity
 	}
 	return readCached(v.media, number, "size", func() (int64, error) {
 		_, err := blockdev.DirectReader{File: file}.ReadAt(make([]byte, 1), size-1)
@@ -92,17 +101,23 @@ func (v *view) describeDevice(number uint64) Identity {
 	disk := blockdev.Whole(number)
 	name := deviceName(disk)
 	id := Identity{
-		Kind: Block, Boot: v.boot, Device: number, Sequence: sequence(disk), Start: known.Start,
+		Kind:     Block,
+		Boot:     v.boot,
+		Device:   number,
+		Sequence: sequence(disk),
+		Start:    known.Start,
 		Volatile: strings.HasPrefix(name, "zram") || strings.HasPrefix(name, "ram"),
 	}
 	switch {
 	case known.Serial != "":
-		id.Serial, id.SharedSerial = known.Serial, v.serials()[known.Serial] > 1
+		id.Serial = known.Serial
+		id.SharedSerial = v.serials()[known.Serial] > 1
 	case strings.HasPrefix(name, "loop"):
 		id.Serial = loopSerial(disk)
 	default:
 		id.Serial = cmp.Or(attribute(disk, "dm/uuid"), attribute(disk, "md/uuid"))
 	}
+
 	id.Serial = strings.ToValidUTF8(id.Serial, "?") // it must survive a JSON round trip
 
 	if disk != number {

@@ -34,8 +34,13 @@ func Devices() ([]Device, error) {
 		}
 		_, err := os.Stat(sysfs(whole) + "/device")
 		devices = append(devices, Device{
-			Path: "/dev/" + deviceName(number), Number: number, Whole: whole, Size: size,
-			Model: attribute(whole, "device/model"), Rotational: attribute(whole, "queue/rotational") == "1", Physical: err == nil,
+			Path:       "/dev/" + deviceName(number),
+			Number:     number,
+			Whole:      whole,
+			Size:       size,
+			Model:      attribute(whole, "device/model"),
+			Rotational: attribute(whole, "queue/rotational") == "1",
+			Physical:   err == nil,
 		})
 	}
 	return devices, nil

@@ -43,13 +43,16 @@ func (inv *Inventory) Disks(ctx context.Context) ([]Disk, error) {
 	if _, err := os.Stat("/sys/class/block"); err != nil {
 		return nil, err
 	}
+
 	devices := slices.DeleteFunc(numbers("/sys/class/block/*"), func(number uint64) bool { return deviceSize(number) == 0 })
 	disks := make([]Disk, len(devices))
 	staggered(len(devices), func(i int) {
 		number := devices[i]
 		name := deviceName(devices[i])
 		listed := Disk{
-			Name: name, Path: "/dev/" + name, Size: deviceSize(number),
+			Name:     name,
+			Path:     "/dev/" + name,
+			Size:     deviceSize(number),
 			Model:    cmp.Or(attribute(number, "device/model"), attribute(number, "dm/name")),
 			Identity: Identity{Kind: Block, Device: number},
 		}
@@ -81,6 +84,7 @@ func (v *view) examine(d Disk) Disk {
 	if d.Identity.Disk != 0 {
 		d.Parent = deviceName(d.Identity.Disk)
 	}
+
 	switch found := v.deviceHazards(d.Identity.Device); {
 	case found.has(SystemDisk):
 		d.State = DiskSystem

@@ -31,6 +31,7 @@ func (v *view) openMount(parent, ref *os.File) (*handle, error) {
 	if slices.Contains(pseudoFilesystems, m.fsType) {
 		return nil, fmt.Errorf("%w: %s is a pseudo filesystem", ErrUnsupported, m.fsType)
 	}
+
 	dir, err := openDirectory(ref, ".")
 	if err != nil {
 		return nil, err
@@ -39,6 +40,7 @@ func (v *view) openMount(parent, ref *os.File) (*handle, error) {
 	if err := unix.Fstatfs(int(dir.Fd()), &stat); err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
+
 	id, err := v.identifyMount(dir, m, &stat)
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())
@@ -55,9 +57,12 @@ func openDirectory(parent *os.File, name string) (*os.File, error) {
 }
 
 func (v *view) mountAt(parent, dir *os.File) (*mount, error) {
-	outer, outerErr := mounttree.MountID(parent)
+	outer, err := mounttree.MountID(parent)
+	if err != nil {
+		return nil, err
+	}
 	id, err := mounttree.MountID(dir)
-	if err := errors.Join(outerErr, err); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	if id != outer {
@@ -79,6 +84,7 @@ func (v *view) identifyMount(dir *os.File, m *mount, stat *unix.Statfs_t) (Ident
 	case stat.Flags&unix.ST_RDONLY != 0:
 		return Identity{}, ErrReadOnly
 	}
+
 	id, err := v.backingDevice(m.device())
 	if err != nil {
 		return Identity{}, err
@@ -111,18 +117,16 @@ func mountedUUID(dir *os.File, fsType string) string {
 	var request, offset uintptr
 	switch fsType {
 	case "xfs":
-		// XFS_IOC_FSGEOMETRY_V1
-		request = 0x80705864
+		request = 0x80705864 // XFS_IOC_FSGEOMETRY_V1
 		offset = 64
 	case "btrfs":
-		// BTRFS_IOC_FS_INFO
-		request = 0x8400941f
+		request = 0x8400941f // BTRFS_IOC_FS_INFO
 		offset = 16
 	default:
-		// FS_IOC_GETFSUUID, since Linux 6.9
-		request = 0x80111500
+		request = 0x80111500 // FS_IOC_GETFSUUID, since Linux 6.9
 		offset = 1
 	}
+
 	var result [1024]byte
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, dir.Fd(), request, uintptr(unsafe.Pointer(&result))); errno != 0 {
 		return ""

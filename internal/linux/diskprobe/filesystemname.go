@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// FilesystemName names the filesystem that holds dir or, if dir does not exist, its nearest
+// FilesystemName names the filesystem that contains dir or, if dir does not exist, its nearest
 // ancestor. The name is the same after a reboot. Filesystems of a type that has no persistent ID,
 // such as tmpfs and NFS, are named by their type alone.
 func FilesystemName(dir string) (string, error) {
@@ -22,6 +22,7 @@ func FilesystemName(dir string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
+
 	var stat unix.Statfs_t
 	if err := unix.Fstatfs(int(f.Fd()), &stat); err != nil {
 		return "", &fs.PathError{Op: "statfs", Path: dir, Err: err}

@@ -19,7 +19,7 @@ type HazardKind string
 // The kinds of hazards.
 const (
 	// InUse is a device that is mounted, used as swap or a member of another device, or any volume
-	// that a pod or another cleaner uses, or that holds the running system.
+	// that a pod or another cleaner uses, or that contains the running system.
 	InUse HazardKind = "inUse"
 	// NestedMount is a mount point with another mount inside it.
 	NestedMount HazardKind = "nestedMount"
@@ -73,6 +73,7 @@ func (f Findings) Check(allow []HazardKind) error {
 			reasons = append(reasons, fmt.Sprintf("%s (if that is intended, allow %s in its class)", h.Detail, h.Kind))
 		}
 	}
+
 	if len(reasons) == 0 {
 		return nil
 	}
@@ -114,6 +115,7 @@ func mountHazards(m *mount, tables []*mountTable) hazards {
 			case slices.Contains(system, other):
 				found.addf(SystemDisk, "on the same filesystem as %s", other.point)
 			case !inside || other.location() == m.location():
+				// The mount shows other data, or is the volume itself.
 			case other.forPod():
 				found.addPodf("mounted for a pod on %q", other.point)
 			default:
@@ -131,6 +133,7 @@ func (v *view) deviceHazards(number uint64) hazards {
 	if disk := blockdev.Whole(number); disk != number {
 		related = append(related, disk)
 	}
+
 	for _, device := range related {
 		name := deviceName(device)
 		for _, table := range v.tables() {
@@ -155,7 +158,8 @@ func (v *view) deviceHazards(number uint64) hazards {
 			found.addf(InUse, "%s is swap space", name)
 		}
 	}
-	// Last, so that a use by a pod is never reported without the pod.
+
+	// The pods are read last. A pod that has caused one of the hazards above is then reported too.
 	pods, _ := v.pods() // callers that depend on it check the error
 	for _, device := range related {
 		if uid, ok := pods.byDevice[device]; ok {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Annotation is the PersistentVolume annotation that holds the Identity.
+// Annotation is the PersistentVolume annotation that stores the Identity.
 const Annotation = "holdfast.dev/identity"
 
 // An Identity is the evidence by which a volume is recognized. It contains no kernel name such as
@@ -111,7 +111,10 @@ func (id Identity) compareMount(now Identity) Match {
 	return Unknown
 }
 
-func agree(a, b string) bool    { return a != "" && a == b }
+// agree reports whether two pieces of evidence are both known and equal.
+func agree(a, b string) bool { return a != "" && a == b }
+
+// conflict reports whether two pieces of evidence are both known and differ.
 func conflict(a, b string) bool { return a != "" && b != "" && a != b }
 
 // Overlaps reports whether two volumes that are both present share storage: one
@@ -124,8 +127,10 @@ func (id Identity) Overlaps(other Identity) bool {
 	if id.Device == 0 || other.Device == 0 {
 		return false
 	}
-	return id.Device == other.Device || id.Disk == other.Device || id.Device == other.Disk ||
-		agree(id.Serial, other.Serial) && !conflict(id.Start, other.Start)
+	sameDevice := id.Device == other.Device
+	diskAndPartition := id.Disk == other.Device || id.Device == other.Disk
+	twoPathsToOneDisk := agree(id.Serial, other.Serial) && !conflict(id.Start, other.Start)
+	return sameDevice || diskAndPartition || twoPathsToOneDisk
 }
 
 // contains reports whether path is dir or beneath it.

@@ -126,15 +126,17 @@ func (inv *Inventory) Scan(ctx context.Context, dir string, match func(name stri
 	scan := make([]*stampedEntry, len(listing))
 	var changed []int
 	for i, e := range listing {
-		if scan[i] = unchanged[e.Name()]; scan[i] == nil {
+		scan[i] = unchanged[e.Name()]
+		if scan[i] == nil {
 			changed = append(changed, i)
 		}
 	}
+
 	staggered(len(changed), func(n int) {
 		i := changed[n]
 		scan[i] = inv.inspect(ctx, v, filepath.Join(dir, listing[i].Name()))
 	})
-	// Without it a change is found by the next scan.
+	// If this call times out, the next scan finds the change.
 	activities, _ := withTimeout(ctx, &inv.calls, "usage", func() ([]Activity, error) {
 		activities := make([]Activity, len(scan))
 		for i, e := range scan {
@@ -145,6 +147,7 @@ func (inv *Inventory) Scan(ctx context.Context, dir string, match func(name stri
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	inv.scans.Store(dir, scan)
 	entries := make([]Entry, len(scan))
 	for i, e := range scan {
@@ -180,6 +183,7 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampe
 		e.Err = fmt.Errorf("%q: %w", path, err)
 		return e
 	}
+
 	e.Kind = h.id.Kind
 	e.Size = h.id.Size
 	e.Identity = h.id
@@ -255,7 +259,8 @@ func (v *view) open(path string) (*handle, error) {
 	link := fileType == unix.S_IFLNK
 	if link {
 		ref.Close()
-		if ref, fileType, err = openPath(parent, path, 0); err != nil {
+		ref, fileType, err = openPath(parent, path, 0)
+		if err != nil {
 			return nil, fmt.Errorf("follow the link (a container needs the host's /dev): %w", err)
 		}
 	}
@@ -263,6 +268,7 @@ func (v *view) open(path string) (*handle, error) {
 		return nil, err
 	}
 	defer ref.Close()
+
 	switch {
 	case fileType == unix.S_IFBLK:
 		return v.openDevice(ref)

@@ -58,15 +58,16 @@ func mediaState(number uint64) string {
 		attribute(disk, "device/state"), attribute(disk, "device/ioerr_cnt"))
 }
 
-// canSpinDown reports whether reading a device may keep a motor running. A loop device is read
+// canSpinDown reports whether reading a device may prevent its motor from stopping. A loop device
+// is read
 // through the page cache of its backing file.
 func canSpinDown(number uint64) bool {
 	disk := blockdev.Whole(number)
 	return attribute(disk, "queue/rotational") == "1" && !strings.HasPrefix(deviceName(disk), "loop")
 }
 
-// A mediaCache holds the results of reading devices for as long as their [mediaState] is
-// unchanged, so that idle disks stay idle. A nil cache holds nothing.
+// A mediaCache stores the results of reading devices for as long as their [mediaState] is
+// unchanged, so that idle disks remain idle. A nil cache stores nothing.
 type mediaCache struct {
 	maxAge time.Duration // for devices that cannot spin down
 
@@ -96,9 +97,11 @@ func readCached[T any](c *mediaCache, device uint64, what string, read func() (T
 	c.mu.Lock()
 	last, ok := c.results[key]
 	c.mu.Unlock()
-	if ok && state != "" && last.state == state && (time.Since(last.read) < c.maxAge || canSpinDown(device)) {
+	isUnchanged := ok && state != "" && last.state == state
+	if isUnchanged && (time.Since(last.read) < c.maxAge || canSpinDown(device)) {
 		return last.value.(T), nil
 	}
+
 	value, err := read()
 	if err != nil {
 		c.forget(device)

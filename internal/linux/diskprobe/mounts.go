@@ -59,6 +59,7 @@ func (c *mountCache) get() (*mountTable, error) {
 		}
 		c.file = os.NewFile(uintptr(fd), path)
 	}
+
 	changes, err := unix.Poll([]unix.PollFd{{Fd: int32(c.file.Fd()), Events: unix.POLLPRI}}, 0)
 	if err == nil && changes == 0 && c.table != nil && time.Since(c.read) < tableLife {
 		return c.table, nil
@@ -99,21 +100,32 @@ func parseMounts(text string) (*mountTable, error) {
 		return nil, fmt.Errorf("parse the mount table: %w", err)
 	}
 	n := len(infos)
-	t := &mountTable{byID: make(map[uint64]*mount, n), byPoint: make(map[string]*mount, n), bySuperblock: make(map[uint64][]*mount, n)}
+	t := &mountTable{
+		byID:         make(map[uint64]*mount, n),
+		byPoint:      make(map[string]*mount, n),
+		bySuperblock: make(map[uint64][]*mount, n),
+	}
 	for _, info := range infos {
 		m := &mount{
-			id: uint64(info.ID), parentID: uint64(info.Parent), superblock: unix.Mkdev(uint32(info.Major), uint32(info.Minor)),
-			root: info.Root, point: info.Mountpoint, fsType: info.FSType, source: info.Source,
-			readOnly: slices.Contains(strings.Split(info.Options, ","), "ro"),
+			id:         uint64(info.ID),
+			parentID:   uint64(info.Parent),
+			superblock: unix.Mkdev(uint32(info.Major), uint32(info.Minor)),
+			root:       info.Root,
+			point:      info.Mountpoint,
+			fsType:     info.FSType,
+			source:     info.Source,
+			readOnly:   slices.Contains(strings.Split(info.Options, ","), "ro"),
 		}
 		t.all = append(t.all, m)
 		t.byID[m.id] = m
 		t.byPoint[m.point] = m
 		t.bySuperblock[m.superblock] = append(t.bySuperblock[m.superblock], m)
 	}
+
 	for _, m := range t.all {
 		if parent := t.byID[m.parentID]; parent != nil && parent != m {
-			m.parent, parent.children = parent, append(parent.children, m)
+			m.parent = parent
+			parent.children = append(parent.children, m)
 		}
 	}
 	return t, nil
@@ -167,8 +179,8 @@ type location struct {
 	path       string
 }
 
-// location returns the directory that m covers. The copies that propagation makes of
-// a mount all have the same.
+// location returns the directory that m covers. All copies that propagation makes of a mount have
+// the same location.
 func (m *mount) location() location {
 	const deepestStack = 64 // a table that changed while it was read can have a cycle
 	for i := 0; i < deepestStack && m.parent != nil && m.parent.point == m.point; i++ {

@@ -31,8 +31,8 @@ type Hardware struct {
 func (e Entry) Overlaps(other Entry) bool {
 	a := e.Identity
 	b := other.Identity
-	return a.Overlaps(b) || slices.Contains(e.Hardware.Lower, b.Device) || slices.Contains(other.Hardware.Lower, a.Device) ||
-		e.secondPathOf(other)
+	isStacked := slices.Contains(e.Hardware.Lower, b.Device) || slices.Contains(other.Hardware.Lower, a.Device)
+	return a.Overlaps(b) || isStacked || e.secondPathOf(other)
 }
 
 // secondPathOf reports whether two devices lead to the same sectors of one disk. Equal serial
@@ -43,17 +43,23 @@ func (e Entry) secondPathOf(other Entry) bool {
 	}
 	a := e.Hardware
 	b := other.Hardware
-	sameDisk := agree(a.WWID, b.WWID) || agree(a.SerialNumber, b.SerialNumber) && !conflict(a.WWID, b.WWID)
+	sameSerial := agree(a.SerialNumber, b.SerialNumber) && !conflict(a.WWID, b.WWID)
+	sameDisk := agree(a.WWID, b.WWID) || sameSerial
 	return sameDisk && e.Identity.Device != other.Identity.Device && !conflict(e.Identity.Start, other.Identity.Start)
 }
 
 // Ambiguous reports whether two devices have the same serial number but cannot be confirmed to be
 // one disk: only one of them has a WWID, or neither has and their sizes differ.
 func (e Entry) Ambiguous(other Entry) bool {
-	a := e.Hardware
-	b := other.Hardware
-	return e.Kind == Block && other.Kind == Block && e.secondPathOf(other) &&
-		(a.WWID != b.WWID || a.WWID == "" && e.Identity.Start == other.Identity.Start && e.Size != other.Size)
+	if e.Kind != Block || other.Kind != Block || !e.secondPathOf(other) {
+		return false
+	}
+	if e.Hardware.WWID != other.Hardware.WWID {
+		return true
+	}
+
+	sizesDiffer := e.Identity.Start == other.Identity.Start && e.Size != other.Size
+	return e.Hardware.WWID == "" && sizesDiffer
 }
 
 func describeHardware(number uint64) Hardware {
@@ -81,7 +87,8 @@ func lowerDevices(disk uint64) []uint64 {
 	var lower []uint64
 	for _, member := range members {
 		whole := blockdev.Whole(member)
-		lower = append(append(lower, member, whole), lowerDevices(whole)...)
+		lower = append(lower, member, whole)
+		lower = append(lower, lowerDevices(whole)...)
 	}
 	return lower
 }
@@ -120,23 +127,37 @@ func (v *view) locate(path string, onHost bool) (Entry, error) {
 		return Entry{}, err
 	}
 	defer file.Close()
+
 	var stat unix.Stat_t
 	if err := unix.Fstat(int(file.Fd()), &stat); err != nil {
 		return Entry{}, err
 	}
 	if stat.Mode&unix.S_IFMT == unix.S_IFBLK {
-		return Entry{Kind: Block, Size: deviceSize(stat.Rdev), Identity: v.describeDevice(stat.Rdev), Hardware: describeHardware(stat.Rdev)}, nil
+		return Entry{
+			Kind:     Block,
+			Size:     deviceSize(stat.Rdev),
+			Identity: v.describeDevice(stat.Rdev),
+			Hardware: describeHardware(stat.Rdev),
+		}, nil
 	}
 
-	table, tableErr := v.current.get()
+	table, err := v.current.get()
+	if err != nil {
+		return Entry{}, err
+	}
 	if onHost {
 		table = v.hostMounts()
 	}
-	mountID, idErr := mounttree.MountID(file)
-	resolved, linkErr := os.Readlink(fmt.Sprint("/proc/self/fd/", file.Fd()))
-	if err := errors.Join(tableErr, idErr, linkErr); err != nil {
+
+	mountID, err := mounttree.MountID(file)
+	if err != nil {
 		return Entry{}, err
 	}
+	resolved, err := os.Readlink(fmt.Sprint("/proc/self/fd/", file.Fd()))
+	if err != nil {
+		return Entry{}, err
+	}
+
 	m := table.byID[mountID]
 	if m == nil {
 		return Entry{}, errors.New("its mount is not in the mount table")
@@ -145,6 +166,7 @@ func (v *view) locate(path string, onHost bool) (Entry, error) {
 	if device := m.device(); device != 0 {
 		id = v.describeDevice(device)
 	}
+
 	id.Kind = Filesystem
 	id.Superblock = m.superblock
 	id.Root = escape(filepath.Join(m.root, strings.TrimPrefix(resolved, m.point)))

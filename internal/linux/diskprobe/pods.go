@@ -37,7 +37,8 @@ func (v *view) listPods(dir string) ([]os.DirEntry, error) {
 	if err != nil || len(pods) > 0 {
 		return pods, err
 	}
-	// In a pod it contains at least that pod. This one was created for a hostPath volume.
+	// If the provisioner runs in a pod, the real directory contains at least that pod. An empty bind
+	// mount was therefore created for the hostPath volume.
 	if table, err := v.mounts(); err == nil && table.byPoint[dir] != nil && table.byPoint[dir].root != "/" {
 		return nil, fmt.Errorf("%s is an empty bind mount, so the kubelet's directory is elsewhere: %w", dir, fs.ErrNotExist)
 	}
@@ -77,6 +78,7 @@ func (v *view) readPodVolumes(dir string) (podVolumes, error) {
 			}
 		}
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return podVolumes{}, fmt.Errorf("list the volumes of pods: %w", err)
 	}
@@ -93,6 +95,7 @@ func containerHazards(m *mount, known []*mountTable) hazards {
 			locations[other.location()] = true
 		}
 	}
+
 	own, _ := os.Readlink("/proc/self/ns/mnt")
 	seen := map[string]bool{own: true, "": true}
 	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is well-formed

@@ -1,7 +1,6 @@
 package diskprobe
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -19,7 +18,7 @@ import (
 // Findings are the result of probing a volume.
 type Findings struct {
 	Hazards []Hazard
-	// Empty indicates that a mount point holds at most an empty lost+found, or that a device has no
+	// Empty indicates that a mount point contains at most an empty lost+found, or that a device has no
 	// signature and its first and last MiB are zero. It does not prove a wipe.
 	Empty      bool
 	Signatures []string // on a device, by blkid's names
@@ -93,6 +92,7 @@ func (v *view) probe(ctx context.Context, e Entry, newView func() *view) (Findin
 	if err := expect(e.Identity, h.id); err != nil {
 		return Findings{}, err
 	}
+
 	found, err := v.hazards(h)
 	if err == nil && found.has(InUse) {
 		found, err = newView().hazards(h) // the user may have left since the scan
@@ -126,6 +126,7 @@ func content(file *os.File, id Identity) (Findings, error) {
 	} else if err != nil {
 		return Findings{}, err
 	}
+
 	names, err := firstNames(file, ".")
 	if err != nil {
 		return Findings{}, err
@@ -153,7 +154,15 @@ func deviceContent(file *os.File, id Identity) (Findings, error) {
 	if err != nil {
 		return Findings{}, err
 	}
-	found := Findings{Empty: c.Blank(), Signatures: c.Names, Content: c.String(), Filesystem: c.Filesystem(), Digest: emptyDigest, Writes: writes}
+
+	found := Findings{
+		Empty:      c.Blank(),
+		Signatures: c.Names,
+		Content:    c.String(),
+		Filesystem: c.Filesystem(),
+		Digest:     emptyDigest,
+		Writes:     writes,
+	}
 	if !found.Empty {
 		found.Digest = fmt.Sprintf("%x", sha256.Sum256(slices.Concat(ends.head, ends.tail)))
 	}
@@ -171,9 +180,11 @@ type deviceEnds struct {
 func readEnds(device io.ReaderAt, size int64) (deviceEnds, error) {
 	edge := min(blockdev.Edge, size)
 	e := deviceEnds{device, make([]byte, edge), make([]byte, edge), size - edge}
-	_, headErr := device.ReadAt(e.head, 0)
-	_, tailErr := device.ReadAt(e.tail, e.tailStart)
-	return e, cmp.Or(headErr, tailErr)
+	if _, err := device.ReadAt(e.head, 0); err != nil {
+		return e, err
+	}
+	_, err := device.ReadAt(e.tail, e.tailStart)
+	return e, err
 }
 
 func (e deviceEnds) ReadAt(p []byte, offset int64) (int, error) {

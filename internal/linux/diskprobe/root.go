@@ -11,7 +11,7 @@ import (
 )
 
 // ErrTooManyAttributes is returned for a directory with more extended attributes than Linux can
-// list (see BUGS in listxattr(2)) or than a record can hold.
+// list (see BUGS in listxattr(2)) or than a record can store.
 var ErrTooManyAttributes = errors.New("its root directory has more than 64 KiB of extended attributes, which can only be removed by recreating the filesystem")
 
 // maxAttributeBytes is XATTR_LIST_MAX and XATTR_SIZE_MAX.
@@ -41,8 +41,14 @@ func ReadRoot(dir *os.File) (*RootAttributes, error) {
 	}
 	flags, _ := unix.IoctlGetUint32(int(dir.Fd()), unix.FS_IOC_GETFLAGS) // not every filesystem has them
 	var fsx fsxattr
-	_ = fsx.ioctl(dir, getFSXAttr) // nor projects
-	root := &RootAttributes{UID: stat.Uid, GID: stat.Gid, Mode: stat.Mode & 0o7777, Flags: flags & InodeFlagMask, Project: fsx.project}
+	_ = fsx.ioctl(dir, getFSXAttr) // Not every filesystem has projects.
+	root := &RootAttributes{
+		UID:     stat.Uid,
+		GID:     stat.Gid,
+		Mode:    stat.Mode & 0o7777,
+		Flags:   flags & InodeFlagMask,
+		Project: fsx.project,
+	}
 
 	names, err := ListAttributes(dir)
 	if err != nil || len(names) == 0 {
@@ -56,7 +62,8 @@ func ReadRoot(dir *os.File) (*RootAttributes, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read extended attribute %q: %w", name, err)
 		}
-		if total += n; total > maxAttributeBytes {
+		total += n
+		if total > maxAttributeBytes {
 			return nil, ErrTooManyAttributes
 		}
 		root.Extended[name] = append([]byte{}, buf[:n]...)
@@ -79,6 +86,7 @@ func ListAttributes(dir *os.File) ([]string, error) {
 	case err != nil:
 		return nil, fmt.Errorf("list extended attributes: %w", err)
 	}
+
 	var names []string
 	for name := range strings.SplitSeq(string(list[:size]), "\x00") {
 		if name != "" && !strings.HasPrefix(name, "trusted.SGI_ACL_") { // XFS lists ACLs twice

@@ -56,7 +56,7 @@ type stampedEntry struct {
 }
 
 // unchanged returns, by name, the entries of the last scan of dir that need no new inspection. If
-// one of them hangs it returns none, and the inspections determine which.
+// an entry hangs it returns no entries, and the inspections then determine which entry hangs.
 func (inv *Inventory) unchanged(ctx context.Context, v *view, dir string) map[string]*stampedEntry {
 	value, _ := inv.scans.Load(dir)
 	last, _ := value.([]*stampedEntry)

@@ -36,7 +36,8 @@ func (inv *Inventory) usage(ctx context.Context, v *view, e Entry, pv string) (U
 			if err != nil {
 				return Usage{}, err
 			}
-			if h.mount = table.byID[e.mountID]; h.mount == nil || h.mount.superblock != e.Identity.Superblock {
+			h.mount = table.byID[e.mountID]
+			if h.mount == nil || h.mount.superblock != e.Identity.Superblock {
 				return Usage{}, fmt.Errorf("%q: %w", e.Path, ErrNotMountPoint)
 			}
 		}
@@ -67,6 +68,7 @@ func (v *view) activity(e *stampedEntry) Activity {
 	case e.Kind == Block:
 		return Activity{media: mediaState(e.Identity.Device), users: len(v.deviceHazards(e.Identity.Device))}
 	}
+
 	a := Activity{changed: e.changed}
 	if m := table.byID[e.mountID]; m != nil {
 		a.users = len(m.children)

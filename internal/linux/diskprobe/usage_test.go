@@ -66,7 +66,8 @@ func TestMountInAnotherNamespace(t *testing.T) {
 		stdin, err := container.StdinPipe()
 		must(t, err)
 		stdout, err := container.StdoutPipe()
-		must(t, errors.Join(err, container.Start()))
+		must(t, err)
+		must(t, container.Start())
 		_, err = bufio.NewReader(stdout).ReadString('\n')
 		must(t, err)
 
@@ -96,7 +97,8 @@ func TestIdleDisksAreNotRead(t *testing.T) {
 	}
 	scan := func() (Entry, Findings) {
 		entries, err := inv.Scan(t.Context(), dir, nil)
-		must(t, errors.Join(err, entries[0].Err))
+		must(t, err)
+		must(t, entries[0].Err)
 		found, err := inv.Recheck(t.Context(), entries[1])
 		must(t, err)
 		return entries[1], found
@@ -132,7 +134,10 @@ func TestLocate(t *testing.T) {
 	disktest.Tmpfs(t, dir+"/fs")
 	disktest.Bind(t, dir+"/fs/a b", dir+"/share")
 	disktest.Bind(t, dir+"/fs", dir+"/again")
-	must(t, errors.Join(os.Mkdir(dir+"/fs/a b/sub", 0o755), os.Mkdir(dir+"/fs/a", 0o755), os.Symlink("fs/a b/sub", dir+"/link"), os.Symlink(d.Path, dir+"/by-id")))
+	must(t, os.Mkdir(dir+"/fs/a b/sub", 0o755))
+	must(t, os.Mkdir(dir+"/fs/a", 0o755))
+	must(t, os.Symlink("fs/a b/sub", dir+"/link"))
+	must(t, os.Symlink(d.Path, dir+"/by-id"))
 	stacked := disktest.Run(t, "losetup", "--find", "--show", d.Path)
 	t.Cleanup(func() { disktest.Run(t, "losetup", "--detach", stacked) })
 	share, device := usable(t, dir+"/share"), usable(t, d.Path)

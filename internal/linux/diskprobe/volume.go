@@ -16,7 +16,7 @@ var ErrReplaced = errors.New("not the volume that was recorded")
 
 var errBusy = errors.New("held by another process, or mounted in another namespace")
 
-// A Volume is a device or a mount point that is held exclusively for cleaning. It is not safe for
+// A Volume is a device or a mount point that is locked exclusively for cleaning. It is not safe for
 // concurrent use.
 type Volume struct {
 	// File is the device, opened with O_EXCL and O_DIRECT, or the mounted directory.
@@ -30,7 +30,7 @@ type Volume struct {
 
 // Acquire opens the volume at path for writing. The error matches ErrReplaced unless the opened
 // volume is the Same as want, and ErrUnsafe if it has a hazard that is not allowed or another
-// process holds it. The caller must Release the volume.
+// process has locked it. The caller must Release the volume.
 func (inv *Inventory) Acquire(ctx context.Context, path string, want Identity, allow []HazardKind) (*Volume, error) {
 	path = filepath.Clean(path)
 	volume, err := withTimeout(ctx, &inv.calls, inv.last.Load().key(path), func() (*Volume, error) {
@@ -65,7 +65,7 @@ func (v *view) acquire(ctx context.Context, path string, want Identity, allow []
 }
 
 // CheckUnused repeats the hazard checks of Acquire on an acquired volume. A mount or a raw device
-// can be given to a pod while the volume is held.
+// can be given to a pod while the volume is locked.
 func (inv *Inventory) CheckUnused(volume *Volume, allow []HazardKind) error {
 	return inv.newView().checkUnused(&handle{id: volume.Identity, mount: volume.mount}, allow)
 }
@@ -92,8 +92,8 @@ func expect(want, got Identity) error {
 	}
 }
 
-// claim opens the volume exclusively, or returns errBusy after timeout. Some holders are transient:
-// a probe, a killed command, a child process between fork and exec.
+// claim opens the volume exclusively, or returns errBusy after timeout. It retries, because some
+// users are transient: a probe, a killed command, a child process between fork and exec.
 func (h *handle) claim(ctx context.Context, access int, timeout time.Duration) (*Volume, error) {
 	for wait := time.Millisecond; ; wait *= 2 {
 		volume := &Volume{Identity: h.id, mount: h.mount}
@@ -119,18 +119,22 @@ func (h *handle) claim(ctx context.Context, access int, timeout time.Duration) (
 // lockAndOpen locks and opens the object that file refers to. access is O_RDONLY or O_RDWR.
 func (v *Volume) lockAndOpen(file *os.File, access int) (err error) {
 	if v.Identity.Kind == Filesystem {
-		if v.lock, err = openDirectory(file, "."); err != nil {
+		v.lock, err = openDirectory(file, ".")
+		if err != nil {
 			return err
 		}
-		if v.File, err = openDirectory(file, "."); err != nil {
+		v.File, err = openDirectory(file, ".")
+		if err != nil {
 			return err
 		}
 		return unix.Flock(int(v.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	}
-	if v.lock, err = reopen(file, access); err != nil {
+
+	v.lock, err = reopen(file, access)
+	if err != nil {
 		return err
 	}
-	// Not flock(2): udev and "wipefs --lock" take that on devices themselves.
+	// The lock is not flock(2), because udev and "wipefs --lock" take that on devices themselves.
 	lock := unix.Flock_t{Type: unix.F_WRLCK}
 	if access == unix.O_RDONLY {
 		lock.Type = unix.F_RDLCK

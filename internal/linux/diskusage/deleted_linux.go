@@ -49,12 +49,14 @@ func DeletedFiles(ctx context.Context, pid int) ([]DeletedFile, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range deletedMappings(string(maps)) {
 		links = append(links, dir+"map_files/"+name)
 	}
 	if len(links) == 0 {
 		return nil, nil
 	}
+
 	mounts, err := mountsOf(pid)
 	if err != nil {
 		return nil, err
@@ -84,13 +86,16 @@ func deletedDescriptors(ctx context.Context, dir string) (links []string, err er
 	if err != nil {
 		return nil, err
 	}
+
 	target := make([]byte, unix.PathMax)
 	for _, name := range names {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
 		n, err := unix.Readlinkat(int(fds.Fd()), name, target)
-		if errors.Is(err, unix.ENAMETOOLONG) || err == nil && strings.HasSuffix(string(target[:n]), deletedSuffix) {
+		isTooLongToRead := errors.Is(err, unix.ENAMETOOLONG)
+		isDeleted := err == nil && strings.HasSuffix(string(target[:n]), deletedSuffix)
+		if isDeleted || isTooLongToRead {
 			links = append(links, dir+"fd/"+name)
 		}
 	}

@@ -2,7 +2,6 @@ package diskusage
 
 import (
 	"bytes"
-	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -24,7 +23,10 @@ func openFile(t *testing.T, path string) (*os.File, uint64) {
 	t.Cleanup(func() { f.Close() })
 	var s unix.Stat_t
 	_, err = f.Write(bytes.Repeat([]byte("x"), 64<<10))
-	if err := errors.Join(err, unix.Fstat(int(f.Fd()), &s)); err != nil {
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Fstat(int(f.Fd()), &s); err != nil {
 		t.Fatal(err)
 	}
 	return f, s.Ino
@@ -45,7 +47,13 @@ func TestDeletedFiles(t *testing.T) {
 	deleted, deletedInode := openFile(t, filepath.Join(dir, "deleted"))
 	linked, linkedInode := openFile(t, filepath.Join(dir, "linked"))
 	_, namedInode := openFile(t, filepath.Join(dir, "named (deleted)"))
-	if err := errors.Join(os.Remove(deleted.Name()), os.Link(linked.Name(), filepath.Join(dir, "link")), os.Remove(linked.Name())); err != nil {
+	if err := os.Remove(deleted.Name()); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Link(linked.Name(), filepath.Join(dir, "link")); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Remove(linked.Name()); err != nil {
 		t.Fatal(err)
 	}
 	if got := [3]bool{isListed(t, deletedInode), isListed(t, linkedInode), isListed(t, namedInode)}; got != [3]bool{true} {
@@ -57,7 +65,13 @@ func TestDeletedFileThatIsOnlyMapped(t *testing.T) {
 	testenv.Need(t, "root") // for /proc/PID/map_files
 	f, inode := openFile(t, filepath.Join(t.TempDir(), "mapped"))
 	mapping, err := unix.Mmap(int(f.Fd()), 0, 4096, unix.PROT_READ, unix.MAP_SHARED)
-	if err := errors.Join(err, os.Remove(f.Name()), f.Close()); err != nil {
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Remove(f.Name()); err != nil {
+		t.Fatal(err)
+	}
+	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
 	mapped := isListed(t, inode)

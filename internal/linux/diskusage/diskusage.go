@@ -35,7 +35,8 @@ type Options struct {
 
 const defaultWorkers = 8
 
-// maxOpen limits the directories that a walk keeps open. Deeper ones are reopened from the root.
+// maxOpen limits the directories that a walk has open. Deeper directories are reopened from the
+// root.
 const maxOpen = 128
 
 // Measure returns the usage of the tree at path. If path is a file or a symlink, only that is
@@ -54,7 +55,15 @@ func Measure(ctx context.Context, path string, o Options) (Usage, error) {
 	if root == nil {
 		return used, nil
 	}
-	w := &walk{device: root.device, maxWorkers: cmp.Or(max(o.Workers, 0), defaultWorkers), background: o.Background, open: map[*directory]struct{}{root: {}}, pending: 1, stack: []*directory{root}}
+
+	w := &walk{
+		device:     root.device,
+		maxWorkers: cmp.Or(max(o.Workers, 0), defaultWorkers),
+		background: o.Background,
+		open:       map[*directory]struct{}{root: {}},
+		pending:    1,
+		stack:      []*directory{root},
+	}
 	w.changed.L = &w.mu
 	stop := context.AfterFunc(ctx, func() { w.fail(context.Cause(ctx)) })
 	w.mu.Lock()
@@ -142,6 +151,7 @@ func (w *walk) add(f *directory, used Usage, below []*directory) {
 	if w.started < w.maxWorkers && len(w.stack) > w.started {
 		w.startLocked()
 	}
+
 	w.pending += len(below) - 1
 	f.waiting = len(below)
 	if f.fd >= 0 && f.parent != nil && (f.waiting == 0 || len(w.open) > maxOpen) {

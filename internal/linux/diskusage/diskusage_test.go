@@ -287,7 +287,7 @@ func TestBackgroundPriority(t *testing.T) {
 			t.Errorf("behind others: %+v, want %+v", got, want)
 		}
 		// Only root can raise its priority again.
-		if restored := was.restore(); restored != (now() == before) || !restored && os.Geteuid() == 0 {
+		if restored := was.restore(); restored != (now() == before) || (!restored && os.Geteuid() == 0) {
 			t.Errorf("restored %v: %+v, was %+v", restored, now(), before)
 		}
 	}()

@@ -47,6 +47,7 @@ func openRoot(path string) (*directory, Usage, error) {
 	if !errors.Is(err, unix.ENOTDIR) && !errors.Is(err, unix.ELOOP) {
 		return nil, Usage{}, err
 	}
+
 	var s unix.Statx_t
 	if err := unix.Statx(unix.AT_FDCWD, path, statFlags, statMask, &s); err != nil {
 		return nil, Usage{}, err
@@ -74,6 +75,7 @@ func (w *walk) work() {
 			}
 		}()
 	}
+
 	own := &worker{walk: w}
 	for f := w.next(); f != nil; f = w.next() {
 		used, below, err := own.count(f)
@@ -121,10 +123,12 @@ func (p priority) restore() bool {
 // It returns the subdirectories, which are not yet counted.
 func (w *worker) count(f *directory) (used Usage, below []*directory, err error) {
 	if f.parent != nil {
-		if used, err = w.enter(f); err != nil {
+		used, err = w.enter(f)
+		if err != nil {
 			return Usage{}, nil, err
 		}
 	}
+
 	w.names = w.names[:0]
 	w.ends = w.ends[:0]
 	for {
@@ -186,7 +190,10 @@ func (w *worker) entries(f *directory, data []byte, used *Usage) error {
 // file counts the file that w.stat describes.
 func (w *worker) file(used *Usage) {
 	s := &w.stat
-	if (device{s.Dev_major, s.Dev_minor}) != w.device || s.Nlink > 1 && w.seen(s.Ino) {
+	if (device{s.Dev_major, s.Dev_minor}) != w.device {
+		return
+	}
+	if s.Nlink > 1 && w.seen(s.Ino) {
 		return
 	}
 	used.Bytes += s.Blocks * blockSize
@@ -311,8 +318,9 @@ func statx(dir int, name *byte, flags int, out *unix.Statx_t) error {
 	}
 }
 
+// isDots reports whether a NUL-terminated name is "." or "..".
 func isDots(name []byte) bool {
-	return name[0] == '.' && (len(name) == 2 || len(name) == 3 && name[1] == '.')
+	return string(name) == ".\x00" || string(name) == "..\x00"
 }
 
 // path returns the path relative to the root, for error messages.

@@ -33,7 +33,8 @@ func (e evaluation) chain(name string) (o outcome) {
 	defer func() { e.visited[name] = o }()
 	for _, rule := range e.chains[name] {
 		result := e.rule(rule)
-		if o |= result &^ continued; result&continued == 0 || o&accepted != 0 {
+		o |= result &^ continued
+		if result&continued == 0 || o&accepted != 0 {
 			return o
 		}
 	}
@@ -71,7 +72,11 @@ func (e evaluation) rule(statements []object) (o outcome) {
 		if result, ok := e.verdict(s); ok {
 			return o | result
 		}
-		if !slices.ContainsFunc(inertStatements, func(name string) bool { _, ok := s[name]; return ok }) {
+		isInert := slices.ContainsFunc(inertStatements, func(name string) bool {
+			_, ok := s[name]
+			return ok
+		})
+		if !isInert {
 			o |= continued // a condition such as a rate limit
 		}
 	}
@@ -99,6 +104,7 @@ func (e evaluation) verdict(statement any) (outcome, bool) {
 		}
 		return o, true
 	}
+
 	for name, o := range map[string]outcome{"accept": accepted, "queue": accepted, "return": returned, "continue": continued} {
 		if _, ok := field(statement, name); ok {
 			return o, true
@@ -114,6 +120,7 @@ func (e evaluation) verdictMap(vmap any) (o outcome) {
 	if !ok {
 		return accepted
 	}
+
 	for _, entry := range entries {
 		pair := asList(entry)
 		if len(pair) != 2 {
@@ -124,7 +131,8 @@ func (e evaluation) verdictMap(vmap any) (o outcome) {
 			continue
 		}
 		result, _ := e.verdict(pair[1])
-		if o |= result; matches == yes {
+		o |= result
+		if matches == yes {
 			return o
 		}
 	}

@@ -15,7 +15,7 @@ const (
 	// rules, and leaves a file behind.
 	Zone = "trusted"
 
-	// firewalldTable holds the rules of firewalld's nftables backend. Its iptables backend shares
+	// firewalldTable contains the rules of firewalld's nftables backend. Its iptables backend shares
 	// the built-in chains with Holdfast, whose rules come first.
 	firewalldTable = "firewalld"
 
@@ -31,7 +31,8 @@ const (
 // firewalld undoes it and changes the nftables ruleset, so callers repeat it after every change.
 func JoinZone(ctx context.Context, bridge string) (joined bool, err error) {
 	err = withZone(ctx, bridge, func(zone string, call zoneCall) error {
-		if joined = zone == ""; joined {
+		joined = zone == ""
+		if joined {
 			return call("addInterface")
 		}
 		return nil
@@ -74,6 +75,7 @@ func withZone(ctx context.Context, bridge string, use func(zone string, call zon
 		return fmt.Errorf("connect to the system bus: %w", err)
 	}
 	defer func() { _ = bus.Close() }()
+
 	call := func(method string, args ...any) (zone string, err error) {
 		object := bus.Object(firewalldService, firewalldObject)
 		if err := object.CallWithContext(ctx, firewalldService+".zone."+method, dbus.FlagNoAutoStart, args...).Store(&zone); err != nil {
@@ -85,6 +87,7 @@ func withZone(ctx context.Context, bridge string, use func(zone string, call zon
 	if err != nil {
 		return err
 	}
+
 	return use(zone, func(method string) error {
 		_, err := call(method, Zone, bridge)
 		return err

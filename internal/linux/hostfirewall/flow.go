@@ -50,7 +50,14 @@ func (n Network) flows() []flow {
 		}
 		if gateway.Is4() {
 			add("input", "connections from pods to the API", packet{in: n.Bridge, source: pod, destination: gateway, port: n.APIPort})
-			add("input", "DNS queries of pods", packet{in: n.Bridge, protocol: "udp", source: pod, destination: gateway, port: ephemeralPort, dnat: true})
+			add("input", "DNS queries of pods", packet{
+				in:          n.Bridge,
+				protocol:    "udp",
+				source:      pod,
+				destination: gateway,
+				port:        ephemeralPort,
+				dnat:        true,
+			})
 		}
 		add("output", "connections from the host to pods", packet{out: n.Bridge, source: gateway, destination: pod, port: podPort})
 		add("forward", "connections between pods", packet{in: n.Bridge, out: n.Bridge, source: pod, destination: pod.Next()})

@@ -48,6 +48,7 @@ func filterChains() []Chain {
 	if errChains != nil || errTables != nil {
 		return nil // the kernel has no nftables, or the caller is not root
 	}
+
 	families := map[nftables.TableFamily]string{nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6"}
 	hooks := map[nftables.ChainHook]string{*nftables.ChainHookInput: "input", *nftables.ChainHookForward: "forward", *nftables.ChainHookOutput: "output"}
 	var chains []Chain
@@ -59,8 +60,11 @@ func filterChains() []Chain {
 			continue // NetworkPolicies drop packets on purpose
 		}
 		chain := Chain{
-			Family: families[c.Table.Family], Table: c.Table.Name, Name: c.Name,
-			hook: hooks[*c.Hooknum], dropsByDefault: c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop,
+			Family:         families[c.Table.Family],
+			Table:          c.Table.Name,
+			Name:           c.Name,
+			hook:           hooks[*c.Hooknum],
+			dropsByDefault: c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop,
 		}
 		if chain.Family != "" && chain.hook != "" && !chain.isIPTables() {
 			chains = append(chains, chain)
@@ -163,7 +167,8 @@ func loadTable(ctx context.Context, family, name string) (*table, error) {
 func (t *table) block(c Chain, flows []flow) Block {
 	b := Block{Chain: c}
 	for _, f := range flows {
-		if f.hook != c.hook || c.Family != "inet" && c.Family != f.network || !t.drops(c, f.packet) {
+		seesFamily := c.Family == "inet" || c.Family == f.network
+		if f.hook != c.hook || !seesFamily || !t.drops(c, f.packet) {
 			continue
 		}
 		if !slices.Contains(b.Traffic, f.traffic) {

@@ -24,8 +24,12 @@ func checkIPTables(ctx context.Context, network Network) []Block {
 			continue // an unknown rule may accept anything
 		}
 		c := Chain{
-			Family: familyOf(subnet.Addr()), Table: "filter", Name: "OUTPUT",
-			hook: "output", dropsByDefault: filter.Policies["OUTPUT"] == "DROP", command: command,
+			Family:         familyOf(subnet.Addr()),
+			Table:          "filter",
+			Name:           "OUTPUT",
+			hook:           "output",
+			dropsByDefault: filter.Policies["OUTPUT"] == "DROP",
+			command:        command,
 		}
 		if b := translate(filter).block(c, network.flows()); len(b.Traffic) > 0 {
 			b.Rules = []string{"-o hf-+ -j ACCEPT"}
@@ -62,6 +66,7 @@ func translateRule(args, chains []string) (statements []object) {
 		case option == "-j", option == "-g":
 			return append(statements, translateTarget(option, value, chains))
 		case option == "--comment", option == "-m" && slices.Contains(plainModules, value):
+			// These arguments add no condition.
 		case key != "":
 			left := object{"meta": object{"key": key}}
 			statements = append(statements, object{"match": object{"op": op, "left": left, "right": elements}})

@@ -34,6 +34,7 @@ func (e evaluation) match(m any) truth {
 	if op != "==" && op != "in" && op != "!=" {
 		return maybe
 	}
+
 	elements, ok := e.elements("set", right)
 	if !ok {
 		return maybe
@@ -42,6 +43,7 @@ func (e evaluation) match(m any) truth {
 	for _, element := range elements {
 		found = max(found, e.equals(left, element))
 	}
+
 	if op == "!=" {
 		return yes - found
 	}
@@ -54,7 +56,9 @@ func (e evaluation) namesBridge(m any) bool {
 		return false
 	}
 	key := text(m, "left", "meta", "key")
-	return strings.HasPrefix(key, "iif") && e.in == e.bridge || strings.HasPrefix(key, "oif") && e.out == e.bridge
+	namesInput := strings.HasPrefix(key, "iif") && e.in == e.bridge
+	namesOutput := strings.HasPrefix(key, "oif") && e.out == e.bridge
+	return namesInput || namesOutput
 }
 
 // exclusiveHeaders are headers of which a packet has only its own network and transport protocol.
@@ -81,6 +85,7 @@ func (p packet) equals(expression, element any) truth {
 	if !p.hasHeader(expression) {
 		return no
 	}
+
 	switch key := text(expression, "meta", "key") + text(expression, "payload", "field") + text(expression, "ct", "key"); key {
 	case "iif", "iifname":
 		return matchInterface(p.in, element)
@@ -146,7 +151,8 @@ func matchInterface(name string, element any) truth {
 		return maybe
 	}
 	prefix, wildcard := strings.CutSuffix(pattern, "*")
-	return truthOf(name == pattern || wildcard && strings.HasPrefix(name, prefix))
+	matchesPrefix := wildcard && strings.HasPrefix(name, prefix)
+	return truthOf(name == pattern || matchesPrefix)
 }
 
 func matchAddress(addr netip.Addr, element any) truth {
@@ -160,6 +166,7 @@ func matchAddress(addr netip.Addr, element any) truth {
 		}
 		return truthOf(prefix.Contains(addr))
 	}
+
 	low, high := bounds(element)
 	first, errFirst := netip.ParseAddr(text(low))
 	last, errLast := netip.ParseAddr(text(high))

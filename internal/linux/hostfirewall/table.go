@@ -9,7 +9,7 @@ import (
 // An object is a statement or an expression of libnftables-json(5).
 type object = map[string]any
 
-// A table holds the rules of an nftables table.
+// A table contains the rules of an nftables table.
 type table struct {
 	chains map[string][][]object
 	// listSet returns the listing of a named "set" or "map". sets caches the elements.
@@ -62,6 +62,7 @@ func (t *table) elements(kind string, value any) (elements []any, ok bool) {
 	if elements, ok := t.sets[name]; ok {
 		return elements, true
 	}
+
 	var l listing
 	if json.Unmarshal([]byte(t.listSet(kind, name)), &l) != nil {
 		return nil, false
@@ -89,7 +90,8 @@ func field(value any, path ...string) (any, bool) {
 	for _, key := range path {
 		o, _ := value.(object)
 		var ok bool
-		if value, ok = o[key]; !ok {
+		value, ok = o[key]
+		if !ok {
 			return nil, false
 		}
 	}

@@ -17,7 +17,7 @@ type Generation struct {
 	// nftables counts the transactions of the nf_tables backend.
 	nftables uint32
 	// legacy has the size in bytes of the legacy backend's tables, which have no
-	// counter. It misses a change that keeps the size, but never a flush.
+	// counter. It misses a change that leaves the size unchanged, but never a flush.
 	legacy [2][2]uint32
 }
 
@@ -75,6 +75,7 @@ func legacySize(domain, level int, table string) uint32 {
 		return 0
 	}
 	defer func() { _ = unix.Close(fd) }()
+
 	length := uint32(unsafe.Sizeof(info))
 	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), uintptr(level), getInfo, uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&length)), 0)
 	if errno != 0 {

@@ -57,6 +57,7 @@ func lookPath(name string) (string, error) {
 			return candidate, nil
 		}
 	}
+
 	switch {
 	case strings.Contains(name, "tables"):
 		err = fmt.Errorf("%w: install it (Debian: apt-get install iptables)", err)

@@ -19,7 +19,11 @@ import (
 
 // IsIncompatible reports whether an error of iptables is due to a rule that it cannot express.
 func IsIncompatible(err error) bool {
-	return err != nil && (strings.Contains(err.Error(), "is incompatible") || strings.Contains(err.Error(), "Parsing nftables rule failed"))
+	if err == nil {
+		return false
+	}
+	message := err.Error()
+	return strings.Contains(message, "is incompatible") || strings.Contains(message, "Parsing nftables rule failed")
 }
 
 // listByChain lists a table that iptables cannot list as a whole.
@@ -39,6 +43,7 @@ func (f Family) listByChain(ctx context.Context, table string) (Table, error) {
 			builtin = append(builtin, name)
 		}
 	}
+
 	listing, opaque, err := f.listChains(ctx, table, names)
 	if err != nil {
 		return Table{}, err
@@ -73,6 +78,7 @@ func (f Family) listChains(ctx context.Context, table string, chains []string) (
 	if len(chains) == 1 {
 		return "", []string{chains[0]}, nil
 	}
+
 	for half := range slices.Chunk(chains, (len(chains)+1)/2) {
 		text, found, err := f.listChains(ctx, table, half)
 		if err != nil {
@@ -172,6 +178,7 @@ func commit(request *nl.NetlinkRequest) error {
 		return err
 	}
 	defer func() { _ = unix.Close(fd) }()
+
 	batch := slices.Concat(marker(unix.NFNL_MSG_BATCH_BEGIN), request.Serialize(), marker(unix.NFNL_MSG_BATCH_END))
 	if err := unix.Sendto(fd, batch, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return err

@@ -14,9 +14,9 @@ type Table struct {
 	Policies map[string]string
 	// Rules are the rules of all chains, those of each chain in their order.
 	Rules []Rule
-	// Opaque names the chains that hold a rule of nftables which iptables cannot express. Of their
+	// Opaque names the chains that contain a rule of nftables which iptables cannot express. Of their
 	// rules only the jumps are known, and "-m nftables" stands for any conditions. Rules can be
-	// inserted into them as usual, but only [Family.DeleteJumps] deletes one.
+	// inserted into them as usual, but only [Family.DeleteJumps] can delete a rule.
 	Opaque []string
 }
 
@@ -30,7 +30,11 @@ type Rule struct {
 // if the rule lacks the option or negates it.
 func (r Rule) Value(option string) string {
 	i := slices.Index(r.Args, option)
-	if i < 0 || i+1 == len(r.Args) || i > 0 && r.Args[i-1] == "!" {
+	if i < 0 || i+1 == len(r.Args) {
+		return ""
+	}
+	isNegated := i > 0 && r.Args[i-1] == "!"
+	if isNegated {
 		return ""
 	}
 	return r.Args[i+1]
@@ -48,8 +52,8 @@ func (t Table) ByChain() map[string][]Rule {
 	return rules
 }
 
-// SameRules reports whether a listed chain holds the rules that were written to it. iptables lists
-// a rule in a form of its own, so only interfaces, addresses, ports and targets are compared.
+// SameRules reports whether a listed chain contains the rules that were written to it. iptables
+// lists a rule in a form of its own, so only interfaces, addresses, ports and targets are compared.
 func SameRules(written []string, listed []Rule) bool {
 	return slices.EqualFunc(written, listed, func(text string, have Rule) bool {
 		want := Rule{Args: splitArgs(text)}
@@ -121,6 +125,7 @@ func splitArgs(line string) []string {
 			inArg = true
 		}
 	}
+
 	if inArg {
 		args = append(args, arg.String())
 	}

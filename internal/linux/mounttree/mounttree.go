@@ -34,6 +34,7 @@ func Remove(dir string) error {
 	if err := Unmount(resolved); err != nil {
 		return err
 	}
+
 	entries, err := os.ReadDir(resolved)
 	errs := []error{err}
 	for _, e := range entries {
@@ -102,6 +103,7 @@ func pointsBelow(table, dir string) ([]string, error) {
 			relevant.WriteString(omitLongFields(line) + "\n")
 		}
 	}
+
 	mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(relevant.String()), nil)
 	if err != nil {
 		return nil, fmt.Errorf("list mounts below %s: %w", dir, err)

@@ -28,7 +28,7 @@ const (
 	minInterval = 2 * time.Second
 )
 
-// A Watcher holds subscriptions in the network namespace in which it was opened.
+// A Watcher has subscriptions in the network namespace in which it was opened.
 type Watcher struct {
 	sockets []*os.File
 	poll    bool
@@ -105,7 +105,7 @@ func (w *Watcher) listen(ctx context.Context, socket *os.File) {
 	}
 }
 
-// discard empties a socket and reports whether it held a notification.
+// discard empties a socket and reports whether it contained a notification.
 func discard(fd uintptr) (found bool) {
 	var buf [1]byte
 	for {

@@ -22,6 +22,7 @@ func HostAddresses(ipv6 bool) (all, external []netip.Addr, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("list interfaces: %w", err)
 	}
+
 	uplinks, err := uplinks(family)
 	if err != nil {
 		return nil, nil, err
@@ -33,6 +34,7 @@ func HostAddresses(ipv6 bool) (all, external []netip.Addr, err error) {
 			}
 		}
 	}
+
 	addrs, err := addresses(nil, family)
 	if err != nil {
 		return nil, nil, fmt.Errorf("list addresses: %w", err)

@@ -38,7 +38,7 @@ func FilterBridge(bridge string, family iptables.Family) error {
 	if _, err := os.Stat(bridgeSysctls); err != nil {
 		return fmt.Errorf("br_netfilter is not loaded: %w", err)
 	}
-	// Not through sysfs, which may show another network namespace.
+	// The option is set through netlink, because sysfs may show another network namespace.
 	request := nl.NewNetlinkRequest(unix.RTM_NEWLINK, unix.NLM_F_ACK)
 	request.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
 	request.AddData(nl.NewRtAttr(unix.IFLA_IFNAME, nl.ZeroTerminated(bridge)))
@@ -48,6 +48,7 @@ func FilterBridge(bridge string, family iptables.Family) error {
 	if family == iptables.IPv6 {
 		option = unix.IFLA_BR_NF_CALL_IP6TABLES
 	}
+
 	info.AddRtAttr(unix.IFLA_INFO_DATA, nil).AddRtAttr(option, []byte{1})
 	request.AddData(info)
 	if _, err := request.Execute(unix.NETLINK_ROUTE, 0); err != nil {

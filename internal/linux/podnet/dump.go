@@ -15,7 +15,8 @@ const dumpAttempts = 100
 // dump may have missing or stale entries.
 func consistentDump[T any](list func() ([]T, error)) (all []T, err error) {
 	for range dumpAttempts {
-		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+		all, err = list()
+		if !errors.Is(err, netlink.ErrDumpInterrupted) {
 			break
 		}
 	}

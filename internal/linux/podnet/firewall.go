@@ -2,7 +2,6 @@ package podnet
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -31,22 +30,29 @@ func (n Net) chains(subnet netip.Prefix) []chain {
 			input = append(input, fmt.Sprintf("-i %s -d %s/32 -p tcp -m tcp --dport %d -j ACCEPT", n.Bridge, n.Gateway(), port))
 		}
 	}
+
 	return []chain{
 		{
-			table: "filter", name: chainPrefix + n.ID + "-IN", parent: "INPUT",
+			table:  "filter",
+			name:   chainPrefix + n.ID + "-IN",
+			parent: "INPUT",
 			// A host firewall such as ufw would drop these. The host's other ports remain
 			// subject to it.
 			rules: append(input, n.restrictInput(subnet)...),
 		},
 		{
-			table: "filter", name: chainPrefix + n.ID + forwardSuffix, parent: "FORWARD",
+			table:  "filter",
+			name:   chainPrefix + n.ID + forwardSuffix,
+			parent: "FORWARD",
 			// Docker and many hardened hosts set the FORWARD policy to DROP.
 			rules: n.forwardRules(subnet),
 		},
 		{
-			table: "nat", name: chainPrefix + n.ID + "-NAT", parent: "POSTROUTING",
-			// Outside networks have no route back to pods. Multicast and traffic between pods must
-			// keep their source address.
+			table:  "nat",
+			name:   chainPrefix + n.ID + "-NAT",
+			parent: "POSTROUTING",
+			// Outside networks have no route back to pods. Multicast and traffic between pods must retain their
+			// source address.
 			rules: []string{
 				fmt.Sprintf("-s %s -d %s -j RETURN", subnet, multicast),
 				fmt.Sprintf("-s %s ! -d %s -j MASQUERADE", subnet, subnet),
@@ -109,9 +115,15 @@ func (c chain) jumps(table iptables.Table) (count int) {
 }
 
 func listTables(ctx context.Context, family iptables.Family) (map[string]iptables.Table, error) {
-	filter, errFilter := family.List(ctx, "filter")
-	nat, errNAT := family.List(ctx, "nat")
-	return map[string]iptables.Table{"filter": filter, "nat": nat}, errors.Join(errFilter, errNAT)
+	tables := map[string]iptables.Table{}
+	for _, name := range []string{"filter", "nat"} {
+		table, err := family.List(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		tables[name] = table
+	}
+	return tables, nil
 }
 
 func (n Net) ensureFirewall(ctx context.Context, subnet netip.Prefix) (changed bool, err error) {
@@ -123,6 +135,7 @@ func (n Net) ensureFirewall(ctx context.Context, subnet netip.Prefix) (changed b
 	if err := n.recordHostPortChains(family, tables["nat"]); err != nil {
 		return false, err
 	}
+
 	var input strings.Builder
 	for _, c := range n.chains(subnet) {
 		table := tables[c.table]
@@ -133,6 +146,7 @@ func (n Net) ensureFirewall(ctx context.Context, subnet netip.Prefix) (changed b
 			fmt.Fprintf(&input, "*%s\n-I %s 1 -j %s\nCOMMIT\n", c.table, c.parent, c.name)
 		}
 	}
+
 	if input.Len() == 0 {
 		return false, nil
 	}
@@ -163,6 +177,7 @@ func (n Net) removeFirewall(ctx context.Context, subnet netip.Prefix) (others bo
 			return false, err
 		}
 	}
+
 	if err := n.removeMappings(ctx, family, tables["nat"], nil); err != nil {
 		return false, err
 	}

@@ -34,9 +34,13 @@ func (n Net) ensureForwarding() (changed bool, err error) {
 // returns a note instead.
 func (n Net) restoreForwarding(ctx context.Context) (note string, err error) {
 	owned, err := n.marked(forwardingWasOff)
-	if err != nil || !owned {
-		return "", errors.Join(err, n.removeSharedDir())
+	if err != nil {
+		return "", err
 	}
+	if !owned {
+		return "", n.removeSharedDir()
+	}
+
 	user, err := n.otherUser(ctx)
 	if err != nil {
 		return "", err
@@ -46,7 +50,10 @@ func (n Net) restoreForwarding(ctx context.Context) (note string, err error) {
 	} else if err := os.WriteFile(forwardingFile, []byte("0"), 0o644); err != nil {
 		return "", err
 	}
-	return note, errors.Join(n.unmark(forwardingWasOff), n.removeSharedDir())
+	if err := n.unmark(forwardingWasOff); err != nil {
+		return note, err
+	}
+	return note, n.removeSharedDir()
 }
 
 // removeSharedDir removes the marker directory if it is empty.

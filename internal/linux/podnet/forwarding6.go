@@ -10,7 +10,8 @@ import (
 	"strings"
 )
 
-// ipv6Conf holds the IPv6 sysctls of each interface, of "all", and the "default" for new ones.
+// ipv6Conf contains the IPv6 sysctls of each interface, of "all", and the "default" for new
+// interfaces.
 const ipv6Conf = "/proc/sys/net/ipv6/conf"
 
 // Values of the sysctl accept_ra.
@@ -49,6 +50,7 @@ func (n Net) ensureIPv6Forwarding() (changed bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	listed, err := os.ReadFile(n.marker(ipv6ForwardingWasOff))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
@@ -60,6 +62,7 @@ func (n Net) ensureIPv6Forwarding() (changed bool, err error) {
 			listed = fmt.Appendln(listed, link.Name())
 		}
 	}
+
 	if err := n.mark(ipv6ForwardingWasOff, listed); err != nil {
 		return false, err
 	}
@@ -80,6 +83,7 @@ func (n Net) restoreIPv6Forwarding(ctx context.Context) (note string, err error)
 	if err != nil {
 		return "", err
 	}
+
 	user, err := n.otherUser(ctx)
 	if err != nil {
 		return "", err
@@ -88,6 +92,7 @@ func (n Net) restoreIPv6Forwarding(ctx context.Context) (note string, err error)
 		note = fmt.Sprintf("IPv6 forwarding stays on: %s may need it (turn off: sysctl net.ipv6.conf.all.forwarding=0)", user)
 		return note, n.unmark(ipv6ForwardingWasOff)
 	}
+
 	// While forwarding is on, resetting accept_ra would cost the host its default route.
 	if err := writeIPv6Conf("all", "forwarding", "0"); err != nil {
 		return "", err
@@ -96,6 +101,7 @@ func (n Net) restoreIPv6Forwarding(ctx context.Context) (note string, err error)
 	for link := range strings.FieldsSeq(string(listed)) {
 		errs = append(errs, writeIPv6Conf(link, "accept_ra", acceptRAUnlessForwarding))
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return "", err // The marker remains for the next attempt.
 	}

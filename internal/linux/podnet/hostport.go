@@ -83,7 +83,7 @@ func (n Net) recordHostPortChains(family iptables.Family, nat iptables.Table) er
 	return n.mark(absent, nil)
 }
 
-// removeHostPortChains removes the host port chains unless they predate Holdfast or still hold a
+// removeHostPortChains removes the host port chains unless they predate Holdfast or still contain a
 // mapping.
 func (n Net) removeHostPortChains(ctx context.Context, family iptables.Family) error {
 	absent, present := hostPortMarkers(family)
@@ -102,7 +102,11 @@ func (n Net) removeHostPortChains(ctx context.Context, family iptables.Family) e
 			}
 		}
 	}
-	return errors.Join(n.unmark(absent), n.unmark(present))
+
+	if err := n.unmark(absent); err != nil {
+		return err
+	}
+	return n.unmark(present)
 }
 
 // removals returns the commands that remove the host port chains from the nat
@@ -120,6 +124,7 @@ func removals(nat iptables.Table) [][]string {
 			commands = append(commands, append([]string{"-D", rule.Chain}, rule.Args...))
 		}
 	}
+
 	// The chains may refer to one another, so all are flushed before any is deleted.
 	for _, command := range []string{"-F", "-X"} {
 		for _, name := range nat.Chains {

@@ -36,6 +36,7 @@ func Listeners(protocol string, ipv6 bool) ([]Listener, error) {
 	if ipv6 {
 		files = files[1:]
 	}
+
 	for _, file := range files {
 		data, err := os.ReadFile("/proc/thread-self/net/" + file)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -87,7 +88,10 @@ func parseListeners(protocol, table string, ipv6 bool) []Listener {
 		host, port, ok := strings.Cut(fields[1], ":")
 		number, err := strconv.ParseUint(port, 16, 16)
 		addr, okAddr := kernelAddr(host)
-		if !ok || err != nil || !okAddr || addr.Is6() != ipv6 && !addr.IsUnspecified() {
+		if !ok || err != nil || !okAddr {
+			continue
+		}
+		if addr.Is6() != ipv6 && !addr.IsUnspecified() {
 			continue
 		}
 		l := Listener{Port: int(number), inode: fields[9]}
@@ -113,7 +117,7 @@ func kernelAddr(text string) (netip.Addr, bool) {
 	return addr.Unmap(), ok
 }
 
-// Process describes the process that holds the socket. It scans all of /proc.
+// Process describes the process that has the socket open. It scans all of /proc.
 func (l Listener) Process() string {
 	link := "socket:[" + l.inode + "]"
 	open, err := filepath.Glob("/proc/[0-9]*/fd/*")

@@ -34,7 +34,8 @@ func (p hostPort) String() string {
 }
 
 func (p hostPort) overlaps(q hostPort) bool {
-	return p.protocol == q.protocol && p.port == q.port && (!p.addr.IsValid() || !q.addr.IsValid() || p.addr == q.addr)
+	addressesOverlap := !p.addr.IsValid() || !q.addr.IsValid() || p.addr == q.addr
+	return p.protocol == q.protocol && p.port == q.port && addressesOverlap
 }
 
 // A jump is a rule that leads to the chain with one pod's mappings.
@@ -79,6 +80,7 @@ func mappings(nat iptables.Table) []mapping {
 		}
 		ports[rule.Chain] = append(ports[rule.Chain], p)
 	}
+
 	var all []mapping
 	for _, j := range jumps(nat) {
 		for _, p := range ports[j.chain] {
@@ -108,6 +110,7 @@ func (n Net) removeMappings(ctx context.Context, family iptables.Family, nat ipt
 			chains = append(chains, j.chain)
 		}
 	}
+
 	for _, c := range chains {
 		for _, command := range []string{"-F", "-X"} {
 			if _, err := family.Run(ctx, "nat", command, c); err != nil {

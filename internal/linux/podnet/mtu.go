@@ -38,6 +38,7 @@ func (n Net) UplinkMTU() (int, error) {
 			}
 		}
 	}
+
 	if smallest == DefaultMTU {
 		return 0, nil
 	}
@@ -72,23 +73,36 @@ func (n Net) RepairPod(path string, mtu int) error {
 		return nil // the namespace is not mounted
 	}
 	defer pod.Close()
+
 	inner, err := pod.LinkByName(PodInterface)
-	if errors.As(err, new(netlink.LinkNotFoundError)) || err == nil && inner.Type() != "veth" {
+	if errors.As(err, new(netlink.LinkNotFoundError)) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	outer, errOuter := netlink.LinkByIndex(inner.Attrs().ParentIndex)
-	bridge, errBridge := netlink.LinkByName(n.Bridge)
-	if err := errors.Join(errOuter, errBridge); err != nil {
+	if inner.Type() != "veth" {
+		return nil
+	}
+
+	outer, err := netlink.LinkByIndex(inner.Attrs().ParentIndex)
+	if err != nil {
 		return err
 	}
+	bridge, err := netlink.LinkByName(n.Bridge)
+	if err != nil {
+		return err
+	}
+
 	if outer.Attrs().MasterIndex == 0 {
-		if err := errors.Join(netlink.LinkSetMaster(outer, bridge), netlink.LinkSetHairpin(outer, true)); err != nil {
+		if err := netlink.LinkSetMaster(outer, bridge); err != nil {
+			return err
+		}
+		if err := netlink.LinkSetHairpin(outer, true); err != nil {
 			return err
 		}
 	}
+
 	// The host's end comes last, since HasMTU reads it. The bridge follows its ports.
 	mtu = cmp.Or(mtu, DefaultMTU)
 	if err := pod.LinkSetMTU(inner, mtu); err != nil {

@@ -95,6 +95,7 @@ func (n Net) Ensure(ctx context.Context) (changed bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("bridge %s: %w", n.Bridge, err)
 	}
+
 	forwarding, err := n.ensureForwarding()
 	if err != nil {
 		return bridge, fmt.Errorf("enable IP forwarding: %w", err)
@@ -102,13 +103,16 @@ func (n Net) Ensure(ctx context.Context) (changed bool, err error) {
 	changed = bridge || forwarding
 	if n.SubnetIPv6.IsValid() {
 		forwarding, err := n.ensureIPv6Forwarding()
-		if changed = changed || forwarding; err != nil {
+		changed = changed || forwarding
+		if err != nil {
 			return changed, fmt.Errorf("enable IPv6 forwarding: %w", err)
 		}
 	}
+
 	for _, subnet := range n.Subnets() {
 		firewall, err := n.ensureFirewall(ctx, subnet)
-		if changed = changed || firewall; err != nil {
+		changed = changed || firewall
+		if err != nil {
 			return changed, fmt.Errorf("firewall: %w", err)
 		}
 	}
@@ -125,6 +129,7 @@ func (n Net) Remove(ctx context.Context) (notes []string, err error) {
 	if err := removeBridge(n.Bridge); err != nil {
 		errs = append(errs, fmt.Errorf("remove bridge %s: %w", n.Bridge, err))
 	}
+
 	for _, subnet := range n.Subnets() {
 		if err := removeRule(subnet); err != nil {
 			errs = append(errs, fmt.Errorf("remove the routing rule for %s: %w", subnet, err))
@@ -132,17 +137,21 @@ func (n Net) Remove(ctx context.Context) (notes []string, err error) {
 	}
 	if n.SubnetIPv6.IsValid() {
 		note, err := n.RemoveIPv6(ctx)
-		if errs = append(errs, err); note != "" {
+		errs = append(errs, err)
+		if note != "" {
 			notes = append(notes, note)
 		}
 	}
+
 	others, err := n.removeFirewall(ctx, n.Subnet)
 	if err != nil {
-		return notes, errors.Join(append(errs, fmt.Errorf("remove firewall chains: %w", err))...)
+		errs = append(errs, fmt.Errorf("remove firewall chains: %w", err))
+		return notes, errors.Join(errs...)
 	}
 	if others {
 		return append(notes, "IP forwarding stays on: another Holdfast instance uses it"), errors.Join(errs...)
 	}
+
 	note, err := n.restoreForwarding(ctx)
 	if err != nil {
 		errs = append(errs, fmt.Errorf("restore IP forwarding: %w", err))
@@ -185,6 +194,7 @@ func (n Net) ensureBridge() (changed bool, err error) {
 	if err != nil {
 		return changed, err
 	}
+
 	if link.Type() != "bridge" {
 		return false, fmt.Errorf("an interface with this name exists and has type %s", link.Type())
 	}
@@ -195,8 +205,10 @@ func (n Net) ensureBridge() (changed bool, err error) {
 			return true, fmt.Errorf("set the MAC address: %w", err)
 		}
 	}
+
 	addressed, err := n.ensureAddresses(link)
-	if changed = changed || addressed; err != nil {
+	changed = changed || addressed
+	if err != nil {
 		return changed, err
 	}
 	if link.Attrs().Flags&net.FlagUp == 0 {
@@ -205,13 +217,16 @@ func (n Net) ensureBridge() (changed bool, err error) {
 			return true, err
 		}
 	}
+
 	for _, subnet := range n.Subnets() {
 		restored, err := ensureRoute(link, subnet)
-		if changed = changed || restored; err != nil {
+		changed = changed || restored
+		if err != nil {
 			return changed, fmt.Errorf("add the route to %s: %w", subnet, err)
 		}
 		routed, err := ensureRouting(link, subnet)
-		if changed = changed || routed; err != nil {
+		changed = changed || routed
+		if err != nil {
 			return changed, fmt.Errorf("add a routing rule for %s: %w", subnet, err)
 		}
 	}
@@ -229,6 +244,7 @@ func (n Net) ensureAddresses(link netlink.Link) (changed bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	for _, a := range have {
 		if i := slices.IndexFunc(missing, func(p netip.Prefix) bool { return p.String() == a.IPNet.String() }); i >= 0 {
 			missing = slices.Delete(missing, i, i+1)
@@ -247,12 +263,16 @@ func (n Net) ensureAddresses(link netlink.Link) (changed bool, err error) {
 			return true, fmt.Errorf("remove address %s: %w", a.IPNet, err)
 		}
 	}
+
 	for _, p := range missing {
 		addr := &netlink.Addr{IPNet: ipNet(p)}
 		if p.Addr().Is6() {
 			addr.Flags = unix.IFA_F_NODAD // usable at once, also on a bridge without ports
-			if err := errors.Join(writeIPv6Conf(n.Bridge, "accept_ra", "0"), writeIPv6Conf(n.Bridge, "accept_dad", "0"), writeIPv6Conf(n.Bridge, "disable_ipv6", "0")); err != nil {
-				return changed, err
+			// IPv6 is enabled last, so that the bridge never accepts a router advertisement from a pod.
+			for _, name := range []string{"accept_ra", "accept_dad", "disable_ipv6"} {
+				if err := writeIPv6Conf(n.Bridge, name, "0"); err != nil {
+					return changed, err
+				}
 			}
 		}
 		if err := netlink.AddrAdd(link, addr); err != nil {
@@ -274,6 +294,7 @@ func removeBridge(name string) error {
 	if link.Type() != "bridge" {
 		return nil // Ensure rejected this interface, so it belongs to another owner
 	}
+
 	ports, err := interfaces()
 	if err != nil {
 		return err

@@ -109,7 +109,7 @@ func TestCheckSubnet(t *testing.T) {
 		"0.0.0.0/0": "pods cannot use", "127.0.0.0/8": "pods cannot use", "169.254.0.0/24": "pods cannot use", "224.0.0.0/8": "pods cannot use",
 	} {
 		err := CheckSubnet(netip.MustParsePrefix(subnet))
-		if got := errorText(err); want == "" && err != nil || !strings.Contains(got, want) {
+		if got := errorText(err); (want == "" && err != nil) || !strings.Contains(got, want) {
 			t.Errorf("%s: got %v, want %q", subnet, err, want)
 		}
 	}
@@ -232,8 +232,11 @@ func TestEnsureAndRemove(t *testing.T) {
 		filter, err1 := iptables.Run(t.Context(), "filter", "-S")
 		nat, err2 := iptables.Run(t.Context(), "nat", "-S")
 		_, linkErr := netlink.LinkByName(n.Bridge)
-		if err := errors.Join(err1, err2); err != nil {
-			t.Fatal(err)
+		if err1 != nil {
+			t.Fatal(err1)
+		}
+		if err2 != nil {
+			t.Fatal(err2)
 		}
 		forward, err := os.ReadFile(forwardingFile)
 		if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
-// A Sandbox is a pod that holds addresses of the network.
+// A Sandbox is a pod that has addresses of the network.
 type Sandbox struct {
 	ID string
 	// Addresses and Ports are empty until its network is set up.
@@ -42,9 +42,11 @@ func (n Net) AuditHostPorts(ctx context.Context, list func() ([]Sandbox, error))
 			if !slices.ContainsFunc(s.Addresses, subnet.Contains) || slices.Contains(incomplete, s.ID) {
 				continue
 			}
-			if slices.ContainsFunc(hostPorts(family, s.Ports), func(p hostPort) bool {
-				return !shared || !slices.ContainsFunc(all, func(m mapping) bool { return m.sandbox == s.ID && m.hostPort == p })
-			}) {
+			isMissing := func(p hostPort) bool {
+				isMapped := slices.ContainsFunc(all, func(m mapping) bool { return m.sandbox == s.ID && m.hostPort == p })
+				return !shared || !isMapped
+			}
+			if slices.ContainsFunc(hostPorts(family, s.Ports), isMissing) {
 				incomplete = append(incomplete, s.ID)
 			}
 		}

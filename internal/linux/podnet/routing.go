@@ -28,8 +28,8 @@ func ensureRoute(bridge netlink.Link, subnet netip.Prefix) (changed bool, err er
 	return false, nil
 }
 
-// ensureRouting keeps packets for a subnet on the bridge. A VPN that routes everything by a policy
-// rule, as a Tailscale exit node does, would otherwise take the replies to pods.
+// ensureRouting makes packets for a subnet go to the bridge. A VPN that routes everything by a
+// policy rule, as a Tailscale exit node does, would otherwise take the replies to pods.
 func ensureRouting(bridge netlink.Link, subnet netip.Prefix) (changed bool, err error) {
 	routes, err := netlink.RouteGet(gateway(subnet).Next().AsSlice())
 	if err == nil && len(routes) > 0 && routes[0].LinkIndex == bridge.Attrs().Index {
@@ -42,6 +42,7 @@ func ensureRouting(bridge netlink.Link, subnet netip.Prefix) (changed bool, err 
 	if err != nil {
 		return false, err
 	}
+
 	// The first rule selects the local table. If the next one leads to the main table, the cause
 	// is a route there, which Conflicts reports.
 	if len(rules) < 2 || rules[1].Priority == mainRulePriority || isSubnetRule(rules[1], subnet) {

@@ -88,7 +88,7 @@ func SupportsIPv6(ctx context.Context) error {
 	return err
 }
 
-// A Choice holds the inputs for choosing an instance's subnet at startup.
+// A Choice contains the inputs for choosing an instance's subnet at startup.
 type Choice struct {
 	Configured netip.Prefix // by the user; the zero value means any
 	Current    netip.Prefix // from the previous run; the zero value means none
@@ -114,6 +114,7 @@ func (c Choice) Choose() (netip.Prefix, error) {
 	if !c.Current.IsValid() {
 		return FreeSubnet(used)
 	}
+
 	u, ok := overlapping(c.Current, within(c.Routes, c.Current))
 	switch {
 	case !ok || c.Running:
@@ -154,6 +155,7 @@ func UsedSubnets(except string) ([]Used, error) {
 	for _, l := range links {
 		names[l.Attrs().Index] = l.Attrs().Name
 	}
+
 	routes, err := allRoutes(netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, err
@@ -162,10 +164,12 @@ func UsedSubnets(except string) ([]Used, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
+
 	var used []Used
 	add := func(n *net.IPNet, link int) {
 		p, ok := prefix(n)
-		if !ok || p.Bits() < minRouteBits || except != "" && names[link] == except {
+		isExcepted := except != "" && names[link] == except
+		if !ok || p.Bits() < minRouteBits || isExcepted {
 			return
 		}
 		by := "a route"
@@ -180,6 +184,7 @@ func UsedSubnets(except string) ([]Used, error) {
 			add(r.Dst, r.LinkIndex)
 		}
 	}
+
 	for _, a := range addrs {
 		add(a.IPNet, a.LinkIndex)
 	}

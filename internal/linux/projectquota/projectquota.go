@@ -38,7 +38,7 @@ var ErrNone = errors.New("no project quota")
 var ErrNotEmpty = errors.New("directory is not empty")
 
 // ErrForeign is returned by Assign for a directory in a project that Holdfast does not manage. Its
-// files must keep counting toward that project.
+// files must continue to count toward that project.
 var ErrForeign = errors.New("directory is in a project that Holdfast does not manage")
 
 // Usage is the usage of a directory's project.
@@ -149,14 +149,18 @@ func (f directory) assign(limit Limit) (Usage, error) {
 	if have != 0 && !IsManaged(have) {
 		return Usage{}, ErrForeign
 	}
+
 	if _, err := f.usage(First); err != nil { // check for support before changing anything
 		return Usage{}, err
 	}
-	if empty, err := f.isEmpty(); err != nil {
+	empty, err := f.isEmpty()
+	if err != nil {
 		return Usage{}, err
-	} else if !empty {
+	}
+	if !empty {
 		return Usage{}, ErrNotEmpty
 	}
+
 	for range attempts {
 		project := First + rand.Uint32N(End-First)
 		before, err := f.usage(project)

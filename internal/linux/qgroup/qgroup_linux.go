@@ -61,6 +61,7 @@ func openDir(dir string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var disk unix.Statfs_t
 	if err := unix.Fstatfs(int(f.Fd()), &disk); err != nil {
 		f.Close()
@@ -118,6 +119,7 @@ func setLimit(dir string, limit uint64) error {
 	if limit == 0 {
 		args.maxReferenced = math.MaxUint64 // the kernel's value for unlimited
 	}
+
 	err = ioctl(f, limitGroup, unsafe.Pointer(&args))
 	if errors.Is(err, unix.ENOTCONN) {
 		return ErrNone // quotas are not enabled
@@ -137,9 +139,13 @@ func read(dir string) (Usage, error) {
 	defer f.Close()
 	var filesystem fsInfo
 	var subvolume subvolInfo
-	if err := errors.Join(ioctl(f, getFSInfo, unsafe.Pointer(&filesystem)), ioctl(f, getSubvolInfo, unsafe.Pointer(&subvolume))); err != nil {
+	if err := ioctl(f, getFSInfo, unsafe.Pointer(&filesystem)); err != nil {
 		return Usage{}, err
 	}
+	if err := ioctl(f, getSubvolInfo, unsafe.Pointer(&subvolume)); err != nil {
+		return Usage{}, err
+	}
+
 	groups, err := os.OpenRoot(filepath.Join("/sys/fs/btrfs", formatID(filesystem.id), "qgroups"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return Usage{}, ErrNone // quotas were never enabled
@@ -178,6 +184,7 @@ func readGroup(groups fs.FS, subvolume uint64) (Usage, error) {
 	if err != nil {
 		return Usage{}, err
 	}
+
 	// Written data counts as reserved until it is flushed, and as referenced afterwards.
 	reserved, err := number(groups, group+"rsv_data")
 	if err != nil {

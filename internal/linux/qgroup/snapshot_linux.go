@@ -21,6 +21,7 @@ func Snapshot(source, dir string) error {
 		return fmt.Errorf("snapshot %s: %w", source, err)
 	}
 	defer parent.Close()
+
 	args := struct { // struct btrfs_ioctl_vol_args
 		source int64
 		name   [4088]byte

@@ -68,6 +68,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 	if n.cfg.Watchdog > 0 {
 		live = time.After(n.cfg.Watchdog / 2)
 	}
+
 	ready := n.cfg.Ready
 	degraded := n.cfg.Degraded
 	started := func() {
@@ -93,14 +94,17 @@ func (n *Notifier) Run(ctx context.Context) error {
 // stopExtension is how far each message of ExtendStop moves the deadline.
 const stopExtension = 30 * time.Second
 
-// ExtendStop keeps the service manager's stop timeout from expiring until ctx is done. Call it after
-// Run, during a shutdown that has its own deadlines.
+// ExtendStop prevents the service manager's stop timeout from expiring until ctx is done. Call it
+// after Run, during a shutdown that has its own deadlines.
 func (n *Notifier) ExtendStop(ctx context.Context) {
 	if n.cfg.Socket == "" {
 		return
 	}
-	for more := true; more; more = retry.Sleep(ctx, stopExtension/3) {
+	for {
 		n.notify("EXTEND_TIMEOUT_USEC=" + strconv.FormatInt(stopExtension.Microseconds(), 10))
+		if !retry.Sleep(ctx, stopExtension/3) {
+			return
+		}
 	}
 }
 
@@ -120,12 +124,14 @@ func (n *Notifier) ping(ctx context.Context, ready bool) time.Duration {
 	if ready {
 		err = n.cfg.Healthy(limited)
 	}
+
 	switch {
 	case err != nil && !n.unhealthy:
 		n.cfg.Log.Error("node is unhealthy; withholding the watchdog ping", "err", err)
 	case err == nil && n.unhealthy:
 		n.cfg.Log.Info("node is healthy again")
 	}
+
 	n.unhealthy = err != nil
 	if n.unhealthy {
 		return n.cfg.Watchdog / retriesPerTimeout

@@ -52,6 +52,7 @@ func parseCommand(shown string, readFile func(string) ([]byte, error)) (Command,
 	if len(argv) != 1 {
 		return Command{}, fmt.Errorf("it has %d ExecStart commands", len(argv))
 	}
+
 	c := Command{Env: map[string]string{}, Dir: cmp.Or(strings.TrimPrefix(property("WorkingDirectory"), "!"), "/")}
 	for _, assignment := range splitWords(property("Environment")) {
 		name, value, _ := strings.Cut(assignment, "=")
@@ -63,10 +64,13 @@ func parseCommand(shown string, readFile func(string) ([]byte, error)) (Command,
 		if err == nil {
 			err = parseEnvironment(string(content), c.Env)
 		}
-		if err != nil && (!errors.Is(err, fs.ErrNotExist) || strings.ContainsAny(path, "*?[")) {
+		// A missing file is ignored. A pattern is not expanded here, so it only appears to be missing.
+		isAbsent := errors.Is(err, fs.ErrNotExist) && !strings.ContainsAny(path, "*?[")
+		if err != nil && !isAbsent {
 			return Command{}, fmt.Errorf("environment file %s: %w", path, err)
 		}
 	}
+
 	for word := range strings.FieldsSeq(argv[0][1]) {
 		if name, ok := strings.CutPrefix(word, "$"); ok && !strings.ContainsAny(name, "${") {
 			c.Args = append(c.Args, splitWords(c.Env[name])...)
@@ -135,6 +139,7 @@ func splitWords(text string) (words []string) {
 			word.Reset()
 		}
 	}
+
 	if inWord {
 		words = append(words, word.String())
 	}

@@ -40,7 +40,11 @@ func Available(ctx context.Context) bool {
 func enclosing(cgroups string) Unit {
 	for line := range strings.Lines(cgroups) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
-		if len(fields) < 3 || fields[1] != "" && fields[1] != "name=systemd" {
+		if len(fields) < 3 {
+			continue
+		}
+		isSystemdHierarchy := fields[1] == "" || fields[1] == "name=systemd"
+		if !isSystemdHierarchy {
 			continue
 		}
 		if name := path.Base(fields[2]); strings.HasSuffix(name, ".service") {
@@ -100,7 +104,7 @@ func (u Unit) RequestRestart(ctx context.Context) error {
 	return err
 }
 
-// Disable keeps the unit from starting at boot.
+// Disable prevents the unit from starting at boot.
 func (u Unit) Disable(ctx context.Context) error {
 	_, err := u.systemctl(ctx, "disable")
 	return u.unlessRemoved(ctx, err)
