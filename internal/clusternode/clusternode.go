@@ -77,7 +77,7 @@ type Config struct {
 	// Checkpoint persists the cluster's pods for a start without the API. Nil disables it.
 	Checkpoint *kubelet.Checkpoint
 
-	// Notify holds the service manager's socket and watchdog interval. The zero value disables
+	// Notify has the service manager's socket and watchdog interval. The zero value disables
 	// notifications.
 	Notify sdnotify.Config
 
@@ -114,13 +114,16 @@ func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 			err = errors.Join(err, n.Close())
 		}
 	}()
+
 	if err := n.checkMode(); err != nil {
 		return nil, err
 	}
 	if err := n.createDirs(); err != nil {
 		return nil, err
 	}
-	if n.release, err = preflight.LockRootDir(ctx, cfg.Root); err != nil {
+
+	n.release, err = preflight.LockRootDir(ctx, cfg.Root)
+	if err != nil {
 		return nil, err
 	}
 	if err := n.openIdentity(); err != nil {
@@ -129,11 +132,13 @@ func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.sockets.listen(ctx, cfg.Kubelet); err != nil {
 		return nil, err
 	}
+
 	agent, err := n.kubeletConfig()
 	if err != nil {
 		return nil, err
 	}
-	if n.kubelet, err = kubelet.New(agent); err != nil {
+	n.kubelet, err = kubelet.New(agent)
+	if err != nil {
 		return nil, err
 	}
 	return n, n.wireSources()
@@ -142,28 +147,46 @@ func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 // kubeletConfig assembles the kubelet's configuration.
 func (n *Node) kubeletConfig() (kubelet.Config, error) {
 	cfg := kubelet.Config{
-		NodeName: n.cfg.Name, Dir: n.cfg.Root, ShutdownName: shutdownName,
-		Listeners: n.sockets.api, HealthListener: n.sockets.health, ReadOnlyListeners: n.sockets.readOnly, Certificate: n.identity.Certificate, ClientCAs: n.clients,
-		CgroupDriver: n.cfg.Kubelet.CgroupDriver, LogLinks: n.cfg.LogLinks, ImageCredentials: n.imageCredentials,
-		NoSwap: true, Joined: true, Flags: n.cfg.Flags, SetVerbosity: n.cfg.SetVerbosity,
-		DevicePluginDir: n.cfg.DevicePluginDir, RuntimeCgroup: n.cfg.RuntimeCgroup, Metrics: n.metrics, Log: n.log,
+		NodeName:          n.cfg.Name,
+		Dir:               n.cfg.Root,
+		ShutdownName:      shutdownName,
+		Listeners:         n.sockets.api,
+		HealthListener:    n.sockets.health,
+		ReadOnlyListeners: n.sockets.readOnly,
+		Certificate:       n.identity.Certificate,
+		ClientCAs:         n.clients,
+		CgroupDriver:      n.cfg.Kubelet.CgroupDriver,
+		LogLinks:          n.cfg.LogLinks,
+		ImageCredentials:  n.imageCredentials,
+		NoSwap:            true,
+		Joined:            true,
+		Flags:             n.cfg.Flags,
+		SetVerbosity:      n.cfg.SetVerbosity,
+		DevicePluginDir:   n.cfg.DevicePluginDir,
+		RuntimeCgroup:     n.cfg.RuntimeCgroup,
+		Metrics:           n.metrics,
+		Log:               n.log,
 	}
 	if err := cfg.Configure(n.cfg.Kubelet); err != nil {
 		return cfg, err
 	}
+
 	if err := n.cfg.adoptUpstream(&cfg); err != nil {
 		return cfg, err
 	}
 	var err error
-	if cfg.Node, err = n.nodeSettings(); err != nil {
+	cfg.Node, err = n.nodeSettings()
+	if err != nil {
 		return cfg, err
 	}
+
 	reservation, err := podcgroup.ReservationOf(n.cfg.Kubelet)
 	if err != nil {
 		return cfg, err
 	}
 	cfg.Reservation = &reservation
-	if cfg.CredentialProviders, err = providers(n.cfg); err != nil {
+	cfg.CredentialProviders, err = providers(n.cfg)
+	if err != nil {
 		return cfg, err
 	}
 	if len(cfg.Shutdown) == 0 { // an earlier configuration may have enabled graceful shutdown
@@ -171,14 +194,17 @@ func (n *Node) kubeletConfig() (kubelet.Config, error) {
 			return cfg, fmt.Errorf("remove the logind configuration: %w", err)
 		}
 	}
+
 	if n.cfg.Kubeconfig == "" {
 		return cfg, nil
 	}
 	cfg.Checkpoint = n.cfg.Checkpoint
 	requests := componentmetrics.NewRequests(n.metrics)
-	if cfg.Client, err = newClient(requests, n.identity.Client(), n.cfg.Kubelet.KubeAPIQPS, n.cfg.Kubelet.KubeAPIBurst); err != nil {
+	cfg.Client, err = newClient(requests, n.identity.Client(), n.cfg.Kubelet.KubeAPIQPS, n.cfg.Kubelet.KubeAPIBurst)
+	if err != nil {
 		return cfg, err
 	}
+
 	cfg.Node.KubeletVersion = skew.NewTracker(skew.Config{
 		ServerVersion: cfg.Client.ServerVersion,
 		StateFile:     filepath.Join(n.cfg.Root, stateDir, "server-version.json"),
@@ -218,17 +244,24 @@ func (n *Node) createDirs() error {
 	return nil
 }
 
-// Run runs the node until ctx is done, and then releases what New acquired. Pods keep running. It
-// must be called only once.
+// Run runs the node until ctx is done, and then releases what New acquired. Pods continue to run.
+// It must be called only once.
 func (n *Node) Run(ctx context.Context) error {
 	var components rungroup.Group
 	components.Add("certificates", n.identity.Run)
-	components.Add("handover", handover.Resizes{Root: n.cfg.Root, Synced: n.kubelet.Synced(), Pods: n.kubelet.Pods, Log: n.log.With("component", "handover")}.Run)
+	resizes := handover.Resizes{
+		Root:   n.cfg.Root,
+		Synced: n.kubelet.Synced(),
+		Pods:   n.kubelet.Pods,
+		Log:    n.log.With("component", "handover"),
+	}
+	components.Add("handover", resizes.Run)
 	components.Add("kubelet", n.kubelet.Run)
 	components.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.kubelet.Synced(), Log: n.log.With("component", "heap")}).Run)
 	if n.manifests != nil {
 		components.Add("static pod directory", n.manifests.Run)
 	}
+
 	if n.url != nil {
 		components.Add("static pod URL", n.url.Run)
 	}
@@ -237,8 +270,12 @@ func (n *Node) Run(ctx context.Context) error {
 			components.Add(string(family), func(ctx context.Context) error { return utilchains.Run(ctx, family, n.log.With("component", family)) })
 		}
 	}
+
 	components.Add("service manager", n.notifier().Run)
-	return errors.Join(components.Run(ctx), n.kubelet.Close(), n.release())
+	errRun := components.Run(ctx)
+	errClose := n.kubelet.Close()
+	errRelease := n.release()
+	return errors.Join(errRun, errClose, errRelease)
 }
 
 // Close releases what New acquired, for a node that is never run.

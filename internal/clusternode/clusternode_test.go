@@ -2,7 +2,6 @@ package clusternode
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -76,7 +75,7 @@ func TestSockets(t *testing.T) {
 			test.change(&k)
 			var s sockets
 			err := s.listen(context.Background(), &k)
-			if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
+			if (err == nil) != (test.want == "") || (err != nil && !strings.Contains(err.Error(), test.want)) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}
 			if err := s.close(); err != nil {
@@ -97,7 +96,10 @@ func TestImageCredentials(t *testing.T) {
 	n := &Node{cfg: Config{Root: root}}
 	// Each file takes precedence over those written before it.
 	for _, file := range []string{filepath.Join(root, ".dockercfg"), filepath.Join(home, ".docker", "config.json"), filepath.Join(root, "config.json")} {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte("{}"), 0o600)); err != nil {
+		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(file, []byte("{}"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := n.imageCredentials(); err != nil || len(got) != 1 || got[0].Name != file {

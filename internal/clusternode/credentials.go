@@ -33,7 +33,11 @@ func (n *Node) imageCredentials() ([]*v1.Secret, error) {
 			if err != nil {
 				return nil, fmt.Errorf("read the node's credentials: %w", err)
 			}
-			return []*v1.Secret{{ObjectMeta: metav1.ObjectMeta{Name: file}, Type: format.kind, Data: map[string][]byte{format.key: data}}}, nil
+			return []*v1.Secret{{
+				ObjectMeta: metav1.ObjectMeta{Name: file},
+				Type:       format.kind,
+				Data:       map[string][]byte{format.key: data},
+			}}, nil
 		}
 	}
 	return nil, nil

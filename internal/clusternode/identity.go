@@ -16,11 +16,17 @@ func (n *Node) openIdentity() (err error) {
 		n.clients = certfile.NewPool(ca, nil, certmanager.LogReload(n.log, ca)).CertPool
 	}
 	n.identity, err = certmanager.New(certmanager.Config{
-		Node: n.cfg.Name, Kubeconfig: n.cfg.Kubeconfig, Bootstrap: n.cfg.Bootstrap,
-		Dir:    cmp.Or(n.cfg.CertDir, filepath.Join(n.cfg.Root, "pki")),
-		Rotate: k.RotateCertificates, ServerBootstrap: k.ServerTLSBootstrap && n.cfg.Kubeconfig != "",
-		ServingCert: k.TLSCertFile, ServingKey: k.TLSPrivateKeyFile,
-		Addresses: n.addresses, Metrics: n.metrics, Log: n.log,
+		Node:            n.cfg.Name,
+		Kubeconfig:      n.cfg.Kubeconfig,
+		Bootstrap:       n.cfg.Bootstrap,
+		Dir:             cmp.Or(n.cfg.CertDir, filepath.Join(n.cfg.Root, "pki")),
+		Rotate:          k.RotateCertificates,
+		ServerBootstrap: k.ServerTLSBootstrap && n.cfg.Kubeconfig != "",
+		ServingCert:     k.TLSCertFile,
+		ServingKey:      k.TLSPrivateKeyFile,
+		Addresses:       n.addresses,
+		Metrics:         n.metrics,
+		Log:             n.log,
 	})
 	return err
 }

@@ -14,11 +14,18 @@ func (n *Node) nodeSettings() (kubelet.NodeSettings, error) {
 	k := n.cfg.Kubelet
 	s := kubelet.NodeSettings{
 		Registration: nodestatus.Registration{
-			Never: !*k.RegisterNode, Once: true,
-			Labels: n.cfg.Labels, Taints: k.RegisterWithTaints, ProviderID: k.ProviderID, ExternalCloud: n.cfg.ExternalCloud,
+			Never:         !*k.RegisterNode,
+			Once:          true,
+			Labels:        n.cfg.Labels,
+			Taints:        k.RegisterWithTaints,
+			ProviderID:    k.ProviderID,
+			ExternalCloud: n.cfg.ExternalCloud,
 		},
-		MaxPods: int64(k.MaxPods), PodsPerCore: int64(k.PodsPerCore), MaxImages: new(int(*k.NodeStatusMaxImages)),
-		StatusFrequency: k.NodeStatusUpdateFrequency.Duration, ReportFrequency: k.NodeStatusReportFrequency.Duration,
+		MaxPods:         int64(k.MaxPods),
+		PodsPerCore:     int64(k.PodsPerCore),
+		MaxImages:       new(int(*k.NodeStatusMaxImages)),
+		StatusFrequency: k.NodeStatusUpdateFrequency.Duration,
+		ReportFrequency: k.NodeStatusReportFrequency.Duration,
 	}
 	ips, ignored, err := nodeIPs(n.cfg.NodeIP)
 	for _, text := range ignored {

@@ -19,7 +19,10 @@ func (n *Node) notifier() *sdnotify.Notifier {
 	cfg.Status = func(context.Context) string { return fmt.Sprintf("%d pods", len(n.kubelet.Pods())) }
 	cfg.Healthy = func(context.Context) error {
 		err := n.kubelet.Healthy()
-		if started = started || err == nil; !started {
+		if err == nil {
+			started = true
+		}
+		if !started {
 			return nil // the runtime has not responded yet, which a restart would not change
 		}
 		return err

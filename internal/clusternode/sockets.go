@@ -36,6 +36,7 @@ func (s *sockets) listen(ctx context.Context, k *kubeletconfig.KubeletConfigurat
 		}
 		s.readOnly = []net.Listener{readOnly}
 	}
+
 	if *k.HealthzPort == 0 {
 		return nil
 	}
@@ -78,6 +79,7 @@ func listen(ctx context.Context, addressField, address, portField string, port i
 	if addr == netip.IPv4Unspecified() {
 		at = fmt.Sprintf(":%d", port) // both families, as upstream
 	}
+
 	l, err := cfg.Listen(ctx, "tcp", at)
 	if err != nil {
 		return nil, fmt.Errorf("%s %d of %s: %w (if an upstream kubelet is running, stop it)", portField, port, address, err)

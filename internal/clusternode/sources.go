@@ -21,8 +21,15 @@ func (n *Node) wireSources() (err error) {
 		n.kubelet.SetManifests(nil)
 	} else {
 		n.manifests = manifestdir.New(manifestdir.Config{
-			Dir: k.StaticPodPath, Optional: true, AllowFile: true, Period: k.FileCheckFrequency.Duration, StateFile: filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
-			Parser: parser, Check: n.kubelet.CheckManifest, Log: n.log.With("component", "manifests"), Metrics: n.metrics,
+			Dir:       k.StaticPodPath,
+			Optional:  true,
+			AllowFile: true,
+			Period:    k.FileCheckFrequency.Duration,
+			StateFile: filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
+			Parser:    parser,
+			Check:     n.kubelet.CheckManifest,
+			Log:       n.log.With("component", "manifests"),
+			Metrics:   n.metrics,
 			Publish: func(_ context.Context, set manifestdir.Set) {
 				if set.Known {
 					n.kubelet.SetManifests(set.Documents)
@@ -30,13 +37,18 @@ func (n *Node) wireSources() (err error) {
 			},
 		})
 	}
+
 	if k.StaticPodURL == "" {
 		return nil
 	}
 	n.url, err = manifesturl.New(manifesturl.Config{
-		Source: urlSource(k),
-		Node:   n.cfg.Name, StateFile: filepath.Join(n.cfg.Root, stateDir, "manifest-url.json"),
-		Parser: parser, Check: n.kubelet.CheckURLManifest, Log: n.log.With("component", "manifest URL"), Metrics: n.metrics,
+		Source:    urlSource(k),
+		Node:      n.cfg.Name,
+		StateFile: filepath.Join(n.cfg.Root, stateDir, "manifest-url.json"),
+		Parser:    parser,
+		Check:     n.kubelet.CheckURLManifest,
+		Log:       n.log.With("component", "manifest URL"),
+		Metrics:   n.metrics,
 		Publish: func(_ context.Context, set manifesturl.Set) {
 			if set.Known {
 				n.kubelet.SetURLManifests(set.Documents)

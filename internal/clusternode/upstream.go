@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager"
@@ -35,7 +36,10 @@ func (c *Config) adoptUpstream(agent *kubelet.Config) error {
 
 func (c *Config) staticPods(log *slog.Logger) (*handover.StaticPods, error) {
 	return handover.NewStaticPods(handover.StaticConfig{
-		Root: c.Root, Node: c.Name, Path: c.Kubelet.StaticPodPath, URL: c.Kubelet.StaticPodURL,
+		Root:      c.Root,
+		Node:      c.Name,
+		Path:      c.Kubelet.StaticPodPath,
+		URL:       c.Kubelet.StaticPodURL,
 		StateFile: filepath.Join(c.Root, stateDir, "adopted-pods.json"),
 	}, log)
 }
@@ -65,7 +69,7 @@ func (c *Config) CheckHandover(ctx context.Context) (findings []string, err erro
 	}
 	ofStatic, errStatic := handover.CheckStaticPods(static, kubelet.NewCheck(c.Name, c.Kubelet.AllowedUnsafeSysctls...), c.Kubelet.PodLogsDir)
 	ofAPI, errAPI := c.checkCluster(ctx)
-	return append(append(findings, ofStatic...), ofAPI...), errors.Join(errStatic, errAPI)
+	return slices.Concat(findings, ofStatic, ofAPI), errors.Join(errStatic, errAPI)
 }
 
 // checkCluster checks the version of the control plane, and the node's pods in the API.
@@ -77,6 +81,7 @@ func (c *Config) checkCluster(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	config.QPS = -1 // the requests are sequential
 	client, err := kubeapi.New(config)
 	if err != nil {

@@ -46,6 +46,7 @@ func (n *Node) checkMode() error {
 	if k.StaticPodPath == "" && k.StaticPodURL == "" {
 		return errors.New("--kubeconfig is missing: give the kubeconfig of the cluster's API, or set staticPodPath or staticPodURL to run only static pods")
 	}
+
 	n.log.Info("running without an API server; only static pods run")
 	if *k.EnableServer && k.Authorization.Mode == kubeletconfig.KubeletAuthorizationModeWebhook {
 		n.log.Warn("the kubelet API rejects every request, because authorization.mode Webhook needs --kubeconfig; set AlwaysAllow and a clientCAFile")
@@ -83,6 +84,7 @@ func (c *Config) CheckFiles() (warnings []string, err error) {
 		}
 		record(flag, err)
 	}
+
 	if k.TLSCertFile != "" && k.TLSPrivateKeyFile != "" {
 		record("tlsCertFile", certfile.NewPair(k.TLSCertFile, k.TLSPrivateKeyFile, func(error) {}).Err())
 	}
@@ -90,6 +92,7 @@ func (c *Config) CheckFiles() (warnings []string, err error) {
 		_, err := providers(*c)
 		record("--image-credential-provider-config", errors.Unwrap(err))
 	}
+
 	// The node starts despite the following.
 	if ca := k.Authentication.X509.ClientCAFile; ca != "" {
 		if err := certfile.NewPool(ca, nil, func(error) {}).Err(); err != nil {
@@ -116,10 +119,13 @@ func (c *Config) CheckHost() []string {
 	}
 	reservation, errReservation := podcgroup.ReservationOf(c.Kubelet)
 	evictions, errEvictions := kubelet.EvictionPolicy(c.Kubelet)
-	if _, errRoot := os.Stat(c.Root); errors.Join(errReservation, errEvictions, errRoot) == nil { // loading reports invalid amounts
+	_, errRoot := os.Stat(c.Root)
+	// Invalid amounts are not reported here, because loading the configuration has reported them.
+	if errReservation == nil && errEvictions == nil && errRoot == nil {
 		_, errCapacity := allocatable.Bounds(hoststats.New(c.Root), &reservation, evictions.Reservation)
 		err = errors.Join(err, errCapacity)
 	}
+
 	if cpus, errCPUs := cpumanager.PolicyOf(c.Kubelet); errCPUs == nil {
 		err = errors.Join(err, cpus.CheckHost(os.DirFS("/sys")))
 	}

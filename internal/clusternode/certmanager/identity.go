@@ -54,7 +54,7 @@ type Config struct {
 	Log     *slog.Logger
 }
 
-// An Identity holds a node's credentials.
+// An Identity manages a node's credentials.
 type Identity struct {
 	cfg     Config
 	log     *slog.Logger
@@ -123,6 +123,7 @@ func (i *Identity) openClient() error {
 	if err != nil {
 		return err
 	}
+
 	first, has, err := pairOf(config, store)
 	switch {
 	case err != nil && i.cfg.Bootstrap == "":
@@ -130,6 +131,7 @@ func (i *Identity) openClient() error {
 	case err != nil:
 		i.log.Warn("cannot use the kubeconfig's certificate; requesting a new one", "err", err)
 	}
+
 	if i.cfg.Rotate && first != nil && !expired(first) {
 		if err := seed(store, config); err != nil {
 			i.log.Warn("cannot copy the kubeconfig's certificate into the certificate directory", "err", err)
@@ -138,6 +140,7 @@ func (i *Identity) openClient() error {
 	if has && (i.cfg.Rotate || i.cfg.Bootstrap != "") {
 		return i.manageClient(store, config, first)
 	}
+
 	// client-go reloads everything else itself: tokens, token files, exec plugins and certificate
 	// files.
 	i.api = config
@@ -168,6 +171,7 @@ func (i *Identity) firstBootstrap(store *Store) error {
 	if note != "" {
 		i.log.Warn("kubeconfig is readable by other users", "detail", note)
 	}
+
 	// Removing the kubeconfig asks for a new identity, possibly in another cluster.
 	if err := store.Clear(); err != nil {
 		return err
@@ -200,6 +204,7 @@ func pairOf(config *rest.Config, store *Store) (pair *tls.Certificate, has bool,
 		}
 		return current.Certificate, true, err
 	}
+
 	c, err := readPair(config.CertFile, config.KeyFile)
 	if err != nil {
 		return nil, true, fmt.Errorf("its client certificate: %w", err)
@@ -211,17 +216,24 @@ func pairOf(config *rest.Config, store *Store) (pair *tls.Certificate, has bool,
 func (i *Identity) manageClient(store *Store, config *rest.Config, first *tls.Certificate) error {
 	i.api = rest.AnonymousClientConfig(config)
 	m := newManager(managerConfig{
-		what: "client certificate", store: store, first: first, renew: i.cfg.Rotate,
-		signer: certificatesv1.KubeAPIServerClientKubeletSignerName, usage: certificatesv1.UsageClientAuth,
+		what:     "client certificate",
+		store:    store,
+		first:    first,
+		renew:    i.cfg.Rotate,
+		signer:   certificatesv1.KubeAPIServerClientKubeletSignerName,
+		usage:    certificatesv1.UsageClientAuth,
 		template: func() *x509.CertificateRequest { return &x509.CertificateRequest{Subject: subject(i.cfg.Node)} },
-		client:   i.requests, failed: i.explain,
-		metrics: clientMetrics(i.cfg.Metrics), log: i.log.With("source", "client"),
+		client:   i.requests,
+		failed:   i.explain,
+		metrics:  clientMetrics(i.cfg.Metrics),
+		log:      i.log.With("source", "client"),
 	})
 	if i.cfg.Bootstrap == "" {
 		if err := i.usable(m.get()); err != nil {
 			return err
 		}
 	}
+
 	i.client = m
 	t, err := newTransport(m, i.stopped, i.api)
 	if err != nil {
@@ -259,7 +271,8 @@ func (i *Identity) requests(valid bool) (kubeapi.CertificateSigningRequests, err
 			return nil, i.errExpired(i.client.get())
 		}
 		var err error
-		if config, _, err = LoadKubeconfig(i.cfg.Bootstrap); err != nil {
+		config, _, err = LoadKubeconfig(i.cfg.Bootstrap)
+		if err != nil {
 			return nil, fmt.Errorf("--bootstrap-kubeconfig: %w", err)
 		}
 	}
@@ -298,19 +311,26 @@ func (i *Identity) manageServing() error {
 	var first *tls.Certificate
 	if i.cfg.ServingCert != "" {
 		var err error
-		if first, err = readPair(i.cfg.ServingCert, i.cfg.ServingKey); err != nil {
+		first, err = readPair(i.cfg.ServingCert, i.cfg.ServingKey)
+		if err != nil {
 			return fmt.Errorf("tlsCertFile and tlsPrivateKeyFile: %w", err)
 		}
 	}
+
 	m := newManager(managerConfig{
-		what: "serving certificate", store: NewStore(i.cfg.Dir, "kubelet-server"), first: first, renew: true,
-		signer: certificatesv1.KubeletServingSignerName, usage: certificatesv1.UsageServerAuth,
+		what:     "serving certificate",
+		store:    NewStore(i.cfg.Dir, "kubelet-server"),
+		first:    first,
+		renew:    true,
+		signer:   certificatesv1.KubeletServingSignerName,
+		usage:    certificatesv1.UsageServerAuth,
 		template: func() *x509.CertificateRequest { return servingTemplate(i.cfg.Node, i.cfg.Addresses()) },
 		client: func(bool) (kubeapi.CertificateSigningRequests, error) {
 			return newRequests(i.Client())
 		},
 		failed:  func(_ bool, err error) error { return err },
-		metrics: serverMetrics(i.cfg.Metrics), log: i.log.With("source", "server"),
+		metrics: serverMetrics(i.cfg.Metrics),
+		log:     i.log.With("source", "server"),
 	})
 	i.server = m
 	i.serving = func() (*tls.Certificate, error) {

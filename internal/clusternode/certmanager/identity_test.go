@@ -149,7 +149,7 @@ func TestOpen(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if (i.client != nil) != test.kept || i.client != nil && i.client.valid() != test.valid {
+			if (i.client != nil) != test.kept || (i.client != nil && i.client.valid() != test.valid) {
 				t.Errorf("kept: %v, want %v, good: %v", i.client != nil, test.kept, test.valid)
 			}
 		})

@@ -46,6 +46,7 @@ func LoadKubeconfig(path string) (c *rest.Config, note string, err error) {
 	if len(bytes.TrimSpace(data)) == 0 {
 		return nil, "", fmt.Errorf("kubeconfig %s is empty: write one as kubeadm join or kubectl config does", path)
 	}
+
 	config, err := clientcmd.Load(data)
 	if err != nil {
 		return nil, "", fmt.Errorf("kubeconfig %s is not a kubeconfig: %w", path, err)
@@ -53,6 +54,7 @@ func LoadKubeconfig(path string) (c *rest.Config, note string, err error) {
 	for _, c := range config.Clusters {
 		c.LocationOfOrigin = path
 	}
+
 	for _, u := range config.AuthInfos {
 		u.LocationOfOrigin = path
 	}
@@ -62,6 +64,7 @@ func LoadKubeconfig(path string) (c *rest.Config, note string, err error) {
 	if err := check(path, config); err != nil {
 		return nil, "", err
 	}
+
 	c, err = clientcmd.NewDefaultClientConfig(*config, nil).ClientConfig()
 	if err != nil {
 		return nil, "", fmt.Errorf("kubeconfig %s: %w", path, err)
@@ -82,6 +85,7 @@ func check(path string, config *clientcmdapi.Config) error {
 	if current.AuthInfo != "" && config.AuthInfos[current.AuthInfo] == nil {
 		return fmt.Errorf("kubeconfig %s: its current context names the user %q, which it does not define: kubectl config set-credentials %[2]s --kubeconfig %[1]s …", path, current.AuthInfo)
 	}
+
 	if user := config.AuthInfos[current.AuthInfo]; user != nil && user.ClientCertificate != "" && len(user.ClientCertificateData) == 0 {
 		if _, err := os.Stat(user.ClientCertificate); errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("kubeconfig %s: %w: %s", path, ErrNoCertificate, user.ClientCertificate)
@@ -104,15 +108,19 @@ func WriteKubeconfig(path string, c *rest.Config, pair string) error {
 		}
 		ca = data
 	}
+
 	cluster := &clientcmdapi.Cluster{
-		Server: c.Host + c.APIPath, InsecureSkipTLSVerify: c.Insecure,
-		CertificateAuthorityData: ca, TLSServerName: c.ServerName,
+		Server:                   c.Host + c.APIPath,
+		InsecureSkipTLSVerify:    c.Insecure,
+		CertificateAuthorityData: ca,
+		TLSServerName:            c.ServerName,
 	}
 	if c.Proxy != nil { // clientcmd builds it from the constant proxy-url
 		if u, err := c.Proxy(nil); err == nil && u != nil {
 			cluster.ProxyURL = u.String()
 		}
 	}
+
 	const name = "default"
 	data, err := clientcmd.Write(clientcmdapi.Config{
 		Clusters:       map[string]*clientcmdapi.Cluster{name: cluster},

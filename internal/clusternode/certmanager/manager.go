@@ -51,7 +51,7 @@ type managerConfig struct {
 	log     *slog.Logger
 }
 
-// A manager holds one certificate and renews it before it expires:
+// A manager stores one certificate and renews it before it expires:
 //
 //	none ──► requesting ──► pending ──► issued ──(due, or new names)──► requesting
 //	             ▲            │ │
@@ -79,6 +79,7 @@ func newManager(cfg managerConfig) *manager {
 	case err == nil:
 		m.useIfNewer(pair)
 	case errors.Is(err, ErrEmptyStore):
+		// The first certificate has not been requested yet.
 	case m.valid(): // the stored certificate is not needed
 		m.log.Warn("certificate directory contains an unusable certificate", "err", err)
 	default:
@@ -88,18 +89,25 @@ func newManager(cfg managerConfig) *manager {
 	return m
 }
 
-// useIfNewer switches to a stored pair if it was issued after the current one, or if that has
-// expired. The kubeconfig may hold a newer one that was issued by hand.
+// useIfNewer switches to a stored pair if it was issued after the current certificate, or if the
+// current certificate has expired. The kubeconfig may contain a newer certificate that was issued
+// by hand.
 func (m *manager) useIfNewer(pair Pair) {
 	current := m.get()
 	if current != nil && current.Leaf.Equal(pair.Leaf) {
-		// Keep the same pointer: a new one would make the transport reconnect.
+		// The pointer is retained, because a new pointer would make the transport reconnect.
 		m.mu.Lock()
 		m.since = pair.Since
 		m.mu.Unlock()
 		return
 	}
-	if current == nil || (!pair.Leaf.NotBefore.Before(current.Leaf.NotBefore) && !expired(pair.Certificate)) || expired(current) {
+	if current == nil || expired(current) {
+		m.use(pair.Certificate, pair.Since)
+		return
+	}
+
+	isOlder := pair.Leaf.NotBefore.Before(current.Leaf.NotBefore)
+	if !isOlder && !expired(pair.Certificate) {
 		m.use(pair.Certificate, pair.Since)
 	}
 }
@@ -190,7 +198,8 @@ func (m *manager) run(ctx context.Context) {
 func (m *manager) refresh() {
 	if pair, err := m.store.Current(); err == nil && !expired(pair.Certificate) {
 		before := m.get()
-		if m.useIfNewer(pair); before != nil && before != m.get() {
+		m.useIfNewer(pair)
+		if before != nil && before != m.get() {
 			m.log.Info("loaded a newer certificate from the directory", "file", m.store.CurrentFile(), "expires", pair.Leaf.NotAfter)
 		}
 	}
@@ -199,7 +208,7 @@ func (m *manager) refresh() {
 // backoff records and logs a failure, and returns the delay before the next attempt.
 func (m *manager) backoff(err error, failures int) time.Duration {
 	wait := retry.JitteredBackoff(failures, retryBase, retryLimit)
-	if r := (*rejection)(nil); errors.As(err, &r) {
+	if _, isRejected := errors.AsType[*rejection](err); isRejected {
 		wait = retry.JitteredBackoff(failures, rejectedBase, rejectedLimit)
 	}
 	m.mu.Lock()

@@ -19,7 +19,8 @@ type managerMetrics struct {
 // The names are upstream's, which differ in form between client and server.
 func clientMetrics(r prometheus.Registerer) managerMetrics {
 	return registered(managerMetrics{
-		registry: r, ttl: "kubelet_certificate_manager_client_ttl_seconds",
+		registry: r,
+		ttl:      "kubelet_certificate_manager_client_ttl_seconds",
 		errors: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "kubelet_certificate_manager_client_expiration_renew_errors", Help: "Failed attempts to renew the client certificate.",
 		}),
@@ -28,12 +29,14 @@ func clientMetrics(r prometheus.Registerer) managerMetrics {
 
 func serverMetrics(r prometheus.Registerer) managerMetrics {
 	return registered(managerMetrics{
-		registry: r, ttl: "kubelet_certificate_manager_server_ttl_seconds",
+		registry: r,
+		ttl:      "kubelet_certificate_manager_server_ttl_seconds",
 		errors: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "kubelet_server_expiration_renew_errors", Help: "Failed attempts to renew the serving certificate.",
 		}),
 		lived: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "kubelet_certificate_manager_server_rotation_seconds", Help: "Seconds between the start of a serving certificate's validity and that of its successor.",
+			Name:    "kubelet_certificate_manager_server_rotation_seconds",
+			Help:    "Seconds between the start of a serving certificate's validity and that of its successor.",
 			Buckets: []float64{60, 3600, 14400, 86400, 604800, 2592000, 7776000, 15552000, 31104000, 124416000},
 		}),
 	})

@@ -58,6 +58,7 @@ func (m *manager) obtain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	valid := m.valid()
 	client, err := m.client(valid)
 	if err != nil {
@@ -65,11 +66,13 @@ func (m *manager) obtain(ctx context.Context) error {
 	}
 	issued, err := m.request(ctx, client, template, key)
 	if err != nil {
-		if r := (*rejection)(nil); errors.As(err, &r) || errors.Is(err, errUnusable) {
+		_, isRejected := errors.AsType[*rejection](err)
+		if isRejected || errors.Is(err, errUnusable) {
 			return errors.Join(err, m.store.DropKey()) // the same request would be rejected again
 		}
 		return m.failed(valid, err)
 	}
+
 	pair, err := m.store.Put(issued, key.PEM)
 	if pair.Certificate == nil {
 		return errors.Join(err, m.store.DropKey())
@@ -93,6 +96,7 @@ func (m *manager) request(ctx context.Context, client kubeapi.CertificateSigning
 	if err != nil {
 		return nil, err
 	}
+
 	_, err = client.Create(ctx, &certificatesv1.CertificateSigningRequest{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec: certificatesv1.CertificateSigningRequestSpec{
@@ -103,13 +107,15 @@ func (m *manager) request(ctx context.Context, client kubeapi.CertificateSigning
 	}, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
 		var existing *certificatesv1.CertificateSigningRequest
-		if existing, err = client.Get(ctx, name, metav1.GetOptions{}); err == nil {
+		existing, err = client.Get(ctx, name, metav1.GetOptions{})
+		if err == nil {
 			err = checkSameKey(existing, der)
 		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("create CertificateSigningRequest %s: %w", name, err)
 	}
+
 	issued, err := m.await(ctx, client, name)
 	if err != nil {
 		return nil, err
@@ -181,9 +187,14 @@ func (m *manager) await(ctx context.Context, client kubeapi.CertificateSigningRe
 		}
 	})
 	defer warn.Stop()
+
 	selector := fields.OneTermEqualSelector(metav1.ObjectNameField, name).String()
 	result, err := kubeapi.WaitFor(ctx, client, kubeapi.Condition[*certificatesv1.CertificateSigningRequest]{
-		What: "CertificateSigningRequest " + name, Name: name, Selector: selector, Done: isIssued, Deleted: errDeleted,
+		What:     "CertificateSigningRequest " + name,
+		Name:     name,
+		Selector: selector,
+		Done:     isIssued,
+		Deleted:  errDeleted,
 	})
 	if err != nil {
 		return nil, err

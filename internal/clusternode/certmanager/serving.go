@@ -49,13 +49,17 @@ func selfSigned(dir, node string) (*tls.Certificate, error) {
 	if err == nil && time.Until(pair.Leaf.NotAfter) > renewBefore {
 		return pair, nil
 	}
-	if path := (*fs.PathError)(nil); errors.As(err, &path) && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("certificate of the kubelet's API: %w", err) // do not replace a file that is merely unreadable
+
+	// A file that is merely unreadable is not replaced.
+	_, isReadError := errors.AsType[*fs.PathError](err)
+	if isReadError && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("certificate of the kubelet's API: %w", err)
 	}
 	cert, key, err := certutil.GenerateSelfSignedCertKey(node, nil, nil)
 	if err != nil {
 		return nil, fmt.Errorf("sign a certificate of the kubelet's API: %w", err)
 	}
+
 	// Write the key first. After a crash it does not match the old certificate, so the next start
 	// regenerates both.
 	if err := atomicfile.Write(keyFile, key, 0o600); err != nil {

@@ -83,6 +83,7 @@ func (s *Store) Current() (Pair, error) {
 	if err != nil {
 		return Pair{}, fmt.Errorf("read certificate: %w", err)
 	}
+
 	pair, err := tls.X509KeyPair(data, data)
 	if err != nil {
 		return Pair{}, fmt.Errorf("certificate with key in %s: %w", file, err)
@@ -100,6 +101,7 @@ func (s *Store) Put(cert, key []byte) (Pair, error) {
 	if err := os.MkdirAll(s.dir, 0o755); err != nil {
 		return Pair{}, fmt.Errorf("create the certificate directory: %w", err)
 	}
+
 	file := s.name + "-" + time.Now().Format(stamp) + ".pem"
 	if err := atomicfile.Write(s.path(file), data, 0o600); err != nil {
 		return Pair{}, err
@@ -107,11 +109,15 @@ func (s *Store) Put(cert, key []byte) (Pair, error) {
 	if err := s.link(file); err != nil {
 		return Pair{}, err
 	}
+
 	pair, err := s.Current()
 	if err != nil {
 		return Pair{}, err
 	}
-	return pair, errors.Join(s.DropKey(), s.clean(file))
+	// The pair is in use now, so the remaining steps are only cleanup.
+	errKey := s.DropKey()
+	errOldPairs := s.clean(file)
+	return pair, errors.Join(errKey, errOldPairs)
 }
 
 // onlyCertificates drops anything that a signer wrote between the certificates.
@@ -119,7 +125,8 @@ func onlyCertificates(data []byte) []byte {
 	var out []byte
 	for {
 		var block *pem.Block
-		if block, data = pem.Decode(data); block == nil {
+		block, data = pem.Decode(data)
+		if block == nil {
 			return out
 		}
 		if block.Type == "CERTIFICATE" {
@@ -131,25 +138,10 @@ func onlyCertificates(data []byte) []byte {
 // link atomically points CurrentFile at a file in the directory.
 func (s *Store) link(file string) error {
 	next := s.path(s.name + "-updated.pem")
-	if err := os.Remove(next); err != nil && !errors.Is(err, fs.ErrNotExist) { // left by a crash
+	if err := atomicfile.Symlink(file, s.CurrentFile(), next); err != nil {
 		return fmt.Errorf("link the current certificate: %w", err)
 	}
-	err := os.Symlink(file, next)
-	if err == nil {
-		err = os.Rename(next, s.CurrentFile())
-	}
-	if err != nil {
-		return fmt.Errorf("link the current certificate: %w", err)
-	}
-	return s.sync()
-}
-
-func (s *Store) sync() error {
-	dir, err := os.Open(s.dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return atomicfile.SyncDir(s.dir)
 }
 
 // clean removes old pairs.
@@ -200,6 +192,7 @@ func (s *Store) Key() (PendingKey, error) {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return PendingKey{}, fmt.Errorf("read the key of a certificate request: %w", err)
 	}
+
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return PendingKey{}, fmt.Errorf("generate a key: %w", err)
@@ -208,6 +201,7 @@ func (s *Store) Key() (PendingKey, error) {
 	if err != nil {
 		return PendingKey{}, fmt.Errorf("encode a key: %w", err)
 	}
+
 	key := PendingKey{private, pem.EncodeToMemory(&pem.Block{Type: keyutil.ECPrivateKeyBlockType, Bytes: der})}
 	if err := os.MkdirAll(s.dir, 0o755); err != nil {
 		return PendingKey{}, fmt.Errorf("create the certificate directory: %w", err)

@@ -127,8 +127,11 @@ func TestUpstreamDirectory(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			return errors.Join(os.Remove(filepath.Join(dir, "kubelet-client-current.pem")),
-				os.Symlink(filepath.Join(dir, target), filepath.Join(dir, "kubelet-client-current.pem")))
+			link := filepath.Join(dir, "kubelet-client-current.pem")
+			if err := os.Remove(link); err != nil {
+				return err
+			}
+			return os.Symlink(filepath.Join(dir, target), link)
 		},
 		"between two links": func(dir string) error {
 			return os.Rename(filepath.Join(dir, "kubelet-client-current.pem"), filepath.Join(dir, "kubelet-client-updated.pem"))

@@ -76,20 +76,26 @@ func (t *transport) current() *http.Transport {
 	if t.http != nil {
 		t.http.CloseIdleConnections()
 	}
+
 	config := t.base.Clone()
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
 	proxy := t.config.Proxy
 	if proxy == nil {
 		proxy = http.ProxyFromEnvironment
 	}
+
 	dial := t.config.Dial
 	if dial == nil {
 		dial = (&net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}).DialContext
 	}
 	t.cert = cert
 	t.http = utilnet.SetTransportDefaults(&http.Transport{
-		Proxy: proxy, DialContext: dial, TLSClientConfig: config,
-		TLSHandshakeTimeout: 10 * time.Second, MaxIdleConnsPerHost: 25, DisableCompression: t.config.DisableCompression,
+		Proxy:               proxy,
+		DialContext:         dial,
+		TLSClientConfig:     config,
+		TLSHandshakeTimeout: 10 * time.Second,
+		MaxIdleConnsPerHost: 25,
+		DisableCompression:  t.config.DisableCompression,
 	})
 	return t.http
 }

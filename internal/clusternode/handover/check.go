@@ -35,6 +35,7 @@ func CheckStaticPods(s *StaticPods, check func(manifest.Document) []manifest.Pro
 	for _, p := range set.Problems {
 		findings = append(findings, fmt.Sprintf("a manifest in %s would be rejected: %v", s.cfg.Path, p))
 	}
+
 	desired := map[types.UID]bool{}
 	for _, d := range set.Documents {
 		pod, ok := d.Object.(*v1.Pod)
@@ -54,6 +55,7 @@ func CheckStaticPods(s *StaticPods, check func(manifest.Document) []manifest.Pro
 				"Upstream reads only the first document of a file, and its pods are adopted only from the same minor version", pod.Name, s.location(d, staticpod.SourceFile)))
 		}
 	}
+
 	if s.cfg.URL != "" {
 		return findings, nil // any other static pod may come from there
 	}
@@ -61,6 +63,7 @@ func CheckStaticPods(s *StaticPods, check func(manifest.Document) []manifest.Pro
 	if err != nil {
 		return nil, err
 	}
+
 	isHash := regexp.MustCompile(`^[0-9a-f]{32}$`) // the API's UIDs have dashes
 	for _, dir := range dirs {
 		if uid := dir.Name(); isHash.MatchString(uid) && !desired[types.UID(uid)] {
@@ -99,6 +102,7 @@ func CheckPods(ctx context.Context, client *kubeapi.Client, node string) (findin
 			return nil, fmt.Errorf("get node %s: %w: pass the kubelet's --hostname-override and --kubeconfig", node, err)
 		}
 	}
+
 	for i := range pods.Items {
 		pod := &pods.Items[i]
 		if staticpod.IsMirror(pod) || pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed {

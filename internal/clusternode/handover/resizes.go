@@ -83,6 +83,7 @@ func (r Resizes) save() error {
 		allocated[pod.UID] = resourcesOf(pod)
 		actuated[pod.UID] = resourcesOf(applied)
 	}
+
 	if !resizing && !UsedByUpstream(r.Root) {
 		return nil // 0.2.0 rejects a directory with these files
 	}

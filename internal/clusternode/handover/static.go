@@ -59,6 +59,7 @@ func NewStaticPods(cfg StaticConfig, log *slog.Logger) (*StaticPods, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the UIDs of adopted static pods: %w", err)
 	}
+
 	var saved state
 	err = json.Unmarshal(data, &saved)
 	switch {
@@ -85,7 +86,8 @@ func (s *StaticPods) Adopt(d manifest.Document, source string, own types.UID) ty
 	}
 	if s.unsaved {
 		err := s.saveLocked()
-		if s.unsaved = err != nil; s.unsaved {
+		s.unsaved = err != nil
+		if s.unsaved {
 			s.log.Warn("cannot record the UIDs of adopted static pods", "path", s.cfg.StateFile, "err", err)
 		}
 	}

@@ -79,6 +79,7 @@ func (t *Tracker) refresh(ctx context.Context) {
 		}
 		return
 	}
+
 	t.failures = 0
 	t.nextRead = time.Now().Add(retry.Jitter(recheckInterval))
 

@@ -37,10 +37,13 @@ const checkInterval = time.Minute
 // Run creates the chains of one family, and again after each flush, until ctx is done. A failure is
 // only logged, because the kubelet itself does not need them.
 func Run(ctx context.Context, family iptables.Family, log *slog.Logger) error {
-	for complete, logged := false, false; ctx.Err() == nil; retry.Sleep(ctx, checkInterval) {
+	complete := false // the last attempt has succeeded
+	logged := false   // the last attempt has failed, and the failure was logged
+	for ctx.Err() == nil {
 		err := reconcile(ctx, family, complete)
 		switch {
 		case err == nil || logged || ctx.Err() != nil:
+			// There is nothing new to log.
 		case errors.Is(err, exec.ErrNotFound) || family == iptables.IPv6: // a host may lack either
 			log.Info("not creating the iptables utility chains", "err", err)
 		default:
@@ -48,6 +51,7 @@ func Run(ctx context.Context, family iptables.Family, log *slog.Logger) error {
 		}
 		complete = err == nil
 		logged = err != nil
+		retry.Sleep(ctx, checkInterval)
 	}
 	return nil
 }
@@ -64,17 +68,30 @@ func reconcile(ctx context.Context, family iptables.Family, complete bool) error
 	if err := ensureChain(ctx, family, "mangle", canary); err != nil {
 		return err
 	}
-	err := errors.Join(ensureChain(ctx, family, "nat", canary), ensureChain(ctx, family, "filter", canary), ensureChain(ctx, family, "mangle", hint))
-	if family == iptables.IPv6 {
+
+	// The other chains are independent. A host without a nat table must still get the firewall.
+	var errs []error
+	errs = append(errs, ensureChain(ctx, family, "nat", canary))
+	errs = append(errs, ensureChain(ctx, family, "filter", canary))
+	errs = append(errs, ensureChain(ctx, family, "mangle", hint))
+	if family == iptables.IPv4 {
+		errs = append(errs, ensureFirewall(ctx))
+	}
+	return errors.Join(errs...)
+}
+
+// ensureFirewall creates the IPv4 firewall chain, its rule, and the jumps to it.
+func ensureFirewall(ctx context.Context) error {
+	if err := ensureChain(ctx, iptables.IPv4, "filter", firewall); err != nil {
 		return err
 	}
-	return errors.Join(
-		err,
-		ensureChain(ctx, family, "filter", firewall),
-		ensureRule(ctx, "-A", firewall, localnetRule...),
-		ensureRule(ctx, "-I", "INPUT", "-j", firewall),
-		ensureRule(ctx, "-I", "OUTPUT", "-j", firewall),
-	)
+	if err := ensureRule(ctx, "-A", firewall, localnetRule...); err != nil {
+		return err
+	}
+	if err := ensureRule(ctx, "-I", "INPUT", "-j", firewall); err != nil {
+		return err
+	}
+	return ensureRule(ctx, "-I", "OUTPUT", "-j", firewall)
 }
 
 func hasChain(ctx context.Context, family iptables.Family, table, chain string) bool {
