@@ -51,7 +51,7 @@ func TestHoldCoversSharedDirectories(t *testing.T) {
 	if len(agent.requests) != 2 {
 		t.Fatalf("got the holds %+v, want one for each operation", agent.requests)
 	}
-	for i, hold := range agent.holds {
+	for i, hold := range agent.requests {
 		if !slices.Equal(hold.Claims, want) || hold.Exclusive != (i == 1) {
 			t.Errorf("hold %d: got %+v, want the claims %q", i, hold, want)
 		}
