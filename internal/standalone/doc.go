@@ -8,19 +8,20 @@
 // Each group has a file and is complete when its constructor returns. agent.go is the process
 // around the node. The directories are:
 //
-//	instance    the root directory, its identity, its lock and how its last agent ended
-//	nodeconfig  the configuration
-//	lastgood    the fallback to the last good settings
-//	upgrade     holdfast install, and the fallback to the last good programs
-//	supervisor  starting, replacing and stopping the agent from another process
-//	serving     the listeners and TLS of the API and the kubelet
-//	network     address ranges, Services, DNS and NetworkPolicies
-//	manifests   what the manifest directory may hold beyond pods, and the manifest repository
-//	control     the control socket and the status report
-//	monitor     the list of problems, its history and notifications
-//	inspect     reports that need no running node: check, diff, doctor
-//	backup      backups, snapshots, restore, and the export to a cluster
-//	encryption  encryption at rest and its keys
-//	oneshot     holdfast run
-//	teardown    holdfast down and uninstall
+//	instance       the root directory, its identity, its lock and how its last agent ended
+//	nodeconfig     the configuration
+//	lastgood       the fallback to the last good settings
+//	upgrade        holdfast install, and the fallback to the last good programs
+//	supervisor     starting, replacing and stopping the agent from another process
+//	serving        the listeners and TLS of the API and the kubelet
+//	network        address ranges, Services, DNS and NetworkPolicies
+//	manifests      what the manifest directory may hold beyond pods, and the manifest repository
+//	control        the control socket and the status report
+//	monitor        the list of problems, its history and notifications
+//	inspect        reports that need no running node: check, diff, doctor
+//	backup         backups, snapshots and restore
+//	clusterexport  holdfast export
+//	encryption     encryption at rest and its keys
+//	oneshot        holdfast run
+//	teardown       holdfast down and uninstall
 package standalone

@@ -2,7 +2,6 @@ package holdfastcmd
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -14,14 +13,12 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
-	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/clusterexport"
+	"github.com/holdfast-dev/holdfast/internal/standalone/clusterexport"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
-	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 type exportOptions struct {
@@ -65,7 +62,7 @@ DIR has mode 0700, because it contains the Secrets unencrypted.`,
 			if err := checkAPI(in); err != nil {
 				return &exitError{exitNotRunning, err}
 			}
-			return o.run(cmd, g, in)
+			return o.run(cmd, in)
 		},
 	}
 	flags := cmd.Flags()
@@ -83,7 +80,8 @@ func (o *exportOptions) complete(args []string) (err error) {
 		}
 		o.nodeName = strings.ToLower(host)
 	}
-	if problems := slices.Concat(validation.IsDNS1123Subdomain(o.nodeName), validation.IsValidLabelValue(o.nodeName)); len(problems) > 0 {
+	problems := slices.Concat(validation.IsDNS1123Subdomain(o.nodeName), validation.IsValidLabelValue(o.nodeName))
+	if len(problems) > 0 {
 		return fmt.Errorf("--node-name: %q is not a valid name for a node: %s", o.nodeName, problems[0])
 	}
 	if o.dryRun {
@@ -92,112 +90,43 @@ func (o *exportOptions) complete(args []string) (err error) {
 	if len(args) == 0 || args[0] == "" {
 		return errors.New("name the directory to create, or use --dry-run")
 	}
-	if o.dir, err = filepath.Abs(args[0]); err != nil {
+	o.dir, err = filepath.Abs(args[0])
+	if err != nil {
 		return err
 	}
 	return clusterexport.CheckTarget(o.dir)
 }
 
-func (o *exportOptions) run(cmd *cobra.Command, g *global, in *instance.Instance) error {
+func (o *exportOptions) run(cmd *cobra.Command, in *instance.Instance) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	n, err := openExportedNode(cmd, g, in)
+	plan, err := clusterexport.Export(ctx, clusterexport.Config{
+		Instance: in,
+		NodeName: o.nodeName,
+		Dir:      o.dir,
+		DryRun:   o.dryRun,
+		Readme:   func(plan *clusterexport.Plan) ([]byte, error) { return o.readme(in, plan) },
+		Progress: func(step string) { fmt.Fprintln(cmd.ErrOrStderr(), step) },
+	})
+	if errors.Is(err, control.ErrNotRunning) {
+		return &exitError{exitNotRunning, err}
+	}
 	if err != nil {
 		return err
 	}
-	source, err := n.read(ctx)
-	if err != nil {
-		return fmt.Errorf("read the node in %s: %w", in.Root, err)
-	}
-	plan, err := clusterexport.NewPlan(source, o.nodeName)
-	if err != nil {
-		return err
-	}
-	if !o.dryRun {
-		if err := o.write(ctx, n, plan); err != nil {
-			return fmt.Errorf("nothing was exported to %s: %w", o.dir, err)
-		}
-	}
+
 	if done, err := o.format.Data(cmd.OutOrStdout(), plan); done {
 		return err
 	}
 	return o.print(cmd.OutOrStdout(), in, plan, cli.Width(cmd.OutOrStdout()))
 }
 
-func (o *exportOptions) write(ctx context.Context, n *exportedNode, plan *clusterexport.Plan) error {
-	if manifests := n.config.ManifestDir; strings.HasPrefix(instance.RealPath(o.dir), instance.RealPath(manifests)+"/") {
-		return fmt.Errorf("the node would apply the files: name a directory outside %s", manifests)
-	}
-	const readmeWidth = 100
-	var readme bytes.Buffer
-	if err := o.print(&readme, n.in, plan, readmeWidth); err != nil {
-		return err
-	}
-	return plan.Write(o.dir, readme.Bytes(), func(staged string) error {
-		if len(plan.Images) > 0 {
-			fmt.Fprintln(n.progress, "saving the images that came from no registry")
-			if err := n.images.SaveImages(ctx, filepath.Join(staged, clusterexport.ImageArchive), plan.Images); err != nil {
-				return err
-			}
-		}
-		var names []string
-		for _, v := range plan.Volumes {
-			names = append(names, v.Name)
-		}
-		return n.config.Gate(n.in).MarkExported(ctx, n.core.PersistentVolumes(), names)
-	})
-}
-
-// An exportedNode is the running node that an export reads.
-type exportedNode struct {
-	in       *instance.Instance
-	config   nodeconfig.Config
-	api      *clusterexport.Client
-	core     *typedv1.CoreV1Client
-	images   *imageStore // nil with an external runtime
-	progress io.Writer
-}
-
-func openExportedNode(cmd *cobra.Command, g *global, in *instance.Instance) (*exportedNode, error) {
-	kubeconfig, err := clientcmd.BuildConfigFromFlags("", in.Kubeconfig())
-	if err != nil {
-		return nil, fmt.Errorf("kubeconfig: %w", err)
-	}
-	kubeconfig.QPS = -1
-	n := &exportedNode{in: in, progress: cmd.ErrOrStderr()}
-	if n.api, err = clusterexport.NewClient(kubeconfig); err != nil {
-		return nil, err
-	}
-	if n.core, err = typedv1.NewForConfig(kubeconfig); err != nil {
-		return nil, err
-	}
-	if n.config, err = nodeconfig.LoadSaved(in); err != nil {
-		return nil, err
-	}
-	if n.config.ContainerRuntimeEndpoint == "" {
-		if n.images, err = openImageStore(cmd, g); err != nil {
-			return nil, err
-		}
-	}
-	return n, nil
-}
-
-func (n *exportedNode) read(ctx context.Context) (clusterexport.Source, error) {
-	fmt.Fprintln(n.progress, "reading the objects of node "+n.config.NodeName)
-	s := clusterexport.Source{Config: n.config, PodsDir: instance.RealPath(n.in.PodsDir()), RootDirFlag: rootDirFlag(n.in)}
-	report, err := fetchReport(ctx, n.in)
-	if err != nil {
-		return s, err
-	}
-	s.Problems = report.Problems
-	if s.Objects, err = n.api.Read(ctx); err != nil {
-		return s, err
-	}
-	s.ImageFiles = clusterexport.FindImageFiles(n.config.Gate(n.in), s.Objects)
-	if n.images != nil {
-		s.Images, err = n.images.ListImages(ctx)
-	}
-	return s, err
+// readme returns the summary of an export, for its README.txt.
+func (o *exportOptions) readme(in *instance.Instance, plan *clusterexport.Plan) ([]byte, error) {
+	const width = 100
+	var text bytes.Buffer
+	err := o.print(&text, in, plan, width)
+	return text.Bytes(), err
 }
 
 // print writes the summary of an export, with its prose fitted to width.
@@ -227,7 +156,7 @@ Next:
   2. Make this host a node of the cluster, with the name %s.
   3. Do what the notes above say. Then, with KUBECONFIG set to the cluster's, run:
      %s
-`, rootDirFlag(in), plan.NodeName, shellword.Quote(filepath.Join(o.dir, clusterexport.Script)))
+`, in.RootDirFlag(), plan.NodeName, shellword.Quote(filepath.Join(o.dir, clusterexport.Script)))
 	return nil
 }
 

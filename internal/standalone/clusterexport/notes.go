@@ -29,7 +29,7 @@ func (p *planner) note(t topic, obj *object, detail string) {
 	p.noteText(t, describe(obj)+detail)
 }
 
-// noteText does nothing for the zero topic.
+// noteText adds a subject to the note on a topic. It does nothing for the zero topic.
 func (p *planner) noteText(t topic, subject string) {
 	if t == (topic{}) {
 		return
@@ -62,7 +62,8 @@ func (p *planner) noteObject(obj *object) {
 			p.note(topicStorageClass, obj, "is exported, but has no provisioner")
 		}
 	}
-	if status, _, _ := unstructured.NestedMap(obj.Object, "status"); p.isCustom(obj) && len(status) > 0 {
+	status, _, _ := unstructured.NestedMap(obj.Object, "status")
+	if p.isCustom(obj) && len(status) > 0 {
 		p.noteText(topicCustomStatus, kindOf(obj))
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
-// A File holds the objects that are applied together.
+// A File contains the objects that are applied together.
 type File struct {
 	Name string `json:"name"`
 	// Kinds counts its objects.
@@ -49,6 +49,8 @@ func arrange(entries []entry) []*File {
 		f.Kinds[e.exported.GetKind()]++
 		byUID[e.original.GetUID()] = e
 	}
+
+	// An object gets its owner references once the last file with the object or one of its owners is applied.
 	for _, e := range entries {
 		o := ownership{dependent: e.exported}
 		last := e.stage
@@ -64,6 +66,7 @@ func arrange(entries []entry) []*File {
 			files[last].owned = append(files[last].owned, o)
 		}
 	}
+
 	if f := files[stageClaimLimits]; f != nil {
 		f.awaited = claimsToAwait(entries)
 	}
@@ -150,7 +153,8 @@ func (o ownership) patch() string {
 		ref.UID = ""
 		text, _ := json.Marshal(ref) // only strings and booleans: cannot fail
 		before, after, _ := strings.Cut(string(text), `"uid":""`)
-		refs = append(refs, shellword.Quote(before+`"uid":"`)+`"$(uid `+kubectlArgs(o.owners[i])+`)"`+shellword.Quote(`"`+after))
+		uidInCluster := `"$(uid ` + kubectlArgs(o.owners[i]) + `)"`
+		refs = append(refs, shellword.Quote(before+`"uid":"`)+uidInCluster+shellword.Quote(`"`+after))
 	}
 	return shellword.Quote(`{"metadata":{"ownerReferences":[`) + strings.Join(refs, ",") + shellword.Quote("]}}")
 }

@@ -2,7 +2,6 @@ package clusterexport
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -27,9 +26,12 @@ func NewClient(config *rest.Config) (*Client, error) {
 	config = rest.CopyConfig(config)
 	config.QPS = -1
 	config.WarningHandler = rest.NoWarnings{}
-	groups, errGroups := discovery.NewDiscoveryClientForConfig(config)
-	objects, errObjects := dynamic.NewForConfig(config)
-	if err := errors.Join(errGroups, errObjects); err != nil {
+	groups, err := discovery.NewDiscoveryClientForConfig(config)
+	if err != nil {
+		return nil, fmt.Errorf("create the API client: %w", err)
+	}
+	objects, err := dynamic.NewForConfig(config)
+	if err != nil {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
 	return &Client{discovery: groups, objects: objects}, nil
@@ -56,6 +58,7 @@ func (c *Client) Read(ctx context.Context) ([]*object, error) {
 			resources[resource] = version
 		}
 	}
+
 	var all []*object
 	for resource, version := range resources {
 		objects, err := c.list(ctx, resource.WithVersion(version))
@@ -68,13 +71,14 @@ func (c *Client) Read(ctx context.Context) ([]*object, error) {
 }
 
 // storedResources returns the preferred version of each resource that may have objects to export. An
-// aggregated API server stores its own, and need not be available.
+// aggregated API server stores its objects itself, so it need not be available.
 func (c *Client) storedResources(apiServices []*object) (map[schema.GroupResource]string, error) {
 	aggregated := func(gv schema.GroupVersion) bool {
 		return slices.ContainsFunc(apiServices, func(s *object) bool {
 			return s.GetName() == gv.Version+"."+gv.Group && has(s, "spec", "service")
 		})
 	}
+
 	lists, err := c.discovery.ServerPreferredResources()
 	failed, partial := discovery.GroupDiscoveryFailedErrorGroups(err)
 	if err != nil && !partial {
@@ -85,6 +89,7 @@ func (c *Client) storedResources(apiServices []*object) (map[schema.GroupResourc
 			return nil, fmt.Errorf("discover the resources of %s: %w", gv, err)
 		}
 	}
+
 	resources := map[schema.GroupResource]string{}
 	for _, list := range lists {
 		gv, err := schema.ParseGroupVersion(list.GroupVersion)

@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
 
-// convertPod removes what admission and the scheduler added to a pod. A static pod becomes an
-// ordinary one, because in a cluster it could use no claim, Secret or ConfigMap.
+// convertPod removes what admission and the scheduler added to a pod. A static pod becomes an ordinary
+// pod, because a static pod in a cluster can use no claim, Secret or ConfigMap.
 func (p *planner) convertPod(original *object, pod *corev1.Pod) {
 	spec := &pod.Spec
 	spec.NodeName = ""
@@ -30,8 +30,10 @@ func (p *planner) convertPod(original *object, pod *corev1.Pod) {
 		return
 	}
 
-	if name := strings.TrimSuffix(pod.Name, staticpod.Name("", p.source.Config.NodeName)); p.find(kindPod, pod.Namespace, name) == nil {
-		pod.Name = name // as in its manifest, so that applying that starts no second copy
+	// The pod gets the name that it has in its manifest, so that applying the manifest starts no second copy.
+	name := strings.TrimSuffix(pod.Name, staticpod.Name("", p.source.Config.NodeName))
+	if p.find(kindPod, pod.Namespace, name) == nil {
+		pod.Name = name
 	}
 	if spec.ServiceAccountName == "" { // it had no token
 		spec.AutomountServiceAccountToken = new(false)
@@ -66,7 +68,7 @@ func containers(spec *corev1.PodSpec) (all []*corev1.Container) {
 	return all
 }
 
-// convertPodSpec gives the node its new name, and keeps pods that use its files on it.
+// convertPodSpec substitutes the node's new name, and pins a pod that uses the host's files to this host.
 func (p *planner) convertPodSpec(original *object, spec *corev1.PodSpec) {
 	spec.NodeName = p.rename(spec.NodeName)
 	if name, ok := spec.NodeSelector[corev1.LabelHostname]; ok {
@@ -91,7 +93,9 @@ func (p *planner) convertPodSpec(original *object, spec *corev1.PodSpec) {
 		p.note(topicHostPath, original, strings.Join(paths, ", "))
 	}
 	for _, c := range containers(spec) {
-		p.usesDemo = p.usesDemo || c.Image == runtimehost.DemoImage || c.Image+":latest" == runtimehost.DemoImage
+		if c.Image == runtimehost.DemoImage || c.Image+":latest" == runtimehost.DemoImage {
+			p.usesDemo = true
+		}
 	}
 }
 
@@ -105,7 +109,7 @@ func (p *planner) pin(spec *corev1.PodSpec) {
 	}
 }
 
-// rename returns the node's name in the cluster for its present one, and any other name unchanged.
+// rename returns the node's name in the cluster for its present name, and any other name unchanged.
 func (p *planner) rename(name string) string {
 	if name != p.source.Config.NodeName {
 		return name
@@ -114,7 +118,7 @@ func (p *planner) rename(name string) string {
 	return p.NodeName
 }
 
-// renameInSelector accepts nil.
+// renameInSelector substitutes the node's new name in a selector, which may be nil.
 func (p *planner) renameInSelector(selector *corev1.NodeSelector) {
 	if selector == nil {
 		return
@@ -124,11 +128,13 @@ func (p *planner) renameInSelector(selector *corev1.NodeSelector) {
 	}
 }
 
-// renameInTerm also covers the topology keys of CSI drivers for local storage, such as
-// topology.hostpath.csi/node.
+// renameInTerm substitutes the node's new name in a term. It also covers the topology keys of CSI drivers
+// for local storage, such as topology.hostpath.csi/node.
 func (p *planner) renameInTerm(term corev1.NodeSelectorTerm) {
 	for _, r := range slices.Concat(term.MatchExpressions, term.MatchFields) {
-		if r.Key != corev1.LabelHostname && r.Key != metav1.ObjectNameField && !strings.HasSuffix(r.Key, "/node") && !strings.HasSuffix(r.Key, "/nodename") {
+		isNodeName := r.Key == corev1.LabelHostname || r.Key == metav1.ObjectNameField
+		isTopologyKey := strings.HasSuffix(r.Key, "/node") || strings.HasSuffix(r.Key, "/nodename")
+		if !isNodeName && !isTopologyKey {
 			continue
 		}
 		for i, name := range r.Values {

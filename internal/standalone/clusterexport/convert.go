@@ -68,8 +68,8 @@ func (p *planner) convertKind(original, obj *object) error {
 	return nil
 }
 
-// cleanMetadata leaves what the user declared. The controllers in the cluster add their finalizers
-// again, and apply.sh the owner references, which need the new UIDs.
+// cleanMetadata removes all metadata that the user did not declare. The controllers in the cluster add
+// their finalizers again. apply.sh adds the owner references again, which need the new UIDs.
 func cleanMetadata(obj *object) {
 	name := obj.GetName()
 	namespace := obj.GetNamespace()
@@ -129,7 +129,8 @@ func (p *planner) convertService(original *object, service *corev1.Service) {
 	spec.ClusterIPs = nil
 
 	policy := ptr.Deref(spec.IPFamilyPolicy, corev1.IPFamilyPolicySingleStack)
-	if has(original, "spec", "selector") && policy != corev1.IPFamilyPolicyPreferDualStack && slices.Contains(spec.IPFamilies, corev1.IPv6Protocol) {
+	requiresIPv6 := policy != corev1.IPFamilyPolicyPreferDualStack && slices.Contains(spec.IPFamilies, corev1.IPv6Protocol)
+	if requiresIPv6 && has(original, "spec", "selector") {
 		p.note(topicIPv6, original, "")
 	} else {
 		spec.IPFamilies = nil
@@ -146,17 +147,17 @@ func (p *planner) convertService(original *object, service *corev1.Service) {
 	}
 }
 
-// setsClusterIP reports whether a client chose the address. An allocated one has no field manager.
+// setsClusterIP reports whether a client chose the address. An allocated address has no field manager.
 func setsClusterIP(service *corev1.Service) bool {
 	return slices.ContainsFunc(service.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
 		return m.FieldsV1 != nil && strings.Contains(m.FieldsV1.GetRawString(), `"f:clusterIP"`)
 	})
 }
 
-// convertJob suspends a Job, because its progress is in its status. Omitting a finished one would
-// let the next "helm upgrade" or "kubectl apply" create and run it.
+// convertJob suspends a Job, because its progress is in its status, which is not exported. A finished Job
+// is exported too, or the next "helm upgrade" or "kubectl apply" would create and run it.
 func (p *planner) convertJob(original *object, job *batchv1.Job) {
-	if !ptr.Deref(job.Spec.ManualSelector, false) { // these hold the UID
+	if !ptr.Deref(job.Spec.ManualSelector, false) { // The generated selector and labels contain the Job's UID.
 		job.Spec.Selector = nil
 		for _, labels := range []map[string]string{job.Labels, job.Spec.Template.Labels} {
 			delete(labels, batchv1.ControllerUidLabel)

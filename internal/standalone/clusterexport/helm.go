@@ -5,7 +5,6 @@ import (
 	"compress/gzip"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -58,10 +57,18 @@ func withClientSideApply(stored []byte) ([]byte, error) {
 
 	var out bytes.Buffer
 	text := base64.NewEncoder(base64.StdEncoding, &out)
-	compressor, err := gzip.NewWriterLevel(text, gzip.BestCompression) // as Helm, so that it fits a Secret
+	compressor, err := gzip.NewWriterLevel(text, gzip.BestCompression) // Helm uses this level too, so the revision fits a Secret.
 	if err != nil {
 		return nil, err
 	}
-	err = errors.Join(json.NewEncoder(compressor).Encode(revision), compressor.Close(), text.Close())
-	return out.Bytes(), err
+	if err := json.NewEncoder(compressor).Encode(revision); err != nil {
+		return nil, err
+	}
+	if err := compressor.Close(); err != nil {
+		return nil, err
+	}
+	if err := text.Close(); err != nil {
+		return nil, err
+	}
+	return out.Bytes(), nil
 }

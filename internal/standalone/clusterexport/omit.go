@@ -14,8 +14,9 @@ import (
 
 // omits reports whether an object is left out of the export, and why, if the user has to know.
 func (p *planner) omits(obj *object) (bool, topic) {
-	switch kind := kindOf(obj); {
-	case kind == kindVolume: // even one that is being deleted may hold data
+	kind := kindOf(obj)
+	switch {
+	case kind == kindVolume: // Even a volume that is being deleted may contain data.
 		return p.omitsVolume(obj)
 	case p.isBeingDeleted(obj), p.isBuiltIn(obj), p.isGenerated(obj):
 		return true, topic{}
@@ -38,11 +39,14 @@ func (p *planner) isBeingDeleted(obj *object) bool {
 	if isMirror(obj) { // its static pod keeps running
 		return false
 	}
+	if obj.GetDeletionTimestamp() != nil {
+		return true
+	}
 	namespace := p.find(kindNamespace, "", obj.GetNamespace())
-	return obj.GetDeletionTimestamp() != nil || namespace != nil && namespace.GetDeletionTimestamp() != nil
+	return namespace != nil && namespace.GetDeletionTimestamp() != nil
 }
 
-// isBuiltIn reports whether the node created an object at its start. A cluster has its own.
+// isBuiltIn reports whether the node created an object at its start. A cluster creates these objects itself.
 func (p *planner) isBuiltIn(obj *object) bool {
 	name := obj.GetName()
 	namespace := obj.GetNamespace()
@@ -55,8 +59,11 @@ func (p *planner) isBuiltIn(obj *object) bool {
 		customized := len(obj.GetLabels())+len(obj.GetAnnotations()) > 0 || has(obj, "imagePullSecrets") || has(obj, "automountServiceAccountToken")
 		return name == "default" && isSystemNamespace(namespace) && !customized
 	case kindConfigMap:
-		return name == "kube-root-ca.crt" || namespace == metav1.NamespaceSystem &&
-			(name == "extension-apiserver-authentication" || name == "kube-apiserver-legacy-service-account-token-tracking")
+		if name == "kube-root-ca.crt" {
+			return true
+		}
+		isOfAPIServer := name == "extension-apiserver-authentication" || name == "kube-apiserver-legacy-service-account-token-tracking"
+		return isOfAPIServer && namespace == metav1.NamespaceSystem
 	case kindService, kindEndpoints:
 		return namespace == metav1.NamespaceDefault && name == "kubernetes"
 	case kindEndpointSlice:
@@ -93,7 +100,7 @@ func hasDefaultsLabel(obj *object) bool {
 }
 
 // isGenerated reports whether a controller creates an object again in the cluster. Other objects
-// with an owner, such as an operator's Secrets, may hold state that exists nowhere else.
+// with an owner, such as an operator's Secrets, may contain state that exists nowhere else.
 func (p *planner) isGenerated(obj *object) bool {
 	kind := kindOf(obj)
 	owner := metav1.GetControllerOf(obj)
@@ -136,7 +143,9 @@ func isMirror(obj *object) bool {
 // hasEnded reports whether a pod would never run again on the node. An evicted static pod would.
 func hasEnded(pod *object) bool {
 	phase := corev1.PodPhase(field(pod, "status", "phase"))
-	return (phase == corev1.PodSucceeded || phase == corev1.PodFailed) && (!isMirror(pod) || runsOnce(pod))
+	isTerminal := phase == corev1.PodSucceeded || phase == corev1.PodFailed
+	wouldRestart := isMirror(pod) && !runsOnce(pod)
+	return isTerminal && !wouldRestart
 }
 
 func runsOnce(pod *object) bool {

@@ -3,14 +3,16 @@
 //
 //	API ─Read─► Source ─NewPlan─► Plan ─Write─► YAML files, apply.sh, images.tar, README.txt
 //
+// [Export] runs these steps in order.
+//
 // [NewPlan] is pure. It omits what the cluster creates itself (omit.go), rewrites the rest
 // (convert.go, pods.go, volumes.go, helm.go), sorts it into files (files.go), and notes what has no
 // equivalent in a cluster (notes.go).
 //
-// No data is copied, so two APIs refer to each volume afterwards. Neither may erase it: the
+// No data is copied, so two APIs refer to each volume afterwards. Neither may erase the volume: the
 // exported PersistentVolumes name no provisioner and are retained, and package claimdata retains the
-// node's own. Nor may both use it at once: apply.sh refuses to run on the host while the node's pods
-// have volumes, and claimdata keeps those pods off a volume while a pod of the cluster has it.
+// node's own. Nor may both use it at once: apply.sh does not run on the host while the node's pods have
+// volumes, and claimdata denies the node's pods a volume while a pod of the cluster has it.
 //
 // The package starts no goroutines.
 package clusterexport
@@ -42,7 +44,7 @@ type Source struct {
 	Config nodeconfig.Config
 	// Problems are the errors that "holdfast status" reports.
 	Problems []health.Problem
-	// Images are those of the private containerd.
+	// Images are the images of the private containerd.
 	Images []runtimehost.StoredImage
 	// PodsDir is the kubelet's directory of pods, without symbolic links.
 	PodsDir string
@@ -69,7 +71,7 @@ type Plan struct {
 	rootDirFlag string
 }
 
-// A planner holds the state of one call of NewPlan.
+// A planner is the state of one call of NewPlan.
 type planner struct {
 	Plan
 	source      Source
@@ -84,8 +86,12 @@ type planner struct {
 func NewPlan(source Source, nodeName string) (*Plan, error) {
 	p := &planner{
 		Plan: Plan{
-			NodeName: nodeName, Volumes: []Volume{}, Images: []string{}, Notes: []*Note{},
-			podsDir: source.PodsDir, rootDirFlag: source.RootDirFlag,
+			NodeName:    nodeName,
+			Volumes:     []Volume{},
+			Images:      []string{},
+			Notes:       []*Note{},
+			podsDir:     source.PodsDir,
+			rootDirFlag: source.RootDirFlag,
 		},
 		source: source,
 		byUID:  map[types.UID]*object{},
@@ -106,7 +112,8 @@ func NewPlan(source Source, nodeName string) (*Plan, error) {
 
 	var entries []entry
 	for _, obj := range slices.SortedFunc(slices.Values(source.Objects), compareObjects) {
-		if omit, why := p.omits(obj); omit {
+		omit, why := p.omits(obj)
+		if omit {
 			p.note(why, obj, "")
 			continue
 		}
@@ -117,6 +124,7 @@ func NewPlan(source Source, nodeName string) (*Plan, error) {
 		p.noteObject(obj)
 		entries = append(entries, splitClaimLimits(e)...)
 	}
+
 	p.Files = arrange(entries)
 	p.selectImages()
 	p.noteNode()
@@ -124,12 +132,14 @@ func NewPlan(source Source, nodeName string) (*Plan, error) {
 	return &p.Plan, nil
 }
 
-// selectImages lists the images that no registry may have, which are the pinned ones.
+// selectImages lists the images that no registry may have, which are the pinned images.
 func (p *planner) selectImages() {
 	for _, image := range p.source.Images {
-		unused := image.Name == runtimehost.PauseImage || image.Name == runtimehost.DemoImage && !p.usesDemo
+		isUnusedDemo := image.Name == runtimehost.DemoImage && !p.usesDemo
+		unused := image.Name == runtimehost.PauseImage || isUnusedDemo
 		if image.Pinned && image.Name != "" && !unused {
-			p.Images = append(append(p.Images, image.Name), image.Digests...)
+			p.Images = append(p.Images, image.Name)
+			p.Images = append(p.Images, image.Digests...)
 			p.noteText(topicImage, image.Name)
 		}
 	}
@@ -189,7 +199,8 @@ func edit[T any](obj *object, change func(*T), path ...string) error {
 		return err
 	}
 	change(&typed)
-	if fields, err = runtime.DefaultUnstructuredConverter.ToUnstructured(&typed); err != nil {
+	fields, err = runtime.DefaultUnstructuredConverter.ToUnstructured(&typed)
+	if err != nil {
 		return err
 	}
 	if len(path) == 0 {

@@ -70,7 +70,7 @@ func podSpecPath(kind string) []string {
 // isCustom reports whether obj is a custom resource.
 func (p *planner) isCustom(obj *object) bool { return p.customKinds.Has(kindOf(obj)) }
 
-// A stage is one file of an export. Each needs only the ones before it.
+// A stage is one file of an export. Each stage needs only the stages before it.
 type stage int
 
 const (
@@ -94,7 +94,9 @@ func (s stage) String() string {
 }
 
 func (p *planner) stageOf(obj *object) stage {
-	switch kind, group := kindOf(obj), obj.GroupVersionKind().Group; {
+	kind := kindOf(obj)
+	group := obj.GroupVersionKind().Group
+	switch {
 	case p.isCustom(obj):
 		return stageCustomResources
 	case kind == kindNamespace, kind == kindCRD, group == "storage.k8s.io", strings.HasSuffix(obj.GetKind(), "Class"):

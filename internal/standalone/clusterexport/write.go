@@ -11,20 +11,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 )
 
-// The files of an export, besides those with objects.
+// The files of an export, besides the files with objects.
 const (
 	// Script applies the objects.
 	Script = "apply.sh"
-	// ImageArchive holds Plan.Images, if there are any.
+	// ImageArchive contains Plan.Images, if there are any.
 	ImageArchive = "images.tar"
 )
 
 // CheckTarget returns an error unless Write can create dir.
 func CheckTarget(dir string) error {
-	if _, err := os.Lstat(dir); err == nil {
-		// Removing it is no remedy: it may be a mount point, or the node's root directory.
+	_, err := os.Lstat(dir)
+	if err == nil {
+		// The message does not suggest removing the directory, which may be a mount point or the node's root directory.
 		return fmt.Errorf("%s exists: name a new directory, which the export creates", dir)
-	} else if !errors.Is(err, fs.ErrNotExist) {
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if _, err := os.Stat(filepath.Dir(dir)); err != nil {
@@ -45,6 +47,7 @@ func (p *Plan) Write(dir string, readme []byte, finish func(staged string) error
 		return err
 	}
 	defer func() { err = errors.Join(err, filetree.Remove(staged)) }()
+
 	for _, f := range p.Files {
 		content, err := f.marshal()
 		if err != nil {
@@ -60,6 +63,7 @@ func (p *Plan) Write(dir string, readme []byte, finish func(staged string) error
 	if err := atomicfile.Write(filepath.Join(staged, "README.txt"), readme, 0o600); err != nil {
 		return err
 	}
+
 	if err := finish(staged); err != nil {
 		return err
 	}

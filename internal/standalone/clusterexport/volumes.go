@@ -30,30 +30,34 @@ func (p *planner) omitsVolume(pv *object) (bool, topic) {
 	claim := p.claimOf(pv)
 	used := field(pv, "spec", "claimRef", "uid") != ""
 	retained := field(pv, "spec", "persistentVolumeReclaimPolicy") == string(corev1.PersistentVolumeReclaimRetain)
+	isDisk := strings.HasPrefix(pv.GetAnnotations()[localpv.AnnProvisionedBy], wellknown.DiskProvisionerPrefix)
 	switch {
 	case pv.GetAnnotations()[wellknown.VolumeCondition] == wellknown.VolumeStale:
 		return true, topicStaleVolume
 	case claim != nil:
-		return p.isGenerated(claim) && !retained, topic{} // an ephemeral volume
+		return p.isGenerated(claim) && !retained, topic{} // An ephemeral volume is omitted along with its claim.
 	case used:
-		return !retained, topic{} // it is being erased
-	case strings.HasPrefix(pv.GetAnnotations()[localpv.AnnProvisionedBy], wellknown.DiskProvisionerPrefix) && !has(pv, "spec", "claimRef"):
+		return !retained, topic{} // The claim is gone, so the volume is being erased unless it is retained.
+	case isDisk && !has(pv, "spec", "claimRef"):
 		return true, topicFreeDisk
 	default:
 		return false, topic{}
 	}
 }
 
-// convertVolume returns a volume that nothing in the cluster erases, and that no other claim gets.
+// convertVolume changes a volume so that nothing in the cluster erases it, and no other claim gets it.
 func (p *planner) convertVolume(original *object, pv *corev1.PersistentVolume) {
 	v := Volume{Name: pv.Name}
 	pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	if ref := pv.Spec.ClaimRef; ref != nil {
 		ref.ResourceVersion = ""
-		if claim := p.claimOf(original); ref.UID == "" || claim != nil && p.exports(claim) {
+		claim := p.claimOf(original)
+		isClaimExported := claim != nil && p.exports(claim)
+		if ref.UID == "" || isClaimExported {
 			v.Claim = localpv.ClaimName(pv)
 			ref.UID = ""
-		} else { // with the UID of a claim that it does not have, the cluster finds the volume Released
+		} else {
+			// The reference retains the UID of a claim that the cluster lacks, so the volume is Released there.
 			p.note(topicReleasedVolume, original, "was "+localpv.ClaimName(pv))
 		}
 	}
@@ -90,8 +94,8 @@ func (p *planner) exports(obj *object) bool {
 	return !omit
 }
 
-// convertClaim retains the name of a claim's volume even if that is not exported: the claim then
-// waits, rather than getting an empty one.
+// convertClaim retains the name of a claim's volume even if the volume is not exported. The claim then
+// waits, rather than getting an empty volume.
 func (p *planner) convertClaim(original *object, claim *corev1.PersistentVolumeClaim) {
 	if claim.Spec.VolumeName == "" {
 		p.note(topicUnboundClaim, original, "")
