@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/hold"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/freeze"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
@@ -37,7 +37,7 @@ type node struct {
 	imageLists *imagedir.Lists
 	snapshots  *backup.Snapshotter
 	backups    *offsite.Scheduler // nil unless configured
-	holds      *hold.Server
+	holds      *freeze.Server
 
 	monitor        *monitor.Monitor
 	replacements   *replacements.Checker

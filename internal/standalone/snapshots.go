@@ -2,7 +2,7 @@ package standalone
 
 import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/hold"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/freeze"
 )
 
 // newSnapshotter creates the component that backs the node up periodically.
@@ -17,8 +17,8 @@ func newSnapshotter(env *environment, api *apiServer, storage *storage) *backup.
 }
 
 // newHoldServer creates the component that freezes pods while a command copies their claim.
-func newHoldServer(env *environment, kubelet *nodeKubelet, storage *storage) *hold.Server {
-	return hold.NewServer(hold.ServerConfig{
+func newHoldServer(env *environment, kubelet *nodeKubelet, storage *storage) *freeze.Server {
+	return freeze.NewServer(freeze.ServerConfig{
 		Instance: env.in,
 		Freezer:  kubelet.Freezer(),
 		Ready:    kubelet.Synced(),

@@ -11,7 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/hold"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/freeze"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/storefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -31,6 +31,7 @@ type access struct {
 // withNode runs use with access to a node. A stopped node cannot start meanwhile.
 func withNode(in *instance.Instance, use func(access) error) (err error) {
 	a := access{in: in}
+
 	release, err := in.Lock()
 	switch {
 	case errors.Is(err, instance.ErrRunning):
@@ -43,24 +44,26 @@ func withNode(in *instance.Instance, use func(access) error) (err error) {
 			return err
 		}
 	}
-	if a.config, err = nodeconfig.LoadSaved(in); err != nil {
+
+	a.config, err = nodeconfig.LoadSaved(in)
+	if err != nil {
 		return err
 	}
 	a.gate = a.config.Gate(in)
 	return use(a)
 }
 
-// withClaims runs use with access to the data of the node's claims. backups are the files that the
-// command reads or writes, and others of their kind.
+// withClaims runs use with access to the data of the node's claims. backups are the backup files that the
+// command reads or writes, and the other backups beside them.
 func (a access) withClaims(ctx context.Context, progress claimdata.Progress, backups []string, use func(*claimdata.Session) error) error {
 	cfg := claimdata.SessionConfig{Progress: progress, Backups: backups}
 	switch {
 	case !a.running:
-		if err := hold.CheckNoPods(ctx, a.in); err != nil {
+		if err := freeze.CheckNoPods(ctx, a.in); err != nil {
 			return err
 		}
 	case a.yields:
-		agent := yieldingAgent{Agent: hold.Client{Instance: a.in}, in: a.in, progress: progress}
+		agent := yieldingAgent{Agent: freeze.Client{Instance: a.in}, in: a.in, progress: progress}
 		// A volume cannot even be checked while an import is writing to it.
 		lock, err := agent.awaitCommands(ctx)
 		if err != nil {
@@ -71,13 +74,15 @@ func (a access) withClaims(ctx context.Context, progress claimdata.Progress, bac
 		}
 		cfg.Agent = agent
 	default:
-		lock, err := awaitLock(ctx, a.in, claimsLock, unix.LOCK_SH, func() { progress.Step("waiting for the freeze of the scheduled backup to end") })
+		onWait := func() { progress.Step("waiting for the freeze of the scheduled backup to end") }
+		lock, err := awaitLock(ctx, a.in, claimsLock, unix.LOCK_SH, onWait)
 		if err != nil {
 			return err
 		}
 		defer lock.Close() //nolint:errcheck // nothing is written to it
-		cfg.Agent = hold.Client{Instance: a.in}
+		cfg.Agent = freeze.Client{Instance: a.in}
 	}
+
 	session := a.gate.Open(cfg)
 	err := use(session)
 	return errors.Join(err, session.Close())
@@ -86,9 +91,10 @@ func (a access) withClaims(ctx context.Context, progress claimdata.Progress, bac
 // tempDir returns the directory for the temporary files of a command that writes no file itself.
 func (a access) tempDir() string {
 	var disk unix.Statfs_t
-	isFull := unix.Statfs(a.in.Root, &disk) == nil && disk.Bfree*uint64(disk.Bsize) < 2*nodeReserve
+	err := unix.Statfs(a.in.Root, &disk)
+	isFull := err == nil && disk.Bfree*uint64(disk.Bsize) < 2*nodeReserve
 	if isFull && a.running {
-		return a.in.Run() // it is in memory, so that data can be read from a full disk
+		return a.in.Run() // The run directory is in memory, so a node with a full disk can still be read.
 	}
 	return a.in.Root
 }
@@ -137,7 +143,7 @@ func objectsOf(store storefile.Contents) claimdata.Objects {
 func (a access) objects(ctx context.Context) (claimdata.Objects, error) {
 	dir := a.in.Root
 	if a.running {
-		dir = a.in.Run() // it is in memory, so that data can be exported from a full disk
+		dir = a.in.Run() // The run directory is in memory, so data can be exported from a full disk.
 	}
 	var store storefile.Contents
 	err := a.withStoreCopy(ctx, dir, reserve{}, func(path string) (err error) {

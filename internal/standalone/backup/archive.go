@@ -16,7 +16,7 @@
 //	offsite    the agent's schedule, and the problems of scheduled backups
 //	restic     runs restic
 //	storefile  reads and edits a copy of the store
-//	hold       freezes the pods of a claim, through the agent
+//	freeze     freezes the pods of a claim, through the agent
 package backup
 
 import (
@@ -38,7 +38,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/catalog"
 )
 
-// The versions of the archive format. A backup has the lowest one that can hold it, so that 0.1.0
+// The versions of the archive format. A backup has the lowest version that can represent it, so that 0.1.0
 // and 0.2.0 can restore it.
 const (
 	stateVersion   = 1 // compressed with gzip
@@ -99,7 +99,7 @@ type Part struct {
 	Origin   string    `json:"origin,omitempty"`
 	Snapshot string    `json:"snapshot"`
 	Time     time.Time `json:"time"` // the instant of its data
-	// IsCarriedOver indicates that the volume could not be read, so this is its last good snapshot.
+	// IsCarriedOver indicates that the volume could not be read, so Snapshot is its last good snapshot.
 	IsCarriedOver bool              `json:"carriedOver,omitempty"`
 	Volume        *claimdata.Volume `json:"volume,omitempty"` // nil for the images
 }
@@ -124,7 +124,7 @@ func (i Index) part(name string) *Part {
 	return nil
 }
 
-// TimeOf returns the instant that the data of a claim is of.
+// TimeOf returns the instant at which the data of a claim was copied.
 func (i Index) TimeOf(claim string) time.Time {
 	if p := i.part(claim); p != nil {
 		return p.Time
@@ -150,7 +150,7 @@ type Entry struct {
 	SHA256 string      `json:"sha256"` // hexadecimal
 }
 
-// writeArchive writes a backup without volumes. content has that of the index's files.
+// writeArchive writes a backup without volumes. content yields the index's files, one after the other.
 func writeArchive(w io.Writer, index Index, content io.Reader) error {
 	index.Version = stateVersion
 	zip := gzip.NewWriter(w)
@@ -170,9 +170,11 @@ func writeState(archive *tar.Writer, index Index, content io.Reader) error {
 	if err != nil {
 		return err
 	}
-	if err := writeFile(archive, Entry{Name: indexName, Mode: 0o600, Size: int64(len(head))}, bytes.NewReader(head), index.Created); err != nil {
+	indexEntry := Entry{Name: indexName, Mode: 0o600, Size: int64(len(head))}
+	if err := writeFile(archive, indexEntry, bytes.NewReader(head), index.Created); err != nil {
 		return err
 	}
+
 	for _, e := range index.Files {
 		if err := writeFile(archive, e, content, index.Created); err != nil {
 			return fmt.Errorf("%s: %w", e.Name, err)
@@ -182,7 +184,13 @@ func writeState(archive *tar.Writer, index Index, content io.Reader) error {
 }
 
 func writeFile(archive *tar.Writer, e Entry, content io.Reader, created time.Time) error {
-	err := archive.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: e.Name, Mode: int64(e.Mode), Size: e.Size, ModTime: created})
+	err := archive.WriteHeader(&tar.Header{
+		Typeflag: tar.TypeReg,
+		Name:     e.Name,
+		Mode:     int64(e.Mode),
+		Size:     e.Size,
+		ModTime:  created,
+	})
 	if err != nil {
 		return err
 	}
@@ -195,5 +203,6 @@ func syncDir(dir string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.Sync(), d.Close())
+	err = d.Sync()
+	return errors.Join(err, d.Close())
 }

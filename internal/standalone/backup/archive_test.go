@@ -109,7 +109,10 @@ func archived(t *testing.T, index any, files map[string]string) []byte {
 	for name, data := range files {
 		add(name, []byte(data))
 	}
-	if err := errors.Join(archive.Close(), zip.Close()); err != nil {
+	if err := archive.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := zip.Close(); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bytes()

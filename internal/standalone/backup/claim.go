@@ -14,7 +14,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
@@ -81,7 +80,7 @@ func Import(ctx context.Context, c ClaimConfig, claim string, r io.Reader) error
 	return err
 }
 
-// RestoreClaims fills claims from a backup with volumes, and creates those that a running node lacks.
+// RestoreClaims fills claims from a backup with volumes, and creates the claims that a running node lacks.
 // No pod may use their directories. It returns the backup's index.
 func RestoreClaims(ctx context.Context, c ClaimConfig, claims []string, source Source) (Index, error) {
 	source.KeyFile = cmp.Or(source.KeyFile, KeyFileOf(c.Instance.Root))
@@ -121,7 +120,8 @@ func RestoreClaims(ctx context.Context, c ClaimConfig, claims []string, source S
 
 func errNotInBackup(index Index, claim string) error {
 	for _, o := range index.Omitted {
-		if o.Claim == claim && o.Path == "" && index.Version == volumesVersion {
+		isWholeClaim := o.Claim == claim && o.Path == ""
+		if isWholeClaim && index.Version == volumesVersion {
 			return fmt.Errorf("the backup omits %s", o)
 		}
 	}
@@ -163,19 +163,20 @@ func (f filling) names() (names []string) {
 func (f filling) run(ctx context.Context) error {
 	return withNode(f.Instance, func(a access) error {
 		return a.withClaims(ctx, f.Progress, f.backups, func(session *claimdata.Session) error {
-			// The hold begins before a claim is bound, so that a pod that waits for the claim does not
-			// start on the empty volume.
+			// Pods are excluded before a claim is bound, so that a pod that waits for the claim does not start on the
+			// empty volume.
 			return session.Exclude(ctx, f.names(), func(ctx context.Context) error { return f.fill(ctx, a, session) })
 		})
 	})
 }
 
 func (f filling) fill(ctx context.Context, a access, session *claimdata.Session) error {
-	// The claims that have a volume are checked before any other is given one.
+	// The claims that have a volume are checked first, so that a rejected command creates no volume.
 	plan, unbound, err := f.plan(ctx, a, session)
 	if err != nil {
 		return err
 	}
+
 	if f.DryRun {
 		announce(f.Progress, plan, true)
 		for _, claim := range unbound {
@@ -186,17 +187,20 @@ func (f filling) fill(ctx context.Context, a access, session *claimdata.Session)
 		}
 		return f.source.Finish(ctx)
 	}
+
 	if len(unbound) > 0 {
 		if err := bind(ctx, a, session, unbound); err != nil {
 			return err
 		}
-		if plan, unbound, err = f.plan(ctx, a, session); err != nil {
+		plan, unbound, err = f.plan(ctx, a, session)
+		if err != nil {
 			return err
 		}
 		if len(unbound) > 0 {
 			return fmt.Errorf(`claim %s is not bound to its volume yet: see "holdfast status"`, unbound[0].name)
 		}
 	}
+
 	announce(f.Progress, plan, false)
 	if plan.Early {
 		if err := f.source.Verify(ctx, filledClaims(plan)); err != nil {
@@ -212,7 +216,7 @@ func (f filling) fill(ctx context.Context, a access, session *claimdata.Session)
 	return markClaimsFinished(a.in.Root, plan)
 }
 
-// plan checks the claims that have a volume, and returns the others.
+// plan checks the claims that have a volume, and returns the claims that have none as unbound.
 func (f filling) plan(ctx context.Context, a access, session *claimdata.Session) (_ *claimdata.Plan, unbound []fillingClaim, _ error) {
 	objects, err := a.objects(ctx)
 	if err != nil {
@@ -252,9 +256,9 @@ func (f filling) plan(ctx context.Context, a access, session *claimdata.Session)
 }
 
 func bind(ctx context.Context, a access, session *claimdata.Session, claims []fillingClaim) error {
-	config, err := clientcmd.BuildConfigFromFlags("", a.in.Kubeconfig())
+	config, err := a.in.AdminConfig()
 	if err != nil {
-		return fmt.Errorf("read the administrator's kubeconfig: %w", err)
+		return err
 	}
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {

@@ -43,7 +43,7 @@ type CreateConfig struct {
 
 	Volumes bool // include the data of claims
 	Claims  Selection
-	// Images are those of the node that may be in no registry. The backup names them as omitted.
+	// Images are the node's images that may be in no registry. The backup names them as omitted.
 	Images   []string
 	Progress claimdata.Progress
 }
@@ -65,9 +65,9 @@ func (c Created) Missing() (missing []claimdata.Omission) {
 	return missing
 }
 
-// Create writes a backup of the node, whether or not it is running. A claim that is known to be
-// unreadable beforehand is left out, so that one lost disk does not prevent the backup of all others.
-// An existing file is replaced only once the backup is complete, and only if that loses no data.
+// Create writes a backup of the node, whether or not it is running. A claim that is known to be unreadable
+// beforehand is left out, so that one lost disk does not prevent the backup of all other claims. An
+// existing file is replaced only once the backup is complete, and only if the replacement loses no data.
 func Create(ctx context.Context, c CreateConfig) (Created, error) {
 	var done Created
 	err := withNode(c.Instance, func(a access) error {
@@ -80,15 +80,17 @@ func Create(ctx context.Context, c CreateConfig) (Created, error) {
 		}
 		b.room = reserveFor(b.dir, a.in.Root, a.gate)
 		if !c.Volumes {
-			b.room.node = 0 // the state of a node whose disk is full can still be saved
+			b.room.node = 0 // The state of a node whose disk is full can still be saved.
 		}
+
 		c.Progress.Step("copying the store")
 		err := a.withStoreCopy(ctx, b.dir, b.room, func(store string) error { return b.run(ctx, store) })
 		done = b.done
-		if err == nil {
-			offsite.RecordCopies(a.in, b.copied, time.Now())
+		if err != nil {
+			return err
 		}
-		return err
+		offsite.RecordCopies(a.in, b.copied, time.Now())
+		return nil
 	})
 	return done, err
 }
@@ -110,15 +112,16 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 		return err
 	}
 	b.done.KeyFile = encryption.KeyFile
-	// A restore that ends during the backup may have replaced a claim only after that was read.
+	// A restore that ends during the backup may have replaced a claim after the backup had read it.
 	wasRestoring := isRestoreUnfinished(b.in.Root)
 
-	// The files exist before the volumes are measured, because one of those may contain them.
+	// The files are created before the volumes are measured, because a volume may contain them.
 	var file *tempFile
 	output := b.Output
 	backups := streamFiles(b.Output)
 	if b.File != "" {
-		if file, err = newTempFile(b.dir, b.room); err != nil {
+		file, err = newTempFile(b.dir, b.room)
+		if err != nil {
 			return fmt.Errorf("write %s: %w", b.File, err)
 		}
 		defer func() { err = errors.Join(err, file.remove()) }()
@@ -135,16 +138,18 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 		reason := "these images, which may be in no registry; keep a copy of each: " + strings.Join(b.Images, ", ")
 		s.index.Omitted = append(s.index.Omitted, claimdata.Omission{Reason: reason})
 	}
+
 	var unreadable []string
 	err = s.withContent(b.dir, b.room, func(content io.Reader) error {
 		if !b.Volumes {
 			return b.writeState(output, s, content)
 		}
 		if b.File != "" {
-			backups = backupsBeside(b.File) // there is one more temporary file
+			backups = backupsBeside(b.File) // withContent has added a temporary file.
 		}
 		return b.withClaims(ctx, b.Progress, backups, func(session *claimdata.Session) (err error) {
-			if unreadable, err = b.survey(ctx, session, s); err != nil {
+			unreadable, err = b.survey(ctx, session, s)
+			if err != nil {
 				return err
 			}
 			return b.write(output, func(w io.Writer) error { return writeWithVolumes(ctx, w, s.index, content, session) })
@@ -170,7 +175,8 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 
 // writeState writes a backup without volumes.
 func (b *creation) writeState(output io.Writer, s *state, content io.Reader) error {
-	s.index.Omitted = slices.Concat(s.index.Omitted, omitVolumes(s.objects, "--volumes includes it"), b.gate.Unbound(s.objects))
+	volumes := omitVolumes(s.objects, "--volumes includes it")
+	s.index.Omitted = slices.Concat(s.index.Omitted, volumes, b.gate.Unbound(s.objects))
 	s.omitHostPaths()
 	return b.write(output, func(w io.Writer) error { return writeArchive(w, s.index, content) })
 }
@@ -202,8 +208,8 @@ func (b *creation) write(output io.Writer, archive func(io.Writer) error) error 
 	return nil
 }
 
-// survey adds the selected volumes to the index, and names all others as omitted. It returns the claims
-// that are not selected and whose data is not there.
+// survey adds the selected volumes to the index, and names all other volumes as omitted. It returns the
+// claims that are not selected and whose data cannot be read.
 func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *state) (unreadable []string, _ error) {
 	for _, claim := range b.Claims.Only {
 		if _, err := s.objects.Find(claim); err != nil {

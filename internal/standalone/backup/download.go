@@ -29,6 +29,7 @@ func WithRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.
 	if err != nil {
 		return fmt.Errorf("open the repository: %w", err)
 	}
+
 	run, incomplete, err := content.Choose(q)
 	if err != nil {
 		return err
@@ -37,7 +38,8 @@ func WithRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.
 		progress.Step("Warning: passing over the backup of " + catalog.FormatTime(r.Time) + ", because the repository lacks some of its snapshots")
 	}
 	for _, p := range run.Parts {
-		if isRestored := len(q.Claims) == 0 || slices.Contains(q.Claims, p.Name); isRestored {
+		isRestored := len(q.Claims) == 0 || slices.Contains(q.Claims, p.Name)
+		if isRestored {
 			noteLostData(content, run, p, progress)
 		}
 	}
@@ -49,7 +51,7 @@ func WithRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.
 	})
 }
 
-// noteLostData points out an earlier backup of a part, if that may be the one with the operator's data.
+// noteLostData points out an earlier backup of a part, if the operator's data may be only in that backup.
 func noteLostData(content *catalog.Catalog, run catalog.Run, p catalog.Part, progress claimdata.Progress) {
 	if content.IsEmpty(p.Snapshot) {
 		progress.Step(p.Name + ": it was empty at this backup; --at selects an earlier one")
@@ -70,7 +72,8 @@ func withState(ctx context.Context, client *restic.Client, run catalog.Run, dir 
 		return err
 	}
 	defer file.Close()
-	// It has the node's keys, so not even a killed command may leave it behind.
+	// The file is unlinked at once. It will contain the node's keys, so not even a killed command may leave it
+	// behind.
 	if err := os.Remove(file.Name()); err != nil {
 		return err
 	}
@@ -119,7 +122,9 @@ func (s *remoteSource) Volume(ctx context.Context, claim string) (claimdata.Stre
 	content, w := io.Pipe()
 	s.pipes = append(s.pipes, content)
 	s.dumps.Go(func() { w.CloseWithError(s.restic.Dump(ctx, part.Snapshot, part.path(), w)) })
-	return &imageStream{Reader: content, header: &tar.Header{Typeflag: tar.TypeReg, Name: claimdata.ImageName, Size: part.Volume.Usage.Space}}, nil
+
+	header := &tar.Header{Typeflag: tar.TypeReg, Name: claimdata.ImageName, Size: part.Volume.Usage.Space}
+	return &imageStream{Reader: content, header: header}, nil
 }
 
 // Finish has nothing to check, because restic authenticates all that it reads.
@@ -181,7 +186,7 @@ func (s *imageStream) Next() (*tar.Header, error) {
 	}
 }
 
-// noteOlderParts names the volumes that a run could not read, and has from an earlier one.
+// noteOlderParts names the volumes that a run could not read, and has carried over from an earlier run.
 func noteOlderParts(index Index, progress claimdata.Progress) {
 	for _, p := range index.Parts {
 		if p.Volume != nil && p.IsCarriedOver {
@@ -208,33 +213,40 @@ func (r *restoration) stageImages(ctx context.Context) (err error) {
 	return r.remote.restic.Dump(ctx, part.Snapshot, catalog.ImagesPath, file)
 }
 
-// restoreHostPaths fills the host directories of the backup that are missing or empty. The others may
-// belong to the host's system by now, so they are never replaced.
+// restoreHostPaths fills the host directories of the backup that are missing or empty. A directory with
+// files may belong to the host's system by now, so it is never replaced.
 func (r *restoration) restoreHostPaths(ctx context.Context, session *claimdata.Session, source claimdata.Source) error {
 	for _, p := range r.backup.Parts {
 		if r.remote == nil || !p.isHostPath() {
 			continue
 		}
-		target := claimdata.Target{Volume: p.Volume, Need: needOf(p.Volume)}
-		plan, err := session.Plan(ctx, []claimdata.Target{target}, claimdata.PlanOptions{Conflict: claimdata.Preserve, IgnoreOwnPods: true})
-		switch {
-		case err != nil:
-		case len(plan.Claims(claimdata.Leave)) > 0:
-			err = errors.New("it has files on this host")
-		case r.DryRun:
-			announce(r.Progress, plan, true)
-		default:
-			announce(r.Progress, plan, false)
-			err = plan.Apply(ctx, source)
-		}
+		err := r.restoreHostPath(ctx, session, source, p.Volume)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		if err != nil {
-			r.done.LeftHostPaths = append(r.done.LeftHostPaths, LeftHostPath{Path: p.Name, Snapshot: fmt.Sprintf("%.8s:%s", p.Snapshot, p.path()), Cause: err})
+			left := LeftHostPath{Path: p.Name, Snapshot: fmt.Sprintf("%.8s:%s", p.Snapshot, p.path()), Cause: err}
+			r.done.LeftHostPaths = append(r.done.LeftHostPaths, left)
 		}
 	}
 	return nil
+}
+
+func (r *restoration) restoreHostPath(ctx context.Context, session *claimdata.Session, source claimdata.Source, v *claimdata.Volume) error {
+	target := claimdata.Target{Volume: v, Need: needOf(v)}
+	plan, err := session.Plan(ctx, []claimdata.Target{target}, claimdata.PlanOptions{Conflict: claimdata.Preserve, IgnoreOwnPods: true})
+	if err != nil {
+		return err
+	}
+	if len(plan.Claims(claimdata.Leave)) > 0 {
+		return errors.New("it has files on this host")
+	}
+
+	announce(r.Progress, plan, r.DryRun)
+	if r.DryRun {
+		return nil
+	}
+	return plan.Apply(ctx, source)
 }
 
 // A LeftHostPath is a host directory that a restore has not filled.

@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// seal passes write a writer to w that encrypts, if the node encrypts its Secrets: the manifests and
-// keys in a backup are as sensitive as they are.
+// seal calls write with a writer that leads to w. That writer encrypts if the node encrypts its Secrets,
+// because the manifests and keys in a backup are as sensitive as the Secrets.
 func seal(in *instance.Instance, w io.Writer, write func(io.Writer) error) error {
 	sealed, err := sealedfile.NewWriter(w, in.Path("state"))
 	if err != nil {
@@ -24,9 +24,9 @@ func seal(in *instance.Instance, w io.Writer, write func(io.Writer) error) error
 	return sealed.Close()
 }
 
-// adoptKey decides between the key file that a scheduled backup carries and that of this host, which
-// wins if it has all keys of the backup. Otherwise the restored node gets a file with the keys of both,
-// because the host's other backups need its own.
+// adoptKey decides between the key file that a scheduled backup carries and the key file of this host. The
+// host's file is used if it has all keys of the backup. Otherwise the restored node gets a file with the
+// keys of both, because the host's other backups still need the host's keys.
 func (r *restoration) adoptKey() error {
 	staged := r.stage.Path(instance.KeyFile)
 	if !exists(staged) {
@@ -51,8 +51,8 @@ func (r *restoration) adoptKey() error {
 	return merged.SaveAs(staged)
 }
 
-// stageKey points the restored node at its key file, and leaves that in r.KeyFile. A copy gets a file
-// of its own, because it would otherwise rotate or prune the keys of its original.
+// stageKey points the restored node at its key file, and sets r.KeyFile to that file. A copy of a node
+// gets a file of its own, because it would otherwise rotate or prune the keys of its original.
 func (r *restoration) stageKey() error {
 	settings, _ := keyring.ReadSettings(r.stage.Path("state")) // the start reports damaged settings
 	if r.backup.key != "" {
@@ -61,7 +61,9 @@ func (r *restoration) stageKey() error {
 	if settings.KeyFile == "" {
 		return nil
 	}
-	if own := r.in.Path(instance.KeyFile); r.done.IsCopy && settings.KeyFile != own {
+
+	own := r.in.Path(instance.KeyFile)
+	if r.done.IsCopy && settings.KeyFile != own {
 		keys, err := os.ReadFile(settings.KeyFile)
 		if err != nil {
 			return fmt.Errorf("copy the key file: %w", err)

@@ -51,7 +51,8 @@ func List(ctx context.Context, source Source, dir string, visit func(File) error
 	found := false
 	err := source.scan(ctx, func(_ *reader, h *tar.Header) error {
 		name := cleanName(h.Name)
-		if dir != "" && name != dir && !strings.HasPrefix(name, dir+"/") {
+		isInDir := dir == "" || name == dir || strings.HasPrefix(name, dir+"/")
+		if !isInDir {
 			return nil
 		}
 		found = true
@@ -66,7 +67,8 @@ func List(ctx context.Context, source Source, dir string, visit func(File) error
 // ExtractFile writes the content of the regular file with that name in a backup to w. It then reads on,
 // because the checksum of a volume's files is at the end of the backup.
 func ExtractFile(ctx context.Context, source Source, name string, w io.Writer) error {
-	// The content of a hard link comes earlier, under its first name, so it takes a second reading.
+	// The content of a hard link comes earlier, under the file's first name. Following the link therefore
+	// needs a second reading, which only a file permits.
 	return extractFile(ctx, source, name, w, source.File != "")
 }
 

@@ -28,10 +28,11 @@ const checkPercent = 5
 func (u *upload) maintain(ctx context.Context) {
 	status := &u.done.Status
 	hasFailed := status.Check.Failure != offsite.Failure{}
-	isCheckDue := u.Check || status.Check.IsDue(offsite.Week, u.started) || (hasFailed && !u.Scheduled)
+	isManualRetry := hasFailed && !u.Scheduled
+	isCheckDue := u.Check || isManualRetry || status.Check.IsDue(offsite.Week, u.started)
 	if isCheckDue {
-		u.attempt(ctx, &status.Check, u.check, fmt.Sprintf(
-			`run "%s restic check --read-data", which names the repair; no backup expires until a check has passed`, u.in.Command()))
+		hint := fmt.Sprintf(`run "%s restic check --read-data", which names the repair; no backup expires until a check has passed`, u.in.Command())
+		u.attempt(ctx, &status.Check, u.check, hint)
 	}
 
 	if u.config.Backups.AppendOnly {
@@ -51,6 +52,7 @@ func (u *upload) attempt(ctx context.Context, task *offsite.Task, do func(contex
 	err := do(ctx)
 	switch {
 	case ctx.Err() != nil:
+		// An interrupted task remains due.
 	case errors.Is(err, restic.ErrLocked), errors.Is(err, restic.ErrUnreachable):
 		u.Progress.Step(fmt.Sprintf("Warning: postponed to the next backup: %v", err))
 	case err != nil:
@@ -73,17 +75,21 @@ func (u *upload) mayBeFallback(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	report, err := control.NewClient(u.in.ControlSocket()).Report(ctx)
+	if err != nil {
+		return true
+	}
 	isFallback := func(p health.Problem) bool { return p.Code == health.SettingsFallback }
-	return err != nil || slices.ContainsFunc(slices.Concat(report.Problems, report.Warnings, report.Silenced), isFallback)
+	return slices.ContainsFunc(slices.Concat(report.Problems, report.Warnings, report.Silenced), isFallback)
 }
 
 // check verifies the repository and a part of its data, and that the newest state can be restored.
 func (u *upload) check(ctx context.Context) (err error) {
 	u.Progress.Step(fmt.Sprintf("checking the repository, and reading %d%% of its data", checkPercent))
 	err = u.withLock(ctx, func() error { return u.restic.Check(ctx, checkPercent) })
-	isDamaged := err != nil && ctx.Err() == nil && !errors.Is(err, restic.ErrLocked) && !errors.Is(err, restic.ErrUnreachable)
+	isPostponed := ctx.Err() != nil || errors.Is(err, restic.ErrLocked) || errors.Is(err, restic.ErrUnreachable)
+	isDamaged := err != nil && !isPostponed
 	if isDamaged {
-		// The next run then reads all files, and stores again what a repair has dropped.
+		// Without its work directory the next run reads all files, and stores again what a repair has dropped.
 		return errors.Join(err, claimdata.CleanWorkDir(u.workDir, nil))
 	}
 	if err != nil {
@@ -91,7 +97,8 @@ func (u *upload) check(ctx context.Context) (err error) {
 	}
 
 	u.Progress.Step("restoring the node's state into a scratch directory")
-	if u.catalog, err = readCatalog(ctx, u.restic); err != nil {
+	u.catalog, err = readCatalog(ctx, u.restic)
+	if err != nil {
 		return err
 	}
 	runs := u.catalog.Runs(u.in.ID)
@@ -110,13 +117,14 @@ func (u *upload) check(ctx context.Context) (err error) {
 
 // restoreOnTrial unpacks a state into dir, builds its store, and removes dir.
 func restoreOnTrial(ctx context.Context, source Source, dir string) (err error) {
-	if err := filetree.Remove(dir); err != nil { // a run that was killed has left it
+	if err := filetree.Remove(dir); err != nil { // A run that was killed may have left the directory.
 		return err
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, filetree.Remove(dir)) }()
+
 	backup, err := source.open()
 	if err != nil {
 		return err
@@ -128,6 +136,7 @@ func restoreOnTrial(ctx context.Context, source Source, dir string) (err error) 
 	if err := backup.finish(); err != nil {
 		return err
 	}
+
 	store := filepath.Join(dir, backupStore)
 	if _, err := readStore(store); err != nil {
 		return err
@@ -139,7 +148,7 @@ func restoreOnTrial(ctx context.Context, source Source, dir string) (err error) 
 func (u *upload) retain(ctx context.Context, prune bool) (err error) {
 	var policy restic.Policy
 	policy.Last, policy.Hourly, policy.Daily, policy.Weekly, policy.Monthly = u.config.Backups.Retention.Counts()
-	// The states of an earlier store are left alone, because the present one may be its empty successor.
+	// The states of an earlier store are left alone, because the present store may be its empty successor.
 	states, err := u.restic.Expired(ctx, policy, "paths", catalog.StateTags(u.in.ID, string(u.state.index.StoreUID)))
 	if err != nil {
 		return err
@@ -148,12 +157,14 @@ func (u *upload) retain(ctx context.Context, prune bool) (err error) {
 	if err != nil {
 		return err
 	}
-	if u.catalog, err = readCatalog(ctx, u.restic); err != nil {
+	u.catalog, err = readCatalog(ctx, u.restic)
+	if err != nil {
 		return err
 	}
 
 	remove := u.catalog.Removable(u.in.ID, slices.Concat(states, data), policy.Last)
-	// The draft of a claim that has failed spares the next run its upload.
+	// The drafts are retained after a failure, because the draft of the claim that has failed spares the next
+	// run its upload.
 	hasFailures := slices.ContainsFunc(u.parts, func(p offsite.Part) bool { return p.Failure != offsite.Failure{} })
 	if !hasFailures || prune {
 		remove = append(remove, u.catalog.Drafts(u.in.ID)...)
@@ -164,6 +175,7 @@ func (u *upload) retain(ctx context.Context, prune bool) (err error) {
 			return err
 		}
 	}
+
 	if !prune {
 		return nil
 	}

@@ -80,11 +80,12 @@ func (r *restoration) staysValid(link string) bool {
 	return !isInside || exists(r.stage.Path(backupManifests, inside))
 }
 
-// leaveInPlace has Commit retain a path, relative to the root directory, instead of its staged version.
+// leaveInPlace makes Commit retain a path, relative to the root directory, instead of its staged version.
 func (s *Stage) leaveInPlace(name string) error {
 	for dir := filepath.Dir(name); dir != "."; dir = filepath.Dir(dir) {
 		if info, err := os.Lstat(s.Path(dir)); err == nil && !info.IsDir() {
-			return nil // the backup has a file where its directory is, so it is moved aside with that
+			// The backup has a file in place of this directory, so the path is moved aside with the directory.
+			return nil
 		}
 	}
 	s.retained = append(s.retained, name)

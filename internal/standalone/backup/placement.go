@@ -22,9 +22,9 @@ import (
 type Placement struct {
 	// File is the new backup; "" if it was written to a stream.
 	File string
-	// Former is the earlier file if that was retained, under its own name or another.
+	// Former is the earlier file, under its own name or a new name, if that file was retained.
 	Former string
-	// Why is the reason for retaining it. It completes "because".
+	// Why is the reason for retaining the earlier file. It is a clause that can follow the word "because".
 	Why string
 }
 
@@ -46,14 +46,14 @@ type successor struct {
 type verdict int
 
 const (
-	// replace means that the earlier one has nothing whose only copy it could be.
+	// replace means that the earlier backup cannot have the only copy of anything.
 	replace verdict = iota
-	// renameFormer means that the new backup is all that it can be, but the earlier one may have the
-	// last copy of some data. The earlier one gets a name with its date, so this happens only once.
+	// renameFormer means that the new backup is as complete as it can be, but the earlier backup may have the
+	// last copy of some data. The earlier backup gets a name with its date, so this happens only once.
 	renameFormer
-	// writeBeside means that the new backup lacks data which the earlier one has, or that a restore needs
-	// the earlier one. The new one gets a name with its date,
-	// so that the name which a restore will use stays with the better backup.
+	// writeBeside means that the new backup lacks data which the earlier backup has, or that a restore needs
+	// the earlier backup. The new backup gets a name with its date, so that the name which a restore will use
+	// stays with the better backup.
 	writeBeside
 )
 
@@ -63,33 +63,18 @@ func compare(former Index, next successor) (_ verdict, why string) {
 		return writeBeside, `a restore has not finished, and may need it (see "holdfast status")`
 	}
 	otherStore := former.StoreUID != "" && former.StoreUID != next.StoreUID
-	// A claim that is absent from a restored store may just be newer than that store.
-	wasRestored := former.StoreRestored != next.StoreRestored
+
 	var lacking, superseded []string
 	for _, old := range former.Volumes {
-		now := next.volume(old.Claim)
-		switch {
-		case now != nil && !hasSameData(old, now):
-			superseded = append(superseded, old.Claim)
-		case now != nil && hasNewMount(former, next.Index, old.Claim):
-			superseded = append(superseded, old.Claim)
-		case now != nil:
-		case !next.withVolumes, otherStore:
+		switch compareClaim(former, next, old, otherStore) {
+		case writeBeside:
 			lacking = append(lacking, old.Claim)
-		case next.objects.Claim(old.Claim) == nil && wasRestored:
+		case renameFormer:
 			superseded = append(superseded, old.Claim)
-		case next.objects.Claim(old.Claim) == nil:
-			if !next.wasGivenUp(old) {
-				superseded = append(superseded, old.Claim)
-			}
-		case next.claims.Has(old.Claim):
-			lacking = append(lacking, old.Claim)
-		case slices.Contains(next.unreadable, old.Claim):
-			superseded = append(superseded, old.Claim)
-		case !slices.Contains(next.claims.Except, old.Claim): // --claim has left it out without naming it
-			superseded = append(superseded, old.Claim)
+		case replace:
 		}
 	}
+
 	switch {
 	case len(lacking) > 0:
 		return writeBeside, "it has data of these claims, and the new backup has none: " + strings.Join(lacking, ", ")
@@ -102,6 +87,44 @@ func compare(former Index, next successor) (_ verdict, why string) {
 	}
 }
 
+// compareClaim returns the verdict for one volume of the former backup. otherStore indicates that the two
+// backups are of different stores.
+func compareClaim(former Index, next successor, old *claimdata.Volume, otherStore bool) verdict {
+	if now := next.volume(old.Claim); now != nil {
+		if !hasSameData(old, now) || hasNewMount(former, next.Index, old.Claim) {
+			return renameFormer
+		}
+		return replace
+	}
+
+	// The new backup lacks the claim. The verdict depends on the reason.
+	if !next.withVolumes || otherStore {
+		return writeBeside
+	}
+
+	if next.objects.Claim(old.Claim) == nil {
+		// A claim that is absent from a restored store was not deleted: it may just be newer than that store.
+		wasRestored := former.StoreRestored != next.StoreRestored
+		if wasRestored || !next.wasGivenUp(old) {
+			return renameFormer
+		}
+		return replace
+	}
+
+	if next.claims.Has(old.Claim) {
+		return writeBeside // The claim was selected, and could not be read.
+	}
+
+	// The claim was not selected. Its earlier copy may be dropped only if the operator has excluded the claim
+	// by name, which --claim does not do, and the claim's data is still there.
+	isExcludedByName := slices.Contains(next.claims.Except, old.Claim)
+	isUnreadable := slices.Contains(next.unreadable, old.Claim)
+	if isExcludedByName && !isUnreadable {
+		return replace
+	}
+	return renameFormer
+}
+
 // wasGivenUp reports whether the deletion of a claim shows that the operator no longer wants its data.
 // Deleting the claim is also the remedy for a lost or damaged volume, before its restore.
 func (s successor) wasGivenUp(old *claimdata.Volume) bool {
@@ -109,8 +132,9 @@ func (s successor) wasGivenUp(old *claimdata.Volume) bool {
 	return wasEmpty || s.hasIntactCopy(old)
 }
 
-// hasSameData reports whether a volume continues an earlier one of its claim. It does not if the claim
-// or its directory was created again or all of its data is gone, and it may not if it is on another disk.
+// hasSameData reports whether a volume continues an earlier volume of its claim. It does not if the claim
+// or its directory was created again, or if all of its data is gone. A volume on another disk is assumed
+// not to.
 func hasSameData(old, now *claimdata.Volume) bool {
 	if uid := claimUID(old); uid != "" && uid != claimUID(now) {
 		return false
@@ -121,7 +145,7 @@ func hasSameData(old, now *claimdata.Volume) bool {
 	}
 	wasEmptied := old.Bytes > 0 && now.Bytes == 0
 	hasLeftItsDisk := old.Filesystem != "" && old.Filesystem != now.Filesystem
-	// An application fills a new directory at once, so its size does not show that the old one is lost.
+	// An application fills a new directory at once, so its size does not show that the old directory is lost.
 	hasNewDirectory := !old.Created.Equal(now.Created)
 	return !wasEmptied && !hasLeftItsDisk && !hasNewDirectory
 }
@@ -141,19 +165,22 @@ func claimUID(v *claimdata.Volume) types.UID {
 	return v.ClaimUID
 }
 
-// place gives the complete temporary file of a new backup its name, which is path unless the file of
-// that name is the better backup. keyFile decrypts that file.
+// place gives the complete temporary file of a new backup its name. That name is path, unless the existing
+// file at path is the better backup. keyFile decrypts the existing file.
 func place(temp *tempFile, path string, next successor, keyFile string) (Placement, error) {
 	p := Placement{File: path}
 	v := replace
 	created := time.Time{}
 	former, err := ReadIndex(Source{File: path, KeyFile: keyFile})
+	isAbsent := errors.Is(err, fs.ErrNotExist) && !exists(path)
 	switch {
 	case err == nil:
 		v, p.Why = compare(former, next)
 		created = former.Created
-	case errors.Is(err, fs.ErrNotExist) && !exists(path), errors.Is(err, ErrDamaged):
-	default: // such as a file that is encrypted with another key
+	case isAbsent, errors.Is(err, ErrDamaged):
+	// There is no backup to lose.
+	default:
+		// The file may be a valid backup, such as one that is encrypted with another key.
 		v = renameFormer
 		p.Why = fmt.Sprintf("it cannot be read: %v", err)
 		if info, err := os.Stat(path); err == nil {
@@ -196,17 +223,19 @@ func splitExtension(name string) (stem, extension string) {
 func datedName(path string, t time.Time) string {
 	dir, base := filepath.Split(path)
 	stem, extension := splitExtension(base)
-	for ; ; t = t.Add(time.Second) {
-		if name := dir + stem + "-" + t.UTC().Format(TimeLayout) + extension; !exists(name) {
+	for {
+		name := dir + stem + "-" + t.UTC().Format(TimeLayout) + extension
+		if !exists(name) {
 			return name
 		}
+		t = t.Add(time.Second)
 	}
 }
 
 // datedPattern matches the stem of a backup that has a time in its name.
 var datedPattern = regexp.MustCompile(`-\d{8}T\d{6}Z$`)
 
-// backupsBeside returns the path of a backup, and those of the temporary files and other backups that
+// backupsBeside returns the path of a backup, and the paths of the temporary files and other backups that
 // Holdfast has named in its directory.
 func backupsBeside(path string) []string {
 	path = instance.RealPath(path)
@@ -219,8 +248,10 @@ func backupsBeside(path string) []string {
 	for _, e := range entries {
 		stem, _ := splitExtension(e.Name())
 		undated := datedPattern.ReplaceAllString(stem, "")
-		isDated := undated != stem && (undated == ownStem || strings.HasPrefix(stem, "holdfast-"))
-		if e.Type().IsRegular() && (isDated || strings.HasPrefix(e.Name(), tempPrefix)) {
+		hasOwnName := undated == ownStem || strings.HasPrefix(stem, "holdfast-")
+		isDatedBackup := undated != stem && hasOwnName
+		isTemporary := strings.HasPrefix(e.Name(), tempPrefix)
+		if e.Type().IsRegular() && (isDatedBackup || isTemporary) {
 			paths = append(paths, filepath.Join(dir, e.Name()))
 		}
 	}

@@ -41,7 +41,7 @@ func (s Source) name() string {
 	return cmp.Or(s.File, "standard input")
 }
 
-// files returns the backup's file, and the others of its kind beside it.
+// files returns the backup's file, and the other backups beside it.
 func (s Source) files() []string {
 	if s.remote != nil && s.remote.settings.Dir() != "" {
 		return []string{s.remote.settings.Dir()}
@@ -89,6 +89,7 @@ func (s Source) open() (*reader, error) {
 		r.opened = file
 		input = file
 	}
+
 	r.again = restOf(input)
 	if err := r.begin(input); err != nil {
 		r.close()
@@ -202,10 +203,12 @@ const zstdMagic = "\x28\xb5\x2f\xfd"
 
 func decompress(file io.Reader) (io.ReadCloser, error) {
 	buffered := bufio.NewReaderSize(file, streamBuffer)
-	if start, _ := buffered.Peek(len(indexName)); string(start) == indexName { // the state in a repository
+
+	// The state in a repository is not compressed, so it begins with the name of its index.
+	if start, _ := buffered.Peek(len(indexName)); string(start) == indexName {
 		return io.NopCloser(buffered), nil
 	}
-	if start, _ := buffered.Peek(len(zstdMagic)); string(start) != zstdMagic { // gzip reports a read error
+	if start, _ := buffered.Peek(len(zstdMagic)); string(start) != zstdMagic { // If Peek has failed, gzip reports the error.
 		return gzip.NewReader(buffered)
 	}
 	// The limit admits what the zstd command writes, in case the backup was compressed again.
@@ -256,7 +259,12 @@ func (r *reader) readIndex() error {
 		return fmt.Errorf("%w: its index has an empty volume", ErrDamaged)
 	}
 	for _, p := range r.Parts {
-		if v := p.Volume; v != nil && (v.Claim != p.Name || (v.Top == nil && v.Kind != claimdata.Block)) {
+		v := p.Volume
+		if v == nil {
+			continue
+		}
+		lacksTop := v.Top == nil && v.Kind != claimdata.Block
+		if v.Claim != p.Name || lacksTop {
 			return fmt.Errorf("%w: its index has an incomplete description of %s", ErrDamaged, p.Name)
 		}
 	}
@@ -294,7 +302,7 @@ func (r *reader) extractFile(root *os.Root, e Entry) error {
 	if err == nil {
 		err = f.Chmod(e.Mode.Perm())
 	}
-	return errors.Join(err, f.Close()) // the commit of the stage syncs it
+	return errors.Join(err, f.Close()) // The commit of the stage syncs the file.
 }
 
 // skipFiles verifies the indexed files without unpacking them.
@@ -342,7 +350,7 @@ func (r *reader) finish() error {
 	return nil
 }
 
-// A damageReader marks read errors as ErrDamaged, which tells them from the write errors of a copy.
+// A damageReader marks read errors as ErrDamaged, which distinguishes them from the write errors of a copy.
 type damageReader struct{ r io.Reader }
 
 func (d damageReader) Read(p []byte) (int, error) {

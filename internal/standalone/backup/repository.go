@@ -104,7 +104,8 @@ var (
 	errOwnDisk        = errors.New("the repository would be on the node's own disk, where the node does not create one by itself")
 )
 
-// openRepository lists the repository, which it creates only if the node has never seen one at its address.
+// openRepository lists the repository. It creates the repository only if the node has never found a
+// repository at that address.
 func (u *upload) openRepository(ctx context.Context) (err error) {
 	settings := u.config.Backups
 	address := settings.Repository
@@ -115,6 +116,7 @@ func (u *upload) openRepository(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	u.Progress.Step("opening the repository " + settings.Repository)
 	u.catalog, err = readCatalog(ctx, u.restic)
 	if errors.Is(err, restic.ErrNoRepository) {
@@ -127,7 +129,8 @@ func (u *upload) openRepository(ctx context.Context) (err error) {
 		return err
 	}
 	if dir := settings.Dir(); dir != "" {
-		// This records its disk, so that nothing else is written below the mount point while that is absent.
+		// The check records the repository's disk, so that nothing is written below the mount point while the disk
+		// is absent.
 		if err := u.gate.CheckDestination(dir); err != nil {
 			return err
 		}
@@ -147,7 +150,8 @@ func (u *upload) createRepository(ctx context.Context) error {
 		if _, err := os.Stat(dir); err == nil {
 			parent = dir
 		}
-		// An empty mount point looks like any other directory, so only the operator can tell.
+		// An empty mount point looks like any other directory, so only the operator knows whether a disk is
+		// missing.
 		isOwnDisk := isSameFilesystem(parent, u.in.Root) || isSameFilesystem(parent, "/")
 		if isOwnDisk && u.Scheduled {
 			return errOwnDisk
@@ -162,10 +166,17 @@ func (u *upload) createRepository(ctx context.Context) error {
 
 func isSameFilesystem(a, b string) bool {
 	var first, second unix.Stat_t
-	return unix.Stat(a, &first) == nil && unix.Stat(b, &second) == nil && first.Dev == second.Dev
+	if err := unix.Stat(a, &first); err != nil {
+		return false
+	}
+	if err := unix.Stat(b, &second); err != nil {
+		return false
+	}
+	return first.Dev == second.Dev
 }
 
-// withLock runs a command that locks the repository, and again after removing stale locks.
+// withLock runs a command that locks the repository. If the repository is locked already, it removes the
+// stale locks and runs the command once more.
 func (u *upload) withLock(ctx context.Context, command func() error) error {
 	if err := command(); !errors.Is(err, restic.ErrLocked) {
 		return err
@@ -187,8 +198,8 @@ func (u *upload) backup(ctx context.Context, b restic.Backup) (snapshot string, 
 	return stored.Snapshot, err
 }
 
-// discard removes a snapshot that is no backup, so that it is not restic's "latest". No run names it, so
-// a restore ignores it even if that fails.
+// discard removes an incomplete snapshot, so that restic does not offer it as "latest". No run names the
+// snapshot, so a restore ignores it even if the removal fails.
 func (u *upload) discard(ctx context.Context, snapshot string) {
 	if err := u.withLock(ctx, func() error { return u.restic.Forget(ctx, []string{snapshot}) }); err != nil {
 		u.Progress.Step(fmt.Sprintf("Warning: the incomplete snapshot %.8s cannot be removed: %v", snapshot, err))

@@ -16,7 +16,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/hold"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/freeze"
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/storefile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -47,11 +47,11 @@ type Restored struct {
 	Aside  string // where the replaced files were moved; "" if there were none
 	Start  Start
 
-	// Kept are the claims that retain the data that they have on this host.
-	Kept []string
+	// Retained are the claims that retain the data that they have on this host.
+	Retained []string
 	// Deferred are the claims on disks, which only RestoreClaims can restore.
 	Deferred []string
-	// Inherited are the pools that the node has taken over from the one that it replaces.
+	// Inherited are the pools that the node has taken over from the node that it replaces.
 	Inherited []string
 	// LeftHostPaths are the host directories in the backup that were not restored.
 	LeftHostPaths []LeftHostPath
@@ -72,6 +72,7 @@ func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
 		return done, err
 	}
 	defer func() { err = errors.Join(err, release()) }()
+
 	stage, err := NewStage(root)
 	if err != nil {
 		return done, err
@@ -100,7 +101,9 @@ func (r RestoreConfig) dryRun(ctx context.Context) (Restored, error) {
 		return Restored{}, err
 	}
 	job := &restoration{RestoreConfig: r, stage: stage}
-	if _, job.running = (&instance.Instance{Root: root}).Running(); job.running {
+	present := &instance.Instance{Root: root}
+	_, job.running = present.Running()
+	if job.running {
 		r.Progress.Step(`The node is running: a restore needs "holdfast down" first.`)
 	}
 	err = job.run(ctx)
@@ -121,11 +124,15 @@ type restoration struct {
 
 func (r *restoration) run(ctx context.Context) (err error) {
 	r.done.Root = r.stage.root
-	if r.KeyFile, err = filepath.Abs(cmp.Or(r.KeyFile, KeyFileOf(r.stage.root))); err != nil {
+	keyFile := cmp.Or(r.KeyFile, KeyFileOf(r.stage.root))
+	r.KeyFile, err = filepath.Abs(keyFile)
+	if err != nil {
 		return err
 	}
+
 	r.Progress.Step("reading " + r.name())
-	if r.backup, err = r.open(); err != nil {
+	r.backup, err = r.open()
+	if err != nil {
 		return err
 	}
 	defer r.backup.close()
@@ -141,9 +148,10 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	present := r.presentObjects()
 	gate := r.config.Gate(r.in).Succeeding(r.backup.ID, restored)
 	r.done.Inherited = gate.Inherited()
+
 	cfg := claimdata.SessionConfig{Progress: r.Progress, Backups: r.files()}
 	if r.running {
-		cfg.Agent = hold.Client{Instance: r.in}
+		cfg.Agent = freeze.Client{Instance: r.in}
 	}
 	session := gate.Open(cfg)
 	defer func() { err = errors.Join(err, session.Close()) }()
@@ -156,6 +164,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	announce(r.Progress, plan, r.DryRun)
 	source := r.data(r.backup, r.Progress)
 	defer source.Close()
+
 	if r.DryRun || plan.Early {
 		if err := source.Verify(ctx, filledClaims(plan)); err != nil {
 			return err
@@ -172,10 +181,12 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	}
 
 	r.Progress.Step("building the store")
-	err = r.buildStore(ctx, func(pv *corev1.PersistentVolume) bool { return gate.UpdateRestored(pv, r.backup.ID, present) })
-	if err != nil {
+	update := func(pv *corev1.PersistentVolume) bool { return gate.UpdateRestored(pv, r.backup.ID, present) }
+	if err := r.buildStore(ctx, update); err != nil {
 		return err
 	}
+
+	// Nothing outside the stage has been changed so far. The steps below replace data.
 	if err := applyVolumes(ctx, r.stage.root, plan, source); err != nil {
 		return err
 	}
@@ -191,7 +202,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	return gate.AddMounts(r.mountsOfUnrestored(plan))
 }
 
-// stageFiles assembles the restored state in the stage, but for the store.
+// stageFiles assembles the restored state in the stage, except for the store.
 func (r *restoration) stageFiles() (err error) {
 	index := r.backup.Index
 	r.done.Index = index
@@ -199,14 +210,17 @@ func (r *restoration) stageFiles() (err error) {
 		return fmt.Errorf("%w: format %d, this binary reads up to %d: restore it with that version, %s",
 			etcdstore.ErrNewerFormat, index.StoreFormat, etcdstore.Format, index.Holdfast)
 	}
+
 	if err := r.backup.extractFiles(r.stage.Path()); err != nil {
 		return err
 	}
-	if r.done.ID, err = chooseIdentity(r.stage, r.NewIdentity); err != nil {
+	r.done.ID, err = chooseIdentity(r.stage, r.NewIdentity)
+	if err != nil {
 		return err
 	}
 	r.in = &instance.Instance{Root: r.stage.root, ID: r.done.ID}
-	if r.done.IsCopy, err = hasOriginal(index, r.done.ID, r.stage.root); err != nil {
+	r.done.IsCopy, err = hasOriginal(index, r.done.ID, r.stage.root)
+	if err != nil {
 		return err
 	}
 
@@ -220,6 +234,7 @@ func (r *restoration) stageFiles() (err error) {
 			return err
 		}
 	}
+
 	if err := r.adoptKey(); err != nil {
 		return err
 	}
@@ -252,26 +267,29 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 	claims := Selection{Except: r.Exclude}
 	options := claimdata.PlanOptions{Conflict: r.Conflict, IgnoreOwnPods: true}
 
-	// Verifying takes long, so most reasons to refuse are found first. It then yields the exact sizes.
+	// The verification takes long, so a first plan finds most reasons for a rejection before it. The second
+	// plan has the exact sizes, which the verification has measured.
 	plan, err := planVolumes(ctx, session, r.backup, claims, options)
 	if err != nil {
 		return nil, err
 	}
-	if plan.TouchesVolumes() && r.in.ID != "" && !r.running {
-		if err := hold.CheckNoPods(ctx, r.in); err != nil {
+	mayHavePodsWithoutAgent := r.in.ID != "" && !r.running
+	if plan.TouchesVolumes() && mayHavePodsWithoutAgent {
+		if err := freeze.CheckNoPods(ctx, r.in); err != nil {
 			return nil, err
 		}
 	}
 	if err := r.backup.verifyAhead(ctx, r.Progress); err != nil {
 		return nil, err
 	}
-	if plan, err = planVolumes(ctx, session, r.backup, claims, options); err != nil {
+	plan, err = planVolumes(ctx, session, r.backup, claims, options)
+	if err != nil {
 		return nil, err
 	}
 	if plan.Early && !r.backup.verified {
 		return nil, errMustVerify
 	}
-	r.done.Kept = plan.Claims(claimdata.Leave)
+	r.done.Retained = plan.Claims(claimdata.Leave)
 	r.done.Deferred = plan.Claims(claimdata.Defer)
 	return plan, nil
 }
@@ -280,7 +298,8 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 func (r *restoration) mountsOfUnrestored(plan *claimdata.Plan) []claimdata.Mount {
 	return slices.DeleteFunc(slices.Clone(r.backup.Mounts), func(m claimdata.Mount) bool {
 		isHostPath := r.remote != nil && r.backup.part(m.Path) != nil
-		return isHostPath || slices.ContainsFunc(plan.Changes, func(c *claimdata.Change) bool { return c.Volume.Path == m.Path })
+		isPlanned := slices.ContainsFunc(plan.Changes, func(c *claimdata.Change) bool { return c.Volume.Path == m.Path })
+		return isHostPath || isPlanned
 	})
 }
 
@@ -314,13 +333,16 @@ func EmptyStore(in *instance.Instance) (aside string, err error) {
 // lockRoot creates the root directory if needed, locks it, and completes any committed restore that
 // was interrupted.
 func lockRoot(root string) (abs string, release func() error, err error) {
-	if abs, err = filepath.Abs(root); err != nil {
+	abs, err = filepath.Abs(root)
+	if err != nil {
 		return "", nil, fmt.Errorf("root directory: %w", err)
 	}
 	if err := os.MkdirAll(abs, 0o755); err != nil {
 		return "", nil, fmt.Errorf("create the root directory: %w", err)
 	}
-	release, err = (&instance.Instance{Root: abs}).Lock()
+
+	in := &instance.Instance{Root: abs}
+	release, err = in.Lock()
 	if errors.Is(err, instance.ErrRunning) {
 		err = fmt.Errorf("%w: stop it first, with \"holdfast down\"", err)
 	}
@@ -333,8 +355,9 @@ func lockRoot(root string) (abs string, release func() error, err error) {
 	return abs, release, nil
 }
 
-// chooseIdentity decides the node's identity, and removes the backup's from the stage if it is not
-// used. An existing identity wins, because that node's bridge and containers are named after it.
+// chooseIdentity decides the node's identity, and removes the backup's identity from the stage if it is
+// not used. An existing identity wins, because the bridge and the containers of the existing node are
+// named after it.
 func chooseIdentity(stage *Stage, newIdentity bool) (id string, err error) {
 	saved, err := instance.Open(stage.Path())
 	if err != nil {
@@ -349,6 +372,7 @@ func chooseIdentity(stage *Stage, newIdentity bool) (id string, err error) {
 	case newIdentity:
 		return "", os.Remove(stage.Path(backupInstance))
 	}
+
 	others, err := instance.DefaultRegistry.Others(stage.root)
 	if err != nil {
 		return "", err

@@ -49,7 +49,8 @@ func announce(progress claimdata.Progress, plan *claimdata.Plan, dryRun bool) {
 		claimdata.Defer:   "it is a disk, and would be restored later, with --claim",
 	}
 	for _, c := range plan.Changes {
-		if action := actions[c.Action]; dryRun && action != "" {
+		action := actions[c.Action]
+		if dryRun && action != "" {
 			progress.Step(c.Volume.Claim + ": " + action)
 		}
 		for _, note := range c.Notes {
@@ -61,7 +62,8 @@ func announce(progress claimdata.Progress, plan *claimdata.Plan, dryRun bool) {
 // A dataSource has the data of the volumes of a backup.
 type dataSource interface {
 	claimdata.Source
-	// Verify reads the data of claims ahead, unless it is in the archive, whose reader does that.
+	// Verify reads the data of claims ahead of its use. It does nothing for data in the archive, which the
+	// archive's reader verifies.
 	Verify(ctx context.Context, claims []string) error
 	Close()
 }
@@ -109,10 +111,10 @@ func (s *volumeSource) Finish(ctx context.Context) error {
 	return s.backup.finish()
 }
 
-// Verify leaves it to verifyAhead and Finish.
+// Verify does nothing, because verifyAhead and Finish check the archive.
 func (*volumeSource) Verify(context.Context, []string) error { return nil }
 
-// Close leaves it to the reader.
+// Close does nothing, because the reader owns the archive.
 func (*volumeSource) Close() {}
 
 func (s *volumeSource) skip(ctx context.Context) error {

@@ -31,8 +31,9 @@ type Start struct {
 	KeyChange KeyChange
 }
 
-// A KeyChange is an edit of security.encryptionKeyFile in the operator's configuration file, which
-// a restore does not write and which overrides the key file that the restore was given.
+// A KeyChange is an edit of security.encryptionKeyFile that the operator must make. A restore does not
+// write the operator's configuration file, and that file overrides the key file that the restore was
+// given.
 type KeyChange struct {
 	Config   string // "" if the file is unknown
 	From, To string
@@ -45,20 +46,23 @@ func keyChange(cfg nodeconfig.Config, keyFile string) KeyChange {
 		return KeyChange{}
 	}
 	for _, flag := range cfg.Invocation.Flags {
-		if file, ok := strings.CutPrefix(flag, "--config="); ok && file != "" {
-			if change.Config = file; !filepath.IsAbs(file) {
-				change.Config = filepath.Join(cfg.Invocation.Dir, file)
-			}
+		file, ok := strings.CutPrefix(flag, "--config=")
+		if !ok || file == "" {
+			continue
 		}
+		if !filepath.IsAbs(file) {
+			file = filepath.Join(cfg.Invocation.Dir, file)
+		}
+		change.Config = file
 	}
 	return change
 }
 
 // stageSettings decides the settings of the restored node, and saves them in the stage.
 //
-// A node that is restored from its own backup retains its current settings, which are newer and name
-// files of this host. Any other gets the backup's as a configuration file, because the original file
-// and flags may not exist here, and reads the default manifest directory.
+// A node that is restored from its own backup retains its current settings, which are newer and name files
+// of this host. Any other node gets the backup's settings as a configuration file, because the original
+// file and flags may not exist here. Such a node reads the default manifest directory.
 func (r *restoration) stageSettings() error {
 	staged := &instance.Instance{Root: r.stage.Path()}
 	current, _ := nodeconfig.LoadSaved(r.in) // damaged settings are replaced like missing ones
@@ -89,7 +93,7 @@ func (r *restoration) retainSettings(staged *instance.Instance, current nodeconf
 	return r.stage.retain(restoredConfig)
 }
 
-// adoptSettings changes the settings of the backup for the root directory that they go to.
+// adoptSettings adapts the settings of the backup to the root directory into which they are restored.
 func (r *restoration) adoptSettings(staged *instance.Instance) error {
 	root := r.in.Root
 	cfg, err := nodeconfig.LoadSaved(staged)
@@ -97,10 +101,11 @@ func (r *restoration) adoptSettings(staged *instance.Instance) error {
 		r.config = nodeconfig.Config{RootDir: root}
 		return err
 	}
+
 	switch {
 	case r.done.IsCopy:
 		cfg = separate(cfg, r.in)
-	case len(r.backup.Volumes) > 0: // otherwise the data is wherever it was
+	case len(r.backup.Volumes) > 0: // Without volumes in the backup, the data stays where it was.
 		rebasePools(cfg, cfg.RootDir, root)
 	}
 	cfg.Snapshots.Dir = rebase(cfg.Snapshots.Dir, cfg.RootDir, root)
@@ -111,6 +116,7 @@ func (r *restoration) adoptSettings(staged *instance.Instance) error {
 	if r.remote != nil && cfg.Backups.IsSet() {
 		cfg.Backups = withCredentialsOf(r.remote.settings, cfg.Backups)
 	}
+
 	cfg.RootDir = root
 	cfg.ManifestDir = r.in.ManifestDir()
 	start := &r.done.Start
@@ -124,19 +130,20 @@ func (r *restoration) adoptSettings(staged *instance.Instance) error {
 	return writeConfigFile(staged.Path(restoredConfig), cfg)
 }
 
-// withCredentialsOf returns the restored settings of backups. In place of a file that this host lacks,
-// they name the one that the restore was given, so that the backups go on.
+// withCredentialsOf returns the restored settings of scheduled backups. Where they name a file that this
+// host lacks, it substitutes the file that the restore was given, so that the backups continue.
 func withCredentialsOf(given, restored nodeconfig.Backups) nodeconfig.Backups {
 	if !exists(restored.PasswordFile) {
 		restored.PasswordFile = given.PasswordFile
 	}
-	if restored.EnvironmentFile != "" && given.EnvironmentFile != "" && !exists(restored.EnvironmentFile) {
+	lacksEnvironment := restored.EnvironmentFile != "" && !exists(restored.EnvironmentFile)
+	if lacksEnvironment && given.EnvironmentFile != "" {
 		restored.EnvironmentFile = given.EnvironmentFile
 	}
 	return restored
 }
 
-// hasOriginal reports whether the restored node is a copy of one that may run on this host.
+// hasOriginal reports whether the restored node is a copy of a node that may run on this host.
 func hasOriginal(index Index, id, root string) (bool, error) {
 	if id == "" {
 		return true, nil
@@ -159,7 +166,7 @@ func separate(cfg nodeconfig.Config, in *instance.Instance) nodeconfig.Config {
 	cfg.StandardPaths = new(false)
 	cfg.Snapshots.Dir = ""
 	cfg.Backups = nodeconfig.Backups{WarnIfNone: new(false)}
-	cfg.Notifications = cfg.Notifications.WithoutHeartbeat() // it would hide the failure of the original
+	cfg.Notifications = cfg.Notifications.WithoutHeartbeat() // The copy's heartbeat would hide a failure of the original.
 	cfg.Security.Audit.Path = ""
 	cfg.Disks = cfg.Disks.Confined(in.VolumesDir())
 	return cfg

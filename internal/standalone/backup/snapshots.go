@@ -39,8 +39,8 @@ func SnapshotDir(in *instance.Instance) string {
 	return last.Snapshots.Path(in)
 }
 
-// Snapshots reads and verifies the snapshots in the node's snapshot directory. The node's own come
-// first, from the newest to the oldest; those of other and earlier nodes follow.
+// Snapshots reads and verifies the snapshots in the node's snapshot directory. The node's own snapshots
+// come first, from the newest to the oldest. The snapshots of other and earlier nodes follow.
 func Snapshots(in *instance.Instance) ([]Snapshot, error) {
 	return listSnapshots(in, SnapshotDir(in))
 }
@@ -53,17 +53,21 @@ func listSnapshots(in *instance.Instance, dir string) ([]Snapshot, error) {
 	var own, others []Snapshot
 	keyFile := KeyFileOf(in.Root)
 	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), snapshotPrefix) || !strings.HasSuffix(e.Name(), snapshotSuffix) || !e.Type().IsRegular() {
+		hasSnapshotName := strings.HasPrefix(e.Name(), snapshotPrefix) && strings.HasSuffix(e.Name(), snapshotSuffix)
+		if !hasSnapshotName || !e.Type().IsRegular() {
 			continue
 		}
-		switch s := readSnapshot(Source{File: filepath.Join(dir, e.Name()), KeyFile: keyFile}); {
-		case s.Size == 0 && errors.Is(s.Err, fs.ErrNotExist): // it has just expired
+		s := readSnapshot(Source{File: filepath.Join(dir, e.Name()), KeyFile: keyFile})
+		switch {
+		case s.Size == 0 && errors.Is(s.Err, fs.ErrNotExist):
+			// The agent has removed the snapshot since the directory was read.
 		case s.ID == in.ID:
 			own = append(own, s)
 		default:
 			others = append(others, s)
 		}
 	}
+
 	slices.SortFunc(own, func(a, b Snapshot) int {
 		return cmp.Or(cmp.Compare(b.Sequence, a.Sequence), b.Created.Compare(a.Created))
 	})
@@ -84,7 +88,8 @@ func readSnapshot(source Source) Snapshot {
 	defer r.close()
 	s.Index = r.Index
 	s.Key = r.key
-	if s.Err = r.skipFiles(); s.Err == nil {
+	s.Err = r.skipFiles()
+	if s.Err == nil {
 		s.Err = r.finish()
 	}
 	return s
@@ -130,8 +135,8 @@ func RestoreCommand(in *instance.Instance, file string) string {
 	return "holdfast restore --root-dir " + shellword.Quote(in.Root) + " " + shellword.Quote(file)
 }
 
-// expired returns the snapshots of the node id that at least retain newer ones supersede. sorted is
-// in the order of Snapshots.
+// expired returns the snapshots of the node id that may be removed: each is superseded by at least retain
+// newer snapshots. sorted is in the order of Snapshots.
 func expired(sorted []Snapshot, id string, retain int) []Snapshot {
 	var out []Snapshot
 	for i, s := range sorted {
@@ -148,8 +153,10 @@ func expired(sorted []Snapshot, id string, retain int) []Snapshot {
 	return out
 }
 
-// supersedes reports whether s can take the place of an older snapshot. That of a store which was
-// replaced by an empty one, or has lost more than half of its objects, cannot.
+// supersedes reports whether s can take the place of an older snapshot. It cannot if it is damaged, if the
+// store was replaced by an empty store in between, or if the store has lost more than half of its objects.
 func (s Snapshot) supersedes(older Snapshot) bool {
-	return s.Err == nil && s.ID == older.ID && s.StoreUID == older.StoreUID && 2*s.Objects >= older.Objects
+	isSameStore := s.ID == older.ID && s.StoreUID == older.StoreUID
+	hasMostObjects := 2*s.Objects >= older.Objects
+	return s.Err == nil && isSameStore && hasMostObjects
 }

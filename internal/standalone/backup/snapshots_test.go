@@ -185,7 +185,8 @@ func TestAbandonedTempFiles(t *testing.T) {
 	must(t, err)
 	defer slow.Close()
 	yesterday := time.Now().Add(-24 * time.Hour)
-	must(t, errors.Join(os.Chtimes(killed.Name(), yesterday, yesterday), os.Chtimes(slow.Name(), yesterday, yesterday)))
+	must(t, os.Chtimes(killed.Name(), yesterday, yesterday))
+	must(t, os.Chtimes(slow.Name(), yesterday, yesterday))
 	tooLarge, err := newTempFile(dir, reserve{node: 1 << 62})
 	must(t, err)
 	if _, err := io.WriteString(tooLarge.writer(), "x"); err == nil || !strings.Contains(err.Error(), "no space left") {

@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// startDelay keeps snapshots out of the boot, and of nodes that live for minutes.
+	// startDelay is the time before the first snapshot. It spares the boot, and nodes that live only for
+	// minutes.
 	startDelay = 10 * time.Minute
 	// retryInterval is the time between attempts after a failure.
 	retryInterval = 10 * time.Minute
@@ -39,7 +40,7 @@ type SnapshotterConfig struct {
 	Log   *slog.Logger
 }
 
-// A Snapshotter writes a node's periodic snapshots and removes the expired ones. Its methods are
+// A Snapshotter writes a node's periodic snapshots and removes the expired snapshots. Its methods are
 // safe for concurrent use.
 type Snapshotter struct {
 	cfg SnapshotterConfig
@@ -68,7 +69,9 @@ func (s *Snapshotter) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	for delay := min(period, startDelay); retry.Sleep(ctx, delay); {
+
+	delay := min(period, startDelay)
+	for retry.Sleep(ctx, delay) {
 		next := make(chan time.Duration, 1)
 		go func() { next <- s.attempt() }()
 		select {
@@ -76,6 +79,7 @@ func (s *Snapshotter) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	}
+
 	s.store.Lock()
 	defer s.store.Unlock()
 	s.store.closed = true
@@ -106,7 +110,8 @@ func (s *Snapshotter) attempt() time.Duration {
 	if err != nil && s.err == nil {
 		s.cfg.Log.Warn("cannot write a snapshot; will retry", "dir", s.dir, "err", err)
 	}
-	if s.err = err; err != nil {
+	s.err = err
+	if err != nil {
 		return min(s.cfg.Settings.Period(), retryInterval)
 	}
 	s.overdue = time.Time{}
@@ -125,11 +130,15 @@ func (s *Snapshotter) sync() (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	last, found := newest(all, id)
+	age := time.Since(last.Created)
 	// A snapshot from the future says nothing about its age: the clock was set back.
-	if age := time.Since(last.Created); found && age >= 0 && age < period {
+	isRecent := found && age >= 0 && age < period
+	if isRecent {
 		return period - age, nil
 	}
+
 	sequence := 1
 	if len(all) > 0 && all[0].ID == id {
 		sequence = all[0].Sequence + 1
@@ -140,8 +149,8 @@ func (s *Snapshotter) sync() (time.Duration, error) {
 	return period, s.removeExpired()
 }
 
-// write writes a snapshot, unless the state of the node still has the digest unchanged.
-func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
+// write writes a snapshot, unless the digest of the node's state equals lastDigest.
+func (s *Snapshotter) write(sequence int, lastDigest string) (err error) {
 	in := s.cfg.Instance
 	gate := s.cfg.Gate
 	// The store cannot grow while it is being copied, so the copy must not depend on another disk.
@@ -153,16 +162,21 @@ func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
 	if err := s.copyStore(store.writer()); err != nil {
 		return err
 	}
+
 	state, err := readState(in, gate, store.Name(), stateOptions{omitGit: true})
 	if err != nil {
 		return err
 	}
 	entries, err := state.copyFiles(io.Discard)
-	if err != nil || state.digest(entries) == unchanged {
+	if err != nil {
 		return err
 	}
+	if state.digest(entries) == lastDigest {
+		return nil
+	}
 
-	// A missing parent is most likely a disk that is not mounted.
+	// Only the directory itself is created, because a missing parent is most likely a disk that is not
+	// mounted.
 	if err := os.Mkdir(s.dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
@@ -172,6 +186,7 @@ func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, file.remove()) }()
+
 	state.index.Sequence = sequence
 	state.index.Omitted = append(state.index.Omitted, omitVolumes(state.objects, "snapshots hold no volumes")...)
 	state.omitHostPaths()
@@ -181,6 +196,7 @@ func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
 	if err != nil {
 		return fmt.Errorf("write a snapshot: %w", err)
 	}
+
 	path := filepath.Join(s.dir, snapshotPrefix+in.ID+"-"+state.index.Created.Format(TimeLayout)+snapshotSuffix)
 	if err := file.commit(path); err != nil {
 		return err
@@ -189,16 +205,18 @@ func (s *Snapshotter) write(sequence int, unchanged string) (err error) {
 	return nil
 }
 
-// removeExpired reads the directory again, so that a new snapshot counts only once it has been verified.
+// removeExpired removes the snapshots that newer snapshots supersede. It reads the directory again, so
+// that a new snapshot counts only once it has been verified.
 func (s *Snapshotter) removeExpired() error {
 	all, err := listSnapshots(s.cfg.Instance, s.dir)
 	if err != nil {
 		return err
 	}
+	var errs []error
 	for _, old := range expired(all, s.cfg.Instance.ID, s.cfg.Settings.Count()) {
-		err = errors.Join(err, os.Remove(old.Path))
+		errs = append(errs, os.Remove(old.Path))
 	}
-	return err
+	return errors.Join(errs...)
 }
 
 // Problems reports a snapshot that is overdue. It does no I/O.

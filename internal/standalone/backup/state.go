@@ -30,11 +30,11 @@ const (
 	gitDir = ".git"
 )
 
-// A state is what every backup of a node holds. The content of its files is never in memory.
+// A state is what every backup of a node contains. The content of its files is never in memory.
 type state struct {
 	index   Index
 	objects claimdata.Objects
-	// hostPaths are those that pods write to through no claim.
+	// hostPaths are the paths of the host that pods write to without a claim.
 	hostPaths []string
 	// claimsOfPods has the claims of each pod that has several.
 	claimsOfPods [][]string
@@ -57,7 +57,8 @@ type stateOptions struct {
 	backups []string
 }
 
-// readState lists the node's files, and checks the copy of its store in the file store.
+// readState lists the node's files. It also checks and summarizes the copy of the store, whose path is
+// store.
 func readState(in *instance.Instance, gate *claimdata.Gate, store string, options stateOptions) (*state, error) {
 	config, err := nodeconfig.LoadSaved(in)
 	if err != nil {
@@ -71,6 +72,7 @@ func readState(in *instance.Instance, gate *claimdata.Gate, store string, option
 	if err != nil {
 		return nil, err
 	}
+
 	manifests := cmp.Or(config.ManifestDir, in.ManifestDir())
 	s := &state{
 		objects:      objectsOf(contents),
@@ -153,12 +155,14 @@ func (s *state) addDir(dir, name string, options stateOptions) error {
 		switch {
 		case errors.Is(err, fs.ErrNotExist) && isLink:
 			s.omit(path, "it is a dangling symlink")
-		case errors.Is(err, fs.ErrNotExist): // it was the temporary file of a concurrent write
+		case errors.Is(err, fs.ErrNotExist):
+			// The entry was the temporary file of a concurrent write.
 		case err != nil:
 			return err
 		case info.IsDir() && isLink:
 			s.omit(path, "it is a symlink to a directory")
 		case info.IsDir(), strings.HasPrefix(d.Name(), tempPrefix):
+			// A backup contains neither entries for directories nor its own temporary files.
 		case !info.Mode().IsRegular():
 			s.omit(path, "it is not a regular file")
 		case slices.Contains(options.backups, path):
@@ -179,7 +183,7 @@ func (s *state) addDir(dir, name string, options stateOptions) error {
 }
 
 // copyFiles writes the content of the sources to w, one after the other, and returns their entries.
-// It leaves out those that were removed since they were listed.
+// It leaves out the files that were removed since they were listed.
 func (s *state) copyFiles(w io.Writer) ([]Entry, error) {
 	var entries []Entry
 	for _, file := range s.sources {

@@ -17,13 +17,13 @@ import (
 // planVersion is the format version of a plan.
 const planVersion = 1
 
-// A plan is the content of .restore/plan.json. Writing it commits the restore, which the next
-// process completes if necessary. Without it, the stage is garbage.
+// A plan is the content of .restore/plan.json. Writing the plan commits the restore, which the next
+// process completes if necessary. A stage without a plan is garbage.
 type plan struct {
 	Version int      `json:"version"`
 	Paths   []string `json:"paths"` // relative to the root directory; replaced in this order
 	Aside   string   `json:"aside"` // relative to the root directory; receives the replaced files
-	// Retain lists what is moved back from there, relative to the root directory.
+	// Retain lists what is moved back from Aside, relative to the root directory.
 	Retain []string `json:"retain,omitempty"`
 }
 
@@ -35,7 +35,7 @@ type Stage struct {
 	retained []string
 }
 
-// NewStage returns an empty stage under root, removing any left by an uncommitted restore.
+// NewStage returns an empty stage under root, and removes the stage of an uncommitted restore.
 func NewStage(root string) (*Stage, error) {
 	s := stageOf(root)
 	if err := s.Discard(); err != nil {
@@ -117,6 +117,7 @@ func Finish(root string) error {
 	if err != nil {
 		return fmt.Errorf("finish the restore: %w", err)
 	}
+
 	var p plan
 	if err := json.Unmarshal(data, &p); err != nil {
 		return fmt.Errorf("finish the restore: %s is damaged: %w (remove the directory and restore again)", filepath.Join(s.dir, "plan.json"), err)
@@ -124,6 +125,7 @@ func Finish(root string) error {
 	if p.Version > planVersion {
 		return fmt.Errorf("finish the restore: %w", ErrNewer)
 	}
+
 	for _, path := range p.Paths {
 		if err := swap(s.Path(path), filepath.Join(root, path), filepath.Join(root, p.Aside, path)); err != nil {
 			return fmt.Errorf("finish the restore: %w", err)
@@ -134,6 +136,7 @@ func Finish(root string) error {
 			return fmt.Errorf("finish the restore: %w", err)
 		}
 	}
+
 	if err := markFinished(root); err != nil {
 		return fmt.Errorf("finish the restore: %w", err)
 	}
@@ -157,11 +160,14 @@ func moveBack(aside, path string) error {
 
 // swap moves target to aside and staged to target. It can be repeated after a crash.
 func swap(staged, target, aside string) error {
-	if _, err := os.Lstat(staged); errors.Is(err, fs.ErrNotExist) {
-		return nil // moved already
-	} else if err != nil {
+	_, err := os.Lstat(staged)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // Nothing was staged for the target, or an earlier attempt has moved it.
+	}
+	if err != nil {
 		return err
 	}
+
 	if err := moveAside(target, aside); err != nil {
 		return err
 	}
@@ -173,11 +179,14 @@ func swap(staged, target, aside string) error {
 
 // moveAside moves path, if it exists, to aside.
 func moveAside(path, aside string) error {
-	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+	_, err := os.Lstat(path)
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Dir(aside), 0o700); err != nil {
 		return err
 	}
@@ -199,6 +208,6 @@ func syncTree(dir string) error {
 		if err != nil {
 			return err
 		}
-		return syncDir(path) // works for regular files too
+		return syncDir(path) // syncDir works for regular files too.
 	})
 }

@@ -27,7 +27,7 @@ const (
 	nodeReserve = 128 << 20
 )
 
-// A tempFile is a temporary file of mode 0600. If its process is killed, the next one that creates
+// A tempFile is a temporary file of mode 0600. If its process is killed, the next process that creates
 // a tempFile in the same directory removes it.
 type tempFile struct {
 	*os.File
@@ -44,8 +44,7 @@ type reserve struct {
 // reserveFor returns the reserve for a file in dir, of the node in root.
 func reserveFor(dir, root string, gate *claimdata.Gate) reserve {
 	room := reserve{trash: gate.TrashReserve(dir)}
-	var a, b unix.Stat_t
-	if unix.Stat(dir, &a) == nil && unix.Stat(root, &b) == nil && a.Dev == b.Dev {
+	if isSameFilesystem(dir, root) {
 		room.node = nodeReserve
 	}
 	return room
@@ -57,8 +56,8 @@ func newTempFile(dir string, room reserve) (*tempFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A shared lock admits the readers of a database, which take one too. Some network filesystems
-	// have no locks; removeAbandoned then cannot take one either.
+	// The lock is shared, because the readers of a database lock the file too. Some network filesystems have
+	// no locks. removeAbandoned cannot lock the file there either, and so leaves it alone.
 	_ = unix.Flock(int(f.Fd()), unix.LOCK_SH)
 	return &tempFile{File: f, room: room}, nil
 }
@@ -70,16 +69,20 @@ func removeAbandoned(dir string) {
 		if !strings.HasPrefix(e.Name(), tempPrefix) || !e.Type().IsRegular() {
 			continue
 		}
-		if info, err := e.Info(); err != nil || time.Since(info.ModTime()).Abs() < tempLockDelay {
+		info, err := e.Info()
+		if err != nil || time.Since(info.ModTime()).Abs() < tempLockDelay {
 			continue
 		}
 		f, err := os.OpenFile(filepath.Join(dir, e.Name()), os.O_RDWR, 0)
 		if err != nil {
 			continue
 		}
-		if lock, err := filelock.Take(f); err == nil {
-			_ = errors.Join(os.Remove(f.Name()), lock.Close())
+		lock, err := filelock.Take(f)
+		if err != nil {
+			continue // A running process uses the file.
 		}
+		_ = os.Remove(f.Name())
+		_ = lock.Close()
 	}
 }
 
@@ -100,20 +103,28 @@ func (t *tempFile) remove() error {
 	if t.committed {
 		return t.Close()
 	}
-	return errors.Join(t.Close(), os.Remove(t.Name()))
+	errClose := t.Close()
+	errRemove := os.Remove(t.Name())
+	return errors.Join(errClose, errRemove)
 }
 
-// A reserveWriter does not embed the file, whose ReadFrom would bypass Write.
+// A reserveWriter fails rather than use the reserved space. It does not embed the file, whose ReadFrom
+// would bypass Write.
 type reserveWriter struct {
 	file *os.File
 	room reserve
 }
 
 func (w reserveWriter) Write(p []byte) (int, error) {
-	var disk unix.Statfs_t
-	if w.room == (reserve{}) || unix.Fstatfs(int(w.file.Fd()), &disk) != nil || disk.Blocks == 0 {
+	if w.room == (reserve{}) {
 		return w.file.Write(p)
 	}
+	var disk unix.Statfs_t
+	err := unix.Fstatfs(int(w.file.Fd()), &disk)
+	if err != nil || disk.Blocks == 0 { // The filesystem does not report its size.
+		return w.file.Write(p)
+	}
+
 	free := disk.Bfree * uint64(disk.Bsize)
 	dir := filepath.Dir(w.file.Name())
 	if w.room.node > 0 && free < w.room.node+uint64(len(p)) {

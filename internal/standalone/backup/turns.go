@@ -16,15 +16,16 @@ import (
 
 // The lock files in the node's run directory.
 const (
-	// runLock is held for a whole scheduled backup.
+	// runLock is locked for a whole scheduled backup.
 	runLock = "backup.lock"
-	// claimsLock keeps a scheduled backup, whose time no operator chooses, from failing a command or being
-	// failed by one: the agent rejects a second hold on a claim. Commands share it for as long as they use
-	// claims, and a scheduled backup takes it alone for each freeze.
+	// claimsLock makes a scheduled backup and the operator's commands take turns. The agent rejects a second
+	// request for a claim, so either could otherwise make the other fail. Commands share the lock for as long
+	// as they use claims, and a scheduled backup locks it exclusively for each freeze.
 	claimsLock = "claims.lock"
 )
 
-// awaitLock takes one of the lock files, with unix.LOCK_SH or unix.LOCK_EX. It calls onWait once if it has to wait.
+// awaitLock locks one of the lock files, with unix.LOCK_SH or unix.LOCK_EX. It calls onWait once if it has
+// to wait.
 func awaitLock(ctx context.Context, in *instance.Instance, name string, how int, onWait func()) (filelock.Lock, error) {
 	if err := os.MkdirAll(in.Run(), 0o711); err != nil {
 		return filelock.Lock{}, err
@@ -50,7 +51,7 @@ func awaitLock(ctx context.Context, in *instance.Instance, name string, how int,
 	}
 }
 
-// A yieldingAgent begins a hold only while no command uses claims.
+// A yieldingAgent freezes pods only while no command uses claims.
 type yieldingAgent struct {
 	claimdata.Agent
 	in       *instance.Instance

@@ -33,7 +33,8 @@ func isRestoreUnfinished(root string) bool {
 	return exists(filepath.Join(root, instance.UnfinishedRestore)) || exists(filepath.Join(root, instance.UnfinishedClaims))
 }
 
-// applyVolumes applies the plan of a node's restore, so that an interruption is reported afterwards.
+// applyVolumes applies the plan of a node's restore. It first creates the file by which an interruption is
+// reported afterwards.
 func applyVolumes(ctx context.Context, root string, plan *claimdata.Plan, source claimdata.Source) error {
 	file := filepath.Join(root, instance.UnfinishedRestore)
 	if !plan.TouchesVolumes() || exists(file) {
@@ -44,6 +45,7 @@ func applyVolumes(ctx context.Context, root string, plan *claimdata.Plan, source
 	}
 	err := plan.Apply(ctx, source)
 	if err != nil && !plan.HasChanged() {
+		// No volume was changed, so there is no mixture of data to report.
 		return errors.Join(err, markFinished(root))
 	}
 	return err
@@ -90,8 +92,8 @@ func unfinishedClaims(root string) []string {
 	return strings.Fields(string(data))
 }
 
-// editUnfinishedClaims writes only if the list changes. It locks the root directory, because commands
-// may restore different claims at the same time.
+// editUnfinishedClaims adds claims to the list and removes claims from it, and writes only if the list
+// changes. It locks the root directory, because commands may restore different claims at the same time.
 func editUnfinishedClaims(root string, add, remove []string) error {
 	dir, err := os.Open(root)
 	if err != nil {

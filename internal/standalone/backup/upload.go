@@ -48,10 +48,13 @@ type Uploaded struct {
 // is due. It returns nil once the node's state is stored: the status of the result names what is missing.
 func Upload(ctx context.Context, cfg UploadConfig) (done Uploaded, err error) {
 	in := cfg.Instance
-	if _, running := in.Running(); cfg.Scheduled && !running {
+	_, running := in.Running()
+	if cfg.Scheduled && !running {
 		return done, errors.New("the agent has exited")
 	}
-	lock, err := awaitLock(ctx, in, runLock, unix.LOCK_EX, func() { cfg.Progress.Step("waiting for the backup that is in progress") })
+
+	onWait := func() { cfg.Progress.Step("waiting for the backup that is in progress") }
+	lock, err := awaitLock(ctx, in, runLock, unix.LOCK_EX, onWait)
 	if err != nil {
 		return done, err
 	}
@@ -74,7 +77,7 @@ type upload struct {
 	started time.Time
 	restic  *restic.Client
 	catalog *catalog.Catalog // as of the start of the run, until the maintenance reads it again
-	// workDir holds the files that outlast the run, and tmpDir its temporary ones.
+	// workDir contains the files that outlast the run, and tmpDir the run's temporary files.
 	workDir string
 	tmpDir  string
 
@@ -105,6 +108,7 @@ func (u *upload) run(ctx context.Context) error {
 		}
 		return err
 	}
+
 	status.Succeeded = u.started
 	status.Failure = offsite.Failure{}
 	status.Parts = u.parts
@@ -117,7 +121,8 @@ func (u *upload) run(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// saveStatus only warns, because a full disk must not fail a backup to another one.
+// saveStatus records the status. It only warns of a failure, because a full disk must not fail a backup to
+// another disk.
 func (u *upload) saveStatus() {
 	if err := u.done.Status.Save(u.in); err != nil {
 		u.Progress.Step(fmt.Sprintf("Warning: cannot record the result: %v", err))
@@ -135,7 +140,7 @@ func (u *upload) store(ctx context.Context) error {
 	if err := u.openRepository(ctx); err != nil {
 		return err
 	}
-	// A run that was killed may have left a lock that would block this one.
+	// A run that was killed may have left a lock that would block this run.
 	if err := u.restic.RemoveStaleLocks(ctx); err != nil {
 		return err
 	}
@@ -143,7 +148,8 @@ func (u *upload) store(ctx context.Context) error {
 	u.Progress.Step("copying the store")
 	room := reserve{trash: u.gate.TrashReserve(u.tmpDir)}
 	return u.withStoreCopy(ctx, u.tmpDir, room, func(store string) (err error) {
-		if u.state, err = readState(u.in, u.gate, store, stateOptions{}); err != nil {
+		u.state, err = readState(u.in, u.gate, store, stateOptions{})
+		if err != nil {
 			return err
 		}
 		u.addKey()
@@ -171,7 +177,9 @@ func (u *upload) prepare() (err error) {
 		SaveMemory:    true,
 		LowPriority:   u.Scheduled,
 	}
-	if isDiskFull := u.tmpDir != u.in.Root; !isDiskFull {
+
+	isDiskFull := u.tmpDir != u.in.Root
+	if !isDiskFull {
 		if err := os.MkdirAll(u.workDir, 0o700); err != nil {
 			return err
 		}
@@ -210,6 +218,7 @@ func (u *upload) storeState(ctx context.Context, content io.Reader, room reserve
 		return err
 	}
 	defer func() { err = errors.Join(err, file.remove()) }()
+
 	index := u.state.index
 	index.Version = stateVersion
 	archive := tar.NewWriter(file.writer())

@@ -25,7 +25,8 @@ func (u *upload) storeImages(ctx context.Context) error {
 		return nil
 	}
 	var failure offsite.Failure
-	if canList := u.running && !exists(u.in.Path(instance.RestoredImages)); canList {
+	canList := u.running && !exists(u.in.Path(instance.RestoredImages))
+	if canList {
 		err := u.storePresentImages(ctx)
 		if err == nil || ctx.Err() != nil || isRepositoryFailure(err) {
 			return err
@@ -33,7 +34,7 @@ func (u *upload) storeImages(ctx context.Context) error {
 		failure = FailureOf(err, u.in)
 	}
 
-	// The images are most likely those of the last run.
+	// The present images could not be stored. They are most likely the same as the images of the last run.
 	part := Part{Name: catalog.ImagesName}
 	if runs := u.catalog.Runs(u.in.ID); len(runs) > 0 {
 		if last, ok := runs[0].Part(catalog.ImagesName); ok && u.catalog.Has(last.Snapshot) {
@@ -49,7 +50,8 @@ func (u *upload) storeImages(ctx context.Context) error {
 
 func (u *upload) storePresentImages(ctx context.Context) (err error) {
 	cfg := nodeconfig.RuntimeHost(u.in, slog.New(slog.DiscardHandler), nil)
-	if cfg.RuntimeDir, err = runtimehost.FindRuntimeDir(); err != nil {
+	cfg.RuntimeDir, err = runtimehost.FindRuntimeDir()
+	if err != nil {
 		return err
 	}
 	host := runtimehost.New(cfg)
@@ -78,8 +80,10 @@ func (u *upload) storePresentImages(ctx context.Context) (err error) {
 	part := Part{Name: catalog.ImagesName, Identity: fmt.Sprintf("%.8x", digest.Sum(nil)), Time: time.Now()}
 	_, last, isUnchanged := u.catalog.LastWith(u.in.ID, part.Name, part.Identity)
 	part.Snapshot = last.Snapshot
-	if isDamaged := u.done.Status.Check.Failure != (offsite.Failure{}); !isUnchanged || isDamaged {
-		if part.Snapshot, err = u.uploadImages(ctx, host, names, size); err != nil {
+	isDamaged := u.done.Status.Check.Failure != offsite.Failure{}
+	if !isUnchanged || isDamaged {
+		part.Snapshot, err = u.uploadImages(ctx, host, names, size)
+		if err != nil {
 			return err
 		}
 	}
@@ -95,6 +99,7 @@ func (u *upload) uploadImages(ctx context.Context, host *runtimehost.Host, names
 	if size > spare {
 		return "", fmt.Errorf("their archive needs %sB, and %s can spare %sB: free some space", units.Size(size), u.workDir, units.Size(spare))
 	}
+
 	u.Progress.Step("uploading the images that were loaded")
 	file, err := newTempFile(u.workDir, reserve{})
 	if err != nil {
@@ -111,5 +116,10 @@ func (u *upload) uploadImages(ctx context.Context, host *runtimehost.Host, names
 	defer archive.Close()
 
 	u.Progress.Begin("images", size)
-	return u.backup(ctx, restic.Backup{Path: catalog.ImagesPath, File: archive, Tags: catalog.DataTags(u.in.ID, ""), Progress: u.Progress.Add})
+	return u.backup(ctx, restic.Backup{
+		Path:     catalog.ImagesPath,
+		File:     archive,
+		Tags:     catalog.DataTags(u.in.ID, ""),
+		Progress: u.Progress.Add,
+	})
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/backup/offsite"
 )
 
-// storeVolumes stores the claims and the host directories. One that fails does not stop the others.
+// storeVolumes stores the claims and the host directories. A volume that fails does not stop the other
+// volumes.
 func (u *upload) storeVolumes(ctx context.Context) error {
 	s := u.state
 	volumes, others := s.objects.List()
@@ -43,6 +44,7 @@ func (u *upload) storeVolumes(ctx context.Context) error {
 				consistent = append(consistent, v)
 			}
 		}
+
 		for _, group := range groupByPod(consistent, s.claimsOfPods) {
 			if err := u.storeGroup(ctx, session, group); err != nil {
 				return err
@@ -94,7 +96,7 @@ func (u *upload) survey(ctx context.Context, session *claimdata.Session, v *clai
 	return mode, err
 }
 
-// groupByPod returns the volumes in groups, so that those of one pod are in the same group.
+// groupByPod returns the volumes in groups, so that the volumes of one pod are in the same group.
 func groupByPod(volumes []*claimdata.Volume, claimsOfPods [][]string) (groups [][]*claimdata.Volume) {
 	for _, v := range volumes {
 		groups = append(groups, []*claimdata.Volume{v})
@@ -118,9 +120,10 @@ func groupByPod(volumes []*claimdata.Volume, claimsOfPods [][]string) (groups []
 func (u *upload) storeGroup(ctx context.Context, session *claimdata.Session, group []*claimdata.Volume) error {
 	cfg := claimdata.StoreConfig{Repository: volumeRepository{u}, WorkDir: u.workDir}
 	stored, err := session.Store(ctx, group, cfg)
-	// A pod may have been terminated during the freeze, or the parent snapshot found damaged.
-	mayPass := err != nil && ctx.Err() == nil && !isRepositoryFailure(err) && !errors.Is(err, claimdata.ErrNoSpace)
-	if mayPass {
+	// One more attempt may succeed: a pod may have been terminated during the freeze, or the parent snapshot
+	// may have been found damaged.
+	wouldRecur := ctx.Err() != nil || isRepositoryFailure(err) || errors.Is(err, claimdata.ErrNoSpace)
+	if err != nil && !wouldRecur {
 		u.Progress.Step(fmt.Sprintf("%s: trying again after: %v", group[0].Claim, err))
 		stored, err = session.Store(ctx, group, cfg)
 	}
@@ -168,7 +171,7 @@ func originOf(v *claimdata.Volume, index Index) string {
 	return fmt.Sprintf("%.4x", digest.Sum(nil))
 }
 
-// skip records a claim whose kind of volume no backup can hold, so that the node's status reports it.
+// skip records a claim whose kind of volume no backup can store, so that the node's status reports it.
 func (u *upload) skip(o claimdata.Omission) {
 	if claim := u.state.objects.Claim(o.Claim); claim != nil {
 		u.parts = append(u.parts, offsite.Part{Name: o.Claim, UID: string(claim.UID), Skipped: o.Reason})
@@ -190,7 +193,7 @@ func (u *upload) fail(ctx context.Context, cause error, volumes ...*claimdata.Vo
 		if found {
 			earlier, err := u.earlierPart(ctx, run, part.Name)
 			if err != nil {
-				// Without this, a restore of the new run would lack the volume, although the repository has it.
+				// The run must fail. Its restore would lack the volume, although the repository has the volume's data.
 				return fmt.Errorf("%s cannot be read (%w), nor can its last backup: %w", v.Claim, cause, err)
 			}
 			part = earlier

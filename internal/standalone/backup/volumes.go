@@ -3,7 +3,6 @@ package backup
 import (
 	"archive/tar"
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,8 +17,8 @@ import (
 )
 
 const (
-	// zstdWindow is that of the zstd command at its default level. With maxCompressors it bounds
-	// the memory of a backup.
+	// zstdWindow is the window of the zstd command at its default level. Together with maxCompressors it
+	// bounds the memory of a backup.
 	zstdWindow     = 2 << 20
 	maxCompressors = 4
 	// streamBuffer joins the small writes of tar headers.
@@ -29,8 +28,8 @@ const (
 // volumeDir returns the directory of a claim's data in a backup.
 func volumeDir(claim string) string { return "volumes/" + claim }
 
-// writeWithVolumes writes a backup that ends with the data of the index's volumes. content has that of
-// its files.
+// writeWithVolumes writes a backup that ends with the data of the index's volumes. content yields the
+// index's files, one after the other.
 func writeWithVolumes(ctx context.Context, w io.Writer, index Index, content io.Reader, session *claimdata.Session) (err error) {
 	zip, err := zstd.NewWriter(w, zstd.WithWindowSize(zstdWindow), zstd.WithConcurrentBlocks(true),
 		zstd.WithEncoderConcurrency(min(runtime.GOMAXPROCS(0), maxCompressors)))
@@ -42,8 +41,12 @@ func writeWithVolumes(ctx context.Context, w io.Writer, index Index, content io.
 			// A stream that is closed would end with a valid checksum, and could pass for complete.
 			zip.Reset(io.Discard)
 		}
-		err = cmp.Or(err, zip.Close())
+		errClose := zip.Close()
+		if err == nil {
+			err = errClose
+		}
 	}()
+
 	archive := session.NewWriter(zip)
 	index.Version = volumesVersion
 	if err := writeState(archive.Writer, index, content); err != nil {
@@ -145,8 +148,10 @@ func (s exportStream) Next() (*tar.Header, error) {
 	case err != nil && s.input.ended:
 		return nil, errTruncated
 	case errors.Is(err, io.EOF):
-		_, err = io.Copy(paddingChecker{}, s.input)
-		return nil, cmp.Or(err, io.EOF)
+		if _, err := io.Copy(paddingChecker{}, s.input); err != nil {
+			return nil, err
+		}
+		return nil, io.EOF
 	default:
 		return h, err
 	}

@@ -26,7 +26,7 @@ import (
 // DefaultRoot is the default root directory.
 const DefaultRoot = "/var/lib/holdfast"
 
-// RunRoot holds the run directories of all instances.
+// RunRoot contains the run directories of all instances.
 const RunRoot = "/run/holdfast"
 
 // ErrNone is returned by Open when the root directory contains no instance.
@@ -80,6 +80,7 @@ func Open(root string) (*Instance, error) {
 	if err != nil {
 		return nil, fmt.Errorf("root directory: %w", err)
 	}
+
 	path := filepath.Join(root, IdentityFile)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -91,6 +92,7 @@ func Open(root string) (*Instance, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var r record
 	if err := json.Unmarshal(data, &r); err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w (restore it from a backup, or remove %s and start again)", path, err, root)
@@ -119,6 +121,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 	if err != nil {
 		return nil, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
+
 	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: CautiousDefaults}
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("create the root directory: %w", err)
@@ -141,7 +144,8 @@ func (in *Instance) MoveIPv6(subnet netip.Prefix) (*Instance, error) {
 }
 
 func (in *Instance) write() error {
-	data, err := json.MarshalIndent(record{formatVersion, in.ID, in.Subnet, in.SubnetIPv6, in.Defaults}, "", "  ")
+	r := record{Version: formatVersion, ID: in.ID, Subnet: in.Subnet, SubnetIPv6: in.SubnetIPv6, Defaults: in.Defaults}
+	data, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		return err
 	}
@@ -150,7 +154,7 @@ func (in *Instance) write() error {
 
 func newID() string {
 	var b [3]byte
-	_, _ = rand.Read(b[:]) // never fails: crypto/rand
+	_, _ = rand.Read(b[:]) // crypto/rand never fails.
 	return hex.EncodeToString(b[:])
 }
 
@@ -177,7 +181,7 @@ func (in *Instance) Run(elem ...string) string {
 	return filepath.Join(append([]string{RunRoot, in.ID}, elem...)...)
 }
 
-// FailedLogDir holds the logs of failed pods after their removal.
+// FailedLogDir contains the logs of failed pods after their removal.
 func (in *Instance) FailedLogDir() string { return in.Path("logs", "failed") }
 
 // ManifestDir is the default manifest directory.
@@ -192,7 +196,8 @@ func (in *Instance) AppliedState() string { return in.Path("state", "applied.jso
 // ExportedState returns the file that lists the volumes that were exported to a cluster.
 func (in *Instance) ExportedState() string { return in.Path("state", "exported.json") }
 
-// LastGoodSettings is the file that holds the settings of the last ready node while others are tried.
+// LastGoodSettings is the file that stores the settings of the last ready node while new settings are on
+// trial.
 func (in *Instance) LastGoodSettings() string { return in.Path("state", "last-good.json") }
 
 // ManifestURLState is the file that persists the manifest URL's last valid response.
@@ -204,7 +209,7 @@ func (in *Instance) RepositoryState() string { return in.Path("state", "manifest
 // VolumesDir is the default pool of directory volumes.
 func (in *Instance) VolumesDir() string { return in.Path("volumes") }
 
-// BackupsDir holds the status and the caches of scheduled backups. It is disposable.
+// BackupsDir contains the status and the caches of scheduled backups. It is disposable.
 func (in *Instance) BackupsDir() string { return in.Path("backup-cache") }
 
 // DiskRecordsDir contains the provisioner's records of what is on each disk.
@@ -216,7 +221,7 @@ func (in *Instance) Kubeconfig() string { return in.Path("admin.kubeconfig") }
 // ControlSocket is the socket of package control.
 func (in *Instance) ControlSocket() string { return in.Run("control.sock") }
 
-// DNSDir holds the zone file and the control socket of the DNS server.
+// DNSDir contains the zone file and the control socket of the DNS server.
 func (in *Instance) DNSDir() string { return in.Run("dns") }
 
 // Bridge is the name of the pod bridge.

@@ -32,17 +32,23 @@ func (in *Instance) Lock() (release func() error, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("lock the instance: %w", err)
 	}
+
 	if namespace := pidNamespace(); namespace != 0 {
-		_ = lock.Label(namespace) // without a label the holder counts as local, like one of an earlier release
+		// Without a label this process counts as local, as the process of an earlier release does.
+		_ = lock.Label(namespace)
 	}
-	err = f.Truncate(0)
-	if err == nil {
-		_, err = fmt.Fprintf(f, "%d\n", os.Getpid())
-	}
-	if err != nil {
+	if err := writePID(f); err != nil {
 		return nil, errors.Join(fmt.Errorf("write %s: %w", path, err), lock.Close())
 	}
 	return lock.Close, nil
+}
+
+func writePID(f *os.File) error {
+	if err := f.Truncate(0); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(f, "%d\n", os.Getpid())
+	return err
 }
 
 // Running reports whether a process holds the instance's lock, and its PID.
@@ -59,7 +65,8 @@ func (in *Instance) Running() (pid string, running bool) {
 func (in *Instance) CheckLocal() error {
 	holder := filelock.LabelOf(in.Path("up.lock"))
 	own := pidNamespace()
-	if holder == 0 || own == 0 || holder == own {
+	isUnknown := holder == 0 || own == 0
+	if isUnknown || holder == own {
 		return nil
 	}
 	return fmt.Errorf(`the node in %s is %w in another container, or outside this one: run commands there, as with "docker exec"; a second node needs a volume of its own`, in.Root, ErrRunning)

@@ -29,10 +29,11 @@ func (r Registry) Lock() (unlock func() error, err error) {
 		if err != nil {
 			return noLockIfUnwritable(err)
 		}
-		// Removing the last instance removes the directory, possibly during the wait.
-		held, err1 := dir.Stat()
-		current, err2 := os.Stat(string(r))
-		if err1 == nil && err2 == nil && os.SameFile(held, current) {
+
+		// The removal of the last instance removes the directory, possibly while this process waited for it.
+		locked, errLocked := dir.Stat()
+		current, errCurrent := os.Stat(string(r))
+		if errLocked == nil && errCurrent == nil && os.SameFile(locked, current) {
 			return dir.Close, nil
 		}
 		if err := dir.Close(); err != nil {
@@ -49,7 +50,9 @@ func (r Registry) lock() (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
+
+	err = unix.Flock(int(dir.Fd()), unix.LOCK_EX)
+	for errors.Is(err, unix.EINTR) {
 		err = unix.Flock(int(dir.Fd()), unix.LOCK_EX)
 	}
 	if err != nil {
@@ -76,7 +79,9 @@ func (r Registry) Add(in *Instance) error {
 	if old, err := os.Readlink(link); err == nil && old == in.Root {
 		return nil
 	}
-	err := os.Remove(link) // the root directory may have moved
+
+	// An existing link is replaced, because the root directory may have moved.
+	err := os.Remove(link)
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		err = os.Symlink(in.Root, link)
 	}
@@ -98,12 +103,12 @@ func (r Registry) Remove(in *Instance) (err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !unwritable(err) {
 		return fmt.Errorf("remove the instance from the registry: %w", err)
 	}
-	_ = unix.Rmdir(string(r)) // fails if other instances remain
+	_ = unix.Rmdir(string(r)) // This fails, as it should, if other instances remain.
 	return nil
 }
 
-// Resolve returns the absolute path of a root directory. If symlinks give it several, the registered
-// one is used, because it is part of containerd's command line and of the paths of volumes.
+// Resolve returns the absolute path of a root directory. If symlinks give the directory several paths, it
+// returns the registered path, which is part of containerd's command line and of the paths of volumes.
 func (r Registry) Resolve(root string) (string, error) {
 	root, err := filepath.Abs(root)
 	if err != nil {
@@ -120,8 +125,8 @@ func (r Registry) Resolve(root string) (string, error) {
 	return root, nil
 }
 
-// Others returns the registered instances except the one in root. It skips those that cannot be
-// read, for example on an unmounted disk.
+// Others returns the registered instances, except for the instance in root. It skips instances that cannot
+// be read, for example on an unmounted disk.
 func (r Registry) Others(root string) ([]*Instance, error) {
 	entries, err := os.ReadDir(string(r))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -87,7 +87,10 @@ func TestRegistryFollowsAMovedRoot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(register.Add(in), os.Rename(in.Root, filepath.Join(dir, "after"))); err != nil {
+	if err := register.Add(in); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Rename(in.Root, filepath.Join(dir, "after")); err != nil {
 		t.Fatal(err)
 	}
 	moved, err := instance.Open(filepath.Join(dir, "after"))

@@ -1,7 +1,6 @@
 package instance
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -11,7 +10,16 @@ func TestRootDirBehindSymlink(t *testing.T) {
 	dir := RealPath(t.TempDir())
 	target, link, registry := filepath.Join(dir, "target"), filepath.Join(dir, "link"), Registry(filepath.Join(dir, "registry"))
 	in := &Instance{Root: link, ID: "abc123"}
-	if err := errors.Join(os.Mkdir(target, 0o700), os.Symlink(target, link), os.Mkdir(string(registry), 0o700), registry.Add(in)); err != nil {
+	if err := os.Mkdir(target, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(target, link); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(string(registry), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := registry.Add(in); err != nil {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{link: link, target: link, dir: dir, dir + "/new": dir + "/new"} {

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
-	"github.com/holdfast-dev/holdfast/internal/standalone/backup/hold"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup/freeze"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network/netpolicy"
@@ -33,52 +33,70 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 		return err
 	}
 	cfg := nodeconfig.RuntimeHost(in, log, step)
-	// These must match the configuration of a running containerd.
+	// These settings must match the configuration of a running containerd.
 	cfg.Handlers = last.RuntimeHandlers
 	cfg.Proxy = last.Images.Proxy
 	cfg.Access = last.Network.Access(in)
-	var errFind error
-	cfg.RuntimeDir, errFind = runtimehost.FindRuntimeDir()
+	runtimeDir, errFind := runtimehost.FindRuntimeDir()
+	cfg.RuntimeDir = runtimeDir
 	host := runtimehost.New(cfg)
-	left, err := host.HasProcesses()
+
+	hasProcesses, err := host.HasProcesses()
 	if err != nil {
 		return err
 	}
-	if left {
-		err = errFind
+	var errPods error
+	if hasProcesses {
 		started := false
-		if err == nil {
-			started, err = host.StopPods(ctx, stop)
+		if errFind != nil {
+			errPods = errFind
+		} else {
+			started, errPods = host.StopPods(ctx, stop)
 		}
 		if ctx.Err() != nil {
-			return errors.Join(ctx.Err(), err)
+			return errors.Join(ctx.Err(), errPods)
 		}
 		if !started {
-			step(fmt.Sprintf("cannot start containerd; signalling the containers directly: %v", err))
-			err = host.Terminate(ctx, runtimehost.DefaultGrace)
+			step(fmt.Sprintf("cannot start containerd; signalling the containers directly: %v", errPods))
+			errPods = host.Terminate(ctx, runtimehost.DefaultGrace)
 		}
 	}
+
+	// containerd and the Service network are stopped even after a failure, so that no process remains.
 	step("stopping containerd")
-	if err = errors.Join(err, host.Stop(ctx)); err == nil {
-		err = unmountVolumes(in, last)
+	errRuntime := host.Stop(ctx)
+	var errVolumes error
+	if errPods == nil && errRuntime == nil { // Otherwise a pod may still use its volumes.
+		errVolumes = unmountVolumes(in, last)
 	}
-	return errors.Join(err, stopServices(ctx, in))
+	errServices := stopServices(ctx, in)
+	return errors.Join(errPods, errRuntime, errVolumes, errServices)
 }
 
 // StopIdle stops a private containerd that has no pods, and the Service network, so that an agent
 // that fails leaves no process behind without need.
 func StopIdle(ctx context.Context, in *instance.Instance, log *slog.Logger) error {
 	host := runtimehost.New(nodeconfig.RuntimeHost(in, log, nil))
-	if busy, err := host.HasPods(); busy || err != nil {
+	hasPods, err := host.HasPods()
+	if err != nil {
 		return err
 	}
-	return errors.Join(host.Stop(ctx), stopServices(ctx, in))
+	if hasPods {
+		return nil
+	}
+
+	errRuntime := host.Stop(ctx)
+	errServices := stopServices(ctx, in)
+	return errors.Join(errRuntime, errServices)
 }
 
 // stopServices stops the DNS server, releases the Service range and the host ports of Services,
-// removes the rules of NetworkPolicies, and releases the standard paths.
+// removes the rules of NetworkPolicies, and releases the standard paths. These steps are independent,
+// so each of them runs even if another has failed.
 func stopServices(ctx context.Context, in *instance.Instance) error {
-	errs := []error{clusterdns.Stop(ctx, in.DNSDir()), serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.Subnet})}
+	var errs []error
+	errs = append(errs, clusterdns.Stop(ctx, in.DNSDir()))
+	errs = append(errs, serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.Subnet}))
 	errs = append(errs, netpolicy.Remove(in.ID))
 	if in.SubnetIPv6.IsValid() && podnet.HasIPv6() {
 		errs = append(errs, serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.SubnetIPv6}))
@@ -94,7 +112,8 @@ func Down(ctx context.Context, in *instance.Instance, step func(string)) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(downLocked(ctx, in, step), release())
+	err = downLocked(ctx, in, step)
+	return errors.Join(err, release())
 }
 
 func downLocked(ctx context.Context, in *instance.Instance, step func(string)) error {
@@ -102,21 +121,26 @@ func downLocked(ctx context.Context, in *instance.Instance, step func(string)) e
 	if err != nil {
 		return err
 	}
-	if err := hold.ThawAll(ctx, in); err != nil { // a frozen process handles no signal
+
+	// A frozen process handles no signal, so it could not stop gracefully.
+	if err := freeze.ThawAll(ctx, in); err != nil {
 		step("cannot thaw the pods: " + err.Error())
 	}
+
 	if external := last.ContainerRuntimeEndpoint; external != "" {
 		if !isListening(ctx, external) {
 			step("no runtime is listening at " + external + "; its containers are left as they are")
 			return nil
 		}
-		if err := kubelet.StopAll(ctx, external, step); err != nil { // an external runtime keeps running
+		if err := kubelet.StopAll(ctx, external, step); err != nil { // The external runtime itself is left running.
 			return err
 		}
 		return unmountVolumes(in, last)
 	}
-	endpoint := runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)).Endpoint()
-	return StopRuntime(ctx, in, slog.New(slog.DiscardHandler), step, func(ctx context.Context) error {
+
+	log := slog.New(slog.DiscardHandler)
+	endpoint := runtimehost.New(nodeconfig.RuntimeHost(in, log, nil)).Endpoint()
+	return StopRuntime(ctx, in, log, step, func(ctx context.Context) error {
 		return kubelet.StopAll(ctx, endpoint, step)
 	})
 }

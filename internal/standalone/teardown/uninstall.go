@@ -22,17 +22,19 @@ import (
 
 // Uninstall removes everything that a node created on this host. Call Down first. It returns the
 // paths that it retained, and notes on what else was left and why.
-func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (kept, notes []string, err error) {
+func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (retained, notes []string, err error) {
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if external := last.ContainerRuntimeEndpoint; external != "" && isListening(ctx, external) {
 		step("removing pods from " + external)
 		if err := kubelet.RemoveAll(ctx, external); err != nil {
 			return nil, nil, err
 		}
 	}
+
 	step("removing network, mounts and cgroups")
 	if err := stopServices(ctx, in); err != nil {
 		return nil, nil, err
@@ -40,28 +42,33 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 	if err := removeSlices(ctx, in, last); err != nil {
 		return nil, nil, err
 	}
-	notes, err = runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), step)).Remove(ctx)
+	host := runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), step))
+	notes, err = host.Remove(ctx)
 	if err != nil {
 		return nil, notes, err
 	}
 	if err := kubelet.RemoveLogindOverride(in.ID); err != nil {
 		return nil, notes, fmt.Errorf("remove the logind configuration: %w", err)
 	}
-	notes = append(notes, backup.SnapshotNotes(in)...) // it reads the state
+
+	// The snapshots are listed now, because the settings that name their directory are removed next.
+	notes = append(notes, backup.SnapshotNotes(in)...)
 	step("removing ephemeral volumes, store, credentials and logs")
 	if last.ManifestDir != "" && last.ManifestDir != in.ManifestDir() {
-		kept = append(kept, last.ManifestDir)
+		retained = append(retained, last.ManifestDir)
 	}
 	if err := removeTrees(in); err != nil {
 		return nil, notes, fmt.Errorf("remove the node's state: %w", err)
 	}
 	notes = append(notes, releaseVolumes(ctx, in, last)...)
+
 	if err := upgrade.DefaultState.Remove(in); err != nil {
 		return nil, notes, err
 	}
 	if err := instance.DefaultRegistry.Remove(in); err != nil {
 		return nil, notes, err
 	}
+
 	// Remove the identity last, so that an interrupted uninstall can be repeated.
 	for _, file := range instance.UninstalledFiles() {
 		if err := os.Remove(in.Path(file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -69,7 +76,7 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 		}
 	}
 	more, err := leftovers(in.Root)
-	return append(kept, more...), notes, err
+	return append(retained, more...), notes, err
 }
 
 // removeTrees removes the directories with the node's state, and the earlier versions of that state that
@@ -119,16 +126,18 @@ func leftovers(root string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	var kept []string
+	var remaining []string
 	for _, e := range entries {
 		path := filepath.Join(root, e.Name())
-		if e.IsDir() && os.Remove(path) == nil {
-			continue // it was empty
+		if e.IsDir() {
+			if err := os.Remove(path); err == nil {
+				continue // The directory was empty.
+			}
 		}
-		kept = append(kept, path)
+		remaining = append(remaining, path)
 	}
-	_ = os.Remove(root) // fails if anything is retained
-	return kept, nil
+	_ = os.Remove(root) // This fails, as it should, if anything remains.
+	return remaining, nil
 }
 
 // releaseVolumes empties the trash of the node's pools, frees them for the next node, and returns

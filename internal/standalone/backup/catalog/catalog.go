@@ -1,9 +1,10 @@
 // Package catalog knows how scheduled backups are laid out in a restic repository, which of them a
 // restore uses, and which of them retention may remove.
 //
-// Each claim, each host directory and the images have snapshots of their own. A run ends with a
-// snapshot of the node's state, whose tags name those that belong to it. Only what a run names is ever
-// restored, so an interrupted run is invisible. Runs are ordered by number, because the clock may be wrong.
+// Each claim, each host directory and the images have snapshots of their own. A run ends with a snapshot
+// of the node's state, whose tags name the snapshots that belong to the run. Only what a run names is ever
+// restored, so an interrupted run is invisible. Runs are ordered by number, because the clock may be
+// wrong.
 //
 // Everything here is a value or a pure function.
 package catalog
@@ -35,11 +36,12 @@ func VolumePath(name string) string {
 	return path.Join("/holdfast/claims", name)
 }
 
-// The tags of snapshots. Those of data do not change from run to run, so that restic can group by them.
+// The tags of snapshots. The tags of data do not change from run to run, so that restic can group by them.
 const (
 	// Tag is on all snapshots.
 	Tag = "holdfast"
-	// EmptyTag separates the snapshots of an empty claim, so that they displace none with data.
+	// EmptyTag puts the snapshots of an empty claim into a group of their own, so that they do not cause the
+	// snapshots with data to expire.
 	EmptyTag = "empty"
 
 	stateTag = "state"
@@ -76,8 +78,8 @@ type Part struct {
 	Name     string // NAMESPACE/NAME, an absolute path, or ImagesName
 	// Identity is the UID of a claim, or a digest of the images.
 	Identity string
-	// Origin is a digest of where a volume's data is. If it differs between two runs, the later one may
-	// have other data under the same identity, such as a directory that an application has initialised again.
+	// Origin is a digest of where a volume's data is. If it differs between two runs, the later run may have
+	// other data under the same identity, such as a directory that an application has initialised again.
 	Origin string
 }
 
@@ -179,10 +181,12 @@ func (c *Catalog) Runs(node string) []Run {
 	return slices.DeleteFunc(slices.Clone(c.runs), func(r Run) bool { return r.Node != node })
 }
 
-// LastWith returns the newest run of a node that has a part with that name and identity, and that part.
+// LastWith returns the newest run of a node that has a part with the given name and identity, and the
+// part.
 func (c *Catalog) LastWith(node, name, identity string) (Run, Part, bool) {
 	for _, r := range c.Runs(node) {
-		if p, ok := r.Part(name); ok && p.Identity == identity && c.Has(p.Snapshot) {
+		p, ok := r.Part(name)
+		if ok && p.Identity == identity && c.Has(p.Snapshot) {
 			return r, p, true
 		}
 	}

@@ -16,17 +16,18 @@ type Query struct {
 	Node string
 	// At selects the last run up to that time. If it is zero, the newest run is selected.
 	At time.Time
-	// Claims, if not empty, are the only parts that are needed. Otherwise all but Except are.
+	// Claims, if not empty, are the only parts that are needed. Otherwise every part is needed that is not in
+	// Except.
 	Claims []string
 	Except []string
 }
 
-// Choose returns the run to restore, and the newer ones that it has passed over because some of their
+// Choose returns the run to restore, and the newer runs that it has passed over because some of their
 // snapshots no longer exist.
 //
-// It never guesses between lineages: the nodes that share a repository, a node and its blank
-// replacement, a store and the empty one that followed it, or two claims that had the same name. The
-// newer one may well be the empty one.
+// It never guesses between lineages, because the newer lineage may well be the empty one. These have
+// different lineages: the nodes that share a repository, a node and its blank replacement, a store and the
+// empty store that followed it, and two claims that had the same name.
 func (c *Catalog) Choose(q Query) (chosen Run, incomplete []Run, _ error) {
 	candidates, err := c.matching(q)
 	if err != nil {
@@ -39,14 +40,17 @@ func (c *Catalog) Choose(q Query) (chosen Run, incomplete []Run, _ error) {
 	if len(nodes) > 1 || !q.At.IsZero() {
 		slices.SortStableFunc(candidates, func(a, b Run) int { return b.Time.Compare(a.Time) })
 	}
+
 	// The lineages of one node follow each other, so a time tells them apart.
 	isDecidedByTime := len(nodes) == 1 && !q.At.IsZero()
-	if heads := q.newestOfEachLineage(candidates); len(heads) > 1 && !isDecidedByTime {
+	heads := q.newestOfEachLineage(candidates)
+	if len(heads) > 1 && !isDecidedByTime {
 		return Run{}, nil, errAmbiguous(heads)
 	}
 
 	for _, r := range candidates {
-		if !q.At.IsZero() && r.Time.Truncate(time.Second).After(q.At) {
+		isTooNew := !q.At.IsZero() && r.Time.Truncate(time.Second).After(q.At)
+		if isTooNew {
 			continue
 		}
 		if c.isComplete(r, q) {
@@ -81,7 +85,8 @@ func (c *Catalog) matching(q Query) ([]Run, error) {
 	for _, r := range ofNode {
 		names := sets.New[string]()
 		for _, p := range r.Parts {
-			if p.Name != ImagesName && !strings.HasPrefix(p.Name, "/") {
+			isClaim := p.Name != ImagesName && !strings.HasPrefix(p.Name, "/")
+			if isClaim {
 				names.Insert(p.Name)
 			}
 		}

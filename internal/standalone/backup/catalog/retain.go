@@ -6,9 +6,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 )
 
-// Removable returns those of the expired snapshots that may be removed, the states first. expired is
-// what restic's policy would remove of the node's states and, separately, of each claim. It is overruled
-// for these snapshots:
+// Removable returns the expired snapshots that may be removed, the states first. expired is what restic's
+// policy would remove of the node's states and, separately, of each claim. These snapshots are retained in
+// spite of that policy:
 //
 //   - the newest runs, as many as last, whatever their times;
 //   - the parts of each run that is retained, so that the node can be restored as of that run;
@@ -20,8 +20,9 @@ func (c *Catalog) Removable(node string, expired []string, last int) []string {
 		remove.Insert(short(id))
 	}
 
+	// Retain the newest runs, and the parts of every run that is retained.
 	runs := c.Runs(node)
-	described := sets.New[string]()
+	described := sets.New[string]() // the parts that a retained run describes
 	for i, r := range runs {
 		if i < last {
 			remove.Delete(short(r.ID))
@@ -35,6 +36,7 @@ func (c *Catalog) Removable(node string, expired []string, last int) []string {
 		}
 	}
 
+	// Retain the last backup of each volume before its data may have been replaced or lost.
 	seen := sets.New[Part]()
 	for _, r := range runs {
 		for _, p := range r.Parts {
@@ -50,10 +52,13 @@ func (c *Catalog) Removable(node string, expired []string, last int) []string {
 		}
 	}
 
-	// Such a run does not protect its other parts, or each deleted claim would retain old data of all
-	// others for ever.
+	// Retain one run for each retained part that no retained run describes. Such a run does not protect its
+	// other parts, or each deleted claim would retain old data of all other claims for ever.
 	for _, r := range runs {
-		isNeeded := func(p Part) bool { return c.Has(p.Snapshot) && !remove.Has(p.Snapshot) && !described.Has(p.Snapshot) }
+		isNeeded := func(p Part) bool {
+			isRetained := c.Has(p.Snapshot) && !remove.Has(p.Snapshot)
+			return isRetained && !described.Has(p.Snapshot)
+		}
 		if !slices.ContainsFunc(r.Parts, isNeeded) {
 			continue
 		}
@@ -65,11 +70,12 @@ func (c *Catalog) Removable(node string, expired []string, last int) []string {
 
 	var states, parts []string
 	for _, id := range expired {
-		switch {
-		case !remove.Has(short(id)):
-		case slices.Contains(c.snapshots[short(id)].Tags, stateTag):
+		if !remove.Has(short(id)) {
+			continue
+		}
+		if slices.Contains(c.snapshots[short(id)].Tags, stateTag) {
 			states = append(states, id)
-		default:
+		} else {
 			parts = append(parts, id)
 		}
 	}
@@ -79,8 +85,8 @@ func (c *Catalog) Removable(node string, expired []string, last int) []string {
 // maxSuperseded bounds what is retained of a volume that is replaced or emptied as a matter of routine.
 const maxSuperseded = 3
 
-// Superseded returns the runs before run after which the data of one of its parts may have been replaced
-// or lost, the newest first. Each may have the last copy of that data, whatever the backups that follow it.
+// Superseded returns the earlier runs after which the data of a part may have been replaced or lost, the
+// newest first. Each of those runs may have the last copy of that data, however many backups follow it.
 func (c *Catalog) Superseded(run Run, part Part) (runs []Run) {
 	later := part
 	for _, r := range c.Runs(run.Node) {

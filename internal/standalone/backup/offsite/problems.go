@@ -19,7 +19,7 @@ import (
 // catchUpTime is how long a run may take, or a node that has just started may wait, before a backup is overdue.
 const catchUpTime = 15 * time.Minute
 
-// Problems reports the backups that have failed, are overdue or are incomplete. claims are the node's.
+// Problems reports the backups that have failed, are overdue or are incomplete. claims are all claims of the node.
 func (s *Scheduler) Problems(claims []*v1.PersistentVolumeClaim) []health.Problem {
 	status, last := s.state()
 	return problems(s.cfg.Schedule, status, last, claims, time.Now())
@@ -32,7 +32,13 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 		if p.Failure == (Failure{}) && p.Skipped == "" {
 			continue
 		}
-		problem := health.Problem{Code: health.BackupIncomplete, Severity: health.Error, Object: host, Field: p.Name, Hint: p.Failure.Hint}
+		problem := health.Problem{
+			Code:     health.BackupIncomplete,
+			Severity: health.Error,
+			Object:   host,
+			Field:    p.Name,
+			Hint:     p.Failure.Hint,
+		}
 		if p.UID != "" {
 			i := slices.IndexFunc(claims, func(c *v1.PersistentVolumeClaim) bool { return string(c.UID) == p.UID })
 			if i < 0 || !needsBackup(claims[i]) {
@@ -41,6 +47,7 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 			problem.Object = health.Object{Kind: "PersistentVolumeClaim", Namespace: claims[i].Namespace, Name: claims[i].Name}
 			problem.Field = ""
 		}
+
 		problem.Message = fmt.Sprintf("the last backup lacks it (%s): %s", lastGood(p.Time), p.Failure.Message)
 		if p.Skipped != "" {
 			problem.Severity = health.Warning
@@ -53,27 +60,38 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 
 	if f := status.Check.Failure; f != (Failure{}) {
 		all = append(all, health.Problem{
-			Code: health.BackupCheckFailed, Severity: health.Error, Object: host,
-			Message: "the check of the backup repository has failed: " + f.Message, Hint: f.Hint,
+			Code:     health.BackupCheckFailed,
+			Severity: health.Error,
+			Object:   host,
+			Message:  "the check of the backup repository has failed: " + f.Message,
+			Hint:     f.Hint,
 		})
 	}
+
 	unchecked := status.Succeeded.Sub(cmp.Or(status.Check.Attempted, status.Since))
 	if unchecked > 2*Week && !last.ended.IsZero() {
 		all = append(all, health.Problem{
-			Code: health.BackupCheckFailed, Severity: health.Warning, Object: host,
-			Message: "no check of the backup repository has finished for two weeks", Hint: `run "holdfast backup --now --check" to see why`,
+			Code:     health.BackupCheckFailed,
+			Severity: health.Warning,
+			Object:   host,
+			Message:  "no check of the backup repository has finished for two weeks",
+			Hint:     `run "holdfast backup --now --check" to see why`,
 		})
 	}
 	if f := status.Retention.Failure; f != (Failure{}) {
 		all = append(all, health.Problem{
-			Code: health.BackupRetentionFailed, Severity: health.Warning, Object: host,
-			Message: "expired backups cannot be removed: " + f.Message, Hint: f.Hint,
+			Code:     health.BackupRetentionFailed,
+			Severity: health.Warning,
+			Object:   host,
+			Message:  "expired backups cannot be removed: " + f.Message,
+			Hint:     f.Hint,
 		})
 	}
 	return all
 }
 
-// runProblems reports a run that has failed, which becomes an error once two runs in a row are missing.
+// runProblems reports a run that has failed. The problem becomes an error once two runs in a row are
+// missing.
 func runProblems(schedule cron.Schedule, status Status, last attempts, now time.Time) []health.Problem {
 	hasFailed := status.Failure != Failure{}
 	isRunning := !last.started.IsZero() && last.ended.IsZero()
@@ -81,14 +99,22 @@ func runProblems(schedule cron.Schedule, status Status, last attempts, now time.
 	if reference.IsZero() {
 		reference = cmp.Or(status.Since, last.since)
 	}
+
 	deadline := schedule.Next(schedule.Next(reference.Local()))
 	isOverdue := now.After(deadline)
 	if !hasFailed {
-		isOverdue = now.After(deadline.Add(catchUpTime)) && now.Sub(last.since) > catchUpTime
+		hasHadTime := now.Sub(last.since) > catchUpTime
+		isOverdue = hasHadTime && now.After(deadline.Add(catchUpTime))
 	}
 
-	p := health.Problem{Code: health.BackupOverdue, Severity: health.Error, Object: health.Object{Kind: "Host"}, Hint: status.Failure.Hint}
+	p := health.Problem{
+		Code:     health.BackupOverdue,
+		Severity: health.Error,
+		Object:   health.Object{Kind: "Host"},
+		Hint:     status.Failure.Hint,
+	}
 	overdue := fmt.Sprintf("the backup is overdue (%s)", lastGood(status.Succeeded))
+	hasEndedLongAgo := !last.started.IsZero() && now.Sub(last.ended).Abs() > catchUpTime
 	switch {
 	case hasFailed && isOverdue:
 		p.Message = overdue + ": " + status.Failure.Message
@@ -102,7 +128,7 @@ func runProblems(schedule cron.Schedule, status Status, last attempts, now time.
 		if status.Succeeded.IsZero() {
 			p.Severity = health.Warning // the first run uploads everything
 		}
-	case isOverdue && now.Sub(last.ended).Abs() > catchUpTime && !last.started.IsZero():
+	case isOverdue && hasEndedLongAgo:
 		p.Message = overdue
 		p.Hint = `run "holdfast backup --now"`
 	default:

@@ -22,8 +22,9 @@ import (
 )
 
 const (
-	// clockInterval is the longest sleep, after which the clock is read again. It may have been set, or
-	// the host suspended. It is also the delay after the node's start, in which its pods start.
+	// clockInterval is the longest sleep. The clock is read again after it, because the clock may have been
+	// set or the host suspended. It is also the delay after the node's start, which gives the pods time to
+	// start.
 	clockInterval = time.Minute
 	// firstBackoff and maxBackoff bound the delay after a run that has failed.
 	firstBackoff = time.Minute
@@ -65,7 +66,8 @@ func NewScheduler(cfg SchedulerConfig) *Scheduler {
 
 // Run starts each run when it is due, until ctx is done. A run that was missed is due at once.
 func (s *Scheduler) Run(ctx context.Context) error {
-	// The kernel ends a run when the thread that has started it ends.
+	// The kernel sends a run its Pdeathsig when the thread that has started the run ends, so that thread must
+	// last.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 
@@ -73,7 +75,8 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	delay := min(s.cfg.Schedule.Next(first).Sub(first), clockInterval)
 	for retry.Sleep(ctx, delay) {
 		status, last := s.state()
-		delay = min(time.Until(nextRun(s.cfg.Schedule, status, last, time.Now())), clockInterval)
+		due := nextRun(s.cfg.Schedule, status, last, time.Now())
+		delay = min(time.Until(due), clockInterval)
 		if delay <= 0 {
 			s.attempt(ctx)
 		}
@@ -86,13 +89,16 @@ func (s *Scheduler) state() (Status, attempts) {
 	s.mu.Lock()
 	last := s.last
 	s.mu.Unlock()
+
 	status := LoadStatus(s.cfg.Instance, s.cfg.Repository)
 	isFromFuture := status.Succeeded.After(time.Now())
-	if last.succeeded.After(status.Succeeded) || (isFromFuture && !last.succeeded.IsZero()) {
+	isOutdated := last.succeeded.After(status.Succeeded)
+	hasSucceeded := !last.succeeded.IsZero()
+	if hasSucceeded && (isOutdated || isFromFuture) {
 		status.Succeeded = last.succeeded
 		status.Failure = Failure{}
 	}
-	if status.Succeeded.After(last.started) && !isFromFuture { // by "holdfast backup --now"
+	if status.Succeeded.After(last.started) && !isFromFuture { // A "holdfast backup --now" has succeeded since.
 		last.failures = 0
 	}
 	if last.failures > 0 && status.Failure == (Failure{}) {
@@ -164,7 +170,9 @@ func (s *Scheduler) runProcess(ctx context.Context) error {
 
 	err := cmd.Wait()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 {
-		return errors.New(strings.Join(strings.Fields(strings.TrimPrefix(stderr.String(), "Error: ")), " "))
+		message := strings.TrimPrefix(stderr.String(), "Error: ")
+		oneLine := strings.Join(strings.Fields(message), " ")
+		return errors.New(oneLine)
 	}
 	if err != nil {
 		return fmt.Errorf("its process has ended: %w", err)

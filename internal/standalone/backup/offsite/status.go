@@ -1,5 +1,5 @@
 // Package offsite is the agent's side of scheduled backups. It starts each run as a process of its
-// own, so that the agent holds none of its memory, and derives problems from the status that runs record.
+// own, so that the agent needs no memory for it, and derives problems from the status that runs record.
 //
 // Scheduler.Run owns one goroutine. All decisions are pure functions.
 package offsite
@@ -18,14 +18,15 @@ import (
 // is due at once.
 type Status struct {
 	Repository string `json:"repository"`
-	// Since is the start of the first run, and Succeeded that of the last one that stored the node's state.
+	// Since is the start of the first run. Succeeded is the start of the last run that stored the node's
+	// state.
 	Since     time.Time `json:"since,omitzero"`
 	Succeeded time.Time `json:"succeeded,omitzero"`
-	// Failure is of the last run, if that did not store the state.
+	// Failure is the error of the last run, if that run did not store the state.
 	Failure Failure `json:"failure,omitzero"`
 	Parts   []Part  `json:"parts,omitempty"`
 
-	// Advised indicates that a command has told the operator what to keep away from the host.
+	// Advised indicates that a command has shown the operator what must be stored away from the host.
 	Advised bool `json:"advised,omitempty"`
 
 	Check     Task `json:"check,omitzero"`

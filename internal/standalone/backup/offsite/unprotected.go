@@ -54,15 +54,17 @@ func needsBackup(claim *v1.PersistentVolumeClaim) bool {
 
 func nameOf(claim *v1.PersistentVolumeClaim) string { return claim.Namespace + "/" + claim.Name }
 
-// Unprotected returns the warning of a node without scheduled backups, whose claims have held data for a
+// Unprotected returns the warning of a node without scheduled backups, whose claims have had data for a
 // day and have not been copied for a week. copies is called only if there is a claim of that age.
 func Unprotected(claims []*v1.PersistentVolumeClaim, usage []v1alpha1.VolumeMetrics, copies func() Copies, now time.Time) []health.Problem {
 	const emptyDirectory = 4096 // bytes
 	old := slices.DeleteFunc(slices.Clone(claims), func(claim *v1.PersistentVolumeClaim) bool {
 		isEmpty := slices.ContainsFunc(usage, func(m v1alpha1.VolumeMetrics) bool {
-			return m.Namespace == claim.Namespace && m.Name == claim.Name && m.UsedBytes != nil && *m.UsedBytes <= emptyDirectory
+			isOfClaim := m.Namespace == claim.Namespace && m.Name == claim.Name
+			return isOfClaim && m.UsedBytes != nil && *m.UsedBytes <= emptyDirectory
 		})
-		return !needsBackup(claim) || isEmpty || now.Sub(claim.CreationTimestamp.Time) < Day
+		isNew := now.Sub(claim.CreationTimestamp.Time) < Day
+		return !needsBackup(claim) || isEmpty || isNew
 	})
 	if len(old) == 0 {
 		return nil

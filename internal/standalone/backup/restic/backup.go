@@ -17,15 +17,16 @@ type Backup struct {
 	// its present offset.
 	Mount *os.File
 	File  *os.File
-	// DraftDir, if set, precedes Path in the snapshot's list of paths, but not in its tree. Such a snapshot
-	// is never the latest of Path, but can be the parent of one. It is stored even if some files are unreadable.
+	// DraftDir, if set, precedes Path in the snapshot's list of paths, but not in its tree. Such a draft is
+	// never the latest snapshot of Path, but it can be the parent of a later snapshot. It is stored even if
+	// some files are unreadable.
 	DraftDir string
 
 	Host string
 	Tags []string
 	// Parent is the snapshot that supplies unchanged files. Without it, all files are read.
 	Parent string
-	// IgnoreInodes has files count as unchanged if their size and modification time are.
+	// IgnoreInodes makes a file count as unchanged if its size and modification time are unchanged.
 	IgnoreInodes bool
 	// Omit lists paths relative to Mount, and OmitName a name, that are left out.
 	Omit     []string
@@ -42,7 +43,7 @@ type Stored struct {
 }
 
 // Backup stores a snapshot. If a file cannot be stored, the error matches ErrFile, and restic is killed
-// before it saves the snapshot. Should it have been quicker, the result names that snapshot.
+// before it saves the snapshot. If restic has saved the snapshot nevertheless, the result names it.
 func (c *Client) Backup(ctx context.Context, b Backup) (Stored, error) {
 	var stored Stored
 	counter := progressCounter{report: b.Progress}
@@ -95,7 +96,8 @@ func (b Backup) args() []string {
 	if b.OmitName != "" {
 		args = append(args, "--exclude", literal(b.OmitName))
 	}
-	// The tree of a snapshot has the path as it is given, and its list of paths the absolute one.
+	// restic uses the path as it is given for the snapshot's tree, and the absolute path for its list of
+	// paths.
 	return append(args, "--", strings.TrimPrefix(b.Path, "/"))
 }
 

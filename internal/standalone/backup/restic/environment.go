@@ -62,9 +62,9 @@ func unquote(value string) string {
 
 var secretName = regexp.MustCompile(`KEY|SECRET|PASS|TOKEN|SAS|ACCOUNT_ID`)
 
-// secretsIn returns the values of the variables that hold credentials, the longest first.
+// secretsIn returns the values of the variables that contain credentials, the longest first.
 func secretsIn(env []string) (secrets []string) {
-	const minLength = 4 // removing a shorter one would garble every message
+	const minLength = 4 // Redacting a shorter value would garble every message.
 	for _, variable := range env {
 		name, value, _ := strings.Cut(variable, "=")
 		if secretName.MatchString(name) && len(value) >= minLength {

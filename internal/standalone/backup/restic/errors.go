@@ -70,7 +70,8 @@ type messages struct {
 	retries int
 	recent  []string
 	fatal   *Error // why the call was aborted
-	// unremoved is the message about a snapshot that the storage has not deleted. restic exits with 0 nevertheless.
+	// unremoved is the message about a snapshot that the storage has not deleted. restic exits with 0 in that
+	// case.
 	unremoved string
 }
 
@@ -150,5 +151,9 @@ func (m *messages) failure(exit *exec.ExitError) *Error {
 	if !exit.Exited() || message == "" {
 		return &Error{Message: exit.Error()}
 	}
-	return &Error{Cause: cmp.Or(causeOfExitCode[exit.ExitCode()], causeOf(message)), Message: message}
+	cause, isKnown := causeOfExitCode[exit.ExitCode()]
+	if !isKnown {
+		cause = causeOf(message)
+	}
+	return &Error{Cause: cause, Message: message}
 }

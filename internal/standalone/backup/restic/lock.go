@@ -21,8 +21,8 @@ import (
 // that differ. So restic runs under a host name that includes the node's ID, and the lock of another
 // host is stale only once this node has seen it unchanged for staleAge.
 
-// staleAge is the age at which restic takes any lock for stale. A running restic replaces its lock, by one
-// with a new ID, every five minutes.
+// staleAge is the age at which restic considers any lock stale. Every five minutes, a running restic
+// replaces its lock with a new lock that has a new ID.
 const staleAge = 30 * time.Minute
 
 // lockHostname returns the host name for the locks of a node. The ID comes first, because a resolver may
@@ -88,8 +88,11 @@ func (c *Client) ownerOf(l lock) owner {
 // RemoveStaleLocks removes the locks of processes that no longer exist.
 func (c *Client) RemoveStaleLocks(ctx context.Context) error {
 	var list bytes.Buffer
-	if err := c.run(ctx, call{args: []string{"list", "--no-lock", "--quiet", "locks"}, stdout: &list}); err != nil || list.Len() == 0 {
+	if err := c.run(ctx, call{args: []string{"list", "--no-lock", "--quiet", "locks"}, stdout: &list}); err != nil {
 		return err
+	}
+	if list.Len() == 0 {
+		return nil
 	}
 	ids := strings.Fields(list.String())
 	firstSeen := recordLocks(c.cfg.SeenLocksFile, ids, time.Now())
@@ -104,6 +107,7 @@ func (c *Client) RemoveStaleLocks(ctx context.Context) error {
 		l.firstSeen = firstSeen[id]
 		locks = append(locks, l)
 	}
+
 	args := unlockArgs(locks, time.Now())
 	if args == nil {
 		return nil
@@ -111,8 +115,9 @@ func (c *Client) RemoveStaleLocks(ctx context.Context) error {
 	return c.run(ctx, call{args: args})
 }
 
-// unlockArgs returns the command that removes stale locks and no others, or nil if there is none. restic
-// cannot remove a single lock. A shared lock that remains delays only the retention and the check.
+// unlockArgs returns the restic command that removes stale locks and no other lock, or nil if no command
+// does that. restic cannot remove a single lock. A shared lock that remains delays only the retention and
+// the check.
 func unlockArgs(locks []lock, now time.Time) []string {
 	hasStale := false
 	isSafe := true
@@ -120,11 +125,14 @@ func unlockArgs(locks []lock, now time.Time) []string {
 		isStale := l.owner != ownerMayRun || now.Sub(l.firstSeen) > staleAge
 		looksExpired := now.Sub(l.Time) > staleAge
 		switch {
-		case isStale && l.Exclusive: // so no other process can have a lock
+		case isStale && l.Exclusive:
+			// No other process can have a lock beside an exclusive lock.
 			return []string{"unlock", "--remove-all"}
-		case !isStale && looksExpired: // restic would remove it
+		case !isStale && looksExpired:
+			// restic would remove the lock of a process that may be running.
 			isSafe = false
-		case l.owner == ownerReplaced && !looksExpired: // restic would send the new process SIGHUP
+		case l.owner == ownerReplaced && !looksExpired:
+			// restic would probe the unrelated process that has the owner's ID, by sending it SIGHUP.
 			isSafe = false
 		case isStale:
 			hasStale = true

@@ -11,7 +11,7 @@ import (
 // lockTimeout is how long a backup waits for another node to finish its maintenance.
 const lockTimeout = "10m"
 
-// Init creates the repository. It fails if there is one.
+// Init creates the repository. It fails if the repository exists.
 func (c *Client) Init(ctx context.Context) error {
 	return c.run(ctx, call{args: []string{"init"}, maxRetries: probeRetries})
 }
@@ -19,8 +19,9 @@ func (c *Client) Init(ctx context.Context) error {
 // A Policy says how many snapshots of each period are retained.
 type Policy struct{ Last, Hourly, Daily, Weekly, Monthly int }
 
-// args has each period twice. The counts protect the history from a clock that jumps ahead. The
-// durations protect new snapshots once that clock is corrected, when those from the future fill the counts.
+// args returns restic's flags for the policy, with a count and a duration for each period. The counts
+// protect the history from a clock that jumps ahead. The durations protect new snapshots once that clock
+// is corrected, when the snapshots from the future fill the counts.
 func (p Policy) args() []string {
 	args := []string{"--keep-last", strconv.Itoa(p.Last)}
 	for _, period := range []struct {

@@ -1,7 +1,8 @@
 // Package restic runs the bundled restic on one repository, as short-lived processes.
 //
 // Credentials reach restic only through its environment, and are removed from its messages. A Client is
-// not safe for concurrent use. Each call runs its process from a thread of its own, which ends with it.
+// not safe for concurrent use. Each call starts its process from a thread of its own, which ends with the
+// call.
 package restic
 
 import (
@@ -38,7 +39,8 @@ type Config struct {
 	Repository      string
 	PasswordFile    string
 	EnvironmentFile string // optional
-	// NodeID tells the node's locks from those of other hosts. A client that takes no lock needs none.
+	// NodeID distinguishes the node's locks from the locks of other hosts. A client that locks nothing needs
+	// no ID.
 	NodeID string
 	// SeenLocksFile is where RemoveStaleLocks records the locks that it has seen.
 	SeenLocksFile string
@@ -49,7 +51,7 @@ type Config struct {
 	UploadLimit int64
 	// SaveMemory makes restic use fewer threads, and collect garbage sooner.
 	SaveMemory bool
-	// LowPriority makes it yield CPU and disks to other processes.
+	// LowPriority makes restic yield CPU and disks to other processes.
 	LowPriority bool
 }
 
@@ -75,19 +77,22 @@ func New(cfg Config) (*Client, error) {
 	}
 	var variables []string
 	if cfg.EnvironmentFile != "" {
-		if variables, err = readEnvironment(cfg.EnvironmentFile); err != nil {
+		variables, err = readEnvironment(cfg.EnvironmentFile)
+		if err != nil {
 			return nil, err
 		}
 	}
 
 	var hostname string
 	if cfg.NodeID != "" {
-		if hostname, err = lockHostname(cfg.NodeID); err != nil {
+		hostname, err = lockHostname(cfg.NodeID)
+		if err != nil {
 			return nil, err
 		}
 	}
 
-	env := slices.Concat(slices.DeleteFunc(os.Environ(), isReserved), variables)
+	inherited := slices.DeleteFunc(os.Environ(), isReserved)
+	env := slices.Concat(inherited, variables)
 	secrets := secretsIn(env)
 	env = append(env, "RESTIC_REPOSITORY="+cfg.Repository, "RESTIC_PASSWORD_FILE="+cfg.PasswordFile)
 	return &Client{cfg: cfg, env: env, secrets: secrets, hostname: hostname}, nil
@@ -131,8 +136,10 @@ func (c *Client) command(ctx context.Context, args []string) *exec.Cmd {
 		flags = []string{"--cache-dir", c.cfg.CacheDir, "--cleanup-cache"}
 	}
 	if limit := c.cfg.UploadLimit; limit > 0 {
-		flags = append(flags, "--limit-upload", strconv.FormatInt(max(limit>>10, 1), 10))
+		kibibytes := max(limit>>10, 1)
+		flags = append(flags, "--limit-upload", strconv.FormatInt(kibibytes, 10))
 	}
+
 	cmd := exec.CommandContext(ctx, c.cfg.Binary, slices.Concat(args[:1], flags, args[1:])...)
 	// restic stores times as text, which drops the seconds from the offsets of some time zones.
 	cmd.Env = append(slices.Clone(c.env), "TZ=UTC", "RESTIC_PROGRESS_FPS=2")
@@ -173,6 +180,7 @@ func (c *Client) run(ctx context.Context, call call) error {
 		}
 		return cmd.Run()
 	})
+
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -192,8 +200,11 @@ func (c *Client) run(ctx context.Context, call call) error {
 func (c *Client) output(ctx context.Context, call call, into any) error {
 	var out bytes.Buffer
 	call.stdout = &out
-	if err := c.run(ctx, call); err != nil || out.Len() == 0 {
+	if err := c.run(ctx, call); err != nil {
 		return err
+	}
+	if out.Len() == 0 {
+		return nil
 	}
 	if err := json.Unmarshal(out.Bytes(), into); err != nil {
 		return fmt.Errorf("decode the output of restic %s: %w", call.args[0], err)
@@ -211,7 +222,8 @@ func onOwnThread(f func() error) error {
 			done <- f()
 			return
 		}
-		// The main thread never ends, and /proc/self describes it. While it is locked, f gets another.
+		// The main thread never ends, and /proc/self describes it. While this goroutine occupies the main thread,
+		// the next attempt gets another thread.
 		defer runtime.UnlockOSThread()
 		done <- onOwnThread(f)
 	}()

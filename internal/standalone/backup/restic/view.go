@@ -27,15 +27,17 @@ func (v *view) enter(cmd *exec.Cmd) error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
 		return os.NewSyscallError("mount", err)
 	}
+
 	// Any directory that restic does not need can serve as the mount point.
 	const root = "/sys/kernel"
 	if err := unix.Mount("tmpfs", root, "tmpfs", 0, "mode=755"); err != nil {
 		return os.NewSyscallError("mount", err)
 	}
-	// Otherwise the mirror of its parent would contain it.
+	// The mount is unbindable, because otherwise the mirror of its parent directory would contain it.
 	if err := unix.Mount("", root, "", unix.MS_UNBINDABLE, ""); err != nil {
 		return os.NewSyscallError("mount", err)
 	}
+
 	if err := os.MkdirAll(root+v.at, 0o755); err != nil {
 		return err
 	}
@@ -63,6 +65,7 @@ func (v *view) mirror(dir, root string) error {
 		case leadsToMount && e.IsDir() && path != v.at:
 			err = v.mirror(path, root)
 		case leadsToMount:
+			// The view has its own entry here.
 		default:
 			err = mirrorEntry(path, root+path, e.Type())
 		}
@@ -91,7 +94,7 @@ func mirrorEntry(from, to string, kind fs.FileMode) (err error) {
 	}
 	err = unix.Mount(from, to, "", unix.MS_BIND|unix.MS_REC, "")
 	if errors.Is(err, unix.EINVAL) {
-		return nil // it is an unbindable mount, and restic reports it if it needs it
+		return nil // The entry is an unbindable mount. If restic needs the entry, restic reports an error.
 	}
 	return err
 }

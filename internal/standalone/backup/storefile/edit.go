@@ -71,7 +71,8 @@ func editVolumes(tx *bolt.Tx, edit func(*corev1.PersistentVolume) bool) error {
 // encode encodes an object of the core group as the API server stores it.
 func encode(object runtime.Object) ([]byte, error) {
 	serializer := protobuf.NewSerializer(scheme.Scheme, scheme.Scheme)
+	encoder := scheme.Codecs.WithoutConversion().EncoderForVersion(serializer, corev1.SchemeGroupVersion)
 	var encoded bytes.Buffer
-	err := scheme.Codecs.WithoutConversion().EncoderForVersion(serializer, corev1.SchemeGroupVersion).Encode(object, &encoded)
+	err := encoder.Encode(object, &encoded)
 	return encoded.Bytes(), err
 }

@@ -27,7 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
-// lockTimeout is for the file's lock, which no other process should hold.
+// lockTimeout bounds the wait for the file's lock. No other process should be using the copy.
 const lockTimeout = time.Second
 
 // Contents summarizes the current objects of a store.
@@ -126,6 +126,7 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 	if isUserObject(resource, name) {
 		s.Objects++
 	}
+
 	content := kv.Value
 	switch resource {
 	case "events", "leases", "masterleases", "csistoragecapacities", "resourceslices":
@@ -152,6 +153,7 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 			s.UID = namespace.UID
 		}
 	}
+
 	hash := sha256.Sum256(slices.Concat(kv.Key, []byte{0}, content))
 	subtle.XORBytes(s.digest[:], s.digest[:], hash[:])
 	return err
@@ -160,7 +162,10 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 // claimsOfPod returns the claims of an object if it is a pod that may still write to them.
 func claimsOfPod(resource string, value []byte) (claims []string) {
 	var pod corev1.Pod
-	if resource != "pods" || decode(value, &pod) != nil {
+	if resource != "pods" {
+		return nil
+	}
+	if err := decode(value, &pod); err != nil {
 		return nil
 	}
 	if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
@@ -187,6 +192,7 @@ func isUserObject(resource, name string) bool {
 	case "services":
 		return strings.HasPrefix(name, "specs/") && name != "specs/default/kubernetes"
 	default:
+		// Of the rest, only custom resources count. Their keys begin with their API group.
 		return strings.Contains(resource, ".") && !strings.HasSuffix(resource, ".k8s.io")
 	}
 }

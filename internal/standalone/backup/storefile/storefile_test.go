@@ -52,7 +52,10 @@ func database(t *testing.T, history ...write) string {
 				revision = append(revision, 't')
 			}
 			value, err := proto.Marshal(&mvccpb.KeyValue{Key: []byte("/registry/" + w.key), Value: []byte(w.value)})
-			if err := errors.Join(err, bucket.Put(revision, value)); err != nil {
+			if err != nil {
+				return err
+			}
+			if err := bucket.Put(revision, value); err != nil {
 				return err
 			}
 		}

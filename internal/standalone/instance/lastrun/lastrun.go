@@ -1,6 +1,6 @@
 // Package lastrun records how a node's agent ended, so that `holdfast status` can say why it is not
-// running. The end of the log cannot: components log while they stop, and a killed process logs
-// nothing.
+// running. The end of the log does not show the cause: components log while they stop, and a killed
+// process logs nothing.
 //
 // The record is a convenience. A failure to write it never stops an agent, so the functions that
 // write return no error.
@@ -26,7 +26,7 @@ const (
 	Failed     End = "error"
 )
 
-// maxError bounds the error text, in bytes, so that a record fits the disk block of the previous one.
+// maxError bounds the error text, in bytes, so that a record fits the disk block of the previous record.
 const maxError = 2048
 
 // A Record describes the last agent of a node.
@@ -49,8 +49,8 @@ func recordFile(root string) string { return filepath.Join(root, "logs", "last-r
 // CrashFile returns the file that receives a copy of the agent's crash report.
 func CrashFile(root string) string { return filepath.Join(root, "logs", "crash.log") }
 
-// Begin records that this process runs the node in root, and copies its crash report, if it has one
-// later, to [CrashFile].
+// Begin records that this process runs the node in root. If the process crashes later, the Go runtime
+// writes a copy of its report to [CrashFile].
 func Begin(root string) {
 	write(root, Record{})
 	if crash, err := os.OpenFile(CrashFile(root), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err == nil {
@@ -76,7 +76,11 @@ func write(root string, r Record) {
 	r.BootID = bootID()
 	r.Time = time.Now()
 	data, err := json.Marshal(r)
-	if err != nil || os.MkdirAll(filepath.Dir(recordFile(root)), 0o755) != nil {
+	if err != nil {
+		return
+	}
+
+	if err := os.MkdirAll(filepath.Dir(recordFile(root)), 0o755); err != nil {
 		return
 	}
 	f, err := os.OpenFile(recordFile(root), os.O_WRONLY|os.O_CREATE, 0o600)
@@ -85,7 +89,7 @@ func write(root string, r Record) {
 	}
 	defer f.Close()
 	if _, err := f.Write(data); err != nil {
-		data = nil // no record is better than an outdated one
+		data = nil // The file is emptied, because an outdated record would mislead.
 	}
 	_ = f.Truncate(int64(len(data)))
 	_ = f.Sync()
@@ -95,12 +99,16 @@ func write(root string, r Record) {
 func Read(root string) (Record, bool) {
 	var r Record
 	data, err := os.ReadFile(recordFile(root))
-	if err != nil || json.Unmarshal(data, &r) != nil {
+	if err != nil {
 		return Record{}, false
 	}
+	if err := json.Unmarshal(data, &r); err != nil {
+		return Record{}, false
+	}
+
 	r.Rebooted = r.BootID != bootID()
 	if r.End == Unrecorded {
-		crash, _ := os.ReadFile(CrashFile(root)) // empty or missing without a crash
+		crash, _ := os.ReadFile(CrashFile(root)) // The file is empty or missing unless the agent has crashed.
 		r.Crash, _, _ = strings.Cut(strings.TrimSpace(string(crash)), "\n")
 	}
 	return r, true

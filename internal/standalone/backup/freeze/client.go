@@ -1,4 +1,4 @@
-package hold
+package freeze
 
 import (
 	"context"
@@ -28,9 +28,9 @@ var errAgentExited = errors.New("the agent has exited: run the command again onc
 // A Client is the command's side. It implements [claimdata.Agent].
 type Client struct{ Instance *instance.Instance }
 
-// Freeze holds claims on the running node while use runs, and passes it the names of the pods that are
-// frozen. The context of use is cancelled if the hold fails. Freeze returns nil only if no pod could
-// write to the claims before use returned.
+// Freeze denies the pods of the running node access to claims while use runs, and passes use the names of
+// the pods that are frozen. The context of use is cancelled if the agent gives up. Freeze returns nil only
+// if no pod could write to the claims before use returned.
 func (c Client) Freeze(ctx context.Context, r claimdata.FreezeRequest, use func(ctx context.Context, frozen []string) error) error {
 	s, err := open(ctx, c.Instance, request{Request: freezer.Request{
 		Claim:      r.Claims[0],
@@ -42,13 +42,15 @@ func (c Client) Freeze(ctx context.Context, r claimdata.FreezeRequest, use func(
 		return err
 	}
 	defer s.close()
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	ended := make(chan error, 1)
 	go func() {
 		_, err := s.receive()
 		cancel(err)
-		if errors.Is(err, errAgentExited) { // the next agent would thaw them, but may be long in coming
+		if errors.Is(err, errAgentExited) {
+			// The next agent would thaw the pods, but it may not start for a long time.
 			err = errors.Join(err, thaw(context.WithoutCancel(ctx), c.Instance, s.pods))
 		}
 		ended <- err
@@ -87,7 +89,7 @@ func podNames(pods []Pod) (names []string) {
 	return names
 }
 
-// Scratch has the agent remove a scratch directory if this process is killed before it calls done.
+// Scratch makes the agent remove a scratch directory if this process is killed before it calls done.
 func (c Client) Scratch(ctx context.Context, dir string) (done func(), err error) {
 	s, err := open(ctx, c.Instance, request{Scratch: dir})
 	if err != nil {
@@ -109,6 +111,7 @@ func open(ctx context.Context, in *instance.Instance, r request) (*session, erro
 		return nil, fmt.Errorf(`the agent cannot freeze pods: %w (wait until the node is ready; after an upgrade, run "holdfast restart")`, err)
 	}
 	s := &session{conn: conn.(*net.UnixConn), responses: json.NewDecoder(conn)}
+
 	ctx, cancel := context.WithTimeoutCause(ctx, grantTimeout, errors.New(`the agent does not respond: see "holdfast status"`))
 	defer cancel()
 	stop := context.AfterFunc(ctx, s.close)
@@ -129,7 +132,8 @@ func (s *session) close() { _ = s.conn.Close() } // nothing is buffered
 
 func (s *session) receive() ([]Pod, error) {
 	var r response
-	switch err := s.responses.Decode(&r); {
+	err := s.responses.Decode(&r)
+	switch {
 	case err != nil:
 		return nil, errAgentExited
 	case r.InUse:
@@ -150,14 +154,14 @@ func thaw(ctx context.Context, in *instance.Instance, pods []Pod) error {
 	})
 }
 
-// ThawAll thaws the pods of a node whose agent is stopped. They are frozen if it was killed together
-// with a command.
+// ThawAll thaws the pods of a node whose agent is stopped. Pods remain frozen if the agent was killed
+// together with the command that froze them.
 func ThawAll(ctx context.Context, in *instance.Instance) error {
 	return forEachDriver(ctx, in, func(cgroups *podcgroup.Manager) error { return cgroups.ThawAll(ctx) })
 }
 
-// CheckNoPods returns an error if pods run on a node whose agent is stopped. Nothing could then
-// keep them from writing.
+// CheckNoPods returns an error if pods run on a node whose agent is stopped. Without an agent, nothing
+// could prevent those pods from writing.
 func CheckNoPods(ctx context.Context, in *instance.Instance) error {
 	return forEachDriver(ctx, in, func(cgroups *podcgroup.Manager) error {
 		uids, err := cgroups.List()
@@ -165,9 +169,11 @@ func CheckNoPods(ctx context.Context, in *instance.Instance) error {
 			return err
 		}
 		for _, uid := range uids {
-			if running, err := cgroups.HasProcesses(uid); err != nil {
+			running, err := cgroups.HasProcesses(uid)
+			if err != nil {
 				return err
-			} else if running {
+			}
+			if running {
 				return errors.New(`pods are running without an agent: stop them with "holdfast down", or start the agent with "holdfast up --detach"`)
 			}
 		}
@@ -176,7 +182,7 @@ func CheckNoPods(ctx context.Context, in *instance.Instance) error {
 }
 
 // forEachDriver calls use for the node's pod cgroups under each cgroup driver, because only the
-// container runtime knows which one applies.
+// container runtime knows which driver applies.
 func forEachDriver(ctx context.Context, in *instance.Instance, use func(*podcgroup.Manager) error) error {
 	for _, driver := range []podcgroup.Driver{{}, {Systemd: true}} {
 		cgroups, err := podcgroup.New(podcgroup.Config{

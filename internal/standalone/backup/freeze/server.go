@@ -1,14 +1,14 @@
-// Package hold lets a command keep the pods of a running node away from a claim, for exactly as
-// long as its connection to the agent is open. The kernel closes the connection of a command that
-// is killed, so no pod stays frozen.
+// Package freeze lets a command deny the pods of a running node access to a claim, for exactly as long as
+// its connection to the agent is open. The kernel closes the connection of a command that is killed, so no
+// pod stays frozen.
 //
-// The protocol is JSON on a unix socket. The command sends a request, the agent grants it, the
-// command closes its sending side, and the agent confirms that the hold lasted until then. The
-// agent may send an error in place of either response. In between, the command sends a newline
-// whenever it has made progress, and the agent thaws the pods of one that has made none for a minute.
+// The protocol is JSON on a unix socket. The command sends a request, the agent grants it, the command
+// closes its sending side, and the agent confirms that no pod had access until then. The agent may send an
+// error in place of either response. In between, the command sends a newline whenever it has made
+// progress. The agent thaws the pods if the command has made no progress for a minute.
 //
 // A Server runs two goroutines for each connection.
-package hold
+package freeze
 
 import (
 	"context"
@@ -44,7 +44,7 @@ const (
 
 var errStalled = fmt.Errorf("the pods were thawed, because the command made no progress for %v: check whatever reads its output, and run it again", stallTimeout)
 
-// A request names a claim to hold, or a scratch directory to remove when the connection ends.
+// A request names the claims to protect, or a scratch directory to remove when the connection ends.
 type request struct {
 	freezer.Request
 	Scratch string `json:"scratch,omitempty"`
@@ -56,7 +56,7 @@ type response struct {
 	InUse bool   `json:"inUse,omitempty"` // the error is freezer.ErrInUse
 }
 
-// A Pod is a pod that a hold has frozen.
+// A Pod is a pod that the agent has frozen.
 type Pod struct {
 	Name string    `json:"name"`
 	UID  types.UID `json:"uid"`
@@ -81,18 +81,18 @@ type ServerConfig struct {
 type Server struct {
 	cfg ServerConfig
 
-	mu      sync.Mutex        // guards the field below
-	freezes map[string]freeze // by claim
+	mu      sync.Mutex            // guards the field below
+	freezes map[string]frozenPods // by claim
 }
 
-// A freeze is a hold that has frozen pods.
-type freeze struct {
+// frozenPods are the pods that one request has frozen.
+type frozenPods struct {
 	pods  []string
 	since time.Time
 }
 
 // NewServer returns a server that does not listen yet.
-func NewServer(cfg ServerConfig) *Server { return &Server{cfg: cfg, freezes: map[string]freeze{}} }
+func NewServer(cfg ServerConfig) *Server { return &Server{cfg: cfg, freezes: map[string]frozenPods{}} }
 
 // Problems reports the pods that are frozen.
 func (s *Server) Problems() (problems []health.Problem) {
@@ -116,7 +116,7 @@ func (s *Server) Problems() (problems []health.Problem) {
 func (s *Server) trackFreeze(claim string, pods []Pod) (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.freezes[claim] = freeze{pods: podNames(pods), since: time.Now()}
+	s.freezes[claim] = frozenPods{pods: podNames(pods), since: time.Now()}
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -166,6 +166,7 @@ func (s *Server) listenAndServe(ctx context.Context) error {
 	if err := s.cfg.Sweep(); err != nil {
 		s.cfg.Log.Warn("cannot clean up after an interrupted backup or restore", "err", err)
 	}
+
 	var handlers sync.WaitGroup
 	defer handlers.Wait()
 	for {
@@ -236,7 +237,9 @@ func (s *Server) handle(ctx context.Context, conn net.Conn) {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	defer conn.Close() // the command notices a lost response
-	defer context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Now()) })()
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Now()) })
+	defer stop()
+
 	var r request
 	if json.NewDecoder(conn).Decode(&r) != nil {
 		return
@@ -246,7 +249,7 @@ func (s *Server) handle(ctx context.Context, conn net.Conn) {
 
 	var err error
 	if r.Scratch == "" {
-		err = s.hold(ctx, c, r.Request)
+		err = s.protect(ctx, c, r.Request)
 	} else {
 		err = removeAfterwards(ctx, c, r.Scratch)
 	}
@@ -260,8 +263,8 @@ func (s *Server) handle(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// hold holds claims for as long as a command needs them.
-func (s *Server) hold(ctx context.Context, c *command, r freezer.Request) error {
+// protect denies pods access to claims for as long as a command needs the claims.
+func (s *Server) protect(ctx context.Context, c *command, r freezer.Request) error {
 	var errStall error
 	err := s.cfg.Freezer.WithLock(ctx, r, func(ctx context.Context, frozen []*v1.Pod) {
 		var granted response
@@ -269,7 +272,8 @@ func (s *Server) hold(ctx context.Context, c *command, r freezer.Request) error 
 			granted.Pods = append(granted.Pods, Pod{pod.Name, pod.UID})
 		}
 		if len(frozen) > 0 {
-			defer s.trackFreeze(r.Claim, granted.Pods)()
+			endTracking := s.trackFreeze(r.Claim, granted.Pods)
+			defer endTracking()
 			c.send(granted)
 			errStall = c.waitWhileBusy(ctx)
 			return
@@ -283,7 +287,7 @@ func (s *Server) hold(ctx context.Context, c *command, r freezer.Request) error 
 	return errors.Join(errStall, err)
 }
 
-// refresh has the provisioner see what a command has done to volumes, before their pods start.
+// refresh makes the provisioner see what a command has done to volumes, before their pods start.
 func (s *Server) refresh(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
