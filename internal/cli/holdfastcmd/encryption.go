@@ -1,29 +1,21 @@
 package holdfastcmd
 
 import (
-	"bufio"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
-	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/encryption"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
-
-// rotationTimeout bounds the wait for a node to apply a new key.
-const rotationTimeout = 10 * time.Minute
 
 // An encryptionStatus is the output of "holdfast encryption status".
 type encryptionStatus struct {
@@ -52,11 +44,8 @@ turn encryption on, set security.encryptSecrets in the node's configuration.`,
 // withEncryption returns the body of a command that acts on a node's encryption settings.
 func withEncryption(g *global, run func(*cobra.Command, *instance.Instance, keyring.Settings) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, _ []string) error {
-		in, err := g.open()
+		in, err := openAsRoot(cmd, g)
 		if err != nil {
-			return err
-		}
-		if err := cli.NeedRoot(cmd); err != nil {
 			return err
 		}
 		settings, err := keyring.ReadSettings(in.Path("state"))
@@ -161,7 +150,8 @@ The old keys stay in the file, because snapshots and backups need them. See
 			out := cli.Escape(cmd.OutOrStdout())
 			fmt.Fprintf(out, "Added key %s to %s. Update your copy of that file.\n", key, settings.KeyFile)
 			fmt.Fprintln(out, "Waiting for the node to rewrite its Secrets; this takes up to a minute.")
-			switch err := waitForKey(cmd.Context(), in, key); {
+			err = encryption.WaitForKey(cmd.Context(), in, key)
+			switch {
 			case errors.Is(err, control.ErrNotRunning):
 				fmt.Fprintln(out, "The node is not running; it does so at its next start.")
 			case err != nil:
@@ -172,28 +162,6 @@ The old keys stay in the file, because snapshots and backups need them. See
 			return nil
 		}),
 	}
-}
-
-// waitForKey waits until the node's live copies of its Secrets use only key.
-func waitForKey(ctx context.Context, in *instance.Instance, key keyring.ID) error {
-	ctx, cancel := context.WithTimeout(ctx, rotationTimeout)
-	defer cancel()
-	pending := func(c encryption.Copy) bool { return c.Error != "" || !c.Uses(key) }
-	for slices.ContainsFunc(encryption.LiveCopies(in), pending) {
-		report, err := control.NewClient(in.ControlSocket()).Report(ctx)
-		if err != nil {
-			return err
-		}
-		for _, p := range slices.Concat(report.Problems, report.Warnings, report.Silenced) {
-			if p.Code == health.EncryptionIncomplete || p.Code == health.EncryptionKeyUnavailable && p.Severity == health.Error {
-				return errors.New(p.Message)
-			}
-		}
-		if !retry.Sleep(ctx, 2*time.Second) {
-			return ctx.Err()
-		}
-	}
-	return nil
 }
 
 func newEncryptionPrune(g *global) *cobra.Command {
@@ -210,45 +178,37 @@ restored only with an older copy of the key file.`,
 			if !settings.Encrypts() {
 				return errNotEncrypted
 			}
-			return pruneKeys(cli.Escape(cmd.OutOrStdout()), cmd.InOrStdin(), in, settings.KeyFile, yes)
+			return pruneKeys(cmd, in, settings.KeyFile, yes)
 		}),
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
-func pruneKeys(out io.Writer, stdin io.Reader, in *instance.Instance, keyFile string, yes bool) error {
-	keys, err := keyring.Load(keyFile)
+func pruneKeys(cmd *cobra.Command, in *instance.Instance, keyFile string, yes bool) error {
+	pruning, err := encryption.PlanPruning(in, keyFile)
 	if err != nil {
 		return err
 	}
-	copies, err := encryption.Copies(in)
-	if err != nil {
-		return err
+
+	out := cli.Escape(cmd.OutOrStdout())
+	for _, key := range pruning.Needed {
+		fmt.Fprintf(out, "Key %s is retained: %s needs it.\n", key.ID, key.Path)
 	}
-	unused, err := encryption.Unused(keys, copies)
-	if err != nil {
-		return fmt.Errorf("%w (no key was removed; move that file away first)", err)
-	}
-	for _, id := range keys.IDs()[1:] {
-		if i := slices.IndexFunc(copies, func(c encryption.Copy) bool { return slices.Contains(c.Keys, id) }); i >= 0 {
-			fmt.Fprintf(out, "Key %s is retained: %s needs it.\n", id, copies[i].Path)
-		}
-	}
-	if len(unused) == 0 {
+	if len(pruning.Unused) == 0 {
 		fmt.Fprintln(out, "No key can be removed.")
 		return nil
 	}
-	if !yes {
-		fmt.Fprintf(out, "This removes the keys %s. Backups that were written with them become unreadable.\nType \"yes\" to continue: ", unused)
-		if answer, _ := bufio.NewReader(stdin).ReadString('\n'); strings.TrimSpace(answer) != "yes" {
-			return errors.New("no key was removed (--yes skips the confirmation)")
-		}
+
+	question := fmt.Sprintf("This removes the keys %s. Backups that were written with them become unreadable.\nType \"yes\" to continue: ", pruning.Unused)
+	if !yes && !cli.Confirm(cmd.InOrStdin(), cmd.OutOrStdout(), question) {
+		return errors.New("no key was removed (--yes skips the confirmation)")
 	}
-	if err := keyring.Remove(keyFile, unused); err != nil {
+
+	if err := pruning.Apply(); err != nil {
 		return err
 	}
-	for _, id := range unused {
+	for _, id := range pruning.Unused {
 		fmt.Fprintf(out, "Key %s is removed.\n", id)
 	}
 	return nil

@@ -3,10 +3,8 @@ package encryption
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
@@ -19,7 +17,7 @@ import (
 // A Kind is a kind of place in which a node has Secrets.
 type Kind string
 
-// The kinds. The node rewrites the first two.
+// The kinds. The node itself rewrites StoreFiles and State.
 const (
 	StoreFiles Kind = "store"
 	State      Kind = "state"    // the saved manifests
@@ -28,7 +26,7 @@ const (
 	Manifest   Kind = "manifest" // a file of the user's
 )
 
-// A Copy is a file or directory that can hold Secrets. Its JSON keys are a public interface.
+// A Copy is a file or directory that can contain Secrets. Its JSON keys are a public interface.
 type Copy struct {
 	Path string `json:"path"`
 	Kind Kind   `json:"kind"`
@@ -68,12 +66,13 @@ func otherCopies(in *instance.Instance) ([]Copy, error) {
 	for _, dir := range replaced {
 		copies = append(copies, dirCopy(dir, Replaced))
 	}
-	return append(copies, manifestCopies(in)...), errors.Join(errSnapshots, errReplaced)
+	copies = append(copies, manifestCopies(in)...)
+	return copies, errors.Join(errSnapshots, errReplaced)
 }
 
-// snapshotCopy counts any unencrypted snapshot as plaintext: it holds the manifest directory, and the
-// CA's key, which opens the API. The store in an encrypted one needs a second key if it was written
-// during a rotation.
+// snapshotCopy describes a snapshot. Any unencrypted snapshot counts as plaintext: it contains the
+// manifest directory, and the CA's key, which opens the API. The store in an encrypted snapshot needs a
+// second key if the snapshot was written during a rotation.
 func snapshotCopy(s backup.Snapshot) Copy {
 	c := Copy{Path: s.Path, Kind: Snapshot}
 	if missing, ok := errors.AsType[*keyring.MissingKeyError](s.Err); ok {
@@ -111,17 +110,4 @@ func manifestCopies(in *instance.Instance) (copies []Copy) {
 		copies = append(copies, Copy{Path: file, Kind: Manifest, Content: Content{Plaintext: true}})
 	}
 	return copies
-}
-
-// Unused returns the keys, apart from the active one, that none of the copies needs. It fails if the
-// content of a copy is unknown.
-func Unused(keys *keyring.Keyring, copies []Copy) ([]keyring.ID, error) {
-	unused := keys.IDs()[1:]
-	for _, c := range copies {
-		if c.Error != "" {
-			return nil, fmt.Errorf("cannot determine which keys %s needs: %s", c.Path, c.Error)
-		}
-		unused = slices.DeleteFunc(unused, func(id keyring.ID) bool { return slices.Contains(c.Keys, id) })
-	}
-	return unused, nil
 }

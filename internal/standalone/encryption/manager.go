@@ -28,7 +28,7 @@ const (
 	maxBackoff = 5 * time.Minute
 )
 
-// A Store holds the API's Secrets.
+// A Store contains the API's Secrets.
 type Store interface {
 	// RewriteSecrets stores again each Secret that the transformer reports as stale.
 	RewriteSecrets(context.Context) error
@@ -64,8 +64,7 @@ type Manager struct {
 	plaintext []string // copies that the Manager does not rewrite
 }
 
-// DefaultKeyFile returns the path of a node's key file unless another is configured. Backups do not
-// include it, and uninstall retains it.
+// DefaultKeyFile returns the path of a node's key file unless another file is configured.
 func DefaultKeyFile(in *instance.Instance) string { return in.Path(instance.KeyFile) }
 
 func stateDir(in *instance.Instance) string { return in.Path("state") }
@@ -85,7 +84,8 @@ func New(cfg Config) (*Manager, error) {
 	if settings == (keyring.Settings{}) {
 		return nil, nil
 	}
-	m := &Manager{cfg: cfg, stored: stored, dirty: err != nil || settings != stored, transformer: transformer{settings: settings}}
+	isDamaged := err != nil
+	m := &Manager{cfg: cfg, stored: stored, dirty: isDamaged || settings != stored, transformer: transformer{settings: settings}}
 	m.loadKeys()
 	m.report()
 	return m, nil
@@ -93,7 +93,10 @@ func New(cfg Config) (*Manager, error) {
 
 // resolve returns the settings that result from a configuration.
 func resolve(cfg Config, stored keyring.Settings) keyring.Settings {
-	encrypt := *cmp.Or(cfg.Encrypt, new(stored.Encrypts()))
+	encrypt := stored.Encrypts()
+	if cfg.Encrypt != nil {
+		encrypt = *cfg.Encrypt
+	}
 	if !encrypt && stored.KeyFile == "" {
 		return keyring.Settings{}
 	}
@@ -118,9 +121,15 @@ func (m *Manager) Run(ctx context.Context, store Store) error {
 func (m *Manager) step(ctx context.Context, store Store) (finished bool) {
 	keys := m.loadKeys()
 	m.report()
-	if keys == nil || slices.Equal(keys.IDs(), m.synced) && (m.syncErr == nil || time.Now().Before(m.retryAt)) {
+	if keys == nil {
 		return false
 	}
+	haveKeysChanged := !slices.Equal(keys.IDs(), m.synced)
+	isRetryDue := m.syncErr != nil && !time.Now().Before(m.retryAt)
+	if !haveKeysChanged && !isRetryDue {
+		return false
+	}
+
 	err := m.sync(ctx, store, keys)
 	if ctx.Err() != nil {
 		return false
@@ -144,11 +153,15 @@ func (m *Manager) step(ctx context.Context, store Store) (finished bool) {
 func (m *Manager) loadKeys() *keyring.Keyring {
 	var keys *keyring.Keyring
 	err := m.storeSettings()
-	if m.stored.KeyFile != "" { // otherwise the next start would not know of the encryption
+	// No key is used before the settings are stored, or the next start would not know of the encryption.
+	if m.stored.KeyFile != "" {
 		var errLoad error
 		keys, errLoad = keyring.Load(m.transformer.settings.KeyFile)
-		err = cmp.Or(errLoad, err)
+		if errLoad != nil {
+			err = errLoad
+		}
 	}
+
 	if err != nil && m.keyErr == nil {
 		m.cfg.Log.Error("the encryption key is unavailable", "err", err)
 	}
@@ -164,7 +177,8 @@ func (m *Manager) storeSettings() error {
 	if !m.dirty {
 		return nil
 	}
-	// On an encrypted node a missing file is a medium that is not mounted, and a new key would hide that.
+	// A key file is created only when encryption is turned on. On an encrypted node, a missing file is a
+	// medium that is not mounted, and a new key would hide that.
 	if m.stored.KeyFile == "" {
 		if err := keyring.Create(settings.KeyFile); err != nil {
 			return fmt.Errorf("create the key file %s: %w", settings.KeyFile, err)
@@ -183,23 +197,33 @@ func (m *Manager) storeSettings() error {
 func (m *Manager) sync(ctx context.Context, store Store, keys *keyring.Keyring) error {
 	in := m.cfg.Instance
 	encrypt := m.transformer.settings.Encrypts()
-	if err := errors.Join(store.RewriteSecrets(ctx), rewriteState(in, keys, encrypt)); err != nil {
+
+	// The store and the state files are independent, so a failure of either does not delay the other.
+	errStore := store.RewriteSecrets(ctx)
+	errState := rewriteState(in, keys, encrypt)
+	if err := errors.Join(errStore, errState); err != nil {
 		return err
 	}
+
 	if !encrypt {
 		m.cfg.Log.Info("encryption is turned off; older snapshots and backups still need the key file", "file", m.stored.KeyFile)
 		return keyring.WriteSettings(stateDir(in), keyring.Settings{})
 	}
+
 	errCopies := m.findPlaintext()
-	m.report() // the scrub takes a while
-	return errors.Join(errCopies, m.scrub(ctx, store, keys.Active()))
+	m.report() // The copies are reported now, because the scrub takes a while.
+	errScrub := m.scrub(ctx, store, keys.Active())
+	return errors.Join(errCopies, errScrub)
 }
 
 // scrub removes what the store's files retain in plaintext or under an old key.
 func (m *Manager) scrub(ctx context.Context, store Store, active keyring.ID) error {
 	files, err := scanDir(m.cfg.Instance.Path("etcd"))
-	if err != nil || files.Uses(active) {
+	if err != nil {
 		return err
+	}
+	if files.Uses(active) {
+		return nil
 	}
 	if err := store.ScrubStore(ctx); err != nil {
 		return err
@@ -216,19 +240,28 @@ func rewriteState(in *instance.Instance, keys *keyring.Keyring, encrypt bool) er
 		if !e.Type().IsRegular() {
 			continue
 		}
-		path := in.Path("state", e.Name())
-		content, err := scanFile(path)
-		if err == nil && (encrypt && !content.Uses(keys.Active()) || !encrypt && len(content.Keys) > 0) {
-			err = keys.RewriteState(path, encrypt)
-		}
-		if !errors.Is(err, fs.ErrNotExist) { // a temporary file
+		err := rewriteStateFile(in.Path("state", e.Name()), keys, encrypt)
+		if !errors.Is(err, fs.ErrNotExist) { // A temporary file may be gone by now.
 			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// findPlaintext logs the copies of Secrets that are not encrypted, and remembers those that the
+func rewriteStateFile(path string, keys *keyring.Keyring, encrypt bool) error {
+	content, err := scanFile(path)
+	if err != nil {
+		return err
+	}
+	mustEncrypt := encrypt && !content.Uses(keys.Active())
+	mustDecrypt := !encrypt && len(content.Keys) > 0
+	if mustEncrypt || mustDecrypt {
+		return keys.RewriteState(path, encrypt)
+	}
+	return nil
+}
+
+// findPlaintext logs the copies of Secrets that are not encrypted, and remembers the copies that the
 // operator should delete.
 func (m *Manager) findPlaintext() error {
 	copies, err := otherCopies(m.cfg.Instance)
@@ -252,37 +285,43 @@ func (m *Manager) report() {
 	switch {
 	case m.keyErr != nil:
 		p := health.Problem{
-			Code: health.EncryptionKeyUnavailable, Severity: health.Error,
-			Message: "Secrets are unavailable: " + m.keyErr.Error(),
-			Hint:    m.keyHint(),
+			Code:     health.EncryptionKeyUnavailable,
+			Severity: health.Error,
+			Message:  "Secrets are unavailable: " + m.keyErr.Error(),
+			Hint:     m.keyHint(),
 		}
-		if m.transformer.keys.Load() != nil { // the API still has them
+		if m.transformer.keys.Load() != nil { // The API still has the keys in memory.
 			p.Severity = health.Warning
 			p.Message = "snapshots and saved manifests cannot be written: " + m.keyErr.Error()
 		}
 		problems = append(problems, p)
 	case lacksKey:
 		problems = append(problems, health.Problem{
-			Code: health.EncryptionKeyUnavailable, Severity: health.Error,
-			Message: "Secrets are unavailable: " + firstLine(m.syncErr),
-			Hint:    "append that key's line from your copy of the key file to " + file + "; no restart is needed",
+			Code:     health.EncryptionKeyUnavailable,
+			Severity: health.Error,
+			Message:  "Secrets are unavailable: " + firstLine(m.syncErr),
+			Hint:     "append that key's line from your copy of the key file to " + file + "; no restart is needed",
 		})
 	case m.syncErr != nil:
 		problems = append(problems, health.Problem{
-			Code: health.EncryptionIncomplete, Severity: health.Warning,
-			Message: "cannot rewrite the Secrets at rest: " + firstLine(m.syncErr),
-			Hint:    "fix the cause; the node retries by itself",
+			Code:     health.EncryptionIncomplete,
+			Severity: health.Warning,
+			Message:  "cannot rewrite the Secrets at rest: " + firstLine(m.syncErr),
+			Hint:     "fix the cause; the node retries by itself",
 		})
 	}
+
 	m.plaintext = slices.DeleteFunc(m.plaintext, func(path string) bool {
 		_, err := os.Lstat(path)
 		return errors.Is(err, fs.ErrNotExist)
 	})
 	for _, path := range m.plaintext {
 		problems = append(problems, health.Problem{
-			Code: health.PlaintextSecrets, Severity: health.Warning, File: path,
-			Message: "this copy of the node's Secrets is not encrypted",
-			Hint:    "delete it once you have a newer backup; the node cannot be restored from it afterwards",
+			Code:     health.PlaintextSecrets,
+			Severity: health.Warning,
+			File:     path,
+			Message:  "this copy of the node's Secrets is not encrypted",
+			Hint:     "delete it once you have a newer backup; the node cannot be restored from it afterwards",
 		})
 	}
 	m.cfg.Report(problems)
@@ -291,7 +330,8 @@ func (m *Manager) report() {
 // keyHint returns the remedy for keyErr.
 func (m *Manager) keyHint() string {
 	const correctPath = `; or correct security.encryptionKeyFile and run "holdfast restart"`
-	switch file := m.transformer.settings.KeyFile; {
+	file := m.transformer.settings.KeyFile
+	switch {
 	case m.stored.KeyFile != "":
 		return "mount the key's medium, or restore " + file + " from your copy; no restart is needed"
 	case errors.Is(m.keyErr, fs.ErrNotExist):

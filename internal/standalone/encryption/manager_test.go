@@ -36,13 +36,20 @@ const (
 
 func TestMain(m *testing.M) {
 	if root := os.Getenv(victimRoot); root != "" {
-		if err := errors.Join(deathpoint.Arm(), lifecycle(&testNode{in: &instance.Instance{Root: root}})); err != nil {
+		if err := runVictim(root); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
 		return
 	}
 	os.Exit(m.Run())
+}
+
+func runVictim(root string) error {
+	if err := deathpoint.Arm(); err != nil {
+		return err
+	}
+	return lifecycle(&testNode{in: &instance.Instance{Root: root}})
 }
 
 func must(t *testing.T, err error) {
@@ -64,7 +71,8 @@ var secretFiles = []string{"etcd/a", "etcd/b"}
 
 func newTestNode(t *testing.T) *testNode {
 	n := &testNode{in: &instance.Instance{Root: t.TempDir()}}
-	must(t, errors.Join(os.Mkdir(n.in.Path("state"), 0o700), os.Mkdir(n.in.Path("etcd"), 0o700)))
+	must(t, os.Mkdir(n.in.Path("state"), 0o700))
+	must(t, os.Mkdir(n.in.Path("etcd"), 0o700))
 	must(t, os.WriteFile(n.in.ManifestState(), []byte(savedManifests), 0o600))
 	for _, file := range secretFiles {
 		must(t, os.WriteFile(n.in.Path(file), []byte(storedSecret), 0o600))
@@ -144,29 +152,40 @@ func (n *testNode) check() error {
 	return nil
 }
 
+func (n *testNode) startAndCheck(encrypt *bool) error {
+	if err := n.start(encrypt); err != nil {
+		return err
+	}
+	return n.check()
+}
+
 // lifecycle turns encryption on, rotates the key, removes the old one, and turns encryption off.
 func lifecycle(n *testNode) error {
 	file := DefaultKeyFile(n.in)
-	if err := errors.Join(n.start(new(true)), n.check()); err != nil {
+	if err := n.startAndCheck(new(true)); err != nil {
 		return fmt.Errorf("turn on: %w", err)
 	}
-	_, err := keyring.Rotate(file)
-	n.step()
-	if err := errors.Join(err, n.check()); err != nil {
+	if _, err := keyring.Rotate(file); err != nil {
 		return fmt.Errorf("rotate: %w", err)
 	}
-	keys, err := keyring.Load(file)
+	n.step()
+	if err := n.check(); err != nil {
+		return fmt.Errorf("rotate: %w", err)
+	}
+	pruning, err := PlanPruning(n.in, file)
 	if err != nil {
 		return err
 	}
-	unused, err := Unused(keys, LiveCopies(n.in))
-	if err != nil || len(unused) == 0 {
-		return errors.Join(errors.New("the old key is still needed"), err)
+	if len(pruning.Unused) == 0 {
+		return errors.New("the old key is still needed")
 	}
-	if err := errors.Join(keyring.Remove(file, unused), n.start(nil), n.check()); err != nil {
+	if err := pruning.Apply(); err != nil {
 		return fmt.Errorf("prune: %w", err)
 	}
-	return errors.Join(n.start(new(false)), n.check())
+	if err := n.startAndCheck(nil); err != nil {
+		return fmt.Errorf("prune: %w", err)
+	}
+	return n.startAndCheck(new(false))
 }
 
 func TestLifecycle(t *testing.T) {
@@ -177,7 +196,7 @@ func TestLifecycle(t *testing.T) {
 	}
 	must(t, lifecycle(n))
 	must(t, os.Remove(DefaultKeyFile(n.in)))
-	must(t, errors.Join(n.start(nil), n.check()))
+	must(t, n.startAndCheck(nil))
 	if n.manager != nil {
 		t.Error("a decrypted node still needs its key")
 	}
@@ -199,7 +218,7 @@ func TestDiesAnywhere(t *testing.T) {
 			}
 			return
 		}
-		if err := errors.Join(n.start(nil), n.check()); err != nil || len(n.problems) > 0 {
+		if err := n.startAndCheck(nil); err != nil || len(n.problems) > 0 {
 			t.Fatalf("after %q: %v; problems %v", result.Steps, err, n.problems)
 		}
 	}
@@ -210,7 +229,8 @@ func TestKeyFileIsMissingOrWrong(t *testing.T) {
 	must(t, n.start(new(true)))
 	file := DefaultKeyFile(n.in)
 	original, err := os.ReadFile(file)
-	must(t, errors.Join(err, os.Remove(file)))
+	must(t, err)
+	must(t, os.Remove(file))
 	unavailable := func(when string) {
 		t.Helper()
 		if _, _, err := n.read(secretFiles[0]); err == nil || !slices.Equal(n.problems, []health.Code{health.EncryptionKeyUnavailable}) {
@@ -258,7 +278,8 @@ func TestFirstKeyFileHasNoDirectory(t *testing.T) {
 			}
 			must(t, remedy(n, dir))
 			n.step()
-			must(t, errors.Join(n.manager.keyErr, n.check()))
+			must(t, n.manager.keyErr)
+			must(t, n.check())
 		})
 	}
 }
@@ -288,7 +309,7 @@ func TestPlaintextCopiesAreNamed(t *testing.T) {
 	}
 }
 
-func TestUnused(t *testing.T) {
+func TestPlanPruning(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "key")
 	must(t, keyring.Create(file))
 	for range 3 {
@@ -299,10 +320,16 @@ func TestUnused(t *testing.T) {
 	must(t, err)
 	ids := keys.IDs()
 	duringRotation := snapshotCopy(backup.Snapshot{Key: ids[1], Index: backup.Index{EncryptionKeys: []string{string(ids[3])}}})
-	if got, err := Unused(keys, []Copy{duringRotation}); err != nil || !slices.Equal(got, ids[2:3]) {
-		t.Errorf("got %v, %v; want %v", got, err, ids[2:3])
+	duringRotation.Path = "snapshot"
+	got, err := planPruning(file, keys, []Copy{duringRotation})
+	must(t, err)
+	if !slices.Equal(got.Unused, ids[2:3]) {
+		t.Errorf("unused: got %v, want %v", got.Unused, ids[2:3])
 	}
-	if got, err := Unused(keys, []Copy{snapshotCopy(backup.Snapshot{Err: fs.ErrPermission})}); err == nil {
+	if want := []NeededKey{{ids[1], "snapshot"}, {ids[3], "snapshot"}}; !slices.Equal(got.Needed, want) {
+		t.Errorf("needed: got %v, want %v", got.Needed, want)
+	}
+	if got, err := planPruning(file, keys, []Copy{snapshotCopy(backup.Snapshot{Err: fs.ErrPermission})}); err == nil {
 		t.Errorf("with an unreadable snapshot: got %v", got)
 	}
 }

@@ -27,7 +27,7 @@ const (
 type Content struct {
 	// Plaintext is set if any Secret is not encrypted.
 	Plaintext bool `json:"plaintext"`
-	// Keys are the keys that any is encrypted with, sorted.
+	// Keys are the keys that any Secret is encrypted with, sorted.
 	Keys []keyring.ID `json:"keys,omitempty"`
 }
 
