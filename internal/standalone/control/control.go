@@ -9,6 +9,8 @@
 //	POST /down    stops the pods and the node; streams one Progress per line
 //	POST /images  syncs the pods that use the images in the parameter ref
 //	POST /restart restarts the pod that the parameters namespace and name select
+//	POST /rollback returns the manifest in the parameter file to its last good version
+//	POST /replace-admin replaces the administrator's certificate
 package control
 
 import (
@@ -254,5 +256,6 @@ func (c *Client) do(ctx context.Context, method, path string) (io.ReadCloser, er
 		return nil, errors.Join(ErrStopping, resp.Body.Close())
 	}
 	text, err := io.ReadAll(io.LimitReader(resp.Body, 4096))
-	return nil, errors.Join(fmt.Errorf("%s %s: %s: %s", method, path, resp.Status, bytes.TrimSpace(text)), err, resp.Body.Close())
+	errStatus := fmt.Errorf("%s %s: %s: %s", method, path, resp.Status, bytes.TrimSpace(text))
+	return nil, errors.Join(errStatus, err, resp.Body.Close())
 }

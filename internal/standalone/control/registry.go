@@ -32,7 +32,8 @@ func (r *StatusRegistry) SetComponent(name string, state ComponentState, message
 	defer r.mu.Unlock()
 	for i := range r.components {
 		c := &r.components[i]
-		if c.Name == name && (c.State != state || c.Message != message) {
+		hasChanged := c.State != state || c.Message != message
+		if c.Name == name && hasChanged {
 			*c = Component{Name: name, State: state, Since: time.Now(), Message: message}
 		}
 	}
@@ -43,10 +44,12 @@ func (r *StatusRegistry) SetComponent(name string, state ComponentState, message
 func (r *StatusRegistry) SetProblems(reporter string, problems []health.Problem) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	problems, before := slices.Clone(problems), r.problems[reporter]
+	problems = slices.Clone(problems)
+	before := r.problems[reporter]
 	for i, p := range problems {
 		since := time.Now()
-		if j := slices.IndexFunc(before, func(b health.Problem) bool { return b.Object == p.Object && b.Message == p.Message }); j >= 0 {
+		j := slices.IndexFunc(before, func(b health.Problem) bool { return b.Object == p.Object && b.Message == p.Message })
+		if j >= 0 {
 			since = before[j].Since
 		}
 		problems[i].Since = cmp.Or(p.Since, since)

@@ -47,14 +47,14 @@ type ServerConfig struct {
 	ImagesLoaded func(refs []string)
 
 	// Down stops the pods and the node, calling step to report progress, and returns when both have
-	// stopped. Calls do not overlap; those of step may.
+	// stopped. Calls of Down do not overlap, but calls of step may.
 	Down func(ctx context.Context, step func(string)) error
 }
 
 // A Server serves one control socket.
 type Server struct {
 	cfg  ServerConfig
-	down chan struct{} // holds a token unless a stop is in progress
+	down chan struct{} // contains a token unless a stop is in progress
 }
 
 // NewServer returns a server that does not listen yet.
@@ -97,6 +97,7 @@ func (s *Server) Run(ctx context.Context) error {
 		mux.Handle("/undelete", s.cfg.Disks)
 		mux.Handle("/takeover", s.cfg.Disks)
 	}
+
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
 	done := make(chan error, 1)
 	go func() { done <- server.Serve(listener) }()
@@ -161,6 +162,7 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, ErrStopping.Error(), http.StatusConflict)
 		return
 	}
+
 	out := json.NewEncoder(w)
 	var sending sync.Mutex
 	send := func(p Progress) {
@@ -169,6 +171,7 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) {
 		_ = out.Encode(p) // the node stops even if the client has disconnected
 		_ = http.NewResponseController(w).Flush()
 	}
+
 	err := s.cfg.Down(context.WithoutCancel(r.Context()), func(step string) { send(Progress{Step: step}) })
 	if err != nil {
 		send(Progress{Error: err.Error()})

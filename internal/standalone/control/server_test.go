@@ -3,6 +3,7 @@ package control_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -66,7 +67,8 @@ func TestStoreIsCompleteOrFails(t *testing.T) {
 			})
 			var got strings.Builder
 			err := client.Store(t.Context(), &got)
-			if (err == nil) != (test.err == nil) || err == nil && got.String() != test.sent {
+			isOtherContent := err == nil && got.String() != test.sent
+			if (err == nil) != (test.err == nil) || isOtherContent {
 				t.Errorf("got %q, %v", got.String(), err)
 			}
 		})
@@ -86,7 +88,7 @@ func TestDownReportsEachStep(t *testing.T) {
 			})
 			var steps []string
 			err := client.Down(t.Context(), func(s string) { steps = append(steps, s) })
-			if (err == nil) != (want == nil) || err != nil && err.Error() != want.Error() {
+			if fmt.Sprint(err) != fmt.Sprint(want) {
 				t.Errorf("got %v, want %v", err, want)
 			}
 			if want := []string{"stop pods", "stop containerd"}; !slices.Equal(steps, want) {

@@ -69,18 +69,26 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 		return control.Check{}, err
 	}
 	set, files, err := manifestdir.Read(manifestdir.ReadConfig{
-		Paths: cfg.Paths, Stdin: cfg.Stdin, Recursive: true,
-		Parser: apikinds.NewParser(), Check: DocumentCheck(kubelet.NewCheck(complete.NodeName)), Kustomize: kustomize.Build,
+		Paths:     cfg.Paths,
+		Stdin:     cfg.Stdin,
+		Recursive: true,
+		Parser:    apikinds.NewParser(),
+		Check:     DocumentCheck(kubelet.NewCheck(complete.NodeName)),
+		Kustomize: kustomize.Build,
 	})
 	if err != nil {
 		return control.Check{}, err
 	}
 	invalid, skipped := checkApplicable(set.Documents, cfg.CRDs, cfg.SkipUnknownKinds)
 	result := control.Check{
-		Documents: len(set.Documents) - len(invalid) - skipped, Skipped: skipped, Files: files,
-		Problems: ManifestProblems(mergeProblems(set.Problems, invalid)), Ignored: ignoredFiles(set.Ignored),
+		Documents: len(set.Documents) - len(invalid) - skipped,
+		Skipped:   skipped,
+		Files:     files,
+		Problems:  ManifestProblems(mergeProblems(set.Problems, invalid)),
+		Ignored:   ignoredFiles(set.Ignored),
 	}
-	// A node only warns of these, because it must not stop what runs.
+	// Capabilities that have no effect are errors here. A node only warns of them, because it must not stop
+	// what runs.
 	for _, d := range set.Documents {
 		ineffective := manifest.CheckCapabilities(d)
 		if len(ineffective) > 0 && invalid[d.Key] == nil {
@@ -111,7 +119,8 @@ func checkApplicable(docs []manifest.Document, crds []apiextensionsv1.CustomReso
 		invalid[key] = append(invalid[key], p)
 	}
 	for _, d := range docs {
-		if problems := invalid[d.Key]; skipUnknown && problems != nil && problems[0].Reason == manifest.ReasonUnsupported {
+		isUnknownKind := invalid[d.Key] != nil && invalid[d.Key][0].Reason == manifest.ReasonUnsupported
+		if skipUnknown && isUnknownKind {
 			delete(invalid, d.Key)
 			skipped++
 		}

@@ -61,7 +61,11 @@ func checkConfiguration(ctx context.Context, path string) []health.Problem {
 	for i, url := range cfg.Notifications.URLs {
 		if err := notifier.Send(ctx, filepath.Join(runtimeDir, notifier.BinaryName), url, notifier.Message{}); err != nil {
 			problems = append(problems, health.Problem{
-				Code: health.SettingsInvalid, Severity: health.Error, File: path, Field: notifier.Name(i, url), Message: err.Error(),
+				Code:     health.SettingsInvalid,
+				Severity: health.Error,
+				File:     path,
+				Field:    notifier.Name(i, url),
+				Message:  err.Error(),
 			})
 		}
 	}
@@ -75,7 +79,12 @@ func settingsProblems(path string, err error) []health.Problem {
 	}
 	var problems []health.Problem
 	for line := range strings.Lines(strings.TrimPrefix(err.Error(), "configuration "+path+": ")) {
-		problems = append(problems, health.Problem{Code: health.SettingsInvalid, Severity: health.Error, File: path, Message: strings.TrimSpace(line)})
+		problems = append(problems, health.Problem{
+			Code:     health.SettingsInvalid,
+			Severity: health.Error,
+			File:     path,
+			Message:  strings.TrimSpace(line),
+		})
 	}
 	return problems
 }

@@ -58,6 +58,7 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 	if err != nil {
 		return control.Difference{}, fmt.Errorf("read the applied state: %w", err)
 	}
+
 	if len(paths) == 0 {
 		paths = []string{cmp.Or(last.ManifestDir, in.ManifestDir())}
 	}
@@ -66,8 +67,10 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 		return control.Difference{}, err
 	}
 	cfg := manifestdir.ReadConfig{
-		Recursive: true, Parser: parser, Kustomize: kustomize.Build,
-		Check: DocumentCheck(kubelet.NewCheck(complete.NodeName, last.Kubelet.AllowedUnsafeSysctls...)),
+		Recursive: true,
+		Parser:    parser,
+		Kustomize: kustomize.Build,
+		Check:     DocumentCheck(kubelet.NewCheck(complete.NodeName, last.Kubelet.AllowedUnsafeSysctls...)),
 	}
 	wholeDir, err := isSingleDir(paths)
 	if err != nil {
@@ -89,6 +92,7 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 	if err != nil {
 		return control.Difference{}, err
 	}
+
 	var others []manifest.Document
 	if !wholeDir { // objects that the files do not define are not compared
 		applied, others = splitDefined(applied, set.Documents)
@@ -113,8 +117,11 @@ func diff(ctx context.Context, in *instance.Instance, paths []string, workTree s
 		}
 	}
 	return control.Difference{
-		Node: complete.NodeName, Running: running, Changes: changes,
-		Problems: ManifestProblems(mergeProblems(problems, invalid)), Ignored: ignoredFiles(set.Ignored),
+		Node:     complete.NodeName,
+		Running:  running,
+		Changes:  changes,
+		Problems: ManifestProblems(mergeProblems(problems, invalid)),
+		Ignored:  ignoredFiles(set.Ignored),
 	}, nil
 }
 
@@ -138,7 +145,8 @@ func desiredRevision(in *instance.Instance, last nodeconfig.Config, workTree str
 // loadApplied returns the manifest directory's active documents, and the same
 // without the edits that the API server has not accepted.
 func loadApplied(in *instance.Instance, parser *manifest.Parser) (active, applied []manifest.Document, err error) {
-	if active, err = manifestdir.Saved(in.ManifestState(), parser); err != nil {
+	active, err = manifestdir.Saved(in.ManifestState(), parser)
+	if err != nil {
 		return nil, nil, err
 	}
 	applied, err = applier.Accepted(in.AppliedState(), parser)
@@ -228,7 +236,8 @@ func noteFailedReleases(changes []manifestdiff.Change, problems []health.Problem
 }
 
 // noteRolledBack marks the changes of the files that the node has rolled back, and does not apply again
-// until they are edited. edit leads from the documents that the node has read to the compared ones.
+// until they are edited. edit leads from the documents that the node has read to the documents that are
+// compared.
 func noteRolledBack(changes []manifestdiff.Change, edit rollout.Edit, problems []health.Problem) {
 	edited := slices.Concat(edit.Added(), edit.Removed())
 	for _, c := range edit.Changed() {

@@ -33,8 +33,11 @@ func Host(ctx context.Context, cfg nodeconfig.Config) []doctor.Finding {
 // HostConfig returns what the node described by cfg, which must be complete, needs from its host.
 func HostConfig(cfg nodeconfig.Config) doctor.Config {
 	c := doctor.Config{
-		Root: cfg.RootDir, Endpoint: cfg.ContainerRuntimeEndpoint, Programs: append(runtimehost.Programs(), clusterdns.BinaryName),
-		APIPort: *cfg.APIPort, KubeletPort: *cfg.KubeletPort,
+		Root:        cfg.RootDir,
+		Endpoint:    cfg.ContainerRuntimeEndpoint,
+		Programs:    append(runtimehost.Programs(), clusterdns.BinaryName),
+		APIPort:     *cfg.APIPort,
+		KubeletPort: *cfg.KubeletPort,
 	}
 	for _, h := range cfg.RuntimeHandlers {
 		c.Handlers = append(c.Handlers, doctor.Program{Name: h.Name, Path: cmp.Or(h.Binary, h.Shim)})

@@ -29,9 +29,16 @@ func Offline(ctx context.Context, in *instance.Instance) (*control.Report, error
 	name := cmp.Or(last.NodeName, in.ID)
 	dir := cmp.Or(last.ManifestDir, in.ManifestDir())
 	return &control.Report{
-		Node: name, RootDir: in.Root, ID: in.ID, Kubeconfig: in.Kubeconfig(), ManifestDir: dir,
-		Sources:    append(offlineSources(in, dir, name, last.ManifestRepository), offlineURL(in, last.ManifestURL, name)...),
-		Components: []control.Component{}, Pods: []control.Pod{}, Images: []control.Image{}, Problems: []health.Problem{stopped},
+		Node:        name,
+		RootDir:     in.Root,
+		ID:          in.ID,
+		Kubeconfig:  in.Kubeconfig(),
+		ManifestDir: dir,
+		Sources:     append(offlineSources(in, dir, name, last.ManifestRepository), offlineURL(in, last.ManifestURL, name)...),
+		Components:  []control.Component{},
+		Pods:        []control.Pod{},
+		Images:      []control.Image{},
+		Problems:    []health.Problem{stopped},
 	}, nil
 }
 

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
@@ -20,11 +19,10 @@ import (
 
 // predict returns the edits that the running node would hold. It does not render charts.
 func predict(ctx context.Context, in *instance.Instance, applied, desired, others []manifest.Document) ([]editguard.Prediction, error) {
-	api, err := clientcmd.BuildConfigFromFlags("", in.Kubeconfig())
+	api, err := in.AdminConfig()
 	if err != nil {
 		return nil, err
 	}
-	api.QPS = -1
 	api.Timeout = time.Minute
 	client, err := kubernetes.NewForConfig(api)
 	if err != nil {
@@ -39,7 +37,8 @@ func predict(ctx context.Context, in *instance.Instance, applied, desired, other
 	return editguard.Predict(ctx, &rollout.Cluster{Client: client, DryRun: objects.DryRun}, applied, desired, others)
 }
 
-// splitDefined separates the applied documents whose objects docs define from the others.
+// splitDefined splits the applied documents into those whose object is also defined in docs, and the
+// others.
 func splitDefined(applied, docs []manifest.Document) (defined, others []manifest.Document) {
 	for _, d := range applied {
 		if _, found := rollout.Find(docs, d.Key); found {

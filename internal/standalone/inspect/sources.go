@@ -22,9 +22,15 @@ import (
 // DirSource describes the manifest directory for a report.
 func DirSource(dir, node string, s manifestdir.State) control.Source {
 	source := control.Source{
-		Name: staticpod.SourceFile, Place: dir, State: sourceState(s.LastGood, s.Failed, s.Known), LastGood: s.LastGood, Message: s.Failed, Since: s.Since,
-		Objects: sourceObjects(s.Documents, s.Kept, node), Problems: ManifestProblems(s.Problems),
-		Ignored: ignoredFiles(s.Ignored),
+		Name:     staticpod.SourceFile,
+		Place:    dir,
+		State:    sourceState(s.LastGood, s.Failed, s.Known),
+		LastGood: s.LastGood,
+		Message:  s.Failed,
+		Since:    s.Since,
+		Objects:  sourceObjects(s.Documents, s.Kept, node),
+		Problems: ManifestProblems(s.Problems),
+		Ignored:  ignoredFiles(s.Ignored),
 	}
 	return source
 }
@@ -49,8 +55,11 @@ func sourceObjects(docs []manifest.Document, kept []manifest.Key, node string) [
 	objects := make([]control.SourceObject, len(docs))
 	for i, d := range docs {
 		objects[i] = control.SourceObject{
-			Kind: d.Key.Kind, Namespace: d.Key.Namespace, Name: d.Key.Name,
-			Place: fmt.Sprintf("%s:%d", d.File, d.Line), Kept: slices.Contains(kept, d.Key),
+			Kind:      d.Key.Kind,
+			Namespace: d.Key.Namespace,
+			Name:      d.Key.Name,
+			Place:     fmt.Sprintf("%s:%d", d.File, d.Line),
+			Kept:      slices.Contains(kept, d.Key),
 		}
 		if _, ok := d.Object.(*v1.Pod); ok {
 			objects[i].Pod = staticpod.Name(d.Key.Name, node)
@@ -62,9 +71,14 @@ func sourceObjects(docs []manifest.Document, kept []manifest.Key, node string) [
 // APISource describes the API as a source of the pods bound to this node.
 func APISource(address string, pods []*v1.Pod, s podsource.State) control.Source {
 	source := control.Source{
-		Name: staticpod.SourceAPI, Place: "https://" + address, State: sourceState(s.LastGood, s.Failed, s.Restored),
-		LastGood: s.LastGood, Message: s.Failed, Since: s.Since,
-		Objects: []control.SourceObject{}, Problems: []health.Problem{},
+		Name:     staticpod.SourceAPI,
+		Place:    "https://" + address,
+		State:    sourceState(s.LastGood, s.Failed, s.Restored),
+		LastGood: s.LastGood,
+		Message:  s.Failed,
+		Since:    s.Since,
+		Objects:  []control.SourceObject{},
+		Problems: []health.Problem{},
 	}
 	if source.State == control.SourceRestored && !s.RestoredFrom.IsZero() {
 		source.Message = fmt.Sprintf("pods run from the checkpoint of %s: %s", s.RestoredFrom.UTC().Format(time.RFC3339), cmp.Or(s.Failed, "no response yet"))
@@ -155,7 +169,13 @@ func URLSource(node string, s manifesturl.State) control.Source {
 		lastGood = time.Time{} // the response is from an earlier run
 	}
 	return control.Source{
-		Name: staticpod.SourceHTTP, Place: s.Address, State: sourceState(lastGood, s.Failed, s.Known), LastGood: s.LastGood, Message: s.Failed, Since: s.Since,
-		Objects: sourceObjects(s.Documents, s.Kept, node), Problems: ManifestProblems(s.Problems),
+		Name:     staticpod.SourceHTTP,
+		Place:    s.Address,
+		State:    sourceState(lastGood, s.Failed, s.Known),
+		LastGood: s.LastGood,
+		Message:  s.Failed,
+		Since:    s.Since,
+		Objects:  sourceObjects(s.Documents, s.Kept, node),
+		Problems: ManifestProblems(s.Problems),
 	}
 }

@@ -12,12 +12,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// startTimeout is how long a start must have lasted for a signal to count as its failure. systemd ends
-// a start that hangs with the same signal as one that an operator stops.
+// startTimeout is how long a start must have lasted for a signal to count as its failure. The signal alone
+// does not show a failure: systemd sends the same signal to a start that hangs as to a start that an
+// operator stops.
 const startTimeout = 5 * time.Minute
 
 // An attempt is a start with new settings that has not reached a ready node. It is recorded before the
-// start, so that a crash counts too, and in the run directory, so that a full disk does not matter.
+// start, so that a crash counts too. The record is in the run directory, so that a full disk does not
+// matter.
 //
 // Without the record, the new settings are merely tried again. Failures to write it are therefore
 // ignored.
@@ -53,8 +55,8 @@ func (a attempt) write(in *instance.Instance) {
 // EndAttempt records that the settings of the current start are not to blame for a later exit.
 func EndAttempt(in *instance.Instance) { _ = os.Remove(attemptFile(in)) }
 
-// RecordExit completes the record of a start for which Choose has selected new settings. The agent has
-// run for a duration and returned exit. It does nothing if the node was ready meanwhile.
+// RecordExit completes the record of a start for which Choose has selected new settings. ran is how long
+// the agent has run, and exit is its error. RecordExit does nothing if the node was ready meanwhile.
 func RecordExit(cfg nodeconfig.Config, ran time.Duration, exit error) {
 	in, err := instance.Open(cfg.RootDir)
 	if err != nil {

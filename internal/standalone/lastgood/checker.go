@@ -21,13 +21,14 @@ const (
 	checkTimeout = 2 * time.Second
 )
 
-// A Checker reports the problems of a running node's settings, and those that its next start would
+// A Checker reports the problems of a running node's settings, and the problems that its next start would
 // have. It is safe for concurrent use.
 //
 // It runs at most one check at a time, in a goroutine that outlives the call if a file hangs.
 type Checker struct {
 	cfg nodeconfig.Config
-	// unloaded is the error of the files that only a start reads, and that this one had to do without.
+	// unloaded is the error of the files that are read only at a start, and that the current start could not
+	// read.
 	unloaded error
 
 	// The fields below belong to the check in progress.
@@ -60,7 +61,7 @@ func (c *Checker) Problems(ctx context.Context) []health.Problem {
 	return c.problems
 }
 
-// begin starts a check unless one is in progress, and returns a channel that is closed at its end.
+// begin starts a check unless a check is in progress, and returns a channel that is closed at its end.
 func (c *Checker) begin(ctx context.Context) <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -162,7 +163,8 @@ func fallbackProblem(f *nodeconfig.Fallback) health.Problem {
 // pullProblems returns a warning if a file that cfg names for pulls is invalid, or was at the start.
 func (c *Checker) pullProblems(cfg nodeconfig.Config) []health.Problem {
 	p := health.Problem{Code: health.PullFileInvalid, Severity: health.Warning, Field: "images"}
-	switch err := cfg.CheckPullFiles(); {
+	err := cfg.CheckPullFiles()
+	switch {
 	case err != nil:
 		p.Message = "pulls may fail: " + oneLine(err)
 		p.Hint = "restore or correct the file; images that are present still start"

@@ -36,8 +36,9 @@ type Start struct {
 	Registry instance.Registry
 }
 
-// Choose returns the complete settings of the start: the present ones or, with Fallback set, the last
-// good ones. It returns an error if the present ones are invalid and the node has no others.
+// Choose returns the complete settings of the start: the present settings or, with Fallback set, the last
+// good settings. It returns an error if the present settings are invalid and the node has no last good
+// settings.
 func (s Start) Choose() (nodeconfig.Config, error) {
 	present, invalid := s.resolve()
 	in := s.findInstance()
@@ -59,14 +60,18 @@ func (s Start) Choose() (nodeconfig.Config, error) {
 		f.changed = len(changes) > 0
 		f.digest = digest(present)
 	}
-	if _, running := in.Running(); running && invalid == nil {
-		return present, nil // this start waits for that agent, or fails because of it
+
+	_, running := in.Running()
+	if running && invalid == nil {
+		return present, nil // This start waits for the running agent, or fails because of it.
 	}
+
 	cause := f.fallbackCause()
-	if cause == nil && f.changed {
-		attempt{Digest: f.digest, Error: "the agent crashed or was killed"}.write(in)
-	}
 	if cause == nil {
+		if f.changed {
+			// This error stands if the agent ends without recording another result.
+			attempt{Digest: f.digest, Error: "the agent crashed or was killed"}.write(in)
+		}
 		return present, nil
 	}
 
@@ -80,8 +85,8 @@ func (s Start) Choose() (nodeconfig.Config, error) {
 // facts are what decides between the present and the last good settings.
 type facts struct {
 	invalid error  // of the present settings
-	changed bool   // they differ from the last good ones
-	digest  string // identifies them
+	changed bool   // the present settings differ from the last good settings
+	digest  string // identifies the present settings
 	pinned  bool   // an upgrade was undone, and the settings have not been edited since
 	attempt attempt
 }
@@ -157,7 +162,8 @@ func (s Start) lastStartedInstance() *instance.Instance {
 	var found *instance.Instance
 	var newest time.Time
 	for _, in := range candidates {
-		if saved := nodeconfig.SavedAt(in); saved.After(newest) && s.hasStarted(in) {
+		saved := nodeconfig.SavedAt(in)
+		if saved.After(newest) && s.hasStarted(in) {
 			found = in
 			newest = saved
 		}

@@ -2,7 +2,7 @@
 // settings are invalid or fail to start. It also warns of invalid settings while the node runs.
 //
 // The settings of the last start are the last good ones, except while new settings have yet to prove
-// themselves: state/last-good.json then holds their predecessors. A start with unchanged settings
+// themselves: state/last-good.json then stores their predecessors. A start with unchanged settings
 // therefore writes nothing here. Only settings are stored, never the files that they name.
 //
 // Only a [Checker] starts a goroutine.
@@ -27,15 +27,18 @@ func load(in *instance.Instance) (nodeconfig.Config, error) {
 	return nodeconfig.LoadSaved(in)
 }
 
-// Retain stores last, the settings of the last start, if next are about to replace them. It does
-// nothing if last have not proved themselves either.
+// Retain stores the settings of the last start as the last good settings, if different settings are about
+// to replace them. It does nothing if the last start was itself on trial.
 func Retain(in *instance.Instance, last, next nodeconfig.Config) error {
 	if _, err := os.Stat(in.LastGoodSettings()); err == nil {
 		return nil
 	}
 	changes, err := nodeconfig.Differences(last, next)
-	if err != nil || len(changes) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(changes) == 0 {
+		return nil
 	}
 	return nodeconfig.SaveFile(in.LastGoodSettings(), last)
 }

@@ -39,6 +39,7 @@ func (run *Config) onDedicatedNode(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, release()) }()
+
 	if in, err := instance.Open(root); err == nil { // a previous run may have been killed
 		if err := teardown.Down(ctx, in, func(string) {}); err != nil {
 			return fmt.Errorf("stop an earlier run in %s: %w", root, err)
@@ -47,8 +48,11 @@ func (run *Config) onDedicatedNode(ctx context.Context) (err error) {
 			return fmt.Errorf("clean up after an earlier run in %s: %w", root, err)
 		}
 	}
+
 	run.Progress("starting a node in " + root)
-	return errors.Join(run.startAndRun(ctx), run.tearDown(context.WithoutCancel(ctx)))
+	errRun := run.startAndRun(ctx)
+	errTearDown := run.tearDown(context.WithoutCancel(ctx))
+	return errors.Join(errRun, errTearDown)
 }
 
 // claimDir marks root as dedicated to one-shot runs. It must be marked already, or empty: in a
@@ -104,6 +108,7 @@ func (run *Config) startAndRun(ctx context.Context) (err error) {
 	cfg.APIPort = new(0)
 	cfg.KubeletPort = new(0)
 	cfg.Snapshots = nodeconfig.NoSnapshots()
+
 	logs := filepath.Join(cfg.RootDir, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {
 		return fmt.Errorf("create the log directory: %w", err)
@@ -116,9 +121,11 @@ func (run *Config) startAndRun(ctx context.Context) (err error) {
 	cfg.Log = logging.New(log, slog.LevelInfo)
 	ready := make(chan *instance.Instance, 1)
 	cfg.Ready = func(in *instance.Instance) { ready <- in }
-	if cfg, err = cfg.Complete(); err != nil {
+	cfg, err = cfg.Complete()
+	if err != nil {
 		return err
 	}
+
 	running, stop := context.WithCancel(context.WithoutCancel(ctx)) // the node must outlive its pod
 	defer stop()
 	ended := make(chan error, 1)

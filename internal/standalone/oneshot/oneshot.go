@@ -14,7 +14,6 @@ import (
 
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
@@ -45,9 +44,11 @@ func Run(ctx context.Context, run Config) error {
 	in, err := instance.Open(run.Node.RootDir)
 	switch {
 	case errors.Is(err, instance.ErrNone):
+		// The run creates a node.
 	case err != nil:
 		return err
-	case isDedicated(in): // a running node there belongs to another run and stops with it
+	case isDedicated(in):
+		// A node that is running there belongs to another run, and stops with that run.
 	default:
 		if _, running := in.Running(); running {
 			if err := awaitReady(ctx, in, run.Progress); err != nil {
@@ -64,13 +65,10 @@ func Run(ctx context.Context, run Config) error {
 
 // onNode runs the pod on a node that is ready.
 func (run *Config) onNode(ctx context.Context, in *instance.Instance) (err error) {
-	cfg, err := clientcmd.BuildConfigFromFlags("", in.Kubeconfig())
+	cfg, err := in.AdminConfig()
 	if err != nil {
-		return fmt.Errorf("load the node's kubeconfig: %w", err)
+		return err
 	}
-	// the API is local
-	cfg.QPS = -1
-	cfg.Burst = -1
 	client, err := kubernetes.NewForConfig(cfg)
 	if err != nil {
 		return err
@@ -79,18 +77,26 @@ func (run *Config) onNode(ctx context.Context, in *instance.Instance) (err error
 	if err != nil {
 		return err
 	}
+
 	var rawHost podrun.RawHost
 	if run.Raw {
-		if rawHost, err = newRawHost(in); err != nil {
+		rawHost, err = newRawHost(in)
+		if err != nil {
 			return err
 		}
 	}
 	runner, err := podrun.New(podrun.Config{
-		Options: run.Options, Client: client, Objects: objects, REST: cfg, LogDir: in.Path("logs", "pods"), RawHost: rawHost,
+		Options: run.Options,
+		Client:  client,
+		Objects: objects,
+		REST:    cfg,
+		LogDir:  in.Path("logs", "pods"),
+		RawHost: rawHost,
 	})
 	if err != nil {
 		return err
 	}
+
 	unpin, err := run.importArchives(ctx, in)
 	defer func() { err = errors.Join(err, unpin(context.WithoutCancel(ctx))) }()
 	if err != nil {

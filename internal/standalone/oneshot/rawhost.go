@@ -33,7 +33,8 @@ func newRawHost(in *instance.Instance) (podrun.RawHost, error) {
 		endpoint = runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)).Endpoint()
 	}
 	return podrun.RawHost{
-		Helper: filepath.Join(dir, "demo"), RunDir: in.Run(),
+		Helper: filepath.Join(dir, "demo"),
+		RunDir: in.Run(),
 		ImageCommand: func(ctx context.Context, image string) ([]string, []string, error) {
 			return imageCommand(ctx, endpoint, image)
 		},

@@ -118,7 +118,9 @@ func (a *API) External(port int) []string {
 			hosts = append(hosts, up.String())
 		}
 		for _, host := range a.hostAddresses() {
-			if ip := netip.MustParseAddr(host); (wildcard.Is6() || ip.Is4()) && ip != a.address && !slices.Contains(hosts, host) {
+			ip := netip.MustParseAddr(host)
+			isCovered := wildcard.Is6() || ip.Is4()
+			if isCovered && ip != a.address && !slices.Contains(hosts, host) {
 				hosts = append(hosts, host)
 			}
 		}

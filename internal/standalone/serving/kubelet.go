@@ -32,7 +32,7 @@ type KubeletConfig struct {
 	Log         *slog.Logger
 }
 
-// Kubelet holds the listeners and certificates of the kubelet API.
+// Kubelet has the listeners and certificates of the kubelet API.
 type Kubelet struct {
 	*kubeletTLS
 	cfg       KubeletConfig
@@ -57,7 +57,8 @@ func NewKubelet(ctx context.Context, cfg KubeletConfig) (*Kubelet, error) {
 	k := &Kubelet{kubeletTLS: certificates, cfg: cfg, listeners: listeners}
 	if port := ptr.Deref(cfg.Settings.HealthzPort, 0); port != 0 {
 		address := netip.MustParseAddr(cmp.Or(cfg.Settings.HealthzBindAddress, "127.0.0.1"))
-		if k.healthz, err = listen(ctx, address, int(port)); err != nil {
+		k.healthz, err = listen(ctx, address, int(port))
+		if err != nil {
 			err = fmt.Errorf("serve the kubelet's health endpoint: %w (choose another port with kubelet.healthzPort, 0 for none)", err)
 			return nil, errors.Join(err, closeAll(listeners))
 		}

@@ -57,7 +57,7 @@ func closeAll(listeners []net.Listener) error {
 	return errors.Join(errs...)
 }
 
-// CheckNewPorts listens briefly on the ports that the running agent does not hold.
+// CheckNewPorts listens briefly on the ports that the running agent does not use.
 func CheckNewPorts(ctx context.Context, last, cfg nodeconfig.Config) error {
 	var errs []error
 	check := func(flag string, address netip.Addr, port int) {

@@ -52,15 +52,21 @@ func (s Supervisor) awaitPredecessor(ctx context.Context, root string) (*control
 	if err != nil {
 		return nil, err
 	}
-	for lastResponse, reported := time.Now(), false; ; reported = true {
+
+	lastResponse := time.Now()
+	for reported := false; ; reported = true {
 		holder, running := in.Running()
 		if !running {
 			return nil, nil
 		}
-		signaled := terminationPending(holder) // first: once the signal is delivered, the report shows it
+
+		// The signal is checked before the query. Once the signal is delivered, the report shows it instead.
+		signaled := terminationPending(holder)
 		report, err := queryAgent(ctx, in)
-		if errRemote := in.CheckLocal(); err != nil && errRemote != nil {
-			return nil, errRemote
+		if err != nil {
+			if err := in.CheckLocal(); err != nil {
+				return nil, err
+			}
 		}
 		switch {
 		case err == nil && !signaled && !isStopping(report):
@@ -70,6 +76,7 @@ func (s Supervisor) awaitPredecessor(ctx context.Context, root string) (*control
 		case time.Since(lastResponse) > unresponsiveTimeout:
 			return nil, fmt.Errorf(`process %s holds the node in %s and does not respond (replace it with "holdfast restart%s"): %w`, holder, in.Root, in.RootDirFlag(), err)
 		}
+
 		if !reported {
 			fmt.Fprintf(s.Out, "waiting for process %s, which is starting or stopping the node\n", holder)
 		}
@@ -102,7 +109,8 @@ func terminationPending(pid string) bool {
 // is ready, as scripts expect, and warns if it has other settings.
 func (s Supervisor) confirmRunning(ctx context.Context, cfg nodeconfig.Config, r *control.Report) error {
 	fmt.Fprintf(s.Out, "The node in %s is already running as process %d.\n", cfg.RootDir, r.PID)
-	for pid := r.PID; !r.Ready; {
+	pid := r.PID
+	for !r.Ready {
 		if err := storeDamage(r); err != nil {
 			return err
 		}
@@ -110,13 +118,15 @@ func (s Supervisor) confirmRunning(ctx context.Context, cfg nodeconfig.Config, r
 			return ctx.Err()
 		}
 		var err error
-		if r, err = s.awaitPredecessor(ctx, cfg.RootDir); err != nil {
+		r, err = s.awaitPredecessor(ctx, cfg.RootDir)
+		if err != nil {
 			return err
 		}
 		if r == nil {
 			return fmt.Errorf("process %d exited before the node was ready: run this command again", pid)
 		}
 	}
+
 	in, last, err := upflags.LastStart(cfg.RootDir)
 	if err != nil {
 		return err
@@ -145,10 +155,17 @@ func storeDamage(r *control.Report) error {
 	return fmt.Errorf("%s\nThe agent keeps running as process %d. To recover: %s", r.Problems[i].Message, r.PID, r.Problems[i].Hint)
 }
 
-// RecordFailure records an error that kept this process from running the existing node in root, such
+// RecordFailure records an error that prevented this process from running the existing node in root, such
 // as an invalid configuration file at boot.
 func RecordFailure(root string, failure error) {
-	if in, err := instance.Open(root); failure != nil && err == nil && agentPID(in) == 0 {
+	if failure == nil {
+		return
+	}
+	in, err := instance.Open(root)
+	if err != nil {
+		return
+	}
+	if agentPID(in) == 0 { // Otherwise the record belongs to the agent that runs.
 		lastrun.Finish(in.Root, lastrun.Failed, failure)
 	}
 }

@@ -30,18 +30,25 @@ func (s Supervisor) startInBackground(ctx context.Context, cfg nodeconfig.Config
 	}
 	in, err := instance.Open(cfg.RootDir)
 	if err != nil {
-		return s.detach(ctx, cfg, f, os.Environ()) // it creates the node, or reports the error
+		return s.detach(ctx, cfg, f, os.Environ()) // The new process creates the node, or reports the error.
 	}
-	if initPID := initOf(in); initPID != 0 && len(f.Given()) == 0 && !f.Verbose {
+
+	hasOwnFlags := len(f.Given()) > 0 || f.Verbose
+	initPID := initOf(in)
+	if initPID != 0 && !hasOwnFlags {
 		return s.startInContainer(ctx, in, initPID)
 	}
 	unit := bootUnit(ctx, in)
-	if unit != "" && len(f.Given()) == 0 && !f.Verbose && hasFlags(ctx, unit, cfg.Invocation.Flags) {
+	if unit != "" && !hasOwnFlags && hasFlags(ctx, unit, cfg.Invocation.Flags) {
 		fmt.Fprintf(s.Out, "starting %s\n", unit)
 		return s.restartUnit(ctx, in, unit)
 	}
-	if err := s.detach(ctx, cfg, f, os.Environ()); err != nil || unit == "" {
+
+	if err := s.detach(ctx, cfg, f, os.Environ()); err != nil {
 		return err
+	}
+	if unit == "" {
+		return nil
 	}
 	fmt.Fprintf(s.Err, "Warning: the node runs outside %s, which has its own flags and starts it with those after a reboot. "+
 		"Put yours into HOLDFAST_ARGS in /etc/default/holdfast, then run \"holdfast down%s\" and \"systemctl start %[1]s\"\n", unit, in.RootDirFlag())
@@ -53,11 +60,12 @@ func (s Supervisor) startInBackground(ctx context.Context, cfg nodeconfig.Config
 // <root-dir>/logs/up.out and its log to <root-dir>/logs/holdfast.log. cfg must be complete.
 func (s Supervisor) detach(ctx context.Context, cfg nodeconfig.Config, f *upflags.Flags, env []string) error {
 	start := time.Now()
-	if err := doctor.Preflight(inspect.HostConfig(cfg)); err != nil { // before anything is created
+	if err := doctor.Preflight(inspect.HostConfig(cfg)); err != nil { // The host is checked before anything is created.
 		return err
 	}
+
 	unix.Umask(0o022)
-	standalone.ReleaseReserve(cfg.RootDir) // for the files below
+	standalone.ReleaseReserve(cfg.RootDir) // On a full disk, this frees the space for the files below.
 	logs := filepath.Join(cfg.RootDir, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {
 		return fmt.Errorf("create the log directory: %w", err)
@@ -72,6 +80,7 @@ func (s Supervisor) detach(ctx context.Context, cfg nodeconfig.Config, f *upflag
 		return err
 	}
 	defer log.Close()
+
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -83,6 +92,7 @@ func (s Supervisor) detach(ctx context.Context, cfg nodeconfig.Config, f *upflag
 	if f.Verbose {
 		args = append(args, "--verbose")
 	}
+
 	// The child outlives this command, so it must not inherit its cancellation.
 	child := exec.CommandContext(context.WithoutCancel(ctx), self, args...)
 	child.Stdout = out
@@ -92,6 +102,7 @@ func (s Supervisor) detach(ctx context.Context, cfg nodeconfig.Config, f *upflag
 	if err := child.Start(); err != nil {
 		return fmt.Errorf("start the node: %w", err)
 	}
+
 	ended := make(chan error, 1)
 	go func() { ended <- child.Wait() }()
 	if err := s.follow(ctx, cfg.RootDir, out.Name(), child.Process.Pid, ended); err != nil {
@@ -123,12 +134,14 @@ func (s Supervisor) follow(ctx context.Context, root, output string, pid int, en
 		select {
 		case <-tick.C:
 		case err := <-ended:
-			_, copied := io.Copy(s.Out, shown)
-			return errors.Join(startupError(root, pid, err), copied)
+			_, errCopy := io.Copy(s.Out, shown)
+			return errors.Join(startupError(root, pid, err), errCopy)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		ready, failure := checkReady(ctx, root, pid) // before the copy, so that no step is lost
+
+		// Readiness is checked before the copy, so that the copy includes every step up to it.
+		ready, failure := checkReady(ctx, root, pid)
 		if _, err := io.Copy(s.Out, shown); err != nil {
 			return err
 		}
@@ -140,7 +153,8 @@ func (s Supervisor) follow(ctx context.Context, root, output string, pid int, en
 
 // startupError says why the process pid exited before the node in root was ready.
 func startupError(root string, pid int, exit error) error {
-	if r, ok := lastrun.Read(root); ok && r.PID == pid && r.End == lastrun.Failed {
+	r, ok := lastrun.Read(root)
+	if ok && r.PID == pid && r.End == lastrun.Failed {
 		return fmt.Errorf("the node exited during startup: %s\nIts log is %s", r.Error, LogPath(root))
 	}
 	if exit == nil {
@@ -150,14 +164,17 @@ func startupError(root string, pid int, exit error) error {
 }
 
 // checkReady reports whether the process pid runs the node in root and is ready. It returns an error
-// if that process will never be.
+// if that process will never be ready.
 func checkReady(ctx context.Context, root string, pid int) (bool, error) {
-	if in, err := instance.Open(root); err == nil {
-		if report, err := queryAgent(ctx, in); err == nil && report.PID == pid {
-			return report.Ready, storeDamage(report)
-		}
+	in, err := instance.Open(root)
+	if err != nil {
+		return false, nil //nolint:nilerr // the agent has not created the node yet
 	}
-	return false, nil // the agent does not respond yet
+	report, err := queryAgent(ctx, in)
+	if err != nil || report.PID != pid {
+		return false, nil //nolint:nilerr // the agent does not respond yet
+	}
+	return report.Ready, storeDamage(report)
 }
 
 // tail returns about the last n bytes of a file.

@@ -22,23 +22,26 @@ import (
 )
 
 const (
-	// initVariable holds the PID of the init process, in the environment of its children.
+	// initVariable contains the PID of the init process, in the environment of its children.
 	initVariable = "HOLDFAST_INIT_PID"
-	// signalReady tells the init process that its agent is ready, and signalStart that it is to start one.
-	signalReady, signalStart = unix.SIGUSR1, unix.SIGUSR2
+	// signalReady notifies the init process that its agent is ready.
+	signalReady = unix.SIGUSR1
+	// signalStart makes the init process start an agent.
+	signalStart = unix.SIGUSR2
 
 	// The backoff between the starts of agents. An agent that has run for stableUptime resets it.
-	minStartBackoff, maxStartBackoff = 100 * time.Millisecond, 30 * time.Second
-	stableUptime                     = time.Minute
+	minStartBackoff = 100 * time.Millisecond
+	maxStartBackoff = 30 * time.Second
+	stableUptime    = time.Minute
 )
 
 // HasInit reports whether this process is a child of [Init.RunNode] or [Init.RunCommand].
 func HasInit() bool { return os.Getenv(initVariable) == strconv.Itoa(os.Getppid()) }
 
-// NotifyInit tells the init process, if there is one, that the node is ready.
+// NotifyInit notifies the init process, if there is one, that the node is ready.
 func NotifyInit() {
 	if HasInit() {
-		_ = unix.Kill(os.Getppid(), signalReady) // this process ends with it
+		_ = unix.Kill(os.Getppid(), signalReady) // This fails only if the init process has ended, and with it the container.
 	}
 }
 
@@ -49,7 +52,7 @@ func NotifyInit() {
 type Init struct {
 	// Root is the node's root directory, or the one in which a command creates it.
 	Root string
-	// Err receives what the process does.
+	// Err receives the messages of the init process.
 	Err io.Writer
 
 	signals  chan os.Signal
@@ -63,7 +66,7 @@ func (i *Init) begin() {
 	signal.Notify(i.signals, unix.SIGTERM, unix.SIGINT, unix.SIGHUP, signalReady, signalStart)
 	signal.Notify(i.children, unix.SIGCHLD)
 
-	// Without privileges these fail, and the child's preflight checks name the remedy.
+	// Without privileges these steps fail, and the child's preflight checks name the remedy.
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 	_ = container.DelegateCgroup()
 	if !hasListener(instance.RunRoot) { // the mount would hide a node that the entry script has started before
@@ -148,7 +151,7 @@ func (i *Init) RunNode() (code int, err error) {
 			return 0, err
 		}
 	}
-	_ = writeInitRecord(i.Root) // see begin
+	_ = writeInitRecord(i.Root) // Without privileges this fails, and the child's preflight checks name the remedy.
 
 	var state initState
 	agent := 0
@@ -184,7 +187,9 @@ func (i *Init) RunNode() (code int, err error) {
 			if code == exitKilled {
 				fmt.Fprintln(i.Err, describeKill(container.ReadLimits().Memory))
 			}
-			switch action, delay := state.after(end); action {
+
+			action, delay := state.after(end)
+			switch action {
 			case giveUp:
 				_, err := i.stopNode(0)
 				return code, err
@@ -219,7 +224,8 @@ type agentEnd struct {
 func (i *Init) describeEnd(pid, code int, uptime time.Duration) agentEnd {
 	_, err := instance.Open(i.Root)
 	last, _ := lastrun.Read(i.Root)
-	return agentEnd{code: code, uptime: uptime, wentDown: last.PID == pid && last.End == lastrun.Down, hasNode: err == nil}
+	wentDown := last.PID == pid && last.End == lastrun.Down
+	return agentEnd{code: code, uptime: uptime, wentDown: wentDown, hasNode: err == nil}
 }
 
 // An initAction is what follows the end of an agent.
@@ -256,8 +262,8 @@ func (s *initState) after(end agentEnd) (initAction, time.Duration) {
 	return startAgain, retry.Backoff(s.failures, minStartBackoff, maxStartBackoff)
 }
 
-// stopNode stops the pods gracefully, and then the agent, which is 0 if there is none. A second signal
-// ends the wait.
+// stopNode stops the pods gracefully, and then the agent. agent is the agent's PID, or 0 if none is
+// running. A second signal ends the wait.
 func (i *Init) stopNode(agent int) (code int, err error) {
 	down := 0
 	if i.mayHavePods() {
@@ -266,9 +272,11 @@ func (i *Init) stopNode(agent int) (code int, err error) {
 			return 0, fmt.Errorf("stop the pods: %w", err)
 		}
 	}
+
 	for down != 0 || agent != 0 {
 		if down == 0 {
-			_ = unix.Kill(agent, unix.SIGTERM) // it had not yet opened the node, or is about to exit
+			// No "holdfast down" is running. The agent had not yet opened the node, or is about to exit.
+			_ = unix.Kill(agent, unix.SIGTERM)
 		}
 		select {
 		case s := <-i.signals:

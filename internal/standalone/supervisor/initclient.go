@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig/upflags"
 )
 
-// initRecord holds the PID of the container's init process, and the root directory of its node.
+// initRecord is the file with the PID of the container's init process, and the root directory of its node.
 var initRecord = filepath.Join(instance.RunRoot, "init")
 
 func writeInitRecord(root string) error {
@@ -36,12 +36,17 @@ func initOf(in *instance.Instance) int {
 	if err != nil || root != instance.RealPath(in.Root) {
 		return 0
 	}
+
 	// The record outlives its process where /run is shared with a host.
 	self, _ := os.Executable()
-	if program, _ := os.Readlink("/proc/" + number + "/exe"); strings.TrimSuffix(program, " (deleted)") != self {
+	program, _ := os.Readlink("/proc/" + number + "/exe")
+	if strings.TrimSuffix(program, " (deleted)") != self {
 		return 0
 	}
-	if agent := agentPID(in); agent != 0 && !slices.Contains(environOf(agent), initVariable+"="+number) {
+
+	agent := agentPID(in)
+	wasStartedByHand := agent != 0 && !slices.Contains(environOf(agent), initVariable+"="+number)
+	if wasStartedByHand {
 		return 0
 	}
 	return pid
@@ -69,6 +74,7 @@ func (s Supervisor) restartInContainer(ctx context.Context, in *instance.Instanc
 	if old == 0 {
 		return s.startInContainer(ctx, in, initPID)
 	}
+
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return err
@@ -82,11 +88,13 @@ func (s Supervisor) restartInContainer(ctx context.Context, in *instance.Instanc
 	return s.startInContainer(ctx, in, initPID)
 }
 
-// startInContainer has the init process start an agent unless it has one, and waits until that is ready.
+// startInContainer makes the init process start an agent unless an agent is running, and waits until the
+// agent is ready.
 func (s Supervisor) startInContainer(ctx context.Context, in *instance.Instance, initPID int) error {
 	if err := unix.Kill(initPID, signalStart); err != nil {
 		return fmt.Errorf("signal process %d: %w", initPID, err)
 	}
+
 	started := map[int]bool{}
 	lastSeen := time.Now()
 	for retry.Sleep(ctx, agentPollInterval) {

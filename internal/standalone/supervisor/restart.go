@@ -19,7 +19,7 @@ import (
 )
 
 // Restart replaces the node's agent with this binary, and waits until the node is ready. It leaves
-// the old agent running if it can foresee that the new one would fail.
+// the old agent running if it can foresee that the new agent would fail.
 func (s Supervisor) Restart(ctx context.Context, f *upflags.Flags) error {
 	cfg, err := f.Settings() // the file may name the root directory
 	if err != nil {
@@ -32,6 +32,7 @@ func (s Supervisor) Restart(ctx context.Context, f *upflags.Flags) error {
 	if err := in.CheckLocal(); err != nil {
 		return err
 	}
+
 	if unit := unitOf(ctx, in); unit != "" {
 		if len(f.Given()) > 0 || f.Verbose {
 			return fmt.Errorf("the node in %s takes its flags from %s: set HOLDFAST_ARGS in /etc/default/holdfast instead", in.Root, unit)
@@ -63,26 +64,35 @@ func (s Supervisor) Restart(ctx context.Context, f *upflags.Flags) error {
 	return s.replaceAgent(ctx, in, pid, cfg, f)
 }
 
-// replaceAgent replaces the process pid with an agent for cfg or, if that fails to start, with one
-// that has the previous settings.
+// replaceAgent replaces the process pid with an agent for cfg. If that agent fails to start, it starts an
+// agent with the previous settings.
 func (s Supervisor) replaceAgent(ctx context.Context, in *instance.Instance, pid int, cfg nodeconfig.Config, f *upflags.Flags) error {
 	last, err := nodeconfig.LoadSaved(in)
-	if err == nil {
-		err = standalone.CheckRestart(ctx, in, last, cfg)
-	}
 	if err != nil {
 		return fmt.Errorf("the agent was not restarted: %w", err)
 	}
+	if err := standalone.CheckRestart(ctx, in, last, cfg); err != nil {
+		return fmt.Errorf("the agent was not restarted: %w", err)
+	}
+
 	env := os.Environ()
 	// sudo drops variables that the agent was started with, such as its proxy.
 	if old := environOf(pid); old != nil {
 		env = old
 	}
+
 	if err := s.stopAgent(ctx, in, pid); err != nil {
 		return err
 	}
 	failure := s.detach(ctx, cfg, f, env)
-	if failure == nil || ctx.Err() != nil || agentPID(in) != 0 || last.RootDir == "" {
+	if failure == nil {
+		return nil
+	}
+
+	isInterrupted := ctx.Err() != nil
+	hasAgent := agentPID(in) != 0
+	hasPreviousSettings := last.RootDir != ""
+	if isInterrupted || hasAgent || !hasPreviousSettings {
 		return failure
 	}
 	fmt.Fprintln(s.Out, "the new agent failed; starting one with the previous settings")
@@ -95,7 +105,7 @@ func (s Supervisor) replaceAgent(ctx context.Context, in *instance.Instance, pid
 
 // rollBack starts an agent with last, the settings before a restart that has failed.
 func (s Supervisor) rollBack(ctx context.Context, in *instance.Instance, last nodeconfig.Config, verbose bool, env []string) error {
-	if err := nodeconfig.Save(in, last); err != nil { // the new agent may have saved its own
+	if err := nodeconfig.Save(in, last); err != nil { // The agent that has failed may have saved its own settings.
 		return err
 	}
 	f, err := upflags.Parse(nodeconfig.Invocation{}, in.Root)
@@ -114,15 +124,19 @@ func (s Supervisor) checkUnitRestart(ctx context.Context, in *instance.Instance,
 	}
 	next, err := upflags.OfUnit(ctx, unit)
 	if errors.Is(err, upflags.ErrOtherCommand) {
-		return nil // only the start itself can tell
+		return nil // The unit's flags are unknown, so nothing can be foreseen.
 	}
 	if err != nil {
 		return err
 	}
 	cfg, err := next.Resolve(unit, s.Err)
-	if err != nil || agentPID(in) == 0 {
+	if err != nil {
 		return err
 	}
+	if agentPID(in) == 0 {
+		return nil
+	}
+
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return err
@@ -131,7 +145,7 @@ func (s Supervisor) checkUnitRestart(ctx context.Context, in *instance.Instance,
 }
 
 // unitStarts is the number of starts after which restartUnit gives up: one with the present settings,
-// and one with the last good ones.
+// and one with the last good settings.
 const unitStarts = 2
 
 // restartUnit starts or restarts the node's unit, and waits until the new agent is ready. systemctl
@@ -141,6 +155,7 @@ func (s Supervisor) restartUnit(ctx context.Context, in *instance.Instance, unit
 	if err := unit.RequestRestart(ctx); err != nil {
 		return err
 	}
+
 	started := map[int]bool{}
 	lastSeen := time.Now()
 	for retry.Sleep(ctx, agentPollInterval) {

@@ -26,8 +26,8 @@ func Stop(ctx context.Context, in *instance.Instance, step func(string)) (system
 	if unit == "" || err != nil {
 		return unit, err
 	}
-	// A running agent stops its own unit. One that had crashed, or of an earlier release, does not,
-	// and its successor may have started pods by now.
+	// A running agent stops its own unit. An agent that had crashed, or an agent of an earlier release, does
+	// not, and its successor may have started pods by now. The node is therefore stopped once more.
 	step("stopping " + string(unit))
 	if err := unit.Stop(ctx); err != nil {
 		return unit, err
@@ -35,7 +35,7 @@ func Stop(ctx context.Context, in *instance.Instance, step func(string)) (system
 	return unit, stopNode(ctx, in, func(string) {})
 }
 
-// StopAndDisable is like Stop, and also keeps the unit from creating a new node at the next boot.
+// StopAndDisable is like Stop, and also prevents the unit from creating a new node at the next boot.
 func StopAndDisable(ctx context.Context, in *instance.Instance, step func(string)) error {
 	unit, err := Stop(ctx, in, step)
 	if err != nil {
@@ -58,7 +58,7 @@ func stopNode(ctx context.Context, in *instance.Instance, step func(string)) err
 			if err := AwaitExit(ctx, in, step); err != nil {
 				return err
 			}
-			continue // its stop may have failed
+			continue // The earlier request may have failed, so the node is stopped again.
 		}
 		if errors.Is(err, control.ErrNotRunning) {
 			// Silence library logs: the steps and the error are the command's whole output.
@@ -74,10 +74,12 @@ func stopNode(ctx context.Context, in *instance.Instance, step func(string)) err
 		if err := in.CheckLocal(); err != nil {
 			return err
 		}
-		if pid, running := in.Running(); running && !reported {
+		pid, running := in.Running()
+		if running && !reported {
 			step(fmt.Sprintf("waiting for process %s, which is starting or stopping the node", pid))
 		}
-		select { // that process soon listens or exits; it may be another "holdfast down"
+		// The process with the lock soon listens or exits. It may be another "holdfast down".
+		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(200 * time.Millisecond):
@@ -115,13 +117,16 @@ func (s Supervisor) stopAgent(ctx context.Context, in *instance.Instance, pid in
 	return fmt.Errorf("process %d still holds the node in %s after SIGKILL: see dmesg for a disk that hangs", pid, in.Root)
 }
 
-// stopAgentBeside stops an agent that was started by hand and keeps the unit from starting.
+// stopAgentBeside stops an agent that was started by hand, and that prevents the unit from starting.
 func (s Supervisor) stopAgentBeside(ctx context.Context, in *instance.Instance, unit systemdunit.Unit) error {
 	pid := agentPID(in)
-	if main, _ := unit.MainPID(ctx); pid == 0 || pid == main {
+	main, _ := unit.MainPID(ctx)
+	if pid == 0 || pid == main {
 		return nil
 	}
-	if err := unit.Stop(ctx); err != nil { // or its next attempt would race with the restart
+
+	// The unit is stopped first, or its next attempt would race with the restart.
+	if err := unit.Stop(ctx); err != nil {
 		return err
 	}
 	return s.stopAgent(ctx, in, pid)

@@ -35,10 +35,15 @@ func (s Supervisor) Prepare(ctx context.Context, cfg nodeconfig.Config) (running
 	if err != nil || running == nil {
 		return nil, err
 	}
-	if storeDamage(running) == nil || systemdunit.Of(ctx, running.PID) != "" {
+	if storeDamage(running) == nil {
 		return running, nil
 	}
-	// The store may have been repaired, and only a new agent opens it again.
+	if systemdunit.Of(ctx, running.PID) != "" {
+		return running, nil // The agent belongs to a unit, which would start it again.
+	}
+
+	// The agent runs without its store, and is stopped: the store may have been repaired, and only a new agent
+	// opens it again.
 	in, err := instance.Open(cfg.RootDir)
 	if err != nil {
 		return nil, err

@@ -28,6 +28,7 @@ func unitOf(ctx context.Context, in *instance.Instance) systemdunit.Unit {
 		}
 		return ""
 	}
+
 	main, ok := unit.MainPID(ctx)
 	others, _ := instance.DefaultRegistry.Others(in.Root)
 	runsOther := main != 0 && slices.ContainsFunc(others, func(other *instance.Instance) bool { return agentPID(other) == main })

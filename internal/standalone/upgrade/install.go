@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	_ "embed" // the guard
 	"errors"
@@ -61,6 +60,7 @@ func Install(ctx context.Context, unit systemdunit.Unit, options InstallOptions,
 	if _, err := os.Stat("/usr/bin/holdfast"); err == nil {
 		return errors.New("/usr/bin/holdfast is installed, and this file would hide it: upgrade that package, or remove it first")
 	}
+
 	if err := installFiles(ctx, carried, unit, out); err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func Install(ctx context.Context, unit systemdunit.Unit, options InstallOptions,
 
 	fmt.Fprintln(out, "Starting the node")
 	errStart := unit.EnableAndRestart(ctx)
-	if DefaultState.read("root") != "" { // the guard retries the start, and decides its outcome
+	if DefaultState.read("root") != "" { // This is an upgrade. The guard retries the start, and decides its outcome.
 		errStart = guard(ctx, "await", awaitSeconds)
 	}
 	if errStart != nil {
@@ -87,7 +87,8 @@ func Install(ctx context.Context, unit systemdunit.Unit, options InstallOptions,
 	return nil
 }
 
-// installFiles replaces the binary last, so that after a power cut a new binary always has a guard.
+// installFiles installs the runtime, the guard, the unit and the binary. It replaces the binary last, so
+// that after a power cut a new binary always has a guard.
 func installFiles(ctx context.Context, carried payload.Payload, unit systemdunit.Unit, out io.Writer) error {
 	unitText, err := fs.ReadFile(carried, string(unit))
 	if err != nil {
@@ -144,7 +145,10 @@ func run(cmd *exec.Cmd, prefix string) error {
 		return nil
 	}
 	message := strings.TrimPrefix(string(bytes.TrimSpace(out)), prefix)
-	return errors.New(cmp.Or(message, cmd.Path+": "+err.Error()))
+	if message == "" {
+		message = cmd.Path + ": " + err.Error()
+	}
+	return errors.New(message)
 }
 
 func putFile(path string, content []byte, mode fs.FileMode) error {

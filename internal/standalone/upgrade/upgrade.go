@@ -1,4 +1,4 @@
-// Package upgrade installs new programs so that the last good ones run again if the new ones fail.
+// Package upgrade installs new programs so that the last good programs run again if the new programs fail.
 //
 // The script holdfast-guard retains the installed programs, counts the unit's failed starts and undoes
 // the upgrade. It makes those decisions without any Go code of the new version, and the packages call

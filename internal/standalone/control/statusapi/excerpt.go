@@ -46,12 +46,13 @@ func ReadFile(dir, file string) string {
 	return string(data)
 }
 
-// excerpt returns a line of a manifest, counted from 1, unless it may hold a secret.
+// excerpt returns a line of a manifest, counted from 1, unless it may contain a secret.
 func excerpt(text string, line int) (_ string, withheld bool) {
 	lines := strings.Split(text, "\n")
 	if line > len(lines) {
 		return "", false
 	}
+
 	first := line - 1
 	last := line
 	for first > 0 && !strings.HasPrefix(lines[first], "---") {
@@ -60,15 +61,19 @@ func excerpt(text string, line int) (_ string, withheld bool) {
 	for last < len(lines) && !strings.HasPrefix(lines[last], "---") {
 		last++
 	}
+
 	document := strings.Join(lines[first:last], "\n")
 	kinds := len(anyKind.FindAllString(document, 2))
 	if kinds != 1 {
 		document = text // a separator may be missing or misplaced
 	}
 	public := kinds == 1 && publicKind.MatchString(document)
-	if !public && secretMark.MatchString(document) || envValue.MatchString(lines[line-1]) || underProcessKey(lines[first:line]) {
+	mayBeSecret := !public && secretMark.MatchString(document)
+	mayBePassword := envValue.MatchString(lines[line-1]) || underProcessKey(lines[first:line])
+	if mayBeSecret || mayBePassword {
 		return "", true
 	}
+
 	shown := lines[line-1]
 	if len(shown) > maxExcerpt {
 		shown = strings.ToValidUTF8(shown[:maxExcerpt], "") + "…"
@@ -83,7 +88,10 @@ func underProcessKey(lines []string) bool {
 	for i, line := range slices.Backward(lines) {
 		content := strings.TrimLeft(line, " \t-")
 		blank := content == "" || content[0] == '#'
-		if indent := len(line) - len(content); i == len(lines)-1 || indent < depth && !blank {
+		indent := len(line) - len(content)
+		isLast := i == len(lines)-1
+		isAncestor := indent < depth && !blank
+		if isLast || isAncestor {
 			if processKey.MatchString(content) {
 				return true
 			}

@@ -1,5 +1,5 @@
 // Package statusapi serves, through the embedded API, the state of a standalone node that no API
-// object holds: its problems, sources and disks. Unlike the control socket, it is read-only and
+// object has: its problems, sources and disks. Unlike the control socket, it is read-only and
 // subject to RBAC, so the dashboard needs only a kubeconfig.
 package statusapi
 

@@ -67,7 +67,8 @@ func (o Owners) OfPod(pod *v1.Pod) health.Object {
 	if workload, ok := o[owner.UID]; ok {
 		return workload
 	}
-	// The controllers may not be readable now, and a problem should not change its object with that.
+	// The controllers may be unreadable at the moment. The Deployment is then derived from the ReplicaSet's
+	// name, so that a problem goes on naming the same object.
 	name, ok := strings.CutSuffix(owner.Name, "-"+pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
 	if ok && owner.Kind == "ReplicaSet" {
 		return health.Object{Kind: "Deployment", Namespace: pod.Namespace, Name: name}

@@ -62,7 +62,10 @@ const (
 // read, as when the container has just been restarted.
 func LogTail(ctx context.Context, client corev1.PodsGetter, p health.Problem) string {
 	options := &v1.PodLogOptions{
-		Container: p.Log.Container, Previous: p.Log.Previous, TailLines: new(int64(tailLines)), LimitBytes: new(int64(tailBytes)),
+		Container:  p.Log.Container,
+		Previous:   p.Log.Previous,
+		TailLines:  new(int64(tailLines)),
+		LimitBytes: new(int64(tailBytes)),
 	}
 	data, err := client.Pods(p.Object.Namespace).GetLogs(p.Pod, options).DoRaw(ctx)
 	if err != nil {

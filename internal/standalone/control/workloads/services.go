@@ -27,7 +27,10 @@ func (o *Objects) SummarizeServices(hostIP string) []control.Service {
 			continue
 		}
 		rows = append(rows, control.Service{
-			Namespace: s.Namespace, Name: s.Name, Type: string(s.Spec.Type), Addresses: addresses(s, hostIP),
+			Namespace: s.Namespace,
+			Name:      s.Name,
+			Type:      string(s.Spec.Type),
+			Addresses: addresses(s, hostIP),
 			Endpoints: readyEndpoints(s, endpoints[Ref("Service", s)]),
 		})
 	}

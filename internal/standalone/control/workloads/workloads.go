@@ -119,7 +119,8 @@ func ofJob(j *batchv1.Job) Workload {
 	w := newWorkload("Job", &j.ObjectMeta, &j.Spec.Template)
 	w.Ready = j.Status.Succeeded
 	w.Desired = ptr.Deref(j.Spec.Completions, 1)
-	switch outcome := Outcome(j); {
+	outcome := Outcome(j)
+	switch {
 	case outcome != nil && outcome.Type == batchv1.JobComplete:
 		w.outcome = control.WorkloadComplete
 	case outcome != nil:
@@ -153,7 +154,8 @@ func RunAfter(c *batchv1.CronJob, t time.Time) time.Time {
 	if c.Spec.TimeZone != nil && !strings.Contains(text, "TZ") {
 		text = "TZ=" + *c.Spec.TimeZone + " " + text
 	}
-	if ptr.Deref(c.Spec.Suspend, false) || strings.Contains(text, "TZ") && !strings.Contains(text, " ") { // the parser would panic
+	isOnlyTimeZone := strings.Contains(text, "TZ") && !strings.Contains(text, " ") // The parser would panic on such a text.
+	if ptr.Deref(c.Spec.Suspend, false) || isOnlyTimeZone {
 		return time.Time{}
 	}
 	schedule, err := cron.ParseStandard(text)
@@ -188,7 +190,12 @@ func Summarize(all []Workload, problems []health.Problem) []control.Workload {
 	for i, w := range all {
 		p := first[w.Object]
 		rows[i] = control.Workload{
-			Kind: w.Object.Kind, Namespace: w.Object.Namespace, Name: w.Object.Name, Ready: w.Ready, Desired: w.Desired, State: w.state(p),
+			Kind:      w.Object.Kind,
+			Namespace: w.Object.Namespace,
+			Name:      w.Object.Name,
+			Ready:     w.Ready,
+			Desired:   w.Desired,
+			State:     w.state(p),
 		}
 		if p != nil {
 			rows[i].Message = p.Message
@@ -199,10 +206,12 @@ func Summarize(all []Workload, problems []health.Problem) []control.Workload {
 
 // state returns a workload's state, given its first problem or nil.
 func (w Workload) state(p *health.Problem) control.WorkloadState {
-	switch broken := p != nil && p.IsError(); {
+	broken := p != nil && p.IsError()
+	cannotGetPods := broken && slices.Contains([]health.Code{health.PodCreateFailed, health.PodNotReady, health.PodUnschedulable}, p.Code)
+	switch {
 	case broken && p.Code == health.JobFailed:
 		return control.WorkloadFailed
-	case w.Overdue != "", broken && slices.Contains([]health.Code{health.PodCreateFailed, health.PodNotReady, health.PodUnschedulable}, p.Code):
+	case w.Overdue != "", cannotGetPods:
 		return control.WorkloadStuck
 	case broken:
 		return control.WorkloadFailing

@@ -19,14 +19,14 @@ func (h Host) inPlace(host, application, system string) string {
 	}
 }
 
-// privilegeRemedy returns the remedy for a step that is not permitted. host is that for a host.
+// privilegeRemedy returns the remedy for a step that is not permitted. host is the remedy outside a container.
 func (h Host) privilegeRemedy(host string) string {
 	return h.inPlace(host,
 		"create the container with --privileged, and with an engine that runs as root",
 		"allow nesting: nesting=1,keyctl=1 in Proxmox, security.nesting=true in Incus")
 }
 
-// diskRemedy returns the remedy for a root directory that cannot hold images. host is that for a host.
+// diskRemedy returns the remedy for a root directory that cannot store images. host is the remedy outside a container.
 func (h Host) diskRemedy(host string) string {
 	return h.inPlace(host,
 		"put the root directory on a volume: -v holdfast:"+h.Root,
@@ -86,7 +86,8 @@ func cniState(h Host) Finding {
 	}
 }
 
-// propagation reports a root mount that is private and stays so. The node shares those of an application container.
+// propagation reports a root mount that is private and remains so. In an application container, the node
+// makes the mounts shared itself.
 func propagation(h Host) Finding {
 	switch {
 	case h.SharedRoot:

@@ -1,7 +1,7 @@
 // Package doctor checks whether a host can run a node, and reports blockers, risks and remedies.
 //
 // Read inspects the host in a few hundred milliseconds. It tries what the start of a pod needs, in scratch
-// directories and namespaces that it removes again. Preflight only reads, so that a full disk never keeps
+// directories and namespaces that it removes again. Preflight only reads, so that a full disk never prevents
 // a node from starting. Evaluate is pure. A missing prerequisite is a finding, never an error.
 package doctor
 

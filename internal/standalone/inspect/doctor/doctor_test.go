@@ -122,7 +122,8 @@ func TestEvaluate(t *testing.T) {
 				t.Fatalf("got %+v, want one finding %s of level %s about %q", wrong, c.id, c.level, c.found)
 			}
 			f := wrong[0]
-			if f.Why == "" || f.Level != Note && f.Remedy == "" {
+			lacksRemedy := f.Level != Note && f.Remedy == ""
+			if f.Why == "" || lacksRemedy {
 				t.Errorf("no reason or remedy: %+v", f)
 			}
 		})

@@ -28,10 +28,16 @@ func readFirewall(ctx context.Context, cfg Config) Firewall {
 	if err != nil {
 		in = &instance.Instance{ID: "000000", Subnet: netip.MustParsePrefix("10.77.0.0/24")}
 	}
-	network := hostfirewall.Network{Bridge: in.Bridge(), Subnets: podnet.Net{Subnet: in.Subnet, SubnetIPv6: in.SubnetIPv6}.Subnets(), APIPort: cfg.APIPort, Uplink: podnet.Uplink()}
+	network := hostfirewall.Network{
+		Bridge:  in.Bridge(),
+		Subnets: podnet.Net{Subnet: in.Subnet, SubnetIPv6: in.SubnetIPv6}.Subnets(),
+		APIPort: cfg.APIPort,
+		Uplink:  podnet.Uplink(),
+	}
 	var f Firewall
 	f.Blocks, f.Err = hostfirewall.Check(ctx, network)
-	if f.JoinsZone = hostfirewall.CanJoinZone(ctx, in.Bridge()); f.JoinsZone {
+	f.JoinsZone = hostfirewall.CanJoinZone(ctx, in.Bridge())
+	if f.JoinsZone {
 		f.Blocks = slices.DeleteFunc(f.Blocks, func(b hostfirewall.Block) bool { return b.Chain.IsFirewalld() })
 	}
 	return f

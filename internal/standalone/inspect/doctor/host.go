@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 )
 
-// Host holds the facts read from a host. A fact that could not be read has its zero value, which
+// Host has the facts read from a host. A fact that could not be read has its zero value, which
 // Evaluate treats as unknown wherever it could mislead.
 type Host struct {
 	Config

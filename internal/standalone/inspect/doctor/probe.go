@@ -39,7 +39,7 @@ func runtimePrograms(dir string, names []string) []Program {
 	return list
 }
 
-// queryVersions runs those of programs that print a version.
+// queryVersions records the version of each program that can print one.
 func queryVersions(ctx context.Context, programs []Program) {
 	for i := range programs {
 		p := &programs[i]
@@ -52,7 +52,8 @@ func queryVersions(ctx context.Context, programs []Program) {
 // probeHandlers returns the handlers with their versions. Shims have no common flag for that.
 func probeHandlers(ctx context.Context, handlers []Program) (probed []Program) {
 	for _, p := range handlers {
-		if p.Err = executable(p.Path); p.Err == nil && !strings.HasPrefix(filepath.Base(p.Path), "containerd-shim-") {
+		p.Err = executable(p.Path)
+		if p.Err == nil && !strings.HasPrefix(filepath.Base(p.Path), "containerd-shim-") {
 			p.Version, p.Err = output(ctx, p.Path, "--version")
 		}
 		probed = append(probed, p)
@@ -62,10 +63,13 @@ func probeHandlers(ctx context.Context, handlers []Program) (probed []Program) {
 
 func executable(path string) error {
 	info, err := os.Stat(path)
-	if err == nil && (!info.Mode().IsRegular() || info.Mode()&0o111 == 0) {
-		err = &fs.PathError{Op: "run", Path: path, Err: fs.ErrPermission}
+	if err != nil {
+		return err
 	}
-	return err
+	if !info.Mode().IsRegular() || info.Mode()&0o111 == 0 {
+		return &fs.PathError{Op: "run", Path: path, Err: fs.ErrPermission}
+	}
+	return nil
 }
 
 // output runs a binary and returns the first line of its output.
@@ -79,7 +83,8 @@ func output(ctx context.Context, path string, args ...string) (string, error) {
 
 func findIptables() Program {
 	p := Program{Name: "iptables"}
-	if p.Path, p.Err = exec.LookPath("iptables"); p.Err != nil {
+	p.Path, p.Err = exec.LookPath("iptables")
+	if p.Err != nil {
 		for _, path := range []string{"/usr/sbin/iptables", "/sbin/iptables"} {
 			if executable(path) == nil {
 				p.Path = path
@@ -96,7 +101,8 @@ func firewall(ctx context.Context, p Program) (_ Program, policy string) {
 	if p.Err != nil {
 		return p, ""
 	}
-	if p.Version, p.Err = output(ctx, p.Path, "--version"); p.Err != nil || os.Geteuid() != 0 {
+	p.Version, p.Err = output(ctx, p.Path, "--version")
+	if p.Err != nil || os.Geteuid() != 0 {
 		return p, ""
 	}
 	line, err := output(ctx, p.Path, "-w", "5", "-S", "FORWARD")
@@ -150,9 +156,14 @@ func disk(path string) Disk {
 		path = filepath.Dir(path)
 	}
 	d := Disk{
-		Path: path, Type: filesystems[uint32(st.Type)], Free: int64(st.Bfree * uint64(st.Bsize)), FreeFiles: int64(st.Ffree),
-		ReadOnly: st.Flags&unix.ST_RDONLY != 0, NoExec: st.Flags&unix.ST_NOEXEC != 0,
-		NoSUID: st.Flags&unix.ST_NOSUID != 0, NoDev: st.Flags&unix.ST_NODEV != 0,
+		Path:      path,
+		Type:      filesystems[uint32(st.Type)],
+		Free:      int64(st.Bfree * uint64(st.Bsize)),
+		FreeFiles: int64(st.Ffree),
+		ReadOnly:  st.Flags&unix.ST_RDONLY != 0,
+		NoExec:    st.Flags&unix.ST_NOEXEC != 0,
+		NoSUID:    st.Flags&unix.ST_NOSUID != 0,
+		NoDev:     st.Flags&unix.ST_NODEV != 0,
 	}
 	if st.Files == 0 {
 		d.FreeFiles = -1 // btrfs allocates inodes on demand

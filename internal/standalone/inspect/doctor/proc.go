@@ -103,7 +103,8 @@ func isRootShared(mountTable string) bool {
 
 const appArmorDir = "/sys/kernel/security/apparmor"
 
-// containerdUsesAppArmor has containerd's conditions, apart from that on the kernel.
+// containerdUsesAppArmor reports whether containerd's conditions for AppArmor are met, apart from the
+// condition that the kernel has it enabled.
 func containerdUsesAppArmor() bool {
 	_, errDir := os.Stat(appArmorDir)
 	_, errParser := os.Stat("/sbin/apparmor_parser")

@@ -19,7 +19,7 @@ import (
 // cniStateDir is where containerd's CNI library records the network of each pod.
 const cniStateDir = "/var/lib/cni"
 
-// Tries holds the results of doing what the start of a pod does. An error is nil if the step has worked,
+// Tries has the results of doing what the start of a pod does. An error is nil if the step has worked,
 // or was not tried.
 type Tries struct {
 	Overlay     error // mounting and changing an overlay in the root directory
@@ -51,7 +51,8 @@ func try(h Host) Tries {
 func withScratchDir(path string, use func(dir string) error) error {
 	dir, err := os.MkdirTemp(disk(path).Path, ".holdfast-doctor-")
 	if err == nil {
-		err = errors.Join(use(dir), filetree.Remove(dir))
+		errUse := use(dir)
+		err = errors.Join(errUse, filetree.Remove(dir))
 	}
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		return nil
@@ -96,7 +97,7 @@ func tryOverlay(dir string) error {
 		return err
 	}
 	return inNamespaces(0, func() error {
-		// The options cannot hold every path. This thread has a working directory of its own.
+		// The paths are relative, because the options cannot express every path. This thread has a working directory of its own.
 		if err := unix.Chdir(dir); err != nil {
 			return err
 		}
@@ -170,7 +171,8 @@ func withScratchCgroup(parent string, use func(dir string) error) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(use(dir), os.Remove(dir))
+	err = use(dir)
+	return errors.Join(err, os.Remove(dir))
 }
 
 // tryOpen opens a file for writing, and writes nothing.

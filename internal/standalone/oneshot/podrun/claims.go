@@ -14,7 +14,7 @@ import (
 
 // checkClaims returns an error if an unschedulable pod waits for a claim that
 // does not exist, or whose class has neither a StorageClass nor a PersistentVolume.
-// If the API cannot tell, the pod keeps waiting.
+// If the API cannot be queried, the pod keeps waiting.
 func checkClaims(ctx context.Context, client kubernetes.Interface, pod *v1.Pod) error {
 	if c := condition(pod, v1.PodScheduled); c == nil || c.Reason != v1.PodReasonUnschedulable {
 		return nil
@@ -30,7 +30,7 @@ func checkClaims(ctx context.Context, client kubernetes.Interface, pod *v1.Pod) 
 			continue
 		}
 		claim, err := client.CoreV1().PersistentVolumeClaims(pod.Namespace).Get(ctx, claimName, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) && v.Ephemeral == nil { // a controller creates an ephemeral volume's
+		if apierrors.IsNotFound(err) && v.Ephemeral == nil { // A controller creates the claim of an ephemeral volume later.
 			return failf(CodeRejected, "pod %s: claim %s does not exist: add it to the file", name(pod), claimName)
 		}
 		if err != nil || claim.Spec.VolumeName != "" {
@@ -50,5 +50,9 @@ func isUnknownClass(ctx context.Context, client kubernetes.Interface, class stri
 		}
 	}
 	volumes, err := client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
-	return err == nil && !slices.ContainsFunc(volumes.Items, func(pv v1.PersistentVolume) bool { return volume.GetPersistentVolumeClass(&pv) == class })
+	if err != nil {
+		return false
+	}
+	hasClass := func(pv v1.PersistentVolume) bool { return volume.GetPersistentVolumeClass(&pv) == class }
+	return !slices.ContainsFunc(volumes.Items, hasClass)
 }

@@ -1,7 +1,6 @@
 package podrun
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -30,8 +29,11 @@ type jobWorkload struct {
 // startJob watches a Job's pods and events until ctx, the session's, is done.
 func startJob(ctx context.Context, s *session, job *batchv1.Job) *jobWorkload {
 	w := &jobWorkload{
-		session: s, job: job, selector: metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(job.Spec.Selector)},
-		observe: func(p *v1.Pod) { s.observe(ctx, p) }, updates: make(chan *v1.Pod),
+		session:  s,
+		job:      job,
+		selector: metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(job.Spec.Selector)},
+		observe:  func(p *v1.Pod) { s.observe(ctx, p) },
+		updates:  make(chan *v1.Pod),
 	}
 	open := func() (watch.Interface, error) {
 		return s.cfg.Client.CoreV1().Pods(job.Namespace).Watch(ctx, w.selector)
@@ -44,7 +46,8 @@ func startJob(ctx context.Context, s *session, job *batchv1.Job) *jobWorkload {
 func (w *jobWorkload) wait(ctx context.Context) (terminated bool, err error) {
 	tick := time.NewTicker(jobPollInterval)
 	defer tick.Stop()
-	for lastResponse := time.Now(); ; {
+	lastResponse := time.Now()
+	for {
 		select {
 		case <-ctx.Done():
 			w.report(fmt.Sprintf("stopping job %s with a grace period of %v", name(w.job), w.plan.gracePeriod()))
@@ -65,7 +68,10 @@ func (w *jobWorkload) wait(ctx context.Context) (terminated bool, err error) {
 			if !metav1.IsControlledBy(pod, w.job) {
 				continue // a manual selector may match other pods
 			}
-			if err := cmp.Or(w.apply(pod), checkClaims(ctx, w.cfg.Client, pod)); err != nil {
+			if err := w.apply(pod); err != nil {
+				return false, err
+			}
+			if err := checkClaims(ctx, w.cfg.Client, pod); err != nil {
 				return false, err
 			}
 		case e := <-w.events:
@@ -99,12 +105,17 @@ func (w *jobWorkload) poll(ctx context.Context) (verdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	job, err := w.cfg.Client.BatchV1().Jobs(w.job.Namespace).Get(ctx, w.job.Name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) || err == nil && (job.UID != w.job.UID || job.DeletionTimestamp != nil) {
+	isDeleted := apierrors.IsNotFound(err)
+	if err == nil {
+		isDeleted = job.UID != w.job.UID || job.DeletionTimestamp != nil
+	}
+	if isDeleted {
 		return verdict{decided: true, code: CodeRejected, message: "deleted by another client before it finished"}, nil
 	}
 	if err != nil || !w.history.evaluate(job).decided {
 		return verdict{}, err
 	}
+
 	// The watch may lag behind the Job's status.
 	pods, err := w.cfg.Client.CoreV1().Pods(job.Namespace).List(ctx, w.selector)
 	if err != nil {
@@ -124,7 +135,7 @@ func (w *jobWorkload) remove(ctx context.Context) error {
 	defer cancel()
 	jobs := w.cfg.Client.BatchV1().Jobs(w.job.Namespace)
 	opts := metav1.NewPreconditionDeleteOptions(string(w.job.UID))
-	opts.PropagationPolicy = new(metav1.DeletePropagationForeground) // the Job outlives its pods
+	opts.PropagationPolicy = new(metav1.DeletePropagationForeground) // The Job is then gone only once its pods are.
 	err := jobs.Delete(ctx, w.job.Name, *opts)
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) { // a conflict is another Job of that name
 		return nil
@@ -139,7 +150,9 @@ func (w *jobWorkload) remove(ctx context.Context) error {
 		case <-ctx.Done():
 			return failf(CodeFailed, "job %s still exists after %v: see \"holdfast kubectl describe job -n %s %s\"", name(w.job), timeout, w.job.Namespace, w.job.Name)
 		case <-tick.C:
-			if job, err := jobs.Get(ctx, w.job.Name, metav1.GetOptions{}); apierrors.IsNotFound(err) || err == nil && job.UID != w.job.UID {
+			job, err := jobs.Get(ctx, w.job.Name, metav1.GetOptions{})
+			isReplaced := err == nil && job.UID != w.job.UID
+			if apierrors.IsNotFound(err) || isReplaced {
 				return nil
 			}
 		case pod := <-w.updates:

@@ -41,10 +41,12 @@ func (h *jobHistory) add(pod *v1.Pod) verdict {
 		return verdict{}
 	}
 	v := evaluate(pod)
-	switch first := firstFailure(pod); {
+	first := firstFailure(pod)
+	awaitsScheduling := !v.terminated && v.code == CodeRejected && pod.Spec.NodeName == ""
+	switch {
 	case !v.decided || v.code == 0:
 		return verdict{}
-	case !v.terminated && v.code == CodeRejected && h.scheduled && pod.Spec.NodeName == "":
+	case awaitsScheduling && h.scheduled:
 		return verdict{} // the template fits, so the pod is waiting for its siblings' resources
 	case !v.terminated, first != nil && notStarted(first.State.Terminated):
 		return v

@@ -58,7 +58,8 @@ func TestJobHistory(t *testing.T) {
 					{Type: test.condition, Status: v1.ConditionTrue, Reason: test.reason},
 				}}})
 			}
-			if v.decided != (test.want != open) || v.decided && v.code != test.want {
+			isOtherCode := v.decided && v.code != test.want
+			if v.decided != (test.want != open) || isOtherCode {
 				t.Errorf("got %+v, want code %d", v, test.want)
 			}
 		})

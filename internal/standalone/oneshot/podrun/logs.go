@@ -53,7 +53,11 @@ func newLogs(dir string, pod *v1.Pod, out *console, namePod bool) *logs {
 			prefix = "[" + name + "] "
 		}
 		l.followers = append(l.followers, &follower{
-			dir: filepath.Join(l.dir, name), name: name, last: -1, wake: notify.NewSignal(), lines: &lineBuffer{out: l.out, prefix: prefix},
+			dir:   filepath.Join(l.dir, name),
+			name:  name,
+			last:  -1,
+			wake:  notify.NewSignal(),
+			lines: &lineBuffer{out: l.out, prefix: prefix},
 		})
 	}
 	return l
@@ -129,7 +133,7 @@ func (f *follower) run(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		final := f.isFinal() // read first, so that everything written until then is copied below
-		if next, ok := f.next(); ok {
+		if next, ok := f.next(f.last); ok {
 			if err := f.write(ctx, next); err != nil {
 				return err
 			}
@@ -154,8 +158,8 @@ func (f *follower) isFinal() bool {
 	return f.mu.final
 }
 
-// next returns the first attempt after f.last that has a log.
-func (f *follower) next() (int, bool) {
+// next returns the first attempt after last that has a log.
+func (f *follower) next(last int) (int, bool) {
 	entries, err := os.ReadDir(f.dir)
 	if err != nil {
 		return 0, false // not created yet, or already removed
@@ -165,7 +169,10 @@ func (f *follower) next() (int, bool) {
 	for _, e := range entries {
 		base, isLog := strings.CutSuffix(e.Name(), ".log")
 		n, err := strconv.Atoi(base)
-		if isLog && err == nil && n > f.last && (!found || n < next) {
+		if !isLog || err != nil || n <= last {
+			continue
+		}
+		if !found || n < next {
 			next = n
 			found = true
 		}
@@ -177,9 +184,12 @@ func (f *follower) next() (int, bool) {
 func (f *follower) write(ctx context.Context, run int) error {
 	path := filepath.Join(f.dir, strconv.Itoa(run)+".log")
 	err := crilog.Read(ctx, crilog.Options{
-		Open:   func() (*os.File, error) { return os.Open(path) },
-		Stdout: f.lines, Stderr: f.lines, Flush: f.lines.out.flush,
-		Running: func() bool { return f.running(run) }, Wake: f.wake,
+		Open:    func() (*os.File, error) { return os.Open(path) },
+		Stdout:  f.lines,
+		Stderr:  f.lines,
+		Flush:   f.lines.out.flush,
+		Running: func() bool { return f.running(run) },
+		Wake:    f.wake,
 	})
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, context.Canceled) {
 		err = nil
@@ -193,14 +203,19 @@ func (f *follower) running(run int) bool {
 	final := f.mu.final
 	s := f.mu.status
 	f.mu.Unlock()
+
 	count := int(s.RestartCount)
-	if final || count > run || count == run && (s.State.Terminated != nil || s.State.Waiting != nil && s.LastTerminationState.Terminated != nil) {
+	awaitsRestart := s.State.Waiting != nil && s.LastTerminationState.Terminated != nil
+	hasExited := s.State.Terminated != nil || awaitsRestart
+	if final || count > run {
 		return false
 	}
-	last := f.last
-	f.last = run
-	_, another := f.next()
-	f.last = last
+	if count == run && hasExited {
+		return false
+	}
+
+	// The status may lag. The log of a later attempt also shows that this attempt has ended.
+	_, another := f.next(run)
 	return !another
 }
 
@@ -260,7 +275,8 @@ func (l *lineBuffer) Write(p []byte) (int, error) {
 			return 0, err
 		}
 	}
-	if l.rest = append(l.rest, p...); len(l.rest) > maxLine {
+	l.rest = append(l.rest, p...)
+	if len(l.rest) > maxLine {
 		l.rest = append(l.rest, '\n')
 		return n, l.emit()
 	}

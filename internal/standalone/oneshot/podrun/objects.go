@@ -76,9 +76,12 @@ func (r *Runner) createWorkload(ctx context.Context) (start func(context.Context
 		}
 		return func(ctx context.Context, s *session) workload { return startPod(ctx, s, pod) }, nil
 	}
-	// The Job controller would retry forever to create a pod that admission rejects.
+
+	// The Job's pod is first created as a dry run. If admission rejects it, the Job controller would retry forever.
 	probe := &v1.Pod{ObjectMeta: *p.job.Spec.Template.ObjectMeta.DeepCopy(), Spec: *p.spec}
-	probe.Name, probe.GenerateName, probe.Namespace = "", p.job.Name+"-", ""
+	probe.Name = ""
+	probe.GenerateName = p.job.Name + "-"
+	probe.Namespace = ""
 	if _, err := r.createPod(ctx, probe, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
 		return nil, r.createError(ctx, p.doc, err)
 	}

@@ -19,7 +19,7 @@ import (
 // defaultContainerAnnotation selects the main container, as it does for kubectl.
 const defaultContainerAnnotation = "kubectl.kubernetes.io/default-container"
 
-// A plan holds the objects that a run creates.
+// A plan has the objects that a run creates.
 type plan struct {
 	objects []manifest.Document // all but the workload, in creation order
 	doc     manifest.Document   // the workload
@@ -99,12 +99,16 @@ func (p *plan) prepare(o Options) error {
 			p.job.Spec.TTLSecondsAfterFinished = nil
 		}
 	}
+
 	if len(p.spec.SchedulingGates) > 0 && !o.Detach {
 		return errors.New("a pod with schedulingGates is never scheduled: remove the field")
 	}
-	if scheduler := cmp.Or(p.spec.SchedulerName, v1.DefaultSchedulerName); scheduler != v1.DefaultSchedulerName && p.spec.NodeName == "" && !o.Detach {
+	scheduler := cmp.Or(p.spec.SchedulerName, v1.DefaultSchedulerName)
+	needsOtherScheduler := scheduler != v1.DefaultSchedulerName && p.spec.NodeName == ""
+	if needsOtherScheduler && !o.Detach {
 		return fmt.Errorf("schedulerName %q: the node has only the default scheduler: remove the field", scheduler)
 	}
+
 	if o.Stdin == nil && !o.Raw {
 		return nil
 	}
@@ -118,7 +122,9 @@ func (p *plan) prepare(o Options) error {
 		return fmt.Errorf("container %s: a terminal alters the bytes of --stdin and --raw: remove the field tty", p.main.Name)
 	}
 	if o.Stdin != nil {
-		if policy := ptr.Deref(p.main.RestartPolicy, v1.ContainerRestartPolicy(p.spec.RestartPolicy)); policy != v1.ContainerRestartPolicyNever || len(p.main.RestartPolicyRules) > 0 {
+		policy := ptr.Deref(p.main.RestartPolicy, v1.ContainerRestartPolicy(p.spec.RestartPolicy))
+		mayRestart := policy != v1.ContainerRestartPolicyNever || len(p.main.RestartPolicyRules) > 0
+		if mayRestart {
 			return fmt.Errorf("container %s may be restarted, and --stdin can be read only once: set restartPolicy: Never", p.main.Name)
 		}
 		p.main.Stdin = true

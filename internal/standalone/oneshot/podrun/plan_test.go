@@ -61,7 +61,8 @@ func TestValidate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			test.options.Documents = parse(t, test.text)
 			err := test.options.Validate()
-			if (err == nil) != (test.want == "") || err != nil && (code(err) != CodeInvalid || !strings.Contains(err.Error(), test.want)) {
+			isOtherError := err != nil && (code(err) != CodeInvalid || !strings.Contains(err.Error(), test.want))
+			if (err == nil) != (test.want == "") || isOtherError {
 				t.Errorf("got %v, want %q", err, test.want)
 			}
 		})

@@ -30,7 +30,7 @@ import (
 
 // Options describe a run independently of its node.
 type Options struct {
-	// Documents hold exactly one Pod or Job, and the objects that it needs.
+	// Documents are exactly one Pod or Job, and the objects that it needs.
 	Documents []manifest.Document
 	// Detach creates the objects and returns without waiting for or deleting them.
 	Detach bool
@@ -135,11 +135,14 @@ func (r *Runner) Run(ctx context.Context) (err error) {
 	w := start(sessionCtx, s)
 	terminated, err := w.wait(ctx)
 	var errOutput, errRemove error
-	if terminated { // deleting a pod removes its logs
+	if terminated {
+		// The output is drained first, because deleting a pod removes its logs.
 		errOutput = s.drain(cleanupCtx)
 		errRemove = w.remove(sessionCtx)
-	} else { // containers may write while they stop
-		if errRemove = w.remove(sessionCtx); errRemove != nil {
+	} else {
+		// The workload is removed first, because its containers may write while they stop.
+		errRemove = w.remove(sessionCtx)
+		if errRemove != nil {
 			cancel() // they may still be running, so their output has no end
 		}
 		errOutput = s.drain(cleanupCtx)
@@ -147,5 +150,6 @@ func (r *Runner) Run(ctx context.Context) (err error) {
 	if r.cfg.Raw && errOutput != nil && ctx.Err() == nil {
 		err = nil // a failure of the relay is what made the container exit
 	}
-	return errors.Join(err, errOutput, errRemove, r.deleteObjects(cleanupCtx, created))
+	errObjects := r.deleteObjects(cleanupCtx, created)
+	return errors.Join(err, errOutput, errRemove, errObjects)
 }

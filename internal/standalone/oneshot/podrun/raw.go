@@ -49,8 +49,10 @@ func (s *session) startRaw(ctx context.Context) error {
 	socket := filepath.Join(dir, "socket")
 	original := *s.plan.main
 	relay, err := rawstdio.Listen(rawstdio.Config{
-		Socket: socket, Stdout: s.cfg.Stdout, Stderr: s.cfg.Stderr,
-		Args: func(ctx context.Context) ([]string, error) { return s.cfg.RawHost.imageArgs(ctx, &original) },
+		Socket: socket,
+		Stdout: s.cfg.Stdout,
+		Stderr: s.cfg.Stderr,
+		Args:   func(ctx context.Context) ([]string, error) { return s.cfg.RawHost.imageArgs(ctx, &original) },
 	})
 	if err != nil {
 		return failf(CodeFailed, "create the socket for raw output: %w", errors.Join(err, filetree.Remove(dir)))

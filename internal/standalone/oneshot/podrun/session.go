@@ -49,8 +49,14 @@ func newSession(cfg Config, p *plan) *session {
 		out = cfg.Stderr
 	}
 	return &session{
-		cfg: cfg, plan: p, console: newConsole(out), pods: map[types.UID]*followedPod{}, reported: map[string]bool{},
-		stdin: stdinState{failed: make(chan error, 1)}, events: make(chan *v1.Event), outputFailed: make(chan struct{}),
+		cfg:          cfg,
+		plan:         p,
+		console:      newConsole(out),
+		pods:         map[types.UID]*followedPod{},
+		reported:     map[string]bool{},
+		stdin:        stdinState{failed: make(chan error, 1)},
+		events:       make(chan *v1.Event),
+		outputFailed: make(chan struct{}),
 	}
 }
 

@@ -36,7 +36,8 @@ func (s *session) updateStdin(ctx context.Context, pod *v1.Pod) {
 	if i < 0 {
 		return
 	}
-	switch state := pod.Status.ContainerStatuses[i].State; {
+	state := pod.Status.ContainerStatuses[i].State
+	switch {
 	case state.Running != nil && s.stdin.cancel == nil:
 		ctx, s.stdin.cancel = context.WithCancel(ctx)
 		s.workers.Go(func() {

@@ -39,8 +39,10 @@ func evaluate(pod *v1.Pod) verdict {
 	if pod.Status.Reason == reason.UnsupportedField {
 		return verdict{decided: true, code: CodeRejected, message: pod.Status.Reason + ": " + pod.Status.Message}
 	}
-	if c := condition(pod, v1.PodScheduled); c != nil && c.Status == v1.ConditionFalse && c.Reason == v1.PodReasonUnschedulable && !transient(pod, c.Message) {
-		return verdict{decided: true, code: CodeRejected, message: "cannot be scheduled: " + c.Message}
+	scheduled := condition(pod, v1.PodScheduled)
+	isUnschedulable := scheduled != nil && scheduled.Status == v1.ConditionFalse && scheduled.Reason == v1.PodReasonUnschedulable
+	if isUnschedulable && !transient(pod, scheduled.Message) {
+		return verdict{decided: true, code: CodeRejected, message: "cannot be scheduled: " + scheduled.Message}
 	}
 	for _, c := range statuses(pod) {
 		if code, message := stuck(c); code != 0 {
@@ -57,9 +59,11 @@ func transient(pod *v1.Pod, message string) bool {
 		return true
 	}
 	missing := strings.Contains(message, "persistentvolumeclaim") && strings.Contains(message, "not found")
-	return (missing || strings.Contains(message, "unbound")) && slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool {
+	awaitsClaim := missing || strings.Contains(message, "unbound")
+	hasClaim := slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool {
 		return v.PersistentVolumeClaim != nil || v.Ephemeral != nil
 	})
+	return awaitsClaim && hasClaim
 }
 
 // stuck returns why a container cannot start, or 0. The kubelet would retry, but
@@ -178,7 +182,9 @@ func describe(e *v1.Event) string {
 // that the pod needs was created before the pod.
 func fatal(e *v1.Event) error {
 	permanent := []string{"not found", "hostPath type ", "is not of type "} // a missing object, or a missing or unsuitable host path
-	if e.Type == v1.EventTypeWarning && e.Reason == reason.FailedMount && slices.ContainsFunc(permanent, func(s string) bool { return strings.Contains(e.Message, s) }) {
+	isFailedMount := e.Type == v1.EventTypeWarning && e.Reason == reason.FailedMount
+	isPermanent := slices.ContainsFunc(permanent, func(s string) bool { return strings.Contains(e.Message, s) })
+	if isFailedMount && isPermanent {
 		return failf(CodeStart, "pod %s/%s: %s: %s", e.InvolvedObject.Namespace, e.InvolvedObject.Name, e.Reason, e.Message)
 	}
 	return nil

@@ -47,13 +47,18 @@ func receiveAndExec(conn *net.UnixConn, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	for i, fd := range fds {
 		// Programs expect blocking descriptors. The originals close on exec.
-		if err := errors.Join(syscall.SetNonblock(fd, false), syscall.Dup3(fd, syscall.Stdout+i, 0)); err != nil {
+		if err := syscall.SetNonblock(fd, false); err != nil {
+			return fmt.Errorf("redirect the output: %w", err)
+		}
+		if err := syscall.Dup3(fd, syscall.Stdout+i, 0); err != nil {
 			return fmt.Errorf("redirect the output: %w", err)
 		}
 	}
-	return fmt.Errorf("exec %s: %w", path, syscall.Exec(path, argv, os.Environ()))
+	err = syscall.Exec(path, argv, os.Environ()) // Exec returns only on failure.
+	return fmt.Errorf("exec %s: %w", path, err)
 }
 
 func receivePipes(conn *net.UnixConn) ([]int, error) {

@@ -79,7 +79,8 @@ func (r *Relay) Run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(r.serve(ctx, conn), conn.Close()); err != nil {
+		errServe := r.serve(ctx, conn)
+		if err := errors.Join(errServe, conn.Close()); err != nil {
 			return err
 		}
 	}
@@ -100,17 +101,24 @@ func (r *Relay) serve(ctx context.Context, conn *net.UnixConn) error {
 		return errors.Join(err, stdoutW.Close())
 	}
 	defer stderr.Close()
+
 	errSend := send(conn, args, stdoutW, stderrW)
 	if err := errors.Join(stdoutW.Close(), stderrW.Close()); err != nil {
 		return err
 	}
 	if errors.Is(errSend, syscall.EPIPE) {
 		return nil // the container was killed before it started; its status says why
-	} else if errSend != nil {
+	}
+	if errSend != nil {
 		return errSend
 	}
 
-	abort := func() { _, _, _ = stdout.Close(), stderr.Close(), conn.CloseRead() } // only to end the reads
+	// Closing ends the reads below. Its errors do not matter.
+	abort := func() {
+		_ = stdout.Close()
+		_ = stderr.Close()
+		_ = conn.CloseRead()
+	}
 	defer context.AfterFunc(ctx, abort)()
 	if message, _ := io.ReadAll(io.LimitReader(conn, 4096)); len(message) > 0 { // a killed helper resets the connection
 		return &StartError{string(message)}
@@ -133,7 +141,8 @@ func (r *Relay) serve(ctx context.Context, conn *net.UnixConn) error {
 
 // newPipe returns a pipe that any user can reopen through /dev/stdout.
 func newPipe() (r, w *os.File, err error) {
-	if r, w, err = os.Pipe(); err != nil {
+	r, w, err = os.Pipe()
+	if err != nil {
 		return nil, nil, err
 	}
 	if err := w.Chmod(0o666); err != nil {
