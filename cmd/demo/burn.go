@@ -17,7 +17,8 @@ func burn(ctx context.Context, args []string, out io.Writer) error {
 	if len(args) == 0 {
 		return fmt.Errorf("burn takes cpu, memory or disk: %w", errUsage)
 	}
-	what, args := args[0], args[1:]
+	what := args[0]
+	args = args[1:]
 	switch what {
 	case "cpu":
 		return burnCPU(ctx, args)
@@ -48,7 +49,7 @@ func burnCPU(ctx context.Context, args []string) error {
 			x ^= x << 17
 		}
 	}
-	if x == 0 { // never: keeps the loop from being optimized away
+	if x == 0 { // This never happens, but the check prevents the compiler from removing the loop.
 		return errors.New("the generator reached zero")
 	}
 	return nil
@@ -66,35 +67,35 @@ func burnMemory(ctx context.Context, args []string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	held, err := hold(size)
+	pieces, err := allocate(size)
 	if err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "holding %d bytes\n", size)
 	err = pauseFor(ctx, d)
-	for _, piece := range held {
+	for _, piece := range pieces {
 		piece[0]++ // keep the memory reachable until the wait is over
 	}
 	return err
 }
 
-// hold allocates size bytes in pieces and touches every page, because memory
+// allocate allocates size bytes in pieces and touches every page, because memory
 // that was never written is not resident.
-func hold(size int64) ([][]byte, error) {
+func allocate(size int64) ([][]byte, error) {
 	const piece, page = 4 << 20, 4 << 10
 	if size > math.MaxInt64/2 {
 		return nil, fmt.Errorf("size of %d bytes is more than any host has: %w", size, errUsage)
 	}
-	var held [][]byte
+	var pieces [][]byte
 	for size > 0 {
 		b := make([]byte, min(size, piece))
 		for i := 0; i < len(b); i += page {
 			b[i] = 1
 		}
-		held = append(held, b)
+		pieces = append(pieces, b)
 		size -= int64(len(b))
 	}
-	return held, nil
+	return pieces, nil
 }
 
 func burnDisk(ctx context.Context, args []string, out io.Writer) error {
@@ -110,7 +111,10 @@ func burnDisk(ctx context.Context, args []string, out io.Writer) error {
 		return err
 	}
 	written, err := fill(ctx, f, size)
-	err = errors.Join(err, f.Sync(), f.Close())
+	if err == nil {
+		err = f.Sync()
+	}
+	err = errors.Join(err, f.Close())
 	fmt.Fprintf(out, "wrote %d of %d bytes to %s\n", written, size, args[0])
 	return err
 }

@@ -75,8 +75,10 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	if len(args) == 0 {
 		return fmt.Errorf("a command is missing: %w", errUsage)
 	}
-	name, args := args[0], args[1:]
-	if len(args) == 1 && (args[0] == "--help" || args[0] == "-h") && name != "echo" {
+	name := args[0]
+	args = args[1:]
+	asksForHelp := len(args) == 1 && (args[0] == "--help" || args[0] == "-h")
+	if asksForHelp && name != "echo" {
 		name = "help"
 	}
 	switch name {

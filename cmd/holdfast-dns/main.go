@@ -66,9 +66,14 @@ func dropPrivileges(resolvConf string) error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
-	if err := errors.Join(syscall.Setgroups(nil), syscall.Setgid(nobody)); err != nil {
+	if err := syscall.Setgroups(nil); err != nil {
 		return err
 	}
+	if err := syscall.Setgid(nobody); err != nil {
+		return err
+	}
+
+	// The file is first read with only the effective user changed, because Setuid cannot be undone.
 	if err := syscall.Seteuid(nobody); err != nil {
 		return err
 	}

@@ -95,8 +95,12 @@ func (r recipe) build(ctx context.Context, sources []source, ref, archive string
 			return err
 		}
 		images = append(images, ociimage.Image{
-			Refs: []string{ref}, Arch: from.arch, Files: files, Entrypoint: []string{r.entrypoint}, User: r.user,
-			Env: []string{searchPath},
+			Refs:       []string{ref},
+			Arch:       from.arch,
+			Files:      files,
+			Entrypoint: []string{r.entrypoint},
+			User:       r.user,
+			Env:        []string{searchPath},
 		})
 	}
 	return writeArchive(archive, ref, images)

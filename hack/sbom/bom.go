@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/sha256"
 	"debug/buildinfo"
 	"debug/elf"
@@ -79,7 +78,8 @@ func scan(tree fs.FS) ([]binary, error) {
 		if err != nil {
 			return err
 		}
-		switch info, err := buildinfo.Read(bytes.NewReader(content)); {
+		info, err := buildinfo.Read(bytes.NewReader(content))
+		switch {
 		case err == nil:
 			libraries = append(goModules(info), libraries...)
 		case libraries == nil: // a C program has at least its C library
@@ -96,8 +96,10 @@ func goModules(info *buildinfo.BuildInfo) []component {
 	toolchain, _, _ := strings.Cut(info.GoVersion, " ") // experiments may follow
 	modules := []component{library(goModule, "stdlib", strings.TrimPrefix(toolchain, "go"))}
 	for _, m := range append(info.Deps, &info.Main) {
-		// Holdfast's own module has no checksum.
-		if m = cmp.Or(m.Replace, m); m.Sum != "" {
+		if m.Replace != nil {
+			m = m.Replace
+		}
+		if m.Sum != "" { // Holdfast's own module has no checksum.
 			modules = append(modules, library(goModule, m.Path, m.Version))
 		}
 	}
@@ -125,7 +127,12 @@ func describe(version string, binaries []binary) document {
 	top := dependency{Ref: doc.Metadata.Component.Ref}
 	libraries := map[string]component{}
 	for _, b := range binaries {
-		doc.Components = append(doc.Components, component{Type: "application", Ref: b.path, Name: b.path, Hashes: []hash{{"SHA-256", b.sha256}}})
+		doc.Components = append(doc.Components, component{
+			Type:   "application",
+			Ref:    b.path,
+			Name:   b.path,
+			Hashes: []hash{{"SHA-256", b.sha256}},
+		})
 		top.DependsOn = append(top.DependsOn, b.path)
 		linked := dependency{Ref: b.path}
 		for _, l := range b.libraries {

@@ -37,7 +37,8 @@ func notices(ctx context.Context, doc document) ([]byte, error) {
 			err = copyLicences(out, goroot)
 		default:
 			// The cache writes an upper-case letter as "!" and the lower-case one.
-			err = copyLicences(out, filepath.Join(cache, strings.ToLower(upperCase.ReplaceAllString(c.Name+"@"+c.Version, "!$0"))))
+			escaped := upperCase.ReplaceAllString(c.Name+"@"+c.Version, "!$0")
+			err = copyLicences(out, filepath.Join(cache, strings.ToLower(escaped)))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read the licence of %s: %w", c.Name, err)

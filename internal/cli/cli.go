@@ -1,5 +1,5 @@
-// Package cli holds what the commands share: output formats, tables and the escaping of text
-// for terminals.
+// Package cli has what the commands share: output formats, tables, the confirmation prompt and
+// the escaping of text for terminals.
 package cli
 
 import (
@@ -44,7 +44,7 @@ func (f *Format) Set(s string) error {
 // Type names the flag's value in help texts.
 func (*Format) Type() string { return "json|yaml|wide" }
 
-// Data writes v if f is JSON or YAML, and reports whether it was.
+// Data writes v if f is JSON or YAML, and reports whether f is one of those formats.
 func (f *Format) Data(w io.Writer, v any) (done bool, err error) {
 	switch *f {
 	case JSON:

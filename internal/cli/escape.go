@@ -36,8 +36,8 @@ func PrintError(w io.Writer, err error) {
 }
 
 // escape rewrites control characters, bidirectional overrides and invalid UTF-8 in Go's notation,
-// except the characters in keep.
-func escape(s, keep string) string {
+// except the characters in allowed.
+func escape(s, allowed string) string {
 	var b strings.Builder
 	b.Grow(len(s))
 	for s != "" {
@@ -45,7 +45,8 @@ func escape(s, keep string) string {
 		text := s[:size]
 		s = s[size:]
 		invalid := r == utf8.RuneError && size == 1 // 0x9b starts a sequence on an 8-bit terminal
-		if invalid || unicode.In(r, unicode.Cc, unicode.Bidi_Control) && !strings.ContainsRune(keep, r) {
+		isControl := unicode.In(r, unicode.Cc, unicode.Bidi_Control) && !strings.ContainsRune(allowed, r)
+		if invalid || isControl {
 			text = strings.Trim(strconv.Quote(text), `"`)
 		}
 		b.WriteString(text)

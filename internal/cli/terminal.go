@@ -48,7 +48,7 @@ func Wrap(line, indent string, width int) string {
 			column++
 		}
 		b.WriteString(word)
-		column = column + length
+		column += length
 		hasWord = hasWord || word != ""
 	}
 	return b.String()

@@ -78,6 +78,7 @@ func (m *Manager) Grant(ctx context.Context, a Account, lifetime time.Duration) 
 	if err := m.check(ctx, a); err != nil {
 		return Token{}, err
 	}
+
 	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: Namespace}}
 	if _, err := m.api.CoreV1().Namespaces().Create(ctx, ns, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 		return Token{}, fmt.Errorf("create namespace %s: %w", Namespace, err)
@@ -90,6 +91,7 @@ func (m *Manager) Grant(ctx context.Context, a Account, lifetime time.Duration) 
 	if err := m.bind(ctx, a); err != nil {
 		return Token{}, err
 	}
+
 	token, err := m.Token(ctx, Namespace, a.Name, lifetime)
 	if err != nil {
 		return Token{}, err
@@ -120,7 +122,9 @@ func (m *Manager) check(ctx context.Context, a Account) error {
 		return err
 	}
 	for _, old := range all {
-		if old.Name == a.Name && old.Role != "" && (old.Role != a.Role || old.Namespace != a.Namespace) {
+		isBound := old.Name == a.Name && old.Role != ""
+		hasOtherPermissions := old.Role != a.Role || old.Namespace != a.Namespace
+		if isBound && hasOtherPermissions {
 			return fmt.Errorf("account %q has role %s %s: revoke it first, or choose another name", a.Name, old.Role, scope(old))
 		}
 	}
@@ -206,6 +210,7 @@ func (m *Manager) List(ctx context.Context) ([]Account, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the accounts' roles: %w", err)
 	}
+
 	found := make([]Account, 0, len(list.Items))
 	for _, item := range list.Items {
 		a := Account{Name: item.Name, Created: item.CreationTimestamp.Time}
@@ -239,6 +244,7 @@ func (m *Manager) Revoke(ctx context.Context, name string) error {
 	if i < 0 {
 		return fmt.Errorf("%q: %w", name, ErrNone)
 	}
+
 	binding := bindingPrefix + name
 	if ns := all[i].Namespace; ns != "" {
 		err = m.api.RbacV1().RoleBindings(ns).Delete(ctx, binding, metav1.DeleteOptions{})

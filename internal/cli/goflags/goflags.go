@@ -23,17 +23,18 @@ func Normalize(args []string, flags *pflag.FlagSet) []string {
 		}
 		name, _, hasValue := strings.Cut(strings.TrimLeft(args[i], "-"), "=")
 		flag := flags.Lookup(name)
-		if (flag != nil || name == "help") && !strings.HasPrefix(args[i], "--") {
+		isKnown := flag != nil || name == "help"
+		if isKnown && !strings.HasPrefix(args[i], "--") {
 			args[i] = "-" + args[i]
 		}
 		if flag != nil && !hasValue && flag.NoOptDefVal == "" {
-			i++ // its value
+			i++ // The next argument is the flag's value.
 		}
 	}
 	return args
 }
 
-// Logging holds klog's flags. Only -v has an effect: the log always goes to one
+// Logging has klog's flags. Only -v has an effect: the log always goes to one
 // stream, in one format.
 type Logging struct {
 	verbosity int

@@ -104,6 +104,7 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	case f.check:
 		return errors.New(`--check needs --now; "holdfast backup-file verify" checks a file`)
 	}
+
 	claims, err := f.claims.selection()
 	if err != nil {
 		return err
@@ -113,13 +114,16 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 
 	out := newMeter(cmd.OutOrStdout())
 	if len(args) == 1 && args[0] == standardStream {
-		if isTerminalFile(cmd.OutOrStdout()) {
+		if isTerminal(cmd.OutOrStdout()) {
 			return errors.New("standard output is a terminal: redirect it to a file or a pipe")
 		}
 		cfg.Output = cmd.OutOrStdout()
 		out = newMeter(cmd.ErrOrStderr())
-	} else if cfg.File, err = backupFile(in, args, cfg.Volumes, time.Now()); err != nil {
-		return err
+	} else {
+		cfg.File, err = backupFile(in, args, cfg.Volumes, time.Now())
+		if err != nil {
+			return err
+		}
 	}
 	defer out.endLine()
 	cfg.Progress = out
@@ -199,7 +203,7 @@ func backupFile(in *instance.Instance, args []string, volumes bool, now time.Tim
 			return "", fmt.Errorf("%s is a link to %s, which does not exist: mount its disk, or name that file", path, target)
 		}
 	}
-	// Not filepath.Dir, which would turn a missing "new/." into the name of a file.
+	// filepath.Dir is not used here, because it would turn a missing "new/." into the name of a file.
 	if dir, _ := filepath.Split(path); dir != "" {
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 			return "", fmt.Errorf("the directory %q does not exist: create it, or mount its disk", dir)

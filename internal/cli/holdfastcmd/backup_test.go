@@ -14,7 +14,8 @@ func TestBackupFile(t *testing.T) {
 	dir := t.TempDir()
 	for suffix, valid := range map[string]bool{"": true, "/": true, "/new": true, "/new/": false, "/new/.": false, "/new/file": false, "/new/sub/..": false} {
 		file, err := backupFile(&instance.Instance{ID: "0a1b2c"}, []string{dir + suffix}, true, time.Now())
-		if (err == nil) != valid || valid && filepath.Dir(file) != dir {
+		isMisplaced := valid && filepath.Dir(file) != dir
+		if (err == nil) != valid || isMisplaced {
 			t.Errorf("DIR%s: got %q, %v", suffix, file, err)
 		}
 	}

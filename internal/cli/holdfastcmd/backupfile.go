@@ -144,7 +144,8 @@ func listBackup(cmd *cobra.Command, source backup.Source, dir string, format cli
 	if err == nil {
 		_, err = format.Data(out, files)
 	}
-	return errors.Join(err, out.Flush())
+	errFlush := out.Flush() // The entries before a damaged part are still shown.
+	return errors.Join(err, errFlush)
 }
 
 func newBackupFileExtract(f *backupFileFlags) *cobra.Command {
@@ -156,7 +157,7 @@ rest of the backup is read too, and the exit code is 0 only if it is intact.`,
 		Example: "  holdfast backup-file extract node.tar.zst volumes/shop/db/orders.sqlite > orders.sqlite",
 		Args:    cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if isTerminalFile(cmd.OutOrStdout()) {
+			if isTerminal(cmd.OutOrStdout()) {
 				return errors.New("standard output is a terminal: redirect it to a file or a pipe")
 			}
 			source, err := f.source(cmd, args[0])

@@ -11,7 +11,6 @@ import (
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	apiextensionsclient "k8s.io/apiextensions-apiserver/pkg/client/clientset/clientset/typed/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
@@ -60,7 +59,8 @@ could not be read.`,
 			cfg.Paths = args
 			if fromNode {
 				var err error
-				if cfg.CRDs, err = installedCRDs(cmd.Context(), g); err != nil {
+				cfg.CRDs, err = installedCRDs(cmd.Context(), g)
+				if err != nil {
 					return &exitError{exitUsage, err}
 				}
 			}
@@ -72,11 +72,12 @@ could not be read.`,
 				cfg.Stdin = append([]byte{}, text...)
 				cfg.Paths = slices.DeleteFunc(slices.Clone(args), func(path string) bool { return path == "-" })
 			}
+
 			found, err := inspect.Check(cmd.Context(), cfg)
-			if err == nil {
-				err = nodeview.PrintCheck(cmd.OutOrStdout(), found, format)
-			}
 			if err != nil {
+				return &exitError{exitUsage, err}
+			}
+			if err := nodeview.PrintCheck(cmd.OutOrStdout(), found, format); err != nil {
 				return &exitError{exitUsage, err}
 			}
 			if len(found.Problems) > 0 {
@@ -103,7 +104,7 @@ func installedCRDs(ctx context.Context, g *global) ([]apiextensionsv1.CustomReso
 	if err := checkAPI(in); err != nil {
 		return nil, err
 	}
-	api, err := clientcmd.BuildConfigFromFlags("", in.Kubeconfig())
+	api, err := in.AdminConfig()
 	if err != nil {
 		return nil, err
 	}

@@ -58,6 +58,7 @@ func (f *clusterFlags) config(g *global) (*rest.Config, string, error) {
 		}
 		rules.ExplicitPath = in.Kubeconfig()
 	}
+
 	overrides := &clientcmd.ConfigOverrides{CurrentContext: f.context, Context: clientcmdapi.Context{Namespace: f.namespace}}
 	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides)
 	config, err := loader.ClientConfig()
@@ -85,7 +86,7 @@ func checkAPI(in *instance.Instance) error {
 		return err
 	}
 	if _, running := in.Running(); !running {
-		return fmt.Errorf("the node in %s is not running: start it with \"holdfast up --detach%s\"", in.Root, rootDirFlag(in))
+		return fmt.Errorf("the node in %s is not running: start it with \"holdfast up --detach%s\"", in.Root, in.RootDirFlag())
 	}
 	return nil
 }

@@ -57,7 +57,9 @@ func serveDashboard(cmd *cobra.Command, server *dashboard.Server, port uint16) e
 	}
 	done := make(chan error, 1)
 	go func() { done <- server.Run(ctx, listener) }()
-	for slow := time.After(2 * time.Second); ; {
+
+	slow := time.After(2 * time.Second)
+	for {
 		select {
 		case <-slow:
 			fmt.Fprintln(cmd.ErrOrStderr(), "Reading the cluster...")

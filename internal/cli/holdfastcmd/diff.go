@@ -59,10 +59,10 @@ would be rejected, and 2 if the comparison failed.`,
 			} else {
 				found, err = inspect.Diff(cmd.Context(), in, args, *report)
 			}
-			if err == nil {
-				err = nodeview.PrintDiff(cmd.OutOrStdout(), found, format)
-			}
 			if err != nil {
+				return &exitError{exitUsage, err}
+			}
+			if err := nodeview.PrintDiff(cmd.OutOrStdout(), found, format); err != nil {
 				return &exitError{exitUsage, err}
 			}
 			if !found.None() {

@@ -40,12 +40,13 @@ warning also gives 4.`,
 			if err := nodeview.PrintFindings(cmd.OutOrStdout(), findings, format); err != nil {
 				return err
 			}
-			switch worst := doctor.Worst(findings); {
-			case worst == doctor.Error, strict && worst == doctor.Warning:
+
+			worst := doctor.Worst(findings)
+			isStrictFailure := strict && worst == doctor.Warning
+			if worst == doctor.Error || isStrictFailure {
 				return &exitError{code: exitProblems}
-			default:
-				return nil
 			}
+			return nil
 		},
 	}
 	f.BindSettings(cmd.Flags())

@@ -21,10 +21,7 @@ A systemd unit that runs the node is stopped too, but remains enabled.
 		Example: "  holdfast down\n  holdfast down --root-dir /srv/node",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			in, err := g.open()
-			if err == nil {
-				err = cli.NeedRoot(cmd)
-			}
+			in, err := openAsRoot(cmd, g)
 			if err != nil {
 				return err
 			}

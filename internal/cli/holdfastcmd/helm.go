@@ -30,15 +30,17 @@ which retains its claims. "helm uninstall" deletes them, and erases their data.`
 			if err != nil {
 				return err
 			}
-			// Also without a node: many commands need none, and the others must not reach
-			// the cluster in ~/.kube/config.
+			// KUBECONFIG is set even if there is no node. Many of Helm's commands need no cluster, and the other
+			// commands must not reach the cluster in ~/.kube/config.
 			if os.Getenv("KUBECONFIG") == "" {
 				in := instance.Instance{Root: g.rootDir}
 				if err := os.Setenv("KUBECONFIG", in.Kubeconfig()); err != nil {
 					return err
 				}
 			}
-			return fmt.Errorf("run %s: %w", helm, syscall.Exec(helm, append([]string{"helm"}, args...), os.Environ()))
+
+			err = syscall.Exec(helm, append([]string{"helm"}, args...), os.Environ()) // Exec returns only on failure.
+			return fmt.Errorf("run %s: %w", helm, err)
 		},
 	}
 }

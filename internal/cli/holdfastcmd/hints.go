@@ -15,7 +15,8 @@ func commandName(exe string) string {
 	if err == nil {
 		found, err = filepath.EvalSymlinks(found)
 	}
-	if exe == "" || err == nil && found == exe {
+	isInPath := err == nil && found == exe
+	if exe == "" || isInPath {
 		return "holdfast"
 	}
 	return shellword.Quote(exe)

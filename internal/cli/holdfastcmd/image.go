@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -38,9 +39,9 @@ func newImage(g *global) *cobra.Command {
 // An imageStore is the private containerd of a running node.
 type imageStore struct {
 	*runtimehost.Host
-	node       *control.Client
-	kubeconfig string
-	archives   map[string]string // the paths of the archives, by the names of their images
+	node     *control.Client
+	in       *instance.Instance
+	archives map[string]string // the paths of the archives, by the names of their images
 }
 
 func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
@@ -51,6 +52,7 @@ func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
 	if err := cli.NeedRoot(cmd); err != nil {
 		return nil, err
 	}
+
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return nil, err
@@ -63,14 +65,20 @@ func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
 		return nil, err
 	}
 	if report.PID == 0 {
-		return nil, &exitError{exitNotRunning, fmt.Errorf(`%w: start it with "holdfast up --detach%s"`, control.ErrNotRunning, rootDirFlag(in))}
+		return nil, &exitError{exitNotRunning, fmt.Errorf(`%w: start it with "holdfast up --detach%s"`, control.ErrNotRunning, in.RootDirFlag())}
 	}
+
 	cfg := nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)
-	if cfg.RuntimeDir, err = runtimehost.FindRuntimeDir(); err != nil {
+	cfg.RuntimeDir, err = runtimehost.FindRuntimeDir()
+	if err != nil {
 		return nil, err
 	}
-	s := &imageStore{Host: runtimehost.New(cfg), node: control.NewClient(in.ControlSocket()), archives: map[string]string{}}
-	s.kubeconfig = in.Kubeconfig()
+	s := &imageStore{
+		Host:     runtimehost.New(cfg),
+		node:     control.NewClient(in.ControlSocket()),
+		in:       in,
+		archives: map[string]string{},
+	}
 	for _, archive := range report.Images {
 		for _, name := range archive.Names {
 			s.archives[name] = in.Path("images", archive.File)
@@ -91,7 +99,8 @@ func ownImages(cmd *cobra.Command, g *global) []string {
 	images, _ := s.ListImages(ctx)
 	var names []string
 	for _, image := range images {
-		if image.Pinned && image.Name != runtimehost.PauseImage && image.Name != runtimehost.DemoImage {
+		isBuiltIn := image.Name == runtimehost.PauseImage || image.Name == runtimehost.DemoImage
+		if image.Pinned && !isBuiltIn {
 			names = append(names, image.Name)
 		}
 	}
@@ -114,7 +123,7 @@ collection until it is replaced or removed with "holdfast image rm".`,
 			if len(files) == 0 {
 				files = []string{"-"}
 			}
-			if stdin, ok := cmd.InOrStdin().(*os.File); ok && isTerminal(stdin) && slices.Contains(files, "-") {
+			if isTerminal(cmd.InOrStdin()) && slices.Contains(files, "-") {
 				return errors.New("cannot read an archive from a terminal: name a file, or pipe one in")
 			}
 			s, err := openImageStore(cmd, g)
@@ -143,6 +152,7 @@ func (s *imageStore) load(cmd *cobra.Command, file string) error {
 		source = f
 		name = file
 	}
+
 	stderr := cli.Escape(cmd.ErrOrStderr())
 	fmt.Fprintln(stderr, "importing from "+name)
 	archive, err := s.LoadImages(cmd.Context(), source)
@@ -152,6 +162,7 @@ func (s *imageStore) load(cmd *cobra.Command, file string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
+
 	var refs []string
 	for _, image := range archive.Images {
 		fmt.Fprintln(cmd.OutOrStdout(), "Loaded "+image.Ref)

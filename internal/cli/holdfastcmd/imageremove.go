@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 func newImageRemove(g *global) *cobra.Command {
@@ -36,14 +36,17 @@ with --force. For an image that was pulled, the command warns instead.`,
 				return err
 			}
 			guard := imageGuard{force: force}
-			if guard.images, err = s.ListImages(cmd.Context()); err != nil {
+			guard.images, err = s.ListImages(cmd.Context())
+			if err != nil {
 				return err
 			}
-			if guard.objects, err = listWorkloads(cmd.Context(), s.kubeconfig); err != nil {
+			guard.objects, err = listWorkloads(cmd.Context(), s.in)
+			if err != nil {
 				// Removing images may be what a node with a full disk needs to serve its API again.
 				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "warning: cannot check which workloads need these images: %v\n", err)
 				guard.objects = &workloads.Objects{}
 			}
+
 			var errs []error
 			for _, name := range names {
 				if err := s.remove(cmd, name, guard); err != nil {
@@ -57,12 +60,11 @@ with --force. For an image that was pulled, the command warns instead.`,
 	return cmd
 }
 
-func listWorkloads(ctx context.Context, kubeconfig string) (*workloads.Objects, error) {
-	config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
+func listWorkloads(ctx context.Context, in *instance.Instance) (*workloads.Objects, error) {
+	config, err := in.AdminConfig()
 	if err != nil {
 		return nil, err
 	}
-	config.QPS = -1 // it lists each resource once
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		return nil, err
@@ -94,7 +96,7 @@ func (s *imageStore) remove(cmd *cobra.Command, name string, guard imageGuard) e
 	return nil
 }
 
-// An imageGuard keeps a removal from leaving a workload unable to start.
+// An imageGuard prevents a removal from leaving a workload unable to start.
 type imageGuard struct {
 	images  []runtimehost.StoredImage
 	objects *workloads.Objects

@@ -76,15 +76,16 @@ namespace's label pod-security.kubernetes.io/enforce prevents it.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			in, err := g.open()
-			if err == nil {
-				err = f.validate(cmd)
-			}
-			if err == nil {
-				err = cli.NeedRoot(cmd)
-			}
 			if err != nil {
 				return err
 			}
+			if err := f.validate(cmd); err != nil {
+				return err
+			}
+			if err := cli.NeedRoot(cmd); err != nil {
+				return err
+			}
+
 			ctx, cancel := context.WithTimeout(cmd.Context(), apiTimeout)
 			defer cancel()
 			return f.run(ctx, cmd, in)
@@ -116,7 +117,10 @@ func (f *kubeconfigFlags) validate(cmd *cobra.Command) error {
 		return nil
 	}
 	errs := []error{
-		need("role", "user"), need("namespace", "user"), need("expires", "user", "service-account"), need("output", "list"),
+		need("role", "user"),
+		need("namespace", "user"),
+		need("expires", "user", "service-account"),
+		need("output", "list"),
 	}
 	if given("list") || given("revoke") || given("replace-admin") {
 		for _, flag := range []string{"server", "file"} {
@@ -137,17 +141,13 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 	}
 	report, err := control.NewClient(in.ControlSocket()).Report(ctx)
 	if err != nil {
-		return fmt.Errorf("%w (start it with \"holdfast up --detach%s\")", err, rootDirFlag(in))
+		return fmt.Errorf("%w (start it with \"holdfast up --detach%s\")", err, in.RootDirFlag())
 	}
-	admin, err := clientcmd.LoadFromFile(in.Kubeconfig())
+	config, err := in.AdminConfig()
 	if err != nil {
-		return fmt.Errorf("the administrator's kubeconfig: %w", err)
+		return err
 	}
-	rest, err := clientcmd.NewDefaultClientConfig(*admin, nil).ClientConfig()
-	if err != nil {
-		return fmt.Errorf("the administrator's kubeconfig: %w", err)
-	}
-	client, err := kubernetes.NewForConfig(rest)
+	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		return err
 	}
@@ -157,11 +157,12 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 		return listAccounts(ctx, cmd.OutOrStdout(), manager, f.format)
 	case f.revoke != "":
 		if err := manager.Revoke(ctx, f.revoke); err != nil {
-			return fmt.Errorf("revoke %w (see \"holdfast kubeconfig --list%s\")", err, rootDirFlag(in))
+			return fmt.Errorf("revoke %w (see \"holdfast kubeconfig --list%s\")", err, in.RootDirFlag())
 		}
 		fmt.Fprintf(cmd.OutOrStdout(), "Account %s is revoked: its tokens stop working within ten seconds.\n", f.revoke)
 		return nil
 	}
+
 	if f.server == "auto" && len(report.APIOutside) > 0 && container.Detect() == container.Application {
 		fmt.Fprintln(cmd.ErrOrStderr(), `Note: the kubeconfig expects the API's port on the same port of the engine's host; for another, add --server "$(docker port NAME 6443)".`)
 		f.server = "127.0.0.1"
@@ -169,6 +170,12 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 	cluster, err := clusterEntry(f.server, report, cmd.ErrOrStderr())
 	if err != nil {
 		return err
+	}
+
+	// The new kubeconfig gets the CA and, unless it is for an account, the credentials of the administrator's file.
+	admin, err := clientcmd.LoadFromFile(in.Kubeconfig())
+	if err != nil {
+		return fmt.Errorf("the administrator's kubeconfig: %w", err)
 	}
 	current := admin.Contexts[admin.CurrentContext]
 	cluster.CertificateAuthorityData = admin.Clusters[current.Cluster].CertificateAuthorityData
@@ -221,6 +228,7 @@ func clusterEntry(server string, report *control.Report, notes io.Writer) (*clie
 		}
 		return &clientcmdapi.Cluster{Server: "https://" + report.APIOutside[0]}, nil
 	}
+
 	server, _, _ = strings.Cut(server, "\n") // "docker port" prints a line for each IP family
 	host := strings.TrimSuffix(strings.TrimPrefix(server, "https://"), "/")
 	port := local.Port()
@@ -252,7 +260,8 @@ func certified(host string, certificates []control.Certificate) bool {
 		}
 		return slices.ContainsFunc(c.Names, func(name string) bool {
 			_, rest, ok := strings.Cut(host, ".")
-			return strings.EqualFold(name, host) || ok && strings.EqualFold(name, "*."+rest)
+			matchesWildcard := ok && strings.EqualFold(name, "*."+rest)
+			return strings.EqualFold(name, host) || matchesWildcard
 		})
 	}
 	return false

@@ -83,11 +83,12 @@ func (f *logFlags) run(g *global, cmd *cobra.Command, name string) error {
 	cfg := f.readConfig(cmd)
 	if f.previous {
 		selection := podlogs.Selection{Namespace: namespace, Name: name, Container: f.container, Pods: pods}
-		if runs, earlier := selection.LastFailure(retainedRuns(g, cmd, config)); len(runs) > 0 {
+		runs, earlier := selection.LastFailure(retainedRuns(g, cmd, config))
+		if len(runs) > 0 {
 			return printRetained(cmd, runs, earlier, cfg)
 		}
 	}
-	if err != nil {
+	if err != nil { // The workload has no pods, and no retained log either.
 		return err
 	}
 	if err := f.check(name, pods); err != nil {
@@ -101,10 +102,13 @@ func (f *logFlags) run(g *global, cmd *cobra.Command, name string) error {
 		incomplete = true
 		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %v\n", err)
 	}
-	if err := podlogs.Read(cmd.Context(), cfg); err != nil || cfg.Follow || !incomplete {
+	if err := podlogs.Read(cmd.Context(), cfg); err != nil {
 		return err
 	}
-	return errors.New("some logs could not be read")
+	if incomplete && !cfg.Follow {
+		return errors.New("some logs could not be read")
+	}
+	return nil
 }
 
 // readConfig returns the part of the reader's configuration that the flags determine.
@@ -134,7 +138,10 @@ func (f *logFlags) check(name string, pods []*v1.Pod) error {
 			containers = append(containers, c.Name)
 		}
 		for _, s := range workloads.ContainerStatuses(pod) {
-			restarted = restarted || s.LastTerminationState.Terminated != nil && (f.container == "" || f.container == s.Name)
+			isSelected := f.container == "" || f.container == s.Name
+			if isSelected && s.LastTerminationState.Terminated != nil {
+				restarted = true
+			}
 		}
 	}
 	slices.Sort(containers)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
@@ -21,16 +20,21 @@ import (
 const maxEarlierPods = 5
 
 // retainedRuns returns the failed runs whose logs this host's node has retained. It returns none if
-// config is that of another cluster.
+// config selects another cluster.
 func retainedRuns(g *global, cmd *cobra.Command, config *rest.Config) []failedlogs.Run {
 	in, err := g.open()
 	if err != nil {
 		return nil // this host has no node
 	}
-	own, err := clientcmd.BuildConfigFromFlags("", in.Kubeconfig())
-	if err != nil || own.Host != config.Host || !bytes.Equal(own.CAData, config.CAData) {
+	own, err := in.AdminConfig()
+	if err != nil {
 		return nil
 	}
+	isOwnNode := own.Host == config.Host && bytes.Equal(own.CAData, config.CAData)
+	if !isOwnNode {
+		return nil
+	}
+
 	runs, err := failedlogs.List(in.FailedLogDir())
 	if errors.Is(err, fs.ErrPermission) {
 		err = errors.New("only root can read them: use sudo")

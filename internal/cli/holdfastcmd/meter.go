@@ -33,9 +33,10 @@ type meter struct {
 	lineOpen    bool
 }
 
-func newMeter(out io.Writer) *meter { return &meter{out: out, terminal: isTerminalFile(out)} }
+func newMeter(out io.Writer) *meter { return &meter{out: out, terminal: isTerminal(out)} }
 
-func isTerminalFile(stream any) bool {
+// isTerminal reports whether a reader or a writer is a terminal.
+func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	if !ok {
 		return false

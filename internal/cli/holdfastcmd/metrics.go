@@ -55,7 +55,8 @@ Exit code 4 means that a node is failing. One that is new or not ready is only
 				return err
 			}
 			if len(args) > 0 {
-				if nodes = slices.DeleteFunc(nodes, func(n v1alpha1.ScrapeStatus) bool { return n.Name != args[0] }); len(nodes) == 0 {
+				nodes = slices.DeleteFunc(nodes, func(n v1alpha1.ScrapeStatus) bool { return n.Name != args[0] })
+				if len(nodes) == 0 {
 					return fmt.Errorf("the metrics server knows no node %q: omit the name to list all nodes", args[0])
 				}
 			}

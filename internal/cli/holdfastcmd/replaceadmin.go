@@ -32,5 +32,6 @@ func revokeStoredAdmin(in *instance.Instance) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(localapi.RevokeStoredAdmin(in.Path("pki")), release())
+	err = localapi.RevokeStoredAdmin(in.Path("pki"))
+	return errors.Join(err, release())
 }

@@ -62,10 +62,10 @@ again, init containers first. The pod retains its UID and its volumes.`,
 
 func restartPod(cmd *cobra.Command, g *global, namespace, name string) error {
 	in, err := g.open()
-	if err == nil {
-		err = checkAPI(in)
-	}
 	if err != nil {
+		return err
+	}
+	if err := checkAPI(in); err != nil {
 		return err
 	}
 	if err := control.NewClient(in.ControlSocket()).RestartPod(cmd.Context(), namespace, name); err != nil {

@@ -146,14 +146,16 @@ func (f *repositoryFlags) settings(g *global) (_ nodeconfig.Backups, err error) 
 
 	settings := nodeconfig.Backups{Repository: f.address}
 	if !strings.Contains(f.address, ":") {
-		if settings.Repository, err = filepath.Abs(f.address); err != nil {
+		settings.Repository, err = filepath.Abs(f.address)
+		if err != nil {
 			return settings, err
 		}
 	}
 	if err := nodeconfig.CheckRepository(settings.Repository); err != nil {
 		return settings, fmt.Errorf("--repository: %w", err)
 	}
-	if settings.PasswordFile, err = filepath.Abs(f.passwordFile); err != nil {
+	settings.PasswordFile, err = filepath.Abs(f.passwordFile)
+	if err != nil {
 		return settings, err
 	}
 	if f.environmentFile != "" {
@@ -170,7 +172,8 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 	}
 	query := catalog.Query{Node: flags.node, Claims: claims.Only, Except: claims.Except}
 	if cmd.Flags().Changed("at") {
-		if query.At, err = catalog.ParseTime(flags.at); err != nil {
+		query.At, err = catalog.ParseTime(flags.at)
+		if err != nil {
 			return fmt.Errorf("--at: %w", err)
 		}
 	}

@@ -147,7 +147,7 @@ func backupSource(cmd *cobra.Command, name, keyFile string) (backup.Source, erro
 		return backup.Source{}, errors.New("the name of the backup is empty")
 	case name != standardStream:
 		return backup.Source{File: name, KeyFile: keyFile}, nil
-	case isTerminalFile(cmd.InOrStdin()):
+	case isTerminal(cmd.InOrStdin()):
 		return backup.Source{}, errors.New("standard input is a terminal: redirect it from a file or a pipe")
 	default:
 		return backup.Source{Input: cmd.InOrStdin(), KeyFile: keyFile}, nil
@@ -253,7 +253,7 @@ func emptyStore(cmd *cobra.Command, g *global) error {
 	return nil
 }
 
-// stopIfStoreDamaged stops an agent that runs without its store. Any other is the operator's to stop.
+// stopIfStoreDamaged stops an agent that runs without its store. The operator must stop any other agent.
 func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 	in, err := g.open()
 	if err != nil {
@@ -262,9 +262,14 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), apiTimeout)
 	defer cancel()
 	report, err := control.NewClient(in.ControlSocket()).Report(ctx)
-	if err != nil || !slices.ContainsFunc(report.Problems, func(p health.Problem) bool { return p.Code == health.StoreDamaged }) {
+	if err != nil {
 		return nil //nolint:nilerr // the instance's lock shows whether an agent runs
 	}
+	isDamaged := slices.ContainsFunc(report.Problems, func(p health.Problem) bool { return p.Code == health.StoreDamaged })
+	if !isDamaged {
+		return nil
+	}
+
 	_, err = supervisor.Stop(cmd.Context(), in, func(s string) { fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), s) })
 	if err != nil {
 		return err
@@ -280,16 +285,19 @@ func printRestored(out io.Writer, in *instance.Instance, again string, done back
 	if done.Aside != "" {
 		fmt.Fprintf(out, "The replaced files are in %s; remove them once the node works.\n", done.Aside)
 	}
-	switch start := done.Start; {
+
+	start := done.Start
+	original := &instance.Instance{Root: i.RootDir}
+	switch {
 	case start.ManifestDir != start.RestoredManifests:
 		fmt.Fprintf(out, "It reads its manifests from %s, which is unchanged. Those of the backup are in %s.\n", start.ManifestDir, start.RestoredManifests)
-	case i.ManifestDir != (&instance.Instance{Root: i.RootDir}).ManifestDir():
+	case i.ManifestDir != original.ManifestDir():
 		fmt.Fprintf(out, "Its manifests came from %s and are in %s now.\n", i.ManifestDir, in.ManifestDir())
 	}
 	for _, pool := range done.Inherited {
 		fmt.Fprintf(out, "The volumes in %s have survived, and are this node's now.\n", pool)
 	}
-	for _, claim := range done.Kept {
+	for _, claim := range done.Retained {
 		fmt.Fprintf(out, "Claim %s retains the data that it has on this host.\n", claim)
 	}
 	for _, claim := range done.Deferred {
@@ -323,8 +331,8 @@ func startHint(in *instance.Instance, start backup.Start) string {
 	case start.Unit != "":
 		return fmt.Sprintf("%ssystemctl start %s\n", lead, start.Unit)
 	case start.Config != "":
-		return lead + "holdfast up --detach" + rootDirFlag(in) + " --config " + shellword.Quote(start.Config) + "\n"
+		return lead + "holdfast up --detach" + in.RootDirFlag() + " --config " + shellword.Quote(start.Config) + "\n"
 	default: // without flags, those of the last start apply
-		return lead + "holdfast up --detach" + rootDirFlag(in) + "\n"
+		return lead + "holdfast up --detach" + in.RootDirFlag() + "\n"
 	}
 }

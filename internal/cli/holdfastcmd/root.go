@@ -77,7 +77,7 @@ func exitCode(err error) int {
 	return exitFailed
 }
 
-// global holds the flags that every command shares.
+// global has the flags that every command shares.
 type global struct {
 	rootDir string
 }
@@ -120,6 +120,3 @@ containers and the real Kubernetes API, and no control plane to install.`,
 func (g *global) open() (*instance.Instance, error) {
 	return instance.Open(g.rootDir)
 }
-
-// rootDirFlag returns the flag that makes a suggested command act on the same instance.
-func rootDirFlag(in *instance.Instance) string { return in.RootDirFlag() }

@@ -142,31 +142,39 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 		}
 		return exitWith(code, nil)
 	}
+
 	docs, err := f.documents(cmd)
 	if err != nil {
 		return &exitError{exitInvalid, err}
 	}
 	run := oneshot.Config{Archives: f.archives, Options: podrun.Options{
-		Documents: docs, Detach: !f.wait, Raw: f.raw, Stdout: cmd.OutOrStdout(), Stderr: cmd.ErrOrStderr(),
-		Progress: func(s string) { fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), s) },
+		Documents: docs,
+		Detach:    !f.wait,
+		Raw:       f.raw,
+		Stdout:    cmd.OutOrStdout(),
+		Stderr:    cmd.ErrOrStderr(),
+		Progress:  func(s string) { fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), s) },
 	}}
 	if f.stdin {
 		run.Stdin = cmd.InOrStdin()
 		// client-go logs an error if the container exits before the input ends.
 		logging.New(io.Discard, slog.LevelError)
 	}
+
 	if err := run.Validate(); err != nil {
 		return withCode(err)
 	}
 	if err := cli.NeedRoot(cmd); err != nil {
 		return &exitError{exitRunError, err}
 	}
-	if run.Node, err = f.settings(); err != nil {
+	run.Node, err = f.settings()
+	if err != nil {
 		return &exitError{exitRunError, err}
 	}
 	if err := f.chooseRootDir(cmd, g, &run); err != nil {
 		return &exitError{exitRunError, err}
 	}
+
 	var left atomic.Pointer[string] // the command that cleans up after an immediate exit
 	run.OnCreated = func(workload manifest.Key) {
 		kind := strings.ToLower(workload.Kind)
@@ -185,6 +193,7 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	if run.Temporary {
 		left.Store(new("holdfast uninstall --yes --root-dir " + shellword.Quote(run.Node.RootDir)))
 	}
+
 	ctx, secondSignal, stop := f.interruptible(cmd)
 	defer stop()
 	ended := make(chan error, 1)
@@ -317,11 +326,12 @@ func (f *runFlags) chooseRootDir(cmd *cobra.Command, g *global, run *oneshot.Con
 		run.Node.RootDir = root
 		return err
 	}
+
 	parent := os.Getenv("TMPDIR")
 	if parent == "" {
 		parent = "/var/tmp" // images are large, and /tmp is often a tmpfs
 		if _, err := os.Stat(g.rootDir); err == nil && container.Detect() == container.Application {
-			parent = g.rootDir // the volume; a container's own filesystem cannot hold images
+			parent = g.rootDir // the volume; a container's own filesystem cannot store images
 		}
 	}
 	root, err := os.MkdirTemp(parent, "holdfast-run-")
@@ -339,11 +349,13 @@ func (f *runFlags) interruptible(cmd *cobra.Command) (ctx context.Context, secon
 	if f.timeout > 0 {
 		ctx, cancelTimeout = context.WithTimeoutCause(ctx, f.timeout, &exitError{exitTimeout, fmt.Errorf("not finished within %v (--timeout)", f.timeout)})
 	}
+
 	signals := make(chan os.Signal, 2) // buffers both signals
 	signal.Notify(signals, unix.SIGINT, unix.SIGTERM, unix.SIGHUP)
 	// Turn SIGPIPE into a write error, so that a closed pipe does not skip the cleanup.
 	broken := make(chan os.Signal, 1)
 	signal.Notify(broken, unix.SIGPIPE)
+
 	second := make(chan int, 1)
 	done := make(chan struct{})
 	var listener sync.WaitGroup

@@ -37,10 +37,7 @@ resources outside kube-system. A sudden drop shows where they were lost.`,
 		Example: "  holdfast snapshots\n  holdfast snapshots -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			in, err := g.open()
-			if err == nil {
-				err = cli.NeedRoot(cmd)
-			}
+			in, err := openAsRoot(cmd, g)
 			if err != nil {
 				return err
 			}

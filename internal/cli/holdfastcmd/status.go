@@ -49,12 +49,16 @@ or has errors, and 3 if it is not running.`,
 			if past && report.PID != 0 {
 				return nodeview.PrintPast(cmd.OutOrStdout(), report.Past, format)
 			}
+
 			report.Past = nil
 			if err := nodeview.PrintReport(cmd.OutOrStdout(), report, format, time.Now()); err != nil {
 				return err
 			}
+
 			forReader := format == cli.Table || format == cli.Wide
-			if flag := rootDirFlag(in); forReader && flag != "" && cmd.Flags().Changed("root-dir") && omitsRootDir(report) {
+			flag := in.RootDirFlag()
+			needsFlag := flag != "" && cmd.Flags().Changed("root-dir")
+			if forReader && needsFlag && omitsRootDir(report) {
 				fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "\nIn the remedies above, write \"holdfast%s\" for this node.\n", flag)
 			}
 			switch {
@@ -104,11 +108,12 @@ func fetchReport(ctx context.Context, in *instance.Instance) (*control.Report, e
 	if err := in.CheckLocal(); err != nil {
 		return nil, err
 	}
-	if report, err = inspect.Offline(ctx, in); err != nil {
+	report, err = inspect.Offline(ctx, in)
+	if err != nil {
 		return nil, err
 	}
 	for i := range report.Problems {
-		report.Problems[i].Hint = `start it with "holdfast up --detach` + rootDirFlag(in) + `"`
+		report.Problems[i].Hint = `start it with "holdfast up --detach` + in.RootDirFlag() + `"`
 	}
 	return report, nil
 }

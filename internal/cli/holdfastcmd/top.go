@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
@@ -189,8 +187,9 @@ func (f *topFlags) add(g *global, cmd *cobra.Command, orders []string, show show
 	cmd.Args = cobra.MaximumNArgs(1)
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if f.pods && f.window.IsLong() && f.by == "" && !f.containers && len(args) == 0 && f.tabular() {
-			f.by = "workload" // few pods live that long
+		listsAllPods := f.pods && f.by == "" && !f.containers && len(args) == 0
+		if listsAllPods && f.window.IsLong() && f.tabular() {
+			f.by = "workload" // Few pods live as long as the window.
 		}
 		if err := f.check(orders, args); err != nil {
 			return err
@@ -236,7 +235,12 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 	if err != nil {
 		return err
 	}
-	scope := top.Scope{Node: f.node, Volumes: f.volumes, Details: f.containers || f.format == cli.Wide, Window: time.Duration(f.window)}
+	scope := top.Scope{
+		Node:    f.node,
+		Volumes: f.volumes,
+		Details: f.containers || f.format == cli.Wide,
+		Window:  time.Duration(f.window),
+	}
 	if !f.all && !f.nodes {
 		scope.Namespace = namespace
 	}
@@ -246,6 +250,7 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 	case len(args) > 0:
 		scope.Pod = args[0]
 	}
+
 	refresh := func(w io.Writer) error {
 		if f.by != "" {
 			return f.showTotals(cmd.Context(), w, source, scope)
@@ -270,10 +275,13 @@ func (f *topFlags) tabular() bool { return f.format != cli.JSON && f.format != c
 
 func (f *topFlags) showTotals(ctx context.Context, w io.Writer, source *top.Source, scope top.Scope) error {
 	totals, err := source.Totals(ctx, scope, f.by, f.sortBy)
-	if err == nil {
-		err = top.PrintTotals(w, totals, f.format)
+	if err != nil {
+		return err
 	}
-	if err == nil && len(totals) == 0 && f.tabular() {
+	if err := top.PrintTotals(w, totals, f.format); err != nil {
+		return err
+	}
+	if len(totals) == 0 && f.tabular() {
 		_, err = io.WriteString(w, whyNone(scope))
 	}
 	return err
@@ -300,7 +308,9 @@ func (f *topFlags) report(cmd *cobra.Command, source *top.Source, scope top.Scop
 	if report.ClaimsOnly && !f.claims {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Showing persistent volumes only, from the metrics server: you are not authorized to query the kubelets.")
 	}
-	switch err := annotate(cmd.Context(), report, scope); {
+
+	err = annotate(cmd.Context(), report, scope)
+	switch {
 	case err != nil && scope.Window > 0:
 		return nil, fmt.Errorf("--window: %w", err)
 	case err != nil && f.tabular() && !apierrors.IsNotFound(err): // most clusters have another metrics server
@@ -365,14 +375,4 @@ func (f *topFlags) separator() string {
 		return "---"
 	}
 	return ""
-}
-
-// isTerminal reports whether w is a terminal.
-func isTerminal(w io.Writer) bool {
-	file, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	_, err := unix.IoctlGetTermios(int(file.Fd()), unix.TCGETS)
-	return err == nil
 }

@@ -1,10 +1,8 @@
 package holdfastcmd
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -28,31 +26,29 @@ now select another root directory.`,
 		Example: "  holdfast uninstall\n  holdfast uninstall --yes --root-dir /srv/node",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			in, err := g.open()
-			if err == nil {
-				err = cli.NeedRoot(cmd)
-			}
+			in, err := openAsRoot(cmd, g)
 			if err != nil {
 				return err
 			}
-			out := cli.Escape(cmd.OutOrStdout())
-			if !yes {
-				fmt.Fprintf(out, "This stops all pods of the node in %s and removes their ephemeral volumes, images, logs, the API's objects and the trash.\nManifests and the data of claims are kept. Type \"yes\" to continue: ", in.Root)
-				answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
-				if strings.TrimSpace(answer) != "yes" {
-					return errors.New("nothing was removed (--yes skips the confirmation)")
-				}
+
+			question := fmt.Sprintf("This stops all pods of the node in %s and removes their ephemeral volumes, images, logs, the API's objects and the trash.\n"+
+				"Manifests and the data of claims are kept. Type \"yes\" to continue: ", in.Root)
+			if !yes && !cli.Confirm(cmd.InOrStdin(), cmd.OutOrStdout(), question) {
+				return errors.New("nothing was removed (--yes skips the confirmation)")
 			}
+
+			out := cli.Escape(cmd.OutOrStdout())
 			step := func(s string) { fmt.Fprintln(out, s) }
 			if err := supervisor.StopAndDisable(cmd.Context(), in, step); err != nil {
 				return err
 			}
-			kept, notes, err := teardown.Uninstall(cmd.Context(), in, step)
+			retained, notes, err := teardown.Uninstall(cmd.Context(), in, step)
 			if err != nil {
 				return fmt.Errorf("remove the node in %s: %w", in.Root, err)
 			}
+
 			step("The node is gone.")
-			for _, path := range kept {
+			for _, path := range retained {
 				step("Kept: " + path)
 			}
 			for _, note := range notes {

@@ -60,15 +60,19 @@ with its last good settings; this command exits with 1.`,
 	return cmd
 }
 
-// up runs the command. flagError is the error of its command line, which a unit's node survives.
+// up runs the command. flagError is the error of its command line. An unattended start survives that
+// error, with the last good settings.
 func up(cmd *cobra.Command, g *global, f *upflags.Flags, flagError error) (err error) {
 	ctx := cmd.Context()
 	g.applyTo(f, cmd)
-	if flagError == nil && !f.Detached && !supervisor.HasInit() && endsContainer(f) {
+	isChild := f.Detached || supervisor.HasInit()
+	if flagError == nil && !isChild && endsContainer(f) {
 		return upInContainer(cmd, f)
 	}
+
 	unit := systemdunit.Of(ctx, os.Getpid())
-	unattended := !f.Detach && !f.Detached && (supervisor.HasInit() || lastgood.Unattended(ctx, unit))
+	isForeground := !f.Detach && !f.Detached
+	unattended := isForeground && (supervisor.HasInit() || lastgood.Unattended(ctx, unit))
 	var cfg nodeconfig.Config
 	switch {
 	case errors.Is(flagError, pflag.ErrHelp), flagError != nil && !unattended:
@@ -84,6 +88,7 @@ func up(cmd *cobra.Command, g *global, f *upflags.Flags, flagError error) (err e
 	if err != nil {
 		return err
 	}
+
 	if err := cli.NeedRoot(cmd); err != nil {
 		return err
 	}
@@ -97,9 +102,13 @@ func up(cmd *cobra.Command, g *global, f *upflags.Flags, flagError error) (err e
 	return runNode(cmd, cfg, f)
 }
 
-// endsContainer reports whether a container would end with this command. A script goes on after --detach.
+// endsContainer reports whether a container would end with this command.
 func endsContainer(f *upflags.Flags) bool {
-	return container.IsMainProcess() || !f.Detach && container.IsEntryScriptCommand()
+	if container.IsMainProcess() {
+		return true
+	}
+	// After --detach, an entry script goes on to its next command.
+	return !f.Detach && container.IsEntryScriptCommand()
 }
 
 // upInContainer runs the command as the main process of a container.
@@ -172,7 +181,7 @@ func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upflags.Flags) error 
 
 // printWelcome prints the ready message and suggests next steps.
 func printWelcome(w io.Writer, in *instance.Instance, manifestDir string, took time.Duration) {
-	flag := rootDirFlag(in)
+	flag := in.RootDirFlag()
 	exe, _ := os.Executable() // without it the hints are generic
 	fmt.Fprintf(w, `
 The node is ready, after %.1f s.

@@ -41,7 +41,7 @@ of one instant. Its pods may be frozen meanwhile, as for "holdfast backup
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if isTerminalFile(cmd.OutOrStdout()) {
+			if isTerminal(cmd.OutOrStdout()) {
 				return errors.New("standard output is a terminal: redirect it to a file or a pipe")
 			}
 			progress := newMeter(cmd.ErrOrStderr())
@@ -77,7 +77,7 @@ goes to the trash; where it cannot, the command says so first.`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if isTerminalFile(cmd.InOrStdin()) {
+			if isTerminal(cmd.InOrStdin()) {
 				return errors.New("standard input is a terminal: redirect it from a file or a pipe")
 			}
 			progress := newMeter(cmd.ErrOrStderr())
@@ -102,7 +102,8 @@ goes to the trash; where it cannot, the command says so first.`,
 
 // openClaim returns the node of a command that acts on a claim, and the claim as NAMESPACE/NAME.
 func openClaim(cmd *cobra.Command, g *global, name string) (_ *instance.Instance, claim string, err error) {
-	if claim, err = claimKey(name); err != nil {
+	claim, err = claimKey(name)
+	if err != nil {
 		return nil, "", err
 	}
 	in, err := openAsRoot(cmd, g)

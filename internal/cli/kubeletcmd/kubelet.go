@@ -52,10 +52,10 @@ Without --kubeconfig it runs only static pods.`,
 			}
 			cfg, warnings, err := opts.load(opts.Sources())
 			printWarnings(cmd, warnings)
-			if err == nil {
-				err = cli.NeedRoot(cmd)
-			}
 			if err != nil {
+				return err
+			}
+			if err := cli.NeedRoot(cmd); err != nil {
 				return err
 			}
 			return runKubelet(cmd, cfg)
@@ -64,8 +64,8 @@ Without --kubeconfig it runs only static pods.`,
 	cmd.SetGlobalNormalizationFunc(kubeletconfig.NormalizeName)
 	opts.AddTo(cmd.PersistentFlags())
 	opts.checkpoint.addTo(cmd.PersistentFlags())
-	// Not cobra's version flag, which uses a template: text/template makes the linker retain every
-	// exported method of every type.
+	// cobra's own version flag is not used, because it needs text/template, which makes the linker retain
+	// every exported method of every type.
 	cmd.Flags().StringVar(&printVersion, "version", "", "print the version of Kubernetes; with =raw, in detail")
 	cmd.Flags().Lookup("version").NoOptDefVal = "true"
 	cmd.AddCommand(newConfig(typed+" config", opts))
@@ -74,7 +74,8 @@ Without --kubeconfig it runs only static pods.`,
 
 // handleVersion implements upstream's values of --version, and reports whether the command is done.
 func handleVersion(cmd *cobra.Command, value string) (done bool, err error) {
-	switch on, errBool := strconv.ParseBool(cmp.Or(value, "false")); {
+	on, errBool := strconv.ParseBool(cmp.Or(value, "false"))
+	switch {
 	case on: // kubeadm parses this format and compares the version with the cluster's
 		_, err = fmt.Fprintln(cmd.OutOrStdout(), "Kubernetes", version.Kubernetes)
 	case errBool == nil:
@@ -82,8 +83,12 @@ func handleVersion(cmd *cobra.Command, value string) (done bool, err error) {
 	case value == "raw":
 		v := utilversion.MustParse(version.Kubernetes)
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%#v\n", apiversion.Info{
-			Major: utilversion.Itoa(v.Major()), Minor: utilversion.Itoa(v.Minor()), GitVersion: version.Kubernetes,
-			GoVersion: runtime.Version(), Compiler: runtime.Compiler, Platform: runtime.GOOS + "/" + runtime.GOARCH,
+			Major:      utilversion.Itoa(v.Major()),
+			Minor:      utilversion.Itoa(v.Minor()),
+			GitVersion: version.Kubernetes,
+			GoVersion:  runtime.Version(),
+			Compiler:   runtime.Compiler,
+			Platform:   runtime.GOOS + "/" + runtime.GOARCH,
 		})
 	case strings.HasPrefix(value, "v"):
 		printWarnings(cmd, []string{"--version=" + value + " has no effect: the node reports " + version.Kubernetes})
@@ -108,7 +113,8 @@ func runKubelet(cmd *cobra.Command, cfg clusternode.Config) (err error) {
 	cfg.Log = newLog(cmd.ErrOrStderr(), &logLevel)
 	cfg.Flags = flagValues(cmd)
 	cfg.SetVerbosity = verbosity(&logLevel)
-	if cfg.Notify, err = sdnotify.FromEnvironment(); err != nil {
+	cfg.Notify, err = sdnotify.FromEnvironment()
+	if err != nil {
 		return fmt.Errorf("read the service manager's variables: %w", err)
 	}
 	if err := prepareHost(k, cfg.Log); err != nil {
@@ -125,16 +131,16 @@ func runKubelet(cmd *cobra.Command, cfg clusternode.Config) (err error) {
 // limits.
 func prepareHost(k *v1beta1.KubeletConfiguration, log *slog.Logger) error {
 	host, err := preflight.Read()
-	if err == nil {
-		err = host.Check(k)
-	}
 	if err != nil {
+		return err
+	}
+	if err := host.Check(k); err != nil {
 		return err
 	}
 	for _, warning := range host.Warnings() {
 		log.Warn("host is not configured as recommended", "reason", warning)
 	}
-	unix.Umask(0o022) // the caller's would apply to the files that pods mount
+	unix.Umask(0o022) // The inherited umask would otherwise apply to the files that pods mount.
 	for _, err := range preflight.ApplyProcessLimits(k) {
 		log.Warn("cannot apply process limits", "err", err)
 	}

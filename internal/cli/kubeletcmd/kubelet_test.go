@@ -15,7 +15,8 @@ func TestNodeName(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := nodeName(test.override)
-			if got != test.want || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
+			isOtherError := err != nil && !strings.Contains(err.Error(), test.err)
+			if got != test.want || (err == nil) != (test.err == "") || isOtherError {
 				t.Errorf("got %q, %v, want %q, %q", got, err, test.want, test.err)
 			}
 		})

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
@@ -25,7 +24,7 @@ type options struct {
 }
 
 // load returns the node's configuration. The error lists every problem that does not depend on the
-// host. Starting and validating both use it, so that they reject the same.
+// host. Starting and validating both use it, so that they reject the same configurations.
 func (o *options) load(sources kubeletconfig.Sources) (cfg clusternode.Config, warnings []string, err error) {
 	loaded, errLoad := kubeletconfig.Load(sources)
 	errs := []error{errLoad}
@@ -41,10 +40,19 @@ func (o *options) load(sources kubeletconfig.Sources) (cfg clusternode.Config, w
 		return path
 	}
 	cfg = clusternode.Config{
-		Kubelet: &loaded.Kubelet, Kubeconfig: o.Kubeconfig, Bootstrap: o.BootstrapKubeconfig, Root: absolute(o.RootDir), CertDir: absolute(o.CertDir),
-		LogLinks: logLinks, DevicePluginDir: filepath.Clean(pluginapi.DevicePluginPath), RuntimeCgroup: o.RuntimeCgroups,
-		NodeIP: o.NodeIP, Labels: o.NodeLabels, ExternalCloud: o.CloudProvider == "external",
-		ProviderConfig: o.CredentialProviderConfig, ProviderBinDir: absolute(o.CredentialProviderBinDir),
+		Kubelet:         &loaded.Kubelet,
+		Kubeconfig:      o.Kubeconfig,
+		Bootstrap:       o.BootstrapKubeconfig,
+		Root:            absolute(o.RootDir),
+		CertDir:         absolute(o.CertDir),
+		LogLinks:        logLinks,
+		DevicePluginDir: filepath.Clean(pluginapi.DevicePluginPath),
+		RuntimeCgroup:   o.RuntimeCgroups,
+		NodeIP:          o.NodeIP,
+		Labels:          o.NodeLabels,
+		ExternalCloud:   o.CloudProvider == "external",
+		ProviderConfig:  o.CredentialProviderConfig,
+		ProviderBinDir:  absolute(o.CredentialProviderBinDir),
 	}
 	if o.RootDir == "" {
 		errs = append(errs, errors.New("--root-dir is empty: name a directory, or omit the flag"))
@@ -52,10 +60,12 @@ func (o *options) load(sources kubeletconfig.Sources) (cfg clusternode.Config, w
 	if o.CloudProvider != "" && !cfg.ExternalCloud {
 		errs = append(errs, fmt.Errorf("--cloud-provider %q is unknown: use external, or omit the flag", o.CloudProvider))
 	}
+
 	var errName, errCheckpoint error
 	cfg.Name, errName = nodeName(o.HostnameOverride)
 	cfg.Checkpoint, errCheckpoint = o.checkpoint.config(cfg.Root)
-	return cfg, loaded.Warnings(), errors.Join(slices.Concat(errs, []error{errName, errCheckpoint, cfg.Validate()})...)
+	errs = append(errs, errName, errCheckpoint, cfg.Validate())
+	return cfg, loaded.Warnings(), errors.Join(errs...)
 }
 
 // nodeName returns the override or else the host name, normalized as upstream does.
@@ -63,11 +73,13 @@ func nodeName(override string) (string, error) {
 	name := override
 	if name == "" {
 		var err error
-		if name, err = os.Hostname(); err != nil {
+		name, err = os.Hostname()
+		if err != nil {
 			return "", fmt.Errorf("node name: %w (set one with --hostname-override)", err)
 		}
 	}
-	if name = strings.ToLower(strings.TrimSpace(name)); name == "" {
+	name = strings.ToLower(strings.TrimSpace(name))
+	if name == "" {
 		return "", fmt.Errorf("node name: %q is empty (set one with --hostname-override)", override)
 	}
 	return name, nil

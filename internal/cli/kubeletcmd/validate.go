@@ -64,7 +64,8 @@ The exit code is 0 if the configuration is valid, and 1 if it is not.`,
 			warnings, err := validate(cmd.Context(), cmd.Flags(), opts, files, inPlace)
 			printWarnings(cmd, unique(warnings))
 			if err != nil {
-				fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), strings.Join(unique(strings.Split(err.Error(), "\n")), "\n"))
+				lines := unique(strings.Split(err.Error(), "\n"))
+				fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), strings.Join(lines, "\n"))
 				return ErrReported
 			}
 			return nil
@@ -97,14 +98,17 @@ func validate(ctx context.Context, flags *pflag.FlagSet, opts *options, files []
 	if len(configs) == 0 {
 		configs = []string{sources.File}
 	}
-	for _, sources.File = range configs {
+
+	for _, file := range configs {
+		sources.File = file
 		cfg, ignored, errLoad := opts.load(sources)
 		missing, errFiles := cfg.CheckFiles()
 		warnings = slices.Concat(warnings, ignored, missing)
 		errs = append(errs, errLoad, errFiles)
 		_, unreadable := errors.AsType[*fs.PathError](errLoad)
 		switch {
-		case unreadable: // the findings would be about the defaults
+		case unreadable:
+			// The node is not checked, because the findings would be about the default configuration.
 		case inPlace:
 			if cfg.Kubeconfig == "" {
 				warnings = append(warnings, "only static pods were checked: if the node is in a cluster, pass the kubelet's --kubeconfig")
@@ -134,7 +138,8 @@ func checkNode(ctx context.Context, cfg *clusternode.Config, needUpstream bool) 
 func classify(files []string) (configs, environments []string) {
 	for _, file := range files {
 		if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() { // a pipe can be read only once
-			if data, _ := os.ReadFile(file); slices.Contains(operatorEnvironments, file) || kubeletconfig.IsEnvironmentFile(file, data) {
+			data, _ := os.ReadFile(file)
+			if slices.Contains(operatorEnvironments, file) || kubeletconfig.IsEnvironmentFile(file, data) {
 				environments = append(environments, file)
 				continue
 			}
@@ -152,14 +157,15 @@ func anyKubeletFlag(flags *pflag.FlagSet) bool {
 	return found
 }
 
-// kubeadmFiles returns the existing files of a kubeadm node. given holds its configuration file, or
+// kubeadmFiles returns the existing files of a kubeadm node. given has its configuration file, or
 // is empty for the default.
 func kubeadmFiles(given []string) (configs, environments []string) {
 	missing := func(file string) bool {
 		_, err := os.Stat(file)
 		return errors.Is(err, fs.ErrNotExist)
 	}
-	if configs = given; len(configs) == 0 {
+	configs = given
+	if len(configs) == 0 {
 		if missing(kubeadmConfig) {
 			return nil, nil
 		}
@@ -181,10 +187,12 @@ func applyEnvironments(flags *pflag.FlagSet, opts *options, variables []kubeletc
 		assigned, errParse := kubeletconfig.ParseEnvironmentFile(file, data)
 		errs = append(errs, errRead, errParse)
 		for _, v := range assigned { // the last assignment wins
-			variables = append(slices.DeleteFunc(variables, func(old kubeletconfig.Variable) bool { return old.Name == v.Name }), v)
+			variables = slices.DeleteFunc(variables, func(old kubeletconfig.Variable) bool { return old.Name == v.Name })
+			variables = append(variables, v)
 		}
 	}
-	// The order of kubeadm's command line. Other variables come first.
+
+	// The variables are applied in the order of kubeadm's command line. Other variables come first.
 	order := []string{"KUBELET_KUBEADM_ARGS", "KUBELET_EXTRA_ARGS"}
 	slices.SortStableFunc(variables, func(a, b kubeletconfig.Variable) int {
 		return cmp.Compare(slices.Index(order, a.Name), slices.Index(order, b.Name))
@@ -192,7 +200,9 @@ func applyEnvironments(flags *pflag.FlagSet, opts *options, variables []kubeletc
 	given := map[string]bool{}
 	flags.Visit(func(f *pflag.Flag) { given[f.Name] = true })
 	for _, v := range variables {
-		if args := v.Args(); slices.Contains(order, v.Name) || len(args) > 0 && strings.HasPrefix(args[0], "-") {
+		args := v.Args()
+		looksLikeFlags := len(args) > 0 && strings.HasPrefix(args[0], "-")
+		if slices.Contains(order, v.Name) || looksLikeFlags {
 			opts.Origin = v.Place
 			errs = append(errs, setFlags(flags, given, v.Place, args))
 		}

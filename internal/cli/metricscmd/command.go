@@ -100,17 +100,22 @@ func (f *flags) logger(w io.Writer) *slog.Logger {
 }
 
 func (f *flags) loadKubeconfigs(cfg *metricsserver.Config) (err error) {
-	if cfg.API, err = loadKubeconfig(f.kubeconfig); errors.Is(err, rest.ErrNotInCluster) {
+	cfg.API, err = loadKubeconfig(f.kubeconfig)
+	if errors.Is(err, rest.ErrNotInCluster) {
 		return errors.New("not running in a pod: name the cluster with --kubeconfig")
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("--kubeconfig: %w", err)
 	}
+
 	// As upstream, reviews go to the pod's own cluster unless their flags say otherwise. Outside a
 	// pod, where upstream fails, they go to --kubeconfig.
-	if cfg.AuthenticationAPI, err = loadKubeconfig(f.authenticationKubeconfig); err != nil && f.authenticationKubeconfig != "" {
+	cfg.AuthenticationAPI, err = loadKubeconfig(f.authenticationKubeconfig)
+	if err != nil && f.authenticationKubeconfig != "" {
 		return fmt.Errorf("--authentication-kubeconfig: %w", err)
 	}
-	if cfg.AuthorizationAPI, err = loadKubeconfig(f.authorizationKubeconfig); err != nil && f.authorizationKubeconfig != "" {
+	cfg.AuthorizationAPI, err = loadKubeconfig(f.authorizationKubeconfig)
+	if err != nil && f.authorizationKubeconfig != "" {
 		return fmt.Errorf("--authorization-kubeconfig: %w", err)
 	}
 	return nil

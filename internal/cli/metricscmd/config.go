@@ -1,7 +1,6 @@
 package metricscmd
 
 import (
-	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -80,10 +79,12 @@ func (f *flags) completeKubelets(p *problems) {
 	p.when((k.CertFile == "") != (k.KeyFile == ""), "--kubelet-client-certificate and --kubelet-client-key go together: give both or neither")
 	p.when(k.InsecureTLS && k.CAFile != "", "--kubelet-certificate-authority cannot be used with --kubelet-insecure-tls")
 	p.when(k.InsecureTLS && k.PinDir != "", "--kubelet-pin-dir cannot be used with --kubelet-insecure-tls")
-	p.when(k.PlainHTTP && (k.InsecureTLS || cmp.Or(k.CAFile, k.CertFile, k.KeyFile, k.PinDir) != ""),
+	hasTLSFlags := k.InsecureTLS || k.CAFile != "" || k.CertFile != "" || k.KeyFile != "" || k.PinDir != ""
+	p.when(k.PlainHTTP && hasTLSFlags,
 		"--deprecated-kubelet-completely-insecure disables TLS: omit --kubelet-insecure-tls, --kubelet-certificate-authority, --kubelet-client-* and --kubelet-pin-dir")
-	// Upstream accepts any type, and deployments still list long-removed ones.
-	p.when(!slices.ContainsFunc(f.addressTypes, func(t string) bool { return slices.Contains(addressTypes(), t) }),
+	// Upstream accepts any type, and deployments still list types that were removed long ago.
+	hasKnownType := slices.ContainsFunc(f.addressTypes, func(t string) bool { return slices.Contains(addressTypes(), t) })
+	p.when(!hasKnownType,
 		"--kubelet-preferred-address-types %q has none of %s", strings.Join(f.addressTypes, ","), strings.Join(addressTypes(), ", "))
 	for _, t := range f.addressTypes {
 		k.AddressTypes = append(k.AddressTypes, corev1.NodeAddressType(t))

@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
 )
 
-// flags holds the command line. Values that need no conversion are bound directly to cfg.
+// flags is the command line. Values that need no conversion are bound directly to cfg.
 type flags struct {
 	cfg metricsserver.Config
 

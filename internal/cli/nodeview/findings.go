@@ -27,7 +27,8 @@ func PrintFindings(w io.Writer, findings []doctor.Finding, format cli.Format) er
 		return err
 	}
 	for _, f := range findings {
-		if f.Level == doctor.OK || f.Level == doctor.Note && format != cli.Wide {
+		isHiddenNote := f.Level == doctor.Note && format != cli.Wide
+		if f.Level == doctor.OK || isHiddenNote {
 			continue
 		}
 		fmt.Fprintf(w, "\n%s: %s: %s\n  why: %s\n", f.Level, f.ID, f.Found, f.Why)

@@ -76,7 +76,8 @@ func wrapHint(hint string, width int) string {
 	for i := 1; i < len(parts); i += 2 {
 		parts[i] = strings.ReplaceAll(parts[i], " ", glue)
 	}
-	return strings.ReplaceAll(cli.Wrap(detailIndent+strings.Join(parts, `"`), detailIndent, width), glue, " ")
+	wrapped := cli.Wrap(detailIndent+strings.Join(parts, `"`), detailIndent, width)
+	return strings.ReplaceAll(wrapped, glue, " ")
 }
 
 // PrintPast writes the problems that have ended, the most recent first.

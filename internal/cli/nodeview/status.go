@@ -98,11 +98,13 @@ func printCertificates(w io.Writer, certificates []control.Certificate) error {
 	return grid.Flush()
 }
 
-// printComponents leaves out a message that one of the problems has.
+// printComponents writes the table of components. It leaves out a message that one of the problems
+// repeats.
 func printComponents(w io.Writer, components []control.Component, problems []health.Problem, now time.Time) error {
 	grid := cli.NewGrid(w, "component", "state", "since", "message")
 	for _, p := range components {
-		if slices.ContainsFunc(problems, func(q health.Problem) bool { return strings.Contains(q.Message, p.Message) }) && p.State == control.Failing {
+		isRepeated := slices.ContainsFunc(problems, func(q health.Problem) bool { return strings.Contains(q.Message, p.Message) })
+		if isRepeated && p.State == control.Failing {
 			p.Message = ""
 		}
 		grid.Row(p.Name, p.State, cli.Age(p.Since, now), p.Message)

@@ -46,7 +46,7 @@ type Config struct {
 	Since     time.Time // skip the lines up to this time
 	MaxLine   int       // bytes; the rest of a line is dropped
 
-	// Emit receives each line, and an error from it ends Read. Warn receives the errors that do not.
+	// Emit receives each line, and an error from it ends Read. Warn receives the errors that do not end Read.
 	// Their calls do not overlap.
 	Emit func(Line) error
 	Warn func(error)
@@ -82,7 +82,9 @@ func Read(ctx context.Context, cfg Config) error {
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	r := &reader{cfg: cfg, stop: stop, sources: map[sourceKey]*source{}}
-	for tail, first := cfg.Tail, true; ; tail, first = nil, false {
+
+	tail := cfg.Tail
+	for first := true; ; first = false {
 		pods, final, err := cfg.Pods(running)
 		switch {
 		case err != nil && first:
@@ -94,7 +96,10 @@ func Read(ctx context.Context, cfg Config) error {
 		default:
 			r.openAll(running, pods, tail, func(read func()) { read() })
 		}
-		if done := !cfg.Follow || final && err == nil; done {
+		tail = nil // A container that appears later is read from its first line.
+
+		hasEnded := err == nil && final
+		if !cfg.Follow || hasEnded {
 			streams.Wait()
 			break
 		}
@@ -116,7 +121,8 @@ func (r *reader) openAll(ctx context.Context, pods []*v1.Pod, tail *int64, start
 			key := sourceKey{pod.UID, status.Name}
 			current[key] = true
 			run, ended := runOf(status, r.cfg.Previous)
-			if run == "" || r.cfg.Container != "" && r.cfg.Container != status.Name {
+			isSelected := r.cfg.Container == "" || r.cfg.Container == status.Name
+			if run == "" || !isSelected {
 				continue
 			}
 			if s := r.acquire(key, run, tail); s != nil {
@@ -165,15 +171,22 @@ func (r *reader) acquire(key sourceKey, run string, tail *int64) *source {
 func (r *reader) release(s *source, run string, drained bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s.open = false; drained {
+	s.open = false
+	if drained {
 		s.drained = run
 	}
 }
 
-// stream emits a container's lines after the source's last. Only the caller that has acquired the
-// source touches its last and tail.
+// stream emits the lines of a container that follow the source's last line. Only the caller that has
+// acquired the source touches the fields last and tail.
 func (r *reader) stream(ctx context.Context, pod *v1.Pod, status *v1.ContainerStatus, s *source) error {
-	options := &v1.PodLogOptions{Container: status.Name, Follow: r.cfg.Follow, Previous: r.cfg.Previous, Timestamps: true, TailLines: s.tail}
+	options := &v1.PodLogOptions{
+		Container:  status.Name,
+		Follow:     r.cfg.Follow,
+		Previous:   r.cfg.Previous,
+		Timestamps: true,
+		TailLines:  s.tail,
+	}
 	seen := s.last
 	if !seen.IsZero() {
 		options.SinceTime = new(metav1.NewTime(seen))

@@ -24,9 +24,9 @@ type Selection struct {
 	Pods      []*v1.Pod // those that Name has now
 }
 
-// LastFailure returns, of the retained runs, those of the selected pod that failed last. runs must be
-// sorted, oldest first. It returns none if one of the current pods has a more recent previous run,
-// which is then the better explanation. earlier names the other selected pods, newest first.
+// LastFailure returns the retained runs of the selected pod that failed last. runs must be sorted, oldest
+// first. It returns no runs if one of the current pods has a more recent previous run, which is then the
+// better explanation. earlier names the other selected pods, newest first.
 func (s Selection) LastFailure(runs []failedlogs.Run) (last []failedlogs.Run, earlier []string) {
 	runs = slices.DeleteFunc(slices.Clone(runs), func(run failedlogs.Run) bool { return !s.selects(run) })
 	if len(runs) == 0 {
@@ -49,7 +49,8 @@ func (s Selection) LastFailure(runs []failedlogs.Run) (last []failedlogs.Run, ea
 }
 
 func (s Selection) selects(run failedlogs.Run) bool {
-	if run.Namespace != s.Namespace || (s.Container != "" && run.Container != s.Container) {
+	isSelectedContainer := s.Container == "" || run.Container == s.Container
+	if run.Namespace != s.Namespace || !isSelectedContainer {
 		return false
 	}
 	kind, name := splitName(s.Name)

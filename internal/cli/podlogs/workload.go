@@ -44,7 +44,9 @@ func Find(ctx context.Context, client kubernetes.Interface, namespace, text stri
 		known.Insert(nameOf(owners.OfPod(pod)))
 		for _, o := range namesOf(pod, owners) {
 			isStatic := o.Kind == "Pod" && staticpod.IsMirror(pod) && o.Name == staticpod.Name(name, pod.Spec.NodeName)
-			if (o.Name == name || isStatic) && (kind == "" || isKind(kind, o.Kind)) {
+			hasName := o.Name == name || isStatic
+			hasKind := kind == "" || isKind(kind, o.Kind)
+			if hasName && hasKind {
 				matches.Insert(o)
 			}
 		}
@@ -67,7 +69,8 @@ func Find(ctx context.Context, client kubernetes.Interface, namespace, text stri
 	}
 }
 
-// Pods is for [Config]. The pods are final once a pod or Job has ended or was deleted.
+// Pods implements the field of that name in [Config]. The pods are final once a pod or Job has ended or
+// was deleted.
 func (w *Workload) Pods(ctx context.Context) (pods []*v1.Pod, final bool, err error) {
 	objects, err := w.list(ctx)
 	if err != nil {
@@ -80,7 +83,9 @@ func (w *Workload) Pods(ctx context.Context) (pods []*v1.Pod, final bool, err er
 	case "Job":
 		final = true
 		for _, job := range objects.Jobs {
-			final = final && (job.Name != w.object.Name || workloads.Outcome(job) != nil)
+			if job.Name == w.object.Name && workloads.Outcome(job) == nil {
+				final = false
+			}
 		}
 	}
 	return pods, final, nil
@@ -89,7 +94,8 @@ func (w *Workload) Pods(ctx context.Context) (pods []*v1.Pod, final bool, err er
 // list reads the Jobs before the pods, so that a finished Job's pods are complete.
 func (w *Workload) list(ctx context.Context) (*workloads.Objects, error) {
 	var o workloads.Objects
-	switch jobs, err := w.client.BatchV1().Jobs(w.object.Namespace).List(ctx, metav1.ListOptions{}); {
+	jobs, err := w.client.BatchV1().Jobs(w.object.Namespace).List(ctx, metav1.ListOptions{})
+	switch {
 	case err == nil:
 		for i := range jobs.Items {
 			o.Jobs = append(o.Jobs, &jobs.Items[i])

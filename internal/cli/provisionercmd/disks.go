@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -173,7 +172,7 @@ func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
 }
 
 func coreClient(in *instance.Instance) (*typedv1.CoreV1Client, error) {
-	config, err := clientcmd.BuildConfigFromFlags("", in.Kubeconfig())
+	config, err := in.AdminConfig()
 	if err != nil {
 		return nil, err
 	}

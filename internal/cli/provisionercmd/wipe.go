@@ -1,12 +1,10 @@
 package provisionercmd
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -88,9 +86,8 @@ func prompt(cmd *cobra.Command, shown lifecycle.Status) error {
 	if shown.Owner != "" {
 		what += " with the data of claim " + shown.Owner
 	}
-	fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, what, shown.Reason)
-	answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // EOF counts as no
-	if strings.TrimSpace(answer) != "yes" {
+	question := fmt.Sprintf("%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, what, shown.Reason)
+	if !cli.Confirm(cmd.InOrStdin(), cmd.ErrOrStderr(), question) {
 		return errors.New("nothing was wiped (--yes wipes without asking)")
 	}
 	return nil

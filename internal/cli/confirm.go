@@ -1,0 +1,16 @@
+package cli
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"strings"
+)
+
+// Confirm writes a question to out, and reports whether the next line of in is "yes". Any other response
+// counts as no, and so does an input that is empty or cannot be read.
+func Confirm(in io.Reader, out io.Writer, question string) bool {
+	fmt.Fprint(Escape(out), question)
+	response, _ := bufio.NewReader(in).ReadString('\n')
+	return strings.TrimSpace(response) == "yes"
+}
