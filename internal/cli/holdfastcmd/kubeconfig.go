@@ -129,8 +129,13 @@ func (f *kubeconfigFlags) validate(cmd *cobra.Command) error {
 			}
 		}
 	}
-	if given("user") && f.user == "" {
-		errs = append(errs, errors.New("--user is empty"))
+
+	// An empty name is most likely an unset shell variable. It must not count as an absent flag, because the
+	// command would then write the administrator's credentials.
+	for _, flag := range []string{"user", "service-account", "revoke"} {
+		if given(flag) && cmd.Flags().Lookup(flag).Value.String() == "" {
+			errs = append(errs, fmt.Errorf("--%s is empty", flag))
+		}
 	}
 	return errors.Join(errs...)
 }

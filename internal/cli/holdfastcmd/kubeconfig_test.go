@@ -70,6 +70,8 @@ func TestKubeconfigFlags(t *testing.T) {
 		"--user a -o json":                  "--output requires --list",
 		"--revoke a --server 192.0.2.1":     "--server cannot be used with --list, --revoke or --replace-admin",
 		"--user=":                           "--user is empty",
+		"--service-account=":                "--service-account is empty",
+		"--revoke=":                         "--revoke is empty",
 		"--service-account a/b --role view": "--role requires --user",
 	} {
 		t.Run(args, func(t *testing.T) {
