@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// A profile holds what the library does not know or check about a service.
+// A profile describes what the library does not know or check about a service.
 type profile struct {
 	// maxTitle is the length of the longest title, in bytes. If it is 0, the service has no titles.
 	maxTitle int
@@ -30,8 +30,11 @@ type profile struct {
 	insecureKey string
 }
 
-// The limits of a service that documents none, or none that a message could reach.
-const anyTitle, anyText = 200, 3500
+// These limits apply to a service that documents no limits, or only limits that no message reaches.
+const (
+	anyTitle = 200
+	anyText  = 3500
+)
 
 // With a quality of service of 0, a broker would acknowledge nothing.
 var mqtt = profile{maxText: anyText, notHTTP: true, defaults: map[string]string{"qos": "1"}}

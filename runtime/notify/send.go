@@ -58,7 +58,7 @@ func check(serviceURL string) error {
 		return err
 	}
 
-	// A service may retry a failed request, so the attempt is abandoned at the first one.
+	// A service may retry a failed request, so the check returns at the first request.
 	result := make(chan error, 1)
 	report := func(err error) {
 		select {
@@ -74,7 +74,9 @@ func check(serviceURL string) error {
 		return nil, errors.New("a check does not connect")
 	})
 	go func() {
-		report(send(serviceURL, message{"title", "text"}, func(connection) http.RoundTripper { return offline }))
+		connect := func(connection) http.RoundTripper { return offline }
+		err := send(serviceURL, message{title: "title", text: "text"}, connect)
+		report(err)
 	}()
 	return <-result
 }
@@ -131,7 +133,8 @@ func (d destination) open(transport http.RoundTripper) (types.Service, error) {
 		if !ok {
 			return nil, fmt.Errorf("the scheme must be %s, not %s", d.name, u.Scheme)
 		}
-		if u, err = custom.GetServiceURLFromCustom(u); err != nil {
+		u, err = custom.GetServiceURLFromCustom(u)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -145,6 +148,6 @@ func (d destination) open(transport http.RoundTripper) (types.Service, error) {
 	if err := service.Initialize(u, nil); err != nil {
 		return nil, err
 	}
-	setTransport() // some services have just replaced it with their own
+	setTransport() // Initialize replaces the HTTP client of some services.
 	return service, nil
 }

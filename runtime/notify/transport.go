@@ -17,8 +17,8 @@ const (
 	maxBody        = 64 << 10
 )
 
-// faultsOfContent are the statuses with which a server rejects one message, and may accept another.
-var faultsOfContent = []int{http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusRequestURITooLong, http.StatusUnprocessableEntity}
+// rejectionStatuses are the statuses with which a server rejects one message, and may accept another.
+var rejectionStatuses = []int{http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusRequestURITooLong, http.StatusUnprocessableEntity}
 
 // A connection says how a service is reached.
 type connection struct{ direct, insecure bool }
@@ -41,13 +41,13 @@ func network(c connection) http.RoundTripper {
 	return transport
 }
 
-// A checkedTransport fails the responses that the library would take for a success, although the
+// A checkedTransport returns an error for each response that the library would treat as a success, although the
 // service has not received or accepted the message. It serves one request at a time.
 type checkedTransport struct {
 	next      http.RoundTripper
 	checkBody func([]byte) error // may be nil
 
-	rejected bool  // the last response found fault with the request's content
+	rejected bool  // the last response rejected the request's content
 	failure  error // of the last request that has failed
 }
 
@@ -60,7 +60,7 @@ func (t *checkedTransport) RoundTrip(request *http.Request) (*http.Response, err
 	}
 	if response.StatusCode >= http.StatusBadRequest {
 		t.failure = fmt.Errorf("the server responds with status %d", response.StatusCode)
-		t.rejected = slices.Contains(faultsOfContent, response.StatusCode)
+		t.rejected = slices.Contains(rejectionStatuses, response.StatusCode)
 	}
 	return response, nil
 }

@@ -30,13 +30,13 @@ const (
 	fileVersion = 1
 )
 
-// episodes records from when to when each problem lasted. One that goes on has no Until.
+// episodes records when each problem began and ended. An ongoing episode has no Until.
 type episodes struct {
 	list    []control.PastProblem // in the order in which they began
 	changed bool                  // since the last save
 }
 
-// update records the current problems, and sets the Since of those that have none.
+// update records the current problems. It sets Since in each problem that lacks it.
 func (e *episodes) update(problems []health.Problem, now time.Time) {
 	latest := make(map[health.Key]int, len(e.list))
 	for i, episode := range e.list {
@@ -46,18 +46,22 @@ func (e *episodes) update(problems []health.Problem, now time.Time) {
 	for i := range problems {
 		p := &problems[i]
 		at, known := latest[p.Key()]
-		if !known || !e.list[at].Until.IsZero() && now.Sub(e.list[at].Until) > relapse {
+		if !known || isOver(e.list[at], now) {
 			at = len(e.list)
 			latest[p.Key()] = at
 			e.list = append(e.list, control.PastProblem{Problem: summary(*p, cmp.Or(p.Since, now))})
 			e.changed = true
 		}
 		episode := &e.list[at]
-		if !episode.Until.IsZero() || p.IsError() && !episode.IsError() {
+		hasReturned := !episode.Until.IsZero()
+		hasWorsened := p.IsError() && !episode.IsError()
+		if hasReturned || hasWorsened {
 			e.changed = true
 		}
-		// A message's numbers change too often to cause a write.
-		if !current[at] && (p.IsError() || !episode.IsError()) {
+
+		// A new message is not saved by itself, because the numbers in messages change too often.
+		isMilder := episode.IsError() && !p.IsError()
+		if !current[at] && !isMilder {
 			episode.Problem = summary(*p, episode.Since)
 		}
 		episode.Until = time.Time{}
@@ -66,13 +70,17 @@ func (e *episodes) update(problems []health.Problem, now time.Time) {
 	}
 	for i := range e.list {
 		if !current[i] && e.list[i].Until.IsZero() {
-			// a remedy is of no use now
 			e.list[i].Until = now
-			e.list[i].Hint = ""
+			e.list[i].Hint = "" // A problem that has ended needs no remedy.
 			e.changed = true
 		}
 	}
 	e.expire(now)
+}
+
+// isOver reports whether an episode ended so long ago that a return of its problem is a new episode.
+func isOver(episode control.PastProblem, now time.Time) bool {
+	return !episode.Until.IsZero() && now.Sub(episode.Until) > relapse
 }
 
 // summary returns what is retained of a problem.
@@ -86,11 +94,15 @@ func summary(p health.Problem, since time.Time) health.Problem {
 	}
 }
 
-// expire deletes the episodes that ended a week ago, and the oldest ended ones beyond maxEpisodes.
+// expire bounds the file's size. It deletes the episodes that ended a week ago, and then the oldest
+// ended episodes beyond maxEpisodes.
 func (e *episodes) expire(now time.Time) {
 	excess := len(e.list) - maxEpisodes
 	e.list = slices.DeleteFunc(e.list, func(p control.PastProblem) bool {
-		expired := !p.Until.IsZero() && (excess > 0 || now.Sub(p.Until) > retention)
+		if p.Until.IsZero() {
+			return false
+		}
+		expired := excess > 0 || now.Sub(p.Until) > retention
 		if expired {
 			excess--
 		}
@@ -139,7 +151,8 @@ func load(path string) (episodes, error) {
 }
 
 func store(path string, list []control.PastProblem) error {
-	data, err := json.Marshal(file{fileVersion, list[max(len(list)-maxEpisodes, 0):]})
+	excess := max(len(list)-maxEpisodes, 0)
+	data, err := json.Marshal(file{Version: fileVersion, Problems: list[excess:]})
 	if err != nil {
 		return err
 	}

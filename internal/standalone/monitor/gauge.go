@@ -12,7 +12,7 @@ var problemsDesc = prometheus.NewDesc("holdfast_problems", "Number of current pr
 // Describe implements prometheus.Collector.
 func (*Monitor) Describe(ch chan<- *prometheus.Desc) { ch <- problemsDesc }
 
-// Collect implements prometheus.Collector. It exports the last evaluation, so a scrape costs none.
+// Collect implements prometheus.Collector. It exports the last result, so a scrape causes no evaluation.
 func (m *Monitor) Collect(ch chan<- prometheus.Metric) {
 	type series struct {
 		code     health.Code
@@ -24,7 +24,7 @@ func (m *Monitor) Collect(ch chan<- prometheus.Metric) {
 		counts[series{p.Code, p.Severity, p.Object}]++
 	}
 	for s, count := range counts {
-		// The name in an invalid manifest may be no valid label.
+		// The name in an invalid manifest may not be a valid label value. Such a series is omitted.
 		metric, err := prometheus.NewConstMetric(problemsDesc, prometheus.GaugeValue, float64(count),
 			string(s.code), string(s.severity), s.object.Kind, s.object.Namespace, s.object.Name)
 		if err == nil {

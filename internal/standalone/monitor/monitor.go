@@ -41,7 +41,7 @@ type Monitor struct {
 	recording bool
 	current   []health.Problem
 	episodes  episodes
-	inherited []health.Problem // those that were going on when the last process stopped
+	inherited []health.Problem // the problems that were ongoing when the last process stopped
 	started   time.Time        // of recording
 	saveErr   error
 }
@@ -74,10 +74,12 @@ func (m *Monitor) Run(ctx context.Context) error {
 	}
 	m.setRecording(true)
 	defer m.save()
-	defer m.setRecording(false) // components that stop have problems that are none
+	defer m.setRecording(false) // Components report problems while they stop, which must not be recorded.
+
 	tick := notify.NewTicker(period)
 	defer tick.Stop()
-	for saved := (time.Time{}); ; {
+	var saved time.Time
+	for {
 		m.Problems(ctx)
 		if time.Since(saved) >= saveInterval && m.save() {
 			saved = time.Now()
@@ -102,9 +104,9 @@ func (m *Monitor) Problems(ctx context.Context) []health.Problem {
 	return m.Record(ctx, m.cfg.Evaluate(ctx))
 }
 
-// Record takes the result of an evaluation under ctx, and returns the node's list of problems: sorted,
-// and each with the time since which it has lasted. Neither silenced problems nor an evaluation that was
-// cancelled are recorded.
+// Record stores the result of an evaluation that ran under ctx. It returns the node's problems, sorted,
+// and each with the time at which it began. It records neither silenced problems nor the result of a
+// cancelled evaluation.
 func (m *Monitor) Record(ctx context.Context, problems []health.Problem) []health.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -136,17 +138,26 @@ func (m *Monitor) Record(ctx context.Context, problems []health.Problem) []healt
 }
 
 // unverified returns the earlier problems of API objects that an evaluation without the API lacks.
-// They are retained, because an outage does not end them.
+// These problems are retained, because an outage of the API does not end them.
 func unverified(before, now []health.Problem) []health.Problem {
 	return slices.DeleteFunc(slices.Clone(before), func(p health.Problem) bool {
-		return p.Object.Namespace == "" || p.File != "" || slices.ContainsFunc(now, func(q health.Problem) bool { return q.Key() == p.Key() })
+		isOfAPIObject := p.Object.Namespace != "" && p.File == ""
+		return !isOfAPIObject || contains(now, p)
 	})
 }
 
-// unmeasured returns the last process's problems of usage that this one, after running for a while,
-// may not have had the time to find again.
+// contains reports whether one of problems has the key of p.
+func contains(problems []health.Problem, p health.Problem) bool {
+	return slices.ContainsFunc(problems, func(q health.Problem) bool { return q.Key() == p.Key() })
+}
+
+// unmeasured returns the inherited problems that this process cannot have found again yet, because
+// it has not been running long enough to measure the usage behind them.
 func unmeasured(inherited, now []health.Problem, running time.Duration) []health.Problem {
-	const measurement, forecast = 90 * time.Second, 12 * time.Minute
+	const (
+		measurement = 90 * time.Second
+		forecast    = 12 * time.Minute
+	)
 	return slices.DeleteFunc(inherited, func(p health.Problem) bool {
 		var needs time.Duration
 		switch p.Code {
@@ -156,7 +167,7 @@ func unmeasured(inherited, now []health.Problem, running time.Duration) []health
 			needs = forecast
 		default:
 		}
-		return running >= needs || slices.ContainsFunc(now, func(q health.Problem) bool { return q.Key() == p.Key() })
+		return running >= needs || contains(now, p)
 	})
 }
 

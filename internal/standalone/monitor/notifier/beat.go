@@ -22,7 +22,7 @@ type Monitor struct {
 	Failures   FailureForm // empty if errors are not reported as a failure
 }
 
-// A FailureForm is a service's way of being told that what it monitors has failed.
+// A FailureForm is the kind of request with which a service is notified that the node has failed.
 type FailureForm string
 
 // The forms.
@@ -55,7 +55,7 @@ func (s *State) SetLastBackup(last time.Time) {
 
 func (s *State) isFailing() bool { return len(s.Errors) > 0 }
 
-// Beat sends one heartbeat. The error holds none of the URL's credentials.
+// Beat sends one heartbeat. The error contains none of the URL's credentials.
 func (m Monitor) Beat(ctx context.Context, state State) error {
 	ctx, cancel := context.WithTimeout(ctx, min(requestTimeout, m.Interval/2))
 	defer cancel()

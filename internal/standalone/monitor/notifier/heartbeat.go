@@ -14,8 +14,8 @@ import (
 const HeartbeatName = "notifications.heartbeatURL"
 
 const (
-	// maxEvaluationAge ends the heartbeat of an agent that no longer evaluates its problems, which it
-	// should do once a minute.
+	// maxEvaluationAge is the age of the last evaluation at which heartbeats stop. A working agent
+	// evaluates its problems once a minute.
 	maxEvaluationAge = 3 * time.Minute
 	// beatRetry is the time after which a heartbeat that has failed is repeated.
 	beatRetry = 15 * time.Second
@@ -25,7 +25,7 @@ const (
 type HeartbeatConfig struct {
 	// Interval is the longest time between two heartbeats.
 	Interval time.Duration
-	// BeatsAtChange adds a heartbeat whenever the first error begins or the last one ends.
+	// BeatsAtChange adds a heartbeat whenever the first error begins or the last error ends.
 	BeatsAtChange bool
 	// Beat sends a heartbeat. The state has only its problem codes.
 	Beat func(context.Context, State) error
@@ -34,27 +34,21 @@ type HeartbeatConfig struct {
 	Log    *slog.Logger
 }
 
-// A Heartbeat tells an outside service that the node is alive.
+// A Heartbeat reports to an outside service that the node is alive.
 type Heartbeat struct {
 	cfg    HeartbeatConfig
-	latest chan []health.Problem // holds the newest list that Run has not seen
+	latest mailbox
 
 	firstSeen map[health.Key]time.Time // of the current problems; belongs to Run
 }
 
 // NewHeartbeat returns a Heartbeat that sends nothing until Run is called.
 func NewHeartbeat(cfg HeartbeatConfig) *Heartbeat {
-	return &Heartbeat{cfg: cfg, latest: make(chan []health.Problem, 1)}
+	return &Heartbeat{cfg: cfg, latest: newMailbox()}
 }
 
 // Observe passes on the result of an evaluation. It does not block, and calls must not overlap.
-func (h *Heartbeat) Observe(problems []health.Problem) {
-	select {
-	case <-h.latest:
-	default:
-	}
-	h.latest <- problems
-}
+func (h *Heartbeat) Observe(problems []health.Problem) { h.latest.put(problems) }
 
 // Run sends heartbeats from the first evaluation until ctx is done.
 func (h *Heartbeat) Run(ctx context.Context) error {
@@ -94,7 +88,7 @@ func (h *Heartbeat) Run(ctx context.Context) error {
 	}
 }
 
-// report reports a failure once it has repeated itself.
+// report reports a problem if two heartbeats in a row have failed, and clears the problem otherwise.
 func (h *Heartbeat) report(err, lastErr error) {
 	if err != nil && lastErr == nil {
 		h.cfg.Log.Warn("cannot send the heartbeat; retrying", "err", err)
@@ -115,11 +109,12 @@ func (h *Heartbeat) stateOf(problems []health.Problem, now time.Time) State {
 		// A problem may be older than this process, and a crash loop begins again at each crash.
 		began := cmp.Or(before[p.Key()], p.Since, now)
 		h.firstSeen[p.Key()] = began
-		switch {
-		case p.Silenced || now.Sub(began) < confirmAfter:
-		case p.IsError():
+		if p.Silenced || now.Sub(began) < confirmAfter {
+			continue
+		}
+		if p.IsError() {
 			state.Errors = append(state.Errors, p.Code)
-		default:
+		} else {
 			state.Warnings = append(state.Warnings, p.Code)
 		}
 	}

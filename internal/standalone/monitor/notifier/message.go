@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// maxLines and maxLineLength keep a message within the limits of chat services.
-	maxLines, maxLineLength = 15, 200
+	// maxLines and maxLineLength make a message fit the limits of chat services.
+	maxLines      = 15
+	maxLineLength = 200
 	// maxQueued is the number of events that wait for one destination. The oldest are dropped.
 	maxQueued = 500
 )
@@ -40,7 +41,7 @@ func measured() []health.Code {
 	return []health.Code{health.VolumeFull, health.VolumeFilling, health.VolumeOverSize, health.NodeDiskFilling, health.MemoryNearLimit}
 }
 
-// A queue holds the events that one destination has not received yet.
+// A queue contains the events that one destination has not received yet.
 type queue struct {
 	Events  []event `json:"events"`
 	Dropped int     `json:"dropped,omitempty"`
@@ -54,7 +55,7 @@ func (q *queue) add(events []event) {
 	}
 }
 
-// message groups all of the queue's events. If they are too many, the newest are shown.
+// message combines the queue's events. If there are too many, it shows only the newest.
 func (q *queue) message(node string) Message {
 	omitted := max(0, len(q.Events)-maxLines)
 	var text strings.Builder
@@ -73,18 +74,24 @@ func (q *queue) message(node string) Message {
 		fmt.Fprintf(&text, "Run \"holdfast status\" on %s for causes and remedies.\n", node)
 	}
 
-	var summary []string
-	for _, kind := range []struct {
-		severity  health.Severity
-		one, many string
-	}{{health.Error, "error", "errors"}, {health.Warning, "warning", "warnings"}, {"", "resolved", "resolved"}} {
-		if n := counts[kind.severity]; n == 1 {
-			summary = append(summary, "1 "+kind.one)
-		} else if n > 1 {
-			summary = append(summary, fmt.Sprint(n, " ", kind.many))
+	return Message{Title: "Holdfast " + node + ": " + summarize(counts), Text: strings.TrimSpace(text.String())}
+}
+
+// summarize formats the numbers of events by severity: "1 error, 2 resolved".
+func summarize(counts map[health.Severity]int) string {
+	var parts []string
+	add := func(n int, singular, plural string) {
+		switch {
+		case n == 1:
+			parts = append(parts, "1 "+singular)
+		case n > 1:
+			parts = append(parts, fmt.Sprintf("%d %s", n, plural))
 		}
 	}
-	return Message{Title: "Holdfast " + node + ": " + strings.Join(summary, ", "), Text: strings.TrimSpace(text.String())}
+	add(counts[health.Error], "error", "errors")
+	add(counts[health.Warning], "warning", "warnings")
+	add(counts[""], "resolved", "resolved")
+	return strings.Join(parts, ", ")
 }
 
 // plain shortens a line, and replaces the characters with which a file's name could add lines, markup

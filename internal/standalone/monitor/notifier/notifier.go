@@ -1,4 +1,4 @@
-// Package notifier tells a node's owner when a problem begins and when it ends, and sends the
+// Package notifier notifies a node's owner when a problem begins and when it ends, and sends the
 // heartbeat by which an outside service notices a dead node.
 //
 // A tracker decides what is news. Each destination has a queue, which is sent as one message and
@@ -23,7 +23,7 @@ type Config struct {
 	// URLs name the services that receive messages, in the format of the shoutrrr library.
 	URLs       []string
 	ErrorsOnly bool
-	// Send sends a message, as the function of that name does.
+	// Send sends a message, as the package's function [Send] does.
 	Send func(ctx context.Context, url string, m Message) error
 	// File stores the tracker and the queues.
 	File string
@@ -39,7 +39,7 @@ const messageInterval = 45 * time.Second
 // A Notifier follows the problems of one node.
 type Notifier struct {
 	cfg    Config
-	latest chan []health.Problem // holds the newest list that Run has not seen
+	latest mailbox
 
 	// The fields below belong to Run.
 	state        state
@@ -56,7 +56,7 @@ type destination struct {
 
 // New returns a notifier that sends nothing until Run is called.
 func New(cfg Config) *Notifier {
-	n := &Notifier{cfg: cfg, latest: make(chan []health.Problem, 1)}
+	n := &Notifier{cfg: cfg, latest: newMailbox()}
 	for i, url := range cfg.URLs {
 		n.destinations = append(n.destinations, &destination{url: url, name: Name(i, url)})
 	}
@@ -66,24 +66,24 @@ func New(cfg Config) *Notifier {
 // Observe passes on the result of an evaluation, which drives all work of Run. It does not block, and
 // calls must not overlap.
 func (n *Notifier) Observe(problems []health.Problem) {
-	select {
-	case <-n.latest:
-	default:
-	}
-	n.latest <- slices.DeleteFunc(slices.Clone(problems), func(p health.Problem) bool {
+	relevant := slices.DeleteFunc(slices.Clone(problems), func(p health.Problem) bool {
 		tooMild := n.cfg.ErrorsOnly && !p.IsError()
 		return tooMild || p.Code == health.NotificationFailed
 	})
+	n.latest.put(relevant)
 }
 
 // Run sends messages until ctx is done.
 func (n *Notifier) Run(ctx context.Context) error {
-	var err error
-	if n.state, err = load(n.cfg.File, n.cfg.URLs); err != nil {
+	stored, err := load(n.cfg.File, n.cfg.URLs)
+	if err != nil {
 		n.cfg.Log.Warn("cannot read past notifications; current problems are sent again", "err", err)
 	}
+	n.state = stored
+
 	for _, d := range n.destinations {
-		n.record(d, n.cfg.Send(ctx, d.url, Message{}))
+		err := n.cfg.Send(ctx, d.url, Message{}) // An empty message only checks the URL.
+		n.record(d, err)
 	}
 	for {
 		n.report()
@@ -125,8 +125,8 @@ func (n *Notifier) deliver(ctx context.Context) {
 	}
 }
 
-// send sends the events of a queue. If the service rejects their text, it sends only their number. If
-// it rejects that too, the fault is in the URL, and the events must wait until that is corrected.
+// send sends the events of a queue. If the service rejects their text, send sends only their number. If
+// the service rejects that message too, the URL is wrong, and the events wait until the URL is corrected.
 func (n *Notifier) send(ctx context.Context, d *destination, q *queue) error {
 	m := q.message(n.cfg.Node)
 	err := n.cfg.Send(ctx, d.url, m)
@@ -167,8 +167,8 @@ func failure(setting string, err error) health.Problem {
 	}
 }
 
-// save stores the state if it has changed. A full disk is the time at which messages matter most, so
-// a failure delays none.
+// save stores the state if it has changed. A failure to store does not delay any message, because
+// messages matter most when the disk is full.
 func (n *Notifier) save() {
 	if !n.unsaved {
 		return

@@ -23,7 +23,7 @@ var (
 )
 
 // redact removes from text whatever could be a secret in a URL. Services put tokens into any part of
-// it, so only the scheme and a host name or address are retained.
+// a URL, so only the scheme and a host name or address are retained.
 func redact(text, serviceURL string) string {
 	text = quotedURL.ReplaceAllString(text, "$1$2/***")
 	secrets := secretsOf(serviceURL)

@@ -22,7 +22,7 @@ const exitRejected = 3
 const requestTimeout = 30 * time.Second
 
 // Send sends a message to a service with the program at the path binary. A message without a text
-// only checks the URL, without connecting. The error holds none of the URL's credentials.
+// only checks the URL, without connecting. The error contains none of the URL's credentials.
 func Send(ctx context.Context, binary, serviceURL string, m Message) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

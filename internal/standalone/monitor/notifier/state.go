@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 
@@ -26,29 +25,46 @@ type state struct {
 // queueKey identifies a URL without storing its credentials.
 func queueKey(url string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(url)))[:16] }
 
-// load returns the stored state, with exactly one queue for each URL. With an error it is empty.
+// load returns the stored state, with exactly one queue for each URL. After an error, the state is
+// empty and usable.
 func load(file string, urls []string) (state, error) {
-	var stored state
-	data, err := os.ReadFile(file)
-	if err == nil {
-		err = json.Unmarshal(data, &stored)
-	}
-	if err == nil && stored.Version != stateVersion {
-		err = fmt.Errorf("unknown version %d", stored.Version)
-	}
-	if err != nil {
-		stored = state{}
-	}
+	stored, err := read(file)
+
 	s := state{Version: stateVersion, Problems: tracker{}, Queues: map[string]*queue{}}
-	maps.Copy(s.Problems, stored.Problems)
-	maps.DeleteFunc(s.Problems, func(_ string, e *entry) bool { return e == nil })
-	for _, url := range urls {
-		s.Queues[queueKey(url)] = cmp.Or(stored.Queues[queueKey(url)], &queue{})
+	for key, e := range stored.Problems {
+		if e != nil {
+			s.Problems[key] = e
+		}
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for _, url := range urls {
+		key := queueKey(url)
+		s.Queues[key] = cmp.Or(stored.Queues[key], &queue{})
+	}
+
+	if err != nil {
 		return s, fmt.Errorf("%s: %w", file, err)
 	}
 	return s, nil
+}
+
+// read returns the content of the state file, or the zero state if the file does not exist.
+func read(file string) (state, error) {
+	data, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return state{}, nil
+	}
+	if err != nil {
+		return state{}, err
+	}
+
+	var stored state
+	if err := json.Unmarshal(data, &stored); err != nil {
+		return state{}, err
+	}
+	if stored.Version != stateVersion {
+		return state{}, fmt.Errorf("unknown version %d", stored.Version)
+	}
+	return stored, nil
 }
 
 func (s state) store(file string) error {

@@ -15,8 +15,9 @@ const (
 	confirmAfter = 45 * time.Second
 	// A problem has ended when it has been absent for minQuiet. Each return within a day multiplies
 	// that time by four, up to maxQuiet, so a cause that flaps soon counts as one problem.
-	minQuiet, maxQuiet = 5 * time.Minute, 12 * time.Hour
-	recurrenceWindow   = 24 * time.Hour
+	minQuiet         = 5 * time.Minute
+	maxQuiet         = 12 * time.Hour
+	recurrenceWindow = 24 * time.Hour
 )
 
 // An event is the beginning or the end of a problem.
@@ -26,34 +27,40 @@ type event struct {
 	Text     string          `json:"text"`
 }
 
-// An entry is what is remembered of one problem.
+// An entry is the tracker's record of one problem.
 type entry struct {
 	Subject   string          `json:"subject"`
-	Announced health.Severity `json:"announced,omitempty"` // empty before that, and after its end
+	Announced health.Severity `json:"announced,omitempty"` // empty before the announcement, and after the end
 	Ended     time.Time       `json:"ended,omitzero"`      // of the last episode that was announced
 	Returns   int             `json:"returns,omitempty"`
 	// Absent is since when an announced problem has not been seen.
 	Absent time.Time `json:"absent,omitzero"`
-	// Incident means that the problem reports one moment, so that its end is no news.
+	// Incident means that the problem reports a single moment, so its end is not announced.
 	Incident bool `json:"incident,omitempty"`
 
 	firstSeen, lastSeen time.Time // zero after a restart
 }
 
-func (e *entry) quiet() time.Duration { return min(minQuiet<<(2*min(e.Returns, 4)), maxQuiet) }
+// quiet returns how long the problem must be absent before it counts as ended.
+func (e *entry) quiet() time.Duration {
+	returns := min(e.Returns, 4)
+	return min(minQuiet<<(2*returns), maxQuiet)
+}
 
 // A tracker turns successive lists of problems into events. Its keys are those of health.Key.
 type tracker map[string]*entry
 
-// update takes the current problems. It returns what has begun or ended, and whether the tracker must
-// be stored.
+// update records the current problems. It returns an event for each problem that has begun or ended,
+// and whether the tracker must be stored.
 func (t tracker) update(problems []health.Problem, now time.Time) (events []event, changed bool) {
 	for _, p := range problems {
 		key := p.Key().String()
 		e := t[key]
 		if p.Silenced {
-			// It has not ended, so it is forgotten without a message.
-			changed = changed || (e != nil && e.Announced != "")
+			// A silenced problem has not ended, so its entry is deleted without a message.
+			if e != nil && e.Announced != "" {
+				changed = true
+			}
 			delete(t, key)
 			continue
 		}
@@ -115,7 +122,9 @@ func (e *entry) see(p health.Problem, now time.Time) (_ health.Severity, announc
 	e.firstSeen = cmp.Or(e.firstSeen, now)
 	e.lastSeen = now
 	severity := cmp.Or(p.Severity, health.Error)
-	if now.Sub(e.firstSeen) < confirmAfter || e.Announced == severity || e.Announced == health.Error {
+	isConfirmed := now.Sub(e.firstSeen) >= confirmAfter
+	isAnnounced := e.Announced == severity || e.Announced == health.Error
+	if !isConfirmed || isAnnounced {
 		return "", false
 	}
 	if e.Announced == "" && !e.Ended.IsZero() {

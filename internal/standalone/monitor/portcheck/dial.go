@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Refuses reports whether a connection to an address is refused. Any other outcome says nothing against
-// the port.
+// Refuses reports whether a connection to an address is refused. Any other outcome, such as a timeout,
+// does not show that the port is closed.
 //
 // It delays the last packet of the handshake and then resets the connection, so that on Linux the
 // application never accepts it.

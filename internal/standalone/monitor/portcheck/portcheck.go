@@ -1,7 +1,7 @@
 // Package portcheck finds the ports of Services on which no pod listens. Without a readiness probe, such
 // pods are ready, and nothing else shows that the Service is down.
 //
-// Applications may log or count connections. So a port that has once accepted one is not tried again
+// Applications may log or count connections. So a port that has accepted a connection is not probed again
 // until its pod restarts, and a healthy node that is idle sends nothing.
 package portcheck
 
@@ -33,7 +33,7 @@ type Refusal struct {
 	Service *v1.Service
 	Index   int     // in the Service's ports
 	Port    uint16  // of Pod
-	Pod     *v1.Pod // one of them
+	Pod     *v1.Pod // one of the refusing pods
 	// AllPorts means that no port of the Service works.
 	AllPorts bool
 }
@@ -43,7 +43,7 @@ type Checker struct {
 	refuses func(context.Context, netip.AddrPort) bool
 
 	mu   sync.Mutex
-	good sets.Set[attempt] // those that were not refused
+	good sets.Set[attempt] // the attempts that were not refused
 }
 
 // An attempt is a connection to one run of a pod.
@@ -112,7 +112,7 @@ func (c *Checker) findWorking(ctx context.Context, targets []target) (attempt, b
 	}
 	for _, t := range targets {
 		if ctx.Err() != nil {
-			return attempt{}, true // the next call tries it
+			return attempt{}, true // There is no time left, so the next call probes the target.
 		}
 		if !c.refuses(ctx, t.attempt.address) {
 			return t.attempt, true
@@ -121,7 +121,7 @@ func (c *Checker) findWorking(ctx context.Context, targets []target) (attempt, b
 	return attempt{}, false
 }
 
-// targetsOf returns the ready endpoints of a port. It returns none unless all of them can be judged.
+// targetsOf returns the ready endpoints of a port. It returns none unless all of them can be probed.
 func targetsOf(port v1.ServicePort, endpoints []*discoveryv1.EndpointSlice, pods map[types.UID]*v1.Pod) []target {
 	if port.Protocol != v1.ProtocolTCP {
 		return nil
@@ -161,7 +161,8 @@ func targetOf(e discoveryv1.Endpoint, port uint16, pods map[types.UID]*v1.Pod) (
 	if err != nil || since.IsZero() || time.Since(since) < startupTime {
 		return target{}, false
 	}
-	return target{attempt{pod.UID, since.Unix(), netip.AddrPortFrom(address, port)}, pod}, true
+	a := attempt{pod: pod.UID, readySince: since.Unix(), address: netip.AddrPortFrom(address, port)}
+	return target{attempt: a, pod: pod}, true
 }
 
 // readySince returns when a pod last became ready or started a container, or zero if it is not ready.

@@ -1,6 +1,6 @@
 // Package replacements checks whether the API would admit replacements of running pods. Admission
 // applies only to new pods, so a stricter policy goes unnoticed until a graceful shutdown of the host
-// makes the controllers replace theirs.
+// makes the controllers replace their pods.
 //
 // A check is a dry run, which stores nothing. The package starts no goroutines.
 package replacements
@@ -85,7 +85,8 @@ func (c *Checker) Problems(ctx context.Context, objects *workloads.Objects) []he
 		}
 		r := c.results[w.Meta.UID]
 		if !time.Now().Before(r.expires) {
-			r = r.after(c.dryRun(ctx, controller, replacement(w.Template, pod)))
+			err := c.dryRun(ctx, controller, replacement(w.Template, pod))
+			r = r.after(err)
 		}
 		results[w.Meta.UID] = r
 		if r.rejection != "" {
@@ -119,7 +120,7 @@ func isQuotaFull(err error) bool {
 	return strings.Contains(err.Error(), "exceeded quota") || strings.Contains(err.Error(), "status unknown for quota")
 }
 
-// replacement returns the pod that a controller would create in place of a running one. Its name is
+// replacement returns the pod that a controller would create in place of a running pod. Its name is
 // fixed, so that a rejection reads the same each time.
 func replacement(template *v1.PodTemplateSpec, running *v1.Pod) *v1.Pod {
 	pod := &v1.Pod{

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
-// claimProblems reports failed volumes, and the claims without a volume that are not among known.
+// claimProblems reports failed volumes, and the claims that have no volume and no problem in known.
 // A claim that only waits for its first pod has no warning event.
 func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
 	var problems []health.Problem
@@ -38,7 +38,8 @@ func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
 	for _, claim := range e.Claims {
 		object := workloads.Claim(claim.Namespace, claim.Name)
 		p := health.Problem{Code: health.ClaimUnbound, Severity: health.Warning, Object: object, Hint: "see " + e.command("describe", object)}
-		switch event := e.lastEvent(claim.UID, "ProvisioningFailed", "FailedBinding", "VolumeMismatch"); {
+		event := e.lastEvent(claim.UID, "ProvisioningFailed", "FailedBinding", "VolumeMismatch")
+		switch {
 		case reported.Has(object):
 			continue
 		case claim.Status.Phase == v1.ClaimLost:
@@ -57,8 +58,8 @@ func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
 	return problems
 }
 
-// deletedClaimProblems reports the claims that exist only because a pod still uses them. The applier
-// knows the file and line of those that it reports.
+// deletedClaimProblems reports the claims that exist only because a pod still uses them. It omits the
+// claims that the applier has reported, because the applier's problem also names the file and line.
 func (e *evaluation) deletedClaimProblems() []health.Problem {
 	users := map[health.Object]*v1.Pod{}
 	for _, pod := range e.Pods {
@@ -74,11 +75,15 @@ func (e *evaluation) deletedClaimProblems() []health.Problem {
 		object := workloads.Claim(claim.Namespace, claim.Name)
 		pod := users[object]
 		deleted := claim.DeletionTimestamp
-		if pod == nil || deleted == nil || claim.Spec.VolumeName == "" || e.Now.Sub(deleted.Time) < applyGrace {
+		if pod == nil || deleted == nil || claim.Spec.VolumeName == "" {
+			continue
+		}
+		if e.Now.Sub(deleted.Time) < applyGrace {
 			continue
 		}
 		isReported := func(p health.Problem) bool {
-			return p.Code == health.ClaimDeleting && (p.Object == object || p.Object == e.owners.OfPod(pod))
+			isRelated := p.Object == object || p.Object == e.owners.OfPod(pod)
+			return p.Code == health.ClaimDeleting && isRelated
 		}
 		if slices.ContainsFunc(e.Reported, isReported) {
 			continue

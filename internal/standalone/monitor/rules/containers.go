@@ -40,7 +40,7 @@ func (e *evaluation) containerProblems(pod *v1.Pod) []health.Problem {
 			problems = append(problems, p)
 		}
 	}
-	// A container that survives the loss of a process has nothing about it in its status.
+	// If the OOM killer kills a process and the container survives, only an event shows the kill.
 	kill := e.lastEvent(eventUID(pod), reason.OOMKilling)
 	if kill != nil && !health.Has(problems, health.OutOfMemory) && e.Now.Sub(lastSeen(kill)) <= recent {
 		problems = append(problems, health.Problem{
@@ -85,7 +85,7 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 // privateMount matches containerd's error for a volume with mount propagation on a mount that has none.
 var privateMount = regexp.MustCompile(`is mounted on "([^"]+)" but it is not a shared`)
 
-// imageOf returns the image that a container waits for. Its status may still name the previous one.
+// imageOf returns the image that a container waits for. Its status may still name the previous image.
 func imageOf(pod *v1.Pod, s *v1.ContainerStatus) string {
 	for _, containers := range [][]v1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
 		if i := slices.IndexFunc(containers, func(c v1.Container) bool { return c.Name == s.Name }); i >= 0 {
@@ -137,30 +137,41 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 // exitSeverity returns "" unless a container's last exit is part of a failure that goes on.
 func (e *evaluation) exitSeverity(s *v1.ContainerStatus, exit *v1.ContainerStateTerminated) health.Severity {
 	lastRun := exit.FinishedAt.Sub(exit.StartedAt.Time)
-	// A run that began before the agent did may have been ended by the node's stop or a reboot. Its
-	// finish time does not show that: after a reboot, it is when the runtime noticed the exit.
+	// A run that began before the agent did may have been ended by the node's stop or a reboot. The run's
+	// finish time cannot show this: after a reboot, the finish time is when the runtime noticed the exit.
 	interrupted := exit.StartedAt.Time.Before(e.Started)
 	looping := s.RestartCount >= loopRestarts && lastRun < recent && !interrupted
-	switch running, waiting := s.State.Running, s.State.Waiting; {
-	case waiting != nil && waiting.Reason == reason.CrashLoopBackOff:
-		return health.Error
-	case waiting != nil: // it is being started again, as after a reboot
-		return ""
-	case running == nil && exit.ExitCode != 0:
-		return health.Error
-	case running == nil, !looping, e.Now.Sub(running.StartedAt.Time) > 2*lastRun+runSlack:
-		return ""
-	case exit.ExitCode != 0 && lastRun < time.Minute:
-		return health.Error
-	default:
-		return health.Warning
+
+	if waiting := s.State.Waiting; waiting != nil {
+		if waiting.Reason == reason.CrashLoopBackOff {
+			return health.Error
+		}
+		return "" // The container is being started again, as after a reboot.
 	}
+
+	running := s.State.Running
+	if running == nil {
+		if exit.ExitCode != 0 {
+			return health.Error
+		}
+		return ""
+	}
+
+	hasOutlastedLastRun := e.Now.Sub(running.StartedAt.Time) > 2*lastRun+runSlack
+	if !looping || hasOutlastedLastRun {
+		return ""
+	}
+	if exit.ExitCode != 0 && lastRun < time.Minute {
+		return health.Error
+	}
+	return health.Warning
 }
 
 // failsLiveness reports whether a liveness probe failed during a run.
 func (e *evaluation) failsLiveness(pod *v1.Pod, run *v1.ContainerStateTerminated) bool {
 	return slices.ContainsFunc(e.events[eventUID(pod)], func(event *v1.Event) bool {
-		return event.Reason == reason.Unhealthy && strings.HasPrefix(event.Message, "Liveness") && !lastSeen(event).Before(run.StartedAt.Time)
+		isLivenessFailure := event.Reason == reason.Unhealthy && strings.HasPrefix(event.Message, "Liveness")
+		return isLivenessFailure && !lastSeen(event).Before(run.StartedAt.Time)
 	})
 }
 

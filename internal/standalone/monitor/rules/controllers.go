@@ -19,12 +19,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
-// jobProblems reports failed Jobs. Of a CronJob's, only the last one that has finished counts.
+// jobProblems reports failed Jobs. Of a CronJob's Jobs, only the last finished Job counts.
 func (e *evaluation) jobProblems() []health.Problem {
 	last := map[health.Object]*batchv1.Job{}
 	for _, job := range e.Jobs {
+		if workloads.Outcome(job) == nil {
+			continue
+		}
 		owner := e.owners[job.UID]
-		if workloads.Outcome(job) != nil && (last[owner] == nil || job.CreationTimestamp.After(last[owner].CreationTimestamp.Time)) {
+		if last[owner] == nil || job.CreationTimestamp.After(last[owner].CreationTimestamp.Time) {
 			last[owner] = job
 		}
 	}
@@ -78,7 +81,8 @@ func (e *evaluation) lastFailedPods() map[types.UID]*v1.Pod {
 
 // scheduleProblems reports the CronJobs that are late for a reason that is not among causes.
 func (e *evaluation) scheduleProblems(causes []health.Problem) []health.Problem {
-	explained := affected(slices.DeleteFunc(slices.Clone(causes), func(p health.Problem) bool { return p.Code == health.JobFailed }))
+	others := slices.DeleteFunc(slices.Clone(causes), func(p health.Problem) bool { return p.Code == health.JobFailed })
+	explained := affected(others)
 	var problems []health.Problem
 	for _, c := range e.CronJobs {
 		object := workloads.Ref("CronJob", c)
@@ -105,14 +109,17 @@ func (e *evaluation) createProblems() []health.Problem {
 	rejected := map[health.Object]*v1.Event{}
 	for _, event := range e.Warnings {
 		owner, known := e.owners[event.InvolvedObject.UID]
-		if known && event.Reason == "FailedCreate" && (rejected[owner] == nil || lastSeen(event).After(lastSeen(rejected[owner]))) {
+		if !known || event.Reason != "FailedCreate" {
+			continue
+		}
+		if rejected[owner] == nil || lastSeen(event).After(lastSeen(rejected[owner])) {
 			rejected[owner] = event
 		}
 	}
 	if len(rejected) == 0 {
 		return nil
 	}
-	// Events outlive their cause: one counts only if no pod was created since.
+	// Events outlive their cause, so an event counts only if no pod was created after it.
 	for _, pod := range e.Pods {
 		if owner := e.owners.OfPod(pod); rejected[owner] != nil && !lastSeen(rejected[owner]).After(pod.CreationTimestamp.Time) {
 			delete(rejected, owner)
@@ -130,11 +137,12 @@ func (e *evaluation) createProblems() []health.Problem {
 	return problems
 }
 
-// withDeadlines applies each Deployment's own deadline: once that has passed, whatever keeps its
-// pods from becoming ready is an error, and until then a rollout may take its time.
+// withDeadlines applies each Deployment's own deadline. After the deadline, whatever prevents its
+// pods from becoming ready is an error. Before the deadline, a slow rollout is only a warning.
 func (e *evaluation) withDeadlines(problems []health.Problem) []health.Problem {
 	for _, w := range e.workloads {
-		if w.Object.Kind != "Deployment" || !w.Updating && w.Overdue == "" {
+		isRollingOut := w.Updating || w.Overdue != ""
+		if w.Object.Kind != "Deployment" || !isRollingOut {
 			continue
 		}
 		explained := false
@@ -161,8 +169,8 @@ func (e *evaluation) withDeadlines(problems []health.Problem) []health.Problem {
 	return problems
 }
 
-// raiseOutages makes an error of whatever has kept all pods of an application from being ready for a
-// while, even during a rollout.
+// raiseOutages turns a warning into an error if its cause has left an application without any ready pod
+// for longer than grace, even during a rollout.
 func (e *evaluation) raiseOutages(problems []health.Problem) {
 	down := sets.New[health.Object]()
 	for _, w := range e.workloads {
@@ -171,8 +179,8 @@ func (e *evaluation) raiseOutages(problems []health.Problem) {
 		}
 	}
 	for i, p := range problems {
-		keepsDown := p.Code == health.PodNotReady || p.Code == health.PodUnschedulable
-		if keepsDown && down.Has(p.Object) && e.Now.Sub(p.Since) > grace {
+		preventsReadiness := p.Code == health.PodNotReady || p.Code == health.PodUnschedulable
+		if preventsReadiness && down.Has(p.Object) && e.Now.Sub(p.Since) > grace {
 			problems[i].Severity = health.Error
 		}
 	}
@@ -186,8 +194,8 @@ func (e *evaluation) autoscalerProblems(causes []health.Problem) []health.Proble
 	var problems []health.Problem
 	for _, a := range e.Autoscalers {
 		i := slices.IndexFunc(a.Status.Conditions, func(c autoscalingv2.HorizontalPodAutoscalerCondition) bool {
-			return c.Status == v1.ConditionFalse && c.Reason != "ScalingDisabled" &&
-				(c.Type == autoscalingv2.AbleToScale || c.Type == autoscalingv2.ScalingActive)
+			isEssential := c.Type == autoscalingv2.AbleToScale || c.Type == autoscalingv2.ScalingActive
+			return isEssential && c.Status == v1.ConditionFalse && c.Reason != "ScalingDisabled"
 		})
 		if i < 0 {
 			continue

@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
-// unsuccessfulRuns reports the CronJobs whose last run has not succeeded, although no failed Job shows
-// it: a TTL, a history limit or the next run has deleted that. causes are the problems found so far.
+// unsuccessfulRuns reports the CronJobs whose last run has not succeeded, but whose failed Job was
+// deleted by a TTL, a history limit or the next run. causes are the problems found so far.
 func (e *evaluation) unsuccessfulRuns(causes []health.Problem) []health.Problem {
 	errors, _ := health.Split(causes)
 	explained := affected(errors)
@@ -61,7 +61,7 @@ func (e *evaluation) lastRunFailed(c *batchv1.CronJob) bool {
 		return false // the earlier run may still succeed
 	}
 
-	// The latest run is in progress, so the one before it counts. None was due while the node was down.
+	// The latest run is in progress, so the previous run decides. No run was due while the node was down.
 	if e.Started.After(good) {
 		good = e.Started
 	}

@@ -27,8 +27,8 @@ type NodeUsage struct {
 	Hard, Soft map[string]string
 }
 
-// Reserve returns how much of a capacity must remain available under the first of the thresholds
-// for the signals that is crossed, or 0 if there is none.
+// Reserve returns how much of a capacity must remain available so that no threshold of the signals is
+// crossed. It returns 0 if the signals have no threshold.
 func Reserve(thresholds map[string]string, capacity int64, signals ...string) int64 {
 	var reserve int64
 	for _, signal := range signals {
@@ -77,7 +77,8 @@ func (u NodeUsage) UntilEviction() (left time.Duration, ok bool) {
 	if reserve == 0 || s.available <= reserve {
 		return 0, false
 	}
-	return time.Duration(float64(u.Growth.TimeUntilFull.Duration) * float64(s.available-reserve) / float64(s.available)), true
+	usableShare := float64(s.available-reserve) / float64(s.available)
+	return time.Duration(float64(u.Growth.TimeUntilFull.Duration) * usableShare), true
 }
 
 func (e *evaluation) diskProblems() []health.Problem {
@@ -108,7 +109,7 @@ func (u NodeUsage) diskProblem() (_ health.Problem, found bool) {
 		return health.Problem{}, false
 	}
 	percent := func(part, whole int64) int { return units.Percent(float64(part) / float64(whole)) }
-	// A small reserve on a large disk is a choice to use most of it.
+	// The margin is at most the reserve: whoever sets a small reserve on a large disk wants to fill the disk.
 	isNear := func(free, reserve, whole int64) bool {
 		return reserve > 0 && float64(free-reserve) < min(margin*float64(whole), float64(reserve))
 	}

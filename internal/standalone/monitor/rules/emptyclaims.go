@@ -152,7 +152,7 @@ func (e *evaluation) replaces(claim, old *v1.PersistentVolumeClaim) bool {
 	return sameApplication && claim.Labels[labelComponent] == old.Labels[labelComponent]
 }
 
-// replacesDeleted is replaces for a claim of which only the name is known.
+// replacesDeleted is like replaces, for a deleted claim of which only the name is known.
 func (e *evaluation) replacesDeleted(claim *v1.PersistentVolumeClaim, old string) bool {
 	if old == claim.Name {
 		return true

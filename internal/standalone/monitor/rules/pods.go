@@ -19,8 +19,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
-// podProblems returns the problems of all pods, each on its workload. causes are the problems that
-// may keep a pod from starting.
+// podProblems returns the problems of all pods, each attributed to its workload. causes are the problems
+// that may prevent a pod from starting.
 func (e *evaluation) podProblems(causes []health.Problem) []health.Problem {
 	reported := map[health.Object][]health.Problem{}
 	for _, p := range e.Reported {
@@ -44,8 +44,8 @@ func (e *evaluation) podProblems(causes []health.Problem) []health.Problem {
 	return mergeReplicas(found)
 }
 
-// mergeReplicas retains, of the pods of one workload that have the same kind of problem, those of
-// the first pod with an error, or else of the first pod.
+// mergeReplicas reports a problem once if several pods of a workload have it. It retains the problem
+// of the first pod for which it is an error, or else that of the first pod.
 func mergeReplicas(problems []health.Problem) []health.Problem {
 	type group struct {
 		example health.Problem
@@ -77,8 +77,8 @@ func mergeReplicas(problems []health.Problem) []health.Problem {
 	return merged
 }
 
-// diagnose returns a pod's problems, without their Object. Its status explains a failed sync better
-// than the kubelet's error does, and anything else explains why it is not ready.
+// diagnose returns a pod's problems, without their Object. It prefers the most specific explanation: a
+// container's status to the kubelet's sync error, and any other problem to "not ready".
 func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, broken sets.Set[health.Object]) []health.Problem {
 	switch {
 	case pod.DeletionTimestamp != nil:
@@ -98,7 +98,9 @@ func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, broken set
 	if all := slices.Concat(own, reported); len(all) > 0 {
 		return all
 	}
-	if broken.Has(health.Node(pod.Spec.NodeName)) && e.nodeIsDown(pod.Spec.NodeName) || broken.HasAny(workloads.ClaimsOf(pod)...) {
+	nodeIsCause := broken.Has(health.Node(pod.Spec.NodeName)) && e.nodeIsDown(pod.Spec.NodeName)
+	claimIsCause := broken.HasAny(workloads.ClaimsOf(pod)...)
+	if nodeIsCause || claimIsCause {
 		return nil
 	}
 	if isWorking(pod) {
@@ -156,8 +158,9 @@ func (e *evaluation) failedPod(pod *v1.Pod) []health.Problem {
 		Code: health.PodFailed, Severity: health.Warning, Message: pod.Status.Reason + ": " + pod.Status.Message, Since: failedAt(pod),
 		Hint: "remove the cause and create the pod again; " + e.command("delete", name) + " ends this problem",
 	}
+	isRecentEviction := evicted && e.Now.Sub(p.Since) <= recent
 	switch {
-	case replaced && (!evicted || e.Now.Sub(p.Since) > recent):
+	case replaced && !isRecentEviction:
 		return nil
 	case replaced:
 		p.Code = health.PodEvicted
@@ -187,7 +190,7 @@ func failedAt(pod *v1.Pod) time.Time {
 	return last
 }
 
-// createdAt also works for a static pod, which has no creation time of its own.
+// createdAt returns a pod's creation time, or the start time of a static pod, which has no creation time.
 func createdAt(pod *v1.Pod) time.Time {
 	if pod.CreationTimestamp.IsZero() && pod.Status.StartTime != nil {
 		return pod.Status.StartTime.Time
@@ -226,7 +229,7 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 			p.Since = c.LastTransitionTime.Time
 		}
 	}
-	if pod.Status.Reason != "" && pod.Status.Message != "" { // the node holds it back
+	if pod.Status.Reason != "" && pod.Status.Message != "" { // The node is deferring the pod's start.
 		p.Severity = health.Error
 		p.Message = pod.Status.Reason + ": " + pod.Status.Message
 		return []health.Problem{p}
@@ -238,6 +241,7 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 	event := e.lastEvent(eventUID(pod), reason.Unhealthy, reason.FailedMount, reason.FailedCreatePodSandBox, reason.NetworkNotReady)
 	switch {
 	case event == nil || lastSeen(event).Before(p.Since):
+		// No event explains the present state.
 	case event.Reason == reason.Unhealthy:
 		probe, _, _ := strings.Cut(event.Message, " ") // the rest may be the probe's output
 		p.Message = "the " + strings.ToLower(probe) + " probe fails"
@@ -251,7 +255,7 @@ func (e *evaluation) describePod(pod *v1.Pod) string {
 	return "see " + e.command("describe", health.Pod(pod.Namespace, pod.Name))
 }
 
-// eventUID returns the UID in a pod's events. Those of a mirror pod have the static pod's.
+// eventUID returns the UID in a pod's events. The events of a mirror pod have the static pod's UID.
 func eventUID(pod *v1.Pod) types.UID {
 	return cmp.Or(types.UID(pod.Annotations[staticpod.MirrorAnnotation]), pod.UID)
 }

@@ -30,7 +30,7 @@ import (
 )
 
 const (
-	// grace is how long a state that often passes by itself may last before it is a problem.
+	// grace is how long a state that often ends by itself may last before it is a problem.
 	grace = 2 * time.Minute
 	// deadline is how long such a state may last before it is an error. It is a Deployment's
 	// default progress deadline.
@@ -134,7 +134,7 @@ func newEvaluation(in Input) *evaluation {
 	return e
 }
 
-// withoutRuntimeSymptoms drops what the kubelet reports of a runtime whose supervisor knows the cause.
+// withoutRuntimeSymptoms drops the kubelet's problems that only follow from a runtime that is down.
 func withoutRuntimeSymptoms(reported []health.Problem) []health.Problem {
 	if !health.Has(reported, health.RuntimeDown) {
 		return reported
@@ -166,7 +166,7 @@ func lastSeen(e *v1.Event) time.Time {
 	return cmp.Or(e.LastTimestamp.Time, e.EventTime.Time)
 }
 
-// severityAfter returns the severity of a state that often passes by itself.
+// severityAfter returns the severity of a state that often ends by itself.
 func (e *evaluation) severityAfter(since time.Time) health.Severity {
 	if e.Now.Sub(since) > deadline {
 		return health.Error

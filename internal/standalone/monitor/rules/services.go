@@ -34,8 +34,12 @@ func (e *evaluation) serviceProblems() []health.Problem {
 			continue
 		}
 		// A selected workload without ready pods has its own problem, or is scaled to zero.
-		selectsWorkload := slices.ContainsFunc(e.workloads, func(w workloads.Workload) bool { return workloads.Selects(s, w.Object.Namespace, w.PodLabels()) })
-		selectsPod := slices.ContainsFunc(e.Pods, func(p *v1.Pod) bool { return !workloads.HasEnded(p) && workloads.Selects(s, p.Namespace, p.Labels) })
+		selectsWorkload := slices.ContainsFunc(e.workloads, func(w workloads.Workload) bool {
+			return workloads.Selects(s, w.Object.Namespace, w.PodLabels())
+		})
+		selectsPod := slices.ContainsFunc(e.Pods, func(p *v1.Pod) bool {
+			return !workloads.HasEnded(p) && workloads.Selects(s, p.Namespace, p.Labels)
+		})
 		if !selectsWorkload && !selectsPod {
 			problems = append(problems, health.Problem{
 				Code: health.ServiceWithoutEndpoints, Severity: health.Warning, Object: object,
@@ -71,7 +75,8 @@ func (e *evaluation) refusalProblems(causes []health.Problem) []health.Problem {
 		s := r.Service
 		// Generated Services often list ports of features that are turned off.
 		isGenerated := len(s.OwnerReferences) > 0 || isOfChart(s)
-		if (isGenerated && !r.AllPorts) || broken.Has(e.owners.OfPod(r.Pod)) {
+		mayBeIntended := isGenerated && !r.AllPorts
+		if mayBeIntended || broken.Has(e.owners.OfPod(r.Pod)) {
 			continue
 		}
 		p := health.Problem{

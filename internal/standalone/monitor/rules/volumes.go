@@ -23,11 +23,13 @@ const (
 	NearlyFull = 90
 	// A filesystem fails writes before its last block is used. It counts as full if less than both
 	// of these remain.
-	fullFraction, fullBytes = 0.01, 4 << 20
+	fullFraction = 0.01
+	fullBytes    = 4 << 20
 
-	// fullSoon is the time until full that is a warning, and fullSooner that for a volume which is
-	// less than half full: at the rate of a large copy, most disks are full within a day.
-	fullSoon, fullSooner = 24 * time.Hour, 6 * time.Hour
+	// A volume that will be full within fullSoon is a warning. For a volume that is less than half full,
+	// fullSooner applies: at the rate of a large copy, most disks are full within a day.
+	fullSoon   = 24 * time.Hour
+	fullSooner = 6 * time.Hour
 )
 
 // A space is the usage of a volume. Unknown values are zero.
@@ -60,7 +62,7 @@ func (s space) shortage() (_ health.Problem, found bool) {
 }
 
 // volumeProblems reports claims that are full, will be, or have outgrown their size. A filesystem
-// that several claims share is reported once, and the node's own by diskProblems.
+// that several claims share is reported once. The node's own filesystem is left to diskProblems.
 func (e *evaluation) volumeProblems() []health.Problem {
 	sizes := map[health.Object]int64{}
 	for _, claim := range e.Claims {
@@ -87,14 +89,15 @@ func (e *evaluation) volumeProblems() []health.Problem {
 			found = !seen.Has(shared)
 			seen.Insert(shared)
 		}
-		if p.Object = object; found {
+		if found {
+			p.Object = object
 			problems = append(problems, p)
 		}
 	}
 	return problems
 }
 
-// mayOutgrow reports whether a claim that holds more than its size is a directory without a limit.
+// mayOutgrow reports whether a claim that contains more than its size is a directory without a limit.
 // A hard limit may be exceeded by a few blocks, and a whole disk's size is rounded down.
 func (e *evaluation) mayOutgrow(claim health.Object, v *v1alpha1.VolumeUsage, size int64) bool {
 	if e.Unenforced.Has(claim) {
@@ -114,8 +117,12 @@ func overSize(used, size int64) health.Problem {
 
 func (e *evaluation) claimShortage(claim health.Object, v *v1alpha1.VolumeUsage) (_ health.Problem, found bool) {
 	s := space{
-		used: *v.UsedBytes, available: *v.AvailableBytes, capacity: ptr.Deref(v.CapacityBytes, 0),
-		inodesUsed: ptr.Deref(v.InodesUsed, 0), inodesFree: ptr.Deref(v.InodesFree, 0), hasInodes: v.InodesFree != nil && ptr.Deref(v.Inodes, 0) > 0,
+		used:       *v.UsedBytes,
+		available:  *v.AvailableBytes,
+		capacity:   ptr.Deref(v.CapacityBytes, 0),
+		inodesUsed: ptr.Deref(v.InodesUsed, 0),
+		inodesFree: ptr.Deref(v.InodesFree, 0),
+		hasInodes:  v.InodesFree != nil && ptr.Deref(v.Inodes, 0) > 0,
 	}
 	subject := "the volume "
 	hint := "delete data that you do not need, or enlarge the claim"
@@ -139,7 +146,7 @@ func (e *evaluation) claimShortage(claim health.Object, v *v1alpha1.VolumeUsage)
 		found = isSoon(left, fullness)
 	}
 	if v.LimitedBy == "" && e.Unenforced.Has(claim) {
-		p.Severity = health.Warning // writes go on
+		p.Severity = health.Warning // Without a hard limit, writes still succeed.
 	}
 	p.Message = subject + p.Message
 	p.Hint = hint
@@ -147,7 +154,10 @@ func (e *evaluation) claimShortage(claim health.Object, v *v1alpha1.VolumeUsage)
 }
 
 func isSoon(left time.Duration, fullness float64) bool {
-	return left < fullSooner || left < fullSoon && fullness >= 0.5
+	if fullness >= 0.5 {
+		return left < fullSoon
+	}
+	return left < fullSooner
 }
 
 // podUsage returns the stats of pods by name.
@@ -196,7 +206,11 @@ func emptyDirProblems(pod *v1.Pod, stats *statsapi.PodStats) []health.Problem {
 	for _, volume := range pod.Spec.Volumes {
 		dir := volume.EmptyDir
 		i := slices.IndexFunc(stats.VolumeStats, func(v statsapi.VolumeStats) bool { return v.Name == volume.Name })
-		if dir == nil || i < 0 || dir.SizeLimit == nil && dir.Medium != v1.StorageMediumMemory {
+		if dir == nil || i < 0 {
+			continue
+		}
+		hasOwnSize := dir.SizeLimit != nil || dir.Medium == v1.StorageMediumMemory
+		if !hasOwnSize {
 			continue
 		}
 		s := spaceOf(&stats.VolumeStats[i].FsStats)
@@ -214,7 +228,11 @@ func emptyDirProblems(pod *v1.Pod, stats *statsapi.PodStats) []health.Problem {
 func spaceOf(fs *statsapi.FsStats) space {
 	value := func(n *uint64) int64 { return int64(min(ptr.Deref(n, 0), 1<<62)) }
 	return space{
-		used: value(fs.UsedBytes), available: value(fs.AvailableBytes), capacity: value(fs.CapacityBytes),
-		inodesUsed: value(fs.InodesUsed), inodesFree: value(fs.InodesFree), hasInodes: fs.InodesFree != nil && value(fs.Inodes) > 0,
+		used:       value(fs.UsedBytes),
+		available:  value(fs.AvailableBytes),
+		capacity:   value(fs.CapacityBytes),
+		inodesUsed: value(fs.InodesUsed),
+		inodesFree: value(fs.InodesFree),
+		hasInodes:  fs.InodesFree != nil && value(fs.Inodes) > 0,
 	}
 }
