@@ -207,7 +207,10 @@ func (c *cluster) status(t *testing.T) func() string {
 	return func() string {
 		var out strings.Builder
 		nodes, err := top.New(c.client.CoreV1()).Scrapes(t.Context(), "")
-		return fmt.Sprint(errors.Join(err, top.PrintScrapes(&out, nodes, cli.Wide, time.Now())), "\n", &out)
+		if err == nil {
+			err = top.PrintScrapes(&out, nodes, cli.Wide, time.Now())
+		}
+		return fmt.Sprint(err, "\n", &out)
 	}
 }
 
@@ -334,7 +337,8 @@ func (c *cluster) testCertificate(t *testing.T) {
 	leaf, err := ca.Issue(pki.Request{File: "next", User: "metrics", Names: []string{serviceName}})
 	must(t, err)
 	files := c.server.cfg.Serving.Certificates
-	must(t, errors.Join(os.WriteFile(files.CertFile, leaf.Pair().Cert, 0o600), os.WriteFile(files.KeyFile, leaf.Pair().Key, 0o600)))
+	must(t, os.WriteFile(files.CertFile, leaf.Pair().Cert, 0o600))
+	must(t, os.WriteFile(files.KeyFile, leaf.Pair().Key, 0o600))
 	strict := direct(c.server, c.admin)
 	strict.Insecure, strict.CAData, strict.ServerName = false, ca.CertPEM(), serviceName
 	awaitText(t, page(strict, "/livez"), "200 OK")

@@ -105,7 +105,8 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Kubelets.Log = cfg.Log; cfg.Kubelets.REST == nil {
+	cfg.Kubelets.Log = cfg.Log
+	if cfg.Kubelets.REST == nil {
 		cfg.Kubelets.REST = cfg.API
 	}
 	kubelets, err := nodeclient.New(cfg.Kubelets)
@@ -210,7 +211,7 @@ func (p *Pipeline) Problems() []health.Problem {
 	}}
 }
 
-// warmedUp keeps a new replica unready until it has samples, but only for warmUpPeriods. An unready
+// warmedUp makes a new replica unready until it has samples, but only for warmUpPeriods. An unready
 // server makes its APIService unavailable, which breaks discovery, namespace deletion and the
 // scrape status that would explain the problem.
 func (p *Pipeline) warmedUp() error {

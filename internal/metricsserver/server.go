@@ -54,9 +54,11 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	s := &Server{cfg: cfg}
 	// Requests to kubelets are not instrumented, because every node would leave a series behind.
-	s.cfg.Kubelets.REST, s.cfg.API = cmp.Or(cfg.Kubelets.REST, cfg.API), counted(cfg.API)
+	s.cfg.Kubelets.REST = cmp.Or(cfg.Kubelets.REST, cfg.API)
+	s.cfg.API = counted(cfg.API)
 	var err error
-	if s.pipeline, err = NewPipeline(s.cfg.PipelineConfig); err != nil {
+	s.pipeline, err = NewPipeline(s.cfg.PipelineConfig)
+	if err != nil {
 		return nil, err
 	}
 	guard, err := s.newGuard(counted(cfg.AuthenticationAPI), counted(cfg.AuthorizationAPI))
@@ -101,11 +103,13 @@ func (s *Server) newGuard(authentication, authorization *rest.Config) (*auth.Gua
 		return nil, fmt.Errorf("load client CAs: %w", err)
 	}
 	for i, config := range [...]*rest.Config{authentication, authorization} {
-		if s.reviewers[i], err = apiclient.New(config); err != nil {
+		s.reviewers[i], err = apiclient.New(config)
+		if err != nil {
 			return nil, err
 		}
 	}
-	if !cfg.SkipLookup && (cfg.Trust.ClientCAFile == "" || cfg.Trust.FrontProxyCAFile == "") {
+	needsClusterCAs := cfg.Trust.ClientCAFile == "" || cfg.Trust.FrontProxyCAFile == ""
+	if needsClusterCAs && !cfg.SkipLookup {
 		s.lookup = apiwatch.New(apiwatch.Config{
 			API: s.reviewers[0], Path: "/api/v1/namespaces/kube-system/configmaps", FieldSelector: "metadata.name=" + auth.ConfigMapName, Log: cfg.Log,
 		}, trust)
@@ -115,11 +119,17 @@ func (s *Server) newGuard(authentication, authorization *rest.Config) (*auth.Gua
 
 // synced returns an error until the initial lists from the API server are complete.
 func (s *Server) synced() error {
-	err := cmp.Or(s.pipeline.nodes.Ready(), s.pipeline.pods.Ready())
-	if err == nil && s.lookup != nil && !s.cfg.TolerateLookupFailure && s.lookup.Ready() != nil {
+	if err := s.pipeline.nodes.Ready(); err != nil {
+		return err
+	}
+	if err := s.pipeline.pods.Ready(); err != nil {
+		return err
+	}
+	needsLookup := s.lookup != nil && !s.cfg.TolerateLookupFailure
+	if needsLookup && s.lookup.Ready() != nil {
 		return fmt.Errorf("the ConfigMap kube-system/%[1]s has not been read: this requires the role %[1]s-reader", auth.ConfigMapName)
 	}
-	return err
+	return nil
 }
 
 // Run serves until ctx is done. Collection continues until the last request has finished.

@@ -12,7 +12,7 @@ import (
 )
 
 // CompactType is the media type of the compact form, which a client requests from /metrics/resource
-// with an Accept header. It holds what a metrics server needs of both the text and the Summary, in
+// with an Accept header. It contains what a metrics server needs of both the text and the Summary, in
 // a thirtieth of their size.
 //
 // The form is a sequence of records: the node, and then its pods, sorted by namespace and name.
@@ -34,8 +34,8 @@ import (
 // empty namespace repeats the previous one.
 const CompactType = "application/vnd.holdfast.resource-metrics.v1"
 
-// AppendCompact is like Append for the compact form. Of several pods or containers with one name,
-// it includes the one that started last; of volumes, those with a claim. activity is by pod UID.
+// AppendCompact is like Append for the compact form. If several pods or containers have one name, it
+// includes only the last to start. It includes only volumes that have a claim. activity is by pod UID.
 func AppendCompact(dst []byte, summary *stats.Summary, activity map[string]Activity, failed bool) []byte {
 	summary = cmp.Or(summary, &stats.Summary{})
 	e := encoder{buf: dst}
@@ -104,8 +104,8 @@ type encoder struct {
 
 func (e *encoder) absent() { e.buf = append(e.buf, 0) }
 
-// number wraps at 2^63, which looks like a counter reset. A node of 400 busy cores gets there within
-// a year.
+// number appends a number modulo 2^63, so an overflow looks like a counter reset. The CPU counter of a
+// node with 400 busy cores overflows within a year.
 func (e *encoder) number(n uint64) {
 	e.buf = binary.AppendUvarint(e.buf, n&math.MaxInt64+1)
 	e.used = len(e.buf)
@@ -129,7 +129,8 @@ func (e *encoder) time(t time.Time) {
 }
 
 func (e *encoder) string(s string) {
-	e.buf = append(binary.AppendUvarint(e.buf, uint64(len(s))), s...)
+	e.buf = binary.AppendUvarint(e.buf, uint64(len(s)))
+	e.buf = append(e.buf, s...)
 	e.used = len(e.buf)
 }
 
@@ -137,9 +138,11 @@ func (e *encoder) string(s string) {
 func (e *encoder) record(fields func()) {
 	start := len(e.buf)
 	fields()
-	var prefix [binary.MaxVarintLen64]byte
-	e.buf = e.buf[:max(e.used, start)]
-	e.buf = slices.Insert(e.buf, start, binary.AppendUvarint(prefix[:0], uint64(len(e.buf)-start))...)
+
+	e.buf = e.buf[:max(e.used, start)] // Absent fields at the end of a record are omitted.
+	var buffer [binary.MaxVarintLen64]byte
+	prefix := binary.AppendUvarint(buffer[:0], uint64(len(e.buf)-start))
+	e.buf = slices.Insert(e.buf, start, prefix...)
 	e.used = len(e.buf)
 }
 

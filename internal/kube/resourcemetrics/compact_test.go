@@ -135,7 +135,7 @@ func FuzzCompact(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body string) {
 		_, pods, _ := decodeCompact(body)
 		for i, p := range pods {
-			if i > 0 && (p.Namespace < pods[i-1].Namespace || p.Namespace == pods[i-1].Namespace && p.Name <= pods[i-1].Name) {
+			if i > 0 && (p.Namespace < pods[i-1].Namespace || (p.Namespace == pods[i-1].Namespace && p.Name <= pods[i-1].Name)) {
 				t.Errorf("%+v follows %+v", p, pods[i-1])
 			}
 			for _, c := range p.Containers {

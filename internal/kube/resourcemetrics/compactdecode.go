@@ -71,8 +71,11 @@ func DecodeCompact(body string, maxItems int, each func(*Pod) error) (Node, erro
 	node.Traffic = d.traffic()
 	node.Filesystem = d.filesystem()
 	d.rest = after
-	for pod := new(Pod); d.rest != ""; {
-		if d.pod(pod, maxItems); d.malformed {
+
+	pod := new(Pod)
+	for d.rest != "" {
+		d.pod(pod, maxItems)
+		if d.malformed {
 			break
 		}
 		if err := each(pod); err != nil {
@@ -95,7 +98,8 @@ type decoder struct {
 func (d *decoder) uvarint() (n uint64) {
 	for i := 0; i < len(d.rest) && i < 10; i++ {
 		b := d.rest[i]
-		if n |= uint64(b&0x7f) << (7 * i); b < 0x80 {
+		n |= uint64(b&0x7f) << (7 * i)
+		if b < 0x80 {
 			d.rest = d.rest[i+1:]
 			return n
 		}
@@ -117,7 +121,8 @@ func (d *decoder) time() int64 {
 	if n == Absent {
 		return 0
 	}
-	return max(d.base-(n>>1^-(n&1)), 0)
+	before := (n >> 1) ^ -(n & 1) // This undoes the zigzag encoding.
+	return max(d.base-before, 0)
 }
 
 func (d *decoder) string() (s string) {

@@ -75,7 +75,8 @@ func (d *Decoder) Next(s *Sample) bool {
 	for len(d.rest) > 0 {
 		line := d.rest
 		if i := bytes.IndexByte(line, '\n'); i >= 0 {
-			line, d.rest = line[:i], line[i+1:]
+			d.rest = line[i+1:]
+			line = line[:i]
 		} else {
 			d.rest = nil
 		}
@@ -86,7 +87,8 @@ func (d *Decoder) Next(s *Sample) bool {
 		}
 		known, reason := d.sample(line, s)
 		if reason != "" {
-			if d.invalid++; d.err == nil {
+			d.invalid++
+			if d.err == nil {
 				d.err = fmt.Errorf("line %d of the resource metrics: %s", d.line, reason)
 			}
 			continue
@@ -107,7 +109,8 @@ func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
 		if end <= 0 {
 			return false, "no value"
 		}
-		if d.last, known = seriesOf(line[:end]); !known {
+		d.last, known = seriesOf(line[:end])
+		if !known {
 			return false, ""
 		}
 		rest = skipBlanks(line[end:])
@@ -127,7 +130,8 @@ func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
 		}
 		s.Labels = fingerprint(rest[:len(rest)-len(after)])
 	}
-	if rest = skipBlanks(rest[s.Labels.size:]); s.fastNumber(rest) {
+	rest = skipBlanks(rest[s.Labels.size:])
+	if s.fastNumber(rest) {
 		return true, ""
 	}
 	return true, s.number(rest)
@@ -155,11 +159,13 @@ func (s *Sample) number(text []byte) (reason string) {
 		end++
 	}
 	var err error
-	if s.Value, err = strconv.ParseFloat(view(text[:end]), 64); err != nil {
+	s.Value, err = strconv.ParseFloat(view(text[:end]), 64)
+	if err != nil {
 		return "value is not a number"
 	}
 	if at := skipBlanks(text[end:]); len(at) > 0 {
-		if s.TimeMillis, err = strconv.ParseInt(view(at), 10, 64); err != nil {
+		s.TimeMillis, err = strconv.ParseInt(view(at), 10, 64)
+		if err != nil {
 			return "timestamp is not an integer"
 		}
 	}

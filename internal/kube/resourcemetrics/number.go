@@ -18,7 +18,8 @@ func (s *Sample) fastNumber(text []byte) bool {
 	}
 	var exponent, millis int64
 	if rest, ok := cutPrefix(text, "e+"); ok {
-		if exponent, count, text = digits(0, rest); count != 2 {
+		exponent, count, text = digits(0, rest)
+		if count != 2 {
 			return false
 		}
 	}
@@ -30,7 +31,9 @@ func (s *Sample) fastNumber(text []byte) bool {
 	}
 	// A mantissa below 2^53 and a power of ten up to 1e22 are exact as floats, so their
 	// product and quotient are rounded only once.
-	switch power, exact := int(exponent)-fraction, mantissa < 1<<53; {
+	power := int(exponent) - fraction
+	exact := mantissa < 1<<53
+	switch {
 	case power < 0 && exact:
 		s.Value = float64(mantissa) / math.Pow10(-power)
 	case power < 0: // a container's start time has 17 digits
@@ -48,8 +51,8 @@ func (s *Sample) fastNumber(text []byte) bool {
 func quotient(a, b uint64) float64 {
 	shiftA := bits.LeadingZeros64(a)
 	shiftB := bits.LeadingZeros64(b)
-	a = a << shiftA
-	b = b << shiftB
+	a <<= shiftA
+	b <<= shiftB
 	q, remainder := bits.Div64(a>>1, a<<63, b)
 	// q has ten more bits than a float64 mantissa. The lowest records a remainder, to break ties.
 	return math.Ldexp(float64(q|min(remainder, 1)), shiftB-shiftA-63)

@@ -83,7 +83,9 @@ func Append(dst []byte, summary *stats.Summary, failed bool) []byte {
 		value = 1
 	}
 	dst = append(dst, families[ResourceScrapeError].name...)
-	return append(appendNumber(append(dst, ' '), value), '\n')
+	dst = append(dst, ' ')
+	dst = appendNumber(dst, value)
+	return append(dst, '\n')
 }
 
 // appendFamily appends a metric family with its header, or nothing if it has no samples.
@@ -95,13 +97,16 @@ func appendFamily(dst []byte, s Series, summary *stats.Summary) []byte {
 	switch f.level {
 	case ofNode:
 		if v, ok := nodeValue(s, &summary.Node); ok {
-			dst = v.append(append(dst, f.name...))
+			dst = append(dst, f.name...)
+			dst = v.append(dst)
 		}
 	case ofPod:
 		for i := range summary.Pods {
 			pod := &summary.Pods[i]
 			if v, ok := podValue(s, pod); ok {
-				dst = v.append(appendLabels(append(dst, f.name...), "", pod))
+				dst = append(dst, f.name...)
+				dst = appendLabels(dst, "", pod)
+				dst = v.append(dst)
 			}
 		}
 	case ofContainer:
@@ -109,7 +114,9 @@ func appendFamily(dst []byte, s Series, summary *stats.Summary) []byte {
 			pod := &summary.Pods[i]
 			for j := range pod.Containers {
 				if v, ok := containerValue(s, &pod.Containers[j]); ok {
-					dst = v.append(appendLabels(append(dst, f.name...), pod.Containers[j].Name, pod))
+					dst = append(dst, f.name...)
+					dst = appendLabels(dst, pod.Containers[j].Name, pod)
+					dst = v.append(dst)
 				}
 			}
 		}
@@ -127,9 +134,11 @@ type value struct {
 }
 
 func (v value) append(dst []byte) []byte {
-	dst = appendNumber(append(dst, ' '), v.n)
+	dst = append(dst, ' ')
+	dst = appendNumber(dst, v.n)
 	if !v.at.IsZero() {
-		dst = strconv.AppendInt(append(dst, ' '), v.at.UnixMilli(), 10)
+		dst = append(dst, ' ')
+		dst = strconv.AppendInt(dst, v.at.UnixMilli(), 10)
 	}
 	return append(dst, '\n')
 }
@@ -198,17 +207,24 @@ func containerValue(s Series, c *stats.ContainerStats) (value, bool) {
 }
 
 func appendHeader(dst []byte, f *family) []byte {
-	dst = append(append(append(append(dst, "# HELP "...), f.name...), ' '), f.help...)
-	return append(append(append(append(append(dst, "\n# TYPE "...), f.name...), ' '), f.kind...), '\n')
+	for _, part := range [...]string{"# HELP ", f.name, " ", f.help, "\n# TYPE ", f.name, " ", f.kind, "\n"} {
+		dst = append(dst, part...)
+	}
+	return dst
 }
 
 func appendLabels(dst []byte, container string, pod *stats.PodStats) []byte {
 	dst = append(dst, '{')
 	if container != "" {
-		dst = append(appendEscaped(append(dst, `container="`...), container), `",`...)
+		dst = append(dst, `container="`...)
+		dst = appendEscaped(dst, container)
+		dst = append(dst, `",`...)
 	}
-	dst = append(appendEscaped(append(dst, `namespace="`...), pod.PodRef.Namespace), `",`...)
-	return append(appendEscaped(append(dst, `pod="`...), pod.PodRef.Name), `"}`...)
+	dst = append(dst, `namespace="`...)
+	dst = appendEscaped(dst, pod.PodRef.Namespace)
+	dst = append(dst, `",pod="`...)
+	dst = appendEscaped(dst, pod.PodRef.Name)
+	return append(dst, `"}`...)
 }
 
 func appendEscaped(dst []byte, s string) []byte {

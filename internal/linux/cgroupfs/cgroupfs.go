@@ -163,7 +163,8 @@ func (t *Tree) readV1(s *scratch, group string, r *Reading, all bool) {
 			r.Swap = values[5]
 		}
 		if all && swapLimited && r.MemoryLimit.Known {
-			if both := bounded(s.number(t.dirs["memory"], group, "memory.memsw.limit_in_bytes")); both.Known && both.N >= r.MemoryLimit.N {
+			both := bounded(s.number(t.dirs["memory"], group, "memory.memsw.limit_in_bytes"))
+			if both.Known && both.N >= r.MemoryLimit.N {
 				r.SwapLimit = Value{both.N - r.MemoryLimit.N, true} // the kernel's limit covers memory plus swap
 			}
 		}
@@ -185,7 +186,9 @@ func (t *Tree) readV2(s *scratch, group string, r *Reading, all bool) {
 	r.MemoryLimit = bounded(s.number(dir, group, "memory.max"))
 	if stat := s.file(dir, group, "memory.stat"); stat != nil {
 		values := s.stat(stat, v2Names)
-		if anon, file := values[1], values[4]; group == "/" && !r.Memory.Known && anon.Known && file.Known {
+		anon := values[1]
+		file := values[4]
+		if group == "/" && !r.Memory.Known && anon.Known && file.Known {
 			r.Memory = Value{anon.N + file.N, true} // the root has no memory.current; v1 reports this sum
 		}
 		r.setWorkingSet(values[0])

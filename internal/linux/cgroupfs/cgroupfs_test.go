@@ -143,7 +143,7 @@ func TestProcesses(t *testing.T) {
 		"/g/cgroup.procs": strings.Repeat("123456\n", 10_000), "/e/cgroup.procs": "", "/n/cgroup.procs": "", "/n/container/cgroup.procs": "123456\n",
 	})
 	for group, want := range map[string]int{"/g": 10_000, "/e": 0, "/n": 1} {
-		if got, err := tree.Processes(group); err != nil || len(got) != want || want > 0 && got[want-1] != 123456 {
+		if got, err := tree.Processes(group); err != nil || len(got) != want || (want > 0 && got[want-1] != 123456) {
 			t.Errorf("%s: %d, %v; want %d", group, len(got), err, want)
 		}
 	}
@@ -219,7 +219,7 @@ func TestHostCgroup(t *testing.T) {
 	if err := tree.ReadDetails(group, &d); err != nil {
 		t.Fatal(err)
 	}
-	if !d.Cache.Known || !d.Mapped.Known || !d.LimitHits.Known || !d.OOMKills.Known || d.TaskLimit.Known || d.Quota.Known || !tree.V2() && d.UserCPU.N+d.SystemCPU.N == 0 {
+	if !d.Cache.Known || !d.Mapped.Known || !d.LimitHits.Known || !d.OOMKills.Known || d.TaskLimit.Known || d.Quota.Known || (!tree.V2() && d.UserCPU.N+d.SystemCPU.N == 0) {
 		t.Errorf("busy process without limits: %+v", d)
 	}
 	processes, err := tree.Processes(group)

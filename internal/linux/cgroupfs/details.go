@@ -184,7 +184,8 @@ func parseV1IO(data []byte, all []DeviceIO, field func(*DeviceIO) (read, written
 			continue // the "Total" line
 		}
 		var dev *DeviceIO
-		if all, dev = deviceOf(fields[0], all); dev == nil {
+		all, dev = deviceOf(fields[0], all)
+		if dev == nil {
 			continue
 		}
 		read, written := field(dev)
@@ -206,7 +207,8 @@ func parseV2IO(data []byte, all []DeviceIO) []DeviceIO {
 			continue
 		}
 		var dev *DeviceIO
-		if all, dev = deviceOf(fields[0], all); dev == nil {
+		all, dev = deviceOf(fields[0], all)
+		if dev == nil {
 			continue
 		}
 		for _, field := range fields[1:] {

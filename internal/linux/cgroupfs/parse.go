@@ -113,15 +113,17 @@ func parsePressureStats(line []byte, w *PressureStats) bool {
 
 // parsePercent parses a number with two decimals, the kernel's format.
 func parsePercent(data []byte) float64 {
-	whole := data
-	fraction := []byte(nil)
-	if before, after, ok := bytes.Cut(data, []byte{'.'}); ok {
-		whole = before
-		fraction = after
-	}
+	whole, fraction, _ := bytes.Cut(data, []byte{'.'})
 	n := parseNumber(whole)
+	if !n.Known {
+		return 0
+	}
+	if len(fraction) == 0 {
+		return float64(n.N)
+	}
+
 	f := parseNumber(fraction)
-	if !n.Known || len(fraction) > 0 && (!f.Known || len(fraction) != 2) {
+	if !f.Known || len(fraction) != 2 {
 		return 0
 	}
 	return float64(n.N) + float64(f.N)/100

@@ -82,7 +82,13 @@ func (s *scratch) open(dir, group, name string) int {
 	if dir == "" {
 		return -1
 	}
-	s.path = append(append(append(append(append(append(s.path[:0], dir...), '/'), group...), '/'), name...), 0)
+	s.path = append(s.path[:0], dir...)
+	s.path = append(s.path, '/')
+	s.path = append(s.path, group...)
+	s.path = append(s.path, '/')
+	s.path = append(s.path, name...)
+	s.path = append(s.path, 0)
+
 	for {
 		fd, _, errno := unix.Syscall6(unix.SYS_OPENAT, ^uintptr(0), uintptr(unsafe.Pointer(&s.path[0])), unix.O_RDONLY|unix.O_CLOEXEC, 0, 0, 0)
 		switch errno {

@@ -76,11 +76,14 @@ type resource struct {
 // New returns a Handler.
 func New(cfg Config) *Handler {
 	cfg.WatchInterval = cmp.Or(cfg.WatchInterval, 5*time.Second)
-	h := &Handler{cfg: cfg, baselines: newBaselines(), spools: semaphore.NewWeighted(spoolBudget), freshness: prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "metrics_server_api_metric_freshness_seconds", Help: "Age of the metrics that are served.",
+	freshness := prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name:    "metrics_server_api_metric_freshness_seconds",
+		Help:    "Age of the metrics that are served.",
 		Buckets: prometheus.ExponentialBuckets(1, 1.364, 20),
-	})}
-	cfg.Registerer.MustRegister(h.freshness)
+	})
+	cfg.Registerer.MustRegister(freshness)
+	h := &Handler{cfg: cfg, baselines: newBaselines(), spools: semaphore.NewWeighted(spoolBudget), freshness: freshness}
+
 	standard := []resource{h.nodeMetrics(), h.podMetrics()}
 	scrapes := h.nodeScrapes()
 	h.versions = []groupVersion{
@@ -112,7 +115,7 @@ func (h *Handler) find(info *request.RequestInfo) *resource {
 	return nil
 }
 
-// ServeHTTP serves a request. Its context must hold the RequestInfo by which it was authorized.
+// ServeHTTP serves a request. Its context must contain the RequestInfo by which it was authorized.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var err error
 	switch info, ok := request.RequestInfoFrom(r.Context()); {
@@ -134,12 +137,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *request.RequestInfo) error {
 	res := h.find(info)
-	named := len(info.Parts) > 1
 	switch {
-	case res == nil, len(info.Parts) > 2,
-		strings.HasPrefix(info.Path, "/apis/"+info.APIGroup+"/"+info.APIVersion+"/"+info.Verb+"/"), // the legacy /watch/ and /proxy/
-		!res.namespaced && info.Namespace != "",
-		res.namespaced && info.Namespace == "" && named:
+	case res == nil || !res.hasPath(info):
 		return respond.Generic(http.StatusNotFound)
 	case r.Method != http.MethodGet:
 		return respond.Generic(http.StatusMethodNotAllowed)
@@ -153,8 +152,26 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 	}
 	stop := h.cfg.Readers.Watch(r.Context())
 	defer stop()
-	if q.handler, q.resourceVersion = h, h.cfg.Store.Version(); q.extended() {
+
+	q.handler = h
+	q.resourceVersion = h.cfg.Store.Version()
+	if q.extended() {
 		q.resourceVersion = h.baselines.nextVersion()
 	}
 	return res.serve(w, r, q)
+}
+
+// hasPath reports whether the path of a request for the resource exists.
+func (r *resource) hasPath(info *request.RequestInfo) bool {
+	hasSubresource := len(info.Parts) > 2
+	// Legacy paths have the verb in them, as in /watch/ and /proxy/.
+	isLegacy := strings.HasPrefix(info.Path, "/apis/"+info.APIGroup+"/"+info.APIVersion+"/"+info.Verb+"/")
+	if hasSubresource || isLegacy {
+		return false
+	}
+	if !r.namespaced {
+		return info.Namespace == ""
+	}
+	isList := len(info.Parts) <= 1
+	return isList || info.Namespace != ""
 }

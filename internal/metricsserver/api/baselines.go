@@ -16,7 +16,8 @@ const (
 	baselineAge = 30 * time.Second
 	// baselineBudget bounds the objects in all baselines: 8 MB. Each baseline counts as at least
 	// baselineMinimum.
-	baselineBudget, baselineMinimum = 200_000, 200
+	baselineBudget  = 200_000
+	baselineMinimum = 200
 )
 
 // baselines issues the resource versions of metrics.holdfast.dev, and remembers briefly which objects
@@ -83,7 +84,8 @@ func (b *baselines) release() {
 	}
 }
 
-// find prefers the newest, which a watch may have saved under the version that it started from.
+// find returns the objects of a baseline. It prefers the newest baseline with the key, because a watch
+// may have saved a baseline under the version that the watch started from.
 func (b *baselines) find(key baselineKey) ([]inventory.Meta, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -54,7 +54,7 @@ func (c collection[T]) serve(w http.ResponseWriter, r *http.Request, q *query) e
 			return append(b, restyle(q.format, resp.appendObject(nil, kind, m, item))...)
 		})
 	}
-	if q.watchable() { // before the client has the end of the body
+	if q.watchable() { // The baseline must exist before the client has received the end of the body.
 		q.handler.baselines.save(keyOf(q, q.resourceVersion), resp.sent)
 	}
 	return nil
@@ -74,7 +74,8 @@ type response[T any] struct {
 func (r *response[T]) kind() schema.GroupVersionKind {
 	kind := r.q.format.As
 	if kind.Empty() {
-		if kind = r.q.kind; r.q.list {
+		kind = r.q.kind
+		if r.q.list {
 			kind.Kind += "List"
 		}
 	}
@@ -120,27 +121,32 @@ func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
 		b, start := openField(nil, 1)
 		b = appendStringField(b, 1, "") // selfLink
 		b = appendStringField(b, 2, strconv.FormatUint(r.q.resourceVersion, 10))
-		listMeta = closeField(appendStringField(b, 3, ""), start) // continue
+		b = appendStringField(b, 3, "") // continue
+		listMeta = closeField(b, start)
 		appendItem = func(b []byte, m *inventory.Meta, item T) []byte {
 			b, start := openField(b, 2)
 			return closeField(r.appendProto(b, m, item), start)
 		}
 	}
-	held := spool{budget: r.q.handler.spools}
+
+	buffered := spool{budget: r.q.handler.spools}
+	defer buffered.release()
 	scratch := r.body.Buf
-	defer held.release()
 	for m, item := range r.items {
 		scratch = appendItem(scratch[:0], m, item)
-		held.write(scratch)
+		buffered.write(scratch)
 		r.count(m, item)
 	}
-	r.body.Buf = append(respond.AppendEnvelope(scratch[:0], kind, len(listMeta)+held.size), listMeta...)
-	for piece := range held.all {
-		if r.body.Buf = append(r.body.Buf, piece...); !r.body.Spill() {
+
+	r.body.Buf = respond.AppendEnvelope(scratch[:0], kind, len(listMeta)+buffered.size)
+	r.body.Buf = append(r.body.Buf, listMeta...)
+	for piece := range buffered.all {
+		r.body.Buf = append(r.body.Buf, piece...)
+		if !r.body.Spill() {
 			return
 		}
 	}
-	if held.overflow {
+	if buffered.overflow {
 		r.c.served = nil // already counted in the first pass
 		r.each(appendItem)
 	}
@@ -148,7 +154,8 @@ func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
 }
 
 func (r *response[T]) appendProto(b []byte, m *inventory.Meta, item T) []byte {
-	if b = r.meta.appendProto(b, m); respond.Plain(r.q.format) {
+	b = r.meta.appendProto(b, m)
+	if respond.Plain(r.q.format) {
 		b = r.c.proto(b, item)
 	}
 	return b
@@ -156,10 +163,12 @@ func (r *response[T]) appendProto(b []byte, m *inventory.Meta, item T) []byte {
 
 // appendObject appends an item in JSON. The kind is empty for the items of a plain list.
 func (r *response[T]) appendObject(b []byte, kind schema.GroupVersionKind, m *inventory.Meta, item T) []byte {
-	if b = append(b, '{'); kind.Kind != "" {
+	b = append(b, '{')
+	if kind.Kind != "" {
 		b = appendTypeMeta(b, kind)
 	}
-	if b = r.meta.appendJSON(b, m); kind.Kind != partialKind {
+	b = r.meta.appendJSON(b, m)
+	if kind.Kind != partialKind {
 		b = r.c.json(b, item)
 	}
 	return append(b, '}')
@@ -167,8 +176,11 @@ func (r *response[T]) appendObject(b []byte, kind schema.GroupVersionKind, m *in
 
 // listHead appends a JSON object up to the end of its ListMeta.
 func (r *response[T]) listHead(b []byte, kind schema.GroupVersionKind) []byte {
-	b = append(appendTypeMeta(append(b, '{'), kind), `"metadata":{"resourceVersion":"`...)
-	return append(strconv.AppendUint(b, r.q.resourceVersion, 10), `"}`...)
+	b = append(b, '{')
+	b = appendTypeMeta(b, kind)
+	b = append(b, `"metadata":{"resourceVersion":"`...)
+	b = strconv.AppendUint(b, r.q.resourceVersion, 10)
+	return append(b, `"}`...)
 }
 
 func (r *response[T]) writeList(kind schema.GroupVersionKind) {
@@ -183,7 +195,9 @@ func (r *response[T]) writeList(kind schema.GroupVersionKind) {
 
 func (r *response[T]) writeTable(kind schema.GroupVersionKind) {
 	if r.empty() { // as upstream
-		r.body.Buf = append(r.body.Buf, restyle(r.q.format, append(r.listHead(nil, kind), `,"columnDefinitions":null,"rows":null}`...))...)
+		table := r.listHead(nil, kind)
+		table = append(table, `,"columnDefinitions":null,"rows":null}`...)
+		r.body.Buf = append(r.body.Buf, restyle(r.q.format, table)...)
 		return
 	}
 	r.writeArray(append(r.tableHead(nil, kind), `,"rows":[]}`...), r.appendRow)
@@ -192,11 +206,16 @@ func (r *response[T]) writeTable(kind schema.GroupVersionKind) {
 // tableHead appends a Table up to the end of its columns.
 func (r *response[T]) tableHead(b []byte, kind schema.GroupVersionKind) []byte {
 	name := []metav1.TableColumnDefinition{{Name: "Name", Type: "string", Format: "name", Description: "Name of the resource"}}
-	return appendMarshaled(append(r.listHead(b, kind), `,"columnDefinitions":`...), slices.Concat(name, r.c.columns))
+	b = r.listHead(b, kind)
+	b = append(b, `,"columnDefinitions":`...)
+	return appendMarshaled(b, slices.Concat(name, r.c.columns))
 }
 
 func (r *response[T]) appendRow(b []byte, m *inventory.Meta, item T) []byte {
-	b = append(r.c.cells(appendString(append(b, `{"cells":[`...), m.Name), item), `],"object":`...)
+	b = append(b, `{"cells":[`...)
+	b = appendString(b, m.Name)
+	b = r.c.cells(b, item)
+	b = append(b, `],"object":`...)
 	switch r.q.include {
 	case metav1.IncludeNone:
 		b = append(b, "null"...)
@@ -237,13 +256,16 @@ func (r *response[T]) writeArray(frame []byte, appendItem appender[T]) {
 		after = end
 		switch {
 		case f.Media == respond.YAML:
-			return append(b, toYAML(append(appendItem([]byte{'['}, m, item), ']'))...)
+			array := appendItem([]byte{'['}, m, item)
+			array = append(array, ']')
+			return append(b, toYAML(array)...)
 		case f.Pretty:
 			return appendIndented(b, appendItem(nil, m, item), "    ")
 		}
 		return appendItem(b, m, item)
 	})
-	r.body.Buf = append(append(r.body.Buf, after...), tail...)
+	r.body.Buf = append(r.body.Buf, after...)
+	r.body.Buf = append(r.body.Buf, tail...)
 }
 
 // restyle converts a generated JSON document to any format except protobuf.

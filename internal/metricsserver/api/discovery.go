@@ -67,7 +67,12 @@ func (h *Handler) serveDiscovery(w http.ResponseWriter, r *http.Request) error {
 		return respond.Generic(http.StatusMethodNotAllowed)
 	}
 	aggregated := apidiscoveryv2.SchemeGroupVersion.WithKind("APIGroupDiscoveryList")
-	f, err := respond.Negotiate(r, func(f respond.Format) bool { return respond.Plain(f) || path == "/apis" && f.As == aggregated })
+	f, err := respond.Negotiate(r, func(f respond.Format) bool {
+		if respond.Plain(f) {
+			return true
+		}
+		return path == "/apis" && f.As == aggregated
+	})
 	if err != nil {
 		return err
 	}

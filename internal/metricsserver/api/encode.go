@@ -45,7 +45,9 @@ func appendString(b []byte, s string) []byte {
 			return appendMarshaled(b, s)
 		}
 	}
-	return append(append(append(b, '"'), s...), '"')
+	b = append(b, '"')
+	b = append(b, s...)
+	return append(b, '"')
 }
 
 // appendTypeMeta appends the first two members of an object, and a comma.
@@ -62,13 +64,15 @@ func appendTime(b []byte, t time.Time) []byte {
 	t = t.UTC()
 	year, month, day := t.Date()
 	hour, minute, second := t.Clock()
-	pair := func(b []byte, n int) []byte { return append(b, '0'+byte(n)/10, '0'+byte(n)%10) }
-	b = pair(pair(append(b, '"'), year/100), year%100)
-	b = pair(append(b, '-'), int(month))
-	b = pair(append(b, '-'), day)
-	b = pair(append(b, 'T'), hour)
-	b = pair(append(b, ':'), minute)
-	return append(pair(append(b, ':'), second), 'Z', '"')
+	pair := func(b []byte, before byte, n int) []byte { return append(b, before, '0'+byte(n)/10, '0'+byte(n)%10) }
+	b = pair(b, '"', year/100)
+	b = append(b, '0'+byte(year%100)/10, '0'+byte(year%100)%10)
+	b = pair(b, '-', int(month))
+	b = pair(b, '-', day)
+	b = pair(b, 'T', hour)
+	b = pair(b, ':', minute)
+	b = pair(b, ':', second)
+	return append(b, 'Z', '"')
 }
 
 // appendDuration appends d.String() in quotes. A window is whole milliseconds.
@@ -81,7 +85,8 @@ func appendDuration(b []byte, d time.Duration) []byte {
 	if millis >= 10_000 {
 		b = append(b, '0'+byte(millis/10_000))
 	}
-	if b = append(b, '0'+byte(millis/1000%10)); millis%1000 != 0 {
+	b = append(b, '0'+byte(millis/1000%10))
+	if millis%1000 != 0 {
 		b = append(b, '.')
 	}
 	for rest := millis % 1000; rest != 0; rest = rest % 100 * 10 {
@@ -147,7 +152,9 @@ func appendIntField(b []byte, number byte, n int64) []byte {
 // appendTimeField appends a metav1.Time, which has whole seconds.
 func appendTimeField(b []byte, number byte, t time.Time) []byte {
 	b, start := openField(b, number)
-	return closeField(appendIntField(appendIntField(b, 1, t.Unix()), 2, 0), start)
+	b = appendIntField(b, 1, t.Unix()) // seconds
+	b = appendIntField(b, 2, 0)        // nanos
+	return closeField(b, start)
 }
 
 // A metaEncoder appends the ObjectMeta of the items of one response, all in JSON or all in
@@ -184,13 +191,18 @@ func (e *metaEncoder) appendJSON(b []byte, m *inventory.Meta) []byte {
 			tail = appendString(append(tail, `,"namespace":`...), m.Namespace)
 		}
 		if e.version != 0 {
-			tail = append(strconv.AppendUint(append(tail, `,"resourceVersion":"`...), e.version, 10), '"')
+			tail = append(tail, `,"resourceVersion":"`...)
+			tail = strconv.AppendUint(tail, e.version, 10)
+			tail = append(tail, '"')
 		}
 		tail = appendTime(append(tail, `,"creationTimestamp":`...), e.now)
 		before := `,"labels":{`
 		after := "}"
 		for key, value := range m.Labels.All {
-			tail = appendString(append(appendString(append(tail, before...), key), ':'), value)
+			tail = append(tail, before...)
+			tail = appendString(tail, key)
+			tail = append(tail, ':')
+			tail = appendString(tail, value)
 			before = ","
 			after = "}}"
 		}
@@ -203,12 +215,16 @@ func (e *metaEncoder) appendJSON(b []byte, m *inventory.Meta) []byte {
 
 func (e *metaEncoder) appendProto(b []byte, m *inventory.Meta) []byte {
 	if e.needsTail(m) {
-		// The generated code writes empty fields too: generateName, selfLink, uid, resourceVersion, generation.
-		tail := appendStringField(appendStringField(e.tail[:0], 2, ""), 3, m.Namespace)
-		tail = appendTimeField(append(tail, "\x22\x00\x2a\x00\x32\x00\x38\x00"...), 8, e.now)
+		// The generated code writes empty fields too, and the bytes must equal its output.
+		tail := appendStringField(e.tail[:0], 2, "") // generateName
+		tail = appendStringField(tail, 3, m.Namespace)
+		tail = append(tail, "\x22\x00\x2a\x00\x32\x00\x38\x00"...) // selfLink, uid, resourceVersion, generation
+		tail = appendTimeField(tail, 8, e.now)
 		for key, value := range m.Labels.All {
 			entry, start := openField(tail, 11)
-			tail = closeField(appendStringField(appendStringField(entry, 1, key), 2, value), start)
+			entry = appendStringField(entry, 1, key)
+			entry = appendStringField(entry, 2, value)
+			tail = closeField(entry, start)
 		}
 		e.tail = tail
 	}

@@ -69,10 +69,13 @@ func (h *Handler) nodeUsages() resource {
 
 func (h *Handler) nodeStats(n sampledNode) *v1alpha1.NodeStats {
 	s := &v1alpha1.NodeStats{Allocatable: n.Allocatable(), Pods: n.pods, Requests: n.requests}
-	if u, ok := n.snapshot.NodeUsage(); !ok {
+	if u, ok := n.snapshot.NodeUsage(); ok {
+		s.Measurement = measurement(u)
+		if n.q.details {
+			s.Details = details(n.snapshot, n.snapshot.Node.Detail, &n.snapshot.Network, &s.Absent)
+		}
+	} else {
 		explain(&s.Absent, "usage", h.cfg.Store.WhyNoNode(n.Name))
-	} else if s.Measurement = measurement(u); n.q.details {
-		s.Details = details(n.snapshot, n.snapshot.Node.Detail, &n.snapshot.Network, &s.Absent)
 	}
 	if n.q.details {
 		s.Filesystem = h.filesystem(n, &s.Absent)

@@ -55,7 +55,8 @@ func (h *Handler) serveOpenAPI(w http.ResponseWriter, r *http.Request) error {
 		}
 		data = appendMarshaled(nil, object{"paths": paths})
 	default:
-		if data = h.OpenAPIV3()[strings.TrimPrefix(r.URL.Path, "/openapi/v3/")]; data == nil {
+		data = h.OpenAPIV3()[strings.TrimPrefix(r.URL.Path, "/openapi/v3/")]
+		if data == nil {
 			return respond.Generic(http.StatusNotFound)
 		}
 	}
@@ -95,7 +96,8 @@ func (d document) add(v groupVersion, r resource) {
 	get := func(path, action, id string, result object, parameters ...object) {
 		operation := d.operation(r, result)
 		for _, name := range r.params {
-			if action == "list" || name != v1alpha1.ParamNames && !slices.Contains(rankParams, name) {
+			isOnlyForLists := name == v1alpha1.ParamNames || slices.Contains(rankParams, name)
+			if action == "list" || !isOnlyForLists {
 				parameters = append(parameters, d.parameter("query", name))
 			}
 		}

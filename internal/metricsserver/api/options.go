@@ -78,11 +78,13 @@ func (q *query) setOption(name, value string, res *resource) (err error) {
 	case v1alpha1.ParamNames:
 		q.names, err = parseNames(value, q.namespace, res.namespaced)
 	case v1alpha1.ParamSortBy:
-		if q.sortBy = value; value != "cpu" && value != "memory" {
+		q.sortBy = value
+		if value != "cpu" && value != "memory" {
 			return errors.New("must be cpu or memory")
 		}
 	case v1alpha1.ParamTop:
-		if q.top, err = strconv.Atoi(value); err != nil || q.top < 1 || q.sortBy == "" {
+		q.top, err = strconv.Atoi(value)
+		if err != nil || q.top < 1 || q.sortBy == "" {
 			return errors.New("must be a positive number, and requires " + v1alpha1.ParamSortBy)
 		}
 	}
@@ -99,12 +101,13 @@ func parseBool(value string) (bool, error) {
 // parseNames never returns a name outside the namespace for which the request was authorized.
 func parseNames(value, namespace string, namespaced bool) ([]objectName, error) {
 	names := []objectName{}
+	needsNamespace := namespaced && namespace == ""
 	for text := range strings.FieldsFuncSeq(value, func(r rune) bool { return r == ',' }) {
 		before, after, qualified := strings.Cut(text, "/")
-		switch want := namespaced && namespace == ""; {
-		case want && (before == "" || after == ""):
+		switch {
+		case needsNamespace && (before == "" || after == ""):
 			return nil, fmt.Errorf("%q must be NAMESPACE/NAME in a list of all namespaces", text)
-		case want:
+		case needsNamespace:
 			names = append(names, objectName{before, after})
 		case qualified:
 			return nil, fmt.Errorf("%q must be a name without a namespace", text)
@@ -118,13 +121,18 @@ func parseNames(value, namespace string, namespaced bool) ([]objectName, error) 
 
 // named reports whether the query's name and names allow an object.
 func (q *query) named(m *inventory.Meta) bool {
+	if q.name != "" && q.name != m.Name {
+		return false
+	}
 	_, listed := slices.BinarySearchFunc(q.names, objectName{m.Namespace, m.Name}, objectName.compare)
-	return (q.name == "" || q.name == m.Name) && (q.names == nil || listed)
+	return q.names == nil || listed
 }
 
 // history returns the part of the history that the query requests, if any.
 func (q *query) history() (history.Query, bool) {
-	return history.Query{Now: q.now, Window: cmp.Or(q.window, v1alpha1.RecentWindow), Buckets: q.series}, q.series || q.window > 0
+	part := history.Query{Now: q.now, Window: cmp.Or(q.window, v1alpha1.RecentWindow), Buckets: q.series}
+	isRequested := q.series || q.window > 0
+	return part, isRequested
 }
 
 func (q *query) growth() history.Query {
@@ -157,8 +165,13 @@ func ranked[T any](q *query, items iter.Seq2[*inventory.Meta, T], usageOf func(T
 		}
 		return objectName{a.meta.Namespace, a.meta.Name}.compare(objectName{b.meta.Namespace, b.meta.Name})
 	})
+	count := len(all)
+	if q.top > 0 {
+		count = min(count, q.top)
+	}
+	selected := all[:count]
 	return func(yield func(*inventory.Meta, T) bool) {
-		for _, e := range all[:min(cmp.Or(q.top, len(all)), len(all))] {
+		for _, e := range selected {
 			if !yield(e.meta, e.item) {
 				return
 			}

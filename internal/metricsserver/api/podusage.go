@@ -98,7 +98,8 @@ func (h *Handler) podStats(p sampledPod) *v1alpha1.PodStats {
 		s.Details = details(p.snapshot, podDetail(p.sampled), &p.sampled.Network, &s.Absent)
 	}
 	s.History = h.historyOf(p.q, &s.Absent, func(q history.Query) *v1alpha1.History { return h.cfg.History.Pod(p.Object, "", q) })
-	if s.History == nil && p.q.window > v1alpha1.RecentWindow && s.Workload.Kind != "Pod" && h.keepsWorkloads() {
+	isLong := p.q.window > v1alpha1.RecentWindow
+	if s.History == nil && isLong && s.Workload.Kind != "Pod" && h.recordsWorkloads() {
 		explain(&s.Absent, "history", "beyond an hour it is kept by workload, not by pod")
 	}
 	if p.q.details {

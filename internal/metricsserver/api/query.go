@@ -73,13 +73,15 @@ func parseQuery(r *http.Request, info *request.RequestInfo, res *resource) (*que
 		include: cmp.Or(metav1.IncludeObjectPolicy(params.Get("includeObject")), metav1.IncludeMetadata),
 	}
 	var err error
-	if q.format, err = respond.Negotiate(r, func(f respond.Format) bool { return q.offers(res, f) }); err != nil {
+	q.format, err = respond.Negotiate(r, func(f respond.Format) bool { return q.offers(res, f) })
+	if err != nil {
 		return nil, err
 	}
-	if q.format.As.Kind == tableKind && q.include != metav1.IncludeMetadata && q.include != metav1.IncludeObject && q.include != metav1.IncludeNone {
+	isValidPolicy := q.include == metav1.IncludeMetadata || q.include == metav1.IncludeObject || q.include == metav1.IncludeNone
+	if q.format.As.Kind == tableKind && !isValidPolicy {
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("includeObject: Invalid value: %q: must be 'Metadata', 'Object', 'None', or empty", q.include))
 	}
-	if q.extended() { // first, while the namespace is still that of the path
+	if q.extended() { // This must precede parseListOptions, which may set the namespace from a field selector.
 		if err := q.parseOptions(params, res); err != nil {
 			return nil, err
 		}
@@ -91,12 +93,13 @@ func parseQuery(r *http.Request, info *request.RequestInfo, res *resource) (*que
 }
 
 func (q *query) offers(res *resource, f respond.Format) bool {
+	isMetaVersion := f.As.Version == "v1" || f.As.Version == "v1beta1"
 	switch {
 	case q.verb == "watch" && f.Media != respond.JSON:
 		return false
 	case respond.Plain(f):
 		return f.Media != respond.Protobuf || res.protobuf
-	case f.As.Group != metav1.GroupName || f.As.Version != "v1" && f.As.Version != "v1beta1":
+	case f.As.Group != metav1.GroupName || !isMetaVersion:
 		return false
 	case f.As.Kind == tableKind:
 		return f.Media != respond.Protobuf
@@ -147,7 +150,8 @@ func parseWatchOptions(options *internalversion.ListOptions) watchOptions {
 	if options.ResourceVersion != "0" {
 		o.from = options.ResourceVersion
 	}
-	if o.initialEvents = o.from == ""; options.SendInitialEvents != nil {
+	o.initialEvents = o.from == ""
+	if options.SendInitialEvents != nil {
 		o.initialEvents = *options.SendInitialEvents
 		o.initialEventsEnd = o.initialEvents && options.AllowWatchBookmarks
 	}

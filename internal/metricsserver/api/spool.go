@@ -26,14 +26,15 @@ type spool struct {
 func (s *spool) write(data []byte) {
 	for len(data) > 0 && !s.overflow {
 		if s.size%spoolChunk == 0 {
-			if s.overflow = !s.budget.TryAcquire(1); s.overflow {
+			if !s.budget.TryAcquire(1) {
+				s.overflow = true
 				s.release()
 				break
 			}
 			s.chunks = append(s.chunks, spoolChunks.Get().(*[spoolChunk]byte))
 		}
 		n := copy(s.chunks[len(s.chunks)-1][s.size%spoolChunk:], data)
-		s.size = s.size + n
+		s.size += n
 		data = data[n:]
 	}
 	s.size += len(data)

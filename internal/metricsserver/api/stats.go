@@ -43,11 +43,13 @@ func details(s *store.Snapshot, d store.Detail, network *store.Network, absent *
 	if s.Detailed.IsZero() {
 		why = noSummary
 	}
-	if out.RSSBytes = &d.RSS; d.RSS == 0 {
-		out.RSSBytes = nil
+	if d.RSS != 0 {
+		out.RSSBytes = &d.RSS
+	} else {
 		explain(absent, "rssBytes", why)
 	}
-	if p := (v1alpha1.Pressure{CPU: stalled(d.Pressure.CPU), Memory: stalled(d.Pressure.Memory), IO: stalled(d.Pressure.IO)}); p != (v1alpha1.Pressure{}) {
+	p := v1alpha1.Pressure{CPU: stalled(d.Pressure.CPU), Memory: stalled(d.Pressure.Memory), IO: stalled(d.Pressure.IO)}
+	if p != (v1alpha1.Pressure{}) {
 		out.Pressure = &p
 	} else {
 		explain(absent, "pressure", why)

@@ -19,7 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// retryHint allows for the first read after a pause, which only triggers the next Summary.
+// retryHint is needed because the first read after a pause finds no data, and only triggers the next Summary.
 const retryHint = "; try again after the next scrape, and see `holdfast metrics status`"
 
 // A volume is a VolumeMetrics.
@@ -66,9 +66,10 @@ func (h *Handler) volumes(q *query) iter.Seq2[*inventory.Meta, *volume] {
 			volumes := volumesOf(pods, diskOf)
 			for _, claim := range slices.Sorted(maps.Keys(volumes)) {
 				v := volumes[claim]
-				selected := q.named(&v.meta) && q.labels.Matches(v.meta.Labels) &&
-					slices.ContainsFunc(v.usage.Mounts, func(m v1alpha1.Mount) bool { return q.matchesFields(&v.meta, m.NodeName) })
-				if v.q = q; selected && !yield(&v.meta, v) {
+				isOnSelectedNode := func(m v1alpha1.Mount) bool { return q.matchesFields(&v.meta, m.NodeName) }
+				selected := q.named(&v.meta) && q.labels.Matches(v.meta.Labels) && slices.ContainsFunc(v.usage.Mounts, isOnSelectedNode)
+				v.q = q
+				if selected && !yield(&v.meta, v) {
 					return
 				}
 			}

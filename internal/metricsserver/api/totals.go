@@ -64,10 +64,10 @@ func (h *Handler) totals(resource string, groupOf grouping) collection[*v1alpha1
 	}
 }
 
-// keepsWorkloads reports whether there is history by workload.
-func (h *Handler) keepsWorkloads() bool { return h.cfg.History != nil && h.cfg.History.Persistent() }
+// recordsWorkloads reports whether there is history by workload.
+func (h *Handler) recordsWorkloads() bool { return h.cfg.History != nil && h.cfg.History.Persistent() }
 
-// withHistory adds their history to the current workloads, and the workloads that have only that.
+// withHistory adds the history to each current workload. It also adds the workloads that have history but no pods.
 func (h *Handler) withHistory(q *query, current iter.Seq2[*inventory.Meta, *v1alpha1.Totals]) iter.Seq2[*inventory.Meta, *v1alpha1.Totals] {
 	all := map[objectName]*group{}
 	for m, totals := range current {
@@ -77,7 +77,7 @@ func (h *Handler) withHistory(q *query, current iter.Seq2[*inventory.Meta, *v1al
 		all[name] = cmp.Or(all[name], g)
 	}
 	for name, g := range all {
-		if h.cfg.History != nil && !h.keepsWorkloads() {
+		if h.cfg.History != nil && !h.recordsWorkloads() {
 			explain(&g.Absent, "history", "only a standalone node keeps it by workload")
 			continue
 		}
@@ -98,7 +98,7 @@ func (h *Handler) withHistory(q *query, current iter.Seq2[*inventory.Meta, *v1al
 
 // pastWorkloads returns the selected workloads that may have history, as if they had no pods.
 func (h *Handler) pastWorkloads(q *query) map[objectName]*group {
-	if !h.keepsWorkloads() || !q.labels.Empty() {
+	if !h.recordsWorkloads() || !q.labels.Empty() {
 		return nil
 	}
 	part, _ := q.history()
@@ -107,7 +107,8 @@ func (h *Handler) pastWorkloads(q *query) map[objectName]*group {
 	for namespace, workloads := range byNamespace {
 		for _, w := range workloads {
 			m := inventory.Meta{Namespace: namespace, Name: w.ResourceName()}
-			if (q.namespace == "" || q.namespace == namespace) && q.named(&m) && q.matchesFields(&m, node) {
+			inNamespace := q.namespace == "" || q.namespace == namespace
+			if inNamespace && q.named(&m) && q.matchesFields(&m, node) {
 				past[objectName{namespace, m.Name}] = &group{meta: m, Totals: v1alpha1.Totals{Workload: w, Absent: v1alpha1.Absent{"usage": "it has no pods now"}}}
 			}
 		}
@@ -142,7 +143,8 @@ func groups(q *query, pods []inventory.Object, groupOf grouping, sample func(*in
 			byWorkload[workload] = g
 		}
 		if q.named(&g.meta) && q.labels.Matches(pod.Labels) && q.matchesFields(&g.meta, pod.Node.Value()) {
-			if g.add(sample(pod)); g.Pods == 1 {
+			g.add(sample(pod))
+			if g.Pods == 1 {
 				selected = append(selected, g)
 			}
 		}
@@ -164,7 +166,8 @@ func (g *group) add(pod sampledPod) {
 		return
 	}
 	limits := pod.Limits()
-	if g.MeasuredPods++; g.MeasuredPods == 1 {
+	g.MeasuredPods++
+	if g.MeasuredPods == 1 {
 		g.Usage = new(v1alpha1.Usage)
 		g.Limits = limits
 	} else {

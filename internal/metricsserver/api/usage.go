@@ -48,11 +48,17 @@ func (u usage) appendProto(b []byte, number byte) []byte {
 // appendQuantityEntry appends a map entry whose value is a Quantity, a message with one string
 // field. All its lengths fit in one byte.
 func appendQuantityEntry(b []byte, number byte, key string, quantity []byte) []byte {
-	const first, second = 1<<3 | 2, 2<<3 | 2 // tags of the length-delimited fields 1 and 2
+	// These are the tags of the length-delimited fields 1 and 2.
+	const (
+		first  = 1<<3 | 2
+		second = 2<<3 | 2
+	)
 	k := byte(len(key))
 	q := byte(len(quantity))
-	b = append(append(b, number<<3|2, k+q+6, first, k), key...)
-	return append(append(b, second, q+2, first, q), quantity...)
+	b = append(b, number<<3|2, k+q+6, first, k)
+	b = append(b, key...)
+	b = append(b, second, q+2, first, q)
+	return append(b, quantity...)
 }
 
 // usageColumns returns upstream's columns. Swap is omitted because scripts select columns by
@@ -91,8 +97,10 @@ func (i interval) appendJSON(b []byte) []byte {
 }
 
 func (i interval) appendProto(b []byte) []byte {
-	b, start := openField(appendTimeField(b, 2, time.UnixMilli(i.end)), 3)
-	return closeField(appendIntField(b, 1, int64(i.window)), start)
+	b = appendTimeField(b, 2, time.UnixMilli(i.end))
+	b, start := openField(b, 3)
+	b = appendIntField(b, 1, int64(i.window))
+	return closeField(b, start)
 }
 
 func (h *Handler) observeAge(q *query, i interval) {
@@ -135,7 +143,8 @@ func (s *samples) find(namespace, name string) *store.Pod {
 			return nil
 		}
 		i, found := sort.Find(len(s.Pods), func(i int) int { return store.ComparePods(namespace, name, s.Pods[i].Namespace, s.Pods[i].Name) })
-		if s.rest = s.Pods[i:]; !found {
+		s.rest = s.Pods[i:]
+		if !found {
 			return nil
 		}
 	}
@@ -270,7 +279,9 @@ func appendPodProto(b []byte, p podUsage) []byte {
 	for i := range p.Containers {
 		c := &p.Containers[i]
 		container, start := openField(b, 4)
-		b = closeField(p.of(c).appendProto(appendStringField(container, 1, c.Name), 2), start)
+		container = appendStringField(container, 1, c.Name)
+		container = p.of(c).appendProto(container, 2)
+		b = closeField(container, start)
 	}
 	return b
 }
@@ -292,7 +303,8 @@ func (h *Handler) podMetrics() resource {
 			return join(q.selected(h.cfg.Pods.View(q.namespace, q.name)...), func(pod *inventory.Object) (podUsage, bool) {
 				s := samplesOf(pod)
 				item := podUsage{s.pod(pod.Namespace, pod.Name), s.disk.Pod(pod.Namespace, pod.Name)}
-				// An autoscaler would divide the usage of some containers by the requests of all.
+				// A pod that is measured only in part is omitted. An autoscaler would divide the usage of
+				// some containers by the requests of all.
 				return item, item.Pod != nil && pod.Unmeasured(item.Has) == ""
 			})
 		},

@@ -82,10 +82,11 @@ func (s *watcher[T]) start() error {
 	case o.from == "":
 		s.sync(func(watch.EventType, *response[T], *inventory.Meta, T) {})
 	default:
-		var err error
-		if s.version, err = strconv.ParseUint(o.from, 10, 64); err != nil {
+		version, err := strconv.ParseUint(o.from, 10, 64)
+		if err != nil {
 			return apierrors.NewBadRequest(fmt.Sprintf("resourceVersion: Invalid value: %q: must be a number", o.from))
 		}
+		s.version = version
 		objects, ok := s.q.handler.baselines.find(keyOf(s.q, s.version))
 		if !ok {
 			return apierrors.NewResourceExpired(fmt.Sprintf("too old resource version: %d: a watch must start within %s of a list with the same selectors", s.version, baselineAge))
@@ -113,7 +114,8 @@ func (s *watcher[T]) sync(emit func(watch.EventType, *response[T], *inventory.Me
 		case last.hash != current.hash || last.meta != current.meta:
 			emit(watch.Modified, r, m, item)
 		}
-		if s.known[name] = current; s.err != nil {
+		s.known[name] = current
+		if s.err != nil {
 			return
 		}
 	}
@@ -126,14 +128,19 @@ func (s *watcher[T]) sync(emit func(watch.EventType, *response[T], *inventory.Me
 	}
 }
 
-// send writes one event. That of a deleted object has only the metadata.
+// send writes one event. The event of a deleted object has only the metadata.
 func (s *watcher[T]) send(event watch.EventType, r *response[T], m *inventory.Meta, item T) {
 	if event == watch.Deleted {
 		r = &response[T]{c: s.c.withoutContent(), q: r.q, meta: newMetaEncoder(r.q)}
 	}
-	b := append(appendString(append(s.buf[:0], `{"type":`...), string(event)), `,"object":`...)
+	b := append(s.buf[:0], `{"type":`...)
+	b = appendString(b, string(event))
+	b = append(b, `,"object":`...)
 	if kind := r.kind(); kind.Kind == tableKind {
-		b = append(r.appendRow(append(r.tableHead(b, kind), `,"rows":[`...), m, item), "]}"...)
+		b = r.tableHead(b, kind)
+		b = append(b, `,"rows":[`...)
+		b = r.appendRow(b, m, item)
+		b = append(b, "]}"...)
 	} else {
 		b = r.appendObject(b, kind, m, item)
 	}
@@ -148,7 +155,9 @@ func (s *watcher[T]) sendInitialEventsEnd() {
 }
 
 func (s *watcher[T]) write(event []byte) {
-	if s.buf, s.version = event, s.q.resourceVersion; s.err == nil {
+	s.buf = event
+	s.version = s.q.resourceVersion
+	if s.err == nil {
 		_, s.err = s.w.Write(event)
 	}
 }

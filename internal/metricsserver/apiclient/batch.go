@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// A busy connection is read when it holds batchBytes, or after batchDelay.
+	// A busy connection is read when batchBytes have arrived, or after batchDelay.
 	batchBytes = 256 << 10
 	batchDelay = 250 * time.Millisecond
 	// settleDelay is long enough to demultiplex a batch.
@@ -77,7 +77,7 @@ func (b *batchBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// A batchConn reads a batch with few system calls. crypto/tls would make one for each record.
+// A batchConn reads a batch with few system calls. crypto/tls would make a system call for each record.
 type batchConn struct {
 	net.Conn
 	reader *bufio.Reader
@@ -85,8 +85,8 @@ type batchConn struct {
 
 func (c batchConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
-// A lowWaterReader has the kernel hold back small amounts of data (SO_RCVLOWAT). Unlike a sleep between
-// reads, that does not limit throughput. An idle connection has no timer, and delivers its next
+// A lowWaterReader makes the kernel delay small amounts of data (SO_RCVLOWAT). Unlike a sleep between
+// reads, this does not limit throughput. An idle connection has no timer, and delivers its next
 // byte at once. It owns the connection's read deadline.
 type lowWaterReader struct {
 	conn *net.TCPConn
@@ -101,13 +101,21 @@ func (r *lowWaterReader) Read(p []byte) (int, error) {
 		if n, err := r.conn.Read(p); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
 		}
-		if err := errors.Join(r.setLowWater(1), r.conn.SetReadDeadline(time.Time{})); err != nil {
+		if err := r.setLowWater(1); err != nil {
+			return 0, err
+		}
+		if err := r.conn.SetReadDeadline(time.Time{}); err != nil {
 			return 0, err
 		}
 	}
 	n, err := r.conn.Read(p)
-	r.busy = err == nil && r.setLowWater(batchBytes) == nil // batching is optional
-	return n, err
+	if err != nil {
+		r.busy = false
+		return n, err
+	}
+	batchErr := r.setLowWater(batchBytes)
+	r.busy = batchErr == nil // Batching is optional, so its failure is not returned.
+	return n, nil
 }
 
 func (r *lowWaterReader) setLowWater(bytes int) error {
@@ -117,5 +125,8 @@ func (r *lowWaterReader) setLowWater(bytes int) error {
 	}
 	var failed error
 	err = raw.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVLOWAT, bytes) })
-	return errors.Join(err, failed)
+	if err != nil {
+		return err
+	}
+	return failed
 }

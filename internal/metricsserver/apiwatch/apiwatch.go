@@ -46,7 +46,7 @@ type Config struct {
 	Log           *slog.Logger
 }
 
-// A Watcher keeps one sink up to date.
+// A Watcher passes the changes of one collection to one sink.
 type Watcher[T any, P Object[T]] struct {
 	cfg      Config
 	resource string
@@ -106,7 +106,8 @@ func (w *Watcher[T, P]) report(err error) {
 		}
 		return
 	}
-	if last := w.failure.Swap(new(err)); last == nil || apierrors.ReasonForError(*last) != apierrors.ReasonForError(err) {
+	last := w.failure.Swap(new(err))
+	if last == nil || apierrors.ReasonForError(*last) != apierrors.ReasonForError(err) {
 		w.cfg.Log.Warn("cannot watch the API server: serving what was last seen", "resource", w.resource, "err", err)
 	}
 }

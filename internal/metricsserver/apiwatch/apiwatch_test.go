@@ -116,7 +116,7 @@ func TestOutages(t *testing.T) {
 					verb = "watch "
 				}
 				got, want = append(got, verb+query.Get("resourceVersion")+query.Get("continue")), append(append(want, step.request), step.delivered...)
-				if err := watcher.Ready(); (err == nil) != (step.ready == "") || err != nil && !strings.Contains(err.Error(), step.ready) {
+				if err := watcher.Ready(); (err == nil) != (step.ready == "") || (err != nil && !strings.Contains(err.Error(), step.ready)) {
 					t.Errorf("after %q: Ready says %v, want %q", got, err, step.ready)
 				}
 				switch step.code {
@@ -146,7 +146,7 @@ func TestTruncatedList(t *testing.T) {
 		for size := range len(whole) + 1 {
 			items := 0
 			err := newDecoder(w.MediaType, bytes.NewReader(whole[:size])).list(&metav1.ListMeta{}, func([]byte) error { items++; return nil })
-			if err == nil && items != 3 || err != nil && size == len(whole) {
+			if (err == nil && items != 3) || (err != nil && size == len(whole)) {
 				t.Fatalf("%s, %d of %d bytes: %d items, %v", w.MediaType, size, len(whole), items, err)
 			}
 		}

@@ -99,10 +99,12 @@ func (d *protoDecoder) list(meta *metav1.ListMeta, item func([]byte) error) erro
 			size  uint64
 			data  []byte
 		)
-		if field, size, err = d.header(); err != nil {
+		field, size, err = d.header()
+		if err != nil {
 			return err
 		}
-		if data, err = d.read(size); err != nil {
+		data, err = d.read(size)
+		if err != nil {
 			return err
 		}
 		left -= min(left, uint64(protowire.SizeTag(field)+protowire.SizeBytes(len(data))))
@@ -163,21 +165,28 @@ func (d *protoDecoder) read(size uint64) ([]byte, error) {
 }
 
 func (d *protoDecoder) event() (event metav1.WatchEvent, err error) {
-	data, err := d.read(4)
-	if err == nil {
-		data, err = d.read(uint64(binary.BigEndian.Uint32(data)))
-	}
+	prefix, err := d.read(4)
 	if err != nil {
 		return event, err
 	}
+	data, err := d.read(uint64(binary.BigEndian.Uint32(prefix)))
+	if err != nil {
+		return event, err
+	}
+
 	kind, err := bytesField(data, eventType)
 	if err != nil {
 		return event, err
 	}
-	if data, err = bytesField(data, eventObject); err == nil {
-		data, err = bytesField(data, extensionRaw)
+	extension, err := bytesField(data, eventObject)
+	if err != nil {
+		return event, err
 	}
-	return metav1.WatchEvent{Type: string(kind), Object: runtime.RawExtension{Raw: data}}, err
+	object, err := bytesField(extension, extensionRaw)
+	if err != nil {
+		return event, err
+	}
+	return metav1.WatchEvent{Type: string(kind), Object: runtime.RawExtension{Raw: object}}, nil
 }
 
 // bytesField returns a length-delimited field of a message, or nil. The generated code would copy
@@ -201,7 +210,8 @@ func bytesField(data []byte, want protowire.Number) ([]byte, error) {
 func (*protoDecoder) object(data []byte, into message) error {
 	if wrapped, ok := bytes.CutPrefix(data, []byte(magic)); ok { // list items have no envelope
 		var err error
-		if data, err = bytesField(wrapped, envelopeRaw); err != nil {
+		data, err = bytesField(wrapped, envelopeRaw)
+		if err != nil {
 			return err
 		}
 	}

@@ -27,7 +27,7 @@ func (f *filesystem) add(at time.Time, fs *store.Filesystem) {
 		return
 	}
 	start := r.time - step
-	if f.latest.time == 0 { // it may not have existed a minute ago
+	if f.latest.time == 0 { // The filesystem may not have existed a minute ago.
 		start = r.time
 	}
 	f.used.add(start, r.time, r.used)

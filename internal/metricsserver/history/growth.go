@@ -41,7 +41,8 @@ func (f *filesystem) growth(q Query) *v1alpha1.Growth {
 	if f.latest.available == store.Unknown {
 		return g
 	}
-	// Other users of a shared filesystem fill it too. An expansion hides the second rate.
+	// The available space may fall faster than the used space grows, because other users of a shared
+	// filesystem fill it too. It may also fall more slowly, after an expansion. So the higher rate counts.
 	rate := max(g.BytesPerSecond, sustainedRate(readings, func(r reading) int64 { return -r.available }))
 	recent := f.readings(Query{Now: q.Now, Window: v1alpha1.RecentWindow})
 	basis := time.Duration(f.latest.time-recent[0].time) * time.Second
@@ -82,7 +83,9 @@ func sustainedRate(readings []reading, value func(reading) int64) float64 {
 	}
 	slowest := overall
 	for i := range sections {
-		if section := rate(readings[i*last/sections], readings[(i+1)*last/sections]); section/overall < slowest/overall {
+		from := readings[i*last/sections]
+		to := readings[(i+1)*last/sections]
+		if section := rate(from, to); section/overall < slowest/overall {
 			slowest = section
 		}
 	}
@@ -103,7 +106,7 @@ func isCycle(readings []reading, rate float64) bool {
 	scarcest := readings[0].available
 	for i := 1; i < len(readings); i++ {
 		if before := readings[i-1].available; float64(readings[i].available-before) > rate*float64(step) {
-			drops = drops + 1
+			drops++
 			scarcest = min(scarcest, before)
 		}
 	}

@@ -143,7 +143,8 @@ func (r *Recorder) addVolumesLocked(reporter *node, p *store.PodDisk, shared *sh
 // sweepLocked deletes, once a minute, the history that no query can return.
 func (r *Recorder) sweepLocked(now int64) {
 	switch {
-	case now < r.swept-step: // the clock was set back, and new samples would look like repetitions
+	case now < r.swept-step:
+		// The clock was set back. New samples would be skipped as repetitions, so the history in memory is deleted.
 		clear(r.nodes)
 		clear(r.pods)
 		clear(r.volumes)
@@ -201,10 +202,12 @@ func (r *Recorder) NodeGrowth(name string, q Query) *v1alpha1.Growth {
 // Pod returns the history of a pod's container, or of the whole pod if container is empty. It
 // returns nil if there is none in the window. Only a pod that is its own workload has a long history.
 func (r *Recorder) Pod(o *inventory.Object, container string, q Query) *v1alpha1.History {
-	if w := o.Workload(); q.IsLong() && w.Kind == "Pod" && container == "" {
+	if q.IsLong() {
+		w := o.Workload()
+		if w.Kind != "Pod" || container != "" {
+			return nil
+		}
 		return r.Workload(o.Namespace, w, q)
-	} else if q.IsLong() {
-		return nil
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()

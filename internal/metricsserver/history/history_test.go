@@ -46,7 +46,7 @@ func TestSeriesModel(t *testing.T) {
 				}
 			}
 			near := func(got *int64, want float64) bool { return got != nil && math.Abs(float64(*got)-want) <= 1+want/1e5 }
-			if seconds == 0 && gotMean != nil || seconds > 0 && (!near(gotMean, sum/seconds) || !near(gotPeak, peak)) {
+			if (seconds == 0 && gotMean != nil) || (seconds > 0 && (!near(gotMean, sum/seconds) || !near(gotPeak, peak))) {
 				t.Fatalf("%s: got %+v, want mean %v and peak %v over %v s", what, got, sum/seconds, peak, seconds)
 			}
 			return seconds

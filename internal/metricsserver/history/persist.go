@@ -55,7 +55,7 @@ type disk struct {
 // quantities are an object's series, in the order of archive.Buckets. Any may be nil.
 type quantities [archive.Quantities]*series
 
-// Persist makes the Recorder of a cluster of one node keep a week of history in a directory, and
+// Persist makes the Recorder of a cluster of one node store a week of history in a directory, and
 // record it by workload. The directory is written twice an hour, and spoolDir, which should be in memory,
 // in between. Call it first, and then Run.
 func (r *Recorder) Persist(node, dir, spoolDir string, log *slog.Logger) {
@@ -191,8 +191,9 @@ func containerKey(k key, uid uint32, container string) archive.Key {
 func (r *Recorder) adoptLocked(o *inventory.Object, p *pod) {
 	take := func(container string) *usage {
 		k := containerKey(key{o.Namespace, o.Name}, o.UID, container)
-		defer delete(r.disk.restored, k)
-		return r.disk.restored[k]
+		restored := r.disk.restored[k]
+		delete(r.disk.restored, k)
+		return restored
 	}
 	if total := take(""); total != nil {
 		*p.total = *total
@@ -204,7 +205,7 @@ func (r *Recorder) adoptLocked(o *inventory.Object, p *pod) {
 	}
 }
 
-// archivedLocked yields the objects whose history is kept for a week.
+// archivedLocked yields the objects whose history is retained for a week.
 func (r *Recorder) archivedLocked(yield func(archive.Key, quantities) bool) {
 	if n := r.nodes[r.disk.node]; n != nil && !yield(archive.Key{Kind: kindNode}, n.quantities()) {
 		return
@@ -250,7 +251,8 @@ func (r *Recorder) archive(until int64) {
 		if err != nil && r.disk.err == nil {
 			r.disk.log.Warn("cannot write the usage history; retrying", "err", err)
 		}
-		if r.disk.err = err; err == nil {
+		r.disk.err = err
+		if err == nil {
 			r.disk.archived = f.Start + frameSeconds
 		}
 		r.mu.Unlock()
@@ -291,10 +293,12 @@ func framesOf(objects iter.Seq2[archive.Key, quantities], from, until, length in
 		}
 	}
 	var frames []archive.Frame
-	for start := max(from, (newest-buckets*step)/length*length); start < newest && start+length <= until; start += length {
+	oldest := (newest - buckets*step) / length * length
+	for start := max(from, oldest); start < newest && start+length <= until; start += length {
 		f := archive.Frame{Start: start}
 		for k, all := range objects {
-			if e := (archive.Entry{Key: k, Buckets: all.sum(start, start+length)}); e.Buckets != (archive.Buckets{}) {
+			e := archive.Entry{Key: k, Buckets: all.sum(start, start+length)}
+			if e.Buckets != (archive.Buckets{}) {
 				f.Entries = append(f.Entries, e)
 			}
 		}

@@ -29,13 +29,16 @@ func (s *series) add(start, end, value int64) {
 	if end <= s.end {
 		return
 	}
-	for minute := max(s.minute()+1, (end-1)/step-buckets+1); minute*step < end; minute++ {
+	// The buckets of the new minutes still contain the values of an hour ago.
+	oldest := (end-1)/step - buckets + 1
+	for minute := max(s.minute()+1, oldest); minute*step < end; minute++ {
 		i := minute % buckets
 		s.mean[i] = 0
 		s.peak[i] = 0
 		s.seconds[i] = 0
 	}
-	start = max(min(start, end-1), s.end, ((end-1)/step-buckets+1)*step)
+	start = min(start, end-1) // Every sample counts for at least a second.
+	start = max(start, s.end, oldest*step)
 	for start < end {
 		i := start / step % buckets
 		length := min(end-start, step-start%step)
@@ -71,8 +74,8 @@ func (s *series) read(q Query) *v1alpha1.Series {
 		}
 		mean := float64(s.mean[i])
 		peak := rounded(float64(s.peak[i]))
-		sum = sum + mean*float64(s.seconds[i])
-		seconds = seconds + float64(s.seconds[i])
+		sum += mean * float64(s.seconds[i])
+		seconds += float64(s.seconds[i])
 		out.Peak = max(out.Peak, peak)
 		if q.Buckets {
 			values = append(values, rounded(mean), peak)

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// maxScans bounds the results of scans that are kept for the next query.
+// maxScans bounds the results of scans that are cached for the next query.
 const maxScans = 4
 
 // A scanKey selects the archived history of the node and claims, or of workloads.
@@ -64,7 +64,7 @@ func (r *Recorder) scan(q Query, workloads bool) (result scan, until int64) {
 	if err != nil {
 		r.disk.log.Debug("cannot read part of the usage history", "err", err)
 	}
-	if len(r.disk.scans)%maxScans == 0 {
+	if len(r.disk.scans)%maxScans == 0 { // The cache is either full or not allocated.
 		r.disk.scans = map[scanKey]scan{}
 	}
 	r.disk.scans[k] = result
@@ -110,7 +110,9 @@ func (r *Recorder) long(k archive.Key, q Query, recent func() quantities) *v1alp
 	r.mu.RLock()
 	series := recent()
 	for index := max(until-start, 0) / length; index < count; index++ {
-		add(point{index, series.sum(max(start+index*length, until), start+(index+1)*length)})
+		from := max(start+index*length, until)
+		to := start + (index+1)*length
+		add(point{index: index, buckets: series.sum(from, to)})
 	}
 	r.mu.RUnlock()
 
@@ -144,8 +146,8 @@ func (q Query) seriesOf(all []archive.Bucket) *v1alpha1.Series {
 		}
 		mean := float64(b.Mean)
 		peak := rounded(float64(b.Peak))
-		sum = sum + mean*float64(b.Seconds)
-		seconds = seconds + float64(b.Seconds)
+		sum += mean * float64(b.Seconds)
+		seconds += float64(b.Seconds)
 		out.Peak = max(out.Peak, peak)
 		if q.Buckets {
 			out.Means[i] = new(rounded(mean))

@@ -31,7 +31,7 @@ func NewLabels(set map[string]string) Labels {
 	if len(set) == 0 {
 		return Labels{}
 	}
-	// a typical set stays on the stack
+	// With these capacities, a typical set stays on the stack.
 	keys := make([]string, 0, 16)
 	packed := make([]byte, 0, 512)
 	keys = slices.AppendSeq(keys, maps.Keys(set))
@@ -158,14 +158,14 @@ func (s *sorted) markStale() {
 
 // sweep removes the stale objects and returns their names.
 func (s *sorted) sweep() (gone []string) {
-	kept := make([]Object, 0, len(s.objects))
+	retained := make([]Object, 0, len(s.objects))
 	for i, o := range s.objects {
 		if s.stale[i] {
 			gone = append(gone, o.Name)
 		} else {
-			kept = append(kept, o)
+			retained = append(retained, o)
 		}
 	}
-	*s = sorted{objects: kept, stale: make([]bool, len(kept))}
+	*s = sorted{objects: retained, stale: make([]bool, len(retained))}
 	return gone
 }

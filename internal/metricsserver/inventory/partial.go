@@ -233,8 +233,9 @@ func eachField(data []byte, visit func(int, []byte) error) error {
 		var size int
 		if kind == protowire.BytesType {
 			value, size = protowire.ConsumeBytes(data)
-		} else if size = protowire.ConsumeFieldValue(number, kind, data); size >= 0 {
-			value = data[:size]
+		} else {
+			size = protowire.ConsumeFieldValue(number, kind, data)
+			value = data[:max(size, 0)]
 		}
 		if size < 0 {
 			return protowire.ParseError(size)
@@ -260,8 +261,10 @@ func field(data []byte, want int) (found []byte, err error) {
 
 // entry decodes an entry of a map.
 func entry(data []byte) (key, value []byte, err error) {
-	if key, err = field(data, 1); err == nil {
-		value, err = field(data, 2)
+	key, err = field(data, 1)
+	if err != nil {
+		return nil, nil, err
 	}
+	value, err = field(data, 2)
 	return key, value, err
 }

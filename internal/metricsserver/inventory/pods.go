@@ -100,7 +100,8 @@ func (p *Pods) Delete(pod *PartialPod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if set := p.namespaces[pod.Metadata.Namespace]; set != nil {
-		if set.remove(pod.Metadata.Name); len(set.objects) == 0 {
+		set.remove(pod.Metadata.Name)
+		if len(set.objects) == 0 {
 			delete(p.namespaces, pod.Metadata.Namespace)
 		}
 	}
@@ -120,7 +121,8 @@ func (p *Pods) EndList() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for namespace, set := range p.namespaces {
-		if set.sweep(); len(set.objects) == 0 {
+		set.sweep()
+		if len(set.objects) == 0 {
 			delete(p.namespaces, namespace)
 		}
 	}

@@ -55,8 +55,11 @@ func (o *Object) Containers(yield func(Container) bool) {
 // Running yields the containers and sidecars of a pod, except those that its status shows as waiting
 // or terminated.
 func (o *Object) Running(yield func(name string) bool) {
-	for name, rest := "", o.spec.Value().running; rest != ""; {
-		if name, rest = unpack(rest); !yield(name) {
+	rest := o.spec.Value().running
+	for rest != "" {
+		var name string
+		name, rest = unpack(rest)
+		if !yield(name) {
 			return
 		}
 	}
@@ -95,7 +98,9 @@ func (c *Container) numbers() [4]*int64 {
 }
 
 func (c *Container) appendTo(b []byte) []byte {
-	b = append(append(binary.AppendUvarint(b, uint64(len(c.Name))), c.Name...), byte(c.Role))
+	b = binary.AppendUvarint(b, uint64(len(c.Name)))
+	b = append(b, c.Name...)
+	b = append(b, byte(c.Role))
 	for _, n := range c.numbers() {
 		b = binary.LittleEndian.AppendUint64(b, uint64(*n))
 	}
@@ -104,14 +109,15 @@ func (c *Container) appendTo(b []byte) []byte {
 
 func specOf(pod *PartialPod, pending bool) spec {
 	var cpu, memory budget
-	// a typical pod stays on the stack
+	// With these capacities, a typical pod stays on the stack.
 	packed := make([]byte, 0, 256)
 	running := make([]byte, 0, 64)
 	for i, list := range [...][]PartialContainer{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for _, p := range list {
 			c := Container{Name: p.Name, Requests: p.Resources.Requests.parse(), Limits: p.Resources.Limits.parse()}
 			if i == 0 {
-				if c.Role = Init; p.RestartPolicy == corev1.ContainerRestartPolicyAlways {
+				c.Role = Init
+				if p.RestartPolicy == corev1.ContainerRestartPolicyAlways {
 					c.Role = Sidecar
 				}
 			}
@@ -155,13 +161,17 @@ func (b *budget) add(role Role, request, limit int64) {
 
 // total returns the pod's request and limit. Pod-level values replace those of the containers.
 func (b *budget) total(podRequest, podLimit, overhead int64, pending bool) (request, limit int64) {
-	if limit = b.limit; pending {
+	limit = b.limit
+	if pending {
 		limit = max(limit, b.initLimit)
 	}
-	if limit = Sum(cmp.Or(podLimit, limit), overhead); limit == unlimited {
+	limit = Sum(cmp.Or(podLimit, limit), overhead)
+	if limit == unlimited {
 		limit = 0
 	}
-	return Sum(cmp.Or(podRequest, max(b.request, b.initRequest)), overhead), limit
+
+	request = cmp.Or(podRequest, max(b.request, b.initRequest))
+	return Sum(request, overhead), limit
 }
 
 // Sum adds two amounts that are not negative. It saturates instead of overflowing.

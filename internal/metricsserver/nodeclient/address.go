@@ -14,8 +14,9 @@ import (
 
 const (
 	maxAddresses = 16 // the kubelet controls the list
-	// The backoff between attempts to return to a preferred address.
-	initialReturnBackoff, maxReturnBackoff = 30 * time.Second, 5 * time.Minute
+	// These bound the backoff between attempts to return to a preferred address.
+	initialReturnBackoff = 30 * time.Second
+	maxReturnBackoff     = 5 * time.Minute
 )
 
 // addresses returns the host:port pairs of a node in the order of preference.
@@ -74,7 +75,8 @@ func (c *Client) connectToAny(ctx context.Context, k *kubelet, addresses []strin
 
 func (c *Client) adopt(k *kubelet, conn *conn) {
 	k.disconnect()
-	if k.conn = conn; conn.address == k.address {
+	k.conn = conn
+	if conn.address == k.address {
 		return
 	}
 	if k.address != "" {

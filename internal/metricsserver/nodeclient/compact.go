@@ -23,10 +23,14 @@ func readCompact(body io.Reader, b *reportBuilder) error {
 		return err
 	}
 	text := buffer.String() // all names share it
-	*b.roster, b.Containers = roster{}, b.Containers[:0]
+	*b.roster = roster{}
+	b.Containers = b.Containers[:0]
+
 	var size diskSize
 	node, err := resourcemetrics.DecodeCompact(text, maxItems, func(pod *resourcemetrics.Pod) error {
-		size = diskSize{size.pods + 1, size.containers + len(pod.Containers), size.volumes + len(pod.Volumes)}
+		size.pods++
+		size.containers += len(pod.Containers)
+		size.volumes += len(pod.Volumes)
 		if size.pods+size.containers+size.volumes > maxItems {
 			return tooManyItems()
 		}
@@ -53,7 +57,8 @@ func (b *reportBuilder) addCompact(pod *resourcemetrics.Pod) error {
 	})
 	for i := range pod.Containers {
 		c := &pod.Containers[i]
-		if valid = valid && validName(c.Name); c.Usage.CPU > 0 || c.Usage.WorkingSet > 0 {
+		valid = valid && validName(c.Name)
+		if c.Usage.CPU > 0 || c.Usage.WorkingSet > 0 {
 			ref := store.ContainerRef{Namespace: pod.Namespace, Pod: pod.Name, Name: c.Name}
 			b.Containers = append(b.Containers, store.ContainerSample{ContainerRef: ref, Sample: compactSample(&c.Usage, c.Start, b.now)})
 		}

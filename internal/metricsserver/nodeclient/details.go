@@ -91,10 +91,13 @@ func readSummaryDetails(body io.Reader, now time.Time) (*store.Disk, *store.Repo
 	err := readSummary(body, &node, func(pod *podDetailStats) error {
 		d := pod.details(now)
 		elements += 1 + len(pod.Containers) + len(pod.Volume)
-		if items += 1 + len(d.containers) + len(d.Volumes); items > maxItems || elements > maxElements {
+		items += 1 + len(d.containers) + len(d.Volumes)
+		if items > maxItems || elements > maxElements {
 			return tooManyItems()
 		}
-		if other := latest[pod.PodRef]; pod.PodRef.valid() && (other == nil || !d.started.Before(other.started)) {
+		other := latest[pod.PodRef]
+		isLatest := other == nil || !d.started.Before(other.started)
+		if isLatest && pod.PodRef.valid() {
 			latest[pod.PodRef] = d
 		}
 		return nil
@@ -135,10 +138,12 @@ func (p *podDetailStats) details(now time.Time) *podDetails {
 
 // appendContainerDisk appends a container unless both of its sizes are unknown.
 func appendContainerDisk(list []store.ContainerDisk, name string, rootfs, logs int64) []store.ContainerDisk {
-	if sum := max(rootfs, 0) + max(logs, 0); max(rootfs, logs) != store.Unknown && sum >= 0 {
-		return append(list, store.ContainerDisk{Name: name, EphemeralBytes: sum})
+	isKnown := rootfs != store.Unknown || logs != store.Unknown
+	sum := max(rootfs, 0) + max(logs, 0)
+	if !isKnown || sum < 0 { // A negative sum has overflowed.
+		return list
 	}
-	return list
+	return append(list, store.ContainerDisk{Name: name, EphemeralBytes: sum})
 }
 
 // appendVolume appends a volume if it has a claim. A missing or future timestamp becomes now.

@@ -40,12 +40,14 @@ var remedies = map[v1alpha1.Reason]string{
 }
 
 func failure(reason v1alpha1.Reason, format string, args ...any) *v1alpha1.Failure {
-	message := strings.Map(func(r rune) rune {
+	message := fmt.Sprintf(format, args...)
+	message = fmt.Sprintf("%.*s", maxMessageRunes, message)
+	message = strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
 			return r
 		}
 		return ' '
-	}, fmt.Sprintf("%.*s", maxMessageRunes, fmt.Sprintf(format, args...)))
+	}, message)
 	return &v1alpha1.Failure{Reason: reason, Message: message, Remedy: remedies[reason]}
 }
 
@@ -104,7 +106,8 @@ func progress(reason v1alpha1.Reason) int {
 
 func statusFailure(code int, path string, errorBody []byte) *v1alpha1.Failure {
 	message := fmt.Sprintf("%d %s", code, http.StatusText(code))
-	if errorBody = bytes.TrimSpace(errorBody); len(errorBody) > 0 && string(errorBody) != http.StatusText(code) {
+	errorBody = bytes.TrimSpace(errorBody)
+	if len(errorBody) > 0 && string(errorBody) != http.StatusText(code) {
 		message += ": " + string(errorBody)
 	}
 	switch {

@@ -113,10 +113,12 @@ func New(cfg Config) (*Client, error) {
 		return c, nil
 	}
 	var err error
-	if c.verifier, err = newVerifier(&cfg); err != nil {
+	c.verifier, err = newVerifier(&cfg)
+	if err != nil {
 		return nil, err
 	}
-	if c.transport, err = rest.HTTPWrappersForConfig(cfg.REST, c.transport); err != nil {
+	c.transport, err = rest.HTTPWrappersForConfig(cfg.REST, c.transport)
+	if err != nil {
 		return nil, fmt.Errorf("load the credentials for kubelets: %w", err)
 	}
 	return c, nil
@@ -190,7 +192,8 @@ func (c *Client) Disconnect(node string) {
 	}
 }
 
-// Forget is Disconnect for a node that has left the cluster. It also removes the node's pin.
+// Forget is like Disconnect for a node that has left the cluster. It also removes the node's pin,
+// because a new node with the same name will have another key.
 func (c *Client) Forget(node string) {
 	c.Disconnect(node)
 	if err := pinDir(c.cfg.PinDir).remove(node); err != nil {
@@ -252,7 +255,9 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	stop := context.AfterFunc(ctx, conn.close)
 	buffered := c.buffers.forConn(conn)
 	defer func() {
-		if unread := c.buffers.release(buffered) + len(conn.socket.unread); !stop() || !reusable || unread > 0 {
+		unread := c.buffers.release(buffered) + len(conn.socket.unread)
+		isOpen := stop() // Otherwise ctx is done, and has closed the connection.
+		if !isOpen || !reusable || unread > 0 {
 			k.disconnect()
 		}
 	}()
@@ -269,8 +274,9 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	if c.cfg.Gzip {
 		request.Header.Set("Accept-Encoding", "gzip")
 	}
+	withConn := context.WithValue(ctx, connKey{}, buffered)
 	//nolint:bodyclose // Close would read an endless body to its end; the connection is closed instead.
-	response, err := c.transport.RoundTrip(request.WithContext(context.WithValue(ctx, connKey{}, buffered)))
+	response, err := c.transport.RoundTrip(request.WithContext(withConn))
 	if err != nil {
 		return err
 	}
@@ -283,7 +289,7 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	if response.ContentLength > c.cfg.MaxBodyBytes {
 		return errTooLarge
 	}
-	// allows for chunk framing
+	// The limit on the connection is twice that of the body, to allow for the framing of chunks.
 	buffered.limit.left = 2 * min(c.cfg.MaxBodyBytes, math.MaxInt64/2)
 	buffered.limit.err = errTooLarge
 	body := &limitedReader{response.Body, c.cfg.MaxBodyBytes, errTooLarge}

@@ -86,7 +86,8 @@ func (b *reportBuilder) container(ref store.ContainerRef, labels resourcemetrics
 	}
 	r := b.roster
 	if !known {
-		if i = len(b.Containers); i == maxItems {
+		i = len(b.Containers)
+		if i == maxItems {
 			return nil, tooManyItems()
 		}
 		if b.added == nil {

@@ -170,7 +170,7 @@ func checkSound(t *testing.T, r *store.Report) {
 			continue
 		}
 		p := r.Containers[i-1]
-		if order := store.ComparePods(p.Namespace, p.Pod, c.Namespace, c.Pod); order > 0 || order == 0 && p.Name >= c.Name {
+		if order := store.ComparePods(p.Namespace, p.Pod, c.Namespace, c.Pod); order > 0 || (order == 0 && p.Name >= c.Name) {
 			t.Errorf("%+v comes before %+v", p, c)
 		}
 	}

@@ -27,8 +27,11 @@ type member struct {
 // A span is a substring of roster.names: the offset, with the length in the lowest byte.
 type span uint32
 
-// Assert that the report limits keep every name addressable by a span.
-const _, _ = span(3 * maxItems * maxNameBytes << 8), uint8(maxNameBytes)
+// These constants do not compile unless a span can address every name within the limits of a report.
+const (
+	_ = span(3 * maxItems * maxNameBytes << 8)
+	_ = uint8(maxNameBytes)
+)
 
 func (r *roster) text(s span) string { return r.names[s>>8:][:uint8(s)] }
 

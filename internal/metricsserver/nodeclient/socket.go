@@ -44,7 +44,7 @@ func (s *socket) Read(p []byte) (int, error) {
 		}
 	}
 	n := copy(p, s.unread)
-	s.keep(s.unread[n:])
+	s.setUnread(s.unread[n:])
 	return n, nil
 }
 
@@ -57,7 +57,7 @@ func (s *socket) fill() error {
 		for failed = syscall.EINTR; errors.Is(failed, syscall.EINTR); {
 			n, failed = syscall.Read(int(fd), s.buffer[:])
 		}
-		s.keep(s.buffer[:max(n, 0)])
+		s.setUnread(s.buffer[:max(n, 0)])
 		return !errors.Is(failed, syscall.EAGAIN)
 	})
 	switch {
@@ -71,9 +71,10 @@ func (s *socket) fill() error {
 	return nil
 }
 
-// keep records the unread bytes, and releases the buffer if there are none.
-func (s *socket) keep(unread []byte) {
-	if s.unread = unread; len(unread) == 0 {
+// setUnread records the unread bytes, and releases the buffer if there are none.
+func (s *socket) setUnread(unread []byte) {
+	s.unread = unread
+	if len(unread) == 0 {
 		s.buffers.Put(s.buffer)
 		s.buffer = nil
 		s.unread = nil
@@ -96,7 +97,8 @@ func (c *recordConn) Read(p []byte) (int, error) {
 		return n, err
 	}
 	n, err := c.Conn.Read(p[:min(len(p), len(c.header)-c.filled)])
-	if c.filled += copy(c.header[c.filled:], p[:n]); c.filled == len(c.header) {
+	c.filled += copy(c.header[c.filled:], p[:n])
+	if c.filled == len(c.header) {
 		c.filled = 0
 		c.left = int(binary.BigEndian.Uint16(c.header[3:]))
 	}

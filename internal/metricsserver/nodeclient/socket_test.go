@@ -53,7 +53,8 @@ func TestSocketWaitsWithoutABuffer(t *testing.T) {
 
 func TestSocketReset(t *testing.T) {
 	s, peer := socketPair(t)
-	check(t, errors.Join(peer.SetLinger(0), peer.Close()))
+	check(t, peer.SetLinger(0))
+	check(t, peer.Close())
 	if _, err := io.ReadAll(s); !errors.Is(err, syscall.ECONNRESET) || explain("", err).Reason != v1alpha1.Unreachable {
 		t.Errorf("got %v, want a reset that counts as an error of the network", err)
 	}

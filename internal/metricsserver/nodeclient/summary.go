@@ -60,7 +60,8 @@ type list[T any] []T
 
 func (l *list[T]) UnmarshalJSONFrom(decoder *jsontext.Decoder) error {
 	return readArray(decoder, func(element *T) error {
-		if *l = append(*l, *element); len(*l) > maxItems {
+		*l = append(*l, *element)
+		if len(*l) > maxItems {
 			return tooManyItems()
 		}
 		return nil
@@ -72,10 +73,14 @@ func readSummary[Pod any](body io.Reader, node any, each func(*Pod) error) error
 	limited := &limitedReader{body, maxObjectBytes, errObjectTooLarge}
 	// One invalid string must not fail the whole Summary, and detecting duplicates is slow.
 	decoder := jsontext.NewDecoder(limited, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
-	if token, err := decoder.ReadToken(); errors.Is(err, io.EOF) {
+	first, err := decoder.ReadToken()
+	switch {
+	case errors.Is(err, io.EOF):
 		return failure(v1alpha1.EmptyBody, "the response is empty")
-	} else if token.Kind() != '{' {
-		return cmp.Or(err, errors.New("the response is not a JSON object"))
+	case err != nil:
+		return err
+	case first.Kind() != '{':
+		return errors.New("the response is not a JSON object")
 	}
 	for {
 		limited.left = maxObjectBytes
@@ -102,9 +107,13 @@ func readSummary[Pod any](body io.Reader, node any, each func(*Pod) error) error
 }
 
 func readArray[T any](decoder *jsontext.Decoder, each func(*T) error) error {
-	if token, err := decoder.ReadToken(); err != nil || token.Kind() == 'n' {
+	first, err := decoder.ReadToken()
+	switch {
+	case err != nil:
 		return err
-	} else if token.Kind() != '[' {
+	case first.Kind() == 'n': // null has no elements.
+		return nil
+	case first.Kind() != '[':
 		return errors.New("not an array")
 	}
 	for decoder.PeekKind() != ']' {
@@ -116,7 +125,7 @@ func readArray[T any](decoder *jsontext.Decoder, each func(*T) error) error {
 			return err
 		}
 	}
-	_, err := decoder.ReadToken()
+	_, err = decoder.ReadToken()
 	return err
 }
 
@@ -128,7 +137,8 @@ func readSummaryUsage(body io.Reader, b *reportBuilder) error {
 		elements int
 	)
 	err := readSummary(body, &node, func(pod *podUsageStats) error {
-		if elements += 1 + len(pod.Containers); elements > maxElements {
+		elements += 1 + len(pod.Containers)
+		if elements > maxElements {
 			return tooManyItems()
 		}
 		for i := range pod.Containers {

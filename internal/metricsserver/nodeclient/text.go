@@ -21,19 +21,21 @@ var (
 func readText(body io.Reader, b *reportBuilder) error {
 	buffer := b.text[:]
 	var (
-		decoder       resourcemetrics.Decoder
-		sample        resourcemetrics.Sample
-		held, skipped int
-		why           error // the reason that the last line was skipped
-		inLongLine    bool
+		decoder    resourcemetrics.Decoder
+		sample     resourcemetrics.Sample
+		carried    int // the bytes of an incomplete line at the start of buffer
+		skipped    int
+		why        error // the reason that the last line was skipped
+		inLongLine bool
 	)
 	decoder.Ignore(resourcemetrics.ContainerSwapLimit, resourcemetrics.PodCPU, resourcemetrics.PodMemory, resourcemetrics.PodSwap)
 	for ended := false; !ended; {
-		n, err := body.Read(buffer[held:])
-		if ended = errors.Is(err, io.EOF); err != nil && !ended {
+		n, err := body.Read(buffer[carried:])
+		ended = errors.Is(err, io.EOF)
+		if err != nil && !ended {
 			return err
 		}
-		text := buffer[:held+n]
+		text := buffer[:carried+n]
 		if inLongLine {
 			end := bytes.IndexByte(text, '\n')
 			if end < 0 {
@@ -49,16 +51,17 @@ func readText(body io.Reader, b *reportBuilder) error {
 		decoder.Continue(text[:whole])
 		for decoder.Expect(b.roster.expected()); decoder.Next(&sample); decoder.Expect(b.roster.expected()) {
 			if err := b.add(&sample); errors.Is(err, errUnusable) {
-				skipped = skipped + 1
+				skipped++
 				why = err
 			} else if err != nil {
 				return err
 			}
 		}
-		if held = copy(buffer, text[whole:]); held == len(buffer) {
-			held = 0
+		carried = copy(buffer, text[whole:])
+		if carried == len(buffer) {
+			carried = 0
 			inLongLine = true
-			skipped = skipped + 1
+			skipped++
 			why = errLongLine
 		}
 	}
@@ -82,7 +85,8 @@ func (b *reportBuilder) add(line *resourcemetrics.Sample) (err error) {
 			break
 		}
 		ref := store.ContainerRef{Namespace: string(line.Namespace), Pod: string(line.Pod), Name: string(line.Container)}
-		if s, err = b.container(ref, line.Labels); err != nil {
+		s, err = b.container(ref, line.Labels)
+		if err != nil {
 			return err
 		}
 	}

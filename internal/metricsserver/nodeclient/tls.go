@@ -41,11 +41,12 @@ func newVerifier(cfg *Config) (*verifier, error) {
 		return nil, fmt.Errorf("load the TLS settings for kubelets: %w", err)
 	}
 	base = cmp.Or(base, &tls.Config{})
+	// As upstream, a kubeconfig's insecure-skip-tls-verify extends to kubelets, unless a flag says how to verify them.
+	inheritsInsecure := cfg.REST.Insecure && cfg.CAFile == "" && cfg.PinDir == ""
 	v := &verifier{
 		// handshake verifies the certificate, by rules that crypto/tls cannot express.
-		base: &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12, GetClientCertificate: base.GetClientCertificate},
-		// As upstream, a kubeconfig's insecure-skip-tls-verify extends to kubelets.
-		insecure: cfg.InsecureTLS || cfg.REST.Insecure && cfg.CAFile == "" && cfg.PinDir == "",
+		base:     &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12, GetClientCertificate: base.GetClientCertificate},
+		insecure: cfg.InsecureTLS || inheritsInsecure,
 		pins:     pinDir(cfg.PinDir),
 		roots:    base.RootCAs,
 	}

@@ -85,7 +85,8 @@ func (l *lease) update(ctx context.Context, changes map[id]*member) (map[id]memb
 		// Unlike POST, apply has the name in the URL, where RBAC sees it.
 		empty := leaseObject{APIVersion: "coordination.k8s.io/v1", Kind: "Lease"}
 		empty.Metadata.Name = l.name.Name
-		if _, err = l.patch(ctx, types.ApplyYAMLPatchType, &empty); err == nil {
+		_, err = l.patch(ctx, types.ApplyYAMLPatchType, &empty)
+		if err == nil {
 			result, err = l.patch(ctx, types.MergePatchType, &patch)
 		}
 	}
@@ -94,10 +95,15 @@ func (l *lease) update(ctx context.Context, changes map[id]*member) (map[id]memb
 	}
 	members := map[id]member{}
 	for key, value := range result.Metadata.Annotations {
-		var m member
-		if replica, ok := strings.CutPrefix(key, annotationPrefix); ok && value != nil && json.Unmarshal([]byte(*value), &m) == nil && m.Address != "" {
-			members[id(replica)] = m
+		replica, isMember := strings.CutPrefix(key, annotationPrefix)
+		if !isMember || value == nil {
+			continue
 		}
+		var m member
+		if err := json.Unmarshal([]byte(*value), &m); err != nil || m.Address == "" {
+			continue
+		}
+		members[id(replica)] = m
 	}
 	return members, nil
 }

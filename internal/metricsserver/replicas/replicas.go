@@ -94,10 +94,12 @@ type peer struct {
 func New(cfg Config) (*Set, error) {
 	s := &Set{cfg: cfg, heartbeat: cfg.Resolution / 10, peerTimeout: cfg.Resolution / 2, peers: map[id]*peer{}}
 	var err error
-	if s.identity, err = newIdentity(); err != nil {
+	s.identity, err = newIdentity()
+	if err != nil {
 		return nil, fmt.Errorf("generate this replica's key: %w", err)
 	}
-	if s.lease, err = newLease(cfg.API, cfg.Lease); err != nil {
+	s.lease, err = newLease(cfg.API, cfg.Lease)
+	if err != nil {
 		return nil, fmt.Errorf("create client for Lease %s: %w", cfg.Lease, err)
 	}
 	return s, cfg.Registerer.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -156,7 +158,8 @@ func (s *Set) Run(ctx context.Context) error {
 		changes[s.identity.id] = &self
 		members, err := s.lease.update(ctx, changes)
 		s.report(ctx, err)
-		if interval = s.cfg.Resolution / 3; errors.Is(err, errForbidden) {
+		interval = s.cfg.Resolution / 3
+		if errors.Is(err, errForbidden) {
 			interval = 4 * s.cfg.Resolution
 		} else if err == nil {
 			s.setMembers(ctx, &tasks, members)
@@ -190,7 +193,8 @@ func (s *Set) listen(ctx context.Context) (net.Listener, error) {
 
 // report logs err unless it repeats the previous kind of error.
 func (s *Set) report(ctx context.Context, err error) {
-	if err != nil && ctx.Err() == nil && (s.err == nil || errors.Is(err, errForbidden) != errors.Is(s.err, errForbidden)) {
+	isNewKind := s.err == nil || errors.Is(err, errForbidden) != errors.Is(s.err, errForbidden)
+	if err != nil && ctx.Err() == nil && isNewKind {
 		s.cfg.Log.Warn("cannot discover other replicas; without any, this one scrapes every node", "err", err)
 	}
 	s.err = err

@@ -84,7 +84,8 @@ func TestOwnership(t *testing.T) {
 	shares := map[id]int{}
 	for i := range 3000 {
 		before, after := owner(fmt.Sprint(i), "a", "b", "c"), owner(fmt.Sprint(i), "a", "b")
-		if shares[before]++; len(before) != 1 || len(after) != 1 || before != "c" && after != before {
+		shares[before]++
+		if len(before) != 1 || len(after) != 1 || (before != "c" && after != before) {
 			t.Fatalf("node %d is owned by %q, and without c by %q", i, before, after)
 		}
 	}

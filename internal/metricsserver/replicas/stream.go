@@ -82,7 +82,8 @@ func (s *Set) send(ctx context.Context, conn *tls.Conn) error {
 		if err := encoder.Encode(batch{time.Now(), records[:n], s.cfg.Store.Demanded()}); err != nil {
 			return err
 		}
-		if records = records[n:]; len(records) > 0 {
+		records = records[n:]
+		if len(records) > 0 {
 			continue
 		}
 		if !retry.Sleep(ctx, s.heartbeat) {
@@ -96,10 +97,13 @@ func (s *Set) send(ctx context.Context, conn *tls.Conn) error {
 // follow receives a peer's stream, and reconnects, until ctx is done.
 func (s *Set) follow(ctx context.Context, p *peer) {
 	// The peer rejects this replica until it has read the Lease, so early failures are expected.
-	for found, logged := time.Now(), false; ; {
+	found := time.Now()
+	logged := false
+	for {
 		err := s.receive(ctx, p)
 		lost := s.setAlive(p, false)
-		if ctx.Err() == nil && (lost || !logged && time.Since(found) > s.cfg.Resolution) {
+		isOverdue := !logged && time.Since(found) > s.cfg.Resolution
+		if ctx.Err() == nil && (lost || isOverdue) {
 			s.cfg.Log.Warn("cannot reach a replica; the others scrape its nodes", "pod", p.member.Name, "address", p.member.Address, "err", err)
 			logged = true
 		}
@@ -115,7 +119,9 @@ func (s *Set) receive(ctx context.Context, p *peer) error {
 		return err
 	}
 	defer closeWith(ctx, socket)()
-	decoder := gob.NewDecoder(tls.Client(socket, s.identity.tlsConfig(func(got id) bool { return got == p.id })))
+	isPeer := func(got id) bool { return got == p.id }
+	conn := tls.Client(socket, s.identity.tlsConfig(isPeer))
+	decoder := gob.NewDecoder(conn)
 	for {
 		if err := socket.SetDeadline(time.Now().Add(s.peerTimeout)); err != nil {
 			return err

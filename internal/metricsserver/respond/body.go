@@ -44,7 +44,7 @@ func NewBody(w http.ResponseWriter, r *http.Request, contentType string) *Body {
 	return b
 }
 
-// Spill sends Buf if it holds a full chunk. It returns false if the client has disconnected.
+// Spill sends Buf if it contains a full chunk. It returns false if the client has disconnected.
 func (b *Body) Spill() bool {
 	if len(b.Buf) <= chunkSize {
 		return true
@@ -66,7 +66,8 @@ func (b *Body) Spill() bool {
 
 // Close sends the rest. The Body must not be used afterwards.
 func (b *Body) Close() {
-	if b.Spill(); b.out == nil {
+	b.Spill()
+	if b.out == nil {
 		b.w.Header().Set("Content-Length", strconv.Itoa(len(b.Buf)))
 		b.out = b.w
 	}

@@ -53,7 +53,8 @@ func Negotiate(r *http.Request, offered func(Format) bool) (Format, error) {
 		requested := clause.Type + "/" + clause.SubType
 		for _, media := range all {
 			f := Format{Media: media, As: schema.GroupVersionKind{Group: p["g"], Version: p["v"], Kind: p["as"]}}
-			if (requested == media || requested == "application/*" || requested == "*/*") && offered(f) {
+			isAccepted := requested == media || requested == "application/*" || requested == "*/*"
+			if isAccepted && offered(f) {
 				f.Pretty = media == JSON && (p["pretty"] == "1" || wantsPretty(r))
 				return f, nil
 			}
@@ -138,7 +139,8 @@ func AppendEnvelope(b []byte, kind schema.GroupVersionKind, size int) []byte {
 	tag := func(b []byte, n protowire.Number) []byte { return protowire.AppendTag(b, n, protowire.BytesType) }
 	typeMeta := protowire.AppendString(tag(nil, 1), kind.GroupVersion().String())
 	typeMeta = protowire.AppendString(tag(typeMeta, 2), kind.Kind)
-	b = protowire.AppendBytes(tag(append(b, "k8s\x00"...), 1), typeMeta)
+	b = append(b, "k8s\x00"...)
+	b = protowire.AppendBytes(tag(b, 1), typeMeta)
 	return protowire.AppendVarint(tag(b, 2), uint64(size))
 }
 

@@ -43,14 +43,15 @@ func NewEventRecorder(api creator, log *slog.Logger) *EventRecorder {
 // Record queues an event. It never blocks and is safe for concurrent use.
 func (r *EventRecorder) Record(node *store.Target, eventType, reason, message string) {
 	now := metav1.Now()
-	select {
-	case r.queue <- &corev1.Event{
+	event := &corev1.Event{
 		TypeMeta:       metav1.TypeMeta{APIVersion: "v1", Kind: "Event"},
 		ObjectMeta:     metav1.ObjectMeta{GenerateName: node.Name + "-"},
 		InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID},
 		Source:         corev1.EventSource{Component: component}, ReportingController: component,
 		Type: eventType, Reason: reason, Message: message, FirstTimestamp: now, LastTimestamp: now, Count: 1,
-	}:
+	}
+	select {
+	case r.queue <- event:
 	default:
 	}
 }

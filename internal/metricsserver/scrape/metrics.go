@@ -113,8 +113,8 @@ func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 	trust := map[v1alpha1.Trust]int64{v1alpha1.Insecure: 0}
 	for _, r := range c.store.Records() {
 		n, m := r.Snapshot.Points()
-		nodes = nodes + int64(n)
-		containers = containers + int64(m)
+		nodes += int64(n)
+		containers += int64(m)
 		status := &r.Status
 		out.send(c.status, 1, status.Name, string(status.State), string(reasonOf(cmp.Or(status.Failure, status.Warning))))
 		out.send(c.nodePoints, int64(n+m), status.Name)

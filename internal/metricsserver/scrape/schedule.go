@@ -12,7 +12,9 @@ import (
 const (
 	// A period is divided into slots of about nodesPerSlot nodes. The scrapes of a slot start
 	// together, because waking the process for each would cost more than the scrape.
-	minSlots, maxSlots, nodesPerSlot = 3, 15, 40
+	minSlots     = 3
+	maxSlots     = 15
+	nodesPerSlot = 40
 	// startStagger is how much each node adds to the spread of first scrapes, as upstream.
 	startStagger = 8 * time.Millisecond
 	// kubeletRefresh is how often a kubelet usually produces a new sample.

@@ -239,7 +239,9 @@ func (s *Scraper) dispatch(ctx context.Context, visits *sync.WaitGroup) time.Tim
 	now := time.Now()
 	s.lastDispatch.Store(&now)
 	for started := 0; len(s.waiting) > 0; started++ {
-		if due := s.waiting[0].due; due.After(now) || started >= visitsPerDispatch && s.startup.includes(due) {
+		due := s.waiting[0].due
+		mustYield := started >= visitsPerDispatch && s.startup.includes(due)
+		if due.After(now) || mustYield {
 			return due
 		}
 		n := heap.Pop(&s.waiting).(*node)

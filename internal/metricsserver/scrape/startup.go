@@ -27,7 +27,10 @@ func (s *startup) note(due, now time.Time) {
 // lasts reports whether the first period is still in progress.
 func (s *startup) lasts(waiting queue, now time.Time) bool {
 	end := s.began.Add(s.lag + s.period)
-	return s.began.IsZero() || now.Before(end) || len(waiting) > 0 && waiting[0].due.Before(end)
+	if s.began.IsZero() || now.Before(end) {
+		return true
+	}
+	return len(waiting) > 0 && waiting[0].due.Before(end)
 }
 
 // behind reports whether the startup is in progress and late.

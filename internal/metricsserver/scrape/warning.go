@@ -13,10 +13,11 @@ import (
 const maxSkew = 10 * time.Second
 
 // noContainers returns a warning if a node with running pods reports no container twice in a row.
-// Once is normal for its first pod.
+// One such report is normal while the node's first pod starts.
 func (v *visit) noContainers(r *store.Report) *v1alpha1.Failure {
 	sampled := func(c store.ContainerSample) bool { return c.CPU > 0 && c.Memory > 0 }
-	if v.empty++; slices.ContainsFunc(r.Containers, sampled) || !v.cfg.HasPods(v.name) {
+	v.empty++
+	if slices.ContainsFunc(r.Containers, sampled) || !v.cfg.HasPods(v.name) {
 		v.empty = 0
 	}
 	if v.empty < 2 {

@@ -37,24 +37,24 @@ func (l batchListener) Accept() (net.Conn, error) {
 type batchConn struct {
 	net.Conn
 
-	mu    sync.Mutex    // guards the fields below, and orders writes
-	held  *bufio.Writer // nil while nothing is buffered; retained after a failure, to repeat the error
-	timer *time.Timer
+	mu     sync.Mutex    // guards the fields below, and orders writes
+	buffer *bufio.Writer // nil while nothing is buffered; retained after a failure, to repeat the error
+	timer  *time.Timer
 }
 
 func (c *batchConn) Write(record []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	full := len(record) >= fullRecord
-	if c.held == nil {
+	if c.buffer == nil {
 		if !full {
 			return c.Conn.Write(record)
 		}
-		c.held = batches.Get().(*bufio.Writer)
-		c.held.Reset(c.Conn)
+		c.buffer = batches.Get().(*bufio.Writer)
+		c.buffer.Reset(c.Conn)
 		c.timer = time.AfterFunc(batchDelay, c.flushLate)
 	}
-	n, err := c.held.Write(record)
+	n, err := c.buffer.Write(record)
 	if err != nil || full {
 		return n, err
 	}
@@ -64,18 +64,21 @@ func (c *batchConn) Write(record []byte) (int, error) {
 func (c *batchConn) flushLate() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.held != nil && c.flushLocked() != nil {
-		_ = c.Close() // the Write reported success, and there may be no later one to return the error
+	if c.buffer == nil {
+		return
+	}
+	if err := c.flushLocked(); err != nil {
+		_ = c.Close() // Write has reported success, and there may be no later Write to return the error.
 	}
 }
 
 func (c *batchConn) flushLocked() error {
 	c.timer.Stop()
-	if err := c.held.Flush(); err != nil {
+	if err := c.buffer.Flush(); err != nil {
 		return err
 	}
-	c.held.Reset(nil)
-	batches.Put(c.held)
-	c.held = nil
+	c.buffer.Reset(nil)
+	batches.Put(c.buffer)
+	c.buffer = nil
 	return nil
 }

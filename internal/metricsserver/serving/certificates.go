@@ -23,7 +23,7 @@ type Certificates struct {
 	// CertFile and KeyFile are the default pair. If empty, apiserver.crt and apiserver.key in Dir
 	// are used, and are self-signed if missing.
 	CertFile, KeyFile string
-	// Dir is created if it is missing. If empty, the self-signed pair is held only in memory.
+	// Dir is created if it is missing. If empty, the self-signed pair exists only in memory.
 	Dir string
 	// SNI lists pairs for specific server names, which may begin with "*.". A pair without names
 	// serves the names in its certificate.
@@ -41,7 +41,8 @@ func tlsConfig(s Settings, log *slog.Logger) (*tls.Config, error) {
 	named := s.Certificates.SNI
 	sources := make([]source, len(named))
 	for i, pair := range named {
-		if sources[i], err = openPair(pair.CertFile, pair.KeyFile, log); err != nil {
+		sources[i], err = openPair(pair.CertFile, pair.KeyFile, log)
+		if err != nil {
 			return nil, fmt.Errorf("--tls-sni-cert-key: %w", err)
 		}
 	}
@@ -73,7 +74,11 @@ func byName(pairs []cliflag.NamedCertKey, sources []source, name string) *tls.Ce
 		return sources[i]()
 	}
 	for i, pair := range pairs {
-		if c := sources[i](); len(pair.Names) == 0 && (c.Leaf.Subject.CommonName == name || slices.Contains(c.Leaf.DNSNames, name)) {
+		if len(pair.Names) > 0 {
+			continue
+		}
+		c := sources[i]()
+		if c.Leaf.Subject.CommonName == name || slices.Contains(c.Leaf.DNSNames, name) {
 			return c
 		}
 	}
@@ -116,15 +121,19 @@ func defaultPair(s Settings, log *slog.Logger) (source, error) {
 		pair, err := tls.X509KeyPair(certPEM, keyPEM)
 		return func() *tls.Certificate { return &pair }, err
 	}
-	// Write the certificate last, so that its presence implies the key's.
-	if err = os.MkdirAll(c.Dir, 0o755); err == nil {
-		err = atomicfile.Write(keyFile, keyPEM, 0o600)
-	}
-	if err == nil {
-		err = atomicfile.Write(certFile, certPEM, 0o644)
-	}
-	if err != nil {
+	if err := writePair(certFile, keyFile, certPEM, keyPEM); err != nil {
 		return nil, fmt.Errorf("%w (name a writable directory with --cert-dir)", err)
 	}
 	return openPair(certFile, keyFile, log)
+}
+
+// writePair writes the certificate last, so that the key exists whenever the certificate does.
+func writePair(certFile, keyFile string, certPEM, keyPEM []byte) error {
+	if err := os.MkdirAll(filepath.Dir(certFile), 0o755); err != nil {
+		return err
+	}
+	if err := atomicfile.Write(keyFile, keyPEM, 0o600); err != nil {
+		return err
+	}
+	return atomicfile.Write(certFile, certPEM, 0o644)
 }

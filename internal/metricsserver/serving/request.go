@@ -2,7 +2,6 @@ package serving
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"runtime/debug"
@@ -77,8 +76,10 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, info *request.Req
 	if info.Verb == "watch" {
 		return s.serveWatch(w, r, info)
 	}
+	inFlight := s.inFlight.Add(1)
 	defer s.inFlight.Add(-1)
-	if n := s.inFlight.Add(1); s.cfg.MaxInFlight > 0 && n > int64(s.cfg.MaxInFlight) && standing != auth.Privileged {
+	isOverLimit := s.cfg.MaxInFlight > 0 && inFlight > int64(s.cfg.MaxInFlight)
+	if isOverLimit && standing != auth.Privileged {
 		return apierrors.NewTooManyRequests("Too many requests, please try again later.", 1)
 	}
 	ctx := request.WithRequestInfo(r.Context(), info)
@@ -99,7 +100,9 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info *reques
 	if err := setDeadline(w, time.Now().Add(s.cfg.MaxWatch+s.cfg.RequestTimeout)); err != nil {
 		return err
 	}
-	s.mux.ServeHTTP(w, r.WithContext(request.WithServerShutdownSignal(request.WithRequestInfo(r.Context(), info), s.draining)))
+	ctx := request.WithRequestInfo(r.Context(), info)
+	ctx = request.WithServerShutdownSignal(ctx, s.draining)
+	s.mux.ServeHTTP(w, r.WithContext(ctx))
 	return nil
 }
 
@@ -107,7 +110,10 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info *reques
 // the body that it announced: net/http reads a body even if the handler does not.
 func setDeadline(w http.ResponseWriter, deadline time.Time) error {
 	control := http.NewResponseController(w)
-	return errors.Join(control.SetReadDeadline(deadline), control.SetWriteDeadline(deadline))
+	if err := control.SetReadDeadline(deadline); err != nil {
+		return err
+	}
+	return control.SetWriteDeadline(deadline)
 }
 
 // logPanic logs a handler's panic, which net/http would log only at debug level.

@@ -58,10 +58,10 @@ type Settings struct {
 	MaxInFlight int
 	// RequestTimeout bounds a request, and the wait for requests at shutdown. Required.
 	RequestTimeout time.Duration
-	// ShutdownDelay is how long the server keeps serving, while reporting unready, after shutdown
+	// ShutdownDelay is how long the server continues to serve, while reporting unready, after shutdown
 	// begins.
 	ShutdownDelay time.Duration
-	// ShutdownRetryAfter keeps the port open while requests drain; new ones get status 429.
+	// ShutdownRetryAfter leaves the port open while requests drain; new requests get status 429.
 	ShutdownRetryAfter bool
 	// Profiling serves /debug/pprof.
 	Profiling bool
@@ -113,7 +113,9 @@ func (d drainSignal) ShuttingDown() <-chan struct{} { return d }
 // New loads the certificates and opens the listeners, which Run closes.
 func New(ctx context.Context, cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, parser: newParser(), draining: make(drainSignal), active: semaphore.NewWeighted(math.MaxInt64)}
-	s.mux, s.probes, s.metrics = s.routes(), s.allProbes(), newMetrics(cfg.Registry, &s.inFlight)
+	s.mux = s.routes()
+	s.probes = s.allProbes()
+	s.metrics = newMetrics(cfg.Registry, &s.inFlight)
 	s.https = &http.Server{
 		Handler: s, ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout,
 		Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{
@@ -126,15 +128,18 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.https.Protocols.SetHTTP2(!cfg.DisableHTTP2)
 	var err error
 	if cfg.Address != "" {
-		if s.https.TLSConfig, err = tlsConfig(cfg.Settings, cfg.Log); err != nil {
+		s.https.TLSConfig, err = tlsConfig(cfg.Settings, cfg.Log)
+		if err != nil {
 			return nil, err
 		}
-		if s.listener, err = listen(ctx, cfg.Settings); err != nil {
+		s.listener, err = listen(ctx, cfg.Settings)
+		if err != nil {
 			return nil, fmt.Errorf("%w (choose another port with --secure-port)", err)
 		}
 	}
 	if cfg.DebugSocket != "" {
-		if s.debug, err = listenDebug(ctx, cfg.DebugSocket); err != nil {
+		s.debug, err = listenDebug(ctx, cfg.DebugSocket)
+		if err != nil {
 			if s.listener != nil {
 				err = errors.Join(err, s.listener.Close())
 			}
@@ -148,19 +153,23 @@ func listen(ctx context.Context, s Settings) (net.Listener, error) {
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var errs []error
 		err := raw.Control(func(fd uintptr) {
-			for option, candidate := range map[int]bool{unix.SO_REUSEPORT: s.SharePort, unix.SO_REUSEADDR: s.ShareAddress} {
-				if candidate {
+			for option, enabled := range map[int]bool{unix.SO_REUSEPORT: s.SharePort, unix.SO_REUSEADDR: s.ShareAddress} {
+				if enabled {
 					errs = append(errs, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, 1))
 				}
 			}
 		})
-		return errors.Join(append(errs, err)...)
+		if err != nil {
+			return err
+		}
+		return errors.Join(errs...)
 	}}
 	return config.Listen(ctx, "tcp", s.Address)
 }
 
 func listenDebug(ctx context.Context, socket string) (net.Listener, error) {
-	if info, err := os.Lstat(socket); err == nil && info.Mode().Type() == os.ModeSocket { // left by a killed process
+	// A killed process leaves its socket behind, which would make Listen fail.
+	if info, err := os.Lstat(socket); err == nil && info.Mode().Type() == os.ModeSocket {
 		if err := os.Remove(socket); err != nil {
 			return nil, err
 		}
@@ -195,7 +204,8 @@ func (s *Server) Run(ctx context.Context) error {
 		servers.Go(func() error { return debug.Serve(s.debug) })
 	}
 	<-ctx.Done()
-	err := errors.Join(s.shutdown(context.WithoutCancel(ctx)), debug.Close())
+	err := s.shutdown(context.WithoutCancel(ctx))
+	err = errors.Join(err, debug.Close())
 	if served := servers.Wait(); !errors.Is(served, http.ErrServerClosed) {
 		err = errors.Join(err, served)
 	}
@@ -208,8 +218,18 @@ func (s *Server) shutdown(ctx context.Context) error {
 	close(s.draining)
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
-	if s.cfg.ShutdownRetryAfter && s.active.Acquire(ctx, math.MaxInt64) != nil || s.https.Shutdown(ctx) != nil {
-		return s.https.Close() // draining timed out
+	if err := s.drain(ctx); err != nil {
+		return s.https.Close() // Draining has timed out, so the remaining requests are aborted.
 	}
 	return nil
+}
+
+// drain waits for the requests in flight, and closes the port.
+func (s *Server) drain(ctx context.Context) error {
+	if s.cfg.ShutdownRetryAfter {
+		if err := s.active.Acquire(ctx, math.MaxInt64); err != nil {
+			return err
+		}
+	}
+	return s.https.Shutdown(ctx)
 }

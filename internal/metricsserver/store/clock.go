@@ -32,7 +32,8 @@ func (s *Snapshot) observeClock(prev *Snapshot) (stepped bool) {
 // measure.
 func (s *Snapshot) skew() time.Duration {
 	ahead := s.Clock.Sub(s.Received)
-	if s.Clock.IsZero() || ahead >= -s.Latency-clockTolerance && ahead <= clockTolerance {
+	isWithinTolerance := ahead >= -s.Latency-clockTolerance && ahead <= clockTolerance
+	if s.Clock.IsZero() || isWithinTolerance {
 		return 0
 	}
 	return ahead + (time.Second+s.Latency)/2
@@ -53,8 +54,11 @@ func (st *step) byCurrentClock(s *Series, sample Sample) bool {
 		return true
 	case s.Base.CPU == 0:
 		return false
+	case !s.BaseBeforeStep:
+		return true
 	default:
-		return !s.BaseBeforeStep || sample.Time < s.Base.Time && sample.CPU >= s.Base.CPU
+		// If the time fell and the counter did not, the step lies between the two samples.
+		return sample.Time < s.Base.Time && sample.CPU >= s.Base.CPU
 	}
 }
 

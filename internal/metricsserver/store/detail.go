@@ -47,9 +47,10 @@ type Network struct {
 // advance applies a reading to n. A timestamp up to oldClock may precede a clock step.
 func (n *Network) advance(t Traffic, oldClock int64, minWindow time.Duration) {
 	window := between(n.Time, t.Time)
+	wasReset := t.Start != n.Start || t.Rx < n.Rx || t.Tx < n.Tx
 	switch {
 	case t == n.Traffic:
-	case n.Time <= oldClock || t.Start != n.Start || t.Rx < n.Rx || t.Tx < n.Tx || window <= 0:
+	case n.Time <= oldClock || wasReset || window <= 0:
 		*n = Network{Traffic: t}
 	case window >= minWindow:
 		seconds := window.Seconds()
@@ -86,7 +87,8 @@ func (s *Snapshot) setDetails(r *Report, now time.Time, minWindow time.Duration)
 			for len(containers) > 0 && containers[0].ContainerRef != ref && containers[0].Compare(&ref) < 0 {
 				containers = containers[1:]
 			}
-			if c.Detail = (Detail{}); len(containers) > 0 && containers[0].ContainerRef == ref {
+			c.Detail = Detail{}
+			if len(containers) > 0 && containers[0].ContainerRef == ref {
 				c.Detail = containers[0].Detail
 				containers = containers[1:]
 			}

@@ -146,7 +146,8 @@ func (st *step) rebase(s *Series, sample Sample) {
 	}
 	if gap == gapNone {
 		rate := float64(used) / window.Seconds()
-		if gap = st.check(s, rate, sample.Memory); gap == gapNone {
+		gap = st.check(s, rate, sample.Memory)
+		if gap == gapNone {
 			s.Usage = Usage{CPU: int64(rate), Memory: sample.Memory, Swap: sample.Swap, UnixMilli: st.serverTime(sample.Time), Window: window}
 			s.UsageAge = 0
 		}
@@ -154,8 +155,9 @@ func (st *step) rebase(s *Series, sample Sample) {
 			s.Swap = Unknown
 		}
 	}
+	hasRecovered := s.BeforeReset != nil && sample.CPU >= s.BeforeReset.CPU
 	switch {
-	case !same || s.BaseBeforeStep || s.BeforeReset != nil && sample.CPU >= s.BeforeReset.CPU:
+	case !same || s.BaseBeforeStep || hasRecovered:
 		s.BeforeReset = nil
 	case gap == gapReset && s.BeforeReset == nil:
 		s.BeforeReset = new(s.Base)
@@ -176,14 +178,18 @@ func (st *step) sameInstance(s *Series, sample Sample) bool {
 	case sample.Start < s.Start || sample.CPU < s.Base.CPU:
 		return false
 	default:
-		// A new instance starts after the last sample of the old one, and fits the node.
+		// A new instance would have started after the last sample of the old instance.
+		if between(sample.Start, s.Base.Time) > startPrecision {
+			return true
+		}
+		// A new instance could not have used more CPU time than the node had since its start.
 		age := between(sample.Start, sample.Time)
-		return between(sample.Start, s.Base.Time) > startPrecision || age > startPrecision && float64(sample.CPU) > st.maxCPU()*(age+startPrecision).Seconds()
+		return age > startPrecision && float64(sample.CPU) > st.maxCPU()*(age+startPrecision).Seconds()
 	}
 }
 
-// restarted reports whether a sample that may belong to a later instance does. If not, its counter
-// cannot be interpreted.
+// restarted reports whether a sample that may belong to a later instance really belongs to one. If
+// it does not, the sample's counter cannot be interpreted.
 func (s *Series) restarted(sample Sample) bool {
 	if sample.Start < s.Start {
 		return false
@@ -200,8 +206,9 @@ func (s *Series) restarted(sample Sample) bool {
 // its mean to be current. Before the first report, any container may have been missed for long.
 func (st *step) sinceStart(sample Sample) (used int64, window time.Duration, gap Gap) {
 	age := between(sample.Start, sample.Time)
+	isTooOld := age > st.maxAge && (st.first || age > longestWindow)
 	switch {
-	case sample.Start == 0, age < st.minWindow, age > st.maxAge && (st.first || age > longestWindow):
+	case sample.Start == 0, age < st.minWindow, isTooOld:
 		return 0, 0, gapFirstSample
 	case !st.afterStep(sample.Start) && st.Received.Sub(st.ClockSet) < age+longestWindow:
 		return 0, 0, gapClock
@@ -216,13 +223,15 @@ func (st *step) sinceBase(s *Series, sample Sample) (used int64, window time.Dur
 	if sample.CPU < base.CPU {
 		return 0, 0, gapReset
 	}
-	if window = between(base.Time, sample.Time); s.BaseBeforeStep || window > s.BaseAge+longestSampling+publishDelay {
+	window = between(base.Time, sample.Time)
+	if s.BaseBeforeStep || window > s.BaseAge+longestSampling+publishDelay {
 		return 0, 0, gapClock
 	}
 	if s.returned(sample, window) {
 		base = *s.BeforeReset // the base was a stray reading, so the increase from it is not usage
 	}
-	if window = between(base.Time, sample.Time); window < st.minWindow {
+	window = between(base.Time, sample.Time)
+	if window < st.minWindow {
 		return 0, 0, gapNoProgress
 	}
 	return sample.CPU - base.CPU, window, gapNone
@@ -243,7 +252,9 @@ func (st *step) maxCPU() float64 { return overshoot * float64(cmp.Or(st.capacity
 // mean that the capacity is stale, as after CPUs were added to a running node.
 func (st *step) check(s *Series, rate float64, memory int64) Gap {
 	confirmed := s.Gap == gapImplausible || rate <= overshoot*float64(s.CPU)
-	if rate > largestCPU || memory > largestMemory || rate > st.maxCPU() && !confirmed {
+	isImpossible := rate > largestCPU || memory > largestMemory
+	isSuspect := rate > st.maxCPU() && !confirmed
+	if isImpossible || isSuspect {
 		return gapImplausible
 	}
 	return gapNone
@@ -251,5 +262,7 @@ func (st *step) check(s *Series, rate float64, memory int64) Gap {
 
 // Exceeded reports whether a usage is too far above the capacity for both to be right.
 func (c Capacity) Exceeded(u Usage) bool {
-	return c.CPU > 0 && float64(u.CPU) > overshoot*float64(c.CPU) || c.Memory > 0 && float64(u.Memory) > overshoot*float64(c.Memory)
+	exceedsCPU := c.CPU > 0 && float64(u.CPU) > overshoot*float64(c.CPU)
+	exceedsMemory := c.Memory > 0 && float64(u.Memory) > overshoot*float64(c.Memory)
+	return exceedsCPU || exceedsMemory
 }

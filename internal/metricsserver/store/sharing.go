@@ -34,7 +34,9 @@ func (f *Filesystem) isCrowded() bool {
 	case othersInodes <= ownInodes:
 		return othersBytes > f.CapacityBytes/10
 	default:
-		return othersBytes > f.CapacityBytes/100 || f.InodesFree < f.Inodes/10 && othersInodes > f.InodesUsed
+		othersTakeSpace := othersBytes > f.CapacityBytes/100
+		othersTakeInodes := f.InodesFree < f.Inodes/10 && othersInodes > f.InodesUsed
+		return othersTakeSpace || othersTakeInodes
 	}
 }
 
@@ -43,5 +45,7 @@ func (f *Filesystem) isCrowded() bool {
 func (f *Filesystem) Resembles(other *Filesystem) bool {
 	within := func(a, b, tolerance int64) bool { return max(a-b, b-a) <= tolerance }
 	sameSpace := within(f.AvailableBytes, other.AvailableBytes, max(f.CapacityBytes, other.CapacityBytes)/10)
-	return (sameSpace || f.InodesFree < f.Inodes/10) && within(f.Inodes, other.Inodes, max(f.Inodes, 0)/100)
+	lacksInodes := f.InodesFree < f.Inodes/10
+	sameInodes := within(f.Inodes, other.Inodes, max(f.Inodes, 0)/100)
+	return sameInodes && (sameSpace || lacksInodes)
 }

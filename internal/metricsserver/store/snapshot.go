@@ -169,7 +169,8 @@ func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
 		st.elapsed = now.Sub(prev.Received)
 		st.stepped = s.observeClock(prev)
 	}
-	if st.first = prev == nil || st.elapsed > max(longestWindow, l.maxAge); st.first {
+	st.first = prev == nil || st.elapsed > max(longestWindow, l.maxAge)
+	if st.first {
 		prev = &Snapshot{}
 	}
 	s.Reports = min(prev.Reports+1, settledReports)

@@ -6,7 +6,7 @@
 // has no effect.
 //
 // A usage is the true mean over its stated window, between two samples of one instance by one clock.
-// A sample that cannot be paired so starts a new window, and the last usage is served meanwhile.
+// A sample that cannot be paired in this way starts a new window, and the last usage is served meanwhile.
 //
 // The package starts no goroutines. A Store is safe for concurrent use.
 package store
@@ -162,7 +162,7 @@ func (s *Store) current(r Record) Record {
 	}
 	diskAge := s.diskAge()
 	if r.Snapshot != nil && r.Status.DiskFailure == nil {
-		diskAge += IdleSummaryPeriod // nothing is wrong: there was no demand for a newer one
+		diskAge += IdleSummaryPeriod // Without demand, a Summary is fetched only this often.
 	}
 	if r.Disk != nil && time.Since(r.Disk.Received) > diskAge {
 		r.Disk = nil
@@ -185,7 +185,9 @@ func (s *Store) Ready() error {
 			s.mu.RUnlock()
 			return nil
 		}
-		example = min(cmp.Or(example, name), name)
+		if example == "" || name < example {
+			example = name
+		}
 	}
 	s.mu.RUnlock()
 	if example == "" {

@@ -9,7 +9,7 @@ func (p *Pod) Total() (Usage, bool) {
 		return Usage{}, false
 	}
 	for i := range p.Pending {
-		if p.Pending[i].Gap != gapNoSample { // that of a finished container
+		if p.Pending[i].Gap != gapNoSample { // A finished container has gapNoSample, and does not count.
 			return Usage{}, false
 		}
 	}

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
@@ -143,5 +142,11 @@ func (s *Store) Merge(r Record) {
 // supersedes reports whether a is better than b, which may be nil. The first samples of a newly
 // started replica are newer than the other replicas' usage, but less complete.
 func supersedes(a, b *Snapshot) bool {
-	return b == nil || cmp.Or(cmp.Compare(a.Reports, b.Reports), a.Received.Compare(b.Received)) > 0
+	if b == nil {
+		return true
+	}
+	if a.Reports != b.Reports {
+		return a.Reports > b.Reports
+	}
+	return a.Received.After(b.Received)
 }

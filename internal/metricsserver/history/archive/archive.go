@@ -2,8 +2,8 @@
 // interval.
 //
 // Frames are appended to one file for each day, so nothing is rewritten, and old history is deleted
-// by the file. Each frame has a checksum, and a reader skips to the next intact one, so damage loses
-// only the frames that it touches. A database would write several pages for each change, and keep
+// by the file. Each frame has a checksum, and a reader skips to the next intact frame, so damage loses
+// only the frames that it touches. A database would write several pages for each change, and cache
 // them in the process's resident memory.
 //
 // The package starts no goroutines. Append must not be called concurrently with itself.
@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// maxDays holds a whole week beside the current day.
+	// maxDays is enough for a whole week beside the current day.
 	maxDays = 8
 	// maxBytes bounds the days' files. With the other history, that is under 20 MiB.
 	maxBytes = 18 << 20
@@ -102,7 +102,8 @@ func (d *Dir) days() ([]string, error) {
 // the disk: a power cut may lose the last frame.
 func (d *Dir) Append(f Frame) error {
 	day := d.fileOf(f.Start)
-	if _, err := os.Stat(day); day != d.day || err != nil {
+	_, errStat := os.Stat(day)
+	if day != d.day || errStat != nil { // A new file must name each object again.
 		d.day = day
 		d.encoder = encoder{}
 	}
@@ -130,8 +131,9 @@ func (d *Dir) write(data []byte) error {
 	return errors.Join(err, file.Close())
 }
 
-// prune deletes other days than the current one until that can grow. It counts files rather than
-// compare dates, so that a wrong clock does not delete everything.
+// prune deletes the oldest days, so that the archive stays within maxDays and maxBytes after the current
+// day has grown by growth bytes. It never deletes the current day. It counts files and does not compare
+// dates, so that a wrong clock does not delete everything.
 func (d *Dir) prune(growth int64) error {
 	days, err := d.days()
 	if err != nil {
@@ -152,7 +154,9 @@ func (d *Dir) prune(growth int64) error {
 		if day == d.day {
 			continue
 		}
-		if total, retained = total+size(day), retained+1; total > maxBytes || retained > maxDays {
+		total += size(day)
+		retained++
+		if total > maxBytes || retained > maxDays {
 			if err := os.Remove(day); err != nil {
 				return err
 			}
@@ -162,7 +166,7 @@ func (d *Dir) prune(growth int64) error {
 }
 
 // Scan visits the intact frames that begin at or after from, in the order in which they were appended
-// to each day. visit must not retain Entries. An error is that of a file which was skipped.
+// to each day. visit must not retain Entries. The error names the files that could not be read.
 func (d *Dir) Scan(from int64, visit func(Frame)) error {
 	days, err := d.days()
 	var frames decoder // names carry over, in case a day's first frame is damaged

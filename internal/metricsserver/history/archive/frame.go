@@ -190,7 +190,11 @@ func decodeBuckets(b []byte, flags byte, into []Bucket) (rest []byte, ok bool) {
 		if len(b) < bucketSize {
 			return nil, false
 		}
-		into[i] = Bucket{order.Uint16(b), math.Float32frombits(order.Uint32(b[2:])), math.Float32frombits(order.Uint32(b[6:]))}
+		into[i] = Bucket{
+			Seconds: order.Uint16(b),
+			Mean:    math.Float32frombits(order.Uint32(b[2:])),
+			Peak:    math.Float32frombits(order.Uint32(b[6:])),
+		}
 		b = b[bucketSize:]
 	}
 	return b, true

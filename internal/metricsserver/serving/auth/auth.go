@@ -154,8 +154,11 @@ func (g *Guard) authorize(r *http.Request, who delegatedauth.User, info *request
 func matchPath(pattern, path string) bool {
 	pattern = strings.TrimPrefix(pattern, "/")
 	path = strings.TrimPrefix(path, "/")
+	if pattern == path {
+		return true
+	}
 	prefix, wild := strings.CutSuffix(pattern, "*")
-	return pattern == path || wild && strings.HasPrefix(path, prefix)
+	return wild && strings.HasPrefix(path, prefix)
 }
 
 func attributesOf(info *request.RequestInfo) delegatedauth.Attributes {

@@ -131,7 +131,7 @@ func TestAuthenticate(t *testing.T) {
 			"Authorization": {"Bearer " + tc.token},
 		}
 		for _, g := range []*Guard{byCluster, byFlags, byCluster} { // the last one hits the cache
-			if who, err := g.authenticate(tc.r); (err != nil) != (tc.want == "") || err == nil && fmt.Sprint(who) != tc.want {
+			if who, err := g.authenticate(tc.r); (err != nil) != (tc.want == "") || (err == nil && fmt.Sprint(who) != tc.want) {
 				t.Errorf("%s: got %v, %v; want %s", tc.name, who, err, tc.want)
 			}
 		}

@@ -36,12 +36,16 @@ func (g *Guard) authenticate(r *http.Request) (delegatedauth.User, error) {
 		who, err := method(r)
 		if err != nil {
 			errs = append(errs, err)
-		} else if who.Username != "" {
-			if who.Username != user.Anonymous && !slices.Contains(who.Groups, user.AllAuthenticated) && !slices.Contains(who.Groups, user.AllUnauthenticated) {
-				who.Groups = append(slices.Clip(who.Groups), user.AllAuthenticated)
-			}
-			return who, nil
+			continue
 		}
+		if who.Username == "" {
+			continue
+		}
+		hasSystemGroup := slices.Contains(who.Groups, user.AllAuthenticated) || slices.Contains(who.Groups, user.AllUnauthenticated)
+		if who.Username != user.Anonymous && !hasSystemGroup {
+			who.Groups = append(slices.Clip(who.Groups), user.AllAuthenticated)
+		}
+		return who, nil
 	}
 	return delegatedauth.Anonymous(), errors.Join(errs...)
 }
@@ -49,14 +53,20 @@ func (g *Guard) authenticate(r *http.Request) (delegatedauth.User, error) {
 func (g *Guard) byFrontProxy(r *http.Request) (delegatedauth.User, error) {
 	roots, proxy := g.cfg.Trust.frontProxy()
 	cert, err := g.verify(r, roots)
-	if cert != nil && len(proxy.AllowedNames) > 0 && !slices.Contains(proxy.AllowedNames, cert.Subject.CommonName) {
-		cert, err = nil, fmt.Errorf("%.64q is not among the allowed names", cert.Subject.CommonName)
+	if cert == nil && err == nil {
+		return delegatedauth.User{}, nil // The client has no certificate, or no front proxy is trusted.
 	}
-	switch {
-	case cert != nil:
-		return proxy.user(r.Header), nil
-	case err == nil || proxy.user(r.Header).Username == "" && r.Header.Get(aggregatorUserHeader) == "":
-		return delegatedauth.User{}, err // an ordinary client
+	if cert != nil {
+		name := cert.Subject.CommonName
+		if len(proxy.AllowedNames) == 0 || slices.Contains(proxy.AllowedNames, name) {
+			return proxy.user(r.Header), nil
+		}
+		err = fmt.Errorf("%.64q is not among the allowed names", name)
+	}
+
+	claimsToBeProxy := proxy.user(r.Header).Username != "" || r.Header.Get(aggregatorUserHeader) != ""
+	if !claimsToBeProxy {
+		return delegatedauth.User{}, err // An ordinary client's certificate is not the front proxy's either.
 	}
 	if g.proxyWarnings.TryAccept() {
 		g.cfg.Log.Warn("cannot authenticate the front proxy, so requests through the API server fail: "+frontProxyRemedy, "address", r.RemoteAddr, "err", err)
@@ -105,7 +115,7 @@ func (g *Guard) byCertificate(r *http.Request) (who delegatedauth.User, err erro
 // A verification is the result of verifying a chain.
 type verification struct {
 	err error
-	// roots keeps the pool alive, because its address is part of the cache key.
+	// roots prevents the pool from being freed, because its address is part of the cache key.
 	roots *x509.CertPool
 }
 

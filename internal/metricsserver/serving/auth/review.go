@@ -103,7 +103,11 @@ func (s *sender) send(ctx context.Context, api apiclient.Client, path string, re
 // does not receive their details.
 func (s *sender) create(ctx context.Context, api apiclient.Client, path string, review any) error {
 	err := api.Create(ctx, path, review)
-	for n := 1; n <= reviewRetries && transient(err) && retry.Sleep(ctx, retry.JitteredBackoff(n, initialBackoff, delegatedauth.ReviewTimeout)); n++ {
+	for attempt := 1; attempt <= reviewRetries && transient(err); attempt++ {
+		backoff := retry.JitteredBackoff(attempt, initialBackoff, delegatedauth.ReviewTimeout)
+		if !retry.Sleep(ctx, backoff) {
+			break
+		}
 		err = api.Create(ctx, path, review)
 	}
 	if apierrors.IsForbidden(err) {

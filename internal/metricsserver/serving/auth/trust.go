@@ -112,7 +112,8 @@ func parsePublished(data map[string]string) (*published, error) {
 		if data[key] == "" {
 			continue
 		}
-		if *pool = x509.NewCertPool(); !(*pool).AppendCertsFromPEM([]byte(data[key])) {
+		*pool = x509.NewCertPool()
+		if !(*pool).AppendCertsFromPEM([]byte(data[key])) {
 			return nil, fmt.Errorf("%s: no PEM certificate", key)
 		}
 	}
