@@ -115,7 +115,8 @@ func (p plot) chart(w window, marks []moment) graph {
 	g.Peaks, _ = scale.Paths(p.series.Peaks)
 	for i, mean := range p.series.Means {
 		if mean != nil && i < len(p.series.Peaks) && p.series.Peaks[i] != nil {
-			label := fmt.Sprintf("%s: mean %s, peak %s", formatClock(p.start.Add(time.Duration(i)*p.step)), p.unit.format(*mean), p.unit.format(*p.series.Peaks[i]))
+			when := p.start.Add(time.Duration(i) * p.step)
+			label := fmt.Sprintf("%s: mean %s, peak %s", formatClock(when), p.unit.format(*mean), p.unit.format(*p.series.Peaks[i]))
 			g.Buckets = append(g.Buckets, marker{X: scale.X(float64(i)), Width: scale.X(1), Label: label})
 		}
 	}

@@ -111,8 +111,8 @@ func follow[T apicache.Object](c *cluster, source *cache.ListWatch, trim func(T)
 	return w
 }
 
-// trimPod keeps what the views show. Commands and environment variables, which often hold
-// passwords, are not among that.
+// trimPod retains only what the views show. In particular it drops commands and environment variables,
+// which often contain passwords.
 func trimPod(pod *v1.Pod) {
 	maps.DeleteFunc(pod.Annotations, func(key, _ string) bool {
 		return key != staticpod.SourceAnnotation && key != staticpod.MirrorAnnotation
@@ -219,7 +219,7 @@ func (c *cluster) lastContact(ctx context.Context) (time.Time, error) {
 		Fetch: func(ctx context.Context) (time.Time, error) {
 			err := c.client.CoreV1().RESTClient().Get().AbsPath("/version").MaxRetries(0).Do(ctx).Error()
 			if apierrors.IsForbidden(err) {
-				err = nil // it is a response
+				err = nil // A rejection also shows that the API responds.
 			}
 			return time.Now(), err
 		},

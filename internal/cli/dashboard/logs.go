@@ -24,7 +24,7 @@ const (
 	// maxFollowed bounds the streams of one page.
 	maxFollowed = 20
 
-	// allContainers stands for a container's name. It is no valid one.
+	// allContainers takes the place of a container's name. No container can have this name.
 	allContainers = "_all"
 	// logTime sorts as text.
 	logTime = "2006-01-02T15:04:05.000000000Z"
@@ -68,7 +68,10 @@ func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 		if len(rows) > 1 {
 			choose(row.Name, row.Name == selected, "container", row.Name, "run", "")
 		}
-		restarted = restarted || row.HasPrevious && (selected == row.Name || selected == allContainers)
+		isShown := selected == row.Name || selected == allContainers
+		if isShown && row.HasPrevious {
+			restarted = true
+		}
 	}
 	if len(rows) > 1 {
 		choose("All containers", selected == allContainers, "container", allContainers, "run", "")
@@ -78,8 +81,8 @@ func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 	}
 	switch {
 	case previous:
-		l.Title = l.Title + ", previous run"
-		l.Stream = l.Stream + "?run=previous"
+		l.Title += ", previous run"
+		l.Stream += "?run=previous"
 		choose("Previous run", true, "run", "")
 	case restarted:
 		choose("Previous run", false, "run", "previous")
@@ -109,7 +112,8 @@ func (s *Server) servePodLog(w http.ResponseWriter, r *http.Request) {
 	}
 	source := func(podlogs.Line) string { return "" }
 	if cfg.Container == allContainers {
-		cfg.Container, source = "", func(line podlogs.Line) string { return line.Container }
+		cfg.Container = ""
+		source = func(line podlogs.Line) string { return line.Container }
 	}
 	s.serveLog(w, r, cfg, source)
 }

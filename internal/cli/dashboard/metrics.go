@@ -28,7 +28,7 @@ func listMetrics[T any](ctx context.Context, c *cluster, p *page, namespace, res
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if p.metricsTimedOut {
-		cancel() // use the cache: a hung server costs a page one timeout
+		cancel() // Only the cache is used from now on, so that a hung server costs a page one timeout.
 	}
 	all, err := get[v1alpha1.List[T]](ctx, c, max(usageAge, 3*c.refreshPeriod()), query, v1alpha1.Path, scope, resource)
 	p.metricsTimedOut = p.metricsTimedOut || errors.Is(err, context.DeadlineExceeded)

@@ -36,14 +36,15 @@ func (c *cluster) nodeRows(ctx context.Context, p *page, nodes []*v1.Node) []nod
 			row.setScrape(&s.Status)
 		}
 	}
-	if key := map[string]func(nodeRow) int{
+	sortKeys := map[string]func(nodeRow) int{
 		"status": func(r nodeRow) int { return r.Status.Level.severity() },
 		"scrape": func(r nodeRow) int { return r.Scrape.Level.severity() },
 		"pods":   func(r nodeRow) int { return r.Pods },
 		"cpu":    func(r nodeRow) int { return r.CPU.share() },
 		"memory": func(r nodeRow) int { return r.Memory.share() },
 		"disk":   func(r nodeRow) int { return r.Disk.share() },
-	}[p.Param("sort")]; key != nil {
+	}
+	if key := sortKeys[p.Param("sort")]; key != nil {
 		sortDescending(rows, key)
 	}
 	return rows
@@ -80,11 +81,13 @@ func nodeState(node *v1.Node) state {
 		s = state{neutral, "Cordoned"}
 	}
 	for _, c := range node.Status.Conditions {
-		if rules.Abnormal(c) && c.Type == v1.NodeReady {
-			return state{bad, "NotReady"}
-		} else if rules.Abnormal(c) {
-			s = state{warning, string(c.Type)}
+		if !rules.Abnormal(c) {
+			continue
 		}
+		if c.Type == v1.NodeReady {
+			return state{bad, "NotReady"}
+		}
+		s = state{warning, string(c.Type)}
 	}
 	return s
 }

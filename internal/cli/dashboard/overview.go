@@ -53,7 +53,7 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 	if len(volumes) > 0 {
 		o.FillsNext = &volumes[0]
 		if o.FillsNext.fillsWithNode {
-			o.FillsNext.FullIn = "" // the node's forecast is the earlier one, and the only one on the page
+			o.FillsNext.FullIn = "" // The page shows only the node's forecast, which is earlier.
 		}
 	}
 
@@ -69,7 +69,8 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		if len(nodes) > 1 {
 			marks = beginnings(about(problems, health.Node(shown.Name)), nil)
 		}
-		o.Node, o.Charts = shown.Name, c.nodeCharts(ctx, p, shown.Node, marks, problems)
+		o.Node = shown.Name
+		o.Charts = c.nodeCharts(ctx, p, shown.Node, marks, problems)
 	}
 	for _, row := range rows {
 		if row.Status.Level != bad {

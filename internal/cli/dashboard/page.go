@@ -73,7 +73,7 @@ func (p *page) note(what string, err error) {
 	case errors.Is(err, errNoMetricsServer):
 		notice = "Usage is not shown: " + err.Error() + "."
 	case p.Outage != "":
-		return // it explains every error
+		return // The page already shows the outage, which explains every error.
 	default:
 		notice = fmt.Sprintf("Cannot read %s, so what is shown may be out of date: %v.", what, err)
 	}
@@ -88,7 +88,8 @@ func (s *Server) render(r *http.Request, v view, template string) ([]byte, error
 	defer cancel()
 	p := &page{Root: s.root(), Tab: v.tab, Title: v.tab, Template: v.template, request: r, query: r.URL.Query(), now: time.Now()}
 	var err error
-	if p.LastContact, err = s.cluster.lastContact(ctx); err != nil {
+	p.LastContact, err = s.cluster.lastContact(ctx)
+	if err != nil {
 		p.Outage = err.Error()
 		cancel() // use cached responses, rather than wait for each request to fail
 	}

@@ -50,9 +50,11 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	objects := c.workloadObjects(p)
 	owner := objects.Owners().OfPod(pod)
 	problems, past := c.problems(ctx, p, objects)
+	places := manifestPlaces(c.standaloneStatus(ctx, p))
+	related := about(problems, owner, health.Pod(pod.Namespace, pod.Name))
 	d := podDetail{
-		podRow:   newPodRow(pod, manifestPlaces(c.standaloneStatus(ctx, p))[owner]),
-		Problems: c.withLogs(ctx, ofPod(about(problems, owner, health.Pod(pod.Namespace, pod.Name)), pod)),
+		podRow:   newPodRow(pod, places[owner]),
+		Problems: c.withLogs(ctx, ofPod(related, pod)),
 		Window:   hourWindow(), // beyond it, history is by workload
 	}
 	switch {
@@ -64,8 +66,8 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	default:
 		d.Workload = &link{Text: owner.Kind + " " + owner.Name}
 	}
-	// An earlier pod of the same name has its own UID. A static pod's events have the UID that its
-	// mirror's annotation holds.
+	// The events of an earlier pod with the same name have another UID, and are dropped. A static pod's
+	// events have the UID in the annotation of its mirror pod.
 	events := slices.DeleteFunc(slices.Clone(c.events(ctx, p, "Pod", pod.Namespace, pod.Name)), func(e v1.Event) bool {
 		uid := e.InvolvedObject.UID
 		return uid != "" && uid != pod.UID && string(uid) != pod.Annotations[staticpod.MirrorAnnotation]
@@ -114,8 +116,11 @@ func logContainer(pod *v1.Pod, rows []containerRow, requested string) string {
 	if requested == allContainers || slices.ContainsFunc(rows, func(r containerRow) bool { return r.Name == requested }) {
 		return requested
 	}
-	if i := slices.IndexFunc(rows, func(r containerRow) bool { return !r.Init || r.Restarts > 0 && pod.Status.Phase == v1.PodPending }); i >= 0 {
-		return rows[i].Name
+	for _, row := range rows {
+		isFailingInit := row.Restarts > 0 && pod.Status.Phase == v1.PodPending
+		if !row.Init || isFailingInit {
+			return row.Name
+		}
 	}
 	return ""
 }

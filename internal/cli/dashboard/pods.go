@@ -83,10 +83,16 @@ func filterPods(p *page, pods []*v1.Pod) []*v1.Pod {
 	node := p.Param("node")
 	show := p.Param("show")
 	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool {
-		if namespace != "" && pod.Namespace != namespace || node != "" && pod.Spec.NodeName != node || !strings.Contains(pod.Name, text) {
+		switch {
+		case namespace != "" && pod.Namespace != namespace:
 			return true
+		case node != "" && pod.Spec.NodeName != node:
+			return true
+		case show == "active" && workloads.HasEnded(pod):
+			return true
+		default:
+			return !strings.Contains(pod.Name, text)
 		}
-		return show == "active" && workloads.HasEnded(pod)
 	})
 }
 
@@ -110,8 +116,10 @@ func (c *cluster) sortPods(ctx context.Context, p *page, pods []*v1.Pod, unfilte
 		sortDescending(pods, func(pod *v1.Pod) int64 { return pod.CreationTimestamp.Unix() })
 	case "cpu", "memory":
 		query := url.Values{v1alpha1.ParamSortBy: {key}}
-		if number, _ := strconv.Atoi(p.Param("page")); unfiltered {
-			query.Set(v1alpha1.ParamTop, strconv.Itoa(pageSize*min(max(number, 1), len(pods)+1)))
+		if unfiltered {
+			number, _ := strconv.Atoi(p.Param("page")) // An invalid number selects the first page.
+			pages := min(max(number, 1), len(pods)+1)
+			query.Set(v1alpha1.ParamTop, strconv.Itoa(pages*pageSize))
 		}
 		ranked := listMetrics[v1alpha1.PodUsage](ctx, c, p, c.namespace, v1alpha1.PodUsages, query)
 		ranks := make(map[cache.ObjectName]int, len(ranked))
@@ -122,7 +130,7 @@ func (c *cluster) sortPods(ctx context.Context, p *page, pods []*v1.Pod, unfilte
 	}
 }
 
-// newPodRow takes the place of the manifest that defines the pod's workload, or "".
+// newPodRow returns a pod's row. place is the file and line of the manifest of the pod's workload, or "".
 func newPodRow(pod *v1.Pod, place string) podRow {
 	row := podRow{Pod: pod, State: podState(pod), Restarts: restarts(pod)}
 	for _, s := range pod.Status.ContainerStatuses {
@@ -188,7 +196,9 @@ func podState(pod *v1.Pod) state {
 }
 
 func containerState(s v1.ContainerStatus) state {
-	switch waiting, exit := s.State.Waiting, s.State.Terminated; {
+	waiting := s.State.Waiting
+	exit := s.State.Terminated
+	switch {
 	case waiting != nil && workloads.IsFailedWait(waiting.Reason):
 		return state{bad, waiting.Reason}
 	case exit != nil && exit.ExitCode != 0:

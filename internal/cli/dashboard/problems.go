@@ -18,20 +18,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
 
-// problems returns the current problems, errors first, and those that have ended. A standalone
+// problems returns the current problems, errors first, and the problems that have ended. A standalone
 // node has its own list. For a cluster, or a user who may not read that list, the same rules are
 // applied to what the dashboard can read.
 func (c *cluster) problems(ctx context.Context, p *page, objects *workloads.Objects) (current []health.Problem, past []control.PastProblem) {
 	status := c.standaloneStatus(ctx, p)
 	if status == nil {
-		current, _ = health.SplitSilenced(rules.Evaluate(c.rulesInput(ctx, p, objects)))
+		all := rules.Evaluate(c.rulesInput(ctx, p, objects))
+		current, _ = health.SplitSilenced(all)
 		return current, nil
 	}
 	isHidden := func(o health.Object) bool {
 		return c.namespace != "" && o.Namespace != "" && o.Namespace != c.namespace
 	}
 	current = slices.DeleteFunc(slices.Concat(status.Problems, status.Warnings), func(q health.Problem) bool { return isHidden(q.Object) })
-	return current, slices.DeleteFunc(slices.Clone(status.Past), func(q control.PastProblem) bool { return isHidden(q.Object) })
+	past = slices.DeleteFunc(slices.Clone(status.Past), func(q control.PastProblem) bool { return isHidden(q.Object) })
+	return current, past
 }
 
 func (c *cluster) rulesInput(ctx context.Context, p *page, objects *workloads.Objects) rules.Input {
@@ -50,7 +52,7 @@ func (c *cluster) rulesInput(ctx context.Context, p *page, objects *workloads.Ob
 	}
 	in.Scrapes = listMetrics[v1alpha1.NodeScrape](ctx, c, p, "", v1alpha1.NodeScrapes, nil)
 	for _, u := range c.nodeUsages(ctx, p) {
-		if len(in.Nodes) == 1 { // asking every kubelet of a cluster would take too long
+		if len(in.Nodes) == 1 { // Querying every kubelet of a larger cluster would take too long.
 			in.Usage = append(in.Usage, c.kubeletUsage(ctx, p, u.Name, u.Filesystem))
 		} else {
 			in.Usage = append(in.Usage, diskUsage(u.Name, u.Filesystem))
@@ -94,7 +96,9 @@ func pastAbout(past []control.PastProblem, objects ...health.Object) []control.P
 func ofPod(ofWorkload []health.Problem, pod *v1.Pod) []health.Problem {
 	unhealthy := podState(pod).Level.severity() > neutral.severity()
 	return slices.DeleteFunc(slices.Clone(ofWorkload), func(p health.Problem) bool {
-		return p.Pod != pod.Name && p.Object.Kind != "Pod" && (p.Pod == "" || !unhealthy)
+		isNamed := p.Pod == pod.Name || p.Object.Kind == "Pod"
+		isShared := p.Pod != "" && unhealthy
+		return !isNamed && !isShared
 	})
 }
 

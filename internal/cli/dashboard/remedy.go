@@ -10,7 +10,7 @@ type remedyPart struct {
 
 const programs = `(?:holdfast|kubectl|journalctl|systemctl|sudo|git|mount|sysctl|modprobe) `
 
-// command matches a command in quotes, or one that ends the remedy because it has quotes of its own.
+// command matches a command in quotes, or an unquoted command that ends the remedy because it contains quotes.
 var command = regexp.MustCompile(`"(` + programs + `[^"]*)"|(?:: )(` + programs + `.*)$`)
 
 // splitRemedy separates the commands in a remedy from the text around them.

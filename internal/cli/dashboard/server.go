@@ -125,8 +125,8 @@ func (s *Server) routes() http.Handler {
 	return http.StripPrefix("/"+s.token, mux)
 }
 
-// guard admits requests that have the token and name a loopback host. The latter keeps a web page
-// from reaching the dashboard through a DNS name of its own. Any port is allowed, for tunnels.
+// guard admits requests that have the token and name a loopback host. The check of the host prevents a web
+// page from reaching the dashboard through its own DNS name. Any port is allowed, for tunnels.
 func (s *Server) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
@@ -151,6 +151,9 @@ func (s *Server) guard(next http.Handler) http.Handler {
 
 func isLoopback(hostPort string) bool {
 	host := (&url.URL{Host: hostPort}).Hostname()
+	if host == "localhost" {
+		return true
+	}
 	addr, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && addr.IsLoopback()
+	return err == nil && addr.IsLoopback()
 }

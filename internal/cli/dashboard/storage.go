@@ -51,7 +51,7 @@ type disk struct {
 }
 
 func (c *cluster) storage(ctx context.Context, p *page) any {
-	nodes, _ := c.nodes.List() // only to choose one
+	nodes, _ := c.nodes.List() // The page is complete without nodes, so an error is not shown.
 	s := storage{ShowNodes: len(nodes) != 1}
 	node := p.Param("node")
 	s.Volumes = paginate(p, "page", c.volumeRows(ctx, p, nodes, node), pageSize/2)
@@ -111,7 +111,7 @@ func joinChains(entries []lifecycle.Status, events []v1.Event, volumes []*v1.Per
 		c := chain{Disk: diskOfVolume(pv, events), Volume: pv}
 		if ref := pv.Spec.ClaimRef; ref != nil {
 			name := cache.NewObjectName(ref.Namespace, ref.Name)
-			// A released volume's claim is not a later one of the same name.
+			// A later claim with the same name does not belong to a released volume.
 			if claim := unjoined[name]; claim != nil && (ref.UID == "" || ref.UID == claim.UID) {
 				c.Claim = claim
 				delete(unjoined, name)
@@ -156,7 +156,10 @@ func podsByClaim(pods []*v1.Pod) map[cache.ObjectName][]chainPod {
 }
 
 func (c chain) isOn(node string) bool {
-	return c.Disk != nil && c.Disk.Node == node || slices.ContainsFunc(c.Pods, func(p chainPod) bool { return p.Spec.NodeName == node })
+	if c.Disk != nil && c.Disk.Node == node {
+		return true
+	}
+	return slices.ContainsFunc(c.Pods, func(p chainPod) bool { return p.Spec.NodeName == node })
 }
 
 func (c chain) severity() int {
@@ -177,7 +180,16 @@ func (c chain) VolumeState() state { return phaseState(string(c.Volume.Status.Ph
 func (c chain) ClaimState() state { return phaseState(string(c.Claim.Status.Phase)) }
 
 func phaseState(phase string) state {
-	return state{cmp.Or(map[string]level{"Bound": good, "Pending": warning, "Failed": bad, "Lost": bad}[phase], neutral), phase}
+	switch phase {
+	case "Bound":
+		return state{good, phase}
+	case "Pending":
+		return state{warning, phase}
+	case "Failed", "Lost":
+		return state{bad, phase}
+	default:
+		return state{neutral, phase}
+	}
 }
 
 func diskOfEntry(e lifecycle.Status) *disk {
@@ -198,8 +210,11 @@ func diskOfEntry(e lifecycle.Status) *disk {
 
 // needsExplanation reports whether the events of a local volume say what is happening to it.
 func needsExplanation(pv *v1.PersistentVolume) bool {
+	if pv.Spec.Local == nil {
+		return false
+	}
 	phase := pv.Status.Phase
-	return pv.Spec.Local != nil && (phase == v1.VolumeReleased || phase == v1.VolumeFailed || pv.Annotations[localpv.AnnCondition] != "")
+	return phase == v1.VolumeReleased || phase == v1.VolumeFailed || pv.Annotations[localpv.AnnCondition] != ""
 }
 
 // diskOfVolume returns nil unless the volume is local.
@@ -208,11 +223,21 @@ func diskOfVolume(pv *v1.PersistentVolume, events []v1.Event) *disk {
 		return nil
 	}
 	e := lifecycle.Status{Path: pv.Spec.Local.Path, PV: pv.Name, Bytes: pv.Spec.Capacity.Storage().Value(), Warning: pv.Annotations[localpv.AnnCondition]}
-	e.State = cmp.Or(map[v1.PersistentVolumePhase]lifecycle.State{
-		v1.VolumeBound: lifecycle.StateBound, v1.VolumeReleased: lifecycle.StateReleased, v1.VolumeFailed: lifecycle.StateFailed,
-	}[pv.Status.Phase], lifecycle.StateOffered)
-	if proof, ok := pv.Annotations[localpv.AnnLastWipe]; ok && json.Unmarshal([]byte(proof), &e.LastWipe) != nil {
-		e.LastWipe = nil
+	switch pv.Status.Phase {
+	case v1.VolumeBound:
+		e.State = lifecycle.StateBound
+	case v1.VolumeReleased:
+		e.State = lifecycle.StateReleased
+	case v1.VolumeFailed:
+		e.State = lifecycle.StateFailed
+	default:
+		e.State = lifecycle.StateOffered
+	}
+
+	if proof, ok := pv.Annotations[localpv.AnnLastWipe]; ok {
+		if err := json.Unmarshal([]byte(proof), &e.LastWipe); err != nil {
+			e.LastWipe = nil // The annotation may have been decoded in part.
+		}
 	}
 	if needsExplanation(pv) {
 		own := slices.DeleteFunc(slices.Clone(events), func(event v1.Event) bool { return event.InvolvedObject.UID != pv.UID })
@@ -239,7 +264,8 @@ func affinityNode(pv *v1.PersistentVolume) string {
 	}
 	for _, term := range pv.Spec.NodeAffinity.Required.NodeSelectorTerms {
 		for _, r := range slices.Concat(term.MatchExpressions, term.MatchFields) {
-			if (r.Key == v1.LabelHostname || r.Key == metav1.ObjectNameField) && r.Operator == v1.NodeSelectorOpIn && len(r.Values) == 1 {
+			namesNode := r.Key == v1.LabelHostname || r.Key == metav1.ObjectNameField
+			if namesNode && r.Operator == v1.NodeSelectorOpIn && len(r.Values) == 1 {
 				return r.Values[0]
 			}
 		}
@@ -255,6 +281,6 @@ func progressBar(progress string) *bar {
 	if match == nil {
 		return nil
 	}
-	percent, _ := strconv.Atoi(match[1]) // they are digits
+	percent, _ := strconv.Atoi(match[1]) // The pattern matches only digits.
 	return &bar{Percent: percent, Level: neutral}
 }

@@ -22,8 +22,9 @@ type pager struct {
 
 // paginate returns the page of rows that the query parameter param selects.
 func paginate[T any](p *page, param string, rows []T, size int) table[T] {
-	number, _ := strconv.Atoi(p.Param(param)) // anything else is the first page
-	number = max(1, min(number, (len(rows)+size-1)/size))
+	number, _ := strconv.Atoi(p.Param(param)) // An invalid number selects the first page.
+	pages := (len(rows) + size - 1) / size
+	number = max(1, min(number, pages))
 	first := (number - 1) * size
 	last := min(first+size, len(rows))
 	t := table[T]{Rows: rows[first:last], pager: pager{First: first + 1, Last: last, Total: len(rows)}}
@@ -52,7 +53,7 @@ func (p *page) Column(label, key, order string) column {
 	return c
 }
 
-// sortDescending sorts rows by a number, and keeps the order of equal rows.
+// sortDescending sorts rows by a number, and preserves the order of equal rows.
 func sortDescending[T any, N cmp.Ordered](rows []T, key func(T) N) {
 	type keyed struct {
 		key   N

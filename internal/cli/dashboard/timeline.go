@@ -38,7 +38,7 @@ func timeline(pod *v1.Pod, events []v1.Event) []moment {
 		}
 	}
 	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
-		// While a container waits, its last run is the one that RestartCount counts.
+		// RestartCount is the number of the container's current run, or of its last run while it waits.
 		previous := s.RestartCount
 		if s.State.Waiting == nil {
 			previous--

@@ -95,7 +95,7 @@ func withKubeletVolumes(rows []volumeRow, volumes []top.Volume) []volumeRow {
 		return new(int64(*n))
 	}
 	for _, v := range volumes {
-		if v.HoldsObjects() {
+		if v.PresentsObjects() {
 			continue
 		}
 		row := volumeRow{

@@ -2,7 +2,6 @@ package dashboard
 
 import (
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -25,8 +24,12 @@ func (*page) Windows() []window {
 
 // Window returns the chosen window.
 func (p *page) Window() window {
-	all := p.Windows()
-	return all[max(slices.IndexFunc(all, func(w window) bool { return w.Name == p.Param("window") }), 0)]
+	for _, w := range p.Windows() {
+		if w.Name == p.Param("window") {
+			return w
+		}
+	}
+	return hourWindow()
 }
 
 // query selects the named objects of the metrics API, with their history.

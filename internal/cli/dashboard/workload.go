@@ -42,7 +42,7 @@ type workloadDetail struct {
 	Log      logPanel
 }
 
-// A schedule is a CronJob's.
+// A schedule describes when a CronJob runs.
 type schedule struct {
 	Text, Zone                 string
 	LastRun, LastSuccess, Next time.Time
@@ -75,8 +75,15 @@ func findWorkload(objects *workloads.Objects, path func(string) string) (w workl
 	if i < 0 {
 		return w, nil, false
 	}
+	w = all[i]
+
 	owners := objects.Owners()
-	return all[i], slices.DeleteFunc(slices.Clone(objects.Pods), func(pod *v1.Pod) bool { return owners.OfPod(pod) != all[i].Object }), true
+	for _, pod := range objects.Pods {
+		if owners.OfPod(pod) == w.Object {
+			pods = append(pods, pod)
+		}
+	}
+	return w, pods, true
 }
 
 // workloadDetail returns nil if there is no such workload.
@@ -219,7 +226,7 @@ func ingressLinks(ingress *networkingv1.Ingress, services []*v1.Service) []link 
 	var links []link
 	add := func(host, path string) {
 		if addresses := ingress.Status.LoadBalancer.Ingress; host == "" && len(addresses) > 0 {
-			host = addresses[0].Hostname + addresses[0].IP // it has one of them
+			host = addresses[0].Hostname + addresses[0].IP // Only one of the two is set.
 		}
 		scheme := "http://"
 		if slices.ContainsFunc(ingress.Spec.TLS, func(t networkingv1.IngressTLS) bool { return slices.Contains(t.Hosts, host) }) {
@@ -229,7 +236,9 @@ func ingressLinks(ingress *networkingv1.Ingress, services []*v1.Service) []link 
 		if host != "" {
 			l.Text = host + strings.TrimSuffix(path, "/")
 		}
-		if host != "" && !strings.ContainsAny(host, "*:") && (path == "" || path[0] == '/') {
+		isReachableHost := host != "" && !strings.ContainsAny(host, "*:")
+		isPlainPath := path == "" || path[0] == '/'
+		if isReachableHost && isPlainPath {
 			l.URL = scheme + host + path
 		}
 		links = append(links, l)
@@ -277,7 +286,9 @@ func (c *cluster) workloadEvents(ctx context.Context, p *page, objects *workload
 	owners := objects.Owners()
 	for _, e := range objects.Warnings {
 		uid := e.InvolvedObject.UID
-		if uid != w.Meta.UID && owners[uid] == w.Object || slices.ContainsFunc(pods, func(pod *v1.Pod) bool { return pod.UID == uid }) {
+		isOfDependent := uid != w.Meta.UID && owners[uid] == w.Object
+		isOfPod := slices.ContainsFunc(pods, func(pod *v1.Pod) bool { return pod.UID == uid })
+		if isOfDependent || isOfPod {
 			events = append(events, *e)
 		}
 	}

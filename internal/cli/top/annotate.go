@@ -109,8 +109,8 @@ func (r *Report) note(absent v1alpha1.Absent) {
 
 type objectKey struct{ namespace, name string }
 
-// index lists a resource by namespace and name. A metrics server that hangs must not withhold what
-// the kubelets have reported, so the request has a timeout.
+// index lists a resource by namespace and name. The request has a timeout, so that what the kubelets
+// have reported is still printed if the metrics server hangs.
 func index[T any](ctx context.Context, s *Source, namespace, resource string, params url.Values, meta func(*T) *metav1.ObjectMeta) (map[objectKey]*T, error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()

@@ -3,7 +3,6 @@ package top
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -166,13 +165,19 @@ func TestTotals(t *testing.T) {
 	}}
 	expectTable(t, func(b *bytes.Buffer) error {
 		totals, err := metricsServer(t, "/workloadusages?sortBy=cpu", web).Totals(t.Context(), Scope{}, "workload", "cpu")
-		return errors.Join(err, PrintTotals(b, totals, cli.Table))
+		if err != nil {
+			return err
+		}
+		return PrintTotals(b, totals, cli.Table)
 	}, "NAMESPACE WORKLOAD MEASURED CPU MEMORY CPU/REQ CPU/LIM MEM/REQ MEM/LIM", "default deployment/web 2/3 400m 80Mi 200% - - -")
 
 	idle := v1alpha1.NamespaceUsage{ObjectMeta: inDefault("default"), Totals: v1alpha1.Totals{Pods: 1}}
 	expectTable(t, func(b *bytes.Buffer) error {
 		totals, err := metricsServer(t, "/namespaces/default/namespaceusages", idle).Totals(t.Context(), Scope{Namespace: "default"}, "namespace", "name")
-		return errors.Join(err, PrintTotals(b, totals, cli.Table))
+		if err != nil {
+			return err
+		}
+		return PrintTotals(b, totals, cli.Table)
 	}, "NAMESPACE MEASURED CPU MEMORY", "default 0/1 - -")
 }
 

@@ -99,7 +99,9 @@ func usageHistoryCells(h *v1alpha1.History) []cell {
 func seriesCells(name string, s *v1alpha1.Series, format func(*uint64) string) []cell {
 	cells := []cell{{header: name + "-mean"}, {header: name + "-peak"}, {header: name + "-trend"}}
 	if s != nil {
-		cells[0].text, cells[1].text, cells[2].text = format(unsigned(&s.Mean)), format(unsigned(&s.Peak)), sparkline(s.Peaks)
+		cells[0].text = format(unsigned(&s.Mean))
+		cells[1].text = format(unsigned(&s.Peak))
+		cells[2].text = sparkline(s.Peaks)
 	}
 	return cells
 }
@@ -113,8 +115,11 @@ func growthCells(g *v1alpha1.Growth) []cell {
 	if g.BytesPerSecond < 0 {
 		sign = "-"
 	}
-	cells[0].text = sign + cli.Size(uint64(min(math.Abs(g.BytesPerSecond)*3600, 1<<63))) + "/h"
-	if cells[1].text = "never"; g.TimeUntilFull != nil {
+	bytesPerHour := min(math.Abs(g.BytesPerSecond)*3600, 1<<63)
+	cells[0].text = sign + cli.Size(uint64(bytesPerHour)) + "/h"
+
+	cells[1].text = "never"
+	if g.TimeUntilFull != nil {
 		cells[1].text = duration.HumanDuration(g.TimeUntilFull.Duration)
 	}
 	return cells
@@ -142,12 +147,15 @@ func sparkline(peaks []*int64) string {
 	}
 	var line []rune
 	scale := float64(max(highest(peaks), 1))
-	for chunk := range slices.Chunk(peaks, (len(peaks)+width-1)/width) {
-		if value := highest(chunk); value < 0 {
+	bucketsPerCharacter := (len(peaks) + width - 1) / width
+	for chunk := range slices.Chunk(peaks, bucketsPerCharacter) {
+		value := highest(chunk)
+		if value < 0 {
 			line = append(line, '·')
-		} else {
-			line = append(line, levels[int(math.Round(float64(value)/scale*float64(len(levels)-1)))])
+			continue
 		}
+		level := math.Round(float64(value) / scale * float64(len(levels)-1))
+		line = append(line, levels[int(level)])
 	}
 	return string(line)
 }

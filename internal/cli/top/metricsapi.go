@@ -61,7 +61,7 @@ func (s *Source) Claims(ctx context.Context, scope Scope) (*Report, error) {
 	r := &Report{Volumes: []Volume{}, ClaimsOnly: true}
 	for i := range items {
 		for _, m := range items[i].Mounts {
-			if (scope.Node == "" || scope.Node == m.NodeName) && (scope.Pod == "" || scope.Pod == m.PodName) {
+			if scope.includesNode(m.NodeName) && scope.includesPod(m.PodName) {
 				r.Volumes = append(r.Volumes, claimVolume(&items[i], m))
 				r.note(items[i].Absent)
 			}

@@ -31,9 +31,9 @@ type value struct {
 // descending orders larger values first and unknown ones last.
 func descending(a, b value) int {
 	switch {
-	case a.known != b.known && a.known:
+	case a.known && !b.known:
 		return -1
-	case a.known != b.known:
+	case !a.known && b.known:
 		return 1
 	}
 	return cmp.Compare(b.n, a.n)

@@ -120,14 +120,14 @@ func PrintContainers(w io.Writer, all []Container, format cli.Format) error {
 	return t.write(w)
 }
 
-// PrintVolumes writes volumes in their order. Only the wide table has the volumes that hold API
+// PrintVolumes writes volumes in their order. Only the wide table has the volumes that present API
 // objects, and how each was measured.
 func PrintVolumes(w io.Writer, all []Volume, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, all); done {
 		return err
 	}
 	if format != cli.Wide {
-		all = slices.DeleteFunc(slices.Clone(all), Volume.HoldsObjects)
+		all = slices.DeleteFunc(slices.Clone(all), Volume.PresentsObjects)
 	}
 	if len(all) == 0 {
 		return none(w, "volumes")
@@ -142,19 +142,24 @@ func PrintVolumes(w io.Writer, all []Volume, format cli.Format, now time.Time) e
 		row := []any{v.PodRef.Namespace, v.PodRef.Name, v.label(), size(v.UsedBytes), size(v.CapacityBytes), bar(full(&v.FsStats))}
 		if format == cli.Wide {
 			row = v.wideRow(now)
-		} else if stale = []cell{{header: "stale"}}; v.Stale {
-			stale[0].text = cli.Age(v.Time.Time, now)
+		} else {
+			stale = []cell{{header: "stale"}}
+			if v.Stale {
+				stale[0].text = cli.Age(v.Time.Time, now)
+			}
 		}
 		t.add(row, growthCells(v.Growth), stale, seriesCells("used", orZero(v.History).Used, size))
 	}
 	return t.write(w)
 }
 
-// HoldsObjects reports whether a volume only presents API objects, such as a token. Nothing writes to
-// it. Where the kind is unknown, the usual name of a token volume counts.
-func (v Volume) HoldsObjects() bool {
-	return slices.Contains([]string{"configMap", "secret", "projected", "downwardAPI"}, v.Kind) ||
-		v.Kind == "" && strings.HasPrefix(v.Name, "kube-api-access-")
+// PresentsObjects reports whether a volume only presents API objects, such as a token. Nothing writes to
+// such a volume. If the kind is unknown, the usual name of a token volume decides.
+func (v Volume) PresentsObjects() bool {
+	if v.Kind == "" {
+		return strings.HasPrefix(v.Name, "kube-api-access-")
+	}
+	return slices.Contains([]string{"configMap", "secret", "projected", "downwardAPI"}, v.Kind)
 }
 
 // label names a volume by its claim, or by its kind and its name in the pod.

@@ -128,6 +128,14 @@ type Scope struct {
 	Window  time.Duration
 }
 
+func (scope Scope) includesNode(name string) bool { return scope.Node == "" || scope.Node == name }
+
+func (scope Scope) includesPod(name string) bool { return scope.Pod == "" || scope.Pod == name }
+
+func (scope Scope) includesNamespace(name string) bool {
+	return scope.Namespace == "" || scope.Namespace == name
+}
+
 // Report queries the nodes. It returns an error only if they cannot be listed, or if the scope
 // names a pod that does not exist.
 func (s *Source) Report(ctx context.Context, scope Scope) (*Report, error) {
@@ -218,7 +226,7 @@ func (r *Report) add(node *v1.Node, a *response, scope Scope) {
 	r.Nodes = append(r.Nodes, Node{NodeStats: a.summary.Node, Allocatable: node.Status.Allocatable})
 	for i := range a.summary.Pods {
 		p := &a.summary.Pods[i]
-		if scope.Namespace != "" && scope.Namespace != p.PodRef.Namespace || scope.Pod != "" && scope.Pod != p.PodRef.Name {
+		if !scope.includesNamespace(p.PodRef.Namespace) || !scope.includesPod(p.PodRef.Name) {
 			continue
 		}
 		r.Pods = append(r.Pods, Pod{NodeName: node.Name, PodStats: *p})

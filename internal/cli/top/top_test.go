@@ -151,7 +151,7 @@ func TestReport(t *testing.T) {
 			if diff := cmp.Diff(got, []string{test.nodes, test.pods, test.volumes}); diff != "" {
 				t.Errorf("nodes, pods and volumes (-got +want):\n%s", diff)
 			}
-			if len(r.Failed) != test.failed || test.failed > 0 && !strings.Contains(r.Failed[0].Error(), "node c: ") {
+			if len(r.Failed) != test.failed || (test.failed > 0 && !strings.Contains(r.Failed[0].Error(), "node c: ")) {
 				t.Errorf("failed: %v, want %d", r.Failed, test.failed)
 			}
 		})

@@ -8,8 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// whyUnavailable explains a 503 from the aggregator. If the metrics server rejects the aggregator,
-// it is ready and cannot be asked, but the APIService records the status of its probes.
+// whyUnavailable explains a 503 from the aggregator. A metrics server that rejects the aggregator is
+// ready, yet cannot be queried. Only the APIService shows this, in the status of the aggregator's probes.
 func (s *Source) whyUnavailable(ctx context.Context) string {
 	const name = "v1beta1.metrics.k8s.io"
 	var service struct {

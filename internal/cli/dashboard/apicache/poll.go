@@ -9,7 +9,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
-// retention is how long a Poller keeps a response that nobody asks for.
+// retention is how long a Poller caches a response that no page requests.
 const retention = 5 * time.Minute
 
 // A Poller caches responses by key, so that any number of open pages cost one request per period.
@@ -37,7 +37,7 @@ type Request[T any] struct {
 }
 
 // Get returns the cached result of r, or fetches it. With an error it returns the last good value,
-// unless the API has refused the request. If ctx is already done, it uses only the cache.
+// unless the API has rejected the request. If ctx is already done, it uses only the cache.
 func Get[T any](ctx context.Context, p *Poller, r Request[T]) (T, error) {
 	e := p.entry(r.Key)
 	e.mu.Lock()
@@ -46,7 +46,7 @@ func Get[T any](ctx context.Context, p *Poller, r Request[T]) (T, error) {
 		bounded, cancel := context.WithTimeout(ctx, r.Timeout)
 		value, err := r.Fetch(bounded)
 		cancel()
-		if ctx.Err() == nil { // or else the error is this caller's alone
+		if ctx.Err() == nil { // The error of a cancelled caller must not be cached for other callers.
 			e.fetched = time.Now()
 			e.err = err
 		}

@@ -1,4 +1,4 @@
-// Package apicache keeps the last known state of a cluster for the dashboard, and why it may be out
+// Package apicache caches the last known state of a cluster for the dashboard, and why it may be out
 // of date. A [Watch] follows a resource in the goroutine that calls Run. A [Poller] has no
 // goroutine: it sends requests only while a page is being shown.
 package apicache
@@ -22,7 +22,7 @@ import (
 const (
 	// retryDelay is constant: a user is waiting for the API to return.
 	retryDelay = 2 * time.Second
-	// forbiddenDelay keeps a limited user from filling the audit log.
+	// forbiddenDelay prevents a limited user from filling the audit log.
 	forbiddenDelay = 30 * time.Second
 )
 
@@ -45,7 +45,7 @@ type Watch[T Object] struct {
 	err   error
 }
 
-// NewWatch returns an empty Watch. trim, if not nil, removes from an object what need not be kept.
+// NewWatch returns an empty Watch. trim, if not nil, removes from an object what need not be cached.
 func NewWatch[T Object](source cache.ListerWatcherWithContext, trim func(T)) *Watch[T] {
 	return &Watch[T]{source: source, trim: trim, tried: make(chan struct{})}
 }
@@ -54,7 +54,7 @@ func NewWatch[T Object](source cache.ListerWatcherWithContext, trim func(T)) *Wa
 func (w *Watch[T]) Run(ctx context.Context) {
 	listwatch.New(listwatch.Config[T]{
 		Source:         listwatch.Typed[T](client{w.source}),
-		Sink:           &listwatch.Funcs[T]{Keep: w.keep, OnReplace: w.replace, OnPut: w.put, OnDelete: w.delete},
+		Sink:           &listwatch.Funcs[T]{Keep: w.prepare, OnReplace: w.replace, OnPut: w.put, OnDelete: w.delete},
 		Stream:         true,
 		StaleFirstList: true,
 		Report:         w.setError,
@@ -123,7 +123,8 @@ func (w *Watch[T]) setError(err error) {
 	}
 }
 
-func (w *Watch[T]) keep(item T) bool {
+// prepare trims an object before it is cached. It accepts every object.
+func (w *Watch[T]) prepare(item T) bool {
 	item.SetManagedFields(nil)
 	if w.trim != nil {
 		w.trim(item)

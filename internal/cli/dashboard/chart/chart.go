@@ -14,7 +14,7 @@ const (
 	Height = 100
 )
 
-// headroom keeps the highest value off the chart's upper edge.
+// headroom leaves space between the highest value and the chart's upper edge.
 const headroom = 1.1
 
 // A Scale maps buckets and values to coordinates. The value axis starts at zero.
@@ -57,7 +57,9 @@ func (s Scale) X(bucket float64) float64 { return tenths(bucket * Width / float6
 
 // Y returns the position of a value, clamped to the chart.
 func (s Scale) Y(value int64) float64 {
-	return tenths(Height - Height*min(max(float64(value)/float64(s.Max), 0), 1))
+	share := float64(value) / float64(s.Max)
+	share = min(max(share, 0), 1)
+	return tenths(Height - Height*share)
 }
 
 // Paths returns the SVG paths of a series' line and of the area below it. Both have a gap where a
