@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
@@ -37,7 +39,8 @@ func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, release()) }()
-	previous, _ := lastrun.Read(in.Root) // a new node has none
+
+	previous, _ := lastrun.Read(in.Root) // A new node has no record of a previous run.
 	lastrun.Begin(in.Root)
 	a := new(agent)
 	defer func() {
@@ -48,7 +51,8 @@ func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
 		lastrun.Finish(in.Root, end, err)
 	}()
 	cfg.Progress(fmt.Sprintf("starting node %s in %s", cfg.NodeName, in.Root))
-	if a.env, err = newEnvironment(cfg, in, previous); err != nil {
+	a.env, err = newEnvironment(cfg, in, previous)
+	if err != nil {
 		return err
 	}
 	return a.serve(ctx)
@@ -95,7 +99,7 @@ func (a *agent) serve(ctx context.Context) error {
 		ForgetRepository: a.forgetRepository,
 
 		Down: func(ctx context.Context, step func(string)) error {
-			down.Add(1) // before stop, because serve waits once the node has returned
+			down.Add(1) // This must precede stop, because serve calls down.Wait as soon as the node has returned.
 			defer down.Done()
 			a.wentDown.Store(true)
 			step("stopping the agent")
@@ -114,6 +118,7 @@ func (a *agent) serve(ctx context.Context) error {
 	}()
 	err := a.runNode(running)
 	if err != nil && !a.env.externalRuntime() {
+		// A start that has failed must not leave a containerd behind that runs no pods.
 		err = errors.Join(err, teardown.StopIdle(context.WithoutCancel(ctx), a.env.in, a.env.log))
 	}
 	close(ended)
@@ -172,20 +177,30 @@ func (a *agent) restartPod(ctx context.Context, namespace, name string) error {
 		return err
 	}
 	nodeName := a.env.cfg.NodeName
+	pod := findPod(n.kubelet.Pods(), namespace, name, nodeName)
+	if pod == nil {
+		return fmt.Errorf(`no such pod on node %s: "holdfast status" lists them`, nodeName)
+	}
+	return n.kubelet.RestartPod(ctx, pod)
+}
+
+// findPod returns the pod with a name. If there is none, it returns the pod with the name that the
+// node gives to a static pod of that name, or nil.
+func findPod(pods []*v1.Pod, namespace, name, nodeName string) *v1.Pod {
 	for _, candidate := range []string{name, name + "-" + nodeName} {
-		for _, pod := range n.kubelet.Pods() {
+		for _, pod := range pods {
 			if pod.Namespace == namespace && pod.Name == candidate {
-				return n.kubelet.RestartPod(ctx, pod)
+				return pod
 			}
 		}
 	}
-	return fmt.Errorf(`no such pod on node %s: "holdfast status" lists them`, nodeName)
+	return nil
 }
 
 // down stops the pods, and the node's unit, which would otherwise start them again. The node's
 // components must have returned.
 func (a *agent) down(ctx context.Context, step func(string)) error {
-	stopPods := func(context.Context) error { return nil } // without a kubelet, the runtime stops them
+	stopPods := func(context.Context) error { return nil } // Without a kubelet, the runtime stops the pods.
 	if n := a.node.Load(); n != nil {
 		stopPods = func(ctx context.Context) error { return n.kubelet.StopPods(ctx, step) }
 
@@ -203,6 +218,7 @@ func (a *agent) down(ctx context.Context, step func(string)) error {
 		err = teardown.StopRuntime(ctx, a.env.in, a.env.log, step, stopPods)
 	}
 	if unit := a.env.cfg.Invocation.Unit; unit != "" {
+		// The unit is stopped even if some pods were not, because it would otherwise restart the node.
 		err = errors.Join(err, unit.RequestStop(ctx))
 	}
 	return err

@@ -8,7 +8,6 @@ import (
 	"syscall"
 
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -54,17 +53,19 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 		Names:            a.addresses.Names(),
 		MoreNames:        a.addresses.DynamicNames,
 		TokenIssuer:      env.cfg.ServiceAccountIssuer,
-		Preemption:       ptr.Deref(env.cfg.Preemption, env.in.HasStrictDefaults()),
+		Preemption:       env.preemptsPods(),
 		AdminRenewed:     writeKubeconfig,
 		Metrics:          env.metrics,
 		Log:              env.logger(componentAPI),
 	}
-	if a.encryption, err = configureSecurity(&cfg, env); err != nil {
+	a.encryption, err = configureSecurity(&cfg, env)
+	if err != nil {
 		return nil, err
 	}
 	for _, port := range serving.CandidatePorts(*env.cfg.APIPort, env.last.APIPort) {
 		cfg.Listen = []string{a.addresses.Primary(port)}
-		if a.Server, err = localapi.New(cfg); !errors.Is(err, syscall.EADDRINUSE) {
+		a.Server, err = localapi.New(cfg)
+		if !errors.Is(err, syscall.EADDRINUSE) {
 			break
 		}
 	}
@@ -85,10 +86,12 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 	}
 	unlimited := a.AdminConfig()
 	unlimited.QPS = -1
-	if a.admin, err = kubernetes.NewForConfig(unlimited); err != nil {
+	a.admin, err = kubernetes.NewForConfig(unlimited)
+	if err != nil {
 		return nil, err
 	}
-	if a.listeners, err = a.addresses.ListenOnOthers(ctx, a.Port()); err != nil {
+	a.listeners, err = a.addresses.ListenOnOthers(ctx, a.Port())
+	if err != nil {
 		return nil, err
 	}
 	a.addresses.Announce(a.Port())
@@ -103,7 +106,11 @@ func (a *apiServer) add(g *rungroup.Group, status *control.StatusRegistry) {
 	for _, l := range a.listeners {
 		g.Add("api on "+l.Addr().String(), func(ctx context.Context) error {
 			if a.store.isDamaged() {
-				return errors.Join(l.Close(), idle(ctx)) // clients fail at once instead of hanging
+				// With the listener closed, clients fail at once and do not hang. An error must not
+				// stop the node, which still runs its static pods, so it is returned only at the end.
+				err := l.Close()
+				<-ctx.Done()
+				return err
 			}
 			return a.Serve(ctx, l)
 		})

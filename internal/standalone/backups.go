@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -71,6 +70,8 @@ func (n *node) loadRestoredImages(ctx context.Context) error {
 	}
 }
 
+// loadImages imports an archive of images. It then removes the archive, which is as large as the images
+// and would be imported again at every start.
 func (n *node) loadImages(ctx context.Context, file string) error {
 	f, err := os.Open(file)
 	if err != nil {
@@ -83,7 +84,8 @@ func (n *node) loadImages(ctx context.Context, file string) error {
 	}
 	var refs []string
 	for _, image := range archive.Images {
-		refs = slices.Concat(refs, []string{image.Ref}, image.DigestRefs())
+		refs = append(refs, image.Ref)
+		refs = append(refs, image.DigestRefs()...)
 	}
 	n.sources.onImagesImported(refs)
 	return os.Remove(file)

@@ -3,8 +3,6 @@ package standalone
 import (
 	"fmt"
 
-	"k8s.io/utils/ptr"
-
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
@@ -17,18 +15,14 @@ func prepareContainer() error {
 	}
 	// The mounts of a system container belong to its own init system.
 	if container.Detect() == container.Application {
-		_ = container.ShareMounts() // a pod that needs it is reported with the remedy
+		_ = container.ShareMounts() // After a failure, each pod that needs shared mounts is reported with the remedy.
 	}
 	return nil
 }
 
-func (e *environment) followsContainerLimits() bool {
-	return ptr.Deref(e.cfg.FollowContainerLimits, e.in.HasCautiousDefaults())
-}
-
 // containerWarnings returns the warning for an upgraded node that offers more memory than its container has.
 func (e *environment) containerWarnings() []health.Problem {
-	if e.cfg.FollowContainerLimits != nil || e.followsContainerLimits() {
+	if !e.ignoresContainerLimitsByDefault() {
 		return nil
 	}
 	limit := container.ReadLimits().Memory
@@ -36,14 +30,21 @@ func (e *environment) containerWarnings() []health.Problem {
 		return nil
 	}
 	capacity, _, err := hoststats.New(e.in.Root).Machine()
-	offered := capacity.Memory().Value()
-	if err != nil || offered <= limit {
+	if err != nil {
+		return nil
+	}
+	return memoryLimitWarnings(e.cfg.NodeName, capacity.Memory().Value(), limit)
+}
+
+// memoryLimitWarnings returns a warning if the node offers more bytes of memory than its container's limit.
+func memoryLimitWarnings(node string, offered, limit int64) []health.Problem {
+	if offered <= limit {
 		return nil
 	}
 	return []health.Problem{{
 		Code:     health.ContainerLimitIgnored,
 		Severity: health.Warning,
-		Object:   health.Node(e.cfg.NodeName),
+		Object:   health.Node(node),
 		Message:  fmt.Sprintf("the node offers %d MiB of memory, but its container has a limit of %d MiB", offered>>20, limit>>20),
 		Hint:     `set "followContainerLimits: true" in its configuration; pods that request more than the limits then stop`,
 	}}

@@ -18,7 +18,7 @@ import (
 // storeCheckInterval is the time between two checks of a damaged store under a service manager.
 const storeCheckInterval = time.Minute
 
-// A storeWatch keeps the agent running without the API if the store is damaged. Static pods then
+// A storeWatch lets the agent run without the API if the store is damaged. Static pods then
 // start, and running pods are left alone. Only the operator replaces a store.
 type storeWatch struct {
 	env     *environment
@@ -66,9 +66,11 @@ func (w *storeWatch) run(ctx context.Context, runAPI func(context.Context) error
 	return w.awaitRepair(ctx, damage.Dir)
 }
 
-// awaitRepair blocks until ctx is done. Under a service manager it returns an error, and so causes a
-// restart, once files that could not be read can be: the cause may have been a disk that was late.
+// awaitRepair blocks until ctx is done. Under a service manager, it returns an error as soon as
+// unreadable files of the store become readable, so that the agent is restarted. The files may have
+// been on a disk that was mounted late.
 func (w *storeWatch) awaitRepair(ctx context.Context, dir string) error {
+	// If the check passes already, it cannot detect this damage, and a restart would meet the damage again.
 	if w.env.cfg.Invocation.Unit == "" || etcdstore.Check(dir) == nil {
 		<-ctx.Done()
 		return nil

@@ -93,7 +93,7 @@ func hostPathsOf(pods []*v1.Pod, owners workloads.Owners) []storedPath {
 	var paths []storedPath
 	for _, pod := range pods {
 		for _, volume := range pod.Spec.Volumes {
-			if volume.HostPath == nil || !canHoldData(volume.HostPath) || !isWritable(pod, volume.Name) {
+			if volume.HostPath == nil || !canStoreData(volume.HostPath) || !isWritable(pod, volume.Name) {
 				continue
 			}
 			path := filepath.Clean(volume.HostPath.Path)
@@ -106,11 +106,13 @@ func hostPathsOf(pods []*v1.Pod, owners workloads.Owners) []storedPath {
 	return paths
 }
 
-func canHoldData(source *v1.HostPathVolumeSource) bool {
+// canStoreData reports whether a hostPath volume may contain a pod's own data.
+func canStoreData(source *v1.HostPathVolumeSource) bool {
 	special := []v1.HostPathType{v1.HostPathSocket, v1.HostPathCharDev, v1.HostPathBlockDev}
 	path := filepath.Clean(source.Path)
 	isSystem := slices.ContainsFunc(systemDirs, func(dir string) bool { return strings.HasPrefix(path+"/", dir+"/") })
-	return path != "/" && !isSystem && !slices.Contains(special, ptr.Deref(source.Type, ""))
+	isSpecialFile := slices.Contains(special, ptr.Deref(source.Type, ""))
+	return path != "/" && !isSystem && !isSpecialFile
 }
 
 // isWritable reports whether a container of a pod can write to a volume.

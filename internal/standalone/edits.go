@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"k8s.io/client-go/metadata"
-	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -60,10 +59,6 @@ func (s *sources) releaseWorkloads() []manifest.Document {
 	return s.charts.Workloads()
 }
 
-func (e *environment) rollsBackAutomatically() bool {
-	return ptr.Deref(e.cfg.AutomaticRollback, e.in.HasCautiousDefaults())
-}
-
 // onImagesImported repeats the pulls for which pods and edits wait.
 func (s *sources) onImagesImported(refs []string) {
 	s.kubelet.OnImagesImported(refs)
@@ -73,7 +68,7 @@ func (s *sources) onImagesImported(refs []string) {
 	}
 }
 
-// setRolloutProblems publishes problems that may have log lines. The lines may hold secrets, so they
+// setRolloutProblems publishes problems that may have log lines. The lines may contain secrets, so they
 // stay out of the status registry, which also feeds notifications and the API.
 func (s *sources) setRolloutProblems(reporter string, problems []health.Problem) {
 	s.failedLogs.set(reporter, problems)
@@ -84,7 +79,7 @@ func (s *sources) setRolloutProblems(reporter string, problems []health.Problem)
 	s.env.status.SetProblems(reporter, public)
 }
 
-// failedLogs holds the last log lines of failed rollouts, whose pods may be gone. It is safe for
+// failedLogs stores the last log lines of failed rollouts, whose pods may be gone. It is safe for
 // concurrent use.
 type failedLogs struct {
 	mu       sync.Mutex                  // guards the field below

@@ -84,7 +84,7 @@ func newEnvironment(cfg nodeconfig.Config, in *instance.Instance, previous lastr
 
 		afterUnplannedReboot: previous.EndedWithHost(),
 	}
-	if e.externalRuntime() { // there is no bridge
+	if e.externalRuntime() { // An external runtime has no bridge of Holdfast's, and so no gateway address.
 		e.address = serving.Uplink()
 	}
 	componentmetrics.Register(e.metrics)
@@ -106,7 +106,7 @@ func (e *environment) isFallback() bool { return e.cfg.Fallback != nil }
 // saveSettings records the settings of this start, with the ports that it has bound.
 func (e *environment) saveSettings(apiPort, kubeletPort int) error {
 	running := e.cfg
-	if e.isFallback() {
+	if e.isFallback() { // The settings that have failed must not replace the last good settings.
 		running = e.cfg.Fallback.Good
 	}
 	running.APIPort = &apiPort

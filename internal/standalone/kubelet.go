@@ -122,7 +122,8 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		return nil, err
 	}
 	applyRevocation(&cfg, api)
-	if len(cfg.Shutdown) == 0 { // an earlier configuration may have enabled graceful shutdown
+	if len(cfg.Shutdown) == 0 {
+		// An earlier configuration may have enabled graceful shutdown, whose override of logind is now unused.
 		if err := kubelet.RemoveLogindOverride(env.in.ID); err != nil {
 			return nil, fmt.Errorf("remove the logind configuration: %w", err)
 		}
@@ -145,7 +146,7 @@ func configureKubelet(cfg *kubelet.Config, env *environment, runtimeEndpoint str
 		return err
 	}
 	cfg.LocalImageFallback = true
-	if env.in.HasStrictDefaults() { // on an upgraded node, pods that avoid the label would become unschedulable
+	if env.hasControlPlaneLabel() {
 		cfg.Node.Registration.Labels = map[string]string{"node-role.kubernetes.io/control-plane": "true"}
 	}
 	cfg.Node.MaxPods = int64(effective.MaxPods)
@@ -153,13 +154,23 @@ func configureKubelet(cfg *kubelet.Config, env *environment, runtimeEndpoint str
 	if env.externalRuntime() { // the driver that the runtime reports takes precedence
 		cfg.CgroupDriver = effective.CgroupDriver
 	}
-	// Unless the user has set a reservation or its enforcement, pods have no common cgroup limit.
-	if set := env.cfg.Kubelet; len(set.KubeReserved)+len(set.SystemReserved)+len(set.ReservedSystemCPUs)+len(set.EnforceNodeAllocatable) == 0 {
-		return nil
+
+	if !hasReservation(env.cfg.Kubelet) {
+		return nil // Pods then have no common cgroup limit.
 	}
 	reservation, err := podcgroup.ReservationOf(effective)
+	if err != nil {
+		return err
+	}
 	cfg.Reservation = &reservation
-	return err
+	return nil
+}
+
+// hasReservation reports whether the user has set a reservation or its enforcement.
+func hasReservation(settings nodeconfig.KubeletSettings) bool {
+	reservesAmounts := len(settings.KubeReserved) > 0 || len(settings.SystemReserved) > 0
+	reservesCPUs := settings.ReservedSystemCPUs != ""
+	return reservesAmounts || reservesCPUs || len(settings.EnforceNodeAllocatable) > 0
 }
 
 // staticPods returns the kubelet's static pods, once it has read all of its sources.

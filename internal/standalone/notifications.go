@@ -18,7 +18,7 @@ func newNotifier(env *environment, m *monitor.Monitor) *notifier.Notifier {
 	if len(settings.URLs) == 0 {
 		return nil
 	}
-	runtimeDir, errSender := runtimehost.FindRuntimeDir() // it fails each message, and not the start
+	runtimeDir, errSender := runtimehost.FindRuntimeDir() // An error fails each message, and not the start of the node.
 	n := notifier.New(notifier.Config{
 		Node:       env.cfg.NodeName,
 		URLs:       settings.URLs,

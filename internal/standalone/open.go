@@ -28,15 +28,21 @@ func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Inst
 	if err != nil {
 		return nil, nil, err
 	}
-	if release, err = in.Lock(); err != nil {
+	release, err = in.Lock()
+	if err != nil {
 		return nil, nil, err
 	}
-	if in, err = finishRestore(in); err != nil {
+	in, err = finishRestore(in)
+	if err != nil {
 		return nil, nil, errors.Join(err, release())
 	}
-	in, err = network.SettleRanges(ctx, cfg, in, others)
-	if err = errors.Join(err, instance.DefaultRegistry.Add(in)); err != nil {
-		return nil, nil, errors.Join(err, release())
+
+	// The instance is registered even if its ranges cannot be settled. It exists on disk by now, and
+	// other nodes of the host must not choose its subnet.
+	in, errSettle := network.SettleRanges(ctx, cfg, in, others)
+	errRegister := instance.DefaultRegistry.Add(in)
+	if errSettle != nil || errRegister != nil {
+		return nil, nil, errors.Join(errSettle, errRegister, release())
 	}
 	return in, release, nil
 }

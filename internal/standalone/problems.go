@@ -11,6 +11,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
@@ -78,13 +79,8 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 			in.Reported = append(in.Reported, n.backupProblems(objects.Claims, in.Volumes)...)
 		}
 	}
-	for _, pod := range n.kubelet.Pods() {
-		// A static pod that was removed and added again still shows its predecessor's status.
-		if !staticpod.IsStatic(pod) || workloads.HasEnded(pod) || !n.kubelet.IsTerminating(pod.UID) {
-			in.Pods = append(in.Pods, pod)
-		}
-	}
-	// The first of a workload's pods stands for all, and should be the same one each time.
+	in.Pods = append(in.Pods, withCurrentStatus(n.kubelet.Pods(), n.kubelet.IsTerminating)...)
+	// The rules name the first of a workload's pods, which should be the same pod in every evaluation.
 	slices.SortFunc(in.Pods, func(a, b *v1.Pod) int { return strings.Compare(a.Name, b.Name) })
 	n.addUsage(ctx, &in, growth)
 	if r.Ready {
@@ -93,6 +89,19 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		in.Reported = append(in.Reported, n.disposableWarnings(ctx, in.Objects, in.Pods)...)
 	}
 	return in.Objects, rules.Evaluate(in)
+}
+
+// withCurrentStatus returns the pods whose status the rules can trust. It omits a static pod that is
+// terminating: if its manifest was removed and added again, the pod still shows its predecessor's status.
+func withCurrentStatus(pods []*v1.Pod, isTerminating func(types.UID) bool) []*v1.Pod {
+	var current []*v1.Pod
+	for _, pod := range pods {
+		isStale := staticpod.IsStatic(pod) && !workloads.HasEnded(pod) && isTerminating(pod.UID)
+		if !isStale {
+			current = append(current, pod)
+		}
+	}
+	return current
 }
 
 // listObjects reads what the rules need from the API. It leaves out the node's own pods, of which the
@@ -149,7 +158,8 @@ func (n *node) addUsage(ctx context.Context, in *rules.Input, growth *v1alpha1.G
 		return
 	}
 	usage := rules.NodeUsage{Summary: stats.Summary, Growth: growth}
-	if cfg, err := nodeconfig.EffectiveKubelet(n.cfg, n.in, "", 0); err == nil { // the kubelet was created from it
+	// This cannot fail, because the kubelet was created from the same settings.
+	if cfg, err := nodeconfig.EffectiveKubelet(n.cfg, n.in, "", 0); err == nil {
 		usage.Hard = cfg.EvictionHard
 		usage.Soft = cfg.EvictionSoft
 	}

@@ -2,7 +2,6 @@ package standalone
 
 import (
 	"cmp"
-	"errors"
 	"net/netip"
 	"os"
 	"os/signal"
@@ -18,18 +17,21 @@ import (
 // containerd to the pods.
 func isolateProcess() {
 	unix.Umask(0o022)
-	// An ignored signal, as under nohup, stays ignored across exec. A caught one does not.
+	// An ignored signal, as under nohup, stays ignored across exec. A caught signal does not.
 	if signal.Ignored(unix.SIGHUP) {
 		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
 	}
 	resetIgnoredSignals()
 }
 
-// resetIgnoredSignals restores the default action of the ignored signals that Go leaves alone: those
-// of job control, and those of libc, which glibc's posix_spawn ignores in every child of make.
-// Package signal can neither query nor reset them.
+// resetIgnoredSignals restores the default action of the ignored signals that Go does not handle. These
+// are the signals of job control, and libc's own signals, which glibc's posix_spawn sets to ignored in
+// every child of make. Package signal can neither query nor reset them.
 func resetIgnoredSignals() {
-	const signals, ignore = 64, 1 // _NSIG, SIG_IGN
+	const (
+		signals = 64 // _NSIG
+		ignore  = 1  // SIG_IGN
+	)
 	// sigaction has room for the kernel's struct. The zero value is the default action.
 	type sigaction struct {
 		handler uintptr
@@ -63,5 +65,8 @@ func bypassProxy(networks ...netip.Prefix) error {
 		}
 	}
 	list := strings.Join(exempt, ",")
-	return errors.Join(os.Setenv("NO_PROXY", list), os.Setenv("no_proxy", list))
+	if err := os.Setenv("NO_PROXY", list); err != nil {
+		return err
+	}
+	return os.Setenv("no_proxy", list)
 }

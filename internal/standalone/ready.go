@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/lastgood"
 )
 
@@ -40,7 +41,8 @@ func (n *node) announceReady(ctx context.Context) error {
 		case ok := <-read:
 			unread = unread[1:]
 			known = known && ok
-			if len(unread) == 0 && known { // otherwise the kubelet would never report Synced
+			// The kubelet never reports Synced while the content of a source is unknown.
+			if len(unread) == 0 && known {
 				waits = append(waits, n.kubelet.Synced())
 			}
 		case <-n.api.store.damaged:
@@ -106,6 +108,11 @@ func (n *node) statusLine(ctx context.Context) string {
 	if n.api.store.isDamaged() { // holdfast-guard searches the line for its first four words
 		return "the store is damaged, and only static pods start: see holdfast status"
 	}
+	return summarize(r, n.monitor.Current())
+}
+
+// summarize returns the status line of a node whose store is intact.
+func summarize(r control.Report, current []health.Problem) string {
 	if !r.Ready {
 		return "starting: " + blocker(r)
 	}
@@ -116,7 +123,7 @@ func (n *node) statusLine(ctx context.Context) string {
 		}
 	}
 	line := fmt.Sprintf("%d of %d pods ready", running, len(r.Pods))
-	if problems, _ := health.Split(n.monitor.Current()); len(problems) > 0 {
+	if problems, _ := health.Split(current); len(problems) > 0 {
 		line += fmt.Sprintf(", %d problems: see holdfast status", len(problems))
 	}
 	return line

@@ -79,8 +79,15 @@ func (n *node) report(ctx context.Context) control.Report {
 
 // hostWarnings reports the doctor's current warnings and errors.
 func (e *environment) hostWarnings() []health.Problem {
+	host := doctor.ReadFiles(inspect.HostConfig(e.cfg), time.Now())
+	return warningsOfFindings(doctor.Evaluate(host))
+}
+
+// warningsOfFindings converts the doctor's warnings and errors. An error becomes a warning too, because
+// the node is evidently running.
+func warningsOfFindings(findings []doctor.Finding) []health.Problem {
 	var warnings []health.Problem
-	for _, f := range doctor.Evaluate(doctor.ReadFiles(inspect.HostConfig(e.cfg), time.Now())) {
+	for _, f := range findings {
 		if f.Level == doctor.Warning || f.Level == doctor.Error {
 			warnings = append(warnings, health.Problem{
 				Code:     health.HostUnfit,
@@ -116,7 +123,8 @@ func (e *environment) rebootProblems() []health.Problem {
 func (n *node) evaluatedReport(ctx context.Context) control.Report {
 	r := n.report(ctx)
 	objects, problems := n.evaluate(ctx, r)
-	problems, r.Silenced = health.SplitSilenced(n.monitor.Record(ctx, problems))
+	problems = n.monitor.Record(ctx, problems)
+	problems, r.Silenced = health.SplitSilenced(problems)
 	r.Problems, r.Warnings = health.Split(problems)
 	r.Past = n.monitor.Past()
 
@@ -175,7 +183,8 @@ func reportPod(pod *v1.Pod, terminating bool) control.Pod {
 			p.Ready++
 		}
 	}
-	if terminal := pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed; terminating && !terminal {
+	hasEnded := pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
+	if terminating && !hasEnded {
 		// A pod that was removed and added again still shows its predecessor's status.
 		p.Reason = "Terminating"
 		p.Message = ""

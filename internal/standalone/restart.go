@@ -12,7 +12,7 @@ import (
 )
 
 // CheckRestart returns the errors with which an agent for cfg, which must be complete, would fail to
-// replace the running one, whose saved configuration is last. It changes nothing, so it cannot find
+// replace the running agent, whose saved configuration is last. It changes nothing, so it cannot find
 // every error of a start.
 func CheckRestart(ctx context.Context, in *instance.Instance, last, cfg nodeconfig.Config) error {
 	if last.APIPort == nil || last.KubeletPort == nil {
@@ -22,5 +22,9 @@ func CheckRestart(ctx context.Context, in *instance.Instance, last, cfg nodeconf
 		return fmt.Errorf(`containerRuntimeEndpoint changes from %q to %q, and the pods would remain on the old runtime: repeat the setting, or run "holdfast down" first`,
 			last.ContainerRuntimeEndpoint, cfg.ContainerRuntimeEndpoint)
 	}
-	return errors.Join(serving.CheckNewPorts(ctx, last, cfg), network.CheckRanges(ctx, *in, cfg))
+
+	// The checks are independent, and the user should learn of both errors at once.
+	errPorts := serving.CheckNewPorts(ctx, last, cfg)
+	errRanges := network.CheckRanges(ctx, *in, cfg)
+	return errors.Join(errPorts, errRanges)
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/network"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -92,11 +91,17 @@ func (n *node) runtimeProblems(ctx context.Context) []health.Problem {
 
 // imagesWithoutArchive returns the images of the node's pods that no archive provides.
 func (n *node) imagesWithoutArchive() []string {
-	var archived, images []string
+	var archived []string
 	for _, a := range n.archives.Archives() {
 		archived = append(archived, a.Images...)
 	}
-	for _, pod := range n.kubelet.Pods() {
+	return imagesExcept(n.kubelet.Pods(), archived)
+}
+
+// imagesExcept returns the full names of the pods' images, except the archived images and invalid names.
+func imagesExcept(pods []*v1.Pod, archived []string) []string {
+	var images []string
+	for _, pod := range pods {
 		for _, image := range criconfig.Images(pod) {
 			if ref, err := reference.ParseDockerRef(image); err == nil && !slices.Contains(archived, ref.String()) {
 				images = append(images, ref.String())
@@ -118,7 +123,8 @@ func newStandardPaths(env *environment, cfg *kubelet.Config) standardPaths {
 	_, err := os.Stat(cfg.LogLinks)
 	paths := standardPaths{Paths: hostpaths.New(nodeconfig.HostPaths(env.in)), linkLogs: err != nil}
 	if !ptr.Deref(env.cfg.StandardPaths, true) {
-		if err := paths.Release(); err != nil { // an earlier configuration may have claimed them
+		// An earlier configuration may have claimed the paths, which the user now wants left alone.
+		if err := paths.Release(); err != nil {
 			env.log.Warn("cannot release the standard paths", "err", err)
 		}
 		return paths
@@ -135,7 +141,7 @@ func (n *node) provideLogs(ctx context.Context) error {
 			n.log.Warn("cannot link the logs of existing containers", "err", err)
 		}
 	}
-	if !ptr.Deref(n.cfg.StandardPaths, n.in.Root == instance.DefaultRoot) {
+	if !n.claimsLogPaths() {
 		return idle(ctx)
 	}
 	switch err := n.kubelet.paths.ClaimLogs(); {

@@ -31,7 +31,8 @@ func configureSecurity(cfg *localapi.Config, env *environment) (*encryption.Mana
 		CipherSuites:           tlsConfig.CipherSuites,
 	}
 	if settings.Audit.On() {
-		if cfg.Security.AuditPolicy, err = auditlog.LoadPolicy(settings.Audit.PolicyFile); err != nil {
+		cfg.Security.AuditPolicy, err = auditlog.LoadPolicy(settings.Audit.PolicyFile)
+		if err != nil {
 			return nil, fmt.Errorf("security.audit.policyFile: %w", err)
 		}
 		cfg.Security.Audit = newAuditLog(env).Backend()

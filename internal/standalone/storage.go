@@ -69,13 +69,14 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 	}, nil
 }
 
-// runProvisioner starts the provisioner once it cannot erase a volume that was exported.
+// runProvisioner first protects the volumes that were exported, so that the provisioner cannot erase
+// them, and then runs the provisioner.
 func (s *storage) runProvisioner(ctx context.Context) error {
 	for attempt := 1; ; attempt++ {
 		err := s.gate.ProtectExported(ctx, s.volumes)
 		if errors.Is(err, claimdata.ErrExportedDamaged) {
 			s.log.Warn("cannot protect the exported volumes", "err", err)
-			err = nil
+			err = nil // The list may never become readable, and retrying would then block the provisioner for ever.
 		}
 		if err == nil {
 			return s.provisioner.Run(ctx)

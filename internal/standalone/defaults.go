@@ -1,0 +1,42 @@
+package standalone
+
+import (
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// The defaults in this file depend on the instance. Most depend on the release that created it, so that
+// an upgrade never changes how a node treats the pods that it already runs. A setting always takes
+// precedence over its default.
+
+// preemptsPods reports whether the scheduler evicts pods for a pod of a higher priority.
+func (e *environment) preemptsPods() bool {
+	return ptr.Deref(e.cfg.Preemption, e.in.HasStrictDefaults())
+}
+
+// hasControlPlaneLabel reports whether the Node has the role control-plane. An upgraded node does not
+// get the label, because its pods that avoid that role would become unschedulable.
+func (e *environment) hasControlPlaneLabel() bool { return e.in.HasStrictDefaults() }
+
+// rollsBackAutomatically reports whether an edit whose rollout fails is undone without the operator.
+func (e *environment) rollsBackAutomatically() bool {
+	return ptr.Deref(e.cfg.AutomaticRollback, e.in.HasCautiousDefaults())
+}
+
+// followsContainerLimits reports whether a node in a container offers only what that container may use.
+func (e *environment) followsContainerLimits() bool {
+	return ptr.Deref(e.cfg.FollowContainerLimits, e.in.HasCautiousDefaults())
+}
+
+// ignoresContainerLimitsByDefault reports whether the node ignores its container's limits only because
+// it was upgraded, and not because the user chose so.
+func (e *environment) ignoresContainerLimitsByDefault() bool {
+	return e.cfg.FollowContainerLimits == nil && !e.followsContainerLimits()
+}
+
+// claimsLogPaths reports whether the node provides its containers' logs in /var/log. Only one node of a
+// host can, so by default the node in the default root directory does.
+func (e *environment) claimsLogPaths() bool {
+	return ptr.Deref(e.cfg.StandardPaths, e.in.Root == instance.DefaultRoot)
+}

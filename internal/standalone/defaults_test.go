@@ -1,0 +1,74 @@
+package standalone
+
+import (
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+func TestDefaultsOfNewAndUpgradedNodes(t *testing.T) {
+	type decisions struct{ preempts, label, rollsBack, followsLimits, warnsOfLimits bool }
+	allSetTo := func(value bool) nodeconfig.Config {
+		return nodeconfig.Config{Preemption: &value, AutomaticRollback: &value, FollowContainerLimits: &value}
+	}
+	for name, test := range map[string]struct {
+		generation int
+		cfg        nodeconfig.Config
+		want       decisions
+	}{
+		"created by 0.2.0": {
+			want: decisions{warnsOfLimits: true},
+		},
+		"created by 0.3.0": {
+			generation: instance.StrictDefaults,
+			want:       decisions{preempts: true, label: true, warnsOfLimits: true},
+		},
+		"created by 0.4.0": {
+			generation: instance.CautiousDefaults,
+			want:       decisions{preempts: true, label: true, rollsBack: true, followsLimits: true},
+		},
+		"an upgraded node opts in": {
+			cfg:  allSetTo(true),
+			want: decisions{preempts: true, rollsBack: true, followsLimits: true},
+		},
+		"an upgraded node confirms its defaults": {
+			cfg: allSetTo(false),
+		},
+		"a new node opts out": {
+			generation: instance.CautiousDefaults,
+			cfg:        allSetTo(false),
+			want:       decisions{label: true},
+		},
+	} {
+		e := &environment{cfg: test.cfg, in: &instance.Instance{Defaults: test.generation}}
+		got := decisions{
+			preempts:      e.preemptsPods(),
+			label:         e.hasControlPlaneLabel(),
+			rollsBack:     e.rollsBackAutomatically(),
+			followsLimits: e.followsContainerLimits(),
+			warnsOfLimits: e.ignoresContainerLimitsByDefault(),
+		}
+		if got != test.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, test.want)
+		}
+	}
+}
+
+func TestClaimsLogPaths(t *testing.T) {
+	for name, test := range map[string]struct {
+		root    string
+		setting *bool
+		want    bool
+	}{
+		"the default root":             {root: instance.DefaultRoot, want: true},
+		"another root":                 {root: "/srv/node"},
+		"the default root, turned off": {root: instance.DefaultRoot, setting: new(false)},
+		"another root, turned on":      {root: "/srv/node", setting: new(true), want: true},
+	} {
+		e := &environment{cfg: nodeconfig.Config{StandardPaths: test.setting}, in: &instance.Instance{Root: test.root}}
+		if got := e.claimsLogPaths(); got != test.want {
+			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		}
+	}
+}
