@@ -26,6 +26,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli/dashboard/apicache"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
@@ -111,28 +112,34 @@ func follow[T apicache.Object](c *cluster, source *cache.ListWatch, trim func(T)
 	return w
 }
 
-// trimPod retains only what the views show. In particular it drops commands and environment variables,
+// trimPod retains only what the views and the rules need. In particular it drops commands and environment variables,
 // which often contain passwords.
 func trimPod(pod *v1.Pod) {
-	maps.DeleteFunc(pod.Annotations, func(key, _ string) bool {
-		return key != staticpod.SourceAnnotation && key != staticpod.MirrorAnnotation
-	})
+	retainAnnotations(&pod.ObjectMeta, staticpod.SourceAnnotation, staticpod.MirrorAnnotation, health.SilenceAnnotation)
 	trimPodSpec(&pod.Spec)
 }
 
 // trimWorkload is like trimPod. template may be nil.
 func trimWorkload(meta *metav1.ObjectMeta, template *v1.PodTemplateSpec) {
-	maps.DeleteFunc(meta.Annotations, func(key, _ string) bool { return key != revisionAnnotation })
+	retainAnnotations(meta, revisionAnnotation, health.SilenceAnnotation)
 	if template != nil {
 		template.Annotations = nil
 		trimPodSpec(&template.Spec)
 	}
 }
 
+// retainAnnotations deletes all other annotations, which may contain a copy of the whole manifest.
+func retainAnnotations(meta *metav1.ObjectMeta, keys ...string) {
+	maps.DeleteFunc(meta.Annotations, func(key, _ string) bool { return !slices.Contains(keys, key) })
+}
+
 func trimPodSpec(spec *v1.PodSpec) {
 	for _, containers := range [][]v1.Container{spec.InitContainers, spec.Containers} {
 		for i, c := range containers {
 			containers[i] = v1.Container{Name: c.Name, Image: c.Image, RestartPolicy: c.RestartPolicy}
+			if c.ReadinessProbe != nil {
+				containers[i].ReadinessProbe = &v1.Probe{} // The rules need only to know that there is a probe.
+			}
 		}
 	}
 	volumes := slices.DeleteFunc(spec.Volumes, func(v v1.Volume) bool {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -14,6 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 	"github.com/holdfast-dev/holdfast/test/fakes/clustersim"
 )
 
@@ -60,5 +63,47 @@ func TestUnprovisionedClaimIsOneChain(t *testing.T) {
 	chains := joinChains(entries, nil, nil, []*v1.PersistentVolumeClaim{claim}, nil)
 	if len(chains) != 2 || chains[0].Claim != claim || chains[0].Disk.State.Level != bad || chains[1].Claim != nil {
 		t.Errorf("got %+v, want the claim with its failure, and the free disk", chains)
+	}
+}
+
+// In a cluster the dashboard applies the rules itself, to objects that it has trimmed.
+func TestTrimmingDoesNotChangeProblems(t *testing.T) {
+	const crashed = `status: {phase: Running, containerStatuses: [{name: main, state: {terminated: {exitCode: 2}}}]}`
+	for name, test := range map[string]struct {
+		deployment, pod string
+		code            health.Code
+		silenced        bool
+	}{
+		"a silenced pod": {
+			pod:  "metadata: {namespace: a, name: web, annotations: {holdfast.dev/silence: CrashLoop}}\n" + crashed,
+			code: health.CrashLoop, silenced: true,
+		},
+		"a silenced workload": {
+			deployment: "metadata: {namespace: a, name: web, uid: d, annotations: {holdfast.dev/silence: CrashLoop}}",
+			pod:        "metadata: {namespace: a, name: web-1, ownerReferences: [{kind: Deployment, name: web, uid: d, controller: true}]}\n" + crashed,
+			code:       health.CrashLoop, silenced: true,
+		},
+		"an operator's pod that fails its probe": {
+			pod: `metadata: {namespace: a, name: db, creationTimestamp: "2020-01-01T00:00:00Z", ownerReferences: [{kind: Cluster, name: db, uid: c, controller: true}]}
+spec: {restartPolicy: Never, containers: [{name: main, readinessProbe: {exec: {command: [check]}}}]}
+status: {phase: Running, containerStatuses: [{name: main, state: {running: {}}}]}`,
+			code: health.PodNotReady,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			pod := decode[v1.Pod](t, test.pod)
+			trimPod(pod)
+			objects := &workloads.Objects{Pods: []*v1.Pod{pod}}
+			if test.deployment != "" {
+				d := decode[appsv1.Deployment](t, test.deployment)
+				trimWorkload(&d.ObjectMeta, &d.Spec.Template)
+				objects.Deployments = append(objects.Deployments, d)
+			}
+
+			got := rules.Evaluate(rules.Input{Now: time.Now(), Objects: objects})
+			if len(got) != 1 || got[0].Code != test.code || got[0].Silenced != test.silenced {
+				t.Errorf("got %#v, want only %s with silenced = %v", got, test.code, test.silenced)
+			}
+		})
 	}
 }
