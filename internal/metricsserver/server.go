@@ -61,6 +61,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	guard, err := s.newGuard(counted(cfg.AuthenticationAPI), counted(cfg.AuthorizationAPI))
 	if err != nil {
 		return nil, err

@@ -62,6 +62,7 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 	if err != nil {
 		return nil, err
 	}
+
 	for _, port := range serving.CandidatePorts(*env.cfg.APIPort, env.last.APIPort) {
 		cfg.Listen = []string{a.addresses.Primary(port)}
 		a.Server, err = localapi.New(cfg)
@@ -69,6 +70,7 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 			break
 		}
 	}
+
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("%w (choose another with --api-port, 0 for any)", err)
 	}
@@ -90,6 +92,7 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 	if err != nil {
 		return nil, err
 	}
+
 	a.listeners, err = a.addresses.ListenOnOthers(ctx, a.Port())
 	if err != nil {
 		return nil, err

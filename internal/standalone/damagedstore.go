@@ -52,6 +52,7 @@ func (w *storeWatch) run(ctx context.Context, runAPI func(context.Context) error
 		err = <-returned
 	case err = <-returned:
 	}
+
 	damage, ok := errors.AsType[*etcdstore.DamageError](err)
 	if !ok {
 		return err

@@ -39,6 +39,7 @@ func (n *node) disposableWarnings(ctx context.Context, objects *workloads.Object
 	if dir := n.cfg.Backups.Dir(); dir != "" {
 		paths = append(paths, storedPath{health.Node(n.cfg.NodeName), "the backup repository", dir, dir})
 	}
+
 	paths = append(paths, hostPathsOf(pods, objects.Owners())...)
 	if len(objects.Claims) > 0 {
 		volumes, err := n.api.admin.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})

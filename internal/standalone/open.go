@@ -24,6 +24,7 @@ func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Inst
 	if err != nil {
 		return nil, nil, err
 	}
+
 	in, err = instance.OpenOrCreate(cfg.RootDir, func() (netip.Prefix, error) { return network.FirstSubnet(cfg, others) })
 	if err != nil {
 		return nil, nil, err
@@ -32,6 +33,7 @@ func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Inst
 	if err != nil {
 		return nil, nil, err
 	}
+
 	in, err = finishRestore(in)
 	if err != nil {
 		return nil, nil, errors.Join(err, release())

@@ -55,6 +55,7 @@ func (n *node) announceReady(ctx context.Context) error {
 			return nil
 		}
 	}
+
 	if err := lastgood.Confirm(n.in); err != nil {
 		n.log.Warn("cannot record the settings as good", "err", err)
 	}

@@ -48,6 +48,7 @@ func newRuntime(env *environment, ports []int) (*privateRuntime, error) {
 	if err != nil {
 		env.log.Warn("cannot read the registries file; continuing with the mirrors of the last start", "err", err)
 	}
+
 	env.status.SetProblems("registries", access.Problems())
 	cfg := nodeconfig.RuntimeHost(env.in, env.logger(componentRuntime), env.cfg.Progress)
 	cfg.RuntimeDir = dir
@@ -144,6 +145,7 @@ func (n *node) provideLogs(ctx context.Context) error {
 	if !n.claimsLogPaths() {
 		return idle(ctx)
 	}
+
 	switch err := n.kubelet.paths.ClaimLogs(); {
 	case err == nil:
 	case n.cfg.StandardPaths == nil:

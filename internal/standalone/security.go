@@ -21,6 +21,7 @@ func configureSecurity(cfg *localapi.Config, env *environment) (*encryption.Mana
 	if err != nil {
 		return nil, err
 	}
+
 	for _, note := range notes {
 		env.log.Warn("questionable TLS setting", "detail", "security."+note)
 	}

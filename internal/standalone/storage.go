@@ -54,6 +54,7 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	classes := diskconfig.NewInstaller(diskconfig.InstallerConfig{
 		Client:  api.admin.StorageV1().StorageClasses(),
 		Classes: env.cfg.Disks.StorageClasses(),

@@ -36,6 +36,7 @@ func send(serviceURL string, m message, connect func(connection) http.RoundTripp
 	if m.title != "" {
 		params.SetTitle(m.title)
 	}
+
 	err = service.Send(m.text, &params)
 	if err == nil && d.hidesFailures {
 		err = transport.failure

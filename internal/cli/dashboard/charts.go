@@ -85,6 +85,7 @@ func (p plot) sparkline() (graph, chart.Scale) {
 		levels = append(levels, r.value)
 		g.Rules[i].Label += " " + p.unit.format(r.value)
 	}
+
 	if p.series == nil || len(p.series.Means) == 0 {
 		g.Absent = cmp.Or(p.absent["history"], p.absent["usage"], "not measured yet")
 		return g, chart.Scale{}
@@ -95,6 +96,7 @@ func (p plot) sparkline() (graph, chart.Scale) {
 	for i, r := range g.Rules {
 		g.Rules[i].Y = scale.Y(r.value)
 	}
+
 	g.Line, g.Area = scale.Paths(p.series.Means)
 	g.Mean = p.unit.format(p.series.Mean)
 	g.Peak = p.unit.format(p.series.Peak)
@@ -112,6 +114,7 @@ func (p plot) chart(w window, marks []moment) graph {
 	if g.Absent != "" {
 		return g
 	}
+
 	g.Peaks, _ = scale.Paths(p.series.Peaks)
 	for i, mean := range p.series.Means {
 		if mean != nil && i < len(p.series.Peaks) && p.series.Peaks[i] != nil {
@@ -120,6 +123,7 @@ func (p plot) chart(w window, marks []moment) graph {
 			g.Buckets = append(g.Buckets, marker{X: scale.X(float64(i)), Width: scale.X(1), Label: label})
 		}
 	}
+
 	for _, m := range marks {
 		if bucket := float64(m.Time.Sub(p.start)) / float64(p.step); bucket >= 0 {
 			g.Marks = append(g.Marks, marker{X: scale.X(min(bucket, float64(scale.Buckets))), Label: m.State.Text})
@@ -161,6 +165,7 @@ func activityCharts(a v1alpha1.Activity, history *v1alpha1.History, w window, ma
 		}
 		charts = append(charts, g)
 	}
+
 	if throttled.hasValues() {
 		g := throttled.chart(w, marks)
 		g.Of = "of periods"

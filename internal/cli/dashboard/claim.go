@@ -36,6 +36,7 @@ func (c *cluster) claimDetail(ctx context.Context, p *page) any {
 	if claim == nil {
 		return nil
 	}
+
 	objects := c.workloadObjects(p)
 	object := workloads.Claim(namespace, name)
 	problems, past := c.problems(ctx, p, objects)
@@ -52,6 +53,7 @@ func (c *cluster) claimDetail(ctx context.Context, p *page) any {
 			d.Backup = &backups.Volumes[i]
 		}
 	}
+
 	used := plot{title: "Used", unit: byteUnit(), absent: v1alpha1.Absent{"history": "a volume is measured while a pod mounts it"}}
 	if items := listMetrics[v1alpha1.VolumeMetrics](ctx, c, p, namespace, v1alpha1.Volumes, p.Window().query(name)); len(items) > 0 {
 		v := items[0]

@@ -81,6 +81,7 @@ func newCluster(cfg Config) (*cluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
+
 	c := &cluster{client: client, host: config.Host, namespace: cfg.Namespace}
 	core := client.CoreV1().RESTClient()
 	apps := client.AppsV1().RESTClient()

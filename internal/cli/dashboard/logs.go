@@ -73,12 +73,14 @@ func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 			restarted = true
 		}
 	}
+
 	if len(rows) > 1 {
 		choose("All containers", selected == allContainers, "container", allContainers, "run", "")
 	}
 	if selected == allContainers {
 		l.Title = "all containers"
 	}
+
 	switch {
 	case previous:
 		l.Title += ", previous run"
@@ -136,6 +138,7 @@ func (s *Server) serveLog(w http.ResponseWriter, r *http.Request, cfg podlogs.Co
 		download(w, r, cfg, source)
 		return
 	}
+
 	cfg.Follow = !cfg.Previous
 	cfg.MaxLine = maxLogLine
 	cfg.Tail = new(int64(logTail))
@@ -145,6 +148,7 @@ func (s *Server) serveLog(w http.ResponseWriter, r *http.Request, cfg podlogs.Co
 	if cfg.Previous || !cfg.Since.IsZero() {
 		cfg.Tail = new(int64(resumeTail))
 	}
+
 	events := startStream(w)
 	cfg.Emit = func(line podlogs.Line) error {
 		stamp := line.Time.UTC().Format(logTime)

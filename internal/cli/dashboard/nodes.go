@@ -26,16 +26,19 @@ func (c *cluster) nodeRows(ctx context.Context, p *page, nodes []*v1.Node) []nod
 		rows[i] = nodeRow{Node: node, Status: nodeState(node)}
 		byName[node.Name] = &rows[i]
 	}
+
 	for _, u := range c.nodeUsages(ctx, p) {
 		if row := byName[u.Name]; row != nil {
 			row.setUsage(&u.NodeStats)
 		}
 	}
+
 	for _, s := range listMetrics[v1alpha1.NodeScrape](ctx, c, p, "", v1alpha1.NodeScrapes, nil) {
 		if row := byName[s.Name]; row != nil {
 			row.setScrape(&s.Status)
 		}
 	}
+
 	sortKeys := map[string]func(nodeRow) int{
 		"status": func(r nodeRow) int { return r.Status.Level.severity() },
 		"scrape": func(r nodeRow) int { return r.Scrape.Level.severity() },
@@ -109,6 +112,7 @@ func (c *cluster) nodeCharts(ctx context.Context, p *page, node *v1.Node, marks 
 		disk.whole = fs.UsedBytes + fs.AvailableBytes
 		disk.rules = evictionRules(usage, disk.whole, usage.DiskSignals("available")...)
 	}
+
 	disk.setHistory(s.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })
 	diskChart := disk.chart(p.Window(), marks)
 	isReported := health.Has(about(problems, health.Node(node.Name)), health.NodeDiskFilling)

@@ -72,11 +72,13 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		o.Node = shown.Name
 		o.Charts = c.nodeCharts(ctx, p, shown.Node, marks, problems)
 	}
+
 	for _, row := range rows {
 		if row.Status.Level != bad {
 			o.ReadyNodes++
 		}
 	}
+
 	for _, pod := range objects.Pods {
 		if !workloads.HasEnded(pod) {
 			o.ActivePods++
@@ -92,6 +94,7 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 			o.ReadyWorkloads++
 		}
 	}
+
 	sortDescending(all, func(w workloadRow) int { return w.Status.Level.severity() })
 	o.Workloads = paginate(p, "workloads", all, 3*shortPage)
 	c.addUsage(ctx, p, o.Workloads.Rows)

@@ -47,6 +47,7 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	if pod == nil {
 		return nil
 	}
+
 	objects := c.workloadObjects(p)
 	owner := objects.Owners().OfPod(pod)
 	problems, past := c.problems(ctx, p, objects)
@@ -66,6 +67,7 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	default:
 		d.Workload = &link{Text: owner.Kind + " " + owner.Name}
 	}
+
 	// The events of an earlier pod with the same name have another UID, and are dropped. A static pod's
 	// events have the UID in the annotation of its mirror pod.
 	events := slices.DeleteFunc(slices.Clone(c.events(ctx, p, "Pod", pod.Namespace, pod.Name)), func(e v1.Event) bool {

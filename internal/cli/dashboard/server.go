@@ -85,6 +85,7 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	for _, w := range s.cluster.watches {
 		watches.Go(func() { w.Run(ctx) })
 	}
+
 	for _, w := range s.cluster.watches {
 		select {
 		case <-w.Tried():

@@ -66,6 +66,7 @@ func (c *cluster) storage(ctx context.Context, p *page) any {
 	} else if slices.ContainsFunc(volumes, needsExplanation) {
 		events = c.events(ctx, p, "PersistentVolume", metav1.NamespaceDefault, "")
 	}
+
 	chains := joinChains(entries, events, volumes, list(p, "claims", c.claims), list(p, "pods", c.pods))
 	chains = slices.DeleteFunc(chains, func(c chain) bool { return node != "" && s.ShowNodes && !c.isOn(node) })
 	sortDescending(chains, chain.severity)
@@ -120,6 +121,7 @@ func joinChains(entries []lifecycle.Status, events []v1.Event, volumes []*v1.Per
 		byVolume[pv.Name] = len(chains)
 		chains = append(chains, c)
 	}
+
 	for _, e := range entries {
 		if i, ok := byVolume[e.PV]; ok {
 			chains[i].Disk = diskOfEntry(e)
@@ -130,11 +132,13 @@ func joinChains(entries []lifecycle.Status, events []v1.Event, volumes []*v1.Per
 		chains = append(chains, chain{Disk: diskOfEntry(e), Claim: unjoined[name]})
 		delete(unjoined, name)
 	}
+
 	for _, claim := range claims {
 		if unjoined[cache.MetaObjectToName(claim)] != nil {
 			chains = append(chains, chain{Claim: claim})
 		}
 	}
+
 	users := podsByClaim(pods)
 	for i, c := range chains {
 		if c.Claim != nil {

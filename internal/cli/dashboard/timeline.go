@@ -37,6 +37,7 @@ func timeline(pod *v1.Pod, events []v1.Event) []moment {
 			moments = append(moments, m)
 		}
 	}
+
 	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 		// RestartCount is the number of the container's current run, or of its last run while it waits.
 		previous := s.RestartCount
@@ -46,6 +47,7 @@ func timeline(pod *v1.Pod, events []v1.Event) []moment {
 		moments = append(moments, runMoments(s.Name, previous, s.LastTerminationState)...)
 		moments = append(moments, runMoments(s.Name, s.RestartCount, s.State)...)
 	}
+
 	for _, c := range pod.Status.Conditions {
 		if c.Type == v1.PodReady && c.Status == v1.ConditionTrue {
 			moments = append(moments, moment{Time: c.LastTransitionTime.Time, State: state{good, "Ready"}})
@@ -53,6 +55,7 @@ func timeline(pod *v1.Pod, events []v1.Event) []moment {
 			moments = append(moments, moment{Time: c.LastTransitionTime.Time, State: state{warning, "Not ready"}, Detail: c.Message})
 		}
 	}
+
 	moments = slices.DeleteFunc(moments, func(m moment) bool { return m.Time.Unix() <= 0 })
 	// Times are whole seconds, so the order above breaks ties.
 	slices.SortStableFunc(moments, func(a, b moment) int { return cmp.Compare(a.Time.Unix(), b.Time.Unix()) })
@@ -67,6 +70,7 @@ func runMoments(container string, restarts int32, s v1.ContainerState) []moment 
 		start.State = state{warning, "Restarted"}
 		start.Detail = fmt.Sprintf("%s, restart %d", container, restarts)
 	}
+
 	switch {
 	case s.Running != nil:
 		start.Time = s.Running.StartedAt.Time
@@ -74,6 +78,7 @@ func runMoments(container string, restarts int32, s v1.ContainerState) []moment 
 	case s.Terminated == nil:
 		return nil
 	}
+
 	start.Time = s.Terminated.StartedAt.Time
 	end := moment{Time: s.Terminated.FinishedAt.Time, State: state{neutral, "Exited"}, Detail: fmt.Sprintf("%s, exit code %d", container, s.Terminated.ExitCode)}
 	if s.Terminated.Reason == reason.OOMKilled {

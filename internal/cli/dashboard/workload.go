@@ -94,6 +94,7 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 	if !found {
 		return nil
 	}
+
 	sortDescending(pods, func(pod *v1.Pod) int64 { return pod.CreationTimestamp.Unix() })
 	problems, past := c.problems(ctx, p, objects)
 	places := manifestPlaces(c.standaloneStatus(ctx, p))
@@ -111,6 +112,7 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 	if w.Template != nil {
 		d.Containers = slices.Concat(w.Template.Spec.InitContainers, w.Template.Spec.Containers)
 	}
+
 	related := d.addRelated(objects, w, nodeAddress(list(p, "nodes", c.nodes)))
 	d.Problems = c.withLogs(ctx, about(problems, related...))
 	past = pastAbout(past, related...)
@@ -132,6 +134,7 @@ func (d *workloadDetail) addRelated(objects *workloads.Objects, w workloads.Work
 			related = append(related, workloads.Ref("HorizontalPodAutoscaler", a))
 		}
 	}
+
 	own := workloads.Objects{EndpointSlices: objects.EndpointSlices}
 	for _, s := range objects.Services {
 		if workloads.Selects(s, w.Object.Namespace, w.PodLabels()) {
@@ -139,6 +142,7 @@ func (d *workloadDetail) addRelated(objects *workloads.Objects, w workloads.Work
 			related = append(related, workloads.Ref("Service", s))
 		}
 	}
+
 	d.Services = serviceRows(&own, hostIP)
 	for _, ingress := range objects.Ingresses {
 		if hosts := ingressLinks(ingress, own.Services); len(hosts) > 0 {
@@ -246,6 +250,7 @@ func ingressLinks(ingress *networkingv1.Ingress, services []*v1.Service) []link 
 	if leadsThere(ingress.Spec.DefaultBackend) {
 		add("", "")
 	}
+
 	for _, rule := range ingress.Spec.Rules {
 		for _, path := range ptr.Deref(rule.HTTP, networkingv1.HTTPIngressRuleValue{}).Paths {
 			if leadsThere(&path.Backend) {

@@ -136,6 +136,7 @@ func sparkline(peaks []*int64) string {
 	if len(peaks) == 0 {
 		return ""
 	}
+
 	highest := func(values []*int64) int64 {
 		top := int64(-1)
 		for _, value := range values {

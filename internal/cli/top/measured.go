@@ -28,11 +28,13 @@ func parseMeasured(metrics []byte) map[volumeKey]measured {
 			own.Write(line)
 		}
 	}
+
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(&own)
 	if err != nil {
 		return nil
 	}
+
 	all := map[volumeKey]measured{}
 	for _, m := range families[measuredSeries].GetMetric() {
 		labels := map[string]string{}

@@ -23,6 +23,7 @@ func PrintNodes(w io.Writer, all []Node, format cli.Format) error {
 	if len(all) == 0 {
 		return none(w, "nodes")
 	}
+
 	headers := []string{"node", "cpu", "cpu%", "memory", "memory%", "disk", "size", "full"}
 	if format == cli.Wide {
 		headers = append(headers, "inodes", "images", "processes", "swap")
@@ -62,6 +63,7 @@ func PrintPods(w io.Writer, all []Pod, format cli.Format) error {
 	if len(all) == 0 {
 		return none(w, "pods")
 	}
+
 	headers := []string{"namespace", "pod", "cpu", "memory", "storage"}
 	if format == cli.Wide {
 		headers = append(headers, "inodes", "swap", "processes", "received", "sent", "node")
@@ -103,6 +105,7 @@ func PrintContainers(w io.Writer, all []Container, format cli.Format) error {
 	if len(all) == 0 {
 		return none(w, "containers")
 	}
+
 	headers := []string{"namespace", "pod", "container", "cpu", "memory", "storage"}
 	if format == cli.Wide {
 		headers = append(headers, "swap", "node")
@@ -132,6 +135,7 @@ func PrintVolumes(w io.Writer, all []Volume, format cli.Format, now time.Time) e
 	if len(all) == 0 {
 		return none(w, "volumes")
 	}
+
 	t := table{headers: []string{"namespace", "pod", "volume", "used", "size", "full"}}
 	if format == cli.Wide {
 		t.headers = []string{"namespace", "pod", "volume", "kind", "used", "size", "full", "inodes", "method", "age", "available", "inodes free", "claim", "node"}

@@ -22,6 +22,7 @@ func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format,
 	if len(nodes) == 0 {
 		return none(w, "nodes")
 	}
+
 	headers := []string{"node", "state", "last scrape", "duration", "points", "sample age", "reason"}
 	if format == cli.Wide {
 		headers = append(headers, "failures", "trust", "replica", "url")
@@ -40,6 +41,7 @@ func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format,
 		}
 		grid.Row(row...)
 	}
+
 	if err := grid.Flush(); err != nil {
 		return err
 	}
@@ -75,6 +77,7 @@ func scrapeProblems(nodes []v1alpha1.ScrapeStatus) string {
 			})
 		}
 	}
+
 	var text strings.Builder
 	for _, title := range slices.Sorted(maps.Keys(problems)) {
 		p := problems[title]

@@ -153,11 +153,13 @@ func (s *Source) Report(ctx context.Context, scope Scope) (*Report, error) {
 			responses[i] = s.query(ctx, nodes[i].Name, scope.Volumes)
 		})
 	}
+
 	wg.Wait()
 	r := &Report{Nodes: []Node{}, Pods: []Pod{}, Volumes: []Volume{}} // encode as [] rather than null
 	for i := range responses {
 		r.add(&nodes[i], &responses[i], scope)
 	}
+
 	if len(r.Pods) == 0 && scope.Pod != "" && scope.Namespace != "" {
 		// Ignore other errors: a user may be allowed to read usage but not pods.
 		if _, err := s.api.Pods(scope.Namespace).Get(ctx, scope.Pod, metav1.GetOptions{}); apierrors.IsNotFound(err) {

@@ -54,6 +54,7 @@ func PrintTotals(w io.Writer, all []Total, format cli.Format) error {
 	if len(all) == 0 {
 		return none(w, "pods")
 	}
+
 	t := table{headers: []string{"namespace"}}
 	for i := range all {
 		total := &all[i]

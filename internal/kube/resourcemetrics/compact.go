@@ -43,6 +43,7 @@ func AppendCompact(dst []byte, summary *stats.Summary, activity map[string]Activ
 	if node.CPU != nil {
 		e.base = max(node.CPU.Time.UnixMilli(), 0)
 	}
+
 	e.record(func() {
 		if failed {
 			e.number(1)
@@ -152,6 +153,7 @@ func (e *encoder) pod(p *stats.PodStats, previousNamespace string) {
 	} else {
 		e.string(p.PodRef.Namespace)
 	}
+
 	e.string(p.PodRef.Name)
 	e.time(p.StartTime.Time)
 	e.traffic(p.Network)

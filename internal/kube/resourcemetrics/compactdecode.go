@@ -82,6 +82,7 @@ func DecodeCompact(body string, maxItems int, each func(*Pod) error) (Node, erro
 			return Node{}, err
 		}
 	}
+
 	if d.malformed || d.base < 0 {
 		return Node{}, ErrMalformed
 	}
@@ -160,6 +161,7 @@ func (d *decoder) pod(p *Pod, maxItems int) {
 	} else {
 		d.require(namespace > p.Namespace && name != "")
 	}
+
 	*p = Pod{Namespace: namespace, Name: name, Containers: p.Containers[:0], Volumes: p.Volumes[:0]}
 	p.Start = d.time()
 	p.Traffic = d.traffic()

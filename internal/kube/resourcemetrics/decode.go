@@ -115,6 +115,7 @@ func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
 		}
 		rest = skipBlanks(line[end:])
 	}
+
 	if d.ignored[d.last] {
 		return false, ""
 	}
@@ -130,6 +131,7 @@ func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
 		}
 		s.Labels = fingerprint(rest[:len(rest)-len(after)])
 	}
+
 	rest = skipBlanks(rest[s.Labels.size:])
 	if s.fastNumber(rest) {
 		return true, ""
@@ -229,6 +231,7 @@ func (d *Decoder) quoted(rest []byte) (value, after []byte, ok bool) {
 	if rest[end] == '"' {
 		return rest[:end], rest[end+1:], true
 	}
+
 	start := len(d.text)
 	for i := 0; i < len(rest); i++ {
 		switch c := rest[i]; {

@@ -16,6 +16,7 @@ func (s *Sample) fastNumber(text []byte) bool {
 	if rest, ok := cutPrefix(text, "."); ok {
 		mantissa, fraction, text = digits(mantissa, rest)
 	}
+
 	var exponent, millis int64
 	if rest, ok := cutPrefix(text, "e+"); ok {
 		exponent, count, text = digits(0, rest)
@@ -23,12 +24,14 @@ func (s *Sample) fastNumber(text []byte) bool {
 			return false
 		}
 	}
+
 	if rest, ok := cutPrefix(text, " "); ok {
 		millis, count, text = digits(0, rest)
 	}
 	if len(text) > 0 || whole == 0 || max(whole+fraction, count) > maxDigits {
 		return false
 	}
+
 	// A mantissa below 2^53 and a power of ten up to 1e22 are exact as floats, so their
 	// product and quotient are rounded only once.
 	power := int(exponent) - fraction

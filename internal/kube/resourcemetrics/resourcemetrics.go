@@ -121,6 +121,7 @@ func appendFamily(dst []byte, s Series, summary *stats.Summary) []byte {
 			}
 		}
 	}
+
 	if len(dst) == head {
 		return dst[:start]
 	}

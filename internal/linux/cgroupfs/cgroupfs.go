@@ -96,6 +96,7 @@ func New() (*Tree, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find cgroup filesystems: %w", err)
 	}
+
 	dirs := map[string]string{}
 	for _, mount := range mounts {
 		for _, controller := range mount.Subsystems {
@@ -104,6 +105,7 @@ func New() (*Tree, error) {
 			}
 		}
 	}
+
 	if cgroups.IsCgroup2HybridMode() {
 		dirs[""] = filepath.Join(root, "unified")
 	}
@@ -169,6 +171,7 @@ func (t *Tree) readV1(s *scratch, group string, r *Reading, all bool) {
 			}
 		}
 	}
+
 	if all {
 		r.Tasks = s.number(t.dirs["pids"], group, "pids.current")
 		t.readPressure(s, group, r)
@@ -182,6 +185,7 @@ func (t *Tree) readV2(s *scratch, group string, r *Reading, all bool) {
 			r.CPU = Value{usec.N * 1000, true}
 		}
 	}
+
 	r.Memory = s.number(dir, group, "memory.current")
 	r.MemoryLimit = bounded(s.number(dir, group, "memory.max"))
 	if stat := s.file(dir, group, "memory.stat"); stat != nil {
@@ -196,6 +200,7 @@ func (t *Tree) readV2(s *scratch, group string, r *Reading, all bool) {
 		r.PageFaults = values[2]
 		r.MajorPageFaults = values[3]
 	}
+
 	if all {
 		r.Swap = s.number(dir, group, "memory.swap.current")
 		r.SwapLimit = bounded(s.number(dir, group, "memory.swap.max"))
@@ -248,6 +253,7 @@ func (t *Tree) Processes(group string) ([]int, error) {
 	if len(ids) > 0 {
 		return ids, nil
 	}
+
 	entries, err := os.ReadDir(filepath.Join(dir, group))
 	if err != nil {
 		return nil, fmt.Errorf("read processes of cgroup %s: %w", group, err)

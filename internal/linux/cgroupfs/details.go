@@ -87,6 +87,7 @@ func (t *Tree) detailsV1(s *scratch, group string, d *Details) {
 		d.ThrottledPeriods = values[1]
 		d.ThrottledTime = values[2]
 	}
+
 	if stat := s.file(memory, group, "memory.stat"); stat != nil {
 		values := s.stat(stat, v1DetailNames)
 		d.Cache = values[0]
@@ -94,6 +95,7 @@ func (t *Tree) detailsV1(s *scratch, group string, d *Details) {
 		d.ActiveFile = values[2]
 		d.InactiveFile = values[3]
 	}
+
 	d.Kernel = s.number(memory, group, "memory.kmem.usage_in_bytes")
 	d.MaxMemory = s.number(memory, group, "memory.max_usage_in_bytes")
 	d.LimitHits = s.number(memory, group, "memory.failcnt")
@@ -102,6 +104,7 @@ func (t *Tree) detailsV1(s *scratch, group string, d *Details) {
 	if control := s.file(memory, group, "memory.oom_control"); control != nil {
 		d.OOMKills = s.stat(control, v1OOMNames)[0]
 	}
+
 	d.TaskLimit = s.number(t.dirs["pids"], group, "pids.max")
 	d.Devices = parseV1IO(s.file(io, group, "blkio.throttle.io_service_bytes_recursive"), d.Devices, func(dev *DeviceIO) (read, written *uint64) {
 		return &dev.ReadBytes, &dev.WriteBytes
@@ -121,6 +124,7 @@ func (t *Tree) detailsV2(s *scratch, group string, d *Details) {
 		d.UserCPU = microsToNanos(values[3])
 		d.SystemCPU = microsToNanos(values[4])
 	}
+
 	if weight := s.number(dir, group, "cpu.weight"); weight.Known && weight.N > 0 {
 		// Invert the shares-to-weight conversion, as cAdvisor does.
 		d.Shares = Value{2 + (weight.N-1)*262142/9999, true}
@@ -144,6 +148,7 @@ func (t *Tree) detailsV2(s *scratch, group string, d *Details) {
 		d.RefaultedFile = values[9]
 		d.RefaultedAnon = values[10]
 	}
+
 	d.MaxMemory = s.number(dir, group, "memory.peak")
 	d.MemoryReservation = s.number(dir, group, "memory.min")
 	if events := s.file(dir, group, "memory.events"); events != nil {

@@ -31,6 +31,7 @@ func (s *scratch) file(dir, group, name string) []byte {
 		}
 		n += got
 	}
+
 	_ = unix.Close(fd) // read-only
 	if n == 0 {
 		return nil

@@ -40,6 +40,7 @@ func (c collection[T]) serve(w http.ResponseWriter, r *http.Request, q *query) e
 	if !q.list && resp.empty() {
 		return c.missing(q)
 	}
+
 	resp.body = respond.NewBody(w, r, q.format.Media)
 	defer resp.body.Close()
 	switch kind := resp.kind(); {
@@ -54,6 +55,7 @@ func (c collection[T]) serve(w http.ResponseWriter, r *http.Request, q *query) e
 			return append(b, restyle(q.format, resp.appendObject(nil, kind, m, item))...)
 		})
 	}
+
 	if q.watchable() { // The baseline must exist before the client has received the end of the body.
 		q.handler.baselines.save(keyOf(q, q.resourceVersion), resp.sent)
 	}
@@ -146,6 +148,7 @@ func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
 			return
 		}
 	}
+
 	if buffered.overflow {
 		r.c.served = nil // already counted in the first pass
 		r.each(appendItem)
@@ -246,6 +249,7 @@ func (r *response[T]) writeArray(frame []byte, appendItem appender[T]) {
 		separator = ",\n    "
 		end = "\n  ]"
 	}
+
 	head, tail, _ := bytes.Cut(restyle(f, frame), []byte(empty))
 	r.body.Buf = append(r.body.Buf, head...)
 	before := open

@@ -66,6 +66,7 @@ func (h *Handler) serveDiscovery(w http.ResponseWriter, r *http.Request) error {
 	if r.Method != http.MethodGet {
 		return respond.Generic(http.StatusMethodNotAllowed)
 	}
+
 	aggregated := apidiscoveryv2.SchemeGroupVersion.WithKind("APIGroupDiscoveryList")
 	f, err := respond.Negotiate(r, func(f respond.Format) bool {
 		if respond.Plain(f) {

@@ -60,6 +60,7 @@ func (h *Handler) serveOpenAPI(w http.ResponseWriter, r *http.Request) error {
 			return respond.Generic(http.StatusNotFound)
 		}
 	}
+
 	w.Header().Set("Content-Type", respond.JSON)
 	w.Header().Set("Etag", fmt.Sprintf(`"%X"`, sha256.Sum256(data)))
 	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
@@ -179,6 +180,7 @@ func schemaOf(t reflect.Type) object {
 	case reflect.TypeFor[metav1.ObjectMeta]():
 		t = reflect.TypeFor[servedMeta]()
 	}
+
 	switch t.Kind() {
 	case reflect.Pointer:
 		return schemaOf(t.Elem())

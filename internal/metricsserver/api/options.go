@@ -159,6 +159,7 @@ func ranked[T any](q *query, items iter.Seq2[*inventory.Meta, T], usageOf func(T
 		}
 		all = append(all, e)
 	}
+
 	slices.SortFunc(all, func(a, b entry) int {
 		if a.key != b.key {
 			return cmp.Compare(b.key, a.key)
@@ -169,6 +170,7 @@ func ranked[T any](q *query, items iter.Seq2[*inventory.Meta, T], usageOf func(T
 	if q.top > 0 {
 		count = min(count, q.top)
 	}
+
 	selected := all[:count]
 	return func(yield func(*inventory.Meta, T) bool) {
 		for _, e := range selected {

@@ -94,6 +94,7 @@ func (h *Handler) podStats(p sampledPod) *v1alpha1.PodStats {
 	} else {
 		explain(&s.Absent, "usage", h.whyNoTotal(p.Object))
 	}
+
 	if measured && p.q.details {
 		s.Details = details(p.snapshot, podDetail(p.sampled), &p.sampled.Network, &s.Absent)
 	}

@@ -77,6 +77,7 @@ func parseQuery(r *http.Request, info *request.RequestInfo, res *resource) (*que
 	if err != nil {
 		return nil, err
 	}
+
 	isValidPolicy := q.include == metav1.IncludeMetadata || q.include == metav1.IncludeObject || q.include == metav1.IncludeNone
 	if q.format.As.Kind == tableKind && !isValidPolicy {
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("includeObject: Invalid value: %q: must be 'Metadata', 'Object', 'None', or empty", q.include))
@@ -132,6 +133,7 @@ func (q *query) parseListOptions(params url.Values, res *resource) error {
 			return field, value, err
 		})
 	}
+
 	if err != nil {
 		return apierrors.NewBadRequest(err.Error())
 	}

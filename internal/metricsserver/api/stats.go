@@ -48,12 +48,14 @@ func details(s *store.Snapshot, d store.Detail, network *store.Network, absent *
 	} else {
 		explain(absent, "rssBytes", why)
 	}
+
 	p := v1alpha1.Pressure{CPU: stalled(d.Pressure.CPU), Memory: stalled(d.Pressure.Memory), IO: stalled(d.Pressure.IO)}
 	if p != (v1alpha1.Pressure{}) {
 		out.Pressure = &p
 	} else {
 		explain(absent, "pressure", why)
 	}
+
 	switch {
 	case network == nil:
 	case network.Time == 0:

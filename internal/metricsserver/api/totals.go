@@ -76,6 +76,7 @@ func (h *Handler) withHistory(q *query, current iter.Seq2[*inventory.Meta, *v1al
 	for name, g := range h.pastWorkloads(q) {
 		all[name] = cmp.Or(all[name], g)
 	}
+
 	for name, g := range all {
 		if h.cfg.History != nil && !h.recordsWorkloads() {
 			explain(&g.Absent, "history", "only a standalone node keeps it by workload")
@@ -86,6 +87,7 @@ func (h *Handler) withHistory(q *query, current iter.Seq2[*inventory.Meta, *v1al
 			delete(all, name)
 		}
 	}
+
 	names := slices.SortedFunc(maps.Keys(all), objectName.compare)
 	return func(yield func(*inventory.Meta, *v1alpha1.Totals) bool) {
 		for _, name := range names {
@@ -149,6 +151,7 @@ func groups(q *query, pods []inventory.Object, groupOf grouping, sample func(*in
 			}
 		}
 	}
+
 	for _, g := range selected {
 		g.Activity = activity(g.rates)
 		if g.Usage == nil {

@@ -50,6 +50,7 @@ func (c collection[T]) watch(w http.ResponseWriter, r *http.Request, q *query) e
 	if signal := request.ServerShutdownSignalFrom(r.Context()); signal != nil {
 		shutdown = signal.ShuttingDown()
 	}
+
 	timeout := time.NewTimer(q.watch.timeout)
 	tick := time.NewTicker(q.handler.cfg.WatchInterval)
 	defer timeout.Stop()
@@ -59,6 +60,7 @@ func (c collection[T]) watch(w http.ResponseWriter, r *http.Request, q *query) e
 	if q.watch.initialEventsEnd {
 		s.sendInitialEventsEnd()
 	}
+
 	for s.err == nil && http.NewResponseController(w).Flush() == nil {
 		select {
 		case <-tick.C:
@@ -119,6 +121,7 @@ func (s *watcher[T]) sync(emit func(watch.EventType, *response[T], *inventory.Me
 			return
 		}
 	}
+
 	for name, last := range s.known {
 		if last.round != s.round {
 			var none T

@@ -52,6 +52,7 @@ func (c Client) Create(ctx context.Context, path string, object any) error {
 	if err != nil {
 		return err
 	}
+
 	req.Header.Set("Content-Type", runtime.ContentTypeJSON)
 	req.Header.Set("Accept", runtime.ContentTypeJSON)
 	resp, err := c.HTTP.Do(req)

@@ -108,6 +108,7 @@ func (r *lowWaterReader) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
+
 	n, err := r.conn.Read(p)
 	if err != nil {
 		r.busy = false

@@ -182,6 +182,7 @@ func (d *protoDecoder) event() (event metav1.WatchEvent, err error) {
 	if err != nil {
 		return event, err
 	}
+
 	object, err := bytesField(extension, extensionRaw)
 	if err != nil {
 		return event, err

@@ -33,6 +33,7 @@ func (f *filesystem) growth(q Query) *v1alpha1.Growth {
 	if len(readings) <= sections {
 		return nil
 	}
+
 	used := func(r reading) int64 { return r.used }
 	g := &v1alpha1.Growth{
 		Window:         metav1.Duration{Duration: time.Duration(f.latest.time-readings[0].time) * time.Second},
@@ -41,6 +42,7 @@ func (f *filesystem) growth(q Query) *v1alpha1.Growth {
 	if f.latest.available == store.Unknown {
 		return g
 	}
+
 	// The available space may fall faster than the used space grows, because other users of a shared
 	// filesystem fill it too. It may also fall more slowly, after an expansion. So the higher rate counts.
 	rate := max(g.BytesPerSecond, sustainedRate(readings, func(r reading) int64 { return -r.available }))
@@ -81,6 +83,7 @@ func sustainedRate(readings []reading, value func(reading) int64) float64 {
 	if overall == 0 {
 		return 0
 	}
+
 	slowest := overall
 	for i := range sections {
 		from := readings[i*last/sections]
@@ -89,6 +92,7 @@ func sustainedRate(readings []reading, value func(reading) int64) float64 {
 			slowest = section
 		}
 	}
+
 	switch share := slowest / overall; {
 	case share <= 0:
 		return 0

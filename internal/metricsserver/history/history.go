@@ -82,6 +82,7 @@ func (r *Recorder) Stored(name string, snapshot *store.Snapshot, storage *store.
 			r.addWorkloadsLocked(name, snapshot, time.Now())
 		}
 	}
+
 	if storage != nil {
 		n.fs.add(storage.Received, &storage.Node)
 		shared := sharing{disk: storage, node: &n.fs}
@@ -155,6 +156,7 @@ func (r *Recorder) sweepLocked(now int64) {
 	case now < r.swept+step:
 		return
 	}
+
 	r.swept = now
 	maps.DeleteFunc(r.pods, func(k key, p *pod) bool {
 		o, ok := r.inventory.Get(k.namespace, k.name)

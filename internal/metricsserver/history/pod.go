@@ -59,6 +59,7 @@ func (p *pod) add(o *inventory.Object, sampled *store.Pod) {
 			only.usage = &usage{cpu: p.total.cpu, memory: p.total.memory}
 		}
 	}
+
 	if total, ok := sampled.Total(); ok && o.Unmeasured(sampled.Has) == "" {
 		p.total.add(total)
 		p.total.activity.add(sampled.Activity.Rates(), total.UnixMilli, sampled.Activity.Window)

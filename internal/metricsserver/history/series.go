@@ -37,6 +37,7 @@ func (s *series) add(start, end, value int64) {
 		s.peak[i] = 0
 		s.seconds[i] = 0
 	}
+
 	start = min(start, end-1) // Every sample counts for at least a second.
 	start = max(start, s.end, oldest*step)
 	for start < end {
@@ -66,6 +67,7 @@ func (s *series) read(q Query) *v1alpha1.Series {
 		out.Peaks = make([]*int64, n)
 		values = make([]int64, 0, 2*n)
 	}
+
 	var sum, seconds float64
 	for minute := max(first, s.minute()-buckets+1); minute <= min(last, s.minute()); minute++ {
 		i := minute % buckets
@@ -83,6 +85,7 @@ func (s *series) read(q Query) *v1alpha1.Series {
 			out.Peaks[minute-first] = &values[len(values)-1]
 		}
 	}
+
 	if seconds == 0 {
 		return nil
 	}

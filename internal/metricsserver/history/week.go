@@ -53,6 +53,7 @@ func (r *Recorder) scan(q Query, workloads bool) (result scan, until int64) {
 	if result, ok := r.disk.scans[k]; ok {
 		return result, until
 	}
+
 	result = scan{}
 	err := r.disk.dir.Scan(start, func(f archive.Frame) {
 		for _, e := range f.Entries {
@@ -97,6 +98,7 @@ func (r *Recorder) long(k archive.Key, q Query, recent func() quantities) *v1alp
 	for i := range all {
 		all[i] = make([]archive.Bucket, count)
 	}
+
 	add := func(p point) {
 		for i, b := range p.buckets {
 			if p.index < count {
@@ -107,6 +109,7 @@ func (r *Recorder) long(k archive.Key, q Query, recent func() quantities) *v1alp
 	for _, p := range archived[k] {
 		add(p)
 	}
+
 	r.mu.RLock()
 	series := recent()
 	for index := max(until-start, 0) / length; index < count; index++ {
@@ -139,6 +142,7 @@ func (q Query) seriesOf(all []archive.Bucket) *v1alpha1.Series {
 		out.Means = make([]*int64, len(all))
 		out.Peaks = make([]*int64, len(all))
 	}
+
 	var sum, seconds float64
 	for i, b := range all {
 		if b.Seconds == 0 {
@@ -154,6 +158,7 @@ func (q Query) seriesOf(all []archive.Bucket) *v1alpha1.Series {
 			out.Peaks[i] = &peak
 		}
 	}
+
 	if seconds == 0 {
 		return nil
 	}

@@ -39,6 +39,7 @@ func (r *Recorder) addWorkloadsLocked(node string, snapshot *store.Snapshot, now
 		sum.activityWindow = max(sum.activityWindow, sampled.Activity.Window)
 		sums[k] = sum
 	}
+
 	for k, sum := range sums {
 		u := ensure(r.disk.workloads, k)
 		u.add(sum.Usage)
@@ -96,6 +97,7 @@ func (r *Recorder) Workloads(q Query) (byNamespace map[string][]v1alpha1.Workloa
 			keys[k] = true
 		}
 	}
+
 	r.mu.RLock()
 	for k := range r.disk.workloads {
 		keys[k] = true

@@ -129,6 +129,7 @@ func specOf(pod *PartialPod, pending bool) spec {
 			}
 		}
 	}
+
 	s := spec{workload: workloadOf(pod), containers: string(packed), running: string(running)}
 	requests := pod.Spec.Resources.Requests.parse()
 	limits := pod.Spec.Resources.Limits.parse()

@@ -38,6 +38,7 @@ func (cfg *Config) addresses(t *store.Target) []string {
 			}
 		}
 	}
+
 	if t.Name == cfg.LocalNode {
 		add("127.0.0.1")
 	}

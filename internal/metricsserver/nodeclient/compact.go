@@ -39,6 +39,7 @@ func readCompact(body io.Reader, b *reportBuilder) error {
 	if err != nil {
 		return err
 	}
+
 	b.Detailed = true
 	b.scrapeError = node.Failed
 	b.Node = compactSample(&node.Usage, 0, b.now)

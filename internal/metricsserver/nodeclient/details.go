@@ -105,6 +105,7 @@ func readSummaryDetails(body io.Reader, now time.Time) (*store.Disk, *store.Repo
 	if err != nil {
 		return nil, nil, err
 	}
+
 	disk := &store.Disk{Received: now, Node: node.Fs.filesystem(), Pods: make([]store.PodDisk, 0, len(latest))}
 	report := &store.Report{Detailed: true, Node: store.Sample{Detail: node.detail()}, Traffic: node.Network.traffic(time.Time{})}
 	byName := func(a, b *podDetails) int { return store.ComparePods(a.Namespace, a.Name, b.Namespace, b.Name) }

@@ -76,6 +76,7 @@ func explain(where string, err error) *v1alpha1.Failure {
 	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		return failure(v1alpha1.NameUnresolved, "%s: %s", where, dns.Err)
 	}
+
 	switch op, isNetwork := errors.AsType[*net.OpError](err); {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
 		return failure(v1alpha1.Timeout, "%s: no complete response in time", where)

@@ -105,6 +105,7 @@ func New(cfg Config) (*Client, error) {
 	if cfg.AddressTypes == nil {
 		cfg.AddressTypes = []corev1.NodeAddressType{corev1.NodeHostName, corev1.NodeInternalDNS, corev1.NodeInternalIP, corev1.NodeExternalDNS, corev1.NodeExternalIP}
 	}
+
 	c := &Client{cfg: cfg, dial: cfg.REST.Dial, kubelets: map[string]*kubelet{}, transport: connTransport{}}
 	if c.dial == nil {
 		c.dial = (&net.Dialer{KeepAlive: -1}).DialContext // each scrape acts as a keepalive
@@ -112,11 +113,13 @@ func New(cfg Config) (*Client, error) {
 	if cfg.PlainHTTP {
 		return c, nil
 	}
+
 	var err error
 	c.verifier, err = newVerifier(&cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	c.transport, err = rest.HTTPWrappersForConfig(cfg.REST, c.transport)
 	if err != nil {
 		return nil, fmt.Errorf("load the credentials for kubelets: %w", err)
@@ -226,6 +229,7 @@ func (c *Client) get(ctx context.Context, k *kubelet, u *url.URL, read func(io.R
 	if k.conn != nil && c.verifier.outdated(k.conn) {
 		k.disconnect()
 	}
+
 	for {
 		reused := k.conn != nil
 		if !reused {
@@ -267,6 +271,7 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	if c.cfg.PlainHTTP {
 		u.Scheme = "http"
 	}
+
 	request := http.Request{Method: http.MethodGet, URL: u, Header: http.Header{}}
 	if u.Path != summaryPath {
 		request.Header.Set("Accept", acceptResource)
@@ -274,6 +279,7 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	if c.cfg.Gzip {
 		request.Header.Set("Accept-Encoding", "gzip")
 	}
+
 	withConn := context.WithValue(ctx, connKey{}, buffered)
 	//nolint:bodyclose // Close would read an endless body to its end; the connection is closed instead.
 	response, err := c.transport.RoundTrip(request.WithContext(withConn))
@@ -286,6 +292,7 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 		reusable = err == nil && !response.Close && response.StatusCode > http.StatusUnauthorized
 		return statusFailure(response.StatusCode, u.Path, errorBody)
 	}
+
 	if response.ContentLength > c.cfg.MaxBodyBytes {
 		return errTooLarge
 	}
@@ -301,6 +308,7 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 		}
 		body.reader = inflated
 	}
+
 	if err := read(body, response.Header); err != nil {
 		return err
 	}

@@ -84,6 +84,7 @@ func (b *reportBuilder) container(ref store.ContainerRef, labels resourcemetrics
 	if !known {
 		i, known = b.added[ref]
 	}
+
 	r := b.roster
 	if !known {
 		i = len(b.Containers)

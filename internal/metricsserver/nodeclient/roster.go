@@ -62,6 +62,7 @@ func (r *roster) arrange(order []int32, containers []store.ContainerSample) {
 	for to, from := range order {
 		moved[from] = int32(to)
 	}
+
 	members := make([]member, len(order))
 	for to, from := range order {
 		m := &r.members[from]

@@ -82,6 +82,7 @@ func readSummary[Pod any](body io.Reader, node any, each func(*Pod) error) error
 	case first.Kind() != '{':
 		return errors.New("the response is not a JSON object")
 	}
+
 	for {
 		limited.left = maxObjectBytes
 		token, err := decoder.ReadToken()
@@ -116,6 +117,7 @@ func readArray[T any](decoder *jsontext.Decoder, each func(*T) error) error {
 	case first.Kind() != '[':
 		return errors.New("not an array")
 	}
+
 	for decoder.PeekKind() != ']' {
 		var element T
 		if err := json.UnmarshalDecode(decoder, &element); err != nil {

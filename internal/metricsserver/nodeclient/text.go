@@ -65,6 +65,7 @@ func readText(body io.Reader, b *reportBuilder) error {
 			why = errLongLine
 		}
 	}
+
 	if lines := decoder.Invalid() + skipped; lines > 0 {
 		b.skipped(lines, cmp.Or(decoder.Err(), why))
 	}
@@ -90,6 +91,7 @@ func (b *reportBuilder) add(line *resourcemetrics.Sample) (err error) {
 			return err
 		}
 	}
+
 	// A container that was just replaced may be listed twice. The newer lines win.
 	at := cmp.Or(line.TimeMillis, b.now)
 	older := s.Time != 0 && at < s.Time

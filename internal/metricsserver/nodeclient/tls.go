@@ -67,6 +67,7 @@ func newVerifier(cfg *Config) (*verifier, error) {
 			return nil, fmt.Errorf("load the CA of kubelets: %w", err)
 		}
 	}
+
 	if cfg.CertFile != "" {
 		pair := certfile.NewPair(cfg.CertFile, cfg.KeyFile, report(cfg.CertFile))
 		if err := pair.Err(); err != nil {
@@ -74,6 +75,7 @@ func newVerifier(cfg *Config) (*verifier, error) {
 		}
 		v.base.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pair.Certificate(), nil }
 	}
+
 	if cfg.PinDir != "" {
 		if err := os.MkdirAll(cfg.PinDir, 0o700); err != nil {
 			return nil, fmt.Errorf("create the directory for pins: %w", err)
@@ -114,6 +116,7 @@ func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) erro
 			return err
 		}
 	}
+
 	stream := tls.Client(&recordConn{Conn: c.socket}, config)
 	if err := stream.HandshakeContext(ctx); err != nil {
 		if ctx.Err() != nil || reasonOf(err) != "" {
@@ -121,6 +124,7 @@ func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) erro
 		}
 		return failure(v1alpha1.HandshakeFailed, "%v", err)
 	}
+
 	c.stream = stream
 	if v.insecure || v.pins == "" {
 		return nil
@@ -138,12 +142,14 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, host string, t
 	for _, c := range chain[1:] {
 		options.Intermediates.AddCert(c)
 	}
+
 	if _, err := leaf.Verify(options); err != nil {
 		if _, invalid := errors.AsType[x509.CertificateInvalidError](err); invalid {
 			return "", failure(v1alpha1.CertificateInvalid, "%v", err)
 		}
 		return "", failure(v1alpha1.UnknownCA, "the certificate is signed by an unknown authority, %q", leaf.Issuer)
 	}
+
 	mismatch := leaf.VerifyHostname(host)
 	if mismatch == nil {
 		return v1alpha1.ByAddress, nil
@@ -151,6 +157,7 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, host string, t
 	if leaf.VerifyHostname(t.Name) == nil {
 		return v1alpha1.ByNodeName, nil
 	}
+
 	for _, a := range t.Addresses {
 		if a.Type == corev1.NodeHostName && leaf.VerifyHostname(a.Address) == nil {
 			return v1alpha1.ByNodeName, nil

@@ -80,6 +80,7 @@ func (l *lease) update(ctx context.Context, changes map[id]*member) (map[id]memb
 		}
 		patch.Metadata.Annotations[annotationPrefix+string(replica)] = value
 	}
+
 	result, err := l.patch(ctx, types.MergePatchType, &patch)
 	if errors.Is(err, errNotFound) && adds {
 		// Unlike POST, apply has the name in the URL, where RBAC sees it.
@@ -90,6 +91,7 @@ func (l *lease) update(ctx context.Context, changes map[id]*member) (map[id]memb
 			result, err = l.patch(ctx, types.MergePatchType, &patch)
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("patch Lease %s: %w", l.name, err)
 	}
@@ -115,6 +117,7 @@ func (l *lease) patch(ctx context.Context, kind types.PatchType, patch *leaseObj
 	if err != nil {
 		return nil, err
 	}
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodPatch, l.url.String(), bytes.NewReader(body))
 	if err != nil {
 		return nil, err

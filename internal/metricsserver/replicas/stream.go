@@ -71,6 +71,7 @@ func (s *Set) send(ctx context.Context, conn *tls.Conn) error {
 	if err := conn.HandshakeContext(handshake); err != nil {
 		return err
 	}
+
 	follower := idOf(conn.ConnectionState().PeerCertificates[0])
 	encoder := gob.NewEncoder(conn)
 	records, version := s.cfg.Store.Since(0)

@@ -60,6 +60,7 @@ func Negotiate(r *http.Request, offered func(Format) bool) (Format, error) {
 			}
 		}
 	}
+
 	all = slices.DeleteFunc(all, func(media string) bool { return !offered(Format{Media: media}) })
 	return Format{}, &apierrors.StatusError{ErrStatus: metav1.Status{
 		Status: metav1.StatusFailure, Code: http.StatusNotAcceptable, Reason: metav1.StatusReasonNotAcceptable,

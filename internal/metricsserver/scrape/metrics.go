@@ -123,6 +123,7 @@ func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 			out.send(c.age, int64(time.Since(status.LastSuccess).Seconds()), status.Name)
 		}
 	}
+
 	out.send(c.points, nodes, "node")
 	out.send(c.points, containers, "container")
 	for how, count := range trust {

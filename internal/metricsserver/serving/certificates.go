@@ -46,6 +46,7 @@ func tlsConfig(s Settings, log *slog.Logger) (*tls.Config, error) {
 			return nil, fmt.Errorf("--tls-sni-cert-key: %w", err)
 		}
 	}
+
 	config := &tls.Config{}
 	if s.TLS != nil {
 		config = s.TLS.Clone()
@@ -109,6 +110,7 @@ func defaultPair(s Settings, log *slog.Logger) (source, error) {
 	if _, err := os.Stat(certFile); err == nil && c.Dir != "" {
 		return openPair(certFile, keyFile, log)
 	}
+
 	addresses := []net.IP{net.IPv4(127, 0, 0, 1)}
 	if bound, err := net.ResolveTCPAddr("tcp", s.Address); err == nil && bound.IP.IsGlobalUnicast() {
 		addresses = append(addresses, bound.IP)

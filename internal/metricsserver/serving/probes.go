@@ -50,12 +50,14 @@ func (s *Server) serveProbe(w http.ResponseWriter, r *http.Request) bool {
 	if !ok {
 		return false
 	}
+
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	if name != "" {
 		serveCheck(w, r, checks, name)
 		return true
 	}
+
 	switch report, passed := runChecks(checks, r.URL.Query()["exclude"]); {
 	case !passed:
 		http.Error(w, report+probe+" check failed", http.StatusInternalServerError)
@@ -97,6 +99,7 @@ func runChecks(checks []Check, exclude []string) (report string, passed bool) {
 			fmt.Fprintf(&text, "[+]%s ok\n", check.Name)
 		}
 	}
+
 	if unknown := sets.List(excluded); len(unknown) > 0 {
 		for i, name := range unknown {
 			unknown[i] = strconv.Quote(name)

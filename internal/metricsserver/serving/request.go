@@ -31,6 +31,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		respond.Error(w, r, err)
 		return
 	}
+
 	id := r.Header.Get("Audit-Id") // set by the aggregator, to correlate with its audit log
 	if id == "" {
 		id = string(uuid.NewUUID())
@@ -45,12 +46,14 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if s.serveProbe(w, r) {
 		return
 	}
+
 	// Authorization and routing share this one parse of the URL.
 	info, err := s.parser.NewRequestInfo(r)
 	if err != nil {
 		respond.Error(w, r, apierrors.NewBadRequest(err.Error()))
 		return
 	}
+
 	began := time.Now()
 	recorded := &recorder{w, http.StatusOK}
 	if err := s.serve(recorded, r, info); err != nil {
@@ -76,12 +79,14 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, info *request.Req
 	if info.Verb == "watch" {
 		return s.serveWatch(w, r, info)
 	}
+
 	inFlight := s.inFlight.Add(1)
 	defer s.inFlight.Add(-1)
 	isOverLimit := s.cfg.MaxInFlight > 0 && inFlight > int64(s.cfg.MaxInFlight)
 	if isOverLimit && standing != auth.Privileged {
 		return apierrors.NewTooManyRequests("Too many requests, please try again later.", 1)
 	}
+
 	ctx := request.WithRequestInfo(r.Context(), info)
 	if strings.HasPrefix(r.URL.Path, profilesPath) { // the client chooses a profile's duration
 		if err := setDeadline(w, time.Time{}); err != nil {

@@ -137,6 +137,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 			return nil, fmt.Errorf("%w (choose another port with --secure-port)", err)
 		}
 	}
+
 	if cfg.DebugSocket != "" {
 		s.debug, err = listenDebug(ctx, cfg.DebugSocket)
 		if err != nil {

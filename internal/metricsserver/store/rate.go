@@ -144,6 +144,7 @@ func (st *step) rebase(s *Series, sample Sample) {
 	case s.Base.CPU == 0 || s.restarted(sample):
 		used, window, gap = st.sinceStart(sample)
 	}
+
 	if gap == gapNone {
 		rate := float64(used) / window.Seconds()
 		gap = st.check(s, rate, sample.Memory)
@@ -155,6 +156,7 @@ func (st *step) rebase(s *Series, sample Sample) {
 			s.Swap = Unknown
 		}
 	}
+
 	hasRecovered := s.BeforeReset != nil && sample.CPU >= s.BeforeReset.CPU
 	switch {
 	case !same || s.BaseBeforeStep || hasRecovered:
@@ -162,6 +164,7 @@ func (st *step) rebase(s *Series, sample Sample) {
 	case gap == gapReset && s.BeforeReset == nil:
 		s.BeforeReset = new(s.Base)
 	}
+
 	s.BaseBeforeStep = !st.byCurrentClock(s, sample)
 	s.Start = cmp.Or(sample.Start, s.Start)
 	s.Base = sample.Counter

@@ -169,6 +169,7 @@ func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
 		st.elapsed = now.Sub(prev.Received)
 		st.stepped = s.observeClock(prev)
 	}
+
 	st.first = prev == nil || st.elapsed > max(longestWindow, l.maxAge)
 	if st.first {
 		prev = &Snapshot{}
@@ -181,6 +182,7 @@ func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
 	} else {
 		s.Node.Detail = Detail{}
 	}
+
 	st.advance(&s.Node, r.Node)
 	s.Pods = st.pods(prev, r.Containers)
 	if r.Detailed {

@@ -74,6 +74,7 @@ func (s *Store) Put(r Record) {
 	if e == nil {
 		return
 	}
+
 	s.version++
 	e.Status = r.Status
 	e.scraped = s.version
@@ -119,6 +120,7 @@ func (s *Store) Merge(r Record) {
 	if e == nil || e.Status.State == v1alpha1.Skipped {
 		return
 	}
+
 	s.version++
 	if r.Status.LastScrape.After(e.Status.LastScrape) {
 		e.Status = r.Status
@@ -133,6 +135,7 @@ func (s *Store) Merge(r Record) {
 	} else {
 		r.Disk = nil
 	}
+
 	s.notifyLocked(r.Status.Name, r.Snapshot, r.Disk)
 	if r.OwnerSampled.After(e.OwnerSampled) {
 		e.OwnerSampled = r.OwnerSampled

@@ -68,6 +68,7 @@ func (e *episodes) update(problems []health.Problem, now time.Time) {
 		current[at] = true
 		p.Since = cmp.Or(p.Since, episode.Since)
 	}
+
 	for i := range e.list {
 		if !current[i] && e.list[i].Until.IsZero() {
 			e.list[i].Until = now

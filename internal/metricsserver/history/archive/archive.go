@@ -150,6 +150,7 @@ func (d *Dir) prune(growth int64) error {
 	if total > maxBytes {
 		return fmt.Errorf("%s has reached the limit of %d MiB", d.day, maxBytes>>20)
 	}
+
 	for _, day := range slices.Backward(days) {
 		if day == d.day {
 			continue

@@ -71,6 +71,7 @@ func (e *encoder) append(b []byte, f Frame) []byte {
 		}
 		b = appendExtension(b, [perEntry]Bucket(entry.Buckets[perEntry:]))
 	}
+
 	payload := b[start+headerSize:]
 	copy(b[start:], magic)
 	order.PutUint32(b[start+len(magic):], uint32(len(payload)))
@@ -155,6 +156,7 @@ func (d *decoder) decodeEntry(b []byte) []byte {
 		d.keys[id] = Key{parts[0], parts[1], parts[2]}
 		b = b[end:]
 	}
+
 	key, known := d.keys[id]
 	entry := Entry{Key: key}
 	b, ok := decodeBuckets(b, flags, entry.Buckets[:perEntry])

@@ -101,6 +101,7 @@ func (g *Guard) Admit(r *http.Request, info *request.RequestInfo) (Standing, err
 	case who.Username == user.Anonymous || slices.Contains(who.Groups, user.AllUnauthenticated):
 		standing = Unauthenticated
 	}
+
 	switch {
 	case impersonates(r.Header):
 		// Ignoring the headers would grant more permissions than the client requested.

@@ -88,6 +88,7 @@ func (p *FrontProxy) user(h http.Header) delegatedauth.User {
 	for _, name := range p.GroupHeaders {
 		who.Groups = append(who.Groups, h.Values(name)...)
 	}
+
 	who.Groups = slices.DeleteFunc(who.Groups, func(group string) bool { return group == "" })
 	for _, prefix := range p.ExtraHeaderPrefixes {
 		for name, values := range h {
@@ -130,6 +131,7 @@ func (g *Guard) verify(r *http.Request, roots *x509.CertPool) (*x509.Certificate
 	for _, cert := range chain {
 		key = append(key, cert.Raw...)
 	}
+
 	v, ok := g.chains.Get(key)
 	if !ok {
 		v = verification{roots: roots}
@@ -138,6 +140,7 @@ func (g *Guard) verify(r *http.Request, roots *x509.CertPool) (*x509.Certificate
 		}
 		g.chains.Put(key, v, min(chainTTL, time.Until(chain[0].NotAfter)))
 	}
+
 	if v.err != nil {
 		return nil, fmt.Errorf("verify the client certificate: %w", v.err)
 	}

@@ -33,6 +33,7 @@ func labelSelector(text string) *authorizationv1.LabelSelectorAttributes {
 		}
 		all = append(all, metav1.LabelSelectorRequirement{Key: r.Key(), Operator: operator, Values: r.ValuesUnsorted()})
 	}
+
 	if len(all) == 0 {
 		return nil
 	}

@@ -117,6 +117,7 @@ func parsePublished(data map[string]string) (*published, error) {
 			return nil, fmt.Errorf("%s: no PEM certificate", key)
 		}
 	}
+
 	for key, list := range map[string]*[]string{
 		"requestheader-allowed-names":        &p.proxy.AllowedNames,
 		"requestheader-username-headers":     &p.proxy.UsernameHeaders,

@@ -64,6 +64,7 @@ func secretsOf(serviceURL string) []string {
 			public = append(public, host)
 		}
 	}
+
 	var secrets []string
 	for _, part := range parts {
 		if len(part) < minSecretLength || slices.Contains(public, part) {

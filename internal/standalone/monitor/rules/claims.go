@@ -28,6 +28,7 @@ func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
 			})
 		}
 	}
+
 	reported := affected(known)
 	used := sets.New[health.Object]()
 	for _, pod := range e.Pods {
@@ -35,6 +36,7 @@ func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
 			used.Insert(workloads.ClaimsOf(pod)...)
 		}
 	}
+
 	for _, claim := range e.Claims {
 		object := workloads.Claim(claim.Namespace, claim.Name)
 		p := health.Problem{Code: health.ClaimUnbound, Severity: health.Warning, Object: object, Hint: "see " + e.command("describe", object)}
@@ -70,6 +72,7 @@ func (e *evaluation) deletedClaimProblems() []health.Problem {
 			users[claim] = cmp.Or(users[claim], pod)
 		}
 	}
+
 	var problems []health.Problem
 	for _, claim := range e.Claims {
 		object := workloads.Claim(claim.Namespace, claim.Name)

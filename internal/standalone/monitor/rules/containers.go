@@ -109,6 +109,7 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	if s.RestartCount == 0 && s.State.Terminated != nil { // there is no previous run
 		p.Hint = e.describePod(pod)
 	}
+
 	switch {
 	case exit.Reason == reason.OOMKilled && exit.ExitCode != 0:
 		p.Code = health.OutOfMemory
@@ -125,6 +126,7 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	case exit.ExitCode == 0:
 		p.Hint = "a command that finishes belongs in a Job"
 	}
+
 	switch {
 	case s.RestartCount == 1:
 		p.Message += ", 1 restart"

@@ -31,6 +31,7 @@ func (e *evaluation) jobProblems() []health.Problem {
 			last[owner] = job
 		}
 	}
+
 	for _, c := range e.CronJobs {
 		// The Job of a successful run is deleted at once if the history limit is 0.
 		owner := workloads.Ref("CronJob", c)
@@ -39,6 +40,7 @@ func (e *evaluation) jobProblems() []health.Problem {
 			delete(last, owner)
 		}
 	}
+
 	lastPods := e.lastFailedPods()
 	var problems []health.Problem
 	for owner, job := range last {
@@ -116,6 +118,7 @@ func (e *evaluation) createProblems() []health.Problem {
 			rejected[owner] = event
 		}
 	}
+
 	if len(rejected) == 0 {
 		return nil
 	}
@@ -125,6 +128,7 @@ func (e *evaluation) createProblems() []health.Problem {
 			delete(rejected, owner)
 		}
 	}
+
 	var problems []health.Problem
 	for _, w := range e.workloads {
 		if event := rejected[w.Object]; event != nil && w.NeedsPods() {

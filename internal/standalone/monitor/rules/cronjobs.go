@@ -50,6 +50,7 @@ func (e *evaluation) lastRunFailed(c *batchv1.CronJob) bool {
 	if !scheduled.After(good) {
 		return false
 	}
+
 	// The controller may not have noticed the latest Job yet, or its success.
 	hasLatestJob := slices.ContainsFunc(e.Jobs, func(j *batchv1.Job) bool {
 		return e.owners[j.UID] == workloads.Ref("CronJob", c) && !j.CreationTimestamp.Before(scheduled)

@@ -108,6 +108,7 @@ func (u NodeUsage) diskProblem() (_ health.Problem, found bool) {
 	if size == 0 || s.available < reserve || s.inodesFree < inodeReserve {
 		return health.Problem{}, false
 	}
+
 	percent := func(part, whole int64) int { return units.Percent(float64(part) / float64(whole)) }
 	// The margin is at most the reserve: whoever sets a small reserve on a large disk wants to fill the disk.
 	isNear := func(free, reserve, whole int64) bool {

@@ -73,6 +73,7 @@ func (e *evaluation) whyEmpty(claim *v1.PersistentVolumeClaim, unused []*v1.Pers
 	if !isNew || choseItsData || lifecycle.Ephemeral(claim) {
 		return "", ""
 	}
+
 	for _, old := range unused {
 		isEarlier := old.Namespace == claim.Namespace && old.CreationTimestamp.Before(&claim.CreationTimestamp)
 		if isEarlier && e.replaces(claim, old) {
@@ -80,6 +81,7 @@ func (e *evaluation) whyEmpty(claim *v1.PersistentVolumeClaim, unused []*v1.Pers
 				"to use that data, first export this claim if its pods have written anything that you need, and then undo the rename"
 		}
 	}
+
 	for _, disk := range e.Disks {
 		name, inNamespace := strings.CutPrefix(disk.Claim, claim.Namespace+"/")
 		if disk.State == lifecycle.StateReleased && inNamespace && e.replacesDeleted(claim, name) {
@@ -107,12 +109,14 @@ func (e *evaluation) unusedClaims() []*v1.PersistentVolumeClaim {
 	for _, w := range e.Deployments {
 		addTemplate(w.Namespace, &w.Spec.Template)
 	}
+
 	for _, w := range e.StatefulSets {
 		addTemplate(w.Namespace, &w.Spec.Template)
 	}
 	for _, w := range e.DaemonSets {
 		addTemplate(w.Namespace, &w.Spec.Template)
 	}
+
 	for _, w := range e.Jobs {
 		addTemplate(w.Namespace, &w.Spec.Template)
 	}

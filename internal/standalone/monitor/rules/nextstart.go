@@ -28,6 +28,7 @@ func (e *evaluation) nextStartProblems(others []health.Problem) []health.Problem
 			omitted.Insert(p.Object)
 		}
 	}
+
 	for _, w := range e.workloads {
 		if w.Updating && w.NeedsPods() && w.Overdue == "" {
 			omitted.Insert(w.Object)

@@ -47,6 +47,7 @@ func (e *evaluation) nodeProblems() []health.Problem {
 			}
 		}
 	}
+
 	for _, s := range e.Scrapes {
 		failure := s.Status.Warning
 		if s.Status.State == v1alpha1.Failing {

@@ -28,6 +28,7 @@ func (e *evaluation) podProblems(causes []health.Problem) []health.Problem {
 			reported[p.Object] = append(reported[p.Object], p)
 		}
 	}
+
 	broken := affected(causes)
 	usage := e.podUsage()
 	var found []health.Problem
@@ -63,6 +64,7 @@ func mergeReplicas(problems []health.Problem) []health.Problem {
 		}
 		g.pods.Insert(p.Pod)
 	}
+
 	var merged []health.Problem
 	for _, p := range problems {
 		g := groups[p.Key()]
@@ -91,6 +93,7 @@ func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, broken set
 	case pod.Status.Phase == v1.PodFailed:
 		return slices.Concat(reported, e.failedPod(pod))
 	}
+
 	own := e.containerProblems(pod)
 	if slices.ContainsFunc(own, health.Problem.IsError) {
 		reported = slices.DeleteFunc(slices.Clone(reported), func(p health.Problem) bool { return p.Code == health.PodSyncFailed })
@@ -98,6 +101,7 @@ func (e *evaluation) diagnose(pod *v1.Pod, reported []health.Problem, broken set
 	if all := slices.Concat(own, reported); len(all) > 0 {
 		return all
 	}
+
 	nodeIsCause := broken.Has(health.Node(pod.Spec.NodeName)) && e.nodeIsDown(pod.Spec.NodeName)
 	claimIsCause := broken.HasAny(workloads.ClaimsOf(pod)...)
 	if nodeIsCause || claimIsCause {
@@ -172,6 +176,7 @@ func (e *evaluation) failedPod(pod *v1.Pod) []health.Problem {
 	default:
 		p.Message, p.Log = failure(pod)
 	}
+
 	if staticpod.IsStatic(pod) || staticpod.IsMirror(pod) {
 		p.Severity = health.Error
 		p.Hint = "remove the cause; editing the pod's manifest starts it again"
@@ -215,6 +220,7 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 		p.Message = fmt.Sprintf("waiting for the scheduler %q", name)
 		p.Hint = "unless you run that scheduler, remove spec.schedulerName"
 	}
+
 	for _, c := range pod.Status.Conditions {
 		switch {
 		case c.Type == v1.PodReady && c.Status == v1.ConditionTrue, c.Reason == v1.PodReasonSchedulingGated:
@@ -229,6 +235,7 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 			p.Since = c.LastTransitionTime.Time
 		}
 	}
+
 	if pod.Status.Reason != "" && pod.Status.Message != "" { // The node is deferring the pod's start.
 		p.Severity = health.Error
 		p.Message = pod.Status.Reason + ": " + pod.Status.Message
@@ -237,6 +244,7 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 	if p.Since.IsZero() || e.Now.Sub(p.Since) <= grace {
 		return nil
 	}
+
 	p.Severity = e.severityAfter(p.Since)
 	event := e.lastEvent(eventUID(pod), reason.Unhealthy, reason.FailedMount, reason.FailedCreatePodSandBox, reason.NetworkNotReady)
 	switch {

@@ -25,6 +25,7 @@ func pullFailure(w *v1.ContainerStateWaiting) (cause, hint string) {
 	case reason.InvalidImageName:
 		return "invalid name", "correct the image's name, which must be in lower case"
 	}
+
 	message := strings.ToLower(w.Message)
 	for _, known := range []struct{ text, cause, hint string }{
 		{"no such host", "the registry's name does not resolve", "check the image's name and the host's DNS"},

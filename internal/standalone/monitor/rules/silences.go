@@ -31,6 +31,7 @@ func (e *evaluation) withSilences(problems []health.Problem) []health.Problem {
 			})
 		}
 	}
+
 	for i, p := range problems {
 		problems[i].Silenced = slices.ContainsFunc(silences, func(s health.Silence) bool { return s.Matches(p) })
 	}

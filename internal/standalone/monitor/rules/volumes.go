@@ -135,6 +135,7 @@ func (e *evaluation) claimShortage(claim health.Object, v *v1alpha1.VolumeUsage)
 		s.used = s.capacity - s.available
 		s.inodesUsed = ptr.Deref(v.Inodes, 0) - s.inodesFree
 	}
+
 	p, found := s.shortage()
 	fullness, _ := units.Fullness(s.used, s.available, 0)
 	if v.LimitedBy == v1alpha1.SharedFilesystem && units.Percent(fullness) >= NearlyFull {
@@ -182,6 +183,7 @@ func (e *evaluation) usageProblems(pod *v1.Pod, stats *statsapi.PodStats, known 
 	if health.Has(known, health.OutOfMemory) {
 		return problems
 	}
+
 	for _, c := range stats.Containers {
 		m := c.Memory
 		if m == nil || m.AvailableBytes == nil || m.WorkingSetBytes == nil || m.RSSBytes == nil {
