@@ -94,8 +94,11 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 	})
 	if applier.AcceptsGroup(env.in.AppliedState(), helmchart.Group) {
 		check = exceptCharts(check)
-	} else if s.charts, err = s.newCharts(api, cluster, parser); err != nil {
-		return nil, err
+	} else {
+		s.charts, err = s.newCharts(api, cluster, parser)
+		if err != nil {
+			return nil, err
+		}
 	}
 	s.dir = manifestdir.New(manifestdir.Config{
 		Dir:        env.cfg.ManifestDir,
@@ -194,8 +197,7 @@ func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 		if s.env.cfg.Notifications.HeartbeatState {
 			s.revision.Store(digestOf(set.Documents))
 		}
-		isComplete := set.Git.Name == "" && !set.RevisionLost
-		s.updateObjects(set, isComplete && !s.env.isFallback())
+		s.updateObjects(set, s.env.mayPrune(set))
 	}
 	select {
 	case s.dirRead <- set.Known:
@@ -220,6 +222,14 @@ func digestOf(docs []manifest.Document) string {
 		hash.Write(d.Written)
 	}
 	return hex.EncodeToString(hash.Sum(nil)[:6])
+}
+
+// mayPrune reports whether objects are deleted if the directory lacks their manifests. Manifests may be
+// missing by accident while git rewrites the directory, if the repository's revision is lost, or while the
+// node runs with older settings.
+func (e *environment) mayPrune(set manifestdir.Set) bool {
+	isComplete := set.Git.Name == "" && !set.RevisionLost
+	return isComplete && !e.isFallback()
 }
 
 // updateObjects passes each document to the controller of charts, or through the edit guard to the applier.

@@ -2,9 +2,15 @@ package standalone
 
 import (
 	"os"
+	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
 // An empty manifest directory would remove the applied pods, so one that has
@@ -34,5 +40,49 @@ func TestManifestDirIsCreatedOnce(t *testing.T) {
 				t.Errorf("created: %v, want %v", err == nil, test.created)
 			}
 		})
+	}
+}
+
+func TestMayPrune(t *testing.T) {
+	for name, test := range map[string]struct {
+		set      manifestdir.Set
+		fallback *nodeconfig.Fallback
+		want     bool
+	}{
+		"ordinarily":                  {want: true},
+		"during a rebase":             {set: manifestdir.Set{Git: manifestdir.GitOperation{Name: "rebase"}}},
+		"without the revision":        {set: manifestdir.Set{RevisionLost: true}},
+		"with the last good settings": {fallback: &nodeconfig.Fallback{}},
+	} {
+		e := &environment{cfg: nodeconfig.Config{Fallback: test.fallback}}
+		if got := e.mayPrune(test.set); got != test.want {
+			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		}
+	}
+}
+
+func TestWarningOfGitOperation(t *testing.T) {
+	expectCodes(t, dirWarnings(manifestdir.Set{}))
+
+	for operation, remedy := range map[string]string{
+		"rebase":   "git rebase --abort",
+		"merge":    "git merge --abort",
+		"checkout": "remove /m/.git/marker",
+	} {
+		warnings := dirWarnings(manifestdir.Set{Git: manifestdir.GitOperation{Name: operation, Marker: "/m/.git/marker"}})
+		expectCodes(t, warnings, health.GitInProgress)
+		if !strings.Contains(warnings[0].Hint, remedy) {
+			t.Errorf("%s: got the hint %q, want %q in it", operation, warnings[0].Hint, remedy)
+		}
+	}
+}
+
+func TestExceptCharts(t *testing.T) {
+	check := exceptCharts(func(manifest.Document) []manifest.Problem { return []manifest.Problem{{}} })
+	for group, isChecked := range map[string]bool{helmchart.Group: false, "apps": true} {
+		problems := check(manifest.Document{Key: manifest.Key{Group: group}})
+		if got := len(problems) > 0; got != isChecked {
+			t.Errorf("%s: checked is %v, want %v", group, got, isChecked)
+		}
 	}
 }
