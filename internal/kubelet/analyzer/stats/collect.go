@@ -45,7 +45,8 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 		}
 		p, pids := c.pod(before, &of)
 		if of.status.ReadySandbox() != nil {
-			of.network, of.sandboxImage = c.podNetwork(ctx, &of, pids), c.sandboxImage(ctx, &of, sandboxImages)
+			of.network = c.podNetwork(ctx, &of, pids)
+			of.sandboxImage = c.sandboxImage(ctx, &of, sandboxImages)
 			p.Network = of.network.stats()
 			collection.activity[string(pod.UID)] = c.activity(&of, pids)
 		}
