@@ -167,7 +167,7 @@ func (s *server) download(ctx context.Context, object plumbing.Hash) (io.Reader,
 			return nil, errors.New("the server does not support shallow fetches")
 		}
 		want += " shallow side-band-64k"
-		for _, optional := range []string{"ofs-delta", "no-progress"} {
+		for _, optional := range []string{"ofs-delta", "no-progress", "multi_ack_detailed"} {
 			if slices.Contains(s.capabilities, optional) {
 				want += " " + optional
 			}
