@@ -301,7 +301,7 @@ func (f *runFlags) settings() (nodeconfig.Config, error) {
 	}
 	for field, set := range map[string]bool{
 		"rootDir": cfg.RootDir != "", "manifestDir": cfg.ManifestDir != "", "apiPort": cfg.APIPort != nil, "kubeletPort": cfg.KubeletPort != nil,
-		"containerRuntimeEndpoint": cfg.ContainerRuntimeEndpoint != "",
+		"containerRuntimeEndpoint": cfg.ContainerRuntimeEndpoint != "", "manifestRepository": cfg.ManifestRepository.IsSet(),
 	} {
 		if set {
 			return cfg, fmt.Errorf("configuration %s: %s cannot be set for the node of a single run: remove it", f.config, field)
