@@ -117,7 +117,7 @@ func TestFleet(t *testing.T) {
 	// An error in the files of one node holds up only that node, but all of its files.
 	repair := web(demoImage, "serve")
 	repair["common/web.yaml"] = annotated(repair["common/web.yaml"], "repaired: 'yes'")
-	repair["nodes/shop-2/site.yaml"] = strings.Replace(configMap("site", "name: x"), "data", "dta", 1)
+	repair["nodes/shop-2/site.yaml"] = strings.Replace(configMap("site", "name: x"), " data:", " dta:", 1)
 	partly := s.Commit("repair", repair)
 	fleet[0].waitForCommit(partly)
 	fleet[1].waitForFileProblem(health.RevisionRejected, "", partly[:12], "git:nodes/shop-2/site.yaml:2", "dta")
