@@ -15,6 +15,7 @@ func signal(name, process string) string {
 		"agent":      "-x holdfast",
 		"containerd": "-x containerd",
 		"shim":       "-f containerd-shi[m]",
+		"fetch":      "-x holdfast-git",
 		"dns":        "-x holdfast-dns",
 		"container":  "-f '^/app serve'",
 	}[process]

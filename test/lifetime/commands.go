@@ -125,5 +125,5 @@ disks:
   directoryClassMap:
     %s: {hostDir: %s/volumes, reclaimPolicy: Retain}
 `, m.maxPods, classDisk, disksDir, classPool, poolDir)
-	return writeFile(configFile, config+adoptedClass+waitForMounts+snapshots+m.backupSettings())
+	return writeFile(configFile, config+adoptedClass+waitForMounts+snapshots+m.backupSettings()+m.repositorySettings())
 }

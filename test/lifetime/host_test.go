@@ -61,7 +61,7 @@ func newHost(t *testing.T, bin binaries) *host {
 	h := newBlankHost(t, bin)
 	h.writeFiles(bin.app)
 	h.must(h.Boot(t.Context()))
-	h.mustShell("systemctl enable --now system pool srv nested registry")
+	h.mustShell("systemctl enable --now system pool srv nested registry git")
 	h.mustShell(strings.Join(prepareDataDisks(), "\n"))
 	h.mustShell("mountpoint " + nestedDir + "; echo " + nestedRecord + " >" + nestedDir + "/records")
 	return h
@@ -131,7 +131,7 @@ func (h *host) replace(machine string) {
 		h.must(os.Mkdir(h.Dir+dir, 0o755))
 	}
 	h.must(h.Boot(h.t.Context()))
-	h.mustShell("systemctl enable --now system registry")
+	h.mustShell("systemctl enable --now system registry git")
 }
 
 func (h *host) mustShell(command string) string {
@@ -187,6 +187,7 @@ func (h *host) writeUnits() {
 		poolDisk:   oneshot + mount(poolDisk, poolDir),
 		srvDisk:    oneshot + mount(srvDisk, srvDir),
 		nestedDisk: oneshot + mountNested,
+		"git":      "ExecStart=/var/lib/bin/app git " + gitDir,
 		"registry": "ExecStart=/var/lib/bin/app registry " + filesDir + "/app.tar",
 	} {
 		h.must(h.Write("/etc/units/"+name+".service", fmt.Sprintf(format, service)))

@@ -43,6 +43,7 @@ type model struct {
 	maxPods int
 
 	schedulesBackups bool
+	followsGit       bool
 	usedWholeDisk    bool // a claim has had a whole disk
 
 	installed version // what the node was created with

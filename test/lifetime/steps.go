@@ -55,6 +55,10 @@ func steps() []step {
 		{"restore-scheduled-claim", 1, recent | data, each(canReplaceData), restoreScheduledClaim},
 		{"lose-machine", 2, recent | data, machines, loseMachine},
 
+		{"git-push", 1, recent, when((*model).roomy), gitPush},
+		{"git-away", 2, recent, atPoints(each(canMoveToGit), "running reboot"), gitAway},
+		{"git-kill", 2, recent, atPoints(when((*model).roomy), "fetch agent power"), gitKill},
+
 		{"kill-backup", 1, recent | data, atPoints(when(canRunNightly), backupPoints), killBackup},
 		{"kill-export", 1, recent | data, atPoints(each(canReplaceData), exportPoints), killExport},
 		{"kill-import", 2, recent | data, atPoints(each(canReplaceData), writerPoints), killImport},

@@ -5,6 +5,7 @@
 //	app exit                      succeed
 //	app sleep DURATION            succeed after that time
 //	app registry ARCHIVE          serve an image on 127.0.0.1:5000
+//	app git DIR                   serve git repositories on 127.0.0.1:5001
 //	app fill-store ROOT           create ConfigMaps until the node in ROOT rejects them
 //	app kill-at POINT COMMAND...  run a command, and kill it just before a system call
 //	app supervised COMMAND...     be the child process of kill-at
@@ -48,6 +49,8 @@ func run(args []string) error {
 		return err
 	case len(args) == 2 && args[0] == "registry":
 		return serveRegistry(args[1])
+	case len(args) == 2 && args[0] == "git":
+		return serveGit(args[1])
 	case len(args) == 2 && args[0] == "fill-store":
 		return fillStore(args[1])
 	case len(args) > 2 && args[0] == "kill-at":
