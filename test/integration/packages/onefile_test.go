@@ -8,14 +8,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/test/harness/gitserver"
 	"github.com/holdfast-dev/holdfast/test/harness/release"
 	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// TestOneFile installs the single-file release on a host that has nothing of Holdfast, attempts an
-// upgrade that fails its check, upgrades it, and reboots.
+// TestOneFile installs the single-file release on a host that has nothing of Holdfast, with a manifest
+// repository. It attempts an upgrade that fails its check, upgrades it, and reboots.
 func TestOneFile(t *testing.T) {
 	testenv.Need(t, "root", systemdhost.Systemd)
 	older, newer := release.Package(t, "1.0.0", "bin"), release.Package(t, "1.0.1", "bin")
@@ -57,14 +58,34 @@ func TestOneFile(t *testing.T) {
 	}
 
 	boot()
-	run(older + " install; /usr/local/bin/holdfast kubectl run web --image holdfast.local/demo:latest -- serve")
+	git := gitserver.StartIn(t, h.NetNSPath())
+	commit := git.Commit("web", map[string]string{
+		"nodes/box/web.yaml": "{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {containers: [{name: web, image: holdfast.local/demo:latest, args: [serve]}]}}\n",
+	})
+	for name, file := range map[string]string{"id": git.SSHKeyFile, "hosts": git.KnownHostsFile} {
+		content, err := os.ReadFile(file)
+		if err == nil {
+			err = h.Write("/var/lib/"+name, string(content))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	install := "cd /var/lib; " + older + " install --node-name box --manifest-repository " + git.SSHURL +
+		" --manifest-repository-paths 'nodes/{node}' --manifest-repository-known-hosts-file hosts --manifest-repository-ssh-key-file "
+	if out, err := h.Run(t.Context(), "sh", "-c", install+"absent"); err == nil || !strings.Contains(out, "nothing was installed") {
+		t.Errorf("an installation without its key: %v: %s", err, out)
+	}
+	if out := run(install + "id"); !strings.Contains(out, commit[:12]) {
+		t.Errorf("install does not print the commit:\n%s", out)
+	}
 	before := running()
 	agent := run(mainPID)
 	if out, err := h.Run(t.Context(), withBrokenContainerd(t, newer), "install"); err == nil || !strings.Contains(out, "nothing was replaced") {
 		t.Errorf("an upgrade with a broken runtime: %v: %s", err, out)
 	}
 	run("cmp " + older + " /usr/local/bin/holdfast; /var/lib/holdfast-runtime/*/containerd --version; test $(" + mainPID + ") = " + agent)
-	run(newer + " install; /usr/local/bin/holdfast kubectl exec web -- /demo echo")
+	run(newer + " install; /usr/local/bin/holdfast kubectl exec web-box -- /demo echo")
 	if got := running(); got != before {
 		t.Errorf("the upgrade restarted the container: process %s, then %s", before, got)
 	}
