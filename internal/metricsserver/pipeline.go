@@ -38,7 +38,7 @@ const warmUpPeriods = 2
 const watchChecks = 3
 
 // scrapeWait is how long a request waits for a scrape before it is served from the previous one.
-const scrapeWait = 3 * time.Second
+const scrapeWait = 2 * time.Second
 
 // PipelineConfig configures a Pipeline.
 type PipelineConfig struct {
@@ -180,6 +180,10 @@ func (p *Pipeline) Run(ctx context.Context) error {
 	}
 	return components.Run(ctx)
 }
+
+// Hold catches up on a skipped scrape, which takes at most scrapeWait. Until release is called, no
+// request waits for another.
+func (p *Pipeline) Hold(ctx context.Context) (release func()) { return p.readers.Watch(ctx) }
 
 // sampleAtStop catches up on a skipped scrape when ctx is done, so that the history ends at the stop.
 func (p *Pipeline) sampleAtStop(ctx context.Context) error {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	kubeletstats "github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
@@ -54,6 +55,12 @@ func (n *node) newMonitor() (*monitor.Monitor, error) {
 // evaluate applies the rules to the problems of a report, the API's objects and the node's usage.
 // Without the API, they still see the kubelet's pods.
 func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objects, []health.Problem) {
+	// An idle node first has to read its usage. That must not use up the API's time, because a problem
+	// that an evaluation misses counts as ended.
+	release := n.metricsAPI.Hold(ctx)
+	defer release()
+	usage := n.kubelet.Stats(ctx)
+
 	ctx, cancel := context.WithTimeout(ctx, evaluationTimeout)
 	defer cancel()
 	in := rules.Input{
@@ -82,7 +89,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 	in.Pods = append(in.Pods, withCurrentStatus(n.kubelet.Pods(), n.kubelet.IsTerminating)...)
 	// The rules name the first of a workload's pods, which should be the same pod in every evaluation.
 	slices.SortFunc(in.Pods, func(a, b *v1.Pod) int { return strings.Compare(a.Name, b.Name) })
-	n.addUsage(ctx, &in, growth)
+	n.addUsage(&in, usage, growth)
 	if r.Ready {
 		in.Refused = n.ports.Refusals(ctx, in.Objects, n.cfg.NodeName)
 		in.NextStart = n.nextStartProblems(ctx, in.Objects)
@@ -152,8 +159,7 @@ func listMetrics[T any](ctx context.Context, n *node, resource string, query url
 }
 
 // addUsage adds the kubelet's stats to the input of the rules.
-func (n *node) addUsage(ctx context.Context, in *rules.Input, growth *v1alpha1.Growth) {
-	stats := n.kubelet.Stats(ctx)
+func (n *node) addUsage(in *rules.Input, stats *kubeletstats.Collection, growth *v1alpha1.Growth) {
 	if stats == nil {
 		return
 	}
