@@ -121,17 +121,21 @@ func (e *environment) rebootProblems() []health.Problem {
 // evaluatedReport adds the workloads, the Services and the problems that the rules find to report,
 // at the cost of requests to the API.
 func (n *node) evaluatedReport(ctx context.Context) control.Report {
+	phase := n.monitor.Phase()
 	r := n.report(ctx)
 	objects, problems := n.evaluate(ctx, r)
-	problems = n.monitor.Record(ctx, problems)
-	problems, r.Silenced = health.SplitSilenced(problems)
-	r.Problems, r.Warnings = health.Split(problems)
+	problems = n.monitor.Record(ctx, phase, problems)
+	shown, silenced := health.SplitSilenced(problems)
+	r.Silenced = silenced
+	r.Problems, r.Warnings = health.Split(shown)
 	r.Past = n.monitor.Past()
 
 	hostIP := n.address
 	if n.services != nil {
 		hostIP = cmp.Or(n.services.HostAddress(), hostIP)
 	}
+	// A workload whose problem is silenced is still not ready, so its state takes all problems into account.
+	health.Sort(problems)
 	r.Workloads = workloads.Summarize(objects.Workloads(), problems)
 	if n.backups != nil {
 		r.Backups = n.backups.Report(objects.Claims)

@@ -36,7 +36,8 @@ type episodes struct {
 	changed bool                  // since the last save
 }
 
-// update records the current problems. It sets Since in each problem that lacks it.
+// update records the current problems. It sets Since in each problem that lacks it, or that has lasted
+// longer than its evidence shows, as after a restart.
 func (e *episodes) update(problems []health.Problem, now time.Time) {
 	latest := make(map[health.Key]int, len(e.list))
 	for i, episode := range e.list {
@@ -66,7 +67,10 @@ func (e *episodes) update(problems []health.Problem, now time.Time) {
 		}
 		episode.Until = time.Time{}
 		current[at] = true
-		p.Since = cmp.Or(p.Since, episode.Since)
+		hasLastedLonger := !hasReturned && episode.Since.Before(p.Since)
+		if p.Since.IsZero() || hasLastedLonger {
+			p.Since = episode.Since
+		}
 	}
 
 	for i := range e.list {

@@ -40,6 +40,7 @@ type Monitor struct {
 	mu        sync.Mutex // guards the fields below, and is held while subscribers are called
 	recording bool
 	current   []health.Problem
+	last      []health.Problem // current with the silenced problems; at first, those of the last process
 	episodes  episodes
 	inherited []health.Problem // the problems that were ongoing when the last process stopped
 	started   time.Time        // of recording
@@ -64,6 +65,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 	m.mu.Lock()
 	m.episodes = restored
 	m.inherited = restored.ongoing()
+	m.last = restored.ongoing()
 	m.mu.Unlock()
 
 	select {
@@ -101,20 +103,43 @@ func (m *Monitor) setRecording(on bool) {
 
 // Problems evaluates the problems now, and returns them as Record does.
 func (m *Monitor) Problems(ctx context.Context) []health.Problem {
-	return m.Record(ctx, m.cfg.Evaluate(ctx))
+	phase := m.Phase()
+	return m.Record(ctx, phase, m.cfg.Evaluate(ctx))
+}
+
+// A Phase is how far the node had started when an evaluation began.
+type Phase struct {
+	recording bool
+	ready     bool // whether the evaluation can read the API's objects
+}
+
+// Phase returns the current phase. An evaluation calls Phase before it reads anything, because the node
+// may become ready while the evaluation runs.
+func (m *Monitor) Phase() Phase {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	select {
+	case <-m.cfg.Ready:
+		return Phase{recording: m.recording, ready: true}
+	default:
+		return Phase{recording: m.recording}
+	}
 }
 
 // Record stores the result of an evaluation that ran under ctx. It returns the node's problems, sorted,
-// and each with the time at which it began. It records neither silenced problems nor the result of a
-// cancelled evaluation.
-func (m *Monitor) Record(ctx context.Context, problems []health.Problem) []health.Problem {
+// and each with the time at which it began. It records neither silenced problems, nor the result of an
+// evaluation that was cancelled or began before the recording.
+func (m *Monitor) Record(ctx context.Context, phase Phase, problems []health.Problem) []health.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	problems = slices.Clone(problems)
-	if health.Has(problems, health.StatusIncomplete) {
-		problems = append(problems, unverified(m.current, problems)...)
+	recording := phase.recording && m.recording
+	isSlowStart := recording && !phase.ready
+	if isSlowStart || health.Has(problems, health.StatusIncomplete) {
+		retainSilences(m.last, problems)
+		problems = append(problems, unverified(m.last, problems)...)
 	}
-	if m.recording {
+	if recording {
 		m.inherited = unmeasured(m.inherited, problems, time.Since(m.started))
 		problems = append(problems, m.inherited...)
 	}
@@ -125,12 +150,13 @@ func (m *Monitor) Record(ctx context.Context, problems []health.Problem) []healt
 		})
 	}
 	health.Sort(problems)
-	if !m.recording || ctx.Err() != nil {
+	if !recording || ctx.Err() != nil {
 		return problems
 	}
 	shown, silenced := health.SplitSilenced(problems)
 	m.episodes.update(shown, time.Now())
 	m.current = shown
+	m.last = slices.Concat(shown, silenced)
 	for _, subscriber := range m.subscribers {
 		subscriber(slices.Concat(shown, silenced))
 	}
@@ -141,9 +167,21 @@ func (m *Monitor) Record(ctx context.Context, problems []health.Problem) []healt
 // These problems are retained, because an outage of the API does not end them.
 func unverified(before, now []health.Problem) []health.Problem {
 	return slices.DeleteFunc(slices.Clone(before), func(p health.Problem) bool {
-		isOfAPIObject := p.Object.Namespace != "" && p.File == ""
+		isOfCustomResource := p.Code == health.ResourceNotReady // which may have no namespace
+		isOfAPIObject := isOfCustomResource || (p.Object.Namespace != "" && p.File == "")
 		return !isOfAPIObject || contains(now, p)
 	})
+}
+
+// retainSilences marks the problems in now that were silenced before. An evaluation without the API
+// cannot read the annotations that silence them.
+func retainSilences(before, now []health.Problem) {
+	_, silenced := health.SplitSilenced(before)
+	for i, p := range now {
+		if contains(silenced, p) {
+			now[i].Silenced = true
+		}
+	}
 }
 
 // contains reports whether one of problems has the key of p.
@@ -152,15 +190,18 @@ func contains(problems []health.Problem, p health.Problem) bool {
 }
 
 // unmeasured returns the inherited problems that this process cannot have found again yet, because
-// it has not been running long enough to measure the usage behind them.
+// it has not been running long enough to measure the usage, or to see the events, behind them.
 func unmeasured(inherited, now []health.Problem, running time.Duration) []health.Problem {
 	const (
+		retry       = 30 * time.Second // of a controller, whose earlier events are lost
 		measurement = 90 * time.Second
 		forecast    = 12 * time.Minute
 	)
 	return slices.DeleteFunc(inherited, func(p health.Problem) bool {
 		var needs time.Duration
 		switch p.Code {
+		case health.PodCreateFailed:
+			needs = retry
 		case health.VolumeFull, health.VolumeOverSize:
 			needs = measurement
 		case health.VolumeFilling, health.NodeDiskFilling:
@@ -176,6 +217,14 @@ func (m *Monitor) Current() []health.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.current
+}
+
+// Ongoing returns the recorded problems that have not ended. Until the first evaluation is recorded,
+// these are the problems of the last process.
+func (m *Monitor) Ongoing() []health.Problem {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.episodes.ongoing()
 }
 
 // Past returns the problems that ended within the last week, the most recent first.

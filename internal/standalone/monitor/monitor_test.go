@@ -168,6 +168,74 @@ func TestOutageEndsNoProblem(t *testing.T) {
 	})
 }
 
+func TestOutageEndsNoSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		silenced := crash
+		silenced.Silenced = true
+		n := startNode(t, filepath.Join(t.TempDir(), "problems.json"), silenced)
+		defer n.stop()
+		close(n.ready)
+		n.have(time.Hour, crash, health.Problem{Code: health.StatusIncomplete, Severity: health.Warning})
+		if got := n.Current(); health.Has(got, health.CrashLoop) {
+			t.Errorf("got %v", got)
+		}
+	})
+}
+
+func TestEvaluationFromBeforeTheStartIsNotRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t, filepath.Join(t.TempDir(), "problems.json"), crash)
+		defer n.stop()
+		phase := n.Phase()
+		close(n.ready)
+		synctest.Wait()
+		n.Record(t.Context(), phase, nil)
+		if len(n.Current()) != 1 || n.notified != 1 {
+			t.Errorf("got %v after %d notifications, want the crash after one", n.Current(), n.notified)
+		}
+	})
+}
+
+func TestRestartEndsNoProblemOfTheAPI(t *testing.T) {
+	rejected := health.Problem{Code: health.PodCreateFailed, Severity: health.Error, Object: crash.Object}
+	rejectedAgain := rejected
+	rejectedAgain.Since = time.Date(2001, 1, 1, 0, 0, 0, 0, time.UTC) // after the start of the test's clock
+	issuer := health.Problem{Code: health.ResourceNotReady, Severity: health.Error, Object: health.Object{Kind: "ClusterIssuer", Name: "acme"}}
+	for name, tc := range map[string]struct {
+		before    health.Problem
+		after     []health.Problem
+		slowStart bool
+	}{
+		"the node does not become ready": {before: crash, slowStart: true},
+		"the API does not respond":       {before: issuer, after: []health.Problem{{Code: health.StatusIncomplete, Severity: health.Warning}}},
+		"the events are lost":            {before: rejected},
+		"the events are new":             {before: rejected, after: []health.Problem{rejectedAgain}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				file := filepath.Join(t.TempDir(), "problems.json")
+				began := time.Now()
+				n := startNode(t, file, tc.before)
+				close(n.ready)
+				n.have(period, tc.before)
+				n.stop()
+
+				n = startNode(t, file, tc.after...)
+				defer n.stop()
+				if tc.slowStart {
+					time.Sleep(period)
+				} else {
+					close(n.ready)
+				}
+				synctest.Wait()
+				if got := n.Current(); len(got) == 0 || got[0].Key() != tc.before.Key() || !got[0].Since.Equal(began) {
+					t.Errorf("got %#v, want %s since %v", got, tc.before.Code, began)
+				}
+			})
+		})
+	}
+}
+
 func TestDamagedOrUnwritableFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "problems.json")
