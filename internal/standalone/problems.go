@@ -67,6 +67,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		Now:      time.Now(),
 		Objects:  &workloads.Objects{},
 		Reported: slices.Concat(r.Problems, r.Warnings, n.hostWarnings(), n.containerWarnings(), n.changeProblems(ctx), n.metricsAPI.Problems()),
+		Ongoing:  n.monitor.Ongoing(),
 		Started:  r.Started,
 		Kubectl:  "holdfast kubectl",
 		Silences: n.cfg.Silences,

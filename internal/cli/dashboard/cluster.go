@@ -141,6 +141,10 @@ func trimPodSpec(spec *v1.PodSpec) {
 			if c.ReadinessProbe != nil {
 				containers[i].ReadinessProbe = &v1.Probe{} // The rules need only to know that there is a probe.
 			}
+			if probe := c.StartupProbe; probe != nil {
+				probe.ProbeHandler = v1.ProbeHandler{} // The rules need only the probe's timing.
+				containers[i].StartupProbe = probe
+			}
 		}
 	}
 	volumes := slices.DeleteFunc(spec.Volumes, func(v v1.Volume) bool {

@@ -55,6 +55,7 @@ func (r *Reader) Read(ctx context.Context, defined []schema.GroupResource) ([]Re
 			if err != nil {
 				return nil, fmt.Errorf("read the status of %s: %w", resource, err)
 			}
+			continueFailures(last.resources, resources)
 			r.last[resource] = reading{writes, resources}
 		}
 		current[resource] = r.last[resource]

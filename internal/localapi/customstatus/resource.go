@@ -28,7 +28,10 @@ type Resource struct {
 	Silences string
 
 	// Stalled means that its controller has given up, and Unready that its condition Ready is false.
+	// Unready remains true while the controller retries, until Ready is true.
 	Stalled, Unready bool
+	// Unknown means that its condition Ready is unknown, as while a controller reconciles it.
+	Unknown bool
 	// Cause and Since describe that condition.
 	Cause string
 	Since time.Time
@@ -92,6 +95,9 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 		c, r.Unready = object.condition("Ready", "False")
 	}
 	if !r.Stalled && !r.Unready {
+		c, r.Unknown = object.condition("Ready", "Unknown")
+	}
+	if !r.Stalled && !r.Unready && !r.Unknown {
 		return r, !r.Renewal.IsZero()
 	}
 
@@ -101,6 +107,32 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 		r.Since = parseTime(meta.CreationTimestamp)
 	}
 	return r, true
+}
+
+// continueFailures carries each failure in before over to the same object in now, unless the object has
+// recovered. Controllers such as Flux's set Ready to Unknown at each attempt, which resets the condition's time.
+func continueFailures(before, now []Resource) {
+	failures := map[health.Object]Resource{}
+	for _, r := range before {
+		if r.Unready {
+			failures[r.Object] = r
+		}
+	}
+	for i := range now {
+		r := &now[i]
+		failure, hadFailed := failures[r.Object]
+		if !hadFailed {
+			continue
+		}
+		if r.Unknown {
+			r.Unknown = false
+			r.Unready = true
+			r.Cause = failure.Cause
+		}
+		if r.Unready {
+			r.Since = failure.Since
+		}
+	}
 }
 
 // isDeclared reports whether the object comes from a manifest or a chart. An object that an operator has derived

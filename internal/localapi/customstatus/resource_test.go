@@ -3,6 +3,7 @@ package customstatus
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"sigs.k8s.io/yaml"
@@ -21,7 +22,7 @@ func TestParse(t *testing.T) {
 		"from a chart":    {ofChart, unready, "unready since 2: no issuer"},
 		"from kubectl":    {"", unready, ""},
 		"ready":           {ofFile, `status: {conditions: [{type: Ready, status: "True"}]}`, ""},
-		"reconciling":     {ofFile, `status: {conditions: [{type: Ready, status: Unknown}]}`, ""},
+		"reconciling":     {ofFile, `status: {conditions: [{type: Ready, status: Unknown}]}`, "unknown since 1"},
 		"no status":       {ofFile, "", ""},
 		"suspended":       {ofFile, "spec: {suspend: true}, " + unready, ""},
 		"being deleted":   {ofFile + `, deletionTimestamp: "2026-01-01T03:00:00Z"`, unready, ""},
@@ -41,6 +42,8 @@ func TestParse(t *testing.T) {
 		case !ok:
 		case r.Stalled:
 			got = fmt.Sprintf("stalled since %d: %s", r.Since.Hour(), r.Cause)
+		case r.Unknown:
+			got = fmt.Sprintf("unknown since %d", r.Since.Hour())
 		case r.Unready:
 			got = fmt.Sprintf("unready since %d: %s", r.Since.Hour(), r.Cause)
 		default:
@@ -48,6 +51,27 @@ func TestParse(t *testing.T) {
 		}
 		if got != tc.want {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+func TestContinueFailures(t *testing.T) {
+	first := time.Date(2026, 1, 1, 1, 0, 0, 0, time.UTC)
+	later := first.Add(time.Hour)
+	failed := Resource{Unready: true, Since: first, Cause: "no issuer"}
+	failedAgain := Resource{Unready: true, Since: later, Cause: "no issuer"}
+	reconciling := Resource{Unknown: true, Since: later, Cause: "in progress"}
+	for name, tc := range map[string]struct{ before, now, want Resource }{
+		"retries":              {failed, reconciling, failed},
+		"fails again":          {failed, failedAgain, failed},
+		"has recovered":        {failed, Resource{Renewal: later}, Resource{Renewal: later}},
+		"reconciles again":     {Resource{Unknown: true, Since: first}, reconciling, reconciling},
+		"fails the first time": {Resource{Renewal: later}, failedAgain, failedAgain},
+	} {
+		now := []Resource{tc.now}
+		continueFailures([]Resource{tc.before}, now)
+		if now[0] != tc.want {
+			t.Errorf("%s: got %+v, want %+v", name, now[0], tc.want)
 		}
 	}
 }

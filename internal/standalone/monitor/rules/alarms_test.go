@@ -20,6 +20,7 @@ func TestCronJobWithoutItsJobs(t *testing.T) {
 	for name, tc := range map[string]struct {
 		meta, status string
 		uptime       time.Duration
+		wasFailing   bool
 		want         string
 	}{
 		"has never succeeded":          {status: scheduled, want: gone + "no run has succeeded yet"},
@@ -28,9 +29,16 @@ func TestCronJobWithoutItsJobs(t *testing.T) {
 		"runs after a success":         {status: succeeded("11:01") + isActive},
 		"runs after a failure":         {status: succeeded("10:01") + isActive, want: gone + "the last success was 119m ago"},
 		"runs after the node was down": {status: succeeded("02:01") + isActive, uptime: time.Minute},
-		"runs twice":                   {status: succeeded("10:01") + ", active: [{name: i}, {name: j}]"},
-		"runs after it was resumed":    {meta: "managedFields: [{time: " + at("11:30") + "}]", status: succeeded("02:01") + isActive},
-		"was corrected":                {meta: "managedFields: [{time: " + at("12:00:01") + "}]", status: scheduled},
+		"fails across a restart": {
+			status: scheduled + isActive, uptime: time.Minute, wasFailing: true, want: gone + "no run has succeeded yet",
+		},
+		"succeeded before a restart": {status: succeeded("11:01") + isActive, uptime: time.Minute, wasFailing: true},
+		"runs twice after a failure": {
+			status: succeeded("09:01") + ", active: [{name: i}, {name: j}]", want: gone + "the last success was 179m ago",
+		},
+		"runs twice":                {status: succeeded("10:01") + ", active: [{name: i}, {name: j}]"},
+		"runs after it was resumed": {meta: "managedFields: [{time: " + at("11:30") + "}]", status: succeeded("02:01") + isActive},
+		"was corrected":             {meta: "managedFields: [{time: " + at("12:00:01") + "}]", status: scheduled},
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := input(t, object("batch/v1", "CronJob", "hourly", "creationTimestamp: "+at("01:30")+", "+tc.meta,
@@ -38,7 +46,36 @@ func TestCronJobWithoutItsJobs(t *testing.T) {
 			if tc.uptime > 0 {
 				in.Started = now.Add(-tc.uptime)
 			}
+			if tc.wasFailing {
+				cronJob := health.Object{Kind: "CronJob", Namespace: "ns", Name: "hourly"}
+				in.Ongoing = []health.Problem{{Code: health.JobFailed, Severity: health.Error, Object: cronJob}}
+			}
 			expect(t, in, tc.want)
+		})
+	}
+}
+
+func TestSlowStart(t *testing.T) {
+	const (
+		starting = "containerStatuses: [{name: c, started: false, state: {running: {}}}]"
+		started  = "containerStatuses: [{name: c, started: true, state: {running: {}}}]"
+		down     = "error PodNotReady Deployment ns/web: "
+	)
+	probe := func(attempts int) string {
+		return fmt.Sprintf("containers: [{name: c, startupProbe: {periodSeconds: 10, failureThreshold: %d}}]", attempts)
+	}
+	for name, tc := range map[string]struct{ spec, status, since, want string }{
+		"within the probe's time":  {probe(30), starting, "11:56", ""},
+		"beyond the probe's time":  {probe(30), starting, "11:54", down + "not ready"},
+		"started, but not ready":   {probe(30), started, "11:56", down + "not ready"},
+		"a probe that takes a day": {probe(8640), starting, "11:49", down + "not ready"},
+		"in an init container": {
+			"initContainers: [{name: i}]", "initContainerStatuses: [{name: i, state: {running: {}}}]", "11:56", down + "init container i has not finished",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rest := fmt.Sprintf("spec: {%s}, status: {%s, %s}", tc.spec, unready(tc.since), tc.status)
+			expect(t, input(t, deployment(""), replicaSet, object("v1", "Pod", "p", ofWeb, rest)), tc.want)
 		})
 	}
 }
@@ -110,11 +147,18 @@ func TestCustomResources(t *testing.T) {
 		resource("stalled", customstatus.Resource{Stalled: true, Since: now}),
 		resource("renewing", customstatus.Resource{Renewal: now.Add(-time.Minute)}),
 		resource("overdue", customstatus.Resource{Renewal: now.Add(-5 * time.Hour)}),
+		resource("reconciling", customstatus.Resource{Unknown: true, Since: now.Add(-9 * time.Minute)}),
+		resource("undecided", customstatus.Resource{Unknown: true, Since: now.Add(-11 * time.Minute), Cause: "waiting"}),
+		resource("retrying", customstatus.Resource{Unknown: true, Since: now, Cause: "in progress"}),
 	}
+	retrying := health.Object{Kind: "Certificate", Namespace: "ns", Name: "retrying"}
+	in.Ongoing = []health.Problem{{Code: health.ResourceNotReady, Severity: health.Error, Object: retrying}}
 	expect(t, in,
 		"error ResourceNotReady Certificate ns/failed: is not ready: no issuer",
+		"error ResourceNotReady Certificate ns/retrying: is not ready: in progress",
 		"error ResourceNotReady Certificate ns/stalled: has stalled: its controller gives no reason",
-		"warning RenewalOverdue Certificate ns/overdue: its renewal was due 5h ago")
+		"warning RenewalOverdue Certificate ns/overdue: its renewal was due 5h ago",
+		"warning ResourceNotReady Certificate ns/undecided: its readiness is still unknown: waiting")
 }
 
 func TestClaimDeletedUnderAPod(t *testing.T) {

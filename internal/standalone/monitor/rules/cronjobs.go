@@ -55,19 +55,25 @@ func (e *evaluation) lastRunFailed(c *batchv1.CronJob) bool {
 	hasLatestJob := slices.ContainsFunc(e.Jobs, func(j *batchv1.Job) bool {
 		return e.owners[j.UID] == workloads.Ref("CronJob", c) && !j.CreationTimestamp.Before(scheduled)
 	})
-	switch active := len(c.Status.Active); {
-	case active == 0:
+	if len(c.Status.Active) == 0 {
 		return !hasLatestJob
-	case active > 1:
-		return false // the earlier run may still succeed
 	}
 
-	// The latest run is in progress, so the previous run decides. No run was due while the node was down.
-	if e.Started.After(good) {
+	// No run was due while the node was down, but a failure from before the restart still counts.
+	wasFailing := e.isOngoingError(health.JobFailed, workloads.Ref("CronJob", c))
+	if e.Started.After(good) && !wasFailing {
 		good = e.Started
 	}
-	due := workloads.RunAfter(c, good)
-	return !due.IsZero() && due.Before(scheduled.Time)
+
+	// The runs in progress may still succeed. A run has failed if more runs than those were due.
+	due := good
+	for range c.Status.Active {
+		due = workloads.RunAfter(c, due)
+		if due.IsZero() {
+			return false
+		}
+	}
+	return due.Before(scheduled.Time)
 }
 
 // lastEdit returns when anything but a CronJob's status was last written.

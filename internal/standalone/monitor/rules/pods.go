@@ -241,8 +241,11 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 		p.Message = pod.Status.Reason + ": " + pod.Status.Message
 		return []health.Problem{p}
 	}
-	if p.Since.IsZero() || e.Now.Sub(p.Since) <= grace {
+	if p.Since.IsZero() || e.Now.Sub(p.Since) <= max(grace, startupAllowance(pod)) {
 		return nil
+	}
+	if name := runningInitContainer(pod); name != "" {
+		p.Message = "init container " + name + " has not finished"
 	}
 
 	p.Severity = e.severityAfter(p.Since)
@@ -257,6 +260,40 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 		p.Message = event.Message
 	}
 	return []health.Problem{p}
+}
+
+// startupAllowance returns how long the startup probes of a pod's starting containers allow them to take,
+// up to deadline.
+func startupAllowance(pod *v1.Pod) time.Duration {
+	starting := sets.New[string]()
+	for _, s := range workloads.ContainerStatuses(pod) {
+		if s.State.Running != nil && !ptr.Deref(s.Started, false) {
+			starting.Insert(s.Name)
+		}
+	}
+	var seconds int64
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		if probe := c.StartupProbe; probe != nil && starting.Has(c.Name) {
+			probing := int64(probe.FailureThreshold) * int64(probe.PeriodSeconds)
+			seconds = max(seconds, int64(probe.InitialDelaySeconds)+probing)
+		}
+	}
+	return time.Duration(min(seconds, int64(deadline.Seconds()))) * time.Second
+}
+
+// runningInitContainer returns the name of the init container that a pod waits for, or "". A pod does not
+// wait for a sidecar to finish.
+func runningInitContainer(pod *v1.Pod) string {
+	for _, c := range pod.Spec.InitContainers {
+		isSidecar := ptr.Deref(c.RestartPolicy, "") == v1.ContainerRestartPolicyAlways
+		isRunning := slices.ContainsFunc(pod.Status.InitContainerStatuses, func(s v1.ContainerStatus) bool {
+			return s.Name == c.Name && s.State.Running != nil
+		})
+		if isRunning && !isSidecar {
+			return c.Name
+		}
+	}
+	return ""
 }
 
 func (e *evaluation) describePod(pod *v1.Pod) string {

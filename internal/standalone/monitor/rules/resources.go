@@ -28,11 +28,16 @@ func (e *evaluation) resourceProblems() []health.Problem {
 			Code: health.ResourceNotReady, Severity: health.Error, Object: r.Object, Since: r.Since, Hint: "see " + e.command("describe", qualified),
 		}
 		cause := cmp.Or(r.Cause, "its controller gives no reason")
+		// A controller resets the condition's time at each attempt, which must not end the problem.
+		isStillUnready := (r.Unready || r.Unknown) && e.isOngoingError(p.Code, r.Object)
 		switch {
 		case r.Stalled:
 			p.Message = "has stalled: " + cause
-		case r.Unready && e.Now.Sub(r.Since) > resourceGrace:
+		case isStillUnready, r.Unready && e.Now.Sub(r.Since) > resourceGrace:
 			p.Message = "is not ready: " + cause
+		case r.Unknown && e.Now.Sub(r.Since) > deadline:
+			p.Severity = health.Warning
+			p.Message = "its readiness is still unknown: " + cause
 		case !r.Renewal.IsZero() && e.Now.Sub(r.Renewal) > renewalGrace:
 			p.Code = health.RenewalOverdue
 			p.Severity = health.Warning

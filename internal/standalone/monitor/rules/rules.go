@@ -2,8 +2,8 @@
 // report. A standalone node and the dashboard of a cluster use the same rules.
 //
 // One cause is one problem. A pod's problem is reported on its workload, once however many pods have
-// it, and a symptom is left out if its cause is in the list. Nothing is remembered between
-// evaluations, so a problem ends when its cause does.
+// it, and a symptom is left out if its cause is in the list. The rules remember nothing between
+// evaluations, so a problem ends when its cause does. The few that need the past get it in [Input].
 //
 // A message never quotes a container's output, because it may be sent off the host.
 //
@@ -68,6 +68,8 @@ type Input struct {
 	// Unenforced holds the claims that are known to have no hard limit.
 	Unenforced sets.Set[health.Object]
 
+	// Ongoing holds the problems of a standalone node's last evaluation, also across a restart.
+	Ongoing []health.Problem
 	// Started is when a standalone node's agent started.
 	Started time.Time
 	// Kubectl is the command that remedies name. Default: kubectl.
@@ -147,6 +149,13 @@ func withoutRuntimeSymptoms(reported []health.Problem) []health.Problem {
 // isOfPod reports whether a reported problem is that of a known pod, rather than of its definition.
 func (e *evaluation) isOfPod(p health.Problem) bool {
 	return p.File == "" && p.Source == "" && e.pods[p.Object] != nil
+}
+
+// isOngoingError reports whether an object had an error with that code at the last evaluation.
+func (e *evaluation) isOngoingError(code health.Code, object health.Object) bool {
+	return slices.ContainsFunc(e.Ongoing, func(p health.Problem) bool {
+		return p.Code == code && p.Object == object && p.IsError()
+	})
 }
 
 // lastEvent returns an object's newest warning that has one of the reasons, or nil.
