@@ -244,13 +244,13 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 	if p.Since.IsZero() || e.Now.Sub(p.Since) <= max(grace, startupAllowance(pod)) {
 		return nil
 	}
-	if name := runningInitContainer(pod); name != "" {
-		p.Message = "init container " + name + " has not finished"
-	}
 
 	p.Severity = e.severityAfter(p.Since)
 	event := e.lastEvent(eventUID(pod), reason.Unhealthy, reason.FailedMount, reason.FailedCreatePodSandBox, reason.NetworkNotReady)
+	initContainer := runningInitContainer(pod)
 	switch {
+	case initContainer != "":
+		p.Message = "init container " + initContainer + " has not finished"
 	case event == nil || lastSeen(event).Before(p.Since):
 		// No event explains the present state.
 	case event.Reason == reason.Unhealthy:
