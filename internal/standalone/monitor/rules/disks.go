@@ -77,6 +77,9 @@ func (u NodeUsage) UntilEviction() (left time.Duration, ok bool) {
 	if reserve == 0 || s.available <= reserve {
 		return 0, false
 	}
+	if u.Growth.TimeUntilFull.Duration == 0 {
+		return 0, false // The disk was full at the last scrape, and the newer Summary has free space.
+	}
 	usableShare := float64(s.available-reserve) / float64(s.available)
 	return time.Duration(float64(u.Growth.TimeUntilFull.Duration) * usableShare), true
 }

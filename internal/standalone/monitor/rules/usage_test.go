@@ -93,6 +93,17 @@ func TestPodUsage(t *testing.T) {
 	}
 }
 
+// An idle node is scraped once a minute, so the forecast may be older than the Summary.
+func TestFreedDiskHasNoForecast(t *testing.T) {
+	in := input(t)
+	in.Usage = []NodeUsage{{
+		Summary: decode[statsapi.Summary](t, "node: {nodeName: n1, fs: {"+sizes(100, 900, 1000)+"}}"),
+		Growth:  &v1alpha1.Growth{TimeUntilFull: &metav1.Duration{}},
+		Hard:    map[string]string{"nodefs.available": "10%"},
+	}}
+	expect(t, in, withObject("", "Node n1"))
+}
+
 func TestNodeDisk(t *testing.T) {
 	defaults := map[string]string{"nodefs.available": "10%", "imagefs.available": "15%", "nodefs.inodesFree": "5%"}
 	for name, tc := range map[string]struct {
