@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // testGenerator follows a pod's lifecycle through PLEG events alone, with and without the runtime's
@@ -57,7 +58,6 @@ func testGenerator(t *testing.T, s subject) {
 		t.Fatal(err)
 	}
 	follow(func(e observed.Event, _ *observed.Status) bool { return e.Kind == observed.PodGone })
-	if err := g.Healthy(); err != nil {
-		t.Errorf("unhealthy: %v", err)
-	}
+	// The runtime's events may have overtaken the first relist.
+	testkit.Eventually(t, "the generator is healthy", g.Healthy)
 }
