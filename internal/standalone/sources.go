@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"slices"
 	"sync/atomic"
@@ -105,6 +107,7 @@ func newSources(env *environment, api *apiServer, services *network.Services, k 
 		Recursive:  true,
 		WaitForGit: true,
 		NoRemoval:  env.isFallback(),
+		Unused:     neverHadManifests(env.in, parser),
 		StateFile:  env.in.ManifestState(),
 		Period:     env.cfg.Kubelet.FileCheckFrequency.Duration,
 		Parser:     parser,
@@ -208,6 +211,9 @@ func (s *sources) publishDir(_ context.Context, set manifestdir.Set) {
 // manifestRevision returns the repository's applied commit, or else the digest of the directory's documents.
 // It returns "" until the directory's content is known.
 func (s *sources) manifestRevision() string {
+	if !s.dir.State().Known {
+		return ""
+	}
 	if status := s.repositoryStatus(); status != nil && status.Applied != nil {
 		return status.Applied.Name
 	}
@@ -287,6 +293,18 @@ func (s *sources) describe(apiAddress string) []control.Source {
 		all = append(all, inspect.URLSource(cfg.NodeName, s.url.State()))
 	}
 	return append(all, inspect.APISource(apiAddress, s.kubelet.Pods(), s.kubelet.APISource()))
+}
+
+// neverHadManifests reports whether the node has no record of a manifest, not even a damaged one.
+func neverHadManifests(in *instance.Instance, parser *manifest.Parser) bool {
+	if _, err := os.Lstat(in.ManifestState()); !errors.Is(err, fs.ErrNotExist) {
+		return false
+	}
+	accepted, err := applier.Accepted(in.AppliedState(), parser)
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	return len(accepted) == 0
 }
 
 // createManifestDir creates the default manifest directory at the first start.

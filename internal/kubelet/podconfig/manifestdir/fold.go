@@ -20,6 +20,7 @@ type scanResult struct {
 	git     GitOperation      // zero if none is in progress
 
 	noRemoval bool     // see Config.NoRemoval
+	unused    bool     // see Config.Unused
 	revision  Revision // its documents are in files too
 
 	again     time.Duration // when to rescan a possibly incomplete file; 0 if there is none
@@ -88,11 +89,15 @@ func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state,
 	next := state{active: map[manifest.Key]entry{}}
 	if r.failed != nil {
 		// A repository goes on without the directory, provided that the directory's documents are known.
-		followsRevision := prev.set.Known && len(r.revision.Documents) > 0
-		if !followsRevision {
-			return prev.scanFailed(*r.failed, r.revision.Lost, now), 0
+		problem := *r.failed
+		switch {
+		case len(r.revision.Documents) == 0:
+			return prev.scanFailed(problem, r.revision.Lost, now), 0
+		case !prev.set.Known && !r.unused:
+			problem.Message += "; the repository's commit is not applied until the directory can be read"
+			return prev.scanFailed(problem, r.revision.Lost, now), 0
 		}
-		next.problems = append(next.problems, *r.failed)
+		next.problems = append(next.problems, problem)
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.files)) {
 		next.problems = append(next.problems, r.files[name].problems...)

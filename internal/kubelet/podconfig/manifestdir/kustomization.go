@@ -179,6 +179,9 @@ func (s *scanner) deferKustomizations(r scanResult) bool {
 		return false
 	}
 	changed := func(old manifest.Document) bool {
+		if InRevision(old.File) {
+			return false
+		}
 		for _, f := range r.files {
 			if slices.ContainsFunc(f.documents, func(d manifest.Document) bool { return bytes.Equal(d.Written, old.Written) }) {
 				return false

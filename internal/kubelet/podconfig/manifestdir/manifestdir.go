@@ -42,7 +42,8 @@ type Set struct {
 	// Problems are ordered by file and line. Each has its Since set.
 	Problems []manifest.Problem
 	// Known is false until the directory has been read once, in this run or in one recorded in the
-	// state file. Until then Documents is empty, and the receiver must not remove anything.
+	// state file, or until a revision has joined a directory that is [Config.Unused]. Until then Documents
+	// is empty, and the receiver must not remove anything.
 	Known bool
 	// Kept lists the active documents that are retained because their file is invalid or the
 	// directory is unreadable.
@@ -73,6 +74,9 @@ type Config struct {
 	WaitForGit bool
 	// NoRemoval retains every document that goes missing.
 	NoRemoval bool
+	// Unused states that no document has ever been applied from the directory. A revision is then applied
+	// even if the directory has never been readable.
+	Unused bool
 	// Period is the interval between scans in the absence of events. The default is 20 s, like
 	// upstream's fileCheckFrequency.
 	Period time.Duration
@@ -240,6 +244,7 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	}
 	r.addRevision(*d.revision.Load())
 	r.noRemoval = d.cfg.NoRemoval
+	r.unused = d.cfg.Unused
 	next, wait := fold(d.state, r, now, d.cfg.Settle)
 	next.revert(d.state, d.cfg.Gate.Delay(next.edits(d.state)), now)
 	if wait > 0 {

@@ -3,6 +3,7 @@ package manifestdir
 import (
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -42,5 +43,47 @@ func TestRevision(t *testing.T) {
 		if got := show(s); got != step.want {
 			t.Fatalf("%s: got %q, want %q", step.name, got, step.want)
 		}
+	}
+}
+
+func TestRevisionBesideADirectoryThatWasNeverRead(t *testing.T) {
+	documents := read(t, map[string]string{"git:a": "a=1"}).files["git:a"].documents
+	for _, test := range []struct {
+		name     string
+		unused   bool
+		revision Revision
+		want     string
+		known    bool
+		waits    bool // the problem says that the commit is not applied
+	}{
+		{"a new node", true, Revision{Documents: documents}, "a=1@git:a !dir", true, false},
+		{"a new node before its first fetch", true, Revision{Unknown: true}, "!dir", false, false},
+		{"the record of the directory's documents is lost", false, Revision{Documents: documents}, "!dir", false, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			r := read(t, nil)
+			r.failed = &manifest.Problem{File: "dir"}
+			r.unused = test.unused
+			r.addRevision(test.revision)
+
+			s, _ := fold(state{}, r, time.Now(), 0)
+			if got := show(s); got != test.want || s.set.Known != test.known {
+				t.Fatalf("got %q and known %t, want %q and %t", got, s.set.Known, test.want, test.known)
+			}
+			if message := s.set.Problems[0].Message; strings.Contains(message, "not applied") != test.waits {
+				t.Errorf("got the message %q", message)
+			}
+		})
+	}
+}
+
+// A node that has only followed a repository has a state file whose kustomizations were never checked.
+func TestRevisionDefersNoKustomization(t *testing.T) {
+	s := newScanner(Config{Dir: t.TempDir(), Kustomize: func(string, Inputs) ([]byte, error) { return nil, nil }})
+	s.restored = read(t, map[string]string{"git:a": "a=1"}).files["git:a"].documents
+	r := newScanResult()
+	r.builds[""] = &build{name: "kustomization.yaml"}
+	if s.deferKustomizations(r) {
+		t.Error("a document of the repository defers the directory's kustomization")
 	}
 }
