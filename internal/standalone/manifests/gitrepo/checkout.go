@@ -57,6 +57,8 @@ func (c Checkout) Read(cfg manifestdir.ReadConfig) (manifestdir.Set, error) {
 	}
 	for i := range set.Problems {
 		set.Problems[i].File = manifestdir.RevisionPrefix + set.Problems[i].File
+		// Kustomize names files by their absolute paths, which are temporary.
+		set.Problems[i].Message = strings.ReplaceAll(set.Problems[i].Message, c.Dir+"/", "")
 	}
 	for i := range set.Ignored {
 		set.Ignored[i] = manifestdir.RevisionPrefix + set.Ignored[i]
