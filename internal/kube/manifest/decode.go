@@ -121,6 +121,7 @@ func (d *decoder) document(root *value) (Document, bool) {
 	doc.Object = obj
 	d.validate(k, obj, root)
 	d.problems = append(d.problems, checkPlainSecret(doc)...)
+	d.problems = append(d.problems, checkConfigMap(doc)...)
 	if len(d.problems) > 0 {
 		d.sort()
 		return Document{}, false

@@ -26,6 +26,7 @@ var ciphertext = regexp.MustCompile(`^ENC\[AES256_GCM,data:[^,]*,iv:[^,]+,tag:[^
 
 const (
 	encryptValuesHint = "encrypt only the values: sops --encrypt --encrypted-regex '^(data|stringData)$'"
+	moveToSecretHint  = "move the confidential values to a Secret in a file of its own"
 	editHint          = `edit the file only with "sops FILE"`
 )
 
@@ -66,7 +67,7 @@ func (d *decoder) reportAt(root *value, path, message, hint string) {
 func (d *decoder) checkEncrypted(root *value) {
 	switch {
 	case !isSecret(d.key):
-		d.reportAt(root, SOPSField, "only Secrets are decrypted", "move the confidential values to a Secret in a file of its own")
+		d.reportAt(root, SOPSField, "only Secrets are decrypted", moveToSecretHint)
 		return
 	case d.parser.more == nil:
 		d.reportAt(root, SOPSField, "this source does not decrypt Secrets", "use the manifest directory or repository of a standalone node")
@@ -152,6 +153,8 @@ func placeholdersOf(field member) *value {
 	return &values
 }
 
+const strayMessage = "is SOPS ciphertext that would not be decrypted"
+
 // strayCiphertext returns a problem for each value of a Secret that isCiphertext accepts. No node would
 // decrypt such a value.
 func strayCiphertext(d Document, isCiphertext func(value []byte) bool, hint string) []Problem {
@@ -162,7 +165,7 @@ func strayCiphertext(d Document, isCiphertext func(value []byte) bool, hint stri
 	var problems []Problem
 	check := func(field, name string, value []byte) {
 		if isCiphertext(value) {
-			problems = append(problems, d.Problem(ReasonInvalid, child(field, name), "is SOPS ciphertext that would not be decrypted", hint))
+			problems = append(problems, d.Problem(ReasonInvalid, child(field, name), strayMessage, hint))
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(secret.Data)) {
@@ -177,6 +180,32 @@ func strayCiphertext(d Document, isCiphertext func(value []byte) bool, hint stri
 // checkPlainSecret reports the values of a Secret that has lost its SOPSField.
 func checkPlainSecret(d Document) []Problem {
 	return strayCiphertext(d, ciphertext.Match, "encrypt a whole Secret manifest with SOPS, and retain its field sops")
+}
+
+// checkConfigMap reports the values of a ConfigMap that are ciphertext, as when a generator reads an encrypted
+// env file. A value may be a whole encrypted file, which an application can decrypt by itself.
+func checkConfigMap(d Document) []Problem {
+	configMap, ok := d.Object.(*corev1.ConfigMap)
+	if !ok {
+		return nil
+	}
+	var problems []Problem
+	for name, text := range configMap.Data {
+		if ciphertext.MatchString(text) {
+			problems = append(problems, d.Problem(ReasonInvalid, child("data", name), strayMessage, moveToSecretHint))
+		}
+	}
+	slices.SortFunc(problems, func(a, b Problem) int { return strings.Compare(a.Field, b.Field) })
+	return problems
+}
+
+// HasCiphertext reports whether SOPS has encrypted any value of the document as it was written.
+func (d Document) HasCiphertext() bool {
+	if !bytes.Contains(d.Written, []byte(CiphertextPrefix)) {
+		return false
+	}
+	root, problems := jsonTree(d.Written)
+	return len(problems) == 0 && hasCiphertext(root)
 }
 
 // checkGeneratedSecret reports the values that a generator has read from encrypted files.

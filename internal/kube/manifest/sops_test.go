@@ -12,6 +12,8 @@ const (
 	encryptedText = `"ENC[AES256_GCM,data:aGk=,iv:aXY=,tag:dGFn,type:str]"`
 	sopsMetadata  = "sops: {age: [{recipient: age1, enc: text}], encrypted_regex: ^(data|stringData)$}\n"
 	secretHeader  = "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\n"
+
+	configMapHeader = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: db}\n"
 )
 
 func TestEncryptedSecretsAreCheckedWithoutKey(t *testing.T) {
@@ -27,6 +29,8 @@ func TestEncryptedSecretsAreCheckedWithoutKey(t *testing.T) {
 		{"encrypted as a whole", "apiVersion: " + encryptedText + "\nkind: " + encryptedText + "\n" + sopsMetadata, "--encrypted-regex"},
 		{"encrypted name", "apiVersion: v1\nkind: Secret\nmetadata: {name: " + encryptedText + "}\n" + sopsMetadata, "metadata: is encrypted"},
 		{"another kind", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: db}\n" + sopsMetadata, "only Secrets"},
+		{"ciphertext in a ConfigMap", configMapHeader + "data: {a: " + encryptedText + "}\n", "data.a: is SOPS ciphertext"},
+		{"an encrypted file in a ConfigMap", configMapHeader + "data: {a.yaml: 'a: " + encryptedText + "'}\n", ""},
 		{"PGP only", secretHeader + values + "sops: {pgp: [{fp: AB}]}\n", "age key"},
 		{"metadata of another shape", secretHeader + values + "sops: text\n", "age key"},
 		{"number", secretHeader + strings.Replace(values, "type:str", "type:int", 1) + sopsMetadata, "not a string"},

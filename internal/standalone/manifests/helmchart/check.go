@@ -34,6 +34,8 @@ func Check(d manifest.Document) []manifest.Problem {
 	switch {
 	case d.GVK.Version != "v1":
 		c.report("apiVersion", fmt.Sprintf("unknown version %q", d.GVK.Version), "write "+Group+"/v1")
+	case d.HasCiphertext():
+		c.report("spec", "has values that SOPS has encrypted, and only Secrets are decrypted", "move them to an encrypted Secret, and name it in spec.valuesSecrets")
 	case d.Key.Kind == chartKind:
 		var decoded document[chartSpec]
 		c.problems = d.Decode(&decoded)

@@ -34,6 +34,8 @@ func TestCheck(t *testing.T) {
 		"a number for a version":             {oci + "  version: 1.10\n", `a.yaml:6: spec.version: expected a string, got the number 1.10`},
 		"the values of k3s":                  {oci + "  failurePolicy: reinstall\n  driver: configmap\n  serverSide: auto\n  forceConflicts: true\n  valuesSecrets: [{name: a}]\n", ""},
 		"an unknown policy":                  {oci + "  failurePolicy: again\n", `a.yaml:6: spec.failurePolicy: unsupported value "again"`},
+		"an encrypted value":                 {oci + "  set: {a: 'ENC[AES256_GCM,data:aGk=,iv:aXY=,tag:dGFn,type:str]'}\n", "a.yaml:4: spec: has values that SOPS has encrypted"},
+		"an encrypted file":                  {oci + "  valuesContent: ENC[AES256_GCM,data:aGk=,iv:aXY=,tag:dGFn,type:str]\nsops: {}\n", "a.yaml:4: spec: has values that SOPS has encrypted"},
 		"Helm 2":                             {oci + "  helmVersion: v2\n", "a.yaml:6: spec.helmVersion: Helm 2"},
 		"the stable repository":              {"  chart: stable/shop\n", ""},
 		"no repository":                      {"  chart: bitnami/shop\n", "a.yaml:4: spec.repo: required"},
