@@ -6,6 +6,7 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -19,6 +20,10 @@ import (
 
 // period separates evaluations. Each lists the API's workloads, which an idle node should rarely do.
 const period = time.Minute
+
+// maxWithheld bounds how long an outage of the API delays a new problem that an annotation may silence.
+// After that time, a missed alarm is the greater risk.
+const maxWithheld = 10 * time.Minute
 
 // Config configures a Monitor. All fields are required.
 type Config struct {
@@ -44,6 +49,7 @@ type Monitor struct {
 	episodes  episodes
 	inherited []health.Problem // the problems that were ongoing when the last process stopped
 	started   time.Time        // of recording
+	outage    time.Time        // since when the evaluations lack the API; zero if the last one did not
 	saveErr   error
 }
 
@@ -127,15 +133,16 @@ func (m *Monitor) Phase() Phase {
 }
 
 // Record stores the result of an evaluation that ran under ctx. It returns the node's problems, sorted,
-// and each with the time at which it began. It records neither silenced problems, nor the result of an
-// evaluation that was cancelled or began before the recording.
+// and each with the time at which it began. It records no problem that is silenced or may be silenced, and
+// no result of an evaluation that was cancelled or began before the recording.
 func (m *Monitor) Record(ctx context.Context, phase Phase, problems []health.Problem) []health.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	problems = slices.Clone(problems)
 	recording := phase.recording && m.recording
 	isSlowStart := recording && !phase.ready
-	if isSlowStart || health.Has(problems, health.StatusIncomplete) {
+	lacksAPI := isSlowStart || health.Has(problems, health.StatusIncomplete)
+	if lacksAPI {
 		retainSilences(m.last, problems)
 		problems = append(problems, unverified(m.last, problems)...)
 	}
@@ -153,6 +160,7 @@ func (m *Monitor) Record(ctx context.Context, phase Phase, problems []health.Pro
 	if !recording || ctx.Err() != nil {
 		return problems
 	}
+	problems, withheld := m.withholdLocked(problems, lacksAPI)
 	shown, silenced := health.SplitSilenced(problems)
 	m.episodes.update(shown, time.Now())
 	m.current = shown
@@ -160,16 +168,45 @@ func (m *Monitor) Record(ctx context.Context, phase Phase, problems []health.Pro
 	for _, subscriber := range m.subscribers {
 		subscriber(slices.Concat(shown, silenced))
 	}
-	return slices.Concat(shown, silenced)
+	all := slices.Concat(shown, withheld, silenced)
+	health.Sort(all[:len(shown)+len(withheld)])
+	return all
+}
+
+// withholdLocked separates the new problems whose objects' annotations an evaluation without the API
+// could not read. The kubelet has the annotations of pods.
+func (m *Monitor) withholdLocked(problems []health.Problem, lacksAPI bool) (recorded, withheld []health.Problem) {
+	if !lacksAPI {
+		m.outage = time.Time{}
+		return problems, nil
+	}
+	m.outage = cmp.Or(m.outage, time.Now())
+	if time.Since(m.outage) >= maxWithheld {
+		return problems, nil
+	}
+
+	for _, p := range problems {
+		mayBeSilenced := !p.Silenced && isOfAPIObject(p) && p.Object.Kind != "Pod"
+		if mayBeSilenced && !contains(m.last, p) {
+			withheld = append(withheld, p)
+		} else {
+			recorded = append(recorded, p)
+		}
+	}
+	return recorded, withheld
+}
+
+// isOfAPIObject reports whether a problem is that of an object in the API, rather than of its manifest.
+func isOfAPIObject(p health.Problem) bool {
+	isOfCustomResource := p.Code == health.ResourceNotReady // which may have no namespace
+	return isOfCustomResource || (p.Object.Namespace != "" && p.File == "")
 }
 
 // unverified returns the earlier problems of API objects that an evaluation without the API lacks.
 // These problems are retained, because an outage of the API does not end them.
 func unverified(before, now []health.Problem) []health.Problem {
 	return slices.DeleteFunc(slices.Clone(before), func(p health.Problem) bool {
-		isOfCustomResource := p.Code == health.ResourceNotReady // which may have no namespace
-		isOfAPIObject := isOfCustomResource || (p.Object.Namespace != "" && p.File == "")
-		return !isOfAPIObject || contains(now, p)
+		return !isOfAPIObject(p) || contains(now, p)
 	})
 }
 

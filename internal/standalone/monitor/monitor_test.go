@@ -26,7 +26,7 @@ type node struct {
 	stop  func()
 
 	mu                    sync.Mutex // guards the fields below
-	problems              []health.Problem
+	problems, received    []health.Problem
 	evaluations, notified int
 }
 
@@ -39,10 +39,11 @@ func startNode(t *testing.T, file string, problems ...health.Problem) *node {
 		n.evaluations++
 		return n.problems
 	}})
-	n.Subscribe(func([]health.Problem) {
+	n.Subscribe(func(problems []health.Problem) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.notified++
+		n.received = problems
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
@@ -64,6 +65,13 @@ func (n *node) have(d time.Duration, problems ...health.Problem) {
 	n.mu.Unlock()
 	time.Sleep(d)
 	synctest.Wait()
+}
+
+// notification returns what the subscribers received last.
+func (n *node) notification() []health.Problem {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.received
 }
 
 func (n *node) past() string {
@@ -180,6 +188,46 @@ func TestOutageEndsNoSilence(t *testing.T) {
 			t.Errorf("got %v", got)
 		}
 	})
+}
+
+func TestProblemIsWithheldUntilItsAnnotationsAreRead(t *testing.T) {
+	incomplete := health.Problem{Code: health.StatusIncomplete, Severity: health.Warning}
+	unread := crash
+	unread.Object.Kind = "Deployment"
+	silenced := unread
+	silenced.Silenced = true
+	for name, tc := range map[string]struct {
+		later    []health.Problem
+		recorded bool
+	}{
+		"an annotation silences it": {later: []health.Problem{silenced}},
+		"no annotation silences it": {later: []health.Problem{unread}, recorded: true},
+		"the outage lasts":          {later: []health.Problem{unread, incomplete}, recorded: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := startNode(t, filepath.Join(t.TempDir(), "problems.json"), unread, incomplete)
+				defer n.stop()
+				close(n.ready)
+				n.have(maxWithheld-period, unread, incomplete)
+				if got := n.Problems(t.Context()); len(got) != 2 || got[0].Key() != unread.Key() {
+					t.Errorf("during the outage: got %v, want the crash and the outage", got)
+				}
+				if health.Has(n.notification(), health.CrashLoop) {
+					t.Error("during the outage: subscribers receive the crash")
+				}
+
+				n.have(period, tc.later...)
+				shown, _ := health.SplitSilenced(n.notification())
+				if got := health.Has(shown, health.CrashLoop); got != tc.recorded {
+					t.Errorf("later: subscribers receive the crash: %v, want %v", got, tc.recorded)
+				}
+				if strings.Contains(n.past(), crash.Message) {
+					t.Errorf("got the past %q", n.past())
+				}
+			})
+		})
+	}
 }
 
 func TestEvaluationFromBeforeTheStartIsNotRecorded(t *testing.T) {
