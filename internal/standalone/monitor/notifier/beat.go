@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
@@ -76,13 +77,37 @@ func (m Monitor) beat(ctx context.Context, state State) error {
 		return err
 	}
 	defer response.Body.Close()
+	return checkResponse(request, response)
+}
+
+// checkResponse returns an error if a response shows that the service has not counted the heartbeat.
+func checkResponse(request *http.Request, response *http.Response) error {
 	if response.StatusCode >= http.StatusMultipleChoices {
 		return fmt.Errorf("the server responds with status %d", response.StatusCode)
 	}
 	if response.Request.Method != request.Method {
 		return errors.New("the server redirects the request, which drops the node's state: use the final address")
 	}
-	return nil
+
+	const sniffed = 512 // as by http.DetectContentType
+	body, err := io.ReadAll(io.LimitReader(response.Body, sniffed))
+	if err != nil {
+		return fmt.Errorf("read the response: %w", err)
+	}
+	isRedirected := response.Request.Response != nil
+	if isRedirected && strings.HasPrefix(http.DetectContentType(body), "text/html") {
+		return errors.New("the server redirects the request to a web page: use an address that needs no login")
+	}
+
+	// Healthchecks responds with status 200 to these requests too.
+	switch string(bytes.TrimSpace(body)) {
+	case "OK (not found)":
+		return errors.New("the service has no check with this URL")
+	case "OK (rate limited)":
+		return errors.New("the service ignores the request because of its rate limit: raise notifications.heartbeatInterval")
+	default:
+		return nil
+	}
 }
 
 func (m Monitor) newRequest(ctx context.Context, state State) (*http.Request, error) {

@@ -171,3 +171,34 @@ func TestBeat(t *testing.T) {
 		}
 	}
 }
+
+func TestBeatThatIsNotCounted(t *testing.T) {
+	const page = "<!DOCTYPE html><title>Sign in</title>"
+	for name, test := range map[string]struct {
+		redirects  bool
+		body, want string
+	}{
+		"accepted":                  {body: "OK"},
+		"accepted with a page":      {body: page},
+		"accepted after a redirect": {redirects: true, body: `{"ok":true}`},
+		"a login page":              {redirects: true, body: page, want: "needs no login"},
+		"an unknown check":          {body: "OK (not found)", want: "no check"},
+		"a rate limit":              {body: "OK (rate limited)\n", want: "rate limit"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if test.redirects && r.URL.Path == "/ping" {
+					http.Redirect(w, r, "/final", http.StatusFound)
+					return
+				}
+				fmt.Fprint(w, test.body)
+			}))
+			defer server.Close()
+
+			err := Monitor{URL: server.URL + "/ping", Interval: time.Minute}.Beat(t.Context(), State{})
+			if (err == nil) != (test.want == "") || (err != nil && !strings.Contains(err.Error(), test.want)) {
+				t.Errorf("got %v, want %q", err, test.want)
+			}
+		})
+	}
+}
