@@ -40,7 +40,8 @@ type workloadRow struct {
 func (c *cluster) overview(ctx context.Context, p *page) any {
 	var o overview
 	objects := c.workloadObjects(p)
-	problems, past := c.problems(ctx, p, objects)
+	withSilenced, past := c.allProblems(ctx, p, objects)
+	problems, _ := health.SplitSilenced(withSilenced)
 	errors, warnings := health.Split(problems)
 	o.Errors = len(errors)
 	o.Warnings = len(warnings)
@@ -88,7 +89,7 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		}
 	}
 
-	all := workloadRows(objects.Workloads(), problems)
+	all := workloadRows(objects.Workloads(), withSilenced)
 	for _, w := range all {
 		if w.State == control.WorkloadReady || w.State == control.WorkloadComplete {
 			o.ReadyWorkloads++

@@ -18,20 +18,28 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
 
-// problems returns the current problems, errors first, and the problems that have ended. A standalone
-// node has its own list. For a cluster, or a user who may not read that list, the same rules are
-// applied to what the dashboard can read.
+// problems is allProblems without the silenced problems.
 func (c *cluster) problems(ctx context.Context, p *page, objects *workloads.Objects) (current []health.Problem, past []control.PastProblem) {
+	all, past := c.allProblems(ctx, p, objects)
+	current, _ = health.SplitSilenced(all)
+	return current, past
+}
+
+// allProblems returns the current problems, errors first, and the problems that have ended. A standalone
+// node has its own list. For a cluster, or a user who may not read that list, the same rules are
+// applied to what the dashboard can read. Silenced problems are included, because they still decide a
+// workload's state.
+func (c *cluster) allProblems(ctx context.Context, p *page, objects *workloads.Objects) (current []health.Problem, past []control.PastProblem) {
 	status := c.standaloneStatus(ctx, p)
 	if status == nil {
-		all := rules.Evaluate(c.rulesInput(ctx, p, objects))
-		current, _ = health.SplitSilenced(all)
-		return current, nil
+		return rules.Evaluate(c.rulesInput(ctx, p, objects)), nil
 	}
 	isHidden := func(o health.Object) bool {
 		return c.namespace != "" && o.Namespace != "" && o.Namespace != c.namespace
 	}
-	current = slices.DeleteFunc(slices.Concat(status.Problems, status.Warnings), func(q health.Problem) bool { return isHidden(q.Object) })
+	silencedErrors, silencedWarnings := health.Split(status.Silenced)
+	current = slices.Concat(status.Problems, silencedErrors, status.Warnings, silencedWarnings)
+	current = slices.DeleteFunc(current, func(q health.Problem) bool { return isHidden(q.Object) })
 	past = slices.DeleteFunc(slices.Clone(status.Past), func(q control.PastProblem) bool { return isHidden(q.Object) })
 	return current, past
 }

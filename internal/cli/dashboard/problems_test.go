@@ -42,6 +42,23 @@ func TestStandaloneProblemsAreTheNodes(t *testing.T) {
 	s.shows(t, "pods?show=problems", "Pods 1", "web")
 }
 
+func TestSilencedProblemStillDecidesTheState(t *testing.T) {
+	t.Parallel()
+	api := clustersim.Generate(1, 1)
+	api.Set("deployments", decode[appsv1.DeploymentList](t, "items: [{metadata: {namespace: a, name: web, uid: d}, spec: {replicas: 1, selector: {}}}]"))
+	web := health.Object{Kind: "Deployment", Namespace: "a", Name: "web"}
+	api.Set("status", statusapi.Status{
+		Silenced: []health.Problem{{Code: health.CrashLoop, Object: web, Message: "exits", Hint: "fix the crash", Silenced: true}},
+	})
+	s := start(t, api)
+	for _, path := range []string{"", workloadURL(web.Kind, web.Namespace, web.Name)} {
+		s.shows(t, path, string(control.WorkloadFailing))
+		if strings.Contains(s.markup(t, path), "fix the crash") {
+			t.Errorf("page %q lists the silenced problem", path)
+		}
+	}
+}
+
 func TestEvictionLineIsTheFirstThreshold(t *testing.T) {
 	t.Parallel()
 	api := clustersim.Generate(1, 1)

@@ -96,10 +96,11 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 	}
 
 	sortDescending(pods, func(pod *v1.Pod) int64 { return pod.CreationTimestamp.Unix() })
-	problems, past := c.problems(ctx, p, objects)
+	withSilenced, past := c.allProblems(ctx, p, objects)
+	problems, _ := health.SplitSilenced(withSilenced)
 	places := manifestPlaces(c.standaloneStatus(ctx, p))
 	d := workloadDetail{
-		workloadRow: workloadRows([]workloads.Workload{w}, problems)[0],
+		workloadRow: workloadRows([]workloads.Workload{w}, withSilenced)[0],
 		Created:     w.Meta.CreationTimestamp.Time,
 		Source:      places[w.Object],
 		Rollout:     rollout(w),

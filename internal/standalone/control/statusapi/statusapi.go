@@ -23,6 +23,7 @@ type Status struct {
 	Ready    bool                  `json:"ready"`
 	Problems []health.Problem      `json:"problems"`
 	Warnings []health.Problem      `json:"warnings"`
+	Silenced []health.Problem      `json:"silenced,omitempty"`
 	Past     []control.PastProblem `json:"past,omitempty"`
 	Sources  []control.Source      `json:"sources"`
 	Disks    []lifecycle.Status    `json:"disks"`
@@ -51,6 +52,7 @@ func New(r control.Report, disks []lifecycle.Status, read func(dir, file string)
 		Ready:    r.Ready,
 		Problems: withLines(r.Problems),
 		Warnings: withLines(r.Warnings),
+		Silenced: r.Silenced,
 		Past:     r.Past,
 		Sources:  r.Sources,
 		Disks:    disks,
