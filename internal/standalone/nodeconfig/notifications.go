@@ -106,6 +106,20 @@ func (c Config) checkSilences() []error {
 		if strings.Contains(kind, "/") || (kind != "" && !unicode.IsUpper(rune(kind[0]))) {
 			errs = append(errs, fmt.Errorf(`silences[%d].object %q: write it as "holdfast status" does, such as "Service default/web"`, i, s.Object))
 		}
+		if lacksNamespace(s.Object) {
+			example := health.Object{Kind: kind, Namespace: metav1.NamespaceDefault, Name: s.Object.Name}
+			errs = append(errs, fmt.Errorf("silences[%d].object %q: want a namespace, as in %q", i, s.Object, example))
+		}
 	}
 	return errs
+}
+
+// lacksNamespace reports whether o names an object of a built-in namespaced kind without its namespace.
+// The scope of a custom resource is not known here.
+func lacksNamespace(o health.Object) bool {
+	namespaced := []string{
+		"ConfigMap", "CronJob", "DaemonSet", "Deployment", "HorizontalPodAutoscaler", "Ingress", "Job", "NetworkPolicy",
+		"PersistentVolumeClaim", "Pod", "ReplicaSet", "ReplicationController", "Secret", "Service", "StatefulSet",
+	}
+	return o.Name != "" && o.Namespace == "" && slices.Contains(namespaced, o.Kind)
 }

@@ -37,6 +37,9 @@ func TestSilences(t *testing.T) {
 		`{code: Crashloop}`:                                              `silences[0].code "Crashloop"`,
 		`{object: "Service default/web"}`:                                `silences[0].code ""`,
 		`{code: CrashLoop, object: deployment/web}`:                      `silences[0].object "deployment/web"`,
+		`{code: CrashLoop, object: Deployment web}`:                      `as in "Deployment default/web"`,
+		`{code: CrashLoop, object: Deployment}`:                          "",
+		`{code: ResourceNotReady, object: ClusterIssuer acme}`:           "",
 		`{code: CrashLoop, name: web}`:                                   "name",
 	} {
 		path := filepath.Join(t.TempDir(), "node.yaml")
