@@ -3,6 +3,7 @@ package workloads
 import (
 	"cmp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -29,6 +30,8 @@ type Workload struct {
 
 	outcome control.WorkloadState // Paused, Complete, Failed or empty
 	running bool                  // a CronJob has an active Job
+
+	claimTemplates []v1.PersistentVolumeClaim // of a StatefulSet
 }
 
 // Workloads returns the workloads that no other workload controls, sorted by namespace and name.
@@ -108,6 +111,7 @@ func ofStatefulSet(s *appsv1.StatefulSet) Workload {
 	w.Ready = s.Status.ReadyReplicas
 	w.Desired = ptr.Deref(s.Spec.Replicas, 1)
 	w.Updated = s.Status.UpdatedReplicas
+	w.claimTemplates = s.Spec.VolumeClaimTemplates
 	// With OnDelete or a partition, older pods remain on purpose.
 	strategy := s.Spec.UpdateStrategy
 	partitioned := strategy.RollingUpdate != nil && ptr.Deref(strategy.RollingUpdate.Partition, 0) > 0
@@ -188,7 +192,7 @@ func Summarize(all []Workload, problems []health.Problem) []control.Workload {
 	}
 	rows := make([]control.Workload, len(all))
 	for i, w := range all {
-		p := first[w.Object]
+		p := cmp.Or(first[w.Object], w.blockingClaim(problems))
 		rows[i] = control.Workload{
 			Kind:      w.Object.Kind,
 			Namespace: w.Object.Namespace,
@@ -204,6 +208,40 @@ func Summarize(all []Workload, problems []health.Problem) []control.Workload {
 	return rows
 }
 
+// blockingClaim returns the error of a claim without which the workload cannot get its pods, or nil. The
+// rules report such an error only for the claim.
+func (w Workload) blockingClaim(problems []health.Problem) *health.Problem {
+	if !w.NeedsPods() {
+		return nil
+	}
+	for i, p := range problems {
+		if lacksVolume(p) && p.IsError() && w.usesClaim(p.Object) {
+			return &problems[i]
+		}
+	}
+	return nil
+}
+
+func lacksVolume(p health.Problem) bool {
+	return p.Code == health.VolumeFailed || p.Code == health.ClaimUnbound
+}
+
+// usesClaim reports whether the workload's pods mount a claim by its name, or through a claim template.
+func (w Workload) usesClaim(claim health.Object) bool {
+	if w.Template == nil || claim != Claim(w.Object.Namespace, claim.Name) {
+		return false
+	}
+	for _, template := range w.claimTemplates {
+		ordinal, hasPrefix := strings.CutPrefix(claim.Name, template.Name+"-"+w.Object.Name+"-")
+		if _, err := strconv.Atoi(ordinal); hasPrefix && err == nil {
+			return true
+		}
+	}
+	return slices.ContainsFunc(w.Template.Spec.Volumes, func(v v1.Volume) bool {
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name
+	})
+}
+
 // state returns a workload's state, given its first problem or nil.
 func (w Workload) state(p *health.Problem) control.WorkloadState {
 	broken := p != nil && p.IsError()
@@ -211,7 +249,7 @@ func (w Workload) state(p *health.Problem) control.WorkloadState {
 	switch {
 	case broken && p.Code == health.JobFailed:
 		return control.WorkloadFailed
-	case w.Overdue != "", cannotGetPods:
+	case w.Overdue != "", cannotGetPods, broken && lacksVolume(*p):
 		return control.WorkloadStuck
 	case broken:
 		return control.WorkloadFailing

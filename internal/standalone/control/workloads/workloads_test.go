@@ -73,6 +73,30 @@ func TestSummarize(t *testing.T) {
 	}
 }
 
+func TestWorkloadWithAFailedClaimIsStuck(t *testing.T) {
+	const set = `{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db, namespace: ns}, status: {readyReplicas: %d}, spec: {
+		volumeClaimTemplates: [{metadata: {name: data}}], template: {spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: shared}}]}}}}`
+	for name, tc := range map[string]struct {
+		ready   int
+		problem health.Problem
+		want    string
+	}{
+		"a claim of its template": {0, health.Problem{Code: health.VolumeFailed, Object: Claim("ns", "data-db-0")}, "Stuck"},
+		"a named claim":           {0, health.Problem{Code: health.ClaimUnbound, Object: Claim("ns", "shared")}, "Stuck"},
+		"another set's claim":     {0, health.Problem{Code: health.VolumeFailed, Object: Claim("ns", "data-db-test-0")}, "Progressing"},
+		"another namespace":       {0, health.Problem{Code: health.VolumeFailed, Object: Claim("other", "shared")}, "Progressing"},
+		"a full volume":           {0, health.Problem{Code: health.VolumeFull, Object: Claim("ns", "shared")}, "Progressing"},
+		"all pods are ready":      {1, health.Problem{Code: health.VolumeFailed, Object: Claim("ns", "data-db-1")}, "Ready"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			all := objects(t, fmt.Sprintf(set, tc.ready)).Workloads()
+			if got := Summarize(all, []health.Problem{tc.problem})[0].State; string(got) != tc.want {
+				t.Errorf("got %s, want %s", got, tc.want)
+			}
+		})
+	}
+}
+
 func TestOwners(t *testing.T) {
 	pod := func(name, kind, owner string) string {
 		return fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: %s, namespace: ns, labels: {pod-template-hash: 5d},
