@@ -82,6 +82,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		} else {
 			in.Objects = objects
 			in.Resources = resources
+			in.DeclaredJobs = declaredJobs(r.Sources)
 			in.Disks = n.storage.provisioner.Entries()
 			in.Volumes, growth = n.storageMetrics(ctx, len(objects.Claims) > 0)
 			in.Reported = append(in.Reported, n.backupProblems(objects.Claims, in.Volumes)...)
@@ -97,6 +98,19 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		in.Reported = append(in.Reported, n.disposableWarnings(ctx, in.Objects, in.Pods)...)
 	}
 	return in.Objects, rules.Evaluate(in)
+}
+
+// declaredJobs returns the Jobs that the sources provide.
+func declaredJobs(sources []control.Source) []health.Object {
+	var jobs []health.Object
+	for _, source := range sources {
+		for _, o := range source.Objects {
+			if o.Kind == "Job" {
+				jobs = append(jobs, health.Object{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name})
+			}
+		}
+	}
+	return jobs
 }
 
 // withCurrentStatus returns the pods whose status the rules can trust. It omits a static pod that is

@@ -55,6 +55,33 @@ func TestCronJobWithoutItsJobs(t *testing.T) {
 	}
 }
 
+func TestJobDeletedByItsTTL(t *testing.T) {
+	event := func(reason, clock string) string {
+		return object("v1", "Event", "e", "", "type: Warning, reason: "+reason+", lastTimestamp: "+at(clock)+
+			", involvedObject: {kind: Job, namespace: ns, name: migrate, uid: old}")
+	}
+	failed := event("BackoffLimitExceeded", "11:58")
+	for name, tc := range map[string]struct {
+		documents  []string
+		undeclared bool
+		want       string
+	}{
+		"has failed":      {documents: []string{failed}, want: "warning JobFailed Job ns/migrate: a run failed (BackoffLimitExceeded), and ttlSecondsAfterFinished has deleted the Job"},
+		"failed long ago": {documents: []string{event("DeadlineExceeded", "11:40")}},
+		"has not failed":  {documents: []string{event("FailedCreate", "11:58")}},
+		"runs again":      {documents: []string{failed, object("batch/v1", "Job", "migrate", "", "spec: {}")}},
+		"has no manifest": {documents: []string{failed}, undeclared: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			in := input(t, tc.documents...)
+			if !tc.undeclared {
+				in.DeclaredJobs = []health.Object{{Kind: "Job", Namespace: "ns", Name: "migrate"}}
+			}
+			expect(t, in, tc.want)
+		})
+	}
+}
+
 func TestSlowStart(t *testing.T) {
 	const (
 		starting = "containerStatuses: [{name: c, started: false, state: {running: {}}}]"

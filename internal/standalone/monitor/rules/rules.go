@@ -35,7 +35,7 @@ const (
 	// deadline is how long such a state may last before it is an error. It is a Deployment's
 	// default progress deadline.
 	deadline = 10 * time.Minute
-	// recent is how long an OOM kill or eviction remains a warning after the workload has recovered.
+	// recent is how long an OOM kill, an eviction or the failure of a deleted Job remains a warning.
 	recent = 10 * time.Minute
 )
 
@@ -57,6 +57,8 @@ type Input struct {
 
 	// Resources holds a standalone node's custom resources that come from a manifest or a chart.
 	Resources []customstatus.Resource
+	// DeclaredJobs holds the Jobs that a standalone node's manifests declare, whether or not they exist.
+	DeclaredJobs []health.Object
 	// Refused holds the ports of a standalone node's Services that all of their ready pods refuse.
 	Refused []portcheck.Refusal
 	// Silences are those of a standalone node's settings.
@@ -95,6 +97,7 @@ func Evaluate(in Input) []health.Problem {
 	problems = append(problems, e.claimProblems(problems)...)
 	problems = append(problems, e.podProblems(problems)...)
 	problems = append(problems, e.jobProblems()...)
+	problems = append(problems, e.expiredJobProblems()...)
 	problems = append(problems, e.createProblems()...)
 	problems = e.withDeadlines(problems)
 	e.raiseOutages(problems)

@@ -1,0 +1,52 @@
+package rules
+
+import (
+	"slices"
+
+	batchv1 "k8s.io/api/batch/v1"
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
+)
+
+// expiredJobProblems reports the declared Jobs that have recently failed and been deleted by their TTL. The
+// node creates any other declared Job again. Only the event of the failure remains, and a later run may have
+// succeeded unseen, so the problem is a warning that ends by itself.
+func (e *evaluation) expiredJobProblems() []health.Problem {
+	missing := sets.New(e.DeclaredJobs...)
+	for _, job := range e.Jobs {
+		missing.Delete(workloads.Ref("Job", job))
+	}
+
+	failures := map[health.Object]*v1.Event{}
+	for _, event := range e.Warnings {
+		involved := event.InvolvedObject
+		job := health.Object{Kind: involved.Kind, Namespace: involved.Namespace, Name: involved.Name}
+		if !missing.Has(job) || !isJobFailure(event) || e.Now.Sub(lastSeen(event)) > recent {
+			continue
+		}
+		if failures[job] == nil || lastSeen(event).After(lastSeen(failures[job])) {
+			failures[job] = event
+		}
+	}
+
+	var problems []health.Problem
+	for job, event := range failures {
+		problems = append(problems, health.Problem{
+			Code: health.JobFailed, Severity: health.Warning, Object: job, Since: lastSeen(event),
+			Message: "a run failed (" + event.Reason + "), and ttlSecondsAfterFinished has deleted the Job",
+			Hint:    "remove the cause; the Job runs again when its manifest changes; this warning ends after ten minutes",
+		})
+	}
+	return problems
+}
+
+// isJobFailure reports whether an event says that the Job controller has marked a Job as failed.
+func isJobFailure(event *v1.Event) bool {
+	return slices.Contains([]string{
+		batchv1.JobReasonBackoffLimitExceeded, batchv1.JobReasonDeadlineExceeded, batchv1.JobReasonPodFailurePolicy,
+		batchv1.JobReasonFailedIndexes, batchv1.JobReasonMaxFailedIndexesExceeded,
+	}, event.Reason)
+}
