@@ -140,6 +140,7 @@ linters:
         - claim
         - code
         - command
+        - commit
         - component
         - conditions
         - container

@@ -18,7 +18,10 @@ import (
 )
 
 // Name and Address are set by host.sh.
-const Name, Address = "bench", "192.0.2.2"
+const (
+	Name    = "bench"
+	Address = "192.0.2.2"
+)
 
 //go:embed host.sh
 var hostScript string

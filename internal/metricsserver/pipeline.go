@@ -199,7 +199,7 @@ type freshCollector struct {
 }
 
 func (c freshCollector) Collect(metrics chan<- prometheus.Metric) {
-	c.readers.Read(context.Background())
+	c.readers.Read(context.Background()) //nolint:forbidigo // a Collector has no context to pass
 	c.Collector.Collect(metrics)
 }
 

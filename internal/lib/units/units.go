@@ -14,7 +14,7 @@ func Size[N int64 | uint64](n N) string {
 		if value < 1024 {
 			break
 		}
-		value = value / 1024
+		value /= 1024
 		unit = next
 	}
 

@@ -84,7 +84,7 @@ func (f Family) listChains(ctx context.Context, table string, chains []string) (
 		if err != nil {
 			return "", nil, err
 		}
-		listing = listing + text
+		listing += text
 		opaque = append(opaque, found...)
 	}
 	return listing, opaque, nil

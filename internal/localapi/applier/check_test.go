@@ -22,7 +22,7 @@ func TestListKeys(t *testing.T) {
 		if definition.Map == nil || isInStatus {
 			continue
 		}
-		for _, field := range definition.Map.Fields {
+		for _, field := range definition.Fields {
 			list := field.Type.Inlined.List
 			if list == nil || len(list.Keys) == 0 {
 				continue

@@ -39,7 +39,7 @@ func (p *progress) ages() (total, longest time.Duration) {
 	defer p.mu.Unlock()
 	for _, start := range p.starts {
 		age := time.Since(start)
-		total = total + age
+		total += age
 		longest = max(longest, age)
 	}
 	return total, longest

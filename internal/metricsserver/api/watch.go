@@ -136,7 +136,8 @@ func (s *watcher[T]) send(event watch.EventType, r *response[T], m *inventory.Me
 	if event == watch.Deleted {
 		r = &response[T]{c: s.c.withoutContent(), q: r.q, meta: newMetaEncoder(r.q)}
 	}
-	b := append(s.buf[:0], `{"type":`...)
+	b := s.buf[:0]
+	b = append(b, `{"type":`...)
 	b = appendString(b, string(event))
 	b = append(b, `,"object":`...)
 	if kind := r.kind(); kind.Kind == tableKind {

@@ -5,7 +5,7 @@ package gitserver
 import (
 	"encoding/pem"
 	"io"
-	"log"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/cgi" //nolint:gosec // the vulnerability is that of Go before 1.6.3
@@ -155,7 +155,7 @@ func (s *Server) startHTTPS() {
 	}))
 	s.must(server.Listener.Close())
 	server.Listener = s.listen()
-	server.Config.ErrorLog = log.New(io.Discard, "", 0) // tests provoke failed handshakes
+	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // tests provoke failed handshakes
 	server.StartTLS()
 	s.t.Cleanup(func() {
 		server.CloseClientConnections()

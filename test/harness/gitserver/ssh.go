@@ -83,7 +83,7 @@ func (s *Server) serveSSH(conn net.Conn, config *ssh.ServerConfig) {
 
 // serveSession runs the client's command with git-shell, as an account for git does.
 func (s *Server) serveSession(channel ssh.Channel, requests <-chan *ssh.Request) {
-	defer channel.Close()
+	defer func() { _ = channel.Close() }() // the client may have closed it
 	env := os.Environ()
 	for request := range requests {
 		var variable struct{ Name, Value string }

@@ -213,8 +213,8 @@ func (c *Collector) files(processes []int) *cadvisormetrics.Files {
 		case all == nil:
 			all = &files
 		default:
-			all.Open = all.Open + files.Open
-			all.Sockets = all.Sockets + files.Sockets
+			all.Open += files.Open
+			all.Sockets += files.Sockets
 		}
 	}
 	return all

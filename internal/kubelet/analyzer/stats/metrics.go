@@ -64,7 +64,7 @@ func (s series) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector. It exports only the last collection, so deleted pods
 // leave no series behind.
 func (s series) Collect(ch chan<- prometheus.Metric) {
-	last := s.c.Latest(context.Background())
+	last := s.c.Latest(context.Background()) //nolint:forbidigo // a Collector has no context to pass
 	if last == nil {
 		return
 	}

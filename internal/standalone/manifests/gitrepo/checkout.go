@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 )
 
-// AllowEmptyFile, in one of the configured directories, confirms that a commit may have no objects.
+// AllowEmptyFile is the file in one of the configured directories that confirms that a commit may have no objects.
 const AllowEmptyFile = ".allow-empty"
 
 // A Checkout is a directory with the files of a commit.
