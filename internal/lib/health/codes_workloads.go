@@ -26,7 +26,7 @@ const (
 	RolloutStuck Code = "RolloutStuck"
 	// JobFailed means that a Job, or the last run of a CronJob, has failed.
 	JobFailed Code = "JobFailed"
-	// ScheduleMissed means that a CronJob has not started a run that was due two minutes ago.
+	// ScheduleMissed means that a CronJob has not started a run that was due two minutes ago, or 15 minutes ago if its previous Job is still running.
 	ScheduleMissed Code = "ScheduleMissed"
 	// AutoscalerFailing means that a HorizontalPodAutoscaler cannot read its metrics or scale its target.
 	AutoscalerFailing Code = "AutoscalerFailing"

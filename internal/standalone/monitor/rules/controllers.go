@@ -81,6 +81,10 @@ func (e *evaluation) lastFailedPods() map[types.UID]*v1.Pod {
 	return last
 }
 
+// overrunGrace is how long a running Job may delay the next run. With concurrencyPolicy Forbid, a short
+// delay is what the owner asked for.
+const overrunGrace = 15 * time.Minute
+
 // scheduleProblems reports the CronJobs that are late for a reason that is not among causes.
 func (e *evaluation) scheduleProblems(causes []health.Problem) []health.Problem {
 	others := slices.DeleteFunc(slices.Clone(causes), func(p health.Problem) bool { return p.Code == health.JobFailed })
@@ -89,7 +93,11 @@ func (e *evaluation) scheduleProblems(causes []health.Problem) []health.Problem 
 	for _, c := range e.CronJobs {
 		object := workloads.Ref("CronJob", c)
 		due := workloads.NextRun(c)
-		if due.IsZero() || e.Now.Sub(due) <= grace || explained.Has(object) {
+		allowed := grace
+		if len(c.Status.Active) > 0 {
+			allowed = overrunGrace
+		}
+		if due.IsZero() || e.Now.Sub(due) <= allowed || explained.Has(object) {
 			continue
 		}
 		p := health.Problem{

@@ -313,6 +313,9 @@ func TestWorkloads(t *testing.T) {
 		"missed its schedule": {
 			[]string{cronJob(hourly, ranAt("10:00"))}, "warning ScheduleMissed CronJob ns/nightly: a run that was due 60m ago has not started",
 		},
+		"briefly delayed by its last run": {
+			[]string{cronJob(`schedule: "*/5 * * * *"`, "active: [{name: n1}], lastSuccessfulTime: "+at("11:41")+", lastScheduleTime: "+at("11:45"))}, "",
+		},
 		"held up by its last run": {
 			[]string{cronJob(hourly, "active: [{name: n1}], lastSuccessfulTime: "+at("09:01")+", lastScheduleTime: "+at("10:00"))},
 			"warning ScheduleMissed CronJob ns/nightly: Job n1 is still running, so a run that was due 60m ago has not started",
