@@ -53,17 +53,23 @@ func (c Checkout) Read(cfg manifestdir.ReadConfig) (manifestdir.Set, error) {
 	}
 
 	for i := range set.Documents {
-		set.Documents[i].File = manifestdir.RevisionPrefix + set.Documents[i].File
+		set.Documents[i].File = revisionName(set.Documents[i].File)
 	}
 	for i := range set.Problems {
-		set.Problems[i].File = manifestdir.RevisionPrefix + set.Problems[i].File
+		set.Problems[i].File = revisionName(set.Problems[i].File)
 		// Kustomize names files by their absolute paths, which are temporary.
 		set.Problems[i].Message = strings.ReplaceAll(set.Problems[i].Message, c.Dir+"/", "")
 	}
 	for i := range set.Ignored {
-		set.Ignored[i] = manifestdir.RevisionPrefix + set.Ignored[i]
+		set.Ignored[i] = revisionName(set.Ignored[i])
 	}
 	return set, nil
+}
+
+// revisionName returns the name by which the node knows a file of a commit. Git allows any bytes in a name, but
+// the state files are JSON, which would change a name that is not UTF-8.
+func revisionName(file string) string {
+	return manifestdir.RevisionPrefix + strings.ToValidUTF8(file, "\uFFFD")
 }
 
 // checkPaths returns the problems of paths that are missing, or lack some of their files.

@@ -78,3 +78,12 @@ func TestStaysUnreachable(t *testing.T) {
 		}
 	}
 }
+
+func TestRejectionOfTheAppliedCommit(t *testing.T) {
+	s := state{applied: &revision{origin: origin{Commit: "abc"}}}
+	s.reject(rejection{commit: "abc", problems: []manifest.Problem{{Message: "the commit is not signed"}}}, defaultInterval, time.Now())
+	got := s.problems(Settings{URL: "https://git.example.com/fleet.git"}, time.Now())[0].Message
+	if want := "commit abc is rejected with the present settings: the commit is not signed"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -104,9 +104,13 @@ func (s state) problems(settings Settings, now time.Time) []health.Problem {
 
 	var problems []health.Problem
 	if s.rejected != nil {
+		verdict := "is not applied"
+		if s.applied != nil && s.applied.Commit == s.rejected.commit {
+			verdict = "is rejected with the present settings"
+		}
 		problems = append(problems, health.Problem{
 			Code: health.RevisionRejected, Severity: health.Error, Object: Object, Since: s.rejected.since,
-			Message: fmt.Sprintf("commit %s is not applied: %s", short(s.rejected.commit), s.rejected.reason()),
+			Message: fmt.Sprintf("commit %s %s: %s", short(s.rejected.commit), verdict, s.rejected.reason()),
 			Hint:    s.rejected.remedy() + "; " + s.whatRuns(),
 		})
 	}
