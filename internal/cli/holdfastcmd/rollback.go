@@ -86,7 +86,7 @@ func nothingToRollBack(dir, file string) error {
 		return fmt.Errorf(`%s has nothing to roll back: check its name in "holdfast sources"; to return to an older version, revert the commit`, file)
 	}
 	if _, err := os.Lstat(filepath.Join(dir, file)); err != nil {
-		return fmt.Errorf(`%s is not in the manifest directory %s: use the name that "holdfast status" shows`, file, dir)
+		return fmt.Errorf(`%s is not in the manifest directory %s: use the name that "holdfast status" shows, which begins with %q for a file of a repository`, file, dir, manifestdir.RevisionPrefix)
 	}
 	return fmt.Errorf("%s has nothing to roll back: the node retains no version before the active one; to return to one, edit the file", file)
 }

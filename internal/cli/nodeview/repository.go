@@ -35,6 +35,9 @@ func printRevisions(w io.Writer, s control.Source, now time.Time) {
 	} else {
 		fmt.Fprintf(w, "Last contact  %s ago\n", cli.Age(s.LastGood, now))
 	}
+	if !s.Since.IsZero() {
+		fmt.Fprintf(w, "Last error    %s\n", cli.Visible(s.Message))
+	}
 }
 
 // printRejection writes why a commit is rejected, if one is.
