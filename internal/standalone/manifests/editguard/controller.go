@@ -60,6 +60,7 @@ type Controller struct {
 	// Owned by Run.
 	active    map[manifest.Key]manifest.Document // released to the applier
 	records   map[string]*record                 // by file
+	previous  []manifest.Document                // what the applier got last, also before a start
 	state     stateFile
 	published *output            // nil until the first reconcile has succeeded
 	blocked   []manifest.Problem // as last reported
@@ -353,6 +354,7 @@ func (r *round) publish(ctx context.Context) error {
 	}
 
 	r.published = out
+	r.previous = out.docs
 	r.sweepDue = true
 	r.cfg.Applier.Update(out.docs, out.stamps, out.prune)
 	return nil
@@ -368,9 +370,14 @@ func (r *round) choose() []manifest.Document {
 			chosen[d.Key] = d
 		}
 	}
+	for _, d := range r.neededRemovals() {
+		if _, isActive := chosen[d.Key]; !isActive {
+			chosen[d.Key] = d
+		}
+	}
 	docs := slices.Collect(maps.Values(chosen))
 	sortDocuments(docs)
-	return docs
+	return r.withNeededKeys(docs)
 }
 
 func (o *output) equal(other *output) bool {

@@ -20,6 +20,7 @@
 //	edit.go         preflight and release; pull.go: the images
 //	trial.go        verdicts, and the operator's requests
 //	rollback.go     the checks of a rollback; restore.go, keys.go: what it restores, as pure functions
+//	retain.go       the removed objects and keys that a last good version needs
 //	sweep.go        the pods and Jobs of abandoned revisions
 //	stamps.go       rollouts on a change of configuration
 //	statefile.go    the records on disk

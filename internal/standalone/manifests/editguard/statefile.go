@@ -118,6 +118,7 @@ func (r *round) load() {
 		r.cfg.Log.Warn("cannot restore the applied manifests", "err", err)
 	}
 
+	r.previous = accepted
 	for _, d := range accepted {
 		r.active[d.Key] = d
 	}
@@ -135,6 +136,12 @@ func (r *round) load() {
 			rec.Trial.RolledBack = false
 		}
 		r.records[file] = rec
+	}
+
+	for _, d := range r.neededRemovals() {
+		if r.records[d.File] == nil { // the applier has it, although its removal has passed the checks
+			delete(r.active, d.Key)
+		}
 	}
 }
 

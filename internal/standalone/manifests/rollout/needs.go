@@ -239,3 +239,16 @@ func KeysNeededBy(docs []manifest.Document, object manifest.Key) []string {
 	}
 	return keys
 }
+
+// ObjectsUsedBy returns the ConfigMaps, Secrets, claims and service accounts with which the pods of the documents
+// start. A key may be repeated.
+func ObjectsUsedBy(docs []manifest.Document) []manifest.Key {
+	var keys []manifest.Key
+	for _, d := range docs {
+		keys = append(keys, ConfigOf(d)...) // includes the optional references
+		for _, n := range needsOf(d) {
+			keys = append(keys, n.object)
+		}
+	}
+	return keys
+}
