@@ -103,7 +103,7 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 		return health.Problem{}, false
 	}
 	p := health.Problem{
-		Code: health.CrashLoop, Severity: e.exitSeverity(s, exit), Message: describeExit(s.Name, exit), Log: logOf(s),
+		Code: health.CrashLoop, Severity: e.exitSeverity(pod, s, exit), Message: describeExit(s.Name, exit), Log: logOf(s),
 		Hint: fmt.Sprintf(`see "holdfast logs pod/%s -n %s -c %s --previous"`, pod.Name, pod.Namespace, s.Name),
 	}
 	if s.RestartCount == 0 && s.State.Terminated != nil { // there is no previous run
@@ -137,11 +137,11 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 }
 
 // exitSeverity returns "" unless a container's last exit is part of a failure that goes on.
-func (e *evaluation) exitSeverity(s *v1.ContainerStatus, exit *v1.ContainerStateTerminated) health.Severity {
+func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.ContainerStateTerminated) health.Severity {
 	lastRun := exit.FinishedAt.Sub(exit.StartedAt.Time)
 	// A run that began before the agent did may have been ended by the node's stop or a reboot. The run's
 	// finish time cannot show this: after a reboot, the finish time is when the runtime noticed the exit.
-	interrupted := exit.StartedAt.Time.Before(e.Started)
+	interrupted := exit.StartedAt.Time.Before(e.Started) && !e.wasLooping(pod, exit)
 	looping := s.RestartCount >= loopRestarts && lastRun < recent && !interrupted
 
 	if waiting := s.State.Waiting; waiting != nil {
@@ -167,6 +167,17 @@ func (e *evaluation) exitSeverity(s *v1.ContainerStatus, exit *v1.ContainerState
 		return health.Error
 	}
 	return health.Warning
+}
+
+// wasLooping reports whether a pod's workload had the problem that an exit indicates at the last
+// evaluation, which may precede a restart of the agent.
+func (e *evaluation) wasLooping(pod *v1.Pod, exit *v1.ContainerStateTerminated) bool {
+	code := health.CrashLoop
+	if exit.Reason == reason.OOMKilled {
+		code = health.OutOfMemory
+	}
+	workload := e.owners.OfPod(pod)
+	return slices.ContainsFunc(e.Ongoing, func(p health.Problem) bool { return p.Code == code && p.Object == workload })
 }
 
 // failsLiveness reports whether a liveness probe failed during a run.

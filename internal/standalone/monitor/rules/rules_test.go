@@ -190,6 +190,30 @@ func TestNodeRestartsAreNoCrashLoop(t *testing.T) {
 	}
 }
 
+func TestCrashLoopOutlastsAgentRestart(t *testing.T) {
+	const oom = "reason: OOMKilled, exitCode: 137"
+	for name, tc := range map[string]struct {
+		exit, since string
+		ongoing     health.Code
+		of, want    string
+	}{
+		"crashing":         {"exitCode: 1", "11:59:55", health.CrashLoop, "p", "error CrashLoop: container c exited with code 1, 3 restarts"},
+		"out of memory":    {oom, "11:59:55", health.OutOfMemory, "p", "error OutOfMemory: container c ran out of memory, 3 restarts"},
+		"recovered":        {"exitCode: 1", "11:59:10", health.CrashLoop, "p", ""},
+		"another problem":  {"exitCode: 137", "11:59:55", health.OutOfMemory, "p", ""},
+		"another workload": {"exitCode: 137", "11:59:55", health.CrashLoop, "other", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			state := fmt.Sprintf("restartCount: 3, state: {running: {startedAt: %s}}, lastState: {terminated: {%s, startedAt: %s, finishedAt: %s}}",
+				at(tc.since), tc.exit, at("11:58:50"), at("11:59:00"))
+			in := input(t, pod("p", "", ready+", "+container(state)))
+			in.Started = now.Add(-20 * time.Second)
+			in.Ongoing = []health.Problem{{Code: tc.ongoing, Severity: health.Warning, Object: health.Pod("ns", tc.of)}}
+			expect(t, in, withObject(tc.want, "Pod ns/p"))
+		})
+	}
+}
+
 func TestPullFailureSuggestsLoadOnlyOnStandaloneNode(t *testing.T) {
 	for _, started := range []time.Time{{}, now.Add(-time.Hour)} {
 		in := input(t, pod("p", "", container(`state: {waiting: {reason: ErrImagePull, message: "x: not found"}}`)))
