@@ -149,6 +149,14 @@ func TestAnnotatedVolumesAndNodes(t *testing.T) {
 	expectTable(t, func(b *bytes.Buffer) error { return PrintNodes(b, r.Nodes, cli.Table) },
 		"NODE CPU CPU% MEMORY MEMORY% DISK SIZE FULL GROWTH FULL-IN",
 		"a 1500m 37% 3.0Gi 75% 60Gi 100Gi [######----] 60% -3.5Ki/h never")
+
+	node.Filesystem.Growth.BytesPerSecond = 1 // growing, but without a forecast
+	if err := metricsServer(t, "/nodeusages?details=true&fieldSelector=metadata.name%3Da", node).AnnotateNodes(t.Context(), r, scope); err != nil {
+		t.Fatal(err)
+	}
+	expectTable(t, func(b *bytes.Buffer) error { return PrintNodes(b, r.Nodes, cli.Table) },
+		"NODE CPU CPU% MEMORY MEMORY% DISK SIZE FULL GROWTH FULL-IN",
+		"a 1500m 37% 3.0Gi 75% 60Gi 100Gi [######----] 60% +3.5Ki/h -")
 }
 
 func TestWithoutMetricsServer(t *testing.T) {

@@ -118,9 +118,12 @@ func growthCells(g *v1alpha1.Growth) []cell {
 	bytesPerHour := min(math.Abs(g.BytesPerSecond)*3600, 1<<63)
 	cells[0].text = sign + cli.Size(uint64(bytesPerHour)) + "/h"
 
-	cells[1].text = "never"
-	if g.TimeUntilFull != nil {
+	// A growing volume may have no forecast yet, which does not mean that it will never be full.
+	switch {
+	case g.TimeUntilFull != nil:
 		cells[1].text = duration.HumanDuration(g.TimeUntilFull.Duration)
+	case g.BytesPerSecond <= 0:
+		cells[1].text = "never"
 	}
 	return cells
 }
