@@ -158,6 +158,8 @@ func untilFull(g *v1alpha1.Growth) string {
 	switch {
 	case g == nil:
 		return unknownCell
+	case g.TimeUntilFull == nil && g.BytesPerSecond > 0:
+		return unknownCell // there may be no forecast yet
 	case g.TimeUntilFull == nil:
 		return "<never>"
 	}
