@@ -1,22 +1,27 @@
-//go:build full && soak
+//go:build full
 
 package e2e
 
 import (
-	"flag"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-var silentFor = flag.Duration("silent-for", time.Hour, "how long TestHealthyNodeIsSilent runs")
-
 // TestHealthyNodeIsSilent runs cert-manager from its chart, Traefik, CronJobs, rollouts and scheduled
-// backups through a restart and a power cut. The only message may be that of the power cut.
+// backups through a restart and a power cut. The only message may be that of the power cut. The test
+// lasts an hour in the soak tier.
 func TestHealthyNodeIsSilent(t *testing.T) {
+	t.Parallel()
+	duration := 10 * time.Minute
+	if testkit.Soak {
+		duration = time.Hour
+	}
 	host := newIsolatedHost(t)
 	hook := serveWebhook(t, host)
 	repo := newRepository(t)
@@ -52,7 +57,7 @@ func TestHealthyNodeIsSilent(t *testing.T) {
 		n.eventually("the site is served", servesSite)
 
 		// The passing of time is what is tested.
-		time.Sleep(time.Until(began.Add(*silentFor * time.Duration(round+1) / rounds)))
+		time.Sleep(time.Until(began.Add(duration * time.Duration(round+1) / rounds)))
 	}
 
 	n.awaitOutput("restic snapshots", "/holdfast/")
