@@ -50,7 +50,7 @@ func checkOut(objects storer.EncodedObjectStorer, tree plumbing.Hash, dir string
 	if err != nil {
 		return nil, err
 	}
-	defer root.Close()
+	defer func() { _ = root.Close() }() // a directory has nothing to flush
 
 	c := &checkout{objects: objects, root: root, maxBytes: maxBytes, links: map[string]string{}, omitted: map[string]string{}}
 	if err := c.writeTree("", tree); err != nil {

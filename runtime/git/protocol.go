@@ -142,11 +142,12 @@ func (s *server) listRefs(ctx context.Context, names []string) (map[string]targe
 	if !s.version2 {
 		return s.refs, nil
 	}
-	body := packet("command=ls-refs") + delimiterPacket + packet("peel")
+	body := []byte(packet("command=ls-refs") + delimiterPacket + packet("peel"))
 	for _, name := range names {
-		body += packet("ref-prefix " + name)
+		body = append(body, packet("ref-prefix "+name)...)
 	}
-	response, err := s.conn.send(ctx, []byte(body+flushPacket), true)
+	body = append(body, flushPacket...)
+	response, err := s.conn.send(ctx, body, true)
 	if err != nil {
 		return nil, err
 	}
