@@ -21,7 +21,7 @@ func TestParseSigners(t *testing.T) {
 		`ann@example.com namespaces="file" ` + key:          false,
 		`ann@example.com valid-before="20200101" ` + key:    false,
 		"*@example.com cert-authority " + key:               false,
-		"# nobody\n":                                        false,
+		"# no keys\n":                                       false,
 		key + "\nann@example.com ssh-ed25519 not-base64!\n": false,
 	} {
 		if _, err := parseSigners(text); (err == nil) != isValid {
