@@ -25,6 +25,19 @@ type StoredImage struct {
 	Pinned  bool     `json:"pinned"`  // exempt from garbage collection
 }
 
+// LoadedReferences returns the names and digests of the images that were loaded from a file and not
+// pulled. Only those images are pinned.
+func LoadedReferences(images []StoredImage) []string {
+	var refs []string
+	for _, image := range images {
+		if image.Pinned {
+			refs = append(refs, image.Name)
+			refs = append(refs, image.Digests...)
+		}
+	}
+	return refs
+}
+
 // ListImages returns the runtime's images, sorted by name.
 func (h *Host) ListImages(ctx context.Context) ([]StoredImage, error) {
 	var resp *runtimeapi.ListImagesResponse

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/kubernetes"
@@ -35,16 +33,16 @@ with --force. For an image that was pulled, the command warns instead.`,
 			if err != nil {
 				return err
 			}
-			guard := imageGuard{force: force}
-			guard.images, err = s.ListImages(cmd.Context())
+			images, err := s.ListImages(cmd.Context())
 			if err != nil {
 				return err
 			}
-			guard.objects, err = listWorkloads(cmd.Context(), s.in)
+			guard := workloads.ImageGuard{Loaded: runtimehost.LoadedReferences(images), Force: force}
+			guard.Objects, err = listWorkloads(cmd.Context(), s.in)
 			if err != nil {
 				// Removing images may be what a node with a full disk needs to serve its API again.
 				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "warning: cannot check which workloads need these images: %v\n", err)
-				guard.objects = &workloads.Objects{}
+				guard.Objects = &workloads.Objects{}
 			}
 
 			var errs []error
@@ -74,13 +72,13 @@ func listWorkloads(ctx context.Context, in *instance.Instance) (*workloads.Objec
 	return workloads.List(ctx, client, "")
 }
 
-func (s *imageStore) remove(cmd *cobra.Command, name string, guard imageGuard) error {
+func (s *imageStore) remove(cmd *cobra.Command, name string, guard workloads.ImageGuard) error {
 	var warnings []string
 	err := s.RemoveImage(cmd.Context(), name, func(ref string) error {
 		if path, ok := s.archives[ref]; ok {
 			return fmt.Errorf("the node would import it again from %s: remove that file first", path)
 		}
-		warning, err := guard.check(ref)
+		warning, err := guard.Check(ref)
 		if warning != "" {
 			warnings = append(warnings, warning)
 		}
@@ -94,39 +92,4 @@ func (s *imageStore) remove(cmd *cobra.Command, name string, guard imageGuard) e
 		fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), "warning: "+warning)
 	}
 	return nil
-}
-
-// An imageGuard prevents a removal from leaving a workload unable to start.
-type imageGuard struct {
-	images  []runtimehost.StoredImage
-	objects *workloads.Objects
-	force   bool
-}
-
-// check returns an error if a fully qualified name must not be removed, or else a warning or "".
-func (g imageGuard) check(ref string) (warning string, err error) {
-	users := g.objects.ImageUsers(ref)
-	if len(users) == 0 {
-		return "", nil
-	}
-	// A pinned image was loaded, so there may be no registry to pull it from.
-	loaded := slices.ContainsFunc(g.images, func(image runtimehost.StoredImage) bool {
-		return image.Pinned && (image.Name == ref || slices.Contains(image.Digests, ref))
-	})
-	if !loaded {
-		return fmt.Sprintf("%s uses %s, and will not start unless it can pull it", describeUser(users[0]), ref), nil
-	}
-	active := slices.IndexFunc(users, func(u workloads.ImageUser) bool { return !u.Idle })
-	switch {
-	case active < 0 || g.force:
-		return fmt.Sprintf("%s uses %s, and will not start until you load it again", describeUser(users[0]), ref), nil
-	case users[active].Object.Kind == "Pod":
-		return "", fmt.Errorf("%s uses it: delete or update that pod first", describeUser(users[active]))
-	default:
-		return "", fmt.Errorf("%s uses it, and would not start again: delete or update that workload first, or add --force", describeUser(users[active]))
-	}
-}
-
-func describeUser(u workloads.ImageUser) string {
-	return strings.ToLower(u.Object.Kind) + " " + u.Object.Namespace + "/" + u.Object.Name
 }

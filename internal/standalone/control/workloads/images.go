@@ -1,6 +1,10 @@
 package workloads
 
 import (
+	"fmt"
+	"slices"
+	"strings"
+
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
@@ -8,22 +12,58 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-// An ImageUser is a workload or pod that names an image.
-type ImageUser struct {
+// An ImageGuard prevents the removal of an image from leaving a workload unable to start.
+type ImageGuard struct {
+	Objects *Objects
+	// Loaded lists the names and digests of the images that were loaded from a file. There may be no
+	// registry from which the node can pull such an image again.
+	Loaded []string
+	// Force permits the removal of a loaded image that a pod or workload needs.
+	Force bool
+}
+
+// Check returns an error if the image with the fully qualified name ref must not be removed. Otherwise
+// it returns a warning if a pod or workload uses the image, or "".
+func (g ImageGuard) Check(ref string) (warning string, err error) {
+	users := g.Objects.imageUsers(ref)
+	if len(users) == 0 {
+		return "", nil
+	}
+	if !slices.Contains(g.Loaded, ref) {
+		return fmt.Sprintf("%s uses %s, and will not start unless it can pull it", users[0], ref), nil
+	}
+
+	active := slices.IndexFunc(users, func(u imageUser) bool { return !u.Idle })
+	switch {
+	case active < 0 || g.Force:
+		return fmt.Sprintf("%s uses %s, and will not start until you load it again", users[0], ref), nil
+	case users[active].Object.Kind == "Pod":
+		return "", fmt.Errorf("%s uses it: delete or update that pod first", users[active])
+	default:
+		return "", fmt.Errorf("%s uses it, and would not start again: delete or update that workload first, or add --force", users[active])
+	}
+}
+
+// An imageUser is a workload or pod that names an image.
+type imageUser struct {
 	Object health.Object
 	// Idle means that it starts no pod until it is scaled up or resumed.
 	Idle bool
 }
 
-// ImageUsers returns the pods and then the workloads that need an image for their next start. ref is a
+func (u imageUser) String() string {
+	return strings.ToLower(u.Object.Kind) + " " + u.Object.Namespace + "/" + u.Object.Name
+}
+
+// imageUsers returns the pods and then the workloads that need an image for their next start. ref is a
 // fully qualified name.
-func (o *Objects) ImageUsers(ref string) []ImageUser {
+func (o *Objects) imageUsers(ref string) []imageUser {
 	refs := []string{ref}
-	var users []ImageUser
+	var users []imageUser
 	for _, pod := range o.Pods {
 		active := !HasEnded(pod) && pod.DeletionTimestamp == nil
 		if active && criconfig.UsesAnyImage(pod, refs) {
-			users = append(users, ImageUser{Object: Ref("Pod", pod)})
+			users = append(users, imageUser{Object: Ref("Pod", pod)})
 		}
 	}
 	for _, w := range o.Workloads() {
@@ -35,7 +75,7 @@ func (o *Objects) ImageUsers(ref string) []ImageUser {
 		if w.Object.Kind == "CronJob" {
 			idle = w.outcome == control.WorkloadPaused
 		}
-		users = append(users, ImageUser{Object: w.Object, Idle: idle})
+		users = append(users, imageUser{Object: w.Object, Idle: idle})
 	}
 	return users
 }

@@ -1,4 +1,4 @@
-package holdfastcmd
+package workloads
 
 import (
 	"strings"
@@ -6,9 +6,6 @@ import (
 
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/kubernetes/scheme"
-
-	"github.com/holdfast-dev/holdfast/internal/runtimehost"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/workloads"
 )
 
 func TestImageGuard(t *testing.T) {
@@ -39,12 +36,15 @@ func TestImageGuard(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			objects, err := workloads.List(t.Context(), fake.NewSimpleClientset(object), "")
+			objects, err := List(t.Context(), fake.NewSimpleClientset(object), "")
 			if err != nil {
 				t.Fatal(err)
 			}
-			guard := imageGuard{images: []runtimehost.StoredImage{{Name: ref, Pinned: !tc.pulled}}, objects: objects, force: tc.force}
-			got, err := guard.check(ref)
+			guard := ImageGuard{Objects: objects, Force: tc.force}
+			if !tc.pulled {
+				guard.Loaded = []string{ref}
+			}
+			got, err := guard.Check(ref)
 			if err != nil {
 				got = "error: " + err.Error()
 			}
