@@ -9,7 +9,7 @@ import (
 // Decode decodes a custom resource into a pointer to a struct, as strictly as a built-in object.
 func (d Document) Decode(into any) []Problem {
 	root := d.root
-	problems := []Problem(nil)
+	var problems []Problem
 	if root == nil {
 		root, problems = jsonTree(d.Written)
 	}

@@ -89,6 +89,7 @@ func (d *decoder) document(root *value) (Document, bool) {
 	if !ok {
 		return Document{}, false
 	}
+
 	isEncrypted := !k.isCustom() && root.get(SOPSField) != nil
 	plain := root
 	if isEncrypted {
@@ -106,6 +107,7 @@ func (d *decoder) document(root *value) (Document, bool) {
 		d.sort()
 		return Document{}, false
 	}
+
 	written := d.written(root, k)
 	doc := Document{
 		File: d.file, Line: root.line, Key: d.key, GVK: k.GVK, Written: written, root: root, podTemplate: k.PodTemplate,
@@ -119,6 +121,7 @@ func (d *decoder) document(root *value) (Document, bool) {
 		return Document{}, false
 	}
 	doc.Object = obj
+
 	d.validate(k, obj, root)
 	d.problems = append(d.problems, checkPlainSecret(doc)...)
 	d.problems = append(d.problems, checkConfigMap(doc)...)
@@ -149,7 +152,11 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 	apiVersion := cmp.Or(root.str("apiVersion"), d.inherit.apiVersion)
 	name := cmp.Or(root.str("kind"), d.inherit.kind)
 	d.key.Kind = name
-	if services := root.get("services"); name == "" && apiVersion == "" && services != nil && services.shape == mapping {
+
+	untyped := name == "" && apiVersion == ""
+	services := root.get("services")
+	hasServices := services != nil && services.shape == mapping
+	if untyped && hasServices {
 		d.report(root.line, root.col, ReasonUnsupported, "", "this is a Compose file, not a Kubernetes manifest", "", "convert it, for example with `kompose convert`")
 		return Kind{}, false
 	}
@@ -166,6 +173,7 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 		d.report(root.line, root.col, ReasonUnsupported, missing, "required", guess, hint)
 		return Kind{}, false
 	}
+
 	k, f := d.parser.resolve(apiVersion, name)
 	if f != nil {
 		line, col := root.locate(f.Field)
@@ -179,7 +187,10 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 	case !k.isCustom():
 		d.key.Namespace = "" // the API server ignores it too
 	}
-	if prefix := meta.str("generateName"); d.key.Name == "" && prefix != "" && d.parser.name != nil {
+
+	prefix := meta.str("generateName")
+	needsGeneratedName := d.key.Name == "" && prefix != ""
+	if needsGeneratedName && d.parser.name != nil {
 		d.key.Name = d.parser.name(prefix)
 	}
 	if d.key.Name == "" {
@@ -204,11 +215,15 @@ func (d *decoder) guess(root *value, missing string) string {
 }
 
 func (d *decoder) nameHint(root *value) string {
-	if meta := root.get("metadata"); meta != nil && meta.get("generateName") != nil {
+	meta := root.get("metadata")
+	if meta.get("generateName") != nil {
 		return "generateName cannot be used in a file that is read repeatedly"
 	}
-	if n := root.get("metadata").get("name"); n != nil && n.shape == scalar && n.data != nil && n.data != "" {
-		return "a name is a string: put " + n.text + " in quotes"
+	if n := meta.get("name"); n != nil && n.shape == scalar {
+		isEmpty := n.data == nil || n.data == ""
+		if !isEmpty {
+			return "a name is a string: put " + n.text + " in quotes"
+		}
 	}
 	return "every object in a file needs a name"
 }
@@ -236,6 +251,7 @@ func (d *decoder) written(root *value, k Kind) json.RawMessage {
 		}
 		meta["name"] = d.key.Name
 	}
+
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b) // sorts map keys
 	enc.SetEscapeHTML(false)
@@ -249,7 +265,8 @@ func (d *decoder) written(root *value, k Kind) json.RawMessage {
 func typed(k Kind, written []byte) (runtime.Object, error) {
 	if k.isCustom() {
 		obj := &unstructured.Unstructured{}
-		return obj, obj.UnmarshalJSON(written)
+		err := obj.UnmarshalJSON(written)
+		return obj, err
 	}
 	obj, err := k.Scheme.New(k.GVK)
 	if err != nil {
@@ -266,7 +283,10 @@ func typed(k Kind, written []byte) (runtime.Object, error) {
 // validate runs upstream's validation and maps its errors to lines.
 func (d *decoder) validate(k Kind, obj runtime.Object, root *value) {
 	meta := obj.(metav1.Object)
-	if uid := string(meta.GetUID()); strings.ContainsAny(uid, "/\\") || uid == "." || uid == ".." {
+	uid := string(meta.GetUID())
+	hasPathSeparator := strings.ContainsAny(uid, "/\\")
+	isDotName := uid == "." || uid == ".."
+	if hasPathSeparator || isDotName {
 		line, col := root.locate("metadata.uid")
 		d.report(line, col, ReasonInvalid, "metadata.uid", "may not contain a path", "", "remove the field")
 	}
@@ -284,9 +304,11 @@ func (d *decoder) validate(k Kind, obj runtime.Object, root *value) {
 func validationErrors(k Kind, obj runtime.Object) field.ErrorList {
 	if k.isCustom() {
 		meta := obj.(metav1.Object)
-		return apivalidation.ValidateObjectMetaAccessor(meta, meta.GetNamespace() != "", apivalidation.NameIsDNSSubdomain, field.NewPath("metadata"))
+		namespaced := meta.GetNamespace() != ""
+		return apivalidation.ValidateObjectMetaAccessor(meta, namespaced, apivalidation.NameIsDNSSubdomain, field.NewPath("metadata"))
 	}
-	internal, err := k.Scheme.ConvertToVersion(obj.DeepCopyObject(), schema.GroupVersion{Group: k.GVK.Group, Version: runtime.APIVersionInternal})
+	internalVersion := schema.GroupVersion{Group: k.GVK.Group, Version: runtime.APIVersionInternal}
+	internal, err := k.Scheme.ConvertToVersion(obj.DeepCopyObject(), internalVersion)
 	if err != nil {
 		return field.ErrorList{field.InternalError(field.NewPath("kind"), err)}
 	}
@@ -319,7 +341,8 @@ func advise(e *field.Error) (suggestion, hint string) {
 		return "", "remove this field"
 	default:
 		mode, err := strconv.ParseUint(bad, 8, 9)
-		if isMode := strings.HasSuffix(e.Field, ".defaultMode") || strings.HasSuffix(e.Field, ".mode"); isMode && err == nil {
+		isMode := strings.HasSuffix(e.Field, ".defaultMode") || strings.HasSuffix(e.Field, ".mode")
+		if isMode && err == nil {
 			return "", fmt.Sprintf("%s is read as a decimal number; write 0%s in YAML, or %d", bad, bad, mode)
 		}
 		return "", ""

@@ -127,7 +127,7 @@ func checks[T runtime.Object](f func(T) field.ErrorList) func(runtime.Object) fi
 func validatePod(obj runtime.Object) field.ErrorList {
 	pod := obj.(*core.Pod)
 	opts := podutil.GetValidationOptionsFromPodSpecAndMeta(&pod.Spec, nil, &pod.ObjectMeta, nil)
-	errs := withoutEchoes(pod, validation.ValidatePodCreate(pod, opts))
+	errs := withoutRedundantMountErrors(pod, validation.ValidatePodCreate(pod, opts))
 	if len(pod.Spec.SchedulingGates) > 0 {
 		errs = append(errs, field.Forbidden(field.NewPath("spec", "schedulingGates"),
 			"a static pod is not scheduled, so the gates would have no effect"))
@@ -135,12 +135,15 @@ func validatePod(obj runtime.Object) field.ErrorList {
 	return errs
 }
 
-// withoutEchoes drops "volume not found" errors for mounts of a volume that exists
+// withoutRedundantMountErrors drops "volume not found" errors for mounts of a volume that exists
 // but is invalid. Upstream reports both.
-func withoutEchoes(pod *core.Pod, errs field.ErrorList) field.ErrorList {
+func withoutRedundantMountErrors(pod *core.Pod, errs field.ErrorList) field.ErrorList {
 	return slices.DeleteFunc(errs, func(e *field.Error) bool {
 		mount := strings.Contains(e.Field, ".volumeMounts[") || strings.Contains(e.Field, ".volumeDevices[")
-		return e.Type == field.ErrorTypeNotFound && mount && slices.ContainsFunc(pod.Spec.Volumes, func(v core.Volume) bool {
+		if e.Type != field.ErrorTypeNotFound || !mount {
+			return false
+		}
+		return slices.ContainsFunc(pod.Spec.Volumes, func(v core.Volume) bool {
 			return v.Name == e.BadValue
 		})
 	})
@@ -175,14 +178,19 @@ func (p *Parser) resolve(apiVersion, name string) (Kind, *Problem) {
 	_, builtinGroup := p.find(func(known schema.GroupVersionKind) bool { return known.Group == gvk.Group })
 	other, otherVersion := p.named(name)
 	problem := &Problem{Reason: ReasonUnsupported, Field: "kind", Message: fmt.Sprintf("unknown kind %q of %q", name, apiVersion)}
-	switch names := p.kindNames(); {
+	acceptsAllKinds := p.more != nil
+	isCustomGroup := !builtinGroup && strings.Contains(gvk.Group, ".")
+	isCustomResource := isCustomGroup && gvk.Version != ""
+	names := p.kindNames()
+
+	switch {
 	case slices.Contains(systemKinds, gvk.GroupKind()):
 		problem.Message = name + " objects are created by the node"
 		problem.Hint = "remove the document"
-	case gvk.Group == "kustomize.config.k8s.io" && p.more != nil:
+	case gvk.Group == "kustomize.config.k8s.io" && acceptsAllKinds:
 		problem.Message = "a " + name + " is not an API object"
 		problem.Hint = "put it in a directory as kustomization.yaml"
-	case p.more != nil && !builtinGroup && strings.Contains(gvk.Group, ".") && gvk.Version != "":
+	case acceptsAllKinds && isCustomResource:
 		return Kind{GVK: gvk}, nil // a CRD's group always has a dot
 	case otherVersion:
 		problem.Field = "apiVersion"
@@ -193,7 +201,7 @@ func (p *Parser) resolve(apiVersion, name string) (Kind, *Problem) {
 		problem.Hint = "put its items into the outer list"
 	case Nearest(name, names) != "":
 		problem.Hint = withSuggestion(Nearest(name, names), "")
-	case p.more != nil || len(content.IsCIdentifier(name)) > 0:
+	case acceptsAllKinds || len(content.IsCIdentifier(name)) > 0:
 		problem.Hint = "`kubectl api-resources` lists the served kinds"
 	default:
 		problem.Message = name + " is not supported by this source"

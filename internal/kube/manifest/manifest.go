@@ -146,7 +146,8 @@ func (p *Parser) Parse(file string, data []byte) Result {
 	}
 	for _, chunk := range split(file, data) {
 		var one Result
-		switch root, problems := chunk.tree(); {
+		root, problems := chunk.tree()
+		switch {
 		case len(problems) > 0:
 			one.Problems = problems
 		case root != nil && !root.isNull(): // more than comments
@@ -217,15 +218,15 @@ func (p *Parser) read(r *Result, file string, root *value) {
 		r.Lists = append(r.Lists, d.key.Kind)
 		for _, item := range items {
 			d := decoder{parser: p, file: file, inherit: inherit}
-			d.one(r, item)
+			d.readObject(r, item)
 		}
 		return
 	}
-	d.one(r, root)
+	d.readObject(r, root)
 }
 
-// one adds the single object at root to r.
-func (d *decoder) one(r *Result, root *value) {
+// readObject adds the single object at root to r.
+func (d *decoder) readObject(r *Result, root *value) {
 	if doc, ok := d.document(root); ok {
 		r.Documents = append(r.Documents, doc)
 		return
@@ -267,7 +268,11 @@ func IsManifest(base string) bool {
 		return false
 	}
 	dot := strings.LastIndexByte(base, '.')
-	return dot > 0 && slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(base[dot:]))
+	if dot <= 0 {
+		return false
+	}
+	extension := strings.ToLower(base[dot:])
+	return slices.Contains([]string{".yaml", ".yml", ".json"}, extension)
 }
 
 // An Edit is a change to the content of a document.

@@ -27,7 +27,9 @@ func (d Document) Pod() (pod *corev1.Pod, prefix string) {
 	}
 	v := reflect.ValueOf(d.Object).Elem()
 	for _, step := range pathSteps(d.podTemplate) {
-		if v = reflect.Indirect(v.FieldByName(fieldsOf(v.Type()).byName[step].Name)); !v.IsValid() {
+		field := fieldsOf(v.Type()).byName[step]
+		v = reflect.Indirect(v.FieldByName(field.Name))
+		if !v.IsValid() {
 			return nil, ""
 		}
 	}
@@ -61,8 +63,11 @@ func CheckRunnable(d Document) []Problem {
 		c.limits(spec+".resources.limits", pod.Spec.Resources.Limits)
 	}
 	for i, v := range pod.Spec.Volumes {
-		switch field := index(spec+".volumes", i); {
-		case !c.mounted[v.Name]:
+		if !c.mounted[v.Name] {
+			continue
+		}
+		field := index(spec+".volumes", i)
+		switch {
 		case v.HostPath != nil && !path.IsAbs(v.HostPath.Path):
 			c.report(field+".hostPath.path", fmt.Sprintf("%q is not an absolute path", v.HostPath.Path),
 				"write the full path on the node; ~ and variables are not expanded")
@@ -109,7 +114,8 @@ func (c *runnableChecker) limits(field string, limits corev1.ResourceList) {
 		if limit.IsZero() || limit.CmpInt64(minLimit) >= 0 { // zero means unlimited
 			continue
 		}
-		c.report(child(field, string(name)), fmt.Sprintf("a limit of %g bytes is too small for any container", limit.AsApproximateFloat64()), unitHint(limit))
+		message := fmt.Sprintf("a limit of %g bytes is too small for any container", limit.AsApproximateFloat64())
+		c.report(child(field, string(name)), message, unitHint(limit))
 	}
 }
 

@@ -58,6 +58,7 @@ func ReadSettings[T any](file string, data []byte) (Settings, []Problem) {
 			s.root = root
 		}
 	}
+
 	if s.root == nil && len(d.problems) == 0 {
 		d.report(1, 1, ReasonSyntax, "", "the file is empty", "", "add apiVersion, kind and the settings")
 	}
@@ -68,12 +69,14 @@ func ReadSettings[T any](file string, data []byte) (Settings, []Problem) {
 	if len(d.problems) == 0 {
 		s.APIVersion = s.root.str("apiVersion")
 		s.Kind = s.root.str("kind")
-		if s.Written, err = json.Marshal(s.root.generic()); err != nil {
+		s.Written, err = json.Marshal(s.root.generic())
+		if err != nil {
 			d.report(s.root.line, s.root.col, ReasonSyntax, "", err.Error(), "", "")
 		} else if err := decodes[T](s.Written); err != nil {
 			d.report(s.root.line, s.root.col, ReasonWrongType, "", err.Error(), "", "")
 		}
 	}
+
 	for i := range d.problems {
 		d.problems[i].File = file
 	}

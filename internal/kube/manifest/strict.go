@@ -79,13 +79,11 @@ func (d *decoder) duplicates(v *value, path string) {
 
 func (c *checker) value(v *value, t reflect.Type, path string) {
 	c.duplicates(v, path)
-	for t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
+	t = deref(t)
 	switch {
 	case v.isNull():
 		return // the API treats null as absent
-	case reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()):
+	case isUnmarshaler(t):
 		c.special(v, t, path)
 		return
 	}
@@ -105,6 +103,11 @@ func (c *checker) value(v *value, t reflect.Type, path string) {
 	default:
 		// The API types use no other kind; decoding would reject a wrong value.
 	}
+}
+
+// isUnmarshaler reports whether a pointer to t implements json.Unmarshaler.
+func isUnmarshaler(t reflect.Type) bool {
+	return reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]())
 }
 
 func (c *checker) object(v *value, t reflect.Type, path string) {
@@ -200,7 +203,8 @@ func (c *checker) integer(v *value, t reflect.Type, path string) {
 		hint = fmt.Sprintf("it has at most %d bits", t.Bits())
 	case float64:
 		// kubectl accepts 1.0 for 1.
-		if n == math.Trunc(n) && math.Abs(n) < 1<<53 && !reflect.Zero(t).OverflowInt(int64(n)) {
+		isExactInteger := n == math.Trunc(n) && math.Abs(n) < 1<<53
+		if isExactInteger && !reflect.Zero(t).OverflowInt(int64(n)) {
 			return
 		}
 	case string:
@@ -217,7 +221,8 @@ func (c *checker) binary(v *value, path string) {
 		c.wrongType(v, path, "a base64 string", "")
 		return
 	}
-	if _, err := base64.StdEncoding.DecodeString(strings.NewReplacer("\n", "", "\r", "").Replace(s)); err != nil {
+	unwrapped := strings.NewReplacer("\n", "", "\r", "").Replace(s)
+	if _, err := base64.StdEncoding.DecodeString(unwrapped); err != nil {
 		// The value is omitted: it may be a secret written in the wrong field.
 		hint := "encode it with `base64`"
 		if c.key.Kind == "Secret" {

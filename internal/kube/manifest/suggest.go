@@ -2,7 +2,6 @@ package manifest
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"reflect"
 	"slices"
@@ -25,9 +24,13 @@ func fieldsOf(t reflect.Type) fields {
 func (f *fields) addAll(t reflect.Type) {
 	for sf := range t.Fields() {
 		name, opts, _ := strings.Cut(sf.Tag.Get("json"), ",")
+		hidden := !sf.IsExported() && !sf.Anonymous
+		if name == "-" || hidden {
+			continue
+		}
+		inlined := sf.Anonymous || strings.Contains(opts, "inline")
 		switch {
-		case name == "-", !sf.IsExported() && !sf.Anonymous:
-		case name == "" && (sf.Anonymous || strings.Contains(opts, "inline")):
+		case name == "" && inlined:
 			f.addAll(deref(sf.Type))
 		case name != "":
 			f.names = append(f.names, name)
@@ -50,7 +53,8 @@ func Nearest(name string, candidates []string) string {
 	lower := strings.ToLower(name)
 	for _, c := range candidates {
 		d := distance(lower, strings.ToLower(c))
-		if limit := max(len(name), len(c)) / 3; d > max(limit, 1) {
+		limit := max(len(name), len(c)) / 3
+		if d > max(limit, 1) {
 			continue
 		}
 		if bestDistance < 0 || d < bestDistance {
@@ -81,7 +85,11 @@ func distance(a, b string) int {
 				cost = 0
 			}
 			row[j] = min(prev[j]+1, row[j-1]+1, prev[j-1]+cost)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+			if i == 1 || j == 1 {
+				continue
+			}
+			swapped := a[i-1] == b[j-2] && a[i-2] == b[j-1]
+			if swapped {
 				row[j] = min(row[j], before[j-2]+1)
 			}
 		}
@@ -198,7 +206,8 @@ func (c *checker) search(path string, fits func(name string) bool, m member) (st
 	})
 	where := "the top level"
 	if len(best.steps) > 0 {
-		where = fmt.Sprintf("%q", strings.ReplaceAll(strings.Join(best.steps, "."), ".[]", "[]"))
+		dotted := strings.Join(best.steps, ".")
+		where = fmt.Sprintf("%q", strings.ReplaceAll(dotted, ".[]", "[]"))
 	}
 	if best.name != m.name {
 		return fmt.Sprintf("the field is %q, and it belongs in %s", best.name, where), true
@@ -214,9 +223,13 @@ func collect(t reflect.Type, steps []string, required bool, inside map[reflect.T
 		steps = append(steps, "[]")
 		t = deref(t.Elem())
 	}
-	if t.Kind() != reflect.Struct || inside[t] || len(steps) > 8 || reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()) {
+	if t.Kind() != reflect.Struct || isUnmarshaler(t) {
 		return
 	}
+	if inside[t] || len(steps) > 8 {
+		return
+	}
+
 	inside[t] = true
 	defer delete(inside, t)
 	known := fieldsOf(t)
@@ -227,8 +240,11 @@ func collect(t reflect.Type, steps []string, required bool, inside map[reflect.T
 		if isStatus || name == "managedFields" || name == "ephemeralContainers" {
 			continue
 		}
-		must := required && (name == "metadata" || name == "spec" || !strings.Contains(f.Tag.Get("json"), "omitempty"))
-		collect(f.Type, append(slices.Clone(steps), name), must, inside, visit)
+		alwaysWritten := name == "metadata" || name == "spec"
+		omitEmpty := strings.Contains(f.Tag.Get("json"), "omitempty")
+		fieldRequired := alwaysWritten || !omitEmpty
+		fieldSteps := append(slices.Clone(steps), name)
+		collect(f.Type, fieldSteps, required && fieldRequired, inside, visit)
 	}
 }
 
@@ -238,7 +254,7 @@ func accepts(t reflect.Type, v *value) bool {
 	switch {
 	case v.isNull():
 		return true
-	case reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()):
+	case isUnmarshaler(t):
 		return v.shape == scalar
 	}
 	switch t.Kind() {

@@ -138,7 +138,8 @@ func (v *value) locate(path string) (line, col int) {
 			v = v.fields[i].value
 		case sequence:
 			i, err := strconv.Atoi(step)
-			if err != nil || i < 0 || i >= len(v.items) {
+			inRange := 0 <= i && i < len(v.items)
+			if err != nil || !inRange {
 				return line, col
 			}
 			v = v.items[i]
@@ -352,7 +353,8 @@ func number(text string) (any, error) {
 		return u, nil
 	}
 	f, err := strconv.ParseFloat(text, 64)
-	if err != nil || math.IsInf(f, 0) || math.IsNaN(f) {
+	finite := !math.IsInf(f, 0) && !math.IsNaN(f)
+	if err != nil || !finite {
 		return nil, fmt.Errorf("the number %s is out of range", text)
 	}
 	return f, nil

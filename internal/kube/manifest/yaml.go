@@ -31,9 +31,11 @@ func split(file string, data []byte) []chunk {
 	if strings.EqualFold(filepath.Ext(file), ".json") {
 		return []chunk{{data: data, json: true}}
 	}
-	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) && !hasSeparator(data) {
+	startsWithBrace := bytes.HasPrefix(bytes.TrimSpace(data), []byte("{"))
+	if startsWithBrace && !hasSeparator(data) {
 		return []chunk{{data: data, json: true, yaml: true}}
 	}
+
 	var chunks []chunk
 	start := 0
 	startLine := 0
@@ -59,7 +61,10 @@ func hasSeparator(data []byte) bool {
 
 func isSeparator(line []byte) bool {
 	rest, ok := bytes.CutPrefix(line, []byte("---"))
-	return ok && (len(rest) == 0 || bytes.IndexByte([]byte(" \t\r\n"), rest[0]) >= 0)
+	if !ok {
+		return false
+	}
+	return len(rest) == 0 || strings.IndexByte(" \t\r\n", rest[0]) >= 0
 }
 
 // tree parses the chunk. It returns a nil tree and no problems if the chunk holds only comments and
@@ -81,11 +86,14 @@ func (p chunk) tree() (*value, []Problem) {
 	if p.blank() {
 		return nil, nil
 	}
+
 	dec := yaml.NewDecoder(bytes.NewReader(p.data))
 	var doc yaml.Node
-	if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
+	err := dec.Decode(&doc)
+	if errors.Is(err, io.EOF) {
 		return nil, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, []Problem{p.syntax(err)}
 	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
@@ -97,6 +105,7 @@ func (p chunk) tree() (*value, []Problem) {
 	if len(doc.Content) == 0 {
 		return nil, nil
 	}
+
 	b := yamlBuilder{line: p.line}
 	v := b.value(doc.Content[0], 0)
 	return v, b.problems
@@ -105,7 +114,8 @@ func (p chunk) tree() (*value, []Problem) {
 // startsAsJSON reports whether the text starts with a brace and a quoted key, which suggests that
 // JSON was intended.
 func startsAsJSON(data []byte) bool {
-	inside := bytes.TrimSpace(bytes.TrimPrefix(bytes.TrimSpace(data), []byte("{")))
+	inside := bytes.TrimPrefix(bytes.TrimSpace(data), []byte("{"))
+	inside = bytes.TrimSpace(inside)
 	return bytes.HasPrefix(inside, []byte(`"`))
 }
 
@@ -117,7 +127,10 @@ func (p chunk) blank() bool {
 		if isSeparator(line) || bytes.Equal(line, []byte("...")) {
 			line = bytes.TrimSpace(line[3:])
 		}
-		if len(line) > 0 && line[0] != '#' && line[0] != '%' {
+		if len(line) == 0 {
+			continue
+		}
+		if line[0] != '#' && line[0] != '%' {
 			return false
 		}
 	}
@@ -209,7 +222,8 @@ func (b *yamlBuilder) report(n *yaml.Node, message, hint string) {
 
 func (b *yamlBuilder) value(n *yaml.Node, depth int) *value {
 	v := &value{line: b.line + n.Line, col: n.Column}
-	if b.limit(n, depth); b.stop {
+	b.checkLimits(n, depth)
+	if b.stop {
 		return v
 	}
 	if n.Anchor != "" {
@@ -240,8 +254,8 @@ func (b *yamlBuilder) value(n *yaml.Node, depth int) *value {
 	return v
 }
 
-// limit stops the build at excessive nesting or alias expansion, and at alias cycles.
-func (b *yamlBuilder) limit(n *yaml.Node, depth int) {
+// checkLimits stops the build at excessive nesting or alias expansion, and at alias cycles.
+func (b *yamlBuilder) checkLimits(n *yaml.Node, depth int) {
 	if b.inAlias > 0 {
 		b.aliased++
 	}
@@ -275,7 +289,8 @@ func (b *yamlBuilder) members(v *value, n *yaml.Node, depth int) {
 		case k.ShortTag() == "!!merge":
 			merges = append(merges, c)
 		default:
-			v.add(member{k.Value, b.line + k.Line, k.Column, b.value(c, depth+1)})
+			content := b.value(c, depth+1)
+			v.add(member{name: k.Value, line: b.line + k.Line, col: k.Column, value: content})
 		}
 	}
 	for _, m := range merges {
@@ -315,7 +330,8 @@ func (b *yamlBuilder) scalar(v *value, n *yaml.Node) {
 	case "!!null":
 	case "!!str", "!!timestamp":
 		v.data = n.Value
-		if word, ok := booleans[n.Value]; ok && plain && n.Style&yaml.TaggedStyle == 0 {
+		bare := plain && n.Style&yaml.TaggedStyle == 0
+		if word, ok := booleans[n.Value]; ok && bare {
 			v.data = word
 		}
 	case "!!bool", "!!int", "!!float":

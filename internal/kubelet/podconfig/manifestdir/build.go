@@ -2,7 +2,6 @@ package manifestdir
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -46,11 +45,25 @@ type build struct {
 
 func (b *build) ok() bool { return len(b.file.problems) == 0 && !b.file.unfinished }
 
-// current reports whether building again would give the same result.
-func (b *build) current() bool {
-	if b.racy || b.wait > 0 || b.readErr != nil || !b.missingSince.IsZero() || b.file.awaitsHost() {
+// reusableFor reports whether b is a current build of the kustomization file name in root.
+func (b *build) reusableFor(root, name string) bool {
+	if b.root != root || b.name != name {
 		return false
 	}
+	return b.current()
+}
+
+// current reports whether building again would give the same result.
+func (b *build) current() bool {
+	inputsUnsettled := b.racy || b.wait > 0
+	inputsUnavailable := b.readErr != nil || !b.missingSince.IsZero()
+	if inputsUnsettled || inputsUnavailable {
+		return false
+	}
+	if b.file.awaitsHost() {
+		return false
+	}
+
 	for path, was := range b.inputs {
 		if now, _ := b.stat(path); now != was {
 			return false
@@ -61,16 +74,21 @@ func (b *build) current() bool {
 
 func (b *build) run() {
 	objects, err := b.scanner.kustomize(b.root, b)
+	if b.readErr != nil {
+		err = b.readErr
+	}
+
 	switch {
 	case b.wait > 0:
 		b.file = file{unfinished: true}
-	case b.readErr != nil || err != nil:
+	case err != nil:
 		b.file = file{problems: []manifest.Problem{{
 			File: b.name, Reason: manifest.ReasonKustomize,
-			Message: "cannot build the kustomization: " + cmp.Or(b.readErr, err).Error(), Hint: "keeping the last valid version",
+			Message: "cannot build the kustomization: " + err.Error(), Hint: "keeping the last valid version",
 		}}}
 	default:
-		b.file = b.scanner.checked(b.scanner.parser.ParseGenerated(b.name, objects))
+		parsed := b.scanner.parser.ParseGenerated(b.name, objects)
+		b.file = b.scanner.checked(parsed)
 		b.file.generated = true
 	}
 }
@@ -95,7 +113,8 @@ func (b *build) Track(path string) { b.inputs[path], _ = b.stat(path) }
 // Read implements [Inputs].
 func (b *build) Read(path string) ([]byte, error) {
 	data, err := b.read(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) && b.readErr == nil {
+	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
+	if unreadable && b.readErr == nil {
 		name, _ := filepath.Rel(b.root, path) // both are absolute
 		b.readErr = fmt.Errorf("%s: %w", name, err)
 	}
@@ -108,7 +127,10 @@ func (b *build) read(path string) ([]byte, error) {
 	}
 	version, modified := b.stat(path)
 	b.inputs[path] = version
-	b.racy = b.racy || time.Since(modified) <= racyWindow
+	if time.Since(modified) <= racyWindow {
+		b.racy = true
+	}
+
 	data, err := b.scanner.fsys.ReadRegular(path)
 	base := filepath.Base(path)
 	dir := filepath.Dir(path)
@@ -124,7 +146,10 @@ func (b *build) read(path string) ([]byte, error) {
 	case !manifest.IsManifest(base):
 		return data, nil
 	}
-	b.wait = max(b.wait, b.scanner.unfinished(path, version, modified, data))
+
+	wait := b.scanner.unfinished(path, version, modified, data)
+	b.wait = max(b.wait, wait)
+
 	text, err := textfile.Decode(data)
 	switch {
 	case err != nil:
@@ -132,10 +157,19 @@ func (b *build) read(path string) ([]byte, error) {
 	case len(bytes.TrimSpace(text)) == 0:
 		// An interrupted write leaves an empty file, which would remove its objects.
 		return nil, errors.New("the file is empty")
-	case utf8.Valid(data) && bytes.IndexByte(data, 0) < 0 && bytes.IndexByte(data, '\n') >= 0:
+	case isPlainText(data):
 		// Kustomize reads this as it is, and a generator must get it unchanged.
 		return data, nil
 	default:
 		return text, nil
 	}
+}
+
+// isPlainText reports whether data is UTF-8 with at least one newline and no NUL byte.
+func isPlainText(data []byte) bool {
+	hasNUL := bytes.IndexByte(data, 0) >= 0
+	if hasNUL || !utf8.Valid(data) {
+		return false
+	}
+	return bytes.IndexByte(data, '\n') >= 0
 }

@@ -60,11 +60,13 @@ type state struct {
 type entry struct {
 	document     manifest.Document
 	missingSince time.Time // when the document was first missing; zero if it is present
-	kept         bool      // retained because its file is invalid or unreadable
+	retained     bool      // retained because its file is invalid or unreadable
 }
 
 func (s state) equal(o state) bool {
-	return s.set.Known == o.set.Known && s.set.Git == o.set.Git && s.set.RevisionLost == o.set.RevisionLost &&
+	return s.set.Known == o.set.Known &&
+		s.set.Git == o.set.Git &&
+		s.set.RevisionLost == o.set.RevisionLost &&
 		slices.EqualFunc(s.set.Documents, o.set.Documents, manifest.Document.Equal) &&
 		slices.Equal(s.set.Problems, o.set.Problems) &&
 		slices.Equal(s.set.Kept, o.set.Kept) &&
@@ -102,10 +104,14 @@ func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state,
 	for _, name := range slices.Sorted(maps.Keys(r.files)) {
 		next.problems = append(next.problems, r.files[name].problems...)
 	}
-	next.keepBroken(prev, r)
+
+	next.retainBroken(prev, r)
 	next.choose(prev, r)
-	wait := next.keepMissing(prev, now, settle, r.noRemoval || r.git != GitOperation{})
-	next.holdRenames(prev, r)
+	gitInProgress := r.git != GitOperation{}
+	noRemoval := r.noRemoval || gitInProgress
+	wait := next.retainMissing(prev, now, settle, noRemoval)
+	next.delayRenames(prev, r)
+
 	next.problems = withSince(next.problems, prev.set.Problems, now)
 	next.set = next.makeSet(next.problems)
 	next.set.Known = true
@@ -120,10 +126,15 @@ func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state,
 func (s state) scanFailed(f manifest.Problem, revisionLost bool, now time.Time) state {
 	next := state{active: map[manifest.Key]entry{}, problems: s.problems}
 	for key, e := range s.active {
-		next.active[key] = entry{document: e.document, kept: true}
+		next.active[key] = entry{document: e.document, retained: true}
 	}
-	problems := append([]manifest.Problem{f}, slices.DeleteFunc(slices.Clone(s.problems), manifest.SameAs(f))...)
-	next.set = next.makeSet(withSince(problems, s.set.Problems, now))
+
+	others := slices.Clone(s.problems)
+	others = slices.DeleteFunc(others, manifest.SameAs(f))
+	problems := append([]manifest.Problem{f}, others...)
+	problems = withSince(problems, s.set.Problems, now)
+
+	next.set = next.makeSet(problems)
 	next.set.Known = s.set.Known
 	next.set.Ignored = s.set.Ignored
 	next.set.Git = s.set.Git
@@ -138,16 +149,19 @@ func (r scanResult) broken(name string) bool {
 		return true
 	case InRevision(name):
 		return r.revision.Unknown
+	case r.failed != nil:
+		return true
 	default:
-		return r.failed != nil || slices.ContainsFunc(r.lost, func(dir string) bool { return within(dir, name) })
+		return slices.ContainsFunc(r.lost, func(dir string) bool { return within(dir, name) })
 	}
 }
 
-// keepBroken retains the active documents that a broken file does not define.
-func (s *state) keepBroken(prev state, r scanResult) {
+// retainBroken retains the active documents that a broken file does not define.
+func (s *state) retainBroken(prev state, r scanResult) {
 	for key, e := range prev.active {
-		if r.broken(e.document.File) && !r.files[e.document.File].has(key) {
-			s.active[key] = entry{document: e.document, kept: !r.files[e.document.File].unfinished}
+		f := r.files[e.document.File]
+		if r.broken(e.document.File) && !f.has(key) {
+			s.active[key] = entry{document: e.document, retained: !f.unfinished}
 		}
 	}
 }
@@ -165,8 +179,8 @@ func (s *state) choose(prev state, r scanResult) {
 		}
 	}
 	for key, docs := range found {
-		winner, kept := s.active[key]
-		if !kept {
+		winner, retained := s.active[key]
+		if !retained {
 			winner.document = prefer(docs, prev.active[key].document)
 			s.active[key] = winner
 		}
@@ -197,25 +211,27 @@ func distance(d, active manifest.Document) int {
 	return n
 }
 
-// keepMissing retains missing documents for the settle time, or indefinitely if hold is true.
-func (s *state) keepMissing(prev state, now time.Time, settle time.Duration, hold bool) (wait time.Duration) {
+// retainMissing retains missing documents for the settle time, or indefinitely if noRemoval is true.
+func (s *state) retainMissing(prev state, now time.Time, settle time.Duration, noRemoval bool) (wait time.Duration) {
 	for key, e := range prev.active {
 		if _, ok := s.active[key]; ok {
 			continue
 		}
-		if hold {
+		if noRemoval {
 			s.active[key] = entry{document: e.document, missingSince: now}
 			continue
 		}
-		gone := e.missingSince
-		if gone.IsZero() || prev.set.Git != (GitOperation{}) {
-			gone = now
+
+		since := e.missingSince
+		gitWasInProgress := prev.set.Git != GitOperation{}
+		if since.IsZero() || gitWasInProgress {
+			since = now
 		}
-		left := settle - now.Sub(gone)
+		left := settle - now.Sub(since)
 		if left <= 0 {
 			continue
 		}
-		s.active[key] = entry{document: e.document, missingSince: gone}
+		s.active[key] = entry{document: e.document, missingSince: since}
 		if wait == 0 || left < wait {
 			wait = left
 		}
@@ -223,9 +239,9 @@ func (s *state) keepMissing(prev state, now time.Time, settle time.Duration, hol
 	return wait
 }
 
-// holdRenames withholds new documents that may be renames of missing ones. The missing document is
+// delayRenames withholds new documents that may be renames of missing ones. The missing document is
 // still active, so a rescan is already scheduled.
-func (s *state) holdRenames(prev state, r scanResult) {
+func (s *state) delayRenames(prev state, r scanResult) {
 	type origin struct{ file, kind string }
 	missing := map[origin]bool{}
 	for key, e := range s.active {
@@ -234,10 +250,15 @@ func (s *state) holdRenames(prev state, r scanResult) {
 		}
 	}
 	maps.DeleteFunc(s.active, func(key manifest.Key, e entry) bool {
-		_, known := prev.active[key]
+		if _, wasActive := prev.active[key]; wasActive {
+			return false
+		}
 		// Kustomize renames these on every change, and the workloads that follow need them at once.
-		hashed := r.files[e.document.File].generated && (key.Kind == "ConfigMap" || key.Kind == "Secret")
-		return !known && !hashed && missing[origin{e.document.File, renameClass(key)}]
+		isConfig := key.Kind == "ConfigMap" || key.Kind == "Secret"
+		if isConfig && r.files[e.document.File].generated {
+			return false
+		}
+		return missing[origin{e.document.File, renameClass(key)}]
 	})
 }
 
@@ -273,7 +294,7 @@ func (s state) makeSet(problems []manifest.Problem) Set {
 	set := Set{Problems: problems}
 	for key, e := range s.active {
 		set.Documents = append(set.Documents, e.document)
-		if e.kept {
+		if e.retained {
 			set.Kept = append(set.Kept, key)
 		}
 	}

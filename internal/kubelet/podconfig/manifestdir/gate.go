@@ -25,7 +25,8 @@ func (openGate) Changed() <-chan struct{} { return nil }
 func (s *state) edits(prev state) map[manifest.Key]manifest.Edit {
 	edits := map[manifest.Key]manifest.Edit{}
 	for key, e := range s.active {
-		if old, ok := prev.active[key]; ok && !bytes.Equal(old.document.Written, e.document.Written) {
+		old, ok := prev.active[key]
+		if ok && !bytes.Equal(old.document.Written, e.document.Written) {
 			edits[key] = manifest.Edit{Old: old.document, New: e.document}
 		}
 	}
@@ -39,7 +40,7 @@ func (s *state) revert(prev state, delayed map[manifest.Key]*manifest.Problem, n
 		return
 	}
 	for key, problem := range delayed {
-		s.active[key] = entry{document: prev.active[key].document, kept: problem != nil}
+		s.active[key] = entry{document: prev.active[key].document, retained: problem != nil}
 		if problem != nil {
 			s.problems = append(s.problems, *problem)
 		}

@@ -37,7 +37,8 @@ func (s *scanner) findGitOperation(r *scanResult) GitOperation {
 		for _, op := range gitMarkers {
 			op.Marker = filepath.Join(gitDir, op.Marker)
 			r.track(op.Marker)
-			if r.paths[op.Marker] != (fingerprint{}) && found.Name == "" {
+			exists := r.paths[op.Marker] != fingerprint{}
+			if exists && found.Name == "" {
 				found = op
 			}
 		}
@@ -60,12 +61,15 @@ func (s *scanner) findGitDir(dir string, visited map[string]bool) string {
 		}
 		// In a linked work tree or a submodule, a file names the directory.
 		data, _ := s.fsys.ReadRegular(path)
-		target, ok := strings.CutPrefix(strings.TrimSpace(string(data)), "gitdir: ")
-		if ok && !filepath.IsAbs(target) {
-			return filepath.Join(dir, target)
-		} else if ok {
+		line := strings.TrimSpace(string(data))
+		target, ok := strings.CutPrefix(line, "gitdir: ")
+		if !ok {
+			continue
+		}
+		if filepath.IsAbs(target) {
 			return filepath.Clean(target)
 		}
+		return filepath.Join(dir, target)
 	}
 	return ""
 }

@@ -2,7 +2,6 @@ package manifestdir
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -61,23 +60,30 @@ func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) b
 		return w.awaitKustomization(dir)
 	}
 	name := filepath.Join(dir, entries[i].Name())
-	if sum, ok := w.kustomizations.Deferred[name]; ok && cmp.Or(w.hash(name), sum) == sum {
-		w.readDeferred(dir, name, entries, depth)
-		return true
+	if deferredSum, ok := w.kustomizations.Deferred[name]; ok {
+		sum := w.hash(name)
+		edited := sum != "" && sum != deferredSum
+		if !edited {
+			w.readDeferred(dir, name, entries, depth)
+			return true
+		}
 	}
+
 	root, _ := filepath.Abs(filepath.Join(w.dir, dir)) // the build reports a path that does not resolve
 	if real, err := filepath.EvalSymlinks(root); err == nil {
 		root = real
 	}
 	b := w.buildCache[dir]
-	if b == nil || b.root != root || b.name != name || !b.current() {
+	if b == nil || !b.reusableFor(root, name) {
 		b = &build{scanner: w.scanner, dir: dir, name: name, root: root, inputs: map[string]fingerprint{}}
 		b.run()
 	}
+
 	if b.ok() {
 		delete(w.kustomizations.Deferred, name)
 		for _, e := range entries {
-			if _, used := b.inputs[filepath.Join(root, e.Name())]; !used && manifest.IsManifest(e.Name()) {
+			_, used := b.inputs[filepath.Join(root, e.Name())]
+			if !used && manifest.IsManifest(e.Name()) {
 				w.ignored = append(w.ignored, filepath.Join(dir, e.Name()))
 			}
 		}
@@ -97,7 +103,8 @@ func (w *walk) awaitKustomization(dir string) bool {
 	if b.missingSince.IsZero() {
 		b.missingSince = time.Now()
 	}
-	if b.wait = w.settle - time.Since(b.missingSince); b.wait <= 0 {
+	b.wait = w.settle - time.Since(b.missingSince)
+	if b.wait <= 0 {
 		return false
 	}
 	b.file = file{unfinished: true}
@@ -108,7 +115,9 @@ func (w *walk) awaitKustomization(dir string) bool {
 // addBuild adds a build to the scan and watches its inputs.
 func (w *walk) addBuild(b *build) {
 	w.builds[b.dir] = b
-	w.readError = w.readError || errors.Is(b.readErr, syscall.EIO) || errors.Is(b.readErr, syscall.ESTALE)
+	if errors.Is(b.readErr, syscall.EIO) || errors.Is(b.readErr, syscall.ESTALE) {
+		w.readError = true
+	}
 	if b.wait > 0 {
 		w.rescanWithin(b.wait)
 	}
@@ -150,16 +159,22 @@ func (w *walk) resolveBuilds() {
 	all := slices.Collect(maps.Values(w.builds))
 	var bases []string
 	for _, b := range all {
-		if slices.ContainsFunc(all, func(o *build) bool { return slices.Contains(o.bases, b.root) }) {
+		isBase := slices.ContainsFunc(all, func(o *build) bool { return slices.Contains(o.bases, b.root) })
+		if isBase {
 			continue // only top-level builds count, so that a cycle hides nothing
 		}
 		bases = append(bases, b.bases...)
 		if !b.ok() { // it may have failed before it reached its bases
-			bases = append(bases, slices.DeleteFunc(slices.Clone(w.kustomizations.Bases), func(root string) bool { return root == b.root })...)
+			for _, root := range w.kustomizations.Bases {
+				if root != b.root {
+					bases = append(bases, root)
+				}
+			}
 		}
 	}
 	slices.Sort(bases)
 	w.kustomizations.Bases = slices.Compact(bases)
+
 	for _, b := range all {
 		if slices.Contains(w.kustomizations.Bases, b.root) {
 			continue
@@ -189,9 +204,14 @@ func (s *scanner) deferKustomizations(r scanResult) bool {
 		}
 		return true
 	}
+
 	deferred := map[string]string{}
 	for _, b := range r.builds {
-		if !slices.ContainsFunc(s.restored, func(d manifest.Document) bool { return within(b.dir, d.File) && d.File != b.name && changed(d) }) {
+		changesRestored := slices.ContainsFunc(s.restored, func(d manifest.Document) bool {
+			fromPlainFile := within(b.dir, d.File) && d.File != b.name
+			return fromPlainFile && changed(d)
+		})
+		if !changesRestored {
 			continue
 		}
 		for _, o := range r.builds {
@@ -200,6 +220,7 @@ func (s *scanner) deferKustomizations(r scanResult) bool {
 			}
 		}
 	}
+
 	// A subdirectory that cannot be read may hide more kustomizations.
 	s.kustomizations.Checked = !r.readError
 	if len(deferred) == 0 {

@@ -128,7 +128,7 @@ type Dir struct {
 
 	state               state
 	published           bool      // Publish has been called
-	began               time.Time // time of the first scan
+	firstScan           time.Time // time of the first scan
 	saved               []manifest.Document
 	savedKustomizations kustomizeState
 
@@ -169,7 +169,8 @@ func (d *Dir) Run(ctx context.Context) error {
 	check := notify.NewTicker(replaceCheckInterval)
 	defer check.Stop()
 
-	due := after(d.sync(ctx))
+	wait := d.sync(ctx)
+	due := after(wait)
 	for {
 		select {
 		case <-ctx.Done():
@@ -196,7 +197,8 @@ func (d *Dir) Run(ctx context.Context) error {
 			// Events were lost, so rescan.
 			d.log.Debug("file events were lost", "err", err)
 		}
-		due = after(d.sync(ctx))
+		wait = d.sync(ctx)
+		due = after(wait)
 	}
 }
 
@@ -230,23 +232,30 @@ func (d *Dir) debounce(ctx context.Context) bool {
 func (d *Dir) sync(ctx context.Context) time.Duration {
 	r := d.scanner.scan()
 	// A newly watched directory may have changed before its watch was added.
-	if d.watch.update(r) {
+	added := d.watch.update(r)
+	if added {
 		r = d.scanner.scan()
 		d.watch.update(r)
 	}
 	now := time.Now()
-	if d.began.IsZero() {
-		d.began = now
+	if d.firstScan.IsZero() {
+		d.firstScan = now
 	}
-	mayBeAbsent := d.cfg.Optional && len(d.state.active) == 0
-	if r.absent && (mayBeAbsent || d.wasFile()) {
-		r.failed = nil
+
+	if r.absent {
+		mayBeAbsent := d.cfg.Optional && len(d.state.active) == 0
+		if mayBeAbsent || d.wasFile() {
+			r.failed = nil
+		}
 	}
 	r.addRevision(*d.revision.Load())
 	r.noRemoval = d.cfg.NoRemoval
 	r.unused = d.cfg.Unused
+
 	next, wait := fold(d.state, r, now, d.cfg.Settle)
-	next.revert(d.state, d.cfg.Gate.Delay(next.edits(d.state)), now)
+	edits := next.edits(d.state)
+	delayed := d.cfg.Gate.Delay(edits)
+	next.revert(d.state, delayed, now)
 	if wait > 0 {
 		r.rescanWithin(wait)
 	}
@@ -255,13 +264,19 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	// A pod whose manifest was deleted while the agent was stopped must not start for the length of
 	// the settle time, so the first set is delayed. Running pods are unaffected: nothing is removed
 	// before the first set.
-	waits := !d.published && wait > 0 && now.Sub(d.began) < d.cfg.Settle
-	changed := !waits && (!next.equal(d.state) || !d.published)
+	var publish bool
+	if d.published {
+		publish = !next.equal(d.state)
+	} else {
+		settling := wait > 0 && now.Sub(d.firstScan) < d.cfg.Settle
+		publish = !settling
+	}
+
 	d.report(d.state.set, next.set)
 	d.state = next
 	d.shared.put(next.set, r.failed, now)
 	d.save()
-	if changed {
+	if publish {
 		d.published = true
 		d.metrics.observe(next.set)
 		d.cfg.Publish(ctx, next.set)

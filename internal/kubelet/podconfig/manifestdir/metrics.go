@@ -7,7 +7,7 @@ import (
 type metrics struct {
 	errors    *prometheus.GaugeVec
 	documents prometheus.Gauge
-	kept      prometheus.Gauge
+	retained  prometheus.Gauge
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -20,13 +20,13 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			Name: "holdfast_manifest_documents",
 			Help: "Number of active documents in the manifest directory.",
 		}),
-		kept: prometheus.NewGauge(prometheus.GaugeOpts{
+		retained: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_documents_kept",
 			Help: "Number of active documents whose file is invalid or unreadable.",
 		}),
 	}
 	if reg != nil {
-		reg.MustRegister(m.errors, m.documents, m.kept)
+		reg.MustRegister(m.errors, m.documents, m.retained)
 	}
 	return m
 }
@@ -37,5 +37,5 @@ func (m *metrics) observe(s Set) {
 		m.errors.WithLabelValues(f.File, f.Reason).Inc()
 	}
 	m.documents.Set(float64(len(s.Documents)))
-	m.kept.Set(float64(len(s.Kept)))
+	m.retained.Set(float64(len(s.Kept)))
 }

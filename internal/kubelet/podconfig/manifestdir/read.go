@@ -51,6 +51,7 @@ func Read(cfg ReadConfig) (set Set, manifests int, err error) {
 	}
 	manifests = len(r.files)
 	r.addRevision(cfg.Revision)
+
 	before := state{active: map[manifest.Key]entry{}}
 	for _, d := range cfg.Active {
 		before.active[d.Key] = entry{document: d}
@@ -64,7 +65,14 @@ func Read(cfg ReadConfig) (set Set, manifests int, err error) {
 
 func (c ReadConfig) read() (scanResult, error) {
 	// A settle time of zero does not wait for writers.
-	s := newScanner(Config{Dir: cmp.Or(c.Dir, c.Root), AllowFile: c.AllowFile, Recursive: c.Recursive, Parser: c.Parser, Check: c.Check, Kustomize: c.Kustomize})
+	s := newScanner(Config{
+		Dir:       cmp.Or(c.Dir, c.Root),
+		AllowFile: c.AllowFile,
+		Recursive: c.Recursive,
+		Parser:    c.Parser,
+		Check:     c.Check,
+		Kustomize: c.Kustomize,
+	})
 	if c.Dir != "" {
 		if saved, err := readState(c.StateFile); err == nil {
 			s.restored = c.Active
@@ -76,6 +84,7 @@ func (c ReadConfig) read() (scanResult, error) {
 		}
 		return r, nil
 	}
+
 	r := newScanResult()
 	w := walk{scanner: &s, scanResult: &r, ancestors: map[fingerprint]bool{}}
 	for _, path := range c.Paths {
@@ -90,7 +99,8 @@ func (c ReadConfig) read() (scanResult, error) {
 	slices.Sort(r.ignored) // a directory may be listed twice
 	r.ignored = slices.Compact(r.ignored)
 	if c.Stdin != nil {
-		r.files["-"] = s.checked(s.parser.Parse("-", c.Stdin))
+		parsed := s.parser.Parse("-", c.Stdin)
+		r.files["-"] = s.checked(parsed)
 	}
 	return r, nil
 }

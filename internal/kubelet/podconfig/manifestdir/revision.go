@@ -38,7 +38,8 @@ func (r *scanResult) addRevision(revision Revision) {
 	for _, d := range revision.Documents {
 		f := r.files[d.File]
 		f.documents = append(slices.Clip(f.documents), d)
-		f.generated = isKustomization(d.File[strings.LastIndexAny(d.File, ":/")+1:])
+		base := d.File[strings.LastIndexAny(d.File, ":/")+1:]
+		f.generated = isKustomization(base)
 		r.files[d.File] = f
 	}
 }

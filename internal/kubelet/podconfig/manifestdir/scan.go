@@ -1,7 +1,6 @@
 package manifestdir
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -92,8 +91,11 @@ func fingerprintOf(info fs.FileInfo) fingerprint {
 // scan scans the whole directory once.
 func (s *scanner) scan() scanResult {
 	r := s.traverse()
-	if r.failed == nil && s.deferKustomizations(r) {
-		r = s.traverse()
+	if r.failed == nil {
+		deferred := s.deferKustomizations(r)
+		if deferred {
+			r = s.traverse()
+		}
 	}
 	if s.kustomizations.Checked {
 		s.restored = nil
@@ -114,6 +116,7 @@ func (s *scanner) traverse() scanResult {
 		}
 		return r
 	}
+
 	w.resolveBuilds()
 	if s.git {
 		r.git = s.findGitOperation(&r)
@@ -132,7 +135,9 @@ func (r *scanResult) has(name string) bool {
 // unreadable returns the problem for an unreadable file or directory. Recovery from a read error
 // emits no file event, so it also requests polling.
 func (r *scanResult) unreadable(name string, err error) *manifest.Problem {
-	r.readError = r.readError || !errors.Is(err, fs.ErrNotExist)
+	if !errors.Is(err, fs.ErrNotExist) {
+		r.readError = true
+	}
 	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		err = fmt.Errorf("%s: %w", path.Op, path.Err)
 	}
@@ -188,6 +193,7 @@ func (w *walk) readDir(name string, depth int) error {
 	if w.ancestors[id] || depth > maxDepth {
 		return nil // a symlink cycle
 	}
+
 	w.ancestors[id] = true
 	defer delete(w.ancestors, id)
 	w.dirs[path] = fingerprintOf(info)
@@ -199,7 +205,8 @@ func (w *walk) readDir(name string, depth int) error {
 	if err != nil {
 		return err
 	}
-	if !w.readKustomization(name, entries, depth) {
+	handled := w.readKustomization(name, entries, depth)
+	if !handled {
 		w.readEntries(name, entries, depth)
 	}
 	return nil
@@ -216,19 +223,20 @@ func (w *walk) readEntries(dir string, entries []fs.DirEntry, depth int) {
 // entry reads one directory entry that is not hidden.
 func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 	path := filepath.Join(w.dir, name)
-	if e.Type()&fs.ModeSymlink != 0 {
+	isSymlink := e.Type()&fs.ModeSymlink != 0
+	if isSymlink {
 		w.follow(path)
 	}
 	info, err := w.fsys.Stat(path) // follows symlinks without opening the file
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && e.Type()&fs.ModeSymlink == 0:
+	case errors.Is(err, fs.ErrNotExist) && !isSymlink:
 		// Removed during the scan.
 	case err != nil && manifest.IsManifest(e.Name()):
 		w.files[name] = file{problems: []manifest.Problem{*w.unreadable(name, err)}}
 	case err != nil:
 		// It may be a directory or a symlink to one, so retain the documents below it.
 		if w.recursive {
-			w.nested(name, err)
+			w.unreadableSubdir(name, err)
 		}
 	case info.IsDir():
 		if !w.recursive {
@@ -236,7 +244,7 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 			return
 		}
 		if err := w.readDir(name, depth+1); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			w.nested(name, err)
+			w.unreadableSubdir(name, err)
 		}
 	case !manifest.IsManifest(e.Name()):
 		w.ignored = append(w.ignored, name)
@@ -250,8 +258,8 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 	}
 }
 
-// nested records an unreadable subdirectory, whose documents are retained.
-func (w *walk) nested(name string, err error) {
+// unreadableSubdir records an unreadable subdirectory, whose documents are retained.
+func (w *walk) unreadableSubdir(name string, err error) {
 	w.lost = append(w.lost, name)
 	w.files[name] = file{problems: []manifest.Problem{*w.unreadable(name, err)}}
 }
@@ -259,9 +267,15 @@ func (w *walk) nested(name string, err error) {
 // load returns the parsed content of a regular file, from the cache if it is unchanged.
 func (w *walk) load(name, path string, info fs.FileInfo) file {
 	version := fingerprintOf(info)
-	if c, ok := w.cache[name]; ok && c.version == version && c.core == (w.coreParser != nil) && time.Since(info.ModTime()) > racyWindow {
-		return c.file
+	coreOnly := w.coreParser != nil
+	if c, ok := w.cache[name]; ok {
+		unchanged := c.version == version && time.Since(info.ModTime()) > racyWindow
+		sameParser := c.core == coreOnly
+		if unchanged && sameParser {
+			return c.file
+		}
 	}
+
 	data, err := w.fsys.ReadRegular(path)
 	if err != nil {
 		delete(w.cache, name)
@@ -271,11 +285,17 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 		w.rescanWithin(left)
 		return file{unfinished: true}
 	}
-	f := w.checked(cmp.Or(w.coreParser, w.parser).Parse(name, data))
+
+	parser := w.parser
+	if coreOnly {
+		parser = w.coreParser
+	}
+	parsed := parser.Parse(name, data)
+	f := w.checked(parsed)
 	if f.awaitsHost() {
 		delete(w.cache, name)
 	} else {
-		w.cache[name] = cached{version, w.coreParser != nil, f}
+		w.cache[name] = cached{version: version, core: coreOnly, file: f}
 	}
 	return f
 }
@@ -310,8 +330,8 @@ func (s *scanner) checked(r manifest.Result) file {
 // follow tracks everything that determines what path refers to: each symlink along it and its final
 // component.
 func (r *scanResult) follow(path string) {
-	const most = 40 // the kernel's limit on symlinks in a path
-	for range most {
+	const maxSymlinks = 40 // the kernel's limit on symlinks in a path
+	for range maxSymlinks {
 		link := firstLink(path)
 		if link == "" {
 			break

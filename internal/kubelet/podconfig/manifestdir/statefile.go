@@ -47,6 +47,7 @@ func (d *Dir) restore() error {
 	if docs == nil {
 		return nil
 	}
+
 	d.state.active = map[manifest.Key]entry{}
 	for _, doc := range docs {
 		d.state.active[doc.Key] = entry{document: doc}
@@ -114,11 +115,15 @@ func readState(path string) (stateFile, error) {
 // save writes the active documents if they changed. A failure is logged and retried after the next
 // scan.
 func (d *Dir) save() {
-	docs := d.state.set.Documents
-	unchanged := d.saved != nil && slices.EqualFunc(d.saved, docs, manifest.Document.Equal) && d.savedKustomizations.equal(d.scanner.kustomizations)
-	if d.cfg.StateFile == "" || !d.state.set.Known || unchanged {
+	if d.cfg.StateFile == "" || !d.state.set.Known {
 		return
 	}
+	docs := d.state.set.Documents
+	sameDocuments := d.saved != nil && slices.EqualFunc(d.saved, docs, manifest.Document.Equal)
+	if sameDocuments && d.savedKustomizations.equal(d.scanner.kustomizations) {
+		return
+	}
+
 	s := stateFile{Version: stateVersion, Documents: []savedDocument{}, Kustomize: d.scanner.kustomizations}
 	for _, doc := range docs {
 		s.Documents = append(s.Documents, savedDocument{doc.File, doc.Line, doc.Written})
@@ -131,6 +136,7 @@ func (d *Dir) save() {
 		d.log.Error("cannot save the active manifests", "err", err)
 		return
 	}
+
 	d.saved = slices.Clone(docs)
 	d.savedKustomizations = s.Kustomize.clone()
 	if d.saved == nil {

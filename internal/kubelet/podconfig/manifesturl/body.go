@@ -10,17 +10,18 @@ import (
 // parse decodes a non-blank body. It returns a failure if the body has no documents, problems or
 // empty list.
 func (u *URL) parse(r response) (payload, error) {
-	if bytes.HasPrefix(bytes.TrimLeft(r.body, "\uFEFF \t\r\n"), []byte("<")) {
+	trimmed := bytes.TrimLeft(r.body, "\uFEFF \t\r\n")
+	if bytes.HasPrefix(trimmed, []byte("<")) {
 		return payload{}, failed("check for a proxy or login page at this URL", "the response is a web page, not manifests")
 	}
 	// The URL's suffix does not indicate the format.
-	reading := u.cfg.Parser.Parse("", r.body)
-	a := payload{problems: reading.Problems}
+	parsed := u.cfg.Parser.Parse("", r.body)
+	a := payload{problems: parsed.Problems}
 	if r.signature != nil {
 		a.signed = &signed{Body: r.body, Signature: r.signature}
 	}
 
-	for _, d := range reading.Documents {
+	for _, d := range parsed.Documents {
 		d.File = u.address
 		var problems []manifest.Problem
 		if u.cfg.Check != nil {
@@ -36,7 +37,7 @@ func (u *URL) parse(r response) (payload, error) {
 	for i := range a.problems {
 		a.problems[i].File = u.address
 	}
-	if len(a.documents)+len(a.problems) == 0 && !emptyList(reading) {
+	if len(a.documents)+len(a.problems) == 0 && !emptyList(parsed) {
 		return payload{}, failed("serve an empty list to remove every pod: {apiVersion: v1, kind: List, items: []}", "the response contains no pods")
 	}
 	a.partial = partial(a)
@@ -45,7 +46,12 @@ func (u *URL) parse(r response) (payload, error) {
 
 // emptyList reports whether a result without documents consists of lists that could contain pods.
 func emptyList(r manifest.Result) bool {
-	return len(r.Lists) > 0 && !slices.ContainsFunc(r.Lists, func(kind string) bool { return kind != "List" && kind != "PodList" })
+	for _, kind := range r.Lists {
+		if kind != "List" && kind != "PodList" {
+			return false
+		}
+	}
+	return len(r.Lists) > 0
 }
 
 // partial reports whether a payload may be truncated. Even a complete response can come from a

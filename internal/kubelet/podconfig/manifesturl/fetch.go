@@ -88,15 +88,20 @@ func (c *client) get(ctx context.Context, known validators) (response, error) {
 		return response{}, failed(hintFixFile, "%v", err)
 	}
 	r, err := c.request(ctx, c.target, known, c.source.maxBytes())
-	if err != nil || r.unchanged || keys == nil {
+	if err != nil {
 		return r, err
 	}
-	sig, err := c.request(ctx, c.target.signature(), validators{}, maxSignature)
+	if r.unchanged || keys == nil {
+		return r, nil
+	}
+
+	sigTarget := c.target.signature()
+	sig, err := c.request(ctx, sigTarget, validators{}, maxSignature)
 	if f, ok := errors.AsType[*failure](err); ok {
-		return response{}, &failure{"the signature " + c.target.signature().address + ": " + f.message, f.hint, f.wait}
+		return response{}, &failure{message: "the signature " + sigTarget.address + ": " + f.message, hint: f.hint, wait: f.wait}
 	}
 	if err := keys.verify(r.body, sig.body); err != nil {
-		return response{}, failed("sign the document and serve the signature at "+c.target.signature().address, "%v", err)
+		return response{}, failed("sign the document and serve the signature at "+sigTarget.address, "%v", err)
 	}
 	r.signature = sig.body
 	return r, nil
@@ -285,7 +290,11 @@ func readResponse(ctx context.Context, resp *http.Response, known validators, li
 // endUnknown reports whether the body is delimited only by the connection closing, which makes
 // truncation undetectable.
 func endUnknown(resp *http.Response) bool {
-	return resp.ProtoMajor < 2 && resp.ContentLength < 0 && len(resp.TransferEncoding) == 0 && !resp.Uncompressed
+	framed := resp.ProtoMajor >= 2 || len(resp.TransferEncoding) > 0
+	if framed || resp.Uncompressed {
+		return false
+	}
+	return resp.ContentLength < 0
 }
 
 func tooLarge(limit int64) *failure {
@@ -310,10 +319,13 @@ func statusFailure(resp *http.Response) *failure {
 // retryAfter parses a number of seconds or a date. It returns 0 for anything else.
 func retryAfter(text string, now time.Time) time.Duration {
 	if seconds, err := strconv.Atoi(text); err == nil {
-		return time.Duration(min(max(seconds, 0), int(maxRetryAfter.Seconds()))) * time.Second
+		seconds = max(seconds, 0)
+		seconds = min(seconds, int(maxRetryAfter.Seconds()))
+		return time.Duration(seconds) * time.Second
 	}
 	if at, err := http.ParseTime(text); err == nil {
-		return min(max(at.Sub(now), 0), maxRetryAfter)
+		wait := max(at.Sub(now), 0)
+		return min(wait, maxRetryAfter)
 	}
 	return 0
 }
@@ -347,12 +359,12 @@ func describe(ctx context.Context, err error) string {
 
 // hintOf returns the remedy for a network error.
 func hintOf(err error) string {
-	_, authority := errors.AsType[x509.UnknownAuthorityError](err)
-	_, host := errors.AsType[x509.HostnameError](err)
+	_, unknownCA := errors.AsType[x509.UnknownAuthorityError](err)
+	_, wrongHost := errors.AsType[x509.HostnameError](err)
 	switch {
-	case authority:
+	case unknownCA:
 		return "set manifestURL.caFile to the server's CA certificate"
-	case host:
+	case wrongHost:
 		return "use a host name that the server's certificate lists"
 	default:
 		return ""

@@ -50,13 +50,16 @@ type entry struct {
 //   - Among documents with the same key, the active one wins, then the first.
 func fold(prev state, a payload, now time.Time) state {
 	next := state{active: map[manifest.Key]entry{}, problems: slices.Clone(a.problems), partial: a.partial}
-	next.known = prev.known || len(a.documents) > 0 || !a.partial
+	usable := len(a.documents) > 0 || !a.partial
+	next.known = prev.known || usable
+
 	for _, d := range a.documents {
-		first, again := next.active[d.Key]
+		first, isDuplicate := next.active[d.Key]
+		active := prev.active[d.Key].document
 		switch {
-		case !again:
+		case !isDuplicate:
 			next.active[d.Key] = entry{document: d, signed: a.signed}
-		case same(d, prev.active[d.Key].document) && !same(first.document, prev.active[d.Key].document):
+		case same(d, active) && !same(first.document, active):
 			next.active[d.Key] = entry{document: d, signed: a.signed}
 			next.problems = append(next.problems, duplicate(first.document, d))
 		default:

@@ -54,7 +54,8 @@ type Set struct {
 func (s Set) equal(o Set) bool {
 	return s.Known == o.Known &&
 		slices.EqualFunc(s.Documents, o.Documents, manifest.Document.Equal) &&
-		slices.Equal(s.Problems, o.Problems) && slices.Equal(s.Kept, o.Kept)
+		slices.Equal(s.Problems, o.Problems) &&
+		slices.Equal(s.Kept, o.Kept)
 }
 
 // A State is the latest set and the health of the source.
@@ -105,14 +106,14 @@ type URL struct {
 	metrics *metrics
 
 	// Owned by Run.
-	state     state
-	published bool
-	known     validators        // of the last response, if it was entirely valid
-	parsed    [sha256.Size]byte // hash of the response that state reflects
-	failures  int               // consecutive
-	requests  int
-	keySum    [sha256.Size]byte // of the public keys
-	saved     []byte
+	state      state
+	published  bool
+	validators validators        // of the last response, if it was entirely valid
+	parsed     [sha256.Size]byte // hash of the response that state reflects
+	failures   int               // consecutive
+	requests   int
+	keySum     [sha256.Size]byte // of the public keys
+	saved      []byte
 
 	mu struct {
 		sync.Mutex
@@ -126,9 +127,13 @@ func New(cfg Config) (*URL, error) {
 	if err != nil {
 		return nil, err
 	}
+	c := &client{source: cfg.Source, target: to}
 	u := &URL{
-		cfg: cfg, address: to.address, log: cfg.Log.With("url", to.address),
-		get: (&client{cfg.Source, to}).get, metrics: newMetrics(cfg.Metrics),
+		cfg:     cfg,
+		address: to.address,
+		log:     cfg.Log.With("url", to.address),
+		get:     c.get,
+		metrics: newMetrics(cfg.Metrics),
 	}
 	u.mu.state.Address = to.address
 	return u, nil
@@ -147,11 +152,11 @@ func (u *URL) Run(ctx context.Context) error {
 	if err := u.restore(); err != nil {
 		return err
 	}
-	within := u.cfg.Source.timeout()
+	timeout := u.cfg.Source.timeout()
 	if u.state.known {
-		within = min(within, startupTimeout) // do not delay the saved pods for long
+		timeout = min(timeout, startupTimeout) // do not delay the saved pods for long
 	}
-	delay := u.poll(ctx, within)
+	delay := u.poll(ctx, timeout)
 	for retry.Sleep(ctx, delay) {
 		delay = u.poll(ctx, u.cfg.Source.timeout())
 	}
@@ -160,9 +165,9 @@ func (u *URL) Run(ctx context.Context) error {
 
 // poll sends one request, then saves and publishes the result. It returns the delay before the next
 // request.
-func (u *URL) poll(ctx context.Context, within time.Duration) time.Duration {
+func (u *URL) poll(ctx context.Context, timeout time.Duration) time.Duration {
 	u.requests++
-	next, err := u.next(ctx, within)
+	next, err := u.next(ctx, timeout)
 	if ctx.Err() != nil {
 		return 0 // cancellation is not a server failure
 	}
@@ -189,20 +194,21 @@ func (u *URL) poll(ctx context.Context, within time.Duration) time.Duration {
 }
 
 // next returns the state after one request, and the request's error.
-func (u *URL) next(ctx context.Context, within time.Duration) (state, error) {
+func (u *URL) next(ctx context.Context, timeout time.Duration) (state, error) {
 	u.checkKeyRotation()
-	ctx, cancel := context.WithTimeout(ctx, within)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	r, err := u.get(ctx, u.known)
-	if err == nil && r.unchanged {
-		return u.state.unchanged(time.Now()), nil
-	}
+	r, err := u.get(ctx, u.validators)
 	if err != nil {
 		return u.requestFailed(err), err
 	}
+	if r.unchanged {
+		return u.state.unchanged(time.Now()), nil
+	}
 
 	next := u.state.unchanged(time.Now())
-	if sum := sha256.Sum256(slices.Concat(r.body, r.signature)); sum != u.parsed {
+	sum := sha256.Sum256(slices.Concat(r.body, r.signature))
+	if sum != u.parsed {
 		a, err := u.parse(r)
 		if err != nil {
 			return u.requestFailed(err), err
@@ -211,9 +217,9 @@ func (u *URL) next(ctx context.Context, within time.Duration) (state, error) {
 		next = fold(u.state, a, time.Now())
 	}
 
-	u.known = validators{}
+	u.validators = validators{}
 	if len(next.problems) == 0 {
-		u.known = r.validators // otherwise a 304 after a restart would hide the problems
+		u.validators = r.validators // otherwise a 304 after a restart would hide the problems
 	}
 	return next, nil
 }
@@ -227,7 +233,7 @@ func (u *URL) checkKeyRotation() {
 	}
 	if sum := sha256.Sum256(data); sum != u.keySum {
 		u.keySum = sum
-		u.known = validators{}
+		u.validators = validators{}
 	}
 }
 
@@ -251,7 +257,9 @@ func (u *URL) delay(err error) time.Duration {
 		return u.jitter(period)
 	}
 	longest := max(period, min(10*period, maxBackoff))
-	delay := u.jitter(retry.Backoff(u.failures, min(initialBackoff, period), longest))
+	shortest := min(initialBackoff, period)
+	backoff := retry.Backoff(u.failures, shortest, longest)
+	delay := u.jitter(backoff)
 	if why, ok := errors.AsType[*failure](err); ok {
 		delay = max(delay, why.wait)
 	}
@@ -261,9 +269,11 @@ func (u *URL) delay(err error) time.Duration {
 // jitter varies a delay by up to 10% so that nodes do not poll in step. It is derived from the node
 // name and request count, and so is reproducible.
 func (u *URL) jitter(delay time.Duration) time.Duration {
-	h := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(u.cfg.Node), uint64(u.requests)))
-	part := float64(binary.BigEndian.Uint64(h[:])>>11) / (1 << 53) // 0 to 1
-	return time.Duration(float64(delay) * (0.9 + 0.2*part))
+	seed := binary.BigEndian.AppendUint64([]byte(u.cfg.Node), uint64(u.requests))
+	sum := sha256.Sum256(seed)
+	top53Bits := binary.BigEndian.Uint64(sum[:]) >> 11
+	fraction := float64(top53Bits) / (1 << 53) // 0 to 1
+	return time.Duration(float64(delay) * (0.9 + 0.2*fraction))
 }
 
 // updateState updates the value that State returns.
@@ -272,14 +282,14 @@ func (u *URL) updateState() {
 	defer u.mu.Unlock()
 	s := &u.mu.state
 	s.Set = u.state.set
-	s.ETag = u.known.ETag
+	s.ETag = u.validators.ETag
 	s.Failed, s.Since = u.state.failed()
 	if u.state.outage == nil {
 		s.Restored = false
 	}
 	if s.Failed == "" {
 		s.LastGood = time.Now()
-		u.metrics.good(s.LastGood)
+		u.metrics.setLastResponse(s.LastGood)
 	}
 }
 

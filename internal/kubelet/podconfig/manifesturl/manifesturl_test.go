@@ -512,7 +512,7 @@ holdfast_manifest_url_errors{reason="Unreadable"} 1
 			t.Errorf("no request %s", result)
 		}
 	}
-	if testutil.ToFloat64(f.url.metrics.last) == 0 {
+	if testutil.ToFloat64(f.url.metrics.lastResponse) == 0 {
 		t.Error("no time of the last response")
 	}
 }

@@ -7,11 +7,11 @@ import (
 )
 
 type metrics struct {
-	errors    *prometheus.GaugeVec
-	documents prometheus.Gauge
-	kept      prometheus.Gauge
-	requests  *prometheus.CounterVec
-	last      prometheus.Gauge
+	errors       *prometheus.GaugeVec
+	documents    prometheus.Gauge
+	retained     prometheus.Gauge
+	requests     *prometheus.CounterVec
+	lastResponse prometheus.Gauge
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -24,7 +24,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			Name: "holdfast_manifest_url_documents",
 			Help: "Number of active documents from the manifest URL.",
 		}),
-		kept: prometheus.NewGauge(prometheus.GaugeOpts{
+		retained: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_url_documents_kept",
 			Help: "Number of active documents that the last response of the manifest URL did not provide in valid form.",
 		}),
@@ -32,13 +32,13 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			Name: "holdfast_manifest_url_requests_total",
 			Help: "Requests to the manifest URL, by result: answered or failed.",
 		}, []string{"result"}),
-		last: prometheus.NewGauge(prometheus.GaugeOpts{
+		lastResponse: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_url_last_answer_timestamp_seconds",
 			Help: "Unix time of the last valid response of the manifest URL, or 0 if there was none since startup.",
 		}),
 	}
 	if reg != nil {
-		reg.MustRegister(m.errors, m.documents, m.kept, m.requests, m.last)
+		reg.MustRegister(m.errors, m.documents, m.retained, m.requests, m.lastResponse)
 	}
 	return m
 }
@@ -51,7 +51,7 @@ func (m *metrics) count(err error) {
 	m.requests.WithLabelValues(result).Inc()
 }
 
-func (m *metrics) good(at time.Time) { m.last.Set(float64(at.Unix())) }
+func (m *metrics) setLastResponse(at time.Time) { m.lastResponse.Set(float64(at.Unix())) }
 
 func (m *metrics) observe(s Set) {
 	m.errors.Reset()
@@ -59,5 +59,5 @@ func (m *metrics) observe(s Set) {
 		m.errors.WithLabelValues(f.Reason).Inc()
 	}
 	m.documents.Set(float64(len(s.Documents)))
-	m.kept.Set(float64(len(s.Kept)))
+	m.retained.Set(float64(len(s.Kept)))
 }

@@ -154,11 +154,13 @@ func (s Source) Check(field string) error {
 
 // checkUnset rejects settings that would be ignored without a URL.
 func (s Source) checkUnset(field string) error {
-	if len(s.Headers) == 0 && s.CAFile+s.CertFile+s.KeyFile+s.BearerTokenFile+s.SignatureKeyFile == "" &&
-		s.Period.Duration == 0 && s.Timeout.Duration == 0 && s.MaxBytes == nil {
-		return nil
+	hasFiles := s.CAFile+s.CertFile+s.KeyFile+s.BearerTokenFile+s.SignatureKeyFile != ""
+	hasDurations := s.Period.Duration != 0 || s.Timeout.Duration != 0
+	hasRequestOptions := len(s.Headers) > 0 || s.MaxBytes != nil
+	if hasFiles || hasDurations || hasRequestOptions {
+		return fmt.Errorf("%s.url: required when the section has other settings", field)
 	}
-	return fmt.Errorf("%s.url: required when the section has other settings", field)
+	return nil
 }
 
 // reserved are the headers that the client sets itself.
@@ -211,7 +213,8 @@ func parseTarget(text string) (target, error) {
 
 func parseSocket(u *url.URL) (target, error) {
 	socket, path, _ := strings.Cut(u.Path, ":")
-	if u.Host != "" || !filepath.IsAbs(socket) || socket == "/" {
+	isSocketPath := filepath.IsAbs(socket) && socket != "/"
+	if u.Host != "" || !isSocketPath {
 		return target{}, errors.New("want unix:// with the whole path of a socket, such as unix:///run/pods.sock:/pods")
 	}
 	if !strings.HasPrefix(path, "/") {
@@ -223,7 +226,8 @@ func parseSocket(u *url.URL) (target, error) {
 
 // inTheClear reports whether requests cross the network unencrypted.
 func (t target) inTheClear() bool {
-	if t.url.Scheme == "https" || t.socket != "" || t.url.Hostname() == "localhost" {
+	isLocal := t.socket != "" || t.url.Hostname() == "localhost"
+	if t.url.Scheme == "https" || isLocal {
 		return false
 	}
 	ip, err := netip.ParseAddr(t.url.Hostname())

@@ -57,7 +57,7 @@ func (u *URL) restore() error {
 	u.state = state{active: active, known: true}
 	u.state = u.state.finish(state{}, time.Time{})
 	if saved.Address == u.address {
-		u.known = saved.validators
+		u.validators = saved.validators
 	}
 	if data, err := u.cfg.Source.keyFile(); err == nil {
 		u.keySum = sha256.Sum256(data)
@@ -69,7 +69,7 @@ func (u *URL) restore() error {
 	s.Set = u.state.set
 	s.Restored = true
 	s.LastGood = saved.Answered
-	s.ETag = u.known.ETag
+	s.ETag = u.validators.ETag
 	return nil
 }
 
@@ -132,6 +132,7 @@ func (u *URL) load() (stateFile, map[manifest.Key]entry, error) {
 	if responses != nil && len(s.Documents) == 0 {
 		return s, nil, fmt.Errorf("%s holds no signed documents", u.cfg.StateFile)
 	}
+
 	active := map[manifest.Key]entry{}
 	for _, sd := range s.Documents {
 		e, err := u.restoreEntry(sd, responses)
@@ -162,7 +163,8 @@ func (u *URL) verify(responses []*signed) ([]verified, error) {
 			return nil, err
 		}
 		v := verified{a, map[manifest.Key]manifest.Document{}}
-		for _, d := range u.cfg.Parser.Parse("", a.Body).Documents {
+		parsed := u.cfg.Parser.Parse("", a.Body)
+		for _, d := range parsed.Documents {
 			v.documents[d.Key] = d
 		}
 		all = append(all, v)
@@ -180,10 +182,15 @@ func (u *URL) restoreEntry(sd savedDocument, responses []verified) (entry, error
 	if responses == nil {
 		return entry{document: d}, nil
 	}
-	if sd.Signed == nil || *sd.Signed < 0 || *sd.Signed >= len(responses) {
+
+	index := -1
+	if sd.Signed != nil {
+		index = *sd.Signed
+	}
+	if index < 0 || index >= len(responses) {
 		return entry{}, fmt.Errorf("%s is not signed", d.Key)
 	}
-	from := responses[*sd.Signed]
+	from := responses[index]
 	if was, ok := from.documents[d.Key]; !ok || !same(was, d) {
 		return entry{}, fmt.Errorf("%s differs from the signed document", d.Key)
 	}
@@ -196,7 +203,7 @@ func (u *URL) save() {
 	if u.cfg.StateFile == "" || !u.state.known {
 		return
 	}
-	s := stateFile{Version: stateVersion, Address: u.address, validators: u.known, Documents: []savedDocument{}}
+	s := stateFile{Version: stateVersion, Address: u.address, validators: u.validators, Documents: []savedDocument{}}
 	index := map[*signed]int{}
 	for _, d := range u.state.set.Documents {
 		sd := savedDocument{File: d.File, Line: d.Line, Written: d.Written}
@@ -209,6 +216,7 @@ func (u *URL) save() {
 		}
 		s.Documents = append(s.Documents, sd)
 	}
+
 	if err := u.writeIfChanged(s); err != nil {
 		u.log.Error("cannot save the documents of the manifest URL", "err", err)
 	}
