@@ -25,7 +25,8 @@ func (m *Manager) Blocking() []v1.NodeConditionType {
 
 // blocking computes the result of Blocking.
 func (m *Manager) blocking(conditions []v1.NodeConditionType) []v1.NodeConditionType {
-	if !m.cfg.SingleNode || m.evictedForDisk || m.diskExhausted {
+	diskBlocks := m.evictedForDisk || m.diskExhausted
+	if !m.cfg.SingleNode || diskBlocks {
 		return conditions
 	}
 	return slices.DeleteFunc(slices.Clone(conditions), func(c v1.NodeConditionType) bool { return c == v1.NodeDiskPressure })
@@ -51,10 +52,13 @@ func (m *Manager) publishBlocking() bool {
 // exhaustsDisk reports whether a disk threshold is crossed so far that no pod could start.
 func (p *Policy) exhaustsDisk(seen observations) bool {
 	return slices.ContainsFunc(p.thresholds, func(t threshold) bool {
+		if !t.signal.isDisk() || !t.crossed(seen, false) {
+			return false
+		}
 		required := int64(minFreeBytes)
 		if t.signal.resource() == inodes {
 			required = minFreeInodes
 		}
-		return t.signal.isDisk() && t.crossed(seen, false) && seen[t.signal].available < required
+		return seen[t.signal].available < required
 	})
 }

@@ -32,8 +32,8 @@ func (p *Policy) decide(h history, seen observations, now time.Time) (history, v
 			continue
 		}
 		next.last[t.signal.condition()] = now
-		since, before := h.since[i]
-		if !before {
+		since, wasCrossed := h.since[i]
+		if !wasCrossed {
 			since = now
 		}
 		next.since[i] = since

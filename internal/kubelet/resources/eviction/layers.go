@@ -59,9 +59,15 @@ func (m *Manager) refreshLayers(ctx context.Context, pods []*v1.Pod, timeout tim
 		ids = append(ids, m.cfg.RunningContainers(pod.UID)...)
 	}
 	m.cfg.Layers.Refresh(ctx, ids, timeout)
-	return !slices.ContainsFunc(ids, func(id string) bool {
-		return m.freshLayer(id) == nil && time.Since(m.cfg.Layers.MeasuringSince(id)) < staleAfter
+
+	pending := slices.ContainsFunc(ids, func(id string) bool {
+		if m.freshLayer(id) != nil {
+			return false
+		}
+		walkBegan := m.cfg.Layers.MeasuringSince(id)
+		return time.Since(walkBegan) < staleAfter
 	})
+	return !pending
 }
 
 // freshLayer returns the usage of a container's layer according to Config.Layers, or nil.

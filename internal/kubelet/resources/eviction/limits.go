@@ -29,14 +29,16 @@ func (m *Manager) evictOverLimits(ctx context.Context, l layout) []evicted {
 			limited = append(limited, pod)
 		}
 	}
-
 	if len(limited) == 0 {
 		return nil
 	}
-	m.refreshLayers(ctx, slices.DeleteFunc(slices.Clone(limited), limitsOnlyVolumes), limitLayerTimeout)
+
+	layerLimited := slices.DeleteFunc(slices.Clone(limited), limitsOnlyVolumes)
+	m.refreshLayers(ctx, layerLimited, limitLayerTimeout)
 	containers, err := m.containers(ctx)
 	m.logChange("containers", err)
 	m.refresh(ctx, limited)
+
 	var victims []evicted
 	for _, pod := range limited {
 		usage, err := m.measureDisk(ctx, pod, containers[pod.UID]) // without layer stats, the rest is a lower bound
@@ -44,7 +46,8 @@ func (m *Manager) evictOverLimits(ctx context.Context, l layout) []evicted {
 			continue
 		}
 		if signal, text := overLimit(pod, &usage, l); signal != "" {
-			victims = append(victims, m.evict(pod, eviction{signal: signal, grace: minGrace, message: text}))
+			victim := m.evict(pod, eviction{signal: signal, grace: minGrace, message: text})
+			victims = append(victims, victim)
 		}
 	}
 	return victims
@@ -68,7 +71,8 @@ func limitsOnlyVolumes(pod *v1.Pod) bool {
 }
 
 func limitOf(pod *v1.Pod) (resource.Quantity, bool) {
-	limit, ok := resourcehelper.PodLimits(pod, resourcehelper.PodResourcesOptions{})[v1.ResourceEphemeralStorage]
+	limits := resourcehelper.PodLimits(pod, resourcehelper.PodResourcesOptions{})
+	limit, ok := limits[v1.ResourceEphemeralStorage]
 	return limit, ok
 }
 
@@ -93,8 +97,10 @@ func overLimit(pod *v1.Pod, u *podUsage, l layout) (signal, text string) {
 
 	all := u.items(v1.ResourceEphemeralStorage, true, true)
 	if limit, ok := limitOf(pod); ok && sum(all) > limit.Value() {
-		return podLimit, fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. %s", &limit, describeItems(v1.ResourceEphemeralStorage, all))
+		largest := describeItems(v1.ResourceEphemeralStorage, all)
+		return podLimit, fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. %s", &limit, largest)
 	}
+
 	for _, list := range [][]v1.Container{pod.Spec.Containers, pod.Spec.InitContainers} {
 		for i := range list {
 			limit := list[i].Resources.Limits.StorageEphemeral()

@@ -40,6 +40,7 @@ func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Po
 	if needsLayers && !m.refreshLayers(ctx, pods, m.cfg.Timeout) {
 		return all // without a layer that is being measured, the wrong pod might rank first
 	}
+
 	containers, err := m.containers(ctx)
 	m.logChange("containers", err)
 	if err != nil && needsLayers {
@@ -92,6 +93,7 @@ func (m *Manager) refresh(ctx context.Context, pods []*v1.Pod) {
 	volumesCtx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	m.cfg.Volumes.Refresh(volumesCtx, m.cfg.Period/2, pods...)
+
 	filesCtx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	m.cfg.Files.Refresh(filesCtx, pods...)
@@ -107,10 +109,13 @@ func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, containers []con
 		return podUsage{}, err
 	}
 
-	volumes := slices.DeleteFunc(slices.Clone(m.cfg.Volumes.Volumes(pod)), func(v podvolumes.Measurement) bool {
-		return !v.Ephemeral || v.Source != emptyDir || v.Stale
+	volumes := slices.Clone(m.cfg.Volumes.Volumes(pod))
+	volumes = slices.DeleteFunc(volumes, func(v podvolumes.Measurement) bool {
+		isDiskEmptyDir := v.Ephemeral && v.Source == emptyDir
+		return !isDiskEmptyDir || v.Stale
 	})
 	other := current(m.cfg.Files.Usage(pod.UID), containers, volumes)
+
 	usage := podUsage{files: other.Files}
 	for _, c := range containers {
 		if c.Rootfs != nil {
@@ -165,6 +170,7 @@ func (m *Manager) containers(ctx context.Context) (map[types.UID][]container, er
 	if err != nil {
 		return nil, fmt.Errorf("get container stats: %w", err)
 	}
+
 	all := map[types.UID][]container{}
 	now := time.Now()
 	for _, c := range list {

@@ -26,7 +26,8 @@ func message(t threshold, o observation, l layout, c candidate) (text string, an
 	name := t.signal.resource()
 	var b strings.Builder
 	fmt.Fprintf(&b, "The node was low on resource: %v. ", name)
-	fmt.Fprintf(&b, "Threshold quantity: %v, available: %v. ", t.value.text(o.capacity), resource.NewQuantity(o.available, formatOf(name)))
+	available := resource.NewQuantity(o.available, formatOf(name))
+	fmt.Fprintf(&b, "Threshold quantity: %v, available: %v. ", t.value.text(o.capacity), available)
 	annotations = map[string]string{}
 
 	if name == v1.ResourceMemory && resourcehelper.IsPodLevelResourcesSet(c.pod) {
@@ -43,7 +44,8 @@ func message(t threshold, o observation, l layout, c candidate) (text string, an
 		u := &c.usage.Containers[i]
 		used, known := containerUses(name, u)
 		request, hasSpec := requestOf(c.pod, u.Name, name)
-		if !hasSpec || !known || used <= request.Value() {
+		overRequest := known && used > request.Value()
+		if !hasSpec || !overRequest {
 			continue
 		}
 		text := resource.NewQuantity(used, resource.BinarySI).String()
@@ -53,7 +55,8 @@ func message(t threshold, o observation, l layout, c candidate) (text string, an
 	}
 
 	if t.signal.isDisk() {
-		b.WriteString(describeItems(name, onDisk(t.signal, l, &c.usage)))
+		items := onDisk(t.signal, l, &c.usage)
+		b.WriteString(describeItems(name, items))
 	}
 	annotations[offendingContainers] = strings.Join(names, ",")
 	annotations[offendingContainersUsage] = strings.Join(usages, ",")
@@ -82,10 +85,11 @@ func containerUses(name v1.ResourceName, u *stats.ContainerStats) (used int64, k
 	hasMemory := u.Memory != nil && u.Memory.WorkingSetBytes != nil
 	hasRootfs := u.Rootfs != nil && u.Rootfs.UsedBytes != nil
 	hasLogs := u.Logs != nil && u.Logs.UsedBytes != nil
+	hasDisk := hasRootfs && hasLogs
 	switch {
 	case name == v1.ResourceMemory && hasMemory:
 		return value(u.Memory.WorkingSetBytes), true
-	case name == v1.ResourceEphemeralStorage && hasRootfs && hasLogs:
+	case name == v1.ResourceEphemeralStorage && hasDisk:
 		return value(u.Rootfs.UsedBytes) + value(u.Logs.UsedBytes), true
 	}
 	return 0, false

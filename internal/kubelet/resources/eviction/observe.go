@@ -26,21 +26,38 @@ func (m *Manager) observe(ctx context.Context) (observations, layout) {
 }
 
 func (m *Manager) observeMachine(seen observations, free *stats.NodeStats, now time.Time) {
-	if memory := free.Memory; memory != nil && memory.AvailableBytes != nil && memory.WorkingSetBytes != nil {
-		total := value(memory.AvailableBytes) + value(memory.WorkingSetBytes)
-		seen[MemoryAvailable] = observation{value(memory.AvailableBytes), total, now}
-		pods, err := m.cfg.Cgroups.WorkingSet()
-		m.logChange("memory of pods", err)
-		if err == nil {
-			if m.cfg.PodMemory > 0 {
-				total = m.cfg.PodMemory
-			}
-			seen[AllocatableMemoryAvailable] = observation{total - value(&pods), total, now}
-		}
+	if free.Memory != nil {
+		m.observeMemory(seen, free.Memory, now)
 	}
-	if r := free.Rlimit; r != nil && r.MaxPID != nil && r.NumOfRunningProcesses != nil {
-		seen[PIDAvailable] = observation{*r.MaxPID - *r.NumOfRunningProcesses, *r.MaxPID, now}
+	if free.Rlimit != nil {
+		observePIDs(seen, free.Rlimit, now)
 	}
+}
+
+func (m *Manager) observeMemory(seen observations, memory *stats.MemoryStats, now time.Time) {
+	if memory.AvailableBytes == nil || memory.WorkingSetBytes == nil {
+		return
+	}
+	available := value(memory.AvailableBytes)
+	total := available + value(memory.WorkingSetBytes)
+	seen[MemoryAvailable] = observation{available, total, now}
+
+	pods, err := m.cfg.Cgroups.WorkingSet()
+	m.logChange("memory of pods", err)
+	if err != nil {
+		return
+	}
+	if m.cfg.PodMemory > 0 {
+		total = m.cfg.PodMemory
+	}
+	seen[AllocatableMemoryAvailable] = observation{total - value(&pods), total, now}
+}
+
+func observePIDs(seen observations, r *stats.RlimitStats, now time.Time) {
+	if r.MaxPID == nil || r.NumOfRunningProcesses == nil {
+		return
+	}
+	seen[PIDAvailable] = observation{*r.MaxPID - *r.NumOfRunningProcesses, *r.MaxPID, now}
 }
 
 // observeDisks reads nodefs, imagefs and containerfs. If the runtime does not respond, it uses the
@@ -66,9 +83,11 @@ func (m *Manager) observeDisk(seen observations, path string, bytes, inodesFree 
 	if err != nil {
 		return 0, false
 	}
+
 	if disk.AvailableBytes != nil && value(disk.CapacityBytes) > 0 {
 		// Percentages exclude blocks reserved for root, as in df, so that those cannot cause pressure.
-		seen[bytes] = observation{value(disk.AvailableBytes), value(disk.AvailableBytes) + value(disk.UsedBytes), now}
+		available := value(disk.AvailableBytes)
+		seen[bytes] = observation{available, available + value(disk.UsedBytes), now}
 	}
 	if disk.InodesFree != nil && value(disk.Inodes) > 0 {
 		seen[inodesFree] = observation{value(disk.InodesFree), value(disk.Inodes), now}
@@ -86,6 +105,7 @@ func (m *Manager) updateMounts(ctx context.Context) {
 	if time.Since(m.mountsAt) < maxMountsAge {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
 	resp, err := m.cfg.Runtime.ImageFS(ctx)
@@ -96,6 +116,7 @@ func (m *Manager) updateMounts(ctx context.Context) {
 	if err != nil {
 		return
 	}
+
 	m.mountsAt = time.Now()
 	m.mounts = mounts{images: mountOf(resp.GetImageFilesystems()), layers: mountOf(resp.GetContainerFilesystems())}
 	if m.mounts.layers == "" {

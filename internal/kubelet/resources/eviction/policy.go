@@ -141,6 +141,7 @@ func setGrace(soft []threshold, s Settings, errs *[]error) {
 			*errs = append(*errs, fmt.Errorf("%s: evictionSoft has no threshold for %s", field, name))
 		}
 	}
+
 	for i := range soft {
 		t := &soft[i]
 		t.soft = true
@@ -210,12 +211,15 @@ func parseThreshold(name, text string) (*amount, error) {
 		return nil, nil
 	}
 	value, err := parseAmount(text)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+
+	inRange := value.fraction >= 0 && value.fraction <= 1
+	switch {
 	case value.quantity != nil && value.quantity.Sign() <= 0:
 		return nil, fmt.Errorf("%s: %q must be positive; to disable the threshold, use 0%%", name, text)
-	case value.quantity == nil && (value.fraction < 0 || value.fraction > 1):
+	case value.quantity == nil && !inRange:
 		return nil, fmt.Errorf("%s: %q is not a percentage from 0%% to 100%%", name, text)
 	}
 	return &value, nil
@@ -226,12 +230,15 @@ func parseReclaim(name, text string) (amount, error) {
 		return amount{}, err
 	}
 	value, err := parseAmount(text)
-	switch {
-	case err != nil:
+	if err != nil {
 		return amount{}, fmt.Errorf("%s: %w", name, err)
+	}
+
+	inRange := value.fraction > 0 && value.fraction <= 1
+	switch {
 	case value.quantity != nil && value.quantity.Sign() < 0:
 		return amount{}, fmt.Errorf("%s: %q must not be negative", name, text)
-	case value.quantity == nil && (value.fraction <= 0 || value.fraction > 1):
+	case value.quantity == nil && !inRange:
 		return amount{}, fmt.Errorf("%s: %q must be more than 0%% and at most 100%%", name, text)
 	}
 	return value, nil
@@ -261,8 +268,10 @@ func (p Policy) Reservation(capacity v1.ResourceList) v1.ResourceList {
 			continue
 		}
 		if t.signal == MemoryAvailable || t.signal == NodeFSAvailable {
-			total := capacity[t.signal.resource()]
-			reserved[t.signal.resource()] = *resource.NewQuantity(t.value.of(total.Value()), resource.BinarySI)
+			name := t.signal.resource()
+			total := capacity[name]
+			bytes := t.value.of(total.Value())
+			reserved[name] = *resource.NewQuantity(bytes, resource.BinarySI)
 		}
 	}
 	return reserved

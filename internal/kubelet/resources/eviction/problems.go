@@ -64,7 +64,8 @@ func (m *Manager) remedy(s Signal) string {
 
 func describeCrossed(t threshold, seen observations) string {
 	o := seen[t.signal]
-	return fmt.Sprintf("%s is %s, less than %s", t.signal, t.signal.format(o.available), t.signal.format(t.value.of(o.capacity)))
+	required := t.value.of(o.capacity)
+	return fmt.Sprintf("%s is %s, less than %s", t.signal, t.signal.format(o.available), t.signal.format(required))
 }
 
 // format formats an amount of a signal's resource for messages.

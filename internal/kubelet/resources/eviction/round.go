@@ -31,11 +31,14 @@ func (m *Manager) round(ctx context.Context) []evicted {
 	if ctx.Err() != nil {
 		return nil
 	}
+
 	if m.cfg.Policy.nearsDiskThreshold(m.lastSeen, seen) {
 		m.refreshLayers(ctx, m.running(), 0)
 	}
 	m.lastSeen = seen
-	if victims := m.evictOverLimits(ctx, l); len(victims) > 0 || ctx.Err() != nil {
+
+	victims := m.evictOverLimits(ctx, l)
+	if len(victims) > 0 || ctx.Err() != nil {
 		return victims
 	}
 	if e := m.act(ctx, act, seen, l); e != nil {
@@ -69,6 +72,7 @@ func (m *Manager) act(ctx context.Context, act []int, seen observations, l layou
 			reported[name] = true
 			m.cfg.Recorder.Eventf(m.cfg.Node, v1.EventTypeWarning, reason.EvictionThresholdMet, "Attempting to reclaim %s", name)
 		}
+
 		if t.signal.isDisk() {
 			m.reclaim(ctx, t.signal, l)
 			seen, l = m.observe(ctx)
@@ -80,6 +84,7 @@ func (m *Manager) act(ctx context.Context, act []int, seen observations, l layou
 				break
 			}
 		}
+
 		e, why := m.evictOne(ctx, t, seen, l)
 		if e != nil || ctx.Err() != nil {
 			m.setUnrelieved(nil)
@@ -133,7 +138,9 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 		m.setEvictedForDisk(true) // first, so that the pod's replacement waits
 	}
 
-	m.metrics.age.WithLabelValues(string(t.signal)).Observe(time.Since(seen[t.signal].at).Seconds())
+	statsAge := time.Since(seen[t.signal].at)
+	m.metrics.age.WithLabelValues(string(t.signal)).Observe(statsAge.Seconds())
+
 	first := order[0]
 	grace := int64(minGrace)
 	if t.soft {
@@ -142,8 +149,15 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 			grace = min(grace, *own)
 		}
 	}
+
 	text, annotations := message(t, seen[t.signal], l, first)
-	victim := m.evict(first.pod, eviction{signal: string(t.signal), grace: grace, message: text, annotations: annotations, disrupted: true})
+	victim := m.evict(first.pod, eviction{
+		signal:      string(t.signal),
+		grace:       grace,
+		message:     text,
+		annotations: annotations,
+		disrupted:   true,
+	})
 	return &victim, ""
 }
 
@@ -203,10 +217,13 @@ func (m *Manager) waitForCleanup(ctx context.Context, victims []evicted) {
 	for _, e := range victims {
 		grace = max(grace, e.grace)
 	}
-	limit := time.NewTimer(time.Duration(grace)*time.Second*3/2 + m.cfg.CleanupTimeout)
+	graceWithMargin := time.Duration(grace) * time.Second * 3 / 2
+
+	limit := time.NewTimer(graceWithMargin + m.cfg.CleanupTimeout)
 	defer limit.Stop()
 	poll := time.NewTicker(m.cfg.CleanupPollInterval)
 	defer poll.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -236,19 +253,23 @@ func (m *Manager) publish(now []v1.NodeConditionType, seen observations) {
 	for _, c := range low {
 		why = append(why, c.text)
 	}
+
 	m.mu.Lock()
 	before := m.mu.conditions
 	m.mu.conditions = now
 	m.mu.low = low
 	m.mu.Unlock()
+
 	changed := !slices.Equal(before, now)
 	if changed {
 		m.cfg.Log.Warn("node pressure conditions changed", "conditions", now, "detail", strings.Join(why, "; "))
 	}
+
 	m.diskExhausted = m.cfg.Policy.exhaustsDisk(seen)
 	if !slices.Contains(now, v1.NodeDiskPressure) {
 		m.evictedForDisk = false
 	}
+
 	blockingChanged := m.publishBlocking()
 	if changed || blockingChanged {
 		m.cfg.Changed()
