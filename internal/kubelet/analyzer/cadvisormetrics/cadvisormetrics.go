@@ -97,7 +97,8 @@ func Append(dst []byte, machine *Machine, groups []Group) []byte {
 			w.at = groups[j].Reading.Time
 			f.write(&w, &groups[j])
 		}
-		if dst = w.dst; w.samples == 0 {
+		dst = w.dst
+		if w.samples == 0 {
 			dst = dst[:start]
 		}
 	}
@@ -105,7 +106,10 @@ func Append(dst []byte, machine *Machine, groups []Group) []byte {
 }
 
 func appendMachine(dst []byte, m *Machine) []byte {
-	labels := string(appendLabel(appendLabel(appendLabel(nil, "boot_id", m.BootID), "machine_id", m.MachineID), "system_uuid", m.SystemUUID))
+	labels := appendLabel(nil, "boot_id", m.BootID)
+	labels = appendLabel(labels, "machine_id", m.MachineID)
+	labels = appendLabel(labels, "system_uuid", m.SystemUUID)
+
 	for _, f := range []struct {
 		name, help string
 		n          int64
@@ -115,8 +119,12 @@ func appendMachine(dst []byte, m *Machine) []byte {
 		{"machine_swap_bytes", "Swap capacity in bytes", m.SwapBytes},
 	} {
 		dst = appendHeader(dst, f.name, "gauge", f.help)
-		dst = append(append(append(append(dst, f.name...), '{'), labels...), "} "...)
-		dst = append(strconv.AppendInt(dst, f.n, 10), '\n')
+		dst = append(dst, f.name...)
+		dst = append(dst, '{')
+		dst = append(dst, labels...)
+		dst = append(dst, "} "...)
+		dst = strconv.AppendInt(dst, f.n, 10)
+		dst = append(dst, '\n')
 	}
 	return dst
 }
@@ -144,13 +152,19 @@ type writer struct {
 // value writes a sample. more holds extra labels as name and value pairs.
 func (w *writer) value(n float64, more ...string) {
 	w.samples++
-	w.dst = append(append(append(w.dst, w.family.name...), '{'), w.labels...)
+	w.dst = append(w.dst, w.family.name...)
+	w.dst = append(w.dst, '{')
+	w.dst = append(w.dst, w.labels...)
 	for i := 0; i+1 < len(more); i += 2 {
-		w.dst = appendLabel(append(w.dst, ','), more[i], more[i+1])
+		w.dst = append(w.dst, ',')
+		w.dst = appendLabel(w.dst, more[i], more[i+1])
 	}
-	w.dst = strconv.AppendFloat(append(w.dst, "} "...), n, 'g', -1, 64)
+	w.dst = append(w.dst, "} "...)
+
+	w.dst = strconv.AppendFloat(w.dst, n, 'g', -1, 64)
 	if !w.family.timeless && !w.at.IsZero() {
-		w.dst = strconv.AppendInt(append(w.dst, ' '), w.at.UnixMilli(), 10)
+		w.dst = append(w.dst, ' ')
+		w.dst = strconv.AppendInt(w.dst, w.at.UnixMilli(), 10)
 	}
 	w.dst = append(w.dst, '\n')
 }
@@ -176,8 +190,16 @@ func (w *writer) time(t time.Time) {
 }
 
 func appendHeader(dst []byte, name, kind, help string) []byte {
-	dst = append(append(append(append(dst, "# HELP "...), name...), ' '), help...)
-	return append(append(append(append(append(dst, "\n# TYPE "...), name...), ' '), kind...), '\n')
+	dst = append(dst, "# HELP "...)
+	dst = append(dst, name...)
+	dst = append(dst, ' ')
+	dst = append(dst, help...)
+
+	dst = append(dst, "\n# TYPE "...)
+	dst = append(dst, name...)
+	dst = append(dst, ' ')
+	dst = append(dst, kind...)
+	return append(dst, '\n')
 }
 
 // appendLabel appends name="value", preceded by a comma if it follows another label.
@@ -185,7 +207,8 @@ func appendLabel(dst []byte, name, value string) []byte {
 	if n := len(dst); n > 0 && dst[n-1] == '"' {
 		dst = append(dst, ',')
 	}
-	dst = append(append(dst, name...), `="`...)
+	dst = append(dst, name...)
+	dst = append(dst, `="`...)
 	for i := range len(value) {
 		switch c := value[i]; c {
 		case '\\', '"':

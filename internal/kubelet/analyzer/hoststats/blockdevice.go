@@ -15,7 +15,8 @@ import (
 // Device returns the name of the block device with the given numbers, such as /dev/sda1. It returns
 // "" if there is none, as for a filesystem without a backing device.
 func (h *Host) Device(major, minor uint32) string {
-	link, err := os.Readlink(filepath.Join("/", h.root, "sys/dev/block", fmt.Sprintf("%d:%d", major, minor)))
+	numbers := fmt.Sprintf("%d:%d", major, minor)
+	link, err := os.Readlink(filepath.Join("/", h.root, "sys/dev/block", numbers))
 	if err != nil {
 		return ""
 	}
@@ -38,18 +39,25 @@ func (h *Host) DeviceStats(name string) (counters cadvisormetrics.Device, ok boo
 // fields are major, minor and name; reads, merged reads, sectors read and milliseconds reading; the
 // same four for writes; requests in flight, milliseconds busy, and weighted milliseconds.
 func parseDiskstats(content []byte, device string) (cadvisormetrics.Device, bool) {
+	const nameField = 2
 	for line := range bytes.Lines(content) {
 		fields := bytes.Fields(line)
-		if len(fields) < 14 || string(fields[2]) != device {
+		if len(fields) < 14 || string(fields[nameField]) != device {
 			continue
 		}
+
 		var n [14]uint64
 		for i := range n {
-			var err error
-			if n[i], err = strconv.ParseUint(string(fields[i]), 10, 64); err != nil && i != 2 {
+			if i == nameField {
+				continue
+			}
+			number, err := strconv.ParseUint(string(fields[i]), 10, 64)
+			if err != nil {
 				return cadvisormetrics.Device{}, false
 			}
+			n[i] = number
 		}
+
 		const sector = 512
 		milliseconds := func(n uint64) time.Duration { return time.Duration(n) * time.Millisecond } //nolint:gosec // not 200 million years
 		return cadvisormetrics.Device{

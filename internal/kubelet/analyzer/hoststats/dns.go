@@ -70,8 +70,13 @@ func (r *Resolver) read() (criconfig.DNS, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return criconfig.DNS{}, nil
 	}
-	if err != nil || !slices.ContainsFunc(dns.Servers, func(s string) bool { return slices.Contains(stubs, s) }) {
+	if err != nil {
 		return dns, err
+	}
+
+	usesStub := slices.ContainsFunc(dns.Servers, func(s string) bool { return slices.Contains(stubs, s) })
+	if !usesStub {
+		return dns, nil
 	}
 	upstream, err := readDNS(r.resolved)
 	if errors.Is(err, fs.ErrNotExist) {

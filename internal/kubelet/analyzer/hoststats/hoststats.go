@@ -53,6 +53,7 @@ func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 	if err := unix.Statfs(h.dir, &disk); err != nil {
 		return nil, v1.NodeSystemInfo{}, &fs.PathError{Op: "statfs", Path: h.dir, Err: err}
 	}
+
 	capacity := v1.ResourceList{
 		v1.ResourceCPU:              *resource.NewQuantity(h.cpus(), resource.DecimalSI),
 		v1.ResourceMemory:           *resource.NewQuantity(meminfo["MemTotal"], resource.BinarySI),
@@ -62,6 +63,7 @@ func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 	if err := h.hugePages(capacity); err != nil {
 		return nil, v1.NodeSystemInfo{}, err
 	}
+
 	info := v1.NodeSystemInfo{
 		MachineID:       h.line("etc/machine-id", "var/lib/dbus/machine-id"),
 		SystemUUID:      strings.ToLower(h.line("sys/class/dmi/id/product_uuid", "proc/device-tree/vm,uuid", "etc/machine-id")),
@@ -95,11 +97,13 @@ func (h *Host) Free() (stats.NodeStats, error) {
 	if err != nil {
 		return stats.NodeStats{}, err
 	}
-	swapFree := min(uint64(meminfo["SwapFree"]), uint64(meminfo["SwapTotal"]))
+
+	swapTotal := uint64(meminfo["SwapTotal"])
+	swapFree := min(uint64(meminfo["SwapFree"]), swapTotal)
 	return stats.NodeStats{
 		Memory: memory,
 		Rlimit: &stats.RlimitStats{MaxPID: &maxPID, NumOfRunningProcesses: &tasks},
-		Swap:   &stats.SwapStats{SwapAvailableBytes: &swapFree, SwapUsageBytes: new(uint64(meminfo["SwapTotal"]) - swapFree)},
+		Swap:   &stats.SwapStats{SwapAvailableBytes: &swapFree, SwapUsageBytes: new(swapTotal - swapFree)},
 	}, nil
 }
 
@@ -134,8 +138,9 @@ func (h *Host) Filesystem(path string) (used stats.FsStats, device uint64, err e
 // reports 0 of 0, which is omitted.
 func statsOf(disk *unix.Statfs_t) stats.FsStats {
 	size := uint64(disk.Frsize)
+	usedBlocks := disk.Blocks - min(disk.Bfree, disk.Blocks)
 	s := stats.FsStats{
-		CapacityBytes: new(disk.Blocks * size), AvailableBytes: new(disk.Bavail * size), UsedBytes: new((disk.Blocks - min(disk.Bfree, disk.Blocks)) * size),
+		CapacityBytes: new(disk.Blocks * size), AvailableBytes: new(disk.Bavail * size), UsedBytes: new(usedBlocks * size),
 	}
 	if disk.Files > 0 {
 		s.Inodes = new(disk.Files)
@@ -190,7 +195,9 @@ func parseMeminfo(content []byte) map[string]int64 {
 		name, rest, _ := strings.Cut(string(line), ":")
 		number, isKB := strings.CutSuffix(strings.TrimSpace(rest), " kB")
 		n, err := strconv.ParseInt(number, 10, 64)
-		if err != nil || !isKB || n < 0 || n > 1<<52 {
+		wellFormed := err == nil && isKB
+		inRange := n >= 0 && n <= 1<<52
+		if !wellFormed || !inRange {
 			continue
 		}
 		values[name] = n << 10
@@ -235,7 +242,8 @@ func (h *Host) hugePages(capacity v1.ResourceList) error {
 			return fmt.Errorf("read %s: %w", dir, err)
 		}
 		size := resource.NewQuantity(kib<<10, resource.BinarySI)
-		capacity[v1.ResourceName(v1.ResourceHugePagesPrefix+size.String())] = *resource.NewQuantity(count*kib<<10, resource.BinarySI)
+		name := v1.ResourceName(v1.ResourceHugePagesPrefix + size.String())
+		capacity[name] = *resource.NewQuantity(count*kib<<10, resource.BinarySI)
 	}
 	return nil
 }

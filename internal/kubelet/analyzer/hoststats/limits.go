@@ -55,7 +55,9 @@ func (h *Host) limitMemory(host *stats.MemoryStats) (*stats.MemoryStats, error) 
 	if err != nil {
 		return nil, fmt.Errorf("read the memory usage of the node's container: %w", err)
 	}
-	available := min(limit-min(usage.WorkingSet.N, limit), *host.AvailableBytes)
+
+	belowLimit := limit - min(usage.WorkingSet.N, limit)
+	available := min(belowLimit, *host.AvailableBytes)
 	return &stats.MemoryStats{
 		UsageBytes:      usage.Memory.Pointer(),
 		WorkingSetBytes: usage.WorkingSet.Pointer(),

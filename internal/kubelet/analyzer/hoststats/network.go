@@ -34,17 +34,22 @@ func parseInterfaces(content []byte) []cadvisormetrics.Interface {
 		name, rest, ok := strings.Cut(string(line), ":")
 		name = strings.TrimSpace(name)
 		fields := strings.Fields(rest)
-		if !ok || isInternal(name) || len(fields) < 16 {
+		hasCounters := ok && len(fields) >= 16
+		if !hasCounters || isInternal(name) {
 			continue
 		}
+
 		var n [16]uint64
-		var err error
+		valid := true
 		for i := range n {
-			var parseErr error
-			n[i], parseErr = strconv.ParseUint(fields[i], 10, 64)
-			err = errors.Join(err, parseErr)
+			number, err := strconv.ParseUint(fields[i], 10, 64)
+			if err != nil {
+				valid = false
+				break
+			}
+			n[i] = number
 		}
-		if err != nil {
+		if !valid {
 			continue
 		}
 		all = append(all, cadvisormetrics.Interface{
@@ -84,12 +89,19 @@ func (f routeFormat) defaultInterface(table string) (name string) {
 	var lowest uint64
 	for line := range strings.Lines(table) {
 		fields := strings.Fields(line)
-		if len(fields) <= max(f.name, f.mask, f.metric, f.flags) || strings.Trim(fields[f.mask], "0") != "" {
+		if len(fields) <= max(f.name, f.mask, f.metric, f.flags) {
 			continue
 		}
+		isDefault := strings.Trim(fields[f.mask], "0") == ""
+		if !isDefault {
+			continue
+		}
+
 		flags, flagsErr := strconv.ParseUint(fields[f.flags], 16, 32)
 		metric, metricErr := strconv.ParseUint(fields[f.metric], f.metricBase, 32)
-		if flagsErr != nil || metricErr != nil || flags&(unix.RTF_UP|unix.RTF_REJECT) != unix.RTF_UP {
+		wellFormed := flagsErr == nil && metricErr == nil
+		usable := flags&(unix.RTF_UP|unix.RTF_REJECT) == unix.RTF_UP
+		if !wellFormed || !usable {
 			continue
 		}
 		if name == "" || metric < lowest {

@@ -44,6 +44,7 @@ func (h *Host) Process(process int) (stats.ContainerStats, error) {
 	if err != nil {
 		return stats.ContainerStats{}, fmt.Errorf("read /proc/%s/stat: %w", pid, err)
 	}
+
 	now := metav1.Now()
 	memory := parseMeminfo(status)
 	if memory["VmRSS"] == 0 {
@@ -53,8 +54,9 @@ func (h *Host) Process(process int) (stats.ContainerStats, error) {
 		n := uint64(memory[name]) //nolint:gosec // never negative
 		return &n
 	}
+	sinceBoot := time.Duration(p.started) * (time.Second / ticks) //nolint:gosec // not 3 million years
 	return stats.ContainerStats{
-		StartTime: metav1.NewTime(boot.Add(time.Duration(p.started) * (time.Second / ticks))), //nolint:gosec // not 3 million years
+		StartTime: metav1.NewTime(boot.Add(sinceBoot)),
 		CPU:       &stats.CPUStats{Time: now, UsageCoreNanoSeconds: new(p.busy * uint64(time.Second/ticks))},
 		Memory: &stats.MemoryStats{
 			Time: now, UsageBytes: inBytes("VmRSS"), WorkingSetBytes: inBytes("VmRSS"), RSSBytes: inBytes("RssAnon"),
@@ -117,21 +119,27 @@ func (h *Host) Files(process int) (cadvisormetrics.Files, error) {
 	}
 	files := cadvisormetrics.Files{Open: uint64(len(entries))}
 	for _, e := range entries {
-		if to, err := os.Readlink(filepath.Join(dir, "fd", e.Name())); err == nil && strings.HasPrefix(to, "socket:") {
+		target, err := os.Readlink(filepath.Join(dir, "fd", e.Name()))
+		if err == nil && strings.HasPrefix(target, "socket:") {
 			files.Sockets++
 		}
 	}
+
 	limits, err := os.ReadFile(filepath.Join(dir, "limits"))
 	if err != nil {
 		return cadvisormetrics.Files{}, err
 	}
 	for line := range strings.Lines(string(limits)) {
-		if rest, ok := strings.CutPrefix(line, "Max open files"); ok {
-			if fields := strings.Fields(rest); len(fields) > 0 {
-				if n, err := strconv.ParseUint(fields[0], 10, 64); err == nil { // "unlimited" leaves Limit nil
-					files.Limit = &n
-				}
-			}
+		rest, ok := strings.CutPrefix(line, "Max open files")
+		if !ok {
+			continue
+		}
+		fields := strings.Fields(rest)
+		if len(fields) == 0 {
+			continue
+		}
+		if n, err := strconv.ParseUint(fields[0], 10, 64); err == nil { // "unlimited" leaves Limit nil
+			files.Limit = &n
 		}
 	}
 	return files, nil
@@ -149,6 +157,7 @@ func (*Host) Listener(ctx context.Context, path string) (process int, err error)
 	if err != nil {
 		return 0, err
 	}
+
 	var peer *unix.Ucred
 	var credErr error
 	err = raw.Control(func(fd uintptr) { peer, credErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })

@@ -32,7 +32,9 @@ type measurement struct {
 // isBestAvailable reports whether a caller that can wait for timeout should use this measurement: it
 // ended after the last eviction round, and another would take too long.
 func (m measurement) isBestAvailable(now time.Time, timeout time.Duration) bool {
-	return now.Sub(m.ended) <= roundPeriod && m.ended.Sub(m.began) > timeout
+	recent := now.Sub(m.ended) <= roundPeriod
+	tooSlow := m.ended.Sub(m.began) > timeout
+	return recent && tooSlow
 }
 
 // isDue reports whether a reader of the layer's usage should get a new measurement.
@@ -44,10 +46,13 @@ func (m measurement) isDue(now time.Time, running bool, diskUsed uint64) bool {
 		// Only a running container changes its layer, so one walk after its exit suffices.
 		return m.running
 	}
+
 	perFile := restPerFile
-	if max(diskUsed, m.diskUsed)-min(diskUsed, m.diskUsed) >= significantChange {
+	change := max(diskUsed, m.diskUsed) - min(diskUsed, m.diskUsed)
+	if change >= significantChange {
 		perFile = busyRestPerFile
 	}
-	rest := min(max(time.Duration(m.inodes)*perFile, minRest), maxRest) //nolint:gosec // no filesystem has that many files
+	rest := time.Duration(m.inodes) * perFile //nolint:gosec // no filesystem has that many files
+	rest = min(max(rest, minRest), maxRest)
 	return now.Sub(m.ended) >= rest
 }

@@ -178,6 +178,7 @@ func (m *Meter) startLocked(ctx context.Context, key string, running bool) *walk
 		close(w.done)
 		return w
 	}
+
 	l := m.layers[key]
 	l.walk = w
 	result := measurement{began: w.began, running: running, diskUsed: m.diskUsed}

@@ -140,7 +140,9 @@ func (m *Meter) start(ctx context.Context, age time.Duration, pod *v1.Pod) (done
 		e = &entry{scanner: scanner{cfg: &m.cfg}}
 		m.mu.pods[pod.UID] = e
 	}
-	if e.inFlight == nil && time.Since(e.started) >= max(age, idleFactor*e.took) {
+
+	due := time.Since(e.started) >= max(age, idleFactor*e.took)
+	if e.inFlight == nil && due {
 		measureCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		e.inFlight = make(chan struct{})
 		e.started = time.Now()
@@ -156,10 +158,12 @@ func (m *Meter) start(ctx context.Context, age time.Duration, pod *v1.Pod) (done
 // measure measures a pod and publishes the result, which after an error is a lower bound.
 func (m *Meter) measure(ctx context.Context, e *entry, pod *v1.Pod) {
 	usage, work, err := e.scanner.scan(ctx, pod)
-	if err != nil && !e.failing && ctx.Err() == nil {
+	newFailure := err != nil && !e.failing
+	if newFailure && ctx.Err() == nil {
 		m.cfg.Log.Warn("cannot measure all files of a pod", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}
 	e.failing = err != nil
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	close(e.inFlight)

@@ -46,6 +46,7 @@ func (s *scanner) scan(ctx context.Context, pod *v1.Pod) (u ephemeral.Usage, wor
 		}
 		return ephemeral.Amount(used)
 	}
+
 	var messages ephemeral.Amount
 	for _, path := range terminationLogs(s.cfg.Dir, pod) {
 		messages = messages.Plus(count(path))
@@ -54,6 +55,7 @@ func (s *scanner) scan(ctx context.Context, pod *v1.Pod) (u ephemeral.Usage, wor
 		{Name: "/etc/hosts", Amount: count(criconfig.HostsPath(s.cfg.Dir, pod.UID))},
 		{Name: "termination messages", Amount: messages},
 	}
+
 	u.ImageVolumes = map[string]ephemeral.Amount{}
 	counted := map[string]bool{}
 	for _, c := range running {
@@ -63,10 +65,12 @@ func (s *scanner) scan(ctx context.Context, pod *v1.Pod) (u ephemeral.Usage, wor
 		for _, b := range c.podFiles {
 			if !counted[b.HostPath] {
 				counted[b.HostPath] = true
-				u.Files = append(u.Files, ephemeral.File{Name: b.ContainerPath, Runtime: true, Amount: count(b.HostPath)})
+				used := count(b.HostPath)
+				u.Files = append(u.Files, ephemeral.File{Name: b.ContainerPath, Runtime: true, Amount: used})
 			}
 		}
 	}
+
 	u.Deleted = s.deletedFiles(ctx, pod, running)
 	u.Time = time.Now()
 	return u, u.Time.Sub(began), err
@@ -91,6 +95,7 @@ func (s *scanner) inspect(ctx context.Context, pod *v1.Pod) (running []*containe
 	if statusErr != nil || status == nil {
 		status = &observed.Status{} // the PLEG reports runtime errors
 	}
+
 	known := s.containers
 	s.containers = map[string]*container{}
 	for i := range status.Containers {
@@ -137,7 +142,8 @@ func isBelow(path, dir string) bool { return dir != "" && strings.Contains(path,
 
 func isOnDisk(path string) bool {
 	var disk unix.Statfs_t
-	return unix.Statfs(path, &disk) == nil && disk.Type != unix.TMPFS_MAGIC
+	err := unix.Statfs(path, &disk)
+	return err == nil && disk.Type != unix.TMPFS_MAGIC
 }
 
 // deletedFiles returns the deleted files that the processes of a pod's containers hold in its
@@ -170,10 +176,12 @@ func (s *scanner) deletedFiles(ctx context.Context, pod *v1.Pod, running []*cont
 
 // place returns the emptyDir or the container that a mount belongs to, if any.
 func place(pod *v1.Pod, running []*container, m diskusage.Mount) (ephemeral.DeletedFile, bool) {
-	if _, rest, ok := strings.Cut(m.Root, "/"+string(pod.UID)+"/volumes/"+string(podvolumes.EmptyDir)+"/"); ok {
+	emptyDirs := "/" + string(pod.UID) + "/volumes/" + string(podvolumes.EmptyDir) + "/"
+	if _, rest, ok := strings.Cut(m.Root, emptyDirs); ok {
 		name, _, _ := strings.Cut(rest, "/") // the rest is a subPath
 		return ephemeral.DeletedFile{Volume: name}, true
 	}
+
 	i := slices.IndexFunc(running, func(c *container) bool {
 		inImageVolume := len(c.volumes) > 0 && isBelow(m.Root, c.id)
 		return m == c.layer || inImageVolume

@@ -37,7 +37,8 @@ func (c *Collector) throttling(of *source) (periods, throttled cgroupfs.Value) {
 		if status == nil || status.State != observed.Running {
 			continue
 		}
-		ownPeriods, ownThrottled := c.cfg.Groups.Throttling(c.cfg.PodGroups.Container(of.group, status.ID))
+		group := c.cfg.PodGroups.Container(of.group, status.ID)
+		ownPeriods, ownThrottled := c.cfg.Groups.Throttling(group)
 		if ownPeriods.Known && ownThrottled.Known {
 			periods = cgroupfs.Value{N: periods.N + ownPeriods.N, Known: true}
 			throttled = cgroupfs.Value{N: throttled.N + ownThrottled.N, Known: true}

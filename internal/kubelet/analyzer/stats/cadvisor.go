@@ -51,6 +51,7 @@ func (c *Collector) nodeTargets(last *Collection) []target {
 	if node.Fs != nil {
 		all[0].disks = []diskUse{{c.cfg.Dir, node.Fs}}
 	}
+
 	groups := []string{c.cfg.PodGroups.AllPods(), c.cfg.System.Kubelet, c.cfg.System.Runtime, c.cfg.System.Misc}
 	for i := range last.pods {
 		groups = append(groups, path.Dir(last.pods[i].group))
@@ -80,6 +81,7 @@ func (c *Collector) podTargets(of *source, summary *statsapi.PodStats, layers st
 		g.Network = of.network.interfaces
 		all = append(all, target{group: g})
 	}
+
 	for i := range summary.Containers {
 		container := &summary.Containers[i]
 		s := of.status.Container(container.Name)
@@ -143,14 +145,19 @@ func (c *Collector) groups(last *Collection, machine *cadvisormetrics.Machine) [
 	for i := range last.pods {
 		targets = append(targets, c.podTargets(&last.pods[i], &last.Summary.Pods[i], last.layers)...)
 	}
+
 	all := make([]cadvisormetrics.Group, 0, len(targets)+len(last.oomKilled))
 	names := map[uint64]string{} // caches device names
 	for i := range targets {
 		t := &targets[i]
 		g := &t.group
-		if !t.virtual && !c.readGroup(g, names) && len(g.Network) == 0 { // a sandbox need not have a cgroup
-			continue
+		if !t.virtual {
+			found := c.readGroup(g, names)
+			if !found && len(g.Network) == 0 { // a sandbox need not have a cgroup
+				continue
+			}
 		}
+
 		for _, d := range t.disks {
 			g.Disks = append(g.Disks, cadvisormetrics.Disk{
 				Device: c.deviceOf(names, d.path), Used: d.of.UsedBytes, Limit: d.of.CapacityBytes, InodesTotal: d.of.Inodes, InodesUnused: d.of.InodesFree,
@@ -170,7 +177,9 @@ func (c *Collector) readGroup(g *cadvisormetrics.Group, names map[uint64]string)
 		c.countCadvisorError(err)
 		return false
 	}
-	c.countCadvisorError(c.cfg.Groups.ReadDetails(g.ID, &g.Details))
+	err := c.cfg.Groups.ReadDetails(g.ID, &g.Details)
+	c.countCadvisorError(err)
+
 	if g.Name != "" { // a container or sandbox
 		if processes, err := c.cfg.Groups.Processes(g.ID); err == nil {
 			g.Processes = cgroupfs.Value{N: uint64(len(processes)), Known: true}

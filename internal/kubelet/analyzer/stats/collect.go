@@ -24,14 +24,21 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 	c.sandboxImages = make(map[string]string, len(sandboxImages))
 	c.lastOOMs = c.ooms
 	c.ooms = make(map[string]oomCount, len(c.ooms))
+
 	pods := c.cfg.Pods()
-	s := &statsapi.Summary{Node: c.node(ctx, before), Pods: make([]statsapi.PodStats, 0, len(pods))}
+	node := c.node(ctx, before)
+	s := &statsapi.Summary{Node: node, Pods: make([]statsapi.PodStats, 0, len(pods))}
 	collection := &Collection{
-		Summary: s, Volumes: make([][]podvolumes.Measurement, 0, len(pods)), pods: make([]source, 0, len(pods)), host: c.host, layers: c.images[1].path,
+		Summary:  s,
+		Volumes:  make([][]podvolumes.Measurement, 0, len(pods)),
+		pods:     make([]source, 0, len(pods)),
+		host:     c.host,
+		layers:   c.images[1].path,
 		activity: make(map[string]resourcemetrics.Activity, len(pods)),
 	}
 	c.updateLayers(ctx, pods, s.Node.Runtime)
 	c.updateContainers(ctx, pods)
+
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	for _, pod := range pods {
@@ -43,6 +50,7 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 		if pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed {
 			continue // its volumes are unmounted, and other pods may be writing to its claims
 		}
+
 		p, pids := c.pod(before, &of)
 		if of.status.ReadySandbox() != nil {
 			of.network = c.podNetwork(ctx, &of, pids)
@@ -50,7 +58,8 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 			p.Network = of.network.stats()
 			collection.activity[string(pod.UID)] = c.activity(&of, pids)
 		}
-		collection.Volumes = append(collection.Volumes, c.addStorage(ctx, &p, &of, &s.Node))
+		measured := c.addStorage(ctx, &p, &of, &s.Node)
+		collection.Volumes = append(collection.Volumes, measured)
 		s.Pods = append(s.Pods, p)
 		collection.pods = append(collection.pods, of)
 	}
@@ -74,6 +83,7 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 			node.Swap.Time = now
 		}
 	}
+
 	if err := c.cfg.Groups.Read("/", &c.reading); c.check("cgroup of the machine", "", err) {
 		r := &c.reading
 		node.CPU = c.cpuStats("/", r, before)
@@ -92,12 +102,14 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 	if node.Memory != nil {
 		node.Memory.Time = now
 	}
+
 	c.host = c.hostNetwork()
 	node.Network = c.host.stats()
 	if disk, _, err := c.cfg.Machine.Filesystem(c.cfg.Dir); c.check("filesystem of the node", "", err) {
 		disk.Time = now
 		node.Fs = &disk
 	}
+
 	if c.boot.IsZero() {
 		boot, err := c.cfg.Machine.BootTime()
 		c.check("start of the machine", "", err)
@@ -118,12 +130,17 @@ func (c *Collector) disks(ctx context.Context, now metav1.Time) *statsapi.Runtim
 	if c.check("filesystem of images", "", err) {
 		for i, list := range [][]*runtimeapi.FilesystemUsage{resp.GetImageFilesystems(), resp.GetContainerFilesystems()} {
 			if len(list) > 0 {
-				c.images[i] = disk{list[0].GetFsId().GetMountpoint(), number(list[0].GetUsedBytes()), number(list[0].GetInodesUsed())}
+				c.images[i] = disk{
+					path:   list[0].GetFsId().GetMountpoint(),
+					used:   number(list[0].GetUsedBytes()),
+					inodes: number(list[0].GetInodesUsed()),
+				}
 			} else if i > 0 {
 				c.images[i] = c.images[0] // older runtimes do not report a separate container filesystem
 			}
 		}
 	}
+
 	var all [2]*statsapi.FsStats
 	for i, d := range c.images {
 		if d.path == "" {
@@ -156,10 +173,7 @@ func (c *Collector) cpuStats(group string, r *cgroupfs.Reading, before map[strin
 	}
 	now := cpuReading{r.Time, r.CPU.N}
 	c.cpu[group] = now
-	last, ok := before[group]
-	if !ok {
-		last = cpuReading{}
-	}
+	last := before[group]
 	return &statsapi.CPUStats{
 		Time: metav1.NewTime(r.Time), UsageCoreNanoSeconds: pointer(r.CPU), UsageNanoCores: rate(last, now), PSI: psi(r.CPUPressure),
 	}
@@ -168,7 +182,9 @@ func (c *Collector) cpuStats(group string, r *cgroupfs.Reading, before map[strin
 // rate returns the CPU usage between two readings in nanocores, or nil if it cannot be computed.
 func rate(last, now cpuReading) *uint64 {
 	took := now.at.Sub(last.at)
-	if last.at.IsZero() || took <= 0 || now.nanos < last.nanos {
+	hasInterval := !last.at.IsZero() && took > 0
+	counterReset := now.nanos < last.nanos
+	if !hasInterval || counterReset {
 		return nil
 	}
 	r := uint64(float64(now.nanos-last.nanos) / took.Seconds())
@@ -176,7 +192,8 @@ func rate(last, now cpuReading) *uint64 {
 }
 
 func memoryStats(r *cgroupfs.Reading) *statsapi.MemoryStats {
-	if !r.Memory.Known && !r.WorkingSet.Known && !r.RSS.Known {
+	anyKnown := r.Memory.Known || r.WorkingSet.Known || r.RSS.Known
+	if !anyKnown {
 		return nil
 	}
 	m := &statsapi.MemoryStats{

@@ -72,6 +72,7 @@ func (s series) Collect(ch chan<- prometheus.Metric) {
 	send := func(d *prometheus.Desc, n float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, n, labels...)
 	}
+
 	for i := range last.Summary.Pods {
 		p := &last.Summary.Pods[i]
 		namespace := p.PodRef.Namespace
@@ -105,6 +106,7 @@ func (s series) Collect(ch chan<- prometheus.Metric) {
 			}
 			send(stale, isStale, labels...)
 		}
+
 		if e := p.EphemeralStorage; e != nil && e.UsedBytes != nil {
 			send(ephemeralUsed, float64(*e.UsedBytes), namespace, pod)
 		}
@@ -122,7 +124,12 @@ func newestByClaim(c *Collection) map[statsapi.PVCReference]*podvolumes.Measurem
 	newest := map[statsapi.PVCReference]*podvolumes.Measurement{}
 	for i := range c.Summary.Pods {
 		for j, v := range c.Summary.Pods[i].VolumeStats {
-			if m := &c.Volumes[i][j]; v.PVCRef != nil && (newest[*v.PVCRef] == nil || m.Time.After(newest[*v.PVCRef].Time)) {
+			if v.PVCRef == nil {
+				continue
+			}
+			m := &c.Volumes[i][j]
+			other := newest[*v.PVCRef]
+			if other == nil || m.Time.After(other.Time) {
 				newest[*v.PVCRef] = m
 			}
 		}

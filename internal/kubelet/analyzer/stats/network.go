@@ -44,7 +44,9 @@ func (c *Collector) podNetwork(ctx context.Context, of *source, pids []int) netw
 		c.check("network of pod", of.name(), err)
 		return networkOf(usage)
 	}
-	pause, _ := c.cfg.Groups.Processes(c.cfg.PodGroups.Container(of.group, sandbox)) // there may be no such cgroup
+
+	sandboxGroup := c.cfg.PodGroups.Container(of.group, sandbox)
+	pause, _ := c.cfg.Groups.Processes(sandboxGroup) // there may be no such cgroup
 	for _, pid := range slices.Concat(pause, pids) {
 		if interfaces, err := c.cfg.Machine.Interfaces(pid); err == nil { // otherwise the process has just exited
 			return network{metav1.Now(), interfaces, podInterface}
@@ -56,7 +58,8 @@ func (c *Collector) podNetwork(ctx context.Context, of *source, pids []int) netw
 // networkOf converts the runtime's stats, which have no packet counts.
 func networkOf(usage *runtimeapi.NetworkUsage) network {
 	n := network{at: metav1.Unix(0, usage.GetTimestamp()), main: usage.GetDefaultInterface().GetName()}
-	for _, i := range append([]*runtimeapi.NetworkInterfaceUsage{usage.GetDefaultInterface()}, usage.GetInterfaces()...) {
+	all := append([]*runtimeapi.NetworkInterfaceUsage{usage.GetDefaultInterface()}, usage.GetInterfaces()...)
+	for _, i := range all {
 		if i.GetName() != "" && n.index(i.GetName()) < 0 {
 			n.interfaces = append(n.interfaces, cadvisormetrics.Interface{
 				Name:     i.GetName(),

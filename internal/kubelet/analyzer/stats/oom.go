@@ -35,9 +35,11 @@ func (c *Collector) checkOOM(pod *v1.Pod, s *observed.ContainerStatus, group str
 		}
 	}
 	c.ooms[s.ID] = now
+
 	// An earlier process of the kubelet has reported the kills in a container that it started.
 	unreported := known || s.StartedAt.After(c.started)
-	if c.cfg.Events != nil && now.kills > before.kills && unreported {
+	hasNewKills := unreported && now.kills > before.kills
+	if c.cfg.Events != nil && hasNewKills {
 		c.cfg.Events.Eventf(pod, v1.EventTypeWarning, reason.OOMKilling, "container %s ran out of memory, and one of its processes was killed", s.Name)
 	}
 }

@@ -28,6 +28,7 @@ func (c *Collector) pod(before map[string]cpuReading, of *source) (p statsapi.Po
 		p.IO = ioStats(&c.reading)
 		p.Swap = swapStats(&c.reading)
 	}
+
 	if of.status == nil {
 		return p, nil
 	}
@@ -52,15 +53,21 @@ func (c *Collector) container(before map[string]cpuReading, of *source, s *obser
 	stats := statsapi.ContainerStats{Name: s.Name, StartTime: startTime(s.StartedAt)}
 	group := c.cfg.PodGroups.Container(of.group, s.ID)
 	pids, _ := c.cfg.Groups.Processes(group) // a missing cgroup has none
+
 	var r *cgroupfs.Reading
 	if len(pids) > 0 {
-		if c.checkCgroup("cgroup of container", of.name()+"/"+s.Name, c.cfg.Groups.Read(group, &c.reading)) {
+		err := c.cfg.Groups.Read(group, &c.reading)
+		if c.checkCgroup("cgroup of container", of.name()+"/"+s.Name, err) {
 			r = &c.reading
 			c.checkOOM(of.pod, s, group, r, len(pids))
 		}
-	} else if r = readingOf(c.containers[s.ID]); r != nil {
-		of.virtual[s.ID] = r
+	} else {
+		r = readingOf(c.containers[s.ID])
+		if r != nil {
+			of.virtual[s.ID] = r
+		}
 	}
+
 	if r != nil {
 		stats.CPU = c.cpuStats(group, r, before)
 		stats.Memory = memoryStats(r)
@@ -82,6 +89,7 @@ func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, of *so
 	if node.Runtime != nil {
 		layers = node.Runtime.ContainerFs
 	}
+
 	var sum storage
 	for i := range p.Containers {
 		container := &p.Containers[i]
@@ -100,6 +108,7 @@ func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, of *so
 	for _, f := range other.Files {
 		sum.add(&statsapi.FsStats{Time: metav1.NewTime(other.Time), UsedBytes: &f.Bytes, InodesUsed: &f.Inodes})
 	}
+
 	measured := slices.Clone(c.cfg.Volumes.Volumes(of.pod))
 	for i := range measured {
 		measured[i] = other.Volume(measured[i])

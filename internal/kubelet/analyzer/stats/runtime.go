@@ -35,6 +35,7 @@ func (c *Collector) updateContainers(ctx context.Context, pods []*v1.Pod) {
 	if !needsLayers && !slices.ContainsFunc(pods, c.needsRuntime) {
 		return
 	}
+
 	c.queried = query{}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
@@ -42,6 +43,7 @@ func (c *Collector) updateContainers(ctx context.Context, pods []*v1.Pod) {
 	if !c.check("writable layers", "", err) {
 		return
 	}
+
 	c.queried = now
 	clear(c.containers)
 	for _, s := range list {
@@ -61,7 +63,9 @@ func (c *Collector) needsRuntime(pod *v1.Pod) bool {
 		if measuresLayers && c.containers[id] == nil {
 			return true
 		}
-		pids, _ := c.cfg.Groups.Processes(c.cfg.PodGroups.Container(c.cfg.PodGroups.Group(pod), id))
+		podGroup := c.cfg.PodGroups.Group(pod)
+		group := c.cfg.PodGroups.Container(podGroup, id)
+		pids, _ := c.cfg.Groups.Processes(group)
 		return len(pids) == 0
 	})
 }
@@ -89,24 +93,29 @@ func (c *Collector) runningContainers(pod *v1.Pod) (ids []string) {
 // updateLayers measures the layers that are due, and replaces the usage that the
 // runtime has reported for its filesystems, which is then out of date.
 func (c *Collector) updateLayers(ctx context.Context, pods []*v1.Pod, disks *statsapi.RuntimeStats) {
-	if c.cfg.Layers == nil || disks == nil || disks.ImageFs == nil {
+	hasImageFS := disks != nil && disks.ImageFs != nil
+	if c.cfg.Layers == nil || !hasImageFS {
 		return
 	}
+
 	running := map[string]bool{}
 	for _, pod := range pods {
 		for _, id := range c.runningContainers(pod) {
 			running[id] = true
 		}
 	}
+
 	disk := disks.ImageFs
 	diskUsed := ptr.Deref(disk.CapacityBytes, 0) - ptr.Deref(disk.AvailableBytes, 0)
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
-	if c.check("writable layers", "", c.cfg.Layers.Update(ctx, running, diskUsed, maxLayerWait)) {
+	err := c.cfg.Layers.Update(ctx, running, diskUsed, maxLayerWait)
+	if c.check("writable layers", "", err) {
 		if bytes, inodes, ok := c.cfg.Layers.Total(); ok {
 			c.allLayers = &ephemeral.Amount{Bytes: bytes, Inodes: inodes}
 		}
 	}
+
 	for _, fs := range []*statsapi.FsStats{disks.ImageFs, disks.ContainerFs} {
 		if fs != nil && c.allLayers != nil {
 			fs.UsedBytes = &c.allLayers.Bytes
@@ -125,7 +134,10 @@ func (c *Collector) layer(id string) (statsapi.FsStats, bool) {
 
 // sameUsage reports whether the runtime has reported the same usage for d and other.
 func (d disk) sameUsage(other disk) bool {
-	return d.used != nil && ptr.Equal(d.used, other.used) && ptr.Equal(d.inodes, other.inodes)
+	if d.used == nil {
+		return false
+	}
+	return ptr.Equal(d.used, other.used) && ptr.Equal(d.inodes, other.inodes)
 }
 
 // layerOf returns the usage of a container's writable layer, if the runtime has measured it.
@@ -134,7 +146,11 @@ func layerOf(s *runtimeapi.ContainerStats) (statsapi.FsStats, bool) {
 	if layer.GetUsedBytes() == nil || layer.GetTimestamp() <= 0 {
 		return statsapi.FsStats{}, false
 	}
-	return statsapi.FsStats{Time: metav1.Unix(0, layer.GetTimestamp()), UsedBytes: number(layer.GetUsedBytes()), InodesUsed: number(layer.GetInodesUsed())}, true
+	return statsapi.FsStats{
+		Time:       metav1.Unix(0, layer.GetTimestamp()),
+		UsedBytes:  number(layer.GetUsedBytes()),
+		InodesUsed: number(layer.GetInodesUsed()),
+	}, true
 }
 
 // readingOf returns a container's CPU and memory usage according to the runtime, or nil.
@@ -148,6 +164,7 @@ func readingOf(s *runtimeapi.ContainerStats) *cgroupfs.Reading {
 	if at <= 0 {
 		return nil
 	}
+
 	value := func(v *runtimeapi.UInt64Value) cgroupfs.Value {
 		return cgroupfs.Value{N: v.GetValue(), Known: v != nil}
 	}

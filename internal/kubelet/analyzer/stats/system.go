@@ -42,20 +42,30 @@ func (c *Collector) systemContainers(ctx context.Context, before map[string]cpuR
 		})
 	}
 	add := func(name, group string, pid int, s statsapi.ContainerStats, found bool) {
-		switch {
-		case group == "" && found:
-			all = append(all, c.system(name, pid, s, before))
-		case group != "" && c.check("cgroup of "+name, group, c.cfg.Groups.Read(path.Join("/", group), &c.reading)):
-			addCgroup(name, path.Join("/", group), cmp.Or(s.StartTime, boot))
+		if group == "" {
+			if found {
+				all = append(all, c.system(name, pid, s, before))
+			}
+			return
+		}
+		absolute := path.Join("/", group)
+		err := c.cfg.Groups.Read(absolute, &c.reading)
+		if c.check("cgroup of "+name, group, err) {
+			addCgroup(name, absolute, cmp.Or(s.StartTime, boot))
 		}
 	}
+
 	own, err := c.cfg.Machine.Process(0)
-	add(statsapi.SystemContainerKubelet, c.cfg.System.Kubelet, 0, own, c.check("own process", "", err))
+	ownFound := c.check("own process", "", err)
+	add(statsapi.SystemContainerKubelet, c.cfg.System.Kubelet, 0, own, ownFound)
 	runtime, found := c.runtimeProcess(ctx)
 	add(statsapi.SystemContainerRuntime, c.cfg.System.Runtime, c.runtime.id, runtime, found)
 	add(statsapi.SystemContainerMisc, c.cfg.System.Misc, 0, statsapi.ContainerStats{}, false)
+
 	// The cgroup of all pods is created with the first pod.
-	if pods := c.cfg.PodGroups.AllPods(); c.checkCgroup("cgroup of all pods", "", c.cfg.Groups.Read(pods, &c.reading)) {
+	pods := c.cfg.PodGroups.AllPods()
+	err = c.cfg.Groups.Read(pods, &c.reading)
+	if c.checkCgroup("cgroup of all pods", "", err) {
 		addCgroup(statsapi.SystemContainerPods, pods, boot)
 	}
 	return all
@@ -67,8 +77,13 @@ func (c *Collector) system(name string, process int, s statsapi.ContainerStats, 
 	c.cpu[name] = now // cannot collide with a cgroup path, which contains a slash
 	s.Name = name
 	s.CPU.UsageNanoCores = rate(before[name], now)
+
 	// The kernel reports pressure only per cgroup.
-	if group := c.cfg.Machine.Cgroup(process); group != "" && c.cfg.Groups.Read(group, &c.reading) == nil {
+	group := c.cfg.Machine.Cgroup(process)
+	if group == "" {
+		return s
+	}
+	if err := c.cfg.Groups.Read(group, &c.reading); err == nil {
 		s.CPU.PSI = psi(c.reading.CPUPressure)
 		s.Memory.PSI = psi(c.reading.MemoryPressure)
 		s.IO = ioStats(&c.reading)
@@ -89,6 +104,7 @@ func (c *Collector) runtimeProcess(ctx context.Context) (statsapi.ContainerStats
 		}
 		c.runtime = process{}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	id, err := c.cfg.Machine.Listener(ctx, c.cfg.RuntimeSocket)

@@ -61,7 +61,9 @@ func (w *Watcher) follow(ctx context.Context) error {
 	if _, err := kmsg.Seek(0, io.SeekEnd); err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, func() { kmsg.Close() })()
+
+	stop := context.AfterFunc(ctx, func() { kmsg.Close() })
+	defer stop()
 	return w.report(kmsg)
 }
 

@@ -48,6 +48,7 @@ func (a *Analyzer) load() {
 		a.cfg.Log.Warn("cannot load volume stats; measuring all volumes again", "file", a.cfg.File, "err", err)
 		return
 	}
+
 	now := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -57,7 +58,9 @@ func (a *Analyzer) load() {
 			if v.Measured.After(now) || now.Sub(v.Measured) > retentionPeriods*a.cfg.Period {
 				continue // the clock was set back, or the entry has expired
 			}
-			known[name] = &volume{usage: v.Usage, measured: v.Measured, due: nextAt(uid, now.Add(-a.cfg.Period/2), 0, a.cfg.Period)}
+			halfPeriodAgo := now.Add(-a.cfg.Period / 2)
+			due := nextAt(uid, halfPeriodAgo, 0, a.cfg.Period)
+			known[name] = &volume{usage: v.Usage, measured: v.Measured, due: due}
 		}
 		if len(known) > 0 {
 			a.mu.pods[uid] = known
@@ -82,6 +85,7 @@ func (a *Analyzer) save() {
 		return
 	}
 	a.changed = false
+
 	r := record{fileVersion, map[types.UID]map[string]recordedVolume{}}
 	a.mu.Lock()
 	for uid, volumes := range a.mu.pods {
@@ -96,6 +100,7 @@ func (a *Analyzer) save() {
 		}
 	}
 	a.mu.Unlock()
+
 	data, err := json.Marshal(r)
 	if err == nil {
 		err = atomicfile.Write(a.cfg.File, append(data, '\n'), 0o600)

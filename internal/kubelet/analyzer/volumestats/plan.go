@@ -22,7 +22,8 @@ const (
 // nextAt returns when to measure a pod's volume again after a measurement that lasted took: in the
 // pod's slot of the period, at least half a period from now.
 func nextAt(uid types.UID, now time.Time, took, period time.Duration) time.Time {
-	return notify.Slot(string(uid), now.Add(max(period/2, idleFactor*took)), period)
+	rest := max(period/2, idleFactor*took)
+	return notify.Slot(string(uid), now.Add(rest), period)
 }
 
 // claimOf returns the name of the PersistentVolumeClaim behind a volume, including the generated
@@ -57,7 +58,8 @@ func withSizeLimit(v *v1.Volume, usage podvolumes.Usage) podvolumes.Usage {
 // none. A quota is already the capacity, rounded up to whole blocks.
 func withClaimSize(m podvolumes.Measurement, size int64) podvolumes.Measurement {
 	isDirectory := m.Method == podvolumes.ByWalk || m.Method == podvolumes.ByQuota
-	if size <= 0 || !isDirectory || m.CapacityBytes == nil {
+	sizesKnown := size > 0 && m.CapacityBytes != nil
+	if !isDirectory || !sizesKnown {
 		return m
 	}
 	limit := uint64(size)

@@ -37,14 +37,18 @@ func (a *Analyzer) request(age time.Duration, pods []*v1.Pod) (map[*volume]int, 
 		_ = a.updateLocked(pod) // a volume that is not mounted yet uses no space
 		for i := range pod.Spec.Volumes {
 			v := a.mu.pods[pod.UID][pod.Spec.Volumes[i].Name]
-			switch {
-			case v == nil || !podvolumes.OnDisk(&pod.Spec.Volumes[i]):
-			case v.measuring && errors.Is(v.failed, errTimeout): // the measurement is hung
-			case now.Sub(latest(v.finished, v.measured)) <= max(age, idleFactor*v.took):
-			default:
-				v.requested = !v.measuring
-				waiting[v] = v.attempts
+			if v == nil || !podvolumes.OnDisk(&pod.Spec.Volumes[i]) {
+				continue
 			}
+
+			hung := v.measuring && errors.Is(v.failed, errTimeout)
+			lastAttempt := latest(v.finished, v.measured)
+			recent := now.Sub(lastAttempt) <= max(age, idleFactor*v.took)
+			if hung || recent {
+				continue
+			}
+			v.requested = !v.measuring
+			waiting[v] = v.attempts
 		}
 	}
 	return waiting, a.mu.finished

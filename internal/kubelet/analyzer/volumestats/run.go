@@ -30,6 +30,7 @@ func (a *Analyzer) Run(ctx context.Context) error {
 		a.cfg.Log.Info("volumeStatsAggPeriod is negative; measuring volumes only for storage limits and disk pressure")
 	}
 	a.load()
+
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var next time.Time // when schedule must run again
@@ -65,11 +66,14 @@ func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 			next = at
 		}
 	}
+
 	pods := a.cfg.Pods()
 	a.forgetLocked(pods)
 	a.queue = a.queue[:0]
+
 	for path, t := range a.inFlight {
-		switch deadline := t.started.Add(a.cfg.Timeout); {
+		deadline := t.started.Add(a.cfg.Timeout)
+		switch {
 		case t.timedOut:
 		case !now.Before(deadline):
 			t.timedOut = true
@@ -78,12 +82,15 @@ func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 			wait(deadline)
 		}
 	}
+
 	for _, pod := range pods {
 		if len(pod.Spec.Volumes) == 0 {
 			continue
 		}
-		if !a.off && a.updateLocked(pod) {
-			wait(now.Add(recheckInterval))
+		if !a.off {
+			if missing := a.updateLocked(pod); missing {
+				wait(now.Add(recheckInterval))
+			}
 		}
 		for name, v := range a.mu.pods[pod.UID] {
 			switch {
@@ -98,7 +105,9 @@ func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 			}
 		}
 	}
-	return earlier(next, a.startQueuedLocked(ctx, now))
+
+	queueDeadline := a.startQueuedLocked(ctx, now)
+	return earlier(next, queueDeadline)
 }
 
 // startQueuedLocked starts queued measurements up to Config.Parallel; the rest start as those
@@ -111,6 +120,7 @@ func (a *Analyzer) startQueuedLocked(ctx context.Context, now time.Time) (next t
 			running++
 		}
 	}
+
 	for len(a.queue) > 0 && running < a.cfg.Parallel {
 		first := a.queue[0]
 		a.queue = a.queue[1:]
@@ -140,6 +150,7 @@ func (a *Analyzer) updateLocked(pod *v1.Pod) (missing bool) {
 	if len(known) == len(pod.Spec.Volumes) && allHavePaths(known) {
 		return false
 	}
+
 	mounted := a.cfg.Paths.Paths(pod.UID)
 	for i := range pod.Spec.Volumes {
 		name := pod.Spec.Volumes[i].Name
@@ -170,19 +181,23 @@ func (a *Analyzer) forgetLocked(pods []*v1.Pod) {
 	if len(pods) == 0 && len(a.mu.pods) == 0 {
 		return
 	}
-	requested := make(map[types.UID]struct{}, len(pods))
+	desired := make(map[types.UID]struct{}, len(pods))
 	for _, pod := range pods {
-		requested[pod.UID] = struct{}{}
+		desired[pod.UID] = struct{}{}
 	}
+
 	for uid, volumes := range a.mu.pods {
-		if _, ok := requested[uid]; ok {
+		if _, ok := desired[uid]; ok {
 			continue
 		}
 		// The pod list is empty until the sources have synced, so restored entries are retained
 		// until they get a path or expire.
 		forget := len(volumes) == 0
 		for _, v := range volumes {
-			forget = forget || v.path != "" || time.Since(v.measured) > retentionPeriods*a.cfg.Period
+			expired := time.Since(v.measured) > retentionPeriods*a.cfg.Period
+			if v.path != "" || expired {
+				forget = true
+			}
 		}
 		if forget {
 			for _, v := range volumes {
@@ -252,7 +267,9 @@ func (a *Analyzer) handleResult(ctx context.Context, r result) time.Time {
 		a.recordLocked(v, r, now)
 		next = v.due
 	}
-	return earlier(next, a.startQueuedLocked(ctx, now))
+
+	queueDeadline := a.startQueuedLocked(ctx, now)
+	return earlier(next, queueDeadline)
 }
 
 func earlier(a, b time.Time) time.Time {
@@ -273,6 +290,7 @@ func (a *Analyzer) recordLocked(v *volume, r result, now time.Time) {
 		a.failLocked(r.uid, r.name, v, r.err)
 		return
 	}
+
 	if v.failed != nil {
 		a.cfg.Log.Info("volume measurement recovered", "podUID", r.uid, "volume", r.name)
 	}
@@ -280,6 +298,7 @@ func (a *Analyzer) recordLocked(v *volume, r result, now time.Time) {
 	if abnormal != "" && abnormal != ptr.Deref(v.usage.Abnormal, "") {
 		a.reportAbnormal(r.uid, r.name, abnormal)
 	}
+
 	v.usage = r.usage
 	v.measured = now
 	v.failed = nil

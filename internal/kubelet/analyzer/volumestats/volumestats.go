@@ -178,6 +178,7 @@ func (a *Analyzer) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 	if len(known) == 0 {
 		return nil
 	}
+
 	all := make([]podvolumes.Measurement, 0, len(known))
 	for i := range pod.Spec.Volumes {
 		source := &pod.Spec.Volumes[i]
@@ -186,9 +187,13 @@ func (a *Analyzer) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 			continue
 		}
 		m := podvolumes.Measurement{
-			Name: source.Name, Usage: withSizeLimit(source, v.usage), Time: v.measured,
-			Stale: v.failed != nil || !v.isWithin(stalePeriods*a.cfg.Period, now),
-			Claim: claimOf(pod, source), Ephemeral: isEphemeral(source), Source: kindOf(source),
+			Name:      source.Name,
+			Usage:     withSizeLimit(source, v.usage),
+			Time:      v.measured,
+			Stale:     v.failed != nil || !v.isWithin(stalePeriods*a.cfg.Period, now),
+			Claim:     claimOf(pod, source),
+			Ephemeral: isEphemeral(source),
+			Source:    kindOf(source),
 		}
 		if m.Claim != "" && a.cfg.ClaimSize != nil {
 			m = withClaimSize(m, a.cfg.ClaimSize(pod.Namespace, m.Claim))
