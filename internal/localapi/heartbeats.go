@@ -37,30 +37,35 @@ func (h Heartbeats) readersOf(info *request.RequestInfo, node string) *notify.Re
 	if !reads || !includesNode {
 		return nil
 	}
+
+	isNodes := info.APIGroup == corev1.GroupName && info.Resource == "nodes"
+	isLeases := info.APIGroup == coordinationv1.GroupName && info.Resource == "leases"
+	includesNodeLeases := info.Namespace == "" || info.Namespace == corev1.NamespaceNodeLease
 	switch {
-	case info.APIGroup == corev1.GroupName && info.Resource == "nodes" && info.Subresource != "proxy":
+	case isNodes && info.Subresource != "proxy":
 		return h.Node
-	case info.APIGroup != coordinationv1.GroupName || info.Resource != "leases":
-		return nil
-	case info.Namespace == "" || info.Namespace == corev1.NamespaceNodeLease:
+	case isLeases && includesNodeLeases:
 		return h.Lease
+	default:
+		return nil
 	}
-	return nil
 }
 
 // awaitHeartbeats makes the authorized requests of other processes wait for skipped heartbeats.
 func (s *Server) awaitHeartbeats(cfg *genericapiserver.Config) {
 	buildChain := cfg.BuildHandlerChainFunc
 	cfg.BuildHandlerChainFunc = func(next http.Handler, cfg *genericapiserver.Config) http.Handler {
-		return buildChain(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if info, ok := request.RequestInfoFrom(r.Context()); ok {
-				if readers := s.heartbeats.readersOf(info, s.cfg.NodeName); readers != nil && !s.isOwnRequest(r) {
+				readers := s.heartbeats.readersOf(info, s.cfg.NodeName)
+				if readers != nil && !s.isOwnRequest(r) {
 					stop := readers.Watch(r.Context())
 					defer stop()
 				}
 			}
 			next.ServeHTTP(w, r)
-		}), cfg)
+		})
+		return buildChain(handler, cfg)
 	}
 }
 
@@ -83,5 +88,6 @@ func (s *Server) dial(ctx context.Context, network, address string) (net.Conn, e
 		return nil, err
 	}
 	// The key is the server's view of the connection.
-	return s.dialed.add(conn, endpoints{local: conn.RemoteAddr().String(), remote: conn.LocalAddr().String()}), nil
+	key := endpoints{local: conn.RemoteAddr().String(), remote: conn.LocalAddr().String()}
+	return s.dialed.add(conn, key), nil
 }

@@ -92,7 +92,9 @@ func (c *checkout) writeTree(dir string, hash plumbing.Hash) error {
 }
 
 func isValidName(name string) bool {
-	return name != "" && name != "." && name != ".." && !strings.EqualFold(name, ".git") && !strings.Contains(name, "/")
+	isOneElement := name != "" && !strings.Contains(name, "/")
+	isReserved := name == "." || name == ".." || strings.EqualFold(name, ".git")
+	return isOneElement && !isReserved
 }
 
 func (c *checkout) writeEntry(name string, entry object.TreeEntry) error {

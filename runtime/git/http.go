@@ -113,7 +113,9 @@ func (c *httpConnection) greeting(ctx context.Context) (io.Reader, error) {
 	}
 	final := response.Request.URL
 	path, isRepository := strings.CutSuffix(final.Path, refsPath)
-	if !isRepository || !strings.HasPrefix(response.Header.Get("Content-Type"), "application/x-git-upload-pack-advertisement") {
+	contentType := response.Header.Get("Content-Type")
+	isAdvertisement := strings.HasPrefix(contentType, "application/x-git-upload-pack-advertisement")
+	if !isRepository || !isAdvertisement {
 		return nil, errNotGit
 	}
 	c.base = url.URL{Scheme: final.Scheme, Host: final.Host, Path: path}

@@ -50,7 +50,8 @@ func greet(ctx context.Context, conn connection) (*server, error) {
 		return nil, err
 	}
 	lines, err := readLines(response)
-	if err == nil && len(lines) == 1 && strings.HasPrefix(lines[0], "# service=") {
+	isServiceHeader := len(lines) == 1 && strings.HasPrefix(lines[0], "# service=")
+	if err == nil && isServiceHeader {
 		lines, err = readLines(response) // over HTTP, a header may come first
 	}
 	if err != nil {

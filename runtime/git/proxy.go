@@ -41,7 +41,8 @@ func dial(ctx context.Context, proxyURL, address string) (net.Conn, error) {
 		return socks.(proxy.ContextDialer).DialContext(ctx, "tcp", address)
 	}
 
-	conn, err := direct.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "80")))
+	proxyAddress := net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "80"))
+	conn, err := direct.DialContext(ctx, "tcp", proxyAddress)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the proxy: %w", err)
 	}
@@ -58,7 +59,8 @@ func openTunnel(conn net.Conn, user *url.Userinfo, address string) error {
 	r := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: address}, Host: address, Header: http.Header{}}
 	if user != nil {
 		password, _ := user.Password()
-		r.Header.Set("Proxy-Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(user.Username()+":"+password)))
+		credentials := []byte(user.Username() + ":" + password)
+		r.Header.Set("Proxy-Authorization", "Basic "+base64.StdEncoding.EncodeToString(credentials))
 	}
 	if err := r.Write(conn); err != nil {
 		return err

@@ -51,7 +51,8 @@ func parseSigners(text string) ([]ssh.PublicKey, error) {
 		key, _, options, _, err := ssh.ParseAuthorizedKey([]byte(line))
 		hasPrincipal := err != nil || len(options) > 0
 		if hasPrincipal {
-			key, _, options, _, err = ssh.ParseAuthorizedKey([]byte(strings.Join(fields[1:], " ")))
+			afterPrincipal := strings.Join(fields[1:], " ")
+			key, _, options, _, err = ssh.ParseAuthorizedKey([]byte(afterPrincipal))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("line %d: want an SSH public key, with or without a principal before it", i+1)
@@ -60,7 +61,8 @@ func parseSigners(text string) ([]ssh.PublicKey, error) {
 		// Ignoring an option would accept more than the file's author intends.
 		for _, option := range options {
 			list, isNamespaces := strings.CutPrefix(option, "namespaces=")
-			if !isNamespaces || !slices.Contains(strings.Split(strings.Trim(list, `"`), ","), gitNamespace) {
+			namespaces := strings.Split(strings.Trim(list, `"`), ",")
+			if !isNamespaces || !slices.Contains(namespaces, gitNamespace) {
 				return nil, fmt.Errorf(`line %d: the option %s is not supported; only namespaces="git" is`, i+1, option)
 			}
 		}
@@ -108,14 +110,22 @@ func verify(payload []byte, armored string, keys []ssh.PublicKey) error {
 		Signature                          []byte
 	}
 	encoded, hasMagic := bytes.CutPrefix(block.Bytes, []byte(signatureMagic))
-	if !hasMagic || ssh.Unmarshal(encoded, &envelope) != nil || envelope.Version != 1 {
+	if !hasMagic {
 		return errInvalid
 	}
+	if err := ssh.Unmarshal(encoded, &envelope); err != nil {
+		return errInvalid
+	}
+	if envelope.Version != 1 {
+		return errInvalid
+	}
+
 	key, err := ssh.ParsePublicKey(envelope.PublicKey)
 	if err != nil {
 		return errInvalid
 	}
-	if !slices.ContainsFunc(keys, func(allowed ssh.PublicKey) bool { return bytes.Equal(allowed.Marshal(), key.Marshal()) }) {
+	isSigningKey := func(allowed ssh.PublicKey) bool { return bytes.Equal(allowed.Marshal(), key.Marshal()) }
+	if !slices.ContainsFunc(keys, isSigningKey) {
 		return rejectf("the commit is signed with the key %s, which manifestRepository.allowedSignersFile does not list", ssh.FingerprintSHA256(key))
 	}
 
@@ -137,11 +147,15 @@ func verify(payload []byte, armored string, keys []ssh.PublicKey) error {
 	}{gitNamespace, "", envelope.HashAlgorithm, digest})
 
 	var signature ssh.Signature
-	if ssh.Unmarshal(envelope.Signature, &signature) != nil {
+	if err := ssh.Unmarshal(envelope.Signature, &signature); err != nil {
 		return errInvalid
 	}
 	usesSHA1 := signature.Format == ssh.KeyAlgoRSA
-	if usesSHA1 || key.Verify(append([]byte(signatureMagic), signed...), &signature) != nil {
+	if usesSHA1 {
+		return errInvalid
+	}
+	message := append([]byte(signatureMagic), signed...)
+	if err := key.Verify(message, &signature); err != nil {
 		return errInvalid
 	}
 	return nil

@@ -75,7 +75,8 @@ func sshConfig(req request, address string) (*ssh.ClientConfig, error) {
 func knownAlgorithms(checkHost ssh.HostKeyCallback, address string) []string {
 	// Package knownhosts lists a host's keys only in the error for another key.
 	other, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize)) // the size is valid
-	mismatch, ok := errors.AsType[*knownhosts.KeyError](checkHost(address, &net.TCPAddr{}, other))
+	err := checkHost(address, &net.TCPAddr{}, other)
+	mismatch, ok := errors.AsType[*knownhosts.KeyError](err)
 	if !ok {
 		return nil
 	}
@@ -126,7 +127,9 @@ func (c *sshConnection) start(path string) error {
 	if err != nil {
 		return err
 	}
-	return session.Start("git-upload-pack '" + strings.ReplaceAll(path, "'", `'\''`) + "'")
+
+	quotedPath := "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+	return session.Start("git-upload-pack " + quotedPath)
 }
 
 // Read reads the command's output. Every response marks its own end, so the end of the output is a

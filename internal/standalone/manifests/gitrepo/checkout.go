@@ -1,7 +1,6 @@
 package gitrepo
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -76,7 +75,8 @@ func revisionName(file string) string {
 func (c Checkout) checkPaths() []manifest.Problem {
 	var problems []manifest.Problem
 	for _, name := range slices.Sorted(maps.Keys(c.Omitted)) {
-		if slices.ContainsFunc(c.Paths, func(path string) bool { return c.needs(path, name) }) {
+		isNeeded := slices.ContainsFunc(c.Paths, func(path string) bool { return c.needs(path, name) })
+		if isNeeded {
 			problems = append(problems, manifest.Problem{
 				File: name, Reason: manifest.ReasonUnreadable,
 				Message: c.Omitted[name], Hint: "commit its content as ordinary files, or move it out of manifestRepository.paths",
@@ -131,7 +131,10 @@ func (c Checkout) confine(build manifestdir.BuildFunc) manifestdir.BuildFunc {
 	return func(dir string, inputs manifestdir.Inputs) ([]byte, error) {
 		confined := &confinedInputs{checkout: c, inputs: inputs}
 		objects, err := build(dir, confined)
-		return objects, cmp.Or(confined.violation, err) // kustomize would report only a missing file
+		if confined.violation != nil {
+			return objects, confined.violation // kustomize would report only a missing file
+		}
+		return objects, err
 	}
 }
 
@@ -156,7 +159,9 @@ func (in *confinedInputs) Track(path string) {
 
 func (in *confinedInputs) allows(path string) bool {
 	err := in.checkout.checkInput(path)
-	in.violation = cmp.Or(in.violation, err)
+	if in.violation == nil {
+		in.violation = err
+	}
 	return err == nil
 }
 

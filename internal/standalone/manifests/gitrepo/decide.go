@@ -57,8 +57,14 @@ func (s state) revision(isConfigured bool) manifestdir.Revision {
 
 // isApplied reports whether a commit has been accepted with the settings of this selection.
 func (s state) isApplied(commit, selection string) bool {
-	return s.applied != nil && s.applied.Commit == commit && s.applied.Selection == selection
+	if s.applied == nil {
+		return false
+	}
+	return s.applied.Commit == commit && s.applied.Selection == selection
 }
+
+// hasStoredRevision reports whether a revision is stored, even an unreadable one.
+func (s state) hasStoredRevision() bool { return s.applied != nil || s.damage != nil }
 
 // knownCommits returns the commits whose download would change nothing.
 func (s state) knownCommits(selection string, recheck bool, now time.Time) []string {
@@ -83,7 +89,9 @@ func (s *state) reject(r rejection, interval time.Duration, now time.Time) {
 		r.since = previous.since
 		r.checks = previous.checks + 1
 	}
-	if slices.ContainsFunc(r.problems, func(p manifest.Problem) bool { return p.Reason == manifest.ReasonDecryption }) {
+
+	isDecryption := func(p manifest.Problem) bool { return p.Reason == manifest.ReasonDecryption }
+	if slices.ContainsFunc(r.problems, isDecryption) {
 		r.recheckAt = now.Add(retry.Backoff(r.checks, interval/2, maxRecheckBackoff))
 	}
 	s.rejected = &r
@@ -125,5 +133,6 @@ func (s state) staysUnreachable(interval time.Duration, now time.Time) bool {
 	if s.failure == nil {
 		return false
 	}
-	return s.applied == nil || now.Sub(s.failingSince) >= min(3*interval, time.Hour)
+	grace := min(3*interval, time.Hour)
+	return s.applied == nil || now.Sub(s.failingSince) >= grace
 }

@@ -99,7 +99,8 @@ const (
 // oneLine returns text without control characters, and cut to a limit.
 func oneLine(text string, limit int) string {
 	isSeparator := func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
-	runes := []rune(strings.Join(strings.FieldsFunc(text, isSeparator), " "))
+	words := strings.FieldsFunc(text, isSeparator)
+	runes := []rune(strings.Join(words, " "))
 	if len(runes) > limit {
 		return string(runes[:limit]) + "…"
 	}

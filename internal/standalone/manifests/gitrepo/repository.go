@@ -53,7 +53,7 @@ type Repository struct {
 func New(cfg Config) *Repository {
 	r := &Repository{cfg: cfg, requests: make(chan func(context.Context))}
 	r.restore()
-	if !cfg.Settings.IsSet() && r.state.applied == nil && r.state.damage == nil {
+	if !cfg.Settings.IsSet() && !r.state.hasStoredRevision() {
 		return nil
 	}
 	if r.state.damage != nil {
@@ -228,14 +228,16 @@ func (r *Repository) consider(fetched result, selection string, options pollOpti
 	if err != nil {
 		return fmt.Errorf("read the commit %s: %w", short(fetched.Commit), err)
 	}
+
 	isConfirmed := options.confirm != "" && strings.HasPrefix(fetched.Commit, options.confirm)
 	removesAll := len(set.Documents) == 0 && r.hasObjects()
+	needsConfirmation := removesAll && !isConfirmed
 	switch {
 	case len(set.Problems) > 0:
 		rejected.problems = set.Problems
 		r.reject(rejected)
 		return nil
-	case removesAll && !isConfirmed && !checkout.allowsEmpty():
+	case needsConfirmation && !checkout.allowsEmpty():
 		rejected.removesAll = true
 		r.reject(rejected)
 		return nil

@@ -203,7 +203,9 @@ func (s Settings) validateAccess(e endpoint, report func(field, format string, a
 			report(f.name, "required with ssh")
 		}
 	}
-	if !isSSH && e.user != "" && s.TokenFile == "" {
+
+	hasHTTPUser := !isSSH && e.user != ""
+	if hasHTTPUser && s.TokenFile == "" {
 		report("url", "it has a user, but tokenFile is not set; a token belongs in that file")
 	}
 }
@@ -229,7 +231,10 @@ func isValidRef(ref string) bool { return !invalidRef.MatchString(ref) }
 
 func isValidProxy(text string) bool {
 	u, err := url.Parse(text)
-	return err == nil && u.Hostname() != "" && slices.Contains([]string{"http", "socks5", "socks5h"}, u.Scheme)
+	if err != nil {
+		return false
+	}
+	return u.Hostname() != "" && slices.Contains([]string{"http", "socks5", "socks5h"}, u.Scheme)
 }
 
 // An endpoint is a parsed URL.

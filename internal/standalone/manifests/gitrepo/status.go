@@ -62,7 +62,7 @@ func (s state) status(settings Settings, node string, now time.Time) (Status, bo
 		LastContact:  s.lastContact,
 		FailingSince: s.failingSince,
 	}
-	if status.Detached && s.applied == nil && s.damage == nil {
+	if status.Detached && !s.hasStoredRevision() {
 		return Status{}, false
 	}
 

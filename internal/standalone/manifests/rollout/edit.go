@@ -82,8 +82,10 @@ func (e Edit) effects() []effect {
 	isEdited := func(key manifest.Key) bool { return edited[key] }
 
 	var effects []effect
-	for _, d := range slices.Concat(without(e.After, e.Added()), e.Others) {
-		found := effect{doc: d, live: ObjectOf(d.Key), template: templates[d.Key], config: slices.ContainsFunc(ConfigOf(d), isEdited)}
+	existing := without(e.After, e.Added())
+	for _, d := range slices.Concat(existing, e.Others) {
+		usesEdited := slices.ContainsFunc(ConfigOf(d), isEdited)
+		found := effect{doc: d, live: ObjectOf(d.Key), template: templates[d.Key], config: usesEdited}
 		if found.template || found.config {
 			effects = append(effects, found)
 		}
@@ -116,7 +118,8 @@ func (e Edit) IsRename(added manifest.Key) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(e.Removed(), func(d manifest.Document) bool { return d.Key.Group == added.Group && d.Key.Kind == added.Kind })
+	hasSameKind := func(d manifest.Document) bool { return d.Key.Group == added.Group && d.Key.Kind == added.Kind }
+	return slices.ContainsFunc(e.Removed(), hasSameKind)
 }
 
 // predecessorOf returns the server that an added server replaces. That is a removed server of any kind that
@@ -128,7 +131,8 @@ func (e Edit) predecessorOf(added manifest.Document) (manifest.Key, bool) {
 	}
 	for _, removed := range e.Removed() {
 		oldPod, _ := removed.Pod()
-		if oldPod == nil || !isServer(removed.Key) || removed.Key.Namespace != added.Key.Namespace {
+		wasServer := oldPod != nil && isServer(removed.Key)
+		if !wasServer || removed.Key.Namespace != added.Key.Namespace {
 			continue
 		}
 		if removed.Key.Name == added.Key.Name || maps.Equal(oldPod.Labels, newPod.Labels) {
@@ -142,7 +146,8 @@ func (e Edit) predecessorOf(added manifest.Document) (manifest.Key, bool) {
 func (e Edit) scaledUp() []manifest.Document {
 	var docs []manifest.Document
 	for _, c := range e.Changed() {
-		if replicasOf(c.New) > replicasOf(c.Old) && storageOf([]manifest.Document{c.New}) != "" {
+		addsPods := replicasOf(c.New) > replicasOf(c.Old)
+		if addsPods && storageOf([]manifest.Document{c.New}) != "" {
 			docs = append(docs, c.New)
 		}
 	}
@@ -164,7 +169,8 @@ func replicasOf(d manifest.Document) int32 {
 func changesTemplate(c manifest.Edit) bool {
 	before, _ := c.Old.Pod()
 	after, _ := c.New.Pod()
-	return !equality.Semantic.DeepEqual(before, after) || RestartsOnChange(c.Old) != RestartsOnChange(c.New)
+	togglesRestart := RestartsOnChange(c.Old) != RestartsOnChange(c.New)
+	return togglesRestart || !equality.Semantic.DeepEqual(before, after)
 }
 
 // isServer reports whether a kind maintains running pods, and rolls its template out by itself.

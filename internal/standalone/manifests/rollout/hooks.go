@@ -53,9 +53,10 @@ func (c *Cluster) InspectTask(ctx context.Context, object health.Object) (Task, 
 		if i < 0 {
 			return Task{}, nil
 		}
-		w := &workload{current: pods[i : i+1]}
-		task = s.taskOf(w, pods[i].CreationTimestamp.Time)
-		task.Working = isActive(pods[i]) && !s.symptomOf(w).cannotStart()
+		pod := pods[i]
+		w := &workload{current: []*v1.Pod{pod}}
+		task = s.taskOf(w, pod.CreationTimestamp.Time)
+		task.Working = isActive(pod) && !s.symptomOf(w).cannotStart()
 	}
 
 	if f := task.Failure; f != nil {

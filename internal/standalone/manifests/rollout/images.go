@@ -37,7 +37,8 @@ func imagesOf(pod *v1.Pod, prefix string) []Image {
 	}
 	for i, v := range pod.Spec.Volumes {
 		if v.Image != nil {
-			add("spec.volumes[%d].image.reference", i, v1.Container{Name: v.Name, Image: v.Image.Reference, ImagePullPolicy: v.Image.PullPolicy})
+			c := v1.Container{Name: v.Name, Image: v.Image.Reference, ImagePullPolicy: v.Image.PullPolicy}
+			add("spec.volumes[%d].image.reference", i, c)
 		}
 	}
 	return images
@@ -108,7 +109,8 @@ func (c *Cluster) addPullSecrets(ctx context.Context, e Edit, pod *v1.Pod) error
 func (c *Cluster) Pull(ctx context.Context, images []Image) *manifest.Problem {
 	for _, image := range images {
 		if err := c.Prefetch(ctx, image.Pod, &image.Container); err != nil {
-			return new(image.Document.Problem(manifest.ReasonImageUnavailable, image.Field, err.Error(), "correct the image or make it available"))
+			problem := image.Document.Problem(manifest.ReasonImageUnavailable, image.Field, err.Error(), "correct the image or make it available")
+			return &problem
 		}
 	}
 	return nil

@@ -90,7 +90,10 @@ func needsOf(d manifest.Document) []need {
 
 func hasClaimTemplate(d manifest.Document, name string) bool {
 	set, ok := d.Object.(*appsv1.StatefulSet)
-	return ok && slices.ContainsFunc(set.Spec.VolumeClaimTemplates, func(claim v1.PersistentVolumeClaim) bool { return claim.Name == name })
+	if !ok {
+		return false
+	}
+	return slices.ContainsFunc(set.Spec.VolumeClaimTemplates, func(claim v1.PersistentVolumeClaim) bool { return claim.Name == name })
 }
 
 type needList struct {
@@ -164,7 +167,8 @@ func (data Data) after(e Edit, key manifest.Key) Data {
 	case !isDefined:
 		// The edit removes the document. The object survives if it moves to another file or is never pruned.
 		_, hasMoved := Find(e.Others, key)
-		if hasMoved || key.Kind == kindClaim || applier.Exempt(old.Meta()) {
+		isNeverPruned := key.Kind == kindClaim || applier.Exempt(old.Meta())
+		if hasMoved || isNeverPruned {
 			return data
 		}
 		return nil
@@ -195,10 +199,13 @@ func (data Data) lacks(n need) string {
 // CanStartWith reports whether config, the content of each object of [ConfigOf], has all that the pods
 // of a document require.
 func CanStartWith(d manifest.Document, config map[manifest.Key]Data) bool {
-	return !slices.ContainsFunc(needsOf(d), func(n need) bool {
+	for _, n := range needsOf(d) {
 		data, isConfig := config[n.object]
-		return isConfig && data.lacks(n) != ""
-	})
+		if isConfig && data.lacks(n) != "" {
+			return false
+		}
+	}
+	return true
 }
 
 // Data returns the content of an object in the API that pods may need.

@@ -21,7 +21,9 @@ func (t *Trial) outage(m *Member, w *workload, s *snapshot) string {
 
 	// A pod that the edit has not touched shows whether the old version would do better.
 	brokeToo := func(pod *v1.Pod) bool {
-		return slices.Contains(m.Pods, pod.UID) && isUnready(pod) && !wasNeverReady(pod)
+		predatesEdit := slices.Contains(m.Pods, pod.UID)
+		lostReadiness := isUnready(pod) && !wasNeverReady(pod)
+		return predatesEdit && lostReadiness
 	}
 	if !m.Config && slices.ContainsFunc(w.previous, brokeToo) {
 		return "a pod of the previous version is not ready either"
@@ -39,16 +41,21 @@ func (t *Trial) outage(m *Member, w *workload, s *snapshot) string {
 // awaitsSibling reports whether a workload may be crashing only because another workload of the edit is
 // still starting, within its deadline.
 func (t *Trial) awaitsSibling(m *Member, w *workload, s *snapshot) bool {
-	if m.isReady(w) || !w.hasCrashed() || s.symptomOf(w).cannotStart() {
+	isCrashing := !m.isReady(w) && w.hasCrashed()
+	if !isCrashing || s.symptomOf(w).cannotStart() {
 		return false
 	}
+
 	own := w.servicesIn(s)
 	isClient := func(pod *v1.Pod) bool {
 		return slices.ContainsFunc(own, func(service v1.Service) bool { return mentions(pod, service.Name) })
 	}
 	return slices.ContainsFunc(t.Members, func(other *Member) bool {
 		sibling := s.workloads[other.Object]
-		if sibling == nil || sibling.hasCrashed() || slices.ContainsFunc(sibling.current, isClient) {
+		if sibling == nil {
+			return false
+		}
+		if sibling.hasCrashed() || slices.ContainsFunc(sibling.current, isClient) {
 			return false
 		}
 		isStarting := slices.ContainsFunc(sibling.current, isUnready) && s.symptomOf(sibling).state == starting
@@ -58,7 +65,9 @@ func (t *Trial) awaitsSibling(m *Member, w *workload, s *snapshot) bool {
 
 // hasCrashed reports whether a container of the present template has crashed.
 func (w *workload) hasCrashed() bool {
-	return slices.ContainsFunc(w.current, func(pod *v1.Pod) bool { return hasRestartedAfterCrash(pod) || diagnose(pod).state == crashed })
+	return slices.ContainsFunc(w.current, func(pod *v1.Pod) bool {
+		return hasRestartedAfterCrash(pod) || diagnose(pod).state == crashed
+	})
 }
 
 // servicesIn returns the Services that select the pods of a workload.
@@ -99,12 +108,15 @@ func (t *Trial) isDown(service *v1.Service, own []v1.Service, s *snapshot) bool 
 			return false
 		}
 		// If the Service's own pods are new and crash, it has a bad edit too, which excuses no other edit.
-		isRecent := s.now.Sub(pod.CreationTimestamp.Time) < DefaultDeadline
 		isReplacement := pod.CreationTimestamp.After(t.Began.Add(-flicker))
-		if isReplacement && restartsOf(pod) > 0 && len(runsOf(pod)) > 0 {
+		hasRestarted := restartsOf(pod) > 0 && len(runsOf(pod)) > 0
+		if isReplacement && hasRestarted {
 			return false
 		}
-		if isRecent && restartsOf(pod) == 0 && diagnose(pod).state == starting {
+
+		isRecent := s.now.Sub(pod.CreationTimestamp.Time) < DefaultDeadline
+		isFirstStart := restartsOf(pod) == 0 && diagnose(pod).state == starting
+		if isRecent && isFirstStart {
 			isStarting = true
 		}
 	}
@@ -129,16 +141,22 @@ func podsOf(service *v1.Service, s *snapshot) []*v1.Pod {
 		return nil
 	}
 	selector := labels.SelectorFromValidatedSet(service.Spec.Selector)
-	return slices.DeleteFunc(slices.Clone(s.pods), func(pod *v1.Pod) bool {
-		return pod.Namespace != service.Namespace || !isActive(pod) || !selector.Matches(labels.Set(pod.Labels))
-	})
+	var pods []*v1.Pod
+	for _, pod := range s.pods {
+		isSelected := pod.Namespace == service.Namespace && selector.Matches(labels.Set(pod.Labels))
+		if isSelected && isActive(pod) {
+			pods = append(pods, pod)
+		}
+	}
+	return pods
 }
 
 func servedServices(s *snapshot) []string {
 	// A container without a readiness probe is ready for a moment between its crashes.
 	isSteady := func(pod *v1.Pod) bool {
 		readyFor := s.now.Sub(condition(pod, v1.PodReady).LastTransitionTime.Time)
-		return isReady(pod) && (restartsOf(pod) == 0 || readyFor > flicker)
+		hasSettled := restartsOf(pod) == 0 || readyFor > flicker
+		return isReady(pod) && hasSettled
 	}
 	var served []string
 	for _, service := range s.services {

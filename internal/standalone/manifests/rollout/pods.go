@@ -51,7 +51,8 @@ func diagnose(pod *v1.Pod) symptom {
 	if c := condition(pod, v1.PodScheduled); c.Status == v1.ConditionFalse && c.Reason == v1.PodReasonUnschedulable {
 		found.message = "a pod cannot be scheduled: " + c.Message
 		// A volume or a device may take long to provision.
-		if !strings.Contains(c.Message, "unbound") && !strings.Contains(c.Message, "allocate all claims") {
+		isProvisioning := strings.Contains(c.Message, "unbound") || strings.Contains(c.Message, "allocate all claims")
+		if !isProvisioning {
 			found.state = noRoom
 		}
 		return found
@@ -62,7 +63,8 @@ func diagnose(pod *v1.Pod) symptom {
 			s.pod = pod.Name
 			return s
 		}
-		if status.State.Running != nil && !status.Ready && found.log.Container == "" {
+		runsUnready := status.State.Running != nil && !status.Ready
+		if runsUnready && found.log.Container == "" {
 			found.message = "container " + status.Name + " runs, but is not ready"
 			found.log = health.Log{Container: status.Name}
 		}
@@ -159,7 +161,8 @@ func condition(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
 
 // isActive reports whether a pod has neither ended nor been deleted.
 func isActive(pod *v1.Pod) bool {
-	return pod.DeletionTimestamp == nil && pod.Status.Phase != v1.PodFailed && pod.Status.Phase != v1.PodSucceeded
+	isTerminal := pod.Status.Phase == v1.PodFailed || pod.Status.Phase == v1.PodSucceeded
+	return pod.DeletionTimestamp == nil && !isTerminal
 }
 
 func isReady(pod *v1.Pod) bool {
@@ -176,7 +179,11 @@ func wasNeverReady(pod *v1.Pod) bool {
 		return false
 	}
 	start := pod.Status.StartTime
-	return start == nil || !condition(pod, v1.PodReady).LastTransitionTime.After(start.Add(slack))
+	if start == nil {
+		return true
+	}
+	unreadySince := condition(pod, v1.PodReady).LastTransitionTime.Time
+	return !unreadySince.After(start.Add(slack))
 }
 
 // isStopping reports whether a deleted pod is within its grace period.

@@ -41,11 +41,13 @@ type Missing struct {
 
 // IsProvidedBy reports whether one of the documents has what is missing.
 func (m Missing) IsProvidedBy(docs []manifest.Document) bool {
-	return Data(nil).after(Edit{After: docs}, m.need.object).lacks(m.need) == ""
+	var absent Data
+	provided := absent.after(Edit{After: docs}, m.need.object)
+	return provided.lacks(m.need) == ""
 }
 
 // Blocked reports whether the edit must not be applied.
-func (f Findings) Blocked() bool { return len(f.Rejected)+len(f.Missing) > 0 }
+func (f Findings) Blocked() bool { return len(f.Rejected) > 0 || len(f.Missing) > 0 }
 
 // Problems returns why the edit is blocked.
 func (f Findings) Problems() []manifest.Problem {
@@ -74,7 +76,8 @@ func (c *Cluster) Preflight(ctx context.Context, e Edit, ran []health.Object) (F
 func (c *Cluster) check(ctx context.Context, e Edit, ran []health.Object) (Findings, error) {
 	effects := e.effects()
 	own := workloadsOf(e.Before)
-	s, err := c.snapshot(ctx, workloadsOf(slices.Concat(e.Before, concernedBy(e))))
+	docs := slices.Concat(e.Before, concernedBy(e))
+	s, err := c.snapshot(ctx, workloadsOf(docs))
 	if err != nil {
 		return Findings{}, err
 	}
@@ -180,7 +183,8 @@ func (f *Findings) addMissing(e Edit, user manifest.Document, n need, cause stri
 		hint := fmt.Sprintf(`correct the reference, or create the object; if the edit itself creates it, add the annotation %s: "false"`, PreflightAnnotation)
 		m.Problem = user.Problem(manifest.ReasonNotApplied, n.field, cause, hint)
 	case isDefined && !isOwnUser:
-		m.Problem = definition.Problem(manifest.ReasonNotApplied, "data", fmt.Sprintf("it has no key %q, which %s needs", n.key, user.Key), "add the key, or correct the reference")
+		message := fmt.Sprintf("it has no key %q, which %s needs", n.key, user.Key)
+		m.Problem = definition.Problem(manifest.ReasonNotApplied, "data", message, "add the key, or correct the reference")
 	default:
 		m.Problem = user.Problem(manifest.ReasonNotApplied, n.field, "after the edit, "+cause, "restore it, or correct the reference")
 	}
@@ -203,9 +207,10 @@ func (f *Findings) addPrerequisites(keys ...manifest.Key) {
 
 // producersOf returns the changed custom resources that name an object, as a Certificate names its Secret.
 func (e Edit) producersOf(object manifest.Key) []manifest.Key {
+	quotedName := []byte(strconv.Quote(object.Name))
 	var keys []manifest.Key
 	for _, c := range e.Changed() {
-		if isCustom(c.New) && bytes.Contains(c.New.Written, []byte(strconv.Quote(object.Name))) {
+		if isCustom(c.New) && bytes.Contains(c.New.Written, quotedName) {
 			keys = append(keys, c.New.Key)
 		}
 	}

@@ -70,7 +70,8 @@ func exposure(back Edit, good []manifest.Document, pods []*v1.Pod) string {
 	for _, policy := range back.Removed() {
 		for _, pod := range pods {
 			isOwn := slices.ContainsFunc(own, func(d manifest.Document) bool { return describes(d, pod) })
-			if isActive(pod) && !isOwn && selects(policy, pod.Namespace, pod.Labels) {
+			isGuarded := isActive(pod) && selects(policy, pod.Namespace, pod.Labels)
+			if isGuarded && !isOwn {
 				return fmt.Sprintf("a rollback removes %s, which also guards other pods", policy.Key)
 			}
 		}
@@ -81,10 +82,12 @@ func exposure(back Edit, good []manifest.Document, pods []*v1.Pod) string {
 // describes reports whether a pod has the labels of a document's template.
 func describes(d manifest.Document, pod *v1.Pod) bool {
 	template, _ := d.Pod()
-	if template == nil || len(template.Labels) == 0 || d.Key.Namespace != pod.Namespace {
+	hasLabels := template != nil && len(template.Labels) > 0
+	if !hasLabels || d.Key.Namespace != pod.Namespace {
 		return false
 	}
-	return labels.SelectorFromValidatedSet(template.Labels).Matches(labels.Set(pod.Labels))
+	selector := labels.SelectorFromValidatedSet(template.Labels)
+	return selector.Matches(labels.Set(pod.Labels))
 }
 
 // Restricts reports whether an object may prevent the pods of the documents from starting, or block their traffic.

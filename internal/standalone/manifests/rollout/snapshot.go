@@ -91,7 +91,8 @@ func (c *Cluster) readWorkload(ctx context.Context, object health.Object, pods [
 		if err != nil {
 			return nil, err
 		}
-		sets, err := apps.ReplicaSets(namespace).List(ctx, metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(deployment.Spec.Selector)})
+		selector := metav1.FormatLabelSelector(deployment.Spec.Selector)
+		sets, err := apps.ReplicaSets(namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
 		if err != nil {
 			return nil, err
 		}
@@ -171,7 +172,8 @@ func (c *Cluster) addSurroundings(ctx context.Context, s *snapshot) error {
 func workloadsOf(docs []manifest.Document) []health.Object {
 	var objects []health.Object
 	for _, d := range docs {
-		if object := ObjectOf(d.Key); isWorkload(d.Key) && !slices.Contains(objects, object) {
+		object := ObjectOf(d.Key)
+		if isWorkload(d.Key) && !slices.Contains(objects, object) {
 			objects = append(objects, object)
 		}
 	}
@@ -182,14 +184,15 @@ func workloadsOf(docs []manifest.Document) []health.Object {
 // workload and continues no trial.
 func (c *Cluster) Begin(ctx context.Context, e Edit, start Start) (*Trial, error) {
 	concerned := concernedBy(e)
-	if len(concerned)+len(start.Replaced) == 0 {
+	if len(concerned) == 0 && len(start.Replaced) == 0 {
 		if start.Previous == nil || start.Previous.RolledBack {
 			return nil, nil
 		}
 		return begin(e, start, &snapshot{now: time.Now()}), nil
 	}
 
-	s, err := c.snapshot(ctx, workloadsOf(slices.Concat(concerned, e.Removed())))
+	workloads := workloadsOf(slices.Concat(concerned, e.Removed()))
+	s, err := c.snapshot(ctx, workloads)
 	if err != nil {
 		return nil, err
 	}
@@ -239,7 +242,8 @@ func (c *Cluster) operatorStorage(ctx context.Context, docs []manifest.Document)
 	}
 	for _, claim := range claims.Items {
 		for _, owner := range claim.OwnerReferences {
-			if slices.ContainsFunc(docs, func(d manifest.Document) bool { return d.Key.Kind == owner.Kind && d.Key.Name == owner.Name }) {
+			isOwner := func(d manifest.Document) bool { return d.Key.Kind == owner.Kind && d.Key.Name == owner.Name }
+			if slices.ContainsFunc(docs, isOwner) {
 				return "claim " + claim.Name, nil
 			}
 		}
@@ -259,9 +263,12 @@ func (c *Cluster) Observe(ctx context.Context, t *Trial, applied bool) (Verdict,
 			return Pending, err
 		}
 	}
+
 	before := t.Failure
 	verdict := t.observe(s, applied)
-	if f := t.Failure; f != before && f != nil && f.Log.Container != "" {
+	f := t.Failure
+	isNewFailure := f != nil && f != before
+	if isNewFailure && f.Log.Container != "" {
 		// The log is saved now, because a rollback deletes the pod.
 		f.Log.Tail = c.LogTail(ctx, health.Problem{Object: f.Object, Pod: f.Pod, Log: f.Log})
 	}

@@ -156,7 +156,7 @@ func (c *Cluster) abandonedJobs(ctx context.Context, scope Scope) ([]batchv1.Job
 	}
 
 	owned := slices.DeleteFunc(cronJobs.Items, func(c batchv1.CronJob) bool { return !scope.Owns(kindCronJob, &c) })
-	if len(owned)+len(scope.Superseded) == 0 {
+	if len(owned) == 0 && len(scope.Superseded) == 0 {
 		return nil, nil
 	}
 
@@ -165,12 +165,21 @@ func (c *Cluster) abandonedJobs(ctx context.Context, scope Scope) ([]batchv1.Job
 		return nil, fmt.Errorf("list Jobs: %w", err)
 	}
 
-	return slices.DeleteFunc(jobs.Items, func(job batchv1.Job) bool {
+	var abandoned []batchv1.Job
+	for _, job := range jobs.Items {
+		if isFinished(&job) {
+			continue
+		}
 		key := manifest.Key{Group: batchv1.GroupName, Kind: kindJob, Namespace: job.Namespace, Name: job.Name}
-		outdated := slices.ContainsFunc(owned, func(c batchv1.CronJob) bool { return metav1.IsControlledBy(&job, &c) && isOutdated(&job, &c) })
-		abandoned := outdated || slices.Contains(scope.Superseded, key)
-		return !abandoned || isFinished(&job)
-	}), nil
+		superseded := slices.Contains(scope.Superseded, key)
+		outdated := slices.ContainsFunc(owned, func(cronJob batchv1.CronJob) bool {
+			return metav1.IsControlledBy(&job, &cronJob) && isOutdated(&job, &cronJob)
+		})
+		if superseded || outdated {
+			abandoned = append(abandoned, job)
+		}
+	}
+	return abandoned, nil
 }
 
 // stuckPods returns the pods of earlier revisions that prevent a StatefulSet from rolling out the present
@@ -215,7 +224,8 @@ func isOutdated(job *batchv1.Job, c *batchv1.CronJob) bool {
 
 func isFinished(job *batchv1.Job) bool {
 	return slices.ContainsFunc(job.Status.Conditions, func(c batchv1.JobCondition) bool {
-		return (c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed) && c.Status == v1.ConditionTrue
+		isFinal := c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed
+		return isFinal && c.Status == v1.ConditionTrue
 	})
 }
 

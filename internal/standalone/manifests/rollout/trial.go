@@ -130,7 +130,8 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 
 	for _, d := range e.scaledUp() {
 		object := ObjectOf(d.Key)
-		if w := s.workloads[object]; w != nil && t.member(object) == nil {
+		w := s.workloads[object]
+		if w != nil && t.member(object) == nil {
 			t.Members = append(t.Members, newMember(object, w))
 		}
 	}
@@ -228,7 +229,8 @@ func readyBefore(w *workload, boot bool) int32 {
 	var n int32
 	for _, pod := range w.pods() {
 		hasWorked := len(runsOf(pod)) > 0 && !wasNeverReady(pod)
-		returning := boot && isActive(pod) && hasWorked && !isLooping(pod)
+		isViable := isActive(pod) && !isLooping(pod)
+		returning := boot && hasWorked && isViable
 		if isReady(pod) || returning {
 			n++
 		}
@@ -263,7 +265,10 @@ func hookOf(e Edit) string {
 func changesCustomSpec(c manifest.Edit) bool {
 	before, wasCustom := c.Old.Object.(*unstructured.Unstructured)
 	after, isCustom := c.New.Object.(*unstructured.Unstructured)
-	return wasCustom && isCustom && !equality.Semantic.DeepEqual(before.Object["spec"], after.Object["spec"])
+	if !wasCustom || !isCustom {
+		return false
+	}
+	return !equality.Semantic.DeepEqual(before.Object["spec"], after.Object["spec"])
 }
 
 func (t *Trial) member(object health.Object) *Member {
@@ -296,7 +301,10 @@ func (t *Trial) Watches(key manifest.Key) bool {
 
 // Shares reports whether the workload of another trial's failure, which may be nil, can fail this trial too.
 func (t *Trial) Shares(f *Failure) bool {
-	return f != nil && slices.ContainsFunc(t.Members, func(m *Member) bool { return m.Object == f.Object && m.Ready > 0 })
+	if f == nil {
+		return false
+	}
+	return slices.ContainsFunc(t.Members, func(m *Member) bool { return m.Object == f.Object && m.Ready > 0 })
 }
 
 // LooksGood reports whether, at the last observation, the edit was applied, all workloads were ready
@@ -331,8 +339,10 @@ func (m *Member) hasNewRun(w *workload) bool {
 		if slices.Contains(m.Pods, pod.UID) && !m.Config {
 			continue
 		}
-		if slices.ContainsFunc(runsOf(pod), func(id string) bool { return !slices.Contains(m.Runs, id) }) {
-			return true
+		for _, id := range runsOf(pod) {
+			if !slices.Contains(m.Runs, id) {
+				return true
+			}
 		}
 	}
 	return false

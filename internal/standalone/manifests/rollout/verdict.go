@@ -79,7 +79,8 @@ func (t *Trial) observe(s *snapshot, applied bool) Verdict {
 			m.clocks.pause(s.now)
 			continue
 		}
-		found := m.observe(w, s, t.outage(m, w, s), t.Timeout)
+		outage := t.outage(m, w, s)
+		found := m.observe(w, s, outage, t.Timeout)
 		if found == nil {
 			continue
 		}
@@ -131,15 +132,21 @@ func (t *Trial) noteHealth(s *snapshot, ready bool) {
 
 // continues reports whether f is a later observation of an earlier failure, which may be nil.
 func (f *Failure) continues(earlier *Failure) bool {
-	return earlier != nil && earlier.Object == f.Object && earlier.Outage == f.Outage && earlier.Conclusive == f.Conclusive
+	if earlier == nil || earlier.Object != f.Object {
+		return false
+	}
+	return earlier.Outage == f.Outage && earlier.Conclusive == f.Conclusive
 }
 
 // isReady reports whether every workload is as ready as it was before the edit.
 func (t *Trial) isReady(s *snapshot) bool {
-	return !slices.ContainsFunc(t.Members, func(m *Member) bool {
+	for _, m := range t.Members {
 		w := s.workloads[m.Object]
-		return w != nil && !m.isReady(w)
-	})
+		if w != nil && !m.isReady(w) {
+			return false
+		}
+	}
+	return true
 }
 
 // isReady reports whether a workload has as many ready pods as before the edit. It does not wait for more: if
@@ -162,10 +169,12 @@ func readyPods(w *workload) int32 {
 func (t *Trial) countRestarts(s *snapshot) int32 {
 	var n int32
 	for _, m := range t.Members {
-		if w := s.workloads[m.Object]; w != nil && m.Ready > 0 {
-			for _, pod := range w.current {
-				n += restartsOf(pod)
-			}
+		w := s.workloads[m.Object]
+		if w == nil || m.Ready <= 0 {
+			continue
+		}
+		for _, pod := range w.current {
+			n += restartsOf(pod)
 		}
 	}
 	return n
@@ -174,9 +183,15 @@ func (t *Trial) countRestarts(s *snapshot) int32 {
 // hasNewPodRestarted reports whether a container has crashed and restarted in a pod that the edit has created.
 func (t *Trial) hasNewPodRestarted(s *snapshot) bool {
 	for _, m := range t.Members {
-		restarted := func(pod *v1.Pod) bool { return !slices.Contains(m.Pods, pod.UID) && hasRestartedAfterCrash(pod) }
-		if w := s.workloads[m.Object]; w != nil && m.Ready > 0 && slices.ContainsFunc(w.current, restarted) {
-			return true
+		w := s.workloads[m.Object]
+		if w == nil || m.Ready <= 0 {
+			continue
+		}
+		for _, pod := range w.current {
+			isNew := !slices.Contains(m.Pods, pod.UID)
+			if isNew && hasRestartedAfterCrash(pod) {
+				return true
+			}
 		}
 	}
 	return false
@@ -213,7 +228,8 @@ func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.D
 	found := s.symptomOf(w)
 	failure := &Failure{Object: m.Object, Message: found.message, Pod: found.pod, Log: found.log}
 	lacksPort := found.state == noRoom && strings.Contains(found.message, "free ports")
-	if lacksPort && m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, isActive) {
+	overlapsOldPod := m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, isActive)
+	if lacksPort && overlapsOldPod {
 		failure.Message += ` (if the old pod has the host port, set "strategy: {type: Recreate}")`
 	}
 	if outage != "" {
@@ -233,8 +249,14 @@ func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.D
 	}
 
 	mayGetRoom := found.state == noRoom && slices.ContainsFunc(s.pods, isStoppingNow)
-	isStuck := found.cannotStart() && !mayGetRoom && c.stuck(s.now)
-	isCrashing := found.state == crashed && c.crashing(s.now, found)
+	var isStuck, isCrashing bool
+	if found.cannotStart() && !mayGetRoom {
+		isStuck = c.stuck(s.now)
+	}
+	if found.state == crashed {
+		isCrashing = c.crashing(s.now, found)
+	}
+
 	switch {
 	case isStuck || isCrashing:
 		failure.Conclusive = w.generation != m.Generation
@@ -301,7 +323,8 @@ func (s *snapshot) symptomOf(w *workload) symptom {
 		found := diagnose(pod)
 		hasSandbox := condition(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
 		warning := s.warning(pod.UID, reason.FailedMount, reason.FailedCreatePodSandBox)
-		if found.state == starting && !hasSandbox && warning != "" {
+		awaitsSandbox := found.state == starting && !hasSandbox
+		if awaitsSandbox && warning != "" {
 			found.state = blocked
 			found.message = "a pod cannot start: " + warning
 		}
@@ -337,11 +360,13 @@ func (s *snapshot) symptomOf(w *workload) symptom {
 func (s *snapshot) misplacement(pod *v1.Pod) string {
 	spec := &pod.Spec
 	isAssigned := func(node v1.Node) bool { return node.Name == spec.NodeName }
+	isNodeUnknown := len(s.nodes) > 0 && !slices.ContainsFunc(s.nodes, isAssigned)
+	awaitsOtherScheduler := spec.NodeName == "" && spec.SchedulerName != v1.DefaultSchedulerName
 	isIgnored := len(pod.Status.Conditions) == 0 && s.now.Sub(pod.CreationTimestamp.Time) >= flicker
 	switch {
-	case spec.NodeName != "" && len(s.nodes) > 0 && !slices.ContainsFunc(s.nodes, isAssigned):
+	case spec.NodeName != "" && isNodeUnknown:
 		return fmt.Sprintf("node %q does not exist", spec.NodeName)
-	case spec.NodeName == "" && spec.SchedulerName != v1.DefaultSchedulerName && isIgnored:
+	case awaitsOtherScheduler && isIgnored:
 		return fmt.Sprintf("scheduler %q does not respond", spec.SchedulerName)
 	default:
 		return ""
@@ -355,8 +380,10 @@ func (s *snapshot) warning(uid types.UID, reasons ...string) string {
 		if event.Series != nil {
 			last = event.Series.LastObservedTime.Time
 		}
-		isAbout := uid != "" && event.InvolvedObject.UID == uid && slices.Contains(reasons, event.Reason)
-		if isAbout && s.now.Sub(last) < eventLifetime {
+		isAbout := uid != "" && event.InvolvedObject.UID == uid
+		hasReason := slices.Contains(reasons, event.Reason)
+		isRecent := s.now.Sub(last) < eventLifetime
+		if isAbout && hasReason && isRecent {
 			return event.Message
 		}
 	}

@@ -125,7 +125,8 @@ func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevisio
 	w.collect(pods, controlledBy(d), func(pod *v1.Pod) bool {
 		return observed && pod.Labels[appsv1.DefaultDaemonSetUniqueLabelKey] == newest.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]
 	})
-	w.excluded = observed && w.desired == 0 && !slices.ContainsFunc(w.pods(), isActive)
+	hasNoPod := w.desired == 0 && !slices.ContainsFunc(w.pods(), isActive)
+	w.excluded = observed && hasNoPod
 	return w
 }
 
@@ -147,7 +148,8 @@ func cronJobWorkload(c *batchv1.CronJob, jobs []batchv1.Job, pods []*v1.Pod) *wo
 
 // deadlineOf returns the progress deadline in a workload's annotation, or else own, the deadline in its spec.
 func deadlineOf(obj metav1.Object, own time.Duration) time.Duration {
-	if d, err := time.ParseDuration(obj.GetAnnotations()[DeadlineAnnotation]); err == nil && d > 0 {
+	annotation := obj.GetAnnotations()[DeadlineAnnotation]
+	if d, err := time.ParseDuration(annotation); err == nil && d > 0 {
 		return d
 	}
 	if own == 0 {
@@ -176,7 +178,8 @@ func mentions(pod *v1.Pod, name string) bool {
 		for _, env := range c.Env {
 			texts = append(texts, env.Value)
 		}
-		if slices.Contains(strings.FieldsFunc(strings.Join(texts, " "), isSeparator), name) {
+		words := strings.FieldsFunc(strings.Join(texts, " "), isSeparator)
+		if slices.Contains(words, name) {
 			return true
 		}
 	}
