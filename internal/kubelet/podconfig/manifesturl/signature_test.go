@@ -218,6 +218,7 @@ func TestSignedCopy(t *testing.T) {
 		"another response": func(s *stateFile) { s.Signed[0].Body = []byte(pod("a", "evil")) },
 		"no signature":     func(s *stateFile) { s.Documents[0].Signed = nil },
 		"no such response": func(s *stateFile) { s.Documents[0].Signed = new(7) },
+		"null response":    func(s *stateFile) { s.Signed[0] = nil },
 		"negative":         func(s *stateFile) { s.Documents[0].Signed = new(-1) },
 		"not its own":      func(s *stateFile) { s.Documents[0].Signed = s.Documents[1].Signed },
 		"everything gone":  func(s *stateFile) { s.Documents, s.Signed = nil, nil },

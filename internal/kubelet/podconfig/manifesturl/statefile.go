@@ -159,6 +159,9 @@ func (u *URL) verify(responses []*signed) ([]verified, error) {
 	}
 	all := []verified{}
 	for _, a := range responses {
+		if a == nil {
+			return nil, errors.New("a signed response is missing")
+		}
 		if err := keys.verify(a.Body, a.Signature); err != nil {
 			return nil, err
 		}
