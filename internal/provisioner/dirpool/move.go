@@ -16,18 +16,23 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
 )
 
-// Move copies the volumes of a pool to another directory, each with a new limit of the kind that
-// quota selects; an image file remains one. It calls started before each volume. The error matches
-// ErrMounted while a pod uses one of the volumes.
+// Move copies the volumes of a pool to another directory. Each copy gets a new size limit, which
+// quotaOfCopy chooses. Move calls started before each volume. The error matches ErrMounted while a
+// pod uses one of the volumes. Deleted volumes are not copied.
 //
-// The source is left complete, but is held from the start, and the target is held until the end. An
-// interrupted move is therefore resumed by the next call. Deleted volumes are not copied.
+// Before it copies anything, Move marks both pools, so that [Node.Check] forbids their use. It clears
+// the target's mark at the end. The source retains its mark and all its data. If a move is interrupted,
+// the next call finds both marks and resumes it.
 func (n Node) Move(ctx context.Context, from, to Pool, quota Quota, started func(name string, v *Volume)) error {
 	source, err := from.Read()
 	if err != nil {
 		return err
 	}
-	for name := range source.Volumes {
+	for name, v := range source.Volumes {
+		// A volume that cannot be copied must stop the move before the source is held.
+		if v.Err != nil {
+			return v.Err
+		}
 		if err := from.CheckUnmounted(name); err != nil {
 			return fmt.Errorf("%s: %w", VolumeName(name), err)
 		}
@@ -40,9 +45,6 @@ func (n Node) Move(ctx context.Context, from, to Pool, quota Quota, started func
 	for _, name := range slices.Sorted(maps.Keys(source.Volumes)) {
 		v := source.Volumes[name]
 		started(name, v)
-		if v.Err != nil {
-			return v.Err
-		}
 		copyData := func(dir string) error { return from.copyData(ctx, name, dir) }
 		copyQuota := from.quotaOfCopy(ctx, name, v, quota)
 		err := to.Import(ctx, name, v.Record, copyQuota, copyData)
@@ -61,9 +63,12 @@ func (n Node) Move(ctx context.Context, from, to Pool, quota Quota, started func
 	return n.Register(to)
 }
 
-// quotaOfCopy returns the quota with which a copy of the volume fits. A volume without a limit may
-// have outgrown its size, or not leave the space that an image file's own filesystem needs.
-func (p Pool) quotaOfCopy(ctx context.Context, name string, v *Volume, class Quota) Quota {
+// quotaOfCopy returns the kind of limit for the copy of a volume. That is the kind which the class
+// configures, unless the data might not fit:
+//   - A volume in an image file is copied to an image file.
+//   - A volume that had no limit and has outgrown its size gets no limit.
+//   - No other volume is put into an image file, whose own filesystem takes a part of the size.
+func (p Pool) quotaOfCopy(ctx context.Context, name string, v *Volume, configured Quota) Quota {
 	if v.Limit == ImageFile {
 		return QuotaImage
 	}
@@ -73,10 +78,10 @@ func (p Pool) quotaOfCopy(ctx context.Context, name string, v *Volume, class Quo
 			return QuotaNever
 		}
 	}
-	if class == QuotaImage {
+	if configured == QuotaImage {
 		return QuotaAuto
 	}
-	return class
+	return configured
 }
 
 // beginMove marks both pools, and returns the marker that the target gets at the end.

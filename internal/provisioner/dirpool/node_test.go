@@ -150,6 +150,19 @@ func TestMove(t *testing.T) {
 	}
 }
 
+func TestMoveOfDamagedVolumeLeavesPoolInUse(t *testing.T) {
+	from, to, n := Pool(t.TempDir()), Pool(filepath.Join(t.TempDir(), "new")), newNode(t, "a")
+	must(t, n.Register(from))
+	_, err := from.Create(name, "default/data", mib, QuotaNever)
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(from.volume(name), recordFile), []byte("damaged"), 0o600))
+
+	if err := n.Move(t.Context(), from, to, QuotaNever, func(string, *Volume) {}); err == nil {
+		t.Error("a volume with a damaged record was moved")
+	}
+	wantHeld(t, n, from, "")
+}
+
 func FuzzMarker(f *testing.F) {
 	f.Add([]byte(`{"version":1,"id":"A","node":"b","movedTo":"/c"}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
