@@ -78,8 +78,15 @@ func (g *Group) Run(ctx context.Context) error {
 			return e
 		}
 	}()
-	if early != nil && early.err == nil {
-		early.err = errors.New("stopped early")
+	if early != nil {
+		// Below, context.Canceled counts as an orderly stop. It is none if nothing was cancelled yet.
+		cancelledItself := errors.Is(early.err, context.Canceled) && ctx.Err() == nil
+		switch {
+		case early.err == nil:
+			early.err = errors.New("stopped early")
+		case cancelledItself:
+			early.err = errors.New("stopped early: " + early.err.Error())
+		}
 	}
 
 	var errs []error

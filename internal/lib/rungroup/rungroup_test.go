@@ -73,6 +73,7 @@ func TestEarlyExitStopsTheRest(t *testing.T) {
 	}{
 		"with an error":    {broken, "store: disk full"},
 		"without an error": {nil, "store: stopped early"},
+		"as if cancelled":  {context.Canceled, "store: stopped early: context canceled"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
