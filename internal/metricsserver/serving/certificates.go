@@ -53,7 +53,7 @@ func tlsConfig(s Settings, log *slog.Logger) (*tls.Config, error) {
 	}
 	config.ClientAuth = tls.RequestClientCert // verified per request, against the current CAs
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		name := strings.ToLower(hello.ServerName)
+		name := hello.ServerName
 		if address, ok := hello.Conn.LocalAddr().(*net.TCPAddr); ok && name == "" {
 			name = address.IP.String()
 		}
@@ -71,15 +71,18 @@ func tlsConfig(s Settings, log *slog.Logger) (*tls.Config, error) {
 // byName returns the certificate for a name, or nil. Configured names take precedence over those in
 // certificates, as upstream.
 func byName(pairs []cliflag.NamedCertKey, sources []source, name string) *tls.Certificate {
-	if i := slices.IndexFunc(pairs, func(p cliflag.NamedCertKey) bool { return slices.Contains(p.Names, name) }); i >= 0 {
-		return sources[i]()
+	matches := func(other string) bool { return strings.EqualFold(other, name) }
+	for i, pair := range pairs {
+		if slices.ContainsFunc(pair.Names, matches) {
+			return sources[i]()
+		}
 	}
 	for i, pair := range pairs {
 		if len(pair.Names) > 0 {
 			continue
 		}
 		c := sources[i]()
-		if c.Leaf.Subject.CommonName == name || slices.Contains(c.Leaf.DNSNames, name) {
+		if matches(c.Leaf.Subject.CommonName) || slices.ContainsFunc(c.Leaf.DNSNames, matches) {
 			return c
 		}
 	}

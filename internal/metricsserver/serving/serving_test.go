@@ -137,7 +137,7 @@ func TestCertificates(t *testing.T) {
 	implicit, named := issue(t, "a.test"), issue(t, "named")
 	r := start(t, func(c *Config) {
 		c.Certificates.SNI = []cliflag.NamedCertKey{
-			{CertFile: implicit.CertFile, KeyFile: implicit.KeyFile}, {CertFile: named.CertFile, KeyFile: named.KeyFile, Names: []string{"*.test"}},
+			{CertFile: implicit.CertFile, KeyFile: implicit.KeyFile}, {CertFile: named.CertFile, KeyFile: named.KeyFile, Names: []string{"*.Test"}},
 		}
 	})
 	shows := func(name, want string) {
