@@ -137,10 +137,14 @@ type desiredState struct {
 // New returns an Applier. It starts nothing.
 func New(cfg Config) (*Applier, error) {
 	a := &Applier{
-		cfg: cfg.withDefaults(), wake: notify.NewSignal(), reconciled: notify.NewSignal(),
-		accepted: newAcceptedSet(cfg.StateFile), applied: map[manifest.Key]applied{},
+		cfg:        cfg.withDefaults(),
+		wake:       notify.NewSignal(),
+		reconciled: notify.NewSignal(),
+		accepted:   newAcceptedSet(cfg.StateFile),
+		applied:    map[manifest.Key]applied{},
 	}
 	a.tombstones = newTombstones(a.cfg)
+
 	api := rest.CopyConfig(cfg.API)
 	api.QPS = -1 // requests are sequential, which is limit enough
 	// Otherwise every list of a deprecated kind, such as Endpoints, is logged.
@@ -149,13 +153,17 @@ func New(cfg Config) (*Applier, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
-	if a.discovery, err = discovery.NewDiscoveryClientForConfigAndClient(api, client); err != nil {
+
+	a.discovery, err = discovery.NewDiscoveryClientForConfigAndClient(api, client)
+	if err != nil {
 		return nil, fmt.Errorf("create the discovery client: %w", err)
 	}
-	if a.metadata, err = metadata.NewForConfigAndClient(api, client); err != nil {
+	a.metadata, err = metadata.NewForConfigAndClient(api, client)
+	if err != nil {
 		return nil, fmt.Errorf("create the metadata client: %w", err)
 	}
-	if a.dynamic, err = dynamic.NewForConfigAndClient(api, client); err != nil {
+	a.dynamic, err = dynamic.NewForConfigAndClient(api, client)
+	if err != nil {
 		return nil, fmt.Errorf("create the dynamic client: %w", err)
 	}
 	return a, nil
@@ -167,7 +175,7 @@ func New(cfg Config) (*Applier, error) {
 // stamps holds a text for some workloads. It is added to their pod templates, so a new
 // stamp starts a rollout.
 func (a *Applier) Update(docs []manifest.Document, stamps map[manifest.Key]string, prune bool) {
-	a.desired.Store(&desiredState{docs, stamps, prune})
+	a.desired.Store(&desiredState{docs: docs, stamps: stamps, prune: prune})
 	a.wake.Notify()
 }
 
@@ -179,6 +187,7 @@ func (a *Applier) Run(ctx context.Context) error {
 	}
 	watches := watchSet{client: a.metadata, cfg: a.cfg, changed: a.wake}
 	defer watches.stop()
+
 	var retryDue, deadline <-chan time.Time
 	for attempt := 1; ; attempt++ {
 		select {
@@ -189,6 +198,7 @@ func (a *Applier) Run(ctx context.Context) error {
 		case <-retryDue:
 		case <-deadline:
 		}
+
 		desired := a.desired.Load()
 		if desired == nil {
 			continue
@@ -197,6 +207,7 @@ func (a *Applier) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
+
 		backoff := retry.Backoff(attempt, a.cfg.Retry, a.cfg.MaxRetry)
 		retryDue = time.After(backoff)
 		deadline = nil
@@ -204,10 +215,12 @@ func (a *Applier) Run(ctx context.Context) error {
 			a.cfg.Log.Warn("cannot apply manifests", "err", err)
 			continue
 		}
+
 		watches.update(ctx, r.watches)
 		a.report(r.problems)
 		a.warn(r.warnings)
 		a.publishProgress(desired)
+
 		// A new CRD triggers a reconcile, but discovery may lag behind it. So a
 		// missing kind is retried for a while, and not forever.
 		awaitsKind := r.missingKind && backoff < a.cfg.MaxRetry
@@ -241,14 +254,17 @@ func (a *Applier) report(problems []manifest.Problem) {
 func (a *Applier) warn(warnings []health.Problem) {
 	health.Sort(warnings)
 	for i, w := range warnings {
-		if j := slices.IndexFunc(a.warnings, func(old health.Problem) bool { return old.Key() == w.Key() }); j >= 0 {
+		j := slices.IndexFunc(a.warnings, func(old health.Problem) bool { return old.Key() == w.Key() })
+		if j >= 0 {
 			warnings[i].Since = a.warnings[j].Since
 			continue
 		}
 		warnings[i].Since = time.Now()
 		a.cfg.Log.Warn("a manifest needs attention", "problem", w.String())
 	}
-	if !slices.EqualFunc(a.warnings, warnings, func(a, b health.Problem) bool { return a.String() == b.String() }) {
+
+	sameText := func(a, b health.Problem) bool { return a.String() == b.String() }
+	if !slices.EqualFunc(a.warnings, warnings, sameText) {
 		a.warnings = warnings
 		a.cfg.Warn(slices.Clone(warnings))
 	}

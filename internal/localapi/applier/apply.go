@@ -2,7 +2,6 @@ package applier
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -41,30 +40,37 @@ type applied struct {
 func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Document) error {
 	last := r.applied[key]
 	live := r.live[key]
-	reverts := 0
 	if r.autoscaled[key] {
 		r.watch(autoscalerKind, deletion)
 	}
+
+	reverts := 0
 	sameDocument := bytes.Equal(last.doc.Written, d.Written) && last.doc.File == d.File
-	if sameDocument && last.autoscaled == r.autoscaled[key] && last.stamp == r.stamps[key] {
-		isIntact := live != nil && live.DeletionTimestamp == nil && ownedFields(live) == last.fields
+	sameSettings := last.autoscaled == r.autoscaled[key] && last.stamp == r.stamps[key]
+	if sameDocument && sameSettings {
+		exists := live != nil && live.DeletionTimestamp == nil
+		isIntact := exists && ownedFields(live) == last.fields
 		if r.unlisted[kindOf(key)] || isIntact {
 			return nil
 		}
+
 		// Back off, in case a controller keeps changing the same field.
 		elapsed := time.Since(last.at)
 		if last.reverts > 0 && elapsed < retry.Backoff(last.reverts, r.cfg.Retry, r.cfg.MaxRetry) {
 			r.retry = true
 			return nil
 		}
-		if reverts = 1; elapsed < r.revertWindow() {
+		reverts = 1
+		if elapsed < r.revertWindow() {
 			reverts += last.reverts
 		}
 	}
+
 	fields, err := r.apply(ctx, key, d)
 	if err != nil {
 		return err
 	}
+
 	now := applied{doc: d, fields: fields, autoscaled: r.autoscaled[key], stamp: r.stamps[key], at: time.Now(), reverts: reverts}
 	if reverts > 0 && live != nil {
 		now.contest = findContest(live, fields)
@@ -84,11 +90,14 @@ func (r *round) apply(ctx context.Context, key manifest.Key, d manifest.Document
 		return "", err
 	case old.DeletionTimestamp == nil:
 		return r.update(ctx, gvr, key, d, old)
-	case slices.Contains(old.Finalizers, metav1.FinalizerDeleteDependents) && time.Since(old.DeletionTimestamp.Time) < stopTimeout:
-		return "", errPending // its pods are stopping
-	default:
-		return "", errDeleting
 	}
+
+	awaitsDependents := slices.Contains(old.Finalizers, metav1.FinalizerDeleteDependents)
+	isOverdue := time.Since(old.DeletionTimestamp.Time) >= stopTimeout
+	if awaitsDependents && !isOverdue {
+		return "", errPending // its pods are stopping
+	}
+	return "", errDeleting
 }
 
 func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key manifest.Key, d manifest.Document) (fields string, err error) {
@@ -100,6 +109,7 @@ func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key
 	if expires(obj) && r.hasRun(key, d) {
 		return "", nil
 	}
+
 	client := r.metadata.Resource(gvr).Namespace(key.Namespace)
 	if err := r.awaitPredecessors(ctx, client, obj); err != nil {
 		return "", err
@@ -107,12 +117,15 @@ func (r *round) create(ctx context.Context, gvr schema.GroupVersionResource, key
 	if err := r.restoreAddresses(ctx, client, obj); err != nil {
 		return "", err
 	}
+
 	now, err := serverSideApply(ctx, client, obj)
 	if err != nil {
 		return "", err
 	}
 	r.cfg.Log.Info("created an object from the manifest directory", "object", key.String(), "file", d.File)
-	return ownedFields(now), r.restoreCABundles(ctx, gvr, key)
+
+	err = r.restoreCABundles(ctx, gvr, key)
+	return ownedFields(now), err
 }
 
 func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key manifest.Key, d manifest.Document, old *object) (fields string, err error) {
@@ -138,7 +151,10 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 	}
 	if isImmutable(err) && r.isRemembered(key, old) {
 		// The document returned as another object, so there is nothing to preserve.
-		return "", cmp.Or(r.delete(ctx, key, old), errPending)
+		if err := r.delete(ctx, key, old); err != nil {
+			return "", err
+		}
+		return "", errPending
 	}
 	if err != nil {
 		return "", err
@@ -154,8 +170,8 @@ func serverSideApply(ctx context.Context, client metadata.ResourceInterface, obj
 	if err != nil {
 		return nil, err
 	}
-	return client.Patch(ctx, obj.GetName(), types.ApplyPatchType, patch,
-		metav1.PatchOptions{FieldManager: Manager, Force: new(true), FieldValidation: metav1.FieldValidationStrict, DryRun: dryRun})
+	opts := metav1.PatchOptions{FieldManager: Manager, Force: new(true), FieldValidation: metav1.FieldValidationStrict, DryRun: dryRun}
+	return client.Patch(ctx, obj.GetName(), types.ApplyPatchType, patch, opts)
 }
 
 // expires reports whether obj is a Job that is deleted after it finishes.
@@ -175,7 +191,8 @@ func labelFor(old *object) string {
 
 func isManaged(obj *object) bool {
 	label := obj.Labels[Label]
-	return (label == LabelValue || label == LabelAdopted) && ownedFields(obj) != ""
+	hasLabel := label == LabelValue || label == LabelAdopted
+	return hasLabel && ownedFields(obj) != ""
 }
 
 // ownedFields returns the serialized set of fields that Manager owns. A client
@@ -183,7 +200,8 @@ func isManaged(obj *object) bool {
 // drift without comparing values, and ignores status updates.
 func ownedFields(obj metav1.Object) string {
 	for _, m := range obj.GetManagedFields() {
-		if m.Manager == Manager && m.Operation == metav1.ManagedFieldsOperationApply && m.FieldsV1 != nil {
+		isOwnApply := m.Manager == Manager && m.Operation == metav1.ManagedFieldsOperationApply
+		if isOwnApply && m.FieldsV1 != nil {
 			return m.FieldsV1.GetRawString()
 		}
 	}

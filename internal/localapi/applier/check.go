@@ -19,7 +19,8 @@ import (
 // CheckAnnotations returns the problems of a document's [PruneAnnotation].
 func CheckAnnotations(d manifest.Document) []manifest.Problem {
 	const field = "metadata.annotations[" + PruneAnnotation + "]"
-	switch value, ok := d.Meta().GetAnnotations()[PruneAnnotation]; {
+	value, ok := d.Meta().GetAnnotations()[PruneAnnotation]
+	switch {
 	case !ok:
 		return nil
 	case kindOf(d.Key) == podKind:
@@ -53,8 +54,9 @@ func CheckListKeys(d manifest.Document) []manifest.Problem {
 	var problems []manifest.Problem
 	for _, e := range errs {
 		if key, ok := strings.CutPrefix(e.ErrorMessage, "duplicate entries for key "); ok {
-			problems = append(problems, d.Problem(manifest.ReasonDuplicateKey, documentPath(d, e.Path),
-				fmt.Sprintf("two items have the key %s, so server-side apply cannot tell them apart", key), "merge them into one item"))
+			field := documentPath(d, e.Path)
+			message := fmt.Sprintf("two items have the key %s, so server-side apply cannot tell them apart", key)
+			problems = append(problems, d.Problem(manifest.ReasonDuplicateKey, field, message, "merge them into one item"))
 		}
 	}
 	return problems
@@ -108,7 +110,8 @@ func documentPath(d manifest.Document, path string) string {
 	var obj unstructured.Unstructured
 	_ = obj.UnmarshalJSON(d.Written) // it has been parsed before
 	var converted strings.Builder
-	for parent := obj.Object; ; {
+	parent := obj.Object
+	for {
 		match := namedItem.FindStringSubmatch(path)
 		if match == nil {
 			break

@@ -30,13 +30,18 @@ func (s session) retainTemplateSizes(ctx context.Context, key manifest.Key, obj 
 	if err != nil {
 		return err
 	}
-	for i, template := range mappings(mapping(obj.Object, "spec")["volumeClaimTemplates"]) {
+
+	spec := mapping(obj.Object, "spec")
+	for i, template := range mappings(spec["volumeClaimTemplates"]) {
 		if i >= len(live.Spec.VolumeClaimTemplates) {
 			break
 		}
 		current := live.Spec.VolumeClaimTemplates[i].Spec.Resources.Requests.Storage()
-		requests := mapping(mapping(mapping(template, "spec"), "resources"), "requests")
-		if desired, err := apiresource.ParseQuantity(fmt.Sprint(requests["storage"])); err == nil && desired.Cmp(*current) > 0 {
+		claimSpec := mapping(template, "spec")
+		resources := mapping(claimSpec, "resources")
+		requests := mapping(resources, "requests")
+		desired, err := apiresource.ParseQuantity(fmt.Sprint(requests["storage"]))
+		if err == nil && desired.Cmp(*current) > 0 {
 			requests["storage"] = current.String()
 		}
 	}
@@ -54,6 +59,7 @@ func (r *round) syncClaims(ctx context.Context) error {
 	if len(users) == 0 {
 		return nil
 	}
+
 	r.watch(claimKind, anyChange)
 	claims, err := listTyped[corev1.PersistentVolumeClaim](ctx, r.session, claimKind, "")
 	if err != nil {
@@ -74,7 +80,8 @@ func (r *round) syncClaims(ctx context.Context) error {
 
 func (r *round) syncClaim(ctx context.Context, d manifest.Document, claim *corev1.PersistentVolumeClaim) error {
 	template := templateOf(claim.Name, d.Key.Name, claimTemplates(d))
-	switch field, mounted := mountedClaims(d)[claim.Name]; {
+	field, mounted := mountedClaims(d)[claim.Name]
+	switch {
 	case claim.Status.Phase != corev1.ClaimBound:
 		return nil
 	case claim.DeletionTimestamp != nil && mounted:
@@ -125,6 +132,7 @@ func (r *round) expandClaim(ctx context.Context, d manifest.Document, template i
 	if size.Cmp(*claim.Spec.Resources.Requests.Storage()) <= 0 {
 		return nil
 	}
+
 	key := keyOf(claimKind, claim)
 	patch := fmt.Appendf(nil, `{"spec":{"resources":{"requests":{"storage":%q}}}}`, size)
 	_, err := r.client(key).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: Manager})
@@ -134,8 +142,9 @@ func (r *round) expandClaim(ctx context.Context, d manifest.Document, template i
 	case apierrors.IsForbidden(err), apierrors.IsInvalid(err):
 		r.watch(storageClassKind, anyChange)
 		field := fmt.Sprintf("spec.volumeClaimTemplates[%d].spec.resources.requests.storage", template)
-		r.warnings = append(r.warnings, d.Warning(health.ClaimNotExpanded, field,
-			fmt.Sprintf("cannot expand claim %s to %s: %v", claim.Name, size, err), "undo the edit, or set allowVolumeExpansion in the claim's StorageClass"))
+		message := fmt.Sprintf("cannot expand claim %s to %s: %v", claim.Name, size, err)
+		const remedy = "undo the edit, or set allowVolumeExpansion in the claim's StorageClass"
+		r.warnings = append(r.warnings, d.Warning(health.ClaimNotExpanded, field, message, remedy))
 	default:
 		return err
 	}
@@ -149,13 +158,14 @@ func (r *round) warnDeleting(ctx context.Context, d manifest.Document, field str
 		return err
 	}
 	r.watch(volumeKind, anyChange)
+
 	effect := "its data is erased"
 	hint := fmt.Sprintf(`to retain the data, first run: holdfast kubectl patch pv %s -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'`, pv.Name)
 	if pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
 		effect = "it loses its volume"
 		hint = fmt.Sprintf("the data remains in PersistentVolume %s, which a new claim does not get by itself", pv.Name)
 	}
-	r.warnings = append(r.warnings, d.Warning(health.ClaimDeleting, field,
-		fmt.Sprintf("claim %s/%s is being deleted: %s as soon as its pod stops or is replaced", claim.Namespace, claim.Name, effect), hint))
+	message := fmt.Sprintf("claim %s/%s is being deleted: %s as soon as its pod stops or is replaced", claim.Namespace, claim.Name, effect)
+	r.warnings = append(r.warnings, d.Warning(health.ClaimDeleting, field, message, hint))
 	return nil
 }

@@ -59,8 +59,10 @@ func stampTemplate(workload *unstructured.Unstructured, stamp string) {
 	if stamp == "" {
 		return
 	}
-	template := mapping(mapping(workload.Object, "spec"), "template")
-	mapping(mapping(template, "metadata"), "annotations")[StampAnnotation] = stamp
+	spec := mapping(workload.Object, "spec")
+	template := mapping(spec, "template")
+	meta := mapping(template, "metadata")
+	mapping(meta, "annotations")[StampAnnotation] = stamp
 }
 
 // mapping returns the mapping under a key, creating it if it is absent or null.
@@ -117,7 +119,8 @@ func mappings(list any) []map[string]any {
 func ownServiceAccount(spec map[string]any) {
 	name, _ := spec["serviceAccountName"].(string)
 	alias, _ := spec["serviceAccount"].(string)
-	if name = cmp.Or(name, alias); name != "" {
+	name = cmp.Or(name, alias)
+	if name != "" {
 		spec["serviceAccountName"] = name
 		spec["serviceAccount"] = name
 	}
@@ -127,7 +130,8 @@ func ownServiceAccount(spec map[string]any) {
 // name overrides. Charts often render such duplicates. They are valid, but
 // server-side apply rejects them.
 func dropShadowedEnv(spec map[string]any) {
-	for _, container := range slices.Concat(mappings(spec["initContainers"]), mappings(spec["containers"])) {
+	containers := slices.Concat(mappings(spec["initContainers"]), mappings(spec["containers"]))
+	for _, container := range containers {
 		if env, ok := container["env"].([]any); ok {
 			container["env"] = withoutShadowed(env)
 		}
@@ -142,15 +146,17 @@ func withoutShadowed(env []any) []any {
 		s, _ := m[key].(string)
 		return s
 	}
-	kept := make([]any, 0, len(env))
+
+	retained := make([]any, 0, len(env))
 	for i, v := range env {
 		name := field(v, "name")
 		later := env[i+1:]
 		next := slices.IndexFunc(later, func(o any) bool { return field(o, "name") == name })
 		refers := func(o any) bool { return strings.Contains(field(o, "value"), "$("+name+")") }
-		if name == "" || next < 0 || slices.ContainsFunc(later[:next+1], refers) {
-			kept = append(kept, v)
+		isShadowed := name != "" && next >= 0
+		if !isShadowed || slices.ContainsFunc(later[:next+1], refers) {
+			retained = append(retained, v)
 		}
 	}
-	return kept
+	return retained
 }

@@ -20,8 +20,11 @@ type contest struct {
 
 // findContest returns the first field that Manager owns now and did not own in before.
 func findContest(before *object, now string) contest {
+	ownedBefore := parseFields(ownedFields(before))
+	regained := parseFields(now).Difference(ownedBefore)
+
 	var first contest
-	for path := range parseFields(now).Difference(parseFields(ownedFields(before))).Leaves().All() {
+	for path := range regained.Leaves().All() {
 		if first.field == "" {
 			first = contest{path.String(), otherManager(before, path)}
 		}
@@ -36,11 +39,15 @@ func (a *Applier) revertWindow() time.Duration { return 3 * a.cfg.MaxRetry }
 func (r *round) warnContested(key manifest.Key, d manifest.Document) {
 	last := r.applied[key]
 	left := r.revertWindow() - time.Since(last.at)
-	if last.reverts < contestedAfter || last.contest.field == "" || left <= 0 {
+	isContested := last.reverts >= contestedAfter && last.contest.field != ""
+	if !isContested || left <= 0 {
 		return
 	}
 	r.wakeAfter(left)
-	r.warnings = append(r.warnings, d.Warning(health.FieldContested, documentPath(d, last.contest.field),
-		fmt.Sprintf("%s keeps changing this field, and the manifest keeps changing it back", cmp.Or(last.contest.manager, "another client")),
-		"remove the field from the manifest to leave it to that client"))
+
+	field := documentPath(d, last.contest.field)
+	client := cmp.Or(last.contest.manager, "another client")
+	message := fmt.Sprintf("%s keeps changing this field, and the manifest keeps changing it back", client)
+	const remedy = "remove the field from the manifest to leave it to that client"
+	r.warnings = append(r.warnings, d.Warning(health.FieldContested, field, message, remedy))
 }

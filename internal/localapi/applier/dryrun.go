@@ -48,7 +48,8 @@ func (a *Applier) DryRun(ctx context.Context, edits []manifest.Edit) ([]Rejectio
 			continue
 		}
 		if err := s.dryRun(ctx, key, edit, old); err != nil {
-			rejections = append(rejections, Rejection{Key: d.Key, Problems: s.problemsOf(ctx, key, d, old, err), Immutable: isImmutable(err)})
+			problems := s.problemsOf(ctx, key, d, old, err)
+			rejections = append(rejections, Rejection{Key: d.Key, Problems: problems, Immutable: isImmutable(err)})
 		}
 	}
 	return rejections, ctx.Err()
@@ -67,7 +68,8 @@ func (s session) dryRun(ctx context.Context, key manifest.Key, edit manifest.Edi
 	obj.SetResourceVersion("")
 
 	gvr := edit.New.GVK.GroupVersion().WithResource(s.resources[kindOf(key)].gvr.Resource)
-	_, err = serverSideApply(ctx, s.metadata.Resource(gvr).Namespace(key.Namespace), obj, metav1.DryRunAll)
+	client := s.metadata.Resource(gvr).Namespace(key.Namespace)
+	_, err = serverSideApply(ctx, client, obj, metav1.DryRunAll)
 	if staleStrategy(obj, err) != "" {
 		return nil // update switches the strategy first
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -113,7 +114,8 @@ func (r *Recorder) Run(ctx context.Context) error {
 		if err != nil {
 			again = time.After(r.cfg.Retry)
 		}
-		if err != nil && !failing && ctx.Err() == nil {
+		isNewFailure := err != nil && !failing
+		if isNewFailure && ctx.Err() == nil {
 			r.cfg.Log.Warn("cannot write manifest events", "err", err)
 		}
 		failing = err != nil
@@ -133,16 +135,19 @@ func (r *Recorder) write(ctx context.Context) error {
 		if _, ok := r.reported[id]; ok {
 			continue
 		}
-		if err := r.create(ctx, corev1.EventTypeWarning, reasonOf(current[id]), current[id].String()); err != nil {
+		problem := current[id]
+		if err := r.create(ctx, corev1.EventTypeWarning, reasonOf(problem), problem.String()); err != nil {
 			return err
 		}
-		r.reported[id] = current[id]
+		r.reported[id] = problem
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(r.reported)) {
 		if _, ok := current[id]; ok {
 			continue
 		}
-		if err := r.create(ctx, corev1.EventTypeNormal, healedOf(r.reported[id]), "resolved: "+r.reported[id].String()); err != nil {
+		problem := r.reported[id]
+		if err := r.create(ctx, corev1.EventTypeNormal, healedOf(problem), "resolved: "+problem.String()); err != nil {
 			return err
 		}
 		delete(r.reported, id)
@@ -172,17 +177,23 @@ func healedOf(f manifest.Problem) string {
 func (r *Recorder) create(ctx context.Context, kind, reason, message string) error {
 	now := metav1.Now()
 	r.count++
-	_, err := r.cfg.Events.Create(ctx, &corev1.Event{
+	event := &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: metav1.NamespaceDefault,
 			// Upstream's naming scheme, with a counter to separate simultaneous events.
 			Name: fmt.Sprintf("%s.%x.%d", r.cfg.Node, now.UnixNano(), r.count),
 		},
 		InvolvedObject: corev1.ObjectReference{Kind: "Node", Name: r.cfg.Node, UID: types.UID(r.cfg.Node)},
-		Type:           kind, Reason: reason, Message: truncate(message),
+		Type:           kind,
+		Reason:         reason,
+		Message:        truncate(message),
 		Source:         corev1.EventSource{Component: component, Host: r.cfg.Node},
-		FirstTimestamp: now, LastTimestamp: now, Count: 1,
-	}, metav1.CreateOptions{})
+		FirstTimestamp: now,
+		LastTimestamp:  now,
+		Count:          1,
+	}
+
+	_, err := r.cfg.Events.Create(ctx, event, metav1.CreateOptions{})
 	if apierrors.IsInvalid(err) || apierrors.IsForbidden(err) {
 		r.cfg.Log.Error("dropping a manifest event that the API server rejects", "err", err)
 		return nil
@@ -197,7 +208,7 @@ func truncate(message string) string {
 	}
 	const mark = "…"
 	end := maxMessage - len(mark)
-	for end > 0 && message[end]&0xc0 == 0x80 {
+	for end > 0 && !utf8.RuneStart(message[end]) {
 		end-- // do not split a UTF-8 sequence
 	}
 	return message[:end] + mark

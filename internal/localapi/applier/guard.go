@@ -34,15 +34,22 @@ func (r *round) checkData(ctx context.Context, key manifest.Key, obj *object) (r
 // policy does not matter: a new claim would not get a retained volume either.
 func (r *round) checkClaim(ctx context.Context, key manifest.Key, obj *object) (reason string, err error) {
 	const bound = "it has a volume; only deleting it with kubectl gives up its data"
-	if obj.Annotations[volume.AnnBindCompleted] != "" || obj.Annotations[volume.AnnSelectedNode] != "" {
+	isBound := obj.Annotations[volume.AnnBindCompleted] != ""
+	isProvisioning := obj.Annotations[volume.AnnSelectedNode] != ""
+	if isBound || isProvisioning {
 		return bound, nil
 	}
+
 	volumes, err := listTyped[corev1.PersistentVolume](ctx, r.session, volumeKind, "")
 	if err != nil {
 		return "", err
 	}
 	for _, pv := range volumes {
-		if ref := pv.Spec.ClaimRef; ref != nil && ref.Namespace == key.Namespace && ref.Name == key.Name {
+		ref := pv.Spec.ClaimRef
+		if ref == nil {
+			continue
+		}
+		if ref.Namespace == key.Namespace && ref.Name == key.Name {
 			r.watch(volumeKind, anyChange)
 			return bound, nil
 		}
@@ -53,14 +60,23 @@ func (r *round) checkClaim(ctx context.Context, key manifest.Key, obj *object) (
 // checkVolume retains a volume whose claim exists.
 func (r *round) checkVolume(ctx context.Context, key manifest.Key) (reason string, err error) {
 	pv, err := get[corev1.PersistentVolume](ctx, r.session, key)
-	if err != nil || pv.Spec.ClaimRef == nil {
+	if err != nil {
 		return "", err
 	}
 	ref := pv.Spec.ClaimRef
+	if ref == nil {
+		return "", nil
+	}
+
 	claims, err := r.list(ctx, claimKind, ref.Namespace)
-	if err != nil || !slices.ContainsFunc(claims, func(claim object) bool { return claim.Name == ref.Name }) {
+	if err != nil {
 		return "", err
 	}
+	claimExists := slices.ContainsFunc(claims, func(claim object) bool { return claim.Name == ref.Name })
+	if !claimExists {
+		return "", nil
+	}
+
 	r.watch(claimKind, deletion)
 	return fmt.Sprintf("it is bound to claim %s/%s", ref.Namespace, ref.Name), nil
 }
@@ -72,9 +88,13 @@ func (r *round) checkCRD(ctx context.Context, name string) (reason string, err e
 		return "its kind is not served, so it may still have objects; deleting it with kubectl deletes those", nil
 	}
 	objects, err := r.list(ctx, kind, "")
-	if err != nil || len(objects) == 0 {
+	if err != nil {
 		return "", err
 	}
+	if len(objects) == 0 {
+		return "", nil
+	}
+
 	r.watch(kind, deletion)
 	return fmt.Sprintf("it still has objects, such as %s %s", kind.Kind, objects[0].Name), nil
 }
@@ -90,15 +110,18 @@ func (r *round) checkNamespace(ctx context.Context, name string) (reason string,
 	if r.incomplete != nil {
 		return "", r.incomplete
 	}
+
 	for _, kind := range slices.SortedFunc(maps.Keys(r.resources), compareKinds) {
-		if !r.resources[kind].namespaced || slices.Contains([]string{"Event", "Endpoints", "Lease"}, kind.Kind) {
+		isTransient := slices.Contains([]string{"Event", "Endpoints", "Lease"}, kind.Kind)
+		if !r.resources[kind].namespaced || isTransient {
 			continue
 		}
 		objects, err := r.list(ctx, kind, name)
 		if err != nil {
 			return "", err
 		}
-		if i := slices.IndexFunc(objects, func(obj object) bool { return !isGenerated(kind, &obj) }); i >= 0 {
+		i := slices.IndexFunc(objects, func(obj object) bool { return !isGenerated(kind, &obj) })
+		if i >= 0 {
 			r.watch(kind, deletion)
 			return fmt.Sprintf("it still contains %s %s/%s", kind.Kind, name, objects[i].Name), nil
 		}
@@ -111,7 +134,9 @@ func isGenerated(kind schema.GroupKind, obj *object) bool {
 	switch {
 	case kind == claimKind:
 		return false
-	case kind.Kind == "ServiceAccount" && obj.Name == "default", kind.Kind == "ConfigMap" && obj.Name == "kube-root-ca.crt":
+	case kind.Kind == "ServiceAccount" && obj.Name == "default":
+		return true
+	case kind.Kind == "ConfigMap" && obj.Name == "kube-root-ca.crt":
 		return true
 	default:
 		return len(obj.OwnerReferences) > 0

@@ -37,7 +37,8 @@ func isHandedOver(obj *object) bool {
 
 // ReleaseOf returns the Helm release that has created an object, or zero.
 func ReleaseOf(obj metav1.Object) types.NamespacedName {
-	return types.NamespacedName{Namespace: obj.GetAnnotations()[releaseNamespaceAnnotation], Name: obj.GetAnnotations()[releaseNameAnnotation]}
+	annotations := obj.GetAnnotations()
+	return types.NamespacedName{Namespace: annotations[releaseNamespaceAnnotation], Name: annotations[releaseNameAnnotation]}
 }
 
 // ReleaseClaims returns the claims of a Helm release as NAMESPACE/NAME: those that it
@@ -48,13 +49,19 @@ func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedNam
 	if err != nil {
 		return nil, err
 	}
-	members := ancestry{s, func(obj *object) bool { return ReleaseOf(obj) == release }, map[types.UID]bool{}}
+
+	members := ancestry{
+		session: s,
+		isRoot:  func(obj *object) bool { return ReleaseOf(obj) == release },
+		known:   map[types.UID]bool{},
+	}
 	var errs []error
 	isMember := func(obj metav1.Object) bool {
 		refs, err := members.owners(ctx, obj)
 		errs = append(errs, err)
 		return len(refs) > 0 || ReleaseOf(obj) == release
 	}
+
 	claims, err := s.list(ctx, claimKind, "")
 	if err != nil {
 		return nil, err
@@ -71,11 +78,14 @@ func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedNam
 
 	names := sets.New[string]()
 	for _, claim := range claims {
+		if isEphemeral(&claim) {
+			continue
+		}
 		generated := slices.ContainsFunc(statefulSets, func(set appsv1.StatefulSet) bool {
 			return set.Namespace == claim.Namespace && templateOf(claim.Name, set.Name, set.Spec.VolumeClaimTemplates) >= 0
 		})
 		labelled := claim.Namespace == release.Namespace && claim.Labels["app.kubernetes.io/instance"] == release.Name
-		if !isEphemeral(&claim) && (generated || labelled || isMember(&claim)) {
+		if generated || labelled || isMember(&claim) {
 			names.Insert(claim.Namespace + "/" + claim.Name)
 		}
 	}
@@ -119,6 +129,7 @@ func (a *Applier) DeleteForHelm(ctx context.Context, d HelmDeletion) error {
 		return apierrors.NewNotFound(d.Resource, d.Name)
 	}
 	key := manifest.Key{Group: kind.Group, Kind: kind.Kind, Namespace: d.Namespace, Name: d.Name}
+
 	var uid types.UID
 	for attempt := 1; ; attempt++ {
 		obj, err := s.client(key).Get(ctx, key.Name, metav1.GetOptions{})
@@ -134,10 +145,13 @@ func (a *Applier) DeleteForHelm(ctx context.Context, d HelmDeletion) error {
 		uid = obj.UID
 
 		err = s.deleteForHelm(ctx, key, obj, d)
-		if !errors.Is(err, errPending) && !apierrors.IsConflict(err) {
+		isRetriable := errors.Is(err, errPending) || apierrors.IsConflict(err)
+		if !isRetriable {
 			return err
 		}
-		if !retry.Sleep(ctx, retry.Backoff(attempt, a.cfg.Retry, 4*a.cfg.Retry)) {
+
+		backoff := retry.Backoff(attempt, a.cfg.Retry, 4*a.cfg.Retry)
+		if !retry.Sleep(ctx, backoff) {
 			return fmt.Errorf("delete %s: %w", key, context.Cause(ctx))
 		}
 	}
@@ -145,10 +159,10 @@ func (a *Applier) DeleteForHelm(ctx context.Context, d HelmDeletion) error {
 
 func (s session) deleteForHelm(ctx context.Context, key manifest.Key, obj *object, d HelmDeletion) error {
 	kind := kindOf(key)
-	hook := IsHook(obj)
+	isHook := IsHook(obj)
 	isSecret := kind == secretKind && !isToken(kind, obj)
-	password := isSecret && !hook && (d.Uninstall || len(d.Claims) > 0)
-	if isSecret && isInstallHook(obj) && !d.Created {
+	isEarlierInstallHook := isInstallHook(obj) && !d.Created
+	if isSecret && isEarlierInstallHook {
 		hasData, err := s.hasDataSince(ctx, obj, d)
 		if err != nil {
 			return err
@@ -159,29 +173,39 @@ func (s session) deleteForHelm(ctx context.Context, key manifest.Key, obj *objec
 		}
 	}
 
+	isTerminating := obj.DeletionTimestamp != nil
+	if !isHook {
+		if ReleaseOf(obj) != d.Release {
+			s.cfg.Log.Info("retaining an object that the Helm release no longer owns", "object", key.String())
+			return nil
+		}
+		if s.hasDocument(key, obj) && !isTerminating {
+			return s.leaveToDocument(ctx, key, obj, d)
+		}
+	}
+
+	isPlainSecret := isSecret && !isHook
+	mayNeedPassword := d.Uninstall || len(d.Claims) > 0
 	switch {
-	case !hook && ReleaseOf(obj) != d.Release:
-		s.cfg.Log.Info("retaining an object that the Helm release no longer owns", "object", key.String())
-		return nil
-	case !hook && s.hasDocument(key, obj) && obj.DeletionTimestamp == nil:
-		return s.leaveToDocument(ctx, key, obj, d)
-	case Exempt(obj), holdsData(kind) && hook:
+	case Exempt(obj), storesData(kind) && isHook:
 		s.cfg.Log.Info("retaining an object that Helm would delete", "object", key.String())
 		return nil
-	case holdsData(kind):
+	case storesData(kind):
 		return s.handOver(ctx, key, obj, nil)
 	case d.Irreplaceable:
 		s.cfg.Log.Info("retaining an object that a failed upgrade has taken over", "object", key.String())
 		return nil
-	case password:
+	case isPlainSecret && mayNeedPassword:
 		return s.handOver(ctx, key, obj, d.Claims)
 	}
-	if obj.DeletionTimestamp == nil {
+
+	if !isTerminating {
 		if err := s.delete(ctx, key, obj); err != nil {
 			return err
 		}
 	}
-	if isWorkload(kind) || kind == podKind || hook {
+	runsPods := isWorkload(kind) || kind == podKind
+	if runsPods || isHook {
 		return errPending // until it is gone
 	}
 	return nil
@@ -191,10 +215,14 @@ func (s session) handOver(ctx context.Context, key manifest.Key, obj *object, cl
 	if isManaged(obj) && !isHandedOver(obj) {
 		return nil // Run prunes it, and an apply would remove the fields of its former document
 	}
+
+	gvr := s.resources[kindOf(key)].gvr
 	patch, err := json.Marshal(map[string]any{
-		"apiVersion": s.resources[kindOf(key)].gvr.GroupVersion().String(), "kind": key.Kind,
+		"apiVersion": gvr.GroupVersion().String(),
+		"kind":       key.Kind,
 		"metadata": map[string]any{
-			"name": key.Name, "uid": obj.UID,
+			"name":        key.Name,
+			"uid":         obj.UID,
 			"labels":      map[string]string{Label: LabelValue},
 			"annotations": map[string]string{claimsAnnotation: strings.Join(claims, ",")},
 		},
@@ -202,9 +230,11 @@ func (s session) handOver(ctx context.Context, key manifest.Key, obj *object, cl
 	if err != nil {
 		return err
 	}
-	if _, err := s.client(key).Patch(ctx, key.Name, types.ApplyPatchType, patch, metav1.PatchOptions{FieldManager: Manager, Force: new(true)}); err != nil {
+	opts := metav1.PatchOptions{FieldManager: Manager, Force: new(true)}
+	if _, err := s.client(key).Patch(ctx, key.Name, types.ApplyPatchType, patch, opts); err != nil {
 		return err
 	}
+
 	s.handedOver.Store(true)
 	s.wake.Notify()
 	return nil
@@ -226,12 +256,15 @@ func (r *round) checkRelease(ctx context.Context, key manifest.Key, obj *object)
 		r.watch(secretKind, deletion)
 		return fmt.Sprintf("Helm release %s exists", release), nil
 	}
+
 	claims, err := r.list(ctx, claimKind, "")
 	if err != nil {
 		return "", err
 	}
+	releaseClaims := strings.Split(obj.Annotations[claimsAnnotation], ",")
 	for _, claim := range claims {
-		if name := claim.Namespace + "/" + claim.Name; slices.Contains(strings.Split(obj.Annotations[claimsAnnotation], ","), name) {
+		name := claim.Namespace + "/" + claim.Name
+		if slices.Contains(releaseClaims, name) {
 			r.watch(claimKind, deletion)
 			return fmt.Sprintf("claim %s of Helm release %s exists", name, release), nil
 		}
@@ -254,6 +287,9 @@ func AcceptsGroup(stateFile, group string) bool {
 	saved, _ := readState(stateFile) // Run reports the error
 	return slices.ContainsFunc(saved, func(d savedDocument) bool {
 		var meta metav1.TypeMeta
-		return json.Unmarshal(d.Written, &meta) == nil && meta.GroupVersionKind().Group == group
+		if err := json.Unmarshal(d.Written, &meta); err != nil {
+			return false
+		}
+		return meta.GroupVersionKind().Group == group
 	})
 }

@@ -33,12 +33,17 @@ func (s session) hasDataSince(ctx context.Context, secret *object, d HelmDeletio
 		return false, err
 	}
 	return slices.ContainsFunc(claims, func(claim object) bool {
-		if ReleaseOf(&claim) == d.Release || slices.Contains(d.Claims, claim.Namespace+"/"+claim.Name) {
+		release := ReleaseOf(&claim)
+		isListed := slices.Contains(d.Claims, claim.Namespace+"/"+claim.Name)
+		if release == d.Release || isListed {
 			return true
 		}
-		hasOtherOwner := ReleaseOf(&claim).Name != "" || isManaged(&claim) || isEphemeral(&claim)
+
+		hasOtherRelease := release.Name != ""
+		hasOtherOwner := hasOtherRelease || isManaged(&claim) || isEphemeral(&claim)
 		isRetained := isHandedOver(&claim) || !hasOtherOwner
-		return isRetained && !claim.CreationTimestamp.Before(&secret.CreationTimestamp)
+		predatesSecret := claim.CreationTimestamp.Before(&secret.CreationTimestamp)
+		return isRetained && !predatesSecret
 	}), nil
 }
 
@@ -57,7 +62,7 @@ func (s session) hasDocument(key manifest.Key, obj *object) bool {
 // and the release can have it back when the chart returns.
 func (s session) leaveToDocument(ctx context.Context, key manifest.Key, obj *object, d HelmDeletion) error {
 	metadata := map[string]any{"uid": obj.UID, "labels": map[string]string{Label: LabelValue}}
-	if !d.Uninstall && !holdsData(kindOf(key)) {
+	if !d.Uninstall && !storesData(kindOf(key)) {
 		metadata["annotations"] = map[string]any{releaseNameAnnotation: nil, releaseNamespaceAnnotation: nil}
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": metadata})
@@ -80,10 +85,15 @@ func (r *round) yieldToRelease(ctx context.Context, key manifest.Key, obj *objec
 		return false, nil
 	}
 	isInstalled, err := r.hasRevisions(ctx, release, ",status notin (uninstalling,uninstalled,superseded)")
-	if err != nil || !isInstalled {
+	if err != nil {
 		return false, err
 	}
-	managers := slices.DeleteFunc(slices.Clone(obj.ManagedFields), func(m metav1.ManagedFieldsEntry) bool { return m.Manager == Manager })
+	if !isInstalled {
+		return false, nil
+	}
+
+	isOwnEntry := func(m metav1.ManagedFieldsEntry) bool { return m.Manager == Manager }
+	managers := slices.DeleteFunc(slices.Clone(obj.ManagedFields), isOwnEntry)
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"resourceVersion": obj.ResourceVersion,
 		"labels":          map[string]any{Label: nil},
@@ -96,6 +106,7 @@ func (r *round) yieldToRelease(ctx context.Context, key manifest.Key, obj *objec
 	if _, err := r.client(key).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: Manager}); err != nil {
 		return false, err
 	}
+
 	r.tombstones.forget(key)
 	r.cfg.Log.Info("a Helm release has taken an object over from a document", "object", key.String(), "name", release.String())
 	return true, nil

@@ -41,10 +41,13 @@ func injectableFields(obj *unstructured.Unstructured) []injectableField {
 	var fields []injectableField
 	add := func(parent any, path ...any) {
 		if m, ok := parent.(map[string]any); ok {
-			fields = append(fields, injectableField{fieldpath.MakePathOrDie(path...), m, path[len(path)-1].(string)})
+			name := path[len(path)-1].(string)
+			fields = append(fields, injectableField{path: fieldpath.MakePathOrDie(path...), parent: m, name: name})
 		}
 	}
-	switch kind := obj.GroupVersionKind().GroupKind(); {
+
+	kind := obj.GroupVersionKind().GroupKind()
+	switch {
 	case isWebhookConfiguration(kind):
 		for _, webhook := range mappings(obj.Object["webhooks"]) {
 			add(webhook["clientConfig"], "webhooks", fieldpath.KeyElementByFields("name", webhook["name"]), "clientConfig", "caBundle")
@@ -78,7 +81,8 @@ func yieldInjected(obj *unstructured.Unstructured, live *object, previous manife
 		unchanged := slices.ContainsFunc(injectableFields(&before), func(old injectableField) bool {
 			return old.path.Equals(field.path) && old.value() == field.value()
 		})
-		if (unchanged || field.isPlaceholder()) && otherManager(live, field.path) != "" {
+		isNewCertificate := !unchanged && !field.isPlaceholder()
+		if !isNewCertificate && otherManager(live, field.path) != "" {
 			delete(field.parent, field.name)
 		}
 	}
@@ -88,7 +92,11 @@ func yieldInjected(obj *unstructured.Unstructured, live *object, previous manife
 // otherManager returns a field manager besides Manager that owns a field, or "".
 func otherManager(obj metav1.Object, path fieldpath.Path) string {
 	for _, m := range obj.GetManagedFields() {
-		if m.Manager != Manager && m.FieldsV1 != nil && parseFields(m.FieldsV1.GetRawString()).Has(path) {
+		if m.Manager == Manager || m.FieldsV1 == nil {
+			continue
+		}
+		owned := parseFields(m.FieldsV1.GetRawString())
+		if owned.Has(path) {
 			return m.Manager
 		}
 	}

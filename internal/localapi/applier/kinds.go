@@ -53,8 +53,8 @@ func grantsAccess(kind schema.GroupKind) bool {
 	}
 }
 
-// holdsData reports whether deleting an object of a kind can destroy data by itself.
-func holdsData(kind schema.GroupKind) bool {
+// storesData reports whether deleting an object of a kind can destroy data by itself.
+func storesData(kind schema.GroupKind) bool {
 	return kind == claimKind || kind == volumeKind || kind == namespaceKind || kind == crdKind
 }
 
@@ -112,7 +112,9 @@ func discover(ctx context.Context, client *discovery.DiscoveryClient) (catalog, 
 			return catalog{}, fmt.Errorf("discover the API's kinds: %w", err)
 		}
 		for _, served := range list.APIResources {
-			if strings.Contains(served.Name, "/") || !slices.Contains(served.Verbs, "list") || !slices.Contains(served.Verbs, "patch") {
+			isSubresource := strings.Contains(served.Name, "/")
+			isManageable := slices.Contains(served.Verbs, "list") && slices.Contains(served.Verbs, "patch")
+			if isSubresource || !isManageable {
 				continue
 			}
 			kind := gv.WithKind(served.Kind).GroupKind()
@@ -131,11 +133,13 @@ func discover(ctx context.Context, client *discovery.DiscoveryClient) (catalog, 
 // own key for a custom resource, whose scope the parser does not know.
 func (c catalog) key(d manifest.Document) manifest.Key {
 	key := d.Key
-	switch r, ok := c.resources[kindOf(key)]; {
-	case !ok:
-	case r.namespaced:
+	res, isServed := c.resources[kindOf(key)]
+	if !isServed {
+		return key
+	}
+	if res.namespaced {
 		key.Namespace = cmp.Or(key.Namespace, manifest.DefaultNamespace)
-	default:
+	} else {
 		key.Namespace = ""
 	}
 	return key

@@ -27,7 +27,11 @@ type ancestry struct {
 
 // descendantsOf returns the ancestry whose only root is owner.
 func (s session) descendantsOf(owner *object) ancestry {
-	return ancestry{s, func(*object) bool { return false }, map[types.UID]bool{owner.UID: true}}
+	return ancestry{
+		session: s,
+		isRoot:  func(*object) bool { return false },
+		known:   map[types.UID]bool{owner.UID: true},
+	}
 }
 
 // owners returns the owner references of obj that lead to a root.
@@ -50,6 +54,7 @@ func (a ancestry) leadsToRoot(ctx context.Context, namespace string, ref metav1.
 		return result, nil
 	}
 	a.known[ref.UID] = false // ends a cycle
+
 	kind := schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind()
 	res, ok := a.resources[kind]
 	if !ok {
@@ -59,12 +64,15 @@ func (a ancestry) leadsToRoot(ctx context.Context, namespace string, ref metav1.
 	if res.namespaced {
 		key.Namespace = namespace
 	}
+
 	owner, err := a.client(key).Get(ctx, key.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return false, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return false, fmt.Errorf("get owner %s: %w", key, err)
 	}
+
 	refs, err := a.owners(ctx, owner)
 	a.known[ref.UID] = a.isRoot(owner) || len(refs) > 0
 	return a.known[ref.UID], err
@@ -94,7 +102,7 @@ func (a ancestry) find(ctx context.Context, kind schema.GroupKind, namespace str
 			return nil, err
 		}
 		if len(refs) > 0 {
-			found = append(found, dependent{keyOf(kind, &obj), &obj, refs})
+			found = append(found, dependent{key: keyOf(kind, &obj), obj: &obj, refs: refs})
 		}
 	}
 	return found, nil
@@ -103,15 +111,22 @@ func (a ancestry) find(ctx context.Context, kind schema.GroupKind, namespace str
 // isEphemeral reports whether a claim belongs to a generic ephemeral volume, which ends with its pod.
 func isEphemeral(claim metav1.Object) bool {
 	pod := metav1.GetControllerOf(claim)
-	return pod != nil && pod.Kind == podKind.Kind && strings.HasPrefix(claim.GetName(), pod.Name+"-")
+	if pod == nil || pod.Kind != podKind.Kind {
+		return false
+	}
+	return strings.HasPrefix(claim.GetName(), pod.Name+"-")
 }
 
 // ownsAny reports whether deleting owner would delete an object of one of the namespaced kinds.
 func (s session) ownsAny(ctx context.Context, owner *object, kinds ...schema.GroupKind) (bool, error) {
 	descendants := s.descendantsOf(owner)
 	for _, kind := range kinds {
-		if found, err := descendants.find(ctx, kind, owner.Namespace); len(found) > 0 || err != nil {
-			return err == nil, err
+		found, err := descendants.find(ctx, kind, owner.Namespace)
+		if err != nil {
+			return false, err
+		}
+		if len(found) > 0 {
+			return true, nil
 		}
 	}
 	return false, nil
@@ -122,15 +137,18 @@ func (s session) ownsAny(ctx context.Context, owner *object, kinds ...schema.Gro
 // after a check that finds nothing.
 func (s session) detachData(ctx context.Context, owner *object) error {
 	descendants := s.descendantsOf(owner)
-	sets, err := descendants.retainSetClaims(ctx, owner.Namespace)
+	setCount, err := descendants.retainSetClaims(ctx, owner.Namespace)
 	if err != nil {
 		return err
 	}
 	data, err := descendants.findData(ctx, owner.Namespace)
-	ownsNoData := len(data) == 0 && sets == 0
-	if err != nil || ownsNoData {
+	if err != nil {
 		return err
 	}
+	if len(data) == 0 && setCount == 0 {
+		return nil
+	}
+
 	// A generated password is as necessary as the data that it protects.
 	secrets, err := descendants.find(ctx, secretKind, owner.Namespace)
 	if err != nil {
@@ -173,21 +191,27 @@ func (a ancestry) retainSetClaims(ctx context.Context, namespace string) (count 
 	if err != nil {
 		return 0, err
 	}
+
 	pending := false
 	for _, set := range sets {
 		refs, err := a.owners(ctx, &set)
 		if err != nil {
 			return 0, err
 		}
-		isUnrelated := !a.known[set.UID] && len(refs) == 0
-		if len(set.Spec.VolumeClaimTemplates) == 0 || set.DeletionTimestamp != nil || isUnrelated {
+		isRelated := a.known[set.UID] || len(refs) > 0
+		createsClaims := len(set.Spec.VolumeClaimTemplates) > 0 && set.DeletionTimestamp == nil
+		if !isRelated || !createsClaims {
 			continue
 		}
+
 		count++
-		pending = pending || set.Status.ObservedGeneration < set.Generation
+		if set.Status.ObservedGeneration < set.Generation {
+			pending = true
+		}
 		if !deletesClaims(set.Spec.PersistentVolumeClaimRetentionPolicy) {
 			continue
 		}
+
 		const retain = `{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenDeleted":"Retain","whenScaled":"Retain"}}}`
 		client := a.client(keyOf(statefulSetKind, &set))
 		if _, err := client.Patch(ctx, set.Name, types.MergePatchType, []byte(retain), metav1.PatchOptions{FieldManager: Manager}); err != nil {
@@ -203,15 +227,21 @@ func (a ancestry) retainSetClaims(ctx context.Context, namespace string) (count 
 
 func deletesClaims(policy *appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy) bool {
 	const remove = appsv1.DeletePersistentVolumeClaimRetentionPolicyType
-	return policy != nil && (policy.WhenDeleted == remove || policy.WhenScaled == remove)
+	if policy == nil {
+		return false
+	}
+	return policy.WhenDeleted == remove || policy.WhenScaled == remove
 }
 
 // detach removes the references that make an object a dependent.
 func (s session) detach(ctx context.Context, d dependent) error {
-	remaining := slices.DeleteFunc(slices.Clone(d.obj.OwnerReferences), func(ref metav1.OwnerReference) bool {
+	leadsToRoot := func(ref metav1.OwnerReference) bool {
 		return slices.ContainsFunc(d.refs, func(o metav1.OwnerReference) bool { return o.UID == ref.UID })
-	})
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"ownerReferences": remaining, "resourceVersion": d.obj.ResourceVersion}})
+	}
+	remaining := slices.DeleteFunc(slices.Clone(d.obj.OwnerReferences), leadsToRoot)
+
+	metadata := map[string]any{"ownerReferences": remaining, "resourceVersion": d.obj.ResourceVersion}
+	patch, err := json.Marshal(map[string]any{"metadata": metadata})
 	if err != nil {
 		return err
 	}

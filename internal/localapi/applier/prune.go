@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -34,13 +33,19 @@ func Exempt(obj metav1.Object) bool {
 
 // prune deletes or releases the managed objects that have no document.
 func (r *round) prune(ctx context.Context) {
-	keys := slices.DeleteFunc(slices.Collect(maps.Keys(r.live)), func(key manifest.Key) bool {
-		_, desired := r.desired[key]
-		return desired || r.live[key].DeletionTimestamp != nil
-	})
+	var keys []manifest.Key
+	for key, obj := range r.live {
+		_, isDesired := r.desired[key]
+		if !isDesired && obj.DeletionTimestamp == nil {
+			keys = append(keys, key)
+		}
+	}
 	slices.SortFunc(keys, func(a, b manifest.Key) int {
-		return cmp.Or(compareKinds(kindOf(b), kindOf(a)), cmp.Compare(a.String(), b.String()))
+		byReverseKind := compareKinds(kindOf(b), kindOf(a))
+		byName := cmp.Compare(a.String(), b.String())
+		return cmp.Or(byReverseKind, byName)
 	})
+
 	retained := map[manifest.Key]bool{}
 	for _, key := range keys {
 		reason, err := r.pruneOne(ctx, key, r.live[key])
@@ -57,6 +62,7 @@ func (r *round) prune(ctx context.Context) {
 		}
 	}
 	r.retained = retained
+
 	exists := func(key manifest.Key) bool { return r.live[key] != nil || r.unlisted[kindOf(key)] }
 	if next := r.tombstones.expire(exists); next > 0 {
 		r.wakeAfter(next)
@@ -73,7 +79,8 @@ func (r *round) pruneOne(ctx context.Context, key manifest.Key, obj *object) (re
 	case obj.Labels[Label] == LabelAdopted:
 		return "", r.release(ctx, key)
 	}
-	if isTaken, err := r.yieldToRelease(ctx, key, obj); isTaken || err != nil {
+
+	if isTakenOver, err := r.yieldToRelease(ctx, key, obj); isTakenOver || err != nil {
 		return "", err
 	}
 	if reason, err := r.checkRelease(ctx, key, obj); reason != "" || err != nil {
@@ -82,6 +89,7 @@ func (r *round) pruneOne(ctx context.Context, key manifest.Key, obj *object) (re
 	if reason, err := r.checkData(ctx, key, obj); reason != "" || err != nil {
 		return reason, err
 	}
+
 	stateful, err := r.hasState(ctx, key, obj)
 	if err != nil {
 		return "", err
@@ -119,9 +127,10 @@ func isToken(kind schema.GroupKind, obj *object) bool {
 // writtenByOthers reports whether another client has set a field of an object. A
 // status counts only for a custom resource, where it shows that an operator acts on it.
 func writtenByOthers(kind schema.GroupKind, obj *object) bool {
-	custom := strings.Contains(kind.Group, ".") && !strings.HasSuffix(kind.Group, ".k8s.io")
+	isCustom := strings.Contains(kind.Group, ".") && !strings.HasSuffix(kind.Group, ".k8s.io")
 	return slices.ContainsFunc(obj.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
-		return m.Manager != Manager && (m.Subresource == "" || custom)
+		counts := m.Subresource == "" || isCustom
+		return m.Manager != Manager && counts
 	})
 }
 
@@ -131,7 +140,8 @@ func (r *round) jobFinished(ctx context.Context, key manifest.Key) (bool, error)
 		return false, err
 	}
 	return slices.ContainsFunc(job.Status.Conditions, func(c batchv1.JobCondition) bool {
-		return (c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed) && c.Status == corev1.ConditionTrue
+		isFinal := c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed
+		return isFinal && c.Status == corev1.ConditionTrue
 	}), nil
 }
 
@@ -144,14 +154,20 @@ func (s session) delete(ctx context.Context, key manifest.Key, obj *object) erro
 	if err := s.rememberAllocations(ctx, key); err != nil {
 		return err
 	}
-	opts := metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &obj.UID}, PropagationPolicy: new(metav1.DeletePropagationBackground)}
+
+	opts := metav1.DeleteOptions{
+		Preconditions:     &metav1.Preconditions{UID: &obj.UID},
+		PropagationPolicy: new(metav1.DeletePropagationBackground),
+	}
 	if isWorkload(kindOf(key)) {
 		opts.PropagationPolicy = new(metav1.DeletePropagationForeground)
 	}
-	if holdsData(kindOf(key)) {
+	if storesData(kindOf(key)) {
 		opts.Preconditions.ResourceVersion = &obj.ResourceVersion // it may have been bound since
 	}
-	if err := s.client(key).Delete(ctx, key.Name, opts); err != nil && !apierrors.IsNotFound(err) {
+
+	err := s.client(key).Delete(ctx, key.Name, opts)
+	if err != nil && !apierrors.IsNotFound(err) {
 		return err
 	}
 	s.cfg.Log.Info("deleted an object that was removed from the manifest directory or its release", "object", key.String())
@@ -166,22 +182,30 @@ func (r *round) awaitPredecessors(ctx context.Context, client metadata.ResourceI
 		return nil
 	}
 	for key, live := range r.live {
-		_, desired := r.desired[key]
-		pruned := !desired && !Exempt(live) && live.Labels[Label] == LabelValue
-		running := isWorkload(kindOf(key)) && !r.isRemembered(key, live)
-		if !pruned || !running || key.Namespace != obj.GetNamespace() {
+		if _, isDesired := r.desired[key]; isDesired || key.Namespace != obj.GetNamespace() {
 			continue
 		}
+		isDeletable := !Exempt(live) && live.Labels[Label] == LabelValue
+		isRunning := isWorkload(kindOf(key)) && !r.isRemembered(key, live)
+		if !isDeletable || !isRunning {
+			continue
+		}
+
 		predecessor, err := r.getUnstructured(ctx, key)
 		if apierrors.IsNotFound(err) {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
-		if slices.ContainsFunc(claimNames(predecessor), func(name string) bool { return slices.Contains(claims, name) }) {
+
+		isShared := func(name string) bool { return slices.Contains(claims, name) }
+		if slices.ContainsFunc(claimNames(predecessor), isShared) {
 			// If the new workload is invalid, its predecessor must not be pruned.
-			_, err := serverSideApply(ctx, client, obj, metav1.DryRunAll)
-			return cmp.Or(err, errPending)
+			if _, err := serverSideApply(ctx, client, obj, metav1.DryRunAll); err != nil {
+				return err
+			}
+			return errPending
 		}
 	}
 	return nil
@@ -206,13 +230,15 @@ func (r *round) release(ctx context.Context, key manifest.Key) error {
 	gvr := r.resources[kindOf(key)].gvr
 	client := r.client(key)
 	empty, err := json.Marshal(map[string]any{
-		"apiVersion": gvr.GroupVersion().String(), "kind": key.Kind,
+		"apiVersion": gvr.GroupVersion().String(),
+		"kind":       key.Kind,
 		// With the UID, the apply cannot create the object if it was just deleted.
 		"metadata": map[string]any{"name": key.Name, "uid": r.live[key].UID},
 	})
 	if err != nil {
 		return err
 	}
+
 	_, err = client.Patch(ctx, key.Name, types.ApplyPatchType, empty, metav1.PatchOptions{FieldManager: Manager, Force: new(true)})
 	if apierrors.IsInvalid(err) {
 		unmark := fmt.Appendf(nil, `{"metadata":{"labels":{%q:null},"annotations":{%q:null}}}`, Label, FileAnnotation)

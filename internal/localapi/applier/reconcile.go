@@ -57,22 +57,31 @@ func (a *Applier) reconcile(ctx context.Context, desired desiredState) (*round, 
 		return nil, err
 	}
 	r := &round{
-		session: s, stamps: desired.stamps, desired: map[manifest.Key]manifest.Document{}, live: map[manifest.Key]*object{},
-		unlisted: map[schema.GroupKind]bool{}, notCreated: map[origin]bool{}, watches: map[watchKey]bool{},
+		session:    s,
+		stamps:     desired.stamps,
+		desired:    map[manifest.Key]manifest.Document{},
+		live:       map[manifest.Key]*object{},
+		unlisted:   map[schema.GroupKind]bool{},
+		notCreated: map[origin]bool{},
+		watches:    map[watchKey]bool{},
 	}
+
 	keys := r.plan(desired.docs)
 	if len(keys) > 0 {
-		if r.autoscaled, err = r.autoscalerTargets(ctx); err != nil {
+		r.autoscaled, err = r.autoscalerTargets(ctx)
+		if err != nil {
 			return nil, err
 		}
 	}
 	r.listManaged(ctx, keys)
+
 	for _, key := range keys {
 		r.sync(ctx, key, r.desired[key])
 	}
 	if err := r.syncClaims(ctx); err != nil {
 		r.failed(ctx, claimKind.Kind, err)
 	}
+
 	for key, d := range a.accepted.docs {
 		if _, ok := r.desired[key]; !ok {
 			r.rememberJob(key, d)
@@ -84,6 +93,7 @@ func (a *Applier) reconcile(ctx context.Context, desired desiredState) (*round, 
 		a.cfg.Log.Error("cannot save the applied manifests", "err", err)
 		r.retry = true
 	}
+
 	if desired.prune {
 		r.prune(ctx)
 	}
@@ -112,7 +122,8 @@ func (r *round) plan(docs []manifest.Document) []manifest.Key {
 // documents or objects.
 func (r *round) listManaged(ctx context.Context, keys []manifest.Key) {
 	kinds := r.tracked
-	if handedOver := r.handedOver.Swap(false); handedOver || kinds == nil {
+	handedOver := r.handedOver.Swap(false)
+	if handedOver || kinds == nil {
 		kinds = map[schema.GroupKind]bool{}
 		for kind := range r.resources {
 			if kind != podKind && kind.Kind != "Event" {
@@ -120,11 +131,13 @@ func (r *round) listManaged(ctx context.Context, keys []manifest.Key) {
 			}
 		}
 	}
+
 	r.tracked = map[schema.GroupKind]bool{}
 	for _, key := range keys {
 		kinds[kindOf(key)] = true
 		r.tracked[kindOf(key)] = true
 	}
+
 	for kind := range kinds {
 		res, ok := r.resources[kind]
 		if !ok {
@@ -143,11 +156,12 @@ func (r *round) listManaged(ctx context.Context, keys []manifest.Key) {
 		}
 		for i := range list.Items {
 			if obj := &list.Items[i]; isManaged(obj) {
-				r.live[manifest.Key{Group: kind.Group, Kind: kind.Kind, Namespace: obj.Namespace, Name: obj.Name}] = obj
+				r.live[keyOf(kind, obj)] = obj
 				r.tracked[kind] = true
 			}
 		}
 	}
+
 	for kind := range r.tracked {
 		r.watch(kind, managedFields)
 	}
@@ -159,6 +173,7 @@ func (r *round) sync(ctx context.Context, key manifest.Key, d manifest.Document)
 		r.notServed(d)
 		return
 	}
+
 	err := r.ensure(ctx, key, d)
 	if err == nil {
 		r.accepted.put(key, d)
@@ -166,16 +181,22 @@ func (r *round) sync(ctx context.Context, key manifest.Key, d manifest.Document)
 		r.warnContested(key, d)
 		return
 	}
+
 	r.retry = true
 	if apierrors.IsConflict(err) || errors.Is(err, errPending) { // a conflict: the object changed since it was read
 		return
 	}
 	r.problems = append(r.problems, r.problemsOf(ctx, key, d, r.live[key], err)...)
-	last, ok := r.accepted.docs[key]
-	if !ok && r.live[key] == nil {
-		r.notCreated[origin{d.File, kindOf(key)}] = true
+
+	last, wasAccepted := r.accepted.docs[key]
+	if !wasAccepted {
+		if r.live[key] == nil {
+			r.notCreated[origin{d.File, kindOf(key)}] = true
+		}
+		return
 	}
-	if ok && !bytes.Equal(last.Written, d.Written) && !errors.Is(err, errDeleting) {
+	isEdited := !bytes.Equal(last.Written, d.Written)
+	if isEdited && !errors.Is(err, errDeleting) {
 		if err := r.ensure(ctx, key, last); err != nil {
 			r.failed(ctx, key.String(), err)
 		}
@@ -185,19 +206,25 @@ func (r *round) sync(ctx context.Context, key manifest.Key, d manifest.Document)
 // notServed handles a document whose kind or version the API server does not serve.
 func (r *round) notServed(d manifest.Document) {
 	r.missingKind = true
-	r.retry = r.retry || r.incomplete != nil
+	if r.incomplete != nil {
+		r.retry = true
+	}
 	r.watch(crdKind, anyChange)
 	r.watch(apiServiceKind, anyChange)
+
 	for key, crd := range r.applied {
 		// A CRD's name is <plural>.<group>.
-		if _, group, _ := strings.Cut(key.Name, "."); kindOf(key) == crdKind && group == d.GVK.Group && time.Since(crd.at) < establishTimeout {
+		_, group, _ := strings.Cut(key.Name, ".")
+		definesGroup := kindOf(key) == crdKind && group == d.GVK.Group
+		if definesGroup && time.Since(crd.at) < establishTimeout {
 			r.retry = true
 			return
 		}
 	}
-	r.problems = append(r.problems, d.Problem(manifest.ReasonUnsupported, "kind",
-		fmt.Sprintf("the API server does not serve kind %q of %q", d.GVK.Kind, d.GVK.GroupVersion()),
-		"install its CustomResourceDefinition; the document is applied then"))
+
+	message := fmt.Sprintf("the API server does not serve kind %q of %q", d.GVK.Kind, d.GVK.GroupVersion())
+	const remedy = "install its CustomResourceDefinition; the document is applied then"
+	r.problems = append(r.problems, d.Problem(manifest.ReasonUnsupported, "kind", message, remedy))
 }
 
 // watch requests a reconcile on events of a kind, if the kind is served.

@@ -94,7 +94,8 @@ func (a *Applier) CreateForHelm(ctx context.Context, release types.NamespacedNam
 	obj.SetLabels(metadata.Labels)
 	obj.SetAnnotations(metadata.Annotations)
 
-	client := s.dynamic.Resource(gvk.GroupVersion().WithResource(res.gvr.Resource)).Namespace(obj.GetNamespace())
+	gvr := gvk.GroupVersion().WithResource(res.gvr.Resource)
+	client := s.dynamic.Resource(gvr).Namespace(obj.GetNamespace())
 	if serverSide {
 		_, err = client.Apply(ctx, obj.GetName(), obj, metav1.ApplyOptions{FieldManager: "helm"})
 		return err

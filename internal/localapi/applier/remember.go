@@ -48,7 +48,8 @@ func addressesOf(service *unstructured.Unstructured) *addresses {
 }
 
 func (a *addresses) requestIPs(spec map[string]any) {
-	if len(a.ClusterIPs) == 0 || spec["clusterIP"] != nil || spec["clusterIPs"] != nil {
+	isSpecified := spec["clusterIP"] != nil || spec["clusterIPs"] != nil
+	if len(a.ClusterIPs) == 0 || isSpecified {
 		return
 	}
 	ips := make([]any, len(a.ClusterIPs))
@@ -74,13 +75,15 @@ func (a *addresses) requestPorts(spec map[string]any) {
 // recently pruned predecessor, if it has one. The addresses were not reserved and
 // may not suit the new Service, so the caller tries each copy and then the original.
 func (a *Applier) FormerAddresses(service *unstructured.Unstructured) []*unstructured.Unstructured {
-	stone, _ := a.tombstones.get(keyOf(service.GroupVersionKind().GroupKind(), service))
+	key := keyOf(service.GroupVersionKind().GroupKind(), service)
+	stone, _ := a.tombstones.get(key)
 	if stone.Addresses == nil {
 		return nil
 	}
+
 	ips := service.DeepCopy()
-	ports := service.DeepCopy()
 	stone.Addresses.requestIPs(mapping(ips.Object, "spec"))
+	ports := service.DeepCopy()
 	stone.Addresses.requestPorts(mapping(ports.Object, "spec"))
 	both := ips.DeepCopy()
 	stone.Addresses.requestPorts(mapping(both.Object, "spec"))
@@ -101,10 +104,12 @@ func (r *round) restoreAddresses(ctx context.Context, client metadata.ResourceIn
 // rememberAllocations records what others gave to an object that is about to be deleted.
 func (s session) rememberAllocations(ctx context.Context, key manifest.Key) error {
 	kind := kindOf(key)
-	if kind != serviceKind && kind != apiServiceKind && !isWebhookConfiguration(kind) {
+	hasCABundles := kind == apiServiceKind || isWebhookConfiguration(kind)
+	if kind != serviceKind && !hasCABundles {
 		s.tombstones.forget(key)
 		return nil
 	}
+
 	obj, err := s.getUnstructured(ctx, key)
 	if err != nil {
 		return err
@@ -116,6 +121,7 @@ func (s session) rememberAllocations(ctx context.Context, key manifest.Key) erro
 	for _, field := range injectableFields(obj) {
 		stone.CABundles[field.path.String()] = field.value()
 	}
+
 	s.tombstones.put(stone)
 	s.wake.Notify() // for its expiry
 	return nil
@@ -134,7 +140,8 @@ func (r *round) restoreCABundles(ctx context.Context, gvr schema.GroupVersionRes
 		return err
 	}
 	for _, field := range injectableFields(obj) {
-		if former := stone.CABundles[field.path.String()]; former != "" && field.isPlaceholder() {
+		former := stone.CABundles[field.path.String()]
+		if former != "" && field.isPlaceholder() {
 			field.parent[field.name] = former
 		}
 	}
@@ -144,8 +151,11 @@ func (r *round) restoreCABundles(ctx context.Context, gvr schema.GroupVersionRes
 
 // isRemembered reports whether an existing object is retained only because its document may return.
 func (r *round) isRemembered(key manifest.Key, obj *object) bool {
-	_, ok := r.tombstones.get(key)
-	return ok && labelFor(obj) == LabelValue && !holdsData(kindOf(key)) && !isHandedOver(obj)
+	if _, hasTombstone := r.tombstones.get(key); !hasTombstone {
+		return false
+	}
+	isFromDocument := labelFor(obj) == LabelValue && !isHandedOver(obj)
+	return isFromDocument && !storesData(kindOf(key))
 }
 
 // rememberJob records a Job whose document has gone missing and that has finished,

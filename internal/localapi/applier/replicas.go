@@ -50,7 +50,8 @@ func (r *round) yieldReplicas(ctx context.Context, gvr schema.GroupVersionResour
 		return nil
 	}
 	obj.SetResourceVersion(live.GetResourceVersion()) // conflict if the autoscaler scales in the meantime
-	if current, _, _ := unstructured.NestedInt64(live.Object, "spec", "replicas"); !set && current > 0 {
+	current, _, _ := unstructured.NestedInt64(live.Object, "spec", "replicas")
+	if !set && current > 0 {
 		mapping(obj.Object, "spec")["replicas"] = current
 	}
 	return nil
@@ -62,5 +63,6 @@ func ownsReplicas(obj metav1.Object) bool {
 			Replicas *struct{} `json:"f:replicas"`
 		} `json:"f:spec"`
 	}
-	return json.Unmarshal([]byte(ownedFields(obj)), &fields) == nil && fields.Spec.Replicas != nil
+	err := json.Unmarshal([]byte(ownedFields(obj)), &fields)
+	return err == nil && fields.Spec.Replicas != nil
 }

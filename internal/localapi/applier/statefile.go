@@ -47,7 +47,9 @@ func newAcceptedSet(path string) *acceptedSet {
 }
 
 func (s *acceptedSet) put(key manifest.Key, d manifest.Document) {
-	s.dirty = s.dirty || !s.docs[key].Equal(d)
+	if !s.docs[key].Equal(d) {
+		s.dirty = true
+	}
 	s.docs[key] = d
 }
 
@@ -67,6 +69,7 @@ func (s *acceptedSet) load(log *slog.Logger) error {
 		return err
 	}
 	s.dirty = err != nil
+
 	for _, sd := range saved {
 		var obj metav1.PartialObjectMetadata
 		if err = json.Unmarshal(sd.Written, &obj); err != nil {
@@ -89,19 +92,22 @@ func (s *acceptedSet) save() error {
 	if s.path == "" || !s.dirty {
 		return nil
 	}
+
 	state := stateFile{Version: stateVersion, Documents: []savedDocument{}}
 	for key, d := range s.docs {
-		state.Documents = append(state.Documents, savedDocument{d.File, d.Line, key.Namespace, d.Written})
+		state.Documents = append(state.Documents, savedDocument{File: d.File, Line: d.Line, Namespace: key.Namespace, Written: d.Written})
 	}
 	slices.SortFunc(state.Documents, func(a, b savedDocument) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), slices.Compare(a.Written, b.Written))
 	})
+
 	var data bytes.Buffer
 	enc := json.NewEncoder(&data)
 	enc.SetEscapeHTML(false) // Written must round-trip byte for byte
 	if err := enc.Encode(state); err != nil {
 		return err
 	}
+
 	if err := keyring.WriteState(s.path, data.Bytes()); err != nil {
 		return err
 	}
@@ -135,7 +141,8 @@ func Accepted(path string, parser *manifest.Parser) ([]manifest.Document, error)
 	}
 	docs := make([]manifest.Document, len(saved))
 	for i, sd := range saved {
-		if docs[i], err = parser.Restore(sd.File, sd.Line, sd.Written); err != nil {
+		docs[i], err = parser.Restore(sd.File, sd.Line, sd.Written)
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
 	}

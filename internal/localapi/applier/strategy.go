@@ -18,8 +18,11 @@ import (
 // owns the defaults, so they remain, and they are invalid for those types.
 func staleStrategy(obj *unstructured.Unstructured, err error) string {
 	causes := detailsOf(err).Causes
+	if len(causes) != 1 || obj.GroupVersionKind().Group != "apps" {
+		return ""
+	}
 	for _, name := range []string{"strategy", "updateStrategy"} {
-		if len(causes) == 1 && causes[0].Field == "spec."+name+".rollingUpdate" && obj.GroupVersionKind().Group == "apps" {
+		if causes[0].Field == "spec."+name+".rollingUpdate" {
 			return name
 		}
 	}
@@ -36,14 +39,19 @@ func switchStrategy(ctx context.Context, client metadata.ResourceInterface, obj 
 		}
 		return client.Patch(ctx, obj.GetName(), types.MergePatchType, data, metav1.PatchOptions{FieldManager: Manager})
 	}
-	strategy := map[string]any{"type": mapping(mapping(obj.Object, "spec"), field)["type"], "rollingUpdate": nil}
+
+	spec := mapping(obj.Object, "spec")
+	strategyType := mapping(spec, field)["type"]
+	strategy := map[string]any{"type": strategyType, "rollingUpdate": nil}
 	if _, err := merge(map[string]any{"spec": map[string]any{field: strategy}}); err != nil {
 		return nil, err
 	}
+
 	now, err := serverSideApply(ctx, client, obj)
 	if err != nil {
 		return nil, err
 	}
+
 	// The update also owns the type, which would keep it after it leaves the document.
 	owners := slices.DeleteFunc(now.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
 		return m.Manager == Manager && m.Operation == metav1.ManagedFieldsOperationUpdate

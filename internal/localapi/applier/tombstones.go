@@ -1,7 +1,6 @@
 package applier
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -94,12 +93,18 @@ func (t *tombstones) expire(exists func(manifest.Key) bool) (next time.Duration)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.loadLocked()
+
 	before := len(t.all)
 	for key, stone := range t.all {
-		if left := t.remaining(stone); left > 0 {
-			next = min(cmp.Or(next, left), left)
-		} else if !exists(key) {
-			delete(t.all, key)
+		left := t.remaining(stone)
+		if left <= 0 {
+			if !exists(key) {
+				delete(t.all, key)
+			}
+			continue
+		}
+		if next == 0 || left < next {
+			next = left
 		}
 	}
 	if len(t.all) < before {
@@ -115,6 +120,7 @@ func (t *tombstones) loadLocked() {
 		return
 	}
 	t.all = map[manifest.Key]tombstone{}
+
 	var file tombstoneFile
 	data, err := os.ReadFile(t.path)
 	if err == nil {
@@ -123,6 +129,7 @@ func (t *tombstones) loadLocked() {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		t.log.Warn("cannot restore what is remembered of pruned objects", "file", t.path, "err", err)
 	}
+
 	for _, stone := range file.Tombstones {
 		if now := time.Now(); stone.Since.After(now) { // the clock was set back
 			stone.Since = now
