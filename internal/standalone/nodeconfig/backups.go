@@ -96,8 +96,9 @@ var passwordInURL = regexp.MustCompile(`(//|^rest:|^s3:)[^/@:]*:[^@]*@`)
 func CheckRepository(address string) error {
 	scheme, rest, _ := strings.Cut(address, ":")
 	isRemote := rest != "" && slices.Contains([]string{"s3", "sftp", "rest", "b2", "azure", "gs", "swift", "rclone"}, scheme)
+	isLocal := Backups{Repository: address}.Dir() != ""
 	switch {
-	case !isRemote && Backups{Repository: address}.Dir() == "":
+	case !isRemote && !isLocal:
 		return errors.New("want an absolute path, or an address such as s3:https://HOST/BUCKET, sftp:USER@HOST:/PATH or rest:https://HOST/")
 	case isRemote && passwordInURL.MatchString(address):
 		return errors.New("the address has a password, which would appear in messages: move it to the environment file, " +
@@ -123,7 +124,8 @@ func (c Config) checkBackups() error {
 		errs = append(errs, fmt.Errorf("backups.repository: %w", err))
 	}
 	for _, dir := range []string{c.RootDir, c.ManifestDir} {
-		if below, err := filepath.Rel(dir, b.Dir()); err == nil && filepath.IsLocal(below) {
+		below, err := filepath.Rel(dir, b.Dir())
+		if err == nil && filepath.IsLocal(below) {
 			errs = append(errs, fmt.Errorf("backups.repository: %q is inside %s: choose a directory on another disk", b.Dir(), dir))
 			break
 		}
@@ -143,14 +145,16 @@ func (c Config) checkBackups() error {
 		errs = append(errs, fmt.Errorf("backups.uploadLimit: %s: want bytes a second, at least 1Ki, or 0 for no limit", b.UploadLimit))
 	}
 	for i, path := range b.HostPaths {
+		isCanonical := filepath.IsAbs(path) && path == filepath.Clean(path)
 		switch {
-		case !filepath.IsAbs(path) || path != filepath.Clean(path) || path == "/":
+		case !isCanonical || path == "/":
 			errs = append(errs, fmt.Errorf("backups.hostPaths[%d]: %q: want an absolute path below /, without a slash at its end", i, path))
 		case slices.Contains(b.HostPaths[:i], path):
 			errs = append(errs, fmt.Errorf("backups.hostPaths[%d]: %q is listed twice", i, path))
 		}
 	}
-	return errors.Join(append(errs, b.checkRetention())...)
+	errs = append(errs, b.checkRetention())
+	return errors.Join(errs...)
 }
 
 func (b Backups) checkRetention() error {

@@ -210,19 +210,24 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("root directory: %w", err)
 	}
 	c.RootDir = root
+
 	if c.ManifestDir == "" {
 		c.ManifestDir = filepath.Join(c.RootDir, "manifests")
 	}
-	if c.ManifestDir, err = filepath.Abs(c.ManifestDir); err != nil {
+	c.ManifestDir, err = filepath.Abs(c.ManifestDir)
+	if err != nil {
 		return c, fmt.Errorf("manifest directory: %w", err)
 	}
-	if c.ManifestURL, err = c.ManifestURL.Absolute(); err != nil {
+	c.ManifestURL, err = c.ManifestURL.Absolute()
+	if err != nil {
 		return c, fmt.Errorf("manifestURL: %w", err)
 	}
-	if c.ManifestRepository, err = c.ManifestRepository.Absolute(); err != nil {
+	c.ManifestRepository, err = c.ManifestRepository.Absolute()
+	if err != nil {
 		return c, fmt.Errorf("manifestRepository: %w", err)
 	}
-	if c.Images, err = c.Images.Absolute(); err != nil {
+	c.Images, err = c.Images.Absolute()
+	if err != nil {
 		return c, fmt.Errorf("images: %w", err)
 	}
 	if err := c.resolveProviderPaths(); err != nil {
@@ -231,6 +236,7 @@ func (c Config) withDefaults() (Config, error) {
 	if err := c.completeSecurity(); err != nil {
 		return c, err
 	}
+
 	if c.NodeName == "" {
 		host, err := os.Hostname()
 		if err != nil {
@@ -300,5 +306,6 @@ func (c Config) validate() error {
 	errs = append(errs, c.validateExternalAccess()...)
 	errs = append(errs, c.validateNetwork()...)
 	errs = append(errs, c.checkSilences()...)
-	return errors.Join(append(errs, c.Kubelet.validate()...)...)
+	errs = append(errs, c.Kubelet.validate()...)
+	return errors.Join(errs...)
 }

@@ -43,9 +43,13 @@ func (e *EvictionSettings) policy() (eviction.Policy, error) { return eviction.P
 
 func (e *EvictionSettings) settings() eviction.Settings {
 	return eviction.Settings{
-		Hard: e.EvictionHard, MergeDefaults: e.MergeDefaultEvictionSettings != nil && *e.MergeDefaultEvictionSettings,
-		Soft: e.EvictionSoft, SoftGracePeriod: e.EvictionSoftGracePeriod, MinimumReclaim: e.EvictionMinimumReclaim,
-		TransitionPeriod: e.EvictionPressureTransitionPeriod.Duration, MaxPodGracePeriod: int64(e.EvictionMaxPodGracePeriod),
+		Hard:              e.EvictionHard,
+		MergeDefaults:     e.MergeDefaultEvictionSettings != nil && *e.MergeDefaultEvictionSettings,
+		Soft:              e.EvictionSoft,
+		SoftGracePeriod:   e.EvictionSoftGracePeriod,
+		MinimumReclaim:    e.EvictionMinimumReclaim,
+		TransitionPeriod:  e.EvictionPressureTransitionPeriod.Duration,
+		MaxPodGracePeriod: int64(e.EvictionMaxPodGracePeriod),
 	}
 }
 

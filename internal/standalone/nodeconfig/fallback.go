@@ -79,7 +79,8 @@ func NamedAddresses(file string) []string {
 		return settings.BindAddress
 	}
 	// The syntax error may be in another section.
-	if yaml.Unmarshal([]byte(topLevelKey(string(data), "bindAddress")), &settings) == nil {
+	section := topLevelKey(string(data), "bindAddress")
+	if yaml.Unmarshal([]byte(section), &settings) == nil {
 		return settings.BindAddress
 	}
 	return nil

@@ -14,13 +14,15 @@ func (c Config) checkImages() error {
 	if c.ContainerRuntimeEndpoint == "" {
 		return errors.Join(errs...)
 	}
-	for field, set := range map[string]bool{
+
+	isSet := map[string]bool{
 		"mirrors":            len(c.Images.Mirrors) > 0,
 		"disableFallback":    c.Images.DisableFallback,
 		"forwardCredentials": c.Images.ForwardCredentials != nil,
 		"registriesFile":     c.Images.RegistriesFile != "",
 		"proxy":              !c.Images.Proxy.IsZero(),
-	} {
+	}
+	for field, set := range isSet {
 		if set {
 			errs = append(errs, fmt.Errorf("images.%s: applies only to the private containerd; configure the runtime at %s directly", field, c.ContainerRuntimeEndpoint))
 		}

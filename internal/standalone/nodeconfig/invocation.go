@@ -28,8 +28,10 @@ func (i Invocation) Omitted(last Invocation) []string {
 	}
 	return slices.DeleteFunc(slices.Clone(last.Flags), func(flag string) bool {
 		name, _, _ := strings.Cut(flag, "=")
-		// The name is retained without its flag.
-		return name == "--node-name" || slices.ContainsFunc(i.Flags, func(f string) bool { return strings.HasPrefix(f, name+"=") })
+		if name == "--node-name" {
+			return true // The name is retained without its flag.
+		}
+		return slices.ContainsFunc(i.Flags, func(f string) bool { return strings.HasPrefix(f, name+"=") })
 	})
 }
 

@@ -174,7 +174,10 @@ func (k *KubeletSettings) validate() []error {
 // CheckMaxPods rejects a MaxPods for which a pod subnet has too few addresses.
 func (k *KubeletSettings) CheckMaxPods(subnet netip.Prefix) error {
 	const reserved = 3 // the network, the gateway and the broadcast address
-	if free := 1<<min(subnet.Addr().BitLen()-subnet.Bits(), 30) - reserved; int(k.MaxPods) > free {
+	hostBits := subnet.Addr().BitLen() - subnet.Bits()
+	size := 1 << min(hostBits, 30)
+	free := size - reserved
+	if int(k.MaxPods) > free {
 		return fmt.Errorf("kubelet.maxPods is %d, but the pod subnet %s has addresses for %d pods: set a larger podCIDR", k.MaxPods, subnet, free)
 	}
 	return nil

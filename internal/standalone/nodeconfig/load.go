@@ -28,9 +28,11 @@ func Load(path string) (Config, error) {
 	if err != nil {
 		return Config{}, fmt.Errorf("configuration: %w", err)
 	}
-	if data, err = textfile.DecodeConfig(data); err != nil {
+	data, err = textfile.DecodeConfig(data)
+	if err != nil {
 		return Config{}, fmt.Errorf("configuration %s: %w", path, err)
 	}
+
 	var file struct {
 		APIVersion string `json:"apiVersion"`
 		Kind       string `json:"kind"`
@@ -43,7 +45,8 @@ func Load(path string) (Config, error) {
 		if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 			field := typeErr.Field[strings.LastIndex(typeErr.Field, ".")+1:]
 			err = fmt.Errorf("%s: want %s, not %s", field, typeErr.Type.Kind(), typeErr.Value)
-			if typeErr.Type.Kind() == reflect.String && (typeErr.Value == "number" || typeErr.Value == "bool") {
+			isUnquoted := typeErr.Value == "number" || typeErr.Value == "bool"
+			if typeErr.Type.Kind() == reflect.String && isUnquoted {
 				err = fmt.Errorf("%w: quote the value, and give a duration its unit, such as \"30s\"", err)
 			}
 		}
@@ -79,6 +82,7 @@ func checkShape(data []byte) error {
 	if doc.Kind != yamlv3.DocumentNode || doc.Content[0].Kind != yamlv3.MappingNode {
 		return fmt.Errorf("the file contains no fields (it must begin with \"apiVersion: %s\")", APIVersion)
 	}
+
 	errs := checkFields(doc.Content[0], "", func(name string, value *yamlv3.Node) error {
 		if name == "plegThreshold" {
 			return checkDuration(name, value)
@@ -88,19 +92,23 @@ func checkShape(data []byte) error {
 		}
 		return nil
 	})
-	for keys := doc.Content[0].Content; len(keys) > 0; keys = keys[2:] {
-		switch keys[0].Value {
+
+	types := fieldTypes(reflect.TypeFor[Config]())
+	for pair := range slices.Chunk(doc.Content[0].Content, 2) {
+		name := pair[0].Value
+		value := pair[1]
+		switch name {
 		case "kubelet":
-			errs = append(errs, checkKubelet(keys[1])...)
+			errs = append(errs, checkKubelet(value)...)
 		case "snapshots":
-			errs = append(errs, checkSection[Snapshots]("snapshots", keys[1])...)
+			errs = append(errs, checkSection[Snapshots]("snapshots", value)...)
 		case "manifestRepository":
-			errs = append(errs, checkSection[gitrepo.Settings]("manifestRepository", keys[1])...)
+			errs = append(errs, checkSection[gitrepo.Settings]("manifestRepository", value)...)
 		case "manifestURL":
-			errs = append(errs, checkManifestURL(keys[1])...)
+			errs = append(errs, checkManifestURL(value)...)
 		default:
-			if t, ok := fieldTypes(reflect.TypeFor[Config]())[keys[0].Value]; ok {
-				errs = append(errs, checkNested(keys[1], t, keys[0].Value)...)
+			if t, ok := types[name]; ok {
+				errs = append(errs, checkNested(value, t, name)...)
 			}
 		}
 	}
@@ -120,10 +128,10 @@ func checkDuration(name string, value *yamlv3.Node) error {
 func checkFields(mapping *yamlv3.Node, prefix string, check func(name string, value *yamlv3.Node) error) []error {
 	var errs []error
 	seen := map[string]bool{}
-	for keys := mapping.Content; len(keys) > 0; keys = keys[2:] {
-		name := keys[0].Value
-		line := keys[0].Line
-		if err := check(name, keys[1]); err != nil {
+	for pair := range slices.Chunk(mapping.Content, 2) {
+		name := pair[0].Value
+		line := pair[0].Line
+		if err := check(name, pair[1]); err != nil {
 			errs = append(errs, fmt.Errorf("line %d: %w", line, err))
 		} else if seen[name] {
 			errs = append(errs, fmt.Errorf("line %d: field %q is set twice", line, prefix+name))
@@ -186,23 +194,25 @@ func checkKubelet(section *yamlv3.Node) []error {
 // decodeField decodes one value of a section of type T, so that an error names the field. Decoding
 // the whole file does not always do that.
 func decodeField[T any](section, name string, value *yamlv3.Node) error {
-	if errs := checkNested(value, fieldTypes(reflect.TypeFor[T]())[name], section+"."+name); len(errs) > 0 {
+	types := fieldTypes(reflect.TypeFor[T]())
+	if errs := checkNested(value, types[name], section+"."+name); len(errs) > 0 {
 		return errors.Unwrap(errs[0]) // the caller adds a line number
 	}
+
 	text, err := yamlv3.Marshal(map[string]*yamlv3.Node{name: value})
 	if err != nil {
 		return err
 	}
 	var settings T
 	if err := yaml.UnmarshalStrict(text, &settings); err != nil {
-		why := err
-		for next := errors.Unwrap(why); next != nil; next = errors.Unwrap(why) {
-			why = next // the decoder's wrapping means nothing to the file's author
+		cause := err
+		for errors.Unwrap(cause) != nil {
+			cause = errors.Unwrap(cause) // the decoder's wrapping means nothing to the file's author
 		}
-		if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](why); ok {
+		if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](cause); ok {
 			return fmt.Errorf("%s.%s: want %s, not %s%s", section, name, typeErr.Type.Kind(), typeErr.Value, quoteHint(typeErr, value))
 		}
-		return fmt.Errorf("%s.%s: %s", section, name, strings.TrimPrefix(why.Error(), "json: "))
+		return fmt.Errorf("%s.%s: %s", section, name, strings.TrimPrefix(cause.Error(), "json: "))
 	}
 	return nil
 }
@@ -216,10 +226,14 @@ func quoteHint(typeErr *json.UnmarshalTypeError, value *yamlv3.Node) string {
 	if value.Kind == yamlv3.ScalarNode {
 		return ": quote the value, and give a duration its unit, such as \"30s\""
 	}
+	if value.Kind != yamlv3.MappingNode {
+		return ""
+	}
+
 	var hints []string
-	for fields := value.Content; value.Kind == yamlv3.MappingNode && len(fields) > 0; fields = fields[2:] {
-		if v := fields[1]; v.Kind == yamlv3.ScalarNode && v.Tag != "!!str" {
-			hints = append(hints, fmt.Sprintf("%s: %q", fields[0].Value, v.Value))
+	for pair := range slices.Chunk(value.Content, 2) {
+		if v := pair[1]; v.Kind == yamlv3.ScalarNode && v.Tag != "!!str" {
+			hints = append(hints, fmt.Sprintf("%s: %q", pair[0].Value, v.Value))
 		}
 	}
 	if len(hints) == 0 {
@@ -235,7 +249,8 @@ func jsonFields(of reflect.Type) []string {
 		if field.Anonymous && field.Tag.Get("json") == "" {
 			names = append(names, jsonFields(field.Type)...)
 		}
-		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name != "" && name != "-" {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if name != "" && name != "-" {
 			names = append(names, name)
 		}
 	}

@@ -47,11 +47,13 @@ func (n Network) Access(in *instance.Instance) podnet.Access {
 func (c Config) validateNetwork() []error {
 	var errs []error
 	n := c.Network
-	if c.ContainerRuntimeEndpoint != "" && (n.EnforcePolicies != nil || n.AllowedNetworks != nil || n.LoadBalancer != nil) {
+	isSet := n.EnforcePolicies != nil || n.AllowedNetworks != nil || n.LoadBalancer != nil
+	if c.ContainerRuntimeEndpoint != "" && isSet {
 		errs = append(errs, errors.New("network cannot be used with containerRuntimeEndpoint: that runtime has its own pod network"))
 	}
 	for i, text := range n.AllowedNetworks {
-		switch p, err := netip.ParsePrefix(text); {
+		p, err := netip.ParsePrefix(text)
+		switch {
 		case err != nil || p.Addr().Is4In6():
 			errs = append(errs, fmt.Errorf("network.allowedNetworks[%d] %q: want a network such as 192.168.1.0/24, or 192.168.1.7/32 for one host", i, text))
 		case p != p.Masked():
@@ -66,13 +68,18 @@ func (c Config) validateExternalAccess() []error {
 	var errs []error
 	for _, text := range c.BindAddress {
 		ip, err := netip.ParseAddr(text)
-		if err != nil || ip.Zone() != "" || ip.IsMulticast() {
+		isUnsupported := ip.Zone() != "" || ip.IsMulticast()
+		if err != nil || isUnsupported {
 			errs = append(errs, fmt.Errorf("bindAddress %q: want an IP address of this host, 0.0.0.0 for all IPv4 addresses, or :: for all", text))
 		}
 	}
 	for _, name := range c.APINames {
-		_, err := netip.ParseAddr(name)
-		if err != nil && len(validation.IsDNS1123Subdomain(name)) > 0 && len(validation.IsWildcardDNS1123Subdomain(name)) > 0 {
+		if _, err := netip.ParseAddr(name); err == nil {
+			continue
+		}
+		isHostName := len(validation.IsDNS1123Subdomain(name)) == 0
+		isWildcard := len(validation.IsWildcardDNS1123Subdomain(name)) == 0
+		if !isHostName && !isWildcard {
 			errs = append(errs, fmt.Errorf("apiNames %q: want a host name in lower case, such as edge.example.com or *.example.com, or an IP address", name))
 		}
 	}
@@ -82,6 +89,7 @@ func (c Config) validateExternalAccess() []error {
 // BindAddresses returns the addresses, other than 127.0.0.1, on which the API listens. If one of
 // them is a wildcard, it is returned alone as the second result.
 func (c Config) BindAddresses() (addresses []netip.Addr, wildcard netip.Addr) {
+	loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	for _, text := range c.BindAddress {
 		ip, err := netip.ParseAddr(text)
 		switch {
@@ -90,7 +98,7 @@ func (c Config) BindAddresses() (addresses []netip.Addr, wildcard netip.Addr) {
 			if !wildcard.IsValid() || ip.Is6() {
 				wildcard = ip // :: covers IPv4 too
 			}
-		case ip.Unmap() != netip.AddrFrom4([4]byte{127, 0, 0, 1}) && !slices.Contains(addresses, ip.Unmap()):
+		case ip.Unmap() != loopback && !slices.Contains(addresses, ip.Unmap()):
 			addresses = append(addresses, ip.Unmap())
 		}
 	}
@@ -122,9 +130,13 @@ func parseCIDRs(text, example string, check func(netip.Prefix) error) (CIDRs, er
 	if !ipv4.Addr().Is4() {
 		return CIDRs{}, fmt.Errorf("not an IPv4 subnet: IPv6 comes second, as in %s,%s", example, ipv4)
 	}
-	if err := check(ipv4); err != nil || !dual {
+	if err := check(ipv4); err != nil {
 		return CIDRs{IPv4: ipv4}, err
 	}
+	if !dual {
+		return CIDRs{IPv4: ipv4}, nil
+	}
+
 	ipv6, err := netip.ParsePrefix(strings.TrimSpace(second))
 	if err != nil || !ipv6.Addr().Is6() {
 		return CIDRs{}, fmt.Errorf("%q after the comma is not an IPv6 subnet, such as fd00:77::/112", second)
@@ -143,16 +155,18 @@ func (c Config) PodSubnets() (CIDRs, error) {
 	if c.ContainerRuntimeEndpoint != "" {
 		return CIDRs{}, errors.New("podCIDR cannot be used with containerRuntimeEndpoint: that runtime's network configuration assigns pod addresses")
 	}
+
 	pods, err := parseCIDRs(c.PodCIDR, "10.77.0.0/24", podnet.CheckSubnet)
+	if err != nil {
+		return CIDRs{}, fmt.Errorf("podCIDR %q: %w", c.PodCIDR, err)
+	}
+
 	services, _ := c.ServiceRanges() // validate reports an error
 	if c.ServiceCIDR == "" {
 		services.IPv4 = netip.MustParsePrefix(localapi.DefaultServiceCIDR)
 	}
-	if err == nil && (pods.IPv4.Overlaps(services.IPv4) || pods.IPv6.Overlaps(services.IPv6)) {
-		err = fmt.Errorf("it overlaps %s, the Service range", services)
-	}
-	if err != nil {
-		return CIDRs{}, fmt.Errorf("podCIDR %q: %w", c.PodCIDR, err)
+	if pods.IPv4.Overlaps(services.IPv4) || pods.IPv6.Overlaps(services.IPv6) {
+		return CIDRs{}, fmt.Errorf("podCIDR %q: it overlaps %s, the Service range", c.PodCIDR, services)
 	}
 	return pods, nil
 }

@@ -33,7 +33,10 @@ type Notifications struct {
 	HeartbeatFailures notifier.FailureForm `json:"heartbeatFailures,omitempty"`
 }
 
-const defaultHeartbeatInterval, minHeartbeatInterval = 5 * time.Minute, 10 * time.Second
+const (
+	defaultHeartbeatInterval = 5 * time.Minute
+	minHeartbeatInterval     = 10 * time.Second
+)
 
 // Monitor returns the receiver of the heartbeat.
 func (n Notifications) Monitor() notifier.Monitor {
@@ -75,14 +78,14 @@ func (n Notifications) validate() error {
 
 func (n Notifications) validateHeartbeat() []error {
 	if n.HeartbeatURL == "" {
-		if n.HeartbeatInterval != nil || n.HeartbeatState || n.HeartbeatFailures != "" {
+		hasOtherSettings := n.HeartbeatInterval != nil || n.HeartbeatState || n.HeartbeatFailures != ""
+		if hasOtherSettings {
 			return []error{errors.New("notifications: the other settings of the heartbeat have no effect without heartbeatURL")}
 		}
 		return nil
 	}
 	var errs []error
-	u, err := url.Parse(n.HeartbeatURL)
-	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
+	if !isHeartbeatURL(n.HeartbeatURL) {
 		errs = append(errs, errors.New("notifications.heartbeatURL: want an http:// or https:// URL"))
 	}
 	if interval := n.Monitor().Interval; interval < minHeartbeatInterval {
@@ -96,6 +99,16 @@ func (n Notifications) validateHeartbeat() []error {
 	return errs
 }
 
+// isHeartbeatURL reports whether text is an HTTP or HTTPS URL with a host.
+func isHeartbeatURL(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil {
+		return false
+	}
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Host != ""
+}
+
 func (c Config) checkSilences() []error {
 	var errs []error
 	for i, s := range c.Silences {
@@ -103,7 +116,8 @@ func (c Config) checkSilences() []error {
 			errs = append(errs, fmt.Errorf(`silences[%d].code %q: want a code that "holdfast status" shows, such as %s`, i, s.Code, health.ServiceWithoutEndpoints))
 		}
 		kind := s.Object.Kind
-		if strings.Contains(kind, "/") || (kind != "" && !unicode.IsUpper(rune(kind[0]))) {
+		lacksCapital := kind != "" && !unicode.IsUpper(rune(kind[0]))
+		if strings.Contains(kind, "/") || lacksCapital {
 			errs = append(errs, fmt.Errorf(`silences[%d].object %q: write it as "holdfast status" does, such as "Service default/web"`, i, s.Object))
 		}
 		if lacksNamespace(s.Object) {
@@ -121,5 +135,6 @@ func lacksNamespace(o health.Object) bool {
 		"ConfigMap", "CronJob", "DaemonSet", "Deployment", "HorizontalPodAutoscaler", "Ingress", "Job", "NetworkPolicy",
 		"PersistentVolumeClaim", "Pod", "ReplicaSet", "ReplicationController", "Secret", "Service", "StatefulSet",
 	}
-	return o.Name != "" && o.Namespace == "" && slices.Contains(namespaced, o.Kind)
+	hasOnlyName := o.Name != "" && o.Namespace == ""
+	return hasOnlyName && slices.Contains(namespaced, o.Kind)
 }

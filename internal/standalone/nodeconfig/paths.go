@@ -8,7 +8,8 @@ import (
 
 // AnchorPath returns path, relative to dir unless it is absolute. If either is empty, it returns path.
 func AnchorPath(dir, path string) string {
-	if dir == "" || path == "" || filepath.IsAbs(path) {
+	isRelative := path != "" && !filepath.IsAbs(path)
+	if dir == "" || !isRelative {
 		return path
 	}
 	return filepath.Join(dir, path)

@@ -18,11 +18,13 @@ func (c Config) checkRootDir() error {
 	if c.ContainerRuntimeEndpoint == "" {
 		special += `,:"` // in the mount options of overlayfs
 	}
+	isForbidden := func(r rune) bool {
+		isUnprintable := unicode.IsControl(r) || r == utf8.RuneError
+		return isUnprintable || strings.ContainsRune(special, r)
+	}
+
 	for _, path := range []string{c.RootDir, instance.RealPath(c.RootDir)} {
-		i := strings.IndexFunc(path, func(r rune) bool {
-			return strings.ContainsRune(special, r) || unicode.IsControl(r) || r == utf8.RuneError
-		})
-		if i >= 0 {
+		if i := strings.IndexFunc(path, isForbidden); i >= 0 {
 			r, _ := utf8.DecodeRuneInString(path[i:])
 			return fmt.Errorf("rootDir %q: containers cannot be mounted from a path that contains %q: choose another with --root-dir", path, r)
 		}

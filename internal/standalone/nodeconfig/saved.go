@@ -67,7 +67,8 @@ func Save(in *instance.Instance, cfg Config) error { return SaveFile(savedPath(i
 
 // SaveFile is Save with another path.
 func SaveFile(path string, cfg Config) error {
-	data, err := json.MarshalIndent(saved{savedVersion, cfg, cfg.Invocation}, "", "  ")
+	file := saved{Version: savedVersion, Config: cfg, Started: cfg.Invocation}
+	data, err := json.MarshalIndent(file, "", "  ")
 	if err != nil {
 		return err
 	}
@@ -87,18 +88,20 @@ func Differences(last, next Config) ([]string, error) {
 	if next.KubeletPort != nil && *next.KubeletPort == 0 {
 		next.KubeletPort = last.KubeletPort
 	}
-	was, err := fieldsOf(last)
+
+	lastFields, err := fieldsOf(last)
 	if err != nil {
 		return nil, err
 	}
-	is, err := fieldsOf(next)
+	nextFields, err := fieldsOf(next)
 	if err != nil {
 		return nil, err
 	}
+
 	var out []string
 	for _, name := range jsonFields(reflect.TypeFor[Config]()) {
-		a := cmp.Or(string(was[name]), "unset")
-		b := cmp.Or(string(is[name]), "unset")
+		a := cmp.Or(string(lastFields[name]), "unset")
+		b := cmp.Or(string(nextFields[name]), "unset")
 		switch {
 		case a == b:
 		case strings.Contains(a+b, "{"): // a section is long, and may hold credentials

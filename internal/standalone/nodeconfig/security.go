@@ -116,16 +116,19 @@ func (s Security) TLS() kubeletconfig.TLSSettings {
 }
 
 // completeSecurity applies the profile and makes the section's paths absolute.
-func (c *Config) completeSecurity() (err error) {
+func (c *Config) completeSecurity() error {
 	s := &c.Security
 	for _, path := range []*string{&s.EncryptionKeyFile, &s.SOPSAgeKeyFile, &s.Audit.Path, &s.Audit.PolicyFile} {
 		if *path == "" {
 			continue
 		}
-		if *path, err = filepath.Abs(*path); err != nil {
+		absolute, err := filepath.Abs(*path)
+		if err != nil {
 			return fmt.Errorf("security: %w", err)
 		}
+		*path = absolute
 	}
+
 	if s.EncryptionKeyFile != "" {
 		s.EncryptSecrets = cmp.Or(s.EncryptSecrets, new(true))
 	}
@@ -211,14 +214,19 @@ func checkCipherSuites(s Security) error {
 }
 
 func checkIssuer(issuer string) error {
-	if issuer == "" {
-		return nil
-	}
-	u, err := url.Parse(issuer)
-	if err != nil || u.Scheme != "https" || u.Host == "" || strings.ContainsAny(issuer, "?# ") {
+	if issuer != "" && !isIssuerURL(issuer) {
 		return fmt.Errorf("serviceAccountIssuer %q: want an https URL without a query, such as https://oidc.example.com/node1", issuer)
 	}
 	return nil
+}
+
+// isIssuerURL reports whether text is an HTTPS URL with a host, and without a query, fragment or space.
+func isIssuerURL(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil || strings.ContainsAny(text, "?# ") {
+		return false
+	}
+	return u.Scheme == "https" && u.Host != ""
 }
 
 func (a Audit) check() error {

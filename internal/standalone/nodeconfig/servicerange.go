@@ -54,6 +54,7 @@ func LoadServiceRange(in *instance.Instance) (CIDRs, error) {
 	if err != nil {
 		return CIDRs{}, err
 	}
+
 	var f serviceRangeFile
 	err = json.Unmarshal(data, &f)
 	if f.Version > serviceRangeVersion {
@@ -73,14 +74,17 @@ func LoadServiceRange(in *instance.Instance) (CIDRs, error) {
 
 // SaveServiceRange records the Service range of an instance. It must precede the store's creation.
 func SaveServiceRange(in *instance.Instance, r CIDRs) error {
-	data, err := json.MarshalIndent(serviceRangeFile{serviceRangeVersion, r.IPv4, r.IPv6}, "", "  ")
+	file := serviceRangeFile{Version: serviceRangeVersion, Range: r.IPv4, IPv6: r.IPv6}
+	data, err := json.MarshalIndent(file, "", "  ")
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(serviceRangePath(in)), 0o700); err != nil {
+
+	path := serviceRangePath(in)
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.Write(serviceRangePath(in), append(data, '\n'), 0o600)
+	return atomicfile.Write(path, append(data, '\n'), 0o600)
 }
 
 // HasStore reports whether the instance's API has been started before.

@@ -59,10 +59,16 @@ func (c Config) checkSnapshots() error {
 	if s.Dir != "" && !filepath.IsAbs(s.Dir) {
 		errs = append(errs, fmt.Errorf("snapshots.dir: %q: want an absolute path", s.Dir))
 	}
+	if s.Dir == "" {
+		return errors.Join(errs...)
+	}
+
 	// Each snapshot would contain the earlier ones, or be removed along with the node.
 	in := instance.Instance{Root: c.RootDir}
-	for _, dir := range []string{c.ManifestDir, in.Path("state"), in.Path("pki"), in.Path("etcd"), in.Path("kubelet"), in.Path("containerd"), in.Path("logs")} {
-		if below, err := filepath.Rel(dir, s.Path(&in)); err == nil && filepath.IsLocal(below) && s.Dir != "" {
+	reserved := []string{c.ManifestDir, in.Path("state"), in.Path("pki"), in.Path("etcd"), in.Path("kubelet"), in.Path("containerd"), in.Path("logs")}
+	for _, dir := range reserved {
+		below, err := filepath.Rel(dir, s.Dir)
+		if err == nil && filepath.IsLocal(below) {
 			errs = append(errs, fmt.Errorf("snapshots.dir: %q is inside %s: choose a directory of its own", s.Dir, dir))
 		}
 	}

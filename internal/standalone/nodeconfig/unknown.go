@@ -43,7 +43,8 @@ func suggest(name string, valid []string) string {
 // unknownTopField also recognizes a field of the section kubelet.
 func unknownTopField(name string) error {
 	kubelet := jsonFields(reflect.TypeFor[KubeletSettings]())
-	if near := manifest.Nearest(name, slices.Concat(fileFields, kubelet)); near != "" && !slices.Contains(fileFields, near) {
+	near := manifest.Nearest(name, slices.Concat(fileFields, kubelet))
+	if near != "" && !slices.Contains(fileFields, near) {
 		return fmt.Errorf("unknown field %q (did you mean %q in the section kubelet?)", name, near)
 	}
 	return unknownField("", name, fileFields)
@@ -55,9 +56,13 @@ func checkNested(value *yamlv3.Node, t reflect.Type, path string) []error {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
+	decodesItself := reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]())
+	if decodesItself {
+		return nil
+	}
+
 	var errs []error
 	switch {
-	case reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()):
 	case value.Kind == yamlv3.SequenceNode && t.Kind() == reflect.Slice:
 		for i, item := range value.Content {
 			errs = append(errs, checkNested(item, t.Elem(), fmt.Sprintf("%s[%d]", path, i))...)
@@ -71,10 +76,12 @@ func checkNested(value *yamlv3.Node, t reflect.Type, path string) []error {
 		names := slices.Sorted(maps.Keys(types))
 		for pair := range slices.Chunk(value.Content, 2) {
 			key := pair[0]
-			if i := slices.IndexFunc(names, func(name string) bool { return strings.EqualFold(name, key.Value) }); i >= 0 {
+			i := slices.IndexFunc(names, func(name string) bool { return strings.EqualFold(name, key.Value) })
+			if i >= 0 {
 				errs = append(errs, checkNested(pair[1], types[names[i]], path+"."+names[i])...)
 			} else if key.Tag != "!!merge" {
-				errs = append(errs, atLine(key, fmt.Errorf("%s: %w", path, unknownField("", key.Value, names))))
+				err := fmt.Errorf("%s: %w", path, unknownField("", key.Value, names))
+				errs = append(errs, atLine(key, err))
 			}
 		}
 	}
@@ -85,8 +92,10 @@ func checkNested(value *yamlv3.Node, t reflect.Type, path string) []error {
 func fieldTypes(of reflect.Type) map[string]reflect.Type {
 	types := map[string]reflect.Type{}
 	for field := range of.Fields() {
-		switch name, _, _ := strings.Cut(field.Tag.Get("json"), ","); {
-		case name == "" && field.Anonymous && field.Type.Kind() == reflect.Struct:
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		isEmbeddedStruct := field.Anonymous && field.Type.Kind() == reflect.Struct
+		switch {
+		case name == "" && isEmbeddedStruct:
 			maps.Copy(types, fieldTypes(field.Type))
 		case name == "" && field.IsExported():
 			types[field.Name] = field.Type

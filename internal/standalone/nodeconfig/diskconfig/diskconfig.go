@@ -73,9 +73,11 @@ func (c Config) Default() string {
 // BuiltIn, and links the parent of the default HostDir of each class with a device selector.
 func (c Config) Settings(pool, links string) (*settings.Settings, error) {
 	s := &settings.Settings{
-		StorageClassMap: map[string]settings.Class{}, DirectoryClassMap: c.DirectoryClasses(pool),
-		MaxConcurrentCleanings: c.MaxConcurrentCleanings, CleanBytesPerSecond: c.CleanBytesPerSecond,
-		UseNodeNameOnly: true, // the Node is recreated, with a new UID, if it is deleted
+		StorageClassMap:        map[string]settings.Class{},
+		DirectoryClassMap:      c.DirectoryClasses(pool),
+		MaxConcurrentCleanings: c.MaxConcurrentCleanings,
+		CleanBytesPerSecond:    c.CleanBytesPerSecond,
+		UseNodeNameOnly:        true, // the Node is recreated, with a new UID, if it is deleted
 	}
 	for name, class := range c.StorageClassMap {
 		if class.DeviceSelector != nil {
@@ -84,7 +86,11 @@ func (c Config) Settings(pool, links string) (*settings.Settings, error) {
 		class.MountDir = cmp.Or(class.MountDir, class.HostDir)
 		s.StorageClassMap[name] = class.Class
 	}
-	if err := errors.Join(s.Complete(), c.checkStorageClasses(), c.checkConfine()); err != nil {
+
+	errSettings := s.Complete()
+	errClasses := c.checkStorageClasses()
+	errConfine := c.checkConfine()
+	if err := errors.Join(errSettings, errClasses, errConfine); err != nil {
 		return nil, fmt.Errorf("disks: %w", err)
 	}
 	return s, nil
@@ -93,7 +99,9 @@ func (c Config) Settings(pool, links string) (*settings.Settings, error) {
 func (c Config) checkConfine() error {
 	usesHost := len(c.StorageClassMap) > 0
 	for _, class := range c.DirectoryClassMap {
-		usesHost = usesHost || class.AdoptFrom != ""
+		if class.AdoptFrom != "" {
+			usesHost = true
+		}
 	}
 	if c.Confine && usesHost {
 		return errors.New("confine: pods could use neither the disks of storageClassMap nor the directories of adoptFrom: remove those, or confine")

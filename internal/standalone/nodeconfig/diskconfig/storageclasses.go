@@ -102,20 +102,26 @@ func (in *Installer) install(ctx context.Context) (version string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("list storage classes: %w", err)
 	}
+
 	missing := in.desired(list.Items)
 	var errs []error
 	for _, have := range list.Items {
 		want := missing[have.Name]
+		isDesired := want != nil
+		isCurrent := isDesired && same(have, *want)
 		switch {
-		case isManaged(have) && (want == nil || !same(have, *want)):
+		case isManaged(have) && !isCurrent:
 			// Most fields of a class are immutable, and existing volumes do not depend on it.
-			errs = append(errs, in.cfg.Client.Delete(ctx, have.Name, *metav1.NewPreconditionDeleteOptions(string(have.UID))))
+			opts := metav1.NewPreconditionDeleteOptions(string(have.UID))
+			err := in.cfg.Client.Delete(ctx, have.Name, *opts)
+			errs = append(errs, err)
 			continue
-		case want != nil && !same(have, *want):
+		case isDesired && !isCurrent:
 			in.cfg.Log.Warn("storage class differs from the disks section; leaving it unchanged because the node did not create it", "object", have.Name)
 		}
 		delete(missing, have.Name)
 	}
+
 	for _, want := range missing {
 		_, err := in.cfg.Client.Create(ctx, want, metav1.CreateOptions{})
 		errs = append(errs, err)
@@ -141,12 +147,16 @@ func (in *Installer) desired(existing []storagev1.StorageClass) map[string]*stor
 
 func isManaged(c storagev1.StorageClass) bool {
 	name, named := c.Annotations[annName]
-	return metav1.HasLabel(c.ObjectMeta, label) && (!named || name == c.Name)
+	isCopy := named && name != c.Name
+	return metav1.HasLabel(c.ObjectMeta, label) && !isCopy
 }
 
 func isDefault(c storagev1.StorageClass) bool { return storageutil.IsDefaultAnnotation(c.ObjectMeta) }
 
 // same compares the fields that the configuration determines.
 func same(a, b storagev1.StorageClass) bool {
-	return a.Provisioner == b.Provisioner && equality.Semantic.DeepEqual(a.ReclaimPolicy, b.ReclaimPolicy) && isDefault(a) == isDefault(b)
+	sameProvisioner := a.Provisioner == b.Provisioner
+	samePolicy := equality.Semantic.DeepEqual(a.ReclaimPolicy, b.ReclaimPolicy)
+	sameDefault := isDefault(a) == isDefault(b)
+	return sameProvisioner && samePolicy && sameDefault
 }

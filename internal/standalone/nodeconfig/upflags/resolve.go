@@ -23,6 +23,7 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 	}
 	workingDir, _ := os.Getwd() // if it is gone, relative paths fail with their own errors
 	cfg.Invocation = nodeconfig.Invocation{Flags: f.Given(), Dir: cmp.Or(f.dir, workingDir), Unit: unit}
+
 	in, last, err := LastStart(cfg.RootDir)
 	if err != nil {
 		return cfg, err
@@ -31,8 +32,12 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 		last.RootDir = cfg.RootDir
 		return last.Complete()
 	}
-	if last.RootDir != "" && len(cfg.Invocation.Flags) == 0 && unit == "" {
-		if cfg, err = Repeat(in, last); err != nil {
+
+	hasStartedBefore := last.RootDir != ""
+	isAuthoritative := len(cfg.Invocation.Flags) > 0 || unit != ""
+	if hasStartedBefore && !isAuthoritative {
+		cfg, err = Repeat(in, last)
+		if err != nil {
 			return cfg, fmt.Errorf(`%w (from the flags of the last start; give other flags, or --config "" for none)`, err)
 		}
 		switch flags := cfg.Invocation.Flags; {
@@ -43,9 +48,11 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 			fmt.Fprintf(notices, "Using the flags of the last start: %s.\n", Names(flags))
 		}
 	}
+
 	cfg.NodeName = cmp.Or(cfg.NodeName, last.NodeName)
 	applyEnvironment(&cfg, last)
-	if cfg, err = cfg.Complete(); err != nil {
+	cfg, err = cfg.Complete()
+	if err != nil {
 		return cfg, err
 	}
 	if err := cfg.CheckPullFiles(); err != nil {
@@ -57,7 +64,8 @@ func (f *Flags) Resolve(unit systemdunit.Unit, notices io.Writer) (nodeconfig.Co
 // LastStart returns the instance in root and the configuration of its last start. They are zero if
 // there is none, or if this user may not read them.
 func LastStart(root string) (in *instance.Instance, last nodeconfig.Config, err error) {
-	if in, err = instance.Open(root); err == nil {
+	in, err = instance.Open(root)
+	if err == nil {
 		last, err = nodeconfig.LoadSaved(in)
 	}
 	if errors.Is(err, instance.ErrNone) || errors.Is(err, fs.ErrPermission) {

@@ -21,7 +21,10 @@ var ErrOtherCommand = errors.New(`the unit's command is not "holdfast up"`)
 // OfUnit returns the flags of the unit's next start.
 func OfUnit(ctx context.Context, unit systemdunit.Unit) (*Flags, error) {
 	command, err := unit.Command(ctx)
-	if err != nil || len(command.Args) == 0 || filepath.Base(command.Args[0]) != "holdfast" {
+	if err != nil || len(command.Args) == 0 {
+		return nil, ErrOtherCommand
+	}
+	if filepath.Base(command.Args[0]) != "holdfast" {
 		return nil, ErrOtherCommand
 	}
 	return OfCommand(command.Args[1:], command.Dir, command.Env["HOLDFAST_ROOT_DIR"])

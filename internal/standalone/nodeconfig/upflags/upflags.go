@@ -49,7 +49,8 @@ func Parse(recorded nodeconfig.Invocation, root string) (*Flags, error) {
 	f := &Flags{RootDir: root, RootDirGiven: true, dir: recorded.Dir}
 	flags := pflag.NewFlagSet("up", pflag.ContinueOnError)
 	f.BindSettings(flags)
-	return f, flags.Parse(recorded.Flags)
+	err := flags.Parse(recorded.Flags)
+	return f, err
 }
 
 // Bind adds all flags to flags.
@@ -105,7 +106,8 @@ func (f *Flags) Settings() (nodeconfig.Config, error) {
 	var cfg nodeconfig.Config
 	if f.config != "" {
 		var err error
-		if cfg, err = nodeconfig.Load(f.ConfigFile()); err != nil {
+		cfg, err = nodeconfig.Load(f.ConfigFile())
+		if err != nil {
 			return cfg, err
 		}
 	}
@@ -175,7 +177,8 @@ func (f *Flags) overrideRepository(s *gitrepo.Settings) {
 
 // MakePathsAbsolute resolves the flags that name files, for a start in another working directory.
 func (f *Flags) MakePathsAbsolute() error {
-	for _, path := range append(f.repository.Files(), &f.config, &f.manifestDir, &f.providers, &f.providerBin) {
+	paths := append(f.repository.Files(), &f.config, &f.manifestDir, &f.providers, &f.providerBin)
+	for _, path := range paths {
 		if *path == "" {
 			continue
 		}
