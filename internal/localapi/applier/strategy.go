@@ -43,8 +43,19 @@ func switchStrategy(ctx context.Context, client metadata.ResourceInterface, obj 
 	spec := mapping(obj.Object, "spec")
 	strategyType := mapping(spec, field)["type"]
 	strategy := map[string]any{"type": strategyType, "rollingUpdate": nil}
-	if _, err := merge(map[string]any{"spec": map[string]any{field: strategy}}); err != nil {
+	patch := map[string]any{"spec": map[string]any{field: strategy}}
+	// A resource version in obj is a precondition (see yieldReplicas). The update must meet it, and
+	// the apply must then expect the version that the update created.
+	precondition := obj.GetResourceVersion()
+	if precondition != "" {
+		patch["metadata"] = map[string]any{"resourceVersion": precondition}
+	}
+	switched, err := merge(patch)
+	if err != nil {
 		return nil, err
+	}
+	if precondition != "" {
+		obj.SetResourceVersion(switched.ResourceVersion)
 	}
 
 	now, err := serverSideApply(ctx, client, obj)
@@ -52,7 +63,8 @@ func switchStrategy(ctx context.Context, client metadata.ResourceInterface, obj 
 		return nil, err
 	}
 
-	// The update also owns the type, which would keep it after it leaves the document.
+	// The update became a second owner of the type. Unless that ownership is dropped, the type would
+	// remain set after it is removed from the document.
 	owners := slices.DeleteFunc(now.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
 		return m.Manager == Manager && m.Operation == metav1.ManagedFieldsOperationUpdate
 	})

@@ -197,6 +197,19 @@ func TestWorkloads(t *testing.T) {
 		}
 	})
 
+	t.Run("the update strategy of an autoscaled workload can change", func(t *testing.T) {
+		const hpa = "---\n{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: scaled}, " +
+			"spec: {maxReplicas: 9, scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: scaled}}}\n"
+		r := start(t, cfg)
+		for _, step := range [][2]string{{"", "RollingUpdate"}, {"strategy: {type: Recreate}", "Recreate"}, {"", "RollingUpdate"}} {
+			apply(t, r, deployment("scaled", "one", "replicas: 2\n  "+step[0])+hpa)
+			wantDeployment(t, "scaled", "2 one")
+			eventually(t, func() string {
+				return cmp.Diff(string(must(deployments.Get(ctx, "scaled", get)).Spec.Strategy.Type), step[1]) + r.reported()
+			})
+		}
+	})
+
 	t.Run("duplicate environment variables", func(t *testing.T) {
 		r := start(t, cfg)
 		apply(t, r, deployment("env", "one, env: [{name: A, value: a}, {name: B, value: b}, {name: A, value: c}]", "replicas: 0"))
