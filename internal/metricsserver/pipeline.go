@@ -34,7 +34,7 @@ const pathAnnotation = "metrics.k8s.io/resource-metrics-path"
 // warmUpPeriods is how many scrape periods readiness waits for samples.
 const warmUpPeriods = 2
 
-// watchChecks is how many times a scrape period a watch checks for changes.
+// watchChecks is how often a watch checks for changes in each scrape period.
 const watchChecks = 3
 
 // scrapeWait is how long a request waits for a scrape before it is served from the previous one.
@@ -81,18 +81,18 @@ type Pipeline struct {
 	// StorageSeries exposes every pod and claim name, so it is not added to the Registry.
 	StorageSeries prometheus.Collector
 
-	cfg     PipelineConfig
-	cluster apiclient.Client
-	watches apiclient.Client
-	store   *store.Store
-	readers *notify.Readers   // nil unless OnDemand is set
-	history *history.Recorder // nil unless it is persistent
-	pods    *apiwatch.Watcher[inventory.PartialPod, *inventory.PartialPod]
-	nodes   *apiwatch.Watcher[corev1.Node, *corev1.Node]
-	scraper *scrape.Scraper
-	peers   *replicas.Set // nil without sharding
-	events  *scrape.EventRecorder
-	warm    atomic.Bool // the initial wait for samples is over
+	cfg               PipelineConfig
+	cluster           apiclient.Client
+	watches           apiclient.Client // the client for watches, which batches events
+	store             *store.Store
+	readers           *notify.Readers   // nil unless OnDemand is set
+	persistentHistory *history.Recorder // nil without a HistoryDir
+	pods              *apiwatch.Watcher[inventory.PartialPod, *inventory.PartialPod]
+	nodes             *apiwatch.Watcher[corev1.Node, *corev1.Node]
+	scraper           *scrape.Scraper
+	peers             *replicas.Set // nil without sharding
+	events            *scrape.EventRecorder
+	warmUpOver        atomic.Bool // the initial wait for samples is over
 }
 
 // NewPipeline returns a Pipeline. It starts nothing and does not contact the API server.
@@ -115,21 +115,21 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	}
 	p := &Pipeline{cfg: cfg, cluster: cluster, watches: watches, events: scrape.NewEventRecorder(cluster, cfg.Log)}
 	pods := new(inventory.Pods)
-	samples := store.Config{Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, MaxAge: cfg.MaxAge}
+	storeConfig := store.Config{Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, MaxAge: cfg.MaxAge}
 	if cfg.OnDemand {
 		p.readers = notify.NewReaders(scrapeWait)
-		samples.MaxAge = cmp.Or(cfg.MaxAge, scrape.IdlePeriod+2*cfg.Resolution)
+		storeConfig.MaxAge = cmp.Or(cfg.MaxAge, scrape.IdlePeriod+2*cfg.Resolution)
 	}
 	var recorder *history.Recorder
 	if cfg.History {
 		recorder = history.New(pods, func() { p.store.Demand() })
-		samples.Observer = recorder
+		storeConfig.Observer = recorder
 		if cfg.HistoryDir != "" {
 			recorder.Persist(cfg.HistoryNode, cfg.HistoryDir, cfg.HistorySpoolDir, cfg.Log)
-			p.history = recorder
+			p.persistentHistory = recorder
 		}
 	}
-	p.store = store.New(samples)
+	p.store = store.New(storeConfig)
 	var owns func(node string) bool
 	if cfg.Peers.Lease.Name != "" {
 		p.peers, err = replicas.New(replicas.Config{
@@ -162,17 +162,18 @@ func (p *Pipeline) Run(ctx context.Context) error {
 	defer p.cluster.CloseIdleConnections()
 	defer p.watches.CloseIdleConnections()
 	var components rungroup.Group
-	if p.history != nil {
-		components.AddReady("history", p.history.Run, p.history.Loaded())
+	if p.persistentHistory != nil {
+		components.AddReady("history", p.persistentHistory.Run, p.persistentHistory.Loaded())
 	}
 	components.Add("events", p.events.Run)
 	components.Add("pods", p.pods.Run)
 	components.AddReady("nodes", p.nodes.Run, p.nodes.Synced())
 	components.Add("scraper", func(ctx context.Context) error {
-		defer time.AfterFunc(warmUpPeriods*p.cfg.Resolution, func() { p.warm.Store(true) }).Stop()
+		warmUp := time.AfterFunc(warmUpPeriods*p.cfg.Resolution, func() { p.warmUpOver.Store(true) })
+		defer warmUp.Stop()
 		return p.scraper.Run(ctx)
 	})
-	if p.history != nil {
+	if p.persistentHistory != nil {
 		components.Add("last sample", p.sampleAtStop)
 	}
 	if p.peers != nil {
@@ -181,8 +182,9 @@ func (p *Pipeline) Run(ctx context.Context) error {
 	return components.Run(ctx)
 }
 
-// Hold catches up on a skipped scrape, which takes at most scrapeWait. Until release is called, no
-// request waits for another.
+// Hold prepares for a series of requests. With OnDemand, scrapes are skipped while no client reads. Hold waits
+// for a skipped scrape, for at most scrapeWait. Until release is called, no scrape is skipped, so no request
+// has to wait.
 func (p *Pipeline) Hold(ctx context.Context) (release func()) { return p.readers.Watch(ctx) }
 
 // sampleAtStop catches up on a skipped scrape when ctx is done, so that the history ends at the stop.
@@ -205,7 +207,7 @@ func (c freshCollector) Collect(metrics chan<- prometheus.Metric) {
 
 // Problems reports that the history cannot be written. It needs a HistoryDir.
 func (p *Pipeline) Problems() []health.Problem {
-	err := p.history.Err()
+	err := p.persistentHistory.Err()
 	if err == nil {
 		return nil
 	}
@@ -219,11 +221,11 @@ func (p *Pipeline) Problems() []health.Problem {
 // server makes its APIService unavailable, which breaks discovery, namespace deletion and the
 // scrape status that would explain the problem.
 func (p *Pipeline) warmedUp() error {
-	if !p.warm.Load() && p.scraper.Ready() != nil {
+	if !p.warmUpOver.Load() && p.scraper.Ready() != nil {
 		// The scraper's own error names nodes, and probes are public.
 		return errors.New("no metrics to serve: waiting for two samples of each node, for two periods at most")
 	}
-	p.warm.Store(true)
+	p.warmUpOver.Store(true)
 	return nil
 }
 

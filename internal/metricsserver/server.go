@@ -36,18 +36,20 @@ type Config struct {
 
 // A Server is the metrics server as an aggregated API server.
 type Server struct {
-	cfg       Config
-	pipeline  *Pipeline
+	cfg      Config
+	pipeline *Pipeline
+	// reviewers are the clients for authentication and for authorization, in that order.
 	reviewers [2]apiclient.Client
-	lookup    *apiwatch.Watcher[corev1.ConfigMap, *corev1.ConfigMap] // nil if the ConfigMap is not read
-	https     *serving.Server
+	// caWatch watches the cluster's ConfigMap of CAs. It is nil if the ConfigMap is not read.
+	caWatch *apiwatch.Watcher[corev1.ConfigMap, *corev1.ConfigMap]
+	https   *serving.Server
 }
 
 // New opens the port, which Run closes. It starts nothing and does not contact the API server.
 func New(ctx context.Context, cfg Config) (*Server, error) {
 	componentmetrics.Register(cfg.Registry)
 	requests := componentmetrics.NewRequests(cfg.Registry)
-	counted := func(config *rest.Config) *rest.Config {
+	instrumented := func(config *rest.Config) *rest.Config {
 		config = rest.CopyConfig(cmp.Or(config, cfg.API))
 		config.Wrap(requests.Wrap)
 		return config
@@ -55,14 +57,14 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg}
 	// Requests to kubelets are not instrumented, because every node would leave a series behind.
 	s.cfg.Kubelets.REST = cmp.Or(cfg.Kubelets.REST, cfg.API)
-	s.cfg.API = counted(cfg.API)
+	s.cfg.API = instrumented(cfg.API)
 	var err error
 	s.pipeline, err = NewPipeline(s.cfg.PipelineConfig)
 	if err != nil {
 		return nil, err
 	}
 
-	guard, err := s.newGuard(counted(cfg.AuthenticationAPI), counted(cfg.AuthorizationAPI))
+	guard, err := s.newGuard(instrumented(cfg.AuthenticationAPI), instrumented(cfg.AuthorizationAPI))
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +113,7 @@ func (s *Server) newGuard(authentication, authorization *rest.Config) (*auth.Gua
 	}
 	needsClusterCAs := cfg.Trust.ClientCAFile == "" || cfg.Trust.FrontProxyCAFile == ""
 	if needsClusterCAs && !cfg.SkipLookup {
-		s.lookup = apiwatch.New(apiwatch.Config{
+		s.caWatch = apiwatch.New(apiwatch.Config{
 			API: s.reviewers[0], Path: "/api/v1/namespaces/kube-system/configmaps", FieldSelector: "metadata.name=" + auth.ConfigMapName, Log: cfg.Log,
 		}, trust)
 	}
@@ -126,8 +128,8 @@ func (s *Server) synced() error {
 	if err := s.pipeline.pods.Ready(); err != nil {
 		return err
 	}
-	needsLookup := s.lookup != nil && !s.cfg.TolerateLookupFailure
-	if needsLookup && s.lookup.Ready() != nil {
+	needsLookup := s.caWatch != nil && !s.cfg.TolerateLookupFailure
+	if needsLookup && s.caWatch.Ready() != nil {
 		return fmt.Errorf("the ConfigMap kube-system/%[1]s has not been read: this requires the role %[1]s-reader", auth.ConfigMapName)
 	}
 	return nil
@@ -139,8 +141,8 @@ func (s *Server) Run(ctx context.Context) error {
 		defer client.CloseIdleConnections()
 	}
 	var components rungroup.Group
-	if s.lookup != nil {
-		components.Add("certificate authorities", s.lookup.Run)
+	if s.caWatch != nil {
+		components.Add("certificate authorities", s.caWatch.Run)
 	}
 	components.Add("pipeline", s.pipeline.Run)
 	components.Add("server", s.https.Run)

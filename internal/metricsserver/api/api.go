@@ -38,7 +38,8 @@ type Config struct {
 	Store *store.Store
 	// History is nil if history is disabled.
 	History *history.Recorder
-	// Readers, if not nil, learns of each request, which waits for a scrape that was skipped.
+	// Readers, if not nil, is notified of each request. If the scraper has skipped a scrape for lack of
+	// clients, the request waits for that scrape.
 	Readers *notify.Readers
 	// WatchInterval is how often a watch checks for changes. Default: 5 s.
 	WatchInterval time.Duration
@@ -52,14 +53,16 @@ type Handler struct {
 	cfg       Config
 	versions  []groupVersion // each group's preferred version first
 	freshness prometheus.Histogram
-	spools    *semaphore.Weighted // see spool
+	// spools is the memory budget that the spools of all responses share; see [spool].
+	spools    *semaphore.Weighted
 	baselines *baselines
 }
 
 type groupVersion struct {
 	schema.GroupVersion
 	resources []resource
-	unlisted  []resource // served, but absent from discovery
+	// unlisted resources are served, but absent from discovery.
+	unlisted []resource
 }
 
 // A resource is one collection.
@@ -67,10 +70,13 @@ type resource struct {
 	name, kind  string
 	description string
 	namespaced  bool
-	content     any // a value of the Go type of the kind, for OpenAPI
-	protobuf    bool
-	params      []string // those of v1alpha1 that it supports
-	serve       func(http.ResponseWriter, *http.Request, *query) error
+	// content is a value of the kind's Go type. The OpenAPI schema is derived from that type.
+	content any
+	// protobuf is set if the resource is also served in protobuf.
+	protobuf bool
+	// params are the query parameters of package v1alpha1 that the resource supports.
+	params []string
+	serve  func(http.ResponseWriter, *http.Request, *query) error
 }
 
 // New returns a Handler.

@@ -20,15 +20,17 @@ const (
 	baselineMinimum = 200
 )
 
-// baselines issues the resource versions of metrics.holdfast.dev, and remembers briefly which objects
-// a client has at each. Usage changes many times a second, so there is no log of changes to resume
-// from. A watch instead resends the current objects, and deletes the rest of its baseline.
+// baselines issues the resource versions of metrics.holdfast.dev, and briefly stores a baseline for each: the
+// objects that a client has at that version. Usage changes many times a second, so there is no log of changes
+// to resume from. A watch instead resends the current objects, and reports the other objects of its baseline
+// as deleted.
 type baselines struct {
-	version atomic.Uint64 // starts at the time in microseconds, so it differs from other replicas'
+	// version starts at the time in microseconds, so that it differs from the versions of other replicas.
+	version atomic.Uint64
 
 	mu     sync.Mutex // guards the fields below
 	recent []baseline // oldest first
-	size   int
+	size   int        // in objects, as baselineBudget counts them
 	expiry *time.Timer
 }
 
@@ -40,7 +42,9 @@ type baseline struct {
 
 // A baselineKey includes the selection, so that a client learns only names that it may list.
 type baselineKey struct {
-	selection [sha256.Size]byte // a digest, because the budget does not count long selectors
+	// selection identifies the kind, names and selectors of the query. It is a digest, because the budget does
+	// not count long selectors.
+	selection [sha256.Size]byte
 	version   uint64
 }
 

@@ -28,7 +28,7 @@ type collection[T any] struct {
 	// follow the name. In JSON each has a comma before it.
 	json, proto, cells func([]byte, T) []byte
 	columns            []metav1.TableColumnDefinition
-	// served, if not nil, is called for each item that is sent.
+	// onSent, if not nil, is called for each item that is sent.
 	served func(*query, T)
 }
 
@@ -52,7 +52,8 @@ func (c collection[T]) serve(w http.ResponseWriter, r *http.Request, q *query) e
 		resp.writeList(kind)
 	default:
 		resp.each(func(b []byte, m *inventory.Meta, item T) []byte {
-			return append(b, restyle(q.format, resp.appendObject(nil, kind, m, item))...)
+			document := resp.appendObject(nil, kind, m, item)
+			return append(b, restyle(q.format, document)...)
 		})
 	}
 
@@ -94,12 +95,13 @@ func (r *response[T]) empty() bool {
 	return true
 }
 
-func (r *response[T]) count(m *inventory.Meta, item T) {
+// recordSent adds an item to the baseline of a later watch, and calls the collection's onSent.
+func (r *response[T]) recordSent(m *inventory.Meta, item T) {
 	if r.q.watchable() {
 		r.sent = append(r.sent, *m)
 	}
-	if r.c.served != nil {
-		r.c.served(r.q, item)
+	if r.c.onSent != nil {
+		r.c.onSent(r.q, item)
 	}
 }
 
@@ -107,7 +109,7 @@ func (r *response[T]) count(m *inventory.Meta, item T) {
 func (r *response[T]) each(appendItem appender[T]) {
 	for m, item := range r.items {
 		r.body.Buf = appendItem(r.body.Buf, m, item)
-		r.count(m, item)
+		r.recordSent(m, item)
 		if !r.body.Spill() {
 			return
 		}
@@ -137,7 +139,7 @@ func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
 	for m, item := range r.items {
 		scratch = appendItem(scratch[:0], m, item)
 		buffered.write(scratch)
-		r.count(m, item)
+		r.recordSent(m, item)
 	}
 
 	r.body.Buf = respond.AppendEnvelope(scratch[:0], kind, len(listMeta)+buffered.size)
@@ -150,7 +152,8 @@ func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
 	}
 
 	if buffered.overflow {
-		r.c.served = nil // already counted in the first pass
+		// The spool has buffered nothing, so the items are encoded again. onSent has already seen them.
+		r.c.onSent = nil
 		r.each(appendItem)
 	}
 	r.body.Buf = append(r.body.Buf, respond.EnvelopeEnd...)
@@ -191,19 +194,22 @@ func (r *response[T]) writeList(kind schema.GroupVersionKind) {
 	if !respond.Plain(r.q.format) {
 		itemKind = kind.GroupVersion().WithKind(partialKind)
 	}
-	r.writeArray(append(r.listHead(nil, kind), `,"items":[]}`...), func(b []byte, m *inventory.Meta, item T) []byte {
+	frame := append(r.listHead(nil, kind), `,"items":[]}`...)
+	r.writeArray(frame, func(b []byte, m *inventory.Meta, item T) []byte {
 		return r.appendObject(b, itemKind, m, item)
 	})
 }
 
 func (r *response[T]) writeTable(kind schema.GroupVersionKind) {
-	if r.empty() { // as upstream
+	// As upstream, a table without rows has no columns either.
+	if r.empty() {
 		table := r.listHead(nil, kind)
 		table = append(table, `,"columnDefinitions":null,"rows":null}`...)
 		r.body.Buf = append(r.body.Buf, restyle(r.q.format, table)...)
 		return
 	}
-	r.writeArray(append(r.tableHead(nil, kind), `,"rows":[]}`...), r.appendRow)
+	frame := append(r.tableHead(nil, kind), `,"rows":[]}`...)
+	r.writeArray(frame, r.appendRow)
 }
 
 // tableHead appends a Table up to the end of its columns.

@@ -11,7 +11,8 @@ import (
 )
 
 func verbs(group string) []string {
-	if group == metricsGroup { // as upstream
+	// As upstream, metrics.k8s.io cannot be watched.
+	if group == metricsGroup {
 		return []string{"get", "list"}
 	}
 	return []string{"get", "list", "watch"}
@@ -86,7 +87,7 @@ func (h *Handler) serveDiscovery(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// discoveryDocument returns nil if there is none at path.
+// discoveryDocument returns the unaggregated discovery document at path, or nil if there is none.
 func (h *Handler) discoveryDocument(path string) respond.Message {
 	if path == "/apis" {
 		return &metav1.APIGroupList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "APIGroupList"}, Groups: h.Groups()}

@@ -75,7 +75,8 @@ func appendTime(b []byte, t time.Time) []byte {
 	return append(b, 'Z', '"')
 }
 
-// appendDuration appends d.String() in quotes. A window is whole milliseconds.
+// appendDuration appends d.String() in quotes. It has a fast path for the usual window of a rate: whole
+// milliseconds, from a second to under a minute.
 func appendDuration(b []byte, d time.Duration) []byte {
 	b = append(b, '"')
 	if d < time.Second || d >= time.Minute || d%time.Millisecond != 0 {
@@ -115,7 +116,8 @@ func appendNanocores(b []byte, n int64) []byte {
 
 // appendBytes appends the canonical form of a resource.Quantity in BinarySI.
 func appendBytes(b []byte, n int64) []byte {
-	if n < 1024 { // formatted as decimal: 1000 is "1k"
+	// A Quantity below 1024 is formatted as decimal: 1000 is "1k".
+	if n < 1024 {
 		return appendNanocores(b, n*1e9)
 	}
 	scale := 0
@@ -125,12 +127,14 @@ func appendBytes(b []byte, n int64) []byte {
 	return append(strconv.AppendInt(b, n, 10), binarySuffixes[scale]...)
 }
 
-// openField begins a protobuf field, numbered below 16, whose length is not known yet.
-// closeField ends the field whose content begins at start.
+// openField begins a protobuf field, numbered below 16, whose length is not known yet. It returns the offset
+// of the field's content, for closeField.
 func openField(b []byte, number byte) (_ []byte, start int) {
 	return append(b, number<<3|byte(protowire.BytesType), 0), len(b) + 2
 }
 
+// closeField fills in the length of the field whose content begins at start. openField has reserved one byte
+// for the length, so a longer length moves the content.
 func closeField(b []byte, start int) []byte {
 	size := uint64(len(b) - start)
 	if size < 0x80 {
@@ -160,8 +164,9 @@ func appendTimeField(b []byte, number byte, t time.Time) []byte {
 // A metaEncoder appends the ObjectMeta of the items of one response, all in JSON or all in
 // protobuf. As upstream, creationTimestamp is the time of the request.
 type metaEncoder struct {
-	now     time.Time
-	version uint64 // omitted if zero, and in protobuf
+	now time.Time
+	// version is the resourceVersion. It is omitted if it is zero, and always in protobuf.
+	version uint64
 	// tail caches the encoding that follows the name, for this namespace and these labels. The next
 	// item probably shares them.
 	namespace string
@@ -176,7 +181,8 @@ func newMetaEncoder(q *query) metaEncoder {
 	return metaEncoder{now: q.now, version: q.resourceVersion}
 }
 
-// needsTail reports whether tail must be rebuilt for m.
+// needsTail reports whether tail must be rebuilt for m. It also records m's namespace and labels, so the
+// caller must then rebuild tail.
 func (e *metaEncoder) needsTail(m *inventory.Meta) bool {
 	same := e.tail != nil && m.Labels == e.labels && m.Namespace == e.namespace
 	e.namespace = m.Namespace

@@ -21,6 +21,7 @@ type sampledNode struct {
 	snapshot *store.Snapshot // may be nil
 }
 
+// An allocation is the number of pods on a node and the sum of their requests.
 type allocation struct {
 	pods     int
 	requests v1alpha1.Resources
@@ -41,9 +42,9 @@ func (h *Handler) nodeUsages() resource {
 	c := collection[sampledNode]{
 		items: func(q *query) iter.Seq2[*inventory.Meta, sampledNode] {
 			allocations := h.allocations()
-			snapshotOf := pinned(h.cfg.Store.Snapshot)
+			snapshotOf := memoizeByNode(h.cfg.Store.Snapshot)
 			all := join(q.selected(h.cfg.Nodes.View(q.name)), func(node *inventory.Object) (sampledNode, bool) {
-				return sampledNode{node, allocations[node.Node], q, snapshotOf(node)}, q.named(&node.Meta)
+				return sampledNode{node, allocations[node.Node], q, snapshotOf(node)}, q.matchesName(&node.Meta)
 			})
 			return ranked(q, all, func(n sampledNode) *v1alpha1.Usage {
 				if u, ok := n.snapshot.NodeUsage(); ok {

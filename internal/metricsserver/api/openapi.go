@@ -71,8 +71,8 @@ func documentInfo() object {
 	return object{"title": "Kubernetes metrics-server", "version": version.Version}
 }
 
-// A document holds the parts of an OpenAPI document. As with custom resources, only kinds have
-// named schemas, so that no name collides when kube-apiserver merges it with its own.
+// A document contains the paths and schemas of an OpenAPI document. As with custom resources, only kinds have
+// named schemas. Thus no name collides when kube-apiserver merges the document with its own.
 type document struct {
 	v3             bool
 	paths, schemas object

@@ -29,7 +29,7 @@ var (
 	allParams     = slices.Concat(historyParams, rankParams, []string{v1alpha1.ParamDetails})
 )
 
-// options are the values of those parameters.
+// options are the parsed query parameters of metrics.holdfast.dev.
 type options struct {
 	window  time.Duration // zero if not set
 	series  bool
@@ -51,11 +51,13 @@ func (q *query) parseOptions(params url.Values, res *resource) error {
 		if !params.Has(name) {
 			continue
 		}
+		isNamesInGet := q.verb == "get" && name == v1alpha1.ParamNames
+		isRankOutsideList := q.verb != "list" && slices.Contains(rankParams, name)
 		var err error
 		switch value := params.Get(name); {
 		case !slices.Contains(res.params, name):
 			err = fmt.Errorf("not supported by %s", res.name)
-		case q.verb == "get" && name == v1alpha1.ParamNames, q.verb != "list" && slices.Contains(rankParams, name):
+		case isNamesInGet, isRankOutsideList:
 			err = fmt.Errorf("not supported in a %s", q.verb)
 		default:
 			err = q.setOption(name, value, res)
@@ -119,8 +121,9 @@ func parseNames(value, namespace string, namespaced bool) ([]objectName, error) 
 	return slices.Compact(names), nil
 }
 
-// named reports whether the query's name and names allow an object.
-func (q *query) named(m *inventory.Meta) bool {
+// matchesName reports whether an object matches both the name in the request and the parameter "names". Either
+// may be absent.
+func (q *query) matchesName(m *inventory.Meta) bool {
 	if q.name != "" && q.name != m.Name {
 		return false
 	}
@@ -128,7 +131,7 @@ func (q *query) named(m *inventory.Meta) bool {
 	return q.names == nil || listed
 }
 
-// history returns the part of the history that the query requests, if any.
+// history returns the query for package history, and whether the client has requested any history.
 func (q *query) history() (history.Query, bool) {
 	part := history.Query{Now: q.now, Window: cmp.Or(q.window, v1alpha1.RecentWindow), Buckets: q.series}
 	isRequested := q.series || q.window > 0
@@ -139,7 +142,8 @@ func (q *query) growth() history.Query {
 	return history.Query{Now: q.now, Window: cmp.Or(q.window, growthWindow)}
 }
 
-// ranked applies sortBy and top. usageOf returns nil for an item that is not measured.
+// ranked sorts the items by the parameter sortBy, and retains the first top of them. usageOf returns nil for
+// an item that is not measured; such items sort last.
 func ranked[T any](q *query, items iter.Seq2[*inventory.Meta, T], usageOf func(T) *v1alpha1.Usage) iter.Seq2[*inventory.Meta, T] {
 	if q.sortBy == "" {
 		return items

@@ -29,7 +29,7 @@ func (p sampledPod) total() (store.Usage, bool) {
 
 // sampler returns a function that finds the samples of pods. It is fastest for pods in order.
 func (h *Handler) sampler(q *query) func(*inventory.Object) sampledPod {
-	samplesOf := pinned(func(node string) *samples { return &samples{Snapshot: h.cfg.Store.Snapshot(node)} })
+	samplesOf := memoizeByNode(func(node string) *samples { return &samples{Snapshot: h.cfg.Store.Snapshot(node)} })
 	return func(pod *inventory.Object) sampledPod {
 		s := samplesOf(pod)
 		return sampledPod{pod, q, s.Snapshot, s.find(pod.Namespace, pod.Name)}
@@ -43,7 +43,7 @@ func (h *Handler) pods(q *query) [][]inventory.Object {
 	}
 	var pods []inventory.Object
 	for _, n := range q.names {
-		if pod, ok := h.cfg.Pods.Get(n.namespace, n.name); ok && q.named(&pod.Meta) {
+		if pod, ok := h.cfg.Pods.Get(n.namespace, n.name); ok && q.matchesName(&pod.Meta) {
 			pods = append(pods, pod)
 		}
 	}
@@ -79,7 +79,7 @@ func (h *Handler) podUsages() resource {
 	}
 }
 
-// shareColumns are those of appendUsage with requests and limits.
+// shareColumns names the cells that appendUsage appends when it is given requests and limits.
 var shareColumns = []string{"CPU", "Memory", "CPU/request", "Memory/request", "CPU/limit", "Memory/limit"}
 
 func (h *Handler) podStats(p sampledPod) *v1alpha1.PodStats {

@@ -33,15 +33,17 @@ const nodeNameField = "spec.nodeName"
 
 // A query is one get, list or watch.
 type query struct {
-	handler         *Handler
-	kind            schema.GroupVersionKind // of an item
+	handler *Handler
+	// kind is the kind of one item, even in a list.
+	kind            schema.GroupVersionKind
 	verb            string
 	list            bool   // the response is a list
 	namespace, name string // empty matches any
 	labels          labels.Selector
 	fields          fields.Selector
 	format          respond.Format
-	include         metav1.IncludeObjectPolicy // in the rows of a table
+	// include says how much of an object each row of a table contains.
+	include         metav1.IncludeObjectPolicy
 	now             time.Time
 	resourceVersion uint64
 	watch           watchOptions
@@ -93,6 +95,7 @@ func parseQuery(r *http.Request, info *request.RequestInfo, res *resource) (*que
 	return q, nil
 }
 
+// offers reports whether the response to the query is available in a format.
 func (q *query) offers(res *resource, f respond.Format) bool {
 	isMetaVersion := f.As.Version == "v1" || f.As.Version == "v1beta1"
 	switch {
@@ -104,7 +107,7 @@ func (q *query) offers(res *resource, f respond.Format) bool {
 		return false
 	case f.As.Kind == tableKind:
 		return f.Media != respond.Protobuf
-	case f.As.Version == "v1beta1" && f.Media == respond.Protobuf: // its list has different field numbers
+	case f.As.Version == "v1beta1" && f.Media == respond.Protobuf: // The list of v1beta1 has different field numbers.
 		return false
 	case q.list:
 		return f.As.Kind == partialKind+"List"
@@ -170,7 +173,8 @@ func (q *query) matchesFields(m *inventory.Meta, node string) bool {
 // selected yields the objects that the selectors match.
 func (q *query) selected(view ...[]inventory.Object) iter.Seq[*inventory.Object] {
 	return func(yield func(*inventory.Object) bool) {
-		// The pods of one workload are neighbours and have the same labels.
+		// The pods of one workload are neighbours and have the same labels, so the selector's last result is
+		// reused.
 		var last inventory.Labels
 		matches := q.labels.Matches(last)
 		for _, objects := range view {
@@ -180,10 +184,12 @@ func (q *query) selected(view ...[]inventory.Object) iter.Seq[*inventory.Object]
 					last = o.Labels
 					matches = q.labels.Matches(o.Labels)
 				}
-				if o.Pending && !q.extended() { // as upstream
+				// As upstream, metrics.k8s.io omits pending pods.
+				if o.Pending && !q.extended() {
 					continue
 				}
-				if matches && q.matchesFields(&o.Meta, o.Node.Value()) && !yield(o) {
+				isSelected := matches && q.matchesFields(&o.Meta, o.Node.Value())
+				if isSelected && !yield(o) {
 					return
 				}
 			}

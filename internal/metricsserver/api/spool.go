@@ -8,8 +8,8 @@ import (
 
 const (
 	spoolChunk = 64 << 10
-	// spoolBudget is how many chunks all responses together may hold: the pods of 5,000
-	// nodes, once.
+	// spoolBudget is how many chunks all responses together may buffer. It is enough for one list of the pods
+	// of 5,000 nodes.
 	spoolBudget = 64 << 20 / spoolChunk
 )
 

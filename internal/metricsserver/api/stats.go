@@ -82,6 +82,7 @@ func activity(r store.ActivityRates) v1alpha1.Activity {
 	return v1alpha1.Activity{DiskRead: scaled(r.Read, 1), DiskWritten: scaled(r.Written, 1), Throttled: scaled(r.ThrottledShare(), basisPoints)}
 }
 
+// stalled returns the percentage of time in which some task was stalled, or nil if that is not known.
 func stalled(s store.Stall) *float64 {
 	if !s.Known {
 		return nil
@@ -112,8 +113,8 @@ func (h *Handler) historyOf(q *query, absent *v1alpha1.Absent, read func(history
 	return found
 }
 
-// growthOf returns the growth that read finds. A plain list does not repeat in every item that
-// history is disabled.
+// growthOf returns the growth that read finds, or nil with the reason in absent. If history is disabled, only
+// a query for history or details gets the reason, so that a plain list does not repeat it in every item.
 func (h *Handler) growthOf(q *query, absent *v1alpha1.Absent, read func(history.Query) *v1alpha1.Growth) *v1alpha1.Growth {
 	if h.cfg.History == nil {
 		if _, requested := q.history(); requested || q.details {
@@ -131,7 +132,8 @@ func (h *Handler) growthOf(q *query, absent *v1alpha1.Absent, read func(history.
 // noneCell is shown for a value that is not set, as opposed to not known.
 const noneCell = "<none>"
 
-// appendUsage appends the cells of CPU and memory, then of their shares of each of wholes.
+// appendUsage appends the cells of CPU and memory. For each of wholes, such as requests or limits, it then
+// appends CPU and memory as a percentage of that whole.
 func appendUsage(b []byte, u *v1alpha1.Usage, wholes ...v1alpha1.Resources) []byte {
 	if u == nil {
 		for range 1 + len(wholes) {
@@ -146,7 +148,7 @@ func appendUsage(b []byte, u *v1alpha1.Usage, wholes ...v1alpha1.Resources) []by
 	return b
 }
 
-// share rounds down, so that 100% means that the whole is reached.
+// share formats part as a percentage of whole. It rounds down, so that 100% means that the whole is reached.
 func share(part, whole int64) string {
 	if whole == 0 {
 		return noneCell

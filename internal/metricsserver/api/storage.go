@@ -19,10 +19,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// retryHint is needed because the first read after a pause finds no data, and only triggers the next Summary.
+// retryHint ends the errors about missing storage usage. The first read after a time without reads finds no
+// data. It only causes the next scrape to fetch the kubelet's Summary, which contains that data.
 const retryHint = "; try again after the next scrape, and see `holdfast metrics status`"
 
-// A volume is a VolumeMetrics.
+// A volume is the data from which one VolumeMetrics is built.
 type volume struct {
 	meta  inventory.Meta
 	usage v1alpha1.VolumeUsage // without growth and history
@@ -60,14 +61,14 @@ func volumesOf(pods []inventory.Object, diskOf func(*inventory.Object) *store.Di
 
 func (h *Handler) volumes(q *query) iter.Seq2[*inventory.Meta, *volume] {
 	view := h.cfg.Pods.View(q.namespace, "")
-	diskOf := pinned(h.cfg.Store.Disk)
+	diskOf := memoizeByNode(h.cfg.Store.Disk)
 	return func(yield func(*inventory.Meta, *volume) bool) {
 		for _, pods := range view {
 			volumes := volumesOf(pods, diskOf)
 			for _, claim := range slices.Sorted(maps.Keys(volumes)) {
 				v := volumes[claim]
 				isOnSelectedNode := func(m v1alpha1.Mount) bool { return q.matchesFields(&v.meta, m.NodeName) }
-				selected := q.named(&v.meta) && q.labels.Matches(v.meta.Labels) && slices.ContainsFunc(v.usage.Mounts, isOnSelectedNode)
+				selected := q.matchesName(&v.meta) && q.labels.Matches(v.meta.Labels) && slices.ContainsFunc(v.usage.Mounts, isOnSelectedNode)
 				v.q = q
 				if selected && !yield(&v.meta, v) {
 					return
@@ -134,7 +135,7 @@ func storageOf(pod *inventory.Object, disk *store.Disk) *v1alpha1.PodStorageUsag
 func (h *Handler) podStorage() resource {
 	c := collection[*v1alpha1.PodStorageUsage]{
 		items: func(q *query) iter.Seq2[*inventory.Meta, *v1alpha1.PodStorageUsage] {
-			diskOf := pinned(h.cfg.Store.Disk)
+			diskOf := memoizeByNode(h.cfg.Store.Disk)
 			return join(q.selected(h.cfg.Pods.View(q.namespace, q.name)...), func(pod *inventory.Object) (*v1alpha1.PodStorageUsage, bool) {
 				u := storageOf(pod, diskOf(pod))
 				return u, u != nil
@@ -159,6 +160,7 @@ func (h *Handler) podStorage() resource {
 	}
 }
 
+// known returns a pointer to value, or nil if value is store.Unknown.
 func known(value int64) *int64 {
 	if value == store.Unknown {
 		return nil

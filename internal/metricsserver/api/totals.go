@@ -110,7 +110,7 @@ func (h *Handler) pastWorkloads(q *query) map[objectName]*group {
 		for _, w := range workloads {
 			m := inventory.Meta{Namespace: namespace, Name: w.ResourceName()}
 			inNamespace := q.namespace == "" || q.namespace == namespace
-			if inNamespace && q.named(&m) && q.matchesFields(&m, node) {
+			if inNamespace && q.matchesName(&m) && q.matchesFields(&m, node) {
 				past[objectName{namespace, m.Name}] = &group{meta: m, Totals: v1alpha1.Totals{Workload: w, Absent: v1alpha1.Absent{"usage": "it has no pods now"}}}
 			}
 		}
@@ -118,10 +118,12 @@ func (h *Handler) pastWorkloads(q *query) map[objectName]*group {
 	return past
 }
 
+// A group is the sum of the pods of one workload, or of one namespace.
 type group struct {
 	meta inventory.Meta
 	v1alpha1.Totals
-	rates store.ActivityRates // of the measured pods
+	// rates is the sum over the measured pods.
+	rates store.ActivityRates
 }
 
 // groups sums the selected pods of one namespace, and returns the groups sorted by name. A selector
@@ -144,8 +146,9 @@ func groups(q *query, pods []inventory.Object, groupOf grouping, sample func(*in
 			}
 			byWorkload[workload] = g
 		}
-		if q.named(&g.meta) && q.labels.Matches(pod.Labels) && q.matchesFields(&g.meta, pod.Node.Value()) {
+		if q.matchesName(&g.meta) && q.labels.Matches(pod.Labels) && q.matchesFields(&g.meta, pod.Node.Value()) {
 			g.add(sample(pod))
+			// A group is selected with its first pod.
 			if g.Pods == 1 {
 				selected = append(selected, g)
 			}

@@ -53,11 +53,12 @@ func appendQuantityEntry(b []byte, number byte, key string, quantity []byte) []b
 		first  = 1<<3 | 2
 		second = 2<<3 | 2
 	)
-	k := byte(len(key))
-	q := byte(len(quantity))
-	b = append(b, number<<3|2, k+q+6, first, k)
+	keySize := byte(len(key))
+	quantitySize := byte(len(quantity))
+	// Each nested field adds two bytes, a tag and a length: the key, the Quantity and its string.
+	b = append(b, number<<3|2, keySize+quantitySize+6, first, keySize)
 	b = append(b, key...)
-	b = append(b, second, q+2, first, q)
+	b = append(b, second, quantitySize+2, first, quantitySize)
 	return append(b, quantity...)
 }
 
@@ -107,8 +108,9 @@ func (h *Handler) observeAge(q *query, i interval) {
 	h.freshness.Observe(float64(q.now.UnixMilli()-i.end) / 1000)
 }
 
-// pinned memoizes get by node, so that a query sees the same data each time it iterates.
-func pinned[T any](get func(node string) T) func(*inventory.Object) T {
+// memoizeByNode returns a function that calls get with an object's node, once for each node. A query thus sees
+// the same data each time it iterates.
+func memoizeByNode[T any](get func(node string) T) func(*inventory.Object) T {
 	seen := map[unique.Handle[string]]T{}
 	return func(o *inventory.Object) T {
 		value, ok := seen[o.Node]
@@ -124,7 +126,8 @@ func pinned[T any](get func(node string) T) func(*inventory.Object) T {
 type samples struct {
 	*store.Snapshot
 	disk *store.Disk
-	rest []store.Pod // the pods after the last one found
+	// rest is the pods that follow the last pod found.
+	rest []store.Pod
 }
 
 // pod is like Snapshot.Pod.
@@ -161,7 +164,8 @@ func (h *Handler) samples(node string) *samples {
 	return s
 }
 
-// join yields the objects for which item finds something.
+// join calls item for each object, and yields the object's metadata with the result. It skips an object for
+// which item reports false.
 func join[T any](objects iter.Seq[*inventory.Object], item func(*inventory.Object) (T, bool)) iter.Seq2[*inventory.Meta, T] {
 	return func(yield func(*inventory.Meta, T) bool) {
 		for o := range objects {
@@ -198,7 +202,7 @@ type nodeUsage struct {
 func (h *Handler) nodeMetrics() resource {
 	c := collection[nodeUsage]{
 		items: func(q *query) iter.Seq2[*inventory.Meta, nodeUsage] {
-			samplesOf := pinned(h.samples)
+			samplesOf := memoizeByNode(h.samples)
 			return join(q.selected(h.cfg.Nodes.View(q.name)), func(node *inventory.Object) (nodeUsage, bool) {
 				s := samplesOf(node)
 				u, ok := s.NodeUsage()
@@ -219,7 +223,7 @@ func (h *Handler) nodeMetrics() resource {
 		proto:   func(b []byte, n nodeUsage) []byte { return n.usage.appendProto(n.interval.appendProto(b), 4) },
 		cells:   func(b []byte, n nodeUsage) []byte { return h.appendUsageCells(b, n.usage, n.interval) },
 		columns: h.usageColumns(),
-		served:  func(q *query, n nodeUsage) { h.observeAge(q, n.interval) },
+		onSent:  func(q *query, n nodeUsage) { h.observeAge(q, n.interval) },
 	}
 	return resource{
 		name: "nodes", kind: "NodeMetrics", description: "NodeMetrics is the resource usage of a node.",
@@ -237,7 +241,7 @@ func (p podUsage) interval() interval {
 	return interval{end, window}
 }
 
-func (p podUsage) of(c *store.Container) usage {
+func (p podUsage) containerUsage(c *store.Container) usage {
 	u := usage{c.CPU, store.Unknown, c.Memory, c.Swap}
 	if p.disk != nil {
 		for _, d := range p.disk.Containers {
@@ -269,7 +273,7 @@ func appendPodJSON(b []byte, p podUsage) []byte {
 		}
 		c := &p.Containers[i]
 		b = appendString(append(b, `{"name":`...), c.Name)
-		b = append(p.of(c).appendJSON(b), '}')
+		b = append(p.containerUsage(c).appendJSON(b), '}')
 	}
 	return append(b, ']')
 }
@@ -280,7 +284,7 @@ func appendPodProto(b []byte, p podUsage) []byte {
 		c := &p.Containers[i]
 		container, start := openField(b, 4)
 		container = appendStringField(container, 1, c.Name)
-		container = p.of(c).appendProto(container, 2)
+		container = p.containerUsage(c).appendProto(container, 2)
 		b = closeField(container, start)
 	}
 	return b
@@ -299,7 +303,7 @@ func (h *Handler) whyNoPod(pod *inventory.Object) string {
 func (h *Handler) podMetrics() resource {
 	c := collection[podUsage]{
 		items: func(q *query) iter.Seq2[*inventory.Meta, podUsage] {
-			samplesOf := pinned(h.samples)
+			samplesOf := memoizeByNode(h.samples)
 			return join(q.selected(h.cfg.Pods.View(q.namespace, q.name)...), func(pod *inventory.Object) (podUsage, bool) {
 				s := samplesOf(pod)
 				item := podUsage{s.pod(pod.Namespace, pod.Name), s.disk.Pod(pod.Namespace, pod.Name)}
@@ -317,7 +321,7 @@ func (h *Handler) podMetrics() resource {
 		json: appendPodJSON, proto: appendPodProto,
 		cells:   func(b []byte, p podUsage) []byte { return h.appendUsageCells(b, p.total(), p.interval()) },
 		columns: h.usageColumns(),
-		served:  func(q *query, p podUsage) { h.observeAge(q, p.interval()) },
+		onSent:  func(q *query, p podUsage) { h.observeAge(q, p.interval()) },
 	}
 	return resource{
 		name: "pods", kind: "PodMetrics", description: "PodMetrics is the resource usage of the containers of a pod.",

@@ -28,21 +28,25 @@ type watcher[T any] struct {
 	w    http.ResponseWriter
 	seed maphash.Seed
 
-	known   map[objectName]sentObject // what the client has
-	version uint64                    // the last resource version that the client has seen
-	round   int
-	buf     []byte // the event being built
-	err     error  // of the first failed write
+	clientObjects map[objectName]sentObject // the objects that the client has
+	version       uint64                    // the last resource version that the client has seen
+	round         int                       // the number of calls of sync
+	buf           []byte                    // the event being built
+	err           error                     // the error of the first failed write
 }
 
+// A sentObject is the state of an object as the client last received it.
 type sentObject struct {
-	meta  inventory.Meta
-	hash  uint64 // of its content; zero if not known
-	round int    // in which it was last selected
+	meta inventory.Meta
+	// hash is a hash of the object's JSON content. It is zero for an object from a baseline, whose content is
+	// not known.
+	hash uint64
+	// round is the last round in which the query selected the object.
+	round int
 }
 
 func (c collection[T]) watch(w http.ResponseWriter, r *http.Request, q *query) error {
-	s := &watcher[T]{c: c, q: q, w: w, seed: maphash.MakeSeed(), known: map[objectName]sentObject{}}
+	s := &watcher[T]{c: c, q: q, w: w, seed: maphash.MakeSeed(), clientObjects: map[objectName]sentObject{}}
 	if err := s.start(); err != nil {
 		return err
 	}
@@ -81,7 +85,9 @@ func (c collection[T]) watch(w http.ResponseWriter, r *http.Request, q *query) e
 func (s *watcher[T]) start() error {
 	switch o := s.q.watch; {
 	case o.initialEvents:
+		// The client has nothing.
 	case o.from == "":
+		// The client wants only changes from now on, so record the current objects without sending them.
 		s.sync(func(watch.EventType, *response[T], *inventory.Meta, T) {})
 	default:
 		version, err := strconv.ParseUint(o.from, 10, 64)
@@ -94,13 +100,13 @@ func (s *watcher[T]) start() error {
 			return apierrors.NewResourceExpired(fmt.Sprintf("too old resource version: %d: a watch must start within %s of a list with the same selectors", s.version, baselineAge))
 		}
 		for _, m := range objects {
-			s.known[objectName{m.Namespace, m.Name}] = sentObject{meta: m}
+			s.clientObjects[objectName{m.Namespace, m.Name}] = sentObject{meta: m}
 		}
 	}
 	return nil
 }
 
-// sync runs the query, and emits each difference from the known objects.
+// sync runs the query, and emits each difference from the objects that the client has.
 func (s *watcher[T]) sync(emit func(watch.EventType, *response[T], *inventory.Meta, T)) {
 	s.round++
 	s.q.now = time.Now()
@@ -109,24 +115,25 @@ func (s *watcher[T]) sync(emit func(watch.EventType, *response[T], *inventory.Me
 	for m, item := range s.c.items(s.q) {
 		s.buf = s.c.json(s.buf[:0], item)
 		name := objectName{m.Namespace, m.Name}
-		current := sentObject{*m, maphash.Bytes(s.seed, s.buf) | 1, s.round}
-		switch last, known := s.known[name]; {
+		hash := maphash.Bytes(s.seed, s.buf) | 1 // Zero is reserved for unknown content.
+		current := sentObject{meta: *m, hash: hash, round: s.round}
+		switch last, known := s.clientObjects[name]; {
 		case !known:
 			emit(watch.Added, r, m, item)
 		case last.hash != current.hash || last.meta != current.meta:
 			emit(watch.Modified, r, m, item)
 		}
-		s.known[name] = current
+		s.clientObjects[name] = current
 		if s.err != nil {
 			return
 		}
 	}
 
-	for name, last := range s.known {
+	for name, last := range s.clientObjects {
 		if last.round != s.round {
 			var none T
 			emit(watch.Deleted, r, &last.meta, none)
-			delete(s.known, name)
+			delete(s.clientObjects, name)
 		}
 	}
 }
@@ -169,8 +176,8 @@ func (s *watcher[T]) write(event []byte) {
 // saveBaseline lets the client resume. It must not be called after a disconnect, when the client may
 // have missed events.
 func (s *watcher[T]) saveBaseline() {
-	objects := make([]inventory.Meta, 0, len(s.known))
-	for _, sent := range s.known {
+	objects := make([]inventory.Meta, 0, len(s.clientObjects))
+	for _, sent := range s.clientObjects {
 		objects = append(objects, sent.meta)
 	}
 	s.q.handler.baselines.save(keyOf(s.q, s.version), objects)

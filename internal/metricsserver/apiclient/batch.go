@@ -18,10 +18,10 @@ const (
 	// A busy connection is read when batchBytes have arrived, or after batchDelay.
 	batchBytes = 256 << 10
 	batchDelay = 250 * time.Millisecond
-	// settleDelay is long enough to demultiplex a batch.
+	// settleDelay is how long a batchBody waits while HTTP/2 distributes a batch to its streams.
 	settleDelay = 50 * time.Millisecond
 	readAhead   = 64 << 10
-	// dialTimeout is client-go's, and so is its period for TCP keepalives.
+	// dialTimeout equals client-go's dial timeout, and also client-go's period for TCP keepalives.
 	dialTimeout = 30 * time.Second
 )
 
@@ -62,7 +62,7 @@ func (t batchTransport) RoundTrip(request *http.Request) (*http.Response, error)
 type batchBody struct {
 	io.ReadCloser
 	done    <-chan struct{}
-	drained bool
+	drained bool // the last read did not fill its buffer
 }
 
 func (b *batchBody) Read(p []byte) (int, error) {
@@ -124,10 +124,10 @@ func (r *lowWaterReader) setLowWater(bytes int) error {
 	if err != nil {
 		return err
 	}
-	var failed error
-	err = raw.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVLOWAT, bytes) })
+	var optionErr error
+	err = raw.Control(func(fd uintptr) { optionErr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVLOWAT, bytes) })
 	if err != nil {
 		return err
 	}
-	return failed
+	return optionErr
 }

@@ -22,8 +22,9 @@ import (
 )
 
 const (
-	pageSize    = 500             // as client-go's pager
-	listTimeout = 5 * time.Minute // per page; the watch cache returns the whole list as one page
+	pageSize = 500 // as client-go's pager
+	// listTimeout applies to each page. The API server's watch cache returns the whole list as one page.
+	listTimeout = 5 * time.Minute
 )
 
 // Object is a pointer to an API object T, or to a type with a subset of its fields. It must also
@@ -51,8 +52,8 @@ type Watcher[T any, P Object[T]] struct {
 	cfg      Config
 	resource string
 	sink     listwatch.Sink[P]
-	synced   chan struct{} // closed by Run
-	failure  atomic.Pointer[error]
+	synced   chan struct{}         // closed by Run
+	failure  atomic.Pointer[error] // the last error; nil while the API server responds
 }
 
 // New returns a Watcher. It starts nothing.

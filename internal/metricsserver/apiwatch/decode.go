@@ -92,8 +92,8 @@ const (
 )
 
 func (d *protoDecoder) list(meta *metav1.ListMeta, item func([]byte) error) error {
-	left, err := d.openEnvelope()
-	for err == nil && left > 0 {
+	remaining, err := d.openEnvelope()
+	for err == nil && remaining > 0 {
 		var (
 			field protowire.Number
 			size  uint64
@@ -107,7 +107,8 @@ func (d *protoDecoder) list(meta *metav1.ListMeta, item func([]byte) error) erro
 		if err != nil {
 			return err
 		}
-		left -= min(left, uint64(protowire.SizeTag(field)+protowire.SizeBytes(len(data))))
+		consumed := uint64(protowire.SizeTag(field) + protowire.SizeBytes(len(data)))
+		remaining -= min(remaining, consumed)
 		switch field {
 		case listMeta:
 			err = malformed(meta.Unmarshal(data))
@@ -165,6 +166,7 @@ func (d *protoDecoder) read(size uint64) ([]byte, error) {
 }
 
 func (d *protoDecoder) event() (event metav1.WatchEvent, err error) {
+	// Each event is preceded by its length, in four bytes.
 	prefix, err := d.read(4)
 	if err != nil {
 		return event, err
@@ -190,8 +192,8 @@ func (d *protoDecoder) event() (event metav1.WatchEvent, err error) {
 	return metav1.WatchEvent{Type: string(kind), Object: runtime.RawExtension{Raw: object}}, nil
 }
 
-// bytesField returns a length-delimited field of a message, or nil. The generated code would copy
-// it, which for an event is the whole object, twice.
+// bytesField returns a length-delimited field of a message, or nil, without copying it. The generated code
+// would copy the whole object of an event twice.
 func bytesField(data []byte, want protowire.Number) ([]byte, error) {
 	for len(data) > 0 {
 		number, kind, size := protowire.ConsumeField(data)

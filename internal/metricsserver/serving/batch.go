@@ -12,7 +12,8 @@ const (
 	fullRecord = 16 << 10
 	// batchBytes is the maximum that is buffered.
 	batchBytes = 9 * fullRecord
-	// batchDelay is the delay of a write that happens to end with a full record.
+	// batchDelay is the longest that a record stays in the buffer. It matters for a write that happens to end
+	// with a full record.
 	batchDelay = 2 * time.Millisecond
 )
 
@@ -37,8 +38,10 @@ func (l batchListener) Accept() (net.Conn, error) {
 type batchConn struct {
 	net.Conn
 
-	mu     sync.Mutex    // guards the fields below, and orders writes
-	buffer *bufio.Writer // nil while nothing is buffered; retained after a failure, to repeat the error
+	mu sync.Mutex // guards the fields below, and orders writes
+	// buffer is nil while nothing is buffered. It is retained after a failure, so that later writes return the
+	// same error.
+	buffer *bufio.Writer
 	timer  *time.Timer
 }
 

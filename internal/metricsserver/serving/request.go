@@ -168,13 +168,15 @@ func newMetrics(to prometheus.Registerer, inFlight *atomic.Int64) *metrics {
 	return m
 }
 
-func (m *metrics) observe(info *request.RequestInfo, served bool, code int, took time.Duration) {
+// observe records a request. Its group, version and resource become labels only if resourceExists, so that a
+// client cannot create arbitrary series.
+func (m *metrics) observe(info *request.RequestInfo, resourceExists bool, code int, took time.Duration) {
 	verb := "other"
 	if info.Verb == "get" || info.Verb == "list" || info.Verb == "watch" {
 		verb = strings.ToUpper(info.Verb)
 	}
 	var group, version, resource, scope string
-	if served {
+	if resourceExists {
 		group = info.APIGroup
 		version = info.APIVersion
 		resource = info.Resource

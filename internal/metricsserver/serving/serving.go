@@ -102,7 +102,9 @@ type Server struct {
 	stopping atomic.Bool
 	draining drainSignal // closed by shutdown
 	inFlight atomic.Int64
-	active   *semaphore.Weighted // each request holds one unit; a draining shutdown acquires all
+	// active has one unit acquired for each request. With ShutdownRetryAfter, drain acquires all units, which
+	// waits for those requests and rejects new ones.
+	active *semaphore.Weighted
 }
 
 // A drainSignal ends watches, which would otherwise delay a shutdown until its timeout.
@@ -207,8 +209,8 @@ func (s *Server) Run(ctx context.Context) error {
 	<-ctx.Done()
 	err := s.shutdown(context.WithoutCancel(ctx))
 	err = errors.Join(err, debug.Close())
-	if served := servers.Wait(); !errors.Is(served, http.ErrServerClosed) {
-		err = errors.Join(err, served)
+	if serveErr := servers.Wait(); !errors.Is(serveErr, http.ErrServerClosed) {
+		err = errors.Join(err, serveErr)
 	}
 	return err
 }

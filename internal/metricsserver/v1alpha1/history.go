@@ -35,12 +35,13 @@ func ParseWindow(text string) (time.Duration, error) {
 // History is the usage in the requested window: that many complete buckets, and the current one. A
 // quantity is nil if it does not apply to the object or was not measured in the window.
 type History struct {
-	Start metav1.Time `json:"start"` // of the first bucket
-	// Step is the length of a bucket, if the window exceeds an hour. Otherwise that is one minute.
+	Start metav1.Time `json:"start"` // the start of the first bucket
+	// Step is the length of a bucket, if the window exceeds an hour. Otherwise Step is zero, and a
+	// bucket is one minute long.
 	Step   metav1.Duration `json:"step,omitzero"`
 	CPU    *Series         `json:"cpuNanoCores,omitempty"`
 	Memory *Series         `json:"memoryBytes,omitempty"`
-	Used   *Series         `json:"usedBytes,omitempty"` // of a volume or a node's filesystem
+	Used   *Series         `json:"usedBytes,omitempty"` // the space used on a volume or a node's filesystem
 
 	// These are the fields of the Activity of a pod or workload.
 	DiskRead    *Series `json:"diskReadBytesPerSecond,omitempty"`
@@ -67,8 +68,8 @@ func (s *Series) Total() int64 { return int64(min(float64(s.Mean)*s.Measured.Sec
 // Growth is the trend of a volume or filesystem up to its latest measurement. Only a change that
 // lasted throughout the window counts, so a single large write or deletion does not.
 type Growth struct {
-	Window         metav1.Duration `json:"window"`         // from the first measurement
-	BytesPerSecond float64         `json:"bytesPerSecond"` // of usedBytes; negative if it shrinks
+	Window         metav1.Duration `json:"window"`         // the time from the first measurement to the latest
+	BytesPerSecond float64         `json:"bytesPerSecond"` // the change of usedBytes; negative if it shrinks
 	// TimeUntilFull is how long availableBytes lasts at this rate, or at the rate at which it fell
 	// if that is higher. Volumes that one filesystem limits have that filesystem's time. It is nil if
 	// that is ten years or more, or if space is freed regularly.

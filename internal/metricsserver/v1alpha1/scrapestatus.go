@@ -30,10 +30,10 @@ type ScrapeStatus struct {
 	Trust Trust  `json:"trust,omitempty"`
 
 	LastScrape  time.Time       `json:"lastScrape,omitzero"`
-	Duration    metav1.Duration `json:"duration"`             // of the last scrape
+	Duration    metav1.Duration `json:"duration"`             // the duration of the last scrape
 	LastSuccess time.Time       `json:"lastSuccess,omitzero"` // gives the age of the samples
 	Points      int             `json:"points"`               // the node and its containers, if their usage is served
-	Failures    int             `json:"failures,omitempty"`   // consecutive
+	Failures    int             `json:"failures,omitempty"`   // the number of consecutive failures
 
 	// Failure is set in the states Waiting, Failing and Skipped.
 	Failure *Failure `json:"failure,omitempty"`

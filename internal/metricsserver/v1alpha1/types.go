@@ -90,7 +90,7 @@ type VolumeUsage struct {
 	LimitedBy      Limit       `json:"limitedBy,omitempty"`
 
 	Growth  *Growth  `json:"growth,omitempty"`
-	History *History `json:"history,omitempty"` // of Used
+	History *History `json:"history,omitempty"` // only Used is set
 	Absent  Absent   `json:"absent,omitempty"`
 }
 
@@ -107,7 +107,7 @@ const (
 // A Mount is one pod's use of a volume.
 type Mount struct {
 	PodName    string `json:"podName"`
-	VolumeName string `json:"volumeName"` // in the pod's spec
+	VolumeName string `json:"volumeName"` // the volume's name in the pod's spec
 	NodeName   string `json:"nodeName"`
 }
 

@@ -81,8 +81,9 @@ type NodeStats struct {
 	// Filesystem is the one that holds ephemeral storage. It is served with the Details.
 	Filesystem *Filesystem `json:"filesystem,omitempty"`
 	Details    `json:",inline"`
-	History    *History `json:"history,omitempty"` // of CPU, Memory and Used, which is the Filesystem's
-	Absent     Absent   `json:"absent,omitempty"`
+	// History has CPU, Memory and Used. Used is the space used on the Filesystem.
+	History *History `json:"history,omitempty"`
+	Absent  Absent   `json:"absent,omitempty"`
 }
 
 // Filesystem is the usage of a node's filesystem.
@@ -115,8 +116,9 @@ type PodStats struct {
 	Limits     Resources `json:"limits,omitzero"`
 	Details    `json:",inline"`
 	Containers []ContainerStats `json:"containers,omitempty"` // served with the Details; init containers first
-	History    *History         `json:"history,omitempty"`    // of CPU, Memory and the Activity
-	Absent     Absent           `json:"absent,omitempty"`
+	// History has CPU, Memory and the fields of the Activity.
+	History *History `json:"history,omitempty"`
+	Absent  Absent   `json:"absent,omitempty"`
 }
 
 // ContainerStats is the usage of one container in a pod's spec.
@@ -127,8 +129,9 @@ type ContainerStats struct {
 	Requests    Resources `json:"requests,omitzero"`
 	Limits      Resources `json:"limits,omitzero"`
 	Details     `json:",inline"`
-	History     *History `json:"history,omitempty"` // of CPU and Memory
-	Absent      Absent   `json:"absent,omitempty"`
+	// History has CPU and Memory.
+	History *History `json:"history,omitempty"`
+	Absent  Absent   `json:"absent,omitempty"`
 }
 
 // A Workload is the controller of a pod. It is the Deployment for the pods of a Deployment's
@@ -171,6 +174,7 @@ type Totals struct {
 	Activity     `json:",inline"`
 	Requests     Resources `json:"requests,omitzero"`
 	Limits       Resources `json:"limits,omitzero"`
-	History      *History  `json:"history,omitempty"` // of a workload, whatever the selectors choose
-	Absent       Absent    `json:"absent,omitempty"`
+	// History is set only for a workload. It covers all pods of the workload, regardless of the selectors.
+	History *History `json:"history,omitempty"`
+	Absent  Absent   `json:"absent,omitempty"`
 }

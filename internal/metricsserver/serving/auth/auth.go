@@ -53,10 +53,12 @@ type Config struct {
 
 // A Guard admits or rejects requests. It is safe for concurrent use.
 type Guard struct {
-	cfg           Config
-	chains        delegatedauth.Cache[verification]
-	reviewer      *delegatedauth.Reviewer
-	proxyWarnings flowcontrol.PassiveRateLimiter // any client can cause one
+	cfg Config
+	// chains caches the verification of client certificate chains.
+	chains   delegatedauth.Cache[verification]
+	reviewer *delegatedauth.Reviewer
+	// proxyWarnings limits the warnings about the front proxy, because any client can cause such a warning.
+	proxyWarnings flowcontrol.PassiveRateLimiter
 }
 
 // New returns a Guard.
@@ -113,8 +115,9 @@ func (g *Guard) Admit(r *http.Request, info *request.RequestInfo) (Standing, err
 	}
 }
 
-// unauthorized returns the response to a failed authentication. A rejected front proxy is named,
-// because then no client can reach the scrape status that usually explains problems.
+// unauthorized returns the response to a failed authentication. If the front proxy (kube-apiserver, forwarding
+// a user's request) was rejected, the response says so. No client can then reach the scrape status, which
+// usually explains problems.
 func (g *Guard) unauthorized(r *http.Request, err error) error {
 	if errors.Is(err, errThrottled) {
 		return errThrottled

@@ -38,8 +38,9 @@ var errThrottled = apierrors.NewTooManyRequests("Too many requests, please try a
 // A sender sends reviews to the API server. It merges identical concurrent reviews, retries
 // transient failures and throttles unauthenticated clients.
 type sender struct {
-	log             *slog.Logger
-	warnings        flowcontrol.PassiveRateLimiter // any client can cause a warning
+	log *slog.Logger
+	// warnings limits the warnings about failed reviews, because any client can cause such a warning.
+	warnings        flowcontrol.PassiveRateLimiter
 	unauthenticated flowcontrol.PassiveRateLimiter
 	flights         singleflight.Group
 }
@@ -60,7 +61,8 @@ type tokenClient struct {
 
 func (c tokenClient) Create(ctx context.Context, review *authenticationv1.TokenReview, _ metav1.CreateOptions) (*authenticationv1.TokenReview, error) {
 	review.TypeMeta = metav1.TypeMeta{APIVersion: "authentication.k8s.io/v1", Kind: "TokenReview"}
-	result, err := c.sender.send(ctx, c.api, "/apis/authentication.k8s.io/v1/tokenreviews", review, true)
+	const throttle = true // Any client can send a token.
+	result, err := c.sender.send(ctx, c.api, "/apis/authentication.k8s.io/v1/tokenreviews", review, throttle)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +77,8 @@ type accessClient struct {
 
 func (c accessClient) Create(ctx context.Context, review *authorizationv1.SubjectAccessReview, _ metav1.CreateOptions) (*authorizationv1.SubjectAccessReview, error) {
 	review.TypeMeta = metav1.TypeMeta{APIVersion: "authorization.k8s.io/v1", Kind: "SubjectAccessReview"}
-	result, err := c.sender.send(ctx, c.api, "/apis/authorization.k8s.io/v1/subjectaccessreviews", review, review.Spec.User == user.Anonymous)
+	throttle := review.Spec.User == user.Anonymous
+	result, err := c.sender.send(ctx, c.api, "/apis/authorization.k8s.io/v1/subjectaccessreviews", review, throttle)
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +102,7 @@ func (s *sender) send(ctx context.Context, api apiclient.Client, path string, re
 	return result, err
 }
 
-// create has the API server fill in the status of review. It logs failures, because the client
+// create posts review, whose status the API server fills in. It logs failures, because the client
 // does not receive their details.
 func (s *sender) create(ctx context.Context, api apiclient.Client, path string, review any) error {
 	err := api.Create(ctx, path, review)
