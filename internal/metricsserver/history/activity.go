@@ -27,7 +27,7 @@ func (a *activity) add(rates store.ActivityRates, unixMilli int64, window time.D
 	}
 }
 
-// allocateFor creates the series that an archived entry has buckets of.
+// allocateFor creates each series for which an archived entry has a measured bucket.
 func (a *activity) allocateFor(b *archive.Buckets) {
 	if b[archive.Read].Seconds > 0 {
 		allocated(&a.read)

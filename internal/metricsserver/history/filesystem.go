@@ -37,8 +37,9 @@ func (f *filesystem) add(at time.Time, fs *store.Filesystem) {
 	f.latest = r
 }
 
-// sharing finds, for the volumes of one Disk, the one history that forecasts each filesystem: the
-// node's, or that of the first volume on it.
+// A sharing groups the volumes of one store.Disk by the filesystem that they share. One history forecasts when
+// each filesystem is full: the node's history for the node's filesystem, and otherwise the history of the
+// first volume on the filesystem.
 type sharing struct {
 	disk   *store.Disk
 	node   *filesystem
@@ -50,7 +51,8 @@ type sharedFilesystem struct {
 	history  *filesystem
 }
 
-// historyOf returns nil if a volume's own history forecasts it.
+// historyOf returns the history that forecasts the filesystem of a measured volume. It returns nil if that is
+// the volume's own history.
 func (s *sharing) historyOf(measured *store.Filesystem, own *filesystem) *filesystem {
 	switch s.disk.LimitOf(measured) {
 	case v1alpha1.NodeFilesystem:

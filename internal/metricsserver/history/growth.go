@@ -20,10 +20,10 @@ const (
 	// steady. It allows for data that is written in batches.
 	evenness = 1.5
 	// minForecastBasis is how long a filesystem must have been measured before it gets a forecast. In
-	// less time, the pulls and copies of a start look like a trend.
+	// less time, the image pulls and copies during a start look like a trend.
 	minForecastBasis = 10 * time.Minute
-	// cleanups is how often usage must have dropped within the hour to count as a cycle.
-	cleanups = 2
+	// minCleanups is how often usage must have dropped within the hour to count as a cycle; see isCycle.
+	minCleanups = 2
 )
 
 // growth returns the trend in the query's window, or nil if that has too few readings.
@@ -52,6 +52,7 @@ func (f *filesystem) growth(q Query) *v1alpha1.Growth {
 	case f.latest.available == 0:
 		g.TimeUntilFull = &metav1.Duration{}
 	case basis < minForecastBasis:
+		// It is too early for a forecast.
 	case rate > 0 && seconds < horizon.Seconds() && !isCycle(recent, rate):
 		g.TimeUntilFull = &metav1.Duration{Duration: time.Duration(seconds) * time.Second}
 	}
@@ -73,9 +74,9 @@ func (f *filesystem) readings(q Query) []reading {
 	return readings
 }
 
-// sustainedRate returns the change of a value per second, as far as it lasted throughout the
-// readings. A single write or deletion falls into one section, and so does not count; a median of
-// all slopes would take a step in the middle of the window for a trend.
+// sustainedRate returns the change of a value per second, as far as the change lasted throughout the readings.
+// A single write or deletion falls into one section, and so does not count. A median of all slopes would
+// mistake a jump in the middle of the window for a trend.
 func sustainedRate(readings []reading, value func(reading) int64) float64 {
 	rate := func(from, to reading) float64 { return float64(value(to)-value(from)) / float64(to.time-from.time) }
 	last := len(readings) - 1
@@ -114,6 +115,9 @@ func isCycle(readings []reading, rate float64) bool {
 			scarcest = min(scarcest, before)
 		}
 	}
-	// The true low point was up to a minute after the reading before the cleanup.
-	return drops >= cleanups && float64(readings[len(readings)-1].available) >= float64(scarcest)-rate*float64(step)
+	// A cleanup happened up to a minute after the last reading before it. So the true low point may be
+	// a minute's growth below that reading.
+	lowPoint := float64(scarcest) - rate*float64(step)
+	latest := float64(readings[len(readings)-1].available)
+	return drops >= minCleanups && latest >= lowPoint
 }

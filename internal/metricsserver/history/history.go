@@ -27,30 +27,33 @@ const maxVolumes = 2048
 // A Recorder is a store.Observer that records the history of the pods in an inventory, of their
 // volumes and of nodes.
 type Recorder struct {
-	inventory *inventory.Pods
-	demand    func()
-	disk      *disk // nil unless the history is persistent
+	inventory   *inventory.Pods
+	demand      func()
+	persistence *persistence // nil unless the history is persistent
 
 	mu      sync.RWMutex // guards the fields below
 	nodes   map[string]*node
 	pods    map[key]*pod
 	volumes map[key]*volume
-	swept   int64 // Unix seconds
+	swept   int64 // the time of the last sweepLocked, in Unix seconds
 }
 
 type key struct{ namespace, name string }
 
 type node struct {
-	usage   usage
-	fs      filesystem
-	volumes int // those that it reported first
+	usage usage
+	fs    filesystem
+	// volumes counts the volumes whose reporter is this node; see maxVolumes.
+	volumes int
 }
 
 // A volume is the history of a claim. It continues when another pod mounts the claim.
 type volume struct {
-	fs       filesystem
+	fs filesystem
+	// reporter is the node that first reported the volume.
 	reporter *node
-	// shared is the history that forecasts the filesystem which limits the volume, or nil.
+	// shared is set if the volume shares a filesystem with the node or with an earlier volume. That history
+	// then forecasts when this volume is full.
 	shared *filesystem
 }
 
@@ -78,7 +81,7 @@ func (r *Recorder) Stored(name string, snapshot *store.Snapshot, storage *store.
 		for i := range snapshot.Pods {
 			r.addPodLocked(name, &snapshot.Pods[i])
 		}
-		if r.disk != nil {
+		if r.persistence != nil {
 			r.addWorkloadsLocked(name, snapshot, time.Now())
 		}
 	}
@@ -87,7 +90,8 @@ func (r *Recorder) Stored(name string, snapshot *store.Snapshot, storage *store.
 		n.fs.add(storage.Received, &storage.Node)
 		shared := sharing{disk: storage, node: &n.fs}
 		for i := range storage.Pods {
-			if p := &storage.Pods[i]; len(p.Volumes) > 0 && r.inventory.Runs(name, p.Namespace, p.Name) {
+			p := &storage.Pods[i]
+			if len(p.Volumes) > 0 && r.inventory.Runs(name, p.Namespace, p.Name) {
 				r.addVolumesLocked(n, p, &shared)
 			}
 		}
@@ -111,7 +115,7 @@ func (r *Recorder) addPodLocked(node string, sampled *store.Pod) {
 	if p == nil || p.uid != o.UID {
 		p = newPod(&o)
 		r.pods[k] = p
-		if r.disk != nil {
+		if r.persistence != nil {
 			r.adoptLocked(&o, p)
 		}
 	}
@@ -129,7 +133,7 @@ func (r *Recorder) addVolumesLocked(reporter *node, p *store.PodDisk, shared *sh
 				continue
 			}
 			v = &volume{reporter: reporter}
-			r.volumes[key{strings.Clone(k.namespace), strings.Clone(k.name)}] = v // see store.Observer
+			r.volumes[key{strings.Clone(k.namespace), strings.Clone(k.name)}] = v // The names share the memory of a kubelet's response.
 			reporter.volumes++
 		}
 		at := measured.Timestamp
@@ -149,9 +153,9 @@ func (r *Recorder) sweepLocked(now int64) {
 		clear(r.nodes)
 		clear(r.pods)
 		clear(r.volumes)
-		if r.disk != nil {
-			clear(r.disk.workloads)
-			r.disk.archived = min(r.disk.archived, now/frameSeconds*frameSeconds)
+		if r.persistence != nil {
+			clear(r.persistence.workloads)
+			r.persistence.archived = min(r.persistence.archived, now/frameSeconds*frameSeconds)
 		}
 	case now < r.swept+step:
 		return
@@ -168,15 +172,15 @@ func (r *Recorder) sweepLocked(now int64) {
 			v.reporter.volumes--
 		}
 	}
-	if r.disk != nil {
-		maps.DeleteFunc(r.disk.workloads, func(_ archive.Key, u *usage) bool { return u.cpu.end < now-buckets*step })
+	if r.persistence != nil {
+		maps.DeleteFunc(r.persistence.workloads, func(_ archive.Key, u *usage) bool { return u.cpu.end < now-buckets*step })
 	}
 }
 
 // Node returns a node's history, or nil if there is none in the window.
 func (r *Recorder) Node(name string, q Query) *v1alpha1.History {
 	if q.IsLong() {
-		return r.long(archive.Key{Kind: kindNode}, q, func() (all quantities) {
+		return r.longHistory(archive.Key{Kind: kindNode}, q, func() (all quantities) {
 			if n := r.nodes[name]; n != nil {
 				all = n.quantities()
 			}
@@ -202,7 +206,8 @@ func (r *Recorder) NodeGrowth(name string, q Query) *v1alpha1.Growth {
 }
 
 // Pod returns the history of a pod's container, or of the whole pod if container is empty. It
-// returns nil if there is none in the window. Only a pod that is its own workload has a long history.
+// returns nil if there is none in the window. Beyond the last hour, history is stored by
+// workload, so only a pod that is its own workload has any.
 func (r *Recorder) Pod(o *inventory.Object, container string, q Query) *v1alpha1.History {
 	if q.IsLong() {
 		w := o.Workload()
@@ -216,8 +221,8 @@ func (r *Recorder) Pod(o *inventory.Object, container string, q Query) *v1alpha1
 	if p := r.pods[key{o.Namespace, o.Name}]; p != nil && p.uid == o.UID {
 		return q.history(p.usage(container), nil)
 	}
-	if r.disk != nil {
-		return q.history(r.disk.restored[containerKey(key{o.Namespace, o.Name}, o.UID, container)], nil)
+	if r.persistence != nil {
+		return q.history(r.persistence.restored[containerKey(key{o.Namespace, o.Name}, o.UID, container)], nil)
 	}
 	return nil
 }
@@ -225,7 +230,7 @@ func (r *Recorder) Pod(o *inventory.Object, container string, q Query) *v1alpha1
 // Volume returns a claim's history, or nil if there is none in the window.
 func (r *Recorder) Volume(namespace, claim string, q Query) *v1alpha1.History {
 	if q.IsLong() {
-		return r.long(archive.Key{Kind: kindClaim, Namespace: namespace, Name: claim}, q, func() (all quantities) {
+		return r.longHistory(archive.Key{Kind: kindClaim, Namespace: namespace, Name: claim}, q, func() (all quantities) {
 			if v := r.volumes[key{namespace, claim}]; v != nil {
 				all = v.quantities()
 			}

@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// frameSeconds is the interval of an archived frame.
+	// frameSeconds is the interval of an archived frame, which is the usage of all objects in that interval.
 	frameSeconds = 5 * step
-	// settleSeconds is how long after a frame's end a volume's measurement of it may arrive.
+	// settleSeconds is how long after a frame's end a volume's measurement for that frame may still arrive.
 	settleSeconds = 3 * step
 	// batchSeconds is the interval at which frames are written to the archive, and so how much history
-	// a power cut loses. The minutes in memory must outlast it.
+	// a power cut loses. The history in memory must be longer than this interval.
 	batchSeconds = 6 * frameSeconds
 	// adoptionPeriod is how long a restored pod's history waits for the pod's first sample.
 	adoptionPeriod = 10 * time.Minute
@@ -33,20 +33,25 @@ const (
 	kindContainer = "container"
 )
 
-// A disk extends a Recorder's history to a week.
-type disk struct {
-	dir     *archive.Dir
-	spool   *archive.Dir // has the frames of the current batch, for the successor of a killed process
-	spooled int64        // the end of the last of them; owned by Run
+// A persistence extends a Recorder's history to a week, by archiving it on disk.
+type persistence struct {
+	dir *archive.Dir
+	// spool contains the frames that are not archived yet. If this process is killed, the next process
+	// restores them.
+	spool *archive.Dir
+	// spooled is the time up to which frames were last spooled, in Unix seconds. Only Run uses it.
+	spooled int64
 	node    string
 	log     *slog.Logger
 	loaded  chan struct{}
 
 	// Guarded by the Recorder's mu.
 	workloads map[archive.Key]*usage
-	restored  map[archive.Key]*usage // of pods that have not been sampled since the start
-	archived  int64                  // the end of the last frame, in Unix seconds
-	err       error                  // of the last write
+	// restored is the history that the previous process saved, for pods that have not been sampled since the
+	// start.
+	restored map[archive.Key]*usage
+	archived int64 // the end of the last frame, in Unix seconds
+	err      error // the error of the last write
 
 	scanMu sync.Mutex // guards scans, and is held during a scan
 	scans  map[scanKey]scan
@@ -55,27 +60,27 @@ type disk struct {
 // quantities are an object's series, in the order of archive.Buckets. Any may be nil.
 type quantities [archive.Quantities]*series
 
-// Persist makes the Recorder of a cluster of one node store a week of history in a directory, and
-// record it by workload. The directory is written twice an hour, and spoolDir, which should be in memory,
-// in between. Call it first, and then Run.
+// Persist makes the Recorder store a week of history in dir, and record history by workload. It is for a
+// cluster of one node. dir is written twice an hour. In between, frames are written to spoolDir, which should
+// be in memory. Call Persist before any other method, and then call Run.
 func (r *Recorder) Persist(node, dir, spoolDir string, log *slog.Logger) {
-	r.disk = &disk{
+	r.persistence = &persistence{
 		dir: archive.New(dir), spool: archive.New(spoolDir), node: node, log: log, loaded: make(chan struct{}),
 		workloads: map[archive.Key]*usage{}, restored: map[archive.Key]*usage{},
 	}
 }
 
 // Persistent reports whether Persist was called.
-func (r *Recorder) Persistent() bool { return r.disk != nil }
+func (r *Recorder) Persistent() bool { return r.persistence != nil }
 
 // Loaded is closed once Run has restored the history. No sample may be stored before.
-func (r *Recorder) Loaded() <-chan struct{} { return r.disk.loaded }
+func (r *Recorder) Loaded() <-chan struct{} { return r.persistence.loaded }
 
 // Err returns why the history cannot be written, or nil.
 func (r *Recorder) Err() error {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return r.disk.err
+	return r.persistence.err
 }
 
 // Run restores the last hour, archives it as it ages, and saves it when ctx is done. It returns nil:
@@ -83,10 +88,11 @@ func (r *Recorder) Err() error {
 func (r *Recorder) Run(ctx context.Context) error {
 	started := time.Now()
 	if err := r.restore(started.Unix()); err != nil {
-		r.disk.log.Warn("cannot read part of the usage history; continuing without it", "err", err)
+		r.persistence.log.Warn("cannot read part of the usage history; continuing without it", "err", err)
 	}
-	r.archive(settledBy(started.Unix(), frameSeconds)) // before new samples displace what was restored
-	close(r.disk.loaded)
+	// Archive the restored history before new samples displace it.
+	r.archive(settledBy(started.Unix(), frameSeconds))
+	close(r.persistence.loaded)
 	tick := notify.NewTicker(time.Minute)
 	defer tick.Stop()
 	for {
@@ -96,16 +102,16 @@ func (r *Recorder) Run(ctx context.Context) error {
 			r.spool(settledBy(now.Unix(), frameSeconds))
 			r.releaseMemory(now.Sub(started) > adoptionPeriod)
 		case <-ctx.Done():
-			if err := r.disk.dir.SaveRecent(r.recentFrames()); err != nil {
-				r.disk.log.Warn("cannot save the last hour of usage", "err", err)
+			if err := r.persistence.dir.SaveRecent(r.recentFrames()); err != nil {
+				r.persistence.log.Warn("cannot save the last hour of usage", "err", err)
 			}
 			return nil
 		}
 	}
 }
 
-// restore reads the minutes that the last process saved. If it was killed, the archive and the
-// spool have the same time in coarser steps.
+// restore reads the minutes that the previous process saved when it stopped. If that process was killed, the
+// archive and the spool cover the same time in coarser steps.
 func (r *Recorder) restore(now int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -122,21 +128,21 @@ func (r *Recorder) restore(now int64) error {
 		}
 	}
 	// Each source is read even if another is damaged.
-	errRecent := r.disk.dir.ScanRecent(load)
-	errDays := r.disk.dir.Scan(from-frameSeconds, func(f archive.Frame) {
+	errRecent := r.persistence.dir.ScanRecent(load)
+	errDays := r.persistence.dir.Scan(from-frameSeconds, func(f archive.Frame) {
 		load(f)
 		if f.Start <= now {
-			r.disk.archived = max(r.disk.archived, f.Start+frameSeconds)
+			r.persistence.archived = max(r.persistence.archived, f.Start+frameSeconds)
 		}
 	})
-	errSpool := r.disk.spool.ScanRecent(load)
+	errSpool := r.persistence.spool.ScanRecent(load)
 	return errors.Join(errRecent, errDays, errSpool)
 }
 
 // restoredLocked returns the series into which an entry is restored.
 func (r *Recorder) restoredLocked(e *archive.Entry) quantities {
 	k := e.Key
-	n := ensure(r.nodes, r.disk.node)
+	n := ensure(r.nodes, r.persistence.node)
 	switch k.Kind {
 	case kindNode:
 		return n.quantities()
@@ -149,9 +155,9 @@ func (r *Recorder) restoredLocked(e *archive.Entry) quantities {
 		return v.quantities()
 	}
 
-	usages := r.disk.workloads
+	usages := r.persistence.workloads
 	if k.Kind == kindContainer {
-		usages = r.disk.restored
+		usages = r.persistence.restored
 	}
 	u := ensure(usages, k)
 	u.activity.allocateFor(&e.Buckets)
@@ -187,12 +193,12 @@ func containerKey(k key, uid uint32, container string) archive.Key {
 	return archive.Key{Kind: kindContainer, Namespace: k.namespace, Name: fmt.Sprintf("%s/%x/%s", k.name, uid, container)}
 }
 
-// adoptLocked continues a pod's restored history.
+// adoptLocked moves a pod's restored history, if there is any, into p.
 func (r *Recorder) adoptLocked(o *inventory.Object, p *pod) {
 	take := func(container string) *usage {
 		k := containerKey(key{o.Namespace, o.Name}, o.UID, container)
-		restored := r.disk.restored[k]
-		delete(r.disk.restored, k)
+		restored := r.persistence.restored[k]
+		delete(r.persistence.restored, k)
 		return restored
 	}
 	if total := take(""); total != nil {
@@ -207,7 +213,7 @@ func (r *Recorder) adoptLocked(o *inventory.Object, p *pod) {
 
 // archivedLocked yields the objects whose history is retained for a week.
 func (r *Recorder) archivedLocked(yield func(archive.Key, quantities) bool) {
-	if n := r.nodes[r.disk.node]; n != nil && !yield(archive.Key{Kind: kindNode}, n.quantities()) {
+	if n := r.nodes[r.persistence.node]; n != nil && !yield(archive.Key{Kind: kindNode}, n.quantities()) {
 		return
 	}
 	for k, v := range r.volumes {
@@ -215,45 +221,47 @@ func (r *Recorder) archivedLocked(yield func(archive.Key, quantities) bool) {
 			return
 		}
 	}
-	for k, u := range r.disk.workloads {
+	for k, u := range r.persistence.workloads {
 		if !yield(k, u.quantities()) {
 			return
 		}
 	}
 }
 
-// settledBy returns the end of the last interval of a length whose measurements have all arrived by now.
+// settledBy divides time into intervals of length seconds. It returns the end of the last interval whose
+// measurements have all arrived by now.
 func settledBy(now, length int64) int64 { return (now - settleSeconds) / length * length }
 
 // spool saves the frames up to until that are not archived yet. An error is not a problem of the node,
 // because it costs history only if the process is killed.
 func (r *Recorder) spool(until int64) {
-	if until == r.disk.spooled {
+	if until == r.persistence.spooled {
 		return
 	}
-	r.disk.spooled = until
+	r.persistence.spooled = until
 	r.mu.RLock()
-	frames := framesOf(r.archivedLocked, r.disk.archived, until, frameSeconds)
+	frames := framesOf(r.archivedLocked, r.persistence.archived, until, frameSeconds)
 	r.mu.RUnlock()
-	if err := r.disk.spool.SaveRecent(frames); err != nil {
-		r.disk.log.Debug("cannot spool the usage history", "err", err)
+	if err := r.persistence.spool.SaveRecent(frames); err != nil {
+		r.persistence.log.Debug("cannot spool the usage history", "err", err)
 	}
 }
 
 // archive appends the frames up to until.
 func (r *Recorder) archive(until int64) {
 	r.mu.RLock()
-	frames := framesOf(r.archivedLocked, r.disk.archived, until, frameSeconds)
+	frames := framesOf(r.archivedLocked, r.persistence.archived, until, frameSeconds)
 	r.mu.RUnlock()
 	for _, f := range frames {
-		err := r.disk.dir.Append(f) // without the lock, which a scrape needs
+		// The write happens without the lock, because a scrape needs the lock.
+		err := r.persistence.dir.Append(f)
 		r.mu.Lock()
-		if err != nil && r.disk.err == nil {
-			r.disk.log.Warn("cannot write the usage history; retrying", "err", err)
+		if err != nil && r.persistence.err == nil {
+			r.persistence.log.Warn("cannot write the usage history; retrying", "err", err)
 		}
-		r.disk.err = err
+		r.persistence.err = err
 		if err == nil {
-			r.disk.archived = f.Start + frameSeconds
+			r.persistence.archived = f.Start + frameSeconds
 		}
 		r.mu.Unlock()
 		if err != nil {
@@ -267,7 +275,7 @@ func (r *Recorder) recentFrames() []archive.Frame {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	all := maps.Collect(r.archivedLocked)
-	for k, u := range r.disk.restored {
+	for k, u := range r.persistence.restored {
 		all[k] = u.quantities()
 	}
 	for k, p := range r.pods {
@@ -281,8 +289,8 @@ func (r *Recorder) recentFrames() []archive.Frame {
 	return framesOf(maps.All(all), 0, time.Now().Unix()+step, step)
 }
 
-// framesOf sums the objects' minutes into frames of a length, from a multiple of it up to until.
-// Frames without a measurement are left out.
+// framesOf sums the objects' minutes into frames of length seconds, between from and until. from must be a
+// multiple of length. Frames without a measurement are left out.
 func framesOf(objects iter.Seq2[archive.Key, quantities], from, until, length int64) []archive.Frame {
 	var newest int64
 	for _, all := range objects {
@@ -315,7 +323,9 @@ func (q quantities) sum(start, end int64) (sums archive.Buckets) {
 		if s == nil {
 			continue
 		}
-		for minute := max(start/step, s.minute()-buckets+1, 0); minute < end/step && minute <= s.minute(); minute++ {
+		first := max(start/step, s.minute()-buckets+1, 0)
+		last := min(end/step-1, s.minute())
+		for minute := first; minute <= last; minute++ {
 			at := minute % buckets
 			sums[i] = merged(sums[i], archive.Bucket{Seconds: uint16(s.seconds[at]), Mean: s.mean[at], Peak: s.peak[at]})
 		}
@@ -345,14 +355,15 @@ func (s *series) restore(start int64, b archive.Bucket) {
 	}
 }
 
-// releaseMemory drops the results of scans, and the restored pods if they will not be sampled again.
-func (r *Recorder) releaseMemory(restoredPods bool) {
-	r.disk.scanMu.Lock()
-	r.disk.scans = nil
-	r.disk.scanMu.Unlock()
-	if restoredPods {
+// releaseMemory drops the cached scans of the archive. With dropRestored, it also drops the restored history
+// of the pods that have not been sampled since the start.
+func (r *Recorder) releaseMemory(dropRestored bool) {
+	r.persistence.scanMu.Lock()
+	r.persistence.scans = nil
+	r.persistence.scanMu.Unlock()
+	if dropRestored {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.disk.restored = nil
+		r.persistence.restored = nil
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
-// A usage is the history of CPU and memory. That of a pod or workload also has an activity.
+// A usage is the history of CPU and memory. Only the usage of a pod or workload has an activity.
 type usage struct {
 	cpu, memory series
 	activity    activity
@@ -54,8 +54,11 @@ func (p *pod) find(name string) *container {
 
 func (p *pod) add(o *inventory.Object, sampled *store.Pod) {
 	if len(p.containers) == 1 && p.containers[0].usage == p.total {
-		if only := &p.containers[0]; len(sampled.Containers) > 1 || sampled.Containers[0].Name != only.name {
-			// An ephemeral container counts only in the total.
+		only := &p.containers[0]
+		hasEphemeral := len(sampled.Containers) > 1 || sampled.Containers[0].Name != only.name
+		if hasEphemeral {
+			// An ephemeral container counts only in the total, so the only container of the spec can
+			// no longer share the total.
 			only.usage = &usage{cpu: p.total.cpu, memory: p.total.memory}
 		}
 	}

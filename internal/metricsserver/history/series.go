@@ -10,15 +10,16 @@ import (
 )
 
 const (
+	// step is the length of a bucket, in seconds.
 	step = int64(v1alpha1.Step / time.Second)
-	// buckets are those of the last hour, and the current one.
+	// buckets is the number of buckets in a series: one for each minute of the last hour, and the current one.
 	buckets = int64(v1alpha1.RecentWindow/v1alpha1.Step) + 1
 )
 
 // A series is a ring of buckets of one quantity, to seven significant digits. The bucket of minute m
 // since the epoch has the index m%buckets. The zero value is empty.
 type series struct {
-	end        int64 // of the last sample, in Unix seconds
+	end        int64 // the end of the last sample, in Unix seconds
 	mean, peak [buckets]float32
 	seconds    [buckets]uint8 // how much of the bucket was measured
 }
@@ -54,7 +55,7 @@ func (s *series) add(start, end, value int64) {
 // minute returns the minute of the newest bucket.
 func (s *series) minute() int64 { return (s.end - 1) / step }
 
-// read returns nil if nothing was measured in the window. s may be nil.
+// read summarizes the query's window. It returns nil if nothing was measured in the window. s may be nil.
 func (s *series) read(q Query) *v1alpha1.Series {
 	if s == nil {
 		return nil
@@ -94,7 +95,7 @@ func (s *series) read(q Query) *v1alpha1.Series {
 	return &out
 }
 
-// rounded saturates, because a float32 may round the largest int64 up.
+// rounded rounds to the nearest int64. It saturates, because a float32 may round the largest int64 up.
 func rounded(value float64) int64 {
 	if value >= math.MaxInt64 {
 		return math.MaxInt64

@@ -19,11 +19,13 @@ type scanKey struct {
 	step         int64 // seconds
 }
 
-// A scan holds the archived history of objects. Most workloads of a week are short, so it is sparse.
+// A scan is the history that was read from the archive, by object. Most workloads of a week are short-lived,
+// so only the steps with measurements have a point.
 type scan map[archive.Key][]point
 
+// A point is an object's usage in one step of a long query.
 type point struct {
-	index   int64 // of the step
+	index   int64 // the number of steps since the start of the query
 	buckets archive.Buckets
 }
 
@@ -40,22 +42,23 @@ func (q Query) steps() (start, length, count int64) {
 	return start, length, (q.Now.Unix()-start)/length + 1
 }
 
-// scan reads the archive for a query. A list of many objects, and a dashboard that repeats its query,
-// read it once.
-func (r *Recorder) scan(q Query, workloads bool) (result scan, until int64) {
+// scanArchive reads the history of either the workloads, or the node and claims. It also returns the time at
+// which the archive ends. The result is cached, so that a list of many objects, or a dashboard that repeats
+// its query, reads the archive once.
+func (r *Recorder) scanArchive(q Query, workloads bool) (result scan, until int64) {
 	r.mu.RLock()
-	until = r.disk.archived
+	until = r.persistence.archived
 	r.mu.RUnlock()
 	start, length, _ := q.steps()
 	k := scanKey{workloads, start, until, length}
-	r.disk.scanMu.Lock()
-	defer r.disk.scanMu.Unlock()
-	if result, ok := r.disk.scans[k]; ok {
+	r.persistence.scanMu.Lock()
+	defer r.persistence.scanMu.Unlock()
+	if result, ok := r.persistence.scans[k]; ok {
 		return result, until
 	}
 
 	result = scan{}
-	err := r.disk.dir.Scan(start, func(f archive.Frame) {
+	err := r.persistence.dir.Scan(start, func(f archive.Frame) {
 		for _, e := range f.Entries {
 			if f.Start < until && isWorkload(e.Key) == workloads {
 				result.add(e, (f.Start-start)/length)
@@ -63,12 +66,12 @@ func (r *Recorder) scan(q Query, workloads bool) (result scan, until int64) {
 		}
 	})
 	if err != nil {
-		r.disk.log.Debug("cannot read part of the usage history", "err", err)
+		r.persistence.log.Debug("cannot read part of the usage history", "err", err)
 	}
-	if len(r.disk.scans)%maxScans == 0 { // The cache is either full or not allocated.
-		r.disk.scans = map[scanKey]scan{}
+	if len(r.persistence.scans)%maxScans == 0 { // The cache is either full or not allocated.
+		r.persistence.scans = map[scanKey]scan{}
 	}
-	r.disk.scans[k] = result
+	r.persistence.scans[k] = result
 	return result, until
 }
 
@@ -86,13 +89,14 @@ func (s scan) add(e archive.Entry, index int64) {
 	}
 }
 
-// long returns an object's history from the archive and, for the time since, from the series that
-// recent returns under the lock. It returns nil if nothing was measured in the window.
-func (r *Recorder) long(k archive.Key, q Query, recent func() quantities) *v1alpha1.History {
-	if r.disk == nil {
+// longHistory returns an object's history for a window of more than an hour, or nil if nothing was measured in
+// the window. It reads the archive, and takes the time since the end of the archive from the series in memory.
+// recent returns those series, and is called with r.mu locked.
+func (r *Recorder) longHistory(k archive.Key, q Query, recent func() quantities) *v1alpha1.History {
+	if r.persistence == nil {
 		return nil
 	}
-	archived, until := r.scan(q, isWorkload(k))
+	archived, until := r.scanArchive(q, isWorkload(k))
 	start, length, count := q.steps()
 	var all [archive.Quantities][]archive.Bucket
 	for i := range all {

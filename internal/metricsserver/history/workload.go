@@ -23,7 +23,9 @@ func (r *Recorder) addWorkloadsLocked(node string, snapshot *store.Snapshot, now
 		sampled := &snapshot.Pods[i]
 		o, known := r.inventory.Get(sampled.Namespace, sampled.Name)
 		total, ok := sampled.Total()
-		if !known || !ok || o.Node.Value() != node || o.Unmeasured(sampled.Has) != "" {
+		isOnNode := known && o.Node.Value() == node
+		isFullyMeasured := isOnNode && ok && o.Unmeasured(sampled.Has) == ""
+		if !isFullyMeasured {
 			continue
 		}
 		k := workloadKey(o.Namespace, recurring(o.Workload(), now))
@@ -41,7 +43,7 @@ func (r *Recorder) addWorkloadsLocked(node string, snapshot *store.Snapshot, now
 	}
 
 	for k, sum := range sums {
-		u := ensure(r.disk.workloads, k)
+		u := ensure(r.persistence.workloads, k)
 		u.add(sum.Usage)
 		u.activity.add(sum.activity, sum.UnixMilli, sum.activityWindow)
 	}
@@ -67,13 +69,13 @@ func recurring(w v1alpha1.Workload, now time.Time) v1alpha1.Workload {
 // Workload returns the history of all pods that a workload has had, or nil if there is none in the
 // window. Only a persistent Recorder has any.
 func (r *Recorder) Workload(namespace string, w v1alpha1.Workload, q Query) *v1alpha1.History {
-	if r.disk == nil {
+	if r.persistence == nil {
 		return nil
 	}
 	k := workloadKey(namespace, w)
 	if q.IsLong() {
-		return r.long(k, q, func() (all quantities) {
-			if u := r.disk.workloads[k]; u != nil {
+		return r.longHistory(k, q, func() (all quantities) {
+			if u := r.persistence.workloads[k]; u != nil {
 				all = u.quantities()
 			}
 			return all
@@ -81,25 +83,25 @@ func (r *Recorder) Workload(namespace string, w v1alpha1.Workload, q Query) *v1a
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return q.history(r.disk.workloads[k], nil)
+	return q.history(r.persistence.workloads[k], nil)
 }
 
 // Workloads returns, by namespace, the workloads that may have history in the window, and the node
 // on which they ran.
 func (r *Recorder) Workloads(q Query) (byNamespace map[string][]v1alpha1.Workload, node string) {
-	if r.disk == nil {
+	if r.persistence == nil {
 		return nil, ""
 	}
 	keys := map[archive.Key]bool{}
 	if q.IsLong() {
-		archived, _ := r.scan(q, true)
+		archived, _ := r.scanArchive(q, true)
 		for k := range archived {
 			keys[k] = true
 		}
 	}
 
 	r.mu.RLock()
-	for k := range r.disk.workloads {
+	for k := range r.persistence.workloads {
 		keys[k] = true
 	}
 	r.mu.RUnlock()
@@ -107,5 +109,5 @@ func (r *Recorder) Workloads(q Query) (byNamespace map[string][]v1alpha1.Workloa
 	for k := range keys {
 		byNamespace[k.Namespace] = append(byNamespace[k.Namespace], v1alpha1.Workload{Kind: k.Kind, Name: k.Name})
 	}
-	return byNamespace, r.disk.node
+	return byNamespace, r.persistence.node
 }

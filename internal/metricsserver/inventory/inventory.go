@@ -59,6 +59,7 @@ func (l Labels) All(yield func(key, value string) bool) {
 	}
 }
 
+// unpack returns the length-prefixed string at the start of packed, and the bytes after it.
 func unpack(packed string) (s, rest string) {
 	size, n := binary.Uvarint([]byte(packed[:min(len(packed), binary.MaxVarintLen32)]))
 	return packed[n:][:size], packed[n:][size:]
@@ -98,19 +99,21 @@ type Object struct {
 	spec unique.Handle[spec]
 }
 
-// A sorted is a copy-on-write set of objects, sorted by name.
-type sorted struct {
+// A sortedSet is a copy-on-write set of objects, sorted by name.
+type sortedSet struct {
 	objects []Object
-	shared  bool   // a reader holds objects
-	stale   []bool // by index: not yet seen in the current list
+	// shared is set while a reader may have objects, which must then be copied before a change.
+	shared bool
+	// stale is parallel to objects. It marks the objects that the list in progress has not contained yet.
+	stale []bool
 }
 
-func (s *sorted) find(name string) (int, bool) {
+func (s *sortedSet) find(name string) (int, bool) {
 	return slices.BinarySearchFunc(s.objects, name, func(o Object, name string) int { return strings.Compare(o.Name, name) })
 }
 
 // view returns the named object, or all objects if name is empty.
-func (s *sorted) view(name string) []Object {
+func (s *sortedSet) view(name string) []Object {
 	if name == "" {
 		s.shared = true
 		return s.objects
@@ -121,14 +124,14 @@ func (s *sorted) view(name string) []Object {
 	return nil
 }
 
-func (s *sorted) unshare() {
+func (s *sortedSet) unshare() {
 	if s.shared {
 		s.objects = slices.Clone(s.objects)
 		s.shared = false
 	}
 }
 
-func (s *sorted) put(o Object) {
+func (s *sortedSet) put(o Object) {
 	i, found := s.find(o.Name)
 	switch {
 	case !found:
@@ -142,7 +145,7 @@ func (s *sorted) put(o Object) {
 	s.stale[i] = false
 }
 
-func (s *sorted) remove(name string) {
+func (s *sortedSet) remove(name string) {
 	if i, found := s.find(name); found {
 		s.unshare()
 		s.objects = slices.Delete(s.objects, i, i+1)
@@ -150,14 +153,14 @@ func (s *sorted) remove(name string) {
 	}
 }
 
-func (s *sorted) markStale() {
+func (s *sortedSet) markStale() {
 	for i := range s.stale {
 		s.stale[i] = true
 	}
 }
 
 // sweep removes the stale objects and returns their names.
-func (s *sorted) sweep() (gone []string) {
+func (s *sortedSet) sweep() (gone []string) {
 	retained := make([]Object, 0, len(s.objects))
 	for i, o := range s.objects {
 		if s.stale[i] {
@@ -166,6 +169,6 @@ func (s *sorted) sweep() (gone []string) {
 			retained = append(retained, o)
 		}
 	}
-	*s = sorted{objects: retained, stale: make([]bool, len(retained))}
+	*s = sortedSet{objects: retained, stale: make([]bool, len(retained))}
 	return gone
 }

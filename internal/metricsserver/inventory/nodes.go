@@ -13,7 +13,7 @@ type Nodes struct {
 	removed func(name string)
 
 	mu  sync.Mutex // guards set
-	set sorted
+	set sortedSet
 }
 
 // NewNodes returns an empty set. changed and removed are called on the writer's goroutine after

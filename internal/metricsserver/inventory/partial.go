@@ -63,7 +63,7 @@ func (p *PartialPod) stopped(container string) bool {
 	return slices.ContainsFunc(p.Status.Containers, stopped) || slices.ContainsFunc(p.Status.InitContainers, stopped)
 }
 
-// Requirements are part of a ResourceRequirements.
+// Requirements are the fields of a ResourceRequirements that the inventory needs.
 type Requirements struct {
 	Limits   Quantities `json:"limits"`
 	Requests Quantities `json:"requests"`

@@ -17,7 +17,7 @@ const PodSelector = "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Faile
 // Pods holds the pods of a cluster. The zero value is empty.
 type Pods struct {
 	mu         sync.Mutex // guards namespaces
-	namespaces map[string]*sorted
+	namespaces map[string]*sortedSet
 }
 
 // View returns pods grouped by namespace and sorted by name. An empty namespace or name matches
@@ -65,7 +65,11 @@ func (p *Pods) AnyRunning(node string) bool {
 	defer p.mu.Unlock()
 	for _, set := range p.namespaces {
 		for i := range set.objects {
-			if o := &set.objects[i]; o.Node == handle && !o.Pending && o.spec.Value().running != "" {
+			o := &set.objects[i]
+			if o.Node != handle || o.Pending {
+				continue
+			}
+			if o.spec.Value().running != "" {
 				return true
 			}
 		}
@@ -85,12 +89,12 @@ func (p *Pods) Put(pod *PartialPod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.namespaces == nil {
-		p.namespaces = map[string]*sorted{}
+		p.namespaces = map[string]*sortedSet{}
 	}
 	if set := p.namespaces[o.Namespace]; set != nil {
 		o.Namespace = set.objects[0].Namespace // share the string
 	} else {
-		p.namespaces[o.Namespace] = &sorted{}
+		p.namespaces[o.Namespace] = &sortedSet{}
 	}
 	p.namespaces[o.Namespace].put(o)
 }

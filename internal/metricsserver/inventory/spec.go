@@ -15,10 +15,12 @@ import (
 
 // A spec is what the pods of one workload have in common. It is interned.
 type spec struct {
-	workload         v1alpha1.Workload  // zero if the pod is its own
+	workload         v1alpha1.Workload  // zero if the pod is its own workload
 	requests, limits v1alpha1.Resources // a node's limits are its allocatable resources
-	containers       string             // see Container.appendTo
-	running          string             // names, packed like Labels
+	// containers is the pod's containers, each encoded by Container.appendTo.
+	containers string
+	// running is the names of the running containers, each prefixed with its length as in Labels.
+	running string
 }
 
 // Workload returns a pod's workload.
@@ -65,8 +67,8 @@ func (o *Object) Running(yield func(name string) bool) {
 	}
 }
 
-// Unmeasured returns the first Running container that is not measured, or "". A pending pod has none,
-// because it may have no status yet.
+// Unmeasured returns the name of the first Running container that is not measured, or "". It returns "" for a
+// pending pod, because such a pod may have no status yet.
 func (o *Object) Unmeasured(measured func(container string) bool) string {
 	for name := range o.Running {
 		if !o.Pending && !measured(name) {
@@ -108,14 +110,14 @@ func (c *Container) appendTo(b []byte) []byte {
 }
 
 func specOf(pod *PartialPod, pending bool) spec {
-	var cpu, memory budget
+	var cpu, memory resourceSum
 	// With these capacities, a typical pod stays on the stack.
 	packed := make([]byte, 0, 256)
 	running := make([]byte, 0, 64)
 	for i, list := range [...][]PartialContainer{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for _, p := range list {
 			c := Container{Name: p.Name, Requests: p.Resources.Requests.parse(), Limits: p.Resources.Limits.parse()}
-			if i == 0 {
+			if i == 0 { // The first list is the init containers.
 				c.Role = Init
 				if p.RestartPolicy == corev1.ContainerRestartPolicyAlways {
 					c.Role = Sidecar
@@ -139,16 +141,20 @@ func specOf(pod *PartialPod, pending bool) spec {
 	return s
 }
 
-// unlimited stands for a missing limit. It survives both Sum and max.
+// unlimited stands for a missing limit. If it is an argument of Sum or max, it is also the result.
 const unlimited = math.MaxInt64
 
-// A budget accumulates one resource over a pod's containers, in the order in which they start.
-type budget struct {
-	request, limit         int64 // of the containers that keep running
-	initRequest, initLimit int64 // the most while an init container runs
+// A resourceSum accumulates one resource over a pod's containers, in the order in which they start.
+type resourceSum struct {
+	// request and limit are the sums over the containers that continue to run: sidecars and regular
+	// containers.
+	request, limit int64
+	// initRequest and initLimit are the highest sums of one init container and the sidecars that start before
+	// it.
+	initRequest, initLimit int64
 }
 
-func (b *budget) add(role Role, request, limit int64) {
+func (b *resourceSum) add(role Role, request, limit int64) {
 	request = Sum(b.request, request)
 	limit = Sum(b.limit, cmp.Or(limit, unlimited))
 	if role == Init {
@@ -161,7 +167,7 @@ func (b *budget) add(role Role, request, limit int64) {
 }
 
 // total returns the pod's request and limit. Pod-level values replace those of the containers.
-func (b *budget) total(podRequest, podLimit, overhead int64, pending bool) (request, limit int64) {
+func (b *resourceSum) total(podRequest, podLimit, overhead int64, pending bool) (request, limit int64) {
 	limit = b.limit
 	if pending {
 		limit = max(limit, b.initLimit)
@@ -199,8 +205,8 @@ func resourcesOf(cpu, memory resource.Quantity) v1alpha1.Resources {
 	return v1alpha1.Resources{CPU: scaled(cpu, resource.Nano), Memory: scaled(memory, 0)}
 }
 
-// workloadOf finds a Deployment without watching ReplicaSets: the controller names each after the
-// Deployment and the hash in its pods' labels.
+// workloadOf returns a pod's controller, or zero if the pod is its own workload. It finds a Deployment without
+// watching ReplicaSets, because a ReplicaSet is named after its Deployment and the hash in its pods' labels.
 func workloadOf(pod *PartialPod) v1alpha1.Workload {
 	i := slices.IndexFunc(pod.Metadata.Owners, func(o PartialOwner) bool { return o.Controller })
 	if i < 0 || pod.Metadata.Owners[i].Kind == "Node" { // a Node owns the mirror of a static pod

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	maxAddresses = 16 // the kubelet controls the list
+	// maxAddresses bounds the addresses that are tried, because an untrusted kubelet controls the list.
+	maxAddresses = 16
 	// These bound the backoff between attempts to return to a preferred address.
 	initialReturnBackoff = 30 * time.Second
 	maxReturnBackoff     = 5 * time.Minute
@@ -64,7 +65,7 @@ func (c *Client) connectToAny(ctx context.Context, k *kubelet, addresses []strin
 			c.adopt(k, conn)
 			return nil
 		}
-		if f := explain(address, err); furthest == nil || progress(f.Reason) > progress(furthest.Reason) {
+		if f := explain(address, err); furthest == nil || connectProgress(f.Reason) > connectProgress(furthest.Reason) {
 			furthest = f
 		}
 	}
@@ -74,6 +75,8 @@ func (c *Client) connectToAny(ctx context.Context, k *kubelet, addresses []strin
 	return furthest
 }
 
+// adopt makes conn the node's connection. If the address has changed, it restarts the backoff of
+// returnToPreferred.
 func (c *Client) adopt(k *kubelet, conn *conn) {
 	k.disconnect()
 	k.conn = conn

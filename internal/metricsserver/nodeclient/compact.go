@@ -16,13 +16,14 @@ const _ = uint(resourcemetrics.Absent-store.Unknown) + uint(store.Unknown-resour
 
 var errLongName = errors.New("a name is longer than Kubernetes allows")
 
-// readCompact reads the compact form. It is sorted and has each name once, so it needs no roster.
+// readCompact reads the compact form, which Holdfast's kubelet sends in place of Prometheus text (see package
+// resourcemetrics). That form is sorted and has each name once, so it needs no [roster].
 func readCompact(body io.Reader, b *reportBuilder) error {
 	buffer := bytes.NewBuffer(b.text[:0])
 	if _, err := buffer.ReadFrom(body); err != nil {
 		return err
 	}
-	text := buffer.String() // all names share it
+	text := buffer.String() // All names in the report are substrings of text.
 	*b.roster = roster{}
 	b.Containers = b.Containers[:0]
 
@@ -42,8 +43,9 @@ func readCompact(body io.Reader, b *reportBuilder) error {
 
 	b.Detailed = true
 	b.scrapeError = node.Failed
-	b.Node = compactSample(&node.Usage, 0, b.now)
-	b.Traffic = compactTraffic(node.Traffic, 0)
+	const noStart = 0 // A node has no start time.
+	b.Node = compactSample(&node.Usage, noStart, b.now)
+	b.Traffic = compactTraffic(node.Traffic, noStart)
 	b.Disk = func() *store.Disk { return compactDisk(text, size, time.Now()) }
 	return nil
 }
@@ -82,7 +84,7 @@ func compactSample(u *resourcemetrics.Usage, start, now int64) store.Sample {
 }
 
 func compactStall(s resourcemetrics.Stall) store.Stall {
-	const always = 100_00
+	const always = 100_00 // 100%, in hundredths of a percent
 	if min(s.Some, s.Full) < 0 || max(s.Some, s.Full) > always {
 		return store.Stall{}
 	}
@@ -112,6 +114,7 @@ func compactDisk(body string, size diskSize, now time.Time) *store.Disk {
 	containers := make([]store.ContainerDisk, 0, size.containers)
 	volumes := make([]store.Volume, 0, size.volumes)
 	node, _ := resourcemetrics.DecodeCompact(body, maxItems, func(pod *resourcemetrics.Pod) error {
+		// Each pod appends to the unused rest of the two allocations.
 		containers = containers[len(containers):]
 		volumes = volumes[len(volumes):]
 		for i := range pod.Containers {

@@ -47,8 +47,8 @@ func (k *kubelet) disconnect() {
 	}
 }
 
-// connectTo uses only a share of the remaining time, so that an address that drops packets leaves
-// time for the others.
+// connectTo connects to one address. untried counts the remaining addresses, including this one. connectTo
+// uses only a share of the remaining time, so that an address that drops packets leaves time for the others.
 func (c *Client) connectTo(ctx context.Context, t *store.Target, address string, untried int) (*conn, error) {
 	ctx, cancel := withShare(ctx, min(untried, 3))
 	defer cancel()
@@ -146,6 +146,7 @@ func (l *limitedReader) Read(p []byte) (int, error) {
 		return 0, l.err
 	}
 	if int64(len(p)) > l.left {
+		// Reading one byte more than the limit shows whether the limit is exceeded.
 		p = p[:l.left+1]
 	}
 	n, err := l.reader.Read(p)

@@ -11,7 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
-// The types below are the parts of a Summary that /metrics/resource lacks.
+// The types below are the parts of a Summary, the kubelet's response at /stats/summary, that
+// /metrics/resource lacks.
 type (
 	usedStats struct {
 		UsedBytes *uint64 `json:"usedBytes"`
@@ -81,7 +82,8 @@ type podDetails struct {
 	containers []store.ContainerSample
 }
 
-// readSummaryDetails returns a Summary's storage usage, and a report that has only details.
+// readSummaryDetails returns a Summary's storage usage, and a report that has only the details: RSS, pressure
+// and network traffic.
 func readSummaryDetails(body io.Reader, now time.Time) (*store.Disk, *store.Report, error) {
 	var (
 		node            nodeDetailStats
@@ -95,6 +97,7 @@ func readSummaryDetails(body io.Reader, now time.Time) (*store.Disk, *store.Repo
 		if items > maxItems || elements > maxElements {
 			return tooManyItems()
 		}
+		// A pod that was recreated under its name may be listed twice. The later pod wins.
 		other := latest[pod.PodRef]
 		isLatest := other == nil || !d.started.Before(other.started)
 		if isLatest && pod.PodRef.valid() {

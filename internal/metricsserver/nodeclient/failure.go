@@ -39,6 +39,8 @@ var remedies = map[v1alpha1.Reason]string{
 	v1alpha1.BrokenBody:         "inspect the response with kubectl get --raw /api/v1/nodes/NODE/proxy/metrics/resource",
 }
 
+// failure returns a Failure with the usual remedy for its reason. The message may quote a kubelet, so it is
+// shortened and its unprintable characters are replaced.
 func failure(reason v1alpha1.Reason, format string, args ...any) *v1alpha1.Failure {
 	message := fmt.Sprintf(format, args...)
 	message = fmt.Sprintf("%.*s", maxMessageRunes, message)
@@ -91,8 +93,8 @@ func explain(where string, err error) *v1alpha1.Failure {
 	}
 }
 
-// progress ranks the reasons for a failed connection by how far it got.
-func progress(reason v1alpha1.Reason) int {
+// connectProgress ranks the reasons for a failed connection by how far it got.
+func connectProgress(reason v1alpha1.Reason) int {
 	switch reason {
 	case v1alpha1.NameUnresolved:
 		return 0
@@ -127,8 +129,8 @@ func statusFailure(code int, path string, errorBody []byte) *v1alpha1.Failure {
 	}
 }
 
-// forbiddenRemedy names the RBAC rule that a path requires, unless that is nodes/proxy: a node
-// chooses its own path and receives the token, so it would gain that permission.
+// forbiddenRemedy names the RBAC rule that a path requires. It never recommends nodes/proxy: a node chooses
+// its own path and receives the token, so the node would gain that permission.
 func forbiddenRemedy(path string) string {
 	if first, _, _ := strings.Cut(path[1:], "/"); first == "metrics" || first == "stats" {
 		return fmt.Sprintf(`add the rule {apiGroups: [""], resources: [nodes/%s], verbs: [get]} to the metrics server's ClusterRole`, first)

@@ -87,14 +87,17 @@ type Client struct {
 
 // kubelet is the per-node state that persists between calls.
 type kubelet struct {
-	target       *store.Target
-	addresses    []string // host:port, in order of preference
-	address      string   // the one that worked last
-	conn         *conn    // nil if there is none
+	target    *store.Target
+	addresses []string // host:port, in order of preference
+	address   string   // the one that worked last
+	conn      *conn    // nil if there is none
+	roster    roster
+	// summaryUntil is the time until which usage is read from the Summary API, because the node
+	// lacks resourcePath.
 	summaryUntil time.Time
-	roster       roster
 
-	returnAttempts int // see returnToPreferred
+	// returnAttempts and returnDue are the backoff of returnToPreferred.
+	returnAttempts int
 	returnDue      time.Time
 }
 
@@ -156,7 +159,7 @@ func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.
 		b.URL = u.String()
 		b.Trust = k.conn.trust
 		b.Requested = requested
-		b.Clock, _ = http.ParseTime(header.Get("Date")) // optional
+		b.Clock, _ = http.ParseTime(header.Get("Date")) // The header is optional.
 		if header.Get("Content-Type") == resourcemetrics.CompactType {
 			read = readCompact
 		}
@@ -170,6 +173,7 @@ func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.
 		return nil
 	})
 	if err != nil {
+		// An unfinished report leaves the roster invalid.
 		k.roster = roster{}
 	}
 	return err
@@ -204,6 +208,7 @@ func (c *Client) Forget(node string) {
 	}
 }
 
+// kubelet returns the state of a node. It resets that state if the node's endpoint has changed.
 func (c *Client) kubelet(t *store.Target) *kubelet {
 	c.mu.Lock()
 	k := c.kubelets[t.Name]

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// maxItems limits the containers of a node; in a Summary, its pods, containers and volumes together.
+	// maxItems limits the containers of a node. In a Summary or the compact form, it limits the pods,
+	// containers and volumes together.
 	maxItems = 10_000
 	// maxNameBytes is the longest name of a Kubernetes object.
 	maxNameBytes = 253
@@ -25,16 +26,20 @@ func tooManyItems() error {
 	return f
 }
 
-// A reportBuilder builds the Report for one response and updates the node's roster. It is reusable
-// across nodes.
+// A reportBuilder builds the Report for one response. It also updates the node's [roster], the containers that
+// the node last listed. It is reusable across nodes.
 type reportBuilder struct {
 	store.Report
 	now         int64 // Unix milliseconds, for samples without a timestamp
 	scrapeError bool  // the kubelet reports a collection error
 
-	roster *roster                    // parallel to Containers; invalid unless the report is finished
-	added  map[store.ContainerRef]int // indexes the unsorted tail of Containers
-	text   [maxLineBytes]byte         // the lines being parsed
+	// roster has one member for each element of Containers. It is invalid between begin and a successful
+	// finish.
+	roster *roster
+	// added maps the containers that are new in this response to their indexes in Containers. They follow the
+	// sorted containers of the roster.
+	added map[store.ContainerRef]int
+	text  [maxLineBytes]byte // the lines being parsed
 }
 
 // noSample returns a Sample with all values missing.
@@ -67,7 +72,8 @@ func (b *reportBuilder) end() {
 
 func validName(name string) bool { return name != "" && len(name) <= maxNameBytes }
 
-// expectedContainer is like container, for the one that the roster predicted.
+// expectedContainer advances the roster to the container that it predicted, and returns that container's
+// sample.
 func (b *reportBuilder) expectedContainer() *store.Sample {
 	r := b.roster
 	r.last = r.members[r.last].successor
@@ -80,7 +86,8 @@ func (b *reportBuilder) container(ref store.ContainerRef, labels resourcemetrics
 	if !validName(ref.Namespace) || !validName(ref.Pod) || !validName(ref.Name) {
 		return nil, errUnusable
 	}
-	i, known := sort.Find(len(b.Containers)-len(b.added), func(i int) int { return ref.Compare(&b.Containers[i].ContainerRef) })
+	sortedCount := len(b.Containers) - len(b.added)
+	i, known := sort.Find(sortedCount, func(i int) int { return ref.Compare(&b.Containers[i].ContainerRef) })
 	if !known {
 		i, known = b.added[ref]
 	}
@@ -103,8 +110,8 @@ func (b *reportBuilder) container(ref store.ContainerRef, labels resourcemetrics
 	return b.expectedContainer(), nil
 }
 
-// skipped records that some lines of the response were unusable.
-func (b *reportBuilder) skipped(lines int, example error) {
+// warnSkipped records that some lines of the response were unusable.
+func (b *reportBuilder) warnSkipped(lines int, example error) {
 	b.Warning = failure(v1alpha1.BrokenBody, "%v (invalid lines: %d)", example, lines)
 }
 
@@ -128,6 +135,7 @@ func (b *reportBuilder) finish() error {
 	}
 }
 
+// unlisted reports whether a container of the roster has received no sample from this response.
 func unlisted(c store.ContainerSample) bool { return c.Sample == noSample() }
 
 // arrange sorts the listed containers in the report and the roster, and drops the rest.

@@ -47,7 +47,8 @@ func (r *roster) expected() resourcemetrics.Fingerprint {
 	return r.members[r.members[r.last].successor].labels
 }
 
-// arrange retains the members whose indexes are in order, and takes their names from containers.
+// arrange rebuilds the roster from the members whose indexes the slice order lists, in that sequence. It takes
+// their names from containers, which is parallel to the old members.
 func (r *roster) arrange(order []int32, containers []store.ContainerSample) {
 	var names []byte
 	spans := make(map[string]span, len(order))
@@ -58,7 +59,9 @@ func (r *roster) arrange(order []int32, containers []store.ContainerSample) {
 		}
 		return spans[name]
 	}
-	moved := make([]int32, len(r.members)) // a dropped member maps to 0, an arbitrary prediction
+	// moved maps a member's old index to its new index. A dropped member maps to 0, which is an arbitrary
+	// prediction.
+	moved := make([]int32, len(r.members))
 	for to, from := range order {
 		moved[from] = int32(to)
 	}

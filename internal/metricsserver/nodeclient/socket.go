@@ -23,7 +23,7 @@ type socket struct {
 	buffers *sync.Pool
 
 	buffer *socketBuffer
-	unread []byte // in buffer
+	unread []byte // the unread part of buffer
 }
 
 func newSocket(conn net.Conn, buffers *sync.Pool) *socket {
@@ -50,21 +50,21 @@ func (s *socket) Read(p []byte) (int, error) {
 
 // fill waits until there is something to read.
 func (s *socket) fill() error {
-	var failed error
+	var readErr error
 	err := s.raw.Read(func(fd uintptr) (done bool) {
 		s.buffer = borrow[socketBuffer](s.buffers)
 		var n int
-		for failed = syscall.EINTR; errors.Is(failed, syscall.EINTR); {
-			n, failed = syscall.Read(int(fd), s.buffer[:])
+		for readErr = syscall.EINTR; errors.Is(readErr, syscall.EINTR); {
+			n, readErr = syscall.Read(int(fd), s.buffer[:])
 		}
 		s.setUnread(s.buffer[:max(n, 0)])
-		return !errors.Is(failed, syscall.EAGAIN)
+		return !errors.Is(readErr, syscall.EAGAIN)
 	})
 	switch {
 	case err != nil:
 		return err
-	case failed != nil:
-		return &net.OpError{Op: "read", Net: "tcp", Source: s.LocalAddr(), Addr: s.RemoteAddr(), Err: os.NewSyscallError("read", failed)}
+	case readErr != nil:
+		return &net.OpError{Op: "read", Net: "tcp", Source: s.LocalAddr(), Addr: s.RemoteAddr(), Err: os.NewSyscallError("read", readErr)}
 	case len(s.unread) == 0:
 		return io.EOF
 	}
@@ -86,8 +86,8 @@ func (s *socket) setUnread(unread []byte) {
 type recordConn struct {
 	net.Conn
 	header [5]byte // type, version and length (RFC 8446, 5.1)
-	filled int     // of header
-	left   int     // of the payload
+	filled int     // the bytes of header that have been read
+	left   int     // the bytes of the payload that remain to be read
 }
 
 func (c *recordConn) Read(p []byte) (int, error) {

@@ -54,8 +54,8 @@ type (
 	}
 )
 
-// A list is an array of at most maxItems elements. The limit matters because the three bytes of
-// "{}," decode to a hundred.
+// A list is an array of at most maxItems elements. The limit matters because the three bytes of "{}," decode
+// to an element of a hundred bytes.
 type list[T any] []T
 
 func (l *list[T]) UnmarshalJSONFrom(decoder *jsontext.Decoder) error {
@@ -159,7 +159,8 @@ func readSummaryUsage(body io.Reader, b *reportBuilder) error {
 		return nil
 	})
 	b.Node = node.sample(b.now)
-	b.Node.Start = 0 // it may be the kubelet's start time, not the counter's
+	// The reported time may be the start of the kubelet, not of the node's counter.
+	b.Node.Start = 0
 	return err
 }
 

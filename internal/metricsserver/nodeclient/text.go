@@ -21,11 +21,12 @@ var (
 func readText(body io.Reader, b *reportBuilder) error {
 	buffer := b.text[:]
 	var (
-		decoder    resourcemetrics.Decoder
-		sample     resourcemetrics.Sample
-		carried    int // the bytes of an incomplete line at the start of buffer
-		skipped    int
-		why        error // the reason that the last line was skipped
+		decoder resourcemetrics.Decoder
+		sample  resourcemetrics.Sample
+		carried int // the bytes of an incomplete line at the start of buffer
+		skipped int
+		why     error // the reason that the last line was skipped
+		// inLongLine is set while the rest of a line that exceeds the buffer is discarded.
 		inLongLine bool
 	)
 	decoder.Ignore(resourcemetrics.ContainerSwapLimit, resourcemetrics.PodCPU, resourcemetrics.PodMemory, resourcemetrics.PodSwap)
@@ -49,7 +50,12 @@ func readText(body io.Reader, b *reportBuilder) error {
 			whole = bytes.LastIndexByte(text, '\n') + 1
 		}
 		decoder.Continue(text[:whole])
-		for decoder.Expect(b.roster.expected()); decoder.Next(&sample); decoder.Expect(b.roster.expected()) {
+		for {
+			// The roster predicts each line's container, which spares the decoder from parsing labels.
+			decoder.Expect(b.roster.expected())
+			if !decoder.Next(&sample) {
+				break
+			}
 			if err := b.add(&sample); errors.Is(err, errUnusable) {
 				skipped++
 				why = err
@@ -67,7 +73,7 @@ func readText(body io.Reader, b *reportBuilder) error {
 	}
 
 	if lines := decoder.Invalid() + skipped; lines > 0 {
-		b.skipped(lines, cmp.Or(decoder.Err(), why))
+		b.warnSkipped(lines, cmp.Or(decoder.Err(), why))
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ type verifier struct {
 
 	mu      sync.Mutex     // guards the fields below
 	roots   *x509.CertPool // nil means the system's
-	checked time.Time
+	checked time.Time      // when roots was last read from bundle
 }
 
 func newVerifier(cfg *Config) (*verifier, error) {
@@ -129,8 +129,8 @@ func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) erro
 	if v.insecure || v.pins == "" {
 		return nil
 	}
-	// Only a completed handshake proves that the kubelet holds the key. CA-signed keys are pinned
-	// too, or an impostor's key could later pass as the first use.
+	// Only a completed handshake proves that the kubelet has the private key. CA-signed keys are pinned too.
+	// Otherwise an impostor's key could later pass as the first use.
 	return v.pins.record(t, stream.ConnectionState().PeerCertificates[0])
 }
 

@@ -15,7 +15,7 @@ import (
 // ends.
 const protocol = "holdfast-metrics-replica/1"
 
-// An id is the digest of a replica's public key, short enough to name an annotation.
+// An id is the digest of a replica's public key. It is short enough to be part of an annotation's key.
 type id string
 
 func idOf(c *x509.Certificate) id {

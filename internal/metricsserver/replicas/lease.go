@@ -67,7 +67,7 @@ func newLease(api apiclient.Client, name types.NamespacedName) (*lease, error) {
 func (l *lease) update(ctx context.Context, changes map[id]*member) (map[id]member, error) {
 	var patch leaseObject
 	patch.Metadata.Annotations = map[string]*string{}
-	adds := false
+	addsMember := false
 	for replica, m := range changes {
 		var value *string
 		if m != nil {
@@ -76,14 +76,15 @@ func (l *lease) update(ctx context.Context, changes map[id]*member) (map[id]memb
 				return nil, err
 			}
 			value = new(string(text))
-			adds = true
+			addsMember = true
 		}
 		patch.Metadata.Annotations[annotationPrefix+string(replica)] = value
 	}
 
 	result, err := l.patch(ctx, types.MergePatchType, &patch)
-	if errors.Is(err, errNotFound) && adds {
-		// Unlike POST, apply has the name in the URL, where RBAC sees it.
+	if errors.Is(err, errNotFound) && addsMember {
+		// Create the Lease by server-side apply. Unlike POST, apply has the name in the URL, where RBAC
+		// sees it.
 		empty := leaseObject{APIVersion: "coordination.k8s.io/v1", Kind: "Lease"}
 		empty.Metadata.Name = l.name.Name
 		_, err = l.patch(ctx, types.ApplyYAMLPatchType, &empty)

@@ -72,8 +72,8 @@ type Set struct {
 	cfg      Config
 	identity identity
 	lease    *lease
-	// A replica sends at every heartbeat, and counts as dead after peerTimeout. That timeout plus
-	// the spread of the takeover scrapes fits in one period.
+	// A replica sends at every heartbeat, and counts as dead after peerTimeout. The other replicas then take
+	// over its nodes. The timeout and their first scrapes of those nodes fit in one period.
 	heartbeat, peerTimeout time.Duration
 	err                    error // the last error in Run
 
@@ -120,6 +120,7 @@ func (s *Set) Owns(node string) bool {
 	return true
 }
 
+// score is the weight of rendezvous hashing: the live replica with the highest score owns the node.
 func score(replica id, node string) uint64 {
 	sum := sha256.Sum256([]byte(string(replica) + node))
 	return binary.BigEndian.Uint64(sum[:])

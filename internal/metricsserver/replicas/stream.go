@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// maxFollowers limits concurrent incoming connections, including unauthenticated handshakes.
+	// maxFollowers limits the concurrent connections of followers, the replicas that receive this replica's
+	// stream. Unauthenticated handshakes count too.
 	maxFollowers = 64
 	// batchRecords limits a batch, and with it the buffers at both ends.
 	batchRecords = 64
@@ -23,9 +24,11 @@ const (
 
 // A batch is one message of the stream, in gob. An empty one is a heartbeat.
 type batch struct {
-	Sent    time.Time // by the sender's clock, like the times in Records
+	// Sent is when the batch was sent. Like the times in Records, it is by the sender's clock.
+	Sent    time.Time
 	Records []store.Record
-	// Demanded passes on Store.Demand, because a client reads all nodes from one replica.
+	// Demanded is the sender's Store.Demanded. A client reads all nodes from one replica, so the replicas that
+	// scrape those nodes must learn of the demand.
 	Demanded time.Time
 }
 
@@ -48,7 +51,8 @@ func (s *Set) serve(ctx context.Context, listener net.Listener) {
 		}
 		streams.Go(func() {
 			defer slots.Release(1)
-			defer closeWith(ctx, socket)()
+			closeSocket := closeWith(ctx, socket)
+			defer closeSocket()
 			err := s.send(ctx, tls.Server(socket, config))
 			s.cfg.Log.Debug("a stream to a replica ended", "address", socket.RemoteAddr(), "err", err)
 		})
@@ -98,12 +102,12 @@ func (s *Set) send(ctx context.Context, conn *tls.Conn) error {
 // follow receives a peer's stream, and reconnects, until ctx is done.
 func (s *Set) follow(ctx context.Context, p *peer) {
 	// The peer rejects this replica until it has read the Lease, so early failures are expected.
-	found := time.Now()
+	discovered := time.Now()
 	logged := false
 	for {
 		err := s.receive(ctx, p)
 		lost := s.setAlive(p, false)
-		isOverdue := !logged && time.Since(found) > s.cfg.Resolution
+		isOverdue := !logged && time.Since(discovered) > s.cfg.Resolution
 		if ctx.Err() == nil && (lost || isOverdue) {
 			s.cfg.Log.Warn("cannot reach a replica; the others scrape its nodes", "pod", p.member.Name, "address", p.member.Address, "err", err)
 			logged = true
@@ -119,7 +123,8 @@ func (s *Set) receive(ctx context.Context, p *peer) error {
 	if err != nil {
 		return err
 	}
-	defer closeWith(ctx, socket)()
+	closeSocket := closeWith(ctx, socket)
+	defer closeSocket()
 	isPeer := func(got id) bool { return got == p.id }
 	conn := tls.Client(socket, s.identity.tlsConfig(isPeer))
 	decoder := gob.NewDecoder(conn)
@@ -153,6 +158,7 @@ func (b *batch) localize(now time.Time, sender, receiver string) {
 	convert(&b.Demanded)
 	for i := range b.Records {
 		r := &b.Records[i]
+		// An empty Replica means the replica that stores the record.
 		switch r.Status.Replica {
 		case "":
 			r.Status.Replica = sender

@@ -17,8 +17,9 @@ const (
 	component = "metrics-server"
 	// queueSize is enough for a tenth of the largest cluster to fail at once.
 	queueSize = 500
-	pace      = 200 * time.Millisecond // between two events
-	timeout   = 10 * time.Second
+	// eventInterval is the shortest time between two events.
+	eventInterval = 200 * time.Millisecond
+	eventTimeout  = 10 * time.Second
 	// forbiddenBackoff is how long events are disabled after RBAC rejects one.
 	forbiddenBackoff = 10 * time.Minute
 )
@@ -73,13 +74,13 @@ func (r *EventRecorder) Run(ctx context.Context) error {
 			} else if err != nil {
 				r.log.Debug("dropped an event", "node", event.InvolvedObject.Name, "err", err)
 			}
-			retry.Sleep(ctx, pace)
+			retry.Sleep(ctx, eventInterval)
 		}
 	}
 }
 
 func (r *EventRecorder) send(ctx context.Context, event *corev1.Event) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
 	defer cancel()
 	return r.api.Create(ctx, "/api/v1/namespaces/default/events", event)
 }

@@ -112,12 +112,13 @@ func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 	var nodes, containers int64
 	trust := map[v1alpha1.Trust]int64{v1alpha1.Insecure: 0}
 	for _, r := range c.store.Records() {
-		n, m := r.Snapshot.Points()
-		nodes += int64(n)
-		containers += int64(m)
+		nodePoints, containerPoints := r.Snapshot.Points()
+		nodes += int64(nodePoints)
+		containers += int64(containerPoints)
 		status := &r.Status
-		out.send(c.status, 1, status.Name, string(status.State), string(reasonOf(cmp.Or(status.Failure, status.Warning))))
-		out.send(c.nodePoints, int64(n+m), status.Name)
+		reason := reasonOf(cmp.Or(status.Failure, status.Warning))
+		out.send(c.status, 1, status.Name, string(status.State), string(reason))
+		out.send(c.nodePoints, int64(nodePoints+containerPoints), status.Name)
 		if !status.LastSuccess.IsZero() {
 			trust[status.Trust]++
 			out.send(c.age, int64(time.Since(status.LastSuccess).Seconds()), status.Name)

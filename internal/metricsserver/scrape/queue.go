@@ -1,6 +1,6 @@
 package scrape
 
-// A queue is a heap.Interface of the nodes waiting for a visit, earliest first.
+// A queue is a heap.Interface of the nodes waiting for a [visit], earliest first.
 type queue []*node
 
 func (q queue) has(n *node) bool { return n.index < len(q) && q[n.index] == n }

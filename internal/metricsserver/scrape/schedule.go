@@ -27,8 +27,9 @@ const (
 // history.
 const IdlePeriod = time.Minute
 
-// idlePhase puts the scrapes without readers between the slots in which a kubelet measures volumes, so
-// that each sees the next measurement, and just before the full minute, whose periodic work then shares it.
+// idlePhase is the offset within the minute of the scrapes without readers. It lies between the times at which
+// a kubelet measures volumes, so that each scrape sees a new measurement. It also lies just before the full
+// minute, so that the periodic work at the full minute can use the same scrape.
 const idlePhase = IdlePeriod - 2*time.Second
 
 // A schedule computes when nodes are due. Phases follow the wall clock, so they agree across
@@ -45,22 +46,22 @@ func (s schedule) phase(node string, d time.Duration) time.Duration {
 	return time.Duration(int64(d) / slots * slot)
 }
 
-// soon rounds t up to half the shortest slot, so that unscheduled work is batched too.
-func (s schedule) soon(t time.Time) time.Time { return notify.Align(t, s.period/maxSlots/2, 0) }
+// roundUp rounds t up to half the shortest slot, so that unscheduled work is batched too.
+func (s schedule) roundUp(t time.Time) time.Time { return notify.Align(t, s.period/maxSlots/2, 0) }
 
 // first returns when to scrape a new node.
 func (s schedule) first(node string, now time.Time) time.Time {
 	spread := min(time.Duration(s.nodes)*startStagger, s.period/8)
-	return s.soon(now.Add(s.phase(node, spread)))
+	return s.roundUp(now.Add(s.phase(node, spread)))
 }
 
-// second returns when to take the sample that yields the first rate. That is within the first
-// period, unless the first sample arrived so late that the window would be too short; thousands of
-// concurrent handshakes take seconds.
+// second returns when to take a node's second sample, which yields its first rate. That is normally within the
+// first period. It is later if the first sample arrived so late that the rate's window would be too short, as
+// when thousands of concurrent handshakes take seconds.
 func (s schedule) second(firstDue, received time.Time) time.Time {
 	due := firstDue.Add(min(s.period*2/3, kubeletRefresh))
 	if earliest := received.Add(min(s.period, kubeletRefresh) / 4); due.Before(earliest) {
-		return s.soon(earliest)
+		return s.roundUp(earliest)
 	}
 	return due
 }
@@ -80,12 +81,12 @@ func idleScrape(t time.Time) time.Time {
 	return notify.Align(t.Add(time.Second), IdlePeriod, idlePhase)
 }
 
-// expiry returns from when a reader gets a new scrape in place of that at t. It is less than a period,
-// so that a client that reads once a period never gets the same sample twice.
+// expiry returns when the result of a scrape at t is too old for a reader, who then gets a new scrape. The
+// result lasts less than a period, so that a client that reads once a period never gets the same sample twice.
 func (s schedule) expiry(t time.Time) time.Time { return t.Add(s.period * 2 / 3) }
 
-// idleSummary returns when, at or after t, a node's Summary is due without demand. Nodes are spread
-// evenly over the idle period.
+// idleSummary returns when, at or after t, a node's Summary is due while no client demands its data (see
+// [store.Store.Demand]). Nodes are spread evenly over the idle period.
 func idleSummary(node string, t time.Time) time.Time {
 	phase := time.Duration(crc32.ChecksumIEEE([]byte(node))) * time.Millisecond % store.IdleSummaryPeriod
 	return notify.Align(t, store.IdleSummaryPeriod, phase)
@@ -95,9 +96,10 @@ func idleSummary(node string, t time.Time) time.Time {
 func (s schedule) afterFailure(node string, now time.Time, failures int, ready bool) time.Time {
 	switch {
 	case !ready:
-		return s.regular(node, now.Add(retry.Backoff(failures, s.period, maxBackoffPeriods*s.period)-s.period))
+		backoff := retry.Backoff(failures, s.period, maxBackoffPeriods*s.period)
+		return s.regular(node, now.Add(backoff-s.period))
 	case failures == 1:
-		return s.soon(now.Add(s.period / 10))
+		return s.roundUp(now.Add(s.period / 10))
 	default:
 		return s.nextSlot(node, now.Add(s.period/10))
 	}

@@ -86,17 +86,17 @@ type Scraper struct {
 	nodes   map[string]*node
 	waiting queue // the nodes without a visit in flight
 	startup startup
-	slowest time.Duration // of the scrapes in this period
+	slowest time.Duration // the duration of the slowest scrape in this period
 }
 
 // node is the scheduling state of one node.
 type node struct {
 	name    string
-	index   int           // in the queue
+	index   int           // the position in Scraper.waiting
 	target  *store.Target // nil once it is removed
 	due     time.Time
 	cancel  context.CancelFunc // cancels the visit in flight; nil if there is none
-	history history
+	carried carriedState
 }
 
 // New returns a Scraper without nodes, and registers its metrics.
@@ -135,6 +135,7 @@ func (s *Scraper) Set(t store.Target) {
 		s.resetLocked(t.Name, n)
 		s.cfg.Store.Add(&t)
 	case old.SameEndpoint(&t) && (old.Ready || !t.Ready):
+		// Only a node that has a new endpoint, or has just become ready, is scraped early.
 		return
 	}
 	s.dueByLocked(n, s.scheduleLocked().first(t.Name, time.Now()))
@@ -148,7 +149,7 @@ func (s *Scraper) Remove(name string) {
 		n.target = nil
 		s.resetLocked(name, n)
 		s.cfg.Store.Remove(name)
-		s.dueByLocked(n, s.scheduleLocked().soon(time.Now()))
+		s.dueByLocked(n, s.scheduleLocked().roundUp(time.Now()))
 	}
 }
 
@@ -158,7 +159,7 @@ func (s *Scraper) Rebalance() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, n := range s.nodes {
-		if n.history.delegated && s.cfg.Owns(name) && s.missedSlot(name) {
+		if n.carried.delegated && s.cfg.Owns(name) && s.missedSlot(name) {
 			s.dueByLocked(n, s.scheduleLocked().first(name, time.Now()))
 		}
 	}
@@ -171,12 +172,12 @@ func (s *Scraper) missedSlot(name string) bool {
 	return snapshot == nil || time.Since(snapshot.Received) >= s.cfg.Resolution
 }
 
-// resetLocked discards a node's history and cancels any visit in flight.
+// resetLocked discards a node's carried state and cancels any visit in flight.
 func (s *Scraper) resetLocked(name string, n *node) {
 	if n.cancel != nil {
 		n.cancel()
 	}
-	n.history = history{}
+	n.carried = carriedState{}
 	s.metrics.forget(name)
 }
 
@@ -187,7 +188,7 @@ func (s *Scraper) dueByLocked(n *node, due time.Time) {
 	}
 	switch {
 	case n.cancel != nil:
-		return // finish queues it
+		return // A visit is in flight, and finish will queue the node.
 	case s.waiting.has(n):
 		heap.Fix(&s.waiting, n.index)
 	default:
@@ -245,22 +246,27 @@ func (s *Scraper) dispatch(ctx context.Context, visits *sync.WaitGroup) time.Tim
 			return due
 		}
 		n := heap.Pop(&s.waiting).(*node)
-		s.startup.note(n.due, now)
+		s.startup.recordVisit(n.due, now)
 		visitCtx, cancel := context.WithCancel(ctx)
-		v := &visit{Scraper: s, schedule: s.scheduleLocked(), name: n.name, target: n.target, history: n.history, due: n.due, start: now}
+		v := &visit{Scraper: s, schedule: s.scheduleLocked(), name: n.name, target: n.target, carriedState: n.carried, due: n.due, start: now}
 		v.skipDisk = s.startup.behind(s.waiting, now)
 		n.cancel = cancel
 		n.due = time.Time{}
-		visits.Go(func() { s.finish(visitCtx, n, v, v.run(visitCtx)) })
+		visits.Go(func() {
+			next := v.run(visitCtx)
+			s.finish(visitCtx, n, v, next)
+		})
 	}
 	return now.Add(s.cfg.Resolution)
 }
 
+// finish ends a visit. It queues the node for the time next, or deletes the node if the visit was the cleanup
+// after its removal.
 func (s *Scraper) finish(ctx context.Context, n *node, v *visit, next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if ctx.Err() == nil {
-		n.history = v.history
+		n.carried = v.carriedState
 	}
 	n.cancel()
 	n.cancel = nil
@@ -304,11 +310,13 @@ func (s *Scraper) Ready() error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.startup.over && s.startup.lasts(s.waiting, time.Now()) {
+	if !s.startup.over && s.startup.inProgress(s.waiting, time.Now()) {
 		missing := 0
 		for name := range s.nodes {
 			r, known := s.cfg.Store.Record(name)
-			if _, ok := r.Snapshot.NodeUsage(); known && !ok && r.Status.Failure == nil {
+			_, hasUsage := r.Snapshot.NodeUsage()
+			isResponsive := known && r.Status.Failure == nil
+			if isResponsive && !hasUsage {
 				missing++
 			}
 		}

@@ -14,8 +14,8 @@ type startup struct {
 // includes reports whether a visit belongs to the startup.
 func (s *startup) includes(due time.Time) bool { return !s.over && due.Sub(s.began) < s.period }
 
-// note records the start of a visit.
-func (s *startup) note(due, now time.Time) {
+// recordVisit records the start of a visit.
+func (s *startup) recordVisit(due, now time.Time) {
 	if s.began.IsZero() {
 		s.began = now
 	}
@@ -24,8 +24,8 @@ func (s *startup) note(due, now time.Time) {
 	}
 }
 
-// lasts reports whether the first period is still in progress.
-func (s *startup) lasts(waiting queue, now time.Time) bool {
+// inProgress reports whether the first period is still in progress.
+func (s *startup) inProgress(waiting queue, now time.Time) bool {
 	end := s.began.Add(s.lag + s.period)
 	if s.began.IsZero() || now.Before(end) {
 		return true
@@ -35,5 +35,5 @@ func (s *startup) lasts(waiting queue, now time.Time) bool {
 
 // behind reports whether the startup is in progress and late.
 func (s *startup) behind(waiting queue, now time.Time) bool {
-	return s.lag > s.period/10 && s.lasts(waiting, now)
+	return s.lag > s.period/10 && s.inProgress(waiting, now)
 }

@@ -31,15 +31,23 @@ const (
 	nodeWarningPeriod = 10 * time.Minute
 )
 
-// history is the state that one visit passes to the next.
-type history struct {
-	failures  int       // consecutive, on this replica
-	diskDue   time.Time // zero means as soon as the node has usage
-	idleDue   time.Time // likewise, for a Summary without demand
-	restUntil time.Time // when a scrape is due without readers; zero if the node needs every scrape
-	empty     int       // consecutive reports without containers, while pods were running
-	delegated bool      // the last slot was left to another replica
-	// The last logged values.
+// carriedState is the state that one visit passes to the next.
+type carriedState struct {
+	// failures counts the consecutive failed scrapes on this replica.
+	failures int
+	// diskDue is when storage usage is next collected. Zero means as soon as the node has usage.
+	diskDue time.Time
+	// idleSummaryDue is when the kubelet's Summary is next fetched even if no client demands its data. Zero
+	// means as soon as the node has usage.
+	idleSummaryDue time.Time
+	// idleScrapeDue is when a scrape is due even if no client reads. It is zero if no scrape may be skipped.
+	idleScrapeDue time.Time
+	// emptyReports counts the consecutive reports that had no containers while pods were running.
+	emptyReports int
+	// delegated is set if the last scrape was left to another replica.
+	delegated bool
+
+	// The last logged values, and the time of the last warning.
 	state           v1alpha1.ScrapeState
 	reason, warning v1alpha1.Reason
 	warned          time.Time
@@ -48,33 +56,38 @@ type history struct {
 // A visit is one scheduled run for one node: a scrape, or the cleanup after its removal.
 type visit struct {
 	*Scraper
-	history
+	carriedState
 	schedule   schedule
 	name       string
 	target     *store.Target // nil if the node was removed
 	due, start time.Time
-	skipDisk   bool // the startup is behind, so skip the Summary, which costs several times as much as usage
+	// skipDisk is set while the startup is behind schedule. The visit then skips the Summary, which costs
+	// several times as much as usage.
+	skipDisk bool
 }
 
 // run performs the visit, unless no client would see its result. It returns when the node is next due.
 func (v *visit) run(ctx context.Context) time.Time {
-	if v.start.Before(v.restUntil) && v.cfg.Readers.Skip() {
-		return v.restUntil
+	if v.start.Before(v.idleScrapeDue) && v.cfg.Readers.Skip() {
+		return v.idleScrapeDue
 	}
 	defer v.cfg.Readers.Updated()
-	v.restUntil = time.Time{}
+	v.idleScrapeDue = time.Time{}
 	next := v.scrape(ctx)
-	if _, hasUsage := v.cfg.Store.Snapshot(v.name).NodeUsage(); v.cfg.Readers == nil || v.failures > 0 || !hasUsage {
+	_, hasUsage := v.cfg.Store.Snapshot(v.name).NodeUsage()
+	maySkipScrapes := v.cfg.Readers != nil && v.failures == 0 && hasUsage
+	if !maySkipScrapes {
 		return next
 	}
-	v.restUntil = idleScrape(v.start)
-	if expiry := v.schedule.expiry(v.start); expiry.Before(v.restUntil) {
+	v.idleScrapeDue = idleScrape(v.start)
+	if expiry := v.schedule.expiry(v.start); expiry.Before(v.idleScrapeDue) {
 		return expiry
 	}
-	return v.restUntil
+	return v.idleScrapeDue
 }
 
-// scrape returns when the node is next due if it is scraped in every period.
+// scrape scrapes the node, unless the node is removed, excluded or left to another replica. It returns when
+// the node is next due if no scrape is skipped.
 func (v *visit) scrape(ctx context.Context) time.Time {
 	next := v.schedule.regular(v.name, v.start)
 	if v.target == nil {
@@ -87,7 +100,7 @@ func (v *visit) scrape(ctx context.Context) time.Time {
 	owned := v.cfg.Owns(v.name)
 	v.delegated = !owned && time.Since(before.OwnerSampled) < v.cfg.Resolution*3/2
 	if v.delegated || v.target.Skip != "" {
-		v.history = history{delegated: v.delegated}
+		v.carriedState = carriedState{delegated: v.delegated}
 		v.cfg.Client.Disconnect(v.name)
 		v.metrics.forget(v.name)
 		return next
@@ -114,15 +127,19 @@ func (v *visit) scrape(ctx context.Context) time.Time {
 
 func (v *visit) diskIsDue() bool { return v.cfg.DiskResolution > 0 && !v.start.Before(v.diskDue) }
 
-// summaryIsDue is never true for a node whose reports include storage, as they reset diskDue.
+// summaryIsDue reports whether to fetch the Summary for the node's storage usage and details. It is never true
+// for a node whose reports include storage, because such a report advances diskDue.
 func (v *visit) summaryIsDue() bool {
 	if !v.diskIsDue() || v.skipDisk {
 		return false
 	}
-	return v.cfg.AlwaysDemand || !v.start.Before(v.idleDue) || v.start.Sub(v.cfg.Store.Demanded()) < store.IdleSummaryPeriod
+	hasDemand := v.cfg.AlwaysDemand || v.start.Sub(v.cfg.Store.Demanded()) < store.IdleSummaryPeriod
+	isDueWithoutDemand := !v.start.Before(v.idleSummaryDue)
+	return hasDemand || isDueWithoutDemand
 }
 
-// scheduleDisk notes a collection of storage. The margin absorbs the jitter of visits.
+// scheduleDisk sets when storage is next collected. That is half a period early, because visits do not start
+// exactly on time.
 func (v *visit) scheduleDisk() {
 	v.diskDue = v.start.Add(max(v.cfg.DiskResolution-v.cfg.Resolution/2, time.Nanosecond))
 }
@@ -177,11 +194,11 @@ func (v *visit) scrapeSummary(ctx context.Context, usage store.Record) store.Rec
 	v.scheduleDisk()
 	status := usage.Status
 	if err == nil {
-		v.idleDue = idleSummary(v.name, v.diskDue)
+		v.idleSummaryDue = idleSummary(v.name, v.diskDue)
 		status.DiskFailure = nil
 		return store.Record{Status: status, Snapshot: v.cfg.Store.WithDetails(usage.Snapshot, details), Disk: disk}
 	}
-	v.idleDue = time.Time{}
+	v.idleSummaryDue = time.Time{}
 	status.DiskFailure = asFailure(err)
 	if reason := status.DiskFailure.Reason; reason == v1alpha1.Forbidden || reason == v1alpha1.NotFound {
 		v.diskDue = v.start.Add(max(diskDeniedBackoff, v.cfg.DiskResolution))
@@ -216,6 +233,7 @@ func (v *visit) announce(status *v1alpha1.ScrapeStatus) {
 	}
 	switch warning := reasonOf(status.Warning); {
 	case status.State != v1alpha1.OK || warning == v.warning:
+		// There is no new warning.
 	case warning == "":
 		v.warning = ""
 	case v.start.Sub(v.warned) >= nodeWarningPeriod:
@@ -226,6 +244,7 @@ func (v *visit) announce(status *v1alpha1.ScrapeStatus) {
 	}
 	switch reason := reasonOf(status.Failure); {
 	case status.State == v.state && reason == v.reason:
+		// Nothing has changed.
 	case status.State == v1alpha1.Failing:
 		v.cfg.Log.Warn("node cannot be scraped", "node", v.name, "reason", reason, "err", status.Failure)
 		v.event(corev1.EventTypeWarning, reasonFailed, fmt.Sprintf("%s: %v", reason, status.Failure))

@@ -16,11 +16,11 @@ const maxSkew = 10 * time.Second
 // One such report is normal while the node's first pod starts.
 func (v *visit) noContainers(r *store.Report) *v1alpha1.Failure {
 	sampled := func(c store.ContainerSample) bool { return c.CPU > 0 && c.Memory > 0 }
-	v.empty++
+	v.emptyReports++
 	if slices.ContainsFunc(r.Containers, sampled) || !v.cfg.HasPods(v.name) {
-		v.empty = 0
+		v.emptyReports = 0
 	}
-	if v.empty < 2 {
+	if v.emptyReports < 2 {
 		return nil
 	}
 	return &v1alpha1.Failure{

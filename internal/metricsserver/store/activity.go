@@ -5,8 +5,9 @@ import "time"
 // ActivityCounters are a pod's cumulative disk I/O and CPU throttling at one instant. Only Holdfast's
 // kubelet reports them. The zero value means not reported, and each counter may be Unknown.
 type ActivityCounters struct {
-	Time               int64 // Unix milliseconds, by the node's clock
-	Start              int64 // of the pod, in Unix milliseconds; it distinguishes pods of one name
+	Time int64 // Unix milliseconds, by the node's clock
+	// Start is the pod's start time, in Unix milliseconds. It distinguishes pods of one name.
+	Start              int64
 	Read, Written      int64 // bytes
 	Periods, Throttled int64 // CPU periods of the containers that have a limit
 }
@@ -45,8 +46,9 @@ func (r ActivityRates) ThrottledShare() float64 {
 // Activity is the latest ActivityCounters of a pod, and their rates since the previous ones.
 type Activity struct {
 	Counters ActivityCounters
-	Means    ActivityRates // over Window; use Rates
-	Window   time.Duration // zero if there are no rates
+	// Means are the rates over Window. Read them with Rates, which handles an empty window.
+	Means  ActivityRates
+	Window time.Duration // zero if there are no rates
 }
 
 // Rates returns the mean rates over the window.
@@ -57,23 +59,24 @@ func (a *Activity) Rates() ActivityRates {
 	return a.Means
 }
 
-// advance applies a reading to a. A timestamp up to oldClock may precede a clock step.
-func (a *Activity) advance(now ActivityCounters, oldClock int64, minWindow time.Duration) {
-	if now == a.Counters {
+// advance applies a reading to a. A timestamp up to oldClock may be from before the node's clock was set, so
+// it does not begin a rate.
+func (a *Activity) advance(reading ActivityCounters, oldClock int64, minWindow time.Duration) {
+	if reading == a.Counters {
 		return
 	}
 	base := a.Counters
-	isNewPod := base.Time == 0 || base.Start != now.Start
+	isNewPod := base.Time == 0 || base.Start != reading.Start
 	if isNewPod {
 		// The counters began at zero when the pod started, so even one sample of a short pod counts.
-		base = ActivityCounters{Time: now.Start}
+		base = ActivityCounters{Time: reading.Start}
 	}
 
-	window := between(base.Time, now.Time)
+	window := between(base.Time, reading.Time)
 	tooOld := isNewPod && window > longestSampling
 	switch {
 	case base.Time <= oldClock || window <= 0 || tooOld:
-		*a = Activity{Counters: now}
+		*a = Activity{Counters: reading}
 	case window >= minWindow:
 		rate := func(before, after int64) float64 {
 			if before == Unknown || after < before {
@@ -82,12 +85,12 @@ func (a *Activity) advance(now ActivityCounters, oldClock int64, minWindow time.
 			return float64(after-before) / window.Seconds()
 		}
 		means := ActivityRates{
-			Read:      rate(base.Read, now.Read),
-			Written:   rate(base.Written, now.Written),
-			Periods:   rate(base.Periods, now.Periods),
-			Throttled: rate(base.Throttled, now.Throttled),
+			Read:      rate(base.Read, reading.Read),
+			Written:   rate(base.Written, reading.Written),
+			Periods:   rate(base.Periods, reading.Periods),
+			Throttled: rate(base.Throttled, reading.Throttled),
 		}
-		*a = Activity{Counters: now, Means: means, Window: window}
+		*a = Activity{Counters: reading, Means: means, Window: window}
 	case isNewPod:
 		*a = Activity{} // the next sample covers the time since the pod's start
 	}

@@ -3,9 +3,9 @@ package store
 import "time"
 
 const (
-	// clockTolerance is how far a node's clock may gain or lose between two responses before it
-	// counts as stepped. The HTTP Date header has whole seconds, so a step of less than a second is
-	// never seen, and one of 2.5 s always.
+	// clockTolerance is how far a node's clock may gain or lose between two responses before it counts as
+	// stepped, that is, set forward or back. The HTTP Date header has whole seconds, so a step of less than a
+	// second is never detected. A step of 2.5 s is always detected.
 	clockTolerance = 1500 * time.Millisecond
 	// publishDelay is the longest time from taking a sample to serving it, in a kubelet.
 	publishDelay = 10 * time.Second
@@ -20,7 +20,8 @@ func (s *Snapshot) observeClock(prev *Snapshot) (stepped bool) {
 	}
 	expected := prev.Clock.Add(s.Received.Sub(prev.Received))
 	// A late response looks like a backward step, and the next one like a forward step.
-	if gained := s.Clock.Sub(expected); gained >= -s.Latency-clockTolerance && gained <= prev.Latency+clockTolerance {
+	gained := s.Clock.Sub(expected)
+	if gained >= -s.Latency-clockTolerance && gained <= prev.Latency+clockTolerance {
 		return false
 	}
 	s.ClockSet = s.Received
@@ -36,6 +37,7 @@ func (s *Snapshot) skew() time.Duration {
 	if s.Clock.IsZero() || isWithinTolerance {
 		return 0
 	}
+	// Clock is truncated to whole seconds, and was read up to Latency before Received. Add half of each.
 	return ahead + (time.Second+s.Latency)/2
 }
 
@@ -47,14 +49,16 @@ func (s *Snapshot) afterStep(unixMilli int64) bool {
 // byCurrentClock reports whether a sample that is new to a series was certainly taken after the last
 // clock step. A kubelet responds from its cache, so a step reaches its samples later than its Date
 // header.
-func (st *step) byCurrentClock(s *Series, sample Sample) bool {
-	previousReport := st.Received.Add(-st.elapsed)
+func (u *update) byCurrentClock(s *Series, sample Sample) bool {
+	previousReport := u.Received.Add(-u.elapsed)
 	switch {
-	case st.afterStep(sample.Time), previousReport.Sub(st.ClockSet) >= publishDelay:
+	case u.afterStep(sample.Time), previousReport.Sub(u.ClockSet) >= publishDelay:
 		return true
 	case s.Base.CPU == 0:
+		// There is no earlier sample to compare with.
 		return false
 	case !s.BaseBeforeStep:
+		// The previous sample was already taken after the step.
 		return true
 	default:
 		// If the time fell and the counter did not, the step lies between the two samples.
@@ -63,9 +67,9 @@ func (st *step) byCurrentClock(s *Series, sample Sample) bool {
 }
 
 // serverTime converts the timestamp of a new sample to the server's clock.
-func (st *step) serverTime(unixMilli int64) int64 {
-	now := st.Received.UnixMilli()
-	unixMilli -= st.skew().Milliseconds()
+func (u *update) serverTime(unixMilli int64) int64 {
+	now := u.Received.UnixMilli()
+	unixMilli -= u.skew().Milliseconds()
 	if age := between(unixMilli, now); age < 0 || age > longestSampling+publishDelay {
 		return now
 	}

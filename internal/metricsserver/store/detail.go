@@ -25,8 +25,9 @@ type Stall struct {
 // Traffic is the cumulative bytes of a node's or pod's default network interface at one instant.
 // The zero value means not reported.
 type Traffic struct {
-	Time   int64 // Unix milliseconds, by the node's clock
-	Start  int64 // of the pod, in Unix milliseconds; it distinguishes pods of one name
+	Time int64 // Unix milliseconds, by the node's clock
+	// Start is the pod's start time, in Unix milliseconds. It distinguishes pods of one name.
+	Start  int64
 	Rx, Tx int64
 }
 
@@ -44,12 +45,14 @@ type Network struct {
 	Window         time.Duration // zero if there are no rates
 }
 
-// advance applies a reading to n. A timestamp up to oldClock may precede a clock step.
+// advance applies a reading to n. A timestamp up to oldClock may be from before the node's clock was set, so
+// it does not begin a rate.
 func (n *Network) advance(t Traffic, oldClock int64, minWindow time.Duration) {
 	window := between(n.Time, t.Time)
 	wasReset := t.Start != n.Start || t.Rx < n.Rx || t.Tx < n.Tx
 	switch {
 	case t == n.Traffic:
+		// The kubelet has repeated its sample.
 	case n.Time <= oldClock || wasReset || window <= 0:
 		*n = Network{Traffic: t}
 	case window >= minWindow:
@@ -62,11 +65,13 @@ func (n *Network) advance(t Traffic, oldClock int64, minWindow time.Duration) {
 func (s *Snapshot) setDetails(r *Report, now time.Time, minWindow time.Duration) {
 	oldClock := s.OldClock
 	if s.Detailed.Sub(s.ClockSet) > longestSampling {
+		// The clock was set so long before the previous details that their readings are by the new clock.
 		oldClock = 0
 	}
 	s.Detailed = now
 	s.Node.Detail = r.Node.Detail
 	s.Network.advance(r.Traffic, oldClock, minWindow)
+	// The report and the snapshot are sorted alike, so one pass over both matches their pods and containers.
 	containers := r.Containers
 	counters := r.Pods
 	for i := range s.Pods {

@@ -35,8 +35,8 @@ type ContainerDisk struct {
 
 // A Volume is a persistent volume as mounted by one pod.
 type Volume struct {
-	Name      string    // in the pod's spec
-	Claim     string    // in the pod's namespace
+	Name      string    // the volume's name in the pod's spec
+	Claim     string    // the name of a claim in the pod's namespace
 	Timestamp time.Time // when the kubelet measured it
 	Filesystem
 }

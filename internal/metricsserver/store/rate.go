@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// longestWindow limits how far back a rate reaches for want of a recent sample: to the start of
-	// a newly seen container, or across failed scrapes. An older mean is not current usage.
+	// longestWindow limits how far back a rate reaches if there is no recent sample. A rate may reach back to
+	// the start of a newly seen container, or across failed scrapes. An older mean is not current usage.
 	longestWindow = 10 * time.Minute
 	// startPrecision is the precision of start times, which some kubelets truncate.
 	startPrecision = time.Second
@@ -15,8 +15,8 @@ const (
 	longestSampling = 5 * time.Minute
 	// overshoot is the factor by which a value may exceed the capacity and still count as imprecise.
 	overshoot = 1.25
-	// leap is the factor at which a suspect counter is considered to have jumped.
-	leap = 2
+	// jumpFactor is the factor at which a suspect counter is considered to have jumped.
+	jumpFactor = 2
 
 	// No node has more than this, whatever capacity it reports.
 	largestCPU    = 4096e9
@@ -28,13 +28,19 @@ const (
 // server's clock, at Snapshot.Received.
 type Series struct {
 	Usage
-	Detail                 // as of Snapshot.Detailed
-	UsageAge time.Duration // since the kubelet last returned the sample that ends Usage
+	// Detail was received at Snapshot.Detailed.
+	Detail
+	// UsageAge is the time since the kubelet last returned the sample that ends the window of Usage.
+	UsageAge time.Duration
 
-	Start   int64   // see Sample
-	Base    Counter // where the next window begins; zero before the first sample
+	// Start is when the counter began, in Unix milliseconds. It identifies an instance: one run of a
+	// container, from its start to its restart.
+	Start int64
+	// Base is the sample at which the next window begins. It is zero before the first sample.
+	Base    Counter
 	BaseAge time.Duration
-	// BaseBeforeStep is set if Base may have been stamped before the node's clock was stepped.
+	// BaseBeforeStep is set if Base may have been stamped before the node's clock was stepped, that is,
+	// set forward or back.
 	BaseBeforeStep bool
 	// BeforeReset is the counter's value before it dropped. It is cleared once the counter
 	// recovers.
@@ -77,14 +83,15 @@ func (g Gap) String() string {
 	}
 }
 
-// A step holds the parameters that all samples of one report share.
-type step struct {
-	*Snapshot // the one being built
+// An update applies one report to the previous snapshot. It contains the parameters that all samples of the
+// report share.
+type update struct {
+	*Snapshot // the snapshot being built
 	limits
 
-	first   bool          // there is no recent report
-	elapsed time.Duration // since the previous report, by the server's clock
-	stepped bool          // the node's clock has jumped since then
+	isFirst bool          // there is no recent report
+	elapsed time.Duration // the time since the previous report, by the server's clock
+	stepped bool          // the node's clock has jumped since the previous report
 }
 
 // limits are the settings of a Store that apply to one node.
@@ -97,59 +104,60 @@ type limits struct {
 
 // advance applies one sample to s. If the sample yields no reliable usage, the last usage is
 // retained until it expires.
-func (st *step) advance(s *Series, sample Sample) {
-	s.UsageAge += st.elapsed
-	s.BaseAge += st.elapsed
-	s.BaseBeforeStep = s.BaseBeforeStep || st.stepped
+func (u *update) advance(s *Series, sample Sample) {
+	s.UsageAge += u.elapsed
+	s.BaseAge += u.elapsed
+	s.BaseBeforeStep = s.BaseBeforeStep || u.stepped
 	switch {
 	case sample.CPU <= 0 || sample.Memory <= 0:
 		s.Gap = gapNoSample
-	case sample.Counter != s.Base && !st.premature(s, sample):
-		st.rebase(s, sample)
+	case sample.Counter != s.Base && !u.premature(s, sample):
+		u.rebase(s, sample)
 	case s.BaseAge > longestSampling+publishDelay:
 		s.Gap = gapNoProgress
 	case s.Gap == gapNone:
 		s.UsageAge = 0 // the kubelet samples more slowly than it is scraped
 	}
-	if s.UsageAge > st.maxAge {
+	if s.UsageAge > u.maxAge {
 		s.Usage = Usage{}
 	}
 }
 
 // premature reports whether it is better to wait for a later sample than to apply this one.
-func (st *step) premature(s *Series, sample Sample) bool {
+func (u *update) premature(s *Series, sample Sample) bool {
 	if sample.Start != s.Start && sample.Start > sample.Time {
 		// This is the start time of a new instance with the cached counter of the previous one.
-		return sample.Start <= cmp.Or(st.Clock, st.Received).Add(time.Second).UnixMilli()
+		return sample.Start <= cmp.Or(u.Clock, u.Received).Add(time.Second).UnixMilli()
 	}
-	if s.Base.CPU == 0 || s.BaseBeforeStep || sample.Start != s.Start || s.BaseAge > st.maxAge {
+	hasUsableBase := s.Base.CPU != 0 && !s.BaseBeforeStep && s.BaseAge <= u.maxAge
+	if !hasUsableBase || sample.Start != s.Start {
 		return false
 	}
 	window := between(s.Base.Time, sample.Time)
 	if sample.CPU < s.Base.CPU {
-		return window <= 0 // delivered out of order
+		return window <= 0 // The samples were delivered out of order.
 	}
-	return window > 0 && window < st.minWindow
+	return window > 0 && window < u.minWindow
 }
 
 // rebase ends the current window of s at a sample, and begins the next one.
-func (st *step) rebase(s *Series, sample Sample) {
-	same := s.Base.CPU != 0 && st.sameInstance(s, sample)
+func (u *update) rebase(s *Series, sample Sample) {
+	isSameInstance := s.Base.CPU != 0 && u.sameInstance(s, sample)
 	used := int64(0)
 	window := time.Duration(0)
 	gap := gapRestart
 	switch {
-	case same:
-		used, window, gap = st.sinceBase(s, sample)
+	case isSameInstance:
+		used, window, gap = u.sinceBase(s, sample)
 	case s.Base.CPU == 0 || s.restarted(sample):
-		used, window, gap = st.sinceStart(sample)
+		used, window, gap = u.sinceStart(sample)
 	}
 
 	if gap == gapNone {
 		rate := float64(used) / window.Seconds()
-		gap = st.check(s, rate, sample.Memory)
+		gap = u.checkPlausible(s, rate, sample.Memory)
 		if gap == gapNone {
-			s.Usage = Usage{CPU: int64(rate), Memory: sample.Memory, Swap: sample.Swap, UnixMilli: st.serverTime(sample.Time), Window: window}
+			s.Usage = Usage{CPU: int64(rate), Memory: sample.Memory, Swap: sample.Swap, UnixMilli: u.serverTime(sample.Time), Window: window}
 			s.UsageAge = 0
 		}
 		if s.Swap > largestMemory {
@@ -159,13 +167,13 @@ func (st *step) rebase(s *Series, sample Sample) {
 
 	hasRecovered := s.BeforeReset != nil && sample.CPU >= s.BeforeReset.CPU
 	switch {
-	case !same || s.BaseBeforeStep || hasRecovered:
+	case !isSameInstance || s.BaseBeforeStep || hasRecovered:
 		s.BeforeReset = nil
 	case gap == gapReset && s.BeforeReset == nil:
 		s.BeforeReset = new(s.Base)
 	}
 
-	s.BaseBeforeStep = !st.byCurrentClock(s, sample)
+	s.BaseBeforeStep = !u.byCurrentClock(s, sample)
 	s.Start = cmp.Or(sample.Start, s.Start)
 	s.Base = sample.Counter
 	s.BaseAge = 0
@@ -174,7 +182,7 @@ func (st *step) rebase(s *Series, sample Sample) {
 
 // sameInstance reports whether a sample certainly continues the counter of s. A start time can move
 // without a restart, because cAdvisor derives it from cgroup file times.
-func (st *step) sameInstance(s *Series, sample Sample) bool {
+func (u *update) sameInstance(s *Series, sample Sample) bool {
 	switch {
 	case sample.Start == s.Start || sample.Start == 0 || s.Start == 0:
 		return true
@@ -187,33 +195,35 @@ func (st *step) sameInstance(s *Series, sample Sample) bool {
 		}
 		// A new instance could not have used more CPU time than the node had since its start.
 		age := between(sample.Start, sample.Time)
-		return age > startPrecision && float64(sample.CPU) > st.maxCPU()*(age+startPrecision).Seconds()
+		return age > startPrecision && float64(sample.CPU) > u.maxCPU()*(age+startPrecision).Seconds()
 	}
 }
 
-// restarted reports whether a sample that may belong to a later instance really belongs to one. If
-// it does not, the sample's counter cannot be interpreted.
+// restarted reports whether the container has restarted, for a sample that sameInstance has rejected. If the
+// container has not restarted either, the sample's counter cannot be interpreted.
 func (s *Series) restarted(sample Sample) bool {
 	if sample.Start < s.Start {
 		return false
 	}
-	if sample.CPU < s.Base.CPU || sample.CPU-s.Base.CPU > s.Base.CPU/leap {
+	if sample.CPU < s.Base.CPU || sample.CPU-s.Base.CPU > s.Base.CPU/jumpFactor {
 		return true
 	}
-	// The counters are close. That is usual in a crash loop, where the instances' means are too.
+	// The counters are close. That is usual in a crash loop, and there the mean usage of the two
+	// instances is close too.
 	mean := func(c Counter, start int64) float64 { return float64(c.CPU) / float64(c.Time-start) }
-	return mean(sample.Counter, sample.Start) <= leap*mean(s.Base, s.Start)
+	return mean(sample.Counter, sample.Start) <= jumpFactor*mean(s.Base, s.Start)
 }
 
-// sinceStart returns the core-nanoseconds used in a container's life, if that is short enough for
-// its mean to be current. Before the first report, any container may have been missed for long.
-func (st *step) sinceStart(sample Sample) (used int64, window time.Duration, gap Gap) {
+// sinceStart returns the core-nanoseconds used since a container started, if it is young enough for its mean
+// to be current. The age limit is stricter in the first report, because any container in that report may have
+// run unobserved for a long time.
+func (u *update) sinceStart(sample Sample) (used int64, window time.Duration, gap Gap) {
 	age := between(sample.Start, sample.Time)
-	isTooOld := age > st.maxAge && (st.first || age > longestWindow)
+	isTooOld := age > u.maxAge && (u.isFirst || age > longestWindow)
 	switch {
-	case sample.Start == 0, age < st.minWindow, isTooOld:
+	case sample.Start == 0, age < u.minWindow, isTooOld:
 		return 0, 0, gapFirstSample
-	case !st.afterStep(sample.Start) && st.Received.Sub(st.ClockSet) < age+longestWindow:
+	case !u.afterStep(sample.Start) && u.Received.Sub(u.ClockSet) < age+longestWindow:
 		return 0, 0, gapClock
 	}
 	return sample.CPU, age, gapNone
@@ -221,7 +231,7 @@ func (st *step) sinceStart(sample Sample) (used int64, window time.Duration, gap
 
 // sinceBase returns the core-nanoseconds used since the previous sample. The window is always the
 // kubelet's: the server's clock shows when samples arrived, not when they were taken.
-func (st *step) sinceBase(s *Series, sample Sample) (used int64, window time.Duration, gap Gap) {
+func (u *update) sinceBase(s *Series, sample Sample) (used int64, window time.Duration, gap Gap) {
 	base := s.Base
 	if sample.CPU < base.CPU {
 		return 0, 0, gapReset
@@ -230,33 +240,33 @@ func (st *step) sinceBase(s *Series, sample Sample) (used int64, window time.Dur
 	if s.BaseBeforeStep || window > s.BaseAge+longestSampling+publishDelay {
 		return 0, 0, gapClock
 	}
-	if s.returned(sample, window) {
+	if s.jumpedBack(sample, window) {
 		base = *s.BeforeReset // the base was a stray reading, so the increase from it is not usage
 	}
 	window = between(base.Time, sample.Time)
-	if window < st.minWindow {
+	if window < u.minWindow {
 		return 0, 0, gapNoProgress
 	}
 	return sample.CPU - base.CPU, window, gapNone
 }
 
-// returned reports whether a counter that dropped has jumped back, rather than grown back.
-func (s *Series) returned(sample Sample, window time.Duration) bool {
+// jumpedBack reports whether a counter that dropped has jumped back, rather than grown back.
+func (s *Series) jumpedBack(sample Sample, window time.Duration) bool {
 	if s.BeforeReset == nil || sample.CPU < s.BeforeReset.CPU {
 		return false
 	}
-	return float64(sample.CPU-s.Base.CPU) > leap*float64(s.CPU)*window.Seconds()
+	return float64(sample.CPU-s.Base.CPU) > jumpFactor*float64(s.CPU)*window.Seconds()
 }
 
 // maxCPU returns the nanocores beyond which a rate is suspect.
-func (st *step) maxCPU() float64 { return overshoot * float64(cmp.Or(st.capacity.CPU, largestCPU)) }
+func (u *update) maxCPU() float64 { return overshoot * float64(cmp.Or(u.capacity.CPU, largestCPU)) }
 
-// check validates a usage. One rate far above the capacity is a counter that jumped. Two in a row
+// checkPlausible validates a usage. One rate far above the capacity is a counter that jumped. Two in a row
 // mean that the capacity is stale, as after CPUs were added to a running node.
-func (st *step) check(s *Series, rate float64, memory int64) Gap {
+func (u *update) checkPlausible(s *Series, rate float64, memory int64) Gap {
 	confirmed := s.Gap == gapImplausible || rate <= overshoot*float64(s.CPU)
 	isImpossible := rate > largestCPU || memory > largestMemory
-	isSuspect := rate > st.maxCPU() && !confirmed
+	isSuspect := rate > u.maxCPU() && !confirmed
 	if isImpossible || isSuspect {
 		return gapImplausible
 	}

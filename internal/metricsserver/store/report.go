@@ -43,9 +43,9 @@ type Report struct {
 	Node Sample
 	// Containers is sorted by namespace, pod and name, and has no duplicates.
 	Containers []ContainerSample
-	// Detailed is set if the source offers each Sample's Detail, and Traffic and Pods.
+	// Detailed is set if the response also contains the details: each Sample's Detail, Traffic and Pods.
 	Detailed bool
-	Traffic  Traffic       // of the node
+	Traffic  Traffic       // the node's own traffic
 	Pods     []PodCounters // sorted by namespace and name
 	// Disk decodes the storage usage in the response. It is nil if there is none.
 	Disk func() *Disk

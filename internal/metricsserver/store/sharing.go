@@ -2,12 +2,14 @@ package store
 
 import "github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 
-// A Summary does not say which volumes are on one filesystem, but their numbers do.
+// A kubelet does not report which volumes are on one filesystem. This file infers that from the
+// bytes and inodes that it reports.
 
 // ownInodes is how many inodes a filesystem uses for itself, at most.
 const ownInodes = 32
 
-// LimitOf returns what leaves a volume less space than its capacity, or "" if nothing does.
+// LimitOf returns the kind of filesystem that a volume shares with other data, if that data leaves the volume
+// less space than its capacity. Otherwise it returns "".
 func (d *Disk) LimitOf(v *Filesystem) v1alpha1.Limit {
 	switch {
 	case !v.isCrowded():
@@ -19,17 +21,19 @@ func (d *Disk) LimitOf(v *Filesystem) v1alpha1.Limit {
 	}
 }
 
-// isCrowded reports whether other data takes a part of a directory's capacity or most of its inodes.
+// isCrowded reports whether data outside a volume takes a part of the volume's capacity, or most of its
+// inodes.
 func (f *Filesystem) isCrowded() bool {
 	if min(f.UsedBytes, f.AvailableBytes) == Unknown || f.CapacityBytes <= 0 {
 		return false
 	}
 	othersBytes := f.CapacityBytes - f.UsedBytes - f.AvailableBytes
 	if f.Inodes <= 0 || min(f.InodesUsed, f.InodesFree) == Unknown {
-		return othersBytes > f.CapacityBytes/10 // more than a filesystem reserves
+		return othersBytes > f.CapacityBytes/10 // A filesystem reserves less than a tenth.
 	}
 	switch othersInodes := f.Inodes - f.InodesUsed - f.InodesFree; {
 	case othersInodes == 0:
+		// Every file on the filesystem belongs to the volume.
 		return false
 	case othersInodes <= ownInodes:
 		return othersBytes > f.CapacityBytes/10

@@ -16,7 +16,7 @@ const settledReports = 3
 // It is immutable.
 type Snapshot struct {
 	Received time.Time     // by the server's clock
-	Clock    time.Time     // see Report
+	Clock    time.Time     // the node's time of the response; see Report.Clock
 	Latency  time.Duration // upper bound on the time from reading Clock to Received
 	ClockSet time.Time     // when Clock last jumped, by the server's clock; zero if never
 	OldClock int64         // the latest Unix millisecond that Clock can have shown before a jump
@@ -25,7 +25,7 @@ type Snapshot struct {
 	// so are they.
 	Detailed time.Time
 	Node     Series
-	Network  Network // of the node
+	Network  Network // the node's own traffic
 	// Pods is sorted by namespace and name. It has every pod that the kubelet reports, whatever
 	// its phase, with any init containers that are running.
 	Pods []Pod
@@ -34,8 +34,8 @@ type Snapshot struct {
 // A Pod is the usage of a pod's containers.
 type Pod struct {
 	Namespace, Name string
-	Containers      []Container // those with a Usage, sorted by name
-	Pending         []Container // those without, sorted by name
+	Containers      []Container // the containers that have a Usage, sorted by name
+	Pending         []Container // the containers that have no Usage, sorted by name
 	Network         Network
 	Activity        Activity
 }
@@ -137,13 +137,14 @@ func (p *Pod) WhyNo(container string) string {
 	return "container " + container + ": " + p.series(0, container).Gap.String()
 }
 
-// series returns a container's Series, or a zero one, trying index likely first. p may be nil.
-func (p *Pod) series(likely int, name string) Series {
+// series returns a container's Series, or a zero Series. It tries p.Containers[likelyIndex] before it
+// searches. p may be nil.
+func (p *Pod) series(likelyIndex int, name string) Series {
 	if p == nil {
 		return Series{}
 	}
-	if likely < len(p.Containers) && p.Containers[likely].Name == name {
-		return p.Containers[likely].Series
+	if likelyIndex < len(p.Containers) && p.Containers[likelyIndex].Name == name {
+		return p.Containers[likelyIndex].Series
 	}
 	for _, list := range [...][]Container{p.Containers, p.Pending} {
 		if i, ok := sort.Find(len(list), func(i int) int { return strings.Compare(name, list[i].Name) }); ok {
@@ -164,14 +165,14 @@ func ComparePods(namespaceA, nameA, namespaceB, nameB string) int {
 // next returns the snapshot that follows prev, which may be nil.
 func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
 	s := &Snapshot{Received: now, Clock: r.Clock, Latency: now.Sub(cmp.Or(r.Requested, now))}
-	st := step{Snapshot: s, limits: l}
+	u := update{Snapshot: s, limits: l}
 	if prev != nil {
-		st.elapsed = now.Sub(prev.Received)
-		st.stepped = s.observeClock(prev)
+		u.elapsed = now.Sub(prev.Received)
+		u.stepped = s.observeClock(prev)
 	}
 
-	st.first = prev == nil || st.elapsed > max(longestWindow, l.maxAge)
-	if st.first {
+	u.isFirst = prev == nil || u.elapsed > max(longestWindow, l.maxAge)
+	if u.isFirst {
 		prev = &Snapshot{}
 	}
 	s.Reports = min(prev.Reports+1, settledReports)
@@ -183,8 +184,8 @@ func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
 		s.Node.Detail = Detail{}
 	}
 
-	st.advance(&s.Node, r.Node)
-	s.Pods = st.pods(prev, r.Containers)
+	u.advance(&s.Node, r.Node)
+	s.Pods = u.pods(prev, r.Containers)
 	if r.Detailed {
 		s.setDetails(r, now, l.minWindow)
 	}
@@ -192,10 +193,10 @@ func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
 }
 
 // pods applies the samples of containers to the pods of prev.
-func (st *step) pods(prev *Snapshot, samples []ContainerSample) []Pod {
+func (u *update) pods(prev *Snapshot, samples []ContainerSample) []Pod {
 	pods := make([]Pod, 0, countPods(samples))
 	all := make([]Container, 0, len(samples)) // one allocation for all pods
-	detailed := !st.Detailed.IsZero()
+	detailed := !u.Detailed.IsZero()
 	earlier := prev.Pods
 	for len(samples) > 0 {
 		pod := Pod{Namespace: samples[0].Namespace, Name: samples[0].Pod}
@@ -211,7 +212,7 @@ func (st *step) pods(prev *Snapshot, samples []ContainerSample) []Pod {
 			// Kubelets list finished containers with zero memory. Retain no state for those.
 			if samples[0].Memory > 0 {
 				c.Series = before.series(len(all)-start, c.Name)
-				st.advance(&c.Series, samples[0].Sample)
+				u.advance(&c.Series, samples[0].Sample)
 			}
 			if !detailed {
 				c.Detail = Detail{}

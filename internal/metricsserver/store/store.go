@@ -27,7 +27,8 @@ import (
 // retentionPeriods is the default lifetime of a sample, in periods.
 const retentionPeriods = 3
 
-// IdleSummaryPeriod is how often a Summary is fetched without demand, and how long a demand lasts.
+// IdleSummaryPeriod is how often a kubelet's Summary (/stats/summary) is fetched while no client reads its
+// data. It is also how long a call of [Store.Demand] has an effect.
 const IdleSummaryPeriod = 20 * time.Minute
 
 // Config configures a Store.
@@ -76,7 +77,8 @@ type Record struct {
 
 type entry struct {
 	Record
-	// The versions at which this replica last scraped the node, and its storage.
+	// scraped is the Store's version when this replica last scraped the node. diskScraped is the version when
+	// it last collected the node's storage usage.
 	scraped, diskScraped uint64
 }
 
@@ -109,7 +111,9 @@ func (s *Store) Demand() { s.DemandAt(time.Now()) }
 
 // DemandAt is like Demand for a read at an earlier time, such as on another replica.
 func (s *Store) DemandAt(at time.Time) {
-	if at.Sub(s.Demanded()) >= time.Second { // a list reads every node, and replicas echo each other
+	// Ignore a demand within a second of the last demand: a list calls Demand for every node, and replicas
+	// send each other's demands back.
+	if at.Sub(s.Demanded()) >= time.Second {
 		s.demanded.Store(new(at))
 	}
 }

@@ -25,10 +25,12 @@ import (
 const (
 	// maxDays is enough for a whole week beside the current day.
 	maxDays = 8
-	// maxBytes bounds the days' files. With the other history, that is under 20 MiB.
+	// maxBytes bounds the total size of the daily files. Together with the other history files, they stay
+	// under 20 MiB.
 	maxBytes = 18 << 20
 
 	dayPattern = "usage-????-??-??"
+	// recentFile contains the frames of the last SaveRecent.
 	recentFile = "usage-recent"
 )
 
@@ -37,7 +39,8 @@ type Key struct{ Kind, Namespace, Name string }
 
 // A Bucket is one quantity in one interval.
 type Bucket struct {
-	Seconds    uint16 // how much of the interval was measured; 0 for none
+	// Seconds is how much of the interval was measured. It is 0 if the bucket is empty.
+	Seconds    uint16
 	Mean, Peak float32
 }
 
@@ -170,7 +173,8 @@ func (d *Dir) prune(growth int64) error {
 // to each day. visit must not retain Entries. The error names the files that could not be read.
 func (d *Dir) Scan(from int64, visit func(Frame)) error {
 	days, err := d.days()
-	var frames decoder // names carry over, in case a day's first frame is damaged
+	// One decoder reads all days, so that it still knows the names if a day's first frame is damaged.
+	var frames decoder
 	for _, day := range days {
 		if day < d.fileOf(from) {
 			continue

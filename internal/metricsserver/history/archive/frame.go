@@ -42,7 +42,10 @@ const (
 var order = binary.LittleEndian
 
 // An encoder writes the frames of one file.
-type encoder struct{ named map[uint64]bool }
+type encoder struct {
+	// named contains the ids whose names have been written to the file.
+	named map[uint64]bool
+}
 
 func (e *encoder) append(b []byte, f Frame) []byte {
 	if e.named == nil {
@@ -122,8 +125,10 @@ func (d *decoder) decode(data []byte, visit func(Frame)) {
 		length := uint64(order.Uint32(rest))
 		sum := order.Uint32(rest[4:])
 		body := rest[8:]
-		if length < 8 || length > uint64(len(body)) || crc32.ChecksumIEEE(body[:length]) != sum {
-			data = rest
+		hasValidLength := length >= 8 && length <= uint64(len(body))
+		isIntact := hasValidLength && crc32.ChecksumIEEE(body[:length]) == sum
+		if !isIntact {
+			data = rest // Search for the next magic.
 			continue
 		}
 		d.entries = d.entries[:0]
