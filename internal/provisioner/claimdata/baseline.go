@@ -17,8 +17,9 @@ import (
 // the whole volume is then read again.
 type baseline struct {
 	Snapshot string
-	Ledger   treetar.Ledger
-	// Digest covers exactly the files in the snapshot. It is "" for a draft.
+	// Ledger says for which files the snapshot has the correct content.
+	Ledger treetar.Ledger
+	// Digest covers exactly the files in the snapshot. It is "" for the snapshot of a [Draft] pass.
 	Digest string
 }
 
@@ -69,7 +70,7 @@ func (c StoreConfig) dropBaseline(v *Volume) error {
 // baselines of all volumes but those in retain.
 func CleanWorkDir(dir string, retain []*Volume) error {
 	errs := []error{sweepScratch(dir)}
-	entries, _ := os.ReadDir(filepath.Join(dir, baselinesDir)) // it need not exist
+	entries, _ := os.ReadDir(filepath.Join(dir, baselinesDir)) // The directory need not exist.
 	for _, e := range entries {
 		if !slices.ContainsFunc(retain, func(v *Volume) bool { return string(v.ClaimUID) == e.Name() }) {
 			errs = append(errs, os.Remove(filepath.Join(dir, baselinesDir, e.Name())))

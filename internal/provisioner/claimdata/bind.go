@@ -76,7 +76,11 @@ func requestVolume(ctx context.Context, client kubernetes.Interface, nodeName st
 	for i := range list.Items {
 		pvs[i] = &list.Items[i]
 	}
-	match, err := helpers.FindMatchingVolume(claim, pvs, node, nil, true, true)
+	const (
+		delayBinding         = true
+		matchAttributesClass = true
+	)
+	match, err := helpers.FindMatchingVolume(claim, pvs, node, nil, delayBinding, matchAttributesClass)
 	if err != nil {
 		return err
 	}

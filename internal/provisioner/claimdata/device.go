@@ -32,8 +32,9 @@ const (
 
 // A filesystem is the open top directory of a volume.
 type filesystem struct {
-	dir   string
-	mount *os.File // nil unless the volume is a device
+	dir string
+	// mount is nil unless the volume is on a device.
+	mount *os.File
 }
 
 func (f filesystem) close() {
@@ -128,6 +129,7 @@ func mountDetached(device, fsType string, readOnly bool) (*os.File, error) {
 	return os.NewFile(uintptr(mount), device), nil
 }
 
+// openDevice opens a device and returns its size in bytes. The file's offset is then at its end.
 func openDevice(path string, flags int) (device *os.File, size int64, err error) {
 	device, err = os.OpenFile(path, flags, 0)
 	if err != nil {
@@ -157,7 +159,7 @@ func (s *Session) readDevice(ctx context.Context, v *Volume, path string, w *Wri
 }
 
 // checkDevice returns an error unless that many bytes can be written to a raw device. It reports
-// whether they would overwrite data.
+// whether they would overwrite data. Unless scan is set, it assumes so without reading the device.
 func (s *Session) checkDevice(ctx context.Context, v *Volume, path string, bytes int64, scan bool) (hasData bool, _ error) {
 	device, size, err := openDevice(path, os.O_RDONLY|os.O_EXCL)
 	if err != nil {

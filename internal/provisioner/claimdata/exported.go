@@ -102,7 +102,7 @@ func (g *Gate) MarkExported(ctx context.Context, client typedv1.PersistentVolume
 				return fmt.Errorf("mark PersistentVolume %s as exported: %w", pv.Name, err)
 			}
 		}
-		if err := protect(ctx, client, pv); err != nil {
+		if err := markAndRetain(ctx, client, pv); err != nil {
 			return err
 		}
 	}
@@ -135,7 +135,8 @@ func (g *Gate) IsImageFile(pv *corev1.PersistentVolume) bool {
 	return g.recordOfPV(pv).Limit == dirpool.ImageFile
 }
 
-func protect(ctx context.Context, client typedv1.PersistentVolumeInterface, pv *corev1.PersistentVolume) error {
+// markAndRetain annotates a PersistentVolume as exported, and sets its reclaim policy to Retain.
+func markAndRetain(ctx context.Context, client typedv1.PersistentVolumeInterface, pv *corev1.PersistentVolume) error {
 	patch := fmt.Appendf(nil, `{"metadata":{"uid":%q,"annotations":{%q:"true"}},"spec":{"persistentVolumeReclaimPolicy":%q}}`,
 		pv.UID, AnnExported, corev1.PersistentVolumeReclaimRetain)
 	if _, err := client.Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: exportFieldManager}); err != nil {
@@ -169,17 +170,21 @@ func (g *Gate) ProtectExported(ctx context.Context, client typedv1.PersistentVol
 		if !slices.Contains(exported.Volumes, pv.UID) || metav1.HasAnnotation(pv.ObjectMeta, AnnExported) {
 			continue
 		}
-		if err := protect(ctx, client, pv); err != nil {
+		if err := markAndRetain(ctx, client, pv); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// isExported reports whether a volume with that record has any of the marks.
+// isExported reports whether a volume with that record is marked as exported in any of the three
+// places: the record, the annotation or the list.
 func (g *Gate) isExported(v *Volume, record dirpool.Record) bool {
-	if record.Exported || v.pv == nil {
-		return record.Exported
+	if record.Exported {
+		return true
+	}
+	if v.fromBackup() {
+		return false
 	}
 	exported, _ := g.readExported() // If the list is damaged, the annotation still counts.
 	return metav1.HasAnnotation(v.pv.ObjectMeta, AnnExported) || slices.Contains(exported.Volumes, v.pv.UID)
@@ -199,7 +204,8 @@ func (g *Gate) checkNotInCluster(v *Volume, dir string) error {
 	}
 
 	for _, m := range mounts {
-		// The node's own mounts can appear under other paths too, so they are recognized by the UID.
+		// The node's own mounts can appear under other paths too, so they are recognized by the
+		// pod's UID.
 		pod := podOfMount(m.Mountpoint, v.pv.Name)
 		if pod != "" && !g.hasPod(pod) && sameStorage(dir, m.Mountpoint) {
 			return fmt.Errorf("it was exported, and a pod of the cluster has it mounted at %s: %s", m.Mountpoint, remedy)

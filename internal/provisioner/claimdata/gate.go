@@ -48,7 +48,8 @@ type Config struct {
 	DefaultClass string
 	// DefaultPool may contain volumes even if no class uses it any longer.
 	DefaultPool dirpool.Pool
-	// Command runs holdfast for this node, in the commands that an operator is told to paste.
+	// Command is the command line that runs holdfast for this node. The commands that error messages
+	// suggest begin with it.
 	Command string
 	// PodsDir is the kubelet's directory of pods, and PodLogsDir is the directory of their logs.
 	PodsDir    string
@@ -74,9 +75,10 @@ type Gate struct {
 	cfg Config
 
 	// mu guards the fields below, which store the last findings of CheckMount, by claim.
-	mu         sync.Mutex
-	missing    map[string]missingDisk
-	incomplete map[string]string // the directory of a volume whose import 0.3.0 did not finish
+	mu      sync.Mutex
+	missing map[string]missingDisk
+	// incomplete has the directories of the volumes whose import Holdfast 0.3.0 did not finish.
+	incomplete map[string]string
 }
 
 // New returns a Gate. It does no I/O.
@@ -122,6 +124,7 @@ func (g *Gate) trashPeriod(storageClass string) time.Duration {
 	return ondemand.DefaultTrashPeriod
 }
 
+// tenancy returns the node as the rules for the ownership of volumes see it.
 func (g *Gate) tenancy() lifecycle.Node {
 	return lifecycle.Node{Standalone: true, ID: g.cfg.Owner.ID, New: g.cfg.Owner.New}
 }
@@ -150,11 +153,11 @@ func (g *Gate) ConfinePod(path string, ownData bool) (_ string, readOnly bool) {
 		return path, true
 	}
 	// A path that does not exist is confined too, because the kubelet or the runtime may create it.
-	_ = os.MkdirAll(filepath.Dir(confined), 0o755) // the mount reports a failure
+	_ = os.MkdirAll(filepath.Dir(confined), 0o755) // If this fails, the mount reports an error.
 	return confined, false
 }
 
-// within reports whether path is dir or is below it, by their text.
+// within reports whether path is dir or is below it. It compares the text, and follows no symlinks.
 func within(path, dir string) bool {
 	_, ok := below(path, dir)
 	return ok

@@ -33,6 +33,7 @@ func (g *Gate) Succeeding(former string, restored Objects) *Gate {
 	return New(cfg)
 }
 
+// hasVolumeOf reports whether a pool has the directory of any PersistentVolume in objects.
 func hasVolumeOf(pool dirpool.Pool, objects Objects) bool {
 	return slices.ContainsFunc(objects.Volumes, func(pv *corev1.PersistentVolume) bool {
 		if !onHost(pv) {

@@ -16,8 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
 )
 
-// errLost is matched by the error for a volume whose directory is gone, although the place where it
-// belongs is there. Such a volume cannot be read, but it can be filled again.
+// errLost is matched by the error for a volume whose directory is gone, although its pool or disk is
+// available. Such a volume cannot be read, but it can be filled again.
 var errLost = errors.New("the data is missing")
 
 // A place is where the data of a volume is.
@@ -112,8 +112,8 @@ func (g *Gate) poolOf(v *Volume) dirpool.Pool {
 	return g.class(v.storageClass()).Pool()
 }
 
-// attach returns the directory with the data of a volume in a pool. With [dirpool.ErrDamaged], that is
-// where the data belongs.
+// attach mounts the image file of a volume in a pool, if it has one, and returns the directory with the
+// volume's data. With [dirpool.ErrDamaged], the result is the directory where the data belongs.
 func (s *Session) attach(pool dirpool.Pool, name string) (string, error) {
 	if !pool.Attached(name) {
 		if err := pool.Attach(name); err != nil {
@@ -122,6 +122,7 @@ func (s *Session) attach(pool dirpool.Pool, name string) (string, error) {
 		s.attached = append(s.attached, poolVolume{pool, name})
 	}
 	dir := realPath(pool.Path(name))
+	// Only the error matters: it shows whether the directory can be read.
 	_, err := treetar.IsEmpty(treetar.Tree{Dir: dir})
 	if errors.Is(err, fs.ErrNotExist) || dirpool.IsCorruption(err) {
 		return dir, fmt.Errorf("%w: %w", dirpool.ErrDamaged, err)

@@ -20,8 +20,10 @@ import (
 type missingDisk struct {
 	*MissingDiskError
 	since time.Time
-	// resolved is the path of the volume without symlinks, and point the mount that it was on.
-	resolved, point string
+	// resolved is the path of the volume without symlinks.
+	resolved string
+	// point is the mount point that resolved was below at the time of the finding.
+	point string
 }
 
 // CheckMount returns an error if no pod may use a local or hostPath PersistentVolume now. It completes
@@ -67,7 +69,7 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 // swap is unfinished. Only an operation on that claim can complete the swap, because the old data goes
 // to the claim's trash.
 func CheckHostPath(path string) error {
-	for dir := resolveOther(path); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+	for dir := resolveIfLocal(path); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if treetar.IsCommitted(dir) && !treetar.HasLegacyStage(dir) {
 			return fmt.Errorf("%s has only a part of its files, because an import or a restore is unfinished: "+
 				`start a pod of its claim, or run "holdfast backup --volumes", either of which completes it`, dir)
@@ -86,7 +88,8 @@ func (g *Gate) setIncomplete(claim, dir string, incomplete bool) {
 	}
 }
 
-// checkDiskForPod records the disk of a volume, or that it is missing.
+// checkDiskForPod records which disk a volume is on, or that its disk is missing. A missing disk is an
+// error only with Config.WaitForDisks.
 func (g *Gate) checkDiskForPod(v *Volume) error {
 	path := g.confine(v.Path)
 	missing, isMissing := errors.AsType[*MissingDiskError](g.checkDisk(path))
@@ -97,7 +100,7 @@ func (g *Gate) checkDiskForPod(v *Volume) error {
 		return nil
 	}
 	found := missingDisk{MissingDiskError: missing, since: time.Now(), resolved: realPath(path)}
-	found.point, _ = mountPointOf(found.resolved) // checkDisk has just read the table
+	found.point, _ = mountPointOf(found.resolved) // checkDisk has just read the mount table
 	g.setMissing(v.Claim, &found)
 	if g.cfg.WaitForDisks {
 		return missing
@@ -105,6 +108,7 @@ func (g *Gate) checkDiskForPod(v *Volume) error {
 	return nil
 }
 
+// setMissing stores the finding about a claim's disk, or removes it if found is nil.
 func (g *Gate) setMissing(claim string, found *missingDisk) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -24,9 +24,11 @@ const mountVersion = 1
 // A Mount records that a directory is on a mount of its own. Without that record, the bare mount
 // point of a disk that is not mounted would look like a volume whose files were deleted.
 type Mount struct {
-	Version int    `json:"version"`
-	Path    string `json:"path"`  // as it is configured
-	Point   string `json:"point"` // of the mount
+	Version int `json:"version"`
+	// Path is the directory as it is configured, so it may contain symlinks.
+	Path string `json:"path"`
+	// Point is the mount point of the directory's disk.
+	Point string `json:"point"`
 	// Filesystem is from [diskprobe.FilesystemName]. It is empty for a destination of backups, which
 	// may be any disk.
 	Filesystem string `json:"filesystem,omitempty"`
@@ -57,18 +59,20 @@ func (e *MissingDiskError) Error() string { return e.cause() + ": " + e.remedy()
 // Is matches errLost if a new disk is there to be filled.
 func (e *MissingDiskError) Is(target error) bool { return e.Replaced && target == errLost }
 
-// A sighting describes the mount and the filesystem that a directory is on now.
-type sighting struct {
-	resolved   string // its path without symlinks
-	point      string
-	filesystem string
+// A dirState describes the mount and the filesystem that a directory is on now.
+type dirState struct {
+	resolved   string // the directory's path without symlinks
+	point      string // the mount point
+	filesystem string // the result of diskprobe.FilesystemName
 	hasData    bool
 }
 
-// check returns an error if a directory, seen as now, does not have the data that was recorded.
-// Data on another filesystem has been moved there, unless the recorded mount would hide it: files
-// below a bare mount point were most likely written while the disk was missing.
-func (m Mount) check(now sighting) *MissingDiskError {
+// check returns an error if a directory, whose present state is now, lacks the data that was recorded.
+//
+// Data on another filesystem is accepted, because it has been moved there. The exception is data below
+// the bare mount point, which is the recorded mount point with nothing mounted on it. Those files were
+// most likely written while the disk was missing.
+func (m Mount) check(now dirState) *MissingDiskError {
 	if now.filesystem == m.Filesystem && now.point == m.Point {
 		return nil
 	}
@@ -89,7 +93,7 @@ func (g *Gate) checkDisk(path string) error {
 	if err != nil || recorded.Filesystem == "" {
 		return err
 	}
-	now, err := sight(path)
+	now, err := inspectDir(path)
 	if err != nil {
 		return err
 	}
@@ -99,8 +103,8 @@ func (g *Gate) checkDisk(path string) error {
 	return nil
 }
 
-func sight(path string) (sighting, error) {
-	now := sighting{resolved: realPath(path)}
+func inspectDir(path string) (dirState, error) {
+	now := dirState{resolved: realPath(path)}
 	var err error
 	// This comes before the mount table is read, because it triggers an automount.
 	now.filesystem, err = diskprobe.FilesystemName(directoryOf(now.resolved))
@@ -154,9 +158,9 @@ func mountOf(path string) (*mountinfo.Info, error) {
 	return found, nil
 }
 
-// ownMount returns the mount point of a path without symlinks, or "" if the node could not run
-// without that mount.
-func (g *Gate) ownMount(path string) (string, error) {
+// separateMount returns the mount point of a path without symlinks. It returns "" if the node's root
+// directory is below that mount point too, because the node could not run without that mount.
+func (g *Gate) separateMount(path string) (string, error) {
 	point, err := mountPointOf(path)
 	if err != nil || within(realPath(g.cfg.Owner.Root), point) {
 		return "", err
@@ -164,13 +168,14 @@ func (g *Gate) ownMount(path string) (string, error) {
 	return point, nil
 }
 
-// acceptDisk records what the directory of a volume is on now. It writes only what has changed.
+// acceptDisk records the mount that the directory of a volume is on now. It writes the record only if
+// that has changed.
 func (g *Gate) acceptDisk(path string) error {
-	now, err := sight(path)
+	now, err := inspectDir(path)
 	if err != nil {
 		return err
 	}
-	point, err := g.ownMount(now.resolved)
+	point, err := g.separateMount(now.resolved)
 	if err != nil {
 		return err
 	}
@@ -183,7 +188,7 @@ func (g *Gate) acceptDisk(path string) error {
 // CheckDestination returns a *MissingDiskError if backups must not be written to dir, because a disk
 // that the node knows should be mounted above it. Otherwise it records the disk of dir.
 func (g *Gate) CheckDestination(dir string) error {
-	now, err := sight(dir)
+	now, err := inspectDir(dir)
 	if err != nil {
 		return err
 	}
@@ -200,7 +205,7 @@ func (g *Gate) CheckDestination(dir string) error {
 		}
 	}
 
-	point, err := g.ownMount(now.resolved)
+	point, err := g.separateMount(now.resolved)
 	if err != nil || point == "" {
 		return err
 	}
@@ -209,15 +214,17 @@ func (g *Gate) CheckDestination(dir string) error {
 	return nil
 }
 
-// acceptDirectory takes over a directory that is not a pool. It reports whether a record concerned
-// the directory.
+// acceptDirectory takes over a directory that is not a pool: it forgets the destinations of backups
+// above the directory, and updates the directory's own record. It reports whether it found any such
+// record.
 func (g *Gate) acceptDirectory(dir string) (known bool, _ error) {
 	records, err := g.readMounts()
 	if err != nil {
 		return false, err
 	}
 	for _, m := range records {
-		if m.Filesystem == "" && within(realPath(dir), m.Point) {
+		isDestination := m.Filesystem == ""
+		if isDestination && within(realPath(dir), m.Point) {
 			known = true
 			if err := os.Remove(g.mountFile(m)); err != nil {
 				return known, err
@@ -226,7 +233,7 @@ func (g *Gate) acceptDirectory(dir string) (known bool, _ error) {
 	}
 
 	// The file is checked directly, so that a damaged record can be replaced.
-	if _, err := os.Lstat(g.mountFile(volumeMount(dir))); err != nil {
+	if _, err := os.Lstat(g.mountFile(volumeMountKey(dir))); err != nil {
 		return known, nil //nolint:nilerr // there is no record
 	}
 	return true, g.acceptDisk(dir)
@@ -235,20 +242,23 @@ func (g *Gate) acceptDirectory(dir string) (known bool, _ error) {
 // Mounts returns the records of the volumes that are on mounts of their own, for a backup.
 func (g *Gate) Mounts() ([]Mount, error) {
 	records, err := g.readMounts()
-	var ofVolumes []Mount
+	var volumeRecords []Mount
 	for _, m := range records {
 		if m.Filesystem != "" {
-			ofVolumes = append(ofVolumes, m)
+			volumeRecords = append(volumeRecords, m)
 		}
 	}
-	return ofVolumes, err
+	return volumeRecords, err
 }
 
 // AddMounts adds the records of a backup, so that a volume which is not restored waits for its disk.
 // The node's own records are newer, and are left unchanged.
 func (g *Gate) AddMounts(records []Mount) error {
 	for _, m := range records {
-		if _, err := os.Lstat(g.mountFile(m)); err == nil || g.confine(m.Path) != m.Path {
+		_, err := os.Lstat(g.mountFile(m))
+		hasOwnRecord := err == nil
+		isConfined := g.confine(m.Path) != m.Path
+		if hasOwnRecord || isConfined {
 			continue
 		}
 		if err := g.writeMount(m); err != nil {
@@ -260,8 +270,8 @@ func (g *Gate) AddMounts(records []Mount) error {
 
 func (g *Gate) mountsDir() string { return filepath.Join(g.cfg.Owner.StateDir, "mounts") }
 
-// volumeMount returns a placeholder for which mountFile returns the file of the volume at path.
-func volumeMount(path string) Mount { return Mount{Path: path, Filesystem: "unknown"} }
+// volumeMountKey returns a placeholder for which mountFile returns the file of the volume at path.
+func volumeMountKey(path string) Mount { return Mount{Path: path, Filesystem: "unknown"} }
 
 // mountFile returns the file of a record. Each record has its own file, because the agent and a
 // command may write at the same time.
@@ -276,7 +286,7 @@ func (g *Gate) mountFile(m Mount) string {
 
 // readMount returns the record of the volume at path, or the zero value if there is none.
 func (g *Gate) readMount(path string) (Mount, error) {
-	m, err := readMountFile(g.mountFile(volumeMount(path)))
+	m, err := readMountFile(g.mountFile(volumeMountKey(path)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return Mount{}, nil
 	}
@@ -336,7 +346,7 @@ func (g *Gate) writeMount(m Mount) error {
 }
 
 func (g *Gate) removeMount(path string) error {
-	if err := os.Remove(g.mountFile(volumeMount(path))); !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(g.mountFile(volumeMountKey(path))); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil

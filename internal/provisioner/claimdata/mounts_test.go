@@ -14,18 +14,18 @@ func TestMountCheck(t *testing.T) {
 	recorded := Mount{Path: "/srv/data", Point: "/mnt/disk", Filesystem: "ext4 1"}
 	const there, missing, replaced = "there", "missing", "replaced"
 	for name, test := range map[string]struct {
-		now  sighting
+		now  dirState
 		want string
 	}{
-		"the disk is mounted":              {sighting{"/mnt/disk/data", "/mnt/disk", "ext4 1", true}, there},
-		"the application has emptied it":   {sighting{"/mnt/disk/data", "/mnt/disk", "ext4 1", false}, there},
-		"the disk is not mounted":          {sighting{"/mnt/disk/data", "/", "ext4 0", false}, missing},
-		"a pod wrote to its mount point":   {sighting{"/mnt/disk/data", "/", "ext4 0", true}, missing},
-		"the link to it dangles":           {sighting{"/srv/data", "/", "ext4 0", false}, missing},
-		"a blank disk has its place":       {sighting{"/mnt/disk/data", "/mnt/disk", "xfs 2", false}, replaced},
-		"the data was copied to that disk": {sighting{"/mnt/disk/data", "/mnt/disk", "xfs 2", true}, there},
-		"the link leads to another disk":   {sighting{"/mnt/big/data", "/mnt/big", "xfs 2", true}, there},
-		"it has a disk to itself now":      {sighting{"/mnt/disk/data", "/mnt/disk/data", "xfs 2", true}, there},
+		"the disk is mounted":              {dirState{"/mnt/disk/data", "/mnt/disk", "ext4 1", true}, there},
+		"the application has emptied it":   {dirState{"/mnt/disk/data", "/mnt/disk", "ext4 1", false}, there},
+		"the disk is not mounted":          {dirState{"/mnt/disk/data", "/", "ext4 0", false}, missing},
+		"a pod wrote to its mount point":   {dirState{"/mnt/disk/data", "/", "ext4 0", true}, missing},
+		"the link to it dangles":           {dirState{"/srv/data", "/", "ext4 0", false}, missing},
+		"a blank disk has its place":       {dirState{"/mnt/disk/data", "/mnt/disk", "xfs 2", false}, replaced},
+		"the data was copied to that disk": {dirState{"/mnt/disk/data", "/mnt/disk", "xfs 2", true}, there},
+		"the link leads to another disk":   {dirState{"/mnt/big/data", "/mnt/big", "xfs 2", true}, there},
+		"it has a disk to itself now":      {dirState{"/mnt/disk/data", "/mnt/disk/data", "xfs 2", true}, there},
 	} {
 		got := there
 		if err := recorded.check(test.now); err != nil && err.Replaced {

@@ -17,8 +17,10 @@ import (
 // An enclave is something inside a volume that is not the claim's data. A backup omits it, and a
 // restore leaves it unchanged.
 type enclave struct {
-	path string // relative to the top of the volume, which is "."
-	what string // completes "it is"
+	// path is relative to the volume's top directory. It is "." if the whole volume is the enclave.
+	path string
+	// description is a noun phrase for messages, such as "a backup".
+	description string
 	// claim is set if the enclave is the directory of another claim. A backup does not omit such a
 	// directory.
 	claim string
@@ -26,11 +28,11 @@ type enclave struct {
 
 // enclaves returns the directories of nodes, and the backups, that are inside dir or are dir.
 func (g *Gate) enclaves(dir string, backups []string) (found []enclave) {
-	add := func(path, what string) {
-		relative, inside := below(resolveOther(path), dir)
+	add := func(path, description string) {
+		relative, inside := below(resolveIfLocal(path), dir)
 		isKnown := slices.ContainsFunc(found, func(e enclave) bool { return within(relative, e.path) })
 		if path != "" && inside && !isKnown {
-			found = append(found, enclave{path: relative, what: what})
+			found = append(found, enclave{path: relative, description: description})
 		}
 	}
 	add(g.cfg.Owner.Root, "the node's root directory")
@@ -58,7 +60,7 @@ func mountsIn(dir string) (found []enclave, _ error) {
 	}
 	for _, m := range mounts {
 		relative, inside := below(m.Mountpoint, dir)
-		mount := enclave{path: relative, what: anotherMount}
+		mount := enclave{path: relative, description: anotherMount}
 		if inside && relative != "." && !slices.Contains(found, mount) {
 			found = append(found, mount)
 		}
@@ -66,15 +68,15 @@ func mountsIn(dir string) (found []enclave, _ error) {
 	return found, nil
 }
 
-// outermost drops the enclaves that are inside others. Of enclaves with the same path it retains
-// the first.
+// outermost drops the enclaves that are inside other enclaves. If several have the same path, it
+// retains the first.
 func outermost(all []enclave) (outer []enclave) {
 	for i, e := range all {
 		covered := false
 		for j, other := range all {
-			isEarlierTwin := other.path == e.path && j < i
+			isEarlierDuplicate := other.path == e.path && j < i
 			isParent := other.path != e.path && within(e.path, other.path)
-			covered = covered || isEarlierTwin || isParent
+			covered = covered || isEarlierDuplicate || isParent
 		}
 		if !covered {
 			outer = append(outer, e)
@@ -99,17 +101,17 @@ type neighbor struct {
 }
 
 // neighbors returns the other claims whose directories are dir, inside it or above it. A directory
-// that is reached through a bind mount is not recognized here, but its pods are found by writers.
+// that is reached through a bind mount is not recognized here, but [Gate.writers] finds its pods.
 func (s *Session) neighbors(v *Volume, dir string) (found []neighbor) {
 	for _, other := range s.volumes {
 		if other.Claim == v.Claim {
 			continue
 		}
-		// Volumes in pools never overlap each other, and most nodes have no others.
+		// Volumes in pools never overlap each other, and most nodes have no other kind of volume.
 		if other.Kind == Directory && v.Kind == Directory {
 			continue
 		}
-		n := neighbor{other.Claim, resolveOther(s.pathOf(other))}
+		n := neighbor{other.Claim, resolveIfLocal(s.pathOf(other))}
 		overlaps := within(n.dir, dir) || within(dir, n.dir)
 		if overlaps && !slices.Contains(found, n) {
 			found = append(found, n)
@@ -126,9 +128,9 @@ func (g *Gate) pathOf(v *Volume) string {
 	return g.confine(v.Path)
 }
 
-// resolveOther is realPath for a path that is only compared with the volume at hand. A server that
+// resolveIfLocal is realPath for a path that is only compared with the volume at hand. A server that
 // does not respond must not block the work on other volumes, so a remote path is left as it is.
-func resolveOther(path string) string {
+func resolveIfLocal(path string) string {
 	if remoteMountOf(path) != "" {
 		return path
 	}
@@ -160,7 +162,7 @@ func (g *Gate) poolsNear(dir string) []dirpool.Pool {
 // A writer is a container that can write to a volume.
 type writer struct {
 	diskprobe.Container
-	// own indicates that it is in a pod of this node.
+	// own indicates that the container is in a pod of this node.
 	own bool
 	// name is NAMESPACE/NAME of that pod, if it is known.
 	name string
@@ -177,8 +179,8 @@ func (w writer) String() string {
 	}
 }
 
-// writers returns the containers on this host that can write to dir, other than only below the
-// relative paths except.
+// writers returns the containers on this host that can write to dir. It omits a container that can
+// write only below the paths in except, which are relative to dir.
 func (g *Gate) writers(dir string, except []string) ([]writer, error) {
 	containers, err := diskprobe.New().Writers(dir, except)
 	if err != nil {
@@ -206,10 +208,10 @@ func (g *Gate) hasPod(uid string) bool {
 	return err == nil
 }
 
-// podName returns NAMESPACE/NAME of the node's pod with that UID, or "". It is in the name of the pod's
-// log directory, which is there even if the API is not.
+// podName returns NAMESPACE/NAME of the node's pod with that UID, or "". It reads the name from the
+// pod's log directory, which is available even if the API is not.
 func (g *Gate) podName(uid string) string {
-	entries, _ := os.ReadDir(g.cfg.PodLogsDir) // the UID identifies the pod too
+	entries, _ := os.ReadDir(g.cfg.PodLogsDir) // Without a name, messages show the UID.
 	for _, e := range entries {
 		if name, ok := strings.CutSuffix(e.Name(), "_"+uid); ok {
 			return strings.Replace(name, "_", "/", 1)

@@ -41,11 +41,16 @@ type Action int
 
 // The actions.
 const (
-	Fill    Action = iota // it gets the new data, and has no other
-	Replace               // it gets the new data in place of its present data
-	Leave                 // it retains its present data
-	Share                 // it gets the new data along with another claim, whose directory it shares
-	Defer                 // it is a disk, which only the running node can assign to the claim
+	// Fill writes the new data to a volume that has no data.
+	Fill Action = iota
+	// Replace puts the new data in place of the volume's present data.
+	Replace
+	// Leave retains the volume's present data.
+	Leave
+	// Share writes nothing: the volume gets the data of another claim, whose directory it shares.
+	Share
+	// Defer writes nothing: the volume is a disk, which only the running node can assign to the claim.
+	Defer
 )
 
 // A Change is the part of a Plan that concerns one volume.
@@ -55,21 +60,26 @@ type Change struct {
 	// Notes are what the operator should know beforehand, in sentences that follow the claim's name.
 	Notes []string
 
-	at        place
-	lost      bool // nothing is at that place
-	damaged   bool // the Directory at that place cannot be read
+	// at is the directory or device that receives the data.
+	at place
+	// lost indicates that the volume's directory is gone; see [errLost].
+	lost bool
+	// damaged indicates that the volume is a Directory that cannot be read.
+	damaged bool
+	// successor is the directory that the claim has got since the backup, or nil; see [succession].
 	successor *poolEntry
 	enclaves  []enclave
 	neighbors []neighbor
-	// build indicates that the new data goes into a new volume in the pool, of that size and quota.
-	// Otherwise it goes into a stage inside the directory.
-	build bool
-	size  int64
-	quota dirpool.Quota
+	// newVolume indicates that the new data goes into a new volume in the pool, with the size and quota
+	// below. Otherwise the data goes into a [treetar.Stage] inside the volume's directory.
+	newVolume bool
+	size      int64
+	quota     dirpool.Quota
 	// trash is the pool in whose trash the present data is retained, or "" if it is erased.
 	trash dirpool.Pool
 
-	staged *staged // from Write until the commit
+	// staged is set from [Plan.write] until the new data is committed or discarded.
+	staged *staged
 }
 
 func (c *Change) notef(format string, args ...any) {
@@ -88,10 +98,11 @@ type Plan struct {
 
 	session  *Session
 	conflict Conflict
-	// stopsFirst indicates a dry run beside a node whose pods will have stopped.
-	stopsFirst bool
+	// podsWillStop indicates that the node is running now, and that the caller stops it before it
+	// applies the plan.
+	podsWillStop bool
 	// sequential indicates that the disks lack the space for the old and the new data of all volumes at
-	// once.
+	// once. Each volume is then committed before the next is written.
 	sequential bool
 	// changed indicates that Apply has begun to swap a volume.
 	changed bool
@@ -140,7 +151,7 @@ type PlanOptions struct {
 // *RefusedError or a *HasDataError.
 func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOptions) (*Plan, error) {
 	p := &Plan{session: s, conflict: options.Conflict}
-	p.stopsFirst = options.IgnoreOwnPods && s.agent != nil
+	p.podsWillStop = options.IgnoreOwnPods && s.agent != nil
 	var entries []poolEntry
 	if slices.ContainsFunc(targets, func(t Target) bool { return t.Volume.fromBackup() }) {
 		// A pool that cannot be read matters only to its own volumes, whose checks report it.
@@ -171,7 +182,7 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 	if left := p.Claims(Leave); len(left) > 0 && options.Conflict == Reject {
 		return nil, &HasDataError{Claims: left}
 	}
-	if err := p.allotRoom(ctx); err != nil {
+	if err := p.planSpace(ctx); err != nil {
 		return nil, err
 	}
 
@@ -279,9 +290,9 @@ func (p *Plan) findShared() {
 			if other == c || other.Action != Fill {
 				continue
 			}
-			isEarlierTwin := j < i && other.at.path == c.at.path
-			isItsVolume := other.Volume.Kind == Directory && within(c.at.path, other.at.path)
-			if isEarlierTwin || isItsVolume {
+			isEarlierDuplicate := j < i && other.at.path == c.at.path
+			isInOtherVolume := other.Volume.Kind == Directory && within(c.at.path, other.at.path)
+			if isEarlierDuplicate || isInOtherVolume {
 				c.Action = Share
 				c.notef("it shares the directory of claim %s, and so has whatever data that claim has", other.Volume.Claim)
 				break
@@ -336,29 +347,29 @@ func (p *Plan) findEnclaves(c *Change) error {
 	enclaves := slices.Concat(s.enclaves(c.at.path, s.backups), mounts)
 	for _, n := range c.neighbors {
 		relative, inside := below(n.dir, c.at.path)
-		if inside && relative != "." && p.ownsItsData(n) {
-			enclaves = append(enclaves, enclave{path: relative, what: "the directory of claim " + n.claim, claim: n.claim})
+		if inside && relative != "." && p.mustExclude(n) {
+			enclaves = append(enclaves, enclave{path: relative, description: "the directory of claim " + n.claim, claim: n.claim})
 		}
 	}
 	c.enclaves = outermost(enclaves)
 	return nil
 }
 
-// ownsItsData reports whether a claim inside the volume of another claim must be excluded when the
+// mustExclude reports whether a claim inside the volume of another claim must be excluded when the
 // outer claim gets new data. That is so if the inner claim gets its own new data, or has data that
 // is not to be replaced.
-func (p *Plan) ownsItsData(n neighbor) bool {
+func (p *Plan) mustExclude(n neighbor) bool {
 	for _, c := range p.Changes {
 		if c.Volume.Claim == n.claim && c.at.path == n.dir {
-			return c.Action != Share || p.isShared(c.at.path)
+			return c.Action != Share || p.hasOwnChange(c.at.path)
 		}
 	}
 	empty, err := treetar.IsEmpty(treetar.Tree{Dir: n.dir})
 	return err == nil && !empty
 }
 
-// isShared reports whether a directory gets its data as the volume of some claim.
-func (p *Plan) isShared(dir string) bool {
+// hasOwnChange reports whether dir is the volume of a change whose action is not Share.
+func (p *Plan) hasOwnChange(dir string) bool {
 	return slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.at.path == dir && c.Action != Share })
 }
 
@@ -367,16 +378,18 @@ func (p *Plan) hasData(ctx context.Context, c *Change) (bool, error) {
 	case c.lost:
 		return false, nil
 	case c.damaged:
-		return true, nil // a repair may recover some
+		return true, nil // A repair may recover some data.
 	case c.Volume.Kind == Block && c.Need.Space == 0:
-		// Without its size, the check must wait until the stream is read.
+		// The size of the new data is unknown, so writeDevice checks the device once the stream is read.
 		return p.conflict == Overwrite, nil
 	case c.Volume.Kind == Block:
-		return p.session.checkDevice(ctx, c.Volume, c.at.path, c.Need.Space, p.conflict != Overwrite)
+		scan := p.conflict != Overwrite
+		return p.session.checkDevice(ctx, c.Volume, c.at.path, c.Need.Space, scan)
 	}
 
 	filesystem, err := openFilesystem(ctx, c.Volume, c.at.path, false)
-	if err != nil { // only a device is mounted
+	if err != nil {
+		// The volume is on a device, because opening a directory cannot fail.
 		return false, fmt.Errorf("%w: repair it with fsck; or %s", err, wipeRemedy)
 	}
 	defer filesystem.close()
@@ -395,7 +408,7 @@ func checkReplaceable(c *Change) error {
 		return fmt.Errorf(`%s belongs to the host's system: get single files with "holdfast backup-file extract"`, v.Path)
 	}
 	if len(c.enclaves) > 0 && c.enclaves[0].path == "." {
-		return fmt.Errorf("%s is %s", v.Path, c.enclaves[0].what)
+		return fmt.Errorf("%s is %s", v.Path, c.enclaves[0].description)
 	}
 
 	isRestoredDirectory := v.Kind == Directory && v.fromBackup()
@@ -450,7 +463,7 @@ func (p *Plan) addNotes(c *Change) {
 		path := filepath.Join(c.at.path, e.path)
 		isTarget := slices.ContainsFunc(p.Changes, func(other *Change) bool { return other.Volume.Claim == e.claim })
 		if _, err := os.Lstat(path); err == nil && !isTarget {
-			c.notef("%s is %s, and is left unchanged", path, e.what)
+			c.notef("%s is %s, and is left unchanged", path, e.description)
 		}
 	}
 

@@ -28,6 +28,8 @@ func (g *Gate) Takeover(dir string) error {
 	return err
 }
 
+// errNoPool returns the error for a directory that is not a pool. more is appended to the first clause
+// of the message.
 func (g *Gate) errNoPool(dir, more string) error {
 	var known []string
 	for _, class := range g.cfg.Classes {
@@ -68,7 +70,8 @@ func (g *Gate) MovePool(ctx context.Context, from, to string, started func(volum
 func (g *Gate) DetachImages() error {
 	var errs []error
 	for _, class := range g.cfg.Classes {
-		if class.Quota == dirpool.QuotaImage { // other pools may be on a filesystem that hangs
+		// Other pools are not touched, because they may be on a filesystem that hangs.
+		if class.Quota == dirpool.QuotaImage {
 			errs = append(errs, class.Pool().DetachAll())
 		}
 	}
@@ -107,8 +110,8 @@ func (g *Gate) Release(ctx context.Context) (notes []string) {
 	return notes
 }
 
-// release stops at the first error. If a pool were released although MarkKept has failed, the
-// PersistentVolumes of an old backup could erase its volumes.
+// release frees one pool, and stops at the first error. If a pool were released although MarkKept has
+// failed, the PersistentVolumes of an old backup could erase its volumes.
 func (g *Gate) release(ctx context.Context, pool dirpool.Pool) error {
 	if err := sweep(pool); err != nil {
 		return err

@@ -25,7 +25,8 @@ const rawWritePrefix = "writing-"
 // A rawWrite records that a restore or an import has begun to write a raw device, and has not finished.
 // The device may have a mixture of old and new data, so neither a pod nor a backup may read it.
 type rawWrite struct {
-	Path     string    `json:"path"` // as in the PersistentVolume
+	// Path is the path that the PersistentVolume names.
+	Path     string    `json:"path"`
 	Claim    string    `json:"claim"`
 	ClaimUID types.UID `json:"claimUID"`
 	// HeadBytes and HeadSHA256 describe the start of the new data. They are unset if that is all zeros,
@@ -44,9 +45,10 @@ func (g *Gate) rawWriteRemedy(w rawWrite) string {
 		g.cfg.Command, w.Claim, shellword.Quote(w.Path))
 }
 
-// concerns reports whether the volume has the data that the write has left. A later claim of the device
-// has that data if it was recovered, and not if the device was wiped.
-func (w rawWrite) concerns(v *Volume) (bool, error) {
+// appliesTo reports whether the volume has the data that the write has left. A later claim of the
+// device has that data if the data was recovered, and not if the device was wiped. The first bytes of
+// the device show which is the case.
+func (w rawWrite) appliesTo(v *Volume) (bool, error) {
 	if w.ClaimUID == v.ClaimUID {
 		return true, nil
 	}
@@ -127,7 +129,7 @@ func (g *Gate) checkWritten(v *Volume) error {
 		return fmt.Errorf("%s may be partly written: %w: %s", v.Path, err, g.rawWriteRemedy(rawWrite{Path: v.Path, Claim: v.Claim}))
 	}
 
-	isPartlyWritten, err := w.concerns(v)
+	isPartlyWritten, err := w.appliesTo(v)
 	if err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 
 	enclaves := s.enclaves(at.path, s.backups)
 	if len(enclaves) > 0 && enclaves[0].path == "." {
-		return nil, fmt.Errorf("%w: %s is %s", ErrNoData, v.Path, enclaves[0].what)
+		return nil, fmt.Errorf("%w: %s is %s", ErrNoData, v.Path, enclaves[0].description)
 	}
 	if err := s.recoverTree(v, filesystem{dir: at.path}, false); err != nil {
 		return nil, err
@@ -61,9 +61,9 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	}
 	v.Bytes = survey.Bytes
 	v.Usage = survey.Usage
-	v.subvolumes = survey.Subvolumes
-	v.foreign = tree.Foreign
-	v.Mount, err = s.ownMount(realPath(s.diskDir(v, at)))
+	v.hasSubvolumes = survey.Subvolumes
+	v.omittedPaths = tree.Foreign
+	v.Mount, err = s.separateMount(realPath(s.diskDir(v, at)))
 	if err != nil {
 		return nil, err
 	}
@@ -86,24 +86,24 @@ func (s *Session) Survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	}
 
 	for _, mount := range survey.Mounts {
-		enclaves = append(enclaves, enclave{path: mount, what: anotherMount})
+		enclaves = append(enclaves, enclave{path: mount, description: anotherMount})
 	}
 	if treetar.HasLegacyStage(at.path) {
-		enclaves = append(enclaves, enclave{path: legacyStage, what: "the rest of an import that Holdfast 0.3.0 did not finish"})
+		enclaves = append(enclaves, enclave{path: legacyStage, description: "the rest of an import that Holdfast 0.3.0 did not finish"})
 	}
 
 	var omitted []Omission
 	for _, e := range outermost(enclaves) {
 		path := filepath.Join(at.path, e.path)
-		if _, err := os.Lstat(path); err == nil && !isHidden(e) {
-			omitted = append(omitted, Omission{Claim: v.Claim, Path: path, Reason: "it is " + e.what})
+		if _, err := os.Lstat(path); err == nil && !isTempFile(e) {
+			omitted = append(omitted, Omission{Claim: v.Claim, Path: path, Reason: "it is " + e.description})
 		}
 	}
 	return omitted, nil
 }
 
-// isHidden reports whether an enclave is a temporary file of the running command.
-func isHidden(e enclave) bool { return strings.HasPrefix(filepath.Base(e.path), ".tmp-") }
+// isTempFile reports whether an enclave is a temporary file of the running command.
+func isTempFile(e enclave) bool { return strings.HasPrefix(filepath.Base(e.path), ".tmp-") }
 
 // diskDir returns a directory that is on the disk which stores a volume.
 func (s *Session) diskDir(v *Volume, at place) string {
@@ -117,7 +117,7 @@ func (s *Session) diskDir(v *Volume, at place) string {
 // first of these that works:
 //
 //  1. a btrfs snapshot, which pods do not notice;
-//  2. a reflinked copy, for which they are frozen;
+//  2. a reflinked copy, for which the pods are frozen;
 //  3. the volume itself, with the pods frozen until all of it is written.
 //
 // The first two need a place on the volume's filesystem but outside the volume, which only a pool has.
@@ -146,7 +146,7 @@ func (s *Session) Read(ctx context.Context, v *Volume, w *Writer, top string) er
 		}
 		defer filesystem.close()
 		s.progress.Begin(v.Claim, v.Bytes)
-		return w.WriteTree(ctx, treetar.Tree{Dir: filesystem.dir, Foreign: v.foreign}, top)
+		return w.WriteTree(ctx, treetar.Tree{Dir: filesystem.dir, Foreign: v.omittedPaths}, top)
 	})
 }
 
@@ -162,13 +162,13 @@ func (s *Session) readCopy(ctx context.Context, v *Volume, at place, w *Writer, 
 		return false, err
 	}
 	s.progress.Begin(v.Claim, v.Bytes)
-	return true, w.WriteTree(ctx, treetar.Tree{Dir: scratch.data(), Foreign: v.foreign}, top)
+	return true, w.WriteTree(ctx, treetar.Tree{Dir: scratch.data(), Foreign: v.omittedPaths}, top)
 }
 
 // copyVolume makes a copy of a volume in a scratch directory, if its filesystem can do so without
 // copying data.
 func (s *Session) copyVolume(ctx context.Context, v *Volume, at place, scratch *scratch) (copied bool, _ error) {
-	if !v.subvolumes && scratch.snapshot(at.path) == nil {
+	if !v.hasSubvolumes && scratch.snapshot(at.path) == nil {
 		s.progress.Step(v.Claim + ": reading a btrfs snapshot; its pods keep running")
 		return true, nil
 	}
@@ -184,7 +184,7 @@ func (s *Session) copyVolume(ctx context.Context, v *Volume, at place, scratch *
 	err := s.whileFrozen(ctx, v, at, "for a reflink copy", func(ctx context.Context) error {
 		errClone = os.Mkdir(scratch.data(), 0o700)
 		if errClone == nil {
-			tree := treetar.Tree{Dir: at.path, Foreign: v.foreign}
+			tree := treetar.Tree{Dir: at.path, Foreign: v.omittedPaths}
 			errClone = treetar.Clone(ctx, tree, scratch.data(), func() { s.activity.Add(1) })
 		}
 		return ctx.Err()
@@ -193,7 +193,8 @@ func (s *Session) copyVolume(ctx context.Context, v *Volume, at place, scratch *
 		return false, err
 	}
 
-	if errClone != nil { // such as a file with the attribute nodatacow, or a full disk
+	// Cloning fails, for example, for a file with the attribute nodatacow, or on a full disk.
+	if errClone != nil {
 		s.progress.Step(fmt.Sprintf("%s: no reflink copy is possible: %v", v.Claim, errClone))
 		return false, filetree.Remove(scratch.data())
 	}
@@ -210,8 +211,8 @@ func (s *Session) whileFrozen(ctx context.Context, v *Volume, at place, purpose 
 	return s.freeze(ctx, request, v.Claim, purpose, use)
 }
 
-// freeze runs use while the pods of the request are frozen, and announces that with the name of
-// what is read.
+// freeze runs use while the pods of the request are frozen, and announces the freeze. In the
+// announcement, name identifies the claims and purpose follows "its pods are frozen".
 func (s *Session) freeze(ctx context.Context, request FreezeRequest, name, purpose string, use func(context.Context) error) error {
 	var since time.Time
 	err := s.requestFreeze(ctx, request, func(ctx context.Context, frozen []string) error {
@@ -236,7 +237,7 @@ func (s *Session) freezeRequest(v *Volume, at place) (FreezeRequest, error) {
 	for _, n := range s.neighbors(v, at.path) {
 		// The pods of a claim that is omitted from this volume write nothing that is read.
 		relative, inside := below(n.dir, at.path)
-		isOmitted := inside && slices.ContainsFunc(v.foreign, func(foreign string) bool { return within(relative, foreign) })
+		isOmitted := inside && slices.ContainsFunc(v.omittedPaths, func(omitted string) bool { return within(relative, omitted) })
 		if !isOmitted {
 			r.Claims = append(r.Claims, n.claim)
 		}
@@ -245,7 +246,7 @@ func (s *Session) freezeRequest(v *Volume, at place) (FreezeRequest, error) {
 	if isDevice(at.path) {
 		return r, nil
 	}
-	writers, err := s.writers(at.path, v.foreign)
+	writers, err := s.writers(at.path, v.omittedPaths)
 	if err != nil {
 		return r, err
 	}

@@ -19,8 +19,9 @@ const legacyStage = ".holdfast-import"
 // recoverTree completes or undoes the replacement of a volume's content after a crash has
 // interrupted it, so that the filesystem has all of its old data or all of its new.
 //
-// A replacement that 0.3.0 has left is completed only if the data is about to be replaced again. Pods
-// may have worked on the incomplete volume for weeks, and completing it would replace what they wrote.
+// A replacement that 0.3.0 has left is completed only if replacing is set, which means that the data is
+// about to be replaced again. Pods may have worked on the incomplete volume for weeks, and completing
+// the old replacement would discard what they wrote.
 func (g *Gate) recoverTree(v *Volume, top filesystem, replacing bool) error {
 	dir := top.dir
 	if !treetar.HasStage(dir) {
@@ -51,7 +52,8 @@ func (g *Gate) recoverTree(v *Volume, top filesystem, replacing bool) error {
 		if trash == "" || g.trashPeriod(v.storageClass()) == 0 {
 			return nil
 		}
-		return g.rescue(v, trash, old, func(string) {})
+		noReport := func(string) {}
+		return g.rescue(v, trash, old, noReport)
 	})
 	if err != nil && !errors.Is(err, treetar.ErrBusy) {
 		return fmt.Errorf("complete an interrupted import or restore: %w", err)
@@ -60,7 +62,7 @@ func (g *Gate) recoverTree(v *Volume, top filesystem, replacing bool) error {
 }
 
 // checkNoWriter returns an error if completing the swap in a filesystem would move the files of a
-// container. The relative paths foreign are not moved.
+// container. foreign lists the relative paths that the swap does not move.
 func (g *Gate) checkNoWriter(top filesystem, foreign []string) error {
 	dirs, err := top.hostDirs()
 	if err != nil {
@@ -79,7 +81,7 @@ func (g *Gate) checkNoWriter(top filesystem, foreign []string) error {
 }
 
 // recoverDevice is recoverTree for a filesystem on a device. The device must be mounted to see its
-// stage, so recoverDevice mounts it only if noteDeviceSwap was called.
+// [treetar.Stage], so recoverDevice mounts it only if noteDeviceSwap was called.
 func (g *Gate) recoverDevice(ctx context.Context, v *Volume, path string) error {
 	if _, err := os.Lstat(g.deviceSwapFile(v)); err != nil || v.Kind == Block {
 		return nil //nolint:nilerr // no replacement has begun
@@ -95,6 +97,7 @@ func (g *Gate) recoverDevice(ctx context.Context, v *Volume, path string) error 
 	return g.forgetDeviceSwap(v)
 }
 
+// deviceSwapFile returns the file that noteDeviceSwap writes for a volume.
 func (g *Gate) deviceSwapFile(v *Volume) string {
 	sum := sha256.Sum256([]byte(v.Path))
 	return filepath.Join(g.cfg.Owner.StateDir, fmt.Sprintf("swapping-%x", sum[:8]))

@@ -49,16 +49,16 @@ type staged struct {
 	scratch *scratch
 	record  dirpool.Record
 
-	// These fields are set for a stage inside the directory.
+	// These fields are set for a stage, which is a temporary directory inside the volume.
 	filesystem filesystem
 	stage      *treetar.Stage
-	// created are the directories that were created for it, the innermost first.
+	// created are the directories that were created for the stage, the innermost first.
 	created []string
 }
 
-// Apply gives the volumes their new data. It first writes the data of all beside their old data, and
-// swaps them only once the source has proved intact, unless the plan is Early. After a crash at any
-// point, each volume has all of its old data or all of its new, except a raw device.
+// Apply gives the volumes their new data. It first writes the new data of every volume beside the old
+// data. Unless the plan is Early, it swaps the data only once the source has proved intact. After a
+// crash at any point, each volume has all of its old data or all of its new, except a raw device.
 func (p *Plan) Apply(ctx context.Context, source Source) error {
 	var claims []string
 	for _, c := range p.Changes {
@@ -67,7 +67,7 @@ func (p *Plan) Apply(ctx context.Context, source Source) error {
 		}
 		claims = append(claims, c.Volume.Claim)
 		for _, n := range c.neighbors {
-			if !c.isEnclosed(n) {
+			if !c.isInEnclave(n) {
 				claims = append(claims, n.claim)
 			}
 		}
@@ -87,14 +87,15 @@ func (p *Plan) Apply(ctx context.Context, source Source) error {
 	})
 }
 
-// isEnclosed reports whether a neighbor is in a pool or on a mount that the change leaves alone.
-func (c *Change) isEnclosed(n neighbor) bool {
+// isInEnclave reports whether a neighbor is in a pool or on a mount that the change leaves alone.
+func (c *Change) isInEnclave(n neighbor) bool {
 	return slices.ContainsFunc(c.enclaves, func(e enclave) bool {
 		return e.claim == "" && within(n.dir, filepath.Join(c.at.path, e.path))
 	})
 }
 
-// apply returns the claims that it has changed.
+// apply does the work of Apply while the pods are excluded. It returns the claims that have their new
+// data, even with an error.
 func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error) {
 	commit := func(c *Change) error {
 		if err := p.commit(context.WithoutCancel(ctx), c); err != nil {
@@ -143,7 +144,7 @@ func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error
 			return done, err
 		}
 	}
-	return done, p.connectLeft()
+	return done, p.assignExistingData()
 }
 
 // recheck repeats the checks whose result may have changed while the data was written.
@@ -158,8 +159,8 @@ func (p *Plan) recheck(ctx context.Context, c *Change) error {
 	return nil
 }
 
-// connectLeft assigns the existing data on disk to the restored claims that get no new data.
-func (p *Plan) connectLeft() error {
+// assignExistingData assigns the existing data on disk to the restored claims that get no new data.
+func (p *Plan) assignExistingData() error {
 	for _, c := range p.Changes {
 		var err error
 		switch {
@@ -190,8 +191,10 @@ func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
 			return err
 		}
 		p.changed = true
+		// If the size of the new data was known, the plan has already checked the device for data.
 		isChecked := c.Need.Space > 0
-		return s.writeDevice(ctx, v, c.at.path, from, p.conflict == Overwrite || isChecked)
+		mayOverwrite := p.conflict == Overwrite || isChecked
+		return s.writeDevice(ctx, v, c.at.path, from, mayOverwrite)
 	}
 
 	extract, err := s.extractor(ctx, source, v.Claim)
@@ -209,7 +212,7 @@ func (p *Plan) write(ctx context.Context, c *Change, source Source) error {
 		}
 		return c.checkNotEmptied(dir)
 	}
-	if c.build {
+	if c.newVolume {
 		err = p.build(ctx, c, fill)
 	} else {
 		err = p.stage(ctx, c, fill)
@@ -229,8 +232,8 @@ func (s *Session) extractor(ctx context.Context, source Source, claim string) (f
 	if e, ok := source.(Extractor); ok {
 		return func(dir string) ([]string, error) {
 			// The path of a device's filesystem leads through a descriptor, which another process lacks.
-			shared := strings.Replace(dir, "/proc/self/", fmt.Sprintf("/proc/%d/", os.Getpid()), 1)
-			return treetar.Fill(dir, e.Top(claim), func() error { return e.Extract(ctx, claim, shared, s.advance) })
+			pathForOthers := strings.Replace(dir, "/proc/self/", fmt.Sprintf("/proc/%d/", os.Getpid()), 1)
+			return treetar.Fill(dir, e.Top(claim), func() error { return e.Extract(ctx, claim, pathForOthers, s.advance) })
 		}, nil
 	}
 	from, err := source.Volume(ctx, claim)
@@ -259,8 +262,8 @@ func updateRecord(pool dirpool.Pool, name string, change func(*dirpool.Record)) 
 	return pool.Update(name, record)
 }
 
-// checkNotEmptied rejects a stream without files in place of data. That is what tar writes for a
-// directory whose disk is not mounted.
+// checkNotEmptied returns an error if a stream of unknown size, extracted into dir, has no files and
+// would replace data. tar writes such a stream for a directory whose disk is not mounted.
 func (c *Change) checkNotEmptied(dir string) error {
 	if c.Action != Replace || c.Need != (Usage{}) {
 		return nil
@@ -317,7 +320,7 @@ func (p *Plan) build(ctx context.Context, c *Change, fill func(dir string) error
 	c.staged = &staged{scratch: scratch}
 
 	record := c.record()
-	former := record.Bytes
+	formerSize := record.Bytes
 	record.Bytes = c.size
 	record, err = dirpool.Build(scratch.volume(), record, c.quota, fill)
 	if errors.Is(err, dirpool.ErrNoQuota) {
@@ -332,12 +335,13 @@ func (p *Plan) build(ctx context.Context, c *Change, fill func(dir string) error
 		return err
 	}
 
+	// Only a volume with a limit must grow for its data.
 	if record.Limit == "" {
-		record.Bytes = former
+		record.Bytes = formerSize
 	}
-	if record.Bytes > former {
+	if record.Bytes > formerSize {
 		s.progress.Step(fmt.Sprintf("%s: its volume gets a size of %s instead of %s, which its data needs",
-			c.Volume.Claim, units.Size(record.Bytes), units.Size(former)))
+			c.Volume.Claim, units.Size(record.Bytes), units.Size(formerSize)))
 	}
 	c.staged.record = record
 	return nil
@@ -389,10 +393,10 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 		switch {
 		case !collides, e.claim != "":
 			continue
-		case e.what == anotherMount:
+		case e.description == anotherMount:
 			return fmt.Errorf("the new data has files in %s, which is now another mount: unmount it", path)
 		default:
-			p.session.progress.Step(fmt.Sprintf("Warning: %s: the files for %s are dropped, because it is %s", c.Volume.Claim, path, e.what))
+			p.session.progress.Step(fmt.Sprintf("Warning: %s: the files for %s are dropped, because it is %s", c.Volume.Claim, path, e.description))
 		}
 	}
 	return stage.Check()
@@ -427,7 +431,7 @@ func (c *Change) discard() error {
 func (p *Plan) commit(ctx context.Context, c *Change) error {
 	p.changed = true
 	var err error
-	if c.build {
+	if c.newVolume {
 		err = p.swapVolume(ctx, c)
 	} else {
 		err = p.swapContent(c)
@@ -500,7 +504,7 @@ func (p *Plan) swapContent(c *Change) error {
 
 	isOnDevice := c.staged.filesystem.mount != nil
 	if isOnDevice {
-		// A backup may have removed the first note, before the stage existed.
+		// A backup may have removed the note that [Plan.stage] wrote, before the stage existed.
 		if err := s.noteDeviceSwap(v); err != nil {
 			return errors.Join(err, stage.Discard())
 		}
@@ -534,12 +538,13 @@ func (p *Plan) swapContent(c *Change) error {
 }
 
 // rescue moves the directory old, with the replaced files of a volume, to the trash of a pool. If that
-// fails, it retains them inside the volume. It calls report with where they are.
+// fails, it retains them inside the volume. It calls report with a message that says where they
+// are.
 func (g *Gate) rescue(v *Volume, pool dirpool.Pool, old string, report func(string)) error {
 	if empty, err := treetar.IsEmpty(treetar.Tree{Dir: old}); err != nil || empty {
 		return nil //nolint:nilerr // an interrupted call has already moved the files
 	}
-	// The backups of 0.3.0 lack the UID.
+	// The backups of 0.3.0 lack the claim's UID.
 	name := dirpool.Prefix + cmp.Or(string(v.ClaimUID), "path")
 	if v.Kind == Directory {
 		name = v.dirName()

@@ -33,12 +33,14 @@ type Pass int
 
 // The passes.
 const (
-	// Draft reads a volume in use. Its snapshot is no backup, and only saves the Final pass from
-	// reading those files.
+	// Draft reads a volume in use. Its snapshot is not a backup. It only saves the Final pass from
+	// reading the files that do not change afterwards.
 	Draft Pass = iota
-	// Final reads an outline of a volume as of one instant.
+	// Final reads an outline of a volume as of one instant. The outline has all files of the volume,
+	// but a file whose content the Parent has is only a hole; see [treetar.Capture.BuildOutline].
 	Final
-	// Live reads a volume in use, whose owner accepts that as a backup.
+	// Live reads a volume in use. Its snapshot is a backup, although its files may be of different
+	// instants.
 	Live
 )
 
@@ -46,8 +48,8 @@ const (
 type Upload struct {
 	Volume *Volume
 	Pass   Pass
-	// Parent is the snapshot that supplies the content of each file that it has with the same path, size
-	// and modification time. In a Live pass, the inode and the change time must be equal too. Without a
+	// Parent is an earlier snapshot. A file is not read if Parent has it with the same path, size and
+	// modification time. In a Live pass, the inode and the change time must be equal too. Without a
 	// Parent, all files are read.
 	Parent string
 	// Empty indicates that the volume has no files.
@@ -107,7 +109,7 @@ func (s *Session) uploadInUse(ctx context.Context, repository Repository, path s
 		return "", err
 	}
 	// The view shows the files that a mount hides, which no pod sees.
-	u.Omit = slices.Concat(treeOf(path, mounts).Foreign, u.Volume.foreign)
+	u.Omit = slices.Concat(treeOf(path, mounts).Foreign, u.Volume.omittedPaths)
 	u.OmitName = treetar.StageName
 	u.Progress = s.advance
 	s.progress.Begin(u.Volume.Claim, u.Volume.Bytes)

@@ -25,9 +25,12 @@ type disk struct {
 	id diskID
 	// dir is one of its directories.
 	dir string
-	// free includes the blocks that are reserved for root, and available does not. size is as the
-	// provisioner counts it. All are in bytes.
-	free, available, size int64
+	// free is the free space in bytes, including the blocks that are reserved for root.
+	free int64
+	// available is the free space without those blocks.
+	available int64
+	// size is the total space without those blocks, as in [dirpool.Filesystem].
+	size int64
 	// compresses indicates that data may fit although its size exceeds the free space.
 	compresses bool
 }
@@ -35,9 +38,12 @@ type disk struct {
 // A diskID is equal for the directories of one disk. The device number alone would not do, because
 // each btrfs subvolume has its own.
 type diskID struct {
+	// filesystem is the result of [diskprobe.FilesystemName].
 	filesystem string
-	device     uint64 // only if filesystem is just a type
-	blocks     uint64
+	// device is set only if that name says no more than the filesystem's type.
+	device uint64
+	// blocks is the total that statfs(2) reports, which tells a quota from its filesystem.
+	blocks uint64
 }
 
 // diskOf describes the disk of dir, or of its nearest existing ancestor.
@@ -83,7 +89,7 @@ func nearestExisting(path string) string {
 
 // trashReserve returns the available bytes below which the node erases the trash on a disk, and
 // whether the trash there contains anything.
-func (g *Gate) trashReserve(d disk) (reserve int64, inUse bool) {
+func (g *Gate) trashReserve(d disk) (reserve int64, hasTrash bool) {
 	pools := slices.DeleteFunc(g.poolsNear(d.dir), func(pool dirpool.Pool) bool {
 		other, err := diskOf(string(pool))
 		return err != nil || other.id != d.id
@@ -92,12 +98,12 @@ func (g *Gate) trashReserve(d disk) (reserve int64, inUse bool) {
 	var volumes []*dirpool.Volume
 	for _, e := range entries {
 		if e.deleted {
-			inUse = true
+			hasTrash = true
 		} else {
 			volumes = append(volumes, e.Volume)
 		}
 	}
-	return ondemand.TrashReserve(d.size, volumes, g.cfg.EvictionThreshold), inUse
+	return ondemand.TrashReserve(d.size, volumes, g.cfg.EvictionThreshold), hasTrash
 }
 
 // TrashReserve returns the bytes that a file in dir must leave free, including those that are reserved
@@ -107,13 +113,14 @@ func (g *Gate) TrashReserve(dir string) uint64 {
 	if err != nil {
 		return 0 // the write reports it
 	}
-	reserve, inUse := g.trashReserve(d)
-	if !inUse {
+	reserve, hasTrash := g.trashReserve(d)
+	if !hasTrash {
 		return 0
 	}
 	// The margin covers what else is written before the node next checks.
 	margin := d.size / 100
-	return uint64(reserve + margin + d.free - d.available)
+	reservedForRoot := d.free - d.available
+	return uint64(reserve + margin + reservedForRoot)
 }
 
 // A demand is the space that a change needs on a disk.
@@ -123,9 +130,9 @@ type demand struct {
 	bytes  int64
 }
 
-// allotRoom chooses where the new data of each volume is written, and what becomes of its old data.
+// planSpace chooses where the new data of each volume is written, and what becomes of its old data.
 // The old data is removed only once the new is complete, so each disk needs space for both.
-func (p *Plan) allotRoom(ctx context.Context) error {
+func (p *Plan) planSpace(ctx context.Context) error {
 	refused := &RefusedError{}
 	var demands []demand
 	for _, c := range p.Changes {
@@ -133,7 +140,8 @@ func (p *Plan) allotRoom(ctx context.Context) error {
 			continue
 		}
 		if c.Volume.Kind == Block {
-			p.chooseUndo(c, disk{}, 0)
+			// A raw device is overwritten in place, so it needs no space on any disk.
+			p.chooseTrash(c, disk{}, 0)
 			continue
 		}
 		d, err := p.chooseMethod(ctx, c)
@@ -164,7 +172,7 @@ func (p *Plan) allotRoom(ctx context.Context) error {
 		}
 	}
 	for _, d := range demands {
-		p.chooseUndo(d.change, d.disk, total[d.disk.id])
+		p.chooseTrash(d.change, d.disk, total[d.disk.id])
 	}
 	return nil
 }
@@ -178,7 +186,7 @@ func (p *Plan) checkSequence(ctx context.Context, demands []demand) error {
 		c := d.change
 		left := d.disk.free - used[d.disk.id]
 		if d.bytes > left && !d.disk.compresses {
-			refused.add(c.Volume.Claim, errNoRoom(c, d.bytes, left))
+			refused.add(c.Volume.Claim, errDiskFull(c, d.bytes, left))
 			continue
 		}
 		freed, err := p.footprint(ctx, c)
@@ -195,7 +203,7 @@ func (p *Plan) checkSequence(ctx context.Context, demands []demand) error {
 	return nil
 }
 
-func errNoRoom(c *Change, bytes, left int64) error {
+func errDiskFull(c *Change, bytes, left int64) error {
 	remedy := "free some space there"
 	switch {
 	case c.Volume.Kind == Disk && c.Action == Replace:
@@ -215,7 +223,7 @@ func errNoRoom(c *Change, bytes, left int64) error {
 // footprint returns the bytes that erasing the old data of a volume frees on its disk.
 func (p *Plan) footprint(ctx context.Context, c *Change) (int64, error) {
 	switch {
-	case c.build && c.at.record.Limit == dirpool.ImageFile:
+	case c.newVolume && c.at.record.Limit == dirpool.ImageFile:
 		return c.at.record.Bytes, nil
 	case c.Action != Replace, c.damaged, isDevice(c.at.path):
 		return 0, nil
@@ -224,15 +232,16 @@ func (p *Plan) footprint(ctx context.Context, c *Change) (int64, error) {
 	return survey.Space, err
 }
 
-// chooseMethod decides between a new volume and a stage inside the directory.
+// chooseMethod decides between a new volume and a stage inside the directory, and returns the space
+// that the chosen method needs.
 func (p *Plan) chooseMethod(ctx context.Context, c *Change) (demand, error) {
 	if c.Volume.Kind == Directory {
 		d, err := p.sizeVolume(c)
 		if err != nil {
 			return demand{}, err
 		}
-		c.build = c.lost || c.damaged || p.prefersNewVolume(c, d)
-		if c.build {
+		c.newVolume = c.lost || c.damaged || p.prefersNewVolume(c, d)
+		if c.newVolume {
 			return d, nil
 		}
 	}
@@ -285,14 +294,15 @@ func (p *Plan) sizeVolume(c *Change) (demand, error) {
 }
 
 // prefersNewVolume reports whether an existing Directory is better replaced as a whole. That is
-// atomic, works under any quota, and leaves the old volume complete for the trash.
+// atomic, works under any quota, and leaves the old volume complete for the trash. whole is the space
+// that the new volume would need.
 func (p *Plan) prefersNewVolume(c *Change, whole demand) bool {
 	name := c.Volume.dirName()
 	if c.successor != nil {
 		name = c.successor.name
 	}
 	// A pod that waits for something else may have the old directory mounted already.
-	isMounted := !p.stopsFirst && c.at.pool.CheckUnmounted(name) != nil
+	isMounted := !p.podsWillStop && c.at.pool.CheckUnmounted(name) != nil
 	if isMounted || len(c.enclaves) > 0 {
 		return false
 	}
@@ -304,16 +314,16 @@ func (p *Plan) prefersNewVolume(c *Change, whole demand) bool {
 	return c.Action == Replace && fitsTwice
 }
 
-// chooseUndo decides whether the old data of a volume goes to the trash, and says so if it does not.
-// written is what the whole plan writes to its disk.
-func (p *Plan) chooseUndo(c *Change, d disk, written int64) {
+// chooseTrash decides whether the old data of a volume goes to the trash, and says so if it does not.
+// written is the number of bytes that the whole plan writes to the volume's disk d.
+func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
 	if c.Action != Replace {
 		return
 	}
 	const erased = "its present data cannot go to the trash, and is ERASED "
 	s := p.session
 	pool := s.trashFor(c.Volume, c.at)
-	if c.build {
+	if c.newVolume {
 		pool = c.at.pool
 	}
 
@@ -344,7 +354,7 @@ func (g *Gate) trashFor(v *Volume, at place) dirpool.Pool {
 	}
 	pools := g.poolsNear(at.path)
 	i := slices.IndexFunc(pools, func(pool dirpool.Pool) bool {
-		return sameVolume(at.path, nearestExisting(string(pool))) && g.cfg.Owner.Check(pool) == nil
+		return sameSubvolume(at.path, nearestExisting(string(pool))) && g.cfg.Owner.Check(pool) == nil
 	})
 	if i < 0 {
 		return ""
@@ -352,9 +362,10 @@ func (g *Gate) trashFor(v *Volume, at place) dirpool.Pool {
 	return pools[i]
 }
 
-// sameVolume reports whether two directories are on the same mount, and on btrfs in the same subvolume.
-func sameVolume(a, b string) bool {
-	identify := func(dir string) (id [2]uint64, err error) {
+// sameSubvolume reports whether two directories are on the same mount, and on btrfs in the same subvolume.
+func sameSubvolume(a, b string) bool {
+	type subvolumeID struct{ mount, device uint64 }
+	identify := func(dir string) (id subvolumeID, err error) {
 		f, err := os.OpenFile(dir, unix.O_PATH|unix.O_DIRECTORY, 0)
 		if err != nil {
 			return id, err
@@ -365,7 +376,7 @@ func sameVolume(a, b string) bool {
 			return id, err
 		}
 		mount, err := mounttree.MountID(f)
-		return [2]uint64{mount, stat.Dev}, err
+		return subvolumeID{mount: mount, device: stat.Dev}, err
 	}
 	first, errFirst := identify(a)
 	second, errSecond := identify(b)

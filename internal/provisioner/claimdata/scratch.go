@@ -27,6 +27,7 @@ const scratchPrefix = ".backup-"
 // starts meanwhile.
 type scratch struct {
 	lock filelock.Lock
+	// done notifies the agent that it need not remove the directory; see Agent.Scratch.
 	done func()
 }
 
@@ -86,7 +87,7 @@ func RemoveScratch(dir string) error {
 	return filetree.Remove(dir)
 }
 
-// snapshot makes the copy a snapshot of the btrfs subvolume at path.
+// snapshot creates the copy as a snapshot of the btrfs subvolume at path.
 func (s *scratch) snapshot(path string) error { return qgroup.Snapshot(path, s.data()) }
 
 // canClone reports whether files in dir can be reflinked into s.
@@ -113,6 +114,7 @@ func (s *scratch) canClone(dir string) bool {
 	return unix.IoctlFileClone(int(files[0].Fd()), int(files[1].Fd())) == nil
 }
 
+// flush writes the dirty pages of the whole filesystem to its disk.
 func (s *scratch) flush() error {
 	err := unix.Syncfs(int(s.lock.Fd()))
 	return os.NewSyscallError("syncfs", err)

@@ -32,8 +32,10 @@ type Agent interface {
 
 // A FreezeRequest says which pods an Agent is to freeze.
 type FreezeRequest struct {
-	Claims []string    // NAMESPACE/NAME; at least one
-	Pods   []types.UID // that use the data through no claim
+	// Claims has the NAMESPACE/NAME of at least one claim.
+	Claims []string
+	// Pods are further pods to freeze, which may use the data without a claim.
+	Pods []types.UID
 	// Exclusive makes the request fail instead of freezing a running pod.
 	Exclusive bool
 	// Activity returns a number that changes while the command makes progress. It is safe for
@@ -58,7 +60,7 @@ type Session struct {
 	progress Progress
 	backups  []string
 
-	volumes  []*Volume       // of all claims; see SetObjects
+	volumes  []*Volume       // the volumes of all claims; see SetObjects
 	activity atomic.Uint64   // counts the files and chunks that were copied
 	attached []poolVolume    // the image files that this session has mounted
 	frozen   map[string]bool // the claims whose pods this session has frozen or excluded

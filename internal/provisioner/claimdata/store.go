@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// draftBytes and draftFiles are the changes that are cheaper to set aside during the freeze than to
-	// upload before it.
+	// draftBytes and draftFiles are the amounts of change above which a [Draft] is uploaded before the
+	// freeze. Smaller changes are cheaper to set aside during the freeze.
 	draftBytes = 32 << 20
 	draftFiles = 500
 	// maxDrafts bounds the attempts to catch up with a volume that changes continually.
@@ -49,15 +49,19 @@ type member struct {
 	*Volume
 	at       place
 	baseline baseline
-	scanned  *treetar.Inventory // nil for a raw device
+	// scanned lists the volume's files as of the last scan before the freeze. It is nil for a raw device.
+	scanned *treetar.Inventory
 
+	// scratch receives the files that are set aside: the changed files, which are copied during the
+	// freeze and uploaded after it.
 	scratch *scratch
 	budget  int64 // the bytes that may be copied into scratch
+	// capture describes the volume at the instant of the freeze. It is nil for a raw device.
 	capture *treetar.Capture
 }
 
-// Store stores surveyed volumes in a repository, all as of one instant. It returns a result for each, or
-// for none. The pods are frozen only while local files are copied:
+// Store stores surveyed volumes in a repository, all as of one instant. It returns a result for each
+// volume, or for none. The pods are frozen only while local files are copied:
 //
 //  1. If much has changed since the last snapshot, a draft is uploaded while the pods run.
 //  2. The pods are frozen, and the files that the repository still lacks are set aside, by reflinks where
@@ -80,7 +84,7 @@ func (s *Session) Store(ctx context.Context, volumes []*Volume, cfg StoreConfig)
 		m := &member{Volume: v, baseline: cfg.loadBaseline(v)}
 		members = append(members, m)
 		if err := s.catchUp(ctx, m, cfg); err != nil {
-			return nil, blame(members, m, err)
+			return nil, withClaimName(members, m, err)
 		}
 	}
 
@@ -96,7 +100,7 @@ func (s *Session) Store(ctx context.Context, volumes []*Volume, cfg StoreConfig)
 
 	for _, m := range members {
 		if err := s.prepareScratch(ctx, m, cfg); err != nil {
-			return nil, blame(members, m, err)
+			return nil, withClaimName(members, m, err)
 		}
 	}
 	instant, err := s.captureAll(ctx, members)
@@ -108,7 +112,7 @@ func (s *Session) Store(ctx context.Context, volumes []*Volume, cfg StoreConfig)
 	for _, m := range members {
 		snapshot, err := s.uploadCapture(ctx, m, cfg)
 		if err != nil {
-			return nil, blame(members, m, err)
+			return nil, withClaimName(members, m, err)
 		}
 		stored = append(stored, Stored{snapshot, instant})
 	}
@@ -120,8 +124,8 @@ func (b baseline) matches(files *treetar.Inventory) bool {
 	return b.Digest != "" && b.Digest == files.Digest()
 }
 
-// blame names the member that has caused an error, if there may be a doubt.
-func blame(members []*member, m *member, err error) error {
+// withClaimName adds the claim of the member m to its error, unless m is the only member.
+func withClaimName(members []*member, m *member, err error) error {
 	if len(members) == 1 {
 		return err
 	}
@@ -153,11 +157,12 @@ func (s *Session) catchUp(ctx context.Context, m *member, cfg StoreConfig) (err 
 		if err != nil {
 			return err
 		}
+		// Files that are being written are not counted, because a draft would not capture them.
 		missing := m.scanned.Compare(m.baseline.Ledger)
-		if !isMuch(missing.Settled) || drafts == maxDrafts {
+		if !isLargeChange(missing.Settled) || drafts == maxDrafts {
 			return nil
 		}
-		if isMuch(missing.Disguised) {
+		if isLargeChange(missing.Disguised) {
 			// Many files changed without a new modification time, as after chown -R. Without a baseline the
 			// draft reads them all.
 			m.baseline = baseline{}
@@ -168,7 +173,7 @@ func (s *Session) catchUp(ctx context.Context, m *member, cfg StoreConfig) (err 
 	}
 }
 
-func isMuch(u Usage) bool { return u.Space > draftBytes || u.Files > draftFiles }
+func isLargeChange(u Usage) bool { return u.Space > draftBytes || u.Files > draftFiles }
 
 // withTree runs use with the files of a volume.
 func withTree(ctx context.Context, m *member, use func(treetar.Tree) error) error {
@@ -177,7 +182,7 @@ func withTree(ctx context.Context, m *member, use func(treetar.Tree) error) erro
 		return err
 	}
 	defer filesystem.close()
-	return use(treetar.Tree{Dir: filesystem.dir, Foreign: m.foreign})
+	return use(treetar.Tree{Dir: filesystem.dir, Foreign: m.omittedPaths})
 }
 
 // describe records what a restore must know about the files of a volume, whose top is dir.
@@ -242,7 +247,8 @@ func (s *Session) prepareScratch(ctx context.Context, m *member, cfg StoreConfig
 	return nil
 }
 
-// scratchParent prefers a pool on the disk of the volume, where reflinks may work.
+// scratchParent returns the directory in which to create the scratch directory of a volume. It prefers
+// a pool on the volume's disk, where reflinks may work.
 func (s *Session) scratchParent(m *member, cfg StoreConfig) string {
 	if m.Kind == Directory {
 		return string(m.at.pool)
@@ -253,8 +259,10 @@ func (s *Session) scratchParent(m *member, cfg StoreConfig) string {
 	}
 	for _, pool := range s.poolsNear(m.at.path) {
 		other, err := diskOf(string(pool))
+		// For a pool that does not exist, diskOf describes an ancestor.
 		exists := other.dir == string(pool)
-		if err == nil && exists && other.id == own.id && s.checkPool(pool) == nil {
+		isOnSameDisk := err == nil && other.id == own.id
+		if exists && isOnSameDisk && s.checkPool(pool) == nil {
 			return string(pool)
 		}
 	}
@@ -268,8 +276,9 @@ func (g *Gate) SpareSpace(dir string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if reserve, inUse := g.trashReserve(d); inUse {
-		return max(d.available-reserve-d.size/100, 0), nil
+	margin := d.size / 100
+	if reserve, hasTrash := g.trashReserve(d); hasTrash {
+		return max(d.available-reserve-margin, 0), nil
 	}
 	threshold := d.size / 10
 	if g.cfg.EvictionThreshold != nil {
@@ -277,7 +286,7 @@ func (g *Gate) SpareSpace(dir string) (int64, error) {
 	}
 	// A disk that is nearly full still gets a backup of small changes.
 	const smallChanges = 32 << 20
-	spare := d.available - threshold - d.size/100
+	spare := d.available - threshold - margin
 	minimum := min(d.available/4, smallChanges)
 	return max(spare, minimum), nil
 }
@@ -285,11 +294,11 @@ func (g *Gate) SpareSpace(dir string) (int64, error) {
 // captureAll sets the changed files of all members aside, and returns the instant of the capture.
 func (s *Session) captureAll(ctx context.Context, members []*member) (instant time.Time, _ error) {
 	first := members[0]
-	mayUseSnapshot := len(members) == 1 && first.Kind == Directory && !first.subvolumes
+	mayUseSnapshot := len(members) == 1 && first.Kind == Directory && !first.hasSubvolumes
 	if mayUseSnapshot && first.scratch.snapshot(first.at.path) == nil {
 		s.progress.Step(first.Claim + ": reading a btrfs snapshot; its pods keep running")
 		instant = time.Now()
-		_, err := s.captureTree(ctx, first, treetar.Tree{Dir: first.scratch.data(), Foreign: first.foreign})
+		_, err := s.captureTree(ctx, first, treetar.Tree{Dir: first.scratch.data(), Foreign: first.omittedPaths})
 		return instant, err
 	}
 
@@ -297,7 +306,7 @@ func (s *Session) captureAll(ctx context.Context, members []*member) (instant ti
 	for _, m := range members {
 		r, err := s.freezeRequest(m.Volume, m.at)
 		if err != nil {
-			return instant, blame(members, m, err)
+			return instant, withClaimName(members, m, err)
 		}
 		request.Claims = append(request.Claims, r.Claims...)
 		request.Pods = append(request.Pods, r.Pods...)
@@ -310,7 +319,7 @@ func (s *Session) captureAll(ctx context.Context, members []*member) (instant ti
 			m.budget -= copied // the members may share a disk
 			bytes, err := s.captureFrozen(ctx, m)
 			if err != nil {
-				return blame(members, m, err)
+				return withClaimName(members, m, err)
 			}
 			copied += bytes
 		}
@@ -364,7 +373,7 @@ func (s *Session) captureTree(ctx context.Context, m *member, tree treetar.Tree)
 	return m.capture.Copied, m.describe(&m.capture.Inventory, tree.Dir)
 }
 
-// outline returns the directory whose content is uploaded.
+// outline returns the directory whose content is uploaded; see [Final].
 func (m *member) outline() string { return filepath.Join(m.scratch.lock.Name(), "outline") }
 
 // copyDevice copies all of a raw device, which has no timestamps that would show its changes.

@@ -50,9 +50,9 @@ func (g *Gate) entries(pools []dirpool.Pool) ([]poolEntry, error) {
 // Unbound returns the data in the node's pools that no PersistentVolume names, such as a directory
 // that is retained for a pending claim, or one in the trash.
 func (g *Gate) Unbound(objects Objects) (omitted []Omission) {
-	named := map[string]bool{}
+	hasClaim := map[string]bool{} // by the name of the PersistentVolume
 	for _, pv := range objects.Volumes {
-		named[pv.Name] = pv.Spec.ClaimRef != nil
+		hasClaim[pv.Name] = pv.Spec.ClaimRef != nil
 	}
 	entries, err := g.entries(g.pools())
 	for _, e := range entries {
@@ -62,7 +62,7 @@ func (g *Gate) Unbound(objects Objects) (omitted []Omission) {
 			continue
 		case e.deleted:
 			reason = fmt.Sprintf("it holds deleted data of claim %s, and is in the trash", e.Claim)
-		case named[dirpool.VolumeName(e.name)]:
+		case hasClaim[dirpool.VolumeName(e.name)]:
 			continue
 		case e.Ephemeral && !e.Released: // the provisioner is about to erase it
 			continue
@@ -100,7 +100,7 @@ type succession struct {
 	hasData bool
 	// obstacle is the reason why the claim of the backup cannot have that data, or nil.
 	obstacle error
-	// successor is the directory that is to get the name of the backup's, or nil.
+	// successor is the directory that is to be renamed to the name in the backup, or nil.
 	successor *poolEntry
 }
 
@@ -112,13 +112,13 @@ func (s *Session) succession(v *Volume, entries []poolEntry) (succession, error)
 		if e.deleted {
 			continue
 		}
-		owned := e.Claim == v.Claim && !e.Released && !e.Ephemeral
+		belongsToClaim := e.Claim == v.Claim && !e.Released && !e.Ephemeral
 		switch {
-		case e.name == v.dirName() && owned && !e.Kept: // the claim still uses the backup's directory
+		case e.name == v.dirName() && belongsToClaim && !e.Kept: // the claim still uses the backup's directory
 			return succession{}, nil
 		case e.name == v.dirName():
 			nameIsTaken = true
-		case owned:
+		case belongsToClaim:
 			isEmpty, err := s.isEmpty(e)
 			if err != nil {
 				return succession{}, err
@@ -135,12 +135,12 @@ func (s *Session) succession(v *Volume, entries []poolEntry) (succession, error)
 	switch {
 	case len(filled) > 1:
 		found.obstacle = fmt.Errorf("both %s and %s hold data of it", filled[0].path(), filled[1].path())
-	case found.hasData && !s.reaches(v, filled[0].pool):
+	case found.hasData && !s.isReachableIn(v, filled[0].pool):
 		found.obstacle = fmt.Errorf("its data is in %s, and the backup has it in another pool", filled[0].path())
 	case found.hasData:
 		found.successor = &filled[0]
-	case len(empty) > 0 && !nameIsTaken && s.reaches(v, empty[0].pool):
-		// Otherwise the claim would have two directories.
+	case len(empty) > 0 && !nameIsTaken && s.isReachableIn(v, empty[0].pool):
+		// The empty directory is renamed too, because the claim would otherwise have two directories.
 		found.successor = &empty[0]
 	}
 	return found, nil
@@ -157,9 +157,9 @@ func (s *Session) isEmpty(e poolEntry) (bool, error) {
 	return treetar.IsEmpty(treetar.Tree{Dir: dir})
 }
 
-// reaches reports whether the provisioner would find the directory of v in pool. It searches all
+// isReachableIn reports whether the provisioner would find the directory of v in pool. It searches all
 // pools only for a PersistentVolume whose path is in none.
-func (g *Gate) reaches(v *Volume, pool dirpool.Pool) bool {
+func (g *Gate) isReachableIn(v *Volume, pool dirpool.Pool) bool {
 	named, _ := dirpool.At(v.Path)
 	return pool == named || !g.IsPool(string(named))
 }
@@ -177,8 +177,8 @@ func (s *Session) rename(v *Volume, successor *poolEntry) error {
 	return successor.pool.Transfer(successor.name, v.dirName(), record)
 }
 
-// withStorage returns the record saved, from a backup, with the size and limit of the record
-// present.
+// withStorage returns saved, a record from a backup, with the size, the limit and the protection of
+// present, the record on disk.
 func withStorage(saved, present dirpool.Record) dirpool.Record {
 	saved.Bytes = present.Bytes
 	saved.Limit = present.Limit
@@ -186,7 +186,7 @@ func withStorage(saved, present dirpool.Record) dirpool.Record {
 	return withProtection(saved, present)
 }
 
-// withProtection returns the record saved, from a backup, with the marks Retain and Exported that
+// withProtection returns saved, a record from a backup, with the marks Retain and Exported that
 // the volume has gained since.
 func withProtection(saved, present dirpool.Record) dirpool.Record {
 	saved.Retain = saved.Retain || present.Retain

@@ -21,10 +21,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
-// Unbind deletes the PersistentVolume with that name and replaces its claim by an unbound one, if the
-// running provisioner, whose entries it requests, finds the volume stale or gone. That erases no data.
-// It prints each step to out. Between the deletion of the claim and its creation, this process has the
-// only copy of the claim, so ctx should not be cancelled.
+// Unbind deletes the PersistentVolume with that name, and replaces its claim by an unbound claim. That
+// erases no data. It acts only if the running provisioner reports the volume as stale or gone; entries
+// requests that report. It prints each step to out.
+//
+// Between the deletion of the claim and its creation, this process has the only copy of the claim, so
+// ctx should not be cancelled.
 func Unbind(ctx context.Context, api typedv1.CoreV1Interface, name string, entries func(context.Context) ([]lifecycle.Status, error), out io.Writer) error {
 	// The object is read before the provisioner's entries. A new PersistentVolume that takes the name
 	// afterwards has another UID, so the deletions cannot hit it.
@@ -53,8 +55,8 @@ func Unbind(ctx context.Context, api typedv1.CoreV1Interface, name string, entri
 	return unbind(ctx, api, pv, out)
 }
 
-// reportMissing handles a name that no PersistentVolume has. While others are stale, it is more likely
-// a mistake, such as a claim's name, than a repeated command.
+// reportMissing handles a name that no PersistentVolume has. While other PersistentVolumes are stale,
+// the name is more likely a mistake, such as a claim's name, than a repeated command.
 func reportMissing(out io.Writer, name string, stale []lifecycle.Status) error {
 	var others []string
 	for _, e := range stale {
@@ -134,7 +136,7 @@ func deleteClaim(ctx context.Context, api typedv1.CoreV1Interface, claim *corev1
 
 	fmt.Fprintf(out, "claim %s/%s is deleted\n", claim.Namespace, claim.Name)
 	for _, pod := range pods.Items {
-		if !recreatedWith(&pod, claim.Name) {
+		if !isReplaceableUser(&pod, claim.Name) {
 			continue
 		}
 		if err := api.Pods(pod.Namespace).Delete(ctx, pod.Name, *metav1.NewPreconditionDeleteOptions(string(pod.UID))); ignoreGone(err) != nil {
@@ -184,8 +186,8 @@ func recreateClaim(ctx context.Context, api typedv1.CoreV1Interface, old *corev1
 	return ignoreGone(err)
 }
 
-// recreatedWith reports whether pod uses a claim and has a controller that replaces it.
-func recreatedWith(pod *corev1.Pod, claim string) bool {
+// isReplaceableUser reports whether pod uses a claim and has a controller that replaces it.
+func isReplaceableUser(pod *corev1.Pod, claim string) bool {
 	uses := slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
 		if v.PersistentVolumeClaim != nil {
 			return v.PersistentVolumeClaim.ClaimName == claim

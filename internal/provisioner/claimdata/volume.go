@@ -42,16 +42,20 @@ type Volume struct {
 	// ClaimUID is absent from the backups of 0.3.0.
 	ClaimUID types.UID `json:"claimUID,omitempty"`
 	Kind     Kind      `json:"kind"`
-	Path     string    `json:"path"` // as in the PersistentVolume
+	// Path is the path that the PersistentVolume names.
+	Path string `json:"path"`
 	// Spec is what a new claim for the data needs.
 	Spec corev1.PersistentVolumeClaimSpec `json:"spec"`
 
 	// Survey sets these fields.
 
-	Bytes  int64           `json:"bytes,omitempty"` // an estimate of its content; 0 if unknown
-	Usage  Usage           `json:"usage,omitzero"`
-	Record *dirpool.Record `json:"record,omitempty"` // of a Directory
-	// Mount is the mount point of its disk, unless that is the system's or the node's.
+	// Bytes estimates the size of the volume's content. It is 0 if the size is unknown.
+	Bytes int64 `json:"bytes,omitempty"`
+	Usage Usage `json:"usage,omitzero"`
+	// Record is set only for a Directory.
+	Record *dirpool.Record `json:"record,omitempty"`
+	// Mount is the mount point of the volume's disk. It is empty if the node's root directory is below
+	// that mount point too.
 	Mount string `json:"mount,omitempty"`
 	// Filesystem is the name of what is mounted there; see [diskprobe.FilesystemName].
 	Filesystem string `json:"filesystem,omitempty"`
@@ -59,15 +63,18 @@ type Volume struct {
 	// distinguishes the directory from another directory that was created in its place.
 	Created time.Time `json:"created,omitzero"`
 
-	// Top is set by Store and StoreLive, for all but a raw device.
+	// Top has the attributes of the volume's top directory. Store and StoreLive set it, except for a
+	// raw device.
 	Top *treetar.Attributes `json:"top,omitempty"`
 
 	// pv and claim are nil for a volume that was read from the index of a backup.
 	pv    *corev1.PersistentVolume
 	claim *corev1.PersistentVolumeClaim
 
-	foreign    []string // what Read omits, relative to the top
-	subvolumes bool
+	// omittedPaths are the paths that Read omits, relative to the volume's top directory.
+	omittedPaths []string
+	// hasSubvolumes indicates btrfs subvolumes inside the volume, which a btrfs snapshot would omit.
+	hasSubvolumes bool
 }
 
 // dirName returns the name of a Directory in its pool.
@@ -181,6 +188,7 @@ func (o Objects) volumeOf(claim *corev1.PersistentVolumeClaim) (*Volume, error) 
 	return nil, fmt.Errorf("%w: the claim is not bound", ErrNoVolume)
 }
 
+// describe returns the Volume of a bound claim, and determines its Kind.
 func describe(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) (*Volume, error) {
 	if !onHost(pv) {
 		return nil, fmt.Errorf("PersistentVolume %s is neither local nor hostPath: use the tools of its storage", pv.Name)
