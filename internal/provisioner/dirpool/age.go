@@ -11,6 +11,7 @@ import (
 // that: the clock may have been wrong when the volume was deleted, or may be wrong now.
 const ageFile = "age.json"
 
+// A savedAge is the content of ageFile.
 type savedAge struct {
 	Version int `json:"version"`
 	// Deleted repeats Record.Deleted. It shows that the file is not left from an earlier deletion.
@@ -18,7 +19,7 @@ type savedAge struct {
 	Seconds int64     `json:"seconds"`
 }
 
-// TrashPeriod returns how long a deleted volume is to be retained. Both of its times were derived
+// TrashPeriod returns how long a deleted volume is to be retained. Deleted and Expires were derived
 // from one reading of the clock, so their difference is right even if the clock was not.
 func (r *Record) TrashPeriod() time.Duration { return r.Expires.Sub(r.Deleted) }
 

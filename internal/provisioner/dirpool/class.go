@@ -54,6 +54,7 @@ func (c Class) Overlaps(dir string) bool {
 	return c.contains(dir) || Class{HostDir: dir}.contains(c.HostDir)
 }
 
+// contains reports whether the host path dir is the pool or is inside it.
 func (c Class) contains(dir string) bool {
 	rel, err := filepath.Rel(c.HostDir, dir)
 	return err == nil && filepath.IsLocal(rel)

@@ -26,9 +26,12 @@ type Contents struct {
 // A Volume is one directory of a pool.
 type Volume struct {
 	Record
-	Empty   bool  // it contains no file
-	Counted bool  // the filesystem accounts for its usage
-	Used    int64 // bytes, if Counted
+	// Empty indicates that the volume contains no file.
+	Empty bool
+	// Counted indicates that the filesystem accounts for the volume's usage.
+	Counted bool
+	// Used is that usage in bytes. It is 0 unless Counted is set.
+	Used int64
 	// Enforced indicates that the recorded Limit is in effect. A copy of a volume has lost its quota.
 	Enforced bool
 	// Detached indicates an image file that is not mounted, so that Empty and Used are unknown.
@@ -37,10 +40,11 @@ type Volume struct {
 	Reservation
 	// Age is how long a deleted volume is known to have been in the trash. See [Pool.SaveAge].
 	Age time.Duration
-	Err error // the reason why it cannot be read; other fields may then be unset
+	// Err is the reason why the volume cannot be read. Other fields may then be unset.
+	Err error
 }
 
-// A Filesystem is the filesystem that holds a pool, or will once the pool is created.
+// A Filesystem is the filesystem that contains a pool, or will once the pool is created.
 type Filesystem struct {
 	Device uint64 // st_dev of stat(2)
 	// Size and Free are in bytes, and exclude the blocks reserved for root.

@@ -70,6 +70,7 @@ func (p Pool) Expire(name string) error {
 	return p.rename(p.deleted(name), p.purging(name))
 }
 
+// expireAll moves every volume in the trash to the purging directory, and removes the empty trash.
 func (p Pool) expireAll() error {
 	names, exists, err := list(p.deleted(""))
 	if err != nil || !exists {

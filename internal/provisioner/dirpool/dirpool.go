@@ -80,10 +80,11 @@ func VolumeName(dir string) string {
 // Path returns the directory that pods mount for the volume name.
 func (p Pool) Path(name string) string { return filepath.Join(p.volume(name), dataDir) }
 
-// VolumeAt is the inverse of Path: it returns the name of the volume, or "" if path does not have
-// that form.
+// VolumeAt is the inverse of Path: it returns the name of the volume's PersistentVolume, or "" if path
+// does not have that form.
 func VolumeAt(path string) string {
-	if name := filepath.Base(filepath.Dir(path)); filepath.Base(path) == dataDir && strings.HasPrefix(name, Prefix) {
+	name := filepath.Base(filepath.Dir(path))
+	if filepath.Base(path) == dataDir && strings.HasPrefix(name, Prefix) {
 		return VolumeName(name)
 	}
 	return ""
@@ -110,7 +111,7 @@ func (p Pool) Create(name, claim string, size int64, quota Quota) (Record, error
 	return r, nil
 }
 
-// Import creates a volume from the record and the data of another, such as one in a backup. fill
+// Import creates a volume from the record and the data of another volume, such as a backup's. fill
 // writes the data into the given directory. The volume gets a new limit, and appears only once it is
 // complete and durable. The error matches fs.ErrExist if the pool has a volume of that name.
 func (p Pool) Import(ctx context.Context, name string, r Record, quota Quota, fill func(dir string) error) error {
@@ -166,7 +167,7 @@ func (r *Record) build(dir string, quota Quota, fill func(dir string) error) err
 		return err
 	}
 
-	// Like an emptyDir, it is writable by whichever user the pod runs as.
+	// Like an emptyDir, the directory is writable by whichever user the pod runs as.
 	if err := os.Chmod(data, 0o777); err != nil {
 		return err
 	}
@@ -282,13 +283,16 @@ func (p Pool) CheckUnmounted(name string) error {
 	if err != nil {
 		return fmt.Errorf("read the mount table: %w", err)
 	}
-	data := "/" + name + "/" + dataDir + "/" // unique, because the name contains a UID
+	// No other volume's path contains this text, because the name contains a UID.
+	data := "/" + name + "/" + dataDir + "/"
 	device := image(p.volume(name)).device()
 	for _, m := range mounts {
-		ofImage := unix.Mkdev(uint32(m.Major), uint32(m.Minor)) == device && m.Root != "/"
-		ofData := strings.Contains(m.Root+"/", data)
-		insideData := strings.Contains(m.Mountpoint+"/", data)
-		if ofImage || ofData || insideData {
+		isOnImage := unix.Mkdev(uint32(m.Major), uint32(m.Minor)) == device
+		// The image file's own mount has the root "/". Any other root is that of a bind mount.
+		bindsImage := isOnImage && m.Root != "/"
+		bindsData := strings.Contains(m.Root+"/", data)
+		isInsideData := strings.Contains(m.Mountpoint+"/", data)
+		if bindsImage || bindsData || isInsideData {
 			return fmt.Errorf("%w at %s", ErrMounted, m.Mountpoint)
 		}
 	}

@@ -11,8 +11,9 @@ const (
 	bytesPerInode = 16 * kibibyte
 )
 
-// Fit returns size, in bytes, if a volume of that size and kind can store files that occupy space
-// bytes. Otherwise it returns a larger size that can.
+// Fit returns the size, in bytes, that a volume with that quota needs for its data. files is the number
+// of files in the data, and space is the bytes that they occupy. The result is size if the data fits
+// into that, and is otherwise larger.
 func Fit(size int64, quota Quota, space, files int64) int64 {
 	if quota == QuotaNever || fits(size, quota, space, files) {
 		return size
@@ -21,6 +22,7 @@ func Fit(size int64, quota Quota, space, files int64) int64 {
 	files += files / 100 * fitHeadroomPercent
 	size = max(size, space) / mebibyte * mebibyte
 	for !fits(size, quota, space, files) {
+		// Each step adds a 64th of the size, in whole mebibytes.
 		size += max(1, size/mebibyte/64) * mebibyte
 	}
 	return size

@@ -29,15 +29,15 @@ var ErrDamaged = errors.New("the volume is damaged")
 // pod the bare mount point. It also hides lost+found.
 type image string
 
-func (i image) file() string  { return filepath.Join(string(i), "disk.img") }
-func (i image) point() string { return filepath.Join(string(i), "fs") }
-func (i image) data() string  { return filepath.Join(i.point(), dataDir) }
+func (i image) file() string       { return filepath.Join(string(i), "disk.img") }
+func (i image) mountPoint() string { return filepath.Join(string(i), "fs") }
+func (i image) data() string       { return filepath.Join(i.mountPoint(), dataDir) }
 
 // Attach mounts the image file of a volume. It does nothing for other volumes. If the file is
 // mounted already, it only corrects [Reservation.UnsafeIO].
 func (p Pool) Attach(name string) error {
 	i := image(p.volume(name))
-	if _, err := os.Lstat(i.point()); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Lstat(i.mountPoint()); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err := i.mount(); err != nil {
@@ -78,10 +78,11 @@ func (i image) create(size int64) error {
 	if err := run("mkfs.ext4", "-q", "-F", "-T", "default", "-b", "4096", "-m", "0", "-E", options, i.file()); err != nil {
 		return err
 	}
+	// This fills any holes that mkfs has left in the file.
 	if err := i.allocate(size); err != nil {
 		return err
 	}
-	if err := os.Mkdir(i.point(), 0o700); err != nil {
+	if err := os.Mkdir(i.mountPoint(), 0o700); err != nil {
 		return err
 	}
 
@@ -91,7 +92,7 @@ func (i image) create(size int64) error {
 	if err := os.Mkdir(i.data(), 0o700); err != nil {
 		return err
 	}
-	return os.Symlink(filepath.Join(filepath.Base(i.point()), dataDir), filepath.Join(string(i), dataDir))
+	return os.Symlink(filepath.Join(filepath.Base(i.mountPoint()), dataDir), filepath.Join(string(i), dataDir))
 }
 
 // allocate extends the file to at least size bytes. It reserves all of the file, because a
@@ -136,10 +137,10 @@ func (i image) openLoop() (blockdev.Loop, error) {
 	return blockdev.OpenLoop(i.file(), blockdev.LoopOptions{DirectIO: !i.onCopyOnWrite(), NoDiscard: true})
 }
 
-// device returns the device that is mounted, or 0.
+// device returns the number of the device that is mounted at the image's mount point, or 0.
 func (i image) device() uint64 {
 	var outer, inner unix.Stat_t
-	if unix.Lstat(string(i), &outer) != nil || unix.Lstat(i.point(), &inner) != nil {
+	if unix.Lstat(string(i), &outer) != nil || unix.Lstat(i.mountPoint(), &inner) != nil {
 		return 0
 	}
 	if outer.Dev == inner.Dev {
@@ -150,7 +151,7 @@ func (i image) device() uint64 {
 
 func (i image) mounted() bool { return i.device() != 0 }
 
-// mount does nothing if the image is mounted. The agent and a command may call it at the same time,
+// mount mounts the image, unless it is mounted. The agent and a command may call it at the same time,
 // so it locks the file: two loop devices on one file would corrupt it.
 func (i image) mount() error {
 	if i.mounted() {
@@ -179,7 +180,7 @@ func (i image) mount() error {
 	}
 	defer loop.Close()
 	if !loop.Reused {
-		err := check(loop)
+		err := repairFilesystem(loop)
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
 			return fmt.Errorf("%w: %s: %w", ErrDamaged, i.file(), err)
 		}
@@ -188,7 +189,7 @@ func (i image) mount() error {
 		}
 	}
 
-	err = unix.Mount(loop.Name(), i.point(), "ext4", 0, "")
+	err = unix.Mount(loop.Name(), i.mountPoint(), "ext4", 0, "")
 	if errors.Is(err, unix.EINVAL) || IsCorruption(err) {
 		return fmt.Errorf("%w: mount %s: %w", ErrDamaged, i.file(), err)
 	}
@@ -203,17 +204,17 @@ func IsCorruption(err error) bool {
 	return errors.Is(err, unix.EUCLEAN) || errors.Is(err, unix.EBADMSG) || errors.Is(err, unix.EIO)
 }
 
-// unmount does nothing for a volume without an image.
+// unmount unmounts the image. It does nothing for a volume without an image.
 func (i image) unmount() error {
 	if !i.mounted() {
 		return nil
 	}
-	err := unix.Unmount(i.point(), unix.UMOUNT_NOFOLLOW)
+	err := unix.Unmount(i.mountPoint(), unix.UMOUNT_NOFOLLOW)
 	if errors.Is(err, unix.EBUSY) {
-		return fmt.Errorf("%w: a process has a file in %s open", ErrMounted, i.point())
+		return fmt.Errorf("%w: a process has a file in %s open", ErrMounted, i.mountPoint())
 	}
 	if err != nil {
-		return &fs.PathError{Op: "unmount", Path: i.point(), Err: err}
+		return &fs.PathError{Op: "unmount", Path: i.mountPoint(), Err: err}
 	}
 	blockdev.RemoveIdleLoops()
 	return nil
@@ -252,15 +253,15 @@ func (i image) growOffline(loop blockdev.Loop) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, i.mount()) }()
-	if err := check(loop, "-f"); err != nil {
+	if err := repairFilesystem(loop, "-f"); err != nil {
 		return err
 	}
 	return run("resize2fs", loop.Name())
 }
 
-// check repairs what is safe to repair. A filesystem of less than 8 MiB has no journal, and needs
-// that after a power cut.
-func check(loop blockdev.Loop, flags ...string) error {
+// repairFilesystem makes the repairs that e2fsck considers safe. A filesystem of less than 8 MiB has no
+// journal, and needs them after a power cut.
+func repairFilesystem(loop blockdev.Loop, flags ...string) error {
 	const uncorrected = 4 // lower exit codes report repairs
 	err := run("e2fsck", append(flags, "-p", loop.Name())...)
 	exit, ok := errors.AsType[*exec.ExitError](err)

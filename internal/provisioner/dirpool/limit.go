@@ -18,10 +18,14 @@ type Quota string
 
 // The quota modes. The zero value means QuotaAuto.
 const (
-	QuotaAuto     Quota = "Auto"     // if the filesystem supports it
-	QuotaRequired Quota = "Required" // fail if the filesystem does not
-	QuotaNever    Quota = "Never"
-	QuotaImage    Quota = "Image" // a filesystem in a file, whatever the pool's filesystem
+	// QuotaAuto enforces the size if the pool's filesystem has quotas.
+	QuotaAuto Quota = "Auto"
+	// QuotaRequired creates no volume unless the pool's filesystem has quotas.
+	QuotaRequired Quota = "Required"
+	// QuotaNever enforces no size.
+	QuotaNever Quota = "Never"
+	// QuotaImage enforces the size by an image file, which works on any filesystem.
+	QuotaImage Quota = "Image"
 )
 
 // A Limit is the mechanism that enforces a volume's size. The zero value means none.
@@ -37,16 +41,15 @@ const (
 // ErrNoQuota is returned by Create when a quota is required but unavailable.
 var ErrNoQuota = errors.New(`the filesystem enforces no quota (mount ext4 or xfs with prjquota, run "btrfs quota enable", or set quota to Image)`)
 
-// createStorage creates the data directory of the volume in the directory volume, and records its
-// limit in r.
-func (r *Record) createStorage(volume string, quota Quota) error {
-	dir := filepath.Join(volume, dataDir)
+// createStorage creates the data directory inside volumeDir, and records its limit in r.
+func (r *Record) createStorage(volumeDir string, quota Quota) error {
+	dir := filepath.Join(volumeDir, dataDir)
 	if quota == QuotaNever {
 		return os.Mkdir(dir, 0o700)
 	}
 	if quota == QuotaImage {
 		r.Limit = ImageFile
-		return image(volume).create(r.Bytes)
+		return image(volumeDir).create(r.Bytes)
 	}
 
 	err := qgroup.Create(dir, uint64(r.Bytes))
@@ -54,7 +57,7 @@ func (r *Record) createStorage(volume string, quota Quota) error {
 	case err == nil:
 		r.Limit = QuotaGroup
 		return nil
-	case !unavailable(err):
+	case !isQuotaUnavailable(err):
 		return err
 	}
 
@@ -67,7 +70,7 @@ func (r *Record) createStorage(volume string, quota Quota) error {
 		r.Limit = ProjectQuota
 		r.Project = project
 		return nil
-	case !unavailable(err):
+	case !isQuotaUnavailable(err):
 		return err
 	case quota == QuotaRequired:
 		return ErrNoQuota
@@ -76,9 +79,9 @@ func (r *Record) createStorage(volume string, quota Quota) error {
 	}
 }
 
-// unavailable reports whether err means that a kind of quota is unsupported here, as opposed to a
+// isQuotaUnavailable reports whether err means that a kind of quota is unsupported here, as opposed to a
 // disk failure.
-func unavailable(err error) bool {
+func isQuotaUnavailable(err error) bool {
 	return errors.Is(err, qgroup.ErrNone) || errors.Is(err, projectquota.ErrNone) ||
 		errors.Is(err, projectquota.ErrForeign) || errors.Is(err, unix.EPERM)
 }
@@ -106,13 +109,13 @@ func projectEnforced(dir string, used projectquota.Usage) (bool, error) {
 	return used.Limit > 0 && disk.Blocks <= used.Limit/uint64(disk.Bsize)+1, nil
 }
 
-// setLimit changes the limit of the volume in the directory volume to size bytes; 0 lifts it. A
+// setLimit changes the limit of the volume in volumeDir to size bytes; 0 lifts it. A
 // volume that has lost its quota, as a copy does, has no limit to change.
-func (r *Record) setLimit(volume string, size int64) error {
-	dir := filepath.Join(volume, dataDir)
+func (r *Record) setLimit(volumeDir string, size int64) error {
+	dir := filepath.Join(volumeDir, dataDir)
 	switch {
 	case r.Limit == ImageFile && size > 0:
-		return image(volume).grow(size)
+		return image(volumeDir).grow(size)
 	case r.Limit == QuotaGroup:
 		if err := qgroup.SetLimit(dir, uint64(size)); !errors.Is(err, qgroup.ErrNone) {
 			return err
@@ -123,7 +126,8 @@ func (r *Record) setLimit(volume string, size int64) error {
 			// The volume has lost its quota.
 		case err != nil:
 			return err
-		case used.Project != r.Project: // root in a pod can move its directory, even to a neighbour's project
+		case used.Project != r.Project:
+			// Root in a pod can move its directory to another project, even to that of another volume.
 			return fmt.Errorf("%s was moved from project %d to %d (undo it with chattr -R -p)", dir, r.Project, used.Project)
 		default:
 			_, err = projectquota.Assign(dir, projectquota.Limit{Bytes: uint64(size)})

@@ -67,7 +67,7 @@ type registration struct {
 	Node    string `json:"node"`
 	// Filesystem is from [Node.filesystem].
 	Filesystem string `json:"filesystem"`
-	// Former are the filesystems that the pool was copied from. They may still hold an outdated copy.
+	// Former are the filesystems that the pool was copied from. They may still have an outdated copy.
 	Former []string `json:"former,omitempty"`
 }
 
@@ -78,7 +78,8 @@ func (n Node) registrationFile(p Pool) string {
 	return filepath.Join(n.StateDir, "pools", fmt.Sprintf("%x.json", sum[:8]))
 }
 
-// readJSON leaves value unchanged if the file does not exist.
+// readJSON decodes a file into value, and checks its format. version points to the field of value that
+// receives the format's version. If the file does not exist, value is left unchanged.
 func readJSON(path string, value any, version *int) error {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -108,9 +109,9 @@ func (n Node) filesystem(p Pool) (string, error) {
 
 // ownership is what the files say about one pool.
 type ownership struct {
-	marker     marker
-	known      registration
-	filesystem string
+	marker       marker
+	registration registration
+	filesystem   string
 }
 
 // read reads the marker, the filesystem's name and the registration of a pool. The three are
@@ -122,7 +123,7 @@ func (n Node) read(p Pool) (o ownership, err error) {
 	}
 	var errFilesystem error
 	o.filesystem, errFilesystem = n.filesystem(p)
-	errRegistration := readJSON(n.registrationFile(p), &o.known, &o.known.Version)
+	errRegistration := readJSON(n.registrationFile(p), &o.registration, &o.registration.Version)
 	return o, errors.Join(err, errFilesystem, errRegistration)
 }
 
@@ -136,12 +137,13 @@ func (n Node) Check(p Pool) error {
 		return &HeldError{Cause: string(p) + " " + fmt.Sprintf(format, args...), Remedy: remedy}
 	}
 	m := o.marker
-	known := o.known
+	reg := o.registration
 	marked := m.ID != ""
-	registered := known.ID != ""
+	registered := reg.ID != ""
 	inRoot := n.Root != "" && Class{HostDir: n.Root}.contains(string(p))
-	elsewhere := registered && o.filesystem != known.Filesystem
-	owners := append([]string{"", n.ID, known.Node}, n.Predecessors...)
+	onOtherFilesystem := registered && o.filesystem != reg.Filesystem
+	// The marker of an uninstalled node's pool names no node.
+	owners := append([]string{"", n.ID, reg.Node}, n.Predecessors...)
 	namesOtherNode := marked && !slices.Contains(owners, m.Node)
 	isUnknown := !marked && !registered
 
@@ -154,10 +156,10 @@ func (n Node) Check(p Pool) error {
 		return held("give its class another hostDir", "belongs to the node %s", m.Node)
 	case isUnknown && !inRoot && n.New && p.hasUnkeptVolume():
 		return held("give its class another hostDir", "belongs to a node that runs Holdfast 0.2.0 or older")
-	case elsewhere && m.ID != known.ID:
-		return held("mount its disk", "is not on its filesystem (%s)", known.Filesystem)
-	case elsewhere && slices.Contains(known.Former, o.filesystem):
-		return held("mount its disk", "is an outdated copy: the pool has moved to another filesystem (%s)", known.Filesystem)
+	case onOtherFilesystem && m.ID != reg.ID:
+		return held("mount its disk", "is not on its filesystem (%s)", reg.Filesystem)
+	case onOtherFilesystem && slices.Contains(reg.Former, o.filesystem):
+		return held("mount its disk", "is an outdated copy: the pool has moved to another filesystem (%s)", reg.Filesystem)
 	}
 	return nil
 }
@@ -185,6 +187,7 @@ func (n Node) Register(p Pool) error {
 	return n.write(p, o, n.ID)
 }
 
+// write names owner in the pool's marker, and updates the registration. o is their present content.
 func (n Node) write(p Pool, o ownership, owner string) error {
 	m := marker{Version: recordVersion, ID: cmp.Or(o.marker.ID, rand.Text()), Node: owner}
 	if m != o.marker {
@@ -197,13 +200,13 @@ func (n Node) write(p Pool, o ownership, owner string) error {
 	}
 
 	next := registration{Version: recordVersion, Path: p, ID: m.ID, Node: n.ID, Filesystem: o.filesystem}
-	for _, former := range append(slices.Clone(o.known.Former), o.known.Filesystem) {
-		if o.known.ID == m.ID && former != o.filesystem {
+	for _, former := range append(slices.Clone(o.registration.Former), o.registration.Filesystem) {
+		if o.registration.ID == m.ID && former != o.filesystem {
 			next.Former = append(next.Former, former)
 		}
 	}
 
-	if reflect.DeepEqual(next, o.known) {
+	if reflect.DeepEqual(next, o.registration) {
 		return nil
 	}
 	if err := os.MkdirAll(filepath.Dir(n.registrationFile(p)), 0o700); err != nil {
@@ -212,6 +215,7 @@ func (n Node) write(p Pool, o ownership, owner string) error {
 	return writeJSON(n.registrationFile(p), next)
 }
 
+// mark writes the pool's marker, and creates the pool if necessary.
 func (p Pool) mark(m marker) error {
 	if err := os.MkdirAll(string(p), 0o700); err != nil {
 		return err

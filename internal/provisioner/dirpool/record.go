@@ -26,7 +26,8 @@ type Record struct {
 	Claim   string `json:"claim"` // NAMESPACE/NAME of its last claim
 	Bytes   int64  `json:"bytes"` // the allocated size
 	Limit   Limit  `json:"limit,omitempty"`
-	Project uint32 `json:"project,omitempty"` // with ProjectQuota
+	// Project is the ID of the volume's project, if Limit is ProjectQuota.
+	Project uint32 `json:"project,omitempty"`
 	// Pending is true from Create until a PersistentVolume is observed.
 	Pending bool `json:"pending,omitempty"`
 	// Kept is true from MarkKept until a PersistentVolume is observed: the node was uninstalled along
@@ -36,7 +37,7 @@ type Record struct {
 	// ClaimUID and PVUID identify the last objects that had the volume. 0.2.0 recorded neither.
 	ClaimUID types.UID `json:"claimUID,omitempty"`
 	PVUID    types.UID `json:"pvUID,omitempty"`
-	// FormerClaims had the volume before an administrator passed it on.
+	// FormerClaims are the claims that had the volume before an administrator gave it to another claim.
 	FormerClaims []types.UID `json:"formerClaims,omitempty"`
 	// Released indicates that the claim's deletion was observed.
 	Released bool `json:"released,omitempty"`

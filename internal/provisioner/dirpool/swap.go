@@ -35,6 +35,7 @@ type swapPlan struct {
 	Period time.Duration `json:"period"`
 }
 
+// swap returns the path of elem in the directory that records the swap of the volume name.
 func (p Pool) swap(name string, elem ...string) string {
 	return filepath.Join(append([]string{string(p), swapDir, name}, elem...)...)
 }
@@ -64,9 +65,10 @@ func Unbuild(dir string) error {
 	return filetree.Remove(dir)
 }
 
-// Swap makes the volume that Build has created in built the pool's volume name, with the record r.
-// If the pool has a volume of that name, it can be undeleted for period; Swap returns its new name,
-// and otherwise "". An interrupted call is completed by FinishSwaps.
+// Swap moves the volume that Build has created in the directory built into the pool, under that name
+// and with the record r. If the pool already has a volume of that name, the old volume goes to the trash
+// for period, and Swap returns its name there. Otherwise Swap returns "". An interrupted call is
+// completed by FinishSwaps.
 func (p Pool) Swap(name, built string, r Record, period time.Duration) (replaced string, _ error) {
 	r.Version = recordVersion
 	if err := r.write(built); err != nil {
@@ -195,8 +197,8 @@ func (p Pool) retire(dir, as string, period time.Duration) error {
 	return p.rename(dir, p.deleted(as))
 }
 
-// Receive moves a directory on the pool's filesystem to the deleted volumes, as the former data of
-// the volume name with the record r. It returns its name there.
+// Receive moves a directory on the pool's filesystem to the trash, as the former data of the volume
+// name with the record r. It returns the name that the data has in the trash.
 func (p Pool) Receive(dir, name string, r Record, period time.Duration) (as string, _ error) {
 	as = p.replacedName(name)
 	r.Version = recordVersion
