@@ -38,9 +38,9 @@ func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*poo
 	case provision:
 		return p.provision(ctx, v, pools)
 	case confirm:
-		return p.thenSync(v.pool.Pool().Update(v.dirName, v.observed()))
+		return p.resyncOnSuccess(v.pool.Pool().Update(v.dirName, v.updatedRecord()))
 	case attach:
-		return p.thenSync(v.pool.Pool().Attach(v.dirName))
+		return p.resyncOnSuccess(v.pool.Pool().Attach(v.dirName))
 	case relocate:
 		return p.relocate(ctx, v)
 	case withhold:
@@ -62,8 +62,8 @@ func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*poo
 	}
 }
 
-// thenSync requests another sync after a successful step that no informer reports.
-func (p *Provisioner) thenSync(err error) error {
+// resyncOnSuccess requests another sync after a successful step that no informer reports.
+func (p *Provisioner) resyncOnSuccess(err error) error {
 	if err == nil {
 		p.changed.Notify()
 	}
@@ -86,6 +86,7 @@ func (v *volume) damage() error {
 	}
 }
 
+// provision creates the PersistentVolume of a claim, after allocating its directory if it has none.
 func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) error {
 	if p.purges.busy(v.dirName) {
 		return errStale // An earlier attempt is still being purged under the same name.
@@ -102,9 +103,9 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	if err != nil {
 		return err
 	}
-	var adopt string
+	var adoptPath string
 	if v.dir == nil {
-		adopt, err = p.allocate(ctx, v, pools)
+		adoptPath, err = p.allocate(ctx, v, pools)
 		if errors.Is(err, errStale) {
 			return err
 		}
@@ -119,9 +120,9 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 		maps.Copy(pv.Labels, localpv.NodeLabels(node.Name))
 	}
 	switch {
-	case adopt != "":
-		pv = asAdopted(pv, adopt)
-		detail = "adopted " + adopt
+	case adoptPath != "":
+		pv = asAdopted(pv, adoptPath)
+		detail = "adopted " + adoptPath
 		// An adopted directory has no record, so only this annotation exposes a copy of the node.
 		if id := p.tenancy.ID; id != "" {
 			pv.Annotations[localpv.AnnNodeID] = id
@@ -149,8 +150,8 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 }
 
 // allocate finds storage for a claim that has none. It either sets v.dir to a recovered or new
-// directory, or returns the path of a directory to adopt.
-func (p *Provisioner) allocate(ctx context.Context, v *volume, pools []*pool) (adopt string, _ error) {
+// directory, or returns the path of a directory to adopt; see [dirpool.Class.AdoptFrom].
+func (p *Provisioner) allocate(ctx context.Context, v *volume, pools []*pool) (adoptPath string, _ error) {
 	if v.pool == nil {
 		return "", fmt.Errorf("node %s has no directory for class %s: add it to directoryClassMap, or to the aliases of a class there",
 			p.cfg.NodeName, helpers.GetPersistentVolumeClaimClass(v.claim))
@@ -323,7 +324,8 @@ func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) erro
 // resize grows a volume to size bytes, if its pool has the capacity.
 func (p *Provisioner) resize(in *pool, pools []*pool, name string, size int64) error {
 	dir := in.Volumes[name]
-	if !in.overcommit || dir.Enforced {
+	mayOvercommit := in.overcommit && !dir.Enforced
+	if !mayOvercommit {
 		if err := checkCapacity(in, pools, size-dir.Bytes); err != nil {
 			return err
 		}
@@ -341,7 +343,9 @@ func (p *Provisioner) resize(in *pool, pools []*pool, name string, size int64) e
 }
 
 func (p *Provisioner) setResizeError(ctx context.Context, claim *corev1.PersistentVolumeClaim, message string) error {
-	if i := slices.IndexFunc(claim.Status.Conditions, isResizeError); i >= 0 && claim.Status.Conditions[i].Message == message {
+	i := slices.IndexFunc(claim.Status.Conditions, isResizeError)
+	isAlreadySet := i >= 0 && claim.Status.Conditions[i].Message == message
+	if isAlreadySet {
 		return nil
 	}
 	claim = withoutResizeError(claim)
@@ -382,7 +386,8 @@ func (p *Provisioner) discard(ctx context.Context, v *volume, pools []*pool) err
 	// The PersistentVolume of that name may belong to another directory, of which this directory is a
 	// copy.
 	exists := err == nil && live.Spec.Local != nil && live.Spec.Local.Path == v.hostPath()
-	if exists != (v.pv != nil) {
+	isCached := v.pv != nil
+	if exists != isCached {
 		return errStale
 	}
 	if exists && live.ResourceVersion != v.pv.ResourceVersion {
@@ -398,7 +403,7 @@ func (p *Provisioner) discard(ctx context.Context, v *volume, pools []*pool) err
 		// If the disk is too full to record the deletion, the volume is purged at once to free space.
 		isDiskFull := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 		if !isDiskFull {
-			return p.thenSync(err)
+			return p.resyncOnSuccess(err)
 		}
 	}
 

@@ -15,19 +15,19 @@ import (
 )
 
 // publish reports the available bytes of each class to the scheduler: on every change, and once per
-// period to restore deleted objects.
-func (p *Provisioner) publish(ctx context.Context, left map[string]int64) error {
-	isCurrent := maps.Equal(left, p.published) && time.Since(p.publishedAt) < period
+// syncPeriod to restore deleted objects.
+func (p *Provisioner) publish(ctx context.Context, availableBytes map[string]int64) error {
+	isCurrent := maps.Equal(availableBytes, p.published) && time.Since(p.publishedAt) < syncPeriod
 	if p.cfg.SingleNode || isCurrent {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	p.publishedAt = time.Time{}
-	if err := p.writeCapacities(ctx, left); err != nil {
+	if err := p.writeCapacities(ctx, availableBytes); err != nil {
 		return fmt.Errorf("publish CSIStorageCapacity: %w", err)
 	}
-	p.published = left
+	p.published = availableBytes
 	p.publishedAt = time.Now()
 	return nil
 }
@@ -48,7 +48,9 @@ func (p *Provisioner) withdraw(ctx context.Context) {
 	}
 }
 
-func (p *Provisioner) writeCapacities(ctx context.Context, left map[string]int64) error {
+// writeCapacities creates, updates and deletes the node's CSIStorageCapacity objects, so that they match
+// the available bytes by class.
+func (p *Provisioner) writeCapacities(ctx context.Context, availableBytes map[string]int64) error {
 	node, err := p.node(ctx)
 	if err != nil {
 		return err
@@ -60,7 +62,7 @@ func (p *Provisioner) writeCapacities(ctx context.Context, left map[string]int64
 	}
 
 	missing := map[string]*storagev1.CSIStorageCapacity{}
-	for class, bytes := range left {
+	for class, bytes := range availableBytes {
 		c := p.newCapacity(node, class, bytes)
 		missing[c.Name] = c
 	}

@@ -28,8 +28,10 @@ type readResult struct {
 
 func (r *reader) read(ctx context.Context, pool dirpool.Pool) (dirpool.Contents, error) {
 	errHung := fmt.Errorf("the filesystem of %s did not respond within %v", pool, r.timeout)
-	if last, ok := r.hung[pool]; ok && len(last) == 0 {
-		return dirpool.Contents{}, errHung // The last read has not returned yet.
+	lastResult, timedOut := r.hung[pool]
+	isStillHung := timedOut && len(lastResult) == 0
+	if isStillHung {
+		return dirpool.Contents{}, errHung
 	}
 	delete(r.hung, pool)
 
@@ -51,14 +53,15 @@ func (r *reader) read(ctx context.Context, pool dirpool.Pool) (dirpool.Contents,
 	}
 }
 
-// readOwn returns no volumes of a pool that is held, so that no step can touch them.
+// readOwn reads a pool and registers it as the node's. It returns no volumes of a pool that is held, so
+// that no step can touch them.
 func (r *reader) readOwn(pool dirpool.Pool) (dirpool.Contents, error) {
 	if err := r.node.Check(pool); err != nil {
 		return dirpool.Contents{}, err
 	}
 	contents, err := pool.Read()
 	if err == nil && contents.Initialized {
-		// On a full disk this fails, and volumes must still be deleted.
+		// A failure is only logged: on a full disk, volumes must still be deleted.
 		if err := r.node.Register(pool); err != nil {
 			r.log.Warn("cannot register a pool", "dir", string(pool), "err", err)
 		}
@@ -90,7 +93,7 @@ func (p *purger) ensure(ctx context.Context, pool dirpool.Pool, name string) err
 		p.last[name] = nil
 		p.running.Go(func() {
 			for failures := 1; !p.attempt(ctx, pool, name); failures++ {
-				if !retry.Sleep(ctx, retry.Backoff(failures, firstRetry, period)) {
+				if !retry.Sleep(ctx, retry.Backoff(failures, firstRetry, syncPeriod)) {
 					return
 				}
 			}

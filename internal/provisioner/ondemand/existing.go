@@ -68,12 +68,14 @@ func asAdopted(pv *corev1.PersistentVolume, path string) *corev1.PersistentVolum
 	return pv
 }
 
-// Adopted reports whether pv refers to a directory that was adopted.
+// Adopted reports whether pv refers to a directory that was adopted: an existing directory outside the
+// pools, from [dirpool.Class.AdoptFrom].
 func Adopted(pv *corev1.PersistentVolume) bool {
 	return metav1.HasAnnotation(pv.ObjectMeta, annAdopted)
 }
 
-// Disown turns an adopted PersistentVolume into one that the provisioner ignores.
+// Disown removes the provisioner's label and annotations from an adopted PersistentVolume, so that the
+// provisioner ignores it.
 func Disown(pv *corev1.PersistentVolume) {
 	delete(pv.Labels, nodeLabel)
 	delete(pv.Annotations, annAdopted)

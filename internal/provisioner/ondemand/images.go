@@ -11,7 +11,7 @@ func (p *Provisioner) reserveImages(pools []*pool) {
 		}
 		for name, dir := range pool.Volumes {
 			// Taking the last free space would evict pods and erase the trash.
-			if dir.Holes == 0 || dir.Holes > p.spare(pool, pools) {
+			if dir.Holes == 0 || dir.Holes > p.spareBytes(pool, pools) {
 				continue
 			}
 			if err := pool.Pool().Reserve(name); err != nil {

@@ -23,7 +23,7 @@ var errInUse = errors.New("the directory is in use")
 // checkUnused returns an error if a container, another pool or a PersistentVolume uses the storage
 // at a host path. It ignores the PersistentVolumes for which exempt returns true.
 func (p *Provisioner) checkUnused(ctx context.Context, path string, pools []*pool, exempt func(*corev1.PersistentVolume) bool) error {
-	local, _ := translate(path, pools)
+	local, _ := localPath(path, pools)
 	user, err := p.inventory.DirectoryUser(ctx, local, dirpool.VolumeAt(path))
 	if err != nil {
 		return fmt.Errorf("find the users of %s: %w", path, err)
@@ -36,7 +36,7 @@ func (p *Provisioner) checkUnused(ctx context.Context, path string, pools []*poo
 
 // checkUnshared is checkUnused without regard to containers.
 func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*pool, exempt func(*corev1.PersistentVolume) bool) error {
-	local, _ := translate(path, pools)
+	local, _ := localPath(path, pools)
 	dir := p.inventory.Locate(ctx, local, false)
 	if dir.Err != nil {
 		return dir.Err
@@ -56,10 +56,12 @@ func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*p
 	}
 	check := func(pv *corev1.PersistentVolume) error {
 		otherPath := hostPathOf(pv)
-		otherLocal, translated := translate(otherPath, pools)
-		other := p.inventory.Locate(ctx, otherLocal, !translated)
+		otherLocal, isInPool := localPath(otherPath, pools)
+		resolveOnHost := !isInPool
+		other := p.inventory.Locate(ctx, otherLocal, resolveOnHost)
 		shared := other.Err == nil && dir.Overlaps(other)
-		if other.Err != nil { // a path that cannot be resolved, as on a hung mount, is compared as text
+		// A path that cannot be resolved, as on a hung mount, is compared as text.
+		if other.Err != nil {
 			shared = dirpool.Class{HostDir: path}.Overlaps(otherPath)
 		}
 		if !shared {
@@ -69,7 +71,8 @@ func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*p
 		return fmt.Errorf("%w: PersistentVolume %s also refers to it, as %s", errInUse, pv.Name, otherPath)
 	}
 
-	// A retry needs no list while the PersistentVolume that blocked the last attempt still does.
+	// If the PersistentVolume that blocked the last attempt still shares the storage, there is no need to
+	// list all PersistentVolumes.
 	if name, blocked := p.blockers[path]; blocked {
 		delete(p.blockers, path)
 		pv, err := p.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
@@ -104,8 +107,8 @@ func hostPathOf(pv *corev1.PersistentVolume) string {
 	}
 }
 
-// translate returns where this process sees a host path, and whether the path is in a pool.
-func translate(path string, pools []*pool) (string, bool) {
+// localPath returns where this process sees a host path, and whether the path is in a pool.
+func localPath(path string, pools []*pool) (string, bool) {
 	for _, p := range pools {
 		if rest, ok := strings.CutPrefix(filepath.Clean(path)+"/", filepath.Clean(p.HostDir)+"/"); ok {
 			return filepath.Join(string(p.Pool()), rest), true

@@ -77,7 +77,7 @@ func TestNoDeletionWhileInUse(t *testing.T) {
 					t.Errorf("while in use: got %+v, want the data retained", got)
 				}
 				stop()
-				time.Sleep(period)
+				time.Sleep(syncPeriod)
 				if settle(); n.pv(t, "data") != nil || readMarker(dir+"/sub") != "" {
 					t.Errorf("after the last use: got %+v, want the volume deleted", n.entry("data"))
 				}
@@ -92,7 +92,7 @@ func TestBlockedDeletionListsOnce(t *testing.T) {
 		must(t, n.client.Tracker().Add(hostPathPV(n.pv(t, "data").Spec.Local.Path)))
 		n.release(t, "data")
 		n.client.ClearActions()
-		time.Sleep(5 * period)
+		time.Sleep(5 * syncPeriod)
 		settle()
 		for _, action := range n.client.Actions() {
 			if action.Matches("list", "persistentvolumes") {
@@ -123,7 +123,7 @@ func TestVolumeThatFillsTheDisk(t *testing.T) {
 			must(t, file.Truncate(0))
 			_, err := io.CopyN(io.NewOffsetWriter(file, 0), rand.Reader, step.size)
 			must(t, err)
-			time.Sleep(period)
+			time.Sleep(syncPeriod)
 			settle()
 			if got := n.entry("large").Warning; (got == "") != (step.want == "") || !strings.Contains(got, step.want) || n.entry("small").Warning != "" {
 				t.Errorf("with %d bytes: got %+v, want the warning %q", step.size, n.Entries(), step.want)

@@ -37,9 +37,9 @@ import (
 )
 
 const (
-	// period bounds the time to detect a change that only the disk shows: free space, or a manually
+	// syncPeriod bounds the time to detect a change that only the disk shows: free space, or a manually
 	// removed directory. It equals the CSI external-provisioner's capacity poll interval.
-	period      = time.Minute
+	syncPeriod  = time.Minute
 	firstRetry  = 250 * time.Millisecond
 	apiTimeout  = 30 * time.Second // for one step
 	diskTimeout = 10 * time.Second // for reading one pool
@@ -69,8 +69,9 @@ type Config struct {
 	// pressure. Default: the kubelet's.
 	EvictionThreshold func(size int64) int64
 	Events            record.EventRecorder
-	Registerer        prometheus.Registerer // nil: no metrics
-	Log               *slog.Logger
+	// Registerer may be nil, which disables metrics.
+	Registerer prometheus.Registerer
+	Log        *slog.Logger
 }
 
 // A Provisioner serves the directory classes of one node. Its methods are safe for concurrent use.
@@ -78,11 +79,11 @@ type Provisioner struct {
 	cfg            Config
 	pvs, claims    cache.SharedIndexInformer
 	storageClasses cache.SharedIndexInformer // nil unless SingleNode
-	changed        notify.Signal
-	tenancy        lifecycle.Node
+	changed        notify.Signal             // triggers a sync
+	tenancy        lifecycle.Node            // decides which claim owns a volume's data
 	requests       chan request
 	meter          meter
-	inventory      *diskprobe.Inventory
+	inventory      *diskprobe.Inventory // finds the other users of a directory
 	purges         purger
 	metrics        metrics
 
@@ -90,17 +91,21 @@ type Provisioner struct {
 	placement   placement
 	disk        reader
 	trashClock  trashClock
-	reported    map[string]string // last reported error, by volume
-	published   map[string]int64  // bytes by class
+	reported    map[string]string // the last reported error, by volume
+	published   map[string]int64  // the capacity last published to the scheduler, in bytes by class
 	publishedAt time.Time
-	blockers    map[string]string // by host path: the PersistentVolume that last shared the storage
-	hasDeleted  bool              // a pool has deleted volumes
+	// blockers maps a host path to the PersistentVolume that checkUnshared last found sharing its storage.
+	blockers map[string]string
+	// trashInUse indicates that the trash of some pool had a volume at the last sync.
+	trashInUse bool
 
 	mu      sync.Mutex // guards the fields below, whose values are replaced and never modified
 	classes map[string]dirpool.Class
 	entries []lifecycle.Status
-	orphans map[string]lifecycle.Tenant // of the directories without a PersistentVolume, by path
-	unready error
+	// orphans maps the path of each directory without a PersistentVolume to the directory's last claim.
+	orphans map[string]lifecycle.Tenant
+	// readyErr is the error that Ready returns.
+	readyErr error
 }
 
 // A request is an operator's command, which Run executes between two syncs.
@@ -127,7 +132,7 @@ func New(cfg Config) (*Provisioner, error) {
 		placement:  placement{reservations: map[string]allowance{}, ceilings: map[string]allowance{}},
 		purges:     purger{attempted: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
 		disk:       reader{node: cfg.Pools, log: cfg.Log, timeout: diskTimeout, hung: map[dirpool.Pool]chan readResult{}},
-		unready:    errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
+		readyErr:   errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
 	}
 	if err := p.createInformers(); err != nil {
 		return nil, fmt.Errorf("watch claims and volumes: %w", err)
@@ -158,7 +163,7 @@ func (p *Provisioner) Ready() error {
 	if len(p.classes) == 0 {
 		return nil
 	}
-	return p.unready
+	return p.readyErr
 }
 
 // Entries returns the status of each pool and each volume as of the last sync.
@@ -235,14 +240,14 @@ func (p *Provisioner) Run(ctx context.Context) error {
 		return nil
 	}
 	for failures := 0; ctx.Err() == nil; {
-		backoff := period
+		backoff := syncPeriod
 		if p.sync(ctx) {
 			failures = 0
 		} else {
 			failures++
-			backoff = retry.JitteredBackoff(failures, firstRetry, period)
+			backoff = retry.JitteredBackoff(failures, firstRetry, syncPeriod)
 		}
-		if p.hasDeleted {
+		if p.trashInUse {
 			backoff = min(backoff, trashCheckPeriod)
 		}
 		select {
@@ -297,7 +302,7 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 		case ctx.Err() != nil:
 			return false
 		case errors.Is(err, errStale) || apierrors.IsConflict(err):
-			err = nil // not a failure: the next sync has the current state
+			err = nil // This is no failure: the next sync has the current state.
 		case err != nil:
 			reported[v.name] = err.Error()
 			if reported[v.name] != p.reported[v.name] {
@@ -314,8 +319,8 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 
 	entries = append(entries, p.explainUnserved(reported)...)
 	p.reported = reported
-	left := map[string]int64{}        // bytes by class
-	publishable := map[string]int64{} // bytes by class or alias
+	left := map[string]int64{}        // the available bytes, by class
+	publishable := map[string]int64{} // the bytes to publish, by class or alias
 	for _, pool := range pools {
 		left[pool.class] = available(pool, pools)
 		for _, name := range append([]string{pool.class}, pool.Aliases...) {
@@ -334,7 +339,7 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 
 	p.entries = entries
 	p.orphans = orphans(volumes)
-	p.unready = err
+	p.readyErr = err
 	return ok && err == nil
 }
 

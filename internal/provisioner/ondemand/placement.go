@@ -17,17 +17,18 @@ import (
 )
 
 // placement makes the claims of one pod succeed or fail together. The scheduler compares each claim
-// with the published capacity on its own. If only the first of two fits, its volume would pin the
+// with the published capacity on its own. If only the first of two claims fits, its volume would pin the
 // pod to a node that can never run it.
 //
-// Its state only bridges the scheduler's next attempt, and may be lost in a restart.
+// Its state is needed only until the scheduler's next attempt, so it may be lost in a restart.
 type placement struct {
 	// reservations set capacity aside for the remaining claims of admitted pods, by volume name.
 	reservations map[string]allowance
 	// ceilings lower the published capacity after a pod was rejected, by class. Otherwise the
 	// scheduler could choose this node again and again.
 	ceilings map[string]allowance
-	warned   bool // about the missing permission to list pods
+	// warned indicates that the missing permission to list pods has been logged.
+	warned bool
 }
 
 // An allowance is a number of bytes in a class that applies for a limited time.
@@ -38,7 +39,7 @@ type allowance struct {
 }
 
 func newAllowance(class string, bytes int64) allowance {
-	return allowance{class: class, bytes: bytes, expires: time.Now().Add(period)}
+	return allowance{class: class, bytes: bytes, expires: time.Now().Add(syncPeriod)}
 }
 
 func dropExpired(allowances map[string]allowance) {
@@ -72,7 +73,8 @@ func (p *Provisioner) admitPod(ctx context.Context, v *volume, pools []*pool) er
 	if p.cfg.SingleNode {
 		return nil
 	}
-	defer func() { // the directory replaces the claim's own reservation
+	// The claim's directory is about to take the place of its reservation.
+	defer func() {
 		delete(v.pool.reserved, v.name)
 		delete(p.placement.reservations, v.name)
 	}()
@@ -102,7 +104,7 @@ func (p *Provisioner) admitPod(ctx context.Context, v *volume, pools []*pool) er
 		if err != nil {
 			return err
 		}
-		if len(claims) == 1 {
+		if len(claims) == 1 { // The pod needs no other directory.
 			return nil
 		}
 		if err = p.placement.reserve(claims, pools); err == nil {
@@ -127,8 +129,8 @@ func claimNames(pod *corev1.Pod) (names []string) {
 	return slices.Compact(names)
 }
 
-// unallocatedClaims returns first, and those of the named claims that will also need a directory on
-// this node. It reads them from the API, because the scheduler may not have assigned them yet.
+// unallocatedClaims returns the claim first, followed by the named claims that will also need a directory
+// on this node. It reads them from the API, because the scheduler may not have assigned them yet.
 func (p *Provisioner) unallocatedClaims(ctx context.Context, first *corev1.PersistentVolumeClaim, names []string, pools []*pool) ([]*corev1.PersistentVolumeClaim, error) {
 	claims := []*corev1.PersistentVolumeClaim{first}
 	for _, name := range names {
@@ -148,7 +150,7 @@ func (p *Provisioner) unallocatedClaims(ctx context.Context, first *corev1.Persi
 			pool := poolFor(pools, claim)
 			mayUseThisNode := node == "" || node == p.cfg.NodeName
 			lacksDirectory := pool != nil && pool.Volumes[dirName(claim)] == nil
-			if waiting(claim) && mayUseThisNode && lacksDirectory {
+			if needsVolume(claim) && mayUseThisNode && lacksDirectory {
 				claims = append(claims, claim)
 			}
 		}
@@ -156,8 +158,8 @@ func (p *Provisioner) unallocatedClaims(ctx context.Context, first *corev1.Persi
 	return claims, nil
 }
 
-// reserve reserves capacity for all claims, or for none. In that case it hides enough capacity from
-// the scheduler that the largest claim appears not to fit.
+// reserve reserves capacity for all claims, or for none. If they do not fit, it hides enough capacity
+// from the scheduler that the largest claim appears not to fit.
 func (pl *placement) reserve(claims []*corev1.PersistentVolumeClaim, pools []*pool) error {
 	added := map[string]*pool{}
 	for _, claim := range claims {

@@ -20,8 +20,8 @@ import (
 
 // A volume joins a directory with its PersistentVolume and claim. Any of them may be missing.
 type volume struct {
-	name    string // of the PersistentVolume
-	dirName string // of the directory in the pool
+	name    string // the name of the PersistentVolume
+	dirName string // the name of the directory in the pool
 	pool    *pool
 	dir     *dirpool.Volume
 	purging bool // the directory is being erased for good
@@ -34,7 +34,8 @@ type volume struct {
 	stale *lifecycle.StaleError
 	// moved indicates that the path of pv is where dir was before its pool was moved.
 	moved bool
-	// successor names the volume that has newer data for the claim of pv, whose directory is gone.
+	// successor is set only if the directory of pv is gone. It names the volume that has newer data for
+	// the claim of pv.
 	successor string
 }
 
@@ -72,7 +73,7 @@ func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.Persis
 		}
 	}
 
-	byPV := map[string]*volume{} // by name
+	byPV := map[string]*volume{} // by PersistentVolume name
 	for _, pv := range pvs {
 		v := volumeOf(pv, pools)
 		byPV[v.name] = v
@@ -84,13 +85,15 @@ func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.Persis
 
 	for _, claim := range claims {
 		name := volumeName(claim)
+		// A directory is named either with or without its claim; see package dirpool.
 		existing := cmp.Or(byPV[name], byDir[dirName(claim)], byDir[name])
+		namesOtherVolume := claim.Spec.VolumeName != "" && claim.Spec.VolumeName != name
 		switch bound := byPV[claim.Spec.VolumeName]; {
 		case bound != nil:
 			if ref := bound.pv.Spec.ClaimRef; ref != nil && ref.UID == claim.UID {
 				bound.claim = claim
 			}
-		case claim.DeletionTimestamp != nil, claim.Spec.VolumeName != "" && claim.Spec.VolumeName != name:
+		case claim.DeletionTimestamp != nil, namesOtherVolume:
 			// The claim is terminating, or names a volume that was not created for it.
 		case existing != nil:
 			existing.claim = claim
@@ -187,17 +190,17 @@ func decide(v *volume) step {
 	case v.deleted:
 		return noAction
 	case v.pv == nil:
-		return withoutPV(v)
+		return decideWithoutPV(v)
 	case Adopted(v.pv) && v.claim != nil && needsExpansion(v.claim):
 		return expand
 	case Adopted(v.pv):
 		return noAction
 	default:
-		return withPV(v)
+		return decideWithPV(v)
 	}
 }
 
-func withoutPV(v *volume) step {
+func decideWithoutPV(v *volume) step {
 	switch {
 	case v.dir != nil && v.dir.Replacement != nil:
 		return relocate
@@ -212,7 +215,7 @@ func withoutPV(v *volume) step {
 	}
 }
 
-func withPV(v *volume) step {
+func decideWithPV(v *volume) step {
 	deleting := v.pv.DeletionTimestamp != nil && v.pv.Status.Phase != corev1.VolumeBound
 	readable := v.dir != nil && v.dir.Err == nil
 	switch {
@@ -224,9 +227,10 @@ func withPV(v *volume) step {
 		return relocate
 	case reclaimable(v.pv) && v.dir != nil && !v.moved:
 		return discard
-	case readable && v.dir.Detached && !deleting: // before any write, which a full disk would prevent
+	case readable && v.dir.Detached && !deleting:
+		// This comes before confirm, whose write a full disk would prevent.
 		return attach
-	case readable && !reflect.DeepEqual(v.observed(), v.dir.Record):
+	case readable && !reflect.DeepEqual(v.updatedRecord(), v.dir.Record):
 		return confirm
 	case deleting:
 		return removeFinalizer
@@ -243,8 +247,8 @@ func withPV(v *volume) step {
 	}
 }
 
-// reclaimable reports whether the data of pv is to be deleted. The phase lags behind when an
-// administrator has just removed the claim reference to rescue the volume.
+// reclaimable reports whether the data of pv is to be deleted. It checks the claim reference as well as
+// the phase, which lags behind when an administrator has just removed the reference to rescue the volume.
 func reclaimable(pv *corev1.PersistentVolume) bool {
 	hasClaimRef := pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID != ""
 	isReleased := pv.Status.Phase == corev1.VolumeReleased && hasClaimRef

@@ -42,7 +42,7 @@ func inUse() *volume {
 	v.claim.Status = corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimBound, Capacity: storage("1Mi")}
 	v.pv = newPV(v, &storagev1.StorageClass{}, &corev1.Node{})
 	v.pv.Status.Phase, v.pv.Spec.PersistentVolumeReclaimPolicy = corev1.VolumeBound, corev1.PersistentVolumeReclaimDelete
-	v.dir.Record = v.observed()
+	v.dir.Record = v.updatedRecord()
 	return v
 }
 
@@ -68,7 +68,7 @@ func TestDecide(t *testing.T) {
 		"released":        func(v *volume) { v.claim, v.pv.Status.Phase = nil, corev1.VolumeReleased },
 		"retained":        func(v *volume) { v.pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain },
 		"rescued":         func(v *volume) { v.pv.Spec.ClaimRef = nil },
-		"recorded":        func(v *volume) { v.dir.Record = v.observed() },
+		"recorded":        func(v *volume) { v.dir.Record = v.updatedRecord() },
 		"ephemeral":       func(v *volume) { v.dir.Ephemeral = true },
 		"detached":        func(v *volume) { v.dir.Detached = true },
 		"pool moved":      func(v *volume) { v.pool.HostDir = "/new" },

@@ -23,7 +23,7 @@ type pool struct {
 	// size. Their sizes mean nothing to the filesystem, and there is no other node to try.
 	overcommit bool
 	reserved   map[string]int64 // bytes for claims that have no directory yet, by volume name
-	withPV     []*volume        // those of Volumes that have a PersistentVolume
+	withPV     []*volume        // the volumes that have both a directory here and a PersistentVolume
 	err        error            // the reason why the pool is unusable
 }
 
@@ -69,7 +69,7 @@ func (p *Provisioner) readPools(ctx context.Context) []*pool {
 }
 
 // distribute moves the volumes of a shared directory to the pools of their classes. A volume whose
-// class is unknown remains with the first.
+// class is unknown remains in the first of those pools.
 func distribute(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.PersistentVolumeClaim) {
 	classOf := map[string]string{}
 	for _, claim := range claims {
@@ -98,6 +98,8 @@ func available(p *pool, pools []*pool) int64 {
 	if p.err != nil {
 		return 0
 	}
+	// The result is the lower of two bounds: the capacity that is not allocated to any volume, and the
+	// free space that no volume is entitled to.
 	unallocated := p.Filesystem.Size
 	free := p.Filesystem.Free
 	if p.Capacity != nil {
@@ -124,7 +126,7 @@ func available(p *pool, pools []*pool) int64 {
 				continue
 			}
 			unallocated = max(0, unallocated-v.Bytes)
-			free = max(0, free-promised(v))
+			free = max(0, free-unusedQuota(v))
 		}
 	}
 	return min(unallocated, free) / mebibyte * mebibyte
@@ -134,8 +136,9 @@ func sameFilesystem(p *pool, pools []*pool) []*pool {
 	return slices.DeleteFunc(slices.Clone(pools), func(other *pool) bool { return other.Filesystem.Device != p.Filesystem.Device })
 }
 
-// promised returns the free bytes that a volume is known to be still entitled to.
-func promised(v *dirpool.Volume) int64 {
+// unusedQuota returns the bytes that a volume may still take from the filesystem's free space. It is 0 if
+// the usage is unknown, and for an image file, which is allocated in full.
+func unusedQuota(v *dirpool.Volume) int64 {
 	if !v.Counted || v.Limit == dirpool.ImageFile {
 		return 0
 	}

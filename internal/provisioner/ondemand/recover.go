@@ -65,8 +65,8 @@ func reassigned(r dirpool.Record, claim string) dirpool.Record {
 // findRecoverable returns the directory whose data the claim of v is entitled to, or nil. With an
 // error the claim has to wait: an empty volume would hide its data.
 func findRecoverable(node lifecycle.Node, v *volume, pools []*pool) (*volume, error) {
-	named := v.claim.Annotations[lifecycle.AnnRecover]
-	if named == lifecycle.RecoverNone {
+	annotation := v.claim.Annotations[lifecycle.AnnRecover]
+	if annotation == lifecycle.RecoverNone {
 		return nil, nil
 	}
 	found := candidates(node, v.claim, pools)
@@ -76,18 +76,18 @@ func findRecoverable(node lifecycle.Node, v *volume, pools []*pool) (*volume, er
 	}
 
 	slices.Sort(names)
-	choose := fmt.Sprintf("set the claim's annotation %s to one of %q, or to %q for an empty volume", lifecycle.AnnRecover, names, lifecycle.RecoverNone)
+	chooseHint := fmt.Sprintf("set the claim's annotation %s to one of %q, or to %q for an empty volume", lifecycle.AnnRecover, names, lifecycle.RecoverNone)
 	switch {
-	case len(found) == 0 && named != "":
-		if pv := retainer(node, v.claim, pools); pv != nil {
+	case len(found) == 0 && annotation != "":
+		if pv := retainingPV(node, v.claim, pools); pv != nil {
 			return nil, fmt.Errorf("its data is retained by the Released PersistentVolume %s: %s, and this claim gets the data", pv.Name, node.DeleteRetainedHint(pv))
 		}
 		return nil, fmt.Errorf("annotation %s: %s has no volume %q of namespace %s: correct or remove the annotation, or undelete the volume",
-			lifecycle.AnnRecover, v.pool.HostDir, named, v.claim.Namespace)
+			lifecycle.AnnRecover, v.pool.HostDir, annotation, v.claim.Namespace)
 	case len(found) == 0:
 		return nil, nil
 	case len(found) > 1:
-		return nil, fmt.Errorf("there are several volumes of earlier claims with this name: %s", choose)
+		return nil, fmt.Errorf("there are several volumes of earlier claims with this name: %s", chooseHint)
 	}
 
 	switch old := found[0]; {
@@ -96,19 +96,21 @@ func findRecoverable(node lifecycle.Node, v *volume, pools []*pool) (*volume, er
 	case !old.pool.SharesPool(v.pool.Class):
 		return nil, fmt.Errorf("its data is in %s: create the claim again with the class %s, or annotate it with %s=%s for an empty volume",
 			old.pool.HostDir, old.pool.class, lifecycle.AnnRecover, lifecycle.RecoverNone)
-	case named == "" && undetermined(old.dir.Record):
-		return nil, fmt.Errorf("an earlier claim with this name left data, and Holdfast 0.2.0 did not record whether it was deleted: %s", choose)
+	case annotation == "" && isReleaseUnknown(old.dir.Record):
+		return nil, fmt.Errorf("an earlier claim with this name left data, and Holdfast 0.2.0 did not record whether it was deleted: %s", chooseHint)
 	default:
 		return old, nil
 	}
 }
 
-// candidates returns the directories that claim is, or may be, entitled to. Those that have a
-// PersistentVolume are included only if it is stale.
+// candidates returns the directories that claim is, or may be, entitled to. A directory that has a
+// PersistentVolume is included only if the PersistentVolume is stale.
 func candidates(node lifecycle.Node, claim *corev1.PersistentVolumeClaim, pools []*pool) (found []*volume) {
 	for _, p := range pools {
 		for name, dir := range p.Volumes {
 			t := tenant(name, dir.Record)
+			// tenant treats an unknown release as a release. Here such a directory counts, so that
+			// findRecoverable can make the operator choose.
 			t.Released = dir.Released
 			isAboutToBeDiscarded := dir.Pending && dir.Empty
 			if !node.Entitles(claim, t) || isAboutToBeDiscarded {
@@ -125,9 +127,9 @@ func candidates(node lifecycle.Node, claim *corev1.PersistentVolumeClaim, pools 
 	return found
 }
 
-// retainer returns the released PersistentVolume that retains the data to which claim is entitled,
+// retainingPV returns the released PersistentVolume that retains the data to which claim is entitled,
 // or nil.
-func retainer(node lifecycle.Node, claim *corev1.PersistentVolumeClaim, pools []*pool) *corev1.PersistentVolume {
+func retainingPV(node lifecycle.Node, claim *corev1.PersistentVolumeClaim, pools []*pool) *corev1.PersistentVolume {
 	for _, p := range pools {
 		for _, v := range p.withPV {
 			if retained(v.pv) && node.Entitles(claim, tenant(v.dirName, v.dir.Record)) {
@@ -165,7 +167,7 @@ func (p *Provisioner) Reserved(claim *corev1.PersistentVolumeClaim) (path string
 	return ""
 }
 
-// orphans returns the tenants of the directories without a PersistentVolume, by path.
+// orphans returns the last claim of each directory without a PersistentVolume, by path.
 func orphans(volumes []*volume) map[string]lifecycle.Tenant {
 	tenants := map[string]lifecycle.Tenant{}
 	for _, v := range volumes {

@@ -21,8 +21,9 @@ import (
 
 func isHeld(err error) bool { return errors.Is(err, dirpool.ErrHeld) }
 
-// relocate replaces a PersistentVolume, whose path cannot be changed, by one with the directory's
-// new path. The replacement is first stored in the record, so that a crash loses none of it. The
+// relocate replaces the PersistentVolume of a directory that has moved, because the path of a
+// PersistentVolume cannot be changed. That takes several syncs. The replacement is first stored in the
+// record, so that a crash cannot lose it, and is created once the old PersistentVolume is gone. The
 // claim is Lost for a moment, and the volume controller binds it again.
 func (p *Provisioner) relocate(ctx context.Context, v *volume) error {
 	pvs := p.cfg.Client.CoreV1().PersistentVolumes()
@@ -65,11 +66,12 @@ func (p *Provisioner) relocate(ctx context.Context, v *volume) error {
 	return nil
 }
 
+// storeReplacement stores a copy of the PersistentVolume in the record, unless the record has a copy.
 func (v *volume) storeReplacement() (err error) {
 	if v.dir.Replacement != nil {
 		return nil
 	}
-	r := v.observed()
+	r := v.updatedRecord()
 	old := v.pv
 	r.Replacement, err = json.Marshal(corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{

@@ -97,7 +97,7 @@ func TestUnservedClasses(t *testing.T) {
 			objects = append(objects, claim)
 		}
 		n := startSingleNode(t, dirpool.Class{HostDir: t.TempDir()}, objects...)
-		time.Sleep(3 * period)
+		time.Sleep(3 * syncPeriod)
 		for class, text := range want {
 			got := n.entry("of-" + class)
 			if failed := got.State == lifecycle.StateFailed && strings.Contains(got.Reason, "aliases"); failed != (text != "") || !strings.Contains(got.Reason, text) {

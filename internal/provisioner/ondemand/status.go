@@ -114,7 +114,7 @@ func (v *volume) isDamaged(s step, err error) bool {
 // that gives the claim its newest data comes first.
 func (v *volume) vanishedHint(node lifecycle.Node) string {
 	unbind := node.UnbindHint(v.pv)
-	undelete := fmt.Sprintf(`run "%s undelete %s"`, command(node), v.name)
+	undelete := fmt.Sprintf(`run "%s undelete %s"`, commandPrefix(node), v.name)
 	if v.successor != "" {
 		unbind += ": the claim then gets its newer data, volume " + v.successor
 	}
@@ -130,6 +130,7 @@ func (v *volume) vanishedHint(node lifecycle.Node) string {
 	}
 }
 
+// state returns the state of a volume after step s returned err, and an explanation for the operator.
 func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 	switch {
 	case s == discard && (errors.Is(err, dirpool.ErrMounted) || errors.Is(err, errInUse)):
@@ -165,8 +166,8 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 	}
 }
 
-// command returns the parent of the operator's commands.
-func command(node lifecycle.Node) string {
+// commandPrefix returns the words with which the operator's commands for volumes begin.
+func commandPrefix(node lifecycle.Node) string {
 	if node.Standalone {
 		return "holdfast disks"
 	}
@@ -183,7 +184,7 @@ func describeLimit(dir *dirpool.Volume) string {
 	return "limited by " + string(dir.Limit)
 }
 
-// status describes a pool. Its size is the available capacity.
+// status describes a pool. It reports left, the bytes that the pool can still allocate, as its size.
 func (p *pool) status(left int64, node lifecycle.Node) lifecycle.Status {
 	if held, ok := errors.AsType[*dirpool.HeldError](p.err); ok {
 		return lifecycle.Status{
@@ -192,7 +193,7 @@ func (p *pool) status(left int64, node lifecycle.Node) lifecycle.Status {
 			State:  lifecycle.StateFailed,
 			Reason: held.Cause,
 			Code:   health.PoolHeld,
-			Hint:   fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, pass it to %q", held.Remedy, command(node)+" takeover"),
+			Hint:   fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, pass it to %q", held.Remedy, commandPrefix(node)+" takeover"),
 		}
 	}
 	if p.err != nil {
@@ -211,7 +212,8 @@ func (p *pool) status(left int64, node lifecycle.Node) lifecycle.Status {
 type metrics struct {
 	volumes, provisioned, available *prometheus.GaugeVec
 	failures                        *prometheus.CounterVec
-	classes                         map[string]int64 // keyed by the classes that have series
+	// classes has a key for each class that has series. Its values are unused.
+	classes map[string]int64
 }
 
 func newMetrics(r prometheus.Registerer) metrics {

@@ -20,13 +20,14 @@ func tenant(name string, r dirpool.Record) lifecycle.Tenant {
 	return lifecycle.Tenant{
 		Claim:     r.Claim,
 		Volume:    dirpool.VolumeName(name),
-		Released:  r.Released || undetermined(r),
+		Released:  r.Released || isReleaseUnknown(r),
 		Ephemeral: r.Ephemeral,
 	}
 }
 
-// undetermined reports whether it is unknown if the claim was deleted, which 0.2.0 did not record.
-func undetermined(r dirpool.Record) bool { return r.ClaimUID == "" && !r.Kept && !r.Released }
+// isReleaseUnknown reports whether the record is from Holdfast 0.2.0, which did not record the deletion
+// of a claim.
+func isReleaseUnknown(r dirpool.Record) bool { return r.ClaimUID == "" && !r.Kept && !r.Released }
 
 // CheckPV returns nil if pv agrees with the record of the directory name. claim is the claim that
 // pv refers to, or nil.
@@ -44,7 +45,7 @@ func CheckPV(node lifecycle.Node, pv *corev1.PersistentVolume, claim *corev1.Per
 		return nil
 	case r.PVUID == "" && !r.Kept: // the first PersistentVolume, or one of 0.2.0
 		return nil
-	case r.Replacement != nil:
+	case r.Replacement != nil: // relocate is replacing the PersistentVolume
 		return nil
 	case claimExists && (sameClaim || node.Retains(t, pv)):
 		return nil
@@ -55,8 +56,8 @@ func CheckPV(node lifecycle.Node, pv *corev1.PersistentVolume, claim *corev1.Per
 	}
 }
 
-// observed returns the record of a directory, updated for its PersistentVolume and claim.
-func (v *volume) observed() dirpool.Record {
+// updatedRecord returns the record of a directory, updated for its PersistentVolume and claim.
+func (v *volume) updatedRecord() dirpool.Record {
 	r := v.dir.Record
 	r.PVUID = v.pv.UID
 	r.Replacement = nil
@@ -90,8 +91,8 @@ func withClaim(r dirpool.Record, name string, uid types.UID) dirpool.Record {
 	return r
 }
 
-// setCondition sets the annotation by which the kubelet recognizes a stale PersistentVolume. pv may
-// be nil.
+// setCondition sets the annotation by which the kubelet recognizes a stale PersistentVolume. An empty
+// reason removes the annotation. pv may be nil.
 func (p *Provisioner) setCondition(ctx context.Context, pv *corev1.PersistentVolume, reason string) error {
 	if pv == nil || pv.Annotations[localpv.AnnCondition] == reason {
 		return nil
@@ -111,6 +112,7 @@ func (p *Provisioner) setCondition(ctx context.Context, pv *corev1.PersistentVol
 // reads only the disk, and so works before Run.
 func (p *Provisioner) CheckMount(pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) error {
 	if Adopted(pv) {
+		// Returning the result directly would turn a nil *StaleError into a non-nil error.
 		if err := p.tenancy.CheckOrigin(pv); err != nil {
 			return err
 		}

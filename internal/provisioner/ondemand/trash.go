@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// DefaultTrashPeriod applies to a single node. In a cluster the data may be another tenant's.
+	// DefaultTrashPeriod is how long a deleted volume can be undeleted on a single node. A cluster has no
+	// trash by default, because the data may be another tenant's.
 	DefaultTrashPeriod = 24 * time.Hour
 	// trashCheckPeriod is how often the free space is checked while there are deleted volumes: twice
 	// as often as the kubelet does.
@@ -47,6 +48,7 @@ func (p *Provisioner) trashPeriod(v *volume) time.Duration {
 	}
 }
 
+// hasDeleted reports whether the trash has a directory of the PersistentVolume with that name.
 func (p *pool) hasDeleted(volume string) bool {
 	for name := range p.Deleted {
 		if dirpool.VolumeName(name) == volume {
@@ -73,14 +75,14 @@ func (p *Provisioner) expire(v *volume) error {
 // inodes. It reports whether that succeeded.
 func (p *Provisioner) relievePressure(pools []*pool) (ok bool) {
 	ok = true
-	p.hasDeleted = false
+	p.trashInUse = false
 	for _, pool := range pools {
 		if len(pool.Deleted) == 0 {
 			continue
 		}
-		p.hasDeleted = true
+		p.trashInUse = true
 		fs := pool.Filesystem
-		lacksSpace := p.spare(pool, pools) < 0
+		lacksSpace := p.spareBytes(pool, pools) < 0
 		lacksInodes := fs.FreeInodes < fs.Inodes/100*minFreeInodesPercent
 		if lacksSpace || lacksInodes {
 			if _, err := p.expireOldest(pool, pools); err != nil {
@@ -92,8 +94,8 @@ func (p *Provisioner) relievePressure(pools []*pool) (ok bool) {
 	return ok
 }
 
-// spare returns the free bytes of a pool's filesystem that neither the kubelet nor a volume needs.
-func (p *Provisioner) spare(in *pool, pools []*pool) int64 {
+// spareBytes returns the free bytes of a pool's filesystem that neither the kubelet nor a volume needs.
+func (p *Provisioner) spareBytes(in *pool, pools []*pool) int64 {
 	var volumes []*dirpool.Volume
 	for _, other := range sameFilesystem(in, pools) {
 		volumes = slices.AppendSeq(volumes, maps.Values(other.Volumes))
@@ -108,16 +110,18 @@ func TrashReserve(size int64, volumes []*dirpool.Volume, evictionThreshold func(
 	if evictionThreshold != nil {
 		threshold = evictionThreshold(size)
 	}
-	var owed int64
+	var unusedQuotas int64
 	for _, v := range volumes {
-		owed = min(size, owed+promised(v))
+		unusedQuotas = min(size, unusedQuotas+unusedQuota(v))
 	}
-	return max(owed, threshold+size/100*marginPercent)
+	return max(unusedQuotas, threshold+size/100*marginPercent)
 }
 
-// makeSpace returns errStale while deleted volumes are erased so that bytes can be allocated.
+// makeSpace starts erasing the oldest deleted volume if a pool cannot spare that many bytes. It returns
+// errStale while a volume is being erased, so that a later sync tries again. It returns nil if there is
+// nothing to erase.
 func (p *Provisioner) makeSpace(in *pool, pools []*pool, bytes int64) error {
-	if p.spare(in, pools) >= bytes {
+	if p.spareBytes(in, pools) >= bytes {
 		return nil
 	}
 	erasing, err := p.expireOldest(in, pools)
@@ -237,7 +241,7 @@ func (p *Provisioner) checkNotBoundElsewhere(ctx context.Context, u lifecycle.Un
 	return fmt.Errorf("claim %s is bound to %s, which is not a directory volume of this node: %s", u.Claim, claim.Spec.VolumeName, remedy)
 }
 
-// undeleteInto makes old the directory of the PersistentVolume of v.
+// undeleteInto takes the volume old out of the trash, as the directory of the PersistentVolume of v.
 func (p *Provisioner) undeleteInto(ctx context.Context, old, v *volume, pools []*pool, replace bool) error {
 	claim := localpv.ClaimName(v.pv)
 	switch {

@@ -25,10 +25,10 @@ type trashKey struct {
 }
 
 type trashEntry struct {
-	dir       *dirpool.Volume // as last read
+	dir       *dirpool.Volume // the volume as it was last read
 	firstSeen time.Time
-	firstAge  time.Duration // at firstSeen
-	savedAge  time.Duration // at the last attempt to save it
+	firstAge  time.Duration // the age at firstSeen
+	savedAge  time.Duration // the age at the last attempt to save it
 }
 
 func (e *trashEntry) age(now time.Time) time.Duration { return e.firstAge + now.Sub(e.firstSeen) }

@@ -17,7 +17,8 @@ import (
 const localPathProvisioner = "rancher.io/local-path"
 
 // explainUnserved returns an entry for each claim that waits for another cluster's StorageClass,
-// and emits an event for those that the previous sync did not report. It adds them to reported.
+// and emits an event unless the previous sync has reported the same error. It adds the errors to
+// reported.
 //
 // It applies only to a single node. In a cluster every node would emit the same event, and another
 // provisioner may serve the class.
@@ -27,7 +28,7 @@ func (p *Provisioner) explainUnserved(reported map[string]string) (entries []lif
 	}
 	for _, obj := range p.claims.GetStore().List() {
 		claim, ok := obj.(*corev1.PersistentVolumeClaim)
-		if !ok || !waiting(claim) || p.selected(claim) {
+		if !ok || !needsVolume(claim) || p.selected(claim) {
 			continue
 		}
 		class := helpers.GetPersistentVolumeClaimClass(claim)

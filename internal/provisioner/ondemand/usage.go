@@ -22,12 +22,12 @@ const (
 
 // A meter measures directories in the background. It is safe for concurrent use.
 type meter struct {
-	measured notify.Signal
+	measured notify.Signal // notified after each measurement
 	running  sync.WaitGroup
 
-	mu   sync.Mutex // guards the fields below
-	busy bool
-	at   time.Time
+	mu   sync.Mutex       // guards the fields below
+	busy bool             // a measurement is running
+	at   time.Time        // the end of the last measurement
 	used map[string]int64 // bytes by path; replaced, never modified
 }
 
@@ -51,7 +51,7 @@ func (m *meter) usage(ctx context.Context, paths []string) map[string]int64 {
 func (m *meter) measure(ctx context.Context, paths []string) {
 	used := map[string]int64{}
 	for _, path := range paths {
-		usage, _ := diskusage.Measure(ctx, path, diskusage.Options{Background: true}) // after an error it is a lower bound
+		usage, _ := diskusage.Measure(ctx, path, diskusage.Options{Background: true}) // After an error, usage is a lower bound.
 		used[path] = int64(usage.Bytes)
 	}
 	m.mu.Lock()
@@ -62,8 +62,8 @@ func (m *meter) measure(ctx context.Context, paths []string) {
 	m.measured.Notify()
 }
 
-// spaceWarnings returns a warning for each volume that is responsible for a nearly full filesystem:
-// it uses a tenth of it, or more than both its own size and the remaining free space.
+// spaceWarnings returns a warning for each volume that is responsible for a nearly full filesystem.
+// Such a volume uses a tenth of the filesystem, or more than both its own size and the free space.
 func (p *Provisioner) spaceWarnings(ctx context.Context, volumes []*volume) map[*volume]string {
 	var suspects []*volume
 	var paths []string

@@ -66,7 +66,7 @@ func (p *Provisioner) trim(obj any) (any, error) {
 	if !ok || p.concerns(claim) {
 		return obj, nil
 	}
-	if p.cfg.SingleNode && waiting(claim) {
+	if p.cfg.SingleNode && needsVolume(claim) {
 		return obj, nil // explainUnserved needs the claim's class.
 	}
 	return &metav1.ObjectMeta{Namespace: claim.Namespace, Name: claim.Name, ResourceVersion: claim.ResourceVersion}, nil
@@ -75,12 +75,12 @@ func (p *Provisioner) trim(obj any) (any, error) {
 // concerns reports whether this node may have to provision or expand the volume of a claim. A claim
 // that needs expansion or recovers data may have been bound manually to one of this node's volumes.
 func (p *Provisioner) concerns(claim *corev1.PersistentVolumeClaim) bool {
-	boundForRecovery := metav1.HasAnnotation(claim.ObjectMeta, lifecycle.AnnRecover) && !waiting(claim)
+	boundForRecovery := metav1.HasAnnotation(claim.ObjectMeta, lifecycle.AnnRecover) && !needsVolume(claim)
 	return p.selected(claim) || needsExpansion(claim) || boundForRecovery
 }
 
-// waiting reports whether a claim still needs a volume.
-func waiting(claim *corev1.PersistentVolumeClaim) bool {
+// needsVolume reports whether a claim still needs a volume.
+func needsVolume(claim *corev1.PersistentVolumeClaim) bool {
 	return claim.Spec.VolumeName == "" && claim.DeletionTimestamp == nil
 }
 
