@@ -69,7 +69,7 @@ type Config struct {
 	Objects objects
 	// Pods returns the admitted API pods with their latest status, and whether the API server has
 	// delivered the node's pods since startup.
-	Pods func() (pods []*v1.Pod, seen bool)
+	Pods func() (pods []*v1.Pod, podsDelivered bool)
 	// IsRunning reports whether a pod is running in the runtime. Its result is valid once
 	// RuntimeListed returns true.
 	IsRunning     func(uid types.UID) bool
@@ -110,19 +110,22 @@ type Checkpointer struct {
 	stored         map[checkpointfile.Key]storedFile
 	unreadable     map[string]bool // by file name
 	scanned        bool            // the directory has been read
-	contact        contact         // as last written
+	contact        contact         // the content of the contact file
 	recoveryLogged bool            // the API server's return has been logged
-	began          time.Time       // the latest of: the scan, the last contact, the last write of contact
+	// countingSince is the time from which saveContact counts the node's run time without contact. The
+	// scan, each contact and each write of the contact file reset it.
+	countingSince time.Time
 
 	mu struct {
 		sync.Mutex
 		restored restored
 		node     *v1.Node            // cached by the first call to Node
 		unusable map[string]unusable // by file name
-		failure  failure             // of the last sync; zero if it succeeded
+		failure  failure             // the last sync's failure; zero if it succeeded
 	}
 }
 
+// A failure is the latest error of a series, and the time at which the series began.
 type failure struct {
 	err   error
 	since time.Time
@@ -170,10 +173,10 @@ func (c *Checkpointer) Run(ctx context.Context) error {
 // sync updates the checkpoint and records the outcome.
 func (c *Checkpointer) sync() {
 	err := c.save()
-	_, seen := c.cfg.Pods()
+	_, podsDelivered := c.cfg.Pods()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if seen && !c.recoveryLogged {
+	if podsDelivered && !c.recoveryLogged {
 		c.recoveryLogged = true
 		if n := len(c.mu.restored.pods); n > 0 {
 			c.cfg.Log.Info("API server is reachable; pods no longer run from the checkpoint", "pods", n)

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
 )
 
-// This file reduces each kind of object to the fields that are stored.
+// This file reduces each kind of object to its form: a copy with only the fields that are stored.
 
 var (
 	nodeKey    = checkpointfile.Key{Kind: checkpointfile.Node}
@@ -68,6 +68,7 @@ func conditionsOfOthers(all []v1.PodCondition) []v1.PodCondition {
 	})
 }
 
+// containersForm returns container statuses without their volatile fields.
 func containersForm(all []v1.ContainerStatus) []v1.ContainerStatus {
 	forms := make([]v1.ContainerStatus, 0, len(all))
 	for _, c := range all {

@@ -90,7 +90,7 @@ func read[T any](c *Checkpointer, key checkpointfile.Key, into T) (T, error) {
 	case err == nil:
 		return into, nil
 	case !errors.Is(err, fs.ErrNotExist):
-		c.unusable(checkpointfile.File{Name: key.File(), Key: key, Err: err})
+		c.markUnusable(checkpointfile.File{Name: key.File(), Key: key, Err: err})
 	}
 	return none, fmt.Errorf("checkpoint of %s: %w", key, err)
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// listPoll is the poll interval while waiting for the first relist.
+// listPoll is the poll interval while waiting for the first relist, in which the kubelet lists the
+// runtime's pods.
 const listPoll = 20 * time.Millisecond
 
 // restored is the outcome of Restore.
@@ -60,7 +61,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 	for i := range files {
 		f := &files[i]
 		switch {
-		case f.Err != nil:
+		case f.Err != nil: // reported below
 		case f.Key.Kind == checkpointfile.LastContact:
 			f.Err = json.Unmarshal(f.Object, &r.contact)
 		case f.Key.Kind == checkpointfile.Pod:
@@ -72,7 +73,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 		}
 		if f.Err != nil {
 			c.cfg.Log.Warn("cannot use checkpoint file", "object", f.Key.String(), "file", f.Name, "err", f.Err)
-			c.unusable(*f)
+			c.markUnusable(*f)
 		}
 	}
 
@@ -81,7 +82,8 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 	})
 	r.age = ageOf(r.contact, r.at)
 	pods = slices.DeleteFunc(pods, func(pod *v1.Pod) bool {
-		skip := c.tooOld(r) && !c.cfg.IsRunning(pod.UID) && pod.DeletionTimestamp == nil
+		beingDeleted := pod.DeletionTimestamp != nil
+		skip := c.tooOld(r) && !c.cfg.IsRunning(pod.UID) && !beingDeleted
 		if skip {
 			r.skipped = append(r.skipped, pod.Namespace+"/"+pod.Name)
 		} else {
@@ -108,20 +110,22 @@ func ageOf(a contact, now time.Time) time.Duration {
 // tooOld reports whether the checkpoint is too old to start pods from. An unknown age counts as too
 // old.
 func (c *Checkpointer) tooOld(r restored) bool {
-	return c.cfg.MaxAge > 0 && (r.age > c.cfg.MaxAge || r.contact.LastContact.IsZero())
+	hasLimit := c.cfg.MaxAge > 0
+	ageUnknown := r.contact.LastContact.IsZero()
+	return hasLimit && (ageUnknown || r.age > c.cfg.MaxAge)
 }
 
 // Restored reports whether a pod runs from the checkpoint: it was restored, and the API server has
 // not delivered the node's pods since.
 func (c *Checkpointer) Restored(uid types.UID) bool {
 	c.mu.Lock()
-	current := c.mu.restored.pods[uid]
+	wasRestored := c.mu.restored.pods[uid]
 	c.mu.Unlock()
-	if !current {
+	if !wasRestored {
 		return false
 	}
-	_, seen := c.cfg.Pods()
-	return !seen
+	_, podsDelivered := c.cfg.Pods()
+	return !podsDelivered
 }
 
 // Since returns the time of the checkpoint from which the node runs its pods. ok is false if none
@@ -136,8 +140,8 @@ func (c *Checkpointer) Since() (lastContact time.Time, ok bool) {
 	if r.at.IsZero() || len(r.pods)+len(r.skipped) == 0 {
 		return time.Time{}, false
 	}
-	_, seen := c.cfg.Pods()
-	return r.contact.LastContact, !seen
+	_, podsDelivered := c.cfg.Pods()
+	return r.contact.LastContact, !podsDelivered
 }
 
 // Problems reports pods that run from the checkpoint, pods that were not started from it, and files
@@ -146,11 +150,11 @@ func (c *Checkpointer) Problems() []health.Problem {
 	if c == nil {
 		return nil
 	}
-	_, seen := c.cfg.Pods()
+	_, podsDelivered := c.cfg.Pods()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var problems []health.Problem
-	if r := c.mu.restored; !seen {
+	if r := c.mu.restored; !podsDelivered {
 		problems = append(problems, c.restoredProblems(r)...)
 	}
 
@@ -206,7 +210,8 @@ func (c *Checkpointer) restoredProblems(r restored) []health.Problem {
 	return problems
 }
 
-func (c *Checkpointer) unusable(f checkpointfile.File) {
+// markUnusable records the error of a file, for Problems to report.
+func (c *Checkpointer) markUnusable(f checkpointfile.File) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	u, ok := c.mu.unusable[f.Name]
@@ -218,7 +223,8 @@ func (c *Checkpointer) unusable(f checkpointfile.File) {
 	c.mu.unusable[f.Name] = u
 }
 
-func (c *Checkpointer) usable(file string) {
+// markUsable clears the error of a file that was rewritten or removed.
+func (c *Checkpointer) markUsable(file string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.mu.unusable, file)

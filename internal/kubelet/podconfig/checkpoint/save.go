@@ -16,7 +16,7 @@ import (
 
 // storedFile is the cached state of a file on disk.
 type storedFile struct {
-	sum     [sha256.Size]byte // of the object
+	sum     [sha256.Size]byte // the hash of the object's JSON
 	version any               // the object's version at the last comparison; nil if never compared
 }
 
@@ -37,9 +37,10 @@ func (c *Checkpointer) save() error {
 	if err := c.scan(); err != nil {
 		return err
 	}
-	pods, seen := c.cfg.Pods()
+	pods, podsDelivered := c.cfg.Pods()
 	items := c.items(pods)
-	if len(items) == 0 && len(c.stored) == 0 && !seen {
+	isEmpty := len(items) == 0 && len(c.stored) == 0
+	if isEmpty && !podsDelivered {
 		return nil // the node has never reached the API server
 	}
 	if err := c.cfg.Store.Check(); err != nil {
@@ -47,16 +48,17 @@ func (c *Checkpointer) save() error {
 	}
 
 	errs := []error{c.saveContact()}
-	wanted := make(map[checkpointfile.Key]bool, len(items))
-	for _, w := range items {
-		wanted[w.key] = true
-		if err := c.write(w); err != nil {
+	desired := make(map[checkpointfile.Key]bool, len(items))
+	for _, it := range items {
+		desired[it.key] = true
+		if err := c.write(it); err != nil {
 			errs = append(errs, err)
 		}
 	}
 
-	if seen {
-		errs = append(errs, c.removeUnwanted(wanted))
+	// Until the API server has delivered the pods, items may lack objects that are still in use.
+	if podsDelivered {
+		errs = append(errs, c.removeUnused(desired))
 	}
 	return errors.Join(errs...)
 }
@@ -75,18 +77,18 @@ func (c *Checkpointer) scan() error {
 		switch {
 		case f.Err != nil:
 			c.unreadable[f.Name] = true
-			c.unusable(f)
+			c.markUnusable(f)
 		case f.Key.Kind == checkpointfile.LastContact:
 			if err := json.Unmarshal(f.Object, &c.contact); err != nil {
 				f.Err = fmt.Errorf("%s: %w", f.Name, err)
-				c.unusable(f)
+				c.markUnusable(f)
 			}
 		default:
 			c.stored[f.Key] = storedFile{sum: sha256.Sum256(f.Object)}
 		}
 	}
 	c.scanned = true
-	c.began = time.Now()
+	c.countingSince = time.Now()
 	return nil
 }
 
@@ -116,18 +118,18 @@ func (c *Checkpointer) objectItems(pods []*v1.Pod) []item {
 	var items []item
 	knownClaims := true
 	knownVolumes := true
-	done := map[podvolumes.Ref]bool{}
+	added := map[podvolumes.Ref]bool{}
 	add := func(ref podvolumes.Ref) {
-		if done[ref] {
+		if added[ref] {
 			return
 		}
-		done[ref] = true
+		added[ref] = true
 		object, ok := seen[ref]
 		switch {
 		case ok && object == nil: // the object does not exist
 		case ok:
 			items = append(items, item{refKey(ref), object, func() any { return object }})
-		default:
+		default: // the object has not been read yet, so its file is left unchanged
 			items = append(items, item{key: refKey(ref)})
 		}
 	}
@@ -190,7 +192,8 @@ func (c *Checkpointer) tokenItems(pods []*v1.Pod) []item {
 		}
 	}
 	for key := range c.stored {
-		if key.Kind == checkpointfile.Token && current[key.Owner()] && tokens[key] == nil {
+		isPodToken := key.Kind == checkpointfile.Token && current[key.Owner()]
+		if isPodToken && tokens[key] == nil {
 			items = append(items, item{key: key})
 		}
 	}
@@ -206,63 +209,63 @@ func (c *Checkpointer) serviceItems(pods []*v1.Pod) []item {
 	slices.Sort(namespaces)
 	var items []item
 	for _, namespace := range slices.Compact(namespaces) {
-		w := item{key: servicesKey(namespace)}
+		it := item{key: servicesKey(namespace)}
 		if list, version, ok := c.cfg.Objects.SeenServices(namespace); ok {
-			w.version = version
-			w.object = func() any { return servicesForm(list) }
+			it.version = version
+			it.object = func() any { return servicesForm(list) }
 		}
-		items = append(items, w)
+		items = append(items, it)
 	}
 	return items
 }
 
 // write writes an object if it differs from the stored one.
-func (c *Checkpointer) write(w item) error {
-	have, exists := c.stored[w.key]
-	sameVersion := exists && w.version != nil && have.version == w.version
-	if w.object == nil || sameVersion {
+func (c *Checkpointer) write(it item) error {
+	stored, exists := c.stored[it.key]
+	sameVersion := exists && it.version != nil && stored.version == it.version
+	if it.object == nil || sameVersion {
 		return nil
 	}
-	data, err := json.Marshal(w.object())
+	data, err := json.Marshal(it.object())
 	if err != nil {
-		return fmt.Errorf("store %s: %w", w.key, err)
+		return fmt.Errorf("store %s: %w", it.key, err)
 	}
 	sum := sha256.Sum256(data)
-	if !exists || have.sum != sum {
-		if err := c.cfg.Store.Write(w.key, data); err != nil {
-			return fmt.Errorf("store %s: %w", w.key, err)
+	if !exists || stored.sum != sum {
+		if err := c.cfg.Store.Write(it.key, data); err != nil {
+			return fmt.Errorf("store %s: %w", it.key, err)
 		}
-		delete(c.unreadable, w.key.File())
-		c.usable(w.key.File())
+		delete(c.unreadable, it.key.File())
+		c.markUsable(it.key.File())
 	}
-	c.stored[w.key] = storedFile{sum, w.version}
+	c.stored[it.key] = storedFile{sum, it.version}
 	return nil
 }
 
-// removeUnwanted removes unused and unreadable files, pods first. The caller ensures that wanted is
+// removeUnused removes unused and unreadable files, pods first. The caller ensures that desired is
 // complete.
-func (c *Checkpointer) removeUnwanted(wanted map[checkpointfile.Key]bool) error {
-	var unwanted []checkpointfile.Key
+func (c *Checkpointer) removeUnused(desired map[checkpointfile.Key]bool) error {
+	var unused []checkpointfile.Key
 	retained := map[string]bool{contactKey.File(): true}
-	for key := range wanted {
+	for key := range desired {
 		retained[key.File()] = true
 	}
 
 	for key := range c.stored {
-		if !wanted[key] {
-			unwanted = append(unwanted, key)
+		if !desired[key] {
+			unused = append(unused, key)
 		}
 	}
 
-	slices.SortFunc(unwanted, func(a, b checkpointfile.Key) int { return rank(a) - rank(b) })
+	slices.SortFunc(unused, func(a, b checkpointfile.Key) int { return removalOrder(a) - removalOrder(b) })
 	var errs []error
-	for _, key := range unwanted {
+	for _, key := range unused {
 		if err := c.cfg.Store.Remove(key.File()); err != nil {
 			errs = append(errs, err)
 			continue
 		}
 		delete(c.stored, key)
-		c.usable(key.File())
+		c.markUsable(key.File())
 	}
 
 	for name := range c.unreadable {
@@ -274,13 +277,13 @@ func (c *Checkpointer) removeUnwanted(wanted map[checkpointfile.Key]bool) error 
 			continue
 		}
 		delete(c.unreadable, name)
-		c.usable(name)
+		c.markUsable(name)
 	}
 	return errors.Join(errs...)
 }
 
-// rank orders removals.
-func rank(key checkpointfile.Key) int {
+// removalOrder sorts pods before the objects that they use.
+func removalOrder(key checkpointfile.Key) int {
 	if key.Kind == checkpointfile.Pod {
 		return 0
 	}
@@ -301,19 +304,19 @@ func (c *Checkpointer) saveContact() error {
 	unreachable := next.LastContact.IsZero() || now.Sub(next.LastContact) > c.cfg.ContactPeriod
 	switch {
 	case unreachable:
-		ran := now.Sub(c.began)
+		withoutContact := now.Sub(c.countingSince)
 		neverReached := c.contact.LastContact.IsZero() && next.LastContact.IsZero()
-		if ran < c.cfg.ContactPeriod || neverReached {
+		if withoutContact < c.cfg.ContactPeriod || neverReached {
 			return nil
 		}
 		if next.LastContact.IsZero() {
 			next.LastContact = c.contact.LastContact
 		}
-		next.Offline = c.contact.Offline + ran
+		next.Offline = c.contact.Offline + withoutContact
 	case c.contact.LastContact.IsZero(), c.contact.Offline > 0, next.LastContact.Before(c.contact.LastContact):
 		// This is the first contact, the end of an outage, or the clock was set back: write at once.
 	case next.LastContact.Sub(c.contact.LastContact) < c.cfg.ContactPeriod:
-		c.began = now
+		c.countingSince = now
 		return nil
 	}
 
@@ -325,8 +328,8 @@ func (c *Checkpointer) saveContact() error {
 		return fmt.Errorf("store time of last API contact: %w", err)
 	}
 
-	c.usable(contactKey.File())
+	c.markUsable(contactKey.File())
 	c.contact = next
-	c.began = now
+	c.countingSince = now
 	return nil
 }

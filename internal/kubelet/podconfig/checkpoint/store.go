@@ -103,8 +103,9 @@ func (s *Store) read(name string) (data []byte, err error) {
 }
 
 func (s *Store) decode(data []byte) (checkpointfile.Key, []byte, error) {
-	c, err := s.key()
+	c, err := s.loadCipher()
 	if err != nil {
+		// The header is not encrypted, so it still identifies the object.
 		key, _, _ := checkpointfile.Decode(data, nil)
 		return key, nil, err
 	}
@@ -120,7 +121,7 @@ func (s *Store) Read(key checkpointfile.Key) ([]byte, error) {
 
 // Write stores an object.
 func (s *Store) Write(key checkpointfile.Key, object []byte) error {
-	c, err := s.key()
+	c, err := s.loadCipher()
 	if err != nil {
 		return err
 	}
@@ -161,13 +162,13 @@ func (s *Store) Remove(name string) error {
 
 // Check returns an error if nothing can currently be read or written.
 func (s *Store) Check() error {
-	_, err := s.key()
+	_, err := s.loadCipher()
 	return err
 }
 
-// key returns the cipher for the configured key, or nil if there is none. The key file is read on
+// loadCipher returns the cipher for the configured key, or nil if there is none. The key file is read on
 // each call until that succeeds.
-func (s *Store) key() (*checkpointfile.Cipher, error) {
+func (s *Store) loadCipher() (*checkpointfile.Cipher, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cipher != nil || s.cfg.KeyFile == "" {
@@ -177,7 +178,7 @@ func (s *Store) key() (*checkpointfile.Cipher, error) {
 	if err != nil {
 		return nil, fmt.Errorf("checkpoint key: %w", err)
 	}
-	if open := info.Mode().Perm() & 0o077; open != 0 {
+	if groupOrOthers := info.Mode().Perm() & 0o077; groupOrOthers != 0 {
 		return nil, fmt.Errorf("checkpoint key: %s is accessible to other users (mode %04o): run chmod 600 on it", s.cfg.KeyFile, info.Mode().Perm())
 	}
 	text, err := os.ReadFile(s.cfg.KeyFile)

@@ -111,12 +111,12 @@ func TokenKey(namespace, account string, request *authenticationv1.TokenRequest)
 	if request.Spec.ExpirationSeconds != nil {
 		seconds = *request.Spec.ExpirationSeconds
 	}
-	var to authenticationv1.BoundObjectReference
+	var bound authenticationv1.BoundObjectReference
 	if request.Spec.BoundObjectRef != nil {
-		to = *request.Spec.BoundObjectRef
+		bound = *request.Spec.BoundObjectRef
 	}
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %d %q %q", account, request.Spec.Audiences, seconds, to.Kind, to.Name))
-	return Key{Token, namespace, string(to.UID) + "/" + hex.EncodeToString(sum[:16])}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %d %q %q", account, request.Spec.Audiences, seconds, bound.Kind, bound.Name))
+	return Key{Token, namespace, string(bound.UID) + "/" + hex.EncodeToString(sum[:16])}
 }
 
 // Owner returns the pod UID in the key of a Pod or a Token, or "".
@@ -148,9 +148,9 @@ type header struct {
 	Kind      Kind   `json:"kind"`
 	Namespace string `json:"namespace,omitempty"`
 	Name      string `json:"name,omitempty"`
-	SHA256    string `json:"sha256,omitempty"` // of the object; unencrypted files only
-	KeyID     string `json:"keyID,omitempty"`  // encrypted files only, like Nonce
-	Nonce     []byte `json:"nonce,omitempty"`
+	SHA256    string `json:"sha256,omitempty"` // the object's hash; unencrypted files only
+	KeyID     string `json:"keyID,omitempty"`  // encrypted files only
+	Nonce     []byte `json:"nonce,omitempty"`  // encrypted files only
 }
 
 // Encode returns the file contents for an object. c is nil if no key is configured.
@@ -168,8 +168,9 @@ func Encode(key Key, object []byte, c *Cipher) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", key, err)
 	}
-	if len(line) > maxHeader || len(line)+1+len(body) > MaxSize {
-		return nil, fmt.Errorf("encode %s: size of %d bytes exceeds the limit", key, len(line)+1+len(body))
+	size := len(line) + 1 + len(body)
+	if len(line) > maxHeader || size > MaxSize {
+		return nil, fmt.Errorf("encode %s: size of %d bytes exceeds the limit", key, size)
 	}
 	return slices.Concat(line, []byte{'\n'}, body), nil
 }
@@ -178,7 +179,8 @@ func Encode(key Key, object []byte, c *Cipher) ([]byte, error) {
 // Errors match one of this package's sentinels.
 func Decode(data []byte, c *Cipher) (key Key, object []byte, err error) {
 	line, body, found := bytes.Cut(data, []byte{'\n'})
-	if !found || len(line) > maxHeader || len(data) > MaxSize {
+	tooLarge := len(line) > maxHeader || len(data) > MaxSize
+	if !found || tooLarge {
 		return Key{}, nil, ErrDamaged
 	}
 	var h header
@@ -187,16 +189,17 @@ func Decode(data []byte, c *Cipher) (key Key, object []byte, err error) {
 	}
 
 	key = Key{h.Kind, h.Namespace, h.Name}
+	encrypted := h.KeyID != ""
 	switch {
 	case h.Version > version:
 		return key, nil, ErrNewer
 	case h.Version != version:
 		return key, nil, ErrDamaged
-	case h.KeyID != "" && c == nil:
+	case encrypted && c == nil:
 		return key, nil, ErrNoKey
-	case h.KeyID != "" && h.KeyID != c.id:
+	case encrypted && h.KeyID != c.id:
 		return key, nil, ErrKey
-	case h.KeyID != "":
+	case encrypted:
 		object, err = c.open(key, h.Nonce, body)
 		return key, object, err
 	case c != nil:

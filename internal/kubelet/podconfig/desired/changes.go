@@ -21,6 +21,7 @@ type orderedPod struct {
 	pod   *corev1.Pod
 }
 
+// note records that op applies to the stored pod of e.
 func (c *changes) note(op Op, e *entry) {
 	c.byOp[op] = append(c.byOp[op], orderedPod{e.order, e.stored})
 }
@@ -32,10 +33,11 @@ func (c *changes) has(ops ...Op) bool {
 // append appends the updates for ops. Removed pods are sorted by name, all others by their position
 // in the set.
 func (c *changes) append(updates []Update, ops ...Op) []Update {
+	// A first set that yields none of these updates is announced by an ADD without pods; see [Update].
 	announce := c.first && !c.has(OpAdd, OpUpdate, OpDelete)
 	for _, op := range ops {
-		if of := c.byOp[op]; len(of) > 0 {
-			updates = append(updates, Update{op, c.source.name, sorted(of, op == OpRemove)})
+		if list := c.byOp[op]; len(list) > 0 {
+			updates = append(updates, Update{op, c.source.name, sorted(list, op == OpRemove)})
 		} else if op == OpAdd && announce {
 			updates = append(updates, Update{Op: op, Source: c.source.name})
 		}
@@ -43,16 +45,17 @@ func (c *changes) append(updates []Update, ops ...Op) []Update {
 	return updates
 }
 
-func sorted(of []orderedPod, names bool) []*corev1.Pod {
+// sorted returns the pods of list, sorted by name or by their position in the set.
+func sorted(list []orderedPod, sortByName bool) []*corev1.Pod {
 	compare := func(a, b orderedPod) int { return cmp.Compare(a.order, b.order) }
-	if names {
+	if sortByName {
 		compare = func(a, b orderedPod) int { return byName(a.pod, b.pod) }
 	}
-	if !slices.IsSortedFunc(of, compare) {
-		slices.SortStableFunc(of, compare)
+	if !slices.IsSortedFunc(list, compare) {
+		slices.SortStableFunc(list, compare)
 	}
-	pods := make([]*corev1.Pod, len(of))
-	for i, p := range of {
+	pods := make([]*corev1.Pod, len(list))
+	for i, p := range list {
 		pods[i] = p.pod
 	}
 	return pods

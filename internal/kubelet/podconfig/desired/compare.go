@@ -11,7 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// adopt returns the stored form of a new pod.
+// adopt returns the stored form of a new pod: a copy that is annotated with its source and with the
+// time at which it was first seen.
 func adopt(pod *corev1.Pod, source string, now time.Time) *corev1.Pod {
 	p := *pod // shallow copy: nested values are shared and immutable
 	p.Annotations = make(map[string]string, len(pod.Annotations)+2)
@@ -41,7 +42,7 @@ func (s *source) change(stored, pod *corev1.Pod) (current *corev1.Pod, op Op, ch
 	p := *pod
 	p.Annotations = make(map[string]string, len(pod.Annotations)+2)
 	maps.Copy(p.Annotations, pod.Annotations)
-	for _, name := range local {
+	for _, name := range nodeAnnotations {
 		if v, ok := stored.Annotations[name]; ok {
 			p.Annotations[name] = v
 		}
@@ -60,7 +61,7 @@ func (s *source) sameButStatus(a, b *corev1.Pod) bool {
 	return a.DeletionTimestamp.Equal(b.DeletionTimestamp) &&
 		equalPointers(a.DeletionGracePeriodSeconds, b.DeletionGracePeriodSeconds) &&
 		maps.Equal(a.Labels, b.Labels) &&
-		sameForeign(a.Annotations, b.Annotations) &&
+		sameSourceAnnotations(a.Annotations, b.Annotations) &&
 		(s.sameGeneration(a, b) || apiequality.Semantic.DeepEqual(&a.Spec, &b.Spec))
 }
 
@@ -77,7 +78,7 @@ func (s *source) sameGeneration(a, b *corev1.Pod) bool {
 func sameStatus(a, b *corev1.PodStatus) bool {
 	return a.Phase == b.Phase && a.Reason == b.Reason && a.Message == b.Message && a.ObservedGeneration == b.ObservedGeneration &&
 		slices.EqualFunc(a.Conditions, b.Conditions, sameCondition) &&
-		slices.EqualFunc(a.ContainerStatuses, b.ContainerStatuses, sameRun) &&
+		slices.EqualFunc(a.ContainerStatuses, b.ContainerStatuses, mayBeSameContainerStatus) &&
 		apiequality.Semantic.DeepEqual(a, b)
 }
 
@@ -86,8 +87,8 @@ func sameCondition(a, b corev1.PodCondition) bool {
 		a.LastTransitionTime.Equal(&b.LastTransitionTime) && a.LastProbeTime.Equal(&b.LastProbeTime)
 }
 
-// sameRun is a fast check that returns false for most container statuses that differ.
-func sameRun(a, b corev1.ContainerStatus) bool {
+// mayBeSameContainerStatus is a fast check that returns false for most container statuses that differ.
+func mayBeSameContainerStatus(a, b corev1.ContainerStatus) bool {
 	return a.RestartCount == b.RestartCount && a.ContainerID == b.ContainerID && a.Ready == b.Ready && a.ImageID == b.ImageID &&
 		(a.State.Running == nil) == (b.State.Running == nil) && (a.State.Waiting == nil) == (b.State.Waiting == nil)
 }
@@ -99,16 +100,18 @@ func equalPointers[T comparable](a, b *T) bool {
 	return *a == *b
 }
 
-// local lists the annotations that the node sets and sources do not know.
-var local = [...]string{staticpod.SourceAnnotation, staticpod.MirrorAnnotation, staticpod.SeenAnnotation}
+// nodeAnnotations lists the annotations that the node sets and sources do not know.
+var nodeAnnotations = [...]string{staticpod.SourceAnnotation, staticpod.MirrorAnnotation, staticpod.SeenAnnotation}
 
-func isLocal(name string) bool { return name == local[0] || name == local[1] || name == local[2] }
+func isNodeAnnotation(name string) bool {
+	return name == nodeAnnotations[0] || name == nodeAnnotations[1] || name == nodeAnnotations[2]
+}
 
-// sameForeign compares the annotations that come from the source.
-func sameForeign(a, b map[string]string) bool {
-	n := 0
+// sameSourceAnnotations compares the annotations that come from the source.
+func sameSourceAnnotations(a, b map[string]string) bool {
+	n := 0 // the number of a's annotations minus the number of b's
 	for name, value := range a {
-		if isLocal(name) {
+		if isNodeAnnotation(name) {
 			continue
 		}
 		if other, ok := b[name]; !ok || other != value {
@@ -117,7 +120,7 @@ func sameForeign(a, b map[string]string) bool {
 		n++
 	}
 	for name := range b {
-		if !isLocal(name) {
+		if !isNodeAnnotation(name) {
 			n--
 		}
 	}

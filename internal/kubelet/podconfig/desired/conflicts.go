@@ -23,12 +23,12 @@ type Conflict struct {
 func (p *Pods) Conflicts() []Conflict {
 	var conflicts []Conflict
 	for _, s := range p.ordered {
-		of := s.conflicts(p)
+		ofSource := s.conflicts(p)
 		if !s.static {
-			of = append(of, p.clashConflicts(s)...)
+			ofSource = append(ofSource, p.clashConflicts(s)...)
 		}
-		slices.SortFunc(of, func(a, b Conflict) int { return byName(a.Pod, b.Pod) })
-		conflicts = append(conflicts, of...)
+		slices.SortFunc(ofSource, func(a, b Conflict) int { return byName(a.Pod, b.Pod) })
+		conflicts = append(conflicts, ofSource...)
 	}
 	return conflicts
 }
@@ -56,10 +56,10 @@ func (s *source) conflicts(p *Pods) []Conflict {
 			name, s.where(e), other.where(other.names[name]))})
 	}
 
-	for _, t := range s.duplicates {
-		e := s.entries[t.pod.UID]
-		conflicts = append(conflicts, Conflict{s.name, t.pod, fmt.Sprintf("duplicate pod UID %q: %s is ignored because %s comes first; remove metadata.uid from one of them",
-			t.pod.UID, s.where(&entry{pod: t.pod, location: t.location}), s.where(e))})
+	for _, dup := range s.duplicates {
+		e := s.entries[dup.pod.UID]
+		conflicts = append(conflicts, Conflict{s.name, dup.pod, fmt.Sprintf("duplicate pod UID %q: %s is ignored because %s comes first; remove metadata.uid from one of them",
+			dup.pod.UID, s.where(&entry{pod: dup.pod, location: dup.location}), s.where(e))})
 	}
 	return conflicts
 }
@@ -93,6 +93,7 @@ func (p *Pods) checkClash(name types.NamespacedName) {
 	delete(p.clashes, name)
 }
 
+// sourcesOf returns the values of m, sorted by name.
 func sourcesOf(m map[string]*source) []*source {
 	var all []*source
 	for _, name := range slices.Sorted(maps.Keys(m)) {

@@ -33,13 +33,16 @@ import (
 type Pods struct {
 	mode    Mode
 	sources map[string]*source
-	ordered []*source // by name
+	ordered []*source // the sources, sorted by name
 
 	owners   map[types.NamespacedName]*source // for each name, the source of the active static pod
 	freed    []types.NamespacedName           // names that lost their owner in this delivery
 	reserved map[types.NamespacedName]*source // names of running pods whose static source has not reported yet
 	clashes  map[types.NamespacedName]bool    // names that are active both in the API and in a static source
-	touched  []*entry                         // in this delivery; a field so that its storage is reused
+
+	// touched lists the entries that this delivery has added or changed, or may have activated. It is a
+	// field so that its storage is reused.
+	touched []*entry
 }
 
 // New returns an empty Pods for the given sources, in [Incremental] mode.
@@ -67,8 +70,8 @@ func NewInMode(mode Mode, sources ...string) (*Pods, error) {
 	return p, nil
 }
 
-// SeenAllSources reports whether every source has delivered a full set and is in seen, the sources
-// whose updates the caller has applied.
+// SeenAllSources reports whether every source has delivered a full set and is in seen. seen lists
+// the sources whose updates the caller has applied.
 func (p *Pods) SeenAllSources(seen sets.Set[string]) bool {
 	for _, s := range p.ordered {
 		if !s.seen || !seen.Has(s.name) {
@@ -123,9 +126,11 @@ func (p *Pods) Merge(d Delivery, now time.Time) []Update {
 	if c.first {
 		p.releaseReservations(s)
 	}
-	return p.updates(append([]*changes{c}, p.promoteWaiting(now)...))
+	promoted := p.promoteWaiting(now)
+	return p.updates(append([]*changes{c}, promoted...))
 }
 
+// source returns the source with the given name, and adds it if it is unknown.
 func (p *Pods) source(name string) *source {
 	s, ok := p.sources[name]
 	if !ok {

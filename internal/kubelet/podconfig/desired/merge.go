@@ -13,18 +13,18 @@ func (p *Pods) applyFull(s *source, d Delivery, c *changes) {
 	s.duplicates = nil
 	retained := 0
 	known := len(s.entries)
-	s.next = 0
+	s.nextOrder = 0
 	for i, pod := range d.Pods {
-		e := s.find(s.next, pod)
-		if e != nil && e.round == s.round {
+		e := s.find(s.nextOrder, pod)
+		if e != nil && e.round == s.round { // the UID occurs earlier in this set
 			s.duplicates = append(s.duplicates, duplicate{pod, d.location(i)})
 			continue
 		}
 		if e != nil && (e.pod == pod || nameOf(e.pod) == nameOf(pod)) {
 			retained++
 			p.renew(s, e, pod)
-			e.order = s.next
-			s.next++
+			e.order = s.nextOrder
+			s.nextOrder++
 		} else {
 			if e != nil { // a renamed pod is a new pod
 				known--
@@ -37,7 +37,7 @@ func (p *Pods) applyFull(s *source, d Delivery, c *changes) {
 		s.remember(e)
 	}
 
-	if retained < known {
+	if retained < known { // some entries are missing from the set
 		for _, e := range s.entries {
 			if e.round != s.round {
 				p.remove(s, e, c)
@@ -45,7 +45,7 @@ func (p *Pods) applyFull(s *source, d Delivery, c *changes) {
 		}
 	}
 
-	s.last = trim(s.last, s.next)
+	s.last = trim(s.last, s.nextOrder)
 	for name := range s.shared {
 		s.reorder(name)
 		p.touched = append(p.touched, s.names[name])
@@ -83,8 +83,9 @@ func (p *Pods) applyDelta(s *source, d Delivery, c *changes) {
 		}
 	}
 
-	s.duplicates = slices.DeleteFunc(s.duplicates, func(t duplicate) bool {
-		e := s.entries[t.pod.UID]
+	// A duplicate is forgotten once this delta has removed or redelivered the pod with its UID.
+	s.duplicates = slices.DeleteFunc(s.duplicates, func(dup duplicate) bool {
+		e := s.entries[dup.pod.UID]
 		return e == nil || e.round == s.round
 	})
 }
@@ -110,8 +111,8 @@ func (p *Pods) removeRestored(s *source, name types.NamespacedName, c *changes) 
 
 // put appends a pod to its source.
 func (p *Pods) put(s *source, pod *corev1.Pod) *entry {
-	e := s.put(pod, s.next)
-	s.next++
+	e := s.put(pod, s.nextOrder)
+	s.nextOrder++
 	p.touched = append(p.touched, e)
 	return e
 }
@@ -121,12 +122,13 @@ func (p *Pods) renew(s *source, e *entry, pod *corev1.Pod) {
 	e.restored = false
 	if !s.sameVersion(e.pod, pod) {
 		e.pod = pod
-		e.fresh = true
+		e.uncompared = true
 		p.touched = append(p.touched, e)
 	}
 }
 
-// remove removes an entry.
+// remove removes an entry. If the source has another entry with the same name, that entry is touched so
+// that it can become active.
 func (p *Pods) remove(s *source, e *entry, c *changes) {
 	name := nameOf(e.pod)
 	if e.stored != nil {
@@ -151,7 +153,7 @@ func (p *Pods) resolveTouched(c *changes, now time.Time) {
 	for _, e := range p.touched {
 		switch {
 		case e.pod == nil: // removed later in the same delivery
-		case e.stored != nil && len(c.source.shared) == 0:
+		case e.stored != nil && len(c.source.shared) == 0: // active, and no name in the source is shared
 			p.compare(c, e)
 		default:
 			p.resolve(c, nameOf(e.pod), now)
@@ -190,17 +192,17 @@ func (p *Pods) resolve(c *changes, name types.NamespacedName, now time.Time) {
 	}
 
 	first.stored = adopt(first.pod, s.name, now)
-	first.fresh = false
+	first.uncompared = false
 	c.note(c.added, first)
 	p.checkClash(name)
 }
 
 // compare records the change to an active pod, if any.
 func (p *Pods) compare(c *changes, e *entry) {
-	if !e.fresh {
+	if !e.uncompared {
 		return
 	}
-	e.fresh = false
+	e.uncompared = false
 	stored, op, changed := c.source.change(e.stored, e.pod)
 	if changed {
 		e.stored = stored

@@ -22,21 +22,24 @@ type source struct {
 	waiting    map[types.NamespacedName]bool   // names whose first entry is blocked by another source
 	duplicates []duplicate                     // pods whose UID occurs earlier in the same set
 
-	last  []*entry // in the order of the last full set, to speed up find; some may be removed
-	next  int      // order of the next new entry
-	round int      // number of deliveries
+	// last lists the entries in the order of the last full set, to speed up find. Some of them may
+	// have been removed since.
+	last      []*entry
+	nextOrder int // order of the next new entry
+	round     int // number of deliveries
 }
 
-// An entry is one pod of a source.
+// An entry is one pod of a source. The entry is active if its pod is part of the desired state, and
+// inactive while another pod has its name.
 type entry struct {
-	pod      *corev1.Pod // as delivered; nil once removed
-	stored   *corev1.Pod // as returned to callers; nil while inactive
-	location string
-	order    int    // position in the set
-	round    int    // the last delivery that contained the pod
-	fresh    bool   // pod has not been compared with stored yet
-	restored bool   // from the checkpoint, not yet delivered by the source
-	next     *entry // the next entry with the same name, by order
+	pod        *corev1.Pod // the pod as delivered; nil once removed
+	stored     *corev1.Pod // the pod as returned to callers; nil while inactive
+	location   string
+	order      int    // position in the set
+	round      int    // the last delivery that contained the pod
+	uncompared bool   // pod has not been compared with stored yet
+	restored   bool   // from the checkpoint, not yet delivered by the source
+	next       *entry // the next entry with the same name, by order
 }
 
 // A duplicate is a pod that is ignored because its UID occurs earlier in the same set.
@@ -86,7 +89,7 @@ func (s *source) remember(e *entry) {
 
 // put adds a pod that has no entry.
 func (s *source) put(pod *corev1.Pod, order int) *entry {
-	e := &entry{pod: pod, order: order, fresh: true}
+	e := &entry{pod: pod, order: order, uncompared: true}
 	s.entries[pod.UID] = e
 	s.link(e)
 	return e

@@ -22,7 +22,7 @@ import (
 
 const (
 	initialBackoff = 2 * time.Second
-	maxBackoff     = 5 * time.Minute // as for a container's own pulls
+	maxBackoff     = 5 * time.Minute // the same limit as for the pulls of a starting container
 )
 
 // Config configures a Gate.
@@ -46,12 +46,12 @@ type Gate struct {
 type pull struct {
 	document manifest.Document
 	images   []image
-	retry    notify.Signal
+	retry    notify.Signal // ends the backoff after a failed attempt
 
 	cancel context.CancelFunc // nil until Run has started the pull
 	done   bool
-	failed *image // the image of the last failed attempt
-	err    error
+	failed *image // the image that err refers to
+	err    error  // the last attempt's error, or nil
 }
 
 // New returns a Gate. No image is pulled before Run is called.
@@ -88,11 +88,11 @@ func (g *Gate) Delay(edits map[manifest.Key]manifest.Edit) map[manifest.Key]*man
 			g.added.Notify()
 		}
 		switch {
-		case p.done:
+		case p.done: // the edit may be applied
 		case p.err != nil:
 			delayed[key] = new(edit.New.Problem(manifest.ReasonImageUnavailable, p.failed.field, p.err.Error(),
 				"the previous version stays active; correct the image or make it available"))
-		default:
+		default: // the pull is in progress
 			delayed[key] = nil
 		}
 	}
@@ -130,6 +130,7 @@ func (g *Gate) Run(ctx context.Context) error {
 	}
 }
 
+// pullAll pulls the images of p one after the other. It retries each until it succeeds or ctx is done.
 func (g *Gate) pullAll(ctx context.Context, p *pull) {
 	remaining := p.images
 	failures := 0

@@ -34,8 +34,8 @@ func imagesOf(d manifest.Document) []image {
 
 // An image is one reference to an image in a pod.
 type image struct {
-	field     string
-	container v1.Container
+	field     string       // the path of the reference in the pod
+	container v1.Container // for an image volume, a stand-in with its reference and pull policy
 }
 
 // newImages returns the images that an edit adds to a pod, and none for other kinds.

@@ -26,19 +26,20 @@ type Inputs interface {
 	Track(path string)
 }
 
-// A build is the result of building one kustomization.
+// A build is the result of building one kustomization. A base is a kustomization that another one
+// includes, and an overlay is a kustomization that includes a base.
 type build struct {
 	scanner *scanner
 	dir     string // relative to the manifest directory
-	name    string // of the kustomization file, likewise
+	name    string // the kustomization file, relative to the manifest directory
 	root    string // dir as an absolute path without symlinks
 
-	file   file
+	file   file                   // the build's documents and problems
 	inputs map[string]fingerprint // by absolute path; zero if it does not exist
 	bases  []string               // roots of the other kustomizations that it includes
 
-	readErr      error
-	wait         time.Duration // until an input that may be half-written is due
+	readErr      error         // the first error from reading an input that exists
+	wait         time.Duration // time until an input that may be half-written can be parsed
 	racy         bool          // an input may change without changing its fingerprint
 	missingSince time.Time     // when the kustomization file disappeared
 }
@@ -72,6 +73,7 @@ func (b *build) current() bool {
 	return true
 }
 
+// run builds the kustomization and stores the result in b.file.
 func (b *build) run() {
 	objects, err := b.scanner.kustomize(b.root, b)
 	if b.readErr != nil {
@@ -121,6 +123,8 @@ func (b *build) Read(path string) ([]byte, error) {
 	return data, err
 }
 
+// read returns the content of an input and records its fingerprint. It also records the bases of the
+// build, and how long to wait for a manifest that may be half-written.
 func (b *build) read(path string) ([]byte, error) {
 	if info, err := b.scanner.fsys.Stat(path); err == nil && info.IsDir() {
 		return nil, fs.ErrNotExist // kustomize tries every resource as a file first

@@ -23,15 +23,17 @@ type scanResult struct {
 	unused    bool     // see Config.Unused
 	revision  Revision // its documents are in files too
 
-	again     time.Duration // when to rescan a possibly incomplete file; 0 if there is none
-	readError bool          // an existing path could not be read
+	rescanAfter time.Duration // time until a scan is due regardless of events, or 0
+	readError   bool          // an existing path could not be read
 
-	watch map[string]bool        // resolved directories to watch; false if only the entries in paths matter
+	// watch lists the directories to watch, with symlinks resolved. The value is true if every entry of
+	// the directory matters, and false if only the entries in paths do.
+	watch map[string]bool
 	paths map[string]fingerprint // paths whose replacement changes the result, with their lstat fingerprints
 	dirs  map[string]fingerprint // scanned directories, with symlinks resolved
 
 	builds map[string]*build // by directory
-	inputs map[string]bool   // of the builds, by absolute path
+	inputs map[string]bool   // the absolute paths of the builds' inputs
 }
 
 func newScanResult() scanResult {
@@ -52,7 +54,7 @@ type file struct {
 // state is what fold carries from one scan to the next.
 type state struct {
 	active   map[manifest.Key]entry
-	problems []manifest.Problem // of files, not of the directory itself
+	problems []manifest.Problem // the files' problems, which outlast a failed scan
 	set      Set                // derived from active and problems
 }
 
@@ -75,14 +77,16 @@ func (s state) equal(o state) bool {
 
 // fold computes the active documents after a scan:
 //
-//   - An unreadable directory changes none of its documents, and a revision that is unknown none of its own.
+//   - An unreadable directory changes none of the directory's documents. An unknown [Revision] changes
+//     none of the repository's documents.
 //   - A file with a problem removes nothing: its valid documents are applied and its other
 //     documents are retained. A file that may still be being written retains all of its documents.
-//   - Among documents with the same key, the one in the active document's file wins, then one with
-//     the active content, then the first by file and line. The others are problems. A copy
+//   - Among documents with the same key, a document in the active document's file wins, then a
+//     document with the active content, then the first by file and line. The others are problems. A copy
 //     therefore never takes over, and moving a document to another file changes only its position.
-//   - A missing document is removed after the settle time, which begins only once git has finished.
-//   - A new document is held back while a document of the same kind is missing from the same file.
+//   - A missing document is removed after the settle time ([Config.Settle]). That time begins only once
+//     any [GitOperation] has finished.
+//   - A new document is delayed while a document of the same kind is missing from the same file.
 //     It may be a rename, and the two must not run at once. See [renameClass].
 //
 // It returns the next state and the time until a missing document is due for removal, or 0 if none
@@ -90,7 +94,8 @@ func (s state) equal(o state) bool {
 func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state, time.Duration) {
 	next := state{active: map[manifest.Key]entry{}}
 	if r.failed != nil {
-		// A repository goes on without the directory, provided that the directory's documents are known.
+		// The repository's revision is applied although the directory is unreadable, provided that the
+		// directory's documents are known.
 		problem := *r.failed
 		switch {
 		case len(r.revision.Documents) == 0:
@@ -200,6 +205,8 @@ func prefer(docs []manifest.Document, active manifest.Document) manifest.Documen
 	})
 }
 
+// distance returns how much d differs from the active document: 2 for another file, plus 1 for other
+// content.
 func distance(d, active manifest.Document) int {
 	n := 0
 	if d.File != active.File {
@@ -212,6 +219,7 @@ func distance(d, active manifest.Document) int {
 }
 
 // retainMissing retains missing documents for the settle time, or indefinitely if noRemoval is true.
+// It returns the time until the next document is due for removal, or 0.
 func (s *state) retainMissing(prev state, now time.Time, settle time.Duration, noRemoval bool) (wait time.Duration) {
 	for key, e := range prev.active {
 		if _, ok := s.active[key]; ok {
@@ -253,7 +261,8 @@ func (s *state) delayRenames(prev state, r scanResult) {
 		if _, wasActive := prev.active[key]; wasActive {
 			return false
 		}
-		// Kustomize renames these on every change, and the workloads that follow need them at once.
+		// Kustomize renames a generated ConfigMap or Secret on every change. The workloads refer to the
+		// new name at once, so the new object must not be delayed.
 		isConfig := key.Kind == "ConfigMap" || key.Kind == "Secret"
 		if isConfig && r.files[e.document.File].generated {
 			return false

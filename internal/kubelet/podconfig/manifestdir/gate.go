@@ -15,6 +15,7 @@ type gate interface {
 	Changed() <-chan struct{}
 }
 
+// openGate is the gate that delays nothing.
 type openGate struct{}
 
 func (openGate) Delay(map[manifest.Key]manifest.Edit) map[manifest.Key]*manifest.Problem { return nil }

@@ -9,14 +9,14 @@ import (
 )
 
 // A GitOperation is a git command that has begun and not finished in a work tree with manifests.
-// Files may be missing until it has.
+// Files may be missing until the command has finished.
 type GitOperation struct {
 	Name   string // "checkout", "rebase" or "merge"
-	Marker string // the absolute path whose existence shows it
+	Marker string // the absolute path that exists while the operation is in progress
 }
 
-// gitMarkers are the entries of a git directory that exist only during an operation. The index is
-// locked during each step of the others too, so it comes last.
+// gitMarkers are the entries of a git directory that exist only during an operation. Git also locks
+// the index during each step of a rebase or merge, so index.lock comes last.
 var gitMarkers = []GitOperation{
 	{"rebase", "rebase-merge"},
 	{"rebase", "rebase-apply"},
@@ -47,7 +47,7 @@ func (s *scanner) findGitOperation(r *scanResult) GitOperation {
 }
 
 // findGitDir returns the git directory of the work tree that holds dir. It returns "" if there is
-// none, or if the search reaches a directory that an earlier one visited.
+// none, or if the search reaches a directory that an earlier search visited.
 func (s *scanner) findGitDir(dir string, visited map[string]bool) string {
 	for ; !visited[dir]; dir = filepath.Dir(dir) {
 		visited[dir] = true

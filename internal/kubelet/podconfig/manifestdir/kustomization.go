@@ -92,9 +92,10 @@ func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) b
 	return true
 }
 
-// awaitKustomization waits out the settle time after a kustomization file
-// disappears. Reading the directory file by file while an editor or git replaces
-// the file would apply objects without their patches.
+// awaitKustomization reports whether the kustomization file of dir disappeared less
+// than the settle time ago, and then marks its build as unfinished. Reading the
+// directory file by file while an editor or git replaces the file would apply
+// objects without their patches.
 func (w *walk) awaitKustomization(dir string) bool {
 	b := w.buildCache[dir]
 	if b == nil {
@@ -131,8 +132,8 @@ func (w *walk) addBuild(b *build) {
 	}
 }
 
-// readDeferred reads the directory of a deferred kustomization file by file, with
-// only the kinds that could already be running from it.
+// readDeferred reads the directory of a deferred kustomization one file at a time; see
+// [kustomizeState.Deferred]. It parses only the kinds that could already be running from it.
 func (w *walk) readDeferred(dir, name string, entries []fs.DirEntry, depth int) {
 	w.coreParser = w.parser.CoreKinds()
 	w.readEntries(dir, entries, depth)
@@ -164,7 +165,8 @@ func (w *walk) resolveBuilds() {
 			continue // only top-level builds count, so that a cycle hides nothing
 		}
 		bases = append(bases, b.bases...)
-		if !b.ok() { // it may have failed before it reached its bases
+		// A failed build may not have reached its bases, so the known bases are retained.
+		if !b.ok() {
 			for _, root := range w.kustomizations.Bases {
 				if root != b.root {
 					bases = append(bases, root)

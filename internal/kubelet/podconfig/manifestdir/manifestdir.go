@@ -41,15 +41,15 @@ type Set struct {
 	Documents []manifest.Document
 	// Problems are ordered by file and line. Each has its Since set.
 	Problems []manifest.Problem
-	// Known is false until the directory has been read once, in this run or in one recorded in the
-	// state file, or until a revision has joined a directory that is [Config.Unused]. Until then Documents
-	// is empty, and the receiver must not remove anything.
+	// Known is set once the directory has been read, in this run or in a run recorded in the state
+	// file. With [Config.Unused], a [Revision] with documents sets it too. Until then Documents is empty,
+	// and the receiver must not remove anything.
 	Known bool
 	// Kept lists the active documents that are retained because their file is invalid or the
 	// directory is unreadable.
 	Kept []manifest.Key
-	// Ignored lists the files that are neither manifests nor hidden, and the manifests
-	// that the kustomization beside them does not use, relative to the directory.
+	// Ignored lists the files that are neither manifests nor hidden, and the manifests that the
+	// kustomization beside them does not use. The paths are relative to the directory.
 	Ignored []string
 	// Git is the git operation that is in progress, if any. No document is removed meanwhile.
 	Git GitOperation
@@ -127,14 +127,14 @@ type Dir struct {
 	metrics *metrics
 
 	state               state
-	published           bool      // Publish has been called
-	firstScan           time.Time // time of the first scan
-	saved               []manifest.Document
-	savedKustomizations kustomizeState
+	published           bool                // Publish has been called
+	firstScan           time.Time           // time of the first scan
+	saved               []manifest.Document // the documents in the state file
+	savedKustomizations kustomizeState      // the kustomizations in the state file
 
-	shared   sharedState
-	revision atomic.Pointer[Revision] // never nil
-	revised  notify.Signal
+	shared          sharedState
+	revision        atomic.Pointer[Revision] // never nil
+	revisionChanged notify.Signal
 }
 
 // New returns a watcher of cfg.Dir. It starts nothing.
@@ -145,12 +145,12 @@ func New(cfg Config) *Dir {
 	}
 	log := cfg.Log.With("dir", cfg.Dir)
 	d := &Dir{
-		cfg:     cfg,
-		log:     log,
-		scanner: newScanner(cfg),
-		watch:   newWatch(log),
-		metrics: newMetrics(cfg.Metrics),
-		revised: notify.NewSignal(),
+		cfg:             cfg,
+		log:             log,
+		scanner:         newScanner(cfg),
+		watch:           newWatch(log),
+		metrics:         newMetrics(cfg.Metrics),
+		revisionChanged: notify.NewSignal(),
 	}
 	d.revision.Store(&Revision{})
 	return d
@@ -163,7 +163,7 @@ func (d *Dir) Run(ctx context.Context) error {
 	if err := d.restore(); err != nil {
 		return err
 	}
-	d.shared.put(d.state.set, nil, time.Time{})
+	d.shared.put(d.state.set, nil, time.Time{}) // the zero time means that no scan has happened yet
 	period := notify.NewTicker(d.cfg.Period)
 	defer period.Stop()
 	check := notify.NewTicker(replaceCheckInterval)
@@ -178,12 +178,13 @@ func (d *Dir) Run(ctx context.Context) error {
 		case <-period.C:
 		case <-due:
 		case <-d.cfg.Gate.Changed():
-		case <-d.revised:
+		case <-d.revisionChanged:
 		case <-check.C:
+			// Neither a replaced directory nor the recovery from a read error emits a file event.
 			if d.watch.replaced() {
 				d.log.Debug("a watched directory was replaced")
 				d.watch.close()
-			} else if !d.watch.read.readError {
+			} else if !d.watch.lastScan.readError {
 				continue
 			}
 		case e := <-d.watch.events():
@@ -259,7 +260,7 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	if wait > 0 {
 		r.rescanWithin(wait)
 	}
-	wait = r.again
+	wait = r.rescanAfter
 
 	// A pod whose manifest was deleted while the agent was stopped must not start for the length of
 	// the settle time, so the first set is delayed. Running pods are unaffected: nothing is removed
@@ -295,7 +296,7 @@ func (d *Dir) wasFile() bool {
 			return false
 		}
 	}
-	_, errLink := os.Lstat(d.cfg.Dir) // a dangling symlink is an accident
+	_, errLink := os.Lstat(d.cfg.Dir) // a dangling symlink does not count as a deletion
 	_, errParent := os.Stat(filepath.Dir(d.cfg.Dir))
 	return errors.Is(errLink, fs.ErrNotExist) && errParent == nil
 }

@@ -21,15 +21,15 @@ type Revision struct {
 	// Unknown is set while the content is not known. The active documents of an earlier revision are
 	// retained meanwhile.
 	Unknown bool
-	// Lost is set besides Unknown if there was a revision, and its record is unreadable.
+	// Lost is set, together with Unknown, if there was a revision and its saved copy is unreadable.
 	Lost bool
 }
 
 // SetRevision replaces the revision. It never blocks, and is safe for concurrent use. Call it before Run
-// if there is a repository: the first scan would otherwise remove its documents.
+// if there is a repository: the first scan would otherwise remove the repository's documents.
 func (d *Dir) SetRevision(r Revision) {
 	d.revision.Store(&r)
-	d.revised.Notify()
+	d.revisionChanged.Notify()
 }
 
 // addRevision adds the files of a revision to a scan.

@@ -24,36 +24,38 @@ const racyWindow = 2 * time.Second
 
 // A scanner scans the directory. It parses only the files that changed.
 type scanner struct {
-	dir       string
-	allowFile bool
-	recursive bool
-	git       bool
-	settle    time.Duration
-	fsys      filesystem
-	parser    *manifest.Parser
-	check     func(manifest.Document) []manifest.Problem // may be nil
-	cache     map[string]cached                          // by path relative to the directory
-	cutOff    map[string]sighting                        // likewise, or absolute for the input of a build
+	dir        string
+	allowFile  bool
+	recursive  bool
+	waitForGit bool
+	settle     time.Duration
+	fsys       filesystem
+	parser     *manifest.Parser
+	check      func(manifest.Document) []manifest.Problem // may be nil
+	cache      map[string]cached                          // by path relative to the directory
+	// unterminated tracks the files without a final newline. The key is the path relative to the
+	// directory, or the absolute path for the input of a build.
+	unterminated map[string]sighting
 
 	kustomize      BuildFunc         // may be nil
 	buildCache     map[string]*build // by directory
 	kustomizations kustomizeState
-	restored       []manifest.Document // from the state file, until kustomizations.Checked
+	restored       []manifest.Document // the state file's documents; nil once kustomizations.Checked is set
 }
 
 func newScanner(cfg Config) scanner {
 	return scanner{
-		dir: cfg.Dir, allowFile: cfg.AllowFile, recursive: cfg.Recursive, git: cfg.WaitForGit, settle: cfg.Settle, fsys: osFiles{},
+		dir: cfg.Dir, allowFile: cfg.AllowFile, recursive: cfg.Recursive, waitForGit: cfg.WaitForGit, settle: cfg.Settle, fsys: osFiles{},
 		parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize,
-		cache: map[string]cached{}, cutOff: map[string]sighting{},
+		cache: map[string]cached{}, unterminated: map[string]sighting{},
 	}
 }
 
 // cached is the parsed content of a file with a given fingerprint.
 type cached struct {
-	version fingerprint
-	core    bool // parsed with walk.coreParser
-	file    file
+	version  fingerprint
+	coreOnly bool // parsed with walk.coreParser
+	file     file
 }
 
 // A fingerprint identifies one version of a file.
@@ -103,6 +105,7 @@ func (s *scanner) scan() scanResult {
 	return r
 }
 
+// traverse reads the directory, and drops what is cached for files that no longer exist.
 func (s *scanner) traverse() scanResult {
 	r := newScanResult()
 	r.follow(s.dir)
@@ -118,15 +121,16 @@ func (s *scanner) traverse() scanResult {
 	}
 
 	w.resolveBuilds()
-	if s.git {
+	if s.waitForGit {
 		r.git = s.findGitOperation(&r)
 	}
 	s.buildCache = r.builds
 	maps.DeleteFunc(s.cache, func(name string, _ cached) bool { return !r.has(name) })
-	maps.DeleteFunc(s.cutOff, func(name string, _ sighting) bool { return !r.has(name) })
+	maps.DeleteFunc(s.unterminated, func(name string, _ sighting) bool { return !r.has(name) })
 	return r
 }
 
+// has reports whether name is a file of the scan or an input of one of its builds.
 func (r *scanResult) has(name string) bool {
 	_, ok := r.files[name]
 	return ok || r.inputs[name]
@@ -162,7 +166,8 @@ type walk struct {
 	*scanner
 	*scanResult
 	ancestors map[fingerprint]bool // ancestors of the current directory
-	// coreParser replaces the parser inside a deferred kustomization.
+	// coreParser replaces the parser inside a deferred kustomization, and is nil elsewhere; see
+	// [walk.readDeferred].
 	coreParser *manifest.Parser
 }
 
@@ -270,7 +275,7 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 	coreOnly := w.coreParser != nil
 	if c, ok := w.cache[name]; ok {
 		unchanged := c.version == version && time.Since(info.ModTime()) > racyWindow
-		sameParser := c.core == coreOnly
+		sameParser := c.coreOnly == coreOnly
 		if unchanged && sameParser {
 			return c.file
 		}
@@ -295,7 +300,7 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 	if f.awaitsHost() {
 		delete(w.cache, name)
 	} else {
-		w.cache[name] = cached{version: version, core: coreOnly, file: f}
+		w.cache[name] = cached{version: version, coreOnly: coreOnly, file: f}
 	}
 	return f
 }
@@ -307,8 +312,8 @@ func (f file) awaitsHost() bool {
 
 // rescanWithin requests another scan within the given time.
 func (r *scanResult) rescanWithin(wait time.Duration) {
-	if r.again == 0 || wait < r.again {
-		r.again = wait
+	if r.rescanAfter == 0 || wait < r.rescanAfter {
+		r.rescanAfter = wait
 	}
 }
 

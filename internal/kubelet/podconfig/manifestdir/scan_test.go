@@ -212,7 +212,7 @@ func TestNoEndOfLine(t *testing.T) {
 		text := strings.TrimSpace(configMap("x", "1"))
 		write(t, l.path("a.yaml"), text)
 		l.want("")
-		if got, want := l.scanner.scan().again, 2*time.Second; got != want {
+		if got, want := l.scanner.scan().rescanAfter, 2*time.Second; got != want {
 			t.Errorf("the next reading is due after %v, want %v", got, want)
 		}
 		time.Sleep(time.Second)
@@ -223,7 +223,7 @@ func TestNoEndOfLine(t *testing.T) {
 		time.Sleep(time.Nanosecond)
 		l.want("x=1@a.yaml")
 		l.want("x=1@a.yaml") // and remains active
-		if got := l.scanner.scan().again; got != 0 {
+		if got := l.scanner.scan().rescanAfter; got != 0 {
 			t.Errorf("nothing is unfinished, and a reading is due after %v", got)
 		}
 		write(t, l.path("b.json"), `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"b"},"data":{"v":"1"}}`)

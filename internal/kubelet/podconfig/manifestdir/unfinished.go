@@ -24,17 +24,17 @@ type sighting struct {
 // after it has been unchanged for the settle time.
 func (s *scanner) unfinished(name string, version fingerprint, modified time.Time, data []byte) time.Duration {
 	if !endsInsideLine(name, data) {
-		delete(s.cutOff, name)
+		delete(s.unterminated, name)
 		return 0
 	}
-	seen, ok := s.cutOff[name]
+	seen, ok := s.unterminated[name]
 	if !ok || seen.version != version {
 		seen = sighting{version: version, since: time.Now()}
 		// An old file is not being written.
 		if age := time.Since(modified); age > s.settle {
 			seen.since = seen.since.Add(-s.settle)
 		}
-		s.cutOff[name] = seen
+		s.unterminated[name] = seen
 	}
 	return max(0, s.settle-time.Since(seen.since))
 }

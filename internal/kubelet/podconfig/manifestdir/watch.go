@@ -12,12 +12,12 @@ import (
 // A watch delivers file events for a set of directories. Without inotify, changes are still
 // detected by replaced and by the periodic scan.
 type watch struct {
-	log     *slog.Logger
-	begin   func() (*fsnotify.Watcher, error)
-	watcher *fsnotify.Watcher // nil if not started or unavailable
-	dirs    map[string]bool   // watched directories; true if all entries matter
-	read    scanResult        // the latest scan
-	warned  bool
+	log      *slog.Logger
+	begin    func() (*fsnotify.Watcher, error) // creates the watcher; tests replace it
+	watcher  *fsnotify.Watcher                 // nil if not started or unavailable
+	dirs     map[string]bool                   // watched directories; true if all entries matter
+	lastScan scanResult                        // the latest scan
+	warned   bool
 }
 
 func newWatch(log *slog.Logger) *watch {
@@ -56,7 +56,7 @@ func (w *watch) update(r scanResult) (added bool) {
 		}
 	}
 	w.dirs = r.watch
-	w.read = r
+	w.lastScan = r
 	return added
 }
 
@@ -65,7 +65,7 @@ func (w *watch) matters(path string) bool {
 	if w.dirs[filepath.Dir(path)] || w.dirs[path] {
 		return true
 	}
-	_, ok := w.read.paths[path]
+	_, ok := w.lastScan.paths[path]
 	return ok
 }
 
@@ -98,12 +98,12 @@ func (w *watch) warn(err error) {
 // replaced reports whether a directory or symlink was replaced, or a directory's entries changed,
 // since the last scan. inotify follows inodes rather than names and so misses replacements.
 func (w *watch) replaced() bool {
-	for path, was := range w.read.paths {
+	for path, was := range w.lastScan.paths {
 		if lstatFingerprint(path) != was {
 			return true
 		}
 	}
-	for path, was := range w.read.dirs {
+	for path, was := range w.lastScan.dirs {
 		if info, err := os.Stat(path); err != nil || fingerprintOf(info) != was {
 			return true
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// parse decodes a non-blank body. It returns a failure if the body has no documents, problems or
-// empty list.
+// parse decodes a non-blank body. It returns a failure for a web page, and for a body that has no
+// document, no problem and no explicit empty list.
 func (u *URL) parse(r response) (payload, error) {
 	trimmed := bytes.TrimLeft(r.body, "\uFEFF \t\r\n")
 	if bytes.HasPrefix(trimmed, []byte("<")) {
@@ -16,9 +16,9 @@ func (u *URL) parse(r response) (payload, error) {
 	}
 	// The URL's suffix does not indicate the format.
 	parsed := u.cfg.Parser.Parse("", r.body)
-	a := payload{problems: parsed.Problems}
+	p := payload{problems: parsed.Problems}
 	if r.signature != nil {
-		a.signed = &signed{Body: r.body, Signature: r.signature}
+		p.signed = &signed{Body: r.body, Signature: r.signature}
 	}
 
 	for _, d := range parsed.Documents {
@@ -28,20 +28,20 @@ func (u *URL) parse(r response) (payload, error) {
 			problems = u.cfg.Check(d)
 		}
 		if len(problems) > 0 {
-			a.problems = append(a.problems, problems...)
+			p.problems = append(p.problems, problems...)
 		} else {
-			a.documents = append(a.documents, d)
+			p.documents = append(p.documents, d)
 		}
 	}
 
-	for i := range a.problems {
-		a.problems[i].File = u.address
+	for i := range p.problems {
+		p.problems[i].File = u.address
 	}
-	if len(a.documents)+len(a.problems) == 0 && !emptyList(parsed) {
+	if len(p.documents)+len(p.problems) == 0 && !emptyList(parsed) {
 		return payload{}, failed("serve an empty list to remove every pod: {apiVersion: v1, kind: List, items: []}", "the response contains no pods")
 	}
-	a.partial = partial(a)
-	return a, nil
+	p.partial = partial(p)
+	return p, nil
 }
 
 // emptyList reports whether a result without documents consists of lists that could contain pods.
@@ -57,22 +57,22 @@ func emptyList(r manifest.Result) bool {
 // partial reports whether a payload may be truncated. Even a complete response can come from a
 // truncated file. The signs are a problem that identifies no object, a problem in the last
 // document, and a payload without any valid document.
-func partial(a payload) bool {
-	last := 0
-	for _, d := range a.documents {
-		last = max(last, d.Line)
+func partial(p payload) bool {
+	lastValidLine := 0
+	for _, d := range p.documents {
+		lastValidLine = max(lastValidLine, d.Line)
 	}
-	if len(a.documents) == 0 && len(a.problems) > 0 {
+	if len(p.documents) == 0 && len(p.problems) > 0 {
 		return true
 	}
-	return slices.ContainsFunc(a.problems, func(f manifest.Problem) bool {
+	return slices.ContainsFunc(p.problems, func(f manifest.Problem) bool {
 		switch {
 		case f.Object.Kind == "" || f.Object.Name == "":
 			return true
 		case f.Reason == manifest.ReasonRejected || f.Reason == manifest.ReasonUnsupported:
 			return false
 		default:
-			return f.Line > last
+			return f.Line > lastValidLine
 		}
 	})
 }

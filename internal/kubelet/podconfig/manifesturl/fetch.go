@@ -29,7 +29,8 @@ const maxMessage = 1 << 10
 // maxRedirects is how many redirects one request may follow.
 const maxRedirects = 5
 
-// validators identify the response that a conditional request refers to.
+// validators are the ETag and Last-Modified headers of a response. A conditional request sends them back,
+// so that the server can respond with 304 Not Modified.
 type validators struct {
 	ETag         string `json:"etag,omitempty"`
 	LastModified string `json:"lastModified,omitempty"`
@@ -38,8 +39,8 @@ type validators struct {
 	Request string `json:"request,omitempty"`
 }
 
-// of returns v if it belongs to the request, and the zero value otherwise.
-func (v validators) of(request string) validators {
+// forRequest returns v if it belongs to the request, and the zero value otherwise.
+func (v validators) forRequest(request string) validators {
 	if v.Request != request {
 		return validators{}
 	}
@@ -48,7 +49,7 @@ func (v validators) of(request string) validators {
 
 // A response is a complete response, verified if keys are configured.
 type response struct {
-	unchanged  bool // 304; the other fields are empty
+	unchanged  bool // the status was 304, and the other fields are empty
 	body       []byte
 	signature  []byte // nil if no signature is required
 	validators validators
@@ -58,7 +59,7 @@ type response struct {
 // same message, so that it is reported once.
 type failure struct {
 	message, hint string
-	wait          time.Duration // from Retry-After, or 0
+	wait          time.Duration // the server's Retry-After, or 0
 }
 
 func (f *failure) Error() string { return f.message }
@@ -80,14 +81,14 @@ type client struct {
 }
 
 // get fetches the document and, if keys are configured, its signature. Every error is a *failure.
-func (c *client) get(ctx context.Context, known validators) (response, error) {
+func (c *client) get(ctx context.Context, cached validators) (response, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.source.timeout())
 	defer cancel()
 	keys, err := c.source.keys()
 	if err != nil {
 		return response{}, failed(hintFixFile, "%v", err)
 	}
-	r, err := c.request(ctx, c.target, known, c.source.maxBytes())
+	r, err := c.request(ctx, c.target, cached, c.source.maxBytes())
 	if err != nil {
 		return r, err
 	}
@@ -108,16 +109,17 @@ func (c *client) get(ctx context.Context, known validators) (response, error) {
 }
 
 // request sends one GET and follows its redirects.
-func (c *client) request(ctx context.Context, to target, known validators, limit int64) (response, error) {
+func (c *client) request(ctx context.Context, to target, cached validators, limit int64) (response, error) {
 	next := to.url
 	for range maxRedirects + 1 {
 		id := c.identity(next)
-		resp, err := c.hop(ctx, to, next, known.of(id))
+		conditions := cached.forRequest(id)
+		resp, err := c.hop(ctx, to, next, conditions)
 		if err != nil {
 			return response{}, err
 		}
 		if !isRedirect(resp.StatusCode) {
-			r, err := readResponse(ctx, resp, known.of(id), limit)
+			r, err := readResponse(ctx, resp, conditions, limit)
 			if r.validators != (validators{}) {
 				r.validators.Request = id
 			}
@@ -145,8 +147,8 @@ func (c *client) identity(next *url.URL) string {
 
 // hop sends one request without following redirects. The connection is not reused: the next request
 // is much later and may use rotated certificates.
-func (c *client) hop(ctx context.Context, to target, next *url.URL, known validators) (*http.Response, error) {
-	req, err := c.prepare(ctx, to, next, known)
+func (c *client) hop(ctx context.Context, to target, next *url.URL, cached validators) (*http.Response, error) {
+	req, err := c.prepare(ctx, to, next, cached)
 	if err != nil {
 		return nil, err
 	}
@@ -197,7 +199,7 @@ func redirected(to target, from *url.URL, resp *http.Response) (*url.URL, error)
 
 // transport loads the TLS files and returns a transport for one request. The client certificate is
 // presented only to the URL's own origin.
-func (c *client) transport(to target, trusted bool) (*http.Transport, error) {
+func (c *client) transport(to target, sameOrigin bool) (*http.Transport, error) {
 	t := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, DisableKeepAlives: true, MaxResponseHeaderBytes: 256 << 10}
 	if to.socket != "" {
 		t.Proxy = nil
@@ -211,14 +213,14 @@ func (c *client) transport(to target, trusted bool) (*http.Transport, error) {
 		return nil, err
 	}
 	t.TLSClientConfig = tlsConfig
-	if !trusted {
+	if !sameOrigin {
 		t.TLSClientConfig.Certificates = nil
 	}
 	return t, nil
 }
 
 // prepare builds the request. Custom headers and credentials are sent only to the URL's own origin.
-func (c *client) prepare(ctx context.Context, to target, next *url.URL, known validators) (*http.Request, error) {
+func (c *client) prepare(ctx context.Context, to target, next *url.URL, cached validators) (*http.Request, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, next.String(), nil)
 	if err != nil {
 		return nil, failed("", "cannot build a request for the URL")
@@ -245,20 +247,20 @@ func (c *client) prepare(ctx context.Context, to target, next *url.URL, known va
 		}
 	}
 
-	if known.ETag != "" {
-		req.Header.Set("If-None-Match", known.ETag)
+	if cached.ETag != "" {
+		req.Header.Set("If-None-Match", cached.ETag)
 	}
-	if known.LastModified != "" {
-		req.Header.Set("If-Modified-Since", known.LastModified)
+	if cached.LastModified != "" {
+		req.Header.Set("If-Modified-Since", cached.LastModified)
 	}
 	return req, nil
 }
 
 // readResponse reads and validates a response.
-func readResponse(ctx context.Context, resp *http.Response, known validators, limit int64) (response, error) {
+func readResponse(ctx context.Context, resp *http.Response, cached validators, limit int64) (response, error) {
 	defer resp.Body.Close()
 	switch {
-	case resp.StatusCode == http.StatusNotModified && known != (validators{}):
+	case resp.StatusCode == http.StatusNotModified && cached != (validators{}):
 		return response{unchanged: true}, nil
 	case resp.StatusCode != http.StatusOK:
 		return response{}, statusFailure(resp)

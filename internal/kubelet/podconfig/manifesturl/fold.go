@@ -28,7 +28,7 @@ type signed struct {
 // state is what carries over from one request to the next.
 type state struct {
 	active   map[manifest.Key]entry
-	problems []manifest.Problem // of the last payload's documents
+	problems []manifest.Problem // the problems of the last payload's documents
 	outage   *manifest.Problem  // set if the last request failed
 	partial  bool               // the last payload was partial
 	known    bool               // a payload has arrived, in this run or an earlier one
@@ -47,20 +47,20 @@ type entry struct {
 //   - An invalid document affects only itself, and its last valid version is retained.
 //   - A document missing from a complete payload is removed at once.
 //   - A document missing from a partial payload is retained; see [partial].
-//   - Among documents with the same key, the active one wins, then the first.
-func fold(prev state, a payload, now time.Time) state {
-	next := state{active: map[manifest.Key]entry{}, problems: slices.Clone(a.problems), partial: a.partial}
-	usable := len(a.documents) > 0 || !a.partial
+//   - Among documents with the same key, the active document wins, then the first.
+func fold(prev state, body payload, now time.Time) state {
+	next := state{active: map[manifest.Key]entry{}, problems: slices.Clone(body.problems), partial: body.partial}
+	usable := len(body.documents) > 0 || !body.partial
 	next.known = prev.known || usable
 
-	for _, d := range a.documents {
+	for _, d := range body.documents {
 		first, isDuplicate := next.active[d.Key]
 		active := prev.active[d.Key].document
 		switch {
 		case !isDuplicate:
-			next.active[d.Key] = entry{document: d, signed: a.signed}
-		case same(d, active) && !same(first.document, active):
-			next.active[d.Key] = entry{document: d, signed: a.signed}
+			next.active[d.Key] = entry{document: d, signed: body.signed}
+		case sameContent(d, active) && !sameContent(first.document, active): // the later duplicate is the active one
+			next.active[d.Key] = entry{document: d, signed: body.signed}
 			next.problems = append(next.problems, duplicate(first.document, d))
 		default:
 			next.problems = append(next.problems, duplicate(d, first.document))
@@ -68,21 +68,22 @@ func fold(prev state, a payload, now time.Time) state {
 	}
 
 	invalid := map[manifest.Key]bool{}
-	for _, f := range a.problems {
+	for _, f := range body.problems {
 		invalid[keyOf(f)] = true
 	}
 	for key, e := range prev.active {
 		_, present := next.active[key]
-		mayStillBeDesired := a.partial || invalid[key]
+		mayStillBeDesired := body.partial || invalid[key]
 		if !present && mayStillBeDesired {
 			e.retained = true
 			next.active[key] = e
 		}
 	}
-	return next.finish(prev, now)
+	return next.deriveSet(prev, now)
 }
 
-func same(a, b manifest.Document) bool { return bytes.Equal(a.Written, b.Written) }
+// sameContent reports whether two documents were written with the same content.
+func sameContent(a, b manifest.Document) bool { return bytes.Equal(a.Written, b.Written) }
 
 func duplicate(d, winner manifest.Document) manifest.Problem {
 	return d.Problem(manifest.ReasonDuplicate, "metadata.name",
@@ -99,18 +100,19 @@ func keyOf(f manifest.Problem) manifest.Key {
 func (s state) requestFailed(f manifest.Problem, now time.Time) state {
 	next := s
 	next.outage = &f
-	return next.finish(s, now)
+	return next.deriveSet(s, now)
 }
 
 // unchanged returns the state after an unchanged response.
 func (s state) unchanged(now time.Time) state {
 	next := s
 	next.outage = nil
-	return next.finish(s, now)
+	return next.deriveSet(s, now)
 }
 
-// finish derives the set.
-func (s state) finish(prev state, now time.Time) state {
+// deriveSet returns s with its set computed from the other fields. A problem that prev already had
+// retains its Since, and a new problem is dated now.
+func (s state) deriveSet(prev state, now time.Time) state {
 	problems := slices.Clone(s.problems)
 	if s.outage != nil {
 		problems = append(problems, *s.outage)

@@ -31,9 +31,9 @@ import (
 )
 
 const (
-	initialBackoff = time.Second     // after the first failure
+	initialBackoff = time.Second     // backoff after the first failure
 	maxRetryAfter  = time.Hour       // limit on Retry-After
-	maxBackoff     = 5 * time.Minute // unless the period is longer
+	maxBackoff     = 5 * time.Minute // limit on the backoff, unless the period is longer
 	startupTimeout = 2 * time.Second // timeout of the first request if saved documents are available
 )
 
@@ -102,18 +102,18 @@ type URL struct {
 	cfg     Config
 	log     *slog.Logger
 	address string
-	get     func(ctx context.Context, known validators) (response, error)
+	get     func(ctx context.Context, cached validators) (response, error)
 	metrics *metrics
 
 	// Owned by Run.
 	state      state
-	published  bool
-	validators validators        // of the last response, if it was entirely valid
+	published  bool              // Publish has been called
+	validators validators        // the last response's validators; zero if that response had a problem
 	parsed     [sha256.Size]byte // hash of the response that state reflects
-	failures   int               // consecutive
-	requests   int
-	keySum     [sha256.Size]byte // of the public keys
-	saved      []byte
+	failures   int               // number of consecutive failed requests
+	requests   int               // number of requests; seeds the jitter
+	keySum     [sha256.Size]byte // hash of the public key file
+	saved      []byte            // the state file's last written content, without the time of writing
 
 	mu struct {
 		sync.Mutex
@@ -209,17 +209,19 @@ func (u *URL) next(ctx context.Context, timeout time.Duration) (state, error) {
 	next := u.state.unchanged(time.Now())
 	sum := sha256.Sum256(slices.Concat(r.body, r.signature))
 	if sum != u.parsed {
-		a, err := u.parse(r)
+		body, err := u.parse(r)
 		if err != nil {
 			return u.requestFailed(err), err
 		}
 		u.parsed = sum
-		next = fold(u.state, a, time.Now())
+		next = fold(u.state, body, time.Now())
 	}
 
 	u.validators = validators{}
+	// A response with problems is requested again in full. Problems are not saved, so a 304 after a
+	// restart would hide them.
 	if len(next.problems) == 0 {
-		u.validators = r.validators // otherwise a 304 after a restart would hide the problems
+		u.validators = r.validators
 	}
 	return next, nil
 }

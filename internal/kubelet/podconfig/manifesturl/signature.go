@@ -56,15 +56,15 @@ func (ks keys) verify(body, signature []byte) error {
 	if len(bytes.TrimSpace(signature)) == 0 {
 		return errors.New("the signature is empty")
 	}
-	spellings := [][]byte{signature}
+	encodings := [][]byte{signature}
 	text := bytes.Join(bytes.Fields(signature), nil)
 	if raw, err := base64.StdEncoding.DecodeString(string(text)); err == nil {
-		spellings = append(spellings, raw)
+		encodings = append(encodings, raw)
 	}
 
 	digest := sha256.Sum256(body)
 	for _, key := range ks {
-		for _, sig := range spellings {
+		for _, sig := range encodings {
 			switch k := key.(type) {
 			case ed25519.PublicKey:
 				if ed25519.Verify(k, body, sig) {

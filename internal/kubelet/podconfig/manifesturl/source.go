@@ -166,6 +166,7 @@ func (s Source) checkUnset(field string) error {
 // reserved are the headers that the client sets itself.
 var reserved = []string{"Connection", "Content-Length", "If-Modified-Since", "If-None-Match", "Range", "Te", "Trailer", "Transfer-Encoding", "Accept-Encoding"}
 
+// badHeader returns why a configured header is rejected, or "" if it is valid.
 func badHeader(name string, values []string) string {
 	const token = "!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	switch {
@@ -211,6 +212,7 @@ func parseTarget(text string) (target, error) {
 	return target{url: u, address: shown.String()}, nil
 }
 
+// parseSocket parses a URL of the form unix:///path/of/socket:/path.
 func parseSocket(u *url.URL) (target, error) {
 	socket, path, _ := strings.Cut(u.Path, ":")
 	isSocketPath := filepath.IsAbs(socket) && socket != "/"

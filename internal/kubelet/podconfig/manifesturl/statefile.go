@@ -18,11 +18,12 @@ const stateVersion = 1
 
 // stateFile is the on-disk form of the active documents.
 type stateFile struct {
-	Version    int             `json:"version"`
-	Address    string          `json:"address"`
-	Answered   time.Time       `json:"answered,omitzero"` // when the file was written
-	validators                 // of an entirely valid response
-	Documents  []savedDocument `json:"documents"`
+	Version   int       `json:"version"`
+	Address   string    `json:"address"`
+	WrittenAt time.Time `json:"answered,omitzero"`
+	// The validators are those of the last response. They are empty if that response had a problem.
+	validators
+	Documents []savedDocument `json:"documents"`
 	// Signed contains the responses that provided the active documents, if signatures are required.
 	Signed []*signed `json:"signed,omitempty"`
 }
@@ -55,7 +56,8 @@ func (u *URL) restore() error {
 	}
 
 	u.state = state{active: active, known: true}
-	u.state = u.state.finish(state{}, time.Time{})
+	// A restored state has no problems, so it needs neither a previous state nor a time to date them.
+	u.state = u.state.deriveSet(state{}, time.Time{})
 	if saved.Address == u.address {
 		u.validators = saved.validators
 	}
@@ -68,7 +70,7 @@ func (u *URL) restore() error {
 	s := &u.mu.state
 	s.Set = u.state.set
 	s.Restored = true
-	s.LastGood = saved.Answered
+	s.LastGood = saved.WrittenAt
 	s.ETag = u.validators.ETag
 	return nil
 }
@@ -83,7 +85,7 @@ func Saved(path string, parser *manifest.Parser) (State, error) {
 	if err != nil {
 		return State{}, err
 	}
-	saved := State{Address: s.Address, Restored: true, LastGood: s.Answered, ETag: s.ETag, Set: Set{Known: true}}
+	saved := State{Address: s.Address, Restored: true, LastGood: s.WrittenAt, ETag: s.ETag, Set: Set{Known: true}}
 	for _, sd := range s.Documents {
 		d, err := parser.Restore(sd.File, sd.Line, sd.Written)
 		if err != nil {
@@ -158,15 +160,15 @@ func (u *URL) verify(responses []*signed) ([]verified, error) {
 		return nil, err
 	}
 	all := []verified{}
-	for _, a := range responses {
-		if a == nil {
+	for _, resp := range responses {
+		if resp == nil {
 			return nil, errors.New("a signed response is missing")
 		}
-		if err := keys.verify(a.Body, a.Signature); err != nil {
+		if err := keys.verify(resp.Body, resp.Signature); err != nil {
 			return nil, err
 		}
-		v := verified{a, map[manifest.Key]manifest.Document{}}
-		parsed := u.cfg.Parser.Parse("", a.Body)
+		v := verified{resp, map[manifest.Key]manifest.Document{}}
+		parsed := u.cfg.Parser.Parse("", resp.Body)
 		for _, d := range parsed.Documents {
 			v.documents[d.Key] = d
 		}
@@ -194,7 +196,7 @@ func (u *URL) restoreEntry(sd savedDocument, responses []verified) (entry, error
 		return entry{}, fmt.Errorf("%s is not signed", d.Key)
 	}
 	from := responses[index]
-	if was, ok := from.documents[d.Key]; !ok || !same(was, d) {
+	if was, ok := from.documents[d.Key]; !ok || !sameContent(was, d) {
 		return entry{}, fmt.Errorf("%s differs from the signed document", d.Key)
 	}
 	return entry{document: d, signed: from.signed}, nil
@@ -236,7 +238,7 @@ func (u *URL) writeIfChanged(s stateFile) error {
 		return nil
 	}
 
-	s.Answered = time.Now().UTC().Truncate(time.Second)
+	s.WrittenAt = time.Now().UTC().Truncate(time.Second)
 	data, err := json.Marshal(s)
 	if err != nil {
 		return err

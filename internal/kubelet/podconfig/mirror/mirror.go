@@ -64,7 +64,7 @@ type Config struct {
 	RetryMin time.Duration // initial backoff; default 200 ms, doubled each time
 	RetryMax time.Duration // maximum backoff; default 30 s
 	Settle   time.Duration // how long the watch may lag before a successful action is repeated; default 30 s
-	Timeout  time.Duration // for one action; default 10 s
+	Timeout  time.Duration // limit on one action; default 10 s
 }
 
 func (c Config) withDefaults() Config {
@@ -88,23 +88,23 @@ type Manager struct {
 	triggered bool
 	problems  map[string]health.Problem // by namespace/name: why the mirror pod is missing or outdated
 
-	names    map[string]*progress // by namespace/name; accessed only by Run
-	reported map[string]string    // last reported error by namespace/name; accessed only by Run
+	retries  map[string]*retryState // by namespace/name; accessed only by Run
+	reported map[string]string      // last reported error by namespace/name; accessed only by Run
 }
 
-// A progress is the retry state for one name.
-type progress struct {
-	key      string    // of the last action
-	done     bool      // the last action succeeded
-	after    time.Time // earliest time of the next attempt
-	failures int
+// A retryState tracks the attempts of the action for one name.
+type retryState struct {
+	key       string    // identifies the last action; see action.key
+	succeeded bool      // the last action succeeded
+	notBefore time.Time // earliest time of the next attempt
+	failures  int
 }
 
 // New returns a Manager. Call Run to start it.
 func New(cfg Config) *Manager {
 	return &Manager{
 		cfg: cfg.withDefaults(), wake: notify.NewSignal(),
-		problems: map[string]health.Problem{}, names: map[string]*progress{}, reported: map[string]string{},
+		problems: map[string]health.Problem{}, retries: map[string]*retryState{}, reported: map[string]string{},
 	}
 }
 
@@ -164,15 +164,15 @@ func (m *Manager) reconcile(ctx context.Context) time.Duration {
 			break
 		}
 		a := &actions[i]
-		p := m.names[a.name]
+		p := m.retries[a.name]
 		if p == nil || p.key != a.key() {
-			p = &progress{key: a.key()}
-			m.names[a.name] = p
+			p = &retryState{key: a.key()}
+			m.retries[a.name] = p
 		}
-		if triggered && !p.done {
-			p.after = time.Time{}
+		if triggered && !p.succeeded {
+			p.notBefore = time.Time{}
 		}
-		if wait := time.Until(p.after); wait > 0 {
+		if wait := time.Until(p.notBefore); wait > 0 {
 			next = min(next, wait)
 			continue
 		}
@@ -183,29 +183,29 @@ func (m *Manager) reconcile(ctx context.Context) time.Duration {
 
 // drop forgets the names that need no action.
 func (m *Manager) drop(actions []action) {
-	due := map[string]bool{}
+	hasAction := map[string]bool{}
 	for i := range actions {
-		due[actions[i].name] = true
+		hasAction[actions[i].name] = true
 	}
-	maps.DeleteFunc(m.names, func(name string, _ *progress) bool { return !due[name] })
-	maps.DeleteFunc(m.reported, func(name, _ string) bool { return !due[name] })
+	maps.DeleteFunc(m.retries, func(name string, _ *retryState) bool { return !hasAction[name] })
+	maps.DeleteFunc(m.reported, func(name, _ string) bool { return !hasAction[name] })
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	maps.DeleteFunc(m.problems, func(name string, _ health.Problem) bool { return !due[name] })
+	maps.DeleteFunc(m.problems, func(name string, _ health.Problem) bool { return !hasAction[name] })
 }
 
 // attempt performs an action and returns the delay before its name is checked again.
-func (m *Manager) attempt(ctx context.Context, a *action, p *progress) time.Duration {
-	call, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
+func (m *Manager) attempt(ctx context.Context, a *action, p *retryState) time.Duration {
+	callCtx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
 	var err error
 	if a.create != nil {
-		err = m.create(call, a.create)
+		err = m.create(callCtx, a.create)
 	} else {
-		err = m.remove(call, a.remove)
+		err = m.remove(callCtx, a.remove)
 	}
 	if err != nil && ctx.Err() != nil {
-		return m.cfg.RetryMax // stopping
+		return m.cfg.RetryMax // the Manager is stopping, so the error is not reported
 	}
 
 	delay := m.cfg.Settle
@@ -216,8 +216,8 @@ func (m *Manager) attempt(ctx context.Context, a *action, p *progress) time.Dura
 		p.failures = 0
 	}
 
-	p.done = err == nil
-	p.after = time.Now().Add(delay)
+	p.succeeded = err == nil
+	p.notBefore = time.Now().Add(delay)
 	transient := errors.Is(err, errNoNode) || errors.Is(err, errOutdated) || errors.Is(err, errNoClass)
 	if !transient || p.failures > maxTransientFailures {
 		m.setProblem(a.name, err)
@@ -305,7 +305,9 @@ func (m *Manager) remove(ctx context.Context, mirror *v1.Pod) error {
 	switch {
 	case err == nil:
 		m.cfg.Log.Info("removed mirror pod", "pod", fullName(mirror), "podUID", mirror.UID)
-	case !apierrors.IsNotFound(err) && !apierrors.IsConflict(err): // otherwise already deleted or replaced
+	case apierrors.IsNotFound(err), apierrors.IsConflict(err):
+		// The mirror pod was already deleted or replaced.
+	default:
 		return fmt.Errorf("delete mirror pod: %w", err)
 	}
 	return nil

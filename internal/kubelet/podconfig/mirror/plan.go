@@ -36,11 +36,11 @@ func (a *action) key() string {
 // removed if it is being deleted, is outdated or has no static pod. While an old version
 // terminates, its mirror pod is retained to show that it is still running.
 func plan(p *snapshot) []action {
-	wanted := byName(p.static)
+	desired := byName(p.static)
 	terminating := byName(p.terminating)
 	mirrors := byName(p.mirrors)
 	var actions []action
-	for name, pod := range wanted {
+	for name, pod := range desired {
 		m := mirrors[name]
 		old := terminating[name]
 		switch {
@@ -57,7 +57,8 @@ func plan(p *snapshot) []action {
 	}
 
 	for name, m := range mirrors {
-		if wanted[name] == nil && terminating[name] == nil && p.prune {
+		isOrphan := desired[name] == nil && terminating[name] == nil
+		if isOrphan && p.prune {
 			actions = append(actions, action{name: name, remove: m})
 		}
 	}

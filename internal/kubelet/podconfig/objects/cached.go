@@ -44,7 +44,10 @@ func (s *Store) cachedIfCurrent(ref podvolumes.Ref) (object runtime.Object, curr
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.mu.entries[ref]
-	if e == nil || !e.synced || e.outage != nil {
+	if e == nil {
+		return nil, false
+	}
+	if !e.synced || e.outage != nil {
 		return nil, false
 	}
 	return e.object, true

@@ -35,15 +35,15 @@ func unavailable(err error) bool {
 		apierrors.IsTooManyRequests(err) || apierrors.IsInternalError(err) || apierrors.IsUnexpectedServerError(err)
 }
 
-// fallbackTimer returns a channel that fires when a reader should stop waiting for known and use
+// fallbackTimer returns a channel that fires when a reader should stop waiting for ready and use
 // the checkpoint: Config.Timeout after requestedAt. The channel is nil if there is no checkpoint.
-func (s *Store) fallbackTimer(known <-chan struct{}, requestedAt time.Time) (over <-chan time.Time, stop func()) {
+func (s *Store) fallbackTimer(ready <-chan struct{}, requestedAt time.Time) (expired <-chan time.Time, stop func()) {
 	if s.cfg.Checkpoint == nil {
 		return nil, func() {}
 	}
 	select {
-	case <-known:
-		return nil, func() {} // an expired timer would race with known in the caller's select
+	case <-ready:
+		return nil, func() {} // an expired timer would race with ready in the caller's select
 	default:
 	}
 	timer := time.NewTimer(s.cfg.Timeout - time.Since(requestedAt))
@@ -99,6 +99,6 @@ func (s *Store) SeenServices(namespace string) (list []*v1.Service, revision int
 	if !s.services.isSynced() {
 		return nil, 0, false
 	}
-	list, err := s.services.of(namespace)
+	list, err := s.services.visibleIn(namespace)
 	return list, revision, err == nil
 }

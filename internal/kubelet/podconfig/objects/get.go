@@ -45,8 +45,8 @@ func (s *Store) GetClaim(ctx context.Context, namespace, name string) (*v1.Persi
 	return get[*v1.PersistentVolumeClaim](ctx, s, podvolumes.Ref{Kind: podvolumes.RefClaim, Namespace: namespace, Name: name})
 }
 
-// GetPersistentVolume returns a PersistentVolume; see GetConfigMap. The users of its bound claim
-// become users of the volume.
+// GetPersistentVolume returns a PersistentVolume; see GetConfigMap. The pods that have acquired its
+// bound claim acquire the volume too.
 func (s *Store) GetPersistentVolume(ctx context.Context, name string) (*v1.PersistentVolume, error) {
 	ref := podvolumes.Ref{Kind: podvolumes.RefPersistentVolume, Name: name}
 	s.acquireWithClaim(ref)
@@ -107,6 +107,8 @@ func get[T runtime.Object](ctx context.Context, s *Store, ref podvolumes.Ref) (T
 	return typed, nil
 }
 
+// lookup returns an acquired object from the cache, after waiting until its entry is ready. It reads any
+// other object from the API server.
 func (s *Store) lookup(ctx context.Context, ref podvolumes.Ref) (runtime.Object, error) {
 	if s.bypassesCache(ref) {
 		return s.direct(ctx, ref)
@@ -118,15 +120,15 @@ func (s *Store) lookup(ctx context.Context, ref podvolumes.Ref) (runtime.Object,
 		return s.direct(ctx, ref)
 	}
 
-	known := e.known
+	ready := e.ready
 	requestedAt := e.requestedAt
 	s.mu.Unlock()
-	timeout, stop := s.fallbackTimer(known, requestedAt)
+	timeout, stop := s.fallbackTimer(ready, requestedAt)
 	defer stop()
 	select {
-	case <-known:
+	case <-ready:
 	case <-timeout:
-	case <-e.stop:
+	case <-e.stop: // the object was released during the wait
 		return s.direct(ctx, ref)
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for the first read of %s: %w", ref, context.Cause(ctx))

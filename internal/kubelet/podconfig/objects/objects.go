@@ -96,23 +96,26 @@ type Store struct {
 	}
 }
 
-// An entry is one acquired object. The fields after again are guarded by Store.mu.
+// An entry is one acquired object. A user is a pod, or another component, that has acquired the object.
+// The fields after requestNow are guarded by Store.mu.
 type entry struct {
-	ref   podvolumes.Ref
-	stop  chan struct{} // closed when the last user releases the object
-	again notify.Signal // ends the wait for the next request; ignored by a running watch
+	ref        podvolumes.Ref
+	stop       chan struct{} // closed when the last user releases the object
+	requestNow notify.Signal // ends the wait for the next request; ignored by a running watch
 
-	known       chan struct{} // closed at the first response or error to a request sent after requestedAt
-	requestedAt time.Time     // when the entry was created or last invalidated
-	fresh       bool          // the request in flight was sent after requestedAt
+	// ready unblocks the readers. It is closed at the first response or error to a request that was sent
+	// after requestedAt.
+	ready          chan struct{}
+	requestedAt    time.Time // when the entry was created or last invalidated
+	requestIsFresh bool      // the request in flight was sent after requestedAt
 
-	cancel  context.CancelFunc // stops the watch; nil until it starts
-	users   map[types.UID]bool
-	object  runtime.Object // nil if the object does not exist
-	synced  bool           // object came from the API server, however long ago
-	err     error          // why the first read failed; nil once synced
-	outage  error          // error from the last watch attempt, if any
-	failing time.Time      // start of the outage
+	cancel      context.CancelFunc // stops the watch; nil until it starts
+	users       map[types.UID]bool
+	object      runtime.Object // nil if the object does not exist
+	synced      bool           // object came from the API server, however long ago
+	err         error          // why the first read failed; nil once synced
+	outage      error          // error from the last watch attempt, if any
+	outageSince time.Time      // start of the outage
 }
 
 // New returns a Store. It starts no watch before Run.
@@ -141,7 +144,7 @@ func (s *Store) Run(ctx context.Context) error {
 	var watches sync.WaitGroup
 	defer watches.Wait()
 	if s.cfg.Checkpoint != nil {
-		s.services.want() // the checkpoint needs them
+		s.services.request() // the checkpoint stores the services, even if no pod reads them
 	}
 	for {
 		s.mu.Lock()
@@ -226,8 +229,8 @@ func (s *Store) acquireLocked(uid types.UID, ref podvolumes.Ref) {
 	switch {
 	case e == nil:
 		e = &entry{
-			ref: ref, stop: make(chan struct{}), again: notify.NewSignal(), known: make(chan struct{}), requestedAt: time.Now(),
-			fresh: true, users: map[types.UID]bool{},
+			ref: ref, stop: make(chan struct{}), requestNow: notify.NewSignal(), ready: make(chan struct{}), requestedAt: time.Now(),
+			requestIsFresh: true, users: map[types.UID]bool{},
 		}
 		s.mu.entries[ref] = e
 		s.mu.pending = append(s.mu.pending, e)
@@ -236,7 +239,7 @@ func (s *Store) acquireLocked(uid types.UID, ref podvolumes.Ref) {
 		// No watch reports that the object was changed, or deleted and created again.
 		e.invalidateLocked()
 	case e.outage != nil:
-		e.again.Notify() // the new pod should not wait for the end of a long backoff
+		e.requestNow.Notify() // the new pod should not wait for the end of a long backoff
 	}
 	e.users[uid] = true
 }
@@ -273,7 +276,7 @@ func (s *Store) update(e *entry, object runtime.Object) (changed bool) {
 	e.synced = true
 	e.err = nil
 	e.outage = nil
-	s.markKnownLocked(e)
+	s.markReadyLocked(e)
 	s.mu.Unlock()
 	if isNew {
 		s.notifyUsers(e)
@@ -282,19 +285,19 @@ func (s *Store) update(e *entry, object runtime.Object) (changed bool) {
 }
 
 // recordError records a failed request, and reports whether it begins an outage. The cached object
-// is retained, and readers that wait for a newer version get the cached one.
+// is retained, and readers that wait for a newer version get the cached version.
 func (s *Store) recordError(e *entry, err error) (first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	first = e.outage == nil
 	if first {
-		e.failing = time.Now()
+		e.outageSince = time.Now()
 	}
 	e.outage = err
 	if !e.synced {
 		e.err = err
 	}
-	s.markKnownLocked(e)
+	s.markReadyLocked(e)
 	return first
 }
 
@@ -305,15 +308,16 @@ func (s *Store) recordRecovery(e *entry) {
 	e.outage = nil
 }
 
-// markKnownLocked unblocks the entry's readers, unless the request was sent too early.
-func (s *Store) markKnownLocked(e *entry) {
-	if !e.fresh {
+// markReadyLocked unblocks the entry's readers, unless the request was sent before the entry was last
+// invalidated.
+func (s *Store) markReadyLocked(e *entry) {
+	if !e.requestIsFresh {
 		return
 	}
 	select {
-	case <-e.known:
+	case <-e.ready:
 	default:
-		close(e.known)
+		close(e.ready)
 	}
 }
 
@@ -329,7 +333,7 @@ func (s *Store) Problems() []health.Problem {
 				Severity: health.Error,
 				Object:   health.ParseObject(ref.String()),
 				Message:  e.outage.Error(),
-				Since:    e.failing,
+				Since:    e.outageSince,
 			})
 		}
 	}

@@ -19,8 +19,8 @@ const (
 	waitingPoll = 5 * time.Second
 	// idlePoll applies to a bound claim, and bounds the time to notice that it was expanded.
 	idlePoll = 2 * time.Minute
-	// boundVolumePoll applies to a bound PersistentVolume. Its changes that matter to a pod come with
-	// a change of its claim, which causes an immediate read.
+	// boundVolumePoll applies to a bound PersistentVolume. When the volume changes in a way that
+	// matters to a pod, its claim changes too, and that causes an immediate read of the volume.
 	boundVolumePoll = 30 * time.Minute
 )
 
@@ -48,9 +48,9 @@ func (t *tracker) poll(ctx context.Context) error {
 	return nil
 }
 
-// read returns the object, in a version that is not older than stored. A routine poll asks the API
-// server's cache, which costs etcd nothing. Only a consistent read can tell whether an older or
-// missing object there is the cache's lag or the truth.
+// read returns the object, in a version that is not older than stored. A routine poll queries the API
+// server's cache, which costs etcd nothing. If the object in that cache is older or missing, the cache may
+// merely lag, so read follows up with a consistent read.
 func (t *tracker) read(ctx context.Context, stored runtime.Object) (runtime.Object, error) {
 	s := t.store
 	e := t.entry
@@ -85,7 +85,9 @@ func (s *Store) rereadVolume(before, after runtime.Object) {
 	if !ok {
 		return
 	}
-	if previous, ok := before.(*v1.PersistentVolumeClaim); ok && !expanding(claim) && sameBinding(previous, claim) {
+	previous, seenBefore := before.(*v1.PersistentVolumeClaim)
+	volumeUnchanged := seenBefore && !expanding(claim) && sameBinding(previous, claim)
+	if volumeUnchanged {
 		return
 	}
 	s.mu.Lock()
@@ -105,7 +107,8 @@ func sameBinding(a, b *v1.PersistentVolumeClaim) bool {
 // pollInterval returns the time until the next poll of an object, whose version has been the same
 // in the given number of consecutive reads.
 func pollInterval(object runtime.Object, sameReads int) time.Duration {
-	// An object that is expected to change may never do so, as when an expansion fails.
+	// An object that is expected to change is polled with backoff, because the change may never come,
+	// as when an expansion fails.
 	changing := retry.JitteredBackoff(sameReads, waitingPoll, idlePoll)
 	switch o := object.(type) {
 	case nil:

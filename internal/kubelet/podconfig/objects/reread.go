@@ -15,8 +15,8 @@ import (
 
 // rereads reports whether an object is reread periodically rather than watched.
 func (s *Store) rereads(ref podvolumes.Ref) bool {
-	return (ref.Kind == podvolumes.RefConfigMap || ref.Kind == podvolumes.RefSecret) &&
-		s.cfg.Strategy != kubeletconfig.WatchChangeDetectionStrategy
+	isConfig := ref.Kind == podvolumes.RefConfigMap || ref.Kind == podvolumes.RefSecret
+	return isConfig && s.cfg.Strategy != kubeletconfig.WatchChangeDetectionStrategy
 }
 
 // bypassesCache reports whether every read of an object goes to the API server.
@@ -28,13 +28,13 @@ func (s *Store) bypassesCache(ref podvolumes.Ref) bool {
 // objects that it references, so a new pod must not get an older response.
 func (e *entry) invalidateLocked() {
 	select {
-	case <-e.known:
-		e.known = make(chan struct{})
+	case <-e.ready:
+		e.ready = make(chan struct{})
 	default: // readers are already waiting
 	}
 	e.requestedAt = time.Now()
-	e.fresh = false
-	e.again.Notify()
+	e.requestIsFresh = false
+	e.requestNow.Notify()
 }
 
 // beginRead records that a request is about to be sent, whose response is new enough for all
@@ -42,24 +42,24 @@ func (e *entry) invalidateLocked() {
 func (s *Store) beginRead(e *entry) (awaited bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e.fresh = true
+	e.requestIsFresh = true
 	select {
-	case <-e.again:
+	case <-e.requestNow: // this request satisfies a pending signal
 	default:
 	}
 	select {
-	case <-e.known:
+	case <-e.ready:
 		return false
 	default:
 		return true
 	}
 }
 
-// invalidated reports whether an entry needs a newer response than that to the request in flight.
+// invalidated reports whether an entry needs a newer response than the request in flight can give.
 func (s *Store) invalidated(e *entry) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !e.fresh
+	return !e.requestIsFresh
 }
 
 // sleep waits for d, or until another request is needed or ctx is done.
@@ -69,7 +69,7 @@ func (e *entry) sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-timer.C:
-	case <-e.again:
+	case <-e.requestNow:
 	}
 }
 

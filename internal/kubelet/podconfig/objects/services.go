@@ -33,21 +33,21 @@ var errNoServices = errors.New("the API server has not responded yet")
 type services struct {
 	log   *slog.Logger
 	store cache.Indexer
-	known chan struct{} // closed at the first response or error
+	ready chan struct{} // closed at the first response or error
 
 	revision atomic.Int64  // incremented after each change of store
-	timeout  time.Duration // how long a reader waits for known
+	timeout  time.Duration // how long a reader waits for ready
 
-	mu     sync.Mutex // guards the fields below
-	wanted bool       // a reader has requested services
-	begun  bool       // the watch has been started
-	synced bool       // store came from the API server, however long ago
-	err    error      // error from the last attempt, if any
-	since  time.Time  // with err: start of the outage
+	mu        sync.Mutex // guards the fields below
+	requested bool       // a reader has requested services
+	begun     bool       // the watch has been started
+	synced    bool       // store came from the API server, however long ago
+	err       error      // error from the last attempt, if any
+	since     time.Time  // start of the outage, if err is set
 }
 
 func newServices(log *slog.Logger) *services {
-	s := &services{log: log.With("object", "services"), known: make(chan struct{}), timeout: servicesTimeout}
+	s := &services{log: log.With("object", "services"), ready: make(chan struct{}), timeout: servicesTimeout}
 	s.store = cache.NewIndexer(cache.MetaNamespaceKeyFunc, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
 	return s
 }
@@ -56,11 +56,14 @@ func newServices(log *slog.Logger) *services {
 // namespace's and the API server's own. Before the first response it waits a few seconds, then
 // falls back to the checkpoint or returns an error.
 func (s *Store) Services(ctx context.Context, namespace string) ([]*v1.Service, error) {
-	if s.services.want() {
+	if s.services.request() {
 		s.wake.Notify()
 	}
 	list, err := s.services.get(ctx, namespace)
-	if err == nil || s.cfg.Checkpoint == nil || !unavailable(err) || ctx.Err() != nil {
+	if err == nil || s.cfg.Checkpoint == nil {
+		return list, err
+	}
+	if !unavailable(err) || ctx.Err() != nil {
 		return list, err
 	}
 	list, storedErr := s.cfg.Checkpoint.Services(namespace)
@@ -70,12 +73,12 @@ func (s *Store) Services(ctx context.Context, namespace string) ([]*v1.Service, 
 	return list, nil
 }
 
-// want marks the services as requested and reports whether this is the first request.
-func (s *services) want() bool {
+// request marks the services as requested and reports whether this is the first request.
+func (s *services) request() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	isNew := !s.wanted
-	s.wanted = true
+	isNew := !s.requested
+	s.requested = true
 	return isNew
 }
 
@@ -83,7 +86,7 @@ func (s *services) want() bool {
 func (s *services) begin() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.wanted || s.begun {
+	if !s.requested || s.begun {
 		return false
 	}
 	s.begun = true
@@ -94,7 +97,7 @@ func (s *services) get(ctx context.Context, namespace string) ([]*v1.Service, er
 	ctx, cancel := context.WithTimeoutCause(ctx, s.timeout, errNoServices)
 	defer cancel()
 	select {
-	case <-s.known:
+	case <-s.ready:
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for the list of services: %w", context.Cause(ctx))
 	}
@@ -105,7 +108,7 @@ func (s *services) get(ctx context.Context, namespace string) ([]*v1.Service, er
 	if !synced {
 		return nil, err
 	}
-	return s.of(namespace)
+	return s.visibleIn(namespace)
 }
 
 func (s *services) isSynced() bool {
@@ -114,8 +117,8 @@ func (s *services) isSynced() bool {
 	return s.synced
 }
 
-// of returns the cached services that are visible to pods in a namespace.
-func (s *services) of(namespace string) ([]*v1.Service, error) {
+// visibleIn returns the cached services that are visible to pods in a namespace.
+func (s *services) visibleIn(namespace string) ([]*v1.Service, error) {
 	found, err := s.store.ByIndex(cache.NamespaceIndex, namespace)
 	if err != nil {
 		return nil, err
@@ -152,9 +155,9 @@ func (s *services) recordResult(err error) {
 		s.log.Info("service watch recovered")
 	}
 	select {
-	case <-s.known:
+	case <-s.ready:
 	default:
-		close(s.known)
+		close(s.ready)
 	}
 }
 
@@ -210,7 +213,7 @@ func (s *services) replace(list []*v1.Service) {
 	for i, service := range list {
 		objects[i] = service
 	}
-	_ = s.store.Replace(objects, "") // see watch
+	_ = s.store.Replace(objects, "") // fails only for an object without metadata
 	s.revision.Add(1)
 	s.recordResult(nil)
 }

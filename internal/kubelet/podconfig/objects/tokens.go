@@ -22,7 +22,7 @@ type tokens struct {
 	client     *kubeapi.Client
 	log        *slog.Logger
 	checkpoint checkpoint    // optional
-	timeout    time.Duration // for requests that can fall back to the checkpoint
+	timeout    time.Duration // limit on requests that can fall back to the checkpoint
 	mu         *tokensMu
 }
 
@@ -46,16 +46,17 @@ func (t tokens) get(ctx context.Context, namespace, account string, request *aut
 	cached := t.mu.cached[key]
 	t.mu.Unlock()
 	now := time.Now()
-	// A token that is not valid yet was issued before the clock was set back.
 	isCurrent := cached != nil && now.Before(podvolumes.RefreshAt(cached))
+	// A token that is not valid yet was issued before the clock was set back, and is replaced.
 	if isCurrent && now.Add(clockSlack).After(podvolumes.IssuedAt(cached)) {
 		return cached, nil
 	}
 
 	fresh, err := t.create(ctx, namespace, account, request)
+	cachedIsValid := cached != nil && now.Before(cached.Status.ExpirationTimestamp.Time)
 	switch {
 	case err == nil:
-	case cached != nil && now.Before(cached.Status.ExpirationTimestamp.Time) && !apierrors.IsNotFound(err):
+	case cachedIsValid && !apierrors.IsNotFound(err):
 		t.log.Warn("cannot renew token; using the cached one", "namespace", namespace, "serviceAccount", account, "expires", cached.Status.ExpirationTimestamp.Time, "err", err)
 		return cached, nil
 	case apierrors.IsNotFound(err):
@@ -75,7 +76,7 @@ func (t tokens) get(ctx context.Context, namespace, account string, request *aut
 	return fresh, nil
 }
 
-// create requests a token, with a short timeout if the checkpoint has one.
+// create requests a token, with a short timeout if the checkpoint has a token to fall back to.
 func (t tokens) create(ctx context.Context, namespace, account string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 	if t.checkpoint != nil {
 		if _, err := t.checkpoint.Token(namespace, account, request); err == nil {

@@ -19,7 +19,8 @@ import (
 // stableAfter is how long an attempt must last for its failure to count as the first of a series.
 const stableAfter = time.Minute
 
-// errAwaitUser ends an attempt after which no request is needed until the entry is invalidated.
+// errAwaitUser ends an attempt without a failure. No further request is needed until the entry is
+// invalidated, which happens when another pod acquires the object.
 var errAwaitUser = errors.New("the object is read again for its next user")
 
 // A tracker updates one entry. Only the entry's goroutine uses it.
@@ -95,7 +96,7 @@ func (t *tracker) sync(ctx context.Context) error {
 func (t *tracker) awaitUser(ctx context.Context) {
 	t.loop = nil
 	select {
-	case <-t.entry.again:
+	case <-t.entry.requestNow:
 	case <-ctx.Done():
 	}
 }
@@ -191,7 +192,8 @@ func sameVersion(a, b runtime.Object) bool {
 	}
 	one, isObject := a.(object)
 	two, isOtherObject := b.(object)
-	if !isObject || !isOtherObject || one.GetResourceVersion() == "" {
+	hasVersion := isObject && one.GetResourceVersion() != ""
+	if !hasVersion || !isOtherObject {
 		return false
 	}
 	return one.GetUID() == two.GetUID() && one.GetResourceVersion() == two.GetResourceVersion()

@@ -44,12 +44,12 @@ type API struct {
 	cfg    APIConfig
 	loop   *listwatch.Loop[*corev1.Pod]
 	pods   *pending
-	state  outage
+	outage outage
 	failed notify.Signal // a request has failed
 
 	restored struct {
 		sync.Mutex
-		pods int // 0 once the server has responded
+		pods int // number of restored pods; 0 once the server has responded
 	}
 }
 
@@ -57,13 +57,13 @@ type API struct {
 func NewAPI(cfg APIConfig) *API {
 	cfg.RestoreAfter = cmp.Or(cfg.RestoreAfter, 5*time.Second)
 	a := &API{cfg: cfg, pods: newPending(), failed: notify.NewSignal()}
-	a.state.log = cfg.Log.With("source", staticpod.SourceAPI)
+	a.outage.log = cfg.Log.With("source", staticpod.SourceAPI)
 	a.loop = a.newLoop(cfg.Client.Pods(metav1.NamespaceAll), !cfg.Client.NoWatchList)
 	return a
 }
 
-// newLoop returns the loop that updates a.pods. Its lists are consistent reads: the server's
-// cache could lack a pod that is running here.
+// newLoop returns the loop that updates a.pods. Its lists are consistent reads, because the
+// server's cache could lack a pod that is running here.
 func (a *API) newLoop(client listwatch.Client[*corev1.PodList], stream bool) *listwatch.Loop[*corev1.Pod] {
 	return listwatch.New(listwatch.Config[*corev1.Pod]{
 		Source:        listwatch.Typed[*corev1.Pod](client),
@@ -80,7 +80,7 @@ func (a *API) newLoop(client listwatch.Client[*corev1.PodList], stream bool) *li
 }
 
 // Problems reports an ongoing failure to read pods from the API server.
-func (a *API) Problems() []health.Problem { return a.state.problems() }
+func (a *API) Problems() []health.Problem { return a.outage.problems() }
 
 // A State describes a source's health for status output.
 type State struct {
@@ -108,7 +108,7 @@ func (a *API) State() State {
 	if !s.Restored {
 		s.Pods = a.pods.count()
 	}
-	a.state.state(&s)
+	a.outage.fillState(&s)
 	return s
 }
 
@@ -189,9 +189,9 @@ func (a *API) deliver(ctx context.Context) {
 // report records the outcome of a request.
 func (a *API) report(err error) {
 	if err == nil {
-		a.state.end()
+		a.outage.end()
 		return
 	}
-	a.state.begin(err)
+	a.outage.begin(err)
 	a.failed.Notify()
 }

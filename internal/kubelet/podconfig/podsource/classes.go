@@ -30,10 +30,11 @@ type classes interface {
 // changed.
 func (s *Static) ObjectChanged(user types.UID) {
 	if user == s.user() {
-		s.docs.again()
+		s.docs.repeat()
 	}
 }
 
+// user returns the ID under which the source acquires RuntimeClasses, in place of the UID of a pod.
 func (s *Static) user() types.UID { return types.UID("source " + s.cfg.Source) }
 
 // resolveClasses looks up the RuntimeClasses that the pods in docs reference. A class defined in
@@ -57,7 +58,7 @@ func (s *Static) resolveClasses(ctx context.Context, docs []manifest.Document) {
 			known[name] = class
 		}
 	}
-	s.known = known
+	s.knownClasses = known
 }
 
 // classesIn returns the sorted names of the RuntimeClasses that pods reference, and the classes
@@ -85,7 +86,7 @@ func (s *Static) getClass(ctx context.Context, name string) *nodev1.RuntimeClass
 	if err == nil {
 		return class
 	}
-	class = s.known[name]
+	class = s.knownClasses[name]
 	if class == nil {
 		s.cfg.Log.Warn("cannot get runtime class; static pods run without its overhead and scheduling constraints", "object", "RuntimeClass "+name, "err", err)
 	}
@@ -94,7 +95,7 @@ func (s *Static) getClass(ctx context.Context, name string) *nodev1.RuntimeClass
 
 // applyClass applies the pod's RuntimeClass to it, if the class is known.
 func (s *Static) applyClass(pod *corev1.Pod) {
-	if class := s.known[classOf(pod)]; class != nil {
+	if class := s.knownClasses[classOf(pod)]; class != nil {
 		staticpod.ApplyRuntimeClass(pod, class)
 	}
 }

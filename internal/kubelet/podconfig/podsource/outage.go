@@ -16,10 +16,11 @@ type outage struct {
 	// mu guards the fields below.
 	mu       sync.Mutex
 	err      error     // nil outside an outage
-	since    time.Time // with err
+	since    time.Time // start of the outage, if err is set
 	lastGood time.Time // time of the last successful response; zero if none
 }
 
+// begin records a failed request, which starts an outage or continues it.
 func (o *outage) begin(err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -60,8 +61,8 @@ func (o *outage) messageLocked() string {
 	return fmt.Sprintf("cannot be read from the API: %v; existing pods keep running", o.err)
 }
 
-// state fills in the outage's fields of s.
-func (o *outage) state(s *State) {
+// fillState fills in the outage's fields of s.
+func (o *outage) fillState(s *State) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	s.LastGood = o.lastGood

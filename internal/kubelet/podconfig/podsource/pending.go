@@ -27,8 +27,9 @@ type pending struct {
 	delivered map[types.UID]bool
 	// full is set while pods is a pending full set.
 	full bool
-	// pods contains new and changed pods. gone is a subset of delivered and disjoint from pods.
+	// pods contains new and changed pods.
 	pods map[types.UID]*corev1.Pod
+	// gone contains the delivered pods that have been removed since. None of them is in pods.
 	gone map[types.UID]bool
 }
 

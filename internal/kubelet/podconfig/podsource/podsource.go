@@ -23,7 +23,7 @@ type Deliver func(ctx context.Context, d desired.Delivery)
 type latest[T any] struct {
 	mu    sync.Mutex
 	value T
-	any   bool          // value is set
+	isSet bool          // put has been called
 	wake  notify.Signal // a value is ready
 }
 
@@ -32,21 +32,21 @@ func newLatest[T any]() *latest[T] { return &latest[T]{wake: notify.NewSignal()}
 func (l *latest[T]) put(v T) {
 	l.mu.Lock()
 	l.value = v
-	l.any = true
+	l.isSet = true
 	l.mu.Unlock()
 	l.wake.Notify()
 }
 
-// again makes get return the current value once more, if there is one.
-func (l *latest[T]) again() {
+// repeat makes get return the current value once more, if there is one.
+func (l *latest[T]) repeat() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.any {
+	if l.isSet {
 		l.wake.Notify()
 	}
 }
 
-// get waits for the next put or again. It returns false when ctx is done.
+// get waits for the next put or repeat. It returns false when ctx is done.
 func (l *latest[T]) get(ctx context.Context) (T, bool) {
 	select {
 	case <-ctx.Done():

@@ -36,7 +36,7 @@ type StaticConfig struct {
 }
 
 // A UIDFunc returns the UID under which an upstream kubelet started the pod of a document, or "".
-// own is the UID that the pod has otherwise.
+// own is the UID that Holdfast would give the pod.
 type UIDFunc func(d manifest.Document, source string, own types.UID) types.UID
 
 // Static is a source that builds static pods from manifest documents.
@@ -46,9 +46,9 @@ type Static struct {
 
 	// Accessed only by Run's goroutine.
 
-	warned      map[types.UID]bool              // pods in the last delivery whose priority warning was logged
-	known       map[string]*nodev1.RuntimeClass // by name: the classes used in the last delivery
-	usesClasses bool                            // the source has acquired at least one class
+	warned       map[types.UID]bool              // pods in the last delivery whose priority warning was logged
+	knownClasses map[string]*nodev1.RuntimeClass // by name: the classes used in the last delivery
+	usesClasses  bool                            // the source has acquired at least one class
 }
 
 // NewStatic returns the source. Call Run to start it.
@@ -146,7 +146,7 @@ func (s *Static) static(pod *corev1.Pod, d manifest.Document) (*corev1.Pod, erro
 func (s *Static) Check(d manifest.Document) []manifest.Problem {
 	pod, ok := d.Object.(*corev1.Pod)
 	if !ok {
-		return s.notPod(d)
+		return s.checkOtherKind(d)
 	}
 	var problems []manifest.Problem
 	if bad := apivalidation.NameIsDNSSubdomain(staticpod.Name(pod.Name, s.cfg.Node), false); len(bad) > 0 {
@@ -167,9 +167,9 @@ func (s *Static) Check(d manifest.Document) []manifest.Problem {
 	return problems
 }
 
-// notPod rejects other kinds from a URL. Those in a manifest directory are applied to the API by
-// another component.
-func (s *Static) notPod(d manifest.Document) []manifest.Problem {
+// checkOtherKind checks a document that is not a Pod. It rejects the document if it comes from a URL.
+// Such a document in a manifest directory is applied to the API by another component.
+func (s *Static) checkOtherKind(d manifest.Document) []manifest.Problem {
 	if s.cfg.Source != staticpod.SourceHTTP {
 		return nil
 	}
