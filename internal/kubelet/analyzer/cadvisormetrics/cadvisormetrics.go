@@ -53,7 +53,8 @@ type Queue struct {
 	ReadsMerged, WritesMerged uint64
 	ReadTime, WriteTime       time.Duration // summed over all requests
 	Current                   uint64        // requests in flight
-	Busy, Weighted            time.Duration // time with any request in flight, and that time weighted by their number
+	Busy                      time.Duration // time with any request in flight
+	Weighted                  time.Duration // Busy, weighted by the number of requests in flight
 }
 
 // A Disk is a cgroup's usage of one filesystem.
@@ -99,7 +100,7 @@ func Append(dst []byte, machine *Machine, groups []Group) []byte {
 		}
 		dst = w.dst
 		if w.samples == 0 {
-			dst = dst[:start]
+			dst = dst[:start] // drop the header of a family without samples
 		}
 	}
 	return dst
@@ -144,25 +145,25 @@ func (g *Group) labels() string {
 type writer struct {
 	dst     []byte
 	family  *family
-	labels  string    // of the current group
-	at      time.Time // of the current group
-	samples int
+	labels  string    // the current group's encoded labels
+	at      time.Time // when the current group was read
+	samples int       // number of samples written
 }
 
-// value writes a sample. more holds extra labels as name and value pairs.
-func (w *writer) value(n float64, more ...string) {
+// value writes a sample. extraLabels contains further labels as name and value pairs.
+func (w *writer) value(n float64, extraLabels ...string) {
 	w.samples++
 	w.dst = append(w.dst, w.family.name...)
 	w.dst = append(w.dst, '{')
 	w.dst = append(w.dst, w.labels...)
-	for i := 0; i+1 < len(more); i += 2 {
+	for i := 0; i+1 < len(extraLabels); i += 2 {
 		w.dst = append(w.dst, ',')
-		w.dst = appendLabel(w.dst, more[i], more[i+1])
+		w.dst = appendLabel(w.dst, extraLabels[i], extraLabels[i+1])
 	}
 	w.dst = append(w.dst, "} "...)
 
 	w.dst = strconv.AppendFloat(w.dst, n, 'g', -1, 64)
-	if !w.family.timeless && !w.at.IsZero() {
+	if !w.family.noTimestamp && !w.at.IsZero() {
 		w.dst = append(w.dst, ' ')
 		w.dst = strconv.AppendInt(w.dst, w.at.UnixMilli(), 10)
 	}
@@ -170,15 +171,16 @@ func (w *writer) value(n float64, more ...string) {
 }
 
 // known writes v divided by unit, if v is known.
-func (w *writer) known(v cgroupfs.Value, unit float64, more ...string) {
+func (w *writer) known(v cgroupfs.Value, unit float64, extraLabels ...string) {
 	if v.Known {
-		w.value(float64(v.N)/unit, more...)
+		w.value(float64(v.N)/unit, extraLabels...)
 	}
 }
 
-func (w *writer) pointer(n *uint64, more ...string) {
+// pointer writes *n, unless n is nil.
+func (w *writer) pointer(n *uint64, extraLabels ...string) {
 	if n != nil {
-		w.value(float64(*n), more...)
+		w.value(float64(*n), extraLabels...)
 	}
 }
 

@@ -10,10 +10,11 @@ import (
 // family is one metric family.
 type family struct {
 	name, kind, help string
-	timeless         bool // samples are constant and have no timestamp
+	noTimestamp      bool // samples are constant and have no timestamp
 	write            func(*writer, *Group)
 }
 
+// Divisors that convert a raw value to the unit of its metric: bytes or seconds.
 const (
 	bytesUnit    = 1
 	nanoseconds  = 1e9
@@ -177,7 +178,7 @@ func gauge(name, help string, write func(*writer, *Group)) family {
 
 // fixed returns a gauge without timestamps, for a configured rather than measured value.
 func fixed(name, help string, write func(*writer, *Group)) family {
-	return family{name: name, kind: "gauge", help: help, timeless: true, write: write}
+	return family{name: name, kind: "gauge", help: help, noTimestamp: true, write: write}
 }
 
 // quota writes v only for a group that has a CPU quota.
@@ -187,62 +188,64 @@ func (w *writer) quota(g *Group, v cgroupfs.Value, unit float64) {
 	}
 }
 
-func deviceValue(of func(*cgroupfs.DeviceIO) uint64) func(*writer, *Group) {
+func deviceValue(get func(*cgroupfs.DeviceIO) uint64) func(*writer, *Group) {
 	return func(w *writer, g *Group) {
 		for i := range g.Devices {
-			w.value(float64(of(&g.Devices[i].IO)), "device", g.Devices[i].Name)
+			w.value(float64(get(&g.Devices[i].IO)), "device", g.Devices[i].Name)
 		}
 	}
 }
 
-func queueValue(of func(*Queue) float64) func(*writer, *Group) {
+func queueValue(get func(*Queue) float64) func(*writer, *Group) {
 	return func(w *writer, g *Group) {
 		for i := range g.Devices {
 			if q := g.Devices[i].Queue; q != nil {
-				w.value(of(q), "device", g.Devices[i].Name)
+				w.value(get(q), "device", g.Devices[i].Name)
 			}
 		}
 	}
 }
 
 // sectors writes a sector count. As in cAdvisor, only devices with queue stats have one.
-func sectors(of func(*cgroupfs.DeviceIO) uint64) func(*writer, *Group) {
+func sectors(get func(*cgroupfs.DeviceIO) uint64) func(*writer, *Group) {
 	return func(w *writer, g *Group) {
 		for i := range g.Devices {
 			if d := &g.Devices[i]; d.Queue != nil {
-				w.value(float64(of(&d.IO)/512), "device", d.Name)
+				w.value(float64(get(&d.IO)/512), "device", d.Name)
 			}
 		}
 	}
 }
 
-func received(of func(*Traffic) *uint64) func(*writer, *Group) {
+func received(get func(*Traffic) *uint64) func(*writer, *Group) {
 	return func(w *writer, g *Group) {
 		for i := range g.Network {
-			w.pointer(of(&g.Network[i].Received), "interface", g.Network[i].Name)
+			w.pointer(get(&g.Network[i].Received), "interface", g.Network[i].Name)
 		}
 	}
 }
 
-func sent(of func(*Traffic) *uint64) func(*writer, *Group) {
+func sent(get func(*Traffic) *uint64) func(*writer, *Group) {
 	return func(w *writer, g *Group) {
 		for i := range g.Network {
-			w.pointer(of(&g.Network[i].Sent), "interface", g.Network[i].Name)
+			w.pointer(get(&g.Network[i].Sent), "interface", g.Network[i].Name)
 		}
 	}
 }
 
-func stalled(of func(*cgroupfs.Reading) *cgroupfs.Pressure) func(*writer, *Group) {
+// stalled writes the time in which all tasks waited for a resource, which the kernel calls "full".
+func stalled(get func(*cgroupfs.Reading) *cgroupfs.Pressure) func(*writer, *Group) {
 	return func(w *writer, g *Group) {
-		if p := of(&g.Reading); p.Known {
+		if p := get(&g.Reading); p.Known {
 			w.value(float64(p.Full.Total) / microseconds)
 		}
 	}
 }
 
-func waiting(of func(*cgroupfs.Reading) *cgroupfs.Pressure) func(*writer, *Group) {
+// waiting writes the time in which at least one task waited for a resource, which the kernel calls "some".
+func waiting(get func(*cgroupfs.Reading) *cgroupfs.Pressure) func(*writer, *Group) {
 	return func(w *writer, g *Group) {
-		if p := of(&g.Reading); p.Known {
+		if p := get(&g.Reading); p.Known {
 			w.value(float64(p.Some.Total) / microseconds)
 		}
 	}

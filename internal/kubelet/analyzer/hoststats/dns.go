@@ -25,8 +25,12 @@ var stubs = []string{"127.0.0.53", "127.0.0.54"}
 
 // A Resolver reads the host's resolver configuration. It is safe for concurrent use.
 type Resolver struct {
-	log             *slog.Logger
-	plain, resolved string // paths; resolved is empty if a custom file is configured
+	log *slog.Logger
+	// plain is the path of /etc/resolv.conf or of the custom file.
+	plain string
+	// resolved is the path of systemd-resolved's list of upstream servers. It is empty if a custom
+	// file is configured.
+	resolved string
 
 	mu      sync.Mutex // guards the fields below
 	last    criconfig.DNS

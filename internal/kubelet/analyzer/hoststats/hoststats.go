@@ -32,7 +32,8 @@ type Host struct {
 	dir  string // the kubelet's root directory
 	root string // prefix for /proc, /sys and /etc; empty except in tests
 
-	// These describe the node's container. They are nil if the node ignores it.
+	// limits and ownUsage describe the container in which the node itself runs. Only [NewLimited]
+	// sets them.
 	limits   func() container.Limits
 	ownUsage func() (cgroupfs.Reading, error)
 }
@@ -65,10 +66,10 @@ func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 	}
 
 	info := v1.NodeSystemInfo{
-		MachineID:       h.line("etc/machine-id", "var/lib/dbus/machine-id"),
-		SystemUUID:      strings.ToLower(h.line("sys/class/dmi/id/product_uuid", "proc/device-tree/vm,uuid", "etc/machine-id")),
-		BootID:          h.line("proc/sys/kernel/random/boot_id"),
-		KernelVersion:   h.line("proc/sys/kernel/osrelease"),
+		MachineID:       h.readTrimmed("etc/machine-id", "var/lib/dbus/machine-id"),
+		SystemUUID:      strings.ToLower(h.readTrimmed("sys/class/dmi/id/product_uuid", "proc/device-tree/vm,uuid", "etc/machine-id")),
+		BootID:          h.readTrimmed("proc/sys/kernel/random/boot_id"),
+		KernelVersion:   h.readTrimmed("proc/sys/kernel/osrelease"),
 		OSImage:         h.osImage(),
 		OperatingSystem: runtime.GOOS,
 		Architecture:    runtime.GOARCH,
@@ -108,8 +109,8 @@ func (h *Host) Free() (stats.NodeStats, error) {
 }
 
 // memoryOf computes what upstream reads from the root cgroup, which a host may lack. Usage is
-// anonymous memory plus the page cache, so kernel caches are not in use. The working set excludes
-// inactive file pages. The rest is available, except for reserved huge pages.
+// anonymous memory plus the page cache, so kernel caches do not count as used. The working set is
+// the usage without inactive file pages. All other memory is available, except for reserved huge pages.
 func memoryOf(meminfo map[string]int64) *stats.MemoryStats {
 	anon := meminfo["AnonPages"]
 	usage := anon + meminfo["Cached"] + meminfo["Buffers"] + meminfo["SwapCached"]
@@ -150,10 +151,10 @@ func statsOf(disk *unix.Statfs_t) stats.FsStats {
 	return s
 }
 
-// cpus returns the number of online CPUs. The kubelet's own affinity may allow fewer, but it does
-// not bind pods.
+// cpus returns the number of online CPUs. The kubelet's own CPU affinity may allow fewer, but
+// that affinity does not restrict pods.
 func (h *Host) cpus() int64 {
-	if online, err := cpuset.Parse(h.line("sys/devices/system/cpu/online")); err == nil && !online.IsEmpty() {
+	if online, err := cpuset.Parse(h.readTrimmed("sys/devices/system/cpu/online")); err == nil && !online.IsEmpty() {
 		return int64(online.Size())
 	}
 	return int64(runtime.NumCPU())
@@ -162,11 +163,11 @@ func (h *Host) cpus() int64 {
 // maxTasks returns the maximum number of processes and threads: the smaller of pid_max and
 // threads-max.
 func (h *Host) maxTasks() (int64, error) {
-	limit, err := strconv.ParseInt(h.line("proc/sys/kernel/pid_max"), 10, 64)
+	limit, err := strconv.ParseInt(h.readTrimmed("proc/sys/kernel/pid_max"), 10, 64)
 	if err != nil {
 		return 0, fmt.Errorf("read pid_max: %w", err)
 	}
-	if threads, err := strconv.ParseInt(h.line("proc/sys/kernel/threads-max"), 10, 64); err == nil {
+	if threads, err := strconv.ParseInt(h.readTrimmed("proc/sys/kernel/threads-max"), 10, 64); err == nil {
 		limit = min(limit, threads)
 	}
 	return limit, nil
@@ -208,7 +209,7 @@ func parseMeminfo(content []byte) map[string]int64 {
 // tasks returns the number of processes and threads. The fourth field of /proc/loadavg is
 // running/total.
 func (h *Host) tasks() (int64, error) {
-	fields := strings.Fields(h.line("proc/loadavg"))
+	fields := strings.Fields(h.readTrimmed("proc/loadavg"))
 	if len(fields) < 4 {
 		return 0, errors.New("/proc/loadavg has no task count")
 	}
@@ -265,8 +266,8 @@ func (h *Host) osImage() string {
 	return "Unknown"
 }
 
-// line returns the trimmed content of the first readable file, or "".
-func (h *Host) line(names ...string) string {
+// readTrimmed returns the trimmed content of the first readable file, or "".
+func (h *Host) readTrimmed(names ...string) string {
 	for _, name := range names {
 		if content, err := os.ReadFile(filepath.Join("/", h.root, name)); err == nil {
 			return strings.Trim(string(content), " \t\r\n\x00")

@@ -70,14 +70,17 @@ func isInternal(name string) bool {
 // DefaultInterface returns the interface of the host's IPv4 default route, or else of its IPv6 one,
 // or "".
 func (h *Host) DefaultInterface() string {
-	if name := ipv4Routes.defaultInterface(h.line("proc/self/net/route")); name != "" {
+	if name := ipv4Routes.defaultInterface(h.readTrimmed("proc/self/net/route")); name != "" {
 		return name
 	}
-	return ipv6Routes.defaultInterface(h.line("proc/self/net/ipv6_route"))
+	return ipv6Routes.defaultInterface(h.readTrimmed("proc/self/net/ipv6_route"))
 }
 
-// A routeFormat holds the column numbers of a routing table in /proc/net.
-type routeFormat struct{ name, mask, metric, flags, metricBase int }
+// A routeFormat describes a routing table in /proc/net.
+type routeFormat struct {
+	name, mask, metric, flags int // column numbers
+	metricBase                int // the number base in which the metric is written
+}
 
 var (
 	ipv4Routes = routeFormat{name: 0, flags: 3, metric: 6, mask: 7, metricBase: 10}

@@ -18,9 +18,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
 )
 
-// ticks is USER_HZ, the number of clock ticks per second in /proc. It is part of the kernel's ABI
+// ticksPerSecond is USER_HZ, the number of clock ticks per second in /proc. It is part of the kernel's ABI
 // and the same on every host.
-const ticks = 100
+const ticksPerSecond = 100
 
 // Process returns the resource usage of a process and its threads, excluding children. PID 0 means
 // the current process. CPU time has a resolution of 10 ms. The working set equals the resident set,
@@ -54,10 +54,10 @@ func (h *Host) Process(process int) (stats.ContainerStats, error) {
 		n := uint64(memory[name]) //nolint:gosec // never negative
 		return &n
 	}
-	sinceBoot := time.Duration(p.started) * (time.Second / ticks) //nolint:gosec // not 3 million years
+	sinceBoot := time.Duration(p.started) * (time.Second / ticksPerSecond) //nolint:gosec // overflows only after centuries of uptime
 	return stats.ContainerStats{
 		StartTime: metav1.NewTime(boot.Add(sinceBoot)),
-		CPU:       &stats.CPUStats{Time: now, UsageCoreNanoSeconds: new(p.busy * uint64(time.Second/ticks))},
+		CPU:       &stats.CPUStats{Time: now, UsageCoreNanoSeconds: new(p.cpuTime * uint64(time.Second/ticksPerSecond))},
 		Memory: &stats.MemoryStats{
 			Time: now, UsageBytes: inBytes("VmRSS"), WorkingSetBytes: inBytes("VmRSS"), RSSBytes: inBytes("RssAnon"),
 			PageFaults: &p.faults, MajorPageFaults: &p.majorFaults,
@@ -89,7 +89,8 @@ func procName(process int) string {
 // processStat holds the fields used from /proc/PID/stat.
 type processStat struct {
 	faults, majorFaults uint64
-	busy, started       uint64 // in ticks: CPU time, and start time since boot
+	cpuTime             uint64 // in ticks
+	started             uint64 // in ticks since boot
 }
 
 // parseStat parses /proc/PID/stat (see proc(5)). The second field, in parentheses, may contain any
@@ -101,12 +102,13 @@ func parseStat(text string) (processStat, error) {
 		return processStat{}, errors.New("too few fields")
 	}
 	var err error
-	field := func(number int) uint64 { // numbered from 1, as in proc(5)
+	// Fields are numbered from 1, as in proc(5). The slice begins with field 3.
+	field := func(number int) uint64 {
 		n, parseErr := strconv.ParseUint(fields[number-3], 10, 64)
 		err = errors.Join(err, parseErr)
 		return n
 	}
-	p := processStat{faults: field(10), majorFaults: field(12), busy: field(14) + field(15), started: field(22)}
+	p := processStat{faults: field(10), majorFaults: field(12), cpuTime: field(14) + field(15), started: field(22)}
 	return p, err
 }
 

@@ -106,7 +106,7 @@ func FuzzParseStat(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name, more string) {
 		_, fields, _ := strings.Cut(processStatText, ") c)")
 		got, err := parseStat("42 (" + name + ")" + fields)
-		if want := (processStat{faults: 1500, majorFaults: 3, busy: 300, started: 500}); err != nil || got != want {
+		if want := (processStat{faults: 1500, majorFaults: 3, cpuTime: 300, started: 500}); err != nil || got != want {
 			t.Errorf("%q: %+v, %v", name, got, err)
 		}
 		if _, err := parseStat(more); err == nil && !strings.Contains(more, ")") {

@@ -2,14 +2,16 @@ package layerstats
 
 import "time"
 
+// A walk measures a layer by visiting all of its files. A layer's rest is the time between two walks.
 const (
-	// minRest is the shortest time between two walks of a layer for readers, as in containerd.
+	// minRest is the shortest rest when clients read the stats, as in containerd.
 	minRest = 5 * time.Second
-	// minRefreshRest keeps the steps of one eviction round from repeating a walk.
+	// minRefreshRest is the shortest rest in [Meter.Refresh]. It prevents the steps of one eviction
+	// round from repeating a walk.
 	minRefreshRest = time.Second
 	// roundPeriod is the time between two eviction rounds.
 	roundPeriod = 10 * time.Second
-	// restPerFile keeps the walks of a layer at about 0.03 % of a CPU: a file takes some 3 µs, and a
+	// restPerFile limits the walks of a layer to about 0.03 % of a CPU: a file takes some 3 µs, and a
 	// layer of 100,000 files then rests for 17 minutes. The count is used rather than the duration of
 	// the walk, which on a busy host is mostly waiting.
 	restPerFile = 10 * time.Millisecond
@@ -29,8 +31,8 @@ type measurement struct {
 	diskUsed      uint64 // bytes in use on the filesystem
 }
 
-// isBestAvailable reports whether a caller that can wait for timeout should use this measurement: it
-// ended after the last eviction round, and another would take too long.
+// isBestAvailable reports whether a caller that can wait for timeout should use this measurement.
+// That is so if the measurement ended after the last eviction round, and a new walk would take too long.
 func (m measurement) isBestAvailable(now time.Time, timeout time.Duration) bool {
 	recent := now.Sub(m.ended) <= roundPeriod
 	tooSlow := m.ended.Sub(m.began) > timeout

@@ -47,10 +47,11 @@ type Meter struct {
 	stopped  bool
 }
 
+// A layer is the state of one image layer or writable layer.
 type layer struct {
-	measurement       // the last that succeeded
+	measurement       // the last successful measurement
 	walk        *walk // nil unless one is running
-	failing     bool
+	failing     bool  // the last walk failed
 }
 
 // A walk is a measurement in progress.
@@ -193,7 +194,7 @@ func (m *Meter) startLocked(ctx context.Context, key string, running bool) *walk
 	return w
 }
 
-// finish stores the result of a measurement. After an error, the previous one is retained with its time.
+// finish stores the result of a measurement. After an error, the previous result is retained with its time.
 func (m *Meter) finish(key string, l *layer, result measurement, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

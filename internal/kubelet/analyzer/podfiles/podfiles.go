@@ -23,11 +23,14 @@ import (
 )
 
 const (
-	period        = time.Minute      // between measurements of a pod
-	checkInterval = 10 * time.Second // between checks for pods that are due
-	maxWait       = 5 * time.Second  // for one measurement, which then continues in the background
-	// idleFactor is how many times the duration of a measurement a pod rests before the next one, so
-	// that a pod with millions of files costs at most a tenth of a CPU.
+	// period is the time between two measurements of a pod.
+	period = time.Minute
+	// checkInterval is how often Run checks for pods that are due.
+	checkInterval = 10 * time.Second
+	// maxWait is how long a caller waits for one measurement, which then continues in the background.
+	maxWait = 5 * time.Second
+	// idleFactor spaces out slow measurements. A pod is not measured again for idleFactor times the
+	// duration of its last measurement, so a pod with millions of files costs at most a tenth of a CPU.
 	idleFactor = 10
 )
 
@@ -66,8 +69,8 @@ type Meter struct {
 type entry struct {
 	// Meter.mu guards these fields.
 	usage    ephemeral.Usage
-	started  time.Time     // of the last measurement
-	took     time.Duration // of the last finished measurement
+	started  time.Time     // when the last measurement started
+	took     time.Duration // duration of the last finished measurement
 	inFlight chan struct{} // closed when the measurement finishes; nil if none is running
 	cancel   context.CancelFunc
 
@@ -111,8 +114,8 @@ func (m *Meter) Usage(uid types.UID) ephemeral.Usage {
 	return ephemeral.Usage{}
 }
 
-// Refresh measures pods now, except those that are resting after a slow measurement. Measurements
-// that are still running when it returns continue.
+// Refresh measures pods now, except those whose last measurement was slow and is recent (see
+// idleFactor). Measurements that are still running when Refresh returns continue.
 func (m *Meter) Refresh(ctx context.Context, pods ...*v1.Pod) { m.refresh(ctx, 0, pods) }
 
 // refresh measures, one after the other, the pods whose last measurement started at least age ago.
@@ -131,7 +134,8 @@ func (m *Meter) refresh(ctx context.Context, age time.Duration, pods []*v1.Pod) 
 	}
 }
 
-// start starts a measurement if one is due. It returns the one that is running, if any.
+// start starts a measurement if one is due. It returns the channel and the start time of
+// the running measurement. done is nil if no measurement is running.
 func (m *Meter) start(ctx context.Context, age time.Duration, pod *v1.Pod) (done <-chan struct{}, started time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -172,7 +176,7 @@ func (m *Meter) measure(ctx context.Context, e *entry, pod *v1.Pod) {
 	e.inFlight = nil
 }
 
-// retain forgets all other pods and cancels their measurements.
+// retain forgets every pod that is not in pods, and cancels its measurement.
 func (m *Meter) retain(pods []*v1.Pod) {
 	desired := make(map[types.UID]bool, len(pods))
 	for _, pod := range pods {

@@ -31,7 +31,7 @@ type scanner struct {
 type container struct {
 	id       string
 	layer    diskusage.Mount  // its root filesystem; zero if unknown
-	volumes  []ephemeral.Bind // the runtime's directories for this container
+	volumes  []ephemeral.Bind // the runtime's directories for the image's VOLUME instructions
 	podFiles []ephemeral.Bind // the runtime's files for the whole pod
 }
 
@@ -39,7 +39,8 @@ type container struct {
 func (s *scanner) scan(ctx context.Context, pod *v1.Pod) (u ephemeral.Usage, work time.Duration, err error) {
 	running, err := s.inspect(ctx, pod)
 	began := time.Now()
-	count := func(path string) ephemeral.Amount {
+	// measure returns the usage of a path. It adds any error to err, unless the path does not exist.
+	measure := func(path string) ephemeral.Amount {
 		used, measureErr := diskusage.Measure(ctx, path, diskusage.Options{Background: true})
 		if !errors.Is(measureErr, fs.ErrNotExist) {
 			err = errors.Join(err, measureErr)
@@ -49,10 +50,10 @@ func (s *scanner) scan(ctx context.Context, pod *v1.Pod) (u ephemeral.Usage, wor
 
 	var messages ephemeral.Amount
 	for _, path := range terminationLogs(s.cfg.Dir, pod) {
-		messages = messages.Plus(count(path))
+		messages = messages.Plus(measure(path))
 	}
 	u.Files = []ephemeral.File{
-		{Name: "/etc/hosts", Amount: count(criconfig.HostsPath(s.cfg.Dir, pod.UID))},
+		{Name: "/etc/hosts", Amount: measure(criconfig.HostsPath(s.cfg.Dir, pod.UID))},
 		{Name: "termination messages", Amount: messages},
 	}
 
@@ -60,12 +61,12 @@ func (s *scanner) scan(ctx context.Context, pod *v1.Pod) (u ephemeral.Usage, wor
 	counted := map[string]bool{}
 	for _, c := range running {
 		for _, b := range c.volumes {
-			u.ImageVolumes[c.id] = u.ImageVolumes[c.id].Plus(count(b.HostPath))
+			u.ImageVolumes[c.id] = u.ImageVolumes[c.id].Plus(measure(b.HostPath))
 		}
 		for _, b := range c.podFiles {
 			if !counted[b.HostPath] {
 				counted[b.HostPath] = true
-				used := count(b.HostPath)
+				used := measure(b.HostPath)
 				u.Files = append(u.Files, ephemeral.File{Name: b.ContainerPath, Runtime: true, Amount: used})
 			}
 		}
@@ -81,7 +82,7 @@ func terminationLogs(root string, pod *v1.Pod) (paths []string) {
 	top := criconfig.ContainerDir(root, pod.UID, "")
 	dirs, _ := os.ReadDir(top) // the pod's directory may not exist yet
 	for _, dir := range dirs {
-		files, _ := os.ReadDir(filepath.Join(top, dir.Name())) // or any more
+		files, _ := os.ReadDir(filepath.Join(top, dir.Name())) // the directory may have been removed
 		for _, file := range files {
 			paths = append(paths, filepath.Join(top, dir.Name(), file.Name()))
 		}
@@ -118,11 +119,12 @@ func (s *scanner) inspect(ctx context.Context, pod *v1.Pod) (running []*containe
 	return running, err
 }
 
-// newContainer selects the binds that the runtime created. Runtimes keep those in a directory named
-// after the container or its sandbox, which no volume's path is.
+// newContainer selects the binds that the runtime created. Runtimes store them below a directory
+// named after the ID of the container or its sandbox. The path of a pod's volume has no such directory.
 func newContainer(status *observed.ContainerStatus, layout ephemeral.Layout) *container {
 	c := &container{id: status.ID}
-	// Any other root may be shared: a privileged container can switch to the host's.
+	// Only an overlay root counts as the container's layer. Any other root may be shared: a privileged
+	// container can switch to the host's root.
 	if root, err := diskusage.RootMount(layout.PID); err == nil && root.Type == "overlay" {
 		c.layer = root
 	}
@@ -146,18 +148,19 @@ func isOnDisk(path string) bool {
 	return err == nil && disk.Type != unix.TMPFS_MAGIC
 }
 
-// deletedFiles returns the deleted files that the processes of a pod's containers hold in its
-// ephemeral storage.
+// deletedFiles returns the deleted files that the processes of a pod's containers still have
+// open in the pod's ephemeral storage.
 func (s *scanner) deletedFiles(ctx context.Context, pod *v1.Pod, running []*container) (all []ephemeral.DeletedFile) {
 	before := s.deleted
 	s.deleted = map[diskusage.FileID]time.Time{}
 	for _, c := range running {
 		pids, _ := s.cfg.Processes(pod, c.id) // the container may have exited
 		for _, pid := range pids {
-			files, _ := diskusage.DeletedFiles(ctx, pid) // and so may the process
+			files, _ := diskusage.DeletedFiles(ctx, pid) // the process may have exited
 			for _, f := range files {
-				found, ok := place(pod, running, f.Mount)
-				if _, counted := s.deleted[f.ID]; counted || !ok {
+				found, inEphemeralStorage := place(pod, running, f.Mount)
+				_, counted := s.deleted[f.ID]
+				if counted || !inEphemeralStorage {
 					continue
 				}
 				since, seen := before[f.ID]

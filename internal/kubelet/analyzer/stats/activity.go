@@ -13,9 +13,9 @@ import (
 
 // activity reads the counters of a running pod for which the Summary has no fields. pids are the
 // pod's processes.
-func (c *Collector) activity(of *source, pids []int) resourcemetrics.Activity {
-	read, written := c.cfg.Groups.DiskIO(of.group, pids)
-	periods, throttled := c.throttling(of)
+func (c *Collector) activity(state *podState, pids []int) resourcemetrics.Activity {
+	read, written := c.cfg.Groups.DiskIO(state.group, pids)
+	periods, throttled := c.throttling(state)
 	return resourcemetrics.Activity{
 		Time:      time.Now().UnixMilli(),
 		Read:      orAbsent(read),
@@ -27,17 +27,17 @@ func (c *Collector) activity(of *source, pids []int) resourcemetrics.Activity {
 
 // throttling sums the CPU periods of a pod's running containers. The result is unknown if none of
 // them has a CPU limit.
-func (c *Collector) throttling(of *source) (periods, throttled cgroupfs.Value) {
-	podLimited := of.pod.Spec.Resources != nil && hasCPULimit(of.pod.Spec.Resources)
-	for _, spec := range slices.Concat(of.pod.Spec.InitContainers, of.pod.Spec.Containers) {
+func (c *Collector) throttling(state *podState) (periods, throttled cgroupfs.Value) {
+	podLimited := state.pod.Spec.Resources != nil && hasCPULimit(state.pod.Spec.Resources)
+	for _, spec := range slices.Concat(state.pod.Spec.InitContainers, state.pod.Spec.Containers) {
 		if !podLimited && !hasCPULimit(&spec.Resources) {
 			continue
 		}
-		status := of.status.Container(spec.Name)
+		status := state.status.Container(spec.Name)
 		if status == nil || status.State != observed.Running {
 			continue
 		}
-		group := c.cfg.PodGroups.Container(of.group, status.ID)
+		group := c.cfg.PodGroups.Container(state.group, status.ID)
 		ownPeriods, ownThrottled := c.cfg.Groups.Throttling(group)
 		if ownPeriods.Known && ownThrottled.Known {
 			periods = cgroupfs.Value{N: periods.N + ownPeriods.N, Known: true}

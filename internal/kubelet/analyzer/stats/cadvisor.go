@@ -25,21 +25,22 @@ type devices interface {
 	// Device returns the name of the device with the given numbers, or "".
 	Device(major, minor uint32) string
 	// DeviceStats returns the I/O counters of a device. ok is false if there is no such device.
-	DeviceStats(name string) (work cadvisormetrics.Device, ok bool, err error)
+	DeviceStats(name string) (counters cadvisormetrics.Device, ok bool, err error)
 }
 
 // target is a cgroup to read cAdvisor metrics from.
 type target struct {
 	group cadvisormetrics.Group // the fields known before reading the cgroup
 	disks []diskUse
-	// virtual is set if the host has no such cgroup, or an empty one. group is then complete.
+	// virtual is set for a container that has no processes on the host, as with gVisor or Kata. group
+	// then has the runtime's stats, and no cgroup is read.
 	virtual bool
 }
 
 // diskUse is a cgroup's usage of one filesystem.
 type diskUse struct {
-	path string // any path on the filesystem; empty if unknown
-	of   *statsapi.FsStats
+	path  string // any path on the filesystem; empty if unknown
+	usage *statsapi.FsStats
 }
 
 // nodeTargets returns the targets for the root cgroup, the system containers and the QoS classes in
@@ -67,28 +68,28 @@ func (c *Collector) nodeTargets(last *Collection) []target {
 
 // podTargets returns the targets for a pod, its sandbox and its running containers. layers is a
 // path on the filesystem of their writable layers.
-func (c *Collector) podTargets(of *source, summary *statsapi.PodStats, layers string) []target {
-	pod := cadvisormetrics.Group{ID: of.group, Namespace: of.pod.Namespace, Pod: of.pod.Name, Created: summary.StartTime.Time, Start: summary.StartTime.Time}
+func (c *Collector) podTargets(state *podState, summary *statsapi.PodStats, layers string) []target {
+	pod := cadvisormetrics.Group{ID: state.group, Namespace: state.pod.Namespace, Pod: state.pod.Name, Created: summary.StartTime.Time, Start: summary.StartTime.Time}
 	all := []target{{group: pod}}
-	if sandbox := of.status.ReadySandbox(); sandbox != nil {
+	if sandbox := state.status.ReadySandbox(); sandbox != nil {
 		g := pod
 		created := time.Unix(0, sandbox.GetCreatedAt())
-		g.ID = c.cfg.PodGroups.Container(of.group, sandbox.GetId())
+		g.ID = c.cfg.PodGroups.Container(state.group, sandbox.GetId())
 		g.Name = sandbox.GetId()
-		g.Image = of.sandboxImage
+		g.Image = state.sandboxImage
 		g.Created = created
 		g.Start = created
-		g.Network = of.network.interfaces
+		g.Network = state.network.interfaces
 		all = append(all, target{group: g})
 	}
 
 	for i := range summary.Containers {
 		container := &summary.Containers[i]
-		s := of.status.Container(container.Name)
-		t := target{group: c.containerGroup(of, s)}
+		s := state.status.Container(container.Name)
+		t := target{group: c.containerGroup(state, s)}
 		t.group.Created = s.CreatedAt
 		t.group.Start = s.StartedAt
-		if r := of.virtual[s.ID]; r != nil {
+		if r := state.virtual[s.ID]; r != nil {
 			t.group.Reading = *r
 			t.virtual = true
 		}
@@ -101,22 +102,22 @@ func (c *Collector) podTargets(of *source, summary *statsapi.PodStats, layers st
 }
 
 // containerGroup returns a Group with a container's labels.
-func (c *Collector) containerGroup(of *source, s *observed.ContainerStatus) cadvisormetrics.Group {
+func (c *Collector) containerGroup(state *podState, s *observed.ContainerStatus) cadvisormetrics.Group {
 	return cadvisormetrics.Group{
-		ID: c.cfg.PodGroups.Container(of.group, s.ID), Name: s.ID, Image: s.Image, Container: s.Name, Namespace: of.pod.Namespace, Pod: of.pod.Name,
+		ID: c.cfg.PodGroups.Container(state.group, s.ID), Name: s.ID, Image: s.Image, Container: s.Name, Namespace: state.pod.Namespace, Pod: state.pod.Name,
 	}
 }
 
 // oomKilled returns a Group with only an OOM count for each container of a pod that the OOM killer
 // ended. The kernel's counter is removed with the cgroup before any scrape sees it rise, so the
 // series is continued for as long as the runtime retains the container.
-func (c *Collector) oomKilled(of *source) (all []cadvisormetrics.Group) {
-	if of.status == nil {
+func (c *Collector) oomKilled(state *podState) (all []cadvisormetrics.Group) {
+	if state.status == nil {
 		return nil
 	}
-	for i := range of.status.Containers {
-		if s := &of.status.Containers[i]; s.State == observed.Exited && s.Reason == "OOMKilled" {
-			g := c.containerGroup(of, s)
+	for i := range state.status.Containers {
+		if s := &state.status.Containers[i]; s.State == observed.Exited && s.Reason == "OOMKilled" {
+			g := c.containerGroup(state, s)
 			g.Details.OOMKills = cgroupfs.Value{N: 1, Known: true}
 			all = append(all, g)
 		}
@@ -160,7 +161,7 @@ func (c *Collector) groups(last *Collection, machine *cadvisormetrics.Machine) [
 
 		for _, d := range t.disks {
 			g.Disks = append(g.Disks, cadvisormetrics.Disk{
-				Device: c.deviceOf(names, d.path), Used: d.of.UsedBytes, Limit: d.of.CapacityBytes, InodesTotal: d.of.Inodes, InodesUnused: d.of.InodesFree,
+				Device: c.deviceOf(names, d.path), Used: d.usage.UsedBytes, Limit: d.usage.CapacityBytes, InodesTotal: d.usage.Inodes, InodesUnused: d.usage.InodesFree,
 			})
 		}
 		if g.ID == "/" {
@@ -194,8 +195,8 @@ func (c *Collector) readGroup(g *cadvisormetrics.Group, names map[uint64]string)
 	return true
 }
 
-// completeRoot gives the root cgroup the host's capacity as its limits, as cAdvisor does, and the
-// counters of its disks, which are more detailed than the cgroup's.
+// completeRoot gives the root cgroup the host's capacity as its limits, as cAdvisor does. It also
+// replaces the cgroup's I/O counters with those of the disks, which are more detailed.
 func (c *Collector) completeRoot(g *cadvisormetrics.Group, machine *cadvisormetrics.Machine) {
 	if machine != nil {
 		g.Reading.MemoryLimit = cgroupfs.Value{N: uint64(machine.MemoryBytes), Known: true}
@@ -218,7 +219,7 @@ func (c *Collector) files(processes []int) *cadvisormetrics.Files {
 	for _, p := range processes {
 		files, err := c.cfg.Machine.Files(p)
 		switch {
-		case err != nil:
+		case err != nil: // the process may have exited
 		case all == nil:
 			all = &files
 		default:

@@ -16,24 +16,25 @@ import (
 
 // collect builds one Collection.
 func (c *Collector) collect(ctx context.Context) *Collection {
+	// Start with empty maps. The previous collection's maps are used only for comparison.
 	c.lastErrors = c.failures
 	c.failures = map[failure]string{}
-	before := c.cpu
-	sandboxImages := c.sandboxImages
-	c.cpu = make(map[string]cpuReading, len(before))
-	c.sandboxImages = make(map[string]string, len(sandboxImages))
+	lastCPU := c.cpu
+	lastImages := c.sandboxImages
+	c.cpu = make(map[string]cpuReading, len(lastCPU))
+	c.sandboxImages = make(map[string]string, len(lastImages))
 	c.lastOOMs = c.ooms
 	c.ooms = make(map[string]oomCount, len(c.ooms))
 
 	pods := c.cfg.Pods()
-	node := c.node(ctx, before)
+	node := c.node(ctx, lastCPU)
 	s := &statsapi.Summary{Node: node, Pods: make([]statsapi.PodStats, 0, len(pods))}
 	collection := &Collection{
 		Summary:  s,
 		Volumes:  make([][]podvolumes.Measurement, 0, len(pods)),
-		pods:     make([]source, 0, len(pods)),
+		pods:     make([]podState, 0, len(pods)),
 		host:     c.host,
-		layers:   c.images[1].path,
+		layers:   c.runtimeDisks[containerDisk].path,
 		activity: make(map[string]resourcemetrics.Activity, len(pods)),
 	}
 	c.updateLayers(ctx, pods, s.Node.Runtime)
@@ -42,33 +43,33 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	for _, pod := range pods {
-		of := source{pod: pod, group: c.cfg.PodGroups.Group(pod), virtual: map[string]*cgroupfs.Reading{}}
+		state := podState{pod: pod, group: c.cfg.PodGroups.Group(pod), virtual: map[string]*cgroupfs.Reading{}}
 		if status, err := c.cfg.Statuses.Get(pod.UID); err == nil { // the PLEG reports runtime errors
-			of.status = status
+			state.status = status
 		}
-		collection.oomKilled = append(collection.oomKilled, c.oomKilled(&of)...)
+		collection.oomKilled = append(collection.oomKilled, c.oomKilled(&state)...)
 		if pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed {
 			continue // its volumes are unmounted, and other pods may be writing to its claims
 		}
 
-		p, pids := c.pod(before, &of)
-		if of.status.ReadySandbox() != nil {
-			of.network = c.podNetwork(ctx, &of, pids)
-			of.sandboxImage = c.sandboxImage(ctx, &of, sandboxImages)
-			p.Network = of.network.stats()
-			collection.activity[string(pod.UID)] = c.activity(&of, pids)
+		p, pids := c.pod(lastCPU, &state)
+		if state.status.ReadySandbox() != nil {
+			state.network = c.podNetwork(ctx, &state, pids)
+			state.sandboxImage = c.sandboxImage(ctx, &state, lastImages)
+			p.Network = state.network.stats()
+			collection.activity[string(pod.UID)] = c.activity(&state, pids)
 		}
-		measured := c.addStorage(ctx, &p, &of, &s.Node)
+		measured := c.addStorage(ctx, &p, &state, &s.Node)
 		collection.Volumes = append(collection.Volumes, measured)
 		s.Pods = append(s.Pods, p)
-		collection.pods = append(collection.pods, of)
+		collection.pods = append(collection.pods, state)
 	}
 	collection.Failed = len(c.failures) > 0
 	return collection
 }
 
 // node reads the node's stats.
-func (c *Collector) node(ctx context.Context, before map[string]cpuReading) statsapi.NodeStats {
+func (c *Collector) node(ctx context.Context, lastCPU map[string]cpuReading) statsapi.NodeStats {
 	now := metav1.Now()
 	node := statsapi.NodeStats{NodeName: c.cfg.Node}
 	free, err := c.cfg.Machine.Free()
@@ -86,16 +87,17 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 
 	if err := c.cfg.Groups.Read("/", &c.reading); c.check("cgroup of the machine", "", err) {
 		r := &c.reading
-		node.CPU = c.cpuStats("/", r, before)
-		if own := memoryStats(r); own != nil {
-			// The amounts are the host's, which eviction acts on. The root cgroup adds the counters.
+		node.CPU = c.cpuStats("/", r, lastCPU)
+		if memory := memoryStats(r); memory != nil {
+			// The byte counts come from the host, because eviction acts on them. The root cgroup adds
+			// only page faults and pressure.
 			if host := node.Memory; host != nil {
-				own.AvailableBytes = host.AvailableBytes
-				own.WorkingSetBytes = host.WorkingSetBytes
-				own.UsageBytes = host.UsageBytes
-				own.RSSBytes = host.RSSBytes
+				memory.AvailableBytes = host.AvailableBytes
+				memory.WorkingSetBytes = host.WorkingSetBytes
+				memory.UsageBytes = host.UsageBytes
+				memory.RSSBytes = host.RSSBytes
 			}
-			node.Memory = own
+			node.Memory = memory
 		}
 		node.IO = ioStats(r)
 	}
@@ -117,7 +119,7 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 	}
 	node.StartTime = metav1.NewTime(c.boot)
 	node.Runtime = c.disks(ctx, now)
-	node.SystemContainers = c.systemContainers(ctx, before, node.StartTime)
+	node.SystemContainers = c.systemContainers(ctx, lastCPU, node.StartTime)
 	return node
 }
 
@@ -130,24 +132,24 @@ func (c *Collector) disks(ctx context.Context, now metav1.Time) *statsapi.Runtim
 	if c.check("filesystem of images", "", err) {
 		for i, list := range [][]*runtimeapi.FilesystemUsage{resp.GetImageFilesystems(), resp.GetContainerFilesystems()} {
 			if len(list) > 0 {
-				c.images[i] = disk{
+				c.runtimeDisks[i] = disk{
 					path:   list[0].GetFsId().GetMountpoint(),
 					used:   number(list[0].GetUsedBytes()),
 					inodes: number(list[0].GetInodesUsed()),
 				}
-			} else if i > 0 {
-				c.images[i] = c.images[0] // older runtimes do not report a separate container filesystem
+			} else if i == containerDisk {
+				c.runtimeDisks[i] = c.runtimeDisks[imageDisk] // older runtimes do not report a separate container filesystem
 			}
 		}
 	}
 
 	var all [2]*statsapi.FsStats
-	for i, d := range c.images {
+	for i, d := range c.runtimeDisks {
 		if d.path == "" {
 			continue
 		}
-		if i > 0 && d == c.images[0] {
-			all[i] = all[0]
+		if i == containerDisk && d == c.runtimeDisks[imageDisk] {
+			all[i] = all[imageDisk]
 			continue
 		}
 		space, _, err := c.cfg.Machine.Filesystem(d.path)
@@ -159,21 +161,21 @@ func (c *Collector) disks(ctx context.Context, now metav1.Time) *statsapi.Runtim
 		space.InodesUsed = d.inodes
 		all[i] = &space
 	}
-	if all[0] == nil && all[1] == nil {
+	if all[imageDisk] == nil && all[containerDisk] == nil {
 		return nil
 	}
-	return &statsapi.RuntimeStats{ImageFs: all[0], ContainerFs: all[1]}
+	return &statsapi.RuntimeStats{ImageFs: all[imageDisk], ContainerFs: all[containerDisk]}
 }
 
 // cpuStats converts a reading to CPUStats. UsageNanoCores is the rate since the previous
 // collection; it is absent on the first one and after the cgroup was recreated.
-func (c *Collector) cpuStats(group string, r *cgroupfs.Reading, before map[string]cpuReading) *statsapi.CPUStats {
+func (c *Collector) cpuStats(group string, r *cgroupfs.Reading, lastCPU map[string]cpuReading) *statsapi.CPUStats {
 	if !r.CPU.Known {
 		return nil
 	}
 	now := cpuReading{r.Time, r.CPU.N}
 	c.cpu[group] = now
-	last := before[group]
+	last := lastCPU[group]
 	return &statsapi.CPUStats{
 		Time: metav1.NewTime(r.Time), UsageCoreNanoSeconds: pointer(r.CPU), UsageNanoCores: rate(last, now), PSI: psi(r.CPUPressure),
 	}

@@ -14,24 +14,25 @@ type failure struct {
 
 func (f failure) String() string { return strings.TrimSpace(f.part + " " + f.object) }
 
-// check reports whether err is nil. It counts errors and logs each distinct one once.
+// check reports whether err is nil. It counts every error, and logs an error unless the previous
+// collection had the same error. part and object identify what was read; see [failure].
 func (c *Collector) check(part, object string, err error) bool {
 	f := failure{part, object}
-	before, failed := c.lastErrors[f]
+	lastMessage, failedBefore := c.lastErrors[f]
 	switch {
-	case err == nil && failed:
+	case err == nil && failedBefore:
 		c.cfg.Log.Info("stats collection recovered", "object", f.String())
 	case err != nil:
 		c.failures[f] = err.Error()
 		c.errors.WithLabelValues(part).Inc()
-		if err.Error() != before {
+		if err.Error() != lastMessage {
 			c.cfg.Log.Warn("cannot read stats; omitting them", "object", f.String(), "err", err)
 		}
 	}
 	return err == nil
 }
 
-// checkCgroup is like check but ignores a cgroup that does not exist.
+// checkCgroup is like check, but neither counts nor logs a cgroup that does not exist.
 func (c *Collector) checkCgroup(part, object string, err error) bool {
 	return !errors.Is(err, fs.ErrNotExist) && c.check(part, object, err)
 }

@@ -17,8 +17,9 @@ type series struct{ c *Collector }
 
 // volumeGauge is one volume statistic, exported per claim and per volume.
 type volumeGauge struct {
-	claim, own *prometheus.Desc
-	of         func(*statsapi.FsStats) *uint64
+	perClaim  *prometheus.Desc // upstream's metric
+	perVolume *prometheus.Desc // Holdfast's metric
+	value     func(*statsapi.FsStats) *uint64
 }
 
 var (
@@ -43,18 +44,20 @@ var (
 
 // newVolumeGauge describes the holdfast_volume_* metric name and its kubelet_volume_stats_*
 // counterpart for claims.
-func newVolumeGauge(name, help string, of func(*statsapi.FsStats) *uint64) volumeGauge {
+func newVolumeGauge(name, help string, value func(*statsapi.FsStats) *uint64) volumeGauge {
+	upstreamName := strings.Replace(name, "holdfast_volume_", "kubelet_volume_stats_", 1)
 	return volumeGauge{
-		prometheus.NewDesc(strings.Replace(name, "holdfast_volume_", "kubelet_volume_stats_", 1), help, claimLabels, nil),
-		prometheus.NewDesc(name, help, volumeLabels, nil), of,
+		perClaim:  prometheus.NewDesc(upstreamName, help, claimLabels, nil),
+		perVolume: prometheus.NewDesc(name, help, volumeLabels, nil),
+		value:     value,
 	}
 }
 
 // Describe implements prometheus.Collector.
 func (s series) Describe(ch chan<- *prometheus.Desc) {
 	for _, f := range volumeGauges {
-		ch <- f.claim
-		ch <- f.own
+		ch <- f.perClaim
+		ch <- f.perVolume
 	}
 	for _, d := range []*prometheus.Desc{abnormal, volumeAge, stale, ephemeralUsed, logUsed} {
 		ch <- d
@@ -83,13 +86,13 @@ func (s series) Collect(ch chan<- prometheus.Metric) {
 			labels := []string{namespace, pod, v.Name, m.Source, string(m.Method)}
 			newest := v.PVCRef != nil && claims[*v.PVCRef] == m
 			for _, f := range volumeGauges {
-				n := f.of(&v.FsStats)
+				n := f.value(&v.FsStats)
 				if n == nil {
 					continue
 				}
-				send(f.own, float64(*n), labels...)
+				send(f.perVolume, float64(*n), labels...)
 				if newest {
-					send(f.claim, float64(*n), v.PVCRef.Namespace, v.PVCRef.Name)
+					send(f.perClaim, float64(*n), v.PVCRef.Namespace, v.PVCRef.Name)
 				}
 			}
 			if newest && m.Abnormal != nil {
@@ -119,7 +122,7 @@ func (s series) Collect(ch chan<- prometheus.Metric) {
 }
 
 // newestByClaim returns the most recent measurement of each claim. Each pod that uses a claim has
-// its own.
+// its own measurement.
 func newestByClaim(c *Collection) map[statsapi.PVCReference]*podvolumes.Measurement {
 	newest := map[statsapi.PVCReference]*podvolumes.Measurement{}
 	for i := range c.Summary.Pods {

@@ -30,22 +30,23 @@ func (c *Collector) hostNetwork() network {
 	return network{metav1.Now(), interfaces, c.cfg.Machine.DefaultInterface()}
 }
 
-// podNetwork reads the network of a pod with a ready sandbox. It does so through the pause process
-// or, since CRI-O runs none, through pids, the containers' processes. Containers that run on another
-// kernel have none, and the host processes of their sandbox may be in the host's namespace, so there
-// only the runtime knows.
-func (c *Collector) podNetwork(ctx context.Context, of *source, pids []int) network {
-	if of.pod.Spec.HostNetwork {
+// podNetwork reads the network of a pod with a ready sandbox. It reads through the pause process.
+// CRI-O runs no pause process, so podNetwork also tries pids, the containers' processes.
+//
+// Containers that run on another kernel have no processes on the host, and the host processes of their
+// sandbox may be in the host's network namespace. For such a pod, podNetwork queries the runtime.
+func (c *Collector) podNetwork(ctx context.Context, state *podState, pids []int) network {
+	if state.pod.Spec.HostNetwork {
 		return c.host
 	}
-	sandbox := of.status.ReadySandbox().GetId()
-	if len(of.virtual) > 0 {
+	sandbox := state.status.ReadySandbox().GetId()
+	if len(state.virtual) > 0 {
 		usage, err := c.cfg.Runtime.SandboxNetwork(ctx, sandbox)
-		c.check("network of pod", of.name(), err)
+		c.check("network of pod", state.name(), err)
 		return networkOf(usage)
 	}
 
-	sandboxGroup := c.cfg.PodGroups.Container(of.group, sandbox)
+	sandboxGroup := c.cfg.PodGroups.Container(state.group, sandbox)
 	pause, _ := c.cfg.Groups.Processes(sandboxGroup) // there may be no such cgroup
 	for _, pid := range slices.Concat(pause, pids) {
 		if interfaces, err := c.cfg.Machine.Interfaces(pid); err == nil { // otherwise the process has just exited

@@ -14,18 +14,19 @@ type events interface {
 	Eventf(object apiruntime.Object, kind, reason, format string, args ...any)
 }
 
-// oomCount is a running container's number of OOM kills, and its activity when that was read.
+// oomCount is a running container's number of OOM kills. pageFaults and processes show whether the
+// number may have changed since it was read.
 type oomCount struct {
 	kills      uint64
 	pageFaults cgroupfs.Value
 	processes  int
 }
 
-// checkOOM emits an event if a running container has lost a process to the OOM killer. Without a
-// group kill the container survives that, and its status shows nothing.
+// checkOOM emits an event if a running container has lost a process to the OOM killer. Unless the
+// kernel kills the whole cgroup, the container survives, and its status shows nothing.
 //
 // The counter is read only if the container has touched new memory or lost a process, so an idle
-// one costs nothing.
+// container costs nothing.
 func (c *Collector) checkOOM(pod *v1.Pod, s *observed.ContainerStatus, group string, r *cgroupfs.Reading, processes int) {
 	before, known := c.lastOOMs[s.ID]
 	now := oomCount{before.kills, r.PageFaults, processes}

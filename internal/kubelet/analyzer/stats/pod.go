@@ -13,8 +13,8 @@ import (
 )
 
 // pod reads the cgroups of a pod and its running containers. It also returns their processes.
-func (c *Collector) pod(before map[string]cpuReading, of *source) (p statsapi.PodStats, pids []int) {
-	pod := of.pod
+func (c *Collector) pod(lastCPU map[string]cpuReading, state *podState) (p statsapi.PodStats, pids []int) {
+	pod := state.pod
 	p = statsapi.PodStats{
 		PodRef:     statsapi.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)},
 		Containers: make([]statsapi.ContainerStats, 0, len(pod.Spec.Containers)),
@@ -22,26 +22,26 @@ func (c *Collector) pod(before map[string]cpuReading, of *source) (p statsapi.Po
 	if pod.Status.StartTime != nil {
 		p.StartTime = *pod.Status.StartTime
 	}
-	if err := c.cfg.Groups.Read(of.group, &c.reading); c.checkCgroup("cgroup of pod", of.name(), err) {
-		p.CPU = c.cpuStats(of.group, &c.reading, before)
+	if err := c.cfg.Groups.Read(state.group, &c.reading); c.checkCgroup("cgroup of pod", state.name(), err) {
+		p.CPU = c.cpuStats(state.group, &c.reading, lastCPU)
 		p.Memory = memoryStats(&c.reading)
 		p.IO = ioStats(&c.reading)
 		p.Swap = swapStats(&c.reading)
 	}
 
-	if of.status == nil {
+	if state.status == nil {
 		return p, nil
 	}
-	for i := range of.status.Containers {
-		s := &of.status.Containers[i]
-		if s.State != observed.Running || of.status.Container(s.Name) != s {
+	for i := range state.status.Containers {
+		s := &state.status.Containers[i]
+		if s.State != observed.Running || state.status.Container(s.Name) != s {
 			continue // only the newest container of each name counts
 		}
-		container, own := c.container(before, of, s)
+		container, containerPIDs := c.container(lastCPU, state, s)
 		p.Containers = append(p.Containers, container)
-		pids = append(pids, own...)
+		pids = append(pids, containerPIDs...)
 	}
-	if len(pids) > 0 && len(of.virtual) == 0 {
+	if len(pids) > 0 && len(state.virtual) == 0 {
 		p.ProcessStats = &statsapi.ProcessStats{ProcessCount: new(uint64(len(pids)))}
 	}
 	return p, pids
@@ -49,27 +49,27 @@ func (c *Collector) pod(before map[string]cpuReading, of *source) (p statsapi.Po
 
 // container reads the cgroup of a running container, and returns its stats and processes. With
 // gVisor or Kata that cgroup is empty or missing, and only the runtime knows the usage.
-func (c *Collector) container(before map[string]cpuReading, of *source, s *observed.ContainerStatus) (statsapi.ContainerStats, []int) {
+func (c *Collector) container(lastCPU map[string]cpuReading, state *podState, s *observed.ContainerStatus) (statsapi.ContainerStats, []int) {
 	stats := statsapi.ContainerStats{Name: s.Name, StartTime: startTime(s.StartedAt)}
-	group := c.cfg.PodGroups.Container(of.group, s.ID)
+	group := c.cfg.PodGroups.Container(state.group, s.ID)
 	pids, _ := c.cfg.Groups.Processes(group) // a missing cgroup has none
 
 	var r *cgroupfs.Reading
 	if len(pids) > 0 {
 		err := c.cfg.Groups.Read(group, &c.reading)
-		if c.checkCgroup("cgroup of container", of.name()+"/"+s.Name, err) {
+		if c.checkCgroup("cgroup of container", state.name()+"/"+s.Name, err) {
 			r = &c.reading
-			c.checkOOM(of.pod, s, group, r, len(pids))
+			c.checkOOM(state.pod, s, group, r, len(pids))
 		}
 	} else {
 		r = readingOf(c.containers[s.ID])
 		if r != nil {
-			of.virtual[s.ID] = r
+			state.virtual[s.ID] = r
 		}
 	}
 
 	if r != nil {
-		stats.CPU = c.cpuStats(group, r, before)
+		stats.CPU = c.cpuStats(group, r, lastCPU)
 		stats.Memory = memoryStats(r)
 		stats.IO = ioStats(r)
 		stats.Swap = swapStats(r)
@@ -79,12 +79,12 @@ func (c *Collector) container(before map[string]cpuReading, of *source, s *obser
 
 // addStorage adds the usage of layers, logs and volumes to p, and their sum with the pod's other
 // files. It returns the measurements behind p.VolumeStats.
-func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, of *source, node *statsapi.NodeStats) []podvolumes.Measurement {
-	logs, err := c.cfg.Logs.LogUsage(ctx, of.pod)
-	if !c.check("logs of pod", of.name(), err) {
+func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, state *podState, node *statsapi.NodeStats) []podvolumes.Measurement {
+	logs, err := c.cfg.Logs.LogUsage(ctx, state.pod)
+	if !c.check("logs of pod", state.name(), err) {
 		logs = nil
 	}
-	other := c.cfg.Files.Usage(of.pod.UID)
+	other := c.cfg.Files.Usage(state.pod.UID)
 	var layers *statsapi.FsStats
 	if node.Runtime != nil {
 		layers = node.Runtime.ContainerFs
@@ -93,7 +93,7 @@ func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, of *so
 	var sum storage
 	for i := range p.Containers {
 		container := &p.Containers[i]
-		id := of.status.Container(container.Name).ID
+		id := state.status.Container(container.Name).ID
 		if layer, ok := c.layer(id); ok {
 			container.Rootfs = onDisk(other.Layer(id, layer), layers)
 			sum.add(container.Rootfs)
@@ -109,10 +109,10 @@ func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, of *so
 		sum.add(&statsapi.FsStats{Time: metav1.NewTime(other.Time), UsedBytes: &f.Bytes, InodesUsed: &f.Inodes})
 	}
 
-	measured := slices.Clone(c.cfg.Volumes.Volumes(of.pod))
+	measured := slices.Clone(c.cfg.Volumes.Volumes(state.pod))
 	for i := range measured {
 		measured[i] = other.Volume(measured[i])
-		v := volumeStats(of.pod.Namespace, measured[i])
+		v := volumeStats(state.pod.Namespace, measured[i])
 		if measured[i].Ephemeral {
 			sum.add(&v.FsStats)
 		}

@@ -22,14 +22,14 @@ const maxLayerAge = time.Minute
 // A query is a successful request for the usage of containers.
 type query struct {
 	at   time.Time
-	disk disk // the filesystem of writable layers, just before
+	disk disk // the filesystem of writable layers, as reported just before the request
 }
 
-// updateContainers queries the runtime for the usage of containers, unless the last response still
-// serves: the runtime reads every container's cgroups for it, which would be half of an idle node's
-// CPU. On failure it retains the previous values and their timestamps.
+// updateContainers queries the runtime for the usage of containers, unless the last response is
+// recent enough. The query makes the runtime read every container's cgroups, which would be half of an
+// idle node's CPU usage. On failure updateContainers retains the previous values and their timestamps.
 func (c *Collector) updateContainers(ctx context.Context, pods []*v1.Pod) {
-	now := query{time.Now(), c.images[1]}
+	now := query{time.Now(), c.runtimeDisks[containerDisk]}
 	layersAreCurrent := now.at.Sub(c.queried.at) < maxLayerAge && now.disk.sameUsage(c.queried.disk)
 	needsLayers := c.cfg.Layers == nil && !layersAreCurrent
 	if !needsLayers && !slices.ContainsFunc(pods, c.needsRuntime) {
@@ -51,16 +51,16 @@ func (c *Collector) updateContainers(ctx context.Context, pods []*v1.Pod) {
 	}
 }
 
-// needsRuntime reports whether a pod needs new stats from the runtime in every collection: it has a
-// container that runs on another kernel or, if the runtime measures the layers, one that is new or has
-// a limit.
+// needsRuntime reports whether a pod needs new stats from the runtime in this collection. It does if
+// a container runs on another kernel, and so has no processes on the host. If the runtime measures the
+// layers, the pod also needs them for a container that is new or has an ephemeral storage limit.
 func (c *Collector) needsRuntime(pod *v1.Pod) bool {
-	measuresLayers := c.cfg.Layers == nil
-	if measuresLayers && hasStorageLimit(pod) {
+	runtimeMeasuresLayers := c.cfg.Layers == nil
+	if runtimeMeasuresLayers && hasStorageLimit(pod) {
 		return true
 	}
 	return slices.ContainsFunc(c.runningContainers(pod), func(id string) bool {
-		if measuresLayers && c.containers[id] == nil {
+		if runtimeMeasuresLayers && c.containers[id] == nil {
 			return true
 		}
 		podGroup := c.cfg.PodGroups.Group(pod)
@@ -90,8 +90,8 @@ func (c *Collector) runningContainers(pod *v1.Pod) (ids []string) {
 	return ids
 }
 
-// updateLayers measures the layers that are due, and replaces the usage that the
-// runtime has reported for its filesystems, which is then out of date.
+// updateLayers measures the layers that are due, if Config.Layers is set. The runtime's own value for the
+// usage of its filesystems is then out of date, so updateLayers replaces it in disks.
 func (c *Collector) updateLayers(ctx context.Context, pods []*v1.Pod, disks *statsapi.RuntimeStats) {
 	hasImageFS := disks != nil && disks.ImageFs != nil
 	if c.cfg.Layers == nil || !hasImageFS {
@@ -180,20 +180,20 @@ func readingOf(s *runtimeapi.ContainerStats) *cgroupfs.Reading {
 }
 
 // sandboxImage returns the image label of a pod's ready sandbox. The runtime is queried once per
-// sandbox. If it reports no image, that of the first container stands in, because dashboards ignore
-// series without one.
-func (c *Collector) sandboxImage(ctx context.Context, of *source, before map[string]string) string {
-	id := of.status.ReadySandbox().GetId()
-	image, known := before[id]
+// sandbox. If it reports no image, the first container's image is used, because dashboards ignore
+// series without an image.
+func (c *Collector) sandboxImage(ctx context.Context, state *podState, lastImages map[string]string) string {
+	id := state.status.ReadySandbox().GetId()
+	image, known := lastImages[id]
 	if !known {
 		var err error
 		image, err = c.cfg.Runtime.ImageOfSandbox(ctx, id)
-		if !c.check("sandbox of pod", of.name(), err) {
+		if !c.check("sandbox of pod", state.name(), err) {
 			return ""
 		}
 	}
-	if image == "" && len(of.pod.Spec.Containers) > 0 {
-		image = of.pod.Spec.Containers[0].Image
+	if image == "" && len(state.pod.Spec.Containers) > 0 {
+		image = state.pod.Spec.Containers[0].Image
 	}
 	c.sandboxImages[id] = image
 	return image

@@ -19,7 +19,7 @@ func (c *Collector) SummaryJSON(ctx context.Context, cpuAndMemory bool) ([]byte,
 		return nil, err
 	}
 	if cpuAndMemory {
-		e := &last.small
+		e := &last.cpuAndMemory
 		e.once.Do(func() { e.data, e.err = json.Marshal(onlyCPUAndMemory(last.Summary)) })
 		return e.data, e.err
 	}
@@ -84,20 +84,20 @@ func onlyCPUAndMemory(s *statsapi.Summary) *statsapi.Summary {
 	out := &statsapi.Summary{
 		Node: statsapi.NodeStats{
 			NodeName: node.NodeName, StartTime: node.StartTime, CPU: node.CPU, Memory: node.Memory, Swap: node.Swap,
-			SystemContainers: smallContainers(node.SystemContainers),
+			SystemContainers: containersCPUAndMemory(node.SystemContainers),
 		},
 		Pods: make([]statsapi.PodStats, len(s.Pods)),
 	}
 	for i := range s.Pods {
 		p := &s.Pods[i]
 		out.Pods[i] = statsapi.PodStats{
-			PodRef: p.PodRef, StartTime: p.StartTime, CPU: p.CPU, Memory: p.Memory, Swap: p.Swap, Containers: smallContainers(p.Containers),
+			PodRef: p.PodRef, StartTime: p.StartTime, CPU: p.CPU, Memory: p.Memory, Swap: p.Swap, Containers: containersCPUAndMemory(p.Containers),
 		}
 	}
 	return out
 }
 
-func smallContainers(all []statsapi.ContainerStats) []statsapi.ContainerStats {
+func containersCPUAndMemory(all []statsapi.ContainerStats) []statsapi.ContainerStats {
 	out := make([]statsapi.ContainerStats, len(all))
 	for i := range all {
 		c := &all[i]

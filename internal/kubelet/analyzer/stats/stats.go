@@ -145,8 +145,10 @@ type Config struct {
 
 	// MaxAge is how long a collection is served. The default, 8s, gives a client that polls every 10s
 	// a new one each time.
-	MaxAge  time.Duration
-	Timeout time.Duration // for each runtime call, and for all pods' logs and sandboxes; default 5s
+	MaxAge time.Duration
+	// Timeout limits each call to the runtime. The reads of all pods' logs and sandboxes share one
+	// Timeout. The default is 5s.
+	Timeout time.Duration
 }
 
 func (c Config) withDefaults() Config {
@@ -161,26 +163,40 @@ type Collector struct {
 	errors *prometheus.CounterVec
 
 	last    atomic.Pointer[Collection]
-	first   chan struct{} // closed once last is set
-	readers *notify.Readers
+	first   chan struct{}   // closed once last is set
+	readers *notify.Readers // requests that wait for a new collection
 	trigger notify.Signal
 
-	// Owned by Run, without a lock.
-	cpu            map[string]cpuReading                 // by cgroup path
-	containers     map[string]*runtimeapi.ContainerStats // as last reported by the runtime, by ID
-	queried        query                                 // from which containers comes; zero after a failure
-	images         [2]disk                               // image and container filesystems, likewise
-	allLayers      *ephemeral.Amount                     // the last complete total of Config.Layers, or nil
-	sandboxImages  map[string]string                     // by sandbox ID
-	failures       map[failure]string                    // errors of the current collection
-	lastErrors     map[failure]string                    // and of the previous one
-	ooms, lastOOMs map[string]oomCount                   // of the current and the previous collection, by container ID
-	started        time.Time
-	host           network
-	boot           time.Time
-	reading        cgroupfs.Reading
-	runtime        process
+	// Run owns the fields below, and uses them without a lock.
+
+	cpu           map[string]cpuReading // by cgroup path or system container name
+	sandboxImages map[string]string     // by sandbox ID
+	// containers contains the stats that the runtime last reported, by container ID.
+	containers map[string]*runtimeapi.ContainerStats
+	// queried is the request that returned containers. It is zero after a failed request.
+	queried query
+	// runtimeDisks are the filesystems that the runtime last reported.
+	runtimeDisks [2]disk
+	// allLayers is the last complete total of Config.Layers, or nil.
+	allLayers *ephemeral.Amount
+
+	failures   map[failure]string  // the current collection's errors
+	lastErrors map[failure]string  // the previous collection's errors
+	ooms       map[string]oomCount // the current collection's counts, by container ID
+	lastOOMs   map[string]oomCount // the previous collection's counts, by container ID
+
+	started time.Time        // when the Collector was created
+	boot    time.Time        // when the host booted
+	host    network          // the host's network counters
+	reading cgroupfs.Reading // a buffer that every read of a cgroup overwrites
+	runtime process          // the container runtime's process
 }
+
+// Indexes of Collector.runtimeDisks.
+const (
+	imageDisk     = iota // the filesystem of images
+	containerDisk        // the filesystem of writable layers
+)
 
 // disk is a filesystem used by the runtime.
 type disk struct {
@@ -228,13 +244,14 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 }
 
-// awaitNeed waits until the collection that began at a time needs a successor. It reports whether ctx
-// is still active.
+// awaitNeed waits until the next collection is needed. began is when the last collection started.
+// awaitNeed reports whether ctx is still active.
 func (c *Collector) awaitNeed(ctx context.Context, began time.Time) bool {
 	if !retry.Sleep(ctx, time.Until(began.Add(c.cfg.MaxAge))) {
 		return false
 	}
 	if c.readers.Skip() {
+		// No request needs a collection yet.
 		select {
 		case <-c.readers.Waiting():
 		case <-c.trigger:
@@ -273,22 +290,24 @@ type Collection struct {
 	// Volumes holds the volume measurements of each pod, in the order of Summary.Pods.
 	Volumes [][]podvolumes.Measurement
 
-	activity map[string]resourcemetrics.Activity // of the running pods, by UID
+	activity map[string]resourcemetrics.Activity // the running pods' counters, by UID
 
 	// Inputs for the cAdvisor metrics.
-	pods      []source // in the order of Summary.Pods
+	pods      []podState // in the order of Summary.Pods
 	host      network
 	layers    string // a path on the filesystem of writable layers
 	oomKilled []cadvisormetrics.Group
 
-	full, small encoded
-	resource    encoded
-	compact     encoded
-	cadvisor    encoded
+	// The bodies of the endpoints.
+	full         encoded // the Summary
+	cpuAndMemory encoded // the Summary with only CPU, memory and swap
+	resource     encoded // /metrics/resource
+	compact      encoded // /metrics/resource in the compact format
+	cadvisor     encoded // /metrics/cadvisor
 }
 
-// source is what a collection knows of a pod beyond the Summary.
-type source struct {
+// A podState is what a collection knows of a pod beyond the Summary.
+type podState struct {
 	pod    *v1.Pod
 	status *observed.Status // nil if unknown
 	group  string           // the pod's cgroup
@@ -298,7 +317,7 @@ type source struct {
 	sandboxImage string
 }
 
-func (s *source) name() string { return s.pod.Namespace + "/" + s.pod.Name }
+func (s *podState) name() string { return s.pod.Namespace + "/" + s.pod.Name }
 
 // encoded is a response body that is encoded once, on first request.
 type encoded struct {

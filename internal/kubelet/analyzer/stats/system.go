@@ -33,18 +33,21 @@ type SystemCgroups struct{ Kubelet, Runtime, Misc string }
 //
 // Without a configured cgroup, the kubelet and the runtime are measured as processes, because on
 // most hosts they share a cgroup with other processes, whose usage would be attributed to them.
-func (c *Collector) systemContainers(ctx context.Context, before map[string]cpuReading, boot metav1.Time) []statsapi.ContainerStats {
+func (c *Collector) systemContainers(ctx context.Context, lastCPU map[string]cpuReading, boot metav1.Time) []statsapi.ContainerStats {
 	var all []statsapi.ContainerStats
+	// addCgroup adds the cgroup that was last read into c.reading.
 	addCgroup := func(name, group string, start metav1.Time) {
 		all = append(all, statsapi.ContainerStats{
 			Name: name, StartTime: start,
-			CPU: c.cpuStats(group, &c.reading, before), Memory: memoryStats(&c.reading), IO: ioStats(&c.reading), Swap: swapStats(&c.reading),
+			CPU: c.cpuStats(group, &c.reading, lastCPU), Memory: memoryStats(&c.reading), IO: ioStats(&c.reading), Swap: swapStats(&c.reading),
 		})
 	}
+	// add adds a system container from its cgroup if one is configured. Otherwise add uses s, the stats
+	// of the process pid, provided that the process was found.
 	add := func(name, group string, pid int, s statsapi.ContainerStats, found bool) {
 		if group == "" {
 			if found {
-				all = append(all, c.system(name, pid, s, before))
+				all = append(all, c.completeProcess(name, pid, s, lastCPU))
 			}
 			return
 		}
@@ -71,12 +74,12 @@ func (c *Collector) systemContainers(ctx context.Context, before map[string]cpuR
 	return all
 }
 
-// system adds the name, CPU rate and pressure to the stats of a process.
-func (c *Collector) system(name string, process int, s statsapi.ContainerStats, before map[string]cpuReading) statsapi.ContainerStats {
+// completeProcess adds the name, CPU rate and pressure to the stats of a process.
+func (c *Collector) completeProcess(name string, process int, s statsapi.ContainerStats, lastCPU map[string]cpuReading) statsapi.ContainerStats {
 	now := cpuReading{s.CPU.Time.Time, *s.CPU.UsageCoreNanoSeconds}
 	c.cpu[name] = now // cannot collide with a cgroup path, which contains a slash
 	s.Name = name
-	s.CPU.UsageNanoCores = rate(before[name], now)
+	s.CPU.UsageNanoCores = rate(lastCPU[name], now)
 
 	// The kernel reports pressure only per cgroup.
 	group := c.cfg.Machine.Cgroup(process)

@@ -14,13 +14,13 @@ const (
 	stalePeriods     = 3  // stats older than this many periods are stale
 	retentionPeriods = 10 // stats older than this many periods are dropped
 
-	// idleFactor is how many times the duration of a measurement a volume rests before the next
-	// one, so that walking millions of files uses at most a tenth of a CPU.
+	// idleFactor spaces out slow measurements. A volume is not measured again for idleFactor times the
+	// duration of its last measurement, so walking millions of files uses at most a tenth of a CPU.
 	idleFactor = 10
 )
 
-// nextAt returns when to measure a pod's volume again after a measurement that lasted took: in the
-// pod's slot of the period, at least half a period from now.
+// nextAt returns when to measure a pod's volume again after a measurement that lasted took. The
+// time is in the pod's slot of the period (see [notify.Slot]), at least half a period from now.
 func nextAt(uid types.UID, now time.Time, took, period time.Duration) time.Time {
 	rest := max(period/2, idleFactor*took)
 	return notify.Slot(string(uid), now.Add(rest), period)
@@ -54,8 +54,8 @@ func withSizeLimit(v *v1.Volume, usage podvolumes.Usage) podvolumes.Usage {
 	return usage.Within(uint64(limit.Value())) //nolint:gosec // DiskLimit is positive
 }
 
-// withClaimSize gives a directory on a larger filesystem the size of its claim, which may be 0 for
-// none. A quota is already the capacity, rounded up to whole blocks.
+// withClaimSize gives a directory on a larger filesystem the size of its claim as its capacity.
+// A size of 0 changes nothing.
 func withClaimSize(m podvolumes.Measurement, size int64) podvolumes.Measurement {
 	isDirectory := m.Method == podvolumes.ByWalk || m.Method == podvolumes.ByQuota
 	sizesKnown := size > 0 && m.CapacityBytes != nil
@@ -63,11 +63,14 @@ func withClaimSize(m podvolumes.Measurement, size int64) podvolumes.Measurement 
 		return m
 	}
 	limit := uint64(size)
+	// If a quota enforces the size, the measured capacity is already the size, rounded up to whole
+	// blocks. The margin of 1% allows for that rounding.
 	m.Unenforced = *m.CapacityBytes > limit+limit/100
 	m.Usage = m.Within(limit)
 	return m
 }
 
+// kindOf returns the name of the field that sets the source of a volume, or "other".
 func kindOf(v *v1.Volume) string {
 	switch {
 	case v.EmptyDir != nil:

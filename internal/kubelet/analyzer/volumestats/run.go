@@ -37,10 +37,12 @@ func (a *Analyzer) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
-			for _, t := range a.inFlight {
-				t.cancel()
+			for _, call := range a.inFlight {
+				call.cancel()
 			}
-			a.save() // only now: each save wakes the disk, and measuring recovers what a crash loses
+			// The stats are saved only at shutdown, because each save wakes the disk. After a crash
+			// the volumes are measured again.
+			a.save()
 			return nil
 		case r := <-a.done:
 			if at := a.handleResult(ctx, r); at.Before(next) {
@@ -61,7 +63,7 @@ func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	next := now.Add(a.cfg.Period)
-	wait := func(at time.Time) {
+	runAgainBy := func(at time.Time) {
 		if at.Before(next) {
 			next = at
 		}
@@ -71,15 +73,15 @@ func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 	a.forgetLocked(pods)
 	a.queue = a.queue[:0]
 
-	for path, t := range a.inFlight {
-		deadline := t.started.Add(a.cfg.Timeout)
+	for path, call := range a.inFlight {
+		deadline := call.started.Add(a.cfg.Timeout)
 		switch {
-		case t.timedOut:
+		case call.timedOut: // already marked
 		case !now.Before(deadline):
-			t.timedOut = true
+			call.timedOut = true
 			a.markTimedOutLocked(path)
 		default:
-			wait(deadline)
+			runAgainBy(deadline)
 		}
 	}
 
@@ -88,18 +90,18 @@ func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 			continue
 		}
 		if !a.off {
-			if missing := a.updateLocked(pod); missing {
-				wait(now.Add(recheckInterval))
+			if unmounted := a.updateLocked(pod); unmounted {
+				runAgainBy(now.Add(recheckInterval))
 			}
 		}
 		for name, v := range a.mu.pods[pod.UID] {
 			switch {
-			case v.measuring:
-			case a.off && !v.requested:
+			case v.measuring: // handleResult sets the next due time
+			case a.off && !v.requested: // only Refresh causes a measurement
 			case !v.requested && now.Before(v.due):
-				wait(v.due)
+				runAgainBy(v.due)
 			case a.inFlight[v.path] != nil: // hung, or in flight for another pod with the same path
-				wait(now.Add(recheckInterval))
+				runAgainBy(now.Add(recheckInterval))
 			default:
 				a.queue = append(a.queue, queued{pod.UID, name})
 			}
@@ -115,8 +117,8 @@ func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 func (a *Analyzer) startQueuedLocked(ctx context.Context, now time.Time) (next time.Time) {
 	next = now.Add(a.cfg.Period)
 	running := 0
-	for _, t := range a.inFlight {
-		if !t.timedOut {
+	for _, call := range a.inFlight {
+		if !call.timedOut {
 			running++
 		}
 	}
@@ -126,7 +128,7 @@ func (a *Analyzer) startQueuedLocked(ctx context.Context, now time.Time) (next t
 		a.queue = a.queue[1:]
 		v := a.mu.pods[first.uid][first.name]
 		switch {
-		case v == nil || v.measuring:
+		case v == nil || v.measuring: // forgotten or started since it was queued
 		case a.inFlight[v.path] != nil: // in flight for another pod with the same path
 			next = earlier(next, now.Add(recheckInterval))
 		default:
@@ -141,7 +143,7 @@ func (a *Analyzer) startQueuedLocked(ctx context.Context, now time.Time) (next t
 }
 
 // updateLocked records the paths of a pod's volumes and reports whether any is not mounted yet.
-func (a *Analyzer) updateLocked(pod *v1.Pod) (missing bool) {
+func (a *Analyzer) updateLocked(pod *v1.Pod) (unmounted bool) {
 	known := a.mu.pods[pod.UID]
 	if known == nil {
 		known = map[string]*volume{}
@@ -156,7 +158,7 @@ func (a *Analyzer) updateLocked(pod *v1.Pod) (missing bool) {
 		name := pod.Spec.Volumes[i].Name
 		path, ok := mounted[name]
 		if !ok {
-			missing = true
+			unmounted = true
 			continue
 		}
 		if known[name] == nil {
@@ -164,7 +166,7 @@ func (a *Analyzer) updateLocked(pod *v1.Pod) (missing bool) {
 		}
 		known[name].path = path
 	}
-	return missing
+	return unmounted
 }
 
 // allHavePaths reports whether every volume has a path. Restored volumes start without one.
@@ -177,6 +179,7 @@ func allHavePaths(known map[string]*volume) bool {
 	return true
 }
 
+// forgetLocked drops the stats of every pod that is not in pods.
 func (a *Analyzer) forgetLocked(pods []*v1.Pod) {
 	if len(pods) == 0 && len(a.mu.pods) == 0 {
 		return
@@ -279,6 +282,8 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
+// recordLocked stores the result of an attempt in v, sets when v is due again, and wakes the callers
+// of Refresh.
 func (a *Analyzer) recordLocked(v *volume, r result, now time.Time) {
 	defer a.broadcastLocked()
 	v.measuring = false
@@ -303,7 +308,7 @@ func (a *Analyzer) recordLocked(v *volume, r result, now time.Time) {
 	v.measured = now
 	v.failed = nil
 	a.changed = true
-	a.took.WithLabelValues(metricSource(r.usage)).Observe(r.took.Seconds())
+	a.durations.WithLabelValues(metricSource(r.usage)).Observe(r.took.Seconds())
 }
 
 // reportAbnormal logs a new or changed abnormal volume condition and emits upstream's event for it.
@@ -319,13 +324,14 @@ func (a *Analyzer) reportAbnormal(uid types.UID, name, why string) {
 	}
 }
 
-// cost returns how much work an attempt did, for use with idleFactor. Only directory walks count:
-// any other slow attempt, or one that outlived its cancellation, was blocked on a device or a
-// server.
+// cost returns how much work an attempt did, for use with idleFactor. Only directory walks count.
+// Any other slow attempt was blocked on a device or a server, and so was an attempt that outlived its
+// cancellation.
 func (a *Analyzer) cost(r result) time.Duration {
 	finishedWalk := r.err == nil && r.usage.Method == podvolumes.ByWalk
 	isWalk := finishedWalk || errors.Is(r.err, context.DeadlineExceeded)
-	if !isWalk || r.took > (cancelFactor+1)*a.cfg.Timeout {
+	outlivedCancellation := r.took > (cancelFactor+1)*a.cfg.Timeout
+	if !isWalk || outlivedCancellation {
 		return 0
 	}
 	return r.took

@@ -83,16 +83,16 @@ func (c Config) withDefaults() Config {
 
 // An Analyzer measures the volumes of one node.
 type Analyzer struct {
-	cfg  Config
-	off  bool // measure only for Refresh
-	wake notify.Signal
-	done chan result
-	took *prometheus.HistogramVec
+	cfg       Config
+	off       bool // periodic measuring is off; only Refresh measures
+	wake      notify.Signal
+	done      chan result
+	durations *prometheus.HistogramVec
 
 	// Owned by Run, without a lock.
 	inFlight map[string]*attempt // by path, including hung attempts
 	queue    []queued            // volumes that are due, in FIFO order
-	changed  bool                // since the last save
+	changed  bool                // the stats have changed since the last save
 
 	mu struct {
 		sync.Mutex
@@ -108,12 +108,12 @@ type volume struct {
 	usage     podvolumes.Usage
 	measured  time.Time     // zero if never measured
 	failed    error         // error of the last attempt, if any
-	took      time.Duration // cost of the last attempt
+	took      time.Duration // duration of the last attempt if it was a walk; see Analyzer.cost
 	finished  time.Time     // when the last attempt finished; zero if there was none
 	due       time.Time     // zero means immediately
 	requested bool          // Refresh is waiting for it, so it is due now
 	measuring bool
-	attempts  int // number that have finished or timed out
+	attempts  int // number of attempts that have finished or timed out
 }
 
 // queued identifies a volume that is due.
@@ -148,7 +148,7 @@ func New(cfg Config) *Analyzer {
 	}
 	a := &Analyzer{
 		cfg: cfg.withDefaults(), off: off, wake: notify.NewSignal(), inFlight: map[string]*attempt{},
-		took: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "kubelet_volume_metric_collection_duration_seconds",
 			Help:    "Duration in seconds of volume measurements, by method",
 			Buckets: []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10},
@@ -159,7 +159,7 @@ func New(cfg Config) *Analyzer {
 	// Never closed: a hung attempt may finish after Run has returned.
 	a.done = make(chan result)
 	if a.cfg.Metrics != nil {
-		a.cfg.Metrics.MustRegister(a.took)
+		a.cfg.Metrics.MustRegister(a.durations)
 	}
 	return a
 }
