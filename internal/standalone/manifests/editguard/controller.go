@@ -57,17 +57,23 @@ type Controller struct {
 	imported notify.Signal
 	requests chan *request
 
-	// Owned by Run.
-	active    map[manifest.Key]manifest.Document // released to the applier
-	records   map[string]*record                 // by file
-	previous  []manifest.Document                // what the applier got last, also before a start
-	state     stateFile
-	published *output            // nil until the first reconcile has succeeded
-	blocked   []manifest.Problem // as last reported
-	stamper   stamper
-	sweeper   rollout.Sweeper
-	sweepDue  bool
-	running   sync.WaitGroup
+	// The fields below are owned by Run.
+
+	// active contains the documents that have passed their checks or need none, and that the applier is to get.
+	active  map[manifest.Key]manifest.Document
+	records map[string]*record // by file
+	// lastApplied are the documents that the applier has received last. After a start, they are read from
+	// the applier's state file.
+	lastApplied []manifest.Document
+	state       stateFile
+	// published is the last output of this process. It is nil until the applier has received the first output.
+	published *output
+	// blocked are the problems of the last report, so that each is logged only once.
+	blocked  []manifest.Problem
+	stamper  stamper
+	sweeper  rollout.Sweeper
+	sweepDue bool
+	running  sync.WaitGroup
 }
 
 type desiredState struct {
@@ -77,13 +83,15 @@ type desiredState struct {
 
 // output is what the applier gets.
 type output struct {
-	docs   []manifest.Document
+	docs []manifest.Document
+	// stamps are the digests of the workloads' configuration. See [stamper].
 	stamps map[manifest.Key]string
 	prune  bool
 }
 
 // A record is the state of a file whose latest version has not proved itself. It has a pending edit, a
-// trial or both.
+// trial or both. An edit is pending until it passes its checks. It is then released to the applier, and
+// is on trial until its workloads have stayed ready.
 type record struct {
 	Pending *pendingEdit `json:"hold,omitempty"`
 
@@ -95,8 +103,10 @@ type record struct {
 	// Partners are the other files that were on trial for the workload that caused a rollback.
 	Partners []string `json:"partners,omitempty"`
 
-	good []manifest.Document // the last good version, while there is a trial
-	back *pendingEdit        // a rollback that waits for its images; may be nil
+	// good is the last good version of the file. It is set while there is a trial.
+	good []manifest.Document
+	// pendingRollback is a rollback that waits for its images, or nil.
+	pendingRollback *pendingEdit
 }
 
 func (r *record) isRolledBack() bool { return r.Trial != nil && r.Trial.RolledBack }
@@ -105,15 +115,15 @@ func (r *record) isRolledBack() bool { return r.Trial != nil && r.Trial.RolledBa
 func (r *record) isOnTrial() bool { return r.Trial != nil && !r.Trial.RolledBack }
 
 func (r *record) closeTrial() {
-	r.dropBack()
+	r.dropPendingRollback()
 	*r = record{Pending: r.Pending}
 }
 
-func (r *record) dropBack() {
-	if r.back != nil {
-		r.back.pull.stop()
+func (r *record) dropPendingRollback() {
+	if r.pendingRollback != nil {
+		r.pendingRollback.pull.stop()
 	}
-	r.back = nil
+	r.pendingRollback = nil
 }
 
 // New returns a Controller. It starts nothing.
@@ -140,7 +150,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	defer c.running.Wait()
 	var due <-chan time.Time
 	for attempt := 1; ; attempt++ {
-		var pending *request
+		var req *request
 		select {
 		case <-ctx.Done():
 			return nil
@@ -149,23 +159,23 @@ func (c *Controller) Run(ctx context.Context) error {
 		case <-c.imported:
 			c.retryPulls()
 		case <-c.cfg.Applier.Reconciled():
-		case pending = <-c.requests:
+		case req = <-c.requests:
 			attempt = 1
 		case <-due:
 		}
 		desired := c.desired.Load()
 		if desired == nil {
-			pending.respond()
+			req.respond()
 			continue
 		}
 
 		r := c.newRound(desired, retry.Backoff(attempt, minBackoff, maxBackoff))
-		r.request = pending
+		r.request = req
 		if err := r.reconcile(ctx); err != nil && ctx.Err() == nil {
 			c.cfg.Log.Warn("cannot check the edits of manifests", "err", err)
 			r.wakeAfter(r.backoff)
 		}
-		pending.respond()
+		req.respond()
 		due = nil
 		if r.next > 0 {
 			due = time.After(r.next)
@@ -188,8 +198,10 @@ type round struct {
 	// undecided are the files whose trial or rollback is in progress.
 	undecided []string
 
-	backoff time.Duration // after which something that has failed is repeated
-	next    time.Duration // until the next reconcile, or 0
+	// backoff is the delay before a failed check or write is repeated.
+	backoff time.Duration
+	// next is the delay until the next reconcile. It is 0 if none is scheduled.
+	next time.Duration
 }
 
 func (c *Controller) newRound(desired *desiredState, backoff time.Duration) *round {
@@ -273,9 +285,10 @@ func (r *round) followFiles() {
 		}
 		delete(r.records, file)
 		rec.dropPending()
-		rec.dropBack()
+		rec.dropPendingRollback()
 		renamed := r.renamedTo(file)
-		if renamed != "" && r.records[renamed] == nil && rec.Trial != nil {
+		isRenamed := renamed != "" && r.records[renamed] == nil
+		if isRenamed && rec.Trial != nil {
 			for i := range rec.good {
 				rec.good[i].File = renamed
 			}
@@ -298,8 +311,8 @@ func (r *round) followFiles() {
 // renamedTo returns the file that now has the objects of a removed file, or "".
 func (r *round) renamedTo(file string) string {
 	for _, d := range r.activeIn(file) {
-		if now := r.defined[d.Key]; now != "" {
-			return now
+		if newFile := r.defined[d.Key]; newFile != "" {
+			return newFile
 		}
 	}
 	return ""
@@ -354,13 +367,14 @@ func (r *round) publish(ctx context.Context) error {
 	}
 
 	r.published = out
-	r.previous = out.docs
+	r.lastApplied = out.docs
 	r.sweepDue = true
 	r.cfg.Applier.Update(out.docs, out.stamps, out.prune)
 	return nil
 }
 
-// choose returns the documents that the applier is to get.
+// choose returns the documents that the applier is to get: the active documents, the static pods, the early
+// documents of pending edits, and the removed objects and keys that a last good version still needs.
 func (r *round) choose() []manifest.Document {
 	chosen := maps.Clone(r.active)
 	for _, d := range r.docs {

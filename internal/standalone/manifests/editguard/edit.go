@@ -25,8 +25,10 @@ type pendingEdit struct {
 	// Ran are the workloads that have run, which the checks protect.
 	Ran []health.Object `json:"ran,omitempty"`
 
-	since    time.Time
-	boot     bool // the edit was found at the start of the node
+	// since is when this process first saw this version of the file.
+	since time.Time
+	// boot is set if the edit was found at the start of the node.
+	boot     bool
 	pull     *pull
 	problems []manifest.Problem
 	warnings []health.Problem
@@ -44,7 +46,9 @@ func (r *record) dropPending() {
 func (r *round) admit(file string) (edited bool) {
 	docs := r.files[file]
 	rec := r.records[file]
-	if rec != nil && rec.Trial != nil && rec.Digest == digestOf(docs) {
+	hasTrial := rec != nil && rec.Trial != nil
+	if hasTrial && rec.Digest == digestOf(docs) {
+		// This version of the file has already been released, and is on trial or rolled back.
 		rec.dropPending()
 		if rec.isRolledBack() {
 			docs = rec.good
@@ -119,7 +123,9 @@ func (r *round) editOf(file string) rollout.Edit {
 		}
 		// Two files that are edited together are checked against each other's new versions. A file that was
 		// rolled back counts with its active version.
-		if other := r.records[d.File]; other != nil && other.isRolledBack() && other.Pending == nil {
+		other := r.records[d.File]
+		isRolledBack := other != nil && other.isRolledBack()
+		if isRolledBack && other.Pending == nil {
 			if active, ok := r.active[d.Key]; ok {
 				d = active
 			}
@@ -176,9 +182,10 @@ func (r *round) checkEdit(ctx context.Context, file string) error {
 	}
 }
 
-// addEarly chooses the changed documents that do not wait for the checks. They include a document that
-// changes an immutable field, although the API server rejects it: the remedy is to delete its object, and
-// the applier must then create the new version.
+// addEarly chooses the changed documents that do not wait for the checks.
+//
+// A document that changes an immutable field is among them, although the API server rejects it. The remedy
+// is to delete its object, and the applier must then create the new version.
 func (pending *pendingEdit) addEarly(findings rollout.Findings) {
 	keys := findings.Prerequisites
 	for _, rejection := range findings.Rejected {
@@ -234,7 +241,8 @@ func (r *round) release(ctx context.Context, file string, edit rollout.Edit) err
 		if _, err := r.cfg.Cluster.Observe(ctx, rec.Trial, r.isApplied(file)); err != nil {
 			return fmt.Errorf("observe the rollout of %s: %w", file, err)
 		}
-		// An edit that replaces no pod, such as the removal of an unused ConfigMap, continues the trial.
+		// If the version on trial looks good, it becomes the last good version. But an edit that replaces
+		// no pod, such as the removal of an unused ConfigMap, continues the trial.
 		if rec.Trial.LooksGood() && len(edit.Affected()) > 0 {
 			start.Previous = nil
 		} else {
@@ -252,7 +260,8 @@ func (r *round) release(ctx context.Context, file string, edit rollout.Edit) err
 	rec.closeTrial()
 	r.activate(file, edit.After)
 	isUndone := digestOf(good) == digestOf(edit.After)
-	if trial != nil && trial.CanFail() && !isUndone {
+	canFail := trial != nil && trial.CanFail()
+	if canFail && !isUndone {
 		*rec = record{Trial: trial, Digest: digestOf(edit.After), Obstacle: obstacle, good: good}
 		r.cfg.Log.Info("watching the rollout of an edit", "file", file)
 	}

@@ -14,7 +14,8 @@ import (
 )
 
 // retainingKeys returns the documents that a rollback restores. Their ConfigMaps and Secrets retain the
-// keys of the failed version that the pods of other files and of Helm releases need.
+// keys of the failed version that the pods of other files and of Helm releases need. back is the rollback
+// as an edit: Before is the failed version, and After is the good version.
 func retainingKeys(parser *manifest.Parser, back rollout.Edit) []manifest.Document {
 	docs := slices.Clone(back.After)
 	for i, good := range docs {
@@ -22,9 +23,9 @@ func retainingKeys(parser *manifest.Parser, back rollout.Edit) []manifest.Docume
 		if !isReplaced {
 			continue
 		}
-		has := rollout.DataOf(good.Object)
+		goodData := rollout.DataOf(good.Object)
 		keys := slices.DeleteFunc(rollout.KeysNeededBy(back.Others, good.Key), func(key string) bool {
-			_, ok := has[key]
+			_, ok := goodData[key]
 			return ok
 		})
 		if len(keys) == 0 {

@@ -25,9 +25,9 @@ func Predict(ctx context.Context, cluster *rollout.Cluster, applied, desired, ot
 	for _, file := range slices.Sorted(maps.Keys(files)) {
 		edit := rollout.Edit{After: files[file]}
 		for _, d := range applied {
-			now, isDefined := defined[d.Key]
+			newFile, isDefined := defined[d.Key]
 			isRemoved := !isDefined && d.File == file && !rollout.IsStaticPod(d.Key)
-			if now == file || isRemoved {
+			if newFile == file || isRemoved {
 				edit.Before = append(edit.Before, d)
 			}
 		}

@@ -16,6 +16,7 @@ const minPullBackoff, maxPullBackoff = 2 * time.Second, 5 * time.Minute
 
 // A pull fetches the images of one edit.
 type pull struct {
+	// digest identifies the version of the file that last needed the images.
 	digest string
 	images []string
 
@@ -23,8 +24,9 @@ type pull struct {
 	cancel context.CancelFunc
 	result chan *manifest.Problem
 
-	done      bool
-	problem   *manifest.Problem // of the last attempt
+	done bool
+	// problem is why the last attempt has failed, or nil.
+	problem   *manifest.Problem
 	failures  int
 	notBefore time.Time
 }
@@ -114,7 +116,7 @@ func (c *Controller) startPull(ctx context.Context, p *pull, images []rollout.Im
 // retryPulls ends the backoff of all pulls.
 func (c *Controller) retryPulls() {
 	for _, rec := range c.records {
-		for _, pending := range []*pendingEdit{rec.Pending, rec.back} {
+		for _, pending := range []*pendingEdit{rec.Pending, rec.pendingRollback} {
 			if pending != nil && pending.pull != nil {
 				pending.pull.notBefore = time.Time{}
 				pending.pull.failures = 0

@@ -25,7 +25,7 @@ func restore(good, failed []manifest.Document) []manifest.Document {
 		current, isReplaced := rollout.Find(failed, d.Key)
 		switch {
 		case rollout.IsJob(d.Key):
-		// A restored Job would run again.
+			// A restored Job would run again.
 		case isReplaced && isIrreversible(d):
 			// The next loop adds the failed version instead.
 		case isReplaced && !bytes.Equal(current.Written, d.Written):
@@ -37,10 +37,10 @@ func restore(good, failed []manifest.Document) []manifest.Document {
 
 	edit := rollout.Edit{Before: good, After: failed}
 	for _, d := range failed {
-		_, isOld := rollout.Find(good, d.Key)
+		_, isInGood := rollout.Find(good, d.Key)
 		isInTheWay := edit.IsRename(d.Key) || rollout.Restricts(d, good)
 		isRemovable := isInTheWay && !mayOwnClaims(d)
-		isRetained := !isOld && !isRemovable
+		isRetained := !isInGood && !isRemovable
 		if isIrreversible(d) || isRetained {
 			docs = append(docs, d)
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// neededRemovals returns the documents that no file defines any more, and the last good version of another
-// file still needs.
+// neededRemovals returns the removed documents that must not be pruned yet. No file defines them any more,
+// but the last good version of another file still needs them.
 //
 // A commit may rename a ConfigMap in one file, and the reference to it in another. If the second edit is held
 // or fails, the old pods must be able to start, so the old ConfigMap is not pruned until that edit has succeeded.
@@ -22,7 +22,7 @@ func (r *round) neededRemovals() []manifest.Document {
 				continue
 			}
 			// A rollback restores the file's own objects.
-			if d, wasApplied := rollout.Find(r.previous, key); wasApplied && d.File != file {
+			if d, wasApplied := rollout.Find(r.lastApplied, key); wasApplied && d.File != file {
 				docs = append(docs, d)
 			}
 		}
@@ -42,5 +42,5 @@ func (r *round) withNeededKeys(docs []manifest.Document) []manifest.Document {
 	if len(held) == 0 {
 		return docs
 	}
-	return retainingKeys(r.cfg.Parser, rollout.Edit{Before: r.previous, After: docs, Others: held})
+	return retainingKeys(r.cfg.Parser, rollout.Edit{Before: r.lastApplied, After: docs, Others: held})
 }

@@ -39,9 +39,9 @@ func TestRetainNeeded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := &Controller{
-				active:   map[manifest.Key]manifest.Document{tc.active[0].Key: tc.active[0]},
-				records:  map[string]*record{"app.yaml": tc.record},
-				previous: slices.Concat(before, oldConfig),
+				active:      map[manifest.Key]manifest.Document{tc.active[0].Key: tc.active[0]},
+				records:     map[string]*record{"app.yaml": tc.record},
+				lastApplied: slices.Concat(before, oldConfig),
 			}
 			want := "Deployment/web@"
 			if tc.wantRetained {
@@ -61,15 +61,15 @@ func TestHeldEditRetainsKeys(t *testing.T) {
 	after := secret(t, "stringData: {new: a, needed: b}")[0]
 	rec := &record{Pending: &pendingEdit{}}
 	c := &Controller{
-		cfg:      Config{Parser: apikinds.NewParser()},
-		active:   map[manifest.Key]manifest.Document{reader.Key: reader, after.Key: after},
-		records:  map[string]*record{reader.File: rec},
-		previous: secret(t, "stringData: {old: a, needed: a, unused: a}"),
+		cfg:         Config{Parser: apikinds.NewParser()},
+		active:      map[manifest.Key]manifest.Document{reader.Key: reader, after.Key: after},
+		records:     map[string]*record{reader.File: rec},
+		lastApplied: secret(t, "stringData: {old: a, needed: a, unused: a}"),
 	}
 	check := func(want rollout.Data) {
 		t.Helper()
-		c.previous = c.newRound(&desiredState{docs: []manifest.Document{after}}, 0).choose()
-		got, _ := rollout.Find(c.previous, after.Key)
+		c.lastApplied = c.newRound(&desiredState{docs: []manifest.Document{after}}, 0).choose()
+		got, _ := rollout.Find(c.lastApplied, after.Key)
 		if diff := cmp.Diff(want, rollout.DataOf(got.Object)); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
 		}

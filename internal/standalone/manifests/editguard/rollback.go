@@ -27,7 +27,7 @@ func (r *round) rollBackFailed(ctx context.Context) error {
 	for checked := 0; checked != len(planned); {
 		checked = len(planned)
 		for file := range planned {
-			planned[file] = r.retainKeys(file, planned)
+			planned[file] = r.plannedWithKeys(file, planned)
 		}
 		for _, file := range slices.Sorted(maps.Keys(planned)) {
 			obstacle, isPulling, err := r.checkRollback(ctx, file, planned)
@@ -64,11 +64,13 @@ func (r *round) rollBackFailed(ctx context.Context) error {
 	return nil
 }
 
-// checkRollback returns the obstacle to one of the planned rollbacks, or whether it waits for its images.
+// checkRollback checks the planned rollback of a file. obstacle is why the rollback must not happen, or "".
+// isPulling is set if the rollback only waits for its images.
 func (r *round) checkRollback(ctx context.Context, file string, planned rollbacks) (obstacle string, isPulling bool, err error) {
 	rec := r.records[file]
-	back := r.wayBack(file, planned)
-	restored := slices.Concat(slices.Collect(maps.Values(planned))...)
+	back := r.rollbackEdit(file, planned)
+	plannedFiles := slices.Collect(maps.Values(planned))
+	restored := slices.Concat(plannedFiles...)
 	obstacle, images, err := r.cfg.Cluster.CheckRollback(ctx, rec.Trial, back, restored)
 	if err != nil || obstacle != "" {
 		return obstacle, false, err
@@ -79,10 +81,10 @@ func (r *round) checkRollback(ctx context.Context, file string, planned rollback
 		return obstacle, false, err
 	}
 
-	if rec.back == nil {
-		rec.back = &pendingEdit{since: time.Now()}
+	if rec.pendingRollback == nil {
+		rec.pendingRollback = &pendingEdit{since: time.Now()}
 	}
-	pending := rec.back
+	pending := rec.pendingRollback
 	pending.problems = nil
 	pending.warnings = nil
 	switch {
@@ -97,8 +99,8 @@ func (r *round) checkRollback(ctx context.Context, file string, planned rollback
 	}
 }
 
-// wayBack returns one of the planned rollbacks as an edit.
-func (r *round) wayBack(file string, planned rollbacks) rollout.Edit {
+// rollbackEdit returns the planned rollback of a file as an edit, from the active to the restored documents.
+func (r *round) rollbackEdit(file string, planned rollbacks) rollout.Edit {
 	back := rollout.Edit{Before: r.activeIn(file), After: planned[file]}
 	for _, d := range r.choose() {
 		if _, isPlanned := planned[d.File]; !isPlanned || rollout.IsStaticPod(d.Key) {
@@ -114,9 +116,10 @@ func (r *round) wayBack(file string, planned rollbacks) rollout.Edit {
 	return back
 }
 
-// retainKeys returns one of the planned rollbacks, with the keys that other pods have come to need.
-func (r *round) retainKeys(file string, planned rollbacks) []manifest.Document {
-	return retainingKeys(r.cfg.Parser, r.wayBack(file, planned))
+// plannedWithKeys returns the restored documents of a file. Their ConfigMaps and Secrets retain the keys
+// that the pods of other files need by now.
+func (r *round) plannedWithKeys(file string, planned rollbacks) []manifest.Document {
+	return retainingKeys(r.cfg.Parser, r.rollbackEdit(file, planned))
 }
 
 // rollBack activates the restored documents of a file. It also records the other files that are on trial for
@@ -129,7 +132,7 @@ func (r *round) rollBack(file string, restored []manifest.Document) {
 			other.Partners = append(other.Partners, file)
 		}
 	}
-	rec.dropBack()
+	rec.dropPendingRollback()
 	rec.good = restored
 	rec.Trial.RolledBack = true
 	rec.Obstacle = ""
@@ -145,11 +148,14 @@ func (r *round) retryPartners() {
 		}
 		digest := digestOf(r.files[file])
 		if digest == rec.Digest || digest == digestOf(rec.good) {
-			continue
+			continue // the file is unchanged, or the edit was undone instead of corrected
 		}
 		for _, name := range rec.Partners {
-			if other := r.records[name]; other != nil && other.isRolledBack() && slices.Contains(other.Partners, file) {
-				other.Digest = "" // so that its version counts as a new edit
+			other := r.records[name]
+			isRolledBack := other != nil && other.isRolledBack()
+			if isRolledBack && slices.Contains(other.Partners, file) {
+				// Without a digest, the partner's unchanged file counts as a new edit.
+				other.Digest = ""
 			}
 		}
 		rec.Partners = nil

@@ -25,17 +25,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// A stamper computes the digest of the configuration of each workload that restarts when that changes.
-// The digest follows the documents that are applied, so a pending edit does not change it, and a
-// rollback restores it.
+// A stamper computes the stamps of the workloads that have [rollout.RestartAnnotation]. A stamp is a digest
+// of the ConfigMaps and Secrets that a workload uses. The applier writes it into the pod template, so a
+// change of that configuration replaces the pods.
+//
+// A stamp follows the documents that are applied. A pending edit does not change it, and a rollback restores it.
 type stamper struct {
 	cfg     Config
 	wake    notify.Signal
 	running *sync.WaitGroup
 
-	key     []byte                         // nil until a workload needs it
-	watched atomic.Pointer[[]manifest.Key] // the objects that are used, and are in no file
-	cancel  context.CancelFunc             // nil while no watch runs
+	// key is the HMAC key of the stamps. It is nil until a workload needs it.
+	key []byte
+	// watched lists the ConfigMaps and Secrets that the workloads use and that no file defines.
+	watched atomic.Pointer[[]manifest.Key]
+	// cancel stops the watches. It is nil while no watch runs.
+	cancel context.CancelFunc
 }
 
 // stamps returns the stamp of each workload among docs that restarts on changes.

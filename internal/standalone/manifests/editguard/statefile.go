@@ -118,7 +118,7 @@ func (r *round) load() {
 		r.cfg.Log.Warn("cannot restore the applied manifests", "err", err)
 	}
 
-	r.previous = accepted
+	r.lastApplied = accepted
 	for _, d := range accepted {
 		r.active[d.Key] = d
 	}
@@ -131,15 +131,17 @@ func (r *round) load() {
 	r.records = map[string]*record{}
 	for file, rec := range records {
 		if rec.isRolledBack() && r.runsFailedVersion(file, rec) {
-			// The node stopped before it applied the rollback, or a release that knows no rollbacks has
-			// run since. The failed version may have changed data meanwhile, so its trial is resumed.
+			// The node stopped before it applied the rollback, or a Holdfast version without rollbacks
+			// has run since. The failed version may have changed data meanwhile, so its trial is resumed.
 			rec.Trial.RolledBack = false
 		}
 		r.records[file] = rec
 	}
 
 	for _, d := range r.neededRemovals() {
-		if r.records[d.File] == nil { // the applier has it, although its removal has passed the checks
+		// The applier still has this document only because another file needs it. Its removal has
+		// passed the checks, so it is not active.
+		if r.records[d.File] == nil {
 			delete(r.active, d.Key)
 		}
 	}

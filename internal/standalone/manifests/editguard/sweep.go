@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// sweep deletes the pods and Jobs of abandoned revisions. It runs after each change of the output, and is
-// repeated until no such pod or Job is left.
+// sweep deletes the pods and Jobs of abandoned revisions, which would block a rollout. See [rollout.Sweeper].
+// It runs whenever the applier has received new documents, and is repeated until no such pod or Job is left.
 func (r *round) sweep(ctx context.Context) error {
 	if !r.sweepDue || !r.cfg.Applier.Settled() {
 		return nil

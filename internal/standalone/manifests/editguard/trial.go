@@ -9,7 +9,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// observe acts on the verdict of a file's trial, if it has one.
+// observe acts on the verdict of a file's trial, if the file has one. A trial watches whether the workloads
+// of an applied edit become ready.
 func (r *round) observe(ctx context.Context, file string) error {
 	rec := r.records[file]
 	if rec == nil || !rec.isOnTrial() {
@@ -41,6 +42,7 @@ func (c *Controller) isApplied(file string) bool {
 	return c.cfg.Applier.Settled() && !slices.ContainsFunc(c.activeIn(file), isPending)
 }
 
+// handleFailure queues the rollback of a file whose trial has failed, or records why it is not rolled back.
 func (r *round) handleFailure(file string, rec *record) {
 	// A workload in another file may forbid the rollback of its configuration, too.
 	docs := r.activeIn(file)
@@ -96,6 +98,7 @@ func (c *Controller) Rollback(ctx context.Context, file string) (bool, error) {
 	return r.rolledBack, r.err
 }
 
+// serveRequest carries out the operator's request for a rollback, if this round has one.
 func (r *round) serveRequest(ctx context.Context) {
 	if r.request == nil {
 		return
@@ -107,8 +110,8 @@ func (r *round) serveRequest(ctx context.Context) {
 	}
 
 	restored := restore(rec.good, r.activeIn(file))
-	restored = r.retainKeys(file, rollbacks{file: restored})
-	back := r.wayBack(file, rollbacks{file: restored})
+	restored = r.plannedWithKeys(file, rollbacks{file: restored})
+	back := r.rollbackEdit(file, rollbacks{file: restored})
 	obstacle, _, err := r.cfg.Cluster.CheckRollback(ctx, rec.Trial, back, nil)
 	switch {
 	case err != nil:

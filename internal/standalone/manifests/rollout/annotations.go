@@ -10,6 +10,7 @@ import (
 
 const (
 	// PolicyAnnotation sets a [Policy]. On any document of a group, it applies to the whole group.
+	// A group is a manifest file, a kustomization or a Helm release.
 	PolicyAnnotation = "holdfast.dev/rollback"
 	// PreflightAnnotation is "false" on any document of a group whose edits are applied unchecked.
 	PreflightAnnotation = "holdfast.dev/preflight"
@@ -25,9 +26,12 @@ type Policy string
 
 // The policies.
 const (
-	IfSafe Policy = ""       // unless the new version may have changed data
-	Always Policy = "always" // even if it may have
-	Never  Policy = "never"
+	// IfSafe rolls back unless the new version may have changed data.
+	IfSafe Policy = ""
+	// Always rolls back even if the new version may have changed data.
+	Always Policy = "always"
+	// Never leaves every rollback to the operator.
+	Never Policy = "never"
 )
 
 // PolicyOf returns the policy of a group of documents. If they disagree, Never wins.
@@ -58,9 +62,10 @@ func anyAnnotated(docs []manifest.Document, name, value string) bool {
 func CheckAnnotations(d manifest.Document) []manifest.Problem {
 	var problems []manifest.Problem
 	for _, a := range []struct {
-		name        string
-		valid       func(string) bool
-		hint        string
+		name  string
+		valid func(string) bool
+		hint  string
+		// serversOnly is set if only a Deployment, StatefulSet or DaemonSet may have the annotation.
 		serversOnly bool
 	}{
 		{PolicyAnnotation, oneOf(string(Always), string(Never)), `write "always" or "never"`, false},

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// An Edit replaces the documents of a group.
+// An Edit replaces the documents of a group, which is a manifest file, a kustomization or a Helm release.
 type Edit struct {
 	Before, After []manifest.Document
 	// Others are the documents of other groups, and static pods. They may use the group's
@@ -61,10 +61,10 @@ type effect struct {
 	doc manifest.Document
 	// live is the object that runs the pods before the edit. It differs from doc after a rename.
 	live health.Object
-	// template is set if the edit changes the pod template.
-	template bool
-	// config is set if the edit changes or removes a ConfigMap or Secret that the pods use.
-	config bool
+	// changesTemplate is set if the edit changes the pod template.
+	changesTemplate bool
+	// changesConfig is set if the edit changes or removes a ConfigMap or Secret that the pods use.
+	changesConfig bool
 }
 
 // effects returns the documents whose existing pods the edit concerns, in any group.
@@ -85,15 +85,15 @@ func (e Edit) effects() []effect {
 	existing := without(e.After, e.Added())
 	for _, d := range slices.Concat(existing, e.Others) {
 		usesEdited := slices.ContainsFunc(ConfigOf(d), isEdited)
-		found := effect{doc: d, live: ObjectOf(d.Key), template: templates[d.Key], config: usesEdited}
-		if found.template || found.config {
+		found := effect{doc: d, live: ObjectOf(d.Key), changesTemplate: templates[d.Key], changesConfig: usesEdited}
+		if found.changesTemplate || found.changesConfig {
 			effects = append(effects, found)
 		}
 	}
 
 	for _, d := range e.Added() {
 		if old, isRenamed := e.predecessorOf(d); isRenamed {
-			effects = append(effects, effect{doc: d, live: ObjectOf(old), template: true})
+			effects = append(effects, effect{doc: d, live: ObjectOf(old), changesTemplate: true})
 		}
 	}
 	return effects
@@ -122,8 +122,9 @@ func (e Edit) IsRename(added manifest.Key) bool {
 	return slices.ContainsFunc(e.Removed(), hasSameKind)
 }
 
-// predecessorOf returns the server that an added server replaces. That is a removed server of any kind that
-// has the same name, or whose pods have the same labels.
+// predecessorOf returns the server that an added server replaces. A server is a Deployment, StatefulSet or
+// DaemonSet. The predecessor is a removed server of any kind that has the same name, or whose pods have the
+// same labels.
 func (e Edit) predecessorOf(added manifest.Document) (manifest.Key, bool) {
 	newPod, _ := added.Pod()
 	if newPod == nil || !isServer(added.Key) {
@@ -173,12 +174,13 @@ func changesTemplate(c manifest.Edit) bool {
 	return togglesRestart || !equality.Semantic.DeepEqual(before, after)
 }
 
-// isServer reports whether a kind maintains running pods, and rolls its template out by itself.
+// isServer reports whether a key is that of a Deployment, StatefulSet or DaemonSet. These kinds maintain
+// running pods, and roll a new template out by themselves.
 func isServer(key manifest.Key) bool {
 	return key.Group == "apps" && slices.Contains([]string{kindDeployment, kindStatefulSet, kindDaemonSet}, key.Kind)
 }
 
-// isWorkload reports whether a snapshot has the objects of a kind.
+// isWorkload reports whether a key is that of a server, a Job or a CronJob. A [snapshot] can read these kinds.
 func isWorkload(key manifest.Key) bool {
 	isCronJob := key.Group == "batch" && key.Kind == kindCronJob
 	return isServer(key) || IsJob(key) || isCronJob
@@ -187,7 +189,7 @@ func isWorkload(key manifest.Key) bool {
 // IsJob reports whether a key is that of a Job.
 func IsJob(key manifest.Key) bool { return key.Group == "batch" && key.Kind == kindJob }
 
-// IsStaticPod reports whether a key is that of a Pod.
+// IsStaticPod reports whether a key is that of a Pod. Every Pod in a manifest file is a static pod.
 func IsStaticPod(key manifest.Key) bool { return key.Group == "" && key.Kind == "Pod" }
 
 func isCustom(d manifest.Document) bool {

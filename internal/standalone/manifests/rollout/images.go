@@ -71,6 +71,7 @@ func (c *Cluster) addImages(ctx context.Context, e Edit, d manifest.Document, w 
 	if err := c.addPullSecrets(ctx, e, pod); err != nil {
 		return err
 	}
+	// A pull secret that the edit changes must be applied before the pull.
 	for _, changed := range e.Changed() {
 		secret := v1.LocalObjectReference{Name: changed.New.Key.Name}
 		if changed.New.Key.Kind == kindSecret && slices.Contains(pod.Spec.ImagePullSecrets, secret) {

@@ -51,7 +51,8 @@ func ConfigOf(d manifest.Document) []manifest.Key {
 
 // A need is an object, or one key of it, without which the pods of a document cannot start.
 type need struct {
-	field  string // in the document
+	// field is the path of the reference in the document.
+	field  string
 	object manifest.Key
 	key    string // "" for the whole object
 }
@@ -156,8 +157,8 @@ func DataOf(obj any) Data {
 	return data
 }
 
-// after returns the content of an object once the edit is applied. It retains the keys that another
-// client has added, as server-side apply does.
+// after returns the content that an object will have once the edit is applied. data is its present content.
+// The result retains the keys that another client has added, as server-side apply does.
 func (data Data) after(e Edit, key manifest.Key) Data {
 	old, wasDefined := Find(e.Before, key)
 	d, isDefined := Find(e.After, key)
@@ -196,8 +197,8 @@ func (data Data) lacks(n need) string {
 	}
 }
 
-// CanStartWith reports whether config, the content of each object of [ConfigOf], has all that the pods
-// of a document require.
+// CanStartWith reports whether config has all ConfigMaps, Secrets and keys that the pods of a document
+// require. config maps each object of [ConfigOf] to its content.
 func CanStartWith(d manifest.Document, config map[manifest.Key]Data) bool {
 	for _, n := range needsOf(d) {
 		data, isConfig := config[n.object]

@@ -16,7 +16,7 @@ func (t *Trial) outage(m *Member, w *workload, s *snapshot) string {
 		return problem
 	}
 	if s.symptomOf(w).cannotStart() {
-		return "" // no container runs that could be waiting for a server
+		return "" // no container runs that could be waiting for a dependency
 	}
 
 	// A pod that the edit has not touched shows whether the old version would do better.
@@ -25,6 +25,7 @@ func (t *Trial) outage(m *Member, w *workload, s *snapshot) string {
 		lostReadiness := isUnready(pod) && !wasNeverReady(pod)
 		return predatesEdit && lostReadiness
 	}
+	// If the edit has changed the configuration, it may have broken the old pods too.
 	if !m.Config && slices.ContainsFunc(w.previous, brokeToo) {
 		return "a pod of the previous version is not ready either"
 	}
@@ -55,6 +56,7 @@ func (t *Trial) awaitsSibling(m *Member, w *workload, s *snapshot) bool {
 		if sibling == nil {
 			return false
 		}
+		// A sibling is no excuse if it crashes too, or if it is a client of this workload.
 		if sibling.hasCrashed() || slices.ContainsFunc(sibling.current, isClient) {
 			return false
 		}
@@ -108,7 +110,7 @@ func (t *Trial) isDown(service *v1.Service, own []v1.Service, s *snapshot) bool 
 			return false
 		}
 		// If the Service's own pods are new and crash, it has a bad edit too, which excuses no other edit.
-		isReplacement := pod.CreationTimestamp.After(t.Began.Add(-flicker))
+		isReplacement := pod.CreationTimestamp.After(t.Began.Add(-flickerTime))
 		hasRestarted := restartsOf(pod) > 0 && len(runsOf(pod)) > 0
 		if isReplacement && hasRestarted {
 			return false
@@ -151,11 +153,12 @@ func podsOf(service *v1.Service, s *snapshot) []*v1.Pod {
 	return pods
 }
 
+// servedServices returns the [serviceID] of each Service that has a steadily ready pod.
 func servedServices(s *snapshot) []string {
 	// A container without a readiness probe is ready for a moment between its crashes.
 	isSteady := func(pod *v1.Pod) bool {
 		readyFor := s.now.Sub(condition(pod, v1.PodReady).LastTransitionTime.Time)
-		hasSettled := restartsOf(pod) == 0 || readyFor > flicker
+		hasSettled := restartsOf(pod) == 0 || readyFor > flickerTime
 		return isReady(pod) && hasSettled
 	}
 	var served []string

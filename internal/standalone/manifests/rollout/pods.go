@@ -19,14 +19,19 @@ const startError = "StartError"
 // unknownExit is containerd's reason for a container whose process is gone, as after a power cut.
 const unknownExit = "Unknown"
 
-// A state says how a pod that is not ready is doing.
+// A state says how a pod that is not ready is doing. A greater value is worse.
 type state int
 
 const (
-	starting state = iota // nothing has failed
-	noRoom                // the pod does not fit, or the API rejects it; the end of another pod may resolve that
-	blocked               // a container cannot be created
-	crashed               // a container is down after an exit
+	// starting means that nothing has failed.
+	starting state = iota
+	// unplaced means that the pod does not fit on the node, or that the API rejects it. The end of another
+	// pod may resolve that.
+	unplaced
+	// blocked means that a container cannot be created.
+	blocked
+	// crashed means that a container is down after an exit.
+	crashed
 )
 
 // A symptom is the state of a pod that is not ready, with its cause. The message never quotes a
@@ -37,13 +42,13 @@ type symptom struct {
 	pod     string
 	log     health.Log
 
-	// These describe a container that has crashed.
+	// runs is how often a crashed container has been started, and lastStart is when its crashed run began.
 	runs      int32
 	lastStart time.Time
 }
 
 // cannotStart reports whether the pod is stuck before the start of one of its containers.
-func (s symptom) cannotStart() bool { return s.state == noRoom || s.state == blocked }
+func (s symptom) cannotStart() bool { return s.state == unplaced || s.state == blocked }
 
 // diagnose returns why a pod is not ready.
 func diagnose(pod *v1.Pod) symptom {
@@ -53,7 +58,7 @@ func diagnose(pod *v1.Pod) symptom {
 		// A volume or a device may take long to provision.
 		isProvisioning := strings.Contains(c.Message, "unbound") || strings.Contains(c.Message, "allocate all claims")
 		if !isProvisioning {
-			found.state = noRoom
+			found.state = unplaced
 		}
 		return found
 	}

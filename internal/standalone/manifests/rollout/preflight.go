@@ -30,7 +30,7 @@ type Findings struct {
 	Ran []health.Object
 }
 
-// Missing is something that a pod needs and would lack.
+// Missing is an object, or a key of a ConfigMap or Secret, that a pod needs and would lack.
 type Missing struct {
 	Problem manifest.Problem
 	// External is set if the object is not in the group, so that something else may yet create it.
@@ -61,8 +61,8 @@ func (f Findings) Problems() []manifest.Problem {
 	return problems
 }
 
-// Preflight checks an edit, and changes nothing. ran is the Ran of earlier findings for the group, so that a
-// workload stays protected even if a reboot has removed the evidence that it ran.
+// Preflight checks an edit, and changes nothing. ran is [Findings.Ran] from an earlier check of the same
+// group. With it, a workload stays protected even if a reboot has removed the evidence that it ran.
 //
 // The checks protect running workloads. If no workload of a group has ever started, every edit passes.
 func (c *Cluster) Preflight(ctx context.Context, e Edit, ran []health.Object) (Findings, error) {
@@ -91,6 +91,7 @@ func (c *Cluster) check(ctx context.Context, e Edit, ran []health.Object) (Findi
 	slices.SortFunc(f.Ran, func(a, b health.Object) int { return cmp.Compare(a.String(), b.String()) })
 	hasRun := func(object health.Object) bool { return slices.Contains(f.Ran, object) }
 
+	// The dry run is skipped if the group has workloads and none has run, because there is nothing to protect.
 	if len(own) == 0 || slices.ContainsFunc(own, hasRun) {
 		rejected, err := c.DryRun(ctx, e.Changed())
 		if err != nil {
@@ -109,7 +110,7 @@ func (c *Cluster) check(ctx context.Context, e Edit, ran []health.Object) (Findi
 		if err := c.checkNeeds(ctx, e, effect, &f); err != nil {
 			return Findings{}, err
 		}
-		if w := s.workloads[effect.live]; w != nil && effect.template {
+		if w := s.workloads[effect.live]; w != nil && effect.changesTemplate {
 			if err := c.addImages(ctx, e, d, w, &f); err != nil {
 				return Findings{}, err
 			}
@@ -150,20 +151,20 @@ func (e Edit) mayResolve(r applier.Rejection) bool {
 
 // checkNeeds adds what the pods of one document would lack after the edit.
 func (c *Cluster) checkNeeds(ctx context.Context, e Edit, effect effect, f *Findings) error {
-	supplies := map[manifest.Key]Data{}
+	contents := map[manifest.Key]Data{} // what has been read from the API
 	for _, n := range needsOf(effect.doc) {
-		now, known := supplies[n.object]
-		if !known {
+		live, isRead := contents[n.object]
+		if !isRead {
 			var err error
-			now, err = c.Data(ctx, n.object)
+			live, err = c.Data(ctx, n.object)
 			if err != nil {
 				return err
 			}
-			supplies[n.object] = now
+			contents[n.object] = live
 		}
-		cause := now.after(e, n.object).lacks(n)
+		cause := live.after(e, n.object).lacks(n)
 		// What running pods already lack matters only if the edit replaces them.
-		isUnchanged := !effect.template && now.lacks(n) != ""
+		isUnchanged := !effect.changesTemplate && live.lacks(n) != ""
 		if cause == "" || isUnchanged {
 			continue
 		}
@@ -173,6 +174,7 @@ func (c *Cluster) checkNeeds(ctx context.Context, e Edit, effect effect, f *Find
 	return nil
 }
 
+// addMissing records an unmet need. user is the document whose pods have the need.
 func (f *Findings) addMissing(e Edit, user manifest.Document, n need, cause string) {
 	_, wasDefined := Find(e.Before, n.object)
 	definition, isDefined := Find(e.After, n.object)

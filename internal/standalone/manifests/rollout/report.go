@@ -13,13 +13,13 @@ import (
 // RetryAnnotation has no meaning, so a change of its value is an edit that changes nothing else.
 const RetryAnnotation = "holdfast.dev/retry"
 
-// disabled is the obstacle to a rollback on a node that has the setting off.
+// disabled is the obstacle, the reason against a rollback, on a node whose automaticRollback is off.
 const disabled = "the node's setting automaticRollback is off"
 
 // Problem returns the problem of a trial that has failed or was rolled back, located at a document of
 // the edit. obstacle is why it was not rolled back.
 func (t *Trial) Problem(at manifest.Document, obstacle string) health.Problem {
-	p := at.Problem("", "", "", "")
+	p := at.Problem("", "", "", "") // only the location; the rest is filled in below
 	p.Severity = health.Error
 	f := cmp.Or(t.Failure, &Failure{})
 	cause := f.Message

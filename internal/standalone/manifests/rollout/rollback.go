@@ -13,7 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// unrestorable begins the obstacles that the operator cannot override.
+// An obstacle is a message that says why an edit is not rolled back. unrestorable begins the obstacles that
+// the operator cannot override.
 const unrestorable = "the last good version cannot be restored: "
 
 // Unrestorable returns the obstacle for a problem that the last good version would have.

@@ -30,11 +30,13 @@ type Cluster struct {
 
 // A snapshot is the state of the API at one time.
 type snapshot struct {
-	now       time.Time
-	pods      []*v1.Pod
-	workloads map[health.Object]*workload // those that were requested and exist
+	now  time.Time
+	pods []*v1.Pod
+	// workloads contains the requested workloads that exist.
+	workloads map[health.Object]*workload
 
-	// The surroundings are read only when a rollout begins or is not ready.
+	// The fields below are the surroundings, which may explain why a workload is not ready. They are read
+	// only when a rollout begins or is not ready.
 	nodes    []v1.Node
 	services []v1.Service
 	warnings []v1.Event
@@ -132,7 +134,8 @@ func (c *Cluster) readWorkload(ctx context.Context, object health.Object, pods [
 	}
 }
 
-// Stamp returns the stamp in the pod template of a workload in the API, or "".
+// Stamp returns the [applier.StampAnnotation] in the pod template of a workload in the API, or "". A stamp is
+// a digest of the ConfigMaps and Secrets that the workload uses.
 func (c *Cluster) Stamp(ctx context.Context, key manifest.Key) (string, error) {
 	w, err := c.readWorkload(ctx, ObjectOf(key), nil)
 	if apierrors.IsNotFound(err) {

@@ -18,7 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A Sweeper deletes the pods and Jobs of an abandoned revision that block the present revision. A StatefulSet
+// A Sweeper deletes the pods and Jobs of an abandoned revision that block the present revision. A revision is
+// abandoned when a later edit or a rollback has replaced its pod template. Without a sweep, a StatefulSet
 // waits forever for a pod that is not ready, and a CronJob with the policy Forbid waits forever for a Job that
 // cannot start. Deployments and DaemonSets replace such pods by themselves.
 //

@@ -41,12 +41,17 @@ type Trial struct {
 	// Timeout, if it is set, replaces the progress deadlines. All workloads must then be ready in that time.
 	Timeout time.Duration `json:"-"`
 
-	readySince time.Time // zero unless all workloads are ready
-	restarts   int32     // of their containers, at readySince
-	imminent   bool      // a container of the new version may start at any moment
+	// readySince is when all workloads became ready. It is zero while any is not ready.
+	readySince time.Time
+	// restarts is the number of container restarts that the workloads had at readySince.
+	restarts int32
+	// imminent is set if a container of the new version may start at any moment.
+	imminent bool
 
-	firstObserved time.Time // by this process
-	wasHealthy    bool      // before that
+	// firstObserved is when this process first observed the trial.
+	firstObserved time.Time
+	// wasHealthy is the value that Healthy had before firstObserved.
+	wasHealthy bool
 }
 
 // A Member is a workload that an edit concerns.
@@ -57,7 +62,8 @@ type Member struct {
 	Ready int32 `json:"ready,omitempty"`
 	// WasReady is set if a ready pod was observed before the edit. Ready may be only an assumption.
 	WasReady bool `json:"wasReady,omitempty"`
-	// Generation, Pods and Runs, the IDs of started containers, are from before the edit.
+	// Generation, Pods and Runs describe the workload before the edit. Runs are the IDs of the containers
+	// that had started.
 	Generation int64       `json:"generation,omitempty"`
 	Pods       []types.UID `json:"pods,omitempty"`
 	Runs       []string    `json:"runs,omitempty"`
@@ -121,7 +127,6 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 	}
 
 	// New workloads and new replicas cannot fail the trial, but their containers may change data.
-
 	for _, d := range e.Added() {
 		if isWorkload(d.Key) && t.member(ObjectOf(d.Key)) == nil {
 			t.Members = append(t.Members, &Member{Object: ObjectOf(d.Key)})
@@ -148,7 +153,7 @@ func begin(e Edit, start Start, s *snapshot) *Trial {
 			m = newMember(object, w)
 			t.Members = append(t.Members, m)
 		}
-		m.Config = m.Config || effect.config
+		m.Config = m.Config || effect.changesConfig
 		m.clocks = clocks{}
 		if isServer(effect.doc.Key) {
 			ready := readyBefore(w, start.Boot)
@@ -245,8 +250,8 @@ func isLooping(pod *v1.Pod) bool {
 	return s.cannotStart() || isBackingOff
 }
 
-// hookOf names what an edit starts besides the containers of its servers. A Job may migrate a
-// database in another group, and so may the operator of a custom resource.
+// hookOf names what an edit starts besides the containers of its Deployments, StatefulSets and DaemonSets,
+// or returns "". A Job may migrate a database in another group, and so may the controller of a custom resource.
 func hookOf(e Edit) string {
 	for _, d := range e.Added() {
 		if IsJob(d.Key) {
@@ -299,7 +304,8 @@ func (t *Trial) Watches(key manifest.Key) bool {
 	return m != nil && m.Ready > 0
 }
 
-// Shares reports whether the workload of another trial's failure, which may be nil, can fail this trial too.
+// Shares reports whether the workload that has failed another trial can fail this trial too. f is the other
+// trial's failure, and may be nil.
 func (t *Trial) Shares(f *Failure) bool {
 	if f == nil {
 		return false

@@ -28,8 +28,8 @@ const (
 	// between its crashes.
 	settleTime = time.Minute
 
-	// flicker is how long a pod may seem to be starting between two failed attempts.
-	flicker = 15 * time.Second
+	// flickerTime is how long a pod may seem to be starting between two failed attempts.
+	flickerTime = 15 * time.Second
 	// maxStep limits the time that counts between two observations, in case the host was suspended or the
 	// API was unreachable.
 	maxStep = 3 * SlowPollInterval
@@ -49,17 +49,22 @@ const (
 
 // clocks measure how long a workload has been failing.
 type clocks struct {
-	last time.Time // of the last observation
-	best int32     // the most pods of the new version that were ready
+	// last is the time of the last observation.
+	last time.Time
+	// mostReady is the highest number of ready pods of the new version so far. A higher number is progress.
+	mostReady int32
 
-	// waited is the time without progress, and excused the time beyond it that an outage explains.
+	// waited is the time without progress. excused is the additional time that an outage explains. An outage
+	// is a cause other than the edit, such as a database that is down.
 	waited, excused time.Duration
 	// outageFor is the length of the present outage, and lastOutage is the end of the last long outage.
 	outageFor  time.Duration
 	lastOutage time.Time
 
+	// stuckSince and lastStuck are the first and the last time that a pod was seen unable to start.
 	stuckSince, lastStuck time.Time
-	crashedSince          time.Time
+	// crashedSince is the first time that a container was seen down after a crash, or zero.
+	crashedSince time.Time
 }
 
 // observe advances the clocks and returns the verdict.
@@ -100,12 +105,13 @@ func (t *Trial) observe(s *snapshot, applied bool) Verdict {
 	case !ready:
 		t.readySince = time.Time{}
 	case t.readySince.IsZero() || restarts != t.restarts:
+		// The settleTime begins now, and begins again after each restart of a container.
 		t.readySince = s.now
 		t.restarts = restarts
 	case s.now.Sub(t.readySince) >= settleTime:
 		t.Failure = nil
 		return Succeeded
-	case s.now.Sub(t.readySince) >= flicker:
+	case s.now.Sub(t.readySince) >= flickerTime:
 		t.Failure = nil
 	}
 
@@ -215,8 +221,9 @@ func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.D
 	}
 
 	c.last = s.now
-	if ready := readyPods(w); ready > c.best && timeout == 0 {
-		c.best = ready
+	// Progress restarts the deadline, but not a fixed timeout.
+	if ready := readyPods(w); ready > c.mostReady && timeout == 0 {
+		c.mostReady = ready
 		c.waited = 0
 		c.excused = 0
 	}
@@ -227,7 +234,7 @@ func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.D
 
 	found := s.symptomOf(w)
 	failure := &Failure{Object: m.Object, Message: found.message, Pod: found.pod, Log: found.log}
-	lacksPort := found.state == noRoom && strings.Contains(found.message, "free ports")
+	lacksPort := found.state == unplaced && strings.Contains(found.message, "free ports")
 	overlapsOldPod := m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, isActive)
 	if lacksPort && overlapsOldPod {
 		failure.Message += ` (if the old pod has the host port, set "strategy: {type: Recreate}")`
@@ -248,13 +255,13 @@ func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.D
 		c.waited += step
 	}
 
-	mayGetRoom := found.state == noRoom && slices.ContainsFunc(s.pods, isStoppingNow)
+	mayFitSoon := found.state == unplaced && slices.ContainsFunc(s.pods, isStoppingNow)
 	var isStuck, isCrashing bool
-	if found.cannotStart() && !mayGetRoom {
-		isStuck = c.stuck(s.now)
+	if found.cannotStart() && !mayFitSoon {
+		isStuck = c.noteStuck(s.now)
 	}
 	if found.state == crashed {
-		isCrashing = c.crashing(s.now, found)
+		isCrashing = c.noteCrash(s.now, found)
 	}
 
 	switch {
@@ -277,7 +284,7 @@ func (m *Member) observe(w *workload, s *snapshot, outage string, timeout time.D
 func (c *clocks) excuse(now time.Time, step time.Duration) {
 	c.excused += step
 	c.outageFor += step
-	if c.outageFor < flicker {
+	if c.outageFor < flickerTime {
 		return
 	}
 	c.lastOutage = now
@@ -292,18 +299,18 @@ func (c *clocks) pause(now time.Time) {
 	c.crashedSince = time.Time{}
 }
 
-// stuck records that a pod cannot start, and reports whether that has lasted long enough.
-func (c *clocks) stuck(now time.Time) bool {
-	if c.stuckSince.IsZero() || now.Sub(c.lastStuck) > flicker {
+// noteStuck records that a pod cannot start, and reports whether that has lasted long enough.
+func (c *clocks) noteStuck(now time.Time) bool {
+	if c.stuckSince.IsZero() || now.Sub(c.lastStuck) > flickerTime {
 		c.stuckSince = now
 	}
 	c.lastStuck = now
 	return now.Sub(c.stuckSince) >= stuckGrace
 }
 
-// crashing records that a container is down, and reports whether it has failed for long enough. After
+// noteCrash records that a container is down, and reports whether it has failed for long enough. After
 // an outage, the container must first have had another run.
-func (c *clocks) crashing(now time.Time, s symptom) bool {
+func (c *clocks) noteCrash(now time.Time, s symptom) bool {
 	if !s.lastStart.After(c.lastOutage) {
 		return false
 	}
@@ -329,7 +336,7 @@ func (s *snapshot) symptomOf(w *workload) symptom {
 			found.message = "a pod cannot start: " + warning
 		}
 		if cause := s.misplacement(pod); cause != "" {
-			found.state = noRoom
+			found.state = unplaced
 			found.message = "a pod cannot be scheduled: " + cause
 		}
 		if worst == nil || found.state > worst.state {
@@ -342,15 +349,15 @@ func (s *snapshot) symptomOf(w *workload) symptom {
 	}
 
 	if w.excluded {
-		return symptom{state: noRoom, message: "it has no pod, because its nodeSelector, affinity, nodeName or tolerations exclude this node"}
+		return symptom{state: unplaced, message: "it has no pod, because its nodeSelector, affinity, nodeName or tolerations exclude this node"}
 	}
 	if warning := s.warning(w.creator, "FailedCreate"); warning != "" {
-		return symptom{state: noRoom, message: "a pod cannot be created: " + warning}
+		return symptom{state: unplaced, message: "a pod cannot be created: " + warning}
 	}
 
 	for _, pod := range w.current {
 		if pod.Status.Phase == v1.PodFailed && len(runsOf(pod)) == 0 {
-			return symptom{state: noRoom, pod: pod.Name, message: "the node rejects a pod: " + pod.Status.Message}
+			return symptom{state: unplaced, pod: pod.Name, message: "the node rejects a pod: " + pod.Status.Message}
 		}
 	}
 	return symptom{message: "its pods have not been replaced"}
@@ -362,7 +369,7 @@ func (s *snapshot) misplacement(pod *v1.Pod) string {
 	isAssigned := func(node v1.Node) bool { return node.Name == spec.NodeName }
 	isNodeUnknown := len(s.nodes) > 0 && !slices.ContainsFunc(s.nodes, isAssigned)
 	awaitsOtherScheduler := spec.NodeName == "" && spec.SchedulerName != v1.DefaultSchedulerName
-	isIgnored := len(pod.Status.Conditions) == 0 && s.now.Sub(pod.CreationTimestamp.Time) >= flicker
+	isIgnored := len(pod.Status.Conditions) == 0 && s.now.Sub(pod.CreationTimestamp.Time) >= flickerTime
 	switch {
 	case spec.NodeName != "" && isNodeUnknown:
 		return fmt.Sprintf("node %q does not exist", spec.NodeName)

@@ -30,15 +30,19 @@ type workload struct {
 	namespace  string
 	generation int64
 	template   v1.PodTemplateSpec
-	desired    int32
-	deadline   time.Duration
-	// manual is set if the controller does not replace all pods by itself.
+	// desired is the number of pods that the controller aims for.
+	desired int32
+	// deadline is how long a rollout may make no progress.
+	deadline time.Duration
+	// manual is set if the controller does not replace all pods by itself, as with a paused Deployment, the
+	// strategy OnDelete or a partition.
 	manual bool
 	// excluded is set for a DaemonSet that has no pod because its template does not match the node.
 	excluded bool
 	// succeeded is set for a CronJob that has had a successful run.
 	succeeded bool
-	// creator is the object that has the events about pods that cannot be created.
+	// creator is the object that creates the pods, such as the ReplicaSet of a Deployment. The events
+	// about pods that cannot be created refer to it.
 	creator types.UID
 
 	// current are the pods of the present template, and previous are all others. Until the controller
@@ -158,7 +162,8 @@ func deadlineOf(obj metav1.Object, own time.Duration) time.Duration {
 	return own
 }
 
-// startupAllowance returns the default deadline, or more if a startup probe allows a container more.
+// startupAllowance returns the default deadline, or the time that a startup probe allows if that is
+// longer. It adds minReadySeconds.
 func startupAllowance(spec *v1.PodSpec, minReadySeconds int32) time.Duration {
 	allowance := DefaultDeadline
 	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
