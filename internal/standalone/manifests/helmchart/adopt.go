@@ -86,6 +86,7 @@ func (o *operation) adopt(ctx context.Context, object health.Object) (bool, erro
 	isOrphanOfRelease := owner == "" && applier.ReleaseOf(obj).Name != ""
 	switch {
 	case object.Kind != claimKind && !isOrphanOfRelease:
+		// An object other than a claim is adopted only if a removed release has left it.
 		return false, nil
 	case owner != "":
 		return false, &fieldError{

@@ -40,16 +40,16 @@ func Check(d manifest.Document) []manifest.Problem {
 		var decoded document[chartSpec]
 		c.problems = d.Decode(&decoded)
 		if len(c.problems) == 0 {
-			c.release(&decoded.Spec)
-			c.source(&decoded.Spec)
-			c.values(&decoded.Spec.configSpec)
-			c.set(decoded.Spec.Set)
+			c.checkReleaseFields(&decoded.Spec)
+			c.checkSourceFields(&decoded.Spec)
+			c.checkValuesFields(&decoded.Spec.configSpec)
+			c.checkSetField(decoded.Spec.Set)
 		}
 	case d.Key.Kind == configKind:
 		var decoded document[configSpec]
 		c.problems = d.Decode(&decoded)
 		if len(c.problems) == 0 {
-			c.values(&decoded.Spec)
+			c.checkValuesFields(&decoded.Spec)
 		}
 	default:
 		c.report("kind", fmt.Sprintf("unknown kind %q of %q", d.Key.Kind, Group), "write "+chartKind+" or "+configKind)
@@ -69,14 +69,16 @@ func (c *checker) report(field, message, hint string) {
 	c.problems = append(c.problems, c.doc.Problem(manifest.ReasonInvalid, field, message, hint))
 }
 
-func (c *checker) release(s *chartSpec) {
+func (c *checker) checkReleaseFields(s *chartSpec) {
 	if len(c.doc.Key.Name) > maxReleaseName {
 		c.report("metadata.name", fmt.Sprintf("a release name has at most %d characters", maxReleaseName), "shorten it")
 	}
 	if s.TargetNamespace != "" && len(validation.IsDNS1123Label(s.TargetNamespace)) > 0 {
 		c.report("spec.targetNamespace", fmt.Sprintf("%q is not a valid namespace", s.TargetNamespace), "use lower-case letters, digits and hyphens")
 	}
-	if wait, ok := c.doc.Meta().GetAnnotations()[waitAnnotation]; ok && wait != "true" && wait != "false" {
+	wait, hasWait := c.doc.Meta().GetAnnotations()[waitAnnotation]
+	isBoolean := wait == "true" || wait == "false"
+	if hasWait && !isBoolean {
 		c.report("metadata.annotations["+waitAnnotation+"]", fmt.Sprintf("unsupported value %q", wait), `write "true" or "false"`)
 	}
 
@@ -99,7 +101,7 @@ func (c *checker) oneOf(field, value string, allowed ...string) {
 	}
 }
 
-func (c *checker) source(s *chartSpec) {
+func (c *checker) checkSourceFields(s *chartSpec) {
 	if s.ChartContent != "" { // it overrides the other fields
 		const hint = "write the output of `base64 -w0 CHART.tgz`"
 		if data, err := s.archive(); err != nil {
@@ -168,7 +170,7 @@ func checkArchive(data []byte) error {
 	}
 }
 
-func (c *checker) values(s *configSpec) {
+func (c *checker) checkValuesFields(s *configSpec) {
 	if err := checkValues([]byte(s.ValuesContent)); err != nil {
 		c.report("spec.valuesContent", err.Error(), "write the content of a values.yaml; lines are counted from its first")
 	}
@@ -196,7 +198,7 @@ func checkValues(text []byte) error {
 	return nil
 }
 
-func (c *checker) set(values map[string]any) {
+func (c *checker) checkSetField(values map[string]any) {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		field := "spec.set[" + key + "]"
 		switch values[key].(type) {

@@ -17,7 +17,8 @@ import (
 
 var storageField = []string{"spec", "resources", "requests", "storage"}
 
-// claimSizes returns the sizes that the deployed revision requests for its claims.
+// claimSizes returns the sizes that the deployed revision requests for its claims. Only an upgrade needs
+// them, so the result is empty for any other step.
 func (o *operation) claimSizes(ctx context.Context) (map[types.NamespacedName]string, error) {
 	sizes := map[types.NamespacedName]string{}
 	deployed, isDeployed := o.history.lastWith(statusDeployed)

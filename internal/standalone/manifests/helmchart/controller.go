@@ -66,9 +66,11 @@ type Controller struct {
 	workloads             workloadIndex
 	deletions             deletions
 
-	// Owned by Run.
-	releases    map[types.NamespacedName]*releaseState // nil before the first reconcile
-	unusedSince map[string]time.Time                   // by file in CacheDir
+	// The fields below are owned by Run.
+
+	releases map[types.NamespacedName]*releaseState // nil before the first reconcile
+	// unusedSince maps each archive in CacheDir that no chart uses to the time when that was noticed.
+	unusedSince map[string]time.Time
 	sweeper     rollout.Sweeper
 	running     sync.WaitGroup
 }
@@ -84,7 +86,7 @@ type desiredState struct {
 // New returns a Controller. It starts nothing.
 func New(cfg Config) (*Controller, error) {
 	api := rest.CopyConfig(cfg.API)
-	api.QPS = -1
+	api.QPS = -1                                      // no client-side rate limit
 	api.WarningHandlerWithContext = rest.NoWarnings{} // a release may have deprecated kinds
 	client, err := rest.HTTPClientFor(api)
 	if err != nil {

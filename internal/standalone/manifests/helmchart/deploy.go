@@ -16,13 +16,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// patientAttempts is how often an upgrade may fail for a transient cause while its workloads are not ready,
-// which takes about 90 s. After that, the new version is probably the cause: the unreachable webhook may
-// be part of the release.
-const patientAttempts = 6
+// maxTransientAttempts is how often an upgrade may fail with a transient error while its workloads are not
+// ready. These attempts take about 90 s. After that, the new version is probably the cause. For example, an
+// unreachable webhook may be part of the release.
+const maxTransientAttempts = 6
 
-// passingCause matches transient errors, which say nothing about the chart or its values.
-var passingCause = regexp.MustCompile(`failed calling webhook|conversion webhook for|currently unable to handle the request|` +
+// transientMessage matches the messages of transient errors, which say nothing about the chart or its values.
+var transientMessage = regexp.MustCompile(`failed calling webhook|conversion webhook for|currently unable to handle the request|` +
 	`too many requests|the object has been modified|is being deleted|is being terminated|etcdserver:|no matches for kind`)
 
 // install installs the release. It uses client-side apply, which most charts are written for.
@@ -35,7 +35,7 @@ func (o *operation) install(ctx context.Context) error {
 		return err
 	}
 
-	cause := o.change(ctx, args...)
+	cause := o.changeRelease(ctx, args...)
 	if cause == nil || ctx.Err() != nil {
 		return cause
 	}
@@ -60,6 +60,7 @@ func (o *operation) upgrade(ctx context.Context) error {
 		return err
 	}
 
+	// The rollout of a watched upgrade must prove itself in stepProve, or it fails.
 	isWatched := o.chart.waits() && o.history.lastGood().number > 0
 	var trial *rollout.Trial
 	if o.isGuarded(o.chart) {
@@ -82,7 +83,7 @@ func (o *operation) upgrade(ctx context.Context) error {
 		replaces = strconv.Itoa(o.history.lastGood().number)
 	}
 
-	cause := o.change(ctx, append(args, "--labels="+replacesLabel+"="+replaces)...)
+	cause := o.changeRelease(ctx, append(args, "--labels="+replacesLabel+"="+replaces)...)
 	switch {
 	case ctx.Err() != nil:
 		return cause
@@ -95,7 +96,8 @@ func (o *operation) upgrade(ctx context.Context) error {
 	}
 }
 
-// deployArgs downloads the chart, and completes the arguments of an installation or an upgrade.
+// deployArgs downloads the chart, and completes the arguments of an installation or an upgrade. origin is
+// the value of originLabel.
 func (o *operation) deployArgs(ctx context.Context, origin string, command ...string) ([]string, error) {
 	if err := o.checkNamespace(ctx); err != nil {
 		return nil, err
@@ -106,11 +108,13 @@ func (o *operation) deployArgs(ctx context.Context, origin string, command ...st
 	}
 	labels := fmt.Sprintf("--labels=%s=%s,%s=%s", originLabel, origin, digestLabel, o.values.digest)
 	if applier.Exempt(o.chart.doc.Meta()) {
-		labels += "," + exemptLabel + "=false"
+		labels += "," + exemptLabel + "=false" // as with the prune annotation, "false" means exempt
 	}
 	spec := &o.chart.spec
 	args := []string{o.release.Name, archive, labels, fmt.Sprint("--take-ownership=", spec.TakeOwnership)}
-	return slices.Concat(command, args, o.chart.applyFlags(o.step == stepInstall), o.valueFlags(o.values, spec.Set)), nil
+	applyFlags := o.chart.applyFlags(o.step == stepInstall)
+	valueFlags := o.valueFlags(o.values, spec.Set)
+	return slices.Concat(command, args, applyFlags, valueFlags), nil
 }
 
 func (o *operation) checkNamespace(ctx context.Context) error {
@@ -144,7 +148,7 @@ func (o *operation) failureOf(ctx context.Context, cause error) failure {
 		Digest:   o.values.digest,
 		Attempts: o.earlierAttempts() + 1,
 		Message:  fmt.Sprintf("the %s failed: %s", o.step.noun(), cause),
-		Passing:  passingCause.MatchString(cause.Error()),
+		Passing:  transientMessage.MatchString(cause.Error()),
 	}
 	if found := o.failedHook(ctx); found != nil {
 		f.Message = fmt.Sprintf("the %s failed: the hook %s did not succeed: %s", o.step.noun(), found.Object, found.Message)
@@ -155,7 +159,7 @@ func (o *operation) failureOf(ctx context.Context, cause error) failure {
 
 func (o *operation) recordFailedUpgrade(ctx context.Context, cause error) error {
 	f := o.failureOf(ctx, cause)
-	if f.Passing && f.Attempts > patientAttempts {
+	if f.Passing && f.Attempts > maxTransientAttempts {
 		isReady, err := o.isNewRevisionReady(ctx)
 		if err != nil {
 			return err
@@ -184,7 +188,7 @@ func (o *operation) adoptFailed(ctx context.Context) error {
 	f := last.failure
 	f.LastGood = o.history.lastGood().number
 	f.Unfinished = true
-	err = o.change(ctx, "rollback", o.release.Name, strconv.Itoa(last.number), "--no-hooks", maxHistory)
+	err = o.changeRelease(ctx, "rollback", o.release.Name, strconv.Itoa(last.number), "--no-hooks", maxHistory)
 	if err != nil {
 		// The API may reject the objects of the failed revision. The upgrade may correct them, so it continues.
 		o.cfg.Log.Warn("cannot make the failed revision the base of an upgrade", "name", o.release.String(), "err", err)

@@ -57,7 +57,7 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 		data, err = o.pull(ctx)
 		return err
 	})
-	if _, located := errors.AsType[*fieldError](err); located {
+	if _, namesField := errors.AsType[*fieldError](err); namesField {
 		return "", err
 	}
 	if err != nil {
@@ -234,7 +234,9 @@ func (o *operation) registryConfig(ctx context.Context, auth credentials) ([]byt
 		Auths map[string]any `json:"auths"`
 	}
 	config.Auths = map[string]any{}
-	if u, err := url.Parse(o.chart.spec.reference()); err == nil && u.Scheme == "oci" && auth.user != "" {
+	u, err := url.Parse(o.chart.spec.reference())
+	isRegistry := err == nil && u.Scheme == "oci"
+	if isRegistry && auth.user != "" {
 		login := base64.StdEncoding.EncodeToString([]byte(auth.user + ":" + auth.password))
 		config.Auths[credentialsKey(u.Host)] = map[string]string{"auth": login}
 	}

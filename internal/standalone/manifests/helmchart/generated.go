@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	// valueWord matches the parts of a URL or a configuration file, of which a password may be one.
+	// valueWord matches one word of a URL or a configuration file. A password may be such a word.
 	valueWord = regexp.MustCompile(`[^\s:@=,;"']+`)
 	// saltedHash matches a bcrypt hash, which differs in each rendering even if its password is in the values.
 	saltedHash = regexp.MustCompile(`\$2[aby]\$\d\d\$`)
@@ -112,8 +112,11 @@ func dataOf(secret *unstructured.Unstructured) map[string][]byte {
 	return values
 }
 
-// generatedValues returns the existing values that differ between two renderings of a chart. If retaining
-// any such value might undo an edit, it returns no values, because several may contain the same password.
+// generatedValues returns the existing values of the keys that are random, which means that they differ
+// between two renderings of a chart.
+//
+// If retaining one of these values might undo an edit, generatedValues returns no values at all. Several
+// values may contain the same password, so they must all be retained or all be replaced.
 func generatedValues(existing, first, second secretValues) secretValues {
 	generated := secretValues{}
 	for name, data := range existing {
@@ -138,7 +141,8 @@ func generatedValues(existing, first, second secretValues) secretValues {
 	return generated
 }
 
-// matchesRenderings reports whether a value has the words that two renderings have in common, in their places.
+// matchesRenderings reports whether an existing value differs from the renderings a and b only in their
+// random words. The words that a and b have in common must be at the same positions in the value.
 func matchesRenderings(value, a, b []byte) bool {
 	words := valueWord.FindAllString(string(value), -1)
 	wordsA := valueWord.FindAllString(string(a), -1)

@@ -52,11 +52,12 @@ type guard struct {
 	sizes map[types.NamespacedName]string
 	// revision is the number of the revision that the command creates.
 	revision int
-	// retainsPasswords is set if the command repeats an installation. It may then change only the chosen
-	// values of existing Secrets.
+	// retainsPasswords is set if the command repeats the installation of a release that has claims. The
+	// command may then change only the chosen values of existing Secrets.
 	retainsPasswords bool
-	chosen           secretValues
-	// generated are the values that any other installation must not change.
+	// chosen are the values of Secrets that the chart does not generate at random.
+	chosen secretValues
+	// generated are the random values of Secrets, which an installation that is not repeated must not change.
 	generated secretValues
 	// isIrreplaceable reports whether a rollback must not delete an object. It is nil for other steps.
 	isIrreplaceable func(context.Context, *metav1.PartialObjectMetadata) (bool, error)
@@ -66,10 +67,11 @@ type guard struct {
 	deleted sync.Map
 	// created contains the paths of the hooks that the command has created.
 	created sync.Map
-	// tasks maps the [health.Object] of each hook that the command has created and deleted to its last
-	// [rollout.Task].
+	// tasks contains the last state of each hook Job or Pod that the command has created and then deleted.
+	// It maps a [health.Object] to a [rollout.Task].
 	tasks sync.Map
-	// foreign maps the path of each object that an upgrade has found outside its release to the owner.
+	// foreign contains the existing objects that an upgrade is about to take over. It maps the path of
+	// each object to the release that owns it, which is zero if there is none.
 	foreign sync.Map
 	// hasRevision is set once Helm has created its revision, and begun to change objects.
 	hasRevision atomic.Bool
@@ -150,6 +152,7 @@ func (g *guard) delete(ctx context.Context, t target) error {
 	d.Resource = t.resource
 	d.Name = t.name
 	d.Irreplaceable = t.irreplaceable
+	// The request for a Namespace has that Namespace's own name as its namespace.
 	if t.resource != corev1.Resource("namespaces") {
 		d.Namespace = t.namespace
 	}
@@ -189,7 +192,8 @@ func (g *guard) create(req *http.Request, t target) (*http.Response, error) {
 	}
 
 	var obj unstructured.Unstructured
-	if obj.UnmarshalJSON(body) != nil { // a revision, in protobuf
+	if obj.UnmarshalJSON(body) != nil {
+		// Helm sends the objects of a chart as JSON, and the Secret of a revision as protobuf.
 		g.hasRevision.Store(true)
 		return g.send(req, body)
 	}
@@ -279,7 +283,8 @@ func (g *guard) applyHook(req *http.Request, t target, body []byte) (*http.Respo
 	return g.send(req, body)
 }
 
-// applyService gives a returning Service its addresses, in a release that uses server-side apply.
+// applyService forwards the server-side apply of a Service. If the apply creates a Service that existed
+// before, the Service gets its former addresses.
 func (g *guard) applyService(req *http.Request, t target, body []byte) (*http.Response, error) {
 	resp, err := g.sendGet(req, t)
 	if err != nil {

@@ -41,16 +41,20 @@ func FindHelm() (string, error) {
 // A workspace is the home directory of the Helm commands of one step. It contains
 // values and credentials, so it is private and short-lived.
 type workspace struct {
+	// program is the path of Helm.
 	program string
 	dir     string
-	files   int
+	// files counts the written files, to give each a unique name.
+	files int
 	// httpProxy, if set, replaces the proxies of the agent's environment for the next commands.
 	httpProxy string
-	stdout    io.Writer // of the next commands; nil to discard it
-	err       error     // the first failed write, which fails the next command
+	// stdout receives the output of the next commands. If it is nil, the output is discarded.
+	stdout io.Writer
+	// err is the error of the first failed write. The next command returns it.
+	err error
 }
 
-// write creates a file and returns its path.
+// write creates a file and returns its path. If that fails, the next command returns the error.
 func (w *workspace) write(data []byte) string {
 	w.files++
 	path := filepath.Join(w.dir, fmt.Sprint("input-", w.files))

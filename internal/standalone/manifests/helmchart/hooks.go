@@ -42,10 +42,10 @@ func (h hook) runsOnlyAtInstallation() bool {
 	return installs && !h.precedesUpgrade() && !h.followsUpgrade()
 }
 
-// isTask reports whether a hook has containers.
+// isTask reports whether a hook is a task, which is a Job or a Pod. Only tasks have containers.
 func (h hook) isTask() bool { return h.Kind == "Job" || h.Kind == "Pod" }
 
-// object returns the object of a hook in a release of a namespace.
+// object returns the object of a hook. namespace is the namespace of the release.
 func (h hook) object(namespace string) health.Object {
 	var meta metav1.PartialObjectMetadata
 	_ = yaml.Unmarshal([]byte(h.Manifest), &meta) // Helm has parsed it

@@ -21,7 +21,8 @@ const repairTimeout = 30 * time.Second
 
 // objectState is what is known of the objects of a release's deployed revision.
 type objectState struct {
-	revision  int // 0 until one has been read
+	// revision is the number of the revision that keys were read from. It is 0 before the first read.
+	revision  int
 	keys      []manifest.Key
 	resources []schema.GroupVersionResource
 
@@ -143,7 +144,8 @@ func (r *round) repair(ctx context.Context, op *operation, keys []manifest.Key) 
 		if !slices.Contains(keys, key) {
 			continue
 		}
-		// A node with the old defaults leaves a deleted restriction to the operator.
+		// Without automatic rollbacks, as on an upgraded node, the operator may have deleted a restricting
+		// object on purpose. See restricts.
 		staysDeleted := restricts(key) && !r.isGuarded(op.chart)
 		if storesData(key) || staysDeleted {
 			missing = append(missing, missingObject{key: key})

@@ -41,18 +41,20 @@ func referenceError(field, kind, namespace, name string, err error) error {
 	}
 }
 
-// An operation takes one step for one release.
+// An operation carries out one [step], such as an upgrade, for one release.
 type operation struct {
 	*Controller
 	workspace
 
-	step     step
-	previous step // the last step that has succeeded
-	release  types.NamespacedName
-	history  history
-	chart    *chart // nil if the release has no document
-	values   values
-	failures int // of the directly preceding operations
+	step step
+	// previousStep is the last step that has succeeded.
+	previousStep step
+	release      types.NamespacedName
+	history      history
+	chart        *chart // nil if the release has no document
+	values       values
+	// failures counts the consecutive failed operations before this operation.
+	failures int
 	// isRepeating is set if the preceding step has discarded an interrupted revision of the same version.
 	isRepeating bool
 	// generated are the passwords that an installation of an edited version retains.
@@ -113,7 +115,7 @@ func (o *operation) createWorkspace() error {
 	return err
 }
 
-// deleteRevisions deletes records, oldest first, and changes none of the release's objects.
+// deleteRevisions deletes the Secrets of revisions, oldest first, and changes none of the release's objects.
 func (o *operation) deleteRevisions(ctx context.Context, revisions history) error {
 	for _, r := range revisions {
 		err := o.secrets.Namespace(o.release.Namespace).Delete(ctx, r.secret, metav1.DeleteOptions{})
@@ -156,8 +158,8 @@ func (o *operation) record(ctx context.Context, f failure, cause error) error {
 	return fmt.Errorf("%w: %w", errRecorded, cause)
 }
 
-// change runs a Helm command that changes the release, behind a guard.
-func (o *operation) change(ctx context.Context, args ...string) error {
+// changeRelease runs a Helm command that changes the release. The command reaches the API through a [guard].
+func (o *operation) changeRelease(ctx context.Context, args ...string) error {
 	deletion, err := o.deletion(ctx)
 	if err != nil {
 		return err

@@ -24,8 +24,8 @@ func (o *operation) repeatsInstallation() bool {
 // on. Each rendering of a chart has new random passwords, but the pods of an earlier installation may have
 // initialized their claims with the old passwords. There are two rules:
 //
-//   - A repeated installation has no edit to apply. It retains every value that is not known to be chosen,
-//     so it is safe even if the chart cannot be rendered in advance.
+//   - A repeated installation has no edit to apply. It retains every value, except the values that
+//     are known not to be random. So it is safe even if the chart cannot be rendered in advance.
 //   - Any other installation may carry an edit. It retains only the values that are known to be random,
 //     so it never undoes the edit.
 func (g *guard) patchSecret(req *http.Request, t target, body []byte) (*http.Response, error) {

@@ -5,17 +5,25 @@ package helmchart
 type step string
 
 const (
-	stepNone      step = ""
-	stepWait      step = "wait" // for another client's Helm command
-	stepInstall   step = "install"
-	stepUpgrade   step = "upgrade"
-	stepProve     step = "prove"     // watch the rollout of an upgrade that Helm has completed
-	stepRollback  step = "rollback"  // to the last good revision, unless there is an obstacle
-	stepUninstall step = "uninstall" // and leave the history
-	stepClear     step = "clear"     // uninstall what was never deployed, without hooks
-	stepRestore   step = "restore"   // an uninstalled release whose document has returned
-	stepPurge     step = "purge"     // the history of an uninstalled release
-	stepDiscard   step = "discard"   // the record of an interrupted revision, to repeat it
+	stepNone step = ""
+	// stepWait waits for another client's Helm command.
+	stepWait    step = "wait"
+	stepInstall step = "install"
+	stepUpgrade step = "upgrade"
+	// stepProve watches the rollout of an upgrade that Helm has completed.
+	stepProve step = "prove"
+	// stepRollback returns to the last good revision. If an obstacle forbids that, it records the obstacle.
+	stepRollback step = "rollback"
+	// stepUninstall deletes the objects of a release, and leaves its history.
+	stepUninstall step = "uninstall"
+	// stepClear uninstalls a release that was never deployed, and runs no hooks.
+	stepClear step = "clear"
+	// stepRestore restores an uninstalled release whose document has returned.
+	stepRestore step = "restore"
+	// stepPurge deletes the history of an uninstalled release.
+	stepPurge step = "purge"
+	// stepDiscard deletes the record of an interrupted revision, so that its command can be repeated.
+	stepDiscard step = "discard"
 )
 
 // noun names a step in messages.
@@ -35,6 +43,7 @@ const noLimit = -1
 
 // A goal is the desired state of a release that has a document.
 type goal struct {
+	// digest identifies the desired documents and values.
 	digest string
 	// retries limits the attempts after the first, or is noLimit.
 	retries int
@@ -120,6 +129,7 @@ func planRemoval(h history, a absence) step {
 // no Helm process is working on the last revision.
 func plan(g goal, h history, abandoned bool) step {
 	last := h.last()
+	isInProgress := last.status == statusUninstalling || last.isPending()
 	switch {
 	case len(h) == 0:
 		return stepInstall
@@ -127,7 +137,7 @@ func plan(g goal, h history, abandoned bool) step {
 		return planReturn(last)
 	case last.status == statusDeployed:
 		return planDeployed(g, h)
-	case last.status != statusUninstalling && !last.isPending():
+	case !isInProgress:
 		return planFailed(g, h)
 	case !abandoned:
 		return stepWait
@@ -142,7 +152,7 @@ func plan(g goal, h history, abandoned bool) step {
 func planReturn(last revision) step {
 	switch {
 	case !last.removed:
-		return stepUninstall
+		return stepUninstall // the removal was interrupted, and is completed first
 	case last.restorable:
 		return stepRestore
 	default:
@@ -159,7 +169,7 @@ func planDeployed(g goal, h history) step {
 	case hasFailed && !g.forbidsRollback(h):
 		return stepRollback
 	case last.failure.Replaces > 0:
-		return stepProve
+		return stepProve // the upgrade is still on trial
 	case hasFailed && isCurrent && !last.failure.Unfinished:
 		return stepProve // it may yet recover
 	case isCurrent, g.isExhausted(h):
@@ -221,9 +231,9 @@ func needsRollback(g goal, h history) bool {
 	case good.number == 0 || last.status != statusFailed:
 		return false
 	case isRollback:
-		return last.failure.Passing
+		return last.failure.Passing // a failed rollback is repeated only after a transient error
 	case isDesired && last.failure == failure{}:
-		return false
+		return false // no failure is recorded, so the upgrade was only interrupted
 	case isDesired && last.failure.Passing:
 		return g.isExhausted(h)
 	default:

@@ -87,7 +87,7 @@ func (o *operation) repeatsUpgrade() bool {
 	last := o.history.last()
 	isUnfinished := last.failure == failure{} || last.failure.Passing
 	hasFailedPartway := last.status == statusFailed && isUnfinished
-	return hasFailedPartway || o.previous == stepDiscard
+	return hasFailedPartway || o.previousStep == stepDiscard
 }
 
 // render returns the revision that an installation or an upgrade would create.
@@ -95,7 +95,7 @@ func (o *operation) render(ctx context.Context, args []string) (content, error) 
 	var out bytes.Buffer
 	o.stdout = &out
 	defer func() { o.stdout = nil }()
-	if err := o.change(ctx, slices.Concat(args, []string{"--dry-run=server", "--output=json"})...); err != nil {
+	if err := o.changeRelease(ctx, slices.Concat(args, []string{"--dry-run=server", "--output=json"})...); err != nil {
 		return content{}, err
 	}
 	var c content
@@ -124,15 +124,17 @@ func (o *operation) withOthers(edit rollout.Edit) rollout.Edit {
 }
 
 // helmCluster returns the cluster with a dry run that suits Helm's edits. The dry run merges fields differently
-// from Helm, so only two rejections count, which are certain: an immutable field and an unreachable webhook.
+// from Helm, so it may reject an object that Helm can apply. Only two kinds of rejection are certain and
+// count: an immutable field, and an unreachable webhook.
 func (o *operation) helmCluster() *rollout.Cluster {
 	// A half-upgraded release does not wait for a webhook, because the webhook may be its own broken one.
-	awaitsWebhooks := o.step == stepUpgrade && o.history.last().status == statusDeployed && o.history.obstacle() == ""
+	isIntact := o.history.last().status == statusDeployed && o.history.obstacle() == ""
+	awaitsWebhooks := o.step == stepUpgrade && isIntact
 	cluster := *o.cfg.Cluster
 	cluster.DryRun = func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error) {
 		rejected, err := o.cfg.Cluster.DryRun(ctx, edits)
 		isUncertain := func(r applier.Rejection) bool {
-			isAwaited := awaitsWebhooks && passingCause.MatchString(r.Problems[0].Message)
+			isAwaited := awaitsWebhooks && transientMessage.MatchString(r.Problems[0].Message)
 			return !r.Immutable && !isAwaited
 		}
 		return slices.DeleteFunc(rejected, isUncertain), err
@@ -151,9 +153,11 @@ func (o *operation) preflight(ctx context.Context, edit rollout.Edit, after cont
 
 	hasHooks := slices.ContainsFunc(after.Hooks, hook.precedesUpgrade)
 	hasProducers := slices.ContainsFunc(edit.Added(), isCustomResource) || len(findings.Prerequisites) > 0
-	if findings.Blocked() && !hasHooks && !hasProducers {
+	mayProvideMissing := hasHooks || hasProducers
+	if findings.Blocked() && !mayProvideMissing {
 		return &blockedError{findings.Problems()[0]}
 	}
+	// The pull may need credentials that only the upgrade itself applies.
 	if len(findings.Prerequisites) > 0 || slices.ContainsFunc(edit.Added(), isPullSecret) {
 		return nil
 	}

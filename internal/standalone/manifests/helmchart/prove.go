@@ -55,11 +55,11 @@ func (o *operation) prove(ctx context.Context) error {
 		return err
 	}
 
-	now := h.last()
-	if now.number != last.number || now.failure != last.failure {
+	current := h.last()
+	if current.number != last.number || current.failure != last.failure {
 		return nil // another client has changed the release, or the operator has requested a rollback
 	}
-	if err := o.mark(ctx, o.release.Namespace, now, now.exempt, f); err != nil {
+	if err := o.mark(ctx, o.release.Namespace, current, current.exempt, f); err != nil {
 		return err
 	}
 	if found == nil {
@@ -76,8 +76,10 @@ func (o *operation) awaitVerdict(ctx context.Context) (*rollout.Failure, error) 
 	case err != nil || trial == nil:
 		return nil, err
 	case last.digest != o.values.digest:
+		// The document has been edited again.
 		return o.decideNow(ctx, trial)
 	case last.failure.LastGood > 0:
+		// The revision has already failed and was not rolled back, so only a recovery ends the wait.
 		return nil, o.observe(ctx, trial, rollout.SlowPollInterval, func(v rollout.Verdict) bool { return v == rollout.Succeeded })
 	case !o.isGuarded(o.chart):
 		return o.awaitReadiness(ctx, trial)
@@ -97,8 +99,8 @@ func (o *operation) awaitVerdict(ctx context.Context) (*rollout.Failure, error) 
 	return trial.Failure, err
 }
 
-// awaitReadiness is the verdict on a chart that is not guarded. As with Helm's own wait, the workloads
-// have the whole timeout, and must be ready only once.
+// awaitReadiness is awaitVerdict for a chart that is not guarded (see [Controller.isGuarded]). As with Helm's
+// own wait, the workloads have the whole timeout, and must be ready only once.
 func (o *operation) awaitReadiness(ctx context.Context, trial *rollout.Trial) (*rollout.Failure, error) {
 	began := time.Now()
 	trial.Timeout = o.chart.timeout()

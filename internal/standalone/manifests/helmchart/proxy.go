@@ -50,7 +50,7 @@ func (c *Controller) serveProxy(ctx context.Context, g *guard, use func(kubeconf
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	defer server.Close()                                         //nolint:errcheck // Helm has exited
-	serving.Go(func() { _ = server.ServeTLS(listener, "", "") }) // an error shows as Helm's
+	serving.Go(func() { _ = server.ServeTLS(listener, "", "") }) // Helm's request reports a failure
 
 	const name = "holdfast"
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Certificate[0]})

@@ -14,10 +14,11 @@ const (
 	// slowAfter is the age at which a step is assumed to be waiting for a hook, an image or a pod. Such a
 	// step can last for minutes, so it counts towards maxSteps but not towards maxRunning.
 	slowAfter = 30 * time.Second
-	maxSteps  = 6
+	// maxSteps limits all running steps, whether they are at work or slow.
+	maxSteps = 6
 )
 
-// A peer is the state of a release, as far as it can delay the step of another release.
+// A peer describes another release, whose running step or pending removal can delay a candidate.
 type peer struct {
 	release types.NamespacedName
 	// step is the running step, and age the time since its start.
@@ -47,12 +48,13 @@ func admit(c candidate, peers []peer) (ok bool, cause string) {
 	for _, p := range peers {
 		isSlow := p.age >= slowAfter
 		isRelated := p.release.Name == c.release.Name || p.release.Namespace == c.release.Namespace
-		mayFollow := c.isNew && isRelated && p.release != c.release
+		// A new release of the same name, or in the same namespace, may be the peer after a move or a rename.
+		mayBeSuccessor := c.isNew && isRelated && p.release != c.release
 		isRemoving := p.step == stepUninstall && !isSlow
 		switch {
-		case mayFollow && isRemoving:
+		case mayBeSuccessor && isRemoving:
 			awaitsRemoval = true
-		case mayFollow && c.replaces(p):
+		case mayBeSuccessor && c.replaces(p):
 			return false, fmt.Sprintf("the removal of release %s, which has the same chart", p.release)
 		}
 
@@ -68,8 +70,8 @@ func admit(c candidate, peers []peer) (ok bool, cause string) {
 	if len(slow) >= maxSteps {
 		return false, "one of the releases " + strings.Join(slow, ", ")
 	}
-	hasRoom := working < maxRunning && working+len(slow) < maxSteps
-	return hasRoom && !awaitsRemoval, ""
+	hasCapacity := working < maxRunning && working+len(slow) < maxSteps
+	return hasCapacity && !awaitsRemoval, ""
 }
 
 // replaces reports whether the candidate looks like the peer under a new name or in a new namespace.

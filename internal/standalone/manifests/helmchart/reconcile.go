@@ -31,7 +31,8 @@ type round struct {
 	leaving map[types.NamespacedName]peer
 
 	report report
-	next   time.Duration // until the next reconcile, or 0
+	// next is the delay until the next reconcile. It is 0 if none is scheduled.
+	next time.Duration
 }
 
 func (r *round) wakeAfter(d time.Duration) {
@@ -110,8 +111,9 @@ func (r *round) track(histories map[types.NamespacedName]history) {
 		if r.releases[release] == nil {
 			r.releases[release] = &releaseState{}
 		}
-		if state := r.releases[release]; first || state.settled < 0 {
-			state.settled = histories[release].last().number
+		// After a start and after each operation, no Helm process of the node is working on the release.
+		if state := r.releases[release]; first || state.idleRevision < 0 {
+			state.idleRevision = histories[release].last().number
 		}
 	}
 
@@ -137,7 +139,8 @@ func (r *round) syncRemoval(ctx context.Context, op *operation) error {
 	}
 
 	// Some releases are never removed, however long their documents are missing.
-	if planRemoval(op.history, absence{}) == stepNone {
+	longAbsence := absence{mayReturn: false}
+	if planRemoval(op.history, longAbsence) == stepNone {
 		return nil
 	}
 
@@ -200,7 +203,7 @@ func (r *round) syncChart(ctx context.Context, op *operation) error {
 
 func (r *round) planChart(ctx context.Context, op *operation, state *releaseState) error {
 	g := goal{digest: op.values.digest, retries: op.chart.retries(), overridesObstacles: op.chart.policy() == rollout.Always}
-	isAbandoned := op.history.last().number <= state.settled
+	isAbandoned := op.history.last().number <= state.idleRevision
 	op.step = plan(g, op.history, isAbandoned)
 	if err := r.markDocument(ctx, op); err != nil {
 		return err
@@ -225,7 +228,7 @@ func (r *round) planChart(ctx context.Context, op *operation, state *releaseStat
 	return nil
 }
 
-// markDocument copies the document's exemption to the last revision, and forgets a
+// markDocument records on the last revision whether the document is exempt from pruning. It also forgets a
 // failure once its edit has been undone, so that the edit can be made again.
 func (r *round) markDocument(ctx context.Context, op *operation) error {
 	last := op.history.last()
@@ -261,7 +264,7 @@ func (r *round) start(ctx context.Context, planned *operation, state *releaseSta
 	r.cfg.Log.Info("starting an operation on a release", "op", planned.step, "name", planned.release.String())
 	op := *planned // the goroutine needs a copy, because the round still reads planned
 	op.failures = state.failures
-	op.previous = state.previous
+	op.previousStep = state.previousStep
 	op.isRepeating = state.isRepeating
 	opCtx, cancel := context.WithCancel(ctx)
 	state.step = op.step

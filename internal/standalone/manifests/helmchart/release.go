@@ -30,7 +30,7 @@ type content struct {
 	ApplyMethod string `json:"apply_method"`
 }
 
-// isServerSide reports whether Helm has applied the revision on the server side.
+// isServerSide reports whether Helm has used server-side apply for the revision.
 func (c content) isServerSide() bool { return c.ApplyMethod == "ssa" }
 
 // startedHook names a hook with containers that Helm has started for the revision, or returns "".
@@ -101,7 +101,7 @@ func (c content) documents(parser *manifest.Parser, ch *chart) ([]manifest.Docum
 	return docs, nil
 }
 
-// workloads returns the documents that maintain pods, as far as they can be decoded.
+// workloads returns the documents of the objects that maintain pods. It skips objects that cannot be decoded.
 func (c content) workloads(parser *manifest.Parser, ch *chart) []manifest.Document {
 	objects, _ := c.objects(ch.release().Namespace)
 	var docs []manifest.Document

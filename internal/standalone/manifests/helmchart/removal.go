@@ -18,7 +18,9 @@ const hookAttempts = 2
 
 // A departure caches the facts that the removal of a release depends on, so that its last revision is read only once.
 type departure struct {
-	revision                        int // 0 until a revision has been read
+	// revision is the number of the revision that was read. It is 0 before the first read.
+	revision int
+	// chart is the name of the revision's chart.
 	chart                           string
 	hasDeleteHooks, hasInstallHooks bool
 }
@@ -60,7 +62,7 @@ func (o *operation) uninstall(ctx context.Context) error {
 
 	if last.status != statusUninstalled {
 		noHooks := o.step == stepClear || o.failures >= hookAttempts
-		if err := o.change(ctx, "uninstall", o.release.Name, "--keep-history", "--ignore-not-found", fmt.Sprint("--no-hooks=", noHooks)); err != nil {
+		if err := o.changeRelease(ctx, "uninstall", o.release.Name, "--keep-history", "--ignore-not-found", fmt.Sprint("--no-hooks=", noHooks)); err != nil {
 			return err
 		}
 	}
@@ -94,7 +96,7 @@ func (o *operation) restore(ctx context.Context) error {
 		return err
 	}
 
-	hasClaims, err := o.hasClaims(ctx, last.claims)
+	hasClaims, err := o.hasClaims(ctx, last.retainedClaims)
 	if err != nil {
 		return err
 	}
@@ -113,7 +115,7 @@ func (o *operation) restore(ctx context.Context) error {
 		}
 	}
 
-	cause := o.change(ctx, "rollback", o.release.Name, strconv.Itoa(last.number), "--no-hooks", maxHistory)
+	cause := o.changeRelease(ctx, "rollback", o.release.Name, strconv.Itoa(last.number), "--no-hooks", maxHistory)
 	if cause == nil || ctx.Err() != nil {
 		return cause
 	}
@@ -132,7 +134,7 @@ func (o *operation) forgetFailedRestore(ctx context.Context) error {
 	}
 	last := o.history.last()
 	labels := map[string]any{"status": statusUninstalled}
-	annotations := map[string]any{removedAnnotation: last.claims}
+	annotations := map[string]any{removedAnnotation: last.retainedClaims}
 	if err := o.patchRevision(ctx, o.release.Namespace, last, labels, annotations); err != nil {
 		return err
 	}

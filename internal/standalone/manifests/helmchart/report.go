@@ -10,14 +10,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifests/rollout"
 )
 
-// missingGrace is the number of attempts for which a missing object is no problem:
-// it may be in the same file as the chart.
-const missingGrace = 2
+// missingGraceAttempts is the number of attempts for which a missing object is not reported.
+// The object may be in the same file as the chart, and about to be applied.
+const missingGraceAttempts = 2
 
 // A report collects the problems of one reconcile.
 type report struct {
 	problems []manifest.Problem
-	others   []health.Problem
+	// others are the problems that have their own code and severity.
+	others []health.Problem
 }
 
 func (o *operation) object() health.Object {
@@ -67,12 +68,14 @@ func (r *report) addChart(op *operation, state *releaseState) {
 
 	f := op.history.last().failure
 	isRunningHelm := state.isRunning() && state.step != stepProve
-	if n := len(op.history); isRunningHelm && f == (failure{}) && n > 1 {
-		f = op.history[n-2].failure // the running operation has added a revision
+	hasNewRevision := isRunningHelm && f == (failure{})
+	if n := len(op.history); hasNewRevision && n > 1 {
+		// The running operation has added a revision, so the failure is on the revision before it.
+		f = op.history[n-2].failure
 	}
 
 	trial := rollout.Trial{RolledBack: f.RolledBack, Failure: &rollout.Failure{Message: f.Message, Log: f.Log}}
-	located, isLocated := errors.AsType[*fieldError](state.err)
+	fieldErr, isFieldErr := errors.AsType[*fieldError](state.err)
 	blocked, isBlocked := errors.AsType[*blockedError](state.err)
 	unrestorable, isUnrestorable := errors.AsType[*unrestorableError](state.err)
 	hasFailed := f != failure{} && f.Digest == op.values.digest
@@ -82,11 +85,11 @@ func (r *report) addChart(op *operation, state *releaseState) {
 		r.problems = append(r.problems, doc.Problem(blocked.problem.Reason, "", blocked.Error(), strings.TrimSuffix(hint, "; ")))
 	case isUnrestorable:
 		r.others = append(r.others, trial.Problem(doc, unrestorable.obstacle))
-	case isLocated && located.missing && state.failures <= missingGrace:
+	case isFieldErr && fieldErr.missing && state.failures <= missingGraceAttempts:
 		// The missing object may be applied in a moment.
-	case isLocated:
-		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, located.field, located.message, located.hint))
-	case state.err != nil && passingCause.MatchString(state.err.Error()):
+	case isFieldErr:
+		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, fieldErr.field, fieldErr.message, fieldErr.hint))
+	case state.err != nil && transientMessage.MatchString(state.err.Error()):
 		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, "", state.err.Error(), "retrying"))
 	case state.err != nil:
 		r.problems = append(r.problems, doc.Problem(manifest.ReasonHelm, "", state.err.Error(), "fix the chart or its values; retrying"))

@@ -23,7 +23,7 @@ const (
 	originLabel = "holdfast.dev/chart"
 	// digestLabel identifies the documents and values that the revision was made from.
 	digestLabel = "holdfast.dev/chart-digest"
-	// exemptLabel is "false" while the document is exempt from pruning.
+	// exemptLabel has the name of the prune annotation. So it is "false" while the document is exempt from pruning.
 	exemptLabel = applier.PruneAnnotation
 	// replacesLabel is set on the revision of an upgrade, to the number of the last good revision. It supplies
 	// failure.Replaces if the agent stops after Helm has ended and before the failure annotation is written.
@@ -54,19 +54,28 @@ const (
 
 // A revision is one version of a release.
 type revision struct {
+	// secret is the name of the Secret in which Helm stores the revision.
 	secret string
 	number int
 	status string
 
-	origin  string // "" if no document has been applied to the release
-	digest  string
+	// origin is originCreated or originAdopted. It is "" if no document has been applied to the release.
+	origin string
+	digest string
+	// exempt is set if the release is exempt from pruning.
 	exempt  bool
 	failure failure
-	trial   string
+	// trial is a [rollout.Trial] as JSON, or "".
+	trial string
 
-	// These are valid if the status is statusUninstalled.
-	restorable, removed bool
-	claims              string
+	// The fields below are valid if the status is statusUninstalled.
+
+	// restorable is set if the return of the document restores the revision.
+	restorable bool
+	// removed is set once the removal is complete, including the deletion of the hooks' Jobs.
+	removed bool
+	// retainedClaims lists the claims that the removal has retained, as namespace/name separated by commas.
+	retainedClaims string
 }
 
 func (r revision) isPending() bool { return strings.HasPrefix(r.status, "pending-") }
@@ -79,10 +88,10 @@ type failure struct {
 	// Log contains the last lines of a container that has crashed.
 	Log health.Log `json:"log,omitzero"`
 
-	// Passing is set if the cause is transient, such as an unreachable webhook.
+	// Passing is set if the cause is transient and will pass, such as an unreachable webhook.
 	Passing bool `json:"passing,omitempty"`
-	// Unfinished is set on a deployed revision that is the copy of a failed revision. It counts as
-	// failed even if its pods are ready.
+	// Unfinished is set on a deployed revision that is the copy of a failed revision (see
+	// [operation.adoptFailed]). The copy counts as failed even if its pods are ready.
 	Unfinished bool `json:"unfinished,omitempty"`
 
 	// Obstacle is why the revision is not rolled back, and Requested is set once the operator has
@@ -135,7 +144,8 @@ func (h history) wasDeployed() bool {
 	return ok
 }
 
-// lastGood returns the revision to which a rollback returns, or zero.
+// lastGood returns the revision to which a rollback returns, or zero. That is the deployed revision, unless
+// the failure of that revision or of a later revision names another.
 func (h history) lastGood() revision {
 	deployed, _ := h.lastWith(statusDeployed)
 	for _, r := range slices.Backward(h) {
@@ -220,13 +230,16 @@ func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
 		trial:      annotations[trialAnnotation],
 		restorable: labels[restorableLabel] == "true",
 	}
-	r.claims, r.removed = annotations[removedAnnotation]
+	r.retainedClaims, r.removed = annotations[removedAnnotation]
 	_ = json.Unmarshal([]byte(annotations[failureAnnotation]), &r.failure) // usually absent
 
 	replaces, _ := strconv.Atoi(labels[replacesLabel]) // usually absent
-	if replaces > 0 && r.status == statusDeployed && r.failure == (failure{}) {
+	lacksAnnotation := r.status == statusDeployed && r.failure == (failure{})
+	if replaces > 0 && lacksAnnotation {
+		// The agent has stopped between the end of Helm and the write of the annotation.
 		r.failure.Replaces = replaces
 		if replaces < number-1 {
+			// There are other revisions between the last good revision and this revision.
 			r.failure.Inherited = "an earlier attempt may have changed data"
 		}
 	}

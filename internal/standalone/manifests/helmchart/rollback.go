@@ -43,7 +43,7 @@ func (o *operation) rollback(ctx context.Context) error {
 		return &unrestorableError{obstacle}
 	}
 
-	cause := o.change(ctx, "rollback", o.release.Name, strconv.Itoa(good.number), maxHistory)
+	cause := o.changeRelease(ctx, "rollback", o.release.Name, strconv.Itoa(good.number), maxHistory)
 	if ctx.Err() != nil || o.history.rollbackCause() == (failure{}) {
 		return cause
 	}
@@ -63,7 +63,7 @@ func (o *operation) afterRollback(cause error) failure {
 	case cause != nil:
 		f.Message += rollbackFailed + cause.Error()
 		f.LastGood = good.number
-		f.Passing = passingCause.MatchString(cause.Error())
+		f.Passing = transientMessage.MatchString(cause.Error())
 	case o.isGuarded(o.chart):
 		f.RolledBack = true
 	default:
@@ -103,6 +103,7 @@ func (o *operation) failedEdit(ctx context.Context) (*rollout.Edit, content, err
 	}
 
 	if !after.wasApplied() {
+		// A hook has stopped the upgrade before it changed any object.
 		edit.After = edit.Before
 	}
 	return &edit, after, nil
@@ -142,7 +143,8 @@ func (o *operation) obstacle(ctx context.Context) (string, error) {
 	if hook := failed.startedHook(); hook != "" {
 		trial.Hook = hook
 	}
-	return trial.Obstacle(policy, true), nil
+	const automatic = true // the node's setting has been checked above
+	return trial.Obstacle(policy, automatic), nil
 }
 
 // checkRollback runs the checks of an edit on the rollback. It returns why the rollback cannot work, or "".

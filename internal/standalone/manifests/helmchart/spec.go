@@ -147,7 +147,8 @@ type chart struct {
 	invalid bool
 }
 
-// namespace is where the Secrets and ConfigMaps are that the document names.
+// namespace returns the namespace of the document, and of the Secrets and ConfigMaps that it names. The
+// release may be in another namespace.
 func (c *chart) namespace() string { return cmp.Or(c.doc.Key.Namespace, manifest.DefaultNamespace) }
 
 func (c *chart) release() types.NamespacedName {
@@ -166,6 +167,7 @@ func (c *chart) waits() bool { return c.doc.Meta().GetAnnotations()[waitAnnotati
 func (c *chart) policy() rollout.Policy { return rollout.PolicyOf([]manifest.Document{c.doc}) }
 
 // applyFlags returns Helm's flags for serverSide and forceConflicts, which override earlier flags.
+// installs is set for an installation.
 func (c *chart) applyFlags(installs bool) []string {
 	serverSide := cmp.Or(c.config.ServerSide, c.spec.ServerSide)
 	forces := c.spec.forcesConflicts()
@@ -220,7 +222,7 @@ func newChart(d manifest.Document) *chart {
 	return &chart{doc: d, spec: decoded.Spec}
 }
 
-// A chartSet is the documents of a directory, joined.
+// A chartSet contains the HelmCharts of the manifest directory, each joined with its HelmChartConfig.
 type chartSet struct {
 	charts   map[types.NamespacedName]*chart // by release
 	problems []manifest.Problem

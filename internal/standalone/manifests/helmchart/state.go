@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// The backoff after a failure. It stays below eagerBackoff for the first eagerAttempts, about ten
-// minutes, during which an operator or an image is likely to arrive.
+// The backoff after a failure. For the first eagerAttempts, which take about ten minutes, it is at most
+// eagerBackoff. In that time the operator is likely to fix the cause, or a missing image to arrive.
 const (
 	minBackoff    = 2 * time.Second
 	eagerBackoff  = 30 * time.Second
@@ -29,20 +29,23 @@ func backoff(failures int) time.Duration {
 
 // releaseState is what is known of a release besides its history.
 type releaseState struct {
-	// settled is the number of the last revision on which no Helm process can be working.
-	// It is -1 while it is to be set from the next history.
-	settled int
+	// idleRevision is the number of the last revision on which no Helm process can be working. If that revision
+	// is pending, it was interrupted. An operation ends by setting -1, and the next reconcile fills in the number.
+	idleRevision int
 	// step, started and cancel belong to the running operation, if there is one.
 	step    step
 	started time.Time
 	cancel  context.CancelFunc
-	// previous is the last step that has succeeded.
-	previous step
+	// previousStep is the last step that has succeeded.
+	previousStep step
 
-	// These belong to one digest, which is "" without a document.
-	digest    string
-	err       error // of the last attempt
-	failures  int
+	// digest identifies the desired version, and is "" without a document. The other fields of this group
+	// are reset when it changes.
+	digest string
+	// err is the error of the last attempt. It is nil if the failure is recorded in a revision.
+	err      error
+	failures int
+	// notBefore is the end of the backoff.
 	notBefore time.Time
 	// isRepeating is set once an interrupted revision has been discarded.
 	isRepeating bool
@@ -103,7 +106,7 @@ func (c *Controller) finish(r result) {
 	state.cancel()
 	state.cancel = nil
 	state.step = stepNone
-	state.settled = -1
+	state.idleRevision = -1
 
 	switch {
 	case r.cancelled:
@@ -117,7 +120,7 @@ func (c *Controller) finish(r result) {
 	default:
 		c.cfg.Log.Info("finished an operation on a release", "op", step, "name", r.release.String())
 		state.err = nil
-		state.previous = step
+		state.previousStep = step
 		state.isRepeating = step == stepDiscard
 		// After a rollback, the backoff of the failed upgrade goes on.
 		if step != stepRollback {

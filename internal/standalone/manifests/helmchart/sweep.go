@@ -16,7 +16,8 @@ func (c *Controller) sweep(ctx context.Context, desired *desiredState) (again bo
 		return false, nil
 	}
 	owns := func(_ string, obj metav1.Object) bool {
-		// An operator may copy the annotations of its custom resource to objects that are not the release's.
+		// A Kubernetes operator may copy the annotations of its custom resource to the objects that it
+		// controls. Those objects are not the release's.
 		return desired.charts[applier.ReleaseOf(obj)] != nil && metav1.GetControllerOf(obj) == nil
 	}
 	again, err = c.sweeper.Sweep(ctx, rollout.Scope{Owns: owns})

@@ -16,7 +16,8 @@ import (
 const (
 	// takeoverAnnotation contains a takeover as JSON, on the object.
 	takeoverAnnotation = "holdfast.dev/chart-takeover"
-	// takeoverManager is the field manager of that annotation. It is not Helm's, whose apply would remove it.
+	// takeoverManager is the field manager of that annotation. With Helm's field manager, Helm's next apply
+	// would remove the annotation.
 	takeoverManager = "holdfast-takeover"
 )
 
@@ -94,7 +95,7 @@ func (o *operation) isIrreplaceable(ctx context.Context, obj *metav1.PartialObje
 	var t takeover
 	_ = json.Unmarshal([]byte(obj.Annotations[takeoverAnnotation]), &t) // usually absent
 	if t.Revision <= o.history.lastGood().number {
-		return false, nil
+		return false, nil // no revision that is being rolled back has taken the object over
 	}
 	if o.desired.Load().charts[t.From] == nil {
 		return true, nil
@@ -121,10 +122,10 @@ func (o *operation) isIrreplaceable(ctx context.Context, obj *metav1.PartialObje
 		return false, fmt.Errorf("decode release %s: %w", t.From, err)
 	}
 
-	isRepaired := slices.ContainsFunc(keys, func(key manifest.Key) bool {
+	wouldReturn := slices.ContainsFunc(keys, func(key manifest.Key) bool {
 		inNamespace := obj.Namespace == "" || key.Namespace == obj.Namespace
 		isSameObject := key.Kind == obj.Kind && key.Name == obj.Name && inNamespace
 		return isSameObject && !restricts(key)
 	})
-	return !isRepaired, nil
+	return !wouldReturn, nil
 }

@@ -46,7 +46,8 @@ func (o *operation) withLocalNames(ctx context.Context, download func() error) e
 type tunnel struct {
 	lookup        func(ctx context.Context, host string) []netip.Addr
 	authorization string
-	plain         *httputil.ReverseProxy
+	// plain forwards the requests that do not use TLS.
+	plain *httputil.ReverseProxy
 }
 
 // serveTunnel serves a tunnel on a loopback port for as long as use runs. The URL that use receives has
@@ -79,7 +80,7 @@ func serveTunnel(ctx context.Context, lookup func(context.Context, string) []net
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	defer server.Close()                              //nolint:errcheck // Helm has exited
-	serving.Go(func() { _ = server.Serve(listener) }) // an error shows as Helm's
+	serving.Go(func() { _ = server.Serve(listener) }) // Helm's request reports a failure
 	return use("http://" + credentials + "@" + listener.Addr().String())
 }
 

@@ -21,7 +21,7 @@ type secretWatch struct {
 	cancel context.CancelFunc // nil while it is inactive
 }
 
-// setActive starts or stops the watch. Its goroutine is among the Controller's.
+// setActive starts or stops the watch. The Controller's Run waits for its goroutine.
 func (w *secretWatch) setActive(ctx context.Context, active bool) {
 	switch {
 	case active && w.cancel == nil:
@@ -123,8 +123,10 @@ func (c *Controller) watchObjects(ctx context.Context, resource schema.GroupVers
 type deletions struct {
 	mu       sync.Mutex // guards the fields below
 	releases []types.NamespacedName
-	names    []string // of the objects, which other releases may list too
-	unknown  bool     // any release may have lost an object
+	// names are the names of the deleted objects. Another release may list such an object too.
+	names []string
+	// unknown is set if a watch may have missed a deletion, so that any release may have lost an object.
+	unknown bool
 }
 
 func (d *deletions) add(release types.NamespacedName, name string) {

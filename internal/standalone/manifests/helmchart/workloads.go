@@ -15,7 +15,8 @@ import (
 type workloadIndex struct {
 	mu       sync.Mutex // guards the fields below
 	deployed map[types.NamespacedName][]manifest.Document
-	planned  map[types.NamespacedName][]manifest.Document // by an upgrade that has not finished
+	// planned contains the workloads of the upgrades that have not finished. They take precedence over deployed.
+	planned map[types.NamespacedName][]manifest.Document
 }
 
 // Workloads returns the documents of the workloads of all releases. For a release that is about to be
@@ -24,6 +25,7 @@ func (c *Controller) Workloads() []manifest.Document {
 	return c.workloads.except(types.NamespacedName{})
 }
 
+// except returns the workloads of all releases other than the given release.
 func (w *workloadIndex) except(release types.NamespacedName) []manifest.Document {
 	w.mu.Lock()
 	defer w.mu.Unlock()
