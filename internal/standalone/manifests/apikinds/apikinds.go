@@ -162,7 +162,8 @@ func NewParser() *manifest.Parser {
 	})
 }
 
-// kind describes a kind that is validated like a create request.
+// kind describes a kind that is validated like a create request. podTemplate is the path of the kind's pod
+// template, or "" if it has none.
 func kind(apiVersion, name string, strategy rest.RESTCreateStrategy, podTemplate string) manifest.Kind {
 	gvk := schema.FromAPIVersionAndKind(apiVersion, name)
 	return manifest.Kind{
@@ -176,8 +177,8 @@ func kind(apiVersion, name string, strategy rest.RESTCreateStrategy, podTemplate
 	}
 }
 
-// adminNamespaces lets a claim request admin access to devices. That depends on a label of its
-// namespace, which only the server can check.
+// adminNamespaces is a stub client in which every namespace allows a ResourceClaim to request admin access
+// to devices. That access depends on a label of the real namespace, which only the server can check.
 type adminNamespaces struct{ typedcorev1.NamespaceInterface }
 
 func (adminNamespaces) Get(context.Context, string, metav1.GetOptions) (*corev1.Namespace, error) {

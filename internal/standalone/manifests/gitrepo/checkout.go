@@ -14,7 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 )
 
-// AllowEmptyFile is the file in one of the configured directories that confirms that a commit may have no objects.
+// AllowEmptyFile is the name of a marker file. In one of the configured directories, it confirms that a
+// commit may have no objects.
 const AllowEmptyFile = ".allow-empty"
 
 // A Checkout is a directory with the files of a commit.
@@ -22,7 +23,7 @@ type Checkout struct {
 	Dir string
 	// Paths are the directories and files to read, relative to Dir.
 	Paths []string
-	// Omitted holds the paths of the commit that Dir lacks, each with the reason.
+	// Omitted maps the paths of the commit that Dir lacks, such as submodules, to the reason.
 	Omitted map[string]string
 }
 
@@ -99,21 +100,21 @@ func (c Checkout) checkPaths() []manifest.Problem {
 	return problems
 }
 
-// needs reports whether reading a configured path would reach an omitted one.
+// needs reports whether reading a configured path would reach an omitted path. Either path may contain the other.
 func (c Checkout) needs(path, omitted string) bool {
-	if _, ok := below(omitted, path); ok {
+	if _, ok := relativeTo(omitted, path); ok {
 		return true
 	}
 	if resolved, err := filepath.EvalSymlinks(filepath.Join(c.Dir, path)); err == nil {
-		path, _ = below(c.Dir, resolved)
+		path, _ = relativeTo(c.Dir, resolved)
 	}
-	rest, ok := below(path, omitted)
+	rest, ok := relativeTo(path, omitted)
 	isHidden := strings.Contains("/"+rest, "/.")
 	return ok && !isHidden
 }
 
-// below returns path relative to dir, and whether it is dir or inside it.
-func below(dir, path string) (string, bool) {
+// relativeTo returns path relative to dir, and whether it is dir or inside it.
+func relativeTo(dir, path string) (string, bool) {
 	rest, err := filepath.Rel(dir, path)
 	return rest, err == nil && filepath.IsLocal(rest)
 }
@@ -138,10 +139,12 @@ func (c Checkout) confine(build manifestdir.BuildFunc) manifestdir.BuildFunc {
 	}
 }
 
+// confinedInputs hides from a build the paths that are outside the checkout, or omitted.
 type confinedInputs struct {
-	checkout  Checkout
-	inputs    manifestdir.Inputs
-	violation error // the first one
+	checkout Checkout
+	inputs   manifestdir.Inputs
+	// violation is the error of the first path that was not allowed, or nil.
+	violation error
 }
 
 func (in *confinedInputs) Read(path string) ([]byte, error) {
@@ -166,12 +169,12 @@ func (in *confinedInputs) allows(path string) bool {
 }
 
 func (c Checkout) checkInput(path string) error {
-	name, isInside := below(c.Dir, path)
+	name, isInside := relativeTo(c.Dir, path)
 	if !isInside {
 		return errors.New("it refers to a path outside the repository")
 	}
 	for omitted, reason := range c.Omitted {
-		if _, ok := below(omitted, name); ok {
+		if _, ok := relativeTo(omitted, name); ok {
 			return fmt.Errorf("%s: %s", omitted, reason)
 		}
 	}

@@ -19,31 +19,40 @@ const (
 	maxRecheckBackoff = time.Hour
 )
 
-// state is what the loop carries from one poll to the next. Its pointers' targets are immutable.
+// state is what the loop carries from one poll to the next. The values that it points to are never
+// changed, so other goroutines can read a shallow copy.
 type state struct {
-	applied *revision // nil if there is none, or if damage is set
-	damage  error     // why the stored revision is unreadable
+	// applied is the last accepted commit. It is nil if there is none, or if damage is set.
+	applied *revision
+	// damage is why the stored revision is unreadable, or nil.
+	damage error
 
 	rejected *rejection // nil unless the ref points to a rejected commit
 
-	lastContact  time.Time // zero if there was none in this run
-	failure      error     // of the last poll
-	failures     int       // consecutive
+	// lastContact is the time of the last successful fetch of this process, or zero.
+	lastContact time.Time
+	// failure is the error of the last poll, or nil.
+	failure error
+	// failures counts the consecutive failed polls, the first of which was at failingSince.
+	failures     int
 	failingSince time.Time
 }
 
-// A rejection is a commit that has changed nothing.
+// A rejection is a commit that the node has not accepted, with the reason.
 type rejection struct {
 	commit, subject string
-	selection       string
-	since           time.Time
-	problems        []manifest.Problem
+	// selection is the digest of the settings with which the commit was checked. See [Repository.selection].
+	selection string
+	since     time.Time
+	problems  []manifest.Problem
 	// removesAll is set if the commit is valid, and waits for a confirmation.
 	removesAll bool
 
-	// A problem of the host can end without a new commit, so such a commit is checked again.
-	checks    int
-	recheckAt time.Time // zero for never
+	// checks counts how often the commit has been checked.
+	checks int
+	// recheckAt is when the commit is checked again, or zero for never. It is set after a failed decryption,
+	// because the host may get the key without a new commit.
+	recheckAt time.Time
 }
 
 // revision returns what the reader of the manifest directory is to apply.
@@ -66,7 +75,8 @@ func (s state) isApplied(commit, selection string) bool {
 // hasStoredRevision reports whether a revision is stored, even an unreadable one.
 func (s state) hasStoredRevision() bool { return s.applied != nil || s.damage != nil }
 
-// knownCommits returns the commits whose download would change nothing.
+// knownCommits returns the commits whose download would change nothing. If recheck is set, a rejected commit
+// is not among them.
 func (s state) knownCommits(selection string, recheck bool, now time.Time) []string {
 	var known []string
 	if s.applied != nil && s.applied.Selection == selection {
@@ -81,7 +91,7 @@ func (s state) knownCommits(selection string, recheck bool, now time.Time) []str
 	return known
 }
 
-// reject records a rejection. It continues the previous one if that was of the same commit.
+// reject records a rejection. If the same commit was rejected before, its time and count of checks carry over.
 func (s *state) reject(r rejection, interval time.Duration, now time.Time) {
 	r.since = now
 	r.checks = 1
@@ -111,7 +121,8 @@ func (s *state) recordPoll(err error, now time.Time) {
 	s.failures++
 }
 
-// startDelay returns the time until the first poll. A node without a revision has nothing to run.
+// startDelay returns the time until the first poll. A node without a revision has nothing to run, so
+// it polls at once.
 func (s state) startDelay(interval time.Duration) time.Duration {
 	if s.applied == nil {
 		return 0
@@ -119,7 +130,7 @@ func (s state) startDelay(interval time.Duration) time.Duration {
 	return rand.N(min(interval, maxStartDelay))
 }
 
-// pollDelay returns the time until the next poll.
+// pollDelay returns the time until the next poll: the interval with 10% jitter, or a backoff after a failure.
 func (s state) pollDelay(interval time.Duration) time.Duration {
 	if s.failures > 0 {
 		return retry.JitteredBackoff(s.failures, min(firstBackoff, interval), 2*interval)

@@ -17,7 +17,7 @@ import (
 // BinaryName is the program that fetches, in the runtime directory.
 const BinaryName = "holdfast-git"
 
-// killDelay is how long that program may outlast its own timeout.
+// killDelay is how long holdfast-git may outlast its own timeout before it is killed.
 const killDelay = 15 * time.Second
 
 // A request and a result are the input and the output of holdfast-git, where their fields are described.
@@ -68,14 +68,15 @@ func fetch(ctx context.Context, binary string, s Settings, known []string, dir s
 	cmd.Stdin = bytes.NewReader(input)
 	cmd.Stderr = &stderr
 
-	// The process must not outlive a killed agent, whose successor uses the same directory. The kernel
-	// sends the signal when the starting thread ends, so that thread is retained.
+	// The process must not outlive a killed agent, because the next agent uses the same directory. The kernel
+	// sends the signal when the starting thread ends, so this goroutine stays locked to that thread.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	runtime.LockOSThread()
 	output, err := cmd.Output()
 	runtime.UnlockOSThread()
 
 	if err != nil && cmd.ProcessState.ExitCode() == 1 {
+		// With this exit code, holdfast-git has printed the cause.
 		return result{}, errors.New(oneLine(stderr.String(), maxMessage))
 	}
 	if err != nil {

@@ -43,7 +43,8 @@ type Config struct {
 type Repository struct {
 	cfg      Config
 	requests chan func(context.Context)
-	shared   atomic.Pointer[state] // a copy of the field below, for other goroutines
+	// shared is a copy of state, which other goroutines may read.
+	shared atomic.Pointer[state]
 
 	state state // owned by Run
 }
@@ -113,17 +114,19 @@ func (r *Repository) do(ctx context.Context, f func(context.Context) error) erro
 	}
 }
 
-// pollOptions are those of a poll that the operator requests.
+// pollOptions modify a poll that the operator requests. They are zero for a scheduled poll.
 type pollOptions struct {
-	recheck bool   // a rejected commit is downloaded again
-	confirm string // see Fetch
+	// recheck is set if a rejected commit is to be downloaded and checked again.
+	recheck bool
+	// confirm is the parameter of [Repository.Fetch].
+	confirm string
 }
 
 // ErrNotConfigured is returned by Fetch on a node whose settings name no repository.
 var ErrNotConfigured = errors.New("the node's settings have no manifestRepository")
 
 // Fetch polls now, and checks a rejected commit again. A rejection is not an error; see [Repository.Status].
-// confirm, unless it is empty, begins the name of a commit that may remove all objects.
+// confirm is empty, or a prefix of a commit's hash. That commit is accepted even if it removes all objects.
 func (r *Repository) Fetch(ctx context.Context, confirm string) error {
 	if !r.cfg.Settings.IsSet() {
 		return ErrNotConfigured
@@ -204,8 +207,8 @@ func (r *Repository) update(ctx context.Context, options pollOptions) (err error
 	return nil
 }
 
-// selection returns a digest of what decides, besides a commit, whether it is accepted and which documents
-// it has.
+// selection returns a digest of the address, the ref, the paths and the allowed signers. These settings decide
+// whether a commit is accepted and which documents it has, so a commit is checked again when they change.
 func (r *Repository) selection() string {
 	s := r.cfg.Settings
 	signers, _ := os.ReadFile(s.AllowedSignersFile) // the fetch reports an error
@@ -268,8 +271,8 @@ func (r *Repository) reject(rejected rejection) {
 }
 
 func (r *Repository) accept(accepted *revision) error {
-	// A revision that is not stored is not applied. The next start would return to the stored one, which
-	// may not be able to read the data that this one has written.
+	// A revision that is not stored is not applied. The next start would return to the older revision, whose
+	// applications may be unable to read the data that the newer applications have written.
 	if err := save(r.cfg.StateFile, accepted); err != nil {
 		return fmt.Errorf("store the commit %s: %w", short(accepted.Commit), err)
 	}

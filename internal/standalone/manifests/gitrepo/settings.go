@@ -134,12 +134,12 @@ func (s Settings) Address() string {
 	}
 }
 
-// Validate returns all errors of the settings. They quote no URL. It reads no file, because a node must
-// start its applications although it cannot fetch.
+// Validate returns all errors of the settings. The errors quote no URL, which may contain a password.
+// Validate reads no file, because a node must start its applications even if it cannot fetch.
 func (s Settings) Validate() error {
 	if !s.IsSet() {
 		if len(s.Paths) == 0 {
-			s.Paths = nil
+			s.Paths = nil // an empty list counts as unset
 		}
 		if reflect.ValueOf(s).IsZero() {
 			return nil
@@ -243,7 +243,7 @@ type endpoint struct{ scheme, user, host, path string }
 // scpLike matches git's short form of an SSH URL.
 var scpLike = regexp.MustCompile(`^([^@/:\s]+)@([^@/:\s]+):([^@\s]+)$`)
 
-// parseURL returns errors that do not quote the URL, which may hold a password.
+// parseURL parses a repository's URL. Its errors do not quote the URL, which may contain a password.
 func parseURL(text string) (endpoint, error) {
 	const want = "want https://HOST/PATH, ssh://USER@HOST/PATH or USER@HOST:PATH"
 	if parts := scpLike.FindStringSubmatch(text); parts != nil {

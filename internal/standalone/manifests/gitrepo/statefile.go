@@ -49,8 +49,8 @@ type savedDocument struct {
 	Written json.RawMessage `json:"written"`
 }
 
-// checksum detects a document that is damaged or missing, whose object would otherwise be pruned. It
-// leaves out the content of Secrets, because a digest would let its reader confirm a guess.
+// checksum detects a damaged or missing document, whose object would otherwise be pruned. It leaves out
+// the content of Secrets, because anyone who can read the digest could use it to confirm a guessed value.
 func checksum(commit string, docs []manifest.Document) string {
 	hash := sha256.New()
 	fmt.Fprintln(hash, commit)

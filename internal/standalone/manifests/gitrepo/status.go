@@ -22,13 +22,14 @@ type Status struct {
 	Applied  *Commit // nil if there is none
 	Ignored  []string
 
-	// Rejected is nil unless the ref points to a commit that has changed nothing. Reason is why, in one
+	// Rejected is nil unless the ref points to a commit that was not accepted. Reason is why, in one
 	// line, and Causes lists the problems of its files.
 	Rejected *Commit
 	Reason   string
 	Causes   []manifest.Problem
 
-	// LastContact is zero if there was none in this run. Failure is the error of the last poll, or "".
+	// LastContact is the time of the last successful fetch of this process, or zero. Failure is the
+	// error of the last poll, or "".
 	LastContact  time.Time
 	Failure      string
 	FailingSince time.Time
@@ -37,7 +38,7 @@ type Status struct {
 	Problems []health.Problem
 }
 
-// A Commit is an applied or rejected commit, and when it became that.
+// A Commit is an applied or rejected commit. Name is its hash, and Since is when it was applied or rejected.
 type Commit struct {
 	Name, Subject string
 	Since         time.Time

@@ -22,7 +22,8 @@ type deprecations struct {
 	stderr, null *os.File
 }
 
-// report must be called before kustomize loads the kustomization at path.
+// report logs the deprecated fields of the kustomization at path. It must be called before kustomize loads
+// that kustomization.
 func (d *deprecations) report(path string, k *types.Kustomization) {
 	warnings := *k.CheckDeprecatedFields()
 	for _, warning := range warnings {

@@ -73,8 +73,10 @@ type localFS struct {
 	inputs       manifestdir.Inputs
 	deprecations *deprecations
 
-	component bool // the root is a Component
-	rejected  error
+	// component is set if the kustomization in root has the kind Component.
+	component bool
+	// rejected is why a file was withheld, or nil.
+	rejected error
 }
 
 // CleanedAbs resolves the symlinks in a path before kustomize reads it.

@@ -35,6 +35,7 @@ func checkKustomization(k *types.Kustomization) error {
 	if len(k.HelmCharts) > 0 || len(k.HelmChartInflationGenerator) > 0 { // kustomize still honours deprecated fields
 		return errors.New("helmCharts is not supported; use the output of `helm template`, or `helm install`")
 	}
+	// Each entry is either the path of a plugin's configuration or the configuration itself, so it is checked as both.
 	plugins := slices.Concat(k.Generators, k.Transformers, k.Validators)
 	for _, inline := range plugins {
 		if err := checkPlugins([]byte(inline)); err != nil {

@@ -25,7 +25,7 @@ func (c *Change) Erases(effect string) {
 	c.Note(effect)
 }
 
-// stopPods records that the pods of a document stop, which erases their own volumes.
+// stopPods records that the pods of a document stop, which erases their emptyDir and ephemeral volumes.
 func (c *Change) stopPods(d manifest.Document) {
 	c.StopsPods = true
 	pod, _ := d.Pod()
@@ -50,14 +50,15 @@ func (c *Change) noteData(before, after manifest.Document) {
 	case *appsv1.StatefulSet:
 		c.noteSetClaims(was, after.Object.(*appsv1.StatefulSet))
 	case *v1.PersistentVolume:
-		const remove = v1.PersistentVolumeReclaimDelete
-		if was.Spec.PersistentVolumeReclaimPolicy != remove && after.Object.(*v1.PersistentVolume).Spec.PersistentVolumeReclaimPolicy == remove {
+		const deletePolicy = v1.PersistentVolumeReclaimDelete
+		now := after.Object.(*v1.PersistentVolume)
+		if was.Spec.PersistentVolumeReclaimPolicy != deletePolicy && now.Spec.PersistentVolumeReclaimPolicy == deletePolicy {
 			c.Erases("its data is erased when its claim is deleted, or at once if that has happened")
 		}
 	}
-	now := claimNames(after)
+	mounted := claimNames(after)
 	for _, name := range claimNames(before) {
-		if !slices.Contains(now, name) {
+		if !slices.Contains(mounted, name) {
 			c.Note(fmt.Sprintf("claim %s is no longer mounted, and is retained with its data", name))
 		}
 	}
@@ -67,7 +68,8 @@ func (c *Change) noteSetClaims(before, after *appsv1.StatefulSet) {
 	for i, now := range after.Spec.VolumeClaimTemplates {
 		if i < len(before.Spec.VolumeClaimTemplates) {
 			size := now.Spec.Resources.Requests.Storage()
-			if size.Cmp(*before.Spec.VolumeClaimTemplates[i].Spec.Resources.Requests.Storage()) > 0 {
+			oldSize := before.Spec.VolumeClaimTemplates[i].Spec.Resources.Requests.Storage()
+			if size.Cmp(*oldSize) > 0 {
 				c.Note(fmt.Sprintf("the claims of template %s are expanded to %s", now.Name, size))
 			}
 		}
@@ -76,7 +78,7 @@ func (c *Change) noteSetClaims(before, after *appsv1.StatefulSet) {
 	if len(after.Spec.VolumeClaimTemplates) == 0 {
 		return
 	}
-	const remove = appsv1.DeletePersistentVolumeClaimRetentionPolicyType
+	const deletePolicy = appsv1.DeletePersistentVolumeClaimRetentionPolicyType
 	// The parser has defaulted both policies, so neither is nil.
 	was := before.Spec.PersistentVolumeClaimRetentionPolicy
 	now := after.Spec.PersistentVolumeClaimRetentionPolicy
@@ -84,11 +86,11 @@ func (c *Change) noteSetClaims(before, after *appsv1.StatefulSet) {
 	nowFirst, nowEnd := ordinals(after)
 	hadReplicas := first < end
 	losesOrdinals := nowFirst > first || nowEnd < end
-	if now.WhenScaled == remove && hadReplicas && losesOrdinals {
+	if now.WhenScaled == deletePolicy && hadReplicas && losesOrdinals {
 		c.Erases("the data of the removed replicas is erased, because whenScaled is Delete")
 	}
 
-	if now.WhenDeleted == remove && was.WhenDeleted != remove {
+	if now.WhenDeleted == deletePolicy && was.WhenDeleted != deletePolicy {
 		c.Note("from now on, deleting it with kubectl erases the data of its claims")
 	}
 }

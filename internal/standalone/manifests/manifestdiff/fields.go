@@ -14,7 +14,9 @@ import (
 
 // A Field is one changed field. Its values are JSON values, nil where the field is absent.
 type Field struct {
-	Path   string `json:"path"` // spec.containers[0].image; the index is the new one
+	// Path locates the field, as in spec.containers[0].image. An index refers to the new version, unless the
+	// item was removed.
+	Path   string `json:"path"`
 	Before any    `json:"before,omitempty"`
 	After  any    `json:"after,omitempty"`
 }
@@ -76,15 +78,15 @@ func (d *differ) mappings(path string, before, after map[string]any) {
 	all := maps.Clone(before)
 	maps.Copy(all, after)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		d.compare(below(path, name), before[name], after[name])
+		d.compare(keyPath(path, name), before[name], after[name])
 	}
 }
 
 var plainName = regexp.MustCompile(`^[\w-]+$`)
 
-// below returns the path of a mapping key. A key that is not a plain name, such as a label key, is
+// keyPath returns the path of a mapping key. A key that is not a plain name, such as a label key, is
 // put in brackets.
-func below(path, name string) string {
+func keyPath(path, name string) string {
 	switch {
 	case !plainName.MatchString(name):
 		return path + "[" + name + "]"
@@ -101,33 +103,34 @@ func (d *differ) lists(path string, before, after []any) {
 	nowNames, alsoNamed := names(after)
 	if !named || !alsoNamed {
 		for i := range max(len(before), len(after)) {
-			d.compare(item(path, i), at(before, i), at(after, i))
+			d.compare(itemPath(path, i), itemAt(before, i), itemAt(after, i))
 		}
 		return
 	}
 
 	for i, name := range nowNames {
-		d.compare(item(path, i), at(before, slices.Index(oldNames, name)), after[i])
+		d.compare(itemPath(path, i), itemAt(before, slices.Index(oldNames, name)), after[i])
 	}
 	for i, name := range oldNames {
 		if !slices.Contains(nowNames, name) {
-			d.add(item(path, i), before[i], nil)
+			d.add(itemPath(path, i), before[i], nil)
 		}
 	}
 
-	both := func(of, in []any) []any {
-		return slices.DeleteFunc(slices.Clone(of), func(name any) bool { return !slices.Contains(in, name) })
+	// The order is compared only for the items that both versions have.
+	common := func(list, other []any) []any {
+		return slices.DeleteFunc(slices.Clone(list), func(name any) bool { return !slices.Contains(other, name) })
 	}
-	oldOrder := both(oldNames, nowNames)
-	nowOrder := both(nowNames, oldNames)
+	oldOrder := common(oldNames, nowNames)
+	nowOrder := common(nowNames, oldNames)
 	if !slices.Equal(oldOrder, nowOrder) {
 		d.add(path+" (order)", oldOrder, nowOrder)
 	}
 }
 
-func item(path string, i int) string { return fmt.Sprintf("%s[%d]", path, i) }
+func itemPath(path string, i int) string { return fmt.Sprintf("%s[%d]", path, i) }
 
-func at(list []any, i int) any {
+func itemAt(list []any, i int) any {
 	if i < 0 || i >= len(list) {
 		return nil
 	}

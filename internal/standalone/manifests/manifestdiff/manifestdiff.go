@@ -41,12 +41,16 @@ type Change struct {
 	Object string `json:"object"` // "Pod default/web"
 	// Place is the document's position, such as web.yaml:3. For a removal it is the former
 	// position.
-	Place  string  `json:"place"`
-	Effect string  `json:"effect,omitempty"` // on running pods and stored data
-	Fields []Field `json:"fields,omitempty"` // of an update
+	Place string `json:"place"`
+	// Effect describes what happens to running pods and stored data.
+	Effect string `json:"effect,omitempty"`
+	// Fields are the fields that an update changes.
+	Fields []Field `json:"fields,omitempty"`
 
-	StopsPods  bool `json:"stopsPods,omitempty"`  // running pods stop or are replaced
-	ErasesData bool `json:"erasesData,omitempty"` // Effect says which
+	// StopsPods is set if running pods stop or are replaced.
+	StopsPods bool `json:"stopsPods,omitempty"`
+	// ErasesData is set if data is erased. Effect says which data.
+	ErasesData bool `json:"erasesData,omitempty"`
 }
 
 // Compare returns the changes from before to after on one node, ordered by object. retained lists the
@@ -153,7 +157,8 @@ func (c *Change) update(before, after manifest.Document, node string) {
 			c.Effect = "the pod is recreated: the old one stops before the new one starts"
 			c.stopPods(before)
 		case now.UID == "":
-			return // a different spelling of the same pod
+			// The UID is computed from the pod and has not changed, so this is another spelling of the same pod.
+			return
 		default:
 			c.Effect = restarts(was, now)
 		}

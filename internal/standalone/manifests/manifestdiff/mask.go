@@ -22,24 +22,24 @@ func mask(before, after map[string]any) {
 	maskValues(annotations(before), annotations(after), func(name string) bool { return name == lastApplied })
 }
 
-func maskValues(before, after map[string]any, secret func(name string) bool) {
+func maskValues(before, after map[string]any, isSecret func(name string) bool) {
 	for name, old := range before {
-		if !secret(name) {
+		if !isSecret(name) {
 			continue
 		}
-		now, both := after[name]
+		now, inBoth := after[name]
 		before[name] = "***"
 		switch {
-		case both && reflect.DeepEqual(old, now):
+		case inBoth && reflect.DeepEqual(old, now):
 			after[name] = "***"
-		case both:
+		case inBoth:
 			before[name] = "*** (before)"
 			after[name] = "*** (after)"
 		}
 	}
 
 	for name := range after {
-		if _, both := before[name]; !both && secret(name) {
+		if _, inBoth := before[name]; !inBoth && isSecret(name) {
 			after[name] = "***"
 		}
 	}

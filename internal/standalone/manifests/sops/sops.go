@@ -54,10 +54,11 @@ type Decrypter struct {
 	results map[manifest.Key]result
 }
 
-// A result is the outcome for the last version of a Secret. A check precedes each apply, and an invalid
-// file is checked at each scan.
+// A result caches the outcome for the last version of a Secret. Without it, sops would run for the check,
+// again for the apply, and at each scan of an invalid file.
 type result struct {
-	inputs    [sha256.Size]byte // of the document and the key file
+	// inputs is the digest of the document and the key file.
+	inputs    [sha256.Size]byte
 	plaintext []byte
 	failure   *failure
 }
@@ -68,7 +69,8 @@ func New(keyFile string, parser *manifest.Parser) *Decrypter {
 	return &Decrypter{keyFile: keyFile, parser: parser, results: map[manifest.Key]result{}}
 }
 
-// Check returns the problems of an encrypted document that only its decryption shows. They hold no value.
+// Check returns the problems of an encrypted document that only its decryption shows. The problems
+// quote no decrypted value.
 func (s *Decrypter) Check(d manifest.Document) []manifest.Problem {
 	if !d.IsEncrypted() {
 		return nil
@@ -162,6 +164,7 @@ func (s *Decrypter) run(document []byte) ([]byte, *failure) {
 	}
 }
 
+// withAgeKeysOnly returns a document without the foreignKeys in its SOPS metadata.
 func withAgeKeysOnly(document []byte) ([]byte, error) {
 	var fields map[string]any
 	if err := json.Unmarshal(document, &fields); err != nil {
