@@ -28,12 +28,13 @@ const (
 // lfsPointer begins the file that stands in for a file in Git LFS.
 const lfsPointer = "version https://git-lfs.github.com/spec/"
 
-// A checkout is the writing of one tree.
+// A checkout writes the tree of one commit to a directory.
 type checkout struct {
 	objects  storer.EncodedObjectStorer
 	root     *os.Root
 	maxBytes int64
 
+	// entries and bytes count what has been read so far, for maxEntries and maxBytes.
 	entries int
 	bytes   int64
 	links   map[string]string // targets by path
@@ -56,14 +57,14 @@ func checkOut(objects storer.EncodedObjectStorer, tree plumbing.Hash, dir string
 	if err := c.writeTree("", tree); err != nil {
 		return nil, describeWriteError(err)
 	}
-	// The links come last, so that nothing is written through one.
+	// The links come last, so that no file is written through a link.
 	if err := c.writeLinks(); err != nil {
 		return nil, describeWriteError(err)
 	}
 	return c.omitted, nil
 }
 
-// describeWriteError tells the errors of a commit's names from those of the host.
+// describeWriteError returns a rejection if a path of the commit has caused the error. Any other error is the host's.
 func describeWriteError(err error) error {
 	if errors.Is(err, fs.ErrExist) || errors.Is(err, syscall.ENAMETOOLONG) {
 		return rejectf("the commit has a path that is too long, or exists twice: %v", err)
@@ -124,7 +125,8 @@ func (c *checkout) writeEntry(name string, entry object.TreeEntry) error {
 	}
 }
 
-// readBlob counts a blob each time, because any number of paths can share one.
+// readBlob returns the content of a file. It adds the size to the total at each call, because any number of
+// paths can share one blob.
 func (c *checkout) readBlob(hash plumbing.Hash) ([]byte, error) {
 	blob, err := object.GetBlob(c.objects, hash)
 	if err != nil {
@@ -142,8 +144,8 @@ func (c *checkout) readBlob(hash plumbing.Hash) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// writeLinks creates the links, and removes those that leave the directory. A link's text does not show
-// that, because the way may lead through other links.
+// writeLinks creates the links, and then removes the links that lead out of the directory. A link's target
+// alone does not show where it leads, because the path may pass through other links.
 func (c *checkout) writeLinks() error {
 	for name, target := range c.links {
 		if target == "" || strings.ContainsRune(target, 0) {

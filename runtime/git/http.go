@@ -26,11 +26,14 @@ const (
 // An httpConnection speaks git's "smart" protocol over HTTP. See gitprotocol-http(5).
 type httpConnection struct {
 	client *http.Client
-	origin url.URL // as configured; only this scheme and host get the token
-	base   url.URL // after redirects
+	// origin is the configured URL. Only its scheme and host get the token.
+	origin url.URL
+	// base is the URL of the repository after redirects.
+	base url.URL
 
 	user, token string
-	body        io.ReadCloser // of the last response; may be nil
+	// body is the body of the last response, or nil.
+	body io.ReadCloser
 }
 
 func newHTTPConnection(req request) (*httpConnection, error) {
@@ -171,7 +174,8 @@ func describeHTTPError(err error) error {
 	return err
 }
 
-// describeStatus does not quote the response, which may repeat the request's credentials.
+// describeStatus returns the error for a status other than 200. It does not quote the response, which may
+// repeat the request's credentials.
 func (c *httpConnection) describeStatus(response *http.Response) error {
 	code := response.StatusCode
 	status := fmt.Sprintf("the server responds with %d %s", code, http.StatusText(code))

@@ -49,7 +49,7 @@ type result struct {
 	Subject string
 	// Rejected says why the commit's files must not be used.
 	Rejected string
-	// Omitted holds the paths that were not written, each with the reason.
+	// Omitted maps the paths that were not written to the reason.
 	Omitted map[string]string
 }
 

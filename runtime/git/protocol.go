@@ -138,7 +138,7 @@ func (s *server) resolve(ctx context.Context, ref string) (target, error) {
 	}
 }
 
-// listRefs returns at least those of the named refs that exist.
+// listRefs returns the named refs that exist. The result may contain other refs too.
 func (s *server) listRefs(ctx context.Context, names []string) (map[string]target, error) {
 	if !s.version2 {
 		return s.refs, nil
@@ -156,9 +156,10 @@ func (s *server) listRefs(ctx context.Context, names []string) (map[string]targe
 	return parseRefs(lines), err
 }
 
-// download returns the pack that holds an object and the files of its commit.
+// download returns the pack, git's archive of objects, that contains an object and the files of its commit.
 func (s *server) download(ctx context.Context, object plumbing.Hash) (io.Reader, error) {
 	want := "want " + object.String()
+	// lastLine is the line of the response after which the pack begins.
 	var body, lastLine string
 	if s.version2 {
 		body = packet("command=fetch") + delimiterPacket + packet("ofs-delta") + packet("no-progress") +
@@ -213,12 +214,12 @@ func readLines(r io.Reader) ([]string, error) {
 
 var errNotGit = errors.New("the response is not from a git server: check manifestRepository.url, and any proxy or login page in between")
 
-// readPacket decodes one packet. isEnd is set for a flush and a delimiter, of which go-git's scanner
-// rejects the latter.
+// readPacket decodes one packet. isEnd is set for a flush packet and a delimiter packet. go-git's scanner
+// is not used, because it rejects a delimiter packet.
 func readPacket(r io.Reader) (line string, isEnd bool, err error) {
 	var header [4]byte
 	if _, err := io.ReadFull(r, header[:]); err != nil {
-		return "", false, describeEnd(err)
+		return "", false, describeReadError(err)
 	}
 	length, err := strconv.ParseUint(string(header[:]), 16, 16)
 	if err != nil {
@@ -230,7 +231,7 @@ func readPacket(r io.Reader) (line string, isEnd bool, err error) {
 
 	content := make([]byte, int(length)-len(header))
 	if _, err := io.ReadFull(r, content); err != nil {
-		return "", false, describeEnd(err)
+		return "", false, describeReadError(err)
 	}
 	line = string(bytes.TrimSuffix(content, []byte("\n")))
 	if message, isError := strings.CutPrefix(line, "ERR "); isError {
@@ -239,7 +240,7 @@ func readPacket(r io.Reader) (line string, isEnd bool, err error) {
 	return line, false, nil
 }
 
-func describeEnd(err error) error {
+func describeReadError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("the server's response ends early")
 	}

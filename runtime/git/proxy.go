@@ -18,7 +18,7 @@ import (
 func parseProxy(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	if err != nil {
-		return nil, errors.New("manifestRepository.proxy is not a URL") // the error quotes its password
+		return nil, errors.New("manifestRepository.proxy is not a URL") // url.Parse's error would quote the password
 	}
 	return u, nil
 }

@@ -140,7 +140,8 @@ func verify(payload []byte, armored string, keys []ssh.PublicKey) error {
 	default:
 		return errInvalid
 	}
-	// The namespace is git's whatever the envelope says, so a signature for another purpose fails.
+	// The namespace states the purpose of a signature. It is always "git" here, whatever the envelope says,
+	// so a signature that was made for another purpose fails.
 	signed := ssh.Marshal(struct {
 		Namespace, Reserved, HashAlgorithm string
 		Digest                             []byte

@@ -71,11 +71,12 @@ func sshConfig(req request, address string) (*ssh.ClientConfig, error) {
 }
 
 // knownAlgorithms returns the algorithms of a host's known keys, followed by all others. A server has
-// several keys, and would otherwise present one that the file lacks.
+// several keys, and might otherwise present a key that the known hosts file lacks.
 func knownAlgorithms(checkHost ssh.HostKeyCallback, address string) []string {
-	// Package knownhosts lists a host's keys only in the error for another key.
-	other, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize)) // the size is valid
-	err := checkHost(address, &net.TCPAddr{}, other)
+	// Package knownhosts lists a host's keys only in the error for a key that does not match. So a dummy
+	// key is checked.
+	dummy, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize)) // the size is valid
+	err := checkHost(address, &net.TCPAddr{}, dummy)
 	mismatch, ok := errors.AsType[*knownhosts.KeyError](err)
 	if !ok {
 		return nil

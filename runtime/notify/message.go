@@ -13,7 +13,7 @@ func (m message) fit(p profile) message {
 	if p.maxTitle > 0 {
 		return message{title: cutEnd(m.title, p.maxTitle), text: dropFirstLines(m.text, p.maxText)}
 	}
-	heading := cutEnd(m.title, anyTitle) + "\n"
+	heading := cutEnd(m.title, defaultMaxTitle) + "\n"
 	return message{text: heading + dropFirstLines(m.text, p.maxText-len(heading))}
 }
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// A profile describes what the library does not know or check about a service.
+// A profile describes what the library, Shoutrrr, does not know or check about a notification service.
 type profile struct {
 	// maxTitle is the length of the longest title, in bytes. If it is 0, the service has no titles.
 	maxTitle int
@@ -22,9 +22,10 @@ type profile struct {
 	// hidesFailures means that the library reports a success if a request gets no proper response.
 	hidesFailures bool
 
+	// notHTTP means that the service has another protocol, such as SMTP.
 	notHTTP bool
-	// direct means that the library has never used the environment's proxy for the service, which
-	// is usually on the local network.
+	// direct means that the service is reached without the environment's proxy, as with the library's own
+	// client. Such a service is usually on the local network.
 	direct bool
 	// insecureKey is the parameter of the URL that turns the verification of certificates off.
 	insecureKey string
@@ -32,43 +33,44 @@ type profile struct {
 
 // These limits apply to a service that documents no limits, or only limits that no message reaches.
 const (
-	anyTitle = 200
-	anyText  = 3500
+	defaultMaxTitle = 200
+	defaultMaxText  = 3500
 )
 
-// With a quality of service of 0, a broker would acknowledge nothing.
-var mqtt = profile{maxText: anyText, notHTTP: true, defaults: map[string]string{"qos": "1"}}
+// mqtt is the profile of both MQTT schemes. It sets the quality of service to 1, because with 0 a broker
+// would acknowledge nothing.
+var mqtt = profile{maxText: defaultMaxText, notHTTP: true, defaults: map[string]string{"qos": "1"}}
 
 // profiles has each of the library's services, except "logger", which sends nothing.
 var profiles = map[string]profile{
-	"bark":       {maxTitle: anyTitle, maxText: 3000}, // Apple's limit is 4 KiB with all fields
-	"discord":    {maxTitle: anyTitle, maxText: 2000},
-	"generic":    {maxTitle: anyTitle, maxText: anyText},
-	"googlechat": {maxText: anyText},
-	"gotify":     {maxTitle: anyTitle, maxText: anyText, direct: true, insecureKey: "insecureskipverify"},
-	"hangouts":   {maxText: anyText},
-	"ifttt":      {maxText: anyText},
-	"join":       {maxTitle: anyTitle, maxText: 1000, checkBody: checkJoin}, // the text is part of the URL
-	"lark":       {maxTitle: anyTitle, maxText: anyText},
-	"matrix":     {maxTitle: anyTitle, maxText: anyText},
-	"mattermost": {maxText: anyText, direct: true},
+	"bark":       {maxTitle: defaultMaxTitle, maxText: 3000}, // Apple's limit is 4 KiB with all fields
+	"discord":    {maxTitle: defaultMaxTitle, maxText: 2000},
+	"generic":    {maxTitle: defaultMaxTitle, maxText: defaultMaxText},
+	"googlechat": {maxText: defaultMaxText},
+	"gotify":     {maxTitle: defaultMaxTitle, maxText: defaultMaxText, direct: true, insecureKey: "insecureskipverify"},
+	"hangouts":   {maxText: defaultMaxText},
+	"ifttt":      {maxText: defaultMaxText},
+	"join":       {maxTitle: defaultMaxTitle, maxText: 1000, checkBody: checkJoin}, // the text is part of the URL
+	"lark":       {maxTitle: defaultMaxTitle, maxText: defaultMaxText},
+	"matrix":     {maxTitle: defaultMaxTitle, maxText: defaultMaxText},
+	"mattermost": {maxText: defaultMaxText, direct: true},
 	"mqtt":       mqtt,
 	"mqtts":      mqtt,
-	"notifiarr":  {maxTitle: anyTitle, maxText: 2000},
-	"ntfy":       {maxTitle: anyTitle, maxText: anyText, direct: true, insecureKey: "disabletlsverification"},
-	"opsgenie":   {maxTitle: 130, maxText: anyText},
+	"notifiarr":  {maxTitle: defaultMaxTitle, maxText: 2000},
+	"ntfy":       {maxTitle: defaultMaxTitle, maxText: defaultMaxText, direct: true, insecureKey: "disabletlsverification"},
+	"opsgenie":   {maxTitle: 130, maxText: defaultMaxText},
 	"pagerduty":  {maxText: 1024},
-	"pushbullet": {maxTitle: anyTitle, maxText: anyText},
-	"pushover":   {maxTitle: anyTitle, maxText: 1024},
-	"rocketchat": {maxText: anyText},
+	"pushbullet": {maxTitle: defaultMaxTitle, maxText: defaultMaxText},
+	"pushover":   {maxTitle: defaultMaxTitle, maxText: 1024},
+	"rocketchat": {maxText: defaultMaxText},
 	"signal":     {maxText: 2000},
-	"slack":      {maxTitle: anyTitle, maxText: 3000},
-	"smtp":       {maxTitle: anyTitle, maxText: anyText, notHTTP: true},
-	"teams":      {maxTitle: anyTitle, maxText: anyText},
-	"telegram":   {maxTitle: anyTitle, maxText: anyText, hidesFailures: true},
-	"twilio":     {maxTitle: anyTitle, maxText: 1600 - anyTitle - 2}, // both are one text message
+	"slack":      {maxTitle: defaultMaxTitle, maxText: 3000},
+	"smtp":       {maxTitle: defaultMaxTitle, maxText: defaultMaxText, notHTTP: true},
+	"teams":      {maxTitle: defaultMaxTitle, maxText: defaultMaxText},
+	"telegram":   {maxTitle: defaultMaxTitle, maxText: defaultMaxText, hidesFailures: true},
+	"twilio":     {maxTitle: defaultMaxTitle, maxText: 1600 - defaultMaxTitle - 2}, // the title and the text share one SMS
 	"wecom":      {maxText: 2048},
-	"zulip":      {maxTitle: 60, maxText: anyText},
+	"zulip":      {maxTitle: 60, maxText: defaultMaxText},
 }
 
 func serviceNames() string {

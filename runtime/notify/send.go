@@ -15,8 +15,8 @@ import (
 // errRejected is matched by the error of a message whose content the service does not accept.
 var errRejected = errors.New("the service rejects the message")
 
-// send returns nil if the service has accepted the message. connect returns the transport of its
-// HTTP requests.
+// send sends a message through the library Shoutrrr, and returns nil if the service has accepted it. connect
+// returns the transport for the HTTP requests.
 func send(serviceURL string, m message, connect func(connection) http.RoundTripper) error {
 	d, err := parseDestination(serviceURL)
 	if err != nil {
@@ -69,7 +69,8 @@ func check(serviceURL string) error {
 	}
 	offline := roundTripFunc(func(r *http.Request) (*http.Response, error) {
 		// Zulip's client asks for the server's limits before it validates its settings.
-		if d.name != "zulip" || r.URL.Path != "/api/v1/register" {
+		precedesValidation := d.name == "zulip" && r.URL.Path == "/api/v1/register"
+		if !precedesValidation {
 			report(nil)
 		}
 		return nil, errors.New("a check does not connect")

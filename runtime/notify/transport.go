@@ -20,7 +20,8 @@ const (
 // rejectionStatuses are the statuses with which a server rejects one message, and may accept another.
 var rejectionStatuses = []int{http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusRequestURITooLong, http.StatusUnprocessableEntity}
 
-// A connection says how a service is reached.
+// A connection says how a service is reached. direct bypasses the environment's proxy, and insecure turns the
+// verification of certificates off.
 type connection struct{ direct, insecure bool }
 
 func (d destination) connection() connection {
@@ -47,8 +48,10 @@ type checkedTransport struct {
 	next      http.RoundTripper
 	checkBody func([]byte) error // may be nil
 
-	rejected bool  // the last response rejected the request's content
-	failure  error // of the last request that has failed
+	// rejected is set if the last response has rejected the request's content.
+	rejected bool
+	// failure is the error of the last request that has failed, or nil.
+	failure error
 }
 
 func (t *checkedTransport) RoundTrip(request *http.Request) (*http.Response, error) {
